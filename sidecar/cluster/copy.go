@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"maps"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -17,7 +18,7 @@ import (
 
 const (
 	partSize    = 256 << 10 // bytes of a part
-	copiesAtA   = 2         // groups that a host copies at the same time
+	mostCopies  = 2         // groups that a host copies at the same time
 	askAgain    = 300       // ms without an answer, after which the part is requested again
 	giveUpAfter = 3_000     // ms without an answer, after which the copy starts again
 	copyEnds    = 5_000     // ms without a request, after which the leader considers the copy ended
@@ -25,68 +26,49 @@ const (
 
 // pull is a copy that this host makes.
 type pull struct {
-	leader  uint64        // replica that it is copied from
-	shard   int           // current shard; shardsPerGroup: all are copied
-	data    []byte        // part of the current shard received so far
-	asked   int64         // time of the last request, ms
-	moved   int64         // time of the last answer, ms
-	base    base          // start of the leader's log when the copy began
-	held    []*pb.Message // entries to apply after the copy
-	behind  bool          // the log is too old as well
-	changed bool          // shards of the store were replaced
+	id    uint64        // the time of its start, ms. Parts of other copies must not be mixed in
+	term  uint64        // of the leader that it is copied from
+	shard uint64        // current shard; shardsPerGroup: all are copied
+	data  []byte        // part of the current shard received so far
+	asked int64         // time of the last request, ms
+	moved int64         // time of the last answer, ms
+	held  []*pb.Message // entries to apply after the copy
 }
 
 // given is a copy that another host makes from this one.
 type given struct {
-	to    uint64
-	base  base
-	shard int
+	id    uint64 // of the pull
+	base  base   // start of the log when the copy began
+	next  uint64 // the shard after the one in data
 	data  []byte
 	asked int64 // time of the last request, ms
-	ends  bool  // the host waits for the position up to which its copy may be ahead
-}
-
-// behind records that the leader no longer has the entries that this replica needs.
-func (g *group) behind(leader uint64) {
-	if g.pull != nil {
-		g.pull.behind = true
-		return
-	}
-	g.old = true
-	g.fetch()
 }
 
 // fetch starts or continues a copy from the leader, if one is needed. It is called every Tick.
 func (g *group) fetch() {
 	now := g.e.cfg.Clock()
-	p := g.pull
-	switch {
+	switch p := g.pull; {
 	case g.node == nil:
 	case p == nil:
-		copying := g.e.count(func(g *group) bool { return g.pull != nil })
-		if (g.spoiled || g.old) && g.leader != raft.None && g.leader != g.id && copying < copiesAtA {
-			g.pull = &pull{leader: g.leader, behind: g.old, moved: now}
-			g.old = false
+		if (g.spoiled() || g.old) && g.leader != raft.None && g.leader != g.id &&
+			g.e.count(func(g *group) bool { return g.pull != nil }) < mostCopies {
+			g.pull = &pull{id: uint64(now), term: g.term, moved: now}
 			g.ask()
 		}
-	case p.leader != g.leader || now-p.moved > giveUpAfter:
-		g.abandon()
+	case p.term != g.term || g.leader == raft.None || now-p.moved > giveUpAfter:
+		g.endPull()
 	case now-p.asked >= askAgain:
 		g.ask()
 	}
 }
 
-// abandon stops an incomplete copy. If it has replaced shards, the store can't be used until
-// another copy is complete.
-func (g *group) abandon() {
-	p := g.pull
-	g.pull = nil
-	g.old = p.behind
-	if p.changed && !g.spoiled {
-		g.spoil("the leader that it was copied from has gone")
-	}
-	for _, m := range p.held {
-		g.apply(m)
+// endPull ends a running copy, complete or not.
+func (g *group) endPull() {
+	if p := g.pull; p != nil {
+		g.pull = nil
+		for _, m := range p.held {
+			g.apply(m)
+		}
 	}
 }
 
@@ -94,148 +76,91 @@ func (g *group) abandon() {
 func (g *group) ask() {
 	p := g.pull
 	p.asked = g.e.cfg.Clock()
-	g.e.item(hostOf(p.leader), itemPull, g.n, g.log.applied, uint64(p.shard), uint64(len(p.data)))
+	g.e.item(hostOf(g.leader), itemPull, g.n, p.id, p.term, g.log.applied, p.shard, uint64(len(p.data)))
 }
 
 // give answers a host that copies this group. If this store lacks entries that the other host has
 // applied, it does not answer, and the host asks again.
 func (g *group) give(to uint64, r *reader) {
-	applied, shard, offset := r.Uint(), r.Uint(), r.Uint()
-	if r.Err != nil || g.node == nil || g.state != raft.StateLeader || g.spoiled || applied > g.log.applied ||
-		shard > shardsPerGroup {
+	id, term, applied, shard, offset := r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Uint()
+	if shard == shardsPerGroup {
+		g.logAll()
+	}
+	if r.Err != nil || g.node == nil || g.state != raft.StateLeader || term != g.term || applied > g.log.applied {
 		return
 	}
-	x := g.givenTo(to)
-	if shard == 0 && offset == 0 {
-		*x = given{to: to, base: g.log.base(), shard: -1}
+	x := g.copies[to]
+	if id > x.id && shard == 0 && offset == 0 {
+		x = given{id: id, base: g.log.base()}
+	}
+	switch {
+	case id != x.id:
+		return
+	case shard != x.next: // the host may ask twice for a part, and must get the same one
+	case shard < shardsPerGroup:
+		x.next, x.data = shard+1, g.e.cfg.Store.Copy(x.data[:0], g.n*shardsPerGroup+int(shard))
+	default: // the copy is as far ahead of the log as this store
+		x.next, x.data = shard+1, appendUint(x.base.append(nil), g.ahead.index, g.ahead.term)
 	}
 	x.asked = g.e.cfg.Clock()
-	if shard == shardsPerGroup {
-		x.ends, g.hurry = true, true
-		g.e.touch(g)
-		return
+	g.copies[to] = x
+	if size := uint64(len(x.data)); shard+1 == x.next && offset < size {
+		p := g.e.item(to, itemPart, g.n, id, shard, offset, size)
+		p.out = varint.AppendBytes(p.out, x.data[offset:min(offset+partSize, size)])
 	}
-	if x.shard != int(shard) {
-		x.shard, x.data = int(shard), nil
-		if offset > 0 {
-			return // the data was from another copy of the shard; the host starts again
-		}
-		g.e.cfg.Store.Copy(g.n*shardsPerGroup+x.shard, func(record []byte) {
-			x.data = varint.AppendBytes(x.data, record)
-		})
-	}
-	if offset <= uint64(len(x.data)) {
-		g.sendPart(x, offset, x.data[offset:min(offset+partSize, uint64(len(x.data)))])
-	}
-}
-
-// sendPart sends a part of the current shard.
-func (g *group) sendPart(x *given, offset uint64, part []byte) {
-	p := g.e.item(x.to, itemPart, g.n, uint64(x.shard), offset)
-	p.out = varint.AppendBytes(appendUint(x.base.append(p.out), uint64(len(x.data))), part)
-}
-
-// givenTo returns the copy that a host makes. It makes a missing one.
-func (g *group) givenTo(to uint64) *given {
-	for _, x := range g.copies {
-		if x.to == to {
-			return x
-		}
-	}
-	x := &given{to: to, shard: -1}
-	g.copies = append(g.copies, x)
-	return x
-}
-
-// endCopies tells hosts with all parts the position up to which the copies may be ahead of the log.
-// All decided changes are in the log at this time.
-func (g *group) endCopies() {
-	for _, x := range g.copies {
-		if x.ends {
-			x.ends, x.shard, x.data = false, shardsPerGroup, nil
-			end := g.log.end()
-			g.sendPart(x, 0, appendUint(nil, end.index, end.term))
-		}
-	}
-}
-
-// isCopied reports whether other hosts are copying this group and will need the next entries. It
-// frees the data of copies that have ended.
-func (g *group) isCopied() bool {
-	now := g.e.cfg.Clock()
-	g.copies = slices.DeleteFunc(g.copies, func(x *given) bool { return now-x.asked >= copyEnds })
-	return len(g.copies) > 0
 }
 
 // got handles a part that the leader sent.
 func (g *group) got(from uint64, r *reader) {
-	shard, offset, start := int(r.Uint()), int(r.Uint()), r.base()
-	size, data := int(r.Uint()), r.Bytes()
-	p := g.pull
-	if r.Err != nil || p == nil || hostOf(p.leader) != from || p.shard != shard || len(p.data) != offset {
+	id, shard, offset, size, data := r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Bytes()
+	p, now := g.pull, g.e.cfg.Clock()
+	if r.Err != nil || p == nil || hostOf(g.leader) != from || p.term != g.term || now-p.moved > giveUpAfter ||
+		p.id != id || p.shard != shard || uint64(len(p.data)) != offset {
 		return
 	}
-	p.moved = g.e.cfg.Clock()
-	if shard == 0 && offset == 0 {
-		p.base = start
-	}
-	if shard == shardsPerGroup {
-		g.copied(newReader(data).position())
+	p.moved, p.data = now, append(p.data, data...)
+	switch {
+	case uint64(len(p.data)) < size:
+	case shard < shardsPerGroup:
+		if shard == 0 { // the store does not match the log until the copy is complete
+			g.disown()
+			g.e.take(encodeAhead(g.n, g.id, spoiled))
+		}
+		g.restore(p.data)
+		g.e.take(p.data)
+		p.shard, p.data = shard+1, p.data[:0]
+	default:
+		r = newReader(p.data)
+		g.copied(r.base(), r.position())
 		return
-	}
-	if p.data = append(p.data, data...); len(p.data) == size {
-		g.install()
 	}
 	g.ask()
 }
 
-// install replaces a shard of the store by the received copy.
-func (g *group) install() {
-	p := g.pull
-	if !p.changed {
-		p.changed = true // on disk too, where the shards follow
-		g.keep(spoiled)
-	}
-	for record := range records(p.data) {
-		g.restore(record)
-		g.e.take(record)
-	}
-	p.shard, p.data = p.shard+1, nil
-}
-
-// copied finishes a complete copy.
-func (g *group) copied(ahead position) {
-	p := g.pull
-	g.pull = nil
-	g.spoiled, g.own, g.ahead = false, position{}, ahead
-	for _, m := range p.held {
-		g.apply(m)
-	}
-	g.keep(g.ahead)
+// copied finishes a complete copy. It has all changes up to b, and some up to ahead.
+func (g *group) copied(b base, ahead position) {
+	g.ahead = ahead
+	g.keep() // first, because the copy on the disk needs the entries that are applied next
+	g.endPull()
 	g.e.m.copied.Inc()
-	if p.behind {
+	if g.old {
+		g.old = false
 		_ = g.node.Step(&pb.Message{
-			Type: pb.MsgSnap.Enum(), From: new(p.leader), To: new(g.id), Term: new(g.term),
-			Snapshot: p.base.snapshot(),
+			Type: pb.MsgSnap.Enum(), From: new(g.leader), To: new(g.id), Term: new(g.term), Snapshot: b.snapshot(),
 		})
 	}
 	g.e.touch(g)
 	for _, next := range g.e.all() {
-		if next.pull == nil {
-			next.fetch()
-		}
+		next.guard(next.fetch)
 	}
 }
 
-// remind makes followers start again if their copy was interrupted.
+// remind forgets copies that have ended, and makes followers start again if they still need one.
 func (g *group) remind() {
 	now := g.e.cfg.Clock()
+	maps.DeleteFunc(g.copies, func(_ uint64, x given) bool { return now-x.asked >= copyEnds })
 	for _, id := range slices.Concat(g.log.conf.GetVoters(), g.log.conf.GetLearners()) {
-		if g.progress(id).State != tracker.StateSnapshot {
-			continue
-		}
-		if x := g.givenTo(hostOf(id)); now-x.asked > copyEnds {
-			x.asked = now
+		if _, copies := g.copies[hostOf(id)]; !copies && g.progress(id).State == tracker.StateSnapshot {
 			g.node.ReportSnapshot(id, raft.SnapshotFailure)
 		}
 	}

@@ -71,6 +71,7 @@ func (e *Engine) decide(c *store.Command, asker uint64) (r store.Result, t *tick
 		g.asker.Store(asker)
 	}
 	defer leave(groups)
+	e.stall()
 	switch {
 	case !whole(c):
 		r = e.cfg.Store.Apply(c)
@@ -80,6 +81,7 @@ func (e *Engine) decide(c *store.Command, asker uint64) (r store.Result, t *tick
 		c.Yield = nil // the group is blocked meanwhile
 		groups[0].pending.step(func() { r = e.cfg.Store.Apply(c) })
 	}
+	e.stall()
 	if r.Changed {
 		defer e.post(nil)
 	}
@@ -87,6 +89,12 @@ func (e *Engine) decide(c *store.Command, asker uint64) (r store.Result, t *tick
 		return r, nil, nil
 	}
 	return r, e.await(c, r.Changed, groups, leads), nil
+}
+
+func (e *Engine) stall() {
+	if stall := e.cfg.faults.stall; stall != nil {
+		stall()
+	}
 }
 
 // whole reports whether a command on several keys must be done completely or not at all. Its
@@ -156,11 +164,12 @@ func (e *Engine) await(c *store.Command, changed bool, groups []*group, leads []
 		if c.SingleKey() {
 			w.last = g.pending.last[store.ShardOfKey(c.Key)%shardsPerGroup].Load()
 		}
-		if l := leads[i]; !changed && (g.lead.Load() != l || l.moved.Load() || now >= l.until.Load()) {
+		l := leads[i]
+		if !changed && (l.moved.Load() || now >= l.until.Load()) {
 			// A heartbeat of this very millisecond may have been sent before.
 			w.asked = now + 1
 		}
-		if w.asked == 0 && w.last <= g.waiting.safe.Load() {
+		if w.asked == 0 && w.last <= g.waiting.safe.Load() && g.lead.Load() == l {
 			continue
 		}
 		if t == nil {
@@ -172,9 +181,9 @@ func (e *Engine) await(c *store.Command, changed bool, groups []*group, leads []
 			t.group, t.last = g, w.last
 		}
 		g.waiting.add(w)
-		// The goroutine that deposed this host may not have seen the wait.
-		if g.lead.Load() != leads[i] {
-			e.post(func() { g.waiting.fail(errDeposed, true) })
+		if g.lead.Load() != l { // a copy may have replaced the change already
+			t.err.Store(&errDeposed)
+			g.waiting.fail(errDeposed, func(x wait) bool { return x.t == t })
 		}
 	}
 	if t != nil {

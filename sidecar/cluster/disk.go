@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -22,6 +23,7 @@ const (
 	recBase  byte = 0x80 + iota // start of a replica's log: group, id, base, ahead
 	recEntry                    // group, entry
 	recState                    // group, term, vote, commit
+	recAhead                    // group, id, ahead
 )
 
 // replay is a replica on disk.
@@ -31,6 +33,7 @@ type replay struct {
 	ahead   position
 	hard    *pb.HardState
 	entries []*pb.Entry
+	damage  error // why the log cannot be used
 }
 
 // Restore reads a record from disk. All records must be passed in their order before Start.
@@ -50,13 +53,15 @@ func (e *Engine) Restore(record []byte) error {
 		if r.Err == nil {
 			*was = x
 		}
+	case recAhead:
+		was.id, was.ahead = r.Uint(), r.position()
 	case recState:
 		was.hard = &pb.HardState{Term: new(r.Uint()), Vote: new(r.Uint()), Commit: new(r.Uint())}
 	case recEntry:
 		entry := r.entry()
 		entry.Data = append([]byte(nil), entry.Data...)
 		if r.Err == nil {
-			return was.add(entry)
+			was.add(entry)
 		}
 	default:
 		r.Fail("a record's kind is unknown; a newer version may have written it")
@@ -64,18 +69,44 @@ func (e *Engine) Restore(record []byte) error {
 	return r.Err
 }
 
+// Discard drops all that Restore has read, because the disk is damaged. This host then gets new
+// replicas. Discard returns false, and does nothing, if the other hosts can't be a majority.
+func (e *Engine) Discard() bool {
+	if len(e.cfg.Hosts()) < most {
+		return false
+	}
+	for n := range e.kept {
+		e.kept[n] = replay{id: max(e.kept[n].id, e.cfg.ID+1), ahead: dropped}
+	}
+	return true
+}
+
 // add adds an entry. It replaces all entries from its index on.
-func (x *replay) add(entry *pb.Entry) error {
-	at := entry.GetIndex()
-	if at <= x.base.index {
-		return nil // a snapshot contains it already
+func (x *replay) add(entry *pb.Entry) {
+	switch at, end := entry.GetIndex(), x.base.index+uint64(len(x.entries)); {
+	case at <= x.base.index: // a snapshot contains it already
+	case at <= end+1:
+		x.entries = append(x.entries[:at-x.base.index-1], entry)
+		if x.ahead != dropped && at <= x.ahead.index && entry.GetTerm() > x.ahead.term {
+			x.ahead = spoiled // see group.extend
+		}
+	default:
+		x.damage = fmt.Errorf("the log on the disk lacks the entries after %d", end)
 	}
-	if n := at - x.base.index - 1; n <= uint64(len(x.entries)) {
-		x.entries = append(x.entries[:n], entry)
-		return nil
+}
+
+// reopen starts the replica that was read from the disk. It panics if the log is damaged: see
+// guard.
+func (g *group) reopen(x *replay) {
+	switch {
+	case x.ahead == dropped:
+		g.drop()
+	case x.damage != nil:
+		panic(x.damage)
+	case x.id != 0:
+		g.open(x.id, x.storage(), x.ahead)
+		g.doubtful, g.restored = g.e.cfg.Doubtful, true
 	}
-	return fmt.Errorf("%w: entry %d of a log that ends at %d", errMessage, at,
-		x.base.index+uint64(len(x.entries)))
 }
 
 // storage returns the log that was read.
@@ -105,6 +136,10 @@ func (x *replay) start(n int, ahead position) []byte {
 	return appendUint(x.base.append(appendUint(appendHead(nil, recBase, n), x.id)), ahead.index, ahead.term)
 }
 
+func encodeAhead(n int, id uint64, ahead position) []byte {
+	return appendUint(appendHead(nil, recAhead, n), id, ahead.index, ahead.term)
+}
+
 func encodeState(n int, s *pb.HardState) []byte {
 	return appendUint(appendHead(nil, recState, n), s.GetTerm(), s.GetVote(), s.GetCommit())
 }
@@ -122,6 +157,9 @@ func (e *Engine) take(record []byte) {
 
 // image returns the replica for the disk.
 func (g *group) image() replay {
+	if g.node == nil {
+		return replay{id: g.id, ahead: dropped}
+	}
 	b := g.log.base()
 	return replay{id: g.id, base: b, hard: g.log.hard, entries: g.log.after(b.index)}
 }
@@ -133,14 +171,12 @@ func (e *Engine) Snapshot() func(emit func(record []byte)) {
 	defer e.mu.Unlock()
 	var all [Groups]replay
 	for n := range e.groups {
-		if g := &e.groups[n]; g.node != nil {
-			all[n] = g.image()
-		}
+		all[n] = e.groups[n].image()
 	}
 	return func(emit func([]byte)) {
 		for n := range all {
 			if x := &all[n]; x.id != 0 {
-				x.emit(n, e.reach(n, x.id), emit)
+				x.emit(n, cmp.Or(x.ahead, e.reach(n, x.id)), emit)
 			}
 		}
 	}
@@ -152,14 +188,14 @@ func (e *Engine) reach(n int, id uint64) position {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	g := &e.groups[n]
-	if g.id != id || g.spoiled {
+	g.guard(g.logAll)
+	if g.node != nil { // older records in the log are read after the copy, and must not count
+		e.take(encodeAhead(n, g.id, g.ahead))
+	}
+	ahead := g.ahead
+	e.round()
+	if g.id != id {
 		return spoiled
 	}
-	g.hurry = true
-	e.touch(g)
-	e.round() // if this host leads, all changes of the store are in the log afterwards
-	if b := g.log.base(); g.ahead.index <= b.index {
-		return b.position
-	}
-	return g.ahead
+	return ahead
 }

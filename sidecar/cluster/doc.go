@@ -32,8 +32,8 @@
 // election after a while. When it leads, it first writes its whole shards to the log. Changes whose
 // outcome was unknown then count as done.
 //
-// A replica that lost its log, or whose raft core has panicked, gets a new replica id and joins the
-// group again. An id is never used twice.
+// If the log of a replica is lost or damaged, or its raft core panics, the host joins the group
+// again with a new replica id.
 //
 // # Guarantees
 //

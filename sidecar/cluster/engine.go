@@ -74,6 +74,10 @@ type faults struct {
 	noWait    bool  // answers do not wait for a majority
 	noRepair  bool  // a deposed leader keeps changes that were never committed
 	longLease int64 // ms by which leases are longer than allowed
+
+	// These are no errors, but make rare events frequent.
+	shortLog bool   // replicas keep no applied entries, so a follower that is behind needs a copy
+	stall    func() // is called before and after the store applies a command
 }
 
 // Engine runs this host's replicas of all groups. It is safe for concurrent use.
@@ -158,7 +162,7 @@ func New(cfg Config) *Engine {
 		e.groups[n].e, e.groups[n].n = e, n
 		e.routes[n].Store(&route{})
 	}
-	cfg.Store.OnCopy(e.record)
+	cfg.Store.OnCopy(e.record, e.mayEvict)
 	return e
 }
 
@@ -167,10 +171,9 @@ func (e *Engine) Start() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for n := range e.kept {
-		if x := &e.kept[n]; x.id != 0 {
-			e.groups[n].open(x.id, x.storage(), x.ahead)
-			e.groups[n].doubtful, e.groups[n].restored = e.cfg.Doubtful, true
-		}
+		g, x := &e.groups[n], &e.kept[n]
+		g.id = x.id
+		g.guard(func() { g.reopen(x) })
 		e.kept[n] = replay{}
 	}
 }
@@ -452,11 +455,13 @@ func (e *Engine) tick() {
 	}
 	for _, g := range e.all() {
 		g.settle()
-		g.waiting.expire(e.cfg.Clock())
+		// A timer for each wait would cost more.
+		g.waiting.fail(errSilent, func(x wait) bool { return e.cfg.Clock()-x.since > patience.Milliseconds() })
 		if g.node != nil {
 			g.guard(g.tick)
 		}
 	}
+	e.askToEvict()
 	e.form()
 	for _, p := range e.peers {
 		e.answered(p, p.unanswered)

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"fmt"
-	"iter"
 	"log"
 	"math"
 	"runtime/debug"
@@ -17,8 +16,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// spoiled is the position of a store with changes that are in no log.
-var spoiled = position{math.MaxUint64, 0}
+// Special values of group.ahead.
+var (
+	spoiled = position{math.MaxUint64, 0} // the store has changes that are in no log
+	dropped = position{math.MaxUint64, 1} // on the disk: the replica has ended
+)
 
 // group is what this host knows of a group. node is nil when this host has no replica of it.
 type group struct {
@@ -49,10 +51,9 @@ type group struct {
 	proposed []uint64
 	marks    []mark // the last record of each proposal whose place is known
 	// own is the last entry that was decided here. The store has all such entries already.
-	own     position
-	ahead   position // the store may have changes up to here that are not applied from the log
-	spoiled bool     // the store has changes that are in no log
-	whole   bool     // the leader says that this replica is complete
+	own   position
+	ahead position // the store may have changes up to here that are not applied from the log
+	whole bool     // the leader says that this replica is complete
 	// doubted says that this replica was doubtful, so others should lead if they can.
 	doubted      bool
 	doubtful     bool     // the disk may lack entries that this replica has acknowledged
@@ -69,11 +70,10 @@ type group struct {
 	acked        position // last entry that this replica has acknowledged to a leader
 	held         []held   // answers that wait for acked
 	due          uint64   // the last entry of the log at the last Tick
-	hurry        bool     // all records must be in the log after this round
 	moving       moving
-	pull         *pull    // copy from the leader; nil: none is running
-	old          bool     // the log is too old to continue from
-	copies       []*given // copies that other hosts make from this one
+	pull         *pull            // copy from the leader; nil: none is running
+	old          bool             // the log is too old to continue from
+	copies       map[uint64]given // copies that other hosts make from this one
 }
 
 // lead is a period in which this host decides the commands of a group.
@@ -97,7 +97,7 @@ type remote struct {
 // open starts a replica.
 func (g *group) open(id uint64, log *storage, ahead position) {
 	g.close()
-	g.id, g.log, g.ahead, g.spoiled = id, log, ahead, ahead == spoiled
+	g.id, g.log, g.ahead, g.copies = id, log, ahead, make(map[uint64]given)
 	g.since = g.e.cfg.Clock()
 	g.own, g.first, g.state, g.term, g.leader = position{}, 0, raft.StateFollower, log.hard.GetTerm(), 0
 	g.acked = position{}
@@ -130,11 +130,11 @@ func (w writer) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// keep writes the whole replica to disk, except for the store's entries. The store may be ahead of
-// the log up to the given position.
-func (g *group) keep(ahead position) {
+// keep writes the replica to disk, without the entries that it has applied. So the disk must have a
+// copy of the store with their changes.
+func (g *group) keep() {
 	x := g.image()
-	x.emit(g.n, ahead, g.e.take)
+	x.emit(g.n, g.ahead, g.e.take)
 }
 
 // close stops the replica. Its id is not used again.
@@ -143,8 +143,17 @@ func (g *group) close() {
 		return
 	}
 	g.depose()
-	g.node, g.pull, g.replicas, g.proposed, g.marks = nil, nil, nil, nil, nil
-	g.waiting.fail(errDeposed, false)
+	g.disown()
+	g.node, g.pull, g.replicas, g.whole = nil, nil, nil, false
+}
+
+// drop stops the replica for good, and frees its memory.
+func (g *group) drop() {
+	g.close()
+	g.e.take(encodeAhead(g.n, g.id, dropped))
+	for shard := range shardsPerGroup {
+		g.e.cfg.Store.Clear(g.n*shardsPerGroup + shard)
+	}
 }
 
 // guard runs f. The raft core panics when one of its assumptions is broken. Such a panic stops only
@@ -185,9 +194,13 @@ func (g *group) tick() {
 			g.move()
 		}
 	}
-	if turn && !g.isCopied() {
+	if turn && len(g.copies) == 0 { // a host that copies the group needs the next entries
 		// If the log is longer than the data, a copy costs a follower less.
-		g.log.compact(int(min(keptLog, lazySize+g.e.cfg.Store.Size()/Groups)))
+		keep := min(keptLog, lazySize+g.e.cfg.Store.Size()/Groups)
+		if g.e.cfg.faults.shortLog {
+			keep = 0
+		}
+		g.log.compact(int(keep))
 	}
 	g.e.touch(g)
 }
@@ -218,19 +231,30 @@ func (g *group) advance() {
 	if g.node == nil {
 		return
 	}
-	g.propose()
+	if !g.defers() {
+		g.propose()
+	}
 	if l := g.lead.Load(); l != nil && g.moving.to != 0 {
 		g.handOver(l)
 	}
-	if g.node.HasReady() {
+	g.ready()
+	g.probing = false
+}
+
+// logAll puts all changes of the store into the log now, or spoils the replica.
+func (g *group) logAll() {
+	if g.node != nil {
+		g.ready() // it may depose this host
+		g.propose()
 		g.ready()
 	}
-	g.endCopies()
-	g.probing, g.hurry = false, false
 }
 
 // ready handles the output of the raft core.
 func (g *group) ready() {
+	if !g.node.HasReady() {
+		return
+	}
 	g.e.touch(g) // there may be more output afterwards
 	ready := g.node.Ready()
 	if s := ready.SoftState; s != nil {
@@ -276,15 +300,22 @@ func (g *group) turn(s *raft.SoftState, hard *pb.HardState) {
 // depose ends this host's lead of the group.
 func (g *group) depose() {
 	if g.lead.Swap(nil) != nil {
-		g.whole = !g.spoiled
+		g.whole = !g.spoiled()
 		g.e.wake()
 	}
-	g.waiting.fail(errDeposed, true)
+	clear(g.copies)
+	g.waiting.fail(errDeposed, func(x wait) bool { return x.asked != 0 })
 }
 
-// defers reports whether new records must wait for an answer of the voter that gets them at once.
+// defers chooses the voter that gets new records at once, and reports whether they must wait for an
+// answer of that voter.
 func (g *group) defers() bool {
-	if g.target == 0 || g.hurry || g.moving.to != 0 || g.lead.Load() == nil {
+	// The host whose client waits gets the entry at once: see receipt.
+	g.target = g.prompt
+	if asker := g.asker.Load(); asker != g.e.cfg.ID && g.e.redeems(asker) {
+		g.target = cmp.Or(on(asker, g.log.conf.GetVoters()), g.prompt)
+	}
+	if g.target == 0 || g.moving.to != 0 || g.lead.Load() == nil {
 		return false
 	}
 	p := g.e.peer(hostOf(g.target))
@@ -297,14 +328,6 @@ func (g *group) defers() bool {
 
 // propose passes the records of decided commands to the raft core.
 func (g *group) propose() {
-	// The host whose client waits gets the entry at once: see receipt.
-	g.target = g.prompt
-	if asker := g.asker.Load(); asker != g.e.cfg.ID && g.e.redeems(asker) {
-		g.target = cmp.Or(on(asker, g.log.conf.GetVoters()), g.prompt)
-	}
-	if g.defers() {
-		return
-	}
 	chunks := g.pending.take()
 	if len(chunks) == 0 {
 		return
@@ -358,11 +381,11 @@ func (g *group) store(m *pb.Message) {
 
 // extend adds entries to the log. They replace entries with the same or later indexes.
 func (g *group) extend(entries []*pb.Entry) {
-	if first := entries[0]; first.GetIndex() <= g.ahead.index && first.GetTerm() > g.ahead.term {
-		g.spoil("its last changes are in no log")
-	}
 	g.log.append(entries)
 	for _, e := range entries {
+		if !g.spoiled() && e.GetIndex() <= g.ahead.index && e.GetTerm() > g.ahead.term {
+			g.spoil("its last changes are in no log")
+		}
 		if g.e.cfg.Disk != nil {
 			g.e.scratch = appendEntry(appendHead(g.e.scratch[:0], recEntry, g.n), e)
 			g.e.take(g.e.scratch)
@@ -405,8 +428,8 @@ func (g *group) apply(m *pb.Message) {
 		case e.GetTerm() == g.own.term && e.GetIndex() <= g.own.index:
 			// It was decided here, so the store has it.
 		default:
-			for record := range records(recordsOf(e.GetData())) {
-				g.restore(record)
+			for r := newReader(recordsOf(e.GetData())); len(r.B) > 0; {
+				g.restore(r.Bytes())
 			}
 		}
 		g.log.applied = e.GetIndex()
@@ -419,23 +442,7 @@ func (g *group) apply(m *pb.Message) {
 	}
 }
 
-// records iterates over records that have their length first. It panics if it can't read them: see
-// guard.
-func records(b []byte) iter.Seq[[]byte] {
-	return func(yield func([]byte) bool) {
-		for r := newReader(b); len(r.B) > 0; {
-			record := r.Bytes()
-			if r.Err != nil {
-				panic(r.Err)
-			}
-			if !yield(record) {
-				return
-			}
-		}
-	}
-}
-
-// restore replays a record of the store.
+// restore replays a record of the store. It panics if it can't read the record: see guard.
 func (g *group) restore(record []byte) {
 	if err := g.e.cfg.Store.Restore(record); err != nil {
 		panic(err)
@@ -460,15 +467,13 @@ func (g *group) begin() {
 	if g.pending.any() {
 		g.spoil("it lost the lead while it decided commands")
 	}
-	if !g.spoiled {
+	if !g.spoiled() {
 		g.waiting.release(g.pending.count.Load(), 0)
 	} else {
 		// No other replica could lead. So this store becomes the state of the group, for all hosts.
-		g.spoiled, g.ahead = false, position{}
+		g.ahead = position{}
 		for shard := range shardsPerGroup {
-			g.pending.step(func() {
-				g.e.cfg.Store.Copy(g.n*shardsPerGroup+shard, func(record []byte) { g.pending.add(shard, record) })
-			})
+			g.pending.add(shard, g.e.cfg.Store.Copy(nil, g.n*shardsPerGroup+shard))
 		}
 	}
 	g.lead.Store(&lead{term: g.term})
@@ -480,21 +485,32 @@ func (g *group) begin() {
 	g.e.touch(g)
 }
 
-// spoil marks the store as having changes that are in no log. Waiting commands end with an unknown
-// outcome.
+// spoiled reports whether the store may have changes that are in no log.
+func (g *group) spoiled() bool { return g.ahead == spoiled }
+
+// spoil marks the store as having changes that are in no log. A running copy starts again, because
+// such a change may be in a shard that it has replaced already.
 func (g *group) spoil(why string) {
 	if g.e.cfg.faults.noRepair {
 		g.pending.take()
 		return
 	}
-	if !g.spoiled {
+	if !g.spoiled() {
 		g.e.cfg.Log.Info("a replica is copied again from its leader", "group", g.n, "because", why)
 		g.e.m.spoiled.Inc()
-		g.spoiled, g.since = true, g.e.cfg.Clock()
 	}
-	g.ahead, g.own = spoiled, position{}
-	g.proposed, g.marks = nil, nil
-	g.waiting.fail(errDeposed, false)
+	g.disown()
+	g.endPull()
+}
+
+// disown spoils the replica, and forgets which entries were decided here. Waiting commands end with
+// an unknown outcome.
+func (g *group) disown() {
+	if !g.spoiled() {
+		g.since = g.e.cfg.Clock()
+	}
+	g.ahead, g.own, g.proposed, g.marks = spoiled, position{}, nil, nil
+	g.waiting.fail(errDeposed, func(wait) bool { return true })
 }
 
 // deliver delivers a message that has waited for the disk.
@@ -536,7 +552,7 @@ func (g *group) send(m envelope) {
 		urgent = to.urgent || g.isPrompt(m.GetTo())
 		asks = m.GetTo() == g.target && len(m.GetEntries()) > 0
 	case pb.MsgAppResp:
-		if g.spoiled && !m.GetReject() && (g.decides == g.term || now-g.turned < beginTime) {
+		if g.spoiled() && !m.GetReject() && (g.decides == g.term || now-g.turned < beginTime) {
 			return // replicas that could lead should be the majority
 		}
 		if at := (position{m.GetIndex(), m.GetTerm()}); !m.GetReject() && (at.term > g.acked.term || at.index > g.acked.index) {
@@ -545,7 +561,7 @@ func (g *group) send(m envelope) {
 		}
 	case pb.MsgPreVote, pb.MsgVote:
 		m.sent = g.clock.now(now)
-		if (g.spoiled || g.doubted) && now-g.since < electionDelay {
+		if (g.spoiled() || g.doubted) && now-g.since < electionDelay {
 			return
 		}
 	}
@@ -622,12 +638,16 @@ func (g *group) receive(from uint64, kind itemKind, r *reader) {
 			g.e.learn(g.n, host, term)
 		}
 	case itemInvite:
-		if term := r.Uint(); r.Err == nil {
-			g.invited(from, term)
+		if term, last := r.Uint(), r.Uint(); r.Err == nil {
+			g.invited(from, term, last)
 		}
 	case itemAccept:
 		if id := r.Uint(); r.Err == nil && hostOf(id) == from {
 			g.accepted(id)
+		}
+	case itemEvict:
+		if bytes, tenant := r.Uint(), r.string(); r.Err == nil {
+			g.evict(tenant, int64(bytes))
 		}
 	case itemPull:
 		g.give(from, r)
@@ -668,8 +688,9 @@ func (g *group) step(from uint64, m envelope) {
 		if g.isLate(&m) {
 			return
 		}
-	case pb.MsgSnap:
-		g.behind(m.GetFrom())
+	case pb.MsgSnap: // the leader no longer has the entries that this replica needs
+		g.old = true
+		g.fetch()
 		return
 	case pb.MsgProp, pb.MsgReadIndex, pb.MsgReadIndexResp, pb.MsgTransferLeader, pb.MsgForgetLeader:
 		return // no host sends these

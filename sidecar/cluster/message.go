@@ -22,11 +22,12 @@ const (
 	itemRaft   itemKind = iota + 1 // a message of the raft core
 	itemLead                       // the sender leads: term, state of the receiver's replica
 	itemRoute                      // another host leads the group: host, term
-	itemInvite                     // the sender leads; the receiver should make a replica: term
+	itemInvite                     // the receiver should make a replica: term, its last id
 	itemAccept                     // the sender has made a replica: its id
 	itemPull                       // a request for a part of a shard: see pull
 	itemPart                       // a part of a shard: see give
 	itemStart                      // a cluster begins: the group's first configuration
+	itemEvict                      // the sender lacks memory: bytes, tenant
 )
 
 // condition describes the sender of a packet.

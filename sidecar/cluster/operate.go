@@ -131,7 +131,7 @@ func (g *group) takeOver() {
 	}
 	log.hard = &pb.HardState{Term: new(g.term + 1), Vote: new(uint64(0)), Commit: new(b.index)}
 	g.open(id, log, g.ahead)
-	g.keep(g.ahead)
+	g.keep()
 	_ = g.node.Campaign() // it is the only voter
 	g.e.touch(g)
 }

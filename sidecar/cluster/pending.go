@@ -162,18 +162,11 @@ func (w *waiting) release(safe uint64, heard int64) {
 	w.end(nil, func(x wait) bool { return x.last <= safe && x.asked <= heard })
 }
 
-// expire ends the waits that have lasted for too long. Each having a timer would cost more.
-func (w *waiting) expire(now int64) {
+// fail ends the waits for which ends returns true with an error.
+func (w *waiting) fail(err error, ends func(wait) bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.end(errSilent, func(x wait) bool { return now-x.since > patience.Milliseconds() })
-}
-
-// fail ends all waits with an error, or only those for a heartbeat.
-func (w *waiting) fail(err error, onlyAsked bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.end(err, func(x wait) bool { return !onlyAsked || x.asked != 0 })
+	w.end(err, ends)
 }
 
 // end ends the waits for which ends returns true. The caller holds mu.

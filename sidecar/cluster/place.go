@@ -163,7 +163,7 @@ func (g *group) replicasOn(hosts []uint64) (ids []uint64, ready bool) {
 			continue
 		}
 		if !g.answers(id) && g.canLose(id) {
-			g.e.item(host, itemInvite, g.n, g.term)
+			g.e.item(host, itemInvite, g.n, g.term, id)
 		}
 		ready = ready && g.answers(id) && g.isWhole(id)
 	}
@@ -195,20 +195,20 @@ func (g *group) isWhole(id uint64) bool {
 }
 
 // invited handles an invitation of the leader. It makes a replica if this host has none that takes
-// part.
-func (g *group) invited(from, term uint64) {
+// part. last is the replica that the leader knows of. A host that lost data may have forgotten it.
+func (g *group) invited(from, term, last uint64) {
 	if term < g.term {
 		return
 	}
-	if g.node == nil || g.doubtful {
-		id := max(g.id, g.e.cfg.ID) + 1
+	if g.node == nil || g.doubtful || g.id < last {
+		id := max(g.id, g.e.cfg.ID, last) + 1
 		if hostOf(id) != g.e.cfg.ID {
 			g.e.cfg.Log.Error("a replica was broken too often; start this host without its data directory",
 				"group", g.n)
 			return
 		}
 		g.open(id, newStorage(base{}), position{})
-		g.keep(g.ahead)
+		g.keep()
 	}
 	g.e.item(from, itemAccept, g.n, g.id)
 }
@@ -271,12 +271,7 @@ func (g *group) told(from, term, part uint64) {
 	if part != partNone || g.node == nil || term < g.term || isNew || g.state == raft.StateLeader {
 		return
 	}
-	g.close()
-	for shard := range shardsPerGroup {
-		g.e.cfg.Store.Clear(g.n*shardsPerGroup + shard)
-	}
-	x := replay{id: g.id}
-	g.e.take(x.start(g.n, position{}))
+	g.drop()
 }
 
 // moving is a transfer of the lead to another replica.
@@ -406,7 +401,7 @@ func (g *group) start(conf *pb.ConfState) {
 	log := newStorage(base{first, conf})
 	log.hard = &pb.HardState{Term: new(first.term), Vote: new(uint64(0)), Commit: new(first.index)}
 	g.open(id, log, first)
-	g.keep(first)
+	g.keep()
 	if preference(g.n, conf.GetVoters())[0] == id {
 		_ = g.node.Campaign() // it is a voter
 	}

@@ -29,7 +29,7 @@ func (e *Engine) receipt(asker uint64, t *ticket) (at receipt, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	i := slices.IndexFunc(g.marks, func(m mark) bool { return m.last >= t.last })
-	if i < 0 || g.marks[i].index > g.stable || g.lead.Load() == nil || !e.redeems(asker) {
+	if i < 0 || g.marks[i].index > g.stable || g.lead.Load() == nil || t.result() != nil || !e.redeems(asker) {
 		return at, false
 	}
 	c := g.log.conf

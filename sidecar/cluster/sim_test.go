@@ -24,7 +24,8 @@ func TestClustersOfAllSizesBeginSoon(t *testing.T) {
 	}
 }
 
-// fault makes something fail in a world. It returns the function that ends the failure, or nil.
+// fault makes something fail in a world. It returns the function that ends the failure, or nil if
+// the failure is not possible now.
 type fault struct {
 	name  string
 	begin func(w *world) (end func())
@@ -47,9 +48,13 @@ var simFaults = []fault{
 		h.kill()
 		return h.start
 	}},
+	{"kill all", func(w *world) func() {
+		w.restartAll()
+		return func() {}
+	}},
 	{"pause", func(w *world) func() {
 		w.any().paused = w.now + w.random.Int64N(4000)
-		return nil
+		return func() {}
 	}},
 	{"cut a link", func(w *world) func() {
 		a, b := w.any().index, w.any().index
@@ -62,10 +67,7 @@ var simFaults = []fault{
 		return func() { delete(w.cut, [2]int{a, b}) }
 	}},
 	{"isolate", func(w *world) func() {
-		a := w.any().index
-		for b := range w.hosts {
-			w.cut[[2]int{a, b}], w.cut[[2]int{b, a}] = a != b, a != b
-		}
+		w.isolate(w.any().index)
 		return func() { clear(w.cut) }
 	}},
 	{"lose packets", func(w *world) func() {
@@ -82,15 +84,12 @@ var simFaults = []fault{
 		d.full = true
 		return func() { d.full = false }
 	}},
-	{"snapshot", func(w *world) func() {
-		w.any().disk.snapshot()
-		return nil
-	}},
 	{"join", func(w *world) func() {
-		if len(w.hosts) < 6 {
-			w.add(len(w.hosts))
+		if len(w.hosts) > 5 {
+			return nil
 		}
-		return nil
+		w.add(len(w.hosts))
+		return func() {}
 	}},
 	{"leave", func(w *world) func() {
 		h, others := w.any(), 0
@@ -116,26 +115,35 @@ var simFaults = []fault{
 			}
 		}
 	}},
-	{"lose power", func(w *world) func() {
-		h := w.any()
-		if h.engine == nil || w.settled() != "" { // changes that two hosts lose together are lost
-			return nil
-		}
-		h.kill()
-		h.disk.records = h.disk.records[:h.disk.synced]
+	{"lose power", losing(func(h *simHost) {
+		h.disk.cut(h.disk.synced)
 		h.doubtful = true
-		return h.start
-	}},
-	{"lose a disk", func(w *world) func() {
-		h := w.any()
-		// another host may be the only one with some of the changes
-		if h.engine == nil || w.settled() != "" {
+	})},
+	{"lose a disk", losing((*simHost).renew)},
+	{"lose the journal", losing(func(h *simHost) { h.disk.cut(0) })},
+	{"panic", func(w *world) func() {
+		if !w.canSpare() {
 			return nil
 		}
-		h.kill()
-		h.renew()
-		return h.start
+		e := w.any().engine
+		for range Groups / 4 {
+			e.post(func() { e.groups[w.random.IntN(Groups)].guard(func() { panic("this is a test") }) })
+		}
+		return func() {}
 	}},
+}
+
+// losing returns a fault that kills a host and lets it lose data.
+func losing(lose func(*simHost)) func(*world) func() {
+	return func(w *world) func() {
+		if !w.canSpare() {
+			return nil
+		}
+		h := w.any()
+		h.kill()
+		lose(h)
+		return h.start
+	}
 }
 
 // history runs clients while faults begin and end. It returns the errors in what the clients saw.
@@ -154,17 +162,29 @@ func (w *world) history(ms int64, faults []fault) (wrong []string) {
 	for i, h := range w.hosts {
 		r.use(h, i, "")
 	}
+	pairs := &simPairs{keys: keysOf(w.random.IntN(Groups), 2), ends: &ends}
+	w.do(w.any(), store.Command{Op: store.OpSet, If: store.IfAbsent, Space: renamedSpace, Key: pairs.keys[0]})
+	ledger := &simLedger{ends: &ends}
+	for _, h := range w.hosts {
+		pairs.use(h)
+		ledger.use(h)
+	}
+	w.stalls = w.random.IntN(2) == 0
 	var undo []func()
 	for until := w.now + ms; w.now < until; {
 		w.pass(100 + w.random.Int64N(2500))
+		if w.random.IntN(3) == 0 {
+			w.any().disk.snapshot()
+		}
 		if n := len(undo); n > 0 && (n > 1 || w.random.IntN(2) == 0) {
 			undo[0]()
 			undo = undo[1:]
 			continue
 		}
 		f := faults[w.random.IntN(len(faults))]
-		fmt.Fprintf(w.log, "%d FAULT %s\n", w.now, f.name)
 		if end := f.begin(w); end != nil {
+			fmt.Fprintf(w.log, "%d FAULT %s\n", w.now, f.name)
+			w.struck[f.name]++
 			undo = append(undo, end)
 		}
 	}
@@ -172,13 +192,17 @@ func (w *world) history(ms int64, faults []fault) (wrong []string) {
 		end()
 	}
 	w.pass(3000)
-	ends, r.ends = true, true
+	ends, r.ends, w.stalls = true, true, false
 	w.pass(10_000)
-	w.settle()
-	if differ := w.compare(); differ != "" {
-		wrong = append(wrong, differ)
+	for _, then := range []func(){w.restartAll, func() {}} { // in memory, and on the disks
+		w.settle()
+		wrong = append(wrong, ledger.judge(w)...)
+		if differ := w.compare(); differ != "" {
+			wrong = append(wrong, differ)
+		}
+		then()
 	}
-	wrong = append(wrong, r.judge()...)
+	wrong = slices.Concat(wrong, r.judge(), pairs.wrong)
 	final := make([]int, len(keys))
 	for i, k := range keys {
 		w.any().persist(store.Command{Op: store.OpSessionOpen, Space: simSpace, Key: []byte(k.name)}, 50,
@@ -195,6 +219,7 @@ func (w *world) history(ms int64, faults []fault) (wrong []string) {
 		visits += len(k.visits)
 		wrong = append(wrong, k.judge(final[i])...)
 	}
+	w.struck["(operations)"] += visits + len(ledger.kept) + len(r.history)
 	if visits < 100 {
 		wrong = append(wrong, fmt.Sprintf("only %d visits", visits))
 	}
@@ -207,9 +232,11 @@ var (
 )
 
 func TestNothingAcknowledgedIsLost(t *testing.T) {
+	struck := make(map[string]int)
+	defer func() { t.Log(struck) }()
 	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			w := newWorld(t, seed, 3+2*int(seed%2))
+			w := newWorld(t, seed, 3+int(seed%3), func(w *world) { w.struck, w.faults.shortLog = struck, seed%2 == 0 })
 			w.settle()
 			if wrong := w.history(30_000, simFaults); len(wrong) > 0 {
 				t.Errorf("%s\n%s", strings.Join(wrong[:min(5, len(wrong))], "\n"), w.tail())
@@ -231,12 +258,7 @@ func TestTheSimulationFindsFaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(50) {
-				w := newWorld(t, seed, 3)
-				w.faults = on
-				for _, h := range w.hosts {
-					h.kill()
-					h.start()
-				}
+				w := newWorld(t, seed, 3, func(w *world) { w.faults = on })
 				w.settle()
 				trouble := simFaults
 				if on.longLease > 0 { // only a leader that is cut off uses the end of its lease
@@ -250,6 +272,21 @@ func TestTheSimulationFindsFaults(t *testing.T) {
 			t.Error("nothing wrong was seen in 50 histories")
 		})
 	}
+}
+
+// do runs a command for a client of a host, and fails the test if it gets no result.
+func (w *world) do(h *simHost, c store.Command) store.Result {
+	w.t.Helper()
+	var result *store.Result
+	h.persist(c, 200, func(r store.Result, err error) {
+		if result = &r; err != nil {
+			w.t.Fatalf("command %d on %s: %v\n%s", c.Op, c.Key, err, w.tail())
+		}
+	})
+	for result == nil {
+		w.pass(1)
+	}
+	return *result
 }
 
 // leads returns how many groups each host leads.
@@ -381,9 +418,7 @@ func TestASpoiledMajorityIsRepaired(t *testing.T) {
 	if took := w.now - began; took > 10_000 {
 		t.Errorf("the replicas were copied after %d ms", took)
 	}
-	if differ := w.compare(); differ != "" {
-		t.Error(differ)
-	}
+	w.mustBeEqual()
 }
 
 // TestAHostTakesOverByForce tests TakeOver when the other hosts are gone for good.

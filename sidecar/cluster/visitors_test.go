@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 
@@ -34,7 +35,11 @@ func (h *simHost) ask(c *store.Command, answer func(store.Result, error)) {
 			answer(r, err)
 		}
 	}
-	w.at(2500, func() { once(store.Result{}, lost) })
+	if h == leader { // a client waits longer than a host
+		w.at(10_000, func() { once(store.Result{}, lost) })
+	} else {
+		w.at(2500, func() { once(store.Result{}, lost) })
+	}
 	reply := func(r store.Result, at *receipt, err error) {
 		if h == leader {
 			once(r, err)
@@ -65,17 +70,48 @@ func (h *simHost) serve(run int, asker *simHost, c *store.Command, reply func(st
 		return
 	}
 	e := h.engine
-	r, t, err := e.decide(c, asker.id)
-	if err != nil || t == nil {
-		reply(r, nil, err)
+	h.mayStall(func() {
+		r, t, err := e.decide(c, asker.id)
+		if h.engine != e {
+			return
+		}
+		if err != nil || t == nil {
+			reply(r, nil, err)
+		} else if at, ok := e.receipt(asker.id, t); ok {
+			h.w.receipts++
+			reply(r, &at, nil)
+		} else {
+			h.await(run, t, h.w.now+patience.Milliseconds(), func(err error) { reply(r, nil, outcome(c, &r, err)) })
+		}
+	})
+}
+
+// mayStall runs a command. In a world with stalls it sometimes pauses before or after the store
+// applies it, as a thread can.
+func (h *simHost) mayStall(command func()) {
+	w, e := h.w, h.engine
+	if !w.stalls || w.random.IntN(60) != 0 {
+		command()
 		return
 	}
-	if at, ok := e.receipt(asker.id, t); ok {
-		h.w.receipts++
-		reply(r, &at, nil)
-		return
-	}
-	h.await(run, t, h.w.now+2000, func(err error) { reply(r, nil, outcome(c, &r, err)) })
+	skip := w.random.IntN(2)
+	resume, _ := iter.Pull(func(pause func(struct{}) bool) {
+		e.cfg.faults.stall = func() {
+			if skip--; skip < 0 {
+				w.struck["pause inside a command"]++
+				pause(struct{}{})
+			}
+		}
+		command()
+	})
+	resume()
+	e.cfg.faults.stall = nil
+	w.at(w.random.Int64N(5000), func() {
+		if h.engine != e { // the rest of the command must have no effect
+			e.inbox.working = true
+		}
+		resume()
+	})
 }
 
 func (h *simHost) await(run int, t *ticket, until int64, then func(error)) {
@@ -233,7 +269,7 @@ func (k *simKey) judge(final int) (wrong []string) {
 	}
 	for i := 1; i < len(byGrant); i++ {
 		for j := max(0, i-5); j < i; j++ {
-			if a, b := byGrant[j], byGrant[i]; !a.readOnly && !b.readOnly && b.granted < until(a) {
+			if a, b := byGrant[j], byGrant[i]; !a.readOnly && !b.readOnly && b.granted < min(until(a), until(b)) {
 				fail("two hold it: %+v and %+v", *a, *b)
 			}
 		}
@@ -252,6 +288,99 @@ func (k *simKey) judge(final int) (wrong []string) {
 		}
 		if b.stored && final < b.wrote {
 			fail("an acknowledged write is lost in the end: %+v, and there is %d", *b, final)
+		}
+	}
+	return wrong
+}
+
+// keysOf returns keys of one group.
+func keysOf(group, n int) (keys [][]byte) {
+	for i := 0; len(keys) < n; i++ {
+		if key := fmt.Append(nil, "k", i); groupOf(store.ShardOfKey(key)) == group {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// simPairs are clients of commands on several keys of one group. They set two keys to the same
+// value, flush both, and rename a value back and forth. No client may see half of a command.
+type simPairs struct {
+	keys  [][]byte
+	ends  *bool
+	wrong []string
+}
+
+var (
+	flushedSpace = store.Space{Tenant: "t", Bucket: "flushed"}
+	renamedSpace = store.Space{Tenant: "t", Bucket: "renamed"}
+)
+
+// both returns one step on both keys.
+func (p *simPairs) both(op store.Op, space store.Space, value []byte) store.Command {
+	c := store.Command{Op: store.OpBatch, OneStep: true, Space: space, Key: p.keys[0]}
+	for _, key := range p.keys {
+		c.Batch = append(c.Batch, store.Command{Op: op, Space: space, Key: key, Value: value})
+	}
+	return c
+}
+
+func (p *simPairs) use(h *simHost) {
+	w := h.w
+	if *p.ends {
+		return
+	}
+	c, whole := p.both(store.OpSet, flushedSpace, fmt.Append(nil, w.now)), func([]store.Result) bool { return true }
+	switch n := w.random.IntN(7); n {
+	case 0, 1:
+		c = store.Command{Op: store.OpRename, Space: renamedSpace, Key: p.keys[n], NewKey: p.keys[1-n]}
+	case 2:
+		c = store.Command{Op: store.OpFlush, Space: flushedSpace, Key: p.keys[0], Only: new(c.Shards())}
+	case 3:
+		c = p.both(store.OpGet, flushedSpace, nil)
+		whole = func(r []store.Result) bool { return string(r[0].Value) == string(r[1].Value) }
+	case 4:
+		c = p.both(store.OpGet, renamedSpace, nil)
+		whole = func(r []store.Result) bool { return r[0].Found != r[1].Found }
+	}
+	h.persist(c, 50, func(r store.Result, err error) {
+		if err == nil && !whole(r.Batch) {
+			p.wrong = append(p.wrong, fmt.Sprintf("%d: half of a command is seen in the bucket %s", w.now, c.Space.Bucket))
+		}
+		w.at(w.random.Int64N(300), func() { p.use(h) })
+	})
+}
+
+// simLedger are clients that write each key only once. So no later write can hide a lost one.
+type simLedger struct {
+	written int
+	kept    [][]byte // the keys whose writes were acknowledged
+	ends    *bool
+}
+
+func (l *simLedger) use(h *simHost) {
+	if *l.ends {
+		return
+	}
+	l.written++
+	key := fmt.Append(nil, "once", l.written)
+	h.persist(store.Command{Op: store.OpSet, Space: simSpace, Key: key, If: store.IfAbsent}, 0, func(r store.Result, err error) {
+		if err == nil && r.Done {
+			l.kept = append(l.kept, key)
+		}
+	})
+	h.w.at(h.w.random.Int64N(60), func() { l.use(h) })
+}
+
+// judge looks for each key in each replica of its group.
+func (l *simLedger) judge(w *world) (wrong []string) {
+	for _, key := range l.kept {
+		n := groupOf(store.ShardOfKey(key))
+		for _, h := range w.hosts {
+			if h.engine != nil && h.engine.groups[n].hasPart() &&
+				!h.store.Apply(&store.Command{Op: store.OpGet, Space: simSpace, Key: key}).Found {
+				wrong = append(wrong, fmt.Sprintf("host %d has lost %s of group %d", h.index, key, n))
+			}
 		}
 	}
 	return wrong

@@ -36,6 +36,9 @@ type world struct {
 	faults                  faults
 	packets, bytes, flushes int
 	receipts                int
+	limits                  store.Limits
+	stalls                  bool           // some commands pause in the middle, while their host goes on
+	struck                  map[string]int // number of faults, by name
 }
 
 // simHost is a host of a world.
@@ -88,10 +91,14 @@ func (s seeded) Read(b []byte) (int, error) {
 
 var _ io.Reader = seeded{}
 
-func newWorld(t testing.TB, seed uint64, hosts int) *world {
+// newWorld starts hosts. The options can change the world before that.
+func newWorld(t testing.TB, seed uint64, hosts int, options ...func(*world)) *world {
 	w := &world{
 		t: t, random: rand.New(rand.NewPCG(seed, 1)), now: 1_000_000, cut: make(map[[2]int]bool), delay: 2, late: 1,
-		expect: hosts, log: new(strings.Builder),
+		expect: hosts, log: new(strings.Builder), struck: make(map[string]int),
+	}
+	for _, option := range options {
+		option(w)
 	}
 	was := crand.Reader
 	crand.Reader = seeded{rand.New(rand.NewPCG(seed, 2))}
@@ -116,7 +123,7 @@ func (w *world) add(i int) *simHost {
 // renew gives the host a new id and an empty disk.
 func (h *simHost) renew() {
 	h.id = h.w.random.Uint64() &^ 0xff
-	h.disk.records, h.disk.synced = nil, 0
+	h.disk.cut(0)
 }
 
 func (w *world) at(delay int64, do func()) {
@@ -142,7 +149,7 @@ func (h *simHost) clock() int64 { return h.w.now + h.skew }
 
 func (h *simHost) start() {
 	h.run++
-	h.store = store.New(store.Limits{})
+	h.store = store.New(h.w.limits)
 	h.engine = New(Config{
 		ID: h.id, Store: h.store, Doubtful: h.doubtful, Disk: h.disk, Clock: h.clock, Expect: h.w.expect, faults: h.w.faults,
 		Send: h.send, Hosts: h.w.members, Log: slog.New(slog.NewTextHandler(simLog{h}, nil)),
@@ -157,8 +164,7 @@ func (h *simHost) start() {
 		}
 	}
 	h.engine.Start()
-	h.doubtful = false
-	h.disk.synced = len(h.disk.records)
+	h.disk.synced = h.disk.flushed
 	h.tickFrom(h.run)
 }
 
@@ -178,8 +184,9 @@ func (h *simHost) tickFrom(run int) {
 		}
 		h.awake(func() { h.engine.Tick() })
 		if h.w.random.IntN(10) == 0 && !h.disk.full { // about once a second
-			h.disk.synced = len(h.disk.records)
+			h.disk.synced = h.disk.flushed
 		}
+		h.doubtful = h.doubtful && h.engine.Doubtful()
 		h.tickFrom(run)
 	})
 }
@@ -191,7 +198,22 @@ func (h *simHost) awake(f func()) {
 	}
 }
 
-func (h *simHost) kill() { h.engine = nil }
+// kill ends the host. Only some of the records that were not flushed are written.
+func (h *simHost) kill() {
+	d := h.disk
+	h.engine = nil
+	d.cut(d.flushed + h.w.random.IntN(len(d.records)-d.flushed+1))
+}
+
+// restartAll kills all hosts at once, and starts them again.
+func (w *world) restartAll() {
+	for _, h := range w.hosts {
+		if h.engine != nil {
+			h.kill()
+			h.start()
+		}
+	}
+}
 
 // members returns the member set as the hosts see it.
 func (w *world) members() (all []Host) {
@@ -240,19 +262,30 @@ func (h *simHost) deliver(index, run int, from uint64, packet []byte) {
 type simDisk struct {
 	h       *simHost
 	records [][]byte
+	flushed int // number of records that survive a kill
 	synced  int // number of records that survive a loss of power
 	slow    int64
 	full    bool
+	copying int // the run of the host in which a snapshot is being written
+	dropped int // number of records that snapshots have saved
 }
+
+// cut keeps only the first n records.
+func (d *simDisk) cut(n int) { d.records, d.flushed, d.synced = d.records[:n], n, min(n, d.synced) }
 
 func (d *simDisk) Take(record []byte) { d.records = append(d.records, slices.Clone(record)) }
 
 func (d *simDisk) Flush(then func()) bool {
 	d.h.w.flushes++
 	if d.slow == 0 && !d.full {
+		d.flushed = len(d.records)
 		return true
 	}
-	d.wait(then, d.h.run)
+	taken := d.dropped + len(d.records)
+	d.wait(func() {
+		d.flushed = max(d.flushed, taken-d.dropped)
+		then()
+	}, d.h.run)
 	return false
 }
 
@@ -268,21 +301,68 @@ func (d *simDisk) wait(then func(), run int) {
 	})
 }
 
-// snapshot replaces the records by a copy of the whole state, as a journal does.
+// snapshot replaces the records by a copy of the whole state, as a journal does. It takes some
+// seconds, in which the host goes on.
 func (d *simDisk) snapshot() {
-	if d.h.engine == nil || d.full {
+	h, e := d.h, d.h.engine
+	if e == nil || d.full || d.copying == h.run {
 		return
 	}
-	complete := d.h.engine.Snapshot()
-	before := len(d.records)
+	d.copying = h.run
+	before, complete := d.flushed, e.Snapshot()
 	var all [][]byte
 	keep := func(record []byte) { all = append(all, slices.Clone(record)) }
-	for shard := range store.Shards {
-		d.h.store.Snapshot(shard, keep)
+	var from func(shard int)
+	from = func(shard int) {
+		switch {
+		case h.engine != e:
+		case shard < store.Shards:
+			h.store.Snapshot(shard, keep)
+			h.w.at(h.w.random.Int64N(30), func() { from(shard + 1) })
+		default:
+			complete(keep)
+			d.records = append(all, d.records[before:]...)
+			d.dropped += before - len(all)
+			d.flushed, d.synced, d.copying = d.flushed-before+len(all), len(all), 0
+		}
 	}
-	complete(keep)
-	d.records = append(all, d.records[before:]...)
-	d.synced = len(all)
+	from(0)
+}
+
+// canSpare reports whether a host may lose data: all other hosts run, and the voters of each group
+// are complete. Changes that two hosts lose together are lost.
+func (w *world) canSpare() bool {
+	for n := range Groups {
+		led := false
+		for _, h := range w.hosts {
+			if h.gone {
+				continue
+			}
+			if h.engine == nil || h.doubtful {
+				return false
+			}
+			g := &h.engine.groups[n]
+			if g.lead.Load() == nil {
+				continue
+			}
+			led = true
+			for _, id := range g.log.conf.GetVoters() {
+				at := w.host(id)
+				if at == nil || at.engine == nil {
+					return false
+				}
+				x := &at.engine.groups[n]
+				if x.node == nil || x.id != id || x.log.conf.Equivalent(g.log.conf) != nil ||
+					len(x.log.conf.GetVotersOutgoing())+len(x.log.conf.GetLearners()) > 0 {
+					return false
+				}
+			}
+		}
+		if !led {
+			return false
+		}
+	}
+	return true
 }
 
 // settled returns "" if all groups have leaders and all replicas are complete, else what is
@@ -305,7 +385,7 @@ func (w *world) settled() string {
 					continue
 				}
 				if g := &h.engine.groups[n]; g.node != nil {
-					said += fmt.Sprintf("; host %d: %x %v, doubtful %v, spoiled %v, copying %v, %v", h.index, g.id, g.state, g.doubtful, g.spoiled, g.pull != nil, g.node.Status().Config)
+					said += fmt.Sprintf("; host %d: %x %v, doubtful %v, spoiled %v, copying %v, %v", h.index, g.id, g.state, g.doubtful, g.spoiled(), g.pull != nil, g.node.Status().Config)
 				} else {
 					said += fmt.Sprintf("; host %d: %x closed", h.index, g.id)
 				}
@@ -332,9 +412,9 @@ func (w *world) settled() string {
 			if g.node == nil {
 				return fmt.Sprintf("host %d has no replica of group %d yet", h.index, n)
 			}
-			if g.id != id || g.spoiled || g.pull != nil || g.log.applied != last || leader.log.applied != last {
+			if g.id != id || g.spoiled() || g.pull != nil || g.log.applied != last || leader.log.applied != last {
 				return fmt.Sprintf("group %d on host %d: id %x of %x, spoiled %v, copying %v, applied %d of %d; its leader %d: %v",
-					n, h.index, g.id, id, g.spoiled, g.pull != nil, g.log.applied, last, w.host(leader.id).index, leader.node.Status())
+					n, h.index, g.id, id, g.spoiled(), g.pull != nil, g.log.applied, last, w.host(leader.id).index, leader.node.Status())
 			}
 		}
 	}
@@ -369,6 +449,8 @@ func (w *world) compare() string {
 				continue
 			}
 			var all []string
+			// Each host drops expired entries at another time.
+			h.store.Apply(&store.Command{Op: store.OpSweep, Cursor: uint64(shard), Limit: 1 << 20, Now: w.now - 2000})
 			h.store.Snapshot(shard, func(record []byte) { all = append(all, string(record)) })
 			all = all[:max(0, len(all)-1)] // the last record has the stamps
 			slices.Sort(all)

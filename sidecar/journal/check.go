@@ -54,6 +54,7 @@ func (c contents) check() (Report, error) {
 type ignored struct{}
 
 func (ignored) Restore([]byte) error                { return nil }
+func (ignored) Discard() bool                       { return false }
 func (ignored) Snapshot() func(emit func(b []byte)) { return nil }
 
 // shareDir prevents daemons from using a directory while it is read.

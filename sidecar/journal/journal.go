@@ -45,6 +45,9 @@ type Config struct {
 type ClusterLog interface {
 	// Restore replays a record. Records are passed in their order.
 	Restore(record []byte) error
+	// Discard is called when the files are damaged. If other hosts have the data, it drops the
+	// replayed records and returns true. The journal then begins with new files.
+	Discard() bool
 	// Snapshot is called before the store's entries are copied. It returns a function that is
 	// called after the copy, and that emits the records that complete it.
 	Snapshot() func(emit func(record []byte))
@@ -184,6 +187,10 @@ func (j *Journal) load() error {
 		UseHugePages(size + size/2) // entries take more than their records
 	}
 	r, err := c.replay(j.restore, j.cfg.Cluster)
+	// A record with a right checksum that can't be read is from a newer version.
+	if d, is := errors.AsType[*Damage](err); is && !errors.Is(err, store.ErrRecord) && j.cfg.Cluster != nil && j.cfg.Cluster.Discard() {
+		r, j.since, j.snapshot, err = replayed{}, 0, 0, j.setAside(c, d)
+	}
 	if err != nil {
 		return err
 	}
@@ -215,6 +222,26 @@ func (j *Journal) load() error {
 	j.cfg.Metrics.replay.Set(took.Seconds())
 	j.cfg.Log.Info("journal replayed", "dir", j.cfg.Dir, "records", r.total, "bytes", r.bytes, "took", took.Round(time.Millisecond).String())
 	return nil
+}
+
+// setAside renames all files, so that no start reads them. It begins with the oldest, so that a
+// crash leaves damage, and not the state of an earlier time.
+func (j *Journal) setAside(c contents, d *Damage) error {
+	j.cfg.Log.Error("the journal is damaged: this host copies all data from the others; check the disk, and delete the files *.lost",
+		"file", d.File, "offset", d.Offset, "what", d.What)
+	var names []string
+	for _, n := range c.snapshots {
+		names = append(names, fileName(snapshotPrefix, n))
+	}
+	for _, n := range c.segments {
+		names = append(names, fileName(segmentPrefix, n))
+	}
+	for _, name := range append(names, syncedName) {
+		if err := j.dir.Rename(name, j.dir.unused(name+".lost")); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	return j.dir.sync()
 }
 
 func (j *Journal) restore(record []byte) error {

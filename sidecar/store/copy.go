@@ -1,6 +1,10 @@
 package store
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/coatcheck/coatcheck/sidecar/varint"
+)
 
 // Snapshot calls emit with the records that make up one shard. Together with the records of all
 // changes since Snapshot began, they restore the shard. The shard is held during each call of emit,
@@ -18,19 +22,21 @@ func (s *Store) Snapshot(shard int, emit func(record []byte)) {
 	}
 }
 
-// Copy makes a snapshot of one shard for a copy on another host. That copy may have outdated
-// entries, so the first record drops all of them. The snapshot contains all changes that OnCopy
-// reported before it, and none that it reports later.
-func (s *Store) Copy(shard int, emit func(record []byte)) {
+// Copy appends a record to b that replaces a whole shard on another host. It is one record, so that
+// a crash can't leave half of the shard. It contains all changes that OnCopy reported before, and
+// none that it reports later.
+func (s *Store) Copy(b []byte, shard int) []byte {
 	s.making.Lock() // otherwise a new tenant could be missing
 	defer s.making.Unlock()
 	held, release := s.lockOfAll(shard)
 	defer release()
 	empty := record{kind: recClear, shard: shard}
-	emit(empty.append(nil))
+	b = varint.AppendBytes(append(b, byte(recTogether)), empty.append(nil))
 	for _, sh := range held {
-		sh.snapshot(emit, func(int) {})
+		b = slices.Grow(b, int(sh.bytes))
+		sh.snapshot(func(record []byte) { b = varint.AppendBytes(b, record) }, func(int) {})
 	}
+	return b
 }
 
 func (s *Store) lockOfAll(number int) (held []*shard, release func()) {

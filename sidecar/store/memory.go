@@ -1,6 +1,7 @@
 package store
 
 import (
+	"iter"
 	"sync/atomic"
 	"unsafe"
 )
@@ -170,7 +171,7 @@ func (s *Store) evictUntil(c *Command, enough func() bool, next func() *tenant) 
 		if enough() {
 			return true
 		}
-		if !next().shards[at%Shards].evict(c.Now) {
+		if next().shards[at%Shards].evict(c.Now) == 0 {
 			idle++
 			continue
 		}
@@ -182,21 +183,64 @@ func (s *Store) evictUntil(c *Command, enough func() bool, next func() *tenant) 
 	return enough()
 }
 
-// evict removes one value of the shard and reports whether it found one.
-func (sh *shard) evict(now int64) bool {
+// Excess returns the tenants whose values should be evicted, with a number of bytes, so that a 32nd
+// of each limit is free.
+func (s *Store) Excess() iter.Seq2[string, int64] {
+	excess := func(u *usage) int64 {
+		if u.limit == 0 || s.limits.Eviction == EvictNone {
+			return 0
+		}
+		return min(u.values.Load(), u.bytes.Load()-u.limit+u.limit/32)
+	}
+	return func(yield func(string, int64) bool) {
+		largest := s.largest()
+		for _, t := range s.tenants.Load().all {
+			bytes := excess(&t.usage)
+			if t == largest {
+				bytes = max(bytes, excess(&s.total))
+			}
+			if bytes > 0 && !yield(t.name, bytes) {
+				return
+			}
+		}
+	}
+}
+
+// Evict evicts values of a tenant's shard until bytes are free, but at most 256 values. now is the
+// time in ms.
+func (s *Store) Evict(tenant string, shard int, bytes, now int64) {
+	t := s.tenants.Load().byName[tenant]
+	if t == nil || s.limits.Eviction == EvictNone {
+		return
+	}
+	for n := 0; n < atOnce && bytes > 0; n++ {
+		freed := t.shards[shard].evict(now)
+		if freed == 0 {
+			return
+		}
+		bytes -= freed
+	}
+}
+
+// evict removes one value of the shard and returns its memory in bytes; 0: it found none.
+func (sh *shard) evict(now int64) int64 {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	if evicts := sh.store.evicts; evicts != nil && !evicts(sh.number) {
+		return 0
+	}
 	victim := sh.soonest()
 	if sh.store.limits.Eviction == EvictLRU {
 		victim = sh.oldest()
 	}
 	if victim == nil {
-		return false
+		return 0
 	}
 	sh.tenant.usage.evicted.Add(1)
 	sh.store.total.evicted.Add(1)
+	cost := victim.cost
 	sh.erase(victim, now)
-	return true
+	return cost
 }
 
 // soonest returns the value that expires soonest, or nil if no value expires.

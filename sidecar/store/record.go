@@ -243,8 +243,11 @@ func (s *Store) OnChange(sink func(record []byte)) {
 }
 
 // OnCopy is like OnChange for a store whose shards are copied to different hosts. sink also gets
-// the shard that the record changes. A change of several shards gives one record for each.
-func (s *Store) OnCopy(sink func(shard int, record []byte)) { s.sink, s.apart = sink, true }
+// the shard that the record changes. A change of several shards gives one record for each. The
+// store evicts only values of shards for which evicts returns true.
+func (s *Store) OnCopy(sink func(shard int, record []byte), evicts func(shard int) bool) {
+	s.sink, s.apart, s.evicts = sink, true, evicts
+}
 
 // maxScratch is the size of the largest encoding buffer that is reused.
 const maxScratch = 16 << 10

@@ -118,7 +118,7 @@ func TestRecordsGiveTheSameStore(t *testing.T) {
 		for range 500 {
 			copied.Apply(someChange(rnd, now))
 		}
-		copied.OnCopy(func(int, []byte) { t.Error("a restored record is copied on") })
+		copied.OnCopy(func(int, []byte) { t.Error("a restored record is copied on") }, nil)
 		var begun ShardSet
 		leader.OnCopy(func(shard int, record []byte) {
 			if got := ShardOf(record); got != shard {
@@ -127,7 +127,7 @@ func TestRecordsGiveTheSameStore(t *testing.T) {
 			if begun.Has(shard) {
 				restore(t, copied, record)
 			}
-		})
+		}, nil)
 		var snapshot [][]byte
 		since := 0
 		for i := range 3000 {
@@ -140,14 +140,14 @@ func TestRecordsGiveTheSameStore(t *testing.T) {
 			}
 			if shard := i - 1000; shard >= 0 && shard < Shards {
 				original.Snapshot(shard, func(record []byte) { snapshot = append(snapshot, bytes.Clone(record)) })
-				leader.Copy(shard, func(record []byte) { restore(t, copied, record) })
+				restore(t, copied, leader.Copy(nil, shard))
 				begun.Add(shard)
 			}
 		}
 		restore(t, replayed, *log...)
 		restore(t, caughtUp, snapshot...)
 		restore(t, caughtUp, (*log)[since:]...)
-		copied.OnCopy(func(int, []byte) {})
+		copied.OnCopy(func(int, []byte) {}, nil)
 		sweepAll(original, now)
 		for _, l := range original.Apply(&Command{Op: OpListHeld, Now: now, Limit: 1000}).Locks {
 			most = max(most, len(l.Holds))
@@ -297,7 +297,7 @@ func FuzzRestore(f *testing.F) {
 		s.Apply(anyCommand(rnd, 1_700_000_000_000+i))
 	}
 	s.Apply(&Command{Op: OpFlush, Only: &ShardSet{1, 2, 3, 4}})
-	s.Copy(5, func(record []byte) { f.Add(bytes.Clone(record)) })
+	f.Add(s.Copy(nil, 5))
 	f.Fuzz(func(t *testing.T, record []byte) {
 		if err := newStore().Restore(record); err != nil && !errors.Is(err, ErrRecord) {
 			t.Fatal(err)

@@ -9,7 +9,12 @@ func ShardOf(b []byte) int {
 	x := readerOf(b, ErrRecord)
 	kind := recordKind(x.Byte())
 	switch kind {
-	case recTogether, recNoValues, recFlush:
+	case recTogether:
+		if first := x.Bytes(); len(first) > 0 && recordKind(first[0]) == recClear { // see Copy
+			return ShardOf(first)
+		}
+		return -1
+	case recNoValues, recFlush:
 		return -1
 	case recState:
 		x.Bytes()

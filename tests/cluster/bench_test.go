@@ -1,191 +1,166 @@
 package cluster
 
 import (
-	"context"
+	"encoding/json"
 	"fmt"
-	"maps"
+	"net"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/phpserver"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// contender is a host and the sessions to measure on it.
-type contender struct {
+const mostClients = 64
+
+// turn tells a PHP process what to measure: see cluster_cycles.php.
+type turn struct {
 	name     string
-	host     *host
-	conn     *phpserver.Client // nil: not connected
-	sessions []string
-	taken    []time.Duration
-	rates    []float64
-
-	// For all hosts of the cluster together:
-	cycles int64
-	cost   cost
+	Handler  string
+	Socket   string
+	sessions []string // one for each worker
+	Session  string
+	End      time.Duration
 }
 
-// cost is the work of processes.
-type cost struct {
-	writes int64         // calls that write to sockets and files
-	cpu    time.Duration // processor time
-}
-
-// spent returns the work of all daemons of a team since their start.
-func (g *team) spent(b *testing.B) (sum cost) {
+// replicated starts a Redis with one replica, without persistence, and connects to it.
+func replicated(b *testing.B) (r *harness.Redis, socket string) {
 	b.Helper()
-	for _, h := range g.hosts {
-		proc := fmt.Sprintf("/proc/%d/", h.PID())
-		io, err := os.ReadFile(proc + "io")
-		if err != nil {
-			b.Fatal(err)
-		}
-		stat, err := os.ReadFile(proc + "stat")
-		if err != nil {
-			b.Fatal(err)
-		}
-		_, after, _ := strings.Cut(string(io), "syscw: ")
-		var writes, user, system int64
-		fmt.Sscan(after, &writes)
-		times := strings.Fields(string(stat))[13:15] // in hundredths of a second
-		fmt.Sscan(times[0], &user)
-		fmt.Sscan(times[1], &system)
-		sum.writes += writes
-		sum.cpu += time.Duration(user+system) * 10 * time.Millisecond
+	dir := harness.NewDir(b)
+	socket = filepath.Join(dir, "redis.sock")
+	start := func(name string, args ...string) int {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		harness.Must(b, err)
+		port := l.Addr().(*net.TCPAddr).Port
+		l.Close()
+		args = append([]string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--save", "",
+			"--appendonly", "no", "--dir", dir, "--dbfilename", name, "--repl-diskless-sync-delay", "0"}, args...)
+		harness.StartProcess(b, filepath.Join(dir, name+".log"), exec.Command(harness.Find(b, "redis-server"), args...))
+		return port
 	}
-	return sum
+	port := start("main", "--unixsocket", socket)
+	start("replica", "--replicaof", "127.0.0.1", strconv.Itoa(port))
+	harness.Eventually(b, patience, "redis-server answers", func() (bool, string) {
+		c, err := net.Dial("unix", socket)
+		return err == nil && c.Close() == nil, fmt.Sprint(err)
+	})
+	r = harness.DialRedis(b, socket)
+	harness.Eventually(b, patience, "the replica is connected", func() (bool, string) {
+		said := r.Ask("WAIT", "1", "100")
+		return said == ":1", said
+	})
+	return r, socket
 }
 
-// contenders returns a daemon without a cluster, and one host of a cluster of three. The second is
-// measured with sessions that it leads, and with sessions of other leaders. BENCH_OLD=FILE adds a
-// cluster of another build of the daemon.
-func contenders(b *testing.B) []*contender {
-	b.Helper()
-	const sessions = 32
-	alone := &contender{name: "alone", host: form(b, plan{size: 1, alone: true}).hosts[0]}
-	for range sessions {
-		alone.sessions = append(alone.sessions, randomHex())
-	}
-	all := []*contender{alone}
-	builds := map[string]string{"": ""}
-	if old := os.Getenv("BENCH_OLD"); old != "" {
-		builds["old-"] = old
-	}
-	for _, build := range slices.Sorted(maps.Keys(builds)) {
-		three := form(b, plan{program: builds[build]})
-		local := &contender{name: build + "local", host: three.hosts[0]}
-		remote := &contender{name: build + "remote", host: three.hosts[0]}
-		for len(local.sessions) < sessions || len(remote.sessions) < sessions {
-			s, c := three.sessions(1)[0], remote
-			if s.owner == three.hosts[0] {
-				c = local
-			}
-			if len(c.sessions) < sessions {
-				c.sessions = append(c.sessions, s.id)
-			}
+// ids returns a new session id for each client. With a condition, all ids meet it.
+func ids(meets func(id string) bool) (all []string) {
+	for len(all) < mostClients {
+		if id := randomHex(); meets == nil || meets(id) {
+			all = append(all, id)
 		}
-		all = append(all, local, remote)
 	}
 	return all
 }
 
-// connect returns a client of the contender's host.
-func (c *contender) connect(b *testing.B) *phpserver.Client {
+// contenders starts one daemon and a cluster of three. One host of the cluster is measured with
+// sessions that it leads, and with sessions of other leaders.
+func contenders(b *testing.B, program string) []turn {
 	b.Helper()
-	conn, err := phpserver.Dial(context.Background(), c.host.Socket(), "test")
-	if err != nil {
-		b.Fatal(err)
+	alone := form(b, plan{size: 1, alone: true, program: program}).hosts[0]
+	three := form(b, plan{program: program})
+	h, name := three.hosts[0], filepath.Base(program)
+	led := func(here bool) []string {
+		return ids(func(id string) bool { return (three.ownerOf(id) == h) == here })
 	}
-	b.Cleanup(func() { conn.Close() })
-	return conn
+	return []turn{
+		{name + ", alone", "coatcheck", alone.Socket(), ids(nil), "", 0},
+		{name + ", leader here", "coatcheck", h.Socket(), led(true), "", 0},
+		{name + ", leader elsewhere", "coatcheck", h.Socket(), led(false), "", 0},
+	}
 }
 
-// cycle opens a session and writes its data.
-func cycle(conn *phpserver.Client, id string, data []byte) error {
-	token := randomHex()
-	answer, err := conn.Call(context.Background(), "session.open", harness.P("id", id, "token", token, "lease_ms", 30_000, "wait_ms", 30_000))
-	if err != nil {
-		return err
+// worker is a PHP process that runs turns.
+type worker struct {
+	*json.Encoder
+	*json.Decoder
+}
+
+func startWorker(b *testing.B) worker {
+	b.Helper()
+	php := exec.Command(harness.Find(b, "php8.2", "php"), "-n", "-dextension=igbinary", "-dextension=redis",
+		"-dextension="+harness.Extension, "-dsession.use_cookies=0", "-dsession.cache_limiter=",
+		"-dsession.gc_probability=0", "-dredis.session.locking_enabled=1", "-dredis.session.lock_expire=30",
+		"-dredis.pconnect.pooling_enabled=0", "-ddisplay_errors=stderr",
+		filepath.Join(harness.Scripts, "cluster_cycles.php"))
+	php.Stderr = os.Stderr
+	in, err := php.StdinPipe()
+	harness.Must(b, err)
+	out, err := php.StdoutPipe()
+	harness.Must(b, err)
+	harness.Must(b, php.Start())
+	b.Cleanup(func() {
+		in.Close()
+		php.Wait()
+	})
+	return worker{json.NewEncoder(in), json.NewDecoder(out)}
+}
+
+// run lets the workers run cycles for a while, each on its own session, and returns their times.
+func (t turn) run(b *testing.B, workers []worker, long time.Duration) (all []time.Duration) {
+	b.Helper()
+	t.End = monotonic() + long
+	for i, w := range workers {
+		t.Session = t.sessions[i]
+		harness.Must(b, w.Encode(t))
 	}
-	answer, err = conn.Call(context.Background(), "session.commit", harness.P("id", id, "token", token,
-		"fence", answer.(map[string]any)["fence"], "data", data, "ttl_ms", 1_440_000, "release", true))
-	if err == nil && answer.(map[string]any)["stored"] != true {
-		err = fmt.Errorf("commit: %v", answer)
+	for _, w := range workers {
+		var times []time.Duration
+		harness.Must(b, w.Decode(&times))
+		all = append(all, times...)
 	}
-	return err
+	return all
 }
 
 func middle[T any](sorted []T) T { return sorted[len(sorted)/2] }
 
-// BenchmarkSessionThroughput measures session.open and session.commit with 16 clients at once, or
-// CLUSTER_CLIENTS. The contenders take turns of a fifth of a second, so other load on the machine
-// affects all equally.
-func BenchmarkSessionThroughput(b *testing.B) {
-	const turn = 200 * time.Millisecond
-	clients := 16
-	if n, err := strconv.Atoi(os.Getenv("CLUSTER_CLIENTS")); err == nil {
-		clients = n
+// BenchmarkBesideRedis compares PHP's locked session cycle with that of phpredis on a Redis with
+// one replica. WAIT 1 follows its lock and its write, so both survive the loss of a host, as they
+// do in a cluster. The contenders take turns, so other load on the machine affects all equally.
+// BENCH_OLD=FILE adds another build of the daemon.
+func BenchmarkBesideRedis(b *testing.B) {
+	const long = 200 * time.Millisecond
+	redis, socket := replicated(b)
+	all := []turn{{"phpredis, WAIT 1", "redis", socket, ids(nil), "", 0}}
+	for _, program := range append([]string{harness.Program}, strings.Fields(os.Getenv("BENCH_OLD"))...) {
+		all = append(all, contenders(b, program)...)
 	}
-	all := contenders(b)
-	data := make([]byte, 4<<10)
-	conns := make([][]*phpserver.Client, len(all))
-	for i, c := range all {
-		for range clients {
-			conns[i] = append(conns[i], c.connect(b))
+	var workers []worker
+	for _, clients := range []int{1, 16, mostClients} {
+		for len(workers) < clients {
+			workers = append(workers, startWorker(b))
 		}
-	}
-	for b.Loop() {
-		for i, c := range all {
-			c.rates = append(c.rates, c.rush(b, conns[i], data, turn))
-		}
-	}
-	ratios := make([][]float64, len(all))
-	for i, c := range all {
-		for round, rate := range c.rates {
-			ratios[i] = append(ratios[i], rate/all[0].rates[round])
-		}
-	}
-	for i, c := range all {
-		slices.Sort(c.rates)
-		slices.Sort(ratios[i])
-		b.ReportMetric(middle(c.rates), c.name+"-cycles/s")
-		b.ReportMetric(float64(c.cost.writes)/float64(c.cycles), c.name+"-writes")
-		b.ReportMetric(float64(c.cost.cpu.Microseconds())/float64(c.cycles), c.name+"-cpu-µs")
-		if i > 0 {
-			b.ReportMetric(middle(ratios[i]), c.name+"/alone")
-		}
-	}
-	b.ReportMetric(0, "ns/op")
-}
-
-// rush lets all clients run cycles for a while, each on its own sessions. It returns the number of
-// cycles a second.
-func (c *contender) rush(b *testing.B, conns []*phpserver.Client, data []byte, long time.Duration) float64 {
-	b.Helper()
-	var done atomic.Int64
-	var all sync.WaitGroup
-	before, began := c.host.team.spent(b), time.Now()
-	for i, conn := range conns {
-		all.Go(func() {
-			for n := 0; time.Since(began) < long; n++ {
-				if err := cycle(conn, c.sessions[(i+n*len(conns))%len(c.sessions)], data); err != nil {
-					b.Error(c.name, err)
-					return
+		b.Run(fmt.Sprint(clients), func(b *testing.B) {
+			taken := make([][]time.Duration, len(all))
+			for b.Loop() {
+				for i, t := range all {
+					taken[i] = append(taken[i], t.run(b, workers, long)...)
 				}
-				done.Add(1)
+			}
+			if n := strings.Count(redis.Ask("CLIENT", "LIST", "TYPE", "normal"), " fd="); n != clients+1 {
+				b.Errorf("Redis has %d connections: WAIT does not use those of the sessions", n)
+			}
+			fmt.Printf("%2d clients %36s %9s %9s %6s\n", clients, "cycles/s", "p50 us", "p99 us", "ratio")
+			for i, times := range taken {
+				slices.Sort(times)
+				fmt.Printf("%-38s %8.0f %9d %9d %6.2f\n", all[i].name, float64(len(times))/long.Seconds()/float64(b.N),
+					middle(times).Microseconds(), times[len(times)*99/100].Microseconds(),
+					float64(middle(times))/float64(middle(taken[0])))
 			}
 		})
 	}
-	all.Wait()
-	took, after := time.Since(began), c.host.team.spent(b)
-	c.cycles += done.Load()
-	c.cost.writes += after.writes - before.writes
-	c.cost.cpu += after.cpu - before.cpu
-	return float64(done.Load()) / took.Seconds()
 }

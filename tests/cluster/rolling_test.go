@@ -8,7 +8,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -79,12 +81,90 @@ func (g *team) probe(hosts ...*host) (end func() time.Duration) {
 	}
 }
 
+// timed lets a test run beside others, except in its long form, which checks short time limits.
+func timed(t *testing.T) {
+	if !longForm {
+		t.Parallel()
+	}
+}
+
+// awaitReady waits until /readyz is 200.
+func (h *host) awaitReady() {
+	h.team.t.Helper()
+	harness.Eventually(h.team.t, either(patience, 5*time.Minute), "/readyz is 200", func() (bool, string) {
+		h.MustRun()
+		status, body := h.TryPage("/readyz")
+		return status == http.StatusOK, body
+	})
+}
+
+// TestAJoinStopsNoClient: a new host copies all sessions and takes its share of the leads, while
+// clients of the other hosts write.
+func TestAJoinStopsNoClient(t *testing.T) {
+	timed(t)
+	g := form(t, plan{})
+	n, h := either(10_000, 1_000_000), g.hosts[2]
+	g.fill(n)
+	h.leave()
+	harness.Must(t, os.RemoveAll(h.data()))
+	syscall.Sync() // the hosts share a disk, which is still busy with that
+	answered, began := g.probe(g.but(h)...), time.Now()
+	h.start()
+	h.awaitReady()
+	harness.Eventually(t, patience, "the host leads its share", func() (bool, string) {
+		led := h.Metric("coatcheck_cluster_groups_led")
+		return led >= groups/3, fmt.Sprint(led)
+	})
+	longest := answered()
+	t.Logf("the join took %v, and the slowest answer %v", time.Since(began).Round(ms), longest.Round(ms))
+	if limit := either(standstill, 100*ms); longest > limit {
+		t.Errorf("the limit is %v", limit)
+	}
+	h.mustHave(n)
+}
+
+// mustHave fails the test if the host has fewer than n sessions.
+func (h *host) mustHave(n int) {
+	t := h.team.t
+	t.Helper()
+	if has := fence(harness.Field(t, h.Ask("server.status"), "sessions")); has < int64(n) {
+		t.Errorf("%s has %d sessions of at least %d", h, has, n)
+	}
+}
+
+// TestADamagedJournalHeals changes a byte in the middle of a host's journal. The daemon starts,
+// says so, and copies the data from the other hosts.
+func TestADamagedJournalHeals(t *testing.T) {
+	t.Parallel()
+	const n = 1000
+	g := form(t, plan{})
+	g.fill(n)
+	h := g.hosts[0]
+	h.leave()
+	segment := filepath.Join(h.data(), "journal-0000000000000001")
+	b, err := os.ReadFile(segment)
+	harness.Must(t, err)
+	b[len(b)/2]++
+	harness.Must(t, os.WriteFile(segment, b, 0o600))
+	for range 2 { // the second start reads the new files
+		h.start()
+		g.awaitPlaces(patience, g.hosts...)
+		h.mustHave(n)
+		h.Kill()
+	}
+	if said := strings.Count(h.Log(), "the journal is damaged"); said != 1 {
+		t.Errorf("the log names the damage %d times:\n%s", said, h.Tail())
+	}
+	_, err = os.Stat(segment + ".lost")
+	harness.Must(t, err)
+}
+
 // TestARollingUpgrade replaces the daemon of one host after the other by a next version, whose log
 // has an additional field. The last host also loses its disk. The only signal is /readyz, as an
 // operator's script uses it. The hosts have much data. Clients on other hosts get only successful
 // answers, and no lock is lost.
 func TestARollingUpgrade(t *testing.T) {
-	t.Parallel()
+	timed(t)
 	next := filepath.Join(harness.NewDir(t), "coatcheck")
 	build := exec.Command("go", "build", "-trimpath", "-tags", "next", "-o", next,
 		"../../sidecar/cmd/coatcheck")
@@ -93,7 +173,7 @@ func TestARollingUpgrade(t *testing.T) {
 		t.Fatalf("build the next version: %v\n%s", err, out)
 	}
 	g := form(t, plan{php: harness.Extension != ""})
-	n := either(10_000, 1_000_000)
+	n := either(10_000, 384<<10)
 	g.fill(n)
 	// A client of the host may have held the lock when the daemon stopped.
 	c := g.invite(within(lease+2*time.Second, "all hosts", g.sessions(12, g.hosts...))...)
@@ -110,16 +190,12 @@ func TestARollingUpgrade(t *testing.T) {
 			}
 			h.Program = next
 			h.start()
-			harness.Eventually(t, patience, "/readyz is 200", func() (bool, string) {
-				h.MustRun()
-				status, body := h.TryPage("/readyz")
-				return status == http.StatusOK, body
-			})
+			h.awaitReady()
 		})
 		longest := answered()
 		t.Logf("%s: the slowest answer to a write on another host took %v", h, longest.Round(ms))
-		if longest > standstill {
-			t.Errorf("the limit is %v", standstill)
+		if limit := either(standstill, 2*time.Second); longest > limit {
+			t.Errorf("the limit is %v", limit)
 		}
 		if i < 2 {
 			c.mustServe(from, h)
@@ -137,9 +213,7 @@ func TestARollingUpgrade(t *testing.T) {
 	c.awaitAll()
 	c.judge()
 	for _, h := range g.hosts {
-		if has := fence(harness.Field(t, h.Ask("server.status"), "sessions")); has < int64(n) {
-			t.Errorf("%s has %d sessions of more than %d", h, has, n)
-		}
+		h.mustHave(n)
 	}
 }
 

@@ -92,6 +92,7 @@ func (a *App) joinPeers(state *store.Store) error {
 	h.engine = cluster.New(cluster.Config{
 		ID: number(h.peers.Self().ID), Store: state, Disk: disk, Clock: a.clock.Now, Expect: cfg.Expect,
 		Doubtful: doubtful, Send: h.send, Hosts: h.members, Log: a.log, Metrics: cluster.NewMetrics(a.registry),
+		After: func(d time.Duration, f func()) { time.AfterFunc(d, f) },
 	})
 	h.executor = cluster.NewExecutor(cluster.Routing{
 		Engine: h.engine, Call: h.call, Reservation: a.answersTo,

@@ -31,8 +31,10 @@ const (
 	keptLog    = 4 << 20 // bytes of applied entries that each replica keeps for followers
 	packetSize = 1 << 20 // bytes after which a packet is sent and a new one begun
 
-	// A packet that no answer waits for is sent at the next Tick, or when it has this many bytes.
+	// A packet that no answer waits for is sent when it has lazySize bytes, or after lazyTime. So a
+	// voter that hangs delays an answer by lazyTime.
 	lazySize = 64 << 10
+	lazyTime = 20 * time.Millisecond
 
 	// mostUnanswered is how many packets with new entries a host may have to answer. New changes
 	// then wait for its next answer, and share one entry and one packet.
@@ -60,6 +62,8 @@ type Config struct {
 	// Send sends a packet to a host. It must not block, and must copy what it keeps. It may lose
 	// the packet.
 	Send func(to uint64, packet []byte)
+	// After calls f after a time, in any goroutine.
+	After func(d time.Duration, f func())
 	// Hosts returns all members, including this host and dead hosts, sorted by ID.
 	Hosts func() []Host
 
@@ -104,6 +108,7 @@ type Engine struct {
 	after    []delivery // messages that wait until the disk has the records taken so far
 	flushing bool       // the disk is flushing
 	flushed  []delivery // messages that wait for the end of the running flush
+	lazy     bool       // endLazy will be called
 	holding  bool       // no packet is sent until the disk has the records taken so far
 	unsafe   bool       // records were taken since the last flush began
 	slow     int        // ticks since the running flush began
@@ -136,7 +141,7 @@ type peer struct {
 	asks   bool   // out has entries that the host answers at once
 
 	late       int    // tick until which it counts as late: see choosePrompt
-	unanswered int    // packets with such entries since the last Tick that have no answer yet
+	unanswered int    // packets with such entries since the last endLazy that have no answer yet
 	deferred   uint64 // groups whose changes wait for an answer, one bit each
 }
 
@@ -417,7 +422,21 @@ func (e *Engine) sendAll() {
 		if !e.holding && (p.urgent || len(p.out) > lazySize) {
 			e.send(p)
 		}
+		if !e.lazy && (len(p.out) > 0 && !e.holding || p.deferred != 0) {
+			e.lazy = true
+			e.cfg.After(lazyTime, func() { e.post(e.endLazy) })
+		}
 	}
+}
+
+// endLazy sends all that waits for a fuller packet, or for an answer.
+func (e *Engine) endLazy() {
+	e.lazy = false
+	for _, p := range e.peers {
+		e.answered(p, p.unanswered)
+		p.urgent = len(p.out) > 0
+	}
+	e.sendAll()
 }
 
 // receive handles a packet.
@@ -463,9 +482,6 @@ func (e *Engine) tick() {
 	}
 	e.askToEvict()
 	e.form()
-	for _, p := range e.peers {
-		e.answered(p, p.unanswered)
-	}
 	now := &silence{}
 	for _, h := range e.hosts {
 		if h.ID == e.cfg.ID {

@@ -478,3 +478,21 @@ func TestAChangeCostsOnePacketEachWay(t *testing.T) {
 		t.Errorf("only %d answers took one round trip", w.receipts)
 	}
 }
+
+// TestAFollowerThatHangsDelaysLittle: the other follower makes the majority, long before the next
+// tick.
+func TestAFollowerThatHangsDelaysLittle(t *testing.T) {
+	for i := range 2 { // one of them gets new entries at once
+		w := newWorld(t, 1, 3)
+		w.settle()
+		w.pass(3000)
+		leader, others := w.leaderOf(0)
+		others[i].paused = w.now + 900
+		for _, key := range keysOf(0, 20) {
+			began := w.now
+			if w.do(leader, setnx(key, 1)); w.now-began > 3*lazyTime.Milliseconds() {
+				t.Errorf("a change took %d ms", w.now-began)
+			}
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/journal"
 	"github.com/coatcheck/coatcheck/sidecar/store"
@@ -152,7 +153,7 @@ func (h *simHost) start() {
 	h.store = store.New(h.w.limits)
 	h.engine = New(Config{
 		ID: h.id, Store: h.store, Doubtful: h.doubtful, Disk: h.disk, Clock: h.clock, Expect: h.w.expect, faults: h.w.faults,
-		Send: h.send, Hosts: h.w.members, Log: slog.New(slog.NewTextHandler(simLog{h}, nil)),
+		After: h.after, Send: h.send, Hosts: h.w.members, Log: slog.New(slog.NewTextHandler(simLog{h}, nil)),
 	})
 	for _, record := range h.disk.records {
 		restore := h.store.Restore
@@ -188,6 +189,16 @@ func (h *simHost) tickFrom(run int) {
 		}
 		h.doubtful = h.doubtful && h.engine.Doubtful()
 		h.tickFrom(run)
+	})
+}
+
+// after runs f after a time, or at the end of the host's pause.
+func (h *simHost) after(d time.Duration, f func()) {
+	e := h.engine
+	h.w.at(max(d.Milliseconds(), h.paused-h.w.now), func() {
+		if h.engine == e {
+			f()
+		}
 	})
 }
 

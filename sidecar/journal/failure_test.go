@@ -287,15 +287,24 @@ func TestASlowFsyncHoldsNobodyUp(t *testing.T) {
 	<-slow.begun
 	set(t, s, j, "k", "2") // would block for ever if a Commit waited for the fsync
 	flushed := make(chan struct{})
+	j.Take(store.NoValues())
 	if j.Flush(func() { close(flushed) }) {
 		t.Error("Flush writes to a file during its fsync")
 	}
 	<-flushed
 	slow.end <- struct{}{}
 	tick.Wait()
-	if !j.Flush(nil) {
+	if j.Take(store.NoValues()); !j.Flush(nil) {
 		t.Error("Flush leaves a write to later without a reason")
 	}
+	flushed = make(chan struct{})
+	j.exclusively(func() error { // as while a segment is finished, which takes three fsyncs
+		if j.Take(store.NoValues()); j.Flush(func() { close(flushed) }) {
+			t.Error("Flush writes to a segment that is in use")
+		}
+		return nil
+	})
+	<-flushed
 	j.seg.file = real
 }
 

@@ -343,9 +343,17 @@ const flushPause = 100 * time.Millisecond
 
 // Flush is a Commit for callers that must not wait for the disk. It returns true if all records
 // taken before are as safe as Fsync demands. Otherwise it returns false, and calls then when they
-// are. That is so while an fsync runs, because the kernel can block writes to the same file.
+// are. That is so while an fsync runs, because the kernel can block writes to the same file, and
+// while another goroutine uses the segment.
 func (j *Journal) Flush(then func()) bool {
-	if j.cfg.Fsync != Always && !j.syncing.Load() && j.Commit() == nil {
+	j.mu.Lock()
+	want := j.taken
+	if j.safe < want && j.cfg.Fsync != Always && !j.syncing.Load() && !j.writing && j.failure == nil {
+		j.write()
+	}
+	done := j.safe >= want
+	j.mu.Unlock()
+	if done {
 		return true
 	}
 	go func() {

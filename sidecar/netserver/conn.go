@@ -146,11 +146,11 @@ func (c *Conn) read(fd uintptr) bool {
 		return true
 	}
 	var n int
-	n, c.readErr = readNow(fd, c.in[len(c.in):cap(c.in)])
-	if errors.Is(c.readErr, errNotYet) && len(c.in) == 0 && c.ending.Load() && unix.Shutdown(int(fd), unix.SHUT_RD) == nil {
-		n, c.readErr = readNow(fd, c.in[:cap(c.in)])
+	n, c.readErr = ReadNow(fd, c.in[len(c.in):cap(c.in)])
+	if errors.Is(c.readErr, ErrNotYet) && len(c.in) == 0 && c.ending.Load() && unix.Shutdown(int(fd), unix.SHUT_RD) == nil {
+		n, c.readErr = ReadNow(fd, c.in[:cap(c.in)])
 	}
-	if errors.Is(c.readErr, errNotYet) {
+	if errors.Is(c.readErr, ErrNotYet) {
 		c.readErr = c.pause()
 		return c.readErr != nil
 	}

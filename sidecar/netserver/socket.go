@@ -13,7 +13,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/tenant"
 )
 
-var errNotYet error = syscall.EAGAIN
+// ErrNotYet is returned by ReadNow when no bytes have arrived.
+var ErrNotYet error = syscall.EAGAIN
 
 // errUnread is returned by write when the peer does not read the answer at once and the tenant's
 // quota has no room for it.
@@ -66,15 +67,15 @@ func (s *socket) Gone() bool {
 	return gone || err != nil
 }
 
-// readNow reads available bytes into b, which must not be empty. It returns errNotYet when there
+// ReadNow reads available bytes into b, which must not be empty. It returns ErrNotYet when there
 // are none, and io.EOF at the end of the connection.
-func readNow(fd uintptr, b []byte) (int, error) {
+func ReadNow(fd uintptr, b []byte) (int, error) {
 	for {
 		n, _, errno := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)))
 		switch {
 		case errno == syscall.EINTR:
 		case errno == syscall.EAGAIN:
-			return 0, errNotYet
+			return 0, ErrNotYet
 		case errno != 0 || n == 0:
 			return 0, io.EOF
 		default:

@@ -2,13 +2,9 @@ package app
 
 import (
 	"context"
-	"encoding/binary"
-	"encoding/hex"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -90,44 +86,25 @@ func (a *App) joinPeers(state *store.Store) error {
 		disk = clusterDisk{a}
 	}
 	h.engine = cluster.New(cluster.Config{
-		ID: number(h.peers.Self().ID), Store: state, Disk: disk, Clock: a.clock.Now, Expect: cfg.Expect,
-		Doubtful: doubtful, Send: h.send, Hosts: h.members, Log: a.log, Metrics: cluster.NewMetrics(a.registry),
 		After: func(d time.Duration, f func()) { time.AfterFunc(d, f) },
+		ID:    h.peers.Self().ID, Store: state, Disk: disk, Clock: a.clock.Now, Expect: cfg.Expect,
+		Doubtful: doubtful, Send: h.peers.Send, Hosts: h.book, Drop: h.peers.Drop,
+		Log: a.log, Metrics: cluster.NewMetrics(a.registry),
 	})
 	h.executor = cluster.NewExecutor(cluster.Routing{
-		Engine: h.engine, Call: h.call, Reservation: a.answersTo,
+		Engine: h.engine, Call: h.peers.Call, Reservation: a.answersTo,
 		Wake: func(space store.Space, session bool, key string) { a.locker.Wake(space, session, key) },
 	})
 	a.hosts = h
 	return nil
 }
 
-// number converts a node id of package peers to one of package cluster.
-func number(id string) uint64 {
-	n, err := strconv.ParseUint(id, 16, 64)
-	if err != nil {
-		panic("app: " + id + " is no node id") // peers accepts no other
-	}
-	return n
-}
-
-// name converts a node id of package cluster to one of package peers.
-func name(id uint64) string { return hex.EncodeToString(binary.BigEndian.AppendUint64(nil, id)) }
-
-func (h *hosts) send(to uint64, packet []byte) { h.peers.Send(name(to), packet) }
-
-// members returns all hosts for the engine.
-func (h *hosts) members() []cluster.Host {
-	members := h.peers.Members()
-	all := make([]cluster.Host, len(members))
-	for i, m := range members {
-		all[i] = cluster.Host{ID: number(m.ID), Connected: h.peers.Connected(m.ID)}
+// book returns the address book for the engine.
+func (h *hosts) book() (all []cluster.Host) {
+	for _, x := range h.peers.Hosts() {
+		all = append(all, cluster.Host{ID: x.ID, Connected: x.Connected, Replaced: x.Replaced})
 	}
 	return all
-}
-
-func (h *hosts) call(ctx context.Context, to uint64, question []byte) ([]byte, error) {
-	return h.peers.Call(ctx, name(to), question)
 }
 
 // answersTo returns a reservation for an answer to a client of a tenant on another host. A tenant
@@ -143,12 +120,12 @@ func (a *App) answersTo(name string) tenant.Reservation {
 }
 
 // Serve is part of peers.Handler.
-func (h *hosts) Serve(ctx context.Context, from string, question []byte, reply func([]byte, error)) {
-	h.executor.Serve(ctx, number(from), question, reply)
+func (h *hosts) Serve(ctx context.Context, from uint64, question []byte, reply func([]byte, error)) {
+	h.executor.Serve(ctx, from, question, reply)
 }
 
 // Receive is part of peers.Handler.
-func (h *hosts) Receive(from string, packet []byte) { h.engine.Receive(number(from), packet) }
+func (h *hosts) Receive(from uint64, packet []byte) { h.engine.Receive(from, packet) }
 
 // clusterDisk stores the records of the cluster engine in the journal.
 type clusterDisk struct{ a *App }
@@ -250,21 +227,16 @@ func (a *App) awaitPlace(ctx context.Context) error {
 	}
 }
 
-// leavePeers closes the connections to the other hosts. This host stays a member, because the
-// cluster may need its copies, unless an operator has told it to leave.
+// leavePeers closes the connections to the other hosts. This host stays a member if it has copies.
 func (a *App) leavePeers() error {
 	h := a.hosts
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	h.peers.Drain(ctx)
-	var err error
-	if h.away.Load() {
-		err = h.peers.Leave(ctx)
-	}
 	if h.stopTicks != nil {
 		h.stopTicks()
 	}
-	return errors.Join(err, h.peers.Close())
+	return h.peers.Close()
 }
 
 // machine returns the kernel's boot id, or "" if it cannot be read.

@@ -288,7 +288,7 @@ func TestAHostThatHasLeftGoesOnServingItsClients(t *testing.T) {
 		b.goOn(t, 50)
 		operator := dial(t, o.cfgs[2])
 		ask(t, operator, "cluster.leave")
-		o.settled(2)
+		o.settled(1) // of two hosts, one decides
 		b.goOn(t, 50)
 		until(t, "a host that asks others for its clients is ready", func() bool {
 			m := ask(t, operator, "cluster.members").(map[string]any)
@@ -340,7 +340,7 @@ func TestAHostWithoutAMajorityIsNotReady(t *testing.T) {
 	until(t, "all hosts have a copy", func() bool { // the third gets it a little later
 		return fmt.Sprint(ask(t, c, "server.status").(map[string]any)["sessions"]) == "1"
 	})
-	ids := []string{o.apps[1].hosts.peers.Self().ID, o.apps[2].hosts.peers.Self().ID}
+	ids := []string{o.apps[1].hosts.peers.Self().Node, o.apps[2].hosts.peers.Self().Node}
 	refuses(t, c, "alive", "cluster.forget", "id", ids[0])
 	refuses(t, c, "unknown_member", "cluster.forget", "id", "0123456789abcd00")
 	o.crash(1)
@@ -356,9 +356,7 @@ func TestAHostWithoutAMajorityIsNotReady(t *testing.T) {
 			return err == nil
 		})
 	}
-	if n := len(o.apps[0].hosts.peers.Members()); n != 1 {
-		t.Errorf("%d members after the others were forgotten", n)
-	}
+	until(t, "the others leave the address book", func() bool { return len(o.apps[0].hosts.peers.Hosts()) == 1 })
 	until(t, "it serves alone", func() bool { return o.apps[0].ready() == nil })
 	if s := ask(t, dial(t, o.cfgs[0]), "session.open", "id", "abc").(map[string]any); fmt.Sprintf("%s", s["data"]) != "kept" {
 		t.Errorf("the session afterwards: %v", s)

@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -47,30 +46,35 @@ func (a *App) Reload() {
 }
 
 // each calls do with every member, and with what the engine knows of it.
-func (h *hosts) each(do func(m peers.Member, x cluster.HostStatus)) {
-	known := make(map[string]cluster.HostStatus)
-	for _, x := range h.engine.Status().Hosts {
-		known[x.ID] = x
+func (h *hosts) each(do func(m peers.Host, x cluster.HostStatus)) {
+	book := make(map[uint64]peers.Host)
+	for _, m := range h.peers.Hosts() {
+		book[m.ID] = m
 	}
-	for _, m := range h.peers.Members() {
-		do(m, known[m.ID])
+	for _, x := range h.engine.Status().Hosts {
+		m, known := book[x.ID]
+		if !known { // it was never connected to this host
+			m.ID, m.Node = x.ID, fmt.Sprintf("%016x", x.ID)
+			m.Name = m.Node
+		}
+		do(m, x)
 	}
 }
 
 // Members is part of phpserver.Cluster.
 func (h *hosts) Members(context.Context) (wire.Pairs, error) {
 	var rows []wire.Pairs
-	h.each(func(m peers.Member, x cluster.HostStatus) {
+	h.each(func(m peers.Host, x cluster.HostStatus) {
 		var heard any // nil: never
-		if x.ID != "" && x.Heard >= 0 {
+		if x.Heard >= 0 {
 			heard = x.Heard.Milliseconds()
 		}
 		rows = append(rows, wire.Pairs{
-			{Key: "id", Value: m.ID},
+			{Key: "id", Value: m.Node},
 			{Key: "name", Value: m.Name},
 			{Key: "address", Value: m.Addr},
 			{Key: "alive", Value: m.Alive},
-			{Key: "fit", Value: x.ID != "" && !x.Unfit},
+			{Key: "fit", Value: !x.Unfit},
 			{Key: "heard_ms", Value: heard},
 			{Key: "leads", Value: x.Leads},
 			{Key: "votes", Value: x.Votes},
@@ -79,7 +83,7 @@ func (h *hosts) Members(context.Context) (wire.Pairs, error) {
 	})
 	return append(wire.Pairs{
 		{Key: "cluster", Value: h.id},
-		{Key: "node", Value: h.peers.Self().ID},
+		{Key: "node", Value: h.peers.Self().Node},
 		{Key: "leaving", Value: h.away.Load()},
 		{Key: "members", Value: rows},
 	}, h.readiness()...), nil
@@ -102,7 +106,7 @@ func (h *hosts) readiness() wire.Pairs {
 // count returns how many members there are, how many of them are alive, and what this host has.
 func (h *hosts) count() (members, alive int, own cluster.HostStatus) {
 	self := h.peers.Self().ID
-	h.each(func(m peers.Member, x cluster.HostStatus) {
+	h.each(func(m peers.Host, x cluster.HostStatus) {
 		members++
 		if m.Alive {
 			alive++
@@ -120,7 +124,7 @@ func (h *hosts) summary() wire.Pairs {
 	members, alive, own := h.count()
 	return append(wire.Pairs{
 		{Key: "id", Value: h.id},
-		{Key: "node", Value: self.ID},
+		{Key: "node", Value: self.Node},
 		{Key: "name", Value: self.Name},
 		{Key: "members", Value: members},
 		{Key: "alive", Value: alive},
@@ -135,7 +139,7 @@ func (h *hosts) collect(send func(name, help string, value int64, labels ...stri
 	if h.engine.Ready() != nil {
 		ready = 0
 	}
-	send("coatcheck_cluster_members", "Hosts that joined and did not leave.", int64(members))
+	send("coatcheck_cluster_members", "Hosts that have copies or are connected.", int64(members))
 	send("coatcheck_cluster_members_alive", "Members that are alive according to gossip, including this host.", int64(alive))
 	send("coatcheck_cluster_groups_led", "Groups that this host leads.", int64(own.Leads))
 	send("coatcheck_cluster_groups_behind", "Incomplete copies on this host.", int64(own.Behind))
@@ -213,23 +217,27 @@ func (h *hosts) comeBack() {
 }
 
 // Forget is part of phpserver.Cluster. It removes a stopped host, and the other hosts replace its
-// copies. If a group has no majority left, Forget refuses, unless force is set. With force, this
-// host then decides alone.
+// copies. If a group has no majority left, Forget refuses, unless force is set. See
+// cluster.Engine.Forget.
 func (h *hosts) Forget(id string, force bool) error {
 	if n := h.engine.Status().Leaderless; n > 0 && !force {
 		return refused("no_majority", fmt.Sprintf("%d of %d groups have no majority of their hosts: if the others are only cut off, "+
 			"a lock could have two holders; use --force if you know that they are stopped for good", n, cluster.Groups))
 	}
-	err := h.peers.Forget(id)
+	var host peers.Host
+	h.each(func(m peers.Host, _ cluster.HostStatus) {
+		if m.Node == id {
+			host = m
+		}
+	})
 	switch {
-	case errors.Is(err, peers.ErrUnknown):
-		return refused("unknown_member", err.Error())
-	case errors.Is(err, peers.ErrAlive):
-		return refused("alive", err.Error()+": stop it first")
-	case err == nil && force:
-		h.engine.TakeOver()
+	case host.Node == "":
+		return refused("unknown_member", fmt.Sprintf("forget %s: no member has this id", id))
+	case host.Alive:
+		return refused("alive", fmt.Sprintf("forget %s (%s): it is alive: stop it first", id, host.Name))
 	}
-	return err
+	h.engine.Forget(host.ID, force)
+	return nil
 }
 
 // Reload is part of phpserver.Cluster.

@@ -121,7 +121,7 @@ func (a *App) hostRows() []admin.Host {
 		return rows
 	}
 	self := a.hosts.peers.Self().ID
-	a.hosts.each(func(m peers.Member, x cluster.HostStatus) {
+	a.hosts.each(func(m peers.Host, x cluster.HostStatus) {
 		rows = append(rows, admin.Host{Name: m.Name, Address: m.Addr, Self: m.ID == self, Alive: m.Alive, Leads: x.Leads, Behind: x.Behind})
 	})
 	return rows

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"log/slog"
 	"math/bits"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/coatcheck/coatcheck/sidecar/journal"
 	"github.com/coatcheck/coatcheck/sidecar/store"
@@ -41,12 +41,6 @@ const (
 	mostUnanswered = 2
 )
 
-// Host is a member of the cluster.
-type Host struct {
-	ID        uint64 // the last byte is 0: see hostOf
-	Connected bool   // packets can be sent to it now
-}
-
 // Config is the configuration of an Engine.
 type Config struct {
 	ID     uint64 // of this host; the last byte is ignored
@@ -64,8 +58,9 @@ type Config struct {
 	Send func(to uint64, packet []byte)
 	// After calls f after a time, in any goroutine.
 	After func(d time.Duration, f func())
-	// Hosts returns all members, including this host and dead hosts, sorted by ID.
+	// Hosts returns the address book. Drop removes a host that is no member from it; it may be nil.
 	Hosts func() []Host
+	Drop  func(id uint64)
 
 	Log     *slog.Logger
 	Metrics *Metrics // nil: none
@@ -118,8 +113,12 @@ type Engine struct {
 	retired  bool       // this host should lead no group
 	leaving  bool       // this host should have no replicas
 	said     condition  // this host's condition, as sent to other hosts
-	hosts    []Host     // as of the last tick
+	hosts    []Host     // the members as of the last tick, sorted by ID
 	format   byte       // of the entries that this host writes
+
+	forgotten []Host                // forgotten hosts that still have replicas
+	confs     [Groups]*pb.ConfState // as the leaders have told them
+	yielded   [Groups]int           // last tick with a reason against a takeover: see claim
 }
 
 // route is the host that leads a group, and its term.
@@ -135,6 +134,8 @@ type peer struct {
 	is    condition
 	reads byte  // the newest format that it reads; 0: unknown
 	heard int64 // time of its last packet, ms
+	seen  int   // tick of its last packet, or in which this host first knew of it
+	gone  forgetting
 
 	out    []byte // the next packet
 	urgent bool   // an answer waits for what is in out
@@ -160,7 +161,7 @@ func New(cfg Config) *Engine {
 	cfg.Expect = max(1, cfg.Expect)
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	cfg.Metrics = cmp.Or(cfg.Metrics, NewMetrics(prometheus.NewRegistry()))
-	e := &Engine{cfg: cfg, m: cfg.Metrics, format: oldest}
+	e := &Engine{cfg: cfg, m: cfg.Metrics, format: oldest, hosts: []Host{{ID: cfg.ID}}}
 	e.changed.Store(new(make(chan struct{})))
 	e.silent.Store(&silence{})
 	for n := range e.groups {
@@ -190,7 +191,7 @@ func groupOf(shard int) int { return shard / shardsPerGroup }
 // the host has had.
 func hostOf(id uint64) uint64 { return id &^ 0xff }
 
-// hostName returns a host's id in the form that the member set uses.
+// hostName returns a host's id in the form that operators see.
 func hostName(id uint64) string { return fmt.Sprintf("%016x", id) }
 
 // record receives the store's records. It keeps them until the leader proposes them. The store
@@ -360,7 +361,7 @@ func (e *Engine) condition() (is condition) {
 	set(isUnfit, !e.fit())
 	set(isLeaving, e.leaving)
 	set(hasEntries, e.cfg.Store.Size() > 0)
-	set(readsReceipts, true)
+	set(isForced, e.forced())
 	return is
 }
 
@@ -371,7 +372,7 @@ func (e *Engine) peer(id uint64) *peer {
 			return p
 		}
 	}
-	p := &peer{id: id}
+	p := &peer{id: id, seen: e.ticks}
 	e.peers = append(e.peers, p)
 	return p
 }
@@ -444,6 +445,7 @@ func (e *Engine) receive(from uint64, packet []byte) {
 	p := e.peer(from)
 	r := newReader(packet)
 	p.is, p.reads, p.heard = condition(r.Byte()), r.Byte(), e.cfg.Clock()
+	p.seen, p.gone = e.ticks, forgetting{}
 	e.answered(p, 1)
 	for len(r.B) > 0 && r.Err == nil {
 		kind := itemKind(r.Byte())
@@ -460,13 +462,11 @@ func (e *Engine) receive(from uint64, packet []byte) {
 // tick does the work of every Tick.
 func (e *Engine) tick() {
 	e.ticks++
-	was := e.hosts
-	e.hosts = e.cfg.Hosts()
-	if !slices.EqualFunc(was, e.hosts, func(a, b Host) bool { return a.ID == b.ID }) {
-		e.met = e.ticks
-	}
+	e.meet()
 	e.chooseFormat()
 	e.said = e.condition()
+	e.tellForgotten()
+	e.claim()
 	if e.flushing {
 		if e.slow++; e.slow >= electionTicks/2 {
 			e.unfit = e.ticks + lateTicks

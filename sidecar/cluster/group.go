@@ -312,7 +312,7 @@ func (g *group) depose() {
 func (g *group) defers() bool {
 	// The host whose client waits gets the entry at once: see receipt.
 	g.target = g.prompt
-	if asker := g.asker.Load(); asker != g.e.cfg.ID && g.e.redeems(asker) {
+	if asker := g.asker.Load(); g.e.redeems(asker) {
 		g.target = cmp.Or(on(asker, g.log.conf.GetVoters()), g.prompt)
 	}
 	if g.target == 0 || g.moving.to != 0 || g.lead.Load() == nil {
@@ -630,8 +630,16 @@ func (g *group) receive(from uint64, kind itemKind, r *reader) {
 			g.step(from, m)
 		}
 	case itemLead:
-		if term, part := r.Uint(), r.Uint(); r.Err == nil {
-			g.told(from, term, part)
+		if term, part, conf := r.Uint(), r.Uint(), r.conf(); r.Err == nil {
+			g.told(from, term, part, conf)
+		}
+	case itemForget:
+		if host, force := r.Uint(), r.bool(); r.Err == nil {
+			g.e.toldForgotten(host, force)
+		}
+	case itemClaim:
+		if end := r.position(); r.Err == nil {
+			g.claimed(from, end)
 		}
 	case itemRoute:
 		if host, term := r.Uint(), r.Uint(); r.Err == nil {

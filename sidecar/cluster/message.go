@@ -20,7 +20,7 @@ type itemKind byte
 
 const (
 	itemRaft   itemKind = iota + 1 // a message of the raft core
-	itemLead                       // the sender leads: term, state of the receiver's replica
+	itemLead                       // the sender leads: term, the receiver's part, configuration
 	itemRoute                      // another host leads the group: host, term
 	itemInvite                     // the receiver should make a replica: term, its last id
 	itemAccept                     // the sender has made a replica: its id
@@ -28,17 +28,19 @@ const (
 	itemPart                       // a part of a shard: see give
 	itemStart                      // a cluster begins: the group's first configuration
 	itemEvict                      // the sender lacks memory: bytes, tenant
+	itemForget                     // a host is gone for good: host, 1 if by force; group 0
+	itemClaim                      // the end of the sender's log: see claim
 )
 
 // condition describes the sender of a packet.
 type condition byte
 
 const (
-	isFormed      condition = 1 << iota // it has or had replicas
-	isUnfit                             // it should not lead: it is stopping, or its disk is slow
-	isLeaving                           // it should have no replicas
-	hasEntries                          // its store is not empty, so it should form the cluster
-	readsReceipts                       // it knows answers with a receipt
+	isFormed   condition = 1 << iota // it has or had replicas
+	isUnfit                          // it should not lead: it is stopping, or its disk is slow
+	isLeaving                        // it should have no replicas
+	hasEntries                       // its store is not empty, so it should form the cluster
+	isForced                         // it takes part in a takeover: see claim
 )
 
 // errMessage is returned when bytes are not a packet of this version.

@@ -4,9 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
-
-	pb "go.etcd.io/raft/v3/raftpb"
 )
 
 // lookEvery is how often Retire and Leave check their progress.
@@ -100,45 +99,9 @@ func (e *Engine) Doubtful() bool {
 	return e.count(func(g *group) bool { return g.doubtful }) > 0
 }
 
-// TakeOver makes this host alone decide for all groups without a leader, with its own copies. The
-// other voters must be stopped for good. Otherwise two clients can hold the same lock. It returns
-// how many groups it took over.
-func (e *Engine) TakeOver() (taken int) {
-	done := make(chan struct{})
-	e.post(func() {
-		defer close(done)
-		for _, g := range e.all() {
-			if g.node != nil && g.lead.Load() == nil && !g.doubtful {
-				g.takeOver()
-				taken++
-			}
-		}
-	})
-	<-done
-	return taken
-}
-
-func (g *group) takeOver() {
-	id := g.id + 1
-	b := base{g.log.base().position, &pb.ConfState{Voters: []uint64{id}}}
-	log := newStorage(b)
-	for _, e := range g.log.after(b.index) {
-		// A change of the configuration would give the others their votes back.
-		if e.GetType() != pb.EntryNormal {
-			e = &pb.Entry{Term: e.Term, Index: e.Index}
-		}
-		log.append([]*pb.Entry{e})
-	}
-	log.hard = &pb.HardState{Term: new(g.term + 1), Vote: new(uint64(0)), Commit: new(b.index)}
-	g.open(id, log, g.ahead)
-	g.keep()
-	_ = g.node.Campaign() // it is the only voter
-	g.e.touch(g)
-}
-
 // HostStatus describes a host, as this one sees it.
 type HostStatus struct {
-	ID    string
+	ID    uint64
 	Leads int // number of groups that it leads
 	// Votes is the number of groups in which it votes. Only groups with a copy on this host count.
 	Votes int
@@ -166,8 +129,8 @@ func (e *Engine) Status() Status {
 			s.Leaderless++
 		}
 	}
-	for _, h := range e.hosts {
-		x := HostStatus{ID: hostName(h.ID), Heard: -1, Unfit: !e.fit()}
+	for _, h := range slices.Concat(e.hosts, e.forgotten) {
+		x := HostStatus{ID: h.ID, Heard: -1, Unfit: !e.fit()}
 		if h.ID == e.cfg.ID {
 			x.Heard = 0
 		} else if p := e.peer(h.ID); p.heard > 0 {
@@ -189,11 +152,13 @@ func (g *group) describe(host uint64, x *HostStatus) {
 	if g.node == nil {
 		return
 	}
-	id, led := on(host, g.log.conf.GetVoters()), g.lead.Load() != nil
+	id, led := on(host, replicasOf(g.log.conf)), g.lead.Load() != nil
 	if id == 0 {
 		return
 	}
-	x.Votes++
+	if on(host, g.log.conf.GetVoters()) != 0 {
+		x.Votes++
+	}
 	if led && id != g.id && !g.isWhole(id) || !led && id == g.id && !g.whole {
 		x.Behind++
 	}

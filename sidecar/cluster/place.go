@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
-	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 )
@@ -18,9 +17,8 @@ const most = 3
 type placement struct{ voters, learners []uint64 }
 
 // placeOf chooses hosts by rendezvous hashing, so that a host that joins or leaves moves only its
-// own share. With two members, one votes and the other is a learner. So the voter can continue
-// without the learner.
-func placeOf(group int, hosts []uint64, members int) placement {
+// own share.
+func placeOf(group int, hosts []uint64) placement {
 	weight := func(host uint64) uint64 {
 		var b [16]byte
 		binary.LittleEndian.PutUint64(b[:], host)
@@ -28,13 +26,15 @@ func placeOf(group int, hosts []uint64, members int) placement {
 		return xxhash.Sum64(b[:])
 	}
 	hosts = slices.Clone(hosts)
-	if members == 2 && len(hosts) == 2 {
-		slices.Sort(hosts)
-		at := group % 2
-		return placement{voters: hosts[at : at+1], learners: []uint64{hosts[1-at]}}
-	}
 	slices.SortFunc(hosts, func(a, b uint64) int { return cmp.Compare(weight(a), weight(b)) })
 	return placement{voters: hosts[:min(most, len(hosts))]}
+}
+
+// pairOf places a group on two hosts. Only one of them votes, so it can continue without the other.
+// The voter is the decider if that is one of the two, and else the first.
+func pairOf(hosts []uint64, decider uint64) placement {
+	at := max(0, slices.Index(hosts, decider))
+	return placement{voters: []uint64{hosts[at]}, learners: []uint64{hosts[1-at]}}
 }
 
 // preference returns the voters of a group in the order in which they should lead it. Each voter
@@ -85,11 +85,14 @@ func (g *group) place() {
 			change(pb.ConfChangeAddNode, id)
 		}
 	}
+	promotes := len(changes) > 0
 	for _, id := range c.GetVoters() {
 		switch {
 		case slices.Contains(voters, id):
 		case g.e.ticks-g.e.met < steadyTicks && g.e.alive(hostOf(id)) && !g.e.isLeaving(hostOf(id)):
-			return
+			if promotes { // otherwise the removal of other voters need not wait
+				return
+			}
 		case id == g.id: // it is removed when another host leads
 		case slices.Contains(learners, id):
 			change(pb.ConfChangeAddLearnerNode, id)
@@ -114,21 +117,41 @@ func (g *group) change(changes ...*pb.ConfChangeSingle) {
 	g.e.touch(g)
 }
 
+// spareTicks is how long a voter must be silent until a spare host gets its replica: ten minutes,
+// so that a reboot moves no data.
+const spareTicks = 6000
+
 // wanted returns the hosts that should have replicas. It considers members that are alive or have a
-// vote.
+// vote. Of two members, the leader of group 0 decides on all groups. So no restart and no new
+// follower changes the decider.
 func (g *group) wanted() placement {
-	var hosts []uint64
-	members := 0
-	for _, h := range g.e.hosts {
-		if g.e.isLeaving(h.ID) {
+	e := g.e
+	var members, hosts, overdue []uint64
+	for _, h := range e.hosts {
+		if e.isLeaving(h.ID) {
 			continue
 		}
-		members++
-		if on(h.ID, g.log.conf.GetVoters()) != 0 || g.e.alive(h.ID) {
+		members = append(members, h.ID)
+		switch votes := on(h.ID, g.log.conf.GetVoters()) != 0; {
+		case e.alive(h.ID), votes && e.ticks-e.peer(h.ID).seen < spareTicks:
 			hosts = append(hosts, h.ID)
+		case votes:
+			overdue = append(overdue, h.ID)
 		}
 	}
-	return placeOf(g.n, hosts, members)
+	if len(members) == 2 {
+		decider := e.routes[0].Load().host
+		if !slices.Contains(members, decider) || !e.alive(decider) {
+			decider = e.cfg.ID
+		}
+		if at := pairOf(members, decider); e.alive(at.voters[0]) {
+			return at
+		}
+	}
+	if len(hosts) < most {
+		hosts = append(hosts, overdue...)
+	}
+	return placeOf(g.n, hosts)
 }
 
 // on returns the replica that a host has, or 0. Of several ids, the highest is the current one.
@@ -228,13 +251,14 @@ const (
 	partUnknown // the leader is new and does not know yet
 )
 
-// tell tells all hosts that this host leads the group, and the state of their replicas.
+// tell tells all hosts that this host leads the group, its configuration, and the state of their
+// replicas.
 func (g *group) tell(isNew bool) {
 	if g.lead.Load() == nil {
 		return
 	}
-	c := g.log.conf
-	all := slices.Concat(c.GetVoters(), c.GetLearners(), c.GetVotersOutgoing())
+	g.e.confs[g.n] = g.log.conf
+	all, conf := replicasOf(g.log.conf), appendConf(nil, g.log.conf)
 	for _, h := range g.e.hosts {
 		if h.ID == g.e.cfg.ID || !h.Connected {
 			continue
@@ -249,15 +273,20 @@ func (g *group) tell(isNew bool) {
 		default:
 			part = partBehind
 		}
-		g.e.item(h.ID, itemLead, g.n, g.term, part)
+		p := g.e.item(h.ID, itemLead, g.n, g.term, part)
+		p.out = append(p.out, conf...)
 	}
 	g.e.learn(g.n, g.e.cfg.ID, g.term)
 }
 
 // told records that a host leads the group. It drops this host's replica if the leader says that it
 // should have none.
-func (g *group) told(from, term, part uint64) {
+func (g *group) told(from, term, part uint64, conf *pb.ConfState) {
 	g.e.learn(g.n, from, term)
+	if term == g.e.routes[g.n].Load().term {
+		g.e.confs[g.n] = conf
+	}
+	g.e.yielded[g.n] = g.e.ticks
 	g.decides = max(g.decides, term)
 	if g.doubtful {
 		g.since = g.e.cfg.Clock()
@@ -268,7 +297,7 @@ func (g *group) told(from, term, part uint64) {
 		g.whole = part == partWhole
 	}
 	isNew := g.node != nil && g.log.applied == 0 && g.e.cfg.Clock()-g.since < movePause
-	if part != partNone || g.node == nil || term < g.term || isNew || g.state == raft.StateLeader {
+	if part != partNone || g.node == nil || term < g.term || isNew {
 		return
 	}
 	g.drop()
@@ -365,7 +394,10 @@ func (e *Engine) form() {
 		met = met[:1] // the others join it and copy its entries
 	}
 	for n := range e.groups {
-		at := placeOf(n, met, len(met))
+		at := placeOf(n, met)
+		if len(met) == 2 {
+			at = pairOf(met, e.cfg.ID)
+		}
 		conf := &pb.ConfState{Voters: firstReplicas(at.voters), Learners: firstReplicas(at.learners)}
 		for _, host := range slices.Concat(at.voters, at.learners) {
 			if host == e.cfg.ID {

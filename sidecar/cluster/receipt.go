@@ -14,10 +14,10 @@ type receipt struct {
 	position
 }
 
-// redeems reports whether a host can use receipts: it knows them, and its disk is fast.
+// redeems reports whether a host can use receipts: it is not the leader, and its disk is fast.
 func (e *Engine) redeems(host uint64) bool {
 	p := e.peer(host)
-	return p.is&readsReceipts != 0 && p.is&isUnfit == 0 && e.ticks >= p.late
+	return host != e.cfg.ID && p.is&isUnfit == 0 && e.ticks >= p.late
 }
 
 // receipt returns the entry that a ticket waits for, if the asking host can use it.

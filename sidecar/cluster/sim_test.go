@@ -421,26 +421,6 @@ func TestASpoiledMajorityIsRepaired(t *testing.T) {
 	w.mustBeEqual()
 }
 
-// TestAHostTakesOverByForce tests TakeOver when the other hosts are gone for good.
-func TestAHostTakesOverByForce(t *testing.T) {
-	w := newWorld(t, 1, 3)
-	w.settle()
-	last := w.hosts[2]
-	for _, h := range w.hosts[:2] {
-		h.kill()
-		h.gone = true
-	}
-	last.kill()
-	last.start() // it has yet to learn what is committed
-	w.pass(3000)
-	last.engine.TakeOver()
-	last.engine.TakeOver()
-	w.pass(3000)
-	if n := w.leads()[2]; n != Groups {
-		t.Errorf("it leads %d groups", n)
-	}
-}
-
 // TestAChangeCostsOnePacketEachWay: a change costs one packet to one other host and one back, and a
 // write on the two disks. The third host gets several changes at a time.
 func TestAChangeCostsOnePacketEachWay(t *testing.T) {

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"container/heap"
 	crand "crypto/rand"
 	"encoding/binary"
@@ -54,6 +53,8 @@ type simHost struct {
 	paused int64 // end of its pause, ms
 	skew   int64 // of its clock, ms
 	gone   bool  // it is not a member
+
+	former []uint64 // its ids before it lost its disk
 
 	doubtful bool // it lost its power and starts with what was on the disk
 }
@@ -123,6 +124,9 @@ func (w *world) add(i int) *simHost {
 
 // renew gives the host a new id and an empty disk.
 func (h *simHost) renew() {
+	if h.id != 0 {
+		h.former = append(h.former, h.id)
+	}
 	h.id = h.w.random.Uint64() &^ 0xff
 	h.disk.cut(0)
 }
@@ -226,14 +230,14 @@ func (w *world) restartAll() {
 	}
 }
 
-// members returns the member set as the hosts see it.
+// members returns the address book of the hosts.
 func (w *world) members() (all []Host) {
 	for _, h := range w.hosts {
-		if !h.gone {
-			all = append(all, Host{ID: h.id, Connected: h.engine != nil})
+		all = append(all, Host{ID: h.id, Connected: h.engine != nil, Replaced: h.gone})
+		for _, id := range h.former {
+			all = append(all, Host{ID: id, Replaced: h.engine != nil})
 		}
 	}
-	slices.SortFunc(all, func(a, b Host) int { return cmp.Compare(a.ID, b.ID) })
 	return all
 }
 

@@ -1,12 +1,15 @@
 package peers
 
 import (
-	"io"
+	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
+
+	"github.com/coatcheck/coatcheck/sidecar/netserver"
 )
 
 // asyncConn is a connection whose Write never waits. If the kernel does not take all bytes at once,
@@ -16,11 +19,12 @@ import (
 // before each call that the call may block, and that costs a fifth of the processor time.
 type asyncConn struct {
 	net.Conn
-	raw     syscall.RawConn // nil: package net does everything
-	timeout time.Duration
+	raw syscall.RawConn // nil: package net does everything
 
 	in       []byte // where Read wants bytes
-	read     int    // how many it got; -1: the connection has ended
+	read     int    // how many it got
+	readErr  error
+	heard    atomic.Bool // bytes have arrived since the flag was cleared
 	tryRead  func(fd uintptr) bool
 	out      []byte // what Write has to write; guarded by mu
 	tryWrite func(fd uintptr) bool
@@ -31,8 +35,8 @@ type asyncConn struct {
 	err     error  // why the connection accepts no more data; guarded by mu
 }
 
-func newAsyncConn(nc net.Conn, timeout time.Duration) *asyncConn {
-	o := &asyncConn{Conn: nc, timeout: timeout}
+func newAsyncConn(nc net.Conn) *asyncConn {
+	o := &asyncConn{Conn: nc}
 	if s, ok := nc.(syscall.Conn); ok {
 		o.raw, _ = s.SyscallConn() // without it, all is only slower
 	}
@@ -42,6 +46,7 @@ func newAsyncConn(nc net.Conn, timeout time.Duration) *asyncConn {
 
 // Read is part of net.Conn. Only one goroutine may read.
 func (o *asyncConn) Read(b []byte) (int, error) {
+	defer o.heard.Store(true)
 	if o.raw == nil || len(b) == 0 {
 		return o.Conn.Read(b)
 	}
@@ -51,28 +56,13 @@ func (o *asyncConn) Read(b []byte) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if o.read <= 0 {
-		return 0, io.EOF
-	}
-	return o.read, nil
+	return o.read, o.readErr
 }
 
 // readNow reads available bytes. It returns false when there are none.
 func (o *asyncConn) readNow(fd uintptr) bool {
-	for {
-		n, _, errno := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&o.in[0])), uintptr(len(o.in)))
-		switch errno {
-		case 0:
-			o.read = int(n)
-			return true
-		case syscall.EINTR:
-		case syscall.EAGAIN:
-			return false
-		default:
-			o.read = -1
-			return true
-		}
-	}
+	o.read, o.readErr = netserver.ReadNow(fd, o.in)
+	return !errors.Is(o.readErr, netserver.ErrNotYet)
 }
 
 // writeNow writes what the kernel takes. The goroutine writes the rest, and gets the error if there
@@ -120,7 +110,7 @@ func (o *asyncConn) write() {
 		var err error
 		for len(b) > 0 && err == nil { // each part has a deadline, because all of b can take long
 			part := b[:min(len(b), bufferSize)]
-			_ = o.SetWriteDeadline(time.Now().Add(o.timeout)) // it fails when the write does
+			_ = o.SetWriteDeadline(time.Now().Add(silence)) // it fails when the write does
 			_, err = o.Conn.Write(part)
 			b = b[len(part):]
 		}

@@ -27,7 +27,7 @@ func TestALargeWriteLeavesNoDeadline(t *testing.T) {
 	defer far.Close()
 	c := deadlineConn{near, make(chan time.Time, 2*parts)}
 	b := make([]byte, parts*bufferSize)
-	if _, err := newAsyncConn(c, time.Hour).Write(b); err != nil {
+	if _, err := newAsyncConn(c).Write(b); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.ReadFull(far, b); err != nil {

@@ -11,21 +11,20 @@ import (
 	"testing"
 )
 
-// pair returns two hosts and the connection that the first has made to the second.
+// pair returns two hosts and the first one's end of their connection.
 func pair(t *testing.T, change ...func(*Config)) (from, to *Cluster, co *conn) {
 	t.Helper()
 	all := gather(t, 2, change...)
 	return all[0], all[1], all[0].own(t, all[1])
 }
 
-// own waits for the connection that a host has made to another. Calls may use the other one.
+// own waits for the connection of a host to another.
 func (c *Cluster) own(t *testing.T, to *Cluster) (co *conn) {
 	t.Helper()
-	var err error
 	until(t, "they are connected", func() bool {
-		co, err = c.connTo(to.Self().ID)
-		return err == nil && co.ctx.Err() == nil
-	}, func() string { return fmt.Sprint(err) })
+		co = c.connTo(to.Self().ID)
+		return co != nil && co.ctx.Err() == nil
+	}, func() string { return fmt.Sprint(c.Hosts()) })
 	return co
 }
 
@@ -33,7 +32,7 @@ func TestALostConnectionAnswersAllCalls(t *testing.T) {
 	from, to, co := pair(t)
 	entered := make(chan struct{})
 	served := make(chan error, 1)
-	to.Handle(serving(func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+	to.Handle(serving(func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
 		close(entered)
 		<-ctx.Done()
 		served <- ctx.Err()
@@ -41,7 +40,7 @@ func TestALostConnectionAnswersAllCalls(t *testing.T) {
 	}))
 	failed := make(chan error)
 	go func() {
-		_, err := co.ask(t.Context(), question, nil)
+		_, err := co.ask(t.Context(), nil)
 		failed <- err
 	}()
 	<-entered
@@ -59,14 +58,14 @@ func TestALostConnectionAnswersAllCalls(t *testing.T) {
 func TestDrainLeavesNoQuestionOpen(t *testing.T) {
 	_, to, co := pair(t)
 	entered, leave := make(chan struct{}), make(chan struct{})
-	to.Handle(serving(func(context.Context, string, []byte) ([]byte, error) {
+	to.Handle(serving(func(context.Context, uint64, []byte) ([]byte, error) {
 		close(entered)
 		<-leave
 		return []byte("served"), nil
 	}))
 	answer := make(chan string)
 	go func() {
-		b, err := co.ask(t.Context(), question, nil)
+		b, err := co.ask(t.Context(), nil)
 		answer <- fmt.Sprint(string(b), err)
 	}()
 	<-entered
@@ -76,7 +75,7 @@ func TestDrainLeavesNoQuestionOpen(t *testing.T) {
 		close(drained)
 	}()
 	until(t, "new questions are refused", to.draining.Load, func() string { return "they are not" })
-	if _, err := co.ask(t.Context(), question, nil); !errors.Is(err, ErrNotSent) {
+	if _, err := co.ask(t.Context(), nil); !errors.Is(err, ErrNotSent) {
 		t.Errorf("a question to a host that stops: %v", err)
 	}
 	select {
@@ -98,7 +97,7 @@ func TestWhatCannotBeWrittenIsNotSent(t *testing.T) {
 	cancel()
 	full := make([]byte, client.limit)
 	for n := 0; ; n++ {
-		_, err := client.ask(ended, question, full)
+		_, err := client.ask(ended, full)
 		if errors.Is(err, ErrNotSent) && errors.Is(err, errCrowded) {
 			break
 		}
@@ -107,7 +106,7 @@ func TestWhatCannotBeWrittenIsNotSent(t *testing.T) {
 		}
 	}
 	client.end(errors.New("cut by the test"))
-	if _, err := client.ask(t.Context(), question, nil); !errors.Is(err, ErrNotSent) {
+	if _, err := client.ask(t.Context(), nil); !errors.Is(err, ErrNotSent) {
 		t.Errorf("after the loss: %v", err)
 	}
 	if n := len(client.calls.open); n > 0 {
@@ -118,12 +117,6 @@ func TestWhatCannotBeWrittenIsNotSent(t *testing.T) {
 // TestMessagesComeInTheirOrder: this holds for the messages of any sender on one connection.
 func TestMessagesComeInTheirOrder(t *testing.T) {
 	from, to, _ := pair(t)
-	to.own(t, from)
-	until(t, "both connections are in use", func() bool {
-		from.mu.Lock()
-		defer from.mu.Unlock()
-		return from.accepted[to.Self().ID] != nil
-	}, func() string { return "one is missing" })
 	got := make(chan uint64, 1000)
 	to.Handle(listening(func(body []byte) { got <- binary.BigEndian.Uint64(body) }))
 	for n := range uint64(1000) {
@@ -139,24 +132,24 @@ func TestMessagesComeInTheirOrder(t *testing.T) {
 // listening is a Handler that receives messages.
 type listening func(body []byte)
 
-func (listening) Serve(context.Context, string, []byte, func([]byte, error)) {}
-func (f listening) Receive(_ string, body []byte)                            { f(body) }
+func (listening) Serve(context.Context, uint64, []byte, func([]byte, error)) {}
+func (f listening) Receive(_ uint64, body []byte)                            { f(body) }
 
 // TestOnlySoManyQuestionsAreServed: questions are served beside each other, up to a limit.
 func TestOnlySoManyQuestionsAreServed(t *testing.T) {
 	const n = 3
 	from, to, co := pair(t)
 	to.mu.Lock()
-	to.accepted[from.Self().ID].serving.Store(mostServing - n) // others
+	to.conns[from.Self().ID].serving.Store(mostServing - n) // others
 	to.mu.Unlock()
 	entered, leave := make(chan struct{}), make(chan struct{})
-	to.Handle(serving(func(context.Context, string, []byte) ([]byte, error) {
+	to.Handle(serving(func(context.Context, uint64, []byte) ([]byte, error) {
 		entered <- struct{}{}
 		<-leave
 		return nil, nil
 	}))
 	ask := func() error {
-		_, err := co.ask(t.Context(), question, nil)
+		_, err := co.ask(t.Context(), nil)
 		return err
 	}
 	var open sync.WaitGroup
@@ -186,7 +179,7 @@ func TestTooLargeAndFailedAreToldApart(t *testing.T) {
 		}
 	})
 	id := to.Self().ID
-	to.Handle(serving(func(_ context.Context, _ string, body []byte) ([]byte, error) {
+	to.Handle(serving(func(_ context.Context, _ uint64, body []byte) ([]byte, error) {
 		switch string(body) {
 		case "fail":
 			return nil, fmt.Errorf("no luck: %s", strings.Repeat("x", 2*maxReason))

@@ -1,10 +1,13 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -77,12 +80,12 @@ func (l *logbook) has(parts ...string) bool {
 }
 
 // testConfig returns the configuration of the nth host, 127.0.0.n.
-func testConfig(n int) (Config, *logbook) {
+func testConfig(t testing.TB, n int) (Config, *logbook) {
 	book := &logbook{}
 	ip := fmt.Sprintf("127.0.0.%d:0", n)
 	return Config{
 		ID: "test", Name: fmt.Sprintf("web%d", n), Bind: ip, Advertise: ip, PeerBind: ip,
-		Secrets: []string{testSecret}, rejoinEvery: 200 * time.Millisecond,
+		SecretFile: secretFile(t, testSecret), MaxFrame: 32 << 20,
 		Log:  slog.New(slog.NewTextHandler(book, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		tune: brisk,
 	}, book
@@ -104,9 +107,9 @@ func gather(t *testing.T, n int, change ...func(*Config)) []*Cluster {
 	t.Helper()
 	var all []*Cluster
 	for i := range n {
-		cfg, _ := testConfig(i + 1)
+		cfg, _ := testConfig(t, i+1)
 		if i > 0 {
-			cfg.Join = []string{all[0].set.self.Gossip}
+			cfg.Join = []string{all[0].self.Gossip}
 		}
 		for _, f := range change {
 			f(&cfg)
@@ -117,7 +120,7 @@ func gather(t *testing.T, n int, change ...func(*Config)) []*Cluster {
 	return all
 }
 
-// meshed waits until all hosts are connected and know each other's current runs.
+// meshed waits until all hosts are connected.
 func meshed(t *testing.T, all ...*Cluster) {
 	t.Helper()
 	for _, c := range all {
@@ -126,45 +129,53 @@ func meshed(t *testing.T, all ...*Cluster) {
 				if o == c {
 					continue
 				}
-				if c.runOf(o.Self().ID) != o.set.self.Boot || !c.Connected(o.Self().ID) {
+				if co := c.connTo(o.self.ID); co == nil || co.ctx.Err() != nil {
 					return false
 				}
 			}
 			return true
-		}, func() string { return fmt.Sprint(c.Members()) })
+		}, func() string { return fmt.Sprint(c.Hosts()) })
 	}
 }
 
-// runOf returns the boot id of a member, or "" if there is none.
-func (c *Cluster) runOf(id string) string {
-	c.set.mu.Lock()
-	defer c.set.mu.Unlock()
-	if e := c.set.known[id]; e != nil && !e.gone {
-		return e.Boot
+func secretFile(t testing.TB, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
 	}
-	return ""
+	return path
+}
+
+// withID gives a host a data directory with a node id, which decides whether it dials.
+func withID(t *testing.T, cfg *Config, id uint64) {
+	t.Helper()
+	cfg.Dir = t.TempDir()
+	if err := disk(cfg.Dir).write(nodeFile, fmt.Appendf(nil, "%016x\n", id)); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // memberOf returns a member as c sees it.
-func memberOf(c *Cluster, id string) (Member, bool) {
-	all := c.Members()
-	i := slices.IndexFunc(all, func(m Member) bool { return m.ID == id })
+func memberOf(c *Cluster, id uint64) (Host, bool) {
+	all := c.Hosts()
+	i := slices.IndexFunc(all, func(m Host) bool { return m.ID == id })
 	if i < 0 {
-		return Member{}, false
+		return Host{}, false
 	}
 	return all[i], true
 }
 
 // serving is a Handler that answers questions.
-type serving func(ctx context.Context, from string, body []byte) ([]byte, error)
+type serving func(ctx context.Context, from uint64, body []byte) ([]byte, error)
 
-func (f serving) Serve(ctx context.Context, from string, body []byte, reply func([]byte, error)) {
+func (f serving) Serve(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
 	go func() { reply(f(ctx, from, body)) }()
 }
 
-func (serving) Receive(string, []byte) {}
+func (serving) Receive(uint64, []byte) {}
 
-func echo(_ context.Context, _ string, body []byte) ([]byte, error) { return body, nil }
+func echo(_ context.Context, _ uint64, body []byte) ([]byte, error) { return body, nil }
 
 func TestThreeHostsFindEachOtherAndAnswer(t *testing.T) {
 	dir := authority(t)
@@ -175,13 +186,13 @@ func TestThreeHostsFindEachOtherAndAnswer(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			all := gather(t, 3, change)
 			for _, c := range all {
-				c.Handle(serving(func(_ context.Context, from string, body []byte) ([]byte, error) {
-					return fmt.Appendf(nil, "%s to %s: %s", from, c.Self().Name, body), nil
+				c.Handle(serving(func(_ context.Context, from uint64, body []byte) ([]byte, error) {
+					return fmt.Appendf(nil, "%016x to %s: %s", from, c.Self().Name, body), nil
 				}))
 			}
 			for _, from := range all {
-				members := from.Members()
-				if len(members) != 3 || !slices.IsSortedFunc(members, func(a, b Member) int { return strings.Compare(a.ID, b.ID) }) {
+				members := from.Hosts()
+				if len(members) != 3 || !slices.IsSortedFunc(members, func(a, b Host) int { return cmp.Compare(a.ID, b.ID) }) {
 					t.Errorf("the members are %v", members)
 				}
 				for _, to := range all {
@@ -189,7 +200,7 @@ func TestThreeHostsFindEachOtherAndAnswer(t *testing.T) {
 						continue
 					}
 					got, err := from.Call(t.Context(), to.Self().ID, []byte("well?"))
-					if want := from.Self().ID + " to " + to.Self().Name + ": well?"; err != nil || string(got) != want {
+					if want := from.Self().Node + " to " + to.Self().Name + ": well?"; err != nil || string(got) != want {
 						t.Errorf("got %q, %v; want %q", got, err, want)
 					}
 				}
@@ -203,7 +214,7 @@ func TestQuestionsBeforeHandleAreNotSent(t *testing.T) {
 	if _, err := all[0].Call(t.Context(), all[1].Self().ID, nil); !errors.Is(err, ErrNotSent) {
 		t.Errorf("got %v", err)
 	}
-	if _, err := all[0].Call(t.Context(), newID(), nil); !errors.Is(err, ErrNotSent) || !strings.Contains(err.Error(), "no member") {
+	if _, err := all[0].Call(t.Context(), uint64(256), nil); !errors.Is(err, ErrNotSent) || !strings.Contains(err.Error(), "no connection") {
 		t.Errorf("a stranger: %v", err)
 	}
 }

@@ -1,24 +1,23 @@
 package peers
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/memberlist"
 )
 
-// Config is the configuration of a Cluster. ID, Bind, Advertise, PeerBind and a secret are
-// required.
+// Config is the configuration of a Cluster. Package config checks the names, and that the required
+// settings are given.
 type Config struct {
 	ID   string // id of the cluster (see NameRule); hosts of other clusters are refused
 	Name string // of this host, for people; default: the certificate's, else the host name
-	Dir  string // existing directory for node id and member set; empty: none is kept
+	Dir  string // existing directory for node id and address book; empty: none is kept
 
 	// Bind is the ip:port for gossip, TCP and UDP. Advertise is the host:port at which other hosts
 	// reach it. It is never guessed. A name is looked up once. Port 0 means the port of Bind.
@@ -32,67 +31,34 @@ type Config struct {
 
 	// SecretFile has one secret a line, of 16 bytes or more. The first one is used and all are
 	// accepted, so an operator can change the secret one host at a time. Only its owner may have
-	// access to the file. Secrets is used when there is no file.
+	// access to the file.
 	SecretFile string
-	Secrets    []string
 
 	TLSCert, TLSKey, TLSCA string // PEM files, all or none; none: made from the secret
 
-	// MaxFrame is the size of the largest question or answer in bytes; 0: 32 MiB. Between two hosts
+	// MaxFrame is the size of the largest question or answer in bytes. Between two hosts
 	// the smaller limit counts.
 	MaxFrame int
 
 	Log *slog.Logger
 
-	// Tests use other values.
-	dialTimeout  time.Duration // for the connection, and again for the handshakes
-	writeTimeout time.Duration // how long a peer may take to accept data
-	silence      time.Duration // a connection without data for so long is closed
-	rejoinEvery  time.Duration // how often seeds and dead members are tried
-	protocol     string
-	tune         func(*memberlist.Config) // nil: no change
+	tune func(*memberlist.Config) // makes gossip faster in tests; nil: no change
 }
 
 const (
 	minSecret = 16      // bytes: 128 bits when each bit is random
-	minFrame  = 1 << 20 // bytes: a member set must fit
+	minFrame  = 1 << 20 // bytes
 	maxFrame  = 1 << 30 // bytes: the length field has 32 bits, and an int may have only 32
 )
 
-// withDefaults returns the configuration with its defaults, or an error if it is not valid.
-func (cfg Config) withDefaults() (Config, error) {
-	setDefault(&cfg.MaxFrame, 32<<20)
-	setDefault(&cfg.dialTimeout, 3*time.Second)
-	setDefault(&cfg.writeTimeout, 5*time.Second)
-	setDefault(&cfg.silence, 5*time.Second)
-	setDefault(&cfg.rejoinEvery, 10*time.Second)
-	setDefault(&cfg.protocol, protocol)
-	setDefault(&cfg.Log, slog.New(slog.DiscardHandler))
-	switch {
-	case !ValidName(cfg.ID):
-		return cfg, fmt.Errorf("the cluster id is %q, must be %s", cfg.ID, NameRule)
-	case cfg.Name != "" && !ValidName(cfg.Name):
-		return cfg, fmt.Errorf("the node's name is %q, must be %s", cfg.Name, NameRule)
-	case cfg.Advertise == "":
-		return cfg, errors.New("no address to advertise: set the host:port at which the other hosts reach this one")
-	case cfg.MaxFrame < minFrame || cfg.MaxFrame > maxFrame:
-		return cfg, fmt.Errorf("the largest frame is %d bytes, must be %d to %d", cfg.MaxFrame, minFrame, maxFrame)
-	case (cfg.TLSCert == "") != (cfg.TLSKey == "") || (cfg.TLSCert == "") != (cfg.TLSCA == ""):
-		return cfg, errors.New("set all three files or none: the certificate, its key and the authority")
-	}
-	for _, seed := range cfg.Join {
-		if _, _, err := net.SplitHostPort(seed); err != nil {
-			return cfg, fmt.Errorf("join %q: must be host:port", seed)
-		}
-	}
-	return cfg, nil
-}
+// NameRule describes the names that ValidName accepts.
+const NameRule = "1 to 64 of a-z A-Z 0-9 . _ -"
 
-func setDefault[T comparable](v *T, d T) {
-	var zero T
-	if *v == zero {
-		*v = d
-	}
+// ValidName reports whether a cluster or a node can have this name. The name is used in
+// certificates, metrics and logs.
+func ValidName(name string) bool {
+	return name != "" && len(name) <= 64 &&
+		strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-") == ""
 }
 
 // hostName returns the first part of the host's name, or "node" if that is not a valid name.
@@ -103,15 +69,6 @@ func hostName() string {
 		return "node"
 	}
 	return name
-}
-
-// bindAddress parses an ip:port to listen on.
-func bindAddress(what, addr string) (netip.AddrPort, error) {
-	a, err := netip.ParseAddrPort(addr)
-	if err != nil {
-		return a, fmt.Errorf("%s %q: must be ip:port", what, addr)
-	}
-	return a, nil
 }
 
 // advertised returns the ip:port of a host:port that other hosts are told.
@@ -125,6 +82,5 @@ func advertised(addr string, boundPort int) (netip.AddrPort, error) {
 	if !ip.IsValid() || ip.IsUnspecified() {
 		return netip.AddrPort{}, fmt.Errorf("advertise %q: the other hosts cannot reach that, give this host's address", addr)
 	}
-	setDefault(&t.Port, boundPort)
-	return netip.AddrPortFrom(ip, uint16(t.Port)), nil
+	return netip.AddrPortFrom(ip, uint16(cmp.Or(t.Port, boundPort))), nil
 }

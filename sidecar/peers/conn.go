@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"runtime"
 	"sync"
@@ -17,9 +16,12 @@ import (
 
 const (
 	bufferSize  = 64 << 10
-	silentTicks = 10      // pings in Config.silence. A pause of this host counts as one missed ping
+	silentTicks = 10      // pings in silence. A pause of this host counts as one missed ping
 	mostServing = 1024    // questions served at a time on a connection; more are refused
 	maxReason   = 1 << 10 // bytes of an error's text that are sent to the peer
+
+	// silence is how long a peer may send or accept no data until its connection is closed.
+	silence = 5 * time.Second
 
 	// answerLimit is how long a peer may take to answer a question. It may be exceeded by a tick.
 	answerLimit = 2 * time.Second
@@ -31,11 +33,9 @@ type conn struct {
 	tls   *tls.Conn
 	in    *bufio.Reader
 	out   *asyncConn
-	limit int         // largest body that is read, in bytes
-	trust *trust      // by which the peer was accepted
-	peer  greeting    // of the other host
-	addr  string      // address that this host has connected to; empty: it has accepted
-	heard atomic.Bool // data arrived since the last tick of watch
+	limit int      // largest body that is read, in bytes
+	trust *trust   // by which the peer was accepted
+	peer  greeting // of the other host
 
 	ctx context.Context         // ends with the connection
 	end context.CancelCauseFunc // closes the connection. Only the first reason is kept
@@ -67,33 +67,19 @@ type reply struct {
 	err  error
 }
 
-// timedReader is a reader that notes when bytes arrive.
-type timedReader struct {
-	r     io.Reader
-	heard *atomic.Bool
-}
-
-func (h timedReader) Read(b []byte) (int, error) {
-	n, err := h.r.Read(b)
-	if n > 0 {
-		h.heard.Store(true)
-	}
-	return n, err
-}
-
 // secure does the TLS handshake on a new connection, and starts the deadline for the greetings.
 // side is tls.Client or tls.Server. It returns the name in the peer's certificate too. The
 // connection ends with ctx.
 func (c *Cluster) secure(ctx context.Context, nc net.Conn, side func(net.Conn, *tls.Config) *tls.Conn) (co *conn, node string, err error) {
-	co = &conn{out: newAsyncConn(nc, c.cfg.writeTimeout), limit: c.cfg.MaxFrame, trust: c.trust.Load()}
+	co = &conn{out: newAsyncConn(nc), limit: c.cfg.MaxFrame, trust: c.trust.Load()}
 	co.tls = side(co.out, co.trust.tls())
-	co.in = bufio.NewReaderSize(timedReader{co.tls, &co.heard}, bufferSize)
+	co.in = bufio.NewReaderSize(co.tls, bufferSize)
 	co.calls.open = make(map[uint64]call)
 	co.ctx, co.end = context.WithCancelCause(ctx)
 	context.AfterFunc(co.ctx, func() { nc.Close() }) // without TLS's close message: it could block
-	nc.SetDeadline(time.Now().Add(c.cfg.dialTimeout))
+	nc.SetDeadline(time.Now().Add(dialTimeout))
 	if err := co.tls.HandshakeContext(co.ctx); err != nil {
-		return co, "", fmt.Errorf("handshake as %s: %w", c.cfg.protocol, err)
+		return co, "", fmt.Errorf("handshake as %s: %w", protocol, err)
 	}
 	node, err = co.trust.proof(co.tls.ConnectionState())
 	return co, node, err
@@ -180,7 +166,7 @@ func (co *conn) release() {
 }
 
 // ask asks the peer a question and waits for the answer: see Cluster.Call.
-func (co *conn) ask(ctx context.Context, k kind, body []byte) ([]byte, error) {
+func (co *conn) ask(ctx context.Context, body []byte) ([]byte, error) {
 	if most := min(co.limit, co.peer.MaxFrame); len(body) > most {
 		return nil, fmt.Errorf("%w: %w: a question of %d bytes, the limit is %d", ErrNotSent, ErrTooLarge, len(body), most)
 	}
@@ -190,7 +176,7 @@ func (co *conn) ask(ctx context.Context, k kind, body []byte) ([]byte, error) {
 	number := co.calls.last
 	co.calls.open[number] = q
 	co.calls.Unlock()
-	if err := co.put(frame{k, number, body}, co.most()); err != nil {
+	if err := co.put(frame{question, number, body}, co.most()); err != nil {
 		co.take(number)
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
@@ -201,7 +187,7 @@ func (co *conn) ask(ctx context.Context, k kind, body []byte) ([]byte, error) {
 	case <-ctx.Done():
 		why = context.Cause(ctx)
 	case <-co.ctx.Done():
-		why = fmt.Errorf("the connection to node %s is lost: %w", co.peer.ID, context.Cause(co.ctx))
+		why = fmt.Errorf("the connection to node %s is lost: %w", co.peer.Node, context.Cause(co.ctx))
 	}
 	co.take(number)
 	return nil, fmt.Errorf("%w: %w", ErrNoAnswer, why)
@@ -221,9 +207,9 @@ func (co *conn) answered(f frame) {
 	r := reply{body: f.body}
 	switch f.kind {
 	case refusal:
-		r = reply{err: fmt.Errorf("%w: node %s refused: %s", ErrNotSent, co.peer.ID, f.body)}
+		r = reply{err: fmt.Errorf("%w: node %s refused: %s", ErrNotSent, co.peer.Node, f.body)}
 	case failure:
-		r = reply{err: fmt.Errorf("%w: %w: node %s: %s", ErrNoAnswer, ErrFailed, co.peer.ID, f.body)}
+		r = reply{err: fmt.Errorf("%w: %w: node %s: %s", ErrNoAnswer, ErrFailed, co.peer.Node, f.body)}
 	}
 	if q, ok := co.take(f.number); ok { // otherwise the caller has gone
 		q.answer <- r
@@ -238,7 +224,7 @@ func (co *conn) expire() {
 	for number, q := range co.calls.open {
 		if now.After(q.until) {
 			delete(co.calls.open, number)
-			q.answer <- reply{err: fmt.Errorf("%w: node %s is too slow", ErrNoAnswer, co.peer.ID)}
+			q.answer <- reply{err: fmt.Errorf("%w: node %s is too slow", ErrNoAnswer, co.peer.Node)}
 		}
 	}
 }
@@ -247,7 +233,7 @@ func (co *conn) expire() {
 // no question is being served any more.
 func (co *conn) serve(c *Cluster) error {
 	var running sync.WaitGroup
-	running.Go(func() { co.watch(c.cfg.silence) })
+	running.Go(co.watch)
 	for co.ctx.Err() == nil { // frames that are left in the buffer are dropped
 		f, err := readFrame(co.in, co.limit)
 		if err == nil {
@@ -303,20 +289,7 @@ func (co *conn) handle(c *Cluster, f frame, running *sync.WaitGroup) error {
 		}
 	case answer, refusal, failure:
 		co.answered(f)
-	case notice:
-		r, err := decodeRoster(f.body)
-		if err != nil {
-			return fmt.Errorf("notice of node %s: %w", co.peer.ID, err)
-		}
-		changed := c.set.merge(r, time.Now())
-		co.reply(frame{kind: answer, number: f.number})
-		co.release() // the change may end this connection
-		if changed {
-			signal(c.touched)
-		}
 	case ping:
-		co.reply(frame{kind: pong})
-	case pong:
 	default:
 		return fmt.Errorf("%w: kind %d after the greetings", errFrame, f.kind)
 	}
@@ -345,21 +318,18 @@ func (co *conn) reply(f frame) {
 // errSilent ends a connection on which no data arrives.
 var errSilent = errors.New("the peer sends no data")
 
-// watch ends the connection when no data arrives for too long. The host that has connected sends
-// pings, and the other one answers.
-func (co *conn) watch(silence time.Duration) {
+// watch sends pings, and ends the connection when no data arrives for too long.
+func (co *conn) watch() {
 	tick := time.NewTicker(silence / silentTicks)
 	defer tick.Stop()
 	for missed := 0; missed < silentTicks; missed++ {
-		if co.addr != "" {
-			_ = co.put(frame{kind: ping}, co.most()) // if this fails, other data waits
-		}
+		_ = co.put(frame{kind: ping}, co.most()) // if this fails, other data waits
 		select {
 		case <-co.ctx.Done():
 			return
 		case <-tick.C:
 		}
-		if co.heard.Swap(false) {
+		if co.out.heard.Swap(false) {
 			missed = -1
 		}
 		co.expire()

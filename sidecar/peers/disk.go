@@ -2,15 +2,15 @@ package peers
 
 import (
 	"bytes"
-	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strconv"
 )
 
 // keptFile is a file in the data directory. It begins with head and a checksum of the rest.
@@ -26,68 +26,59 @@ var (
 	}
 	membersFile = keptFile{
 		"cluster-members", "coatcheck members 1 ",
-		"delete it while the other hosts run: they send the member set to hosts that join. " +
-			"Without it, only cluster.expect defines a majority",
+		"delete it: this host then finds the others by cluster.join",
 	}
 )
 
-// disk keeps the node id and the member set in a directory. The empty disk keeps nothing.
+// disk keeps the node id and the address book in a directory. The empty disk keeps nothing.
 type disk string
 
 // kept is the content of the members file.
 type kept struct {
-	Cluster string `json:"cluster"`
-	roster
+	Cluster string    `json:"cluster"`
+	Hosts   []Address `json:"members"`
 }
 
-// newID makes a node id or a boot id.
-func newID() string {
-	var b [idDigits / 2]byte
-	_, _ = rand.Read(b[:]) // never fails
-	return hex.EncodeToString(b[:])
-}
-
-// loadNode returns the node id. It makes an id if there is none. Its last two digits are 0. The ids
-// of the node's replicas differ from it only there.
-func (d disk) loadNode() (string, error) {
-	made := newID()[:idDigits-2] + "00"
+// loadNode returns the node id. It makes an id if there is none. Its last byte is 0. The ids of the
+// node's replicas differ from it only there.
+func (d disk) loadNode() (uint64, error) {
 	b, err := d.read(nodeFile)
-	switch id := string(bytes.TrimSpace(b)); {
-	case err != nil:
-		return "", err
-	case b == nil:
-		return made, d.write(nodeFile, []byte(made+"\n"))
-	case !validID(id):
-		return "", d.damaged(nodeFile, errors.New("it contains no node id"))
-	default:
-		return id, nil
+	if err != nil {
+		return 0, err
 	}
+	if b == nil {
+		id := rand.Uint64() &^ 0xff
+		return id, d.write(nodeFile, fmt.Appendf(nil, "%016x\n", id))
+	}
+	id, err := strconv.ParseUint(string(bytes.TrimSpace(b)), 16, 64)
+	if err != nil {
+		return 0, d.damaged(nodeFile, errors.New("it contains no node id"))
+	}
+	return id, nil
 }
 
-// loadMembers returns the saved member set.
-func (d disk) loadMembers(cluster string) (roster, error) {
+// loadBook returns the saved address book.
+func (d disk) loadBook(cluster string) (map[uint64]Address, error) {
+	book := make(map[uint64]Address)
 	b, err := d.read(membersFile)
 	if err != nil || b == nil {
-		return roster{}, err
+		return book, err
 	}
-	return d.decodeMembers(b, cluster)
-}
-
-// decodeMembers reads the content of the file.
-func (d disk) decodeMembers(b []byte, cluster string) (roster, error) {
 	var k kept
-	err := json.Unmarshal(b, &k)
-	if err == nil {
-		err = k.check()
-	}
-	if err != nil {
-		return roster{}, d.damaged(membersFile, err)
+	if err := json.Unmarshal(b, &k); err != nil {
+		return nil, d.damaged(membersFile, err)
 	}
 	if k.Cluster != cluster {
-		return roster{}, fmt.Errorf("%s belongs to cluster %q, and this host is to be in %q: give it another data directory, or delete the file",
-			d.path(membersFile.name), k.Cluster, cluster)
+		return nil, fmt.Errorf("%s belongs to cluster %q, and this host is to be in %q: give it "+
+			"another data directory, or delete the file", d.path(membersFile.name), k.Cluster, cluster)
 	}
-	return k.roster, nil
+	for _, a := range k.Hosts {
+		if err := a.parse(); err != nil {
+			return nil, d.damaged(membersFile, err)
+		}
+		book[a.ID] = a
+	}
+	return book, nil
 }
 
 func (d disk) path(name string) string { return filepath.Join(string(d), name) }

@@ -3,7 +3,6 @@ package peers
 import (
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 )
@@ -11,11 +10,11 @@ import (
 func TestTheNodeIDIsKept(t *testing.T) {
 	d := disk(t.TempDir())
 	first, err := d.loadNode()
-	if err != nil || !validID(first) {
-		t.Fatalf("%q, %v", first, err)
+	if err != nil || first&0xff != 0 {
+		t.Fatalf("%x, %v", first, err)
 	}
 	if again, err := d.loadNode(); err != nil || again != first {
-		t.Errorf("then %q, %v", again, err)
+		t.Errorf("then %x, %v", again, err)
 	}
 	var none disk
 	a, _ := none.loadNode()
@@ -25,29 +24,33 @@ func TestTheNodeIDIsKept(t *testing.T) {
 	}
 }
 
-func TestTheMemberSetIsKept(t *testing.T) {
-	cfg, _ := testConfig(1)
-	cfg.ID, cfg.Dir = "shop", t.TempDir()
-	c := newCluster(cfg)
-	s := setOf("a", "b", "c")
-	s.lost(fakeID("c"))
-	if err := s.forget(fakeID("c"), noon); err != nil {
+// olderBook is a file that daemons with the peer protocol 3 wrote.
+const olderBook = `{"cluster":"test","members":[
+{"id":"0000000000000100","boot":"0123456789abcdef","name":"web1","addr":"127.0.0.1:1","gossip":"127.0.0.1:2","version":7},
+{"id":"0000000000000200","boot":"0123456789abcdef","name":"web2","addr":"127.0.0.2:1","gossip":"127.0.0.2:2","version":7}],
+"gone":[{"id":"0000000000000300","boot":"0123456789abcdef","left":true}]}`
+
+func TestTheAddressBookIsKept(t *testing.T) {
+	cfg, _ := testConfig(t, 1)
+	withID(t, &cfg, 0x100)
+	d := disk(cfg.Dir)
+	if err := d.write(membersFile, []byte(olderBook)); err != nil {
 		t.Fatal(err)
 	}
-	want := s.roster()
-	c.save(want)
-	got, err := c.disk.loadMembers("shop")
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	begin(t, cfg).Close()
+	c := begin(t, cfg)
+	if all := c.Hosts(); len(all) != 2 || all[1].Name != "web2" || all[1].Alive {
+		t.Errorf("the hosts are %+v", all)
 	}
-	again := setOf()
-	again.merge(got, noon)
-	again.expect(t, "after a start", "-a -b")
-	if _, err := c.disk.loadMembers("blog"); err == nil || !strings.Contains(err.Error(), `belongs to cluster "shop"`) {
+	c.Drop(0x200)
+	c.Close()
+	if book, err := d.loadBook("test"); err != nil || len(book) > 0 {
+		t.Errorf("after Drop: %v, %v", book, err)
+	}
+	if _, err := d.loadBook("blog"); err == nil || !strings.Contains(err.Error(), `belongs to cluster "test"`) {
 		t.Errorf("another cluster: %v", err)
 	}
-	left, err := filepath.Glob(filepath.Join(cfg.Dir, "*.new-*"))
-	if err != nil || len(left) > 0 {
+	if left, err := filepath.Glob(filepath.Join(cfg.Dir, "*.new-*")); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
 }
@@ -64,9 +67,9 @@ func TestDamagedFilesSayWhichAndWhatToDo(t *testing.T) {
 			if _, err := d.loadNode(); err != nil {
 				t.Fatal(err)
 			}
-			cfg, _ := testConfig(1)
+			cfg, _ := testConfig(t, 1)
 			cfg.Dir = string(d)
-			newCluster(cfg).save(setOf("a").roster())
+			newCluster(cfg).save(nil)
 			for _, file := range []string{nodeFile.name, membersFile.name} {
 				b, err := os.ReadFile(d.path(file))
 				if err != nil {
@@ -77,7 +80,7 @@ func TestDamagedFilesSayWhichAndWhatToDo(t *testing.T) {
 				}
 			}
 			_, nodeErr := d.loadNode()
-			_, membersErr := d.loadMembers("shop")
+			_, membersErr := d.loadBook("shop")
 			for file, err := range map[string]error{nodeFile.name: nodeErr, membersFile.name: membersErr} {
 				if err == nil || !strings.Contains(err.Error(), d.path(file)+" is damaged") || !strings.Contains(err.Error(), "delete it") {
 					t.Errorf("%s: %v", file, err)
@@ -88,17 +91,18 @@ func TestDamagedFilesSayWhichAndWhatToDo(t *testing.T) {
 }
 
 func FuzzMembersFile(f *testing.F) {
-	f.Add([]byte(`{"cluster":"shop","members":[],"gone":[]}`))
-	f.Add([]byte(`{"cluster":"shop","members":[{"id":"0123456789abcdef","boot":"0123456789abcdef","name":"a","addr":"a:1","gossip":"a:2"}]}`))
+	f.Add([]byte(olderBook))
+	d := disk(f.TempDir())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, err := disk("/d").decodeMembers(b, "shop")
-		if err != nil {
-			return
+		file := append([]byte(membersFile.head+checksum(b)+"\n"), b...)
+		if err := os.WriteFile(d.path(membersFile.name), file, 0o600); err != nil {
+			t.Fatal(err)
 		}
-		s := setOf()
-		s.merge(r, noon)
-		if err := s.roster().check(); err != nil {
-			t.Fatalf("%s is taken, and would be refused by peers: %v", b, err)
+		book, _ := d.loadBook("test")
+		for id, a := range book {
+			if err := a.parse(); err != nil || a.ID != id {
+				t.Fatalf("%s is taken for %+v: %v", b, a, err)
+			}
 		}
 	})
 }

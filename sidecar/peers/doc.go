@@ -1,19 +1,17 @@
-// Package peers keeps the list of hosts in a cluster and carries bytes between them. It does not
-// interpret the bytes.
+// Package peers finds the hosts of a cluster and carries bytes between them. It does not interpret
+// the bytes, and does not decide which hosts are members: package cluster does.
 //
 // # Model
 //
 // Gossip (memberlist) finds hosts and reports which ones are alive. It carries nothing else. A host
-// becomes a member when it has proved over a peer connection that it belongs to the cluster. It
-// stays in the member set until it leaves. Each host keeps the set in its data directory, so a host
-// that starts alone knows how many members there are. Peers also send each other the set.
+// enters the address book when it has proved over a peer connection that it belongs to the cluster.
+// Each host keeps its own book in its data directory, and finds the others by it after a restart.
 //
-// Each host opens one TCP connection to each peer and keeps it open. Of the two connections between
-// two hosts, both use the same one, as long as it lasts. Questions are numbered, so many can be
-// open at a time. A message is like a question without an answer.
+// Two hosts have one TCP connection, which the host with the lower id makes. Questions are
+// numbered, so many can be open at a time. A message is like a question without an answer.
 //
 //	dial, TLS 1.3 with certificates on both sides     proves that the peer belongs to the cluster
-//	hello (its record, the member set)           >    the peer names itself
+//	hello (its address, the wanted id)           >    the peer names itself
 //	                                             <    welcome (the same), or a refusal
 //	question 1, question 2, message              >
 //	                                             <    answer 2, answer 1
@@ -36,13 +34,7 @@
 //     refused.
 //   - Call returns ErrNotSent only if the peer did not serve the question and never will.
 //   - The messages on one connection are received one after another, in the order in which they
-//     were sent. When two hosts change to their other connection, a later message may overtake
-//     earlier ones. When a connection is lost, some messages may be lost with it.
-//   - A member is removed only when it leaves, when an operator removes it, when another host takes
-//     its address, or when it was unseen for 24 hours while a majority of the set was alive. So a
-//     minority never removes the other members, however long it is cut off.
-//   - A host that was away can't bring back a member that left or was removed. Only that member
-//     itself can.
+//     were sent. When a connection is lost, some messages may be lost with it.
 //   - Memory is not allocated from a length field alone. Queues, frames and the number of questions
 //     served at a time are bounded.
 //
@@ -51,7 +43,6 @@
 //   - That Alive is correct: gossip needs 5 to 50 seconds to notice a dead host. An attacker who
 //     can send packets to the gossip port can replay old ones, which memberlist corrects within
 //     seconds. Gossip decides only Alive and the address to connect to.
-//   - That two hosts have the same member set at the same moment.
 //   - That a secret which people can remember is safe: any client that connects sees the
 //     certificate, and can test guesses against it offline. `coatcheck cluster secret` makes a
 //     secret that can't be guessed.

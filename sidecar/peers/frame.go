@@ -15,12 +15,10 @@ const (
 	welcome                  // greeting of the host that accepts; JSON
 	rejected                 // the host is refused; the body is the reason
 	question
-	notice // a member set; JSON. It is answered when the peer has taken it in
 	answer
 	refusal // the question was not served; the body is the reason
 	failure // the Handler returned an error; the body is its text
-	ping
-	pong
+	ping    // shows that the sender runs, also while its Handler sends nothing
 	message // has no answer
 	kinds
 )
@@ -73,19 +71,14 @@ func readBody(r io.Reader, size int) ([]byte, error) {
 		}
 		n, err := io.ReadFull(r, body[len(body):cap(body)])
 		body = body[:len(body)+n]
+		if errors.Is(err, io.EOF) {
+			err = io.ErrUnexpectedEOF
+		}
 		if err != nil {
-			return nil, noEnd(err)
+			return nil, err
 		}
 	}
 	return body, nil
-}
-
-// noEnd turns an io.EOF inside a frame into io.ErrUnexpectedEOF.
-func noEnd(err error) error {
-	if errors.Is(err, io.EOF) {
-		return io.ErrUnexpectedEOF
-	}
-	return err
 }
 
 // appendFrame appends a frame to b.

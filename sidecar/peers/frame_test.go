@@ -91,9 +91,7 @@ func FuzzFrame(f *testing.F) {
 }
 
 func FuzzGreeting(f *testing.F) {
-	id := newID()
-	f.Add(encode(greeting{record{ID: id, Boot: id, Name: "a", Addr: "1.2.3.4:5", Gossip: "[::1]:5"}, minFrame, roster{}}))
-	f.Add([]byte(`{"id":"0123456789abcdef","roster":{"gone":[{"id":"x"}]}}`))
+	f.Add(encode(greeting{Address{256, "0000000000000100", "a", "1.2.3.4:5", "[::1]:5"}, 512, minFrame}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		g, err := decodeGreeting(b, "a")
 		if err != nil {

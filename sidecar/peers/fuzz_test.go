@@ -13,7 +13,7 @@ import (
 // connection.
 func FuzzPeer(f *testing.F) {
 	f.Add(append(encoded(f, frame{question, 1, []byte("abc")}), encoded(f, frame{message, 2, nil})...))
-	f.Add(append(encoded(f, frame{notice, 1, []byte(`{"members":[{"id":"x"}]}`)}), encoded(f, frame{kind: ping})...))
+	f.Add(encoded(f, frame{kind: ping}))
 	f.Add(append(encoded(f, frame{answer, 1, []byte("abc")}), encoded(f, frame{failure, 1, []byte("why")})...))
 	f.Add([]byte{0, 0, 0, 9, byte(refusal), 0, 0, 0, 0, 0, 0, 0, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -23,7 +23,7 @@ func FuzzPeer(f *testing.F) {
 				one, other = other, one
 			}
 			c.Handle(serving(echo))
-			go one.ask(t.Context(), question, nil)
+			go one.ask(t.Context(), nil)
 			done := make(chan struct{})
 			go func() { defer close(done); one.serve(c) }()
 			go drain(other)
@@ -45,21 +45,16 @@ func drain(co *conn) {
 }
 
 func FuzzMeta(f *testing.F) {
-	f.Add("0123456789abcdef", []byte(`{"p":"coatcheck-peer/3","b":"0123456789abcdef","n":"web1","a":"10.0.0.1:7947"}`))
+	f.Add("0123456789abcdef", []byte(`{"p":"coatcheck-peer/4","n":"web1","a":"10.0.0.1:7947"}`))
 	f.Add("x", []byte(`{`))
-	cfg, _ := testConfig(1)
-	cfg, err := cfg.withDefaults()
-	if err != nil {
-		f.Fatal(err)
-	}
+	cfg, _ := testConfig(f, 1)
 	f.Fuzz(func(t *testing.T, id string, b []byte) {
 		g := gossip{newCluster(cfg)}
-		g.set = setOf()
 		n := &memberlist.Node{Name: id, Addr: net.IPv4(10, 0, 0, 1), Port: 7946, Meta: b, State: memberlist.StateAlive}
 		refused := g.NotifyAlive(n)
 		g.NotifyJoin(n)
-		for _, r := range g.set.alive {
-			if !validID(r.ID) || !validID(r.Boot) || refused != nil {
+		for _, r := range g.alive {
+			if r.parse() != nil || refused != nil {
 				t.Fatalf("node %q is taken for %+v, and refused with: %v", id, r, refused)
 			}
 		}

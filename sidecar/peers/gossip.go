@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -20,12 +21,16 @@ const (
 	gossipTimeout = 5 * time.Second // for a TCP stream
 	lookupTimeout = 3 * time.Second
 	reclaimAfter  = time.Second // after a node died, before its id may have another address
+	rejoinEvery   = 10 * time.Second
+
+	// maxAlive limits the addresses to which a host that only knows the secret can make this host
+	// connect.
+	maxAlive = 4096
 )
 
 // meta is the information about a node that gossip carries.
 type meta struct {
 	Protocol string `json:"p"`
-	Boot     string `json:"b"`
 	Name     string `json:"n"`
 	Addr     string `json:"a"`
 }
@@ -44,7 +49,7 @@ func (c *Cluster) startGossip(bind, advertise netip.AddrPort) (err error) {
 		return err
 	}
 	conf := memberlist.DefaultLANConfig()
-	conf.Name, conf.Label, conf.Keyring = c.set.self.ID, c.cfg.ID, c.ring
+	conf.Name, conf.Label, conf.Keyring = c.self.Node, c.cfg.ID, c.ring
 	conf.BindAddr, conf.BindPort = bind.Addr().String(), int(bind.Port())
 	conf.AdvertiseAddr, conf.AdvertisePort = advertise.Addr().String(), int(advertise.Port())
 	conf.Logger, conf.TCPTimeout = log.New(memberlistLog{c.limited}, "", 0), gossipTimeout
@@ -56,9 +61,10 @@ func (c *Cluster) startGossip(bind, advertise netip.AddrPort) (err error) {
 	if c.list, err = memberlist.Create(conf); err != nil {
 		return fmt.Errorf("start gossip on %s: %w", bind, err)
 	}
-	c.set.mu.Lock()
-	defer c.set.mu.Unlock()
-	c.set.self.Gossip = c.list.LocalNode().Address() // the port may be new
+	address := c.list.LocalNode().Address() // the port may be new
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.self.Gossip = address
 	return nil
 }
 
@@ -98,24 +104,30 @@ func (c *Cluster) setKeys(secrets []secret) error {
 }
 
 // read returns what a node says about itself, or why it is ignored.
-func (g gossip) read(n *memberlist.Node) (record, error) {
+func (g gossip) read(n *memberlist.Node) (Address, error) {
 	var m meta
 	if err := json.Unmarshal(n.Meta, &m); err != nil {
-		return record{}, errors.New("its description cannot be read")
+		return Address{}, errors.New("its description cannot be read")
 	}
-	if m.Protocol != g.cfg.protocol {
-		return record{}, fmt.Errorf("it speaks %.40q, and this host speaks %s", m.Protocol, g.cfg.protocol)
+	if m.Protocol != protocol {
+		return Address{}, fmt.Errorf("it speaks %.40q, and this host speaks %s", m.Protocol, protocol)
 	}
-	r := record{ID: n.Name, Boot: m.Boot, Name: m.Name, Addr: m.Addr, Gossip: n.Address()}
-	return r, r.check()
+	a := Address{Node: n.Name, Name: m.Name, Addr: m.Addr, Gossip: n.Address()}
+	err := a.parse()
+	return a, err
 }
 
 // NotifyJoin is part of memberlist.EventDelegate.
 func (g gossip) NotifyJoin(n *memberlist.Node) {
-	r, err := g.read(n) // NotifyAlive has logged the error
-	if err == nil && g.set.saw(r) {
-		g.cfg.Log.Info("a host is alive", "node", r.ID, "boot", r.Boot, "name", r.Name, "peers", r.Addr)
-		signal(g.touched)
+	a, err := g.read(n) // NotifyAlive has logged the error
+	if err != nil || a.ID == g.self.ID {
+		return
+	}
+	g.cfg.Log.Info("a host is alive", "node", a.Node, "name", a.Name, "peers", a.Addr)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.alive) < maxAlive {
+		g.alive[a.ID] = a
 	}
 }
 
@@ -124,30 +136,29 @@ func (g gossip) NotifyUpdate(n *memberlist.Node) { g.NotifyJoin(n) }
 
 // NotifyLeave is part of memberlist.EventDelegate.
 func (g gossip) NotifyLeave(n *memberlist.Node) {
-	if g.set.lost(n.Name) {
-		g.cfg.Log.Warn("a host is not alive", "node", n.Name)
-		signal(g.touched)
-	}
+	g.cfg.Log.Warn("a host is not alive", "node", n.Name)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	maps.DeleteFunc(g.alive, func(_ uint64, a Address) bool { return a.Node == n.Name })
 }
 
 // NotifyAlive is part of memberlist.AliveDelegate. Its error makes memberlist ignore nodes that do
 // not belong to the cluster.
 func (g gossip) NotifyAlive(n *memberlist.Node) error {
-	r, err := g.read(n)
-	if err == nil && !g.set.isSelf(&r) {
-		err = g.set.refuses(&r)
+	a, err := g.read(n)
+	if err == nil {
+		g.mu.Lock()
+		err = g.checkCopy(a)
+		g.mu.Unlock()
 	}
-	if err != nil && !errors.Is(err, errLeft) {
+	if err != nil {
 		g.limited.Error("a host is kept out of the cluster", "node", n.Name, "gossip", n.Address(), "reason", err)
 	}
 	return err
 }
 
 // NodeMeta is part of memberlist.Delegate.
-func (g gossip) NodeMeta(int) []byte {
-	own := &g.set.self
-	return encode(meta{g.cfg.protocol, own.Boot, own.Name, own.Addr})
-}
+func (g gossip) NodeMeta(int) []byte { return encode(meta{protocol, g.self.Name, g.self.Addr}) }
 
 // NotifyMsg is part of memberlist.Delegate. Gossip carries no messages of this program.
 func (gossip) NotifyMsg([]byte) {}
@@ -161,40 +172,38 @@ func (gossip) LocalState(bool) []byte { return nil }
 // MergeRemoteState is part of memberlist.Delegate.
 func (gossip) MergeRemoteState([]byte, bool) {}
 
-// rejoin regularly tries to join the seeds and the dead members. Without it, two halves of a
-// cluster that were separated for long would not find each other, because memberlist forgets dead
-// hosts.
+// rejoin tries to join the seeds and the dead hosts. Without it, two halves of a cluster that were
+// separated for long would not find each other, because memberlist forgets dead hosts.
 func (c *Cluster) rejoin(ctx context.Context) {
-	tick := time.NewTicker(c.cfg.rejoinEvery)
-	defer tick.Stop()
-	for {
-		for _, addr := range c.targets(ctx) {
-			go func() { // it may wait for longer than Close
-				if _, err := c.list.Join([]string{addr}); err != nil && ctx.Err() == nil {
-					c.cfg.Log.Info("a host cannot be joined", "address", addr, "error", err)
-				}
-			}()
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
-}
-
-// targets returns the ip:port of the seeds and of the dead members.
-func (c *Cluster) targets(ctx context.Context) []string {
-	targets, active := c.set.gossips()
+	targets := make(map[string]bool)
 	for _, seed := range c.cfg.Join {
 		addrs, err := lookup(ctx, seed)
 		if err != nil && ctx.Err() == nil {
 			c.cfg.Log.Warn("a host to join cannot be looked up", "join", seed, "error", err)
 		}
-		targets = append(targets, addrs...)
+		for _, addr := range addrs {
+			targets[addr] = true
+		}
 	}
-	slices.Sort(targets)
-	return slices.DeleteFunc(slices.Compact(targets), func(a string) bool { return active[a] })
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, a := range c.book {
+		targets[a.Gossip] = true
+	}
+	for id, a := range c.alive {
+		// A host with a lower id connects only when it has heard of this host.
+		targets[a.Gossip] = c.conns[id] == nil
+	}
+	for addr, wanted := range targets {
+		if !wanted || addr == c.self.Gossip {
+			continue
+		}
+		go func() { // it may wait for longer than Close
+			if _, err := c.list.Join([]string{addr}); err != nil && ctx.Err() == nil {
+				c.cfg.Log.Info("a host cannot be joined", "address", addr, "error", err)
+			}
+		}()
+	}
 }
 
 // lookup returns the ip:port addresses of a host:port.

@@ -6,37 +6,31 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"maps"
 	"net"
 	"time"
-
-	"github.com/coatcheck/coatcheck/sidecar/netserver"
 )
 
 const (
 	maxHandshakes = 64 // at a time, of peers that are not authenticated yet
 	acceptPause   = 100 * time.Millisecond
+	maxGreeting   = 4 << 10 // bytes
 
-	// The pause before the next try to connect doubles each time. A random part is left out, so
-	// that hosts that lost a peer together do not all connect at the same moment.
-	firstPause = 50 * time.Millisecond
-	maxPause   = 2 * time.Second
+	dialEvery   = 100 * time.Millisecond
+	dialTimeout = 3 * time.Second        // for the connection, and again for the handshakes
+	dialPause   = 200 * time.Millisecond // after a failed try
 )
 
-// greeting is the body of a hello or a welcome: the sender and its member set.
+// greeting is the body of a hello or a welcome.
 type greeting struct {
-	record
+	Address         // of the sender
+	To       uint64 `json:"to"` // the host that the sender wants to reach
 	MaxFrame int    `json:"max_frame"`
-	Roster   roster `json:"roster"`
 }
 
-// maxGreeting is the largest body of a greeting or a notice, in bytes.
-const maxGreeting = minFrame
-
 // greet writes this host's greeting.
-func (c *Cluster) greet(co *conn, k kind) error {
-	r := c.set.roster()
-	return co.put(frame{kind: k, body: encode(greeting{r.Members[0], c.cfg.MaxFrame, r})}, co.most())
+func (c *Cluster) greet(co *conn, k kind, to uint64) error {
+	return co.put(frame{kind: k, body: encode(greeting{c.self, to, c.cfg.MaxFrame})}, co.most())
 }
 
 // encode returns JSON.
@@ -53,7 +47,7 @@ func decodeGreeting(b []byte, node string) (g greeting, err error) {
 	if err := json.Unmarshal(b, &g); err != nil {
 		return g, errors.New("the greeting cannot be read")
 	}
-	if err := g.record.check(); err != nil {
+	if err := g.parse(); err != nil {
 		return g, err
 	}
 	if g.Name != node {
@@ -62,7 +56,7 @@ func decodeGreeting(b []byte, node string) (g greeting, err error) {
 	if g.MaxFrame < minFrame || g.MaxFrame > maxFrame {
 		return g, fmt.Errorf("the peer's largest frame is %d bytes", g.MaxFrame)
 	}
-	return g, g.Roster.check()
+	return g, nil
 }
 
 // readGreeting reads a frame of the wanted kind and the greeting in it.
@@ -80,113 +74,59 @@ func (co *conn) readGreeting(want kind, node string) error {
 	return err
 }
 
-// link keeps a connection to another host. Its fields are guarded by Cluster.mu, except id and
-// kick.
-type link struct {
-	id   string
-	kick chan struct{} // holds one: try again at once
-	stop context.CancelFunc
-	addr string
-	conn *conn // nil: not connected
-	err  error // why not
-}
-
-var errMoved = errors.New("the peer has another address now")
-
-// relink makes a link to each member and to each host that may join, and stops all other links.
-func (c *Cluster) relink(ctx context.Context) {
-	addresses := c.set.addresses()
+// connect dials the hosts with a higher id that have no connection. Hosts with a lower id dial this
+// host, so each pair has one connection.
+func (c *Cluster) connect(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id, l := range c.links {
-		if addresses[id] == "" {
-			l.stop()
-			delete(c.links, id)
+	all := maps.Clone(c.book)
+	maps.Copy(all, c.alive) // gossip has the newer address
+	for id, a := range all {
+		if id < c.self.ID || c.dialed[id] || c.isTaken(a.Gossip) {
+			continue
 		}
-	}
-	for id, addr := range addresses {
-		l := c.links[id]
-		switch {
-		case l == nil:
-			l = &link{id: id, addr: addr, kick: make(chan struct{}, 1), err: errors.New("not yet tried")}
-			c.links[id] = l
-			var own context.Context
-			own, l.stop = context.WithCancel(ctx)
-			c.running.Go(func() { c.keep(own, l, c.dial) })
-		case l.addr != addr:
-			l.addr = addr
-			if l.conn != nil {
-				l.conn.end(errMoved)
+		c.dialed[id] = true
+		c.running.Go(func() {
+			if co, err := c.dial(ctx, a); err == nil {
+				c.use(ctx, co)
+			} else {
+				c.lost(ctx, a, err)
+				select {
+				case <-ctx.Done():
+				case <-time.After(dialPause):
+				}
 			}
-			signal(l.kick)
-		}
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			delete(c.dialed, id)
+		})
 	}
 }
 
-// keep connects to a member again and again until the context ends.
-func (c *Cluster) keep(ctx context.Context, l *link, dial func(ctx context.Context, id, addr string) (*conn, error)) {
-	var logged netserver.LogLimit
-	for pause := firstPause; ctx.Err() == nil; {
-		c.mu.Lock()
-		addr := l.addr
-		c.mu.Unlock()
-		co, err := dial(ctx, l.id, addr)
-		if err == nil {
-			pause = firstPause
-			c.use(l, co)
-			err = co.serve(c)
-		}
-		c.mu.Lock()
-		l.conn, l.err = nil, err
-		c.mu.Unlock()
-		if unlogged, now := logged.Allow(time.Now()); now && ctx.Err() == nil {
-			c.cfg.Log.Warn("no connection to a peer", "node", l.id, "address", addr, "error", err, "unlogged", unlogged)
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause - rand.N(pause/2)):
-			pause = min(2*pause, maxPause)
-		case <-l.kick:
-			pause = firstPause
-		}
+func (c *Cluster) lost(ctx context.Context, a Address, why error) {
+	if ctx.Err() == nil {
+		c.limited.Warn("no connection to a peer", "node", a.Node, "address", a.Addr, "error", why)
 	}
 }
 
-// use makes a new connection that of its link.
-func (c *Cluster) use(l *link, co *conn) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	l.conn = co
-	if l.addr != co.addr { // it changed during the handshake
-		co.end(errMoved)
-	}
-	co.review(c.trust.Load()) // a Reload during the handshake did not
-}
-
-// dial connects to a member.
-func (c *Cluster) dial(ctx context.Context, id, addr string) (*conn, error) {
-	d := net.Dialer{Timeout: c.cfg.dialTimeout}
-	nc, err := d.DialContext(ctx, "tcp", addr)
+// dial connects to a host.
+func (c *Cluster) dial(ctx context.Context, to Address) (*conn, error) {
+	d := net.Dialer{Timeout: dialTimeout}
+	nc, err := d.DialContext(ctx, "tcp", to.Addr)
 	if err != nil {
 		return nil, err
 	}
 	co, node, err := c.secure(ctx, nc, tls.Client)
-	co.addr = addr
 	if err == nil {
-		err = c.greet(co, hello)
+		err = c.greet(co, hello, to.ID)
 	}
 	if err == nil {
 		err = co.readGreeting(welcome, node)
 	}
-	if err == nil && co.peer.ID != id {
-		err = fmt.Errorf("node %s answers there", co.peer.ID)
-	}
 	if err != nil {
 		co.end(err)
-		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
+		return nil, fmt.Errorf("handshake with %s: %w", to.Addr, err)
 	}
-	nc.SetDeadline(time.Time{})
-	c.met(&co.peer)
 	return co, nil
 }
 
@@ -210,7 +150,7 @@ func (c *Cluster) accept(ctx context.Context) {
 				<-handshakes
 				switch {
 				case err == nil:
-					c.answerOn(co)
+					c.use(ctx, co)
 				case ctx.Err() == nil:
 					c.refused(nc, err)
 				}
@@ -236,47 +176,38 @@ func (c *Cluster) admit(ctx context.Context, nc net.Conn) (*conn, error) {
 	if err := co.readGreeting(hello, node); err != nil {
 		return co, fmt.Errorf("hello of %s: %w", node, err)
 	}
-	why := c.set.refuses(&co.peer.record)
-	if co.peer.Boot == c.set.self.Boot {
-		why = errors.New("this host is speaking to itself")
+	c.mu.Lock()
+	why := c.checkCopy(co.peer.Address)
+	c.mu.Unlock()
+	if co.peer.To != c.self.ID {
+		why = fmt.Errorf("node %016x is wanted, and node %s answers there", co.peer.To, c.self.Node)
 	}
 	if why != nil {
 		// The peer is refused, even if this frame can't be sent.
 		_ = co.put(frame{kind: rejected, body: []byte(why.Error())}, co.most())
 		return co, fmt.Errorf("hello of %s: %w", node, why)
 	}
-	c.met(&co.peer)
-	nc.SetDeadline(time.Time{})
-	return co, c.greet(co, welcome)
+	return co, c.greet(co, welcome, co.peer.ID)
 }
 
-// answerOn serves a peer's connection until it ends. It replaces the peer's earlier connection. A
-// peer that can connect to this host can probably be reached too, so its link tries at once.
-func (c *Cluster) answerOn(co *conn) {
-	id := co.peer.ID
+// use serves a connection until it ends. It replaces the peer's earlier connection.
+func (c *Cluster) use(ctx context.Context, co *conn) {
+	a := co.peer.Address
+	co.out.SetDeadline(time.Time{})
 	c.mu.Lock()
-	if l := c.links[id]; l != nil && l.conn == nil {
-		signal(l.kick)
-	}
-	if old := c.accepted[id]; old != nil {
+	if old := c.conns[a.ID]; old != nil {
 		old.end(errors.New("the peer has connected anew"))
 	}
-	c.accepted[id] = co
+	c.conns[a.ID], c.book[a.ID] = co, a
 	co.review(c.trust.Load()) // a Reload during the handshake did not
 	c.mu.Unlock()
-	_ = co.serve(c) // the peer logs why it has to connect again
+	c.cfg.Log.Info("a member has come", "node", a.Node, "name", a.Name, "peers", a.Addr)
+	// Handlers may need seconds to end. The next connection does not wait for them.
+	c.running.Go(func() { c.lost(ctx, a, co.serve(c)) })
+	<-co.ctx.Done()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.accepted[id] == co {
-		delete(c.accepted, id)
+	if c.conns[a.ID] == co {
+		delete(c.conns, a.ID)
 	}
-}
-
-// met takes in the greeting of a peer.
-func (c *Cluster) met(peer *greeting) {
-	if c.set.met(peer.record, time.Now()) {
-		c.cfg.Log.Info("a member has come", "node", peer.ID, "boot", peer.Boot, "name", peer.Name, "peers", peer.Addr)
-		signal(c.touched)
-	}
-	c.learn(peer.Roster)
 }

@@ -73,7 +73,7 @@ func (b *between) relay(to, from net.Conn, record bool) {
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := from.Read(buf)
-		if b.frozen.Load() {
+		if err == nil && b.frozen.Load() {
 			continue
 		}
 		part := buf[:n]
@@ -92,18 +92,16 @@ func (b *between) relay(to, from net.Conn, record bool) {
 }
 
 // behind starts two hosts. The connection to the second one goes through b.
-func behind(t *testing.T, b *between, change ...func(*Config)) (from, to *Cluster) {
+func behind(t *testing.T, b *between) (from, to *Cluster) {
 	t.Helper()
-	cfg2, _ := testConfig(2)
+	cfg2, _ := testConfig(t, 2)
 	cfg2.PeerAdvertise = b.ln.Addr().String()
-	cfg1, _ := testConfig(1)
-	for _, f := range change {
-		f(&cfg1)
-		f(&cfg2)
-	}
+	cfg1, _ := testConfig(t, 1)
+	withID(t, &cfg1, 0x100)
+	withID(t, &cfg2, 0x200)
 	to = begin(t, cfg2)
 	b.stand(to.listener.Addr().String())
-	cfg1.Join = []string{to.set.self.Gossip}
+	cfg1.Join = []string{to.self.Gossip}
 	from = begin(t, cfg1)
 	meshed(t, from, to)
 	return from, to
@@ -113,11 +111,11 @@ func TestRecordedBytesAreRefused(t *testing.T) {
 	b := stepBetween(t)
 	from, to := behind(t, b)
 	var served atomic.Int32
-	to.Handle(serving(func(context.Context, string, []byte) ([]byte, error) {
+	to.Handle(serving(func(context.Context, uint64, []byte) ([]byte, error) {
 		served.Add(1)
 		return nil, nil
 	}))
-	if _, err := from.own(t, to).ask(t.Context(), question, []byte("once only")); err != nil {
+	if _, err := from.own(t, to).ask(t.Context(), []byte("once only")); err != nil {
 		t.Fatal(err)
 	}
 	b.mu.Lock()
@@ -141,7 +139,7 @@ func TestRecordedBytesAreRefused(t *testing.T) {
 	if n := to.connections(); n != 1 {
 		t.Errorf("there are %d connections", n)
 	}
-	if _, err := from.own(t, to).ask(t.Context(), question, nil); err != nil {
+	if _, err := from.own(t, to).ask(t.Context(), nil); err != nil {
 		t.Errorf("the true connection: %v", err)
 	}
 }
@@ -150,7 +148,7 @@ func TestRecordedBytesAreRefused(t *testing.T) {
 func (c *Cluster) connections() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.accepted)
+	return len(c.conns)
 }
 
 func isTimeout(err error) bool {
@@ -165,7 +163,7 @@ func TestChangedBytesEndTheConnection(t *testing.T) {
 	for range 10 {
 		co := from.own(t, to)
 		b.flip.Store(true)
-		got, err := co.ask(t.Context(), question, []byte("whole"))
+		got, err := co.ask(t.Context(), []byte("whole"))
 		if err == nil && string(got) != "whole" {
 			t.Fatalf("got %q", got)
 		}
@@ -174,20 +172,20 @@ func TestChangedBytesEndTheConnection(t *testing.T) {
 }
 
 func TestConnectionsThatAreLedElsewhereAreRefused(t *testing.T) {
-	third, _ := testConfig(3)
+	third, _ := testConfig(t, 3)
 	other := begin(t, third)
 	for what, c := range map[string]struct {
 		target func(from *Cluster) string
 		reason string
 	}{
-		"back to the asker":              {func(from *Cluster) string { return from.listener.Addr().String() }, "speaking to itself"},
+		"back to the asker":              {func(from *Cluster) string { return from.listener.Addr().String() }, "answers there"},
 		"to another host of the cluster": {func(*Cluster) string { return other.listener.Addr().String() }, "answers there"},
 	} {
 		t.Run(what, func(t *testing.T) {
 			b := stepBetween(t)
 			from, to := behind(t, b)
 			for _, c := range []*Cluster{from, other} {
-				c.Handle(serving(func(context.Context, string, []byte) ([]byte, error) {
+				c.Handle(serving(func(context.Context, uint64, []byte) ([]byte, error) {
 					t.Error("a question for another is served")
 					return nil, nil
 				}))
@@ -197,7 +195,7 @@ func TestConnectionsThatAreLedElsewhereAreRefused(t *testing.T) {
 			from.own(t, to).end(errors.New("cut by the test"))
 			var err error
 			until(t, "the asker finds out", func() bool {
-				_, err = from.connTo(to.Self().ID)
+				_, err = from.dial(t.Context(), to.self)
 				return err != nil && strings.Contains(err.Error(), c.reason)
 			}, func() string { return fmt.Sprint(err) })
 		})
@@ -205,17 +203,18 @@ func TestConnectionsThatAreLedElsewhereAreRefused(t *testing.T) {
 }
 
 func TestASilentConnectionIsGivenUp(t *testing.T) {
+	t.Parallel()
 	b := stepBetween(t)
-	from, to := behind(t, b, func(c *Config) { c.silence, c.dialTimeout = 100*time.Millisecond, 100*time.Millisecond })
+	from, to := behind(t, b)
 	to.Handle(serving(echo))
 	co := from.own(t, to)
 	b.frozen.Store(true)
-	if _, err := co.ask(t.Context(), question, nil); !errors.Is(err, ErrNoAnswer) || !errors.Is(err, errSilent) {
+	if _, err := co.ask(t.Context(), nil); !errors.Is(err, ErrNoAnswer) {
 		t.Errorf("got %v", err)
 	}
-	until(t, "the other side gives it up as well", func() bool { return to.connections() == 0 }, func() string { return "a connection" })
+	until(t, "both sides give it up", func() bool { return from.connections()+to.connections() == 0 }, func() string { return "a connection" })
 	b.frozen.Store(false)
-	if _, err := from.own(t, to).ask(t.Context(), question, nil); err != nil {
+	if _, err := from.own(t, to).ask(t.Context(), nil); err != nil {
 		t.Errorf("they do not speak again: %v", err)
 	}
 }

@@ -53,29 +53,19 @@ func derive(text, cluster string) (secret, error) {
 	}, nil
 }
 
-// readSecrets derives the keys of the secrets in the file, or of those in the configuration if
-// there is no file. It skips duplicates.
+// readSecrets derives the keys of the secrets in the file. It skips duplicates.
 func (cfg *Config) readSecrets() (all []secret, err error) {
-	texts := cfg.Secrets
-	if cfg.SecretFile != "" {
-		if err := checkMode(cfg.SecretFile, 0o077); err != nil {
-			return nil, fmt.Errorf("secret file %w", err)
-		}
-		b, err := os.ReadFile(cfg.SecretFile)
-		if err != nil {
-			return nil, fmt.Errorf("secret file: %w", err)
-		}
-		texts = nil
-		for line := range strings.Lines(string(b)) {
-			if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
-				texts = append(texts, line)
-			}
-		}
+	b, err := readPrivate(cfg.SecretFile)
+	if err != nil {
+		return nil, fmt.Errorf("secret file: %w", err)
 	}
-	for i, text := range texts {
-		if slices.Contains(texts[:i], text) {
+	var texts []string
+	for line := range strings.Lines(string(b)) {
+		text := strings.TrimSpace(line)
+		if text == "" || text[0] == '#' || slices.Contains(texts, text) {
 			continue
 		}
+		texts = append(texts, text)
 		s, err := derive(text, cfg.ID)
 		if err != nil {
 			return nil, fmt.Errorf("secrets %s: %w", cfg.SecretFile, err)
@@ -88,14 +78,14 @@ func (cfg *Config) readSecrets() (all []secret, err error) {
 	return all, nil
 }
 
-// checkMode returns an error if other users have access to a file.
-func checkMode(path string, others fs.FileMode) error {
+// readPrivate reads a file. It returns an error if other users have access to it.
+func readPrivate(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if info.Mode()&others != 0 {
-		return fmt.Errorf("%s: other users may have read it (mode %04o): chmod 600 it, and replace the secret", path, info.Mode()&fs.ModePerm)
+	if info.Mode()&0o077 != 0 {
+		return nil, fmt.Errorf("%s: other users may have read it (mode %04o): chmod 600 it, and replace the secret", path, info.Mode()&fs.ModePerm)
 	}
-	return nil
+	return os.ReadFile(path)
 }

@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -10,27 +11,26 @@ import (
 	"math/big"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"time"
 )
 
 // protocol is the version that peers agree on in the TLS handshake. A peer with another version is
 // refused there.
-const protocol = "coatcheck-peer/3"
+const protocol = "coatcheck-peer/4"
 
 // scheme is the scheme of the URI in a node's certificate: coatcheck://CLUSTER/NODE.
 const scheme = "coatcheck"
 
 // trust holds this host's certificate and the authorities that it accepts.
 type trust struct {
-	cluster  string
-	protocol string
-	secrets  []secret
-	node     string // the name in this host's certificate
-	cert     tls.Certificate
-	roots    *x509.CertPool
-	files    bool // certificates come from files
-	ends     time.Time
+	cluster string
+	secrets []secret
+	node    string // the name in this host's certificate
+	cert    tls.Certificate
+	roots   *x509.CertPool
+	files   bool // certificates come from files
 }
 
 // readTrust reads the secrets and the certificates.
@@ -39,14 +39,11 @@ func (cfg *Config) readTrust() (*trust, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &trust{cluster: cfg.ID, protocol: cfg.protocol, secrets: secrets, roots: x509.NewCertPool(), files: cfg.TLSCert != ""}
+	t := &trust{cluster: cfg.ID, secrets: secrets, roots: x509.NewCertPool(), files: cfg.TLSCert != ""}
 	if t.files {
 		return t, t.readFiles(cfg)
 	}
-	t.node = cfg.Name
-	if t.node == "" {
-		t.node = hostName()
-	}
+	t.node = cmp.Or(cfg.Name, hostName())
 	return t, t.deriveCertificates()
 }
 
@@ -60,7 +57,7 @@ func (t *trust) deriveCertificates() error {
 			return fmt.Errorf("derive the authority of a secret: %w", err)
 		}
 		t.roots.AddCert(ca)
-		setDefault(&first, ca)
+		first = cmp.Or(first, ca)
 	}
 	der, key, err := sign(nodeTemplate(t.node, t.cluster, always, never), first, t.secrets[0].authority)
 	t.cert = tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
@@ -87,31 +84,24 @@ func (s secret) certificate() (*x509.Certificate, error) {
 
 func authorityTemplate(name string, from, until time.Time) *x509.Certificate {
 	return &x509.Certificate{
-		SerialNumber: serial(), Subject: pkix.Name{CommonName: name}, NotBefore: from, NotAfter: until,
+		Subject: pkix.Name{CommonName: name}, NotBefore: from, NotAfter: until,
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 }
 
 func nodeTemplate(node, cluster string, from, until time.Time) *x509.Certificate {
 	return &x509.Certificate{
-		SerialNumber: serial(), Subject: pkix.Name{CommonName: node}, NotBefore: from, NotAfter: until,
+		Subject: pkix.Name{CommonName: node}, NotBefore: from, NotAfter: until,
 		URIs:     []*url.URL{{Scheme: scheme, Host: cluster, Path: "/" + node}},
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true,
 	}
 }
 
-func serial() *big.Int {
-	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails
-	b[0] &= 0x7f
-	return new(big.Int).SetBytes(b[:])
-}
-
 // readFiles reads this host's certificate and the authority, and checks that peers will take the
 // one by the other.
 func (t *trust) readFiles(cfg *Config) error {
-	if err := checkMode(cfg.TLSKey, 0o077); err != nil {
+	if _, err := readPrivate(cfg.TLSKey); err != nil {
 		return fmt.Errorf("key of the certificate %w", err)
 	}
 	pem, err := os.ReadFile(cfg.TLSCA)
@@ -125,33 +115,27 @@ func (t *trust) readFiles(cfg *Config) error {
 	if err != nil {
 		return fmt.Errorf("certificate %s with key %s: %w", cfg.TLSCert, cfg.TLSKey, err)
 	}
-	t.node, err = t.verify(t.cert.Certificate)
+	chain, err := x509.ParseCertificates(slices.Concat(t.cert.Certificate...))
+	if err == nil {
+		t.node, err = t.verify(chain)
+	}
 	if err != nil {
 		return fmt.Errorf("certificate %s: the peers would refuse it: %w", cfg.TLSCert, err)
 	}
 	if cfg.Name != "" && cfg.Name != t.node {
 		return fmt.Errorf("certificate %s is for node %q, and this host is named %q", cfg.TLSCert, t.node, cfg.Name)
 	}
-	t.ends = t.cert.Leaf.NotAfter
 	return nil
 }
 
-// verify checks a chain of certificates in DER. The chain must end at a trusted authority and be
+// verify checks a chain of certificates. The chain must end at a trusted authority and be
 // for a node of the cluster. verify returns the node's name.
-func (t *trust) verify(chain [][]byte) (node string, err error) {
+func (t *trust) verify(chain []*x509.Certificate) (node string, err error) {
 	if len(chain) == 0 {
 		return "", errors.New("there is no certificate")
 	}
-	leaf, err := x509.ParseCertificate(chain[0])
-	if err != nil {
-		return "", err
-	}
-	between := x509.NewCertPool()
-	for _, der := range chain[1:] {
-		c, err := x509.ParseCertificate(der)
-		if err != nil {
-			return "", err
-		}
+	leaf, between := chain[0], x509.NewCertPool()
+	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
 	// A node is both client and server, so its certificate must be valid for both.
@@ -182,7 +166,7 @@ func (t *trust) tls() *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		Certificates:           []tls.Certificate{t.cert},
-		NextProtos:             []string{t.protocol},
+		NextProtos:             []string{protocol},
 		SessionTicketsDisabled: true, // each connection must authenticate again
 		ClientAuth:             tls.RequireAnyClientCert,
 		InsecureSkipVerify:     true, // VerifyConnection does the check
@@ -195,12 +179,8 @@ func (t *trust) tls() *tls.Config {
 
 // proof returns the node's name from a finished handshake, or an error if the peer must be refused.
 func (t *trust) proof(c tls.ConnectionState) (node string, err error) {
-	if c.NegotiatedProtocol != t.protocol {
-		return "", fmt.Errorf("the peer does not speak %s", t.protocol)
+	if c.NegotiatedProtocol != protocol {
+		return "", fmt.Errorf("the peer does not speak %s", protocol)
 	}
-	chain := make([][]byte, len(c.PeerCertificates))
-	for i, cert := range c.PeerCertificates {
-		chain[i] = cert.Raw
-	}
-	return t.verify(chain)
+	return t.verify(c.PeerCertificates)
 }

@@ -33,16 +33,12 @@ func certify(t *testing.T, cfg *Config, dir, cluster string) {
 	cfg.TLSCert, cfg.TLSKey = filepath.Join(dir, cfg.Name+".pem"), filepath.Join(dir, cfg.Name+"-key.pem")
 }
 
-func greetingOf(c *Cluster) greeting { return greeting{c.set.self, c.cfg.MaxFrame, c.set.roster()} }
+func greetingOf(c *Cluster) greeting { return greeting{c.self, c.self.ID, c.cfg.MaxFrame} }
 
 // push sends the hello of a host with this configuration, and accepts any certificate of the other
 // side. It returns the answer.
 func push(t *testing.T, to *Cluster, cfg Config) (frame, error) {
 	t.Helper()
-	cfg, err := cfg.withDefaults()
-	if err != nil {
-		t.Fatal(err)
-	}
 	own, err := cfg.readTrust()
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +53,7 @@ func push(t *testing.T, to *Cluster, cfg Config) (frame, error) {
 	conf.VerifyConnection = nil
 	tc := tls.Client(nc, conf)
 	g := greetingOf(to)
-	g.ID, g.Boot, g.Name = newID(), newID(), own.node
+	g.Node, g.Name = "0000000000000100", own.node
 	if err := write(tc, frame{hello, 0, encode(g)}); err != nil {
 		return frame{}, err
 	}
@@ -72,26 +68,25 @@ func TestStrangersNeitherJoinNorAskNorAnswer(t *testing.T) {
 		change       func(*Config)
 		reason       string // in the log of the host that it connects to
 	}{
-		{"another secret", false, func(c *Config) { c.Secrets = []string{"another secret of bytes"} }, "unknown authority"},
+		{"another secret", false, func(c *Config) { c.SecretFile = secretFile(t, "another secret of bytes") }, "unknown authority"},
 		{"another cluster", false, func(c *Config) { c.ID = "prod" }, "unknown authority"},
-		{"another protocol version", false, func(c *Config) { c.protocol = "coatcheck-peer/9" }, "coatcheck-peer/3"},
 		{"another authority", true, func(c *Config) { certify(t, c, authority(t), c.ID) }, "unknown authority"},
 		{"another cluster of the authority", true, func(c *Config) { c.ID = "prod"; certify(t, c, dir, c.ID) }, "is not for a node of cluster"},
 		{"the secret without a certificate", true, func(*Config) {}, "unknown authority"},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			cfg, book := testConfig(1)
+			cfg, book := testConfig(t, 1)
 			if c.certificates {
 				cfg.Name = "web1-" + strings.ReplaceAll(c.what, " ", "-")
 				certify(t, &cfg, dir, cfg.ID)
 			}
 			one := begin(t, cfg)
-			one.Handle(serving(func(_ context.Context, from string, _ []byte) ([]byte, error) {
-				t.Errorf("node %s was served", from)
+			one.Handle(serving(func(_ context.Context, from uint64, _ []byte) ([]byte, error) {
+				t.Errorf("node %x was served", from)
 				return nil, nil
 			}))
-			theirs, book3 := testConfig(3)
-			theirs.Join = []string{one.set.self.Gossip}
+			theirs, book3 := testConfig(t, 3)
+			theirs.Join = []string{one.self.Gossip}
 			c.change(&theirs)
 			if f, err := push(t, one, theirs); err == nil {
 				t.Errorf("its hello is answered by kind %d", f.kind)
@@ -99,15 +94,17 @@ func TestStrangersNeitherJoinNorAskNorAnswer(t *testing.T) {
 			until(t, "the connection is refused", func() bool { return book.has("a peer connection is refused", c.reason) }, book.String)
 
 			stranger := begin(t, theirs)
-			// Tell the stranger the other host's address, so that it tries the peer connection in
-			// any case.
 			self := one.Self()
-			stranger.learn(roster{Members: []record{one.set.self}})
-			until(t, "the stranger has tried both ways", func() bool {
-				tried := book3.has("a host cannot be joined") || book3.has("a host is alive", self.ID) || book3.has("a host is kept out", self.ID, "it speaks")
-				return tried && book3.has("no connection to a peer", self.ID)
+			if _, err := stranger.dial(t.Context(), self); err == nil {
+				t.Error("it can connect")
+			}
+			if _, err := one.dial(t.Context(), stranger.self); err == nil {
+				t.Error("a connection to it is made")
+			}
+			until(t, "the stranger has tried gossip", func() bool {
+				return book3.has("a host cannot be joined") || book3.has("a host is alive", self.Node)
 			}, book3.String)
-			if members := one.Members(); len(members) != 1 {
+			if members := one.Hosts(); len(members) != 1 {
 				t.Errorf("the members are %v", members)
 			}
 			if _, err := stranger.Call(t.Context(), self.ID, nil); !errors.Is(err, ErrNotSent) {
@@ -121,8 +118,8 @@ func TestStrangersNeitherJoinNorAskNorAnswer(t *testing.T) {
 }
 
 func TestOthersCannotEvenSpeak(t *testing.T) {
-	cfg, book := testConfig(1)
-	cfg.dialTimeout = 200 * time.Millisecond
+	t.Parallel()
+	cfg, book := testConfig(t, 1)
 	c := begin(t, cfg)
 	for what, speak := range map[string]func(net.Conn) error{
 		"nothing at all": func(net.Conn) error { return nil },
@@ -136,6 +133,14 @@ func TestOthersCannotEvenSpeak(t *testing.T) {
 			conf.MinVersion, conf.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
 			if err := tls.Client(nc, conf).Handshake(); err == nil {
 				t.Error("TLS 1.2 is spoken")
+			}
+			return nil
+		},
+		"another protocol version": func(nc net.Conn) error {
+			conf := c.trust.Load().tls()
+			conf.NextProtos, conf.VerifyConnection = []string{"coatcheck-peer/3"}, nil
+			if err := tls.Client(nc, conf).Handshake(); err == nil {
+				t.Error("another version is spoken")
 			}
 			return nil
 		},
@@ -157,7 +162,7 @@ func TestOthersCannotEvenSpeak(t *testing.T) {
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%s: the connection is kept open", what)
 		}
-		if strings.Contains(string(b), c.Self().ID) {
+		if strings.Contains(string(b), c.Self().Node) {
 			t.Errorf("%s: it is told who is there", what)
 		}
 		nc.Close()
@@ -171,7 +176,7 @@ func TestOthersCannotEvenSpeak(t *testing.T) {
 }
 
 func TestAPeerIsWhoItsCertificateSays(t *testing.T) {
-	c := begin(t, func() Config { cfg, _ := testConfig(1); return cfg }())
+	c := begin(t, func() Config { cfg, _ := testConfig(t, 1); return cfg }())
 	g := greetingOf(c)
 	if _, err := decodeGreeting(encode(g), "web1"); err != nil {
 		t.Error(err)
@@ -179,7 +184,7 @@ func TestAPeerIsWhoItsCertificateSays(t *testing.T) {
 	if _, err := decodeGreeting(encode(g), "web2"); err == nil || !strings.Contains(err.Error(), "calls itself web1, and its certificate is for web2") {
 		t.Errorf("another's name: %v", err)
 	}
-	cfg, _ := testConfig(2)
+	cfg, _ := testConfig(t, 2)
 	if f, err := push(t, c, cfg); err != nil || f.kind != welcome {
 		t.Errorf("a true hello is answered by kind %d, %v", f.kind, err)
 	}
@@ -208,14 +213,14 @@ func TestASecretThatIsTakenOutLetsNobodyIn(t *testing.T) {
 	if err := all[0].Reload(); err != nil {
 		t.Fatal(err)
 	}
-	for i, c := range all {
-		until(t, c.Self().Name+" has lost the other", func() bool { return !c.Connected(all[1-i].Self().ID) && c.connections() == 0 }, func() string { return "a connection" })
+	for _, c := range all {
+		until(t, c.Self().Name+" has lost the other", func() bool { return c.connections() == 0 }, func() string { return "a connection" })
 	}
 }
 
 func TestFilesThatOthersCanReadAreRefused(t *testing.T) {
 	dir := authority(t)
-	cfg, _ := testConfig(1)
+	cfg, _ := testConfig(t, 1)
 	certify(t, &cfg, dir, cfg.ID)
 	cfg.SecretFile = filepath.Join(dir, "secret")
 	if err := os.WriteFile(cfg.SecretFile, []byte(testSecret), 0o600); err != nil {
@@ -243,7 +248,7 @@ func TestCertificatesThatPeersWouldRefuseAreRefusedAtTheStart(t *testing.T) {
 		"unknown authority":                func(c *Config) { c.TLSCA = filepath.Join(authority(t), authorityFile) },
 		"it contains no certificate":       func(c *Config) { c.TLSCA = c.TLSKey },
 	} {
-		cfg, _ := testConfig(1)
+		cfg, _ := testConfig(t, 1)
 		if _, err := os.Stat(filepath.Join(dir, "web1.pem")); err != nil {
 			certify(t, &cfg, dir, cfg.ID)
 		}
@@ -256,10 +261,10 @@ func TestCertificatesThatPeersWouldRefuseAreRefusedAtTheStart(t *testing.T) {
 }
 
 func TestNoSecretIsLogged(t *testing.T) {
-	cfg, book := testConfig(1)
+	cfg, book := testConfig(t, 1)
 	one := begin(t, cfg)
-	other, theirs := testConfig(2)
-	other.Secrets, other.Join = []string{"another secret of bytes"}, []string{one.set.self.Gossip}
+	other, theirs := testConfig(t, 2)
+	other.SecretFile, other.Join = secretFile(t, "another secret of bytes"), []string{one.self.Gossip}
 	stranger := begin(t, other)
 	until(t, "they have met", func() bool { return theirs.has("cannot be joined") }, theirs.String)
 	stranger.Close()

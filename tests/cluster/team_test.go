@@ -145,7 +145,7 @@ func (h *host) leave() {
 const groups = 32
 
 // awaitPlaces waits until the given hosts are ready and together lead all groups. Each must lead
-// some.
+// some, except in a cluster of two.
 func (g *team) awaitPlaces(limit time.Duration, hosts ...*host) {
 	g.t.Helper()
 	began := time.Now()
@@ -161,7 +161,7 @@ func (g *team) awaitPlaces(limit time.Duration, hosts ...*host) {
 			}
 			ready, led := m["coatcheck_cluster_ready"], m["coatcheck_cluster_groups_led"]
 			all += led
-			good = good && ready == 1 && led > 0
+			good = good && ready == 1 && (led > 0 || m["coatcheck_cluster_members"] == 2)
 			seen = append(seen, fmt.Sprintf("%s: ready %v, leads %v; %v behind, %v leaderless",
 				h, ready, led, m["coatcheck_cluster_groups_behind"],
 				m["coatcheck_cluster_groups_leaderless"]))

@@ -24,6 +24,8 @@ func newMembers() *cobra.Command {
   VOTES   groups of which the host has a copy that counts for the majority
   BEHIND  copies on the host that are incomplete, as far as this host can tell
 
+Of two hosts, one leads all groups. The other has copies without a vote.
+
 The last line is about this host.`,
 		Example: "  coatcheck members\n  coatcheck members --json",
 		Args:    cobra.NoArgs,
@@ -133,7 +135,7 @@ stays in the cluster.`,
 }
 
 func newClusterForget() *cobra.Command {
-	c := clusterChange{method: "cluster.forget", done: "forgotten"}
+	c := clusterChange{method: "cluster.forget", done: "forgotten; coatcheck members lists the host until all groups have dropped it"}
 	var force bool
 	cmd := c.command(&cobra.Command{
 		Use:   "forget ID",
@@ -143,10 +145,11 @@ func newClusterForget() *cobra.Command {
 first.
 
 If too many hosts are dead, there is no majority left that could agree to the
-change. With --force, the asked host then decides alone, with its own copies.
-Data that only the other hosts had is lost. If those hosts are alive after all,
-two clients can hold the same lock. So use --force only if you know that the
-other hosts are stopped for good.`,
+change. Then forget each dead host with --force. Three seconds after the last
+one, each group without a majority continues with the newest copy that is left.
+Data that only the dead hosts had is lost. If those hosts are alive after all,
+two clients can hold the same lock. So use --force only if you know that they
+are stopped for good.`,
 		Example: "  coatcheck cluster forget 5f0c8a12be94d7e3",
 		Args:    cobra.ExactArgs(1),
 	}, func(args []string) wire.Pairs { return wire.Pairs{pair("id", args[0]), pair("force", force)} })

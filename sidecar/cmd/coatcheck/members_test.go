@@ -71,7 +71,7 @@ func TestMembers(t *testing.T) {
 func TestChangesOfAClusterThatCannotBe(t *testing.T) {
 	l := newLonely(t)
 	wants(t, exitRefused, "no other host", "cluster", "leave", "--socket", l.socket)
-	wants(t, exitRefused, "not in the member set", "cluster", "forget", "0123456789abcdef", "--socket", l.socket)
+	wants(t, exitRefused, "no member has this id", "cluster", "forget", "0123456789abcdef", "--socket", l.socket)
 	nobody, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

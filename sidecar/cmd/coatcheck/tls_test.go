@@ -2,6 +2,7 @@ package main
 
 import (
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -23,8 +24,13 @@ func TestTLSMakesFilesThatLetAHostIn(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, info, err)
 		}
 	}
+	secret := filepath.Join(dir, "secret")
+	if err := os.WriteFile(secret, []byte(peers.NewSecret()), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	c, err := peers.Start(peers.Config{
-		ID: "shop", Bind: "127.0.0.1:0", Advertise: "127.0.0.1:0", PeerBind: "127.0.0.1:0", Secrets: []string{peers.NewSecret()},
+		ID: "shop", Bind: "127.0.0.1:0", Advertise: "127.0.0.1:0", PeerBind: "127.0.0.1:0",
+		SecretFile: secret, Log: slog.New(slog.DiscardHandler),
 		TLSCA: filepath.Join(dir, "ca.pem"), TLSCert: filepath.Join(dir, "web1.pem"), TLSKey: filepath.Join(dir, "web1-key.pem"),
 	})
 	if err != nil {

@@ -215,6 +215,14 @@ func (g *group) takeOver() {
 	}
 	term := max(g.term, g.e.routes[g.n].Load().term) + takeOverTerms
 	log.hard = &pb.HardState{Term: new(term), Vote: new(uint64(0)), Commit: new(b.index)}
+	// The new log lacks the applied entries, so the disk needs the shards. They do not match the
+	// old log, which a crash could leave.
+	if hasCopy {
+		g.e.take(encodeAhead(g.n, g.id, spoiled))
+	}
+	for shard := range shardsPerGroup {
+		g.e.take(g.e.cfg.Store.Copy(nil, g.n*shardsPerGroup+shard))
+	}
 	g.open(id, log, g.ahead)
 	g.keep()
 	_ = g.node.Campaign() // it is the only voter

@@ -246,6 +246,10 @@ func TestTheFollowerTakesOverByForce(t *testing.T) {
 	w.pass(4000)
 	follower.wantsKeys("old", 0, probeKeys)
 	follower.wantsKeys("new", probeKeys, 0)
+	follower.kill()
+	follower.start()
+	w.pass(3000)
+	follower.wantsKeys("old", 0, probeKeys)
 	decider.start() // with its old disk, against the advice of the manual
 	w.pass(2000)
 	w.passWithOneLeader(15_000)

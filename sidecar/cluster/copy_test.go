@@ -108,7 +108,7 @@ func TestABrokenReplicaHealsAlone(t *testing.T) {
 	for name, breaks := range map[string]func(h *simHost){
 		"the core panics": func(h *simHost) {
 			g := &h.engine.groups[0]
-			g.log.reset(base{position{1, 1}, g.log.conf}) // the core misses entries that it has stored
+			g.log.reset(base{position{1, 1}, g.log.conf}) // the core misses its entries
 		},
 		"the log has a gap": func(h *simHost) {
 			h.kill()
@@ -146,8 +146,8 @@ func TestABrokenReplicaHealsAlone(t *testing.T) {
 	}
 }
 
-// TestAFullCacheEvictsTheSameEverywhere writes several times as many values as fit. With five hosts,
-// the hosts have different amounts of data.
+// TestAFullCacheEvictsTheSameEverywhere writes several times as many values as fit. Five hosts
+// have different amounts of data.
 func TestAFullCacheEvictsTheSameEverywhere(t *testing.T) {
 	const limit = 1 << 20
 	for _, limits := range []store.Limits{{Total: limit}, {Tenant: limit}} {

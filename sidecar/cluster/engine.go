@@ -111,12 +111,14 @@ type Engine struct {
 	again    []*group   // groups to handle in the next round
 	scratch  []byte     // a buffer for one record of the disk
 	retired  bool       // this host should lead no group
+	wasReady bool       // see Ready
 	leaving  bool       // this host should have no replicas
 	said     condition  // this host's condition, as sent to other hosts
 	hosts    []Host     // the members as of the last tick, sorted by ID
 	format   byte       // of the entries that this host writes
 
-	forgotten []Host                // forgotten hosts that still have replicas
+	forgotten []Host // forgotten hosts that still have replicas
+	plan      plan
 	confs     [Groups]*pb.ConfState // as the leaders have told them
 	yielded   [Groups]int           // last tick with a reason against a takeover: see claim
 }

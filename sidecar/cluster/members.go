@@ -80,7 +80,7 @@ func (e *Engine) named() (hosts map[uint64]bool, complete bool) {
 	return hosts, complete
 }
 
-// meet updates the lists of the members and of the forgotten hosts.
+// meet updates the lists of the members and of the forgotten hosts, and the plan.
 func (e *Engine) meet() {
 	named, complete := e.named()
 	known := make(map[uint64]Host)
@@ -94,6 +94,7 @@ func (e *Engine) meet() {
 			e.cfg.Drop(h.ID)
 		}
 	}
+	var staying []uint64
 	was := e.hosts
 	e.hosts, e.forgotten = nil, nil
 	for _, id := range slices.Sorted(maps.Keys(known)) {
@@ -106,9 +107,12 @@ func (e *Engine) meet() {
 		}
 		if e.isForgotten(h.ID) {
 			e.forgotten = append(e.forgotten, h)
-		} else {
-			e.hosts = append(e.hosts, h)
+		} else if e.hosts = append(e.hosts, h); !e.isLeaving(id) {
+			staying = append(staying, id)
 		}
+	}
+	if !slices.Equal(e.plan.members, staying) {
+		e.plan = planFor(staying)
 	}
 	if !slices.EqualFunc(was, e.hosts, func(a, b Host) bool { return a.ID == b.ID }) {
 		e.met = e.ticks

@@ -63,7 +63,8 @@ func (e *Engine) until(ctx context.Context, check func() error) error {
 var errNotReady = errors.New("this host is not ready")
 
 // Ready returns nil if every group has a leader and this host's replicas are complete. This host
-// then serves all keys, and another host may be stopped.
+// then serves all keys, and another host may be stopped. After the first time, only replicas that
+// vote count. Otherwise all hosts could look unready while they exchange replicas.
 func (e *Engine) Ready() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -74,12 +75,14 @@ func (e *Engine) Ready() error {
 		if host := e.routes[n].Load().host; !led && (host == 0 || host == e.cfg.ID || !e.canLead(host)) {
 			away++
 		}
-		switch {
-		case led: // a new group has one voter until the other hosts have their copies
-			if len(g.log.conf.GetVoters()) < len(g.wanted().voters) {
-				behind++
-			}
-		case !g.whole && !e.leaving && (g.node != nil || len(e.hosts) <= most):
+		complete := led || g.whole || e.leaving
+		if e.wasReady {
+			complete = complete || on(e.cfg.ID, e.confs[n].GetVoters()) == 0
+		} else {
+			planned := slices.Contains(e.plan.place(n, e.plan.members).voters, e.cfg.ID)
+			complete = (complete || g.node == nil && !planned) && !g.lacksVoters()
+		}
+		if !complete {
 			behind++
 		}
 	}
@@ -89,7 +92,15 @@ func (e *Engine) Ready() error {
 	case behind > 0:
 		return fmt.Errorf("%w: its copies of %d of %d groups are behind", errNotReady, behind, Groups)
 	}
+	e.wasReady = true
 	return nil
+}
+
+// lacksVoters reports whether the group has yet to get a voter: it began with the data of one host,
+// or a voter is forgotten.
+func (g *group) lacksVoters() bool {
+	return g.lead.Load() != nil && len(g.log.conf.GetVoters()) < len(g.wanted().voters) ||
+		slices.ContainsFunc(g.e.forgotten, func(h Host) bool { return on(h.ID, replicasOf(g.e.confs[g.n])) != 0 })
 }
 
 // Doubtful reports whether the disk may still lack acknowledged changes: see Config.Doubtful.

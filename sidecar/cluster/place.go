@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"encoding/binary"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -13,21 +12,50 @@ import (
 // most is the largest number of voters in a group.
 const most = 3
 
-// placement lists the hosts that should have replicas of a group.
+// placement lists the hosts that should have replicas of a group. The first voter should lead.
 type placement struct{ voters, learners []uint64 }
 
-// placeOf chooses hosts by rendezvous hashing, so that a host that joins or leaves moves only its
-// own share.
-func placeOf(group int, hosts []uint64) placement {
-	weight := func(host uint64) uint64 {
-		var b [16]byte
-		binary.LittleEndian.PutUint64(b[:], host)
-		binary.LittleEndian.PutUint64(b[8:], uint64(group))
-		return xxhash.Sum64(b[:])
+// plan says for each group in which order the members should get its replicas and its lead.
+type plan struct {
+	members []uint64 // without those that leave
+	order   [Groups][]uint64
+}
+
+// planFor makes the plan by rendezvous hashing with bounded loads. So all hosts get equal shares,
+// and a host that joins or leaves moves little more than its own.
+func planFor(members []uint64) plan {
+	type choice struct{ group, host, weight uint64 }
+	var choices []choice
+	for _, host := range members {
+		for group := range uint64(Groups) {
+			choices = append(choices, choice{group, host, xxhash.Sum64(appendUint(nil, host, group))})
+		}
 	}
-	hosts = slices.Clone(hosts)
-	slices.SortFunc(hosts, func(a, b uint64) int { return cmp.Compare(weight(a), weight(b)) })
-	return placement{voters: hosts[:min(most, len(hosts))]}
+	slices.SortFunc(choices, func(a, b choice) int { return cmp.Compare(a.weight, b.weight) })
+	p, load, chosen := plan{members: members}, make(map[uint64]int), 0
+	for _, size := range []int{1, most, len(members)} { // leaders, other voters, spare hosts
+		size = min(size, len(members))
+		for limit := size * Groups / max(1, len(members)); chosen < size*Groups; limit++ {
+			for _, c := range choices {
+				if has := p.order[c.group]; len(has) < size && load[c.host] < limit && !slices.Contains(has, c.host) {
+					p.order[c.group] = append(has, c.host)
+					load[c.host]++
+					chosen++
+				}
+			}
+		}
+	}
+	return p
+}
+
+// place places a group on the first of some of the members.
+func (p *plan) place(group int, hosts []uint64) (at placement) {
+	for _, host := range p.order[group] {
+		if len(at.voters) < most && slices.Contains(hosts, host) {
+			at.voters = append(at.voters, host)
+		}
+	}
+	return at
 }
 
 // pairOf places a group on two hosts. Only one of them votes, so it can continue without the other.
@@ -35,21 +63,6 @@ func placeOf(group int, hosts []uint64) placement {
 func pairOf(hosts []uint64, decider uint64) placement {
 	at := max(0, slices.Index(hosts, decider))
 	return placement{voters: []uint64{hosts[at]}, learners: []uint64{hosts[1-at]}}
-}
-
-// preference returns the voters of a group in the order in which they should lead it. Each voter
-// comes first in the same number of groups. If it fails, its groups are divided among the others.
-func preference(group int, voters []uint64) []uint64 {
-	all := slices.Clone(voters)
-	slices.Sort(all)
-	if n := len(all); n > 0 {
-		at := group % n
-		all = append(all[at:len(all):len(all)], all[:at]...)
-		if group/n%2 == 1 {
-			slices.Reverse(all[1:])
-		}
-	}
-	return all
 }
 
 // steadyTicks is how long the list of members must be unchanged before a healthy host gives a
@@ -126,17 +139,14 @@ const spareTicks = 6000
 // follower changes the decider.
 func (g *group) wanted() placement {
 	e := g.e
-	var members, hosts, overdue []uint64
-	for _, h := range e.hosts {
-		if e.isLeaving(h.ID) {
-			continue
-		}
-		members = append(members, h.ID)
-		switch votes := on(h.ID, g.log.conf.GetVoters()) != 0; {
-		case e.alive(h.ID), votes && e.ticks-e.peer(h.ID).seen < spareTicks:
-			hosts = append(hosts, h.ID)
+	members := e.plan.members
+	var hosts, overdue []uint64
+	for _, host := range members {
+		switch votes := on(host, g.log.conf.GetVoters()) != 0; {
+		case e.alive(host), votes && e.ticks-e.peer(host).seen < spareTicks:
+			hosts = append(hosts, host)
 		case votes:
-			overdue = append(overdue, h.ID)
+			overdue = append(overdue, host)
 		}
 	}
 	if len(members) == 2 {
@@ -151,7 +161,7 @@ func (g *group) wanted() placement {
 	if len(hosts) < most {
 		hosts = append(hosts, overdue...)
 	}
-	return placeOf(g.n, hosts)
+	return e.plan.place(g.n, hosts)
 }
 
 // on returns the replica that a host has, or 0. Of several ids, the highest is the current one.
@@ -246,9 +256,9 @@ func (g *group) accepted(id uint64) {
 // What a leader tells a host about its replica.
 const (
 	partNone   uint64 = iota // it should have none
-	partBehind               // it is not complete
+	partBehind               // it is not complete, or has yet to get its vote
 	partWhole
-	partUnknown // the leader is new and does not know yet
+	partUnknown // the leader is new, or the voters are changing
 )
 
 // tell tells all hosts that this host leads the group, its configuration, and the state of their
@@ -259,6 +269,7 @@ func (g *group) tell(isNew bool) {
 	}
 	g.e.confs[g.n] = g.log.conf
 	all, conf := replicasOf(g.log.conf), appendConf(nil, g.log.conf)
+	want, joint := g.wanted(), len(g.log.conf.GetVotersOutgoing()) > 0
 	for _, h := range g.e.hosts {
 		if h.ID == g.e.cfg.ID || !h.Connected {
 			continue
@@ -266,12 +277,12 @@ func (g *group) tell(isNew bool) {
 		part := partNone
 		switch id := on(h.ID, all); {
 		case id == 0:
-		case isNew:
+		case isNew, joint:
 			part = partUnknown
-		case g.isWhole(id):
-			part = partWhole
-		default:
+		case !g.isWhole(id), slices.Contains(want.voters, h.ID) && !slices.Contains(g.log.conf.GetVoters(), id):
 			part = partBehind
+		default:
+			part = partWhole
 		}
 		p := g.e.item(h.ID, itemLead, g.n, g.term, part)
 		p.out = append(p.out, conf...)
@@ -332,11 +343,11 @@ func (g *group) move() {
 		// A follower does not stand for election before it knows the last configuration.
 		return
 	}
-	want := g.wanted()
-	voters := slices.DeleteFunc(slices.Clone(g.log.conf.GetVoters()), func(id uint64) bool {
-		return !slices.Contains(want.voters, hostOf(id))
-	})
-	for _, id := range preference(g.n, voters) {
+	for _, host := range g.wanted().voters {
+		id := on(host, g.log.conf.GetVoters())
+		if id == 0 {
+			continue
+		}
 		if id == g.id && g.e.fit() {
 			return
 		}
@@ -394,7 +405,7 @@ func (e *Engine) form() {
 		met = met[:1] // the others join it and copy its entries
 	}
 	for n := range e.groups {
-		at := placeOf(n, met)
+		at := e.plan.place(n, met)
 		if len(met) == 2 {
 			at = pairOf(met, e.cfg.ID)
 		}
@@ -422,8 +433,8 @@ func firstReplicas(hosts []uint64) (ids []uint64) {
 	return ids
 }
 
-// start makes the first replica of a group in a new cluster. Of the voters, the preferred leader
-// stands for election at once.
+// start makes the first replica of a group in a new cluster. The first voter stands for election at
+// once.
 func (g *group) start(conf *pb.ConfState) {
 	id := g.e.cfg.ID + 1
 	if g.id != 0 || !slices.Contains(slices.Concat(conf.GetVoters(), conf.GetLearners()), id) {
@@ -434,7 +445,7 @@ func (g *group) start(conf *pb.ConfState) {
 	log.hard = &pb.HardState{Term: new(first.term), Vote: new(uint64(0)), Commit: new(first.index)}
 	g.open(id, log, first)
 	g.keep()
-	if preference(g.n, conf.GetVoters())[0] == id {
+	if conf.GetVoters()[0] == id {
 		_ = g.node.Campaign() // it is a voter
 	}
 	g.e.touch(g)

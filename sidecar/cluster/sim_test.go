@@ -307,7 +307,6 @@ func TestLeadersSpreadAndMoveBeforeAStop(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	w.settle()
 	w.pass(3000)
-	t.Log(w.leads())
 	for i, h := range w.hosts {
 		h.engine.post(func() { h.engine.retired = true })
 		w.pass(1500)
@@ -318,13 +317,9 @@ func TestLeadersSpreadAndMoveBeforeAStop(t *testing.T) {
 		w.pass(2000)
 		h.start()
 		w.settle()
-		at := w.now
-		for range 300 {
-			if w.pass(100); slices.Min(w.leads()) >= 10 {
-				break
-			}
+		if w.pass(5000); slices.Min(w.leads()) < Groups/3 {
+			t.Errorf("5 s after the return of host %d, the hosts lead %v groups", i, w.leads())
 		}
-		t.Log(w.now-at, w.leads())
 	}
 }
 
@@ -472,6 +467,38 @@ func TestAFollowerThatHangsDelaysLittle(t *testing.T) {
 			began := w.now
 			if w.do(leader, setnx(key, 1)); w.now-began > 3*lazyTime.Milliseconds() {
 				t.Errorf("a change took %d ms", w.now-began)
+			}
+		}
+	}
+}
+
+// TestAReadyHostHasItsVotes: a host comes back without its disk. As soon as it is ready, any other
+// host may fail. The other hosts stay ready meanwhile.
+func TestAReadyHostHasItsVotes(t *testing.T) {
+	for seed := range uint64(6) {
+		w := newWorld(t, seed, 3+2*int(seed%2))
+		w.settle()
+		h := w.hosts[0]
+		h.engine.retired = true
+		w.pass(3000)
+		h.kill()
+		h.renew()
+		h.start()
+		for began := w.now; h.engine.Ready() != nil; w.pass(10) {
+			if w.now-began > 60_000 {
+				t.Fatal(h.engine.Ready())
+			}
+			for _, other := range w.hosts[1:] {
+				if err := other.engine.Ready(); err != nil {
+					t.Fatalf("seed %d, host %d: %v", seed, other.index, err)
+				}
+			}
+		}
+		w.hosts[1].kill()
+		w.pass(5000)
+		for n := range Groups {
+			if leader, _ := w.leaderOf(n); leader == nil {
+				t.Errorf("seed %d: group %d has no leader", seed, n)
 			}
 		}
 	}

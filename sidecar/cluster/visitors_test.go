@@ -38,6 +38,7 @@ func (h *simHost) ask(c *store.Command, answer func(store.Result, error)) {
 	if h == leader { // a client waits longer than a host
 		w.at(10_000, func() { once(store.Result{}, lost) })
 	} else {
+		h.traffic, leader.traffic = h.traffic+len(c.Value), leader.traffic+len(c.Value)
 		w.at(2500, func() { once(store.Result{}, lost) })
 	}
 	reply := func(r store.Result, at *receipt, err error) {

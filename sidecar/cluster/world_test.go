@@ -37,7 +37,7 @@ type world struct {
 	packets, bytes, flushes int
 	receipts                int
 	limits                  store.Limits
-	stalls                  bool           // some commands pause in the middle, while their host goes on
+	stalls                  bool           // some commands pause in the middle
 	struck                  map[string]int // number of faults, by name
 }
 
@@ -54,7 +54,8 @@ type simHost struct {
 	skew   int64 // of its clock, ms
 	gone   bool  // it is not a member
 
-	former []uint64 // its ids before it lost its disk
+	traffic int      // bytes that it sent and received
+	former  []uint64 // its ids before it lost its disk
 
 	doubtful bool // it lost its power and starts with what was on the disk
 }
@@ -258,6 +259,7 @@ func (h *simHost) send(to uint64, packet []byte) {
 	if other == nil || w.random.Float64() < w.loss {
 		return
 	}
+	h.traffic, other.traffic = h.traffic+len(packet), other.traffic+len(packet)
 	from, run, packet := h.id, other.run, slices.Clone(packet)
 	w.at(1+w.random.Int64N(w.delay), func() { other.deliver(h.index, run, from, packet) })
 }

@@ -19,7 +19,7 @@ type Store struct {
 	making  sync.Mutex                     // held while a tenant is added
 	sink    func(shard int, record []byte) // gets records of changes; nil: they are not wanted
 	apart   bool                           // a change of several shards gives one record for each
-	evicts  func(shard int) bool           // reports whether values of a shard may be evicted; nil: of all
+	evicts  func(shard int) bool           // the shards that may evict values; nil: all
 }
 
 // New returns an empty store.

@@ -4,54 +4,102 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// TestALockHasOneWinner: 32 clients on four hosts compete for a lock, for each way to take it. One
-// of them gets it, and only its token releases it. Without a majority no client gets a lock.
+// TestALockHasOneWinner looks for the three bugs of the specification, with each kind of lock.
+// Daemons that each decide locally must show all three, which proves that the checks can see them.
+// A cluster must show none.
 func TestALockHasOneWinner(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{size: 4})
-	for _, x := range []struct{ take, release, key, token string }{
-		{"kv.setnx", "kv.del_if_eq", "key", "value"}, {"lock.acquire", "lock.release", "name",
-			"token"},
+	for decision, want := range map[string]lockCounts{
+		"local": {winners: 4, staleReleases: 1, grantsAlone: 3},
+		"raft":  {winners: 1},
 	} {
-		name, winners := randomHex(), make(chan string, 32)
-		var all sync.WaitGroup
-		for i := range 32 {
-			token := randomHex()
-			all.Go(func() {
-				answer, err := g.hosts[i%len(g.hosts)].Call(x.take, x.key, name, x.token, token)
-				if err == nil && answer != false {
-					winners <- token
-				}
-			})
-		}
-		all.Wait()
-		if len(winners) != 1 {
-			t.Fatalf("%s: %d winners", x.take, len(winners))
-		}
-		winner := <-winners
-		for i, token := range []string{"a stale one", winner, winner} {
-			if done := g.hosts[i].Ask(x.release, x.key, name, x.token, token); done != (i == 1) {
-				t.Errorf("%s by token %d: %v", x.release, i, done)
+		t.Run(decision, func(t *testing.T) {
+			g := form(t, plan{size: 4, alone: decision == "local"})
+			seen := make([]lockCounts, len(lockKinds))
+			for i, kind := range lockKinds {
+				seen[i].winners = kind.grants(g.hosts, slices.Repeat([]string{randomHex()}, 32)...)
+				seen[i].staleReleases = kind.staleReleases(g)
 			}
+			for _, h := range g.hosts[1:] {
+				h.Kill()
+			}
+			for i, kind := range lockKinds {
+				seen[i].grantsAlone = kind.grants(g.hosts[:1], "a", "b", "c")
+				if seen[i] != want {
+					t.Errorf("%s: %+v, want %+v", kind.take, seen[i], want)
+				}
+			}
+		})
+	}
+}
+
+type lockCounts struct {
+	winners       int // of 32 clients on four hosts that compete for one lock
+	staleReleases int // that succeed although another client has the lock
+	grantsAlone   int // of three locks, by a host that reaches no other host
+}
+
+// lockKind has the names of the methods and parameters for one kind of lock.
+type lockKind struct{ take, release, key, token, lease string }
+
+var lockKinds = []lockKind{
+	{"kv.setnx", "kv.del_if_eq", "key", "value", "ttl_ms"},
+	{"lock.acquire", "lock.release", "name", "token", "lease_ms"},
+}
+
+// try asks for a lock once. A busy lock is no error.
+func (k lockKind) try(h *host, name, token string, lease time.Duration) (granted bool, err error) {
+	answer, err := h.Call(k.take, k.key, name, k.token, token, k.lease, lease.Milliseconds())
+	if failure(err, odd) == busy {
+		return false, nil
+	}
+	return err == nil && answer != false, err
+}
+
+// grants asks for all locks at once, on the hosts in turn, and counts the grants.
+func (k lockKind) grants(hosts []*host, names ...string) int {
+	var n atomic.Int64
+	var clients sync.WaitGroup
+	for i, name := range names {
+		clients.Go(func() {
+			if granted, _ := k.try(hosts[i%len(hosts)], name, randomHex(), time.Hour); granted {
+				n.Add(1)
+			}
+		})
+	}
+	clients.Wait()
+	return int(n.Load())
+}
+
+// staleReleases passes a lock from one client to the next. It counts the hosts that then accept a
+// release by the first client.
+func (k lockKind) staleReleases(g *team) (n int) {
+	name := randomHex()
+	done := func(h *host, method, token string) bool {
+		return h.Ask(method, k.key, name, k.token, token) != false
+	}
+	done(g.hosts[0], k.take, "first")
+	done(g.hosts[1], k.release, "first")
+	done(g.hosts[2], k.take, "next")
+	for _, h := range g.hosts {
+		if done(h, k.release, "first") {
+			n++
 		}
 	}
-	for _, h := range g.hosts[1:] {
-		h.Kill()
+	if !done(g.hosts[2], k.release, "next") || done(g.hosts[3], k.release, "next") {
+		g.t.Errorf("%s: the holder's token does not release the lock exactly once", k.release)
 	}
-	for range 3 {
-		answer, err := g.hosts[0].Call("kv.setnx", "key", randomHex(), "value", "v")
-		if err == nil {
-			t.Errorf("without the others a lock was granted: %v", answer)
-		}
-	}
+	return n
 }
 
 // TestRequestsOfAVisitorMayGoToAnyHost sends each request to the php-fpm of a random host, several

@@ -28,7 +28,7 @@ type plan struct {
 	size    int    // 0: 3
 	apart   bool   // each host has its own network namespace
 	php     bool   // each host has a php-fpm pool
-	alone   bool   // a single host without a cluster
+	alone   bool   // the hosts form no cluster: each decides locally
 	absent  int    // number of hosts at the end of the list that are not started
 	program string // another build of the daemon; "": the current one
 

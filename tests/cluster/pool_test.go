@@ -8,7 +8,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// startPool starts a php-fpm whose workers use the host's daemon.
+// startPool starts a php-fpm that uses the host's daemon.
 func (h *host) startPool() {
 	h.team.t.Helper()
 	h.pool = harness.StartPool(h.team.t, h.Dir, harness.PHP{Workers: 3, Ini: append(h.SessionIni(),
@@ -32,25 +32,28 @@ func (h *host) see(session string, base time.Duration, one *visit) {
 	}
 }
 
-// trouble returns the outcome for PHP's warning.
+// trouble returns the outcome for PHP's warning. A write counts as unknown only if the warning
+// says so. The judge then finds a write that is stored although PHP said that it is not.
 func trouble(p *harness.Page) outcome {
 	w := p.Warning()
 	has := func(words string) bool { return strings.Contains(w, words) }
 	switch {
 	case !p.Ended() || w == "" || len(p.Facts) == 0:
 		return odd
-	case has("superseded"):
+	case has("is perhaps not written"):
+		return unknownCommit
+	case has("refused as superseded"):
 		return superseded
 	case has("is busy"):
 		return busy
-	case has("nothing was done"), has("nothing was sent"), has("shutting down"), has("starting"):
+	case has("nothing was done"), has("nothing was changed"), has("nothing was sent"),
+		has("is shutting down"), has("is starting"):
 		return notDone
-	// The write may have been done, whatever happened to the daemon or to the leader.
-	case p.Facts["started"] == true:
-		return unknownCommit
-	case has("no such socket"), has("nobody listens"), has("onnect"):
+	case has("no such socket"), has("no daemon listens"), has("did not accept the connection"),
+		has("cannot connect"):
 		return away
-	case has("unknown"), has("answer"):
+	case has("is not read") &&
+		(has("outcome is unknown") || has("no answer within") || has("closed the connection")):
 		return unknownOpen
 	}
 	return odd

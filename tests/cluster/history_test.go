@@ -22,6 +22,7 @@ func (c *load) judge() {
 	t := c.t
 	t.Helper()
 	c.leave()
+	c.judgeMarks()
 	lost, total := 0, 0
 	for _, s := range c.sessions {
 		final := 0

@@ -104,6 +104,7 @@ type load struct {
 	began    time.Time
 	base     time.Duration // value of began on the clock that all processes share
 	sessions []*session
+	marks    [][]mark // by host; only its client writes them
 	finish   context.CancelFunc
 	clients  sync.WaitGroup
 }
@@ -123,7 +124,7 @@ func (g *team) invite(sessions ...*session) *load {
 	}
 	ctx, finish := context.WithCancel(context.Background())
 	c := &load{t: g.t, team: g, began: time.Now(), base: monotonic(), sessions: sessions,
-		finish: finish}
+		marks: make([][]mark, len(g.hosts)), finish: finish}
 	think := thinking * time.Duration(len(g.hosts)-1)
 	for i, s := range sessions {
 		for _, h := range s.hosts {
@@ -131,6 +132,9 @@ func (g *team) invite(sessions ...*session) *load {
 			v := &visitor{load: c, session: s, host: h}
 			c.clients.Go(func() { v.visitUntil(ctx, random, think) })
 		}
+	}
+	for _, h := range g.hosts {
+		c.clients.Go(func() { c.markUntil(ctx, h, 2*think) })
 	}
 	g.t.Cleanup(c.leave)
 	c.awaitAll()

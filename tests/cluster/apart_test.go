@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
@@ -32,6 +35,29 @@ func (h *host) try(line string) error {
 func (h *host) run(line string) {
 	h.team.t.Helper()
 	harness.Must(h.team.t, h.try(line))
+}
+
+// socketIn opens a TCP socket in the host's namespace.
+func socketIn[T any](h *host, open func(_, _ string) (T, error), address string) (T, error) {
+	var none T
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	own, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		return none, err
+	}
+	defer own.Close()
+	other, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", h.apart.PID()))
+	if err != nil {
+		return none, err
+	}
+	defer other.Close()
+	if err := unix.Setns(int(other.Fd()), unix.CLONE_NEWNET); err != nil {
+		return none, err
+	}
+	// The thread must live on: its end would kill the processes that it has started.
+	defer unix.Setns(int(own.Fd()), unix.CLONE_NEWNET)
+	return open("tcp", address)
 }
 
 // separate makes the namespaces and connects them.

@@ -24,7 +24,8 @@ const (
 
 // endure lets something happen to a host under load. The host's keys may stand still for a while,
 // and all other keys not. No acknowledged write may be lost, and no lock may have two holders.
-func (g *team) endure(h *host, what string, strike func(c *load)) {
+// It returns how long each key of the host stood still.
+func (g *team) endure(h *host, what string, strike func(c *load)) (gaps []time.Duration) {
 	g.t.Helper()
 	// The clients of these keys are on other hosts, so no client of h holds a lock.
 	var of, others []*session
@@ -38,11 +39,16 @@ func (g *team) endure(h *host, what string, strike func(c *load)) {
 	}
 	c := g.invite(slices.Concat(within(takeover, "this host", of),
 		within(standstill, "others", others), g.sessions(8, g.hosts...))...)
+	from := c.now()
 	c.endure(fmt.Sprint(h, " ", what), func() {
 		strike(c)
 		g.awaitPlaces(healing, g.hosts...)
 	})
+	for _, s := range of {
+		gaps = append(gaps, s.gap(from, c.now()))
+	}
 	c.judge()
+	return gaps
 }
 
 // TestAHostFails: hosts are killed, and come back with their data or without it. Others stop for a
@@ -51,19 +57,27 @@ func (g *team) endure(h *host, what string, strike func(c *load)) {
 func TestAHostFails(t *testing.T) {
 	t.Parallel()
 	random := chance()
-	g := form(t, plan{php: harness.Extension != ""})
+	g := form(t, plan{apart: true, php: true})
+	var gaps []time.Duration
 	for range either(1, 6) {
 		for _, forgets := range []bool{false, true} {
 			h := g.hosts[random.IntN(3)]
-			g.endure(h, fmt.Sprint("is killed; its disk is lost: ", forgets), func(c *load) {
+			what := fmt.Sprint("is killed; its disk is lost: ", forgets)
+			gaps = append(gaps, g.endure(h, what, func(c *load) {
 				h.Kill()
 				c.awaitAll(h)
 				if forgets {
 					harness.Must(t, os.RemoveAll(h.data()))
 				}
 				h.start()
-			})
+			})...)
 		}
+	}
+	slices.Sort(gaps)
+	t.Logf("the keys of a killed host were back after %v at the median", middle(gaps).Round(ms))
+	// The short form has too few kills for a median, and shares the machine with other suites.
+	if limit := 2500 * ms; longForm && middle(gaps) > limit {
+		t.Errorf("the limit is %v", limit)
 	}
 	for _, pause := range either([]time.Duration{1, 3}, []time.Duration{1, 3, 7, 40}) {
 		h := g.hosts[random.IntN(3)]
@@ -75,11 +89,31 @@ func TestAHostFails(t *testing.T) {
 	}
 }
 
+// TestAllHostsAreKilled kills all hosts at once under load, and starts them again.
+func TestAllHostsAreKilled(t *testing.T) {
+	t.Parallel()
+	g := form(t, plan{apart: true, php: true})
+	c := g.invite(within(healing, "all hosts", g.sessions(16, g.hosts...))...)
+	for range either(1, 10) {
+		c.endure("all hosts are killed", func() {
+			for _, h := range g.hosts {
+				h.Signal(syscall.SIGKILL)
+			}
+			for _, h := range g.hosts {
+				h.Wait()
+				h.start()
+			}
+			g.awaitPlaces(healing, g.hosts...)
+		})
+	}
+	c.judge()
+}
+
 // TestAHostIsKilledRightAfterAnotherCameBack: at that time leaders have just moved, and copies are
 // still being made.
 func TestAHostIsKilledRightAfterAnotherCameBack(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{})
+	g := form(t, plan{apart: true, php: true})
 	c := g.invite(g.sessions(16, g.hosts...)...)
 	for i, h := range g.hosts {
 		next := g.hosts[(i+1)%3]
@@ -136,7 +170,7 @@ func TestALinkIsCut(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(size, " hosts"), func(t *testing.T) {
 			t.Parallel()
-			g := form(t, plan{size: size, apart: true})
+			g := form(t, plan{size: size, apart: true, php: true})
 			c := g.invite(within(takeover, "all hosts", g.sessions(24, g.hosts...))...)
 			c.endure("a link is cut", func() {
 				for _, link := range links {
@@ -148,6 +182,7 @@ func TestALinkIsCut(t *testing.T) {
 			killed.Kill()
 			c.meanwhile(2 * time.Second)
 			g.heal()
+			c.awaitAll(killed) // its disk must not be needed
 			killed.start()
 			g.awaitPlaces(patience, g.hosts...)
 			c.awaitAll()
@@ -180,7 +215,7 @@ func TestAMinorityIsCutOff(t *testing.T) {
 		name := fmt.Sprintf("%d of %d for %v, deaf %v, mute %v", x.off, x.size, x.long, deaf, mute)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g := form(t, plan{size: x.size, apart: true})
+			g := form(t, plan{size: x.size, apart: true, php: true})
 			minority, majority := g.hosts[:x.off], g.hosts[x.off:]
 			const limit = 15 * time.Second
 			most := limit

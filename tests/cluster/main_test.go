@@ -1,10 +1,10 @@
 // Package cluster tests the promises of a cluster. Several daemons, the built binary, form one
 // store, while hosts are killed, stopped, cut off or slow, and while they leave and join.
 //
-// The hosts use different addresses in 127.0.0.0/8. Tests that drop packets use network namespaces
-// behind a bridge, which needs root. Each test makes a [team] of hosts with a [load] of clients,
-// and some also a php-fpm pool for each host. Then the test checks the histories that the clients
-// recorded. No test sleeps: it waits for a condition, with a limit.
+// Most tests of faults put the hosts into network namespaces behind a bridge, which needs root, and
+// give each host a php-fpm pool. Other hosts use different addresses in 127.0.0.0/8. Each test
+// makes a [team] of hosts with a [load] of clients. Then the test checks the histories that the
+// clients recorded. No test sleeps: it waits for a condition, with a limit.
 //
 // CLUSTER_LONG=1 runs the long form of each test, which takes some 20 minutes. CLUSTER_SEED repeats
 // a run with the same random numbers.

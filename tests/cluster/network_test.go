@@ -14,18 +14,20 @@ import (
 // delayed.
 func TestPeersAreFarAway(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{peerAdvertise: func(h *host) string {
+	g := form(t, plan{apart: true, php: true, peerAdvertise: func(h *host) string {
 		far := strings.TrimSuffix(h.peering(), "7") + "8" // the next port
-		delay(t, far, h.peering(), 20*time.Millisecond)
+		h.delay(far, 20*time.Millisecond)
 		return far
 	}})
 	g.serveFor(either(2*time.Second, 20*time.Second))
 }
 
-// delay starts a proxy that forwards all data later.
-func delay(t *testing.T, listen, target string, late time.Duration) {
+// delay starts a proxy in front of the host's address for peers, which forwards all data later.
+// Not every kernel has netem.
+func (h *host) delay(listen string, late time.Duration) {
+	t := h.team.t
 	t.Helper()
-	l, err := net.Listen("tcp", listen)
+	l, err := socketIn(h, net.Listen, listen)
 	harness.Must(t, err)
 	t.Cleanup(func() { l.Close() })
 	go func() {
@@ -34,7 +36,7 @@ func delay(t *testing.T, listen, target string, late time.Duration) {
 			if err != nil {
 				return
 			}
-			out, err := net.Dial("tcp", target)
+			out, err := socketIn(h, net.Dial, h.peering())
 			if err != nil {
 				in.Close()
 				continue
@@ -75,7 +77,7 @@ func forward(from, to net.Conn, late time.Duration) {
 // TestPacketsAreLost drops one in a hundred of all packets between hosts.
 func TestPacketsAreLost(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{apart: true})
+	g := form(t, plan{apart: true, php: true})
 	for _, h := range g.hosts {
 		h.run("iptables -w -A INPUT -i eth0 -m statistic --mode random --probability 0.01 -j DROP")
 	}

@@ -74,6 +74,7 @@ func (g *team) separate() {
 		harness.Missing(g.t, "network namespaces cannot be had: "+err.Error())
 	}
 	bridge.run("ip link set switch0 up")
+	g.bridge = bridge
 	for _, h := range g.hosts {
 		h.apart = g.namespace()
 		h.address = fmt.Sprintf("10.77.0.%d", h.index+1)
@@ -117,6 +118,17 @@ func cut(hosts, others []*host, deaf, mute bool) {
 			h.run("iptables -w -A OUTPUT -j DROP -d " + strings.Join(addresses, ","))
 		}
 	}
+}
+
+// throttle limits the traffic to the host, until the returned function is called.
+func (h *host) throttle(bytesASecond int) (end func()) {
+	bridge, port := h.team.bridge, fmt.Sprintf("dev port%d root", h.index)
+	err := bridge.try(fmt.Sprintf("tc qdisc add %s tbf rate %dbps burst 256k latency 200ms", port,
+		bytesASecond))
+	if err != nil {
+		harness.Missing(h.team.t, "the kernel cannot limit traffic: "+err.Error())
+	}
+	return func() { bridge.run("tc qdisc del " + port) }
 }
 
 // heal removes all cuts.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -119,14 +120,99 @@ func TestAHostIsKilledRightAfterAnotherCameBack(t *testing.T) {
 		next := g.hosts[(i+1)%3]
 		h.leave()
 		h.start()
-		harness.Eventually(t, patience, "the host answers", func() (bool, string) {
-			_, err := h.Call("server.ping")
-			return err == nil, fmt.Sprint(err)
-		})
+		h.insist("server.ping")
 		next.Kill()
 		next.start()
 		g.awaitPlaces(patience, g.hosts...)
 	}
+	c.awaitAll()
+	c.judge()
+}
+
+// TestAKillFollowsALeaderChange kills a host as soon as it has taken over its first group: from a
+// dead host, and then after its own return. The two other hosts must serve all keys without it.
+func TestAKillFollowsALeaderChange(t *testing.T) {
+	t.Parallel()
+	g := form(t, plan{apart: true, php: true})
+	g.fill(either(10_000, 100_000)) // a new leader has no time to copy these to another host
+	c := g.invite(within(2*takeover, "all hosts", g.sessions(16, g.hosts...))...)
+	for i := range either(1, 6) {
+		old := g.hosts[i%3]
+		c.endure("a leader and its successor are killed", func() {
+			next := g.killLeader(old)
+			next.Kill()
+			old.start()
+			c.awaitAll(next)
+			next.start()
+			next.awaitAbove(groupsLed, 0)
+			next.Kill()
+			c.awaitAll(next)
+			next.start()
+			g.awaitPlaces(healing, g.hosts...)
+		})
+	}
+	c.judge()
+}
+
+// killLeader kills a host, and returns the first other host that then leads more groups.
+func (g *team) killLeader(old *host) (next *host) {
+	g.t.Helper()
+	led := make(map[*host]float64)
+	for _, h := range g.but(old) {
+		led[h] = h.Metric(groupsLed)
+	}
+	old.Kill()
+	harness.Eventually(g.t, patience, "another host takes over", func() (bool, string) {
+		for next = range led {
+			if next.Metric(groupsLed) > led[next] {
+				return true, ""
+			}
+		}
+		return false, fmt.Sprint("the hosts lead at most ", led)
+	})
+	return next
+}
+
+// TestAKillInterruptsACopy kills a host while a returned host still copies the sessions that it has
+// missed. Only one live host has them then. The two live hosts must serve all keys.
+func TestAKillInterruptsACopy(t *testing.T) {
+	t.Parallel()
+	g := form(t, plan{apart: true, php: true})
+	returned, killed, complete := g.hosts[0], g.hosts[1], g.hosts[2]
+	// A group has no majority until its copy is complete, so the limit includes the whole copy.
+	c := g.invite(within(patience, "all hosts", g.sessions(16, g.hosts...))...)
+	returned.leave()
+	// The short form repeats its writes. Otherwise the leaders would still have them in their logs,
+	// and no copy would be needed.
+	n, size, repeats := either(8, 768), either(2<<20, 512<<10), either(4, 1)
+	data := make([]byte, size)
+	rand.Read(data) // the store cannot compress it
+	for i := range n * repeats {
+		complete.insist("session.commit", "id", fmt.Sprint("missed", i%n), "data", data,
+			"ttl_ms", 3_600_000)
+	}
+	const storedBytes = "coatcheck_memory_bytes"
+	endThrottle := returned.throttle(n * size / 5) // the copy takes at least five seconds
+	returned.start()
+	returned.awaitAbove(storedBytes, float64(n*size/10))
+	c.endure("a host is killed during a copy", func() {
+		killed.Kill()
+		has := int(returned.Metric(storedBytes))
+		t.Logf("%s had copied %d of %d MiB", returned, has>>20, n*size>>20)
+		if has >= n*size {
+			t.Error("the copy was complete before the kill")
+		}
+		endThrottle()
+	}, killed)
+	for i := range n {
+		opened := returned.insist("session.open", "id", fmt.Sprint("missed", i))
+		if fmt.Sprintf("%s", harness.Field(t, opened, "data")) != string(data) {
+			t.Fatalf("session %d of %d is lost or damaged", i, n)
+		}
+	}
+	returned.awaitAbove("coatcheck_cluster_replicas_copied_total", 0)
+	killed.start()
+	g.awaitPlaces(patience, g.hosts...)
 	c.awaitAll()
 	c.judge()
 }

@@ -203,12 +203,12 @@ func (s *session) storedSince(from time.Duration, host int) (last string, served
 }
 
 // endure lets something happen to the cluster. Afterwards all sessions must be served again, and
-// none may have stood still for longer than its limit.
-func (c *load) endure(what string, strike func()) {
+// none may have stood still for longer than its limit. Clients of dead hosts are not awaited.
+func (c *load) endure(what string, strike func(), dead ...*host) {
 	c.t.Helper()
 	from := c.now()
 	strike()
-	c.awaitAll()
+	c.awaitAll(dead...)
 	to := c.now()
 	gaps := make(map[string][]time.Duration)
 	for _, s := range c.sessions {

@@ -20,6 +20,7 @@ type team struct {
 	plan   plan
 	hosts  []*host
 	secret string // the file
+	bridge *host  // connects hosts that are apart; it has no daemon
 }
 
 // plan says how a team differs from the default, which is three hosts on loopback with data
@@ -141,8 +142,31 @@ func (h *host) leave() {
 	}
 }
 
+// insist repeats a request until the host answers it without an error.
+func (h *host) insist(method string, params ...any) (answer any) {
+	h.team.t.Helper()
+	harness.Eventually(h.team.t, patience, method+" is answered", func() (bool, string) {
+		var err error
+		answer, err = h.Call(method, params...)
+		return err == nil, fmt.Sprint(err)
+	})
+	return answer
+}
+
+// awaitAbove waits until a metric is above a value. The daemon may still be starting.
+func (h *host) awaitAbove(metric string, value float64) {
+	h.team.t.Helper()
+	harness.Eventually(h.team.t, patience, fmt.Sprint(metric, " > ", value), func() (bool, string) {
+		h.MustRun()
+		n := h.TryMetrics()[metric]
+		return n > value, fmt.Sprint(n)
+	})
+}
+
 // groups is how many groups of keys a cluster has.
 const groups = 32
+
+const groupsLed = "coatcheck_cluster_groups_led"
 
 // awaitPlaces waits until the given hosts are ready and together lead all groups. Each must lead
 // some, except in a cluster of two.
@@ -159,7 +183,7 @@ func (g *team) awaitPlaces(limit time.Duration, hosts ...*host) {
 			if m == nil {
 				return false, h.Tail()
 			}
-			ready, led := m["coatcheck_cluster_ready"], m["coatcheck_cluster_groups_led"]
+			ready, led := m["coatcheck_cluster_ready"], m[groupsLed]
 			all += led
 			good = good && ready == 1 && (led > 0 || m["coatcheck_cluster_members"] == 2)
 			seen = append(seen, fmt.Sprintf("%s: ready %v, leads %v; %v behind, %v leaderless",

@@ -58,6 +58,7 @@ test   php-mysql          -                       the PHP extension mysqli
 test   chromium           chromium                Chromium, for the status page
 test   iproute2           ip                      iproute2, for hosts in network namespaces
 test   iptables           iptables                iptables, to cut them off from each other
+test   strace             strace                  strace, to delay the fsync of a host
 test   util-linux         nsenter                 util-linux
 bench  php8.2-fpm         php-fpm                 php-fpm of the same PHP
 bench  php-redis          -                       the PHP extension redis

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -243,6 +245,50 @@ func TestADiskIsFull(t *testing.T) {
 	g.awaitPlaces(patience, g.hosts...)
 	c.awaitAll()
 	c.judge()
+}
+
+// TestADiskIsSlow makes each fsync of one host take 3 s, and restarts another host. During the
+// restart the majority needs the slow disk. Before and after it, all hosts must serve all keys.
+func TestADiskIsSlow(t *testing.T) {
+	t.Parallel()
+	for _, policy := range []string{"always", "everysec"} {
+		t.Run(policy, func(t *testing.T) {
+			t.Parallel()
+			g := form(t, plan{fsync: policy})
+			c := g.invite(within(healing, "all hosts", g.sessions(16, g.hosts...))...)
+			for i := range either(1, 3) {
+				slow, restarted := g.hosts[i], g.hosts[(i+1)%3]
+				var strace *harness.Process
+				c.endure(fmt.Sprint(slow, " is slow"), func() { strace = slow.delayFsync() })
+				c.endure(fmt.Sprint(restarted, " restarts"), func() {
+					restarted.leave()
+					restarted.start()
+					restarted.awaitAbove(groupsLed, 0)
+					c.meanwhile(either(0, 15*time.Second))
+				})
+				strace.Stop()
+			}
+			c.judge()
+		})
+	}
+}
+
+// delayFsync delays each fsync of the daemon by 3 s, until the returned process ends. It returns
+// after the first delayed call.
+func (h *host) delayFsync() *harness.Process {
+	t := h.team.t
+	t.Helper()
+	p := harness.StartProcess(t, h.Path("strace.log"), exec.Command(harness.Find(t, "strace"),
+		"-f", "-p", fmt.Sprint(h.PID()), "-e", "signal=none", "-e", "trace=fsync,fdatasync",
+		"-e", "inject=fsync,fdatasync:delay_enter=3s"))
+	harness.Eventually(t, patience, "an fsync is delayed", func() (bool, string) {
+		h.MustRun()
+		if !p.Running() {
+			harness.Missing(t, "strace cannot attach to the daemon: "+p.Tail())
+		}
+		return strings.Contains(p.Log(), "(DELAYED)"), p.Tail()
+	})
+	return p
 }
 
 // TestALinkIsCut cuts the connection between two live hosts that other hosts can still reach. All

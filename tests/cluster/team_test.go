@@ -32,6 +32,7 @@ type plan struct {
 	alone   bool   // the hosts form no cluster: each decides locally
 	absent  int    // number of hosts at the end of the list that are not started
 	program string // another build of the daemon; "": the current one
+	fsync   string // journal.fsync; "": the default
 
 	// before prepares a host's data directory, which exists already; nil: nothing to do
 	before func(h *host)
@@ -107,6 +108,9 @@ func (h *host) start() {
 	g.t.Helper()
 	h.Within, h.Program = h.inside(), cmp.Or(h.Program, g.plan.program)
 	h.Settings = "socket_mode = '0666'\ndata = 'DIR/data'\n"
+	if g.plan.fsync != "" {
+		h.Settings += fmt.Sprintf("[journal]\nfsync = '%s'\n", g.plan.fsync)
+	}
 	if g.plan.alone {
 		h.Start()
 		return

@@ -34,7 +34,7 @@ type plan struct {
 	program string // another build of the daemon; "": the current one
 	fsync   string // journal.fsync; "": the default
 
-	// before prepares a host's data directory, which exists already; nil: nothing to do
+	// before prepares a host and its data directory, which exists already; nil: nothing to do
 	before func(h *host)
 
 	// peerAdvertise returns the address for peers that a host advertises; nil: the real one

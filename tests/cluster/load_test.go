@@ -101,8 +101,7 @@ func randomHex() string {
 type load struct {
 	t        testing.TB
 	team     *team
-	began    time.Time
-	base     time.Duration // value of began on the clock that all processes share
+	base     time.Duration // start of the load, on the clock that all processes share
 	sessions []*session
 	marks    [][]mark // by host; only its client writes them
 	finish   context.CancelFunc
@@ -123,7 +122,7 @@ func (g *team) invite(sessions ...*session) *load {
 		}
 	}
 	ctx, finish := context.WithCancel(context.Background())
-	c := &load{t: g.t, team: g, began: time.Now(), base: monotonic(), sessions: sessions,
+	c := &load{t: g.t, team: g, base: monotonic(), sessions: sessions,
 		marks: make([][]mark, len(g.hosts)), finish: finish}
 	think := thinking * time.Duration(len(g.hosts)-1)
 	for i, s := range sessions {
@@ -157,7 +156,7 @@ func (c *load) leave() {
 }
 
 // now returns the time since the load began.
-func (c *load) now() time.Duration { return time.Since(c.began) }
+func (c *load) now() time.Duration { return monotonic() - c.base }
 
 // meanwhile lets the load run for a while.
 func (c *load) meanwhile(d time.Duration) { <-time.After(d) }

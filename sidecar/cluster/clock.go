@@ -8,6 +8,17 @@ type groupClock struct {
 	offset atomic.Int64 // added to this host's clock, ms
 	floor  atomic.Int64 // latest time seen, ms
 	leader uint64       // replica whose time is followed; guarded by Engine.mu
+	kept   int64        // the offset on the disk, ms; guarded by Engine.mu
+}
+
+// keepClock writes the offset to the disk when it has changed noticeably. After a restart, this
+// host may lead before it hears the time of another one.
+func (g *group) keepClock() {
+	const noise = 20 // ms
+	if c, offset := &g.clock, g.clock.offset.Load(); max(offset-c.kept, c.kept-offset) > noise {
+		c.kept = offset
+		g.e.take(encodeClock(g.n, offset))
+	}
 }
 
 // now returns the group's time, which never goes back.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -24,6 +25,7 @@ const (
 	recEntry                    // group, entry
 	recState                    // group, term, vote, commit
 	recAhead                    // group, id, ahead
+	recClock                    // group, offset of its time
 )
 
 // replay is a replica on disk.
@@ -55,6 +57,10 @@ func (e *Engine) Restore(record []byte) error {
 		}
 	case recAhead:
 		was.id, was.ahead = r.Uint(), r.position()
+	case recClock:
+		c := &e.groups[n].clock
+		c.kept = r.Int()
+		c.offset.Store(c.kept)
 	case recState:
 		was.hard = &pb.HardState{Term: new(r.Uint()), Vote: new(r.Uint()), Commit: new(r.Uint())}
 	case recEntry:
@@ -140,6 +146,10 @@ func encodeAhead(n int, id uint64, ahead position) []byte {
 	return appendUint(appendHead(nil, recAhead, n), id, ahead.index, ahead.term)
 }
 
+func encodeClock(n int, offset int64) []byte {
+	return binary.AppendVarint(appendHead(nil, recClock, n), offset)
+}
+
 func encodeState(n int, s *pb.HardState) []byte {
 	return appendUint(appendHead(nil, recState, n), s.GetTerm(), s.GetVote(), s.GetCommit())
 }
@@ -177,6 +187,7 @@ func (e *Engine) Snapshot() func(emit func(record []byte)) {
 		for n := range all {
 			if x := &all[n]; x.id != 0 {
 				x.emit(n, cmp.Or(x.ahead, e.reach(n, x.id)), emit)
+				emit(encodeClock(n, e.groups[n].clock.offset.Load()))
 			}
 		}
 	}

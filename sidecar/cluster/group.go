@@ -381,6 +381,7 @@ func (g *group) store(m *pb.Message) {
 
 // extend adds entries to the log. They replace entries with the same or later indexes.
 func (g *group) extend(entries []*pb.Entry) {
+	g.keepClock()
 	g.log.append(entries)
 	for _, e := range entries {
 		if !g.spoiled() && e.GetIndex() <= g.ahead.index && e.GetTerm() > g.ahead.term {

@@ -60,8 +60,8 @@ func repeatable(c *store.Command) bool {
 	case store.OpSessionOpen, store.OpSessionRelease, store.OpSessionLapse, store.OpSessionRenew,
 		store.OpLockAcquire, store.OpLockRenew, store.OpLockRelease:
 		return true
-	case store.OpSessionCommit:
-		return len(c.Token) > 0
+	case store.OpSessionCommit: // a second merge could add an entry to a list twice
+		return len(c.Token) > 0 && c.If != store.ElseMerge
 	case store.OpBatch:
 		return !slices.ContainsFunc(c.Batch, func(b store.Command) bool { return b.Op.Changes() })
 	}
@@ -75,7 +75,9 @@ func settles(c *store.Command, r *store.Result) bool {
 	switch c.Op {
 	case store.OpSessionOpen:
 		return len(c.Token) == 0 || r.Locked
-	case store.OpLockAcquire, store.OpSessionCommit:
+	case store.OpSessionCommit: // a version says that the session was changed
+		return r.Status == store.OK && r.Version == 0
+	case store.OpLockAcquire:
 		return r.Status == store.OK
 	case store.OpSessionRelease, store.OpLockRelease:
 		return r.Done

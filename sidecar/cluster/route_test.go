@@ -48,3 +48,32 @@ func TestAnAnswerForAnotherHostReservesItsMemory(t *testing.T) {
 		t.Errorf("after a refusal: %+v, %v", r.Found, err)
 	}
 }
+
+// TestACommitThatIsSentAgainIsNoGuess: the leader stores a commit, and its answer is lost. The next
+// try succeeds. If another client has written in between, the outcome stays unknown.
+func TestACommitThatIsSentAgainIsNoGuess(t *testing.T) {
+	for _, want := range []error{nil, journal.ErrUnreachable} {
+		leader, id, lost := store.New(store.Limits{}), []byte("id"), false
+		opened := leader.Apply(&store.Command{Op: store.OpSessionOpen, Key: id, Token: id, Lease: 1000})
+		e := newWorld(t, 1, 1).hosts[0].engine
+		e.learn(groupOf(store.ShardOfKey(id)), 1<<8, 1)
+		a := NewExecutor(Routing{Engine: e, Call: func(_ context.Context, _ uint64, question []byte) ([]byte, error) {
+			c, _ := store.DecodeCommand(question[1:])
+			r := leader.Apply(c)
+			if lost {
+				return answerTo(&r, nil), nil
+			}
+			if lost = true; want != nil {
+				leader.Apply(&store.Command{Op: store.OpSessionCommit, Key: id, Value: []byte("other"), TTL: 1000})
+			}
+			return nil, errSilent
+		}})
+		r, err := a.Do(t.Context(), &store.Command{
+			Op: store.OpSessionCommit, Key: id, Token: id, Fence: opened.Fence, If: store.IfUnchanged,
+			Value: []byte("own"), TTL: 1000, Release: true,
+		})
+		if !errors.Is(err, want) || r.Done != (want == nil) {
+			t.Errorf("stored: %v, error: %v; expected the error %v", r.Done, err, want)
+		}
+	}
+}

@@ -269,9 +269,10 @@ func (sh *shard) commitSession(x *session, c *Command) Result {
 }
 
 // hasChanged reports whether the command must not overwrite the session, because another client
-// wrote it in the meantime.
+// wrote it in the meantime. A holder that sends its commit again finds its own data.
 func (x *session) hasChanged(c *Command) bool {
-	return (c.If == IfUnchanged || c.If == ElseMerge) && !c.Touch && x.written > max(c.Fence, c.merged)
+	return (c.If == IfUnchanged || c.If == ElseMerge) && !c.Touch && x.written > max(c.Fence, c.merged) &&
+		(len(c.Token) == 0 || c.If == ElseMerge || string(x.data) != string(c.Value))
 }
 
 // merge commits a session that other clients wrote since the command's Fence. r is the result of

@@ -28,6 +28,15 @@ func TestClocksDiffer(t *testing.T) {
 			g.awaitPlaces(healing, g.hosts...)
 		})
 	}
+	g.hosts[2].mustKeepLeases(func() { // no leader is left that could tell the time
+		for _, h := range g.hosts {
+			h.Kill()
+		}
+		g.hosts[1].start()
+		g.hosts[2].start()
+	})
+	g.hosts[0].start()
+	g.awaitPlaces(healing, g.hosts...)
 	c.judge()
 }
 

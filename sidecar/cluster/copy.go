@@ -75,7 +75,7 @@ func (g *group) endPull() {
 // ask requests the next part from the leader.
 func (g *group) ask() {
 	p := g.pull
-	p.asked = g.e.cfg.Clock()
+	p.asked, g.e.copying = g.e.cfg.Clock(), g.e.ticks+chores
 	g.e.item(hostOf(g.leader), itemPull, g.n, p.id, p.term, g.log.applied, p.shard, uint64(len(p.data)))
 }
 

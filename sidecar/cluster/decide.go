@@ -197,7 +197,8 @@ func (e *Engine) await(c *store.Command, changed bool, groups []*group, leads []
 func (g *group) confirm() {
 	heard := g.heard()
 	if l := g.lead.Load(); l != nil && l.term == g.term {
-		l.until.Store(heard + lease + g.e.cfg.faults.longLease)
+		// A majority has the first entry of this term, which was sent after the election.
+		l.until.Store(max(heard, g.turned) + lease + g.e.cfg.faults.longLease)
 	}
 	g.waiting.release(0, heard)
 }

@@ -108,6 +108,7 @@ type Engine struct {
 	unsafe   bool       // records were taken since the last flush began
 	slow     int        // ticks since the running flush began
 	unfit    int        // tick until which the disk counts as slow
+	copying  int        // tick until which this host counts as copying
 	again    []*group   // groups to handle in the next round
 	scratch  []byte     // a buffer for one record of the disk
 	retired  bool       // this host should lead no group
@@ -361,6 +362,7 @@ func (e *Engine) condition() (is condition) {
 	}
 	set(isFormed, e.formed())
 	set(isUnfit, !e.fit())
+	set(isCopying, e.ticks < e.copying)
 	set(isLeaving, e.leaving)
 	set(hasEntries, e.cfg.Store.Size() > 0)
 	set(isForced, e.forced())

@@ -312,7 +312,7 @@ func (g *group) depose() {
 func (g *group) defers() bool {
 	// The host whose client waits gets the entry at once: see receipt.
 	g.target = g.prompt
-	if asker := g.asker.Load(); g.e.redeems(asker) {
+	if asker := g.asker.Load(); g.e.isQuick(asker) {
 		g.target = cmp.Or(on(asker, g.log.conf.GetVoters()), g.prompt)
 	}
 	if g.target == 0 || g.moving.to != 0 || g.lead.Load() == nil {
@@ -588,7 +588,7 @@ const lateTicks = 100
 func (g *group) choosePrompt() {
 	e := g.e
 	late := func(id uint64) int { // 1: it is
-		if e.ticks < e.peer(hostOf(id)).late {
+		if !e.isQuick(hostOf(id)) {
 			return 1
 		}
 		return 0

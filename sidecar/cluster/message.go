@@ -41,6 +41,7 @@ const (
 	isLeaving                        // it should have no replicas
 	hasEntries                       // its store is not empty, so it should form the cluster
 	isForced                         // it takes part in a takeover: see claim
+	isCopying                        // it copies groups, so it is slow to answer
 )
 
 // errMessage is returned when bytes are not a packet of this version.

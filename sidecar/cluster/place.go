@@ -343,6 +343,10 @@ func (g *group) move() {
 		// A follower does not stand for election before it knows the last configuration.
 		return
 	}
+	hinders := isUnfit
+	if g.e.fit() { // there is no hurry
+		hinders |= isCopying
+	}
 	for _, host := range g.wanted().voters {
 		id := on(host, g.log.conf.GetVoters())
 		if id == 0 {
@@ -352,7 +356,7 @@ func (g *group) move() {
 			return
 		}
 		isHeard := now-g.remote(id).heard < 3*Tick.Milliseconds()
-		if id != g.id && isHeard && g.isWhole(id) && g.e.peer(hostOf(id)).is&isUnfit == 0 {
+		if id != g.id && isHeard && g.isWhole(id) && g.e.peer(host).is&hinders == 0 {
 			l.closed.Store(true)
 			g.moving = moving{to: id, since: now}
 			g.handOver(l)

@@ -14,10 +14,10 @@ type receipt struct {
 	position
 }
 
-// redeems reports whether a host can use receipts: it is not the leader, and its disk is fast.
-func (e *Engine) redeems(host uint64) bool {
+// isQuick reports whether a host is another one that acknowledges entries without delay.
+func (e *Engine) isQuick(host uint64) bool {
 	p := e.peer(host)
-	return host != e.cfg.ID && p.is&isUnfit == 0 && e.ticks >= p.late
+	return host != e.cfg.ID && p.is&(isUnfit|isCopying) == 0 && e.ticks >= p.late
 }
 
 // receipt returns the entry that a ticket waits for, if the asking host can use it.
@@ -29,7 +29,7 @@ func (e *Engine) receipt(asker uint64, t *ticket) (at receipt, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	i := slices.IndexFunc(g.marks, func(m mark) bool { return m.last >= t.last })
-	if i < 0 || g.marks[i].index > g.stable || g.lead.Load() == nil || t.result() != nil || !e.redeems(asker) {
+	if i < 0 || g.marks[i].index > g.stable || g.lead.Load() == nil || t.result() != nil || !e.isQuick(asker) {
 		return at, false
 	}
 	c := g.log.conf

@@ -503,3 +503,21 @@ func TestAReadyHostHasItsVotes(t *testing.T) {
 		}
 	}
 }
+
+// TestAMovedLeadDelaysLittle: a new leader answers at once, and not after its first heartbeat.
+func TestAMovedLeadDelaysLittle(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.settle()
+	w.pass(3000)
+	old, others := w.leaderOf(0)
+	old.engine.retired = true
+	for _, key := range keysOf(0, 200) {
+		began := w.now
+		if w.do(others[0], setnx(key, 1)); w.now-began > Tick.Milliseconds()/2 {
+			t.Errorf("a change took %d ms", w.now-began)
+		}
+	}
+	if leader, _ := w.leaderOf(0); leader == old {
+		t.Error("the lead has not moved")
+	}
+}

@@ -101,6 +101,10 @@ func (j *Journal) rotate() (number uint64, err error) {
 	return number, err
 }
 
+// syncEvery is how many bytes of a snapshot are written between two fsyncs. One fsync of a large
+// file can block the writes to all files of its disk.
+const syncEvery = 16 << 20
+
 // writeSnapshot writes the snapshot and makes it durable. It holds a shard only while it copies the
 // shard's entries.
 func (j *Journal) writeSnapshot(name string, number uint64) (size int64, err error) {
@@ -126,6 +130,9 @@ func (j *Journal) writeSnapshot(name string, number uint64) (size int64, err err
 		size += int64(len(frames))
 		records += n
 		_, err := w.Write(frames)
+		if err == nil && size/syncEvery != (size-int64(len(frames)))/syncEvery {
+			err = f.Sync()
+		}
 		return err
 	}
 	var complete func(emit func([]byte))

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -21,7 +22,7 @@ import (
 // fill stores sessions of 1 KiB.
 func (g *team) fill(n int) {
 	g.t.Helper()
-	const clients = 16
+	clients := either(16, 128)
 	data := make([]byte, 1<<10)
 	for i := range data {
 		data[i] = byte(i*7 + i>>5) // only partly compressible
@@ -81,6 +82,20 @@ func (g *team) probe(hosts ...*host) (end func() time.Duration) {
 	}
 }
 
+// machinePause returns a function that tells by how much a timer of this process was late, at most.
+// A virtual machine can stop all its processes for 100 ms.
+func machinePause(t *testing.T) (longest func() time.Duration) {
+	var late atomic.Int64
+	go func() {
+		for t.Context().Err() == nil {
+			due := time.Now().Add(2 * ms)
+			<-time.After(time.Until(due))
+			late.Store(max(late.Load(), int64(time.Since(due))))
+		}
+	}()
+	return func() time.Duration { return time.Duration(late.Load()) }
+}
+
 // timed lets a test run beside others, except in its long form, which checks short time limits.
 func timed(t *testing.T) {
 	if !longForm {
@@ -108,16 +123,17 @@ func TestAJoinStopsNoClient(t *testing.T) {
 	h.leave()
 	harness.Must(t, os.RemoveAll(h.data()))
 	syscall.Sync() // the hosts share a disk, which is still busy with that
-	answered, began := g.probe(g.but(h)...), time.Now()
+	answered, stood, began := g.probe(g.but(h)...), machinePause(t), time.Now()
 	h.start()
 	h.awaitReady()
 	harness.Eventually(t, patience, "the host leads its share", func() (bool, string) {
 		led := h.Metric("coatcheck_cluster_groups_led")
 		return led >= groups/3, fmt.Sprint(led)
 	})
-	longest := answered()
-	t.Logf("the join took %v, and the slowest answer %v", time.Since(began).Round(ms), longest.Round(ms))
-	if limit := either(standstill, 100*ms); longest > limit {
+	longest, pause := answered(), stood()
+	t.Logf("the join took %v, the slowest answer %v, and the longest pause of the machine %v",
+		time.Since(began).Round(ms), longest.Round(ms), pause.Round(ms))
+	if limit := either(standstill, 100*ms) + pause; longest > limit {
 		t.Errorf("the limit is %v", limit)
 	}
 	h.mustHave(n)

@@ -66,6 +66,27 @@ func TestACopyConfirmsNoChangeThatItReplaces(t *testing.T) {
 	}
 }
 
+// TestASpoiledReplicaLeavesTheLeadToAnother: the leader dies, and only a spoiled replica has the
+// newest entry. It wins the election, but its change that was never committed is still taken back.
+func TestASpoiledReplicaLeavesTheLeadToAnother(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.settle()
+	leader, others := w.leaderOf(0)
+	keys := keysOf(0, 2)
+	w.isolate(others[1].index)
+	w.do(leader, setnx(keys[0], 1))
+	leader.kill()
+	others[0].store.Apply(new(setnx(keys[1], 1))) // as a command from its time as the leader
+	w.pass(100)
+	clear(w.cut)
+	w.pass(10_000)
+	for i, key := range keys {
+		if found := !w.do(others[1], setnx(key, 1)).Done; found != (i == 0) {
+			t.Errorf("key %d is there: %v", i, found)
+		}
+	}
+}
+
 // TestChangesDuringACopySurviveARestart: the disk has the copied shards, and also the entries that
 // complete them.
 func TestChangesDuringACopySurviveARestart(t *testing.T) {

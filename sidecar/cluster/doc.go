@@ -29,8 +29,8 @@
 // A leader that loses its group may have applied changes that are in no log. Its replica is then
 // spoiled. It acknowledges no entries and does not stand for election until it has copied the
 // group's shards from the new leader. If no other replica can lead, the spoiled one stands for
-// election after a while. When it leads, it first writes its whole shards to the log. Changes whose
-// outcome was unknown then count as done.
+// election after a while, sends its log to another voter, and hands over the lead. Only if that
+// fails, it writes its whole shards to the log. Changes with an unknown outcome then count as done.
 //
 // If the log of a replica is lost or damaged, or its raft core panics, the host joins the group
 // again with a new replica id.

@@ -182,6 +182,7 @@ func (g *group) tick() {
 	// After a change, the next step of it may be due soon.
 	turn := g.e.ticks%chores == g.n%chores || g.e.ticks-max(g.begun, g.reconfigured) < chores
 	if g.state == raft.StateLeader {
+		g.begin()
 		g.confirm()
 		g.choosePrompt()
 		if turn { // the regular work that is not needed at each tick
@@ -438,9 +439,7 @@ func (g *group) apply(m *pb.Message) {
 	for _, then := range m.GetResponses() {
 		_ = g.node.Step(then) // the core's answer to itself
 	}
-	if g.state == raft.StateLeader && g.first != 0 && g.log.applied >= g.first && g.lead.Load() == nil {
-		g.begin()
-	}
+	g.begin()
 }
 
 // restore replays a record of the store. It panics if it can't read the record: see guard.
@@ -463,14 +462,28 @@ func (g *group) reconfigure(e *pb.Entry) {
 	g.reconfigured = g.e.ticks
 }
 
-// begin starts to decide commands. All entries that were committed before are in the store now.
+// begin makes a new leader decide commands, when all entries that were committed before are in the
+// store. A spoiled leader first offers the lead to a voter that has these entries too.
 func (g *group) begin() {
-	if g.pending.any() {
-		g.spoil("it lost the lead while it decided commands")
+	if g.state != raft.StateLeader || g.first == 0 || g.log.applied < g.first || g.lead.Load() != nil {
+		return
 	}
-	if !g.spoiled() {
+	g.propose() // records from an earlier lead spoil the replica
+	switch now := g.e.cfg.Clock(); {
+	case !g.spoiled():
 		g.waiting.release(g.pending.count.Load(), 0)
-	} else {
+	case g.moving.since == 0:
+		g.moving.since = now
+		for _, id := range g.log.conf.GetVoters() {
+			if id != g.id && g.progress(id).Match >= g.first {
+				g.node.TransferLeader(id)
+				break
+			}
+		}
+		return
+	case now-g.moving.since <= moveTime+transferTime:
+		return
+	default:
 		// No other replica could lead. So this store becomes the state of the group, for all hosts.
 		g.ahead = position{}
 		for shard := range shardsPerGroup {
@@ -694,7 +707,7 @@ func (g *group) step(from uint64, m envelope) {
 			return
 		}
 	case pb.MsgTimeoutNow:
-		if g.isLate(&m) {
+		if g.isLate(&m) || g.spoiled() {
 			return
 		}
 	case pb.MsgSnap: // the leader no longer has the entries that this replica needs

@@ -83,8 +83,9 @@ func (g *group) ask() {
 // applied, it does not answer, and the host asks again.
 func (g *group) give(to uint64, r *reader) {
 	id, term, applied, shard, offset := r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Uint()
+	var ahead position
 	if shard == shardsPerGroup {
-		g.logAll()
+		ahead = g.logAll()
 	}
 	if r.Err != nil || g.node == nil || g.state != raft.StateLeader || term != g.term || applied > g.log.applied {
 		return
@@ -99,8 +100,8 @@ func (g *group) give(to uint64, r *reader) {
 	case shard != x.next: // the host may ask twice for a part, and must get the same one
 	case shard < shardsPerGroup:
 		x.next, x.data = shard+1, g.e.cfg.Store.Copy(x.data[:0], g.n*shardsPerGroup+int(shard))
-	default: // the copy is as far ahead of the log as this store
-		x.next, x.data = shard+1, appendUint(x.base.append(nil), g.ahead.index, g.ahead.term)
+	default:
+		x.next, x.data = shard+1, appendUint(x.base.append(nil), ahead.index, ahead.term)
 	}
 	x.asked = g.e.cfg.Clock()
 	g.copies[to] = x

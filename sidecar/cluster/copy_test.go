@@ -190,3 +190,17 @@ func TestAFullCacheEvictsTheSameEverywhere(t *testing.T) {
 		}
 	}
 }
+
+// TestASnapshotKnowsOfChangesThatTheCoreDrops: the core takes no entries during a transfer.
+// A copy of the store then has changes that may never get into a log.
+func TestASnapshotKnowsOfChangesThatTheCoreDrops(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.settle()
+	leader, others := w.leaderOf(0)
+	e := leader.engine
+	e.groups[0].node.TransferLeader(others[0].engine.groups[0].id)
+	leader.store.Apply(new(setnx(keysOf(0, 1)[0], 1)))
+	if ahead := e.reach(0, e.groups[0].id); ahead != spoiled {
+		t.Errorf("the copy counts as complete at %v", ahead)
+	}
+}

@@ -199,11 +199,11 @@ func (e *Engine) reach(n int, id uint64) position {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	g := &e.groups[n]
-	g.guard(g.logAll)
+	ahead := spoiled
+	g.guard(func() { ahead = g.logAll() })
 	if g.node != nil { // older records in the log are read after the copy, and must not count
-		e.take(encodeAhead(n, g.id, g.ahead))
+		e.take(encodeAhead(n, g.id, ahead))
 	}
-	ahead := g.ahead
 	e.round()
 	if g.id != id {
 		return spoiled

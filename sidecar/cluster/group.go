@@ -242,13 +242,18 @@ func (g *group) advance() {
 	g.probing = false
 }
 
-// logAll puts all changes of the store into the log now, or spoils the replica.
-func (g *group) logAll() {
-	if g.node != nil {
-		g.ready() // it may depose this host
-		g.propose()
-		g.ready()
+// logAll puts all changes of the store into the log now. It returns the position up to which a copy
+// of the store may be ahead of the applied entries, or spoiled if changes are in no log.
+func (g *group) logAll() position {
+	if g.node == nil {
+		return spoiled
 	}
+	g.ready() // it may depose this host
+	if !g.propose() {
+		return spoiled
+	}
+	g.ready()
+	return g.ahead
 }
 
 // ready handles the output of the raft core.
@@ -327,25 +332,27 @@ func (g *group) defers() bool {
 	return true
 }
 
-// propose passes the records of decided commands to the raft core.
-func (g *group) propose() {
+// propose passes the records of decided commands to the raft core, and reports whether the core has
+// taken all.
+func (g *group) propose() bool {
 	chunks := g.pending.take()
 	if len(chunks) == 0 {
-		return
+		return true
 	}
 	if g.lead.Load() == nil {
 		g.spoil("it lost the lead while it decided commands")
-		return
+		return false
 	}
 	for i, c := range chunks {
 		if err := g.node.Propose(encodeEntry(c.data, g.e.format)); err != nil {
 			g.pending.putBack(chunks[i:]) // the core drops proposals while it transfers the lead
 			g.e.m.dropped.Inc()
-			return
+			return false
 		}
 		g.proposed = append(g.proposed, c.last)
 		g.pending.reuse(c.data) // the core has copied it
 	}
+	return true
 }
 
 // store stores what the raft core wants to be on disk.

@@ -21,11 +21,12 @@ type Disk interface {
 // The records of an Engine on disk. Their kinds differ from those of the store's records, which are
 // in the same files.
 const (
-	recBase  byte = 0x80 + iota // start of a replica's log: group, id, base, ahead
-	recEntry                    // group, entry
-	recState                    // group, term, vote, commit
-	recAhead                    // group, id, ahead
-	recClock                    // group, offset of its time
+	recBase   byte = 0x80 + iota // start of a replica's log: group, id, base, ahead
+	recEntry                     // group, entry
+	recState                     // group, term, vote, commit
+	recAhead                     // group, id, ahead
+	recClock                     // group, offset of its time
+	recOrigin                    // 0, origin
 )
 
 // replay is a replica on disk.
@@ -49,6 +50,10 @@ func (e *Engine) Restore(record []byte) error {
 	switch kind {
 	case recBase:
 		x := replay{id: r.Uint(), base: r.base(), ahead: r.position()}
+		if r.Err == nil && hostOf(x.id) != e.cfg.ID {
+			return fmt.Errorf("the journal belongs to node %s, and this is node %s: empty the data directory to join as a new host",
+				hostName(hostOf(x.id)), hostName(e.cfg.ID))
+		}
 		if x.id == was.id {
 			x.hard = was.hard
 		}
@@ -57,6 +62,8 @@ func (e *Engine) Restore(record []byte) error {
 		}
 	case recAhead:
 		was.id, was.ahead = r.Uint(), r.position()
+	case recOrigin:
+		e.origin = r.Uint()
 	case recClock:
 		c := &e.groups[n].clock
 		c.kept = r.Int()
@@ -146,6 +153,8 @@ func encodeAhead(n int, id uint64, ahead position) []byte {
 	return appendUint(appendHead(nil, recAhead, n), id, ahead.index, ahead.term)
 }
 
+func encodeOrigin(origin uint64) []byte { return appendUint(appendHead(nil, recOrigin, 0), origin) }
+
 func encodeClock(n int, offset int64) []byte {
 	return binary.AppendVarint(appendHead(nil, recClock, n), offset)
 }
@@ -183,7 +192,9 @@ func (e *Engine) Snapshot() func(emit func(record []byte)) {
 	for n := range e.groups {
 		all[n] = e.groups[n].image()
 	}
+	origin := e.origin
 	return func(emit func([]byte)) {
+		emit(encodeOrigin(origin))
 		for n := range all {
 			if x := &all[n]; x.id != 0 {
 				x.emit(n, cmp.Or(x.ahead, e.reach(n, x.id)), emit)

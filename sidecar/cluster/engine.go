@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"math/bits"
@@ -118,6 +119,7 @@ type Engine struct {
 	hosts    []Host     // the members as of the last tick, sorted by ID
 	format   byte       // of the entries that this host writes
 
+	origin    uint64 // tells this cluster from others; 0: unknown
 	forgotten []Host // forgotten hosts that still have replicas
 	plan      plan
 	confs     [Groups]*pb.ConfState // as the leaders have told them
@@ -139,6 +141,8 @@ type peer struct {
 	heard int64 // time of its last packet, ms
 	seen  int   // tick of its last packet, or in which this host first knew of it
 	gone  forgetting
+
+	foreign bool // see isForeign
 
 	out    []byte // the next packet
 	urgent bool   // an answer waits for what is in out
@@ -185,6 +189,7 @@ func (e *Engine) Start() {
 		g.guard(func() { g.reopen(x) })
 		e.kept[n] = replay{}
 	}
+	e.said = e.condition()
 }
 
 // groupOf returns the group of a shard.
@@ -407,7 +412,7 @@ func (e *Engine) item(to uint64, kind itemKind, group int, numbers ...uint64) *p
 // greet makes sure that there is a packet for a host.
 func (e *Engine) greet(p *peer) {
 	if p.urgent = true; len(p.out) == 0 {
-		p.out = append(p.out, byte(e.said), newest)
+		p.out = append(p.out, make([]byte, headSize)...)
 	}
 }
 
@@ -415,6 +420,8 @@ func (e *Engine) send(p *peer) {
 	if p.asks {
 		p.unanswered++
 	}
+	p.out[0], p.out[1] = byte(e.said), newest
+	binary.BigEndian.PutUint64(p.out[2:], e.origin)
 	e.cfg.Send(p.id, p.out)
 	p.urgent, p.asks = false, false
 	if p.out = p.out[:0]; cap(p.out) > 4*lazySize {
@@ -447,8 +454,11 @@ func (e *Engine) endLazy() {
 // receive handles a packet.
 func (e *Engine) receive(from uint64, packet []byte) {
 	p := e.peer(from)
-	r := newReader(packet)
-	p.is, p.reads, p.heard = condition(r.Byte()), r.Byte(), e.cfg.Clock()
+	if len(packet) < headSize || e.isForeign(p, condition(packet[0]), binary.BigEndian.Uint64(packet[2:])) {
+		return
+	}
+	r := newReader(packet[headSize:])
+	p.is, p.reads, p.heard = condition(packet[0]), packet[1], e.cfg.Clock()
 	p.seen, p.gone = e.ticks, forgetting{}
 	e.answered(p, 1)
 	for len(r.B) > 0 && r.Err == nil {

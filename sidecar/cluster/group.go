@@ -706,6 +706,10 @@ func (g *group) step(from uint64, m envelope) {
 		g.answered(&m)
 		// The core now asks a follower that is behind whether it missed something.
 		g.probing = true
+	case pb.MsgApp:
+		if m.GetTerm() >= g.term && g.log.contradicts(m.Message) {
+			panic("the leader has lost committed entries, as after a loss of power")
+		}
 	case pb.MsgAppResp:
 		g.remote(m.GetFrom()).heard = g.e.cfg.Clock()
 	case pb.MsgVote, pb.MsgPreVote:

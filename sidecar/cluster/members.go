@@ -52,11 +52,39 @@ func (e *Engine) Forget(host uint64, force bool) {
 func (e *Engine) toldForgotten(host uint64, force bool) {
 	if !e.alive(host) {
 		f := &e.peer(host).gone
-		f.until, f.force = e.ticks+forgetTicks, f.force || force
+		f.until, f.force = e.ticks+forgetTicks, f.force && e.isForgotten(host) || force
 	}
 }
 
 func (e *Engine) isForgotten(host uint64) bool { return e.ticks < e.peer(host).gone.until }
+
+// isForeign reports whether a host belongs to a cluster that began apart from this one. The logs of
+// the two have the same indexes and terms, so they must never meet. A host without replicas takes
+// the origin of the hosts that it hears.
+func (e *Engine) isForeign(p *peer, is condition, origin uint64) bool {
+	was := p.foreign
+	p.foreign = false
+	switch {
+	case origin == e.origin || is&isFormed == 0:
+	case e.origin == 0 || !e.formed():
+		e.setOrigin(origin)
+	case origin != 0:
+		if p.foreign = true; !was {
+			e.cfg.Log.Error("a host belongs to another cluster with the same id: stop one cluster, and delete its data directories",
+				"node", hostName(p.id))
+			e.greet(p) // so that it says so too
+		}
+	}
+	return p.foreign
+}
+
+func (e *Engine) setOrigin(origin uint64) {
+	e.origin = origin
+	e.take(encodeOrigin(origin))
+	for n := range e.routes {
+		e.routes[n].Store(&route{})
+	}
+}
 
 // replicasOf returns all replicas that a configuration names.
 func replicasOf(c *pb.ConfState) []uint64 {
@@ -88,6 +116,9 @@ func (e *Engine) meet() {
 		known[id] = Host{ID: id}
 	}
 	for _, h := range e.cfg.Hosts() {
+		if e.peer(h.ID).foreign {
+			continue
+		}
 		if h.Connected || named[h.ID] || !complete { // an unknown configuration may name any host
 			known[h.ID] = h
 		} else if e.cfg.Drop != nil {
@@ -139,9 +170,10 @@ func (e *Engine) tellForgotten() {
 	}
 }
 
-// forced reports whether an operator has allowed a takeover.
+// forced reports whether an operator has allowed a takeover. A new host may not know the forgotten
+// host as a member.
 func (e *Engine) forced() bool {
-	return slices.ContainsFunc(e.forgotten, func(h Host) bool { return e.peer(h.ID).gone.force })
+	return slices.ContainsFunc(e.peers, func(p *peer) bool { return p.gone.force && e.isForgotten(p.id) })
 }
 
 // claim takes over the groups that have lost their majority. All members tell each other the ends

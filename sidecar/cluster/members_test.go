@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/store"
@@ -271,5 +272,87 @@ func TestTwoHostsNeverHaveTwoHolders(t *testing.T) {
 		if wrong := w.history(30_000, trouble); len(wrong) > 0 || w.decider() != decider {
 			t.Errorf("seed %d: the hosts lead %v groups; %.500s", seed, w.leads(), fmt.Sprint(wrong))
 		}
+	}
+}
+
+// TestForceWorksBesideNewHosts: the replacements are started first, and have never heard of the
+// dead hosts.
+func TestForceWorksBesideNewHosts(t *testing.T) {
+	w := withKeys(t, 1, 3)
+	last := w.hosts[0]
+	for _, h := range w.hosts[1:] {
+		h.kill()
+	}
+	w.pass(3000)
+	for _, h := range w.hosts[1:] {
+		last.engine.Forget(h.id, true)
+		h.renew()
+		h.former = nil
+		h.start()
+	}
+	w.settle()
+	w.hosts[1].wantsKeys("old", 0, probeKeys)
+}
+
+// TestTwoClustersNeverMix: new hosts begin a second cluster while the first one is down.
+func TestTwoClustersNeverMix(t *testing.T) {
+	w := withKeys(t, 1, 3)
+	first := w.hosts
+	for i, h := range first {
+		h.kill()
+		w.add(3 + i)
+	}
+	w.pass(5000)
+	w.hosts[3].wantsKeys("new", probeKeys, 0)
+	for _, h := range first {
+		h.start()
+	}
+	w.pass(30_000)
+	w.wantsMembers(3)
+	w.hosts[0].wantsKeys("old", 0, probeKeys)
+	w.hosts[3].wantsKeys("new", 0, probeKeys)
+	if !strings.Contains(w.log.String(), "belongs to another cluster") {
+		t.Errorf("the log does not say so:\n%s", w.tail())
+	}
+}
+
+// TestANewClusterDropsNoData: two hosts have data from the time when they were alone.
+func TestANewClusterDropsNoData(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	for _, h := range w.hosts[:2] {
+		h.store.Apply(new(setnx([]byte("k"), 1)))
+	}
+	if w.pass(5000); slices.Max(w.leads()) > 0 || !strings.Contains(w.log.String(), "several hosts have data") {
+		t.Fatalf("the hosts lead %v groups:\n%s", w.leads(), w.tail())
+	}
+	w.hosts[0].kill()
+	w.hosts[0].start() // without its data
+	w.mustBeEqual()
+	if w.do(w.hosts[0], setnx([]byte("k"), 1)).Done {
+		t.Error("the data of the other host is lost")
+	}
+}
+
+// TestAFollowerNoticesThatItsLeaderLostEntries: the decider of two hosts loses its power, and with
+// it entries that the follower has applied.
+func TestAFollowerNoticesThatItsLeaderLostEntries(t *testing.T) {
+	w := withKeys(t, 1, 2)
+	h := w.decider()
+	synced := len(h.disk.records)
+	h.wantsKeys("lost", probeKeys, 0)
+	h.kill()
+	h.disk.cut(synced)
+	h.doubtful = true
+	h.start()
+	w.pass(20_000)
+	h.wantsKeys("new", probeKeys, 0)
+	w.mustBeEqual()
+}
+
+func TestTheJournalOfAnotherHostIsRefused(t *testing.T) {
+	w := withKeys(t, 1, 3)
+	e := New(Config{ID: w.hosts[0].id, Store: store.New(store.Limits{})})
+	if !slices.ContainsFunc(w.hosts[1].disk.records, func(record []byte) bool { return e.Restore(record) != nil }) {
+		t.Error("the host takes the replicas for its own")
 	}
 }

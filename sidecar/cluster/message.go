@@ -11,9 +11,11 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/varint"
 )
 
-// Hosts send each other packets. A packet has a head with the condition of the sender and the
-// newest format that it reads, and items, each about one group. Numbers are varints. Byte strings
-// have their length first.
+// Hosts send each other packets. A packet has a head, and items, each about one group. Numbers in
+// items are varints. Byte strings have their length first.
+
+// The head has the condition of the sender, the newest format that it reads, and its origin.
+const headSize = 1 + 1 + 8
 
 // itemKind is the kind of an item.
 type itemKind byte

@@ -385,18 +385,23 @@ func (g *group) handOver(l *lead) {
 const steadyMet = 3
 
 // form starts a cluster if enough hosts have met and none of them belongs to one. The host with the
-// lowest id starts it. Hosts that have entries from the time when they were alone come first.
+// lowest id starts it, or the host that has entries from the time when it was alone.
 func (e *Engine) form() {
 	if e.formed() || e.ticks-e.met < steadyMet {
 		return
 	}
 	own, met := e.said&hasEntries, []uint64{e.cfg.ID}
 	for _, h := range e.hosts {
-		if h.ID == e.cfg.ID || !e.alive(h.ID) {
+		if h.ID == e.cfg.ID || !h.Connected && !e.alive(h.ID) {
 			continue
 		}
 		is := e.peer(h.ID).is
-		if is&isFormed != 0 || is&hasEntries > own || is&hasEntries == own && h.ID < e.cfg.ID {
+		if own != 0 && is&(hasEntries|isFormed) == hasEntries && (e.ticks-e.met)%steadyTicks == steadyMet {
+			e.cfg.Log.Error("no cluster begins, because several hosts have data: empty the data directories of all but one",
+				"node", hostName(h.ID))
+		}
+		// A host that is connected and silent may still read its journal.
+		if !e.alive(h.ID) || is&(isFormed|hasEntries) != 0 || own == 0 && h.ID < e.cfg.ID {
 			return
 		}
 		met = append(met, h.ID)
@@ -405,6 +410,7 @@ func (e *Engine) form() {
 		return
 	}
 	e.cfg.Log.Info("this host begins the cluster", "hosts", len(met))
+	e.setOrigin(e.cfg.ID + uint64(e.cfg.Clock()))
 	if own != 0 {
 		met = met[:1] // the others join it and copy its entries
 	}
@@ -426,7 +432,7 @@ func (e *Engine) form() {
 	e.holding = true // no host may know of a replica that this one could forget
 	e.touch(&e.groups[0])
 	e.met = e.ticks // until the next try, if the hosts do not hear of it
-	e.said = e.condition()
+	e.said |= isFormed
 }
 
 // firstReplicas returns the ids of the first replicas that hosts have.

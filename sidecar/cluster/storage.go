@@ -106,6 +106,19 @@ func (s *storage) compact(keep int) {
 	}
 }
 
+// contradicts reports whether a leader has newer entries in place of committed ones. The core does
+// not compare committed entries.
+func (s *storage) contradicts(m *pb.Message) bool {
+	commit := s.hard.GetCommit()
+	if m.GetIndex() > commit {
+		return false
+	}
+	term := s.at(commit).term
+	return m.GetLogTerm() > term || slices.ContainsFunc(m.GetEntries(), func(e *pb.Entry) bool {
+		return e.GetIndex() <= commit && e.GetTerm() > term
+	})
+}
+
 // reconfigures reports whether an entry after from and up to to changes which hosts have replicas.
 func (s *storage) reconfigures(from, to uint64) bool {
 	return slices.ContainsFunc(s.changes, func(at uint64) bool { return from < at && at <= to })

@@ -340,7 +340,7 @@ func (d *simDisk) snapshot() {
 			complete(keep)
 			d.records = append(all, d.records[before:]...)
 			d.dropped += before - len(all)
-			d.flushed, d.synced, d.copying = d.flushed-before+len(all), len(all), 0
+			d.flushed, d.synced, d.copying = len(d.records), len(all), 0
 		}
 	}
 	from(0)

@@ -351,8 +351,8 @@ type Cluster struct {
 	Join List `key:"join" default:""`
 
 	// Expect is how many hosts the cluster has when it first starts. The cluster begins only
-	// when this many hosts have met, so that no host starts a cluster of its own. Later the value
-	// has no effect: hosts may join and leave.
+	// when this many hosts have met, so that no host starts a cluster of its own. Hosts may join
+	// and leave later. Keep the value above half of their number.
 	Expect int `key:"expect" default:"0" min:"0" max:"256"`
 
 	// SecretFile is the file with the secrets that all hosts share, one a line. The daemon

@@ -154,6 +154,11 @@ func (j *Journal) writeSnapshot(name string, number uint64) (size int64, err err
 	}
 	if complete != nil {
 		complete(func(record []byte) { entries = appendPending(entries, record) })
+		// The snapshot needs the records that the log has got meanwhile. After a failed fsync they
+		// can only be written when the snapshot is in place.
+		if err := j.Commit(); err != nil && !errors.Is(err, errFsync) {
+			return 0, err
+		}
 		if err := write(); err != nil {
 			return 0, err
 		}

@@ -94,8 +94,8 @@ func (c *Cluster) checkCopy(a Address) error {
 		return nil
 	}
 	return fmt.Errorf("node id %s is used by a host at %s, which is alive: was the data directory "+
-		"copied? Delete the file %s on one of them. A host that has moved can join when the others "+
-		"have noticed that it left its old address", a.Node, first.Addr, nodeFile.name)
+		"copied? Empty the copy. A host that has moved can join when the others "+
+		"have noticed that it left its old address", a.Node, first.Addr)
 }
 
 // save writes the address book to the disk if it differs from the saved one. It returns the book.

@@ -22,7 +22,7 @@ type keptFile struct {
 var (
 	nodeFile = keptFile{
 		"cluster-node", "coatcheck node 1 ",
-		"delete it to have a new node id, and have the other hosts forget the old one",
+		"delete it with the rest of the data directory, to join as a new host",
 	}
 	membersFile = keptFile{
 		"cluster-members", "coatcheck members 1 ",

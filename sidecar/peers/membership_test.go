@@ -133,7 +133,7 @@ func TestACopiedDataDirectoryIsKeptOut(t *testing.T) {
 	cfg.Dir, cfg.Join = copied, []string{all[0].self.Gossip}
 	second := begin(t, cfg)
 	until(t, "the second host says what is wrong", func() bool {
-		return book.has("kept out", "was the data directory copied?", nodeFile.name)
+		return book.has("kept out", "was the data directory copied?", "Empty the copy")
 	}, book.String)
 	if n := len(second.Hosts()); n != 1 {
 		t.Errorf("the second host has %d members", n)

@@ -47,15 +47,18 @@ type given struct {
 // fetch starts or continues a copy from the leader, if one is needed. It is called every Tick.
 func (g *group) fetch() {
 	now := g.e.cfg.Clock()
+	// A learner does not notice that its leader has died.
+	led := g.leader != raft.None && g.leader != g.id && g.e.canLead(hostOf(g.leader))
 	switch p := g.pull; {
 	case g.node == nil:
 	case p == nil:
-		if (g.spoiled() || g.old) && g.leader != raft.None && g.leader != g.id &&
+		// A leader that does not decide yet may be spoiled too.
+		if led && (g.old || g.spoiled() && g.decides == g.term) &&
 			g.e.count(func(g *group) bool { return g.pull != nil }) < mostCopies {
 			g.pull = &pull{id: uint64(now), term: g.term, moved: now}
 			g.ask()
 		}
-	case p.term != g.term || g.leader == raft.None || now-p.moved > giveUpAfter:
+	case p.term != g.term || !led || now-p.moved > giveUpAfter:
 		g.endPull()
 	case now-p.asked >= askAgain:
 		g.ask()
@@ -140,7 +143,7 @@ func (g *group) got(from uint64, r *reader) {
 
 // copied finishes a complete copy. It has all changes up to b, and some up to ahead.
 func (g *group) copied(b base, ahead position) {
-	g.ahead = ahead
+	g.ahead, g.inCopy = ahead, b.index
 	g.keep() // first, because the copy on the disk needs the entries that are applied next
 	g.endPull()
 	g.e.m.copied.Inc()

@@ -104,6 +104,33 @@ func TestChangesDuringACopySurviveARestart(t *testing.T) {
 	w.mustBeEqual()
 }
 
+// TestOldEntriesDoNotUndoACopy: a follower learns during a copy that the end of its short log is
+// committed. The copy is newer than these entries, and the entries after them never arrive.
+func TestOldEntriesDoNotUndoACopy(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.settle()
+	leader, others := w.leaderOf(0)
+	key, h := keysOf(0, 1)[0], others[0]
+	w.do(h, setnx(key, 1))
+	w.pass(50)
+	h.kill()
+	w.do(leader, store.Command{Op: store.OpDel, Space: simSpace, Key: key})
+	w.pass(200) // the packets for the host are lost
+	leader.engine.groups[0].log.compact(0)
+	h.start()
+	g := &h.engine.groups[0]
+	g.leader, g.old, w.delay = leader.engine.groups[0].id, true, 50
+	h.engine.peer(leader.id).heard = h.clock()
+	h.engine.post(g.fetch) // before the first heartbeat
+	for g.pull != nil {
+		w.pass(1)
+	}
+	if h.store.Apply(&store.Command{Op: store.OpGet, Space: simSpace, Key: key}).Found {
+		t.Error("the deleted key is back")
+	}
+	w.mustBeEqual()
+}
+
 // TestASlowCopyMixesNoParts: answers take so long that a host asks twice for parts of a shard.
 func TestASlowCopyMixesNoParts(t *testing.T) {
 	w := newWorld(t, 1, 3)

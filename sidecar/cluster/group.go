@@ -51,9 +51,10 @@ type group struct {
 	proposed []uint64
 	marks    []mark // the last record of each proposal whose place is known
 	// own is the last entry that was decided here. The store has all such entries already.
-	own   position
-	ahead position // the store may have changes up to here that are not applied from the log
-	whole bool     // the leader says that this replica is complete
+	own    position
+	ahead  position // the store may have changes up to here that are not applied from the log
+	inCopy uint64   // last entry whose changes the store has from a copy
+	whole  bool     // the leader says that this replica is complete
 	// doubted says that this replica was doubtful, so others should lead if they can.
 	doubted      bool
 	doubtful     bool     // the disk may lack entries that this replica has acknowledged
@@ -434,6 +435,8 @@ func (g *group) apply(m *pb.Message) {
 		case e.GetType() != pb.EntryNormal:
 			g.reconfigure(e)
 		case len(e.GetData()) == 0:
+		case e.GetIndex() <= g.inCopy:
+			// It could undo later changes, whose entries this replica never gets.
 		case e.GetTerm() == g.own.term && e.GetIndex() <= g.own.index:
 			// It was decided here, so the store has it.
 		default:
@@ -530,7 +533,7 @@ func (g *group) disown() {
 	if !g.spoiled() {
 		g.since = g.e.cfg.Clock()
 	}
-	g.ahead, g.own, g.proposed, g.marks = spoiled, position{}, nil, nil
+	g.ahead, g.own, g.inCopy, g.proposed, g.marks = spoiled, position{}, 0, nil, nil
 	g.waiting.fail(errDeposed, func(wait) bool { return true })
 }
 

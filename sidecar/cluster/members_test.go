@@ -238,6 +238,7 @@ func TestTheFollowerTakesOverByForce(t *testing.T) {
 	w := withKeys(t, 1, 2)
 	decider := w.decider()
 	follower := w.hosts[1-decider.index]
+	follower.engine.groups[0].old = true // a copy that can't end must not prevent the takeover
 	decider.kill()
 	w.pass(1000)
 	follower.engine.Forget(decider.id, false)

@@ -98,8 +98,10 @@ func (a *registers) use(h *simHost, client int, seen string) {
 
 // judge returns an error if no order of the calls explains the answers.
 func (a *registers) judge() (wrong []string) {
-	if porcupine.CheckOperationsTimeout(registerModel, a.history, time.Minute) != porcupine.Ok {
-		wrong = append(wrong, "the answers of get, setnx and del_if_eq are not linearizable")
+	for _, calls := range registerModel.Partition(a.history) {
+		if verdict := porcupine.CheckOperationsTimeout(registerModel, calls, time.Minute); verdict != porcupine.Ok {
+			wrong = append(wrong, fmt.Sprintf("the answers are not linearizable (%s): %v", verdict, calls))
+		}
 	}
 	return wrong
 }

@@ -164,11 +164,12 @@ func (w *world) history(ms int64, faults []fault) (wrong []string) {
 	}
 	pairs := &simPairs{keys: keysOf(w.random.IntN(Groups), 2), ends: &ends}
 	w.do(w.any(), store.Command{Op: store.OpSet, If: store.IfAbsent, Space: renamedSpace, Key: pairs.keys[0]})
-	ledger := &simLedger{ends: &ends}
+	ledger := &simLedger{kept: make(map[string]bool), ends: &ends}
 	for _, h := range w.hosts {
 		pairs.use(h)
 		ledger.use(h)
 	}
+	w.delay = []int64{2, 10, 40}[w.random.IntN(3)]
 	w.stalls = w.random.IntN(2) == 0
 	var undo []func()
 	for until := w.now + ms; w.now < until; {
@@ -414,6 +415,32 @@ func TestASpoiledMajorityIsRepaired(t *testing.T) {
 		t.Errorf("the replicas were copied after %d ms", took)
 	}
 	w.mustBeEqual()
+}
+
+// TestSpoiledReplicasRecoverAlone: both replicas that are left are spoiled, one needs a copy,
+// and packets are lost.
+func TestSpoiledReplicasRecoverAlone(t *testing.T) {
+	for seed := range uint64(5) {
+		w := newWorld(t, seed, 3, func(w *world) { w.faults.shortLog = true })
+		w.settle()
+		w.isolate(2)
+		w.pass(5000)
+		w.hosts[0].wantsKeys("k", probeKeys, 0)
+		w.pass(2000)
+		w.hosts[0].kill()
+		w.pass(3000)
+		for _, h := range w.hosts[1:] {
+			for _, g := range h.engine.all() {
+				g.spoil("this is a test")
+			}
+		}
+		clear(w.cut)
+		w.loss = 0.1
+		w.pass(30_000)
+		w.loss = 0
+		w.pass(20_000)
+		w.hosts[2].wantsKeys("k", 0, probeKeys)
+	}
 }
 
 // TestAChangeCostsOnePacketEachWay: a change costs one packet to one other host and one back, and a

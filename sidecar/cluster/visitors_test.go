@@ -352,10 +352,11 @@ func (p *simPairs) use(h *simHost) {
 	})
 }
 
-// simLedger are clients that write each key only once. So no later write can hide a lost one.
+// simLedger are clients that write each key only once, and delete some. So no later write can hide
+// a lost one.
 type simLedger struct {
 	written int
-	kept    [][]byte // the keys whose writes were acknowledged
+	kept    map[string]bool // whether a key must exist, by the acknowledged changes
 	ends    *bool
 }
 
@@ -366,8 +367,18 @@ func (l *simLedger) use(h *simHost) {
 	l.written++
 	key := fmt.Append(nil, "once", l.written)
 	h.persist(store.Command{Op: store.OpSet, Space: simSpace, Key: key, If: store.IfAbsent}, 0, func(r store.Result, err error) {
-		if err == nil && r.Done {
-			l.kept = append(l.kept, key)
+		switch {
+		case err != nil || !r.Done:
+		case h.w.random.IntN(2) == 0:
+			l.kept[string(key)] = true
+		default:
+			h.w.at(h.w.random.Int64N(3000), func() {
+				h.w.any().ask(&store.Command{Op: store.OpDel, Space: simSpace, Key: key}, func(_ store.Result, err error) {
+					if err == nil {
+						l.kept[string(key)] = false
+					}
+				})
+			})
 		}
 	})
 	h.w.at(h.w.random.Int64N(60), func() { l.use(h) })
@@ -375,12 +386,13 @@ func (l *simLedger) use(h *simHost) {
 
 // judge looks for each key in each replica of its group.
 func (l *simLedger) judge(w *world) (wrong []string) {
-	for _, key := range l.kept {
+	for name, exists := range l.kept {
+		key := []byte(name)
 		n := groupOf(store.ShardOfKey(key))
 		for _, h := range w.hosts {
 			if h.engine != nil && h.engine.groups[n].hasPart() &&
-				!h.store.Apply(&store.Command{Op: store.OpGet, Space: simSpace, Key: key}).Found {
-				wrong = append(wrong, fmt.Sprintf("host %d has lost %s of group %d", h.index, key, n))
+				h.store.Apply(&store.Command{Op: store.OpGet, Space: simSpace, Key: key}).Found != exists {
+				wrong = append(wrong, fmt.Sprintf("host %d has lost a change of %s of group %d", h.index, key, n))
 			}
 		}
 	}

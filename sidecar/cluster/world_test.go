@@ -369,7 +369,7 @@ func (w *world) canSpare() bool {
 					return false
 				}
 				x := &at.engine.groups[n]
-				if x.node == nil || x.id != id || x.log.conf.Equivalent(g.log.conf) != nil ||
+				if x.node == nil || x.id != id || len(g.log.conf.GetVoters()) < most || x.log.conf.Equivalent(g.log.conf) != nil ||
 					len(x.log.conf.GetVotersOutgoing())+len(x.log.conf.GetLearners()) > 0 {
 					return false
 				}
@@ -402,7 +402,7 @@ func (w *world) settled() string {
 					continue
 				}
 				if g := &h.engine.groups[n]; g.node != nil {
-					said += fmt.Sprintf("; host %d: %x %v, doubtful %v, spoiled %v, copying %v, %v", h.index, g.id, g.state, g.doubtful, g.spoiled(), g.pull != nil, g.node.Status().Config)
+					said += fmt.Sprintf("; host %d: %x %v, doubtful %v, spoiled %v, copying %v, %v", h.index, g.id, g.state, g.doubtful, g.spoiled(), g.pull != nil, g.node.Status())
 				} else {
 					said += fmt.Sprintf("; host %d: %x closed", h.index, g.id)
 				}

@@ -25,7 +25,8 @@ readonly OWNERSHIP=(
 )
 
 # The simulation of a cluster has one goroutine. The race detector would make it ten times as slow.
-readonly SIMULATION='TestNothingAcknowledgedIsLost|TestTheSimulationFindsFaults'
+# These tests of its package have more.
+readonly CONCURRENT='TestAnAnswerForAnotherHost|FuzzServe'
 
 title() {
     case $1 in
@@ -50,14 +51,14 @@ run_static() { tools/static.sh; }
 # for which the race detector takes 0.3 s.
 run_units() {
     local -a packages
-    mapfile -t packages < <(go list ./sidecar/... | grep -v '/store$')
-    GOGC=100 CGO_ENABLED=1 go test -race -timeout 20m -skip "^($SIMULATION)\$" "${packages[@]}"
-    go test -timeout 20m ./sidecar/store
-    go test -timeout 20m -run "^($SIMULATION)\$" ./sidecar/cluster
+    mapfile -t packages < <(go list ./sidecar/... | grep -Ev '/(store|cluster)$')
+    GOGC=100 CGO_ENABLED=1 go test -race -timeout 20m "${packages[@]}"
+    CGO_ENABLED=1 go test -race -run "$CONCURRENT" ./sidecar/cluster
+    go test -timeout 20m ./sidecar/store ./sidecar/cluster
 }
 run_extension() { JOBS=$(nproc) phpext-shim/test.sh; }
 run_memory() { JOBS=$(nproc) phpext-shim/test.sh --valgrind "${OWNERSHIP[@]/%/.phpt}"; }
-run_end-to-end() { go test -count=1 -timeout 15m -p 3 ./tests/...; }
+run_end-to-end() { go test -count=1 -timeout 30m -p 3 ./tests/...; }
 run_packages() { tests/packages/run.sh; }
 run_docker() { docker/test.sh; }
 run_fuzz() { tools/fuzz.sh; }

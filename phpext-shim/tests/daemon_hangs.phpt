@@ -15,7 +15,7 @@ $waited = 0;
 echo at_once(function () use (&$waited) {
     $waited = milliseconds(fn () => var_dump(start('hang')));
 }), "\n";
-echo $waited < 1000 ? "too early\n" : "waited\n";
+echo $waited < 999 ? "too early\n" : "waited\n"; // the extension counts whole milliseconds
 wait_until(fn () => milliseconds(fn () => @start('hang')) < 500, 'a start that takes half of the time limit at most');
 start('hang');
 

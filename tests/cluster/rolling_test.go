@@ -188,7 +188,7 @@ func TestARollingUpgrade(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the next version: %v\n%s", err, out)
 	}
-	g := form(t, plan{php: harness.Extension != ""})
+	g := form(t, plan{apart: true, php: true})
 	n := either(10_000, 384<<10)
 	g.fill(n)
 	// A client of the host may have held the lock when the daemon stopped.

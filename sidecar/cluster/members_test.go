@@ -357,3 +357,19 @@ func TestTheJournalOfAnotherHostIsRefused(t *testing.T) {
 		t.Error("the host takes the replicas for its own")
 	}
 }
+
+// TestALeaveKeepsAMajority: a host is told to leave while two others are down. It must keep the
+// votes without which a group would stop.
+func TestALeaveKeepsAMajority(t *testing.T) {
+	w := withKeys(t, 1, 4)
+	w.hosts[2].kill()
+	w.hosts[3].kill()
+	w.pass(5000)
+	before := w.leads()
+	e := w.hosts[0].engine
+	e.post(func() { e.retired, e.leaving = true, true })
+	w.pass(20_000)
+	if after := w.leads(); after[0]+after[1] != before[0]+before[1] {
+		t.Errorf("the hosts led %v groups, and now lead %v", before, after)
+	}
+}

@@ -86,7 +86,7 @@ func (g *group) place() {
 	want := g.wanted()
 	voters, ready := g.replicasOn(want.voters)
 	learners, _ := g.replicasOn(want.learners)
-	if !ready || len(voters) < len(want.voters) { // a host may have just failed
+	if !ready || len(voters) < len(want.voters) || !g.hasMajority(voters) { // hosts may have failed
 		return
 	}
 	var changes []*pb.ConfChangeSingle
@@ -203,16 +203,22 @@ func (g *group) replicasOn(hosts []uint64) (ids []uint64, ready bool) {
 	return ids, ready
 }
 
-// canLose reports whether the group has a majority without a replica. A host gives up its old
-// replica when it makes a new one.
+// canLose reports whether the group has a majority without a silent replica. A host gives up its
+// old replica when it makes a new one.
 func (g *group) canLose(id uint64) bool {
-	voters, left := g.log.conf.GetVoters(), 0
-	for _, of := range voters {
-		if of == g.id || of != id && g.answers(of) {
-			left++
+	voters := g.log.conf.GetVoters()
+	return g.hasMajority(voters) || !slices.Contains(voters, id)
+}
+
+// hasMajority reports whether most of the given voters answer.
+func (g *group) hasMajority(voters []uint64) bool {
+	answering := 0
+	for _, id := range voters {
+		if id == g.id || g.answers(id) {
+			answering++
 		}
 	}
-	return 2*left > len(voters) || !slices.Contains(voters, id)
+	return 2*answering > len(voters)
 }
 
 // answers reports whether a replica was heard from lately.

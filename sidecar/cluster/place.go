@@ -188,7 +188,7 @@ func (e *Engine) isLeaving(host uint64) bool {
 func (g *group) replicasOn(hosts []uint64) (ids []uint64, ready bool) {
 	ready = true
 	for _, host := range hosts {
-		id := on(host, slices.Concat(g.log.conf.GetVoters(), g.log.conf.GetLearners()))
+		id := on(host, replicasOf(g.log.conf))
 		if id != 0 {
 			ids = append(ids, id)
 		}
@@ -453,7 +453,7 @@ func firstReplicas(hosts []uint64) (ids []uint64) {
 // once.
 func (g *group) start(conf *pb.ConfState) {
 	id := g.e.cfg.ID + 1
-	if g.id != 0 || !slices.Contains(slices.Concat(conf.GetVoters(), conf.GetLearners()), id) {
+	if g.id != 0 || !slices.Contains(replicasOf(conf), id) {
 		return
 	}
 	first := position{1, 1}

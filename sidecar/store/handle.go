@@ -1,0 +1,32 @@
+package store
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+)
+
+// A Handle identifies a session in listings, logs and operator commands. Unlike the session ID it
+// is not a credential: it is a one-way hash of the ID, and no command returns session data for it.
+type Handle string
+
+const (
+	// handleDomain keeps handles distinct from hashes that applications derive from the session ID,
+	// such as CSRF tokens.
+	handleDomain = "coatcheck-session:"
+	handleLength = 16 // hexadecimal digits
+)
+
+// HandleOf returns the handle of a session ID. The PHP extension and the Composer client compute
+// the same value.
+func HandleOf[ID string | []byte](id ID) Handle {
+	var buffer [128]byte
+	input := append(buffer[:0], handleDomain...)
+	sum := sha256.Sum256(append(input, id...))
+	return Handle(hex.EncodeToString(sum[:handleLength/2]))
+}
+
+// Valid reports whether h is well-formed: 16 lowercase hexadecimal digits.
+func (h Handle) Valid() bool {
+	return len(h) == handleLength && strings.Trim(string(h), "0123456789abcdef") == ""
+}

@@ -109,8 +109,7 @@ static bool coat_new_token(coat_session *session)
 }
 
 /* Adds what other clients see of this request: the script, and the path of the URL if it is not the
- * script's. By the path alone the daemon's gate learns which pages lock their session. The query of
- * the URL may have secrets, so it is left out. */
+ * script's. The query of the URL may have secrets, so it is left out. */
 static void coat_put_page(coat_buffer *out)
 {
 	const char *script = SG(request_info).path_translated ? SG(request_info).path_translated : "";
@@ -121,7 +120,6 @@ static void coat_put_page(coat_buffer *out)
 
 	snprintf(page, sizeof(page), "%s%s%.*s", script, is_script ? "" : " ", is_script ? 0 : (int)path, uri ? uri : "");
 	coat_put_string(out, "script", page, strlen(page));
-	coat_put_string(out, "uri", path > 0 ? uri : NULL, MIN(path, COAT_SCRIPT_MAX));
 }
 
 /* Stores the reason why the lock was not granted, for warnings. */

@@ -54,9 +54,6 @@ type Config struct {
 
 // Gate holds requests back in the web server until their session is free.
 type Gate interface {
-	// Opened reports that a request for uri has opened a session, and whether it wanted the lock.
-	// The slices are valid during the call.
-	Opened(space store.Space, id, uri []byte, locks bool)
 	// Waiters returns the number of requests that wait at the gate for a session.
 	Waiters(space store.Space, id string) int
 }

@@ -30,9 +30,6 @@ func sessionOpen(c *conn, p *wire.Params, w *wire.Writer) error {
 	}
 	cmd.Lease, cmd.Who, cmd.WantOld = p.Lease, c.requester(p.Script), goOn
 	who, id := cmd.Who, locks.Short(string(p.Key))
-	if gate := c.s.cfg.Gate; gate != nil {
-		defer gate.Opened(cmd.Space, p.Key, p.URI, len(p.Token) > 0)
-	}
 	return c.contended(cmd, p.Wait, w, func(o outcome, w *wire.Writer) error {
 		if o.Status == store.Busy {
 			c.logBusy(id, who, o)

@@ -30,7 +30,7 @@ var methods = parseMethods(`unknown
 	cluster.forget id* force
 	cluster.reload
 
-	session.open id prefix token lease_ms wait_ms policy script uri
+	session.open id prefix token lease_ms wait_ms policy script
 	session.commit id prefix token fence data touch ttl_ms release label merge base
 	session.release id prefix token*
 	session.destroy id prefix token

@@ -24,7 +24,6 @@ type Params struct {
 	Base       []byte
 	Policy     []byte
 	Script     []byte
-	URI        []byte // that the visitor asked for
 	Client     []byte
 	SAPI       []byte
 
@@ -75,7 +74,6 @@ var params = []param{
 	{name: "ifeq", in: func(p *Params) any { return &p.IfEq }},
 	{name: "policy", in: func(p *Params) any { return &p.Policy }, max: maxWord},
 	{name: "script", in: func(p *Params) any { return &p.Script }},
-	{name: "uri", in: func(p *Params) any { return &p.URI }},
 	{name: "client", in: func(p *Params) any { return &p.Client }, max: maxWord},
 	{name: "sapi", in: func(p *Params) any { return &p.SAPI }, max: maxWord},
 	{name: "missing", in: func(p *Params) any { return &p.Missing }, max: maxWord},

@@ -93,7 +93,8 @@ http {
 		conf = "user root;" + conf
 	}
 	conf = strings.ReplaceAll(conf, "DIR", s.daemon.Dir) +
-		s.configuration("nginx", "listen 80;", "listen unix:DIR/web.sock; listen unix:DIR/web2.sock http2;",
+		s.configuration("nginx", "http://coatcheck/ask;", "http://coatcheck/ask?path=/count;",
+			"http://coatcheck/;", "http://coatcheck/?path=/count;", "listen 80;", "listen unix:DIR/web.sock; listen unix:DIR/web2.sock http2;",
 			"include fastcgi_params;", "include /etc/nginx/fastcgi_params;") + "}\n"
 	s.start(exec.Command(nginx, "-c", s.write("nginx.conf", conf), "-e", s.daemon.Path("nginx.log")))
 	return s
@@ -104,7 +105,7 @@ func startCaddy(t *testing.T) *site {
 	t.Helper()
 	caddy := harness.Find(t, "caddy")
 	s := newSite(t)
-	conf := "{\n\tadmin off\n}\n" + s.configuration("caddy",
+	conf := "{\n\tadmin off\n}\n" + s.configuration("caddy", "uri /", "uri /?path=/count",
 		"http://localhost {", "http://site {\n\tbind unix/DIR/web.sock",
 		"http://127.0.0.1:8130 {", "http:// {\n\tbind unix/DIR/pass.sock", "127.0.0.1:8130", "unix/DIR/pass.sock")
 	cmd := exec.Command(caddy, "run", "--adapter", "caddyfile", "--config", s.write("Caddyfile", conf))

@@ -27,15 +27,6 @@ final class Script
         return is_string($script) ? substr($script, 0, self::MAX_LENGTH) : '';
     }
 
-    /**
-     * The path that the visitor asked for. By it the gate learns which pages lock their session.
-     */
-    public static function uri(): string
-    {
-        $uri = $_SERVER['REQUEST_URI'] ?? '';
-        return is_string($uri) ? substr(explode('?', $uri, 2)[0], 0, self::MAX_LENGTH) : '';
-    }
-
     /** PHP does not tell session handlers about session_start(['read_and_close' => true]). */
     public static function onlyReadsItsSession(): bool
     {

@@ -39,7 +39,7 @@ trait Sessions
             'policy' => $policy,
         ];
         $params = self::sessionParams($id, $prefix) + $lock
-            + array_filter(['script' => Script::name($script), 'uri' => Script::uri()]);
+            + array_filter(['script' => Script::name($script)]);
         return OpenedSession::from($this->call('session.open', $params), $this->transport->socket());
     }
 

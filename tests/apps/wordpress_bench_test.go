@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -87,6 +88,16 @@ func (w *wordpress) countRoundTrips(admin *visitor) string {
 		w.page("/")
 	}
 	return text + fmt.Sprintf(", front page %d", w.roundTrips())
+}
+
+// roundTrips returns how often the last request waited for the daemon.
+func (w *wordpress) roundTrips() int {
+	w.t.Helper()
+	content, err := os.ReadFile(filepath.Join(w.content, "round-trips"))
+	harness.Must(w.t, err)
+	trips, err := strconv.Atoi(string(content))
+	harness.Must(w.t, err)
+	return trips
 }
 
 // processorTime returns how long the workers of php-fpm have used a processor.

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"net"
@@ -21,12 +22,9 @@ import (
 )
 
 const (
-	wordpressCore    = "/usr/share/wordpress"
-	wordpressHost    = "site.test"
-	wordpressTheme   = "twentytwentythree"
-	frontPageTripMax = 3
-	// A page that was never requested, and a change, take at most so many round trips.
-	roundTripMax = 10
+	wordpressCore  = "/usr/share/wordpress"
+	wordpressHost  = "site.test"
+	wordpressTheme = "twentytwentythree"
 )
 
 // TestWordPress installs WordPress once. Each test gets a copy of the files and of the database.
@@ -70,8 +68,8 @@ func (w *wordpress) worksWithItsDaemonAndWithoutIt() {
 
 	w.keepsTwentyOptionsChangedAtOnce()
 	w.showsTheOptionThatTheDatabaseHas()
-	w.warmPageTakesFewRoundTrips("/", frontPageTripMax)
-	w.firstVisitsAndChangesTakeFewRoundTrips(admin)
+	w.checkCounterUnderDatabaseLock()
+	w.checkAddHasOneWinner()
 	w.buttonsOfThePageWork(admin)
 	w.waitsOnceForADaemonThatHangs()
 	w.goesOnWithoutItsDaemon(admin)
@@ -103,8 +101,6 @@ func (w *wordpress) flushesOneSiteOfTheNetwork() {
 	v.want("/two/?probe=option&name=blogname", "Second")
 	v.want("/?probe=stale", "")
 	v.want("/two/?probe=stale", "")
-	w.warmPageTakesFewRoundTrips("/", frontPageTripMax+1) // one round trip reads two spaces
-	w.warmPageTakesFewRoundTrips("/two/", frontPageTripMax+1)
 }
 
 // wordpress is a site on which WordPress runs.
@@ -438,69 +434,70 @@ func (w *wordpress) showsTheOptionThatTheDatabaseHas() {
 	}
 }
 
-// firstVisitsAndChangesTakeFewRoundTrips does each thing twice, because the first time shows which
-// values belong together.
-func (w *wordpress) firstVisitsAndChangesTakeFewRoundTrips(admin *visitor) {
-	w.t.Helper()
-	var posts [2]string
-	for i := range posts {
-		posts[i] = w.publish(admin, fmt.Sprint("Post ", i))
-	}
-	w.wantFewRoundTrips("a new post")
-	for _, post := range posts {
-		w.page(post)
-	}
-	w.wantFewRoundTrips("the first visit to a page")
-	for _, post := range posts {
-		w.save(admin, post, "Edited")
-	}
-	w.wantFewRoundTrips("an edit by REST")
-}
+// concurrentRequests must not exceed the pool size, because the requests wait for each other.
+const concurrentRequests = 6
 
-func (w *wordpress) wantFewRoundTrips(what string) {
+// probeConcurrently sends identical requests that meet at a barrier, and returns their bodies.
+func (w *wordpress) probeConcurrently(query string) []string {
 	w.t.Helper()
-	if trips := w.roundTrips(); trips > roundTripMax {
-		w.t.Errorf("%s took %d round trips, want at most %d", what, trips, roundTripMax)
-	}
-}
-
-// roundTrips returns how often the last request waited for the daemon.
-func (w *wordpress) roundTrips() int {
-	w.t.Helper()
-	content, err := os.ReadFile(filepath.Join(w.content, "round-trips"))
-	harness.Must(w.t, err)
-	trips, err := strconv.Atoi(string(content))
-	harness.Must(w.t, err)
-	return trips
-}
-
-func (w *wordpress) warmPageTakesFewRoundTrips(page string, tripMax int) {
-	w.t.Helper()
-	// WordPress has jobs of its own, which a page can start. So one page alone proves nothing.
-	for few := 0; few < 3; few++ {
-		harness.Eventually(w.t, harness.Patience, "the warm page takes few requests to the daemon", func() (bool, string) {
-			trips := w.requestsOf(func() { w.page(page) })
-			return trips >= 1 && trips <= tripMax, fmt.Sprintf("%s took %d, want 1 to %d", page, trips, tripMax)
+	path := fmt.Sprintf("/?%s&together=%d", query, concurrentRequests)
+	bodies := make([]string, concurrentRequests)
+	var wg sync.WaitGroup
+	for i := range bodies {
+		wg.Go(func() {
+			var err error
+			if bodies[i], err = w.visitor().get(path); err != nil {
+				w.t.Errorf("%s: %v", path, err)
+			}
 		})
 	}
+	wg.Wait()
+	harness.Must(w.t, os.Remove(filepath.Join(w.content, "barrier")))
+	return bodies
 }
 
-// requestsOf returns how many requests the daemon gets during act. A round trip has one or more.
-func (w *wordpress) requestsOf(act func()) int {
+// checkCounterUnderDatabaseLock increments an option under GET_LOCK. All requests have bootstrapped
+// before the first takes the lock, so an early read or a late write produces a duplicate.
+func (w *wordpress) checkCounterUnderDatabaseLock() {
 	w.t.Helper()
-	before := w.requests()
-	act()
-	return w.requests() - before
-}
-
-func (w *wordpress) requests() (total int) {
-	w.t.Helper()
-	for name, count := range w.TryMetrics() {
-		if strings.HasPrefix(name, "coatcheck_requests_total{") && strings.Contains(name, `method="kv.`) {
-			total += int(count)
+	const rounds = 5
+	w.visitor().want("/?probe=next-number&together=0", "1")
+	distinct := make(map[string]bool)
+	for range rounds {
+		w.visitor().want("/?probe=option&name=counter", strconv.Itoa(1+len(distinct)))
+		for _, number := range w.probeConcurrently("probe=next-number") {
+			distinct[number] = true
 		}
 	}
-	return total
+	if want := rounds * concurrentRequests; len(distinct) != want {
+		w.t.Errorf("got %d distinct numbers, want %d", len(distinct), want)
+	}
+}
+
+func (w *wordpress) checkAddHasOneWinner() {
+	w.t.Helper()
+	for _, entry := range []url.Values{
+		{"group": {"wc_session_id"}, "name": {"wc_cache_0.12345600 1700000000_42"}},
+		{"group": {"probe"}, "name": {"last_changed"}},
+		{"group": {"posts"}, "name": {"lock"}},
+		{"group": {"options"}, "name": {"lock"}},
+	} {
+		bodies := w.probeConcurrently("probe=cache-add&" + entry.Encode())
+		if winners := strings.Count(strings.Join(bodies, " "), "won"); winners != 1 {
+			w.t.Errorf("wp_cache_add of %v had %d winners, want 1", entry, winners)
+		}
+	}
+}
+
+// awaitPersistentCache waits until one request can read what another has cached.
+func (w *wordpress) awaitPersistentCache() {
+	w.t.Helper()
+	value := rand.Text()
+	harness.Eventually(w.t, harness.Patience, "the cache is persistent again", func() (bool, string) {
+		w.page("/?probe=set&name=persistent&value=" + value)
+		got := w.page("/?probe=get&name=persistent")
+		return got == "'"+value+"'", got
+	})
 }
 
 func (w *wordpress) buttonsOfThePageWork(admin *visitor) {
@@ -550,7 +547,7 @@ func (w *wordpress) waitsOnceForADaemonThatHangs() {
 		return took < limit, took.String()
 	})
 	w.Resume()
-	w.warmPageTakesFewRoundTrips("/", frontPageTripMax)
+	w.awaitPersistentCache()
 }
 
 func (w *wordpress) goesOnWithoutItsDaemon(admin *visitor) {
@@ -568,5 +565,5 @@ func (w *wordpress) goesOnWithoutItsDaemon(admin *visitor) {
 	v.want("/?probe=option&name=probe_0", "meanwhile")
 	v.want("/?probe=option&name=probe_new", "meanwhile")
 	v.want("/?probe=stale", "")
-	w.warmPageTakesFewRoundTrips("/", frontPageTripMax)
+	w.awaitPersistentCache()
 }

@@ -12,12 +12,8 @@ final class Name
 {
     public readonly string $key;
 
-    /** The whole name as one text. */
-    public readonly string $id;
-
     public function __construct(public readonly Space $space, public readonly string $group, string|int $key)
     {
         $this->key = (string) $key;
-        $this->id = "$space->name\0$group\0$key";
     }
 }

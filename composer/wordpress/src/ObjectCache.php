@@ -9,20 +9,18 @@ use Coatcheck\Client\Exception\RequestFailed;
 // phpcs:disable PSR1.Methods.CamelCapsMethodName -- the names are WordPress's
 
 /**
- * WordPress's object cache. It keeps a copy of the values in this PHP request and stores them in
- * the daemon.
+ * WordPress's object cache: a per-request local cache in front of the daemon.
  *
  * Guarantees:
- * - The daemon carries out add, replace, incr and decr in one step.
- * - A value that was read from the database before a change is not stored after it (see Values).
- * - A flush of a site or group empties only that site or group, for all processes, in constant
- *   time.
- * - If the daemon cannot be asked, the request continues with its own copy, as without a persistent
- *   cache. Changes that the daemon missed are noted. Its values are flushed before they are used
- *   again.
+ * - A value is fetched when it is first requested, never earlier. Misses are not cached.
+ * - The daemon has acknowledged a write when the method returns.
+ * - add, replace, incr and decr are atomic.
+ * - Concurrent updates of autoloaded options do not undo each other (see AllOptions).
+ * - Flushing a site or group empties only that site or group, for all processes, in constant time.
+ * - If the daemon is unavailable, the request continues with its local cache. Missed writes are
+ *   recorded, and the daemon's values are flushed before they are used again.
  *
- * Not guaranteed: if another request changes a value after this one has read it, this one sees the
- * old value unless it reads with $force.
+ * As with every object cache, repeated reads are served locally unless they pass $force.
  */
 #[\AllowDynamicProperties] // importers empty the properties of every known cache
 final class ObjectCache
@@ -50,7 +48,7 @@ final class ObjectCache
     public int $cache_misses = 0;
 
     /** @var array<int, array<array-key, array<array-key, mixed>>> the values of other sites */
-    private array $elsewhere = [];
+    private array $otherSites = [];
 
     /** @var array<array-key, true> the groups that all sites of a network share */
     private array $globalGroups = [];
@@ -59,34 +57,30 @@ final class ObjectCache
     private array $localGroups = [];
 
     private readonly Spaces $spaces;
-    private readonly Foresight $foresight;
-    private readonly Values $values;
+    private readonly AllOptions $allOptions;
     private readonly Codec $codec;
 
     /**
      * @param Spaces|null $spaces null for the cache of this site, as WordPress creates it
      * @param int|null $site the current site of a network; null for a single site
-     * @param int $maxLifetimeSeconds the longest life of a value; 0 for no limit
+     * @param int $maxLifetimeSeconds the maximum TTL of a value; 0 for no limit
      */
     public function __construct(
         ?Spaces $spaces = null,
-        ?Foresight $foresight = null,
         private ?int $site = null,
         private int $mainSite = 1,
         private int $maxLifetimeSeconds = 0,
     ) {
         if ($spaces === null) {
-            $settings = Settings::ofThisSite();
-            $spaces = Spaces::of($settings);
+            $paramss = Settings::ofThisSite();
+            $spaces = Spaces::of($paramss);
             $this->site = is_multisite() ? get_current_blog_id() : null;
             $this->mainSite = defined('BLOG_ID_CURRENT_SITE') ? (int) constant('BLOG_ID_CURRENT_SITE') : 1;
-            $this->maxLifetimeSeconds = $settings->maxLifetimeSeconds;
-            $this->add_non_persistent_groups($settings->ignoredGroups);
+            $this->maxLifetimeSeconds = $paramss->maxLifetimeSeconds;
+            $this->add_non_persistent_groups($paramss->ignoredGroups);
         }
         $this->spaces = $spaces;
-        $pages = PHP_SAPI === 'cli' ? [] : PageKind::ofThisRequest($this->site !== null);
-        $this->foresight = $foresight ?? new Foresight($spaces, $pages);
-        $this->values = new Values($spaces, $this->foresight);
+        $this->allOptions = new AllOptions();
         $this->codec = new Codec();
     }
 
@@ -127,7 +121,7 @@ final class ObjectCache
 
     public function get(mixed $key, mixed $group = '', mixed $force = false, mixed &$found = null): mixed
     {
-        // A page reads thousands of values from its own copy, so this path calls no function.
+        // A request reads thousands of values from its local cache, so this path calls no function.
         if (!$force && (is_string($key) || is_int($key))) {
             $value = $this->cache[$group ?: 'default'][$key] ?? null;
             if ($value !== null) {
@@ -156,9 +150,6 @@ final class ObjectCache
     }
 
     /**
-     * Waits only for plugins' values. For a value of WordPress the answer is true, unless this
-     * request knows that it is missing.
-     *
      * @param array<array-key, mixed> $keys
      * @return array<array-key, bool>
      */
@@ -166,24 +157,16 @@ final class ObjectCache
     {
         $group = self::group($group);
         $deleted = array_fill_keys($keys, false);
-        $sent = $awaited = [];
+        $calls = [];
         foreach ($this->names($keys, $group) as $key => $name) {
             $deleted[$key] = $this->has($group, $key);
             unset($this->cache[$group][$key]);
-            if (!$this->isPersistent($group)) {
-                continue;
-            }
-            $isMissing = !$deleted[$key] && $this->values->isMissing($name);
-            if ($isMissing || Values::isOfWordPress($name)) {
-                $deleted[$key] = !$isMissing;
-                $sent[$key] = $this->values->removal($name);
-            } else {
-                $awaited[$key] = $this->values->removal($name);
+            if ($this->isPersistent($group)) {
+                $calls[$key] = ['kv.del', $name, []];
             }
         }
-        $this->spaceOf($group)->send($sent);
-        foreach ($this->spaceOf($group)->ask($awaited) ?? [] as $key => $answer) {
-            $deleted[$key] = $answer === 1;
+        foreach ($this->spaceOf($group)->ask($calls) ?? [] as $key => $response) {
+            $deleted[$key] = $response === 1;
         }
         return $deleted;
     }
@@ -194,7 +177,9 @@ final class ObjectCache
         if (!$this->isValid($key, __FUNCTION__)) {
             return false;
         }
-        $new = $this->isPersistent($group) ? $this->addInDaemon(new Name($this->spaceOf($group), $group, $key), $offset) : null;
+        $new = $this->isPersistent($group)
+            ? $this->incrementInDaemon(new Name($this->spaceOf($group), $group, $key), $offset)
+            : null;
         if ($new === null && $this->has($group, $key)) {
             $new = self::sum($this->cache[$group][$key], $offset);
         }
@@ -226,11 +211,10 @@ final class ObjectCache
         return $isFlushed;
     }
 
-    /** Empties this request's own copy. After a failure, the daemon is asked again. */
+    /** Empties this request's local cache. After a failure, the daemon is retried. */
     public function flush_runtime(): bool
     {
-        $this->cache = $this->elsewhere = [];
-        $this->values->forgetAll();
+        $this->cache = $this->otherSites = [];
         $this->spaces->forget();
         $this->spaces->daemon->tryAgain();
         return true;
@@ -240,7 +224,6 @@ final class ObjectCache
     {
         $group = self::group($group);
         unset($this->cache[$group]);
-        $this->values->forgetAll();
         return !$this->isPersistent($group) || $this->spaceOf($group)->flushGroup($group);
     }
 
@@ -251,8 +234,6 @@ final class ObjectCache
 
     public function close(): bool
     {
-        $this->values->store($this->foresight->remember());
-        $this->spaces->daemon->settle();
         return true;
     }
 
@@ -274,14 +255,14 @@ final class ObjectCache
         if ($this->site === null || $this->site === $site) {
             return;
         }
-        $this->elsewhere[$this->site] = array_diff_key($this->cache, $this->globalGroups);
+        $this->otherSites[$this->site] = array_diff_key($this->cache, $this->globalGroups);
         $this->reset();
-        $this->cache += $this->elsewhere[$site] ?? [];
-        unset($this->elsewhere[$site]);
+        $this->cache += $this->otherSites[$site] ?? [];
+        unset($this->otherSites[$site]);
         $this->site = $site;
     }
 
-    /** Drops the local copy of the site's values, as WordPress before 3.5 expects. */
+    /** Drops the local cache of the site's values, as WordPress before 3.5 expects. */
     public function reset(): void
     {
         if ($this->site !== null) {
@@ -312,7 +293,7 @@ final class ObjectCache
     {
         $salt = self::salt($salt);
         $salted = array_map(static fn ($value) => ['data' => $value, 'salt' => $salt], $data);
-        return $this->store('', $salted, $group, $expire, true);
+        return $this->store('', $salted, $group, $expire);
     }
 
     /**
@@ -328,7 +309,7 @@ final class ObjectCache
         ];
     }
 
-    /** Prints the figures of this request, as WordPress's own cache does. */
+    /** Prints the statistics of this request, as WordPress's own cache does. */
     public function stats(): void
     {
         printf(
@@ -351,7 +332,7 @@ final class ObjectCache
     }
 
     /**
-     * Returns values of one group, from the local copy if possible, otherwise from the daemon.
+     * Returns values of one group, from the local cache if possible, otherwise from the daemon.
      *
      * @param array<array-key, mixed> $keys
      * @return array<array-key, mixed> the existing values by key
@@ -374,7 +355,7 @@ final class ObjectCache
     }
 
     /**
-     * Copies the daemon's values to the local copy, where they are not there yet.
+     * Copies the daemon's values to the local cache, where they are not there yet.
      *
      * @param array<array-key, Name> $names of one group
      * @param bool $force true to copy them in any case
@@ -385,86 +366,116 @@ final class ObjectCache
         if ($names === [] || !$this->isPersistent(reset($names)->group)) {
             return;
         }
-        foreach ($this->values->read($names, $force) as $key => $raw) {
+        foreach ($this->readFromDaemon($names, $force) as $key => $raw) {
             $value = $raw === null ? null : $this->codec->decode($raw);
             if ($value !== null) {
                 $this->cache[$names[$key]->group][$key] = $value[0];
                 continue;
             }
             unset($this->cache[$names[$key]->group][$key]);
-            if ($raw !== null) { // it cannot be read back
-                $this->values->remove($names[$key]);
+            if ($raw !== null) { // a corrupt value would block every add
+                $names[$key]->space->ask([['kv.del_if_eq', $names[$key], ['value' => $raw]]], false);
             }
         }
+    }
+
+    /**
+     * @param non-empty-array<array-key, Name> $names of one group
+     * @return array<array-key, string|null> encoded values, null for a miss; omits failed reads
+     */
+    private function readFromDaemon(array $names, bool $force): array
+    {
+        $responses = [];
+        $calls = [];
+        foreach ($names as $key => $name) {
+            if (AllOptions::matches($name)) {
+                $responses[$key] = $this->allOptions->read($name, $force);
+            } else {
+                $calls[$key] = ['kv.get', $name, []];
+            }
+        }
+        $responses += reset($names)->space->ask($calls, false) ?? [];
+        return array_filter($responses, static fn ($raw) => $raw === null || is_string($raw));
     }
 
     /**
      * @param string $condition nx: only missing keys; xx: only existing keys; empty: all
      * @param array<array-key, mixed> $data
-     * @param bool $isSalted true when the values name the change of their table
      * @return array<array-key, bool>
      */
-    private function store(string $condition, array $data, mixed $group, int $expire, bool $isSalted = false): array
+    private function store(string $condition, array $data, mixed $group, int $expire): array
     {
         $group = self::group($group);
         $names = $this->names(array_keys($data), $group);
-        $isPersistent = $this->isPersistent($group);
-        $awaited = array_filter($names, static fn (Name $name) => $isPersistent && !$isSalted && !Values::isOfWordPress($name));
-        $others = array_diff_key($names, $awaited);
-        if ($condition !== '') {
-            $this->load($others, $condition === 'xx');
+        $calls = [];
+        foreach ($this->isPersistent($group) ? $names : [] as $key => $name) {
+            $calls[$key] = $this->buildWrite($condition, $name, $data[$key], $expire);
         }
+        $responses = $this->spaceOf($group)->ask($calls, $condition !== 'nx');
         $stored = array_fill_keys(array_keys($data), false);
-        $stored = array_replace($stored, $this->storeAndWait($condition, $awaited, $data, $expire));
-        foreach ($others as $key => $name) {
-            $before = $this->cache[$group][$key] ?? null;
-            $stored[$key] = $this->storeLocally($condition, $name, $data[$key]);
-            $setting = $stored[$key] && $isPersistent ? $this->setting($data[$key], $expire) : null;
-            if ($setting !== null && $isSalted) {
-                $this->values->storeLater($name, $setting);
-            } elseif ($setting !== null) {
-                $this->values->set($name, $setting, $condition === 'nx', $before, $data[$key]);
-            }
+        foreach ($names as $key => $name) {
+            $response = $responses[$key] ?? null;
+            $stored[$key] = $this->finishWrite($condition, $name, $data[$key], $response);
         }
         return $stored;
     }
 
     /**
-     * Stores plugins' values. A value that cannot leave the request takes the place of the daemon's
-     * one in the local copy alone.
+     * A value that cannot be serialized stays local, and invalidates the value that it overwrites.
      *
-     * @param array<array-key, Name> $names
-     * @param array<array-key, mixed> $data
-     * @return array<array-key, bool>
+     * @return array{string, Name, array<string, mixed>} a call for Space::ask()
      */
-    private function storeAndWait(string $condition, array $names, array $data, int $expire): array
+    private function buildWrite(string $condition, Name $name, mixed $value, int $expire): array
     {
-        $calls = [];
-        foreach ($names as $key => $name) {
-            $this->values->forget($name);
-            $setting = $this->setting($data[$key], $expire);
-            $calls[$key] = $setting === null
-                ? ['kv.del', $name, []]
-                : ['kv.set', $name, $setting + ($condition === '' ? [] : [$condition => true])];
+        $isAllOptions = AllOptions::matches($name);
+        if ($isAllOptions && $condition !== 'nx') {
+            return ['kv.del', $name, []];
         }
-        $answers = $names === [] ? [] : reset($names)->space->ask($calls, $condition !== 'nx');
-        $stored = [];
-        foreach ($names as $key => $name) {
-            $answer = $answers[$key] ?? null; // null when the daemon cannot be asked
-            if ($answer === false && $condition === 'xx') {
-                unset($this->cache[$name->group][$key]);
-            }
-            $stored[$key] = $answer !== false && $this->storeLocally($answer === true ? '' : $condition, $name, $data[$key]);
-            if ($answer instanceof RequestFailed) {
-                $stored[$key] = false;
-                $this->spaces->daemon->log($answer->getMessage());
-                $condition === 'nx' || $this->values->remove($name); // an older value must not stay
-            }
+        $params = $this->buildSetParams($value, $expire);
+        if ($params === null) {
+            return [$condition === 'nx' ? 'kv.exists' : 'kv.del', $name, []];
         }
-        return $stored;
+        if ($isAllOptions) {
+            $params += $this->allOptions->consumeLease($name);
+        } elseif ($condition !== '') {
+            $params[$condition] = true;
+        }
+        return ['kv.set', $name, $params];
     }
 
-    /** Stores a value in the local copy, by the rules of WordPress's own cache. */
+    /**
+     * Applies the outcome of a write to the local cache.
+     *
+     * @param bool|int|RequestFailed|null $response whether kv.set wrote, or how many keys kv.del or
+     *     kv.exists found; null for a non-persistent group or an unavailable daemon
+     */
+    private function finishWrite(string $condition, Name $name, mixed $value, mixed $response): bool
+    {
+        if ($response === null) {
+            return $this->storeLocally($condition, $name, $value);
+        }
+        if ($response instanceof RequestFailed) {
+            $this->spaces->daemon->log($response->getMessage());
+            $this->storeLocally($condition, $name, $value);
+            if ($condition !== 'nx') { // the previous value is stale now
+                $name->space->ask([['kv.del', $name, []]]);
+            }
+            return false;
+        }
+        $isStored = is_bool($response) ? $response : match ($condition) {
+            'nx' => $response === 0 && !$this->has($name->group, $name->key),
+            'xx' => $response === 1,
+            '' => true,
+        };
+        if ($isStored) {
+            $this->storeLocally('', $name, $value);
+        } elseif ($condition === 'xx') {
+            unset($this->cache[$name->group][$name->key]);
+        }
+        return $isStored;
+    }
+
+    /** Stores a value in the local cache, by the rules of WordPress's own cache. */
     private function storeLocally(string $condition, Name $name, mixed $value): bool
     {
         if ($condition !== '' && $this->has($name->group, $name->key) !== ($condition === 'xx')) {
@@ -476,15 +487,14 @@ final class ObjectCache
 
     /**
      * @return int|float|false|null the new number; false when it is missing; null when the daemon
-     *     cannot be asked
+     *     is unavailable
      */
-    private function addInDaemon(Name $name, int $offset): int|float|false|null
+    private function incrementInDaemon(Name $name, int $offset): int|float|false|null
     {
-        $this->values->store();
-        $this->values->forget($name);
-        $answers = $name->space->ask([['kv.incr_by', $name, ['delta' => $offset, 'missing' => 'fail', 'floor' => 0]]]);
-        if ($answers === null || !$answers[0] instanceof RequestFailed) {
-            return $answers === null ? null : $answers[0] ?? false;
+        $params = ['delta' => $offset, 'missing' => 'fail', 'floor' => 0];
+        $responses = $name->space->ask([['kv.incr_by', $name, $params]]);
+        if ($responses === null || !$responses[0] instanceof RequestFailed) {
+            return $responses === null ? null : $responses[0] ?? false;
         }
         do { // the value is not an integer of the daemon
             $raw = $name->space->ask([['kv.get', $name, []]], false)[0] ?? null;
@@ -493,8 +503,8 @@ final class ObjectCache
                 return $this->spaces->daemon->trouble() === null ? false : null;
             }
             $new = self::sum($value[0], $offset);
-            $setting = ['value' => (string) $this->codec->encode($new), 'ifeq' => $raw, 'keepttl' => true];
-            $isSet = $name->space->ask([['kv.set', $name, $setting]])[0] ?? null;
+            $params = ['value' => (string) $this->codec->encode($new), 'ifeq' => $raw, 'keepttl' => true];
+            $isSet = $name->space->ask([['kv.set', $name, $params]])[0] ?? null;
         } while ($isSet === false);
         return $isSet === true ? $new : null;
     }
@@ -546,9 +556,9 @@ final class ObjectCache
 
     /**
      * @return array<string, mixed>|null the parameters of kv.set; null for a value that cannot be
-     *     serialised
+     *     serialized
      */
-    private function setting(mixed $value, int $expire): ?array
+    private function buildSetParams(mixed $value, int $expire): ?array
     {
         $encoded = $this->codec->encode($value);
         $expire = $expire === 0 ? $this->maxLifetimeSeconds : $expire;

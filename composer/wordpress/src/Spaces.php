@@ -37,13 +37,6 @@ final class Spaces
         return $this->spaces[$space] ??= new Space($space, $this->daemon, $this->missedWrites, "$this->prefix:$space");
     }
 
-    /** @param string $id of a name */
-    public function name(string $id): Name
-    {
-        [$space, $group, $key] = explode("\0", $id, 3) + ['', '', ''];
-        return new Name($this->get($space), $group, $key);
-    }
-
     /** Forgets the generations of all spaces, so that they are read again. */
     public function forget(): void
     {

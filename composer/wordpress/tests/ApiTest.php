@@ -309,8 +309,6 @@ final class ApiTest extends CacheTestCase
         $cache = $this->request();
         self::assertSame(['a' => true, 'b' => true], $cache->set_multiple_salted(['a' => 1, 'b' => []], 'g', ['1', '2'], 60));
         self::assertSame(['a' => 1], $cache->get_multiple_salted(['a'], 'g', '1:2'));
-        self::assertSame(0, $this->transport->roundTrips, 'they are stored together at the end');
-        $cache->close();
         $next = $this->request();
         $next->set('plain', 'text', 'g');
         $expected = ['a' => 1, 'b' => [], 'plain' => false, 'missing' => false];

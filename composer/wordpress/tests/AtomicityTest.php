@@ -7,6 +7,7 @@ namespace Coatcheck\WordPress\Tests;
 use Coatcheck\Tests\Packages\Child;
 use Coatcheck\WordPress\ObjectCache;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
+use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
  * Many processes at once, each with its own request.
@@ -19,6 +20,50 @@ final class AtomicityTest extends CacheTestCase
     {
         $told = $this->inProcesses(fn (ObjectCache $cache) => $cache->add('lock', getmypid(), 'g', 60));
         self::assertSame(1, array_sum(array_map('intval', $told)));
+    }
+
+    /** @dataProvider entries */
+    #[DataProvider('entries')]
+    public function testEveryWriteIsVisibleWhenItReturns(string $key, string $group): void
+    {
+        $first = $this->request();
+        $second = $this->request();
+        $reader = $this->request();
+        foreach ([$first, $second, $reader] as $cache) {
+            self::assertFalse($cache->get($key, $group));
+        }
+        self::assertTrue($first->add($key, 1, $group));
+        self::assertFalse($second->add($key, 2, $group));
+        self::assertSame(1, $reader->get($key, $group), 'a miss is not cached');
+        self::assertTrue($second->set($key, 3, $group));
+        self::assertSame(4, $first->incr($key, 1, $group));
+        self::assertTrue($second->replace($key, 5, $group));
+        self::assertSame(5, $this->request()->get($key, $group));
+        self::assertTrue($first->delete($key, $group));
+        self::assertFalse($second->delete($key, $group));
+        self::assertFalse($reader->replace($key, 6, $group));
+    }
+
+    /** @return array<string, array{string, string}> */
+    public static function entries(): array
+    {
+        return [
+            'plugin' => ['key', 'plugin'],
+            'timestamp' => ['wc_cache_0.12345600 1700000000_42', 'wc_session_id'],
+            'last_changed' => ['last_changed', 'plugin'],
+            'post' => ['1', 'posts'],
+            'relationships' => ['1', 'plugin_relationships'],
+            'option' => ['counter', 'options'],
+            'notoptions' => ['1:notoptions', 'site-options'],
+            'alloptions of a plugin' => ['alloptions', 'plugin'],
+        ];
+    }
+
+    public function testAddOfUnserializableValueKeepsExistingValue(): void
+    {
+        $this->request()->add('lock', 'theirs');
+        self::assertFalse($this->request()->add('lock', static fn () => 1));
+        self::assertSame('theirs', $this->request()->get('lock'));
     }
 
     public function testOfManyIncrementsNoneIsLost(): void
@@ -69,7 +114,6 @@ final class AtomicityTest extends CacheTestCase
         return $told;
     }
 
-    /** Changes are sent without waiting, to keys that the flush has made old. */
     public function testEachChangeAfterAFlushByAnotherRequestArrives(): void
     {
         $editor = $this->request();

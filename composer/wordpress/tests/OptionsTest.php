@@ -7,7 +7,6 @@ namespace Coatcheck\WordPress\Tests;
 use Coatcheck\Tests\Packages\Child;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use Coatcheck\WordPress\Tests\Support\Options;
-use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
  * Sequences of parallel requests in which WordPress with a simple cache shows options that the
@@ -24,12 +23,10 @@ final class OptionsTest extends CacheTestCase
         }
     }
 
-    /** @dataProvider names */
-    #[DataProvider('names')]
-    public function testOfTwoChangesOfOneOptionTheDatabaseDecides(string $name): void
+    public function testOfTwoChangesOfOneOptionTheDatabaseDecides(): void
     {
         foreach ([[0, 1], [1, 0]] as $order) {
-            $changes = [$this->options()->update($name, 'first'), $this->options()->update($name, 'second')];
+            $changes = [$this->options()->update('loaded', 'first'), $this->options()->update('loaded', 'second')];
             $changes[0]->current(); // runs to the database
             $changes[1]->current();
             $changes[$order[0]]->next(); // runs to the end
@@ -38,16 +35,14 @@ final class OptionsTest extends CacheTestCase
         }
     }
 
-    /** @dataProvider names */
-    #[DataProvider('names')]
-    public function testChangesAtTheSameTimeInManyProcesses(string $name): void
+    public function testChangesAtTheSameTimeInManyProcesses(): void
     {
         foreach (range(1, 20) as $round) {
             $children = [];
             foreach (['first', 'second', 'third'] as $value) {
-                $children[] = Child::fork(function () use ($name, $value, $round): void {
+                $children[] = Child::fork(function () use ($value, $round): void {
                     $options = $this->options();
-                    iterator_count($options->update($name, "$value $round"));
+                    iterator_count($options->update('loaded', "$value $round"));
                     $options->cache->close();
                 });
             }
@@ -59,42 +54,39 @@ final class OptionsTest extends CacheTestCase
         }
     }
 
-    /** @dataProvider names */
-    #[DataProvider('names')]
-    public function testWhatWasReadBeforeAChangeIsNotStoredAfterIt(string $name): void
+    public function testWhatWasReadBeforeAChangeIsNotStoredAfterIt(): void
     {
         foreach (['update', 'delete', 'update'] as $change) {
             $this->options()->cache->flush();
             $reader = $this->options();
-            $key = $name === 'loaded' ? 'alloptions' : $name;
-            self::assertFalse($reader->cache->get($key, 'options'));
-            $read = $name === 'loaded' ? $reader->stored() : $reader->stored()[$name] ?? 'nothing';
-            iterator_count($this->options()->$change($name, 'new'));
-            $reader->cache->add($key, $read, 'options');
+            self::assertFalse($reader->cache->get('alloptions', 'options'));
+            $read = $reader->stored();
+            iterator_count($this->options()->$change('loaded', 'new'));
+            $reader->cache->add('alloptions', $read, 'options');
             $reader->cache->close();
             $this->assertLikeDatabase();
         }
     }
 
-    /** @dataProvider names */
-    #[DataProvider('names')]
-    public function testAnOptionThatIsCreatedWhileAnotherRequestLooksForItIsNotMissing(string $name): void
+    public function testForcedReadRevokesEarlierLeases(): void
     {
-        iterator_count($this->options()->delete($name));
-        foreach ([false, true] as $hasList) {
-            if ($hasList) {
-                $this->options()->get('missing');
-            }
-            $looking = $this->request();
-            $missing = $looking->get('notoptions', 'options') ?: [];
-            $creation = $this->options()->update($name, 'new');
-            $creation->current();
-            $looking->set('notoptions', $missing + [$name => true], 'options');
-            $creation->next();
-            $looking->close();
-            $this->assertLikeDatabase();
-            iterator_count($this->options()->delete($name));
-        }
+        $reader = $this->request();
+        self::assertFalse($reader->get('alloptions', 'options'));
+        $writer = $this->request();
+        self::assertFalse($writer->get('alloptions', 'options', true));
+        self::assertFalse($reader->add('alloptions', ['a' => 'old'], 'options'));
+        self::assertTrue($writer->add('alloptions', ['a' => 'new'], 'options'));
+    }
+
+    public function testSharedLeaseHasOneWinner(): void
+    {
+        $first = $this->request();
+        $second = $this->request();
+        $first->get('alloptions', 'options');
+        $second->get('alloptions', 'options');
+        self::assertTrue($first->add('alloptions', ['a' => '1'], 'options'));
+        self::assertFalse($second->add('alloptions', ['a' => '2'], 'options'));
+        self::assertSame(['a' => '1'], $second->get('alloptions', 'options'));
     }
 
     public function testAReaderThatDiedKeepsNoOtherFromStoring(): void
@@ -116,19 +108,6 @@ final class OptionsTest extends CacheTestCase
         self::assertSame(['y' => true], $this->request()->get('notoptions', 'options'));
     }
 
-    public function testOptionsOfANetworkAreGuardedToo(): void
-    {
-        $looking = $this->request(2);
-        self::assertFalse($looking->get('1:x', 'site-options'));
-        $this->request(1)->set('1:x', 'new', 'site-options');
-        $looking->set('1:x', 'old', 'site-options');
-        self::assertNotSame('old', $this->request(3)->get('1:x', 'site-options'));
-        $reading = $this->request(1);
-        self::assertFalse($reading->get('1:y', 'site-options'));
-        $reading->set('1:y', 'read', 'site-options');
-        self::assertSame('read', $this->request(2)->get('1:y', 'site-options'), 'WordPress sets what it has read');
-    }
-
     public function testAMapTooLargeForTheDaemonLeavesNoOlderOne(): void
     {
         $this->options()->loaded();
@@ -137,12 +116,6 @@ final class OptionsTest extends CacheTestCase
         $cache->set('alloptions', $all, 'options');
         self::assertSame($all, $cache->get('alloptions', 'options'));
         self::assertFalse($this->request()->get('alloptions', 'options'));
-    }
-
-    /** @return array<string, array{string}> */
-    public static function names(): array
-    {
-        return ['loaded at the start' => ['loaded'], 'on its own' => ['single']];
     }
 
     private function options(): Options

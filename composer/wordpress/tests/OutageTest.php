@@ -93,7 +93,7 @@ final class OutageTest extends CacheTestCase
     {
         $cache = $this->request();
         $cache->set('key', 'old', 'g');
-        $cache->set('alloptions', ['a' => 'old'], 'options');
+        $cache->add('alloptions', ['a' => 'old'], 'options');
         $this->daemon->pause();
         $this->logged(function () use ($change): void {
             $change($this->request());
@@ -161,9 +161,7 @@ final class OutageTest extends CacheTestCase
         $cache->delete(1, 'posts');
         $cache->close();
         $this->daemon->pause();
-        $cache->delete(2, 'posts');
-        self::assertSame([], glob("$this->stateDirectory/.coatcheck-*"));
-        $this->logged($cache->close(...));
+        $this->logged(static fn () => $cache->delete(2, 'posts'));
         self::assertCount(1, glob("$this->stateDirectory/.coatcheck-*"), 'the next request flushes');
     }
 

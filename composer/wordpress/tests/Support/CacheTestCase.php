@@ -7,7 +7,6 @@ namespace Coatcheck\WordPress\Tests\Support;
 use Coatcheck\Client\Client;
 use Coatcheck\Tests\Packages\Daemon as TestDaemon;
 use Coatcheck\WordPress\Daemon;
-use Coatcheck\WordPress\Foresight;
 use Coatcheck\WordPress\MissedWrites;
 use Coatcheck\WordPress\ObjectCache;
 use Coatcheck\WordPress\Spaces;
@@ -26,9 +25,6 @@ abstract class CacheTestCase extends TestCase
     /** The transport of the newest cache. */
     protected CountingTransport $transport;
 
-    /** @var list<Daemon> the connections of all caches */
-    private array $daemons = [];
-
     protected function setUp(): void
     {
         $this->prefix = 'test-' . bin2hex(random_bytes(6));
@@ -39,18 +35,16 @@ abstract class CacheTestCase extends TestCase
     }
 
     /**
-     * Begins a request. All changes of earlier ones have arrived.
+     * Begins a request.
      *
      * @param int|null $site of a network; null for a single site
-     * @param string ...$keys of the records with the names that the page uses
      */
-    protected function request(?int $site = null, string ...$keys): ObjectCache
+    protected function request(?int $site = null): ObjectCache
     {
-        array_map(static fn (Daemon $daemon) => $daemon->settle(), $this->daemons);
         $transport = $this->transport = new CountingTransport($this->client()->transport);
-        $this->daemons[] = $daemon = new Daemon(static fn () => $transport);
+        $daemon = new Daemon(static fn () => $transport);
         $spaces = new Spaces($daemon, new MissedWrites([$this->stateDirectory], 'secret'), $this->prefix);
-        $cache = new ObjectCache($spaces, new Foresight($spaces, $keys), $site);
+        $cache = new ObjectCache($spaces, $site);
         $cache->add_global_groups(['users', 'site-options', 'global-group']);
         $cache->add_non_persistent_groups('counts');
         return $cache;

@@ -24,6 +24,8 @@ add_action('init', static function (): void {
         'second-site' => (string) wp_insert_site(['domain' => $_SERVER['HTTP_HOST'], 'path' => '/two/', 'user_id' => 1]),
         'site' => (string) get_current_blog_id(),
         'add' => add_to_session((string) $_GET['thing'], (int) $_GET['together']),
+        'next-number' => next_number((int) $_GET['together']),
+        'cache-add' => race_to_add($name, $_GET['group'], (int) $_GET['together']),
         'cart' => (string) count(merged_session()),
         'info' => wp_using_ext_object_cache() ? get_class($GLOBALS['wp_object_cache']) : 'none',
     };
@@ -38,6 +40,39 @@ register_shutdown_function(static function (): void {
         file_put_contents(WP_CONTENT_DIR . '/round-trips', $cache->cache_calls ?? $cache->info()['round_trips']);
     }
 });
+
+/** Blocks until $count requests have arrived. The test removes the file between rounds. */
+function await_barrier(int $count): void
+{
+    if ($count === 0) {
+        return;
+    }
+    $file = WP_CONTENT_DIR . '/barrier';
+    file_put_contents($file, '.', FILE_APPEND);
+    while (strlen(file_get_contents($file)) < $count) {
+        usleep(5000);
+    }
+}
+
+/** Allocates a number as invoice plugins do, from an option that is not autoloaded. */
+function next_number(int $together): int
+{
+    global $wpdb;
+    await_barrier($together);
+    $wpdb->query("SELECT GET_LOCK(DATABASE(), 60)");
+    $number = (int) get_option('counter') + 1;
+    update_option('counter', $number, false);
+    $wpdb->query("SELECT RELEASE_LOCK(DATABASE())");
+    return $number;
+}
+
+/** Adds a key after all competing requests have seen it missing. */
+function race_to_add(string $key, string $group, int $together): string
+{
+    wp_cache_get($key, $group);
+    await_barrier($together);
+    return wp_cache_add($key, getmypid(), $group) ? 'won' : 'lost';
+}
 
 /**
  * Starts a session as plugins do, and without the lock.

@@ -1,0 +1,78 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\WordPress;
+
+/**
+ * Guards the entry in which WordPress core caches all autoloaded options.
+ *
+ * Core rewrites the whole entry to change one option, so concurrent updates would undo each other.
+ * ObjectCache therefore turns an overwrite into a delete, and core reloads it from the database.
+ *
+ * A miss leaves a lease in place of the entry, and the reloaded options are stored only if that
+ * lease is still there. A delete revokes it, so rows read before an update are never cached after.
+ */
+final class AllOptions
+{
+    /** No encoded value starts with this byte. */
+    private const LEASE_PREFIX = "\0";
+    private const LEASE_MS = 30_000;
+
+    /** @var array<array-key, string> the lease seen at the last miss, by space */
+    private array $leases = [];
+
+    public static function matches(Name $name): bool
+    {
+        return $name->group === 'options' && $name->key === 'alloptions';
+    }
+
+    /**
+     * @param bool $force revoke an existing lease instead of sharing it. Core forces a read after
+     *     it has changed the database, and the lease's other holders may have read it before that
+     * @return string|false|null the encoded options; null on a miss; false if the request failed
+     */
+    public function read(Name $name, bool $force): string|false|null
+    {
+        $stored = ($name->space->ask([['kv.get', $name, []]], false) ?? [false])[0];
+        $stored ??= $this->placeLease($name, ['nx' => true]);
+        if ($force && self::isLease($stored)) {
+            $stored = $this->placeLease($name, ['ifeq' => $stored]);
+        }
+        if (is_string($stored) && !self::isLease($stored)) {
+            return $stored;
+        }
+        // Without a lease, the bare prefix matches nothing and the next add fails.
+        $this->leases[$name->space->name] = is_string($stored) ? $stored : self::LEASE_PREFIX;
+        return $stored === false ? false : null;
+    }
+
+    /** @return array{ifeq: string}|array{nx: true} the kv.set condition for adding the entry */
+    public function consumeLease(Name $name): array
+    {
+        $lease = $this->leases[$name->space->name] ?? null;
+        unset($this->leases[$name->space->name]);
+        return $lease === null ? ['nx' => true] : ['ifeq' => $lease];
+    }
+
+    /**
+     * @param array<string, mixed> $condition of kv.set
+     * @return string|null what the entry holds afterwards; null if it is missing or unknown
+     */
+    private function placeLease(Name $name, array $condition): ?string
+    {
+        $lease = self::LEASE_PREFIX . random_bytes(16);
+        $params = ['value' => $lease, 'ttl_ms' => self::LEASE_MS, 'get' => true] + $condition;
+        $response = $name->space->ask([['kv.set', $name, $params]], false)[0] ?? null;
+        if (!is_array($response)) {
+            return null;
+        }
+        [$isPlaced, $previous] = $response;
+        return $isPlaced ? $lease : $previous;
+    }
+
+    private static function isLease(mixed $stored): bool
+    {
+        return is_string($stored) && str_starts_with($stored, self::LEASE_PREFIX);
+    }
+}

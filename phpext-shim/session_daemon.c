@@ -108,18 +108,12 @@ static bool coat_new_token(coat_session *session)
 	return true;
 }
 
-/* Adds what other clients see of this request: the script, and the path of the URL if it is not the
- * script's. The query of the URL may have secrets, so it is left out. */
+/* Other clients see only the script file, because paths and queries can contain secrets. */
 static void coat_put_page(coat_buffer *out)
 {
 	const char *script = SG(request_info).path_translated ? SG(request_info).path_translated : "";
-	const char *uri = sapi_module.getenv ? sapi_module.getenv(ZEND_STRL("REQUEST_URI")) : NULL;
-	size_t length = strlen(script), path = uri ? strcspn(uri, "?") : 0;
-	bool is_script = path <= length && memcmp(script + length - path, uri ? uri : "", path) == 0;
-	char page[COAT_SCRIPT_MAX + 1];
 
-	snprintf(page, sizeof(page), "%s%s%.*s", script, is_script ? "" : " ", is_script ? 0 : (int)path, uri ? uri : "");
-	coat_put_string(out, "script", page, strlen(page));
+	coat_put_string(out, "script", script, MIN(strlen(script), COAT_SCRIPT_MAX));
 }
 
 /* Stores the reason why the lock was not granted, for warnings. */

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what is missing for building, running, testing or measuring coatcheck.
 #
-#   tools/install.sh GROUP...      groups: build run test bench docker matrix deb
+#   tools/install.sh GROUP...      groups: build run test apps bench docker matrix deb
 #
 # On Debian 12 it uses apt, as root or through sudo, and takes no time when nothing is missing.
 # Elsewhere it installs nothing: it looks for each program and says exactly what is not there.
@@ -60,6 +60,14 @@ test   iproute2           ip                      iproute2, for hosts in network
 test   iptables           iptables                iptables, to cut them off from each other
 test   strace             strace                  strace, to delay the fsync of a host
 test   util-linux         nsenter                 util-linux
+apps   nginx              nginx                   nginx
+apps   mariadb-server-core  mariadbd              the MariaDB server, without a service
+apps   mariadb-client     mariadb                 the MariaDB client
+apps   php-mysql          -                       the PHP extensions mysqli and pdo_mysql
+apps   dbconfig-no-thanks  -                      stops the applications from creating system databases
+apps   phpmyadmin         -                       phpMyAdmin 5.2, as packaged by Debian
+apps   adminer            -                       Adminer 4.8, as packaged by Debian
+apps   postfixadmin       -                       PostfixAdmin 3.3, as packaged by Debian
 bench  php8.2-fpm         php-fpm                 php-fpm of the same PHP
 bench  php-redis          -                       the PHP extension redis
 bench  php-memcached      -                       the PHP extension memcached
@@ -90,7 +98,7 @@ rows() {
     local group
     for group in "$@"; do
         awk -v group="$group" '$1 == group { found = 1; print } END { exit !found }' <<<"$TABLE" ||
-            die "no such group: $group (there are: build run test bench docker matrix deb)"
+            die "no such group: $group (there are: build run test apps bench docker matrix deb)"
     done
 }
 
@@ -116,15 +124,27 @@ missing_packages() {
     done
 }
 
+# forbid_service_starts [sudo] keeps packages from starting services until this script exits. The
+# tests run their own servers. An existing policy belongs to the administrator and is left alone.
+forbid_service_starts() {
+    local policy=/usr/sbin/policy-rc.d
+    [[ -e $policy || -L $policy ]] && return
+    # shellcheck disable=SC2064 # the arguments are gone when the trap runs
+    trap "$* rm -f $policy" EXIT
+    printf '#!/bin/sh\nexit 101\n' | "$@" tee "$policy" >/dev/null
+    "$@" chmod 755 "$policy"
+}
+
 apt_install() {
     local -a root=()
     if ((EUID != 0)); then
         command -v sudo >/dev/null || die "these packages are missing and neither root nor sudo is at hand. Run as root: apt-get install $*"
         root=(sudo)
     fi
+    forbid_service_starts "${root[@]}"
     local log
     log=$(mktemp)
-    local -a install=("${root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@")
+    local -a install=("${root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends "$@")
     printf 'install.sh: installing %s\n' "$*"
     # The package lists may be absent or old; they are fetched only if the first try fails.
     if ! "${install[@]}" </dev/null >"$log" 2>&1; then
@@ -160,7 +180,7 @@ check_elsewhere() {
 }
 
 main() {
-    (($# > 0)) || die "usage: tools/install.sh GROUP... (groups: build run test bench docker matrix deb)"
+    (($# > 0)) || die "usage: tools/install.sh GROUP... (groups: build run test apps bench docker matrix deb)"
     need_go
     local wanted
     wanted=$(rows "$@")

@@ -8,7 +8,9 @@ use_coatcheck_sessions();
 
 function labelled(string $label): string
 {
-    $ids = array_map(fn ($row) => $row['id'], coatcheck_call('server.sessions', ['label' => $label]));
+    $known = ['phone0', 'tablet', 'guest0', session_id()];
+    $byHandle = array_combine(array_map(fn ($id) => substr(hash('sha256', "coatcheck-session:$id"), 0, 16), $known), $known);
+    $ids = array_map(fn ($row) => $byHandle[$row['handle']] ?? 'other', coatcheck_call('server.sessions', ['label' => $label]));
     sort($ids);
     return implode(' ', $ids) ?: 'none';
 }
@@ -38,7 +40,7 @@ foreach ([true, false] as $delete) {
         start('phone0');
         $_SESSION['n'] = 2;
         session_regenerate_id($delete);
-        $new = substr(session_id(), 0, 6) . '…';
+        $new = session_id();
         session_write_close();
         echo $handler, $delete ? ', the old id is deleted: ' : ', the old id stays: ';
         echo str_contains(labelled('user:42'), $new) ? 'the new id has the label' : labelled('user:42'), "\n";

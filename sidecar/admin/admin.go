@@ -1,8 +1,8 @@
 // Package admin serves the status page, health, metrics and lists over HTTP, for operators and
 // monitors.
 //
-// access.go says which clients may see the pages, and which may release locks. Session ids and
-// tokens are credentials, so they are shown shortened.
+// access.go says which clients may see the pages, and which may release locks. Sessions are
+// identified by handle: the store returns neither session IDs nor lock tokens in listings.
 //
 // Many or slow clients use little memory: lists are built and written in parts, the number of
 // requests at a time is limited for each page, and a client that does not read is disconnected.

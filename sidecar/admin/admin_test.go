@@ -136,14 +136,14 @@ func TestLocksAndSessions(t *testing.T) {
 	if s == nil || l == nil {
 		t.Fatalf("the locks are %v", byKind)
 	}
-	if s["name"] != "abcdef…" || s["tenant"] != "default" || s["bucket"] != "b" || s["shared"] != false {
+	if s["name"] != string(store.HandleOf("abcdefSECRET")) || s["tenant"] != "default" || s["bucket"] != "b" || s["shared"] != false {
 		t.Errorf("the session's lock: %v", s)
 	}
 	if l["name"] != "nightly" || l["shared"] != true {
 		t.Errorf("the named lock: %v", l)
 	}
 	holder := s["holders"].([]any)[0].(map[string]any)
-	if holder["token"] != "012345…" || holder["pid"] != 42.0 || holder["sapi"] != "fpm-fcgi" || holder["script"] != "/srv/a.php" || holder["bound"] != true || holder["fence"].(float64) <= 0 {
+	if holder["token"] != nil || holder["pid"] != 42.0 || holder["sapi"] != "fpm-fcgi" || holder["script"] != "/srv/a.php" || holder["bound"] != true || holder["fence"].(float64) <= 0 {
 		t.Errorf("the holder: %v", holder)
 	}
 	if left, ok := holder["lease_left_ms"].(float64); !ok || left <= 0 || left > 30_000 {
@@ -153,7 +153,7 @@ func TestLocksAndSessions(t *testing.T) {
 		t.Error("a lock without expiry has an end")
 	}
 	sessions := d.rows("/v1/sessions")
-	if len(sessions) != 1 || sessions[0]["id"] != "abcdef…" || sessions[0]["size"] != 5.0 || sessions[0]["locked"] != true || sessions[0]["prefix"] != "b" {
+	if len(sessions) != 1 || sessions[0]["handle"] != string(store.HandleOf("abcdefSECRET")) || sessions[0]["size"] != 5.0 || sessions[0]["locked"] != true || sessions[0]["prefix"] != "b" {
 		t.Errorf("the sessions: %v", sessions)
 	}
 	for _, path := range []string{"/v1/locks", "/v1/sessions"} {

@@ -3,14 +3,13 @@ package admin
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/coatcheck/coatcheck/sidecar/locks"
 	"github.com/coatcheck/coatcheck/sidecar/store"
 )
 
-// Overview is what the status page and `coatcheck top` show. It has no session data, and session
-// ids are shortened.
+// Overview is what the status page and `coatcheck top` show. It has no session data, and it
+// identifies sessions by handle.
 type Overview struct {
 	Host     string   `json:"host"`
 	Version  string   `json:"version"`
@@ -56,27 +55,6 @@ type Process struct {
 	SAPI   string `json:"sapi"`
 	Script string `json:"script"`
 	ForMS  int64  `json:"for_ms"` // since when
-}
-
-// Path returns the path of the request's URL, or else the script.
-func (p Process) Path() string {
-	path, _ := p.parts()
-	return path
-}
-
-// File returns the script if Path does not.
-func (p Process) File() string {
-	_, file := p.parts()
-	return file
-}
-
-// parts divides "/srv/index.php /cart": clients append the path of the URL if it is not the
-// script's.
-func (p Process) parts() (path, file string) {
-	if at := strings.LastIndex(p.Script, " /"); at > 0 {
-		return p.Script[at+1:], p.Script[:at]
-	}
-	return p.Script, ""
 }
 
 // Tenant is the memory of a tenant's entries.
@@ -128,7 +106,7 @@ func (o *Overview) AddLock(l store.LockInfo, waiters []locks.Waiter, waiting int
 		MoreHolders: len(l.Holds) - 1, Waiting: waiting, Waiters: make([]Process, 0, len(waiters)),
 	}
 	if l.Session {
-		row.Kind, row.Name = "session", locks.Short(l.Name)
+		row.Kind = "session"
 	}
 	first := l.Holds[0]
 	row.Fence, row.Holder = first.Fence, process(first.Who, max(0, now-first.Since))

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 
 	"github.com/coatcheck/coatcheck/sidecar/locks"
 	"github.com/coatcheck/coatcheck/sidecar/store"
@@ -114,17 +113,19 @@ func file(name, contentType string) http.HandlerFunc {
 // held finds the lock that a request names, by its fence. It returns nil if that grant is over.
 func (p *pages) held(ctx context.Context, r *http.Request) (*store.LockInfo, int64, error) {
 	fence, _ := strconv.ParseUint(r.FormValue("fence"), 10, 64)
-	cmd := store.Command{
-		Op: store.OpListHeld, Space: store.Space{Tenant: r.FormValue("tenant")},
-		Match: []byte(strings.TrimSuffix(r.FormValue("name"), "…")), Limit: maxListed,
+	wanted := store.LockInfo{
+		Space:   store.Space{Tenant: r.FormValue("tenant"), Bucket: r.FormValue("bucket")},
+		Name:    r.FormValue("name"),
+		Session: r.FormValue("kind") == "session",
 	}
-	if cmd.Space.Tenant == "" || fence == 0 {
+	if wanted.Space.Tenant == "" || wanted.Name == "" || fence == 0 {
 		return nil, 0, nil
 	}
+	cmd := wanted.Lookup()
 	held, err := p.cfg.Executor.Do(ctx, &cmd)
 	for _, l := range held.Locks {
 		for i := range l.Holds {
-			if l.Holds[i].Fence == fence && l.Session == (r.FormValue("kind") == "session") && l.Space.Bucket == r.FormValue("bucket") {
+			if l.Holds[i].Fence == fence && l.Space == wanted.Space {
 				l.Holds = l.Holds[i : i+1]
 				return &l, held.Now, nil
 			}
@@ -153,12 +154,7 @@ func (p *pages) askRelease(w http.ResponseWriter, r *http.Request) {
 func (p *pages) release(w http.ResponseWriter, r *http.Request) {
 	l, _, err := p.held(r.Context(), r)
 	if err == nil && l != nil {
-		cmd := store.Command{Op: store.OpLockRelease, Space: l.Space, Key: []byte(l.Name), Token: []byte(l.Holds[0].Token)}
-		if l.Session {
-			// The holder may still write until another client gets the lock.
-			cmd.Op = store.OpSessionLapse
-		}
-		_, err = p.cfg.Executor.Do(r.Context(), &cmd)
+		err = p.revokeGrant(r, l)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -167,7 +163,26 @@ func (p *pages) release(w http.ResponseWriter, r *http.Request) {
 	notice := "over"
 	if l != nil {
 		notice = "released"
-		p.cfg.Log.Warn("lock released by force", "lock", locks.Short(l.Name), "tenant", l.Space.Tenant, "from", "status page "+r.RemoteAddr)
 	}
 	http.Redirect(w, r, "/?notice="+notice, http.StatusSeeOther)
+}
+
+// revokeGrant releases the first grant of l, identified by its fencing token.
+func (p *pages) revokeGrant(r *http.Request, l *store.LockInfo) error {
+	cmd := store.Command{Space: l.Space, Fence: l.Holds[0].Fence}
+	logName := l.Name
+	if l.Session {
+		cmd.Op = store.OpUnlockSession
+		cmd.Handle = store.Handle(l.Name)
+		cmd.OneBucket = true
+	} else {
+		cmd.Op = store.OpLockForce
+		cmd.Key = []byte(l.Name)
+		logName = locks.Short(l.Name)
+	}
+	if _, err := p.cfg.Executor.Do(r.Context(), &cmd); err != nil {
+		return err
+	}
+	p.cfg.Log.Warn("lock released by force", "lock", logName, "tenant", l.Space.Tenant, "from", "status page "+r.RemoteAddr)
+	return nil
 }

@@ -40,7 +40,7 @@ func (d *desk) form(path string, values url.Values, header ...string) *httptest.
 func (d *desk) lock(session bool, name, token string) {
 	cmd := store.Command{
 		Op: store.OpLockAcquire, Key: []byte(name), Token: []byte(token), Lease: 60_000,
-		Who: &store.Who{PID: 42, SAPI: "fpm-fcgi", Script: `/srv/<script>alert(1)</script>.php /cart`},
+		Who: &store.Who{PID: 42, SAPI: "fpm-fcgi", Script: `/srv/<script>alert(1)</script>.php`},
 	}
 	if session {
 		cmd.Op = store.OpSessionOpen
@@ -52,7 +52,7 @@ func TestTheStatusPageShowsTheHolderAndTheWaiters(t *testing.T) {
 	d := newDesk(t)
 	d.lock(true, "abcdefSECRET", "012345SECRET")
 	code, body := d.get("GET", "/")
-	for _, want := range []string{"web1", "abcdef…", "process 42", "/cart", "<strong>5</strong>", "/srv/waits.php", "process 77", "/release?"} {
+	for _, want := range []string{"web1", string(store.HandleOf("abcdefSECRET")), "process 42", "<strong>5</strong>", "/srv/waits.php", "process 77", "/release?"} {
 		if !strings.Contains(body, want) {
 			t.Errorf("the page lacks %q", want)
 		}

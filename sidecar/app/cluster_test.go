@@ -15,6 +15,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/config"
 	"github.com/coatcheck/coatcheck/sidecar/peers"
 	"github.com/coatcheck/coatcheck/sidecar/phpserver"
+	"github.com/coatcheck/coatcheck/sidecar/store"
 	"github.com/coatcheck/coatcheck/sidecar/wire"
 )
 
@@ -272,8 +273,20 @@ func TestAUserIsLoggedOutOnAllHosts(t *testing.T) {
 	if got := ask(t, c, "server.sessions", "label", "user:42"); len(got.([]any)) != n {
 		t.Errorf("the user has %d sessions, want %d", len(got.([]any)), n)
 	}
-	if ended := ask(t, c, "session.end", "label", "user:42"); fmt.Sprint(ended) != fmt.Sprint(n) {
-		t.Errorf("%v sessions were ended, want %d", ended, n)
+	holder := dial(t, o.cfgs[2])
+	for i := range n / 2 {
+		id := fmt.Sprint("login", i)
+		handle := string(store.HandleOf(id))
+		ask(t, holder, "session.open", "id", id, "token", "t")
+		if ask(t, c, "session.force_release", "handle", handle) != true {
+			t.Errorf("session %s was not released by its handle", id)
+		}
+		if ended := ask(t, c, "session.end", "handle", handle); ended != int64(1) {
+			t.Errorf("the handle of %s ended %v sessions", id, ended)
+		}
+	}
+	if ended := ask(t, c, "session.end", "label", "user:42"); fmt.Sprint(ended) != fmt.Sprint(n/2) {
+		t.Errorf("%v sessions were ended, want %d", ended, n/2)
 	}
 	if left := ask(t, dial(t, o.cfgs[2]), "server.sessions"); len(left.([]any)) != 0 {
 		t.Errorf("left are %v", left)

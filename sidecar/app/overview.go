@@ -66,8 +66,7 @@ func (a *App) addLocks(ctx context.Context, o *admin.Overview) error {
 		return err
 	}
 	for _, c := range a.locker.Contended(admin.MaxLocks) {
-		err := add(store.Command{Op: store.OpListHeld, Space: c.Space, Key: []byte(c.Name), Limit: 1 << 20},
-			func(l *store.LockInfo, n int) bool { return n > 0 && l.Space == c.Space && l.Session == c.Session })
+		err := add(c.Lookup(), func(l *store.LockInfo, n int) bool { return n > 0 && l.Space == c.Space })
 		if err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/admin"
 	"github.com/coatcheck/coatcheck/sidecar/locks"
+	"github.com/coatcheck/coatcheck/sidecar/store"
 	"github.com/coatcheck/coatcheck/sidecar/wire"
 )
 
@@ -31,18 +32,18 @@ func TestTheOverviewShowsWhoHoldsAndWhoWaits(t *testing.T) {
 	}
 	ask(t, holder, "kv.set", "key", "k", "value", "v", "bucket", "pages")
 	ask(t, holder, "session.commit", "id", "abcdefSECRET", "data", "x", "ttl_ms", 60_000)
-	ask(t, holder, "session.open", "id", "abcdefSECRET", "token", "t", "script", "/srv/index.php /cart")
+	ask(t, holder, "session.open", "id", "abcdefSECRET", "token", "t", "script", "/srv/cart.php")
 	done := make(chan error)
 	go func() {
 		_, err := waiter.Call(t.Context(), "session.open", wire.Pairs{
-			{Key: "id", Value: "abcdefSECRET"}, {Key: "token", Value: "u"}, {Key: "wait_ms", Value: 60_000}, {Key: "script", Value: "/srv/index.php /pay"},
+			{Key: "id", Value: "abcdefSECRET"}, {Key: "token", Value: "u"}, {Key: "wait_ms", Value: 60_000}, {Key: "script", Value: "/srv/pay.php"},
 		})
 		done <- err
 	}()
 	until(t, "the second client waits", func() bool { return a.locker.Waiting() == 1 })
 	o := overviewOf(t, a)
-	if len(o.Locks) != admin.MaxLocks || o.LocksHeld != 2*admin.MaxLocks+1 || o.Locks[0].Name != "abcdef…" || o.Locks[0].Holder.Path() != "/cart" || o.Locks[0].Waiting != 1 ||
-		len(o.Locks[0].Waiters) != 1 || o.Locks[0].Waiters[0].Path() != "/pay" || o.Waiting != 1 || o.Sessions != 1 {
+	if len(o.Locks) != admin.MaxLocks || o.LocksHeld != 2*admin.MaxLocks+1 || o.Locks[0].Name != string(store.HandleOf("abcdefSECRET")) || o.Locks[0].Holder.Script != "/srv/cart.php" || o.Locks[0].Waiting != 1 ||
+		len(o.Locks[0].Waiters) != 1 || o.Locks[0].Waiters[0].Script != "/srv/pay.php" || o.Waiting != 1 || o.Sessions != 1 {
 		t.Errorf("%+v", o)
 	}
 	uses := map[string]admin.Use{}

@@ -96,7 +96,7 @@ func (a *Executor) Do(ctx context.Context, c *store.Command) (store.Result, erro
 	case store.OpScan:
 		return a.scan(ctx, c)
 	case store.OpFlush, store.OpFlushTenant, store.OpRandomKey, store.OpListLocks, store.OpListHeld,
-		store.OpListSession, store.OpListSpaces, store.OpSize, store.OpStats:
+		store.OpListSession, store.OpEndSessions, store.OpUnlockSession, store.OpListSpaces, store.OpSize, store.OpStats:
 		return a.gather(ctx, c)
 	}
 	if whole(c) && len(a.engine.groupsOf(c, nil)) > 1 {

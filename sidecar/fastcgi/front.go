@@ -121,20 +121,21 @@ func (f *Front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = f.serveScript(out, r, p)
 	}
 	if err != nil {
-		why := f.logFailure(r, err)
+		why := f.logFailure(r, p.script, err)
 		w.Header().Set("Cache-Control", "no-store")
 		http.Error(w, why.text, why.status)
 	}
 }
 
-// logFailure logs an error, and returns what the visitor is told.
-func (f *Front) logFailure(r *http.Request, err error) *failure {
+// logFailure logs an error, and returns what the visitor is told. The URL is not logged, because it
+// can contain secrets.
+func (f *Front) logFailure(r *http.Request, script string, err error) *failure {
 	why, level := errOther, slog.LevelWarn
 	errors.As(err, &why)
 	if why.status < http.StatusInternalServerError || r.Context().Err() != nil {
 		level = slog.LevelDebug // because of the visitor
 	}
-	f.cfg.Logger.Log(r.Context(), level, "request failed", "method", r.Method, "path", fmt.Sprintf("%.256s", r.URL.EscapedPath()),
+	f.cfg.Logger.Log(r.Context(), level, "request failed", "method", r.Method, "script", script,
 		"remote", r.RemoteAddr, "status", why.status, "error", err)
 	return why
 }
@@ -183,7 +184,7 @@ func (f *Front) serveScript(w *visitor, r *http.Request, p page) error {
 	}
 	w.WriteHeader(status)
 	if err := a.copyTo(w); err != nil {
-		f.logFailure(r, err)
+		f.logFailure(r, p.script, err)
 		panic(http.ErrAbortHandler)
 	}
 	return nil
@@ -249,13 +250,13 @@ func (b *beginning) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// withoutCookies shortens the values of the request's cookies in text, because a session id is a
+// withoutCookies redacts the values of the request's cookies in text, because a session id is a
 // credential.
 func withoutCookies(text string, r *http.Request) string {
-	const shown = 6
+	const minSecretLength = 7 // shorter values, such as "en", would match ordinary words
 	for _, c := range r.Cookies() {
-		if len(c.Value) > shown {
-			text = strings.ReplaceAll(text, c.Value, c.Value[:shown]+"…")
+		if len(c.Value) >= minSecretLength {
+			text = strings.ReplaceAll(text, c.Value, "[cookie]")
 		}
 	}
 	return text

@@ -423,7 +423,7 @@ func TestErrorStreamIsLoggedWithoutCookies(t *testing.T) {
 	_, body, _ := f.raw("GET /?secret=query HTTP/1.1\r\nHost: h\r\nCookie: PHPSESSID=" + id + "\r\nConnection: close\r\n\r\n")
 	f.Server.Close()
 	log := f.log.String()
-	if body != "ok" || !strings.Contains(log, "bad session 012345…") || strings.Contains(log, id) || strings.Contains(log, "secret=query") || strings.Contains(log, "the end") {
+	if body != "ok" || !strings.Contains(log, "bad session [cookie]") || strings.Contains(log, id) || strings.Contains(log, "secret=query") || strings.Contains(log, "the end") {
 		t.Errorf("%q, and the log says %s", body, log)
 	}
 }
@@ -493,5 +493,14 @@ func TestThePoolCountsWorkersByTheirStates(t *testing.T) {
 	pool.Address = startRaw(t, func(c net.Conn) { io.Copy(io.Discard, c) })
 	if err := pool.Ping(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a pool whose workers are busy: %v", err)
+	}
+}
+
+func TestFailureLog_OmitsURL(t *testing.T) {
+	f := serve(t, startRaw(t, sends(endOK)), nil)
+	f.raw("GET /index.php/reset/SECRET?key=SECRET HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
+	f.Server.Close()
+	if log := f.log.String(); !strings.Contains(log, "script=index.php") || strings.Contains(log, "SECRET") {
+		t.Errorf("log: %s", log)
 	}
 }

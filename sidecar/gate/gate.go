@@ -170,7 +170,7 @@ func (g *Gate) queue(visitor context.Context, s session, path string, wait bool)
 	case errors.Is(err, context.DeadlineExceeded):
 		return late
 	case g.stopping.Err() == nil && !errors.Is(err, locks.ErrStopping):
-		g.log.Warn("the gate lets requests pass, because it can't ask for their locks", "lock", locks.Short(s.id),
+		g.log.Warn("the gate lets requests pass, because it can't ask for their locks", "lock", store.HandleOf(s.id),
 			"tenant", s.space.Tenant, "error", err)
 	}
 	return failed
@@ -217,7 +217,9 @@ func (g *Gate) Opened(space store.Space, id, uri []byte, locks bool) {
 }
 
 // Waiters returns the number of requests that wait here for a session.
-func (g *Gate) Waiters(space store.Space, id string) int { return g.queues.waiters(session{space, id}) }
+func (g *Gate) Waiters(space store.Space, handle store.Handle) int {
+	return g.queues.waiters(func(s session) bool { return s.space == space && store.HandleOf(s.id) == handle })
+}
 
 // Waiting returns the number of requests that wait here for any session.
 func (g *Gate) Waiting() int { return g.queues.waiting() }

@@ -168,11 +168,13 @@ func (all *queues) opened(space store.Space, id []byte) {
 	all.tidy(session{space, string(id)})
 }
 
-func (all *queues) waiters(s session) int {
+func (all *queues) waiters(matches func(session) bool) int {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if q := all.of[s]; q != nil {
-		return q.waiters.Len()
+	for s, q := range all.of {
+		if matches(s) {
+			return q.waiters.Len()
+		}
 	}
 	return 0
 }

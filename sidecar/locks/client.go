@@ -304,7 +304,7 @@ func (c *Client) renew(h *held) {
 
 func (l *Locker) notRenewed(cmd *store.Command, err error) {
 	l.cfg.Log.Warn("could not renew a lock, trying again",
-		"lock", Short(string(cmd.Key)), "token", Short(string(cmd.Token)), "error", err)
+		"lock", logName(cmd), "error", err)
 }
 
 // lastAsked returns when the client itself last acquired or renewed h, and whether h is still
@@ -329,7 +329,7 @@ func (l *Locker) lost(h *held, why string) {
 
 func (h *held) attrs() []any {
 	attrs := []any{
-		"lock", Short(string(h.cmd.Key)), "tenant", h.cmd.Space.Tenant,
+		"lock", logName(&h.cmd), "tenant", h.cmd.Space.Tenant,
 		"held", time.Since(h.since).Round(time.Millisecond).String(),
 	}
 	if w := h.cmd.Who; w != nil {
@@ -338,7 +338,15 @@ func (h *held) attrs() []any {
 	return attrs
 }
 
-// Short shortens a session id or token for logs and lists, because the full value is a credential.
+// logName returns how logs identify the lock of a command.
+func logName(cmd *store.Command) string {
+	if cmd.Op.OfSession() {
+		return string(store.HandleOf(cmd.Key))
+	}
+	return Short(string(cmd.Key))
+}
+
+// Short truncates a client-chosen name for logs. Never pass it a session ID: use store.HandleOf.
 func Short(s string) string {
 	const shown = 6
 	if len(s) <= shown {
@@ -397,7 +405,7 @@ func (c *Client) lapse(h *held) {
 	}
 	again := errors.Is(err, journal.ErrUnreachable) || errors.Is(err, journal.ErrNotDecided) || errors.Is(err, journal.ErrCannotKeep)
 	c.l.cfg.Log.Warn("could not release the lock of a client that has disconnected; it is free when its lease ends",
-		"lock", Short(string(h.cmd.Key)), "token", Short(string(h.cmd.Token)), "trying_again", again, "error", err)
+		"lock", logName(&h.cmd), "trying_again", again, "error", err)
 	if again {
 		go c.l.lapseLater(h, time.Now().Add(Milliseconds(h.cmd.Lease)))
 	}
@@ -450,7 +458,7 @@ func (l *Locker) settleEarlier(ctx context.Context, cmd *store.Command, holder *
 	}
 	l.cfg.Metrics.Swept.Inc()
 	l.cfg.Log.Info("lock released: its client ended while no daemon was running",
-		"lock", Short(string(cmd.Key)), "tenant", cmd.Space.Tenant, "pid", holder.Who.PID, "script", holder.Who.Script)
+		"lock", logName(cmd), "tenant", cmd.Space.Tenant, "pid", holder.Who.PID, "script", holder.Who.Script)
 	return true
 }
 

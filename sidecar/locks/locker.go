@@ -52,6 +52,7 @@ type Locker struct {
 
 	mu      sync.Mutex
 	queues  map[name]*list.List // of *waiter, in order of arrival; never empty; guarded by mu
+	listed  map[name]*list.List // the same queues, by name.listed; guarded by mu
 	watches map[name]*watched   // guarded by mu
 }
 
@@ -59,6 +60,14 @@ type name struct {
 	space   store.Space
 	session bool
 	key     string
+}
+
+// listed returns the name as it appears in the store's listings: a session has its handle.
+func (n name) listed() name {
+	if n.session {
+		n.key = string(store.HandleOf(n.key))
+	}
+	return n
 }
 
 // New returns a Locker that uses arb to decide.
@@ -70,6 +79,7 @@ func New(arb journal.Executor, cfg Config) *Locker {
 		onlooker: []byte(rand.Text()),
 		stopping: make(chan struct{}),
 		queues:   make(map[name]*list.List),
+		listed:   make(map[name]*list.List),
 		watches:  make(map[name]*watched),
 	}
 }

@@ -54,6 +54,7 @@ func (l *Locker) enqueue(n name, who *store.Who) *waiter {
 	if queue == nil {
 		queue = list.New()
 		l.queues[n] = queue
+		l.listed[n.listed()] = queue
 	}
 	w.place = queue.PushBack(w)
 	l.waiting.Add(1)
@@ -73,6 +74,7 @@ func (l *Locker) dequeue(n name, w *waiter) {
 	l.waiting.Add(-1)
 	if queue.Len() == 0 {
 		delete(l.queues, n)
+		delete(l.listed, n.listed())
 	} else if wasHead {
 		head(queue).signal()
 	}
@@ -89,7 +91,7 @@ type Waiter struct {
 func (l *Locker) Queue(held *store.LockInfo, limit int) (first []Waiter, all int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	queue := l.queues[name{space: held.Space, session: held.Session, key: held.Name}]
+	queue := l.listed[name{space: held.Space, session: held.Session, key: held.Name}]
 	if queue == nil {
 		return nil, 0
 	}
@@ -115,7 +117,7 @@ func (l *Locker) Contended(limit int) (first []store.LockInfo) {
 		names = names[:min(len(names), limit)]
 	}
 	for _, n := range names {
-		first = append(first, store.LockInfo{Space: n.space, Name: n.key, Session: n.session})
+		first = append(first, store.LockInfo{Space: n.space, Name: n.listed().key, Session: n.session})
 	}
 	return first
 }

@@ -15,25 +15,23 @@ func Holder(h *store.Hold, now int64) wire.Pairs {
 
 // Lock describes a held lock and its holders to operators.
 func Lock(l store.LockInfo, now int64) wire.Pairs {
-	kind, name := "lock", l.Name
+	kind := "lock"
 	if l.Session {
-		kind, name = "session", Short(l.Name)
+		kind = "session"
 	}
 	holders := make([]wire.Pairs, 0, len(l.Holds))
 	for i := range l.Holds {
 		holders = append(holders, hold(&l.Holds[i], now))
 	}
 	return wire.Fields(
-		"kind", kind, "name", name, "tenant", l.Space.Tenant, "bucket", l.Space.Bucket, "shared", l.Shared,
+		"kind", kind, "name", l.Name, "tenant", l.Space.Tenant, "bucket", l.Space.Bucket, "shared", l.Shared,
 		"holders", holders,
 	)
 }
 
 // hold returns a holder's row for operators. A lease without an end has no lease_left_ms.
 func hold(h *store.Hold, now int64) wire.Pairs {
-	row := append(Holder(h, now),
-		wire.Pair{Key: "token", Value: Short(h.Token)},
-		wire.Pair{Key: "bound", Value: h.Bound})
+	row := append(Holder(h, now), wire.Pair{Key: "bound", Value: h.Bound})
 	if h.Until != 0 {
 		row = append(row, wire.Pair{Key: "lease_left_ms", Value: h.Until - now})
 	}
@@ -43,7 +41,7 @@ func hold(h *store.Hold, now int64) wire.Pairs {
 // Session describes a session record to operators.
 func Session(s store.SessionInfo, now int64) wire.Pairs {
 	row := wire.Fields(
-		"id", Short(s.ID), "tenant", s.Space.Tenant, "prefix", s.Space.Bucket, "size", s.Size,
+		"handle", string(s.Handle), "tenant", s.Space.Tenant, "prefix", s.Space.Bucket, "size", s.Size,
 		"ttl_ms", s.ExpiresAt-now, "locked", s.Locked,
 	)
 	if s.Label != "" {

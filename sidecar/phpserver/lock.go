@@ -1,9 +1,6 @@
 package phpserver
 
 import (
-	"context"
-	"log/slog"
-
 	"github.com/coatcheck/coatcheck/sidecar/locks"
 	"github.com/coatcheck/coatcheck/sidecar/store"
 	"github.com/coatcheck/coatcheck/sidecar/wire"
@@ -40,15 +37,12 @@ func lockRenew(c *conn, p *wire.Params, w *wire.Writer) error {
 func lockForceRelease(c *conn, p *wire.Params, w *wire.Writer) error {
 	r, err := c.ask(c.lockCommand(store.OpLockForce, p))
 	if err == nil && r.Done {
-		c.logForced(p, slog.LevelInfo) // frameworks do this too, such as Laravel after a unique job
+		// Not a warning: frameworks do this routinely, such as Laravel after a unique job.
+		c.s.net.Log.Info("lock released by force", "lock", locks.Short(string(p.Key)),
+			"tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
 	}
 	w.Bool(r.Done)
 	return err
-}
-
-func (c *conn) logForced(p *wire.Params, level slog.Level) {
-	c.s.net.Log.Log(context.Background(), level, "lock released by force", "lock", locks.Short(string(p.Key)),
-		"tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
 }
 
 func lockInfo(c *conn, p *wire.Params, w *wire.Writer) error {

@@ -2,7 +2,6 @@ package phpserver
 
 import (
 	"context"
-	"log/slog"
 
 	"github.com/coatcheck/coatcheck/sidecar/locks"
 	"github.com/coatcheck/coatcheck/sidecar/store"
@@ -49,7 +48,7 @@ func serverLocks(c *conn, p *wire.Params, w *wire.Writer) error {
 		_, waiters := c.s.locker.Queue(&l, 0)
 		row := append(locks.Lock(l, r.Now), wire.Pair{Key: "waiters", Value: waiters})
 		if c.s.cfg.Gate != nil && l.Session {
-			row = append(row, wire.Pair{Key: "at_gate", Value: c.s.cfg.Gate.Waiters(l.Space, l.Name)})
+			row = append(row, wire.Pair{Key: "at_gate", Value: c.s.cfg.Gate.Waiters(l.Space, store.Handle(l.Name))})
 		}
 		w.Pairs(row)
 	}
@@ -67,59 +66,4 @@ func overview(c *conn, _ *wire.Params, _ *wire.Writer) error {
 		w.Text(string(text))
 		return err
 	}})
-}
-
-// short reports whether id may be used as the beginning of an id. It must not be longer than the
-// beginnings that lists show. Otherwise a client could guess a whole id letter by letter.
-func short(id []byte) bool { return locks.Short(string(id)) == string(id) }
-
-func serverSessions(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd := c.command(store.OpListSession, nil, nil)
-	selectSessions(cmd, p)
-	r, err := c.list(cmd, p.Limit)
-	w.List(len(r.Sessions))
-	for _, s := range r.Sessions {
-		w.Pairs(locks.Session(s, r.Now))
-	}
-	return err
-}
-
-func sessionForceRelease(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd, err := c.sessionCommand(store.OpSessionForce, p)
-	if err != nil {
-		return err
-	}
-	r, err := c.do(cmd)
-	if err == nil && !r.Done && short(p.Key) {
-		r, err = c.forceBeginning(p)
-	}
-	if err == nil && r.Done {
-		c.logForced(p, slog.LevelWarn)
-	}
-	w.Bool(r.Done)
-	return err
-}
-
-// forceBeginning releases the lock of the one session whose id begins with p.Key.
-func (c *conn) forceBeginning(p *wire.Params) (r store.Result, err error) {
-	cmd := c.command(store.OpListHeld, nil, nil)
-	cmd.Match = p.Key
-	held, err := c.list(cmd, maxListed)
-	if err != nil {
-		return r, err
-	}
-	var id string
-	for _, l := range held.Locks {
-		if !l.Session || l.Space.Bucket != string(p.Prefix) {
-			continue
-		}
-		if id != "" {
-			return r, unclear("more than one locked session begins with this; give more characters of the id")
-		}
-		id = l.Name
-	}
-	if id == "" {
-		return r, nil
-	}
-	return c.do(c.command(store.OpSessionForce, p.Prefix, []byte(id)))
 }

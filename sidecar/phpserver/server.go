@@ -55,7 +55,7 @@ type Config struct {
 // Gate holds requests back in the web server until their session is free.
 type Gate interface {
 	// Waiters returns the number of requests that wait at the gate for a session.
-	Waiters(space store.Space, id string) int
+	Waiters(space store.Space, handle store.Handle) int
 }
 
 // Server serves one socket and its connections.

@@ -383,7 +383,7 @@ func TestTheLogHasNoCredentials(t *testing.T) {
 			t.Errorf("the log has %s:\n%s", secret, log)
 		}
 	}
-	for _, says := range []string{"session lock not granted", "holder_script=/a.php", "session write refused", "why=destroyed", "lock released by force", "abcdef…"} {
+	for _, says := range []string{"session lock not granted", "holder_script=/a.php", "session write refused", "why=destroyed", "lock released by force", handleOf(id)} {
 		if !strings.Contains(log, says) {
 			t.Errorf("the log does not say %q:\n%s", says, log)
 		}

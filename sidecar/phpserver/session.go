@@ -29,7 +29,7 @@ func sessionOpen(c *conn, p *wire.Params, w *wire.Writer) error {
 		return c.misused("policy is %q; it can be fail, unlocked or readonly", p.Policy)
 	}
 	cmd.Lease, cmd.Who, cmd.WantOld = p.Lease, c.requester(p.Script), goOn
-	who, id := cmd.Who, locks.Short(string(p.Key))
+	who, id := cmd.Who, string(p.Key)
 	return c.contended(cmd, p.Wait, w, func(o outcome, w *wire.Writer) error {
 		if o.Status == store.Busy {
 			c.logBusy(id, who, o)
@@ -68,7 +68,7 @@ func writeOpened(w *wire.Writer, o *outcome) {
 // first one waited.
 func (c *conn) logBusy(id string, who *store.Who, o outcome) {
 	attrs := []any{
-		"lock", id, "tenant", c.s.cfg.Tenant.Name, "pid", who.PID, "script", who.Script,
+		"lock", store.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", who.PID, "script", who.Script,
 		"waited", o.waited.Round(time.Millisecond).String(), "waiters", o.waiters,
 	}
 	if o.Holder != nil {
@@ -135,12 +135,12 @@ func (c *conn) noteMerge(cmd *store.Command, r *store.Result) {
 		return
 	}
 	c.s.cfg.Metrics.conflicted.Inc()
-	c.s.net.Log.Info("session merged, and the later request won", "session", locks.Short(string(cmd.Key)),
+	c.s.net.Log.Info("session merged, and the later request won", "session", store.HandleOf(cmd.Key),
 		"tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "keys", r.Keys)
 }
 
 func (c *conn) logDenied(cmd *store.Command, why store.Reason) {
-	c.s.net.Log.Warn("session write refused", "lock", locks.Short(string(cmd.Key)), "tenant", c.s.cfg.Tenant.Name,
+	c.s.net.Log.Warn("session write refused", "lock", store.HandleOf(cmd.Key), "tenant", c.s.cfg.Tenant.Name,
 		"pid", c.who.PID, "script", c.who.Script, "fence", cmd.Fence, "why", why.String())
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/store"
 	"github.com/coatcheck/coatcheck/sidecar/wire"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
@@ -15,14 +16,16 @@ func (v *visitor) login(prefix, id, label string) {
 	v.ask("session.commit", "id", id, "prefix", prefix, "data", "x", "ttl_ms", 60_000, "label", label)
 }
 
-// ids returns the shortened ids of a list of sessions.
-func (v *visitor) ids(params ...any) map[string]bool {
+func handleOf(id string) string { return string(store.HandleOf(id)) }
+
+// handles returns the handles of a list of sessions.
+func (v *visitor) handles(params ...any) map[string]bool {
 	v.t.Helper()
-	ids := map[string]bool{}
+	handles := map[string]bool{}
 	for _, row := range v.ask("server.sessions", params...).([]any) {
-		ids[row.(map[string]any)["id"].(string)] = true
+		handles[row.(map[string]any)["handle"].(string)] = true
 	}
-	return ids
+	return handles
 }
 
 func TestAUserIsLoggedOutEverywhere(t *testing.T) {
@@ -31,7 +34,7 @@ func TestAUserIsLoggedOutEverywhere(t *testing.T) {
 	v.login("", "bbbbbb-laptop", "user:42")
 	v.login("shop", "cccccc-shop", "user:42")
 	v.login("", "dddddd-other", "user:4")
-	if got := v.ids("label", "user:42"); len(got) != 3 || !got["aaaaaa…"] {
+	if got := v.handles("label", "user:42"); len(got) != 3 || !got[handleOf("aaaaaa-phone")] {
 		t.Errorf("user 42 has the sessions %v", got)
 	}
 	o := v.ask("session.open", "id", "aaaaaa-phone", "token", "t").(map[string]any)
@@ -45,20 +48,22 @@ func TestAUserIsLoggedOutEverywhere(t *testing.T) {
 		t.Errorf("%v other sessions were ended", n)
 	}
 	v.fails(wire.Refused, "destroyed", "session.commit", "id", "aaaaaa-phone", "token", "t", "fence", o["fence"], "data", "late", "ttl_ms", 60_000)
-	if got := v.ids(); len(got) != 2 || !got["bbbbbb…"] || !got["dddddd…"] {
+	if got := v.handles(); len(got) != 2 || !got[handleOf("bbbbbb-laptop")] || !got[handleOf("dddddd-other")] {
 		t.Errorf("left are %v", got)
 	}
 }
 
 func TestOneOrAllSessionsAreEnded(t *testing.T) {
 	v := open(t, nil).visit()
-	const n = 3 * endAtOnce
+	const n = 1500
 	for i := range n {
 		v.login("", fmt.Sprintf("%06d-long-id", i), "")
 	}
 	v.login("shop", "abcdef-long-id", "")
-	v.fails(wire.Refused, "ambiguous", "session.end", "id", "0000")
-	for id, want := range map[string]string{"000001": "1", "000002-long-id": "1", "000003-long": "0", "nobody": "0"} {
+	if got := v.ask("session.end", "handle", handleOf("000001-long-id")); show(got) != "1" {
+		t.Errorf("a handle ended %v sessions", got)
+	}
+	for id, want := range map[string]string{"000004": "0", "000002-long-id": "1", "000003-long": "0", "nobody": "0"} {
 		if got := show(v.ask("session.end", "id", id)); got != want {
 			t.Errorf("%s ended %s sessions, want %s", id, got, want)
 		}
@@ -66,8 +71,8 @@ func TestOneOrAllSessionsAreEnded(t *testing.T) {
 	if got := v.ask("session.end", "all", true, "prefix", ""); show(got) != fmt.Sprint(n-2) {
 		t.Errorf("%v sessions of %d were ended", got, n-2)
 	}
-	if got := v.ask("session.end", "all", true); show(got) != "1" || len(v.ids()) != 0 {
-		t.Errorf("%v sessions were ended, %v are left", got, v.ids())
+	if got := v.ask("session.end", "all", true); show(got) != "1" || len(v.handles()) != 0 {
+		t.Errorf("%v sessions were ended, %v are left", got, v.handles())
 	}
 }
 
@@ -75,10 +80,10 @@ func TestOneOrAllSessionsAreEnded(t *testing.T) {
 func TestAMissingValueEndsNothing(t *testing.T) {
 	v := open(t, nil).visit()
 	v.login("", "abc", "user:42")
-	for _, params := range [][]any{nil, {"label", nil}, {"label", ""}, {"id", ""}, {"prefix", ""}, {"all", false}, {"id", "abc", "label", "user:42"}} {
+	for _, params := range [][]any{nil, {"label", nil}, {"label", ""}, {"id", ""}, {"prefix", ""}, {"all", false}, {"handle", ""}, {"handle", handleOf("abc"), "label", ""}, {"all", true, "label", "user:42"}} {
 		v.fails(wire.Protocol, "", "session.end", params...)
 	}
-	if len(v.ids()) != 1 {
+	if len(v.handles()) != 1 {
 		t.Error("the session was ended")
 	}
 }

@@ -147,7 +147,7 @@ var (
 
 // The smallest encoded sizes.
 const (
-	leastCommand = 28
+	leastCommand = 30
 	leastResult  = 25
 	leastSpace   = 5
 	leastLock    = 5
@@ -192,6 +192,7 @@ func (x *coder) command(c *Command, inBatch bool) {
 	if present(x, &c.Only) {
 		x.shards(c.Only)
 	}
+	x.code((*string)(&c.Handle), &c.ExceptID)
 	x.optional(&c.Label)
 	x.flags(&c.OneBucket)
 	for i := range list(x, &c.Batch, leastCommand) {
@@ -270,7 +271,7 @@ func (x *coder) result(r *Result, inBatch bool) {
 	}
 	for i := range list(x, &r.Sessions, leastSession) {
 		s := &r.Sessions[i]
-		x.code(&s.Space.Tenant, &s.Space.Bucket, &s.ID, &s.Size, &s.ExpiresAt)
+		x.code(&s.Space.Tenant, &s.Space.Bucket, (*string)(&s.Handle), &s.Size, &s.ExpiresAt)
 		x.flags(&s.Locked)
 		x.code(&s.Label)
 	}

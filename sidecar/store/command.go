@@ -29,7 +29,7 @@ const (
 	OpLockRenew   // Token, Lease → Fence; Refused
 	OpLockRelease // Token → Done
 	OpLockInfo    // Token → Found, Done (held by Token), Locks
-	OpLockForce   // → Done
+	OpLockForce   // Fence (of the one grant to release; 0: all) → Done
 
 	OpGet    // → Value, Found
 	OpStrlen // → Found, N
@@ -68,12 +68,17 @@ const (
 	OpFlush       // Only → Done; every value of the space
 	OpFlushTenant // Only → Done; every value of the tenant
 	OpListLocks   // Match (prefix of the name), Limit, Only → Locks; named locks of the space
-	// OpListHeld: Match (prefix of the name) or Key (the name), Limit, Only → Locks; held locks of
-	// the tenant, or of all tenants if it is empty. Locks of sessions are included.
+	// OpListHeld: Limit, Only → Locks; held locks of the tenant, or of all tenants if it is empty.
+	// Match (a prefix) and Key select named locks only, Handle selects session locks only.
 	OpListHeld
-	// OpListSession: Match (prefix of the id), Key (an id) or Label, OneBucket, Limit, Only →
-	// Sessions; of the tenant, or of all if it is empty.
+	// OpListSession: the filters Key (a full ID), Handle, Label, ExceptID and OneBucket; Limit,
+	// Only → Sessions; of the tenant, or of all if it is empty.
 	OpListSession
+	// OpEndSessions: the filters of OpListSession, Only → N (sessions destroyed).
+	OpEndSessions
+	// OpUnlockSession: Handle, Fence (0: any grant), OneBucket, Only → N (leases ended). It is
+	// OpSessionForce by handle. Waiters are not notified; they find the lock at their next poll.
+	OpUnlockSession
 	// OpListSpaces: Limit, Only → Spaces that have values; of the tenant, or of all if it is empty.
 	OpListSpaces
 	OpSize  // Only → N (values of the space)
@@ -110,13 +115,13 @@ const (
 // that only reads its session needs no write, and a logout takes effect even when the disk is full.
 func (c *Command) Worth() Worth {
 	switch c.Op {
-	case OpSessionOpen, OpSessionRelease, OpSessionLapse, OpSessionRenew, OpSessionForce, OpLockRenew:
+	case OpSessionOpen, OpSessionRelease, OpSessionLapse, OpSessionRenew, OpSessionForce, OpUnlockSession, OpLockRenew:
 		return MayEnd
 	case OpSessionCommit:
 		if c.Touch && c.Label == nil {
 			return MayEnd
 		}
-	case OpSessionDestroy, OpLockRelease, OpLockForce:
+	case OpSessionDestroy, OpEndSessions, OpLockRelease, OpLockForce:
 		return ShouldLast
 	case OpBatch:
 		least := ShouldLast
@@ -233,6 +238,9 @@ type Command struct {
 	Batch  []Command // their Now is set from this command
 	Label  []byte    // of sessions
 
+	Handle   Handle // selects the session with this handle
+	ExceptID []byte // excludes the session with this ID from a selection
+
 	Only *ShardSet // limits a scan, list, count or flush to some shards; nil: all
 
 	Touch, Release, KeepTTL, Shared, Bound bool
@@ -301,7 +309,7 @@ func (r Reason) String() string {
 
 // Hold describes one holder of a lock.
 type Hold struct {
-	Token string
+	Token string // empty in a LockInfo
 	Fence uint64
 	Since int64 // time of the grant, ms
 	Until int64 // end of the lease, ms; 0: none
@@ -312,8 +320,8 @@ type Hold struct {
 // LockInfo describes a held lock.
 type LockInfo struct {
 	Space   Space
-	Name    string
-	Session bool // the lock of a session id
+	Name    string // the Handle if Session is set
+	Session bool   // the lock of a session id
 	Shared  bool
 	Holds   []Hold
 }
@@ -321,7 +329,7 @@ type LockInfo struct {
 // SessionInfo describes a session record.
 type SessionInfo struct {
 	Space     Space
-	ID        string
+	Handle    Handle
 	Size      int   // bytes
 	ExpiresAt int64 // ms
 	Locked    bool

@@ -65,6 +65,13 @@ func (h *hold) info() Hold {
 	return Hold{Token: h.token, Fence: h.fence, Since: h.since, Until: h.until, Bound: h.bound, Who: *h.who}
 }
 
+// listed describes the hold for a listing, which never includes the token.
+func (h *hold) listed() Hold {
+	info := h.info()
+	info.Token = ""
+	return info
+}
+
 // busy returns the answer for clients that must wait for h.
 func (h *hold) busy() Result { return Result{Status: Busy, Holder: new(h.info())} }
 

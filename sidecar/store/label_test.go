@@ -27,21 +27,25 @@ func (sp *space) soundLabels(t testing.TB) {
 	}
 }
 
-// labelled returns the ids of the sessions with a label, sorted.
-func (d *desk) labelled(label string) []string {
-	ids := []string{}
+// labelled returns the handles of the sessions with a label, sorted.
+func (d *desk) labelled(label string) (handles []Handle) {
 	for _, s := range d.do(Command{Op: OpListSession, Label: []byte(label), Limit: 1000}).Sessions {
 		if s.Label != label {
-			d.t.Errorf("session %s has the label %q, want %q", s.ID, s.Label, label)
+			d.t.Errorf("session %s has the label %q, want %q", s.Handle, s.Label, label)
 		}
-		ids = append(ids, s.ID)
+		handles = append(handles, s.Handle)
 	}
-	slices.Sort(ids)
-	return ids
+	slices.Sort(handles)
+	return handles
 }
 
-func (d *desk) wantLabelled(label string, want ...string) {
+func (d *desk) wantLabelled(label string, ids ...string) {
 	d.t.Helper()
+	var want []Handle
+	for _, id := range ids {
+		want = append(want, HandleOf(id))
+	}
+	slices.Sort(want)
 	if got := d.labelled(label); !slices.Equal(got, want) {
 		d.t.Errorf("sessions with the label %q are %v, want %v", label, got, want)
 	}
@@ -84,7 +88,7 @@ func TestALabelBelongsToItsBucketWhenAsked(t *testing.T) {
 	}
 	d.wantLabelled("l", "in-a", "in-b")
 	r := d.do(Command{Op: OpListSession, Label: []byte("l"), OneBucket: true, Limit: 9})
-	if len(r.Sessions) != 1 || r.Sessions[0].ID != "in-b" {
+	if len(r.Sessions) != 1 || r.Sessions[0].Handle != HandleOf("in-b") {
 		t.Errorf("in bucket b: %+v", r.Sessions)
 	}
 	if r := d.do(Command{Op: OpListSession, OneBucket: true, Limit: 9}); len(r.Sessions) != 1 {
@@ -121,12 +125,12 @@ func TestALongLabelIsListedWhileSessionsEnd(t *testing.T) {
 		}
 		return true
 	}
-	listed := map[string]bool{}
+	listed := map[Handle]bool{}
 	for _, s := range d.do(c).Sessions {
-		listed[s.ID] = true
+		listed[s.Handle] = true
 	}
 	for i := 1; i < n; i += 2 {
-		if id := fmt.Sprint("id", i); !listed[id] {
+		if id := fmt.Sprint("id", i); !listed[HandleOf(id)] {
 			t.Fatalf("%s is not listed; %d are gone", id, gone)
 		}
 	}

@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"iter"
 	"slices"
 	"strings"
 )
@@ -24,14 +23,26 @@ func (l *lock) since() int64 {
 func (x *session) since() int64 { return x.hold.since }
 
 func (x *session) info() LockInfo {
-	return LockInfo{Space: x.space.name, Name: x.key, Session: true, Holds: []Hold{x.hold.info()}}
+	return LockInfo{Space: x.space.name, Name: string(HandleOf(x.key)), Session: true, Holds: []Hold{x.hold.listed()}}
+}
+
+// Lookup returns a command that lists the current holders of this lock, and of locks with the same
+// name in other buckets of its tenant.
+func (l *LockInfo) Lookup() Command {
+	c := Command{Op: OpListHeld, Space: l.Space, Limit: 1 << 20}
+	if l.Session {
+		c.Handle = Handle(l.Name)
+	} else {
+		c.Key = []byte(l.Name)
+	}
+	return c
 }
 
 // heldLocks calls visit for the shard's held locks that the command lists, until visit returns
 // false. It returns false when the listing must stop.
 func (w *walk) heldLocks(visit func(heldLock) bool) bool {
 	for _, sp := range w.spaces {
-		if w.c.Op == OpListLocks && sp.name.Bucket != w.c.Space.Bucket {
+		if w.c.Handle != "" || w.c.Op == OpListLocks && sp.name.Bucket != w.c.Space.Bucket {
 			continue
 		}
 		for name, l := range sp.locks {
@@ -43,18 +54,18 @@ func (w *walk) heldLocks(visit func(heldLock) bool) bool {
 			}
 		}
 	}
-	if w.c.Op == OpListLocks {
+	if w.c.Op == OpListLocks || len(w.c.Match) > 0 || len(w.c.Key) > 0 { // never applied to IDs
 		return true
 	}
 	for x := range w.held {
-		if x.hold.live(w.c.Now) && w.c.lists(x.key) && !visit(x) || !w.next() {
+		if x.hold.live(w.c.Now) && w.c.selectsSession(x) && !visit(x) || !w.next() {
 			return false
 		}
 	}
 	return true
 }
 
-// lists reports whether the name begins with Match, or is Key.
+// lists reports whether the name of a named lock begins with Match, or is Key.
 func (c *Command) lists(name string) bool {
 	return strings.HasPrefix(name, string(c.Match)) && (len(c.Key) == 0 || name == string(c.Key))
 }
@@ -88,64 +99,6 @@ func (s *Store) listOldest(c *Command) (r Result) {
 		})
 	})
 	return r
-}
-
-// listSessions lists the sessions whose ids begin with Match, those with a Label, or the session
-// with the id Key.
-func (s *Store) listSessions(c *Command) (r Result) {
-	s.each(c, func(w *walk) bool {
-		for _, sp := range w.spaces {
-			if c.OneBucket && sp.name.Bucket != c.Space.Bucket {
-				continue
-			}
-			for x := range sp.candidates(c) {
-				if len(r.Sessions) >= c.Limit {
-					return false
-				}
-				if x.has(c.Now) && c.lists(x.key) {
-					r.Sessions = append(r.Sessions, SessionInfo{
-						Space: sp.name, ID: x.key, Size: len(x.data),
-						ExpiresAt: x.expiresAt, Locked: x.hold.live(c.Now), Label: x.labelText(),
-					})
-				}
-				if !w.next() {
-					return false
-				}
-			}
-			if !w.next() {
-				return false
-			}
-		}
-		return true
-	})
-	return r
-}
-
-// candidates returns the sessions that a listing must look at. The caller may release the shard
-// between two of them. A complete id is looked up by its hash, so the time of the lookup tells
-// nothing about other ids.
-func (sp *space) candidates(c *Command) iter.Seq[*session] {
-	return func(yield func(*session) bool) {
-		switch l := sp.labels[string(c.Label)]; {
-		case len(c.Key) > 0:
-			if x := sp.sessions[string(c.Key)]; x != nil {
-				yield(x)
-			}
-		case c.Label == nil:
-			for _, x := range sp.sessions {
-				if !yield(x) {
-					return
-				}
-			}
-		case l != nil:
-			// From its end, because a session that is removed is replaced by the last one.
-			for i := len(l.sessions) - 1; i >= 0; i-- {
-				if i < len(l.sessions) && !yield(l.sessions[i]) {
-					return
-				}
-			}
-		}
-	}
 }
 
 // listSpaces lists the spaces that have values, of one tenant or of all.

@@ -16,10 +16,11 @@ func TestListsAreOfOneTenantAndOfWhatBeginsSo(t *testing.T) {
 		}
 	}
 	for _, c := range []struct {
-		tenant, match string
-		sessions      int
+		tenant, match   string
+		sessions, locks int
 	}{
-		{"default", "", 3}, {"default", "aa", 2}, {"other", "b", 1}, {"nobody", "", 0}, {"", "", 6}, {"", "aa1", 2}, {"", "aa11", 0},
+		{"default", "", 3, 6}, {"default", "aa", 3, 2}, {"other", "b", 3, 1}, {"nobody", "", 0, 0},
+		{"", "", 6, 12}, {"", "aa1", 6, 2}, {"", "aa11", 6, 0},
 	} {
 		list := Command{Space: Space{Tenant: c.tenant, Bucket: "of no meaning here"}, Match: []byte(c.match), Limit: 100}
 		t.Run(fmt.Sprintf("%s %s", c.tenant, c.match), func(t *testing.T) {
@@ -28,8 +29,8 @@ func TestListsAreOfOneTenantAndOfWhatBeginsSo(t *testing.T) {
 				t.Errorf("the sessions are %+v, want %d", got, c.sessions)
 			}
 			list.Op = OpListHeld
-			if got := d.do(list).Locks; len(got) != 2*c.sessions {
-				t.Errorf("the held locks are %+v, want %d", got, 2*c.sessions)
+			if got := d.do(list).Locks; len(got) != c.locks {
+				t.Errorf("the held locks are %+v, want %d", got, c.locks)
 			}
 		})
 	}
@@ -87,7 +88,7 @@ func TestListSessionsShowsRecordsOnly(t *testing.T) {
 	if len(r.Sessions) != 1 {
 		t.Fatalf("the list is %+v, want one session", r.Sessions)
 	}
-	if s := r.Sessions[0]; s.ID != "one" || s.Size != 5 || s.ExpiresAt != start+1000 || s.Locked || s.Space != d.in {
+	if s := r.Sessions[0]; s.Handle != HandleOf("one") || s.Size != 5 || s.ExpiresAt != start+1000 || s.Locked || s.Space != d.in {
 		t.Errorf("its session is %+v", s)
 	}
 	for i := range 20 {
@@ -117,7 +118,7 @@ func TestTheOldestLocksAreListed(t *testing.T) {
 	for _, l := range d.s.Apply(&Command{Op: OpListOldest, Now: d.now, Limit: 4}).Locks {
 		got = append(got, l.Name)
 	}
-	if fmt.Sprint(got) != "[0 2 3 4]" {
+	if fmt.Sprint(got) != fmt.Sprintf("[%s 2 %s 4]", HandleOf("0"), HandleOf("3")) {
 		t.Errorf("the oldest are %v", got)
 	}
 }

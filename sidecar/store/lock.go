@@ -269,7 +269,18 @@ func (sh *shard) releaseLock(l *lock, c *Command) Result {
 	return Result{Done: true}
 }
 
-func (sh *shard) forceLock(l *lock, _ *Command) Result { return sh.endLock(l) }
+func (sh *shard) forceLock(l *lock, c *Command) Result {
+	if c.Fence == 0 {
+		return sh.endLock(l)
+	}
+	i := slices.IndexFunc(l.list, func(h hold) bool { return h.fence == c.Fence })
+	if i < 0 {
+		return Result{}
+	}
+	release := *c
+	release.Token = []byte(l.list[i].token)
+	return sh.releaseLock(l, &release)
+}
 
 // maxShown is the largest number of holders that a listing shows for one lock.
 const maxShown = 1000
@@ -278,7 +289,7 @@ const maxShown = 1000
 func (l *lock) info() LockInfo {
 	i := LockInfo{Space: l.space.name, Name: l.key, Shared: l.shared}
 	for k := range l.list[:min(len(l.list), maxShown)] {
-		i.Holds = append(i.Holds, l.list[k].info())
+		i.Holds = append(i.Holds, l.list[k].listed())
 	}
 	slices.SortFunc(i.Holds, func(a, b Hold) int { return cmp.Compare(a.Fence, b.Fence) })
 	return i

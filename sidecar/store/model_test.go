@@ -434,15 +434,15 @@ func (x *trial) compareLists() {
 	want := map[string]bool{}
 	for id, m := range x.ids {
 		if m.live(x.now) {
-			want["session "+id+" "+m.holder] = true
+			want[fmt.Sprintf("session %s %d", HandleOf(id), m.grant)] = true
 		}
 	}
 	locks := len(want)
 	for name, holds := range x.locks {
 		before := len(want)
-		for token, h := range holds {
+		for _, h := range holds {
 			if h.until == 0 || x.now < h.until {
-				want["lock "+name+" "+token] = true
+				want[fmt.Sprintf("lock %s %d", name, h.fence)] = true
 			}
 		}
 		locks += min(1, len(want)-before)
@@ -454,7 +454,7 @@ func (x *trial) compareLists() {
 			kind = "session "
 		}
 		for _, h := range l.Holds {
-			got[kind+l.Name+" "+h.Token] = true
+			got[fmt.Sprintf("%s%s %d", kind, l.Name, h.Fence)] = true
 		}
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {

@@ -97,7 +97,7 @@ func (c *Command) Shards() (s ShardSet) {
 		s = shardsOf(c.Batch)
 	case c.Op == OpSweep:
 		s.Add(int(c.Cursor % Shards))
-	case (c.Op == OpListSession || c.Op == OpListHeld) && len(c.Key) > 0:
+	case (c.Op == OpListSession || c.Op == OpEndSessions || c.Op == OpListHeld) && len(c.Key) > 0:
 		if at := ShardOfKey(c.Key); c.among(at) {
 			s.Add(at)
 		}

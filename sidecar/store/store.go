@@ -280,6 +280,10 @@ func (s *Store) run(c *Command) (r Result) {
 		return s.listOldest(c)
 	case OpListSession:
 		return s.listSessions(c)
+	case OpEndSessions:
+		return s.endSessions(c)
+	case OpUnlockSession:
+		return s.unlockSession(c)
 	case OpSize:
 		return s.size(c)
 	case OpListSpaces:

@@ -49,16 +49,18 @@ func TestLongCommandsPause(t *testing.T) {
 		later int64 // ms
 		least int   // pauses
 	}{
-		"sessions":        {Command{Op: OpListSession, Match: []byte("x"), Limit: 10}, 0, 5},
-		"locks":           {Command{Op: OpListLocks, Match: []byte("x"), Limit: 10}, 0, 5},
-		"held locks":      {Command{Op: OpListHeld, Match: []byte("x"), Limit: 10}, 0, 10},
-		"spaces":          {Command{Op: OpListSpaces, Limit: 10}, 0, 5},
-		"statistics":      {Command{Op: OpStats}, 0, 5},
-		"a scan":          {Command{Op: OpScan, Match: []byte("x"), Limit: 10}, 0, 5},
-		"a random key":    {Command{Op: OpRandomKey}, 1000, 5},
-		"a sweep":         {Command{Op: OpSweep, Cursor: 7, Limit: entries}, 1000, 5},
-		"a batch":         {Command{Op: OpBatch, Batch: sets}, 0, 1},
-		"room for others": {Command{Op: OpSet, Key: names[0]}, 0, 2},
+		"sessions":         {Command{Op: OpListSession, Handle: "x", Limit: 10}, 0, 5},
+		"locks":            {Command{Op: OpListLocks, Match: []byte("x"), Limit: 10}, 0, 5},
+		"held locks":       {Command{Op: OpListHeld, Limit: 1 << 20}, 0, 10},
+		"ending sessions":  {Command{Op: OpEndSessions}, 0, 5},
+		"unlock by handle": {Command{Op: OpUnlockSession, Handle: "x"}, 0, 5},
+		"spaces":           {Command{Op: OpListSpaces, Limit: 10}, 0, 5},
+		"statistics":       {Command{Op: OpStats}, 0, 5},
+		"a scan":           {Command{Op: OpScan, Match: []byte("x"), Limit: 10}, 0, 5},
+		"a random key":     {Command{Op: OpRandomKey}, 1000, 5},
+		"a sweep":          {Command{Op: OpSweep, Cursor: 7, Limit: entries}, 1000, 5},
+		"a batch":          {Command{Op: OpBatch, Batch: sets}, 0, 1},
+		"room for others":  {Command{Op: OpSet, Key: names[0]}, 0, 2},
 	} {
 		d := newDesk(t)
 		fill(d)
@@ -104,7 +106,7 @@ func TestAWholeIDIsLookedUp(t *testing.T) {
 			t.Errorf("id %q: many entries are looked at", id)
 			return true
 		}}
-		if got := d.do(c).Sessions; len(got) != want || want == 1 && got[0].ID != id {
+		if got := d.do(c).Sessions; len(got) != want || want == 1 && got[0].Handle != HandleOf(id) {
 			t.Errorf("id %q: %+v, want %d", id, got, want)
 		}
 	}

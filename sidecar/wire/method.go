@@ -20,7 +20,7 @@ var methods = parseMethods(`unknown
 	server.ping
 	server.status
 	server.locks limit
-	server.sessions id label limit
+	server.sessions id handle prefix label limit
 	server.overview
 	server.end_request
 
@@ -36,8 +36,8 @@ var methods = parseMethods(`unknown
 	session.destroy id prefix token
 	session.exists id prefix
 	session.hold prefix
-	session.force_release id prefix
-	session.end id prefix label all except
+	session.force_release id handle prefix
+	session.end id handle prefix label all except
 
 	lock.acquire name* bucket token* lease_ms wait_ms bound shared slots script
 	lock.renew name* bucket token* lease_ms

@@ -30,6 +30,7 @@ type Params struct {
 	Missing []byte // create or fail
 	Label   []byte // of sessions
 	Except  []byte // the id of a session
+	Handle  []byte // of a session
 
 	Lease, Wait, TTL, Timeout int64 // in milliseconds
 
@@ -103,6 +104,7 @@ var params = []param{
 	{name: "address", in: func(p *Params) any { return &p.Key }, min: 1, max: maxWord},
 	{name: "force", in: func(p *Params) any { return &p.Force }},
 	{name: "label", in: func(p *Params) any { return &p.Label }, max: maxWord},
+	{name: "handle", in: func(p *Params) any { return &p.Handle }, min: 1, max: maxWord},
 	{name: "all", in: func(p *Params) any { return &p.All }},
 	{name: "slots", in: func(p *Params) any { return &p.Slots }, min: 1},
 	{name: "except", in: func(p *Params) any { return &p.Except }, max: MaxKey},

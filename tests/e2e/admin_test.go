@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/store"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -56,16 +57,16 @@ func TestOperatorsSeeRefusedLocksAndNoCredentials(t *testing.T) {
 		check(t, len(lines) == 1, "%d lines say %q:\n%s", len(lines), x.message, h.Log())
 		var line map[string]any
 		harness.Must(t, json.Unmarshal([]byte(lines[0]), &line))
-		check(t, line["level"] == "WARN" && line["lock"] == short(v.id) &&
+		check(t, line["level"] == "WARN" && line["lock"] == string(store.HandleOf(v.id)) &&
 			line["pid"] == float64(x.pid) &&
 			strings.HasSuffix(fmt.Sprint(line["script"]), "/count.php") &&
 			strings.Contains(lines[0], x.why), "the line is %s", lines[0])
 	}
 	shown += h.Log()
-	check(t, strings.Contains(shown, short(v.id)) && strings.Contains(shown, short(token)),
+	check(t, strings.Contains(shown, string(store.HandleOf(v.id))),
 		"nothing was shown at all")
 	full := regexp.MustCompile(`[0-9a-f]{20,}|` + v.id[:7] + "|" +
-		token[:7]).FindString(strings.ReplaceAll(shown, h.Dir, ""))
+		token[:6]).FindString(strings.ReplaceAll(shown, h.Dir, ""))
 	check(t, full == "", "an id or token is shown in full: %s", full)
 }
 

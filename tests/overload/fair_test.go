@@ -179,7 +179,7 @@ func TestLongRequestsOfOneTenantDoNotHoldOthersUp(t *testing.T) {
 	alone := cycle(visitor, 0)
 	for what, long := range map[string][]byte{
 		"gets":      bytes.Repeat(request("kv.get", "key", "k"), 100),
-		"sessions":  request("server.sessions", "id", "zz"),
+		"sessions":  request("server.sessions", "handle", "zz"),
 		"locks":     request("server.locks", "limit", 1),
 		"lock list": request("lock.list", "starts_with", "zz"),
 		"status":    request("server.status"),

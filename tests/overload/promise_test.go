@@ -190,7 +190,7 @@ func costly() (messages, commands [][]byte) {
 	command(append([]string{"MGET"}, many...)...)
 	message("kv.exists", "keys", many)
 	command("KEYS", "*k*e*y*1*2*x")
-	message("server.sessions", "id", "zz")
+	message("server.sessions", "handle", "zz")
 	commands = append(commands, []byte(harness.Command("MULTI")+
 		strings.Repeat(harness.Command("APPEND", largeKey, "x"), 300)+harness.Command("EXEC")))
 	return messages, commands

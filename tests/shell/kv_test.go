@@ -100,7 +100,7 @@ func TestFailuresAreToldApart(t *testing.T) {
 		{"kv", "scan", "--null", "--json"},
 		{"lock", "bogus"},
 		{"locks", "release", "nightly"},
-		{"sessions", "release", "3f9ac1"},
+		{"sessions", "release", handleOf(alice)},
 		{"bogus"},
 	} {
 		r := h.expect(2, "", wrong...)

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/store"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -65,12 +66,21 @@ const (
 	carol = "c0ffee00112233445566778899aabbcc"
 )
 
+func handleOf(id string) string { return string(store.HandleOf(id)) }
+
+func TestSessionsHandle_AcceptsCookieValues(t *testing.T) {
+	h := open(t)
+	h.expect(0, handleOf("a,b")+"\n", "sessions", "handle", "a%2Cb")
+	h.expect(0, `{"handle":"`+handleOf(alice)+`"}`+"\n", "sessions", "handle", alice, "--json")
+	h.expect(2, "", "sessions", "handle", "PHPSESSID="+alice)
+}
+
 func TestLocksShowWhoHoldsWhat(t *testing.T) {
 	h := open(t)
 	s, _ := h.holdLock("nightly", "--bucket", "jobs")
 	h.visit(alice, "shop", false)
 	table := h.run("locks")
-	for _, want := range []string{"KIND ", "nightly ", "jobs ", "session ", "3f9ac1… ", "shop ", "/srv/www/cart.php "} {
+	for _, want := range []string{"KIND ", "nightly ", "jobs ", "session ", handleOf(alice), "shop ", "/srv/www/cart.php "} {
 		if !strings.Contains(table.out, want) {
 			t.Errorf("the table lacks %q:\n%s", want, table.out)
 		}
@@ -80,12 +90,12 @@ func TestLocksShowWhoHoldsWhat(t *testing.T) {
 	}
 	for _, l := range h.locks() {
 		switch {
-		case len(l.Holders) != 1 || l.Holders[0].Fence == 0 || len([]rune(l.Holders[0].Token)) != 7:
-			t.Errorf("%v: want one holder with a fence and a shortened token", l)
+		case len(l.Holders) != 1 || l.Holders[0].Fence == 0 || l.Holders[0].Token != "":
+			t.Errorf("%v: want one holder with a fence and no token", l)
 		case l.Kind == "lock" && (l.Name != "nightly" || l.Holders[0].PID != s.cmd.Process.Pid):
 			t.Errorf("%v: want lock nightly of process %d", l, s.cmd.Process.Pid)
-		case l.Kind == "session" && (l.Name != "3f9ac1…" || l.Bucket != "shop"):
-			t.Errorf("%v: want session 3f9ac1… under the prefix shop", l)
+		case l.Kind == "session" && (l.Name != handleOf(alice) || l.Bucket != "shop"):
+			t.Errorf("%v: want alice's session under the prefix shop", l)
 		}
 	}
 	r := h.run("locks", "--limit", "1")
@@ -138,9 +148,9 @@ func TestReleaseByForce(t *testing.T) {
 func (h *shell) sessions(args ...string) (ids []string) {
 	h.t.Helper()
 	var list []struct {
-		ID, Prefix string
-		Size       int
-		Locked     bool
+		Handle, Prefix string
+		Size           int
+		Locked         bool
 	}
 	r := h.run(append([]string{"sessions", "--json"}, args...)...)
 	if err := json.Unmarshal([]byte(r.out), &list); r.code != 0 || err != nil {
@@ -148,9 +158,9 @@ func (h *shell) sessions(args ...string) (ids []string) {
 	}
 	for _, s := range list {
 		if s.Size != len("cart|i:1;") {
-			h.t.Errorf("session %s has %d bytes", s.ID, s.Size)
+			h.t.Errorf("session %s has %d bytes", s.Handle, s.Size)
 		}
-		ids = append(ids, s.ID)
+		ids = append(ids, s.Handle)
 	}
 	return ids
 }
@@ -165,14 +175,8 @@ func TestSessionsAreShownWithoutTheirIDs(t *testing.T) {
 		want int
 	}{
 		{nil, 3},
-		{[]string{"--id", "3f9ac1"}, 2},
-		{[]string{"--id", "3f9ac1…"}, 2},
-		{[]string{"--id", "c"}, 1},
-		{[]string{"--id", alice}, 1},
-		// otherwise complete ids could be guessed letter by letter
-		{[]string{"--id", alice[:12]}, 0},
-		{[]string{"--id", alice[:7]}, 0},
-		{[]string{"--id", "nobody"}, 0},
+		{[]string{"--handle", handleOf(alice)}, 1},
+		{[]string{"--handle", alice[:16]}, 0},
 		{[]string{"--limit", "2"}, 2},
 	} {
 		if ids := h.sessions(c.id...); len(ids) != c.want {
@@ -181,7 +185,7 @@ func TestSessionsAreShownWithoutTheirIDs(t *testing.T) {
 	}
 	r := h.run("sessions")
 	for _, id := range []string{alice, bob, carol} {
-		if strings.Contains(r.out, id) || !strings.Contains(r.out, id[:6]+"…") {
+		if strings.Contains(r.out, id[:6]) || !strings.Contains(r.out, handleOf(id)) {
 			t.Errorf("%s: the list is\n%s", id, r.out)
 		}
 	}
@@ -192,14 +196,14 @@ func TestReleaseOfASessionByForce(t *testing.T) {
 	for _, id := range []string{alice, bob, carol} {
 		h.visit(id, "shop", false)
 	}
-	h.expect(2, "", "sessions", "release", carol)
-	h.expect(3, "false\n", "sessions", "release", "c0ffee", "--force") // it has another prefix
-	h.expect(0, "true\n", "sessions", "release", "c0ffee…", "--force", "--prefix", "shop")
-	h.expect(3, "false\n", "sessions", "release", carol, "--force", "--prefix", "shop")
-	h.expect(77, "", "sessions", "release", "3f9ac1", "--force", "--prefix", "shop")
-	h.expect(3, "false\n", "sessions", "release", alice[:12], "--force", "--prefix", "shop")
-	h.expect(0, "true\n", "sessions", "release", alice, "--force", "--prefix", "shop")
-	h.expect(0, "true\n", "sessions", "release", "3f9ac1", "--force", "--prefix", "shop")
+	h.expect(2, "", "sessions", "release", handleOf(carol))
+	h.expect(3, "false\n", "sessions", "release", handleOf(carol), "--force", "--prefix", "blog")
+	h.expect(0, "true\n", "sessions", "release", handleOf(carol), "--force", "--prefix", "shop")
+	h.expect(3, "false\n", "sessions", "release", handleOf(carol), "--force")
+	h.expect(2, "", "sessions", "release", alice[:6], "--force")
+	h.expect(3, "false\n", "sessions", "release", alice[:16], "--force")
+	h.expect(0, "true\n", "sessions", "release", handleOf(alice), "--force")
+	h.expect(0, "true\n", "sessions", "release", handleOf(bob), "--force")
 	if locks := h.locks(); len(locks) != 0 {
 		t.Fatalf("still held: %v", locks)
 	}
@@ -209,8 +213,8 @@ func TestReleaseOfASessionByForce(t *testing.T) {
 		t.Errorf("the log has %d lines of 3 releases", n)
 	}
 	for _, id := range []string{alice, bob, carol} {
-		if strings.Contains(log, id) {
-			t.Errorf("the log shows the whole id %s", id)
+		if strings.Contains(log, id[:6]) {
+			t.Errorf("the log shows part of the ID %s", id)
 		}
 	}
 }
@@ -221,13 +225,13 @@ func TestSessionsAreEnded(t *testing.T) {
 		h.visit(id, "", true)
 	}
 	h.visit(carol, "shop", true)
-	for _, wrong := range [][]string{nil, {alice, "--all"}, {"--label", ""}, {"--label", "l", "--all"}} {
+	for _, wrong := range [][]string{nil, {handleOf(alice), "--all"}, {"--label", ""}, {"--label", "l", "--all"}} {
 		h.expect(2, "", append([]string{"sessions", "end"}, wrong...)...)
 	}
-	h.expect(77, "", "sessions", "end", "3f9ac1") // alice or bob
-	h.expect(0, "1\n", "sessions", "end", alice)
-	h.expect(3, "0\n", "sessions", "end", alice)
-	h.expect(0, "1\n", "sessions", "end", "3f9ac1…")
+	h.expect(2, "", "sessions", "end", alice[:6])
+	h.expect(0, "1\n", "sessions", "end", handleOf(alice))
+	h.expect(3, "0\n", "sessions", "end", handleOf(alice))
+	h.expect(0, "1\n", "sessions", "end", handleOf(bob))
 	h.expect(0, `{"ended":1}`+"\n", "sessions", "end", "--prefix", "shop", "--json")
 	h.expect(0, "1\n", "sessions", "end", "--all")
 	if ids := h.sessions(); len(ids) != 0 {
@@ -253,7 +257,7 @@ func TestTabOffersWhatThereIs(t *testing.T) {
 		{[]string{"lock", "run", "ni"}, "nightly\n" + noFiles},
 		{[]string{"locks", "release", ""}, "nightly\n" + noFiles},
 		{[]string{"locks", "release", "--bucket", "jobs", ""}, "weekly\n" + noFiles},
-		{[]string{"sessions", "release", "c0"}, "c0ffee\n" + noFiles},
+		{[]string{"sessions", "release", handleOf(carol)[:2]}, handleOf(carol) + "\n" + noFiles},
 		{[]string{"sessions", "release", "x"}, noFiles},
 	} {
 		h.expect(0, c.want, append([]string{"__complete"}, c.typed...)...)

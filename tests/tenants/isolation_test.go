@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/coatcheck/coatcheck/sidecar/store"
 	"github.com/coatcheck/coatcheck/sidecar/wire"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
@@ -88,7 +89,7 @@ func TestListsShowTheAskingTenantAlone(t *testing.T) {
 			t.Errorf("the status of b: %s is %v, want %d", name, got, want)
 		}
 	}
-	if b.Ask("session.force_release", "id", "session0") != false || b.Ask("session.force_release", "id", "sessio") != false ||
+	if b.Ask("session.force_release", "id", "session0") != false || b.Ask("session.force_release", "handle", string(store.HandleOf("session0"))) != false ||
 		b.Ask("lock.force_release", "name", "lock0") != false || a.Ask("lock.force_release", "name", "lock0") != true {
 		t.Error("a force-release reaches another tenant, or not the own one")
 	}

@@ -92,8 +92,8 @@ final class Client
     }
 
     /**
-     * Returns all held locks of this tenant, including those of sessions. Tokens and session ids
-     * are shortened.
+     * Returns all held locks of this tenant, including those of sessions. The name of a session
+     * lock is the handle of the session.
      *
      * @return list<array<string, mixed>>
      */
@@ -103,10 +103,9 @@ final class Client
     }
 
     /**
-     * Returns the sessions of this tenant whose id begins with $id, or those with a label. The
-     * returned ids are shortened.
+     * Returns the sessions of this tenant, optionally filtered by full ID or by label. Each row
+     * identifies its session by handle.
      *
-     * @param string $id up to six characters, or a whole id
      * @return list<array<string, mixed>>
      */
     public function sessions(string $id = '', int $limit = 1000, string $label = ''): array

@@ -14,16 +14,12 @@ final class Script
     private const MAX_LENGTH = 255;
 
     /**
-     * Returns what other clients see of a request that holds a lock: the script, and the path of
-     * the URL if it is not the script's. The query of the URL may have secrets, so it is left out.
+     * Returns what other clients see of a request that holds a lock: the script file. No part
+     * of the URL is included, because paths and queries can contain secrets.
      */
     public static function name(?string $given = null): string
     {
         $script = $given ?? $_SERVER['SCRIPT_FILENAME'] ?? '';
-        $path = strtok((string) ($_SERVER['REQUEST_URI'] ?? ''), '?');
-        if ($given === null && $path !== false && !str_ends_with((string) $script, $path)) {
-            $script = "$script $path";
-        }
         return is_string($script) ? substr($script, 0, self::MAX_LENGTH) : '';
     }
 

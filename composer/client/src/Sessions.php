@@ -123,7 +123,7 @@ trait Sessions
     }
 
     /**
-     * Releases the lock of any holder. $id can be the first six characters of an id, or fewer.
+     * Releases the lock of any holder.
      *
      * @return bool true when the lock was held
      */

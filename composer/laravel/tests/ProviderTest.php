@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\SessionHandle;
 use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\Tests\Packages\Daemon;
@@ -106,7 +107,7 @@ final class ProviderTest extends LaravelTestCase
         self::assertStringContainsString('nightly-report', $text);
         self::assertStringContainsString("laravel:$this->prefix", $text);
         self::assertStringContainsString('pid ' . getmypid(), $text);
-        self::assertStringContainsString(substr($id, 0, 6) . '…', $text);
+        self::assertStringContainsString(SessionHandle::of($id), $text);
         self::assertStringNotContainsString($id, $text);
         self::assertStringNotContainsString($lock->owner(), $text);
         [, $json] = $this->artisan('coatcheck:locks', ['--json' => true, '--limit' => '1']);

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\SessionHandle;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\Tests\Packages\Child;
 use Coatcheck\Tests\Packages\Thrown;
@@ -173,6 +174,9 @@ final class StartSessionTest extends LaravelTestCase
         $route = (new Route(['GET'], '/blocked', static fn () => null))->block(10, 1);
         $this->handle($this->application(), $this->request($id, $route), function () use ($id): void {
             self::assertTrue($this->cache()->lock("session:$id", 10)->isLocked());
+            $locks = $this->client()->heldLocks();
+            self::assertContains('session:' . SessionHandle::of($id), array_column($locks, 'name'));
+            self::assertStringNotContainsString(substr($id, 0, 6), json_encode($locks));
         });
         self::assertFalse($this->cache()->lock("session:$id", 10)->isLocked());
         $this->cache()->lock("session:$id", 10)->get();
@@ -236,7 +240,7 @@ final class StartSessionTest extends LaravelTestCase
     private function lockOf(string $id): ?array
     {
         foreach ($this->client()->heldLocks() as $lock) {
-            if ($lock['kind'] === 'session' && str_starts_with($lock['name'], substr($id, 0, 6))) {
+            if ($lock['kind'] === 'session' && $lock['name'] === SessionHandle::of($id)) {
                 return $lock;
             }
         }

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Session\Tests;
 
+use Coatcheck\Client\SessionHandle;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\WebServer;
 
@@ -41,7 +42,7 @@ final class LifeCycleTest extends SessionTestCase
     {
         $this->page('start', 'touched', ['set' => 'v'], [], ['session.gc_maxlifetime' => '100'])->body();
         $this->page('start', 'touched', [], [], ['session.gc_maxlifetime' => '1000'])->body();
-        self::assertGreaterThan(900_000, $this->client->sessions('touche')[0]['ttl_ms']);
+        self::assertGreaterThan(900_000, $this->client->sessions('touched')[0]['ttl_ms']);
         self::assertSame('set|s:1:"v";', $this->stored('touched'));
         $this->page('start', 'zero', ['set' => 'v'], [], ['session.gc_maxlifetime' => '0'])->body();
         self::assertGreaterThan(1_400_000, $this->client->sessions('zero')[0]['ttl_ms'], '0 is the default');
@@ -154,10 +155,10 @@ final class LifeCycleTest extends SessionTestCase
         foreach (['1', '0'] as $delete) {
             $body = $this->page('label', "login-$delete", ['delete' => $delete])->body();
             self::assertMatchesRegularExpression('/^bool\(false\)\nbool\(true\)\nnew /', $body);
-            $new = substr($body, strpos($body, 'new ') + 4, 6);
-            $ids = array_column($this->client->sessions(label: 'user:42'), 'id');
-            self::assertContains("{$new}…", $ids);
-            self::assertNotContains('anothe…', $ids);
+            $new = trim(substr($body, strpos($body, 'new ') + 4));
+            $handles = array_column($this->client->sessions(label: 'user:42'), 'handle');
+            self::assertContains(SessionHandle::of($new), $handles);
+            self::assertNotContains(SessionHandle::of('another'), $handles);
             self::assertSame($delete === '1' ? 1 : 2, $this->client->endSessions('user:42'));
             self::assertSame([], $this->client->sessions(label: 'user:42'));
         }

@@ -62,15 +62,15 @@ func (a *asker) completeLock(cmd *cobra.Command, args []string, typed string) ([
 	})
 }
 
-// completeSession offers the beginnings of ids of locked sessions.
+// completeSession offers the handles of locked sessions.
 func (a *asker) completeSession(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	return a.suggest(cmd, "server.locks", nil, func(answer any) (names []string) {
 		for _, l := range rows(answer) {
-			if id := beginning(l.text("name")); l.text("kind") == "session" && strings.HasPrefix(id, typed) {
-				names = append(names, id)
+			if handle := l.text("name"); l.text("kind") == "session" && strings.HasPrefix(handle, typed) {
+				names = append(names, handle)
 			}
 		}
 		return names

@@ -66,7 +66,7 @@ func newLocks() *cobra.Command {
 		Use:   "locks",
 		Short: "Show locks and their holders, or release a lock",
 		Long: `Show all held locks, including those of sessions, with one holder on each line.
-Session ids are credentials, so only their first six characters are shown.`,
+The name of a session lock is the handle of the session.`,
 		Example: "  coatcheck locks --watch\n  coatcheck locks --json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

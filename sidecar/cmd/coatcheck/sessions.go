@@ -2,59 +2,110 @@ package main
 
 import (
 	"errors"
-	"strings"
+	"fmt"
+	"net/url"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/store"
 	"github.com/coatcheck/coatcheck/sidecar/wire"
 )
 
 func newSessions() *cobra.Command {
 	var l lister
-	var id, label string
+	var handle, label string
 	cmd := &cobra.Command{
 		Use:   "sessions",
 		Short: "Show sessions, end them, or release their locks",
-		Long: `Show sessions without their data. Session ids are credentials, so only their
-first six characters are shown. --id takes a whole id, or the first characters
-of one, as lists show them. --label takes the label that the application gave to
-the sessions, for example for all sessions of a user.`,
-		Example: "  coatcheck sessions --id 3f9a\n  coatcheck sessions --label user:42\n  coatcheck sessions --json --limit 10",
+		Long: `Show sessions without their data. Session IDs are credentials, so each session
+is identified by its handle, a one-way hash of the ID. "coatcheck sessions handle"
+prints the handle of an ID. --label takes the label that the application gave to
+the sessions, for example to all sessions of a user.`,
+		Example: "  coatcheck sessions --handle fba24aae19927ca1\n  coatcheck sessions --label user:42\n  coatcheck sessions --json --limit 10",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return l.list(cmd, cmd.OutOrStdout(), "server.sessions", wire.Pairs{pair("id", beginning(id)), pair("label", label)},
-				"ID:id,PREFIX:prefix,BYTES:size,EXPIRES IN:ttl_ms,LOCKED:locked,LABEL:label")
+			var params wire.Pairs
+			if cmd.Flags().Changed("handle") {
+				if err := checkHandles(cmd, []string{handle}); err != nil {
+					return err
+				}
+				params = append(params, pair("handle", handle))
+			}
+			if cmd.Flags().Changed("label") {
+				params = append(params, pair("label", label))
+			}
+			return l.list(cmd, cmd.OutOrStdout(), "server.sessions", params,
+				"HANDLE:handle,PREFIX:prefix,BYTES:size,EXPIRES IN:ttl_ms,LOCKED:locked,LABEL:label")
 		},
 	}
 	l.addAll(cmd.PersistentFlags())
 	cmd.Flags().IntVar(&l.limit, "limit", 1000, "largest `NUMBER` of sessions to show")
-	cmd.Flags().StringVar(&id, "id", "", "only the session with this `ID`, or sessions whose ids begin with it")
+	cmd.Flags().StringVar(&handle, "handle", "", "only the session with this `HANDLE`")
 	cmd.Flags().StringVar(&label, "label", "", "only sessions with this `LABEL`")
-	cmd.MarkFlagsMutuallyExclusive("id", "label")
-	cmd.AddCommand(newSessionsRelease(&l.asker), newSessionsEnd(&l.asker))
+	cmd.AddCommand(newSessionsHandle(), newSessionsRelease(&l.asker), newSessionsEnd(&l.asker))
 	return cmd
 }
 
-// beginning returns an id without the sign that lists put in place of its end.
-func beginning(id string) string { return strings.TrimSuffix(id, "…") }
+// checkHandles rejects malformed handles without echoing them, because they may be session IDs.
+func checkHandles(_ *cobra.Command, args []string) error {
+	for _, arg := range args {
+		if !store.Handle(arg).Valid() {
+			return errors.New(`a session handle is 16 hexadecimal digits; "coatcheck sessions handle" prints the handle of an ID`)
+		}
+	}
+	return nil
+}
+
+func newSessionsHandle() *cobra.Command {
+	return &cobra.Command{
+		Use:   "handle [ID]",
+		Short: "Print the handle of a session ID",
+		Long: `Print the handle that identifies a session in listings, logs and warnings. ID
+may be percent-encoded, as in a cookie. Without ID it is read from standard
+input, which keeps it out of the shell history and the process list. The command
+does not contact the daemon.`,
+		Example:           "  coatcheck sessions handle < session-id.txt",
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var input string
+			if len(args) > 0 {
+				input = args[0]
+			} else if _, err := fmt.Fscanln(cmd.InOrStdin(), &input); err != nil {
+				return fmt.Errorf("read a session ID from standard input: %w", err)
+			}
+			id, err := url.PathUnescape(input)
+			if err != nil || !wire.IsSessionID([]byte(id)) {
+				return errors.New("a session ID is 1 to 256 of the characters A-Z a-z 0-9 , -")
+			}
+			if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
+				return printJSON(cmd.OutOrStdout(), map[string]any{"handle": string(store.HandleOf(id))})
+			}
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), store.HandleOf(id))
+			return err
+		},
+	}
+}
 
 func newSessionsRelease(a *asker) *cobra.Command {
 	r := releaser{asker: a}
 	var prefix string
 	cmd := &cobra.Command{
-		Use:   "release ID --force",
+		Use:   "release HANDLE --force",
 		Short: "Release the lock of a session without its token",
 		Long: `Release the lock of a session without its token. The command prints true. If no
-request held the lock, it prints false and exits with code 3. ID is a whole id,
-or its first characters as lists show them, if they match only one locked
-session. The request is not stopped. Its changes are stored unless another
-request gets the lock first.`,
-		Example:           "  coatcheck sessions release 3f9ac1 --force",
-		Args:              cobra.ExactArgs(1),
+request held the lock, it prints false and exits with code 3. The request is not
+stopped. Its changes are stored unless another request gets the lock first.`,
+		Example:           "  coatcheck sessions release fba24aae19927ca1 --force",
+		Args:              cobra.MatchAll(cobra.ExactArgs(1), checkHandles),
 		ValidArgsFunction: a.completeSession,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return r.release(cmd, "session.force_release", wire.Pairs{pair("id", beginning(args[0])), pair("prefix", prefix)})
+			params := wire.Pairs{pair("handle", args[0])}
+			if cmd.Flags().Changed("prefix") {
+				params = append(params, pair("prefix", prefix))
+			}
+			return r.release(cmd, "session.force_release", params)
 		},
 	}
 	cmd.Flags().StringVar(&prefix, "prefix", "", "`PREFIX` of the session's keyspace (coatcheck.prefix)")
@@ -70,28 +121,27 @@ func newSessionsEnd(a *asker) *cobra.Command {
 	var label, prefix string
 	var all bool
 	cmd := &cobra.Command{
-		Use:   "end ID | --label LABEL | --prefix PREFIX | --all",
+		Use:   "end HANDLE | --label LABEL | --prefix PREFIX | --all",
 		Short: "End sessions, so that their users are logged out",
 		Long: `End sessions and print how many there were. The users are logged out. Requests
 that still use such a session can't store it any more. If there was no such
-session, the exit code is 3. ID is a whole id, or its first characters as lists
-show them, if they match only one session. --prefix limits the other options to
-one prefix. Without other options, it ends all sessions with the prefix.`,
-		Example:           "  coatcheck sessions end 3f9ac1\n  coatcheck sessions end --label user:42\n  coatcheck sessions end --all",
-		Args:              cobra.MaximumNArgs(1),
+session, the exit code is 3. --prefix limits the other options to one prefix.
+Without other options, it ends all sessions with the prefix.`,
+		Example:           "  coatcheck sessions end fba24aae19927ca1\n  coatcheck sessions end --label user:42\n  coatcheck sessions end --all",
+		Args:              cobra.MatchAll(cobra.MaximumNArgs(1), checkHandles),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			given := cmd.Flags().Changed
 			var params wire.Pairs
 			switch {
 			case len(args) > 0 && label == "" && !all:
-				params = append(params, pair("id", beginning(args[0])))
+				params = append(params, pair("handle", args[0]))
 			case len(args) == 0 && label != "" && !all:
 				params = append(params, pair("label", label))
 			case len(args) == 0 && label == "" && (all || given("prefix")):
 				params = append(params, pair("all", true))
 			default:
-				return errors.New("choose the sessions with one of ID, --label, --prefix and --all")
+				return errors.New("choose the sessions with one of HANDLE, --label, --prefix and --all")
 			}
 			if given("prefix") {
 				params = append(params, pair("prefix", prefix))

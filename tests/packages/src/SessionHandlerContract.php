@@ -9,6 +9,7 @@ use Coatcheck\Client\Exception\BusyException;
 use Coatcheck\Client\Exception\ConnectionException;
 use Coatcheck\Client\Exception\TimeoutException;
 use Coatcheck\Client\Exception\TooLargeException;
+use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Token;
 use PHPUnit\Framework\Attributes\TestWith;
 use PHPUnit\Framework\TestCase;
@@ -319,7 +320,7 @@ abstract class SessionHandlerContract extends TestCase
     protected function lock(?string $id = null): ?array
     {
         foreach (self::client()->heldLocks() as $lock) {
-            if ($lock['kind'] === 'session' && str_starts_with($id ?? $this->id, rtrim($lock['name'], '…'))) {
+            if ($lock['kind'] === 'session' && $lock['name'] === SessionHandle::of($id ?? $this->id)) {
                 return $lock;
             }
         }

@@ -6,6 +6,7 @@ namespace Coatcheck\Client\Tests\Contract;
 
 use Coatcheck\Client\Exception\BusyException;
 use Coatcheck\Client\Exception\RefusedException;
+use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Token;
 use Coatcheck\Tests\Packages\Thrown;
 
@@ -72,7 +73,7 @@ trait SessionCases
         self::assertTrue($this->client->commitSession($id, $opened->fence, '', 60, $token));
         $shown = $this->client->sessions($id);
         self::assertCount(1, $shown);
-        self::assertStringEndsWith('…', $shown[0]['id']);
+        self::assertSame(SessionHandle::of($id), $shown[0]['handle']);
     }
 
     public function testAnIdThatIsNoneIsRefused(): void

@@ -7,6 +7,7 @@ namespace Coatcheck\Laravel\Cache;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Exception\BusyException;
 use Coatcheck\Client\Exception\RefusedException;
+use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Token;
 use Illuminate\Cache\Lock;
 use Illuminate\Contracts\Cache\LockTimeoutException;
@@ -46,6 +47,17 @@ final class CoatcheckLock extends Lock
     ) {
         $this->ownerIsNew = $owner === null;
         parent::__construct($name, $seconds, $owner ?? Token::random());
+    }
+
+    /**
+     * Returns the name under which the daemon knows a lock. Laravel's session blocking names its
+     * lock "session:<session ID>", and operators can see lock names, so the ID is replaced by its
+     * handle. Distinct names stay distinct.
+     */
+    public static function daemonName(string $name): string
+    {
+        $prefix = 'session:';
+        return str_starts_with($name, $prefix) ? $prefix . SessionHandle::of(substr($name, strlen($prefix))) : $name;
     }
 
     public function acquire()

@@ -174,7 +174,8 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function lock($name, $seconds = 0, $owner = null)
     {
-        return new CoatcheckLock($this->client, $this->valuesBucket(), (string) $name, $seconds, $owner);
+        $name = CoatcheckLock::daemonName((string) $name);
+        return new CoatcheckLock($this->client, $this->valuesBucket(), $name, $seconds, $owner);
     }
 
     public function restoreLock($name, $owner)

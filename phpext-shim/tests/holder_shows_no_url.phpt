@@ -1,5 +1,5 @@
 --TEST--
-Other requests see the script of a lock's holder and the path of its URL, without the query
+Other requests see the script of a lock's holder and no part of its URL
 --CGI--
 --ENV--
 REQUEST_URI=/shop/checkout?secret=1
@@ -13,4 +13,4 @@ echo preg_replace('~\S*/~', '', coatcheck_call('server.locks')[0]['holders'][0][
 session_write_close();
 ?>
 --EXPECT--
-holder_has_a_script_and_a_path.php /shop/checkout
+holder_shows_no_url.php

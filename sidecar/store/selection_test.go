@@ -33,9 +33,9 @@ func TestOperations_RevealNoSessionID(t *testing.T) {
 			run := func(guess string) []byte {
 				d := newDesk(t)
 				d.commit(secretID, Command{Value: []byte("data"), TTL: 60_000})
-				d.open(secretID, "QZXJ-token", 60_000)
+				d.do(Command{Op: OpSessionOpen, Key: []byte(secretID), Token: []byte("QZXJ-token"), Lease: 60_000})
 				d.now++
-				c := Command{Op: op, Limit: 100, Pairs: [][]byte{[]byte("f"), []byte("1")}}
+				c := Command{Op: op, Token: []byte("t"), Limit: 100, Pairs: [][]byte{[]byte("f"), []byte("1")}}
 				set(&c, guess)
 				return AppendResult(nil, new(d.do(c)))
 			}

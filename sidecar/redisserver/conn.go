@@ -9,7 +9,6 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/locks"
@@ -53,6 +52,8 @@ type conn struct {
 	single [1]store.Result
 	multi  *transaction // nil outside of MULTI
 
+	watches watchSet
+
 	place *list.Element // in unauthenticated.line; nil: not in it; guarded by unauthenticated.mu
 	// dropped is set when the unauthenticated connection was closed to make room for another. It no
 	// longer counts against the connection limit. Guarded by unauthenticated.mu.
@@ -87,6 +88,9 @@ func (c *conn) setUser(user, name string) failure {
 			c.quit = true
 			return errGone
 		}
+	}
+	if name != c.space.Tenant && len(c.watches.tokens) > 0 {
+		c.watches.fail(errWatchedTenant)
 	}
 	c.authed, c.user = true, user
 	c.space.Tenant = name
@@ -153,7 +157,7 @@ func (c *conn) serveCommands() error {
 }
 
 // unfinished returns the memory for unfinished commands outside of the read buffer, in bytes.
-func (c *conn) unfinished() int { return c.in.extra() + c.multi.size() }
+func (c *conn) unfinished() int { return c.in.extra() + c.multi.size() + c.watches.bytes }
 
 // forget drops the references to finished commands and their results. A reference would keep a
 // buffer in memory that the connection has given back, and that no longer counts against a quota.
@@ -246,6 +250,9 @@ func (c *conn) execute(args [][]byte) *command {
 		c.quit = true
 	}
 	if f := c.admit(cmd, args); f != "" {
+		if cmd != nil && cmd.name == "watch" && len(args) > 1 {
+			c.watches.fail(f)
+		}
 		c.reject(cmd, f)
 		return cmd
 	}
@@ -281,8 +288,8 @@ func (c *conn) execute(args [][]byte) *command {
 func (c *conn) reject(cmd *command, f failure) {
 	c.multi.spoil()
 	if cmd != nil && cmd.name == "exec" {
-		c.multi = nil
-		f = failure("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(string(f), "ERR "))
+		c.endTransaction()
+		f = execAborted(f)
 	}
 	c.w.fail(f)
 }
@@ -291,6 +298,7 @@ func (c *conn) reject(cmd *command, f failure) {
 func (c *conn) admit(cmd *command, args [][]byte) failure {
 	switch {
 	case cmd == nil:
+		c.reportUnsupportedCommand(printable(args[0]))
 		return unknownCommand(args)
 	case !cmd.takes(len(args)):
 		return wrongArity(cmd.name)
@@ -346,7 +354,7 @@ func (c *conn) one(cmd *store.Command) (store.Result, failure) {
 }
 
 // decideAll runs a batch of store commands as one atomic step. It returns no results if the batch
-// did not run because a key existed.
+// did not run because a key existed or a watched key was modified.
 func (c *conn) decideAll(batch *store.Command) ([]store.Result, failure) {
 	batch.Op, batch.Space = store.OpBatch, c.space
 	r, f := c.do(batch)

@@ -71,7 +71,9 @@ func runQuit(c *conn, _ [][]byte) failure {
 
 // runReset resets the connection to its first state.
 func runReset(c *conn, _ [][]byte) failure {
-	c.multi, c.name, c.w.resp3 = nil, "", false
+	c.endTransaction()
+	c.name = ""
+	c.w.resp3 = false
 	c.selectDB(0)
 	if !c.s.login.open() {
 		c.authed = false

@@ -50,7 +50,6 @@ const (
 	errKeyLength  failure = "ERR a key must have 1 to 65535 bytes"
 	errLargeReply failure = "ERR the reply would be larger than redis.output_buffer allows; ask for less at a time"
 	errNotInMulti failure = "ERR Command not allowed inside a transaction"
-	errWatch      failure = "ERR WATCH is not served: use SET with IFEQ, or DELIFEQ, which compare and act in one step"
 	errDigest     failure = "ERR IFDEQ and IFDNE are not served: use IFEQ or IFNE"
 )
 
@@ -98,6 +97,12 @@ func undecided(err error) failure {
 		return failure("MISCONF " + err.Error())
 	}
 	return failure("ERR " + err.Error())
+}
+
+// execAborted returns the failure for a transaction that was discarded without running.
+func execAborted(cause failure) failure {
+	reason := strings.TrimPrefix(string(cause), "ERR ")
+	return failure("EXECABORT Transaction discarded because of: " + reason)
 }
 
 func wrongArity(name string) failure {

@@ -92,7 +92,8 @@ func (c *conn) keyspace() (lines []any, f failure) {
 	return lines, f
 }
 
-func runConfigSet(*conn, [][]byte) failure {
+func runConfigSet(c *conn, _ [][]byte) failure {
+	c.reportUnsupported(kindCommand, "config|set")
 	return "ERR CONFIG SET is not served: settings are in the daemon's configuration file"
 }
 

@@ -12,6 +12,8 @@ type Metrics struct {
 	served     map[string]prometheus.Counter // the counters with outcome ok, by name
 	malformed  prometheus.Counter
 	turnedAway prometheus.Counter
+
+	unsupported *unsupportedTracker
 }
 
 // NewMetrics creates the metrics and registers them with r.
@@ -28,6 +30,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		turnedAway: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "coatcheck_resp_connections_refused_total", Help: "Connections refused because redis.connections were open.",
 		}),
+		unsupported: newUnsupportedTracker(r),
 	}
 	for name := range newTable() {
 		m.served[name] = commands.WithLabelValues(name, "ok")

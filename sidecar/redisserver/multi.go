@@ -49,6 +49,7 @@ func (c *conn) queue(cmd *command, args [][]byte) failure {
 	switch {
 	case cmd.has(notInMulti):
 		t.spoil()
+		c.reportUnsupported(kindTransaction, cmd.name)
 		return errNotInMulti
 	case t.bytes+size > c.in.limits.size || len(t.calls) >= c.in.limits.args:
 		t.spoil()
@@ -77,35 +78,54 @@ func runDiscard(c *conn, _ [][]byte) failure {
 	if c.multi == nil {
 		return "ERR DISCARD without MULTI"
 	}
-	c.multi = nil
+	c.endTransaction()
 	c.w.ok()
 	return ""
 }
 
-// runExec runs all queued commands as one atomic step. If a command is wrong or the store refuses
-// it, the others run anyway.
+// endTransaction leaves MULTI and unwatches all keys.
+func (c *conn) endTransaction() {
+	c.multi = nil
+	c.watches = watchSet{}
+}
+
+// runExec atomically checks the watched keys and runs all queued commands. If a command is invalid
+// or the store refuses it, the others run anyway.
 func runExec(c *conn, _ [][]byte) failure {
 	t := c.multi
-	c.multi = nil
-	switch {
-	case t == nil:
+	if t == nil {
 		return "ERR EXEC without MULTI"
+	}
+	watches := c.watches
+	c.endTransaction()
+	switch {
 	case t.spoiled:
 		return errExecAbort
+	case watches.failed != "":
+		return execAborted(watches.failed)
 	}
-	steps := 0
+	steps := len(watches.tokens)
 	for i := range t.calls {
 		steps += t.calls[i].cmd.steps(len(t.calls[i].args))
 	}
 	if f := c.makePlan(steps); f != "" {
 		return f
 	}
+	db := c.db
 	ends := c.planAll(t.calls)
+	c.planWatchChecks(watches)
 	var rs []store.Result
 	if len(c.plan) > 0 {
 		var f failure
-		if rs, f = c.decideAll(&store.Command{Batch: c.plan, OneStep: true}); f != "" {
+		rs, f = c.decideAll(&store.Command{Batch: c.plan, OneStep: true})
+		if f != "" {
+			c.selectDB(db) // planning has applied any queued SELECT
 			return f
+		}
+		if len(rs) == 0 { // a watched key was modified
+			c.selectDB(db)
+			c.w.nullArray()
+			return ""
 		}
 	}
 	c.w.array(len(t.calls))
@@ -133,11 +153,4 @@ func (c *conn) planAll(calls []call) (ends []int) {
 		ends = append(ends, len(c.plan))
 	}
 	return ends
-}
-
-func runWatch(c *conn, _ [][]byte) failure {
-	if c.multi != nil {
-		return "ERR WATCH inside MULTI is not allowed"
-	}
-	return errWatch
 }

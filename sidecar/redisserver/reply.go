@@ -56,6 +56,14 @@ func (w *writer) flag(b bool) {
 	w.int(0)
 }
 
+func (w *writer) nullArray() {
+	if w.resp3 {
+		w.null()
+	} else {
+		w.header('*', -1)
+	}
+}
+
 func (w *writer) null() {
 	if w.resp3 {
 		w.Out = append(w.Out, "_\r\n"...)

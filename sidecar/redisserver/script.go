@@ -197,6 +197,9 @@ func planEval(c *conn, q *call) failure {
 		return f
 	}
 	s, f := c.script(q.args)
+	if f == errScript {
+		c.reportUnsupportedScript(q.args[1])
+	}
 	switch {
 	case f != "":
 		return f
@@ -225,6 +228,7 @@ func scriptArguments(args [][]byte) (keys, rest [][]byte, f failure) {
 func runScriptLoad(c *conn, args [][]byte) failure {
 	d, s := c.s.scripts.learn(c.space.Tenant, args[2])
 	if s == nil {
+		c.reportUnsupportedScript(args[2])
 		return errScript
 	}
 	c.w.bulk(d[:])

@@ -113,11 +113,12 @@ func connectionCommands() []command {
 		{name: "evalsha", arity: -3, traits: writes, ends: evalEnds, plan: planEval},
 		{name: "script", arity: -2, traits: notInMulti, run: runSubcommand},
 		{name: "config", arity: -2, traits: notInMulti, run: runSubcommand},
-		{name: "multi", arity: 1, traits: quick | duringMulti, run: runMulti},
+		// If MULTI were throttled, the commands pipelined after it would run unguarded.
+		{name: "multi", arity: 1, traits: quick | duringMulti | ends, run: runMulti},
 		{name: "exec", arity: 1, traits: duringMulti | ends, run: runExec},
 		{name: "discard", arity: 1, traits: quick | duringMulti | ends, run: runDiscard},
-		{name: "watch", arity: -2, traits: quick | duringMulti, run: runWatch},
-		{name: "unwatch", arity: 1, traits: quick | ends, plan: planNothing, reply: replyOK},
+		{name: "watch", arity: -2, traits: quick | duringMulti, keys: allKeys, run: runWatch},
+		{name: "unwatch", arity: 1, traits: quick | ends, plan: planUnwatch, reply: replyOK},
 	}
 }
 
@@ -151,6 +152,7 @@ func runSubcommand(c *conn, args [][]byte) failure {
 	cmd := c.s.subcommands[container+"|"+strings.ToLower(printable(args[1]))]
 	switch {
 	case cmd == nil:
+		c.reportUnsupportedCommand(container + "|" + printable(args[1]))
 		return unknownSubcommand(container, args[1])
 	case !cmd.takes(len(args)):
 		return wrongArity(cmd.name)

@@ -81,6 +81,9 @@ func (s *Store) runStep(c *Command, batch []Command, results []Result) (done, ch
 	if c.If == IfAbsent && !s.allAbsent(batch) {
 		return false, false
 	}
+	if c.OneStep && !s.checkWatches(batch) {
+		return false, false
+	}
 	changed = s.together(held, func() {
 		for i := range batch {
 			results[i] = s.step(&batch[i])
@@ -170,6 +173,7 @@ func (c *Command) rename(from, to *shard) Result {
 	moved, cost := *v, v.cost-valueCost(len(v.key))
 	from.erase(v, c.Now)
 	n := to.link(&target)
+	to.watches.invalidate(&target)
 	n.data, n.tail, n.hash, n.plain, n.stamp = moved.data, moved.tail, moved.hash, moved.plain, to.next(c.Now)
 	to.chargeValue(n, cost+valueCost(len(n.key)))
 	to.schedule(n, moved.at)

@@ -147,8 +147,8 @@ var (
 
 // The smallest encoded sizes.
 const (
-	leastCommand = 30
-	leastResult  = 25
+	leastCommand = 32
+	leastResult  = 26
 	leastSpace   = 5
 	leastLock    = 5
 	leastSession = 7
@@ -184,7 +184,7 @@ func (x *coder) command(c *Command, inBatch bool) {
 	for i := range list(x, &c.Pairs, 1) {
 		x.code(&c.Pairs[i])
 	}
-	x.code(&c.NewKey)
+	x.code(&c.NewKey, &c.WatchNonce, &c.WatchToken)
 	x.flags(&c.Touch, &c.Release, &c.KeepTTL, &c.Shared, &c.Bound, &c.WantOld, &c.Queued, &c.OneStep)
 	x.code(&c.Cursor)
 	x.size(&c.Limit)
@@ -275,6 +275,7 @@ func (x *coder) result(r *Result, inBatch bool) {
 		x.flags(&s.Locked)
 		x.code(&s.Label)
 	}
+	x.code(&r.WatchToken)
 	s := &r.Stats
 	x.code(&s.Values, &s.Sessions, &s.Locks, &s.Bytes, &s.ValueBytes, &s.Limit, &s.Evicted)
 	x.flags(&s.Own)

@@ -57,6 +57,11 @@ const (
 	OpHashLen  // → Found, N
 	OpHashIncr // Pairs (one name), Delta → N; Refused
 
+	OpWatch // WatchNonce → WatchToken
+	// OpCheckWatch: WatchToken → Done (the key is unmodified since OpWatch). If it fails in a
+	// OneStep batch, at any position, nothing in the batch runs and the batch is not Done.
+	OpCheckWatch
+
 	opSingleKeys // the commands above have one key; the commands below have several, or none
 
 	// OpBatch: Batch (of the above, and OpFlush), If (IfAbsent), OneStep → Done, Batch; one step on
@@ -96,6 +101,7 @@ const (
 func (op Op) Changes() bool {
 	switch op {
 	case OpSessionExists, OpLockInfo, OpGet, OpStrlen, OpTTL, OpVersion, OpHashGet, OpHashAll, OpHashLen,
+		OpWatch, OpCheckWatch,
 		OpScan, OpRandomKey, OpListLocks, OpListHeld, OpListSession, OpListSpaces, OpSize, OpStats, OpSweep, OpListOldest:
 		return false
 	}
@@ -241,6 +247,9 @@ type Command struct {
 	Handle   Handle // selects the session with this handle
 	ExceptID []byte // excludes the session with this ID from a selection
 
+	WatchNonce uint64 // random; makes watch tokens unique across nodes and restarts
+	WatchToken uint64 // as returned by OpWatch
+
 	Only *ShardSet // limits a scan, list, count or flush to some shards; nil: all
 
 	Touch, Release, KeepTTL, Shared, Bound bool
@@ -380,6 +389,8 @@ type Result struct {
 	Locks    []LockInfo
 	Sessions []SessionInfo
 	Stats    Stats
+
+	WatchToken uint64 // opaque; valid only in the store that issued it
 
 	plain int    // length of Value before compression; 0: it is not compressed
 	tail  []byte // bytes that follow Value, uncompressed

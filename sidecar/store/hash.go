@@ -85,6 +85,7 @@ func (sh *shard) hashSet(v *value, c *Command) Result {
 		sh.chargeValue(v, v.baseCost())
 	}
 	v.stamp = sh.next(c.Now)
+	sh.watches.invalidate(c)
 	r := Result{Found: true, Done: true}
 	for i := 0; i < len(c.Pairs); i += 2 {
 		if sh.setField(v, field{string(c.Pairs[i]), slices.Clone(c.Pairs[i+1])}) {
@@ -147,6 +148,7 @@ func (sh *shard) hashDel(v *value, c *Command) Result {
 	if r.N > 0 {
 		r.Done = true
 		v.stamp = sh.next(c.Now)
+		sh.watches.invalidate(c)
 	}
 	switch {
 	case v.hash.Len() == 0:

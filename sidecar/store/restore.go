@@ -97,6 +97,7 @@ func (s *Store) Clear(shard int) {
 			}
 		}
 		sh.dropValues(0)
+		clear(sh.watches.entries)
 		sh.forgotten = 0
 		clear(sh.removed[:])
 	}
@@ -188,6 +189,7 @@ func (sh *shard) restoreLock(r *record, c *Command) {
 }
 
 func (sh *shard) restoreValue(r *record, c *Command) {
+	sh.watches.invalidate(c)
 	v := sh.value(c)
 	if r.kind == recValue || r.kind == recHash {
 		if v == nil {

@@ -60,6 +60,8 @@ type shard struct {
 	// the version of missing keys.
 	removed [slots]uint64
 
+	watches watchTable
+
 	random uint64 // state of pick
 
 	step    *[]byte // collects the records of a step on several keys; nil: records go to the sink
@@ -161,6 +163,8 @@ var handlers = [opSingleKeys]handler{
 	OpHashAll:        {value: (*shard).hashAll, of: aHash},
 	OpHashLen:        {value: (*shard).hashLen, of: aHash},
 	OpHashIncr:       {value: (*shard).hashIncr, of: aHash, missing: true},
+	OpWatch:          {value: (*shard).watchValue, missing: true},
+	OpCheckWatch:     {value: (*shard).checkWatch, missing: true},
 }
 
 // run runs a command on one key. The caller holds the shard.

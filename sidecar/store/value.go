@@ -189,6 +189,7 @@ func (sh *shard) put(v *value, c *Command, data []byte, plain int, keepTTL bool,
 	if !keepTTL {
 		sh.schedule(v, c.expiry())
 	}
+	sh.watches.invalidate(c)
 	sh.noteOrErase(v, c, recValue)
 	return r
 }
@@ -334,6 +335,9 @@ func (sh *shard) expire(v *value, c *Command) Result {
 		return r
 	}
 	r.Done = v.at != 0 || c.TTL > 0 || c.At > 0
+	if r.Done {
+		sh.watches.invalidate(c)
+	}
 	sh.schedule(v, c.expiry())
 	sh.noteOrErase(v, c, recValueMeta)
 	return r
@@ -485,6 +489,7 @@ func (sh *shard) append(v *value, c *Command) Result {
 	case v == nil:
 		return sh.put(nil, c, slices.Clone(c.Value), 0, true, r)
 	case len(c.Value) == 0:
+		sh.watches.invalidate(c) // Redis counts this as a write
 		return r
 	}
 	if need := v.growth(len(c.Value)); !sh.fits(int64(need)) {
@@ -492,6 +497,7 @@ func (sh *shard) append(v *value, c *Command) Result {
 	}
 	from := v.stamp
 	v.extend(c.Value)
+	sh.watches.invalidate(c)
 	v.stamp = sh.next(c.Now)
 	sh.chargeValue(v, v.baseCost())
 	change := v.record(recAppended)

@@ -107,7 +107,7 @@ func (h *host) start() {
 	g := h.team
 	g.t.Helper()
 	h.Within, h.Program = h.inside(), cmp.Or(h.Program, g.plan.program)
-	h.Settings = "socket_mode = '0666'\ndata = 'DIR/data'\n"
+	h.Settings = "socket_mode = '0666'\ndata = 'DIR/data'\nresp = 'unix:DIR/resp'\n"
 	if g.plan.fsync != "" {
 		h.Settings += fmt.Sprintf("[journal]\nfsync = '%s'\n", g.plan.fsync)
 	}

@@ -146,7 +146,6 @@ func TestOtherScriptsAreRefusedWithAdvice(t *testing.T) {
 	}
 	c.expect(`
 		exists k → :0
-		watch k → -ERR WATCH is not served: use SET with IFEQ, or DELIFEQ, which compare and act in one step
 		rename a b → -ERR no such key
 		multi → +OK
 		keys * → -ERR Command not allowed inside a transaction

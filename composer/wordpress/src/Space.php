@@ -32,9 +32,10 @@ final class Space
     /**
      * Sends several calls in one round trip.
      *
-     * @param array<array-key, array{string, Name, array<string, mixed>}> $calls method, name, params
+     * @param array<array-key, array{string, Name, array<string, mixed>}> $calls method, name and
+     *     params
      * @param bool $isChange true when the daemon's values are wrong if it misses the calls
-     * @return array<array-key, mixed>|null the responses; null when the daemon is unavailable. The
+     * @return array<array-key, mixed>|null the responses; null if the daemon is unavailable. The
      *     response to a refused call is a RequestFailed
      */
     public function ask(array $calls, bool $isChange = true): ?array

@@ -1,0 +1,84 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+func wantReply(t *testing.T, got, prefix string) {
+	t.Helper()
+	if !strings.HasPrefix(got, prefix) {
+		t.Fatalf("reply = %s, want %s", got, prefix)
+	}
+}
+
+// awaitWatchedCommit retries as clients do, because leader rebalancing aborts transactions.
+func awaitWatchedCommit(t *testing.T, c *harness.Redis, key, value string) {
+	t.Helper()
+	harness.Eventually(t, patience, "a watched transaction commits", func() (bool, string) {
+		c.Do("WATCH", key)
+		reply := c.Transact("SET", key, value)
+		return reply == "*[+OK]", reply
+	})
+}
+
+func TestRedisWatch(t *testing.T) {
+	g := form(t, plan{})
+
+	t.Run("modification through another node", func(t *testing.T) {
+		for i, h := range g.hosts {
+			c := harness.DialRedis(t, h.Path("resp"))
+			other := harness.DialRedis(t, g.hosts[(i+1)%len(g.hosts)].Path("resp"))
+			for _, modification := range []string{"SET k 1", "EXPIRE k 1000", "DEL k", "FLUSHDB"} {
+				awaitWatchedCommit(t, c, "k", "1")
+				wantReply(t, c.Ask("WATCH", "k"), "+OK")
+				other.Do(strings.Fields(modification)...)
+				wantReply(t, c.Transact("SET", "k", "2"), "*null")
+			}
+			wantReply(t, c.Ask("WATCH", "k"), "+OK")
+			wantReply(t, other.Ask("HSET", "k", "f", "1"), ":1")
+			wantReply(t, other.Ask("DEL", "k"), ":1")
+			wantReply(t, c.Transact("SET", "k", "2"), "*null")
+			wantReply(t, c.Ask("EXISTS", "k"), ":0")
+		}
+	})
+
+	t.Run("keys of several groups", func(t *testing.T) {
+		c := harness.DialRedis(t, g.hosts[0].Path("resp"))
+		wantReply(t, c.Ask("WATCH", "a", "b", "c", "d"), "+OK")
+		wantReply(t, c.Transact("SET", "a", "1"), "-CROSSSLOT")
+		wantReply(t, c.Ask("EXISTS", "a"), ":0")
+	})
+
+	t.Run("Drupal lock", func(t *testing.T) {
+		var sockets []string
+		for _, h := range g.hosts {
+			sockets = append(sockets, h.Path("resp"))
+		}
+		harness.CheckDrupalLock(t, sockets...)
+	})
+
+	t.Run("leader change", func(t *testing.T) {
+		// With many keys, the killed node leads some of them wherever leadership has moved.
+		other := harness.DialRedis(t, g.hosts[1].Path("resp"))
+		watchers := make(map[string]*harness.Redis)
+		for i := range 2 * groups {
+			key := fmt.Sprint("failover", i)
+			watchers[key] = harness.DialRedis(t, g.hosts[0].Path("resp"))
+			wantReply(t, watchers[key].Ask("WATCH", key), "+OK")
+			wantReply(t, other.Ask("SETNX", key, "1"), ":1")
+			wantReply(t, other.Ask("DEL", key), ":1")
+		}
+		g.hosts[2].Kill()
+		g.awaitPlaces(patience, g.hosts[:2]...)
+		for key, c := range watchers {
+			wantReply(t, other.Ask("WATCH", key), "+OK") // must not revive the older watch
+			wantReply(t, c.Transact("SET", key, "stale"), "*null")
+			wantReply(t, c.Ask("EXISTS", key), ":0")
+			awaitWatchedCommit(t, c, key, "1")
+		}
+	})
+}

@@ -50,6 +50,7 @@ bench: ## Measure against phpredis, Redis, memcached and files, and print ratios
 	tools/install.sh build run bench
 	$(MAKE) build ext
 	tests/bench/run.sh
+	tests/bench/run.sh -suite gate
 	tests/bench/run.sh -suite values
 	tests/bench/run.sh -suite memory
 

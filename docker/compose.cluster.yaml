@@ -70,6 +70,7 @@ services:
       <<: *settings
       COATCHECK_CLUSTER_NAME: coatcheck-1
       COATCHECK_CLUSTER_ADVERTISE: coatcheck-1:7946
+      COATCHECK_GATE_ADDRESS: 0.0.0.0:8133
     volumes:
       - socket-1:/run/coatcheck
       - data-1:/var/lib/coatcheck

@@ -21,6 +21,7 @@ services:
     environment:
       COATCHECK_DATA: /var/lib/coatcheck
       COATCHECK_HTTP: 0.0.0.0:8131
+      COATCHECK_GATE_ADDRESS: unix:/run/coatcheck/gate.sock
       COATCHECK_FPM: php-fpm:9000
       COATCHECK_FPM_STATUS: php-fpm:9001
       COATCHECK_DOCROOT: /srv/demo/public

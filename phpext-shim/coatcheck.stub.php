@@ -39,6 +39,18 @@ namespace {
      */
     function coatcheck_session_label(string $label): bool {}
 
+    /**
+     * Claims a gate ticket in a long-running worker. Under php-fpm this is automatic.
+     *
+     * @param string $address of the gate: unix:/path or host:port
+     * @return bool false if the ticket is malformed, one is already claimed, or the gate is
+     *     unreachable (which is logged)
+     */
+    function coatcheck_gate_claim(string $address, string $ticket): bool {}
+
+    /** Returns the request's gate ticket early. Does nothing if there is none. */
+    function coatcheck_gate_release(): void {}
+
     function coatcheck_kv_get(string $key, string $bucket = ""): ?string {}
 
     /** @return array<string|int, ?string> the values by their key */

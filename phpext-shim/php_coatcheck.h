@@ -2,6 +2,7 @@
 #define PHP_COATCHECK_H
 
 #include "php.h"
+#include "gate.h"
 #include "session.h"
 
 #define PHP_COATCHECK_VERSION "1.0.0"
@@ -16,6 +17,7 @@ ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
 	coat_session *session;        /* the session between open and close, or NULL */
 	coat_label old_label;         /* of the session that session_regenerate_id() closed */
 	coat_settings settings;       /* the ini settings */
+	coat_gate_claim gate_claim;   /* of the current request */
 ZEND_END_MODULE_GLOBALS(coatcheck)
 
 ZEND_EXTERN_MODULE_GLOBALS(coatcheck)

@@ -98,7 +98,7 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 
 // serves logs that the daemon is ready and sends state to systemd.
 func (a *App) serves(state string) {
-	a.log.Info("ready", "version", a.version, "socket", a.cfg.Socket, "resp", a.cfg.RESP.String(), "admin", a.cfg.Admin.String(), "gate", a.cfg.Gate.String(), "http", a.cfg.HTTP.String())
+	a.log.Info("ready", "version", a.version, "socket", a.cfg.Socket, "resp", a.cfg.RESP.String(), "admin", a.cfg.Admin.String(), "gate", a.cfg.Gate.Address.String(), "http", a.cfg.HTTP.String())
 	a.notify(state)
 }
 
@@ -346,7 +346,7 @@ func (a *App) openSockets() error {
 			Path: path, File: file, Listener: a.inherited.take(path), Tenant: a.tenants.Of(name), Connections: all,
 			MaxFrame: int(a.cfg.Limits.MaxFrame), Timeout: a.cfg.Limits.MessageTimeout, FirstLifetime: a.cfg.Session.FirstLifetime, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.status(name) }, Pool: a.poolOf(name),
-			Cluster: a.operable(), Presence: clients, Overview: a.overviewJSON, Gate: a.gateIfAny(),
+			Cluster: a.operable(), Presence: clients, Overview: a.overviewJSON,
 		}, a.locker)
 		if err != nil {
 			return err

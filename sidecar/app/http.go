@@ -14,9 +14,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/admin"
 	"github.com/coatcheck/coatcheck/sidecar/config"
 	"github.com/coatcheck/coatcheck/sidecar/fastcgi"
-	"github.com/coatcheck/coatcheck/sidecar/gate"
 	"github.com/coatcheck/coatcheck/sidecar/netserver"
-	"github.com/coatcheck/coatcheck/sidecar/phpserver"
 	"github.com/coatcheck/coatcheck/sidecar/redisserver"
 	"github.com/coatcheck/coatcheck/sidecar/tenant"
 )
@@ -27,7 +25,7 @@ func (a *App) startFront() error {
 	}
 	cfg := fastcgi.Config{Address: a.cfg.FPM.String(), Docroot: a.cfg.Docroot, Logger: a.log}
 	if a.gate != nil {
-		cfg.Admit = func(r *http.Request) { a.gate.Await(r, gate.Site{}, r.RequestURI) }
+		cfg.Admit = a.admitRequest
 	}
 	front, err := fastcgi.NewFront(cfg)
 	if err != nil {
@@ -54,38 +52,6 @@ func (a *App) startAdmin() error {
 		Overview: a.overview, Token: token, OneTenant: len(a.tenants.All()) == 1, Log: a.log,
 	})
 	return a.serveHTTP("admin", a.cfg.Admin, netserver.File{Mode: operatorsOnly}, pages, maxConnections)
-}
-
-// makeGate makes the gate. The sockets need it before it is served.
-func (a *App) makeGate() error {
-	if !a.cfg.Gate.IsZero() {
-		a.gate = gate.New(a.locker, a.log, gate.NewMetrics(a.registry))
-	}
-	return nil
-}
-
-// gateIfAny returns the gate, or a nil interface.
-func (a *App) gateIfAny() phpserver.Gate {
-	if a.gate == nil {
-		return nil
-	}
-	return a.gate
-}
-
-// startGate serves the gate. It runs after startFront, so that Stop first lets the requests in that
-// wait there.
-func (a *App) startGate() error {
-	if a.gate == nil {
-		return nil
-	}
-	if err := a.serveHTTP("gate", a.cfg.Gate, a.socketFile(), a.gate, gate.Connections); err != nil {
-		return err
-	}
-	a.onStop("gate's queues", func() error {
-		a.gate.Stop()
-		return nil
-	})
-	return nil
 }
 
 // startRESP serves the Redis protocol. It runs after loadJournal, so no client sees a store that is

@@ -37,7 +37,9 @@ func (a *App) collect(send func(name, help string, value int64, labels ...string
 	send("coatcheck_connections", "Open connections of the client protocol.", int64(a.connections()))
 	send("coatcheck_connections_limit", "The setting limits.connections.", int64(a.cfg.Limits.Connections))
 	if a.gate != nil {
-		send("coatcheck_gate_waiting", "Requests that wait at the gate for their session.", int64(a.gate.Waiting()))
+		tickets, waiters := a.gate.Usage()
+		send("coatcheck_gate_tickets", "Gate tickets that are issued or claimed.", int64(tickets))
+		send("coatcheck_gate_waiting", "Requests queued at the gate.", int64(waiters))
 	}
 	s := a.stats()
 	send("coatcheck_sessions", "Session records.", int64(s.Sessions))

@@ -11,6 +11,7 @@
 //	oneof    the words that are allowed, separated by spaces
 //	allow    what is allowed, in words; "absolute path" and "unix:" are checked
 //	flag     makes it a flag of serve: its line of help, beginning with its argument's name
+//	flagname the name of the flag, if it differs from the key
 //
 // A value comes from the default, the file, the environment or a flag. A later source in this order
 // overrides an earlier one.
@@ -76,12 +77,6 @@ type Config struct {
 	// is not encrypted: use it within a private network, or behind a proxy with TLS.
 	AdminTokenFile string `key:"admin_token_file" default:"" allow:"an absolute path, or empty"`
 
-	// Gate is the address at which web servers ask before they hand a request to PHP, so that
-	// requests wait for their session there and not in php-fpm's workers: see docs/gate.md. Empty
-	// turns it off. A Unix socket gets socket_mode and socket_group. The gate tells nothing about
-	// sessions, but let only your web servers reach it.
-	Gate Addr `key:"gate" default:"" allow:"unix:/path, or host:port, or empty" flag:"ADDR at which web servers ask before they hand a request to PHP; empty means off"`
-
 	// HTTP is the address on which the daemon serves docroot through php-fpm. It is meant for
 	// demonstrations and tests: in production, use a web server. Empty turns it off. It needs fpm
 	// and docroot.
@@ -110,6 +105,9 @@ type Config struct {
 
 	// Session sets how long sessions live.
 	Session Session `key:"session"`
+
+	// Gate limits how many requests of one session are in PHP at a time: see docs/gate.md.
+	Gate Gate `key:"gate"`
 
 	// Journal sets how data is stored on disk. It has no effect if data is empty.
 	Journal Journal `key:"journal"`
@@ -380,3 +378,23 @@ func (c Config) Tenant(name string) Tenant {
 
 // Default returns the default settings.
 func Default() Config { return newLoader().config }
+
+// Gate is the section [gate].
+type Gate struct {
+	// Address is where web servers request admission tickets and PHP claims them. Empty disables
+	// the gate. A Unix socket gets socket_mode and socket_group. The gate has no authentication:
+	// let only your web servers and PHP reach it.
+	Address Addr `key:"address" default:"" allow:"unix:/path, or host:port, or empty" flagname:"gate" flag:"ADDR of the gate, which limits concurrent requests per session; empty means off"`
+
+	// Concurrency is how many requests with the same session cookie may be in PHP at a time. Keep
+	// it well below the pool's pm.max_children.
+	Concurrency int `key:"concurrency" default:"4" min:"1" max:"1000"`
+
+	// WaitTimeout is how long a request may queue before it is rejected with status 503. The web
+	// server's timeout for /wait must be longer.
+	WaitTimeout time.Duration `key:"wait_timeout" default:"1m" min:"100ms" max:"1h"`
+
+	// ClaimTimeout is how long an admitted request may take to reach PHP before its slot goes to
+	// the next request. It does not limit how long a request runs.
+	ClaimTimeout time.Duration `key:"claim_timeout" default:"2s" min:"100ms" max:"1h"`
+}

@@ -201,7 +201,7 @@ func TestProblemsInAFile(t *testing.T) {
 		"docroot = '/no/such'":            {"no such directory"},
 		"log_level = 'loud'":              {"debug, info, warn, error"},
 		"log_format = 'xml'":              {"one of text, json"},
-		"\n\nsokcet = '/x'":               {":3: unknown key sokcet = \"/x\"; did you mean socket?", "[lock], [session], [journal], [limits], [memory], [redis], [cluster], [tenants.NAME]"},
+		"\n\nsokcet = '/x'":               {":3: unknown key sokcet = \"/x\"; did you mean socket?", "[lock], [session], [gate], [journal], [limits], [memory], [redis], [cluster], [tenants.NAME]"},
 		"[lock]\nmax_hodl = '5m'":         {":2: unknown key lock.max_hodl = \"5m\"; did you mean lock.max_hold?; allowed in [lock]: lease, max_hold"},
 		"max_hold = '5m'":                 {"did you mean lock.max_hold?"},
 		"lock = { leese = '5m' }":         {":1: unknown key lock.leese"},

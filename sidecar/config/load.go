@@ -200,7 +200,7 @@ func (l *loader) readTable(section string, table map[string]any) {
 		inner, isTable := value.(map[string]any)
 		s, known := settingByKey(key)
 		switch {
-		case known:
+		case known && s.section() == section: // the flag --gate must not hide the section [gate]
 			l.readValue(s, key, value)
 		case isTable && section == tenants && !tenant.ValidName(name):
 			l.report(l.at(key, ""), "[tenants.%s]: a tenant cannot have this name; allowed: %s", quoted(name), tenant.NameRule)

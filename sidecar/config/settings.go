@@ -84,7 +84,7 @@ func (s setting) flag() string {
 	if s.tag.Get("flag") == "" {
 		return ""
 	}
-	return strings.ReplaceAll(s.key, "_", "-")
+	return cmp.Or(s.tag.Get("flagname"), strings.ReplaceAll(s.key, "_", "-"))
 }
 
 // initial returns the default as one would write it in a variable.

@@ -85,9 +85,9 @@ func (c *Config) sockets() (all []rule) {
 		taken[path] = key
 	}
 	take("socket", c.Socket)
-	for i, a := range []Addr{c.RESP, c.Admin, c.Gate} {
+	for i, a := range []Addr{c.RESP, c.Admin, c.Gate.Address} {
 		if a.Network == "unix" {
-			take([]string{"resp", "admin", "gate"}[i], a.Address)
+			take([]string{"resp", "admin", "gate.address"}[i], a.Address)
 		}
 	}
 	for _, t := range c.Tenants {

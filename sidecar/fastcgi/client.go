@@ -62,8 +62,11 @@ func (p *params) add(name, value string) {
 
 // request returns the records that open a request. php-fpm wants each variable whole within one
 // record, so there is one record for all.
-func (f *Front) request(r *http.Request, page page, size int64) ([]byte, error) {
+func (f *Front) request(r *http.Request, page page, size int64, extra map[string]string) ([]byte, error) {
 	var p params
+	for name, value := range extra {
+		p.add(name, value)
+	}
 	for _, v := range [...][2]string{
 		{"SCRIPT_FILENAME", f.site.dir + "/" + page.script},
 		{"SCRIPT_NAME", "/" + page.script},

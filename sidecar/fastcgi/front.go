@@ -41,8 +41,9 @@ type Config struct {
 	// piece of the answer. A request's body may take five times as long. Default: a minute.
 	Timeout time.Duration
 
-	// Admit is called before a request is handed to php-fpm, and may wait. It may be nil.
-	Admit func(*http.Request)
+	// Admit, if not nil, blocks until a request may enter php-fpm and returns additional FastCGI
+	// parameters for it. An error rejects the request with status 503.
+	Admit func(*http.Request) (map[string]string, error)
 
 	// Logger gets failures, and what PHP writes to its error stream.
 	Logger *slog.Logger
@@ -89,6 +90,7 @@ func (f *failure) Error() string { return f.text }
 var (
 	errUnavailable  = &failure{http.StatusBadGateway, "the PHP workers cannot be reached"}
 	errBusy         = &failure{http.StatusServiceUnavailable, "all PHP workers are busy, and their queue is full"}
+	errNotAdmitted  = &failure{http.StatusServiceUnavailable, "too many concurrent requests"}
 	errTimeout      = &failure{http.StatusGatewayTimeout, "the PHP script did not answer in time"}
 	errHeadTooLong  = &failure{http.StatusBadGateway, "the PHP script sent headers that are too long"}
 	errBrokenOff    = &failure{http.StatusBadGateway, "the PHP worker ended before it answered"}
@@ -160,12 +162,15 @@ func (f *Front) serveScript(w *visitor, r *http.Request, p page) error {
 		return err
 	}
 	defer b.file.Close() // without a file this does nothing
-	request, err := f.request(r, p, b.size)
+	var extra map[string]string
+	if f.cfg.Admit != nil {
+		if extra, err = f.cfg.Admit(r); err != nil {
+			return fmt.Errorf("%w: %w", errNotAdmitted, err)
+		}
+	}
+	request, err := f.request(r, p, b.size, extra)
 	if err != nil {
 		return err
-	}
-	if f.cfg.Admit != nil {
-		f.cfg.Admit(r)
 	}
 	var stderr beginning
 	defer func() {

@@ -1,225 +1,269 @@
-// Package gate lets requests wait for their session outside of PHP. A web server asks it before it
-// hands a request to PHP: nginx by auth_request, Caddy by forward_auth, Traefik by ForwardAuth. The
-// answer "204 No Content" lets the request in: at once if the session is free, else when the
-// request's turn comes. So the waiting requests of one visitor do not fill the php-fpm pool.
+// Package gate limits how many requests of one session are in PHP at a time. The rest queue in the
+// web server, where they do not occupy php-fpm workers.
 //
-// # Model
+// A web server requests a ticket before it passes a request to PHP. A ticket has three states:
 //
-// The requests of one session form a queue, in the order in which they came. The first request is
-// let in when the session's lock is free and no PHP process waits for it. The next one then waits
-// until that request has opened the session and released the lock. A request that opens no session
-// within a second no longer blocks the others.
+//   - Issued: it occupies one of the session's slots until it is claimed or ClaimTimeout passes.
+//   - Claimed: PHP holds a connection to the gate. The slot stays occupied, with no timeout, until
+//     that connection closes, which the kernel guarantees even if the worker is killed.
+//   - Free: the gate keeps no state for it. A late claim occupies a slot again, even above the
+//     limit, because that request is in PHP.
 //
-// The gate holds back only requests for paths that usually lock the session. It learns these paths
-// from PHP (see [Gate.Opened]), unless the web server names them.
-//
-// # Guarantees
-//
-//   - The gate grants no lock and refuses no request, so no update depends on it.
-//   - It lets a request in at once if too many wait, if it can't ask for the lock, or if it stops.
-//   - When a visitor leaves, the request leaves the queue.
-//
-// # Does not guarantee
-//
-//   - An order between requests that wait at the gates of different hosts.
+// The gate is independent of the store and of session locks, so no data depends on it. It fails
+// open: when it is stopping or out of capacity, it admits requests without a ticket.
 package gate
 
 import (
 	"context"
 	"errors"
 	"log/slog"
-	"net/http"
-	"net/url"
-	"strings"
+	"slices"
+	"sync"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/locks"
 	"github.com/coatcheck/coatcheck/sidecar/netserver"
-	"github.com/coatcheck/coatcheck/sidecar/store"
-	"github.com/coatcheck/coatcheck/sidecar/wire"
 )
 
-// waitLimit is the longest wait. Traefik gives up after 30 s, and the visitor gets an error.
-const waitLimit = 25 * time.Second
+// These limits bound the gate's memory. A waiter takes about 10 KiB, mostly for its connection.
+const (
+	maxWaiters           = 4_000
+	maxWaitersPerSession = 500
+	maxTickets           = 20_000
+)
 
-// Site says how to find the session of a request. The web server gives it in the query of the
-// gate's URL.
-type Site struct {
-	Tenant string   // empty: "default"
-	Prefix string   // of the session, as in session.save_path
-	Cookie string   // the value of session.name; empty: PHPSESSID
-	Paths  []string // beginnings of the paths that lock the session; empty: the gate learns them
+// MaxConnections is the connection limit for the gate's HTTP server. Every waiter and every claimed
+// ticket holds one connection.
+const MaxConnections = maxWaiters + 6_000
+
+var (
+	errWouldWait     = errors.New("the session has reached gate.concurrency")
+	errWaitTimeout   = errors.New("no request of the session finished within gate.wait_timeout")
+	errQueueFull     = errors.New("too many requests of the session are queued")
+	errInvalidTicket = errors.New("the ticket was not issued by this gate")
+)
+
+// Config configures a Gate. All fields are required.
+type Config struct {
+	Concurrency  int           // slots per session
+	WaitTimeout  time.Duration // how long a request may queue before it is rejected
+	ClaimTimeout time.Duration // how long an issued ticket occupies a slot without a claim
+	Log          *slog.Logger
+	Metrics      *Metrics
 }
 
-func siteOf(query url.Values) Site {
-	return Site{
-		Tenant: query.Get("tenant"), Prefix: query.Get("prefix"), Cookie: query.Get("cookie"), Paths: query["path"],
-	}
-}
-
-// Gate is an [http.Handler] for web servers. It is safe for concurrent use.
+// Gate is a per-session concurrency limiter. It is safe for concurrent use.
 type Gate struct {
-	locker  *locks.Locker
-	log     *slog.Logger
-	metrics *Metrics
-	queues  queues
-	paths   paths
+	cfg     Config
+	signer  signer
+	stopped context.Context
+	stop    context.CancelFunc
 
-	stopping context.Context
-	stop     context.CancelFunc
+	mu       sync.Mutex
+	sessions map[sessionKey]*session
+	slots    map[string]*slot // by ticket
+	waiters  int
 }
 
-// New returns a Gate for the locks of l.
-func New(l *locks.Locker, log *slog.Logger, m *Metrics) *Gate {
-	g := &Gate{locker: l, log: netserver.LimitLog(log), metrics: m, queues: queues{of: make(map[session]*queue)}}
-	g.queues.unused = func(s session, path string) { g.paths.note(s.space, path, false) }
-	g.stopping, g.stop = context.WithCancel(context.Background())
+// session exists while it has an occupied slot.
+// Invariant: queue is empty unless occupied >= Concurrency.
+type session struct {
+	key      sessionKey
+	occupied int
+	queue    []waiter // FIFO
+}
+
+// waiter receives the ticket of a queued request. It has a buffer of one.
+type waiter chan string
+
+// slot is the state of an issued or claimed ticket.
+type slot struct {
+	session *session
+	// claims is 0 while the ticket is only issued. It can exceed 1 because nginx passes the same
+	// ticket to subrequests and retries.
+	claims int
+	expiry *time.Timer
+}
+
+// New returns a Gate. Tickets of any other Gate, including one before a restart, are invalid.
+func New(cfg Config) *Gate {
+	cfg.Log = netserver.LimitLog(cfg.Log)
+	g := &Gate{
+		cfg:      cfg,
+		signer:   newSigner(),
+		sessions: make(map[sessionKey]*session),
+		slots:    make(map[string]*slot),
+	}
+	g.stopped, g.stop = context.WithCancel(context.Background())
 	return g
 }
 
-// Stop lets all waiting requests in.
+// Stop admits all queued and future requests, and ends all claims.
 func (g *Gate) Stop() { g.stop() }
 
-// ServeHTTP answers a web server. The header X-Forwarded-Uri has the URI that the visitor asked
-// for.
+// Admit blocks until a request with this session cookie value may enter PHP, and returns its
+// ticket. The ticket is empty if the cookie is empty or the gate fails open.
 //
-// The path /ask never waits. If the request would have to wait, the answer is 503, and the web
-// server asks again without this path. So it can use a short time-out for the first question, and a
-// daemon that hangs does not delay every page.
-func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.ContentLength != 0 {
-		// nginx can announce the body of the visitor's request and not send it. With this header,
-		// the server does not wait for the body.
-		w.Header().Set("Connection", "close")
+// An error means that the request must not enter PHP: ctx ended, WaitTimeout passed, or the
+// session's queue is full. Admitting those requests would hand the whole pool to one session.
+func (g *Gate) Admit(ctx context.Context, cookie string) (ticket string, err error) {
+	key := keyOf(cookie)
+	w := make(waiter, 1)
+	ticket, err = g.admitOrEnqueue(cookie, w)
+	if !errors.Is(err, errWouldWait) {
+		return ticket, err
 	}
-	if g.await(r, siteOf(r.URL.Query()), r.Header.Get("X-Forwarded-Uri"), r.URL.Path != "/ask") {
-		w.WriteHeader(http.StatusNoContent)
-	} else {
-		w.WriteHeader(http.StatusServiceUnavailable)
+	start := time.Now()
+	defer func() { g.cfg.Metrics.wait.Observe(time.Since(start).Seconds()) }()
+	select {
+	case ticket = <-w:
+		g.cfg.Metrics.admitted.Inc()
+		return ticket, nil
+	case <-g.stopped.Done():
+		g.cfg.Metrics.failedOpen.Inc()
+		err = nil
+	case <-ctx.Done():
+		g.cfg.Metrics.canceled.Inc()
+		err = ctx.Err()
+	case <-time.After(g.cfg.WaitTimeout):
+		g.cfg.Metrics.timedOut.Inc()
+		err = errWaitTimeout
+	}
+	g.removeWaiter(key, w)
+	return "", err
+}
+
+// admitOrEnqueue admits a request immediately if it can. Otherwise it returns errWouldWait, and
+// has queued w unless w is nil.
+func (g *Gate) admitOrEnqueue(cookie string, w waiter) (ticket string, err error) {
+	if cookie == "" {
+		g.cfg.Metrics.noSession.Inc()
+		return "", nil
+	}
+	key := keyOf(cookie)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	s := g.sessions[key]
+	hasFreeSlot := s == nil || s.occupied < g.cfg.Concurrency
+	switch {
+	case g.stopped.Err() != nil,
+		hasFreeSlot && len(g.slots) >= maxTickets,
+		!hasFreeSlot && g.waiters >= maxWaiters:
+		g.cfg.Metrics.failedOpen.Inc()
+		return "", nil
+	case hasFreeSlot:
+		g.cfg.Metrics.admitted.Inc()
+		return g.issueTicket(key), nil
+	case w == nil:
+		return "", errWouldWait
+	case len(s.queue) >= maxWaitersPerSession:
+		g.cfg.Metrics.queueFull.Inc()
+		return "", errQueueFull
+	}
+	s.queue = append(s.queue, w)
+	g.waiters++
+	return "", errWouldWait
+}
+
+// removeWaiter takes w out of its queue, or frees the slot that it was granted concurrently.
+func (g *Gate) removeWaiter(key sessionKey, w waiter) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	select {
+	case ticket := <-w:
+		if g.slots[ticket] != nil {
+			g.freeSlot(ticket)
+		}
+	default:
+		s := g.sessions[key]
+		s.queue = slices.DeleteFunc(s.queue, func(other waiter) bool { return other == w })
+		g.waiters--
 	}
 }
 
-// Await returns when the request for uri may be handed to PHP, or when r's context ends. r has the
-// cookies.
-func (g *Gate) Await(r *http.Request, site Site, uri string) { g.await(r, site, uri, true) }
-
-// await is like Await. If wait is false, it returns false instead of waiting.
-func (g *Gate) await(r *http.Request, site Site, uri string, wait bool) bool {
-	began, end, path := time.Now(), passed, pathOf(uri)
-	if s, ok := site.session(r); ok && g.holdsBack(&site, s.space, path) {
-		if end = g.queue(r.Context(), s, path, wait); end == busy {
-			return false
-		}
-		g.metrics.wait.Observe(time.Since(began).Seconds())
+// claimTicket keeps the ticket's slot occupied until release is called, exactly once.
+func (g *Gate) claimTicket(ticket string) (release func(), err error) {
+	key, ok := g.signer.verifyTicket(ticket)
+	if !ok {
+		g.cfg.Metrics.invalidClaims.Inc()
+		return nil, errInvalidTicket
 	}
-	g.metrics.requests[end].Inc()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	sl := g.slots[ticket]
+	if sl == nil {
+		sl = g.occupySlot(key, ticket)
+	}
+	sl.claims++
+	g.cfg.Metrics.claims.Inc()
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		sl.claims--
+		if sl.claims == 0 {
+			g.freeSlot(ticket)
+		}
+	}, nil
+}
+
+// issueTicket requires g.mu.
+func (g *Gate) issueTicket(key sessionKey) string {
+	ticket := g.signer.newTicket(key)
+	sl := g.occupySlot(key, ticket)
+	sl.expiry = time.AfterFunc(g.cfg.ClaimTimeout, func() {
+		if g.freeIfUnclaimed(ticket) {
+			g.cfg.Metrics.expiredTickets.Inc()
+			g.cfg.Log.Warn("gate ticket was not claimed in time; if this repeats, see docs/gate.md",
+				"claim_timeout", g.cfg.ClaimTimeout)
+		}
+	})
+	return ticket
+}
+
+func (g *Gate) freeIfUnclaimed(ticket string) (freed bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if sl := g.slots[ticket]; sl == nil || sl.claims > 0 {
+		return false
+	}
+	g.freeSlot(ticket)
 	return true
 }
 
-func (site *Site) session(r *http.Request) (session, bool) {
-	name, tenant := site.Cookie, site.Tenant
-	if name == "" {
-		name = "PHPSESSID"
+// occupySlot requires g.mu.
+func (g *Gate) occupySlot(key sessionKey, ticket string) *slot {
+	s := g.sessions[key]
+	if s == nil {
+		s = &session{key: key}
+		g.sessions[key] = s
 	}
-	if tenant == "" {
-		tenant = "default"
-	}
-	cookie, err := r.Cookie(name)
-	if err != nil {
-		return session{}, false
-	}
-	id, err := url.QueryUnescape(cookie.Value) // PHP writes a comma as %2C
-	return session{store.Space{Tenant: tenant, Bucket: site.Prefix}, id}, err == nil && wire.IsSessionID([]byte(id))
+	s.occupied++
+	sl := &slot{session: s}
+	g.slots[ticket] = sl
+	return sl
 }
 
-// holdsBack reports whether requests for a path wait for their session.
-func (g *Gate) holdsBack(site *Site, space store.Space, path string) bool {
-	for _, beginning := range site.Paths {
-		if strings.HasPrefix(path, beginning) {
-			return true
-		}
+// freeSlot passes an occupied slot to the session's next waiter, if any. It requires g.mu.
+func (g *Gate) freeSlot(ticket string) {
+	sl := g.slots[ticket]
+	delete(g.slots, ticket)
+	if sl.expiry != nil {
+		sl.expiry.Stop()
 	}
-	return len(site.Paths) == 0 && g.paths.lock(space, path)
-}
-
-var errBusy = errors.New("the session is busy")
-
-func (g *Gate) queue(visitor context.Context, s session, path string, wait bool) outcome {
-	w := g.queues.join(s)
-	if w == nil {
-		return full
+	s := sl.session
+	s.occupied--
+	if len(s.queue) > 0 && s.occupied < g.cfg.Concurrency {
+		s.queue[0] <- g.issueTicket(s.key)
+		s.queue = s.queue[1:]
+		g.waiters--
 	}
-	ctx, cancel := context.WithTimeout(visitor, waitLimit)
-	defer cancel()
-	defer context.AfterFunc(g.stopping, cancel)()
-	turn := g.awaitTurn
-	if !wait {
-		turn = g.askTurn
-	}
-	err := turn(ctx, w)
-	if err == nil {
-		g.queues.letIn(w, path)
-		return letIn
-	}
-	g.queues.leave(w)
-	switch {
-	case err == errBusy:
-		return busy
-	case visitor.Err() != nil:
-		return left
-	case errors.Is(err, context.DeadlineExceeded):
-		return late
-	case g.stopping.Err() == nil && !errors.Is(err, locks.ErrStopping):
-		g.log.Warn("the gate lets requests pass, because it can't ask for their locks", "lock", store.HandleOf(s.id),
-			"tenant", s.space.Tenant, "error", err)
-	}
-	return failed
-}
-
-// awaitTurn waits until the request is the first of its queue and its session is free.
-func (g *Gate) awaitTurn(ctx context.Context, w *waiter) error {
-	select {
-	case <-w.first:
-		return g.locker.AwaitFree(ctx, w.session.space, w.session.id, g.queues.taken(w))
-	case <-ctx.Done():
-		return ctx.Err()
+	if s.occupied == 0 {
+		delete(g.sessions, s.key)
 	}
 }
 
-// askTurn returns errBusy if awaitTurn would wait.
-func (g *Gate) askTurn(ctx context.Context, w *waiter) error {
-	if !isClosed(w.first) || !isClosed(g.queues.taken(w)) {
-		return errBusy
-	}
-	free, err := g.locker.IsFree(ctx, w.session.space, w.session.id)
-	if err == nil && !free {
-		err = errBusy
-	}
-	return err
+// Usage returns the numbers of occupied slots and queued requests, over all sessions.
+func (g *Gate) Usage() (tickets, waiters int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.slots), g.waiters
 }
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return c == nil
-	}
-}
-
-// Opened tells the gate that PHP has opened a session, and whether the request wanted the lock. uri
-// is the one that the visitor asked for; empty: unknown.
-func (g *Gate) Opened(space store.Space, id, uri []byte, locks bool) {
-	if len(uri) > 0 {
-		g.paths.note(space, pathOf(string(uri)), locks)
-	}
-	g.queues.opened(space, id)
-}
-
-// Waiters returns the number of requests that wait here for a session.
-func (g *Gate) Waiters(space store.Space, handle store.Handle) int {
-	return g.queues.waiters(func(s session) bool { return s.space == space && store.HandleOf(s.id) == handle })
-}
-
-// Waiting returns the number of requests that wait here for any session.
-func (g *Gate) Waiting() int { return g.queues.waiting() }

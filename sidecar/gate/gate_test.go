@@ -1,293 +1,241 @@
 package gate
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/coatcheck/coatcheck/sidecar/journal"
-	"github.com/coatcheck/coatcheck/sidecar/locks"
-	"github.com/coatcheck/coatcheck/sidecar/store"
-	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-var space = store.Space{Tenant: "default"}
+const (
+	waitTimeout  = time.Minute
+	claimTimeout = 2 * time.Second
+)
 
-// fixture is a gate over a real store, in a synctest bubble with its own clock.
+func newGate(concurrency int) *Gate {
+	return New(Config{
+		Concurrency: concurrency, WaitTimeout: waitTimeout, ClaimTimeout: claimTimeout,
+		Log: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
+	})
+}
+
+// fixture is a Gate on a fake clock.
 type fixture struct {
-	t       *testing.T
-	gate    *Gate
-	php     *locks.Client
-	local   journal.Executor
-	metrics *prometheus.Registry
-	fault   atomic.Bool // the executor fails
+	*Gate
+	t *testing.T
 }
 
-func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, metrics: prometheus.NewRegistry()}
-	log := slog.New(slog.DiscardHandler)
-	f.local = journal.NewLocal(store.New(store.Limits{}), func() int64 { return time.Now().UnixMilli() }, nil)
-	locker := locks.New(f, locks.Config{
-		Lease: 30 * time.Second, MaxHold: 10 * time.Minute, Log: log, Metrics: locks.NewMetrics(prometheus.NewRegistry()),
-	})
-	f.php = locker.NewClient()
-	f.gate = New(locker, log, NewMetrics(f.metrics))
-	f.gate.Opened(space, []byte("any"), []byte("/cart"), true) // so it learns that this page locks
-	return f
+func runWithGate(t *testing.T, concurrency int, test func(*testing.T, fixture)) {
+	synctest.Test(t, func(t *testing.T) { test(t, fixture{newGate(concurrency), t}) })
 }
 
-func inside(t *testing.T, test func(f *fixture)) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t)
-		defer f.php.Close()
-		test(f)
-	})
+type admission struct {
+	ticket string
+	err    error
 }
 
-// Do makes the fixture the executor of the locker.
-func (f *fixture) Do(ctx context.Context, c *store.Command) (store.Result, error) {
-	if f.fault.Load() {
-		return store.Result{}, errors.New("no majority")
-	}
-	return f.local.Do(ctx, c)
-}
-
-// request is a request that asks the gate.
-type request struct {
-	f      *fixture
-	letIn  atomic.Bool
-	cancel context.CancelFunc
-}
-
-// ask sends a request for a path with the session "abc".
-func (f *fixture) ask(path string) *request {
-	ctx, cancel := context.WithCancel(f.t.Context())
-	r := &request{f: f, cancel: cancel}
-	web := httptest.NewRequest("GET", "/", nil).WithContext(ctx)
-	web.AddCookie(&http.Cookie{Name: "PHPSESSID", Value: "abc"})
+func (f fixture) admit(cookie string) <-chan admission {
+	result := make(chan admission, 1)
 	go func() {
-		f.gate.Await(web, Site{}, path)
-		r.letIn.Store(true)
+		ticket, err := f.Admit(f.t.Context(), cookie)
+		result <- admission{ticket, err}
 	}()
-	return r
-}
-
-// must fails the test unless the gate has let the request in, or still holds it back.
-func (r *request) must(letIn bool, when string) {
-	r.f.t.Helper()
 	synctest.Wait()
-	if r.letIn.Load() != letIn {
-		r.f.t.Fatalf("%s: let in is %v, want %v", when, !letIn, letIn)
-	}
+	return result
 }
 
-// open opens the session as PHP does, and returns a function that releases it.
-func (f *fixture) open(token string) (release func()) {
+func (f fixture) claim(a admission) (release func()) {
 	f.t.Helper()
-	open := store.Command{Op: store.OpSessionOpen, Space: space, Key: []byte("abc"), Token: []byte(token)}
-	r, err := f.php.Do(f.t.Context(), &open)
-	if err != nil || !r.Locked {
-		f.t.Fatalf("the session is not free: %v %v", r.Holder, err)
+	release, err := f.claimTicket(a.ticket)
+	if err != nil {
+		f.t.Fatalf("claim %+v: %v", a, err)
 	}
-	f.gate.Opened(space, []byte("abc"), []byte("/cart"), true)
-	return func() {
-		f.php.Do(f.t.Context(), &store.Command{Op: store.OpSessionRelease, Space: space, Key: []byte("abc"), Token: []byte(token)})
-	}
+	return release
 }
 
-// ends fails the test unless this many requests ended like this.
-func (f *fixture) ends(o outcome, want float64) {
+func (f fixture) expectUsage(wantTickets, wantWaiters int) {
 	f.t.Helper()
-	families, err := f.metrics.Gather()
-	check.Must(f.t, err)
-	for _, m := range families[0].GetMetric() { // coatcheck_gate_requests_total
-		if n := m.GetCounter().GetValue(); m.GetLabel()[0].GetValue() == o.String() && n != want {
-			f.t.Errorf("%v requests ended with %q, want %v", n, o, want)
+	synctest.Wait()
+	if tickets, waiters := f.Usage(); tickets != wantTickets || waiters != wantWaiters {
+		f.t.Fatalf("%d tickets, %d waiters; want %d, %d", tickets, waiters, wantTickets, wantWaiters)
+	}
+	if wantTickets == 0 && len(f.sessions) != 0 {
+		f.t.Fatalf("%d sessions leaked", len(f.sessions))
+	}
+}
+
+func TestQueueIsFIFO(t *testing.T) {
+	runWithGate(t, 1, func(_ *testing.T, f fixture) {
+		requests := []<-chan admission{f.admit("a"), f.admit("a"), f.admit("a"), f.admit("a")}
+		for i, request := range requests {
+			release := f.claim(<-request)
+			f.expectUsage(1, len(requests)-1-i)
+			release()
+		}
+		f.expectUsage(0, 0)
+	})
+}
+
+func TestClaimedTicketOutlivesTimeouts(t *testing.T) {
+	runWithGate(t, 1, func(t *testing.T, f fixture) {
+		f.claim(<-f.admit("a"))
+		if got := <-f.admit("a"); !errors.Is(got.err, errWaitTimeout) {
+			t.Errorf("got %+v, want a timeout", got)
+		}
+		f.expectUsage(1, 0)
+	})
+}
+
+func TestUnclaimedTicketExpiresAndLateClaimCounts(t *testing.T) {
+	runWithGate(t, 1, func(t *testing.T, f fixture) {
+		start := time.Now()
+		late := <-f.admit("a")
+		releaseNext := f.claim(<-f.admit("a"))
+		if waited := time.Since(start); waited != claimTimeout {
+			t.Errorf("waited %v, want %v", waited, claimTimeout)
+		}
+		releaseLate := f.claim(late)
+		f.admit("a")
+		releaseNext()
+		f.expectUsage(1, 1)
+		releaseLate()
+		f.expectUsage(1, 0)
+	})
+}
+
+func TestRepeatedClaimsShareOneSlot(t *testing.T) {
+	runWithGate(t, 1, func(_ *testing.T, f fixture) {
+		a := <-f.admit("a")
+		release := f.claim(a)
+		f.claim(a)()
+		f.expectUsage(1, 0)
+		release()
+		f.expectUsage(0, 0)
+	})
+}
+
+func TestForgedTicketsAreRejected(t *testing.T) {
+	g := newGate(1)
+	valid := g.signer.newTicket(keyOf("a"))
+	forged := []string{"", valid[2:], valid + "00", strings.ToUpper(valid)}
+	forged = append(forged, newSigner().newTicket(keyOf("a")))
+	for i := range valid {
+		digit := "0"
+		if valid[i] == '0' {
+			digit = "1"
+		}
+		forged = append(forged, valid[:i]+digit+valid[i+1:])
+	}
+	for _, ticket := range forged {
+		if _, err := g.claimTicket(ticket); !errors.Is(err, errInvalidTicket) {
+			t.Errorf("claim %q: %v", ticket, err)
 		}
 	}
 }
 
-func TestRequestsAreLetInOneAfterAnother(t *testing.T) {
-	inside(t, func(f *fixture) {
-		first := f.ask("/cart")
-		first.must(true, "the session is free")
-		second := f.ask("/cart?page=2")
-		second.must(false, "the first request is about to open the session")
-		third := f.ask("/cart")
-		release := f.open("first")
-		second.must(false, "the first request has the session")
-		release()
-		second.must(true, "the session is free again")
-		third.must(false, "it is the turn of the second request")
-		f.open("second")()
-		third.must(true, "the second request is done")
-		if n := f.gate.Waiting(); n != 0 {
-			t.Errorf("%d requests wait", n)
-		}
-	})
-}
-
-func TestARequestThatOpensNoSessionBlocksOthersForASecond(t *testing.T) {
-	inside(t, func(f *fixture) {
-		f.ask("/cart").must(true, "the session is free")
-		second := f.ask("/cart")
-		time.Sleep(openLimit - time.Millisecond)
-		second.must(false, "the first request may still open the session")
-		time.Sleep(time.Millisecond)
-		second.must(true, "it did not")
-	})
-}
-
-func TestOnlyPagesThatLockTheirSessionWait(t *testing.T) {
-	inside(t, func(f *fixture) {
-		release := f.open("other")
-		f.ask("/about").must(true, "the gate does not know this page")
-		f.gate.Opened(space, []byte("x"), []byte("/order/17"), true)
-		order := f.ask("/order/4711?step=2")
-		order.must(false, "another order locked its session")
-		f.gate.Opened(space, []byte("x"), []byte("/order/18"), false)
-		f.ask("/order/4711").must(true, "orders do not always lock their sessions")
-		release()
-		order.must(true, "the session is free")
-	})
-}
-
-func TestAPageThatOpenedNoSessionDoesNotWait(t *testing.T) {
-	inside(t, func(f *fixture) {
-		f.ask("/cart").must(true, "the session is free")
-		time.Sleep(openLimit + forgetAfter)
-		synctest.Wait()
-		defer f.open("other")()
-		f.ask("/cart").must(true, "the page opened its session in two of three requests")
-		f.gate.Opened(space, []byte("x"), []byte("/cart"), true)
-		f.ask("/cart").must(false, "the page opened its session in three of four requests")
-	})
-}
-
-func TestTheGateLetsRequestsInWhenItCannotServeThem(t *testing.T) {
-	inside(t, func(f *fixture) {
-		defer f.open("other")()
-		waiting := make([]*request, maxOfOne)
-		for i := range waiting {
-			waiting[i] = f.ask("/cart")
-		}
-		synctest.Wait()
-		f.ask("/cart").must(true, "too many requests of the session wait")
-		f.ends(full, 1)
-
-		time.Sleep(waitLimit)
-		waiting[0].must(true, "the longest wait is over")
-		f.ends(late, maxOfOne)
-
-		f.fault.Store(true)
-		f.ask("/cart").must(true, "the executor fails")
-		f.fault.Store(false)
-		last := f.ask("/cart")
-		last.must(false, "the session is locked")
-		f.gate.Stop()
-		last.must(true, "the daemon stops")
-		f.ends(failed, 2)
-		if n := len(f.gate.queues.of); n != 0 {
-			t.Errorf("%d queues are left", n)
-		}
-	})
-}
-
-func TestTheWebServerCanAskWithoutWaiting(t *testing.T) {
-	inside(t, func(f *fixture) {
-		ask := func(want int, when string) {
-			t.Helper()
-			r := httptest.NewRequest("GET", "/ask", nil)
-			r.Header.Set("X-Forwarded-Uri", "/cart")
-			r.Header.Set("Cookie", "PHPSESSID=abc")
-			answer := httptest.NewRecorder()
-			if f.gate.ServeHTTP(answer, r); answer.Code != want {
-				t.Errorf("%s: status %d, want %d", when, answer.Code, want)
+func TestFullSessionRejectsAndFullGateFailsOpen(t *testing.T) {
+	runWithGate(t, 1, func(t *testing.T, f fixture) {
+		fillQueue := func(session int) {
+			for range 1 + maxWaitersPerSession {
+				f.admit(fmt.Sprint(session))
 			}
 		}
-		ask(204, "the session is free")
-		ask(503, "the first request is about to open the session")
-		release := f.open("first")
-		ask(503, "the session is locked")
-		release()
-		ask(204, "the session is free again")
+		fillQueue(0)
+		if got := <-f.admit("0"); !errors.Is(got.err, errQueueFull) {
+			t.Errorf("full session: got %+v", got)
+		}
+		for session := 1; session < maxWaiters/maxWaitersPerSession; session++ {
+			fillQueue(session)
+		}
+		f.admit("other")
+		if got := <-f.admit("other"); got != (admission{}) {
+			t.Errorf("full gate: got %+v", got)
+		}
+		for i := range maxTickets {
+			if _, err := f.Admit(t.Context(), fmt.Sprint("flood", i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		f.expectUsage(maxTickets, maxWaiters)
 	})
 }
 
-func TestTheWebServerSaysWhereTheSessionIs(t *testing.T) {
-	for _, c := range []struct{ query, cookies, want string }{
-		{"", "PHPSESSID=abc", "default//abc"},
-		{"", "theme=dark; PHPSESSID=a%2Cb-c; PHPSESSID=second", "default//a,b-c"},
-		{"cookie=shop&tenant=eu&prefix=b2b", "PHPSESSID=abc; shop=def", "eu/b2b/def"},
-		{"cookie=shop", "PHPSESSID=abc", ""},
-		{"", "PHPSESSID=eyJpdiI6Im%3D%3D", ""}, // encrypted by Laravel
-		{"", "PHPSESSID=" + strings.Repeat("a", 257), ""},
-		{"", "PHPSESSID=", ""},
-		{"", "", ""},
+func TestStopFailsOpen(t *testing.T) {
+	runWithGate(t, 1, func(t *testing.T, f fixture) {
+		f.claim(<-f.admit("a"))
+		queued := f.admit("a")
+		f.Stop()
+		for _, got := range []admission{<-queued, <-f.admit("a")} {
+			if got != (admission{}) {
+				t.Errorf("got %+v, want admission without a ticket", got)
+			}
+		}
+	})
+}
+
+func TestLimitHoldsWhenCancellationsRaceWithReleases(t *testing.T) {
+	runWithGate(t, 3, func(t *testing.T, f fixture) {
+		var running atomic.Int32
+		var requests sync.WaitGroup
+		for i := range 400 {
+			requests.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i/4)*time.Millisecond)
+				defer cancel()
+				ticket, err := f.Admit(ctx, "a")
+				if err != nil {
+					return
+				}
+				defer f.claim(admission{ticket: ticket})()
+				if n := running.Add(1); n > 3 {
+					t.Errorf("%d requests are running", n)
+				}
+				<-time.After(time.Millisecond)
+				running.Add(-1)
+			})
+		}
+		requests.Wait()
+		f.expectUsage(0, 0)
+	})
+}
+
+func TestSessionCookie(t *testing.T) {
+	for _, c := range []struct{ header, names, want string }{
+		{"theme=dark", "", ""},
+		{"PHPSESSID=a%2Cb; PHPSESSID=second", "", "a,b"},
+		{`json={"a":1}; PHPSESSID=100%`, "", "100%"},
+		{"PHPSESSID=a; admin=b; shop=c", "missing shop admin", "c"},
 	} {
-		r := httptest.NewRequest("GET", "/", nil)
-		r.Header.Set("Cookie", c.cookies)
-		query, _ := url.ParseQuery(c.query)
-		site, got := siteOf(query), ""
-		if s, ok := site.session(r); ok {
-			got = fmt.Sprintf("%s/%s/%s", s.space.Tenant, s.space.Bucket, s.id)
-		}
-		if got != c.want {
-			t.Errorf("?%s with %.40s: session %q, want %q", c.query, c.cookies, got, c.want)
+		r := httptest.NewRequest(http.MethodGet, "/", nil)
+		r.Header.Set("Cookie", c.header)
+		if got := SessionCookie(r, strings.Fields(c.names)...); got != c.want {
+			t.Errorf("%q: got %q, want %q", c.header, got, c.want)
 		}
 	}
 }
 
-func TestNamedPathsReplaceWhatIsLearned(t *testing.T) {
-	inside(t, func(f *fixture) {
-		site := siteOf(url.Values{"path": {"/account", "/shop/"}})
-		for path, want := range map[string]bool{"/account/7": true, "/shop/": true, "/shop": false, "/cart": false} {
-			if got := f.gate.holdsBack(&site, space, path); got != want {
-				t.Errorf("%s is held back: %v, want %v", path, got, want)
-			}
-		}
-	})
-}
-
-func TestTheMemoryForPathsIsLimited(t *testing.T) {
-	var p paths
-	p.note(space, "/cart", true)
-	for i := range 10 * maxPaths {
-		p.note(space, "/"+strings.Repeat("a", i%200)+strings.Repeat("b", i/200), true)
-		if i%1000 == 0 && !p.lock(space, "/cart") {
-			t.Fatal("a path that is used was forgotten")
-		}
-	}
-	if n := len(p.recent) + len(p.older); n > 2*maxPaths {
-		t.Errorf("%d paths are kept", n)
-	}
-}
-
-// nginx can announce a body that it never sends.
-func TestTheGateWaitsForNoBody(t *testing.T) {
-	f := newFixture(t)
-	server := httptest.NewServer(f.gate)
+func TestAnnouncedBodyIsNotAwaited(t *testing.T) {
+	server := httptest.NewServer(newGate(1))
 	defer server.Close()
-	nc, err := net.Dial("tcp", server.Listener.Addr().String())
-	check.Must(t, err)
-	defer nc.Close()
-	nc.SetDeadline(time.Now().Add(time.Minute))
-	fmt.Fprint(nc, "GET / HTTP/1.1\r\nHost: gate\r\nContent-Length: 20000\r\n\r\n")
-	answer := make([]byte, 12)
-	if _, err := io.ReadFull(nc, answer); err != nil || string(answer) != "HTTP/1.1 204" {
-		t.Errorf("the answer is %q, %v", answer, err)
+	conn, err := net.Dial("tcp", server.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(time.Minute))
+	fmt.Fprint(conn, "GET /try HTTP/1.1\r\nHost: gate\r\nContent-Length: 20000\r\n\r\n")
+	if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.Contains(line, "204") {
+		t.Errorf("got %q, %v; want status 204", line, err)
 	}
 }

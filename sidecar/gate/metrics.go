@@ -2,42 +2,44 @@ package gate
 
 import "github.com/prometheus/client_golang/prometheus"
 
-type outcome int
-
-const (
-	busy   outcome = iota - 1 // the web server must ask again, and wait
-	passed                    // the request has no session, or its path locks none
-	letIn                     // by its turn
-	left                      // the visitor did not wait
-	late                      // after waitLimit
-	full                      // too many requests wait
-	failed                    // the gate stops, or can't ask for the lock
-	outcomes
-)
-
-func (o outcome) String() string {
-	return [...]string{"passed", "let_in", "left", "late", "full", "failed"}[o]
-}
-
-// Metrics has the metrics of a Gate.
+// Metrics holds the counters of a Gate.
 type Metrics struct {
-	requests [outcomes]prometheus.Counter
-	wait     prometheus.Histogram
+	noSession, admitted, canceled, timedOut, queueFull, failedOpen prometheus.Counter
+
+	claims, invalidClaims, expiredTickets prometheus.Counter
+
+	wait prometheus.Histogram
 }
 
 // NewMetrics creates the metrics and registers them with r.
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "coatcheck_gate_requests_total",
-		Help: "Requests that web servers asked the gate about, by outcome (passed, let_in, left, late, full, failed).",
+		Help: "Admission requests from web servers, by outcome.",
 	}, []string{"outcome"})
-	m := &Metrics{wait: prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "coatcheck_gate_wait_seconds", Help: "How long requests waited at the gate for their session.",
-		Buckets: []float64{.0005, .001, .005, .01, .05, .1, .5, 1, 2.5, 5, 10, 25},
-	})}
-	r.MustRegister(requests, m.wait)
-	for i := range m.requests {
-		m.requests[i] = requests.WithLabelValues(outcome(i).String())
+	claims := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "coatcheck_gate_claims_total",
+		Help: "Ticket claims from PHP, by outcome.",
+	}, []string{"outcome"})
+	m := &Metrics{
+		noSession:     requests.WithLabelValues("no_session"),
+		admitted:      requests.WithLabelValues("admitted"),
+		canceled:      requests.WithLabelValues("canceled"),
+		timedOut:      requests.WithLabelValues("timeout"),
+		queueFull:     requests.WithLabelValues("queue_full"),
+		failedOpen:    requests.WithLabelValues("failed_open"),
+		claims:        claims.WithLabelValues("ok"),
+		invalidClaims: claims.WithLabelValues("invalid"),
+		expiredTickets: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "coatcheck_gate_expired_tickets_total",
+			Help: "Tickets that PHP did not claim within gate.claim_timeout.",
+		}),
+		wait: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name:    "coatcheck_gate_wait_seconds",
+			Help:    "Time that queued requests spent at the gate.",
+			Buckets: []float64{.001, .005, .01, .05, .1, .5, 1, 2.5, 5, 10, 30, 60},
+		}),
 	}
+	r.MustRegister(requests, claims, m.expiredTickets, m.wait)
 	return m
 }

@@ -3,7 +3,6 @@ package locks
 import (
 	"container/list"
 	"context"
-	"crypto/rand"
 	"errors"
 	"log/slog"
 	"sync"
@@ -41,7 +40,6 @@ type Locker struct {
 	arb journal.Executor
 	cfg Config
 
-	onlooker []byte        // a token that never holds a lock: see AwaitFree
 	stopping chan struct{} // closed by Stop
 	stop     sync.Once
 	leftover *slog.Logger // for unreleased locks, which a client can cause as often as it likes
@@ -76,7 +74,6 @@ func New(arb journal.Executor, cfg Config) *Locker {
 		arb:      arb,
 		cfg:      cfg,
 		leftover: netserver.LimitLog(cfg.Log),
-		onlooker: []byte(rand.Text()),
 		stopping: make(chan struct{}),
 		queues:   make(map[name]*list.List),
 		listed:   make(map[name]*list.List),

@@ -202,21 +202,3 @@ func TestWatchNeverMissesAChange(t *testing.T) {
 		}
 	})
 }
-
-// TestAwaitFreeSeesWhatOtherHostsDo: a request is let in, and takes the lock on another host.
-func TestAwaitFreeSeesWhatOtherHostsDo(t *testing.T) {
-	inside(t, nil, func(h *fixture, c *Client) {
-		free := make(chan error, 1)
-		go func() { free <- h.l.AwaitFree(h.ctx, space, "sid", make(chan struct{})) }()
-		for _, step := range []*store.Command{nil, session("elsewhere"), release(session("elsewhere"))} {
-			if step != nil {
-				h.local.Do(h.ctx, step)
-			}
-			time.Sleep(time.Second)
-			if done := len(free) > 0; done != (step != nil && step.Op == store.OpSessionRelease) {
-				t.Fatalf("after %+v it has ended: %v", step, done)
-			}
-		}
-		check.Must(t, <-free)
-	})
-}

@@ -47,9 +47,6 @@ func serverLocks(c *conn, p *wire.Params, w *wire.Writer) error {
 	for _, l := range r.Locks {
 		_, waiters := c.s.locker.Queue(&l, 0)
 		row := append(locks.Lock(l, r.Now), wire.Pair{Key: "waiters", Value: waiters})
-		if c.s.cfg.Gate != nil && l.Session {
-			row = append(row, wire.Pair{Key: "at_gate", Value: c.s.cfg.Gate.Waiters(l.Space, store.Handle(l.Name))})
-		}
 		w.Pairs(row)
 	}
 	return err

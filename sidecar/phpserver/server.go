@@ -13,7 +13,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/locks"
 	"github.com/coatcheck/coatcheck/sidecar/netserver"
 	"github.com/coatcheck/coatcheck/sidecar/presence"
-	"github.com/coatcheck/coatcheck/sidecar/store"
 	"github.com/coatcheck/coatcheck/sidecar/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/wire"
 )
@@ -46,16 +45,8 @@ type Config struct {
 	Presence *presence.File
 	// Cluster reads and changes the cluster's members. It is nil without a cluster.
 	Cluster Cluster
-	// Gate is told of the sessions that PHP opens. Nil: web servers ask no gate.
-	Gate    Gate
 	Log     *slog.Logger
 	Metrics *Metrics
-}
-
-// Gate holds requests back in the web server until their session is free.
-type Gate interface {
-	// Waiters returns the number of requests that wait at the gate for a session.
-	Waiters(space store.Space, handle store.Handle) int
 }
 
 // Server serves one socket and its connections.

@@ -20,7 +20,7 @@ import (
 )
 
 var (
-	suite    = flag.String("suite", "", "what to measure: sessions, values or memory")
+	suite    = flag.String("suite", "", "what to measure: sessions, gate, values or memory")
 	only     = flag.String("only", "", "measure only what has this `TEXT` in its name")
 	each     = flag.Duration("each", 2*time.Second, "how long each measurement takes")
 	rounds   = flag.Int("rounds", 7, "how often each is taken")
@@ -38,11 +38,15 @@ func TestBench(t *testing.T) {
 	if *suite == "" {
 		t.Skip("tests/bench/run.sh runs the measurements")
 	}
+	if *suite == "gate" {
+		benchmarkGate(t)
+		return
+	}
 	run := map[string]func(*machine){
 		"sessions": (*machine).sessions, "values": (*machine).values, "memory": (*machine).memory,
 	}[*suite]
 	if run == nil {
-		t.Fatalf("-suite %q: it can be sessions, values or memory", *suite)
+		t.Fatalf("-suite %q: it can be sessions, gate, values or memory", *suite)
 	}
 	run(start(t))
 }
@@ -127,7 +131,6 @@ func start(t *testing.T) *machine {
 	m.memcached, m.www = dir+"/memcached", dir+"/www"
 	m.daemon = harness.StartDaemon(t, `socket_mode = '0666'
 resp = 'unix:DIR/resp'
-gate = 'unix:DIR/gate'
 log_level = 'warn'
 `)
 	memcached := exec.Command(harness.Find(t, "memcached"), "-s", m.memcached, "-a", "0777")

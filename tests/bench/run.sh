@@ -6,6 +6,7 @@
 #   BENCH_ROUNDS=7      how often each is taken; with the defaults a run takes eight minutes
 #
 #   run.sh                  sessions; -only TEXT selects the measurements whose name has this text
+#   run.sh -suite gate      isolation and overhead of the gate, behind nginx
 #   run.sh -suite values    values, by the extension and by the Redis protocol
 #   run.sh -suite memory    memory of a million sessions (-sessions); needs 4 GB
 set -euo pipefail

@@ -1,12 +1,10 @@
 package bench
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -37,8 +35,8 @@ func (m *machine) sessions() {
 		figure: "median, us", baseline: redisLocked, take: handover,
 	}, locking)
 
-	plain, gated, merged := m.contenders[0], m.contenders[0], m.contenders[0]
-	plain.name, gated.name, merged.name = "no session", coatcheck+", gate", coatcheck+", merge"
+	plain, merged := m.contenders[0], m.contenders[0]
+	plain.name, merged.name = "no session", coatcheck+", merge"
 	m.pages("pages, distinct", "8 visitors without a pause, each with 32 sessions",
 		"session.php", 32, append(m.contenders, plain))
 	m.pages("pages, shared", "the same, and the visitors share one session",
@@ -52,17 +50,17 @@ func (m *machine) sessions() {
 			"another one gets pages without a session",
 		figure: "slowest, ms", baseline: redisLocked,
 		take: func(c contender, _ time.Duration) (sample, error) {
-			f := m.front(c, c.name == gated.name)
+			f := m.front(c)
 			defer f.Close()
 			return f.neighbour(), nil
 		},
-	}, append([]contender{gated}, locking...))
+	}, locking)
 	m.measure(table{
 		name:   "burst",
 		what:   "the same requests, which each add a key of their own",
 		figure: "all answered after, ms", baseline: redisLocked,
 		take: func(c contender, _ time.Duration) (s sample, err error) {
-			f, page := m.front(c, false), "cart.php?hold_us=50000"
+			f, page := m.front(c), "cart.php?hold_us=50000"
 			defer f.Close()
 			if c.name == merged.name {
 				page += "&merge=1"
@@ -123,28 +121,11 @@ func handover(c contender, each time.Duration) (s sample, err error) {
 // calls as a function. So the work of a web server or an HTTP client is not measured.
 type front struct{ *fastcgi.Front }
 
-// front returns the front of a contender. If gated is true, requests wait at the daemon's gate.
-func (m *machine) front(c contender, gated bool) front {
+// front returns the front of a contender.
+func (m *machine) front(c contender) front {
 	cfg := fastcgi.Config{
 		Address: "unix:" + c.dir + "/fpm.sock", Docroot: m.www,
 		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
-	}
-	if gated {
-		client := &http.Client{Transport: &http.Transport{
-			MaxIdleConnsPerHost: burst,
-			DialContext: func(context.Context, string, string) (net.Conn, error) {
-				return net.Dial("unix", m.daemon.Path("gate"))
-			},
-		}}
-		cfg.Admit = func(r *http.Request) {
-			question := httptest.NewRequest(http.MethodGet, "http://gate/", nil)
-			question.RequestURI = "" // as a client needs it
-			question.Header.Set("Cookie", r.Header.Get("Cookie"))
-			question.Header.Set("X-Forwarded-Uri", r.RequestURI)
-			if answer, err := client.Do(question); err == nil {
-				answer.Body.Close()
-			}
-		}
 	}
 	f, err := fastcgi.NewFront(cfg)
 	harness.Must(m.t, err)
@@ -174,7 +155,7 @@ func (m *machine) pages(name, what, page string, perVisitor int, among []contend
 	m.measure(table{
 		name: name, what: what, figure: "requests/s", baseline: redisUnlocked,
 		take: func(c contender, each time.Duration) (s sample, err error) {
-			f, page := m.front(c, false), page
+			f, page := m.front(c), page
 			defer f.Close()
 			if c.name == "no session" {
 				page = "plain.php"
@@ -240,7 +221,6 @@ func (f front) burst(id, page string) *sync.WaitGroup {
 func (f front) neighbour() (s sample) {
 	const page = "session.php?hold_us=50000"
 	id, done := fresh(), make(chan struct{})
-	f.get(id, page) // so that the gate knows the page
 	requests := f.burst(id, page)
 	go func() {
 		requests.Wait()
@@ -259,6 +239,6 @@ func (f front) neighbour() (s sample) {
 		}
 	}
 	s.done, s.figure = len(s.times), slices.Max(s.times).Seconds()*1e3
-	s.lost = burst + 2 - f.count(id, page)
+	s.lost = burst + 1 - f.count(id, page)
 	return s
 }

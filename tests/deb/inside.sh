@@ -87,11 +87,13 @@ change_settings() {
     cp settings /etc/coatcheck/coatcheck.toml
     groupadd shop
     sed -i 's|^#resp = .*|resp = "unix:/run/coatcheck/resp.sock"|' /etc/coatcheck/coatcheck.toml
+    sed -i 's|^#address = .*|address = "unix:/run/coatcheck/gate.sock"|' /etc/coatcheck/coatcheck.toml
     printf '[tenants.shop]\nsocket = "/run/coatcheck/shop.sock"\ngroup = "shop"\n' >>/etc/coatcheck/coatcheck.toml
     systemctl reload coatcheck.service
     until_true coatcheck ping --socket /run/coatcheck/shop.sock
     expect "the tenant's socket" "$(stat -c '%G %a' /run/coatcheck/shop.sock)" 'shop 660'
-    until_true test -S /run/coatcheck/resp.sock
+    until_true runuser -u www-data -- test -w /run/coatcheck/resp.sock
+    until_true runuser -u www-data -- curl -f --unix-socket /run/coatcheck/gate.sock http://gate/try
     step 'bad settings are refused, and a reload makes the sockets of tenants and Redis clients'
 }
 
@@ -162,7 +164,7 @@ replace_systemd() {
     cat >/usr/local/bin/systemctl <<'SH'
 #!/bin/sh
 [ "$*" = 'reload php8.2-fpm' ] || exit 0
-COATCHECK_SOCKET_GROUP=www-data coatcheck serve --config /etc/coatcheck/coatcheck.toml >/test/daemon.log 2>&1 &
+coatcheck serve --config /etc/coatcheck/coatcheck.toml >/test/daemon.log 2>&1 &
 echo $! >/test/daemon.pid
 until coatcheck ping >/dev/null 2>&1; do sleep 0.1; done
 kill -USR2 "$(cat /run/php/php8.2-fpm.pid)"

@@ -1,138 +1,258 @@
 package gate
 
 import (
-	"context"
 	"fmt"
+	"net"
 	"net/http"
+	"os"
+	"strings"
+	"syscall"
 	"testing"
-	"time"
 
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// A visitor sends more requests at once than PHP has workers. They wait in nginx, so other visitors
-// notice nothing.
-func TestAVisitorsOwnQueueDoesNotFillThePool(t *testing.T) {
-	s := startNginx(t)
-	s.mustCount("burst", 1) // the gate learns that this page locks the session
-	const requests, page = 2 * workers, 300 * time.Millisecond
-	done := make(chan []answer)
-	go func() {
-		done <- together(requests, func(int) answer { return s.get("count.php?hold_ms=300", "burst") })
-	}()
-	worst, seen := time.Duration(0), 0
-	for {
-		select {
-		case answers := <-done:
-			mustBeOK(t, answers...)
-			s.mustCount("burst", 1+requests+1)
-			t.Logf("%d neighbours, the slowest took %s", seen, worst)
-			// Without the gate, a neighbour waits for half of the requests: 2.4 s and more.
-			if worst > requests*page/4 {
-				t.Errorf("a neighbour took %s, as if it had waited for the other visitor", worst)
+func TestBurstLeavesWorkersForOtherVisitors(t *testing.T) {
+	forEachServer(t, options{}, testBurst)
+	t.Run("http2", func(t *testing.T) {
+		s := startSite(t, options{})
+		s.client = s.web.NewHTTP2Client()
+		testBurst(t, s)
+	})
+}
+
+func testBurst(t *testing.T, s *site) {
+	const size = 30
+	holder := s.block("alice", "before=session")
+	burst := []*request{holder.request}
+	for i := range size - 1 {
+		// The visitor's own cookie parameter must not reach the gate.
+		burst = append(burst, s.get(fmt.Sprintf("/slug-%d?before=session&cookie=x", i), "alice"))
+	}
+	s.AwaitMetric(waitingMetric, size-concurrency)
+	s.AwaitMetric(claimsMetric, concurrency)
+	s.get("/?before=session", "bob").expectOK()
+	s.get("/", "").expectOK()
+
+	holder.resume()
+	counts := make(map[int]bool)
+	for _, r := range burst {
+		counts[r.expectOK().N] = true
+	}
+	if len(counts) != size {
+		t.Errorf("%d of %d updates were stored", len(counts), size)
+	}
+	s.AwaitMetric(ticketsMetric, 0)
+}
+
+func TestTicketIsHeldUntilTheRequestEnds(t *testing.T) {
+	forEachClaimant(t, options{}, func(t *testing.T, s *site) {
+		for _, query := range []string{
+			"", "after=exit", "after=exception", "after=fatal",
+			"before=finish", "before=spawn", "before=spawn&after=fatal",
+		} {
+			t.Log("script:", query)
+			b := s.block("alice", query)
+			s.expectMetric(ticketsMetric, 1)
+			b.resume()
+			s.AwaitMetric(ticketsMetric, 0)
+		}
+		for _, query := range []string{""} {
+			t.Log("kill -9:", query)
+			harness.Must(t, syscall.Kill(s.block("alice", query).pid, syscall.SIGKILL))
+			s.AwaitMetric(ticketsMetric, 0)
+		}
+		for _, query := range []string{"before=release"} {
+			t.Log("early release:", query)
+			b := s.block("alice", query)
+			s.AwaitMetric(ticketsMetric, 0)
+			b.resume()
+			b.expectOK()
+		}
+	})
+}
+
+func TestClientDisconnect(t *testing.T) {
+	o := options{env: []string{"COATCHECK_GATE_CONCURRENCY=1"}}
+	forEachServer(t, o, func(_ *testing.T, s *site) {
+		running := s.block("alice", "")
+		running.disconnect()
+		for range 2 { // a disconnect must not make the web server bypass the gate
+			queued := s.get("/", "alice")
+			s.AwaitMetric(waitingMetric, 1)
+			queued.disconnect()
+			s.AwaitMetric(waitingMetric, 0)
+		}
+		s.expectMetric(ticketsMetric, 1)
+		running.resume()
+		s.AwaitMetric(ticketsMetric, 0)
+		s.expectMetric(claimsMetric, 1)
+	})
+}
+
+func TestWaitTimeoutDoesNotAdmit(t *testing.T) {
+	o := options{env: []string{"COATCHECK_GATE_WAIT_TIMEOUT=100ms"}}
+	forEachServer(t, o, func(_ *testing.T, s *site) {
+		resume := s.occupySlots("alice")
+		s.send("/", "alice", []byte("form")).expectStatus(http.StatusServiceUnavailable)
+		var queued []*request
+		for range 2 * workers {
+			queued = append(queued, s.get("/", "alice"))
+		}
+		for _, r := range queued {
+			r.expectStatus(http.StatusServiceUnavailable)
+		}
+		resume()
+		s.get("/", "alice").expectOK()
+	})
+}
+
+func TestOnlyPHPRequestsTakeTickets(t *testing.T) {
+	forEachServer(t, options{}, func(t *testing.T, s *site) {
+		for _, path := range []string{"/", "/rewritten/slug", "/app/", "/app"} {
+			s.get(path, "alice").expectOK()
+		}
+		s.AwaitMetric(ticketsMetric, 0)
+		s.expectMetric(admittedMetric, 4)
+
+		s.get("/style.css", "alice").expectStatus(http.StatusOK)
+		harness.Must(t, os.Remove(s.Path("www/index.php")))
+		for _, path := range []string{"/missing.php", "/missing.png", "/missing/"} {
+			s.get(path, "alice").expectStatus(http.StatusNotFound)
+		}
+		s.expectMetric(admittedMetric, 4)
+	})
+}
+
+func TestAccelRedirectNeedsOneSlot(t *testing.T) {
+	s := startSite(t, options{env: []string{"COATCHECK_GATE_CONCURRENCY=1"}})
+	s.get("/?after=redirect", "alice").expectOK()
+	s.AwaitMetric(ticketsMetric, 0)
+}
+
+func TestQueuedRequestArrivesUnchanged(t *testing.T) {
+	forEachServer(t, options{}, func(t *testing.T, s *site) {
+		resume := s.occupySlots("alice")
+		upload := s.send("/upload?a=1", "alice", make([]byte, 20<<20))
+		s.AwaitMetric(waitingMetric, 1)
+		resume()
+		got := upload.expectOK()
+		got.Ticket = ""
+		want := output{Body: 20 << 20, URI: "/upload?a=1", Query: "a=1", Method: http.MethodPost}
+		if got != want {
+			t.Errorf("PHP saw %+v, want %+v", got, want)
+		}
+		s.AwaitMetric(ticketsMetric, 0)
+	})
+}
+
+func TestCaddyPreservesPathInfo(t *testing.T) {
+	s := startSite(t, options{server: "caddy"})
+	got := s.get("/index.php/a/b", "alice").expectOK()
+	if got.PathInfo != "/a/b" || got.Ticket == "" {
+		t.Errorf("PHP saw %+v, want path info /a/b and a ticket", got)
+	}
+}
+
+func TestVisitorCannotSupplyTicket(t *testing.T) {
+	forEachServer(t, options{}, func(t *testing.T, s *site) {
+		ticket := s.get("/", "alice").expectOK().Ticket
+		s.AwaitMetric(claimsMetric, 1)
+		for _, header := range []string{"Coatcheck-Ticket", "COATCHECK_GATE_TICKET"} {
+			for _, session := range []string{"", "alice"} {
+				if s.send("/", session, nil, header, ticket).expectOK().Ticket == ticket {
+					t.Errorf("the header %s became the request's ticket", header)
+				}
 			}
-			return
-		default:
-			a := s.get("no_session.php", "")
-			mustBeOK(t, a)
-			worst = max(worst, a.took)
-			seen++
-			<-time.After(5 * time.Millisecond)
+		}
+		harness.Must(t, os.Remove(s.Path("www/index.php")))
+		for _, path := range []string{"/coatcheck/try", "/coatcheck/wait"} {
+			s.get(path, "alice").expectStatus(http.StatusNotFound)
+		}
+	})
+}
+
+func TestFailsOpenWhenDaemonIsKilled(t *testing.T) {
+	forEachServer(t, options{}, func(t *testing.T, s *site) {
+		resume := s.occupySlots("alice")
+		queued := s.send("/", "alice", []byte("form"))
+		s.AwaitMetric(waitingMetric, 1)
+		s.Kill()
+		for _, r := range []*request{queued, s.send("/", "alice", []byte("form"))} {
+			if got := r.expectOK(); got.Body != len("form") || got.Method != http.MethodPost {
+				t.Errorf("PHP saw %+v, want the POST request", got)
+			}
+		}
+		resume()
+	})
+}
+
+func TestFailsOpenWhenDaemonHangs(t *testing.T) {
+	forEachServer(t, options{shortTimeout: true}, func(t *testing.T, s *site) {
+		s.Pause(t)
+		defer s.Resume()
+		s.send("/", "alice", []byte("form")).expectOK()
+	})
+}
+
+func TestFailedClaimIsLoggedAndTicketExpires(t *testing.T) {
+	o := options{
+		env:   []string{"COATCHECK_GATE_CLAIM_TIMEOUT=100ms"},
+		edits: []string{"ADDRESS unix:", "ADDRESS unix:/missing"},
+	}
+	forEachClaimant(t, o, func(t *testing.T, s *site) {
+		ticket := s.get("/", "alice").expectOK().Ticket
+		s.AwaitMetric("coatcheck_gate_expired_tickets_total", 1)
+		log, err := os.ReadFile(s.Path("var/php.log"))
+		harness.Must(t, err)
+		if strings.Count(string(log), "failed to claim") != 1 || strings.Contains(string(log), ticket) {
+			t.Errorf("want one failure without the ticket in PHP's log, got: %s", log)
+		}
+	})
+}
+
+func TestClaimOverTCP(t *testing.T) {
+	// A loopback address of its own keeps other tests from taking the port.
+	listener, err := net.Listen("tcp", "127.0.81.33:0")
+	harness.Must(t, err)
+	address := listener.Addr().String()
+	harness.Must(t, listener.Close())
+	o := options{
+		env:   []string{"COATCHECK_GATE_ADDRESS=" + address},
+		edits: []string{"unix:/run/coatcheck/gate.sock", address},
+	}
+	forEachClaimant(t, o, func(_ *testing.T, s *site) {
+		b := s.block("alice", "")
+		s.expectMetric(ticketsMetric, 1)
+		b.resume()
+		s.AwaitMetric(ticketsMetric, 0)
+	})
+}
+
+// The claim cannot be a round trip: the gate sends nothing while a ticket is held.
+func TestLockedRequestTakesTwoRoundTrips(t *testing.T) {
+	s := startSite(t, options{})
+	const requests = 20
+	for range requests {
+		s.get("/?before=session", "alice").expectOK()
+	}
+	s.AwaitMetric(claimsMetric, requests)
+	s.AwaitMetric(ticketsMetric, 0)
+	before := countCalls(s)
+	s.get("/", "alice").expectOK()
+	s.get("/?before=session&ini[session.use_strict_mode]=1", "alice").expectOK()
+	s.AwaitMetric(ticketsMetric, 0)
+	if got := countCalls(s) - before; got != 2 {
+		t.Errorf("a sessionless and a locked request made %v calls, want 2", got)
+	}
+}
+
+// countCalls omits hello, which is pipelined with the first call of a connection.
+func countCalls(s *site) (calls float64) {
+	for name, value := range s.TryMetrics() {
+		if strings.HasPrefix(name, "coatcheck_requests_total{") && !strings.Contains(name, `"hello"`) {
+			calls += value
 		}
 	}
-}
-
-func TestAPageWithoutASessionDoesNotWaitForIt(t *testing.T) {
-	s := startNginx(t)
-	s.mustCount("held", 1)
-	release := s.hold("held")
-	a := s.get("no_session.php", "held") // would take until release
-	mustBeOK(t, a)
-	mustBeOK(t, release())
-}
-
-func TestLargeBodiesPassTheGate(t *testing.T) {
-	s := startNginx(t)
-	s.mustCount("large", 1)
-	body := make([]byte, 20<<20)
-	mustBeOK(t, together(4, func(i int) answer {
-		return s.send(s.client, []string{"count.php", "no_session.php"}[i%2], "large", body)
-	})...)
-	s.mustCount("large", 4)
-}
-
-func TestStreamsOfOneHTTP2ConnectionWaitTheirTurn(t *testing.T) {
-	s := startNginx(t)
-	s.mustCount("streams", 1)
-	var http2 http.Protocols
-	http2.SetUnencryptedHTTP2(true)
-	client := s.newClient("web2.sock", &http2)
-	mustBeOK(t, together(30, func(int) answer { return s.send(client, "count.php?hold_ms=10", "streams", nil) })...)
-	s.mustCount("streams", 32)
-}
-
-func TestNoRequestFailsWhenTheGateIsKilled(t *testing.T) {
-	s := startNginx(t)
-	s.mustCount("killed", 1)
-	release := s.hold("killed")
-	done := make(chan []answer)
-	go func() { done <- together(5, func(int) answer { return s.get("count.php", "killed") }) }()
-	s.daemon.AwaitMetric("coatcheck_gate_waiting", 5)
-	s.daemon.Kill()
-	s.daemon.Start()
-	mustBeOK(t, release())
-	mustBeOK(t, <-done...)
-	s.mustCount("killed", 8)
-}
-
-func TestADaemonThatHangsHoldsNoPageBack(t *testing.T) {
-	s := startNginx(t)
-	s.daemon.Pause(t)
-	defer s.daemon.Resume()
-	a := s.get("no_session.php", "")
-	mustBeOK(t, a)
-	if a.took > harness.Soon { // nginx waits for one second, or for 30 s when a request has to wait
-		t.Errorf("the page took %s", a.took)
-	}
-}
-
-func TestAVisitorThatLeavesLeavesTheQueue(t *testing.T) {
-	s := startNginx(t)
-	s.mustCount("leaves", 1)
-	release := s.hold("leaves")
-	ctx, leave := context.WithCancel(t.Context())
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://site/count.php", nil)
-	harness.Must(t, err)
-	r.Header.Set("Cookie", "PHPSESSID=leaves")
-	gone := make(chan error)
-	go func() {
-		_, err := s.client.Do(r)
-		gone <- err
-	}()
-	s.daemon.AwaitMetric("coatcheck_gate_waiting", 1)
-	rows := s.daemon.Ask("server.locks").([]any)
-	if n := harness.Field(t, rows[0], "at_gate"); fmt.Sprint(n) != "1" {
-		t.Errorf("the list of locks shows %v requests at the gate, want 1", n)
-	}
-	leave()
-	if err := <-gone; err == nil {
-		t.Error("the request was answered")
-	}
-	s.daemon.AwaitMetric(`coatcheck_gate_requests_total{outcome="left"}`, 1)
-	mustBeOK(t, release())
-	s.mustCount("leaves", 3)
-}
-
-func TestCaddyAsksTheGate(t *testing.T) {
-	s := startCaddy(t)
-	s.mustCount("caddy", 1)
-	release := s.hold("caddy")
-	second := make(chan answer)
-	go func() { second <- s.send(s.client, "count.php", "caddy", make([]byte, 20<<20)) }()
-	s.daemon.AwaitMetric("coatcheck_gate_waiting", 1)
-	mustBeOK(t, s.get("no_session.php", "caddy"))
-	mustBeOK(t, release(), <-second)
-	s.mustCount("caddy", 4)
-	s.daemon.Kill()
-	mustBeOK(t, s.get("no_session.php", "caddy"))
+	return calls
 }

@@ -1,220 +1,232 @@
-// Package gate tests the gate with real web servers in front of php-fpm. It takes their
-// configuration from docs/gate.md.
+// Package gate tests the gate with php-fpm behind nginx and Caddy, configured from docs/gate.md.
 package gate
 
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
-	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-const workers = 8
+const (
+	workers     = 8
+	concurrency = 4 // the default of gate.concurrency
 
-// site is a web server with php-fpm, a daemon, and its gate.
+	ticketsMetric  = "coatcheck_gate_tickets"
+	waitingMetric  = "coatcheck_gate_waiting"
+	claimsMetric   = `coatcheck_gate_claims_total{outcome="ok"}`
+	admittedMetric = `coatcheck_gate_requests_total{outcome="admitted"}`
+)
+
+// copyPackages copies the Composer packages to where php-fpm's user can read them.
+var copyPackages = sync.OnceValue(func() error {
+	for _, name := range []string{"composer", "tests/packages"} {
+		source := os.DirFS(filepath.Join(harness.Root, name))
+		if err := os.CopyFS(filepath.Join(harness.Dir, name), source); err != nil {
+			return err
+		}
+	}
+	return nil
+})
+
+// options describes a site. The zero value is nginx with the extension.
+type options struct {
+	server   string   // "nginx" or "caddy"
+	claimant string   // "extension", "composer" or "wordpress"
+	env      []string // overrides the daemon's settings
+	edits    []string // see harness.WebConfig
+	// shortTimeout keeps the documented 1 s timeout for /try, which a busy machine can exceed.
+	shortTimeout bool
+}
+
+// site is a web server, php-fpm and a daemon. Tickets do not expire, so a leak fails the test.
 type site struct {
+	*harness.Daemon
 	t      *testing.T
-	daemon *harness.Daemon
-	server *harness.Process
+	pool   *harness.Pool
+	web    *harness.WebServer
 	client *http.Client
 }
 
-// newSite starts a site without its web server.
-func newSite(t *testing.T) *site {
+func startSite(t *testing.T, o options) *site {
 	t.Helper()
 	harness.NeedPHP(t)
-	d := harness.StartDaemon(t, harness.ForWorkers()+"gate = 'unix:DIR/gate.sock'\ndata = 'DIR/data'\n")
-	harness.StartPool(t, d.Dir, harness.PHP{Workers: workers, Ini: append(d.SessionIni(), "post_max_size=64M")})
-	s := &site{t: t, daemon: d}
-	var http1 http.Protocols
-	http1.SetHTTP1(true)
-	s.client = s.newClient("web.sock", &http1)
-	return s
-}
+	harness.Must(t, copyPackages())
+	d := harness.NewDaemon(t, harness.ForWorkers()+harness.GateSetting+
+		"gate.claim_timeout = '1h'\ndata = 'DIR/data'\n")
+	d.Env = o.env
+	d.Start()
+	d.Says("msg=ready")
+	harness.GiveToWorkers(t, d.Path("var"))
+	harness.Must(t, os.CopyFS(d.Path("www"), os.DirFS(harness.Root+"/tests/gate/www")))
 
-// newClient returns a client for one of the web server's sockets.
-func (s *site) newClient(socket string, protocols *http.Protocols) *http.Client {
-	return &http.Client{Timeout: harness.Patience, Transport: &http.Transport{
-		Protocols: protocols, MaxIdleConnsPerHost: 64,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", s.daemon.Path(socket))
-		},
-	}}
-}
-
-// configuration returns a code block of docs/gate.md, with the paths of the site. Each pair is a
-// text and its replacement.
-func (s *site) configuration(language string, pairs ...string) string {
-	s.t.Helper()
-	page, err := os.ReadFile(harness.Root + "/docs/gate.md")
-	harness.Must(s.t, err)
-	_, block, found := strings.Cut(string(page), "```"+language+"\n")
-	block, _, closed := strings.Cut(block, "```")
-	if !found || !closed {
-		s.t.Fatalf("docs/gate.md has no configuration for %s", language)
+	ini := d.SessionIni()
+	autoloader := "/tests/packages/bootstrap.php"
+	if o.claimant == "composer" || o.claimant == "wordpress" {
+		ini = []string{"auto_prepend_file=" + harness.Scripts + "/prepend.php"}
 	}
-	pairs = append(pairs, "/run/coatcheck/gate.sock", "DIR/gate.sock", "/run/php/php8.2-fpm.sock", "DIR/fpm.sock",
-		"/var/www/html", harness.Scripts)
-	for i := 0; i < len(pairs); i += 2 {
-		if !strings.Contains(block, pairs[i]) {
-			s.t.Fatalf("the configuration for %s lacks %q", language, pairs[i])
-		}
-		block = strings.ReplaceAll(block, pairs[i], pairs[i+1])
+	if o.claimant == "wordpress" {
+		autoloader = "/composer/wordpress/autoload.php"
 	}
-	return strings.ReplaceAll(block, "DIR", s.daemon.Dir)
-}
-
-// startNginx starts a site with nginx and the configuration of the manual.
-func startNginx(t *testing.T) *site {
-	t.Helper()
-	s := newSite(t)
-	nginx := harness.Find(s.t, "nginx")
-	conf := `daemon off; worker_processes 1; pid DIR/nginx.pid; error_log DIR/nginx.log;
-events { worker_connections 2048; }
-http {
-	access_log off; client_max_body_size 64m;
-	client_body_temp_path DIR/body; proxy_temp_path DIR/proxy; fastcgi_temp_path DIR/fastcgi;
-	uwsgi_temp_path DIR/uwsgi; scgi_temp_path DIR/scgi;
-`
-	if harness.Worker != nil { // php-fpm's socket belongs to the user that runs the tests
-		conf = "user root;" + conf
-	}
-	conf = strings.ReplaceAll(conf, "DIR", s.daemon.Dir) +
-		s.configuration("nginx", "http://coatcheck/ask;", "http://coatcheck/ask?path=/count;",
-			"http://coatcheck/;", "http://coatcheck/?path=/count;", "listen 80;", "listen unix:DIR/web.sock; listen unix:DIR/web2.sock http2;",
-			"include fastcgi_params;", "include /etc/nginx/fastcgi_params;") + "}\n"
-	s.start(exec.Command(nginx, "-c", s.write("nginx.conf", conf), "-e", s.daemon.Path("nginx.log")))
-	return s
-}
-
-// startCaddy starts Caddy with the configuration of the manual.
-func startCaddy(t *testing.T) *site {
-	t.Helper()
-	caddy := harness.Find(t, "caddy")
-	s := newSite(t)
-	conf := "{\n\tadmin off\n}\n" + s.configuration("caddy", "uri /", "uri /?path=/count",
-		"http://localhost {", "http://site {\n\tbind unix/DIR/web.sock",
-		"http://127.0.0.1:8130 {", "http:// {\n\tbind unix/DIR/pass.sock", "127.0.0.1:8130", "unix/DIR/pass.sock")
-	cmd := exec.Command(caddy, "run", "--adapter", "caddyfile", "--config", s.write("Caddyfile", conf))
-	cmd.Env = append(harness.Environment(), "HOME="+s.daemon.Dir, "XDG_DATA_HOME="+s.daemon.Dir, "XDG_CONFIG_HOME="+s.daemon.Dir)
-	s.start(cmd)
-	return s
-}
-
-func (s *site) write(name, content string) string {
-	s.t.Helper()
-	harness.Must(s.t, os.WriteFile(s.daemon.Path(name), []byte(content), 0o644))
-	return s.daemon.Path(name)
-}
-
-// start starts the web server and waits until it answers.
-func (s *site) start(cmd *exec.Cmd) {
-	s.t.Helper()
-	s.server = harness.StartProcess(s.t, s.daemon.Path("web.log"), cmd)
-	harness.Eventually(s.t, harness.Patience, "the web server answers", func() (bool, string) {
-		if !s.server.Running() {
-			s.t.Fatalf("the web server ended: %s", s.server.Tail())
-		}
-		a := s.get("no_session.php", "")
-		return a.ok(), a.String()
+	s := &site{Daemon: d, t: t}
+	s.pool = harness.StartPool(t, d.Dir, harness.PHP{
+		Workers: workers,
+		Ini:     append(ini, "post_max_size=64M", "error_log=DIR/var/php.log"),
+		Conf:    []string{"env[AUTOLOADER]=" + harness.Dir + autoloader, "env[TEST_ROOT]=DIR"},
 	})
+	cfg := harness.WebConfig{Daemon: d, Docroot: d.Path("www"), Edits: o.edits}
+	if !o.shortTimeout {
+		cfg.Edits = append([]string{"timeout 1s", "timeout 60s"}, o.edits...)
+	}
+	if o.server == "caddy" {
+		s.web = harness.StartCaddy(t, cfg)
+	} else {
+		s.web = harness.StartNginx(t, cfg)
+	}
+	s.client = s.web.NewClient()
+	return s
 }
 
-// answer is the answer to a request.
-type answer struct {
-	status int
-	body   string
-	err    error
-	took   time.Duration
+func forEachServer(t *testing.T, o options, test func(*testing.T, *site)) {
+	for _, o.server = range []string{"nginx", "caddy"} {
+		t.Run(o.server, func(t *testing.T) { test(t, startSite(t, o)) })
+	}
 }
 
-func (a answer) String() string {
-	return fmt.Sprintf("status %d, error %v after %s: %.500s", a.status, a.err, a.took, a.body)
+func forEachClaimant(t *testing.T, o options, test func(*testing.T, *site)) {
+	for _, o.claimant = range []string{"extension", "composer", "wordpress"} {
+		t.Run(o.claimant, func(t *testing.T) { test(t, startSite(t, o)) })
+	}
 }
 
-// ok reports whether the script ran to its end without a warning.
-func (a answer) ok() bool {
-	return a.err == nil && a.status == http.StatusOK && strings.HasPrefix(a.body, "{")
+// request is an HTTP request in progress.
+type request struct {
+	t          *testing.T
+	disconnect context.CancelFunc
+	done       chan struct{}
+	status     int
+	body       []byte
+	err        error
 }
 
-// get requests a script with a session cookie, or without if id is empty.
-func (s *site) get(script, id string) answer { return s.send(s.client, script, id, nil) }
-
-func (s *site) send(client *http.Client, script, id string, body []byte) answer {
-	began := time.Now()
+// send starts a request. An empty session sends no cookie; headers are name-value pairs.
+func (s *site) send(path, session string, body []byte, headers ...string) *request {
+	s.t.Helper()
 	method := http.MethodGet
 	if body != nil {
 		method = http.MethodPost
 	}
-	r, err := http.NewRequest(method, "http://site/"+script, bytes.NewReader(body))
+	ctx, cancel := context.WithCancel(s.t.Context())
+	r := &request{t: s.t, disconnect: cancel, done: make(chan struct{})}
+	req, err := http.NewRequestWithContext(ctx, method, "http://site"+path, bytes.NewReader(body))
 	harness.Must(s.t, err)
-	if id != "" {
-		r.Header.Set("Cookie", "theme=dark; PHPSESSID="+id)
+	if session != "" {
+		req.Header.Set("Cookie", "theme=dark; PHPSESSID="+session)
 	}
-	response, err := client.Do(r)
-	if err != nil {
-		return answer{err: err, took: time.Since(began)}
+	for i := 0; i < len(headers); i += 2 {
+		req.Header.Set(headers[i], headers[i+1])
 	}
-	defer response.Body.Close()
-	content, err := io.ReadAll(response.Body)
-	return answer{response.StatusCode, string(content), err, time.Since(began)}
+	go func() {
+		defer close(r.done)
+		response, err := s.client.Do(req)
+		if err != nil {
+			r.err = err
+			return
+		}
+		defer response.Body.Close()
+		r.status = response.StatusCode
+		r.body, r.err = io.ReadAll(response.Body)
+	}()
+	return r
 }
 
-// together calls f for 0 to n-1 at the same time, and returns the answers.
-func together(n int, f func(i int) answer) []answer {
-	answers := make([]answer, n)
-	var all sync.WaitGroup
-	for i := range n {
-		all.Go(func() { answers[i] = f(i) })
+func (s *site) get(path, session string) *request { return s.send(path, session, nil) }
+
+func (r *request) expectStatus(want int) {
+	r.t.Helper()
+	<-r.done
+	if r.err != nil || r.status != want {
+		r.t.Fatalf("status %d, error %v, want status %d: %.500s", r.status, r.err, want, r.body)
 	}
-	all.Wait()
-	return answers
 }
 
-// mustBeOK fails the test unless all scripts ran to their end.
-func mustBeOK(t *testing.T, answers ...answer) {
-	t.Helper()
-	for _, a := range answers {
-		if !a.ok() {
-			t.Fatalf("a page failed: %s", a)
+// output is what index.php prints.
+type output struct {
+	N, Body  int
+	Ticket   string `json:"COATCHECK_GATE_TICKET"`
+	URI      string `json:"REQUEST_URI"`
+	Query    string `json:"QUERY_STRING"`
+	Method   string `json:"REQUEST_METHOD"`
+	PathInfo string `json:"PATH_INFO"`
+}
+
+// expectOK fails the test unless index.php completed without a warning.
+func (r *request) expectOK() (out output) {
+	r.t.Helper()
+	r.expectStatus(http.StatusOK)
+	if err := json.Unmarshal(r.body, &out); err != nil {
+		r.t.Fatalf("%v: %.500s", err, r.body)
+	}
+	return out
+}
+
+// blockedRequest has claimed its ticket, and stays in PHP until resume is called.
+type blockedRequest struct {
+	*request
+	pid        int
+	resumeFile string
+}
+
+func (s *site) block(session, query string) *blockedRequest {
+	s.t.Helper()
+	claims := s.Metric(claimsMetric)
+	pidFile := s.Path("var/" + rand.Text())
+	b := &blockedRequest{resumeFile: pidFile + ".resume"}
+	b.request = s.get(fmt.Sprintf("/?sign=%s&until=%s&%s", pidFile, b.resumeFile, query), session)
+	harness.Eventually(s.t, harness.Patience, "the request is in PHP", func() (bool, string) {
+		text, err := os.ReadFile(pidFile)
+		if err == nil {
+			b.pid, err = strconv.Atoi(strings.TrimSpace(string(text)))
+		}
+		return err == nil, fmt.Sprint(err)
+	})
+	s.AwaitMetric(claimsMetric, claims+1)
+	return b
+}
+
+func (b *blockedRequest) resume() { harness.Must(b.t, os.WriteFile(b.resumeFile, nil, 0o644)) }
+
+// occupySlots fills all slots of a session until the returned function is called.
+func (s *site) occupySlots(session string) (resume func()) {
+	s.t.Helper()
+	var blocked []*blockedRequest
+	for range concurrency {
+		blocked = append(blocked, s.block(session, ""))
+	}
+	return func() {
+		for _, b := range blocked {
+			b.resume()
+			b.expectOK()
 		}
 	}
 }
 
-// mustCount fails the test unless the session's next visit has number n.
-func (s *site) mustCount(id string, n int) {
+func (s *site) expectMetric(name string, want float64) {
 	s.t.Helper()
-	a := s.get("count.php", id)
-	if !a.ok() || !strings.Contains(a.body, `"n":`+strconv.Itoa(n)+",") {
-		s.t.Fatalf("visit %d: %s", n, a)
-	}
-}
-
-// hold begins a request that keeps its session until the returned function is called, which returns
-// the answer.
-func (s *site) hold(id string) (release func() answer) {
-	s.t.Helper()
-	until, done := s.daemon.Path("until-"+id), make(chan answer, 1)
-	go func() { done <- s.get("count.php?until="+until, id) }()
-	harness.Eventually(s.t, harness.Patience, "the session is held", func() (bool, string) {
-		locks := s.daemon.Page("/v1/locks")
-		return strings.Contains(locks, "count.php"), locks
-	})
-	return func() answer {
-		s.write("until-"+id, "")
-		return <-done
+	if got := s.Metric(name); got != want {
+		s.t.Fatalf("%s = %v, want %v", name, got, want)
 	}
 }

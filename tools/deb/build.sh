@@ -40,8 +40,7 @@ daemon_tree() {
     install -Dm 0644 tools/systemd/coatcheck.tmpfiles "$tree/usr/lib/tmpfiles.d/coatcheck.conf"
     install -Dm 0644 LICENSE "$tree/usr/share/doc/coatcheck/copyright"
     install -d "$tree/etc/coatcheck"
-    sed 's|^#data = ""$|data = "/var/lib/coatcheck"|' docs/coatcheck.example.toml >"$tree/etc/coatcheck/coatcheck.toml"
-    grep -q '^data = ' "$tree/etc/coatcheck/coatcheck.toml"
+    tools/deb/config.sh >"$tree/etc/coatcheck/coatcheck.toml"
     chmod -R u=rwX,go=rX "$tree"
 }
 

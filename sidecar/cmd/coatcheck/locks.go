@@ -72,7 +72,7 @@ The name of a session lock is the handle of the session.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			show := func(w io.Writer) error {
 				return l.list(cmd, w, "server.locks", nil, "KIND:kind,NAME:name,BUCKET:bucket,MODE:mode,PID:pid,SAPI:sapi,SCRIPT:script,"+
-					"HELD:held_ms,LEASE:lease_left_ms,WAITERS:waiters,AT GATE:at_gate,FENCE:fence")
+					"HELD:held_ms,LEASE:lease_left_ms,WAITERS:waiters,FENCE:fence")
 			}
 			if watch {
 				return repeat(cmd, interval, func(w io.Writer) error {

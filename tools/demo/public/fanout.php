@@ -54,9 +54,8 @@ $locking = lockingFromRequest();
 $front = getenv('COATCHECK_DEMO_FRONT') ?: '127.0.0.1:8131';
 
 $cookie = resetCounter($locking);
-// The gate learns from a first request that this page locks its session.
-(new FanOut($front))->get("/hit.php?locking=$locking&n={n}", 1, $cookie);
-resetCounter($locking);
+// This request only waits for the others, so it must not occupy one of their slots.
+coatcheck_gate_release();
 $fanOut = new FanOut($front);
 $answers = $fanOut->get("/hit.php?locking=$locking&n={n}", REQUESTS, $cookie);
 $outcome = [

@@ -1,0 +1,114 @@
+package bench
+
+import (
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+// benchmarkGate compares the nginx configuration of docs/gate.md with and without the gate.
+func benchmarkGate(t *testing.T) {
+	d := harness.StartDaemon(t, harness.ForWorkers()+harness.GateSetting)
+	harness.Must(t, os.CopyFS(d.Path("www"), os.DirFS("www")))
+	harness.Must(t, os.Link(d.Path("www/session.php"), d.Path("www/index.php")))
+	harness.StartPool(t, d.Dir, harness.PHP{Workers: workers, Ini: d.SessionIni()})
+	startNginx := func(edits ...string) browser {
+		cfg := harness.WebConfig{Daemon: d, Docroot: d.Path("www"), Edits: edits}
+		return browser{harness.StartNginx(t, cfg).NewClient()}
+	}
+	browsers := map[string]browser{
+		"gate":    startNginx(),
+		"no gate": startNginx("auth_request /coatcheck/try;", ""),
+	}
+	both := []contender{{name: "gate"}, {name: "no gate"}}
+	m := &machine{t: t}
+
+	m.measure(table{
+		name: "isolation",
+		what: "one visitor sends 30 requests of 300 ms to never-seen URLs while other visitors " +
+			"open their own sessions (target: under 50 ms)",
+		figure: "slowest, ms", baseline: "no gate",
+		take: func(c contender, _ time.Duration) (sample, error) {
+			return browsers[c.name].measureIsolation(), nil
+		},
+	}, both)
+	for _, visitor := range []struct{ name, session string }{{"no cookie", ""}, {"cookie", "a"}} {
+		m.measure(table{
+			name:   "overhead, " + visitor.name,
+			what:   "sequential requests that open no session (target: under 2,000 us more)",
+			figure: "median, us", baseline: "no gate",
+			take: func(c contender, duration time.Duration) (s sample, err error) {
+				for start := time.Now(); time.Since(start) < duration; {
+					browsers[c.name].timeRequest(&s, visitor.session, "plain.php")
+				}
+				s.figure = quantile(s.times, 0.5).Seconds() * 1e6
+				return s, nil
+			},
+		}, both)
+	}
+}
+
+type browser struct{ client *http.Client }
+
+func (b browser) get(session, path string) error {
+	request, err := http.NewRequest(http.MethodGet, "http://site/"+path, nil)
+	if err != nil {
+		return err
+	}
+	if session != "" {
+		request.Header.Set("Cookie", "PHPSESSID="+session)
+	}
+	response, err := b.client.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: status %d", path, response.StatusCode)
+	}
+	_, err = io.Copy(io.Discard, response.Body)
+	return err
+}
+
+func (b browser) timeRequest(s *sample, session, path string) {
+	start := time.Now()
+	if err := b.get(session, path); err != nil {
+		s.failed++
+	} else {
+		s.done++
+	}
+	s.times = append(s.times, time.Since(start))
+}
+
+func (b browser) measureIsolation() (s sample) {
+	session := fresh()
+	var requests sync.WaitGroup
+	var finished, failed atomic.Int32
+	for range burst {
+		requests.Go(func() {
+			if err := b.get(session, rand.Text()+"?hold_us=300000"); err != nil {
+				failed.Add(1)
+			}
+			finished.Add(1)
+		})
+	}
+	for range time.Tick(20 * time.Millisecond) {
+		b.timeRequest(&s, fresh(), rand.Text())
+		if finished.Load() == burst {
+			break
+		}
+	}
+	requests.Wait()
+	s.failed += int(failed.Load())
+	s.figure = slices.Max(s.times).Seconds() * 1e3
+	return s
+}

@@ -1,0 +1,46 @@
+package gate
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+func TestPackagedSettingsGiveSocketsToWebUser(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("switching users requires root")
+	}
+	settings, err := exec.Command(harness.Root + "/tools/deb/config.sh").Output()
+	harness.Must(t, err)
+	d := harness.NewDaemon(t, string(settings))
+	d.Env = []string{
+		"COATCHECK_DATA=DIR/data",
+		"COATCHECK_GATE_ADDRESS=unix:DIR/gate.sock",
+		"COATCHECK_RESP=unix:DIR/resp.sock",
+	}
+	// As in coatcheck.service: a user outside the group www-data, with only CAP_CHOWN.
+	d.Within = strings.Fields("setpriv --reuid=64001 --regid=64001 --clear-groups " +
+		"--pdeathsig=keep --inh-caps=+chown --ambient-caps=+chown")
+	harness.Must(t, os.Chown(d.Dir, 64001, 64001))
+	d.Start()
+	d.Says("msg=ready")
+
+	const probe = `$s = @stream_socket_client("unix://$argv[1]", $code, $error) or exit($error);
+		fwrite($s, $argv[2]);
+		echo fgets($s);`
+	for _, c := range []struct{ user, socket, request, want string }{
+		{"www-data", "gate.sock", "GET /try HTTP/1.0\r\n\r\n", "204"},
+		{"www-data", "resp.sock", "PING\r\n", "+PONG"},
+		{"64002", "gate.sock", "", "Permission denied"},
+		{"64002", "resp.sock", "", "Permission denied"},
+	} {
+		out, err := exec.Command("setpriv", "--reuid="+c.user, "--regid="+c.user, "--clear-groups",
+			harness.Find(t, "php"), "-n", "-r", probe, d.Path(c.socket), c.request).CombinedOutput()
+		if err != nil || !strings.Contains(string(out), c.want) {
+			t.Errorf("%s as %s: got %q, %v; want %q", c.socket, c.user, out, err, c.want)
+		}
+	}
+}

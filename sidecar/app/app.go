@@ -192,7 +192,7 @@ func (a *App) startStore() error {
 		a.executor = a.hosts.executor
 		waits.LookAgain = lookAgain
 	}
-	a.locker = locks.New(a.executor, waits)
+	a.locker = locks.New(replayGuard{a.executor, &a.loaded}, waits)
 	return nil
 }
 

@@ -82,13 +82,15 @@ func (e *Engine) decide(c *store.Command, asker uint64) (r store.Result, t *tick
 		groups[0].pending.step(func() { r = e.cfg.Store.Apply(c) })
 	}
 	e.stall()
-	if r.Changed {
-		defer e.post(nil)
+	async := r.Changed && isCasual(c) && groups[0].backlog() < mostBacklog
+	if !async && !e.cfg.faults.noWait {
+		t = e.await(c, r.Changed, groups, leads)
 	}
-	if e.cfg.faults.noWait || r.Changed && isCasual(c) && groups[0].backlog() < mostBacklog {
-		return r, nil, nil
+	// A read that waits may have expired an entry, and that record must be proposed too.
+	if r.Changed || t != nil {
+		e.post(nil)
 	}
-	return r, e.await(c, r.Changed, groups, leads), nil
+	return r, t, nil
 }
 
 func (e *Engine) stall() {

@@ -17,6 +17,11 @@
 // has no event loop goroutine either. The goroutine that brings an event also handles it, unless
 // another goroutine is handling events already. Then that one takes the new event too.
 //
+// # Expiry
+//
+// Replicas change only through the log. Only a leader expires or evicts entries, and it logs each
+// removal. A follower keeps an entry until that record arrives, whatever its own clock says.
+//
 // # Leases
 //
 // While its lease lasts, a leader answers reads without asking the other voters. The lease begins

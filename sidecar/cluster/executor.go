@@ -2,9 +2,9 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/journal"
 	"github.com/coatcheck/coatcheck/sidecar/store"
@@ -88,7 +88,7 @@ func (a *Executor) Serve(ctx context.Context, from uint64, question []byte, repl
 func (a *Executor) Do(ctx context.Context, c *store.Command) (store.Result, error) {
 	switch c.Op {
 	case store.OpSweep:
-		return a.engine.sweep(c), nil
+		return a.engine.sweep(c)
 	case store.OpBatch:
 		if !whole(c) {
 			return a.batch(ctx, c)
@@ -105,19 +105,16 @@ func (a *Executor) Do(ctx context.Context, c *store.Command) (store.Result, erro
 	return a.askLeader(ctx, c)
 }
 
-// sweepLag is how much later a host drops expired entries of groups that it does not lead. The
-// leader may have extended an entry at the last moment, and the record of that contains only the
-// change.
-const sweepLag = time.Minute
-
-// sweep drops expired entries of one shard on this host. Every host sweeps its own copies.
-func (e *Engine) sweep(c *store.Command) store.Result {
+// sweep removes expired entries from one shard if this node is its leader and holds the lease.
+// Followers learn of the removals from the log. No response depends on a sweep, so it does not wait
+// for a quorum.
+func (e *Engine) sweep(c *store.Command) (store.Result, error) {
 	g := &e.groups[groupOf(int(c.Cursor%store.Shards))]
-	c.Now = g.clock.now(e.cfg.Clock())
-	if g.lead.Load() == nil {
-		c.Now -= sweepLag.Milliseconds()
+	r, _, err := e.decide(c, g.asker.Load()) // does not change which follower is served first
+	if errors.Is(err, journal.ErrNotDecided) {
+		return store.Result{}, nil
 	}
-	return e.cfg.Store.Apply(c)
+	return r, err
 }
 
 // leaderChanged returns a channel that is closed when a group gets another leader.

@@ -19,7 +19,7 @@ import (
 // Special values of group.ahead.
 var (
 	spoiled = position{math.MaxUint64, 0} // the store has changes that are in no log
-	dropped = position{math.MaxUint64, 1} // on the disk: the replica has ended
+	dropped = position{math.MaxUint64, 1} // the replica was removed, and its shards cleared
 )
 
 // group is what this host knows of a group. node is nil when this host has no replica of it.
@@ -151,6 +151,7 @@ func (g *group) close() {
 // drop stops the replica for good, and frees its memory.
 func (g *group) drop() {
 	g.close()
+	g.ahead = dropped
 	g.e.take(encodeAhead(g.n, g.id, dropped))
 	for shard := range shardsPerGroup {
 		g.e.cfg.Store.Clear(g.n*shardsPerGroup + shard)

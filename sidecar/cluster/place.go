@@ -314,7 +314,8 @@ func (g *group) told(from, term, part uint64, conf *pb.ConfState) {
 		g.whole = part == partWhole
 	}
 	isNew := g.node != nil && g.log.applied == 0 && g.e.cfg.Clock()-g.since < movePause
-	if part != partNone || g.node == nil || term < g.term || isNew {
+	// The shards can hold data without a running replica, and no log would ever expire that data.
+	if part != partNone || g.ahead == dropped || term < g.term || isNew {
 		return
 	}
 	g.drop()

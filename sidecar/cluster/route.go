@@ -201,7 +201,7 @@ const (
 func (a *Executor) serveCommand(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
 	c, err := store.DecodeCommand(body)
 	if err == nil && c.Op == store.OpSweep {
-		err = fmt.Errorf("%w: every host sweeps for itself", errMessage)
+		err = fmt.Errorf("%w: sweeps are never forwarded", errMessage)
 	}
 	if err != nil {
 		reply(nil, err)

@@ -466,8 +466,6 @@ func (w *world) compare() string {
 				continue
 			}
 			var all []string
-			// Each host drops expired entries at another time.
-			h.store.Apply(&store.Command{Op: store.OpSweep, Cursor: uint64(shard), Limit: 1 << 20, Now: w.now - 2000})
 			h.store.Snapshot(shard, func(record []byte) { all = append(all, string(record)) })
 			all = all[:max(0, len(all)-1)] // the last record has the stamps
 			slices.Sort(all)

@@ -96,6 +96,17 @@ const (
 	lastOp = OpListOldest
 )
 
+// Ops returns all operations. Tests use it to prove that they leave none out.
+func Ops() []Op {
+	var ops []Op
+	for op := range lastOp + 1 {
+		if op != opSingleKeys {
+			ops = append(ops, op)
+		}
+	}
+	return ops
+}
+
 // Changes reports whether commands of this kind can change the answer to a later command. A sweep
 // can't: it drops only expired entries.
 func (op Op) Changes() bool {
@@ -373,7 +384,7 @@ type Result struct {
 	Found    bool // the entry existed
 	Locked   bool // the session's lock was granted
 	Released bool
-	Changed  bool // the store made a record of a change
+	Changed  bool // the command recorded a change other than expiry or eviction
 	Value    []byte
 	N        int64
 	Fence    uint64

@@ -46,9 +46,7 @@ func (w *walk) heldLocks(visit func(heldLock) bool) bool {
 			continue
 		}
 		for name, l := range sp.locks {
-			if l.over(w.c.Now) {
-				l.expire(w.shard, w.c.Now)
-			}
+			l = l.withoutExpired(w.c.Now)
 			if len(l.list) > 0 && w.c.lists(name) && !visit(l) || !w.next() {
 				return false
 			}

@@ -43,37 +43,25 @@ func TestListsAreOfOneTenantAndOfWhatBeginsSo(t *testing.T) {
 	}
 }
 
-// TestAListingLooksOnlyAtWhatItIsAbout: a listing does not look at entries of other tenants, or at
-// more entries than it may list. The test can see which locks were looked at, because they lost
-// their expired holds.
-func TestAListingLooksOnlyAtWhatItIsAbout(t *testing.T) {
+// A listing yields after every atOnce entries, so one that never yields has visited fewer.
+func TestListHeld_StopsAtLimitAndSkipsOtherTenants(t *testing.T) {
 	d := newDesk(t)
-	for _, tenant := range []string{"one", "other"} {
-		for i, n := 0, 0; n < 50; i++ {
-			name := fmt.Append(nil, "l", i)
-			if ShardOfKey(name) != 7 {
-				continue
-			}
-			n++
-			for token, lease := range map[string]int64{"short": 1000, "long": 0} {
-				d.do(Command{Op: OpLockAcquire, Space: Space{Tenant: tenant}, Key: name, Token: []byte(token), Lease: lease, Shared: true})
-			}
+	names := inOneShard()
+	for tenant, count := range map[string]int{"small": 50, "large": 2 * atOnce} {
+		for _, name := range names[:count] {
+			d.do(Command{Op: OpLockAcquire, Space: Space{Tenant: tenant}, Key: name, Token: name})
 		}
 	}
-	d.now += 1000
-	lookedAt := func(tenant string) (n int) {
-		for _, l := range d.s.tenant(tenant).shards[7].spaces[""].locks {
-			if len(l.list) == 1 {
-				n++
-			}
+	for tenant, want := range map[string]int{"small": 50, "large": 100} {
+		c := Command{Op: OpListHeld, Space: Space{Tenant: tenant}, Limit: 100}
+		c.Only = new(oneShard(ShardOfKey(names[0])))
+		c.Yield = func() bool {
+			t.Errorf("tenant %s: the listing visited too many locks", tenant)
+			return true
 		}
-		return n
-	}
-	if got := d.do(Command{Op: OpListHeld, Space: Space{Tenant: "one"}, Limit: 5}).Locks; len(got) != 5 || lookedAt("one") != 5 {
-		t.Errorf("%d are listed, %d were looked at, want 5", len(got), lookedAt("one"))
-	}
-	if got := d.do(Command{Op: OpListHeld, Space: Space{Tenant: "one"}, Limit: 500}).Locks; len(got) != 50 || lookedAt("other") != 0 {
-		t.Errorf("%d are listed, %d of another tenant's were looked at", len(got), lookedAt("other"))
+		if got := len(d.do(c).Locks); got != want {
+			t.Errorf("tenant %s: listed %d locks, want %d", tenant, got, want)
+		}
 	}
 }
 

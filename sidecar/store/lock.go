@@ -118,12 +118,6 @@ func (l *lock) prune(now int64) {
 	}
 }
 
-// expire removes the holds whose lease is over, and the lock if no others are left.
-func (l *lock) expire(sh *shard, now int64) {
-	l.prune(now)
-	sh.settleLock(l)
-}
-
 func (l *lock) drop(sh *shard) {
 	sh.due.schedule(l, 0)
 	sh.recharge(&l.charged, 0)
@@ -150,8 +144,7 @@ func (sh *shard) endLock(l *lock) Result {
 	return Result{Done: true}
 }
 
-// record returns the record of a hold that was granted or renewed at now. The replay uses now to
-// drop holds whose lease was over by then, because they have no record of their own.
+// record returns the record of a hold that was granted or renewed at now.
 func (l *lock) record(one []hold, now int64) record {
 	return record{kind: recHold, space: l.space.name, key: bytesOf(l.key), now: now, shared: l.shared, holds: one}
 }

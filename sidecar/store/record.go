@@ -29,7 +29,7 @@ const (
 	recFlushIn     // a flush of some shards
 	recClear       // the shard is empty; its entries follow
 	recHold        // a hold that was granted or renewed, and when
-	recHoldGone    // a hold that was released while others stay, and when
+	recHoldGone    // holds that had expired by a time, and optionally one released then
 	recAppended    // bytes appended to a string
 	recFlushTenant // a flush of all values of a tenant in some shards
 	recState       // the stamps of a tenant's shard

@@ -67,13 +67,11 @@ func someChange(rnd *rand.Rand, now int64) *Command {
 	return c
 }
 
-// sweepAll drops everything that has expired at now, including expired holds of locks with other
-// holders, which go without a record.
+// sweepAll drops everything that has expired at now.
 func sweepAll(s *Store, now int64) {
 	for shard := range uint64(Shards) {
 		s.Apply(&Command{Op: OpSweep, Now: now, Cursor: shard, Limit: 1000})
 	}
-	s.Apply(&Command{Op: OpListHeld, Now: now, Limit: 1 << 30})
 }
 
 // dump returns the sorted records of every entry.
@@ -144,17 +142,16 @@ func TestRecordsGiveTheSameStore(t *testing.T) {
 				begun.Add(shard)
 			}
 		}
+		sweepAll(original, now)
+		sweepAll(leader, now)
 		restore(t, replayed, *log...)
 		restore(t, caughtUp, snapshot...)
 		restore(t, caughtUp, (*log)[since:]...)
-		copied.OnCopy(func(int, []byte) {}, nil)
-		sweepAll(original, now)
 		for _, l := range original.Apply(&Command{Op: OpListHeld, Now: now, Limit: 1000}).Locks {
 			most = max(most, len(l.Holds))
 		}
 		want, size := dump(original), original.Size()
 		for name, s := range map[string]*Store{"all records": replayed, "snapshot and records": caughtUp, "copy": copied, "leader": leader} {
-			sweepAll(s, now)
 			got := dump(s)
 			for i := range max(len(got), len(want)) {
 				if i >= len(got) || i >= len(want) || !bytes.Equal(got[i], want[i]) {

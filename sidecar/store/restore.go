@@ -147,7 +147,7 @@ func (sh *shard) restoreSession(r *record, c *Command) {
 		sp.sessions[x.key] = x
 	}
 	if known := max(x.grant, x.destroyed); max(image.grant, image.destroyed) < known {
-		// An expired entry was replaced by this one without a record.
+		// The removal record of the previous entry is missing: see IsTransient.
 		sh.forgotten = max(sh.forgotten, known)
 	}
 	x.expiresAt, x.grant, x.destroyed, x.tombstone = image.expiresAt, image.grant, image.destroyed, image.tombstone
@@ -207,8 +207,7 @@ func (sh *shard) restoreValue(r *record, c *Command) {
 	}
 	switch r.kind {
 	case recValueGone:
-		gone := &sh.removed[slot(v.key)]
-		*gone = max(*gone, r.stamp)
+		sh.markRemoved(v.key, r.stamp)
 		sh.unlink(v)
 		return
 	case recValueMeta:

@@ -30,8 +30,6 @@ type session struct {
 	fresh     bool   // data or label changed since they were last recorded
 }
 
-func (x *session) expire(sh *shard, _ int64) { x.drop(sh) }
-
 func (x *session) drop(sh *shard) {
 	sh.due.schedule(x, 0)
 	sh.forgotten = max(sh.forgotten, x.grant, x.destroyed)
@@ -94,7 +92,7 @@ func (sh *shard) settle(x *session, now int64) {
 	}
 	at := x.end()
 	if at <= now {
-		sh.note(record{kind: recSessionGone, space: x.space.name, key: bytesOf(x.key), stamp: max(x.grant, x.destroyed)})
+		sh.note(x.removalRecord())
 		x.drop(sh)
 		return
 	}
@@ -135,7 +133,7 @@ func (sh *shard) session(c *Command) *session {
 	}
 	x := sp.sessions[string(c.Key)]
 	if x != nil && x.over(c.Now) {
-		x.drop(sh)
+		x.expire(sh, c.Now)
 		return nil
 	}
 	return x

@@ -101,14 +101,6 @@ func (v *value) baseCost() int64 {
 	return valueCost(len(v.key)) + int64(cap(v.data)+cap(v.appended()))
 }
 
-// expire removes an expired value. The stamp of the removal depends only on the value, not on the
-// time at which the expiry is noticed. It is just below the stamps of the moment of expiry.
-func (v *value) expire(sh *shard, _ int64) {
-	gone := &sh.removed[slot(v.key)]
-	*gone = max(*gone, v.stamp+1, uint64(v.at)<<stampBits-1)
-	sh.unlink(v)
-}
-
 // erase removes a value because of a command.
 func (sh *shard) erase(v *value, now int64) {
 	gone := sh.next(now)

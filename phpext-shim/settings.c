@@ -1,4 +1,5 @@
 #include "php_coatcheck.h"
+#include "save_path.h"
 #include "ext/standard/url.h"
 #include "zend_strtod.h"
 #include <sys/stat.h>
@@ -144,21 +145,32 @@ static bool coat_parse_option(coat_settings *settings, const char *pair, size_t 
 	return false;
 }
 
-bool coat_settings_load(coat_settings *settings, const char *save_path, char *problem, size_t size)
+static bool coat_is_socket(const char *path)
 {
-	bool is_url = save_path && strncasecmp(save_path, "unix:", 5) == 0;
-	size_t length = save_path ? strcspn(save_path, is_url ? "?" : "") : 0;
-	const char *options = is_url ? save_path + length : "";
 	struct stat info;
 
+	return path[0] == '/' && stat(path, &info) == 0 && S_ISSOCK(info.st_mode);
+}
+
+bool coat_settings_load(coat_settings *settings, const char *save_path, char *problem, size_t size)
+{
+	const char *path = save_path ? save_path : "";
+	bool is_url = strncasecmp(path, "unix:", 5) == 0;
+	size_t length = strcspn(path, is_url ? "?" : "");
+	const char *options = path + length;
+	bool is_valid;
+
 	*settings = COAT_G(settings);
-	if (length > (is_url ? strlen("unix://") : 0) &&
-		(is_url || stat(save_path, &info) != 0 || !S_ISDIR(info.st_mode)) &&
-		!coat_parse_socket(save_path, length, settings->socket)) {
+	if (is_url) {
+		is_valid = length <= strlen("unix://") || coat_parse_socket(path, length, settings->socket);
+	} else if (coat_is_socket(path)) {
+		is_valid = coat_parse_socket(path, length, settings->socket);
+	} else {
+		is_valid = coat_apply_save_directory(settings, path);
+	}
+	if (!is_valid) {
 		snprintf(problem, size,
-			"\"%.100s\" is not a socket; session.save_path is empty, an absolute path of at most %d bytes, or "
-			"unix:///path?option=value",
-			save_path, COAT_SOCKET_MAX);
+			"\"%.100s\" is neither a directory nor a socket; use an absolute path or unix:///path?option=value", path);
 		return false;
 	}
 	while (*options) {

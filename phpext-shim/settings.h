@@ -1,8 +1,8 @@
 /*
  * The settings: coatcheck.* in php.ini, and for a session also in session.save_path. That is the
  * path of a socket, or a URL unix:///path?name=value&... with settings that replace those of
- * php.ini. Without a path, coatcheck.socket is used. A directory counts as no path, because it is
- * left over from the files handler. Debian compiles one in.
+ * php.ini. Without a path, coatcheck.socket is used. A directory, as for the files handler, selects
+ * the session namespace: see save_path.h.
  */
 
 #ifndef COATCHECK_SETTINGS_H
@@ -30,7 +30,7 @@ typedef enum {
 
 typedef struct {
 	char socket[COAT_SOCKET_MAX + 1];
-	char prefix[COAT_PREFIX_MAX + 1];
+	char prefix[MAXPATHLEN + 2 + COAT_PREFIX_MAX]; /* at most DIRECTORY//PREFIX; not terminated */
 	size_t prefix_length;
 	zend_long connect_timeout_ms;
 	zend_long timeout_ms;

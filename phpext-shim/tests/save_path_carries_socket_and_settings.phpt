@@ -1,5 +1,5 @@
 --TEST--
-session.save_path: empty, a path, a left-over folder, or unix:// with options that override the settings
+session.save_path: empty, a path, the default directory, or unix:// with options that override the settings
 --FILE--
 <?php
 require __DIR__ . '/fake_daemon.inc';
@@ -10,7 +10,7 @@ ini_set('coatcheck.lock_lease', '30');
 
 $paths = [
     '',
-    '/tmp',
+    '/var/lib/php/sessions',
     $fake->socket,
     "unix://$fake->socket",
     "unix://$fake->socket?lock_wait=0.25&lock_lease=1.5&lock_failure=fail&prefix=shop%26co",
@@ -82,7 +82,7 @@ Warning: session_start(): coatcheck: session.save_path: the option prefix has th
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: "relative/path" is not a socket; session.save_path is empty, an absolute path of at most 107 bytes, or unix:///path?option=value in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: "relative/path" is neither a directory nor a socket; use an absolute path or unix:///path?option=value in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: relative/path) in %s on line %d
 bool(false)

@@ -344,7 +344,8 @@ func (a *App) openSockets() error {
 		}
 		s, err := phpserver.Listen(phpserver.Config{
 			Path: path, File: file, Listener: a.inherited.take(path), Tenant: a.tenants.Of(name), Connections: all,
-			MaxFrame: int(a.cfg.Limits.MaxFrame), Timeout: a.cfg.Limits.MessageTimeout, FirstLifetime: a.cfg.Session.FirstLifetime, Version: a.version, Log: a.log, Metrics: metrics,
+			UserAliases: a.cfg.Session.UserAliases,
+			MaxFrame:    int(a.cfg.Limits.MaxFrame), Timeout: a.cfg.Limits.MessageTimeout, FirstLifetime: a.cfg.Session.FirstLifetime, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.status(name) }, Pool: a.poolOf(name),
 			Cluster: a.operable(), Presence: clients, Overview: a.overviewJSON,
 		}, a.locker)

@@ -202,6 +202,11 @@ type Session struct {
 	// it has the full lifetime from the beginning. A login gives a session a new id, which is
 	// written once too: so choose a time that is longer than visitors stay on one page.
 	FirstLifetime time.Duration `key:"first_lifetime" default:"0s" min:"0s" max:"720h"`
+
+	// UserAliases lets Unix users share sessions. By default each user has its own, as with PHP's
+	// files handler. "deploy=www-data" gives the user deploy the sessions of www-data. The left
+	// side is a name, a UID, or * for every user that is not listed.
+	UserAliases UserAliases `key:"user_aliases" default:""`
 }
 
 // Journal is the section [journal]. It has no effect without data.

@@ -39,6 +39,7 @@ var kinds = map[reflect.Type]kind{
 	reflect.TypeFor[slog.Level]():    {noun: "one of debug, info, warn, error", parse: parsing(parseLevel)},
 	reflect.TypeFor[UIDs]():          {noun: "a list of names and numbers of users of this machine, or empty", bare: true, list: true, parse: parsing(parseUIDs)},
 	reflect.TypeFor[List]():          {noun: "a list of host:port, or empty", list: true, parse: parsing(parseList)},
+	reflect.TypeFor[UserAliases]():   {noun: "a list of USER=OWNER, or empty", list: true, parse: parsing(parseUserAliases)},
 	reflect.TypeFor[Addr]():          {noun: "an address", parse: parsing(parseAddr)},
 }
 

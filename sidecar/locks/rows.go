@@ -16,17 +16,23 @@ func Holder(h *store.Hold, now int64) wire.Pairs {
 // Lock describes a held lock and its holders to operators.
 func Lock(l store.LockInfo, now int64) wire.Pairs {
 	kind := "lock"
+	namespace := store.Namespace{Prefix: l.Space.Bucket}
 	if l.Session {
 		kind = "session"
+		namespace = l.Space.Namespace()
 	}
 	holders := make([]wire.Pairs, 0, len(l.Holds))
 	for i := range l.Holds {
 		holders = append(holders, hold(&l.Holds[i], now))
 	}
-	return wire.Fields(
-		"kind", kind, "name", l.Name, "tenant", l.Space.Tenant, "bucket", l.Space.Bucket, "shared", l.Shared,
+	row := wire.Fields(
+		"kind", kind, "name", l.Name, "tenant", l.Space.Tenant, "bucket", namespace.Prefix, "shared", l.Shared,
 		"holders", holders,
 	)
+	if l.Session {
+		row = append(row, wire.Pair{Key: "user", Value: namespace.User})
+	}
+	return row
 }
 
 // hold returns a holder's row for operators. A lease without an end has no lease_left_ms.
@@ -41,7 +47,8 @@ func hold(h *store.Hold, now int64) wire.Pairs {
 // Session describes a session record to operators.
 func Session(s store.SessionInfo, now int64) wire.Pairs {
 	row := wire.Fields(
-		"handle", string(s.Handle), "tenant", s.Space.Tenant, "prefix", s.Space.Bucket, "size", s.Size,
+		"handle", string(s.Handle), "tenant", s.Space.Tenant, "user", s.Space.Namespace().User,
+		"prefix", s.Space.Namespace().Prefix, "size", s.Size,
 		"ttl_ms", s.ExpiresAt-now, "locked", s.Locked,
 	)
 	if s.Label != "" {

@@ -116,7 +116,10 @@ func tlsConfig(host string, q url.Values) (*tls.Config, error) {
 
 // openFiles takes session.save_path of the handler "files": "[DEPTH;[MODE;]]DIRECTORY".
 func openFiles(path string, php PHP) (Store, error) {
-	dir := path[strings.LastIndexByte(path, ';')+1:]
+	dir := filesOptions.ReplaceAllString(path, "")
+	if dir == "" {
+		dir = os.TempDir()
+	}
 	info, err := os.Stat(dir)
 	if err != nil {
 		return nil, fmt.Errorf("%w; %w", err, errScheme)
@@ -125,12 +128,18 @@ func openFiles(path string, php PHP) (Store, error) {
 		return nil, fmt.Errorf("%s is not a directory; %w", dir, errScheme)
 	}
 	depth, _ := strconv.Atoi(path[:max(0, strings.IndexByte(path, ';'))])
+	if dir, err = filepath.EvalSymlinks(dir); err != nil { // filepath.WalkDir follows no symlink
+		return nil, err
+	}
+	if uid, err := strconv.Atoi(php.User); err == nil {
+		return &files{dir: dir, depth: depth, lifetime: php.Lifetime, uid: uid, gid: -1}, nil
+	}
 	owner, err := user.Lookup(php.User)
 	if err != nil {
 		return nil, err
 	}
 	uid, uidErr := strconv.Atoi(owner.Uid)
 	gid, gidErr := strconv.Atoi(owner.Gid)
-	f := &files{dir: filepath.Clean(dir), depth: depth, lifetime: php.Lifetime, uid: uid, gid: gid}
+	f := &files{dir: dir, depth: depth, lifetime: php.Lifetime, uid: uid, gid: gid}
 	return f, errors.Join(uidErr, gidErr)
 }

@@ -17,7 +17,7 @@ import (
 type Import struct {
 	From     []Store
 	To       *phpserver.Client
-	Prefix   string           // coatcheck.prefix of the sessions
+	Prefix   string           // see SessionPrefix
 	DryRun   bool             // only read
 	Progress func(seen int)   // is called after each session; nil: nothing is
 	copied   map[string]image // by id: what the daemon has from us

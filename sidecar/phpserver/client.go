@@ -27,12 +27,22 @@ type Client struct {
 // Dial connects to the socket at path and sends the hello message. The daemon shows name as the
 // client's name.
 func Dial(ctx context.Context, path, name string) (*Client, error) {
+	return dialWithHello(ctx, path, name)
+}
+
+// DialAs is like Dial, but the client accesses the sessions of the given user (a name or UID). The
+// daemon refuses this unless the caller is that user, root or the daemon's own user.
+func DialAs(ctx context.Context, path, name, user string) (*Client, error) {
+	return dialWithHello(ctx, path, name, wire.Pair{Key: "user", Value: user})
+}
+
+func dialWithHello(ctx context.Context, path, name string, hello ...wire.Pair) (*Client, error) {
 	nc, err := connect(ctx, path)
 	if err != nil {
 		return nil, err
 	}
 	c := &Client{path: path, nc: nc, maxFrame: wire.DefaultMaxFrame}
-	_, err = c.greet(ctx, name)
+	_, err = c.greet(ctx, name, hello...)
 	return c, err
 }
 

@@ -88,11 +88,13 @@ func (c *conn) mayOperate() error {
 	return c.mustOperate("change the cluster")
 }
 
+func (c *conn) isOperator() bool { return c.peer.uid == 0 || c.peer.uid == os.Geteuid() }
+
 func (c *conn) mustOperate(to string) error {
-	own := os.Geteuid()
-	if c.peer.uid == 0 || c.peer.uid == own {
+	if c.isOperator() {
 		return nil
 	}
+	own := os.Geteuid()
 	return failure(wire.Refused, "not_operator",
 		fmt.Sprintf("only root and the daemon's own user, number %d, may %s; this is user number %d", own, to, c.peer.uid),
 		"uid", c.peer.uid)

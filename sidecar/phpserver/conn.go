@@ -35,6 +35,9 @@ type conn struct {
 	greeted bool
 	waits   waits
 
+	sessions   sessionAccess // set by hello
+	heldBucket string        // the namespace that this client holds for an import, if any
+
 	req    wire.Request
 	w      *wire.Writer // writes to Out
 	later  bool         // the current request is answered when its wait ends
@@ -255,7 +258,7 @@ func (c *conn) command(op store.Op, bucket, key []byte) *store.Command {
 	}
 	c.cmd = store.Command{
 		Op: op, Space: store.Space{Tenant: c.s.cfg.Tenant.Name, Bucket: c.bucket}, Key: key,
-		MaxResult: tenant.Free,
+		MaxResult: tenant.Free, SessionUser: c.sessions.listedUser,
 	}
 	return &c.cmd
 }

@@ -83,6 +83,9 @@ func greet(c *conn, p *wire.Params, w *wire.Writer) error {
 	if p.Version != wire.Version {
 		return c.misused("this daemon speaks version %d of the protocol, not %d; update the older side", wire.Version, p.Version)
 	}
+	if err := c.authorizeSessions(string(p.User)); err != nil {
+		return err
+	}
 	who := store.Who{PID: c.peer.pid, SAPI: string(p.SAPI)}
 	if who.PID == 0 { // the client is in another PID namespace
 		who.PID = int(p.PID)

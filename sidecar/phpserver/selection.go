@@ -17,8 +17,8 @@ func (c *conn) selectSessions(op store.Op, p *wire.Params) (*store.Command, erro
 	case p.Label != nil && len(p.Label) == 0:
 		return nil, c.misused("label must not be empty")
 	}
-	cmd := c.command(op, p.Prefix, p.Key)
-	cmd.OneBucket = p.Prefix != nil
+	cmd := c.command(op, nil, p.Key)
+	cmd.SessionPrefix = p.Prefix
 	cmd.Handle = store.Handle(p.Handle)
 	cmd.Label = p.Label
 	cmd.ExceptID = p.Except

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -34,6 +35,8 @@ type Config struct {
 	FirstLifetime time.Duration
 	Timeout       time.Duration // for hello, and for the rest of a message that has begun to arrive
 	Version       string        // of the daemon; hello returns it to clients
+	// UserAliases maps a user name, a UID or "*" to the user whose sessions it shares.
+	UserAliases map[string]string
 	// Status returns the answer to server.status for this tenant.
 	Status func() (wire.Pairs, error)
 	// Pool returns what server.status reports about the php-fpm pool. It asks php-fpm, which can
@@ -54,8 +57,8 @@ type Server struct {
 	cfg    Config
 	locker *locks.Locker
 	net    *netserver.Server
-	ready  atomic.Bool          // set by Ready
-	held   atomic.Pointer[hold] // nil: no import holds sessions
+	ready  atomic.Bool // set by Ready
+	held   sync.Map    // session bucket to *hold, for each running import
 }
 
 // ErrStarting is returned for requests that arrive before Ready is called.

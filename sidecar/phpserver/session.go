@@ -1,8 +1,6 @@
 package phpserver
 
 import (
-	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/locks"
@@ -14,7 +12,8 @@ func (c *conn) sessionCommand(op store.Op, p *wire.Params) (*store.Command, erro
 	if !wire.IsSessionID(p.Key) {
 		return nil, failure(wire.Refused, "invalid_id", "the session id must be 1 to 256 of the characters A-Z a-z 0-9 , -")
 	}
-	cmd := c.command(op, p.Prefix, p.Key)
+	cmd := c.command(op, nil, p.Key)
+	cmd.Space.Bucket = c.sessionBucket(p.Prefix)
 	cmd.Token = p.Token
 	return cmd, nil
 }
@@ -155,43 +154,5 @@ func onSession(op store.Op) func(*conn, *wire.Params, *wire.Writer) error {
 		r, err := c.ask(cmd)
 		w.Bool(r.Done || r.Found)
 		return err
-	}
-}
-
-// hold keeps clients waiting for the sessions of one prefix while an import ends. They are told to
-// ask again, as by a daemon that starts. It ends with the importing client's connection.
-type hold struct {
-	by     *conn
-	prefix string
-	waited atomic.Int64 // requests that were told to ask again
-}
-
-var errHeld = errors.New("sessions are being imported")
-
-// holds reports whether a request of c for a session must wait.
-func (s *Server) holds(c *conn, prefix []byte) bool {
-	h := s.held.Load()
-	if h == nil || h.by == c || h.prefix != string(prefix) {
-		return false
-	}
-	h.waited.Add(1)
-	return true
-}
-
-// sessionHold begins a hold, or goes on with it, and returns how many requests it has told to ask
-// again.
-func sessionHold(c *conn, p *wire.Params, w *wire.Writer) error {
-	c.s.held.CompareAndSwap(nil, &hold{by: c, prefix: string(p.Prefix)})
-	h := c.s.held.Load()
-	if h == nil || h.by != c {
-		return failure(wire.Refused, "busy", "another client holds sessions: an import is running")
-	}
-	w.Int(h.waited.Load())
-	return nil
-}
-
-func (c *conn) endHold() {
-	if h := c.s.held.Load(); h != nil && h.by == c {
-		c.s.held.Store(nil)
 	}
 }

@@ -107,7 +107,13 @@ func TestAnImportKeepsOthersWaitingForSessions(t *testing.T) {
 		t.Errorf("%v requests wait", n)
 	}
 	importer.Close()
-	check.Until(t, "the hold ends", func() bool { return h.s.held.Load() == nil })
+	check.Until(t, "the hold ends", func() bool {
+		held := false
+		for range h.s.held.Range {
+			held = true
+		}
+		return !held
+	})
 	other.ask("session.exists", "id", "abc")
 }
 

@@ -147,7 +147,7 @@ var (
 
 // The smallest encoded sizes.
 const (
-	leastCommand = 32
+	leastCommand = 34
 	leastResult  = 26
 	leastSpace   = 5
 	leastLock    = 5
@@ -189,6 +189,8 @@ func (x *coder) command(c *Command, inBatch bool) {
 	x.code(&c.Cursor)
 	x.size(&c.Limit)
 	x.code(&c.MaxResult)
+	x.code(&c.SessionUser)
+	x.optional(&c.SessionPrefix)
 	if present(x, &c.Only) {
 		x.shards(c.Only)
 	}

@@ -271,6 +271,10 @@ type Command struct {
 	WantOld bool
 	// OneBucket limits a list to the bucket of Space.
 	OneBucket bool
+	// SessionPrefix (unless nil) and SessionUser (unless empty) limit a selection of sessions to
+	// the matching namespaces. Commands that address one key ignore them.
+	SessionPrefix []byte
+	SessionUser   string
 	// Queued says that other clients wait for the lock: only a token that holds it already gets it.
 	Queued bool
 

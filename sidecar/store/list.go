@@ -56,7 +56,8 @@ func (w *walk) heldLocks(visit func(heldLock) bool) bool {
 		return true
 	}
 	for x := range w.held {
-		if x.hold.live(w.c.Now) && w.c.selectsSession(x) && !visit(x) || !w.next() {
+		selected := w.c.selectsSpace(x.space) && w.c.selectsSession(x)
+		if x.hold.live(w.c.Now) && selected && !visit(x) || !w.next() {
 			return false
 		}
 	}

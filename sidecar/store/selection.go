@@ -9,7 +9,10 @@ import "iter"
 
 // selectsSpace reports whether the command covers the sessions of a space.
 func (c *Command) selectsSpace(sp *space) bool {
-	return !c.OneBucket || sp.name.Bucket == c.Space.Bucket
+	if c.OneBucket && sp.name.Bucket != c.Space.Bucket {
+		return false
+	}
+	return c.selectsNamespace(sp.name.Namespace())
 }
 
 // selectsSession reports whether x passes the command's Label, Handle and ExceptID filters.

@@ -16,7 +16,7 @@ type method struct {
 // methods has each method and its parameters, in the order of docs/protocol.md. A request must have
 // the parameters with a star.
 var methods = parseMethods(`unknown
-	hello version client pid sapi presence
+	hello version client pid sapi presence user
 	server.ping
 	server.status
 	server.locks limit

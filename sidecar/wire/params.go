@@ -26,6 +26,7 @@ type Params struct {
 	Script     []byte
 	Client     []byte
 	SAPI       []byte
+	User       []byte // whose sessions an operator accesses
 
 	Missing []byte // create or fail
 	Label   []byte // of sessions
@@ -77,6 +78,7 @@ var params = []param{
 	{name: "script", in: func(p *Params) any { return &p.Script }},
 	{name: "client", in: func(p *Params) any { return &p.Client }, max: maxWord},
 	{name: "sapi", in: func(p *Params) any { return &p.SAPI }, max: maxWord},
+	{name: "user", in: func(p *Params) any { return &p.User }, max: maxWord},
 	{name: "missing", in: func(p *Params) any { return &p.Missing }, max: maxWord},
 	{name: "lease_ms", in: func(p *Params) any { return &p.Lease }},
 	{name: "wait_ms", in: func(p *Params) any { return &p.Wait }},

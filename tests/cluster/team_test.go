@@ -108,6 +108,9 @@ func (h *host) start() {
 	g.t.Helper()
 	h.Within, h.Program = h.inside(), cmp.Or(h.Program, g.plan.program)
 	h.Settings = "socket_mode = '0666'\ndata = 'DIR/data'\nresp = 'unix:DIR/resp'\n"
+	if g.plan.php { // the tests inspect the sessions of the pools
+		h.Settings += "[session]\nuser_aliases = ['*=test']\n"
+	}
 	if g.plan.fsync != "" {
 		h.Settings += fmt.Sprintf("[journal]\nfsync = '%s'\n", g.plan.fsync)
 	}

@@ -143,6 +143,17 @@ func GiveToWorkers(t testing.TB, dir string) {
 	}
 }
 
+// WorkerName returns the name of the user that runs php-fpm's workers and owns their sessions.
+func WorkerName(t testing.TB) string {
+	t.Helper()
+	if Worker != nil {
+		return Worker.Username
+	}
+	current, err := user.Current()
+	Must(t, err)
+	return current.Username
+}
+
 // Must fails the test if there is an error.
 func Must(t testing.TB, err error) {
 	t.Helper()

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -80,7 +79,7 @@ func (s *site) visitor(t *testing.T, id string, from int, stop chan struct{}) (n
 // command starts the operator's command. Its output is in the log of the process.
 func command(t *testing.T, d *harness.Daemon, args ...string) *harness.Process {
 	t.Helper()
-	cmd := exec.Command(harness.Program, args...)
+	cmd := exec.Command(harness.Program, append(args, "--user", harness.WorkerName(t))...)
 	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+d.Socket(), "COATCHECK_DATA="+d.Path("data"))
 	return harness.StartProcess(t, filepath.Join(harness.NewDir(t), "log"), cmd)
 }
@@ -160,7 +159,7 @@ func TestAnImportLogsNobodyOut(t *testing.T) {
 	ends(t, move, "1 removed")
 	for i, want := range map[int]int{100: 0, sessions: 8, sessions - 1: sessions} {
 		if want == 0 {
-			if d.Ask("session.exists", "id", sid(i)) != false {
+			if len(d.Ask("server.sessions", "id", sid(i)).([]any)) != 0 {
 				t.Error("a visitor who logged out is logged in again")
 			}
 		} else if n, err := s.visit(sid(i)); n != want {
@@ -212,11 +211,6 @@ func TestAnImportReadsFilesAndMemcached(t *testing.T) {
 	cache := exec.Command(harness.Find(t, "memcached"), "-l", "127.0.0.1", "-p", port, "-u", "nobody")
 	harness.StartProcess(t, filepath.Join(harness.NewDir(t), "log"), cache)
 	d, url := startDaemon(t)
-	php, err := user.Current()
-	harness.Must(t, err)
-	if harness.Worker != nil {
-		php = harness.Worker
-	}
 	// PHP would not take this file, because it belongs to another user.
 	if os.Getuid() == 0 {
 		harness.Must(t, os.WriteFile(filepath.Join(dir, "sess_planted"), []byte("n|i:1;"), 0o644))
@@ -236,11 +230,11 @@ func TestAnImportReadsFilesAndMemcached(t *testing.T) {
 				n, err := before.visit(id)
 				return n == 2, fmt.Sprint(n, err)
 			})
-			ends(t, command(t, d, "import", "--once", "--user", php.Username, old.address), "1 copied")
+			ends(t, command(t, d, "import", "--once", "--save-path", "", old.address), "1 copied")
 			if n, err := after.visit(id); n != 3 {
 				t.Errorf("visit %d: %v", n, err)
 			}
-			ends(t, command(t, d, "export", "--user", php.Username, old.address), " copied")
+			ends(t, command(t, d, "export", "--save-path", "", old.address), " copied")
 			if n, err := before.visit(id); n != 4 {
 				t.Errorf("visit %d: %v", n, err)
 			}

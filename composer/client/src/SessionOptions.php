@@ -47,18 +47,21 @@ final class SessionOptions
 
     /**
      * @param array<string, mixed> $options
+     * @param string $directory from SavePath::resolveDirectory(); qualifies the prefix
      *
      * @throws InvalidArgumentException when a name or value is invalid
      */
-    public function __construct(array $options = [])
+    public function __construct(array $options = [], string $directory = '')
     {
         foreach (array_diff_key($options, self::DEFAULTS) as $name => $unknown) {
             throw self::unknown($name, array_keys(self::DEFAULTS));
         }
         $options = array_filter($options, static fn ($value) => $value !== null) + self::DEFAULTS;
-        $this->prefix = is_scalar($options['prefix']) && strlen((string) $options['prefix']) <= self::MAX_PREFIX_BYTES
+        $prefix = is_scalar($options['prefix']) && strlen((string) $options['prefix']) <= self::MAX_PREFIX_BYTES
             ? (string) $options['prefix']
             : throw self::bad('prefix', $options['prefix'], 'at most ' . self::MAX_PREFIX_BYTES . ' bytes');
+        // A canonical path never contains "//", so the combination is unambiguous.
+        $this->prefix = implode('//', array_filter([$directory, $prefix], 'strlen'));
         $this->ttl = $options['ttl'] === null || $options['ttl'] instanceof \Closure
             ? $options['ttl']
             : self::seconds('ttl', $options['ttl'], 1, self::MAX_TTL_SECONDS);

@@ -14,8 +14,10 @@ return [
     // For SESSION_DRIVER=coatcheck. The sessions' lifetime is in config/session.php.
     'session' => [
 
-        // A separate keyspace: applications with different prefixes never share sessions.
-        'prefix' => env('COATCHECK_SESSION_PREFIX', 'laravel'),
+        // The session namespace. Null derives it from the directory in session.files, so
+        // applications are as separate as with the file driver. Set a name if that directory
+        // differs between releases or hosts, or to share sessions between applications.
+        'prefix' => env('COATCHECK_SESSION_PREFIX'),
 
         // True: only one request at a time uses a session, from its start until it is saved.
         // "merge": requests do not wait, and the daemon merges their changes. False: requests do

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel;
 
+use Coatcheck\Client\SavePath;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Laravel\Cache\CoatcheckRepository;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
@@ -98,10 +99,12 @@ final class CoatcheckServiceProvider extends ServiceProvider
     {
         $config = $app->make('config');
         $settings = $config->get('coatcheck.session', []);
+        $files = $config->get('session.files') ?: $app->storagePath() . '/framework/sessions';
+        $directory = isset($settings['prefix']) ? '' : SavePath::resolveDirectory($files) ?? $app->basePath($files);
         return new CoatcheckSessionHandler(
             $app->make(Clients::class)->get(),
             new SessionOptions(['ttl' => max(1, 60 * $config->get('session.lifetime', 120))]
-                + array_intersect_key($settings, SessionOptions::DEFAULTS)),
+                + array_intersect_key($settings, SessionOptions::DEFAULTS), $directory),
             new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? []),
             $app->make('log'),
         );

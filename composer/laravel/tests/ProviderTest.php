@@ -20,6 +20,23 @@ use Symfony\Component\Console\Tester\CommandTester;
  */
 final class ProviderTest extends LaravelTestCase
 {
+    public function testApplicationsWithSeparateSessionDirectoriesStaySeparate(): void
+    {
+        $id = bin2hex(random_bytes(20));
+        $visit = function (string $directory, ?string $prefix = null) use ($id): string {
+            $app = $this->application(['session.files' => $directory, 'coatcheck.session' => ['prefix' => $prefix]]);
+            $handler = $app->make('session')->driver()->getHandler();
+            $previous = $handler->read($id);
+            $handler->write($id, $directory);
+            return $previous;
+        };
+        self::assertSame('', $visit('/srv/a'));
+        self::assertSame('', $visit('/srv/b'));
+        self::assertSame('/srv/a', $visit('/srv/a/'));
+        self::assertSame('', $visit('/srv/a', 'shared'));
+        self::assertSame('/srv/a', $visit('/srv/b', 'shared'));
+    }
+
     public function testLaravelDiscoversTheProvider(): void
     {
         $base = getenv('COATCHECK_TEST_DIR') . '/discovery';

@@ -6,6 +6,7 @@ namespace Coatcheck\Session;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Exception\InvalidArgumentException;
+use Coatcheck\Client\SavePath;
 use Coatcheck\Client\SessionOptions;
 
 /**
@@ -15,7 +16,7 @@ use Coatcheck\Client\SessionOptions;
  *
  * session.save_path can contain the socket and settings, as for the extension:
  * unix:///run/coatcheck/coatcheck.sock?lock_wait=10&prefix=shop. They override the options of
- * register(). A directory, such as Debian's /var/lib/php/sessions, counts as empty.
+ * register(). A directory, as for the files handler, selects the session namespace.
  */
 final class Settings
 {
@@ -36,10 +37,11 @@ final class Settings
 
     /**
      * @param array<string, mixed> $options
+     * @param string $directory from SavePath::resolveDirectory()
      *
      * @throws InvalidArgumentException when a name or value is invalid
      */
-    public function __construct(array $options = [])
+    public function __construct(array $options = [], string $directory = '')
     {
         self::checkNames($options, self::DEFAULTS);
         $options += self::DEFAULTS;
@@ -55,7 +57,7 @@ final class Settings
             'lock_lease' => $options['lock_lease'],
             'lock_wait' => $options['lock_wait'],
             'lock_failure' => $options['lock_failure'],
-        ]);
+        ], $directory);
         $this->connection = [
             'connect_timeout' => self::milliseconds('connect_timeout_ms', $options['connect_timeout_ms']) / 1000,
             'timeout' => self::milliseconds('timeout_ms', $options['timeout_ms']) / 1000,
@@ -75,9 +77,19 @@ final class Settings
      */
     public static function withSavePath(array $options, string $savePath): self
     {
-        [$path, $query] = stripos($savePath, 'unix:') === 0 ? explode('?', $savePath, 2) + [1 => ''] : [$savePath, ''];
+        if (SavePath::isSocket($savePath)) {
+            return new self(['socket' => $savePath] + $options);
+        }
+        if (stripos($savePath, 'unix:') !== 0) {
+            $directory = SavePath::resolveDirectory($savePath) ?? throw new InvalidArgumentException(sprintf(
+                '"%.100s" is neither a directory nor a socket; use an absolute path or unix:///path?option=value',
+                $savePath,
+            ));
+            return new self($options, $directory);
+        }
+        [$path, $query] = explode('?', $savePath, 2) + [1 => ''];
         $path = (string) preg_replace('#^unix:(//)?#i', '', $path);
-        if ($path !== '' && !is_dir($path)) {
+        if ($path !== '') {
             $options['socket'] = $path;
         }
         $given = [];

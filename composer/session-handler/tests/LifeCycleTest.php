@@ -177,7 +177,9 @@ final class LifeCycleTest extends SessionTestCase
         );
         $directory = ['session.save_path' => '/tmp'];
         $this->page('start', 'plain', ['set' => 'v'], [], $directory)->body();
-        self::assertSame('set|s:1:"v";', $this->stored('plain'));
+        self::assertSame('set|s:1:"v";', $this->stored('plain', '/tmp'));
+        $this->page('start', 'bare', ['set' => 'v'], $wrong, ['session.save_path' => $this->daemon->socket])->body();
+        self::assertSame('set|s:1:"v";', $this->stored('bare'));
     }
 
     /** @return array<string, float> the number of requests for each session method */

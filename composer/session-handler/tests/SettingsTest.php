@@ -75,9 +75,9 @@ final class SettingsTest extends TestCase
             ],
         );
         self::assertSame('/a.sock', Settings::withSavePath($given, '')->socket);
-        self::assertSame('/a.sock', Settings::withSavePath($given, '/tmp')->socket, 'a directory counts as empty');
+        self::assertSame('/a.sock', Settings::withSavePath($given, '/tmp')->socket);
         self::assertSame('/a.sock', Settings::withSavePath($given, 'unix://?lock_wait=2')->socket);
-        self::assertSame('/b.sock', Settings::withSavePath($given, '/b.sock')->socket);
+        self::assertSame('/srv/b//given', Settings::withSavePath($given, '/srv/b')->session->prefix);
         $refusal = Thrown::by(
             static fn () => Settings::withSavePath($given, 'unix:///b.sock?prefix'),
             InvalidArgumentException::class,

@@ -24,6 +24,7 @@ type asker struct {
 	socket  string
 	timeout time.Duration
 	json    bool
+	user    string // whose sessions to access; empty means the caller
 }
 
 // addTo adds the flags that select the daemon.
@@ -41,6 +42,9 @@ func (a *asker) addAll(flags *pflag.FlagSet) {
 
 // dial connects. The caller closes the client.
 func (a *asker) dial(ctx context.Context) (*phpserver.Client, error) {
+	if a.user != "" {
+		return a.dialBy(ctx, a.dialAsUser)
+	}
 	return a.dialBy(ctx, phpserver.Dial)
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,14 +19,35 @@ import (
 
 // stores is what import and export share: where the sessions are.
 type stores struct {
-	prefix string
-	php    migrate.PHP
+	prefixFlags
+	php migrate.PHP
 }
 
 func (s *stores) addTo(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&s.prefix, "prefix", "", "`PREFIX` of the sessions in coatcheck (coatcheck.prefix)")
-	cmd.Flags().StringVar(&s.php.User, "user", "www-data", "`NAME` of the user that runs PHP, for sessions in files")
+	s.register(cmd)
+	cmd.Flags().StringVar(&s.php.User, "user", "www-data", "`NAME` or UID of the user that runs PHP")
 	cmd.Flags().DurationVar(&s.php.Lifetime, "lifetime", 24*time.Minute, "`TIME` until a session expires (session.gc_maxlifetime), for stores that do not report it")
+}
+
+// resolvePrefix returns the prefix of the sessions in coatcheck. Without --save-path, a site that
+// used a directory is expected to keep it in session.save_path.
+func (s *stores) resolvePrefix(cmd *cobra.Command, addresses ...string) (string, error) {
+	if cmd.Flags().Changed("save-path") {
+		return migrate.SessionPrefix(s.savePath, s.prefix)
+	}
+	var common string
+	for n, address := range addresses {
+		prefix, err := migrate.SessionPrefix(address, s.prefix)
+		if err != nil {
+			return "", err
+		}
+		if n > 0 && prefix != common {
+			return "", fmt.Errorf("the addresses select different namespaces, %q and %q: "+
+				"run one import for each, or combine them with --save-path", common, prefix)
+		}
+		common = prefix
+	}
+	return common, nil
 }
 
 const addresses = `An address has the form of session.save_path:
@@ -34,6 +56,10 @@ const addresses = `An address has the form of session.save_path:
   tls://redis:6379 or unix:///run/redis.sock     phpredis
   memcached://127.0.0.1:11211?prefix=SHOP.       php-memcached
   /var/lib/php/sessions                          PHP's handler "files"
+
+Sessions in coatcheck belong to the user that runs PHP (--user), and a directory
+selects the same namespace as it does in session.save_path. If PHP uses another
+session.save_path with coatcheck, pass it as --save-path, even if it is empty.
 
 Put the password of Redis into the variable REDISCLI_AUTH. Other users could see
 it in the address, in the list of processes.`
@@ -75,7 +101,7 @@ it again.
 }
 
 func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) error {
-	in := migrate.Import{Prefix: i.prefix, DryRun: i.dryRun, Progress: progress(cmd.ErrOrStderr())}
+	in := migrate.Import{DryRun: i.dryRun, Progress: progress(cmd.ErrOrStderr())}
 	for _, address := range args {
 		from, err := migrate.Open(address, i.php)
 		if err != nil {
@@ -85,11 +111,16 @@ func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) e
 		in.From = append(in.From, from)
 	}
 	var err error
+	if in.Prefix, err = i.resolvePrefix(cmd, args...); err != nil {
+		return failed(err)
+	}
+	i.user = i.php.User
 	if in.To, err = i.dial(ctx); err != nil {
 		return err
 	}
 	defer in.To.Close()
 	out := cmd.OutOrStdout()
+	fmt.Fprintf(out, "Namespace: user %s, prefix %q\n", i.user, in.Prefix)
 	if err := i.pass(ctx, out, &in); err != nil || i.once || i.dryRun {
 		return err
 	}
@@ -162,7 +193,7 @@ func progress(w io.Writer) func(n int) {
 type exporter struct {
 	stores
 	files
-	dir, tenant string
+	dir, tenant, owner string
 }
 
 func newExport() *cobra.Command {
@@ -186,6 +217,7 @@ and start php-fpm again.
 	e.addKeys(cmd)
 	addData(cmd, &e.dir)
 	cmd.Flags().StringVar(&e.tenant, "tenant", "default", "`NAME` of the tenant that has the sessions")
+	cmd.Flags().StringVar(&e.owner, "owner", "", "`NAME` of the user as \"coatcheck sessions\" lists it, if it differs from --user")
 	return cmd
 }
 
@@ -203,6 +235,12 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	if err != nil {
 		return err
 	}
+	prefix, err := e.resolvePrefix(cmd, address)
+	if err != nil {
+		return err
+	}
+	namespace := store.Namespace{User: cmp.Or(e.owner, e.php.User), Prefix: prefix}
+	fmt.Fprintf(cmd.OutOrStdout(), "Namespace: user %s, prefix %q\n", namespace.User, prefix)
 	there := make(map[string]time.Time) // when the sessions expire that the other store has
 	err = to.Each(cmd.Context(), func(s migrate.Session) error {
 		there[s.ID] = s.Expires
@@ -213,7 +251,7 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	}
 	show := progress(cmd.ErrOrStderr())
 	copied, newer := 0, 0
-	for s := range migrate.Sessions(state, store.Space{Tenant: e.tenant, Bucket: e.prefix}) {
+	for s := range migrate.Sessions(state, store.Space{Tenant: e.tenant, Bucket: namespace.Bucket()}) {
 		if there[s.ID].After(s.Expires) {
 			newer++
 			continue

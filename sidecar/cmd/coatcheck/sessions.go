@@ -15,6 +15,7 @@ import (
 func newSessions() *cobra.Command {
 	var l lister
 	var handle, label string
+	var filter prefixFlags
 	cmd := &cobra.Command{
 		Use:   "sessions",
 		Short: "Show sessions, end them, or release their locks",
@@ -25,7 +26,10 @@ the sessions, for example to all sessions of a user.`,
 		Example: "  coatcheck sessions --handle fba24aae19927ca1\n  coatcheck sessions --label user:42\n  coatcheck sessions --json --limit 10",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var params wire.Pairs
+			params, err := filter.params(cmd)
+			if err != nil {
+				return err
+			}
 			if cmd.Flags().Changed("handle") {
 				if err := checkHandles(cmd, []string{handle}); err != nil {
 					return err
@@ -36,13 +40,15 @@ the sessions, for example to all sessions of a user.`,
 				params = append(params, pair("label", label))
 			}
 			return l.list(cmd, cmd.OutOrStdout(), "server.sessions", params,
-				"HANDLE:handle,PREFIX:prefix,BYTES:size,EXPIRES IN:ttl_ms,LOCKED:locked,LABEL:label")
+				"HANDLE:handle,PREFIX:prefix,BYTES:size,EXPIRES IN:ttl_ms,LOCKED:locked,LABEL:label,USER:user")
 		},
 	}
 	l.addAll(cmd.PersistentFlags())
 	cmd.Flags().IntVar(&l.limit, "limit", 1000, "largest `NUMBER` of sessions to show")
 	cmd.Flags().StringVar(&handle, "handle", "", "only the session with this `HANDLE`")
 	cmd.Flags().StringVar(&label, "label", "", "only sessions with this `LABEL`")
+	filter.register(cmd)
+	cmd.PersistentFlags().StringVar(&l.user, "user", "", "only sessions of the Unix user with this `NAME` or UID")
 	cmd.AddCommand(newSessionsHandle(), newSessionsRelease(&l.asker), newSessionsEnd(&l.asker))
 	return cmd
 }
@@ -90,7 +96,7 @@ does not contact the daemon.`,
 
 func newSessionsRelease(a *asker) *cobra.Command {
 	r := releaser{asker: a}
-	var prefix string
+	var filter prefixFlags
 	cmd := &cobra.Command{
 		Use:   "release HANDLE --force",
 		Short: "Release the lock of a session without its token",
@@ -101,14 +107,15 @@ stopped. Its changes are stored unless another request gets the lock first.`,
 		Args:              cobra.MatchAll(cobra.ExactArgs(1), checkHandles),
 		ValidArgsFunction: a.completeSession,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			params := wire.Pairs{pair("handle", args[0])}
-			if cmd.Flags().Changed("prefix") {
-				params = append(params, pair("prefix", prefix))
+			params, err := filter.params(cmd)
+			if err != nil {
+				return err
 			}
+			params = append(params, pair("handle", args[0]))
 			return r.release(cmd, "session.force_release", params)
 		},
 	}
-	cmd.Flags().StringVar(&prefix, "prefix", "", "`PREFIX` of the session's keyspace (coatcheck.prefix)")
+	filter.register(cmd)
 	r.addTo(cmd)
 	return cmd
 }
@@ -118,33 +125,34 @@ stopped. Its changes are stored unless another request gets the lock first.`,
 const endTimeout = time.Minute
 
 func newSessionsEnd(a *asker) *cobra.Command {
-	var label, prefix string
+	var label string
+	var filter prefixFlags
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "end HANDLE | --label LABEL | --prefix PREFIX | --all",
 		Short: "End sessions, so that their users are logged out",
 		Long: `End sessions and print how many there were. The users are logged out. Requests
 that still use such a session can't store it any more. If there was no such
-session, the exit code is 3. --prefix limits the other options to one prefix.
-Without other options, it ends all sessions with the prefix.`,
+session, the exit code is 3. --prefix and --save-path limit the other options to
+one prefix. Without other options, they end all sessions with that prefix.`,
 		Example:           "  coatcheck sessions end fba24aae19927ca1\n  coatcheck sessions end --label user:42\n  coatcheck sessions end --all",
 		Args:              cobra.MatchAll(cobra.MaximumNArgs(1), checkHandles),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			given := cmd.Flags().Changed
-			var params wire.Pairs
+			params, err := filter.params(cmd)
+			if err != nil {
+				return err
+			}
 			switch {
 			case len(args) > 0 && label == "" && !all:
 				params = append(params, pair("handle", args[0]))
 			case len(args) == 0 && label != "" && !all:
 				params = append(params, pair("label", label))
-			case len(args) == 0 && label == "" && (all || given("prefix")):
+			case len(args) == 0 && label == "" && (all || len(params) > 0):
 				params = append(params, pair("all", true))
 			default:
 				return errors.New("choose the sessions with one of HANDLE, --label, --prefix and --all")
-			}
-			if given("prefix") {
-				params = append(params, pair("prefix", prefix))
 			}
 			if !given("timeout") {
 				a.timeout = endTimeout
@@ -158,7 +166,7 @@ Without other options, it ends all sessions with the prefix.`,
 		},
 	}
 	cmd.Flags().StringVar(&label, "label", "", "end all sessions with this `LABEL`")
-	cmd.Flags().StringVar(&prefix, "prefix", "", "end only sessions of the keyspace with this `PREFIX` (coatcheck.prefix)")
+	filter.register(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "end all sessions")
 	return cmd
 }

@@ -63,7 +63,7 @@ final class CoatcheckExtension extends Extension
         if (class_exists(AbstractSessionHandler::class)) {
             $container->register('coatcheck.session_handler', CoatcheckSessionHandler::class)->setArguments([
                 $client,
-                $config['session'],
+                '%coatcheck.session.options%',
                 new Reference('logger', ContainerInterface::NULL_ON_INVALID_REFERENCE),
                 new Reference('request_stack', ContainerInterface::NULL_ON_INVALID_REFERENCE),
             ])->addTag('monolog.logger', ['channel' => 'session']);

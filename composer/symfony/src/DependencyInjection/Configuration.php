@@ -62,14 +62,14 @@ final class Configuration implements ConfigurationInterface
     {
         $section = self::section('session');
         $info = [
-            'prefix' => 'Prefix of the session ids. Each application that uses the daemon can have its own.',
+            'prefix' => 'Session namespace; default: the session directory. Set it if that differs between releases or hosts.',
             'ttl' => 'Lifetime in seconds; default: session.gc_maxlifetime.',
             'locking' => 'true: one request of a session at a time; merge: all at the same time, and their changes are merged; false: all at the same time, and the last one wins.',
             'lock_lease' => 'Seconds after which a lock is free if its host has failed.',
             'lock_wait' => 'Longest wait for the lock, in seconds.',
             'lock_failure' => 'What happens without the lock after that wait: unlocked, readonly or fail.',
         ];
-        foreach (SessionOptions::DEFAULTS as $name => $default) {
+        foreach (['prefix' => null] + SessionOptions::DEFAULTS as $name => $default) {
             $section->children()->scalarNode($name)->info($info[$name])->defaultValue($default);
         }
         return $section;

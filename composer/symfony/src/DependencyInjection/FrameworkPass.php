@@ -31,6 +31,11 @@ final class FrameworkPass implements CompilerPassInterface
                 $container->setAlias($id, 'coatcheck.lock.factory');
             }
         }
+        if ($container->hasParameter('session.save_path')) {
+            $options = $container->getParameter('coatcheck.session.options');
+            $options['save_path'] = $container->getParameter('session.save_path');
+            $container->setParameter('coatcheck.session.options', $options);
+        }
         $logger = new Reference('logger', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
         foreach ($container->getDefinitions() as $definition) {
             match ($definition->getFactory()) {

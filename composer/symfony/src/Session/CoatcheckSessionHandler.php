@@ -8,6 +8,7 @@ use Coatcheck\Client\Client;
 use Coatcheck\Client\Exception\RefusedException;
 use Coatcheck\Client\HeldSession;
 use Coatcheck\Client\OpenedSession;
+use Coatcheck\Client\SavePath;
 use Coatcheck\Client\Script;
 use Coatcheck\Client\SessionOptions;
 use Psr\Log\LoggerInterface;
@@ -25,7 +26,10 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHand
  */
 final class CoatcheckSessionHandler extends AbstractSessionHandler
 {
-    private readonly SessionOptions $options;
+    private SessionOptions $options;
+
+    /** @var array<string, mixed> the options as configured */
+    private readonly array $config;
 
     /**
      * The session that was read last. It is kept after its write, because PHP repeats an
@@ -35,14 +39,36 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     private ?HeldSession $session = null;
     private bool $isWriting = false;
 
-    /** @param array<string, mixed> $options see SessionOptions */
+    /**
+     * @param array<string, mixed> $options see SessionOptions. Without a prefix, the namespace is
+     *     the non-default directory in PHP's session.save_path, or else the option save_path.
+     */
     public function __construct(
         private readonly Client $client,
         array $options = [],
         private readonly ?LoggerInterface $logger = null,
         private readonly ?RequestStack $requests = null,
     ) {
-        $this->options = new SessionOptions($options);
+        $this->config = $options;
+        $this->selectNamespace((string) ini_get('session.save_path'));
+    }
+
+    public function open($savePath, $sessionName): bool
+    {
+        $this->selectNamespace($savePath);
+        return parent::open($savePath, $sessionName);
+    }
+
+    private function selectNamespace(string $savePath): void
+    {
+        $options = $this->config;
+        $fallback = $options['save_path'] ?? '';
+        unset($options['save_path']);
+        $directory = '';
+        if (!isset($options['prefix'])) {
+            $directory = SavePath::resolveDirectory($savePath) ?: SavePath::resolveDirectory($fallback) ?? $fallback;
+        }
+        $this->options = new SessionOptions($options, $directory);
     }
 
     /**

@@ -152,6 +152,25 @@ final class CoatcheckBundleTest extends TestCase
         self::assertSame('data', self::client()->openSession($id, prefix: $prefix)->data);
     }
 
+    public function testTheSessionDirectorySelectsTheNamespace(): void
+    {
+        $handler = $this->boot([], ['session' => [
+            'handler_id' => 'coatcheck.session_handler', 'save_path' => '/srv/framework/',
+            'storage_factory_id' => 'session.storage.factory.native',
+            'cookie_secure' => 'auto', 'cookie_samesite' => 'lax',
+        ]])->get('test.session_handler');
+        $prefixes = [
+            '/var/lib/php/sessions' => '/srv/framework', 'tcp://redis' => '/srv/framework', '2;/srv/pool' => '/srv/pool',
+        ];
+        foreach ($prefixes as $savePath => $prefix) {
+            $handler->open($savePath, 'PHPSESSID');
+            $handler->read($id = bin2hex(random_bytes(16)));
+            $handler->write($id, 'data');
+            $handler->close();
+            self::assertSame('data', self::client()->openSession($id, prefix: $prefix)->data, $savePath);
+        }
+    }
+
     public function testTheProfilerSeesThePools(): void
     {
         $container = $this->boot(debug: true, framework: ['profiler' => ['collect' => true]]);
@@ -191,7 +210,7 @@ final class CoatcheckBundleTest extends TestCase
             'cache' => ['bucket' => 'cache', 'max_lifetime' => 8640000],
             'lock' => ['default' => false, 'initial_ttl' => 300.0, 'max_wait' => null, 'bucket' => ''],
             'session' => [
-                'prefix' => '', 'ttl' => null, 'locking' => true, 'lock_lease' => 30.0, 'lock_wait' => 30.0,
+                'prefix' => null, 'ttl' => null, 'locking' => true, 'lock_lease' => 30.0, 'lock_wait' => 30.0,
                 'lock_failure' => 'unlocked',
             ],
         ];

@@ -1,0 +1,57 @@
+package migrate
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+// defaultDirectory is the session.save_path that Debian and Ubuntu compile into PHP.
+const defaultDirectory = "/var/lib/php/sessions"
+
+// filesOptions matches the "DEPTH;" or "DEPTH;MODE;" before a directory.
+var filesOptions = regexp.MustCompile(`^([0-9]+;){1,2}`)
+
+// SessionPrefix returns the prefix that PHP uses with the given session.save_path and
+// coatcheck.prefix. A URL selects no directory. A relative directory is resolved against the
+// working directory and must exist.
+//
+// The extension (save_path.c) and the Composer client (SavePath.php) implement the same rule.
+func SessionPrefix(savePath, prefix string) (string, error) {
+	directory := filesOptions.ReplaceAllString(savePath, "")
+	if directory == "" || strings.Contains(directory, "://") {
+		return prefix, nil
+	}
+	if !filepath.IsAbs(directory) {
+		if _, err := os.Stat(directory); err != nil {
+			return "", fmt.Errorf("resolve the session directory: %w", err)
+		}
+		cwd, err := os.Getwd()
+		if err != nil {
+			return "", fmt.Errorf("resolve the session directory %s: %w", directory, err)
+		}
+		directory = cwd + "/" + directory // filepath.Join would apply ".." before symlinks
+	}
+	directory = resolvePath(directory)
+	switch {
+	case directory == resolvePath(defaultDirectory):
+		return prefix, nil
+	case prefix == "":
+		return directory, nil
+	}
+	return directory + "//" + prefix, nil
+}
+
+// resolvePath canonicalizes an absolute path, following symlinks in the part that exists.
+func resolvePath(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	parent, name := filepath.Split(strings.TrimRight(path, "/"))
+	if parent == "" {
+		return "/"
+	}
+	return filepath.Join(resolvePath(parent), name)
+}

@@ -112,3 +112,12 @@ PHP_FUNCTION(coatcheck_pipeline)
 	}
 	efree(batch.slots);
 }
+
+PHP_FUNCTION(coatcheck_end_request)
+{
+	ZEND_PARSE_PARAMETERS_NONE();
+	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
+		coat_end_worker_request(conn);
+	}
+	coat_gate_release_ticket();
+}

@@ -3,6 +3,7 @@
 #include "SAPI.h"
 #include <arpa/inet.h>
 #include <poll.h>
+#include <sys/socket.h>
 
 #define COAT_PROTOCOL_VERSION 1
 
@@ -37,7 +38,8 @@ static bool coat_is_resendable(const char *method)
 {
 	static const char *const methods[] = {"session.open", "session.commit", "session.release", "session.exists",
 		"session.destroy", "kv.get", "kv.mget", "kv.exists", "kv.ttl", "kv.strlen", "kv.scan", "kv.wait", "kv.expire",
-		"kv.persist", "lock.acquire", "lock.renew", "lock.info", "lock.list", "server.ping", "server.status"};
+		"kv.persist", "lock.acquire", "lock.renew", "lock.info", "lock.list", "server.ping", "server.status",
+		"session.is_locked"};
 
 	for (size_t i = 0; i < sizeof(methods) / sizeof(methods[0]); i++) {
 		if (strcmp(methods[i], method) == 0) {
@@ -45,6 +47,13 @@ static bool coat_is_resendable(const char *method)
 		}
 	}
 	return false;
+}
+
+/* A release is sent even to an unresponsive daemon, which would otherwise renew the lock. */
+static bool coat_is_release(const char *method)
+{
+	return strcmp(method, "lock.release") == 0 || strcmp(method, "session.release") == 0 ||
+	       strcmp(method, "session.commit") == 0 || strcmp(method, "server.end_request") == 0;
 }
 
 void coat_batch_begin(coat_batch *batch, const coat_settings *settings, coat_error *err)
@@ -81,6 +90,7 @@ coat_buffer *coat_request(coat_batch *batch, const char *method, size_t length)
 	coat_end_last_request(batch);
 	batch->method = batch->count == 0 ? method : batch->method;
 	batch->only_once = batch->only_once || !coat_is_resendable(method);
+	batch->must_arrive = batch->must_arrive || coat_is_release(method);
 	batch->count++;
 	coat_request_begin(out, batch->conn->next_id++, method, length);
 	return out;
@@ -150,9 +160,7 @@ static bool coat_is_due(const coat_batch *batch)
 	return batch->conn->hello_id != 0 || batch->answered < batch->count;
 }
 
-/* Returns true if the daemon is unavailable for a short time and the batch can be sent again. A
- * daemon that starts or stops keeps our locks, and the next daemon knows them. In other cases, a
- * connection that holds a lock stays open, so the batch is not sent again. */
+/* Returns true if the daemon is unavailable for a short time and the batch can be sent again. */
 static bool coat_is_passing(coat_batch *batch)
 {
 	const char *reason = batch->said.reason;
@@ -167,7 +175,7 @@ static bool coat_is_passing(coat_batch *batch)
 	if (strcmp(reason, "starting") == 0) {
 		return coat_now_ms() < batch->deadline_ms;
 	}
-	return reason[0] == '\0' && !batch->holds_lock && coat_now_ms() < batch->bridge_until_ms;
+	return reason[0] == '\0' && coat_now_ms() < batch->bridge_until_ms;
 }
 
 static bool coat_accept_hello(coat_batch *batch, const coat_answer *answer)
@@ -341,6 +349,7 @@ static coat_io coat_attempt(coat_batch *batch, bool is_new)
 		hello_length = coat_write_hello(conn, batch->had_locks || batch->in_doubt ? conn->presence.number : 0);
 	}
 	conn->mid_exchange = true;
+	conn->has_canceled = false;
 	conn->locks |= batch->locks;
 	conn->unsent = conn->out.data + COAT_HELLO_ROOM - hello_length;
 	conn->unsent_length = conn->out.length - COAT_HELLO_ROOM + hello_length;
@@ -357,32 +366,36 @@ static coat_io coat_attempt(coat_batch *batch, bool is_new)
 	return COAT_IO_OK;
 }
 
-/* Tells the daemon to cancel the waits of this PHP request and to release its bound locks. */
-static void coat_drop_waits_and_locks(coat_connection *conn)
+/* Cancels the waits of the batch, and releases the locks that it was granted too late. */
+static void coat_cancel_batch(coat_batch *batch)
 {
-	/* The frame of [2, "server.end_request", {}] */
-	static const char frame[] = "\0\0\0\x16\x93\x02\xb2server.end_request\x80";
+	/* The frame of [2, "server.cancel", {"request_id": uint32, "count": uint32}] */
+	char frame[] = "\0\0\0\x2c\x93\x02\xadserver.cancel\x82\xaarequest_id\xce....\xa5"
+				   "count\xce....";
+	enum { ID_OFFSET = 33, COUNT_OFFSET = 44 };
+	uint32_t first_id = htonl(batch->first_id), count = htonl(batch->count);
 
-	coat_connection_notify(conn, frame, sizeof(frame) - 1);
-	conn->locks = 0;
+	memcpy(frame + ID_OFFSET, &first_id, sizeof(first_id));
+	memcpy(frame + COUNT_OFFSET, &count, sizeof(count));
+	coat_connection_notify(batch->conn, frame, sizeof(frame) - 1);
+	batch->conn->has_canceled = true;
 }
 
-/* Called after a failed attempt. If the daemon does not answer, the connection stays open, unless
- * only a part of a frame was sent. A ping is sent, so that its answer shows when the daemon
- * continues. */
-static void coat_leave(coat_batch *batch, coat_io io)
+/* Cleans up after a failed attempt. After a timeout the connection stays open, and the response to
+ * a ping shows when the daemon recovers. A partly sent batch is completed later if closing the
+ * connection would release locks. */
+static void coat_abandon_attempt(coat_batch *batch, coat_io io)
 {
 	coat_connection *conn = batch->conn;
 
 	conn->is_silent = conn->is_silent || io == COAT_IO_TIMEOUT;
-	if ((io != COAT_IO_TIMEOUT && io != COAT_IO_INTERRUPTED) || conn->unsent_length > 0) {
+	if ((io != COAT_IO_TIMEOUT && io != COAT_IO_INTERRUPTED) || (conn->unsent_length > 0 && !batch->holds_lock)) {
 		coat_connection_close(conn);
 		return;
 	}
 	conn->mid_exchange = false;
-	if (batch->wait_ms > 0) {
-		coat_drop_waits_and_locks(conn);
-	}
+	batch->in_doubt = true;
+	coat_cancel_batch(batch);
 	coat_ping(conn);
 }
 
@@ -449,7 +462,11 @@ static bool coat_attempt_is_worth_another(coat_batch *batch)
 	batch->holds_lock = conn->locks != 0; /* a new connection holds no locks */
 	io = coat_attempt(batch, !alive);
 	if (io == COAT_IO_OK && batch->err->kind == COAT_ERROR_NONE && coat_is_due(batch)) {
-		coat_connection_close(conn); /* it is unavailable */
+		/* Only a daemon that is stopping retains the locks of a closed connection. */
+		conn->mid_exchange = false;
+		if (!batch->holds_lock || strcmp(batch->said.reason, "stopping") == 0) {
+			coat_connection_close(conn);
+		}
 		poll(NULL, 0, COAT_UNAVAILABLE_PAUSE_MS);
 		return true;
 	}
@@ -458,7 +475,7 @@ static bool coat_attempt_is_worth_another(coat_batch *batch)
 	}
 	batch->in_doubt = batch->in_doubt || batch->conn->sent > 0;
 	is_heard = conn->hello_id == 0;
-	coat_leave(batch, io);
+	coat_abandon_attempt(batch, io);
 	if (io != COAT_IO_CLOSED || !coat_may_send_again(batch, alive, is_heard)) {
 		return false;
 	}
@@ -498,11 +515,38 @@ bool coat_exchange(coat_batch *batch)
 
 void coat_end_request(coat_connection *conn)
 {
-	if (conn->locks) {
-		coat_drop_waits_and_locks(conn);
+	/* The frame of [2, "server.end_request", {}] */
+	static const char frame[] = "\0\0\0\x16\x93\x02\xb2server.end_request\x80";
+
+	if (conn->mid_exchange) {
+		coat_connection_close(conn);
+	} else if (conn->locks && conn->has_canceled) {
+		/* A notification could be stuck behind a partial request or an unread response for as long
+		 * as this worker is idle. The reading half still shows when the daemon recovers. */
+		shutdown(conn->fd, SHUT_WR);
+	} else if (conn->locks) {
+		coat_connection_notify(conn, frame, sizeof(frame) - 1);
 	}
-	if (conn->pid == coat_pid) {
-		coat_presence_end(&conn->presence, COAT_SESSION_LOCK | COAT_BOUND_LOCKS);
-	}
+	conn->locks = 0;
+	conn->acquired_objects = 0;
+	coat_presence_end(&conn->presence, COAT_SESSION_LOCK | COAT_BOUND_LOCKS | COAT_LOCK_OBJECTS);
 	coat_connection_trim(conn);
+}
+
+/* There is no error to report: either the request is queued for the daemon, or the connection is
+ * gone and its locks with it. */
+void coat_end_worker_request(coat_connection *conn)
+{
+	coat_settings settings = COAT_G(settings);
+	coat_batch batch;
+	coat_error err;
+
+	if (conn->locks) {
+		snprintf(settings.socket, sizeof(settings.socket), "%s", conn->socket);
+		coat_batch_begin(&batch, &settings, &err);
+		batch.no_bridge = true;
+		coat_put_flag(coat_request(&batch, ZEND_STRL("server.end_request")), "worker", true);
+		coat_exchange(&batch);
+	}
+	coat_presence_end(&conn->presence, COAT_SESSION_LOCK);
 }

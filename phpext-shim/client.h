@@ -13,8 +13,9 @@
  * unless the daemon may have carried out a request that must not be repeated. If the daemon is
  * starting or stopping, the batch is sent again for some time.
  *
- * While a request waits in the daemon, the daemon must answer pings. After a time-out the
- * connection stays open. Until the daemon answers again, only requests that must arrive are sent.
+ * While a request waits in the daemon, the daemon must answer pings. A timeout cancels the batch
+ * and nothing else: the connection and its locks survive. Until the daemon responds again, only
+ * requests that must arrive are sent.
  */
 
 #ifndef COATCHECK_CLIENT_H
@@ -76,5 +77,8 @@ bool coat_exchange(coat_batch *batch);
 /* Called at the end of a PHP request. If the connection may still hold locks, it tells the daemon
  * to release them. */
 void coat_end_request(coat_connection *conn);
+
+/* Ends one request of a long-running worker, and waits until the daemon has released its locks. */
+void coat_end_worker_request(coat_connection *conn);
 
 #endif

@@ -61,12 +61,14 @@ static PHP_GINIT_FUNCTION(coatcheck)
 static PHP_GSHUTDOWN_FUNCTION(coatcheck)
 {
 	coat_connections_free(coatcheck_globals->connections);
+	coatcheck_globals->connections = NULL;
 }
 
 static PHP_MINIT_FUNCTION(coatcheck)
 {
 	REGISTER_INI_ENTRIES();
 	coat_register_exceptions();
+	coat_register_lock_classes();
 	if (!coat_watch_forks() || coat_register_aliases() == FAILURE) {
 		return FAILURE;
 	}

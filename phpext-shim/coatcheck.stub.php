@@ -16,6 +16,12 @@ namespace {
     function coatcheck_call(string $method, array $params = [], ?int $timeoutMs = null): mixed {}
 
     /**
+     * Ends one request or job of a long-running worker: releases its session lock and its named
+     * locks, except worker-scoped ones.
+     */
+    function coatcheck_end_request(): void {}
+
+    /**
      * Several requests in one round trip. Each call is [method, params]. The answers have the keys
      * of the calls; in the place of a call that failed stands its Coatcheck\Exception.
      *
@@ -24,7 +30,8 @@ namespace {
     function coatcheck_pipeline(array $calls): array {}
 
     /**
-     * The lock of the current session, or null when this handler holds no session.
+     * The lock of the current session, or null when this handler holds no session. `locked` is true
+     * only if the daemon confirms it, which costs a round trip.
      *
      * @return array{locked: bool, token_prefix: string, fence: int, waited_ms: int}|null
      */
@@ -147,4 +154,36 @@ namespace Coatcheck {
     class TooLargeException extends Exception {}
     class ProtocolException extends Exception {}
     class UnavailableException extends Exception {}
+    class LockTimeoutException extends BusyException {}
+    class LockLostException extends Exception {}
+
+    /** A named lock that belongs to this process. See docs/locks.md. */
+    final class Lock
+    {
+        public function __construct(string $name, bool $shared = false, int $slots = 0, string $bucket = "", bool $workerScoped = false, ?string $socket = null) {}
+
+        /**
+         * @return int the fencing token
+         * @throws LockTimeoutException|Exception
+         */
+        public function acquire(float $waitSeconds = 30.0): int {}
+
+        /** @throws Exception */
+        public function tryAcquire(float $waitSeconds = 0.0): bool {}
+
+        /** @throws LockLostException|Exception */
+        public function release(): void {}
+
+        /** @throws LockTimeoutException|LockLostException|Exception */
+        public function run(callable $callback, float $waitSeconds = 30.0): mixed {}
+
+        /** @throws Exception */
+        public function isHeld(): bool {}
+
+        /** @throws LockLostException|Exception */
+        public function assertHeld(): void {}
+
+        /** @throws LockLostException|Exception */
+        public function fencingToken(): int {}
+    }
 }

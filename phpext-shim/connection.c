@@ -29,15 +29,26 @@
  * pid changes only in a forked child. All threads share the variable. */
 pid_t coat_pid;
 
-static void coat_read_pid(void)
+/* The child must not keep its parent's locks alive by holding on to the socket or presence file. */
+static void coat_reset_after_fork(void)
 {
 	coat_pid = getpid();
+#ifdef ZTS
+	if (!TSRMLS_CACHE) {
+		return; /* not a PHP thread */
+	}
+#endif
+	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
+		coat_connection_close(conn);
+		coat_presence_forget(&conn->presence);
+		conn->acquired_objects = 0;
+	}
 }
 
 bool coat_watch_forks(void)
 {
-	coat_read_pid();
-	return pthread_atfork(NULL, NULL, coat_read_pid) == 0;
+	coat_pid = getpid();
+	return pthread_atfork(NULL, NULL, coat_reset_after_fork) == 0;
 }
 
 int64_t coat_now_ms(void)
@@ -75,11 +86,48 @@ void coat_connections_free(coat_connection *connections)
 		coat_connection_close(connections);
 		coat_presence_forget(&connections->presence);
 		coat_buffer_free(&connections->out);
+		coat_buffer_free(&connections->backlog);
 		coat_buffer_free(&connections->in);
 		pefree(connections->socket, 1);
 		pefree(connections, 1);
 		connections = next;
 	}
+}
+
+static void coat_clear_backlog(coat_connection *conn)
+{
+	conn->backlog.frame = 0;
+	conn->backlog.length = 0;
+	coat_buffer_trim(&conn->backlog);
+}
+
+static void coat_append_backlog(coat_connection *conn, const char *bytes, size_t length)
+{
+	coat_buffer_reserve(&conn->backlog, length);
+	memcpy(conn->backlog.data + conn->backlog.length, bytes, length);
+	conn->backlog.length += length;
+}
+
+/* Sends without blocking. Returns true if the backlog is empty afterwards. It is dropped if the
+ * connection is broken, which the next read detects. */
+static bool coat_flush_backlog(coat_connection *conn)
+{
+	coat_buffer *backlog = &conn->backlog;
+
+	while (backlog->frame < backlog->length) {
+		ssize_t sent = send(
+			conn->fd, backlog->data + backlog->frame, backlog->length - backlog->frame, MSG_NOSIGNAL | MSG_DONTWAIT);
+
+		if (sent < 0 && (errno == EAGAIN || errno == EINTR)) {
+			return false;
+		}
+		if (sent < 0) {
+			break;
+		}
+		backlog->frame += (size_t)sent;
+	}
+	coat_clear_backlog(conn);
+	return true;
 }
 
 void coat_connection_close(coat_connection *conn)
@@ -91,6 +139,8 @@ void coat_connection_close(coat_connection *conn)
 	conn->mid_exchange = false;
 	conn->locks = 0;
 	conn->is_owed = false;
+	conn->has_canceled = false;
+	coat_clear_backlog(conn);
 	conn->hello_id = 0;
 	conn->max_frame = 0;
 	conn->unsent_length = 0;
@@ -117,7 +167,7 @@ int64_t coat_connection_patience_ms(const coat_connection *conn, int64_t asked_m
 
 bool coat_connection_alive(coat_connection *conn)
 {
-	bool is_stuck = conn->is_silent && coat_now_ms() > conn->heard_ms + COAT_SILENCE_MAX_MS;
+	bool is_stuck = conn->is_silent && !conn->locks && coat_now_ms() > conn->heard_ms + COAT_SILENCE_MAX_MS;
 
 	conn->is_silent = conn->is_silent && !is_stuck;
 	if (conn->fd < 0) {
@@ -175,9 +225,6 @@ static int coat_try_connect(coat_connection *conn)
 			close(fd);
 		}
 		return cause;
-	}
-	if (conn->pid != coat_pid) {
-		coat_presence_forget(&conn->presence); /* it belongs to the parent process */
 	}
 	conn->fd = fd;
 	conn->pid = coat_pid;
@@ -289,16 +336,17 @@ static coat_io coat_receive_some(coat_connection *conn, int flags)
 coat_io coat_connection_step(coat_connection *conn, int64_t deadline_ms)
 {
 	struct pollfd watch = {.fd = conn->fd, .events = POLLIN};
+	bool has_backlog = !coat_flush_backlog(conn);
 	int64_t wait_ms;
 	int ready;
 
-	if (conn->unsent_length > 0 && coat_send_some(conn)) {
+	if (!has_backlog && conn->unsent_length > 0 && coat_send_some(conn)) {
 		return COAT_IO_OK;
 	}
 	/* The signal of PHP's time limit may arrive at any time, and in another thread. So no wait is
 	 * longer than a slice. */
 	wait_ms = COAT_TIMED_OUT() ? 0 : MAX(0, MIN(deadline_ms - coat_now_ms(), COAT_WAIT_SLICE_MS));
-	if (conn->unsent_length > 0) {
+	if (has_backlog || conn->unsent_length > 0) {
 		/* Answers are also received while requests are being sent. Otherwise both sides could wait
 		 * for each other for ever. */
 		watch.events = POLLIN | POLLOUT;
@@ -320,8 +368,13 @@ coat_io coat_connection_step(coat_connection *conn, int64_t deadline_ms)
 
 void coat_connection_notify(coat_connection *conn, const char *frame, size_t length)
 {
-	if (conn->fd >= 0 &&
-		(conn->pid != coat_pid || send(conn->fd, frame, length, MSG_NOSIGNAL | MSG_DONTWAIT) != (ssize_t)length)) {
-		coat_connection_close(conn);
+	if (conn->fd < 0) {
+		return;
 	}
+	if (conn->unsent_length > 0) {
+		coat_append_backlog(conn, conn->unsent, conn->unsent_length);
+		conn->unsent_length = 0;
+	}
+	coat_append_backlog(conn, frame, length);
+	coat_flush_backlog(conn);
 }

@@ -24,14 +24,16 @@
 typedef struct coat_connection {
 	struct coat_connection *next;
 	char *socket;
-	int fd;             /* -1: not connected */
-	pid_t pid;          /* the process that connected */
-	bool was_connected; /* this process has used the socket, which existed at the last try */
-	bool mid_exchange;  /* answers are missing; between exchanges: a bailout left it set */
-	bool is_owed;       /* answers to earlier requests may still arrive */
-	bool is_silent;     /* the last request timed out, and nothing has arrived since */
-	int64_t heard_ms;   /* when the daemon last sent something, or was first asked after that */
-	unsigned locks;     /* that this connection may hold, such as COAT_SESSION_LOCK */
+	int fd;                    /* -1: not connected */
+	pid_t pid;                 /* the process that connected */
+	bool was_connected;        /* this process has used the socket, which existed at the last try */
+	bool mid_exchange;         /* answers are missing; between exchanges: a bailout left it set */
+	bool is_owed;              /* answers to earlier requests may still arrive */
+	bool is_silent;            /* the last request timed out, and nothing has arrived since */
+	int64_t heard_ms;          /* time of the last response, or of the first request after it */
+	unsigned locks;            /* that this connection may hold, such as COAT_SESSION_LOCK */
+	unsigned acquired_objects; /* Coatcheck\Lock objects that hold their lock */
+	bool has_canceled;         /* the last exchange was canceled */
 	uint32_t next_id;
 	uint32_t hello_id;  /* id of a hello without an answer, or 0 */
 	uint32_t max_frame; /* 0 until hello is answered */
@@ -39,7 +41,8 @@ typedef struct coat_connection {
 	time_t connected_at;
 	coat_presence presence;
 	coat_buffer out;
-	const char *unsent; /* data that is being sent */
+	coat_buffer backlog; /* sent before anything else, from backlog.frame on */
+	const char *unsent;  /* data that is being sent */
 	size_t unsent_length;
 	size_t sent;
 	coat_buffer in; /* in.frame is where the next frame begins */
@@ -64,7 +67,7 @@ coat_connection *coat_connection_for(const char *socket);
 void coat_connections_free(coat_connection *connections);
 
 /* Returns true if the connection is open and usable. It closes a connection that comes from the
- * parent process, that a bailout interrupted, or whose daemon has not answered for a long time. */
+ * parent process, that a bailout interrupted, or that has no locks and is long unresponsive. */
 bool coat_connection_alive(coat_connection *conn);
 
 /* Connects to the daemon. If `bridge` is set and the daemon was alive a few seconds ago, it waits,
@@ -87,8 +90,8 @@ void coat_connection_trim(coat_connection *conn);
  * what has arrived. */
 coat_io coat_connection_step(coat_connection *conn, int64_t deadline_ms);
 
-/* Sends a frame without waiting. If the kernel does not accept all of it, the connection is
- * closed. */
+/* Sends a frame without blocking, after the rest of the data that is being sent. What the kernel
+ * does not accept stays in the backlog. */
 void coat_connection_notify(coat_connection *conn, const char *frame, size_t length);
 
 #endif

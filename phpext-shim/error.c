@@ -96,6 +96,11 @@ void coat_register_exceptions(void)
 	}
 }
 
+zend_class_entry *coat_exception_class(coat_error_kind kind)
+{
+	return coat_classes[kind];
+}
+
 void coat_exception_create(zval *exception, const coat_error *err, const char *socket)
 {
 	zend_class_entry *ce = coat_classes[err->kind], *base = coat_classes[COAT_ERROR_INTERNAL];

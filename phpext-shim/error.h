@@ -38,6 +38,7 @@ void coat_error_set(coat_error *err, coat_error_kind kind, const char *format, .
 void coat_error_from_daemon(coat_error *err, const char *method, coat_cursor error);
 
 void coat_register_exceptions(void);
+zend_class_entry *coat_exception_class(coat_error_kind kind);
 
 /* Creates the exception for err. Its message names `socket`. */
 void coat_exception_create(zval *exception, const coat_error *err, const char *socket);

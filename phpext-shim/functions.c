@@ -274,6 +274,7 @@ static void coat_kv(
 	F(coatcheck_call, 1, MAY_BE_ANY, ARG(method, IS_STRING) OPTIONAL(params, IS_ARRAY, "[]") OR_NULL(timeoutMs, IS_LONG)) \
 	F(coatcheck_gate_claim, 2, BOOL, ARG(address, IS_STRING) ARG(ticket, IS_STRING)) \
 	F(coatcheck_gate_release, 0, MAY_BE_VOID, ) \
+	F(coatcheck_end_request, 0, MAY_BE_VOID, ) \
 	F(coatcheck_pipeline, 1, ARRAY, ARG(calls, IS_ARRAY)) \
 	F(coatcheck_session_info, 0, ARRAY | NIL, ) \
 	F(coatcheck_session_label, 1, BOOL, ARG(label, IS_STRING))

@@ -32,9 +32,12 @@ ZEND_TSRMLS_CACHE_EXTERN()
 extern const zend_function_entry coat_functions[];
 zend_result coat_register_aliases(void);
 PHP_FUNCTION(coatcheck_call);
+PHP_FUNCTION(coatcheck_end_request);
 PHP_FUNCTION(coatcheck_pipeline);
 PHP_FUNCTION(coatcheck_session_info);
 PHP_FUNCTION(coatcheck_session_label);
+
+void coat_register_lock_classes(void);
 
 void coat_throw(const coat_batch *batch);
 

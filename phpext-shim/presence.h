@@ -16,6 +16,7 @@
 /* The locks of a PHP request, as bits. */
 #define COAT_SESSION_LOCK 1u
 #define COAT_BOUND_LOCKS 2u
+#define COAT_LOCK_OBJECTS 4u
 
 typedef struct {
 	int file;        /* the daemon's file, or -1 */

@@ -393,7 +393,7 @@ PHP_FUNCTION(coatcheck_session_info)
 		RETURN_NULL();
 	}
 	array_init(return_value);
-	add_assoc_bool(return_value, "locked", session->locked);
+	add_assoc_bool(return_value, "locked", coat_confirm_lock(session));
 	add_assoc_stringl(return_value, "token_prefix", (char *)session->token, session->locked ? 6 : 0);
 	add_assoc_long(return_value, "fence", session->fence);
 	add_assoc_long(return_value, "waited_ms", session->waited_ms);

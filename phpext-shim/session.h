@@ -78,6 +78,9 @@ bool coat_ask(coat_session *session, const char *method, const char *id, bool wi
  * data. The token is then given up. */
 void coat_release(coat_session *session);
 
+/* Returns true only if the daemon confirms that this process holds the lock. */
+bool coat_confirm_lock(const coat_session *session);
+
 /* Stops using the token. The daemon releases the lock that it may still hold. */
 void coat_give_up(coat_session *session);
 

@@ -31,12 +31,12 @@ static coat_buffer *coat_session_request(const coat_session *session, coat_batch
 	return out;
 }
 
-/* Sends a request about a session. After a time-out or an invalid answer the token is given up,
- * because another request could cost another time-out. */
+/* Sends a request about a session. A request for the lock that times out is canceled, so its
+ * token needs no release. */
 static bool coat_session_exchange(coat_session *session, coat_batch *batch)
 {
 	coat_exchange(batch);
-	if (batch->err->kind == COAT_ERROR_TIMEOUT || batch->err->kind == COAT_ERROR_PROTOCOL) {
+	if ((batch->err->kind == COAT_ERROR_TIMEOUT && batch->locks) || batch->err->kind == COAT_ERROR_PROTOCOL) {
 		coat_give_up(session);
 	}
 	return batch->err->kind == COAT_ERROR_NONE;
@@ -84,6 +84,19 @@ bool coat_ask(coat_session *session, const char *method, const char *id, bool wi
 		coat_error_set(err, COAT_ERROR_PROTOCOL, "%s: the answer is not a boolean", method);
 	}
 	return err->kind == COAT_ERROR_NONE && answer.number;
+}
+
+bool coat_confirm_lock(const coat_session *session)
+{
+	coat_value is_locked;
+	coat_batch batch;
+	coat_error err;
+
+	if (!session->locked || !session->token_out || session->pid != coat_pid) {
+		return false;
+	}
+	coat_session_request(session, &batch, "session.is_locked", session->id, true, &err);
+	return coat_exchange(&batch) && coat_read(&batch.result, &is_locked) && is_locked.number;
 }
 
 void coat_release(coat_session *session)

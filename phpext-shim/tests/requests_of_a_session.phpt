@@ -81,6 +81,7 @@ a change:
   connect
   hello
   session.open {"id":"old","token":1}
+  session.is_locked {"id":"old","token":1}
   session.commit {"id":"old","token":1,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"merge":true}
 no change:
   session.open {"id":"old","token":2}

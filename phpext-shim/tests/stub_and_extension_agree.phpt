@@ -23,10 +23,11 @@ echo implode(' ', array_diff($exported, array_map(fn ($name) => substr($name, 5)
 
 foreach ((new ReflectionExtension('coatcheck'))->getClasses() as $class) {
     $stub = new ReflectionClass(str_replace('Coatcheck\\', 'StubOfCoatcheck\\', $class->getName()));
+    $parent = fn (ReflectionClass $c) => ($c->getParentClass() ?: null)?->getShortName();
     $describe = fn (ReflectionProperty $p) => "{$p->getType()} {$p->getName()} = " . json_encode($p->getDefaultValue());
     $properties = fn (ReflectionClass $c) => array_map($describe, $c->getProperties(ReflectionProperty::IS_PUBLIC));
     echo $properties($class) === $properties($stub) ? '' : "{$class->getName()} has other properties\n";
-    echo $class->getParentClass()->getShortName() === $stub->getParentClass()->getShortName() ? '' : "{$class->getName()} has another parent\n";
+    echo $parent($class) === $parent($stub) ? '' : "{$class->getName()} has another parent\n";
 }
 
 $source = file_get_contents(getenv('COATCHECK_SOURCE') . '/phpext-shim/coatcheck.stub.php');
@@ -44,4 +45,4 @@ echo count($written) - count($declared), ' undocumented, ', count($declared), ' 
 ?>
 --EXPECT--
 
-0 undocumented, 36 functions, 9 classes
+0 undocumented, 39 functions, 12 classes

@@ -270,6 +270,13 @@ func (a *App) loadJournal() error {
 	for _, s := range a.sockets {
 		s.Ready()
 	}
+	if a.cfg.Data != "" {
+		stop := background(a.locker.AdoptLocks)
+		a.onStop("adopted locks", func() error {
+			stop()
+			return nil
+		})
+	}
 	return nil
 }
 

@@ -189,9 +189,9 @@ type Lock struct {
 	// wait for the lock of such a client.
 	Lease time.Duration `key:"lease" default:"30s" min:"100ms" max:"24h"`
 
-	// MaxHold is how long the daemon renews a lock by itself, counted from the grant of the lock
-	// or from the last renewal by the client. 0 means that the daemon never renews: the lock ends
-	// with its lease. The longer it is, the longer a script that never ends blocks other requests.
+	// MaxHold is how long the daemon renews a session lock, and so how long a stuck request can
+	// block its visitor. 0 disables renewal: the lock expires with its lease. Named locks are not
+	// affected: they are renewed for as long as their process holds them.
 	MaxHold time.Duration `key:"max_hold" default:"10m" min:"0s" max:"720h"`
 }
 

@@ -3,6 +3,7 @@ package locks
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -30,6 +31,8 @@ type Client struct {
 	mu   sync.Mutex
 	held map[heldName]*held // nil: the client has closed; guarded by mu
 
+	detached []*held // the latest grants of unbound locks, for Cancel; guarded by mu
+
 	// One timer renews all locks of the client. It is not set again for each lock, because that
 	// would cost more than taking the lock.
 	timer *time.Timer // guarded by mu
@@ -46,10 +49,11 @@ type held struct {
 	cmd   store.Command // renews the lock
 	since time.Time
 	lease time.Duration
+	// request is the request that acquired the lock. Its ID is 0 if Cancel must not release it.
+	request Request
 	// granted is false if the host that decides did not answer: the lock may have been granted.
 	// Such a lock is not renewed, but it is released with the others.
 	granted bool
-	asked   time.Time   // when the client itself last renewed the lock; guarded by Client.mu
 	due     time.Time   // when to renew the lock next; guarded by Client.mu
 	asks    bool        // a renewal is running; guarded by Client.mu
 	swept   atomic.Bool // the client or its request has ended, and the lock is being released
@@ -62,26 +66,45 @@ func (c *Client) Do(ctx context.Context, cmd *store.Command) (store.Result, erro
 		cmd.Queued = c.l.queued(cmd)
 		return c.attempt(ctx, cmd)
 	}
-	if cmd.Op == store.OpLockRenew && cmd.Lease == 0 && c.find(cmd) != nil {
-		cmd.Lease = c.l.boundLease(0) // a bound lock always has a lease
+	if cmd.Op == store.OpLockRenew && (cmd.Bound || c.find(cmd) != nil) {
+		return c.renewBound(ctx, cmd)
 	}
 	r, err := c.l.do(ctx, cmd)
 	if made(err) {
 		c.note(cmd, r)
+	} else if cmd.Op == store.OpLockRelease {
+		c.stopRenewing(cmd)
 	}
 	return r, err
 }
 
+// renewBound renews a named lock and binds it to the client, which may have acquired it over an
+// earlier connection.
+func (c *Client) renewBound(ctx context.Context, cmd *store.Command) (store.Result, error) {
+	cmd.Lease = c.l.boundLease(cmd)
+	r, err := c.l.do(ctx, cmd)
+	if err == nil && r.Status == store.OK {
+		c.keep(ctx, cmd, true, Request{WorkerScoped: requestOf(ctx).WorkerScoped})
+	}
+	return r, err
+}
+
+// stopRenewing lets a lock expire after its release has failed. Otherwise a long-running process
+// would hold it indefinitely.
+func (c *Client) stopRenewing(cmd *store.Command) {
+	n := heldNameOf(cmd)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if h := c.held[n]; h != nil {
+		c.l.ended(h)
+		c.held[n] = &held{cmd: h.cmd, since: h.since}
+	}
+}
+
 // note updates the client's locks after a command. A lock that the command released is no longer
-// renewed. A renewal by the client itself shows that it is alive, so lock.max_hold begins again.
+// renewed.
 func (c *Client) note(cmd *store.Command, r store.Result) {
 	switch cmd.Op {
-	case store.OpLockRenew:
-		if h := c.find(cmd); h != nil && r.Status == store.OK {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			h.asked = time.Now()
-		}
 	case store.OpSessionCommit:
 		if cmd.Release && (r.Done || r.Status == store.Refused) {
 			c.forget(cmd)
@@ -101,17 +124,18 @@ func (c *Client) find(cmd *store.Command) *held {
 }
 
 func (c *Client) attempt(ctx context.Context, cmd *store.Command) (store.Result, error) {
-	bound := cmd.Bound || cmd.Op == store.OpSessionOpen
-	if bound {
-		cmd.Bound = true
-		cmd.Lease = c.l.boundLease(cmd.Lease)
+	if cmd.Op == store.OpLockAcquire && !cmd.Bound {
+		return c.acquireDetached(ctx, cmd)
 	}
-	r, err := c.l.do(ctx, cmd)
-	for err == nil && r.Status == store.Busy && c.l.settleEarlier(ctx, cmd, r.Holder, r.Now) {
-		r, err = c.l.do(ctx, cmd)
-	}
+	cmd.Bound = true
+	cmd.Lease = c.l.boundLease(cmd)
+	r, err := c.l.acquire(ctx, cmd)
 	granted := err == nil && r.Status == store.OK
-	if !bound || !granted && !errors.Is(err, journal.ErrUnreachable) || c.keep(ctx, cmd, granted) {
+	request := requestOf(ctx)
+	if r.Reacquired {
+		request.ID = 0
+	}
+	if !granted && !errors.Is(err, journal.ErrUnreachable) || c.keep(ctx, cmd, granted, request) {
 		return r, err
 	}
 	c.lapse(&held{cmd: renewal(cmd), since: time.Now()})
@@ -121,20 +145,40 @@ func (c *Client) attempt(ctx context.Context, cmd *store.Command) (store.Result,
 	return r, err
 }
 
+// acquire tries once to acquire a lock. It first releases holders that exited while the daemon was
+// down.
+func (l *Locker) acquire(ctx context.Context, cmd *store.Command) (store.Result, error) {
+	r, err := l.do(ctx, cmd)
+	for err == nil && r.Status == store.Busy && l.settleEarlier(ctx, cmd, r.Holder, r.Now) {
+		r, err = l.do(ctx, cmd)
+	}
+	return r, err
+}
+
 // renewalPause is the longest pause before the next try after a failed renewal.
 const renewalPause = time.Second
 
 const minLease = 100 * time.Millisecond
 
+// maxHold returns for how long the lock of cmd is renewed. Only session locks are limited, so that
+// a stuck request cannot lock a visitor out.
+func (l *Locker) maxHold(cmd *store.Command) time.Duration {
+	if cmd.Op.OfSession() {
+		return l.cfg.MaxHold
+	}
+	return math.MaxInt64
+}
+
 // boundLease returns the lease of a bound lock in milliseconds. It is what the client asked for,
 // but at least minLease and at most the longest hold.
-func (l *Locker) boundLease(ms int64) int64 {
+func (l *Locker) boundLease(cmd *store.Command) int64 {
+	ms := cmd.Lease
 	if ms <= 0 {
 		ms = l.cfg.Lease.Milliseconds()
 	}
 	ms = max(ms, minLease.Milliseconds())
-	if l.cfg.MaxHold > 0 {
-		ms = min(ms, l.cfg.MaxHold.Milliseconds())
+	if limit := l.maxHold(cmd); limit > 0 {
+		ms = min(ms, limit.Milliseconds())
 	}
 	return ms
 }
@@ -165,16 +209,16 @@ func heldNameOf(cmd *store.Command) heldName {
 }
 
 // keep remembers a bound lock, and starts to renew it if it was granted. It returns false if the
-// client has closed, or if ctx, the context of the request, has ended.
-func (c *Client) keep(ctx context.Context, cmd *store.Command, granted bool) bool {
+// client has closed, or if ctx, the context of the request, has ended and the lock is new.
+func (c *Client) keep(ctx context.Context, cmd *store.Command, granted bool, request Request) bool {
 	now, n := time.Now(), heldNameOf(cmd)
-	h := &held{cmd: renewal(cmd), since: now, asked: now, lease: Milliseconds(cmd.Lease), granted: granted}
+	h := &held{cmd: renewal(cmd), since: now, request: request, lease: Milliseconds(cmd.Lease), granted: granted}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.held == nil || ctx.Err() != nil {
+	old := c.held[n]
+	if c.held == nil || ctx.Err() != nil && old == nil {
 		return false
 	}
-	old := c.held[n]
 	switch {
 	case old == nil || !old.granted:
 		if granted {
@@ -182,12 +226,13 @@ func (c *Client) keep(ctx context.Context, cmd *store.Command, granted bool) boo
 		}
 	case granted: // the client repeated the request for the lock
 		h.since = old.since
+		h.request = old.request
 	default:
 		return true
 	}
 	c.held[n] = h
 	h.due = now.Add(h.lease / 3)
-	if granted && c.l.cfg.MaxHold > 0 && (c.armed.IsZero() || h.due.Before(c.armed)) {
+	if granted && c.l.maxHold(cmd) > 0 && (c.armed.IsZero() || h.due.Before(c.armed)) {
 		c.arm(h.due)
 	}
 	return true
@@ -264,11 +309,10 @@ func (c *Client) forget(cmd *store.Command) {
 // renew extends a lease. It does nothing if the lock is no longer renewed, and it gives the lock up
 // when the longest hold is reached.
 func (c *Client) renew(h *held) {
-	asked, kept := c.lastAsked(h)
-	if !kept {
+	if !c.isTracked(h) {
 		return
 	}
-	left := c.l.cfg.MaxHold - time.Since(asked)
+	left := c.l.maxHold(&h.cmd) - time.Since(h.since)
 	if left <= 0 {
 		c.l.lost(h, "it reached lock.max_hold")
 		c.forget(&h.cmd)
@@ -285,7 +329,7 @@ func (c *Client) renew(h *held) {
 		next = min(next, renewalPause)
 	}
 	if r.Status == store.Refused {
-		if _, kept := c.lastAsked(h); kept { // otherwise it was released during the renewal
+		if c.isTracked(h) { // otherwise it was released during the renewal
 			c.l.lost(h, "its lease had ended")
 			c.forget(&h.cmd)
 		}
@@ -307,12 +351,11 @@ func (l *Locker) notRenewed(cmd *store.Command, err error) {
 		"lock", logName(cmd), "error", err)
 }
 
-// lastAsked returns when the client itself last acquired or renewed h, and whether h is still
-// renewed.
-func (c *Client) lastAsked(h *held) (time.Time, bool) {
+// isTracked reports whether h is still renewed.
+func (c *Client) isTracked(h *held) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return h.asked, c.held[heldNameOf(&h.cmd)] == h
+	return c.held[heldNameOf(&h.cmd)] == h
 }
 
 func (l *Locker) ended(h *held) {
@@ -444,7 +487,7 @@ func (l *Locker) settleEarlier(ctx context.Context, cmd *store.Command, holder *
 	if needed {
 		// The lease is extended when another client wants the lock, until the longest hold. Until
 		// then it does not matter whether the lease has ended.
-		renew.Lease = min(l.cfg.Lease, l.cfg.MaxHold-Milliseconds(now-holder.Since)).Milliseconds()
+		renew.Lease = min(l.cfg.Lease, l.maxHold(cmd)-Milliseconds(max(0, now-holder.Since))).Milliseconds()
 		if renew.Lease > 0 && holder.Until-now <= renew.Lease/2 {
 			if _, err := l.do(ctx, &renew); err != nil {
 				l.notRenewed(&renew, err)

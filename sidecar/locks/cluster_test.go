@@ -295,10 +295,13 @@ func TestALockThatAnEarlierDaemonGrantedIsFreeWhenItsClientLeft(t *testing.T) {
 }
 
 // TestALockThatAnEarlierDaemonGrantedIsKeptWhileItsClientNeedsIt: The lock is kept for longer than
-// its lease, and at most for the longest hold.
+// its lease; a session lock at most for lock.max_hold.
 func TestALockThatAnEarlierDaemonGrantedIsKeptWhileItsClientNeedsIt(t *testing.T) {
 	for _, kind := range both {
-		for needs, want := range map[time.Duration]time.Duration{5 * time.Minute: 5 * time.Minute, time.Hour: 10 * time.Minute} {
+		for needs, want := range map[time.Duration]time.Duration{5 * time.Minute: 5 * time.Minute, 15 * time.Minute: 10 * time.Minute} {
+			if kind("").Op == store.OpLockAcquire {
+				want = needs
+			}
 			needed := func(c *Config) {
 				began := time.Now()
 				c.Needed = func(string, *store.Hold) (needed, known bool) { return time.Since(began) < needs, true }

@@ -4,8 +4,9 @@
 // # Model
 //
 // A [Client] is one connection of a process. Bound locks belong to the client that took them. They
-// are renewed after a third of their lease, until the longest hold (lock.max_hold). They are
-// released when the client closes or its request ends.
+// are renewed after a third of their lease: named locks indefinitely, session locks for
+// lock.max_hold. They are released when the client closes, when its PHP request ends, or when it
+// cancels the request that acquired them.
 //
 // The waiters of a lock form a first-in, first-out queue. Only the first waiter asks the executor.
 // It asks at once when the lock is released on this host. Otherwise it asks after 10 ms, and then
@@ -23,7 +24,7 @@
 // # Does not guarantee
 //
 //   - An order between waiters on different hosts.
-//   - That a bound lock lasts longer than its longest hold.
+//   - That a session lock lasts longer than lock.max_hold.
 //
 // # Locks of this package
 //

@@ -24,7 +24,7 @@ var (
 // Config configures a Locker.
 type Config struct {
 	Lease   time.Duration // default lease of bound locks
-	MaxHold time.Duration // how long a bound lock is renewed; 0: never renewed
+	MaxHold time.Duration // how long a session lock is renewed; 0: never renewed
 	// LookAgain is how often a watch checks for changes that were made on other hosts. 0 means that
 	// all changes are made on this host.
 	LookAgain time.Duration

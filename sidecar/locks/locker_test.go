@@ -480,24 +480,6 @@ func TestALockIsRenewedUntilTheLongestHold(t *testing.T) {
 	}
 }
 
-func TestTheClientsOwnRenewalBeginsTheLongestHoldAnew(t *testing.T) {
-	inside(t, func(c *Config) { c.MaxHold = time.Minute }, func(h *fixture, c *Client) {
-		h.take(c, lock("a", true))
-		for range 5 {
-			time.Sleep(50 * time.Second)
-			renew := lock("a", true)
-			renew.Op, renew.Lease = store.OpLockRenew, 30_000
-			if r, err := c.Do(h.ctx, renew); err != nil || r.Status != store.OK {
-				t.Fatalf("after %v: %+v, %v", h.now(), r, err)
-			}
-		}
-		time.Sleep(time.Minute + time.Second)
-		if !h.isFree(lock("", true)) {
-			t.Error("it is still renewed, a minute after the client last asked")
-		}
-	})
-}
-
 // TestEachLockIsRenewedInTime, whether a lock with a shorter or a longer lease was taken before.
 func TestEachLockIsRenewedInTime(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"syscall"
 	"time"
 	"unsafe"
@@ -29,9 +30,10 @@ var errUnread = errors.New("too many answers wait for clients that do not read t
 //
 // One goroutine may read while another writes.
 type socket struct {
-	nc      net.Conn
-	raw     syscall.RawConn
-	timeout time.Duration // for the peer to read all of a write
+	nc        net.Conn
+	raw       syscall.RawConn
+	timeout   time.Duration // for the peer to read all of a write
+	tolerated func() bool   // see TolerateSlowReader; may be nil
 
 	out      []byte // what is left of a write
 	writeErr error
@@ -54,6 +56,10 @@ func newSocket(nc net.Conn, writeTimeout time.Duration) (*socket, error) {
 	s.tryWrite = s.writeNow
 	return s, nil
 }
+
+// TolerateSlowReader extends the write timeout for as long as tolerated returns true. The unread
+// data still counts against the tenant's quota. Call it before the first write.
+func (s *socket) TolerateSlowReader(tolerated func() bool) { s.tolerated = tolerated }
 
 // Gone reports whether the peer has closed the connection or its sending half. Over TCP the two
 // look the same. After the server began to close, it is always true.
@@ -89,6 +95,10 @@ func ReadNow(fd uintptr, b []byte) (int, error) {
 func (s *socket) write(b []byte, paid int64) error {
 	s.out, s.due, s.writeErr = b, max(0, int64(len(b))-paid), nil
 	err := s.raw.Write(s.tryWrite)
+	for errors.Is(err, os.ErrDeadlineExceeded) && s.tolerated != nil && s.tolerated() && !s.Gone() {
+		_ = s.nc.SetWriteDeadline(time.Now().Add(s.timeout)) // Write reports a closed connection
+		err = s.raw.Write(s.tryWrite)
+	}
 	if err == nil {
 		err = s.writeErr
 	}

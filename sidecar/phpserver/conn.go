@@ -38,6 +38,9 @@ type conn struct {
 	sessions   sessionAccess // set by hello
 	heldBucket string        // the namespace that this client holds for an import, if any
 
+	lockRequest   locks.Request // describes the current request to client, through ctx
+	stopPeerWatch func()        // nil until watchPeerExit is called
+
 	req    wire.Request
 	w      *wire.Writer // writes to Out
 	later  bool         // the current request is answered when its wait ends
@@ -81,6 +84,9 @@ func (c *conn) serve() {
 	c.waits.cancel()
 	c.client.Close()
 	c.waits.running.Wait()
+	if c.stopPeerWatch != nil {
+		c.stopPeerWatch()
+	}
 	c.Close()
 	c.giveBack()
 }
@@ -94,17 +100,20 @@ func (c *conn) begin() {
 	c.yield = c.proceed
 	c.memory = reserver{c: c, reserved: &c.Memory, slot: c.Slot}
 	c.ctx = locks.WithReserver(context.Background(), &c.memory)
+	c.ctx = locks.WithRequest(c.ctx, &c.lockRequest)
+	c.TolerateSlowReader(c.client.HoldsLocks)
 }
 
 // Peer is part of netserver.Protocol.
 func (c *conn) Peer() []any { return []any{"pid", c.peer.pid, "uid", c.peer.uid} }
 
-// ReadBy gives the client limits.message_timeout for hello and for each unfinished message.
+// ReadBy gives the client limits.message_timeout for hello and for each unfinished message. A lock
+// holder is exempt: if it times out while sending, it completes the message with its next request.
 func (c *conn) ReadBy(int) time.Time {
 	switch {
 	case !c.greeted:
 		return c.opened.Add(c.s.cfg.Timeout)
-	case !c.Began.IsZero():
+	case !c.Began.IsZero() && !c.client.HoldsLocks():
 		return c.Began.Add(c.s.cfg.Timeout)
 	}
 	return time.Time{}
@@ -207,6 +216,7 @@ func (c *conn) call(r *wire.Request) error {
 	if err := c.memory.take(int64(len(r.Params.Keys)) * keyCost); err != nil {
 		return err
 	}
+	c.lockRequest = locks.Request{ID: r.ID, WorkerScoped: r.Params.Worker}
 	before := len(c.Out)
 	err := h.serve(c, &r.Params, c.w)
 	if size, limit := len(c.Out)-before, c.s.cfg.MaxFrame+answerSlack; err == nil && size > limit {

@@ -27,6 +27,7 @@ var handlers = byMethod(map[string]handler{
 	"server.locks":       {serve: serverLocks},
 	"server.sessions":    {serve: serverSessions},
 	"server.overview":    {serve: overview},
+	"server.cancel":      {serve: cancelRequests, early: true, ends: true},
 	"server.end_request": {serve: endRequest, early: true, ends: true},
 
 	"cluster.members": {serve: clusterMembers, early: true},
@@ -38,6 +39,7 @@ var handlers = byMethod(map[string]handler{
 	"session.open":          {serve: sessionOpen, opens: true},
 	"session.commit":        {serve: sessionCommit, endsLock: true},
 	"session.release":       {serve: onSession(store.OpSessionRelease), ends: true},
+	"session.is_locked":     {serve: sessionIsLocked},
 	"session.destroy":       {serve: onSession(store.OpSessionDestroy), ends: true},
 	"session.exists":        {serve: onSession(store.OpSessionExists), opens: true},
 	"session.hold":          {serve: sessionHold},
@@ -112,9 +114,22 @@ func ping(c *conn, _ *wire.Params, w *wire.Writer) error {
 	return nil
 }
 
-func endRequest(c *conn, _ *wire.Params, w *wire.Writer) error {
+// cancelRequests abandons requests that have timed out in the client.
+func cancelRequests(c *conn, p *wire.Params, w *wire.Writer) error {
+	requests := locks.RequestRange{First: p.RequestID, Count: max(1, p.Count)}
+	c.waits.cancelRange(requests)
+	c.client.Cancel(requests)
+	w.Nil()
+	return nil
+}
+
+func endRequest(c *conn, p *wire.Params, w *wire.Writer) error {
 	c.waits.cancel()
-	c.client.EndRequest()
+	if p.Worker {
+		c.client.EndWorkerRequest()
+	} else {
+		c.client.EndRequest()
+	}
 	w.Nil()
 	return nil
 }
@@ -144,6 +159,9 @@ func (c *conn) contended(cmd *store.Command, waitMS int64, w *wire.Writer, answe
 	var o outcome
 	var err error
 	o.Result, err = c.do(cmd)
+	if cmd.Bound {
+		c.watchPeerExit()
+	}
 	// The lock's owner in the cluster is changing.
 	undecided := errors.Is(err, journal.ErrNotDecided) && len(cmd.Token) > 0
 	if waitMS > 0 && (undecided || err == nil && o.Status == store.Busy) {
@@ -168,11 +186,12 @@ func (c *conn) conclude(cmd *store.Command, o *outcome, err error, w *wire.Write
 // refused for their number. A refused client would continue without the lock, and an update would
 // be lost.
 func (c *conn) wait(cmd *store.Command, patience time.Duration, answer func(outcome, *wire.Writer) error) *wait {
-	later := &wait{quota: &c.s.cfg.Tenant.Waiters, kept: keeps(cmd)}
+	later := &wait{quota: &c.s.cfg.Tenant.Waiters, kept: keeps(cmd), acquiresLock: true}
 	later.quota.Add(1)
+	request := c.lockRequest
 	later.run = func(ctx context.Context, w *wire.Writer) error {
 		began := time.Now()
-		r, err := c.client.Wait(ctx, cmd, patience)
+		r, err := c.client.Wait(locks.WithRequest(ctx, &request), cmd, patience)
 		return c.conclude(cmd, &outcome{Result: r, waited: time.Since(began)}, err, w, answer)
 	}
 	return later

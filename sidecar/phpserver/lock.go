@@ -28,9 +28,26 @@ func lockAcquire(c *conn, p *wire.Params, w *wire.Writer) error {
 }
 
 func lockRenew(c *conn, p *wire.Params, w *wire.Writer) error {
-	r, err := c.ask(c.lockCommand(store.OpLockRenew, p))
+	cmd := c.lockCommand(store.OpLockRenew, p)
+	cmd.Bound = p.Bound
+	cmd.Who = c.who
+	if cmd.Bound {
+		c.watchPeerExit()
+	}
+	r, err := c.ask(cmd)
 	w.Map(1)
 	w.Field("fence").Uint(r.Fence)
+	return err
+}
+
+// sessionIsLocked reports whether a token holds the lock of a session.
+func sessionIsLocked(c *conn, p *wire.Params, w *wire.Writer) error {
+	cmd, err := c.sessionCommand(store.OpSessionExists, p)
+	if err != nil {
+		return err
+	}
+	r, err := c.ask(cmd)
+	w.Bool(r.Locked)
 	return err
 }
 

@@ -3,6 +3,7 @@ package phpserver
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"github.com/coatcheck/coatcheck/sidecar/locks"
@@ -27,6 +28,9 @@ type waits struct {
 	slots   chan struct{}      // limits the number of waits; nil: there were none
 	request context.Context    // for the waits of this PHP request; nil: there were none
 	drop    context.CancelFunc // cancels request
+
+	mu     sync.Mutex
+	active []*wait // guarded by mu
 }
 
 // wait is a request that waits. Its run function waits and writes the result. The request's frame
@@ -37,6 +41,11 @@ type wait struct {
 	kept  int64         // bytes of the request that the wait keeps; they count as unfinished
 
 	after func() // set by run: called after the answer is sent; nil: nothing to do
+
+	acquiresLock bool
+	id           uint32
+	cancel       context.CancelFunc
+	finished     chan struct{} // closed when run has returned
 }
 
 // keeps returns how many bytes of its request a wait keeps. The key and the token are stored twice:
@@ -67,7 +76,8 @@ func (ws *waits) start(r *wire.Request, w *wait) {
 	if ws.request == nil {
 		ws.request, ws.drop = context.WithCancel(c.s.net.Context)
 	}
-	ctx, id, method, unanswered := ws.request, r.ID, r.Method, r.Notification
+	id, method, unanswered := r.ID, r.Method, r.Notification
+	ctx := ws.register(w, id)
 	ws.running.Go(func() {
 		defer func() { <-ws.slots }()
 		reserved := c.s.cfg.Tenant.Reservation(c.s.net.MemoryTimeout)
@@ -77,12 +87,13 @@ func (ws *waits) start(r *wire.Request, w *wait) {
 		answer.Begin(id)
 		err := w.run(locks.WithReserver(ctx, &reserver{c: c, reserved: &reserved}), answer)
 		w.over(c.s.cfg.Tenant)
+		ws.unregister(w)
 		if w.after != nil {
 			defer w.after()
 		}
 		switch {
 		case errors.Is(err, locks.ErrClosed), errors.Is(err, context.Canceled):
-			return // the client has disconnected, or its PHP request has ended
+			return // the client has disconnected or canceled the request
 		case err != nil:
 			out = nil
 			answer.Error(id, asError(err))
@@ -94,6 +105,45 @@ func (ws *waits) start(r *wire.Request, w *wait) {
 			c.Send(out, reserved.Settle(len(out)))
 		}
 	})
+}
+
+// register makes w cancelable by its request ID, and returns its context.
+func (ws *waits) register(w *wait, id uint32) context.Context {
+	ctx, cancel := context.WithCancel(ws.request)
+	w.id = id
+	w.cancel = cancel
+	w.finished = make(chan struct{})
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	ws.active = append(ws.active, w)
+	return ctx
+}
+
+func (ws *waits) unregister(w *wait) {
+	w.cancel()
+	close(w.finished)
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	ws.active = slices.DeleteFunc(ws.active, func(other *wait) bool { return other == w })
+}
+
+// cancelRange cancels the waits of the given requests. It returns only when those for locks have
+// finished: a canceled wait releases a late grant, which must happen before the client can retry
+// with the same token.
+func (ws *waits) cancelRange(requests locks.RequestRange) {
+	ws.mu.Lock()
+	canceled := slices.DeleteFunc(slices.Clone(ws.active), func(w *wait) bool { return !requests.Contains(w.id) })
+	ws.mu.Unlock()
+	for _, w := range canceled {
+		w.cancel()
+	}
+	ws.c.Slot.Release()
+	defer ws.c.Slot.Acquire()
+	for _, w := range canceled {
+		if w.acquiresLock {
+			<-w.finished
+		}
+	}
 }
 
 // reserve reserves memory and a slot for a wait, or returns an error. The first wait of a

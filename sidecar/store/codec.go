@@ -243,7 +243,7 @@ func DecodeResult(b []byte) (r Result, err error) {
 
 func (x *coder) result(r *Result, inBatch bool) {
 	x.code(&r.Now, (*byte)(&r.Status), (*byte)(&r.Reason))
-	x.flags(&r.Done, &r.Found, &r.Locked, &r.Released, &r.Changed, &r.Hash)
+	x.flags(&r.Done, &r.Found, &r.Locked, &r.Released, &r.Changed, &r.Hash, &r.Reacquired)
 	if x.writes {
 		x.out = r.Append(binary.AppendUvarint(x.out, uint64(r.Len())))
 	} else {

@@ -20,7 +20,7 @@ const (
 	OpSessionLapse
 	OpSessionRenew   // Token, Lease → Done, Fence; Refused
 	OpSessionDestroy // Token → Found, Released
-	OpSessionExists  // → Found
+	OpSessionExists  // → Found; Locked if Token holds the lock
 	OpSessionForce   // → Done; ends the lease of any holder
 
 	// Token, Lease (0: no expiry), Shared, Limit (of holders; 0: none), Bound, Who → Fence; Busy,
@@ -406,6 +406,7 @@ type Result struct {
 	Stats    Stats
 
 	WatchToken uint64 // opaque; valid only in the store that issued it
+	Reacquired bool   // OpLockAcquire: the token already held the lock
 
 	plain int    // length of Value before compression; 0: it is not compressed
 	tail  []byte // bytes that follow Value, uncompressed

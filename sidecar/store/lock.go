@@ -192,7 +192,8 @@ func (sh *shard) acquireLock(l *lock, c *Command) Result {
 	if other := l.inTheWay(own, c); other >= 0 {
 		return l.list[other].busy()
 	}
-	if own < 0 {
+	reacquired := own >= 0
+	if !reacquired {
 		h := c.hold()
 		need := holdSize + h.cost(len(c.Key))
 		if l == nil {
@@ -211,7 +212,9 @@ func (sh *shard) acquireLock(l *lock, c *Command) Result {
 		}
 	}
 	l.shared = c.Shared
-	return sh.settleHold(l, own, c.Now)
+	r := sh.settleHold(l, own, c.Now)
+	r.Reacquired = reacquired
+	return r
 }
 
 // makeLock returns l. If l is nil, it makes a lock without holders for the command's name.
@@ -240,14 +243,21 @@ func (l *lock) inTheWay(own int, c *Command) int {
 	return 0
 }
 
+// renewLock extends the lease of Token's hold. The daemon itself may select the hold by Fence
+// instead, because listings have no tokens. Clients must always send a token.
 func (sh *shard) renewLock(l *lock, c *Command) Result {
-	if l != nil {
-		if own := l.find(c.Token); own >= 0 {
-			l.list[own].until = leaseEnd(c.Now, c.Lease)
-			return sh.settleHold(l, own, c.Now)
-		}
+	if l == nil {
+		return refused(NotHolder)
 	}
-	return refused(NotHolder)
+	own := l.find(c.Token)
+	if len(c.Token) == 0 {
+		own = slices.IndexFunc(l.list, func(h hold) bool { return h.fence == c.Fence })
+	}
+	if own < 0 {
+		return refused(NotHolder)
+	}
+	l.list[own].until = leaseEnd(c.Now, c.Lease)
+	return sh.settleHold(l, own, c.Now)
 }
 
 func (sh *shard) releaseLock(l *lock, c *Command) Result {

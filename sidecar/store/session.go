@@ -374,4 +374,6 @@ func (sh *shard) destroySession(x *session, c *Command) Result {
 	return r
 }
 
-func (sh *shard) sessionExists(x *session, c *Command) Result { return Result{Found: x.has(c.Now)} }
+func (sh *shard) sessionExists(x *session, c *Command) Result {
+	return Result{Found: x.has(c.Now), Locked: x.hold.is(c.Token) && x.hold.live(c.Now)}
+}

@@ -22,7 +22,8 @@ var methods = parseMethods(`unknown
 	server.locks limit
 	server.sessions id handle prefix label limit
 	server.overview
-	server.end_request
+	server.cancel request_id* count
+	server.end_request worker
 
 	cluster.members
 	cluster.join address
@@ -33,14 +34,15 @@ var methods = parseMethods(`unknown
 	session.open id prefix token lease_ms wait_ms policy script
 	session.commit id prefix token fence data touch ttl_ms release label merge base
 	session.release id prefix token*
+	session.is_locked id prefix token*
 	session.destroy id prefix token
 	session.exists id prefix
 	session.hold prefix
 	session.force_release id handle prefix
 	session.end id handle prefix label all except
 
-	lock.acquire name* bucket token* lease_ms wait_ms bound shared slots script
-	lock.renew name* bucket token* lease_ms
+	lock.acquire name* bucket token* lease_ms wait_ms bound shared slots script worker
+	lock.renew name* bucket token* lease_ms bound worker
 	lock.release name* bucket token*
 	lock.info name* bucket token
 	lock.list starts_with bucket limit

@@ -35,6 +35,9 @@ type Params struct {
 
 	Lease, Wait, TTL, Timeout int64 // in milliseconds
 
+	RequestID int64 // the first request that server.cancel applies to
+	Worker    bool  // the lock, or the end of a request, is that of a long-running worker
+
 	Delta    int64 // 1 if it was not sent
 	Floor    int64 // the smallest number if it was not sent
 	Presence int64 // -1 if it was not sent
@@ -93,6 +96,8 @@ var params = []param{
 	{name: "limit", in: func(p *Params) any { return &p.Limit }, min: 1},
 	{name: "pid", in: func(p *Params) any { return &p.PID }},
 	{name: "presence", in: func(p *Params) any { return &p.Presence }},
+	{name: "request_id", in: func(p *Params) any { return &p.RequestID }, min: 1},
+	{name: "worker", in: func(p *Params) any { return &p.Worker }},
 	{name: "nx", in: func(p *Params) any { return &p.NX }},
 	{name: "xx", in: func(p *Params) any { return &p.XX }},
 	{name: "keepttl", in: func(p *Params) any { return &p.KeepTTL }},

@@ -78,7 +78,8 @@ func TestEveryParameterOfEveryMethod(t *testing.T) {
 			if methods[m].must>>i&1 == 1 {
 				_, err := decode(request(method, needed...))
 				wantProtocol(t, method, err, " is needed")
-				needed = append(needed, params[i].name, "x")
+				valid, _ := params[i].samples()
+				needed = append(needed, params[i].name, valid[0])
 			}
 		}
 		for i := range params {

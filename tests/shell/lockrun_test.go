@@ -322,8 +322,7 @@ func TestAHolderThatDiesWithTheDaemonLeavesNothing(t *testing.T) {
 	h.expect(0, "", "lock", "run", "l", "--", "true")
 }
 
-// lock.max_hold limits locks that the daemon renews by itself. It does not limit locks that a
-// running command renews.
+// lock.max_hold limits only session locks.
 func TestALongCommandOutlivesTheLongestHold(t *testing.T) {
 	h := open(t, "lock.max_hold = '2s'")
 	s, _ := h.holdLock("l", "--lease", "2s")

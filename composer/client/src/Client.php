@@ -61,6 +61,18 @@ final class Client
         return new self($useExtension ? new ExtensionTransport($options->socket) : new StreamTransport($options));
     }
 
+    /**
+     * Ends one request or job of a long-running worker, for all clients of this process and for
+     * both transports. Releases session locks and named locks, except worker-scoped and detached
+     * ones, and returns the gate ticket. Never throws. Not needed under php-fpm.
+     */
+    public static function endRequest(): void
+    {
+        ExtensionTransport::endRequest();
+        StreamTransport::endRequest();
+        Gate::release();
+    }
+
     /** Returns the values of another bucket. */
     public function bucket(string $name): Bucket
     {

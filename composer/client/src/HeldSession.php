@@ -9,7 +9,6 @@ use Coatcheck\Client\Exception\InternalException;
 use Coatcheck\Client\Exception\ProtocolException;
 use Coatcheck\Client\Exception\RefusedException;
 use Coatcheck\Client\Exception\RequestFailed;
-use Coatcheck\Client\Exception\TimeoutException;
 use Coatcheck\Client\Exception\UnreachableOwnerException;
 
 /**
@@ -97,6 +96,17 @@ final class HeldSession
     public function lacksLock(): bool
     {
         return $this->token !== '' && $this->opened !== null && !$this->opened->isLocked;
+    }
+
+    /** True only if the daemon confirms that this process holds the lock. */
+    public function confirmLock(): bool
+    {
+        $token = $this->usableToken();
+        try {
+            return $token !== '' && $this->client->holdsSessionLock($this->id, $token, $this->options->prefix);
+        } catch (RequestFailed) {
+            return false;
+        }
     }
 
     /** True when this request had the lock and has released it. */
@@ -212,10 +222,10 @@ final class HeldSession
         return $this->mayBeLocked && $this->isOurs() ? $this->token : '';
     }
 
-    /** After a timeout or an invalid answer the connection was closed, which releases the lock. */
+    /** After an invalid response the connection was closed, which releases the lock. */
     private function forgetLockAfter(RequestFailed $failure, string ...$classes): void
     {
-        foreach ([TimeoutException::class, ProtocolException::class, ...$classes] as $class) {
+        foreach ([ProtocolException::class, ...$classes] as $class) {
             $this->mayBeLocked = $this->mayBeLocked && !$failure instanceof $class;
         }
     }

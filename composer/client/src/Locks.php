@@ -6,59 +6,32 @@ namespace Coatcheck\Client;
 
 use Coatcheck\Client\Exception\BusyException;
 use Coatcheck\Client\Exception\RefusedException;
+use Coatcheck\Lock;
 
 /**
- * Locks as objects, and the protocol's plain requests for locks.
+ * Applications use lock(). The other methods are the protocol's token-based requests, for framework
+ * adapters and for detached locks, which outlive their process.
  */
 trait Locks
 {
     /**
-     * Returns a lock that belongs to this process and PHP request. The daemon renews it while the
-     * process lives and frees it in milliseconds when the process dies. The lock is released when
-     * the object is destroyed.
+     * Returns a Coatcheck\Lock on this client's daemon. Its constructor documents the parameters.
      *
-     * @param float $leaseSeconds how long the lock lasts after the connection has stopped renewing
-     *     it; at least 0.1
-     * @param int $slots makes the lock a semaphore: at most so many clients hold it; 0 for a lock
+     * @throws \ValueError
      */
     public function lock(
         string $name,
-        float $leaseSeconds = 30.0,
         bool $shared = false,
-        string $bucket = '',
         int $slots = 0,
-    ): Lock {
-        return new Lock($this, $name, $leaseSeconds, true, $shared, $bucket, $slots);
-    }
-
-    /**
-     * Returns a lock that belongs to its token. It outlives the process until its lease ends. Any
-     * process with the token can renew and release it (see restoreLock). It is not renewed
-     * automatically.
-     *
-     * @param float|null $leaseSeconds null for no expiry
-     * @param int $slots as in lock()
-     */
-    public function detachedLock(
-        string $name,
-        ?float $leaseSeconds,
-        bool $shared = false,
         string $bucket = '',
-        ?string $token = null,
-        int $slots = 0,
+        bool $workerScoped = false,
     ): Lock {
-        return new Lock($this, $name, $leaseSeconds, false, $shared, $bucket, $slots, $token);
-    }
-
-    /** Returns a detached lock by its token. Another process may have taken the lock. */
-    public function restoreLock(
-        string $name,
-        string $token,
-        ?float $leaseSeconds = null,
-        bool $shared = false,
-        string $bucket = '',
-    ): Lock {
-        return new Lock($this, $name, $leaseSeconds, false, $shared, $bucket, 0, $token, true);
+        $lock = new Lock($name, $shared, $slots, $bucket, $workerScoped, $this->transport->socket());
+        if (!extension_loaded('coatcheck')) {
+            // A public setter would make the class differ from the extension's.
+            (fn (Client $client) => $this->client = $client)->call($lock, $this);
+        }
+        return $lock;
     }
 
     /**
@@ -70,6 +43,7 @@ trait Locks
      * @param string|null $script the script's name that other clients see; by default the running
      *     script
      * @param int $slots as in lock()
+     * @param bool $workerScoped as in lock(); only for bound locks
      * @return array{fence: int, waited_ms: int}
      *
      * @throws BusyException when another client holds the lock
@@ -84,6 +58,7 @@ trait Locks
         string $bucket = '',
         ?string $script = null,
         int $slots = 0,
+        bool $workerScoped = false,
     ): array {
         return $this->call('lock.acquire', self::lockParams($name, $bucket, $token) + array_filter([
             'lease_ms' => Duration::lifeMs($leaseSeconds, 'leaseSeconds'),
@@ -91,6 +66,7 @@ trait Locks
             'bound' => $bound,
             'shared' => $shared,
             'slots' => $slots,
+            'worker' => $workerScoped,
             'script' => Script::name($script),
         ]));
     }
@@ -99,14 +75,24 @@ trait Locks
      * Restarts the lease.
      *
      * @param float|null $leaseSeconds null for no expiry
+     * @param bool $bound bind the lock to this connection, in case the daemon has restarted
      * @return int the fence
      *
      * @throws RefusedException when this token does not hold the lock (reason not_holder)
      */
-    public function renewLock(string $name, string $token, ?float $leaseSeconds, string $bucket = ''): int
-    {
-        $lease = Duration::lifeMs($leaseSeconds, 'leaseSeconds') ?? 0;
-        return $this->call('lock.renew', self::lockParams($name, $bucket, $token) + ['lease_ms' => $lease])['fence'];
+    public function renewLock(
+        string $name,
+        string $token,
+        ?float $leaseSeconds,
+        string $bucket = '',
+        bool $bound = false,
+        bool $workerScoped = false,
+    ): int {
+        return $this->call('lock.renew', self::lockParams($name, $bucket, $token) + array_filter([
+            'lease_ms' => Duration::lifeMs($leaseSeconds, 'leaseSeconds'),
+            'bound' => $bound,
+            'worker' => $workerScoped,
+        ]))['fence'];
     }
 
     /** @return bool true when this token held the lock */

@@ -91,6 +91,12 @@ trait Sessions
         return $this->call('session.release', self::sessionParams($id, $prefix, $token));
     }
 
+    /** Whether $token holds the lock of the session now. */
+    public function holdsSessionLock(string $id, string $token, string $prefix = ''): bool
+    {
+        return $this->call('session.is_locked', self::sessionParams($id, $prefix, $token));
+    }
+
     /**
      * Deletes the session. Later writes by requests that read it before are refused. The caller
      * needs no lock; the lock of $token is released.

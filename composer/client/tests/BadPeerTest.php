@@ -185,7 +185,7 @@ final class BadPeerTest extends TestCase
             return BadPeer::frame("\x94\x01\xce" . pack('N', BadPeer::readId($connection)) . "\xc0$nils");
         }, maxFrame: 16 << 20);
         $failure = Thrown::by(fn () => $this->client($codec)->get('key'), ProtocolException::class);
-        self::assertStringContainsString('the reply is not a message (its values do not fit', $failure->getMessage());
+        self::assertStringContainsString('failed to decode the response: its values do not fit', $failure->getMessage());
     }
 
     /** @dataProvider requests */

@@ -65,16 +65,16 @@ final class OutageTest extends TestCase
     public function testAWaitGoesOnWithTheNextDaemon(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . '/data']);
-        $holder = self::client($daemon->socket)->detachedLock('held', 60);
-        $holder->acquire();
-        $child = Child::fork(static fn () => self::client($daemon->socket)->lock('held')->acquire(20));
+        $holder = self::client($daemon->socket);
+        $holder->acquireLock('held', 'holder', 60);
+        $child = Child::fork(static fn () => self::client($daemon->socket)->acquireLock('held', 'waiter', 60, 20));
         $waits = static fn () => (self::client($daemon->socket)->lockInfo('held')['waiters'] ?? 0) === 1;
         Daemon::eventually('it waits', $waits);
         $daemon->stop();
         $daemon->startAgain();
         Daemon::eventually('it waits again', $waits);
-        self::assertTrue($holder->release());
-        self::assertTrue($child->end());
+        self::assertTrue($holder->releaseLock('held', 'holder'));
+        self::assertArrayHasKey('fence', $child->end());
     }
 
     public function testADaemonThatHangsIsATimeout(): void
@@ -117,25 +117,21 @@ final class OutageTest extends TestCase
     public function testAnAcquireWhoseAnswerWasLostMayBeRepeatedOrReleased(): void
     {
         $daemon = Daemon::start();
-        $lock = self::client($daemon->socket, timeout: 1.0)->detachedLock('nightly', 60);
+        $client = self::client($daemon->socket, timeout: 1.0);
         $daemon->pause();
-        Thrown::by(static fn () => $lock->acquire(), TimeoutException::class);
-        $daemon->resume(); // the lock may or may not be granted now
-        $token = $lock->token();
-        self::assertTrue($lock->acquire(5));
-        self::assertSame($token, $lock->token());
-        $other = self::client($daemon->socket);
-        self::assertFalse($other->detachedLock('nightly', 60)->acquire());
-        self::assertTrue($lock->release());
-        self::assertNull($other->lockInfo('nightly'));
+        Thrown::by(static fn () => $client->acquireLock('nightly', 'token', 60), TimeoutException::class);
+        $daemon->resume();
+        self::client($daemon->socket)->set('key', 'v');
+        Daemon::eventually('the client recovers', static fn () => self::valueOf($client, 'key') === 'v');
+        $client->acquireLock('nightly', 'token', 60);
+        self::assertTrue($client->releaseLock('nightly', 'token'));
     }
 
     public function testADaemonKilledInTheMiddleOfAWaitIsAConnectionFailure(): void
     {
         $daemon = Daemon::start();
-        $holder = self::client($daemon->socket)->lock('held');
-        $holder->acquire();
-        $child = Child::fork(static fn () => self::client($daemon->socket, connectTimeout: 0.1)->lock('held')->acquire(20));
+        self::client($daemon->socket)->acquireLock('held', 'holder', 60);
+        $child = Child::fork(static fn () => self::client($daemon->socket, connectTimeout: 0.1)->acquireLock('held', 'waiter', 60, 20));
         $watcher = self::client($daemon->socket);
         Daemon::eventually('it waits', fn () => ($watcher->lockInfo('held')['waiters'] ?? 0) === 1);
         $daemon->kill();

@@ -59,6 +59,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
     {
         $this->publishes([self::CONFIG => $this->app->configPath('coatcheck.php')], 'coatcheck-config');
         $this->commands([StatusCommand::class, LocksCommand::class]);
+        $this->app->booted(WorkerHooks::register(...));
         $this->app->terminating(function (): void {
             if ($this->app->resolved(CoatcheckSessionHandler::class)) {
                 $this->app->make(CoatcheckSessionHandler::class)->end();

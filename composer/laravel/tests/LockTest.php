@@ -116,7 +116,8 @@ final class LockTest extends LaravelTestCase
         self::assertTrue($store->lock('foo', 60)->block(20));
         self::assertSame(['lock.acquire'], $transport->take());
         $store->lock('another', 60, 'an owner of its own')->get();
-        self::assertCount(4, $transport->take());
+        // The extension's Lock, which serializes the attempts, does not pass through the spy.
+        self::assertCount(extension_loaded('coatcheck') ? 2 : 4, $transport->take());
     }
 
     public function testAnOwnerThatOthersKnowWaitsForItselfToo(): void

@@ -219,7 +219,7 @@ final class Handler implements
     public function info(): ?array
     {
         $opened = $this->session?->opened;
-        return $opened === null ? null : ['locked' => $opened->isLocked];
+        return $opened === null ? null : ['locked' => $this->session->confirmLock()];
     }
 
     /** Keeps the client and its connection if the new settings lead to the same daemon. */

@@ -16,6 +16,12 @@ use Symfony\Component\HttpKernel\Bundle\Bundle;
  */
 final class CoatcheckBundle extends Bundle
 {
+    public function boot(): void
+    {
+        // Symfony resets only instantiated services, and Coatcheck\Lock needs no service.
+        $this->container->get('coatcheck.request_resetter');
+    }
+
     public function build(ContainerBuilder $container): void
     {
         // Must run before Symfony's pass that sets the pools' arguments and removes their tags.

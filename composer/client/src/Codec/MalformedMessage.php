@@ -5,6 +5,6 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Codec;
 
 /** @internal the stream transport turns it into a ProtocolException */
-final class MalformedMessage extends \RuntimeException
+class MalformedMessage extends \RuntimeException
 {
 }

@@ -52,13 +52,13 @@ final class Weight
      * Checks that this process has the memory for the decoded value. Malformed bytes pass, because
      * the codec refuses them.
      *
-     * @throws MalformedMessage when the value needs too much memory
+     * @throws OversizedMessage when the value needs too much memory
      */
     public static function check(string $bytes): void
     {
         $bound = self::bound();
         if (strlen($bytes) * self::WORST_BYTES > $bound && self::exceeds($bytes, $bound)) {
-            throw new MalformedMessage(sprintf(
+            throw new OversizedMessage(sprintf(
                 'its values do not fit into the %d MB that memory_limit leaves',
                 max(0, $bound) >> 20,
             ));

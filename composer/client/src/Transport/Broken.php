@@ -14,6 +14,7 @@ final class Broken extends \RuntimeException
     public const CLOSED = 1;
     public const TIMED_OUT = 2;
     public const NONSENSE = 3;
+    public const OVERSIZED = 4;
 
     private function __construct(public readonly int $how, string $why)
     {
@@ -28,6 +29,11 @@ final class Broken extends \RuntimeException
     public static function timedOut(): self
     {
         return new self(self::TIMED_OUT, 'no answer in time; the daemon hangs or is overloaded');
+    }
+
+    public static function oversized(string $why): self
+    {
+        return new self(self::OVERSIZED, "failed to decode the response: $why");
     }
 
     public static function nonsense(string $why): self

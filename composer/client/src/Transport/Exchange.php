@@ -47,7 +47,7 @@ final class Exchange
     public function __construct(
         public readonly array $requests,
         private readonly ConnectOptions $options,
-        private readonly int $firstId,
+        public readonly int $firstId,
     ) {
         $frames = '';
         $largest = 0;
@@ -78,6 +78,29 @@ final class Exchange
         $body = "\x94\x00" . Encoder::integer($id) . Encoder::string($method)
             . ($params === [] ? "\x80" : Encoder::encode($params));
         return pack('N', strlen($body)) . $body;
+    }
+
+    /**
+     * Returns the frame of a request that gets no response.
+     *
+     * @param array<string, mixed> $params
+     */
+    public static function encodeNotification(string $method, array $params): string
+    {
+        $body = "\x93\x02" . Encoder::string($method) . ($params === [] ? "\x80" : Encoder::encode($params));
+        return pack('N', strlen($body)) . $body;
+    }
+
+    public function encodeCancellation(): string
+    {
+        return self::encodeNotification('server.cancel', ['request_id' => $this->firstId, 'count' => count($this->requests)]);
+    }
+
+    /** Returns the requests that release locks, as notifications. */
+    public function encodeReleases(): string
+    {
+        $releases = array_filter($this->requests, static fn (array $request) => Methods::isRelease($request[0]));
+        return implode(array_map(static fn (array $request) => self::encodeNotification(...$request), $releases));
     }
 
     /** Called when the daemon said that it carried nothing out. */
@@ -140,7 +163,7 @@ final class Exchange
      * Decides whether to repeat a single request that the daemon refused for a temporary reason. A
      * daemon that starts or stops keeps the locks of its clients, and the next one knows them.
      */
-    public function mayBeAskedLater(bool $holdsLocks): bool
+    public function mayBeAskedLater(): bool
     {
         $answer = count($this->requests) === 1 ? $this->answers[0] : null;
         if (!$answer instanceof UnavailableException) {
@@ -152,7 +175,7 @@ final class Exchange
         }
         return $answer->reason() === 'starting'
             ? !$this->startUntil->isOver()
-            : $answer->reason() === '' && !$holdsLocks && !$this->bridgeUntil->isOver();
+            : $answer->reason() === '' && !$this->bridgeUntil->isOver();
     }
 
     /** The time limit for a daemon that starts. */

@@ -31,6 +31,14 @@ final class ExtensionTransport implements Transport
         return extension_loaded('coatcheck') && self::configuredSocket() === $socket;
     }
 
+    /** Client::endRequest() for all connections of the extension. */
+    public static function endRequest(): void
+    {
+        if (extension_loaded('coatcheck')) {
+            coatcheck_end_request();
+        }
+    }
+
     public function call(string $method, array $params = []): mixed
     {
         try {

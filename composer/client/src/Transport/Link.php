@@ -17,10 +17,12 @@ use Coatcheck\Client\Exception\ConnectionException;
  *
  * - PHP's default size: the stream is new.
  * - READY: hello was sent, and no answer is outstanding.
- * - BUSY: a fatal error ended the request in the middle of an exchange. The stream is closed,
- *   because its next bytes would answer the old request.
+ * - BUSY: responses are outstanding. The next PHP request replaces the stream.
  * - SILENT and above: a request timed out. As long as nothing arrives on the stream, the daemon
- *   hangs, and no request waits for it again.
+ *   is unresponsive, and no request waits for it again.
+ *
+ * Closing the connection releases its bound locks. Within a PHP request it is therefore closed only
+ * when it is broken or holds none.
  *
  * After a fork the child has a copy of the parent's stream. It closes its own descriptor and sends
  * nothing, because the daemon would take that for a request of the parent.
@@ -65,20 +67,27 @@ final class Link
     /** The largest frame that the daemon accepts, in bytes; null until the daemon has said it. */
     public ?int $maxFrame = null;
 
-    /** Bytes to send before the next request. */
-    public string $prologue = '';
+    /** @var array<string, true> the tokens of session locks that this connection may hold */
+    public array $sessionTokens = [];
 
-    /**
-     * @var array<string, true> tokens of locks that are bound to this connection and perhaps not
-     *     released yet
-     */
-    public array $bound = [];
+    /** Whether a bound named lock was requested over this connection. */
+    public bool $mayHoldNamedLocks = false;
+
+    /** @var \WeakReference<Exchange>|null the exchange that is using the connection */
+    public ?\WeakReference $activeExchange = null;
+
+    /** Bytes that go out before the next request. They may begin in the middle of a frame. */
+    private string $unsent = '';
+
+    /** An upper bound on the responses still to come: a canceled wait never gets one. */
+    private int $outstanding = 0;
+
+    /** The second of the last timeout, if nothing has been received since. */
+    private ?int $unresponsiveSince = null;
 
     /** @var resource|null */
     private $stream = null;
 
-    /** @var resource|null the stream of a request that timed out */
-    private $silent = null;
     private int $nextId;
     private int $pid = 0;
     private string $received = '';
@@ -86,7 +95,6 @@ final class Link
     /** The number of received bytes that were already returned. */
     private int $taken = 0;
     private bool $wasConnected = false;
-    private bool $isBusy = false;
 
     /** True when more bytes arrived than the requests can have caused. */
     private bool $isFlooded = false;
@@ -106,16 +114,23 @@ final class Link
         return $first;
     }
 
-    /**
-     * True when this process has a connection without outstanding answers. Any other connection is
-     * closed.
-     */
+    public function mayHoldLocks(): bool
+    {
+        return $this->mayHoldNamedLocks || $this->sessionTokens !== [];
+    }
+
+    public function hasOutstandingResponses(): bool
+    {
+        return $this->outstanding > 0;
+    }
+
+    /** Whether this process has a usable connection. Any other connection is closed. */
     public function isAlive(): bool
     {
         if ($this->stream === null) {
             return false;
         }
-        if (is_resource($this->stream) && $this->pid === getmypid() && !$this->isBusy && $this->received === '') {
+        if ($this->ownsStream() && ($this->received === '' || $this->outstanding > 0)) {
             return true;
         }
         $this->close();
@@ -133,7 +148,7 @@ final class Link
     {
         $deadline = Deadline::in($this->options->connectTimeoutSeconds);
         while (true) {
-            $stream = $this->silent ?? $this->tryToConnect($cause, $problem);
+            $stream = $this->tryToConnect($cause, $problem);
             if ($stream !== null) {
                 $this->adopt($stream);
                 return;
@@ -150,19 +165,37 @@ final class Link
         }
     }
 
-    /**
-     * Leaves the connection after a timeout. When the daemon continues, it reads the requests that
-     * were sent, and then closes the connection.
-     */
-    public function leave(): void
+    /** Records a timeout. The caller sends a ping, whose response will signal recovery. */
+    public function markUnresponsive(): void
     {
-        if (is_resource($this->stream)) {
-            stream_socket_shutdown($this->stream, STREAM_SHUT_WR);
-            stream_set_chunk_size($this->stream, self::SILENT + self::now());
-            $this->silent = $this->stream;
-            $this->stream = null;
+        $this->unresponsiveSince = self::now();
+        $this->saveState();
+    }
+
+    /**
+     * After a timeout, briefly waits for the daemon to send anything. May close the connection.
+     *
+     * @throws ConnectionException if the daemon is still unresponsive
+     */
+    public function awaitRecovery(): void
+    {
+        if ($this->unresponsiveSince === null || !$this->isAlive()) {
+            return;
         }
-        $this->close();
+        $seconds = self::now() - $this->unresponsiveSince;
+        $deadline = Deadline::in(self::MOMENT_MICROSECONDS / 1e6);
+        stream_set_chunk_size($this->stream, self::BUSY); // it also sizes the read buffer
+        $this->sendWhileReceiving(PHP_INT_MAX, $deadline);
+        try {
+            if ($this->unresponsiveSince !== null) {
+                $this->receiveSome($deadline);
+            }
+        } catch (Broken $broken) {
+            if ($broken->how === Broken::TIMED_OUT && ($this->mayHoldLocks() || $seconds <= self::SILENCE_MAX_SECONDS)) {
+                throw $this->createUnresponsiveException($seconds);
+            }
+            $this->close();
+        }
     }
 
     /**
@@ -178,18 +211,24 @@ final class Link
     /** Closes the connection without sending anything. */
     public function close(): void
     {
+        if ($this->ownsStream()) {
+            // Child processes inherit the descriptor, so fclose() alone may not end the connection.
+            @stream_socket_shutdown($this->stream, STREAM_SHUT_RDWR);
+        }
         if (is_resource($this->stream)) {
             fclose($this->stream);
         }
         $this->stream = null;
         $this->received = '';
         $this->taken = 0;
-        $this->isBusy = false;
+        $this->outstanding = 0;
+        $this->unresponsiveSince = null;
         $this->isFlooded = false;
         $this->isGreeted = false;
         $this->maxFrame = null;
-        $this->prologue = '';
-        $this->bound = [];
+        $this->unsent = '';
+        $this->sessionTokens = [];
+        $this->mayHoldNamedLocks = false;
     }
 
     /** Waits a moment before an unavailable daemon is asked again. */
@@ -198,51 +237,76 @@ final class Link
         usleep(5 * self::PAUSE_MICROSECONDS);
     }
 
-    /** Marks that answers are outstanding. */
-    public function beginExchange(): void
+    /** Appends frames to the output, without any I/O. They will cause $responses responses. */
+    public function enqueue(string $frames, int $responses = 0): void
     {
-        $this->isBusy = true;
-        stream_set_chunk_size($this->stream, self::BUSY);
-    }
-
-    /** Marks that all answers have arrived. */
-    public function endExchange(): void
-    {
-        $this->isBusy = false;
-        stream_set_chunk_size($this->stream, self::READY);
+        $this->unsent .= $frames;
+        $this->outstanding += $responses;
     }
 
     /**
-     * Sends all bytes. It stops early when the connection breaks, the time is up, or more arrives
-     * than $answers answers of $limit bytes. receive() then reports which of these it was.
+     * Sends the output. It stops early when the connection breaks, the deadline passes, or more
+     * arrives than the outstanding responses of $limit bytes. receive() then reports the cause.
      *
-     * @return int the number of bytes sent
+     * @return int the number of bytes that remain unsent
      */
-    public function send(string $bytes, int $answers, int $limit, Deadline $deadline): int
+    public function flush(int $limit, Deadline $deadline): int
     {
-        $length = strlen($bytes);
-        if ($length > self::SENT_AT_ONCE) {
-            return $this->sendWhileReceiving($bytes, $answers, $limit, $deadline);
+        stream_set_chunk_size($this->stream, self::BUSY);
+        if (strlen($this->unsent) <= self::SENT_AT_ONCE) {
+            $this->limit($deadline);
+            $sent = (int) @fwrite($this->stream, $this->unsent);
+            $this->unsent = substr($this->unsent, $sent);
+        } else {
+            $this->sendWhileReceiving($limit, $deadline);
         }
-        $this->limit($deadline);
-        $sent = (int) @fwrite($this->stream, $bytes);
-        return $sent < $length && $sent > 0
-            ? $sent + $this->sendWhileReceiving(substr($bytes, $sent), $answers, $limit, $deadline)
-            : $sent;
+        return strlen($this->unsent);
     }
 
-    /**
-     * Tells the daemon to release the locks bound to this connection, without waiting for an
-     * answer.
-     */
+    /** Sends as much of the output as the kernel accepts immediately, and saves the state. */
+    public function flushWithoutBlocking(): void
+    {
+        if ($this->unsent !== '' && $this->ownsStream()) {
+            stream_set_blocking($this->stream, false);
+            $sent = (int) @fwrite($this->stream, $this->unsent);
+            $this->unsent = substr($this->unsent, $sent);
+            stream_set_blocking($this->stream, true);
+        }
+        $this->saveState();
+    }
+
+    /** Releases all bound locks at the end of the PHP request, without waiting for the daemon. */
     public function endRequest(): void
     {
-        if ($this->bound === []) {
+        if (!$this->mayHoldLocks() || !$this->isAlive()) {
             return;
         }
-        $this->bound = [];
-        if ($this->isAlive() && @fwrite($this->stream, self::END_REQUEST) !== strlen(self::END_REQUEST)) {
-            $this->close();
+        $this->sessionTokens = [];
+        $this->mayHoldNamedLocks = false;
+        if ($this->outstanding > 0) {
+            // A notification could be stuck behind a partial request or an unread response. The
+            // reading half still shows the next PHP request when the daemon recovers.
+            @stream_socket_shutdown($this->stream, STREAM_SHUT_WR);
+            return;
+        }
+        $this->enqueue(self::END_REQUEST);
+        $this->flushWithoutBlocking();
+    }
+
+    private function ownsStream(): bool
+    {
+        return is_resource($this->stream) && $this->pid === getmypid();
+    }
+
+    /** Stores the state in the stream, for the next PHP request. */
+    private function saveState(): void
+    {
+        if (is_resource($this->stream)) {
+            stream_set_chunk_size($this->stream, match (true) {
+                $this->unresponsiveSince !== null => self::SILENT + $this->unresponsiveSince,
+                $this->outstanding > 0 || $this->unsent !== '' || !$this->isGreeted => self::BUSY,
+                default => self::READY,
+            });
         }
     }
 
@@ -252,7 +316,7 @@ final class Link
      * @throws Broken when the connection ends, the time is up or the frame is longer than $limit
      *     bytes
      */
-    public function receive(int $limit, Deadline $deadline): string
+    public function receive(int $limit, Deadline $deadline, Signals $signals): string
     {
         if ($this->isFlooded) {
             throw Broken::nonsense('the daemon sent more than the answer');
@@ -271,9 +335,11 @@ final class Link
                         $this->received = '';
                         $this->taken = 0;
                     }
+                    $this->outstanding--;
                     return $body;
                 }
             }
+            $signals->dispatch();
             $this->receiveSome($deadline);
         }
     }
@@ -295,6 +361,7 @@ final class Link
                 $this->taken = 0;
             }
             $this->received .= $bytes;
+            $this->unresponsiveSince = null;
             return;
         }
         $timedOut = stream_get_meta_data($this->stream)['timed_out'];
@@ -315,11 +382,12 @@ final class Link
      * Receives answers while it sends requests. Otherwise both sides could wait for each other
      * forever.
      */
-    private function sendWhileReceiving(string $bytes, int $answers, int $limit, Deadline $deadline): int
+    private function sendWhileReceiving(int $limit, Deadline $deadline): void
     {
         stream_set_blocking($this->stream, false);
         try {
-            return $this->sendInParts($bytes, $answers, $limit, $deadline);
+            $sent = $this->sendInParts($this->unsent, $this->outstanding, $limit, $deadline);
+            $this->unsent = substr($this->unsent, $sent);
         } finally {
             if (is_resource($this->stream)) {
                 stream_set_blocking($this->stream, true);
@@ -331,13 +399,16 @@ final class Link
     {
         $length = strlen($bytes);
         $sent = 0;
-        $frameAt = 0; // where in the received bytes the next frame begins
+        $frameAt = $this->taken; // where in the received bytes the next frame begins
         while ($sent < $length && !$deadline->isOver()) {
             $part = @fwrite($this->stream, substr($bytes, $sent, self::SENT_AT_ONCE));
             if ($part === false && feof($this->stream)) {
                 return $sent;
             }
             $sent += (int) $part;
+            if ($part > 0) {
+                $this->unresponsiveSince = null; // the daemon is reading again
+            }
             $this->received .= (string) @fread($this->stream, self::READY);
             while (!$this->isFlooded && strlen($this->received) - $frameAt >= 4) {
                 $size = unpack('N', $this->received, $frameAt)[1];
@@ -390,6 +461,7 @@ final class Link
             $this->awaitSignOfLife($stream, $mark);
         }
         if ($mark >= self::BUSY) {
+            @stream_socket_shutdown($stream, STREAM_SHUT_RDWR);
             fclose($stream);
             $this->open();
             return;
@@ -401,7 +473,7 @@ final class Link
         $this->wasConnected = true;
         $this->isGreeted = $mark === self::READY;
         if ($this->isGreeted) { // releases locks that an earlier PHP request left behind
-            $this->prologue = self::END_REQUEST;
+            $this->enqueue(self::END_REQUEST);
         }
     }
 
@@ -419,12 +491,15 @@ final class Link
             $seconds > self::SILENCE_MAX_SECONDS
             || @stream_select($read, $none, $none, 0, self::MOMENT_MICROSECONDS) !== 0
         ) {
-            $this->silent = null;
             return;
         }
         stream_set_chunk_size($stream, $mark);
-        $this->silent = $stream;
-        throw ConnectionException::because(
+        throw $this->createUnresponsiveException($seconds);
+    }
+
+    private function createUnresponsiveException(int $seconds): ConnectionException
+    {
+        return ConnectionException::because(
             "coatcheck at {$this->options->socket}: the daemon hangs or is overloaded: it still owes an answer after a "
                 . "time-out $seconds s ago; nothing was sent"
         );

@@ -35,6 +35,7 @@ final class Methods
         'session.open' => true, 'session.commit' => true, 'session.release' => true, 'session.exists' => true,
         'session.destroy' => true, 'kv.get' => true, 'kv.mget' => true, 'kv.exists' => true, 'kv.ttl' => true,
         'kv.strlen' => true, 'kv.scan' => true, 'kv.wait' => true, 'kv.expire' => true, 'kv.persist' => true,
+        'session.is_locked' => true,
         'lock.acquire' => true, 'lock.renew' => true, 'lock.info' => true, 'lock.list' => true,
         'server.ping' => true, 'server.status' => true, 'server.locks' => true, 'server.sessions' => true,
     ];
@@ -76,6 +77,12 @@ final class Methods
             : self::requestedWaitSeconds($method, $params);
     }
 
+    /** True for requests that must reach the daemon, which would otherwise keep renewing a lock. */
+    public static function isRelease(string $method): bool
+    {
+        return in_array($method, ['lock.release', 'session.release', 'session.commit', 'server.end_request'], true);
+    }
+
     /**
      * True when this request can leave a lock that is bound to the connection.
      *
@@ -83,25 +90,23 @@ final class Methods
      */
     public static function mayBind(string $method, array $params): bool
     {
-        return isset($params['token'])
-            && ($method === 'session.open' || ($method === 'lock.acquire' && ($params['bound'] ?? false) === true));
+        return isset($params['token']) && ($method === 'session.open' || ($params['bound'] ?? false) === true);
     }
 
     /**
-     * True when the answer means that the token's lock is free. A refused commit releases the lock
-     * too. A commit without data that found no record does not.
+     * True when the answer means that the token's session lock is free. A refused commit releases
+     * it too. A commit without data that found no record does not.
      *
      * @param array<string, mixed> $params
      */
     public static function unbinds(string $method, array $params, mixed $answer): bool
     {
         return match ($method) {
-            'session.release', 'session.destroy', 'lock.release' => !$answer instanceof RequestFailed,
+            'session.release', 'session.destroy' => !$answer instanceof RequestFailed,
             'session.commit' => ($params['release'] ?? false) === true
                 && ($answer instanceof RefusedException || (is_array($answer) && ($answer['released'] ?? false) === true)),
             'session.open' => $answer instanceof BusyException
                 || (is_array($answer) && ($answer['locked'] ?? true) === false),
-            'lock.acquire' => $answer instanceof BusyException,
             default => false,
         };
     }

@@ -6,6 +6,7 @@ namespace Coatcheck\Client\Transport;
 
 use Coatcheck\Client\Codec\Decoder;
 use Coatcheck\Client\Codec\MalformedMessage;
+use Coatcheck\Client\Codec\OversizedMessage;
 use Coatcheck\Client\ConnectOptions;
 use Coatcheck\Client\Exception\ConnectionException;
 use Coatcheck\Client\Exception\Failures;
@@ -14,12 +15,14 @@ use Coatcheck\Client\Exception\ProtocolException;
 use Coatcheck\Client\Exception\RequestFailed;
 use Coatcheck\Client\Exception\TimeoutException;
 use Coatcheck\Client\Exception\TooLargeException;
+use Coatcheck\Client\Exception\UnavailableException;
 
 /**
  * Sends requests over a stream socket of PHP, without the extension.
  *
- * - Every read and write has a deadline. After a timeout or an invalid answer the connection is
- *   closed, so an answer always belongs to the last request.
+ * - Every read and write has a deadline. A timeout cancels only its own requests: the connection
+ *   and its locks survive, and late responses are discarded by ID.
+ * - One exchange runs at a time. Concurrent use throws UnavailableException.
  * - A broken connection is replaced once, if nothing of the request was sent or if all its methods
  *   can be sent twice (see Methods).
  * - Locks bound to the connection end with the PHP request, also on a persistent connection.
@@ -50,9 +53,15 @@ final class StreamTransport implements Transport
     /** @var array<string, Link> the persistent connections of this PHP request, by socket */
     private static array $kept = [];
 
-    private readonly Link $link;
+    /** @var \WeakMap<Link, ConnectOptions>|null the connections that have requested bound locks */
+    private static ?\WeakMap $lockHolders = null;
+
+    private Link $link;
     private readonly Decoder $decoder;
-    private bool $watchesShutdown = false;
+    private readonly Signals $signals;
+
+    /** Responses with lower IDs belong to canceled requests. */
+    private int $firstExpectedId = 0;
 
     public function __construct(private readonly ConnectOptions $options)
     {
@@ -60,6 +69,7 @@ final class StreamTransport implements Transport
             ? self::$kept[$options->socket] ??= new Link($options)
             : new Link($options);
         $this->decoder = new Decoder($options->codec === 'plain');
+        $this->signals = new Signals();
     }
 
     public function call(string $method, array $params = []): mixed
@@ -91,14 +101,24 @@ final class StreamTransport implements Transport
         return $this->options->socket;
     }
 
-    /**
-     * Ends the PHP request and releases bound locks that are still held. PHP's own requests do this
-     * automatically. A worker that serves many requests in one PHP request (Octane, RoadRunner,
-     * FrankenPHP) can call it after each.
-     */
-    public function endRequest(): void
+    /** Client::endRequest() for all stream connections of this process. */
+    public static function endRequest(): void
     {
-        $this->link->endRequest();
+        foreach (self::$lockHolders ?? [] as $link => $options) {
+            if (!$link->mayHoldLocks()) {
+                continue;
+            }
+            // A persistent connection can outlive the transport that acquired its locks.
+            $transport = new self($options);
+            $transport->link = $link;
+            try {
+                $transport->call('server.end_request', ['worker' => true]);
+                $link->sessionTokens = [];
+            } catch (RequestFailed) {
+                // Either the request is queued for the daemon, or the connection is gone and its
+                // locks with it.
+            }
+        }
     }
 
     /**
@@ -108,17 +128,93 @@ final class StreamTransport implements Transport
     private function exchange(array $requests): array
     {
         $exchange = new Exchange($requests, $this->options, $this->link->takeIds(count($requests)));
+        $this->rejectConcurrentUse($exchange);
+        $this->signals->defer();
+        $this->link->activeExchange = \WeakReference::create($exchange);
+        try {
+            return $this->sendWithRetries($exchange);
+        } finally {
+            $this->link->activeExchange = null;
+            $this->link->flushWithoutBlocking();
+            $this->resumeSignals($exchange);
+        }
+    }
+
+    /** If a signal handler throws, the caller never learns of the locks that it was granted. */
+    private function resumeSignals(Exchange $exchange): void
+    {
+        try {
+            $this->signals->resume();
+        } catch (\Throwable $interruption) {
+            $this->cancel($exchange);
+            throw $interruption;
+        }
+    }
+
+    /**
+     * Another Fiber, a coroutine, a signal handler or a destructor may run during an exchange.
+     *
+     * @throws UnavailableException
+     */
+    private function rejectConcurrentUse(Exchange $exchange): void
+    {
+        if ($this->link->activeExchange === null) {
+            return;
+        }
+        if ($this->link->activeExchange->get() === null || (error_get_last()['type'] ?? 0) === E_ERROR) {
+            $this->link->close(); // exit() or a fatal error ended that exchange in an unknown state
+            return;
+        }
+        throw UnavailableException::because(
+            "coatcheck at {$this->options->socket}: {$exchange->requests[0][0]}: another request is in progress "
+                . 'on this connection; use a separate client for each concurrent task',
+            ['reason' => 'concurrent_use'],
+            $this->enqueueReleases($exchange),
+        );
+    }
+
+    /** @return bool whether the rejected exchange had releases, which are sent regardless */
+    private function enqueueReleases(Exchange $exchange): bool
+    {
+        $releases = $this->link->mayHoldLocks() ? $exchange->encodeReleases() : '';
+        $this->link->enqueue($releases);
+        return $releases !== '';
+    }
+
+    /** @return list<mixed> */
+    private function sendWithRetries(Exchange $exchange): array
+    {
+        try {
+            $this->link->awaitRecovery();
+        } catch (ConnectionException $unresponsive) {
+            $exchange->wasSent = $this->enqueueReleases($exchange);
+            throw $exchange->wasSent ? $this->failure($exchange, Broken::timedOut()) : $unresponsive;
+        }
         while (true) {
-            $holdsLocks = $this->link->bound !== [];
+            $heldLocks = $this->link->mayHoldLocks();
             if (!$this->attempt($exchange)) {
                 continue;
             }
-            if (!$exchange->mayBeAskedLater($holdsLocks)) {
-                return $exchange->answers();
+            $responses = $exchange->answers();
+            if (!$exchange->mayBeAskedLater()) {
+                return $responses;
             }
-            $this->link->close();
+            // Only a daemon that is stopping retains the locks of a closed connection.
+            if (!$heldLocks || $responses[0]->reason() === 'stopping') {
+                $this->link->close();
+            }
             $this->link->pause();
             $exchange->forgetSent();
+        }
+    }
+
+    /** Ends the waits of an exchange, and releases the locks that it was granted. */
+    private function cancel(Exchange $exchange): void
+    {
+        if ($this->link->isAlive()) {
+            $ping = Exchange::frame($this->link->takeIds(1), 'server.ping', []);
+            $this->link->enqueue($exchange->encodeCancellation() . $ping, 1);
+            $this->link->flushWithoutBlocking();
         }
     }
 
@@ -131,18 +227,32 @@ final class StreamTransport implements Transport
     {
         $wasThere = $this->connect($exchange);
         $deadline = Deadline::in($this->options->timeoutSeconds + $exchange->waitSeconds);
+        $this->firstExpectedId = $this->link->hasOutstandingResponses() ? $exchange->firstId : 0;
+        $isComplete = false;
         try {
             $this->checkSize($exchange, $deadline);
             $this->converse($exchange, $deadline);
+            $isComplete = true;
             return true;
         } catch (Broken $broken) {
-            $isHeard = $this->link->isGreeted;
-            $broken->how === Broken::TIMED_OUT ? $this->link->leave() : $this->link->close();
-            if ($broken->how === Broken::CLOSED && $exchange->mayBeTriedAgain($wasThere, $isHeard)) {
-                $isHeard || $this->link->pause();
-                return false;
+            $wasGreeted = $this->link->isGreeted;
+            if ($broken->how === Broken::TIMED_OUT) {
+                $this->link->markUnresponsive();
+            } elseif ($broken->how !== Broken::OVERSIZED) {
+                $this->link->close();
             }
-            throw $this->failure($exchange, $broken);
+            if ($broken->how !== Broken::CLOSED || !$exchange->mayBeTriedAgain($wasThere, $wasGreeted)) {
+                throw $this->failure($exchange, $broken);
+            }
+            if (!$wasGreeted) {
+                $this->link->pause();
+            }
+            return false;
+        } finally {
+            // This also covers an exception from a signal handler, and a destroyed Fiber.
+            if (!$isComplete) {
+                $this->cancel($exchange);
+            }
         }
     }
 
@@ -171,12 +281,11 @@ final class StreamTransport implements Transport
         }
         if ($this->link->maxFrame === null) {
             $id = $this->link->takeIds(1);
-            $this->link->beginExchange();
-            $this->link->send($this->hello($id), 1, $this->limit(), $deadline);
+            $this->link->enqueue($this->hello($id), 1);
+            $this->link->flush($this->limit(), $deadline);
             [, $answered, $error, $result] = $this->receive($deadline);
             $answered === $id || throw Broken::nonsense('the daemon sent an answer without a request');
             $this->takeHello($error, $result);
-            $this->link->endExchange();
         }
         if ($exchange->largest > $this->link->maxFrame) {
             throw TooLargeException::because(
@@ -190,13 +299,13 @@ final class StreamTransport implements Transport
     private function converse(Exchange $exchange, Deadline $deadline): void
     {
         $helloId = $this->link->isGreeted ? null : $this->link->takeIds(1);
-        $before = $this->link->prologue . ($helloId === null ? '' : $this->hello($helloId));
+        if ($helloId !== null) {
+            $this->link->enqueue($this->hello($helloId), 1);
+        }
         $this->bind($exchange);
-        $this->link->prologue = '';
-        $this->link->beginExchange();
-        $answers = count($exchange->requests) + ($helloId === null ? 0 : 1);
-        $sent = $this->link->send($before . $exchange->frames, $answers, $this->limit(), $deadline);
-        $exchange->wasSent = $exchange->wasSent || $sent > strlen($before);
+        $this->link->enqueue($exchange->frames, count($exchange->requests));
+        $unsent = $this->link->flush($this->limit(), $deadline);
+        $exchange->wasSent = $exchange->wasSent || $unsent < strlen($exchange->frames);
         $pingId = null;
         while (!$this->link->isGreeted || !$exchange->isComplete() || $pingId !== null) {
             try {
@@ -215,7 +324,6 @@ final class StreamTransport implements Transport
                 default => $exchange->take($id, $error, $result),
             };
         }
-        $this->link->endExchange();
         $this->unbind($exchange);
     }
 
@@ -233,7 +341,8 @@ final class StreamTransport implements Transport
     private function ping(Deadline $deadline): int
     {
         $id = $this->link->takeIds(1);
-        $this->link->send(Exchange::frame($id, 'server.ping', []), 1, $this->limit(), $deadline);
+        $this->link->enqueue(Exchange::frame($id, 'server.ping', []), 1);
+        $this->link->flush($this->limit(), $deadline);
         return $id;
     }
 
@@ -268,8 +377,13 @@ final class StreamTransport implements Transport
      */
     private function receive(Deadline $deadline): array
     {
+        do {
+            $frame = $this->link->receive($this->limit(), $deadline, $this->signals);
+        } while ($this->firstExpectedId > 0 && $this->isLateResponse($frame));
         try {
-            $response = $this->decoder->decode($this->link->receive($this->limit(), $deadline));
+            $response = $this->decoder->decode($frame);
+        } catch (OversizedMessage $oversized) {
+            throw Broken::oversized($oversized->getMessage());
         } catch (MalformedMessage $malformed) {
             throw Broken::nonsense("the reply is not a message ({$malformed->getMessage()})");
         }
@@ -286,57 +400,82 @@ final class StreamTransport implements Transport
         return $response;
     }
 
-    /** The maximum size of an answer, in bytes. */
+    /** Reads only the ID, because a late response may be too large to decode. */
+    private function isLateResponse(string $frame): bool
+    {
+        $head = str_pad(substr($frame, 2, 5), 5, "\0");
+        $id = match ($head[0]) {
+            "\xce" => unpack('N', $head, 1)[1],
+            "\xcd" => unpack('n', $head, 1)[1],
+            "\xcc" => ord($head[1]),
+            default => ord($head[0]),
+        };
+        return $id !== 0 && $id < $this->firstExpectedId;
+    }
+
+    /** The maximum size of a response, in bytes. */
     private function limit(): int
     {
-        return ($this->link->maxFrame ?? self::DEFAULT_MAX_FRAME) + self::FRAME_SLACK;
+        // A persistent connection does not remember the limit that an earlier PHP request learned.
+        $fallback = $this->link->isGreeted ? self::HIGHEST_MAX_FRAME : self::DEFAULT_MAX_FRAME;
+        return ($this->link->maxFrame ?? $fallback) + self::FRAME_SLACK;
     }
 
     private function bind(Exchange $exchange): void
     {
         foreach ($exchange->requests as [$method, $params]) {
-            if (Methods::mayBind($method, $params)) {
-                $this->link->bound[(string) $params['token']] = true;
-                $this->watchShutdown();
+            if (!Methods::mayBind($method, $params)) {
+                continue;
             }
+            if (isset($params['name'])) {
+                $this->link->mayHoldNamedLocks = true;
+            } else {
+                $this->link->sessionTokens[(string) $params['token']] = true;
+            }
+            $this->registerLockHolder();
         }
     }
 
     private function unbind(Exchange $exchange): void
     {
-        if ($this->link->bound === []) {
+        if ($this->link->sessionTokens === []) {
             return;
         }
         $answers = $exchange->answers();
         foreach ($exchange->requests as $index => [$method, $params]) {
             if (isset($params['token']) && Methods::unbinds($method, $params, $answers[$index])) {
-                unset($this->link->bound[(string) $params['token']]);
+                unset($this->link->sessionTokens[(string) $params['token']]);
             }
         }
     }
 
     /**
-     * A connection that is not persistent closes with the PHP request, and the daemon then releases
-     * its bound locks. This function runs after the shutdown functions that are already registered,
-     * because one of them writes the session.
+     * In a web server the connection can outlive the PHP request: it is persistent, or a child
+     * process has inherited it. Its locks are released after the shutdown functions that are
+     * already registered, because one of them writes the session.
      */
-    private function watchShutdown(): void
+    private function registerLockHolder(): void
     {
-        if ($this->watchesShutdown || !$this->options->keepsConnection) {
-            return;
+        if (self::$lockHolders === null && PHP_SAPI !== 'cli') {
+            register_shutdown_function(static fn () => register_shutdown_function(static function (): void {
+                foreach (self::$lockHolders as $link => $options) {
+                    $link->endRequest();
+                }
+            }));
         }
-        $this->watchesShutdown = true;
-        register_shutdown_function(fn () => register_shutdown_function($this->endRequest(...)));
+        self::$lockHolders ??= new \WeakMap();
+        self::$lockHolders[$this->link] = $this->options;
     }
 
     private function failure(Exchange $exchange, Broken $broken): RequestFailed
     {
-        $isUnknown = $exchange->wasSent;
+        // After a timeout, unsent requests stay queued.
+        $isUnknown = $exchange->wasSent || $broken->how === Broken::TIMED_OUT;
         $message = "coatcheck at {$this->options->socket}: {$exchange->requests[0][0]}: {$broken->getMessage()}"
             . ($isUnknown && !$exchange->isResendable ? '; whether it was carried out is unknown' : '');
         return match ($broken->how) {
             Broken::TIMED_OUT => TimeoutException::because($message, [], $isUnknown),
-            Broken::NONSENSE => ProtocolException::because($message, [], $isUnknown),
+            Broken::NONSENSE, Broken::OVERSIZED => ProtocolException::because($message, [], $isUnknown),
             default => ConnectionException::because($message, [], $isUnknown),
         };
     }

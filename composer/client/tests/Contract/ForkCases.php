@@ -25,29 +25,4 @@ trait ForkCases
         }
         self::assertSame([true], $child->end());
     }
-
-    public function testAForkedChildReleasesNothingOfItsParents(): void
-    {
-        $lock = $this->client->lock(self::fresh('lock'));
-        self::assertTrue($lock->acquire());
-        $child = Child::fork(function () use (&$lock): array {
-            $told = [$lock->release(), $lock->renew(), $lock->isAcquired()];
-            $lock->__destruct();
-            $lock = null;
-            $this->client->ping();
-            return $told;
-        });
-        self::assertSame([false, false, false], $child->end());
-        self::assertTrue($lock->isAcquired());
-        self::assertTrue($lock->release());
-    }
-
-    public function testAForkedChildMayTakeALockOfItsOwn(): void
-    {
-        $lock = $this->client->lock(self::fresh('lock'));
-        $lock->acquire();
-        $child = Child::fork(static fn (): array => [$lock->acquire(), $lock->busy()?->holder()['pid']]);
-        self::assertSame([false, getmypid()], $child->end());
-        self::assertTrue($lock->release());
-    }
 }

@@ -7,11 +7,22 @@ namespace Coatcheck\Client\Tests\Contract;
 use Coatcheck\Client\Exception\BusyException;
 use Coatcheck\Client\Exception\RefusedException;
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\HeldSession;
+use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\Token;
 use Coatcheck\Tests\Packages\Thrown;
 
 trait SessionCases
 {
+    public function testHeldSessionReportsALostLock(): void
+    {
+        $session = new HeldSession($this->client, self::fresh('session'), new SessionOptions([]));
+        $session->open();
+        self::assertTrue($session->confirmLock());
+        $this->client->endRequest();
+        self::assertFalse($session->confirmLock());
+    }
+
     public function testASessionIsReadLockedAndWritten(): void
     {
         $id = self::fresh('session');

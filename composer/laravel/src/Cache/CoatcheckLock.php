@@ -176,15 +176,8 @@ final class CoatcheckLock extends Lock
      */
     private function tryOnce(): bool
     {
-        $one = $this->client->lock($this->name, bucket: "$this->bucket#try");
-        if (!$one->acquire(self::TRY_WAIT_SECONDS)) {
-            throw $one->busy();
-        }
-        try {
-            return !$this->isHeldBy($this->owner) && $this->ask(0.0);
-        } finally {
-            $one->release();
-        }
+        return $this->client->lock($this->name, bucket: "$this->bucket#try")
+            ->run(fn () => !$this->isHeldBy($this->owner) && $this->ask(0.0), self::TRY_WAIT_SECONDS);
     }
 
     private function ask(float $waitSeconds): bool

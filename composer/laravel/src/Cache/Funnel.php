@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Cache;
 
+use Coatcheck\Client\Exception\BusyException;
+use Coatcheck\Client\Token;
 use Illuminate\Redis\Limiters\ConcurrencyLimiterBuilder;
 
 /**
@@ -18,19 +20,26 @@ final class Funnel extends ConcurrencyLimiterBuilder
 
     public function then(callable $callback, ?callable $failure = null)
     {
-        $place = $this->connection->client()->detachedLock(
-            "funnel:$this->name",
-            Numbers::ofLease($this->releaseAfter),
-            bucket: $this->connection->valuesBucket(),
-            slots: max(1, (int) $this->maxLocks),
-        );
-        if (!$place->acquire((float) $this->timeout)) {
+        $client = $this->connection->client();
+        $bucket = $this->connection->valuesBucket();
+        $name = "funnel:$this->name";
+        $token = Token::random();
+        try {
+            $client->acquireLock(
+                $name,
+                $token,
+                Numbers::ofLease($this->releaseAfter),
+                (float) $this->timeout,
+                bucket: $bucket,
+                slots: max(1, (int) $this->maxLocks),
+            );
+        } catch (BusyException) {
             return $this->fail($failure);
         }
         try {
             return $callback();
         } finally {
-            $place->release();
+            $client->releaseLock($name, $token, $bucket);
         }
     }
 }

@@ -5,7 +5,6 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Cache;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\RequestFailed;
 use Psr\Cache\CacheItemPoolInterface;
 use Psr\Log\LoggerInterface;
 use Symfony\Contracts\Cache\ItemInterface;
@@ -44,15 +43,15 @@ final class Computation
         }
         $lock = $this->client->lock($item->getKey(), bucket: "$this->bucket@computing");
         try {
-            if (!$lock->acquire()) {
-                $lock->acquire(self::WAIT_SECONDS);
+            if (!$lock->tryAcquire()) {
+                $lock->tryAcquire(self::WAIT_SECONDS);
                 $computed = $pool->getItem($item->getKey());
                 if ($computed->isHit()) {
                     $save = false;
                     return $computed->get();
                 }
             }
-        } catch (RequestFailed $failure) {
+        } catch (\Coatcheck\Exception $failure) {
             $logger?->warning('Item "{key}" is computed without a lock', ['key' => $item->getKey(), 'exception' => $failure]);
         }
         self::$isRunning = true;

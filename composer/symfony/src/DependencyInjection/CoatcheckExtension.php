@@ -12,6 +12,7 @@ use Coatcheck\Symfony\Command\StatusCommand;
 use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
 use Coatcheck\Symfony\Lock\CoatcheckStore;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
+use Coatcheck\Symfony\RequestResetter;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\Console\Command\Command;
@@ -46,6 +47,8 @@ final class CoatcheckExtension extends Extension
             ->setFactory([Client::class, 'connect'])->addArgument($config['dsn']);
         $container->setAlias(Client::class, 'coatcheck.client');
         $container->setParameter('coatcheck.session.options', $config['session']);
+        $container->register('coatcheck.request_resetter', RequestResetter::class)
+            ->setPublic(true)->addTag('kernel.reset', ['method' => 'reset']);
         if (class_exists(Command::class)) {
             foreach ([StatusCommand::class, LocksCommand::class] as $command) {
                 $container->register($command, $command)->addArgument($client)->addTag('console.command');

@@ -8,10 +8,8 @@ use Coatcheck\Client\Client;
 use Symfony\Component\Lock\Key;
 
 /**
- * Locks that belong to this process and request, as in Symfony's FlockStore. They need no TTL. The
- * daemon renews them while the process lives, for `lock.max_hold` (10 minutes) at most after they
- * were last taken or refreshed. When the process dies, they are free in milliseconds. Their keys
- * cannot be serialised.
+ * Locks that belong to this process, as in Symfony's FlockStore. They need no TTL, survive
+ * kernel.reset, and are released as soon as the process exits. Their keys cannot be serialized.
  */
 final class BoundCoatcheckStore extends DaemonStore
 {
@@ -30,7 +28,7 @@ final class BoundCoatcheckStore extends DaemonStore
     }
 
     /**
-     * The lock lasts as long as the process. This call only restarts the time of `lock.max_hold`.
+     * The lock lasts as long as the process. This call verifies that it is still held.
      */
     public function putOffExpiration(Key $key, float $ttl): void
     {

@@ -101,7 +101,14 @@ abstract class DaemonStore implements BlockingStoreInterface, BlockingSharedLock
     {
         $token = $this->token($key) ?? throw new LockConflictedException("the lock \"$key\" is not held");
         try {
-            $this->client->renewLock((string) $key, $token, $leaseSeconds, $this->bucket);
+            $this->client->renewLock(
+                (string) $key,
+                $token,
+                $leaseSeconds,
+                $this->bucket,
+                bound: $this->isBound,
+                workerScoped: $this->isBound,
+            );
         } catch (RefusedException $refused) {
             throw new LockConflictedException("the lock \"$key\" is no longer held", 0, $refused);
         } catch (RequestFailed $failure) {
@@ -163,6 +170,7 @@ abstract class DaemonStore implements BlockingStoreInterface, BlockingSharedLock
             $this->isBound,
             $shared,
             $this->bucket,
+            workerScoped: $this->isBound,
         );
         // The lease began after the request was sent and its wait was over, however long the answer
         // took.

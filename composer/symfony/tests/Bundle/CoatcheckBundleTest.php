@@ -24,6 +24,7 @@ use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\Reference;
 use Symfony\Component\Filesystem\Filesystem;
 use Symfony\Component\HttpKernel\KernelInterface;
+use Symfony\Component\Lock\LockFactory;
 
 /**
  * The bundle in a real kernel.
@@ -137,6 +138,20 @@ final class CoatcheckBundleTest extends TestCase
         $other = $container->get('test.lock.factory')->createLock($name);
         self::assertTrue($other->acquire(), 'and other DSNs are still those of Symfony');
         self::assertNull(self::client()->lockInfo($name));
+    }
+
+    public function testKernelResetReleasesRequestLocksButNotSymfonyLocks(): void
+    {
+        $container = $this->boot([]);
+        $leftover = self::client()->lock(self::freshName());
+        $leftover->acquire();
+        $aroundWorker = (new LockFactory(new BoundCoatcheckStore(self::client())))->createLock(self::freshName());
+        $aroundWorker->acquire();
+
+        $container->get('services_resetter')->reset();
+
+        self::assertFalse($leftover->isHeld());
+        self::assertTrue($aroundWorker->isAcquired());
     }
 
     public function testTheSessionHandlerIsOursWithItsOptions(): void

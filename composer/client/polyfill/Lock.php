@@ -1,0 +1,284 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck;
+
+use Coatcheck\Client\Client;
+use Coatcheck\Client\Token;
+
+/**
+ * A named lock that belongs to this process. The extension defines an identical class.
+ *
+ *     (new Lock('report'))->run(make_report(...), waitSeconds: 5);
+ *
+ * The lock has no TTL. It is held until it is released, this object is destroyed, the request ends
+ * or the process exits. It is not reentrant, and a forked child does not inherit it.
+ */
+final class Lock
+{
+    private const MAX_WAIT_SECONDS = 86400;
+    private const MAX_SOCKET_LENGTH = 107;
+
+    private const FREE = 'free';
+
+    /** Held, as far as this process knows. */
+    private const ACQUIRED = 'acquired';
+
+    /** The application has been told of the loss, and has not released the lock yet. */
+    private const LOST = 'lost';
+
+    /** @var array<string, Client> by socket path */
+    private static array $clients = [];
+
+    private Client $client;
+    private string $state = self::FREE;
+
+    /** The process that $state applies to. */
+    private int $pid = 0;
+    private string $token = '';
+    private int $fencingToken = 0;
+
+    /** Acquired by run(), which implies worker scope. */
+    private bool $inRun = false;
+
+    /**
+     * @param bool $shared allow other shared holders, as in a read lock
+     * @param int $slots if positive, the lock is a semaphore with at most this many holders
+     * @param string $bucket the keyspace of the name
+     * @param bool $workerScoped retain the lock across a long-running worker's requests or jobs
+     * @param string|null $socket the daemon's socket; by default coatcheck.socket in php.ini
+     *
+     * @throws \ValueError
+     */
+    public function __construct(
+        private readonly string $name,
+        private readonly bool $shared = false,
+        private readonly int $slots = 0,
+        private readonly string $bucket = '',
+        private readonly bool $workerScoped = false,
+        ?string $socket = null,
+    ) {
+        if ($name === '') {
+            throw new \ValueError('$name must not be empty');
+        }
+        if ($slots < 0) {
+            throw new \ValueError('$slots must not be negative');
+        }
+        if ($socket !== null && (!str_starts_with($socket, '/') || strlen($socket) > self::MAX_SOCKET_LENGTH)) {
+            throw new \ValueError('$socket must be an absolute path of at most ' . self::MAX_SOCKET_LENGTH . ' bytes');
+        }
+        $socket ??= get_cfg_var('coatcheck.socket') ?: Client::DEFAULT_SOCKET;
+        $this->client = self::$clients[$socket] ??= Client::connect($socket, array_filter([
+            'timeout' => (int) get_cfg_var('coatcheck.timeout_ms') / 1000,
+            'connect_timeout' => (int) get_cfg_var('coatcheck.connect_timeout_ms') / 1000,
+        ]));
+    }
+
+    /**
+     * Acquires the lock. Waiters are served in FIFO order.
+     *
+     * @return int the fencing token
+     *
+     * @throws LockTimeoutException if the lock is not available within $waitSeconds
+     * @throws LockLostException if this object lost its previous acquisition unnoticed
+     * @throws \LogicException if this object already holds the lock
+     * @throws Exception if the request fails; the lock is not held
+     */
+    public function acquire(float $waitSeconds = 30.0): int
+    {
+        return $this->requestLock($waitSeconds, inRun: false);
+    }
+
+    /**
+     * Like acquire(), but returns false instead of throwing LockTimeoutException.
+     *
+     * @throws Exception|\LogicException
+     */
+    public function tryAcquire(float $waitSeconds = 0.0): bool
+    {
+        try {
+            $this->acquire($waitSeconds);
+            return true;
+        } catch (LockTimeoutException) {
+            return false;
+        }
+    }
+
+    /**
+     * Releases the lock. Does nothing if it has not been acquired.
+     *
+     * @throws LockLostException if the lock was lost at any time since it was acquired
+     * @throws Exception if the request fails; the lock is given up regardless
+     */
+    public function release(): void
+    {
+        if ($this->state() === self::FREE) {
+            return;
+        }
+        $this->state = self::FREE;
+        if (!$this->client->releaseLock($this->name, $this->token, $this->bucket)) {
+            throw $this->createLostException();
+        }
+    }
+
+    /**
+     * Calls $callback under the lock, which stays held even if the callback is a worker loop. An
+     * exception from the callback takes precedence over a failure to release.
+     *
+     * @template T
+     * @param callable(): T $callback
+     * @return T
+     *
+     * @throws LockTimeoutException if the lock is not available within $waitSeconds
+     * @throws LockLostException if the lock was lost while the callback ran
+     * @throws Exception|\LogicException as acquire() and release() do
+     */
+    public function run(callable $callback, float $waitSeconds = 30.0): mixed
+    {
+        $this->requestLock($waitSeconds, inRun: true);
+        try {
+            $result = $callback();
+            $this->release();
+            return $result;
+        } finally {
+            $this->releaseQuietly();
+        }
+    }
+
+    /**
+     * Checks with the daemon whether this object holds the lock.
+     *
+     * @throws Exception if the request fails
+     */
+    public function isHeld(): bool
+    {
+        if ($this->state() !== self::ACQUIRED) {
+            return false;
+        }
+        try {
+            $this->client->renewLock(
+                $this->name,
+                $this->token,
+                null,
+                $this->bucket,
+                bound: true,
+                workerScoped: $this->workerScoped || $this->inRun,
+            );
+            return true;
+        } catch (RefusedException) {
+            $this->state = self::LOST;
+            return false;
+        }
+    }
+
+    /**
+     * @throws LockLostException if the lock was lost
+     * @throws \LogicException if it has not been acquired
+     * @throws Exception if the request fails
+     */
+    public function assertHeld(): void
+    {
+        if ($this->state() === self::FREE) {
+            throw new \LogicException("Lock \"$this->name\" has not been acquired");
+        }
+        if (!$this->isHeld()) {
+            throw $this->createLostException();
+        }
+    }
+
+    /**
+     * Returns a number that increases with every acquisition of this name.
+     *
+     * @throws Exception|\LogicException as assertHeld() does
+     */
+    public function fencingToken(): int
+    {
+        $this->assertHeld();
+        return $this->fencingToken;
+    }
+
+    public function __destruct()
+    {
+        $this->releaseQuietly();
+    }
+
+    public function __serialize(): array
+    {
+        throw new \Exception("Serialization of '" . self::class . "' is not allowed");
+    }
+
+    public function __unserialize(array $data): void
+    {
+        throw new \Exception("Unserialization of '" . self::class . "' is not allowed");
+    }
+
+    private function __clone()
+    {
+    }
+
+    private function requestLock(float $waitSeconds, bool $inRun): int
+    {
+        if (!($waitSeconds >= 0 && $waitSeconds <= self::MAX_WAIT_SECONDS)) {
+            throw new \ValueError('$waitSeconds must be between 0 and ' . self::MAX_WAIT_SECONDS);
+        }
+        if ($this->state() === self::ACQUIRED) {
+            $this->assertHeld();
+            throw new \LogicException("Lock \"$this->name\" is already held by this object");
+        }
+        $this->state = self::FREE;
+        $token = Token::random();
+        try {
+            $grant = $this->client->acquireLock(
+                $this->name,
+                $token,
+                null,
+                $waitSeconds,
+                bound: true,
+                shared: $this->shared,
+                bucket: $this->bucket,
+                slots: $this->slots,
+                workerScoped: $this->workerScoped || $inRun,
+            );
+        } catch (BusyException $busy) {
+            $timeout = new LockTimeoutException("Timed out waiting for lock \"$this->name\"");
+            $timeout->reason = $busy->reason;
+            $timeout->details = $busy->details;
+            throw $timeout;
+        } catch (UnreachableOwnerException $unknown) {
+            $this->recordAcquisition($token, $inRun); // the lock may have been granted
+            $this->releaseQuietly();
+            throw $unknown;
+        }
+        $this->recordAcquisition($token, $inRun);
+        $this->fencingToken = $grant['fence'];
+        return $this->fencingToken;
+    }
+
+    private function recordAcquisition(string $token, bool $inRun): void
+    {
+        $this->state = self::ACQUIRED;
+        $this->pid = (int) getmypid();
+        $this->token = $token;
+        $this->inRun = $inRun;
+    }
+
+    private function state(): string
+    {
+        return $this->pid === getmypid() ? $this->state : self::FREE;
+    }
+
+    private function releaseQuietly(): void
+    {
+        try {
+            $this->release();
+        } catch (Exception) {
+            // The caller has no way to report the error, or a more important one to report.
+        }
+    }
+
+    private function createLostException(): LockLostException
+    {
+        return new LockLostException("Lock \"$this->name\" was lost; another process may have acquired it");
+    }
+}

@@ -1,0 +1,255 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client\Tests;
+
+use Coatcheck\Client\Client;
+use Coatcheck\Lock;
+use Coatcheck\LockLostException;
+use Coatcheck\LockTimeoutException;
+use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\Daemon;
+use Coatcheck\Tests\Packages\Thrown;
+use PHPUnit\Framework\Attributes\Group;
+use PHPUnit\Framework\Attributes\TestWith;
+use PHPUnit\Framework\TestCase;
+
+/**
+ * The contract of Coatcheck\Lock. The suite runs with and without the extension, and so tests both
+ * implementations.
+ */
+final class LockTest extends TestCase
+{
+    private string $name;
+    private Client $observer;
+
+    protected function setUp(): void
+    {
+        $this->name = 'lock-' . bin2hex(random_bytes(6));
+        $this->observer = Client::connect(Daemon::sharedSocket(), ['transport' => 'stream']);
+    }
+
+    public function testReadmeExampleAndSignaturesAreTheSameWithOnlyTheExtensionOrOnlyComposer(): void
+    {
+        $code = <<<'PHP'
+            echo (new Coatcheck\Lock('report'))->run(fn () => "done\n", waitSeconds: 5);
+            foreach (preg_grep('/^(?!__)|__construct/', get_class_methods(Coatcheck\Lock::class)) as $name) {
+                $method = new ReflectionMethod(Coatcheck\Lock::class, $name);
+                echo "$name: {$method->getReturnType()}\n";
+                foreach ($method->getParameters() as $p) {
+                    echo "{$p->getType()} $p->name ", $p->isOptional() ? var_export($p->getDefaultValue(), true) : '', "\n";
+                }
+            }
+            PHP;
+        $run = static fn (string ...$arguments) => shell_exec(implode(' ', array_map(
+            escapeshellarg(...),
+            [PHP_BINARY, '-n', '-d', 'coatcheck.socket=' . Daemon::sharedSocket(), ...$arguments],
+        )));
+        $autoloader = var_export(dirname(__DIR__, 3) . '/tests/packages/bootstrap.php', true);
+        $native = $run('-d', 'extension=' . getenv('COATCHECK_TEST_EXTENSION'), '-r', $code);
+        self::assertStringStartsWith("done\n__construct", $native);
+        self::assertSame($native, $run('-r', "require $autoloader; $code"));
+    }
+
+    public function testMutualExclusionAndFencingTokens(): void
+    {
+        $first = $this->createLock();
+        $second = $this->createLock();
+        $token = $first->acquire();
+        self::assertSame($token, $first->fencingToken());
+        self::assertTrue($first->isHeld());
+        self::assertFalse($second->tryAcquire());
+        self::assertFalse($second->isHeld());
+        $second->release();
+        $timeout = Thrown::by(static fn () => $second->acquire(0.05), LockTimeoutException::class);
+        self::assertSame(getmypid(), $timeout->details['holder']['pid']);
+        self::assertSame('wait_over', $timeout->reason);
+        Thrown::by(static fn () => $second->run(self::fail(...), waitSeconds: 0), LockTimeoutException::class);
+        $first->release();
+        self::assertGreaterThan($token, $second->acquire());
+    }
+
+    public function testWaiterAcquiresAfterRelease(): void
+    {
+        $lock = $this->createLock();
+        $token = $lock->acquire();
+        $waiter = Child::fork(fn () => $this->createLock()->acquire());
+        Daemon::eventually('the child waits', fn () => $this->observer->lockInfo($this->name)['waiters'] === 1);
+        $lock->release();
+        self::assertGreaterThan($token, (int) $waiter->end());
+    }
+
+    public function testRunAndDestructorRelease(): void
+    {
+        $lock = $this->createLock();
+        self::assertTrue($lock->run($lock->isHeld(...)));
+        self::assertNull($this->observer->lockInfo($this->name));
+        Thrown::by(static fn () => $lock->run(static fn () => throw new \DomainException()), \DomainException::class);
+        self::assertNull($this->observer->lockInfo($this->name));
+        $this->createLock()->acquire();
+        self::assertNull($this->observer->lockInfo($this->name));
+    }
+
+    public function testEveryOperationOnALostLockThrows(): void
+    {
+        $lock = $this->createLock();
+        foreach (['release', 'assertHeld', 'fencingToken', 'acquire', 'tryAcquire'] as $operation) {
+            $lock->acquire();
+            $this->observer->forceReleaseLock($this->name);
+            Thrown::by($lock->$operation(...), LockLostException::class);
+        }
+        Thrown::by(fn () => $lock->run(function () use ($lock): void {
+            $this->observer->forceReleaseLock($this->name);
+            self::assertFalse($lock->isHeld());
+        }), LockLostException::class);
+        Thrown::by(fn () => $lock->run(function (): void {
+            $this->observer->forceReleaseLock($this->name);
+            throw new \DomainException('takes precedence');
+        }), \DomainException::class);
+    }
+
+    public function testSharedLocksAndSemaphores(): void
+    {
+        $one = $this->createLock(shared: true);
+        $two = $this->createLock(slots: 2);
+        self::assertTrue($one->tryAcquire() && $two->tryAcquire());
+        self::assertFalse($this->createLock()->tryAcquire());
+        self::assertFalse($this->createLock(slots: 2)->tryAcquire());
+        self::assertTrue($this->createLock(shared: true)->tryAcquire());
+    }
+
+    public function testMisuseThrows(): void
+    {
+        $lock = $this->createLock();
+        Thrown::by(static fn () => new Lock(''), \ValueError::class);
+        Thrown::by(static fn () => new Lock('a', slots: -1), \ValueError::class);
+        Thrown::by(static fn () => new Lock('a', socket: 'relative'), \ValueError::class);
+        foreach ([-1, NAN, INF] as $wait) {
+            Thrown::by(static fn () => $lock->acquire($wait), \ValueError::class);
+        }
+        Thrown::by(static fn () => clone $lock, \Error::class);
+        Thrown::by(static fn () => serialize($lock), \Exception::class);
+        Thrown::by($lock->fencingToken(...), \LogicException::class);
+        Thrown::by((new Lock('a', socket: '/nonexistent'))->tryAcquire(...), \Coatcheck\ConnectionException::class);
+    }
+
+    public function testFibersCannotEnterOrDropEachOthersLock(): void
+    {
+        $lock = $this->createLock();
+        $fiber = new \Fiber(static fn () => $lock->run(\Fiber::suspend(...)));
+        $fiber->start();
+        Thrown::by(static fn () => $lock->run(self::fail(...)), \LogicException::class);
+        self::assertFalse($this->createLock()->tryAcquire());
+        self::assertTrue($lock->isHeld());
+        unset($fiber);
+        self::assertNull($this->observer->lockInfo($this->name));
+    }
+
+    public function testForkedChildDoesNotInheritTheLock(): void
+    {
+        $lock = $this->createLock();
+        $lock->acquire();
+        $child = Child::fork(static function () use ($lock): array {
+            Client::endRequest();
+            $lock->release();
+            return [$lock->isHeld(), $lock->tryAcquire()];
+        });
+        self::assertSame([false, false], $child->end());
+        self::assertTrue($lock->isHeld());
+    }
+
+    /**
+     * @testWith [false]
+     *           [true]
+     */
+    #[TestWith([false])]
+    #[TestWith([true])]
+    public function testKilledHolderReleasesItsLocksWhileItsChildLives(bool $exec): void
+    {
+        $holder = Child::fork(function (\Closure $report) use ($exec): void {
+            $client = Client::connect(Daemon::sharedSocket());
+            $client->call('session.open', ['id' => $this->name, 'token' => 'holder']);
+            $lock = $this->createLock();
+            $lock->acquire();
+            $pid = pcntl_fork();
+            if ($pid > 0) {
+                $report($pid);
+            } elseif ($exec) {
+                pcntl_exec('/bin/sleep', ['120']);
+            }
+            sleep(120); // until it is killed
+        });
+        $survivor = $holder->tells();
+        try {
+            self::assertFalse($this->createLock()->tryAcquire());
+            $holder->kill();
+            self::assertTrue($this->createLock()->tryAcquire(15));
+            $open = ['id' => $this->name, 'token' => 'next', 'wait_ms' => 15_000];
+            self::assertTrue($this->observer->call('session.open', $open)['locked']);
+        } finally {
+            self::assertTrue(posix_kill($survivor, SIGKILL));
+        }
+    }
+
+    public function testEndRequestRetainsOnlyWorkerLocks(): void
+    {
+        $client = Client::connect(Daemon::sharedSocket());
+        $session = ['id' => $this->name, 'token' => 'token'];
+        $client->call('session.open', $session);
+        $ofRequest = $this->createLock();
+        $ofRequest->acquire();
+        $ofWorker = $this->createLock(bucket: 'worker', workerScoped: true);
+        $ofWorker->acquire();
+
+        $this->createLock(bucket: 'loop')->run(Client::endRequest(...));
+
+        self::assertFalse($this->observer->call('session.is_locked', $session));
+        self::assertTrue($ofWorker->isHeld());
+        Thrown::by($ofRequest->release(...), LockLostException::class);
+    }
+
+    public function testRestartWithoutDataLosesTheLock(): void
+    {
+        $daemon = Daemon::start();
+        Thrown::by(static fn () => (new Lock('lock', socket: $daemon->socket))->run(static function () use ($daemon): void {
+            $daemon->kill();
+            $daemon->startAgain();
+        }), LockLostException::class);
+    }
+
+    public function testCheckAfterRestartBindsTheLockToTheNewConnection(): void
+    {
+        $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
+        $lock = new Lock('lock', socket: $daemon->socket);
+        $token = $lock->acquire();
+        $daemon->kill();
+        $daemon->startAgain();
+        self::assertSame($token, $lock->fencingToken());
+        Client::endRequest();
+        Thrown::by($lock->release(...), LockLostException::class);
+    }
+
+    /** @group extension */
+    #[Group('extension')]
+    public function testRestartedDaemonRenewsTheLockOfAnIdleHolder(): void
+    {
+        $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
+        (new Lock('lock', socket: $daemon->socket))->run(static function () use ($daemon): void {
+            $expiresAfterMs = static function () use ($daemon): int {
+                $holder = Client::connect($daemon->socket)->heldLocks()[0]['holders'][0];
+                return $holder['held_ms'] + $holder['lease_left_ms'];
+            };
+            $before = $expiresAfterMs();
+            $daemon->kill();
+            $daemon->startAgain();
+            Daemon::eventually('the lease is extended', static fn () => $expiresAfterMs() > $before);
+            self::assertFalse((new Lock('lock', socket: $daemon->socket))->tryAcquire());
+        });
+    }
+
+    private function createLock(mixed ...$options): Lock
+    {
+        return new Lock($this->name, ...$options, socket: Daemon::sharedSocket());
+    }
+}

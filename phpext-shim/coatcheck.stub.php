@@ -58,6 +58,49 @@ namespace {
     /** Returns the request's gate ticket early. Does nothing if there is none. */
     function coatcheck_gate_release(): void {}
 
+    /**
+     * Returns the handle that identifies a session ID in listings and logs.
+     */
+    function coatcheck_session_handle(string $id): string {}
+
+    /**
+     * Lists up to 1,000 of this site's sessions with a label.
+     *
+     * @return list<array{handle: string, current: bool, locked: bool, size: int, ttl_ms: int}>
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \Error if coatcheck is not the session save handler
+     */
+    function coatcheck_session_list(string $label): array {}
+
+    /**
+     * Ends the session with this label and handle. Returns false if this site has none.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \Error if coatcheck is not the session save handler
+     */
+    function coatcheck_session_end(string $label, string $handle): bool {}
+
+    /**
+     * Ends this site's sessions with a label, except that of session_id(). Returns their number.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \Error if coatcheck is not the session save handler
+     */
+    function coatcheck_session_end_others(string $label): int {}
+
+    /**
+     * Ends this site's sessions with a label, including the current one. Returns their number.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \Error if coatcheck is not the session save handler
+     */
+    function coatcheck_session_end_all(string $label): int {}
+
     function coatcheck_kv_get(string $key, string $bucket = ""): ?string {}
 
     /** @return array<string|int, ?string> the values by their key */

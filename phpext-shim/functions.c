@@ -277,6 +277,11 @@ static void coat_kv(
 	F(coatcheck_end_request, 0, MAY_BE_VOID, ) \
 	F(coatcheck_pipeline, 1, ARRAY, ARG(calls, IS_ARRAY)) \
 	F(coatcheck_session_info, 0, ARRAY | NIL, ) \
+	F(coatcheck_session_handle, 1, STRING, ARG(id, IS_STRING)) \
+	F(coatcheck_session_list, 1, ARRAY, ARG(label, IS_STRING)) \
+	F(coatcheck_session_end, 2, BOOL, ARG(label, IS_STRING) ARG(handle, IS_STRING)) \
+	F(coatcheck_session_end_others, 1, INT, ARG(label, IS_STRING)) \
+	F(coatcheck_session_end_all, 1, INT, ARG(label, IS_STRING)) \
 	F(coatcheck_session_label, 1, BOOL, ARG(label, IS_STRING))
 
 /* F(name, number of required arguments, type of the result, arguments, method, variant) */

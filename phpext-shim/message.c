@@ -241,8 +241,7 @@ bool coat_read(coat_cursor *cursor, coat_value *value)
 	return true;
 }
 
-/* Checks a value and the values in it. Returns false if it can't be read. */
-static bool coat_skip(coat_cursor *cursor, int depth)
+bool coat_skip(coat_cursor *cursor, int depth)
 {
 	coat_value value, key;
 

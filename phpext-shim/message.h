@@ -72,6 +72,9 @@ bool coat_read_answer(const char *frame, size_t length, coat_answer *answer);
 /* Reads a value, or the beginning of a list or map, whose items follow. */
 bool coat_read(coat_cursor *cursor, coat_value *value);
 
+/* Advances past a value nested `depth` levels deep. Returns false if it is malformed. */
+bool coat_skip(coat_cursor *cursor, int depth);
+
 void coat_to_zval(coat_cursor *cursor, zval *value);
 
 /* Returns the place of a value in a map, or an empty cursor. */

@@ -36,6 +36,15 @@ PHP_FUNCTION(coatcheck_end_request);
 PHP_FUNCTION(coatcheck_pipeline);
 PHP_FUNCTION(coatcheck_session_info);
 PHP_FUNCTION(coatcheck_session_label);
+PHP_FUNCTION(coatcheck_session_handle);
+PHP_FUNCTION(coatcheck_session_list);
+PHP_FUNCTION(coatcheck_session_end);
+PHP_FUNCTION(coatcheck_session_end_others);
+PHP_FUNCTION(coatcheck_session_end_all);
+
+/* If the Composer package's handler manages the sessions, passes the running call to this method of
+ * its ActiveHandler and returns true. Only that handler knows its socket and prefix. */
+bool coat_forward_to_package(INTERNAL_FUNCTION_PARAMETERS, const char *method);
 
 void coat_register_lock_classes(void);
 

@@ -117,6 +117,9 @@ PHP_FUNCTION(coatcheck_session_label)
 		Z_PARAM_STR(text)
 	ZEND_PARSE_PARAMETERS_END();
 
+	if (coat_forward_to_package(INTERNAL_FUNCTION_PARAM_PASSTHRU, "setLabel")) {
+		return;
+	}
 	if (ZSTR_LEN(text) > COAT_LABEL_MAX) {
 		zend_argument_value_error(1, "must be at most %d bytes long", COAT_LABEL_MAX);
 		RETURN_THROWS();

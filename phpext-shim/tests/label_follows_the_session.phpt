@@ -9,7 +9,7 @@ use_coatcheck_sessions();
 function labelled(string $label): string
 {
     $known = ['phone0', 'tablet', 'guest0', session_id()];
-    $byHandle = array_combine(array_map(fn ($id) => substr(hash('sha256', "coatcheck-session:$id"), 0, 16), $known), $known);
+    $byHandle = array_combine(array_map(coatcheck_session_handle(...), $known), $known);
     $ids = array_map(fn ($row) => $byHandle[$row['handle']] ?? 'other', coatcheck_call('server.sessions', ['label' => $label]));
     sort($ids);
     return implode(' ', $ids) ?: 'none';
@@ -57,7 +57,7 @@ session_write_close();
 echo 'a new session after a logout: ', str_contains(labelled('user:42'), 'guest0') ? 'labelled' : 'no label', "\n";
 
 start('tablet');
-echo 'ended: ', coatcheck_call('session.end', ['label' => 'user:42', 'except' => 'tablet']), "\n";
+echo 'ended: ', coatcheck_session_end_others('user:42'), "\n";
 echo 'left: ', labelled('user:42'), "\n";
 coatcheck_session_label('');
 session_write_close();

@@ -141,6 +141,9 @@ final class HeldSession
     /** Sets the label. The next write sends it. */
     public function setLabel(string $label): void
     {
+        if (strlen($label) > UserSessions::MAX_LABEL_BYTES) {
+            throw new \ValueError('The label must be at most ' . UserSessions::MAX_LABEL_BYTES . ' bytes long');
+        }
         if ($label !== $this->label()) {
             $this->label = $label;
         }

@@ -10,6 +10,8 @@ namespace Coatcheck\Client;
  */
 final class SessionHandle
 {
+    public const LENGTH = 16;
+
     /**
      * Returns the handle of a session ID.
      *
@@ -17,6 +19,6 @@ final class SessionHandle
      */
     public static function of(#[\SensitiveParameter] string $id): string
     {
-        return substr(hash('sha256', "coatcheck-session:$id"), 0, 16);
+        return substr(hash('sha256', "coatcheck-session:$id"), 0, self::LENGTH);
     }
 }

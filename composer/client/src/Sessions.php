@@ -108,21 +108,6 @@ trait Sessions
         return $this->call('session.destroy', self::sessionParams($id, $prefix, $token));
     }
 
-    /**
-     * Ends all sessions with a label, for example to log a user out everywhere. Requests that use
-     * one of them can't save it any more.
-     *
-     * @param string|null $prefix only sessions with this prefix
-     * @param string $except the id of a session that stays
-     * @return int how many sessions there were
-     */
-    public function endSessions(string $label, ?string $prefix = null, string $except = ''): int
-    {
-        return $this->call('session.end', ['label' => $label]
-            + ($prefix === null ? [] : ['prefix' => $prefix])
-            + ($except === '' ? [] : ['except' => $except]));
-    }
-
     public function sessionExists(string $id, string $prefix = ''): bool
     {
         return $this->call('session.exists', self::sessionParams($id, $prefix));

@@ -11,6 +11,7 @@ use Coatcheck\Client\HeldSession;
 use Coatcheck\Client\OpenedSession;
 use Coatcheck\Client\Script;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\UserSessions;
 
 /**
  * Keeps $_SESSION in coatcheck on hosts that cannot load the extension.
@@ -71,6 +72,7 @@ final class Handler implements
 
     public function open(string $path, string $name): bool
     {
+        ActiveHandler::set($this);
         $this->close(); // after session_reset(); otherwise this request waits for itself
         try {
             $this->connect(Settings::withSavePath($this->options, $path));
@@ -195,7 +197,7 @@ final class Handler implements
 
     /**
      * Labels the current session, as the extension's coatcheck_session_label() does. A site can
-     * then list and end all sessions of a user: see Client::sessions() and Client::endSessions().
+     * then list and end all sessions of a user: see userSessions().
      * The label is sent with the next write, and follows the session to a new id.
      *
      * @param string $label up to 255 bytes, such as user:42; empty removes it
@@ -220,6 +222,23 @@ final class Handler implements
     {
         $opened = $this->session?->opened;
         return $opened === null ? null : ['locked' => $this->session->confirmLock()];
+    }
+
+    /**
+     * Returns this site's sessions with a label. The session does not have to be started.
+     *
+     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     */
+    public function userSessions(string $label): UserSessions
+    {
+        if (session_status() !== PHP_SESSION_ACTIVE) {
+            try {
+                $this->connect(Settings::withSavePath($this->options, (string) session_save_path()));
+            } catch (CoatcheckException $problem) {
+                throw new \ValueError("coatcheck: session.save_path: {$problem->getMessage()}", 0, $problem);
+            }
+        }
+        return new UserSessions($this->client, $this->settings->session->prefix, $label, (string) session_id());
     }
 
     /** Keeps the client and its connection if the new settings lead to the same daemon. */

@@ -32,6 +32,7 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
         }
         $handler = new Handler($options);
         \session_set_save_handler($handler, true);
+        ActiveHandler::set($handler);
         return $handler;
     }
 }

@@ -159,7 +159,7 @@ final class LifeCycleTest extends SessionTestCase
             $handles = array_column($this->client->sessions(label: 'user:42'), 'handle');
             self::assertContains(SessionHandle::of($new), $handles);
             self::assertNotContains(SessionHandle::of('another'), $handles);
-            self::assertSame($delete === '1' ? 1 : 2, $this->client->endSessions('user:42'));
+            self::assertSame($delete === '1' ? 1 : 2, $this->client->call('session.end', ['label' => 'user:42']));
             self::assertSame([], $this->client->sessions(label: 'user:42'));
         }
     }

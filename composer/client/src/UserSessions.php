@@ -1,0 +1,91 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client;
+
+use Coatcheck\Client\Exception\RequestFailed;
+
+/**
+ * The sessions of one site that carry a label, typically the logins of one user. Obtain it from the
+ * session handler, which knows the site's namespace.
+ *
+ * A request that is still using an ended session cannot save it.
+ */
+final class UserSessions
+{
+    public const MAX_LABEL_BYTES = 255;
+
+    /** @var array{prefix: string, label: string} */
+    private readonly array $filter;
+
+    /**
+     * @param string $currentId the session of this request; empty if there is none
+     *
+     * @throws \ValueError if the label is empty or longer than 255 bytes
+     */
+    public function __construct(
+        private readonly Client $client,
+        string $prefix,
+        string $label,
+        #[\SensitiveParameter] private readonly string $currentId = '',
+    ) {
+        if ($label === '' || strlen($label) > self::MAX_LABEL_BYTES) {
+            throw new \ValueError('The label must be 1 to ' . self::MAX_LABEL_BYTES . ' bytes long');
+        }
+        // An empty prefix is sent too. Without one the daemon would cover other sites.
+        $this->filter = ['prefix' => $prefix, 'label' => $label];
+    }
+
+    /**
+     * Lists up to 1,000 sessions, in no particular order. `size` is in bytes.
+     *
+     * @return list<array{handle: string, current: bool, locked: bool, size: int, ttl_ms: int}>
+     *
+     * @throws RequestFailed
+     */
+    public function list(): array
+    {
+        $current = SessionHandle::of($this->currentId);
+        return array_map(static fn (array $session): array => [
+            'handle' => $session['handle'],
+            'current' => $session['handle'] === $current,
+            'locked' => $session['locked'],
+            'size' => $session['size'],
+            'ttl_ms' => $session['ttl_ms'],
+        ], $this->client->call('server.sessions', $this->filter));
+    }
+
+    /**
+     * Ends one session. The handle may be untrusted input: sessions with another label are safe.
+     *
+     * @return bool false if no session with the label has this handle
+     *
+     * @throws RequestFailed
+     */
+    public function end(string $handle): bool
+    {
+        return strlen($handle) === SessionHandle::LENGTH
+            && $this->client->call('session.end', $this->filter + ['handle' => $handle]) > 0;
+    }
+
+    /**
+     * Ends all sessions except the current one, and returns how many were ended.
+     *
+     * @throws RequestFailed
+     */
+    public function endOthers(): int
+    {
+        return $this->client->call('session.end', $this->filter + ['except' => $this->currentId]);
+    }
+
+    /**
+     * Ends all sessions including the current one, and returns how many were ended.
+     *
+     * @throws RequestFailed
+     */
+    public function endAll(): int
+    {
+        return $this->client->call('session.end', $this->filter);
+    }
+}

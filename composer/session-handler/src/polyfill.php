@@ -1,0 +1,80 @@
+<?php
+
+/** The extension's functions for a user's sessions, for hosts without the extension. */
+
+declare(strict_types=1);
+
+use Coatcheck\Client\SessionHandle;
+use Coatcheck\Session\ActiveHandler;
+
+if (!function_exists('coatcheck_session_label')) {
+    /**
+     * Labels the current session, such as "user:42". An empty label removes it.
+     *
+     * @return bool false if there is no session that this request can write
+     *
+     * @throws \ValueError if the label is longer than 255 bytes
+     */
+    function coatcheck_session_label(string $label): bool
+    {
+        return ActiveHandler::setLabel($label);
+    }
+
+    /**
+     * Returns the handle that identifies a session ID in listings and logs.
+     */
+    function coatcheck_session_handle(string $id): string
+    {
+        return SessionHandle::of($id);
+    }
+
+    /**
+     * Lists up to 1,000 of this site's sessions with a label.
+     *
+     * @return list<array{handle: string, current: bool, locked: bool, size: int, ttl_ms: int}>
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \Error if coatcheck is not the session save handler
+     */
+    function coatcheck_session_list(string $label): array
+    {
+        return ActiveHandler::listSessions($label);
+    }
+
+    /**
+     * Ends the session with this label and handle. Returns false if this site has none.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \Error if coatcheck is not the session save handler
+     */
+    function coatcheck_session_end(string $label, string $handle): bool
+    {
+        return ActiveHandler::endSession($label, $handle);
+    }
+
+    /**
+     * Ends this site's sessions with a label, except that of session_id(). Returns their number.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \Error if coatcheck is not the session save handler
+     */
+    function coatcheck_session_end_others(string $label): int
+    {
+        return ActiveHandler::endOtherSessions($label);
+    }
+
+    /**
+     * Ends this site's sessions with a label, including the current one. Returns their number.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \Error if coatcheck is not the session save handler
+     */
+    function coatcheck_session_end_all(string $label): int
+    {
+        return ActiveHandler::endAllSessions($label);
+    }
+}

@@ -1,0 +1,26 @@
+<?php
+
+/** Calls one coatcheck_session_*() function, within the cookie's session if there is a cookie. */
+
+declare(strict_types=1);
+
+require __DIR__ . '/support.php';
+
+if (isset($_COOKIE['PHPSESSID'])) {
+    session_start();
+    $_SESSION['n'] = 1;
+}
+if (isset($_GET['close'])) {
+    session_write_close();
+}
+if (isset($_GET['files'])) {
+    ini_set('session.save_handler', 'files');
+}
+try {
+    $result = ('coatcheck_session_' . $_GET['function'])(...$_GET['arguments']);
+} catch (Coatcheck\Exception) {
+    $result = Coatcheck\Exception::class;
+} catch (Error $error) {
+    $result = $error::class;
+}
+echo json_encode($result);

@@ -4,7 +4,7 @@ GO      ?= go
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test check-long build ext lint fmt bench chaos chaos-cluster test-matrix test-deb docker-test deb release clean
+.PHONY: help run test check-long build ext lint fmt bench chaos chaos-cluster test-apps test-matrix test-deb docker-test deb release clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -61,6 +61,11 @@ chaos: ## Kill the daemon 200 times, and strike PHP 5,000 times; nothing acknowl
 chaos-cluster: ## Simulate 1,000 clusters, and kill, stop, cut off and slow down hosts of real clusters, with all that they saw judged; CLUSTER_SEED repeats a run (needs root; 40 minutes)
 	GOGC=400 $(GO) test -timeout 60m -run NothingAcknowledged ./sidecar/cluster -seeds 1000
 	CLUSTER_LONG=1 $(GO) test -count=1 -timeout 60m -v ./tests/cluster
+
+test-apps: ## Run Debian's phpMyAdmin, Adminer and PostfixAdmin under nginx, with and without the gate (needs root)
+	tools/install.sh build run apps
+	$(MAKE) ext
+	CI=1 $(GO) test -tags realapps -count=1 -timeout 20m -v ./tests/realapps
 
 test-matrix: ## Repeat the package suites on PHP 8.4 with newer Laravel, Symfony and PHPUnit, in debootstrap roots (needs root; 30 minutes)
 	tools/matrix/run.sh

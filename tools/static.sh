@@ -67,7 +67,7 @@ check_php() {
 check_prose() { files '*.go' '*.c' '*.h' '*.php' '*.sh' '*.md' | go run tools/prose.go; }
 
 check gofmt gofmt check_gofmt
-check 'go vet' go go vet ./...
+check 'go vet' go go vet -tags realapps ./...
 check prose go check_prose
 check shellcheck shellcheck check_shell
 check clang-format clang-format check_c_format

@@ -129,7 +129,6 @@ type server struct {
 // startWordPressServer starts a database server without a network port, and copies the files.
 func startWordPressServer(t *testing.T) server {
 	t.Helper()
-	install, program := harness.Find(t, "mariadb-install-db"), harness.Find(t, "mariadbd")
 	for what, missing := range map[string]bool{
 		"WordPress (package wordpress)":              !exists(wordpressCore + "/wp-settings.php"),
 		"its theme":                                  !exists(filepath.Join(wordpressCore, "wp-content/themes", wordpressTheme)),
@@ -139,31 +138,8 @@ func startWordPressServer(t *testing.T) server {
 			harness.Missing(t, what+" is not installed: run tools/install.sh test")
 		}
 	}
-	dir := harness.NewDir(t)
-	s := server{socket: filepath.Join(dir, "db.sock"), files: filepath.Join(dir, "files")}
+	s := server{socket: harness.StartMariaDB(t), files: filepath.Join(harness.NewDir(t), "files")}
 	s.copyFiles(t)
-	data := filepath.Join(dir, "db")
-	harness.GiveToWorkers(t, dir)
-	as := "--user="
-	if harness.Worker != nil {
-		as += harness.Worker.Username
-	}
-	out, err := exec.Command(install, "--no-defaults", as, "--datadir="+data, "--skip-test-db", "--skip-name-resolve",
-		"--auth-root-authentication-method=normal", "--innodb-log-file-size=8M").CombinedOutput()
-	if err != nil {
-		t.Fatalf("make a database: %v\n%s", err, out)
-	}
-	p := harness.StartProcess(t, filepath.Join(dir, "db.log"), exec.Command(program, "--no-defaults", as, "--datadir="+data, "--socket="+s.socket,
-		"--tmpdir="+dir, // a starting server deletes the temporary tables that it finds
-		"--pid-file="+filepath.Join(dir, "db.pid"), "--skip-networking", "--skip-log-bin", "--innodb-flush-log-at-trx-commit=0",
-		"--innodb-log-file-size=8M", "--innodb-buffer-pool-size=32M", "--performance-schema=off"))
-	harness.Eventually(t, harness.Patience, "the database listens", func() (bool, string) {
-		connection, err := net.Dial("unix", s.socket)
-		if err != nil {
-			return false, p.Tail()
-		}
-		return connection.Close() == nil, ""
-	})
 	return s
 }
 

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/coatcheck/coatcheck/sidecar/store"
 )
 
 // files has the sessions of PHP's handler "files". PHP locks a file while a request uses it. It
@@ -52,8 +54,26 @@ func (f *files) Each(ctx context.Context, do func(Session) error) error {
 	})
 }
 
-// Get waits while a request uses the session, because the file may be half written.
+// redactError replaces the path of a session's file, which contains its ID, with its handle.
+func (f *files) redactError(action, id string, err error) error {
+	if err == nil {
+		return nil
+	}
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		err = os.NewSyscallError(pathErr.Op, pathErr.Err)
+	} else if linkErr, ok := errors.AsType[*os.LinkError](err); ok {
+		err = os.NewSyscallError(linkErr.Op, linkErr.Err)
+	}
+	return fmt.Errorf("%s session %s in %s: %w", action, store.HandleOf(id), f.dir, err)
+}
+
 func (f *files) Get(ctx context.Context, id string) (*Session, error) {
+	s, err := f.readFile(ctx, id)
+	return s, f.redactError("read", id, err)
+}
+
+// readFile waits while a request uses the session, because the file may be half written.
+func (f *files) readFile(ctx context.Context, id string) (*Session, error) {
 	file, err := os.OpenFile(f.path(id), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -88,13 +108,17 @@ func lockShared(ctx context.Context, file *os.File) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%s is in use: %w", file.Name(), ctx.Err())
+			return fmt.Errorf("the file is in use: %w", ctx.Err())
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }
 
 func (f *files) Put(_ context.Context, s Session) error {
+	return f.redactError("write", s.ID, f.writeFile(s))
+}
+
+func (f *files) writeFile(s Session) error {
 	path := f.path(s.ID)
 	file, err := os.CreateTemp(filepath.Dir(path), "coatcheck.*") // mode 0600
 	if err != nil {

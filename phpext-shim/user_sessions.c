@@ -59,6 +59,7 @@ static bool coat_begin_label_request(coat_label_request *request, const char *me
 	coat_batch_begin(&request->batch, &request->settings, &request->err);
 	request->params = coat_request(&request->batch, method, strlen(method));
 	coat_put_string(request->params, "prefix", request->settings.prefix, request->settings.prefix_length);
+	coat_put_flag(request->params, "own_user", true);
 	coat_put_string(request->params, "label", ZSTR_VAL(label), ZSTR_LEN(label));
 	return true;
 }

@@ -18,6 +18,9 @@ func (c *conn) selectSessions(op store.Op, p *wire.Params) (*store.Command, erro
 		return nil, c.misused("label must not be empty")
 	}
 	cmd := c.command(op, nil, p.Key)
+	if p.OwnUser {
+		cmd.SessionUser = c.sessions.user
+	}
 	cmd.SessionPrefix = p.Prefix
 	cmd.Handle = store.Handle(p.Handle)
 	cmd.Label = p.Label

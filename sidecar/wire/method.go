@@ -20,7 +20,7 @@ var methods = parseMethods(`unknown
 	server.ping
 	server.status
 	server.locks limit
-	server.sessions id handle prefix label limit
+	server.sessions id handle prefix own_user label limit
 	server.overview
 	server.cancel request_id* count
 	server.end_request worker
@@ -39,7 +39,7 @@ var methods = parseMethods(`unknown
 	session.exists id prefix
 	session.hold prefix
 	session.force_release id handle prefix
-	session.end id handle prefix label all except
+	session.end id handle prefix own_user label all except
 
 	lock.acquire name* bucket token* lease_ms wait_ms bound shared slots script worker
 	lock.renew name* bucket token* lease_ms bound worker

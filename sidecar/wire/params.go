@@ -33,6 +33,8 @@ type Params struct {
 	Except  []byte // the id of a session
 	Handle  []byte // of a session
 
+	OwnUser bool // excludes the sessions of other Unix users, even for an operator
+
 	Lease, Wait, TTL, Timeout int64 // in milliseconds
 
 	RequestID int64 // the first request that server.cancel applies to
@@ -112,6 +114,7 @@ var params = []param{
 	{name: "force", in: func(p *Params) any { return &p.Force }},
 	{name: "label", in: func(p *Params) any { return &p.Label }, max: maxWord},
 	{name: "handle", in: func(p *Params) any { return &p.Handle }, min: 1, max: maxWord},
+	{name: "own_user", in: func(p *Params) any { return &p.OwnUser }},
 	{name: "all", in: func(p *Params) any { return &p.All }},
 	{name: "slots", in: func(p *Params) any { return &p.Slots }, min: 1},
 	{name: "except", in: func(p *Params) any { return &p.Except }, max: MaxKey},

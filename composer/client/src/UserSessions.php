@@ -16,7 +16,7 @@ final class UserSessions
 {
     public const MAX_LABEL_BYTES = 255;
 
-    /** @var array{prefix: string, label: string} */
+    /** @var array{prefix: string, own_user: true, label: string} */
     private readonly array $filter;
 
     /**
@@ -34,7 +34,7 @@ final class UserSessions
             throw new \ValueError('The label must be 1 to ' . self::MAX_LABEL_BYTES . ' bytes long');
         }
         // An empty prefix is sent too. Without one the daemon would cover other sites.
-        $this->filter = ['prefix' => $prefix, 'label' => $label];
+        $this->filter = ['prefix' => $prefix, 'own_user' => true, 'label' => $label];
     }
 
     /**

@@ -57,7 +57,11 @@ final class UserSessionsTest extends SessionTestCase
     #[DataProvider('handlers')]
     public function testOtherSitesAreNotAffected(array $ini): void
     {
-        $savePaths = ['', '/srv/shop', '/srv/blog', "\"unix://{$this->daemon->socket}?prefix=wiki\""];
+        // The pages run as the daemon's user, who may access the sessions of all pool users.
+        $this->client->call('hello', ['version' => 1, 'user' => 'nobody']);
+        $this->client->call('session.commit', ['id' => 'phone', 'data' => 'x', 'ttl_ms' => 600_000, 'label' => 'alice']);
+
+        $savePaths = ['', '/srv/shop', '/srv/blog', "unix://{$this->daemon->socket}?prefix=wiki"];
         foreach ($savePaths as $savePath) {
             $this->ini = $ini + ['session.save_path' => $savePath];
             self::assertTrue($this->call('label', ['alice'], 'phone'));
@@ -68,6 +72,7 @@ final class UserSessionsTest extends SessionTestCase
             self::assertSame(1, $this->call('end_all', ['alice']), $savePath);
             self::assertFalse($this->call('end', ['alice', SessionHandle::of('phone')]), $savePath);
         }
+        self::assertSame('x', $this->stored('phone'));
     }
 
     /** @dataProvider handlers */

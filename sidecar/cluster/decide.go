@@ -74,12 +74,12 @@ func (e *Engine) decide(c *store.Command, asker uint64) (r store.Result, t *tick
 	e.stall()
 	switch {
 	case !whole(c):
-		r = e.cfg.Store.Apply(c)
+		r = e.cfg.Store.ApplyWithClock(c, e.shardClock)
 	case len(groups) > 1:
 		return r, nil, journal.ErrSeveralOwners
 	default:
 		c.Yield = nil // the group is blocked meanwhile
-		groups[0].pending.step(func() { r = e.cfg.Store.Apply(c) })
+		groups[0].pending.step(func() { r = e.cfg.Store.ApplyWithClock(c, e.shardClock) })
 	}
 	e.stall()
 	async := r.Changed && isCasual(c) && groups[0].backlog() < mostBacklog

@@ -89,6 +89,8 @@ type Engine struct {
 	routes  [Groups]atomic.Pointer[route]
 	silent  atomic.Pointer[silence]
 
+	shardClock store.ShardClock // the clock of each shard's group
+
 	inbox struct {
 		sync.Mutex
 		events  []func() // nil: only a round
@@ -169,6 +171,7 @@ func New(cfg Config) *Engine {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	cfg.Metrics = cmp.Or(cfg.Metrics, NewMetrics(prometheus.NewRegistry()))
 	e := &Engine{cfg: cfg, m: cfg.Metrics, format: oldest, hosts: []Host{{ID: cfg.ID}}}
+	e.shardClock = func(shard int) int64 { return e.groups[groupOf(shard)].clock.now(e.cfg.Clock()) }
 	e.changed.Store(new(make(chan struct{})))
 	e.silent.Store(&silence{})
 	for n := range e.groups {

@@ -106,13 +106,13 @@ type Keeper interface {
 // Local executes every command in a store of its own process.
 type Local struct {
 	store  *store.Store
-	now    Clock
-	keeper Keeper // nil: memory only
+	clock  store.ShardClock // the same for all shards
+	keeper Keeper           // nil: memory only
 }
 
 // NewLocal returns an executor for s. The Keeper k stores the changes of s; nil means memory only.
 func NewLocal(s *store.Store, now Clock, k Keeper) *Local {
-	return &Local{store: s, now: now, keeper: k}
+	return &Local{store: s, clock: func(int) int64 { return now() }, keeper: k}
 }
 
 // Do applies the command and returns when its change is stored. It returns ErrCannotKeep when
@@ -124,8 +124,10 @@ func (l *Local) Do(_ context.Context, c *store.Command) (store.Result, error) {
 			return store.Result{}, fmt.Errorf("%w: %w", ErrCannotKeep, err)
 		}
 	}
-	c.Now = l.now()
-	r := l.store.Apply(c)
+	if !c.SingleKey() {
+		c.Now = l.clock(0)
+	}
+	r := l.store.ApplyWithClock(c, l.clock)
 	if l.keeper == nil || !r.Changed {
 		return r, nil
 	}

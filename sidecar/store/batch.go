@@ -58,6 +58,7 @@ func (s *Store) answers(c *Command) (n int64) {
 		b := &c.Batch[i]
 		if b.reads() {
 			look := *b
+			look.clock = c.clock
 			if look.Now = c.Now; look.Op.Changes() {
 				look.Op = OpGet
 			}
@@ -73,11 +74,9 @@ func (s *Store) answers(c *Command) (n int64) {
 
 // runStep runs commands as one step: it holds all their shards until the last one is done.
 func (s *Store) runStep(c *Command, batch []Command, results []Result) (done, changed bool) {
-	for i := range batch {
-		batch[i].Now = c.Now
-	}
 	held, release := lockShards(shardsOf(batch), s.tenantsOf(batch)...)
 	defer release()
+	c.setBatchTimes(batch)
 	if c.If == IfAbsent && !s.allAbsent(batch) {
 		return false, false
 	}
@@ -145,6 +144,7 @@ func (s *Store) rename(c *Command) Result {
 	t := s.tenant(c.Space.Tenant)
 	held, release := lockShards(c.Shards(), t)
 	defer release()
+	c.refreshTime(ShardOfKey(c.Key))
 	var r Result
 	r.Changed = s.together(held, func() {
 		r = c.rename(&t.shards[shardOf(c.Key)], &t.shards[shardOf(c.NewKey)])

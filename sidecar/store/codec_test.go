@@ -11,7 +11,7 @@ import (
 )
 
 // notFilled lists the fields that have a meaning only inside one store, and the batch.
-var notFilled = []string{"packed", "merged", "Yield", "plain", "tail", "listing", "Batch"}
+var notFilled = []string{"packed", "merged", "Yield", "clock", "plain", "tail", "listing", "Batch"}
 
 // fill gives every other field, and everything inside it, a value of its own.
 func fill(t *testing.T, v reflect.Value, n *int) {

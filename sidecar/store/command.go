@@ -286,6 +286,8 @@ type Command struct {
 	// the command then stops, and its result is incomplete.
 	Yield func() bool
 
+	clock ShardClock // see ApplyWithClock
+
 	Cursor uint64 // where a scan continues; 0 begins and ends it
 	Limit  int    // entries, holders or bytes
 

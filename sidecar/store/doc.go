@@ -1,7 +1,7 @@
 // Package store keeps the state of coatcheck in memory: values, sessions, locks and their fences.
 //
 // The store is a deterministic state machine with one entry point, [Store.Apply]. Each command
-// brings the time and the random tokens. The store reads no clock and does no I/O. The same
+// brings the time and the random tokens. The store owns no clock and does no I/O. The same
 // commands on one key in the same order give the same results.
 //
 // # Model

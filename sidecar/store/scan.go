@@ -49,6 +49,7 @@ func (s *Store) scan(c *Command) Result {
 // keys that it looked at.
 func (sh *shard) entries(c *Command, from uint64) (matching []entry, seen int) {
 	sh.mu.Lock()
+	c.refreshTime(sh.number)
 	w := &walk{shard: sh, c: c}
 	if b := sh.buckets[c.Space.Bucket]; b != nil {
 		for key, v := range b.values {
@@ -90,6 +91,7 @@ func (s *Store) randomKey(c *Command) Result {
 func (sh *shard) randomKey(c *Command) (string, bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	c.refreshTime(sh.number)
 	w := &walk{shard: sh, c: c}
 	for {
 		b := sh.buckets[c.Space.Bucket]

@@ -260,6 +260,7 @@ func (s *Store) run(c *Command) (r Result) {
 		sh := s.shard(c)
 		sh.mu.Lock()
 		defer sh.mu.Unlock()
+		c.refreshTime(sh.number)
 		sh.changed = false
 		r = sh.run(c)
 		r.Changed = sh.changed

@@ -22,6 +22,7 @@ func (s *Store) each(c *Command, visit func(*walk) bool) {
 		for i := range c.Shards().All() {
 			w.shard = &t.shards[i]
 			w.mu.Lock()
+			c.refreshTime(i)
 			more := visit(w) && w.next()
 			w.mu.Unlock()
 			if !more {

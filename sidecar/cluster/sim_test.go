@@ -53,7 +53,7 @@ var simFaults = []fault{
 		return func() {}
 	}},
 	{"pause", func(w *world) func() {
-		w.any().paused = w.now + w.random.Int64N(4000)
+		w.any().paused = w.now + w.random.Int64N(2*simLease)
 		return func() {}
 	}},
 	{"cut a link", func(w *world) func() {
@@ -169,6 +169,7 @@ func (w *world) history(ms int64, faults []fault) (wrong []string) {
 		pairs.use(h)
 		ledger.use(h)
 	}
+	expiryViolations := w.startExpiryWorkloads(&ends)
 	w.delay = []int64{2, 10, 40}[w.random.IntN(3)]
 	w.stalls = w.random.IntN(2) == 0
 	var undo []func()
@@ -203,7 +204,7 @@ func (w *world) history(ms int64, faults []fault) (wrong []string) {
 		}
 		then()
 	}
-	wrong = slices.Concat(wrong, r.judge(), pairs.wrong)
+	wrong = slices.Concat(wrong, r.judge(), pairs.wrong, expiryViolations())
 	final := make([]int, len(keys))
 	for i, k := range keys {
 		w.any().persist(store.Command{Op: store.OpSessionOpen, Space: simSpace, Key: []byte(k.name)}, 50,
@@ -224,7 +225,7 @@ func (w *world) history(ms int64, faults []fault) (wrong []string) {
 	if visits < 100 {
 		wrong = append(wrong, fmt.Sprintf("only %d visits", visits))
 	}
-	return wrong
+	return append(wrong, w.checkReclamation()...)
 }
 
 var (

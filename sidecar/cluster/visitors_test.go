@@ -22,7 +22,7 @@ func (h *simHost) ask(c *store.Command, answer func(store.Result, error)) {
 		w.at(1, func() { answer(store.Result{}, journal.ErrNotDecided) })
 		return
 	}
-	n := groupOf(store.ShardOfKey(c.Key))
+	n := h.engine.groupsOf(c, nil)[0].n
 	leader := w.host(h.engine.routes[n].Load().host)
 	if leader == nil || leader.engine == nil || w.cut[[2]int{h.index, leader.index}] {
 		w.at(10, func() { answer(store.Result{}, journal.ErrNotDecided) })

@@ -39,6 +39,9 @@ type world struct {
 	limits                  store.Limits
 	stalls                  bool           // some commands pause in the middle
 	struck                  map[string]int // number of faults, by name
+
+	effective map[store.Op]int // requests of the opWorkload that took effect
+	sweep     func(*simHost)   // replaced to plant a bug
 }
 
 // simHost is a host of a world.
@@ -58,6 +61,8 @@ type simHost struct {
 	former  []uint64 // its ids before it lost its disk
 
 	doubtful bool // it lost its power and starts with what was on the disk
+
+	logEndAtStart [Groups]uint64 // its snapshot may contain writes up to these indexes
 }
 
 type simEvent struct {
@@ -99,6 +104,8 @@ func newWorld(t testing.TB, seed uint64, hosts int, options ...func(*world)) *wo
 	w := &world{
 		t: t, random: rand.New(rand.NewPCG(seed, 1)), now: 1_000_000, cut: make(map[[2]int]bool), delay: 2, late: 1,
 		expect: hosts, log: new(strings.Builder), struck: make(map[string]int),
+		effective: make(map[store.Op]int), sweep: (*simHost).sweep,
+		limits: store.Limits{Tenants: map[string]int64{opSpace.Tenant: opMemoryLimit}},
 	}
 	for _, option := range options {
 		option(w)
@@ -168,6 +175,9 @@ func (h *simHost) start() {
 		if err := restore(record); err != nil {
 			h.w.t.Fatalf("host %d: restore: %v", h.index, err)
 		}
+	}
+	for n, x := range h.engine.kept {
+		h.logEndAtStart[n] = x.base.index + uint64(len(x.entries))
 	}
 	h.engine.Start()
 	h.disk.synced = h.disk.flushed
@@ -454,31 +464,6 @@ func (w *world) settle() {
 func (w *world) tail() string {
 	lines := strings.Split(w.log.String(), "\n")
 	return strings.Join(lines[max(0, len(lines)-60):], "\n")
-}
-
-// compare returns the difference between the replicas of a group, or "" if they are equal.
-func (w *world) compare() string {
-	for shard := range store.Shards {
-		var first []string
-		var of int
-		for _, h := range w.hosts {
-			if h.engine == nil || !h.engine.groups[groupOf(shard)].hasPart() {
-				continue
-			}
-			var all []string
-			h.store.Snapshot(shard, func(record []byte) { all = append(all, string(record)) })
-			all = all[:max(0, len(all)-1)] // the last record has the stamps
-			slices.Sort(all)
-			if first == nil {
-				first, of = append(all, ""), h.index
-				continue
-			}
-			if !slices.Equal(first[:len(first)-1], all) {
-				return fmt.Sprintf("shard %d of group %d differs:\nhost %d %q\nhost %d %q", shard, groupOf(shard), of, first, h.index, all)
-			}
-		}
-	}
-	return ""
 }
 
 // hasPart reports whether the replica is in its group's configuration.

@@ -1,0 +1,329 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/journal"
+	"github.com/coatcheck/coatcheck/sidecar/store"
+)
+
+// Keys of world.struck that count events other than faults.
+const (
+	eventEviction   = "(sweeps after an eviction)"
+	eventRenewal    = "(renewals)"
+	eventComparison = "(replica comparisons)"
+)
+
+const housekeepingInterval = 500 * time.Millisecond
+
+// repeat calls f at an interval until *stopped is true.
+func (w *world) repeat(interval time.Duration, stopped *bool, f func()) {
+	w.at(interval.Milliseconds(), func() {
+		if !*stopped {
+			f()
+			w.repeat(interval, stopped, f)
+		}
+	})
+}
+
+// sweep sweeps all shards as the daemon does.
+func (h *simHost) sweep() {
+	executor := NewExecutor(Routing{Engine: h.engine})
+	if _, err := journal.Sweep(h.w.t.Context(), executor, 1000); err != nil {
+		h.w.t.Fatalf("node %d: sweep: %v", h.index, err)
+	}
+}
+
+// runHousekeeping does what a daemon does with its own store, whether it leads or not: it sweeps,
+// and reads the store by its local clock for the status page.
+func (h *simHost) runHousekeeping() {
+	h.w.sweep(h)
+	for _, op := range []store.Op{store.OpListOldest, store.OpListHeld, store.OpListSpaces, store.OpStats} {
+		if h.store.Apply(&store.Command{Op: op, Now: h.clock(), Limit: 1000}).Stats.Evicted > 0 {
+			h.w.struck[eventEviction]++
+		}
+	}
+}
+
+// startExpiryWorkloads starts housekeeping, random operations, renewing clients and the replica
+// checker. They run until *stopped is true. The returned function reports their violations.
+func (w *world) startExpiryWorkloads(stopped *bool) (violations func() []string) {
+	checker := &replicaChecker{seen: make(map[groupIndex]replicaDump)}
+	w.repeat(housekeepingInterval, stopped, func() {
+		for _, h := range w.hosts {
+			if h.engine == nil {
+				continue
+			}
+			h.after(0, func() { // a paused node does it when it resumes
+				h.runHousekeeping()
+				for group := range Groups {
+					checker.checkReplica(h, group)
+				}
+			})
+		}
+	})
+	operations := newOpWorkload(w)
+	w.repeat(10*time.Millisecond, stopped, operations.sendRandomOperation)
+	w.repeat(Tick/2, stopped, func() {
+		for _, h := range w.hosts {
+			checker.checkReplica(h, operations.group)
+		}
+	})
+	renewals := &renewalWorkload{w: w, stopped: stopped}
+	for _, kind := range slices.Repeat(renewableKinds, 8) {
+		renewals.create(kind)
+	}
+	return func() []string { return slices.Concat(renewals.violations, checker.violations) }
+}
+
+// checkReclamation advances all clocks past every deadline, including those of tombstones, and
+// verifies that the leaders' sweeps leave no expired entry on any replica.
+func (w *world) checkReclamation() (violations []string) {
+	running := slices.DeleteFunc(slices.Clone(w.hosts), func(h *simHost) bool { return h.engine == nil })
+	for _, h := range running {
+		h.skew += (24 * time.Hour).Milliseconds()
+	}
+	for range 6 { // leaders first have to renew their leases
+		w.pass(housekeepingInterval.Milliseconds())
+		for _, h := range running {
+			h.sweep()
+		}
+	}
+	w.settle()
+	if diff := w.compare(); diff != "" {
+		violations = append(violations, diff)
+	}
+	for _, h := range running {
+		for shard := range store.Shards {
+			c := store.Command{Op: store.OpSweep, Now: h.clock(), Cursor: uint64(shard), Limit: 1}
+			if h.engine.groups[groupOf(shard)].hasPart() && h.store.Apply(&c).N > 0 {
+				violations = append(violations, fmt.Sprintf("node %d retains expired entries in shard %d", h.index, shard))
+			}
+		}
+	}
+	return violations
+}
+
+// renewable is a kind of entry that a client creates once and then keeps alive.
+type renewable struct {
+	name                string
+	create, renew, read store.Command
+}
+
+var renewableKinds = []renewable{
+	{
+		name:   "setnx",
+		create: store.Command{Op: store.OpSet, If: store.IfAbsent},
+		renew:  store.Command{Op: store.OpExpire, If: store.IfEqual, Match: []byte("owner")},
+		read:   store.Command{Op: store.OpGet},
+	},
+	{
+		name:   "lock",
+		create: store.Command{Op: store.OpLockAcquire, Token: []byte("owner")},
+		renew:  store.Command{Op: store.OpLockRenew, Token: []byte("owner")},
+		read:   store.Command{Op: store.OpLockInfo},
+	},
+	{
+		name:   "session",
+		create: store.Command{Op: store.OpSessionCommit},
+		renew:  store.Command{Op: store.OpSessionCommit, Touch: true},
+		read:   store.Command{Op: store.OpSessionExists},
+	},
+}
+
+// forKey completes a command of a renewable. The entry lives for simLease.
+func forKey(c store.Command, key []byte) store.Command {
+	c.Space = simSpace
+	c.Key = key
+	c.Value = []byte("owner")
+	c.TTL = simLease
+	c.Lease = simLease
+	return c
+}
+
+// renewalWorkload verifies that no entry disappears before its acknowledged deadline.
+type renewalWorkload struct {
+	w          *world
+	stopped    *bool
+	created    int
+	violations []string
+}
+
+const violationExpiredEarly = "expired early"
+
+func (l *renewalWorkload) create(kind renewable) {
+	l.created++
+	l.send(kind, kind.create, fmt.Append(nil, kind.name, l.created), 0)
+}
+
+// send creates or renews an entry after a delay. The entry must exist until deadline (ms).
+func (l *renewalWorkload) send(kind renewable, c store.Command, key []byte, deadline int64) {
+	if *l.stopped {
+		return
+	}
+	w := l.w
+	w.at(w.random.Int64N(simLease/5), func() {
+		sent := w.now
+		w.any().ask(new(forKey(c, key)), func(r store.Result, err error) {
+			switch {
+			case err != nil:
+				l.send(kind, kind.renew, key, deadline)
+			case r.Done:
+				w.struck[eventRenewal]++
+				// The margin allows for the slewing of the group's clock.
+				l.send(kind, kind.renew, key, sent+simLease-simLease/20)
+			case w.now < deadline:
+				l.violations = append(l.violations,
+					fmt.Sprintf("%d: %s %s by %d ms", w.now, key, violationExpiredEarly, deadline-w.now))
+			default:
+				l.create(kind)
+			}
+		})
+	})
+}
+
+// sweepWithoutLog is a planted bug: each node drops expired entries on its own, a minute late if it
+// knows that it is a follower.
+func (h *simHost) sweepWithoutLog() {
+	e := h.engine
+	h.store.OnCopy(nil, e.mayEvict)
+	defer h.store.OnCopy(e.record, e.mayEvict)
+	for shard := range store.Shards {
+		g := &e.groups[groupOf(shard)]
+		now := g.clock.now(h.clock())
+		if g.lead.Load() == nil {
+			now -= time.Minute.Milliseconds()
+		}
+		h.store.Apply(&store.Command{Op: store.OpSweep, Now: now, Cursor: uint64(shard), Limit: 1000})
+	}
+}
+
+// Both the replica checker and the clients must notice the planted bug.
+func TestSimulation_DetectsUnloggedExpiry(t *testing.T) {
+	pauses := slices.DeleteFunc(slices.Clone(simFaults), func(f fault) bool { return f.name != "pause" })
+	missing := map[string]bool{violationDiverged: true, violationExpiredEarly: true}
+	for seed := uint64(0); seed < 50 && len(missing) > 0; seed++ {
+		w := newWorld(t, seed, 3, func(w *world) { w.sweep = (*simHost).sweepWithoutLog })
+		w.settle()
+		for _, violation := range w.history(30_000, pauses) {
+			for want := range missing {
+				if strings.Contains(violation, want) {
+					t.Logf("seed %d: %.200s", seed, violation)
+					delete(missing, want)
+				}
+			}
+		}
+	}
+	if len(missing) > 0 {
+		t.Errorf("not detected in 50 histories: %v", missing)
+	}
+}
+
+func TestExpiry_SeenByReadSurvivesFailover(t *testing.T) {
+	for _, kind := range renewableKinds {
+		w := newWorld(t, 1, 3)
+		w.settle()
+		key := keysOf(0, 1)[0]
+		w.do(w.hosts[0], forKey(kind.create, key))
+		w.pass(simLease + 100)
+		leader, others := w.leaderOf(0)
+		if w.do(leader, forKey(kind.read, key)).Found {
+			t.Fatalf("%s did not expire", kind.name)
+		}
+		leader.kill()
+		for _, h := range others {
+			h.kill()
+			h.skew -= time.Minute.Milliseconds()
+			h.start()
+		}
+		w.pass(5000)
+		if w.do(others[0], forKey(kind.renew, key)).Done {
+			t.Errorf("%s was renewed after a client saw it expire", kind.name)
+		}
+	}
+}
+
+func TestExpiry_NodeWithoutQuorumRemovesNothing(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.settle()
+	for _, kind := range renewableKinds {
+		w.do(w.hosts[0], forKey(kind.create, keysOf(0, 1)[0]))
+	}
+	w.settle()
+	for _, h := range w.hosts { // as after a long pause: the leader has not stepped down yet
+		h.skew += time.Hour.Milliseconds()
+		h.runHousekeeping()
+		if got := h.dumpGroup(0); len(got) != len(renewableKinds) {
+			t.Errorf("node %d has only %q", h.index, got)
+		}
+	}
+}
+
+// No log expires the entries of a group that the node does not replicate.
+func TestExpiry_DataWithoutReplicaIsCleared(t *testing.T) {
+	w := newWorld(t, 1, 4)
+	w.settle()
+	standalone := store.New(store.Limits{})
+	h := w.add(len(w.hosts))
+	h.kill()
+	standalone.OnChange(h.disk.Take)
+	for group := range Groups {
+		standalone.Apply(new(setnx(keysOf(group, 1)[0], 1)))
+	}
+	h.start()
+	w.pass(30_000)
+	w.settle()
+	if size := h.store.Size(); size != 0 {
+		t.Errorf("the node retains %d bytes from before it joined", size)
+	}
+}
+
+// Groups that one node leads have different clocks if their previous leaders had.
+func TestExpiry_CommandAcrossGroupsUsesEachGroupsClock(t *testing.T) {
+	w := newWorld(t, 1, 1)
+	w.settle()
+	h := w.hosts[0]
+	h.engine.groups[1].clock.offset.Store(time.Hour.Milliseconds())
+	key, otherKey := keysOf(0, 1)[0], keysOf(1, 1)[0]
+	for _, kind := range renewableKinds {
+		w.do(h, forKey(kind.create, key))
+	}
+	for _, op := range []store.Op{store.OpScan, store.OpListLocks, store.OpListSession, store.OpRandomKey} {
+		r := w.do(h, store.Command{Op: op, Space: simSpace, Limit: 10})
+		if len(r.Keys)+len(r.Locks)+len(r.Sessions) != 1 {
+			t.Errorf("operation %d misses a live entry", op)
+		}
+	}
+	for _, kind := range renewableKinds {
+		// The write makes the store estimate the response first, which also reads the key.
+		batch := []store.Command{setnx(otherKey, 1), forKey(kind.read, key)}
+		if !w.do(h, store.Command{Op: store.OpBatch, Space: simSpace, Batch: batch}).Batch[1].Found {
+			t.Errorf("a batch expired a live %s", kind.name)
+		}
+	}
+}
+
+func TestExpiry_DelayedRenewalDoesNotShortenLease(t *testing.T) {
+	for _, kind := range renewableKinds {
+		w := newWorld(t, 1, 1)
+		w.settle()
+		h, key := w.hosts[0], []byte("k")
+		w.do(h, forKey(kind.create, key))
+		h.engine.cfg.faults.stall = func() { // a retry overtakes the stalled renewal
+			h.engine.cfg.faults.stall = nil
+			w.pass(simLease * 2 / 3)
+			w.do(h, forKey(kind.renew, key))
+		}
+		if _, _, err := h.engine.decide(new(forKey(kind.renew, key)), h.id); err != nil {
+			t.Fatal(err)
+		}
+		w.pass(simLease * 2 / 3)
+		if !w.do(h, forKey(kind.read, key)).Found {
+			t.Errorf("%s expired before its acknowledged deadline", kind.name)
+		}
+	}
+}

@@ -484,6 +484,12 @@ static bool coat_attempt_is_worth_another(coat_batch *batch)
 	return true;
 }
 
+coat_buffer *coat_defer_request(coat_connection *conn, const char *method)
+{
+	coat_request_begin(&conn->deferred, COAT_PING_ID, method, strlen(method));
+	return &conn->deferred;
+}
+
 bool coat_exchange(coat_batch *batch)
 {
 	coat_connection *conn = batch->conn;
@@ -508,6 +514,11 @@ bool coat_exchange(coat_batch *batch)
 			   (err->kind == COAT_ERROR_CONNECTION || err->kind == COAT_ERROR_TIMEOUT)) {
 		*err = batch->said; /* it explains why there is no daemon */
 		err->details = (coat_cursor){NULL, NULL};
+	}
+	if (conn->deferred.length > 0 && (err->kind == COAT_ERROR_NONE || err->kind == COAT_ERROR_BUSY)) {
+		conn->is_owed = true;
+		coat_connection_notify(conn, conn->deferred.data, conn->deferred.length);
+		coat_buffer_free(&conn->deferred);
 	}
 	err->outcome_unknown = batch->in_doubt;
 	return err->kind == COAT_ERROR_NONE;

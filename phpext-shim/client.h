@@ -74,6 +74,10 @@ coat_buffer *coat_request(coat_batch *batch, const char *method, size_t length);
  * Otherwise it sets err. If a request is larger than the daemon's limit, nothing is sent. */
 bool coat_exchange(coat_batch *batch);
 
+/* Begins a request that is sent after the next successful exchange, and whose response is ignored.
+ * The caller adds the parameters and calls coat_request_end. */
+coat_buffer *coat_defer_request(coat_connection *conn, const char *method);
+
 /* Called at the end of a PHP request. If the connection may still hold locks, it tells the daemon
  * to release them. */
 void coat_end_request(coat_connection *conn);

@@ -87,6 +87,7 @@ void coat_connections_free(coat_connection *connections)
 		coat_presence_forget(&connections->presence);
 		coat_buffer_free(&connections->out);
 		coat_buffer_free(&connections->backlog);
+		coat_buffer_free(&connections->deferred);
 		coat_buffer_free(&connections->in);
 		pefree(connections->socket, 1);
 		pefree(connections, 1);

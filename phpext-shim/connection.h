@@ -40,6 +40,7 @@ typedef struct coat_connection {
 	char server[64];    /* the daemon's version */
 	time_t connected_at;
 	coat_presence presence;
+	coat_buffer deferred; /* see coat_defer_request. Survives reconnects */
 	coat_buffer out;
 	coat_buffer backlog; /* sent before anything else, from backlog.frame on */
 	const char *unsent;  /* data that is being sent */

@@ -68,6 +68,13 @@ static void coat_lock_set_state(coat_lock *lock, coat_lock_state state)
 	lock->state = state;
 }
 
+static void coat_lock_put_identity(const coat_lock *lock, coat_buffer *out)
+{
+	coat_put_string(out, "name", ZSTR_VAL(lock->name), ZSTR_LEN(lock->name));
+	coat_put_string(out, "bucket", ZSTR_VAL(lock->bucket), ZSTR_LEN(lock->bucket));
+	coat_put_string(out, "token", lock->token, sizeof(lock->token));
+}
+
 static coat_buffer *coat_lock_begin_request(
 	const coat_lock *lock, coat_batch *batch, const char *method, coat_error *err)
 {
@@ -77,9 +84,7 @@ static coat_buffer *coat_lock_begin_request(
 	memcpy(settings.socket, lock->socket, sizeof(settings.socket));
 	coat_batch_begin(batch, &settings, err);
 	out = coat_request(batch, method, strlen(method));
-	coat_put_string(out, "name", ZSTR_VAL(lock->name), ZSTR_LEN(lock->name));
-	coat_put_string(out, "bucket", ZSTR_VAL(lock->bucket), ZSTR_LEN(lock->bucket));
-	coat_put_string(out, "token", lock->token, sizeof(lock->token));
+	coat_lock_put_identity(lock, out);
 	return out;
 }
 
@@ -157,6 +162,13 @@ static bool coat_lock_send_release(coat_lock *lock, coat_batch *batch, coat_erro
 
 	coat_lock_begin_request(lock, batch, "lock.release", err);
 	succeeded = coat_exchange(batch);
+	if (!succeeded) {
+		/* A restarted daemon renews this lock for as long as the process holds any other. */
+		coat_buffer *retry = coat_defer_request(batch->conn, "lock.release");
+
+		coat_lock_put_identity(lock, retry);
+		coat_request_end(retry);
+	}
 	coat_lock_set_state(lock, COAT_LOCK_FREE);
 	return succeeded;
 }

@@ -94,7 +94,7 @@ const spareFiles = 64
 // warnOfFiles logs a warning if the connection limits are higher than the limit of open files. Go's
 // runtime has already raised the soft limit to the hard limit.
 func (a *App) warnOfFiles() {
-	need := 2*a.cfg.Limits.Connections + spareFiles // a socket and a pidfd each
+	need := a.cfg.Limits.Connections + spareFiles
 	if !a.cfg.RESP.IsZero() {
 		need += a.cfg.Redis.Connections
 	}

@@ -58,6 +58,16 @@ final class KeptConnectionTest extends TestCase
         self::assertNull($this->client->lockInfo('late'));
     }
 
+    public function testRequestThatEndsAfterATimeoutReleasesItsLocks(): void
+    {
+        $this->client->set('key', 'v');
+        $request = ['do' => 'forget and time out', 'lock' => 'lock', 'timeout' => '1', 'daemon' => $this->daemon->pid()];
+        self::assertStringContainsString('TimeoutException', $this->server->get('request.php', $request));
+        $this->daemon->resume();
+        Daemon::eventually('the lock is free', fn () => $this->client->lockInfo('lock') === null);
+        self::assertSame('"v"', $this->server->get('request.php', ['do' => 'get', 'key' => 'key']));
+    }
+
     public function testTwoClientsOfARequestShareIt(): void
     {
         self::assertSame('true', $this->server->get('request.php', ['do' => 'two clients', 'lock' => 'shared']));

@@ -248,6 +248,23 @@ final class LockTest extends TestCase
         });
     }
 
+    /** @group extension */
+    #[Group('extension')]
+    public function testReleaseDuringAnOutageIsRepeated(): void
+    {
+        $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
+        (new Lock('worker', socket: $daemon->socket))->run(static function () use ($daemon): void {
+            $job = new Lock('job', socket: $daemon->socket);
+            $job->acquire();
+            $daemon->kill();
+            touch($daemon->socket, time() - 60); // too long ago for the client to await a restart
+            Thrown::by($job->release(...), \Coatcheck\ConnectionException::class);
+            $daemon->startAgain();
+            self::assertFalse((new Lock('worker', socket: $daemon->socket))->tryAcquire());
+            self::assertTrue($job->run($job->isHeld(...), waitSeconds: 0));
+        });
+    }
+
     private function createLock(mixed ...$options): Lock
     {
         return new Lock($this->name, ...$options, socket: Daemon::sharedSocket());

@@ -27,6 +27,11 @@ echo json_encode(match ($_GET['do']) {
     'connections' => $client->status()['connections'],
     'forget' => $forget($_GET['lock']),
     'forget and end badly' => [$forget($_GET['lock']), ini_set('memory_limit', '4M'), str_repeat('x', 100 << 20)],
+    'forget and time out' => [
+        $forget($_GET['lock']),
+        posix_kill((int) $_GET['daemon'], SIGSTOP),
+        $client->set('large', str_repeat('x', 8 << 20)),
+    ],
     'two clients' => [
         $forget($_GET['lock']),
         Client::connect(getenv('COATCHECK_TEST_SOCKET'), ['transport' => 'stream'])->lockInfo($_GET['lock']) !== null,

@@ -1,0 +1,29 @@
+package cluster
+
+import "testing"
+
+// TestCancel_ReleasesOnlyNewGrants uses the same names on every node, so that both the leader and
+// the nodes that forward to it are covered.
+func TestCancel_ReleasesOnlyNewGrants(t *testing.T) {
+	t.Parallel()
+	for _, h := range form(t, plan{size: 3}).hosts {
+		h.insist("lock.acquire", "name", "old", "token", "t")
+		c := h.Dial("s")
+		c.Ask("lock.acquire", "name", "old", "token", "t")
+		c.Ask("lock.acquire", "name", "new", "token", "t")
+		c.Ask("session.open", "id", "new", "token", "t")
+		sessionIsLocked := func() bool { return c.Ask("session.is_locked", "id", "new", "token", "t") == true }
+		if !sessionIsLocked() {
+			t.Error("the session is not reported as locked")
+		}
+
+		c.Ask("server.cancel", "request_id", 1, "count", 100)
+
+		if c.Ask("lock.info", "name", "old") == nil {
+			t.Error("a lock from before the canceled requests was released")
+		}
+		if c.Ask("lock.info", "name", "new") != nil || sessionIsLocked() {
+			t.Error("a canceled grant is still held")
+		}
+	}
+}

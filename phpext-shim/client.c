@@ -39,7 +39,7 @@ static bool coat_is_resendable(const char *method)
 	static const char *const methods[] = {"session.open", "session.commit", "session.release", "session.exists",
 		"session.destroy", "kv.get", "kv.mget", "kv.exists", "kv.ttl", "kv.strlen", "kv.scan", "kv.wait", "kv.expire",
 		"kv.persist", "lock.acquire", "lock.renew", "lock.info", "lock.list", "server.ping", "server.status",
-		"session.is_locked", "server.sessions"};
+		"session.is_locked", "session.regenerate", "server.sessions"};
 
 	for (size_t i = 0; i < sizeof(methods) / sizeof(methods[0]); i++) {
 		if (strcmp(methods[i], method) == 0) {

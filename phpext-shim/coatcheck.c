@@ -48,6 +48,7 @@ PHP_INI_BEGIN()
 	COAT_INI("lock_failure", "unlocked")
 	COAT_INI("prefix", "")
 	COAT_INI("session_locking", "On")
+	COAT_INI("merge_keys", "")
 PHP_INI_END()
 
 static PHP_GINIT_FUNCTION(coatcheck)
@@ -72,11 +73,13 @@ static PHP_MINIT_FUNCTION(coatcheck)
 	if (!coat_watch_forks() || coat_register_aliases() == FAILURE) {
 		return FAILURE;
 	}
+	coat_install_cookie_filter();
 	return php_session_register_module(&coat_session_module);
 }
 
 static PHP_MSHUTDOWN_FUNCTION(coatcheck)
 {
+	coat_remove_cookie_filter();
 	UNREGISTER_INI_ENTRIES();
 	return SUCCESS;
 }

@@ -38,6 +38,12 @@ namespace {
     function coatcheck_session_info(): ?array {}
 
     /**
+     * Returns why the session was not saved, such as "conflict" or "destroyed", or null if nothing
+     * has failed since session_start(). Call it after session_write_close().
+     */
+    function coatcheck_session_last_error(): ?string {}
+
+    /**
      * Labels the current session, such as "user:42", so that all sessions of a user can be found
      * and ended. The label travels with the session's next write and follows it to a new id; ""
      * removes it.

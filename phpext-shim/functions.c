@@ -276,6 +276,7 @@ static void coat_kv(
 	F(coatcheck_gate_release, 0, MAY_BE_VOID, ) \
 	F(coatcheck_end_request, 0, MAY_BE_VOID, ) \
 	F(coatcheck_pipeline, 1, ARRAY, ARG(calls, IS_ARRAY)) \
+	F(coatcheck_session_last_error, 0, MAY_BE_STRING | NIL, ) \
 	F(coatcheck_session_info, 0, ARRAY | NIL, ) \
 	F(coatcheck_session_handle, 1, STRING, ARG(id, IS_STRING)) \
 	F(coatcheck_session_list, 1, ARRAY, ARG(label, IS_STRING)) \

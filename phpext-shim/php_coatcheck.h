@@ -11,11 +11,12 @@ extern zend_module_entry coatcheck_module_entry;
 #define phpext_coatcheck_ptr &coatcheck_module_entry
 
 /* The state of a thread, or of the process without ZTS. It stays between PHP requests, except
- * `session` and `old_label`. */
+ * `session`, `session_error` and `protects_cookie`. */
 ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
 	coat_connection *connections; /* one per socket that was used */
 	coat_session *session;        /* the session between open and close, or NULL */
-	coat_label old_label;         /* of the session that session_regenerate_id() closed */
+	char session_error[32];       /* see coatcheck_session_last_error(); empty: none */
+	bool protects_cookie;         /* see cookie.c */
 	coat_settings settings;       /* the ini settings */
 	coat_gate_claim gate_claim;   /* of the current request */
 ZEND_END_MODULE_GLOBALS(coatcheck)
@@ -35,6 +36,7 @@ PHP_FUNCTION(coatcheck_call);
 PHP_FUNCTION(coatcheck_end_request);
 PHP_FUNCTION(coatcheck_pipeline);
 PHP_FUNCTION(coatcheck_session_info);
+PHP_FUNCTION(coatcheck_session_last_error);
 PHP_FUNCTION(coatcheck_session_label);
 PHP_FUNCTION(coatcheck_session_handle);
 PHP_FUNCTION(coatcheck_session_list);
@@ -47,6 +49,8 @@ PHP_FUNCTION(coatcheck_session_end_all);
 bool coat_forward_to_package(INTERNAL_FUNCTION_PARAMETERS, const char *method);
 
 void coat_register_lock_classes(void);
+void coat_install_cookie_filter(void);
+void coat_remove_cookie_filter(void);
 
 void coat_throw(const coat_batch *batch);
 

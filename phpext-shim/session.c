@@ -12,6 +12,9 @@
  * read sends session.open, which takes the lock and returns the data. write sends session.commit,
  * which stores the data and releases the lock in one step.
  *
+ * session_regenerate_id() calls write or destroy, close, open, and read with the new ID. The
+ * handler keeps the old session and its lock until that read, which sends session.regenerate.
+ *
  *  - A session that can't be read is never treated as empty: read fails.
  *  - A write sends the fence of its read. If it is refused, the lock is released all the same.
  *  - A forked child neither releases nor stores the session of its parent.
@@ -22,15 +25,22 @@
  */
 
 #include "session.h"
+#include "handle.h"
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 
-/* Raises a warning. It shows only six characters of the session id, because the full id is a
- * credential. */
+/* Raises a warning that identifies the session by its handle, because the ID is a credential. */
 static void coat_warn(const coat_session *session, const char *id, const char *what, const char *why)
 {
+	coat_handle handle = coat_handle_of(id, strlen(id));
+
 	php_error_docref(
-		NULL, E_WARNING, "coatcheck at %s: session %.6s\xE2\x80\xA6 %s: %s", session->settings.socket, id, what, why);
+		NULL, E_WARNING, "coatcheck at %s: session %s %s: %s", session->settings.socket, handle.text, what, why);
+}
+
+static void coat_set_last_error(const char *reason)
+{
+	strlcpy(COAT_G(session_error), reason, sizeof(COAT_G(session_error)));
 }
 
 static const char *coat_refusal(const coat_error *err)
@@ -40,6 +50,8 @@ static const char *coat_refusal(const coat_error *err)
 					   "request since; nothing was overwritten"},
 		{"destroyed", "refused as destroyed: another request destroyed the session after this one had read it; it "
 					  "stays destroyed"},
+		{"conflict", "refused as a conflict: another request changed the session after this one had read it; nothing "
+	                 "was overwritten"},
 		{"forgotten", "refused as forgotten: the lock of this request ended so long ago that the daemon cannot "
 					  "know whether another request got it; nothing was overwritten"},
 	};
@@ -47,7 +59,7 @@ static const char *coat_refusal(const coat_error *err)
 	if (err->outcome_unknown && strcmp(err->reason, "superseded") == 0) {
 		return "the connection broke during the write, and another request has locked the session since";
 	}
-	for (int i = 0; i < 3; i++) {
+	for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++) {
 		if (strcmp(texts[i][0], err->reason) == 0) {
 			return texts[i][1];
 		}
@@ -61,6 +73,11 @@ static void coat_warn_failed(const coat_session *session, const char *id, const 
 	bool unknown = err->outcome_unknown || err->kind == COAT_ERROR_UNREACHABLE;
 	char what[64];
 
+	if (unknown) {
+		coat_set_last_error("unknown");
+	} else {
+		coat_set_last_error(err->kind == COAT_ERROR_REFUSED ? err->reason : "failed");
+	}
 	snprintf(what, sizeof(what), unknown ? "is perhaps not %s (the outcome is unknown)" : "is not %s", step);
 	coat_warn(session, id, what, coat_refusal(err));
 }
@@ -69,7 +86,7 @@ static void coat_warn_failed(const coat_session *session, const char *id, const 
 static void coat_warn_busy(const coat_session *session)
 {
 	static const char *const consequences[] = {
-		[COAT_UNLOCKED] = "this request continues without the lock, and the changes of both are merged "
+		[COAT_UNLOCKED] = "this request continues without the lock, and can write only if the session stays unchanged "
 						  "(coatcheck.lock_failure=unlocked)",
 		[COAT_FAIL] = "the session is not started (coatcheck.lock_failure=fail)",
 		[COAT_READONLY] = "this request continues without the lock and its changes will be dropped "
@@ -124,7 +141,8 @@ PHP_FUNCTION(coatcheck_session_label)
 		zend_argument_value_error(1, "must be at most %d bytes long", COAT_LABEL_MAX);
 		RETURN_THROWS();
 	}
-	if (!session || !session->is_read || session->pid != coat_pid || coat_is_readonly(session)) {
+	if (!session || !session->is_read || session->pid != coat_pid || coat_is_readonly(session) ||
+		session->record == COAT_RECORD_ENDED) {
 		RETURN_FALSE;
 	}
 	if (session->label.length != ZSTR_LEN(text) || memcmp(session->label.text, ZSTR_VAL(text), ZSTR_LEN(text)) != 0) {
@@ -148,22 +166,57 @@ void coat_session_forget(void)
 	if (COAT_G(session)) {
 		coat_session_free(COAT_G(session));
 	}
-	COAT_G(old_label).length = 0;
+	coat_set_last_error("");
+	COAT_G(protects_cookie) = false;
+}
+
+static zend_long coat_maxlifetime(void)
+{
+	return zend_ini_long(ZEND_STRL("session.gc_maxlifetime"), 0);
+}
+
+static bool coat_in_regenerate_id(void)
+{
+	return coat_find_call("session_regenerate_id") != NULL;
+}
+
+/* Returns true between the write or destroy of session_regenerate_id() and its read. */
+static bool coat_is_regenerating(const coat_session *session)
+{
+	return session && session->regeneration != COAT_REGENERATE_NONE && coat_in_regenerate_id();
+}
+
+/* Writes the session and releases its lock. A request that changed nothing has lost nothing if
+ * another request has taken over or ended the session, so that is not a failure. */
+static zend_result coat_write(coat_session *session, zend_string *data, zend_long maxlifetime)
+{
+	bool is_unchanged = coat_is_unchanged(session, data) && !session->label.is_new;
+	coat_error err;
+
+	if (coat_send_commit(session, data, maxlifetime, true, &err) || (is_unchanged && err.kind == COAT_ERROR_REFUSED)) {
+		return SUCCESS;
+	}
+	coat_warn_failed(session, session->id, is_unchanged ? "extended" : "written", &err);
+	return FAILURE;
 }
 
 PS_CLOSE_FUNC(coatcheck)
 {
 	coat_session *session = PS_GET_MOD_DATA();
 
-	if (session) {
-		/* session_regenerate_id() opens a new session next, which gets the label. */
-		if (session->label.length > 0 && coat_find_call("session_regenerate_id")) {
-			COAT_G(old_label) = session->label;
-		}
+	PS_SET_MOD_DATA(NULL);
+	if (!session || coat_is_regenerating(session)) {
+		return SUCCESS;
+	}
+	/* As with the files handler, session_abort() leaves a regenerated session empty. */
+	if (session->is_read && session->record == COAT_RECORD_COPIED && session->pid == coat_pid) {
+		coat_write(session, ZSTR_EMPTY_ALLOC(), coat_maxlifetime());
+	}
+	/* An error handler may have reopened the session during that write. */
+	if (COAT_G(session) == session) {
 		coat_release(session);
 		coat_session_free(session);
 	}
-	PS_SET_MOD_DATA(NULL);
 	return SUCCESS;
 }
 
@@ -175,7 +228,11 @@ PS_OPEN_FUNC(coatcheck)
 	/* session_reset() opens again without a close. The old session must be closed first, or we
 	 * would wait for our own lock. */
 	PS_SET_MOD_DATA(COAT_G(session));
+	if (coat_is_regenerating(COAT_G(session))) {
+		return SUCCESS;
+	}
 	ps_close_coatcheck(mod_data);
+	coat_set_last_error("");
 
 	session = pecalloc(1, sizeof(*session), 1);
 	session->pid = coat_pid;
@@ -184,12 +241,56 @@ PS_OPEN_FUNC(coatcheck)
 		php_error_docref(NULL, E_WARNING, "coatcheck: session.save_path: %s", problem);
 		return FAILURE;
 	}
-	if (COAT_G(old_label).length > 0 && coat_find_call("session_regenerate_id")) {
-		coat_label_set(&session->label, COAT_G(old_label).text, COAT_G(old_label).length, true);
-	}
-	COAT_G(old_label).length = 0;
 	COAT_G(session) = session;
 	PS_SET_MOD_DATA(session);
+	return SUCCESS;
+}
+
+/* Cancels a regeneration that failed. If it was a logout, the old session is still destroyed. */
+static zend_result coat_fail_regeneration(coat_session *session, const coat_error *err)
+{
+	bool is_logout = session->regeneration == COAT_REGENERATE_DISCARD;
+	coat_error destroy_err;
+
+	session->regeneration = COAT_REGENERATE_NONE;
+	if (is_logout) {
+		coat_ask(session, "session.destroy", session->id, session->token_out, &destroy_err);
+		if (destroy_err.kind != COAT_ERROR_NONE) {
+			coat_warn_failed(session, session->id, "destroyed", &destroy_err);
+			return FAILURE;
+		}
+	}
+	coat_warn_failed(session, session->id, "regenerated", err);
+	return FAILURE;
+}
+
+/* Commits the old session without releasing its lock. This is the last point at which a failure
+ * makes session_regenerate_id() return false rather than throw. */
+static zend_result coat_begin_regeneration(coat_session *session, coat_regeneration regeneration, zend_string *data)
+{
+	coat_error err;
+
+	session->regeneration = regeneration;
+	if (coat_is_readonly(session) || session->pid != coat_pid) {
+		coat_error_set(&err, COAT_ERROR_REFUSED, "this request or process may not write it");
+		strlcpy(err.reason, "readonly", sizeof(err.reason));
+		return coat_fail_regeneration(session, &err);
+	}
+	if (regeneration != COAT_REGENERATE_COPY && session->record == COAT_RECORD_MISSING) {
+		return SUCCESS;
+	}
+	return coat_send_commit(session, data, coat_maxlifetime(), false, &err) ? SUCCESS
+	                                                                        : coat_fail_regeneration(session, &err);
+}
+
+static zend_result coat_finish_regeneration(coat_session *session, zend_string *new_id, zend_long maxlifetime)
+{
+	coat_error err;
+
+	if (!coat_send_regenerate(session, new_id, maxlifetime, &err)) {
+		return coat_fail_regeneration(session, &err);
+	}
+	session->regeneration = COAT_REGENERATE_NONE;
 	return SUCCESS;
 }
 
@@ -199,6 +300,10 @@ PS_READ_FUNC(coatcheck)
 
 	if (!session || !coat_check_id(session, key)) {
 		return FAILURE;
+	}
+	if (coat_is_regenerating(session) && !coat_is_current(session, key)) {
+		*val = ZSTR_EMPTY_ALLOC();
+		return coat_finish_regeneration(session, key, maxlifetime);
 	}
 	if (!session->is_ahead || !coat_is_current(session, key)) {
 		coat_open_session(session, key);
@@ -212,22 +317,9 @@ PS_READ_FUNC(coatcheck)
 	if (!session->is_read) {
 		return FAILURE;
 	}
+	COAT_G(protects_cookie) = session->record == COAT_RECORD_ENDED;
 	*val = zend_string_copy(session->data);
 	return SUCCESS;
-}
-
-static zend_result coat_write(coat_session *session, zend_string *data, zend_long maxlifetime)
-{
-	coat_error err;
-
-	if (coat_send_commit(session, data, maxlifetime, &err)) {
-		return SUCCESS;
-	}
-	if (err.kind == COAT_ERROR_NONE) {
-		coat_error_set(&err, COAT_ERROR_INTERNAL, "the daemon did not store it");
-	}
-	coat_warn_failed(session, session->id, "written", &err);
-	return FAILURE;
 }
 
 /* Writes a session that was not read, through SessionHandler. It first asks for the session's
@@ -248,8 +340,8 @@ static zend_result coat_write_other(
 	return result;
 }
 
-/* Returns the reason why this process can't write the session now, or NULL. */
-static const char *coat_find_obstacle(const coat_session *session, zend_string *id, bool is_touch)
+/* Returns why this process cannot write `data` to the session, or NULL. */
+static const char *coat_check_writable(const coat_session *session, zend_string *id, zend_string *data)
 {
 	if (session->pid != coat_pid) {
 		return "it belongs to the process that forked this one";
@@ -257,45 +349,34 @@ static const char *coat_find_obstacle(const coat_session *session, zend_string *
 	if (coat_is_current(session, id) && !session->is_read) {
 		return "reading it failed before";
 	}
-	if (coat_is_current(session, id) && coat_is_readonly(session) && !is_touch) {
+	if (coat_is_current(session, id) && coat_is_readonly(session) && !coat_is_unchanged(session, data)) {
 		return "another request holds its lock, and the changes of this one are dropped "
 			   "(coatcheck.lock_failure=readonly)";
 	}
 	return NULL;
 }
 
-/* Stores the session. For an unchanged session, is_touch is set: its lifetime is extended, and it
- * is only written if it does not exist any more. */
-static zend_result coat_save(
-	coat_session *session, zend_string *id, zend_string *data, zend_long maxlifetime, bool is_touch)
-{
-	const char *obstacle;
-	coat_error err;
-
-	if (!session || !coat_check_id(session, id)) {
-		return FAILURE;
-	}
-	obstacle = coat_find_obstacle(session, id, is_touch);
-	if (obstacle) {
-		coat_warn(session, ZSTR_VAL(id), "is not written", obstacle);
-		return FAILURE;
-	}
-	if (!coat_is_current(session, id)) {
-		return coat_write_other(session, id, data, maxlifetime);
-	}
-	if (is_touch && coat_send_commit(session, NULL, maxlifetime, &err)) {
-		return SUCCESS;
-	}
-	if (is_touch && err.kind != COAT_ERROR_NONE) {
-		coat_warn_failed(session, session->id, "extended", &err);
-		return FAILURE;
-	}
-	return coat_is_readonly(session) ? SUCCESS : coat_write(session, data, maxlifetime);
-}
-
 PS_WRITE_FUNC(coatcheck)
 {
-	return coat_save(PS_GET_MOD_DATA(), key, val, maxlifetime, false);
+	coat_session *session = PS_GET_MOD_DATA();
+	const char *problem;
+
+	if (!session || !coat_check_id(session, key)) {
+		return FAILURE;
+	}
+	problem = coat_check_writable(session, key, val);
+	if (problem) {
+		coat_set_last_error("readonly");
+		coat_warn(session, ZSTR_VAL(key), "is not written", problem);
+		return FAILURE;
+	}
+	if (!coat_is_current(session, key)) {
+		return coat_write_other(session, key, val, maxlifetime);
+	}
+	if (coat_in_regenerate_id()) {
+		return coat_begin_regeneration(session, COAT_REGENERATE_COPY, val);
+	}
+	return coat_write(session, val, maxlifetime);
 }
 
 PS_UPDATE_TIMESTAMP_FUNC(coatcheck)
@@ -305,7 +386,14 @@ PS_UPDATE_TIMESTAMP_FUNC(coatcheck)
 	if (session && session->pid != coat_pid) {
 		return SUCCESS; /* the parent process extends the lifetime */
 	}
-	return coat_save(PS_GET_MOD_DATA(), key, val, maxlifetime, true);
+	return ps_write_coatcheck(mod_data, key, val, maxlifetime);
+}
+
+static bool coat_session_vars_are_empty(void)
+{
+	zval *vars = zend_hash_str_find_deref(&EG(symbol_table), ZEND_STRL("_SESSION"));
+
+	return vars && Z_TYPE_P(vars) == IS_ARRAY && zend_hash_num_elements(Z_ARRVAL_P(vars)) == 0;
 }
 
 PS_DESTROY_FUNC(coatcheck)
@@ -323,6 +411,16 @@ PS_DESTROY_FUNC(coatcheck)
 		coat_warn(session, ZSTR_VAL(key), "is kept",
 			"a fatal error ended the request while PHP decoded it; is memory_limit large enough for it?");
 		return SUCCESS;
+	}
+	if (session->is_read && coat_is_current(session, key)) {
+		if (coat_in_regenerate_id()) {
+			coat_regeneration regeneration =
+				coat_session_vars_are_empty() ? COAT_REGENERATE_DISCARD : COAT_REGENERATE_MOVE;
+
+			return coat_begin_regeneration(session, regeneration, session->data);
+		}
+		session->record = COAT_RECORD_ENDED;
+		COAT_G(protects_cookie) = false;
 	}
 	with_token = session->token_out && session->pid == coat_pid && coat_is_current(session, key);
 	coat_ask(session, "session.destroy", ZSTR_VAL(key), with_token, &err);
@@ -345,7 +443,8 @@ PS_GC_FUNC(coatcheck)
  * So it is opened now, and read only takes the result.
  *
  * If the daemon can't be asked, the id counts as valid, and read fails. Otherwise PHP would send a
- * new cookie in strict mode, and a short outage would log out all users.
+ * new cookie in strict mode, and a short outage would log out all users. An ID that a concurrent
+ * request has just ended is valid too: a new cookie would overwrite the one of that request.
  */
 PS_VALIDATE_SID_FUNC(coatcheck)
 {
@@ -363,7 +462,7 @@ PS_VALIDATE_SID_FUNC(coatcheck)
 		session->is_ahead = true;
 		coat_open_session(session, key);
 	}
-	if (!session->is_read || session->is_found) {
+	if (!session->is_read || session->record != COAT_RECORD_MISSING) {
 		return SUCCESS;
 	}
 	coat_release(session);
@@ -386,6 +485,18 @@ PS_CREATE_SID_FUNC(coatcheck)
 }
 
 const ps_module coat_session_module = {PS_MOD_UPDATE_TIMESTAMP(coatcheck)};
+
+PHP_FUNCTION(coatcheck_session_last_error)
+{
+	ZEND_PARSE_PARAMETERS_NONE();
+	if (coat_forward_to_package(INTERNAL_FUNCTION_PARAM_PASSTHRU, "lastError")) {
+		return;
+	}
+	if (!COAT_G(session_error)[0]) {
+		RETURN_NULL();
+	}
+	RETURN_STRING(COAT_G(session_error));
+}
 
 PHP_FUNCTION(coatcheck_session_info)
 {

@@ -24,6 +24,22 @@ typedef struct {
 	bool is_new; /* the daemon does not have it yet */
 } coat_label;
 
+/* What session_regenerate_id() does with the session. It takes effect when PHP reads the new ID. */
+typedef enum {
+	COAT_REGENERATE_NONE,
+	COAT_REGENERATE_COPY,    /* the data is kept under both IDs */
+	COAT_REGENERATE_MOVE,    /* the data moves to the new ID, and the old ID ends */
+	COAT_REGENERATE_DISCARD, /* $_SESSION is empty: the old ID ends, and the new one starts empty */
+} coat_regeneration;
+
+/* What the daemon has stored under the current ID. */
+typedef enum {
+	COAT_RECORD_MISSING,
+	COAT_RECORD_STORED,
+	COAT_RECORD_COPIED, /* copied from the previous ID, and not yet written by PHP */
+	COAT_RECORD_ENDED,  /* replaced or destroyed by a concurrent request: empty and unwritable */
+} coat_record;
+
 typedef struct coat_session {
 	coat_settings settings;
 	pid_t pid;                      /* the process that opened the session */
@@ -33,10 +49,12 @@ typedef struct coat_session {
 	bool token_out; /* the token was sent, and its release is not confirmed */
 	bool is_ahead;  /* validate_sid opened the session, and read only takes the result */
 	bool is_read;   /* session.open was answered, so the fence is known */
-	bool is_found;  /* the session existed */
 	bool wants_lock;
 	bool locked;
+	coat_record record;
+	coat_regeneration regeneration; /* if set, the struct and its lock outlive PHP's close */
 	zend_long fence;
+	zend_long revision; /* of `data` */
 	zend_long waited_ms;
 	zend_string *data; /* as last read or written, on the request heap; or NULL */
 	coat_label label;
@@ -64,11 +82,16 @@ bool coat_open_session(coat_session *session, zend_string *id);
 /* Opens the current session, with or without the lock. */
 bool coat_send_open(coat_session *session, bool lock);
 
-/* Stores data and releases the lock. If data is NULL, it only extends the session's lifetime. If
- * other requests wrote the session since it was read, the daemon merges their changes with these,
- * unless session_locking is Off. Returns false if it was not stored. Unless err is set then, there
- * is no session whose lifetime could be extended. */
-bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlifetime, coat_error *err);
+/* Returns true if writing `data` would not change the session as this request knows it. */
+bool coat_is_unchanged(const coat_session *session, zend_string *data);
+
+/* Stores `data`, or only extends the session's lifetime if it is unchanged. With `release`, the
+ * lock is released atomically with the write. Returns false and sets err on failure. */
+bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlifetime, bool release, coat_error *err);
+
+/* Carries out session->regeneration and makes `new_id` the current session. Returns false and sets
+ * err on failure, in which case the old ID stays current. */
+bool coat_send_regenerate(coat_session *session, zend_string *new_id, zend_long maxlifetime, coat_error *err);
 
 /* Sends session.exists, or with the token session.destroy or session.release, which release its
  * lock. Returns the answer. If it fails, it sets err and returns false. */

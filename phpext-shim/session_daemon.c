@@ -166,7 +166,12 @@ static bool coat_take_open(coat_session *session, coat_cursor result)
 		return false;
 	}
 	session->locked = locked.number;
-	session->is_found = found.number;
+	session->record = found.number ? COAT_RECORD_STORED : COAT_RECORD_MISSING;
+	if (coat_get(result, "ended", COAT_BOOL).number) {
+		session->record = COAT_RECORD_ENDED;
+		session->wants_lock = false;
+	}
+	session->revision = (zend_long)coat_get(result, "revision", COAT_INT).number;
 	session->fence = (zend_long)fence.number;
 	if (!session->locked) {
 		coat_lock_is_over(session);
@@ -262,50 +267,149 @@ static int64_t coat_ttl_ms(zend_long maxlifetime)
 	return (maxlifetime > 0 ? MIN(maxlifetime, COAT_MAX_LIFETIME_S) : COAT_DEFAULT_LIFETIME_S) * 1000LL;
 }
 
-/* Sends the commit. If it was not stored because other requests wrote the session since it was
- * read, *changed is set, and it has to be sent again with a base. */
-static bool coat_commit_over(
-	coat_session *session, zend_string *base, zend_string *data, zend_long maxlifetime, coat_error *err, bool *changed)
+/* Recognizes the encodings of an empty $_SESSION: php, php_serialize, igbinary and msgpack. */
+static bool coat_is_empty(zend_string *data)
 {
-	coat_buffer *out;
-	coat_batch batch;
-	coat_value stored = {COAT_NONE, 0, NULL};
-
-	out = coat_session_request(session, &batch, "session.commit", session->id, session->locked, err);
-	batch.must_arrive = true;
-	coat_put_int(out, "fence", session->fence);
-	coat_put_string(out, "data", data ? ZSTR_VAL(data) : NULL, data ? ZSTR_LEN(data) : 0);
-	coat_put_flag(out, "touch", !data);
-	coat_put_int(out, "ttl_ms", coat_ttl_ms(maxlifetime));
-	coat_put_flag(out, "release", session->locked);
-	coat_put_string(out, "label", session->label.is_new ? session->label.text : NULL, session->label.length);
-	coat_put_flag(out, "merge", data && session->settings.session_locking != COAT_LOCKING_OFF);
-	coat_put_string(out, "base", base ? ZSTR_VAL(base) : NULL, base ? ZSTR_LEN(base) : 0);
-	if (coat_session_exchange(session, &batch)) {
-		stored = coat_get(batch.result, "stored", COAT_BOOL);
-		*changed = !stored.number && coat_get(batch.result, "changed", COAT_BOOL).number;
-		if (!stored.type) {
-			coat_error_set(err, COAT_ERROR_PROTOCOL, "session.commit: the answer does not say whether it was stored");
-		}
-	}
-	/* A refusal also releases the lock. A touch that found no session does not. */
-	if (err->kind == COAT_ERROR_NONE ? stored.number : err->kind == COAT_ERROR_REFUSED) {
-		coat_lock_is_over(session);
-	}
-	return err->kind == COAT_ERROR_NONE && stored.number;
+	return ZSTR_LEN(data) == 0 || zend_string_equals_literal(data, "a:0:{}") ||
+	       zend_string_equals_literal(data, "\0\0\0\2\x14\0") || zend_string_equals_literal(data, "\x90");
 }
 
-bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlifetime, coat_error *err)
+bool coat_is_unchanged(const coat_session *session, zend_string *data)
 {
-	bool changed = false;
-	bool stored = coat_commit_over(session, NULL, data, maxlifetime, err, &changed) ||
-	              (changed && coat_commit_over(session, session->data, data, maxlifetime, err, &changed));
+	return zend_string_equals(data, session->data) || (ZSTR_LEN(session->data) == 0 && coat_is_empty(data));
+}
 
-	if (stored) {
-		session->label.is_new = false;
+/* A request that timed out waiting for the lock never merges. */
+static const char *coat_conflict_policy(const coat_session *session)
+{
+	if (session->settings.session_locking == COAT_LOCKING_OFF) {
+		return "overwrite";
 	}
-	if (stored && data) {
+	if (session->settings.merge_keys[0] && (session->locked || !session->wants_lock)) {
+		return "merge";
+	}
+	return "reject";
+}
+
+typedef struct {
+	zend_string *data;
+	zend_long maxlifetime;
+	bool release;
+	bool is_touch;
+	/* Also send what the daemon rarely needs: the data of a touch, or the base of a merge. */
+	bool is_complete;
+} coat_commit;
+
+static void coat_put_commit(coat_buffer *out, const coat_session *session, const coat_commit *commit)
+{
+	const char *policy = coat_conflict_policy(session);
+
+	coat_put_int(out, "fence", session->fence);
+	if (!commit->is_touch || commit->is_complete) {
+		coat_put_string(out, "data", ZSTR_VAL(commit->data), ZSTR_LEN(commit->data));
+	}
+	coat_put_flag(out, "touch", commit->is_touch);
+	coat_put_int(out, "ttl_ms", coat_ttl_ms(commit->maxlifetime));
+	coat_put_flag(out, "release", commit->release && session->locked);
+	coat_put_string(out, "label", session->label.is_new ? session->label.text : NULL, session->label.length);
+	if (session->revision != 0) {
+		coat_put_int(out, "revision", session->revision);
+	}
+	if (commit->is_touch) {
+		return;
+	}
+	coat_put_string(out, "on_conflict", policy, strlen(policy));
+	if (commit->is_complete) {
+		const char *format = zend_ini_string(ZEND_STRL("session.serialize_handler"), 0);
+
+		coat_put_string(out, "base", ZSTR_VAL(session->data), ZSTR_LEN(session->data));
+		coat_put_string(out, "format", format, strlen(format));
+		coat_put_string(out, "merge_keys", session->settings.merge_keys, strlen(session->settings.merge_keys));
+	}
+}
+
+/* Returns true if the commit was stored. If it returns false without setting err, the daemon needs
+ * a complete commit. */
+static bool coat_try_commit(coat_session *session, const coat_commit *commit, coat_error *err)
+{
+	coat_batch batch;
+	coat_buffer *out = coat_session_request(session, &batch, "session.commit", session->id, session->locked, err);
+	coat_value stored;
+
+	batch.must_arrive = true;
+	coat_put_commit(out, session, commit);
+	if (!coat_session_exchange(session, &batch)) {
+		return false;
+	}
+	stored = coat_get(batch.result, "stored", COAT_BOOL);
+	if (!stored.type) {
+		coat_error_set(err, COAT_ERROR_PROTOCOL, "session.commit: the answer does not say whether it was stored");
+	}
+	if (stored.number) {
+		session->revision = (zend_long)coat_get(batch.result, "revision", COAT_INT).number;
+	}
+	return stored.number;
+}
+
+bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlifetime, bool release, coat_error *err)
+{
+	coat_commit commit = {.data = data, .maxlifetime = maxlifetime, .release = release};
+	bool stored;
+
+	commit.is_touch = coat_is_unchanged(session, data);
+	commit.is_complete = commit.is_touch && session->record == COAT_RECORD_MISSING;
+	if (session->record == COAT_RECORD_COPIED) {
+		session->record = COAT_RECORD_STORED; /* the copy stays if this write fails */
+	}
+	stored = coat_try_commit(session, &commit, err);
+	if (!stored && err->kind == COAT_ERROR_NONE) {
+		commit.is_complete = true;
+		stored = coat_try_commit(session, &commit, err);
+	}
+	if (release && (stored || err->kind == COAT_ERROR_REFUSED)) {
+		coat_lock_is_over(session);
+	}
+	if (stored) {
+		session->record = COAT_RECORD_STORED;
+		session->label.is_new = false;
 		coat_set_data(session, zend_string_copy(data));
+	} else if (err->kind == COAT_ERROR_NONE) {
+		coat_error_set(err, COAT_ERROR_INTERNAL, "the daemon did not store it");
 	}
 	return stored;
+}
+
+bool coat_send_regenerate(coat_session *session, zend_string *new_id, zend_long maxlifetime, coat_error *err)
+{
+	coat_batch batch;
+	coat_buffer *out = coat_session_request(session, &batch, "session.regenerate", session->id, session->locked, err);
+	coat_value fence;
+
+	coat_put_string(out, "new_id", ZSTR_VAL(new_id), ZSTR_LEN(new_id));
+	coat_put_int(out, "fence", session->fence);
+	coat_put_int(out, "revision", session->revision);
+	coat_put_int(out, "ttl_ms", coat_ttl_ms(maxlifetime));
+	coat_put_flag(out, "keep_old", session->regeneration == COAT_REGENERATE_COPY);
+	coat_put_flag(out, "empty", session->regeneration == COAT_REGENERATE_DISCARD);
+	if (session->locked) {
+		batch.locks = COAT_SESSION_LOCK;
+		session->token_out = true;
+		coat_put_int(out, "lease_ms", session->settings.lock_lease_ms);
+	}
+	if (!coat_session_exchange(session, &batch)) {
+		return false;
+	}
+	fence = coat_get(batch.result, "fence", COAT_INT);
+	if (!fence.type) {
+		coat_error_set(err, COAT_ERROR_PROTOCOL, "session.regenerate: the response has no fencing token");
+		return false;
+	}
+	snprintf(session->id, sizeof(session->id), "%s", ZSTR_VAL(new_id));
+	session->fence = (zend_long)fence.number;
+	session->revision = (zend_long)coat_get(batch.result, "revision", COAT_INT).number;
+	session->record = COAT_RECORD_COPIED;
+	if (session->regeneration == COAT_REGENERATE_DISCARD) {
+		coat_set_data(session, ZSTR_EMPTY_ALLOC());
+	}
+	return true;
 }

@@ -93,6 +93,14 @@ const char *coat_setting_set(coat_settings *settings, const char *name, const ch
 		           ? NULL
 		           : "the absolute path of a Unix socket, at most 107 bytes";
 	}
+	if (strcmp(name, "merge_keys") == 0) {
+		if (length > COAT_MERGE_KEYS_MAX || memchr(value, '\0', length)) {
+			return "comma-separated key paths, at most 1024 bytes";
+		}
+		memcpy(settings->merge_keys, value, length);
+		settings->merge_keys[length] = '\0';
+		return NULL;
+	}
 	if (strcmp(name, "prefix") == 0) {
 		if (length > COAT_PREFIX_MAX) {
 			return "at most 255 bytes";
@@ -117,7 +125,7 @@ const char *coat_setting_set(coat_settings *settings, const char *name, const ch
 /* Reads one "name=value"; the value may be percent-encoded. */
 static bool coat_parse_option(coat_settings *settings, const char *pair, size_t length, char *problem, size_t size)
 {
-	char name[32], value[COAT_PREFIX_MAX * 3 + 1];
+	char name[32], value[COAT_MERGE_KEYS_MAX * 3 + 1];
 	const char *equals = memchr(pair, '=', length), *allowed;
 	size_t name_length = equals ? (size_t)(equals - pair) : length;
 	size_t value_length = equals ? length - name_length - 1 : 0;
@@ -139,7 +147,7 @@ static bool coat_parse_option(coat_settings *settings, const char *pair, size_t 
 	} else {
 		snprintf(problem, size,
 			"unknown option %s; there are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, "
-			"connect_timeout_ms",
+			"connect_timeout_ms, merge_keys",
 			name);
 	}
 	return false;

@@ -12,7 +12,7 @@
 
 /* What a session does if it does not get its lock in time. */
 typedef enum {
-	COAT_UNLOCKED, /* warn, continue with the data, write without the lock */
+	COAT_UNLOCKED, /* warn, continue with the data, write only if the session is unchanged */
 	COAT_FAIL,     /* warn, session_start() returns false */
 	COAT_READONLY, /* warn, continue with the data, do not write */
 } coat_lock_failure;
@@ -22,16 +22,18 @@ typedef enum {
 	COAT_LOCKING_OFF,     /* none. The last to write wins */
 	COAT_LOCKING_ON,      /* all */
 	COAT_LOCKING_WRITERS, /* all but session_start(['read_and_close' => true]) */
-	COAT_LOCKING_MERGE,   /* none. The daemon merges their changes */
+	COAT_LOCKING_MERGE,   /* none. Concurrent writes conflict, except for merge_keys */
 } coat_locking;
 
 #define COAT_SOCKET_MAX 107 /* length of sun_path without the terminator */
 #define COAT_PREFIX_MAX 255
+#define COAT_MERGE_KEYS_MAX 1024
 
 typedef struct {
 	char socket[COAT_SOCKET_MAX + 1];
 	char prefix[MAXPATHLEN + 2 + COAT_PREFIX_MAX]; /* at most DIRECTORY//PREFIX; not terminated */
 	size_t prefix_length;
+	char merge_keys[COAT_MERGE_KEYS_MAX + 1];
 	zend_long connect_timeout_ms;
 	zend_long timeout_ms;
 	zend_long lock_lease_ms;

@@ -25,7 +25,7 @@ read again: coatcheck: kv.get: the daemon closed the connection before it answer
 sent once: coatcheck: kv.set: the daemon closed the connection before it answered (was it stopped or killed?); whether it was carried out is unknown
 sent once, too: coatcheck: kv.get: the daemon closed the connection before it answered (was it stopped or killed?); whether it was carried out is unknown
 
-Warning: session_start(): coatcheck at %s: session broken… is not read: session.open: the daemon closed the connection before it answered (was it stopped or killed?) in %s on line %d
+Warning: session_start(): coatcheck at %s: session %x is not read: session.open: the daemon closed the connection before it answered (was it stopped or killed?) in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)

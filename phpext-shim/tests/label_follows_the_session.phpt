@@ -34,22 +34,23 @@ coatcheck_session_label('user:42'); // nothing else changes
 session_write_close();
 echo 'labelled later: ', labelled('user:42'), "\n";
 
+$id = 'phone0';
 foreach ([true, false] as $delete) {
     foreach (['native', 'SessionHandler'] as $handler) {
         $handler === 'native' || session_set_save_handler(new SessionHandler(), false);
-        start('phone0');
+        start($id);
         $_SESSION['n'] = 2;
         session_regenerate_id($delete);
         $new = session_id();
         session_write_close();
         echo $handler, $delete ? ', the old id is deleted: ' : ', the old id stays: ';
         echo str_contains(labelled('user:42'), $new) ? 'the new id has the label' : labelled('user:42'), "\n";
-        $delete && start('phone0') && coatcheck_session_label('user:42') && $_SESSION['n'] = 3;
+        $delete && start($id .= '0') && coatcheck_session_label('user:42') && $_SESSION['n'] = 3;
         session_write_close();
     }
 }
 
-start('phone0');
+start($id);
 session_destroy();
 start('guest0');
 $_SESSION['n'] = 1;

@@ -6,6 +6,7 @@ require __DIR__ . '/support.inc';
 $daemon = new Daemon();
 use_coatcheck_sessions();
 ini_set('coatcheck.session_locking', 'merge');
+ini_set('coatcheck.merge_keys', 'own*, attributes.*, messages.*');
 start('merged');
 $_SESSION['attributes'] = ['first' => true];
 session_write_close();
@@ -18,7 +19,7 @@ for ($i = 0; $i < 20; $i++) {
         start('merged');
         $_SESSION["own$i"] = $i;
         $_SESSION['attributes']["own$i"] = (object) ['n' => $i];
-        $_SESSION['messages'][] = "message $i";
+        $_SESSION['messages']["m$i"] = "message $i";
         unset($_SESSION['attributes']['first']);
         fwrite($there, 'r');
         stream_socket_recvfrom($there, 1);

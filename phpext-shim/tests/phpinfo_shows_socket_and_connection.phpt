@@ -28,6 +28,7 @@ coatcheck.connect_timeout_ms => 1000 => 1000
 coatcheck.lock_failure => unlocked => unlocked
 coatcheck.lock_lease => %d => 30
 coatcheck.lock_wait => %d => 30
+coatcheck.merge_keys => no value => no value
 coatcheck.prefix => no value => no value
 coatcheck.session_locking => On => On
 coatcheck.socket => %sdaemon.sock => /run/coatcheck/coatcheck.sock

@@ -8,7 +8,8 @@ $fake = new FakeDaemon(fn (array $request) => match (true) {
         'data' => new Bin('n|i:1;'), 'found' => !str_contains($request[3]['id'], 'new'), 'fence' => 7,
         'locked' => isset($request[3]['token']), 'waited_ms' => 12]),
     str_starts_with($request[3]['id'], 'merge') =>
-        FakeDaemon::result($request, ['stored' => isset($request[3]['base']) || $request[3]['id'] === 'merged', 'changed' => true]),
+        FakeDaemon::result($request, ['stored' => isset($request[3]['base']) || $request[3]['id'] === 'merged']),
+    $request[2] === 'session.regenerate' => FakeDaemon::result($request, ['fence' => 8, 'revision' => 9]),
     default => FakeDaemon::session($request),
 });
 use_coatcheck_sessions();
@@ -67,6 +68,7 @@ session_write_close();
 sent('strict mode, another id');
 ini_set('session.use_strict_mode', '0');
 ini_set('coatcheck.session_locking', 'merge');
+ini_set('coatcheck.merge_keys', 'n');
 visit('merged', true);
 visit('merged-twice', true);
 sent('merged');
@@ -82,29 +84,29 @@ a change:
   hello
   session.open {"id":"old","token":1}
   session.is_locked {"id":"old","token":1}
-  session.commit {"id":"old","token":1,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"merge":true}
+  session.commit {"id":"old","token":1,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"on_conflict":"reject"}
 no change:
   session.open {"id":"old","token":2}
   session.commit {"id":"old","token":2,"fence":7,"touch":true,"ttl_ms":77000,"release":true}
 no change, no lazy_write:
   session.open {"id":"old","token":3}
-  session.commit {"id":"old","token":3,"fence":7,"data":"n|i:1;","ttl_ms":1440000,"release":true,"merge":true}
+  session.commit {"id":"old","token":3,"fence":7,"touch":true,"ttl_ms":1440000,"release":true}
 strict mode:
   session.open {"id":"old","token":4}
-  session.commit {"id":"old","token":4,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"merge":true}
+  session.commit {"id":"old","token":4,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"on_conflict":"reject"}
 strict mode, an unknown id:
   session.open {"id":"new","token":5}
   session.release {"id":"new","token":5}
   session.open {"id":"%s","token":6}
-  session.commit {"id":"%s","token":6,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"merge":true}
+  session.commit {"id":"%s","token":6,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"on_conflict":"reject"}
 strict mode, another id:
   session.open {"id":"old","token":7}
-  session.destroy {"id":"old","token":7}
-  session.open {"id":"%s","token":8}
-  session.commit {"id":"%s","token":8,"fence":7,"data":"n|i:1;","ttl_ms":1440000,"release":true,"merge":true}
+  session.commit {"id":"old","token":7,"fence":7,"touch":true,"ttl_ms":1440000}
+  session.regenerate {"id":"old","token":7,"new_id":"%s","fence":7,"revision":0,"ttl_ms":1440000}
+  session.commit {"id":"%s","token":7,"fence":8,"touch":true,"ttl_ms":1440000,"release":true,"revision":9}
 merged:
   session.open {"id":"merged"}
-  session.commit {"id":"merged","fence":7,"data":"n|i:2;","ttl_ms":1440000,"merge":true}
+  session.commit {"id":"merged","fence":7,"data":"n|i:2;","ttl_ms":1440000,"on_conflict":"merge"}
   session.open {"id":"merged-twice"}
-  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"merge":true}
-  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"merge":true,"base":"n|i:1;"}
+  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"on_conflict":"merge"}
+  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"on_conflict":"merge","base":"n|i:1;","format":"php","merge_keys":"n"}

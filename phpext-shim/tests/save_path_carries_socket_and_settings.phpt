@@ -57,7 +57,7 @@ Warning: session_start(): coatcheck: session.save_path: the option lock_wait has
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: unknown option lock_whait; there are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, connect_timeout_ms in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: unknown option lock_whait; there are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, connect_timeout_ms, merge_keys in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)

@@ -45,4 +45,4 @@ echo count($written) - count($declared), ' undocumented, ', count($declared), ' 
 ?>
 --EXPECT--
 
-0 undocumented, 44 functions, 12 classes
+0 undocumented, 45 functions, 12 classes

@@ -21,6 +21,7 @@ function outlives_its_first_life(Daemon $daemon, int $seconds): bool
     }
     $is_alive = isset($_SESSION['n']);
     start("alive-$seconds");
+    coatcheck_call('session.force_release', ['id' => session_id()]); // a locked one never expires
     wait_until(fn () => stored($daemon->socket, "alive-$seconds") === null, 'the end of the session');
     session_write_close();
     return $is_alive && stored($daemon->socket, "alive-$seconds") === 'n|i:1;';

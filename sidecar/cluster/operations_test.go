@@ -18,6 +18,7 @@ var simOperations = map[store.Op]func(*opWorkload, *store.Command){
 	store.OpSessionLapse:   withDefaults,
 	store.OpSessionRenew:   withDefaults,
 	store.OpSessionDestroy: withDefaults,
+	store.OpSessionReplace: withReplaceOptions,
 	store.OpSessionExists:  withDefaults,
 	store.OpSessionForce:   withDefaults,
 	store.OpEndSessions:    withHandle,
@@ -77,6 +78,15 @@ func withCommitOptions(o *opWorkload, c *store.Command) {
 	c.Touch = o.random.IntN(2) == 0
 	c.Release = o.random.IntN(2) == 0
 	c.Label = [][]byte{nil, {}, []byte("user")}[o.random.IntN(3)]
+	c.Write.OnConflict = store.ConflictPolicy(o.random.IntN(3))
+	c.Write.Mergeable = o.random.IntN(2) == 0
+	c.Write.Merge = &store.MergeInput{Format: "php", Keys: "*"}
+	c.Value = fmt.Appendf(nil, "key%d|i:%s;", o.random.IntN(3), c.Value)
+}
+
+func withReplaceOptions(o *opWorkload, c *store.Command) {
+	c.NewKey = c.Value
+	c.Write.KeepData = o.random.IntN(4) > 0 // otherwise the key is unusable for the grace period
 }
 
 func withHandle(o *opWorkload, c *store.Command) {
@@ -138,8 +148,9 @@ type grantKey struct {
 }
 
 type grant struct {
-	token []byte
-	fence uint64
+	token    []byte
+	fence    uint64
+	revision uint64
 }
 
 func grantKeyOf(op store.Op, key []byte) grantKey {
@@ -170,7 +181,7 @@ func (o *opWorkload) buildCommand(op store.Op, key []byte) store.Command {
 	return store.Command{
 		Op: op, Space: opSpace, Key: key, Token: latest.token, Fence: latest.fence,
 		Value: fmt.Append(nil, o.random.IntN(100)), Delta: 1, Limit: 1 << 20,
-		TTL: lifetime, Lease: lifetime,
+		TTL: lifetime, Lease: lifetime, Write: store.SessionWrite{Revision: latest.revision},
 		WatchNonce: o.random.Uint64(), WatchToken: o.watches[string(key)],
 	}
 }
@@ -201,7 +212,7 @@ func (o *opWorkload) recordResponse(c *store.Command, r *store.Result) {
 	effective := r.Changed || !c.Op.Changes()
 	switch c.Op {
 	case store.OpSessionOpen, store.OpLockAcquire:
-		o.grants[grantKeyOf(c.Op, c.Key)] = grant{c.Token, r.Fence}
+		o.grants[grantKeyOf(c.Op, c.Key)] = grant{c.Token, r.Fence, r.Session.Revision}
 	case store.OpWatch:
 		o.watches[string(c.Key)] = r.WatchToken
 	case store.OpSweep:

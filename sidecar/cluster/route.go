@@ -58,10 +58,10 @@ func (a *Executor) askLeader(ctx context.Context, c *store.Command) (store.Resul
 func repeatable(c *store.Command) bool {
 	switch c.Op {
 	case store.OpSessionOpen, store.OpSessionRelease, store.OpSessionLapse, store.OpSessionRenew,
-		store.OpLockAcquire, store.OpLockRenew, store.OpLockRelease:
+		store.OpSessionReplace, store.OpLockAcquire, store.OpLockRenew, store.OpLockRelease:
 		return true
-	case store.OpSessionCommit: // a second merge could add an entry to a list twice
-		return len(c.Token) > 0 && c.If != store.ElseMerge
+	case store.OpSessionCommit: // a second merge could overwrite a newer declared key
+		return (len(c.Token) > 0 || c.Touch) && c.Write.Merge == nil
 	case store.OpBatch:
 		return !slices.ContainsFunc(c.Batch, func(b store.Command) bool { return b.Op.Changes() })
 	}
@@ -74,10 +74,10 @@ func repeatable(c *store.Command) bool {
 func settles(c *store.Command, r *store.Result) bool {
 	switch c.Op {
 	case store.OpSessionOpen:
-		return len(c.Token) == 0 || r.Locked
-	case store.OpSessionCommit: // a version says that the session was changed
-		return r.Status == store.OK && r.Version == 0
-	case store.OpLockAcquire:
+		return len(c.Token) == 0 || r.Locked || r.Session.Ended
+	case store.OpSessionCommit:
+		return r.Status == store.OK && r.Session.Outcome != store.CommitNeedsBase
+	case store.OpLockAcquire, store.OpSessionReplace:
 		return r.Status == store.OK
 	case store.OpSessionRelease, store.OpLockRelease:
 		return r.Done

@@ -69,7 +69,7 @@ func TestACommitThatIsSentAgainIsNoGuess(t *testing.T) {
 			return nil, errSilent
 		}})
 		r, err := a.Do(t.Context(), &store.Command{
-			Op: store.OpSessionCommit, Key: id, Token: id, Fence: opened.Fence, If: store.IfUnchanged,
+			Op: store.OpSessionCommit, Key: id, Token: id, Fence: opened.Fence, Write: store.SessionWrite{OnConflict: store.ConflictReject},
 			Value: []byte("own"), TTL: 1000, Release: true,
 		})
 		if !errors.Is(err, want) || r.Done != (want == nil) {

@@ -109,6 +109,10 @@ func (c *Client) note(cmd *store.Command, r store.Result) {
 		if cmd.Release && (r.Done || r.Status == store.Refused) {
 			c.forget(cmd)
 		}
+	case store.OpSessionReplace:
+		if r.Done {
+			c.forget(cmd)
+		}
 	case store.OpSessionRelease, store.OpSessionDestroy, store.OpLockRelease:
 		c.forget(cmd)
 	}
@@ -130,7 +134,10 @@ func (c *Client) attempt(ctx context.Context, cmd *store.Command) (store.Result,
 	cmd.Bound = true
 	cmd.Lease = c.l.boundLease(cmd)
 	r, err := c.l.acquire(ctx, cmd)
-	granted := err == nil && r.Status == store.OK
+	if r.Status == store.Busy && cmd.WaitingSince == 0 {
+		cmd.WaitingSince = r.Fence
+	}
+	granted := err == nil && r.Status == store.OK && !r.Session.Ended
 	request := requestOf(ctx)
 	if r.Reacquired {
 		request.ID = 0

@@ -65,6 +65,7 @@ var refusals = map[store.Reason]string{
 	store.Destroyed:  "the session was destroyed after it was read",
 	store.Forgotten:  "the lock ended so long ago that the daemon cannot know whether another request got it",
 	store.NotHolder:  "this token does not hold the lock",
+	store.Conflict:   "another request changed the session after it was read",
 	store.NotInteger: "the value is not a 64-bit integer",
 	store.Overflow:   "the result does not fit in 64 bits",
 	store.TooLong:    "the value would be too long",

@@ -38,6 +38,7 @@ var handlers = byMethod(map[string]handler{
 
 	"session.open":          {serve: sessionOpen, opens: true},
 	"session.commit":        {serve: sessionCommit, endsLock: true},
+	"session.regenerate":    {serve: sessionRegenerate, endsLock: true},
 	"session.release":       {serve: onSession(store.OpSessionRelease), ends: true},
 	"session.is_locked":     {serve: sessionIsLocked},
 	"session.destroy":       {serve: onSession(store.OpSessionDestroy), ends: true},

@@ -98,7 +98,7 @@ func TestMisuseIsAProtocolErrorAndTheConnectionStays(t *testing.T) {
 		{"kv.incr_by", []any{"key", "k", "missing", "maybe"}},
 		{"session.open", []any{"id", "x", "policy", "whatever"}},
 		{"session.commit", []any{"id", "x", "ttl_ms", 5}},
-		{"session.commit", []any{"id", "x", "ttl_ms", 5, "data", "", "touch", true}},
+		{"session.commit", []any{"id", "x", "ttl_ms", 5, "data", "", "on_conflict", "guess"}},
 		{"session.commit", []any{"id", "x", "data", ""}},
 		{"session.commit", []any{"id", "x", "data", "", "ttl_ms", 0}},
 		{"hello", []any{"version", 2}},

@@ -8,12 +8,13 @@ import (
 
 // Metrics counts the requests and refusals of all client-protocol servers of a daemon.
 type Metrics struct {
-	requests   []map[wire.Code]prometheus.Counter // by method and error code; the empty code is "ok"
-	refusals   *prometheus.CounterVec
-	merged     prometheus.Counter // without a conflict
-	conflicted prometheus.Counter
-	malformed  prometheus.Counter
-	turnedAway prometheus.Counter
+	requests          []map[wire.Code]prometheus.Counter // by method and error code; the empty code is "ok"
+	refusals          *prometheus.CounterVec
+	merges            prometheus.Counter
+	sessionOverwrites prometheus.Counter
+	keyOverwrites     prometheus.Counter
+	malformed         prometheus.Counter
+	turnedAway        prometheus.Counter
 }
 
 // NewMetrics creates the metrics and registers them with r.
@@ -33,11 +34,15 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 			Name: "coatcheck_connections_refused_total", Help: "Connections refused because limits.connections were open. A tenant's refusals are in coatcheck_tenant_refused_total.",
 		}),
 	}
-	merges := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "coatcheck_session_merges_total", Help: "Session writes that were merged with those of other requests, by whether both changed the same key.",
-	}, []string{"conflict"})
-	m.merged, m.conflicted = merges.WithLabelValues("no"), merges.WithLabelValues("yes")
-	r.MustRegister(merges, requests, m.refusals, m.malformed, m.turnedAway)
+	m.merges = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "coatcheck_session_merges_total", Help: "Session writes that were merged with a concurrent write.",
+	})
+	overwrites := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "coatcheck_session_overwrites_total", Help: "Session writes that discarded a concurrent change, by scope (session or merge_key).",
+	}, []string{"scope"})
+	m.sessionOverwrites = overwrites.WithLabelValues("session")
+	m.keyOverwrites = overwrites.WithLabelValues("merge_key")
+	r.MustRegister(m.merges, overwrites, requests, m.refusals, m.malformed, m.turnedAway)
 	for method := range m.requests {
 		byCode := map[wire.Code]prometheus.Counter{"": requests.WithLabelValues(wire.Method(method).String(), "ok")}
 		for _, code := range wire.Codes {

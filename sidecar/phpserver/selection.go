@@ -51,11 +51,14 @@ func sessionEnd(c *conn, p *wire.Params, w *wire.Writer) error {
 		return err
 	}
 	var r store.Result
-	if p.All {
-		r.N, err = c.endShardByShard(*cmd)
-	} else {
-		r, err = c.do(cmd)
-	}
+	err = c.withEndBarrier(func() (err error) {
+		if p.All {
+			r.N, err = c.endShardByShard(*cmd)
+		} else {
+			r, err = c.do(cmd)
+		}
+		return err
+	})
 	if r.N > 0 {
 		c.s.net.Log.Info("sessions ended", "number", r.N, "tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
 	}

@@ -42,12 +42,11 @@ func sessionOpen(c *conn, p *wire.Params, w *wire.Writer) error {
 }
 
 func writeOpened(w *wire.Writer, o *outcome) {
-	fields := 5
-	if o.Holder != nil {
-		fields++
-	}
-	if o.Label != "" {
-		fields++
+	fields := 6
+	for _, present := range [...]bool{o.Holder != nil, o.Label != "", o.Session.Ended, o.Session.Replaced} {
+		if present {
+			fields++
+		}
 	}
 	w.Map(fields)
 	writeValue(w.Field("data"), &o.Result)
@@ -55,6 +54,13 @@ func writeOpened(w *wire.Writer, o *outcome) {
 	w.Field("fence").Uint(o.Fence)
 	w.Field("locked").Bool(o.Locked)
 	w.Field("waited_ms").Int(o.waited.Milliseconds())
+	w.Field("revision").Uint(o.Session.Revision)
+	if o.Session.Ended {
+		w.Field("ended").Bool(true)
+	}
+	if o.Session.Replaced {
+		w.Field("replaced").Bool(true)
+	}
 	if o.Label != "" {
 		w.Field("label").Text(o.Label)
 	}
@@ -74,73 +80,6 @@ func (c *conn) logBusy(id string, who *store.Who, o outcome) {
 		attrs = append(attrs, "holder_pid", o.Holder.Who.PID, "holder_script", o.Holder.Who.Script)
 	}
 	c.s.net.Log.Warn("session lock not granted", attrs...)
-}
-
-func sessionCommit(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd, err := c.sessionCommand(store.OpSessionCommit, p)
-	switch {
-	case err != nil:
-		return err
-	case p.Touch == (p.Value != nil):
-		return c.misused("give either data or touch")
-	case p.TTL < 1:
-		return c.misused("ttl_ms is %d; it must be at least 1", p.TTL)
-	}
-	cmd.Fence, cmd.Value, cmd.TTL = uint64(p.Fence), p.Value, p.TTL
-	cmd.Touch, cmd.Release, cmd.Label = p.Touch, p.Release, p.Label
-	cmd.FirstTTL = c.s.cfg.FirstLifetime.Milliseconds()
-	switch {
-	case p.Base != nil:
-		cmd.If, cmd.Match, cmd.Limit = store.ElseMerge, p.Base, c.s.cfg.MaxFrame-commitSlack
-	case p.Merge:
-		cmd.If = store.IfUnchanged
-	}
-	r, err := c.do(cmd)
-	switch {
-	case err != nil:
-		return err
-	case r.Reason == store.TooLong:
-		return wire.TooLargeError("the merged session", int(r.N), cmd.Limit)
-	case r.Status == store.Refused:
-		c.s.cfg.Metrics.refusals.WithLabelValues(r.Reason.String()).Inc()
-		c.logDenied(cmd, r.Reason)
-		return refusal(&r)
-	}
-	c.noteMerge(cmd, &r)
-	fields := 2
-	if r.Version != 0 {
-		fields++
-	}
-	w.Map(fields)
-	w.Field("stored").Bool(r.Done)
-	w.Field("released").Bool(r.Released)
-	if r.Version != 0 {
-		w.Field("changed").Bool(true)
-	}
-	return nil
-}
-
-// commitSlack is how much longer than its data a session.commit may be. A longer merged session
-// could be read, but never written again.
-const commitSlack = 8 << 10
-
-// noteMerge counts a merged session, and logs the keys that both requests changed.
-func (c *conn) noteMerge(cmd *store.Command, r *store.Result) {
-	switch {
-	case !r.Done || r.Version == 0:
-		return
-	case len(r.Keys) == 0:
-		c.s.cfg.Metrics.merged.Inc()
-		return
-	}
-	c.s.cfg.Metrics.conflicted.Inc()
-	c.s.net.Log.Info("session merged, and the later request won", "session", store.HandleOf(cmd.Key),
-		"tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "keys", r.Keys)
-}
-
-func (c *conn) logDenied(cmd *store.Command, why store.Reason) {
-	c.s.net.Log.Warn("session write refused", "lock", store.HandleOf(cmd.Key), "tenant", c.s.cfg.Tenant.Name,
-		"pid", c.who.PID, "script", c.who.Script, "fence", cmd.Fence, "why", why.String())
 }
 
 // onSession returns the handler of a method that runs one command on a session and answers whether

@@ -122,17 +122,17 @@ func TestSessionMerge(t *testing.T) {
 	v := h.visit()
 	first, second := v.ask("session.open", "id", "abc"), v.ask("session.open", "id", "abc")
 	commit := func(open any, more ...any) any {
-		return v.ask("session.commit", append([]any{"id", "abc", "fence", field(t, open, "fence"), "ttl_ms", 60_000, "merge", true}, more...)...)
+		return v.ask("session.commit", append([]any{"id", "abc", "fence", field(t, open, "fence"), "ttl_ms", 60_000, "on_conflict", "merge"}, more...)...)
 	}
-	expect := func(what string, answer any, stored bool, changed any) {
+	expect := func(what string, answer any, stored bool) {
 		t.Helper()
-		if m := answer.(map[string]any); m["stored"] != stored || m["changed"] != changed {
+		if m := answer.(map[string]any); m["stored"] != stored {
 			t.Errorf("%s: %v", what, m)
 		}
 	}
-	expect("the first commit", commit(first, "data", "n|i:1;a|i:1;"), true, nil)
-	expect("the second without its base", commit(second, "data", "n|i:2;b|i:1;"), false, true)
-	expect("the second", commit(second, "data", "n|i:2;b|i:1;", "base", ""), true, true)
+	expect("the first commit", commit(first, "data", "n|i:1;a|i:1;"), true)
+	expect("the second without its base", commit(second, "data", "n|i:2;b|i:1;"), false)
+	expect("the second", commit(second, "data", "n|i:2;b|i:1;", "base", "", "format", "php", "merge_keys", "n,b"), true)
 	if data := field(t, v.ask("session.open", "id", "abc"), "data"); string(data.([]byte)) != "n|i:2;a|i:1;b|i:1;" {
 		t.Errorf("the session is %s", data)
 	}

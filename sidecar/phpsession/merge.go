@@ -4,199 +4,217 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unsafe"
 )
 
-// Whole is the name of a conflict about the whole session.
-const Whole = "*"
+// maxPathDepth bounds the time of a merge, because each level scans its values again. Deeper
+// arrays are not split.
+const maxPathDepth = 8
+
+// Request describes two concurrent writes. Empty data is a session without keys in every format.
+type Request struct {
+	Format   Format
+	Keys     string // declared key paths, such as "last_seen, uploads.*"
+	Base     []byte // what the incoming writer read
+	Stored   []byte // what other writers have stored since
+	Incoming []byte
+}
+
+// Result is the outcome of a merge. Conflict or Overwritten reports every discarded change.
+type Result struct {
+	// Data is the merged session. After a conflict it has the unit of the incoming write.
+	Data []byte
+	// Conflict reports that both writes changed the unit. Identical changes conflict too: two
+	// increments of a counter must not be acknowledged as one.
+	Conflict bool
+	// Overwritten lists the declared paths under which a stored change was discarded. It has the
+	// paths as declared, because the keys that match a wildcard are session data.
+	Overwritten []string
+}
+
+// version identifies one of the three inputs of a merge.
+type version int
 
 const (
-	maxConflicts = 8  // that Merge returns
-	maxName      = 64 // bytes of a key in the name of a conflict
+	base version = iota
+	stored
+	incoming
+	versionCount
 )
 
-// Merge returns the session with the changes of two requests. Both read base. The earlier request
-// has stored its session already, and the later one stores it now. conflicts has the names of the
-// first keys that both changed. A key in an array has the name of the array before it, as in
-// cart.items. Deeper keys have no names of their own, because they are often data, such as e-mail
-// addresses.
-//
-// merged may share the memory of earlier or later.
-func Merge(base, earlier, later []byte) (merged []byte, conflicts []string) {
-	b, e, l := view(base), view(earlier), view(later)
-	switch {
-	case b == l:
-		return earlier, nil
-	case b == e, e == l:
-		return later, nil
-	}
-	m := merger{out: make([]byte, 0, len(e)+len(l)/4)}
-	if !m.sessions(parse(b), parse(e), parse(l)) {
-		return later, []string{Whole}
-	}
-	return m.out, m.conflicts
+// node is one key, aligned across the three versions. It is a declared value if declaredBy is set,
+// a split array if isSplit is set, and otherwise part of the unit.
+type node struct {
+	encodedKey string
+	values     [versionCount]string // encoded; empty if the key is absent
+	declaredBy string
+	isSplit    bool
+	children   [versionCount][]*node // in the order of each version
 }
 
-// view returns b as a string, without a copy. Nobody changes b during the merge.
-func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+// Merge merges the incoming write with the stored session.
+func Merge(req Request) Result {
+	root := &node{values: [versionCount]string{string(req.Base), string(req.Stored), string(req.Incoming)}}
+	switch {
+	case !root.changed(incoming):
+		return Result{Data: req.Stored}
+	case !root.changed(stored):
+		return Result{Data: req.Incoming}
+	}
+	m := merger{entryBudget: int(versionCount) * maxEntries}
+	m.splitNode(root, req.Format, parseKeyPaths(req.Keys), 0)
+	if !root.isSplit {
+		return Result{Data: req.Incoming, Conflict: true}
+	}
+	baseUnit := root.unit(base)
+	storedChanged := root.unit(stored) != baseUnit
+	incomingChanged := root.unit(incoming) != baseUnit || root.writesBelowRemovedArray()
+	m.unitSource, m.other = incoming, stored
+	if storedChanged && !incomingChanged {
+		m.unitSource, m.other = stored, incoming
+	}
+	data := req.Format.joinArray(m.mergeChildren(root, req.Format))
+	return Result{Data: []byte(data), Conflict: storedChanged && incomingChanged, Overwritten: m.overwritten}
+}
+
+func (n *node) changed(v version) bool { return n.values[v] != n.values[base] }
+
+// unit returns a canonical encoding of the undeclared content of n. An array that holds only
+// declared keys contributes nothing, so concurrent writers may both create it.
+func (n *node) unit(v version) string {
+	switch {
+	case n.declaredBy != "":
+		return ""
+	case !n.isSplit:
+		return n.values[v]
+	}
+	var encoded strings.Builder
+	for _, child := range n.children[v] {
+		if content := child.unit(v); content != "" {
+			encoded.WriteString(child.encodedKey + "{" + content + "}")
+		}
+	}
+	return encoded.String()
+}
+
+// removedWithUnit reports whether version v removed or emptied an array that had undeclared
+// content. A declared key must not bring it back: user.last_seen cannot undo a logout.
+func (n *node) removedWithUnit(v version) bool {
+	return n.isSplit && len(n.children[v]) == 0 && n.unit(base) != ""
+}
+
+// writesBelowRemovedArray reports whether the incoming write changed an array below n that the
+// stored version has removed.
+func (n *node) writesBelowRemovedArray() bool {
+	return slices.ContainsFunc(n.children[incoming], func(child *node) bool {
+		return child.changed(incoming) && (child.removedWithUnit(stored) || child.writesBelowRemovedArray())
+	})
+}
 
 type merger struct {
-	out       []byte
-	numbered  int32    // number of values in out that a reference can name
-	path      []string // the keys of the current value, as in the text
-	conflicts []string
+	entryBudget int     // how many more entries may be split off
+	unitSource  version // the write that provides the unit
+	other       version
+	overwritten []string
 }
 
-func (m *merger) sessions(b, e, l *text) bool {
-	if b == nil || e == nil || l == nil {
-		return false
+// splitNode splits n and its descendants along the declared paths. It leaves n unsplit unless
+// every version of it is absent or an associative array.
+func (m *merger) splitNode(n *node, format Format, paths []keyPath, depth int) {
+	if len(paths) == 0 || depth == maxPathDepth {
+		return
 	}
-	serialize := b.serialize || e.serialize || l.serialize
-	for _, t := range []*text{b, e, l} {
-		if t.serialize != serialize && t.s != "" { // an empty session has no format
+	var children [versionCount][]*node
+	var keys []string
+	byKey := make(map[string]*node)
+	for v, data := range n.values {
+		if data == "" {
+			continue
+		}
+		entries, ok := format.splitArray(data)
+		m.entryBudget -= len(entries)
+		if !ok || isList(entries) || m.entryBudget < 0 {
+			return
+		}
+		for _, e := range entries {
+			child := byKey[e.key]
+			if child == nil {
+				child = &node{encodedKey: e.encodedKey}
+				byKey[e.key] = child
+				keys = append(keys, e.key)
+			}
+			if child.values[v] != "" {
+				return // duplicate key
+			}
+			child.values[v] = e.value
+			children[v] = append(children[v], child)
+		}
+	}
+	n.isSplit = true
+	n.children = children
+	for _, key := range keys {
+		declaredBy, nested := matchKey(paths, key)
+		byKey[key].declaredBy = declaredBy
+		m.splitNode(byKey[key], format.valueFormat(), nested, depth+1)
+	}
+}
+
+func isList(entries []entry) bool {
+	for i, e := range entries {
+		if e.key != strconv.Itoa(i) {
 			return false
 		}
 	}
-	rows := match(b.session(), e.session(), l.session())
-	if rows == nil {
-		return false
-	}
-	if serialize {
-		m.array("", rows)
-		return true
-	}
-	for _, r := range rows {
-		m.merge(r)
-	}
-	return true
+	return len(entries) > 0
 }
 
-// row is a key in three versions of an array.
-type row struct {
-	key     string // as in the text
-	b, e, l value
+// mergeChildren returns the entries of a split array, in the order of the unit's source.
+func (m *merger) mergeChildren(n *node, format Format) []entry {
+	children := slices.Clone(n.children[m.unitSource])
+	for _, child := range n.children[m.other] {
+		if child.values[m.unitSource] == "" {
+			children = append(children, child)
+		}
+	}
+	var entries []entry
+	for _, child := range children {
+		if value := m.mergeValue(child, format.valueFormat()); value != "" {
+			entries = append(entries, entry{encodedKey: child.encodedKey, value: value})
+		}
+	}
+	return entries
 }
 
-// match returns a row for each key of e and l. It returns nil if their entries can't be copied one
-// by one.
-func match(b, e, l value) []row {
-	if !e.isDivisible() || !l.isDivisible() {
-		return nil
-	}
-	rows := make([]row, 0, 8)
-	at := make(map[string]int)
-	for key, v := range e.entries() {
-		if _, twice := at[key]; twice {
-			return nil
-		}
-		at[key] = len(rows)
-		rows = append(rows, row{key: key, e: v})
-	}
-	for key, v := range l.entries() {
-		i, known := at[key]
-		if !known {
-			i = len(rows)
-			at[key] = i
-			rows = append(rows, row{key: key})
-		}
-		if rows[i].l.node != nil {
-			return nil
-		}
-		rows[i].l = v
-	}
-	for key, v := range b.entries() {
-		if i, known := at[key]; known {
-			rows[i].b = v
-		}
-	}
-	return rows
-}
-
-// merge writes the key and its merged value. It returns how many entries it wrote: none if the key
-// is removed.
-func (m *merger) merge(r row) int {
-	m.path = append(m.path, r.key)
-	defer func() { m.path = m.path[:len(m.path)-1] }()
+// mergeValue returns the merged value of n, or the empty string if the key is absent.
+func (m *merger) mergeValue(n *node, format Format) string {
 	switch {
-	case r.b.same(r.l):
-		return m.copy(r.key, r.e)
-	case r.b.same(r.e), r.e.same(r.l):
-		return m.copy(r.key, r.l)
-	case r.b.isListOrNone() && r.e.isListOrNone() && r.l.isListOrNone():
-		return m.list(r)
-	case r.e.node != nil && r.l.node != nil:
-		if rows := match(r.b, r.e, r.l); rows != nil {
-			m.array(r.key, rows)
-			return 1
-		}
-		m.conflict()
-		return m.copy(r.key, r.l)
+	case n.declaredBy != "" && !n.changed(incoming):
+		return n.values[stored]
+	case n.declaredBy != "":
+		m.reportOverwritten(n)
+		return n.values[incoming]
+	case !n.isSplit:
+		return n.values[m.unitSource]
+	case n.removedWithUnit(m.unitSource):
+		m.reportOverwritten(n)
+		return n.values[m.unitSource]
 	}
-	m.conflict()
-	return 0
+	entries := m.mergeChildren(n, format)
+	lastWriter := stored
+	if n.changed(incoming) {
+		lastWriter = incoming
+	}
+	if len(entries) == 0 && n.values[lastWriter] == "" {
+		return ""
+	}
+	return format.joinArray(entries)
 }
 
-func (m *merger) array(key string, rows []row) {
-	start := m.open(key)
-	n := 0
-	for _, r := range rows {
-		n += m.merge(r)
+// reportOverwritten reports the stored changes to declared values at or below n.
+func (m *merger) reportOverwritten(n *node) {
+	if n.declaredBy != "" && n.changed(stored) && !slices.Contains(m.overwritten, n.declaredBy) {
+		m.overwritten = append(m.overwritten, n.declaredBy)
 	}
-	m.close(start, n)
-}
-
-// open begins an array. It returns where the array begins.
-func (m *merger) open(key string) int {
-	m.out = append(m.out, key...)
-	m.numbered++
-	return len(m.out)
-}
-
-// close ends an array. Its first bytes are written now, because they have the number of entries.
-func (m *merger) close(start, entries int) {
-	var b [24]byte
-	head := append(strconv.AppendInt(append(b[:0], "a:"...), int64(entries), 10), ":{"...)
-	m.out = append(slices.Insert(m.out, start, head...), '}')
-}
-
-// copy writes a key and its value, and returns 1. It returns 0 if there is no value.
-func (m *merger) copy(key string, v value) int {
-	if v.node == nil {
-		return 0
+	for _, child := range n.children[stored] {
+		m.reportOverwritten(child)
 	}
-	m.out = append(m.out, key...)
-	shift := m.numbered + 1 - v.number
-	at := v.start
-	for _, r := range v.references() {
-		m.out = append(m.out, v.in.s[at:r.start]...)
-		m.out = strconv.AppendInt(m.out, int64(r.number+shift), 10)
-		at = r.end
-	}
-	m.out = append(m.out, v.in.s[at:v.end]...)
-	m.numbered += v.numbered
-	return 1
-}
-
-func (m *merger) conflict() {
-	name := nameOf(m.path[:min(2, len(m.path))])
-	if len(m.conflicts) < maxConflicts && !slices.Contains(m.conflicts, name) {
-		m.conflicts = append(m.conflicts, name)
-	}
-}
-
-// nameOf makes the name of a conflict from keys as they are in the text.
-func nameOf(path []string) string {
-	var names []string
-	for _, key := range path {
-		switch {
-		case strings.HasSuffix(key, "|"):
-			key = key[:len(key)-1]
-		case strings.HasPrefix(key, "i:"):
-			key = key[2 : len(key)-1]
-		default: // s:4:"cart";
-			key = key[strings.IndexByte(key, '"')+1 : len(key)-2]
-		}
-		names = append(names, key[:min(maxName, len(key))])
-	}
-	return strings.Clone(strings.Join(names, "."))
 }

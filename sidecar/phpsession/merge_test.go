@@ -7,194 +7,107 @@ import (
 	"testing"
 )
 
-func TestTheChangesOfBothRequestsAreKept(t *testing.T) {
-	for _, c := range []struct {
-		name                 string
-		base, earlier, later string
-		want                 string
-		conflicts            []string
+func mergeStrings(format Format, keys, base, stored, incoming string) Result {
+	return Merge(Request{Format: format, Keys: keys, Base: []byte(base), Stored: []byte(stored), Incoming: []byte(incoming)})
+}
+
+func TestMerge(t *testing.T) {
+	tests := []struct {
+		name                         string
+		keys                         string
+		base, stored, incoming, want string
+		conflict                     bool
+		overwritten                  []string
 	}{
 		{
-			"each request changes its own key",
-			`a|i:1;b|i:1;`, `a|i:2;b|i:1;`, `a|i:1;b|i:2;`, `a|i:2;b|i:2;`, nil,
+			name: "undeclared keys are one unit", keys: "seen",
+			base: `{"user":"eve","verified":false}`, stored: `{"user":"eve","verified":true}`,
+			incoming: `{"user":"alice","verified":false}`, want: `{"user":"alice","verified":false}`, conflict: true,
 		},
 		{
-			"each adds a key to a new session",
-			``, `a|i:1;`, `b|s:3:"x|y";`, `a|i:1;b|s:3:"x|y";`, nil,
+			name: "identical changes to the unit conflict", keys: "seen",
+			base: `{"n":1}`, stored: `{"n":2}`, incoming: `{"n":2}`, want: `{"n":2}`, conflict: true,
 		},
 		{
-			"removed keys stay removed",
-			`a|i:1;b|i:1;c|N;`, `b|i:1;c|N;`, `a|i:1;c|N;`, `c|N;`, nil,
+			name: "a declared key does not undo a logout", keys: "seen",
+			base: `{"user":1,"seen":1}`, stored: `{"seen":1}`, incoming: `{"user":1,"seen":2}`, want: `{"seen":2}`,
 		},
 		{
-			"the later one wins a key that both changed",
-			`a|i:1;b|i:1;`, `a|i:2;b|i:2;`, `a|i:3;b|i:1;`, `a|i:3;b|i:2;`, []string{"a"},
+			name: "a declared value is opaque", keys: "pos",
+			stored: `{"pos":[52,13]}`, incoming: `{"pos":[48,2]}`, want: `{"pos":[48,2]}`, overwritten: []string{"pos"},
 		},
 		{
-			"a late change does not bring back a removed user",
-			`user|a:1:{s:4:"seen";i:1;}x|i:1;`, `x|i:1;`, `user|a:1:{s:4:"seen";i:2;}x|i:2;`, `x|i:2;`, []string{"user"},
+			name: "a list is not split", keys: "pos.*",
+			base: `{"pos":[0,0]}`, stored: `{"pos":[1,0]}`, incoming: `{"pos":[0,1]}`, want: `{"pos":[0,1]}`, conflict: true,
 		},
 		{
-			"an emptied session has no format",
-			`a|i:1;b|i:1;`, ``, `a|i:1;b|i:1;c|i:1;`, `c|i:1;`, nil,
+			name: "both writes create the parent", keys: "up.*",
+			stored: `{"up":{"a":1}}`, incoming: `{"up":{"b":2}}`, want: `{"up":{"b":2,"a":1}}`,
 		},
 		{
-			"keys of arrays, as Symfony has them",
-			`_sf2_attributes|a:2:{s:1:"a";i:1;s:1:"b";i:1;}`,
-			`_sf2_attributes|a:3:{s:1:"a";i:2;s:1:"b";i:1;s:1:"c";a:0:{}}`,
-			`_sf2_attributes|a:1:{s:1:"b";i:2;}`,
-			`_sf2_attributes|a:2:{s:1:"b";i:2;s:1:"c";a:0:{}}`, []string{"_sf2_attributes.a"},
+			name: "both writes remove a key", keys: "up.*",
+			base: `{"up":{"a":1,"b":2}}`, stored: `{"up":{"a":1}}`, incoming: `{"up":{"b":2}}`, want: `{"up":[]}`,
 		},
 		{
-			"one array, as Laravel has it",
-			`a:1:{s:6:"_token";s:1:"t";}`,
-			`a:2:{s:6:"_token";s:1:"t";s:1:"a";a:1:{s:1:"x";i:1;}}`,
-			`a:2:{s:6:"_token";s:1:"t";s:1:"a";a:1:{s:1:"y";i:1;}}`,
-			`a:2:{s:6:"_token";s:1:"t";s:1:"a";a:2:{s:1:"x";i:1;s:1:"y";i:1;}}`, nil,
+			name: "a write below a removed array conflicts", keys: "user.seen",
+			base: `{"user":{"id":1}}`, stored: `[]`, incoming: `{"user":{"id":1,"seen":2}}`,
+			want: `{"user":{"id":1,"seen":2}}`, conflict: true,
 		},
 		{
-			"a new session of Laravel",
-			``, `a:1:{i:5;i:1;}`, `a:1:{s:1:"b";d:1.0E+25;}`, `a:2:{i:5;i:1;s:1:"b";d:1.0E+25;}`, nil,
+			name: "removing an array discards its declared keys", keys: "user.*en",
+			base: `{"user":{"id":1}}`, stored: `{"user":{"id":1,"seen":2}}`, incoming: `[]`,
+			want: `[]`, overwritten: []string{"user.*en"},
 		},
 		{
-			"both add to a list",
-			`l|a:1:{i:0;s:1:"a";}`, `l|a:2:{i:0;s:1:"a";i:1;s:1:"b";}`, `l|a:2:{i:0;s:1:"a";i:1;s:1:"c";}`,
-			`l|a:3:{i:0;s:1:"a";i:1;s:1:"b";i:2;s:1:"c";}`, nil,
+			name: "escapes and wildcards", keys: ` a\.b ,, tab_*_x`,
+			stored: `{"a.b":1,"tab_7_x":2}`, incoming: `{"n":1}`, want: `{"n":1,"a.b":1,"tab_7_x":2}`,
 		},
-		{
-			"both begin the same list",
-			``, `l|a:1:{i:0;s:1:"a";}`, `l|a:2:{i:0;s:1:"a";i:1;s:1:"c";}`, `l|a:2:{i:0;s:1:"a";i:1;s:1:"c";}`, nil,
-		},
-		{
-			"one shows the messages and removes them, the other adds one",
-			`m|a:2:{i:0;s:1:"a";i:1;s:1:"b";}`, ``, `m|a:3:{i:0;s:1:"a";i:1;s:1:"b";i:2;s:1:"c";}`,
-			`m|a:1:{i:0;s:1:"c";}`, nil,
-		},
-		{
-			"one takes the first of a list, the other the last",
-			`l|a:3:{i:0;i:7;i:1;i:8;i:2;i:9;}`, `l|a:2:{i:0;i:8;i:1;i:9;}`, `l|a:2:{i:0;i:7;i:1;i:8;}`,
-			`l|a:1:{i:0;i:8;}`, nil,
-		},
-		{
-			"both change entries of a list in their places",
-			`l|a:2:{i:0;i:1;i:1;a:1:{s:1:"q";i:1;}}`, `l|a:2:{i:0;i:2;i:1;a:1:{s:1:"q";i:1;}}`,
-			`l|a:2:{i:0;i:1;i:1;a:1:{s:1:"q";i:5;}}`, `l|a:2:{i:0;i:2;i:1;a:1:{s:1:"q";i:5;}}`, nil,
-		},
-		{
-			"objects are one value",
-			`o|O:1:"C":2:{s:1:"a";i:1;s:1:"b";i:1;}x|i:1;`, `o|O:1:"C":2:{s:1:"a";i:2;s:1:"b";i:1;}x|i:2;`,
-			`o|O:1:"C":2:{s:1:"a";i:1;s:1:"b";i:2;}x|i:1;`, `o|O:1:"C":2:{s:1:"a";i:1;s:1:"b";i:2;}x|i:2;`, []string{"o"},
-		},
-		{
-			"references within a value get the right numbers",
-			`a|i:1;o|O:1:"C":2:{s:1:"a";O:1:"D":0:{}s:1:"b";r:3;}`,
-			`o|O:1:"C":2:{s:1:"a";O:1:"D":0:{}s:1:"b";r:2;}`,
-			`a|i:1;o|O:1:"C":2:{s:1:"a";O:1:"D":0:{}s:1:"b";r:3;}p|a:2:{i:0;i:1;i:1;R:6;}`,
-			`o|O:1:"C":2:{s:1:"a";O:1:"D":0:{}s:1:"b";r:2;}p|a:2:{i:0;i:1;i:1;R:5;}`, nil,
-		},
-		{
-			"entries that share an object are one value",
-			`a|O:1:"C":0:{}b|r:1;`, `a|O:1:"C":0:{}b|r:1;c|i:1;`, `a|O:1:"C":0:{}b|r:1;d|i:1;`,
-			`a|O:1:"C":0:{}b|r:1;d|i:1;`, []string{Whole},
-		},
-		{
-			"so are those of an array",
-			`x|i:1;s|a:2:{i:0;O:1:"C":0:{}i:1;r:3;}`, `x|i:2;s|a:3:{i:0;O:1:"C":0:{}i:1;r:3;i:2;i:1;}`,
-			`x|i:1;s|a:3:{i:0;O:1:"C":0:{}i:1;r:3;i:2;i:2;}`, `x|i:2;s|a:3:{i:0;O:1:"C":0:{}i:1;r:3;i:2;i:2;}`, []string{"s"},
-		},
-		{"an encrypted session", `eyJpdiI6`, `eyJpdiI7`, `eyJpdiI8`, `eyJpdiI8`, []string{Whole}},
-		{"JSON", `{"a":"x|i:1;"}`, `{"a":"x|i:2;"}`, `{"a":"x|i:3;"}`, `{"a":"x|i:3;"}`, []string{Whole}},
-		{"igbinary", "\x00\x00\x00\x02\x14\x01", "\x00\x00\x00\x02\x14\x02", "\x00\x00\x00\x02\x14\x03", "\x00\x00\x00\x02\x14\x03", []string{Whole}},
-		{"two formats", `a|i:1;`, `a:1:{s:1:"a";i:2;}`, `a|i:3;`, `a|i:3;`, []string{Whole}},
-		{
-			"a class with a format of its own", `a|C:1:"C":2:{xx}b|i:1;`, `a|C:1:"C":2:{xx}b|i:2;`, `a|C:1:"C":2:{xy}b|i:1;`,
-			`a|C:1:"C":2:{xy}b|i:1;`, []string{Whole},
-		},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			merged, conflicts := Merge([]byte(c.base), []byte(c.earlier), []byte(c.later))
-			if string(merged) != c.want || !slices.Equal(conflicts, c.conflicts) {
-				t.Errorf("merged into %s\n want %s\nconflicts %q, want %q", merged, c.want, conflicts, c.conflicts)
+		{name: "an unchanged write keeps the stored data", base: "x", stored: "y", incoming: "x", want: "y"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			got := mergeStrings(FormatJSON, tt.keys, tt.base, tt.stored, tt.incoming)
+			if string(got.Data) != tt.want || got.Conflict != tt.conflict || !slices.Equal(got.Overwritten, tt.overwritten) {
+				t.Errorf("got %s, conflict %v, overwritten %v", got.Data, got.Conflict, got.Overwritten)
 			}
 		})
 	}
 }
 
-func TestConflictsNameNoDeepKeys(t *testing.T) {
-	session := func(value int) []byte {
-		return fmt.Appendf(nil, `users|a:1:{s:2:"by";a:1:{s:13:"a@example.org";i:%d;}}`, value)
+func TestMerge_UnsplittableDataIsOneUnit(t *testing.T) {
+	var manyKeys strings.Builder
+	for i := range maxEntries + 1 {
+		fmt.Fprintf(&manyKeys, "k%d|N;", i)
 	}
-	if _, conflicts := Merge(session(1), session(2), session(3)); !slices.Equal(conflicts, []string{"users.by"}) {
-		t.Errorf("conflicts are %q, want users.by", conflicts)
-	}
-}
-
-// nested returns a session of arrays that have one array each.
-func nested(depth int, value string) []byte {
-	return []byte("a|" + strings.Repeat("a:1:{i:0;", depth) + value + strings.Repeat("}", depth))
-}
-
-func TestASessionBeyondTheLimitsIsOneValue(t *testing.T) {
-	many := func(first string) []byte {
-		return []byte("a|" + first + "b|a:70000:{" + strings.Repeat("i:0;N;", 70_000) + "}")
-	}
-	for name, versions := range map[string][3][]byte{
-		"depth":  {nested(5000, "i:1;"), nested(5000, "i:2;"), nested(5000, "i:3;")},
-		"values": {many("i:1;"), many("i:2;"), many("i:3;")},
+	for name, data := range map[string]string{
+		"shared object":       `a|O:1:"U":0:{}b|r:1;`,
+		"reference":           `a|i:1;b|R:1;`,
+		"Serializable object": `a|C:1:"U":4:{i:1;}`,
+		"another format":      `a:1:{s:1:"a";i:1;}`,
+		"duplicate key":       `a|i:1;a|i:2;`,
+		"truncated":           `a|s:9:"x";`,
+		"too many keys":       manyKeys.String(),
+		"too deep":            "a|" + strings.Repeat("a:1:{i:0;", maxValueDepth+1) + "N;" + strings.Repeat("}", maxValueDepth+1),
 	} {
-		merged, conflicts := Merge(versions[0], versions[1], versions[2])
-		if string(merged) != string(versions[2]) || !slices.Equal(conflicts, []string{Whole}) {
-			t.Errorf("%s: conflicts %q, want the later session", name, conflicts)
+		if got := mergeStrings(FormatPHP, "*", "", "x|i:1;", data); !got.Conflict || string(got.Data) != data {
+			t.Errorf("%s: the session was split", name)
 		}
 	}
-}
-
-func TestDeepArraysAreOneValue(t *testing.T) {
-	base := append(nested(4000, "i:1;"), "b|i:1;"...)
-	earlier := append(nested(4000, "i:2;"), "b|i:1;"...)
-	later := append(nested(4000, "i:1;"), "b|i:2;"...)
-	want := string(earlier[:len(earlier)-6]) + "b|i:2;"
-	if merged, conflicts := Merge(base, earlier, later); string(merged) != want || conflicts != nil {
-		t.Errorf("conflicts %q, want both changes", conflicts)
+	if got := mergeStrings("igbinary", "*", "", "x|i:1;", "y|i:1;"); !got.Conflict {
+		t.Errorf("a session in an unsupported format was split: %s", got.Data)
 	}
 }
 
-// A merged session can always be split again, and a merge with no change changes nothing.
 func FuzzMerge(f *testing.F) {
-	f.Add(`a|i:1;`, `a|i:2;b|a:1:{i:0;i:5;}`, `a|i:1;b|a:1:{i:0;i:6;}`)
-	f.Add(`a:1:{s:1:"a";i:1;}`, `a:1:{s:1:"a";i:2;}`, `a:2:{s:1:"a";i:1;i:5;d:0.5;}`)
-	f.Add(`a|O:1:"C":1:{s:1:"x";r:1;}`, `b|i:1;a|O:1:"C":1:{s:1:"x";r:2;}`, `a|O:1:"C":1:{s:1:"x";r:1;}c|E:3:"A:B";`)
-	f.Add(``, `l|a:2:{i:0;i:1;i:1;R:2;}`, `l|a:1:{i:0;i:1;}m|b:1;`)
-	f.Fuzz(func(t *testing.T, base, earlier, later string) {
-		merged, _ := Merge([]byte(base), []byte(earlier), []byte(later))
-		if parse(base) != nil && parse(earlier) != nil && parse(later) != nil && parse(string(merged)) == nil {
-			t.Errorf("%q and %q from %q became %q, which is no session", earlier, later, base, merged)
-		}
-		if len(merged) > len(earlier)+len(later)+32 && string(merged) != later {
-			t.Errorf("%d and %d bytes became %d", len(earlier), len(later), len(merged))
-		}
-		if same, conflicts := Merge([]byte(base), []byte(base), []byte(later)); string(same) != later || conflicts != nil {
-			t.Errorf("%q became %q, although nobody else changed %q", later, same, base)
+	f.Add("a, b.*", `a|i:1;`, `a|i:2;b|a:1:{s:1:"x";N;}`, `b|a:1:{i:5;d:0.5;}`)
+	f.Add("*.*", `a:0:{}`, `a:1:{s:1:"a";a:0:{}}`, `a:1:{s:1:"b";O:1:"U":0:{}}`)
+	f.Add("a.*", `[]`, `{"a":{"x":1}}`, `{ "a": {"y":2}, "b": [] }`)
+	f.Fuzz(func(t *testing.T, keys, base, stored, incoming string) {
+		for _, format := range []Format{FormatPHP, FormatPHPSerialize, FormatJSON} {
+			merged := string(mergeStrings(format, keys, base, stored, incoming).Data)
+			if _, ok := format.splitArray(merged); !ok && merged != stored && merged != incoming {
+				t.Errorf("%s: the merged session is malformed: %q", format, merged)
+			}
 		}
 	})
-}
-
-func BenchmarkMerge(b *testing.B) {
-	session := func(changed int) []byte {
-		var s []byte
-		for i := range 100 {
-			value := i
-			if i == changed {
-				value = -1
-			}
-			s = fmt.Appendf(s, `key%d|a:2:{s:4:"name";s:20:"%020d";s:1:"n";i:5;}`, i, value)
-		}
-		return s
-	}
-	base, earlier, later := session(-1), session(5), session(50)
-	b.SetBytes(int64(len(base)))
-	b.ReportAllocs()
-	for b.Loop() {
-		Merge(base, earlier, later)
-	}
 }

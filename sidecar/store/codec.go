@@ -147,8 +147,8 @@ var (
 
 // The smallest encoded sizes.
 const (
-	leastCommand = 34
-	leastResult  = 26
+	leastCommand = 40
+	leastResult  = 30
 	leastSpace   = 5
 	leastLock    = 5
 	leastSession = 7
@@ -196,6 +196,9 @@ func (x *coder) command(c *Command, inBatch bool) {
 	}
 	x.code((*string)(&c.Handle), &c.ExceptID)
 	x.optional(&c.Label)
+	x.sessionWrite(&c.Write)
+	x.code(&c.WaitingSince)
+	x.flags(&c.IgnoreLimits)
 	x.flags(&c.OneBucket)
 	for i := range list(x, &c.Batch, leastCommand) {
 		if inBatch {
@@ -212,7 +215,7 @@ func (x *coder) command(c *Command, inBatch bool) {
 // valid reports whether Apply can run the command.
 func (c *Command) valid(inBatch bool) bool {
 	switch {
-	case c.Op > lastOp || c.Op == opSingleKeys || c.If > ElseMerge || c.Expiry > IfSoonerExpiry:
+	case c.Op > lastOp || c.Op == opSingleKeys || c.If > IfNotEqual || c.Expiry > IfSoonerExpiry:
 		return false
 	case inBatch && c.Op >= opSingleKeys && !c.Op.Flushes():
 		return false
@@ -281,6 +284,7 @@ func (x *coder) result(r *Result, inBatch bool) {
 	s := &r.Stats
 	x.code(&s.Values, &s.Sessions, &s.Locks, &s.Bytes, &s.ValueBytes, &s.Limit, &s.Evicted)
 	x.flags(&s.Own)
+	x.sessionResult(&r.Session)
 	for i := range list(x, &r.Batch, leastResult) {
 		if inBatch {
 			x.Fail("a batch is within a batch")
@@ -290,6 +294,22 @@ func (x *coder) result(r *Result, inBatch bool) {
 	}
 	if !x.writes && (r.Status > Refused || r.Reason > lastReason) {
 		x.Fail("its status is unknown; a newer version may have written it")
+	}
+}
+
+func (x *coder) sessionWrite(w *SessionWrite) {
+	x.code(&w.Revision, (*byte)(&w.OnConflict))
+	x.flags(&w.CreateIfMissing, &w.Mergeable, &w.KeepData)
+	if present(x, &w.Merge) {
+		x.code(&w.Merge.Base, &w.Merge.Format, &w.Merge.Keys, &w.Merge.MaxBytes)
+	}
+}
+
+func (x *coder) sessionResult(r *SessionResult) {
+	x.code(&r.Revision, (*byte)(&r.Outcome))
+	x.flags(&r.Mergeable, &r.Replaced, &r.Ended)
+	for i := range list(x, &r.OverwrittenKeys, 1) {
+		x.code(&r.OverwrittenKeys[i])
 	}
 }
 

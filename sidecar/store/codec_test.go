@@ -11,7 +11,7 @@ import (
 )
 
 // notFilled lists the fields that have a meaning only inside one store, and the batch.
-var notFilled = []string{"packed", "merged", "Yield", "clock", "plain", "tail", "listing", "Batch"}
+var notFilled = []string{"packed", "Yield", "clock", "plain", "tail", "listing", "Batch"}
 
 // fill gives every other field, and everything inside it, a value of its own.
 func fill(t *testing.T, v reflect.Value, n *int) {
@@ -96,7 +96,7 @@ func TestWhatNoStoreCanRunIsRefused(t *testing.T) {
 	for what, c := range map[string]*Command{
 		"an unknown command":          {Op: lastOp + 1},
 		"what only divides the list":  {Op: opSingleKeys},
-		"an unknown condition":        {Op: OpSet, If: ElseMerge + 1},
+		"an unknown condition":        {Op: OpSet, If: IfNotEqual + 1},
 		"an unknown expiry":           {Op: OpExpire, Expiry: IfSoonerExpiry + 1},
 		"a batch in a batch":          {Op: OpBatch, Batch: []Command{{Op: OpBatch, Batch: []Command{{}}}}},
 		"an empty batch in a batch":   {Op: OpBatch, Batch: []Command{{Op: OpBatch}}},

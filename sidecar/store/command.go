@@ -6,13 +6,11 @@ type Op uint8
 // The commands. Each comment lists the fields that a command uses beside Now, Space and Key, and
 // after the arrow the fields of its result. Busy and Refused are possible statuses beside OK.
 const (
-	// OpSessionOpen: Token (empty: take no lock), Lease, Who → Value, Found, Label, Fence, Locked;
-	// Busy, Holder.
+	// OpSessionOpen: Token (empty: take no lock), Lease, Who, WaitingSince → Value, Found, Label,
+	// Fence, Locked, Session; Busy, Holder.
 	OpSessionOpen Op = iota
 	// OpSessionCommit: Token, Fence, Value or Touch, TTL, FirstTTL, Release, Label (nil: as it is;
-	// empty: none), If (IfUnchanged, ElseMerge), Match (what the client read), Limit (of the merged
-	// length) → Done, Released, Version (not 0 if others wrote the session since Fence), Keys (that
-	// both changed); Refused.
+	// empty: none), Write → Done, Released, Session; Refused.
 	OpSessionCommit
 	OpSessionRelease // Token → Done
 	// OpSessionLapse: Token → Done; ends the lease. The holder may still write until another client
@@ -20,6 +18,7 @@ const (
 	OpSessionLapse
 	OpSessionRenew   // Token, Lease → Done, Fence; Refused
 	OpSessionDestroy // Token → Found, Released
+	OpSessionReplace // Token, Fence, NewKey, Write → Done, Released; Refused
 	OpSessionExists  // → Found; Locked if Token holds the lock
 	OpSessionForce   // → Done; ends the lease of any holder
 
@@ -135,7 +134,11 @@ func (c *Command) Worth() Worth {
 	case OpSessionOpen, OpSessionRelease, OpSessionLapse, OpSessionRenew, OpSessionForce, OpUnlockSession, OpLockRenew:
 		return MayEnd
 	case OpSessionCommit:
-		if c.Touch && c.Label == nil {
+		if c.Touch && c.Label == nil && !c.Write.CreateIfMissing {
+			return MayEnd
+		}
+	case OpLockAcquire:
+		if c.IgnoreLimits {
 			return MayEnd
 		}
 	case OpSessionDestroy, OpEndSessions, OpLockRelease, OpLockForce:
@@ -166,7 +169,7 @@ func (c *Command) reads() bool {
 // with r.
 func (c *Command) Frees(r *Result) bool {
 	switch c.Op {
-	case OpSessionCommit, OpSessionDestroy:
+	case OpSessionCommit, OpSessionDestroy, OpSessionReplace:
 		return r.Released
 	case OpSessionRelease, OpSessionLapse, OpSessionForce, OpLockRelease, OpLockForce:
 		return r.Done
@@ -196,13 +199,11 @@ type Space struct{ Tenant, Bucket string }
 type Condition uint8
 
 const (
-	Always      Condition = iota
-	IfAbsent              // the key is missing or expired
-	IfPresent             // the key exists
-	IfEqual               // the value is exactly Command.Match
-	IfNotEqual            // the key exists and its value is not Command.Match
-	IfUnchanged           // nobody wrote the session since Command.Fence
-	ElseMerge             // like IfUnchanged, but a changed session is merged by package phpsession
+	Always     Condition = iota
+	IfAbsent             // the key is missing or expired
+	IfPresent            // the key exists
+	IfEqual              // the value is exactly Command.Match
+	IfNotEqual           // the key exists and its value is not Command.Match
 )
 
 // ExpiryCondition restricts when an OpExpire applies, in addition to its Condition.
@@ -251,7 +252,7 @@ type Command struct {
 
 	Expiry ExpiryCondition
 	Pairs  [][]byte  // field names, or names and values in turn
-	NewKey []byte    // of OpRename
+	NewKey []byte    // of OpRename and OpSessionReplace
 	Batch  []Command // their Now is set from this command
 	Label  []byte    // of sessions
 
@@ -278,8 +279,14 @@ type Command struct {
 	// Queued says that other clients wait for the lock: only a token that holds it already gets it.
 	Queued bool
 
+	Write SessionWrite
+	// WaitingSince is the fencing token of the first Busy result of an OpSessionOpen; 0: none.
+	WaitingSince uint64
+	// IgnoreLimits exempts a session or lock from the memory limit, and a lock from the requirement
+	// that the journal is writable. The caller bounds the excess.
+	IgnoreLimits bool
+
 	packed []byte // Value, compressed
-	merged uint64 // Value has the changes of the session up to this stamp
 
 	// Yield, if set, is called from time to time by a command that takes long, while it holds no
 	// shard. It lets other goroutines run. It returns false when nobody needs the result any more:
@@ -315,6 +322,7 @@ const (
 	Destroyed         // the session was destroyed after it was read
 	Forgotten         // the store no longer knows whether another client got the lock since
 	NotHolder         // this token does not hold the lock
+	Conflict          // another client wrote the session after it was read
 	NotInteger        // the value is not a decimal 64-bit integer
 	Overflow          // the result would not fit in 64 bits
 	TooLong           // the value would be longer than Command.Limit; Result.N is its length
@@ -329,7 +337,7 @@ const (
 )
 
 func (r Reason) String() string {
-	return [...]string{"", "superseded", "destroyed", "forgotten", "not_holder", "not_integer", "overflow", "too_long",
+	return [...]string{"", "superseded", "destroyed", "forgotten", "not_holder", "conflict", "not_integer", "overflow", "too_long",
 		"wrong_type", "not_float", "not_finite", "full", "result_too_large"}[r]
 }
 
@@ -406,6 +414,7 @@ type Result struct {
 	Locks    []LockInfo
 	Sessions []SessionInfo
 	Stats    Stats
+	Session  SessionResult
 
 	WatchToken uint64 // opaque; valid only in the store that issued it
 	Reacquired bool   // OpLockAcquire: the token already held the lock

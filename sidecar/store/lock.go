@@ -199,7 +199,7 @@ func (sh *shard) acquireLock(l *lock, c *Command) Result {
 		if l == nil {
 			need += lockBase + roundUp(len(c.Key))
 		}
-		if !sh.fits(need) {
+		if !sh.admits(c, need) {
 			return sh.full(need)
 		}
 		h.fence = sh.next(c.Now)

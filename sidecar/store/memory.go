@@ -110,6 +110,9 @@ func (sh *shard) fits(need int64) bool {
 	return need <= 0 || sh.store.total.fits(need) && sh.tenant.usage.fits(need)
 }
 
+// admits reports whether the command may use need more bytes.
+func (sh *shard) admits(c *Command, need int64) bool { return c.IgnoreLimits || sh.fits(need) }
+
 // full returns the answer to a command that needs more memory than there is.
 func (sh *shard) full(need int64) Result {
 	r := refused(Full)

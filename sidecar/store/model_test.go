@@ -33,7 +33,7 @@ type modelSession struct {
 	issued    uint64   // highest fence that any client got
 }
 
-func (m *modelSession) record(now int64) bool { return m.has && now < m.expiresAt }
+func (m *modelSession) record(now int64) bool { return m.has && (now < m.expiresAt || m.live(now)) }
 func (m *modelSession) live(now int64) bool   { return m.holder != "" && now < m.until }
 
 // forgettable reports whether the store may drop everything that it knows about the id.
@@ -193,6 +193,7 @@ func (x *trial) granted(id string, m *modelSession, r Result, token string, leas
 func (x *trial) openNew(id string, m *modelSession, lease int64) {
 	token := x.token()
 	r := x.open(id, token, lease)
+	m.has = m.record(x.now)
 	x.checkData(id, m, r)
 	if m.live(x.now) {
 		if r.Status != Busy || r.Locked || r.Holder == nil || r.Holder.Token != m.holder {
@@ -210,6 +211,7 @@ func (x *trial) openAgain(id string, m *modelSession, lease int64) {
 		return
 	}
 	r := x.open(id, v.token, lease)
+	m.has = m.record(x.now)
 	x.checkData(id, m, r)
 	switch {
 	case m.live(x.now) && m.holder != v.token:
@@ -331,6 +333,7 @@ func (x *trial) renewSession(id string, m *modelSession, lease int64) {
 	case (m.holder != v.token || m.ended) && r.Done, m.holder == v.token && !m.ended && !r.Done && !forgotten:
 		x.fail("renewal: %+v", r)
 	case r.Done:
+		m.has = m.record(x.now)
 		m.until = x.now + lease
 	}
 }

@@ -162,18 +162,24 @@ func (x *coder) pairs(fields *[][]byte) {
 func (x *coder) session(s *session, kind recordKind) {
 	x.code(&s.expiresAt, &s.grant, &s.destroyed, &s.tombstone)
 	x.hold(&s.hold)
-	switch kind {
-	case recSession:
-		return
-	case recLabelled:
+	if kind == recLabelled {
 		if !x.writes {
 			s.label = new(label)
 		}
 		x.code(&s.label.text)
 	}
-	x.optional(&s.data)
-	if s.data != nil && (x.writes || len(x.B) > 0) { // older versions did not write it
+	if kind != recSession {
+		x.optional(&s.data)
+	}
+	if !x.writes && len(x.B) == 0 {
+		return // older versions did not write the remaining fields
+	}
+	if kind != recSession && s.data != nil {
 		x.code(&s.written)
+		x.flags(&s.mergeable)
+	}
+	if present(x, &s.replaced) {
+		x.code(&s.replaced.graceEnd, &s.replaced.successor)
 	}
 }
 

@@ -151,10 +151,11 @@ func (sh *shard) restoreSession(r *record, c *Command) {
 		sh.forgotten = max(sh.forgotten, known)
 	}
 	x.expiresAt, x.grant, x.destroyed, x.tombstone = image.expiresAt, image.grant, image.destroyed, image.tombstone
+	x.replaced = image.replaced
 	sh.setHold(x, image.hold)
 	if r.kind != recSession {
 		sh.setData(x, slices.Clone(image.data))
-		x.written = image.written
+		x.written, x.mergeable = image.written, image.mergeable
 		if image.data != nil {
 			x.setLabel(image.labelText())
 		}

@@ -2,8 +2,6 @@ package store
 
 import (
 	"time"
-
-	"github.com/coatcheck/coatcheck/sidecar/phpsession"
 )
 
 // remember is how long the store remembers an ended lease and a destroyed session. In this time it
@@ -17,17 +15,19 @@ type session struct {
 	deadline
 	space     *space
 	key       string
-	data      []byte // nil: the session does not exist
-	expiresAt int64  // of the data
-	hold      hold   // the current or last grant; cleared when its own client releases it
-	grant     uint64 // the fence of the last grant, also after its lock was released
-	written   uint64 // stamp of the last write of the data
-	destroyed uint64 // stamp of the last destruction; 0: none is remembered
-	tombstone int64  // until when the destruction is remembered, ms
-	cost      int64  // estimated memory, as charged
-	label     *label // nil: none
-	place     uint32 // in label.sessions
-	fresh     bool   // data or label changed since they were last recorded
+	data      []byte       // nil: the session does not exist
+	expiresAt int64        // of the data
+	hold      hold         // the current or last grant; cleared when its own client releases it
+	grant     uint64       // the fence of the last grant, also after its lock was released
+	written   uint64       // stamp of the last write of the data
+	destroyed uint64       // stamp of the last destruction; 0: none is remembered
+	tombstone int64        // until when the destruction is remembered, ms
+	cost      int64        // estimated memory, as charged
+	label     *label       // nil: none
+	replaced  *replacement // nil: the ID was not regenerated
+	place     uint32       // in label.sessions
+	fresh     bool         // data or label changed since they were last recorded
+	mergeable bool         // see SessionWrite.Mergeable
 }
 
 func (x *session) drop(sh *shard) {
@@ -66,12 +66,20 @@ func (sh *shard) setHold(x *session, h hold) {
 	}
 }
 
-func (x *session) has(now int64) bool { return x.data != nil && now < x.expiresAt }
+// has reports whether the session exists. It does not expire while it is locked, so a session that
+// a request can still write can also be found and ended. x may be nil.
+func (x *session) has(now int64) bool {
+	return x != nil && x.data != nil && (now < x.expiresAt || x.hold.live(now))
+}
 
 func sessionCost(id, data int) int64 { return sessBase + roundUp(id) + int64(data) }
 
 func (x *session) costs() int64 {
-	return sessionCost(len(x.key), cap(x.data)) + x.holdCost() + labelCost(len(x.labelText()))
+	cost := sessionCost(len(x.key), cap(x.data)) + x.holdCost() + labelCost(len(x.labelText()))
+	if x.replaced != nil {
+		cost += replacementCost
+	}
+	return cost
 }
 
 // holdCost returns the memory of the hold and of its place in shard.held.
@@ -82,11 +90,17 @@ func (x *session) holdCost() int64 {
 	return heldSlot + x.hold.cost(len(x.key))
 }
 
-// settle drops the expired parts of a session, schedules the rest, and records the change.
-func (sh *shard) settle(x *session, now int64) {
-	if x.data != nil && !x.has(now) {
+// dropExpiredData must precede every grant or renewal, which would otherwise revive expired data.
+// x may be nil.
+func (sh *shard) dropExpiredData(x *session, now int64) {
+	if x != nil && x.data != nil && !x.has(now) {
 		sh.setData(x, nil)
 	}
+}
+
+// settle drops the expired parts of a session, schedules the rest, and records the change.
+func (sh *shard) settle(x *session, now int64) {
+	sh.dropExpiredData(x, now)
 	if x.tombstone <= now {
 		x.tombstone = 0
 	}
@@ -154,16 +168,20 @@ func (sh *shard) makeSession(x *session, c *Command) *session {
 // for the data.
 func (x *session) answer(r Result, c *Command) Result {
 	switch {
-	case x == nil || !x.has(c.Now):
+	case !x.has(c.Now):
 		return r
 	case c.lacks(int64(len(x.data))):
 		return TooLargeResult(int64(len(x.data)))
 	}
 	r.Value, r.Found, r.Label = x.data, true, x.labelText()
+	r.Session = SessionResult{Revision: x.written, Mergeable: x.mergeable, Replaced: x.justReplaced(c.Now)}
 	return r
 }
 
 func (sh *shard) openSession(x *session, c *Command) Result {
+	if x.endedFor(c) {
+		return Result{Fence: x.destroyed - 1, Session: SessionResult{Ended: true}}
+	}
 	if len(c.Token) == 0 {
 		// A later destruction of the session gets a higher stamp.
 		return x.answer(Result{Fence: sh.next(c.Now)}, c)
@@ -175,19 +193,20 @@ func (sh *shard) openSession(x *session, c *Command) Result {
 		if held {
 			r = x.hold.busy()
 		}
+		r.Fence = sh.next(c.Now)
 		if !c.WantOld {
 			return r
 		}
-		r.Fence = sh.next(c.Now)
 		return x.answer(r, c)
 	}
 	if r := x.answer(Result{}, c); r.Status == Refused {
 		return r
 	}
+	sh.dropExpiredData(x, c.Now)
 	// A retry gets the same grant, because the client may not have received the first answer.
 	if retry := mine && x.destroyed < x.hold.fence; !retry {
 		h := c.hold()
-		if need := sessionCost(len(c.Key), 0) + heldSlot + h.cost(len(c.Key)); x == nil && !sh.fits(need) {
+		if need := sessionCost(len(c.Key), 0) + heldSlot + h.cost(len(c.Key)); x == nil && !sh.admits(c, need) {
 			return sh.full(need)
 		}
 		x = sh.makeSession(x, c)
@@ -201,8 +220,8 @@ func (sh *shard) openSession(x *session, c *Command) Result {
 	return x.answer(Result{Locked: true, Fence: x.hold.fence}, c)
 }
 
-// judge returns why a write must be refused, or NoReason. x may be nil.
-func (sh *shard) judge(x *session, c *Command) Reason {
+// checkFencingToken returns why a write must be refused, or NoReason. x may be nil.
+func (sh *shard) checkFencingToken(x *session, c *Command) Reason {
 	switch {
 	case c.Fence > sh.latest(c.Now):
 		return NotHolder // no such fence was issued here; it would be higher than all later grants
@@ -222,97 +241,6 @@ func (sh *shard) judge(x *session, c *Command) Reason {
 		return NotHolder
 	}
 	return NoReason
-}
-
-func (sh *shard) commitSession(x *session, c *Command) Result {
-	if why := sh.judge(x, c); why != NoReason {
-		r := refused(why)
-		r.Released = c.Release && x != nil && sh.endHold(x, c)
-		return r
-	}
-	exists := x != nil && x.has(c.Now)
-	if c.Touch && !exists {
-		return Result{}
-	}
-	if exists && x.hasChanged(c) {
-		return Result{Version: x.written, Value: x.data}
-	}
-	if need := sh.growth(x, c); !sh.fits(need) {
-		return sh.full(need)
-	}
-	x = sh.makeSession(x, c)
-	if !c.Touch {
-		sh.setData(x, append(make([]byte, 0, len(c.Value)), c.Value...))
-		x.written = sh.next(c.Now)
-	}
-	if c.Label != nil && string(c.Label) != x.labelText() {
-		x.setLabel(string(c.Label))
-		x.fresh = true
-	}
-	x.expiresAt = later(c.Now, c.TTL)
-	if !exists && c.FirstTTL > 0 {
-		x.expiresAt = later(c.Now, min(c.TTL, c.FirstTTL))
-	}
-	if len(c.Token) > 0 {
-		x.grant = max(x.grant, c.Fence)
-		sh.stamp = max(sh.stamp, c.Fence) // the fence may be from before a restart
-	}
-	r := Result{Done: true, Fence: x.grant}
-	if c.Release && x.hold.is(c.Token) {
-		r.Released = true
-		sh.setHold(x, hold{})
-	}
-	sh.settle(x, c.Now)
-	return r
-}
-
-// hasChanged reports whether the command must not overwrite the session, because another client
-// wrote it in the meantime. A holder that sends its commit again finds its own data.
-func (x *session) hasChanged(c *Command) bool {
-	return (c.If == IfUnchanged || c.If == ElseMerge) && !c.Touch && x.written > max(c.Fence, c.merged) &&
-		(len(c.Token) == 0 || c.If == ElseMerge || string(x.data) != string(c.Value))
-}
-
-// merge commits a session that other clients wrote since the command's Fence. r is the result of
-// the first try. It merges both versions, and holds no shard meanwhile, because a large session
-// takes long. It starts again when the session has changed once more.
-func (s *Store) merge(c *Command, r Result) Result {
-	for {
-		outdated := r.Version
-		if c.If != ElseMerge {
-			return Result{Version: outdated}
-		}
-		m := *c
-		m.merged = outdated
-		var conflicts []string
-		if m.Value, conflicts = phpsession.Merge(c.Match, r.Value, c.Value); c.Limit > 0 && len(m.Value) > c.Limit {
-			return Result{Status: Refused, Reason: TooLong, N: int64(len(m.Value))}
-		}
-		if r = s.run(&m); r.Version == 0 {
-			r.Version, r.Keys = outdated, conflicts
-			return r
-		}
-	}
-}
-
-// growth returns how much more memory the session needs after a write. x may be nil.
-func (sh *shard) growth(x *session, c *Command) int64 {
-	label := int64(0) // of the session now
-	if x != nil {
-		label = labelCost(len(x.labelText()))
-	}
-	need := int64(0)
-	if c.Label != nil {
-		need = labelCost(len(c.Label)) - label
-	}
-	if c.Touch {
-		return need
-	}
-	need += sessionCost(len(c.Key), len(c.Value)) + label
-	if x != nil {
-		need += x.holdCost() - x.cost
-	}
-	return need
 }
 
 // endHold releases the session's lock if the command's token holds it.
@@ -348,6 +276,7 @@ func (sh *shard) renewSession(x *session, c *Command) Result {
 	if x == nil || !x.hold.is(c.Token) || x.hold.ended {
 		return refused(NotHolder)
 	}
+	sh.dropExpiredData(x, c.Now)
 	x.hold.until = later(c.Now, c.Lease)
 	sh.settle(x, c.Now)
 	return Result{Done: true, Fence: x.hold.fence}
@@ -362,6 +291,9 @@ func (sh *shard) destroySession(x *session, c *Command) Result {
 	if !r.Found && x.tombstone == 0 && (x.hold.token == "" || mine) {
 		r.Released = sh.endHold(x, c)
 		return r
+	}
+	if r.Found {
+		x.replaced = nil
 	}
 	sh.setData(x, nil)
 	x.destroyed = sh.next(c.Now)

@@ -139,6 +139,7 @@ var handlers = [opSingleKeys]handler{
 	OpSessionLapse:   {session: (*shard).lapseSession},
 	OpSessionRenew:   {session: (*shard).renewSession, missing: true},
 	OpSessionDestroy: {session: (*shard).destroySession},
+	OpSessionReplace: {session: (*shard).replaceSession, missing: true},
 	OpSessionExists:  {session: (*shard).sessionExists},
 	OpSessionForce:   {session: (*shard).lapseSession},
 	OpLockAcquire:    {lock: (*shard).acquireLock, missing: true},
@@ -199,17 +200,19 @@ func (s *Store) Apply(c *Command) (r Result) {
 	// A command that is refused with Full changed nothing, so it can run again after values were
 	// evicted. Other commands may take the free memory first, so there are several tries.
 	for tries := 0; ; tries++ {
-		if r = s.run(c); c.Op == OpSessionCommit && r.Version != 0 {
-			r = s.merge(c, r)
+		r = s.run(c)
+		if r.Session.Outcome == CommitNeedsBase {
+			r = s.mergeAndCommit(c, r)
 		}
 		if r.Reason != Full || tries == 3 || !s.evictFor(c, r.N) {
 			break
 		}
 	}
-	if (r.Reason == Full || r.Reason == TooLong) && c.Op == OpSessionCommit && c.Release {
+	if r.Status == Refused && c.Op == OpSessionCommit && c.Release {
 		release := *c
 		release.Op = OpSessionRelease
-		r.Released = s.run(&release).Done
+		released := s.run(&release)
+		r.Released, r.Changed = released.Done, released.Changed
 	}
 	r.Now = c.Now
 	r.settle(c)

@@ -32,7 +32,8 @@ var methods = parseMethods(`unknown
 	cluster.reload
 
 	session.open id prefix token lease_ms wait_ms policy script
-	session.commit id prefix token fence data touch ttl_ms release label merge base
+	session.commit id prefix token fence data touch ttl_ms release label revision on_conflict base format merge_keys
+	session.regenerate id prefix new_id* token fence revision lease_ms ttl_ms keep_old empty
 	session.release id prefix token*
 	session.is_locked id prefix token*
 	session.destroy id prefix token

@@ -21,7 +21,6 @@ type Params struct {
 	Token      []byte
 	Value      []byte // value or data
 	IfEq       []byte
-	Base       []byte
 	Policy     []byte
 	Script     []byte
 	Client     []byte
@@ -44,8 +43,13 @@ type Params struct {
 	Floor    int64 // the smallest number if it was not sent
 	Presence int64 // -1 if it was not sent
 
-	Fence, Version, Cursor, Count, Limit, Slots, PID                       int64
-	NX, XX, KeepTTL, Get, Bound, Shared, Touch, Release, Force, All, Merge bool
+	Fence, Version, Cursor, Count, Limit, Slots, PID                int64
+	NX, XX, KeepTTL, Get, Bound, Shared, Touch, Release, Force, All bool
+
+	// Parameters of session.commit and session.regenerate.
+	OnConflict, Base, Format, MergeKeys, NewID []byte
+	Revision                                   int64
+	KeepOld, Empty                             bool
 }
 
 const (
@@ -55,6 +59,8 @@ const (
 	MaxKey = 65_535
 	// maxWord is the maximum length of a token, a bucket or a client name, in bytes.
 	maxWord = 255
+	// maxMergeKeys is the maximum length of a list of key paths, in bytes.
+	maxMergeKeys = 2048
 )
 
 // set is a set of parameters, by their indices in params.
@@ -108,7 +114,13 @@ var params = []param{
 	{name: "shared", in: func(p *Params) any { return &p.Shared }},
 	{name: "touch", in: func(p *Params) any { return &p.Touch }},
 	{name: "release", in: func(p *Params) any { return &p.Release }},
-	{name: "merge", in: func(p *Params) any { return &p.Merge }},
+	{name: "revision", in: func(p *Params) any { return &p.Revision }},
+	{name: "on_conflict", in: func(p *Params) any { return &p.OnConflict }, max: maxWord},
+	{name: "format", in: func(p *Params) any { return &p.Format }, max: maxWord},
+	{name: "merge_keys", in: func(p *Params) any { return &p.MergeKeys }, max: maxMergeKeys},
+	{name: "new_id", in: func(p *Params) any { return &p.NewID }, max: MaxKey},
+	{name: "keep_old", in: func(p *Params) any { return &p.KeepOld }},
+	{name: "empty", in: func(p *Params) any { return &p.Empty }},
 	{name: "base", in: func(p *Params) any { return &p.Base }},
 	{name: "address", in: func(p *Params) any { return &p.Key }, min: 1, max: maxWord},
 	{name: "force", in: func(p *Params) any { return &p.Force }},

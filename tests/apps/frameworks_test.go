@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -71,6 +72,73 @@ func countsTwentyOfTwenty(t *testing.T, s *site) {
 	}
 	wg.Wait()
 	v.want("/count", "22")
+}
+
+func TestWaitingRequestDoesNotUndoLogin(t *testing.T) {
+	eachFramework(t, plan{}, func(t *testing.T, s *site) {
+		waiterKeepsLogin(t, s)
+
+		v := s.visitor()
+		finishLogin := v.beginLogin("")
+		s.Ask("session.end", "all", true)
+		t.Log("login after all sessions were ended:", finishLogin())
+		v.want("/count", "1")
+	})
+}
+
+func TestWaitingRequestDoesNotUndoLogin_SymfonyNativeHandler(t *testing.T) {
+	t.Parallel()
+	waiterKeepsLogin(t, open(t, plan{
+		app: "symfony", extension: true, ini: []string{"session.save_handler=coatcheck"},
+		env: map[string]string{"SHOP_SESSIONS": "native"},
+	}))
+}
+
+func waiterKeepsLogin(t *testing.T, s *site) {
+	for _, query := range []string{"", "keep"} {
+		v := s.visitor()
+		finishLogin := v.beginLogin(query)
+		var waiter sync.WaitGroup
+		waiter.Go(func() {
+			response, err := v.client.Get(s.pool.Web.URL + "/cart")
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer response.Body.Close()
+			if response.StatusCode != http.StatusOK || len(response.Cookies()) > 0 {
+				t.Errorf("login?%s: the waiter got status %d and cookies %v", query, response.StatusCode, response.Cookies())
+			}
+		})
+		s.awaitStatus("waiters", 1)
+		err := finishLogin()
+		waiter.Wait()
+		harness.Must(t, err)
+		v.want("/count", "2")
+	}
+}
+
+// beginLogin creates a session and starts a login that pauses before it regenerates the ID.
+func (v *visitor) beginLogin(query string) (finish func() error) {
+	v.want("/count", "1")
+	signal := filepath.Join(v.s.app, "var", rand.Text())
+	result := make(chan error, 1)
+	go func() {
+		_, err := v.get("/login?until=" + signal + "&" + query)
+		result <- err
+	}()
+	v.s.awaitStatus("locks", 1)
+	return func() error {
+		harness.Must(v.s.t, os.WriteFile(signal, nil, 0o644))
+		return <-result
+	}
+}
+
+func (s *site) awaitStatus(field string, want int64) {
+	harness.Eventually(s.t, harness.Patience, field, func() (bool, string) {
+		status := s.Ask("server.status")
+		return harness.Field(s.t, status, field) == want, fmt.Sprint(status)
+	})
 }
 
 func TestParallelRequestsAreMerged(t *testing.T) {

@@ -23,7 +23,7 @@ func TestOperatorsSeeRefusedLocksAndNoCredentials(t *testing.T) {
 	token := rand.Text()
 	h.Ask("lock.acquire", "name", "report", "token", token)
 	busy := v.get("count.php", "ini[coatcheck.lock_wait]=0.1",
-		"ini[coatcheck.lock_failure]=fail").MustWarn(t, short(v.id))
+		"ini[coatcheck.lock_failure]=fail").MustWarn(t, string(store.HandleOf(v.id)))
 	shown := busy.Warning()
 	for _, page := range []string{"/v1/locks", "/v1/sessions", "/v1/status", "/metrics"} {
 		shown += h.Page(page)

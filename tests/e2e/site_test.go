@@ -89,9 +89,6 @@ type visitor struct {
 // visitor returns a new visitor that already has a session id, as after an earlier visit.
 func (h *site) visitor() *visitor { return &visitor{h, rand.Text()} }
 
-// short returns the part of a session id or token that may be shown.
-func short(id string) string { return id[:6] + "…" }
-
 func (v *visitor) get(script string, query ...string) *harness.Page {
 	return v.h.pool.Get(v.id, script, query...)
 }

@@ -85,7 +85,7 @@ func copyExtension() error {
 
 // build uses the same flags for the compiler as `make build`, so that only the linker has work.
 func build() error {
-	args, cgo := []string{"build", "-trimpath", "-o", Program}, "CGO_ENABLED=0"
+	args, cgo := []string{"build", "-trimpath", "-ldflags=-s", "-o", Program}, "CGO_ENABLED=0"
 	if os.Getenv("COATCHECK_TEST_RACE") != "" {
 		args, cgo = append(args, "-race"), "CGO_ENABLED=1"
 	}

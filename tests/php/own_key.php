@@ -1,6 +1,6 @@
 <?php
 
-// Adds a key of its own to an array in the session, and an entry to a list.
+// Adds a key of its own to an array in the session.
 
 declare(strict_types=1);
 
@@ -8,6 +8,5 @@ session_start();
 $own = bin2hex(random_bytes(8));
 stay();
 $_SESSION['own'][$own] = getmypid();
-$_SESSION['list'][] = $own;
 session_write_close();
 answer(['own' => $own]);

@@ -21,11 +21,20 @@ use Coatcheck\Client\Exception\UnreachableOwnerException;
  */
 final class HeldSession
 {
+    /** The encodings of an empty $_SESSION: php, php_serialize, igbinary and msgpack. */
+    private const EMPTY_SESSIONS = ['', 'a:0:{}', "\0\0\0\2\x14\0", "\x90"];
+
+    /** Set from the moment a regeneration is requested until the new ID is known. */
+    public ?Regeneration $regeneration = null;
+
     /** The daemon's answer to open(); null before it. */
     public ?OpenedSession $opened = null;
 
     /** True when the changes of this request must be dropped. */
     public bool $isReadonly = false;
+
+    /** True when a concurrent request had ended or replaced the ID before it was read. */
+    public bool $isReplaced = false;
 
     /** The data as last read or written. The daemon needs it to merge the changes of others. */
     public string $data = '';
@@ -38,11 +47,23 @@ final class HeldSession
     private string $token = '';
     private bool $mayBeLocked = false;
     private readonly int $pid;
+    private int $fence = 0;
 
+    /** The revision of $data; 0 while the session does not exist. */
+    private int $revision = 0;
+
+    /** True while the stored data is the copy made by a regeneration. */
+    private bool $isUnsavedCopy = false;
+
+    /**
+     * @param string $id changed only by finishRegeneration()
+     * @param string|null $format php, php_serialize or json; by default session.serialize_handler
+     */
     public function __construct(
         private readonly Client $client,
-        public readonly string $id,
+        #[\SensitiveParameter] public string $id,
         private readonly SessionOptions $options,
+        private readonly ?string $format = null,
     ) {
         $this->pid = (int) getmypid();
     }
@@ -87,15 +108,19 @@ final class HeldSession
             throw $failure;
         }
         $this->mayBeLocked = $opened->isLocked;
-        $this->isReadonly = $wantsLock && !$opened->isLocked && $this->options->lockFailure === 'readonly';
+        $this->opened = $opened;
+        $this->isReadonly = $this->lacksLock() && $this->options->lockFailure === 'readonly';
+        $this->isReplaced = $opened->isEnded || $opened->isReplaced;
         $this->data = $opened->data;
-        return $this->opened = $opened;
+        $this->fence = $opened->fence;
+        $this->revision = $opened->revision;
+        return $opened;
     }
 
     /** True when the read did not get the lock that it asked for. */
     public function lacksLock(): bool
     {
-        return $this->token !== '' && $this->opened !== null && !$this->opened->isLocked;
+        return $this->token !== '' && $this->opened !== null && !$this->opened->isLocked && !$this->opened->isEnded;
     }
 
     /** True only if the daemon confirms that this process holds the lock. */
@@ -115,14 +140,14 @@ final class HeldSession
         return $this->opened !== null && $this->opened->isLocked && !$this->mayBeLocked;
     }
 
-    /** Why this request must not write the session that it has opened; null when it may. */
-    public function refusal(): ?string
+    /** Why this request must not write $data to the session; null when it may. */
+    public function refusal(string $data): ?string
     {
         return match (true) {
             !$this->isOurs() => 'it belongs to the process that forked this one',
             $this->opened === null => 'reading it failed before',
-            $this->isReadonly => 'another request holds its lock, and the changes of this one are dropped '
-                . '(lock_failure=readonly)',
+            $this->isReadonly && !$this->isUnchanged($data) => 'another request holds its lock, and the changes of '
+                . 'this one are dropped (lock_failure=readonly)',
             default => null,
         };
     }
@@ -149,38 +174,148 @@ final class HeldSession
         }
     }
 
+    /** True when writing $data would not change the session as this request knows it. */
+    public function isUnchanged(string $data): bool
+    {
+        return $data === $this->data || ($this->data === '' && in_array($data, self::EMPTY_SESSIONS, true));
+    }
+
     /**
-     * Writes the data and releases the lock in the same step. With null it only restarts the
-     * session's lifetime.
+     * Writes the data and atomically releases the lock. Unchanged data only extends the session's
+     * lifetime, and is never refused: the request has nothing to lose.
      *
-     * @return bool false when there was no record whose lifetime could be restarted; then nothing
-     *     was released
-     *
-     * @throws RefusedException when the session was destroyed or given to another request since the
-     *     read; nothing was overwritten
+     * @throws RefusedException if another request has changed, locked or ended the session
      * @throws RequestFailed
      */
-    public function commit(?string $data, bool $release = true): bool
+    public function save(string $data): void
     {
         try {
-            $isStored = $this->client->commitSession(
-                $this->id,
-                $this->opened?->fence ?? 0,
-                $data,
-                $this->options->ttlSeconds(),
-                $this->lacksLock() ? '' : $this->token,
-                $release,
-                $this->options->prefix,
-                $this->label,
-                $this->locking === SessionOptions::UNLOCKED ? null : $this->data,
-            );
-        } catch (RequestFailed $failure) {
-            $this->forgetLockAfter($failure, RefusedException::class); // a refusal releases it
+            $this->commit($data, release: true);
+        } catch (RefusedException $refusal) {
+            if (!$this->isUnchanged($data) || $this->label !== null) {
+                throw $refusal;
+            }
+        }
+    }
+
+    /**
+     * Like save(), but every refusal is thrown and the lock can be kept.
+     *
+     * @throws RequestFailed
+     */
+    public function commit(string $data, bool $release): void
+    {
+        $params = $this->fencedParams();
+        if ($release && isset($params['token'])) {
+            $params['release'] = true;
+        }
+        if ($this->label !== null) {
+            $params['label'] = $this->label;
+        }
+        if ($this->isUnchanged($data)) {
+            $onDemand = ['data' => $data];
+            $params += ['touch' => true] + ($this->revision === 0 ? $onDemand : []);
+        } else {
+            $format = $this->format ?? (string) ini_get('session.serialize_handler');
+            $onDemand = ['base' => $this->data, 'format' => $format, 'merge_keys' => $this->options->mergeKeys];
+            $params += ['data' => $data, 'on_conflict' => $this->conflictPolicy()];
+        }
+        $this->isUnsavedCopy = false; // the copy stays if this write fails
+        try {
+            $response = $this->client->call('session.commit', $params);
+            if (!$response['stored']) {
+                $response = $this->client->call('session.commit', $params + $onDemand);
+            }
+        } catch (RefusedException $refusal) {
+            $this->mayBeLocked = $this->mayBeLocked && !$release;
+            throw $refusal;
+        } catch (ProtocolException $failure) {
+            $this->mayBeLocked = false; // the connection was closed, which releases the lock
             throw $failure;
         }
-        $this->mayBeLocked = $this->mayBeLocked && !($isStored && $release);
-        $this->data = $data ?? $this->data;
-        return $isStored;
+        $this->mayBeLocked = $this->mayBeLocked && !$release;
+        $this->data = $data;
+        $this->revision = $response['revision'];
+    }
+
+    /**
+     * Checks that this request may still write the session, and keeps its lock for
+     * finishRegeneration().
+     *
+     * @param string|null $data what to leave under the old ID; by default what was read
+     *
+     * @throws RequestFailed the session is unchanged, except that Discard still destroys it
+     */
+    public function beginRegeneration(Regeneration $regeneration, ?string $data = null): void
+    {
+        $this->regeneration = $regeneration;
+        try {
+            $this->assertRegenerable();
+            if ($data !== null || $this->revision !== 0 || $this->opened->isEnded) {
+                $this->commit($data ?? $this->data, release: false);
+            }
+        } catch (RequestFailed $failure) {
+            $this->failRegeneration($failure);
+        }
+    }
+
+    /**
+     * Atomically continues the session, its label and its lock under a new ID.
+     *
+     * @throws RequestFailed the session is unchanged, except that Discard still destroys it
+     */
+    public function finishRegeneration(#[\SensitiveParameter] string $newId): void
+    {
+        try {
+            $this->assertRegenerable();
+            $response = $this->client->call('session.regenerate', $this->fencedParams() + [
+                'new_id' => $newId,
+                'lease_ms' => Duration::lifeMs($this->options->leaseSeconds, 'lock_lease'),
+                'keep_old' => $this->regeneration === Regeneration::Copy,
+                'empty' => $this->regeneration === Regeneration::Discard,
+            ]);
+        } catch (RequestFailed $failure) {
+            $this->failRegeneration($failure);
+        }
+        if ($this->regeneration === Regeneration::Discard) {
+            $this->data = '';
+        }
+        $this->id = $newId;
+        $this->isReplaced = false;
+        $this->fence = $response['fence'];
+        $this->revision = $response['revision'];
+        $this->mayBeLocked = $this->opened->isLocked;
+        $this->regeneration = null;
+        $this->isUnsavedCopy = true;
+    }
+
+    /** True between the write or destroy of session_regenerate_id() and its read. */
+    public function isRegenerating(): bool
+    {
+        return $this->regeneration !== null && Script::isRegeneratingId();
+    }
+
+    /**
+     * Empties a regenerated session that PHP closes without a write, as the files handler does
+     * after session_abort().
+     *
+     * @throws RequestFailed
+     */
+    public function discardUnsavedCopy(): void
+    {
+        if ($this->isUnsavedCopy && $this->isOurs()) {
+            $this->save('');
+        }
+    }
+
+    /** Returns the word that the handlers' lastError() methods report for a failed write. */
+    public static function errorCode(RequestFailed $failure): string
+    {
+        return match (true) {
+            $failure->outcomeIsUnknown() => 'unknown',
+            $failure instanceof RefusedException => $failure->reason(),
+            default => 'failed',
+        };
     }
 
     /**
@@ -190,10 +325,12 @@ final class HeldSession
      */
     public function destroy(): void
     {
+        $this->isUnsavedCopy = false;
+        $this->regeneration = null;
         try {
             $this->client->destroySession($this->id, $this->usableToken(), $this->options->prefix);
-        } catch (RequestFailed $failure) {
-            $this->forgetLockAfter($failure);
+        } catch (ProtocolException $failure) {
+            $this->mayBeLocked = false; // the connection was closed, which releases the lock
             throw $failure;
         }
         $this->mayBeLocked = $this->mayBeLocked && !$this->isOurs();
@@ -220,16 +357,47 @@ final class HeldSession
         }
     }
 
+    /** @return array<string, mixed> */
+    private function fencedParams(): array
+    {
+        return array_filter([
+            'id' => $this->id,
+            'prefix' => $this->options->prefix,
+            'token' => $this->opened?->isLocked ? $this->token : '',
+            'fence' => $this->fence,
+            'revision' => $this->revision,
+            'ttl_ms' => Duration::lifeMs($this->options->ttlSeconds(), 'ttl'),
+        ], static fn (int|string $value) => $value !== '');
+    }
+
+    /** A request that timed out waiting for the lock never merges. */
+    private function conflictPolicy(): string
+    {
+        return match (true) {
+            $this->locking === SessionOptions::UNLOCKED => 'overwrite',
+            $this->options->mergeKeys === '' || $this->lacksLock() => 'reject',
+            default => 'merge',
+        };
+    }
+
+    private function assertRegenerable(): void
+    {
+        if ($this->isReadonly || $this->opened === null || !$this->isOurs()) {
+            throw RefusedException::because('this request or process may not write it', ['reason' => 'readonly']);
+        }
+    }
+
+    private function failRegeneration(RequestFailed $failure): never
+    {
+        if ($this->regeneration === Regeneration::Discard) {
+            $this->destroy(); // a logout must take effect even if no new session can be created
+        }
+        $this->regeneration = null;
+        throw $failure;
+    }
+
     private function usableToken(): string
     {
         return $this->mayBeLocked && $this->isOurs() ? $this->token : '';
-    }
-
-    /** After an invalid response the connection was closed, which releases the lock. */
-    private function forgetLockAfter(RequestFailed $failure, string ...$classes): void
-    {
-        foreach ([ProtocolException::class, ...$classes] as $class) {
-            $this->mayBeLocked = $this->mayBeLocked && !$failure instanceof $class;
-        }
     }
 }

@@ -20,6 +20,10 @@ final class OpenedSession
      * @param array<string, mixed>|null $holder the other holder of the lock, if there is one: pid,
      *     sapi, script, held_ms, fence
      * @param string $label the label of the session, or empty
+     * @param int $revision identifies this version of the data; 0 when there is no record
+     * @param bool $isEnded true when a concurrent request has replaced or destroyed the session,
+     *     which is then empty and cannot be written
+     * @param bool $isReplaced true when the session exists, but the visitor has just got a new ID
      */
     private function __construct(
         public readonly string $data,
@@ -29,6 +33,9 @@ final class OpenedSession
         public readonly float $waitedSeconds,
         public readonly ?array $holder,
         public readonly string $label,
+        public readonly int $revision,
+        public readonly bool $isEnded,
+        public readonly bool $isReplaced,
     ) {
     }
 
@@ -51,6 +58,9 @@ final class OpenedSession
             (int) ($answer['waited_ms'] ?? 0) / 1000,
             is_array($answer['holder'] ?? null) ? $answer['holder'] : null,
             is_string($answer['label'] ?? null) ? $answer['label'] : '',
+            (int) ($answer['revision'] ?? 0),
+            ($answer['ended'] ?? false) === true,
+            ($answer['replaced'] ?? false) === true,
         );
     }
 }

@@ -23,6 +23,13 @@ final class Script
         return is_string($script) ? substr($script, 0, self::MAX_LENGTH) : '';
     }
 
+    /** True while session_regenerate_id() is running. */
+    public static function isRegeneratingId(): bool
+    {
+        $functions = array_column(debug_backtrace(DEBUG_BACKTRACE_IGNORE_ARGS), 'function');
+        return in_array('session_regenerate_id', $functions, true);
+    }
+
     /** PHP does not tell session handlers about session_start(['read_and_close' => true]). */
     public static function onlyReadsItsSession(): bool
     {

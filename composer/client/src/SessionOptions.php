@@ -16,24 +16,27 @@ use Coatcheck\Client\Exception\InvalidArgumentException;
  * - locking: which requests lock their session, one of the constants below
  * - lock_lease: seconds that a lock lasts once the daemon cannot renew it
  * - lock_wait: seconds to wait for a session that another request holds
- * - lock_failure: what happens after that: `unlocked` (go on; the changes of both are merged),
+ * - lock_failure: what happens after that: `unlocked` (go on; write only if nobody else has),
  *   `readonly` (go on; the changes are dropped) or `fail`
+ * - merge_keys: the key paths that are independent of the rest of the session, as a list or
+ *   separated by commas
  */
 final class SessionOptions
 {
     public const DEFAULTS = [
         'prefix' => '', 'ttl' => null, 'locking' => true, 'lock_lease' => 30.0, 'lock_wait' => 30.0,
-        'lock_failure' => 'unlocked',
+        'lock_failure' => 'unlocked', 'merge_keys' => [],
     ];
 
     public const LOCK = 'on';
     public const LOCK_WRITERS = 'writers'; // all but session_start(['read_and_close' => true])
-    public const MERGE = 'merge'; // no request waits, and the daemon merges their changes
+    public const MERGE = 'merge'; // no request waits, and writes conflict except for merge_keys
     public const UNLOCKED = 'off'; // no request waits, and the last to write wins
 
     private const MAX_SECONDS = 86_400;
     private const MAX_TTL_SECONDS = 100 * 365 * 86_400;
     private const MAX_PREFIX_BYTES = 255;
+    private const MAX_MERGE_KEYS_BYTES = 1024;
 
     /** Used when session.gc_maxlifetime is 0. The session would expire before it is read. */
     private const DEFAULT_TTL_SECONDS = 1440;
@@ -43,6 +46,7 @@ final class SessionOptions
     public readonly float $leaseSeconds;
     public readonly float $waitSeconds;
     public readonly string $lockFailure;
+    public readonly string $mergeKeys;
     private readonly float|\Closure|null $ttl;
 
     /**
@@ -66,6 +70,7 @@ final class SessionOptions
             ? $options['ttl']
             : self::seconds('ttl', $options['ttl'], 1, self::MAX_TTL_SECONDS);
         $this->locking = self::locking($options['locking']);
+        $this->mergeKeys = self::mergeKeys($options['merge_keys']);
         $this->leaseSeconds = self::seconds('lock_lease', $options['lock_lease'], 0.001);
         $this->waitSeconds = self::seconds('lock_wait', $options['lock_wait'], 0);
         $this->lockFailure = is_string($options['lock_failure']) ? strtolower($options['lock_failure']) : '';
@@ -97,6 +102,21 @@ final class SessionOptions
             false => self::UNLOCKED,
             null => throw self::bad($name, $value, 'On, writers, merge or Off'),
         };
+    }
+
+    /**
+     * Joins key paths, each given as a string or a list of strings, into a comma-separated list.
+     *
+     * @throws InvalidArgumentException if a path is not a string, or the list is too long
+     */
+    public static function mergeKeys(mixed ...$lists): string
+    {
+        $paths = array_merge(...array_map(static fn (mixed $list) => (array) $list, $lists));
+        $joined = implode(',', array_filter($paths, is_string(...)));
+        if (array_filter($paths, is_string(...)) !== $paths || strlen($joined) > self::MAX_MERGE_KEYS_BYTES) {
+            throw self::bad('merge_keys', $joined, 'key paths, at most ' . self::MAX_MERGE_KEYS_BYTES . ' bytes');
+        }
+        return $joined;
     }
 
     private static function seconds(string $name, mixed $value, float $least, float $most = self::MAX_SECONDS): float

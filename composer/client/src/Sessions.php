@@ -45,15 +45,13 @@ trait Sessions
 
     /**
      * Writes the data of a session that openSession() has read, and releases its lock in the same
-     * step. With $data null it only restarts the session's lifetime.
+     * step. With $data null it only restarts the session's lifetime. It overwrites concurrent
+     * writes that were made without the lock; HeldSession detects those.
      *
      * @param int $fence from openSession()
      * @param string $token from openSession(); empty when it took no lock
      * @param string|null $label a new label for the session, such as user:42; empty removes the
      *     label, and null keeps it
-     * @param string|null $base the data that openSession() returned. If other requests wrote the
-     *     session since, the daemon merges their changes with these. With null, the last to write
-     *     wins.
      * @return bool false only when $data is null and there is no record; then nothing was released,
      *     and the caller must send the data
      *
@@ -70,19 +68,13 @@ trait Sessions
         bool $release = true,
         string $prefix = '',
         ?string $label = null,
-        ?string $base = null,
     ): bool {
         $params = self::sessionParams($id, $prefix, $token)
             + ['fence' => $fence, 'ttl_ms' => Duration::lifeMs($ttlSeconds, 'ttlSeconds')]
             + ($data === null ? ['touch' => true] : ['data' => $data])
             + ($release && $token !== '' ? ['release' => true] : [])
-            + ($label === null ? [] : ['label' => $label])
-            + ($base === null || $data === null ? [] : ['merge' => true]);
-        $answer = $this->call('session.commit', $params);
-        if (!$answer['stored'] && ($answer['changed'] ?? false)) {
-            $answer = $this->call('session.commit', $params + ['base' => $base]);
-        }
-        return $answer['stored'];
+            + ($label === null ? [] : ['label' => $label]);
+        return $this->call('session.commit', $params)['stored'];
     }
 
     /** Releases the lock and writes nothing. @return bool true when this token held the lock */

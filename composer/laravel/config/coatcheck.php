@@ -20,13 +20,17 @@ return [
         'prefix' => env('COATCHECK_SESSION_PREFIX'),
 
         // True: only one request at a time uses a session, from its start until it is saved.
-        // "merge": requests do not wait, and the daemon merges their changes. False: requests do
-        // not wait, and the last to save overwrites the changes of the others.
+        // "merge": requests do not wait, and concurrent changes conflict unless they are to
+        // merge_keys. False: requests do not wait, and the last one to save wins.
         'locking' => true,
 
         // Paths whose sessions are merged, as patterns of Request::is(). "locking" applies to all
         // others. For a single route, use ->mergeSession().
         'merge' => [],
+
+        // Keys that are independent of the rest of the session, such as ['last_seen', 'uploads.*'].
+        // Laravel's own _token, _previous and _flash are always included.
+        'merge_keys' => [],
 
         // Seconds that the lock lasts after the daemon loses sight of the process. The daemon
         // renews the lock while the process lives, for lock.max_hold (10 minutes) at most, and

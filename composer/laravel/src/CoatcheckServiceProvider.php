@@ -13,10 +13,12 @@ use Coatcheck\Laravel\Console\StatusCommand;
 use Coatcheck\Laravel\RateLimiting\AtomicRateLimiter;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Laravel\Session\CurrentRequest;
+use Coatcheck\Laravel\Session\Payload;
 use Illuminate\Cache\CacheManager;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Console\Scheduling\EventMutex as SchedulerMutex;
 use Illuminate\Contracts\Events\Dispatcher;
+use Illuminate\Foundation\Http\Events\RequestHandled;
 use Illuminate\Routing\Route;
 use Illuminate\Session\SessionManager;
 use Illuminate\Support\ServiceProvider;
@@ -65,6 +67,12 @@ final class CoatcheckServiceProvider extends ServiceProvider
                 $this->app->make(CoatcheckSessionHandler::class)->end();
             }
         });
+        $this->app->make('events')->listen(RequestHandled::class, static function (RequestHandled $event): void {
+            $session = $event->request->hasSession() ? $event->request->session() : null;
+            if ($session?->getHandler() instanceof CoatcheckSessionHandler) {
+                $session->getHandler()->removeStaleCookies($event->response, $session->getName());
+            }
+        });
         if (class_exists(Route::class)) {
             $macros = ['readOnlySession' => CurrentRequest::READ_ONLY, 'mergeSession' => CurrentRequest::MERGE];
             foreach ($macros as $name => $mark) {
@@ -102,12 +110,17 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $settings = $config->get('coatcheck.session', []);
         $files = $config->get('session.files') ?: $app->storagePath() . '/framework/sessions';
         $directory = isset($settings['prefix']) ? '' : SavePath::resolveDirectory($files) ?? $app->basePath($files);
+        $settings['merge_keys'] = SessionOptions::mergeKeys(Payload::BOOKKEEPING_KEYS, $settings['merge_keys'] ?? []);
         return new CoatcheckSessionHandler(
             $app->make(Clients::class)->get(),
             new SessionOptions(['ttl' => max(1, 60 * $config->get('session.lifetime', 120))]
                 + array_intersect_key($settings, SessionOptions::DEFAULTS), $directory),
             new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? []),
             $app->make('log'),
+            new Payload(
+                $config->get('session.serialization', 'php'),
+                $config->get('session.encrypt') ? $app->make('encrypter') : null,
+            ),
         );
     }
 }

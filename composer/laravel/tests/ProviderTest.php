@@ -85,7 +85,7 @@ final class ProviderTest extends LaravelTestCase
         $published = require array_keys($paths)[0];
         self::assertSame('/run/coatcheck/coatcheck.sock', $published['dsn']);
         self::assertSame(
-            ['prefix', 'locking', 'merge', 'lock_lease', 'lock_wait', 'lock_failure', 'read_only'],
+            ['prefix', 'locking', 'merge', 'merge_keys', 'lock_lease', 'lock_wait', 'lock_failure', 'read_only'],
             array_keys($published['session']),
         );
     }

@@ -47,7 +47,7 @@ final class StartSessionTest extends LaravelTestCase
         $this->serve($id, static fn (Store $session) => self::assertNull($session->get('status')));
     }
 
-    public function testANewIdReleasesTheOldOneAtOnce(): void
+    public function testTheOldIdStaysLockedUntilTheSessionHasMoved(): void
     {
         // whether the old session and the data are still there afterwards
         $ways = ['invalidate' => [false, false], 'regenerate' => [true, true], 'migrate' => [false, true]];
@@ -55,8 +55,9 @@ final class StartSessionTest extends LaravelTestCase
             $id = $this->serve(null, static fn (Store $session) => $session->put('name', 'Anne'));
             $new = $this->serve($id, function (Store $session) use ($id, $way): void {
                 $way === 'migrate' ? $session->migrate(true) : $session->$way(); // a login migrates
-                self::assertFalse($this->isLocked($id));
+                self::assertSame($way !== 'invalidate', $this->isLocked($id));
             });
+            self::assertFalse($this->isLocked($id));
             self::assertNotSame($id, $new);
             self::assertSame($hasOld, $this->client()->sessionExists($id, $this->prefix), $way);
             $this->serve($new, static fn (Store $session) => self::assertSame($hasData, $session->has('name'), $way));
@@ -137,11 +138,13 @@ final class StartSessionTest extends LaravelTestCase
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('cart', ['a' => 1]));
         $route = (new Route(['GET'], '/widget', static fn () => null))->mergeSession();
-        $this->serve($id, function (Store $locked) use ($id, $route): void {
+        $common = ['prefix' => $this->prefix, 'merge_keys' => ['cart.*']];
+        $holder = $this->application(['coatcheck.session' => $common]);
+        $this->handle($holder, $this->request($id), function (Store $locked) use ($id, $route, $common): void {
             $locked->put('cart.locked', 1);
             $ways = ['site' => [['locking' => 'merge'], null], 'path' => [['merge' => ['widget']], null], 'route' => [[], $route]];
             foreach ($ways as $way => [$settings, $route]) {
-                $app = $this->application(['coatcheck.session' => $settings + ['prefix' => $this->prefix]]);
+                $app = $this->application(['coatcheck.session' => $settings + $common]);
                 $request = $this->request($id, $route, '/widget');
                 $this->handle($app, $request, static fn (Store $session) => $session->put("cart.$way", 1));
             }
@@ -196,6 +199,26 @@ final class StartSessionTest extends LaravelTestCase
         $id = $serve(null, static fn (Store $session) => $session->put('name', 'Anne'));
         $serve($id, static fn (Store $session) => self::assertSame('Anne', $session->get('name')));
         self::assertStringNotContainsString('Anne', $this->client()->openSession($id, prefix: $this->prefix)->data);
+    }
+
+    public function testJsonSessionsMergeDeclaredKeysAndReportConflicts(): void
+    {
+        $id = bin2hex(random_bytes(20));
+        $handlers = [];
+        for ($i = 0; $i < 12; $i++) {
+            $handlers[$i] = $this->application([
+                'session.serialization' => 'json',
+                'coatcheck.session' => ['prefix' => $this->prefix, 'locking' => 'merge', 'merge_keys' => 'key*'],
+            ])->make('session')->getHandler();
+            $handlers[$i]->read($id);
+        }
+        for ($i = 0; $i < 10; $i++) {
+            self::assertTrue($handlers[$i]->write($id, json_encode(["key$i" => 1, '_previous' => ['url' => "/$i"]])));
+        }
+        self::assertTrue($handlers[10]->write($id, '{"user":"alice"}'));
+        self::assertFalse($handlers[11]->write($id, '{"verified":true}'));
+        self::assertSame('conflict', $handlers[11]->lastError());
+        self::assertCount(12, json_decode($handlers[0]->read($id), true));
     }
 
     /**

@@ -25,6 +25,11 @@ final class ActiveHandler
         return self::$handler?->get()?->label($label) ?? false;
     }
 
+    public static function lastError(): ?string
+    {
+        return self::$handler?->get()?->lastError();
+    }
+
     /** @return list<array<string, mixed>> */
     public static function listSessions(string $label): array
     {

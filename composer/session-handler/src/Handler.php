@@ -9,6 +9,7 @@ use Coatcheck\Client\Exception\CoatcheckException;
 use Coatcheck\Client\Exception\RequestFailed;
 use Coatcheck\Client\HeldSession;
 use Coatcheck\Client\OpenedSession;
+use Coatcheck\Client\Regeneration;
 use Coatcheck\Client\Script;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\UserSessions;
@@ -54,8 +55,7 @@ final class Handler implements
     /** The id that create_sid has just created. No session has it. */
     private string $freshId = '';
 
-    /** The label of the closed session. session_regenerate_id() gives it to the new one. */
-    private string $label = '';
+    private ?string $lastError = null;
 
     /** The answer that validateId or create_sid has already received, for the read that follows. */
     private OpenedSession|RequestFailed|null $ahead = null;
@@ -73,6 +73,9 @@ final class Handler implements
     public function open(string $path, string $name): bool
     {
         ActiveHandler::set($this);
+        if ($this->session?->isRegenerating()) {
+            return true;
+        }
         $this->close(); // after session_reset(); otherwise this request waits for itself
         try {
             $this->connect(Settings::withSavePath($this->options, $path));
@@ -80,14 +83,18 @@ final class Handler implements
             Warnings::raise("coatcheck: session.save_path: {$problem->getMessage()}");
             return false;
         }
-        $calls = array_column(debug_backtrace(DEBUG_BACKTRACE_IGNORE_ARGS), 'function');
-        $this->label = in_array('session_regenerate_id', $calls, true) ? $this->label : '';
+        $this->lastError = null;
         return $this->isOpen = true;
     }
 
     public function close(): bool
     {
-        $this->label = $this->session?->label() ?? $this->label;
+        if ($this->session?->isRegenerating()) {
+            return true; // the old session and its lock are kept until PHP reads the new ID
+        }
+        if ($this->session !== null) {
+            $this->attempt($this->session->id, 'written', $this->session->discardUnsavedCopy(...));
+        }
         $this->session?->release();
         $this->session = null;
         $this->isOpen = false;
@@ -100,6 +107,10 @@ final class Handler implements
     {
         if (!$this->isOpen || !$this->check($id)) {
             return false;
+        }
+        if ($this->session?->isRegenerating() && $this->session->id !== $id) {
+            $regenerate = fn () => $this->session->finishRegeneration($id);
+            return $this->attempt($this->session->id, 'regenerated', $regenerate) ? '' : false;
         }
         $opened = $this->takeAhead($id) ?? $this->openNow($id);
         if ($opened instanceof RequestFailed) {
@@ -121,29 +132,25 @@ final class Handler implements
         if ($this->session?->id !== $id) {
             return $this->writeOther($id, $data);
         }
-        $refusal = $this->session->refusal();
+        $refusal = $this->session->refusal($data);
         if ($refusal !== null) {
+            $this->lastError = 'readonly';
             $this->warn($id, 'is not written', $refusal);
             return false;
         }
-        return $this->commit($this->session, $data);
+        if (Script::isRegeneratingId()) {
+            return $this->beginRegeneration(Regeneration::Copy, $data);
+        }
+        return $this->save($this->session, $data);
     }
 
     public function updateTimestamp(string $id, string $data): bool
     {
-        if ($this->session?->id !== $id || $this->session->opened === null) {
+        if ($this->session?->id !== $id) {
             return $this->write($id, $data);
         }
-        if (!$this->session->isOurs()) {
-            return true; // unchanged: the parent process keeps the session alive
-        }
-        try {
-            $isStored = $this->session->commit(null);
-        } catch (RequestFailed $failure) {
-            Warnings::failed($this->settings->socket, $id, 'extended', $failure);
-            return false;
-        }
-        return $isStored || $this->session->isReadonly || $this->commit($this->session, $data);
+        // In a forked child, the parent process extends the lifetime.
+        return !$this->session->isOurs() || $this->write($id, $this->session->data);
     }
 
     public function destroy(string $id): bool
@@ -156,13 +163,20 @@ final class Handler implements
                 . 'enough for it?');
             return true;
         }
-        try {
-            ($this->session?->id === $id ? $this->session : $this->held($id))->destroy();
-        } catch (RequestFailed $failure) {
-            Warnings::failed($this->settings->socket, $id, 'destroyed', $failure);
-            return false;
+        if ($this->session?->id === $id && Script::isRegeneratingId()) {
+            return $this->beginRegeneration(($_SESSION ?? null) === [] ? Regeneration::Discard : Regeneration::Move);
         }
-        return true;
+        $session = $this->session?->id === $id ? $this->session : $this->held($id);
+        return $this->attempt($id, 'destroyed', $session->destroy(...));
+    }
+
+    /**
+     * Returns why the session was not saved, such as "conflict" or "destroyed", or null if nothing
+     * has failed since session_start(). Call it after session_write_close().
+     */
+    public function lastError(): ?string
+    {
+        return $this->lastError;
     }
 
     /** The daemon removes expired sessions itself. */
@@ -205,7 +219,7 @@ final class Handler implements
      */
     public function label(string $label): bool
     {
-        if ($this->session?->opened === null || !$this->session->isOurs() || $this->session->isReadonly) {
+        if ($this->session?->opened?->isEnded !== false || !$this->session->isOurs() || $this->session->isReadonly) {
             return false;
         }
         $this->session->setLabel($label);
@@ -262,7 +276,7 @@ final class Handler implements
     {
         if ($this->session === null) {
             $this->ahead = $this->openNow($id);
-            return $this->ahead instanceof OpenedSession ? $this->ahead->isFound : $ifUnknown;
+            return $this->ahead instanceof OpenedSession ? $this->ahead->isFound || $this->ahead->isEnded : $ifUnknown;
         }
         try {
             return $this->client->sessionExists($id, $this->settings->session->prefix);
@@ -294,7 +308,6 @@ final class Handler implements
         if ($this->session?->id !== $id) {
             $this->session?->release();
             $this->session = $this->held($id);
-            $this->session->setLabel($this->label);
         }
         try {
             return $this->session->open();
@@ -308,14 +321,29 @@ final class Handler implements
         return new HeldSession($this->client, $id, $this->settings->session);
     }
 
-    private function commit(HeldSession $session, string $data): bool
+    private function save(HeldSession $session, string $data): bool
+    {
+        $step = $session->isUnchanged($data) ? 'extended' : 'written';
+        return $this->attempt($session->id, $step, static fn () => $session->save($data));
+    }
+
+    private function beginRegeneration(Regeneration $regeneration, ?string $data = null): bool
+    {
+        $begin = fn () => $this->session->beginRegeneration($regeneration, $data);
+        return $this->attempt($this->session->id, 'regenerated', $begin);
+    }
+
+    /** Runs an operation and reports its failure as a warning. */
+    private function attempt(string $id, string $step, \Closure $operation): bool
     {
         try {
-            return $session->commit($data);
+            $operation();
         } catch (RequestFailed $failure) {
-            Warnings::failed($this->settings->socket, $session->id, 'written', $failure);
+            $this->lastError = HeldSession::errorCode($failure);
+            Warnings::failed($this->settings->socket, $id, $step, $failure);
             return false;
         }
+        return true;
     }
 
     /**
@@ -331,7 +359,7 @@ final class Handler implements
             $this->warn($id, 'is not written', Warnings::cause($this->settings->socket, $failure));
             return false;
         }
-        return $this->commit($other, $data);
+        return $this->save($other, $data);
     }
 
     private function check(string $id): bool

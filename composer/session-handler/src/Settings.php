@@ -22,7 +22,7 @@ final class Settings
 {
     private const OF_SAVE_PATH = [
         'lock_wait' => 30, 'lock_lease' => 30, 'lock_failure' => 'unlocked', 'session_locking' => true, 'prefix' => '',
-        'timeout_ms' => 5000, 'connect_timeout_ms' => 1000,
+        'timeout_ms' => 5000, 'connect_timeout_ms' => 1000, 'merge_keys' => '',
     ];
     private const DEFAULTS = self::OF_SAVE_PATH + [
         'socket' => Client::DEFAULT_SOCKET, 'transport' => 'auto', 'persistent' => true, 'codec' => 'auto',
@@ -54,6 +54,7 @@ final class Settings
         $this->session = new SessionOptions([
             'prefix' => $options['prefix'],
             'locking' => SessionOptions::locking($options['session_locking'], 'session_locking'),
+            'merge_keys' => $options['merge_keys'],
             'lock_lease' => $options['lock_lease'],
             'lock_wait' => $options['lock_wait'],
             'lock_failure' => $options['lock_failure'],

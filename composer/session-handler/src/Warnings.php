@@ -9,11 +9,11 @@ use Coatcheck\Client\Exception\ConnectionException;
 use Coatcheck\Client\Exception\RefusedException;
 use Coatcheck\Client\Exception\RequestFailed;
 use Coatcheck\Client\Exception\TimeoutException;
+use Coatcheck\Client\SessionHandle;
 
 /**
  * The warnings of the session handler. Each has the cause and what happens to the session, in the
- * same words as the extension's. A session id is a credential, so a warning has only its first six
- * characters. They are enough to find the session in a log.
+ * same words as the extension's. A session ID is a credential, so a warning has its handle.
  *
  * @internal
  */
@@ -24,6 +24,8 @@ final class Warnings
             . 'request since; nothing was overwritten',
         'destroyed' => 'refused as destroyed: another request destroyed the session after this one had read it; it '
             . 'stays destroyed',
+        'conflict' => 'refused as a conflict: another request changed the session after this one had read it; '
+            . 'nothing was overwritten',
         'forgotten' => 'refused as forgotten: the lock of this request ended so long ago that the daemon cannot know '
             . 'whether another request got it; nothing was overwritten',
     ];
@@ -32,7 +34,7 @@ final class Warnings
         'fail' => 'the session is not started (lock_failure=fail)',
         'readonly' => 'this request continues without the lock and its changes will be dropped '
             . '(lock_failure=readonly)',
-        'unlocked' => 'this request continues without the lock, and the changes of both are merged '
+        'unlocked' => 'this request continues without the lock, and can write only if the session stays unchanged '
             . '(lock_failure=unlocked)',
     ];
 
@@ -43,7 +45,7 @@ final class Warnings
 
     public static function session(string $socket, string $id, string $what, string $why): void
     {
-        self::raise("coatcheck at $socket: session " . substr($id, 0, 6) . "… $what: $why");
+        self::raise("coatcheck at $socket: session " . SessionHandle::of($id) . " $what: $why");
     }
 
     /** Warns that a step failed. Without an answer the outcome is unknown. */

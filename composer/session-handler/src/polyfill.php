@@ -78,3 +78,11 @@ if (!function_exists('coatcheck_session_label')) {
         return ActiveHandler::endAllSessions($label);
     }
 }
+
+if (!function_exists('coatcheck_session_last_error')) {
+    /** Returns why the session was not saved, such as "conflict" or "destroyed", or null. */
+    function coatcheck_session_last_error(): ?string
+    {
+        return ActiveHandler::lastError();
+    }
+}

@@ -103,7 +103,7 @@ final class LifeCycleTest extends SessionTestCase
         $this->client->commitSession('cut', $this->client->openSession('cut')->fence, $data, 1000.0);
         $body = $this->page('cut', 'cut')->body();
         self::assertStringContainsString('Fatal error: Class Broken', $body);
-        self::assertStringContainsString('session cut… is kept', $body);
+        self::assertStringContainsString('session 3c57c7aa5b2f3e50 is kept', $body);
         self::assertSame($data, $this->stored('cut'));
         self::assertSame(0, $this->locks());
     }
@@ -124,7 +124,7 @@ final class LifeCycleTest extends SessionTestCase
         $this->daemon->kill();
         $body = $this->page('start', 'kept', [], [], ['session.use_strict_mode' => '1']);
         $answer = $body->end();
-        self::assertStringContainsString('session kept… is not read', $answer);
+        self::assertStringContainsString('session c20e4bd91f17e781 is not read', $answer);
         self::assertStringContainsString('no daemon listens on it', $answer);
         self::assertStringContainsString("bool(false)\n", $answer);
         self::assertStringNotContainsString('Set-Cookie', $answer, 'an outage does not cost the cookie');
@@ -135,7 +135,7 @@ final class LifeCycleTest extends SessionTestCase
         $holder = $this->holder('lost');
         $this->daemon->kill();
         $this->open();
-        self::assertMatchesRegularExpression('/session lost… is (perhaps )?not written/', $holder->body());
+        self::assertMatchesRegularExpression('/session a92350bed7546093 is (perhaps )?not written/', $holder->body());
     }
 
     public function testADaemonThatHangsIsATimeout(): void
@@ -146,7 +146,7 @@ final class LifeCycleTest extends SessionTestCase
             ? $this->page('start', 'hangs', [], ['lock_wait' => 0], ['coatcheck.timeout_ms' => '200'])->body()
             : $this->page('start', 'hangs', [], ['lock_wait' => 0, 'timeout_ms' => 200])->body();
         $this->daemon->resume();
-        self::assertStringContainsString('session hangs… is not read: session.open: no answer', $body);
+        self::assertStringContainsString('session cfd5b6860c15ab5c is not read: session.open: no answer', $body);
         self::assertStringContainsString("bool(false)\n", $body);
     }
 

@@ -45,7 +45,7 @@ final class LockingTest extends SessionTestCase
         self::assertNull($this->stored('doomed'));
         $this->open('back');
         self::assertStringContainsString(
-            'session doomed… is not written: refused as destroyed: another request destroyed the session after this one '
+            'session 72332124596221e5 is not written: refused as destroyed: another request destroyed the session after this one '
                 . 'had read it; it stays destroyed',
             $slow->body(),
         );
@@ -62,7 +62,7 @@ final class LockingTest extends SessionTestCase
         $b = $this->holder('overrun', 'B', ['lock_lease' => 600]);
         $this->open('A');
         self::assertStringContainsString(
-            'session overru… is not written: refused as superseded: the lease of this request ran out and the lock was '
+            'session e424d754ac4a7222 is not written: refused as superseded: the lease of this request ran out and the lock was '
                 . 'granted to another request since; nothing was overwritten',
             $a->body(),
         );
@@ -88,7 +88,7 @@ final class LockingTest extends SessionTestCase
             ['lock_failure' => $mode, 'lock_wait' => 0.2],
         )->body();
         self::assertMatchesRegularExpression(
-            '~coatcheck at \S+: session conten… is busy after \d+\.\d s of waiting: pid \d+ \(cgi-fcgi, \S+/hold\.php\) has held '
+            '~coatcheck at \S+: session e59233bfb8833242 is busy after \d+\.\d s of waiting: pid \d+ \(cgi-fcgi, \S+/hold\.php\) has held '
                 . 'the lock for \d+\.\d s; ' . $warning . '~',
             $body,
         );
@@ -123,7 +123,7 @@ final class LockingTest extends SessionTestCase
 
     public function testMergedRequestsDoNotWaitAndKeepTheChangesOfBoth(): void
     {
-        $options = ['session_locking' => 'merge'];
+        $options = ['session_locking' => 'merge', 'merge_keys' => 'by'];
         $slow = $this->holder('merged', 'slow', $options);
         $quick = $this->page('start', 'merged', ['set' => 'quick'], $options);
         self::assertSame("bool(true)\n[]\nbool(true)\n", $quick->body());

@@ -8,6 +8,7 @@ use Coatcheck\Client\Client;
 use Coatcheck\Symfony\Lock\CoatcheckStore;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Psr\Log\LoggerInterface;
+use Symfony\Component\HttpFoundation\RequestStack;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\SessionHandlerFactory;
 use Symfony\Component\Lock\PersistingStoreInterface;
 use Symfony\Component\Lock\Store\StoreFactory;
@@ -40,11 +41,12 @@ final class Dsn
     public static function sessionHandler(
         array $options,
         ?LoggerInterface $logger,
+        ?RequestStack $requests,
         mixed $connection,
         mixed ...$more,
     ): \SessionHandlerInterface {
         return self::isOurs($connection)
-            ? new CoatcheckSessionHandler(Client::connect($connection), $options, $logger)
+            ? new CoatcheckSessionHandler(Client::connect($connection), $options, $logger, $requests)
             : SessionHandlerFactory::createHandler($connection, ...$more);
     }
 

@@ -71,7 +71,10 @@ final class Shop extends Kernel
         $session = $request->getSession();
         $session->start();
         $before = $session->getId();
-        $session->migrate(true);
+        while ($request->query->has('until') && !file_exists($request->query->get('until'))) {
+            usleep(1000);
+        }
+        $session->migrate(!$request->query->has('keep'));
         return new Response($before !== $session->getId() ? 'a new id' : 'the same id');
     }
 
@@ -138,7 +141,7 @@ final class Shop extends Kernel
         $container->extension('coatcheck', [
             'dsn' => 'coatcheck://%env(COATCHECK_SOCKET)%',
             'lock' => ['default' => true],
-            'session' => ['locking' => getenv('SHOP_LOCKING') ?: true],
+            'session' => ['locking' => getenv('SHOP_LOCKING') ?: true, 'merge_keys' => ['cart-*']],
         ]);
     }
 

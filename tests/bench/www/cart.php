@@ -9,6 +9,7 @@ declare(strict_types=1);
 
 if (isset($_GET['merge'])) {
     ini_set('coatcheck.session_locking', 'merge');
+    ini_set('coatcheck.merge_keys', '*');
 }
 if (!session_start()) {
     http_response_code(500);

@@ -61,6 +61,7 @@ abstract class SessionHandlerContract extends TestCase
 
         $this->store('data', 0.3);
         $handler->read($this->id);
+        self::client()->call('session.force_release', ['id' => $this->id]); // a locked one never expires
         Daemon::eventually('the record is gone', fn () => !self::client()->sessionExists($this->id));
         self::assertTrue($this->saveUnchanged($handler, 'data'));
         self::assertSame('data', $this->stored());
@@ -130,7 +131,7 @@ abstract class SessionHandlerContract extends TestCase
         self::assertSame(!$isDestroyed, self::client()->sessionExists($this->id));
         $reason = $isDestroyed ? 'destroyed' : 'grant';
         self::assertMatchesRegularExpression("/not (saved|written).*$reason/", $this->log->text());
-        self::assertStringContainsString(substr($this->id, 0, 6) . '…', $this->log->text());
+        self::assertStringContainsString(\Coatcheck\Client\SessionHandle::of($this->id), $this->log->text());
         self::assertStringNotContainsString($this->id, $this->log->text());
     }
 
@@ -181,7 +182,7 @@ abstract class SessionHandlerContract extends TestCase
         $handler->close();
         self::assertTrue($this->isLocked(), 'the holder still has its lock');
         self::assertTrue($holder->write($this->id, 'a|i:1;holder|i:1;'));
-        self::assertSame('a|i:1;late|i:1;holder|i:1;', $this->stored(), 'the changes of both are merged');
+        self::assertSame('a|i:1;holder|i:1;', $this->stored(), 'exactly what the holder wrote');
     }
 
     public function testAContendedSessionCanBeReadOnly(): void

@@ -37,6 +37,7 @@ function startSession(string $locking): bool
     $id = $ids[$name] ?? $_COOKIE[$name] ?? '';
 
     ini_set('coatcheck.session_locking', $locking);
+    ini_set('coatcheck.merge_keys', 'hits.*');
     session_name($name);
     // Left alone, PHP would go on with the id of the session before, whatever its name.
     session_id(is_string($id) ? $id : '');

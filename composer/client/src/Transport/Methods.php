@@ -25,7 +25,7 @@ final class Methods
      * - session.commit carries token and fence. If the first request succeeded, the second writes
      *   the same bytes again. If another request got the lock in between, the second is refused and
      *   nothing is lost.
-     * - session.release and session.destroy lead to the same state twice.
+     * - session.release, session.destroy and session.regenerate lead to the same state twice.
      * - lock.renew and kv.expire set the same lease again.
      *
      * All others are sent once. A repeated kv.set could undo another client's write, and the second
@@ -33,6 +33,7 @@ final class Methods
      */
     private const RESENDABLE = [
         'session.open' => true, 'session.commit' => true, 'session.release' => true, 'session.exists' => true,
+        'session.regenerate' => true,
         'session.destroy' => true, 'kv.get' => true, 'kv.mget' => true, 'kv.exists' => true, 'kv.ttl' => true,
         'kv.strlen' => true, 'kv.scan' => true, 'kv.wait' => true, 'kv.expire' => true, 'kv.persist' => true,
         'session.is_locked' => true,
@@ -90,7 +91,8 @@ final class Methods
      */
     public static function mayBind(string $method, array $params): bool
     {
-        return isset($params['token']) && ($method === 'session.open' || ($params['bound'] ?? false) === true);
+        return isset($params['token'])
+            && ($method === 'session.open' || $method === 'session.regenerate' || ($params['bound'] ?? false) === true);
     }
 
     /**

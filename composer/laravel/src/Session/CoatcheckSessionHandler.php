@@ -9,17 +9,21 @@ use Coatcheck\Client\Exception\BusyException;
 use Coatcheck\Client\Exception\RefusedException;
 use Coatcheck\Client\Exception\RequestFailed;
 use Coatcheck\Client\HeldSession;
+use Coatcheck\Client\Regeneration;
+use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionOptions;
 use Illuminate\Session\ExistenceAwareInterface;
+use Illuminate\Session\Store;
 use Psr\Log\LoggerInterface;
+use Symfony\Component\HttpFoundation\Response;
 
 /**
  * Sessions with locks: one request of a session at a time, in two round trips.
  *
  *     StartSession begins     read      takes the lock (waits in the daemon) and fetches the data
  *     StartSession ends       write     saves the data and releases the lock, in one step
- *     invalidate, regenerate  destroy   deletes the record, refuses later writes, releases the lock
- *     migrate, regenerate     setExists releases the lock of the old id
+ *     invalidate              destroy   deletes the record, refuses later writes, releases the lock
+ *     migrate, regenerate     setExists keeps the lock; the next write moves the session atomically
  *     the request is over     end       releases all other locks, if the request did not save
  *
  * Guarantees:
@@ -42,11 +46,23 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     private bool $isOver = false;
 
+    /** The session that awaits its new ID, which Laravel reveals only in the next write. */
+    private ?HeldSession $migrating = null;
+
+    /** @var \WeakReference<Store>|null the store that has that ID */
+    private ?\WeakReference $migratingStore = null;
+
+    /** True when this request's session ID must not replace the one that the browser has. */
+    private bool $hasStaleId = false;
+
+    private ?string $lastError = null;
+
     public function __construct(
         private readonly Client $client,
         private readonly SessionOptions $options,
         private readonly CurrentRequest $request,
         private readonly LoggerInterface $log,
+        private readonly Payload $payload = new Payload(),
     ) {
     }
 
@@ -71,6 +87,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($this->isOver) {
             $this->sessions = [];
             $this->isOver = false;
+            $this->hasStaleId = false;
+            $this->lastError = null;
+        }
+        if ($this->isMigrationTarget($id)) {
+            return '';
         }
         $isReadOnly = $this->request->onlyReadsItsSession();
         $session = $this->sessions[$id] ?? null;
@@ -86,46 +107,81 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             $this->log->warning(
                 'coatcheck: another request holds the session; this one continues '
                     . ($session->isReadonly ? 'and will not save it' : 'without its lock'),
-                ['session' => self::shown($id), 'waited_s' => $opened->waitedSeconds, 'holder' => $opened->holder],
+                ['session' => SessionHandle::of($id), 'waited_s' => $opened->waitedSeconds, 'holder' => $opened->holder],
             );
         }
         $session->isReadonly = $session->isReadonly || $isReadOnly;
         return $opened->data;
     }
 
-    /** @return bool false when the session was not saved; the log has the reason */
+    /** @return bool false when the session was not saved; see lastError() */
     public function write(string $id, string $data): bool
     {
-        // A session that was not read, for example because its id was created in this request, has
-        // no lock.
+        if ($this->isMigrationTarget($id) && !$this->finishMigration($id)) {
+            return false;
+        }
+        // A session whose ID was created in this request has been neither read nor locked.
         $isUnread = !array_key_exists($id, $this->sessions);
         $session = $isUnread ? $this->held($id) : $this->sessions[$id];
         if ($session === null || !$session->isOurs() || ($session->opened === null && !$isUnread)) {
             return false; // destroyed, of the parent process, or reading it failed
         }
-        if ($session->isReadonly) {
-            return $this->keepAlive($session);
-        }
-        $isSame = !$isUnread && $session->data === $data;
-        if ($isSame && $session->isReleased()) {
-            return true; // the second save of a request, without new data
+        $this->hasStaleId = $session->isReplaced;
+        if ($session->isReadonly || $this->payload->equals($data, $session->data)) {
+            if ($session->isReleased() || ($session->isReadonly && !$session->opened->isFound)) {
+                return true;
+            }
+            $data = $session->data; // only extends the lifetime
         }
         try {
-            return ($isSame && $session->commit(null)) || $session->commit($data);
+            $session->commit($data, release: true);
         } catch (RefusedException $refusal) {
-            $this->log->error('coatcheck: the session was not saved: ' . $refusal->getMessage(), [
-                'session' => self::shown($id),
-                'reason' => $refusal->reason(),
-            ]);
-            return false;
+            $this->hasStaleId = $this->hasStaleId || $refusal->reason() === 'destroyed';
+            if ($refusal->reason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
+                $this->reportRefusal($id, $refusal);
+                return false;
+            }
         }
+        return true;
     }
 
     public function destroy(string $id): bool
     {
+        // An empty session carries nothing to its new ID. It is a logout and takes effect now.
+        $store = self::callingMigration();
+        if ($store !== null && $store->all() !== [] && $this->beginMigration($store, Regeneration::Move)) {
+            return true;
+        }
+        if ($this->isMigrationTarget($id)) {
+            $this->abandonMigration();
+        }
         ($this->sessions[$id] ?? $this->held($id))->destroy();
         $this->sessions[$id] = null;
         return true;
+    }
+
+    /** Returns why this request's session was not saved, such as "conflict", or null. */
+    public function lastError(): ?string
+    {
+        return $this->lastError;
+    }
+
+    /**
+     * Laravel sends the session cookie with every response. If a concurrent login has replaced the
+     * ID, that cookie would undo the login, so this removes it along with the stale CSRF token.
+     *
+     * @internal
+     */
+    public function removeStaleCookies(Response $response, string $sessionCookie): void
+    {
+        if (!$this->hasStaleId || $this->isOver) {
+            return;
+        }
+        foreach ($response->headers->getCookies() as $cookie) {
+            if (in_array($cookie->getName(), [$sessionCookie, 'XSRF-TOKEN'], true)) {
+                $response->headers->removeCookie($cookie->getName(), $cookie->getPath(), $cookie->getDomain());
+            }
+        }
     }
 
     /** The daemon removes expired sessions itself. */
@@ -141,7 +197,8 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     public function setExists($value): static
     {
-        if (!$value) {
+        $store = self::callingMigration();
+        if (!$value && ($store === null || !$this->beginMigration($store, Regeneration::Copy))) {
             $this->release();
         }
         return $this;
@@ -150,6 +207,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     /** Ends the request and releases its locks. Unsaved data is dropped. */
     public function end(): void
     {
+        try {
+            $this->abandonMigration();
+        } catch (RequestFailed $failure) {
+            $this->log->error('coatcheck: the replaced session was not destroyed: ' . $failure->getMessage());
+        }
         $this->release();
         if ($this->isOver) { // this request has read none
             $this->sessions = array_filter($this->sessions);
@@ -162,20 +224,74 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         $this->end();
     }
 
-    /** Restarts the lifetime of a session that this request only reads. */
-    private function keepAlive(HeldSession $session): bool
+    /** Returns the store whose migrate() method is calling the handler. */
+    private static function callingMigration(): ?Store
     {
-        try {
-            $session->commit(null);
-        } catch (RefusedException) {
-            // The session was destroyed in the meantime. There is nothing to save.
+        foreach (debug_backtrace(DEBUG_BACKTRACE_PROVIDE_OBJECT | DEBUG_BACKTRACE_IGNORE_ARGS, 8) as $frame) {
+            if ($frame['function'] === 'migrate' && ($frame['object'] ?? null) instanceof Store) {
+                return $frame['object'];
+            }
         }
+        return null;
+    }
+
+    /** @return bool false if this request has not read the store's session */
+    private function beginMigration(Store $store, Regeneration $regeneration): bool
+    {
+        $session = $this->sessions[$store->getId()] ?? null;
+        if ($this->migrating === null && $session?->opened !== null) {
+            $session->regeneration = $regeneration;
+            $this->migrating = $session;
+            $this->migratingStore = \WeakReference::create($store);
+        }
+        return $this->isMigrationTarget($store->getId());
+    }
+
+    private function isMigrationTarget(string $id): bool
+    {
+        return $this->migrating !== null && $this->migratingStore->get()?->getId() === $id;
+    }
+
+    private function finishMigration(string $newId): bool
+    {
+        $session = $this->migrating;
+        $oldId = $session->id;
+        $this->migrating = null;
+        $this->sessions[$newId] = null;
+        $this->hasStaleId = true;
+        try {
+            $session->finishRegeneration($newId);
+        } catch (RefusedException $refusal) {
+            $this->reportRefusal($oldId, $refusal);
+            return false;
+        }
+        $this->sessions[$oldId] = null;
+        $this->sessions[$newId] = $session;
         return true;
+    }
+
+    /** The application asked to destroy the old ID, which also holds if it never saves. */
+    private function abandonMigration(): void
+    {
+        $session = $this->migrating;
+        $this->migrating = null;
+        if ($session?->regeneration === Regeneration::Move && $session->isOurs()) {
+            $session->destroy();
+        }
+    }
+
+    private function reportRefusal(string $id, RefusedException $refusal): void
+    {
+        $this->lastError = HeldSession::errorCode($refusal);
+        $this->log->error('coatcheck: the session was not saved: ' . $refusal->getMessage(), [
+            'session' => SessionHandle::of($id),
+            'reason' => $refusal->reason(),
+        ]);
     }
 
     private function held(string $id): HeldSession
     {
-        return new HeldSession($this->client, $id, $this->options);
+        return new HeldSession($this->client, $id, $this->options, $this->payload->format());
     }
 
     private function release(): void
@@ -183,11 +299,5 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         foreach ($this->sessions as $session) {
             $session?->release();
         }
-    }
-
-    /** Session ids are credentials, so the log has only their first characters. */
-    private static function shown(string $id): string
-    {
-        return substr($id, 0, 6) . '…';
     }
 }

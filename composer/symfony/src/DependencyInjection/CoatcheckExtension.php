@@ -14,6 +14,7 @@ use Coatcheck\Symfony\Lock\CoatcheckStore;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
 use Coatcheck\Symfony\RequestResetter;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
+use Coatcheck\Symfony\Session\StaleCookieListener;
 use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\Console\Command\Command;
 use Symfony\Component\DependencyInjection\Argument\AbstractArgument;
@@ -70,6 +71,8 @@ final class CoatcheckExtension extends Extension
                 new Reference('logger', ContainerInterface::NULL_ON_INVALID_REFERENCE),
                 new Reference('request_stack', ContainerInterface::NULL_ON_INVALID_REFERENCE),
             ])->addTag('monolog.logger', ['channel' => 'session']);
+            $container->register('coatcheck.stale_cookie_listener', StaleCookieListener::class)
+                ->addTag('kernel.event_subscriber');
         }
     }
 

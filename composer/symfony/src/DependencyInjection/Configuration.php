@@ -64,13 +64,15 @@ final class Configuration implements ConfigurationInterface
         $info = [
             'prefix' => 'Session namespace; default: the session directory. Set it if that differs between releases or hosts.',
             'ttl' => 'Lifetime in seconds; default: session.gc_maxlifetime.',
-            'locking' => 'true: one request of a session at a time; merge: all at the same time, and their changes are merged; false: all at the same time, and the last one wins.',
+            'locking' => 'true: one request of a session at a time; merge: all at the same time, and concurrent changes conflict unless they are to merge_keys; false: all at the same time, and the last one wins.',
+            'merge_keys' => 'Session attributes that are independent of all others, such as [last_seen, "uploads.*"].',
             'lock_lease' => 'Seconds after which a lock is free if its host has failed.',
             'lock_wait' => 'Longest wait for the lock, in seconds.',
             'lock_failure' => 'What happens without the lock after that wait: unlocked, readonly or fail.',
         ];
         foreach (['prefix' => null] + SessionOptions::DEFAULTS as $name => $default) {
-            $section->children()->scalarNode($name)->info($info[$name])->defaultValue($default);
+            $section->children()->node($name, is_array($default) ? 'variable' : 'scalar')
+                ->info($info[$name])->defaultValue($default);
         }
         return $section;
     }

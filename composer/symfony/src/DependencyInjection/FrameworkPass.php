@@ -37,6 +37,7 @@ final class FrameworkPass implements CompilerPassInterface
             $container->setParameter('coatcheck.session.options', $options);
         }
         $logger = new Reference('logger', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
+        $requests = new Reference('request_stack', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
         foreach ($container->getDefinitions() as $definition) {
             match ($definition->getFactory()) {
                 [StoreFactory::class, 'createStore'] => self::replace(
@@ -47,7 +48,7 @@ final class FrameworkPass implements CompilerPassInterface
                 [SessionHandlerFactory::class, 'createHandler'] => self::replace(
                     $definition,
                     'sessionHandler',
-                    [$container->getParameter('coatcheck.session.options'), $logger],
+                    [$container->getParameter('coatcheck.session.options'), $logger, $requests],
                 ),
                 default => null,
             };

@@ -6,10 +6,13 @@ namespace Coatcheck\Symfony\Session;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Exception\RefusedException;
+use Coatcheck\Client\Exception\RequestFailed;
 use Coatcheck\Client\HeldSession;
 use Coatcheck\Client\OpenedSession;
+use Coatcheck\Client\Regeneration;
 use Coatcheck\Client\SavePath;
 use Coatcheck\Client\Script;
+use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionOptions;
 use Psr\Log\LoggerInterface;
 use Symfony\Component\HttpFoundation\RequestStack;
@@ -38,6 +41,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
      */
     private ?HeldSession $session = null;
     private bool $isWriting = false;
+    private ?string $lastError = null;
 
     /**
      * @param array<string, mixed> $options see SessionOptions. Without a prefix, the namespace is
@@ -49,6 +53,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         private readonly ?LoggerInterface $logger = null,
         private readonly ?RequestStack $requests = null,
     ) {
+        $options['merge_keys'] = self::qualifyMergeKeys($options['merge_keys'] ?? []);
         $this->config = $options;
         $this->selectNamespace((string) ini_get('session.save_path'));
     }
@@ -77,11 +82,18 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     public function validateId(#[\SensitiveParameter] $sessionId): bool
     {
         // An invalid id in a cookie counts as unknown. It must not cause an error page.
-        return preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $sessionId) === 1 && parent::validateId($sessionId);
+        if (preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $sessionId) !== 1 || $this->session?->isRegenerating()) {
+            return false;
+        }
+        return parent::validateId($sessionId) || $this->session->opened->isEnded;
     }
 
     public function read(#[\SensitiveParameter] $sessionId): string
     {
+        if ($this->session?->isRegenerating()) {
+            $this->finishRegeneration($sessionId);
+            return '';
+        }
         if ($this->session?->id !== $sessionId) {
             $this->close(); // the session of an id that strict mode refused
         }
@@ -97,11 +109,15 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     public function write(#[\SensitiveParameter] $sessionId, $data): bool
     {
         $session = $this->session?->id === $sessionId ? $this->session : null;
-        if ($session?->refusal() !== null) {
-            return $this->refuse($sessionId, $session->refusal());
+        $refusal = $session?->refusal($data);
+        if ($refusal !== null) {
+            return $this->refuse($session, $data, RefusedException::because($refusal, ['reason' => 'readonly']));
         }
-        if ($data === '' && $session?->locking === SessionOptions::MERGE && $session->data !== '') {
-            // The parent class would destroy what other requests have added.
+        if ($session !== null && Script::isRegeneratingId()) {
+            return $this->beginRegeneration(Regeneration::Copy, $data);
+        }
+        if ($session?->opened->isEnded || ($session?->opened->isLocked === false && $session->data !== '')) {
+            // Without the lock, the parent class would destroy what other requests are writing.
             return $this->doWrite($sessionId, $data);
         }
         $this->isWriting = true;
@@ -118,15 +134,14 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         if ($session?->id !== $sessionId) {
             return $this->doWrite($sessionId, $data);
         }
-        if (!$session->isOurs()) {
-            return true; // the process that read the session keeps it alive
-        }
-        try {
-            // If the record is gone, it is written again.
-            return $session->commit(null) || $session->isReadonly || $session->commit($data);
-        } catch (RefusedException $refused) {
-            return $this->refuse($sessionId, $refused->getMessage());
-        }
+        // In a forked child, the parent process extends the lifetime.
+        return !$session->isOurs() || $this->doWrite($sessionId, $session->data);
+    }
+
+    /** Returns why the session was not saved, such as "conflict", or null. */
+    public function lastError(): ?string
+    {
+        return $this->lastError;
     }
 
     public function destroy(#[\SensitiveParameter] $sessionId): bool
@@ -135,12 +150,25 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $this->warn($sessionId, 'is kept: a fatal error ended the request while PHP decoded it');
             return true;
         }
+        if ($this->session?->id === $sessionId && Script::isRegeneratingId()) {
+            $bags = array_diff_key($_SESSION, ['_sf2_meta' => true]);
+            $isCleared = array_filter($bags, static fn (mixed $bag) => $bag !== []) === [];
+            return $this->beginRegeneration($isCleared ? Regeneration::Discard : Regeneration::Move);
+        }
         return parent::destroy($sessionId);
     }
 
     /** Releases the lock when nothing was written. */
     public function close(): bool
     {
+        if ($this->session?->isRegenerating()) {
+            return true; // the old session and its lock are kept until PHP reads the new ID
+        }
+        try {
+            $this->session?->discardUnsavedCopy();
+        } catch (RequestFailed $failure) {
+            $this->warn($this->session->id, "is not written: {$failure->getMessage()}");
+        }
         $failure = $this->session?->release();
         if ($failure !== null) {
             $this->warn($this->session->id, "is not released: {$failure->getMessage()}");
@@ -167,6 +195,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         if ($this->session->lacksLock()) {
             $this->warnOfContention($sessionId, $opened);
         }
+        $this->lastError = null;
+        $this->keepBrowserCookie($opened->isEnded);
         return $opened->data;
     }
 
@@ -179,9 +209,10 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $session->open(SessionOptions::MERGE);
         }
         try {
-            return $session->commit($data);
+            $session->save($data);
+            return true;
         } catch (RefusedException $refused) {
-            return $this->refuse($sessionId, $refused->getMessage());
+            return $this->refuse($session, $data, $refused);
         }
     }
 
@@ -194,7 +225,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             try {
                 $session->commit('', false);
             } catch (RefusedException $refused) {
-                return $this->refuse($sessionId, $refused->getMessage());
+                return $this->refuse($session, '', $refused);
             }
         }
         ($session ?? $this->held($sessionId))->destroy();
@@ -209,9 +240,55 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         return new HeldSession($this->client, $id, $this->options);
     }
 
-    private function refuse(string $id, string $why): bool
+    /**
+     * Turns attribute paths into paths of $_SESSION, and adds the bags that Symfony maintains.
+     *
+     * @return list<string>
+     */
+    private static function qualifyMergeKeys(mixed $attributePaths): array
     {
-        $this->warn($id, "is not written: $why");
+        preg_match_all('/(?:\\\\.|[^,])+/s', SessionOptions::mergeKeys($attributePaths), $matches);
+        $paths = array_map(static fn (string $path) => '_sf2_attributes.' . trim($path), $matches[0]);
+        return ['_sf2_meta', '_symfony_flashes.*', ...$paths];
+    }
+
+    private function beginRegeneration(Regeneration $regeneration, ?string $data = null): bool
+    {
+        try {
+            $this->session->beginRegeneration($regeneration, $data);
+            return true;
+        } catch (RefusedException $refusal) {
+            $this->lastError = HeldSession::errorCode($refusal);
+            $this->warn($this->session->id, "is not regenerated: {$refusal->getMessage()}");
+            return false;
+        }
+    }
+
+    private function finishRegeneration(#[\SensitiveParameter] string $newId): void
+    {
+        try {
+            $this->session->finishRegeneration($newId);
+        } catch (RequestFailed $failure) {
+            $this->keepBrowserCookie(true);
+            $this->close();
+            throw $failure;
+        }
+    }
+
+    private function keepBrowserCookie(bool $keep): void
+    {
+        $this->requests?->getMainRequest()?->attributes->set(StaleCookieListener::KEEP_COOKIE, $keep);
+    }
+
+    /** Reports a refused write, unless it changed only the timestamps that Symfony maintains. */
+    private function refuse(HeldSession $session, string $data, RefusedException $refusal): bool
+    {
+        [$before, $after] = preg_replace('/_sf2_meta(\||";)a:3:\{[^{}]*\}/', '', [$session->data, $data]);
+        if ($before === $after && $session->opened !== null) {
+            return true;
+        }
+        $this->lastError = HeldSession::errorCode($refusal);
+        $this->warn($session->id, "is not written: {$refusal->getMessage()}");
         return false;
     }
 
@@ -224,14 +301,14 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $holder['pid'] ?? 0,
             $holder['script'] ?? '',
             ($holder['held_ms'] ?? 0) / 1000,
-            $this->options->lockFailure === 'readonly' ? 'its changes will be dropped' : 'the changes of both are merged',
+            $this->options->lockFailure === 'readonly' ? 'its changes will be dropped' : 'can write only if the session stays unchanged',
         ));
     }
 
-    /** Session ids are credentials, so the log has only their first characters. */
+    /** A session ID is a credential, so the log has its handle. */
     private function warn(string $id, string $what): void
     {
-        $message = sprintf('The session %s… %s.', substr($id, 0, 6), $what);
+        $message = sprintf('The session %s %s.', SessionHandle::of($id), $what);
         if ($this->logger === null) {
             trigger_error("coatcheck: $message", E_USER_WARNING);
         } else {

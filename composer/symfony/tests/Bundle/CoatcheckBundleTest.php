@@ -226,7 +226,7 @@ final class CoatcheckBundleTest extends TestCase
             'lock' => ['default' => false, 'initial_ttl' => 300.0, 'max_wait' => null, 'bucket' => ''],
             'session' => [
                 'prefix' => null, 'ttl' => null, 'locking' => true, 'lock_lease' => 30.0, 'lock_wait' => 30.0,
-                'lock_failure' => 'unlocked',
+                'lock_failure' => 'unlocked', 'merge_keys' => [],
             ],
         ];
         $processor = new Processor();

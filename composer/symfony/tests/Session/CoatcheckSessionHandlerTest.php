@@ -126,19 +126,21 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
 
     public function testMergedRequestsKeepTheChangesOfAll(): void
     {
-        $this->store('a|i:1;');
+        $encode = static fn (array $attributes) => '_sf2_attributes|' . serialize($attributes);
+        $options = ['merge_keys' => 'site, locked'];
+        $this->store($encode(['a' => 1]));
         $requests = new RequestStack();
         $requests->push(new Request([], [], ['_session_locking' => 'merge']));
-        $locked = $this->holder();
-        $site = $this->handler(['locking' => 'merge']);
-        $route = new CoatcheckSessionHandler(self::client(), [], $this->log, $requests);
-        foreach ([$site, $route] as $handler) {
-            self::assertSame('a|i:1;', $handler->read($this->id));
+        $locked = $this->handler($options);
+        $site = $this->handler(['locking' => 'merge'] + $options);
+        $route = new CoatcheckSessionHandler(self::client(), $options, $this->log, $requests);
+        foreach ([$locked, $site, $route] as $handler) {
+            self::assertSame($encode(['a' => 1]), $handler->read($this->id));
         }
-        self::assertTrue($site->write($this->id, 'a|i:1;site|i:1;'));
-        self::assertTrue($route->write($this->id, '')); // it removed all that it knew
-        self::assertTrue($locked->write($this->id, 'a|i:1;locked|i:1;'));
-        self::assertSame('site|i:1;locked|i:1;', $this->stored());
+        self::assertTrue($site->write($this->id, $encode(['a' => 1, 'site' => 1])));
+        self::assertTrue($route->write($this->id, $encode(['a' => 2])));
+        self::assertTrue($locked->write($this->id, $encode(['a' => 1, 'locked' => 1])));
+        self::assertSame($encode(['a' => 2, 'site' => 1, 'locked' => 1]), $this->stored());
         self::assertSame([], $this->log->lines);
     }
 

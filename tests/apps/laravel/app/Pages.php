@@ -43,7 +43,7 @@ final class Pages
     /** Adds a thing to the cart, while other requests of the visitor are in this page too. */
     public function add(Request $request): string
     {
-        $request->session()->put('cart.' . $request->query('thing'), 1);
+        $request->session()->put('cart.thing' . $request->query('thing'), 1);
         touch(storage_path('inside-' . $request->query('thing')));
         while (count(glob(storage_path('inside-*'))) < (int) $request->query('together')) {
             usleep(1000);
@@ -59,7 +59,10 @@ final class Pages
     public function login(Request $request): string
     {
         $before = $request->session()->getId();
-        $request->session()->regenerate(true);
+        while ($request->query->has('until') && !file_exists($request->query->get('until'))) {
+            usleep(1000);
+        }
+        $request->session()->regenerate(!$request->query->has('keep'));
         return $before === $request->session()->getId() ? 'the same id' : 'a new id';
     }
 

@@ -5,7 +5,6 @@ declare(strict_types=1);
 return [
     'driver' => 'coatcheck',
     'lifetime' => 120,
-    'locking' => getenv('SHOP_LOCKING') ?: true,
     'expire_on_close' => false,
     'encrypt' => false,
     'lottery' => [2, 100],

@@ -1,0 +1,70 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Laravel\Session;
+
+use Illuminate\Contracts\Encryption\DecryptException;
+use Illuminate\Contracts\Encryption\Encrypter;
+
+/**
+ * The encoding of Laravel's session data.
+ *
+ * @internal
+ */
+final class Payload
+{
+    /** The keys that Laravel maintains on its own. They are always merge keys. */
+    public const BOOKKEEPING_KEYS = ['_token', '_previous', '_flash'];
+
+    /**
+     * @param string $serialization the setting session.serialization: php or json
+     * @param Encrypter|null $encrypter set if session.encrypt is enabled
+     */
+    public function __construct(
+        private readonly string $serialization = 'php',
+        private readonly ?Encrypter $encrypter = null,
+    ) {
+    }
+
+    /** Returns the format as the daemon names it. */
+    public function format(): string
+    {
+        return match (true) {
+            $this->encrypter !== null => 'encrypted',
+            $this->serialization === 'json' => 'json',
+            default => 'php_serialize',
+        };
+    }
+
+    /** Compares plaintexts, because each encryption of the same data has different bytes. */
+    public function equals(string $a, string $b): bool
+    {
+        return $this->decrypt($a) === $this->decrypt($b);
+    }
+
+    public function equalsExceptBookkeeping(string $a, string $b): bool
+    {
+        return $this->applicationData($a) === $this->applicationData($b);
+    }
+
+    private function applicationData(string $data): string
+    {
+        $data = $this->decrypt($data);
+        $attributes = match (true) {
+            $data === '' => [],
+            $this->serialization === 'json' => json_decode($data, true),
+            default => @unserialize($data, ['allowed_classes' => false]),
+        };
+        return is_array($attributes) ? serialize(array_diff_key($attributes, array_flip(self::BOOKKEEPING_KEYS))) : $data;
+    }
+
+    private function decrypt(string $data): string
+    {
+        try {
+            return $this->encrypter?->decrypt($data) ?? $data;
+        } catch (DecryptException) {
+            return ''; // Laravel treats such a session as empty
+        }
+    }
+}

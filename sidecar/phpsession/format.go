@@ -1,0 +1,101 @@
+package phpsession
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+)
+
+// Format is the serialization format of a session. A session in any other format is a single unit.
+type Format string
+
+// The formats that can be split into keys.
+const (
+	FormatPHP          Format = "php"           // session.serialize_handler = php
+	FormatPHPSerialize Format = "php_serialize" // the output of serialize()
+	FormatJSON         Format = "json"
+)
+
+// maxEntries bounds the memory of a merge. An array with more entries is not split.
+const maxEntries = 1 << 16
+
+// entry is one element of an encoded array.
+type entry struct {
+	key        string
+	encodedKey string // including the separator that precedes the value
+	value      string // encoded, and therefore never empty
+}
+
+// splitArray returns the entries of an encoded array. It reports false for any other value.
+func (f Format) splitArray(data string) ([]entry, bool) {
+	switch f {
+	case FormatPHP:
+		return splitVariables(data)
+	case FormatPHPSerialize:
+		return splitSerializedArray(data)
+	case FormatJSON:
+		return splitJSONObject(data)
+	}
+	return nil, false
+}
+
+// joinArray is the inverse of splitArray.
+func (f Format) joinArray(entries []entry) string {
+	var body strings.Builder
+	for i, e := range entries {
+		if i > 0 && f == FormatJSON {
+			body.WriteByte(',')
+		}
+		body.WriteString(e.encodedKey)
+		body.WriteString(e.value)
+	}
+	switch {
+	case f == FormatPHP:
+		return body.String()
+	case f == FormatPHPSerialize:
+		return "a:" + strconv.Itoa(len(entries)) + ":{" + body.String() + "}"
+	case len(entries) == 0:
+		return emptyJSONArray
+	}
+	return "{" + body.String() + "}"
+}
+
+// valueFormat returns the format of the values in an array of format f.
+func (f Format) valueFormat() Format {
+	if f == FormatPHP {
+		return FormatPHPSerialize
+	}
+	return f
+}
+
+// emptyJSONArray is how json_encode() encodes an associative array without entries.
+const emptyJSONArray = "[]"
+
+func splitJSONObject(data string) ([]entry, bool) {
+	if data == emptyJSONArray {
+		return nil, true
+	}
+	if !json.Valid([]byte(data)) {
+		return nil, false
+	}
+	decoder := json.NewDecoder(strings.NewReader(data))
+	if token, err := decoder.Token(); err != nil || token != json.Delim('{') {
+		return nil, false
+	}
+	var entries []entry
+	for decoder.More() {
+		start := decoder.InputOffset()
+		token, err := decoder.Token()
+		key, isKey := token.(string)
+		if err != nil || !isKey || len(entries) == maxEntries {
+			return nil, false
+		}
+		encodedKey := strings.TrimLeft(data[start:decoder.InputOffset()], ", \t\r\n")
+		var value json.RawMessage
+		if err := decoder.Decode(&value); err != nil {
+			return nil, false
+		}
+		entries = append(entries, entry{key: key, encodedKey: encodedKey + ":", value: string(value)})
+	}
+	return entries, true
+}

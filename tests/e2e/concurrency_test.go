@@ -1,0 +1,179 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+const (
+	strictMode = "ini[session.use_strict_mode]=1"
+	mergeMode  = "ini[coatcheck.session_locking]=merge"
+	mergeKeys  = "ini[coatcheck.merge_keys]=seen"
+	noLockWait = "ini[coatcheck.lock_wait]=0"
+)
+
+// scriptedSite runs tests/php/steps.php with one of the two save handlers.
+type scriptedSite struct {
+	*site
+	handler string // the query parameter that selects the handler
+}
+
+func forEachHandler(t *testing.T, p plan, test func(*testing.T, scriptedSite)) {
+	t.Parallel()
+	t.Run("extension", func(t *testing.T) { test(t, scriptedSite{site: open(t, p)}) })
+	t.Run("package", func(t *testing.T) {
+		h := open(t, p)
+		for _, dir := range []string{"composer", "tests/packages"} {
+			harness.Must(t, os.CopyFS(h.Path(dir), os.DirFS(filepath.Join(harness.Root, dir))))
+		}
+		test(t, scriptedSite{site: h, handler: "packages=" + h.Dir})
+	})
+}
+
+func (s scriptedSite) run(v *visitor, steps string, query ...string) *harness.Page {
+	return v.get("steps.php", append(query, s.handler, "do="+steps)...)
+}
+
+// start returns once the request has reached its step "stay".
+func (s scriptedSite) start(v *visitor, steps string, query ...string) *holder {
+	return v.hold("steps.php", append(query, s.handler, "do="+steps)...)
+}
+
+// login returns a visitor whose session is {"user":"eve"} and has the label "eve".
+func (s scriptedSite) login() *visitor {
+	v := s.visitor()
+	s.run(v, "set:user:eve,label:eve").MustBeOK(s.t)
+	return v
+}
+
+// successor returns the visitor with the session ID that the request ended with.
+func (s scriptedSite) successor(page *harness.Page) *visitor {
+	return &visitor{s.site, fmt.Sprint(page.Facts["id"])}
+}
+
+func (s scriptedSite) assertStored(v *visitor, want string) {
+	s.t.Helper()
+	got := v.stored(s.t, mergeMode)
+	check(s.t, got == want, "the session is %s, want %s", got, want)
+}
+
+func TestWaitingRequestDoesNotUndoLogin(t *testing.T) {
+	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+		for _, ending := range []string{"move", "destroy"} {
+			v := s.login()
+			login := s.start(v, "stay,"+ending, strictMode)
+			waiter := v.begin("steps.php", s.handler, strictMode, "do=")
+			s.await("waiters", 1)
+			login.end().MustBeOK(t)
+			page := (<-waiter).MustBeOK(t)
+			check(t, page.Number("cookies") == 0 && page.Number("read") == 0, "after %s: %s", ending, page)
+		}
+	})
+}
+
+func TestJustReplacedIDIsEmptyAndUnwritable(t *testing.T) {
+	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+		for _, steps := range []string{"set:a:1", "set:a:1,move", "copy", "move"} {
+			v := s.login()
+			next := s.successor(s.run(v, "move"))
+			page := s.run(v, steps, strictMode)
+			check(t, page.Number("cookies") == 0 && page.Facts["error"] == "destroyed", "%s: %s", steps, page)
+			s.assertStored(v, "[]")
+			s.assertStored(next, `{"user":"eve"}`)
+		}
+	})
+}
+
+func TestRegenerate_DoesNotSurviveLogoutEverywhere(t *testing.T) {
+	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+		for _, mode := range []string{"", mergeMode} {
+			for _, steps := range []string{"stay,move", "stay,copy", "move,stay", "copy,move,stay"} {
+				request := s.start(s.login(), steps+",set:a:1", mode)
+				s.Ask("session.end", "label", "eve")
+				page := request.end().MustWarn(t, "destroyed")
+				s.assertStored(s.successor(page), "[]")
+				s.await("locks", 0)
+			}
+		}
+	})
+}
+
+func TestRegenerate_AtMemoryLimitKeepsSession(t *testing.T) {
+	forEachHandler(t, plan{daemon: "[memory]\nlimit = '1MiB'\n"}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		for i, size := 0, 1<<16; size > 0; i++ {
+			if _, err := s.Call("session.commit", "id", fmt.Sprint(i), "data", make([]byte, size), "ttl_ms", 600_000); err != nil {
+				size /= 2
+			}
+		}
+		v = s.successor(s.run(v, "move").MustBeOK(t))
+		s.assertStored(v, `{"user":"eve"}`)
+		s.assertStored(s.successor(s.run(v, "unset:user,move").MustBeOK(t)), "[]")
+		s.assertStored(v, "[]")
+	})
+}
+
+func TestRegenerate_DoesNotReviveRemovedData(t *testing.T) {
+	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+		s.assertStored(s.successor(s.run(s.login(), "move,abort").MustBeOK(t)), "[]")
+
+		v := s.login()
+		slow := s.start(v, "stay,move,set:a:1", mergeMode)
+		s.run(v, "unset:user", mergeMode).MustBeOK(t)
+		s.assertStored(s.successor(slow.end().MustWarn(t, "conflict")), "[]")
+
+		v = s.login()
+		logout := s.start(v, "stay,unset:user,move", mergeMode)
+		s.run(v, "set:a:1", mergeMode).MustBeOK(t)
+		s.assertStored(s.successor(logout.end().MustBeOK(t)), "[]")
+	})
+}
+
+func TestLockTimeout_StoresExactlyOneWrite(t *testing.T) {
+	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		owner := s.start(v, "stay,set:user:alice", mergeKeys)
+		s.run(v, "set:verified:1,set:seen:1", noLockWait, mergeKeys).MustWarn(t, "busy")
+		late := s.start(v, "stay,set:seen:2", noLockWait, mergeKeys)
+		owner.end().MustBeOK(t)
+		page := late.end()
+		check(t, page.Facts["error"] == "conflict" && page.Number("read") == 3, "%s", page)
+		s.assertStored(v, `{"user":"alice"}`)
+		s.Says("lock holder overwrote a concurrent session write")
+	})
+}
+
+func TestMerge_OnlyDeclaredKeys(t *testing.T) {
+	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		verify := s.start(v, "stay,set:verified:1", mergeMode, mergeKeys)
+		ping := s.start(v, "stay,set:seen:1", mergeMode, mergeKeys)
+		owner := s.start(v, "stay,set:user:bob", mergeKeys)
+		s.run(v, "set:user:alice", mergeMode, mergeKeys).MustBeOK(t)
+		page := verify.end().MustWarn(t, "conflict")
+		check(t, page.Facts["error"] == "conflict", "%s", page)
+		ping.end().MustBeOK(t)
+		s.assertStored(v, `{"seen":"1","user":"alice"}`)
+		owner.end().MustBeOK(t)
+		s.assertStored(v, `{"seen":"1","user":"bob"}`)
+	})
+}
+
+func TestUnchangedRequestGetsNoWarning(t *testing.T) {
+	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+		for _, lazyWrite := range []string{"0", "1"} {
+			for steps, want := range map[string]string{"set:user:bob": `{"user":"bob"}`, "destroy": "[]", "move": "[]"} {
+				for _, v := range []*visitor{s.login(), s.visitor()} {
+					reader := s.start(v, "stay", mergeMode, "ini[session.lazy_write]="+lazyWrite)
+					s.run(v, steps, mergeMode).MustBeOK(t)
+					reader.end().MustBeOK(t)
+					s.assertStored(v, want)
+				}
+			}
+		}
+	})
+}

@@ -1,0 +1,34 @@
+<?php
+
+// Starts the session and runs the comma-separated steps in ?do, such as set:user:eve,stay,move.
+
+declare(strict_types=1);
+
+if (isset($_GET['packages'])) {
+    require $_GET['packages'] . '/tests/packages/bootstrap.php';
+    $names = ['session_locking', 'merge_keys', 'lock_wait'];
+    $options = array_combine($names, array_map(static fn (string $name) => ini_get("coatcheck.$name"), $names));
+    Coatcheck\Session\register($options + ['transport' => 'stream']);
+}
+
+session_start();
+$facts = ['read' => count($_SESSION)];
+foreach (array_filter(explode(',', $_GET['do'])) as $step) {
+    [$action, $key, $value] = explode(':', $step) + [null, null, null];
+    $facts[$action] = match ($action) {
+        'set' => $_SESSION[$key] = $value,
+        'unset' => $_SESSION = array_diff_key($_SESSION, [$key => true]),
+        'label' => coatcheck_session_label($key),
+        'move' => session_regenerate_id(true),
+        'copy' => session_regenerate_id(false),
+        'destroy' => session_destroy(),
+        'abort' => session_abort(),
+        'stay' => stay(),
+    };
+}
+session_write_close();
+answer($facts + [
+    'id' => session_id(),
+    'error' => coatcheck_session_last_error(),
+    'cookies' => count(preg_grep('/^Set-Cookie:/', headers_list())),
+]);

@@ -14,6 +14,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/admin"
 	"github.com/coatcheck/coatcheck/sidecar/config"
 	"github.com/coatcheck/coatcheck/sidecar/fastcgi"
+	"github.com/coatcheck/coatcheck/sidecar/gate"
 	"github.com/coatcheck/coatcheck/sidecar/netserver"
 	"github.com/coatcheck/coatcheck/sidecar/redisserver"
 	"github.com/coatcheck/coatcheck/sidecar/tenant"
@@ -122,7 +123,8 @@ func (a *App) serveHTTP(name string, address config.Addr, file netserver.File, h
 func httpServer(h http.Handler, connections int32, log *slog.Logger) *http.Server {
 	var open atomic.Int32
 	return &http.Server{
-		Handler: h,
+		Handler:     h,
+		ConnContext: gate.ConnContext,
 		ConnState: func(nc net.Conn, state http.ConnState) {
 			switch state {
 			case http.StateNew:

@@ -37,7 +37,7 @@ const MaxConnections = maxWaiters + 6_000
 
 var (
 	errWouldWait     = errors.New("the session has reached gate.concurrency")
-	errWaitTimeout   = errors.New("no request of the session finished within gate.wait_timeout")
+	errWaitTimeout   = errors.New("the request was not admitted within gate.wait_timeout")
 	errQueueFull     = errors.New("too many requests of the session are queued")
 	errInvalidTicket = errors.New("the ticket was not issued by this gate")
 )

@@ -1,9 +1,13 @@
 package gate
 
 import (
+	"context"
 	"errors"
+	"net"
 	"net/http"
 	"net/url"
+
+	"github.com/coatcheck/coatcheck/sidecar/netserver"
 )
 
 const (
@@ -85,9 +89,36 @@ func (g *Gate) serveClaim(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer release()
+	stopWatch, err := watchClaimant(r)
+	if err != nil {
+		// Not a warning: on a kernel without pidfds this happens for every request.
+		g.cfg.Log.Debug("cannot watch the process that claimed a gate ticket", "error", err)
+	}
+	defer stopWatch()
 	select {
 	case <-r.Context().Done():
 	case <-g.stopped.Done():
 	}
 	w.WriteHeader(http.StatusNoContent)
+}
+
+type connKey struct{}
+
+// ConnContext must be the ConnContext of the gate's [http.Server].
+func ConnContext(ctx context.Context, conn net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, conn)
+}
+
+// watchClaimant ends a claim when its worker is killed but a child process keeps the connection
+// open. That is possible only on a Unix socket. stop is never nil.
+func watchClaimant(r *http.Request) (stop func(), err error) {
+	conn, ok := r.Context().Value(connKey{}).(*net.UnixConn)
+	if !ok {
+		return func() {}, nil
+	}
+	socket, err := conn.SyscallConn()
+	if err != nil {
+		return func() {}, err
+	}
+	return netserver.WatchPeerExit(socket)
 }

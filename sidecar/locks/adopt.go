@@ -33,7 +33,7 @@ func (l *Locker) listHeld(ctx context.Context) []store.LockInfo {
 			return r.Locks
 		}
 		l.cfg.Log.Debug("failed to list the locks from before the restart, retrying", "error", err)
-		if _, err := l.pause(ctx, renewalPause, nil, nil); err != nil {
+		if err := l.pause(ctx, renewalPause, nil); err != nil {
 			return nil
 		}
 	}
@@ -59,7 +59,7 @@ func (l *Locker) renewAdopted(ctx context.Context, lock *store.LockInfo, hold *s
 		if r.Status == store.Refused {
 			return
 		}
-		if _, err := l.pause(ctx, interval, nil, nil); err != nil {
+		if err := l.pause(ctx, interval, nil); err != nil {
 			return
 		}
 	}

@@ -151,7 +151,7 @@ func (l *Locker) tell(c *store.Command, r store.Result) {
 	if l.waiting.Load() > 0 && c.Frees(&r) { // nameOf allocates, so it runs only if needed
 		l.wake(nameOf(c))
 	}
-	if l.watching.Load() > 0 && (c.Op.ChangesString() || c.Op.OfSession() && c.Frees(&r)) {
+	if l.watching.Load() > 0 && c.Op.ChangesString() {
 		l.changed(nameOf(c))
 	}
 	switch c.Op {

@@ -162,7 +162,7 @@ func (c *Client) wait(ctx context.Context, cmd *store.Command, end time.Time) (s
 	cmd.WantOld = false
 	pause := time.Until(end)
 	for backoff := minBackoff; ; {
-		if _, err := l.pause(ctx, max(0, pause), w.wake, nil); err != nil {
+		if err := l.pause(ctx, max(0, pause), w.wake); err != nil {
 			return store.Result{}, err
 		}
 		if pause = time.Until(end); pause <= 0 {

@@ -27,7 +27,7 @@ func (c *Client) Watch(ctx context.Context, cmd *store.Command, version uint64, 
 	defer cancel()
 	for {
 		change := c.l.watch(n) // before the key is read, so that no change is missed
-		if _, err = c.l.pause(within, -1, c.looks, nil); err == nil {
+		if err = c.l.pause(within, -1, c.looks); err == nil {
 			r, err = c.l.decide(ctx, cmd)
 			if err == nil && r.Version != version {
 				c.l.unwatch(n, change)
@@ -36,7 +36,7 @@ func (c *Client) Watch(ctx context.Context, cmd *store.Command, version uint64, 
 			c.looked()
 		}
 		if err == nil {
-			_, err = c.l.pause(within, c.l.lookAgain(r.N), change, nil)
+			err = c.l.pause(within, c.l.lookAgain(r.N), change)
 		}
 		c.l.unwatch(n, change)
 		switch {
@@ -66,9 +66,9 @@ func (l *Locker) lookAgain(left int64) time.Duration {
 	return look
 }
 
-// pause waits for d, or until something arrives on one of the channels: then woken is true. A
-// negative d means no limit. It returns ErrStopping, or why ctx has ended.
-func (l *Locker) pause(ctx context.Context, d time.Duration, one, other <-chan struct{}) (woken bool, err error) {
+// pause waits for d or for wake. A negative d means no limit. It returns ErrStopping, or why ctx
+// has ended.
+func (l *Locker) pause(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 	var over <-chan time.Time
 	if d >= 0 {
 		t := time.NewTimer(d)
@@ -76,23 +76,20 @@ func (l *Locker) pause(ctx context.Context, d time.Duration, one, other <-chan s
 		over = t.C
 	}
 	select {
-	case <-one:
-	case <-other:
+	case <-wake:
 	case <-over:
-		return false, nil
 	case <-l.stopping:
-		return false, ErrStopping
+		return ErrStopping
 	case <-ctx.Done():
 		if l.isStopping() { // the client is told, although the daemon closes its connection
-			return false, ErrStopping
+			return ErrStopping
 		}
-		return false, context.Cause(ctx)
+		return context.Cause(ctx)
 	}
-	return true, nil
+	return nil
 }
 
-// watch returns a channel that is closed when the key changes, or when the session's lock is
-// released. The caller must call unwatch.
+// watch returns a channel that is closed when the key changes. The caller must call unwatch.
 func (l *Locker) watch(n name) <-chan struct{} {
 	l.watching.Add(1)
 	l.mu.Lock()

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -57,18 +58,15 @@ func TestTicketIsHeldUntilTheRequestEnds(t *testing.T) {
 			b.resume()
 			s.AwaitMetric(ticketsMetric, 0)
 		}
-		for _, query := range []string{""} {
+		for _, query := range []string{"", "before=spawn"} {
 			t.Log("kill -9:", query)
 			harness.Must(t, syscall.Kill(s.block("alice", query).pid, syscall.SIGKILL))
 			s.AwaitMetric(ticketsMetric, 0)
 		}
-		for _, query := range []string{"before=release"} {
-			t.Log("early release:", query)
-			b := s.block("alice", query)
-			s.AwaitMetric(ticketsMetric, 0)
-			b.resume()
-			b.expectOK()
-		}
+		b := s.block("alice", "before=release")
+		s.AwaitMetric(ticketsMetric, 0)
+		b.resume()
+		b.expectOK()
 	})
 }
 
@@ -212,11 +210,7 @@ func TestFailedClaimIsLoggedAndTicketExpires(t *testing.T) {
 }
 
 func TestClaimOverTCP(t *testing.T) {
-	// A loopback address of its own keeps other tests from taking the port.
-	listener, err := net.Listen("tcp", "127.0.81.33:0")
-	harness.Must(t, err)
-	address := listener.Addr().String()
-	harness.Must(t, listener.Close())
+	address := reserveAddress(t)
 	o := options{
 		env:   []string{"COATCHECK_GATE_ADDRESS=" + address},
 		edits: []string{"unix:/run/coatcheck/gate.sock", address},
@@ -255,4 +249,30 @@ func countCalls(s *site) (calls float64) {
 		}
 	}
 	return calls
+}
+
+func TestBuiltInFrontEndUsesTheGate(t *testing.T) {
+	address := reserveAddress(t)
+	s := startSite(t, options{env: []string{
+		"COATCHECK_HTTP=" + address, "COATCHECK_FPM=unix:DIR/fpm.sock", "COATCHECK_DOCROOT=DIR/www",
+		"COATCHECK_GATE_WAIT_TIMEOUT=100ms",
+	}})
+	s.client.Transport = &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		},
+	}
+	resume := s.occupySlots("alice")
+	s.get("/", "alice").expectStatus(http.StatusServiceUnavailable)
+	s.get("/style.css", "alice").expectStatus(http.StatusOK)
+	resume()
+	s.AwaitMetric(ticketsMetric, 0)
+}
+
+// reserveAddress returns a free port on a loopback address that other test packages do not use.
+func reserveAddress(t *testing.T) string {
+	listener, err := net.Listen("tcp", "127.0.81.33:0")
+	harness.Must(t, err)
+	defer listener.Close()
+	return listener.Addr().String()
 }

@@ -56,7 +56,6 @@ type options struct {
 type site struct {
 	*harness.Daemon
 	t      *testing.T
-	pool   *harness.Pool
 	web    *harness.WebServer
 	client *http.Client
 }
@@ -68,10 +67,10 @@ func startSite(t *testing.T, o options) *site {
 	d := harness.NewDaemon(t, harness.ForWorkers()+harness.GateSetting+
 		"gate.claim_timeout = '1h'\ndata = 'DIR/data'\n")
 	d.Env = o.env
+	harness.Must(t, os.CopyFS(d.Path("www"), os.DirFS(harness.Root+"/tests/gate/www")))
 	d.Start()
 	d.Says("msg=ready")
 	harness.GiveToWorkers(t, d.Path("var"))
-	harness.Must(t, os.CopyFS(d.Path("www"), os.DirFS(harness.Root+"/tests/gate/www")))
 
 	ini := d.SessionIni()
 	autoloader := "/tests/packages/bootstrap.php"
@@ -82,7 +81,7 @@ func startSite(t *testing.T, o options) *site {
 		autoloader = "/composer/wordpress/autoload.php"
 	}
 	s := &site{Daemon: d, t: t}
-	s.pool = harness.StartPool(t, d.Dir, harness.PHP{
+	harness.StartPool(t, d.Dir, harness.PHP{
 		Workers: workers,
 		Ini:     append(ini, "post_max_size=64M", "error_log=DIR/var/php.log"),
 		Conf:    []string{"env[AUTOLOADER]=" + harness.Dir + autoloader, "env[TEST_ROOT]=DIR"},

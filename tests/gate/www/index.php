@@ -1,6 +1,6 @@
 <?php
 
-// A front controller. `before` selects what it does before it blocks in stay(), `after` how it ends.
+// A front controller. `before` and `after` select what it does around blocking in stay().
 
 declare(strict_types=1);
 
@@ -8,17 +8,14 @@ use Coatcheck\Client\Gate;
 
 require getenv('AUTOLOADER');
 
-$before = explode(',', $_GET['before'] ?? '');
-foreach ($before as $action) {
-    match ($action) {
-        '' => null,
-        'session' => session_start() && count_visit(),
-        'finish' => fastcgi_finish_request(),
-        'release' => Gate::release(),
-        // The child inherits the worker's descriptors and lives until the test ends.
-        'spawn' => exec('while test -d ' . getenv('TEST_ROOT') . '; do sleep 1; done >/dev/null 2>&1 &'),
-    };
-}
+match ($_GET['before'] ?? '') {
+    '' => null,
+    'session' => session_start() && count_visit(),
+    'finish' => fastcgi_finish_request(),
+    'release' => Gate::release(),
+    // The child inherits the worker's descriptors and lives until the test ends.
+    'spawn' => exec('while test -d ' . getenv('TEST_ROOT') . '; do sleep 1; done >/dev/null 2>&1 &'),
+};
 stay();
 match ($_GET['after'] ?? '') {
     '' => answer(['n' => $_SESSION['n'] ?? 0, 'body' => strlen(file_get_contents('php://input'))] + $_SERVER),

@@ -57,7 +57,7 @@ session_write_close();
         <h2 id="race">Twenty requests at once</h2>
         <p>Each one reads a counter from one session, works for 50 ms and writes it back, increased by one.
             What should be left is 20. In the merged race, no request waits, and each adds a key of its own.
-            Requests that wait for the lock do so in the web server and not in PHP’s workers, so other visitors are
+            With the lock, four requests at a time enter PHP and the rest queue in the web server, so other visitors are
             served meanwhile.</p>
         <div class="cards" aria-live="polite">
             <?php foreach (RACES as $locking => $race) : ?>

@@ -12,6 +12,7 @@ use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Coatcheck\Symfony\Tests\AsksDaemon;
 use Coatcheck\Tests\Packages\Daemon;
+use Coatcheck\Tests\Packages\GateDaemon;
 use PHPUnit\Framework\TestCase;
 use Symfony\Bundle\FrameworkBundle\Console\Application;
 use Symfony\Component\Cache\Adapter\TagAwareAdapter;
@@ -23,6 +24,8 @@ use Symfony\Component\Console\Tester\CommandTester;
 use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\Reference;
 use Symfony\Component\Filesystem\Filesystem;
+use Symfony\Component\HttpFoundation\Request;
+use Symfony\Component\HttpFoundation\Response;
 use Symfony\Component\HttpKernel\KernelInterface;
 use Symfony\Component\Lock\LockFactory;
 
@@ -152,6 +155,21 @@ final class CoatcheckBundleTest extends TestCase
 
         self::assertFalse($leftover->isHeld());
         self::assertTrue($aroundWorker->isAcquired());
+    }
+
+    public function testWorkerHoldsEachGateTicketUntilTerminate(): void
+    {
+        $gate = new GateDaemon();
+        $kernel = $this->boot([])->get('kernel');
+        foreach ([1, 2] as $claims) {
+            $request = Request::create('/', server: $gate->admitRequest());
+            $request->attributes->set('_controller', static fn () => new Response());
+
+            $response = $kernel->handle($request, catch: false);
+            $gate->awaitState($claims, tickets: 1);
+            $kernel->terminate($request, $response);
+            $gate->awaitState($claims, tickets: 0);
+        }
     }
 
     public function testTheSessionHandlerIsOursWithItsOptions(): void

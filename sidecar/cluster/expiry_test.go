@@ -42,7 +42,8 @@ func (h *simHost) sweep() {
 // and reads the store by its local clock for the status page.
 func (h *simHost) runHousekeeping() {
 	h.w.sweep(h)
-	for _, op := range []store.Op{store.OpListOldest, store.OpListHeld, store.OpListSpaces, store.OpStats} {
+	ops := []store.Op{store.OpListOldest, store.OpListHeld, store.OpListSpaces, store.OpStats}
+	for _, op := range ops {
 		if h.store.Apply(&store.Command{Op: op, Now: h.clock(), Limit: 1000}).Stats.Evicted > 0 {
 			h.w.struck[eventEviction]++
 		}
@@ -83,7 +84,9 @@ func (w *world) startExpiryWorkloads(stopped *bool) (violations func() []string)
 // checkReclamation advances all clocks past every deadline, including those of tombstones, and
 // verifies that the leaders' sweeps leave no expired entry on any replica.
 func (w *world) checkReclamation() (violations []string) {
-	running := slices.DeleteFunc(slices.Clone(w.hosts), func(h *simHost) bool { return h.engine == nil })
+	running := slices.DeleteFunc(slices.Clone(w.hosts), func(h *simHost) bool {
+		return h.engine == nil
+	})
 	for _, h := range running {
 		h.skew += (24 * time.Hour).Milliseconds()
 	}
@@ -101,7 +104,8 @@ func (w *world) checkReclamation() (violations []string) {
 		for shard := range store.Shards {
 			c := store.Command{Op: store.OpSweep, Now: h.clock(), Cursor: uint64(shard), Limit: 1}
 			if h.engine.groups[groupOf(shard)].hasPart() && h.store.Apply(&c).N > 0 {
-				violations = append(violations, fmt.Sprintf("node %d retains expired entries in shard %d", h.index, shard))
+				violations = append(violations,
+					fmt.Sprintf("node %d retains expired entries in shard %d", h.index, shard))
 			}
 		}
 	}
@@ -177,8 +181,8 @@ func (l *renewalWorkload) send(kind renewable, c store.Command, key []byte, dead
 				// The margin allows for the slewing of the group's clock.
 				l.send(kind, kind.renew, key, sent+simLease-simLease/20)
 			case w.now < deadline:
-				l.violations = append(l.violations,
-					fmt.Sprintf("%d: %s %s by %d ms", w.now, key, violationExpiredEarly, deadline-w.now))
+				l.violations = append(l.violations, fmt.Sprintf("%d: %s %s by %d ms",
+					w.now, key, violationExpiredEarly, deadline-w.now))
 			default:
 				l.create(kind)
 			}
@@ -198,13 +202,16 @@ func (h *simHost) sweepWithoutLog() {
 		if g.lead.Load() == nil {
 			now -= time.Minute.Milliseconds()
 		}
-		h.store.Apply(&store.Command{Op: store.OpSweep, Now: now, Cursor: uint64(shard), Limit: 1000})
+		c := store.Command{Op: store.OpSweep, Now: now, Cursor: uint64(shard), Limit: 1000}
+		h.store.Apply(&c)
 	}
 }
 
 // Both the replica checker and the clients must notice the planted bug.
 func TestSimulation_DetectsUnloggedExpiry(t *testing.T) {
-	pauses := slices.DeleteFunc(slices.Clone(simFaults), func(f fault) bool { return f.name != "pause" })
+	pauses := slices.DeleteFunc(slices.Clone(simFaults), func(f fault) bool {
+		return f.name != "pause"
+	})
 	missing := map[string]bool{violationDiverged: true, violationExpiredEarly: true}
 	for seed := uint64(0); seed < 50 && len(missing) > 0; seed++ {
 		w := newWorld(t, seed, 3, func(w *world) { w.sweep = (*simHost).sweepWithoutLog })
@@ -292,7 +299,8 @@ func TestExpiry_CommandAcrossGroupsUsesEachGroupsClock(t *testing.T) {
 	for _, kind := range renewableKinds {
 		w.do(h, forKey(kind.create, key))
 	}
-	for _, op := range []store.Op{store.OpScan, store.OpListLocks, store.OpListSession, store.OpRandomKey} {
+	ops := []store.Op{store.OpScan, store.OpListLocks, store.OpListSession, store.OpRandomKey}
+	for _, op := range ops {
 		r := w.do(h, store.Command{Op: op, Space: simSpace, Limit: 10})
 		if len(r.Keys)+len(r.Locks)+len(r.Sessions) != 1 {
 			t.Errorf("operation %d misses a live entry", op)
@@ -301,7 +309,8 @@ func TestExpiry_CommandAcrossGroupsUsesEachGroupsClock(t *testing.T) {
 	for _, kind := range renewableKinds {
 		// The write makes the store estimate the response first, which also reads the key.
 		batch := []store.Command{setnx(otherKey, 1), forKey(kind.read, key)}
-		if !w.do(h, store.Command{Op: store.OpBatch, Space: simSpace, Batch: batch}).Batch[1].Found {
+		c := store.Command{Op: store.OpBatch, Space: simSpace, Batch: batch}
+		if !w.do(h, c).Batch[1].Found {
 			t.Errorf("a batch expired a live %s", kind.name)
 		}
 	}

@@ -192,7 +192,8 @@ func (o *opWorkload) sendRandomOperation() {
 	ops := store.Ops()
 	if o.random.IntN(4) == 0 {
 		ops = []store.Op{
-			store.OpSessionOpen, store.OpSessionCommit, store.OpLockAcquire, store.OpSet, store.OpHashSet,
+			store.OpSessionOpen, store.OpSessionCommit, store.OpLockAcquire,
+			store.OpSet, store.OpHashSet,
 		}
 	}
 	c := o.buildCommand(ops[o.random.IntN(len(ops))], o.pickKey())

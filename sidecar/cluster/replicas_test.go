@@ -91,7 +91,8 @@ func (c *replicaChecker) checkReplica(h *simHost, group int) {
 	if earlier, ok := c.seen[at]; ok {
 		h.w.struck[eventComparison]++
 		if diff := earlier.diff(dump); diff != "" {
-			c.violations = append(c.violations, fmt.Sprintf("%d: %s at %+v: %s", h.w.now, violationDiverged, at, diff))
+			c.violations = append(c.violations,
+				fmt.Sprintf("%d: %s at %+v: %s", h.w.now, violationDiverged, at, diff))
 		}
 		return
 	}

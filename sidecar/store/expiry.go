@@ -36,7 +36,8 @@ func (x *session) expire(sh *shard, _ int64) {
 
 func (x *session) removalRecord() record {
 	return record{
-		kind: recSessionGone, space: x.space.name, key: bytesOf(x.key), stamp: max(x.grant, x.destroyed),
+		kind: recSessionGone, space: x.space.name, key: bytesOf(x.key),
+		stamp: max(x.grant, x.destroyed),
 	}
 }
 

@@ -10,10 +10,11 @@ import (
 // addExpiringEntries stores one entry of every kind under the key "k". They expire after a second,
 // except for one holder of the shared lock.
 func (d *desk) addExpiringEntries() {
+	key := []byte("k")
 	d.set("k", "1", 1000)
-	d.do(Command{Op: OpSessionCommit, Key: []byte("k"), Value: []byte("data"), TTL: 1000})
-	d.do(Command{Op: OpLockAcquire, Key: []byte("k"), Token: []byte("short"), Shared: true, Lease: 1000})
-	d.do(Command{Op: OpLockAcquire, Key: []byte("k"), Token: []byte("long"), Shared: true})
+	d.do(Command{Op: OpSessionCommit, Key: key, Value: []byte("data"), TTL: 1000})
+	d.do(Command{Op: OpLockAcquire, Key: key, Token: []byte("short"), Shared: true, Lease: 1000})
+	d.do(Command{Op: OpLockAcquire, Key: key, Token: []byte("long"), Shared: true})
 }
 
 // applyToKey runs any operation with arguments that make it visit the key "k".

@@ -24,13 +24,14 @@ func TestPausedNodeKeepsRenewedLocks(t *testing.T) {
 		active.insist("kv.setnx", "key", fmt.Sprint("lock", i), "value", "first",
 			"ttl_ms", firstTTL.Milliseconds())
 	}
-	active.insist("kv.setnx", "key", "unrenewed", "value", "first", "ttl_ms", firstTTL.Milliseconds())
+	active.insist("kv.setnx", "key", "unrenewed", "value", "first",
+		"ttl_ms", firstTTL.Milliseconds())
 
 	paused.Pause(t)
 	g.awaitPlaces(healing, g.but(paused)...)
 	// On an overloaded machine a lock can expire before its renewal. That lock is really free.
 	var renewed []string
-	for i := range lockCount {
+	for i := lockCount - 1; i >= 0; i-- { // the newest have the most time left
 		key := fmt.Sprint("lock", i)
 		if active.insist("kv.expire_if_eq", "key", key, "value", "first",
 			"ttl_ms", time.Hour.Milliseconds()) == true {
@@ -74,8 +75,8 @@ func TestRestartKeepsTouchedSessions(t *testing.T) {
 	node := g.hosts[0]
 	commit := func(id string, ttl time.Duration, params ...any) {
 		fence := harness.Field(t, node.insist("session.open", "id", id, "token", "t"), "fence")
-		node.insist("session.commit", append(params,
-			"id", id, "token", "t", "fence", fence, "ttl_ms", ttl.Milliseconds(), "release", true)...)
+		node.insist("session.commit", append(params, "id", id, "token", "t", "fence", fence,
+			"ttl_ms", ttl.Milliseconds(), "release", true)...)
 	}
 	for i := range sessionCount {
 		commit(fmt.Sprint("session", i), firstTTL, "data", "user|i:1;")

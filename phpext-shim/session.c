@@ -51,7 +51,7 @@ static const char *coat_refusal(const coat_error *err)
 		{"destroyed", "refused as destroyed: another request destroyed the session after this one had read it; it "
 					  "stays destroyed"},
 		{"conflict", "refused as a conflict: another request changed the session after this one had read it; nothing "
-	                 "was overwritten"},
+					 "was overwritten"},
 		{"forgotten", "refused as forgotten: the lock of this request ended so long ago that the daemon cannot "
 					  "know whether another request got it; nothing was overwritten"},
 	};
@@ -175,6 +175,13 @@ static zend_long coat_maxlifetime(void)
 	return zend_ini_long(ZEND_STRL("session.gc_maxlifetime"), 0);
 }
 
+static bool coat_is_strict_mode(void)
+{
+	zend_ini_entry *entry = zend_hash_str_find_ptr(EG(ini_directives), ZEND_STRL("session.use_strict_mode"));
+
+	return entry && entry->value && zend_ini_parse_bool(entry->value);
+}
+
 static bool coat_in_regenerate_id(void)
 {
 	return coat_find_call("session_regenerate_id") != NULL;
@@ -208,8 +215,9 @@ PS_CLOSE_FUNC(coatcheck)
 	if (!session || coat_is_regenerating(session)) {
 		return SUCCESS;
 	}
-	/* As with the files handler, session_abort() leaves a regenerated session empty. */
-	if (session->is_read && session->record == COAT_RECORD_COPIED && session->pid == coat_pid) {
+	/* As with the files handler, a new ID that is closed without a write has an empty session. */
+	if (session->is_read && session->pid == coat_pid &&
+		(session->record == COAT_RECORD_COPIED || session->record == COAT_RECORD_ISSUED)) {
 		coat_write(session, ZSTR_EMPTY_ALLOC(), coat_maxlifetime());
 	}
 	/* An error handler may have reopened the session during that write. */
@@ -276,7 +284,8 @@ static zend_result coat_begin_regeneration(coat_session *session, coat_regenerat
 		strlcpy(err.reason, "readonly", sizeof(err.reason));
 		return coat_fail_regeneration(session, &err);
 	}
-	if (regeneration != COAT_REGENERATE_COPY && session->record == COAT_RECORD_MISSING) {
+	if (regeneration != COAT_REGENERATE_COPY &&
+		(session->record == COAT_RECORD_MISSING || session->record == COAT_RECORD_ISSUED)) {
 		return SUCCESS;
 	}
 	return coat_send_commit(session, data, coat_maxlifetime(), false, &err) ? SUCCESS
@@ -318,6 +327,9 @@ PS_READ_FUNC(coatcheck)
 		return FAILURE;
 	}
 	COAT_G(protects_cookie) = session->record == COAT_RECORD_ENDED;
+	if (session->record == COAT_RECORD_MISSING && coat_is_strict_mode()) {
+		session->record = COAT_RECORD_ISSUED;
+	}
 	*val = zend_string_copy(session->data);
 	return SUCCESS;
 }

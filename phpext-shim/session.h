@@ -35,6 +35,7 @@ typedef enum {
 /* What the daemon has stored under the current ID. */
 typedef enum {
 	COAT_RECORD_MISSING,
+	COAT_RECORD_ISSUED, /* missing, under an ID that strict mode has issued and must accept later */
 	COAT_RECORD_STORED,
 	COAT_RECORD_COPIED, /* copied from the previous ID, and not yet written by PHP */
 	COAT_RECORD_ENDED,  /* replaced or destroyed by a concurrent request: empty and unwritable */

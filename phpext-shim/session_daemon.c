@@ -356,6 +356,9 @@ bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlif
 	coat_commit commit = {.data = data, .maxlifetime = maxlifetime, .release = release};
 	bool stored;
 
+	if (session->record == COAT_RECORD_ISSUED) {
+		session->record = COAT_RECORD_MISSING; /* close must not retry a failed write */
+	}
 	commit.is_touch = coat_is_unchanged(session, data);
 	commit.is_complete = commit.is_touch && session->record == COAT_RECORD_MISSING;
 	if (session->record == COAT_RECORD_COPIED) {

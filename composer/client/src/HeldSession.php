@@ -52,8 +52,8 @@ final class HeldSession
     /** The revision of $data; 0 while the session does not exist. */
     private int $revision = 0;
 
-    /** True while the stored data is the copy made by a regeneration. */
-    private bool $isUnsavedCopy = false;
+    /** True from a regeneration or reserveId() until the first write under the new ID. */
+    private bool $hasUnsavedId = false;
 
     /**
      * @param string $id changed only by finishRegeneration()
@@ -220,7 +220,7 @@ final class HeldSession
             $onDemand = ['base' => $this->data, 'format' => $format, 'merge_keys' => $this->options->mergeKeys];
             $params += ['data' => $data, 'on_conflict' => $this->conflictPolicy()];
         }
-        $this->isUnsavedCopy = false; // the copy stays if this write fails
+        $this->hasUnsavedId = false; // the copy stays if this write fails
         try {
             $response = $this->client->call('session.commit', $params);
             if (!$response['stored']) {
@@ -286,7 +286,7 @@ final class HeldSession
         $this->revision = $response['revision'];
         $this->mayBeLocked = $this->opened->isLocked;
         $this->regeneration = null;
-        $this->isUnsavedCopy = true;
+        $this->hasUnsavedId = true;
     }
 
     /** True between the write or destroy of session_regenerate_id() and its read. */
@@ -295,15 +295,21 @@ final class HeldSession
         return $this->regeneration !== null && Script::isRegeneratingId();
     }
 
+    /** Ensures that a missing session will exist even if PHP closes it without a write. */
+    public function reserveId(): void
+    {
+        $this->hasUnsavedId = $this->revision === 0 && !$this->opened->isEnded;
+    }
+
     /**
-     * Empties a regenerated session that PHP closes without a write, as the files handler does
-     * after session_abort().
+     * Stores an empty session under a new ID that PHP closes without a write, as the files handler
+     * does after session_abort().
      *
      * @throws RequestFailed
      */
-    public function discardUnsavedCopy(): void
+    public function saveEmptyIfNew(): void
     {
-        if ($this->isUnsavedCopy && $this->isOurs()) {
+        if ($this->hasUnsavedId && $this->isOurs()) {
             $this->save('');
         }
     }
@@ -325,7 +331,7 @@ final class HeldSession
      */
     public function destroy(): void
     {
-        $this->isUnsavedCopy = false;
+        $this->hasUnsavedId = false;
         $this->regeneration = null;
         try {
             $this->client->destroySession($this->id, $this->usableToken(), $this->options->prefix);

@@ -93,7 +93,7 @@ final class Handler implements
             return true; // the old session and its lock are kept until PHP reads the new ID
         }
         if ($this->session !== null) {
-            $this->attempt($this->session->id, 'written', $this->session->discardUnsavedCopy(...));
+            $this->attempt($this->session->id, 'written', $this->session->saveEmptyIfNew(...));
         }
         $this->session?->release();
         $this->session = null;
@@ -120,6 +120,9 @@ final class Handler implements
         if ($this->session->lacksLock()) {
             $policy = $this->settings->session->lockFailure;
             Warnings::busy($this->settings->socket, $id, $opened->waitedSeconds, $opened->holder, $policy);
+        }
+        if (filter_var(ini_get('session.use_strict_mode'), FILTER_VALIDATE_BOOL)) {
+            $this->session->reserveId(); // or the next request would get yet another cookie
         }
         return $opened->data;
     }

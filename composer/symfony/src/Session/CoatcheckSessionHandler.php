@@ -165,7 +165,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             return true; // the old session and its lock are kept until PHP reads the new ID
         }
         try {
-            $this->session?->discardUnsavedCopy();
+            $this->session?->saveEmptyIfNew();
         } catch (RequestFailed $failure) {
             $this->warn($this->session->id, "is not written: {$failure->getMessage()}");
         }

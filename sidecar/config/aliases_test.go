@@ -6,8 +6,8 @@ import (
 )
 
 func TestParseUserAliases(t *testing.T) {
-	got, err := parseUserAliases("deploy=web, 82=web,*=guest,web=web")
-	want := UserAliases{"deploy": "web", "82": "web", "*": "guest", "web": "web"}
+	got, err := parseUserAliases("deploy=web, 82=web,*=other,web=web")
+	want := UserAliases{"deploy": "web", "82": "web", "*": "other", "web": "web"}
 	if err != nil || !maps.Equal(got, want) {
 		t.Errorf("got %v, %v; want %v", got, err, want)
 	}

@@ -89,7 +89,7 @@ peer_bind = '%[4]s.%[1]d:7947'
 `, i+1, len(settings), secret, subnet))
 		node.Launch()
 		t.Cleanup(node.Kill)          // a graceful stop would wait for a leadership transfer
-		node.Says("journal replayed") // it now accepts the next node, which would otherwise back off
+		node.Says("journal replayed") // a node that joins any earlier backs off for 10 s
 		nodes = append(nodes, node)
 	}
 	for _, node := range nodes {

@@ -1,0 +1,289 @@
+package differential
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+// difference is a row of the table in docs/compatibility.md.
+type difference struct {
+	name string
+
+	// applies reports whether an operation would expose the difference. The generator omits such
+	// steps. It is nil if generated scripts cannot reach the situation.
+	applies func(g *generator, r *request, operation string) bool
+
+	// Either scripts or test demonstrates the difference. See runScript for the format.
+	scripts []string
+	test    func(t *testing.T, h handler)
+}
+
+// login stores a session and puts its cookie in the jar.
+const login = `
+	login start
+	login write user eve
+	login exit | 200 cookie=id1`
+
+// afterEnd returns scripts that continue after request b has waited for a session that a has ended.
+func afterEnd(rest string) (scripts []string) {
+	for _, ending := range []string{"destroy", "regenerate true"} {
+		scripts = append(scripts, login+`
+			a start
+			b start & | blocked
+			a `+ending+rest)
+	}
+	return scripts
+}
+
+var differences = []difference{
+	{
+		name: "ended-read", // generated scripts include it: see generator.resume
+		scripts: afterEnd(`
+			b resume | true active id1 {user=eve} | true active id1 {}
+			b exit   | 200`),
+	},
+	{
+		name: "ended-write",
+		applies: func(g *generator, r *request, operation string) bool {
+			return g.orphaned[r] && strings.HasPrefix(operation, "write")
+		},
+		scripts: afterEnd(`
+			b resume
+			b write user mallory
+			b exit  | 200 | 200 warning
+			c ini session.use_strict_mode 0
+			c start | true active id1 {}`),
+	},
+	{
+		name: "ended-regenerate",
+		applies: func(g *generator, r *request, operation string) bool {
+			return g.orphaned[r] && strings.HasPrefix(operation, "regenerate")
+		},
+		scripts: slices.Concat(afterEnd(`
+			b resume
+			b regenerate true | true active id? {user=eve} | false closed id1 {} warning
+			b exit            | 200 cookie=id?             | 200`), afterEnd(`
+			b resume
+			b regenerate false | true active id? {user=eve} | false closed id1 {} warning
+			b exit             | 200 cookie=id?             | 200`)),
+	},
+	{
+		name: "replaced-id",
+		applies: func(g *generator, r *request, operation string) bool {
+			return acquiresLock(operation) && g.replaced[r.sessionID()]
+		},
+		scripts: []string{login + `
+			a start
+			b ini session.use_strict_mode 1
+			a regenerate true
+			a exit  | 200 cookie=id2
+			b start | true active id3 {} | true active id1 {}
+			b exit  | 200 cookie=id3     | 200
+			c start | true active id3 {} | true active id2 {user=eve}`, login + `
+			a start
+			b ini session.use_strict_mode 0
+			a regenerate true
+			b start | true active id1 {}
+			b write n 1
+			b close | true closed id1 {n=1} | true closed id1 {n=1} warning
+			b start | true active id1 {n=1} | true active id1 {}`},
+	},
+	{
+		name: "waiter-order",
+		applies: func(g *generator, r *request, operation string) bool {
+			// An orphan does not hold the lock that session_reset() acquires.
+			competes := g.hasWaiter(r.sessionID()) || operation == "reset" && g.orphaned[r]
+			return acquiresLock(operation) && competes
+		},
+		test: testWaiterOrder,
+	},
+	{name: "lock-wait", test: testLockWait},
+	{name: "max-hold", test: testMaxHold},
+	{name: "expiry", test: testExpiry},
+	{name: "size-limit", scripts: []string{login + `
+		a start
+		a inflate
+		a exit | 200 | 200 warning`}},
+	{name: "missing-directory", scripts: []string{`
+		a ini session.save_path /coatcheck-missing
+		a start | false closed no-id {} warning | true active id1 {}`}},
+	{name: "other-user", test: testOtherUser},
+}
+
+// runScript runs lines of the form "STEP", "STEP | OUTCOME" or "STEP | WITH FILES | WITH
+// COATCHECK". In an outcome, "?" matches any character.
+func (b *browser) runScript(script string) {
+	for line := range strings.Lines(strings.TrimSpace(script)) {
+		columns := strings.Split(line, "|")
+		step := strings.TrimSpace(columns[0])
+		got := b.execute(step)
+		if len(columns) == 1 {
+			continue
+		}
+		want := columns[len(columns)-1]
+		if b.site.nodes == nil {
+			want = columns[1]
+		}
+		want = strings.TrimSpace(want)
+		matches, err := filepath.Match(want, got)
+		harness.Must(b.t, err)
+		if !matches {
+			b.t.Fatalf("%s: got %q, want %q", step, got, want)
+		}
+	}
+}
+
+func TestDifferences_MatchDocumentation(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join(harness.Root, "docs/compatibility.md"))
+	harness.Must(t, err)
+	var documented, tested []string
+	for _, row := range regexp.MustCompile(`(?m)^\| (.*?) \|`).FindAllSubmatch(page, -1)[1:] {
+		documented = append(documented, strings.Trim(string(row[1]), "`"))
+	}
+	for _, d := range differences {
+		if d.test == nil && len(d.scripts) == 0 {
+			t.Errorf("%s has no test", d.name)
+		}
+		tested = append(tested, d.name)
+	}
+	if !slices.Equal(documented, tested) {
+		t.Errorf("the table has %q, but the tests have %q", documented, tested)
+	}
+}
+
+func TestDifferences(t *testing.T) {
+	t.Parallel()
+	reference, candidates := startDeployments(t)
+	sites := append([]*deployment{reference}, candidates...)
+	for _, d := range differences {
+		t.Run(d.name, func(t *testing.T) {
+			for _, script := range d.scripts {
+				runEverywhere(t, sites, script)
+			}
+			if d.test == nil {
+				return
+			}
+			for _, h := range []handler{files, extension, composer} {
+				t.Run(string(h), func(t *testing.T) { d.test(t, h) })
+			}
+		})
+	}
+}
+
+func runEverywhere(t *testing.T, sites []*deployment, script string) {
+	for _, site := range sites {
+		for _, strict := range []bool{false, true} {
+			t.Run(fmt.Sprint(site.name, ",strict=", strict), func(t *testing.T) {
+				newBrowser(t, site, strict).runScript(script)
+			})
+		}
+	}
+}
+
+// startSite starts a single-node deployment with its own settings, and returns a browser for it.
+func startSite(t *testing.T, h handler, settings string, pools ...harness.PHP) *browser {
+	site := &deployment{name: string(h)}
+	var daemon *harness.Daemon
+	if h != files {
+		daemon = harness.StartDaemon(t, daemonSettings+settings)
+		site.nodes = slices.Repeat([]*harness.Daemon{daemon}, len(pools))
+	}
+	dir := newSharedDir(t)
+	for _, php := range pools {
+		php.Ini = append(php.Ini, "session.save_path="+dir)
+		site.pools = append(site.pools, startPool(t, h, daemon, php))
+	}
+	return newBrowser(t, site, false)
+}
+
+func testWaiterOrder(t *testing.T, h handler) {
+	b := startSite(t, h, "", harness.PHP{})
+	b.runScript(login + `
+		a start
+		b start & | blocked
+		c start & | blocked
+		d start & | blocked
+		a exit`)
+	if h == files {
+		return // any of them may be next
+	}
+	b.runScript(`
+		b resume | true active id1 {user=eve}
+		b write user b
+		b exit
+		c resume | true active id1 {user=b}
+		c write user c
+		c exit
+		d resume | true active id1 {user=c}`)
+}
+
+// waitsIndefinitely is the behavior of files where coatcheck has a timeout.
+const waitsIndefinitely = login + `
+	a start
+	b start & | blocked
+	a exit
+	b resume  | true active id1 {user=eve}`
+
+func testLockWait(t *testing.T, h handler) {
+	b := startSite(t, h, "", harness.PHP{Ini: []string{"coatcheck.lock_wait=0.02"}})
+	if h == files {
+		b.runScript(waitsIndefinitely)
+		return
+	}
+	b.runScript(login + `
+		a start
+		b start | true active id1 {user=eve} warning
+		c start | true active id1 {user=eve} warning
+		b write b 1
+		b exit  | 200
+		c write c 1
+		c exit  | 200 warning
+		d read_and_close | true closed id1 {user=eve&b=1} warning
+		a write a 1
+		a exit  | 200
+		d start | true active id1 {user=eve&a=1}`)
+}
+
+func testMaxHold(t *testing.T, h handler) {
+	b := startSite(t, h, "[lock]\nlease = '100ms'\nmax_hold = '1s'", harness.PHP{})
+	if h == files {
+		b.runScript(waitsIndefinitely)
+		return
+	}
+	b.runScript(login + `
+		a start
+		a write a 1
+		b start | true active id1 {user=eve}
+		b exit  | 200
+		a exit  | 200 warning
+		c start | true active id1 {user=eve}`)
+}
+
+func testExpiry(t *testing.T, h handler) {
+	b := startSite(t, h, "", harness.PHP{Ini: []string{"session.gc_maxlifetime=1"}})
+	b.runScript(login)
+	expiry := time.Now().Add(time.Second)
+	harness.Eventually(t, harness.Patience, "the lifetime has passed", func() (bool, string) {
+		return time.Now().Unix() > expiry.Unix(), "" // files compares whole seconds
+	})
+	b.runScript(`
+		a start | true active id1 {user=eve} | true active id1 {}
+		a gc    | 1 active id1 {user=eve}    | 0 active id1 {}`)
+}
+
+func testOtherUser(t *testing.T, h handler) {
+	requireRoot(t)
+	startSite(t, h, "", runAs("www-data"), runAs("nobody")).runScript(login + `
+		other start | false closed no-id {} warning | true active id1 {}
+		other write user mallory
+		other exit
+		owner start | true active id1 {user=eve}`)
+}

@@ -209,12 +209,14 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 	nested := harness.NewDir(t)
 	harness.Must(t, os.Rename(newSharedDir(t), nested+"/i"))
 	paths := []string{link, "1;0600;" + nested + "/"}
+	nobody, err := user.Lookup("nobody")
+	harness.Must(t, err)
 	for _, path := range paths {
 		expectCount(t, before, "id", 1, savePath(path))
 		root.expect(0, "1 copied", "import", "--once", "--user", "nobody", path)
 		expectCount(t, after, "id", 2, savePath(path))
 		expectCount(t, stranger, "id", 1, savePath(path))
-		root.expect(0, "\n1 sessions copied", "export", "--user", "nobody", path)
+		root.expect(0, "\n1 sessions copied", "export", "--user", nobody.Uid, path)
 		expectCount(t, before, "id", 3, savePath(path))
 	}
 	root.expect(1, "different namespaces", "import", "--once", paths[0], paths[1])

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os/signal"
+	"os/user"
 	"syscall"
 	"time"
 
@@ -239,7 +240,11 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	if err != nil {
 		return err
 	}
-	namespace := store.Namespace{User: cmp.Or(e.owner, e.php.User), Prefix: prefix}
+	name := e.php.User
+	if account, err := user.LookupId(name); err == nil {
+		name = account.Username // as the daemon stores it
+	}
+	namespace := store.Namespace{User: cmp.Or(e.owner, name), Prefix: prefix}
 	fmt.Fprintf(cmd.OutOrStdout(), "Namespace: user %s, prefix %q\n", namespace.User, prefix)
 	there := make(map[string]time.Time) // when the sessions expire that the other store has
 	err = to.Each(cmd.Context(), func(s migrate.Session) error {

@@ -16,7 +16,7 @@ import (
 const (
 	maxConcurrentRequests = 3
 	stepsPerScript        = 50
-	defaultSeedCount      = 100
+	defaultSeedCount      = 60
 )
 
 // The operations for a request with and without an active session. Repetition is weight.

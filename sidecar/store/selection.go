@@ -91,9 +91,8 @@ func (s *Store) listSessions(c *Command) (r Result) {
 }
 
 func (s *Store) endSessions(c *Command) (r Result) {
-	destroy := Command{Op: OpSessionDestroy, Now: c.Now}
 	for sh, x := range s.selectedSessions(c) {
-		sh.destroySession(x, &destroy)
+		sh.destroySession(x, &Command{Op: OpSessionDestroy, Now: c.Now})
 		r.N++
 	}
 	r.Changed = r.N > 0
@@ -102,12 +101,11 @@ func (s *Store) endSessions(c *Command) (r Result) {
 
 // unlockSession searches the held locks, because a new session is locked before it has data.
 func (s *Store) unlockSession(c *Command) (r Result) {
-	force := Command{Op: OpSessionForce, Now: c.Now}
 	s.each(c, func(w *walk) bool {
 		for x := range w.held {
 			matchesFence := c.Fence == 0 || c.Fence == x.hold.fence
 			if matchesFence && c.selectsSpace(x.space) && HandleOf(x.key) == c.Handle {
-				if w.lapseSession(x, &force).Done {
+				if w.lapseSession(x, &Command{Op: OpSessionForce, Now: c.Now}).Done {
 					r.N++
 				}
 			}

@@ -102,3 +102,21 @@ func TestForcedRelease_ChecksFencingToken(t *testing.T) {
 		t.Errorf("remaining holders: %+v", holds)
 	}
 }
+
+func TestSelection_UsesShardClock(t *testing.T) {
+	d := newDesk(t)
+	d.commit(secretID, Command{Value: []byte("x"), TTL: 1000})
+	opened := d.open(secretID, "t", 1000)
+	clock := func(int) int64 { return d.now }
+	for _, op := range []Op{OpUnlockSession, OpEndSessions} {
+		// Now is the time of another group, at which the session and its lease have expired.
+		c := Command{Op: op, Space: d.in, Handle: HandleOf(secretID), Now: d.now + 2000}
+		if r := d.s.ApplyWithClock(&c, clock); r.N != 1 {
+			t.Errorf("op %d affected %d sessions", op, r.N)
+		}
+	}
+	late := Command{Value: []byte("late"), Token: []byte("t"), Fence: opened.Fence, TTL: 1000}
+	if r := d.commit(secretID, late); r.Reason != Destroyed {
+		t.Errorf("a late write got %q", r.Reason)
+	}
+}

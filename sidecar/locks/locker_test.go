@@ -754,7 +754,7 @@ func TestBoundLocksAreAccountedForAsTheyTakeMemory(t *testing.T) {
 		for _, length := range []int{32, 2000} {
 			s := store.New(store.Limits{})
 			l := New(journal.NewLocal(s, func() int64 { return time.Now().UnixMilli() }, nil), Config{
-				Lease: time.Minute, MaxHold: time.Hour, Log: slog.Default(), Metrics: NewMetrics(prometheus.NewRegistry()),
+				Lease: time.Hour, MaxHold: time.Hour, Log: slog.Default(), Metrics: NewMetrics(prometheus.NewRegistry()),
 			})
 			client := l.NewClient()
 			before := heapBytes()

@@ -1,12 +1,24 @@
 #include "php_coatcheck.h"
 #include "zend_exceptions.h"
 
+void coat_throw_object(zval *exception)
+{
+	if (zend_interrupt_function && !EG(exception)) {
+		zend_interrupt_function(EG(current_execute_data));
+		if (EG(exception)) { /* the signal handler threw or exited */
+			zval_ptr_dtor(exception);
+			return;
+		}
+	}
+	zend_throw_exception_object(exception);
+}
+
 void coat_throw(const coat_batch *batch)
 {
 	zval exception;
 
 	coat_exception_create(&exception, batch->err, batch->conn->socket);
-	zend_throw_exception_object(&exception);
+	coat_throw_object(&exception);
 }
 
 /* Adds a call with the parameters of a PHP array, and notes how long it may wait and whether it may

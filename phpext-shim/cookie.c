@@ -1,7 +1,9 @@
 /*
- * Symfony deletes the cookie of an empty session. If the session is empty because a concurrent login
- * has replaced its ID, that would delete the login's cookie. A request that was given an ended
- * session therefore cannot delete the session cookie, unless it calls session_destroy().
+ * A request that was given an ended session must not overwrite the cookie of the concurrent login
+ * that ended it. A wrapping handler, such as Symfony's StrictSessionHandler, takes the empty
+ * session for an unknown one and makes PHP issue a new ID. This filter removes that cookie.
+ *
+ * Starting another session, regenerating the ID or destroying the session turns the filter off.
  */
 
 #include "php_coatcheck.h"
@@ -14,14 +16,23 @@ static int coat_header_has_prefix(void *header, void *prefix)
 	return strncmp(((sapi_header_struct *)header)->header, prefix, strlen(prefix)) == 0;
 }
 
+static void coat_remove_session_cookies(zend_llist *headers)
+{
+	char *prefix;
+	size_t count;
+
+	spprintf(&prefix, 0, "Set-Cookie: %s=", zend_ini_string(ZEND_STRL("session.name"), 0));
+	do {
+		count = zend_llist_count(headers);
+		zend_llist_del_element(headers, prefix, coat_header_has_prefix);
+	} while (zend_llist_count(headers) < count);
+	efree(prefix);
+}
+
 static int coat_send_headers(sapi_headers_struct *headers)
 {
-	if (COAT_G(protects_cookie)) {
-		char *deletion;
-
-		spprintf(&deletion, 0, "Set-Cookie: %s=deleted;", zend_ini_string(ZEND_STRL("session.name"), 0));
-		zend_llist_del_element(&headers->headers, deletion, coat_header_has_prefix);
-		efree(deletion);
+	if (COAT_G(ended_id)[0] && PS(id) && strcmp(ZSTR_VAL(PS(id)), COAT_G(ended_id)) != 0) {
+		coat_remove_session_cookies(&headers->headers);
 	}
 	return coat_next_send_headers ? coat_next_send_headers(headers) : SAPI_HEADER_DO_SEND;
 }

@@ -103,18 +103,20 @@ static void coat_lock_throw_lost(const coat_lock *lock)
 
 static void coat_lock_throw_timeout(const coat_lock *lock, const coat_error *busy)
 {
+	zend_string *message = strpprintf(0, "Timed out waiting for lock \"%s\"", ZSTR_VAL(lock->name));
 	coat_cursor cursor = busy->details;
-	zend_object *exception;
-	zval details;
+	zval exception, details;
 
 	coat_to_zval(&cursor, &details);
-	exception =
-		zend_throw_exception_ex(coat_lock_timeout_ce, 0, "Timed out waiting for lock \"%s\"", ZSTR_VAL(lock->name));
-	zend_update_property_string(coat_lock_timeout_ce, exception, ZEND_STRL("reason"), busy->reason);
+	object_init_ex(&exception, coat_lock_timeout_ce);
+	zend_update_property_str(coat_lock_timeout_ce, Z_OBJ(exception), ZEND_STRL("message"), message);
+	zend_update_property_string(coat_lock_timeout_ce, Z_OBJ(exception), ZEND_STRL("reason"), busy->reason);
 	if (Z_TYPE(details) == IS_ARRAY) {
-		zend_update_property(coat_lock_timeout_ce, exception, ZEND_STRL("details"), &details);
+		zend_update_property(coat_lock_timeout_ce, Z_OBJ(exception), ZEND_STRL("details"), &details);
 	}
+	zend_string_release(message);
 	zval_ptr_dtor(&details);
+	coat_throw_object(&exception);
 }
 
 /* Updates the state from the daemon. Throws on failure. */

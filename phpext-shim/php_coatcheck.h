@@ -11,14 +11,14 @@ extern zend_module_entry coatcheck_module_entry;
 #define phpext_coatcheck_ptr &coatcheck_module_entry
 
 /* The state of a thread, or of the process without ZTS. It stays between PHP requests, except
- * `session`, `session_error` and `protects_cookie`. */
+ * `session`, `session_error` and `ended_id`. */
 ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
-	coat_connection *connections; /* one per socket that was used */
-	coat_session *session;        /* the session between open and close, or NULL */
-	char session_error[32];       /* see coatcheck_session_last_error(); empty: none */
-	bool protects_cookie;         /* see cookie.c */
-	coat_settings settings;       /* the ini settings */
-	coat_gate_claim gate_claim;   /* of the current request */
+	coat_connection *connections;   /* one per socket that was used */
+	coat_session *session;          /* the session between open and close, or NULL */
+	char session_error[32];         /* see coatcheck_session_last_error(); empty: none */
+	char ended_id[COAT_ID_MAX + 1]; /* see cookie.c */
+	coat_settings settings;         /* the ini settings */
+	coat_gate_claim gate_claim;     /* of the current request */
 ZEND_END_MODULE_GLOBALS(coatcheck)
 
 ZEND_EXTERN_MODULE_GLOBALS(coatcheck)
@@ -51,6 +51,10 @@ bool coat_forward_to_package(INTERNAL_FUNCTION_PARAMETERS, const char *method);
 void coat_register_lock_classes(void);
 void coat_install_cookie_filter(void);
 void coat_remove_cookie_filter(void);
+
+/* Throws an exception after running the handlers of signals that arrived during a wait, which pcntl
+ * would discard with an exception pending. Takes over the reference. */
+void coat_throw_object(zval *exception);
 
 void coat_throw(const coat_batch *batch);
 

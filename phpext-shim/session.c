@@ -167,7 +167,7 @@ void coat_session_forget(void)
 		coat_session_free(COAT_G(session));
 	}
 	coat_set_last_error("");
-	COAT_G(protects_cookie) = false;
+	COAT_G(ended_id)[0] = '\0';
 }
 
 static zend_long coat_maxlifetime(void)
@@ -240,6 +240,7 @@ PS_OPEN_FUNC(coatcheck)
 		return SUCCESS;
 	}
 	ps_close_coatcheck(mod_data);
+	COAT_G(ended_id)[0] = '\0';
 	coat_set_last_error("");
 
 	session = pecalloc(1, sizeof(*session), 1);
@@ -278,6 +279,9 @@ static zend_result coat_begin_regeneration(coat_session *session, coat_regenerat
 {
 	coat_error err;
 
+	if (session->record == COAT_RECORD_ENDED) {
+		return SUCCESS; /* nothing was read, so the new ID is simply a new session */
+	}
 	session->regeneration = regeneration;
 	if (coat_is_readonly(session) || session->pid != coat_pid) {
 		coat_error_set(&err, COAT_ERROR_REFUSED, "this request or process may not write it");
@@ -326,7 +330,9 @@ PS_READ_FUNC(coatcheck)
 	if (!session->is_read) {
 		return FAILURE;
 	}
-	COAT_G(protects_cookie) = session->record == COAT_RECORD_ENDED;
+	if (session->record == COAT_RECORD_ENDED) {
+		strlcpy(COAT_G(ended_id), session->id, sizeof(COAT_G(ended_id)));
+	}
 	if (session->record == COAT_RECORD_MISSING && coat_is_strict_mode()) {
 		session->record = COAT_RECORD_ISSUED;
 	}
@@ -432,7 +438,7 @@ PS_DESTROY_FUNC(coatcheck)
 			return coat_begin_regeneration(session, regeneration, session->data);
 		}
 		session->record = COAT_RECORD_ENDED;
-		COAT_G(protects_cookie) = false;
+		COAT_G(ended_id)[0] = '\0';
 	}
 	with_token = session->token_out && session->pid == coat_pid && coat_is_current(session, key);
 	coat_ask(session, "session.destroy", ZSTR_VAL(key), with_token, &err);

@@ -279,13 +279,13 @@ bool coat_is_unchanged(const coat_session *session, zend_string *data)
 	return zend_string_equals(data, session->data) || (ZSTR_LEN(session->data) == 0 && coat_is_empty(data));
 }
 
-/* A request that timed out waiting for the lock never merges. */
+/* A request that timed out waiting for the lock never merges, nor does one that changes the label. */
 static const char *coat_conflict_policy(const coat_session *session)
 {
 	if (session->settings.session_locking == COAT_LOCKING_OFF) {
 		return "overwrite";
 	}
-	if (session->settings.merge_keys[0] && (session->locked || !session->wants_lock)) {
+	if (session->settings.merge_keys[0] && !session->label.is_new && (session->locked || !session->wants_lock)) {
 		return "merge";
 	}
 	return "reject";
@@ -311,13 +311,14 @@ static void coat_put_commit(coat_buffer *out, const coat_session *session, const
 	coat_put_flag(out, "touch", commit->is_touch);
 	coat_put_int(out, "ttl_ms", coat_ttl_ms(commit->maxlifetime));
 	coat_put_flag(out, "release", commit->release && session->locked);
-	coat_put_string(out, "label", session->label.is_new ? session->label.text : NULL, session->label.length);
 	if (session->revision != 0) {
 		coat_put_int(out, "revision", session->revision);
 	}
 	if (commit->is_touch) {
 		return;
 	}
+	/* The label belongs to the data: overwriting a concurrent write restores both. */
+	coat_put_string(out, "label", session->label.text, session->label.length);
 	coat_put_string(out, "on_conflict", policy, strlen(policy));
 	if (commit->is_complete) {
 		const char *format = zend_ini_string(ZEND_STRL("session.serialize_handler"), 0);
@@ -359,7 +360,7 @@ bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlif
 	if (session->record == COAT_RECORD_ISSUED) {
 		session->record = COAT_RECORD_MISSING; /* close must not retry a failed write */
 	}
-	commit.is_touch = coat_is_unchanged(session, data);
+	commit.is_touch = coat_is_unchanged(session, data) && !session->label.is_new;
 	commit.is_complete = commit.is_touch && session->record == COAT_RECORD_MISSING;
 	if (session->record == COAT_RECORD_COPIED) {
 		session->record = COAT_RECORD_STORED; /* the copy stays if this write fails */

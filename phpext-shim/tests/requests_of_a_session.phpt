@@ -84,7 +84,7 @@ a change:
   hello
   session.open {"id":"old","token":1}
   session.is_locked {"id":"old","token":1}
-  session.commit {"id":"old","token":1,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"on_conflict":"reject"}
+  session.commit {"id":"old","token":1,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
 no change:
   session.open {"id":"old","token":2}
   session.commit {"id":"old","token":2,"fence":7,"touch":true,"ttl_ms":77000,"release":true}
@@ -93,12 +93,12 @@ no change, no lazy_write:
   session.commit {"id":"old","token":3,"fence":7,"touch":true,"ttl_ms":1440000,"release":true}
 strict mode:
   session.open {"id":"old","token":4}
-  session.commit {"id":"old","token":4,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"on_conflict":"reject"}
+  session.commit {"id":"old","token":4,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
 strict mode, an unknown id:
   session.open {"id":"new","token":5}
   session.release {"id":"new","token":5}
   session.open {"id":"%s","token":6}
-  session.commit {"id":"%s","token":6,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"on_conflict":"reject"}
+  session.commit {"id":"%s","token":6,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
 strict mode, another id:
   session.open {"id":"old","token":7}
   session.commit {"id":"old","token":7,"fence":7,"touch":true,"ttl_ms":1440000}
@@ -106,7 +106,7 @@ strict mode, another id:
   session.commit {"id":"%s","token":7,"fence":8,"touch":true,"ttl_ms":1440000,"release":true,"revision":9}
 merged:
   session.open {"id":"merged"}
-  session.commit {"id":"merged","fence":7,"data":"n|i:2;","ttl_ms":1440000,"on_conflict":"merge"}
+  session.commit {"id":"merged","fence":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge"}
   session.open {"id":"merged-twice"}
-  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"on_conflict":"merge"}
-  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"on_conflict":"merge","base":"n|i:1;","format":"php","merge_keys":"n"}
+  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge"}
+  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge","base":"n|i:1;","format":"php","merge_keys":"n"}

@@ -137,7 +137,7 @@ func nameOf(c *store.Command) name {
 func (l *Locker) do(ctx context.Context, c *store.Command) (store.Result, error) {
 	r, err := l.decide(ctx, c)
 	if made(err) {
-		l.tell(c, r)
+		l.tell(c, &r)
 	}
 	return r, err
 }
@@ -147,8 +147,8 @@ func (l *Locker) do(ctx context.Context, c *store.Command) (store.Result, error)
 func made(err error) bool { return err == nil || errors.Is(err, journal.ErrNotKept) }
 
 // tell wakes the waiters and watches that a command affects.
-func (l *Locker) tell(c *store.Command, r store.Result) {
-	if l.waiting.Load() > 0 && c.Frees(&r) { // nameOf allocates, so it runs only if needed
+func (l *Locker) tell(c *store.Command, r *store.Result) {
+	if l.waiting.Load() > 0 && c.Frees(r) { // nameOf allocates, so it runs only if needed
 		l.wake(nameOf(c))
 	}
 	if l.watching.Load() > 0 && c.Op.ChangesString() {
@@ -161,7 +161,7 @@ func (l *Locker) tell(c *store.Command, r store.Result) {
 		l.changed(nameOf(&to))
 	case store.OpBatch:
 		for i := range r.Batch {
-			l.tell(&c.Batch[i], r.Batch[i])
+			l.tell(&c.Batch[i], &r.Batch[i])
 		}
 	case store.OpFlush, store.OpFlushTenant:
 		l.flushed(func(s store.Space) bool {

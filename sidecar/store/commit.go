@@ -204,6 +204,9 @@ func (s *Store) mergeAndCommit(c *Command, current Result) Result {
 		}
 		commit := *c
 		commit.Value = merged.Data
+		if !merged.Conflict {
+			commit.Label = nil // a client that changes the label does not merge
+		}
 		commit.Write.Revision = current.Session.Revision
 		current = s.run(&commit)
 		if current.Session.Outcome == CommitNeedsBase {

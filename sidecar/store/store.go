@@ -269,6 +269,11 @@ func (s *Store) run(c *Command) (r Result) {
 		r.Changed = sh.changed
 		return r
 	}
+	return s.runMultiKey(c)
+}
+
+// runMultiKey is separate from run to keep the stack of every connection small.
+func (s *Store) runMultiKey(c *Command) Result {
 	switch c.Op {
 	case OpBatch:
 		return s.batch(c)

@@ -95,12 +95,12 @@ func TestWaitingRequestDoesNotUndoLogin_SymfonyNativeHandler(t *testing.T) {
 }
 
 func waiterKeepsLogin(t *testing.T, s *site) {
-	for _, query := range []string{"", "keep"} {
+	for query, page := range map[string]string{"reader": "/cart", "writer": "/add?thing=1", "keep": "/cart"} {
 		v := s.visitor()
 		finishLogin := v.beginLogin(query)
 		var waiter sync.WaitGroup
 		waiter.Go(func() {
-			response, err := v.client.Get(s.pool.Web.URL + "/cart")
+			response, err := v.client.Get(s.pool.Web.URL + page)
 			if err != nil {
 				t.Error(err)
 				return

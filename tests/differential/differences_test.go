@@ -69,11 +69,11 @@ var differences = []difference{
 		},
 		scripts: slices.Concat(afterEnd(`
 			b resume
-			b regenerate true | true active id? {user=eve} | false closed id1 {} warning
-			b exit            | 200 cookie=id?             | 200`), afterEnd(`
+			b regenerate true | true active id? {user=eve} | true active id? {}
+			b exit            | 200 cookie=id?`), afterEnd(`
 			b resume
-			b regenerate false | true active id? {user=eve} | false closed id1 {} warning
-			b exit             | 200 cookie=id?             | 200`)),
+			b regenerate false | true active id? {user=eve} | true active id? {}
+			b exit             | 200 cookie=id?`)),
 	},
 	{
 		name: "replaced-id",

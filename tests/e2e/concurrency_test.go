@@ -70,21 +70,52 @@ func TestWaitingRequestDoesNotUndoLogin(t *testing.T) {
 			s.await("waiters", 1)
 			login.end().MustBeOK(t)
 			page := (<-waiter).MustBeOK(t)
-			check(t, page.Number("cookies") == 0 && page.Number("read") == 0, "after %s: %s", ending, page)
+			check(t, len(page.Cookies) == 0 && page.Number("read") == 0, "after %s: %s", ending, page)
 		}
 	})
 }
 
 func TestJustReplacedIDIsEmptyAndUnwritable(t *testing.T) {
 	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
-		for _, steps := range []string{"set:a:1", "set:a:1,move", "copy", "move"} {
+		for _, mode := range []string{"", strictMode} {
 			v := s.login()
 			next := s.successor(s.run(v, "move"))
-			page := s.run(v, steps, strictMode)
-			check(t, page.Number("cookies") == 0 && page.Facts["error"] == "destroyed", "%s: %s", steps, page)
+			page := s.run(v, "set:a:1", mode)
+			check(t, len(page.Cookies) == 0 && page.Facts["error"] == "destroyed", "%s: %s", mode, page)
 			s.assertStored(v, "[]")
 			s.assertStored(next, `{"user":"eve"}`)
 		}
+	})
+}
+
+// The browser discards the response to the first of two submitted logins.
+func TestRegenerate_OfReplacedIDStartsNewSession(t *testing.T) {
+	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		s.run(v, "move").MustBeOK(t)
+		for _, step := range []string{"move", "copy"} {
+			page := s.run(v, step+",set:a:1", strictMode).MustBeOK(t)
+			check(t, len(page.Cookies) == 1, "%s: cookies %v", step, page.Cookies)
+			s.assertStored(s.successor(page), `{"a":"1"}`)
+		}
+	})
+}
+
+func TestLabelStaysWithItsData(t *testing.T) {
+	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		owner := s.start(v, "stay,set:a:1")
+		s.run(v, "unset:user,label:", noLockWait).MustWarn(t, "busy")
+		owner.end().MustBeOK(t)
+		check(t, s.Ask("session.end", "label", "eve") == int64(1), "the holder restored the data without the label")
+
+		v = s.login()
+		relabel := s.start(v, "stay,label:eve2", mergeMode, mergeKeys)
+		ping := s.start(v, "stay,set:seen:1", mergeMode, mergeKeys)
+		s.run(v, "set:user:alice,label:alice", mergeMode, mergeKeys).MustBeOK(t)
+		relabel.end().MustWarn(t, "conflict")
+		ping.end().MustBeOK(t)
+		check(t, s.Ask("session.end", "label", "alice") == int64(1), "a stale request changed the label")
 	})
 }
 

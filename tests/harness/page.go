@@ -12,11 +12,12 @@ import (
 
 // Page is the answer of a script in tests/php.
 type Page struct {
-	Err    error // nil if the answer is complete
-	Status int
-	Body   string
-	Took   time.Duration
-	Facts  map[string]any // what the script told by answer()
+	Err     error // nil if the answer is complete
+	Status  int
+	Body    string
+	Cookies []*http.Cookie
+	Took    time.Duration
+	Facts   map[string]any // what the script told by answer()
 }
 
 var browser = &http.Client{Timeout: Patience, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
@@ -40,6 +41,7 @@ func (p *Pool) Get(session, script string, query ...string) *Page {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	page.Err, page.Status, page.Body = err, response.StatusCode, string(body)
+	page.Cookies = response.Cookies()
 	for line := range strings.Lines(page.Body) {
 		if strings.HasPrefix(line, "{") {
 			json.Unmarshal([]byte(line), &page.Facts)

@@ -30,5 +30,4 @@ session_write_close();
 answer($facts + [
     'id' => session_id(),
     'error' => coatcheck_session_last_error(),
-    'cookies' => count(preg_grep('/^Set-Cookie:/', headers_list())),
 ]);

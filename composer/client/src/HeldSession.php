@@ -209,16 +209,14 @@ final class HeldSession
         if ($release && isset($params['token'])) {
             $params['release'] = true;
         }
-        if ($this->label !== null) {
-            $params['label'] = $this->label;
-        }
-        if ($this->isUnchanged($data)) {
+        if ($this->isUnchanged($data) && $this->label === null) {
             $onDemand = ['data' => $data];
             $params += ['touch' => true] + ($this->revision === 0 ? $onDemand : []);
         } else {
             $format = $this->format ?? (string) ini_get('session.serialize_handler');
             $onDemand = ['base' => $this->data, 'format' => $format, 'merge_keys' => $this->options->mergeKeys];
-            $params += ['data' => $data, 'on_conflict' => $this->conflictPolicy()];
+            // The label belongs to the data: overwriting a concurrent write restores both.
+            $params += ['data' => $data, 'label' => $this->label(), 'on_conflict' => $this->conflictPolicy()];
         }
         $this->hasUnsavedId = false; // the copy stays if this write fails
         try {
@@ -248,10 +246,13 @@ final class HeldSession
      */
     public function beginRegeneration(Regeneration $regeneration, ?string $data = null): void
     {
+        if ($this->opened?->isEnded) {
+            return; // nothing was read, so the new ID is simply a new session
+        }
         $this->regeneration = $regeneration;
         try {
             $this->assertRegenerable();
-            if ($data !== null || $this->revision !== 0 || $this->opened->isEnded) {
+            if ($data !== null || $this->revision !== 0) {
                 $this->commit($data ?? $this->data, release: false);
             }
         } catch (RequestFailed $failure) {
@@ -266,6 +267,9 @@ final class HeldSession
      */
     public function finishRegeneration(#[\SensitiveParameter] string $newId): void
     {
+        if ($this->isReleased()) {
+            $this->token = ''; // others may have locked it since; the revision detects their writes
+        }
         try {
             $this->assertRegenerable();
             $response = $this->client->call('session.regenerate', $this->fencedParams() + [
@@ -284,7 +288,7 @@ final class HeldSession
         $this->isReplaced = false;
         $this->fence = $response['fence'];
         $this->revision = $response['revision'];
-        $this->mayBeLocked = $this->opened->isLocked;
+        $this->mayBeLocked = $this->opened->isLocked && $this->token !== '';
         $this->regeneration = null;
         $this->hasUnsavedId = true;
     }
@@ -376,12 +380,12 @@ final class HeldSession
         ], static fn (int|string $value) => $value !== '');
     }
 
-    /** A request that timed out waiting for the lock never merges. */
+    /** A request that timed out waiting for the lock never merges, nor does a label change. */
     private function conflictPolicy(): string
     {
         return match (true) {
             $this->locking === SessionOptions::UNLOCKED => 'overwrite',
-            $this->options->mergeKeys === '' || $this->lacksLock() => 'reject',
+            $this->options->mergeKeys === '' || $this->lacksLock() || $this->label !== null => 'reject',
             default => 'merge',
         };
     }

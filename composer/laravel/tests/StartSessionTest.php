@@ -201,6 +201,18 @@ final class StartSessionTest extends LaravelTestCase
         self::assertStringNotContainsString('Anne', $this->client()->openSession($id, prefix: $this->prefix)->data);
     }
 
+    public function testALoginAfterAnEarlySaveIgnoresReadersInBetween(): void
+    {
+        $id = $this->serve(null, static fn (Store $session) => $session->put('name', 'Anne'));
+        $new = $this->serve($id, function (Store $session) use ($id): void {
+            $session->save();
+            $this->serve($id, static fn (Store $reader) => $reader->get('name'));
+            $session->migrate(true);
+            $session->put('user', 7);
+        });
+        $this->serve($new, static fn (Store $session) => self::assertSame(7, $session->get('user')));
+    }
+
     public function testJsonSessionsMergeDeclaredKeysAndReportConflicts(): void
     {
         $id = bin2hex(random_bytes(20));

@@ -239,7 +239,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     private function beginMigration(Store $store, Regeneration $regeneration): bool
     {
         $session = $this->sessions[$store->getId()] ?? null;
-        if ($this->migrating === null && $session?->opened !== null) {
+        if ($this->migrating === null && $session?->opened?->isEnded === false) {
             $session->regeneration = $regeneration;
             $this->migrating = $session;
             $this->migratingStore = \WeakReference::create($store);

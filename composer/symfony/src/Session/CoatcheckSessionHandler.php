@@ -155,6 +155,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $isCleared = array_filter($bags, static fn (mixed $bag) => $bag !== []) === [];
             return $this->beginRegeneration($isCleared ? Regeneration::Discard : Regeneration::Move);
         }
+        $this->keepBrowserCookie(false);
         return parent::destroy($sessionId);
     }
 

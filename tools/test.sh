@@ -7,6 +7,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+# The same flags as in `make build`, so that all suites share its compiled packages.
+export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -buildvcs=false"
+
 # The longest is the first, so that the others run beside it.
 readonly SUITES=(end-to-end static units extension memory packages docker)
 readonly LONG=(fuzz all-memory)

@@ -159,34 +159,38 @@ type renewalWorkload struct {
 
 const violationExpiredEarly = "expired early"
 
+// create creates an entry and renews it until it is gone. Renewals do not wait for each other, so
+// one that is stuck on a paused node does not cost the lease.
 func (l *renewalWorkload) create(kind renewable) {
-	l.created++
-	l.send(kind, kind.create, fmt.Append(nil, kind.name, l.created), 0)
-}
-
-// send creates or renews an entry after a delay. The entry must exist until deadline (ms).
-func (l *renewalWorkload) send(kind renewable, c store.Command, key []byte, deadline int64) {
-	if *l.stopped {
-		return
-	}
 	w := l.w
-	w.at(w.random.Int64N(simLease/5), func() {
-		sent := w.now
+	l.created++
+	key := fmt.Append(nil, kind.name, l.created)
+	var deadline int64 // acknowledged, ms
+	gone := false
+	send := func(c store.Command) {
+		sent, promised := w.now, deadline
 		w.any().ask(new(forKey(c, key)), func(r store.Result, err error) {
 			switch {
-			case err != nil:
-				l.send(kind, kind.renew, key, deadline)
+			case err != nil || gone:
 			case r.Done:
 				w.struck[eventRenewal]++
 				// The margin allows for the slewing of the group's clock.
-				l.send(kind, kind.renew, key, sent+simLease-simLease/20)
-			case w.now < deadline:
-				l.violations = append(l.violations, fmt.Sprintf("%d: %s %s by %d ms",
-					w.now, key, violationExpiredEarly, deadline-w.now))
+				deadline = max(deadline, sent+simLease-simLease/20)
 			default:
+				if w.now < promised {
+					l.violations = append(l.violations, fmt.Sprintf("%d: %s %s by %d ms",
+						w.now, key, violationExpiredEarly, promised-w.now))
+				}
+				gone = true
 				l.create(kind)
 			}
 		})
+	}
+	send(kind.create)
+	w.repeat(simLease*time.Millisecond/10, &gone, func() {
+		if !*l.stopped {
+			send(kind.renew)
+		}
 	})
 }
 
@@ -207,26 +211,34 @@ func (h *simHost) sweepWithoutLog() {
 	}
 }
 
+// pauseEachNode pauses the nodes in turn for longer than a lease, and returns the violations.
+func (w *world) pauseEachNode() string {
+	w.settle()
+	violations := w.startExpiryWorkloads(new(false))
+	w.pass(simLease)
+	for _, h := range w.hosts {
+		h.paused = w.now + 2*simLease
+		w.pass(4 * simLease) // leadership returns to the node
+	}
+	return strings.Join(violations(), "\n")
+}
+
+func TestExpiry_PausedNodesKeepRenewedEntries(t *testing.T) {
+	if violations := newWorld(t, 1, 3).pauseEachNode(); violations != "" {
+		t.Errorf("%.2000s", violations)
+	}
+}
+
 // Both the replica checker and the clients must notice the planted bug.
 func TestSimulation_DetectsUnloggedExpiry(t *testing.T) {
-	pauses := slices.DeleteFunc(slices.Clone(simFaults), func(f fault) bool {
-		return f.name != "pause"
-	})
-	missing := map[string]bool{violationDiverged: true, violationExpiredEarly: true}
-	for seed := uint64(0); seed < 50 && len(missing) > 0; seed++ {
-		w := newWorld(t, seed, 3, func(w *world) { w.sweep = (*simHost).sweepWithoutLog })
-		w.settle()
-		for _, violation := range w.history(30_000, pauses) {
-			for want := range missing {
-				if strings.Contains(violation, want) {
-					t.Logf("seed %d: %.200s", seed, violation)
-					delete(missing, want)
-				}
-			}
+	w := newWorld(t, 1, 3, func(w *world) { w.sweep = (*simHost).sweepWithoutLog })
+	violations := w.pauseEachNode()
+	for _, want := range []string{violationDiverged, violationExpiredEarly} {
+		count := strings.Count(violations, want)
+		t.Logf("%s: %d times", want, count)
+		if count == 0 {
+			t.Errorf("the simulation did not report %q", want)
 		}
-	}
-	if len(missing) > 0 {
-		t.Errorf("not detected in 50 histories: %v", missing)
 	}
 }
 

@@ -85,6 +85,8 @@ func withCommitOptions(o *opWorkload, c *store.Command) {
 }
 
 func withReplaceOptions(o *opWorkload, c *store.Command) {
+	// A replaced ID cannot be locked for a while, so the other keys are left to other operations.
+	*c = o.buildCommand(c.Op, o.keys[0])
 	c.NewKey = c.Value
 	c.Write.KeepData = o.random.IntN(4) > 0 // otherwise the key is unusable for the grace period
 }
@@ -227,9 +229,10 @@ func (o *opWorkload) recordResponse(c *store.Command, r *store.Result) {
 func TestSimulation_CoversEveryOperation(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	w.settle()
-	noFault := fault{"none", func(*world) func() { return nil }}
-	if violations := w.history(30_000, []fault{noFault}); len(violations) > 0 {
-		t.Errorf("%.2000s", violations[0])
+	violations := w.startExpiryWorkloads(new(false))
+	w.pass(120_000) // long enough for the rarest operation to take effect several times
+	if found := violations(); len(found) > 0 {
+		t.Errorf("%.2000s", found[0])
 	}
 	t.Log("effective requests by operation:", w.effective)
 	for _, op := range store.Ops() {

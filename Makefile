@@ -59,7 +59,7 @@ chaos: ## Kill the daemon 200 times, and strike PHP 5,000 times; nothing acknowl
 	CHAOS_ROUNDS=5000 $(GO) test -count=1 -timeout 30m -v -run ChaosOfPHPProcesses ./tests/e2e
 
 chaos-cluster: ## Simulate 1,000 clusters, and kill, stop, cut off and slow down hosts of real clusters, with all that they saw judged; CLUSTER_SEED repeats a run (needs root; 40 minutes)
-	GOGC=400 $(GO) test -timeout 60m -run NothingAcknowledged ./sidecar/cluster -seeds 1000
+	GOGC=400 $(GO) test -timeout 60m -run NothingAcknowledged ./sidecar/internal/cluster -seeds 1000
 	CLUSTER_LONG=1 $(GO) test -count=1 -timeout 60m -v ./tests/cluster
 
 test-apps: ## Run Debian's phpMyAdmin, Adminer and PostfixAdmin under nginx, with and without the gate (needs root)

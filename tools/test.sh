@@ -56,8 +56,8 @@ run_units() {
     local -a packages
     mapfile -t packages < <(go list ./sidecar/... | grep -Ev '/(store|cluster)$')
     GOGC=100 CGO_ENABLED=1 go test -race -timeout 20m "${packages[@]}"
-    CGO_ENABLED=1 go test -race -run "$CONCURRENT" ./sidecar/cluster
-    go test -timeout 20m ./sidecar/store ./sidecar/cluster
+    CGO_ENABLED=1 go test -race -run "$CONCURRENT" ./sidecar/internal/cluster
+    go test -timeout 20m ./sidecar/internal/store ./sidecar/internal/cluster
 }
 run_extension() { JOBS=$(nproc) phpext-shim/test.sh; }
 run_memory() { JOBS=$(nproc) phpext-shim/test.sh --valgrind "${OWNERSHIP[@]/%/.phpt}"; }

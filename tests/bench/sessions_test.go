@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/fastcgi"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 

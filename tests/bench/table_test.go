@@ -114,8 +114,10 @@ func TestQuantilesAndRatios(t *testing.T) {
 		return all
 	}
 	// The machine is ten times slower in one round, or the baseline did nothing.
-	for _, ratio := range []float64{pairedRatio(of(50, 500, 5), of(100, 1000, 10)),
-		pairedRatio(of(50, 70), of(100, 0))} {
+	for _, ratio := range []float64{
+		pairedRatio(of(50, 500, 5), of(100, 1000, 10)),
+		pairedRatio(of(50, 70), of(100, 0)),
+	} {
 		if math.Abs(ratio-0.5) > 1e-9 {
 			t.Errorf("the ratio is %v, want 0.5", ratio)
 		}

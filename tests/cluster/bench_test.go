@@ -38,8 +38,10 @@ func replicated(b *testing.B) (r *harness.Redis, socket string) {
 		harness.Must(b, err)
 		port := l.Addr().(*net.TCPAddr).Port
 		l.Close()
-		args = append([]string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--save", "",
-			"--appendonly", "no", "--dir", dir, "--dbfilename", name, "--repl-diskless-sync-delay", "0"}, args...)
+		args = append([]string{
+			"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--save", "",
+			"--appendonly", "no", "--dir", dir, "--dbfilename", name, "--repl-diskless-sync-delay", "0",
+		}, args...)
 		harness.StartProcess(b, filepath.Join(dir, name+".log"), exec.Command(harness.Find(b, "redis-server"), args...))
 		return port
 	}

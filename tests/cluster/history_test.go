@@ -182,8 +182,10 @@ func TestTheJudgeSeesWhatIsWrong(t *testing.T) {
 	const ms = time.Millisecond
 	good := []visit{
 		{called: 0, granted: 1 * ms, storing: 2 * ms, over: 3 * ms, fence: 1, read: 0, wrote: 1},
-		{called: 1 * ms, granted: 4 * ms, storing: 5 * ms, over: 6 * ms, fence: 2, read: 1,
-			wrote: 2},
+		{
+			called: 1 * ms, granted: 4 * ms, storing: 5 * ms, over: 6 * ms, fence: 2, read: 1,
+			wrote: 2,
+		},
 	}
 	for _, c := range []struct {
 		what  string

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/coatcheck/coatcheck/sidecar/phpserver"
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -42,8 +42,10 @@ const (
 	outcomes
 )
 
-var outcomeNames = [outcomes]string{"stored", "busy", "not done", "superseded", "unknown open",
-	"unknown commit", "away", "odd"}
+var outcomeNames = [outcomes]string{
+	"stored", "busy", "not done", "superseded", "unknown open",
+	"unknown commit", "away", "odd",
+}
 
 func (o outcome) String() string { return outcomeNames[o] }
 
@@ -122,8 +124,10 @@ func (g *team) invite(sessions ...*session) *load {
 		}
 	}
 	ctx, finish := context.WithCancel(context.Background())
-	c := &load{t: g.t, team: g, base: monotonic(), sessions: sessions,
-		marks: make([][]mark, len(g.hosts)), finish: finish}
+	c := &load{
+		t: g.t, team: g, base: monotonic(), sessions: sessions,
+		marks: make([][]mark, len(g.hosts)), finish: finish,
+	}
 	think := thinking * time.Duration(len(g.hosts)-1)
 	for i, s := range sessions {
 		for _, h := range s.hosts {
@@ -273,7 +277,7 @@ type visitor struct {
 	load    *load
 	session *session
 	host    *host
-	conn    *phpserver.Client // nil: not connected
+	conn    *php.Client // nil: not connected
 }
 
 func (v *visitor) visitUntil(ctx context.Context, random *mrand.Rand, think time.Duration) {
@@ -317,7 +321,7 @@ func (v *visitor) visit(stay time.Duration, one *visit) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
 	if v.conn == nil {
-		conn, err := phpserver.Dial(ctx, v.host.Socket(), "test")
+		conn, err := php.Dial(ctx, v.host.Socket(), "test")
 		if err != nil {
 			one.what, one.why = away, err.Error()
 			return

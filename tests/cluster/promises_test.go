@@ -154,7 +154,7 @@ func TestRequestsOfAVisitorMayGoToAnyHost(t *testing.T) {
 }
 
 // TestAStrangerStaysOutside: a host with another secret can't join, read or write. The cluster
-// continues to work. sidecar/peers has more such tests.
+// continues to work. sidecar/internal/cluster/transport has more such tests.
 func TestAStrangerStaysOutside(t *testing.T) {
 	t.Parallel()
 	g := form(t, plan{absent: 1})

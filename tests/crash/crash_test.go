@@ -18,8 +18,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/phpserver"
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -128,8 +128,10 @@ func newWorld(t *testing.T, values bool) *world {
 		w.writers = append(w.writers, &lockWriter{
 			name: fmt.Sprint("session-", i), key: "id", take: "session.open",
 			release: "session.release", data: known{sure: none},
-		}, &lockWriter{name: fmt.Sprint("lock-", i), key: "name", take: "lock.acquire",
-			release: "lock.release"})
+		}, &lockWriter{
+			name: fmt.Sprint("lock-", i), key: "name", take: "lock.acquire",
+			release: "lock.release",
+		})
 	}
 	return w
 }
@@ -176,7 +178,7 @@ func (w *world) caller(d *daemon) *caller {
 
 // caller is a connection that notices when the daemon is gone.
 type caller struct {
-	*phpserver.Client
+	*php.Client
 	t    *testing.T
 	gone bool // the last call got no answer, so its outcome is unknown
 }

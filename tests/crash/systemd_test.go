@@ -80,8 +80,10 @@ func TestAnUpgradeLosesNoConnectionAttempt(t *testing.T) {
 func TestSystemdIsToldOfReadinessAndLife(t *testing.T) {
 	t.Parallel()
 	d := place(t, "", "")
-	told, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: d.Path("notify"),
-		Net: "unixgram"})
+	told, err := net.ListenUnixgram("unixgram", &net.UnixAddr{
+		Name: d.Path("notify"),
+		Net:  "unixgram",
+	})
 	harness.Must(t, err)
 	defer told.Close()
 	d.Env = []string{"NOTIFY_SOCKET=DIR/notify", "WATCHDOG_USEC=10000000"}

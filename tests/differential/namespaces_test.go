@@ -11,9 +11,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/phpserver"
-	"github.com/coatcheck/coatcheck/sidecar/store"
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -146,7 +146,7 @@ func TestUsers_AreIsolated(t *testing.T) {
 	}
 	expectCount(t, other, "id", 1, savePath("unix://?prefix=www-data:"))
 
-	holder, err := phpserver.DialAs(t.Context(), daemon.Socket(), "test", "www-data")
+	holder, err := php.DialAs(t.Context(), daemon.Socket(), "test", "www-data")
 	harness.Must(t, err)
 	defer holder.Close()
 	_, err = holder.Call(t.Context(), "session.open", wire.Fields("id", "id", "token", "t"))

@@ -23,7 +23,11 @@ var strikes = []struct {
 	stage string        // of its script; "": any
 	stop  time.Duration // 0: it is killed
 }{
-	{"", 0}, {"asking", 0}, {"inside", 0}, {"storing", 0}, {"", 25 * time.Millisecond},
+	{"", 0},
+	{"asking", 0},
+	{"inside", 0},
+	{"storing", 0},
+	{"", 25 * time.Millisecond},
 	{"inside", chaosLease + 50*time.Millisecond}, // the daemon renews the lease
 	{"inside", chaosMaxHold + 300*time.Millisecond},
 }

@@ -111,8 +111,10 @@ func TestARequestThatAnswersEarlyKeepsItsSessionUntilItsEnd(t *testing.T) {
 
 func TestASessionOfSixteenMebibytes(t *testing.T) {
 	t.Parallel()
-	h := open(t, plan{ini: []string{"coatcheck.timeout_ms=60000"},
-		daemon: "limits.max_frame = '17MiB'\n"})
+	h := open(t, plan{
+		ini:    []string{"coatcheck.timeout_ms=60000"},
+		daemon: "limits.max_frame = '17MiB'\n",
+	})
 	v := h.visitor()
 	for n := range 2 { // the second request checks what the first one stored
 		a := v.get("cluster_count.php", fmt.Sprint("size=", 16<<20)).MustBeOK(t)
@@ -122,8 +124,10 @@ func TestASessionOfSixteenMebibytes(t *testing.T) {
 
 func TestAThousandRoundsLeakNoDescriptorAndNoLock(t *testing.T) {
 	t.Parallel()
-	h := open(t, plan{workers: 1, pool: []string{"process.dumpable=yes"},
-		ini: []string{"max_execution_time=120"}})
+	h := open(t, plan{
+		workers: 1, pool: []string{"process.dumpable=yes"},
+		ini: []string{"max_execution_time=120"},
+	})
 	v := h.visitor()
 	descriptors := func() int {
 		list, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", h.pool.Children(t)[0]))

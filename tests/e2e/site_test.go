@@ -56,8 +56,10 @@ type site struct {
 func open(t *testing.T, p plan) *site {
 	t.Helper()
 	harness.NeedPHP(t)
-	h := &site{Daemon: harness.NewDaemon(t, "log_format = 'json'\n"+harness.ForWorkers()+p.daemon),
-		t: t}
+	h := &site{
+		Daemon: harness.NewDaemon(t, "log_format = 'json'\n"+harness.ForWorkers()+p.daemon),
+		t:      t,
+	}
 	h.Env = p.env
 	harness.GiveToWorkers(t, h.Path("files"))
 	if p.passed {
@@ -65,8 +67,10 @@ func open(t *testing.T, p plan) *site {
 	}
 	h.Start()
 	ini := append(h.SessionIni(), "session.serialize_handler=php_serialize")
-	h.pool = harness.StartPool(t, h.Dir, harness.PHP{Workers: p.workers, Ini: append(ini, p.ini...),
-		Conf: p.pool})
+	h.pool = harness.StartPool(t, h.Dir, harness.PHP{
+		Workers: p.workers, Ini: append(ini, p.ini...),
+		Conf: p.pool,
+	})
 	return h
 }
 

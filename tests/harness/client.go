@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/phpserver"
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // Client is a client of one of the daemon's sockets.
 type Client struct {
-	*phpserver.Client
+	*php.Client
 	t testing.TB
 }
 
@@ -29,7 +29,7 @@ func (d *Daemon) Dial(socket string) *Client {
 func (d *Daemon) TryDial(socket string) (*Client, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
-	c, err := phpserver.Dial(ctx, d.Path(socket), "test")
+	c, err := php.Dial(ctx, d.Path(socket), "test")
 	if err != nil {
 		return nil, err
 	}

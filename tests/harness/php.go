@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/fastcgi"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
 )
 
 // PHP describes a php-fpm pool and the scripts that it runs. In all lines, DIR stands for the

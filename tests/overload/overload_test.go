@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -136,7 +136,7 @@ func announced(n uint32) []byte {
 }
 
 // garbage is the memory that the daemon may have in addition to what it uses: garbage that is not
-// collected yet (see sidecar/app/gc.go), and freed memory that the kernel has not got back yet.
+// collected yet (see sidecar/internal/app/gc.go), and freed memory that the kernel has not got back yet.
 const garbage = 160 << 20
 
 // TestUnfinishedBytesOfATenantAreBounded: clients above the limit get an error and their

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"github.com/coatcheck/coatcheck/sidecar/config"
-	"github.com/coatcheck/coatcheck/sidecar/phpserver"
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // expect sends commands, one a line, and compares each reply with the text after "→".
@@ -155,7 +155,7 @@ func TestOtherScriptsAreRefusedWithAdvice(t *testing.T) {
 // call sends one request over the daemon's own socket.
 func (e *endpoint) call(t *testing.T, method string, params wire.Pairs) any {
 	t.Helper()
-	c, err := phpserver.Dial(t.Context(), filepath.Join(e.dir, "coatcheck.sock"), "test")
+	c, err := php.Dial(t.Context(), filepath.Join(e.dir, "coatcheck.sock"), "test")
 	if err != nil {
 		t.Fatal(err)
 	}

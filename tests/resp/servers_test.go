@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/app"
-	"github.com/coatcheck/coatcheck/sidecar/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/app"
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 

@@ -14,10 +14,18 @@ const secretScript = "return 'hunter2'"
 // sendUnsupported returns how often it has sent each kind and name.
 func sendUnsupported(c *harness.Redis) map[[2]string]float64 {
 	for _, command := range [][]string{
-		{"SADD", "hunter2", "hunter2"}, {"sadd", "k", "v"}, {"CLIENT", "KILL", "hunter2"},
-		{"CONFIG", "SET", "requirepass", "hunter2"}, {"hunter2"}, {"CLIENT", "hunter2"}, {"\xff"},
-		{"EVAL", secretScript, "1", "hunter2"}, {"SCRIPT", "LOAD", secretScript},
-		{"MULTI"}, {"KEYS", "hunter2"}, {"DISCARD"},
+		{"SADD", "hunter2", "hunter2"},
+		{"sadd", "k", "v"},
+		{"CLIENT", "KILL", "hunter2"},
+		{"CONFIG", "SET", "requirepass", "hunter2"},
+		{"hunter2"},
+		{"CLIENT", "hunter2"},
+		{"\xff"},
+		{"EVAL", secretScript, "1", "hunter2"},
+		{"SCRIPT", "LOAD", secretScript},
+		{"MULTI"},
+		{"KEYS", "hunter2"},
+		{"DISCARD"},
 	} {
 		c.Do(command...)
 	}

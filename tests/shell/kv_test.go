@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 func TestValuesAreBinary(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"github.com/coatcheck/coatcheck/sidecar/store"
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -118,8 +118,15 @@ func TestRedisUsersSeeTheirTenantAlone(t *testing.T) {
 		command string
 		want    string
 	}{
-		{"GET k1", "$null"}, {"DBSIZE", ":1"}, {"KEYS *", `*["own"]`}, {"SCAN 0", `*["0" *["own"]]`}, {"RANDOMKEY", `"own"`},
-		{"GET own", `"of the socket"`}, {"DEL k1 k2", ":0"}, {"FLUSHALL", "+OK"}, {"DBSIZE", ":0"},
+		{"GET k1", "$null"},
+		{"DBSIZE", ":1"},
+		{"KEYS *", `*["own"]`},
+		{"SCAN 0", `*["0" *["own"]]`},
+		{"RANDOMKEY", `"own"`},
+		{"GET own", `"of the socket"`},
+		{"DEL k1 k2", ":0"},
+		{"FLUSHALL", "+OK"},
+		{"DBSIZE", ":0"},
 	} {
 		if got := b.Ask(strings.Fields(c.command)...); got != c.want {
 			t.Errorf("%s: %s, want %s", c.command, got, c.want)

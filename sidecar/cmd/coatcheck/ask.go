@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/coatcheck/coatcheck/sidecar/config"
-	"github.com/coatcheck/coatcheck/sidecar/phpserver"
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // asker is a command that sends requests to a running daemon.
@@ -41,16 +41,16 @@ func (a *asker) addAll(flags *pflag.FlagSet) {
 }
 
 // dial connects. The caller closes the client.
-func (a *asker) dial(ctx context.Context) (*phpserver.Client, error) {
+func (a *asker) dial(ctx context.Context) (*php.Client, error) {
 	if a.user != "" {
 		return a.dialBy(ctx, a.dialAsUser)
 	}
-	return a.dialBy(ctx, phpserver.Dial)
+	return a.dialBy(ctx, php.Dial)
 }
 
 func (a *asker) dialBy(
-	ctx context.Context, dial func(ctx context.Context, path, name string) (*phpserver.Client, error),
-) (*phpserver.Client, error) {
+	ctx context.Context, dial func(ctx context.Context, path, name string) (*php.Client, error),
+) (*php.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	c, err := dial(ctx, a.socket, "coatcheck/"+version)
@@ -61,7 +61,7 @@ func (a *asker) dialBy(
 }
 
 // call sends one request and returns its result.
-func (a *asker) call(ctx context.Context, c *phpserver.Client, method string, params wire.Pairs) (any, error) {
+func (a *asker) call(ctx context.Context, c *php.Client, method string, params wire.Pairs) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	result, err := c.Call(ctx, method, params)

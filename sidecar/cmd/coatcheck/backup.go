@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 )
 
 // serviceData is the data directory of the systemd unit.

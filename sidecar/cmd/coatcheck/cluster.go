@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/peers"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 )
 
 func newCluster() *cobra.Command {
@@ -33,7 +33,7 @@ any client that can connect to a host can test guesses.`,
 		Example: "  (umask 077; coatcheck cluster secret > /etc/coatcheck/cluster.secret)",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fmt.Fprintln(cmd.OutOrStdout(), peers.NewSecret())
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), transport.NewSecret())
 			return failed(err)
 		},
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // The exit codes of all commands. Codes from 64 on follow sysexits.h where it has a suitable one,

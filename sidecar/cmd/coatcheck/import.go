@@ -13,9 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/journal"
-	"github.com/coatcheck/coatcheck/sidecar/migrate"
-	"github.com/coatcheck/coatcheck/sidecar/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // stores is what import and export share: where the sessions are.
@@ -165,7 +165,8 @@ func (i *importer) pass(ctx context.Context, out io.Writer, in *migrate.Import) 
 		n    int
 		what string
 	}{
-		{c.Removed, "removed, because they have ended"}, {c.Newer, "not copied, because they are newer in coatcheck"},
+		{c.Removed, "removed, because they have ended"},
+		{c.Newer, "not copied, because they are newer in coatcheck"},
 		{c.Large, "NOT copied, because they are larger than limits.max_frame"},
 	} {
 		if part.n > 0 {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/journal"
-	"github.com/coatcheck/coatcheck/sidecar/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // spoil changes the byte at an offset from the end.

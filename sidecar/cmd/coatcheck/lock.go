@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/phpserver"
-	"github.com/coatcheck/coatcheck/sidecar/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 func newLock() *cobra.Command {
@@ -39,8 +39,8 @@ type hold struct {
 	lease  time.Duration
 	script string // the command that runs, shown as the holder
 
-	client   *phpserver.Client
-	presence phpserver.Presence
+	client   *php.Client
+	presence php.Presence
 	fence    uint64
 	sure     time.Time // the lock is ours for at least one lease from this time
 }
@@ -88,7 +88,7 @@ func restarts(err error) bool {
 }
 
 // dial connects as the lock's holder.
-func (h *hold) dial(ctx context.Context) (*phpserver.Client, error) {
+func (h *hold) dial(ctx context.Context) (*php.Client, error) {
 	return h.dialBy(ctx, h.presence.Dial)
 }
 

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/app"
-	"github.com/coatcheck/coatcheck/sidecar/config"
-	"github.com/coatcheck/coatcheck/sidecar/peers"
+	"github.com/coatcheck/coatcheck/sidecar/internal/app"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 )
 
 // lonely is a daemon that is a cluster of one.
@@ -23,7 +23,7 @@ func newLonely(t *testing.T) *lonely {
 	t.Helper()
 	dir := t.TempDir()
 	l := &lonely{filepath.Join(dir, "s"), filepath.Join(dir, "secret")}
-	if err := os.WriteFile(l.secret, []byte("# of the shop\n"+peers.NewSecret()+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(l.secret, []byte("# of the shop\n"+transport.NewSecret()+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	cfg := config.Default()
@@ -141,7 +141,7 @@ func TestTheSecretIsChangedStepByStep(t *testing.T) {
 func TestAStepThatTheDaemonDoesNotTakeIsTakenBack(t *testing.T) {
 	l := newLonely(t)
 	other := l.secret + ".other" // not the daemon's: what it has read stays
-	if err := os.WriteFile(other, []byte(peers.NewSecret()), 0o600); err != nil {
+	if err := os.WriteFile(other, []byte(transport.NewSecret()), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	before, _ := os.ReadFile(other)

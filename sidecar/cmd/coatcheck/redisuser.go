@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/redisserver"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 )
 
 // maxInput is more than any password has.
@@ -44,7 +44,7 @@ password log in as the user "default".`,
 			if len(password) == 0 {
 				return failed(errors.New("the password on standard input is empty"))
 			}
-			hash, err := redisserver.HashPassword(password)
+			hash, err := redis.HashPassword(password)
 			if err != nil {
 				return failed(err)
 			}

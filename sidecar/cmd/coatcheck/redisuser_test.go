@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/redisserver"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 )
 
 func TestRedisUserMakesALineThatTheEndpointTakes(t *testing.T) {
@@ -18,7 +18,7 @@ func TestRedisUserMakesALineThatTheEndpointTakes(t *testing.T) {
 	if err := os.WriteFile(path, []byte(out.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	users, err := redisserver.ReadUsers(path)
+	users, err := redis.ReadUsers(path)
 	if err != nil || users["shop"].Tenant != "t1" {
 		t.Errorf("the endpoint reads %v from %q: %v", users, out.String(), err)
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/peers"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 )
 
 // reload tells the daemon to read its secrets again and returns their fingerprints.
@@ -41,7 +41,7 @@ var rotateSteps = map[string]func(secrets []string) ([]string, error){
 		if len(s) != 1 {
 			return nil, fmt.Errorf("the file must have one secret, and has %d: finish the earlier change with drop", len(s))
 		}
-		return append(s, peers.NewSecret()), nil
+		return append(s, transport.NewSecret()), nil
 	},
 	"use": func(s []string) ([]string, error) {
 		if len(s) != 2 {

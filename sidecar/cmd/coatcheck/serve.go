@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/app"
-	"github.com/coatcheck/coatcheck/sidecar/config"
-	"github.com/coatcheck/coatcheck/sidecar/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/app"
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 )
 
 func newServe() *cobra.Command {

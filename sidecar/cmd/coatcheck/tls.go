@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/peers"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 )
 
 // The default lifetime of certificates, in days. A host with an expired certificate drops out of
@@ -41,7 +41,7 @@ to the cluster, so do not copy it to the hosts.`,
 		Example: "  coatcheck tls ca /root/coatcheck-ca",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := peers.MakeAuthority(args[0], time.Now(), lifetime(days)); err != nil {
+			if err := transport.MakeAuthority(args[0], time.Now(), lifetime(days)); err != nil {
 				return failed(err)
 			}
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), filepath.Join(args[0], "ca.pem"))
@@ -66,14 +66,14 @@ certificate is valid only for the cluster ID.`,
 		Example: "  coatcheck tls node /root/coatcheck-ca --name web1 --cluster shop",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := peers.MakeNode(args[0], name, id, time.Now(), lifetime(days)); err != nil {
+			if err := transport.MakeNode(args[0], name, id, time.Now(), lifetime(days)); err != nil {
 				return failed(err)
 			}
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), filepath.Join(args[0], name+".pem"))
 			return failed(err)
 		},
 	}
-	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the host: "+peers.NameRule)
+	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the host: "+transport.NameRule)
 	cmd.Flags().StringVar(&id, "cluster", "", "`ID` of the cluster (cluster.cluster_id)")
 	_ = cmd.MarkFlagRequired("name")    // fails only for a flag that is not there
 	_ = cmd.MarkFlagRequired("cluster") // the same

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/peers"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 )
 
 func TestTLSMakesFilesThatLetAHostIn(t *testing.T) {
@@ -25,10 +25,10 @@ func TestTLSMakesFilesThatLetAHostIn(t *testing.T) {
 		}
 	}
 	secret := filepath.Join(dir, "secret")
-	if err := os.WriteFile(secret, []byte(peers.NewSecret()), 0o600); err != nil {
+	if err := os.WriteFile(secret, []byte(transport.NewSecret()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c, err := peers.Start(peers.Config{
+	c, err := transport.Start(transport.Config{
 		ID: "shop", Bind: "127.0.0.1:0", Advertise: "127.0.0.1:0", PeerBind: "127.0.0.1:0",
 		SecretFile: secret, Log: slog.New(slog.DiscardHandler),
 		TLSCA: filepath.Join(dir, "ca.pem"), TLSCert: filepath.Join(dir, "web1.pem"), TLSKey: filepath.Join(dir, "web1-key.pem"),

@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/admin"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 )
 
 func newTop() *cobra.Command {

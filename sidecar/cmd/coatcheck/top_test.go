@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/admin"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 )
 
 // TestTopSendsNoControlCharacters: PHP scripts choose the names of buckets.

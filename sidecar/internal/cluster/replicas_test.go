@@ -1,0 +1,113 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// countersRecordKind identifies the snapshot record with a shard's counters. Those are only upper
+// bounds, and may differ between replicas. It is the only record of an empty shard.
+var countersRecordKind = func() (kind byte) {
+	s := store.New(store.Limits{})
+	s.Apply(&store.Command{Op: store.OpGet, Space: simSpace})
+	s.Snapshot(0, func(record []byte) { kind = record[0] })
+	return kind
+}()
+
+// dumpGroup returns the sorted records of all entries that the node has in a group, expired or not.
+func (h *simHost) dumpGroup(group int) (records []string) {
+	for shard := range shardsPerGroup {
+		h.store.Snapshot(group*shardsPerGroup+shard, func(record []byte) {
+			if record[0] != countersRecordKind {
+				records = append(records, string(record))
+			}
+		})
+	}
+	slices.Sort(records)
+	return records
+}
+
+// replicaDump is the contents of one node's replica.
+type replicaDump struct {
+	node    int
+	records []string
+}
+
+// diff describes how two dumps differ. It returns "" if they are equal.
+func (d replicaDump) diff(other replicaDump) string {
+	if slices.Equal(d.records, other.records) {
+		return ""
+	}
+	return fmt.Sprintf("only node %d has %.100q, only node %d has %.100q",
+		d.node, d.subtract(other), other.node, other.subtract(d))
+}
+
+func (d replicaDump) subtract(other replicaDump) []string {
+	return slices.DeleteFunc(slices.Clone(d.records), func(record string) bool {
+		return slices.Contains(other.records, record)
+	})
+}
+
+// compare returns the first difference between the replicas of a settled cluster, or "".
+func (w *world) compare() string {
+	for group := range Groups {
+		var dumps []replicaDump
+		for _, h := range w.hosts {
+			if h.engine != nil && h.engine.groups[group].hasPart() {
+				dumps = append(dumps, replicaDump{h.index, h.dumpGroup(group)})
+			}
+		}
+		for _, dump := range dumps {
+			if diff := dumps[0].diff(dump); diff != "" {
+				return fmt.Sprintf("replicas of group %d differ: %s", group, diff)
+			}
+		}
+	}
+	return ""
+}
+
+// replicaChecker verifies that the contents of a replica depend only on its applied index. It runs
+// throughout a history, because later writes and expiry erase most differences.
+type replicaChecker struct {
+	seen       map[groupIndex]replicaDump
+	violations []string
+}
+
+type groupIndex struct {
+	group   int
+	applied uint64
+}
+
+const violationDiverged = "replicas diverged"
+
+func (c *replicaChecker) checkReplica(h *simHost, group int) {
+	if !h.isAtAppliedIndex(group) {
+		return
+	}
+	at := groupIndex{group, h.engine.groups[group].log.applied}
+	dump := replicaDump{h.index, h.dumpGroup(group)}
+	if earlier, ok := c.seen[at]; ok {
+		h.w.struck[eventComparison]++
+		if diff := earlier.diff(dump); diff != "" {
+			c.violations = append(c.violations,
+				fmt.Sprintf("%d: %s at %+v: %s", h.w.now, violationDiverged, at, diff))
+		}
+		return
+	}
+	c.seen[at] = dump
+}
+
+// isAtAppliedIndex reports whether the store should reflect exactly the applied log. It is ahead on
+// a leader with uncommitted writes, and after loading a snapshot that was taken during writes.
+func (h *simHost) isAtAppliedIndex(group int) bool {
+	if h.engine == nil {
+		return false
+	}
+	g := &h.engine.groups[group]
+	if !g.hasPart() || g.doubtful || g.pending.any() || len(g.proposed) > 0 {
+		return false
+	}
+	return g.log.applied >= max(g.ahead.index, g.inCopy, h.logEndAtStart[group])
+}

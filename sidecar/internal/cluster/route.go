@@ -1,0 +1,286 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+)
+
+// askLeader asks the current leader of the command's group until it answers or the time is up.
+func (a *Executor) askLeader(ctx context.Context, c *store.Command) (store.Result, error) {
+	key := c.Key
+	if c.Op == store.OpBatch {
+		key = c.Batch[0].Key
+	}
+	leader := &a.engine.routes[groupOf(store.ShardOfKey(key))]
+	began, pause := time.Now(), time.Duration(0)
+	var unknown error // of a try that may have been served
+	for {
+		// This comes before the leader is looked up, so that no change is missed.
+		changed := a.engine.leaderChanged()
+		r, err := a.try(ctx, leader.Load().host, c)
+		switch {
+		case err == nil && (unknown == nil || settles(c, &r)):
+			return r, nil
+		case err == nil:
+			return store.Result{}, unknown
+		case errors.Is(err, journal.ErrUnreachable):
+			if unknown = err; !repeatable(c) {
+				return store.Result{}, err
+			}
+		case !errors.Is(err, journal.ErrNotDecided):
+			return store.Result{}, cmp.Or(unknown, err)
+		}
+		if pause == 0 { // most commands need only one try, and no timer
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithDeadline(ctx, began.Add(patience))
+			defer cancel()
+			pause = firstPause
+		}
+		if !waitForLeader(ctx, &pause, changed) {
+			return store.Result{}, cmp.Or(unknown, err)
+		}
+		a.m.again.Inc()
+	}
+}
+
+// repeatable reports whether a command that may have been served can be sent again. This is so if
+// it changes nothing, or if its token makes the repetition harmless.
+func repeatable(c *store.Command) bool {
+	switch c.Op {
+	case store.OpSessionOpen, store.OpSessionRelease, store.OpSessionLapse, store.OpSessionRenew,
+		store.OpSessionReplace, store.OpLockAcquire, store.OpLockRenew, store.OpLockRelease:
+		return true
+	case store.OpSessionCommit: // a second merge could overwrite a newer declared key
+		return (len(c.Token) > 0 || c.Touch) && c.Write.Merge == nil
+	case store.OpBatch:
+		return !slices.ContainsFunc(c.Batch, func(b store.Command) bool { return b.Op.Changes() })
+	}
+	return !c.Op.Changes()
+}
+
+// settles reports whether an answer is valid although an earlier try may have been served, or may
+// still be. It is valid if the requested change is done now. If a lock is busy, the earlier try
+// could still get it. If a write is refused, the earlier try may be the reason.
+func settles(c *store.Command, r *store.Result) bool {
+	switch c.Op {
+	case store.OpSessionOpen:
+		return len(c.Token) == 0 || r.Locked || r.Session.Ended
+	case store.OpSessionCommit:
+		return r.Status == store.OK && r.Session.Outcome != store.CommitNeedsBase
+	case store.OpLockAcquire, store.OpSessionReplace:
+		return r.Status == store.OK
+	case store.OpSessionRelease, store.OpLockRelease:
+		return r.Done
+	}
+	return true
+}
+
+const (
+	patience = 4 * time.Second // for a command, with all tries; PHP waits for 5 s
+
+	// The pauses between two tries, if no leader changes in between.
+	firstPause   = 10 * time.Millisecond
+	longestPause = 160 * time.Millisecond
+)
+
+// waitForLeader waits until a command should be tried again: a leader has changed, or the pause is
+// over. It returns false if ctx has ended.
+func waitForLeader(ctx context.Context, pause *time.Duration, changed <-chan struct{}) bool {
+	select {
+	case <-changed:
+	case <-time.After(*pause):
+	case <-ctx.Done():
+	}
+	*pause = min(2**pause, longestPause)
+	return ctx.Err() == nil
+}
+
+// try asks a host once. It returns an error that wraps journal.ErrNotDecided if nothing was done,
+// and one that wraps journal.ErrUnreachable if the outcome is unknown.
+func (a *Executor) try(ctx context.Context, leader uint64, c *store.Command) (store.Result, error) {
+	switch leader {
+	case 0:
+		return store.Result{}, fmt.Errorf("no host leads the key's group: %w", journal.ErrNotDecided)
+	case a.self:
+		return a.decide(ctx, leader, c)
+	}
+	r, err := a.ask(ctx, leader, c)
+	switch {
+	case err == nil:
+		a.m.decided.Inc()
+		return r, nil
+	case errors.Is(err, journal.ErrNotDecided), errors.Is(err, journal.ErrCannotKeep):
+		a.m.notDecided.Inc()
+	default:
+		a.m.unknown.Inc()
+	}
+	return r, fmt.Errorf("host %s: %w", hostName(leader), err)
+}
+
+// decide decides a command on this host for asker. It wakes clients on other hosts that wait for
+// what the command changed.
+func (a *Executor) decide(ctx context.Context, asker uint64, c *store.Command) (store.Result, error) {
+	r, t, err := a.engine.decide(c, asker)
+	if err == nil {
+		err = a.engine.confirm(ctx, c, &r, t)
+	}
+	a.noteDecided(asker, c, &r, err)
+	return r, err
+}
+
+// ask asks another host to decide a command.
+func (a *Executor) ask(ctx context.Context, leader uint64, c *store.Command) (store.Result, error) {
+	body := store.AppendCommand(append(make([]byte, 0, 256+len(c.Value)), questionCommand), c)
+	to, body := a.way(leader, body)
+	answer, err := a.Call(ctx, to, body)
+	if err == nil {
+		answer, err = a.engine.redeem(ctx, answer)
+	}
+	switch {
+	case errors.Is(err, transport.ErrTooLarge): // a retry would fail too
+		return store.Result{}, err
+	case errors.Is(err, transport.ErrNotSent):
+		return store.Result{}, fmt.Errorf("%w: %w", journal.ErrNotDecided, err)
+	case err != nil:
+		return store.Result{}, fmt.Errorf("%w: %w", journal.ErrUnreachable, err)
+	}
+	return readAnswer(answer)
+}
+
+// way returns where to send a question for a leader: directly, or through another host if the
+// connection to the leader is cut.
+func (a *Executor) way(leader uint64, question []byte) (uint64, []byte) {
+	now := a.engine.silent.Load()
+	if len(now.others) == 0 || !slices.Contains(now.hosts, leader) {
+		return leader, question
+	}
+	n := a.passed.Add(1) // take turns, because one of them may be cut off from the leader too
+	head := binary.BigEndian.AppendUint64([]byte{questionPass}, leader)
+	return now.others[n%uint64(len(now.others))], append(head, question...)
+}
+
+// pass forwards a command to a leader that the asking host can't reach.
+func (a *Executor) pass(ctx context.Context, body []byte) ([]byte, error) {
+	if len(body) < 9 || body[8] != questionCommand {
+		return nil, errMessage
+	}
+	to := binary.BigEndian.Uint64(body)
+	if slices.Contains(a.engine.silent.Load().hosts, to) {
+		return append([]byte{answerNotDecided}, "the host that forwards commands cannot reach the leader either"...), nil
+	}
+	answer, err := a.Call(ctx, to, body[8:])
+	if errors.Is(err, transport.ErrNotSent) {
+		return append([]byte{answerNotDecided}, err.Error()...), nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return a.engine.redeem(ctx, answer)
+}
+
+// The first byte of an answer to a command.
+const (
+	answerDecided    byte = iota + 1 // the result
+	answerNotDecided                 // the reason as text; nothing was done
+	answerUnknown                    // the reason as text; it may have been done
+	answerSeveral                    // the keys are in several groups; nothing was done
+	answerReceipt                    // group, index and term of a receipt; then the answer
+)
+
+// serveCommand decides a command for a host that considers this one the leader.
+func (a *Executor) serveCommand(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
+	c, err := store.DecodeCommand(body)
+	if err == nil && c.Op == store.OpSweep {
+		err = fmt.Errorf("%w: sweeps are never forwarded", errMessage)
+	}
+	if err != nil {
+		reply(nil, err)
+		return
+	}
+	most := c.MaxResult
+	c.MaxResult = min(most, tenant.Free)
+	if !c.SingleKey() {
+		go a.serveSlowly(ctx, from, c, most, reply)
+		return
+	}
+	r, t, err := a.engine.decide(c, from)
+	if err == nil && r.Reason == store.ResultTooLarge {
+		go a.serveSlowly(ctx, from, c, most, reply)
+		return
+	}
+	finish := func(head []byte, err error) {
+		a.noteDecided(from, c, &r, err)
+		reply(append(head, answerTo(&r, err)...), nil)
+	}
+	if err != nil || t == nil {
+		finish(nil, err)
+	} else if at, ok := a.engine.receipt(from, t); ok {
+		finish(appendUint([]byte{answerReceipt}, uint64(at.group), at.index, at.term), nil)
+	} else {
+		go func() { finish(nil, a.engine.confirm(ctx, c, &r, t)) }()
+	}
+}
+
+// serveSlowly decides a command that may take long, or whose result may be large. The asking host
+// has reserved most bytes for the result. This host builds the answer too, so it reserves the
+// memory as for its own clients: see locks.Reserver.
+func (a *Executor) serveSlowly(ctx context.Context, from uint64, c *store.Command, most int64, reply func([]byte, error)) {
+	var memory tenant.Reservation
+	defer func() { memory.Release() }()
+	for {
+		r, err := a.decide(ctx, from, c)
+		if err == nil && r.Reason == store.ResultTooLarge && r.N <= most {
+			if memory.Has() == tenant.Free {
+				memory = a.Reservation(c.Space.Tenant)
+			}
+			if err = memory.Ensure(r.N, nil); err == nil {
+				c.MaxResult = r.N
+				continue
+			}
+			err = fmt.Errorf("%w: %w", journal.ErrNotDecided, err)
+		}
+		reply(answerTo(&r, err), nil)
+		return
+	}
+}
+
+// answerTo returns the answer with the outcome of a command.
+func answerTo(r *store.Result, err error) []byte {
+	kind := answerUnknown
+	switch {
+	case err == nil:
+		return store.AppendResult([]byte{answerDecided}, r)
+	case errors.Is(err, journal.ErrNotDecided):
+		kind = answerNotDecided
+	case errors.Is(err, journal.ErrSeveralOwners):
+		kind = answerSeveral
+	}
+	return append([]byte{kind}, err.Error()...)
+}
+
+// readAnswer reads the answer of serveCommand.
+func readAnswer(b []byte) (res store.Result, err error) {
+	r := newReader(b)
+	switch r.Byte() {
+	case answerDecided:
+		if res, err = store.DecodeResult(r.B); err != nil {
+			err = fmt.Errorf("%w: %w", journal.ErrUnreachable, err)
+		}
+		return res, err
+	case answerNotDecided:
+		return res, fmt.Errorf("%w: %s", journal.ErrNotDecided, r.B)
+	case answerSeveral:
+		return res, journal.ErrSeveralOwners
+	}
+	return res, fmt.Errorf("%w: %s", journal.ErrUnreachable, r.B)
+}

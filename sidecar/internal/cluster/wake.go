@@ -1,0 +1,178 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/varint"
+)
+
+// name identifies a lock or key that a client waits for.
+type name struct {
+	space   store.Space
+	session bool
+	key     string
+}
+
+func nameOf(c *store.Command) name {
+	return name{space: c.Space, session: c.Op.OfSession(), key: string(c.Key)}
+}
+
+// waking remembers which hosts wait for locks and keys that this host leads. Waiting clients also
+// look for themselves from time to time. So it may forget a host: a lost wake-up delays a client by
+// one back-off.
+type waking struct {
+	under atomic.Int32 // number of notices that are being sent
+	any   atomic.Bool  // waits may have names
+
+	mu sync.Mutex
+	// waits has the hosts that wait for each name. The first map is of the current period, the
+	// other one of the period before. Guarded by mu.
+	waits [2]map[name][]uint64
+	since int64 // start of the current period, ms; guarded by mu
+}
+
+const (
+	// period is how long a host is told, at least, after it asked. A client that still waits asks
+	// again long before that.
+	period = 3 * time.Second
+	// mostNames limits the names of a period.
+	mostNames = 16 << 10
+	// mostNotices limits the notices that are being sent.
+	mostNotices = 256
+)
+
+// noteDecided handles a command that was decided here for a host. If the command found a lock busy
+// or asked for a version, the host may wait for it from now on. If the command released or changed
+// something, waiting clients are woken.
+func (a *Executor) noteDecided(asker uint64, c *store.Command, r *store.Result, err error) {
+	w, remote := &a.waking, asker != a.self
+	switch {
+	case err != nil:
+		return
+	case remote && (r.Status == store.Busy || c.Op == store.OpVersion):
+		w.remember(nameOf(c), asker, a.engine.cfg.Clock())
+		return
+	case !remote && !w.any.Load():
+		return
+	}
+	names := changed(nil, c, r)
+	if remote {
+		a.wakeHere(names)
+	}
+	if len(names) > 0 && w.any.Load() {
+		a.notify(w.take(names), asker)
+	}
+}
+
+// changed appends the names that a command released or changed.
+func changed(names []name, c *store.Command, r *store.Result) []name {
+	switch {
+	case c.Frees(r), c.Op.ChangesString():
+		names = append(names, nameOf(c))
+	case c.Op == store.OpFlush:
+		names = append(names, name{space: c.Space})
+	case c.Op == store.OpBatch:
+		for i := range r.Batch {
+			names = changed(names, &c.Batch[i], &r.Batch[i])
+		}
+	}
+	if c.Op == store.OpRename {
+		names = append(names, name{space: c.Space, key: string(c.NewKey)})
+	}
+	return names
+}
+
+// wakeHere wakes the waiting clients of this host.
+func (a *Executor) wakeHere(names []name) {
+	for _, n := range names {
+		a.Wake(n.space, n.session, n.key)
+	}
+}
+
+// remember records that a host waits for a name.
+func (w *waking) remember(n name, host uint64, now int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if now-w.since > period.Milliseconds() {
+		w.waits, w.since = [2]map[name][]uint64{make(map[name][]uint64), w.waits[0]}, now
+	}
+	if hosts := w.waits[0][n]; !slices.Contains(hosts, host) && len(w.waits[0]) < mostNames {
+		w.waits[0][n] = append(hosts, host)
+		w.any.Store(true)
+	}
+}
+
+// take removes the hosts that wait for names. It returns the names to tell to each host.
+func (w *waking) take(names []name) map[uint64][]name {
+	told := make(map[uint64][]name)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, waits := range w.waits {
+		tell := func(n name) {
+			for _, host := range waits[n] {
+				told[host] = append(told[host], n)
+			}
+			delete(waits, n)
+		}
+		for _, n := range names {
+			if n.key != "" {
+				tell(n)
+				continue
+			}
+			for waited := range waits {
+				if waited.space == n.space && !waited.session {
+					tell(waited)
+				}
+			}
+		}
+	}
+	w.any.Store(len(w.waits[0])+len(w.waits[1]) > 0)
+	return told
+}
+
+// notify tells the hosts, except the one that asked for the change. It does not wait, and ignores
+// the answers.
+func (a *Executor) notify(told map[uint64][]name, asker uint64) {
+	for host, names := range told {
+		if host == asker {
+			continue
+		}
+		if a.waking.under.Add(1) > mostNotices {
+			a.waking.under.Add(-1)
+			a.m.wakesDropped.Inc()
+			continue
+		}
+		a.m.wakesSent.Inc()
+		go func() {
+			defer a.waking.under.Add(-1)
+			_, _ = a.Call(context.Background(), host, appendNames([]byte{questionWake}, names))
+		}()
+	}
+}
+
+func appendNames(b []byte, names []name) []byte {
+	b = appendUint(b, uint64(len(names)))
+	for _, n := range names {
+		b = varint.AppendBytes(varint.AppendBytes(b, n.space.Tenant), n.space.Bucket)
+		b = varint.AppendBytes(appendBool(b, n.session), n.key)
+	}
+	return b
+}
+
+// serveWake wakes the clients that wait here for names that another host has released or changed.
+func (a *Executor) serveWake(body []byte) error {
+	r := newReader(body)
+	names := make([]name, r.Count(4))
+	for i := range names {
+		names[i] = name{space: store.Space{Tenant: r.string(), Bucket: r.string()}, session: r.bool(), key: r.string()}
+	}
+	if r.Err == nil {
+		a.wakeHere(names)
+	}
+	return r.Err
+}

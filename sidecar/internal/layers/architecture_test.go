@@ -1,0 +1,40 @@
+package layers
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestArchitectureNamesWhatExists: each row of docs/architecture.md names functions of its file.
+func TestArchitectureNamesWhatExists(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/architecture.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	quoted := regexp.MustCompile("`([^`]+)`")
+	named := 0
+	for row := range strings.Lines(string(page)) {
+		cells := strings.Split(row, "|")
+		if len(cells) != 5 || !strings.Contains(cells[2], "`") {
+			continue
+		}
+		path := quoted.FindStringSubmatch(cells[2])[1]
+		code, err := os.ReadFile("../../../" + path)
+		if err != nil {
+			t.Errorf("%s: %v", strings.TrimSpace(cells[1]), err)
+			continue
+		}
+		for _, name := range quoted.FindAllStringSubmatch(cells[3], -1) {
+			named++
+			begins := regexp.MustCompile(`(?m)^(func (\([^)]*\) )?|bool )?` + name[1] + `\(`)
+			if !begins.Match(code) {
+				t.Errorf("%s has no function %s", path, name[1])
+			}
+		}
+	}
+	if named < 20 {
+		t.Errorf("only %d functions are named: has the page another form?", named)
+	}
+}

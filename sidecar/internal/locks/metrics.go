@@ -1,0 +1,92 @@
+package locks
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// Metrics has the metrics of a Locker.
+type Metrics struct {
+	Waits *prometheus.HistogramVec // by outcome
+	Hold  prometheus.Histogram
+	Swept prometheus.Counter
+	Lost  prometheus.Counter
+}
+
+// NewMetrics creates the metrics and registers them with r.
+func NewMetrics(r prometheus.Registerer) *Metrics {
+	seconds := []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 600}
+	m := &Metrics{
+		Waits: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "coatcheck_lock_wait_seconds", Buckets: seconds,
+			Help: "How long clients waited for contended locks, by outcome (granted, busy, dropped, failed).",
+		}, []string{"outcome"}),
+		Hold: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "coatcheck_lock_hold_seconds", Buckets: seconds,
+			Help: "How long bound locks were held, from grant to release, loss or the client's end.",
+		}),
+		Swept: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "coatcheck_locks_swept_total", Help: "Locks released because their client or its request ended without releasing them.",
+		}),
+		Lost: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "coatcheck_locks_lost_total", Help: "Bound locks that ended while their client lived: held for too long, or not renewed in time.",
+		}),
+	}
+	r.MustRegister(m.Waits, m.Hold, m.Swept, m.Lost)
+	return m
+}
+
+// Times sums up many durations.
+type Times struct {
+	Seconds float64
+	Number  uint64
+}
+
+// AverageSince returns the average of the durations after earlier, in milliseconds; 0 if there were
+// none.
+func (t Times) AverageSince(earlier Times) float64 {
+	if t.Number == earlier.Number {
+		return 0
+	}
+	return 1000 * (t.Seconds - earlier.Seconds) / float64(t.Number-earlier.Number)
+}
+
+// outcomes are the values of the label of Waits.
+var outcomes = []string{"granted", "busy", "dropped", "failed"}
+
+// Totals returns how long clients have waited for busy locks, and held bound locks.
+func (m *Metrics) Totals() (waits, holds Times) {
+	for _, outcome := range outcomes {
+		waits.add(m.Waits.WithLabelValues(outcome).(prometheus.Metric))
+	}
+	holds.add(m.Hold)
+	return waits, holds
+}
+
+func (t *Times) add(histogram prometheus.Metric) {
+	var m dto.Metric
+	if err := histogram.Write(&m); err == nil {
+		t.Seconds += m.GetHistogram().GetSampleSum()
+		t.Number += m.GetHistogram().GetSampleCount()
+	}
+}
+
+// waited records the duration and the outcome of one wait.
+func (m *Metrics) waited(d time.Duration, r store.Result, err error) {
+	outcome := "granted"
+	switch {
+	case errors.Is(err, ErrClosed), errors.Is(err, ErrStopping), errors.Is(err, context.Canceled):
+		outcome = "dropped"
+	case err != nil:
+		outcome = "failed"
+	case r.Status == store.Busy:
+		outcome = "busy"
+	}
+	m.Waits.WithLabelValues(outcome).Observe(d.Seconds())
+}

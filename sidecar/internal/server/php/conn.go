@@ -1,0 +1,316 @@
+package php
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// keptName is the longest bucket name that a connection caches, in bytes.
+const keptName = 64
+
+// conn is the client of one connection, and its current request. It is the connection's
+// server.Protocol.
+type conn struct {
+	*server.Conn
+	s       *Server
+	client  *locks.Client
+	peer    peer
+	who     *store.Who // its locks point to it too: replaced, never changed
+	opened  time.Time
+	greeted bool
+	waits   waits
+
+	sessions   sessionAccess // set by hello
+	heldBucket string        // the namespace that this client holds for an import, if any
+
+	lockRequest   locks.Request // describes the current request to client, through ctx
+	stopPeerWatch func()        // nil until watchPeerExit is called
+
+	req    wire.Request
+	w      *wire.Writer // writes to Out
+	later  bool         // the current request is answered when its wait ends
+	cmd    store.Command
+	bucket string          // the last bucket's name, cached to save allocations
+	memory reserver        // for the answers in Out
+	ctx    context.Context // for commands; they reserve memory in memory
+	yield  func() bool     // c.proceed, stored to save allocations
+}
+
+// peer is the client's process and user, as the kernel reports them.
+type peer struct{ pid, uid int }
+
+func newConn(s *Server, nc net.Conn) (*conn, error) {
+	c := &conn{s: s, opened: time.Now()}
+	var err error
+	if c.Conn, err = s.net.NewConn(nc, c); err != nil {
+		return nil, err
+	}
+	c.peer = peerOf(c.Descriptor())
+	return c, nil
+}
+
+// unknownUID is not a valid user number. It is used when the kernel does not report one.
+const unknownUID = -1
+
+func peerOf(raw syscall.RawConn) peer {
+	p := peer{uid: unknownUID}
+	raw.Control(func(fd uintptr) {
+		if cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+			p = peer{pid: int(cred.Pid), uid: int(cred.Uid)}
+		}
+	})
+	return p
+}
+
+func (c *conn) serve() {
+	c.begin()
+	c.Run()
+	c.endHold()
+	c.waits.cancel()
+	c.client.Close()
+	c.waits.running.Wait()
+	if c.stopPeerWatch != nil {
+		c.stopPeerWatch()
+	}
+	c.Close()
+	c.giveBack()
+}
+
+// begin prepares an admitted connection for its first request.
+func (c *conn) begin() {
+	c.client = c.s.locker.NewClient()
+	c.who = &store.Who{PID: c.peer.pid}
+	c.waits = waits{c: c}
+	c.w = wire.NewWriter(&c.Out)
+	c.yield = c.proceed
+	c.memory = reserver{c: c, reserved: &c.Memory, slot: c.Slot}
+	c.ctx = locks.WithReserver(context.Background(), &c.memory)
+	c.ctx = locks.WithRequest(c.ctx, &c.lockRequest)
+	c.TolerateSlowReader(c.client.HoldsLocks)
+}
+
+// Peer is part of server.Protocol.
+func (c *conn) Peer() []any { return []any{"pid", c.peer.pid, "uid", c.peer.uid} }
+
+// ReadBy gives the client limits.message_timeout for hello and for each unfinished message. A lock
+// holder is exempt: if it times out while sending, it completes the message with its next request.
+func (c *conn) ReadBy(int) time.Time {
+	switch {
+	case !c.greeted:
+		return c.opened.Add(c.s.cfg.Timeout)
+	case !c.Began.IsZero() && !c.client.HoldsLocks():
+		return c.Began.Add(c.s.cfg.Timeout)
+	}
+	return time.Time{}
+}
+
+// Explain sends an error that belongs to no request.
+func (c *conn) Explain(err error) {
+	e := asError(err)
+	switch {
+	case errors.Is(err, server.ErrUnfinished):
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		what := "a message that was begun"
+		if !c.greeted {
+			what = "hello"
+		}
+		e = &wire.Error{Code: wire.Protocol, Message: fmt.Sprintf("%s did not arrive whole within %v", what, c.s.cfg.Timeout)}
+		fallthrough
+	default:
+		c.s.cfg.Metrics.malformed.Inc()
+		c.Warn("connection closed: not the client protocol", "error", e)
+	}
+	c.w.Error(0, e)
+}
+
+// Serve runs all requests that have arrived completely.
+func (c *conn) Serve(in []byte) (used int, err error) {
+	for rest := in; ; c.Slot.Served() {
+		var frame []byte
+		frame, rest, err = wire.Next(rest, c.s.cfg.MaxFrame)
+		if errors.Is(err, wire.ErrIncomplete) {
+			c.forget()
+			return len(in) - len(rest), nil
+		}
+		if err == nil {
+			err = c.serveFrame(frame)
+		}
+		if err == nil && len(c.Out) >= server.FlushSize {
+			err = c.FlushInTurn()
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+}
+
+// forget drops the references to the last request. They would keep a buffer in memory that the
+// connection has given back.
+func (c *conn) forget() {
+	c.req.Params.Forget()
+	c.cmd = store.Command{}
+	if len(c.bucket) > keptName {
+		c.bucket = ""
+	}
+}
+
+// serveFrame runs one request. It returns an error when the connection must end.
+func (c *conn) serveFrame(frame []byte) error {
+	err := c.req.Decode(frame)
+	if errors.Is(err, wire.ErrMalformed) {
+		return err
+	}
+	r := &c.req
+	if err == nil && !c.greeted && r.Method.String() != "hello" {
+		return &wire.Error{Code: wire.Protocol, Message: "the first message must be hello"}
+	}
+	start := len(c.Out)
+	c.w.Begin(r.ID)
+	c.later = false
+	if err == nil {
+		err = c.call(r)
+	}
+	switch {
+	case err != nil:
+		c.Out = c.Out[:start]
+		c.w.Error(r.ID, asError(err))
+	case !c.later:
+		c.w.End(start)
+	}
+	if c.later || r.Notification {
+		c.Out = c.Out[:start]
+	}
+	if !c.later {
+		c.s.cfg.Metrics.count(r.Method, err)
+	}
+	return nil
+}
+
+// call runs the request's handler, which writes the result to Out.
+func (c *conn) call(r *wire.Request) error {
+	h := &handlers[r.Method]
+	if !h.early && !c.s.ready.Load() {
+		return ErrStarting
+	}
+	if h.opens && c.s.holds(c, r.Params.Prefix) {
+		return errHeld
+	}
+	if err := c.s.cfg.Tenant.Ask(h.ends || h.endsLock && r.Params.Token != nil); err != nil {
+		return c.tooFast(err)
+	}
+	if err := c.memory.take(int64(len(r.Params.Keys)) * keyCost); err != nil {
+		return err
+	}
+	c.lockRequest = locks.Request{ID: r.ID, WorkerScoped: r.Params.Worker}
+	before := len(c.Out)
+	err := h.serve(c, &r.Params, c.w)
+	if size, limit := len(c.Out)-before, c.s.cfg.MaxFrame+answerSlack; err == nil && size > limit {
+		return wire.TooLargeError("the answer", size, limit)
+	}
+	return err
+}
+
+// keyCost is the memory for one key in a request's list, without the key's bytes. Short keys take
+// more memory here than in the frame.
+const keyCost = int64(unsafe.Sizeof([]byte{}))
+
+// answerSlack is how much longer than the frame limit an answer may be. A session that fits in a
+// commit must also fit in the answer to session.open, which has more fields.
+const answerSlack = 8 << 10
+
+// reserver reserves the memory for answers that are sent together. It is the locks.Reserver of
+// their commands.
+type reserver struct {
+	c        *conn
+	reserved *tenant.Reservation
+	slot     *tenant.Slot // nil: the answer is built in a goroutine of its own, which has no turn
+}
+
+// Reserve reserves memory for n more bytes of an answer. Its errors can be sent to the client.
+func (r *reserver) Reserve(n int64) error {
+	if limit := r.c.s.cfg.MaxFrame + answerSlack; n > int64(limit) {
+		return wire.TooLargeError("the answer", int(n), limit)
+	}
+	return r.check(n, r.reserved.Reserve(n, r.slot))
+}
+
+// take makes sure that n bytes are reserved for the answer and the data that it is built from.
+func (r *reserver) take(n int64) error { return r.check(n, r.reserved.Ensure(n, r.slot)) }
+
+// check counts and logs a refused reservation.
+func (r *reserver) check(n int64, err error) error {
+	if err == nil {
+		return nil
+	}
+	r.c.Refused(r.c.s.cfg.Tenant, tenant.Unread, "answer refused: other answers use the memory",
+		"size", n, "limit", r.c.s.cfg.Tenant.Unread.Limit())
+	return err
+}
+
+func (c *conn) command(op store.Op, bucket, key []byte) *store.Command {
+	if string(bucket) != c.bucket {
+		c.bucket = string(bucket)
+	}
+	c.cmd = store.Command{
+		Op: op, Space: store.Space{Tenant: c.s.cfg.Tenant.Name, Bucket: c.bucket}, Key: key,
+		MaxResult: tenant.Free, SessionUser: c.sessions.listedUser,
+	}
+	return &c.cmd
+}
+
+// proceed is called from time to time by long requests. It lets other connections run. It returns
+// false when the answer is no longer needed. While the server closes, it does not ask whether the
+// client has gone: the answer would always be yes.
+func (c *conn) proceed() bool {
+	c.Slot.Yield()
+	return c.s.net.Context.Err() == nil && (c.Ending() || !c.Gone())
+}
+
+func (c *conn) do(cmd *store.Command) (store.Result, error) {
+	cmd.Yield = c.yield
+	return c.client.Do(c.ctx, cmd)
+}
+
+// ask is like do, and returns an error if the store refuses the command.
+func (c *conn) ask(cmd *store.Command) (store.Result, error) {
+	r, err := c.do(cmd)
+	if err == nil && r.Status == store.Refused {
+		err = refusal(&r)
+	}
+	return r, err
+}
+
+// requester returns the client's identity, with the script that runs now.
+func (c *conn) requester(script []byte) *store.Who {
+	const shown = 1 << 10
+	if script = script[:min(len(script), shown)]; string(script) != c.who.Script {
+		who := *c.who
+		who.Script = string(script)
+		c.who = &who
+	}
+	return c.who
+}
+
+// own copies a command, so that it stays valid after its frame is gone and the connection's turn
+// has ended.
+func own(cmd *store.Command) *store.Command {
+	o := *cmd
+	o.Yield = nil
+	o.Key, o.Token = slices.Clone(cmd.Key), slices.Clone(cmd.Token)
+	return &o
+}

@@ -1,0 +1,62 @@
+package php
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// Metrics counts the requests and refusals of all client-protocol servers of a daemon.
+type Metrics struct {
+	requests          []map[wire.Code]prometheus.Counter // by method and error code; the empty code is "ok"
+	refusals          *prometheus.CounterVec
+	merges            prometheus.Counter
+	sessionOverwrites prometheus.Counter
+	keyOverwrites     prometheus.Counter
+	malformed         prometheus.Counter
+	turnedAway        prometheus.Counter
+}
+
+// NewMetrics creates the metrics and registers them with r.
+func NewMetrics(r prometheus.Registerer) *Metrics {
+	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "coatcheck_requests_total", Help: "Requests of the client protocol, by method and outcome (ok or the error's code).",
+	}, []string{"method", "outcome"})
+	m := &Metrics{
+		requests: make([]map[wire.Code]prometheus.Counter, len(handlers)),
+		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "coatcheck_session_writes_refused_total", Help: "Session writes that were refused, by reason.",
+		}, []string{"reason"}),
+		malformed: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "coatcheck_connections_malformed_total", Help: "Connections closed because their data was not the client protocol.",
+		}),
+		turnedAway: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "coatcheck_connections_refused_total", Help: "Connections refused because limits.connections were open. A tenant's refusals are in coatcheck_tenant_refused_total.",
+		}),
+	}
+	m.merges = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "coatcheck_session_merges_total", Help: "Session writes that were merged with a concurrent write.",
+	})
+	overwrites := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "coatcheck_session_overwrites_total", Help: "Session writes that discarded a concurrent change, by scope (session or merge_key).",
+	}, []string{"scope"})
+	m.sessionOverwrites = overwrites.WithLabelValues("session")
+	m.keyOverwrites = overwrites.WithLabelValues("merge_key")
+	r.MustRegister(m.merges, overwrites, requests, m.refusals, m.malformed, m.turnedAway)
+	for method := range m.requests {
+		byCode := map[wire.Code]prometheus.Counter{"": requests.WithLabelValues(wire.Method(method).String(), "ok")}
+		for _, code := range wire.Codes {
+			byCode[code] = requests.WithLabelValues(wire.Method(method).String(), string(code))
+		}
+		m.requests[method] = byCode
+	}
+	return m
+}
+
+func (m *Metrics) count(method wire.Method, err error) {
+	if err == nil {
+		m.requests[method][""].Inc()
+		return
+	}
+	m.requests[method][asError(err).Code].Inc()
+}

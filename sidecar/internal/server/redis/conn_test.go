@@ -1,0 +1,146 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// standingConn is the server's end of a connection whose client sends nothing. The test serves the
+// connection itself.
+type standingConn struct {
+	*conn
+	rest []byte // unfinished commands
+}
+
+func standing(t testing.TB) *standingConn { return standingOn(t, inMemory()) }
+
+// standingOn is like standing, with another executor.
+func standingOn(t testing.TB, a journal.Executor) *standingConn {
+	t.Helper()
+	s, listener := newServer(t, a)
+	dial(t, listener.Addr().String())
+	nc, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { nc.Close() })
+	c, err := newConn(s, nc)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if f := s.admit(c); f != "" {
+		t.Fatal(f)
+	}
+	return &standingConn{conn: c}
+}
+
+// feed serves bytes as if they had arrived, and returns the answers.
+func (c *standingConn) feed(in string) string {
+	c.rest = append(c.rest, in...)
+	c.Out = c.Out[:0]
+	used, _ := c.Serve(c.rest)
+	c.rest = c.rest[:copy(c.rest, c.rest[used:])]
+	return string(c.Out)
+}
+
+// TestReadingAllocatesNothing: A GET allocates no memory, except for the answer that feed copies.
+func TestReadingAllocatesNothing(t *testing.T) {
+	c := standing(t)
+	c.feed("SET k v\r\n")
+	for command, want := range map[string]string{
+		"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n":    "$1\r\nv\r\n",
+		"*2\r\n$3\r\nTTL\r\n$1\r\nk\r\n":    ":-1\r\n",
+		"*2\r\n$6\r\nSTRLEN\r\n$1\r\nk\r\n": ":1\r\n",
+		"*1\r\n$4\r\nPING\r\n":              "+PONG\r\n",
+	} {
+		if got := c.feed(command); got != want {
+			t.Fatalf("%q: %q", command, got)
+		}
+		// One allocation is the string that feed returns.
+		if n := testing.AllocsPerRun(100, func() { c.feed(command) }); n > 1 {
+			t.Errorf("%q: %v allocations", command, n)
+		}
+	}
+}
+
+// failing is an executor that decides nothing.
+type failing struct{ err error }
+
+func (f failing) Do(context.Context, *store.Command) (store.Result, error) {
+	return store.Result{}, f.err
+}
+
+// TestNothingIsGuessedWhenNothingIsDecided: If the owner does not answer, every command returns
+// CLUSTERDOWN. If it decided nothing, every command returns TRYAGAIN. Neither may look like a
+// missing key.
+func TestNothingIsGuessedWhenNothingIsDecided(t *testing.T) {
+	for err, class := range map[error]string{
+		fmt.Errorf("node b: %w", journal.ErrUnreachable): "-CLUSTERDOWN ",
+		fmt.Errorf("node b: %w", journal.ErrNotDecided):  "-TRYAGAIN ",
+		journal.ErrSeveralOwners:                         "-CROSSSLOT ",
+		fmt.Errorf("disk: %w", journal.ErrCannotKeep):    "-MISCONF ",
+		fmt.Errorf("disk: %w", journal.ErrNotKept):       "-CLUSTERDOWN ",
+		errors.New("something else"):                     "-ERR ",
+	} {
+		c := standingOn(t, failing{err})
+		for _, command := range []string{
+			"GET k", "SET k v", "DEL a b", "MGET a b", "MSETNX a 1 b 2", "KEYS *", "SCAN 0", "DBSIZE", "RANDOMKEY", "FLUSHALL", "INFO",
+		} {
+			if got := c.feed(command + "\r\n"); !strings.HasPrefix(got, class) || strings.Count(got, "\r\n") != 1 {
+				t.Errorf("%s: %q, want %s", command, got, class)
+			}
+		}
+		if got := c.feed("MULTI\r\nGET k\r\nEXEC\r\n"); !strings.HasPrefix(got, "+OK\r\n+QUEUED\r\n"+class) {
+			t.Errorf("MULTI: %q", got)
+		}
+	}
+}
+
+func BenchmarkGet(b *testing.B) {
+	c := standing(b)
+	c.feed("SET k v\r\n")
+	b.ReportAllocs()
+	for b.Loop() {
+		c.feed("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n")
+	}
+}
+
+func BenchmarkSet(b *testing.B) {
+	c := standing(b)
+	b.ReportAllocs()
+	for b.Loop() {
+		c.feed("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nvalue\r\n")
+	}
+}
+
+// FuzzCommands: No input may cause a panic, or let a command do something that is not allowed.
+func FuzzCommands(f *testing.F) {
+	for _, seed := range []string{
+		"SET k v EX 10 NX GET\r\n", "MULTI\r\nSET k v\r\nEXEC\r\n", "HSET h f v\r\nHGETALL h\r\n", "SCAN 0 MATCH a* COUNT 5\r\n",
+		"EVAL \"return redis.call('exists',KEYS[1])<1 and redis.call('setex',KEYS[1],ARGV[2],ARGV[1])\" 1 k v 10\r\n",
+		"HELLO 3 AUTH default x SETNAME y\r\n", "GETEX k PXAT 5\r\nEXPIRE k 5 XX LT\r\n", "COMMAND INFO get\r\nCONFIG GET *\r\n",
+		"INCRBYFLOAT k 1e300\r\nINCRBY k 5\r\nAPPEND k x\r\nRENAME k l\r\n", "KEYS [a-\r\nDELEX k IFEQ v\r\nDELIFEQ k v\r\n", "CLIENT INFO\r\nINFO\r\n",
+	} {
+		f.Add(seed)
+	}
+	c := standing(f)
+	f.Fuzz(func(t *testing.T, in string) {
+		c.rest, c.in = nil, newReader(readLimits{args: c.s.cfg.MaxArguments, size: c.s.cfg.MaxCommand})
+		c.multi, c.quit, c.w.resp3 = nil, false, false
+		c.setUser(defaultUser, "test")
+		c.feed(in)
+		if c.space.Tenant != "test" {
+			t.Errorf("%q changed the tenant to %q", in, c.space.Tenant)
+		}
+		if len(c.Out) > c.s.cfg.OutputBuffer+server.FlushSize {
+			t.Errorf("%q was answered with %d bytes", in, len(c.Out))
+		}
+	})
+}

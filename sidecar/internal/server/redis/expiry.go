@@ -1,0 +1,112 @@
+package redis
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// unit says how to read a number as a time.
+type unit struct {
+	seconds  bool // in seconds, otherwise in milliseconds
+	absolute bool // since 1970, otherwise from now
+}
+
+// unitOf returns the unit of a command or option: those in milliseconds begin with p, such as PX
+// and PEXPIRE, and those with an absolute time end with AT.
+func unitOf(word []byte) unit {
+	return unit{seconds: toLower(word[0]) != 'p', absolute: is(word[len(word)-2:], "at")}
+}
+
+// milliseconds converts n to milliseconds. It returns false if the result does not fit in 64 bits.
+func (u unit) milliseconds(n int64) (int64, bool) {
+	if u.seconds {
+		if n > math.MaxInt64/1000 || n < math.MinInt64/1000 {
+			return 0, false
+		}
+		n *= 1000
+	}
+	return n, u.absolute || n <= math.MaxInt64-time.Now().UnixMilli()
+}
+
+// past is a time that has passed on every clock. An expiry at this time removes the value.
+const past = 1
+
+// expire sets a store command's expiry to the client's number. A number of 0 or less is an error,
+// unless the value may expire at once.
+func expire(cmd *store.Command, u unit, number []byte, name string, atOnce bool) failure {
+	n, ok := store.ParseInt(number)
+	if !ok {
+		return errNotInteger
+	}
+	n, ok = u.milliseconds(n)
+	switch {
+	case !ok || n <= 0 && !atOnce:
+		return invalidExpiry(name)
+	case n <= 0:
+		cmd.At = past
+	case u.absolute:
+		cmd.At = n
+	default:
+		cmd.TTL = n
+	}
+	return ""
+}
+
+// planExpire plans EXPIRE and similar commands: key, time, conditions.
+func planExpire(c *conn, q *call) failure {
+	condition, f := expiryCondition(q.args[3:])
+	if f != "" {
+		return f
+	}
+	cmd := c.add(store.OpExpire, q.args[1])
+	cmd.Expiry = condition
+	return expire(cmd, unitOf(q.args[0]), q.args[2], q.cmd.name, true)
+}
+
+func expiryCondition(options [][]byte) (store.ExpiryCondition, failure) {
+	const nx, xx, gt, lt = 1, 2, 4, 8
+	given := 0
+	for _, o := range options {
+		at := slices.IndexFunc([]string{"nx", "xx", "gt", "lt"}, func(word string) bool { return is(o, word) })
+		if at < 0 {
+			return 0, failure("ERR Unsupported option " + printable(o))
+		}
+		given |= 1 << at
+	}
+	switch given {
+	case 0:
+		return store.AnyExpiry, ""
+	case nx:
+		return store.IfNoExpiry, ""
+	case xx:
+		return store.IfExpiry, ""
+	case gt, gt | xx: // a key without an expiry never matches GT, so XX changes nothing
+		return store.IfLater, ""
+	case lt:
+		return store.IfSooner, ""
+	case lt | xx:
+		return store.IfSoonerExpiry, ""
+	}
+	if given&nx != 0 {
+		return 0, errNX
+	}
+	return 0, errGTLT
+}
+
+// replyTTL returns the reply of TTL and PTTL: the time to the expiry in this unit, rounded.
+func replyTTL(unit time.Duration) func(*conn, *call) {
+	ms := unit.Milliseconds()
+	return func(c *conn, q *call) {
+		switch r := &q.rs[0]; {
+		case !r.Found:
+			c.w.int(-2)
+		case r.N < 0:
+			c.w.int(-1)
+		default:
+			c.w.int((r.N + ms/2) / ms)
+		}
+	}
+}

@@ -1,0 +1,134 @@
+package redis
+
+import "strings"
+
+// literalPrefix returns the part of the pattern before the first special character. Every matching
+// key begins with it.
+func literalPrefix(pattern []byte) []byte {
+	for i, b := range pattern {
+		if strings.IndexByte(`*?[\`, b) >= 0 {
+			return pattern[:i]
+		}
+	}
+	return pattern
+}
+
+// maxPattern is the longest pattern, in bytes. The time to match a key grows with the length of
+// both.
+const maxPattern = 1 << 10
+
+// glob is a pattern with *, ?, [abc] and [^a-z]. A backslash makes the next character literal. The
+// pattern consists of elements, which match one byte each, and of stars between them.
+//
+// match follows all possible matches at the same time (Baeza-Yates and Gonnet, 1992). Bit i is set
+// when the bytes so far match the first i elements. So each byte of a key takes one step per 64
+// elements, for any number of stars.
+type glob struct {
+	words    int      // number of 64-bit words per state
+	elements int      // number of elements
+	takes    []uint64 // words for each byte: bit i is set if element i (from 0) matches the byte
+	stars    []uint64 // bit i is set if a star follows the first i elements
+	state    []uint64
+}
+
+func newGlob(pattern []byte) *glob {
+	words := len(pattern)/64 + 1
+	buf := make([]uint64, (256+2)*words)
+	g := &glob{words: words, takes: buf[:256*words], stars: buf[256*words : 257*words], state: buf[257*words:]}
+	for len(pattern) > 0 {
+		word, bit := g.elements/64, uint64(1)<<(g.elements%64)
+		if pattern[0] == '*' {
+			g.stars[word] |= bit
+			pattern = pattern[1:]
+			continue
+		}
+		set, width := element(pattern)
+		for b, in := range set {
+			if in {
+				g.takes[b*words+word] |= bit
+			}
+		}
+		g.elements++
+		pattern = pattern[width:]
+	}
+	return g
+}
+
+func (g *glob) match(key string) bool {
+	clear(g.state)
+	g.state[0] = 1
+	word, all := g.elements/64, uint64(1)<<(g.elements%64)
+	for i := range len(key) {
+		if g.state[word]&g.stars[word]&all != 0 {
+			return true // the star matches the rest
+		}
+		if !g.step(key[i]) {
+			return false
+		}
+	}
+	return g.state[word]&all != 0
+}
+
+// step processes one byte. It returns false if the key can't match any more.
+func (g *glob) step(b byte) bool {
+	takes := g.takes[int(b)*g.words:]
+	var carry, alive uint64
+	for w, s := range g.state {
+		taken := s & takes[w]
+		g.state[w] = taken<<1 | carry | s&g.stars[w]
+		carry = taken >> 63
+		alive |= g.state[w]
+	}
+	return alive != 0
+}
+
+type byteSet [256]bool
+
+// element returns the bytes that the first element of a pattern matches, and the element's length
+// in the pattern.
+func element(pattern []byte) (set byteSet, width int) {
+	switch {
+	case pattern[0] == '?':
+		for b := range set {
+			set[b] = true
+		}
+		return set, 1
+	case pattern[0] == '[':
+		return class(pattern)
+	case pattern[0] == '\\' && len(pattern) > 1:
+		set[pattern[1]] = true
+		return set, 2
+	}
+	set[pattern[0]] = true
+	return set, 1
+}
+
+// class is like element, for a class in brackets. As in Redis, a class without a closing bracket
+// ends with the pattern.
+func class(pattern []byte) (set byteSet, width int) {
+	i := 1
+	negated := i < len(pattern) && pattern[i] == '^'
+	if negated {
+		i++
+	}
+	for ; i < len(pattern) && pattern[i] != ']'; i++ {
+		switch {
+		case pattern[i] == '\\' && i+1 < len(pattern):
+			i++
+			set[pattern[i]] = true
+		case i+2 < len(pattern) && pattern[i+1] == '-':
+			for b := int(min(pattern[i], pattern[i+2])); b <= int(max(pattern[i], pattern[i+2])); b++ {
+				set[b] = true
+			}
+			i += 2
+		default:
+			set[pattern[i]] = true
+		}
+	}
+	if negated {
+		for b := range set {
+			set[b] = !set[b]
+		}
+	}
+	return set, min(i+1, len(pattern))
+}

@@ -1,0 +1,133 @@
+package redis
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// redisVersion is the version of Redis whose commands and messages this package follows.
+const redisVersion = "7.0.15"
+
+func runInfo(c *conn, args [][]byte) failure {
+	stats, f := c.stats()
+	if f != "" {
+		return f
+	}
+	uptime := int64(time.Since(c.s.started).Seconds())
+	var b strings.Builder
+	for _, section := range []struct {
+		name  string
+		lines []any // names and values in turn
+	}{
+		{"Server", []any{
+			"redis_version", redisVersion, "redis_mode", "standalone", "coatcheck_version", c.s.cfg.Version,
+			"process_id", os.Getpid(), "uptime_in_seconds", uptime, "uptime_in_days", uptime / 86400,
+		}},
+		{"Clients", []any{"connected_clients", c.Tenant.Connections.Used(), "maxclients", c.maxClients()}},
+		{"Memory", []any{"used_memory", stats.Bytes, "maxmemory", stats.Limit}},
+		{"Stats", []any{"total_commands_processed", c.Tenant.Requests(), "evicted_keys", stats.Evicted}},
+		{"Replication", []any{"role", "master", "connected_slaves", 0}},
+		{"Keyspace", nil},
+	} {
+		if !wanted(args[1:], strings.ToLower(section.name)) {
+			continue
+		}
+		if section.name == "Keyspace" {
+			if section.lines, f = c.keyspace(); f != "" {
+				return f
+			}
+		}
+		if b.Len() > 0 {
+			b.WriteString("\r\n")
+		}
+		fmt.Fprintf(&b, "# %s\r\n", section.name)
+		for line := range slices.Chunk(section.lines, 2) {
+			fmt.Fprintf(&b, "%v:%v\r\n", line...)
+		}
+	}
+	c.w.text(b.String())
+	return ""
+}
+
+func wanted(names [][]byte, section string) bool {
+	return len(names) == 0 || slices.ContainsFunc(names, func(name []byte) bool {
+		return is(name, section, "default", "all", "everything")
+	})
+}
+
+// maxClients returns the connection limit that applies to the tenant.
+func (c *conn) maxClients() int64 {
+	if own := c.Tenant.Connections.Limit(); own > 0 {
+		return min(own, c.s.cfg.Connections.Limit())
+	}
+	return c.s.cfg.Connections.Limit()
+}
+
+func (c *conn) stats() (store.Stats, failure) {
+	r, f := c.do(&store.Command{Op: store.OpStats, Space: store.Space{Tenant: c.Tenant.Name}})
+	return r.Stats, f
+}
+
+// maxSpaces is how many buckets INFO reads.
+const maxSpaces = 10_000
+
+// keyspace returns the number of values in each of the tenant's databases.
+func (c *conn) keyspace() (lines []any, f failure) {
+	r, f := c.do(&store.Command{
+		Op: store.OpListSpaces, Space: store.Space{Tenant: c.Tenant.Name}, Limit: maxSpaces,
+	})
+	for _, s := range r.Spaces {
+		name := cmp.Or(s.Space.Bucket, "0")
+		if _, numbered := store.ParseInt([]byte(name)); numbered && s.Values > 0 {
+			lines = append(lines, "db"+name, fmt.Sprintf("keys=%d,expires=%d,avg_ttl=0", s.Values, s.Expiring))
+		}
+	}
+	return lines, f
+}
+
+func runConfigSet(c *conn, _ [][]byte) failure {
+	c.reportUnsupported(kindCommand, "config|set")
+	return "ERR CONFIG SET is not served: settings are in the daemon's configuration file"
+}
+
+func runConfigGet(c *conn, args [][]byte) failure {
+	stats, f := c.stats()
+	if f != "" {
+		return f
+	}
+	settings := [][2]string{
+		{"appendonly", "no"},
+		{"databases", fmt.Sprint(databases)},
+		{"maxclients", fmt.Sprint(c.maxClients())},
+		{"maxmemory", fmt.Sprint(stats.Limit)},
+		{"proto-max-bulk-len", fmt.Sprint(c.s.cfg.MaxCommand)},
+		{"save", ""},
+		{"timeout", fmt.Sprint(int64(c.s.cfg.IdleTimeout.Seconds()))},
+	}
+	asked := make(map[string]bool)
+	for _, pattern := range args[2:] {
+		g, f := globOf(bytes.ToLower(pattern))
+		if f == "" {
+			f = c.proceed() // there can be many long patterns
+		}
+		if f != "" {
+			return f
+		}
+		for _, s := range settings {
+			asked[s[0]] = asked[s[0]] || g.match(s[0])
+		}
+	}
+	found := slices.DeleteFunc(settings, func(s [2]string) bool { return !asked[s[0]] })
+	c.w.mapping(len(found))
+	for _, s := range found {
+		c.w.texts(s[:]...)
+	}
+	return ""
+}

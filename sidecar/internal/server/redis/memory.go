@@ -1,0 +1,59 @@
+package redis
+
+import (
+	"slices"
+	"unsafe"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+)
+
+// errNoMemory is returned when a reply has waited too long for memory that other replies use. The
+// command has changed nothing.
+const errNoMemory failure = "TRYAGAIN other replies use the memory that this one needs (limits.unread)"
+
+// Reserve reserves memory for n more bytes of a reply, or returns a failure. With this method the
+// connection is the locks.Reserver of its commands.
+func (c *conn) Reserve(n int64) error {
+	if n > int64(c.s.cfg.OutputBuffer) {
+		return errLargeReply
+	}
+	if c.Memory.Reserve(n, c.Slot) != nil {
+		return c.noMemory(n)
+	}
+	return nil
+}
+
+// take makes sure that n bytes are reserved for the reply and the data that it is built from.
+func (c *conn) take(n int64) failure {
+	if c.Memory.Ensure(n, c.Slot) != nil {
+		return c.noMemory(n)
+	}
+	return ""
+}
+
+func (c *conn) noMemory(n int64) failure {
+	c.Refused(c.Tenant, tenant.Unread, "answer refused: other answers use the memory", "size", n, "limit", c.Tenant.Unread.Limit())
+	return errNoMemory
+}
+
+// stepCost is the memory for a store command and its result. It is much more than a short key has.
+const stepCost = int64(unsafe.Sizeof(store.Command{}) + unsafe.Sizeof(store.Result{}))
+
+// makePlan starts a new plan for up to steps store commands. It returns a failure if there is no
+// memory for them and their results.
+func (c *conn) makePlan(steps int) failure {
+	if f := c.take(int64(steps) * stepCost); f != "" {
+		return f
+	}
+	c.plan = slices.Grow(c.plan[:0], steps)
+	return ""
+}
+
+// steps returns the largest number of store commands for a call with n arguments, with its name.
+func (cmd *command) steps(n int) int {
+	if cmd.keys.last < 0 {
+		return n / cmd.keys.step
+	}
+	return 1
+}

@@ -1,0 +1,111 @@
+package redis
+
+import (
+	"strconv"
+
+	"github.com/tidwall/redcon"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// writer writes replies in the client's version of the protocol.
+type writer struct {
+	*server.Conn // the replies go to Out
+	resp3        bool
+	class        string // first word of the last error
+}
+
+func (w *writer) ok()               { w.Out = redcon.AppendOK(w.Out) }
+func (w *writer) simple(s string)   { w.Out = redcon.AppendString(w.Out, s) }
+func (w *writer) int(n int64)       { w.Out = redcon.AppendInt(w.Out, n) }
+func (w *writer) bulk(b []byte)     { w.Out = redcon.AppendBulk(w.Out, b) }
+func (w *writer) bulkText(s string) { w.Out = redcon.AppendBulkString(w.Out, s) }
+func (w *writer) array(n int)       { w.Out = redcon.AppendArray(w.Out, n) }
+
+func (w *writer) texts(all ...string) {
+	for _, s := range all {
+		w.bulkText(s)
+	}
+}
+
+// bulkOrNull writes bytes, or null for nil.
+func (w *writer) bulkOrNull(b []byte) {
+	if b == nil {
+		w.null()
+		return
+	}
+	w.bulk(b)
+}
+
+// value writes a value, or null if there is none.
+func (w *writer) value(r *store.Result) {
+	if !r.Found {
+		w.null()
+		return
+	}
+	w.header('$', r.Len())
+	w.Out = append(r.Append(w.Out), "\r\n"...)
+}
+
+func (w *writer) flag(b bool) {
+	if b {
+		w.int(1)
+		return
+	}
+	w.int(0)
+}
+
+func (w *writer) nullArray() {
+	if w.resp3 {
+		w.null()
+	} else {
+		w.header('*', -1)
+	}
+}
+
+func (w *writer) null() {
+	if w.resp3 {
+		w.Out = append(w.Out, "_\r\n"...)
+		return
+	}
+	w.Out = append(w.Out, "$-1\r\n"...)
+}
+
+// mapping begins a map of n pairs. In RESP2 this is an array with 2n elements.
+func (w *writer) mapping(n int) {
+	if !w.resp3 {
+		w.array(2 * n)
+		return
+	}
+	w.header('%', n)
+}
+
+// set begins a set of n elements. In RESP2 this is an array.
+func (w *writer) set(n int) {
+	if !w.resp3 {
+		w.array(n)
+		return
+	}
+	w.header('~', n)
+}
+
+func (w *writer) header(kind byte, n int) {
+	w.Out = strconv.AppendInt(append(w.Out, kind), int64(n), 10)
+	w.Out = append(w.Out, "\r\n"...)
+}
+
+// text writes text for people. In RESP2 this is a normal string.
+func (w *writer) text(s string) {
+	if !w.resp3 {
+		w.bulkText(s)
+		return
+	}
+	w.header('=', len("txt:")+len(s))
+	w.Out = append(append(append(w.Out, "txt:"...), s...), "\r\n"...)
+}
+
+func (w *writer) fail(f failure) {
+	w.Out = redcon.AppendError(w.Out, string(f))
+	w.class = f.class()
+}

@@ -1,0 +1,213 @@
+package redis
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+)
+
+// serve starts a server and returns it with its address.
+func serve(t *testing.T, change ...func(*Config)) (*Server, string) {
+	t.Helper()
+	s, listener := newServer(t, inMemory(), change...)
+	go s.Serve()
+	return s, listener.Addr().String()
+}
+
+func inMemory() journal.Executor {
+	return journal.NewLocal(store.New(store.Limits{}), func() int64 { return 1_000_000 }, nil)
+}
+
+// newServer returns a server that does not accept connections yet.
+func newServer(t testing.TB, a journal.Executor, change ...func(*Config)) (*Server, net.Listener) {
+	t.Helper()
+	listener, err := net.Listen("unix", filepath.Join(t.TempDir(), "resp.sock"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { listener.Close() })
+	registry := prometheus.NewRegistry()
+	l := locks.New(a, locks.Config{Log: slog.New(slog.DiscardHandler), Metrics: locks.NewMetrics(registry)})
+	cfg := Config{
+		Tenant: "test", Tenants: tenant.NewSet(map[string]tenant.Limits{"test": {Unfinished: 1 << 20}}, nil), Connections: tenant.NewQuota(1000),
+		MaxArguments: 100, MaxCommand: 1 << 20, OutputBuffer: 1 << 20, Timeout: time.Minute,
+		Log: slog.New(slog.DiscardHandler), Metrics: NewMetrics(registry),
+	}
+	for _, f := range change {
+		f(&cfg)
+	}
+	return New(cfg, listener, l), listener
+}
+
+// closes fails the test unless the server closes in time.
+func closes(t *testing.T, s *Server) {
+	t.Helper()
+	closed := make(chan struct{})
+	go func() {
+		s.Close()
+		close(closed)
+	}()
+	select {
+	case <-closed:
+	case <-time.After(10 * time.Second):
+		t.Fatal("the server still serves a client")
+	}
+}
+
+// within fails the test unless done returns true in time.
+func within(t *testing.T, limit time.Duration, what string, done func() bool) {
+	t.Helper()
+	for began := time.Now(); !done(); time.Sleep(5 * time.Millisecond) {
+		if time.Since(began) > limit {
+			t.Fatal(what)
+		}
+	}
+}
+
+// TestAnEndThatComesWithTheLastBytesIsSeen: The poller reports the data and the end of the
+// connection together, and only once.
+func TestAnEndThatComesWithTheLastBytesIsSeen(t *testing.T) {
+	s, path := serve(t)
+	defer s.Close()
+	for _, last := range []string{"\r\n", "PING\r\n", "*1\r\n$4\r\nPI", "SET k v\r\n"} {
+		for range 100 {
+			c := dial(t, path)
+			io.WriteString(c, last)
+			c.Close()
+		}
+	}
+	within(t, 10*time.Second, "connections whose clients have gone are still open", func() bool { return s.Connections() == 0 })
+}
+
+// TestCloseEndsThoughAClientKeepsSending: The server answers the data that it has read, and reads
+// no more.
+func TestCloseEndsThoughAClientKeepsSending(t *testing.T) {
+	s, path := serve(t)
+	c := dial(t, path)
+	sent := make(chan error, 1)
+	go func() {
+		_, err := io.Copy(c, repeated("SET key value\r\n"))
+		sent <- err
+	}()
+	c.expect("+OK")
+	go io.Copy(io.Discard, c.r)
+	closes(t, s)
+	if err := <-sent; err == nil || errors.Is(err, net.ErrClosed) {
+		t.Errorf("the client ended by itself: %v", err)
+	}
+}
+
+// repeated is an endless text.
+type repeated string
+
+func (r repeated) Read(b []byte) (n int, err error) {
+	for n+len(r) <= len(b) {
+		n += copy(b[n:], r)
+	}
+	return n, nil
+}
+
+// client is the client's end of a connection.
+type client struct {
+	net.Conn
+	t testing.TB
+	r *bufio.Reader
+}
+
+func dial(t testing.TB, path string) *client {
+	t.Helper()
+	nc, err := net.Dial("unix", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { nc.Close() })
+	nc.SetDeadline(time.Now().Add(20 * time.Second))
+	return &client{nc, t, bufio.NewReader(nc)}
+}
+
+// send sends the words as one command.
+func (c *client) send(words ...string) {
+	c.t.Helper()
+	if _, err := io.WriteString(c, encode(words...)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func encode(words ...string) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "*%d\r\n", len(words))
+	for _, word := range words {
+		fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(word), word)
+	}
+	return b.String()
+}
+
+// expect reads a line that must begin with this text.
+func (c *client) expect(beginning string) {
+	c.t.Helper()
+	if line, err := c.r.ReadString('\n'); err != nil || !strings.HasPrefix(line, beginning) {
+		c.t.Fatalf("answered %q, %v; want %s", line, err, beginning)
+	}
+}
+
+// ends fails the test unless the server closes the connection. It returns the data that arrived
+// before.
+func (c *client) ends() string {
+	c.t.Helper()
+	said, err := io.ReadAll(c.r)
+	if err != nil && !errors.Is(err, syscall.ECONNRESET) {
+		c.t.Fatalf("it was not ended: %v, after %q", err, said)
+	}
+	return string(said)
+}
+
+// TestAnIdleClientKeepsNothingOfItsLastCommand: Together, the buffers of many idle clients would
+// exceed the limit.
+func TestAnIdleClientKeepsNothingOfItsLastCommand(t *testing.T) {
+	s, path := serve(t)
+	defer s.Close()
+	inUse := func() int64 {
+		runtime.GC()
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	const clients, size = 60, 400_000
+	value, before := strings.Repeat("v", size), inUse()
+	for i := range clients {
+		c := dial(t, path)
+		switch i % 3 {
+		case 0:
+			c.send("SET", "k", value)
+		case 1:
+			c.send("MSET", "k", value, "l", "w")
+		case 2:
+			c.send("MSET", "k", value, "l", "w")
+			c.send("SET", "l", "x") // has a shorter plan, so a part of the first plan remains
+			c.expect("+OK")
+		}
+		c.expect("+OK")
+	}
+	var grown int64
+	within(t, 10*time.Second, "idle clients keep what they sent", func() bool {
+		grown = inUse() - before
+		return grown < clients*size/4
+	})
+	t.Logf("%d clients keep %d bytes", clients, grown)
+}

@@ -1,0 +1,229 @@
+package redis
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// The positions of a command's keys, as COMMAND reports them.
+var (
+	noKeys   = keyRange{}
+	oneKey   = keyRange{1, 1, 1}
+	twoKeys  = keyRange{1, 2, 1}
+	allKeys  = keyRange{1, -1, 1}
+	keyPairs = keyRange{1, -1, 2}
+)
+
+// newTable returns the commands by name. Each server has its own table with its own counters.
+func newTable() map[string]*command {
+	return byName(stringCommands(), keyCommands(), hashCommands(), connectionCommands())
+}
+
+func byName(lists ...[]command) map[string]*command {
+	table := make(map[string]*command)
+	for _, cmd := range slices.Concat(lists...) {
+		table[cmd.name] = &cmd
+	}
+	return table
+}
+
+func stringCommands() []command {
+	return []command{
+		{name: "get", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpGet), reply: replyValue},
+		{name: "set", arity: -3, traits: writes, keys: oneKey, plan: planSet, reply: replySet},
+		{name: "setex", arity: 4, traits: writes, keys: oneKey, plan: planSetEx, reply: replyOK},
+		{name: "psetex", arity: 4, traits: writes, keys: oneKey, plan: planSetEx, reply: replyOK},
+		{name: "setnx", arity: 3, traits: writes | quick, keys: oneKey, plan: with(store.OpSet, setIfAbsent), reply: replyDone},
+		{name: "getset", arity: 3, traits: writes | quick, keys: oneKey, plan: with(store.OpSet, setAndGet), reply: replyValue},
+		{name: "getdel", arity: 2, traits: writes | quick, keys: oneKey, plan: plain(store.OpGetDel), reply: replyValue},
+		{name: "getex", arity: -2, traits: writes | quick, keys: oneKey, plan: planGetEx, reply: replyValue},
+		{name: "mget", arity: -2, traits: looksAtRefusals, keys: allKeys, plan: forEachKey(store.OpGet), reply: replyMGet, many: runMGet},
+		{name: "mset", arity: -3, traits: writes, keys: keyPairs, plan: planMSet, reply: replyOK},
+		{name: "msetnx", arity: -3, traits: writes | notInMulti, keys: keyPairs, plan: planMSetNX, reply: replyMSetNX},
+		{name: "incr", arity: 2, traits: writes | quick, keys: oneKey, plan: with(store.OpIncr, func(cmd *store.Command, _ [][]byte) { cmd.Delta = 1 }), reply: replyN},
+		{name: "decr", arity: 2, traits: writes | quick, keys: oneKey, plan: with(store.OpIncr, func(cmd *store.Command, _ [][]byte) { cmd.Delta = -1 }), reply: replyN},
+		{name: "incrby", arity: 3, traits: writes | quick, keys: oneKey, plan: planAdd(store.OpIncr, 1), reply: replyN},
+		{name: "decrby", arity: 3, traits: writes | quick, keys: oneKey, plan: planAdd(store.OpIncr, -1), reply: replyN},
+		{name: "incrbyfloat", arity: 3, traits: writes | quick, keys: oneKey, plan: with(store.OpIncrFloat, func(cmd *store.Command, args [][]byte) { cmd.Value = args[2] }), reply: replyStoredValue},
+		{name: "append", arity: 3, traits: writes | quick, keys: oneKey, plan: planAppend, reply: replyN},
+		{name: "strlen", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpStrlen), reply: replyN},
+		{name: "delifeq", arity: 3, traits: writes | quick | ends, keys: oneKey, plan: with(store.OpDel, ifEqual), reply: replyDone},
+		{name: "delex", arity: -2, traits: writes | quick | ends, keys: oneKey, plan: planDelEx, reply: replyDone},
+	}
+}
+
+func keyCommands() []command {
+	return []command{
+		{name: "del", arity: -2, traits: writes, keys: allKeys, plan: forEachKey(store.OpDel), reply: replyHowMany, many: countMany(store.OpDel)},
+		{name: "unlink", arity: -2, traits: writes | quick, keys: allKeys, plan: forEachKey(store.OpDel), reply: replyHowMany, many: countMany(store.OpDel)},
+		{name: "exists", arity: -2, traits: quick, keys: allKeys, plan: forEachKey(store.OpTTL), reply: replyHowMany, many: countMany(store.OpTTL)},
+		{name: "touch", arity: -2, traits: quick, keys: allKeys, plan: forEachKey(store.OpTTL), reply: replyHowMany, many: countMany(store.OpTTL)},
+		{name: "expire", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
+		{name: "pexpire", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
+		{name: "expireat", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
+		{name: "pexpireat", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
+		{name: "persist", arity: 2, traits: writes | quick, keys: oneKey, plan: plain(store.OpExpire), reply: replyDone},
+		{name: "ttl", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpTTL), reply: replyTTL(time.Second)},
+		{name: "pttl", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpTTL), reply: replyTTL(time.Millisecond)},
+		{name: "type", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpTTL), reply: replyType},
+		{name: "rename", arity: 3, traits: writes | notInMulti, keys: twoKeys, run: runRename(store.Always)},
+		{name: "renamenx", arity: 3, traits: writes | notInMulti, keys: twoKeys, run: runRename(store.IfAbsent)},
+		{name: "flushdb", arity: -1, traits: writes, keys: noKeys, plan: planFlush(store.OpFlush), reply: replyOK},
+		{name: "flushall", arity: -1, traits: writes, keys: noKeys, plan: planFlush(store.OpFlushTenant), reply: replyOK},
+		{name: "dbsize", arity: 1, traits: notInMulti, keys: noKeys, run: runDBSize},
+		{name: "randomkey", arity: 1, traits: notInMulti, keys: noKeys, run: runRandomKey},
+		{name: "keys", arity: 2, traits: notInMulti, keys: noKeys, run: runKeys},
+		{name: "scan", arity: -2, traits: notInMulti, keys: noKeys, run: runScan},
+	}
+}
+
+func hashCommands() []command {
+	return []command{
+		{name: "hset", arity: -4, traits: writes | quick, keys: oneKey, plan: planHSet, reply: replyN},
+		{name: "hmset", arity: -4, traits: writes | quick, keys: oneKey, plan: planHSet, reply: replyOK},
+		{name: "hget", arity: 3, traits: quick, keys: oneKey, plan: planFields(store.OpHashGet), reply: replyHGet},
+		{name: "hmget", arity: -3, traits: quick, keys: oneKey, plan: planFields(store.OpHashGet), reply: replyHVals},
+		{name: "hexists", arity: 3, traits: quick, keys: oneKey, plan: planFields(store.OpHashGet), reply: replyHExists},
+		{name: "hdel", arity: -3, traits: writes | quick, keys: oneKey, plan: planFields(store.OpHashDel), reply: replyN},
+		{name: "hgetall", arity: 2, keys: oneKey, plan: plain(store.OpHashAll), reply: replyHGetAll},
+		{name: "hkeys", arity: 2, keys: oneKey, plan: plain(store.OpHashAll), reply: replyHKeys},
+		{name: "hvals", arity: 2, keys: oneKey, plan: plain(store.OpHashAll), reply: replyHVals},
+		{name: "hlen", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpHashLen), reply: replyN},
+		{name: "hincrby", arity: 4, traits: writes | quick | looksAtRefusals, keys: oneKey, plan: planAdd(store.OpHashIncr, 1), reply: replyHIncrBy},
+	}
+}
+
+func connectionCommands() []command {
+	return []command{
+		{name: "ping", arity: -1, traits: quick, plan: planPing, reply: replyPing},
+		{name: "echo", arity: 2, traits: quick, plan: planNothing, reply: replyEcho},
+		{name: "select", arity: 2, traits: quick, plan: planSelect, reply: replyOK},
+		{name: "auth", arity: -2, traits: quick | beforeAuth | notInMulti | ends, run: runAuth},
+		{name: "hello", arity: -1, traits: quick | beforeAuth | notInMulti | ends, run: runHello},
+		{name: "quit", arity: -1, traits: quick | beforeAuth | duringMulti | ends, run: runQuit},
+		{name: "reset", arity: 1, traits: quick | beforeAuth | duringMulti | ends, run: runReset},
+		{name: "client", arity: -2, traits: notInMulti, run: runSubcommand},
+		{name: "info", arity: -1, traits: notInMulti, run: runInfo},
+		{name: "command", arity: -1, traits: notInMulti, run: runCommand},
+		{name: "eval", arity: -3, traits: writes, ends: evalEnds, plan: planEval},
+		{name: "evalsha", arity: -3, traits: writes, ends: evalEnds, plan: planEval},
+		{name: "script", arity: -2, traits: notInMulti, run: runSubcommand},
+		{name: "config", arity: -2, traits: notInMulti, run: runSubcommand},
+		// If MULTI were throttled, the commands pipelined after it would run unguarded.
+		{name: "multi", arity: 1, traits: quick | duringMulti | ends, run: runMulti},
+		{name: "exec", arity: 1, traits: duringMulti | ends, run: runExec},
+		{name: "discard", arity: 1, traits: quick | duringMulti | ends, run: runDiscard},
+		{name: "watch", arity: -2, traits: quick | duringMulti, keys: allKeys, run: runWatch},
+		{name: "unwatch", arity: 1, traits: quick | ends, plan: planUnwatch, reply: replyOK},
+	}
+}
+
+// subcommands returns the commands whose name has two words.
+func subcommands() []command {
+	return []command{
+		{name: "client|getname", arity: 2, run: runGetName},
+		{name: "client|id", arity: 2, run: func(c *conn, _ [][]byte) failure { c.w.int(c.id); return "" }},
+		{name: "client|info", arity: 2, run: func(c *conn, _ [][]byte) failure { c.w.text(c.info()); return "" }},
+		{name: "client|no-evict", arity: 3, run: runOK},
+		{name: "client|no-touch", arity: 3, run: runOK},
+		{name: "client|setinfo", arity: 4, run: runOK},
+		{name: "client|setname", arity: 3, run: runSetName},
+		{name: "command|count", arity: 2, run: func(c *conn, _ [][]byte) failure { c.w.int(int64(len(c.s.table))); return "" }},
+		// there are no docs; clients accept that
+		{name: "command|docs", arity: -2, run: func(c *conn, _ [][]byte) failure { c.w.mapping(0); return "" }},
+		{name: "command|info", arity: -2, run: runCommandInfo},
+		{name: "command|list", arity: 2, run: func(c *conn, _ [][]byte) failure { c.replyKeys(c.s.names()); return "" }},
+		{name: "config|get", arity: -3, run: runConfigGet},
+		{name: "config|resetstat", arity: 2, run: runOK},
+		{name: "config|set", arity: -2, run: runConfigSet},
+		{name: "script|exists", arity: -3, run: runScriptExists},
+		{name: "script|flush", arity: -2, run: runScriptFlush},
+		{name: "script|load", arity: 3, run: runScriptLoad},
+	}
+}
+
+// runSubcommand runs the subcommand that the second word names.
+func runSubcommand(c *conn, args [][]byte) failure {
+	container := strings.ToLower(string(args[0]))
+	cmd := c.s.subcommands[container+"|"+strings.ToLower(printable(args[1]))]
+	switch {
+	case cmd == nil:
+		c.reportUnsupportedCommand(container + "|" + printable(args[1]))
+		return unknownSubcommand(container, args[1])
+	case !cmd.takes(len(args)):
+		return wrongArity(cmd.name)
+	}
+	return cmd.run(c, args)
+}
+
+func runCommand(c *conn, args [][]byte) failure {
+	if len(args) > 1 {
+		return runSubcommand(c, args)
+	}
+	return runCommandInfo(c, [][]byte{nil, nil})
+}
+
+func (s *Server) names() []string { return slices.Sorted(maps.Keys(s.table)) }
+
+// runCommandInfo describes the named commands, or all. An unknown command is null.
+func runCommandInfo(c *conn, args [][]byte) failure {
+	names := c.s.names()
+	if len(args) > 2 {
+		names = names[:0]
+		for _, name := range args[2:] {
+			names = append(names, strings.ToLower(printable(name)))
+		}
+	}
+	c.w.array(len(names))
+	for _, name := range names {
+		if cmd := c.s.table[name]; cmd != nil {
+			c.replyCommand(cmd)
+		} else {
+			c.w.null()
+		}
+	}
+	return ""
+}
+
+// replyCommand describes a command with the ten elements of Redis 7. The last four are empty.
+func (c *conn) replyCommand(cmd *command) {
+	c.w.array(10)
+	c.w.bulkText(cmd.name)
+	c.w.int(int64(cmd.arity))
+	flags := cmd.flags()
+	c.w.set(len(flags))
+	for _, flag := range flags {
+		c.w.simple(flag)
+	}
+	c.w.int(int64(cmd.keys.first))
+	c.w.int(int64(cmd.keys.last))
+	c.w.int(int64(cmd.keys.step))
+	c.w.set(0)   // categories
+	c.w.array(0) // tips
+	c.w.array(0) // key specifications
+	c.w.array(0) // subcommands
+}
+
+// flags returns the command's traits with the names of Redis.
+func (cmd *command) flags() []string {
+	var flags []string
+	switch {
+	case cmd.has(writes):
+		flags = append(flags, "write")
+	case cmd.keys != noKeys:
+		flags = append(flags, "readonly")
+	}
+	for _, f := range []struct {
+		trait trait
+		word  string
+	}{{quick, "fast"}, {beforeAuth, "no_auth"}, {notInMulti, "no_multi"}} {
+		if cmd.has(f.trait) {
+			flags = append(flags, f.word)
+		}
+	}
+	return flags
+}

@@ -1,0 +1,120 @@
+package redis
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+)
+
+// Values of the label "kind".
+const (
+	kindCommand     = "command"
+	kindScript      = "script"
+	kindTransaction = "transaction" // a supported command that cannot be queued after MULTI
+)
+
+const (
+	// otherName replaces names that are unsafe to show or would make the labels unbounded.
+	otherName = "other"
+	// maxScriptNames is how many scripts get a label of their own.
+	maxScriptNames = 64
+	// scriptNameLength is how many digits of its SHA-1 identify a script.
+	scriptNameLength = 12
+)
+
+// feature is something that a client requested and the endpoint does not support.
+type feature struct{ kind, name string }
+
+// unsupportedTracker counts unsupported requests and rate-limits the log for each feature, so that
+// a frequent one cannot hide a rare one. It is safe for concurrent use.
+type unsupportedTracker struct {
+	requests *prometheus.CounterVec
+
+	mu      sync.Mutex // guards the fields below
+	limits  map[feature]*server.LogLimit
+	scripts int // number of script names in limits
+}
+
+func newUnsupportedTracker(r prometheus.Registerer) *unsupportedTracker {
+	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "coatcheck_resp_unsupported_total",
+		Help: "Requests for unsupported Redis commands and scripts, by kind and name.",
+	}, []string{"kind", "name"})
+	requests.WithLabelValues(kindCommand, otherName) // export the metric from the start
+	r.MustRegister(requests)
+	return &unsupportedTracker{requests: requests, limits: make(map[feature]*server.LogLimit)}
+}
+
+// countRequest counts one request and returns the log limit of its feature.
+func (t *unsupportedTracker) countRequest(f feature) *server.LogLimit {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if f.kind == kindScript && t.limits[f] == nil {
+		if t.scripts < maxScriptNames {
+			t.scripts++
+		} else {
+			f.name = otherName
+		}
+	}
+	if t.limits[f] == nil {
+		t.limits[f] = new(server.LogLimit)
+	}
+	t.requests.WithLabelValues(f.kind, f.name).Inc()
+	return t.limits[f]
+}
+
+// reportUnsupported tells the operator about an error that the application may be ignoring.
+func (c *conn) reportUnsupported(kind, name string) {
+	if !c.authed {
+		return
+	}
+	limit := c.s.cfg.Metrics.unsupported.countRequest(feature{kind, name})
+	if unlogged, ok := limit.Allow(time.Now()); ok {
+		c.s.cfg.Log.Warn("unsupported Redis request", "kind", kind, "name", name,
+			"tenant", c.space.Tenant, "client", c.Address().String(), "unlogged", unlogged)
+	}
+}
+
+// reportUnsupportedCommand shows only names that Redis defines: any other word may be a password or
+// a value from a client that has lost its framing.
+func (c *conn) reportUnsupportedCommand(name string) {
+	name = strings.ToLower(name)
+	if !slices.Contains(unsupportedCommands, name) {
+		name = otherName
+	}
+	c.reportUnsupported(kindCommand, name)
+}
+
+// reportUnsupportedScript names a script by its digest, because its text may embed secrets.
+func (c *conn) reportUnsupportedScript(text []byte) {
+	d := digestOf(text)
+	c.reportUnsupported(kindScript, string(d[:scriptNameLength]))
+}
+
+// unsupportedCommands lists the commands of Redis 7.0 that the endpoint lacks.
+var unsupportedCommands = strings.Fields(`
+	acl asking bgrewriteaof bgsave bitcount bitfield bitfield_ro bitop bitpos blmove blmpop blpop
+	brpop brpoplpush bzmpop bzpopmax bzpopmin client|caching client|getredir client|help client|kill
+	client|list client|pause client|reply client|tracking client|trackinginfo client|unblock
+	client|unpause cluster command|getkeys command|getkeysandflags command|help config|help
+	config|rewrite copy debug dump eval_ro evalsha_ro expiretime failover fcall fcall_ro function
+	geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro
+	geosearch geosearchstore getbit getrange hincrbyfloat hrandfield hscan hsetnx hstrlen lastsave
+	latency lcs lindex linsert llen lmove lmpop lolwut lpop lpos lpush lpushx lrange lrem lset ltrim
+	memory migrate module monitor move object pexpiretime pfadd pfcount pfdebug pfmerge pfselftest
+	psubscribe psync publish pubsub punsubscribe readonly readwrite replconf replicaof restore
+	restore-asking role rpop rpoplpush rpush rpushx sadd save scard script|debug script|help
+	script|kill sdiff sdiffstore setbit setrange shutdown sinter sintercard sinterstore sismember
+	slaveof slowlog smembers smismember smove sort sort_ro spop spublish srandmember srem sscan
+	ssubscribe subscribe substr sunion sunionstore sunsubscribe swapdb sync time unsubscribe wait
+	xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange
+	xsetid xtrim zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount
+	zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank
+	zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore
+	zrevrank zscan zscore zunion zunionstore
+`)

@@ -1,0 +1,77 @@
+package redis
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+)
+
+// watchOutage is an executor that has no quorum during WATCH.
+type watchOutage struct{ journal.Executor }
+
+func (e watchOutage) Do(ctx context.Context, c *store.Command) (store.Result, error) {
+	if c.Op == store.OpWatch {
+		return store.Result{}, journal.ErrNotDecided
+	}
+	return e.Executor.Do(ctx, c)
+}
+
+func TestWatch_OutageAbortsTransaction(t *testing.T) {
+	s, listener := newServer(t, watchOutage{inMemory()})
+	go s.Serve()
+	defer s.Close()
+	c := dial(t, listener.Addr().String())
+	for _, step := range []struct{ command, want string }{
+		{"SET lock theirs", "+OK"},
+		{"WATCH lock", "-TRYAGAIN"},
+		{"MULTI", "+OK"},
+		{"DEL lock", "+QUEUED"},
+		{"EXEC", "-EXECABORT Transaction discarded because of: TRYAGAIN"},
+		{"EXISTS lock", ":1"},
+	} {
+		c.send(strings.Fields(step.command)...)
+		c.expect(step.want)
+	}
+}
+
+func TestWatch_ThrottlingAbortsTransaction(t *testing.T) {
+	c := standing(t)
+	c.s.cfg.Tenants = tenant.NewSet(map[string]tenant.Limits{"slow": {Rate: 1}}, nil)
+	c.setUser(defaultUser, "slow")
+	got := c.feed(strings.Repeat("WATCH k\r\n", 10) + "MULTI\r\nEXEC\r\n")
+	if !strings.Contains(got, "+OK\r\n-EXECABORT Transaction discarded because of: THROTTLED") {
+		t.Errorf("replies = %q, want MULTI to succeed and EXEC to abort", got)
+	}
+}
+
+func TestWatch_TenantSwitchAbortsTransaction(t *testing.T) {
+	c := standing(t)
+	c.s.cfg.Tenants = tenant.NewSet(map[string]tenant.Limits{"other": {}}, nil)
+	c.feed("WATCH k\r\n")
+	c.setUser(defaultUser, "other")
+	if got := c.feed("MULTI\r\nEXEC\r\n"); !strings.Contains(got, "-EXECABORT") {
+		t.Errorf("replies = %q, want EXECABORT", got)
+	}
+}
+
+func TestWatch_KeysCountAgainstTenantQuota(t *testing.T) {
+	s, path := serve(t, func(c *Config) {
+		c.Tenants = tenant.NewSet(map[string]tenant.Limits{"test": {Unfinished: 2000}}, nil)
+	})
+	defer s.Close()
+	c := dial(t, path)
+	for _, key := range []string{"a", "b"} {
+		c.send("UNWATCH")
+		c.expect("+OK")
+		c.send("WATCH", strings.Repeat(key, 1000))
+		c.expect("+OK")
+	}
+	c.send("WATCH", strings.Repeat("c", 1000))
+	if got := c.ends(); !strings.Contains(got, "limits.unfinished") {
+		t.Errorf("last replies = %q, want the quota error", got)
+	}
+}

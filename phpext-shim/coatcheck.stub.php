@@ -190,7 +190,7 @@ namespace Coatcheck {
     /** A request that failed. What has no class of its own, a fault of the daemon, is this one. */
     class Exception extends \RuntimeException
     {
-        /** Why, in one word, when the daemon gave one: superseded, not_holder, wait_over, ... */
+        /** Why, in one word, when the daemon gave one: superseded, not_holder, wait_timeout, ... */
         public string $reason = "";
         public array $details = [];
     }

@@ -52,7 +52,7 @@ static const char *coat_refusal(const coat_error *err)
 					  "stays destroyed"},
 		{"conflict", "refused as a conflict: another request changed the session after this one had read it; nothing "
 					 "was overwritten"},
-		{"forgotten", "refused as forgotten: the lock of this request ended so long ago that the daemon cannot "
+		{"token_expired", "refused as forgotten: the lock of this request ended so long ago that the daemon cannot "
 					  "know whether another request got it; nothing was overwritten"},
 	};
 

@@ -1,5 +1,5 @@
-# Alerts for coatcheck, for Prometheus and everything that reads its rules. Put this file into
-# rule_files. The job that reads /metrics must be called coatcheck.
+# Prometheus alerting rules for coatcheck. Add this file to rule_files. The rules assume that the
+# scrape job is named coatcheck.
 groups:
   - name: coatcheck
     rules:
@@ -8,104 +8,104 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "coatcheck does not answer"
-          description: "PHP pages cannot start sessions. Look at the log: journalctl -u coatcheck."
-      - alert: CoatcheckCannotWrite
+          summary: "coatcheck is down"
+          description: "PHP cannot start sessions. Check the log: journalctl -u coatcheck."
+      - alert: CoatcheckJournalUnwritable
         expr: coatcheck_journal_writable == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "The journal cannot be written"
-          description: "Changes of sessions are refused. Is the disk full?"
-      - alert: CoatcheckSlowDisk
+          summary: "The journal is not writable"
+          description: "Session writes are being rejected. Check for a full or failing disk."
+      - alert: CoatcheckHighFsyncLatency
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(coatcheck_journal_fsync_seconds_bucket[10m]))) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The disk is slow"
-          description: "An fsync takes more than a second. A loss of power costs more than the last second."
-      - alert: CoatcheckSnapshotsFail
-        expr: increase(coatcheck_journal_failures_total{what="snapshot"}[1h]) > 0
+          summary: "High fsync latency"
+          description: "The 99th percentile exceeds 1s, so a power failure could lose more than one second of writes."
+      - alert: CoatcheckSnapshotsFailing
+        expr: increase(coatcheck_journal_failures_total{operation="snapshot"}[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Snapshots fail"
-          description: "The journal grows until there is room for a second copy of the data."
-      - alert: CoatcheckMemoryFullOfSessions
+          summary: "Snapshots are failing"
+          description: "The journal grows until a snapshot succeeds. Make sure the disk has space for a full snapshot."
+      - alert: CoatcheckMemoryNearLimit
         expr: (coatcheck_memory_bytes - coatcheck_memory_values_bytes) / coatcheck_memory_limit_bytes > 0.9
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Sessions and locks fill the memory"
-          description: "At 100 % new visitors get no session. Raise memory.limit."
-      - alert: CoatcheckTenantFullOfSessions
+          summary: "Sessions and locks use over 90% of the memory limit"
+          description: "New sessions are rejected at 100%. Raise memory.limit."
+      - alert: CoatcheckTenantMemoryNearLimit
         expr: (coatcheck_tenant_memory_bytes - coatcheck_tenant_memory_values_bytes) / on (instance, tenant) coatcheck_tenant_limit{setting="memory_limit"} > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Sessions and locks fill the memory of tenant {{ $labels.tenant }}"
-          description: "At 100 % its new visitors get no session. Raise its memory_limit."
+          summary: "Sessions and locks use over 90% of the memory limit of tenant {{ $labels.tenant }}"
+          description: "New sessions are rejected at 100%. Raise the tenant's memory_limit."
       - alert: CoatcheckConnectionsNearLimit
         expr: coatcheck_connections / coatcheck_connections_limit > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Connections are near their limit"
-          description: "Raise limits.connections, or find the client that opens so many."
-      - alert: CoatcheckQuotaReached
-        expr: increase(coatcheck_tenant_refused_total[10m]) > 0
+          summary: "Over 90% of the connection limit is in use"
+          description: "Check for a connection leak, or raise limits.connections."
+      - alert: CoatcheckQuotaExceeded
+        expr: increase(coatcheck_tenant_rejections_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Requests of tenant {{ $labels.tenant }} are refused"
-          description: "It reached a quota: {{ $labels.reason }}."
-      - alert: CoatcheckLongWaits
+          summary: "Requests from tenant {{ $labels.tenant }} are being rejected"
+          description: "Reason: {{ $labels.reason }}."
+      - alert: CoatcheckHighLockContention
         expr: histogram_quantile(0.95, sum by (instance, le) (rate(coatcheck_lock_wait_seconds_bucket[10m]))) > 10
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Requests wait long for sessions"
-          description: "One in twenty waits takes more than 10 s, and blocks a php-fpm worker. The status page shows the holders."
+          summary: "High lock contention"
+          description: "The 95th percentile wait exceeds 10s, and each waiter blocks a php-fpm worker. The status page lists the holders."
       - alert: CoatcheckLocksLost
         expr: increase(coatcheck_locks_lost_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Requests lose their locks"
-          description: "They hold a lock for longer than lock.max_hold, or their lease ran out."
+          summary: "Locks are expiring while in use"
+          description: "Requests exceeded lock.max_hold, or leases were not renewed in time."
       - alert: CoatcheckStaleWrites
-        expr: increase(coatcheck_session_writes_refused_total{reason="superseded"}[10m]) > 0
+        expr: increase(coatcheck_session_writes_rejected_total{reason="superseded"}[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Session writes come too late"
-          description: "Another request got the lock before the write. Pages run for longer than lock.max_hold."
-      - alert: CoatcheckFaults
+          summary: "Stale session writes are being rejected"
+          description: "The lock had already passed to another request. Check for requests that exceed lock.max_hold."
+      - alert: CoatcheckInternalErrors
         expr: increase(coatcheck_requests_total{outcome="internal"}[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A fault of the daemon"
-          description: "The log says more. Please report it."
-      - alert: CoatcheckHostMissing
+          summary: "Requests are failing with internal errors"
+          description: "Check the log, and please report a bug."
+      - alert: CoatcheckMemberDown
         expr: coatcheck_cluster_members_alive < coatcheck_cluster_members
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A host of the cluster is down"
-          description: "Start it again. If it is gone for good: coatcheck cluster forget."
-      - alert: CoatcheckKeysWithoutLeader
+          summary: "A cluster member is down"
+          description: "Restart the node, or remove it permanently with coatcheck cluster forget."
+      - alert: CoatcheckNoLeader
         expr: coatcheck_cluster_groups_leaderless > 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "Some keys have no leader"
-          description: "Requests for them are refused. Two of three hosts are down or cut off."
-      - alert: CoatcheckHostNotReady
+          summary: "Some Raft groups have no leader"
+          description: "Requests for their keys fail. A quorum of replicas is down or partitioned."
+      - alert: CoatcheckMemberNotReady
         expr: coatcheck_cluster_ready == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "A host of the cluster is not ready"
-          description: "/readyz of the host says why."
-      - alert: CoatcheckCopiesBreak
-        expr: increase(coatcheck_cluster_replicas_broken_total[1h]) > 0
+          summary: "A cluster member is not ready"
+          description: "See /readyz on that node for the reason."
+      - alert: CoatcheckReplicaFailures
+        expr: increase(coatcheck_cluster_replica_failures_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A copy broke and is replaced"
-          description: "The log says why. Check the disk."
+          summary: "A replica failed and is being rebuilt"
+          description: "Check the log and the disk."

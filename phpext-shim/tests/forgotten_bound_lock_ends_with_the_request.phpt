@@ -19,6 +19,6 @@ var_dump(coatcheck_call('lock.release', ['name' => 'detached', 'token' => 'b']),
 ?>
 --EXPECT--
 detached
-wait_over after the wait with a holder
+wait_timeout after the wait with a holder
 bool(false)
 bool(true)

@@ -14,7 +14,7 @@ const OPENED = ['data' => 'n|i:1;', 'found' => true, 'fence' => 7, 'locked' => t
 function whole_reply(array $request): string
 {
     return match (mt_rand(0, 6)) {
-        0 => FakeDaemon::error($request, 'busy', 'someone has it', ['reason' => 'wait_over', 'holder' => HOLDER]),
+        0 => FakeDaemon::error($request, 'busy', 'someone has it', ['reason' => 'wait_timeout', 'holder' => HOLDER]),
         1 => FakeDaemon::error($request, 'refused', 'no', ['reason' => 'superseded']),
         2 => FakeDaemon::result($request, OPENED),
         3 => FakeDaemon::result($request, ['stored' => true, 'released' => true]),

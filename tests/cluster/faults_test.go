@@ -212,7 +212,7 @@ func TestAKillInterruptsACopy(t *testing.T) {
 			t.Fatalf("session %d of %d is lost or damaged", i, n)
 		}
 	}
-	returned.awaitAbove("coatcheck_cluster_replicas_copied_total", 0)
+	returned.awaitAbove("coatcheck_cluster_snapshots_installed_total", 0)
 	killed.start()
 	g.awaitPlaces(patience, g.hosts...)
 	c.awaitAll()

@@ -265,6 +265,6 @@ func takeLocks(c *harness.Client) (names []string) {
 func mustHold(t *testing.T, c *harness.Client, names []string) {
 	t.Helper()
 	for _, name := range names {
-		c.Fails(wire.Busy, "wait_over", "lock.acquire", "name", name, "token", "another's")
+		c.Fails(wire.Busy, "wait_timeout", "lock.acquire", "name", name, "token", "another's")
 	}
 }

@@ -128,7 +128,7 @@ func (h *host) start() {
 	}
 	h.Settings += fmt.Sprintf(`[cluster]
 name = 'host%d'
-expect = %d
+bootstrap_expect = %d
 cluster_id = 'town'
 secret_file = '%s'
 join = [%s]
@@ -194,7 +194,7 @@ func (g *team) awaitPlaces(limit time.Duration, hosts ...*host) {
 			all += led
 			good = good && ready == 1 && (led > 0 || m["coatcheck_cluster_members"] == 2)
 			seen = append(seen, fmt.Sprintf("%s: ready %v, leads %v; %v behind, %v leaderless",
-				h, ready, led, m["coatcheck_cluster_groups_behind"],
+				h, ready, led, m["coatcheck_cluster_replicas_lagging"],
 				m["coatcheck_cluster_groups_leaderless"]))
 		}
 		return good && all == groups, strings.Join(seen, "; ")
@@ -208,7 +208,7 @@ func (g *team) ownerOf(id string) (owner *host) {
 	g.t.Helper()
 	asked := func(h *host) (n float64) {
 		for name, value := range h.TryMetrics() {
-			if strings.HasPrefix(name, "coatcheck_cluster_asked_total") {
+			if strings.HasPrefix(name, "coatcheck_cluster_forwarded_requests_total") {
 				n += value
 			}
 		}

@@ -79,7 +79,7 @@ func startCluster(t *testing.T, settings ...string) []*harness.Daemon {
 		node := harness.NewDaemon(t, daemonSettings+extra+fmt.Sprintf(`
 [cluster]
 name = 'node%[1]d'
-expect = %[2]d
+bootstrap_expect = %[2]d
 cluster_id = 'differential'
 secret_file = '%[3]s'
 join = ['%[4]s.1:7946']

@@ -35,7 +35,7 @@ func TestOperatorsSeeRefusedLocksAndNoCredentials(t *testing.T) {
 		`coatcheck_requests_total{method="session.open",outcome="busy"}`:      1,
 		`coatcheck_requests_total{method="session.commit",outcome="ok"}`:      2,
 		`coatcheck_requests_total{method="session.commit",outcome="refused"}`: 1,
-		`coatcheck_session_writes_refused_total{reason="superseded"}`:         1,
+		`coatcheck_session_writes_rejected_total{reason="superseded"}`:        1,
 		`coatcheck_lock_wait_seconds_count{outcome="granted"}`:                1,
 		`coatcheck_lock_wait_seconds_count{outcome="busy"}`:                   1,
 		`coatcheck_lock_hold_seconds_count`:                                   3,

@@ -93,7 +93,7 @@ func TestPromise5AFailureIsNeverAGuess(t *testing.T) {
 	c.Ask("lock.acquire", "name", "taken", "token", "first")
 	c.Ask("kv.set", "key", "word", "value", "no number")
 	check(t, c.Ask("kv.get", "key", "missing") == nil, "a miss is something else")
-	c.Fails(wire.Busy, "wait_over", "lock.acquire", "name", "taken", "token", "second")
+	c.Fails(wire.Busy, "wait_timeout", "lock.acquire", "name", "taken", "token", "second")
 	c.Fails(wire.Refused, "not_integer", "kv.incr_by", "key", "word")
 	c.Fails(wire.Refused, "invalid_id", "session.open", "id", "a/b")
 	c.Fails(wire.Protocol, "", "kv.get", "kee", "misspelt")

@@ -18,7 +18,7 @@ import (
 )
 
 // small has the settings for a host with little memory.
-const small = "memory.limit = '64MiB'\nlimits.unfinished = '64MiB'\nlimits.unread = '128MiB'\nresp = 'unix:DIR/resp'\n"
+const small = "memory.limit = '64MiB'\nlimits.input_buffer = '64MiB'\nlimits.output_buffer = '128MiB'\nresp = 'unix:DIR/resp'\n"
 
 // most is the largest memory of a daemon with these settings, by the rule in docs/operations.md.
 const most = 64<<20*4/3 + 2*(64+128)<<20 + 150<<20
@@ -117,7 +117,7 @@ func TestLargeAnswersWaitForMemory(t *testing.T) {
 					switch {
 					case err == nil && n >= c.size:
 						whole++
-					case err != nil && strings.Contains(err.Error(), "limits.unread"):
+					case err != nil && strings.Contains(err.Error(), "limits.output_buffer"):
 						refused++
 					default:
 						t.Errorf("an answer of %d bytes, %v", n, err)

@@ -41,7 +41,7 @@ func TestTooManyConnectionsAreToldSo(t *testing.T) {
 	if n := strings.Count(d.Log(), "connection refused: too many"); n < 2 || n > 6 {
 		t.Errorf("%d refusals made %d lines", 2*refused, n)
 	}
-	if n := d.Metric("coatcheck_connections_refused_total"); n != refused {
+	if n := d.Metric("coatcheck_connections_rejected_total"); n != refused {
 		t.Errorf("the metric counts %v", n)
 	}
 	first[0].Close()
@@ -146,7 +146,7 @@ func TestUnfinishedBytesOfATenantAreBounded(t *testing.T) {
 	half := make([]byte, 1<<20)
 	for socket, head := range map[string]string{"s": string(hello()) + string(announced(16<<20)), "resp": "*2\r\n$4\r\nECHO\r\n$16000000\r\n"} {
 		t.Run(socket, func(t *testing.T) {
-			d := harness.StartDaemon(t, "limits.unfinished = '32MiB'\nresp = 'unix:DIR/resp'\n[tenants.b]\nsocket = 'DIR/b'\n")
+			d := harness.StartDaemon(t, "limits.input_buffer = '32MiB'\nresp = 'unix:DIR/resp'\n[tenants.b]\nsocket = 'DIR/b'\n")
 			before := d.Resident()
 			conns := connect(t, d, socket, 500, func(nc net.Conn) error {
 				io.WriteString(nc, head)
@@ -154,7 +154,7 @@ func TestUnfinishedBytesOfATenantAreBounded(t *testing.T) {
 				return nil
 			})
 			harness.Eventually(t, harness.Patience, "those above the bound are cut off", func() (bool, string) {
-				refused := d.Metric(`coatcheck_tenant_refused_total{reason="unfinished",tenant="default"}`)
+				refused := d.Metric(`coatcheck_tenant_rejections_total{reason="input_buffer",tenant="default"}`)
 				return refused >= 450, fmt.Sprint(refused)
 			})
 			if grown := d.Resident() - before; grown > bound+garbage {
@@ -183,7 +183,7 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 		"s":    string(hello()) + string(request("kv.get", "key", "k")),
 	} {
 		t.Run(socket, func(t *testing.T) {
-			d := harness.StartDaemon(t, "limits.unread = '32MiB'\nredis.output_buffer = '8MiB'\nresp = 'unix:DIR/resp'\n[tenants.b]\nsocket = 'DIR/b'\n")
+			d := harness.StartDaemon(t, "limits.output_buffer = '32MiB'\nredis.max_reply = '8MiB'\nresp = 'unix:DIR/resp'\n[tenants.b]\nsocket = 'DIR/b'\n")
 			for _, socket := range []string{"s", "b"} {
 				c := d.Dial(socket)
 				c.Ask("kv.set", "key", "k", "value", noise(size))
@@ -196,7 +196,7 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 				return err
 			})
 			harness.Eventually(t, harness.Patience, "answers above the bound are refused", func() (bool, string) {
-				refused := d.Metric(`coatcheck_tenant_refused_total{reason="unread",tenant="default"}`)
+				refused := d.Metric(`coatcheck_tenant_rejections_total{reason="output_buffer",tenant="default"}`)
 				return refused >= n-bound/size, fmt.Sprint(refused)
 			})
 			if grown := d.Resident() - before; grown > bound+garbage {

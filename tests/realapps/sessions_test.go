@@ -81,7 +81,7 @@ func checkDaemon(t *testing.T, daemon *harness.Daemon, m mode, id string) {
 	})
 	// Some applications suppress PHP's warnings.
 	for name, value := range daemon.TryMetrics() {
-		if strings.HasPrefix(name, "coatcheck_session_writes_refused_total") && value > 0 {
+		if strings.HasPrefix(name, "coatcheck_session_writes_rejected_total") && value > 0 {
 			t.Errorf("%s is %v", name, value)
 		}
 	}

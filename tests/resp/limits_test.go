@@ -53,7 +53,7 @@ func TestAWebPageCannotSendCommands(t *testing.T) {
 func TestRepliesAreLimited(t *testing.T) {
 	e := startEndpoint(t, func(c *config.Config) { c.Redis.OutputBuffer = 64 << 10 })
 	c := dial(t, e.resp)
-	large := "-ERR the reply would be larger than redis.output_buffer allows; ask for less at a time"
+	large := "-ERR the reply would be larger than redis.max_reply allows; ask for less at a time"
 	for i := range 200 {
 		c.Do("SET", fmt.Sprintf("key:%d:%s", i, strings.Repeat("k", 400)), "v")
 		c.Do("HSET", "h", fmt.Sprint(i), strings.Repeat(fmt.Sprint(i, " "), 200))

@@ -29,7 +29,7 @@ func TestTheExitCodeIsTheCommands(t *testing.T) {
 	h := open(t)
 	last := uint64(0)
 	for range 3 { // its streams are the command's too, and the fence grows
-		r := h.runWith("in\x00", "lock", "run", "nightly", "--", "sh", "-c", "cat; echo err >&2; echo $COATCHECK_LOCK $COATCHECK_FENCE")
+		r := h.runWith("in\x00", "lock", "run", "nightly", "--", "sh", "-c", "cat; echo err >&2; echo $COATCHECK_LOCK $COATCHECK_FENCING_TOKEN")
 		number, named := strings.CutPrefix(strings.TrimSpace(r.out), "in\x00nightly ")
 		fence, err := strconv.ParseUint(number, 10, 63)
 		if r.code != 0 || !named || r.err != "err\n" || err != nil || fence <= last {

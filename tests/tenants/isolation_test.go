@@ -49,7 +49,7 @@ func TestEqualNamesDoNotMeet(t *testing.T) {
 		if v := c.Ask("kv.get", "key", "same"); string(v.([]byte)) != name {
 			t.Errorf("%s reads %s", name, v)
 		}
-		c.Fails(wire.Busy, "wait_over", "lock.acquire", "name", "same", "token", "other")
+		c.Fails(wire.Busy, "wait_timeout", "lock.acquire", "name", "same", "token", "other")
 	}
 	if clients["a"].Ask("lock.release", "name", "same", "token", "b") != false {
 		t.Error("a token of b released a lock of a")

@@ -29,7 +29,7 @@ func TestOnlyAllowedUsersConnect(t *testing.T) {
 	if n := strings.Count(d.Log(), "the user is not allowed"); n > 3 {
 		t.Errorf("20 refusals made %d lines", n)
 	}
-	if n := d.Metric(`coatcheck_tenant_refused_total{reason="uid",tenant="a"}`); n != 20 {
+	if n := d.Metric(`coatcheck_tenant_rejections_total{reason="uid",tenant="a"}`); n != 20 {
 		t.Errorf("the metric counts %v refusals, want 20", n)
 	}
 	if me != 0 {
@@ -64,7 +64,7 @@ func TestConnectionsOfATenantAreBounded(t *testing.T) {
 	d.Dial("b").Ask("server.ping")
 	d.Redis("b").Do("PING")
 	d.Says("connection refused: the tenant has too many")
-	if n := d.Metric(`coatcheck_tenant_refused_total{reason="connections",tenant="a"}`); n != 2 {
+	if n := d.Metric(`coatcheck_tenant_rejections_total{reason="connections",tenant="a"}`); n != 2 {
 		t.Errorf("the metric counts %v refusals, want 2", n)
 	}
 	first.Close()

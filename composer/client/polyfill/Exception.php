@@ -12,7 +12,7 @@ namespace Coatcheck;
  */
 class Exception extends \RuntimeException
 {
-    /** The daemon's reason in one word, such as superseded, not_holder or wait_over. */
+    /** The daemon's reason in one word, such as superseded, not_holder or wait_timeout. */
     public string $reason = '';
 
     /** @var array<string, mixed> the details of the error; docs/protocol.md lists the fields */

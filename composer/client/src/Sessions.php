@@ -56,7 +56,7 @@ trait Sessions
      *     and the caller must send the data
      *
      * @throws RefusedException when another request was granted the lock since (superseded), the
-     *     session was destroyed (destroyed) or the daemon no longer knows (forgotten); nothing was
+     *     session was destroyed (destroyed) or the daemon no longer knows (token_expired); nothing was
      *     overwritten
      */
     public function commitSession(

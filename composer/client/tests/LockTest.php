@@ -64,7 +64,7 @@ final class LockTest extends TestCase
         $second->release();
         $timeout = Thrown::by(static fn () => $second->acquire(0.05), LockTimeoutException::class);
         self::assertSame(getmypid(), $timeout->details['holder']['pid']);
-        self::assertSame('wait_over', $timeout->reason);
+        self::assertSame('wait_timeout', $timeout->reason);
         Thrown::by(static fn () => $second->run(self::fail(...), waitSeconds: 0), LockTimeoutException::class);
         $first->release();
         self::assertGreaterThan($token, $second->acquire());

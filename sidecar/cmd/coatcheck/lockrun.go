@@ -33,7 +33,7 @@ func newLockRun() *cobra.Command {
 lock meanwhile.
 
 The command uses the same standard input, output and error. Its environment
-contains COATCHECK_LOCK, the name of the lock, and COATCHECK_FENCE, a number
+contains COATCHECK_LOCK, the name of the lock, and COATCHECK_FENCING_TOKEN, a number
 that grows each time the lock is granted. A database that compares this number
 can refuse writes of earlier holders. The signals INT, TERM, HUP, QUIT, USR1,
 USR2 and WINCH are forwarded to the command.
@@ -51,7 +51,7 @@ plus the number of the signal. "coatcheck help exit-codes" lists further codes.
 For example, 75 means that another client holds the lock, and that the command
 was not started.`,
 		Example: `  coatcheck lock run nightly -- /usr/local/bin/nightly --all
-  coatcheck lock run deploy --wait 10m -- sh -c 'exec deploy --fence "$COATCHECK_FENCE"'`,
+  coatcheck lock run deploy --wait 10m -- sh -c 'exec deploy --fence "$COATCHECK_FENCING_TOKEN"'`,
 		Args:              r.checkArgs,
 		ValidArgsFunction: r.completeLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -173,7 +173,7 @@ func (r *lockRun) start(cmd *cobra.Command, command []string) (*child, error) {
 	c.tty, _ = os.OpenFile("/dev/tty", os.O_RDONLY|unix.O_NOCTTY, 0)
 	c.group = c.tty == nil
 	c.cmd.Stdin, c.cmd.Stdout, c.cmd.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
-	c.cmd.Env = append(os.Environ(), "COATCHECK_LOCK="+r.name, "COATCHECK_FENCE="+strconv.FormatUint(r.fence, 10))
+	c.cmd.Env = append(os.Environ(), "COATCHECK_LOCK="+r.name, "COATCHECK_FENCING_TOKEN="+strconv.FormatUint(r.fence, 10))
 	c.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Setpgid: c.group}
 	for _, s := range passed {
 		if !signal.Ignored(s) { // the command inherits ignored signals, for example from nohup

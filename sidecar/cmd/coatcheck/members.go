@@ -48,7 +48,7 @@ The last line is about this host.`,
 func printMembers(w io.Writer, cluster row) error {
 	members := cluster.rows("members")
 	slices.SortStableFunc(members, func(a, b row) int { return strings.Compare(a.text("name"), b.text("name")) })
-	if err := printTable(w, "NAME:name,ID:id,ADDRESS:address,ALIVE:alive,SILENT FOR:heard_ms,LEADS:leads,VOTES:votes,BEHIND:behind", members); err != nil {
+	if err := printTable(w, "NAME:name,ID:id,ADDRESS:address,ALIVE:alive,SILENT FOR:last_contact_ms,LEADS:leads,VOTES:votes,BEHIND:behind", members); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintf(w, "\nthis host is %s of cluster %s: %s\n", cluster.text("node"), cluster.text("cluster"), stateOf(cluster))
@@ -63,13 +63,13 @@ func stateOf(cluster row) string {
 	case cluster.flag("ready"):
 		return "ready"
 	}
-	return cluster.text("missing")
+	return cluster.text("not_ready_reason")
 }
 
 // clusterLine returns the line about the cluster in the output of status.
 func clusterLine(c row) string {
 	return fmt.Sprintf("%s: %d members, %d alive; %s leads %d of %d groups: %s", c.text("id"), c.number("members"),
-		c.number("alive"), shown(c.text("name")), c.number("leads"), c.number("groups"), stateOf(c))
+		c.number("alive"), shown(c.text("name")), c.number("leader_groups"), c.number("groups"), stateOf(c))
 }
 
 // clusterChange is a command that changes the cluster.

@@ -59,7 +59,7 @@ func TestMembers(t *testing.T) {
 	if code != exitOK || !strings.HasPrefix(out, "NAME  ID  ") || !strings.Contains(out, "\nweb1  ") || !strings.Contains(out, " of cluster shop: ready") {
 		t.Errorf("members: %d %s%s", code, out, errOut)
 	}
-	if code, out, _ = command("members", "--json", "--socket", l.socket); code != exitOK || !strings.Contains(out, `"cluster":"shop"`) || !strings.Contains(out, `"leads":32`) {
+	if code, out, _ = command("members", "--json", "--socket", l.socket); code != exitOK || !strings.Contains(out, `"cluster":"shop"`) || !strings.Contains(out, `"leader_groups":32`) {
 		t.Errorf("members --json: %d %s", code, out)
 	}
 	if _, out, _ = command("status", "--socket", l.socket); !strings.Contains(out, "shop: 1 members, 1 alive; web1 leads 32 of 32 groups: ready") ||

@@ -359,7 +359,7 @@ func TestAHostWithoutAMajorityIsNotReady(t *testing.T) {
 	o.crash(1)
 	o.crash(2)
 	notReady()
-	refuses(t, c, "no_majority", "cluster.forget", "id", ids[0])
+	refuses(t, c, "no_quorum", "cluster.forget", "id", ids[0])
 	o.stop(0)
 	o.start(0)
 	notReady()
@@ -441,10 +441,12 @@ func TestWhatIsToldOfTheCluster(t *testing.T) {
 			Cluster, Node string
 			Ready         bool
 			Members       []struct {
-				ID, Name, Address    string
-				Alive, Fit           bool
-				Leads, Votes, Behind int
-				HeardMS              *int `json:"heard_ms"`
+				ID, Name, Address string
+				Alive, Eligible   bool
+				Leads             int  `json:"leader_groups"`
+				Votes             int  `json:"voter_groups"`
+				Behind            int  `json:"lagging_groups"`
+				HeardMS           *int `json:"last_contact_ms"`
 			}
 		}
 		if err := json.Unmarshal([]byte(body), &m); code != 200 || err != nil {
@@ -453,14 +455,14 @@ func TestWhatIsToldOfTheCluster(t *testing.T) {
 		leads := 0
 		for _, h := range m.Members {
 			leads += h.Leads
-			if !h.Alive || !h.Fit || h.HeardMS == nil || h.Leads == 0 || h.Votes != 32 || h.Behind > 0 || !strings.HasPrefix(h.Name, "host") || h.Address == "" {
+			if !h.Alive || !h.Eligible || h.HeardMS == nil || h.Leads == 0 || h.Votes != 32 || h.Behind > 0 || !strings.HasPrefix(h.Name, "host") || h.Address == "" {
 				return false
 			}
 		}
 		return m.Cluster == "testHosts" && m.Ready && len(m.Members) == 3 && leads == 32
 	})
 	_, body := page(t, o.cfgs[0], "/v1/status")
-	for _, says := range []string{`"counted":"on this host, copies included"`, `"cluster":{"id":"testHosts"`, `"members":3,"alive":3,"leads":`} {
+	for _, says := range []string{`"scope":"local replicas"`, `"cluster":{"id":"testHosts"`, `"members":3,"alive":3,"leader_groups":`} {
 		if !strings.Contains(body, says) {
 			t.Errorf("/v1/status does not say %s: %s", says, body)
 		}
@@ -505,7 +507,7 @@ func TestSecretsAreReadAgain(t *testing.T) {
 	if err := os.WriteFile(file, []byte("short\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	refuses(t, dial(t, o.cfgs[0]), "settings", "cluster.reload")
+	refuses(t, dial(t, o.cfgs[0]), "invalid_config", "cluster.reload")
 	o.apps[0].Reload() // as by SIGHUP: it is logged
 	b.stop.Store(true)
 	<-b.done

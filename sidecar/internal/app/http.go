@@ -73,8 +73,8 @@ func (a *App) startRESP() error {
 		Version: a.version, Log: a.log, Metrics: redis.NewMetrics(a.registry),
 	}, listener, a.locker)
 	a.registry.MustRegister(collector(func(send func(name, help string, value int64, labels ...string)) {
-		send("coatcheck_resp_connections", "Open connections of the Redis protocol.", int64(server.Connections()))
-		send("coatcheck_resp_connections_limit", "The setting redis.connections.", int64(a.cfg.Redis.Connections))
+		send("coatcheck_resp_connections", "Open Redis protocol connections.", int64(server.Connections()))
+		send("coatcheck_resp_connections_limit", "Maximum number of Redis protocol connections (redis.connections).", int64(a.cfg.Redis.Connections))
 	}))
 	a.run("resp", server.Serve)
 	a.onStop("resp", func() error {

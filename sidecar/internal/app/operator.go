@@ -74,11 +74,11 @@ func (h *hosts) Members(context.Context) (wire.Pairs, error) {
 			{Key: "name", Value: m.Name},
 			{Key: "address", Value: m.Addr},
 			{Key: "alive", Value: m.Alive},
-			{Key: "fit", Value: !x.Unfit},
-			{Key: "heard_ms", Value: heard},
-			{Key: "leads", Value: x.Leads},
-			{Key: "votes", Value: x.Votes},
-			{Key: "behind", Value: x.Behind},
+			{Key: "eligible", Value: !x.Unfit},
+			{Key: "last_contact_ms", Value: heard},
+			{Key: "leader_groups", Value: x.Leads},
+			{Key: "voter_groups", Value: x.Votes},
+			{Key: "lagging_groups", Value: x.Behind},
 		})
 	})
 	return append(wire.Pairs{
@@ -97,7 +97,7 @@ func (h *hosts) readiness() wire.Pairs {
 	}
 	return wire.Pairs{
 		{Key: "ready", Value: why == ""},
-		{Key: "missing", Value: why},
+		{Key: "not_ready_reason", Value: why},
 		{Key: "groups", Value: cluster.Groups},
 		{Key: "leaderless", Value: h.engine.Status().Leaderless},
 	}
@@ -128,7 +128,7 @@ func (h *hosts) summary() wire.Pairs {
 		{Key: "name", Value: self.Name},
 		{Key: "members", Value: members},
 		{Key: "alive", Value: alive},
-		{Key: "leads", Value: own.Leads},
+		{Key: "leader_groups", Value: own.Leads},
 	}, h.readiness()...)
 }
 
@@ -139,12 +139,12 @@ func (h *hosts) collect(send func(name, help string, value int64, labels ...stri
 	if h.engine.Ready() != nil {
 		ready = 0
 	}
-	send("coatcheck_cluster_members", "Hosts that have copies or are connected.", int64(members))
-	send("coatcheck_cluster_members_alive", "Members that are alive according to gossip, including this host.", int64(alive))
-	send("coatcheck_cluster_groups_led", "Groups that this host leads.", int64(own.Leads))
-	send("coatcheck_cluster_groups_behind", "Incomplete copies on this host.", int64(own.Behind))
-	send("coatcheck_cluster_groups_leaderless", "Groups without a leader that this host can reach: their keys are refused here.", int64(h.engine.Status().Leaderless))
-	send("coatcheck_cluster_ready", "1 if this host is ready: see /readyz.", ready)
+	send("coatcheck_cluster_members", "Nodes that hold replicas or are connected.", int64(members))
+	send("coatcheck_cluster_members_alive", "Members that gossip reports as alive, including this node.", int64(alive))
+	send("coatcheck_cluster_groups_led", "Raft groups led by this node.", int64(own.Leads))
+	send("coatcheck_cluster_replicas_lagging", "Replicas on this node that have not caught up with their leader.", int64(own.Behind))
+	send("coatcheck_cluster_groups_leaderless", "Raft groups with no leader reachable from this node.", int64(h.engine.Status().Leaderless))
+	send("coatcheck_cluster_ready", "Whether this node is a ready cluster member (1) or not (0).", ready)
 }
 
 // refused returns the error for an operator's command that was refused. Nothing was changed.
@@ -182,7 +182,7 @@ func (h *hosts) Join(ctx context.Context, address string) error {
 func (h *hosts) Leave(ctx context.Context) error {
 	return h.move(func() error {
 		if !h.hasOthers() {
-			return refused("no_other", "no other host can take over: see coatcheck members")
+			return refused("last_member", "no other host can take over: see coatcheck members")
 		}
 		h.away.Store(true)
 		ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
@@ -221,7 +221,7 @@ func (h *hosts) comeBack() {
 // cluster.Engine.Forget.
 func (h *hosts) Forget(id string, force bool) error {
 	if n := h.engine.Status().Leaderless; n > 0 && !force {
-		return refused("no_majority", fmt.Sprintf("%d of %d groups have no majority of their hosts: if the others are only cut off, "+
+		return refused("no_quorum", fmt.Sprintf("%d of %d groups have no majority of their hosts: if the others are only cut off, "+
 			"a lock could have two holders; use --force if you know that they are stopped for good", n, cluster.Groups))
 	}
 	var host transport.Host
@@ -243,7 +243,7 @@ func (h *hosts) Forget(id string, force bool) error {
 // Reload is part of php.Cluster.
 func (h *hosts) Reload() ([]string, error) {
 	if err := h.peers.Reload(); err != nil {
-		return nil, refused("settings", err.Error())
+		return nil, refused("invalid_config", err.Error())
 	}
 	return h.peers.Secrets(), nil
 }

@@ -66,7 +66,7 @@ func (a *App) identity() wire.Pairs {
 		{Key: "uptime_ms", Value: time.Since(a.started).Milliseconds()},
 	}
 	if a.hosts != nil {
-		identity = append(identity, wire.Pair{Key: "counted", Value: "on this host, copies included"})
+		identity = append(identity, wire.Pair{Key: "scope", Value: "local replicas"})
 	}
 	return identity
 }

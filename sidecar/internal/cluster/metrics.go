@@ -25,28 +25,26 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		r.MustRegister(c)
 		return func(outcome string) prometheus.Counter { return c.WithLabelValues(outcome) }
 	}
-	asked := outcomes("coatcheck_cluster_asked_total", "Commands that another host was asked to decide, by outcome "+
-		"(decided, not_decided: it did nothing, unknown: it did not answer).")
-	wakes := outcomes("coatcheck_cluster_wakes_total", "Messages that wake waiting clients on other hosts, by outcome "+
-		"(sent, dropped: too many were being sent).")
+	asked := outcomes("coatcheck_cluster_forwarded_requests_total", "Requests forwarded to a leader, by outcome (executed, not_executed, unknown).")
+	wakes := outcomes("coatcheck_cluster_wakeups_total", "Wakeup notifications for waiters on other nodes, by outcome (sent, dropped).")
 	m := &Metrics{
-		elected: counter("coatcheck_cluster_elections_total", "Times that this host became the leader of a group."),
-		dropped: counter("coatcheck_cluster_proposals_delayed_total",
-			"Entries that were proposed again, because the group's leader was changing."),
-		spoiled: counter("coatcheck_cluster_replicas_spoiled_total",
-			"Replicas that were copied again from their leaders, because they had changes that no majority has."),
-		copied: counter("coatcheck_cluster_replicas_copied_total", "Replicas that were copied to this host."),
-		broken: counter("coatcheck_cluster_replicas_broken_total",
-			"Replicas that were stopped after an error. The log has the error."),
-		doubted: counter("coatcheck_cluster_replicas_doubted_total",
-			"Replicas that continue although they may lack changes of the last second, because too many hosts lost their power at once."),
-		decided: asked("decided"), notDecided: asked("not_decided"), unknown: asked("unknown"),
-		again: counter("coatcheck_cluster_asked_again_total",
-			"Commands that were sent again, because no host had decided them or because a repetition is harmless."),
+		elected: counter("coatcheck_cluster_elections_total", "Leader elections won by this node."),
+		dropped: counter("coatcheck_cluster_proposal_retries_total",
+			"Raft proposals retried because of a leadership change."),
+		spoiled: counter("coatcheck_cluster_replicas_diverged_total",
+			"Replicas rebuilt from a snapshot because they had applied uncommitted writes."),
+		copied: counter("coatcheck_cluster_snapshots_installed_total", "Replica snapshots received and installed by this node."),
+		broken: counter("coatcheck_cluster_replica_failures_total",
+			"Replicas stopped because of an error."),
+		doubted: counter("coatcheck_cluster_unclean_recoveries_total",
+			"Replicas that resumed after a quorum shut down uncleanly and may have lost the last second of writes."),
+		decided: asked("executed"), notDecided: asked("not_executed"), unknown: asked("unknown"),
+		again: counter("coatcheck_cluster_request_retries_total",
+			"Requests retried because they had not been executed or were idempotent."),
 		wakesSent: wakes("sent"), wakesDropped: wakes("dropped"),
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "coatcheck_cluster_commit_seconds",
-			Help:    "How long answers waited until a majority had the changes that they depend on.",
+			Help:    "Time that responses waited for a quorum commit.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 3, 11), // to 6 s
 		}),
 	}

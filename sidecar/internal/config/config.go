@@ -201,7 +201,7 @@ type Session struct {
 	// checks have such sessions. The second write gives a session its full lifetime. 0 means that
 	// it has the full lifetime from the beginning. A login gives a session a new id, which is
 	// written once too: so choose a time that is longer than visitors stay on one page.
-	FirstLifetime time.Duration `key:"first_lifetime" default:"0s" min:"0s" max:"720h"`
+	FirstLifetime time.Duration `key:"initial_lifetime" default:"0s" min:"0s" max:"720h"`
 
 	// UserAliases lets Unix users share sessions. By default each user has its own, as with PHP's
 	// files handler. "deploy=www-data" gives the user deploy the sessions of www-data. The left
@@ -258,14 +258,14 @@ type Limits struct {
 	//   - a command between MULTI and EXEC.
 	//   - a request that waits. It counts twice the length of its key's or lock's name, and 8 KiB
 	//     more unless it is the only request of its client.
-	Unfinished Size `key:"unfinished" default:"256MiB" min:"1MiB" max:"65536MiB"`
+	Unfinished Size `key:"input_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
 
 	// Unread is how much memory the answers to one tenant may use, over both protocols
 	// together. An answer counts from before it is built until the client has read it. An answer
 	// above 64 KiB may use at most half of the memory that is free. If it needs more, it waits for
 	// some seconds and is then refused. A client that does not read an answer within 10 seconds is
-	// disconnected. The value must be at least twice max_frame and twice redis.output_buffer.
-	Unread Size `key:"unread" default:"256MiB" min:"1MiB" max:"65536MiB"`
+	// disconnected. The value must be at least twice max_frame and twice redis.max_reply.
+	Unread Size `key:"output_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
 
 	// MessageTimeout is how long a client may take to send its first message (hello), and to
 	// finish any message or Redis command that it began. A Redis command gets one second more for
@@ -315,7 +315,7 @@ type Redis struct {
 
 	// OutputBuffer is the size of the largest reply. If a reply would be larger, the client
 	// gets an error instead and should ask for less at a time.
-	OutputBuffer Size `key:"output_buffer" default:"64MiB" min:"64KiB" max:"4GiB"`
+	OutputBuffer Size `key:"max_reply" default:"64MiB" min:"64KiB" max:"4GiB"`
 
 	// IdleTimeout is how long a client may send nothing before it is disconnected. 0 means no
 	// limit. A command that has begun to arrive must always finish within limits.message_timeout.
@@ -356,7 +356,7 @@ type Cluster struct {
 	// Expect is how many hosts the cluster has when it first starts. The cluster begins only
 	// when this many hosts have met, so that no host starts a cluster of its own. Hosts may join
 	// and leave later. Keep the value above half of their number.
-	Expect int `key:"expect" default:"0" min:"0" max:"256"`
+	Expect int `key:"bootstrap_expect" default:"0" min:"0" max:"256"`
 
 	// SecretFile is the file with the secrets that all hosts share, one a line. The daemon
 	// uses the first secret and accepts all of them, so that you can change the secret. Only the

@@ -214,27 +214,27 @@ func TestProblemsInAFile(t *testing.T) {
 		"x = 1\nx = 2":                    {":2: not valid TOML", "x"},
 		"socket = '" + long(500) + "\\n'": {"socket = \"" + long(100), "…: the path has 502 bytes"},
 
-		a + "connections = -1":                          {`:3: tenants.a.connections = "-1": out of range`, "from 0 to 1000000"},
-		a + "allowed_uids = ['root', 'no such one']":    {`:3: tenants.a.allowed_uids = "root,no such one": there is no user "no such one"`},
-		a + "allowed_uids = [-1]":                       {"no user"},
-		a + "owner = 'no such one'":                     {"there is no such user"},
-		a + "group = 'no such one'":                     {"there is no such group"},
-		a + "sokcet = 1":                                {`:3: unknown key tenants.a.sokcet = "1"`, "allowed in [tenants.a]: socket, mode, owner"},
-		a + "[tenants.b]\nsocket = '/run/./a'":          {":4: tenants.b.socket", "the path of tenants.a.socket too"},
-		a + "[tenants.b]\nsocket = '/run/a.new'":        {":4: tenants.b.socket", "names end with .new while"},
-		"socket = '/run/a'\n" + a:                       {":3: tenants.a.socket", "the path of socket too"},
-		"admin = 'unix:/run/a'\n" + a:                   {"the path of admin too"},
-		"[tenants.a]":                                   {`:1: tenants.a.socket = "": no client can reach this tenant`, "redis.users"},
-		"[tenants.a]\nsocket = 'unix:/run/a'":           {"not an absolute path"},
-		"[tenants.default]\nsocket = '/run/a'":          {"at the top of the file"},
-		"[tenants.default]\nmode = '0666'":              {"socket_mode"},
-		"\n[tenants.'a b']\nsocket = '/run/a'":          {`:2: [tenants."a b"]: a tenant cannot have this name`, "1 to 64 of"},
-		"[tenants." + long(65) + "]":                    {"cannot have this name"},
-		"[tenants.a.b]\nsocket = '/run/a'":              {":1: unknown key tenants.a.b"},
-		"tenants = 5":                                   {`:1: unknown key tenants = "5"`},
-		"limits.unfinished = '1MiB'":                    {":1: limits.unfinished", "max_frame would never fit"},
-		"limits.unread = '1MiB'":                        {":1: limits.unread", "max_frame would never fit"},
-		"resp = '127.0.0.1:1'\nlimits.unread = '32MiB'": {":2: limits.unread", "redis.output_buffer would never fit"},
+		a + "connections = -1":                                 {`:3: tenants.a.connections = "-1": out of range`, "from 0 to 1000000"},
+		a + "allowed_uids = ['root', 'no such one']":           {`:3: tenants.a.allowed_uids = "root,no such one": there is no user "no such one"`},
+		a + "allowed_uids = [-1]":                              {"no user"},
+		a + "owner = 'no such one'":                            {"there is no such user"},
+		a + "group = 'no such one'":                            {"there is no such group"},
+		a + "sokcet = 1":                                       {`:3: unknown key tenants.a.sokcet = "1"`, "allowed in [tenants.a]: socket, mode, owner"},
+		a + "[tenants.b]\nsocket = '/run/./a'":                 {":4: tenants.b.socket", "the path of tenants.a.socket too"},
+		a + "[tenants.b]\nsocket = '/run/a.new'":               {":4: tenants.b.socket", "names end with .new while"},
+		"socket = '/run/a'\n" + a:                              {":3: tenants.a.socket", "the path of socket too"},
+		"admin = 'unix:/run/a'\n" + a:                          {"the path of admin too"},
+		"[tenants.a]":                                          {`:1: tenants.a.socket = "": no client can reach this tenant`, "redis.users"},
+		"[tenants.a]\nsocket = 'unix:/run/a'":                  {"not an absolute path"},
+		"[tenants.default]\nsocket = '/run/a'":                 {"at the top of the file"},
+		"[tenants.default]\nmode = '0666'":                     {"socket_mode"},
+		"\n[tenants.'a b']\nsocket = '/run/a'":                 {`:2: [tenants."a b"]: a tenant cannot have this name`, "1 to 64 of"},
+		"[tenants." + long(65) + "]":                           {"cannot have this name"},
+		"[tenants.a.b]\nsocket = '/run/a'":                     {":1: unknown key tenants.a.b"},
+		"tenants = 5":                                          {`:1: unknown key tenants = "5"`},
+		"limits.input_buffer = '1MiB'":                         {":1: limits.input_buffer", "max_frame would never fit"},
+		"limits.output_buffer = '1MiB'":                        {":1: limits.output_buffer", "max_frame would never fit"},
+		"resp = '127.0.0.1:1'\nlimits.output_buffer = '32MiB'": {":2: limits.output_buffer", "redis.max_reply would never fit"},
 	} {
 		expectProblem(t, text, writeFile(t, text), nil, nil, parts)
 	}
@@ -290,7 +290,7 @@ func TestEveryProblemIsReportedInTheOrderOfTheFile(t *testing.T) {
 
 func TestUnknownVariablesAreWarnings(t *testing.T) {
 	_, warnings, err := Load("", []string{
-		"COATCHECK_LOCK_LEESE=secret", "COATCHECK_FENCE=7", "COATCHECK_TEST_SOCKET=/x", "COATCHECK_DOCKER_TEST=1",
+		"COATCHECK_LOCK_LEESE=secret", "COATCHECK_FENCING_TOKEN=7", "COATCHECK_TEST_SOCKET=/x", "COATCHECK_DOCKER_TEST=1",
 		"COATCHECKER=1", "COATCHECK_ANYTHING_ELSE=1", "PATH=/bin",
 	}, nil)
 	if err != nil || len(warnings) != 2 {
@@ -307,7 +307,7 @@ func TestUnknownVariablesAreWarnings(t *testing.T) {
 func TestAClusterIsWholeOrNone(t *testing.T) {
 	whole := map[string]string{
 		"bind": "127.0.0.1:7946", "cluster_id": "shop", "advertise": "127.0.0.1:7946",
-		"peer_bind": "127.0.0.1:7947", "secret_file": "/etc/coatcheck/secret", "expect": "3", "join": "127.0.0.1:7946,127.0.0.2:7946",
+		"peer_bind": "127.0.0.1:7947", "secret_file": "/etc/coatcheck/secret", "bootstrap_expect": "3", "join": "127.0.0.1:7946,127.0.0.2:7946",
 	}
 	load := func(change map[string]string) error {
 		settings := maps.Clone(whole)
@@ -315,7 +315,7 @@ func TestAClusterIsWholeOrNone(t *testing.T) {
 		text := "[cluster]\n"
 		for key, value := range settings {
 			switch {
-			case key == "expect" && value != "":
+			case key == "bootstrap_expect" && value != "":
 				text += fmt.Sprintf("%s = %s\n", key, value)
 			case value != "":
 				text += fmt.Sprintf("%s = %q\n", key, value)
@@ -329,7 +329,7 @@ func TestAClusterIsWholeOrNone(t *testing.T) {
 	}
 	for _, c := range []struct{ key, value, want string }{
 		{"bind", "", "cluster.bind"},
-		{"expect", "", "how many hosts there are to be"},
+		{"bootstrap_expect", "", "how many hosts there are to be"},
 		{"cluster_id", "", "needs a name"},
 		{"cluster_id", "a b", "cannot have this name"},
 		{"advertise", "", "set the address"},

@@ -130,7 +130,7 @@ func (l *loader) readVariables(variables map[string]string) (warnings []string) 
 // isOthersVariable reports whether a variable that belongs to no setting has another known use: it
 // names the file, "coatcheck lock run" set it for its command, or it controls the tests.
 func isOthersVariable(name string) bool {
-	return slices.Contains([]string{fileVariable, "COATCHECK_FENCE", "COATCHECK_LOCK"}, name) ||
+	return slices.Contains([]string{fileVariable, "COATCHECK_FENCING_TOKEN", "COATCHECK_LOCK"}, name) ||
 		strings.HasPrefix(name, "COATCHECK_TEST_") || strings.HasPrefix(name, "COATCHECK_DOCKER_")
 }
 

@@ -48,7 +48,7 @@ func (c *Config) clustering() []rule {
 	}
 	return []rule{
 		{"cluster.cluster_id", x.ClusterID == "", "a cluster needs a name"},
-		{"cluster.expect", x.Expect == 0, "say how many hosts there are to be: so many must meet before the cluster begins"},
+		{"cluster.bootstrap_expect", x.Expect == 0, "say how many hosts there are to be: so many must meet before the cluster begins"},
 		{"cluster.advertise", x.Advertise.IsZero(), "set the address at which the other hosts reach cluster.bind"},
 		{"cluster.peer_bind", x.PeerBind.IsZero(), "the daemons need an address for their connections"},
 		{"cluster.secret_file", x.SecretFile == "", "no cluster starts without a secret; make one with: coatcheck cluster secret"},
@@ -110,10 +110,10 @@ func (c *Config) sockets() (all []rule) {
 // setting is valid.
 func (c *Config) relations() []rule {
 	return append(slices.Concat(c.sockets(), c.clustering(), c.redisAccess()), []rule{
-		{"limits.unfinished", c.Limits.Unfinished < c.Limits.MaxFrame, "a message of limits.max_frame would never fit"},
-		{"limits.unfinished", !c.RESP.IsZero() && c.Limits.Unfinished < c.Redis.MaxCommand, "a command of redis.max_command would never fit"},
-		{"limits.unread", c.Limits.Unread < 2*c.Limits.MaxFrame, "an answer of limits.max_frame would never fit: it may take half"},
-		{"limits.unread", !c.RESP.IsZero() && c.Limits.Unread < 2*c.Redis.OutputBuffer, "a reply of redis.output_buffer would never fit: it may take half"},
+		{"limits.input_buffer", c.Limits.Unfinished < c.Limits.MaxFrame, "a message of limits.max_frame would never fit"},
+		{"limits.input_buffer", !c.RESP.IsZero() && c.Limits.Unfinished < c.Redis.MaxCommand, "a command of redis.max_command would never fit"},
+		{"limits.output_buffer", c.Limits.Unread < 2*c.Limits.MaxFrame, "an answer of limits.max_frame would never fit: it may take half"},
+		{"limits.output_buffer", !c.RESP.IsZero() && c.Limits.Unread < 2*c.Redis.OutputBuffer, "a reply of redis.max_reply would never fit: it may take half"},
 		{"http", !c.HTTP.IsZero() && c.FPM.IsZero(), "pages are served through php-fpm: set fpm too"},
 		{"http", !c.HTTP.IsZero() && c.Docroot == "", "pages are served from a directory: set docroot too"},
 		{

@@ -17,28 +17,28 @@ type Metrics struct {
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		writable: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "coatcheck_journal_writable", Help: "1 while the journal can be written, 0 while changes are refused because it cannot.",
+			Name: "coatcheck_journal_writable", Help: "Whether the journal is writable (1) or writes are being rejected (0).",
 		}),
 		written: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "coatcheck_journal_written_bytes_total", Help: "Bytes written to segments of the journal.",
+			Name: "coatcheck_journal_written_bytes_total", Help: "Bytes appended to journal segments.",
 		}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "coatcheck_journal_failures_total", Help: "Failed attempts to write the journal, by operation (write, fsync or snapshot).",
-		}, []string{"what"}),
+			Name: "coatcheck_journal_failures_total", Help: "Journal I/O failures, by operation (write, fsync, snapshot).",
+		}, []string{"operation"}),
 		fsync: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "coatcheck_journal_fsync_seconds", Help: "How long an fsync of a segment took.",
+			Name: "coatcheck_journal_fsync_seconds", Help: "Latency of journal segment fsync calls.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 3, 11), // to 6 s
 		}),
 		snapshot: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "coatcheck_journal_snapshot_seconds", Help: "How long finished snapshots took.",
+			Name: "coatcheck_journal_snapshot_seconds", Help: "Duration of successful snapshots.",
 			Buckets: prometheus.ExponentialBuckets(0.01, 3, 10), // to 200 s
 		}),
 		replay: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "coatcheck_journal_replay_seconds", Help: "How long the journal's replay took when the daemon started.",
+			Name: "coatcheck_journal_replay_seconds", Help: "Duration of the journal replay at startup.",
 		}),
 		bytes: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "coatcheck_journal_bytes", Help: "Size of the journal's files: of the last snapshot, and of the segments that complete it.",
-		}, []string{"of"}),
+			Name: "coatcheck_journal_bytes", Help: "Size of the journal on disk, by file type (snapshot, segments).",
+		}, []string{"type"}),
 	}
 	r.MustRegister(m.writable, m.written, m.failures, m.fsync, m.snapshot, m.replay, m.bytes)
 	for _, what := range []string{"write", "fsync", "snapshot"} {

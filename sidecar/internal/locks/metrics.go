@@ -25,17 +25,17 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		Waits: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "coatcheck_lock_wait_seconds", Buckets: seconds,
-			Help: "How long clients waited for contended locks, by outcome (granted, busy, dropped, failed).",
+			Help: "Time spent waiting for contended locks, by outcome (granted, busy, dropped, failed).",
 		}, []string{"outcome"}),
 		Hold: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "coatcheck_lock_hold_seconds", Buckets: seconds,
-			Help: "How long bound locks were held, from grant to release, loss or the client's end.",
+			Help: "Time that connection-bound locks were held.",
 		}),
 		Swept: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "coatcheck_locks_swept_total", Help: "Locks released because their client or its request ended without releasing them.",
+			Name: "coatcheck_locks_abandoned_total", Help: "Locks released automatically because their request finished or their client disconnected.",
 		}),
 		Lost: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "coatcheck_locks_lost_total", Help: "Bound locks that ended while their client lived: held for too long, or not renewed in time.",
+			Name: "coatcheck_locks_lost_total", Help: "Connection-bound locks that expired while their client was still connected.",
 		}),
 	}
 	r.MustRegister(m.Waits, m.Hold, m.Swept, m.Lost)

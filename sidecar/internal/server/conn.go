@@ -26,7 +26,7 @@ const (
 
 // ErrUnfinished is returned when unfinished messages and waiting requests use all the memory that
 // the tenant may use for them.
-var ErrUnfinished = errors.New("too many unfinished messages of this tenant's clients together (limits.unfinished)")
+var ErrUnfinished = errors.New("too many unfinished messages of this tenant's clients together (limits.input_buffer)")
 
 // Protocol answers the messages of one client. Only the connection's goroutine calls it.
 type Protocol interface {

@@ -338,7 +338,7 @@ const (
 
 func (r Reason) String() string {
 	return [...]string{
-		"", "superseded", "destroyed", "forgotten", "not_holder", "conflict", "not_integer", "overflow", "too_long",
+		"", "superseded", "destroyed", "token_expired", "not_holder", "conflict", "not_integer", "overflow", "too_long",
 		"wrong_type", "not_float", "not_finite", "full", "result_too_large",
 	}[r]
 }

@@ -248,7 +248,7 @@ func TestTheStoreKeepsNoSliceOfACommand(t *testing.T) {
 
 func TestReasonsHaveTheNamesOfTheProtocol(t *testing.T) {
 	for why, want := range map[Reason]string{
-		Superseded: "superseded", Destroyed: "destroyed", Forgotten: "forgotten",
+		Superseded: "superseded", Destroyed: "destroyed", Forgotten: "token_expired",
 		NotHolder: "not_holder", NotInteger: "not_integer", Overflow: "overflow", TooLong: "too_long",
 	} {
 		if got := why.String(); got != want {

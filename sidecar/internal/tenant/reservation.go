@@ -12,7 +12,7 @@ import (
 const Free = 64 << 10
 
 // ErrNoMemory is returned when an answer has waited too long for memory that other answers use.
-var ErrNoMemory = errors.New("other answers of this tenant use the memory that this one needs (limits.unread)")
+var ErrNoMemory = errors.New("other answers of this tenant use the memory that this one needs (limits.output_buffer)")
 
 // Reservation is the memory that an answer has reserved from its tenant's quota, from before the
 // answer is built until it is written. It belongs to one goroutine. The zero value is for a client

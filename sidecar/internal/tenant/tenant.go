@@ -68,7 +68,7 @@ const (
 )
 
 func (r Reason) String() string {
-	return [...]string{"uid", "connections", "rate", "waiters", "unfinished", "unread"}[r]
+	return [...]string{"uid", "connections", "rate", "waiters", "input_buffer", "output_buffer"}[r]
 }
 
 // Reasons lists every reason.

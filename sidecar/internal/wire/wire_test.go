@@ -446,7 +446,7 @@ func FuzzNext(f *testing.F) {
 
 func FuzzDecodeResponse(f *testing.F) {
 	f.Add([]byte{0x94, 1, 1, 0xc0, 0x82, 0xa1, 'a', 1, 0xa1, 'b', 0xc4, 1, 'x'})
-	f.Add(AppendError(nil, 1, &Error{Busy, "m", Pairs{{"reason", "wait_over"}}})[HeaderSize:])
+	f.Add(AppendError(nil, 1, &Error{Busy, "m", Pairs{{"reason", "wait_timeout"}}})[HeaderSize:])
 	f.Add([]byte{0x94, 1, 0, 0xc0, 0xdd, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		if _, result, err := DecodeResponse(body); !isKnown(err) || err != nil && result != nil {

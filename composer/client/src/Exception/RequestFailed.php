@@ -10,7 +10,7 @@ namespace Coatcheck\Client\Exception;
 interface RequestFailed extends CoatcheckException
 {
     /**
-     * The daemon's reason in one word, such as superseded, not_holder or wait_over; empty if it
+     * The daemon's reason in one word, such as superseded, not_holder or wait_timeout; empty if it
      * gave none.
      */
     public function reason(): string;

@@ -54,7 +54,7 @@ type Process struct {
 	PID    int    `json:"pid"`
 	SAPI   string `json:"sapi"`
 	Script string `json:"script"`
-	ForMS  int64  `json:"for_ms"` // since when
+	ForMS  int64  `json:"elapsed_ms"` // since when
 }
 
 // Tenant is the memory of a tenant's entries.
@@ -87,8 +87,8 @@ type Host struct {
 	Address string `json:"address"`
 	Self    bool   `json:"self"`
 	Alive   bool   `json:"alive"`
-	Leads   int    `json:"leads"`
-	Behind  int    `json:"behind"`
+	Leads   int    `json:"leader_groups"`
+	Behind  int    `json:"lagging_groups"`
 }
 
 // Sample is the state of the daemon at one time.

@@ -32,10 +32,10 @@ var failures = []struct {
 	{errHeld, wire.Unavailable, "starting"},
 	{server.ErrUnfinished, wire.Unavailable, tenant.Unfinished.String()},
 	{tenant.ErrNoMemory, wire.Unavailable, tenant.Unread.String()},
-	{journal.ErrCannotKeep, wire.Unavailable, "cannot_keep"},
+	{journal.ErrCannotKeep, wire.Unavailable, "journal_unwritable"},
 	{journal.ErrNotDecided, wire.Unavailable, ""},
-	{journal.ErrSeveralOwners, wire.Refused, "several_owners"},
-	{journal.ErrNotKept, wire.Unreachable, "not_kept"},
+	{journal.ErrSeveralOwners, wire.Refused, "cross_group"},
+	{journal.ErrNotKept, wire.Unreachable, "not_persisted"},
 	{journal.ErrUnreachable, wire.Unreachable, ""},
 }
 
@@ -120,7 +120,7 @@ func busy(o *outcome) *wire.Error {
 	if o.waited > 0 {
 		message += fmt.Sprintf(", after %v of waiting", o.waited.Round(time.Millisecond))
 	}
-	e := failure(wire.Busy, "wait_over", message,
+	e := failure(wire.Busy, "wait_timeout", message,
 		"waited_ms", o.waited.Milliseconds(), "waiters", o.waiters)
 	if o.Holder != nil {
 		e.Details = append(e.Details, wire.Fields("holder", locks.Holder(o.Holder, o.Now))...)

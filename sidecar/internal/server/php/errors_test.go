@@ -43,13 +43,13 @@ func TestPromise5AChangeThatIsNotKeptIsNotRefused(t *testing.T) {
 	h := openOver(t, journal.NewLocal(s, now, d), nil)
 	v := h.visit()
 	d.becomes(true)
-	v.fails(wire.Unreachable, "not_kept", "kv.incr_by", "key", "n", "delta", 1)
-	v.fails(wire.Unavailable, "cannot_keep", "kv.incr_by", "key", "n", "delta", 1)
+	v.fails(wire.Unreachable, "not_persisted", "kv.incr_by", "key", "n", "delta", 1)
+	v.fails(wire.Unavailable, "journal_unwritable", "kv.incr_by", "key", "n", "delta", 1)
 	if n := v.ask("kv.get", "key", "n"); string(n.([]byte)) != "1" {
 		t.Errorf("n is %s", n)
 	}
 	d.becomes(true)
-	v.fails(wire.Unreachable, "not_kept", "lock.acquire", "name", "l", "token", "t", "bound", true)
+	v.fails(wire.Unreachable, "not_persisted", "lock.acquire", "name", "l", "token", "t", "bound", true)
 	v.Close() // this releases the lock, although the release can't be written
 	d.becomes(false)
 	h.visit().ask("lock.acquire", "name", "l", "token", "u", "wait_ms", 20_000)

@@ -184,7 +184,7 @@ func TestLocks(t *testing.T) {
 	h := open(t, nil)
 	a, b := h.visit(), h.visit()
 	fence := field(t, a.ask("lock.acquire", "name", "l", "token", "ta", "lease_ms", 60_000), "fence")
-	e := b.fails(wire.Busy, "wait_over", "lock.acquire", "name", "l", "token", "tb")
+	e := b.fails(wire.Busy, "wait_timeout", "lock.acquire", "name", "l", "token", "tb")
 	if e != nil && detail(e, "holder") == nil {
 		t.Error("busy does not name the holder")
 	}

@@ -20,18 +20,18 @@ type Metrics struct {
 // NewMetrics creates the metrics and registers them with r.
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "coatcheck_requests_total", Help: "Requests of the client protocol, by method and outcome (ok or the error's code).",
+		Name: "coatcheck_requests_total", Help: "Client protocol requests, by method and outcome (ok or the error code).",
 	}, []string{"method", "outcome"})
 	m := &Metrics{
 		requests: make([]map[wire.Code]prometheus.Counter, len(handlers)),
 		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "coatcheck_session_writes_refused_total", Help: "Session writes that were refused, by reason.",
+			Name: "coatcheck_session_writes_rejected_total", Help: "Rejected session writes, by reason.",
 		}, []string{"reason"}),
 		malformed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "coatcheck_connections_malformed_total", Help: "Connections closed because their data was not the client protocol.",
+			Name: "coatcheck_connections_malformed_total", Help: "Client connections closed because of a protocol violation.",
 		}),
 		turnedAway: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "coatcheck_connections_refused_total", Help: "Connections refused because limits.connections were open. A tenant's refusals are in coatcheck_tenant_refused_total.",
+			Name: "coatcheck_connections_rejected_total", Help: "Connections rejected because limits.connections was reached.",
 		}),
 	}
 	m.merges = prometheus.NewCounter(prometheus.CounterOpts{

@@ -59,7 +59,7 @@ func TestAGrantedSessionIsCountedBeforeItsAnswerIsMade(t *testing.T) {
 				t.Errorf("the first session is answered with %v", err)
 			}
 		case 101:
-			if detail(wantError(t, "the second", nil, err, wire.Unavailable), "reason") != "unread" {
+			if detail(wantError(t, "the second", nil, err, wire.Unavailable), "reason") != "output_buffer" {
 				t.Errorf("the second session is answered with %v", err)
 			}
 		default:
@@ -85,7 +85,7 @@ func TestWhatWaitsKeepIsCounted(t *testing.T) {
 	r.send(wire.AppendRequest(nil, 3, "lock.acquire", p("name", name, "token", "w", "wait_ms", 60_000)))
 	check.Until(t, "the lock's name is counted", func() bool { return quota.Used() == 4*60_000+2+waitCost })
 	for range 2 {
-		v.fails(wire.Unavailable, "unfinished", "lock.acquire", "name", name, "token", "w2", "wait_ms", 60_000)
+		v.fails(wire.Unavailable, "input_buffer", "lock.acquire", "name", name, "token", "w2", "wait_ms", 60_000)
 	}
 	v.ask("server.ping")
 	if used := h.s.cfg.Tenant.Waiters.Used(); used != 2 {

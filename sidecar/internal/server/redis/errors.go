@@ -48,7 +48,7 @@ const (
 // Error messages that Redis does not have.
 const (
 	errKeyLength  failure = "ERR a key must have 1 to 65535 bytes"
-	errLargeReply failure = "ERR the reply would be larger than redis.output_buffer allows; ask for less at a time"
+	errLargeReply failure = "ERR the reply would be larger than redis.max_reply allows; ask for less at a time"
 	errNotInMulti failure = "ERR Command not allowed inside a transaction"
 	errDigest     failure = "ERR IFDEQ and IFDNE are not served: use IFEQ or IFNE"
 )

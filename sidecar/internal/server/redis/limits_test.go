@@ -19,7 +19,7 @@ func TestShortArgumentsAreCountedAtWhatTheyTake(t *testing.T) {
 		s, path := serve(t, func(c *Config) { c.MaxArguments, c.MaxCommand = 1<<16, 16<<20 })
 		c := dial(t, path)
 		go io.WriteString(c, in)
-		if said := c.ends(); !strings.HasSuffix(said, "(limits.unfinished)\r\n") {
+		if said := c.ends(); !strings.HasSuffix(said, "(limits.input_buffer)\r\n") {
 			t.Errorf("%s was taken, though there is room for %d bytes: %.100q",
 				what, s.cfg.Tenants.Of("test").Unfinished.Limit(), said[max(0, len(said)-100):])
 		}

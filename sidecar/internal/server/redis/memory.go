@@ -10,7 +10,7 @@ import (
 
 // errNoMemory is returned when a reply has waited too long for memory that other replies use. The
 // command has changed nothing.
-const errNoMemory failure = "TRYAGAIN other replies use the memory that this one needs (limits.unread)"
+const errNoMemory failure = "TRYAGAIN other replies use the memory that this one needs (limits.output_buffer)"
 
 // Reserve reserves memory for n more bytes of a reply, or returns a failure. With this method the
 // connection is the locks.Reserver of its commands.

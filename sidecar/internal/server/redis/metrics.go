@@ -19,16 +19,16 @@ type Metrics struct {
 // NewMetrics creates the metrics and registers them with r.
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	commands := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "coatcheck_resp_commands_total", Help: "Commands of the Redis protocol, by name and outcome (ok or the error's first word).",
+		Name: "coatcheck_resp_commands_total", Help: "Redis commands, by name and outcome (ok or the error prefix).",
 	}, []string{"command", "outcome"})
 	m := &Metrics{
 		commands: commands,
 		served:   make(map[string]prometheus.Counter),
 		malformed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "coatcheck_resp_connections_malformed_total", Help: "Connections closed because their data was not the Redis protocol, or too much.",
+			Name: "coatcheck_resp_connections_malformed_total", Help: "Redis connections closed because of a malformed or oversized command.",
 		}),
 		turnedAway: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "coatcheck_resp_connections_refused_total", Help: "Connections refused because redis.connections were open.",
+			Name: "coatcheck_resp_connections_rejected_total", Help: "Connections rejected because redis.connections was reached.",
 		}),
 		unsupported: newUnsupportedTracker(r),
 	}

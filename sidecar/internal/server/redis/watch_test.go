@@ -71,7 +71,7 @@ func TestWatch_KeysCountAgainstTenantQuota(t *testing.T) {
 		c.expect("+OK")
 	}
 	c.send("WATCH", strings.Repeat("c", 1000))
-	if got := c.ends(); !strings.Contains(got, "limits.unfinished") {
+	if got := c.ends(); !strings.Contains(got, "limits.input_buffer") {
 		t.Errorf("last replies = %q, want the quota error", got)
 	}
 }

@@ -9,21 +9,24 @@ import (
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
-// maxDepth is how deep lists and maps may be nested in a response.
+// maxDepth is the maximum nesting depth of lists and maps in a response.
 const maxDepth = 32
 
+// invalidCode is the only format code that MessagePack leaves unassigned.
+const invalidCode = 0xc1
+
 var (
-	errType  = errors.New("a value of another type")
-	errShort = errors.New("the frame ends before the value")
-	errDeep  = errors.New("too many lists inside of each other")
+	errUnexpectedType = errors.New("unexpected value type")
+	errTruncated      = errors.New("truncated value")
+	errTooDeep        = errors.New("maximum nesting depth exceeded")
 )
 
-// decoder reads the values of a frame. The embedded decoder reads numbers and lengths through Read
-// and ReadByte. Strings are taken from the frame without a copy.
+// decoder adds zero-copy strings and stricter type checks to msgpack.Decoder. It is also the
+// embedded decoder's input, so that both share one read position.
 type decoder struct {
 	*msgpack.Decoder
 	frame []byte
-	at    int // index of the next value
+	pos   int
 }
 
 func newDecoder(frame []byte) *decoder {
@@ -32,137 +35,154 @@ func newDecoder(frame []byte) *decoder {
 	return d
 }
 
-// Read is part of io.Reader.
+func (d *decoder) reset(frame []byte) {
+	d.frame = frame
+	d.pos = 0
+}
+
+// Read implements io.Reader.
 func (d *decoder) Read(b []byte) (int, error) {
-	n := copy(b, d.frame[d.at:])
-	if d.at += n; n < len(b) {
+	n := copy(b, d.frame[d.pos:])
+	d.pos += n
+	if n < len(b) {
 		return n, io.ErrUnexpectedEOF
 	}
 	return n, nil
 }
 
-// ReadByte is part of io.ByteScanner.
+// ReadByte implements io.ByteScanner.
 func (d *decoder) ReadByte() (byte, error) {
-	if d.at == len(d.frame) {
+	if d.pos == len(d.frame) {
 		return 0, io.ErrUnexpectedEOF
 	}
-	d.at++
-	return d.frame[d.at-1], nil
+	d.pos++
+	return d.frame[d.pos-1], nil
 }
 
-// UnreadByte is part of io.ByteScanner.
+// UnreadByte implements io.ByteScanner.
 func (d *decoder) UnreadByte() error {
-	d.at--
+	d.pos--
 	return nil
 }
 
-func (d *decoder) left() int { return len(d.frame) - d.at }
+func (d *decoder) remaining() int { return len(d.frame) - d.pos }
 
-// code returns the first byte of the next value. It tells the type.
-func (d *decoder) code() byte {
-	if d.left() == 0 {
-		return 0xc1 // the byte that no value begins with
+// peekCode returns the format code of the next value, or invalidCode at the end of the frame.
+func (d *decoder) peekCode() byte {
+	if d.remaining() == 0 {
+		return invalidCode
 	}
-	return d.frame[d.at]
+	return d.frame[d.pos]
 }
 
-// skipNil reads a nil, if it is next.
+// skipNil consumes the next value if it is nil, and reports whether it did.
 func (d *decoder) skipNil() bool {
-	if d.code() != msgpcode.Nil {
+	if d.peekCode() != msgpcode.Nil {
 		return false
 	}
-	d.at++
+	d.pos++
 	return true
 }
 
-// integer reads an integer that fits in an int64. DecodeInt64 would read nil as 0, and a larger
-// number as a negative one.
-func (d *decoder) integer() (int64, error) {
-	code := d.code()
+// readInt is DecodeInt64, except that it rejects nil and values that overflow an int64.
+func (d *decoder) readInt() (int64, error) {
+	code := d.peekCode()
 	if code == msgpcode.Nil {
-		return 0, errType
+		return 0, errUnexpectedType
 	}
 	n, err := d.DecodeInt64()
 	if err == nil && code == msgpcode.Uint64 && n < 0 {
-		return 0, errType
+		return 0, errUnexpectedType
 	}
 	return n, err
 }
 
-// bytes reads a string or a binary. The result is a part of the frame.
-func (d *decoder) bytes() ([]byte, error) {
+// readBytes reads a str or bin value. The result aliases the frame.
+func (d *decoder) readBytes() ([]byte, error) {
 	n, err := d.DecodeBytesLen()
 	switch {
 	case err != nil:
 		return nil, err
 	case n < 0:
-		return nil, errType
-	case n > d.left():
-		return nil, errShort
+		return nil, errUnexpectedType
+	case n > d.remaining():
+		return nil, errTruncated
 	}
-	d.at += n
-	return d.frame[d.at-n : d.at : d.at], nil
+	d.pos += n
+	return d.frame[d.pos-n : d.pos : d.pos], nil
 }
 
-// mapLen reads the number of fields of a map. DecodeMapLen would skip an extension before it.
-func (d *decoder) mapLen() (int, error) {
-	if msgpcode.IsExt(d.code()) {
-		return 0, errType
+// readMapLen is DecodeMapLen, except that it rejects extension types. It returns -1 for nil.
+func (d *decoder) readMapLen() (int, error) {
+	if msgpcode.IsExt(d.peekCode()) {
+		return 0, errUnexpectedType
 	}
 	return d.DecodeMapLen()
 }
 
-// value reads any value except for extensions. depth is how deep it may be nested. The result does
-// not refer to the frame.
-func (d *decoder) value(depth int) (any, error) {
+// readValue copies any non-extension value with at most depth levels of nesting out of the frame.
+func (d *decoder) readValue(depth int) (any, error) {
 	if depth == 0 {
-		return nil, errDeep
+		return nil, errTooDeep
 	}
-	switch code := d.code(); {
+	switch code := d.peekCode(); {
 	case d.skipNil():
 		return nil, nil
 	case code == msgpcode.False, code == msgpcode.True:
 		return d.DecodeBool()
 	case msgpcode.IsString(code):
-		b, err := d.bytes()
+		b, err := d.readBytes()
 		return string(b), err
 	case msgpcode.IsBin(code):
-		b, err := d.bytes()
+		b, err := d.readBytes()
 		return slices.Clone(b), err
 	case code == msgpcode.Float, code == msgpcode.Double:
 		return d.DecodeFloat64()
 	case msgpcode.IsFixedArray(code), code == msgpcode.Array16, code == msgpcode.Array32:
-		return d.list(depth)
+		return d.readList(depth)
 	case msgpcode.IsFixedMap(code), code == msgpcode.Map16, code == msgpcode.Map32:
-		return d.fields(depth)
-	case code == msgpcode.Uint64 && d.left() > 1 && d.frame[d.at+1] > 0x7f:
+		return d.readMap(depth)
+	case code == msgpcode.Uint64 && d.remaining() > 1 && d.frame[d.pos+1] > 0x7f: // above MaxInt64
 		return d.DecodeUint64()
 	}
-	return d.integer()
+	return d.readInt()
 }
 
-func (d *decoder) list(depth int) (any, error) {
-	n, err := d.DecodeArrayLen()
-	if err == nil && n > d.left() {
-		err = errShort
+func (d *decoder) readList(depth int) ([]any, error) {
+	count, err := d.DecodeArrayLen()
+	if err != nil {
+		return nil, err
+	}
+	if count > d.remaining() {
+		return nil, errTruncated
 	}
 	list := []any{}
-	for ; err == nil && n > 0; n-- {
-		var v any
-		v, err = d.value(depth - 1)
-		list = append(list, v)
+	for range count {
+		value, err := d.readValue(depth - 1)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, value)
 	}
-	return list, err
+	return list, nil
 }
 
-func (d *decoder) fields(depth int) (any, error) {
-	n, err := d.DecodeMapLen()
-	fields := make(map[string]any)
-	for ; err == nil && n > 0; n-- {
-		var name []byte
-		if name, err = d.bytes(); err == nil {
-			fields[string(name)], err = d.value(depth - 1)
-		}
+func (d *decoder) readMap(depth int) (map[string]any, error) {
+	count, err := d.DecodeMapLen()
+	if err != nil {
+		return nil, err
 	}
-	return fields, err
+	entries := make(map[string]any)
+	for range count {
+		key, err := d.readBytes()
+		if err != nil {
+			return nil, err
+		}
+		value, err := d.readValue(depth - 1)
+		if err != nil {
+			return nil, err
+		}
+		entries[string(key)] = value
+	}
+	return entries, nil
 }

@@ -6,108 +6,127 @@ import (
 	"math"
 )
 
-// The first element of a message.
+// Message types. The type is the first element of every message.
 const (
 	typeRequest      = 0
 	typeResponse     = 1
 	typeNotification = 2
 )
 
-// Request is a decoded request or notification. It points into its frame.
+// maxRetainedKeys is the capacity up to which a Request reuses its key list after Reset.
+const maxRetainedKeys = 256
+
+// ErrMalformed is returned when a frame does not contain a valid message. The caller must close the
+// connection.
+var ErrMalformed = errors.New("malformed message")
+
+// Request is the envelope of a request or notification. The zero value is ready to use. Reuse one
+// Request per connection to avoid allocations.
 type Request struct {
 	ID           uint32
-	Notification bool // the client expects no answer
+	Notification bool // the client expects no response
 	Method       Method
-	Params       Params
 
-	in *decoder // made once
+	decoder *decoder // positioned at the parameters after Decode
+	keys    [][]byte // backs the key list that DecodeParams returns
 }
 
-// ErrMalformed is returned for bytes that are not a message. The connection can't be used any more.
-var ErrMalformed = errors.New("not a message")
-
-func protocolError(format string, args ...any) *Error {
-	return &Error{Code: Protocol, Message: fmt.Errorf(format, args...).Error()}
-}
-
-// Decode reads the message in frame into r, and reuses r's slices. If frame is not a request, it
-// returns an error that wraps ErrMalformed. If the request must be refused, it returns an *Error,
-// and r.ID and r.Notification are valid.
+// Decode decodes the envelope of the message in frame; [DecodeParams] decodes the rest. r retains
+// frame until the next Decode or Reset.
+//
+// It returns an error wrapping ErrMalformed if frame is not a request or notification. It returns
+// an [*Error] if the method is unknown; r.ID and r.Notification are valid in that case.
 func (r *Request) Decode(frame []byte) error {
-	if r.in == nil {
-		r.in = newDecoder(nil)
+	if r.decoder == nil {
+		r.decoder = newDecoder(nil)
 	}
-	d := r.in
-	d.frame, d.at = frame, 0
-	defer func() { d.frame, d.at = nil, 0 }()
-	r.Method = Unknown
-	n, err := d.DecodeArrayLen()
+	d := r.decoder
+	d.reset(frame)
+	*r = Request{decoder: d, keys: r.keys[:0]}
+
+	length, err := d.DecodeArrayLen()
 	if err != nil {
 		return fmt.Errorf("%w: not an array", ErrMalformed)
 	}
-	kind, err := d.integer()
+	messageType, err := d.readInt()
 	switch {
-	case err == nil && kind == typeRequest && n == 4:
-		id, err := d.integer()
-		if err != nil || id < 0 || id > math.MaxUint32 {
-			return fmt.Errorf("%w: the id is not a 32-bit integer", ErrMalformed)
+	case err == nil && messageType == typeRequest && length == 4:
+		if r.ID, err = readRequestID(d); err != nil {
+			return err
 		}
-		r.Notification, r.ID = false, uint32(id)
-	case err == nil && kind == typeNotification && n == 3:
-		r.Notification, r.ID = true, 0
+	case err == nil && messageType == typeNotification && length == 3:
+		r.Notification = true
 	default:
-		return fmt.Errorf("%w: neither request nor notification", ErrMalformed)
+		return fmt.Errorf("%w: not a request or notification", ErrMalformed)
 	}
-	name, err := d.bytes()
+	name, err := d.readBytes()
 	if err != nil {
-		return fmt.Errorf("%w: the method is not a string", ErrMalformed)
+		return fmt.Errorf("%w: method is not a string", ErrMalformed)
 	}
-	method, ok := methodByName[string(name)]
-	if !ok {
-		return protocolError("there is no method %q", cut(name, maxWord))
+	r.Method = methodByName[string(name)]
+	if r.Method == Unknown {
+		return protocolError("unknown method %q", truncateName(name))
 	}
-	r.Method = method
-	err = r.Params.decode(method, d)
-	if err == nil && d.left() > 0 {
-		err = protocolError("%s: %d bytes follow the message in its frame", method, d.left())
-	}
-	return err
+	return nil
 }
 
-// DecodeResponse reads an answer. It is for clients. It returns the request's id and the result,
-// which consists of nil, bool, int64, uint64, string, []byte, []any and map[string]any. If the
-// request failed, it returns an *Error. The order of its Details is random.
+// KeyCount returns the length of the key list that DecodeParams decoded, or 0 if there was none.
+func (r *Request) KeyCount() int { return len(r.keys) }
+
+// Reset drops all references to decoded frames so that their buffers can be garbage collected.
+func (r *Request) Reset() {
+	if r.decoder != nil {
+		r.decoder.reset(nil)
+	}
+	if cap(r.keys) > maxRetainedKeys {
+		r.keys = nil
+	}
+	r.keys = r.keys[:0]
+	clear(r.keys[:cap(r.keys)]) // the spare capacity may still point into earlier frames
+}
+
+// DecodeResponse returns the request ID and the result of a response. The result consists of nil,
+// bool, int64, uint64, float64, string, []byte, []any and map[string]any, and does not alias frame.
+//
+// It returns an [*Error], with Details in unspecified order, if the request failed, and an error
+// wrapping ErrMalformed if frame is not a response.
 func DecodeResponse(frame []byte) (id uint32, result any, err error) {
 	d := newDecoder(frame)
-	if n, err := d.DecodeArrayLen(); err != nil || n != 4 {
-		return 0, nil, fmt.Errorf("%w: not an array of four", ErrMalformed)
+	if length, err := d.DecodeArrayLen(); err != nil || length != 4 {
+		return 0, nil, fmt.Errorf("%w: not a four-element array", ErrMalformed)
 	}
-	if kind, err := d.integer(); err != nil || kind != typeResponse {
+	if messageType, err := d.readInt(); err != nil || messageType != typeResponse {
 		return 0, nil, fmt.Errorf("%w: not a response", ErrMalformed)
 	}
-	number, err := d.integer()
-	if err != nil || number < 0 || number > math.MaxUint32 {
-		return 0, nil, fmt.Errorf("%w: the id is not a 32-bit integer", ErrMalformed)
+	if id, err = readRequestID(d); err != nil {
+		return 0, nil, err
 	}
-	id = uint32(number)
-	failure, err := d.value(maxDepth)
+	failure, err := d.readValue(maxDepth)
 	if err != nil {
-		return id, nil, fmt.Errorf("%w: the error: %w", ErrMalformed, err)
+		return id, nil, fmt.Errorf("%w: decode error field: %w", ErrMalformed, err)
 	}
 	if failure != nil {
-		return id, nil, asError(failure)
+		return id, nil, parseError(failure)
 	}
-	if result, err = d.value(maxDepth); err != nil {
-		return id, nil, fmt.Errorf("%w: the result: %w", ErrMalformed, err)
+	if result, err = d.readValue(maxDepth); err != nil {
+		return id, nil, fmt.Errorf("%w: decode result: %w", ErrMalformed, err)
 	}
 	return id, result, nil
 }
 
-// asError builds an *Error from the three parts of an error answer.
-func asError(v any) error {
-	parts, _ := v.([]any)
+func readRequestID(d *decoder) (uint32, error) {
+	id, err := d.readInt()
+	if err != nil || id < 0 || id > math.MaxUint32 {
+		return 0, fmt.Errorf("%w: request ID is not an unsigned 32-bit integer", ErrMalformed)
+	}
+	return uint32(id), nil
+}
+
+// parseError converts the error field of a response to an *Error.
+func parseError(field any) error {
+	parts, _ := field.([]any)
 	if len(parts) != 3 {
-		return fmt.Errorf("%w: the error has not three parts", ErrMalformed)
+		return fmt.Errorf("%w: error field is not [code, message, details]", ErrMalformed)
 	}
 	code, _ := parts[0].(string)
 	message, _ := parts[1].(string)
@@ -118,3 +137,10 @@ func asError(v any) error {
 	}
 	return e
 }
+
+func protocolError(format string, args ...any) *Error {
+	return &Error{Code: Protocol, Message: fmt.Sprintf(format, args...)}
+}
+
+// truncateName bounds a client-supplied name that is echoed in an error message.
+func truncateName(name []byte) []byte { return name[:min(len(name), maxNameLen)] }

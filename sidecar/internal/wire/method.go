@@ -1,102 +1,150 @@
 package wire
 
-import "strings"
+import "reflect"
 
-// Method identifies the method of a request.
+// Method identifies a protocol method. Only its name is sent on the wire, so the numeric values may
+// change between releases.
 type Method uint8
 
-// Unknown is the zero Method. Requests for methods that do not exist have it.
-const Unknown Method = 0
+// The methods, in the order of docs/protocol.md. Unknown stands for any unrecognized name.
+const (
+	Unknown Method = iota
 
-type method struct {
-	name      string
-	may, must set
+	Hello
+	ServerPing
+	ServerStatus
+	ServerLocks
+	ServerSessions
+	ServerOverview
+	ServerCancel
+	ServerEndRequest
+
+	ClusterMembers
+	ClusterJoin
+	ClusterLeave
+	ClusterForget
+	ClusterReload
+
+	SessionOpen
+	SessionCommit
+	SessionRegenerate
+	SessionRelease
+	SessionIsLocked
+	SessionDestroy
+	SessionExists
+	SessionHold
+	SessionForceRelease
+	SessionEnd
+
+	LockAcquire
+	LockRenew
+	LockRelease
+	LockInfo
+	LockList
+	LockForceRelease
+
+	KVGet
+	KVMGet
+	KVSet
+	KVSetNX
+	KVDel
+	KVDelIfEq
+	KVExpire
+	KVExpireIfEq
+	KVPersist
+	KVTTL
+	KVIncrBy
+	KVAppend
+	KVGetDel
+	KVExists
+	KVStrlen
+	KVScan
+	KVFlush
+	KVWait
+)
+
+// MethodSpec describes a method.
+type MethodSpec struct {
+	Name string
+
+	schema schema
 }
 
-// methods has each method and its parameters, in the order of docs/protocol.md. A request must have
-// the parameters with a star.
-var methods = parseMethods(`unknown
-	hello version client pid sapi presence user
-	server.ping
-	server.status
-	server.locks limit
-	server.sessions id handle prefix own_user label limit
-	server.overview
-	server.cancel request_id* count
-	server.end_request worker
+var methods = [...]MethodSpec{
+	Unknown: {Name: "unknown"},
 
-	cluster.members
-	cluster.join address
-	cluster.leave
-	cluster.forget id* force
-	cluster.reload
+	Hello:            {Name: "hello", schema: schemaOf[HelloRequest]()},
+	ServerPing:       {Name: "server.ping", schema: schemaOf[EmptyRequest]()},
+	ServerStatus:     {Name: "server.status", schema: schemaOf[EmptyRequest]()},
+	ServerLocks:      {Name: "server.locks", schema: schemaOf[ServerLocksRequest]()},
+	ServerSessions:   {Name: "server.sessions", schema: schemaOf[ServerSessionsRequest]()},
+	ServerOverview:   {Name: "server.overview", schema: schemaOf[EmptyRequest]()},
+	ServerCancel:     {Name: "server.cancel", schema: schemaOf[CancelRequest]()},
+	ServerEndRequest: {Name: "server.end_request", schema: schemaOf[EndRequest]()},
 
-	session.open id prefix token lease_ms wait_ms policy script
-	session.commit id prefix token fence data touch ttl_ms release label revision on_conflict base format merge_keys
-	session.regenerate id prefix new_id* token fence revision lease_ms ttl_ms keep_old empty
-	session.release id prefix token*
-	session.is_locked id prefix token*
-	session.destroy id prefix token
-	session.exists id prefix
-	session.hold prefix
-	session.force_release id handle prefix
-	session.end id handle prefix own_user label all except
+	ClusterMembers: {Name: "cluster.members", schema: schemaOf[EmptyRequest]()},
+	ClusterJoin:    {Name: "cluster.join", schema: schemaOf[ClusterJoinRequest]()},
+	ClusterLeave:   {Name: "cluster.leave", schema: schemaOf[EmptyRequest]()},
+	ClusterForget:  {Name: "cluster.forget", schema: schemaOf[ClusterForgetRequest]()},
+	ClusterReload:  {Name: "cluster.reload", schema: schemaOf[EmptyRequest]()},
 
-	lock.acquire name* bucket token* lease_ms wait_ms bound shared slots script worker
-	lock.renew name* bucket token* lease_ms bound worker
-	lock.release name* bucket token*
-	lock.info name* bucket token
-	lock.list starts_with bucket limit
-	lock.force_release name* bucket
+	SessionOpen:         {Name: "session.open", schema: schemaOf[SessionOpenRequest]()},
+	SessionCommit:       {Name: "session.commit", schema: schemaOf[SessionCommitRequest]()},
+	SessionRegenerate:   {Name: "session.regenerate", schema: schemaOf[SessionRegenerateRequest]()},
+	SessionRelease:      {Name: "session.release", schema: schemaOf[SessionLockRequest]()},
+	SessionIsLocked:     {Name: "session.is_locked", schema: schemaOf[SessionLockRequest]()},
+	SessionDestroy:      {Name: "session.destroy", schema: schemaOf[SessionDestroyRequest]()},
+	SessionExists:       {Name: "session.exists", schema: schemaOf[SessionRef]()},
+	SessionHold:         {Name: "session.hold", schema: schemaOf[SessionHoldRequest]()},
+	SessionForceRelease: {Name: "session.force_release", schema: schemaOf[SessionForceReleaseRequest]()},
+	SessionEnd:          {Name: "session.end", schema: schemaOf[SessionEndRequest]()},
 
-	kv.get key* bucket
-	kv.mget keys bucket
-	kv.set key* bucket value* ttl_ms nx xx ifeq keepttl get
-	kv.setnx key* bucket value* ttl_ms
-	kv.del key keys bucket
-	kv.del_if_eq key* bucket value*
-	kv.expire key* bucket ttl_ms
-	kv.expire_if_eq key* bucket value* ttl_ms
-	kv.persist key* bucket
-	kv.ttl key* bucket
-	kv.incr_by key* bucket delta ttl_ms missing floor
-	kv.append key* bucket value
-	kv.getdel key* bucket
-	kv.exists key keys bucket
-	kv.strlen key* bucket
-	kv.scan starts_with bucket cursor count
-	kv.flush bucket
-	kv.wait key* bucket version timeout_ms`)
+	LockAcquire:      {Name: "lock.acquire", schema: schemaOf[LockAcquireRequest]()},
+	LockRenew:        {Name: "lock.renew", schema: schemaOf[LockRenewRequest]()},
+	LockRelease:      {Name: "lock.release", schema: schemaOf[LockReleaseRequest]()},
+	LockInfo:         {Name: "lock.info", schema: schemaOf[LockInfoRequest]()},
+	LockList:         {Name: "lock.list", schema: schemaOf[LockListRequest]()},
+	LockForceRelease: {Name: "lock.force_release", schema: schemaOf[LockRef]()},
 
-func parseMethods(table string) (list []method) {
-	for line := range strings.Lines(table) {
-		words := strings.Fields(line)
-		if len(words) == 0 {
-			continue
-		}
-		m := method{name: words[0]}
-		for _, word := range words[1:] {
-			name, must := strings.CutSuffix(word, "*")
-			bit := set(1) << paramByName[name]
-			m.may |= bit
-			if must {
-				m.must |= bit
-			}
-		}
-		list = append(list, m)
-	}
-	return list
+	KVGet:        {Name: "kv.get", schema: schemaOf[KeyRef]()},
+	KVMGet:       {Name: "kv.mget", schema: schemaOf[MGetRequest]()},
+	KVSet:        {Name: "kv.set", schema: schemaOf[SetRequest]()},
+	KVSetNX:      {Name: "kv.setnx", schema: schemaOf[SetNXRequest]()},
+	KVDel:        {Name: "kv.del", schema: schemaOf[KeysRequest]()},
+	KVDelIfEq:    {Name: "kv.del_if_eq", schema: schemaOf[DelIfEqRequest]()},
+	KVExpire:     {Name: "kv.expire", schema: schemaOf[ExpireRequest]()},
+	KVExpireIfEq: {Name: "kv.expire_if_eq", schema: schemaOf[ExpireIfEqRequest]()},
+	KVPersist:    {Name: "kv.persist", schema: schemaOf[KeyRef]()},
+	KVTTL:        {Name: "kv.ttl", schema: schemaOf[KeyRef]()},
+	KVIncrBy:     {Name: "kv.incr_by", schema: schemaOf[IncrByRequest]()},
+	KVAppend:     {Name: "kv.append", schema: schemaOf[AppendValueRequest]()},
+	KVGetDel:     {Name: "kv.getdel", schema: schemaOf[KeyRef]()},
+	KVExists:     {Name: "kv.exists", schema: schemaOf[KeysRequest]()},
+	KVStrlen:     {Name: "kv.strlen", schema: schemaOf[KeyRef]()},
+	KVScan:       {Name: "kv.scan", schema: schemaOf[ScanRequest]()},
+	KVFlush:      {Name: "kv.flush", schema: schemaOf[FlushRequest]()},
+	KVWait:       {Name: "kv.wait", schema: schemaOf[WaitRequest]()},
 }
 
 var methodByName = func() map[string]Method {
-	m := make(map[string]Method, len(methods))
-	for i := range methods[1:] {
-		m[methods[i+1].name] = Method(i + 1)
+	byName := make(map[string]Method, len(methods))
+	for _, m := range Methods() {
+		byName[m.String()] = m
 	}
-	return m
+	return byName
 }()
 
-// Methods returns every method but Unknown, by name.
-func Methods() map[string]Method { return methodByName }
+// Methods returns every method except Unknown.
+func Methods() []Method {
+	var all []Method
+	for m := Unknown + 1; int(m) < len(methods); m++ {
+		all = append(all, m)
+	}
+	return all
+}
 
-func (m Method) String() string { return methods[m].name }
+// String returns the wire name of m.
+func (m Method) String() string { return methods[m].Name }
+
+// RequestType returns the struct type that holds the parameters of m.
+func (m Method) RequestType() reflect.Type { return methods[m].schema.requestType }

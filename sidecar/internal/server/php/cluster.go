@@ -26,7 +26,7 @@ type Cluster interface {
 }
 
 // clusterMembers answers every client that may open the socket, as lock.list does.
-func clusterMembers(c *conn, _ *wire.Params, _ *wire.Writer) error {
+func clusterMembers(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
 	if c.s.cfg.Cluster == nil {
 		return alone()
 	}
@@ -37,21 +37,21 @@ func clusterMembers(c *conn, _ *wire.Params, _ *wire.Writer) error {
 	}})
 }
 
-func clusterJoin(c *conn, p *wire.Params, _ *wire.Writer) error {
-	address := string(p.Key)
+func clusterJoin(c *conn, req wire.ClusterJoinRequest, _ *wire.Writer) error {
+	address := string(req.Address)
 	return c.operate("join", func(ctx context.Context) error { return c.s.cfg.Cluster.Join(ctx, address) })
 }
 
-func clusterLeave(c *conn, _ *wire.Params, _ *wire.Writer) error {
+func clusterLeave(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
 	return c.operate("leave", func(ctx context.Context) error { return c.s.cfg.Cluster.Leave(ctx) })
 }
 
-func clusterForget(c *conn, p *wire.Params, _ *wire.Writer) error {
-	id, force := string(p.Key), p.Force
+func clusterForget(c *conn, req wire.ClusterForgetRequest, _ *wire.Writer) error {
+	id, force := string(req.NodeID), req.Force
 	return c.operate("forget", func(context.Context) error { return c.s.cfg.Cluster.Forget(id, force) })
 }
 
-func clusterReload(c *conn, _ *wire.Params, _ *wire.Writer) error {
+func clusterReload(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
 	if err := c.mayOperate(); err != nil {
 		return err
 	}

@@ -33,11 +33,14 @@ func TestOnlyRootAndTheDaemonsUserChangeTheCluster(t *testing.T) {
 			t.Errorf("user %d: %v", c.uid, err)
 		}
 	}
-	for method, serve := range map[string]func(*conn, *wire.Params, *wire.Writer) error{
-		"join": clusterJoin, "leave": clusterLeave, "forget": clusterForget, "reload": clusterReload,
+	c := &conn{s: s, peer: peer{uid: stranger}}
+	for method, err := range map[string]error{
+		"join":   clusterJoin(c, wire.ClusterJoinRequest{Address: []byte("x")}, nil),
+		"leave":  clusterLeave(c, wire.EmptyRequest{}, nil),
+		"forget": clusterForget(c, wire.ClusterForgetRequest{NodeID: []byte("x")}, nil),
+		"reload": clusterReload(c, wire.EmptyRequest{}, nil),
 	} {
-		c := &conn{s: s, peer: peer{uid: stranger}}
-		if err := serve(c, &wire.Params{Key: []byte("x")}, nil); !strings.Contains(err.Error(), "only root and the daemon's own user") {
+		if !strings.Contains(err.Error(), "only root and the daemon's own user") {
 			t.Errorf("%s of a stranger: %v", method, err)
 		}
 	}

@@ -16,8 +16,8 @@ var conflictPolicies = map[string]store.ConflictPolicy{
 	"merge":     store.ConflictMerge,
 }
 
-func sessionCommit(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd, err := c.commitCommand(p)
+func sessionCommit(c *conn, req wire.SessionCommitRequest, w *wire.Writer) error {
+	cmd, err := c.commitCommand(req)
 	if err != nil {
 		return err
 	}
@@ -39,31 +39,31 @@ func sessionCommit(c *conn, p *wire.Params, w *wire.Writer) error {
 	return nil
 }
 
-func (c *conn) commitCommand(p *wire.Params) (*store.Command, error) {
-	cmd, err := c.sessionCommand(store.OpSessionCommit, p)
-	policy, isPolicy := conflictPolicies[string(p.OnConflict)]
+func (c *conn) commitCommand(req wire.SessionCommitRequest) (*store.Command, error) {
+	cmd, err := c.sessionCommand(store.OpSessionCommit, req.SessionRef, req.Token)
+	policy, isPolicy := conflictPolicies[string(req.OnConflict)]
 	switch {
 	case err != nil:
 		return nil, err
-	case !p.Touch && p.Value == nil:
+	case !req.Touch && req.Data == nil:
 		return nil, c.misused("data or touch is required")
-	case p.TTL < 1:
-		return nil, c.misused("ttl_ms is %d; it must be at least 1", p.TTL)
+	case req.TTLMillis < 1:
+		return nil, c.misused("ttl_ms is %d; it must be at least 1", req.TTLMillis)
 	case !isPolicy:
-		return nil, c.misused("on_conflict is %q; it must be overwrite, reject or merge", p.OnConflict)
+		return nil, c.misused("on_conflict is %q; it must be overwrite, reject or merge", req.OnConflict)
 	}
-	cmd.Fence, cmd.Value, cmd.TTL = uint64(p.Fence), p.Value, p.TTL
-	cmd.Touch, cmd.Release, cmd.Label = p.Touch, p.Release, p.Label
+	cmd.Fence, cmd.Value, cmd.TTL = uint64(req.FencingToken), req.Data, req.TTLMillis
+	cmd.Touch, cmd.Release, cmd.Label = req.Touch, req.Release, req.Label
 	cmd.FirstTTL = c.s.cfg.FirstLifetime.Milliseconds()
 	cmd.Write = store.SessionWrite{
-		Revision:        uint64(p.Revision),
+		Revision:        uint64(req.Revision),
 		OnConflict:      policy,
-		CreateIfMissing: p.Touch && p.Value != nil,
-		Mergeable:       policy == store.ConflictMerge && len(p.Token) == 0,
+		CreateIfMissing: req.Touch && req.Data != nil,
+		Mergeable:       policy == store.ConflictMerge && len(req.Token) == 0,
 	}
-	if p.Base != nil {
+	if req.MergeBase != nil {
 		cmd.Write.Merge = &store.MergeInput{
-			Base: p.Base, Format: string(p.Format), Keys: string(p.MergeKeys),
+			Base: req.MergeBase, Format: string(req.Format), Keys: string(req.MergeKeys),
 			MaxBytes: c.s.cfg.MaxFrame - commitOverhead,
 		}
 	}

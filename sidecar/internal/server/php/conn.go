@@ -162,7 +162,7 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 // forget drops the references to the last request. They would keep a buffer in memory that the
 // connection has given back.
 func (c *conn) forget() {
-	c.req.Params.Forget()
+	c.req.Reset()
 	c.cmd = store.Command{}
 	if len(c.bucket) > keptName {
 		c.bucket = ""
@@ -176,9 +176,6 @@ func (c *conn) serveFrame(frame []byte) error {
 		return err
 	}
 	r := &c.req
-	if err == nil && !c.greeted && r.Method.String() != "hello" {
-		return &wire.Error{Code: wire.Protocol, Message: "the first message must be hello"}
-	}
 	start := len(c.Out)
 	c.w.Begin(r.ID)
 	c.later = false
@@ -186,6 +183,9 @@ func (c *conn) serveFrame(frame []byte) error {
 		err = c.call(r)
 	}
 	switch {
+	case errors.Is(err, errHelloRequired):
+		c.Out = c.Out[:start]
+		return err
 	case err != nil:
 		c.Out = c.Out[:start]
 		c.w.Error(r.ID, asError(err))
@@ -203,22 +203,9 @@ func (c *conn) serveFrame(frame []byte) error {
 
 // call runs the request's handler, which writes the result to Out.
 func (c *conn) call(r *wire.Request) error {
-	h := &handlers[r.Method]
-	if !h.early && !c.s.ready.Load() {
-		return ErrStarting
-	}
-	if h.opens && c.s.holds(c, r.Params.Prefix) {
-		return errHeld
-	}
-	if err := c.s.cfg.Tenant.Ask(h.ends || h.endsLock && r.Params.Token != nil); err != nil {
-		return c.tooFast(err)
-	}
-	if err := c.memory.take(int64(len(r.Params.Keys)) * keyCost); err != nil {
-		return err
-	}
-	c.lockRequest = locks.Request{ID: r.ID, WorkerScoped: r.Params.Worker}
+	c.lockRequest = locks.Request{ID: r.ID}
 	before := len(c.Out)
-	err := h.serve(c, &r.Params, c.w)
+	err := handlers[r.Method].serve(c)
 	if size, limit := len(c.Out)-before, c.s.cfg.MaxFrame+answerSlack; err == nil && size > limit {
 		return wire.TooLargeError("the answer", size, limit)
 	}

@@ -32,8 +32,8 @@ func (s *Server) holds(c *conn, prefix []byte) bool {
 
 // sessionHold starts or continues a hold, and returns how many requests it has deferred. A
 // connection holds at most one namespace.
-func sessionHold(c *conn, p *wire.Params, w *wire.Writer) error {
-	bucket := c.sessionBucket(p.Prefix)
+func sessionHold(c *conn, req wire.SessionHoldRequest, w *wire.Writer) error {
+	bucket := c.sessionBucket(req.Prefix)
 	if bucket != c.heldBucket {
 		c.endHold()
 	}

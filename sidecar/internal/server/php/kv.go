@@ -2,7 +2,6 @@ package php
 
 import (
 	"context"
-	"math"
 	"slices"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
@@ -10,8 +9,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-func (c *conn) kvCommand(op store.Op, p *wire.Params) *store.Command {
-	return c.command(op, p.Bucket, p.Key)
+func (c *conn) kvCommand(op store.Op, req wire.KeyRef) *store.Command {
+	return c.command(op, req.Bucket, req.Key)
 }
 
 // onlyIf makes a command apply only if the key has this value. Nil means that it always applies.
@@ -38,9 +37,9 @@ func writeValue(w *wire.Writer, r *store.Result) {
 }
 
 // get returns the handler of a method that answers with the value of a key.
-func get(op store.Op) func(*conn, *wire.Params, *wire.Writer) error {
-	return func(c *conn, p *wire.Params, w *wire.Writer) error {
-		r, err := c.ask(c.kvCommand(op, p))
+func get(op store.Op) func(*conn, wire.KeyRef, *wire.Writer) error {
+	return func(c *conn, req wire.KeyRef, w *wire.Writer) error {
+		r, err := c.ask(c.kvCommand(op, req))
 		writeFound(w, &r)
 		return err
 	}
@@ -56,11 +55,11 @@ func (c *conn) oneOf(i int, cmd *store.Command) (store.Result, error) {
 	return c.ask(cmd)
 }
 
-func kvMGet(c *conn, p *wire.Params, w *wire.Writer) error {
+func kvMGet(c *conn, req wire.MGetRequest, w *wire.Writer) error {
 	before := len(*w.Out)
-	w.List(len(p.Keys))
-	for i, key := range p.Keys {
-		cmd := c.command(store.OpGet, p.Bucket, key)
+	w.List(len(req.Keys))
+	for i, key := range req.Keys {
+		cmd := c.command(store.OpGet, req.Bucket, key)
 		cmd.MaxResult = max(1, c.Memory.Has()-int64(len(*w.Out)-before))
 		r, err := c.oneOf(i, cmd)
 		if err != nil {
@@ -74,21 +73,21 @@ func kvMGet(c *conn, p *wire.Params, w *wire.Writer) error {
 	return nil
 }
 
-func kvSet(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd := onlyIf(c.kvCommand(store.OpSet, p), p.IfEq)
+func kvSet(c *conn, req wire.SetRequest, w *wire.Writer) error {
+	cmd := onlyIf(c.kvCommand(store.OpSet, req.KeyRef), req.IfEq)
 	switch {
-	case p.NX && p.XX, (p.NX || p.XX) && p.IfEq != nil:
+	case req.NX && req.XX, (req.NX || req.XX) && req.IfEq != nil:
 		return c.misused("give at most one of nx, xx and ifeq")
-	case p.KeepTTL && p.TTL > 0:
+	case req.KeepTTL && req.TTLMillis > 0:
 		return c.misused("give at most one of ttl_ms and keepttl")
-	case p.NX:
+	case req.NX:
 		cmd.If = store.IfAbsent
-	case p.XX:
+	case req.XX:
 		cmd.If = store.IfPresent
 	}
-	cmd.Value, cmd.TTL, cmd.KeepTTL, cmd.WantOld = p.Value, p.TTL, p.KeepTTL, p.Get
+	cmd.Value, cmd.TTL, cmd.KeepTTL, cmd.WantOld = req.Value, req.TTLMillis, req.KeepTTL, req.Get
 	r, err := c.ask(cmd)
-	if !p.Get {
+	if !req.Get {
 		w.Bool(r.Done)
 		return err
 	}
@@ -98,24 +97,23 @@ func kvSet(c *conn, p *wire.Params, w *wire.Writer) error {
 	return err
 }
 
-func kvSetNX(c *conn, p *wire.Params, w *wire.Writer) error {
-	p.NX = true
-	return kvSet(c, p, w)
+func kvSetNX(c *conn, req wire.SetNXRequest, w *wire.Writer) error {
+	return kvSet(c, wire.SetRequest{KeyRef: req.KeyRef, Value: req.Value, TTLMillis: req.TTLMillis, NX: true}, w)
 }
 
 // count returns the handler of a method that runs a command for each key of the request, and
 // answers how many keys were found or changed.
-func count(op store.Op) func(*conn, *wire.Params, *wire.Writer) error {
-	return func(c *conn, p *wire.Params, w *wire.Writer) error {
-		keys, n := p.Keys, 0
-		if p.Key != nil {
-			keys = append(keys, p.Key)
+func count(op store.Op) func(*conn, wire.KeysRequest, *wire.Writer) error {
+	return func(c *conn, req wire.KeysRequest, w *wire.Writer) error {
+		keys, n := req.Keys, 0
+		if req.Key != nil {
+			keys = append(keys, req.Key)
 		}
 		if len(keys) == 0 {
 			return c.misused("a key is needed")
 		}
 		for i, key := range keys {
-			r, err := c.oneOf(i, c.command(op, p.Bucket, key))
+			r, err := c.oneOf(i, c.command(op, req.Bucket, key))
 			if err != nil {
 				return err
 			}
@@ -128,33 +126,42 @@ func count(op store.Op) func(*conn, *wire.Params, *wire.Writer) error {
 	}
 }
 
-// change returns the handler of a method that runs one command and answers whether it changed
-// something. If the method has a value, the key must have it.
-func change(op store.Op) func(*conn, *wire.Params, *wire.Writer) error {
-	return func(c *conn, p *wire.Params, w *wire.Writer) error {
-		cmd := onlyIf(c.kvCommand(op, p), p.Value)
-		cmd.Token, cmd.TTL = p.Token, p.TTL
-		r, err := c.ask(cmd)
-		w.Bool(r.Done)
-		return err
-	}
+// respondChanged executes cmd and responds with whether it changed anything.
+func (c *conn) respondChanged(cmd *store.Command, w *wire.Writer) error {
+	r, err := c.ask(cmd)
+	w.Bool(r.Done)
+	return err
 }
 
-// kvExpire sets an expiry time, also for kv.expire_if_eq. If ttl_ms is 0 or less, it changes
-// nothing and answers false.
-func kvExpire(c *conn, p *wire.Params, w *wire.Writer) error {
-	if p.TTL <= 0 {
+func kvDelIfEq(c *conn, req wire.DelIfEqRequest, w *wire.Writer) error {
+	return c.respondChanged(onlyIf(c.kvCommand(store.OpDel, req.KeyRef), req.Expected), w)
+}
+
+func kvFlush(c *conn, req wire.FlushRequest, w *wire.Writer) error {
+	return c.respondChanged(c.command(store.OpFlush, req.Bucket, nil), w)
+}
+
+func kvExpire(c *conn, req wire.ExpireRequest, w *wire.Writer) error {
+	return kvExpireIfEq(c, wire.ExpireIfEqRequest{ExpireRequest: req}, w)
+}
+
+// kvExpireIfEq responds with false and changes nothing unless the TTL is positive.
+func kvExpireIfEq(c *conn, req wire.ExpireIfEqRequest, w *wire.Writer) error {
+	if req.TTLMillis <= 0 {
 		w.Bool(false)
 		return nil
 	}
-	return expire(c, p, w)
+	cmd := onlyIf(c.kvCommand(store.OpExpire, req.KeyRef), req.Expected)
+	cmd.TTL = req.TTLMillis
+	return c.respondChanged(cmd, w)
 }
 
-// expire sets the expiry time of a key, or removes it if ttl_ms was not sent.
-var expire = change(store.OpExpire)
+func kvPersist(c *conn, req wire.KeyRef, w *wire.Writer) error {
+	return c.respondChanged(c.kvCommand(store.OpExpire, req), w)
+}
 
-func kvTTL(c *conn, p *wire.Params, w *wire.Writer) error {
-	r, err := c.ask(c.kvCommand(store.OpTTL, p))
+func kvTTL(c *conn, req wire.KeyRef, w *wire.Writer) error {
+	r, err := c.ask(c.kvCommand(store.OpTTL, req))
 	if !r.Found {
 		r.N = -2
 	}
@@ -162,18 +169,18 @@ func kvTTL(c *conn, p *wire.Params, w *wire.Writer) error {
 	return err
 }
 
-func kvIncrBy(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd := c.kvCommand(store.OpIncr, p)
-	switch string(p.Missing) {
+func kvIncrBy(c *conn, req wire.IncrByRequest, w *wire.Writer) error {
+	cmd := c.kvCommand(store.OpIncr, req.KeyRef)
+	switch string(req.IfMissing) {
 	case "", "create":
 	case "fail":
 		cmd.If = store.IfPresent
 	default:
-		return c.misused("missing is %q; it can be create or fail", p.Missing)
+		return c.misused("missing is %q; it can be create or fail", req.IfMissing)
 	}
-	cmd.Delta, cmd.TTL = p.Delta, p.TTL
-	if floor := p.Floor; floor != math.MinInt64 {
-		cmd.Floor = &floor
+	cmd.Delta, cmd.TTL = req.Delta.Or(1), req.TTLMillis
+	if req.Floor.Present {
+		cmd.Floor = new(req.Floor.Value)
 	}
 	r, err := c.ask(cmd)
 	if !r.Found {
@@ -184,9 +191,9 @@ func kvIncrBy(c *conn, p *wire.Params, w *wire.Writer) error {
 	return err
 }
 
-func kvAppend(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd := c.kvCommand(store.OpAppend, p)
-	cmd.Value, cmd.Limit = p.Value, c.s.cfg.MaxFrame
+func kvAppend(c *conn, req wire.AppendValueRequest, w *wire.Writer) error {
+	cmd := c.kvCommand(store.OpAppend, req.KeyRef)
+	cmd.Value, cmd.Limit = req.Value, c.s.cfg.MaxFrame
 	r, err := c.ask(cmd)
 	if r.Reason == store.TooLong {
 		err = wire.TooLargeError("the value", int(r.N), cmd.Limit)
@@ -195,8 +202,8 @@ func kvAppend(c *conn, p *wire.Params, w *wire.Writer) error {
 	return err
 }
 
-func kvStrlen(c *conn, p *wire.Params, w *wire.Writer) error {
-	r, err := c.ask(c.kvCommand(store.OpStrlen, p))
+func kvStrlen(c *conn, req wire.KeyRef, w *wire.Writer) error {
+	r, err := c.ask(c.kvCommand(store.OpStrlen, req))
 	w.Int(r.N)
 	return err
 }
@@ -207,9 +214,9 @@ const (
 	maxScanCount = 10_000
 )
 
-func kvScan(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd := c.command(store.OpScan, p.Bucket, nil)
-	cmd.Match, cmd.Cursor, cmd.Limit = p.StartsWith, uint64(p.Cursor), limited(p.Count, scanCount, maxScanCount)
+func kvScan(c *conn, req wire.ScanRequest, w *wire.Writer) error {
+	cmd := c.command(store.OpScan, req.Bucket, nil)
+	cmd.Match, cmd.Cursor, cmd.Limit = req.StartsWith, uint64(req.Cursor), limited(req.Count, scanCount, maxScanCount)
 	r, err := c.ask(cmd)
 	if err != nil {
 		return err
@@ -231,8 +238,8 @@ func kvScan(c *conn, p *wire.Params, w *wire.Writer) error {
 	return nil
 }
 
-func kvWait(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd, known, timeout := own(c.kvCommand(store.OpVersion, p)), uint64(p.Version), locks.Milliseconds(p.Timeout)
+func kvWait(c *conn, req wire.WaitRequest, w *wire.Writer) error {
+	cmd, known, timeout := own(c.kvCommand(store.OpVersion, req.KeyRef)), uint64(req.Version), locks.Milliseconds(req.TimeoutMillis)
 	cmd.Fence = known
 	answer := func(w *wire.Writer, r *store.Result, changed bool) {
 		if !changed {

@@ -6,17 +6,19 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-func (c *conn) lockCommand(op store.Op, p *wire.Params) *store.Command {
-	cmd := c.command(op, p.Bucket, p.Key)
-	cmd.Token, cmd.Lease = p.Token, p.Lease
+func (c *conn) lockCommand(op store.Op, lock wire.LockRef, token []byte) *store.Command {
+	cmd := c.command(op, lock.Bucket, lock.Name)
+	cmd.Token = token
 	return cmd
 }
 
-func lockAcquire(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd := c.lockCommand(store.OpLockAcquire, p)
-	cmd.Shared, cmd.Limit = p.Shared || p.Slots > 0, int(p.Slots)
-	cmd.Bound, cmd.Who = p.Bound, c.requester(p.Script)
-	return c.contended(cmd, p.Wait, w, func(o outcome, w *wire.Writer) error {
+func lockAcquire(c *conn, req wire.LockAcquireRequest, w *wire.Writer) error {
+	c.lockRequest.WorkerScoped = req.Worker
+	cmd := c.lockCommand(store.OpLockAcquire, req.LockRef, req.Token)
+	cmd.Lease = req.LeaseMillis
+	cmd.Shared, cmd.Limit = req.Shared || req.Slots > 0, int(req.Slots)
+	cmd.Bound, cmd.Who = req.Bound, c.requester(req.Script)
+	return c.contended(cmd, req.WaitMillis, w, func(o outcome, w *wire.Writer) error {
 		if o.Status == store.Busy {
 			return busy(&o)
 		}
@@ -27,9 +29,11 @@ func lockAcquire(c *conn, p *wire.Params, w *wire.Writer) error {
 	})
 }
 
-func lockRenew(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd := c.lockCommand(store.OpLockRenew, p)
-	cmd.Bound = p.Bound
+func lockRenew(c *conn, req wire.LockRenewRequest, w *wire.Writer) error {
+	c.lockRequest.WorkerScoped = req.Worker
+	cmd := c.lockCommand(store.OpLockRenew, req.LockRef, req.Token)
+	cmd.Lease = req.LeaseMillis
+	cmd.Bound = req.Bound
 	cmd.Who = c.who
 	if cmd.Bound {
 		c.watchPeerExit()
@@ -40,9 +44,13 @@ func lockRenew(c *conn, p *wire.Params, w *wire.Writer) error {
 	return err
 }
 
+func lockRelease(c *conn, req wire.LockReleaseRequest, w *wire.Writer) error {
+	return c.respondChanged(c.lockCommand(store.OpLockRelease, req.LockRef, req.Token), w)
+}
+
 // sessionIsLocked reports whether a token holds the lock of a session.
-func sessionIsLocked(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd, err := c.sessionCommand(store.OpSessionExists, p)
+func sessionIsLocked(c *conn, req wire.SessionLockRequest, w *wire.Writer) error {
+	cmd, err := c.sessionCommand(store.OpSessionExists, req.SessionRef, req.Token)
 	if err != nil {
 		return err
 	}
@@ -51,19 +59,19 @@ func sessionIsLocked(c *conn, p *wire.Params, w *wire.Writer) error {
 	return err
 }
 
-func lockForceRelease(c *conn, p *wire.Params, w *wire.Writer) error {
-	r, err := c.ask(c.lockCommand(store.OpLockForce, p))
+func lockForceRelease(c *conn, req wire.LockRef, w *wire.Writer) error {
+	r, err := c.ask(c.lockCommand(store.OpLockForce, req, nil))
 	if err == nil && r.Done {
 		// Not a warning: frameworks do this routinely, such as Laravel after a unique job.
-		c.s.net.Log.Info("lock released by force", "lock", locks.Short(string(p.Key)),
+		c.s.net.Log.Info("lock released by force", "lock", locks.Short(string(req.Name)),
 			"tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
 	}
 	w.Bool(r.Done)
 	return err
 }
 
-func lockInfo(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd := c.lockCommand(store.OpLockInfo, p)
+func lockInfo(c *conn, req wire.LockInfoRequest, w *wire.Writer) error {
+	cmd := c.lockCommand(store.OpLockInfo, req.LockRef, req.Token)
 	r, err := c.ask(cmd)
 	if err != nil || !r.Found {
 		w.Nil()
@@ -79,10 +87,10 @@ func lockInfo(c *conn, p *wire.Params, w *wire.Writer) error {
 	return nil
 }
 
-func lockList(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd := c.command(store.OpListLocks, p.Bucket, nil)
-	cmd.Match = p.StartsWith
-	r, err := c.list(cmd, p.Limit)
+func lockList(c *conn, req wire.LockListRequest, w *wire.Writer) error {
+	cmd := c.command(store.OpListLocks, req.Bucket, nil)
+	cmd.Match = req.StartsWith
+	r, err := c.list(cmd, req.Limit)
 	w.List(len(r.Locks))
 	for _, l := range r.Locks {
 		w.Pairs(wire.Fields("name", l.Name, "shared", l.Shared, "holders", holders(l, r.Now)))

@@ -8,9 +8,9 @@ import (
 )
 
 func TestEveryMethodHasAHandler(t *testing.T) {
-	for name, m := range wire.Methods() {
-		if handlers[m].serve == nil {
-			t.Errorf("%s has no handler", name)
+	for _, m := range wire.Methods() {
+		if got := handlers[m].requestType; got != m.RequestType() {
+			t.Errorf("the handler of %s takes %v, want %v", m, got, m.RequestType())
 		}
 	}
 }

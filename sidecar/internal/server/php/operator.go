@@ -41,8 +41,8 @@ func (c *conn) list(cmd *store.Command, wanted int64) (store.Result, error) {
 	return r, nil
 }
 
-func serverLocks(c *conn, p *wire.Params, w *wire.Writer) error {
-	r, err := c.list(c.command(store.OpListHeld, nil, nil), p.Limit)
+func serverLocks(c *conn, req wire.ServerLocksRequest, w *wire.Writer) error {
+	r, err := c.list(c.command(store.OpListHeld, nil, nil), req.Limit)
 	w.List(len(r.Locks))
 	for _, l := range r.Locks {
 		_, waiters := c.s.locker.Queue(&l, 0)
@@ -54,7 +54,7 @@ func serverLocks(c *conn, p *wire.Params, w *wire.Writer) error {
 
 // overview answers with the data of the status page. It shows all tenants, so only operators get
 // it.
-func overview(c *conn, _ *wire.Params, _ *wire.Writer) error {
+func overview(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
 	if err := c.mustOperate("see all tenants"); err != nil {
 		return err
 	}

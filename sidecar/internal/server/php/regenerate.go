@@ -40,32 +40,32 @@ type regeneration struct {
 	startsEmpty    bool // the client has cleared its session, so only the label is copied
 }
 
-func sessionRegenerate(c *conn, p *wire.Params, _ *wire.Writer) error {
-	cmd, err := c.sessionCommand(store.OpSessionOpen, p)
+func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest, _ *wire.Writer) error {
+	cmd, err := c.sessionCommand(store.OpSessionOpen, req.SessionRef, req.Token)
 	switch {
 	case err != nil:
 		return err
-	case !wire.IsSessionID(p.NewID) || bytes.Equal(p.NewID, p.Key):
+	case !wire.IsSessionID(req.NewID) || bytes.Equal(req.NewID, req.ID):
 		return failure(wire.Refused, "invalid_id", "new_id must be a valid session ID that differs from id")
-	case p.TTL < 1:
-		return c.misused("ttl_ms is %d; it must be at least 1", p.TTL)
+	case req.TTLMillis < 1:
+		return c.misused("ttl_ms is %d; it must be at least 1", req.TTLMillis)
 	}
 	old := own(cmd)
-	newID := slices.Clone(p.NewID)
+	newID := slices.Clone(req.NewID)
 	g := regeneration{
 		conn: c,
 		read: &store.Command{Op: store.OpSessionOpen, Space: old.Space, Key: old.Key, MaxResult: old.MaxResult},
 		open: &store.Command{
 			Op: store.OpSessionOpen, Space: old.Space, Key: newID, Token: old.Token,
-			Lease: p.Lease, Who: c.who, MaxResult: old.MaxResult,
+			Lease: req.LeaseMillis, Who: c.who, MaxResult: old.MaxResult,
 		},
-		write: &store.Command{Op: store.OpSessionCommit, Space: old.Space, Key: newID, Token: old.Token, TTL: p.TTL},
+		write: &store.Command{Op: store.OpSessionCommit, Space: old.Space, Key: newID, Token: old.Token, TTL: req.TTLMillis},
 		replace: &store.Command{
 			Op: store.OpSessionReplace, Space: old.Space, Key: old.Key, NewKey: newID, Token: old.Token,
-			Fence: uint64(p.Fence), Write: store.SessionWrite{KeepData: p.KeepOld},
+			Fence: uint64(req.FencingToken), Write: store.SessionWrite{KeepData: req.KeepOld},
 		},
-		clientRevision: uint64(p.Revision),
-		startsEmpty:    p.Empty,
+		clientRevision: uint64(req.Revision),
+		startsEmpty:    req.Empty,
 	}
 	return c.answerLater(&wait{run: g.run, kept: 2 * keeps(old)})
 }

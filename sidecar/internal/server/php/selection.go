@@ -8,32 +8,31 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// selectSessions returns a command for the sessions that pass every filter in p. An empty filter is
+// selectSessions returns a command for the sessions that pass every filter in req. An empty filter is
 // an error, because ignoring it would select the sessions of other users.
-func (c *conn) selectSessions(op store.Op, p *wire.Params) (*store.Command, error) {
+func (c *conn) selectSessions(op store.Op, req wire.SessionFilter) (*store.Command, error) {
 	switch {
-	case p.Key != nil && len(p.Key) == 0:
+	case req.ID != nil && len(req.ID) == 0:
 		return nil, c.misused("id must not be empty")
-	case p.Label != nil && len(p.Label) == 0:
+	case req.Label != nil && len(req.Label) == 0:
 		return nil, c.misused("label must not be empty")
 	}
-	cmd := c.command(op, nil, p.Key)
-	if p.OwnUser {
+	cmd := c.command(op, nil, req.ID)
+	if req.OwnUser {
 		cmd.SessionUser = c.sessions.user
 	}
-	cmd.SessionPrefix = p.Prefix
-	cmd.Handle = store.Handle(p.Handle)
-	cmd.Label = p.Label
-	cmd.ExceptID = p.Except
+	cmd.SessionPrefix = req.Prefix
+	cmd.Handle = store.Handle(req.Handle)
+	cmd.Label = req.Label
 	return cmd, nil
 }
 
-func serverSessions(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd, err := c.selectSessions(store.OpListSession, p)
+func serverSessions(c *conn, req wire.ServerSessionsRequest, w *wire.Writer) error {
+	cmd, err := c.selectSessions(store.OpListSession, req.SessionFilter)
 	if err != nil {
 		return err
 	}
-	r, err := c.list(cmd, p.Limit)
+	r, err := c.list(cmd, req.Limit)
 	w.List(len(r.Sessions))
 	for _, s := range r.Sessions {
 		w.Pairs(locks.Session(s, r.Now))
@@ -42,17 +41,18 @@ func serverSessions(c *conn, p *wire.Params, w *wire.Writer) error {
 }
 
 // sessionEnd destroys the selected sessions. Running requests can no longer save them.
-func sessionEnd(c *conn, p *wire.Params, w *wire.Writer) error {
-	if filtered := p.Key != nil || p.Handle != nil || p.Label != nil; filtered == p.All {
+func sessionEnd(c *conn, req wire.SessionEndRequest, w *wire.Writer) error {
+	if filtered := req.ID != nil || req.Handle != nil || req.Label != nil; filtered == req.All {
 		return c.misused("pass either all, or at least one of id, handle and label")
 	}
-	cmd, err := c.selectSessions(store.OpEndSessions, p)
+	cmd, err := c.selectSessions(store.OpEndSessions, req.SessionFilter)
 	if err != nil {
 		return err
 	}
+	cmd.ExceptID = req.ExceptID
 	var r store.Result
 	err = c.withEndBarrier(func() (err error) {
-		if p.All {
+		if req.All {
 			r.N, err = c.endShardByShard(*cmd)
 		} else {
 			r, err = c.do(cmd)
@@ -80,16 +80,16 @@ func (c *conn) endShardByShard(cmd store.Command) (ended int64, err error) {
 	return ended, nil
 }
 
-func sessionForceRelease(c *conn, p *wire.Params, w *wire.Writer) error {
+func sessionForceRelease(c *conn, req wire.SessionForceReleaseRequest, w *wire.Writer) error {
 	var cmd *store.Command
 	var err error
 	switch {
-	case (p.Key == nil) == (p.Handle == nil):
+	case (req.ID == nil) == (req.Handle == nil):
 		return c.misused("pass either id or handle")
-	case p.Key != nil:
-		cmd, err = c.sessionCommand(store.OpSessionForce, p)
+	case req.ID != nil:
+		cmd, err = c.sessionCommand(store.OpSessionForce, req.SessionRef, nil)
 	default:
-		cmd, err = c.selectSessions(store.OpUnlockSession, p)
+		cmd, err = c.selectSessions(store.OpUnlockSession, wire.SessionFilter{SessionRef: req.SessionRef, Handle: req.Handle})
 	}
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func sessionForceRelease(c *conn, p *wire.Params, w *wire.Writer) error {
 	r, err := c.do(cmd)
 	released := r.Done || r.N > 0
 	if released {
-		c.s.net.Log.Warn("lock released by force", "lock", cmp.Or(cmd.Handle, store.HandleOf(p.Key)),
+		c.s.net.Log.Warn("lock released by force", "lock", cmp.Or(cmd.Handle, store.HandleOf(req.ID)),
 			"tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
 	}
 	w.Bool(released)

@@ -8,28 +8,28 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-func (c *conn) sessionCommand(op store.Op, p *wire.Params) (*store.Command, error) {
-	if !wire.IsSessionID(p.Key) {
+func (c *conn) sessionCommand(op store.Op, session wire.SessionRef, token []byte) (*store.Command, error) {
+	if !wire.IsSessionID(session.ID) {
 		return nil, failure(wire.Refused, "invalid_id", "the session id must be 1 to 256 of the characters A-Z a-z 0-9 , -")
 	}
-	cmd := c.command(op, nil, p.Key)
-	cmd.Space.Bucket = c.sessionBucket(p.Prefix)
-	cmd.Token = p.Token
+	cmd := c.command(op, nil, session.ID)
+	cmd.Space.Bucket = c.sessionBucket(session.Prefix)
+	cmd.Token = token
 	return cmd, nil
 }
 
-func sessionOpen(c *conn, p *wire.Params, w *wire.Writer) error {
-	cmd, err := c.sessionCommand(store.OpSessionOpen, p)
+func sessionOpen(c *conn, req wire.SessionOpenRequest, w *wire.Writer) error {
+	cmd, err := c.sessionCommand(store.OpSessionOpen, req.SessionRef, req.Token)
 	if err != nil {
 		return err
 	}
-	goOn := string(p.Policy) == "unlocked" || string(p.Policy) == "readonly"
-	if !goOn && len(p.Policy) > 0 && string(p.Policy) != "fail" {
-		return c.misused("policy is %q; it can be fail, unlocked or readonly", p.Policy)
+	goOn := string(req.Policy) == "unlocked" || string(req.Policy) == "readonly"
+	if !goOn && len(req.Policy) > 0 && string(req.Policy) != "fail" {
+		return c.misused("policy is %q; it can be fail, unlocked or readonly", req.Policy)
 	}
-	cmd.Lease, cmd.Who, cmd.WantOld = p.Lease, c.requester(p.Script), goOn
-	who, id := cmd.Who, string(p.Key)
-	return c.contended(cmd, p.Wait, w, func(o outcome, w *wire.Writer) error {
+	cmd.Lease, cmd.Who, cmd.WantOld = req.LeaseMillis, c.requester(req.Script), goOn
+	who, id := cmd.Who, string(req.ID)
+	return c.contended(cmd, req.WaitMillis, w, func(o outcome, w *wire.Writer) error {
 		if o.Status == store.Busy {
 			c.logBusy(id, who, o)
 			if !goOn {
@@ -82,16 +82,25 @@ func (c *conn) logBusy(id string, who *store.Who, o outcome) {
 	c.s.net.Log.Warn("session lock not granted", attrs...)
 }
 
-// onSession returns the handler of a method that runs one command on a session and answers whether
-// it found or changed something.
-func onSession(op store.Op) func(*conn, *wire.Params, *wire.Writer) error {
-	return func(c *conn, p *wire.Params, w *wire.Writer) error {
-		cmd, err := c.sessionCommand(op, p)
-		if err != nil {
-			return err
-		}
-		r, err := c.ask(cmd)
-		w.Bool(r.Done || r.Found)
+func sessionRelease(c *conn, req wire.SessionLockRequest, w *wire.Writer) error {
+	return c.runSessionOp(store.OpSessionRelease, req.SessionRef, req.Token, w)
+}
+
+func sessionDestroy(c *conn, req wire.SessionDestroyRequest, w *wire.Writer) error {
+	return c.runSessionOp(store.OpSessionDestroy, req.SessionRef, req.Token, w)
+}
+
+func sessionExists(c *conn, req wire.SessionRef, w *wire.Writer) error {
+	return c.runSessionOp(store.OpSessionExists, req, nil, w)
+}
+
+// runSessionOp executes op and responds with whether it found or changed the session.
+func (c *conn) runSessionOp(op store.Op, session wire.SessionRef, token []byte, w *wire.Writer) error {
+	cmd, err := c.sessionCommand(op, session, token)
+	if err != nil {
 		return err
 	}
+	r, err := c.ask(cmd)
+	w.Bool(r.Done || r.Found)
+	return err
 }

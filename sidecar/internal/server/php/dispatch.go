@@ -1,0 +1,142 @@
+package php
+
+import (
+	"reflect"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+var handlers = []handler{
+	wire.Hello:            newHandler(greet, admitAlways),
+	wire.ServerPing:       newHandler(ping, admitDuringStartup),
+	wire.ServerStatus:     newHandler(status, admitDuringStartup),
+	wire.ServerLocks:      newHandler(serverLocks, admitRateLimited),
+	wire.ServerSessions:   newHandler(serverSessions, admitRateLimited),
+	wire.ServerOverview:   newHandler(overview, admitRateLimited),
+	wire.ServerCancel:     newHandler(cancelRequests, admitAlways),
+	wire.ServerEndRequest: newHandler(endRequest, admitAlways),
+
+	wire.ClusterMembers: newHandler(clusterMembers, admitDuringStartup),
+	wire.ClusterJoin:    newHandler(clusterJoin, admitRateLimited),
+	wire.ClusterLeave:   newHandler(clusterLeave, admitRateLimited),
+	wire.ClusterForget:  newHandler(clusterForget, admitRateLimited),
+	wire.ClusterReload:  newHandler(clusterReload, admitDuringStartup),
+
+	wire.SessionOpen:         newHandler(sessionOpen, admitSessionOpen),
+	wire.SessionCommit:       newHandler(sessionCommit, admitSessionCommit),
+	wire.SessionRegenerate:   newHandler(sessionRegenerate, admitSessionRegenerate),
+	wire.SessionRelease:      newHandler(sessionRelease, admitRateExempt),
+	wire.SessionIsLocked:     newHandler(sessionIsLocked, admitRateLimited),
+	wire.SessionDestroy:      newHandler(sessionDestroy, admitRateExempt),
+	wire.SessionExists:       newHandler(sessionExists, admitSessionRead),
+	wire.SessionHold:         newHandler(sessionHold, admitRateLimited),
+	wire.SessionForceRelease: newHandler(sessionForceRelease, admitRateExempt),
+	wire.SessionEnd:          newHandler(sessionEnd, admitRateExempt),
+
+	wire.LockAcquire:      newHandler(lockAcquire, admitRateLimited),
+	wire.LockRenew:        newHandler(lockRenew, admitRateExempt),
+	wire.LockRelease:      newHandler(lockRelease, admitRateExempt),
+	wire.LockInfo:         newHandler(lockInfo, admitRateLimited),
+	wire.LockList:         newHandler(lockList, admitRateLimited),
+	wire.LockForceRelease: newHandler(lockForceRelease, admitRateExempt),
+
+	wire.KVGet:        newHandler(get(store.OpGet), admitRateLimited),
+	wire.KVMGet:       newHandler(kvMGet, admitRateLimited),
+	wire.KVSet:        newHandler(kvSet, admitRateLimited),
+	wire.KVSetNX:      newHandler(kvSetNX, admitRateLimited),
+	wire.KVDel:        newHandler(count(store.OpDel), admitRateLimited),
+	wire.KVDelIfEq:    newHandler(kvDelIfEq, admitRateExempt), // releases a lock stored as a value
+	wire.KVExpire:     newHandler(kvExpire, admitRateLimited),
+	wire.KVExpireIfEq: newHandler(kvExpireIfEq, admitRateExempt), // renews a lock stored as a value
+	wire.KVPersist:    newHandler(kvPersist, admitRateLimited),
+	wire.KVTTL:        newHandler(kvTTL, admitRateLimited),
+	wire.KVIncrBy:     newHandler(kvIncrBy, admitRateLimited),
+	wire.KVAppend:     newHandler(kvAppend, admitRateLimited),
+	wire.KVGetDel:     newHandler(get(store.OpGetDel), admitRateLimited),
+	wire.KVExists:     newHandler(count(store.OpTTL), admitRateLimited),
+	wire.KVStrlen:     newHandler(kvStrlen, admitRateLimited),
+	wire.KVScan:       newHandler(kvScan, admitRateLimited),
+	wire.KVFlush:      newHandler(kvFlush, admitRateLimited),
+	wire.KVWait:       newHandler(kvWait, admitRateLimited),
+}
+
+var errHelloRequired = &wire.Error{Code: wire.Protocol, Message: "the first message must be hello"}
+
+// handler decodes, admits and executes the current request of a connection.
+type handler struct {
+	requestType reflect.Type
+	serve       func(*conn) error
+}
+
+// newHandler builds the handler for requests of type R. If admit returns nil, execute writes the
+// result or defers the response. Requests are passed by value so that they stay on the stack.
+func newHandler[R any](execute func(*conn, R, *wire.Writer) error, admit func(*conn, R) error) handler {
+	serve := func(c *conn) error {
+		req, err := wire.DecodeParams[R](&c.req)
+		if err != nil {
+			return err
+		}
+		if !c.greeted && c.req.Method != wire.Hello {
+			return errHelloRequired
+		}
+		if err := admit(c, req); err != nil {
+			return err
+		}
+		if err := c.memory.take(int64(c.req.KeyCount()) * keyCost); err != nil {
+			return err
+		}
+		return execute(c, req, c.w)
+	}
+	return handler{requestType: reflect.TypeFor[R](), serve: serve}
+}
+
+// admitRateLimited is the default policy: the daemon must be ready and the tenant within its rate.
+func admitRateLimited[R any](c *conn, _ R) error { return c.admitWhenReady(false) }
+
+// admitRateExempt is for requests that release or renew a resource. Rejecting them would make an
+// overloaded tenant lose completed work and hold its locks longer.
+func admitRateExempt[R any](c *conn, _ R) error { return c.admitWhenReady(true) }
+
+// admitDuringStartup is for rate-limited requests that are also served before the daemon is ready.
+func admitDuringStartup[R any](c *conn, _ R) error { return c.chargeRate(false) }
+
+// admitAlways is for requests that manage the connection itself.
+func admitAlways[R any](c *conn, _ R) error { return c.chargeRate(true) }
+
+// admitSessionRead also rejects the request while an import blocks the session's namespace.
+func admitSessionRead(c *conn, session wire.SessionRef) error {
+	if c.s.holds(c, session.Prefix) {
+		return errHeld
+	}
+	return admitRateLimited(c, session)
+}
+
+func admitSessionOpen(c *conn, req wire.SessionOpenRequest) error {
+	return admitSessionRead(c, req.SessionRef)
+}
+
+// admitSessionCommit exempts lock holders from the rate limit.
+func admitSessionCommit(c *conn, req wire.SessionCommitRequest) error {
+	return c.admitWhenReady(req.Token != nil)
+}
+
+// admitSessionRegenerate exempts lock holders from the rate limit.
+func admitSessionRegenerate(c *conn, req wire.SessionRegenerateRequest) error {
+	return c.admitWhenReady(req.Token != nil)
+}
+
+func (c *conn) admitWhenReady(rateExempt bool) error {
+	if !c.s.ready.Load() {
+		return ErrStarting
+	}
+	return c.chargeRate(rateExempt)
+}
+
+// chargeRate counts a request against the tenant's rate limit. An exempt request is never rejected.
+func (c *conn) chargeRate(exempt bool) error {
+	if err := c.s.cfg.Tenant.Ask(exempt); err != nil {
+		return c.tooFast(err)
+	}
+	return nil
+}

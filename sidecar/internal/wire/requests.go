@@ -1,0 +1,277 @@
+package wire
+
+// This file defines the parameters of each method. The wire tag holds the parameter name, followed
+// by ",required" if it must be present. An absent parameter has its zero value, so a nil slice
+// means absent and an empty slice means the empty string. docs/protocol.md specifies the semantics.
+
+// EmptyRequest is the request type of methods without parameters.
+type EmptyRequest struct{}
+
+// HelloRequest is the handshake that opens a connection.
+type HelloRequest struct {
+	Version int64  `wire:"version"`
+	Client  []byte `wire:"client"`
+	PID     int64  `wire:"pid"`
+	SAPI    []byte `wire:"sapi"`
+	// LivenessID is the client's offset in the liveness file, or 0 to request a new one.
+	LivenessID OptionalInt `wire:"presence"`
+	// User selects the Unix user whose sessions an operator accesses.
+	User []byte `wire:"user"`
+}
+
+// ServerLocksRequest lists the held locks of a tenant, including session locks.
+type ServerLocksRequest struct {
+	Limit int64 `wire:"limit"`
+}
+
+// ServerSessionsRequest lists sessions.
+type ServerSessionsRequest struct {
+	SessionFilter
+	Limit int64 `wire:"limit"`
+}
+
+// CancelRequest cancels requests with consecutive IDs.
+type CancelRequest struct {
+	FirstID int64 `wire:"request_id,required"`
+	Count   int64 `wire:"count"`
+}
+
+// EndRequest reports the end of a PHP request.
+type EndRequest struct {
+	// Worker retains the locks that are scoped to a long-running worker.
+	Worker bool `wire:"worker"`
+}
+
+// ClusterJoinRequest joins the cluster of the node with the given gossip address.
+type ClusterJoinRequest struct {
+	Address []byte `wire:"address"`
+}
+
+// ClusterForgetRequest permanently removes a failed node.
+type ClusterForgetRequest struct {
+	NodeID []byte `wire:"id,required"`
+	Force  bool   `wire:"force"`
+}
+
+// SessionRef identifies a session. It is also the request type of session.exists.
+type SessionRef struct {
+	ID     []byte `wire:"id"`
+	Prefix []byte `wire:"prefix"`
+}
+
+// SessionFilter selects the sessions that match every field that is present.
+type SessionFilter struct {
+	SessionRef
+	Handle []byte `wire:"handle"`
+	Label  []byte `wire:"label"`
+	// OwnUser excludes the sessions of other Unix users, even for an operator.
+	OwnUser bool `wire:"own_user"`
+}
+
+// SessionOpenRequest reads a session, and locks it if Token is present.
+type SessionOpenRequest struct {
+	SessionRef
+	Token       []byte `wire:"token"`
+	LeaseMillis int64  `wire:"lease_ms"`
+	WaitMillis  int64  `wire:"wait_ms"`
+	Policy      []byte `wire:"policy"`
+	Script      []byte `wire:"script"`
+}
+
+// SessionCommitRequest writes a session or refreshes its TTL.
+type SessionCommitRequest struct {
+	SessionRef
+	Token        []byte `wire:"token"`
+	FencingToken int64  `wire:"fence"`
+	Data         []byte `wire:"data"`
+	Touch        bool   `wire:"touch"`
+	TTLMillis    int64  `wire:"ttl_ms"`
+	Release      bool   `wire:"release"`
+	Label        []byte `wire:"label"`
+	Revision     int64  `wire:"revision"`
+	OnConflict   []byte `wire:"on_conflict"`
+	MergeBase    []byte `wire:"base"`
+	Format       []byte `wire:"format"`
+	MergeKeys    []byte `wire:"merge_keys"`
+}
+
+// SessionRegenerateRequest atomically moves a session to a new ID.
+type SessionRegenerateRequest struct {
+	SessionRef
+	NewID        []byte `wire:"new_id,required"`
+	Token        []byte `wire:"token"`
+	FencingToken int64  `wire:"fence"`
+	Revision     int64  `wire:"revision"`
+	LeaseMillis  int64  `wire:"lease_ms"`
+	TTLMillis    int64  `wire:"ttl_ms"`
+	KeepOld      bool   `wire:"keep_old"`
+	Empty        bool   `wire:"empty"`
+}
+
+// SessionLockRequest releases or checks the session lock that Token holds.
+type SessionLockRequest struct {
+	SessionRef
+	Token []byte `wire:"token,required"`
+}
+
+// SessionDestroyRequest destroys a session, and releases its lock if Token holds it.
+type SessionDestroyRequest struct {
+	SessionRef
+	Token []byte `wire:"token"`
+}
+
+// SessionHoldRequest blocks other clients from a namespace during an import.
+type SessionHoldRequest struct {
+	Prefix []byte `wire:"prefix"`
+}
+
+// SessionForceReleaseRequest revokes the lock of the session with the given ID or handle.
+type SessionForceReleaseRequest struct {
+	SessionRef
+	Handle []byte `wire:"handle"`
+}
+
+// SessionEndRequest destroys the sessions that match a filter, or all sessions.
+type SessionEndRequest struct {
+	SessionFilter
+	All      bool   `wire:"all"`
+	ExceptID []byte `wire:"except"`
+}
+
+// LockRef identifies a named lock. It is also the request type of lock.force_release.
+type LockRef struct {
+	Name   []byte `wire:"name,required"`
+	Bucket []byte `wire:"bucket"`
+}
+
+// LockAcquireRequest acquires a named lock or a semaphore slot.
+type LockAcquireRequest struct {
+	LockRef
+	Token       []byte `wire:"token,required"`
+	LeaseMillis int64  `wire:"lease_ms"`
+	WaitMillis  int64  `wire:"wait_ms"`
+	Bound       bool   `wire:"bound"`
+	Shared      bool   `wire:"shared"`
+	Slots       int64  `wire:"slots"`
+	Script      []byte `wire:"script"`
+	Worker      bool   `wire:"worker"`
+}
+
+// LockRenewRequest extends the lease of a named lock.
+type LockRenewRequest struct {
+	LockRef
+	Token       []byte `wire:"token,required"`
+	LeaseMillis int64  `wire:"lease_ms"`
+	Bound       bool   `wire:"bound"`
+	Worker      bool   `wire:"worker"`
+}
+
+// LockReleaseRequest releases a named lock.
+type LockReleaseRequest struct {
+	LockRef
+	Token []byte `wire:"token,required"`
+}
+
+// LockInfoRequest reads the holders of a named lock, and whether Token is among them.
+type LockInfoRequest struct {
+	LockRef
+	Token []byte `wire:"token"`
+}
+
+// LockListRequest lists the named locks in a bucket.
+type LockListRequest struct {
+	StartsWith []byte `wire:"starts_with"`
+	Bucket     []byte `wire:"bucket"`
+	Limit      int64  `wire:"limit"`
+}
+
+// KeyRef identifies a key. It is also the request type of methods that take only a key.
+type KeyRef struct {
+	Key    []byte `wire:"key,required"`
+	Bucket []byte `wire:"bucket"`
+}
+
+// MGetRequest reads multiple keys.
+type MGetRequest struct {
+	Keys   [][]byte `wire:"keys"`
+	Bucket []byte   `wire:"bucket"`
+}
+
+// KeysRequest deletes or counts one or more keys.
+type KeysRequest struct {
+	Key    []byte   `wire:"key"`
+	Keys   [][]byte `wire:"keys"`
+	Bucket []byte   `wire:"bucket"`
+}
+
+// SetRequest writes a value. Its options match those of the Redis SET command.
+type SetRequest struct {
+	KeyRef
+	Value     []byte `wire:"value,required"`
+	TTLMillis int64  `wire:"ttl_ms"`
+	NX        bool   `wire:"nx"`
+	XX        bool   `wire:"xx"`
+	IfEq      []byte `wire:"ifeq"`
+	KeepTTL   bool   `wire:"keepttl"`
+	Get       bool   `wire:"get"`
+}
+
+// SetNXRequest writes a value if the key does not exist.
+type SetNXRequest struct {
+	KeyRef
+	Value     []byte `wire:"value,required"`
+	TTLMillis int64  `wire:"ttl_ms"`
+}
+
+// DelIfEqRequest deletes a key if it has the expected value.
+type DelIfEqRequest struct {
+	KeyRef
+	Expected []byte `wire:"value,required"`
+}
+
+// ExpireRequest sets the TTL of a key.
+type ExpireRequest struct {
+	KeyRef
+	TTLMillis int64 `wire:"ttl_ms"`
+}
+
+// ExpireIfEqRequest sets the TTL of a key if it has the expected value.
+type ExpireIfEqRequest struct {
+	ExpireRequest
+	Expected []byte `wire:"value,required"`
+}
+
+// IncrByRequest atomically adds Delta (1 if absent) to a counter.
+type IncrByRequest struct {
+	KeyRef
+	Delta     OptionalInt `wire:"delta"`
+	TTLMillis int64       `wire:"ttl_ms"`
+	IfMissing []byte      `wire:"missing"`
+	Floor     OptionalInt `wire:"floor"`
+}
+
+// AppendValueRequest appends to a value.
+type AppendValueRequest struct {
+	KeyRef
+	Value []byte `wire:"value"`
+}
+
+// ScanRequest reads one page of the keys in a bucket.
+type ScanRequest struct {
+	StartsWith []byte `wire:"starts_with"`
+	Bucket     []byte `wire:"bucket"`
+	Cursor     int64  `wire:"cursor"`
+	Count      int64  `wire:"count"`
+}
+
+// FlushRequest deletes every key in a bucket.
+type FlushRequest struct {
+	Bucket []byte `wire:"bucket"`
+}
+
+// WaitRequest blocks until the version of a key differs from Version.
+type WaitRequest struct {
+	KeyRef
+	Version       int64 `wire:"version"`
+	TimeoutMillis int64 `wire:"timeout_ms"`
+}

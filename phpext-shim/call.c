@@ -112,8 +112,7 @@ PHP_FUNCTION(coatcheck_pipeline)
 	RETVAL_ARR(zend_array_dup(calls));
 	coat_batch_begin(&batch, &COAT_G(settings), &err);
 	slot = batch.slots = ecalloc(zend_hash_num_elements(calls), sizeof(coat_slot));
-	ZEND_HASH_FOREACH_VAL(Z_ARRVAL_P(return_value), call)
-	{
+	ZEND_HASH_FOREACH_VAL(Z_ARRVAL_P(return_value), call) {
 		if (!coat_pipeline_add(&batch, slot++, call)) {
 			break;
 		}

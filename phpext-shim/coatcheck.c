@@ -13,10 +13,17 @@
 
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
+#include "coatcheck_arginfo.h"
+#include "ext/spl/spl_exceptions.h"
 #include "ext/standard/info.h"
+#include "zend_exceptions.h"
 #include <msgpack.h>
 
 ZEND_DECLARE_MODULE_GLOBALS(coatcheck)
+
+zend_class_entry *coat_exception_ces[COAT_ERROR_KINDS];
+zend_class_entry *coat_lock_timeout_ce;
+zend_class_entry *coat_lock_lost_ce;
 
 /* An invalid value is refused with a warning, and the setting keeps its old value. */
 static ZEND_INI_MH(OnUpdateSetting)
@@ -65,11 +72,31 @@ static PHP_GSHUTDOWN_FUNCTION(coatcheck)
 	coatcheck_globals->connections = NULL;
 }
 
+static void coat_register_classes(void)
+{
+	zend_class_entry *exception_interface = register_class_Coatcheck_ExceptionInterface(zend_ce_throwable);
+	zend_class_entry *base = register_class_Coatcheck_Exception(spl_ce_RuntimeException, exception_interface);
+	zend_class_entry *lock_interface = register_class_Coatcheck_LockInterface();
+	zend_class_entry *lock = register_class_Coatcheck_Lock(lock_interface);
+
+	coat_exception_ces[COAT_ERROR_INTERNAL] = base;
+	coat_exception_ces[COAT_ERROR_CONNECTION] = register_class_Coatcheck_ConnectionException(base);
+	coat_exception_ces[COAT_ERROR_TIMEOUT] = register_class_Coatcheck_TimeoutException(base);
+	coat_exception_ces[COAT_ERROR_BUSY] = register_class_Coatcheck_BusyException(base);
+	coat_exception_ces[COAT_ERROR_REFUSED] = register_class_Coatcheck_RefusedException(base);
+	coat_exception_ces[COAT_ERROR_UNREACHABLE] = register_class_Coatcheck_UnreachableOwnerException(base);
+	coat_exception_ces[COAT_ERROR_TOO_LARGE] = register_class_Coatcheck_TooLargeException(base);
+	coat_exception_ces[COAT_ERROR_PROTOCOL] = register_class_Coatcheck_ProtocolException(base);
+	coat_exception_ces[COAT_ERROR_UNAVAILABLE] = register_class_Coatcheck_UnavailableException(base);
+	coat_lock_timeout_ce = register_class_Coatcheck_LockTimeoutException(coat_exception_ces[COAT_ERROR_BUSY]);
+	coat_lock_lost_ce = register_class_Coatcheck_LockLostException(base);
+	coat_lock_init_handlers(lock);
+}
+
 static PHP_MINIT_FUNCTION(coatcheck)
 {
 	REGISTER_INI_ENTRIES();
-	coat_register_exceptions();
-	coat_register_lock_classes();
+	coat_register_classes();
 	if (!coat_watch_forks() || coat_register_aliases() == FAILURE) {
 		return FAILURE;
 	}
@@ -133,7 +160,7 @@ zend_module_entry coatcheck_module_entry = {
 	NULL,
 	coatcheck_deps,
 	"coatcheck",
-	coat_functions,
+	ext_functions,
 	PHP_MINIT(coatcheck),
 	PHP_MSHUTDOWN(coatcheck),
 	PHP_RINIT(coatcheck),

@@ -1,17 +1,19 @@
 <?php
 
 /**
- * The functions and classes of the extension. functions.c has the same signatures; the test
- * stub_and_extension_agree.phpt compares the two.
+ * The API of the extension. Run gen-arginfo.sh after editing this file.
+ *
+ * @generate-class-entries
+ * @generate-legacy-arginfo 80100
  */
 
 namespace {
     /**
-     * One request to the daemon; docs/protocol.md has the methods. Waits for the answer as long as
-     * coatcheck.timeout_ms and, on top, as long as the call itself asks the daemon to wait; or for
-     * exactly $timeoutMs.
+     * Sends a raw request (see docs/protocol.md) and returns its result. $timeoutMs defaults to
+     * coatcheck.timeout_ms plus any wait that $params specifies.
      *
-     * @throws Coatcheck\Exception
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if $params cannot be encoded
      */
     function coatcheck_call(string $method, array $params = [], ?int $timeoutMs = null): mixed {}
 
@@ -22,18 +24,18 @@ namespace {
     function coatcheck_end_request(): void {}
 
     /**
-     * Several requests in one round trip. Each call is [method, params]. The answers have the keys
-     * of the calls; in the place of a call that failed stands its Coatcheck\Exception.
+     * Sends several [method, params] requests in one round trip. The results have the keys of
+     * $calls; a failed request yields its Coatcheck\Exception as the result.
      *
-     * @throws Coatcheck\Exception when the daemon could not be asked
+     * @throws \Coatcheck\Exception if the pipeline as a whole fails
      */
     function coatcheck_pipeline(array $calls): array {}
 
     /**
-     * The lock of the current session, or null when this handler holds no session. `locked` is true
-     * only if the daemon confirms it, which costs a round trip.
+     * Describes the lock of the current session, or returns null if no session is open. `locked` is
+     * verified with the daemon, which costs a round trip.
      *
-     * @return array{locked: bool, token_prefix: string, fence: int, waited_ms: int}|null
+     * @phpstan-return array{locked: bool, token_prefix: string, fence: int, waited_ms: int}|null
      */
     function coatcheck_session_info(): ?array {}
 
@@ -44,24 +46,23 @@ namespace {
     function coatcheck_session_last_error(): ?string {}
 
     /**
-     * Labels the current session, such as "user:42", so that all sessions of a user can be found
-     * and ended. The label travels with the session's next write and follows it to a new id; ""
-     * removes it.
+     * Labels the current session, for example "user:42", so that a user's sessions can be listed
+     * and ended. The label is saved with the next write and survives ID regeneration; "" removes
+     * it. Returns false if this request has no writable session.
      *
-     * @return bool false when there is no session that this request can write
+     * @throws \ValueError if the label is longer than 255 bytes
      */
     function coatcheck_session_label(string $label): bool {}
 
     /**
      * Claims a gate ticket in a long-running worker. Under php-fpm this is automatic.
      *
-     * @param string $address of the gate: unix:/path or host:port
-     * @return bool false if the ticket is malformed, one is already claimed, or the gate is
-     *     unreachable (which is logged)
+     * $address is unix:/path or host:port. Returns false if the ticket is malformed, one is already
+     * claimed, or the gate is unreachable (which is logged).
      */
     function coatcheck_gate_claim(string $address, string $ticket): bool {}
 
-    /** Returns the request's gate ticket early. Does nothing if there is none. */
+    /** Releases the request's gate ticket early. Does nothing if there is none. */
     function coatcheck_gate_release(): void {}
 
     /**
@@ -72,7 +73,7 @@ namespace {
     /**
      * Lists up to 1,000 of this site's sessions with a label.
      *
-     * @return list<array{handle: string, current: bool, locked: bool, size: int, ttl_ms: int}>
+     * @phpstan-return list<array{handle: string, current: bool, locked: bool, size: int, ttl_ms: int}>
      *
      * @throws \Coatcheck\Exception if the request fails
      * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
@@ -90,7 +91,7 @@ namespace {
     function coatcheck_session_end(string $label, string $handle): bool {}
 
     /**
-     * Ends this site's sessions with a label, except that of session_id(). Returns their number.
+     * Ends this site's sessions with a label, except that of session_id(). Returns the count.
      *
      * @throws \Coatcheck\Exception if the request fails
      * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
@@ -99,7 +100,7 @@ namespace {
     function coatcheck_session_end_others(string $label): int {}
 
     /**
-     * Ends this site's sessions with a label, including the current one. Returns their number.
+     * Ends this site's sessions with a label, including the current one. Returns the count.
      *
      * @throws \Coatcheck\Exception if the request fails
      * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
@@ -107,132 +108,298 @@ namespace {
      */
     function coatcheck_session_end_all(string $label): int {}
 
+    /**
+     * Returns the value, or null if the key does not exist.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     function coatcheck_kv_get(string $key, string $bucket = ""): ?string {}
 
-    /** @return array<string|int, ?string> the values by their key */
+    /**
+     * Returns the values indexed by key, with null for each missing key.
+     *
+     * @phpstan-return array<array-key, ?string>
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     function coatcheck_kv_mget(array $keys, string $bucket = ""): array {}
 
-    /** @return bool|array{bool, ?string} was it set; with $get also the value before */
-    function coatcheck_kv_set(string $key, string $value, ?float $ttlSeconds = null, bool $nx = false, bool $xx = false, ?string $ifeq = null, bool $keepttl = false, bool $get = false, string $bucket = ""): bool|array {}
-
-    function coatcheck_kv_setnx(string $key, string $value, ?float $ttlSeconds = null, string $bucket = ""): bool {}
-
-    function coatcheck_kv_del(string|array $key, string $bucket = ""): int {}
-
-    function coatcheck_kv_del_if_eq(string $key, string $value, string $bucket = ""): bool {}
-
-    function coatcheck_kv_exists(string $key, string $bucket = ""): bool {}
-
-    function coatcheck_kv_incr(string $key, string $bucket = ""): int {}
-
-    function coatcheck_kv_decr(string $key, string $bucket = ""): int {}
+    /**
+     * Stores a value. Returns false if a condition fails: $nx requires a missing key, $xx an
+     * existing key, and $ifeq that current value. $keepttl preserves the TTL.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if $ttlSeconds is not positive
+     */
+    function coatcheck_kv_set(string $key, string $value, ?float $ttlSeconds = null, bool $nx = false, bool $xx = false, ?string $ifeq = null, bool $keepttl = false, string $bucket = ""): bool {}
 
     /**
-     * The new number; null when the key is missing and $create is false. $ttlSeconds is for a new
-     * key.
+     * Stores a value unless the key exists. Returns whether it was stored.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if $ttlSeconds is not positive
      */
-    function coatcheck_kv_incr_by(string $key, int $delta, ?float $ttlSeconds = null, bool $create = true, ?int $floor = null, string $bucket = ""): ?int {}
+    function coatcheck_kv_setnx(string $key, string $value, ?float $ttlSeconds = null, string $bucket = ""): bool {}
 
-    function coatcheck_kv_expire(string $key, float $ttlSeconds, string $bucket = ""): bool {}
+    /**
+     * Atomically stores a value and returns the previous one, or null.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if $ttlSeconds is not positive
+     */
+    function coatcheck_kv_getset(string $key, string $value, ?float $ttlSeconds = null, string $bucket = ""): ?string {}
 
-    function coatcheck_kv_expire_if_eq(string $key, string $value, float $ttlSeconds, string $bucket = ""): bool {}
+    /**
+     * Deletes a key or an array of keys. Returns the number of keys deleted.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
+    function coatcheck_kv_del(string|array $key, string $bucket = ""): int {}
 
+    /**
+     * Deletes the key if it holds $value. Returns whether it was deleted.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
+    function coatcheck_kv_del_if_eq(string $key, string $value, string $bucket = ""): bool {}
+
+    /**
+     * Atomically deletes the key and returns its value, or null.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     function coatcheck_kv_getdel(string $key, string $bucket = ""): ?string {}
 
-    /** Seconds, rounded up; -1 no expiry; -2 missing. */
+    /**
+     * Returns whether the key exists.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
+    function coatcheck_kv_exists(string $key, string $bucket = ""): bool {}
+
+    /**
+     * Adds $by and returns the new value. A missing key starts at 0 and gets $ttlSeconds; an
+     * existing key keeps its TTL.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if $ttlSeconds is not positive
+     */
+    function coatcheck_kv_incr(string $key, int $by = 1, ?float $ttlSeconds = null, string $bucket = ""): int {}
+
+    /**
+     * Like coatcheck_kv_incr(), but subtracts $by.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if $ttlSeconds is not positive
+     */
+    function coatcheck_kv_decr(string $key, int $by = 1, ?float $ttlSeconds = null, string $bucket = ""): int {}
+
+    /**
+     * Like coatcheck_kv_incr(), but never goes below $floor.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if $ttlSeconds is not positive
+     */
+    function coatcheck_kv_incr_by(string $key, int $delta, ?float $ttlSeconds = null, ?int $floor = null, string $bucket = ""): int {}
+
+    /**
+     * Like coatcheck_kv_incr_by(), but returns null instead of creating a missing key.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
+    function coatcheck_kv_incr_existing(string $key, int $by = 1, ?int $floor = null, string $bucket = ""): ?int {}
+
+    /**
+     * Sets the TTL. Returns false if the key does not exist.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if $ttlSeconds is not positive
+     */
+    function coatcheck_kv_expire(string $key, float $ttlSeconds, string $bucket = ""): bool {}
+
+    /**
+     * Sets the TTL if the key holds $value. Returns whether it was set.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \ValueError if $ttlSeconds is not positive
+     */
+    function coatcheck_kv_expire_if_eq(string $key, string $value, float $ttlSeconds, string $bucket = ""): bool {}
+
+    /**
+     * Returns the TTL in seconds, rounded up; -1 if the key has none; -2 if it does not exist.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     function coatcheck_kv_ttl(string $key, string $bucket = ""): int {}
 
-    /** Milliseconds; -1 no expiry; -2 missing. */
+    /**
+     * Like coatcheck_kv_ttl(), but in milliseconds.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     function coatcheck_kv_pttl(string $key, string $bucket = ""): int {}
 
-    /** @return array{int, list<string>} the next cursor, 0 at the end, and keys */
+    /**
+     * Returns the next cursor and a page of keys. Start with cursor 0 and stop when 0 is returned.
+     *
+     * @phpstan-return array{int, list<string>}
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     function coatcheck_kv_scan(string $prefix = "", int $cursor = 0, int $count = 1000, string $bucket = ""): array {}
 
-    /** Empties the bucket. Sessions and locks stay. */
+    /**
+     * Deletes every key in the bucket and returns true. Sessions and locks are not affected.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     function coatcheck_kv_flush_all(string $bucket = ""): bool {}
 
-    /** @return array{value: ?string, version: int}|false false when the time is up */
+    /**
+     * Blocks until the key changes after $lastVersion; 0 returns immediately. Returns its value and
+     * version, or false on timeout.
+     *
+     * @phpstan-return array{value: ?string, version: int}|false
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     function coatcheck_kv_wait(string $key, int $lastVersion, int $timeoutMs, string $bucket = ""): array|false {}
-
-    /* Where no other extension has them, for scripts written for ePHPm. A failure is a warning. */
-
-    function ephpm_kv_get(string $key): ?string {}
-
-    function ephpm_kv_set(string $key, string $value, int $ttl = 0): bool {}
-
-    function ephpm_kv_setnx(string $key, string $value, int $ttl = 0): bool {}
-
-    function ephpm_kv_del(string $key): int|false {}
-
-    function ephpm_kv_del_if_eq(string $key, string $token): bool {}
-
-    function ephpm_kv_exists(string $key): bool {}
-
-    function ephpm_kv_incr(string $key): int|false {}
-
-    function ephpm_kv_decr(string $key): int|false {}
-
-    function ephpm_kv_incr_by(string $key, int $delta): int|false {}
-
-    function ephpm_kv_expire(string $key, int $ttl): bool {}
-
-    function ephpm_kv_ttl(string $key): int|false {}
-
-    function ephpm_kv_pttl(string $key): int|false {}
-
-    function ephpm_kv_flush_all(): bool {}
-
-    /** @return array{value: ?string, version: int}|false */
-    function ephpm_kv_wait(string $key, int $last_version, int $timeout_ms): array|false {}
 }
 
 namespace Coatcheck {
-    /** A request that failed. What has no class of its own, a fault of the daemon, is this one. */
-    class Exception extends \RuntimeException
+    interface ExceptionInterface extends \Throwable {}
+
+    /** The base class of request failures. Thrown directly for internal daemon errors. */
+    class Exception extends \RuntimeException implements ExceptionInterface
     {
-        /** Why, in one word, when the daemon gave one: superseded, not_holder, wait_timeout, ... */
-        public string $reason = "";
-        public array $details = [];
+        protected string $reason = "";
+        protected array $details = [];
+        protected bool $outcomeUnknown = false;
+
+        /** Returns the daemon's machine-readable reason, such as "superseded", or "". */
+        public function getReason(): string {}
+
+        /** Returns the error details described in docs/protocol.md. */
+        public function getDetails(): array {}
+
+        /** Returns whether the request may have taken effect despite the error. */
+        public function isOutcomeUnknown(): bool {}
     }
 
+    /** The connection could not be established, or was lost before the response. */
     class ConnectionException extends Exception {}
+
+    /** The daemon did not respond in time. */
     class TimeoutException extends Exception {}
+
+    /** Another client holds the lock. */
     class BusyException extends Exception {}
+
+    /** The request was rejected; getReason() says why. */
     class RefusedException extends Exception {}
+
+    /** The leader for the key did not respond, so the outcome is unknown. */
     class UnreachableOwnerException extends Exception {}
+
+    /** The request or response exceeds a size limit. */
     class TooLargeException extends Exception {}
+
+    /** The request or response is malformed. */
     class ProtocolException extends Exception {}
+
+    /** The daemon cannot serve the request right now; retry later. */
     class UnavailableException extends Exception {}
+
+    /** A Lock was not acquired in time. */
     class LockTimeoutException extends BusyException {}
+
+    /** A Lock expired or was revoked before it was released. */
     class LockLostException extends Exception {}
 
-    /** A named lock that belongs to this process. See docs/locks.md. */
-    final class Lock
+    interface LockInterface
     {
-        public function __construct(string $name, bool $shared = false, int $slots = 0, string $bucket = "", bool $workerScoped = false, ?string $socket = null) {}
+        /**
+         * Acquires the lock and returns its fencing token.
+         *
+         * @throws LockTimeoutException if the wait times out
+         * @throws \LogicException if this object already holds the lock
+         * @throws Exception if the request fails
+         */
+        public function acquire(float $waitSeconds = 30.0): int;
 
         /**
-         * @return int the fencing token
-         * @throws LockTimeoutException|Exception
+         * Acquires the lock, or returns false if the wait times out.
+         *
+         * @throws \LogicException if this object already holds the lock
+         * @throws Exception if the request fails
          */
+        public function tryAcquire(float $waitSeconds = 0.0): bool;
+
+        /**
+         * Releases the lock. Does nothing if it has not been acquired.
+         *
+         * @throws LockLostException if the lock was lost
+         * @throws Exception if the request fails
+         */
+        public function release(): void;
+
+        /**
+         * Calls $callback while holding the lock and returns its result.
+         *
+         * @throws LockTimeoutException if the wait times out
+         * @throws LockLostException if the lock was lost
+         * @throws Exception if the request fails
+         */
+        public function run(callable $callback, float $waitSeconds = 30.0): mixed;
+
+        /**
+         * Checks with the daemon whether this object holds the lock.
+         *
+         * @throws Exception if the request fails
+         */
+        public function isHeld(): bool;
+
+        /**
+         * Throws unless the daemon confirms that this object holds the lock.
+         *
+         * @throws LockLostException if the lock was lost
+         * @throws \LogicException if the lock has not been acquired
+         * @throws Exception if the request fails
+         */
+        public function assertHeld(): void;
+
+        /**
+         * Verifies that the lock is held and returns its fencing token.
+         *
+         * @throws LockLostException if the lock was lost
+         * @throws \LogicException if the lock has not been acquired
+         * @throws Exception if the request fails
+         */
+        public function fencingToken(): int;
+    }
+
+    /**
+     * A named lock owned by this process. See docs/locks.md.
+     *
+     * @not-serializable
+     */
+    final class Lock implements LockInterface
+    {
+        /** @throws \ValueError if $name is empty, $slots is negative or $socket is invalid */
+        public function __construct(string $name, bool $shared = false, int $slots = 0, string $bucket = "", bool $workerScoped = false, ?string $socket = null) {}
+
         public function acquire(float $waitSeconds = 30.0): int {}
 
-        /** @throws Exception */
         public function tryAcquire(float $waitSeconds = 0.0): bool {}
 
-        /** @throws LockLostException|Exception */
         public function release(): void {}
 
-        /** @throws LockTimeoutException|LockLostException|Exception */
         public function run(callable $callback, float $waitSeconds = 30.0): mixed {}
 
-        /** @throws Exception */
         public function isHeld(): bool {}
 
-        /** @throws LockLostException|Exception */
         public function assertHeld(): void {}
 
-        /** @throws LockLostException|Exception */
         public function fencingToken(): int {}
     }
 }

@@ -37,8 +37,9 @@ void coat_error_set(coat_error *err, coat_error_kind kind, const char *format, .
 /* Sets err from the error in an answer, which is [code, message, details]. */
 void coat_error_from_daemon(coat_error *err, const char *method, coat_cursor error);
 
-void coat_register_exceptions(void);
-zend_class_entry *coat_exception_class(coat_error_kind kind);
+extern zend_class_entry *coat_exception_ces[COAT_ERROR_KINDS];
+extern zend_class_entry *coat_lock_timeout_ce;
+extern zend_class_entry *coat_lock_lost_ce;
 
 /* Creates the exception for err. Its message names `socket`. */
 void coat_exception_create(zval *exception, const coat_error *err, const char *socket);

@@ -22,7 +22,4 @@ void coat_gate_claim_request_ticket(void);
 /* Returns the claimed ticket, if any. Safe to call after the engine has shut down. */
 void coat_gate_release_ticket(void);
 
-PHP_FUNCTION(coatcheck_gate_claim);
-PHP_FUNCTION(coatcheck_gate_release);
-
 #endif

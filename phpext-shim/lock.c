@@ -35,7 +35,6 @@ typedef struct {
 	zend_object std;
 } coat_lock;
 
-static zend_class_entry *coat_lock_timeout_ce, *coat_lock_lost_ce;
 static zend_object_handlers coat_lock_handlers;
 
 /* A forked child does not inherit its parent's acquisition. */
@@ -262,7 +261,7 @@ static bool coat_lock_acquire(coat_lock *lock, double wait_s, coat_lock_caller c
 	return false;
 }
 
-static PHP_METHOD(Coatcheck_Lock, __construct)
+PHP_METHOD(Coatcheck_Lock, __construct)
 {
 	coat_lock *lock = coat_lock_from(Z_OBJ_P(ZEND_THIS));
 	coat_settings settings = COAT_G(settings);
@@ -273,10 +272,10 @@ static PHP_METHOD(Coatcheck_Lock, __construct)
 	ZEND_PARSE_PARAMETERS_START(1, 6)
 		Z_PARAM_STR(name)
 		Z_PARAM_OPTIONAL
-		Z_PARAM_BOOL(shared)
+		COAT_PARAM_STRICT_BOOL(shared)
 		Z_PARAM_LONG(slots)
-		Z_PARAM_STR(bucket)
-		Z_PARAM_BOOL(worker_scoped)
+		COAT_PARAM_STRICT_STR(bucket)
+		COAT_PARAM_STRICT_BOOL(worker_scoped)
 		Z_PARAM_STR_OR_NULL(socket)
 	ZEND_PARSE_PARAMETERS_END();
 
@@ -305,7 +304,7 @@ static PHP_METHOD(Coatcheck_Lock, __construct)
 	lock->worker_scoped = worker_scoped;
 }
 
-static PHP_METHOD(Coatcheck_Lock, acquire)
+PHP_METHOD(Coatcheck_Lock, acquire)
 {
 	coat_lock *lock = coat_lock_from(Z_OBJ_P(ZEND_THIS));
 	double wait_s = COAT_DEFAULT_WAIT_S;
@@ -321,7 +320,7 @@ static PHP_METHOD(Coatcheck_Lock, acquire)
 	RETURN_LONG(lock->fencing_token);
 }
 
-static PHP_METHOD(Coatcheck_Lock, tryAcquire)
+PHP_METHOD(Coatcheck_Lock, tryAcquire)
 {
 	double wait_s = 0;
 
@@ -333,13 +332,13 @@ static PHP_METHOD(Coatcheck_Lock, tryAcquire)
 	RETURN_BOOL(coat_lock_acquire(coat_lock_from(Z_OBJ_P(ZEND_THIS)), wait_s, COAT_FOR_TRY));
 }
 
-static PHP_METHOD(Coatcheck_Lock, release)
+PHP_METHOD(Coatcheck_Lock, release)
 {
 	ZEND_PARSE_PARAMETERS_NONE();
 	coat_lock_release(coat_lock_from(Z_OBJ_P(ZEND_THIS)));
 }
 
-static PHP_METHOD(Coatcheck_Lock, run)
+PHP_METHOD(Coatcheck_Lock, run)
 {
 	coat_lock *lock = coat_lock_from(Z_OBJ_P(ZEND_THIS));
 	zend_fcall_info call;
@@ -368,7 +367,7 @@ static PHP_METHOD(Coatcheck_Lock, run)
 	coat_lock_release(lock);
 }
 
-static PHP_METHOD(Coatcheck_Lock, isHeld)
+PHP_METHOD(Coatcheck_Lock, isHeld)
 {
 	coat_lock *lock = coat_lock_from(Z_OBJ_P(ZEND_THIS));
 
@@ -379,13 +378,13 @@ static PHP_METHOD(Coatcheck_Lock, isHeld)
 	RETURN_BOOL(lock->state == COAT_LOCK_ACQUIRED);
 }
 
-static PHP_METHOD(Coatcheck_Lock, assertHeld)
+PHP_METHOD(Coatcheck_Lock, assertHeld)
 {
 	ZEND_PARSE_PARAMETERS_NONE();
 	coat_lock_assert_held(coat_lock_from(Z_OBJ_P(ZEND_THIS)));
 }
 
-static PHP_METHOD(Coatcheck_Lock, fencingToken)
+PHP_METHOD(Coatcheck_Lock, fencingToken)
 {
 	coat_lock *lock = coat_lock_from(Z_OBJ_P(ZEND_THIS));
 
@@ -421,63 +420,8 @@ static void coat_lock_free_object(zend_object *object)
 	zend_object_std_dtor(object);
 }
 
-/* clang-format off */
-ZEND_BEGIN_ARG_INFO_EX(arginfo_construct, 0, 0, 1)
-	ZEND_ARG_TYPE_INFO(0, name, IS_STRING, 0)
-	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, shared, _IS_BOOL, 0, "false")
-	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, slots, IS_LONG, 0, "0")
-	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, bucket, IS_STRING, 0, "\"\"")
-	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, workerScoped, _IS_BOOL, 0, "false")
-	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, socket, IS_STRING, 1, "null")
-ZEND_END_ARG_INFO()
-
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_acquire, 0, 0, IS_LONG, 0)
-	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, waitSeconds, IS_DOUBLE, 0, "30.0")
-ZEND_END_ARG_INFO()
-
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_try_acquire, 0, 0, _IS_BOOL, 0)
-	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, waitSeconds, IS_DOUBLE, 0, "0.0")
-ZEND_END_ARG_INFO()
-
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_run, 0, 1, IS_MIXED, 0)
-	ZEND_ARG_TYPE_INFO(0, callback, IS_CALLABLE, 0)
-	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, waitSeconds, IS_DOUBLE, 0, "30.0")
-ZEND_END_ARG_INFO()
-
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_void, 0, 0, IS_VOID, 0)
-ZEND_END_ARG_INFO()
-
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_bool, 0, 0, _IS_BOOL, 0)
-ZEND_END_ARG_INFO()
-
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_int, 0, 0, IS_LONG, 0)
-ZEND_END_ARG_INFO()
-
-static const zend_function_entry coat_lock_methods[] = {
-	PHP_ME(Coatcheck_Lock, __construct, arginfo_construct, ZEND_ACC_PUBLIC)
-	PHP_ME(Coatcheck_Lock, acquire, arginfo_acquire, ZEND_ACC_PUBLIC)
-	PHP_ME(Coatcheck_Lock, tryAcquire, arginfo_try_acquire, ZEND_ACC_PUBLIC)
-	PHP_ME(Coatcheck_Lock, release, arginfo_void, ZEND_ACC_PUBLIC)
-	PHP_ME(Coatcheck_Lock, run, arginfo_run, ZEND_ACC_PUBLIC)
-	PHP_ME(Coatcheck_Lock, isHeld, arginfo_bool, ZEND_ACC_PUBLIC)
-	PHP_ME(Coatcheck_Lock, assertHeld, arginfo_void, ZEND_ACC_PUBLIC)
-	PHP_ME(Coatcheck_Lock, fencingToken, arginfo_int, ZEND_ACC_PUBLIC)
-	PHP_FE_END
-};
-/* clang-format on */
-
-void coat_register_lock_classes(void)
+void coat_lock_init_handlers(zend_class_entry *lock_ce)
 {
-	zend_class_entry ce, *lock_ce;
-
-	INIT_CLASS_ENTRY(ce, "Coatcheck\\LockTimeoutException", NULL);
-	coat_lock_timeout_ce = zend_register_internal_class_ex(&ce, coat_exception_class(COAT_ERROR_BUSY));
-	INIT_CLASS_ENTRY(ce, "Coatcheck\\LockLostException", NULL);
-	coat_lock_lost_ce = zend_register_internal_class_ex(&ce, coat_exception_class(COAT_ERROR_INTERNAL));
-
-	INIT_CLASS_ENTRY(ce, "Coatcheck\\Lock", coat_lock_methods);
-	lock_ce = zend_register_internal_class(&ce);
-	lock_ce->ce_flags |= ZEND_ACC_FINAL | ZEND_ACC_NOT_SERIALIZABLE;
 	lock_ce->create_object = coat_lock_create_object;
 	coat_lock_handlers = std_object_handlers;
 	coat_lock_handlers.offset = XtOffsetOf(coat_lock, std);

@@ -93,6 +93,13 @@ void coat_put_string(coat_buffer *out, const char *name, const char *bytes, size
 	}
 }
 
+void coat_put_zstr(coat_buffer *out, const char *name, const zend_string *string)
+{
+	if (string) {
+		coat_put_string(out, name, ZSTR_VAL(string), ZSTR_LEN(string));
+	}
+}
+
 void coat_put_int(coat_buffer *out, const char *name, int64_t number)
 {
 	msgpack_packer packer = coat_put_name(out, name);
@@ -123,8 +130,7 @@ static bool coat_pack_array(msgpack_packer *packer, HashTable *array, bool is_li
 		return false;
 	}
 	(is_list ? msgpack_pack_array : msgpack_pack_map)(packer, zend_hash_num_elements(array));
-	ZEND_HASH_FOREACH_KEY_VAL(array, index, key, value)
-	{
+	ZEND_HASH_FOREACH_KEY_VAL(array, index, key, value) {
 		char digits[MAX_LENGTH_OF_LONG];
 
 		if (key) {

@@ -37,6 +37,7 @@ size_t coat_request_end(coat_buffer *out);
 
 /* A string that is NULL and a flag that is not set are left out. */
 void coat_put_string(coat_buffer *out, const char *name, const char *bytes, size_t length);
+void coat_put_zstr(coat_buffer *out, const char *name, const zend_string *string);
 void coat_put_flag(coat_buffer *out, const char *name, bool flag);
 void coat_put_int(coat_buffer *out, const char *name, int64_t number);
 void coat_put_value(coat_buffer *out, const char *name, zval *value);

@@ -28,27 +28,34 @@ ZEND_EXTERN_MODULE_GLOBALS(coatcheck)
 ZEND_TSRMLS_CACHE_EXTERN()
 #endif
 
-/* The functions of PHP. The ephpm_ functions are registered one by one, unless another extension
- * already has them. */
-extern const zend_function_entry coat_functions[];
+/* Z_PARAM_STR and Z_PARAM_BOOL without coercion, so that a misplaced TTL or increment is a
+ * TypeError rather than a bucket name or a flag. */
+#define COAT_PARAM_STRICT_STR(dest)                \
+	Z_PARAM_PROLOGUE(0, 0);                        \
+	if (UNEXPECTED(Z_TYPE_P(_arg) != IS_STRING)) { \
+		_expected_type = Z_EXPECTED_STRING;        \
+		_error_code = ZPP_ERROR_WRONG_ARG;         \
+		break;                                     \
+	}                                              \
+	dest = Z_STR_P(_arg);
+
+#define COAT_PARAM_STRICT_BOOL(dest)                                           \
+	Z_PARAM_PROLOGUE(0, 0);                                                    \
+	if (UNEXPECTED(Z_TYPE_P(_arg) != IS_TRUE && Z_TYPE_P(_arg) != IS_FALSE)) { \
+		_expected_type = Z_EXPECTED_BOOL;                                      \
+		_error_code = ZPP_ERROR_WRONG_ARG;                                     \
+		break;                                                                 \
+	}                                                                          \
+	dest = Z_TYPE_P(_arg) == IS_TRUE;
+
+/* Registers each ephpm_kv_* function that no other extension provides. */
 zend_result coat_register_aliases(void);
-PHP_FUNCTION(coatcheck_call);
-PHP_FUNCTION(coatcheck_end_request);
-PHP_FUNCTION(coatcheck_pipeline);
-PHP_FUNCTION(coatcheck_session_info);
-PHP_FUNCTION(coatcheck_session_last_error);
-PHP_FUNCTION(coatcheck_session_label);
-PHP_FUNCTION(coatcheck_session_handle);
-PHP_FUNCTION(coatcheck_session_list);
-PHP_FUNCTION(coatcheck_session_end);
-PHP_FUNCTION(coatcheck_session_end_others);
-PHP_FUNCTION(coatcheck_session_end_all);
 
 /* If the Composer package's handler manages the sessions, passes the running call to this method of
  * its ActiveHandler and returns true. Only that handler knows its socket and prefix. */
 bool coat_forward_to_package(INTERNAL_FUNCTION_PARAMETERS, const char *method);
 
-void coat_register_lock_classes(void);
+void coat_lock_init_handlers(zend_class_entry *lock_ce);
 void coat_install_cookie_filter(void);
 void coat_remove_cookie_filter(void);
 

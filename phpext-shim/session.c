@@ -53,7 +53,7 @@ static const char *coat_refusal(const coat_error *err)
 		{"conflict", "refused as a conflict: another request changed the session after this one had read it; nothing "
 					 "was overwritten"},
 		{"token_expired", "refused as forgotten: the lock of this request ended so long ago that the daemon cannot "
-					  "know whether another request got it; nothing was overwritten"},
+						  "know whether another request got it; nothing was overwritten"},
 	};
 
 	if (err->outcome_unknown && strcmp(err->reason, "superseded") == 0) {

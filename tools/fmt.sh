@@ -20,7 +20,7 @@ each() {
 }
 
 each '*.go' -- go tool -modfile=tools/go.mod gofumpt -w
-each 'phpext-shim/*.c' 'phpext-shim/*.h' -- clang-format -i
+each 'phpext-shim/*.c' 'phpext-shim/*.h' ':!*_arginfo.h' -- clang-format -i
 each '*.sh' .ci/run -- shfmt -w
 # phpcbf exits 1 when it has changed something.
 each 'tools/demo/*.php' 'tests/*.php' 'composer/*.php' -- phpcbf -q --standard=tools/phpcs.xml || (($? == 1))

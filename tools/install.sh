@@ -28,6 +28,7 @@ test   shellcheck         shellcheck              shellcheck
 test   clang-format       clang-format            clang-format 14
 test   cppcheck           cppcheck                cppcheck
 test   php-codesniffer    phpcs                   PHP_CodeSniffer
+test   php-parser         php-parse               PHP-Parser, for gen_stub.php
 test   nginx              nginx                   nginx, which asks the gate
 test   caddy              caddy                   Caddy, which asks the gate
 test   redis-server       redis-server            Redis 7, to compare answers with

@@ -47,7 +47,7 @@ check_shell() {
 
 check_c_format() {
     local -a sources
-    mapfile -t sources < <(files 'phpext-shim/*.c' 'phpext-shim/*.h')
+    mapfile -t sources < <(files 'phpext-shim/*.c' 'phpext-shim/*.h' ':!*_arginfo.h')
     ((${#sources[@]} == 0)) || clang-format --dry-run -Werror "${sources[@]}"
 }
 
@@ -71,6 +71,7 @@ check 'go vet' go go vet -tags realapps ./...
 check prose go check_prose
 check shellcheck shellcheck check_shell
 check clang-format clang-format check_c_format
+check arginfo php phpext-shim/gen-arginfo.sh --check
 check cppcheck cppcheck check_c
 check phpcs phpcs check_php
 

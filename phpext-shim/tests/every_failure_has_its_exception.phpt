@@ -14,14 +14,14 @@ foreach ([...$table, [null, 'of_tomorrow', 'Exception']] as [, $code, $class]) {
         coatcheck_call('any', ['code' => $code]);
     } catch (Coatcheck\Exception $e) {
         echo "$code: ", $e::class === "Coatcheck\\$class" ? $class : $e::class . " instead of $class";
-        echo ' ', $e->reason, ' ', json_encode($e->details), "\n";
+        echo ' ', $e->getReason(), ' ', json_encode($e->getDetails()), "\n";
     }
 }
 echo preg_replace('~ at \S+(?=:)~', '', $e->getMessage()), "\n";
 foreach (['Connection', 'Timeout', 'Busy', 'Refused', 'UnreachableOwner', 'TooLarge', 'Protocol', 'Unavailable'] as $kind) {
     echo get_parent_class("Coatcheck\\{$kind}Exception") === Coatcheck\Exception::class ? '' : "$kind has another parent\n";
 }
-var_dump(new Coatcheck\BusyException('by hand') instanceof RuntimeException, (new Coatcheck\Exception())->details);
+var_dump(new Coatcheck\BusyException('by hand') instanceof RuntimeException, (new Coatcheck\Exception())->getDetails());
 ?>
 --EXPECT--
 busy: BusyException because {"reason":"because","n":1}

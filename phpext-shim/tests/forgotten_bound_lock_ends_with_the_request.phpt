@@ -13,7 +13,7 @@ echo coatcheck_call('lock.list')[0]['name'], "\n";
 try {
     coatcheck_call('lock.acquire', ['name' => 'detached', 'token' => 'b', 'lease_ms' => 1000, 'wait_ms' => 50]);
 } catch (Coatcheck\BusyException $e) {
-    echo $e->reason, ' ', $e->details['waited_ms'] >= 50 ? 'after the wait' : 'too early', ' ', is_int($e->details['holder']['pid']) ? 'with a holder' : '', "\n";
+    echo $e->getReason(), ' ', $e->getDetails()['waited_ms'] >= 50 ? 'after the wait' : 'too early', ' ', is_int($e->getDetails()['holder']['pid']) ? 'with a holder' : '', "\n";
 }
 var_dump(coatcheck_call('lock.release', ['name' => 'detached', 'token' => 'b']), coatcheck_call('lock.release', ['name' => 'detached', 'token' => 'a']));
 ?>

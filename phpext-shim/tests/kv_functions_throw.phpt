@@ -26,7 +26,7 @@ foreach ([
         $call();
         echo "no exception\n";
     } catch (Throwable $e) {
-        echo $e::class, ' ', $e->reason ?? $e->getMessage(), "\n";
+        echo $e::class, ' ', $e instanceof Coatcheck\Exception ? $e->getReason() : $e->getMessage(), "\n";
     }
 }
 ?>

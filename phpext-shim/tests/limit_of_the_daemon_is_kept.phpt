@@ -8,7 +8,7 @@ foreach ([99900, 100000] as $size) {
     try {
         var_dump(coatcheck_kv_set('k', str_repeat('x', $size)));
     } catch (Coatcheck\TooLargeException $e) {
-        echo preg_replace('~ at \S+(?=:)~', '', $e->getMessage()), ' ', json_encode($e->details), "\n";
+        echo preg_replace('~ at \S+(?=:)~', '', $e->getMessage()), ' ', json_encode($e->getDetails()), "\n";
     }
 }
 echo implode(' ', $fake->methods()), "\n";

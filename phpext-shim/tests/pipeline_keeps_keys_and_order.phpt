@@ -13,7 +13,7 @@ $answers = coatcheck_pipeline([
     'ping' => ['server.ping'],
 ]);
 foreach ($answers as $key => $answer) {
-    echo $key, ': ', $answer instanceof Coatcheck\RefusedException ? $answer->reason : json_encode($answer), "\n";
+    echo $key, ': ', $answer instanceof Coatcheck\RefusedException ? $answer->getReason() : json_encode($answer), "\n";
 }
 // more than the socket's buffers hold in either direction
 $calls = array_fill(0, 300, ['kv.set', ['key' => 'big', 'value' => str_repeat('x', 20000), 'get' => true]]);

@@ -21,7 +21,7 @@ $small = new Worker('
     try {
         coatcheck_kv_set("fat", str_repeat("x", 20 << 20));
     } catch (Coatcheck\TooLargeException $e) {
-        echo json_encode($e->details);
+        echo json_encode($e->getDetails());
     }
     start("fat");
     coatcheck_call("server.ping");

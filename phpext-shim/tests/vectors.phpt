@@ -26,7 +26,7 @@ foreach ($vectors as $vector) {
     try {
         $result = coatcheck_call($vector['request']['method'], bytes($vector['request']['params']));
     } catch (Coatcheck\Exception $e) {
-        $result = [$e->reason, $e->details];
+        $result = [$e->getReason(), $e->getDetails()];
     }
     $expected = isset($vector['error'])
         ? [$vector['error'][2]['reason'] ?? '', $vector['error'][2]]

@@ -54,6 +54,6 @@ final class Failures
         $isUnknown = $exception instanceof \Coatcheck\UnreachableOwnerException
             || $exception instanceof \Coatcheck\TimeoutException
             || $exception instanceof \Coatcheck\ConnectionException;
-        return $class::because($exception->getMessage(), $exception->details, $isUnknown, $exception);
+        return $class::because($exception->getMessage(), $exception->getDetails(), $isUnknown, $exception);
     }
 }

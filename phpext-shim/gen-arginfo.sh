@@ -1,0 +1,41 @@
+#!/bin/sh
+# Usage: gen-arginfo.sh [--check]
+#
+# Regenerates *_arginfo.h from *.stub.php. With --check, fails if the headers are out of date.
+# Requires PHP 8.2's gen_stub.php, whose output compiles on PHP 8.1 and later, and php-parser.
+set -eu
+
+here=$(cd "$(dirname "$0")" && pwd)
+gen_stub=${GEN_STUB:-$(php-config --extension-dir)/build/gen_stub.php}
+parser=${PHP_PARSER_DIR:-/usr/share/php/PhpParser}
+
+for required in "$gen_stub" "$parser"; do
+	if [ ! -e "$required" ]; then
+		echo "gen-arginfo.sh: $required not found; install php-dev and php-parser" >&2
+		exit 1
+	fi
+done
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cp "$gen_stub" "$here"/*.stub.php "$work"/
+cd "$work"
+
+# gen_stub.php downloads PHP-Parser unless it finds this directory next to itself.
+version=$(sed -n 's/^ *[$]version = "\([0-9.]*\)";$/\1/p' gen_stub.php)
+mkdir -p "PHP-Parser-$version/lib"
+ln -s "$parser" "PHP-Parser-$version/lib/PhpParser"
+
+for stub in *.stub.php; do
+	header=${stub%.stub.php}_arginfo.h
+	if ! php gen_stub.php "$stub" >log; then
+		cat log >&2
+		exit 1
+	fi
+	if [ "${1:-}" != --check ]; then
+		cp "$header" "$here"/
+	elif ! diff -u "$here/$header" "$header"; then
+		echo "$header is out of date; run phpext-shim/gen-arginfo.sh" >&2
+		exit 1
+	fi
+done

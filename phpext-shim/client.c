@@ -132,18 +132,18 @@ static void coat_ping(coat_connection *conn)
 /* Sets the error for a result other than COAT_IO_OK, and returns the result. */
 static coat_io coat_fail(coat_batch *batch, coat_io io)
 {
-	const char *outcome = batch->only_once ? "; whether it was carried out is unknown" : "";
+	const char *outcome = batch->only_once ? "; the request may or may not have been executed" : "";
 
 	if (io == COAT_IO_TIMEOUT) {
 		coat_error_set(batch->err, COAT_ERROR_TIMEOUT,
-			"%s: no answer within " ZEND_LONG_FMT " ms; the daemon hangs or is overloaded%s", batch->method,
+			"%s: no response within " ZEND_LONG_FMT " ms; the daemon is hung or overloaded%s", batch->method,
 			batch->timeout_ms + (coat_now_ms() < batch->deadline_ms ? 0 : batch->wait_ms), outcome);
 	} else {
 		coat_error_set(batch->err, io == COAT_IO_INTERRUPTED ? COAT_ERROR_TIMEOUT : COAT_ERROR_CONNECTION, "%s: %s%s",
 			batch->method,
 			io == COAT_IO_INTERRUPTED
-				? "stopped waiting because max_execution_time is over"
-				: "the daemon closed the connection before it answered (was it stopped or killed?)",
+				? "wait interrupted by max_execution_time"
+				: "the daemon closed the connection before responding; it may have been stopped or killed",
 			outcome);
 	}
 	return io;
@@ -224,7 +224,7 @@ static bool coat_accept_reply(coat_batch *batch, coat_answer *answer, const char
 	coat_slot *slot = batch->slots ? &batch->slots[index] : NULL;
 
 	if (index >= batch->count || (slot ? slot->is_answered : batch->answered > 0)) {
-		return coat_refuse(batch, "the daemon sent an answer without a request");
+		return coat_refuse(batch, "unexpected response ID");
 	}
 	batch->answered++;
 	batch->conn->mid_exchange = coat_is_due(batch);
@@ -244,7 +244,7 @@ static bool coat_accept_frame(coat_batch *batch, const char *frame, size_t lengt
 	coat_answer answer;
 
 	if (!coat_read_answer(frame, length, &answer)) {
-		return coat_refuse(batch, "the reply is not an answer; is this the socket of a coatcheck daemon?");
+		return coat_refuse(batch, "malformed response; is this a coatcheck socket?");
 	}
 	if (answer.id == 0 && answer.failed) { /* the daemon could not read our data */
 		coat_error_from_daemon(batch->err, batch->method, answer.error);
@@ -280,7 +280,7 @@ static bool coat_accept_frames(coat_batch *batch)
 		memcpy(&length, in->data + in->frame, sizeof(length));
 		length = ntohl(length);
 		if (length == 0 || length > limit + (uint64_t)COAT_FRAME_SLACK) {
-			return coat_refuse(batch, "the answer has an impossible length; is this the socket of a coatcheck daemon?");
+			return coat_refuse(batch, "invalid frame length; is this a coatcheck socket?");
 		}
 		if (length > in->length - in->frame - sizeof(length)) {
 			return true; /* the rest follows */
@@ -320,7 +320,7 @@ static bool coat_check_size(coat_batch *batch)
 		return true;
 	}
 	coat_error_set(batch->err, COAT_ERROR_TOO_LARGE,
-		"%s: the request of %zu bytes is above the daemon's limit of %u bytes; nothing was sent", batch->method,
+		"%s: request of %zu bytes exceeds the daemon's limit of %u bytes; nothing was sent", batch->method,
 		batch->largest, limit);
 	/* The details are in the form in which the daemon sends them. */
 	coat_request_begin(out, 0, "", 0);
@@ -414,7 +414,7 @@ static bool coat_goes_on(coat_batch *batch)
 	}
 	if (conn->is_silent) {
 		coat_error_set(batch->err, COAT_ERROR_CONNECTION,
-			"%s: the daemon has been silent for %.1f s: it hangs or is overloaded; nothing was sent", batch->method,
+			"%s: the daemon has been unresponsive for %.1f s; nothing was sent", batch->method,
 			(double)(coat_now_ms() - conn->heard_ms) / 1000);
 	}
 	return !conn->is_silent;

@@ -37,7 +37,7 @@ static ZEND_INI_MH(OnUpdateSetting)
 	}
 	allowed = coat_setting_set((coat_settings *)ZEND_INI_GET_ADDR(), name, value, length);
 	if (allowed) {
-		php_error_docref(NULL, E_WARNING, "%s = \"%s\" is not valid: %s", ZSTR_VAL(entry->name), value, allowed);
+		php_error_docref(NULL, E_WARNING, "%s = \"%s\" is invalid; expected %s", ZSTR_VAL(entry->name), value, allowed);
 	}
 	return allowed ? FAILURE : SUCCESS;
 }
@@ -134,7 +134,7 @@ static PHP_MINFO_FUNCTION(coatcheck)
 {
 	const char *socket = COAT_G(settings).socket;
 	const coat_connection *conn = coat_connection_for(socket);
-	char since[32], state[256] = "not connected (a request connects when it first needs the daemon)";
+	char since[32], state[256] = "not connected (connects on first use)";
 	struct tm local;
 
 	if (conn->fd >= 0 && conn->pid == coat_pid) {

@@ -239,18 +239,18 @@ static void coat_describe_connect_failure(int cause, zend_long timeout_ms, coat_
 {
 	if (cause == ENOENT) {
 		coat_error_set(err, COAT_ERROR_CONNECTION,
-			"there is no such socket; is the daemon running (coatcheck serve), and is this its socket?");
+			"no such socket; check that the daemon is running (coatcheck serve) and that the path is correct");
 	} else if (cause == EACCES || cause == EPERM) {
 		coat_error_set(err, COAT_ERROR_CONNECTION,
-			"permission denied; user %d must be in the group of the socket and may need to enter its directory",
+			"permission denied; user %d must be in the socket's group and have access to its directory",
 			(int)geteuid());
 	} else if (cause == ECONNREFUSED) {
 		coat_error_set(err, COAT_ERROR_CONNECTION,
-			"connection refused; the socket is there but no daemon listens on it: start it (coatcheck serve)");
+			"connection refused; no daemon listens on this socket; start it (coatcheck serve)");
 	} else if (cause == EAGAIN) {
 		coat_error_set(err, COAT_ERROR_CONNECTION,
 			"the daemon did not accept the connection within " ZEND_LONG_FMT
-			" ms (coatcheck.connect_timeout_ms); it hangs or is overloaded",
+			" ms (coatcheck.connect_timeout_ms); it is hung or overloaded",
 			timeout_ms);
 	} else {
 		coat_error_set(err, COAT_ERROR_CONNECTION, "cannot connect: %s", strerror(cause));

@@ -46,7 +46,7 @@ void coat_error_from_daemon(coat_error *err, const char *method, coat_cursor err
 
 	if (!coat_read(&error, &parts) || parts.type != COAT_LIST || parts.number != 3 || !coat_read(&error, &code) ||
 		code.type != COAT_STRING || !coat_read(&error, &sentence) || sentence.type != COAT_STRING) {
-		coat_error_set(err, COAT_ERROR_PROTOCOL, "%s: the daemon's error is not [code, message, details]", method);
+		coat_error_set(err, COAT_ERROR_PROTOCOL, "%s: malformed error, expected [code, message, details]", method);
 		return;
 	}
 	/* Some messages of the daemon already begin with the method. */
@@ -73,7 +73,7 @@ void coat_exception_create(zval *exception, const coat_error *err, const char *s
 	zend_string_release(message);
 	zend_update_property_string(base, Z_OBJ_P(exception), ZEND_STRL("reason"), err->reason);
 	zend_update_property_bool(base, Z_OBJ_P(exception), ZEND_STRL("outcomeUnknown"),
-		err->outcome_unknown || err->kind == COAT_ERROR_UNREACHABLE || err->kind == COAT_ERROR_INTERNAL);
+		err->outcome_unknown || err->kind == COAT_ERROR_UNREACHABLE);
 	coat_to_zval(&details, &value);
 	if (Z_TYPE(value) == IS_ARRAY) {
 		zend_update_property(base, Z_OBJ_P(exception), ZEND_STRL("details"), &value);

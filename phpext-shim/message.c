@@ -126,7 +126,7 @@ static bool coat_pack_array(msgpack_packer *packer, HashTable *array, bool is_li
 	zval *value;
 
 	if (depth > COAT_MAX_DEPTH) {
-		zend_argument_value_error(argument, "must not nest arrays more than %d deep", COAT_MAX_DEPTH - 2);
+		zend_argument_value_error(argument, "must not nest arrays more than %d levels deep", COAT_MAX_DEPTH - 2);
 		return false;
 	}
 	(is_list ? msgpack_pack_array : msgpack_pack_map)(packer, zend_hash_num_elements(array));
@@ -171,7 +171,7 @@ static bool coat_pack_zval(msgpack_packer *packer, zval *value, int depth, uint3
 		case IS_ARRAY:
 			return coat_pack_array(packer, Z_ARRVAL_P(value), zend_array_is_list(Z_ARRVAL_P(value)), depth, argument);
 		default:
-			zend_argument_value_error(argument, "must hold only null, bool, int, float, string and array, %s given",
+			zend_argument_value_error(argument, "must contain only null, bool, int, float, string and array, %s given",
 				zend_zval_type_name(value));
 			return false;
 	}

@@ -35,7 +35,7 @@ static void coat_warn(const coat_session *session, const char *id, const char *w
 	coat_handle handle = coat_handle_of(id, strlen(id));
 
 	php_error_docref(
-		NULL, E_WARNING, "coatcheck at %s: session %s %s: %s", session->settings.socket, handle.text, what, why);
+		NULL, E_WARNING, "coatcheck at %s: %s session %s: %s", session->settings.socket, what, handle.text, why);
 }
 
 static void coat_set_last_error(const char *reason)
@@ -46,18 +46,14 @@ static void coat_set_last_error(const char *reason)
 static const char *coat_refusal(const coat_error *err)
 {
 	static const char *const texts[][2] = {
-		{"superseded", "refused as superseded: the lease of this request ran out and the lock was granted to another "
-					   "request since; nothing was overwritten"},
-		{"destroyed", "refused as destroyed: another request destroyed the session after this one had read it; it "
-					  "stays destroyed"},
-		{"conflict", "refused as a conflict: another request changed the session after this one had read it; nothing "
-					 "was overwritten"},
-		{"token_expired", "refused as forgotten: the lock of this request ended so long ago that the daemon cannot "
-						  "know whether another request got it; nothing was overwritten"},
+		{"superseded", "rejected (superseded): the lease expired and the lock was granted to another request"},
+		{"destroyed", "rejected (destroyed): a concurrent request destroyed the session"},
+		{"conflict", "rejected (conflict): a concurrent request modified the session"},
+		{"token_expired", "rejected: the lock expired too long ago to verify its fencing token"},
 	};
 
 	if (err->outcome_unknown && strcmp(err->reason, "superseded") == 0) {
-		return "the connection broke during the write, and another request has locked the session since";
+		return "connection lost during the write; another request has since locked the session";
 	}
 	for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++) {
 		if (strcmp(texts[i][0], err->reason) == 0) {
@@ -78,7 +74,7 @@ static void coat_warn_failed(const coat_session *session, const char *id, const 
 	} else {
 		coat_set_last_error(err->kind == COAT_ERROR_REFUSED ? err->reason : "failed");
 	}
-	snprintf(what, sizeof(what), unknown ? "is perhaps not %s (the outcome is unknown)" : "is not %s", step);
+	snprintf(what, sizeof(what), unknown ? "outcome unknown after attempting to %s" : "failed to %s", step);
 	coat_warn(session, id, what, coat_refusal(err));
 }
 
@@ -86,15 +82,15 @@ static void coat_warn_failed(const coat_session *session, const char *id, const 
 static void coat_warn_busy(const coat_session *session)
 {
 	static const char *const consequences[] = {
-		[COAT_UNLOCKED] = "this request continues without the lock, and can write only if the session stays unchanged "
+		[COAT_UNLOCKED] = "continuing without the lock; the write will fail on conflict "
 						  "(coatcheck.lock_failure=unlocked)",
-		[COAT_FAIL] = "the session is not started (coatcheck.lock_failure=fail)",
-		[COAT_READONLY] = "this request continues without the lock and its changes will be dropped "
+		[COAT_FAIL] = "the session was not started (coatcheck.lock_failure=fail)",
+		[COAT_READONLY] = "continuing read-only; changes will be discarded "
 						  "(coatcheck.lock_failure=readonly)",
 	};
 	char what[64], why[sizeof(session->holder) + 160];
 
-	snprintf(what, sizeof(what), "is busy after %.1f s of waiting", (double)session->waited_ms / 1000);
+	snprintf(what, sizeof(what), "timed out after %.1f s waiting for", (double)session->waited_ms / 1000);
 	snprintf(why, sizeof(why), "%s; %s", session->holder, consequences[session->settings.lock_failure]);
 	coat_warn(session, session->id, what, why);
 }
@@ -119,8 +115,7 @@ static bool coat_check_id(coat_session *session, zend_string *id)
 		return true;
 	}
 	php_error_docref(NULL, E_WARNING,
-		"coatcheck at %s: the session id is empty, longer than %d characters or has characters other than A-Z, a-z, "
-		"0-9, \"-\" and \",\"; nothing was sent",
+		"coatcheck at %s: invalid session ID: expected 1 to %d characters from A-Z, a-z, 0-9, \"-\" and \",\"",
 		session->settings.socket, COAT_ID_MAX);
 	return false;
 }
@@ -203,7 +198,7 @@ static zend_result coat_write(coat_session *session, zend_string *data, zend_lon
 	if (coat_send_commit(session, data, maxlifetime, true, &err) || (is_unchanged && err.kind == COAT_ERROR_REFUSED)) {
 		return SUCCESS;
 	}
-	coat_warn_failed(session, session->id, is_unchanged ? "extended" : "written", &err);
+	coat_warn_failed(session, session->id, is_unchanged ? "refresh" : "write", &err);
 	return FAILURE;
 }
 
@@ -265,11 +260,11 @@ static zend_result coat_fail_regeneration(coat_session *session, const coat_erro
 	if (is_logout) {
 		coat_ask(session, "session.destroy", session->id, session->token_out, &destroy_err);
 		if (destroy_err.kind != COAT_ERROR_NONE) {
-			coat_warn_failed(session, session->id, "destroyed", &destroy_err);
+			coat_warn_failed(session, session->id, "destroy", &destroy_err);
 			return FAILURE;
 		}
 	}
-	coat_warn_failed(session, session->id, "regenerated", err);
+	coat_warn_failed(session, session->id, "regenerate", err);
 	return FAILURE;
 }
 
@@ -284,7 +279,7 @@ static zend_result coat_begin_regeneration(coat_session *session, coat_regenerat
 	}
 	session->regeneration = regeneration;
 	if (coat_is_readonly(session) || session->pid != coat_pid) {
-		coat_error_set(&err, COAT_ERROR_REFUSED, "this request or process may not write it");
+		coat_error_set(&err, COAT_ERROR_REFUSED, "the session is read-only in this process");
 		strlcpy(err.reason, "readonly", sizeof(err.reason));
 		return coat_fail_regeneration(session, &err);
 	}
@@ -325,7 +320,7 @@ PS_READ_FUNC(coatcheck)
 	if (session->is_read ? session->wants_lock && !session->locked : session->err.kind == COAT_ERROR_BUSY) {
 		coat_warn_busy(session);
 	} else if (!session->is_read) {
-		coat_warn(session, session->id, "is not read", session->err.message);
+		coat_warn(session, session->id, "failed to read", session->err.message);
 	}
 	if (!session->is_read) {
 		return FAILURE;
@@ -352,7 +347,7 @@ static zend_result coat_write_other(
 	if (coat_send_open(&other, false)) {
 		result = coat_write(&other, data, maxlifetime);
 	} else {
-		coat_warn(&other, other.id, "is not written", other.err.message);
+		coat_warn(&other, other.id, "failed to write", other.err.message);
 	}
 	coat_set_data(&other, NULL);
 	return result;
@@ -362,13 +357,13 @@ static zend_result coat_write_other(
 static const char *coat_check_writable(const coat_session *session, zend_string *id, zend_string *data)
 {
 	if (session->pid != coat_pid) {
-		return "it belongs to the process that forked this one";
+		return "the session belongs to the parent process";
 	}
 	if (coat_is_current(session, id) && !session->is_read) {
-		return "reading it failed before";
+		return "the preceding read failed";
 	}
 	if (coat_is_current(session, id) && coat_is_readonly(session) && !coat_is_unchanged(session, data)) {
-		return "another request holds its lock, and the changes of this one are dropped "
+		return "another request holds the lock; changes were discarded "
 			   "(coatcheck.lock_failure=readonly)";
 	}
 	return NULL;
@@ -385,7 +380,7 @@ PS_WRITE_FUNC(coatcheck)
 	problem = coat_check_writable(session, key, val);
 	if (problem) {
 		coat_set_last_error("readonly");
-		coat_warn(session, ZSTR_VAL(key), "is not written", problem);
+		coat_warn(session, ZSTR_VAL(key), "failed to write", problem);
 		return FAILURE;
 	}
 	if (!coat_is_current(session, key)) {
@@ -426,8 +421,8 @@ PS_DESTROY_FUNC(coatcheck)
 	/* If a fatal error interrupts the decoding of a session, PHP destroys the session before the
 	 * PHP request shuts down. No script runs in between, so this is never a logout. */
 	if ((CG(unclean_shutdown) || COAT_LACKS_MEMORY()) && !(EG(flags) & EG_FLAGS_IN_SHUTDOWN)) {
-		coat_warn(session, ZSTR_VAL(key), "is kept",
-			"a fatal error ended the request while PHP decoded it; is memory_limit large enough for it?");
+		coat_warn(session, ZSTR_VAL(key), "did not destroy",
+			"a fatal error interrupted decoding; check memory_limit");
 		return SUCCESS;
 	}
 	if (session->is_read && coat_is_current(session, key)) {
@@ -443,7 +438,7 @@ PS_DESTROY_FUNC(coatcheck)
 	with_token = session->token_out && session->pid == coat_pid && coat_is_current(session, key);
 	coat_ask(session, "session.destroy", ZSTR_VAL(key), with_token, &err);
 	if (err.kind != COAT_ERROR_NONE) {
-		coat_warn_failed(session, ZSTR_VAL(key), "destroyed", &err);
+		coat_warn_failed(session, ZSTR_VAL(key), "destroy", &err);
 		return FAILURE;
 	}
 	return SUCCESS;

@@ -81,7 +81,7 @@ bool coat_ask(coat_session *session, const char *method, const char *id, bool wi
 		coat_lock_is_over(session);
 	}
 	if (!coat_read(&batch.result, &answer) || answer.type != COAT_BOOL) {
-		coat_error_set(err, COAT_ERROR_PROTOCOL, "%s: the answer is not a boolean", method);
+		coat_error_set(err, COAT_ERROR_PROTOCOL, "%s: the response is not a boolean", method);
 	}
 	return err->kind == COAT_ERROR_NONE && answer.number;
 }
@@ -114,7 +114,7 @@ static bool coat_new_token(coat_session *session)
 	unsigned char random[COAT_TOKEN_LENGTH / 2];
 
 	if (php_random_bytes_silent(random, sizeof(random)) == FAILURE) {
-		coat_error_set(&session->err, COAT_ERROR_INTERNAL, "the system has no random bytes for a lock token");
+		coat_error_set(&session->err, COAT_ERROR_INTERNAL, "failed to generate a random lock token");
 		return false;
 	}
 	php_hash_bin2hex(session->token, random, sizeof(random));
@@ -137,7 +137,7 @@ static void coat_describe_holder(coat_session *session, coat_cursor answer)
 
 	if (!holder.at) {
 		/* The daemon reports no holder if the lock was released a moment ago. */
-		snprintf(session->holder, sizeof(session->holder), "others have waited for the lock longer and get it first");
+		snprintf(session->holder, sizeof(session->holder), "other requests are ahead in the lock queue");
 		return;
 	}
 	coat_get_text(holder, "sapi", sapi, sizeof(sapi));
@@ -162,7 +162,7 @@ static bool coat_take_open(coat_session *session, coat_cursor result)
 
 	if (!locked.type || !found.type || !fence.type || (found.number && !data.type)) {
 		coat_error_set(
-			&session->err, COAT_ERROR_PROTOCOL, "session.open: the answer lacks locked, found, fence or data");
+			&session->err, COAT_ERROR_PROTOCOL, "session.open: the response is missing locked, found, fence or data");
 		return false;
 	}
 	session->locked = locked.number;
@@ -344,7 +344,7 @@ static bool coat_try_commit(coat_session *session, const coat_commit *commit, co
 	}
 	stored = coat_get(batch.result, "stored", COAT_BOOL);
 	if (!stored.type) {
-		coat_error_set(err, COAT_ERROR_PROTOCOL, "session.commit: the answer does not say whether it was stored");
+		coat_error_set(err, COAT_ERROR_PROTOCOL, "session.commit: the response has no stored field");
 	}
 	if (stored.number) {
 		session->revision = (zend_long)coat_get(batch.result, "revision", COAT_INT).number;
@@ -378,7 +378,7 @@ bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlif
 		session->label.is_new = false;
 		coat_set_data(session, zend_string_copy(data));
 	} else if (err->kind == COAT_ERROR_NONE) {
-		coat_error_set(err, COAT_ERROR_INTERNAL, "the daemon did not store it");
+		coat_error_set(err, COAT_ERROR_INTERNAL, "the daemon did not store the session");
 	}
 	return stored;
 }

@@ -28,11 +28,11 @@ static const struct coat_setting {
 	zend_long least_ms;
 	const char *allowed;
 } coat_known_settings[] = {
-	{"lock_wait", offsetof(coat_settings, lock_wait_ms), NULL, 1000, 0, "seconds, 0 to 86400, such as 0.5"},
-	{"lock_lease", offsetof(coat_settings, lock_lease_ms), NULL, 1000, 1, "seconds, 0.001 to 86400, such as 0.5"},
-	{"timeout_ms", offsetof(coat_settings, timeout_ms), NULL, 1, 1, "whole milliseconds, 1 to 86400000"},
+	{"lock_wait", offsetof(coat_settings, lock_wait_ms), NULL, 1000, 0, "0 to 86400 seconds"},
+	{"lock_lease", offsetof(coat_settings, lock_lease_ms), NULL, 1000, 1, "0.001 to 86400 seconds"},
+	{"timeout_ms", offsetof(coat_settings, timeout_ms), NULL, 1, 1, "an integer from 1 to 86400000"},
 	{"connect_timeout_ms", offsetof(coat_settings, connect_timeout_ms), NULL, 1, 1,
-		"whole milliseconds, 1 to 86400000"},
+		"an integer from 1 to 86400000"},
 	{"lock_failure", offsetof(coat_settings, lock_failure), coat_lock_failures, 0, 0, "unlocked, fail or readonly"},
 	{"session_locking", offsetof(coat_settings, session_locking), coat_lockings, 0, 0, "On, writers, merge or Off"},
 	{NULL, 0, NULL, 0, 0, NULL},
@@ -132,7 +132,7 @@ static bool coat_parse_option(coat_settings *settings, const char *pair, size_t 
 
 	snprintf(name, sizeof(name), "%.*s", (int)MIN(name_length, sizeof(name)), pair);
 	if (!equals || value_length >= sizeof(value)) {
-		snprintf(problem, size, "the option %s needs a value as in name=value", name);
+		snprintf(problem, size, "option %s requires a value (name=value)", name);
 		return false;
 	}
 	memcpy(value, equals + 1, value_length);
@@ -143,10 +143,10 @@ static bool coat_parse_option(coat_settings *settings, const char *pair, size_t 
 		return true;
 	}
 	if (*allowed) {
-		snprintf(problem, size, "the option %s has the bad value \"%.60s\"", name, value);
+		snprintf(problem, size, "option %s has an invalid value \"%.60s\"", name, value);
 	} else {
 		snprintf(problem, size,
-			"unknown option %s; there are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, "
+			"unknown option %s; valid options are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, "
 			"connect_timeout_ms, merge_keys",
 			name);
 	}

@@ -17,13 +17,13 @@ foreach (['unlocked', 'readonly', 'fail'] as $answer) {
 ?>
 --EXPECTF--
 
-Warning: session_start(): coatcheck at %s: session %x is busy after 0.0 s of waiting: others have waited for the lock longer and get it first; this request continues without the lock, and can write only if the session stays unchanged (coatcheck.lock_failure=unlocked) in %s on line %d
+Warning: session_start(): coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; continuing without the lock; the write will fail on conflict (coatcheck.lock_failure=unlocked) in %s on line %d
 bool(true)
 
-Warning: session_start(): coatcheck at %s: session %x is busy after 0.0 s of waiting: others have waited for the lock longer and get it first; this request continues without the lock and its changes will be dropped (coatcheck.lock_failure=readonly) in %s on line %d
+Warning: session_start(): coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; continuing read-only; changes will be discarded (coatcheck.lock_failure=readonly) in %s on line %d
 bool(true)
 
-Warning: session_start(): coatcheck at %s: session %x is busy after 0.0 s of waiting: others have waited for the lock longer and get it first; the session is not started (coatcheck.lock_failure=fail) in %s on line %d
+Warning: session_start(): coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; the session was not started (coatcheck.lock_failure=fail) in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)

@@ -35,12 +35,12 @@ echo json_encode($fake->params('m')[0]), "\n";
 var_dump(coatcheck_pipeline([]));
 ?>
 --EXPECT--
-ValueError: coatcheck_call(): Argument #2 ($params) must hold only null, bool, int, float, string and array, stdClass given
-ValueError: coatcheck_call(): Argument #2 ($params) must hold only null, bool, int, float, string and array, resource given
-ValueError: coatcheck_call(): Argument #2 ($params) must not nest arrays more than 14 deep
-ValueError: coatcheck_call(): Argument #2 ($params) must not nest arrays more than 14 deep
+ValueError: coatcheck_call(): Argument #2 ($params) must contain only null, bool, int, float, string and array, stdClass given
+ValueError: coatcheck_call(): Argument #2 ($params) must contain only null, bool, int, float, string and array, resource given
+ValueError: coatcheck_call(): Argument #2 ($params) must not nest arrays more than 14 levels deep
+ValueError: coatcheck_call(): Argument #2 ($params) must not nest arrays more than 14 levels deep
 ValueError: coatcheck_call(): Argument #3 ($timeoutMs) must be null or greater than 0
-ValueError: coatcheck_pipeline(): Argument #1 ($calls) must not nest arrays more than 14 deep
+ValueError: coatcheck_pipeline(): Argument #1 ($calls) must not nest arrays more than 14 levels deep
 TypeError: coatcheck_pipeline(): Argument #1 ($calls) must be a list of [string method, array params]
 TypeError: coatcheck_pipeline(): Argument #1 ($calls) must be a list of [string method, array params]
 TypeError: coatcheck_pipeline(): Argument #1 ($calls) must be a list of [string method, array params]

@@ -21,11 +21,11 @@ var_dump(start('broken'));
 echo implode(' ', $fake->awaitClose()->methods()), "\n";
 ?>
 --EXPECTF--
-read again: coatcheck: kv.get: the daemon closed the connection before it answered (was it stopped or killed?)
-sent once: coatcheck: kv.set: the daemon closed the connection before it answered (was it stopped or killed?); whether it was carried out is unknown
-sent once, too: coatcheck: kv.get: the daemon closed the connection before it answered (was it stopped or killed?); whether it was carried out is unknown
+read again: coatcheck: kv.get: the daemon closed the connection before responding; it may have been stopped or killed
+sent once: coatcheck: kv.set: the daemon closed the connection before responding; it may have been stopped or killed; the request may or may not have been executed
+sent once, too: coatcheck: kv.get: the daemon closed the connection before responding; it may have been stopped or killed; the request may or may not have been executed
 
-Warning: session_start(): coatcheck at %s: session %x is not read: session.open: the daemon closed the connection before it answered (was it stopped or killed?) in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: session.open: the daemon closed the connection before responding; it may have been stopped or killed in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)

@@ -5,7 +5,7 @@ Cookies that are no ids: an empty one gets a fresh id, others a warning and no s
 require __DIR__ . '/support.inc';
 $daemon = new Daemon();
 $server = new WebServer(
-    ['page.php' => 'ob_start(); $ok = session_start(); $said = ob_get_clean(); $said = str_contains($said, "the session id is empty, longer than") ? " warned" : $said;
+    ['page.php' => 'ob_start(); $ok = session_start(); $said = ob_get_clean(); $said = str_contains($said, "invalid session ID: expected 1 to") ? " warned" : $said;
         echo $ok ? "started " . preg_replace("/[0-9a-z]{32}/", "a fresh id", session_id()) : "refused", $said;'],
     ['session.use_cookies' => '1']
 );

@@ -38,14 +38,14 @@ var_dump($daemon->locks());
 ?>
 --EXPECTF--
 
-Warning: session_start(): coatcheck at %s: session %x is not read: session.open: no answer within 1000 ms; the daemon hangs or is overloaded in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: session.open: no response within 1000 ms; the daemon is hung or overloaded in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)
 at once
 waited
 
-Warning: session_start(): coatcheck at %s: session %x is not read: session.open: the daemon has been silent for %f s: it hangs or is overloaded; nothing was sent in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: session.open: the daemon has been unresponsive for %f s; nothing was sent in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 

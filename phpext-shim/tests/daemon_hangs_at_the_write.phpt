@@ -37,13 +37,13 @@ var_dump($daemon->locks());
 ?>
 --EXPECTF--
 
-Warning: session_write_close(): coatcheck at %s: session %x is perhaps not written (the outcome is unknown): session.commit: no answer within 200 ms; the daemon hangs or is overloaded in %s on line %d
+Warning: session_write_close(): coatcheck at %s: outcome unknown after attempting to write session %x: session.commit: no response within 200 ms; the daemon is hung or overloaded in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d
 
 timed out before
 
-Warning: session_write_close(): coatcheck at %s: session %x is perhaps not written (the outcome is unknown): session.commit: no answer within 200 ms; the daemon hangs or is overloaded in %s on line %d
+Warning: session_write_close(): coatcheck at %s: outcome unknown after attempting to write session %x: session.commit: no response within 200 ms; the daemon is hung or overloaded in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d
 int(0)

@@ -18,12 +18,12 @@ var_dump($daemon->locks());
 ?>
 --EXPECTF--
 
-Warning: session_write_close(): coatcheck at %s: session %x is not written: connection refused; the socket is there but no daemon listens on it: start it (coatcheck serve) in %s on line %d
+Warning: session_write_close(): coatcheck at %s: failed to write session %x: connection refused; no daemon listens on this socket; start it (coatcheck serve) in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d
 bool(true)
 
-Warning: session_start(): coatcheck at %s: session %x is not read: connection refused; %s in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: connection refused; %s in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)

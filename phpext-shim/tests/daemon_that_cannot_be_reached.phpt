@@ -33,7 +33,7 @@ var_dump(start('absent'), session_write_close(), $daemon->locks());
 ?>
 --EXPECTF--
 
-Warning: session_start(): coatcheck at %sdaemon.sock: session %x is not read: there is no such socket; is the daemon running (coatcheck serve), and is this its socket? in %s on line %d
+Warning: session_start(): coatcheck at %sdaemon.sock: failed to read session %x: no such socket; check that the daemon is running (coatcheck serve) and that the path is correct in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)
@@ -42,13 +42,13 @@ bool(true)
 bool(false)
 bool(false)
 
-Warning: session_start(): coatcheck at %s: session %x is not read: connection refused; the socket is there but no daemon listens on it: start it (coatcheck serve) in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: connection refused; no daemon listens on this socket; start it (coatcheck serve) in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)
 at once
 
-Warning: session_start(): coatcheck at %s: session %x is not read: permission denied; user %d must be in the group of the socket and may need to enter its directory in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: permission denied; user %d must be in the socket's group and have access to its directory in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)

@@ -29,7 +29,7 @@ var_dump(start('gives-up'));
 bool(true)
 bool(true)
 
-Warning: session_start(): coatcheck at %s: session %x is not read: session.open: the daemon is starting in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: session.open: the daemon is starting in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)

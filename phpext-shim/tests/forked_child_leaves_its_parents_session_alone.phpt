@@ -27,7 +27,7 @@ var_dump(session_write_close(), stored($daemon->socket, 'family'), $daemon->lock
 ?>
 --EXPECTF--
 
-Warning: session_write_close(): coatcheck at %s: session %x is not written: it belongs to the process that forked this one in %s on line %d
+Warning: session_write_close(): coatcheck at %s: failed to write session %x: the session belongs to the parent process in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d
 bool(true)
@@ -35,7 +35,7 @@ int(1)
 bool(true)
 bool(true)
 
-Warning: PHP Request Shutdown: coatcheck at %s: session %x is not written: it belongs to the process that forked this one in Unknown on line 0
+Warning: PHP Request Shutdown: coatcheck at %s: failed to write session %x: the session belongs to the parent process in Unknown on line 0
 
 Warning: PHP Request Shutdown: Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in Unknown on line 0
 int(1)

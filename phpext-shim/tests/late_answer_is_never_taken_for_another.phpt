@@ -17,5 +17,5 @@ try {
 var_dump(coatcheck_call('kv.get', ['key' => 'fast']));
 ?>
 --EXPECT--
-coatcheck: kv.get: no answer within 100 ms; the daemon hangs or is overloaded
+coatcheck: kv.get: no response within 100 ms; the daemon is hung or overloaded
 string(13) "value of fast"

@@ -59,7 +59,7 @@ string(9) "late|b:1;"
 A holds
 bool(true)
 
-Warning: session_write_close(): coatcheck at %s: session %x is not written: refused as superseded: the lease of this request ran out and the lock was granted to another request since; nothing was overwritten in %s on line %d
+Warning: session_write_close(): coatcheck at %s: failed to write session %x: rejected (superseded): the lease expired and the lock was granted to another request in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d
 NULL
@@ -69,7 +69,7 @@ string(11) "by|s:1:"B";"
 int(0)
 bool(true)
 
-Warning: session_write_close(): coatcheck at %s: session %x is not written: refused as destroyed: another request destroyed the session after this one had read it; it stays destroyed in %s on line %d
+Warning: session_write_close(): coatcheck at %s: failed to write session %x: rejected (destroyed): a concurrent request destroyed the session in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d
 NULL
@@ -77,7 +77,7 @@ int(0)
 string(18) "by|s:8:"next, On";"
 bool(true)
 
-Warning: session_write_close(): coatcheck at %s: session %x is not written: refused as destroyed: another request destroyed the session after this one had read it; it stays destroyed in %s on line %d
+Warning: session_write_close(): coatcheck at %s: failed to write session %x: rejected (destroyed): a concurrent request destroyed the session in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d
 NULL

@@ -15,5 +15,5 @@ echo implode(' ', $fake->methods()), "\n";
 ?>
 --EXPECT--
 bool(true)
-coatcheck: kv.set: the request of 100028 bytes is above the daemon's limit of 100000 bytes; nothing was sent {"size":100028,"limit":100000}
+coatcheck: kv.set: request of 100028 bytes exceeds the daemon's limit of 100000 bytes; nothing was sent {"size":100028,"limit":100000}
 connect hello kv.set

@@ -24,19 +24,19 @@ foreach (['unlocked', 'readonly', 'fail'] as $id) {
 ?>
 --EXPECTF--
 
-Warning: session_start(): coatcheck at %s: session %x is busy after 0.%d s of waiting: pid %d (cli, %sworker-1.php) has held the lock for %f s; this request continues without the lock, and can write only if the session stays unchanged (coatcheck.lock_failure=unlocked) in %s on line %d
+Warning: session_start(): coatcheck at %s: timed out after 0.%d s waiting for session %x: pid %d (cli, %sworker-1.php) has held the lock for %f s; continuing without the lock; the write will fail on conflict (coatcheck.lock_failure=unlocked) in %s on line %d
 [true,{"n":1}]
 n|i:2; n|i:9; 0 locks
 
-Warning: session_start(): coatcheck at %s: session %x is busy after 0.%d s of waiting: pid %d (cli, %sworker-2.php) has held the lock for %f s; this request continues without the lock and its changes will be dropped (coatcheck.lock_failure=readonly) in %s on line %d
+Warning: session_start(): coatcheck at %s: timed out after 0.%d s waiting for session %x: pid %d (cli, %sworker-2.php) has held the lock for %f s; continuing read-only; changes will be discarded (coatcheck.lock_failure=readonly) in %s on line %d
 [true,{"n":1}]
 
-Warning: session_write_close(): coatcheck at %s: session %x is not written: another request holds its lock, and the changes of this one are dropped (coatcheck.lock_failure=readonly) in %s on line %d
+Warning: session_write_close(): coatcheck at %s: failed to write session %x: another request holds the lock; changes were discarded (coatcheck.lock_failure=readonly) in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d
 n|i:1; n|i:9; 0 locks
 
-Warning: session_start(): coatcheck at %s: session %x is busy after 0.%d s of waiting: pid %d (cli, %sworker-3.php) has held the lock for %f s; the session is not started (coatcheck.lock_failure=fail) in %s on line %d
+Warning: session_start(): coatcheck at %s: timed out after 0.%d s waiting for session %x: pid %d (cli, %sworker-3.php) has held the lock for %f s; the session was not started (coatcheck.lock_failure=fail) in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 [false,[]]

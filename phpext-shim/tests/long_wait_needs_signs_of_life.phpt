@@ -39,4 +39,4 @@ echo wait_through(0, false, 400), "\n";
 ?>
 --EXPECT--
 waited, 4 pings, true
-no answer within ; the daemon hangs or is overloaded
+no response within ; the daemon is hung or overloaded

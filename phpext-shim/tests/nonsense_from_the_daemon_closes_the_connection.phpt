@@ -38,19 +38,19 @@ foreach (array_keys($answers) as $name) {
 echo memory_get_peak_usage() - $memory < 1 << 20 ? "little memory\n" : "much memory\n";
 ?>
 --EXPECT--
-text: Coatcheck\ProtocolException: kv.get: the answer has an impossible length; is this the socket of a coatcheck daemon?
-length beyond the limit: Coatcheck\ProtocolException: kv.get: the answer has an impossible length; is this the socket of a coatcheck daemon?
-length zero: Coatcheck\ProtocolException: kv.get: the answer has an impossible length; is this the socket of a coatcheck daemon?
-not an array: Coatcheck\ProtocolException: kv.get: the reply is not an answer; is this the socket of a coatcheck daemon?
-request instead of response: Coatcheck\ProtocolException: kv.get: the reply is not an answer; is this the socket of a coatcheck daemon?
-id of nobody: Coatcheck\ProtocolException: kv.get: the daemon sent an answer without a request
+text: Coatcheck\ProtocolException: kv.get: invalid frame length; is this a coatcheck socket?
+length beyond the limit: Coatcheck\ProtocolException: kv.get: invalid frame length; is this a coatcheck socket?
+length zero: Coatcheck\ProtocolException: kv.get: invalid frame length; is this a coatcheck socket?
+not an array: Coatcheck\ProtocolException: kv.get: malformed response; is this a coatcheck socket?
+request instead of response: Coatcheck\ProtocolException: kv.get: malformed response; is this a coatcheck socket?
+id of nobody: Coatcheck\ProtocolException: kv.get: unexpected response ID
 two answers: true
-string longer than the frame: Coatcheck\ProtocolException: kv.get: the reply is not an answer; is this the socket of a coatcheck daemon?
-array of four milliards: Coatcheck\ProtocolException: kv.get: the reply is not an answer; is this the socket of a coatcheck daemon?
-map of two milliards: Coatcheck\ProtocolException: kv.get: the reply is not an answer; is this the socket of a coatcheck daemon?
-nested too deep: Coatcheck\ProtocolException: kv.get: the reply is not an answer; is this the socket of a coatcheck daemon?
-extension type: Coatcheck\ProtocolException: kv.get: the reply is not an answer; is this the socket of a coatcheck daemon?
-byte that is never used: Coatcheck\ProtocolException: kv.get: the reply is not an answer; is this the socket of a coatcheck daemon?
-bytes after the value: Coatcheck\ProtocolException: kv.get: the reply is not an answer; is this the socket of a coatcheck daemon?
-error that is no list: Coatcheck\ProtocolException: kv.get: the daemon's error is not [code, message, details]
+string longer than the frame: Coatcheck\ProtocolException: kv.get: malformed response; is this a coatcheck socket?
+array of four milliards: Coatcheck\ProtocolException: kv.get: malformed response; is this a coatcheck socket?
+map of two milliards: Coatcheck\ProtocolException: kv.get: malformed response; is this a coatcheck socket?
+nested too deep: Coatcheck\ProtocolException: kv.get: malformed response; is this a coatcheck socket?
+extension type: Coatcheck\ProtocolException: kv.get: malformed response; is this a coatcheck socket?
+byte that is never used: Coatcheck\ProtocolException: kv.get: malformed response; is this a coatcheck socket?
+bytes after the value: Coatcheck\ProtocolException: kv.get: malformed response; is this a coatcheck socket?
+error that is no list: Coatcheck\ProtocolException: kv.get: malformed error, expected [code, message, details]
 little memory

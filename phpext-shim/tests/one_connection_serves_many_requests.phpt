@@ -16,7 +16,7 @@ foreach (['stop', 'kill'] as $end) {
     echo $server->request('/count.php'), "\n";
 }
 $daemon->kill();
-echo preg_match('/session [0-9a-f]{16} is not read: connection refused/', $server->request('/count.php')), "\n";
+echo preg_match('/failed to read session [0-9a-f]{16}: connection refused/', $server->request('/count.php')), "\n";
 $daemon->start();
 echo $server->request('/count.php'), "\n";
 var_dump($daemon->locks());

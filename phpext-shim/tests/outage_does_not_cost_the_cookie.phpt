@@ -37,7 +37,7 @@ var_dump(start('treasure'));
 read precious
 bool(false)
 
-Warning: session_start(): coatcheck at %s: session %x is not read: there is no such socket; %s in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: no such socket; %s in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)

@@ -21,7 +21,7 @@ Version => %d.%d.%d
 MessagePack library => %d.%d.%d
 Session save handler => coatcheck
 Socket => %sdaemon.sock
-Connection => not connected (a request connects when it first needs the daemon)
+Connection => not connected (connects on first use)
 
 Directive => Local Value => Master Value
 coatcheck.connect_timeout_ms => 1000 => 1000

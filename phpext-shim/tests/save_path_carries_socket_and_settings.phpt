@@ -52,32 +52,32 @@ shop&co locked, released
 - unlocked
 - locked, released
 
-Warning: session_start(): coatcheck: session.save_path: the option lock_wait has the bad value "soon" in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: option lock_wait has an invalid value "soon" in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: unknown option lock_whait; there are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, connect_timeout_ms, merge_keys in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: unknown option lock_whait; valid options are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, connect_timeout_ms, merge_keys in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: the option lock_wait needs a value as in name=value in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: option lock_wait requires a value (name=value) in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: the option session_locking has the bad value "maybe" in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: option session_locking has an invalid value "maybe" in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: the option lock_failure has the bad value "" in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: option lock_failure has an invalid value "" in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: the option prefix has the bad value "xxx%sx" in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: option prefix has an invalid value "xxx%sx" in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)

@@ -31,7 +31,7 @@ echo preg_replace('/\s+/', ' ', $small->rest());
 ?>
 --EXPECTF--
 
-Warning: session_write_close(): coatcheck at %s: session %x is not written: session.commit: the request of 178%d bytes is above the daemon's limit of 16777216 bytes; nothing was sent in %s on line %d
+Warning: session_write_close(): coatcheck at %s: failed to write session %x: session.commit: request of 178%d bytes exceeds the daemon's limit of 16777216 bytes; nothing was sent in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d
 bool(true)
@@ -42,4 +42,4 @@ array(1) {
   ["n"]=>
   int(1)
 }
-{"size":20971%d,"limit":16777216}%AWarning: PHP Request Shutdown: coatcheck at %s: session %x is not written: session.commit: the request of 209%d bytes is above the daemon's limit of 16777216 bytes; nothing was sent in Unknown on line 0%A
+{"size":20971%d,"limit":16777216}%AWarning: PHP Request Shutdown: coatcheck at %s: failed to write session %x: session.commit: request of 209%d bytes exceeds the daemon's limit of 16777216 bytes; nothing was sent in Unknown on line 0%A

@@ -15,7 +15,7 @@ foreach (['a/b', '.', '..', 'a:b', '%41', "n\xc3\xa4h", str_repeat('x', 257), st
     $started = start($id);
     restore_error_handler();
     echo strlen($id) > 20 ? strlen($id) . ' characters' : $id, ': ', $started ? 'started' : 'refused';
-    echo str_contains($warned[0] ?? '', 'the session id is empty, longer than 256') ? ", warned\n" : "\n";
+    echo str_contains($warned[0] ?? '', 'invalid session ID: expected 1 to 256') ? ", warned\n" : "\n";
 }
 // through SessionHandler, where PHP itself looks at nothing
 session_set_save_handler(new SessionHandler(), false);

@@ -26,4 +26,4 @@ echo preg_replace('/\s+/', ' ', $worker->rest()), "\n";
 session_abort();
 ?>
 --EXPECTF--
-%AWarning: session_start(): coatcheck at %s: session %x is not read: session.open: stopped waiting because max_execution_time is over %AFatal error: Maximum execution time of 60 seconds exceeded %A
+%AWarning: session_start(): coatcheck at %s: failed to read session %x: session.open: wait interrupted by max_execution_time %AFatal error: Maximum execution time of 60 seconds exceeded %A

@@ -13,7 +13,7 @@ var_dump($fake->params('session.open')[0]['token'] === $fake->params('session.re
 ?>
 --EXPECTF--
 
-Warning: session_start(): coatcheck at %s: session %x is not read: session.open: node b did not answer in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: session.open: node b did not answer in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)

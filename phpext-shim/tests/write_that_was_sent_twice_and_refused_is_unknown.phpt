@@ -21,6 +21,6 @@ session_write_close();
 ?>
 --EXPECTF--
 
-Warning: session_write_close(): coatcheck at %s: session %x is perhaps not written (the outcome is unknown): the connection broke during the write, and another request has locked the session since in %s on line %d
+Warning: session_write_close(): coatcheck at %s: outcome unknown after attempting to write session %x: connection lost during the write; another request has since locked the session in %s on line %d
 
 Warning: session_write_close(): Failed to write session data (coatcheck). Please verify that the current setting of session.save_path is correct () in %s on line %d

@@ -40,9 +40,9 @@ func trouble(p *harness.Page) outcome {
 	switch {
 	case !p.Ended() || w == "" || len(p.Facts) == 0:
 		return odd
-	case has("is perhaps not written"):
+	case has("outcome unknown after attempting to write"):
 		return unknownCommit
-	case has("refused as superseded"):
+	case has("rejected (superseded)"):
 		return superseded
 	case has("is busy"):
 		return busy
@@ -52,8 +52,8 @@ func trouble(p *harness.Page) outcome {
 	case has("no such socket"), has("no daemon listens"), has("did not accept the connection"),
 		has("cannot connect"):
 		return away
-	case has("is not read") &&
-		(has("outcome is unknown") || has("no answer within") || has("closed the connection")):
+	case has("failed to read") &&
+		(has("outcome is unknown") || has("no response within") || has("closed the connection")):
 		return unknownOpen
 	}
 	return odd

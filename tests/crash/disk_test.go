@@ -119,7 +119,7 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 	takeAll(t, disk, "rest") // there can be room for a small change
 	for range 2 {            // the second time shows that the first page left no lock
 		mustBeRead()
-		pool.Get("stays", "count.php").MustWarn(t, "session ad01acb9187fd88c is not written",
+		pool.Get("stays", "count.php").MustWarn(t, "failed to write session ad01acb9187fd88c",
 			"no space left on device")
 	}
 	d.Kill()
@@ -127,9 +127,9 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 	d.Launch()
 	d.await(d.serves)
 	mustBeRead()
-	pool.Get("leaves", "destroy.php").MustWarn(t, "session 5681046bfe5f1461 is perhaps not destroyed",
+	pool.Get("leaves", "destroy.php").MustWarn(t, "outcome unknown after attempting to destroy session 5681046bfe5f1461",
 		"no space left on device")
-	pool.Get("leaves", "count.php").MustWarn(t, "is not written")
+	pool.Get("leaves", "count.php").MustWarn(t, "failed to write")
 
 	for _, name := range []string{"ballast", "rest", "rest-of-the-start"} {
 		harness.Must(t, os.Remove(filepath.Join(disk, name)))

@@ -61,7 +61,7 @@ func overrun(t *testing.T) (h *site, v *visitor, a, b *holder) {
 func TestPromise3NoStaleWrite(t *testing.T) {
 	t.Parallel()
 	h, v, a, b := overrun(t)
-	a.end().MustWarn(t, "is not written", "superseded", "lease", "granted to another")
+	a.end().MustWarn(t, "failed to write", "superseded", "lease", "granted to another")
 	check(t, v.stored(t, "ini[coatcheck.session_locking]=0") == `{"n":1}`, "A's data were stored")
 	c := v.begin("count.php")
 	h.await("waiters", 1) // A's late write did not release B's lock

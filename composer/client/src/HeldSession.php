@@ -144,10 +144,9 @@ final class HeldSession
     public function refusal(string $data): ?string
     {
         return match (true) {
-            !$this->isOurs() => 'it belongs to the process that forked this one',
-            $this->opened === null => 'reading it failed before',
-            $this->isReadonly && !$this->isUnchanged($data) => 'another request holds its lock, and the changes of '
-                . 'this one are dropped (lock_failure=readonly)',
+            !$this->isOurs() => 'the session belongs to the parent process',
+            $this->opened === null => 'the preceding read failed',
+            $this->isReadonly && !$this->isUnchanged($data) => 'another request holds the lock; changes were discarded (lock_failure=readonly)',
             default => null,
         };
     }
@@ -393,7 +392,7 @@ final class HeldSession
     private function assertRegenerable(): void
     {
         if ($this->isReadonly || $this->opened === null || !$this->isOurs()) {
-            throw RefusedException::because('this request or process may not write it', ['reason' => 'readonly']);
+            throw RefusedException::because('the session is read-only in this process', ['reason' => 'readonly']);
         }
     }
 

@@ -93,7 +93,7 @@ final class Handler implements
             return true; // the old session and its lock are kept until PHP reads the new ID
         }
         if ($this->session !== null) {
-            $this->attempt($this->session->id, 'written', $this->session->saveEmptyIfNew(...));
+            $this->attempt($this->session->id, 'write', $this->session->saveEmptyIfNew(...));
         }
         $this->session?->release();
         $this->session = null;
@@ -110,7 +110,7 @@ final class Handler implements
         }
         if ($this->session?->isRegenerating() && $this->session->id !== $id) {
             $regenerate = fn () => $this->session->finishRegeneration($id);
-            return $this->attempt($this->session->id, 'regenerated', $regenerate) ? '' : false;
+            return $this->attempt($this->session->id, 'regenerate', $regenerate) ? '' : false;
         }
         $opened = $this->takeAhead($id) ?? $this->openNow($id);
         if ($opened instanceof RequestFailed) {
@@ -138,7 +138,7 @@ final class Handler implements
         $refusal = $this->session->refusal($data);
         if ($refusal !== null) {
             $this->lastError = 'readonly';
-            $this->warn($id, 'is not written', $refusal);
+            $this->warn($id, 'failed to write', $refusal);
             return false;
         }
         if (Script::isRegeneratingId()) {
@@ -162,15 +162,14 @@ final class Handler implements
             return false;
         }
         if (Script::wasCutOff()) {
-            $this->warn($id, 'is kept', 'a fatal error ended the request while PHP decoded it; is memory_limit large '
-                . 'enough for it?');
+            $this->warn($id, 'did not destroy', 'a fatal error interrupted decoding; check memory_limit');
             return true;
         }
         if ($this->session?->id === $id && Script::isRegeneratingId()) {
             return $this->beginRegeneration(($_SESSION ?? null) === [] ? Regeneration::Discard : Regeneration::Move);
         }
         $session = $this->session?->id === $id ? $this->session : $this->held($id);
-        return $this->attempt($id, 'destroyed', $session->destroy(...));
+        return $this->attempt($id, 'destroy', $session->destroy(...));
     }
 
     /**
@@ -326,14 +325,14 @@ final class Handler implements
 
     private function save(HeldSession $session, string $data): bool
     {
-        $step = $session->isUnchanged($data) ? 'extended' : 'written';
+        $step = $session->isUnchanged($data) ? 'refresh' : 'write';
         return $this->attempt($session->id, $step, static fn () => $session->save($data));
     }
 
     private function beginRegeneration(Regeneration $regeneration, ?string $data = null): bool
     {
         $begin = fn () => $this->session->beginRegeneration($regeneration, $data);
-        return $this->attempt($this->session->id, 'regenerated', $begin);
+        return $this->attempt($this->session->id, 'regenerate', $begin);
     }
 
     /** Runs an operation and reports its failure as a warning. */
@@ -359,7 +358,7 @@ final class Handler implements
         try {
             $other->open(SessionOptions::MERGE);
         } catch (RequestFailed $failure) {
-            $this->warn($id, 'is not written', Warnings::cause($this->settings->socket, $failure));
+            $this->warn($id, 'failed to write', Warnings::cause($this->settings->socket, $failure));
             return false;
         }
         return $this->save($other, $data);
@@ -370,8 +369,8 @@ final class Handler implements
         if (self::isValidId($id)) {
             return true;
         }
-        Warnings::raise("coatcheck at {$this->settings->socket}: the session id is empty, longer than 256 "
-            . 'characters or has characters other than A-Z, a-z, 0-9, "-" and ","; nothing was sent');
+        Warnings::raise("coatcheck at {$this->settings->socket}: invalid session ID: expected 1 to 256 "
+            . 'characters from A-Z, a-z, 0-9, "-" and ","');
         return false;
     }
 

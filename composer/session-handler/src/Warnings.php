@@ -20,21 +20,17 @@ use Coatcheck\Client\SessionHandle;
 final class Warnings
 {
     private const REFUSALS = [
-        'superseded' => 'refused as superseded: the lease of this request ran out and the lock was granted to another '
-            . 'request since; nothing was overwritten',
-        'destroyed' => 'refused as destroyed: another request destroyed the session after this one had read it; it '
-            . 'stays destroyed',
-        'conflict' => 'refused as a conflict: another request changed the session after this one had read it; '
-            . 'nothing was overwritten',
-        'token_expired' => 'refused as forgotten: the lock of this request ended so long ago that the daemon cannot know '
-            . 'whether another request got it; nothing was overwritten',
+        'superseded' => 'rejected (superseded): the lease expired and the lock was granted to another request',
+        'destroyed' => 'rejected (destroyed): a concurrent request destroyed the session',
+        'conflict' => 'rejected (conflict): a concurrent request modified the session',
+        'token_expired' => 'rejected: the lock expired too long ago to verify its fencing token',
     ];
 
     private const CONSEQUENCES = [
-        'fail' => 'the session is not started (lock_failure=fail)',
-        'readonly' => 'this request continues without the lock and its changes will be dropped '
+        'fail' => 'the session was not started (lock_failure=fail)',
+        'readonly' => 'continuing read-only; changes will be discarded '
             . '(lock_failure=readonly)',
-        'unlocked' => 'this request continues without the lock, and can write only if the session stays unchanged '
+        'unlocked' => 'continuing without the lock; the write will fail on conflict '
             . '(lock_failure=unlocked)',
     ];
 
@@ -45,7 +41,7 @@ final class Warnings
 
     public static function session(string $socket, string $id, string $what, string $why): void
     {
-        self::raise("coatcheck at $socket: session " . SessionHandle::of($id) . " $what: $why");
+        self::raise("coatcheck at $socket: $what session " . SessionHandle::of($id) . ": $why");
     }
 
     /** Warns that a step failed. Without an answer the outcome is unknown. */
@@ -54,10 +50,10 @@ final class Warnings
         $isUnknown = $failure->outcomeIsUnknown()
             && ($failure instanceof ConnectionException || $failure instanceof TimeoutException
                 || $failure instanceof RefusedException);
-        $what = $isUnknown ? "is perhaps not $step (the outcome is unknown)" : "is not $step";
+        $what = $isUnknown ? "outcome unknown after attempting to $step" : "failed to $step";
         $refusal = $failure instanceof RefusedException ? self::REFUSALS[$failure->reason()] ?? null : null;
         if ($isUnknown && $failure->reason() === 'superseded') {
-            $refusal = 'the connection broke during the write, and another request has locked the session since';
+            $refusal = 'connection lost during the write; another request has since locked the session';
         }
         self::session($socket, $id, $what, $refusal ?? self::cause($socket, $failure));
     }
@@ -80,14 +76,14 @@ final class Warnings
         ?array $holder,
         string $lockFailure,
     ): void {
-        $who = $holder === null ? 'another request holds the lock' : sprintf(
+        $who = $holder === null ? 'other requests are ahead in the lock queue' : sprintf(
             'pid %d (%s, %s) has held the lock for %.1f s',
             $holder['pid'] ?? 0,
             ($holder['sapi'] ?? '') ?: 'unknown SAPI',
             ($holder['script'] ?? '') ?: 'unknown script',
             ($holder['held_ms'] ?? 0) / 1000,
         );
-        $waited = sprintf('is busy after %.1f s of waiting', $waitedSeconds);
+        $waited = sprintf('timed out after %.1f s waiting for', $waitedSeconds);
         self::session($socket, $id, $waited, "$who; " . self::CONSEQUENCES[$lockFailure]);
     }
 
@@ -96,7 +92,7 @@ final class Warnings
         if ($failure instanceof BusyException) {
             self::busy($socket, $id, $failure->waitedSeconds(), $failure->holder(), 'fail');
         } else {
-            self::session($socket, $id, 'is not read', self::cause($socket, $failure));
+            self::session($socket, $id, 'failed to read', self::cause($socket, $failure));
         }
     }
 }

@@ -93,7 +93,7 @@ final class LifeCycleTest extends SessionTestCase
         $body = $this->page('ids')->body();
         self::assertSame(28, substr_count($body, "bool(false)\n"));
         self::assertSame(2, substr_count($body, "string(0) \"\"\n"));
-        self::assertStringContainsString('the session id is empty, longer than 256 characters or has', $body);
+        self::assertStringContainsString('invalid session ID: expected 1 to 256 characters', $body);
         self::assertSame(1, substr_count($body, 'Warning: '), $body);
     }
 
@@ -103,7 +103,7 @@ final class LifeCycleTest extends SessionTestCase
         $this->client->commitSession('cut', $this->client->openSession('cut')->fence, $data, 1000.0);
         $body = $this->page('cut', 'cut')->body();
         self::assertStringContainsString('Fatal error: Class Broken', $body);
-        self::assertStringContainsString('session 3c57c7aa5b2f3e50 is kept', $body);
+        self::assertStringContainsString('did not destroy session 3c57c7aa5b2f3e50', $body);
         self::assertSame($data, $this->stored('cut'));
         self::assertSame(0, $this->locks());
     }
@@ -124,7 +124,7 @@ final class LifeCycleTest extends SessionTestCase
         $this->daemon->kill();
         $body = $this->page('start', 'kept', [], [], ['session.use_strict_mode' => '1']);
         $answer = $body->end();
-        self::assertStringContainsString('session c20e4bd91f17e781 is not read', $answer);
+        self::assertStringContainsString('failed to read session c20e4bd91f17e781', $answer);
         self::assertStringContainsString('no daemon listens on it', $answer);
         self::assertStringContainsString("bool(false)\n", $answer);
         self::assertStringNotContainsString('Set-Cookie', $answer, 'an outage does not cost the cookie');
@@ -146,7 +146,7 @@ final class LifeCycleTest extends SessionTestCase
             ? $this->page('start', 'hangs', [], ['lock_wait' => 0], ['coatcheck.timeout_ms' => '200'])->body()
             : $this->page('start', 'hangs', [], ['lock_wait' => 0, 'timeout_ms' => 200])->body();
         $this->daemon->resume();
-        self::assertStringContainsString('session cfd5b6860c15ab5c is not read: session.open: no answer', $body);
+        self::assertStringContainsString('failed to read session cfd5b6860c15ab5c: session.open: no answer', $body);
         self::assertStringContainsString("bool(false)\n", $body);
     }
 

@@ -45,8 +45,7 @@ final class LockingTest extends SessionTestCase
         self::assertNull($this->stored('doomed'));
         $this->open('back');
         self::assertStringContainsString(
-            'session 72332124596221e5 is not written: refused as destroyed: another request destroyed the session after this one '
-                . 'had read it; it stays destroyed',
+            'failed to write session 72332124596221e5: rejected (destroyed): a concurrent request destroyed the session',
             $slow->body(),
         );
         self::assertNull($this->stored('doomed'));
@@ -62,8 +61,7 @@ final class LockingTest extends SessionTestCase
         $b = $this->holder('overrun', 'B', ['lock_lease' => 600]);
         $this->open('A');
         self::assertStringContainsString(
-            'session e424d754ac4a7222 is not written: refused as superseded: the lease of this request ran out and the lock was '
-                . 'granted to another request since; nothing was overwritten',
+            'failed to write session e424d754ac4a7222: rejected (superseded): the lease expired and the lock was granted to another request',
             $a->body(),
         );
         self::assertNull($this->stored('overrun'));
@@ -88,7 +86,7 @@ final class LockingTest extends SessionTestCase
             ['lock_failure' => $mode, 'lock_wait' => 0.2],
         )->body();
         self::assertMatchesRegularExpression(
-            '~coatcheck at \S+: session e59233bfb8833242 is busy after \d+\.\d s of waiting: pid \d+ \(cgi-fcgi, \S+/hold\.php\) has held '
+            '~coatcheck at \S+: timed out after \d+\.\d s waiting for session e59233bfb8833242: pid \d+ \(cgi-fcgi, \S+/hold\.php\) has held '
                 . 'the lock for \d+\.\d s; ' . $warning . '~',
             $body,
         );
@@ -103,10 +101,9 @@ final class LockingTest extends SessionTestCase
     public static function failures(): array
     {
         return [
-            'unlocked' => ['unlocked', "bool(true)\n{\"set\":\"before\"}", 'this request continues without the lock, and', 'other'],
-            'readonly' => ['readonly', "bool(true)\n{\"set\":\"before\"}", 'this request continues without the lock and its '
-                . 'changes will be dropped \(lock_failure=readonly\)', 'before'],
-            'fail' => ['fail', "bool(false)\n[]", 'the session is not started \(lock_failure=fail\)', 'before'],
+            'unlocked' => ['unlocked', "bool(true)\n{\"set\":\"before\"}", 'continuing without the lock;', 'other'],
+            'readonly' => ['readonly', "bool(true)\n{\"set\":\"before\"}", 'continuing read-only; changes will be discarded \(lock_failure=readonly\)', 'before'],
+            'fail' => ['fail', "bool(false)\n[]", 'the session was not started \(lock_failure=fail\)', 'before'],
         ];
     }
 
@@ -118,7 +115,7 @@ final class LockingTest extends SessionTestCase
         self::assertSame(0, $this->locks());
         $this->page('destroy', 'free', [], $options)->body();
         $this->open('slow');
-        self::assertStringContainsString('refused as destroyed', $slow->body());
+        self::assertStringContainsString('rejected (destroyed)', $slow->body());
     }
 
     public function testMergedRequestsDoNotWaitAndKeepTheChangesOfBoth(): void
@@ -153,7 +150,7 @@ final class LockingTest extends SessionTestCase
     public function testAForkedChildNeitherWritesNorReleases(): void
     {
         $body = $this->page('fork', 'forked')->body();
-        self::assertStringContainsString('it belongs to the process that forked this one', $body);
+        self::assertStringContainsString('the session belongs to the parent process', $body);
         self::assertStringContainsString('parent ended', $body);
         self::assertSame('by|s:6:"parent";', $this->stored('forked'));
         self::assertSame(0, $this->locks());

@@ -83,6 +83,7 @@ function merged_session(): array
 {
     ini_set('session.save_handler', 'coatcheck');
     ini_set('coatcheck.session_locking', 'merge');
+    ini_set('coatcheck.merge_keys', '*');
     session_start();
     return $_SESSION;
 }

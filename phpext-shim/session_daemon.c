@@ -279,7 +279,7 @@ bool coat_is_unchanged(const coat_session *session, zend_string *data)
 	return zend_string_equals(data, session->data) || (ZSTR_LEN(session->data) == 0 && coat_is_empty(data));
 }
 
-/* A request that timed out waiting for the lock never merges, nor does one that changes the label. */
+/* A request that timed out waiting for the lock never merges, nor does a label change. */
 static const char *coat_conflict_policy(const coat_session *session)
 {
 	if (session->settings.session_locking == COAT_LOCKING_OFF) {

@@ -73,7 +73,7 @@ func writeOpened(w *wire.Writer, o *outcome) {
 // first one waited.
 func (c *conn) logBusy(id string, who *store.Who, o outcome) {
 	attrs := []any{
-		"lock", store.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", who.PID, "script", who.Script,
+		"session", store.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", who.PID, "script", who.Script,
 		"waited", o.waited.Round(time.Millisecond).String(), "waiters", o.waiters,
 	}
 	if o.Holder != nil {

@@ -57,7 +57,7 @@ func TestOperatorsSeeRefusedLocksAndNoCredentials(t *testing.T) {
 		check(t, len(lines) == 1, "%d lines say %q:\n%s", len(lines), x.message, h.Log())
 		var line map[string]any
 		harness.Must(t, json.Unmarshal([]byte(lines[0]), &line))
-		check(t, line["level"] == "WARN" && line["lock"] == string(store.HandleOf(v.id)) &&
+		check(t, line["level"] == "WARN" && line["session"] == string(store.HandleOf(v.id)) &&
 			line["pid"] == float64(x.pid) &&
 			strings.HasSuffix(fmt.Sprint(line["script"]), "/count.php") &&
 			strings.Contains(lines[0], x.why), "the line is %s", lines[0])

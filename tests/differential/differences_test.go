@@ -76,6 +76,24 @@ var differences = []difference{
 			b exit             | 200 cookie=id?`)),
 	},
 	{
+		name: "ended-destroy",
+		applies: func(g *generator, r *request, operation string) bool {
+			return g.orphaned[r] && operation == "destroy" && g.hasHolder(r.sessionID())
+		},
+		scripts: []string{login + `
+			a start
+			b start & | blocked
+			a destroy
+			b resume
+			c ini session.use_strict_mode 0
+			c start
+			c write n 1
+			b destroy
+			d ini session.use_strict_mode 0
+			d start & | true active id1 {} | blocked
+			c exit    | 200                | 200 warning`},
+	},
+	{
 		name: "replaced-id",
 		applies: func(g *generator, r *request, operation string) bool {
 			return acquiresLock(operation) && g.replaced[r.sessionID()]

@@ -125,6 +125,14 @@ func (g *generator) hasWaiter(id string) bool {
 	})
 }
 
+// hasHolder reports whether a request holds the lock of the session.
+func (g *generator) hasHolder(id string) bool {
+	return slices.ContainsFunc(g.running, func(name string) bool {
+		r := g.request(name)
+		return r.last.Active && r.last.ID == id && !g.orphaned[r]
+	})
+}
+
 // addStep runs an operation, and then resumes the requests that it has unblocked.
 func (g *generator) addStep(name, operation string) {
 	r := g.request(name)

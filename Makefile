@@ -41,7 +41,7 @@ release: ## Build packages for amd64 and arm64, archives and checksums in dist/
 
 lint: ## Run golangci-lint and every other static check (the first run builds the linter: 8 minutes)
 	tools/static.sh
-	$(GO) tool -modfile=tools/go.mod golangci-lint run
+	$(GO) tool -modfile=tools/tools.mod golangci-lint run
 
 fmt: ## Format the Go and C sources and the shell scripts
 	tools/fmt.sh

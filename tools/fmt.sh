@@ -19,7 +19,7 @@ each() {
     ((${#sources[@]} == 0)) || "$@" "${sources[@]}"
 }
 
-each '*.go' -- go tool -modfile=tools/go.mod gofumpt -w
+each '*.go' -- go tool -modfile=tools/tools.mod gofumpt -w
 each 'phpext-shim/*.c' 'phpext-shim/*.h' ':!*_arginfo.h' -- clang-format -i
 each '*.sh' .ci/run -- shfmt -w
 # phpcbf exits 1 when it has changed something.

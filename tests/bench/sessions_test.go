@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
 	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 
 // sessions runs the measurements of `make bench`.
@@ -119,15 +119,15 @@ func handover(c contender, each time.Duration) (s sample, err error) {
 
 // front sends requests to a contender's php-fpm through this project's own front end, which it
 // calls as a function. So the work of a web server or an HTTP client is not measured.
-type front struct{ *fastcgi.Front }
+type front struct{ *demoserver.Handler }
 
 // front returns the front of a contender.
 func (m *machine) front(c contender) front {
-	cfg := fastcgi.Config{
-		Address: "unix:" + c.dir + "/fpm.sock", Docroot: m.www,
+	cfg := demoserver.Config{
+		FPMAddress: "unix:" + c.dir + "/fpm.sock", Docroot: m.www,
 		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 	}
-	f, err := fastcgi.NewFront(cfg)
+	f, err := demoserver.Open(cfg)
 	harness.Must(m.t, err)
 	return front{f}
 }

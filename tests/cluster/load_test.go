@@ -16,8 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -277,7 +276,7 @@ type visitor struct {
 	load    *load
 	session *session
 	host    *host
-	conn    *php.Client // nil: not connected
+	conn    *client.Client // nil: not connected
 }
 
 func (v *visitor) visitUntil(ctx context.Context, random *mrand.Rand, think time.Duration) {
@@ -321,7 +320,7 @@ func (v *visitor) visit(stay time.Duration, one *visit) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
 	if v.conn == nil {
-		conn, err := php.Dial(ctx, v.host.Socket(), "test")
+		conn, err := client.Dial(ctx, v.host.Socket(), "test")
 		if err != nil {
 			one.what, one.why = away, err.Error()
 			return
@@ -394,18 +393,18 @@ func count(data any) (int, error) {
 // failure returns the outcome for an error. It returns unknown if the result of the request is not
 // known.
 func failure(err error, unknown outcome) outcome {
-	var e *wire.Error
+	var e *client.Error
 	if !errors.As(err, &e) {
 		return unknown // the connection ended or no answer came
 	}
 	switch {
-	case e.Code == wire.Busy:
+	case e.Code == client.Busy:
 		return busy
-	case e.Code == wire.Unavailable:
+	case e.Code == client.Unavailable:
 		return notDone
-	case e.Code == wire.Unreachable:
+	case e.Code == client.Unreachable:
 		return unknown
-	case e.Code == wire.Refused && harness.Detail(e, "reason") == "superseded":
+	case e.Code == client.Refused && harness.Detail(e, "reason") == "superseded":
 		return superseded
 	}
 	return odd

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -194,13 +194,13 @@ func TestARollingUpgrade(t *testing.T) {
 	// A client of the host may have held the lock when the daemon stopped.
 	c := g.invite(within(lease+2*time.Second, "all hosts", g.sessions(12, g.hosts...))...)
 	for i, h := range g.hosts {
-		client, from := g.hosts[(i+1)%3].Dial("s"), c.now()
-		locks := takeLocks(client)
+		conn, from := g.hosts[(i+1)%3].Dial("s"), c.now()
+		locks := takeLocks(conn)
 		answered := g.probe(g.but(h)...)
 		c.endure(fmt.Sprint(h, " is upgraded"), func() {
 			h.leave() // it fails the test if the exit code is not 0
 			c.awaitAll(h)
-			mustHold(t, client, locks)
+			mustHold(t, conn, locks)
 			if i == 2 {
 				harness.Must(t, os.RemoveAll(h.data()))
 			}
@@ -216,9 +216,9 @@ func TestARollingUpgrade(t *testing.T) {
 		if i < 2 {
 			c.mustServe(from, h)
 		}
-		mustHold(t, client, locks)
+		mustHold(t, conn, locks)
 		for _, name := range locks {
-			if client.Ask("lock.release", "name", name, "token", "mine") != true {
+			if conn.Ask("lock.release", "name", name, "token", "mine") != true {
 				t.Errorf("the lock %s is not released by its token", name)
 			}
 		}
@@ -265,6 +265,6 @@ func takeLocks(c *harness.Client) (names []string) {
 func mustHold(t *testing.T, c *harness.Client, names []string) {
 	t.Helper()
 	for _, name := range names {
-		c.Fails(wire.Busy, "wait_timeout", "lock.acquire", "name", name, "token", "another's")
+		c.Fails(client.Busy, "wait_timeout", "lock.acquire", "name", name, "token", "another's")
 	}
 }

@@ -18,8 +18,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -60,8 +59,8 @@ func (d *daemon) await(is func() error) {
 
 // isStarting reports whether an answer says that the daemon is not ready yet.
 func isStarting(err error) bool {
-	var e *wire.Error
-	return errors.As(err, &e) && e.Code == wire.Unavailable && e.Message == "the daemon is starting"
+	var e *client.Error
+	return errors.As(err, &e) && e.Code == client.Unavailable && e.Message == "the daemon is starting"
 }
 
 // TestNothingAcknowledgedIsLost kills the daemon while writers write, and starts it again. Each
@@ -178,15 +177,15 @@ func (w *world) caller(d *daemon) *caller {
 
 // caller is a connection that notices when the daemon is gone.
 type caller struct {
-	*php.Client
+	*client.Client
 	t    *testing.T
 	gone bool // the last call got no answer, so its outcome is unknown
 }
 
 // call returns the result of a request, or the code of its error.
-func (c *caller) call(method string, params ...any) (any, wire.Code) {
+func (c *caller) call(method string, params ...any) (any, client.Code) {
 	result, err := c.Call(c.t.Context(), method, harness.P(params...))
-	var e *wire.Error
+	var e *client.Error
 	if errors.As(err, &e) {
 		return nil, e.Code
 	}
@@ -298,7 +297,7 @@ func (l *lockWriter) step(c *caller) {
 	}
 	l.held = false // from now on the lock may be free
 	var r any
-	var code wire.Code
+	var code client.Code
 	if l.data.sure == "" {
 		r, code = c.call(l.release, l.key, l.name, "token", l.token)
 	} else {

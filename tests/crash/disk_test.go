@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -76,7 +76,7 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 	c := d.Dial("s")
 	value := make([]byte, 16<<10)
 	rand.Read(value) // what is random is not compressed
-	put := func(n int) (e *wire.Error) {
+	put := func(n int) (e *client.Error) {
 		t.Helper()
 		_, err := c.Call(t.Context(), "kv.set", harness.P("key", fmt.Sprint(n), "value", value))
 		if err != nil && !errors.As(err, &e) {
@@ -88,11 +88,11 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 	for ; why == nil; why = put(n) {
 		n++
 	}
-	if why.Code != wire.Unreachable {
+	if why.Code != client.Unreachable {
 		t.Errorf("what was made but not kept is told as %s", why.Code)
 	}
 	expect(t, why.Message, "no space left on device", "the outcome is unknown")
-	if next := put(n + 1); next == nil || next.Code != wire.Unavailable {
+	if next := put(n + 1); next == nil || next.Code != client.Unavailable {
 		t.Errorf("the next change: %v", next)
 	}
 	if c.Ask("kv.get", "key", fmt.Sprint(n+1)) != nil {

@@ -1,32 +1,31 @@
 package crash
 
 import (
+	"bufio"
 	"cmp"
 	"crypto/rand"
-	"encoding/hex"
-	"fmt"
+	"encoding/binary"
 	"io"
-	"log/slog"
+	"net"
 	"os"
 	"strconv"
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
 // BenchmarkRestart measures the time and the CPU time until the daemon serves again with a million
-// sessions of 1 KiB. RESTART_SESSIONS sets another number. Half of the sessions are in a snapshot
-// and half in segments. It also counts the requests that were answered "starting" meanwhile.
+// sessions of 1 KiB. RESTART_SESSIONS sets another number. It also counts the requests
+// that were answered "starting" meanwhile.
 //
 //	go test -run '^$' -bench Restart -benchtime 3x ./tests/crash
 func BenchmarkRestart(b *testing.B) {
 	sessions, err := strconv.Atoi(cmp.Or(os.Getenv("RESTART_SESSIONS"), "1000000"))
 	harness.Must(b, err)
 	d := place(b, "", "")
-	keepSessions(b, d.data, sessions)
+	d.seedSessions(sessions)
 	starting, user, system := 0, time.Duration(0), time.Duration(0)
 	for b.Loop() {
 		starting += d.restart(int64(sessions))
@@ -47,7 +46,7 @@ func TestADaemonThatReadsItsJournalAnswersThatItIsStarting(t *testing.T) {
 	t.Parallel()
 	const sessions = 100_000 // enough to see the daemon while it reads them
 	d := place(t, "", "")
-	keepSessions(t, d.data, sessions)
+	d.seedSessions(sessions)
 	if d.restart(sessions) == 0 {
 		t.Error("the daemon did not answer that it is starting")
 	}
@@ -71,32 +70,51 @@ func (d *daemon) restart(sessions int64) (starting int) {
 	return starting
 }
 
-// keepSessions makes a data directory with so many sessions.
-func keepSessions(b testing.TB, dir string, sessions int) {
-	b.Helper()
-	s := store.New(store.Limits{})
-	j := journal.New(journal.Config{
-		Dir: dir, Values: true, Fsync: journal.Never, Grow: 1 << 40,
-		Log: slog.New(slog.NewTextHandler(io.Discard, nil)),
-	}, s)
-	harness.Must(b, j.Open())
-	data := make([]byte, 1<<10)
-	rand.Read(data)
-	now := time.Now().UnixMilli()
-	var id [16]byte
-	for i := range sessions {
-		rand.Read(id[:])
-		copy(data, fmt.Sprint(i))
-		s.Apply(&store.Command{
-			Op: store.OpSessionCommit, Now: now, Space: store.Space{Tenant: "default"},
-			Key: []byte(hex.EncodeToString(id[:])), Value: data, TTL: 86_400_000 + int64(i),
-		})
-		if i%1000 == 999 {
-			harness.Must(b, j.Commit())
-		}
-		if i == sessions/2 {
-			harness.Must(b, j.Snapshot())
+// seedSessions runs the daemon just long enough to store count sessions of 1 KiB each.
+func (d *daemon) seedSessions(count int) {
+	d.t.Helper()
+	d.Start()
+	conn, err := net.Dial("unix", d.Socket())
+	harness.Must(d.t, err)
+	defer conn.Close()
+	responses := bufio.NewReader(conn)
+	pipeline := func(requests []byte, n int) {
+		harness.Must(d.t, conn.SetDeadline(time.Now().Add(harness.Patience)))
+		_, err := conn.Write(requests)
+		harness.Must(d.t, err)
+		for range n {
+			harness.Must(d.t, readResponse(responses))
 		}
 	}
-	harness.Must(b, j.Close())
+	pipeline(client.AppendRequest(nil, 1, "hello", client.NewParams("version", client.ProtocolVersion)), 1)
+
+	const batchSize = 100
+	data := make([]byte, 1<<10)
+	rand.Read(data)
+	for stored := 0; stored < count; stored += batchSize {
+		var requests []byte
+		n := min(batchSize, count-stored)
+		for i := range n {
+			params := client.NewParams("id", rand.Text(), "data", data, "ttl_ms", 86_400_000+stored+i)
+			requests = client.AppendRequest(requests, 2, "session.commit", params)
+		}
+		pipeline(requests, n)
+	}
+	if code, _ := d.Stop(); code != 0 {
+		d.t.Fatalf("daemon exited with status %d", code)
+	}
+}
+
+// readResponse reads one response and returns its error, if any.
+func readResponse(r io.Reader) error {
+	var size uint32
+	if err := binary.Read(r, binary.BigEndian, &size); err != nil {
+		return err
+	}
+	frame := make([]byte, size)
+	if _, err := io.ReadFull(r, frame); err != nil {
+		return err
+	}
+	_, _, err := client.DecodeResponse(frame)
+	return err
 }

@@ -11,9 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -146,10 +144,10 @@ func TestUsers_AreIsolated(t *testing.T) {
 	}
 	expectCount(t, other, "id", 1, savePath("unix://?prefix=www-data:"))
 
-	holder, err := php.DialAs(t.Context(), daemon.Socket(), "test", "www-data")
+	holder, err := client.DialAs(t.Context(), daemon.Socket(), "test", "www-data")
 	harness.Must(t, err)
 	defer holder.Close()
-	_, err = holder.Call(t.Context(), "session.open", wire.Fields("id", "id", "token", "t"))
+	_, err = holder.Call(t.Context(), "session.open", client.NewParams("id", "id", "token", "t"))
 	harness.Must(t, err)
 	expectCount(t, other, "id", 2)
 
@@ -162,7 +160,7 @@ func TestUsers_AreIsolated(t *testing.T) {
 		}
 	}
 	stranger.expect(77, "only root", "sessions", "--user", "www-data")
-	handle := string(store.HandleOf("id"))
+	handle := harness.SessionHandle("id")
 	stranger.expect(3, "false", "sessions", "release", handle, "--force")
 	root.expect(0, "true", "sessions", "release", handle, "--force", "--user", "www-data")
 
@@ -232,12 +230,12 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 func TestImport_HoldsOnlyItsNamespace(t *testing.T) {
 	t.Parallel()
 	daemon := harness.StartDaemon(t, daemonSettings)
-	client := daemon.Dial("s")
+	conn := daemon.Dial("s")
 	for _, prefix := range []string{"/srv/a", "/srv/b"} {
-		client.Ask("session.exists", "id", "id", "prefix", prefix)
+		conn.Ask("session.exists", "id", "id", "prefix", prefix)
 		daemon.Dial("s").Ask("session.hold", "prefix", prefix)
-		client.Fails(wire.Unavailable, "starting", "session.exists", "id", "id", "prefix", prefix)
+		conn.Fails(client.Unavailable, "starting", "session.exists", "id", "id", "prefix", prefix)
 	}
-	client.Ask("hello", "version", wire.Version, "user", "someone-else")
-	client.Ask("session.exists", "id", "id", "prefix", "/srv/a")
+	conn.Ask("hello", "version", client.ProtocolVersion, "user", "someone-else")
+	conn.Ask("session.exists", "id", "id", "prefix", "/srv/a")
 }

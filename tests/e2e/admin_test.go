@@ -4,14 +4,12 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -23,7 +21,7 @@ func TestOperatorsSeeRefusedLocksAndNoCredentials(t *testing.T) {
 	token := rand.Text()
 	h.Ask("lock.acquire", "name", "report", "token", token)
 	busy := v.get("count.php", "ini[coatcheck.lock_wait]=0.1",
-		"ini[coatcheck.lock_failure]=fail").MustWarn(t, string(store.HandleOf(v.id)))
+		"ini[coatcheck.lock_failure]=fail").MustWarn(t, harness.SessionHandle(v.id))
 	shown := busy.Warning()
 	for _, page := range []string{"/v1/locks", "/v1/sessions", "/v1/status", "/metrics"} {
 		shown += h.Page(page)
@@ -57,13 +55,13 @@ func TestOperatorsSeeRefusedLocksAndNoCredentials(t *testing.T) {
 		check(t, len(lines) == 1, "%d lines say %q:\n%s", len(lines), x.message, h.Log())
 		var line map[string]any
 		harness.Must(t, json.Unmarshal([]byte(lines[0]), &line))
-		check(t, line["level"] == "WARN" && line["session"] == string(store.HandleOf(v.id)) &&
+		check(t, line["level"] == "WARN" && line["session"] == harness.SessionHandle(v.id) &&
 			line["pid"] == float64(x.pid) &&
 			strings.HasSuffix(fmt.Sprint(line["script"]), "/count.php") &&
 			strings.Contains(lines[0], x.why), "the line is %s", lines[0])
 	}
 	shown += h.Log()
-	check(t, strings.Contains(shown, string(store.HandleOf(v.id))),
+	check(t, strings.Contains(shown, harness.SessionHandle(v.id)),
 		"nothing was shown at all")
 	full := regexp.MustCompile(`[0-9a-f]{20,}|` + v.id[:7] + "|" +
 		token[:6]).FindString(strings.ReplaceAll(shown, h.Dir, ""))
@@ -85,15 +83,9 @@ func TestStatusNamesBusyAndIdleWorkers(t *testing.T) {
 	held.end().MustBeOK(t)
 }
 
-func TestTheDaemonServesScriptsItself(t *testing.T) {
+func TestDemoServer_RunsScripts(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	harness.Must(t, err)
-	address := l.Addr().String()
-	l.Close()
-	h := open(t, plan{daemon: fmt.Sprintf(
-		"fpm = 'unix:DIR/fpm.sock'\nhttp = '%s'\ndocroot = '%s'\n", address, harness.Scripts)})
-	h.pool.Web.URL = "http://" + address
+	h := open(t, plan{})
 	v := h.visitor()
 	for _, a := range v.together(20, 4, "count.php") {
 		a.MustBeOK(t)

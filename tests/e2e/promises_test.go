@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -42,7 +42,7 @@ func TestPromise2OnlyTheTokenReleases(t *testing.T) {
 	c.Ask("lock.acquire", "name", "report", "token", "mine", "wait_ms", 60_000)
 	check(t, release("another") == false, "another token released the lock")
 	check(t, release("late") == false, "the token of an expired lock released the next one")
-	c.Fails(wire.Refused, "not_holder", "lock.renew", "name", "report", "token", "another",
+	c.Fails(client.Refused, "not_holder", "lock.renew", "name", "report", "token", "another",
 		"lease_ms", 1)
 	check(t, release("mine") == true, "the token did not release its lock")
 }
@@ -93,11 +93,11 @@ func TestPromise5AFailureIsNeverAGuess(t *testing.T) {
 	c.Ask("lock.acquire", "name", "taken", "token", "first")
 	c.Ask("kv.set", "key", "word", "value", "no number")
 	check(t, c.Ask("kv.get", "key", "missing") == nil, "a miss is something else")
-	c.Fails(wire.Busy, "wait_timeout", "lock.acquire", "name", "taken", "token", "second")
-	c.Fails(wire.Refused, "not_integer", "kv.incr_by", "key", "word")
-	c.Fails(wire.Refused, "invalid_id", "session.open", "id", "a/b")
-	c.Fails(wire.Protocol, "", "kv.get", "kee", "misspelt")
-	c.Fails(wire.TooLarge, "", "kv.set", "key", "large", "value", make([]byte, 64<<10))
+	c.Fails(client.Busy, "wait_timeout", "lock.acquire", "name", "taken", "token", "second")
+	c.Fails(client.Refused, "not_integer", "kv.incr_by", "key", "word")
+	c.Fails(client.Refused, "invalid_id", "session.open", "id", "a/b")
+	c.Fails(client.Protocol, "", "kv.get", "kee", "misspelt")
+	c.Fails(client.TooLarge, "", "kv.set", "key", "large", "value", make([]byte, 64<<10))
 }
 
 func TestPromise6AcknowledgedMeansKept(t *testing.T) {

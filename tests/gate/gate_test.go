@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 
 func TestBurstLeavesWorkersForOtherVisitors(t *testing.T) {
@@ -251,12 +253,18 @@ func countCalls(s *site) (calls float64) {
 	return calls
 }
 
-func TestBuiltInFrontEndUsesTheGate(t *testing.T) {
-	address := reserveAddress(t)
-	s := startSite(t, options{env: []string{
-		"COATCHECK_HTTP=" + address, "COATCHECK_FPM=unix:DIR/fpm.sock", "COATCHECK_DOCROOT=DIR/www",
-		"COATCHECK_GATE_WAIT_TIMEOUT=100ms",
-	}})
+func TestDemoServer_UsesGate(t *testing.T) {
+	s := startSite(t, options{env: []string{"COATCHECK_GATE_WAIT_TIMEOUT=100ms"}})
+	handler, err := demoserver.Open(demoserver.Config{
+		FPMAddress:  "unix:" + s.Path("fpm.sock"),
+		GateAddress: "unix:" + s.Path("gate.sock"),
+		Docroot:     s.Path("www"),
+	})
+	harness.Must(t, err)
+	t.Cleanup(func() { handler.Close() })
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	address := server.Listener.Addr().String()
 	s.client.Transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)

@@ -2,17 +2,18 @@ package harness
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 )
 
 // Client is a client of one of the daemon's sockets.
 type Client struct {
-	*php.Client
+	*client.Client
 	t testing.TB
 }
 
@@ -29,7 +30,7 @@ func (d *Daemon) Dial(socket string) *Client {
 func (d *Daemon) TryDial(socket string) (*Client, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
-	c, err := php.Dial(ctx, d.Path(socket), "test")
+	c, err := client.Dial(ctx, d.Path(socket), "test")
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +60,7 @@ func (d *Daemon) Ask(method string, params ...any) any {
 }
 
 // P makes parameters from names and values in turn.
-var P = wire.Fields
+var P = client.NewParams
 
 // Ask calls a method and fails the test if the method fails.
 func (c *Client) Ask(method string, params ...any) any {
@@ -73,16 +74,16 @@ func (c *Client) Ask(method string, params ...any) any {
 
 // Fails calls a method and fails the test unless the method fails with this code and reason. An
 // error without a reason has the reason "".
-func (c *Client) Fails(code wire.Code, reason, method string, params ...any) *wire.Error {
+func (c *Client) Fails(code client.Code, reason, method string, params ...any) *client.Error {
 	c.t.Helper()
 	result, err := c.Call(c.t.Context(), method, P(params...))
 	return Refused(c.t, fmt.Sprintf("%s %v: %v", method, params, result), err, code, reason)
 }
 
 // Refused fails the test unless err is an error of the daemon with this code and reason.
-func Refused(t testing.TB, what string, err error, code wire.Code, reason string) *wire.Error {
+func Refused(t testing.TB, what string, err error, code client.Code, reason string) *client.Error {
 	t.Helper()
-	var e *wire.Error
+	var e *client.Error
 	if errors.As(err, &e) && e.Code == code {
 		if why, _ := Detail(e, "reason").(string); why == reason {
 			return e
@@ -93,7 +94,7 @@ func Refused(t testing.TB, what string, err error, code wire.Code, reason string
 }
 
 // Detail returns a detail of an error, or nil.
-func Detail(e *wire.Error, key string) any {
+func Detail(e *client.Error, key string) any {
 	for _, d := range e.Details {
 		if d.Key == key {
 			return d.Value
@@ -110,4 +111,11 @@ func Field(t testing.TB, result any, key string) any {
 		t.Fatalf("%v is no map", result)
 	}
 	return m[key]
+}
+
+// SessionHandle returns the handle that identifies a session in listings and logs. It is computed
+// independently of the daemon's code.
+func SessionHandle(id string) string {
+	sum := sha256.Sum256([]byte("coatcheck-session:" + id))
+	return hex.EncodeToString(sum[:8])
 }

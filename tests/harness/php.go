@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
+	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 
 // PHP describes a php-fpm pool and the scripts that it runs. In all lines, DIR stands for the
@@ -88,12 +88,11 @@ func StartPool(t testing.TB, dir string, p PHP) *Pool {
 	t.Cleanup(func() { pool.findCrashes(t) }) // after the end of php-fpm
 	pool.Process = StartProcess(t, log, cmd)
 	address := "unix:" + filepath.Join(dir, "fpm.sock")
-	ping := &fastcgi.Pool{Address: address}
+	handler := pool.serve(t, demoserver.Config{FPMAddress: address, Docroot: p.Docroot, Fallback: p.Fallback})
 	Eventually(t, Patience, "php-fpm answers its ping", func() (bool, string) {
-		err := ping.Ping(context.Background())
+		err := handler.Ping(context.Background())
 		return err == nil, fmt.Sprint(err, "\n", pool.Tail())
 	})
-	pool.serve(t, fastcgi.Config{Address: address, Docroot: p.Docroot, Fallback: p.Fallback})
 	return pool
 }
 
@@ -108,18 +107,19 @@ func (p *Pool) findCrashes(t testing.TB) {
 
 // serve starts the web server, without the daemon, so that it answers while the daemon is down. It
 // writes to the log of php-fpm.
-func (p *Pool) serve(t testing.TB, c fastcgi.Config) {
+func (p *Pool) serve(t testing.TB, c demoserver.Config) *demoserver.Handler {
 	t.Helper()
 	log, err := os.OpenFile(p.log, os.O_APPEND|os.O_WRONLY, 0)
 	Must(t, err)
 	c.Logger = slog.New(slog.NewTextHandler(log, nil))
-	front, err := fastcgi.NewFront(c)
+	handler, err := demoserver.Open(c)
 	Must(t, err)
-	p.Web = httptest.NewServer(front)
+	p.Web = httptest.NewServer(handler)
 	t.Cleanup(func() {
 		p.Web.CloseClientConnections()
 		p.Web.Close()
-		front.Close()
+		handler.Close()
 		log.Close()
 	})
+	return handler
 }

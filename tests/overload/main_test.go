@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -28,12 +28,12 @@ func TestMain(m *testing.M) {
 
 // hello returns the first frame of every connection.
 func hello() []byte {
-	return wire.AppendRequest(nil, 1, "hello", harness.P("version", wire.Version, "client", "overload/1"))
+	return client.AppendRequest(nil, 1, "hello", harness.P("version", client.ProtocolVersion, "client", "overload/1"))
 }
 
 // request returns the frame of a request.
 func request(method string, params ...any) []byte {
-	return wire.AppendRequest(nil, 2, method, harness.P(params...))
+	return client.AppendRequest(nil, 2, method, harness.P(params...))
 }
 
 // connect opens n connections to one of the daemon's sockets and calls each for every connection,
@@ -83,7 +83,7 @@ func frames(nc net.Conn, n int) (err error) {
 	r := bufio.NewReaderSize(nc, 64<<10)
 	for range n {
 		_, err = answer(r)
-		if _, answered := errors.AsType[*wire.Error](err); err != nil && !answered {
+		if _, answered := errors.AsType[*client.Error](err); err != nil && !answered {
 			return err
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -39,7 +39,7 @@ func startSmall(t *testing.T, more string) *harness.Daemon {
 
 // answer reads an answer. It returns the answer's length or its error.
 func answer(r *bufio.Reader) (int, error) {
-	var head [wire.HeaderSize]byte
+	var head [client.HeaderSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return 0, err
 	}
@@ -51,7 +51,7 @@ func answer(r *bufio.Reader) (int, error) {
 	if _, err := io.ReadFull(r, frame); err != nil {
 		return 0, err
 	}
-	_, _, err := wire.DecodeResponse(frame)
+	_, _, err := client.DecodeResponse(frame)
 	return n, err
 }
 

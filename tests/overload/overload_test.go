@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -117,8 +117,8 @@ func TestClientsThatNeverFinishAreCutOff(t *testing.T) {
 		"silent": {silent[0], "hello did not arrive whole within 2s"},
 		"slow":   {slow[0], "a message that was begun did not arrive whole within 2s"},
 	} {
-		var e *wire.Error
-		if err := frames(c.nc, 1); !errors.As(err, &e) || e.Code != wire.Protocol || e.Message != c.want {
+		var e *client.Error
+		if err := frames(c.nc, 1); !errors.As(err, &e) || e.Code != client.Protocol || e.Message != c.want {
 			t.Errorf("the %s client is told %v", name, err)
 		}
 	}

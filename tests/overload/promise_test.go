@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -134,13 +134,13 @@ func (s source) parameter(name string) any {
 // request returns a message of the client protocol.
 func (s source) request() []byte {
 	name, list, _ := strings.Cut(methods[s.IntN(len(methods))], " ")
-	var params wire.Pairs
+	var params client.Params
 	for _, p := range strings.Fields(list) {
 		if s.IntN(20) > 0 {
-			params = append(params, wire.Pair{Key: p, Value: s.parameter(p)})
+			params = append(params, client.Param{Key: p, Value: s.parameter(p)})
 		}
 	}
-	return s.spoil(wire.AppendRequest(nil, s.Uint32(), name, params))
+	return s.spoil(client.AppendRequest(nil, s.Uint32(), name, params))
 }
 
 // command returns a command of the Redis protocol.

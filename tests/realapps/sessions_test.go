@@ -11,7 +11,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -72,7 +71,7 @@ func visit(t *testing.T, app *application, site string) string {
 // checkDaemon verifies that the site really used the daemon and the gate, which fails open.
 func checkDaemon(t *testing.T, daemon *harness.Daemon, m mode, id string) {
 	t.Helper()
-	if stored := strings.Contains(daemon.Page("/v1/sessions"), string(store.HandleOf(id))); stored != (m != withFiles) {
+	if stored := strings.Contains(daemon.Page("/v1/sessions"), harness.SessionHandle(id)); stored != (m != withFiles) {
 		t.Errorf("the daemon has the session: %t", stored)
 	}
 	harness.Eventually(t, harness.Soon, "all locks are released", func() (bool, string) {

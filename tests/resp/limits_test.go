@@ -9,14 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
 // The suites in tests/overload test the limits of connections and memory.
 
 func TestCommandsAreLimited(t *testing.T) {
-	e := startEndpoint(t, func(c *config.Config) { c.Redis.MaxArguments, c.Redis.MaxCommand = 16, 16<<10 })
+	e := startEndpoint(t, "redis.max_arguments = 16", "redis.max_command = '16KiB'")
 	for sent, want := range map[string]string{
 		"*17\r\n":                       "-ERR Protocol error: invalid multibulk length\r\n",
 		"*2\r\n$3\r\nGET\r\n$16385\r\n": "-ERR Protocol error: invalid bulk length\r\n",
@@ -51,7 +50,7 @@ func TestAWebPageCannotSendCommands(t *testing.T) {
 }
 
 func TestRepliesAreLimited(t *testing.T) {
-	e := startEndpoint(t, func(c *config.Config) { c.Redis.OutputBuffer = 64 << 10 })
+	e := startEndpoint(t, "redis.max_reply = '64KiB'")
 	c := dial(t, e.resp)
 	large := "-ERR the reply would be larger than redis.max_reply allows; ask for less at a time"
 	for i := range 200 {
@@ -72,7 +71,7 @@ func TestRepliesAreLimited(t *testing.T) {
 }
 
 func TestIdleClientsAreDisconnected(t *testing.T) {
-	e := startEndpoint(t, func(c *config.Config) { c.Redis.IdleTimeout = 100 * time.Millisecond })
+	e := startEndpoint(t, "redis.idle_timeout = '100ms'")
 	c := dial(t, e.resp)
 	c.expect("ping → +PONG")
 	if said := c.Rest(); said != "" {
@@ -82,7 +81,7 @@ func TestIdleClientsAreDisconnected(t *testing.T) {
 
 // TestFullMemory: the error says how much memory is used, and the old value stays.
 func TestFullMemory(t *testing.T) {
-	e := startEndpoint(t, func(c *config.Config) { c.Memory.Limit, c.Memory.Eviction = 1<<20, "noeviction" })
+	e := startEndpoint(t, "memory.limit = '1MiB'", "memory.eviction = 'noeviction'")
 	c := dial(t, e.resp)
 	c.expect("set k old → +OK")
 	large := make([]byte, 2<<20)
@@ -97,15 +96,12 @@ func TestFullMemory(t *testing.T) {
 // TestStop: the daemon answers the requests that it has received. Then it closes the connections
 // and the socket.
 func TestStop(t *testing.T) {
-	var c *client
-	var socket string
-	t.Run("a daemon", func(sub *testing.T) {
-		socket = startEndpoint(sub).resp
-		c = dial(t, socket)
-		c.expect("set k v → +OK")
-	})
+	e := startEndpoint(t)
+	c := dial(t, e.resp)
+	c.expect("set k v → +OK")
+	e.Stop()
 	c.Rest()
-	if _, err := os.Stat(socket); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(e.resp); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the socket is still there: %v", err)
 	}
 }

@@ -8,10 +8,6 @@ import (
 	"testing"
 
 	"golang.org/x/crypto/bcrypt"
-
-	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // expect sends commands, one a line, and compares each reply with the text after "→".
@@ -152,32 +148,17 @@ func TestOtherScriptsAreRefusedWithAdvice(t *testing.T) {
 		exec → -EXECABORT Transaction discarded because of previous errors.`)
 }
 
-// call sends one request over the daemon's own socket.
-func (e *endpoint) call(t *testing.T, method string, params wire.Pairs) any {
-	t.Helper()
-	c, err := php.Dial(t.Context(), filepath.Join(e.dir, "coatcheck.sock"), "test")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	result, err := c.Call(t.Context(), method, params)
-	if err != nil {
-		t.Fatalf("%s: %v", method, err)
-	}
-	return result
-}
-
 func TestTheSocketsBucketsAreDatabases(t *testing.T) {
 	e := startEndpoint(t)
 	c := dial(t, e.resp)
-	e.call(t, "kv.set", wire.Pairs{{Key: "key", Value: "k"}, {Key: "value", Value: "of none"}})
-	e.call(t, "kv.set", wire.Pairs{{Key: "key", Value: "k"}, {Key: "value", Value: "of 3"}, {Key: "bucket", Value: "3"}})
+	e.Ask("kv.set", "key", "k", "value", "of none")
+	e.Ask("kv.set", "key", "k", "value", "of 3", "bucket", "3")
 	c.expect(`
 		get k → "of none"
 		select 3 → +OK
 		get k → "of 3"
 		set k "from redis" → +OK`)
-	got := e.call(t, "kv.get", wire.Pairs{{Key: "key", Value: "k"}, {Key: "bucket", Value: "3"}})
+	got := e.Ask("kv.get", "key", "k", "bucket", "3")
 	if b, _ := got.([]byte); string(b) != "from redis" {
 		t.Errorf("the socket sees %q", got)
 	}
@@ -187,8 +168,8 @@ func TestTheSocketsBucketsAreDatabases(t *testing.T) {
 func TestSessionsAndLocksAreNotReachable(t *testing.T) {
 	e := startEndpoint(t)
 	c := dial(t, e.resp)
-	e.call(t, "session.commit", wire.Pairs{{Key: "id", Value: "abc"}, {Key: "data", Value: "secret"}, {Key: "ttl_ms", Value: 100_000}})
-	e.call(t, "lock.acquire", wire.Pairs{{Key: "name", Value: "job"}, {Key: "token", Value: "token"}})
+	e.Ask("session.commit", "id", "abc", "data", "secret", "ttl_ms", 100_000)
+	e.Ask("lock.acquire", "name", "job", "token", "token")
 	c.expect(`
 		get abc → $null
 		get job → $null
@@ -199,16 +180,16 @@ func TestSessionsAndLocksAreNotReachable(t *testing.T) {
 		del abc job → :0
 		flushdb → +OK
 		flushall → +OK`)
-	if exists := e.call(t, "session.exists", wire.Pairs{{Key: "id", Value: "abc"}}); exists != true {
+	if exists := e.Ask("session.exists", "id", "abc"); exists != true {
 		t.Error("the session is gone")
 	}
-	if free := e.call(t, "lock.release", wire.Pairs{{Key: "name", Value: "job"}, {Key: "token", Value: "token"}}); free != true {
+	if free := e.Ask("lock.release", "name", "job", "token", "token"); free != true {
 		t.Error("the lock is gone")
 	}
 }
 
 // withUsers configures users with the password "secret". Each belongs to a tenant of the same name.
-func withUsers(t *testing.T, names ...string) func(*config.Config) {
+func withUsers(t *testing.T, names ...string) string {
 	t.Helper()
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	if err != nil {
@@ -222,7 +203,7 @@ func withUsers(t *testing.T, names ...string) func(*config.Config) {
 	if err := os.WriteFile(path, []byte(lines.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return func(c *config.Config) { c.Redis.Users = path }
+	return "redis.users = '" + path + "'"
 }
 
 func TestUsersSeeTheirTenantOnly(t *testing.T) {
@@ -255,7 +236,7 @@ func TestUsersSeeTheirTenantOnly(t *testing.T) {
 	other.expect(`
 		auth secret → +OK
 		get k → $null`)
-	if log := e.log.String(); strings.Contains(log, "wrong") || strings.Contains(log, "secret") {
+	if log := e.Log(); strings.Contains(log, "wrong") || strings.Contains(log, "secret") {
 		t.Errorf("a password is in the log: %s", log)
 	}
 }

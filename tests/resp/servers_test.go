@@ -1,13 +1,10 @@
 package resp
 
 import (
-	"log/slog"
 	"os"
-	"path/filepath"
+	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/app"
-	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -20,31 +17,13 @@ func dial(t *testing.T, socket string) *client { return &client{harness.DialRedi
 
 // endpoint is a daemon that serves the Redis protocol.
 type endpoint struct {
-	dir  string
-	resp string // the endpoint's socket
-	log  *harness.Buffer
+	*harness.Daemon
+	resp string // path of the Redis socket
 }
 
-// startEndpoint starts a daemon in this process.
-func startEndpoint(t *testing.T, change ...func(*config.Config)) *endpoint {
+// startEndpoint starts a daemon with additional lines in its configuration file.
+func startEndpoint(t *testing.T, settings ...string) *endpoint {
 	t.Helper()
-	dir := t.TempDir()
-	e := &endpoint{dir: dir, resp: filepath.Join(dir, "resp.sock"), log: new(harness.Buffer)}
-	cfg := config.Default()
-	cfg.Socket = filepath.Join(dir, "coatcheck.sock")
-	cfg.RESP = config.Addr{Network: "unix", Address: e.resp}
-	for _, f := range change {
-		f(&cfg)
-	}
-	a, err := app.Start(cfg, "test", slog.New(slog.NewTextHandler(e.log, nil)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		a.Stop()
-		if t.Failed() {
-			t.Log(e.log.String())
-		}
-	})
-	return e
+	d := harness.StartDaemon(t, "resp = 'unix:DIR/resp.sock'\n"+strings.Join(settings, "\n"))
+	return &endpoint{Daemon: d, resp: d.Path("resp.sock")}
 }

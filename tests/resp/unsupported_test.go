@@ -44,11 +44,11 @@ func TestUnsupported_LogsNamesWithoutArguments(t *testing.T) {
 	e := startEndpoint(t)
 	for labels := range sendUnsupported(dial(t, e.resp).Redis) {
 		want := fmt.Sprintf("kind=%s name=%s ", labels[0], labels[1])
-		if n := strings.Count(e.log.String(), want); n != 1 {
+		if n := strings.Count(e.Log(), want); n != 1 {
 			t.Errorf("%q was logged %d times, want once", want, n)
 		}
 	}
-	if strings.Contains(e.log.String(), "hunter2") {
+	if strings.Contains(e.Log(), "hunter2") {
 		t.Error("the log contains client data")
 	}
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -102,7 +101,7 @@ func TestWatch_ExpiryAbortsTransaction(t *testing.T) {
 }
 
 func TestWatch_FailureAbortsTransaction(t *testing.T) {
-	c := dial(t, startEndpoint(t, func(c *config.Config) { c.Redis.MaxCommand = 1 << 20 }).resp)
+	c := dial(t, startEndpoint(t, "redis.max_command = '1MiB'").resp)
 	for name, test := range map[string]struct {
 		accepted int
 		key      func(int) string

@@ -6,8 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 func TestValuesAreBinary(t *testing.T) {
@@ -149,12 +147,7 @@ func greet(t *testing.T, socket string) {
 			}
 			b := make([]byte, 4<<10)
 			if n, err := c.Read(b); err == nil && n > 0 {
-				var answer []byte
-				w := wire.NewWriter(&answer)
-				w.Begin(1)
-				w.Pairs(nil)
-				w.End(0)
-				c.Write(answer)
+				c.Write([]byte{0, 0, 0, 5, 0x94, 1, 1, 0xc0, 0x80}) // [response, ID 1, no error, {}]
 				c.Read(b)
 			}
 			c.Close()

@@ -7,7 +7,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -66,7 +65,7 @@ const (
 	carol = "c0ffee00112233445566778899aabbcc"
 )
 
-func handleOf(id string) string { return string(store.HandleOf(id)) }
+func handleOf(id string) string { return harness.SessionHandle(id) }
 
 func TestSessionsHandle_AcceptsCookieValues(t *testing.T) {
 	h := open(t)

@@ -12,8 +12,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -49,7 +48,7 @@ func TestEqualNamesDoNotMeet(t *testing.T) {
 		if v := c.Ask("kv.get", "key", "same"); string(v.([]byte)) != name {
 			t.Errorf("%s reads %s", name, v)
 		}
-		c.Fails(wire.Busy, "wait_timeout", "lock.acquire", "name", "same", "token", "other")
+		c.Fails(client.Busy, "wait_timeout", "lock.acquire", "name", "same", "token", "other")
 	}
 	if clients["a"].Ask("lock.release", "name", "same", "token", "b") != false {
 		t.Error("a token of b released a lock of a")
@@ -89,7 +88,7 @@ func TestListsShowTheAskingTenantAlone(t *testing.T) {
 			t.Errorf("the status of b: %s is %v, want %d", name, got, want)
 		}
 	}
-	if b.Ask("session.force_release", "id", "session0") != false || b.Ask("session.force_release", "handle", string(store.HandleOf("session0"))) != false ||
+	if b.Ask("session.force_release", "id", "session0") != false || b.Ask("session.force_release", "handle", harness.SessionHandle("session0")) != false ||
 		b.Ask("lock.force_release", "name", "lock0") != false || a.Ask("lock.force_release", "name", "lock0") != true {
 		t.Error("a force-release reaches another tenant, or not the own one")
 	}
@@ -171,7 +170,7 @@ func TestAFullTenantRefusesItselfAlone(t *testing.T) {
 	for i := 0; err == nil && i < 1000; i++ {
 		err = write(t, a, fmt.Sprint("id", i), noise(10_000))
 	}
-	e := harness.Refused(t, "the sessions of a", err, wire.Refused, "full")
+	e := harness.Refused(t, "the sessions of a", err, client.Refused, "full")
 	if !strings.Contains(e.Message, "the tenant's memory_limit") {
 		t.Errorf("the message does not say whose limit it is: %s", e.Message)
 	}

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -19,7 +19,7 @@ func TestOnlyAllowedUsersConnect(t *testing.T) {
 	d := open(t, "", fmt.Sprintf("allowed_uids = [%d, 54321]", me+1), fmt.Sprintf("allowed_uids = [%d]\nmode = '0666'", me))
 	for range 20 {
 		_, err := d.TryDial("a")
-		e := harness.Refused(t, "a stranger", err, wire.Refused, "uid")
+		e := harness.Refused(t, "a stranger", err, client.Refused, "uid")
 		if harness.Detail(e, "uid") != int64(me) || harness.Detail(e, "setting") != "tenants.a.allowed_uids" || !strings.Contains(e.Message, fmt.Sprint(me)) {
 			t.Fatalf("the error names %v: %s", e.Details, e.Message)
 		}
@@ -54,7 +54,7 @@ func TestConnectionsOfATenantAreBounded(t *testing.T) {
 	d.Dial("a").Ask("server.ping")
 	d.Redis("a").Do("PING")
 	_, err := d.TryDial("a")
-	e := harness.Refused(t, "the fourth", err, wire.Unavailable, "connections")
+	e := harness.Refused(t, "the fourth", err, client.Unavailable, "connections")
 	if want := "3 connections of tenant a are open, which is the limit (tenants.a.connections)"; e.Message != want {
 		t.Errorf("it is told %q, want %q", e.Message, want)
 	}
@@ -73,11 +73,11 @@ func TestConnectionsOfATenantAreBounded(t *testing.T) {
 }
 
 // exhaust sends requests until the tenant reaches its rate limit, and returns the error.
-func exhaust(t *testing.T, c *harness.Client) *wire.Error {
+func exhaust(t *testing.T, c *harness.Client) *client.Error {
 	t.Helper()
 	for range 10_000 {
 		if _, err := c.Call(t.Context(), "kv.get", harness.P("key", "k")); err != nil {
-			return harness.Refused(t, "one too many", err, wire.Refused, "rate")
+			return harness.Refused(t, "one too many", err, client.Refused, "rate")
 		}
 	}
 	t.Fatal("10,000 requests were served")
@@ -111,11 +111,11 @@ func TestTheRateIsBoundedAndWhatEndsSomethingIsNot(t *testing.T) {
 		t.Error("a lock that is a value is not released")
 	}
 	// Without a lock there is nothing to release.
-	a.Fails(wire.Refused, "rate", "session.commit", "id", "unlocked", "data", "x", "ttl_ms", 60_000)
-	a.Fails(wire.Refused, "rate", "kv.del", "key", "kept")
-	a.Fails(wire.Refused, "rate", "kv.expire", "key", "kept", "ttl_ms", 60_000)
-	a.Fails(wire.Refused, "rate", "session.open", "id", "other", "token", "t")
-	a.Fails(wire.Refused, "rate", "server.locks")
+	a.Fails(client.Refused, "rate", "session.commit", "id", "unlocked", "data", "x", "ttl_ms", 60_000)
+	a.Fails(client.Refused, "rate", "kv.del", "key", "kept")
+	a.Fails(client.Refused, "rate", "kv.expire", "key", "kept", "ttl_ms", 60_000)
+	a.Fails(client.Refused, "rate", "session.open", "id", "other", "token", "t")
+	a.Fails(client.Refused, "rate", "server.locks")
 	a.Ask("session.commit", "id", "held", "token", "t", "fence", harness.Field(t, opened, "fence"), "data", "kept", "ttl_ms", 60_000, "release", true)
 	a.Ask("session.release", "id", "held", "token", "t")
 	a.Ask("lock.release", "name", "held", "token", "t")
@@ -169,7 +169,7 @@ func TestWaitersOfATenantAreBounded(t *testing.T) {
 	waiting("a", 2)
 	wait("a", "session.open", "id", "held-too", "token", "w", "wait_ms", 60_000)
 	waiting("a", 3)
-	d.Dial("a").Fails(wire.Refused, "waiters", "kv.wait", "key", "k", "version", version, "timeout_ms", 60_000)
+	d.Dial("a").Fails(client.Refused, "waiters", "kv.wait", "key", "k", "version", version, "timeout_ms", 60_000)
 	wait("b", "session.open", "id", "held", "token", "w", "wait_ms", 60_000)
 	waiting("b", 1)
 	d.Dial("a").Ask("session.force_release", "id", "held")

@@ -86,7 +86,7 @@ architectures=("$host")
 
 rm -rf "$dist"
 mkdir -p "$dist"
-go build -modfile=tools/go.mod -o "$work/nfpm" github.com/goreleaser/nfpm/v2/cmd/nfpm
+go build -modfile=tools/tools.mod -o "$work/nfpm" github.com/goreleaser/nfpm/v2/cmd/nfpm
 for ARCH in "${architectures[@]}"; do
     daemon_tree "$ARCH"
     pack coatcheck "$work/coatcheck-$ARCH"

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -41,16 +41,16 @@ func (a *asker) addAll(flags *pflag.FlagSet) {
 }
 
 // dial connects. The caller closes the client.
-func (a *asker) dial(ctx context.Context) (*php.Client, error) {
+func (a *asker) dial(ctx context.Context) (*client.Client, error) {
 	if a.user != "" {
 		return a.dialBy(ctx, a.dialAsUser)
 	}
-	return a.dialBy(ctx, php.Dial)
+	return a.dialBy(ctx, client.Dial)
 }
 
 func (a *asker) dialBy(
-	ctx context.Context, dial func(ctx context.Context, path, name string) (*php.Client, error),
-) (*php.Client, error) {
+	ctx context.Context, dial func(ctx context.Context, path, name string) (*client.Client, error),
+) (*client.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	c, err := dial(ctx, a.socket, "coatcheck/"+version)
@@ -61,7 +61,7 @@ func (a *asker) dialBy(
 }
 
 // call sends one request and returns its result.
-func (a *asker) call(ctx context.Context, c *php.Client, method string, params wire.Pairs) (any, error) {
+func (a *asker) call(ctx context.Context, c *client.Client, method string, params wire.Pairs) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	result, err := c.Call(ctx, method, params)

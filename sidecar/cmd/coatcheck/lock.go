@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -39,8 +39,8 @@ type hold struct {
 	lease  time.Duration
 	script string // the command that runs, shown as the holder
 
-	client   *php.Client
-	presence php.Presence
+	client   *client.Client
+	presence client.Presence
 	fence    uint64
 	sure     time.Time // the lock is ours for at least one lease from this time
 }
@@ -88,7 +88,7 @@ func restarts(err error) bool {
 }
 
 // dial connects as the lock's holder.
-func (h *hold) dial(ctx context.Context) (*php.Client, error) {
+func (h *hold) dial(ctx context.Context) (*client.Client, error) {
 	return h.dialBy(ctx, h.presence.Dial)
 }
 

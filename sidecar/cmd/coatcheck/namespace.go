@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -33,9 +33,9 @@ func (f *prefixFlags) params(cmd *cobra.Command) (wire.Pairs, error) {
 
 // dialAsUser connects on behalf of a.user. It sends the UID of a local account, because a daemon in
 // a container sees the same UIDs but not the same names.
-func (a *asker) dialAsUser(ctx context.Context, path, name string) (*php.Client, error) {
+func (a *asker) dialAsUser(ctx context.Context, path, name string) (*client.Client, error) {
 	if account, err := user.Lookup(a.user); err == nil {
-		return php.DialAs(ctx, path, name, account.Uid)
+		return client.DialAs(ctx, path, name, account.Uid)
 	}
-	return php.DialAs(ctx, path, name, a.user)
+	return client.DialAs(ctx, path, name, a.user)
 }

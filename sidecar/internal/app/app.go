@@ -84,7 +84,7 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 	}
 	steps := []func() error{
 		a.reserveGarbage, a.inherit, a.startStore, a.startTenants, a.makeGate, a.openSockets, a.startHousekeeping, a.startAdmin, a.serveSockets,
-		a.loadJournal, a.startRESP, a.startFront, a.startGate, a.disinherit, a.joinGroups, a.tellReady,
+		a.loadJournal, a.startRESP, a.startGate, a.disinherit, a.joinGroups, a.tellReady,
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -98,7 +98,7 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 
 // serves logs that the daemon is ready and sends state to systemd.
 func (a *App) serves(state string) {
-	a.log.Info("ready", "version", a.version, "socket", a.cfg.Socket, "resp", a.cfg.RESP.String(), "admin", a.cfg.Admin.String(), "gate", a.cfg.Gate.Address.String(), "http", a.cfg.HTTP.String())
+	a.log.Info("ready", "version", a.version, "socket", a.cfg.Socket, "resp", a.cfg.RESP.String(), "admin", a.cfg.Admin.String(), "gate", a.cfg.Gate.Address.String())
 	a.notify(state)
 }
 

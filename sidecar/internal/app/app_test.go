@@ -17,8 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -45,9 +45,9 @@ func start(t *testing.T, cfg config.Config) *App {
 	return a
 }
 
-func dial(t *testing.T, cfg config.Config) *php.Client {
+func dial(t *testing.T, cfg config.Config) *client.Client {
 	t.Helper()
-	c, err := php.Dial(t.Context(), cfg.Socket, "test")
+	c, err := client.Dial(t.Context(), cfg.Socket, "test")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func pairs(params []any) (p wire.Pairs) {
 
 // ask repeats a request while nothing was done: on a busy machine the hosts of a cluster can miss
 // each other for seconds.
-func ask(t *testing.T, c *php.Client, method string, params ...any) any {
+func ask(t *testing.T, c *client.Client, method string, params ...any) any {
 	t.Helper()
 	var e *wire.Error
 	began := time.Now()
@@ -180,10 +180,7 @@ func TestAFailedStartIsTakenBack(t *testing.T) {
 			}
 		}, "data"},
 		"the Redis address is taken": {func(_ *testing.T, c *config.Config) { c.RESP = taken }, "listen for resp"},
-		"the front's address is taken": {func(t *testing.T, c *config.Config) {
-			c.HTTP, c.Docroot = taken, t.TempDir()
-			c.FPM = config.Addr{Network: "unix", Address: filepath.Join(filepath.Dir(c.Socket), "fpm")}
-		}, "listen for http"},
+		"the gate address is taken":  {func(_ *testing.T, c *config.Config) { c.Gate.Address = taken }, "listen for gate"},
 	} {
 		t.Run(what, func(t *testing.T) {
 			good := settings(t.TempDir())

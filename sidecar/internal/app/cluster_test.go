@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -160,7 +160,7 @@ func (o *testHosts) loop(i int) *busy {
 }
 
 // turn does what a page does: it increments a counter in a session and reads the cache.
-func (o *testHosts) turn(c *php.Client, n int) error {
+func (o *testHosts) turn(c *client.Client, n int) error {
 	id, token := fmt.Sprint("visitor", n%20), fmt.Sprint("token", n)
 	r, err := c.Call(o.t.Context(), "session.open", wire.Pairs{{Key: "id", Value: id}, {Key: "token", Value: token}, {Key: "wait_ms", Value: 30_000}})
 	if err != nil {
@@ -422,7 +422,7 @@ func TestTheSetUpOfTheManualWorks(t *testing.T) {
 
 // refuses waits until a method is refused for a reason. Hosts notice late what has happened to
 // others.
-func refuses(t *testing.T, c *php.Client, reason, method string, params ...any) {
+func refuses(t *testing.T, c *client.Client, reason, method string, params ...any) {
 	t.Helper()
 	until(t, fmt.Sprintf("%s %v is refused as %s", method, params, reason), func() bool {
 		_, err := c.Call(t.Context(), method, pairs(params))

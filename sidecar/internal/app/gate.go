@@ -1,12 +1,10 @@
 package app
 
 import (
-	"net/http"
-
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/gate"
 )
 
-// makeGate creates the gate before the metrics and the HTTP front end, which refer to it.
+// makeGate creates the gate before the metrics, which refer to it.
 func (a *App) makeGate() error {
 	if a.cfg.Gate.Address.IsZero() {
 		return nil
@@ -21,8 +19,7 @@ func (a *App) makeGate() error {
 	return nil
 }
 
-// startGate serves the gate. It runs after startFront, so that Stop admits the front end's queued
-// requests before it waits for them.
+// startGate serves the gate.
 func (a *App) startGate() error {
 	if a.gate == nil {
 		return nil
@@ -36,16 +33,4 @@ func (a *App) startGate() error {
 		return nil
 	})
 	return nil
-}
-
-// admitRequest passes a request of the built-in HTTP front end through the gate.
-func (a *App) admitRequest(r *http.Request) (params map[string]string, err error) {
-	ticket, err := a.gate.Admit(r.Context(), gate.SessionCookie(r))
-	if err != nil {
-		return nil, err
-	}
-	return map[string]string{
-		gate.TicketParam:  ticket,
-		gate.AddressParam: a.cfg.Gate.Address.String(),
-	}, nil
 }

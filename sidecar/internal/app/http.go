@@ -12,29 +12,12 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/gate"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
-
-func (a *App) startFront() error {
-	if a.cfg.HTTP.IsZero() {
-		return nil
-	}
-	cfg := fastcgi.Config{Address: a.cfg.FPM.String(), Docroot: a.cfg.Docroot, Logger: a.log}
-	if a.gate != nil {
-		cfg.Admit = a.admitRequest
-	}
-	front, err := fastcgi.NewFront(cfg)
-	if err != nil {
-		return err
-	}
-	a.onStop("front", front.Close)
-	return a.serveHTTP("http", a.cfg.HTTP, server.File{}, front, maxConnections)
-}
 
 func (a *App) startAdmin() error {
 	if a.cfg.Admin.IsZero() {

@@ -40,7 +40,7 @@ func (a *App) inherit() error {
 // connects to such a socket would wait forever.
 func (a *App) disinherit() error {
 	for address := range a.inherited {
-		return fmt.Errorf("systemd passes a socket for %s, but no setting has this address; set socket, admin, resp, http or a tenant's socket to the value of ListenStream=, or disable the socket unit",
+		return fmt.Errorf("systemd passes a socket for %s, but no setting has this address; set socket, admin, resp, gate.address or a tenant's socket to the value of ListenStream=, or disable the socket unit",
 			address)
 	}
 	return nil

@@ -21,7 +21,7 @@
 // so a misspelt setting is never ignored silently. The package logs nothing and changes nothing.
 //
 // Does not guarantee that the daemon can listen on an address or open a file: only the start of the
-// daemon shows this. Only users, groups and docroot are looked up on this machine.
+// daemon shows this. Only users and groups are looked up on this machine.
 //
 // Each table [tenants.NAME] is one Tenant. Its settings have no variables and no flags, because one
 // variable name could mean the settings of two tenants.
@@ -77,11 +77,6 @@ type Config struct {
 	// is not encrypted: use it within a private network, or behind a proxy with TLS.
 	AdminTokenFile string `key:"admin_token_file" default:"" allow:"an absolute path, or empty"`
 
-	// HTTP is the address on which the daemon serves docroot through php-fpm. It is meant for
-	// demonstrations and tests: in production, use a web server. Empty turns it off. It needs fpm
-	// and docroot.
-	HTTP Addr `key:"http" default:"" allow:"host:port, or empty" flag:"ADDR that serves --docroot through --fpm; empty means off"`
-
 	// FPM is the address of the php-fpm pool: the value of listen in the pool's configuration file.
 	FPM Addr `key:"fpm" default:"" allow:"unix:/path, or host:port, or empty" flag:"ADDR of the php-fpm pool, unix:/path or host:port"`
 
@@ -89,9 +84,6 @@ type Config struct {
 	// pool's configuration file. This address answers even while all workers are busy. Empty means
 	// the address in fpm, which answers only when a worker is free.
 	FPMStatus Addr `key:"fpm_status" default:"" allow:"unix:/path, or host:port, or empty"`
-
-	// Docroot is the directory of PHP scripts and static files that http serves.
-	Docroot string `key:"docroot" default:"" allow:"a directory that exists, or empty" flag:"DIR that --http serves"`
 
 	// LogLevel is the lowest severity that is logged. The lower it is, the faster the log grows.
 	// Use debug to find faults.

@@ -112,7 +112,7 @@ func TestFlagsAreTheOnesThatScriptsDependOn(t *testing.T) {
 	RegisterFlags(fs)
 	var names []string
 	fs.VisitAll(func(f *flag.Flag) { names = append(names, f.Name) })
-	if got, want := strings.Join(names, " "), "admin data docroot fpm gate http log-level resp socket"; got != want {
+	if got, want := strings.Join(names, " "), "admin data fpm gate log-level resp socket"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	fs.PrintDefaults()
@@ -195,10 +195,8 @@ func TestProblemsInAFile(t *testing.T) {
 		"redis.users = 'users'":           {`:1: redis.users = "users": it is not an absolute path`},
 		"admin = '0.0.0.0:80'":            {`"0.0.0.0:80"`, "other machines", "loopback", "unix:/path"},
 		"admin = 'example.com:80'":        {"other machines"},
-		"http = 'unix:/run/http'":         {"cannot be a Unix socket", "allowed: host:port, or empty"},
-		"http = '127.0.0.1:80'":           {"set fpm too", "set docroot too"},
+		"cluster.bind = 'unix:/run/b'":    {"cannot be a Unix socket", "allowed: host:port, or empty"},
 		"fpm = '/run/php.sock'":           {`write "unix:/run/php.sock"`},
-		"docroot = '/no/such'":            {"no such directory"},
 		"log_level = 'loud'":              {"debug, info, warn, error"},
 		"log_format = 'xml'":              {"one of text, json"},
 		"\n\nsokcet = '/x'":               {":3: unknown key sokcet = \"/x\"; did you mean socket?", "[lock], [session], [gate], [journal], [limits], [memory], [redis], [cluster], [tenants.NAME]"},
@@ -271,13 +269,13 @@ func expectProblem(t *testing.T, name, file string, environ []string, flags map[
 
 func TestEveryProblemIsReportedInTheOrderOfTheFile(t *testing.T) {
 	file := writeFile(t, "log_format = 'xml'\nsokcet = '/x'\nadmin = '0.0.0.0:1'\n[lock]\nlease = 5\n")
-	_, _, err := Load(file, []string{"COATCHECK_LOCK_MAX_HOLD=x"}, parseFlags(t, "--http", "127.0.0.1:1"))
+	_, _, err := Load(file, []string{"COATCHECK_LOCK_MAX_HOLD=x"}, parseFlags(t, "--resp", "0.0.0.0:1"))
 	if err == nil {
 		t.Fatal("accepted")
 	}
 	lines := strings.Split(err.Error(), "\n")
 	want := []string{":1: log_format", ":2: unknown key", ":3: admin", ":5: lock.lease", "variable COATCHECK_LOCK_MAX_HOLD"}
-	// http without fpm is not reported: it may be right once the rest is
+	// resp without redis.users is not reported: it may be right once the rest is
 	if len(lines) != len(want) {
 		t.Fatalf("got %d problems, want %d:\n%v", len(lines), len(want), err)
 	}

@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	"os"
 	"os/user"
 	"path/filepath"
 	"reflect"
@@ -33,7 +32,6 @@ func (c *Config) rules() []rule {
 			"admin", c.Admin.Network == "tcp" && !c.Admin.isLoopback() && c.AdminTokenFile == "",
 			"other machines can use it without a password: set admin_token_file, or use a loopback address or a Unix socket",
 		},
-		{"docroot", c.Docroot != "" && !isDirectory(c.Docroot), "there is no such directory"},
 		{"cluster.cluster_id", c.Cluster.ClusterID != "" && !transport.ValidName(c.Cluster.ClusterID), "a cluster cannot have this name"},
 		{"cluster.name", c.Cluster.Name != "" && !transport.ValidName(c.Cluster.Name), "a host cannot have this name"},
 	}
@@ -114,8 +112,6 @@ func (c *Config) relations() []rule {
 		{"limits.input_buffer", !c.RESP.IsZero() && c.Limits.Unfinished < c.Redis.MaxCommand, "a command of redis.max_command would never fit"},
 		{"limits.output_buffer", c.Limits.Unread < 2*c.Limits.MaxFrame, "an answer of limits.max_frame would never fit: it may take half"},
 		{"limits.output_buffer", !c.RESP.IsZero() && c.Limits.Unread < 2*c.Redis.OutputBuffer, "a reply of redis.max_reply would never fit: it may take half"},
-		{"http", !c.HTTP.IsZero() && c.FPM.IsZero(), "pages are served through php-fpm: set fpm too"},
-		{"http", !c.HTTP.IsZero() && c.Docroot == "", "pages are served from a directory: set docroot too"},
 		{
 			"resp", c.RESP.Network == "tcp" && !c.RESP.isLoopback() && c.Redis.Users == "",
 			"other machines can use it without a password: set redis.users, or use a loopback address or a Unix socket",
@@ -192,9 +188,4 @@ func groupExists(group string) bool {
 func userExists(name string) bool {
 	_, err := userID(name)
 	return err == nil
-}
-
-func isDirectory(path string) bool {
-	info, err := os.Stat(path)
-	return err == nil && info.IsDir()
 }

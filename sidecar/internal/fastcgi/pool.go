@@ -1,3 +1,4 @@
+// Package fastcgi queries the ping and status endpoints of a php-fpm pool.
 package fastcgi
 
 import (
@@ -82,7 +83,11 @@ const poolTimeout = 2 * time.Second
 func get(ctx context.Context, address, path, query string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, poolTimeout)
 	defer cancel()
-	network, addr := split(address)
+	network := "tcp"
+	addr, isUnix := strings.CutPrefix(address, "unix:")
+	if isUnix {
+		network = "unix"
+	}
 	nc, err := new(net.Dialer).DialContext(ctx, network, addr)
 	if err != nil {
 		return nil, err

@@ -20,11 +20,11 @@ import (
 var layers = [][]string{
 	{"varint", "phpsession"},
 	{"wire", "store", "tenant"},
-	{"netserver", "presence", "journal"},
-	{"peers"},
+	{"client", "server", "locks/liveness", "journal"},
+	{"cluster/transport"},
 	{"cluster"},
 	{"locks"},
-	{"phpserver", "redisserver", "fastcgi", "gate", "admin"},
+	{"server/php", "server/redis", "server/gate", "server/admin", "fastcgi"},
 	{"config", "migrate"},
 	{"app"},
 	{"cmd/coatcheck"},
@@ -52,7 +52,7 @@ func layerOf(name string) int {
 
 func TestPackagesImportOnlyFromEarlierLayers(t *testing.T) {
 	seen := make(map[string]bool)
-	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
@@ -64,7 +64,8 @@ func TestPackagesImportOnlyFromEarlierLayers(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		name := strings.TrimPrefix(filepath.ToSlash(filepath.Dir(path)), "../")
+		name := strings.TrimPrefix(filepath.ToSlash(filepath.Dir(path)), "../../")
+		name = strings.TrimPrefix(name, "internal/")
 		seen[name] = true
 		layer, isPure := layerOf(name), slices.Contains(pure, name)
 		if layer < 0 {
@@ -73,6 +74,7 @@ func TestPackagesImportOnlyFromEarlierLayers(t *testing.T) {
 		for _, i := range file.Imports {
 			imported, _ := strconv.Unquote(i.Path.Value)
 			other, ours := strings.CutPrefix(imported, "github.com/coatcheck/coatcheck/sidecar/")
+			other = strings.TrimPrefix(other, "internal/")
 			if ours && layerOf(other) >= layer {
 				t.Errorf("%s (layer %d) imports %s (layer %d)", path, layer, other, layerOf(other))
 			}

@@ -9,14 +9,14 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // Import copies sessions from other stores into a daemon.
 type Import struct {
 	From     []Store
-	To       *php.Client
+	To       *client.Client
 	Prefix   string           // see SessionPrefix
 	DryRun   bool             // only read
 	Progress func(seen int)   // is called after each session; nil: nothing is

@@ -10,14 +10,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
-const (
-	// TicketHeader carries a ticket from the gate to the web server, and from PHP to the gate.
-	TicketHeader = "Coatcheck-Ticket"
-	// TicketParam is the FastCGI parameter that passes a ticket to PHP.
-	TicketParam = "COATCHECK_GATE_TICKET"
-	// AddressParam is the FastCGI parameter that tells PHP where to claim the ticket.
-	AddressParam = "COATCHECK_GATE_ADDRESS"
-)
+// TicketHeader carries a ticket from the gate to the web server, and from PHP to the gate.
+const TicketHeader = "Coatcheck-Ticket"
 
 // ServeHTTP serves the endpoints described in docs/gate.md.
 //

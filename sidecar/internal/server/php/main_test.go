@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
@@ -99,13 +100,13 @@ func (h *testServer) run() {
 
 // visitor is a client with its own connection.
 type visitor struct {
-	*Client
+	*client.Client
 	t testing.TB
 }
 
 func (h *testServer) visit() *visitor {
 	h.t.Helper()
-	c, err := Dial(h.t.Context(), h.path, "test/1")
+	c, err := client.Dial(h.t.Context(), h.path, "test/1")
 	check.Must(h.t, err)
 	h.t.Cleanup(func() { c.Close() })
 	return &visitor{c, h.t}
@@ -203,15 +204,6 @@ func (h *testServer) greeted() *rawConn {
 	r.send(hello(1))
 	r.expect(1)
 	return r
-}
-
-// response returns the frame of an answer.
-func response(id uint32, result func(*wire.Writer)) (frame []byte) {
-	w := wire.NewWriter(&frame)
-	w.Begin(id)
-	result(w)
-	w.End(0)
-	return frame
 }
 
 func hello(id uint32) []byte {

@@ -29,7 +29,7 @@ var knownScripts = func() map[string]*script {
 		for _, text := range texts {
 			normal, ok := normalLua([]byte(text))
 			if !ok {
-				panic("redisserver: a known script has no normal form: " + text)
+				panic("redis: a known script has no normal form: " + text)
 			}
 			known[normal] = s
 		}

@@ -1,4 +1,4 @@
-package fastcgi
+package demoserver
 
 import (
 	"io/fs"

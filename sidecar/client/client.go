@@ -1,4 +1,4 @@
-package php
+package client
 
 import (
 	"context"
@@ -160,7 +160,7 @@ func (c *Client) failed(ctx context.Context, what string, err error) error {
 func (c *Client) read() ([]byte, error) {
 	c.in = c.in[:0]
 	for {
-		frame, _, err := wire.Next(c.in, c.maxFrame+answerSlack)
+		frame, _, err := wire.Next(c.in, c.maxFrame+responseOverhead)
 		if !errors.Is(err, wire.ErrIncomplete) {
 			return frame, err
 		}
@@ -174,3 +174,5 @@ func (c *Client) read() ([]byte, error) {
 		}
 	}
 }
+
+const responseOverhead = 8 << 10

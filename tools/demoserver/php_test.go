@@ -1,4 +1,4 @@
-package fastcgi
+package demoserver
 
 import (
 	"bytes"
@@ -13,12 +13,13 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
+
+	"github.com/coatcheck/coatcheck/tests/check"
 )
 
 // startRealPHP starts a php-fpm with two workers, and returns its pool. It skips the test where
 // php-fpm is not installed.
-func startRealPHP(t *testing.T) *Pool {
+func startRealPHP(t *testing.T) string {
 	t.Helper()
 	var program string
 	for _, name := range []string{"php-fpm8.2", "/usr/sbin/php-fpm8.2", "php-fpm"} {
@@ -43,21 +44,14 @@ func startRealPHP(t *testing.T) *Pool {
 		cmd.Process.Signal(syscall.SIGTERM)
 		cmd.Wait()
 	})
-	pool := &Pool{Address: "unix:" + dir + "/fpm.sock", StatusAddress: "unix:" + dir + "/status.sock"}
-	for deadline := time.Now().Add(limit); ; time.Sleep(time.Millisecond) {
-		s, err := pool.Status(t.Context())
-		if s.Workers == 2 && s.Busy == 0 {
-			return pool
-		}
-		if time.Now().After(deadline) {
-			log, _ := os.ReadFile(dir + "/log")
-			t.Fatalf("php-fpm does not start: %+v, %v, %s", s, err, log)
-		}
-	}
+	address := "unix:" + dir + "/fpm.sock"
+	handler := &Handler{cfg: Config{FPMAddress: address, Timeout: limit}}
+	check.Until(t, "php-fpm responds", func() bool { return handler.Ping(t.Context()) == nil })
+	return address
 }
 
 func TestPHPSeesTheRequestAsUnderOtherServers(t *testing.T) {
-	f := serve(t, startRealPHP(t).Address, nil)
+	f := serve(t, startRealPHP(t), nil)
 	f.file("sub/dump.php", `<?php echo json_encode(['server' => $_SERVER, 'get' => $_GET, 'post' => $_POST, 'cookie' => $_COOKIE]);`)
 	body := "name=value&large=" + strings.Repeat("x", 1<<20)
 	r, err := http.NewRequest(http.MethodPost, f.URL+"/sub/dump.php/extra%20path?a=1", io.MultiReader(strings.NewReader(body)))
@@ -93,7 +87,7 @@ func TestPHPSeesTheRequestAsUnderOtherServers(t *testing.T) {
 }
 
 func TestPHPNeverRunsAnUpload(t *testing.T) {
-	f := serve(t, startRealPHP(t).Address, nil)
+	f := serve(t, startRealPHP(t), nil)
 	f.file("upload.jpg", `<?php echo 'RAN';`)
 	f.file("copy.php.bak", `<?php echo 'RAN';`)
 	for _, target := range []string{
@@ -110,7 +104,7 @@ func TestPHPNeverRunsAnUpload(t *testing.T) {
 // killed script is told so.
 func TestPHPAnswersManyVisitors(t *testing.T) {
 	pool := startRealPHP(t)
-	f := serve(t, pool.Address, nil)
+	f := serve(t, pool, nil)
 	f.file("page.php", `<?php echo 'early'; fastcgi_finish_request(); usleep(1000);`)
 	f.file("large.php", `<?php for ($i = 0; $i < 1000; $i++) { echo str_repeat('x', 5000); }`)
 	f.file("kill.php", `<?php exec('kill -9 ' . getmypid());`)
@@ -129,7 +123,7 @@ func TestPHPAnswersManyVisitors(t *testing.T) {
 		})
 	}
 	visitors.Wait()
-	if err := pool.Ping(t.Context()); err != nil {
+	if err := f.Config.Handler.(*Handler).Ping(t.Context()); err != nil {
 		t.Error(err)
 	}
 	r, err := http.Get(f.URL + "/half.php")

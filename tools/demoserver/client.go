@@ -1,4 +1,4 @@
-package fastcgi
+package demoserver
 
 import (
 	"bufio"
@@ -62,7 +62,7 @@ func (p *params) add(name, value string) {
 
 // request returns the records that open a request. php-fpm wants each variable whole within one
 // record, so there is one record for all.
-func (f *Front) request(r *http.Request, page page, size int64, extra map[string]string) ([]byte, error) {
+func (f *Handler) request(r *http.Request, page page, size int64, extra map[string]string) ([]byte, error) {
 	var p params
 	for name, value := range extra {
 		p.add(name, value)
@@ -128,12 +128,31 @@ func isOdd(r rune) bool {
 	return r != '-' && (r < '0' || r > '9') && (r < 'A' || r > 'Z') && (r < 'a' || r > 'z')
 }
 
-// split divides "unix:/path" or "host:port" into the arguments of net.Dial.
-func split(address string) (network, addr string) {
+func dial(ctx context.Context, address string) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: dialTimeout}
 	if path, ok := strings.CutPrefix(address, "unix:"); ok {
-		return "unix", path
+		return dialer.DialContext(ctx, "unix", path)
 	}
-	return "tcp", address
+	return dialer.DialContext(ctx, "tcp", address)
+}
+
+// Ping checks that a php-fpm worker responds. The pool must set ping.path = /ping.
+func (f *Handler) Ping(ctx context.Context) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "/ping", nil)
+	if err != nil {
+		return err
+	}
+	request, err := f.request(r, page{script: "ping"}, 0, nil)
+	if err != nil {
+		return err
+	}
+	a, err := f.ask(ctx, request, &body{}, io.Discard)
+	if err != nil {
+		return err
+	}
+	defer a.close()
+	_, err = a.readHead(http.Header{})
+	return err
 }
 
 // conn is a connection to php-fpm, which may be silent for the time-out. An end of the connection
@@ -172,9 +191,8 @@ type answer struct {
 
 // ask sends a request over a new connection. Connections are not kept, because a kept one occupies
 // a worker (docs/decisions, 0002). The caller closes the answer.
-func (f *Front) ask(ctx context.Context, request []byte, b *body, stderr io.Writer) (*answer, error) {
-	dialer := net.Dialer{Timeout: dialTimeout}
-	nc, err := dialer.DialContext(ctx, f.network, f.address)
+func (f *Handler) ask(ctx context.Context, request []byte, b *body, stderr io.Writer) (*answer, error) {
+	nc, err := dial(ctx, f.cfg.FPMAddress)
 	switch {
 	case errors.Is(err, syscall.EAGAIN): // the queue of a Unix socket is full
 		return nil, errBusy

@@ -1,7 +1,6 @@
-// Package fastcgi connects HTTP and php-fpm. [Front] serves a document root with PHP scripts and
-// static files, for demonstrations and tests. [Pool] asks a php-fpm pool for its ping and status.
+// Package demoserver serves PHP scripts and static files for the demo and the tests.
 //
-// Guarantees of the Front:
+// Guarantees of the Handler:
 //
 //   - A script runs only if its own name ends in ".php" and it is a regular file below the document
 //     root. /app.php/rest runs app.php with PATH_INFO "/rest"; /photo.jpg/x.php runs nothing.
@@ -13,7 +12,7 @@
 //     begins, the visitor gets a status that says why. After that, the connection is closed.
 //   - No error that a visitor sees has a path or an address of this host. Logs have no query, no
 //     body and no whole cookie.
-package fastcgi
+package demoserver
 
 import (
 	"bytes"
@@ -33,35 +32,36 @@ import (
 
 // Config says which pool serves which document root.
 type Config struct {
-	Address  string // of php-fpm: "unix:/path/to.sock" or "host:port"
-	Docroot  string // php-fpm must see it under the same path
-	Fallback string // the script for paths that name no file, such as "/index.php"; empty: none
+	FPMAddress string // of php-fpm: "unix:/path/to.sock" or "host:port"
+	Docroot    string // php-fpm must see it under the same path
+	Fallback   string // the script for paths that name no file, such as "/index.php"; empty: none
 
 	// Timeout is how long php-fpm may be silent, and how long a visitor may take to accept one
 	// piece of the answer. A request's body may take five times as long. Default: a minute.
 	Timeout time.Duration
 
-	// Admit, if not nil, blocks until a request may enter php-fpm and returns additional FastCGI
-	// parameters for it. An error rejects the request with status 503.
-	Admit func(*http.Request) (map[string]string, error)
+	GateAddress string
 
 	// Logger gets failures, and what PHP writes to its error stream.
 	Logger *slog.Logger
 }
 
-// Front is an [http.Handler] that serves a document root through php-fpm.
-type Front struct {
-	cfg              Config
-	network, address string
-	site             site
+// Handler is an [http.Handler] that serves a document root through php-fpm.
+type Handler struct {
+	cfg  Config
+	gate *gateClient
+	site site
 }
 
-// NewFront opens the document root. It does not connect to php-fpm yet. The caller closes the Front
+// Open opens the document root. It does not connect to php-fpm yet. The caller closes the Handler
 // when the HTTP server has stopped.
-func NewFront(cfg Config) (*Front, error) {
+func Open(cfg Config) (*Handler, error) {
 	cfg.Timeout = cmp.Or(cfg.Timeout, time.Minute)
-	f := &Front{cfg: cfg}
-	f.network, f.address = split(cfg.Address)
+	f := &Handler{cfg: cfg}
+	f.cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+	if cfg.GateAddress != "" {
+		f.gate = newGateClient(cfg.GateAddress, cfg.Timeout)
+	}
 	dir, err := filepath.Abs(cfg.Docroot)
 	if err == nil {
 		dir, err = filepath.EvalSymlinks(dir)
@@ -77,7 +77,7 @@ func NewFront(cfg Config) (*Front, error) {
 }
 
 // Close closes the document root.
-func (f *Front) Close() error { return f.site.root.Close() }
+func (f *Handler) Close() error { return f.site.root.Close() }
 
 // failure is why a request fails: the status and the sentence for the visitor.
 type failure struct {
@@ -105,7 +105,7 @@ var (
 
 // ServeHTTP answers with the output of a script, a static file, a redirect to the name of a
 // directory with its slash, or a failure.
-func (f *Front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (f *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	out := &visitor{w, http.NewResponseController(w), f.cfg.Timeout}
 	defer out.control.SetWriteDeadline(time.Time{}) // for the next answer on the connection
 	p, err := f.site.find(r.URL.Path)
@@ -131,7 +131,7 @@ func (f *Front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // logFailure logs an error, and returns what the visitor is told. The URL is not logged, because it
 // can contain secrets.
-func (f *Front) logFailure(r *http.Request, script string, err error) *failure {
+func (f *Handler) logFailure(r *http.Request, script string, err error) *failure {
 	why, level := errOther, slog.LevelWarn
 	errors.As(err, &why)
 	if why.status < http.StatusInternalServerError || r.Context().Err() != nil {
@@ -156,16 +156,17 @@ func (v *visitor) Write(p []byte) (int, error) {
 
 // serveScript runs a script. An error means that nothing was sent to the visitor yet. After a later
 // failure it closes the visitor's connection: nothing else shows that the answer is not whole.
-func (f *Front) serveScript(w *visitor, r *http.Request, p page) error {
+func (f *Handler) serveScript(w *visitor, r *http.Request, p page) error {
 	b, err := f.readBody(w, r)
 	if err != nil {
 		return err
 	}
 	defer b.file.Close() // without a file this does nothing
 	var extra map[string]string
-	if f.cfg.Admit != nil {
-		if extra, err = f.cfg.Admit(r); err != nil {
-			return fmt.Errorf("%w: %w", errNotAdmitted, err)
+	if f.gate != nil {
+		extra, err = f.gate.acquireTicket(r)
+		if errors.Is(err, errNotAdmitted) {
+			return err
 		}
 	}
 	request, err := f.request(r, p, b.size, extra)
@@ -207,7 +208,7 @@ type body struct {
 	file *os.File // has no name, so that it goes away with this process; nil: there is none
 }
 
-func (f *Front) readBody(w *visitor, r *http.Request) (*body, error) {
+func (f *Handler) readBody(w *visitor, r *http.Request) (*body, error) {
 	if r.ContentLength == 0 {
 		return &body{Reader: http.NoBody}, nil
 	}

@@ -1,9 +1,8 @@
-package fastcgi
+package demoserver
 
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -75,7 +74,7 @@ func rec(kind byte, content string) string {
 
 var endOK, endOverloaded = rec(typeEnd, "\x00\x00\x00\x00\x00\x00\x00\x00"), rec(typeEnd, "\x00\x00\x00\x00\x02\x00\x00\x00")
 
-// fixture is a Front behind an HTTP server.
+// fixture is a Handler behind an HTTP server.
 type fixture struct {
 	*httptest.Server
 	t       *testing.T
@@ -88,11 +87,11 @@ func serve(t *testing.T, address string, change func(*Config)) *fixture {
 	t.Helper()
 	f := &fixture{t: t, docroot: t.TempDir()}
 	f.file("index.php", "")
-	cfg := Config{Address: address, Docroot: f.docroot, Logger: slog.New(slog.NewTextHandler(&f.log, &slog.HandlerOptions{Level: slog.LevelDebug}))}
+	cfg := Config{FPMAddress: address, Docroot: f.docroot, Logger: slog.New(slog.NewTextHandler(&f.log, &slog.HandlerOptions{Level: slog.LevelDebug}))}
 	if change != nil {
 		change(&cfg)
 	}
-	front, err := NewFront(cfg)
+	front, err := Open(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -460,40 +459,6 @@ func FuzzAnswer(f *testing.F) {
 			t.Fatalf("an error that is no failure: %v", err)
 		}
 	})
-}
-
-func TestThePoolCountsWorkersByTheirStates(t *testing.T) {
-	var page string
-	pool := Pool{Address: startPHP(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/status" && page == "" {
-			w.WriteHeader(http.StatusNotFound)
-		}
-		io.WriteString(w, page)
-	})}
-	if _, err := pool.Status(t.Context()); err == nil || !strings.Contains(err.Error(), "pm.status_path = /status") || !strings.Contains(err.Error(), "404") {
-		t.Errorf("a pool without a status page: %v", err)
-	}
-	var processes []string
-	for _, state := range []string{"Idle", "Running", "Reading headers", "Finishing", `Running","request uri":"/status?json&full`, "Ending", "(null)"} {
-		processes = append(processes, `{"state":"`+state+`"}`)
-	}
-	page = `{"pool":"www","listen queue":4,"active processes":9,"processes":[` + strings.Join(processes, ",") + `]}`
-	if s, err := pool.Status(t.Context()); err != nil || s != (Status{Pool: "www", Workers: 7, Busy: 3, Queue: 4}) {
-		t.Errorf("%+v %v", s, err)
-	}
-	if err := pool.Ping(t.Context()); err != nil {
-		t.Error(err)
-	}
-	page = page[:100]
-	if s, err := pool.Status(t.Context()); err == nil {
-		t.Errorf("half a status is taken for %+v", s)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	pool.Address = startRaw(t, func(c net.Conn) { io.Copy(io.Discard, c) })
-	if err := pool.Ping(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a pool whose workers are busy: %v", err)
-	}
 }
 
 func TestFailureLog_OmitsURL(t *testing.T) {

@@ -1,4 +1,4 @@
-package php
+package client
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package php
+package client
 
 import (
 	"context"
@@ -122,4 +122,13 @@ func TestARequestAboveTheDaemonsLimitIsNotSent(t *testing.T) {
 	if r, err := c.Call(t.Context(), "server.ping", nil); err != nil || r != "fine" {
 		t.Errorf("the next request: %v, %v", r, err)
 	}
+}
+
+// response returns the frame of an answer.
+func response(id uint32, result func(*wire.Writer)) (frame []byte) {
+	w := wire.NewWriter(&frame)
+	w.Begin(id)
+	result(w)
+	w.End(0)
+	return frame
 }

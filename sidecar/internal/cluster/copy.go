@@ -7,8 +7,6 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
-
-	"github.com/coatcheck/coatcheck/sidecar/internal/varint"
 )
 
 // A replica copies the group's shards from its leader when its log is too old, or when its store
@@ -79,18 +77,20 @@ func (g *group) endPull() {
 func (g *group) ask() {
 	p := g.pull
 	p.asked, g.e.copying = g.e.cfg.Clock(), g.e.ticks+chores
-	g.e.item(hostOf(g.leader), itemPull, g.n, p.id, p.term, g.log.applied, p.shard, uint64(len(p.data)))
+	g.e.enqueue(hostOf(g.leader), &item{Group: g.n, SnapshotRequest: &snapshotRequest{
+		TransferID: p.id, Term: p.term, Applied: g.log.applied, Shard: p.shard, Offset: uint64(len(p.data)),
+	}})
 }
 
 // give answers a host that copies this group. If this store lacks entries that the other host has
 // applied, it does not answer, and the host asks again.
-func (g *group) give(to uint64, r *reader) {
-	id, term, applied, shard, offset := r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Uint()
+func (g *group) give(to uint64, req *snapshotRequest) {
+	id, shard, offset := req.TransferID, req.Shard, req.Offset
 	var ahead position
 	if shard == shardsPerGroup {
 		ahead = g.logAll()
 	}
-	if r.Err != nil || g.node == nil || g.state != raft.StateLeader || term != g.term || applied > g.log.applied {
+	if g.node == nil || g.state != raft.StateLeader || req.Term != g.term || req.Applied > g.log.applied {
 		return
 	}
 	x := g.copies[to]
@@ -104,27 +104,29 @@ func (g *group) give(to uint64, r *reader) {
 	case shard < shardsPerGroup:
 		x.next, x.data = shard+1, g.e.cfg.Store.Copy(x.data[:0], g.n*shardsPerGroup+int(shard))
 	default:
-		x.next, x.data = shard+1, appendUint(x.base.append(nil), ahead.index, ahead.term)
+		x.next, x.data = shard+1, appendMessage(nil, newSnapshotMetadata(x.base, ahead))
 	}
 	x.asked = g.e.cfg.Clock()
 	g.copies[to] = x
 	if size := uint64(len(x.data)); shard+1 == x.next && offset < size {
-		p := g.e.item(to, itemPart, g.n, id, shard, offset, size)
-		p.out = varint.AppendBytes(p.out, x.data[offset:min(offset+partSize, size)])
+		g.e.enqueue(to, &item{Group: g.n, SnapshotChunk: &snapshotChunk{
+			TransferID: id, Shard: shard, Offset: offset, ShardSize: size,
+			Data: x.data[offset:min(offset+partSize, size)],
+		}})
 	}
 }
 
 // got handles a part that the leader sent.
-func (g *group) got(from uint64, r *reader) {
-	id, shard, offset, size, data := r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Bytes()
+func (g *group) got(from uint64, chunk *snapshotChunk) {
+	shard := chunk.Shard
 	p, now := g.pull, g.e.cfg.Clock()
-	if r.Err != nil || p == nil || hostOf(g.leader) != from || p.term != g.term || now-p.moved > giveUpAfter ||
-		p.id != id || p.shard != shard || uint64(len(p.data)) != offset {
+	if p == nil || hostOf(g.leader) != from || p.term != g.term || now-p.moved > giveUpAfter ||
+		p.id != chunk.TransferID || p.shard != shard || uint64(len(p.data)) != chunk.Offset {
 		return
 	}
-	p.moved, p.data = now, append(p.data, data...)
+	p.moved, p.data = now, append(p.data, chunk.Data...)
 	switch {
-	case uint64(len(p.data)) < size:
+	case uint64(len(p.data)) < chunk.ShardSize:
 	case shard < shardsPerGroup:
 		if shard == 0 { // the store does not match the log until the copy is complete
 			g.disown()
@@ -134,8 +136,11 @@ func (g *group) got(from uint64, r *reader) {
 		g.e.take(p.data)
 		p.shard, p.data = shard+1, p.data[:0]
 	default:
-		r = newReader(p.data)
-		g.copied(r.base(), r.position())
+		var metadata snapshotMetadata
+		if _, err := decodeMessage(p.data, &metadata); err != nil {
+			panic(err) // guard stops the replica
+		}
+		g.copied(metadata.toBase(), metadata.Ahead.toPosition())
 		return
 	}
 	g.ask()

@@ -2,7 +2,7 @@ package cluster
 
 import (
 	"cmp"
-	"encoding/binary"
+	"errors"
 	"fmt"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -18,16 +18,32 @@ type Disk interface {
 	Flush(then func()) bool
 }
 
-// The records of an Engine on disk. Their kinds differ from those of the store's records, which are
-// in the same files.
+// A WAL record is a kind byte followed by a walRecord. The kinds are permanent. They start at 0x80
+// because the store's records share the same files.
 const (
-	recBase   byte = 0x80 + iota // start of a replica's log: group, id, base, ahead
-	recEntry                     // group, entry
-	recState                     // group, term, vote, commit
-	recAhead                     // group, id, ahead
-	recClock                     // group, offset of its time
-	recOrigin                    // 0, origin
+	recBase   byte = 0x80 // starts a replica's log: ReplicaID, Snapshot
+	recEntry  byte = 0x81 // Entry
+	recState  byte = 0x82 // Term, Vote, Commit
+	recAhead  byte = 0x83 // ReplicaID, Ahead
+	recClock  byte = 0x84 // ClockOffset
+	recOrigin byte = 0x85 // ClusterUUID
 )
+
+// walRecord is the body of a WAL record. It evolves by the rules in message.go.
+type walRecord struct {
+	Group       int              `cbor:"1,keyasint,omitempty"`
+	ReplicaID   uint64           `cbor:"2,keyasint,omitempty"`
+	Snapshot    snapshotMetadata `cbor:"3,keyasint,omitzero"`
+	Entry       logEntry         `cbor:"4,keyasint,omitempty"`
+	Term        uint64           `cbor:"5,keyasint,omitempty"`
+	Vote        uint64           `cbor:"6,keyasint,omitempty"`
+	Commit      uint64           `cbor:"7,keyasint,omitempty"`
+	Ahead       logPosition      `cbor:"8,keyasint,omitempty"`
+	ClockOffset int64            `cbor:"9,keyasint,omitempty"`
+	ClusterUUID uint64           `cbor:"10,keyasint,omitempty"`
+}
+
+func (r *walRecord) validate() error { return errors.Join(validateGroup(r.Group), r.Entry.validate()) }
 
 // replay is a replica on disk.
 type replay struct {
@@ -41,45 +57,39 @@ type replay struct {
 
 // Restore reads a record from disk. All records must be passed in their order before Start.
 func (e *Engine) Restore(record []byte) error {
-	r := newReader(record)
-	kind, n := r.Byte(), r.group()
-	if r.Err != nil {
-		return r.Err
+	kind, body := splitKind(record)
+	var r walRecord
+	if _, err := decodeMessage(body, &r); err != nil {
+		return err
 	}
-	was := &e.kept[n]
+	was := &e.kept[r.Group]
 	switch kind {
 	case recBase:
-		x := replay{id: r.Uint(), base: r.base(), ahead: r.position()}
-		if r.Err == nil && hostOf(x.id) != e.cfg.ID {
+		x := replay{id: r.ReplicaID, base: r.Snapshot.toBase(), ahead: r.Snapshot.Ahead.toPosition()}
+		if hostOf(x.id) != e.cfg.ID {
 			return fmt.Errorf("the journal belongs to node %s, and this is node %s: empty the data directory to join as a new host",
 				hostName(hostOf(x.id)), hostName(e.cfg.ID))
 		}
 		if x.id == was.id {
 			x.hard = was.hard
 		}
-		if r.Err == nil {
-			*was = x
-		}
+		*was = x
 	case recAhead:
-		was.id, was.ahead = r.Uint(), r.position()
+		was.id, was.ahead = r.ReplicaID, r.Ahead.toPosition()
 	case recOrigin:
-		e.origin = r.Uint()
+		e.origin = r.ClusterUUID
 	case recClock:
-		c := &e.groups[n].clock
-		c.kept = r.Int()
+		c := &e.groups[r.Group].clock
+		c.kept = r.ClockOffset
 		c.offset.Store(c.kept)
 	case recState:
-		was.hard = &pb.HardState{Term: new(r.Uint()), Vote: new(r.Uint()), Commit: new(r.Uint())}
+		was.hard = &pb.HardState{Term: new(r.Term), Vote: new(r.Vote), Commit: new(r.Commit)}
 	case recEntry:
-		entry := r.entry()
-		entry.Data = append([]byte(nil), entry.Data...)
-		if r.Err == nil {
-			was.add(entry)
-		}
+		was.add(r.Entry.toRaft())
 	default:
-		r.Fail("a record's kind is unknown; a newer version may have written it")
+		return fmt.Errorf("%w: unknown WAL record kind %#x, possibly from a newer version", errMessage, kind)
 	}
-	return r.Err
+	return nil
 }
 
 // Discard drops all that Restore has read, because the disk is damaged. This host then gets new
@@ -140,31 +150,33 @@ func (x *replay) emit(n int, ahead position, emit func(record []byte)) {
 	emit(x.start(n, ahead))
 	emit(encodeState(n, x.hard))
 	for _, entry := range x.entries {
-		emit(appendEntry(appendHead(nil, recEntry, n), entry))
+		emit(appendWALEntry(nil, n, entry))
 	}
 }
 
 // start encodes the start of the log.
 func (x *replay) start(n int, ahead position) []byte {
-	return appendUint(x.base.append(appendUint(appendHead(nil, recBase, n), x.id)), ahead.index, ahead.term)
+	return appendMessage([]byte{recBase}, &walRecord{Group: n, ReplicaID: x.id, Snapshot: newSnapshotMetadata(x.base, ahead)})
 }
 
 func encodeAhead(n int, id uint64, ahead position) []byte {
-	return appendUint(appendHead(nil, recAhead, n), id, ahead.index, ahead.term)
+	return appendMessage([]byte{recAhead}, &walRecord{Group: n, ReplicaID: id, Ahead: newLogPosition(ahead)})
 }
 
-func encodeOrigin(origin uint64) []byte { return appendUint(appendHead(nil, recOrigin, 0), origin) }
+func encodeOrigin(origin uint64) []byte {
+	return appendMessage([]byte{recOrigin}, &walRecord{ClusterUUID: origin})
+}
 
 func encodeClock(n int, offset int64) []byte {
-	return binary.AppendVarint(appendHead(nil, recClock, n), offset)
+	return appendMessage([]byte{recClock}, &walRecord{Group: n, ClockOffset: offset})
 }
 
 func encodeState(n int, s *pb.HardState) []byte {
-	return appendUint(appendHead(nil, recState, n), s.GetTerm(), s.GetVote(), s.GetCommit())
+	return appendMessage([]byte{recState}, &walRecord{Group: n, Term: s.GetTerm(), Vote: s.GetVote(), Commit: s.GetCommit()})
 }
 
-func appendHead(b []byte, kind byte, group int) []byte {
-	return appendUint(append(b, kind), uint64(group))
+func appendWALEntry(b []byte, group int, e *pb.Entry) []byte {
+	return appendMessage(append(b, recEntry), &walRecord{Group: group, Entry: newLogEntry(e)})
 }
 
 func (e *Engine) take(record []byte) {

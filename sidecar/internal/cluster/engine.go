@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"math/bits"
@@ -119,7 +118,7 @@ type Engine struct {
 	leaving  bool       // this host should have no replicas
 	said     condition  // this host's condition, as sent to other hosts
 	hosts    []Host     // the members as of the last tick, sorted by ID
-	format   byte       // of the entries that this host writes
+	packet   []byte     // reusable buffer for the packet being sent
 
 	origin    uint64 // tells this cluster from others; 0: unknown
 	forgotten []Host // forgotten hosts that still have replicas
@@ -139,14 +138,13 @@ type silence struct{ hosts, others []uint64 }
 type peer struct {
 	id    uint64
 	is    condition
-	reads byte  // the newest format that it reads; 0: unknown
 	heard int64 // time of its last packet, ms
 	seen  int   // tick of its last packet, or in which this host first knew of it
 	gone  forgetting
 
 	foreign bool // see isForeign
 
-	out    []byte // the next packet
+	out    []byte // encoded items of the next packet
 	urgent bool   // an answer waits for what is in out
 	asks   bool   // out has entries that the host answers at once
 
@@ -170,7 +168,7 @@ func New(cfg Config) *Engine {
 	cfg.Expect = max(1, cfg.Expect)
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	cfg.Metrics = cmp.Or(cfg.Metrics, NewMetrics(prometheus.NewRegistry()))
-	e := &Engine{cfg: cfg, m: cfg.Metrics, format: oldest, hosts: []Host{{ID: cfg.ID}}}
+	e := &Engine{cfg: cfg, m: cfg.Metrics, hosts: []Host{{ID: cfg.ID}}}
 	e.shardClock = func(shard int) int64 { return e.groups[groupOf(shard)].clock.now(e.cfg.Clock()) }
 	e.changed.Store(new(make(chan struct{})))
 	e.silent.Store(&silence{})
@@ -220,7 +218,11 @@ func (e *Engine) Tick() { e.post(e.tick) }
 
 // Receive handles a packet and owns it.
 func (e *Engine) Receive(from uint64, packet []byte) {
-	e.post(func() { e.receive(hostOf(from), packet) })
+	e.post(func() {
+		if err := e.receive(hostOf(from), packet); err != nil {
+			e.cfg.Log.Warn("dropped malformed packet", "node", hostName(hostOf(from)), "error", err)
+		}
+	})
 }
 
 // mostRounds is how many rounds of events a caller handles before a new goroutine takes over.
@@ -401,34 +403,30 @@ func (e *Engine) heardWithin(id uint64, ticks int64) bool {
 	return id == e.cfg.ID || e.cfg.Clock()-e.peer(id).heard < ticks*Tick.Milliseconds()
 }
 
-// item adds an item, which begins with numbers, to the packet for a host.
-func (e *Engine) item(to uint64, kind itemKind, group int, numbers ...uint64) *peer {
+// enqueue adds an item to the next packet for a node. It does not retain m.
+func (e *Engine) enqueue(to uint64, m *item) {
 	p := e.peer(to)
 	if len(p.out) > packetSize && !e.holding {
 		e.send(p)
 	}
 	e.greet(p)
-	p.out = appendUint(appendUint(append(p.out, byte(kind)), uint64(group)), numbers...)
-	return p
+	p.out = appendMessage(p.out, m)
 }
 
-// greet makes sure that there is a packet for a host.
-func (e *Engine) greet(p *peer) {
-	if p.urgent = true; len(p.out) == 0 {
-		p.out = append(p.out, make([]byte, headSize)...)
-	}
-}
+// greet schedules a packet for a node, even if there are no items to send.
+func (e *Engine) greet(p *peer) { p.urgent = true }
 
 func (e *Engine) send(p *peer) {
 	if p.asks {
 		p.unanswered++
 	}
-	p.out[0], p.out[1] = byte(e.said), newest
-	binary.BigEndian.PutUint64(p.out[2:], e.origin)
-	e.cfg.Send(p.id, p.out)
+	e.packet = appendMessage(e.packet[:0], &packetHeader{Condition: e.said, ClusterUUID: e.origin})
+	e.packet = append(e.packet, p.out...)
+	e.cfg.Send(p.id, e.packet)
 	p.urgent, p.asks = false, false
 	if p.out = p.out[:0]; cap(p.out) > 4*lazySize {
 		p.out = nil
+		e.packet = nil
 	}
 }
 
@@ -449,38 +447,40 @@ func (e *Engine) endLazy() {
 	e.lazy = false
 	for _, p := range e.peers {
 		e.answered(p, p.unanswered)
-		p.urgent = len(p.out) > 0
+		p.urgent = p.urgent || len(p.out) > 0
 	}
 	e.sendAll()
 }
 
 // receive handles a packet.
-func (e *Engine) receive(from uint64, packet []byte) {
-	p := e.peer(from)
-	if len(packet) < headSize || e.isForeign(p, condition(packet[0]), binary.BigEndian.Uint64(packet[2:])) {
-		return
+func (e *Engine) receive(from uint64, packet []byte) error {
+	var header packetHeader
+	items, err := decodeMessage(packet, &header)
+	if err != nil {
+		return err
 	}
-	r := newReader(packet[headSize:])
-	p.is, p.reads, p.heard = condition(packet[0]), packet[1], e.cfg.Clock()
+	p := e.peer(from)
+	if e.isForeign(p, header.Condition, header.ClusterUUID) {
+		return nil
+	}
+	p.is, p.heard = header.Condition, e.cfg.Clock()
 	p.seen, p.gone = e.ticks, forgetting{}
 	e.answered(p, 1)
-	for len(r.B) > 0 && r.Err == nil {
-		kind := itemKind(r.Byte())
-		g := &e.groups[r.group()]
-		if r.Err == nil {
-			g.guard(func() { g.receive(from, kind, r) })
+	for len(items) > 0 {
+		var m item
+		if items, err = decodeMessage(items, &m); err != nil {
+			return err
 		}
+		g := &e.groups[m.Group]
+		g.guard(func() { g.receive(from, &m) })
 	}
-	if r.Err != nil {
-		e.cfg.Log.Warn("a packet of another host cannot be read", "host", hostName(from), "error", r.Err)
-	}
+	return nil
 }
 
 // tick does the work of every Tick.
 func (e *Engine) tick() {
 	e.ticks++
 	e.meet()
-	e.chooseFormat()
 	e.said = e.condition()
 	e.tellForgotten()
 	e.claim()
@@ -525,7 +525,7 @@ func (e *Engine) tellRoutes(host uint64) {
 	}
 	for n := range e.routes {
 		if r := e.routes[n].Load(); r.host != 0 && r.host != e.cfg.ID && r.host != host {
-			e.item(host, itemRoute, n, r.host, r.term)
+			e.enqueue(host, &item{Group: n, Route: &routeHint{Leader: r.host, Term: r.term}})
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 const (
 	questionCommand byte = iota + 1
 	questionWake
-	questionPass // the id of the leader as 8 bytes, and a questionCommand
+	questionPass // a relayHeader, then a questionCommand
 )
 
 // Routing is the configuration of an Executor.

@@ -49,9 +49,9 @@ func FuzzServe(f *testing.F) {
 	} {
 		body := store.AppendCommand(nil, &c)
 		f.Add(append([]byte{questionCommand}, body...))
-		f.Add(append([]byte{questionPass, 0, 0, 0, 0, 0, 0, 0, 1, questionCommand}, body...))
+		f.Add(slices.Concat(appendMessage([]byte{questionPass}, &relayHeader{Leader: 1}), []byte{questionCommand}, body))
 	}
-	f.Add([]byte{questionWake, 1, 1, 1, 'k'})
+	f.Add(appendNames([]byte{questionWake}, []name{{key: "k"}}))
 	f.Fuzz(func(_ *testing.T, question []byte) {
 		answered := make(chan struct{})
 		a.Serve(over, w.hosts[1].id, question, func([]byte, error) { close(answered) })

@@ -346,7 +346,7 @@ func (g *group) propose() bool {
 		return false
 	}
 	for i, c := range chunks {
-		if err := g.node.Propose(encodeEntry(c.data, g.e.format)); err != nil {
+		if err := g.node.Propose(c.data); err != nil {
 			g.pending.putBack(chunks[i:]) // the core drops proposals while it transfers the lead
 			g.e.m.dropped.Inc()
 			return false
@@ -398,7 +398,7 @@ func (g *group) extend(entries []*pb.Entry) {
 			g.spoil("its last changes are in no log")
 		}
 		if g.e.cfg.Disk != nil {
-			g.e.scratch = appendEntry(appendHead(g.e.scratch[:0], recEntry, g.n), e)
+			g.e.scratch = appendWALEntry(g.e.scratch[:0], g.n, e)
 			g.e.take(g.e.scratch)
 		}
 		if g.state != raft.StateLeader || e.GetTerm() != g.term {
@@ -441,8 +441,8 @@ func (g *group) apply(m *pb.Message) {
 		case e.GetTerm() == g.own.term && e.GetIndex() <= g.own.index:
 			// It was decided here, so the store has it.
 		default:
-			for r := newReader(recordsOf(e.GetData())); len(r.B) > 0; {
-				g.restore(r.Bytes())
+			if err := forEachEntryRecord(e.GetData(), g.restore); err != nil {
+				panic(err) // guard stops the replica
 			}
 		}
 		g.log.applied = e.GetIndex()
@@ -590,8 +590,9 @@ func (g *group) send(m envelope) {
 			return
 		}
 	}
-	g.e.item(to.id, itemRaft, g.n)
-	to.out, to.urgent, to.asks = m.append(to.out), urgent, to.asks || asks
+	g.e.enqueue(to.id, &item{Group: g.n, Raft: newRaftMessage(m)})
+	to.urgent = urgent
+	to.asks = to.asks || asks
 }
 
 // isPrompt reports whether a replica must get new entries at once. Of three voters, the leader and
@@ -648,50 +649,32 @@ func (g *group) progress(id uint64) (of tracker.Progress) {
 }
 
 // receive handles an item of a packet.
-func (g *group) receive(from uint64, kind itemKind, r *reader) {
-	switch kind {
-	case itemRaft:
-		if m := r.envelope(); r.Err == nil {
-			g.step(from, m)
+func (g *group) receive(from uint64, m *item) {
+	switch {
+	case m.Raft != nil:
+		g.step(from, m.Raft.toEnvelope())
+	case m.Leadership != nil:
+		g.told(from, m.Leadership.Term, m.Leadership.ReplicaStatus, m.Leadership.Config.toRaft())
+	case m.Removal != nil:
+		g.e.toldForgotten(m.Removal.Node, m.Removal.Force)
+	case m.Claim != nil:
+		g.claimed(from, m.Claim.toPosition())
+	case m.Route != nil:
+		g.e.learn(g.n, m.Route.Leader, m.Route.Term)
+	case m.Invite != nil:
+		g.invited(from, m.Invite.Term, m.Invite.LastReplicaID)
+	case m.Accept != nil:
+		if hostOf(m.Accept.ReplicaID) == from {
+			g.accepted(m.Accept.ReplicaID)
 		}
-	case itemLead:
-		if term, part, conf := r.Uint(), r.Uint(), r.conf(); r.Err == nil {
-			g.told(from, term, part, conf)
-		}
-	case itemForget:
-		if host, force := r.Uint(), r.bool(); r.Err == nil {
-			g.e.toldForgotten(host, force)
-		}
-	case itemClaim:
-		if end := r.position(); r.Err == nil {
-			g.claimed(from, end)
-		}
-	case itemRoute:
-		if host, term := r.Uint(), r.Uint(); r.Err == nil {
-			g.e.learn(g.n, host, term)
-		}
-	case itemInvite:
-		if term, last := r.Uint(), r.Uint(); r.Err == nil {
-			g.invited(from, term, last)
-		}
-	case itemAccept:
-		if id := r.Uint(); r.Err == nil && hostOf(id) == from {
-			g.accepted(id)
-		}
-	case itemEvict:
-		if bytes, tenant := r.Uint(), r.string(); r.Err == nil {
-			g.evict(tenant, int64(bytes))
-		}
-	case itemPull:
-		g.give(from, r)
-	case itemPart:
-		g.got(from, r)
-	case itemStart:
-		if conf := r.conf(); r.Err == nil {
-			g.start(conf)
-		}
-	default:
-		r.Fail("an item is of an unknown kind")
+	case m.Evict != nil:
+		g.evict(m.Evict.Tenant, m.Evict.Bytes)
+	case m.SnapshotRequest != nil:
+		g.give(from, m.SnapshotRequest)
+	case m.SnapshotChunk != nil:
+		g.got(from, m.SnapshotChunk)
+	case m.Bootstrap != nil:
+		g.start(m.Bootstrap.toRaft())
 	}
 }
 

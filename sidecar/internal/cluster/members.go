@@ -151,10 +151,10 @@ func (e *Engine) meet() {
 }
 
 // tellAll adds an item to the packets for all connected members.
-func (e *Engine) tellAll(kind itemKind, group int, numbers ...uint64) {
+func (e *Engine) tellAll(m *item) {
 	for _, h := range e.hosts {
 		if h.Connected && h.ID != e.cfg.ID {
-			e.item(h.ID, kind, group, numbers...)
+			e.enqueue(h.ID, m)
 		}
 	}
 }
@@ -162,10 +162,8 @@ func (e *Engine) tellAll(kind itemKind, group int, numbers ...uint64) {
 // tellForgotten tells the members which hosts this one has forgotten.
 func (e *Engine) tellForgotten() {
 	for _, h := range e.forgotten {
-		if f := e.peer(h.ID).gone; f.own && f.force {
-			e.tellAll(itemForget, 0, h.ID, 1)
-		} else if f.own {
-			e.tellAll(itemForget, 0, h.ID, 0)
+		if f := e.peer(h.ID).gone; f.own {
+			e.tellAll(&item{Removal: &removalNotice{Node: h.ID, Force: f.force}})
 		}
 	}
 }
@@ -186,7 +184,7 @@ func (e *Engine) claim() {
 	})
 	for n, g := range e.all() {
 		if forced {
-			e.tellAll(itemClaim, n, g.logEnd().index, g.logEnd().term)
+			e.tellAll(&item{Group: n, Claim: new(newLogPosition(g.logEnd()))})
 		}
 		if !agreed || !g.isLost() {
 			e.yielded[n] = e.ticks

@@ -1,9 +1,5 @@
 package cluster
 
-import (
-	"github.com/coatcheck/coatcheck/sidecar/internal/varint"
-)
-
 // mayEvict reports whether the store may evict values of a shard. Only a leader changes a group.
 func (e *Engine) mayEvict(shard int) bool {
 	l := e.groups[groupOf(shard)].lead.Load()
@@ -21,8 +17,7 @@ func (e *Engine) askToEvict() {
 			case g.leader == g.id:
 				g.evict(tenant, share)
 			default:
-				p := e.item(hostOf(g.leader), itemEvict, g.n, uint64(share))
-				p.out = varint.AppendBytes(p.out, tenant)
+				e.enqueue(hostOf(g.leader), &item{Group: g.n, Evict: &evictionRequest{Tenant: tenant, Bytes: share}})
 			}
 		}
 	}

@@ -1,176 +1,174 @@
 package cluster
 
-import (
-	"encoding/binary"
-	"errors"
+import pb "go.etcd.io/raft/v3/raftpb"
 
-	"google.golang.org/protobuf/proto"
+// This file is the schema of the messages between nodes. Each is a CBOR map with integer keys.
+// Decoders ignore unknown keys, and an absent field has its zero value. Keys are permanent: never
+// change or reuse one. See docs/decisions/tagged-encoding.md.
 
-	pb "go.etcd.io/raft/v3/raftpb"
+// packetHeader starts a packet, a one-way message that may be lost. Any number of items follow it
+// as a CBOR sequence.
+type packetHeader struct {
+	Condition   condition `cbor:"1,keyasint,omitempty"`
+	ClusterUUID uint64    `cbor:"2,keyasint,omitempty"`
+}
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/varint"
-)
-
-// Hosts send each other packets. A packet has a head, and items, each about one group. Numbers in
-// items are varints. Byte strings have their length first.
-
-// The head has the condition of the sender, the newest format that it reads, and its origin.
-const headSize = 1 + 1 + 8
-
-// itemKind is the kind of an item.
-type itemKind byte
+// condition is a set of flags that describe the sender of a packet.
+type condition uint64
 
 const (
-	itemRaft   itemKind = iota + 1 // a message of the raft core
-	itemLead                       // the sender leads: term, the receiver's part, configuration
-	itemRoute                      // another host leads the group: host, term
-	itemInvite                     // the receiver should make a replica: term, its last id
-	itemAccept                     // the sender has made a replica: its id
-	itemPull                       // a request for a part of a shard: see pull
-	itemPart                       // a part of a shard: see give
-	itemStart                      // a cluster begins: the group's first configuration
-	itemEvict                      // the sender lacks memory: bytes, tenant
-	itemForget                     // a host is gone for good: host, 1 if by force; group 0
-	itemClaim                      // the end of the sender's log: see claim
+	isFormed   condition = 1 << iota // has or had replicas
+	isUnfit                          // should not lead: shutting down, or its disk is slow
+	isLeaving                        // is being drained of replicas
+	hasEntries                       // has data, so it should bootstrap the cluster
+	isForced                         // takes part in a forced recovery: see claim
+	isCopying                        // is receiving snapshots, so it responds slowly
 )
 
-// condition describes the sender of a packet.
-type condition byte
-
-const (
-	isFormed   condition = 1 << iota // it has or had replicas
-	isUnfit                          // it should not lead: it is stopping, or its disk is slow
-	isLeaving                        // it should have no replicas
-	hasEntries                       // its store is not empty, so it should form the cluster
-	isForced                         // it takes part in a takeover: see claim
-	isCopying                        // it copies groups, so it is slow to answer
-)
-
-// errMessage is returned when bytes are not a packet of this version.
-var errMessage = errors.New("not a packet of this version")
-
-// envelope is a message of the raft core with additional fields.
-type envelope struct {
-	*pb.Message
-
-	// sent is when a heartbeat was sent, by the leader's clock in ms. The answer contains the same
-	// value. In messages about a change of the leader it is the group's time.
-	sent int64
-	// offset is the difference between the group's time and the leader's clock, in ms.
-	offset int64
+// item is a message about one Raft group. Exactly one pointer is set. An item of a type that was
+// added by a newer version decodes with none set and is ignored.
+type item struct {
+	Group           int               `cbor:"1,keyasint,omitempty"`
+	Raft            *raftMessage      `cbor:"2,keyasint,omitempty"`
+	Leadership      *leadershipNotice `cbor:"3,keyasint,omitempty"`
+	Route           *routeHint        `cbor:"4,keyasint,omitempty"`
+	Invite          *replicaInvite    `cbor:"5,keyasint,omitempty"`
+	Accept          *replicaAccept    `cbor:"6,keyasint,omitempty"`
+	SnapshotRequest *snapshotRequest  `cbor:"7,keyasint,omitempty"`
+	SnapshotChunk   *snapshotChunk    `cbor:"8,keyasint,omitempty"`
+	Bootstrap       *groupConfig      `cbor:"9,keyasint,omitempty"` // the initial configuration
+	Evict           *evictionRequest  `cbor:"10,keyasint,omitempty"`
+	Removal         *removalNotice    `cbor:"11,keyasint,omitempty"`
+	Claim           *logPosition      `cbor:"12,keyasint,omitempty"` // the end of the sender's log
 }
 
-func appendUint(b []byte, numbers ...uint64) []byte {
-	for _, n := range numbers {
-		b = binary.AppendUvarint(b, n)
-	}
-	return b
+// raftMessage is the encoded form of an envelope.
+type raftMessage struct {
+	Type        pb.MessageType `cbor:"1,keyasint,omitempty"`
+	To          uint64         `cbor:"2,keyasint,omitempty"`
+	From        uint64         `cbor:"3,keyasint,omitempty"`
+	Term        uint64         `cbor:"4,keyasint,omitempty"`
+	LogTerm     uint64         `cbor:"5,keyasint,omitempty"`
+	Index       uint64         `cbor:"6,keyasint,omitempty"`
+	Commit      uint64         `cbor:"7,keyasint,omitempty"`
+	Reject      bool           `cbor:"8,keyasint,omitempty"`
+	RejectHint  uint64         `cbor:"9,keyasint,omitempty"`
+	Context     []byte         `cbor:"10,keyasint,omitempty"`
+	Entries     []logEntry     `cbor:"11,keyasint,omitempty"`
+	SentAt      int64          `cbor:"12,keyasint,omitempty"`
+	ClockOffset int64          `cbor:"13,keyasint,omitempty"`
 }
 
-func appendBool(b []byte, is bool) []byte {
-	if is {
-		return append(b, 1)
-	}
-	return append(b, 0)
+// logEntry is the encoded form of a Raft entry.
+type logEntry struct {
+	Type  pb.EntryType `cbor:"1,keyasint,omitempty"`
+	Term  uint64       `cbor:"2,keyasint,omitempty"`
+	Index uint64       `cbor:"3,keyasint,omitempty"`
+	Data  []byte       `cbor:"4,keyasint,omitempty"` // see appendEntryRecord
 }
 
-func (m *envelope) append(b []byte) []byte {
-	b = appendUint(append(b, byte(m.GetType())), m.GetTo(), m.GetFrom(), m.GetTerm(), m.GetLogTerm(),
-		m.GetIndex(), m.GetCommit(), m.GetRejectHint())
-	b = varint.AppendBytes(appendBool(b, m.GetReject()), m.GetContext())
-	b = binary.AppendVarint(binary.AppendVarint(b, m.sent), m.offset)
-	b = appendUint(b, uint64(len(m.GetEntries())))
-	for _, e := range m.GetEntries() {
-		b = appendEntry(b, e)
-	}
-	return b
+// logPosition is the encoded form of a position.
+type logPosition struct {
+	Index uint64 `cbor:"1,keyasint,omitempty"`
+	Term  uint64 `cbor:"2,keyasint,omitempty"`
 }
 
-func appendEntry(b []byte, e *pb.Entry) []byte {
-	return varint.AppendBytes(appendUint(append(b, byte(e.GetType())), e.GetTerm(), e.GetIndex()), e.GetData())
+// groupConfig is the encoded form of a Raft configuration.
+type groupConfig struct {
+	Voters         []uint64 `cbor:"1,keyasint,omitempty"`
+	Learners       []uint64 `cbor:"2,keyasint,omitempty"`
+	VotersOutgoing []uint64 `cbor:"3,keyasint,omitempty"`
+	LearnersNext   []uint64 `cbor:"4,keyasint,omitempty"`
+	AutoLeave      bool     `cbor:"5,keyasint,omitempty"`
 }
 
-// leastEntry is the smallest size of an encoded entry.
-const leastEntry = 4
-
-// reader reads a packet or a record on disk.
-type reader struct{ varint.Reader }
-
-func newReader(b []byte) *reader { return &reader{varint.Reader{B: b, Format: errMessage}} }
-
-func (r *reader) bool() bool { return r.Byte() == 1 }
-
-func (r *reader) string() string { return string(r.Bytes()) }
-
-// group reads the number of a group.
-func (r *reader) group() int {
-	n := r.Uint()
-	if n >= Groups {
-		r.Fail("there is no such group")
-		return 0
-	}
-	return int(n)
+// leadershipNotice announces that the sender leads the group.
+type leadershipNotice struct {
+	Term          uint64      `cbor:"1,keyasint,omitempty"`
+	ReplicaStatus uint64      `cbor:"2,keyasint,omitempty"` // of the receiver's replica
+	Config        groupConfig `cbor:"3,keyasint"`
 }
 
-func (r *reader) envelope() envelope {
-	kind := pb.MessageType(r.Byte()).Enum()
-	var n [7]uint64 // one allocation for all fields
-	for i := range n {
-		n[i] = r.Uint()
-	}
-	m := &pb.Message{
-		Type: kind, To: &n[0], From: &n[1], Term: &n[2], LogTerm: &n[3], Index: &n[4], Commit: &n[5],
-		RejectHint: &n[6], Reject: new(r.bool()),
-	}
-	if c := r.Bytes(); len(c) > 0 {
-		m.Context = c
-	}
-	x := envelope{Message: m, sent: r.Int(), offset: r.Int()}
-	if count := r.Count(leastEntry); count > 0 {
-		m.Entries = make([]*pb.Entry, count)
-		for i := range m.Entries {
-			m.Entries[i] = r.entry()
-		}
-	}
-	return x
+// routeHint names the group's leader, from which the receiver may be partitioned.
+type routeHint struct {
+	Leader uint64 `cbor:"1,keyasint,omitempty"`
+	Term   uint64 `cbor:"2,keyasint,omitempty"`
 }
 
-func (r *reader) entry() *pb.Entry {
-	e := &pb.Entry{Type: pb.EntryType(r.Byte()).Enum(), Term: new(r.Uint()), Index: new(r.Uint())}
-	e.Data = r.Bytes()
-	if e.GetType() > pb.EntryConfChangeV2 {
-		r.Fail("an entry is of an unknown kind")
-	}
-	return e
+// replicaInvite asks the receiver to create a replica.
+type replicaInvite struct {
+	Term          uint64 `cbor:"1,keyasint,omitempty"`
+	LastReplicaID uint64 `cbor:"2,keyasint,omitempty"`
 }
 
-func appendConf(b []byte, c *pb.ConfState) []byte {
-	encoded, err := proto.Marshal(pb.EnsureConfState(c))
-	if err != nil {
-		panic("cluster: encode a configuration: " + err.Error()) // numbers always can be
-	}
-	return varint.AppendBytes(b, encoded)
+// replicaAccept is the response to a replicaInvite.
+type replicaAccept struct {
+	ReplicaID uint64 `cbor:"1,keyasint,omitempty"`
 }
 
-func (r *reader) conf() *pb.ConfState {
-	c := new(pb.ConfState)
-	if err := proto.Unmarshal(r.Bytes(), c); err != nil {
-		r.Fail("a configuration cannot be read")
-	}
-	return c
+// snapshotRequest asks the leader for the next chunk of a snapshot.
+type snapshotRequest struct {
+	TransferID uint64 `cbor:"1,keyasint,omitempty"`
+	Term       uint64 `cbor:"2,keyasint,omitempty"`
+	Applied    uint64 `cbor:"3,keyasint,omitempty"`
+	Shard      uint64 `cbor:"4,keyasint,omitempty"` // shardsPerGroup requests the snapshotMetadata
+	Offset     uint64 `cbor:"5,keyasint,omitempty"`
 }
 
-// position is the position of an entry in a log.
-type position struct{ index, term uint64 }
-
-func (r *reader) position() position { return position{r.Uint(), r.Uint()} }
-
-// base is the beginning of a log. Earlier changes are only in the store.
-type base struct {
-	position
-	conf *pb.ConfState
+// snapshotChunk is the response to a snapshotRequest.
+type snapshotChunk struct {
+	TransferID uint64 `cbor:"1,keyasint,omitempty"`
+	Shard      uint64 `cbor:"2,keyasint,omitempty"`
+	Offset     uint64 `cbor:"3,keyasint,omitempty"`
+	ShardSize  uint64 `cbor:"4,keyasint,omitempty"`
+	Data       []byte `cbor:"5,keyasint,omitempty"`
 }
 
-func (x base) append(b []byte) []byte { return appendConf(appendUint(b, x.index, x.term), x.conf) }
+// snapshotMetadata relates a snapshot to the log. Snapshots are taken while writes continue, so one
+// contains every change up to Base and some changes up to Ahead.
+type snapshotMetadata struct {
+	Base   logPosition `cbor:"1,keyasint"`
+	Config groupConfig `cbor:"2,keyasint"`
+	Ahead  logPosition `cbor:"3,keyasint"`
+}
 
-func (r *reader) base() base { return base{r.position(), r.conf()} }
+// evictionRequest asks the leader to evict values because the sender is low on memory.
+type evictionRequest struct {
+	Tenant string `cbor:"1,keyasint,omitempty"`
+	Bytes  int64  `cbor:"2,keyasint,omitempty"`
+}
+
+// removalNotice announces that a node was removed permanently. It applies to all groups.
+type removalNotice struct {
+	Node  uint64 `cbor:"1,keyasint,omitempty"`
+	Force bool   `cbor:"2,keyasint,omitempty"`
+}
+
+// wakeRequest lists locks that were released and keys that changed.
+type wakeRequest struct {
+	Keys []wakeKey `cbor:"1,keyasint,omitempty"`
+}
+
+// wakeKey identifies a lock or a key that has waiters.
+type wakeKey struct {
+	Tenant  string `cbor:"1,keyasint,omitempty"`
+	Bucket  string `cbor:"2,keyasint,omitempty"`
+	Key     string `cbor:"3,keyasint,omitempty"`
+	Session bool   `cbor:"4,keyasint,omitempty"`
+}
+
+// relayHeader precedes a request that the receiver should relay to the leader.
+type relayHeader struct {
+	Leader uint64 `cbor:"1,keyasint,omitempty"`
+}
+
+// receiptHeader precedes a response that is valid once the receiver has a log entry: see receipt.
+type receiptHeader struct {
+	Group int         `cbor:"1,keyasint,omitempty"`
+	Entry logPosition `cbor:"2,keyasint"`
+}
+
+// errorResponse explains why a forwarded request failed.
+type errorResponse struct {
+	Message string `cbor:"1,keyasint,omitempty"`
+}

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"github.com/coatcheck/coatcheck/sidecar/internal/varint"
 )
 
 // chunkSize is the size in bytes from which records go into another entry of the log.
@@ -27,7 +25,7 @@ type pending struct {
 	last [shardsPerGroup]atomic.Uint64
 }
 
-// chunk is the data of a log entry: a byte for its format, and records with their length first.
+// chunk is the payload of a log entry: see appendEntryRecord.
 type chunk struct {
 	data []byte
 	last uint64 // number of its last record
@@ -38,12 +36,12 @@ func (p *pending) add(shard int, record []byte) {
 	defer p.mu.Unlock()
 	n := len(p.chunks)
 	if n == 0 || len(p.chunks[n-1].data)+len(record) > chunkSize && !p.atomic {
-		p.chunks = append(p.chunks, chunk{data: append(p.spare, 0)})
+		p.chunks = append(p.chunks, chunk{data: p.spare})
 		p.spare = nil
 		n++
 	}
 	c := &p.chunks[n-1]
-	c.data = varint.AppendBytes(c.data, record)
+	c.data = appendEntryRecord(c.data, record)
 	c.last = p.count.Add(1)
 	p.last[shard].Store(c.last)
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"encoding/binary"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -28,7 +29,8 @@ func planFor(members []uint64) plan {
 	var choices []choice
 	for _, host := range members {
 		for group := range uint64(Groups) {
-			choices = append(choices, choice{group, host, xxhash.Sum64(appendUint(nil, host, group))})
+			seed := binary.AppendUvarint(binary.AppendUvarint(nil, host), group)
+			choices = append(choices, choice{group, host, xxhash.Sum64(seed)})
 		}
 	}
 	slices.SortFunc(choices, func(a, b choice) int { return cmp.Compare(a.weight, b.weight) })
@@ -196,7 +198,7 @@ func (g *group) replicasOn(hosts []uint64) (ids []uint64, ready bool) {
 			continue
 		}
 		if !g.answers(id) && g.canLose(id) {
-			g.e.item(host, itemInvite, g.n, g.term, id)
+			g.e.enqueue(host, &item{Group: g.n, Invite: &replicaInvite{Term: g.term, LastReplicaID: id}})
 		}
 		ready = ready && g.answers(id) && g.isWhole(id)
 	}
@@ -249,7 +251,7 @@ func (g *group) invited(from, term, last uint64) {
 		g.open(id, newStorage(base{}), position{})
 		g.keep()
 	}
-	g.e.item(from, itemAccept, g.n, g.id)
+	g.e.enqueue(from, &item{Group: g.n, Accept: &replicaAccept{ReplicaID: g.id}})
 }
 
 // accepted adds a replica that another host has made.
@@ -274,7 +276,7 @@ func (g *group) tell(isNew bool) {
 		return
 	}
 	g.e.confs[g.n] = g.log.conf
-	all, conf := replicasOf(g.log.conf), appendConf(nil, g.log.conf)
+	all, conf := replicasOf(g.log.conf), newGroupConfig(g.log.conf)
 	want, joint := g.wanted(), len(g.log.conf.GetVotersOutgoing()) > 0
 	for _, h := range g.e.hosts {
 		if h.ID == g.e.cfg.ID || !h.Connected {
@@ -290,8 +292,7 @@ func (g *group) tell(isNew bool) {
 		default:
 			part = partWhole
 		}
-		p := g.e.item(h.ID, itemLead, g.n, g.term, part)
-		p.out = append(p.out, conf...)
+		g.e.enqueue(h.ID, &item{Group: g.n, Leadership: &leadershipNotice{Term: g.term, ReplicaStatus: part, Config: conf}})
 	}
 	g.e.learn(g.n, g.e.cfg.ID, g.term)
 }
@@ -431,8 +432,7 @@ func (e *Engine) form() {
 			if host == e.cfg.ID {
 				e.groups[n].start(conf)
 			} else {
-				p := e.item(host, itemStart, n)
-				p.out = appendConf(p.out, conf)
+				e.enqueue(host, &item{Group: n, Bootstrap: new(newGroupConfig(conf))})
 			}
 		}
 	}

@@ -14,6 +14,11 @@ type receipt struct {
 	position
 }
 
+// encode returns the prefix of a response that depends on the receipt.
+func (r receipt) encode() []byte {
+	return appendMessage([]byte{answerReceipt}, &receiptHeader{Group: r.group, Entry: newLogPosition(r.position)})
+}
+
 // isQuick reports whether a host is another one that acknowledges entries without delay.
 func (e *Engine) isQuick(host uint64) bool {
 	p := e.peer(host)
@@ -61,14 +66,19 @@ func (e *Engine) hold(at receipt) *ticket {
 
 // redeem waits until an answer with a receipt is valid. It returns the answer without the receipt.
 func (e *Engine) redeem(ctx context.Context, answer []byte) ([]byte, error) {
-	r := newReader(answer)
-	if r.Byte() != answerReceipt {
+	kind, body := splitKind(answer)
+	if kind != answerReceipt {
 		return answer, nil
 	}
-	t := e.hold(receipt{r.group(), r.position()})
+	var header receiptHeader
+	response, err := decodeMessage(body, &header)
+	if err != nil {
+		return nil, err
+	}
+	t := e.hold(receipt{header.Group, header.Entry.toPosition()})
 	select {
 	case <-t.done:
-		return r.B, t.result()
+		return response, t.result()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -165,22 +164,27 @@ func (a *Executor) way(leader uint64, question []byte) (uint64, []byte) {
 		return leader, question
 	}
 	n := a.passed.Add(1) // take turns, because one of them may be cut off from the leader too
-	head := binary.BigEndian.AppendUint64([]byte{questionPass}, leader)
+	head := appendMessage([]byte{questionPass}, &relayHeader{Leader: leader})
 	return now.others[n%uint64(len(now.others))], append(head, question...)
 }
 
 // pass forwards a command to a leader that the asking host can't reach.
 func (a *Executor) pass(ctx context.Context, body []byte) ([]byte, error) {
-	if len(body) < 9 || body[8] != questionCommand {
-		return nil, errMessage
+	var header relayHeader
+	request, err := decodeMessage(body, &header)
+	if err != nil {
+		return nil, err
 	}
-	to := binary.BigEndian.Uint64(body)
+	if kind, _ := splitKind(request); kind != questionCommand {
+		return nil, fmt.Errorf("%w: cannot relay a request of kind %d", errMessage, kind)
+	}
+	to := header.Leader
 	if slices.Contains(a.engine.silent.Load().hosts, to) {
-		return append([]byte{answerNotDecided}, "the host that forwards commands cannot reach the leader either"...), nil
+		return encodeError(answerNotDecided, "the host that forwards commands cannot reach the leader either"), nil
 	}
-	answer, err := a.Call(ctx, to, body[8:])
+	answer, err := a.Call(ctx, to, request)
 	if errors.Is(err, transport.ErrNotSent) {
-		return append([]byte{answerNotDecided}, err.Error()...), nil
+		return encodeError(answerNotDecided, err.Error()), nil
 	}
 	if err != nil {
 		return nil, err
@@ -191,10 +195,10 @@ func (a *Executor) pass(ctx context.Context, body []byte) ([]byte, error) {
 // The first byte of an answer to a command.
 const (
 	answerDecided    byte = iota + 1 // the result
-	answerNotDecided                 // the reason as text; nothing was done
-	answerUnknown                    // the reason as text; it may have been done
+	answerNotDecided                 // an errorResponse; nothing was done
+	answerUnknown                    // an errorResponse; it may have been done
 	answerSeveral                    // the keys are in several groups; nothing was done
-	answerReceipt                    // group, index and term of a receipt; then the answer
+	answerReceipt                    // a receiptHeader, then the response
 )
 
 // serveCommand decides a command for a host that considers this one the leader.
@@ -225,7 +229,7 @@ func (a *Executor) serveCommand(ctx context.Context, from uint64, body []byte, r
 	if err != nil || t == nil {
 		finish(nil, err)
 	} else if at, ok := a.engine.receipt(from, t); ok {
-		finish(appendUint([]byte{answerReceipt}, uint64(at.group), at.index, at.term), nil)
+		finish(at.encode(), nil)
 	} else {
 		go func() { finish(nil, a.engine.confirm(ctx, c, &r, t)) }()
 	}
@@ -265,22 +269,22 @@ func answerTo(r *store.Result, err error) []byte {
 	case errors.Is(err, journal.ErrSeveralOwners):
 		kind = answerSeveral
 	}
-	return append([]byte{kind}, err.Error()...)
+	return encodeError(kind, err.Error())
 }
 
 // readAnswer reads the answer of serveCommand.
 func readAnswer(b []byte) (res store.Result, err error) {
-	r := newReader(b)
-	switch r.Byte() {
+	kind, body := splitKind(b)
+	switch kind {
 	case answerDecided:
-		if res, err = store.DecodeResult(r.B); err != nil {
+		if res, err = store.DecodeResult(body); err != nil {
 			err = fmt.Errorf("%w: %w", journal.ErrUnreachable, err)
 		}
 		return res, err
 	case answerNotDecided:
-		return res, fmt.Errorf("%w: %s", journal.ErrNotDecided, r.B)
+		return res, fmt.Errorf("%w: %s", journal.ErrNotDecided, decodeError(body))
 	case answerSeveral:
 		return res, journal.ErrSeveralOwners
 	}
-	return res, fmt.Errorf("%w: %s", journal.ErrUnreachable, r.B)
+	return res, fmt.Errorf("%w: %s", journal.ErrUnreachable, decodeError(body))
 }

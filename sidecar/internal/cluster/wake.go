@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
-	"github.com/coatcheck/coatcheck/sidecar/internal/varint"
 )
 
 // name identifies a lock or key that a client waits for.
@@ -156,23 +155,21 @@ func (a *Executor) notify(told map[uint64][]name, asker uint64) {
 }
 
 func appendNames(b []byte, names []name) []byte {
-	b = appendUint(b, uint64(len(names)))
-	for _, n := range names {
-		b = varint.AppendBytes(varint.AppendBytes(b, n.space.Tenant), n.space.Bucket)
-		b = varint.AppendBytes(appendBool(b, n.session), n.key)
+	keys := make([]wakeKey, len(names))
+	for i, n := range names {
+		keys[i] = wakeKey{Tenant: n.space.Tenant, Bucket: n.space.Bucket, Key: n.key, Session: n.session}
 	}
-	return b
+	return appendMessage(b, &wakeRequest{Keys: keys})
 }
 
 // serveWake wakes the clients that wait here for names that another host has released or changed.
 func (a *Executor) serveWake(body []byte) error {
-	r := newReader(body)
-	names := make([]name, r.Count(4))
-	for i := range names {
-		names[i] = name{space: store.Space{Tenant: r.string(), Bucket: r.string()}, session: r.bool(), key: r.string()}
+	var req wakeRequest
+	if _, err := decodeMessage(body, &req); err != nil {
+		return err
 	}
-	if r.Err == nil {
-		a.wakeHere(names)
+	for _, k := range req.Keys {
+		a.Wake(store.Space{Tenant: k.Tenant, Bucket: k.Bucket}, k.Session, k.Key)
 	}
-	return r.Err
+	return nil
 }

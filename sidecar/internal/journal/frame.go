@@ -42,8 +42,8 @@ import (
 //	8 bytes  how much of the segment is on the disk, in bytes
 //	4 bytes  CRC-32C of the bytes before
 const (
-	segmentMagic  = "coatjrn\x02"
-	snapshotMagic = "coatsnp\x02"
+	segmentMagic  = "coatjrn\x03"
+	snapshotMagic = "coatsnp\x03"
 	syncedMagic   = "coatsyn\x01"
 	headSize      = 44
 
@@ -88,8 +88,8 @@ func decodeHead(b []byte, magic string, number uint64) (h head, err error) {
 		return h, fmt.Errorf("%w: the checksum of the file's head is wrong", errDamaged)
 	case string(b[:kind]) != magic[:kind]:
 		return h, fmt.Errorf("%w: this is a %q file, not a %q file", errDamaged, b[:kind], magic[:kind])
-	case b[kind] == 0 || b[kind] > magic[kind]:
-		return h, fmt.Errorf("the file has format %d and this coatcheck reads formats 1 to %d: use the version that wrote it", b[kind], magic[kind])
+	case b[kind] != magic[kind]:
+		return h, fmt.Errorf("the file has format %d and this coatcheck reads format %d: use the version that wrote it", b[kind], magic[kind])
 	}
 	h.number = binary.LittleEndian.Uint64(b[8:])
 	copy(h.salt[:], b[16:])

@@ -2,8 +2,6 @@ package store
 
 import (
 	"slices"
-
-	"github.com/coatcheck/coatcheck/sidecar/internal/varint"
 )
 
 // Snapshot calls emit with the records that make up one shard. Together with the records of all
@@ -31,10 +29,10 @@ func (s *Store) Copy(b []byte, shard int) []byte {
 	held, release := s.lockOfAll(shard)
 	defer release()
 	empty := record{kind: recClear, shard: shard}
-	b = varint.AppendBytes(append(b, byte(recTogether)), empty.append(nil))
+	b = appendNestedRecord(append(b, byte(recTogether)), empty.append(nil))
 	for _, sh := range held {
 		b = slices.Grow(b, int(sh.bytes))
-		sh.snapshot(func(record []byte) { b = varint.AppendBytes(b, record) }, func(int) {})
+		sh.snapshot(func(record []byte) { b = appendNestedRecord(b, record) }, func(int) {})
 	}
 	return b
 }

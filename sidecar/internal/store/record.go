@@ -2,38 +2,35 @@ package store
 
 import (
 	"errors"
-	"slices"
 	"sync"
-
-	"github.com/coatcheck/coatcheck/sidecar/internal/varint"
 )
 
+// recordKind is the first byte of an encoded record. The values are permanent, and those from 0x80
+// up are reserved for the cluster's WAL.
 type recordKind byte
 
 const (
-	recShard       recordKind = iota + 1 // used by format 1 in place of recState
-	recSession                           // everything but the data
-	recSessionData                       // everything
-	recSessionGone
-	recValue     // a string
-	recHash      // a hash with all fields
-	recFields    // fields of a hash that were set
-	recNoFields  // fields of a hash that were removed
-	recValueMeta // expiry and stamp
-	recValueGone
-	recFlush // of all shards; used by older versions in place of recFlushIn
-	recLock  // used by format 1 in place of recHold: a lock with all holders
-	recLockGone
-	recTogether    // records of one step on several keys, each with its length first
-	recNoValues    // no values are kept from here on; earlier values are gone
-	recFlushIn     // a flush of some shards
-	recClear       // the shard is empty; its entries follow
-	recHold        // a hold that was granted or renewed, and when
-	recHoldGone    // holds that had expired by a time, and optionally one released then
-	recAppended    // bytes appended to a string
-	recFlushTenant // a flush of all values of a tenant in some shards
-	recState       // the stamps of a tenant's shard
-	recLabelled    // everything of a session that has a label
+	recSession     recordKind = 1  // a session's metadata and lock
+	recSessionData recordKind = 2  // a complete session
+	recSessionGone recordKind = 3  // removal of a session
+	recValue       recordKind = 4  // a string
+	recHash        recordKind = 5  // a complete hash
+	recFields      recordKind = 6  // hash fields that were set
+	recNoFields    recordKind = 7  // hash fields that were deleted
+	recValueMeta   recordKind = 8  // a value's expiry and revision
+	recValueGone   recordKind = 9  // removal of a value
+	recAppended    recordKind = 10 // bytes appended to a string
+	recFlushIn     recordKind = 11 // removal of a bucket's values from a set of shards
+	recFlushTenant recordKind = 12 // removal of a tenant's values from a set of shards
+	recHold        recordKind = 13 // a lock grant or renewal
+	recHoldGone    recordKind = 14 // removal of expired holders, and optionally a release
+	recLockGone    recordKind = 15 // removal of a lock with all its holders
+	recTogether    recordKind = 16 // a batch of records that is persisted atomically
+	recNoValues    recordKind = 17 // values are no longer persisted; discards earlier ones
+	recClear       recordKind = 18 // empties a shard before its snapshot is installed
+	recState       recordKind = 19 // the revision counters of a tenant's shard
+
+	maxRecordKind = recState
 )
 
 // A record is the image of one entry after a change, or says that the entry is gone. Records make a
@@ -63,148 +60,6 @@ type record struct {
 	state *shard // has the stamps of the shard
 }
 
-func (x *coder) record(r *record) {
-	switch x.code((*byte)(&r.kind)); r.kind {
-	case recNoValues:
-		return
-	case recTogether: // is written by note
-		for len(x.B) > 0 {
-			part := x.Bytes()
-			if len(part) > 0 && recordKind(part[0]) == recTogether {
-				x.Fail("a step is within a step")
-			}
-			r.fields = append(r.fields, part)
-		}
-		return
-	case recState:
-		x.code(&r.space.Tenant)
-		fallthrough
-	case recShard, recClear:
-		if x.size(&r.shard); r.shard >= Shards {
-			x.Fail("there is no such shard")
-		}
-		if r.kind == recState {
-			if !x.writes {
-				r.state = new(shard)
-			}
-			x.code(&r.state.stamp, &r.state.forgotten)
-			for i := range r.state.removed {
-				x.code(&r.state.removed[i])
-			}
-		}
-		return
-	}
-	switch x.code(&r.space.Tenant, &r.space.Bucket, &r.key); r.kind {
-	case recSession, recSessionData, recLabelled:
-		if !x.writes {
-			r.session = new(session)
-		}
-		x.session(r.session, r.kind)
-	case recHold:
-		x.code(&r.now)
-		x.flags(&r.shared)
-		if !x.writes {
-			r.holds = make([]hold, 1)
-		}
-		if x.hold(&r.holds[0]); r.holds[0].token == "" {
-			x.Fail("a hold has no token")
-		}
-	case recLock:
-		x.flags(&r.shared)
-		for i := range list(x, &r.holds, 1) {
-			x.hold(&r.holds[i])
-		}
-	case recHoldGone:
-		x.code(&r.now, &r.data)
-	case recValue:
-		x.code(&r.at, &r.stamp)
-		x.size(&r.plain)
-		x.code(&r.data)
-	case recValueMeta:
-		x.code(&r.at, &r.stamp)
-	case recAppended:
-		x.size(&r.before)
-		x.code(&r.from, &r.stamp, &r.data)
-	case recHash:
-		x.code(&r.at, &r.stamp)
-		x.pairs(&r.fields)
-	case recFields, recNoFields:
-		x.code(&r.stamp)
-		for i := range list(x, &r.fields, 1) {
-			x.code(&r.fields[i])
-		}
-	case recSessionGone, recValueGone, recLockGone, recFlush:
-		x.code(&r.stamp)
-	case recFlushIn, recFlushTenant:
-		x.code(&r.stamp)
-		x.shards(&r.about)
-	default:
-		x.Fail("its kind is unknown; a newer version may have written it")
-	}
-}
-
-// pairs codes names and values, with the number of pairs first.
-func (x *coder) pairs(fields *[][]byte) {
-	n := len(*fields) / 2
-	if x.size(&n); !x.writes {
-		if n > len(x.B)/2 {
-			x.Fail("a count is beyond its end")
-			return
-		}
-		*fields = make([][]byte, 2*n)
-	}
-	for i := range *fields {
-		x.code(&(*fields)[i])
-	}
-}
-
-// session codes what a record of this kind has of a session.
-func (x *coder) session(s *session, kind recordKind) {
-	x.code(&s.expiresAt, &s.grant, &s.destroyed, &s.tombstone)
-	x.hold(&s.hold)
-	if kind == recLabelled {
-		if !x.writes {
-			s.label = new(label)
-		}
-		x.code(&s.label.text)
-	}
-	if kind != recSession {
-		x.optional(&s.data)
-	}
-	if !x.writes && len(x.B) == 0 {
-		return // older versions did not write the remaining fields
-	}
-	if kind != recSession && s.data != nil {
-		x.code(&s.written)
-		x.flags(&s.mergeable)
-	}
-	if present(x, &s.replaced) {
-		x.code(&s.replaced.graceEnd, &s.replaced.successor)
-	}
-}
-
-func (x *coder) hold(h *hold) {
-	if x.code(&h.token); h.token == "" {
-		return
-	}
-	x.code(&h.fence, &h.since, &h.until)
-	if !x.writes {
-		h.who = new(Who)
-	}
-	known := h.who.Presence != 0
-	x.flags(&h.bound, &h.ended, &known)
-	x.code(&h.who.PID, &h.who.SAPI, &h.who.Script)
-	if known {
-		x.code(&h.who.Presence)
-	}
-}
-
-func (r *record) append(b []byte) []byte {
-	x := writerTo(b)
-	x.record(r)
-	return x.out
-}
-
 // IsTransient reports whether a record changes only the lock and the expiry of a session. It
 // returns false for records of a session's data or destruction.
 func IsTransient(b []byte) bool {
@@ -223,23 +78,24 @@ func IsTransient(b []byte) bool {
 
 // IsCache reports whether a record is about values. A journal can leave such records out.
 func IsCache(b []byte) bool {
-	if len(b) == 0 {
-		return false
+	kind := kindOfRecord(b)
+	if kind == recTogether { // only values have multi-key operations
+		kind = kindOfRecord(findBytesField(b, tagNestedRecord))
 	}
-	kind := recordKind(b[0])
-	if kind == recTogether {
-		x := readerOf(b[1:], ErrRecord)
-		return IsCache(x.Bytes()) // steps on several keys are steps on values
+	switch kind {
+	case recValue, recHash, recFields, recNoFields, recValueMeta, recValueGone, recAppended,
+		recFlushIn, recFlushTenant:
+		return true
 	}
-	return kind >= recValue && kind <= recFlush || slices.Contains([]recordKind{recFlushIn, recFlushTenant, recAppended}, kind)
+	return false
 }
 
 // NoValues returns the record that marks where a journal begins to leave values out. Without it, a
 // later start would restore old values that clients have replaced since.
 func NoValues() []byte { return []byte{byte(recNoValues)} }
 
-// ErrRecord is returned when bytes are not a record of this version.
-var ErrRecord = errors.New("not a record")
+// ErrRecord is returned when a record cannot be decoded.
+var ErrRecord = errors.New("invalid record")
 
 // OnChange makes the store hand a record of each change to sink, which must copy what it keeps. The
 // shard of the entry is held during the call, so the records of one key come in the order of its
@@ -270,7 +126,7 @@ func (sh *shard) note(r record) {
 	if sh.step == nil {
 		sh.store.sink(sh.number, *buf)
 	} else {
-		*sh.step = varint.AppendBytes(*sh.step, *buf)
+		*sh.step = appendNestedRecord(*sh.step, *buf)
 	}
 	if cap(*buf) <= maxScratch {
 		scratch.Put(buf)

@@ -2,45 +2,6 @@ package store
 
 import "slices"
 
-// ShardOf returns the shard that a record changes, or -1 if it changes several. Records of
-// different shards may be replayed at the same time. A record of several shards must be replayed
-// alone.
-func ShardOf(b []byte) int {
-	x := readerOf(b, ErrRecord)
-	kind := recordKind(x.Byte())
-	switch kind {
-	case recTogether:
-		if first := x.Bytes(); len(first) > 0 && recordKind(first[0]) == recClear { // see Copy
-			return ShardOf(first)
-		}
-		return -1
-	case recNoValues, recFlush:
-		return -1
-	case recState:
-		x.Bytes()
-		fallthrough
-	case recShard, recClear:
-		return int(x.Uint() % Shards)
-	}
-	x.Bytes()
-	x.Bytes()
-	key := x.Bytes()
-	if kind == recFlushIn || kind == recFlushTenant {
-		var about ShardSet
-		x.Uint()
-		x.shards(&about)
-		return about.only()
-	}
-	return ShardOfKey(key)
-}
-
-func readRecord(b []byte) (record, error) {
-	var r record
-	x := readerOf(b, ErrRecord)
-	x.record(&r)
-	return r, x.Err
-}
-
 // Restore replays one record of this store. It returns an error that wraps ErrRecord when it is not
 // one; then nothing of it has an effect that could be mistaken for a record's.
 func (s *Store) Restore(b []byte) error {
@@ -60,12 +21,11 @@ func (s *Store) Restore(b []byte) error {
 			w.dropValues(w.stamp)
 			return true
 		})
-	case recShard: // the times of restarts suffice for what it had
 	case recClear:
 		s.Clear(r.shard)
 	case recState:
 		s.tenant(r.space.Tenant).shards[r.shard].restoreState(r.state)
-	case recFlush, recFlushIn, recFlushTenant:
+	case recFlushIn, recFlushTenant:
 		s.restoreFlush(&r)
 	default:
 		s.restoreEntry(&r)
@@ -105,10 +65,7 @@ func (s *Store) Clear(shard int) {
 
 func (s *Store) restoreFlush(r *record) {
 	c := &Command{Op: OpFlush, Space: r.space}
-	switch r.kind {
-	case recFlush:
-		r.about = AllShards()
-	case recFlushTenant:
+	if r.kind == recFlushTenant {
 		c.Op = OpFlushTenant
 	}
 	held, release := lockShards(r.about, s.tenant(r.space.Tenant))
@@ -125,14 +82,14 @@ func (s *Store) restoreEntry(r *record) {
 	defer sh.mu.Unlock()
 	sh.stamp = max(sh.stamp, r.stamp)
 	switch r.kind {
-	case recSession, recSessionData, recLabelled:
+	case recSession, recSessionData:
 		sh.restoreSession(r, c)
 	case recSessionGone:
 		if sp := sh.space(c); sp != nil && sp.sessions[string(c.Key)] != nil {
 			sp.sessions[string(c.Key)].drop(sh)
 		}
 		sh.forgotten = max(sh.forgotten, r.stamp)
-	case recHold, recLock, recHoldGone, recLockGone:
+	case recHold, recHoldGone, recLockGone:
 		sh.restoreLock(r, c)
 	default:
 		sh.restoreValue(r, c)
@@ -170,13 +127,13 @@ func (sh *shard) restoreSession(r *record, c *Command) {
 func (sh *shard) restoreLock(r *record, c *Command) {
 	l := sh.knownLock(c)
 	switch {
-	case r.kind == recLock, r.kind == recHold:
+	case r.kind == recHold:
 		l = sh.makeLock(l, c)
 	case l == nil:
 		return
 	}
 	l.prune(r.now)
-	if r.kind == recLockGone || r.kind == recLock || r.kind == recHold && !r.shared {
+	if r.kind == recLockGone || r.kind == recHold && !r.shared {
 		l.list, l.byToken, l.cost = nil, nil, 0 // the holders before it are gone
 	}
 	l.release(r.data)

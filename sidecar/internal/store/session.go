@@ -119,10 +119,7 @@ func (sh *shard) settle(x *session, now int64) {
 // record returns the session's record, with its data or without.
 func (x *session) record(withData bool) record {
 	r := record{kind: recSession, space: x.space.name, key: bytesOf(x.key), session: x}
-	switch {
-	case withData && x.label != nil:
-		r.kind = recLabelled
-	case withData:
+	if withData {
 		r.kind = recSessionData
 	}
 	return r

@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // keptFile is a file in the data directory. It begins with head and a checksum of the rest.
@@ -118,24 +120,5 @@ func (d disk) write(f keptFile, content []byte) error {
 	if d == "" {
 		return nil
 	}
-	next, err := os.CreateTemp(string(d), f.name+".new-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(next.Name()) // fails if the file was renamed
-	_, err = next.Write(append([]byte(f.head+checksum(content)+"\n"), content...))
-	if err == nil {
-		err = next.Sync()
-	}
-	if err := errors.Join(err, next.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(next.Name(), d.path(f.name)); err != nil {
-		return err
-	}
-	dir, err := os.Open(string(d))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close()) // makes the new name durable
+	return fsutil.WriteFile(d.path(f.name), append([]byte(f.head+checksum(content)+"\n"), content...))
 }

@@ -18,7 +18,7 @@ import (
 
 // protocol is the version that peers agree on in the TLS handshake. A peer with another version is
 // refused there.
-const protocol = "coatcheck-peer/4"
+const protocol = "coatcheck-peer/5"
 
 // scheme is the scheme of the URI in a node's certificate: coatcheck://CLUSTER/NODE.
 const scheme = "coatcheck"

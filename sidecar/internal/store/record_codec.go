@@ -1,0 +1,484 @@
+package store
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// An encoded record is one recordKind byte followed by a protobuf message. Decoders skip unknown
+// fields, and an absent field has its zero value. Field numbers are permanent: never change or
+// reuse one. Times are Unix milliseconds.
+const (
+	// All entries.
+	tagTenant    protowire.Number = 1 // bytes
+	tagBucket    protowire.Number = 2 // bytes
+	tagKey       protowire.Number = 3 // bytes
+	tagRevision  protowire.Number = 4 // uint64
+	tagExpiresAt protowire.Number = 5 // int64
+	tagData      protowire.Number = 6 // optional bytes; absent for a session that has no data
+
+	// The holder of a session lock or a named lock.
+	tagHoldToken    protowire.Number = 7  // bytes
+	tagHoldFence    protowire.Number = 8  // uint64
+	tagHoldSince    protowire.Number = 9  // int64
+	tagHoldUntil    protowire.Number = 10 // int64
+	tagHoldBound    protowire.Number = 11 // bool
+	tagHoldRevoked  protowire.Number = 16 // bool
+	tagClientPID    protowire.Number = 17 // int64
+	tagClientSAPI   protowire.Number = 18 // bytes
+	tagClientScript protowire.Number = 19 // bytes
+	tagClientLiveID protowire.Number = 20 // int64
+
+	// Sessions.
+	tagLastFence         protowire.Number = 12 // uint64
+	tagDataRevision      protowire.Number = 13 // uint64
+	tagDestroyedRevision protowire.Number = 21 // uint64
+	tagTombstoneUntil    protowire.Number = 22 // int64
+	tagMergeable         protowire.Number = 23 // bool
+	tagLabel             protowire.Number = 24 // bytes
+	tagGraceUntil        protowire.Number = 25 // int64; set only if the ID was regenerated
+	tagSuccessor         protowire.Number = 26 // uint64
+
+	// Named locks.
+	tagTime          protowire.Number = 27 // int64
+	tagShared        protowire.Number = 28 // bool
+	tagReleasedToken protowire.Number = 29 // bytes
+
+	// Values.
+	tagHashElement      protowire.Number = 14 // repeated bytes; see record.fields
+	tagUncompressedSize protowire.Number = 30 // uint64
+	tagBaseRevision     protowire.Number = 31 // uint64
+	tagBaseLength       protowire.Number = 32 // uint64
+
+	// Batches and shards.
+	tagNestedRecord     protowire.Number = 15 // repeated bytes
+	tagShard            protowire.Number = 33 // uint64
+	tagShardSet         protowire.Number = 34 // packed fixed64; a bitmap
+	tagDroppedFence     protowire.Number = 35 // uint64
+	tagRemovalRevisions protowire.Number = 36 // packed uint64
+)
+
+// append appends the encoded record to b. It allocates only to grow b.
+func (r *record) append(b []byte) []byte {
+	b = append(b, byte(r.kind))
+	b = appendStringField(b, tagTenant, r.space.Tenant)
+	b = appendStringField(b, tagBucket, r.space.Bucket)
+	if len(r.key) > 0 {
+		b = appendBytesField(b, tagKey, r.key)
+	}
+	b = appendIntField(b, tagRevision, r.stamp)
+	switch r.kind {
+	case recSession:
+		b = appendSessionMetadata(b, r.session)
+	case recSessionData:
+		b = appendSessionMetadata(b, r.session)
+		b = appendSessionData(b, r.session)
+	case recHold:
+		b = appendIntField(b, tagTime, r.now)
+		b = appendBoolField(b, tagShared, r.shared)
+		b = appendHold(b, &r.holds[0])
+	case recHoldGone:
+		b = appendIntField(b, tagTime, r.now)
+		b = appendBytesField(b, tagReleasedToken, r.data)
+	case recValue:
+		b = appendIntField(b, tagExpiresAt, r.at)
+		b = appendIntField(b, tagUncompressedSize, r.plain)
+		b = appendBytesField(b, tagData, r.data)
+	case recValueMeta:
+		b = appendIntField(b, tagExpiresAt, r.at)
+	case recAppended:
+		b = appendIntField(b, tagBaseRevision, r.from)
+		b = appendIntField(b, tagBaseLength, r.before)
+		b = appendBytesField(b, tagData, r.data)
+	case recHash:
+		b = appendIntField(b, tagExpiresAt, r.at)
+		fallthrough
+	case recFields, recNoFields:
+		for _, element := range r.fields {
+			b = appendBytesField(b, tagHashElement, element)
+		}
+	case recFlushIn, recFlushTenant:
+		b = appendFieldHeader(b, tagShardSet, 8*len(r.about))
+		for _, word := range r.about {
+			b = protowire.AppendFixed64(b, word)
+		}
+	case recClear:
+		b = appendIntField(b, tagShard, r.shard)
+	case recState:
+		b = appendIntField(b, tagShard, r.shard)
+		b = appendShardState(b, r.state)
+	}
+	return b
+}
+
+func appendSessionMetadata(b []byte, s *session) []byte {
+	b = appendIntField(b, tagExpiresAt, s.expiresAt)
+	b = appendIntField(b, tagLastFence, s.grant)
+	b = appendIntField(b, tagDestroyedRevision, s.destroyed)
+	b = appendIntField(b, tagTombstoneUntil, s.tombstone)
+	if s.replaced != nil {
+		b = appendIntField(b, tagGraceUntil, s.replaced.graceEnd)
+		b = appendIntField(b, tagSuccessor, s.replaced.successor)
+	}
+	return appendHold(b, &s.hold)
+}
+
+func appendSessionData(b []byte, s *session) []byte {
+	if s.data == nil {
+		return b
+	}
+	b = appendStringField(b, tagLabel, s.labelText())
+	b = appendIntField(b, tagDataRevision, s.written)
+	b = appendBoolField(b, tagMergeable, s.mergeable)
+	return appendBytesField(b, tagData, s.data)
+}
+
+func appendHold(b []byte, h *hold) []byte {
+	if h.token == "" {
+		return b
+	}
+	b = appendStringField(b, tagHoldToken, h.token)
+	b = appendIntField(b, tagHoldFence, h.fence)
+	b = appendIntField(b, tagHoldSince, h.since)
+	b = appendIntField(b, tagHoldUntil, h.until)
+	b = appendBoolField(b, tagHoldBound, h.bound)
+	b = appendBoolField(b, tagHoldRevoked, h.ended)
+	b = appendIntField(b, tagClientPID, h.who.PID)
+	b = appendStringField(b, tagClientSAPI, h.who.SAPI)
+	b = appendStringField(b, tagClientScript, h.who.Script)
+	return appendIntField(b, tagClientLiveID, h.who.Presence)
+}
+
+func appendShardState(b []byte, sh *shard) []byte {
+	b = appendIntField(b, tagRevision, sh.stamp)
+	b = appendIntField(b, tagDroppedFence, sh.forgotten)
+	size := 0
+	for _, revision := range &sh.removed {
+		size += protowire.SizeVarint(revision)
+	}
+	b = appendFieldHeader(b, tagRemovalRevisions, size)
+	for _, revision := range &sh.removed {
+		b = protowire.AppendVarint(b, revision)
+	}
+	return b
+}
+
+// appendNestedRecord adds an encoded record to a batch.
+func appendNestedRecord(batch, record []byte) []byte {
+	return appendBytesField(batch, tagNestedRecord, record)
+}
+
+func appendIntField[T int | int64 | uint64](b []byte, tag protowire.Number, v T) []byte {
+	if v == 0 {
+		return b
+	}
+	b = protowire.AppendTag(b, tag, protowire.VarintType)
+	return protowire.AppendVarint(b, uint64(v))
+}
+
+func appendBoolField(b []byte, tag protowire.Number, v bool) []byte {
+	return appendIntField(b, tag, protowire.EncodeBool(v))
+}
+
+func appendStringField(b []byte, tag protowire.Number, v string) []byte {
+	if v == "" {
+		return b
+	}
+	return append(appendFieldHeader(b, tag, len(v)), v...)
+}
+
+// appendBytesField writes the field even if v is empty, so that its presence is preserved.
+func appendBytesField(b []byte, tag protowire.Number, v []byte) []byte {
+	return append(appendFieldHeader(b, tag, len(v)), v...)
+}
+
+func appendFieldHeader(b []byte, tag protowire.Number, size int) []byte {
+	b = protowire.AppendTag(b, tag, protowire.BytesType)
+	return protowire.AppendVarint(b, uint64(size))
+}
+
+// fieldScanner iterates over the fields of a protobuf message.
+type fieldScanner struct {
+	rest []byte
+	err  error
+
+	tag   protowire.Number
+	value uint64 // zero unless the field is a varint
+	bytes []byte // nil unless the field is length-delimited; aliases the message
+}
+
+// scan advances to the next field. It returns false at the end of the message or on error.
+func (f *fieldScanner) scan() bool {
+	if len(f.rest) == 0 {
+		return false
+	}
+	tag, wireType, n := protowire.ConsumeTag(f.rest)
+	if !f.advance(n) {
+		return false
+	}
+	f.tag, f.value, f.bytes = tag, 0, nil
+	switch wireType {
+	case protowire.VarintType:
+		f.value, n = protowire.ConsumeVarint(f.rest)
+	case protowire.BytesType:
+		f.bytes, n = protowire.ConsumeBytes(f.rest)
+	default:
+		n = protowire.ConsumeFieldValue(tag, wireType, f.rest)
+	}
+	return f.advance(n)
+}
+
+// advance consumes n bytes. A negative n is a protowire error code.
+func (f *fieldScanner) advance(n int) bool {
+	if n < 0 {
+		f.fail(protowire.ParseError(n).Error())
+		return false
+	}
+	f.rest = f.rest[n:]
+	return true
+}
+
+func (f *fieldScanner) fail(reason string) {
+	f.err = fmt.Errorf("%w: %s", ErrRecord, reason)
+	f.rest = nil
+}
+
+// boundedInt returns the current field's value, which must be less than limit.
+func (f *fieldScanner) boundedInt(limit uint64) int {
+	if f.value >= limit {
+		f.fail(fmt.Sprintf("field %d is out of range", f.tag))
+		return 0
+	}
+	return int(f.value)
+}
+
+// appendRepeated appends the current field to list. The first call sizes the list for all
+// occurrences of the field.
+func (f *fieldScanner) appendRepeated(list [][]byte) [][]byte {
+	if list == nil {
+		count := 1
+		ahead := fieldScanner{rest: f.rest}
+		for ahead.scan() {
+			if ahead.tag == f.tag {
+				count++
+			}
+		}
+		list = make([][]byte, 0, count)
+	}
+	return append(list, f.bytes)
+}
+
+// findBytesField returns the first occurrence of a field in a non-empty encoded record, or nil.
+func findBytesField(record []byte, tag protowire.Number) []byte {
+	f := fieldScanner{rest: record[1:]}
+	for f.scan() {
+		if f.tag == tag {
+			return f.bytes
+		}
+	}
+	return nil
+}
+
+// readRecord decodes a record, whose byte slices alias b. Errors wrap ErrRecord.
+func readRecord(b []byte) (r record, err error) {
+	if len(b) == 0 {
+		return r, fmt.Errorf("%w: empty input", ErrRecord)
+	}
+	r.kind = recordKind(b[0])
+	if r.kind == 0 || r.kind > maxRecordKind {
+		return r, fmt.Errorf("%w: unknown kind %d, possibly from a newer version", ErrRecord, r.kind)
+	}
+	switch r.kind {
+	case recSession, recSessionData:
+		r.session = new(session)
+	case recHold:
+		r.holds = make([]hold, 1)
+	case recState:
+		r.state = new(shard)
+	}
+	f := fieldScanner{rest: b[1:]}
+	for f.scan() {
+		r.decodeField(&f)
+		switch r.kind {
+		case recSession, recSessionData:
+			decodeSessionField(r.session, &f)
+		case recHold:
+			decodeHoldField(&r.holds[0], &f)
+		case recState:
+			decodeShardStateField(r.state, &f)
+		}
+	}
+	if f.err == nil && r.kind == recHold && r.holds[0].token == "" {
+		f.fail("lock holder has no token")
+	}
+	return r, f.err
+}
+
+func (r *record) decodeField(f *fieldScanner) {
+	switch f.tag {
+	case tagTenant:
+		r.space.Tenant = string(f.bytes)
+	case tagBucket:
+		r.space.Bucket = string(f.bytes)
+	case tagKey:
+		r.key = f.bytes
+	case tagRevision:
+		r.stamp = f.value
+	case tagExpiresAt:
+		r.at = int64(f.value)
+	case tagData, tagReleasedToken:
+		r.data = f.bytes
+	case tagTime:
+		r.now = int64(f.value)
+	case tagShared:
+		r.shared = f.value != 0
+	case tagUncompressedSize:
+		r.plain = f.boundedInt(math.MaxInt)
+	case tagBaseRevision:
+		r.from = f.value
+	case tagBaseLength:
+		r.before = f.boundedInt(math.MaxInt)
+	case tagHashElement, tagNestedRecord:
+		if r.kind == recTogether && kindOfRecord(f.bytes) == recTogether {
+			f.fail("nested batch")
+			return
+		}
+		r.fields = f.appendRepeated(r.fields)
+	case tagShard:
+		r.shard = f.boundedInt(Shards)
+	case tagShardSet:
+		if len(f.bytes) != 8*len(r.about) {
+			f.fail("shard set has the wrong size")
+			return
+		}
+		for i := range r.about {
+			r.about[i] = binary.LittleEndian.Uint64(f.bytes[8*i:])
+		}
+	}
+}
+
+func decodeSessionField(s *session, f *fieldScanner) {
+	if s.replaced == nil && (f.tag == tagGraceUntil || f.tag == tagSuccessor) {
+		s.replaced = new(replacement)
+	}
+	switch f.tag {
+	case tagExpiresAt:
+		s.expiresAt = int64(f.value)
+	case tagData:
+		s.data = f.bytes
+	case tagLastFence:
+		s.grant = f.value
+	case tagDataRevision:
+		s.written = f.value
+	case tagDestroyedRevision:
+		s.destroyed = f.value
+	case tagTombstoneUntil:
+		s.tombstone = int64(f.value)
+	case tagMergeable:
+		s.mergeable = f.value != 0
+	case tagLabel:
+		s.label = &label{text: string(f.bytes)}
+	case tagGraceUntil:
+		s.replaced.graceEnd = int64(f.value)
+	case tagSuccessor:
+		s.replaced.successor = f.value
+	default:
+		decodeHoldField(&s.hold, f)
+	}
+}
+
+func decodeHoldField(h *hold, f *fieldScanner) {
+	switch f.tag {
+	case tagHoldToken:
+		h.token = string(f.bytes)
+		h.ensureClient()
+	case tagHoldFence:
+		h.fence = f.value
+	case tagHoldSince:
+		h.since = int64(f.value)
+	case tagHoldUntil:
+		h.until = int64(f.value)
+	case tagHoldBound:
+		h.bound = f.value != 0
+	case tagHoldRevoked:
+		h.ended = f.value != 0
+	case tagClientPID:
+		h.ensureClient().PID = int(f.value)
+	case tagClientSAPI:
+		h.ensureClient().SAPI = string(f.bytes)
+	case tagClientScript:
+		h.ensureClient().Script = string(f.bytes)
+	case tagClientLiveID:
+		h.ensureClient().Presence = int64(f.value)
+	}
+}
+
+func (h *hold) ensureClient() *Who {
+	if h.who == nil {
+		h.who = new(Who)
+	}
+	return h.who
+}
+
+func decodeShardStateField(sh *shard, f *fieldScanner) {
+	switch f.tag {
+	case tagRevision:
+		sh.stamp = f.value
+	case tagDroppedFence:
+		sh.forgotten = f.value
+	case tagRemovalRevisions:
+		packed := f.bytes
+		for i := range sh.removed {
+			revision, n := protowire.ConsumeVarint(packed)
+			if n < 0 {
+				f.fail("truncated removal revisions")
+				return
+			}
+			sh.removed[i] = revision
+			packed = packed[n:]
+		}
+	}
+}
+
+// kindOfRecord returns the kind of an encoded record, or zero if b is empty.
+func kindOfRecord(b []byte) recordKind {
+	if len(b) == 0 {
+		return 0
+	}
+	return recordKind(b[0])
+}
+
+// ShardOf returns the shard that a record modifies, or -1 if it may modify several. Records of
+// different shards can be replayed concurrently; a multi-shard record must be replayed alone.
+func ShardOf(b []byte) int {
+	switch kindOfRecord(b) {
+	case 0, recNoValues:
+		return -1
+	case recTogether:
+		// Copy starts a single-shard snapshot with recClear.
+		if first := findBytesField(b, tagNestedRecord); kindOfRecord(first) == recClear {
+			return ShardOf(first)
+		}
+		return -1
+	case recState, recClear:
+		return decodeOneField(b, tagShard).shard
+	case recFlushIn, recFlushTenant:
+		shards := decodeOneField(b, tagShardSet).about
+		return shards.only()
+	}
+	return ShardOfKey(findBytesField(b, tagKey))
+}
+
+// decodeOneField decodes a single field of a non-empty record. It leaves validation to Restore.
+func decodeOneField(b []byte, tag protowire.Number) (r record) {
+	f := fieldScanner{rest: b[1:]}
+	for f.scan() {
+		if f.tag == tag {
+			r.decodeField(&f)
+		}
+	}
+	return r
+}

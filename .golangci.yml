@@ -1,25 +1,30 @@
-# `make lint`. What is checked here is what a reader would otherwise have to say in a review.
+# Used by `make lint` and the static suite. tools/install.sh pins the golangci-lint version.
 version: "2"
 
 run:
-  timeout: 10m
+  timeout: 20m
+  build-tags: [realapps]
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
 
 linters:
   default: standard # errcheck, govet, ineffassign, staticcheck, unused
   enable:
     - bodyclose
-    - errorlint # errors.Is and errors.As instead of comparing
+    - errorlint
     - gocritic
     - misspell
     - nilerr
-    - nolintlint # an exception says which linter and why
+    - nolintlint
     - revive
     - unconvert
     - unparam
     - usestdlibvars
   settings:
     errcheck:
-      # A deadline or a clean-up that fails shows in the read or write that follows, or not at all.
+      # These errors resurface in the next read or write, or mean that the peer has disconnected.
       exclude-functions:
         - (net.Conn).SetDeadline
         - (net.Conn).SetReadDeadline
@@ -40,7 +45,7 @@ linters:
         - name: context-as-argument
         - name: error-naming
         - name: exported
-          arguments: [disableChecksOnConstants] # the comment of their type explains them
+          arguments: [disableChecksOnConstants] # documented on their type
         - name: package-comments
         - name: receiver-naming
         - name: unexported-return
@@ -49,7 +54,7 @@ linters:
   exclusions:
     presets: [std-error-handling]
     rules:
-      # A test may drop an error of closing what it is done with.
+      # Tests may ignore cleanup errors and call helpers with constant arguments.
       - path: _test\.go
         linters: [errcheck, unparam]
 

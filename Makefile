@@ -1,4 +1,4 @@
-# coatcheck: `make help` says what there is.
+# Run `make help` for a list of targets.
 
 GO      ?= go
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
@@ -6,26 +6,26 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unkn
 .DEFAULT_GOAL := help
 .PHONY: help run test check-long build ext lint fmt bench chaos chaos-cluster test-apps test-matrix test-deb docker-test deb release clean
 
-help: ## Show this list
+help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-run: ## Install what is missing, build, and serve the demo on http://127.0.0.1:8131
+run: ## Build and serve the demo on http://127.0.0.1:8131
 	tools/install.sh build run
 	$(MAKE) build ext
 	tools/run.sh
 
-test: ## Install what is missing, build, and run every suite (ten minutes on two cores)
-	tools/install.sh build run test
+test: ## Install dependencies, build, and run the static checks and test suites
+	tools/install.sh build run test lint
 	$(MAKE) build ext
 	tools/test.sh
 
-check-long: ## Run what takes longer: fuzzing, all of the extension under valgrind, kills of PHP, daemon and hosts (30 minutes)
+check-long: ## Run fuzzing, the full valgrind suite and the chaos tests
 	tools/install.sh build run test
 	$(MAKE) build ext
 	tools/test.sh --long
 	$(MAKE) chaos chaos-cluster
 
-build: ## Build the daemon: bin/coatcheck, one static file
+build: ## Build the static binary bin/coatcheck
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags '-s -w -X main.version=$(VERSION)' -o bin/coatcheck ./sidecar/cmd/coatcheck
 
 ext: ## Build the PHP extension: phpext-shim/modules/coatcheck.so
@@ -39,14 +39,15 @@ release: ## Build packages for amd64 and arm64, archives and checksums in dist/
 	tools/install.sh build
 	VERSION=$(VERSION) tools/deb/build.sh --release
 
-lint: ## Run golangci-lint and every other static check (the first run builds the linter: 8 minutes)
+lint: ## Run golangci-lint, shellcheck, clang-format, cppcheck and phpcs
+	tools/install.sh lint
 	tools/static.sh
-	$(GO) tool -modfile=tools/tools.mod golangci-lint run
 
-fmt: ## Format the Go and C sources and the shell scripts
+fmt: ## Format Go, C, PHP and shell sources
+	tools/install.sh lint fmt
 	tools/fmt.sh
 
-bench: ## Measure against phpredis, Redis, memcached and files, and print ratios (20 minutes)
+bench: ## Benchmark against phpredis, Redis, memcached and files (20 minutes)
 	tools/install.sh build run bench
 	$(MAKE) build ext
 	tests/bench/run.sh
@@ -54,11 +55,11 @@ bench: ## Measure against phpredis, Redis, memcached and files, and print ratios
 	tests/bench/run.sh -suite values
 	tests/bench/run.sh -suite memory
 
-chaos: ## Kill the daemon 200 times, and strike PHP 5,000 times; nothing acknowledged may be lost (4 minutes)
+chaos: ## Check durability across 200 daemon crashes and 5,000 PHP faults (4 minutes)
 	CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 30m -v -run NothingAcknowledged ./tests/crash
 	CHAOS_ROUNDS=5000 $(GO) test -count=1 -timeout 30m -v -run ChaosOfPHPProcesses ./tests/e2e
 
-chaos-cluster: ## Simulate 1,000 clusters, and kill, stop, cut off and slow down hosts of real clusters, with all that they saw judged; CLUSTER_SEED repeats a run (needs root; 40 minutes)
+chaos-cluster: ## Inject faults into simulated and real clusters; CLUSTER_SEED replays a run (needs root; 40 minutes)
 	GOGC=400 $(GO) test -timeout 60m -run NothingAcknowledged ./sidecar/internal/cluster -seeds 1000
 	CLUSTER_LONG=1 $(GO) test -count=1 -timeout 60m -v ./tests/cluster
 
@@ -67,14 +68,14 @@ test-apps: ## Run Debian's phpMyAdmin, Adminer and PostfixAdmin under nginx, wit
 	$(MAKE) ext
 	CI=1 $(GO) test -tags realapps -count=1 -timeout 20m -v ./tests/realapps
 
-test-matrix: ## Repeat the package suites on PHP 8.4 with newer Laravel, Symfony and PHPUnit, in debootstrap roots (needs root; 30 minutes)
+test-matrix: ## Run the PHP suites on newer PHP, Laravel, Symfony and PHPUnit versions (needs root; 30 minutes)
 	tools/matrix/run.sh
 
 test-deb: ## Install, upgrade and purge the packages in a clean Debian 12 (needs root; 5 minutes)
 	tests/deb/run.sh
 
-docker-test: ## Build the images from a base of our own, run compose, check 20 of 20 (needs root)
+docker-test: ## Build the images and test both Compose files (needs root)
 	COATCHECK_DOCKER_TEST=1 docker/test.sh
 
-clean: ## Remove what the other targets made (files that git ignores)
+clean: ## Remove build and test artifacts
 	git clean -fdXq -- bin dist run tests phpext-shim

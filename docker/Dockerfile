@@ -1,8 +1,8 @@
-# The daemon as an image: one static binary, not root, nothing else.
+# Minimal image that runs the static coatcheck binary as an unprivileged user.
 #
 #   docker build -f docker/Dockerfile -t coatcheck .
 #
-# Both bases are arguments, so that the image can be built without a public registry.
+# The base images are build arguments so that the image can be built without a public registry.
 ARG GO_IMAGE=golang:1.26-bookworm
 ARG RUNTIME_IMAGE=scratch
 
@@ -15,16 +15,16 @@ RUN go mod download
 COPY sidecar ./sidecar
 RUN CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=${VERSION}" \
     -o /out/bin/coatcheck ./sidecar/cmd/coatcheck
-# The group is what php-fpm's container shares with this one: docker/php-fpm.Dockerfile has the same number.
+# GID 10001 grants access to the socket. It must match docker/php-fpm.Dockerfile.
 RUN echo 'coatcheck:x:10001:10001::/:/' >/out/passwd && echo 'coatcheck:x:10001:' >/out/group \
-    && mkdir -p /out/own/run/coatcheck /out/own/var/lib/coatcheck \
-    && chmod 0750 /out/own/run/coatcheck && chmod 0700 /out/own/var/lib/coatcheck
+    && mkdir -p /out/volumes/run/coatcheck /out/volumes/var/lib/coatcheck \
+    && chmod 0750 /out/volumes/run/coatcheck && chmod 0700 /out/volumes/var/lib/coatcheck
 
 FROM ${RUNTIME_IMAGE}
 COPY --from=build /out/passwd /out/group /etc/
 COPY --from=build /out/bin/coatcheck /usr/local/bin/coatcheck
-# A new volume takes over the owner and the mode of the directory it is mounted on.
-COPY --from=build --chown=10001:10001 /out/own /
+# A new volume inherits the owner and mode of its mount point.
+COPY --from=build --chown=10001:10001 /out/volumes /
 USER 10001:10001
 VOLUME /run/coatcheck /var/lib/coatcheck
 HEALTHCHECK --interval=10s --timeout=3s --start-period=5s CMD ["/usr/local/bin/coatcheck", "ping"]

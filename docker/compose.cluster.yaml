@@ -1,10 +1,10 @@
-# A cluster: three hosts, each a daemon with its own php-fpm pool, behind one front that takes them in turns. The demo page is on
-# http://127.0.0.1:8131, and whichever host serves a request, the visitor's session is the same.
+# Three-node cluster demo on http://127.0.0.1:8131. Each node has its own php-fpm pool, and nginx
+# balances requests across the pools. Every session is available on every node.
 #
 #   docker compose -f docker/compose.cluster.yaml up --build
 #
-# A daemon and its pool share a socket's volume, as on one host, and daemons find each other by their names. `docker compose -f
-# docker/compose.cluster.yaml exec coatcheck-1 coatcheck members` shows them. docs/cluster.md says what each setting means.
+# Each daemon shares a socket volume with its pool and discovers its peers by service name. Run
+# `coatcheck members` in a daemon's container to list them. See docs/cluster.md for the settings.
 x-daemon: &daemon
   image: coatcheck
   build:
@@ -42,10 +42,10 @@ x-pool: &pool
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   environment:
-    COATCHECK_DEMO_FRONT: front:8131
+    COATCHECK_DEMO_ADDRESS: nginx:8131
 
 services:
-  # Makes the secret of the hosts, once. On real hosts it is a file of mode 0600 on each.
+  # Generates the cluster secret on first start. In production, copy it to each node with mode 0600.
   secret:
     <<: *pool
     user: root
@@ -125,12 +125,12 @@ services:
       coatcheck-3:
         condition: service_healthy
 
-  # Any load balancer will do: nothing has to keep a visitor on one host.
-  front:
-    image: coatcheck-front
+  # Any load balancer works; sticky sessions are not required.
+  nginx:
+    image: coatcheck-nginx
     build:
       context: ..
-      dockerfile: docker/front.Dockerfile
+      dockerfile: docker/nginx.Dockerfile
       args:
         PHP_IMAGE: ${PHP_IMAGE:-php:8.2-fpm-bookworm}
     restart: unless-stopped
@@ -143,6 +143,7 @@ services:
       - "127.0.0.1:8131:8131"
     volumes:
       - ../tools/demo:/srv/demo:ro
+      - ./upstreams.cluster.conf:/etc/nginx/upstreams.conf:ro
     depends_on: [php-fpm-1, php-fpm-2, php-fpm-3]
 
 volumes:

@@ -1,9 +1,9 @@
-# php-fpm with the coatcheck extension in it. The workers are not root.
+# Unprivileged php-fpm with the coatcheck extension.
 #
 #   docker build -f docker/php-fpm.Dockerfile -t coatcheck-php-fpm .
 #
-# The base is the official php image on Debian 12 (any PHP 8.1 to 8.5 with fpm), or plain Debian 12, whose
-# own PHP is then installed.
+# PHP_IMAGE is an official php-fpm image based on Debian 12 (PHP 8.1 to 8.5), or plain Debian 12, in
+# which case Debian's PHP is installed.
 ARG PHP_IMAGE=php:8.2-fpm-bookworm
 
 FROM ${PHP_IMAGE} AS build
@@ -21,14 +21,14 @@ RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends $packages \
     && rm -rf /var/lib/apt/lists/* \
     && if ! command -v php-fpm; then ln -s /usr/sbin/php-fpm8.2 /usr/local/sbin/php-fpm; fi
-# The socket belongs to the group 10001 of docker/Dockerfile: being in it is what lets www-data in.
+# Membership in GID 10001 (see docker/Dockerfile) gives www-data access to the socket.
 RUN groupadd --gid 10001 coatcheck \
     && usermod --append --groups coatcheck www-data \
     && install -d -o 10001 -g 10001 -m 0750 /run/coatcheck
 COPY --from=build /src/phpext-shim/modules/coatcheck.so /usr/local/lib/coatcheck/coatcheck.so
 COPY docker/php.ini /usr/local/etc/coatcheck/php/coatcheck.ini
 COPY docker/php-fpm.conf /usr/local/etc/coatcheck/php-fpm.conf
-# The colon: the base's own ini files first, then ours.
+# The leading colon makes PHP scan its default directory first.
 ENV PHP_INI_SCAN_DIR=:/usr/local/etc/coatcheck/php
 USER www-data
 EXPOSE 9000

@@ -1,35 +1,34 @@
 #!/usr/bin/env bash
-# Builds the images, runs compose for one host and for a cluster of three, and checks that 20 of 20
-# parallel requests are kept, in the cluster by whichever hosts, and when one of them was killed.
+# Builds the images and runs the demo from both Compose files. It checks that 20 concurrent requests
+# lose no update on a single node, on a three-node cluster, and after one node is killed.
 #
-# With a Docker engine at hand it uses that and the public base images (or GO_IMAGE, PHP_IMAGE).
-# With COATCHECK_DOCKER_TEST=1, as root on Debian, and no engine, it starts an engine of its own
-# on bases made by debootstrap, for which neither a registry nor a firewall is needed, and stops
-# it at the end. Otherwise it says why it was skipped and exits with 77.
+# Uses the running Docker engine if there is one; GO_IMAGE and PHP_IMAGE override the base images.
+# Otherwise COATCHECK_DOCKER_TEST=1 starts a private engine with base images from debootstrap, which
+# requires root on Debian. Without either, the script exits with status 77 (skipped).
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck disable=SC2317 # what the trap calls is reached by it
+# shellcheck disable=SC2317 # clean_up is called from a trap
 
 readonly project=coatcheck-test
 readonly cache=$PWD/run/docker/debian
 readonly go_default=golang:1.26-bookworm php_default=php:8.2-fpm-bookworm
 
 work='' engine_pid='' namespace_pid='' started='' compose_file=''
-inside=() # how to run a command where the published port can be reached
+netns_exec=() # command prefix that enters the engine's network namespace
 
-say() { printf 'docker test: %s\n' "$1"; }
+log() { printf 'docker test: %s\n' "$1"; }
 
 die() {
-    say "$1" >&2
+    log "$1" >&2
     exit 1
 }
 
 skip() {
-    say "skipped: $1"
+    log "skipped: $1"
     exit 77
 }
 
-# compose is given the project's name, so that nothing of another project is touched.
+# The project name isolates the test from other Compose projects.
 compose() {
     if docker compose version >/dev/null 2>&1; then
         docker compose -p "$project" -f "$compose_file" "$@"
@@ -38,66 +37,66 @@ compose() {
     fi
 }
 
-# up FILE starts what a compose file describes, down ends it.
-up() {
+# start_stack FILE starts the services of a Compose file.
+start_stack() {
     compose_file=$1
-    say "starting $compose_file"
+    log "starting $compose_file"
     started=1
     compose up --no-build -d
     compose ps
 }
 
-down() {
+stop_stack() {
     [[ -n $started ]] || return 0
     compose down --volumes --timeout 5 >/dev/null 2>&1 || true
     started=''
 }
 
-stop() {
+stop_process() {
     [[ -n $1 ]] || return 0
     kill "$1" 2>/dev/null || true
     wait "$1" 2>/dev/null || true
 }
 
-# stop_engine also takes down what dockerd leaves mounted when it ends.
+# stop_engine also removes the mounts that dockerd leaves behind.
 stop_engine() {
     [[ -n $engine_pid ]] || return 0
-    stop "$engine_pid"
+    stop_process "$engine_pid"
     engine_pid=''
     umount "$work"/exec/netns/* 2>/dev/null || true
 }
 
 clean_up() {
     trap '' INT TERM
-    down
+    stop_stack
     stop_engine
-    stop "$namespace_pid"
+    stop_process "$namespace_pid"
     [[ -z $work ]] || rm -rf "$work"
 }
 
-# start_engine COMMAND... -- FLAG... runs dockerd, itself started through COMMAND, until it answers.
+# start_engine WRAPPER... -- FLAG... starts dockerd under WRAPPER and waits until it responds.
 start_engine() {
-    local -a through=()
+    local -a wrapper=()
     while [[ $1 != -- ]]; do
-        through+=("$1")
+        wrapper+=("$1")
         shift
     done
     shift
     rm -f "$work/docker.pid"
-    "${through[@]}" dockerd --data-root "$work/data" --exec-root "$work/exec" --pidfile "$work/docker.pid" \
+    "${wrapper[@]}" dockerd --data-root "$work/data" --exec-root "$work/exec" --pidfile "$work/docker.pid" \
         --host "$DOCKER_HOST" --log-level error "$@" >>"$work/dockerd.log" 2>&1 &
     engine_pid=$!
-    local end=$((SECONDS + 60))
+    local deadline=$((SECONDS + 60))
     until docker info >/dev/null 2>&1; do
-        if ! kill -0 "$engine_pid" 2>/dev/null || ((SECONDS >= end)); then
-            die "dockerd does not start: $(tail -n 5 "$work/dockerd.log")"
+        if ! kill -0 "$engine_pid" 2>/dev/null || ((SECONDS >= deadline)); then
+            die "dockerd failed to start: $(tail -n 5 "$work/dockerd.log")"
         fi
         sleep 0.2
     done
 }
 
-# make_go_image puts this machine's Go and its root certificates on the base.
-make_go_image() {
+# build_go_image adds the host's Go toolchain and CA certificates to the base image.
+build_go_image() {
     mkdir "$work/go"
     tar -C "$(go env GOROOT)" --exclude=./test --exclude=./doc -c . >"$work/go/go.tar"
     cp -L /etc/ssl/certs/ca-certificates.crt "$work/go/"
@@ -110,75 +109,75 @@ DOCKERFILE
     rm -rf "$work/go"
 }
 
-build() {
-    say 'building the daemon image'
+build_images() {
+    log 'building the daemon image'
     docker build "$@" --build-arg "GO_IMAGE=$GO_IMAGE" --build-arg "GOPROXY=$(go env GOPROXY)" \
         -f docker/Dockerfile -t coatcheck .
-    say 'building the php-fpm image'
+    log 'building the php-fpm image'
     docker build "$@" --build-arg "PHP_IMAGE=$PHP_IMAGE" -f docker/php-fpm.Dockerfile -t coatcheck-php-fpm .
-    say "building the image of the cluster's front"
-    docker build "$@" --build-arg "PHP_IMAGE=$PHP_IMAGE" -f docker/front.Dockerfile -t coatcheck-front .
+    log 'building the nginx image'
+    docker build "$@" --build-arg "PHP_IMAGE=$PHP_IMAGE" -f docker/nginx.Dockerfile -t coatcheck-nginx .
 }
 
-# use_own_engine builds in this machine's network, then goes on in a network of its own, because
-# an engine that makes bridges and firewall rules would otherwise change this machine's.
-use_own_engine() {
+# use_private_engine builds the images on the host network, then restarts the engine in a private
+# network namespace so that its bridges and firewall rules do not affect the host.
+use_private_engine() {
     tools/install.sh build docker
     work=$(mktemp -d "${TMPDIR:-/tmp}/coatcheck-docker.XXXXXX")
     export DOCKER_HOST=unix://$work/docker.sock
     tools/debootstrap.sh bookworm "$cache"
     start_engine -- --iptables=false --bridge=none
     tar -C "$cache" -c . | docker import - coatcheck-base
-    make_go_image
+    build_go_image
     export GO_IMAGE=coatcheck-go PHP_IMAGE=coatcheck-base
-    build --network=host
+    build_images --network=host
     stop_engine
 
     unshare --net sleep infinity &
     namespace_pid=$!
-    inside=(nsenter "--net=/proc/$namespace_pid/ns/net")
+    netns_exec=(nsenter "--net=/proc/$namespace_pid/ns/net")
     until [[ $(readlink "/proc/$namespace_pid/ns/net") != $(readlink /proc/self/ns/net) ]]; do sleep 0.05; done
-    "${inside[@]}" ip link set lo up
-    start_engine "${inside[@]}" --
+    "${netns_exec[@]}" ip link set lo up
+    start_engine "${netns_exec[@]}" --
 }
 
-use_engine_at_hand() {
+use_running_engine() {
     export GO_IMAGE=${GO_IMAGE:-$go_default} PHP_IMAGE=${PHP_IMAGE:-$php_default}
     local image
     for image in "$GO_IMAGE" "$PHP_IMAGE"; do
         docker image inspect "$image" >/dev/null 2>&1 || docker pull -q "$image" ||
-            skip "there is a Docker engine, but it cannot get $image. GO_IMAGE and PHP_IMAGE name other bases"
+            skip "cannot pull $image; set GO_IMAGE and PHP_IMAGE to use other base images"
     done
-    build
+    build_images
 }
 
-# check_demo waits for the demo, and has it send 20 requests at once, which must all be kept.
+# check_demo waits until the demo responds, then checks that 20 concurrent requests lose no update.
 check_demo() {
-    local answer
-    answer=$("${inside[@]}" curl -fsS --retry 60 --retry-delay 1 --retry-all-errors \
+    local response
+    response=$("${netns_exec[@]}" curl -fsS --retry 60 --retry-delay 1 --retry-all-errors \
         -H 'Accept: application/json' -d locking=on http://127.0.0.1:8131/fanout.php) || true
-    [[ $answer == *'"ok":20,"kept":20'* ]] || {
+    [[ $response == *'"ok":20,"kept":20'* ]] || {
         compose logs --tail 30
-        die "the demo of $compose_file does not keep 20 of 20: $answer"
+        die "$compose_file: expected 20 saved updates, got: $response"
     }
 }
 
-check_one_host() {
-    up docker/compose.yaml
+check_single_node() {
+    start_stack docker/compose.yaml
     check_demo
     [[ $(docker inspect -f '{{.State.Health.Status}}' "$(compose ps -q coatcheck)") == healthy ]] ||
-        die 'the daemon is up, but its health check does not say healthy'
-    down
+        die 'the daemon is running, but Docker does not report it as healthy'
+    stop_stack
 }
 
-# await HOST... waits until the hosts have their places in the cluster.
-await() {
-    local host end=$((SECONDS + 60))
-    for host; do
-        until compose exec -T "$host" coatcheck members --json 2>/dev/null | grep -q '"ready":true'; do
-            if ((SECONDS >= end)); then
+# wait_for_nodes NODE... waits until each node reports that it is ready.
+wait_for_nodes() {
+    local node deadline=$((SECONDS + 60))
+    for node; do
+        until compose exec -T "$node" coatcheck members --json 2>/dev/null | grep -q '"ready":true'; do
+            if ((SECONDS >= deadline)); then
                 compose logs --tail 30
-                die "$host has no place in the cluster"
+                die "$node did not become ready within 60 s"
             fi
             sleep 0.5
         done
@@ -186,30 +185,30 @@ await() {
 }
 
 check_cluster() {
-    up docker/compose.cluster.yaml
-    await coatcheck-1 coatcheck-2 coatcheck-3
+    start_stack docker/compose.cluster.yaml
+    wait_for_nodes coatcheck-1 coatcheck-2 coatcheck-3
     check_demo
     local pools
-    pools=$(compose logs front | grep -o 'served by [0-9.]*:9000' | sort -u | wc -l)
-    ((pools == 3)) || die "the front took turns with $pools pools, not three"
-    say 'killing one of the three hosts'
+    pools=$(compose logs nginx | grep -o 'served by [0-9.]*:9000' | sort -u | wc -l)
+    ((pools == 3)) || die "nginx used $pools pools, expected 3"
+    log 'killing one of the three nodes'
     compose kill coatcheck-3 php-fpm-3
-    await coatcheck-1 coatcheck-2
+    wait_for_nodes coatcheck-1 coatcheck-2
     check_demo
-    down
+    stop_stack
 }
 
 trap clean_up EXIT
 trap 'exit 130' INT TERM
 if command -v docker >/dev/null && docker info >/dev/null 2>&1; then
-    use_engine_at_hand
+    use_running_engine
 elif [[ ${COATCHECK_DOCKER_TEST:-} != 1 ]]; then
-    skip 'there is no Docker engine. "make docker-test", as root on Debian 12, starts one of its own'
+    skip 'no Docker engine is running; "make docker-test" starts a private one (root on Debian 12)'
 elif ((EUID != 0)); then
     die 'starting a Docker engine needs root'
 else
-    use_own_engine
+    use_private_engine
 fi
-check_one_host
+check_single_node
 check_cluster
-say 'passed'
+log 'passed'

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Formats what can be formatted: Go by gofumpt, C by clang-format, shell by shfmt, PHP by phpcbf.
+# Formats Go (gofumpt), C (clang-format), shell (shfmt) and PHP (phpcbf) sources.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# each PATTERN... -- COMMAND... gives all matching files of the project to one command.
-each() {
+# format_files PATTERN... -- COMMAND... runs COMMAND on all matching files.
+format_files() {
     local -a patterns=() sources=()
     while [[ $1 != -- ]]; do
         patterns+=("$1")
@@ -12,15 +12,15 @@ each() {
     done
     shift
     command -v "$1" >/dev/null || {
-        printf 'fmt.sh: %s is not installed: passed over\n' "$1"
-        return
+        printf 'fmt.sh: %s is not installed; run "tools/install.sh lint fmt"\n' "$1" >&2
+        exit 1
     }
     mapfile -t sources < <(git ls-files --cached --others --exclude-standard -- "${patterns[@]}")
     ((${#sources[@]} == 0)) || "$@" "${sources[@]}"
 }
 
-each '*.go' -- go tool -modfile=tools/tools.mod gofumpt -w
-each 'phpext-shim/*.c' 'phpext-shim/*.h' ':!*_arginfo.h' -- clang-format -i
-each '*.sh' .ci/run -- shfmt -w
-# phpcbf exits 1 when it has changed something.
-each 'tools/demo/*.php' 'tests/*.php' 'composer/*.php' -- phpcbf -q --standard=tools/phpcs.xml || (($? == 1))
+format_files '*.go' -- bin/golangci-lint fmt
+format_files 'phpext-shim/*.c' 'phpext-shim/*.h' ':!*_arginfo.h' -- clang-format -i
+format_files '*.sh' .ci/run -- shfmt -w
+# phpcbf exits with status 1 if it changed a file.
+format_files 'tools/demo/*.php' 'tests/*.php' 'composer/*.php' -- phpcbf -q --standard=tools/phpcs.xml || (($? == 1))

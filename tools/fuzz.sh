@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# Runs every fuzz target for a short while, one after the other, and feeds damaged replies to the
-# PHP extension if it is built.
+# Runs each Go fuzz target for FUZZTIME, then fuzzes the PHP extension with corrupted responses if
+# the extension is built.
 #
 #   FUZZTIME=5s tools/fuzz.sh [DIRECTORY...]
 #
-# A finding is kept by Go under the package's testdata/fuzz: commit it with the repair. The
-# extension's depends on the seed: COATCHECK_FUZZ_SEED repeats it.
+# Go saves a failing input in the package's testdata/fuzz; commit it with the fix. Set
+# COATCHECK_FUZZ_SEED to reproduce a failure of the extension.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 readonly fuzztime=${FUZZTIME:-5s}
 directories=("$@")
-((${#directories[@]} > 0)) || directories=(sidecar tests)
+((${#directories[@]} > 0)) || directories=(sidecar tests tools)
 
 targets=0
 while IFS=: read -r file name; do
@@ -26,9 +26,9 @@ done < <(grep -rHoE --include='*_test.go' '^func Fuzz[A-Za-z0-9_]+' "${directori
 }
 if [[ -f phpext-shim/modules/coatcheck.so && $# -eq 0 ]]; then
     export COATCHECK_FUZZ_ROUNDS=20000 COATCHECK_FUZZ_SEED=${COATCHECK_FUZZ_SEED:-$RANDOM}
-    printf 'the extension, %d damaged replies, COATCHECK_FUZZ_SEED=%d\n' "$COATCHECK_FUZZ_ROUNDS" "$COATCHECK_FUZZ_SEED"
+    printf 'the extension, %d corrupted responses, COATCHECK_FUZZ_SEED=%d\n' "$COATCHECK_FUZZ_ROUNDS" "$COATCHECK_FUZZ_SEED"
     phpext-shim/test.sh random_replies_do_no_harm.phpt
     targets=$((targets + 1))
 fi
 
-printf 'fuzz.sh: %d targets, no finding\n' "$targets"
+printf 'fuzz.sh: %d targets passed\n' "$targets"

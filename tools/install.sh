@@ -1,16 +1,19 @@
 #!/usr/bin/env bash
-# Installs what is missing for building, running, testing or measuring coatcheck.
+# Installs the dependencies for building, running, testing and benchmarking coatcheck.
 #
-#   tools/install.sh GROUP...      groups: build run test apps bench docker matrix deb
+#   tools/install.sh GROUP...      groups: build run test lint fmt apps bench docker matrix deb
 #
-# On Debian 12 it uses apt, as root or through sudo, and takes no time when nothing is missing.
-# Elsewhere it installs nothing: it looks for each program and says exactly what is not there.
-# Go is never installed by it: see the message of need_go.
+# On Debian 12, missing packages are installed with apt, as root or through sudo. On other systems
+# they are only reported. Go must already be installed.
 set -euo pipefail
+cd "$(dirname "$0")/.."
 
-# Each line: group, Debian 12 package, how its presence shows on another system, what it is.
-# A probe with a slash is a file or a header; any other is a command; `-` cannot be probed.
-readonly TABLE='
+readonly GOLANGCI_LINT_VERSION=2.12.2
+readonly GROUP_NAMES='build run test lint fmt apps bench docker matrix deb'
+
+# Columns: group, Debian 12 package, probe for other systems, description. A probe is a header path,
+# a command name, or `-` if the dependency cannot be detected.
+readonly DEPENDENCIES='
 build  ca-certificates    -                       root certificates, to download Go modules
 build  gcc                cc                      a C compiler
 build  libc6-dev          /usr/include/stdio.h    the C library headers
@@ -20,46 +23,47 @@ build  pkg-config         pkg-config              pkg-config
 build  php8.2-cli         php                     PHP 8.1 to 8.5, command line
 build  php8.2-dev         phpize                  the PHP development files (phpize, php-config)
 build  libmsgpack-dev     /usr/include/msgpack.h  msgpack-c with its headers
-run    php8.2-fpm         php-fpm                 php-fpm of the same PHP
-test   php8.2-fpm         php-fpm                 php-fpm of the same PHP
+run    php8.2-fpm         php-fpm                 php-fpm for the same PHP version
+test   php8.2-fpm         php-fpm                 php-fpm for the same PHP version
 test   valgrind           valgrind                valgrind
 test   libc6-dbg          -                       debug symbols of the C library, for valgrind
-test   shellcheck         shellcheck              shellcheck
-test   clang-format       clang-format            clang-format 14
-test   cppcheck           cppcheck                cppcheck
-test   php-codesniffer    phpcs                   PHP_CodeSniffer
+lint   shellcheck         shellcheck              shellcheck
+lint   clang-format       clang-format            clang-format 14
+lint   cppcheck           cppcheck                cppcheck
+lint   php-codesniffer    phpcs                   PHP_CodeSniffer
+fmt    shfmt              shfmt                   shfmt
 test   php-parser         php-parse               PHP-Parser, for gen_stub.php
-test   nginx              nginx                   nginx, which asks the gate
-test   caddy              caddy                   Caddy, which asks the gate
-test   redis-server       redis-server            Redis 7, to compare answers with
-test   redis-tools        redis-cli               the Redis command line
+test   nginx              nginx                   nginx, for the gate tests
+test   caddy              caddy                   Caddy, for the gate tests
+test   redis-server       redis-server            Redis 7, the reference for differential tests
+test   redis-tools        redis-cli               the Redis CLI
 test   php-redis          -                       the PHP extension redis
 test   memcached          memcached               memcached, to import its sessions
 test   php-memcached      -                       the PHP extension memcached
-test   php-illuminate-cache      -                the cache of Laravel, for its Redis store and lock
-test   php-illuminate-redis      -                the Redis connections of Laravel
-test   php-illuminate-container  -                the container of Laravel, which they need
-test   php-laravel-framework    -                all of Laravel 8, for its package and an application
-test   php8.2-cgi         php-cgi                 php-cgi of the same PHP
+test   php-illuminate-cache      -                Laravel Cache, for its Redis store and lock
+test   php-illuminate-redis      -                Laravel Redis
+test   php-illuminate-container  -                Laravel Container
+test   php-laravel-framework    -                Laravel 8
+test   php8.2-cgi         php-cgi                 php-cgi for the same PHP version
 test   phpunit            phpunit                 PHPUnit 9.6
 test   composer           composer                Composer, to validate composer.json
 test   php-msgpack        -                       the PHP extension msgpack
-test   php-psr-simple-cache       -               the interfaces of PSR-16
-test   php-cache-integration-tests  -             the tests of PSR-6 and PSR-16
-test   php-symfony-framework-bundle  -            Symfony with its cache, its sessions and its container
-test   php-symfony-lock       -                  the locks of Symfony
-test   php-symfony-semaphore  -                  the semaphores of Symfony
-test   php-symfony-console    -                  the console of Symfony
+test   php-psr-simple-cache       -               the PSR-16 interfaces
+test   php-cache-integration-tests  -             the PSR-6 and PSR-16 conformance tests
+test   php-symfony-framework-bundle  -            Symfony FrameworkBundle
+test   php-symfony-lock       -                  Symfony Lock
+test   php-symfony-semaphore  -                  Symfony Semaphore
+test   php-symfony-console    -                  Symfony Console
 test   wordpress          -                       WordPress 6.1, for its object cache
-test   php8.2             -                       what WordPress wants of PHP, or it takes an Apache module
-test   mini-httpd         -                       what WordPress wants of a web server, or it takes Apache; it is not started
-test   wordpress-theme-twentytwentythree  -       its theme
-test   mariadb-server-core  mariadbd              the database server of WordPress, without a service
+test   php8.2             -                       keeps WordPress from pulling in mod_php
+test   mini-httpd         -                       keeps WordPress from pulling in Apache; never started
+test   wordpress-theme-twentytwentythree  -       the default WordPress theme
+test   mariadb-server-core  mariadbd              the MariaDB server, without a service
 test   php-mysql          -                       the PHP extension mysqli
 test   chromium           chromium                Chromium, for the status page
-test   iproute2           ip                      iproute2, for hosts in network namespaces
-test   iptables           iptables                iptables, to cut them off from each other
-test   strace             strace                  strace, to delay the fsync of a host
+test   iproute2           ip                      iproute2, for network namespaces
+test   iptables           iptables                iptables, to create network partitions
+test   strace             strace                  strace, to inject fsync latency
 test   util-linux         nsenter                 util-linux
 apps   nginx              nginx                   nginx
 apps   mariadb-server-core  mariadbd              the MariaDB server, without a service
@@ -69,7 +73,7 @@ apps   dbconfig-no-thanks  -                      stops the applications from cr
 apps   phpmyadmin         -                       phpMyAdmin 5.2, as packaged by Debian
 apps   adminer            -                       Adminer 4.8, as packaged by Debian
 apps   postfixadmin       -                       PostfixAdmin 3.3, as packaged by Debian
-bench  php8.2-fpm         php-fpm                 php-fpm of the same PHP
+bench  php8.2-fpm         php-fpm                 php-fpm for the same PHP version
 bench  php-redis          -                       the PHP extension redis
 bench  php-memcached      -                       the PHP extension memcached
 bench  php-apcu           -                       the PHP extension apcu
@@ -94,21 +98,21 @@ die() {
     exit 1
 }
 
-# rows GROUP... prints the table's lines of these groups.
-rows() {
+# list_dependencies GROUP... prints the rows of DEPENDENCIES in the given groups.
+list_dependencies() {
     local group
     for group in "$@"; do
-        awk -v group="$group" '$1 == group { found = 1; print } END { exit !found }' <<<"$TABLE" ||
-            die "no such group: $group (there are: build run test apps bench docker matrix deb)"
+        awk -v group="$group" '$1 == group { found = 1; print } END { exit !found }' <<<"$DEPENDENCIES" ||
+            die "unknown group: $group (available: $GROUP_NAMES)"
     done
 }
 
-need_go() {
+require_go() {
     local version
-    command -v go >/dev/null || die "Go 1.26 or later is needed and there is no 'go' on the PATH. Get it from https://go.dev/dl/, unpack it in /usr/local and add /usr/local/go/bin to the PATH."
+    command -v go >/dev/null || die "Go 1.26 or later is required, but 'go' is not on PATH. See https://go.dev/doc/install."
     version=$(GOTOOLCHAIN=local go env GOVERSION)
     [[ $(printf '%s\n' go1.26 "$version" | sort -V | head -n 1) == go1.26 ]] ||
-        die "Go 1.26 or later is needed, 'go' on the PATH is $version. Get it from https://go.dev/dl/."
+        die "Go 1.26 or later is required, found $version. See https://go.dev/doc/install."
 }
 
 is_debian_12() {
@@ -117,8 +121,8 @@ is_debian_12() {
     (. /etc/os-release && [[ ${ID:-} == debian && ${VERSION_ID:-} == 12 ]])
 }
 
-# missing_packages PACKAGE... prints those that are not installed.
-missing_packages() {
+# list_missing_packages PACKAGE... prints the packages that are not installed.
+list_missing_packages() {
     local package
     for package in "$@"; do
         [[ $(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null) == installed ]] || printf '%s\n' "$package"
@@ -139,7 +143,7 @@ forbid_service_starts() {
 apt_install() {
     local -a root=()
     if ((EUID != 0)); then
-        command -v sudo >/dev/null || die "these packages are missing and neither root nor sudo is at hand. Run as root: apt-get install $*"
+        command -v sudo >/dev/null || die "cannot install missing packages without root or sudo. Run as root: apt-get install $*"
         root=(sudo)
     fi
     forbid_service_starts "${root[@]}"
@@ -147,7 +151,7 @@ apt_install() {
     log=$(mktemp)
     local -a install=("${root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends "$@")
     printf 'install.sh: installing %s\n' "$*"
-    # The package lists may be absent or old; they are fetched only if the first try fails.
+    # Updating the package lists is slow, so do it only if they turn out to be missing or stale.
     if ! "${install[@]}" </dev/null >"$log" 2>&1; then
         "${root[@]}" apt-get update -qq </dev/null || die 'apt-get could not fetch the package lists'
         "${install[@]}" </dev/null >"$log" 2>&1 || {
@@ -159,7 +163,7 @@ apt_install() {
     rm -f "$log"
 }
 
-# is_present PROBE tells whether a program or header is there.
+# is_present PROBE succeeds if the program or header is installed.
 is_present() {
     case $1 in
         -) return 0 ;;
@@ -169,30 +173,56 @@ is_present() {
     esac
 }
 
-check_elsewhere() {
-    local probe what complete=1
-    while read -r _ _ probe what; do
+report_missing_dependencies() {
+    local probe description complete=1
+    while read -r _ _ probe description; do
         is_present "$probe" && continue
-        ((complete)) && printf 'install.sh: this is not Debian 12, so nothing is installed for you. Please install:\n' >&2
+        ((complete)) && printf 'install.sh: automatic installation requires Debian 12. Please install:\n' >&2
         complete=0
-        printf '  * %s (looked for: %s)\n' "$what" "$probe" >&2
+        printf '  * %s (looked for: %s)\n' "$description" "$probe" >&2
     done
-    ((complete)) || die "then run the same command again"
+    ((complete)) || die "install the dependencies above and retry"
+}
+
+# install_golangci_lint links bin/golangci-lint to the pinned version, which is cached outside the
+# checkout.
+install_golangci_lint() {
+    local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck/golangci-lint-$GOLANGCI_LINT_VERSION
+    if [[ ! -x $prefix/bin/golangci-lint ]]; then
+        printf 'install.sh: installing golangci-lint %s\n' "$GOLANGCI_LINT_VERSION"
+        if command -v micromamba >/dev/null; then
+            # --no-deps: the linter must use the Go toolchain on PATH, not conda's.
+            micromamba create --quiet --yes --no-deps --prefix "$prefix" --channel conda-forge \
+                "golangci-lint==$GOLANGCI_LINT_VERSION"
+        else
+            GOBIN=$prefix/bin go install \
+                "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$GOLANGCI_LINT_VERSION"
+        fi
+    fi
+    mkdir -p bin
+    ln -sf "$prefix/bin/golangci-lint" bin/golangci-lint
+}
+
+install_missing_packages() {
+    local -a packages missing
+    mapfile -t packages < <(awk '{ print $2 }' | sort -u)
+    mapfile -t missing < <(list_missing_packages "${packages[@]}")
+    ((${#missing[@]} == 0)) || apt_install "${missing[@]}"
 }
 
 main() {
-    (($# > 0)) || die "usage: tools/install.sh GROUP... (groups: build run test apps bench docker matrix deb)"
-    need_go
-    local wanted
-    wanted=$(rows "$@")
-    if ! is_debian_12; then
-        check_elsewhere <<<"$wanted"
-        return
+    (($# > 0)) || die "usage: tools/install.sh GROUP... (groups: $GROUP_NAMES)"
+    require_go
+    local dependencies
+    dependencies=$(list_dependencies "$@")
+    if is_debian_12; then
+        install_missing_packages <<<"$dependencies"
+    else
+        report_missing_dependencies <<<"$dependencies"
     fi
-    local -a packages missing
-    mapfile -t packages < <(awk '{ print $2 }' <<<"$wanted" | sort -u)
-    mapfile -t missing < <(missing_packages "${packages[@]}")
-    ((${#missing[@]} == 0)) || apt_install "${missing[@]}"
+    if [[ " $* " == *' lint '* ]]; then
+        install_golangci_lint
+    fi
 }
 
 main "$@"

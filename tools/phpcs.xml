@@ -1,7 +1,7 @@
 <?xml version="1.0"?>
 <ruleset name="coatcheck">
-    <description>PSR-12. Pages and test scripts declare functions and print in one file, so the rule on side effects is off.
-        A test script is one file without a namespace.</description>
+    <description>PSR-12, except that demo and test scripts may mix declarations with side effects
+        and test scripts need no namespace.</description>
     <arg name="extensions" value="php"/>
     <rule ref="PSR12">
         <exclude name="PSR1.Files.SideEffects"/>

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Runs the suites of `make test`, two at a time, and begins no other after one that fails.
-# Suites can be named to run only those; the long ones run only when they are named, or by `make
-# check-long`:
+# Runs the named test suites, by default those of `make test`. No further suite starts after a
+# failure. Long suites run only when named, or with --long.
 #
 #   tools/test.sh [SUITE...]        tools/test.sh --list        tools/test.sh --long
 set -euo pipefail
@@ -10,13 +9,13 @@ cd "$(dirname "$0")/.."
 # The same flags as in `make build`, so that all suites share its compiled packages.
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -buildvcs=false"
 
-# The longest is the first, so that the others run beside it.
+# The slowest suite comes first so that the others run in parallel with it.
 readonly SUITES=(end-to-end static units extension memory packages docker)
-readonly LONG=(fuzz all-memory)
+readonly LONG_SUITES=(fuzz all-memory)
 
-# The tests in which memory passes between PHP, the extension and a connection that outlives the
-# request, or in which a request ends in the middle.
-readonly OWNERSHIP=(
+# Tests that transfer memory ownership between PHP, the extension and the persistent connection, or
+# that abort a request.
+readonly VALGRIND_TESTS=(
     call_refuses_what_cannot_be_sent closed_in_the_middle_of_a_reply daemon_killed_in_the_middle
     data_of_every_size_and_byte every_ending_writes_and_releases
     end_of_a_request forked_child_leaves_its_parents_session_alone
@@ -27,40 +26,40 @@ readonly OWNERSHIP=(
     upload_progress_leaves_no_lock writes_through_a_handler_object
 )
 
-# The simulation of a cluster has one goroutine. The race detector would make it ten times as slow.
-# These tests of its package have more.
-readonly CONCURRENT='TestAnAnswerForAnotherHost|FuzzServe'
+# The cluster simulation is single-threaded and ten times slower under the race detector, so only
+# the package's concurrent tests run with -race.
+readonly CLUSTER_RACE_TESTS='TestAnAnswerForAnotherHost|FuzzServe'
 
-title() {
+describe_suite() {
     case $1 in
-        static) echo 'static checks: gofmt, go vet, shellcheck, clang-format, cppcheck, phpcs' ;;
+        static) echo 'static checks: gofmt, golangci-lint, shellcheck, clang-format, cppcheck, phpcs' ;;
         units) echo 'the Go packages, with the race detector' ;;
         extension) echo 'the PHP extension: .phpt' ;;
-        memory) echo 'the PHP extension under valgrind: the tests that pass memory between owners' ;;
+        memory) echo 'the PHP extension under valgrind: memory ownership tests' ;;
         end-to-end) echo 'end to end: daemon, extension and php-fpm' ;;
-        packages) echo 'the Composer packages: PHPUnit against a live daemon, with the extension and without' ;;
+        packages) echo 'the Composer packages: PHPUnit against a live daemon, with and without the extension' ;;
         docker) echo 'the Docker images and compose' ;;
-        fuzz) echo 'every fuzz target for a while, beyond the inputs that the units suite runs' ;;
+        fuzz) echo 'all fuzz targets, with generated inputs' ;;
         all-memory) echo 'the PHP extension under valgrind: every test' ;;
     esac
 }
 
-# A suite ends with this status to say that it could not be run here; it has printed why.
+# Exit status of a suite that cannot run on this machine.
 readonly SKIPPED=77
 
 run_static() { tools/static.sh; }
 
-# The store and its tests have no goroutines. With GOGC the daemons reserve no memory for garbage,
-# for which the race detector takes 0.3 s.
+# The store is tested without -race because it starts no goroutines. Setting GOGC disables the
+# daemon's heap ballast, which takes 0.3 s to allocate under the race detector.
 run_units() {
     local -a packages
-    mapfile -t packages < <(go list ./sidecar/... | grep -Ev '/(store|cluster)$')
+    mapfile -t packages < <(go list ./sidecar/... ./tools/... | grep -Ev '/(store|cluster)$')
     GOGC=100 CGO_ENABLED=1 go test -race -timeout 20m "${packages[@]}"
-    CGO_ENABLED=1 go test -race -run "$CONCURRENT" ./sidecar/internal/cluster
+    CGO_ENABLED=1 go test -race -run "$CLUSTER_RACE_TESTS" ./sidecar/internal/cluster
     go test -timeout 20m ./sidecar/internal/store ./sidecar/internal/cluster
 }
 run_extension() { JOBS=$(nproc) phpext-shim/test.sh; }
-run_memory() { JOBS=$(nproc) phpext-shim/test.sh --valgrind "${OWNERSHIP[@]/%/.phpt}"; }
+run_memory() { JOBS=$(nproc) phpext-shim/test.sh --valgrind "${VALGRIND_TESTS[@]/%/.phpt}"; }
 run_end-to-end() { go test -count=1 -timeout 30m -p 3 ./tests/...; }
 run_packages() { tests/packages/run.sh; }
 run_docker() { docker/test.sh; }
@@ -69,15 +68,15 @@ run_all-memory() { JOBS=$(nproc) phpext-shim/test.sh --valgrind; }
 
 case ${1:-} in
     --list)
-        for suite in "${SUITES[@]}" "${LONG[@]}"; do printf '%-12s %s\n' "$suite" "$(title "$suite")"; done
+        for suite in "${SUITES[@]}" "${LONG_SUITES[@]}"; do printf '%-12s %s\n' "$suite" "$(describe_suite "$suite")"; done
         exit
         ;;
-    --run) # one suite, in a shell of its own, so that `set -e` holds in it
+    --run) # Internal: runs one suite in a new shell, so that `set -e` applies to it.
         "run_$2"
         exit
         ;;
-    --report) # the same with its result, which is also a line of the file RESULTS. 255 ends xargs.
-        printf '=== %s: %s\n' "$2" "$(title "$2")"
+    --report) # Internal: like --run, and appends the result to $RESULTS. Status 255 stops xargs.
+        printf '=== %s: %s\n' "$2" "$(describe_suite "$2")"
         log=$(mktemp) status=0
         "$0" --run "$2" >"$log" 2>&1 </dev/null || status=$?
         case $status in
@@ -94,25 +93,25 @@ case ${1:-} in
         ;;
 esac
 
-wanted=("$@")
-((${#wanted[@]} > 0)) || wanted=("${SUITES[@]}")
-[[ ${wanted[0]} != --long ]] || wanted=("${LONG[@]}")
-for suite in "${wanted[@]}"; do
-    [[ -n $(title "$suite") ]] || {
-        printf 'test.sh: no such suite: %s (there are: %s)\n' "$suite" "${SUITES[*]}" >&2
+selected=("$@")
+((${#selected[@]} > 0)) || selected=("${SUITES[@]}")
+[[ ${selected[0]} != --long ]] || selected=("${LONG_SUITES[@]}")
+for suite in "${selected[@]}"; do
+    [[ -n $(describe_suite "$suite") ]] || {
+        printf 'test.sh: unknown suite: %s (available: %s)\n' "$suite" "${SUITES[*]}" >&2
         exit 2
     }
 done
-if ((${#wanted[@]} == 1)); then # its output is seen at once
-    "$0" --run "${wanted[0]}" || (($? == SKIPPED))
+if ((${#selected[@]} == 1)); then # stream the output instead of buffering it
+    "$0" --run "${selected[0]}" || (($? == SKIPPED))
     exit
 fi
 
-# Two suites run at a time, because tests mostly wait.
+# The tests are mostly I/O-bound, so two suites run in parallel.
 RESULTS=$(mktemp)
 export RESULTS
 trap 'rm "$RESULTS"' EXIT
-printf '%s\n' "${wanted[@]}" | xargs -n 1 -P 2 "$0" --report || status=1
+printf '%s\n' "${selected[@]}" | xargs -n 1 -P 2 "$0" --report || status=1
 printf '\n%s\n' "$(<"$RESULTS")"
 count() { grep -c " $1 " "$RESULTS" || true; }
 printf 'suites: %d passed, %d failed, %d skipped\n' "$(count passed)" "$(count FAILED)" "$(count skipped)"

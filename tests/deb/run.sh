@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# Installs the Debian packages in a clean Debian 12 with systemd, nginx and php-fpm, and uses,
-# upgrades, restarts and purges them there. `make test-deb` calls it. It needs root.
+# Tests installation, upgrade, reboot and purge of the Debian packages on a clean Debian 12 system
+# with systemd, nginx and php-fpm. Used by `make test-deb`. Requires root.
 #
-# systemd-nspawn boots the system in namespaces, with no network but its own loopback. Where it
-# cannot, or with COATCHECK_DEB_CHROOT=1, a chroot in namespaces shows what needs no systemd.
-# debootstrap makes the root once, in $COATCHECK_DEB_ROOT, by default ~/.cache/coatcheck/deb. A run
-# changes a copy.
+# The system boots under systemd-nspawn with a private network. If that is unavailable, or with
+# COATCHECK_DEB_CHROOT=1, the tests that do not need systemd run in a chroot. The base system is
+# cached in $COATCHECK_DEB_ROOT (default ~/.cache/coatcheck/deb); each run uses an overlay.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -17,8 +16,8 @@ die() {
     exit 1
 }
 
-# next_version DIRECTORY makes packages of a later version from those in dist/.
-next_version() {
+# build_upgrade_packages DIRECTORY repacks the packages in dist/ with a higher version number.
+build_upgrade_packages() {
     local package
     for package in dist/*.deb; do
         rm -rf "$work/unpacked"
@@ -28,7 +27,7 @@ next_version() {
     done
 }
 
-# boot PHASE boots the system and runs tests/deb/inside.sh PHASE in it, which powers it off.
+# boot PHASE boots the system, which runs that phase of guest.sh and powers off.
 boot() {
     printf '%s\n' "$1" >"$work/root/test/phase"
     rm -f "$work/root/test/log"
@@ -37,7 +36,7 @@ boot() {
     cat "$work/root/test/log"
     [[ -e $work/root/test/$1.passed ]] || {
         tail -n 20 "$work/console" >&2
-        die "it failed in phase $1"
+        die "phase $1 failed"
     }
 }
 
@@ -46,17 +45,17 @@ can_boot() {
         systemd-nspawn --quiet --directory "$work/root" --private-network --register=no --keep-unit /bin/true
 }
 
-# in_chroot runs tests/deb/inside.sh without a booted system.
-in_chroot() {
+# run_in_chroot runs tests/deb/guest.sh without a booted system.
+run_in_chroot() {
     printf 'chroot\n' >"$work/root/test/phase"
-    # shellcheck disable=SC2016 # the inner shell has the argument
+    # shellcheck disable=SC2016 # expanded by the inner shell
     unshare --mount --pid --net --fork --kill-child sh -euc \
-        'ip link set lo up; mount -t proc proc "$1/proc"; mount -t devtmpfs dev "$1/dev"; exec chroot "$1" /test/inside.sh' \
+        'ip link set lo up; mount -t proc proc "$1/proc"; mount -t devtmpfs dev "$1/dev"; exec chroot "$1" /test/guest.sh' \
         sh "$work/root"
 }
 
 main() {
-    ((EUID == 0)) || die 'it makes and boots a root file system: run it as root'
+    ((EUID == 0)) || die 'must be run as root to create and boot a container'
     tools/install.sh build deb
     make --no-print-directory deb
     work=$(mktemp -d)
@@ -65,19 +64,19 @@ main() {
     tools/debootstrap.sh bookworm "$cache" systemd-sysv dbus nginx-light php8.2-fpm php8.2-cli curl ca-certificates
     mkdir -p "$work"/{root,upper,overlay}
     mount -t overlay -o "lowerdir=$cache,upperdir=$work/upper,workdir=$work/overlay" overlay "$work/root"
-    mkdir -p "$work"/root/test/{first,next}
-    cp dist/*.deb "$work/root/test/first/"
-    next_version "$work/root/test/next"
-    cp tests/deb/inside.sh docs/get-started.md "$work/root/test/"
-    cp tests/deb/inside.service "$work/root/etc/systemd/system/coatcheck-test.service"
-    chroot "$work/root" sh -c 'apt-get update -qq && apt-get install -qq --download-only -y /test/first/*.deb' \
+    mkdir -p "$work"/root/test/{initial,upgrade}
+    cp dist/*.deb "$work/root/test/initial/"
+    build_upgrade_packages "$work/root/test/upgrade"
+    cp tests/deb/guest.sh docs/get-started.md "$work/root/test/"
+    cp tests/deb/guest.service "$work/root/etc/systemd/system/coatcheck-test.service"
+    chroot "$work/root" sh -c 'apt-get update -qq && apt-get install -qq --download-only -y /test/initial/*.deb' \
         >"$work/apt.log" 2>&1 || die "apt-get: $(tail -n 5 "$work/apt.log")"
     chroot "$work/root" systemctl --quiet enable coatcheck-test.service
     if can_boot; then
         boot install
         boot reboot
     else
-        in_chroot
+        run_in_chroot
     fi
     printf 'test-deb: passed\n'
 }

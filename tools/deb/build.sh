@@ -1,22 +1,23 @@
 #!/usr/bin/env bash
-# Makes the Debian packages of the daemon and of the PHP extension in dist/. With --release also the
-# daemon's package for the other processor, archives for other systems, and checksums.
+# Builds the Debian packages of the daemon and the PHP extension in dist/. With --release, builds
+# the daemon for both amd64 and arm64 and adds tarballs and checksums.
 #
 #   VERSION=v1.2.3 tools/deb/build.sh [--release]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-version=${VERSION:?the version to build, as git describe prints it}
+version=${VERSION:?set VERSION to the output of git describe}
+readonly NFPM_VERSION=2.48.0
 readonly dist=$PWD/dist source=$PWD/tools/deb
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s) # so that equal sources give equal packages
+SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s) # for reproducible builds
 export SOURCE_DATE_EPOCH
 
-# package_version prints the version as dpkg compares it: 1.2.3, 1.2.3+4.gabcdef0 for the fourth
-# commit after it, and 0.0.0+DATE.abcdef0 without a tag.
-package_version() {
+# print_package_version converts VERSION to a Debian version: 1.2.3 for a tag, 1.2.3+4.gabcdef0 for
+# the fourth commit after it, and 0.0.0+DATE.abcdef0 without a tag.
+print_package_version() {
     if [[ $version =~ ^v?([0-9]+\..*)$ ]]; then
         sed -E 's/-([0-9]+)-g/+\1.g/; s/-dirty$/+dirty/; s/-/~/g' <<<"${BASH_REMATCH[1]}"
     else
@@ -24,8 +25,8 @@ package_version() {
     fi
 }
 
-# daemon_tree ARCHITECTURE lays out the files of the daemon as they are installed.
-daemon_tree() {
+# stage_daemon ARCHITECTURE installs the daemon's files into a staging tree.
+stage_daemon() {
     local tree=$work/coatcheck-$1/tree
     install -d "$tree"/usr/share/{man/man1,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
     CGO_ENABLED=0 GOARCH=$1 go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$version" \
@@ -44,16 +45,16 @@ daemon_tree() {
     chmod -R u=rwX,go=rX "$tree"
 }
 
-# extension_tree lays out the files of the extension for the PHP of this machine, whose version,
-# interface and libraries go into the package's dependencies.
-extension_tree() {
+# stage_extension installs the extension into a staging tree. It exports the host's PHP version, PHP
+# API version and msgpack package for the dependency list.
+stage_extension() {
     local directory
     phpext-shim/build.sh
     PHP_VERSION=$(php-config --version | cut -d . -f 1,2)
     PHP_API=phpapi-$(php-config --phpapi)
     MSGPACK=$(ldd phpext-shim/modules/coatcheck.so | awk '/msgpack/ { print $3 }' | xargs -r readlink -f |
         xargs -r dpkg-query -S | cut -d : -f 1)
-    : "${MSGPACK:?the package of the MessagePack library was not found}"
+    : "${MSGPACK:?cannot determine which package provides libmsgpack}"
     export PHP_VERSION PHP_API MSGPACK
     directory=$work/php-coatcheck/tree
     install -Ds -m 0644 -t "$directory$(php-config --extension-dir)" phpext-shim/modules/coatcheck.so
@@ -62,8 +63,8 @@ extension_tree() {
     install -Dm 0644 /dev/stdin "$directory/etc/php/$PHP_VERSION/mods-available/coatcheck.ini" <<<'extension=coatcheck.so'
 }
 
-# pack NAME DIRECTORY makes the package NAME of a directory with its tree.
-pack() {
+# build_package NAME DIRECTORY builds the package NAME from DIRECTORY/tree.
+build_package() {
     local script
     for script in postinst prerm postrm; do
         sed "s/@PHP_VERSION@/${PHP_VERSION:-}/g" "$source/$1.$script" >"$2/$script"
@@ -71,14 +72,14 @@ pack() {
     (cd "$2" && "$work/nfpm" package --packager deb --config "$source/$1.yaml" --target "$dist")
 }
 
-# archive ARCHITECTURE packs the daemon's files for systems without apt. It has no /lib, which tar
-# would unpack in place of a link to /usr/lib.
-archive() {
+# build_archive ARCHITECTURE builds a tarball for systems without apt. /lib becomes /usr/lib,
+# because extracting it would replace the /lib symlink on merged-/usr systems.
+build_archive() {
     tar -C "$work/coatcheck-$1/tree" --transform='s|^\./lib|./usr/lib|' --sort=name --owner=0 --group=0 --numeric-owner "--mtime=@$SOURCE_DATE_EPOCH" -c . |
         gzip -9n >"$dist/coatcheck_${PACKAGE_VERSION}_linux_$1.tar.gz"
 }
 
-PACKAGE_VERSION=$(package_version)
+PACKAGE_VERSION=$(print_package_version)
 export PACKAGE_VERSION ARCH
 host=$(go env GOHOSTARCH)
 architectures=("$host")
@@ -86,14 +87,14 @@ architectures=("$host")
 
 rm -rf "$dist"
 mkdir -p "$dist"
-go build -modfile=tools/tools.mod -o "$work/nfpm" github.com/goreleaser/nfpm/v2/cmd/nfpm
+GOBIN=$work go install "github.com/goreleaser/nfpm/v2/cmd/nfpm@v$NFPM_VERSION"
 for ARCH in "${architectures[@]}"; do
-    daemon_tree "$ARCH"
-    pack coatcheck "$work/coatcheck-$ARCH"
-    [[ ${1:-} != --release ]] || archive "$ARCH"
+    stage_daemon "$ARCH"
+    build_package coatcheck "$work/coatcheck-$ARCH"
+    [[ ${1:-} != --release ]] || build_archive "$ARCH"
 done
 ARCH=$host
-extension_tree
-pack php-coatcheck "$work/php-coatcheck"
+stage_extension
+build_package php-coatcheck "$work/php-coatcheck"
 [[ ${1:-} != --release ]] || (cd "$dist" && sha256sum -- * >SHA256SUMS)
 ls -l "$dist"

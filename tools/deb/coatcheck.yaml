@@ -1,4 +1,4 @@
-# The Debian package of the daemon. tools/deb/build.sh makes what it names.
+# nfpm configuration for the daemon. tools/deb/build.sh stages the files.
 name: coatcheck
 arch: ${ARCH}
 version: ${PACKAGE_VERSION}
@@ -9,9 +9,9 @@ maintainer: The coatcheck authors
 homepage: https://github.com/coatcheck/coatcheck
 license: Apache-2.0
 description: |
-  keeps the sessions, locks and cache of PHP sites
-  One daemon beside php-fpm. PHP reaches it over a Unix socket, by the extension of the package
-  php-coatcheck or by Composer packages.
+  session, lock and cache server for PHP
+  coatcheck is a sidecar for php-fpm. PHP connects over a Unix socket, using the
+  php-coatcheck extension or the Composer packages.
 depends: [systemd]
 recommends: [php-coatcheck]
 contents:

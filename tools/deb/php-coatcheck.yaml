@@ -1,4 +1,4 @@
-# The Debian package of the PHP extension. tools/deb/build.sh makes what it names.
+# nfpm configuration for the PHP extension. tools/deb/build.sh stages the files.
 name: php-coatcheck
 arch: ${ARCH}
 version: ${PACKAGE_VERSION}
@@ -9,8 +9,8 @@ maintainer: The coatcheck authors
 homepage: https://github.com/coatcheck/coatcheck
 license: Apache-2.0
 description: |
-  coatcheck's extension for PHP ${PHP_VERSION}
-  The session handler "coatcheck", and functions for locks and values.
+  coatcheck extension for PHP ${PHP_VERSION}
+  Provides the "coatcheck" session handler, locks and a key-value API.
 depends: ["${PHP_API}", "php${PHP_VERSION}-common", libc6, "${MSGPACK}"]
 recommends: [coatcheck]
 contents:

@@ -1,5 +1,4 @@
-// Without this script the buttons post their form and the page is loaded anew. With it the
-// button says that it is at work, and only the outcome is replaced.
+// Progressive enhancement: submits the form in the background and updates the results in place.
 'use strict';
 
 document.addEventListener('submit', async (event) => {
@@ -8,15 +7,15 @@ document.addEventListener('submit', async (event) => {
   const locking = form.elements.locking.value;
   const button = form.querySelector('button');
   const label = button.textContent;
-  button.textContent = 'Twenty requests are under way…';
+  button.textContent = 'Sending 20 requests…';
   button.disabled = true;
 
   try {
-    const answer = await fetch(form.action, { method: 'POST', body: new URLSearchParams(new FormData(form)) });
-    if (!answer.ok) throw new Error(`the server answered ${answer.status}`);
-    const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
-    for (const part of ['.facts', `#${locking}`]) {
-      document.querySelector(part).replaceWith(document.adoptNode(page.querySelector(part)));
+    const response = await fetch(form.action, { method: 'POST', body: new URLSearchParams(new FormData(form)) });
+    if (!response.ok) throw new Error(`HTTP ${response.status}`);
+    const page = new DOMParser().parseFromString(await response.text(), 'text/html');
+    for (const selector of ['.stats', `#${locking}`]) {
+      document.querySelector(selector).replaceWith(document.adoptNode(page.querySelector(selector)));
     }
     document.querySelector(`#${locking} button`).focus();
   } catch (error) {

@@ -1,8 +1,8 @@
 <?php
 
 /**
- * Fires 20 parallel requests at one session and leaves the outcome in the visitor's session
- * for index.php. With `Accept: application/json` the outcome is the answer.
+ * Sends 20 concurrent requests on one session and stores the result in the visitor's session for
+ * index.php. With `Accept: application/json` it returns the result instead.
  */
 
 declare(strict_types=1);
@@ -17,14 +17,13 @@ const REQUESTS = 20;
 if ($_SERVER['REQUEST_METHOD'] !== 'POST') {
     header('Allow: POST');
     http_response_code(405);
-    exit("the fan-out is started with POST\n");
+    exit("Method not allowed: use POST.\n");
 }
 
 /**
- * Gives the counter its starting value and lets go of the session, so that the requests can have
- * it.
+ * Resets the counter and closes the session, which releases its lock.
  *
- * @param key-of<RACES> $locking
+ * @param key-of<SCENARIOS> $locking
  * @return array<string, string> the session's cookie
  */
 function resetCounter(string $locking): array
@@ -40,7 +39,7 @@ function resetCounter(string $locking): array
     return $cookie;
 }
 
-/** @param key-of<RACES> $locking */
+/** @param key-of<SCENARIOS> $locking */
 function readCounter(string $locking): int
 {
     startSession($locking);
@@ -50,31 +49,31 @@ function readCounter(string $locking): int
     return is_array($hits) ? count($hits) : $hits;
 }
 
-$locking = lockingFromRequest();
-$front = getenv('COATCHECK_DEMO_FRONT') ?: '127.0.0.1:8131';
+$locking = getLockingMode();
+$address = getenv('COATCHECK_DEMO_ADDRESS') ?: '127.0.0.1:8131';
 
 $cookie = resetCounter($locking);
 // This request only waits for the others, so it must not occupy one of their slots.
 coatcheck_gate_release();
-$fanOut = new FanOut($front);
-$answers = $fanOut->get("/hit.php?locking=$locking&n={n}", REQUESTS, $cookie);
-$outcome = [
+$fanOut = new FanOut($address);
+$responses = $fanOut->get("/hit.php?locking=$locking&n={n}", REQUESTS, $cookie);
+$result = [
     'locking' => $locking,
     'sent' => REQUESTS,
-    'ok' => count(array_filter($answers, static fn (array $answer): bool => $answer['status'] === 200)),
+    'ok' => count(array_filter($responses, static fn (array $response): bool => $response['status'] === 200)),
     'kept' => readCounter($locking),
-    'neighbour_ms' => round($fanOut->neighbourMs, 1),
-    'answers' => $answers,
+    'slowest_probe_ms' => round($fanOut->slowestProbeMs, 1),
+    'responses' => $responses,
 ];
 
 if (str_contains($_SERVER['HTTP_ACCEPT'] ?? '', 'application/json')) {
     header('Content-Type: application/json');
     header('Cache-Control: no-store');
-    echo json_encode($outcome, JSON_THROW_ON_ERROR);
+    echo json_encode($result, JSON_THROW_ON_ERROR);
     exit;
 }
 
 startSession('on');
-$_SESSION['outcomes'][$locking] = $outcome;
+$_SESSION['results'][$locking] = $result;
 session_write_close();
 header('Location: /#' . $locking, true, 303);

@@ -16,7 +16,7 @@ const WORK_US = 50_000;
 header('Content-Type: application/json');
 header('Cache-Control: no-store');
 
-if (!startSession(lockingFromRequest())) {
+if (!startSession(getLockingMode())) {
     http_response_code(503);
     exit(json_encode(['error' => 'the session could not be started'], JSON_THROW_ON_ERROR));
 }
@@ -24,7 +24,7 @@ $session = coatcheck_session_info() ?? [];
 
 $hits = $_SESSION['hits'] ?? 0;
 usleep(WORK_US);
-if (is_array($hits)) { // merged: each request changes a key of its own
+if (is_array($hits)) { // merge mode: each request writes a distinct key
     $_SESSION['hits']['request ' . ($_GET['n'] ?? '')] = true;
     $hits = count($hits);
 } else {

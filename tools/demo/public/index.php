@@ -1,6 +1,6 @@
 <?php
 
-/** The demo's page: the visitor's session, and what 20 parallel requests do to it. */
+/** Shows the visitor's session and the effect of 20 concurrent requests in each locking mode. */
 
 declare(strict_types=1);
 
@@ -15,14 +15,14 @@ header('Referrer-Policy: same-origin');
 
 if (!startSession('on')) {
     http_response_code(503);
-    exit("The session could not be started: is the daemon running? The log of php-fpm says more.\n");
+    exit("The session could not be started. Check that coatcheck is running, and see the php-fpm log.\n");
 }
 $_SESSION['visits'] = ($_SESSION['visits'] ?? 0) + 1;
 $visits = $_SESSION['visits'];
-$outcomes = $_SESSION['outcomes'] ?? [];
+$results = $_SESSION['results'] ?? [];
 $lock = coatcheck_session_info() ?? [];
 $id = session_id();
-// What follows only prints: the next request of this visitor need not wait for it.
+// Release the lock before rendering so that the visitor's next request does not wait.
 session_write_close();
 ?>
 <!DOCTYPE html>
@@ -38,42 +38,42 @@ session_write_close();
 <body>
 <header>
     <h1><img src="/icon.svg" alt="" width="40" height="40">coatcheck</h1>
-    <p>Hand in a coat, get a token, and only that token gets the coat back. This page runs on php&#8209;fpm;
-        its session is kept and locked by the daemon next to it.</p>
+    <p>Sessions, locks and caching for PHP. This page runs on php&#8209;fpm;
+        the coatcheck sidecar stores and locks its session.</p>
 </header>
 <main>
     <section aria-labelledby="session">
         <h2 id="session">Your session</h2>
-        <dl class="facts">
-            <?= fact('Visits', (string) $visits, 'counted in $_SESSION') ?>
-            <?= fact('Session id', substr($id, 0, 6) . '…', 'the first 6 characters') ?>
-            <?= fact('Lock token', ($lock['token_prefix'] ?? '') . '…', 'new for each request') ?>
-            <?= fact('Fence', number_format($lock['fence'] ?? 0, 0, '', ' '), 'grows with every grant') ?>
-            <?= fact('Wait', ($lock['waited_ms'] ?? 0) . ' ms', 'for the lock, this request') ?>
+        <dl class="stats">
+            <?= renderStat('Visits', (string) $visits, 'counted in $_SESSION') ?>
+            <?= renderStat('Session ID', substr($id, 0, 6) . '…', 'the first 6 characters') ?>
+            <?= renderStat('Lock token', ($lock['token_prefix'] ?? '') . '…', 'new for each request') ?>
+            <?= renderStat('Fencing token', number_format($lock['fence'] ?? 0, 0, '', ' '), 'increases with every lock') ?>
+            <?= renderStat('Lock wait', ($lock['waited_ms'] ?? 0) . ' ms', 'for this request') ?>
         </dl>
     </section>
 
-    <section aria-labelledby="race">
-        <h2 id="race">Twenty requests at once</h2>
-        <p>Each one reads a counter from one session, works for 50 ms and writes it back, increased by one.
-            What should be left is 20. In the merged race, no request waits, and each adds a key of its own.
+    <section aria-labelledby="scenario">
+        <h2 id="scenario">Twenty concurrent requests</h2>
+        <p>Each request reads a counter from the same session, works for 50 ms and increments the counter,
+            so the correct total is 20. In merge mode, requests take no lock and each writes a distinct key.
             With the lock, four requests at a time enter PHP and the rest queue in the web server, so other visitors are
-            served meanwhile.</p>
+            not blocked.</p>
         <div class="cards" aria-live="polite">
-            <?php foreach (RACES as $locking => $race) : ?>
-                <?= card($locking, $race['title'], $outcomes[$locking] ?? null) ?>
+            <?php foreach (SCENARIOS as $locking => $scenario) : ?>
+                <?= renderCard($locking, $scenario['title'], $results[$locking] ?? null) ?>
             <?php endforeach ?>
         </div>
     </section>
 
     <section aria-labelledby="release">
-        <h2 id="release">A lock released too late</h2>
-        <p>A takes a lock for 1 s and sleeps for 1.2 s. B takes it meanwhile.
-            What happens when A comes to release it?</p>
+        <h2 id="release">Releasing an expired lock</h2>
+        <p>A acquires a lock for 1 s and sleeps for 1.2 s. The lock expires and B acquires it.
+            What happens when A releases it?</p>
         <ul class="links">
-            <li><a href="/lock.php?release=del">released by <code>del</code></a>: B’s lock is gone and C walks in</li>
-            <li><a href="/lock.php?release=del_if_eq">released by <code>del_if_eq</code></a>: only its own token
-                releases a lock</li>
+            <li><a href="/lock.php?release=del">Release with <code>del</code></a>: A deletes B’s lock and C acquires it</li>
+            <li><a href="/lock.php?release=del_if_eq">Release with <code>del_if_eq</code></a>: A’s token does not match,
+                so B keeps the lock</li>
         </ul>
     </section>
 </main>

@@ -1,8 +1,8 @@
 <?php
 
 /**
- * Shows why a lock must be released by its token: A's lease ends while it sleeps, B takes the
- * lock, then A releases. With `del` it throws B's lock away, with `del_if_eq` it cannot.
+ * Shows why releasing a lock must check the token. A's lease expires while it sleeps, B acquires
+ * the lock, and then A releases it. `del` deletes B's lock; `del_if_eq` does not.
  *
  *     curl -s 'localhost:8131/lock.php?release=del'
  *     curl -s 'localhost:8131/lock.php?release=del_if_eq'
@@ -16,25 +16,25 @@ header('Cache-Control: no-store');
 $release = $_GET['release'] ?? 'del_if_eq';
 if (!in_array($release, ['del', 'del_if_eq'], true)) {
     http_response_code(400);
-    exit("release is either del or del_if_eq\n");
+    exit("release must be del or del_if_eq\n");
 }
 
-function show(string $what, mixed $answer): void
+function printStep(string $label, mixed $result): void
 {
-    printf("%-24s %s\n", $what . ':', var_export($answer, true));
+    printf("%-24s %s\n", $label . ':', var_export($result, true));
 }
 
-// Every visit has a lock of its own, so that visitors do not disturb each other.
+// A unique lock name keeps concurrent visitors independent.
 $lock = 'demo:lock:' . bin2hex(random_bytes(8));
 
-show('A acquires (1s TTL)', ephpm_kv_setnx($lock, 'A', 1));
+printStep('A acquires (1s TTL)', ephpm_kv_setnx($lock, 'A', 1));
 usleep(1_200_000);
-show('B acquires (30s TTL)', ephpm_kv_setnx($lock, 'B', 30));
-show(
+printStep('B acquires (30s TTL)', ephpm_kv_setnx($lock, 'B', 30));
+printStep(
     "A releases with $release",
     $release === 'del' ? ephpm_kv_del($lock) : ephpm_kv_del_if_eq($lock, 'A')
 );
-show('C tries to acquire', ephpm_kv_setnx($lock, 'c', 30));
-show('lock holder now', ephpm_kv_get($lock));
+printStep('C tries to acquire', ephpm_kv_setnx($lock, 'c', 30));
+printStep('lock holder now', ephpm_kv_get($lock));
 
 ephpm_kv_del($lock);

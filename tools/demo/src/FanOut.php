@@ -5,21 +5,21 @@ declare(strict_types=1);
 namespace Coatcheck\Demo;
 
 /**
- * Sends many requests at the same time and collects the answers.
+ * Sends concurrent HTTP requests and collects the responses.
  *
- * A browser opens about six connections to one host, so it cannot show twenty requests at once;
- * this does, over plain sockets, without any extension.
+ * Browsers open only about six connections per host, so the demo sends its requests from PHP. It
+ * uses plain sockets to avoid depending on ext-curl.
  */
 final class FanOut
 {
-    /** Longer than the longest wait for a session lock, which is 30 s. */
-    private const LIMIT_SECONDS = 40.0;
+    /** Exceeds the session lock timeout of 30 s. */
+    private const TIMEOUT_SECONDS = 40.0;
 
-    /** The slowest page of another visitor while the requests ran. */
-    public float $neighbourMs = 0.0;
+    /** Highest latency that another visitor saw while the requests ran. */
+    public float $slowestProbeMs = 0.0;
 
-    /** @param string $front address of the HTTP front, host:port */
-    public function __construct(private readonly string $front)
+    /** @param string $address host:port of the web server */
+    public function __construct(private readonly string $address)
     {
     }
 
@@ -27,33 +27,33 @@ final class FanOut
      * Requests a path $count times in parallel. {n} in the path is the request's number.
      *
      * @param array<string, string> $cookies sent with each request
-     * @return list<array{status: int, took_ms: float, body: array<string, mixed>}> in order of
-     *     arrival; status 0 stands for no answer
+     * @return list<array{status: int, duration_ms: float, body: array<string, mixed>}> in order of
+     *     arrival; status 0 means no response
      */
     public function get(string $path, int $count, array $cookies): array
     {
         $cookie = http_build_query($cookies, '', '; ', PHP_QUERY_RFC3986);
-        // HTTP/1.0 keeps the answer plain: no chunks, and its end is the end of the connection.
-        $request = "GET $path HTTP/1.0\r\nHost: $this->front\r\nCookie: $cookie\r\n\r\n";
+        // HTTP/1.0 rules out chunked encoding, so the response ends at EOF.
+        $request = "GET $path HTTP/1.0\r\nHost: $this->address\r\nCookie: $cookie\r\n\r\n";
 
-        $begin = microtime(true);
-        $open = [];
+        $start = microtime(true);
+        $sockets = [];
         for ($i = 0; $i < $count; $i++) {
-            $open[$i] = $this->connect();
+            $sockets[$i] = $this->connect();
         }
-        foreach (array_filter($open) as $i => $socket) {
+        foreach (array_filter($sockets) as $i => $socket) {
             fwrite($socket, str_replace('{n}', (string) $i, $request));
         }
 
-        return $this->collect($open, $begin);
+        return $this->readResponses($sockets, $start);
     }
 
-    /** @return resource|null a request for a page of another visitor */
-    private function askAsNeighbour()
+    /** @return resource|null the socket of a request that simulates another visitor */
+    private function sendProbe()
     {
         $socket = $this->connect();
         if ($socket !== null) {
-            fwrite($socket, "GET /neighbour.php HTTP/1.0\r\nHost: $this->front\r\n\r\n");
+            fwrite($socket, "GET /probe.php HTTP/1.0\r\nHost: $this->address\r\n\r\n");
         }
 
         return $socket;
@@ -62,7 +62,7 @@ final class FanOut
     /** @return resource|null */
     private function connect()
     {
-        $socket = stream_socket_client("tcp://$this->front", $code, $reason, 2.0);
+        $socket = stream_socket_client("tcp://$this->address", $code, $reason, 2.0);
         if ($socket === false) {
             return null;
         }
@@ -72,61 +72,61 @@ final class FanOut
     }
 
     /**
-     * @param array<int, resource|null> $open
-     * @return list<array{status: int, took_ms: float, body: array<string, mixed>}>
+     * @param array<int, resource|null> $sockets
+     * @return list<array{status: int, duration_ms: float, body: array<string, mixed>}>
      */
-    private function collect(array $open, float $begin): array
+    private function readResponses(array $sockets, float $start): array
     {
-        $answers = [];
-        $text = array_fill_keys(array_keys($open), '');
-        $waiting = array_filter($open);
-        $neighbour = null;
-        $asked = $begin;
-        while ($waiting !== [] && microtime(true) - $begin < self::LIMIT_SECONDS) {
-            $neighbour ??= $this->askAsNeighbour();
-            $ready = array_filter($waiting + ['neighbour' => $neighbour]);
+        $responses = [];
+        $raw = array_fill_keys(array_keys($sockets), '');
+        $pending = array_filter($sockets);
+        $probe = null;
+        $probeStart = $start;
+        while ($pending !== [] && microtime(true) - $start < self::TIMEOUT_SECONDS) {
+            $probe ??= $this->sendProbe();
+            $ready = array_filter($pending + ['probe' => $probe]);
             $write = $except = null;
             if (stream_select($ready, $write, $except, 1) === false) {
                 break;
             }
-            if (isset($ready['neighbour'])) {
-                stream_get_contents($neighbour);
-                if (feof($neighbour)) {
-                    $this->neighbourMs = max($this->neighbourMs, (microtime(true) - $asked) * 1000.0);
-                    $neighbour = null;
-                    $asked = microtime(true);
+            if (isset($ready['probe'])) {
+                stream_get_contents($probe);
+                if (feof($probe)) {
+                    $this->slowestProbeMs = max($this->slowestProbeMs, (microtime(true) - $probeStart) * 1000.0);
+                    $probe = null;
+                    $probeStart = microtime(true);
                 }
-                unset($ready['neighbour']);
+                unset($ready['probe']);
             }
             foreach ($ready as $i => $socket) {
-                $text[$i] .= (string) stream_get_contents($socket);
+                $raw[$i] .= (string) stream_get_contents($socket);
                 if (!feof($socket)) {
                     continue;
                 }
                 fclose($socket);
-                unset($waiting[$i]);
-                $answers[] = self::parse($text[$i], $begin);
+                unset($pending[$i]);
+                $responses[] = self::parseResponse($raw[$i], $start);
             }
         }
-        $this->neighbourMs = max($this->neighbourMs, (microtime(true) - $asked) * 1000.0);
-        array_map('fclose', $waiting);
-        while (count($answers) < count($open)) {
-            $answers[] = self::parse('', $begin);
+        $this->slowestProbeMs = max($this->slowestProbeMs, (microtime(true) - $probeStart) * 1000.0);
+        array_map('fclose', $pending);
+        while (count($responses) < count($sockets)) {
+            $responses[] = self::parseResponse('', $start);
         }
 
-        return $answers;
+        return $responses;
     }
 
-    /** @return array{status: int, took_ms: float, body: array<string, mixed>} */
-    private static function parse(string $text, float $begin): array
+    /** @return array{status: int, duration_ms: float, body: array<string, mixed>} */
+    private static function parseResponse(string $raw, float $start): array
     {
-        [$head, $body] = explode("\r\n\r\n", $text, 2) + ['', ''];
+        [$head, $body] = explode("\r\n\r\n", $raw, 2) + ['', ''];
         $status = preg_match('~^HTTP/1\.[01] (\d{3})~', $head, $match) === 1 ? (int) $match[1] : 0;
         $decoded = json_decode($body, true);
 
         return [
             'status' => $status,
-            'took_ms' => round((microtime(true) - $begin) * 1000.0, 1),
+            'duration_ms' => round((microtime(true) - $start) * 1000.0, 1),
             'body' => is_array($decoded) ? $decoded : [],
         ];
     }

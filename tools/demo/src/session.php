@@ -1,45 +1,45 @@
 <?php
 
-/** What every page of the demo does before it touches a session. */
+/** Session setup shared by the demo's scripts. */
 
 declare(strict_types=1);
 
 namespace Coatcheck\Demo;
 
 /**
- * The races of the page, by the value of coatcheck.session_locking. Each counts in a session of its
- * own. The session of the first race is the visitor's.
+ * Demo scenarios, keyed by the value of coatcheck.session_locking. Each has a separate session; the
+ * first uses the visitor's main session.
  */
-const RACES = [
-    'on' => ['title' => 'With the session lock', 'cookie' => 'PHPSESSID'],
-    'merge' => ['title' => 'Merged, each with a key of its own', 'cookie' => 'coatcheck_demo_merged'],
-    'off' => ['title' => 'Without it', 'cookie' => 'coatcheck_demo_unlocked'],
+const SCENARIOS = [
+    'on' => ['title' => 'With locking', 'cookie' => 'PHPSESSID'],
+    'merge' => ['title' => 'Merging distinct keys', 'cookie' => 'coatcheck_demo_merged'],
+    'off' => ['title' => 'Without locking', 'cookie' => 'coatcheck_demo_unlocked'],
 ];
 
-/** @return key-of<RACES> what the request asks for, or on */
-function lockingFromRequest(): string
+/** @return key-of<SCENARIOS> the requested locking mode, "on" by default */
+function getLockingMode(): string
 {
     $locking = $_REQUEST['locking'] ?? 'on';
 
-    return is_string($locking) && isset(RACES[$locking]) ? $locking : 'on';
+    return is_string($locking) && isset(SCENARIOS[$locking]) ? $locking : 'on';
 }
 
 /**
- * Starts the session that belongs to this kind of locking.
+ * Starts the session of the given scenario.
  *
- * @param key-of<RACES> $locking
- * @return bool false when the daemon does not answer; PHP has warned with the reason.
+ * @param key-of<SCENARIOS> $locking
+ * @return bool false on failure, in which case PHP has raised a warning
  */
 function startSession(string $locking): bool
 {
     static $ids = [];
-    $name = RACES[$locking]['cookie'];
+    $name = SCENARIOS[$locking]['cookie'];
     $id = $ids[$name] ?? $_COOKIE[$name] ?? '';
 
     ini_set('coatcheck.session_locking', $locking);
     ini_set('coatcheck.merge_keys', 'hits.*');
     session_name($name);
-    // Left alone, PHP would go on with the id of the session before, whatever its name.
+    // Otherwise PHP would reuse the previous session's ID despite the new session name.
     session_id(is_string($id) ? $id : '');
     if (!session_start()) {
         return false;

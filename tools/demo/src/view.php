@@ -1,93 +1,97 @@
 <?php
 
-/** The parts of the demo's page, as HTML. */
+/** HTML fragments of the demo page. */
 
 declare(strict_types=1);
 
 namespace Coatcheck\Demo;
 
-function text(string $plain): string
+function escapeHtml(string $plain): string
 {
     return htmlspecialchars($plain, ENT_QUOTES | ENT_SUBSTITUTE, 'UTF-8');
 }
 
-function fact(string $name, string $value, string $note): string
+function renderStat(string $name, string $value, string $note): string
 {
-    return sprintf('<div><dt>%s</dt><dd>%s <small>%s</small></dd></div>', text($name), text($value), text($note));
+    return sprintf(
+        '<div><dt>%s</dt><dd>%s <small>%s</small></dd></div>',
+        escapeHtml($name),
+        escapeHtml($value),
+        escapeHtml($note)
+    );
 }
 
 /**
- * One kind of locking: its button and, once pressed, its outcome.
+ * Renders a scenario's button and its latest result.
  *
- * @param key-of<RACES> $locking
- * @param array<string, mixed>|null $outcome as fanout.php left it; null when the button was not
- *     pressed yet
+ * @param key-of<SCENARIOS> $locking
+ * @param array<string, mixed>|null $result stored by fanout.php, or null before the first run
  */
-function card(string $locking, string $title, ?array $outcome): string
+function renderCard(string $locking, string $title, ?array $result): string
 {
     return sprintf(
         '<article class="card" id="%1$s"><h3>%2$s</h3><p><code>coatcheck.session_locking=%3$s</code></p>%4$s
         <form method="post" action="/fanout.php"><input type="hidden" name="locking" value="%1$s">
-        <button>Fire 20 requests</button></form></article>',
+        <button>Send 20 requests</button></form></article>',
         $locking,
-        text($title),
+        escapeHtml($title),
         $locking,
-        $outcome === null ? '<p class="verdict idle">not fired yet</p>' : outcome($outcome)
+        $result === null ? '<p class="verdict idle">not run yet</p>' : renderResult($result)
     );
 }
 
-/** @param array<string, mixed> $outcome */
-function outcome(array $outcome): string
+/** @param array<string, mixed> $result */
+function renderResult(array $result): string
 {
-    $all = $outcome['kept'] === $outcome['sent'];
-    $last = max(array_column($outcome['answers'], 'took_ms'));
+    $allKept = $result['kept'] === $result['sent'];
+    $totalMs = max(array_column($result['responses'], 'duration_ms'));
 
     return sprintf(
-        '<p class="verdict %s"><strong>%d of %d kept</strong> %d lost, in %d ms, %d answers were 200</p>
-        <p>Slowest page of another visitor meanwhile: <strong>%d ms</strong></p>%s',
-        $all ? 'good' : 'bad',
-        $outcome['kept'],
-        $outcome['sent'],
-        $outcome['sent'] - $outcome['kept'],
-        (int) round($last),
-        $outcome['ok'],
-        (int) round($outcome['neighbour_ms']),
-        chart($outcome['answers'], $last)
+        '<p class="verdict %s"><strong>%d of %d kept</strong> %d lost, in %d ms, %d requests succeeded</p>
+        <p>Highest latency for other visitors: <strong>%d ms</strong></p>%s',
+        $allKept ? 'good' : 'bad',
+        $result['kept'],
+        $result['sent'],
+        $result['sent'] - $result['kept'],
+        (int) round($totalMs),
+        $result['ok'],
+        (int) round($result['slowest_probe_ms']),
+        renderChart($result['responses'], $totalMs)
     );
 }
 
 /**
- * A bar for each request on a common time axis: waiting for its turn, then at work.
+ * Renders a timeline with one bar per request, split into waiting and running time.
  *
- * @param list<array{status: int, took_ms: float, body: array<string, mixed>}> $answers
+ * @param list<array{status: int, duration_ms: float, body: array<string, mixed>}> $responses
  */
-function chart(array $answers, float $lastMs): string
+function renderChart(array $responses, float $totalMs): string
 {
-    $row = 8;
+    $rowHeight = 8;
     $width = 400;
-    $scale = $width / max($lastMs, 1.0);
+    $scale = $width / max($totalMs, 1.0);
     $bars = '';
-    foreach ($answers as $i => $answer) {
-        $workMs = $answer['body']['work_ms'] ?? 0;
-        $workAt = max($answer['took_ms'] - $workMs, 0.0);
-        $bars .= bar('wait', 0.0, $i * $row, $workAt * $scale)
-            . bar('work', $workAt * $scale, $i * $row, $workMs * $scale);
+    foreach ($responses as $i => $response) {
+        $workMs = $response['body']['work_ms'] ?? 0;
+        $waitMs = max($response['duration_ms'] - $workMs, 0.0);
+        $bars .= renderBar('wait', 0.0, $i * $rowHeight, $waitMs * $scale)
+            . renderBar('work', $waitMs * $scale, $i * $rowHeight, $workMs * $scale);
     }
 
     return sprintf(
-        '<figure><svg viewBox="0 0 %1$d %2$d" role="img" aria-label="Time line of %3$d requests over %4$d ms">%5$s</svg>
+        '<figure><svg viewBox="0 0 %1$d %2$d" role="img" aria-label="Timeline of %3$d requests over %4$d ms">%5$s</svg>
         <p class="axis"><span>0 ms</span><span>%4$d ms</span></p>
-        <figcaption><span class="key wait"></span> waits for its turn
-        <span class="key work"></span> works on the session</figcaption></figure>',
+        <figcaption><span class="key wait"></span> waiting
+        <span class="key work"></span> running</figcaption></figure>',
         $width,
-        count($answers) * $row,
-        count($answers),
-        (int) round($lastMs),
+        count($responses) * $rowHeight,
+        count($responses),
+        (int) round($totalMs),
         $bars
     );
 }
 
-function bar(string $class, float $x, int $y, float $width): string
+function renderBar(string $class, float $x, int $y, float $width): string
 {
     return sprintf('<rect class="%s" x="%.1F" y="%d" width="%.1F" height="5" rx="1.5"/>', $class, $x, $y, $width);
 }

@@ -1,6 +1,6 @@
 <?php
 
-/** The page of another visitor. It needs no session, so only a busy php-fpm pool can delay it. */
+/** Simulates another visitor. It opens no session, so only a saturated pool can delay it. */
 
 declare(strict_types=1);
 

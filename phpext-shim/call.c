@@ -1,4 +1,5 @@
 #include "php_coatcheck.h"
+#include "method_table.h"
 #include "zend_exceptions.h"
 
 void coat_throw_object(zval *exception)
@@ -27,13 +28,13 @@ void coat_throw(const coat_batch *batch)
 static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *params, uint32_t argument)
 {
 	coat_buffer *out = coat_request(batch, ZSTR_VAL(method), ZSTR_LEN(method));
+	const char *wait_param = batch->last_method->wait_param;
 	zval *wait, *bound;
 
 	if (!params) {
 		return true;
 	}
-	wait = zend_hash_str_find_deref(params, ZEND_STRL("wait_ms"));
-	wait = wait ? wait : zend_hash_str_find_deref(params, ZEND_STRL("timeout_ms"));
+	wait = wait_param ? zend_hash_str_find_deref(params, wait_param, strlen(wait_param)) : NULL;
 	if (wait && Z_TYPE_P(wait) == IS_LONG) {
 		batch->wait_ms = MAX(batch->wait_ms, MIN(Z_LVAL_P(wait), COAT_MAX_WAIT_MS));
 	}

@@ -1,4 +1,5 @@
 #include "client.h"
+#include "method_table.h"
 #include "php_coatcheck.h"
 #include "SAPI.h"
 #include <arpa/inet.h>
@@ -25,35 +26,18 @@
 /* How long to wait before asking a daemon again that is starting or stopping. */
 #define COAT_UNAVAILABLE_PAUSE_MS 50
 
-/*
- * The methods that may be sent twice. They read, or have the same result when repeated.
- * session.open and lock.acquire have a token, with which the second request gets the lock that the
- * first one took. session.commit has a fence. If another PHP request got the lock in between, the
- * second commit is refused, and nothing is lost: that request has read what the first one wrote.
- *
- * All other methods are sent only once. For example, a second kv.set could overwrite a newer value
- * of another client.
- */
-static bool coat_is_resendable(const char *method)
+/* Reports whether the last request in `out` may be retried after the connection was lost. */
+static bool coat_is_idempotent(const coat_method *method, const coat_buffer *out)
 {
-	static const char *const methods[] = {"session.open", "session.commit", "session.release", "session.exists",
-		"session.destroy", "kv.get", "kv.mget", "kv.exists", "kv.ttl", "kv.strlen", "kv.scan", "kv.wait", "kv.expire",
-		"kv.persist", "lock.acquire", "lock.renew", "lock.info", "lock.list", "server.ping", "server.status",
-		"session.is_locked", "session.regenerate", "server.sessions"};
+	coat_cursor params = {(unsigned char *)out->data + out->params, (unsigned char *)out->data + out->length};
 
-	for (size_t i = 0; i < sizeof(methods) / sizeof(methods[0]); i++) {
-		if (strcmp(methods[i], method) == 0) {
-			return true;
-		}
+	if (method->retry != COAT_RETRY_IF_FENCED) {
+		return method->retry == COAT_RETRY_ALWAYS;
 	}
-	return false;
-}
-
-/* A release is sent even to an unresponsive daemon, which would otherwise renew the lock. */
-static bool coat_is_release(const char *method)
-{
-	return strcmp(method, "lock.release") == 0 || strcmp(method, "session.release") == 0 ||
-	       strcmp(method, "session.commit") == 0 || strcmp(method, "server.end_request") == 0;
+	if (coat_get(params, "base", COAT_STRING).type) {
+		return false;
+	}
+	return coat_get(params, "token", COAT_STRING).type || coat_get(params, "touch", COAT_BOOL).number;
 }
 
 void coat_batch_begin(coat_batch *batch, const coat_settings *settings, coat_error *err)
@@ -80,6 +64,7 @@ static void coat_end_last_request(coat_batch *batch)
 {
 	if (batch->count > 0) {
 		batch->largest = MAX(batch->largest, coat_request_end(&batch->conn->out));
+		batch->only_once = batch->only_once || !coat_is_idempotent(batch->last_method, &batch->conn->out);
 	}
 }
 
@@ -89,8 +74,8 @@ coat_buffer *coat_request(coat_batch *batch, const char *method, size_t length)
 
 	coat_end_last_request(batch);
 	batch->method = batch->count == 0 ? method : batch->method;
-	batch->only_once = batch->only_once || !coat_is_resendable(method);
-	batch->must_arrive = batch->must_arrive || coat_is_release(method);
+	batch->last_method = coat_find_method(method, length);
+	batch->must_arrive = batch->must_arrive || batch->last_method->releases;
 	batch->count++;
 	coat_request_begin(out, batch->conn->next_id++, method, length);
 	return out;

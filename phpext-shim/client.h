@@ -49,7 +49,8 @@ typedef struct {
 	uint32_t first_id;
 	uint32_t count;
 	uint32_t answered;
-	size_t largest;   /* size of the largest request, in bytes */
+	size_t largest; /* size of the largest request, in bytes */
+	const struct coat_method *last_method;
 	bool only_once;   /* the batch must not be sent twice */
 	int64_t asked_ms; /* when the request began, or when the connection was opened */
 	int64_t deadline_ms;

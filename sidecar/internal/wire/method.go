@@ -2,6 +2,8 @@ package wire
 
 import "reflect"
 
+//go:generate go run ./genmethods ../../..
+
 // Method identifies a protocol method. Only its name is sent on the wire, so the numeric values may
 // change between releases.
 type Method uint8
@@ -63,9 +65,30 @@ const (
 	KVWait
 )
 
-// MethodSpec describes a method.
+// RetryPolicy determines whether a client may retry a request whose outcome is unknown because the
+// connection was lost. See docs/decisions/client-retries.md.
+type RetryPolicy uint8
+
+const (
+	// RetryNever is for requests that are not idempotent.
+	RetryNever RetryPolicy = iota
+	// RetryAlways is for reads and idempotent writes.
+	RetryAlways
+	// RetryIfFenced is for session.commit, which is idempotent only if it has a lock token or
+	// merely refreshes the TTL, and has no merge base.
+	RetryIfFenced
+)
+
+// MethodSpec describes a method. The tables of the C and PHP clients are generated from it.
 type MethodSpec struct {
-	Name string
+	Name  string
+	Retry RetryPolicy
+	// WaitParam names the parameter that bounds how long the daemon may block the request, in
+	// milliseconds. Clients add it to their timeout.
+	WaitParam string
+	// Releases marks requests that a client must send even to an unresponsive daemon, which would
+	// otherwise keep renewing a lock after it recovers.
+	Releases bool
 
 	schema schema
 }
@@ -74,40 +97,40 @@ var methods = [...]MethodSpec{
 	Unknown: {Name: "unknown"},
 
 	Hello:            {Name: "hello", schema: schemaOf[HelloRequest]()},
-	ServerPing:       {Name: "server.ping", schema: schemaOf[EmptyRequest]()},
-	ServerStatus:     {Name: "server.status", schema: schemaOf[EmptyRequest]()},
-	ServerLocks:      {Name: "server.locks", schema: schemaOf[ServerLocksRequest]()},
-	ServerSessions:   {Name: "server.sessions", schema: schemaOf[ServerSessionsRequest]()},
-	ServerOverview:   {Name: "server.overview", schema: schemaOf[EmptyRequest]()},
+	ServerPing:       {Name: "server.ping", schema: schemaOf[EmptyRequest](), Retry: RetryAlways},
+	ServerStatus:     {Name: "server.status", schema: schemaOf[EmptyRequest](), Retry: RetryAlways},
+	ServerLocks:      {Name: "server.locks", schema: schemaOf[ServerLocksRequest](), Retry: RetryAlways},
+	ServerSessions:   {Name: "server.sessions", schema: schemaOf[ServerSessionsRequest](), Retry: RetryAlways},
+	ServerOverview:   {Name: "server.overview", schema: schemaOf[EmptyRequest](), Retry: RetryAlways},
 	ServerCancel:     {Name: "server.cancel", schema: schemaOf[CancelRequest]()},
-	ServerEndRequest: {Name: "server.end_request", schema: schemaOf[EndRequest]()},
+	ServerEndRequest: {Name: "server.end_request", schema: schemaOf[EndRequest](), Releases: true},
 
-	ClusterMembers: {Name: "cluster.members", schema: schemaOf[EmptyRequest]()},
+	ClusterMembers: {Name: "cluster.members", schema: schemaOf[EmptyRequest](), Retry: RetryAlways},
 	ClusterJoin:    {Name: "cluster.join", schema: schemaOf[ClusterJoinRequest]()},
 	ClusterLeave:   {Name: "cluster.leave", schema: schemaOf[EmptyRequest]()},
 	ClusterForget:  {Name: "cluster.forget", schema: schemaOf[ClusterForgetRequest]()},
 	ClusterReload:  {Name: "cluster.reload", schema: schemaOf[EmptyRequest]()},
 
-	SessionOpen:         {Name: "session.open", schema: schemaOf[SessionOpenRequest]()},
-	SessionCommit:       {Name: "session.commit", schema: schemaOf[SessionCommitRequest]()},
-	SessionRegenerate:   {Name: "session.regenerate", schema: schemaOf[SessionRegenerateRequest]()},
-	SessionRelease:      {Name: "session.release", schema: schemaOf[SessionLockRequest]()},
-	SessionIsLocked:     {Name: "session.is_locked", schema: schemaOf[SessionLockRequest]()},
-	SessionDestroy:      {Name: "session.destroy", schema: schemaOf[SessionDestroyRequest]()},
-	SessionExists:       {Name: "session.exists", schema: schemaOf[SessionRef]()},
+	SessionOpen:         {Name: "session.open", schema: schemaOf[SessionOpenRequest](), Retry: RetryAlways, WaitParam: "wait_ms"},
+	SessionCommit:       {Name: "session.commit", schema: schemaOf[SessionCommitRequest](), Retry: RetryIfFenced, Releases: true},
+	SessionRegenerate:   {Name: "session.regenerate", schema: schemaOf[SessionRegenerateRequest](), Retry: RetryAlways},
+	SessionRelease:      {Name: "session.release", schema: schemaOf[SessionLockRequest](), Retry: RetryAlways, Releases: true},
+	SessionIsLocked:     {Name: "session.is_locked", schema: schemaOf[SessionLockRequest](), Retry: RetryAlways},
+	SessionDestroy:      {Name: "session.destroy", schema: schemaOf[SessionDestroyRequest](), Retry: RetryAlways},
+	SessionExists:       {Name: "session.exists", schema: schemaOf[SessionRef](), Retry: RetryAlways},
 	SessionHold:         {Name: "session.hold", schema: schemaOf[SessionHoldRequest]()},
 	SessionForceRelease: {Name: "session.force_release", schema: schemaOf[SessionForceReleaseRequest]()},
 	SessionEnd:          {Name: "session.end", schema: schemaOf[SessionEndRequest]()},
 
-	LockAcquire:      {Name: "lock.acquire", schema: schemaOf[LockAcquireRequest]()},
-	LockRenew:        {Name: "lock.renew", schema: schemaOf[LockRenewRequest]()},
-	LockRelease:      {Name: "lock.release", schema: schemaOf[LockReleaseRequest]()},
-	LockInfo:         {Name: "lock.info", schema: schemaOf[LockInfoRequest]()},
-	LockList:         {Name: "lock.list", schema: schemaOf[LockListRequest]()},
+	LockAcquire:      {Name: "lock.acquire", schema: schemaOf[LockAcquireRequest](), Retry: RetryAlways, WaitParam: "wait_ms"},
+	LockRenew:        {Name: "lock.renew", schema: schemaOf[LockRenewRequest](), Retry: RetryAlways},
+	LockRelease:      {Name: "lock.release", schema: schemaOf[LockReleaseRequest](), Releases: true},
+	LockInfo:         {Name: "lock.info", schema: schemaOf[LockInfoRequest](), Retry: RetryAlways},
+	LockList:         {Name: "lock.list", schema: schemaOf[LockListRequest](), Retry: RetryAlways},
 	LockForceRelease: {Name: "lock.force_release", schema: schemaOf[LockRef]()},
 
-	KVGet:        {Name: "kv.get", schema: schemaOf[KeyRef]()},
-	KVMGet:       {Name: "kv.mget", schema: schemaOf[MGetRequest]()},
+	KVGet:        {Name: "kv.get", schema: schemaOf[KeyRef](), Retry: RetryAlways},
+	KVMGet:       {Name: "kv.mget", schema: schemaOf[MGetRequest](), Retry: RetryAlways},
 	KVSet:        {Name: "kv.set", schema: schemaOf[SetRequest]()},
 	KVSetNX:      {Name: "kv.setnx", schema: schemaOf[SetNXRequest]()},
 	KVDel:        {Name: "kv.del", schema: schemaOf[KeysRequest]()},
@@ -115,15 +138,15 @@ var methods = [...]MethodSpec{
 	KVExpire:     {Name: "kv.expire", schema: schemaOf[ExpireRequest]()},
 	KVExpireIfEq: {Name: "kv.expire_if_eq", schema: schemaOf[ExpireIfEqRequest]()},
 	KVPersist:    {Name: "kv.persist", schema: schemaOf[KeyRef]()},
-	KVTTL:        {Name: "kv.ttl", schema: schemaOf[KeyRef]()},
+	KVTTL:        {Name: "kv.ttl", schema: schemaOf[KeyRef](), Retry: RetryAlways},
 	KVIncrBy:     {Name: "kv.incr_by", schema: schemaOf[IncrByRequest]()},
 	KVAppend:     {Name: "kv.append", schema: schemaOf[AppendValueRequest]()},
 	KVGetDel:     {Name: "kv.getdel", schema: schemaOf[KeyRef]()},
-	KVExists:     {Name: "kv.exists", schema: schemaOf[KeysRequest]()},
-	KVStrlen:     {Name: "kv.strlen", schema: schemaOf[KeyRef]()},
-	KVScan:       {Name: "kv.scan", schema: schemaOf[ScanRequest]()},
+	KVExists:     {Name: "kv.exists", schema: schemaOf[KeysRequest](), Retry: RetryAlways},
+	KVStrlen:     {Name: "kv.strlen", schema: schemaOf[KeyRef](), Retry: RetryAlways},
+	KVScan:       {Name: "kv.scan", schema: schemaOf[ScanRequest](), Retry: RetryAlways},
 	KVFlush:      {Name: "kv.flush", schema: schemaOf[FlushRequest]()},
-	KVWait:       {Name: "kv.wait", schema: schemaOf[WaitRequest]()},
+	KVWait:       {Name: "kv.wait", schema: schemaOf[WaitRequest](), Retry: RetryAlways, WaitParam: "timeout_ms"},
 }
 
 var methodByName = func() map[string]Method {
@@ -142,6 +165,9 @@ func Methods() []Method {
 	}
 	return all
 }
+
+// Spec returns the properties of m.
+func (m Method) Spec() MethodSpec { return methods[m] }
 
 // String returns the wire name of m.
 func (m Method) String() string { return methods[m].Name }

@@ -58,7 +58,7 @@ final class Exchange
             $frames .= $frame;
             $largest = max($largest, strlen($frame) - 4);
             $wait = max($wait, Methods::requestedWaitSeconds($method, $params));
-            $isResendable = $isResendable && Methods::isResendable($method);
+            $isResendable = $isResendable && Methods::isIdempotent($method, $params);
         }
         $this->frames = $frames;
         $this->largest = $largest;

@@ -16,33 +16,6 @@ use Coatcheck\Client\Exception\RequestFailed;
  */
 final class Methods
 {
-    /**
-     * The methods that can be sent twice without harm.
-     *
-     * - Reads change nothing.
-     * - session.open and lock.acquire carry their token. The second request gets the grant of the
-     *   first.
-     * - session.commit carries token and fence. If the first request succeeded, the second writes
-     *   the same bytes again. If another request got the lock in between, the second is refused and
-     *   nothing is lost.
-     * - session.release, session.destroy and session.regenerate lead to the same state twice.
-     * - lock.renew and kv.expire set the same lease again.
-     *
-     * All others are sent once. A repeated kv.set could undo another client's write, and the second
-     * answer to a lock.release would be wrong.
-     */
-    private const RESENDABLE = [
-        'session.open' => true, 'session.commit' => true, 'session.release' => true, 'session.exists' => true,
-        'session.regenerate' => true,
-        'session.destroy' => true, 'kv.get' => true, 'kv.mget' => true, 'kv.exists' => true, 'kv.ttl' => true,
-        'kv.strlen' => true, 'kv.scan' => true, 'kv.wait' => true, 'kv.expire' => true, 'kv.persist' => true,
-        'session.is_locked' => true,
-        'lock.acquire' => true, 'lock.renew' => true, 'lock.info' => true, 'lock.list' => true,
-        'server.ping' => true, 'server.status' => true, 'server.locks' => true, 'server.sessions' => true,
-    ];
-
-    private const WAITS = ['session.open' => 'wait_ms', 'lock.acquire' => 'wait_ms', 'kv.wait' => 'timeout_ms'];
-
     private const MAX_WAIT_MS = 24 * 3600 * 1000;
 
     /**
@@ -50,9 +23,17 @@ final class Methods
      */
     private const SESSION_START_SECONDS = 30.0;
 
-    public static function isResendable(string $method): bool
+    /**
+     * Returns whether the request may be retried after the connection was lost.
+     *
+     * @param array<string, mixed> $params
+     */
+    public static function isIdempotent(string $method, array $params): bool
     {
-        return isset(self::RESENDABLE[$method]);
+        if (isset(MethodTable::RETRY_IF_FENCED[$method])) {
+            return !isset($params['base']) && (isset($params['token']) || ($params['touch'] ?? false) === true);
+        }
+        return isset(MethodTable::RETRY_ALWAYS[$method]);
     }
 
     /**
@@ -62,7 +43,7 @@ final class Methods
      */
     public static function requestedWaitSeconds(string $method, array $params): float
     {
-        $waitMs = isset(self::WAITS[$method]) ? ($params[self::WAITS[$method]] ?? 0) : 0;
+        $waitMs = isset(MethodTable::WAIT_PARAM[$method]) ? ($params[MethodTable::WAIT_PARAM[$method]] ?? 0) : 0;
         return is_int($waitMs) ? min(max(0, $waitMs), self::MAX_WAIT_MS) / 1000 : 0.0;
     }
 
@@ -81,7 +62,7 @@ final class Methods
     /** True for requests that must reach the daemon, which would otherwise keep renewing a lock. */
     public static function isRelease(string $method): bool
     {
-        return in_array($method, ['lock.release', 'session.release', 'session.commit', 'server.end_request'], true);
+        return isset(MethodTable::RELEASES[$method]);
     }
 
     /**

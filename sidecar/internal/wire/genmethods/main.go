@@ -1,0 +1,70 @@
+// Command genmethods generates the method tables of the PHP extension and the Composer client from
+// package wire.
+//
+// Usage:
+//
+//	genmethods REPOSITORY_ROOT
+package main
+
+import (
+	"bytes"
+	"embed"
+	"fmt"
+	"log"
+	"os"
+	"path/filepath"
+	"text/template"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+//go:embed *.tmpl
+var templates embed.FS
+
+// outputs lists the generated files. Each has a template with the same base name.
+var outputs = []string{
+	"phpext-shim/method_table.h",
+	"composer/client/src/Transport/MethodTable.php",
+}
+
+var retryNames = map[wire.RetryPolicy]string{
+	wire.RetryNever:    "NEVER",
+	wire.RetryAlways:   "ALWAYS",
+	wire.RetryIfFenced: "IF_FENCED",
+}
+
+func main() {
+	if len(os.Args) != 2 {
+		log.Fatal("usage: genmethods REPOSITORY_ROOT")
+	}
+	for _, output := range outputs {
+		content, err := render(output)
+		if err != nil {
+			log.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(os.Args[1], output), content, 0o644); err != nil {
+			log.Fatal(err)
+		}
+	}
+}
+
+func render(output string) ([]byte, error) {
+	type row struct {
+		wire.MethodSpec
+		RetryName string
+	}
+	var rows []row
+	for _, method := range wire.Methods() {
+		spec := method.Spec()
+		rows = append(rows, row{spec, retryNames[spec.Retry]})
+	}
+	tmpl, err := template.ParseFS(templates, filepath.Base(output)+".tmpl")
+	if err != nil {
+		return nil, fmt.Errorf("parse template of %s: %w", output, err)
+	}
+	var content bytes.Buffer
+	if err := tmpl.Execute(&content, rows); err != nil {
+		return nil, fmt.Errorf("render %s: %w", output, err)
+	}
+	return content.Bytes(), nil
+}

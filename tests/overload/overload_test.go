@@ -213,7 +213,7 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 				t.Errorf("what the others had was not given back: %d bytes", len(v.([]byte)))
 			}
 			said := strings.Count(d.Log(), "answer refused: other answers use the memory")
-			said += strings.Count(d.Log(), "connection closed: the client does not read its answers")
+			said += strings.Count(d.Log(), "connection closed: write timed out")
 			if said < 1 || said > 3 {
 				t.Errorf("the log has %d lines of it", said)
 			}

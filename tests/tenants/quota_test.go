@@ -120,7 +120,7 @@ func TestTheRateIsBoundedAndWhatEndsSomethingIsNot(t *testing.T) {
 	a.Ask("session.release", "id", "held", "token", "t")
 	a.Ask("lock.release", "name", "held", "token", "t")
 	d.Dial("a")
-	if reply := redis.Ask("GET", "held"); !strings.HasPrefix(reply, "-THROTTLED more than 50 requests a second (tenants.a.requests_per_second); the next is served in ") {
+	if reply := redis.Ask("GET", "held"); !strings.HasPrefix(reply, "-THROTTLED more than 50 requests per second (tenants.a.requests_per_second); retry in ") {
 		t.Errorf("over the Redis protocol: %s", reply)
 	}
 	if reply := redis.Ask("DELIFEQ", "held", "token"); reply != ":1" {
@@ -212,7 +212,7 @@ func TestOnlyRootGivesASocketAway(t *testing.T) {
 		harness.Must(t, os.Chown(d.Dir, int(uid), int(uid)))
 	}
 	d.Refuses()
-	for _, part := range []string{"tenant a: socket ", "only root can give it to user 12345", fmt.Sprintf("user number %d", uid)} {
+	for _, part := range []string{"tenant a: socket ", "only root can set the owner to 12345", fmt.Sprintf("UID %d", uid)} {
 		if !strings.Contains(d.Log(), part) {
 			t.Errorf("the daemon does not say %q", part)
 		}

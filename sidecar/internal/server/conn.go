@@ -16,113 +16,122 @@ import (
 )
 
 const (
-	// firstBuffer is the first size of a connection's read buffer. Most messages fit in it.
-	firstBuffer = 4 << 10
-	// FlushSize is how many bytes of answers are collected. When there are more, they are sent
-	// before the next message is answered. It is also the size of the largest buffer that is kept
-	// between messages.
+	// initialBufferSize is large enough for most requests.
+	initialBufferSize = 4 << 10
+	// FlushSize is the number of buffered response bytes at which a protocol should flush before it
+	// executes the next request. Larger buffers are not reused.
 	FlushSize = 64 << 10
 )
 
-// ErrUnfinished is returned when unfinished messages and waiting requests use all the memory that
-// the tenant may use for them.
-var ErrUnfinished = errors.New("too many unfinished messages of this tenant's clients together (limits.input_buffer)")
+// ErrUnfinished is returned when partial and blocked requests exhaust the tenant's input buffer
+// quota.
+var ErrUnfinished = errors.New("the tenant's input buffer limit was reached (limits.input_buffer)")
 
-// Protocol answers the messages of one client. Only the connection's goroutine calls it.
+// Protocol parses and executes the requests of one connection, on that connection's goroutine.
 type Protocol interface {
-	// Serve answers the messages at the beginning of in that have arrived whole. It appends the
-	// answers to Conn.Out and returns how many bytes of in it has used. It must not keep references
-	// to in. After an error the connection ends; io.EOF means that the client needs no reason.
-	Serve(in []byte) (used int, err error)
-	// ReadBy returns until when the client must send more; the zero time means no limit. arrived is
-	// the size of the unfinished message, which has waited since Conn.Began.
-	ReadBy(arrived int) time.Time
-	// Explain appends to Conn.Out why the connection ends.
+	// Serve executes the complete requests at the start of in, appends their responses to Conn.Out,
+	// and returns the number of bytes consumed. It must not retain in. An error closes the
+	// connection; io.EOF does so without sending a reason.
+	Serve(in []byte) (consumed int, err error)
+	// ReadBy returns the deadline for the next read, or the zero time for none. buffered is the
+	// size of the partial request, if any.
+	ReadBy(buffered int) time.Time
+	// Explain appends a final error response to Conn.Out.
 	Explain(err error)
-	// Peer returns attributes that identify the client in log lines.
+	// Peer returns log attributes that identify the client.
 	Peer() []any
 }
 
-// Conn is a connection to a client. Only the connection's goroutine may use it, except where noted.
+// Conn is a client connection. Unless noted otherwise, only its own goroutine may use it.
 type Conn struct {
 	*socket
 
-	Tenant *tenant.Tenant     // nil: the client has not authenticated
-	Out    []byte             // answers that are not sent yet
-	Memory tenant.Reservation // for the answers in Out
-	Slot   *tenant.Slot       // the connection has its turn during Protocol.Serve
-	Began  time.Time          // when the client paused inside a message; zero: it did not
+	Tenant *tenant.Tenant     // nil until the client has authenticated
+	Out    []byte             // unsent responses
+	Memory tenant.Reservation // covers Out
+	Slot   *tenant.Slot       // held during Protocol.Serve
+	Began  time.Time          // when a partial request first blocked, or zero
 
-	s        *Server
-	protocol Protocol
-	tryRead  func(fd uintptr) bool // c.read, stored to save allocations
-	readErr  error                 // result of the last read
-	in       []byte                // bytes read; the first message starts at index 0
-	pooled   *buffers              // to be returned when the client is idle; nil: there are none
-	held     int                   // bytes that unfinished messages use outside of in
-	charged  int                   // bytes that count against the tenant's quota
-	readBy   time.Time             // the read deadline; zero: none
-	ending   atomic.Bool           // the server closes; any goroutine may set it
-	file     *os.File              // sent with the next answers; nil: none
-	writing  sync.Mutex            // held while writing
+	server       *Server
+	protocol     Protocol
+	tryRead      func(fd uintptr) bool // readOnce, cached to avoid an allocation per read
+	readErr      error                 // result of readOnce
+	in           []byte                // unconsumed input; starts at a request boundary
+	pooled       *buffers              // nil while idle
+	retained     int                   // request bytes that the protocol stores outside in
+	charged      int                   // bytes acquired from the input buffer quota
+	readDeadline time.Time             // cached to skip redundant updates
+	draining     atomic.Bool           // set when the server shuts down
+	attachment   *os.File              // sent with the next flush; may be nil
+	writeMu      sync.Mutex            // serializes writes
 }
 
-// buffers are what a connection reads into and writes from. An idle connection has none.
+// buffers is a pooled pair of input and output buffers.
 type buffers struct{ in, out []byte }
 
-// NewConn returns a connection that speaks protocol. Its client belongs to no tenant yet.
+// NewConn wraps nc in a Conn that has no tenant yet. nc must implement [syscall.Conn].
 func (s *Server) NewConn(nc net.Conn, protocol Protocol) (*Conn, error) {
 	sock, err := newSocket(nc, s.WriteTimeout)
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{socket: sock, s: s, protocol: protocol}
-	c.tryRead = c.read
+	c := &Conn{socket: sock, server: s, protocol: protocol}
+	c.tryRead = c.readOnce
 	return c, nil
 }
 
-// Join makes the client one of the tenant's: the tenant's quotas apply to it. It returns false if
-// the tenant has no free connection. Do not call it during the connection's turn.
+// Join moves the connection to tenant t. It returns false, and changes nothing, if t has reached
+// its connection limit. The caller must not hold c.Slot.
 func (c *Conn) Join(t *tenant.Tenant) bool {
 	if !t.Connections.Take(1) {
 		return false
 	}
 	c.Leave()
-	c.Tenant, c.Slot, c.Memory, c.unread = t, t.Slot(), t.Reservation(c.s.MemoryTimeout), &t.Unread
+	c.Tenant = t
+	c.Slot = t.Slot()
+	c.Memory = t.Reservation(c.server.MemoryTimeout)
+	c.outputQuota = &t.Unread
 	return true
 }
 
-// Leave gives back what the connection uses of its tenant's quotas.
+// Leave releases all quota that the connection holds. It is idempotent.
 func (c *Conn) Leave() {
 	if t := c.Tenant; t != nil {
 		c.Memory.Release()
 		t.Unfinished.Give(int64(c.charged))
 		t.Connections.Give(1)
-		c.Tenant, c.charged = nil, 0
+		c.Tenant = nil
+		c.charged = 0
 	}
 }
 
-// Run serves the client until the connection ends. Then the caller closes it.
+// Run serves requests until the client disconnects, an error occurs or the connection is drained.
+// The caller must then close the connection.
 func (c *Conn) Run() {
 	defer c.releaseBuffers()
 	for {
-		err := c.fill()
+		err := c.readInput()
 		if err == nil {
-			err = c.answer()
+			err = c.serveInput()
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
-			c.explain(err)
+			c.reportCloseReason(err)
 		}
-		if c.Flush() != nil || err != nil {
+		flushErr := c.Flush()
+		if flushErr != nil || err != nil {
 			return
 		}
 	}
 }
 
-// fill waits until data arrives, and reads it. It returns io.EOF if the connection has ended.
-func (c *Conn) fill() error {
+// readInput blocks until it has read more input. It returns io.EOF if the connection is closed.
+func (c *Conn) readInput() error {
 	err := c.raw.Read(c.tryRead)
-	for errors.Is(err, os.ErrDeadlineExceeded) && c.ending.Load() && c.nc.SetReadDeadline(time.Time{}) == nil {
+	for errors.Is(err, os.ErrDeadlineExceeded) && c.draining.Load() {
+		// startDrain expired the deadline only to wake this goroutine.
+		if c.nc.SetReadDeadline(time.Time{}) != nil {
+			break
+		}
 		err = c.raw.Read(c.tryRead)
 	}
 	switch {
@@ -134,51 +143,53 @@ func (c *Conn) fill() error {
 	return io.EOF
 }
 
-// read tries to read once. It returns false if no data has arrived and the caller must wait.
-// A read that does not fill the buffer is not enough to wait: the end of the connection may have
-// arrived with the last bytes, and it is not reported a second time.
+// readOnce is the [syscall.RawConn] read callback. It returns false to wait for readability.
+// Waiting is safe only after EAGAIN, not after a short read: the poller is edge-triggered, and EOF
+// may have arrived together with the last bytes.
 //
-// When the server closes, the connection ends between two messages. It first stops the client from
-// sending, and then reads once more. So no message is lost unread, and the client sends its next
-// one to the next daemon.
-func (c *Conn) read(fd uintptr) bool {
-	if c.readErr = c.grow(); c.readErr != nil {
+// A draining connection closes at a request boundary. It shuts down the read side and then reads
+// once more, so a racing request is either served or fails to send and can safely be retried.
+func (c *Conn) readOnce(fd uintptr) bool {
+	c.readErr = c.growInput()
+	if c.readErr != nil {
 		return true
 	}
 	var n int
 	n, c.readErr = ReadNow(fd, c.in[len(c.in):cap(c.in)])
-	if errors.Is(c.readErr, ErrNotYet) && len(c.in) == 0 && c.ending.Load() && unix.Shutdown(int(fd), unix.SHUT_RD) == nil {
-		n, c.readErr = ReadNow(fd, c.in[:cap(c.in)])
+	if errors.Is(c.readErr, ErrNotYet) && len(c.in) == 0 && c.draining.Load() {
+		if err := unix.Shutdown(int(fd), unix.SHUT_RD); err == nil {
+			n, c.readErr = ReadNow(fd, c.in[:cap(c.in)])
+		}
 	}
 	if errors.Is(c.readErr, ErrNotYet) {
-		c.readErr = c.pause()
+		c.readErr = c.prepareToBlock()
 		return c.readErr != nil
 	}
 	c.in = c.in[:len(c.in)+n]
 	return true
 }
 
-// grow makes sure that the read buffer has free space. It takes a buffer from the pool if the
-// connection has none. It doubles a full buffer at most.
-func (c *Conn) grow() error {
+// growInput ensures that the input buffer has spare capacity, doubling it when full.
+func (c *Conn) growInput() error {
 	if c.pooled == nil {
-		c.pooled = c.s.buffers.Get().(*buffers)
-		c.in, c.Out = c.pooled.in, c.pooled.out
+		c.pooled = c.server.buffers.Get().(*buffers)
+		c.in = c.pooled.in
+		c.Out = c.pooled.out
 	}
 	if len(c.in) < cap(c.in) {
 		return nil
 	}
-	size := max(2*len(c.in), firstBuffer)
-	if err := c.charge(size - FlushSize); err != nil {
+	size := max(2*len(c.in), initialBufferSize)
+	if err := c.chargeInput(size - FlushSize); err != nil {
 		return err
 	}
 	c.in = append(make([]byte, 0, size), c.in...)
 	return nil
 }
 
-// pause runs when there is nothing to read. An idle client gives its buffers back. A client that is
-// in the middle of a message pays for the whole buffer, except for its first size.
-func (c *Conn) pause() error {
+// prepareToBlock runs before waiting for input. It releases the buffers of an idle connection,
+// charges the tenant for those of a partial request, and updates the read deadline.
+func (c *Conn) prepareToBlock() error {
 	c.Slot.Idle()
 	if len(c.in) == 0 {
 		c.Began = time.Time{}
@@ -186,93 +197,96 @@ func (c *Conn) pause() error {
 	} else if c.Began.IsZero() {
 		c.Began = time.Now()
 	}
-	if err := c.charge(cap(c.in) - firstBuffer); err != nil {
+	if err := c.chargeInput(cap(c.in) - initialBufferSize); err != nil {
 		return err
 	}
-	if by := c.protocol.ReadBy(len(c.in)); by != c.readBy {
-		c.readBy = by
-		c.nc.SetReadDeadline(by)
-		if c.ending.Load() { // end may have set its deadline just before
-			c.nc.SetReadDeadline(time.Unix(1, 0))
+	if deadline := c.protocol.ReadBy(len(c.in)); deadline != c.readDeadline {
+		c.readDeadline = deadline
+		c.nc.SetReadDeadline(deadline)
+		if c.draining.Load() { // the call above may have overwritten startDrain's deadline
+			c.interruptRead()
 		}
 	}
 	return nil
 }
 
-// Hold sets how many bytes the client's unfinished messages use outside of the read buffer. It
-// returns ErrUnfinished if the tenant's quota does not allow it.
+// Hold declares how many request bytes the protocol stores outside the input buffer. It returns
+// ErrInputBufferFull if they exceed the tenant's quota.
 func (c *Conn) Hold(bytes int) error {
-	c.held = bytes
-	return c.charge(cap(c.in) - FlushSize)
+	c.retained = bytes
+	return c.chargeInput(cap(c.in) - FlushSize)
 }
 
-// charge counts buffer bytes of the read buffer, and what Hold has set, against the tenant's quota
-// for unfinished messages. A client without a tenant is not charged: its protocol must limit it.
-func (c *Conn) charge(buffer int) error {
-	more := max(0, buffer) + c.held - c.charged
+// chargeInput adjusts the connection's share of the input buffer quota to bufferBytes plus the
+// retained bytes. Unauthenticated clients have no quota, so the protocol must limit them.
+func (c *Conn) chargeInput(bufferBytes int) error {
+	delta := max(0, bufferBytes) + c.retained - c.charged
 	switch {
-	case more == 0 || c.Tenant == nil:
+	case delta == 0 || c.Tenant == nil:
 		return nil
-	case more < 0:
-		c.Tenant.Unfinished.Give(int64(-more))
-	case !c.Tenant.Unfinished.Take(int64(more)):
+	case delta < 0:
+		c.Tenant.Unfinished.Give(int64(-delta))
+	case !c.Tenant.Unfinished.Take(int64(delta)):
 		return ErrUnfinished
 	}
-	c.charged += more
+	c.charged += delta
 	return nil
 }
 
 func (c *Conn) releaseBuffers() {
 	if c.pooled != nil && cap(c.in) <= FlushSize {
-		c.pooled.in, c.pooled.out = c.in[:0], c.Out[:0]
-		c.s.buffers.Put(c.pooled)
+		*c.pooled = buffers{in: c.in[:0], out: c.Out[:0]}
+		c.server.buffers.Put(c.pooled)
 	}
-	c.pooled, c.in, c.Out = nil, nil, nil
+	c.pooled = nil
+	c.in = nil
+	c.Out = nil
 }
 
-// answer lets the protocol answer the messages that have arrived whole, in the connection's turn.
-// It keeps the bytes after them.
-func (c *Conn) answer() error {
+// serveInput executes the complete requests in the input buffer and keeps the remainder.
+func (c *Conn) serveInput() error {
 	c.Slot.Acquire()
-	used, err := c.protocol.Serve(c.in)
+	consumed, err := c.protocol.Serve(c.in)
 	c.Slot.Release()
 	switch {
-	case used == 0:
+	case consumed == 0:
 		return err
-	case used == len(c.in) && cap(c.in) > FlushSize:
+	case consumed == len(c.in) && cap(c.in) > FlushSize:
 		c.in = nil
 	default:
-		c.in = c.in[:copy(c.in, c.in[used:])]
+		remaining := copy(c.in, c.in[consumed:])
+		c.in = c.in[:remaining]
 	}
-	c.Began = time.Time{} // the next bytes belong to another message
+	c.Began = time.Time{} // any remaining bytes start a new request
 	return err
 }
 
-func (c *Conn) explain(err error) {
+func (c *Conn) reportCloseReason(err error) {
 	if errors.Is(err, ErrUnfinished) {
-		c.Refused(c.Tenant, tenant.Unfinished, "connection closed: too many unfinished messages", "limit", c.Tenant.Unfinished.Limit())
+		c.Refused(c.Tenant, tenant.Unfinished, "connection closed: input buffer limit reached", "limit", c.Tenant.Unfinished.Limit())
 	}
 	c.protocol.Explain(err)
 }
 
-// Refused counts a refusal for the tenant's metrics, and logs it. Any goroutine may call it.
-func (c *Conn) Refused(t *tenant.Tenant, why tenant.Reason, message string, attrs ...any) {
+// Refused counts and logs a rejection, unless t is nil. It is safe for concurrent use.
+func (c *Conn) Refused(t *tenant.Tenant, reason tenant.Reason, message string, attrs ...any) {
 	if t != nil {
-		t.Refuse(why)
+		t.Refuse(reason)
 		c.Warn(message, append(attrs, "tenant", t.Name)...)
 	}
 }
 
-// Warn logs something that the client has caused. The message must be a constant.
+// Warn logs a rate-limited warning about this client. message must be a constant.
 func (c *Conn) Warn(message string, attrs ...any) {
-	c.s.Log.Warn(message, append(attrs, c.protocol.Peer()...)...)
+	c.server.Log.Warn(message, append(attrs, c.protocol.Peer()...)...)
 }
 
-// Flush sends the answers in Out. After an error the connection is closed.
+// Flush writes Out and releases its reservation. On error it closes the connection.
 func (c *Conn) Flush() error {
-	out, err := c.Out, error(nil)
-	if c.file != nil {
-		out, err = c.sendFile()
+	out := c.Out
+	var err error
+	if c.attachment != nil {
+		out, err = c.sendAttachment()
 	}
 	if err == nil && len(out) > 0 {
 		err = c.Send(out, c.Memory.Settle(len(out)))
@@ -285,98 +299,102 @@ func (c *Conn) Flush() error {
 	return err
 }
 
-// FlushInTurn is Flush for the middle of Protocol.Serve. It ends the connection's turn while it
-// waits for the client to read.
+// FlushInTurn is Flush for use within Protocol.Serve. It releases c.Slot during the write.
 func (c *Conn) FlushInTurn() error {
 	c.Slot.Release()
 	defer c.Slot.Acquire()
 	return c.Flush()
 }
 
-// Attach sends a file descriptor with the next answers, over a Unix socket. It closes the file.
+// Attach passes f to the client with the next flush, and takes ownership of f. The connection must
+// be a Unix socket.
 func (c *Conn) Attach(f *os.File) {
-	if c.file != nil {
-		c.file.Close()
+	if c.attachment != nil {
+		c.attachment.Close()
 	}
-	c.file = f
+	c.attachment = f
 }
 
-func (c *Conn) sendFile() ([]byte, error) {
+// sendAttachment sends the attachment with a prefix of Out, and returns the unsent remainder.
+func (c *Conn) sendAttachment() ([]byte, error) {
 	defer func() {
-		c.file.Close()
-		c.file = nil
+		c.attachment.Close()
+		c.attachment = nil
 	}()
-	c.writing.Lock()
-	defer c.writing.Unlock()
-	n, _, err := c.nc.(*net.UnixConn).WriteMsgUnix(c.Out, unix.UnixRights(int(c.file.Fd())), nil)
-	return c.Out[n:], c.unsent(err)
+	c.writeMu.Lock()
+	defer c.writeMu.Unlock()
+	n, _, err := c.nc.(*net.UnixConn).WriteMsgUnix(c.Out, unix.UnixRights(int(c.attachment.Fd())), nil)
+	return c.Out[n:], c.closeOnWriteError(err)
 }
 
-// Send writes whole answers, for which paid bytes of the tenant's memory are reserved. Any
-// goroutine may call it. After an error the connection is closed.
-func (c *Conn) Send(answers []byte, paid int64) error {
-	if err := c.lockToWrite(int64(len(answers)) - paid); err != nil {
-		return c.unsent(err)
+// Send writes complete responses, for which the caller holds reserved bytes of the output buffer
+// quota. On error it closes the connection. It is safe for concurrent use.
+func (c *Conn) Send(responses []byte, reserved int64) error {
+	if err := c.lockWriter(int64(len(responses)) - reserved); err != nil {
+		return c.closeOnWriteError(err)
 	}
-	defer c.writing.Unlock()
-	return c.unsent(c.write(answers, paid))
+	defer c.writeMu.Unlock()
+	return c.closeOnWriteError(c.write(responses, reserved))
 }
 
-// lockToWrite locks c.writing. Answers that wait for the lock use memory too, so it reserves due
-// bytes for them while they wait.
-func (c *Conn) lockToWrite(due int64) error {
-	if c.writing.TryLock() {
+// lockWriter locks writeMu. A response that waits for the mutex occupies memory too, so its
+// unreserved bytes count against the quota in the meantime.
+func (c *Conn) lockWriter(unreserved int64) error {
+	if c.writeMu.TryLock() {
 		return nil
 	}
-	if due <= 0 || c.unread == nil {
-		c.writing.Lock()
+	if unreserved <= 0 || c.outputQuota == nil {
+		c.writeMu.Lock()
 		return nil
 	}
-	if !c.unread.Take(due) {
-		return errUnread
+	if !c.outputQuota.Take(unreserved) {
+		return errOutputBufferFull
 	}
-	c.writing.Lock()
-	c.unread.Give(due)
+	c.writeMu.Lock()
+	c.outputQuota.Give(unreserved)
 	return nil
 }
 
-// unsent closes the connection after a failed write. The client may have received a part of an
-// answer, so nothing can follow. It returns io.EOF then.
-func (c *Conn) unsent(err error) error {
+// closeOnWriteError closes the connection and returns io.EOF if err is not nil. The client may have
+// received a partial response, so the stream cannot be resumed.
+func (c *Conn) closeOnWriteError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		c.Refused(c.Tenant, tenant.Unread, "connection closed: the client does not read its answers", "waited", c.timeout.String())
-	case errors.Is(err, errUnread):
-		c.Refused(c.Tenant, tenant.Unread, "connection closed: too many answers wait for clients that do not read them",
-			"limit", c.unread.Limit())
+		c.Refused(c.Tenant, tenant.Unread, "connection closed: write timed out", "waited", c.timeout.String())
+	case errors.Is(err, errOutputBufferFull):
+		c.Refused(c.Tenant, tenant.Unread, "connection closed: output buffer limit reached",
+			"limit", c.outputQuota.Limit())
 	}
 	c.Close()
 	return io.EOF
 }
 
-// Reject sends what is in Out, which says why the connection is refused, and closes it.
+// Reject sends the error response in Out and closes the connection.
 func (c *Conn) Reject() {
 	if c.Flush() == nil {
-		c.s.reject(c.nc)
+		c.server.lingerAndClose(c.nc)
 	}
 }
 
-// Descriptor returns the file descriptor for calls of other kinds.
+// Descriptor provides access to the underlying file descriptor.
 func (c *Conn) Descriptor() syscall.RawConn { return c.raw }
 
-// Address returns the client's address. All clients of a Unix socket have the same.
+// Address returns the client's address. It does not distinguish the clients of a Unix socket.
 func (c *Conn) Address() net.Addr { return c.nc.RemoteAddr() }
 
-// Ending reports whether the server closes. Any goroutine may call it.
-func (c *Conn) Ending() bool { return c.ending.Load() }
+// Ending reports whether the server is shutting down. It is safe for concurrent use.
+func (c *Conn) Ending() bool { return c.draining.Load() }
 
-// end makes Run return after it has answered everything that the client has sent. See read.
-func (c *Conn) end() {
-	c.ending.Store(true)
-	c.nc.SetReadDeadline(time.Unix(1, 0)) // wakes fill
+// startDrain makes Run return once it has served all received requests. See readOnce.
+func (c *Conn) startDrain() {
+	c.draining.Store(true)
+	c.interruptRead()
 }
 
-// Close closes the connection at once. Any goroutine may call it.
+// interruptRead wakes a blocked read by setting a deadline in the past.
+func (c *Conn) interruptRead() { c.nc.SetReadDeadline(time.Unix(1, 0)) }
+
+// Close closes the connection immediately. It is safe for concurrent use.
 func (c *Conn) Close() { c.nc.Close() }

@@ -17,133 +17,154 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-// lines is a protocol: it repeats each line that it reads. The line "end" ends the connection.
-type lines struct {
+// echoConn is a Protocol that echoes lines. "end" closes the connection; empty line is an error.
+type echoConn struct {
 	*Conn
-	timeout time.Duration // for a line to arrive
+	timeout time.Duration // for completing a partial line
 }
 
-func (l *lines) Serve(in []byte) (used int, err error) {
+func (c *echoConn) Serve(in []byte) (consumed int, err error) {
 	for {
-		line, _, whole := bytes.Cut(in[used:], []byte{'\n'})
+		line, _, complete := bytes.Cut(in[consumed:], []byte{'\n'})
 		switch {
-		case !whole:
-			return used, nil
+		case !complete:
+			return consumed, nil
 		case string(line) == "end":
-			return used, io.EOF
+			return consumed, io.EOF
 		case len(line) == 0:
-			return used, errors.New("an empty line")
+			return consumed, errors.New("empty line")
 		}
-		used += len(line) + 1
-		l.Out = append(append(l.Out, line...), '\n')
+		consumed += len(line) + 1
+		c.Out = append(append(c.Out, line...), '\n')
 	}
 }
 
-func (l *lines) ReadBy(int) time.Time {
-	if l.Began.IsZero() {
+func (c *echoConn) ReadBy(int) time.Time {
+	if c.Began.IsZero() {
 		return time.Time{}
 	}
-	return l.Began.Add(l.timeout)
+	return c.Began.Add(c.timeout)
 }
 
-func (l *lines) Explain(err error) {
+func (c *echoConn) Explain(err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = os.ErrDeadlineExceeded
 	}
-	l.Out = fmt.Appendln(l.Out, err)
-}
-func (l *lines) Peer() []any { return []any{"client", "test"} }
-
-func (l *lines) serve() {
-	defer l.Close()
-	l.Run()
+	c.Out = fmt.Appendln(c.Out, err)
 }
 
-// serverOf returns a server that does not listen.
-func serverOf() *Server {
-	listener, _ := net.Listen("tcp", "127.0.0.1:0")
+func (c *echoConn) Peer() []any { return []any{"client", "test"} }
+
+func (c *echoConn) serve() {
+	defer c.Close()
+	c.Run()
+}
+
+// newTestServer returns a Server whose listener is already closed.
+func newTestServer(t *testing.T) *Server {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	check.Must(t, err)
 	listener.Close()
 	return New(listener, slog.New(slog.DiscardHandler), time.Second)
 }
 
-// open returns the server's and the client's end of a connection.
-func open(t *testing.T, s *Server, limits tenant.Limits) (*lines, net.Conn) {
+// newEchoConn returns the server and client ends of a connection.
+func newEchoConn(t *testing.T, s *Server, limits tenant.Limits) (*echoConn, net.Conn) {
 	t.Helper()
-	server, client := pair(t)
-	l := &lines{timeout: 20 * time.Second}
+	server, client := newSocketPair(t)
+	c := &echoConn{timeout: 20 * time.Second}
 	var err error
-	if l.Conn, err = s.NewConn(server, l); err != nil || !l.Join(tenant.New("a", limits, nil)) {
-		t.Fatal("no connection:", err)
+	c.Conn, err = s.NewConn(server, c)
+	check.Must(t, err)
+	if !c.Join(tenant.New("a", limits, nil)) {
+		t.Fatal("tenant rejected the connection")
 	}
-	return l, client
+	return c, client
 }
 
-// TestMessagesAreAnswered: and a client that breaks a rule reads why.
-func TestMessagesAreAnswered(t *testing.T) {
+func TestRun_SendsResponsesAndCloseReason(t *testing.T) {
+	oversized := strings.Repeat("x", 200<<10)
 	for in, want := range map[string]string{
-		"a\nb\nend\nc\n":   "a\nb\n",
-		"a\n\nb\n":         "a\nan empty line\n",
-		"a\nunfinished":    "a\n" + os.ErrDeadlineExceeded.Error() + "\n",
-		"a\n" + long + "x": "a\n" + ErrUnfinished.Error() + "\n",
+		"a\nb\nend\nc\n":  "a\nb\n",
+		"a\n\nb\n":        "a\nempty line\n",
+		"a\npartial":      "a\n" + os.ErrDeadlineExceeded.Error() + "\n",
+		"a\n" + oversized: "a\n" + ErrUnfinished.Error() + "\n",
 	} {
-		l, client := open(t, serverOf(), tenant.Limits{Unfinished: 100 << 10})
-		if strings.HasSuffix(in, "unfinished") {
-			l.timeout = 10 * time.Millisecond
+		c, client := newEchoConn(t, newTestServer(t), tenant.Limits{Unfinished: 100 << 10})
+		if strings.HasSuffix(in, "partial") {
+			c.timeout = 10 * time.Millisecond
 		}
-		joined := l.Tenant
+		owner := c.Tenant
 		go func() {
 			io.WriteString(client, in)
 		}()
-		l.s.Go(l.Conn, l.serve)
+		c.server.Go(c.Conn, c.serve)
 		got, err := io.ReadAll(client)
 		if string(got) != want || err != nil && !strings.Contains(err.Error(), "reset") {
-			t.Errorf("%.20q: answered %q, %v; want %q", in, got, err, want)
+			t.Errorf("%.20q: got %q, %v; want %q", in, got, err, want)
 		}
-		l.s.Close()
-		if l.Leave(); joined.Unfinished.Used() != 0 || joined.Connections.Used() != 0 || joined.Unread.Used() != 0 {
-			t.Errorf("%.20q: the tenant's quotas are still in use", in)
+		c.server.Close()
+		c.Leave()
+		if owner.Unfinished.Used() != 0 || owner.Connections.Used() != 0 || owner.Unread.Used() != 0 {
+			t.Errorf("%.20q: tenant quota leaked", in)
 		}
 	}
 }
 
-// long is more than a tenant of the test may leave unfinished.
-var long = strings.Repeat("x", 200<<10)
-
-// TestIdleConnectionsHoldNoBuffers: Idle connections give their buffers to other connections.
-func TestIdleConnectionsHoldNoBuffers(t *testing.T) {
-	c, _ := open(t, serverOf(), tenant.Limits{})
-	if err := c.grow(); err != nil || c.pooled == nil || cap(c.in) < firstBuffer {
-		t.Fatalf("it has no room: %v", err)
+func TestConn_ReleasesBuffersOnlyWhenIdle(t *testing.T) {
+	c, _ := newEchoConn(t, newTestServer(t), tenant.Limits{})
+	if err := c.growInput(); err != nil || c.pooled == nil || cap(c.in) < initialBufferSize {
+		t.Fatalf("no input buffer after growInput: %v", err)
 	}
-	if c.pause(); c.pooled != nil || c.in != nil || c.Out != nil {
-		t.Error("it is silent and keeps its buffers")
+	check.Must(t, c.prepareToBlock())
+	if c.pooled != nil || c.in != nil || c.Out != nil {
+		t.Error("idle connection retains its buffers")
 	}
-	check.Must(t, c.grow())
+	check.Must(t, c.growInput())
 	c.in = append(c.in, 1)
-	if c.pause(); c.pooled == nil || c.readBy.IsZero() {
-		t.Error("it is in the middle of a message: it has lost what has arrived, or has all time")
+	check.Must(t, c.prepareToBlock())
+	if c.pooled == nil || c.readDeadline.IsZero() {
+		t.Error("a partial request must keep its buffer and have a read deadline")
 	}
 }
 
-// TestWhoIsTurnedAwayReadsWhy: a rejected client reads the reason although it was still sending.
-func TestWhoIsTurnedAwayReadsWhy(t *testing.T) {
-	s := serverOf()
-	l, client := open(t, s, tenant.Limits{})
-	l.Out = append(l.Out, "no room"...)
-	l.Reject()
+func TestRun_ChargesAndReleasesLargeInputBuffer(t *testing.T) {
+	const limit = 200 << 10
+	s := newTestServer(t)
+	defer s.Close()
+	c, client := newEchoConn(t, s, tenant.Limits{Unfinished: limit})
+	quota := &c.Tenant.Unfinished
+	s.Go(c.Conn, c.serve)
+
+	line := strings.Repeat("x", 90<<10)
+	_, err := io.WriteString(client, line)
+	check.Must(t, err)
+	check.Until(t, "the partial request is charged", func() bool { return quota.Used() >= int64(len(line)) })
+
+	_, err = io.WriteString(client, "\n")
+	check.Must(t, err)
+	_, err = io.CopyN(io.Discard, client, int64(len(line)+1))
+	check.Must(t, err)
+	check.Until(t, "the idle connection holds no quota", func() bool { return quota.Used() == 0 })
+}
+
+func TestReject_SendsReason(t *testing.T) {
+	s := newTestServer(t)
+	c, client := newEchoConn(t, s, tenant.Limits{})
+	c.Out = append(c.Out, "rejected"...)
+	c.Reject()
 	if _, err := io.WriteString(client, "hello"); err != nil {
-		t.Errorf("while it says hello: %v", err)
+		t.Errorf("write after rejection: %v", err)
 	}
-	if words, err := io.ReadAll(client); err != nil || string(words) != "no room" {
-		t.Errorf("it reads %q, %v", words, err)
+	if got, err := io.ReadAll(client); err != nil || string(got) != "rejected" {
+		t.Errorf("read %q, %v; want the reason", got, err)
 	}
 	client.Close()
-	check.Until(t, "nobody leaves any more", func() bool { return s.leaving.Load() == 0 })
+	check.Until(t, "the lingering connection is closed", func() bool { return s.lingering.Load() == 0 })
 }
 
-// TestLimitedLog: each message is written once in ten seconds, for each tenant, and the next line
-// says how many were skipped.
-func TestLimitedLog(t *testing.T) {
+func TestRateLimitLog_SuppressesPerMessageAndTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
 		log := LimitLog(slog.New(slog.NewTextHandler(&b, nil)).With("socket", "s"))
@@ -154,12 +175,12 @@ func TestLimitedLog(t *testing.T) {
 				log.Warn("closed")
 			}
 		}
-		for _, unlogged := range []string{"unlogged=0\n", "unlogged=99\n"} {
+		for _, wantSuffix := range []string{"unlogged=0\n", "unlogged=99\n"} {
 			b.Reset()
 			write()
-			lines := b.String()
-			if strings.Count(lines, "\n") != 3 || strings.Count(lines, "socket=s") != 3 || strings.Count(lines, unlogged) != 3 {
-				t.Errorf("want one line of each kind with %s, got\n%s", unlogged, lines)
+			output := b.String()
+			if strings.Count(output, "\n") != 3 || strings.Count(output, "socket=s") != 3 || strings.Count(output, wantSuffix) != 3 {
+				t.Errorf("want one line per message and tenant with %s, got\n%s", wantSuffix, output)
 			}
 			time.Sleep(logInterval)
 		}

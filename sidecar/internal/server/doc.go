@@ -1,16 +1,19 @@
-// Package server has the connections of both protocols: it accepts them, reads messages, writes
-// answers, and ends them. A [Protocol] finds the messages in what was read, and answers them.
+// Package server implements the connection loop shared by the client protocol and the Redis
+// protocol: accepting, buffering, backpressure and graceful shutdown. A [Protocol] parses and
+// executes the requests.
 //
 // # Guarantees
 //
-//   - A connection's buffer grows only when data has arrived. What is above 4 KiB counts against
-//     the tenant's quota, and an idle connection has no buffer.
-//   - Answers to messages that arrived together are sent in one write, unless they are large.
-//   - A client that does not finish a message, or does not read its answers, is disconnected.
-//   - When the server closes, each message that it has read is answered.
+//   - An input buffer grows only as data is received, never because of a declared length. While a
+//     partial request is pending, capacity beyond 4 KiB counts against the tenant's quota.
+//   - Idle connections hold no buffers.
+//   - Responses to pipelined requests are batched into writes of about [FlushSize] bytes.
+//   - Clients that stall while sending or receiving are disconnected, unless the protocol exempts
+//     them.
+//   - During shutdown, every request that was received gets a response.
 //
 // # Concurrency
 //
-// One goroutine for each connection reads, answers and writes. While it waits for the client, it is
-// not in its turn (see [tenant.Scheduler]).
+// Each connection has one goroutine that reads, executes and writes. It never holds its
+// [tenant.Slot] while blocked on the client.
 package server

@@ -9,69 +9,68 @@ import (
 
 const logInterval = 10 * time.Second
 
-// LogLimit limits a log line to one in ten seconds and counts the skipped ones. The zero value is
-// ready to use.
+// LogLimit allows one log record every ten seconds. The zero value is ready to use.
 type LogLimit struct {
-	mu     sync.Mutex
-	next   time.Time // guarded by mu
-	missed int64     // guarded by mu
+	mu          sync.Mutex
+	nextAllowed time.Time // guarded by mu
+	suppressed  int64     // guarded by mu
 }
 
-// Allow reports whether to log now, and how many lines were skipped since the last one. The
-// argument is the current time.
-func (s *LogLimit) Allow(at time.Time) (unlogged int64, now bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if at.Before(s.next) {
-		s.missed++
+// Allow reports whether a record may be logged and, if so, how many were suppressed before it.
+func (l *LogLimit) Allow(now time.Time) (suppressed int64, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now.Before(l.nextAllowed) {
+		l.suppressed++
 		return 0, false
 	}
-	unlogged, s.missed, s.next = s.missed, 0, at.Add(logInterval)
-	return unlogged, true
+	suppressed = l.suppressed
+	l.suppressed = 0
+	l.nextAllowed = now.Add(logInterval)
+	return suppressed, true
 }
 
-// LimitLog returns a logger for lines that a client can cause as often as it likes. It writes each
-// message once in ten seconds, for each value of the attribute "tenant". The attribute "unlogged"
-// says how many lines were skipped. Messages must be constants, because each is remembered.
+// LimitLog returns a logger that emits each message at most once every ten seconds per value of the
+// "tenant" attribute, with a count of the suppressed records. Messages must be constants, because
+// the limiters are never evicted.
 func LimitLog(log *slog.Logger) *slog.Logger {
-	return slog.New(&limitedLog{Handler: log.Handler(), limits: new(sync.Map)})
+	return slog.New(&rateLimitedHandler{Handler: log.Handler(), limiters: new(sync.Map)})
 }
 
-type limitedLog struct {
+type rateLimitedHandler struct {
 	slog.Handler
-	limits *sync.Map // of *LogLimit, by logLine
+	limiters *sync.Map // limiterKey to *LogLimiter; shared with derived handlers
 }
 
-// logLine identifies the lines that share a limit.
-type logLine struct{ message, tenant string }
+type limiterKey struct{ message, tenant string }
 
-// WithAttrs returns a handler that shares the limits.
-func (h *limitedLog) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &limitedLog{h.Handler.WithAttrs(attrs), h.limits}
+// WithAttrs implements slog.Handler.
+func (h *rateLimitedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return &rateLimitedHandler{h.Handler.WithAttrs(attrs), h.limiters}
 }
 
-// WithGroup returns a handler that shares the limits.
-func (h *limitedLog) WithGroup(name string) slog.Handler {
-	return &limitedLog{h.Handler.WithGroup(name), h.limits}
+// WithGroup implements slog.Handler.
+func (h *rateLimitedHandler) WithGroup(name string) slog.Handler {
+	return &rateLimitedHandler{h.Handler.WithGroup(name), h.limiters}
 }
 
-// Handle writes the line, or counts it.
-func (h *limitedLog) Handle(ctx context.Context, r slog.Record) error {
-	line := logLine{message: r.Message}
+// Handle implements slog.Handler.
+func (h *rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
+	key := limiterKey{message: r.Message}
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Key == "tenant" {
-			line.tenant = a.Value.String()
+			key.tenant = a.Value.String()
 		}
-		return line.tenant == ""
+		return key.tenant == ""
 	})
-	limit, ok := h.limits.Load(line)
+	limiter, ok := h.limiters.Load(key)
 	if !ok {
-		limit, _ = h.limits.LoadOrStore(line, &LogLimit{})
+		limiter, _ = h.limiters.LoadOrStore(key, &LogLimit{})
 	}
-	unlogged, now := limit.(*LogLimit).Allow(r.Time)
-	if !now {
+	suppressed, ok := limiter.(*LogLimit).Allow(r.Time)
+	if !ok {
 		return nil
 	}
-	r.AddAttrs(slog.Int64("unlogged", unlogged))
+	r.AddAttrs(slog.Int64("unlogged", suppressed))
 	return h.Handler.Handle(ctx, r)
 }

@@ -14,50 +14,52 @@ import (
 )
 
 const (
-	// writeTimeout is how long a client may take to accept an answer.
-	writeTimeout = 10 * time.Second
-	// lastAnswers is the time that clients have, when the server closes, to finish their messages
-	// and to accept the answers.
-	lastAnswers = 500 * time.Millisecond
+	defaultWriteTimeout = 10 * time.Second
+	defaultDrainTimeout = 500 * time.Millisecond
 )
 
-// Server accepts connections and serves them. Change its fields only before Serve.
+// Server accepts and tracks connections. Its fields must not be modified after Serve is called.
 type Server struct {
 	Listener net.Listener
-	// Log is for lines that a client can cause as often as it likes.
+	// Log is rate-limited, for messages that clients can trigger at will.
 	Log *slog.Logger
-	// WriteTimeout is how long a client may take to accept an answer.
+	// WriteTimeout bounds how long a write may block on a slow client.
 	WriteTimeout time.Duration
-	// MemoryTimeout is how long an answer may wait for memory.
+	// MemoryTimeout bounds how long a response may wait for output buffer quota.
 	MemoryTimeout time.Duration
-	// Grace is how long Close waits for the clients together.
+	// Grace bounds how long Close waits before it closes connections forcibly.
 	Grace time.Duration
 
-	// Context is for what the server's clients wait for. It ends when Close has waited for Grace.
+	// Context is the parent context of blocked requests. It is canceled when draining times out.
 	Context context.Context
 
-	cancel  context.CancelFunc // ends Context
-	buffers sync.Pool          // of *buffers that no connection uses now
-	leaving atomic.Int32       // rejected connections that may still read the reason
+	cancel    context.CancelFunc // cancels Context
+	buffers   sync.Pool          // of *buffers
+	lingering atomic.Int32       // connections in lingerAndClose
 
 	mu     sync.Mutex
 	conns  map[*Conn]struct{} // guarded by mu
 	closed bool               // guarded by mu
-	wg     sync.WaitGroup     // one for each connection
+	wg     sync.WaitGroup     // connection goroutines
 }
 
-// New returns a server for the listener. Close closes the listener. An answer waits for
-// memory for at most memoryTimeout.
+// New returns a Server that takes ownership of l.
 func New(l net.Listener, log *slog.Logger, memoryTimeout time.Duration) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Server{
-		Log: LimitLog(log), WriteTimeout: writeTimeout, MemoryTimeout: memoryTimeout, Grace: lastAnswers,
-		Context: ctx, cancel: cancel, Listener: l,
-		buffers: sync.Pool{New: func() any { return new(buffers) }}, conns: make(map[*Conn]struct{}),
+		Listener:      l,
+		Log:           LimitLog(log),
+		WriteTimeout:  defaultWriteTimeout,
+		MemoryTimeout: memoryTimeout,
+		Grace:         defaultDrainTimeout,
+		Context:       ctx,
+		cancel:        cancel,
+		buffers:       sync.Pool{New: func() any { return new(buffers) }},
+		conns:         make(map[*Conn]struct{}),
 	}
 }
 
-// Serve passes each new connection to accept, until Close is called.
+// Serve calls accept for each new connection. It returns nil after Close.
 func (s *Server) Serve(accept func(net.Conn)) error {
 	for {
 		nc, err := s.Listener.Accept()
@@ -66,7 +68,7 @@ func (s *Server) Serve(accept func(net.Conn)) error {
 			return nil
 		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
 			s.Log.Error("cannot accept a connection: no file descriptors left; raise LimitNOFILE")
-			time.Sleep(50 * time.Millisecond) // accept would fail at once again
+			time.Sleep(50 * time.Millisecond) // avoid a busy loop
 		case err != nil:
 			return fmt.Errorf("accept on %s: %w", s.Listener.Addr(), err)
 		default:
@@ -75,8 +77,8 @@ func (s *Server) Serve(accept func(net.Conn)) error {
 	}
 }
 
-// Go calls serve in a new goroutine, which serves the connection until it ends. After Close it does
-// nothing and returns false.
+// Go runs serve in a new goroutine and tracks c until it returns. If the server is closed, Go
+// returns false without calling serve.
 func (s *Server) Go(c *Conn, serve func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,54 +102,54 @@ func (s *Server) Connections() int {
 	return len(s.conns)
 }
 
-// Close stops accepting connections, and returns when all have ended. Each connection answers the
-// messages that have arrived. A client in the middle of a message may finish it within Grace.
+// Close stops accepting connections and waits for the open ones to drain. Requests that were
+// received are served, and partial requests may complete within the drain timeout.
 func (s *Server) Close() {
 	s.Listener.Close()
-	late := time.AfterFunc(s.Grace, func() {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	forceClose := time.AfterFunc(s.Grace, func() {
 		s.cancel()
-		s.each((*Conn).Close)
+		s.forEachConn((*Conn).Close)
 	})
-	defer late.Stop()
-	s.each((*Conn).end)
+	defer forceClose.Stop()
+	s.forEachConn((*Conn).startDrain)
 	s.wg.Wait()
 }
 
-// each calls f for each connection. No connection is added later.
-func (s *Server) each(f func(*Conn)) {
+func (s *Server) forEachConn(f func(*Conn)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.closed = true
 	for c := range s.conns {
 		f(c)
 	}
 }
 
-// Limits for rejected clients that still read the reason: the time for each, the bytes that are
-// read from each, and the number of such clients at a time. Further clients are closed at once and
-// may miss the reason.
+// Limits on lingering connections. Beyond maxLingering, rejected connections are closed immediately
+// and their clients may miss the error response.
 const (
-	lingerTime   = time.Second
-	lingerBytes  = 64 << 10
-	maxLingering = 256
+	lingerTimeout  = time.Second
+	maxLingerBytes = 64 << 10
+	maxLingering   = 256
 )
 
-// reject closes a rejected connection after the reason was written to it. It first reads what the
-// client still sends: a client that writes to a closed connection gets an error and may never read
-// the reason.
-func (s *Server) reject(nc net.Conn) {
-	half, ok := nc.(interface{ CloseWrite() error })
-	if n := s.leaving.Add(1); !ok || n > maxLingering {
-		s.leaving.Add(-1)
+// lingerAndClose discards a rejected client's input before closing the connection. Otherwise the
+// client's write would fail, and it might never read the error response.
+func (s *Server) lingerAndClose(nc net.Conn) {
+	halfCloser, ok := nc.(interface{ CloseWrite() error })
+	lingering := s.lingering.Add(1)
+	if !ok || lingering > maxLingering {
+		s.lingering.Add(-1)
 		nc.Close()
 		return
 	}
 	go func() {
-		defer s.leaving.Add(-1)
+		defer s.lingering.Add(-1)
 		defer nc.Close()
-		nc.SetReadDeadline(time.Now().Add(lingerTime))
-		if half.CloseWrite() == nil {
-			_, _ = io.CopyN(io.Discard, nc, lingerBytes) // until the peer closes, or its time is up
+		nc.SetReadDeadline(time.Now().Add(lingerTimeout))
+		if halfCloser.CloseWrite() == nil {
+			_, _ = io.CopyN(io.Discard, nc, maxLingerBytes) // EOF and timeout are both expected
 		}
 	}()
 }

@@ -14,33 +14,31 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// ErrNotYet is returned by ReadNow when no bytes have arrived.
+// ErrNotYet is returned by a non-blocking read when no data is available.
 var ErrNotYet error = syscall.EAGAIN
 
-// errUnread is returned by write when the peer does not read the answer at once and the tenant's
-// quota has no room for it.
-var errUnread = errors.New("too many answers wait for clients that do not read them")
+// errOutputBufferFull is returned when a write would block and the response does not fit in the
+// tenant's output buffer quota.
+var errOutputBufferFull = errors.New("output buffer limit reached")
 
-// socket reads and writes the file descriptor of a connection directly. This saves a fifth of the
-// time of a request, or more, compared with package net (docs/performance.md,
-// docs/decisions, 0005). Package net tells the scheduler before each call that the call may block.
-// These calls never block, because the descriptor is non-blocking. And with package net a write
-// deadline needs a timer for each answer, although hardly any answer has to wait. Package net still
-// does the rest: deadlines, Close, and waiting until the descriptor is ready.
+// socket performs I/O with raw system calls, which saves at least 20% per request over package net
+// (see docs/performance.md). The descriptor is non-blocking, so the Go scheduler need not be
+// notified of each call, and the write deadline is armed only if a write blocks. Package net still
+// provides polling, deadlines and Close.
 //
-// One goroutine may read while another writes.
+// One reader and one writer may use a socket concurrently.
 type socket struct {
-	nc        net.Conn
-	raw       syscall.RawConn
-	timeout   time.Duration // for the peer to read all of a write
-	tolerated func() bool   // see TolerateSlowReader; may be nil
+	nc       net.Conn
+	raw      syscall.RawConn
+	timeout  time.Duration // for a blocked write to complete
+	isExempt func() bool   // see TolerateSlowReader; may be nil
 
-	out      []byte // what is left of a write
-	writeErr error
-	due      int64                 // bytes taken from unread while the peer does not read
-	stalled  bool                  // the peer does not read: its time is limited
-	unread   *tenant.Memory        // nil: there is no limit
-	tryWrite func(fd uintptr) bool // a method value, made once
+	out         []byte // unsent part of the current write
+	writeErr    error
+	unreserved  int64                 // bytes to charge to outputQuota while stalled
+	stalled     bool                  // the write has blocked and its deadline is armed
+	outputQuota *tenant.Memory        // nil if unlimited
+	tryWrite    func(fd uintptr) bool // writeNonblocking, cached to avoid an allocation per write
 }
 
 func newSocket(nc net.Conn, writeTimeout time.Duration) (*socket, error) {
@@ -53,28 +51,28 @@ func newSocket(nc net.Conn, writeTimeout time.Duration) (*socket, error) {
 		return nil, err
 	}
 	s := &socket{nc: nc, raw: raw, timeout: writeTimeout}
-	s.tryWrite = s.writeNow
+	s.tryWrite = s.writeNonblocking
 	return s, nil
 }
 
-// TolerateSlowReader extends the write timeout for as long as tolerated returns true. The unread
-// data still counts against the tenant's quota. Call it before the first write.
-func (s *socket) TolerateSlowReader(tolerated func() bool) { s.tolerated = tolerated }
+// TolerateSlowReader extends the write timeout for as long as isExempt returns true. Unsent data
+// still counts against the tenant's quota. Call it before the first write.
+func (s *socket) TolerateSlowReader(isExempt func() bool) { s.isExempt = isExempt }
 
-// Gone reports whether the peer has closed the connection or its sending half. Over TCP the two
-// look the same. After the server began to close, it is always true.
+// Gone reports whether the peer has closed or half-closed the connection; TCP cannot distinguish
+// the two. It also returns true once draining has shut down the read side.
 func (s *socket) Gone() bool {
-	gone := false
+	closed := false
 	err := s.raw.Control(func(fd uintptr) {
 		poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
 		n, err := unix.Poll(poll, 0)
-		gone = err == nil && n > 0 && poll[0].Revents&(unix.POLLRDHUP|unix.POLLHUP|unix.POLLERR) != 0
+		closed = err == nil && n > 0 && poll[0].Revents&(unix.POLLRDHUP|unix.POLLHUP|unix.POLLERR) != 0
 	})
-	return gone || err != nil
+	return closed || err != nil
 }
 
-// ReadNow reads available bytes into b, which must not be empty. It returns ErrNotYet when there
-// are none, and io.EOF at the end of the connection.
+// ReadNow reads available data into b, which must not be empty. It returns ErrWouldBlock if there
+// is none, and io.EOF if the connection is closed or has failed.
 func ReadNow(fd uintptr, b []byte) (int, error) {
 	for {
 		n, _, errno := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)))
@@ -90,12 +88,14 @@ func ReadNow(fd uintptr, b []byte) (int, error) {
 	}
 }
 
-// write writes all of b. It fails if the peer does not read it in time. paid is how many bytes of b
-// the caller has already taken from the quota. The caller gives those back itself.
-func (s *socket) write(b []byte, paid int64) error {
-	s.out, s.due, s.writeErr = b, max(0, int64(len(b))-paid), nil
+// write writes all of b or times out. reserved is the amount of outputQuota that the caller holds
+// for b and remains responsible for releasing.
+func (s *socket) write(b []byte, reserved int64) error {
+	s.out = b
+	s.unreserved = max(0, int64(len(b))-reserved)
+	s.writeErr = nil
 	err := s.raw.Write(s.tryWrite)
-	for errors.Is(err, os.ErrDeadlineExceeded) && s.tolerated != nil && s.tolerated() && !s.Gone() {
+	for errors.Is(err, os.ErrDeadlineExceeded) && s.isExempt != nil && s.isExempt() && !s.Gone() {
 		_ = s.nc.SetWriteDeadline(time.Now().Add(s.timeout)) // Write reports a closed connection
 		err = s.raw.Write(s.tryWrite)
 	}
@@ -105,24 +105,24 @@ func (s *socket) write(b []byte, paid int64) error {
 	if s.stalled {
 		s.stalled = false
 		_ = s.nc.SetWriteDeadline(time.Time{}) // fails only when the connection is closed
-		if s.unread != nil {
-			s.unread.Give(s.due)
+		if s.outputQuota != nil {
+			s.outputQuota.Give(s.unreserved)
 		}
 	}
 	s.out = nil
 	return err
 }
 
-// writeNow writes as much as possible. It returns false when the peer must read before more can be
-// written.
-func (s *socket) writeNow(fd uintptr) bool {
+// writeNonblocking is the [syscall.RawConn] write callback. It returns false to wait for
+// writability.
+func (s *socket) writeNonblocking(fd uintptr) bool {
 	for len(s.out) > 0 {
 		n, _, errno := syscall.RawSyscall6(syscall.SYS_SENDTO, fd, uintptr(unsafe.Pointer(&s.out[0])), uintptr(len(s.out)),
 			syscall.MSG_NOSIGNAL, 0, 0)
 		switch {
 		case errno == syscall.EINTR:
 		case errno == syscall.EAGAIN:
-			return !s.stall()
+			return !s.beginStall()
 		case errno != 0:
 			s.writeErr = errno
 			return true
@@ -133,14 +133,14 @@ func (s *socket) writeNow(fd uintptr) bool {
 	return true
 }
 
-// stall starts the time limit for a peer that does not read. It returns false when the quota has no
-// room for the rest of the answer.
-func (s *socket) stall() bool {
+// beginStall charges a blocked write to the quota and arms its deadline. It returns false if the
+// quota is exhausted.
+func (s *socket) beginStall() bool {
 	if s.stalled {
 		return true
 	}
-	if s.unread != nil && s.due > 0 && !s.unread.Take(s.due) {
-		s.writeErr = errUnread
+	if s.outputQuota != nil && s.unreserved > 0 && !s.outputQuota.Take(s.unreserved) {
+		s.writeErr = errOutputBufferFull
 		return false
 	}
 	s.stalled = true

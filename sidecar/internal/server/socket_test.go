@@ -13,8 +13,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-// pair returns the two ends of a connection.
-func pair(t *testing.T) (server, client net.Conn) {
+func newSocketPair(t *testing.T) (server, client net.Conn) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", path)
@@ -26,79 +25,80 @@ func pair(t *testing.T) (server, client net.Conn) {
 	if server, err = l.Accept(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { server.Close(); client.Close() })
+	t.Cleanup(func() {
+		server.Close()
+		client.Close()
+	})
 	return server, client
 }
 
-// budget returns the memory for answers of a tenant.
-func budget(limit int64) *tenant.Memory {
+func newOutputQuota(limit int64) *tenant.Memory {
 	return &tenant.New("a", tenant.Limits{Unread: limit}, nil).Unread
 }
 
-func left(m *tenant.Memory) int64 { return m.Limit() - m.Used() }
+func available(m *tenant.Memory) int64 { return m.Limit() - m.Used() }
 
-// socketOf returns the socket of a connection whose answers count against unread.
-func socketOf(t *testing.T, nc net.Conn, timeout time.Duration, unread *tenant.Memory) *socket {
+func newTestSocket(t *testing.T, nc net.Conn, timeout time.Duration, outputQuota *tenant.Memory) *socket {
 	t.Helper()
 	s, err := newSocket(nc, timeout)
 	check.Must(t, err)
-	s.unread = unread
+	s.outputQuota = outputQuota
 	return s
 }
 
-const large = 4 << 20 // more than the kernel takes at once
+// blockingSize exceeds the kernel's socket buffer.
+const blockingSize = 4 << 20
 
-func TestWhatThePeerDoesNotTakeIsCharged(t *testing.T) {
-	server, client := pair(t)
-	budget := budget(large)
-	s := socketOf(t, server, 30*time.Second, budget)
-	if err := s.write(make([]byte, 100), 0); err != nil || left(budget) != large {
-		t.Fatalf("what is taken at once: %v, %d left", err, left(budget))
+func TestWrite_ChargesQuotaWhileBlocked(t *testing.T) {
+	server, client := newSocketPair(t)
+	quota := newOutputQuota(blockingSize)
+	s := newTestSocket(t, server, 30*time.Second, quota)
+	if err := s.write(make([]byte, 100), 0); err != nil || available(quota) != blockingSize {
+		t.Fatalf("non-blocking write: %v, %d bytes available", err, available(quota))
 	}
 	written := make(chan error, 1)
-	go func() { written <- s.write(make([]byte, large), 0) }()
-	check.Until(t, "it waits", func() bool { return left(budget) == 0 })
-	if _, err := io.CopyN(io.Discard, client, large+100); err != nil {
+	go func() { written <- s.write(make([]byte, blockingSize), 0) }()
+	check.Until(t, "the blocked write is charged", func() bool { return available(quota) == 0 })
+	if _, err := io.CopyN(io.Discard, client, blockingSize+100); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-written; err != nil || left(budget) != large {
-		t.Errorf("after it was read: %v, %d left", err, left(budget))
+	if err := <-written; err != nil || available(quota) != blockingSize {
+		t.Errorf("completed write: %v, %d bytes available", err, available(quota))
 	}
 }
 
-// TestWhatIsPaidIsNotChargedAgain: only the bytes above paid are taken from the budget.
-func TestWhatIsPaidIsNotChargedAgain(t *testing.T) {
-	server, client := pair(t)
-	budget := budget(large)
-	budget.Add(large) // the caller took it all
-	s := socketOf(t, server, 30*time.Second, budget)
+func TestWrite_DoesNotChargeReservedBytes(t *testing.T) {
+	server, client := newSocketPair(t)
+	quota := newOutputQuota(blockingSize)
+	quota.Add(blockingSize) // the caller's reservation
+	s := newTestSocket(t, server, 30*time.Second, quota)
 	written := make(chan error, 1)
-	go func() { written <- s.write(make([]byte, large), large) }()
-	if _, err := io.CopyN(io.Discard, client, large); err != nil {
+	go func() { written <- s.write(make([]byte, blockingSize), blockingSize) }()
+	if _, err := io.CopyN(io.Discard, client, blockingSize); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-written; err != nil || left(budget) != 0 {
-		t.Errorf("%v, %d left", err, left(budget))
+	if err := <-written; err != nil || available(quota) != 0 {
+		t.Errorf("reserved write: %v, %d bytes available", err, available(quota))
 	}
-	if err := s.write(make([]byte, large), 0); !errors.Is(err, errUnread) {
-		t.Errorf("the next one, which is not paid: %v", err)
-	}
-}
-
-func TestWhatDoesNotFitTheBudgetIsNotWaitedFor(t *testing.T) {
-	server, _ := pair(t)
-	budget := budget(large - 1)
-	s := socketOf(t, server, 30*time.Second, budget)
-	if err := s.write(make([]byte, large), 0); !errors.Is(err, errUnread) || left(budget) != large-1 {
-		t.Errorf("got %v, %d left", err, left(budget))
+	if err := s.write(make([]byte, blockingSize), 0); !errors.Is(err, errOutputBufferFull) {
+		t.Errorf("unreserved write: got %v, want errOutputBufferFull", err)
 	}
 }
 
-func TestWhoDoesNotReadIsGivenUpAndChargedNoMore(t *testing.T) {
-	server, _ := pair(t)
-	budget := budget(large)
-	s := socketOf(t, server, 10*time.Millisecond, budget)
-	if err := s.write(make([]byte, large), 0); !errors.Is(err, os.ErrDeadlineExceeded) || left(budget) != large {
-		t.Errorf("got %v, %d left", err, left(budget))
+func TestWrite_FailsFastOverQuota(t *testing.T) {
+	server, _ := newSocketPair(t)
+	quota := newOutputQuota(blockingSize - 1)
+	s := newTestSocket(t, server, 30*time.Second, quota)
+	if err := s.write(make([]byte, blockingSize), 0); !errors.Is(err, errOutputBufferFull) || available(quota) != blockingSize-1 {
+		t.Errorf("got %v, %d bytes available", err, available(quota))
+	}
+}
+
+func TestWrite_TimeoutReleasesQuota(t *testing.T) {
+	server, _ := newSocketPair(t)
+	quota := newOutputQuota(blockingSize)
+	s := newTestSocket(t, server, 10*time.Millisecond, quota)
+	if err := s.write(make([]byte, blockingSize), 0); !errors.Is(err, os.ErrDeadlineExceeded) || available(quota) != blockingSize {
+		t.Errorf("got %v, %d bytes available", err, available(quota))
 	}
 }

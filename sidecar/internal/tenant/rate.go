@@ -5,62 +5,61 @@ import (
 	"time"
 )
 
-// rate is a token bucket that holds the requests of one second. It stores one number: the time when
-// the bucket will be full again (the generic cell rate algorithm of ATM networks, ITU-T I.371).
-// Each request moves that time forward by its share of a second. A request is served if the new
-// time is at most one second away.
-type rate struct {
-	limit int           // requests a second
-	each  time.Duration // a request's share of a second
-	full  atomic.Int64  // when the bucket is full, as a time.Duration since the tenant's start
+// rateLimiter is a lock-free token bucket with a burst of one second. It implements the generic
+// cell rate algorithm (ITU-T I.371): each request advances fullAt by one interval, and is admitted
+// if fullAt remains at most one second in the future.
+type rateLimiter struct {
+	limit    int           // requests per second
+	interval time.Duration // time to refill one token
+	fullAt   atomic.Int64  // when the bucket is full again, in nanoseconds since Tenant.start
 }
 
-func newRate(limit int) *rate { return &rate{limit: limit, each: time.Second / time.Duration(limit)} }
+func newRateLimiter(limit int) *rateLimiter {
+	return &rateLimiter{limit: limit, interval: time.Second / time.Duration(limit)}
+}
 
-// take counts a request at the time now. It returns 0 if the request may be served, and otherwise
-// how long to wait. With must, the request is always served, even if the bucket is empty. Such
-// requests create a debt of at most one second, so the tenant's other requests never wait much
-// longer.
-func (r *rate) take(now time.Duration, must bool) (wait time.Duration) {
+// consumeToken returns 0 if the request is admitted, and otherwise the time until a token is
+// available. Exempt requests may overdraw the bucket. Their debt is capped at one second to bound
+// the delay for other requests.
+func (r *rateLimiter) consumeToken(now time.Duration, exempt bool) (retryAfter time.Duration) {
 	for {
-		was := r.full.Load()
-		full := max(time.Duration(was), now) + r.each
-		if over := full - now - time.Second; over > 0 {
-			if !must {
-				return over
+		previous := r.fullAt.Load()
+		fullAt := max(time.Duration(previous), now) + r.interval
+		if excess := fullAt - now - time.Second; excess > 0 {
+			if !exempt {
+				return excess
 			}
-			full = min(full, now+2*time.Second)
+			fullAt = min(fullAt, now+2*time.Second)
 		}
-		if r.full.CompareAndSwap(was, int64(full)) {
+		if r.fullAt.CompareAndSwap(previous, int64(fullAt)) {
 			return 0
 		}
 	}
 }
 
 const (
-	// rewriteRate is how many bytes a second the daemon writes to the disk for a tenant's small
-	// requests that cause large writes.
+	// rewriteRate is a tenant's disk bandwidth for amplified writes, in bytes per second.
 	rewriteRate = 32 << 20
-	// rewriteBurst is how many seconds' worth of rewriteRate may be written at once.
+	// rewriteBurst is the burst allowance, expressed as time at rewriteRate.
 	rewriteBurst = 2 * time.Second
 )
 
-// rewrites limits the bytes written to the disk for small requests that cause large writes.
-type rewrites struct {
-	turn chan struct{} // holds the request that is running
-	// when the written bytes are paid for, since the tenant's start; guarded by turn
-	paid time.Duration
+// rewriteThrottle is a leaky bucket that limits write amplification.
+type rewriteThrottle struct {
+	semaphore chan struct{} // capacity 1
+	// drainedAt is when the bucket is empty again, relative to Tenant.start. Guarded by semaphore.
+	drainedAt time.Duration
 }
 
-// Rewrite runs do for a small request that may cause a large write to the disk. do returns the
-// number of bytes written. Rewrite then waits, if needed, to keep the tenant within rewriteRate. It
-// runs one such request of a tenant at a time.
-func (t *Tenant) Rewrite(do func() (bytes int64)) {
+// Rewrite runs write, a small request that may rewrite a large value on disk, and then sleeps as
+// needed to keep the tenant within rewriteRate. write returns the number of bytes written. Calls
+// for the same tenant are serialized.
+func (t *Tenant) Rewrite(write func() (bytes int64)) {
 	r := &t.rewrites
-	r.turn <- struct{}{}
-	defer func() { <-r.turn }()
-	bytes := do()
+	r.semaphore <- struct{}{}
+	defer func() { <-r.semaphore }()
+	bytes := write()
 	now := time.Since(t.start)
-	r.paid = max(r.paid, now) + time.Duration(bytes)*time.Second/rewriteRate
-	time.Sleep(min(r.paid-now-rewriteBurst, time.Second))
+	r.drainedAt = max(r.drainedAt, now) + time.Duration(bytes)*time.Second/rewriteRate
+	time.Sleep(min(r.drainedAt-now-rewriteBurst, time.Second))
 }

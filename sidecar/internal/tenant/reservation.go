@@ -7,89 +7,87 @@ import (
 	"time"
 )
 
-// Free is how many bytes of an answer need no reservation. They are counted only if the client does
-// not read them at once.
+// Free is the response size that needs no reservation. These bytes count against the quota only
+// while a write is blocked.
 const Free = 64 << 10
 
-// ErrNoMemory is returned when an answer has waited too long for memory that other answers use.
-var ErrNoMemory = errors.New("other answers of this tenant use the memory that this one needs (limits.output_buffer)")
+// ErrNoMemory is returned when memory for a response cannot be reserved within the timeout.
+var ErrNoMemory = errors.New("the tenant's output buffer limit was reached (limits.output_buffer)")
 
-// Reservation is the memory that an answer has reserved from its tenant's quota, from before the
-// answer is built until it is written. It belongs to one goroutine. The zero value is for a client
-// without a tenant, and has no limit.
+// Reservation holds part of a tenant's output buffer quota while a response is built and written.
+// It is not safe for concurrent use. The zero value is unlimited and serves unauthenticated
+// clients.
 type Reservation struct {
 	memory   *Memory
-	patience time.Duration
-	taken    int64
+	timeout  time.Duration
+	reserved int64
 }
 
-// Reservation returns an empty Reservation for the answers of one connection. They wait for memory
-// for at most patience.
-func (t *Tenant) Reservation(patience time.Duration) Reservation {
-	return Reservation{memory: &t.Unread, patience: patience}
+// Reservation returns an empty Reservation that waits up to timeout for memory.
+func (t *Tenant) Reservation(timeout time.Duration) Reservation {
+	return Reservation{memory: &t.Unread, timeout: timeout}
 }
 
-// Reserve takes n more bytes. It at least doubles the reservation, so that an answer that grows in
-// small steps needs few calls. While it waits for memory it releases slot, so that other
-// connections are served. It returns ErrNoMemory if the memory is not free in time.
+// Reserve grows the reservation by at least n bytes, doubling it to amortize small increments. It
+// releases slot while it blocks, and returns ErrNoMemory on timeout.
 func (r *Reservation) Reserve(n int64, slot *Slot) error {
 	if r.memory == nil {
 		return nil
 	}
-	n = max(n, r.taken)
-	if !r.memory.share(n) {
+	n = max(n, r.reserved)
+	if !r.memory.tryReserve(n) {
 		slot.Release()
-		got := r.memory.wait(n, r.patience)
+		ok := r.memory.awaitReservation(n, r.timeout)
 		slot.Acquire()
-		if !got {
+		if !ok {
 			return ErrNoMemory
 		}
 	}
-	r.taken += n
+	r.reserved += n
 	return nil
 }
 
-// Ensure reserves memory until the answer may have n bytes in all, Free included.
+// Ensure grows the reservation until its capacity is at least n bytes.
 func (r *Reservation) Ensure(n int64, slot *Slot) error {
-	if more := n - r.Has(); more > 0 {
-		return r.Reserve(more, slot)
+	if shortfall := n - r.Has(); shortfall > 0 {
+		return r.Reserve(shortfall, slot)
 	}
 	return nil
 }
 
-// Settle is called when the answer is built and has n bytes. It gives back the reservation above n
-// and returns how many bytes stay reserved.
+// Settle releases everything beyond n bytes, the final size of the response. It returns the number
+// of bytes that remain reserved.
 func (r *Reservation) Settle(n int) int64 {
-	if over := r.taken - int64(n); over > 0 {
-		r.taken -= over
-		r.memory.Give(over)
+	if excess := r.reserved - int64(n); excess > 0 {
+		r.reserved -= excess
+		r.memory.Give(excess)
 	}
-	return r.taken
+	return r.reserved
 }
 
-// Has returns how many bytes the answer may have without a further reservation.
-func (r *Reservation) Has() int64 { return r.taken + Free }
+// Has returns the largest response size that the reservation covers, in bytes.
+func (r *Reservation) Has() int64 { return r.reserved + Free }
 
-// Release gives the whole reservation back.
+// Release returns all reserved bytes to the quota.
 func (r *Reservation) Release() {
-	if r.taken > 0 {
-		r.memory.Give(r.taken)
-		r.taken = 0
+	if r.reserved > 0 {
+		r.memory.Give(r.reserved)
+		r.reserved = 0
 	}
 }
 
-// Memory is a quota of bytes for answers. An answer can wait until enough of it is free.
+// Memory is a byte quota that supports blocking acquisition.
 type Memory struct {
 	Quota
-	waiting atomic.Int32 // answers that wait
+	waiters atomic.Int32 // goroutines in awaitReservation
 
-	mu    sync.Mutex
-	freed chan struct{} // closed when something was given back; guarded by mu
+	mu       sync.Mutex
+	released chan struct{} // closed by the next Release; guarded by mu
 }
 
-// share takes n bytes if they are at most half of the free memory. So small answers still find
-// memory while large ones have to wait.
-func (m *Memory) share(n int64) bool {
+// tryReserve acquires n bytes if that is at most half of the remaining quota, so that large
+// responses cannot starve small ones.
+func (m *Memory) tryReserve(n int64) bool {
 	for {
 		used := m.used.Load()
 		if m.limit != 0 && n > (m.limit-used)/2 {
@@ -101,48 +99,48 @@ func (m *Memory) share(n int64) bool {
 	}
 }
 
-// wait takes n bytes as soon as share allows it. It returns false after patience, or at once if n
-// can never fit.
-func (m *Memory) wait(n int64, patience time.Duration) bool {
+// awaitReservation blocks until tryReserve succeeds. It returns false on timeout, or immediately if
+// n can never fit.
+func (m *Memory) awaitReservation(n int64, timeout time.Duration) bool {
 	if n > m.limit/2 {
 		return false
 	}
-	m.waiting.Add(1)
-	defer m.waiting.Add(-1)
-	timeUp := time.NewTimer(patience)
-	defer timeUp.Stop()
+	m.waiters.Add(1)
+	defer m.waiters.Add(-1)
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
 	for {
-		freed := m.next() // before share, so that no Give is missed
-		if m.share(n) {
+		released := m.releaseSignal() // subscribe first to avoid a lost wakeup
+		if m.tryReserve(n) {
 			return true
 		}
 		select {
-		case <-freed:
-		case <-timeUp.C:
+		case <-released:
+		case <-timer.C:
 			return false
 		}
 	}
 }
 
-func (m *Memory) next() <-chan struct{} {
+func (m *Memory) releaseSignal() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.freed == nil {
-		m.freed = make(chan struct{})
+	if m.released == nil {
+		m.released = make(chan struct{})
 	}
-	return m.freed
+	return m.released
 }
 
-// Give gives n back.
+// Give returns n bytes to the quota and wakes all waiters.
 func (m *Memory) Give(n int64) {
 	m.Quota.Give(n)
-	if m.waiting.Load() == 0 {
+	if m.waiters.Load() == 0 {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.freed != nil {
-		close(m.freed)
-		m.freed = nil
+	if m.released != nil {
+		close(m.released)
+		m.released = nil
 	}
 }

@@ -9,267 +9,268 @@ import (
 )
 
 const (
-	// turnRequests is how many requests of a connection are served before other connections get a
-	// turn.
-	turnRequests = 32
-	// turnTime is how much more time a tenant may have used than a waiting tenant. After that its
-	// turn ends, at the next request or in the middle of a long one.
-	turnTime = 100 * time.Microsecond
-	// credit is how much time a tenant can save while it sends no requests. Its next requests are
-	// then served at once, even if other tenants are busy.
-	credit = 10 * turnTime
-	// stallLimit is how long the queues may stand still. After that, a tenant without a running
-	// connection gets one above the limit: the running connections do something that cannot be
-	// interrupted, or the machine gives them no processor time.
-	stallLimit = 500 * time.Microsecond
-	// stalls is how many times stallLimit must pass before any tenant gets a connection above the
-	// limit. By then the running connection usually waits for the disk.
-	stalls = 40
+	// maxRequestsPerSlice is the number of requests after which a connection yields.
+	maxRequestsPerSlice = 32
+	// maxUsageLead is how far a running tenant's usage may exceed that of a waiting tenant before
+	// its time slice expires.
+	maxUsageLead = 100 * time.Microsecond
+	// maxIdleCredit caps the credit that an idle tenant accumulates. The credit gives its next
+	// requests priority over busy tenants.
+	maxIdleCredit = 10 * maxUsageLead
+	// stallInterval is how long the queues may make no progress before a tenant with no running
+	// connection is admitted over the limit. A stall means that the running connections cannot
+	// yield, or were descheduled by the kernel.
+	stallInterval = 500 * time.Microsecond
+	// maxStalls is the number of consecutive stall intervals after which any tenant is admitted
+	// over the limit. Such a long stall usually indicates disk I/O.
+	maxStalls = 40
 )
 
-// Scheduler limits how many connections are served at a time. Each tenant has a queue of waiting
-// connections, and the tenant that has used the least time is next. So a tenant with a thousand
-// connections gets as much time as a tenant with one, and a tenant with few requests is served at
-// once.
+// Scheduler bounds the number of concurrently running connections and shares CPU time fairly
+// between tenants. Each tenant has a FIFO queue, and the tenant with the lowest usage runs next,
+// regardless of its number of connections.
 //
-// With two or more processors, the scheduler leaves one free. Go checks for newly readable
-// connections when a processor is idle, and otherwise only every 10 ms. Without an idle processor,
-// a quiet tenant would wait that long beside a busy one.
+// The scheduler leaves one processor idle if there are several. Without an idle processor the Go
+// runtime polls the network only every 10 ms, which would add that latency to a quiet tenant.
 type Scheduler struct {
-	limit   int32
-	running atomic.Int32
-	waiting atomic.Int32 // in all queues
-	most    atomic.Int64 // what the tenant that used the most has used
-	least   atomic.Int64 // what the tenant that is next has used, when any waits
+	limit    int32
+	running  atomic.Int32
+	waiting  atomic.Int32 // total length of all queues
+	maxUsage atomic.Int64 // highest usage of any tenant
+	minUsage atomic.Int64 // lowest usage of a waiting tenant; valid while waiting > 0
 
 	mu       sync.Mutex
-	queues   []*queue // those that are not empty; guarded by mu
-	admitted uint64   // connections from the queues; guarded by mu
+	queues   []*queue // non-empty queues; guarded by mu
+	admitted uint64   // admissions from queues, for stall detection; guarded by mu
 }
 
-// queue is the waiting connections of one tenant, in order, and what the tenant has used.
+// queue is the scheduling state of one tenant.
 type queue struct {
-	slots   []*Slot // guarded by Scheduler.mu
+	slots   []*Slot // FIFO; guarded by Scheduler.mu
 	running atomic.Int32
-	used    atomic.Int64 // nanoseconds; it follows what the others use
+	usage   atomic.Int64 // virtual run time, in nanoseconds
 }
 
-// NewScheduler returns a scheduler for a number of processors.
+// NewScheduler returns a Scheduler for the given number of processors.
 func NewScheduler(processors int) *Scheduler {
 	return &Scheduler{limit: int32(max(1, processors-1))}
 }
 
-// Slot is a connection's place at its tenant's scheduler. It belongs to one goroutine. A nil Slot
-// is valid: it belongs to a connection that has not authenticated, and never waits.
+// Slot is a connection's handle to the Scheduler. It is not safe for concurrent use. A nil Slot
+// never blocks and serves unauthenticated connections.
 type Slot struct {
-	t      *Tenant
-	ready  chan struct{} // made when it is first needed
-	timer  *time.Timer   // made with ready
-	began  time.Duration // this turn, since start
-	served int           // requests in this turn
+	tenant     *Tenant
+	ready      chan struct{} // signals admission; allocated on first wait
+	timer      *time.Timer   // detects stalls; allocated on first wait
+	sliceStart time.Duration // relative to epoch
+	served     int           // requests in the current time slice
 }
 
-var start = time.Now()
+var epoch = time.Now()
 
-func clock() time.Duration { return time.Since(start) }
+func monotonicNow() time.Duration { return time.Since(epoch) }
 
-// Slot returns a place for a connection of the tenant.
-func (t *Tenant) Slot() *Slot { return &Slot{t: t} }
+// Slot returns a Slot for one of the tenant's connections.
+func (t *Tenant) Slot() *Slot { return &Slot{tenant: t} }
 
-// scheduler returns the slot's scheduler, or nil when the connection never waits.
+// scheduler returns nil if the connection is not subject to scheduling.
 func (s *Slot) scheduler() *Scheduler {
 	if s == nil {
 		return nil
 	}
-	return s.t.scheduler
+	return s.tenant.scheduler
 }
 
-// Acquire waits for the connection's turn. The caller must call Release, and must do so before it
-// waits for the client.
+// Acquire blocks until the connection may run, and starts a time slice. The caller must call
+// Release before it blocks on the client.
 func (s *Slot) Acquire() {
-	g := s.scheduler()
-	if g == nil {
+	sched := s.scheduler()
+	if sched == nil {
 		return
 	}
-	q := &s.t.queue
-	if behind := g.most.Load() - int64(credit) - q.used.Load(); behind > 0 {
-		q.used.Add(behind)
+	q := &s.tenant.queue
+	if lag := sched.maxUsage.Load() - int64(maxIdleCredit) - q.usage.Load(); lag > 0 {
+		q.usage.Add(lag)
 	}
-	if g.waiting.Load() == 0 && g.take() {
+	if sched.waiting.Load() == 0 && sched.tryAdmit() {
 		q.running.Add(1)
 	} else {
-		g.wait(s)
+		sched.awaitAdmission(s)
 	}
-	s.began = clock()
+	s.sliceStart = monotonicNow()
 }
 
-// Release ends the turn.
+// Release ends the time slice and charges it to the tenant.
 func (s *Slot) Release() {
-	g := s.scheduler()
-	if g == nil {
+	sched := s.scheduler()
+	if sched == nil {
 		return
 	}
-	q := &s.t.queue
-	if used := q.used.Add(int64(clock() - s.began)); used > g.most.Load() {
-		g.most.Store(used)
+	q := &s.tenant.queue
+	usage := q.usage.Add(int64(monotonicNow() - s.sliceStart))
+	if usage > sched.maxUsage.Load() {
+		sched.maxUsage.Store(usage)
 	}
 	q.running.Add(-1)
-	g.running.Add(-1)
-	// a connection that began to wait after this has seen that there is room
-	if g.waiting.Load() > 0 {
-		g.admit()
+	sched.running.Add(-1)
+	// No wakeup is lost: a connection that enqueues after this check observes the decrement above.
+	if sched.waiting.Load() > 0 {
+		sched.admitWaiters()
 	}
 }
 
-// Served counts a served request. If the turn is over, it lets other connections run first.
+// Served counts a completed request, and yields if the time slice has expired.
 func (s *Slot) Served() {
 	if s == nil {
 		return
 	}
-	if s.served++; s.served >= turnRequests || s.isOver() {
-		s.pass()
+	s.served++
+	if s.served >= maxRequestsPerSlice || s.sliceExpired() {
+		s.requeue()
 	}
 }
 
-// Yield is called from time to time during a long request. If the turn is over, it lets other
-// connections run first.
+// Yield is a preemption point. Long-running requests must call it periodically.
 func (s *Slot) Yield() {
-	if s != nil && s.isOver() {
-		s.pass()
+	if s != nil && s.sliceExpired() {
+		s.requeue()
 		return
 	}
 	runtime.Gosched()
 }
 
-// isOver reports whether the turn must end, because a waiting tenant has used less time.
-func (s *Slot) isOver() bool {
-	g := s.t.scheduler
-	if g == nil || g.waiting.Load() == 0 {
+// sliceExpired reports whether this tenant is maxUsageLead ahead of a waiting tenant.
+func (s *Slot) sliceExpired() bool {
+	sched := s.tenant.scheduler
+	if sched == nil || sched.waiting.Load() == 0 {
 		return false
 	}
-	used := s.t.queue.used.Load() + int64(clock()-s.began)
-	return used-g.least.Load() >= int64(turnTime)
+	usage := s.tenant.queue.usage.Load() + int64(monotonicNow()-s.sliceStart)
+	return usage-sched.minUsage.Load() >= int64(maxUsageLead)
 }
 
-func (s *Slot) pass() {
+func (s *Slot) requeue() {
 	s.served = 0
 	s.Release()
 	runtime.Gosched()
 	s.Acquire()
 }
 
-// Idle is called when the client has no more requests to serve. Its next request begins a new turn.
+// Idle resets the request count when the client has no pending requests.
 func (s *Slot) Idle() {
 	if s != nil {
 		s.served = 0
 	}
 }
 
-func (g *Scheduler) take() bool {
+func (sched *Scheduler) tryAdmit() bool {
 	for {
-		n := g.running.Load()
-		if n >= g.limit {
+		n := sched.running.Load()
+		if n >= sched.limit {
 			return false
 		}
-		if g.running.CompareAndSwap(n, n+1) {
+		if sched.running.CompareAndSwap(n, n+1) {
 			return true
 		}
 	}
 }
 
-// wait queues, and returns when it is the slot's turn.
-func (g *Scheduler) wait(s *Slot) {
-	seen := g.enqueue(s)
-	for stalled := 1; ; stalled++ {
+func (sched *Scheduler) awaitAdmission(s *Slot) {
+	lastAdmitted := sched.enqueue(s)
+	for stalls := 1; ; stalls++ {
 		select {
 		case <-s.ready:
 			s.timer.Stop()
 			return
 		case <-s.timer.C:
-			if now := g.relieve(seen, stalled >= stalls); now != seen {
-				seen, stalled = now, 0
+			if admitted := sched.admitIfStalled(lastAdmitted, stalls >= maxStalls); admitted != lastAdmitted {
+				lastAdmitted = admitted
+				stalls = 0
 			}
-			s.timer.Reset(stallLimit)
+			s.timer.Reset(stallInterval)
 		}
 	}
 }
 
-// enqueue puts the slot at the end of its tenant's queue and returns how many were admitted so far.
-func (g *Scheduler) enqueue(s *Slot) (admitted uint64) {
+// enqueue appends s to its tenant's queue and returns the admission count.
+func (sched *Scheduler) enqueue(s *Slot) (admitted uint64) {
 	if s.ready == nil {
-		s.ready, s.timer = make(chan struct{}, 1), time.NewTimer(stallLimit)
+		s.ready = make(chan struct{}, 1)
+		s.timer = time.NewTimer(stallInterval)
 	} else {
-		s.timer.Reset(stallLimit)
+		s.timer.Reset(stallInterval)
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.waiting.Add(1)
-	q := &s.t.queue
+	sched.mu.Lock()
+	defer sched.mu.Unlock()
+	sched.waiting.Add(1)
+	q := &s.tenant.queue
 	q.slots = append(q.slots, s)
 	if len(q.slots) == 1 {
-		g.queues = append(g.queues, q)
+		sched.queues = append(sched.queues, q)
 	}
-	g.admitHeld()
-	return g.admitted
+	sched.admitWaitersLocked()
+	return sched.admitted
 }
 
-// relieve admits one connection above the limit if no connection was admitted since seen. Without
-// any, only a tenant without a running connection can get it. It returns how many connections were
-// admitted so far.
-func (g *Scheduler) relieve(seen uint64, any bool) uint64 {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.admitted == seen {
-		if i := g.next(any); i >= 0 {
-			g.running.Add(1)
-			g.admitFrom(i)
-			g.noteLeast()
+// admitIfStalled admits one connection over the limit if the admission count still equals
+// lastAdmitted. It returns the new count.
+func (sched *Scheduler) admitIfStalled(lastAdmitted uint64, includeRunning bool) uint64 {
+	sched.mu.Lock()
+	defer sched.mu.Unlock()
+	if sched.admitted == lastAdmitted {
+		if i := sched.pickQueue(includeRunning); i >= 0 {
+			sched.running.Add(1)
+			sched.admitFromQueue(i)
+			sched.updateMinUsage()
 		}
 	}
-	return g.admitted
+	return sched.admitted
 }
 
-func (g *Scheduler) admit() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.admitHeld()
+func (sched *Scheduler) admitWaiters() {
+	sched.mu.Lock()
+	defer sched.mu.Unlock()
+	sched.admitWaitersLocked()
 }
 
-func (g *Scheduler) admitHeld() {
-	for len(g.queues) > 0 && g.take() {
-		g.admitFrom(g.next(true))
+func (sched *Scheduler) admitWaitersLocked() {
+	for len(sched.queues) > 0 && sched.tryAdmit() {
+		sched.admitFromQueue(sched.pickQueue(true))
 	}
-	g.noteLeast()
+	sched.updateMinUsage()
 }
 
-func (g *Scheduler) noteLeast() {
-	if len(g.queues) > 0 {
-		g.least.Store(g.queues[g.next(true)].used.Load())
+// updateMinUsage requires mu.
+func (sched *Scheduler) updateMinUsage() {
+	if len(sched.queues) > 0 {
+		sched.minUsage.Store(sched.queues[sched.pickQueue(true)].usage.Load())
 	}
 }
 
-// next returns the index of the tenant that has used the least time, of all or of those that have
-// no connection running, or -1. Of equals it is the one that was admitted longest ago.
-func (g *Scheduler) next(any bool) int {
-	least := -1
-	for i, q := range g.queues {
-		if (any || q.running.Load() == 0) && (least < 0 || q.used.Load() < g.queues[least].used.Load()) {
-			least = i
+// pickQueue returns the index of the queue with the lowest usage, or -1. Ties go to the least
+// recently admitted tenant. Tenants with a running connection are skipped unless includeRunning is
+// set. It requires mu.
+func (sched *Scheduler) pickQueue(includeRunning bool) int {
+	best := -1
+	for i, q := range sched.queues {
+		if (includeRunning || q.running.Load() == 0) && (best < 0 || q.usage.Load() < sched.queues[best].usage.Load()) {
+			best = i
 		}
 	}
-	return least
+	return best
 }
 
-func (g *Scheduler) admitFrom(i int) {
-	q := g.queues[i]
+// admitFromQueue wakes the head of queue i. The caller holds mu and has incremented running.
+func (sched *Scheduler) admitFromQueue(i int) {
+	q := sched.queues[i]
 	first := q.slots[0]
 	q.slots = slices.Delete(q.slots, 0, 1)
-	g.queues = slices.Delete(g.queues, i, i+1)
+	sched.queues = slices.Delete(sched.queues, i, i+1)
 	if len(q.slots) > 0 {
-		g.queues = append(g.queues, q)
+		sched.queues = append(sched.queues, q)
 	}
 	q.running.Add(1)
-	g.waiting.Add(-1)
-	g.admitted++
+	sched.waiting.Add(-1)
+	sched.admitted++
 	first.ready <- struct{}{}
 }

@@ -1,13 +1,13 @@
-// Package wire encodes and decodes the client protocol: frames and messages, as defined in
-// docs/protocol.md.
+// Package wire encodes and decodes the client protocol specified in docs/protocol.md. It operates
+// on byte slices and performs no I/O.
 //
-// It only works on byte slices. It uses no sockets and no goroutines. A decoded [Request] points
-// into its frame, and is valid as long as the frame is.
+// A request is decoded in two steps: [Request.Decode] reads the envelope and identifies the
+// [Method], and [DecodeParams] reads the parameters into that method's request type.
 //
 // # Guarantees
 //
-//   - A length that a client sends never decides how much memory is allocated. Decoding
-//     allocates memory only for lists of keys, and [MaxKeys] limits those.
-//   - Decoding a request is not recursive, so nested data can't exhaust the stack.
-//   - An unknown parameter, or one of the wrong type, is an error.
+//   - Declared lengths are never trusted. Decoding a request allocates only for its key list, which
+//     is bounded by the frame size and by [MaxKeys].
+//   - Request decoding is not recursive, so nested input cannot exhaust the stack.
+//   - Unknown parameters and parameters of the wrong type are errors.
 package wire

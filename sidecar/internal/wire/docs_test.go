@@ -2,7 +2,6 @@ package wire
 
 import (
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -11,34 +10,32 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-// protocol reads docs/protocol.md.
-func protocol(t *testing.T) string {
+func readProtocolDoc(t *testing.T) string {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("..", "..", "docs", "protocol.md"))
+	b, err := os.ReadFile("../../../docs/protocol.md")
 	check.Must(t, err)
 	return string(b)
 }
 
-// row is a row of a table.
-type row []string
+type tableRow []string
 
-var quoted = regexp.MustCompile("`([^`]+)`")
+var codeSpanPattern = regexp.MustCompile("`([^`]+)`")
 
-// words returns the words between backquotes in a cell.
-func words(cell string) (w []string) {
-	for _, m := range quoted.FindAllStringSubmatch(cell, -1) {
-		w = append(w, m[1])
+// codeSpans returns the contents of the Markdown code spans in a cell.
+func codeSpans(cell string) (spans []string) {
+	for _, m := range codeSpanPattern.FindAllStringSubmatch(cell, -1) {
+		spans = append(spans, m[1])
 	}
-	return w
+	return spans
 }
 
-// table returns the rows of all tables whose first column has the heading head.
-func table(doc, head string) (rows []row) {
-	inside := false
+// findTableRows returns the rows of every Markdown table whose first column has the heading.
+func findTableRows(doc, heading string) (rows []tableRow) {
+	inTable := false
 	for line := range strings.Lines(doc) {
 		line = strings.TrimSpace(line)
 		if !strings.HasPrefix(line, "|") {
-			inside = false
+			inTable = false
 			continue
 		}
 		cells := strings.Split(strings.Trim(line, "|"), "|")
@@ -46,73 +43,71 @@ func table(doc, head string) (rows []row) {
 			cells[i] = strings.TrimSpace(cells[i])
 		}
 		switch {
-		case cells[0] == head:
-			inside = true
-		case inside && !strings.HasPrefix(cells[0], "---"):
+		case strings.EqualFold(cells[0], heading):
+			inTable = true
+		case inTable && !strings.HasPrefix(cells[0], "---"):
 			rows = append(rows, cells)
 		}
 	}
 	return rows
 }
 
-func TestDocumentedMethodsAreThose(t *testing.T) {
-	doc := protocol(t)
+func TestProtocolDoc_MatchesMethods(t *testing.T) {
+	doc := readProtocolDoc(t)
 	documented := map[string]bool{}
-	for _, r := range table(doc, "method") {
-		name := words(r[0])[0]
+	for _, r := range findTableRows(doc, "method") {
+		name := codeSpans(r[0])[0]
 		documented[name] = true
 		m, ok := methodByName[name]
 		if !ok {
-			t.Errorf("docs/protocol.md has the method %s, which there is not", name)
+			t.Errorf("docs/protocol.md documents the unknown method %s", name)
 			continue
 		}
-		// Words in parentheses are explanations: defaults, or the values of an enumeration.
+		// Parentheses contain defaults and enum values, not parameter names.
 		cell := regexp.MustCompile(`\([^)]*\)`).ReplaceAllString(r[1], "")
-		told := words(cell)
+		inDocs := codeSpans(cell)
 		if strings.HasPrefix(name, "kv.") || strings.HasPrefix(name, "lock.") {
-			told = append(told, "bucket") // "is accepted by every method"
+			inDocs = append(inDocs, "bucket") // documented once per section
 		}
-		var known []string
-		for p := range params {
-			if methods[m].may>>p&1 == 1 {
-				known = append(known, params[p].name)
-			}
+		var inCode []string
+		for _, p := range m.Spec().schema.params {
+			inCode = append(inCode, p.name)
 		}
-		slices.Sort(told)
-		slices.Sort(known)
-		if !slices.Equal(slices.Compact(told), known) {
-			t.Errorf("%s: docs/protocol.md has the parameters %v, the table %v", name, told, known)
+		slices.Sort(inDocs)
+		slices.Sort(inCode)
+		if !slices.Equal(slices.Compact(inDocs), inCode) {
+			t.Errorf("%s: docs/protocol.md lists the parameters %v, want %v", name, inDocs, inCode)
 		}
 	}
-	for name := range Methods() {
+	for name := range methodByName {
 		if !documented[name] {
-			t.Errorf("docs/protocol.md does not have the method %s", name)
+			t.Errorf("docs/protocol.md does not document the method %s", name)
 		}
 	}
 }
 
-func TestDocumentedCodesAreThose(t *testing.T) {
-	var told []string
-	for _, r := range table(protocol(t), "code") {
-		told = append(told, words(r[0])[0])
+func TestProtocolDoc_MatchesErrorCodes(t *testing.T) {
+	var inDocs []string
+	for _, r := range findTableRows(readProtocolDoc(t), "code") {
+		inDocs = append(inDocs, codeSpans(r[0])[0])
 	}
-	var known []string
+	var inCode []string
 	for _, c := range Codes {
-		known = append(known, string(c))
+		inCode = append(inCode, string(c))
 	}
-	if !slices.Equal(told, known) {
-		t.Errorf("docs/protocol.md has the codes %v, the table %v", told, known)
+	if !slices.Equal(inDocs, inCode) {
+		t.Errorf("docs/protocol.md lists the codes %v, want %v", inDocs, inCode)
 	}
 }
 
-func TestDocumentedLimitsAreThose(t *testing.T) {
-	doc := protocol(t)
-	for _, says := range []string{"Keys are 1 to 65,535 bytes", "`token` is 1 to 255 bytes", "(16 MiB by default", "`version` = 1"} {
-		if !strings.Contains(doc, says) {
-			t.Errorf("docs/protocol.md does not say %q any more: is it still true, and does this test know what is?", says)
+func TestProtocolDoc_MatchesLimits(t *testing.T) {
+	doc := readProtocolDoc(t)
+	for _, phrase := range []string{"Keys are 1 to 65,535 bytes", "`token` is 1 to 255 bytes", "(16 MiB by default", "`version` = 1"} {
+		if !strings.Contains(doc, phrase) {
+			t.Errorf("docs/protocol.md no longer contains %q; check the limit and update this test", phrase)
 		}
 	}
-	if MaxKey != 65_535 || maxWord != 255 || DefaultMaxFrame != 16<<20 || Version != 1 {
-		t.Error("a limit changed: say so in docs/protocol.md")
+	if MaxKey != 65_535 || maxNameLen != 255 || DefaultMaxFrame != 16<<20 || Version != 1 {
+		t.Error("a limit changed; update docs/protocol.md and this test")
 	}
 }

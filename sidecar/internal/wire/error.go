@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 )
 
-// Code is an error code. Clients use it to tell errors apart.
+// Code classifies an error response.
 type Code string
 
-// The error codes. docs/protocol.md explains each code and names its PHP exception.
+// Error codes. docs/protocol.md defines each code and its PHP exception.
 const (
 	Busy        Code = "busy"
 	Refused     Code = "refused"
@@ -22,8 +22,7 @@ const (
 // Codes lists every code.
 var Codes = []Code{Busy, Refused, Unreachable, TooLarge, Protocol, Unavailable, Internal}
 
-// Error is an error that is sent to a client. It has a code, a message for people, and details for
-// programs.
+// Error is an error response. Message is human-readable; Code and Details are machine-readable.
 type Error struct {
 	Code    Code
 	Message string
@@ -32,25 +31,25 @@ type Error struct {
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Message }
 
-// Pair is one entry of a map. Value is a string, a []byte, an integer, a bool, nil, a Pairs, or a
-// slice of those.
+// Pair is a map entry. Value is nil, a bool, an integer, a string, a []byte, Pairs, or a slice of
+// one of these.
 type Pair struct {
 	Key   string
 	Value any
 }
 
-// Pairs is a map with a fixed order.
+// Pairs is an ordered map.
 type Pairs []Pair
 
-// Fields returns a map of keys and values in turn.
-func Fields(list ...any) (p Pairs) {
-	for i := 0; i < len(list); i += 2 {
-		p = append(p, Pair{list[i].(string), list[i+1]})
+// Fields builds Pairs from alternating keys and values. It panics if a key is not a string.
+func Fields(keysAndValues ...any) (p Pairs) {
+	for i := 0; i < len(keysAndValues); i += 2 {
+		p = append(p, Pair{keysAndValues[i].(string), keysAndValues[i+1]})
 	}
 	return p
 }
 
-// MarshalJSON returns p as a JSON object with the same order.
+// MarshalJSON encodes p as a JSON object, preserving the order of its keys.
 func (p Pairs) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
 	b.WriteByte('{')

@@ -7,20 +7,20 @@ import (
 )
 
 const (
-	// Version is the version of the protocol. Clients and daemons exchange it in hello.
+	// Version is the protocol version, which client and daemon exchange in the handshake.
 	Version = 1
-	// HeaderSize is the size of a frame's length field, in bytes.
+	// HeaderSize is the size of a frame's length prefix, in bytes.
 	HeaderSize = 4
-	// DefaultMaxFrame is the default for the largest frame, in bytes without the header.
+	// DefaultMaxFrame is the default limit on a frame's payload, in bytes.
 	DefaultMaxFrame = 16 << 20
 )
 
-// ErrIncomplete is returned when the end of the frame has not arrived yet.
+// ErrIncomplete is returned when the input ends in the middle of a frame.
 var ErrIncomplete = errors.New("incomplete frame")
 
-// Next returns the first frame in b without its header, and the bytes after it. It returns
-// ErrIncomplete if more bytes are needed, and an *Error with code TooLarge if the frame is longer
-// than limit bytes.
+// Next splits b into the payload of its first frame and the remaining bytes. It returns
+// ErrIncomplete if more input is needed, and an [*Error] with code TooLarge if the payload exceeds
+// limit bytes.
 func Next(b []byte, limit int) (frame, rest []byte, err error) {
 	if len(b) < HeaderSize {
 		return nil, b, ErrIncomplete
@@ -36,11 +36,11 @@ func Next(b []byte, limit int) (frame, rest []byte, err error) {
 	return b[HeaderSize:end], b[end:], nil
 }
 
-// TooLargeError returns the error for something that has size bytes and is above its limit.
-func TooLargeError(what string, size, limit int) *Error {
+// TooLargeError reports that subject, such as "the frame", exceeds a limit in bytes.
+func TooLargeError(subject string, size, limit int) *Error {
 	return &Error{
 		Code:    TooLarge,
-		Message: fmt.Sprintf("%s is %d bytes long; the limit is %d", what, size, limit),
+		Message: fmt.Sprintf("%s is %d bytes long; the limit is %d", subject, size, limit),
 		Details: Pairs{{"size", size}, {"limit", limit}},
 	}
 }

@@ -101,8 +101,8 @@ func (s *schema) indexOf(name []byte) int {
 // DecodeParams decodes the parameters of r. Call it once after a successful [Request.Decode]. The
 // result aliases the frame, and its key list is valid until r is reused.
 //
-// It returns an [*Error] with code Protocol if a parameter is unknown, missing or invalid. It panics
-// if R is not the request type of r.Method.
+// It returns an [*Error] with code Protocol if a parameter is unknown, missing or invalid. It
+// panics if R is not the request type of r.Method.
 func DecodeParams[R any](r *Request) (R, error) {
 	if requestType := reflect.TypeFor[R](); requestType != r.Method.RequestType() {
 		panic(fmt.Sprintf("wire: %v is not the request type of %s", requestType, r.Method))

@@ -13,7 +13,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-// vector is a request and its answer, byte by byte. The C and PHP tests use the same vectors.
+// vector is a test case shared with the C and PHP clients. See tests/vectors/README.md.
 type vector struct {
 	Name    string
 	Request struct {
@@ -26,8 +26,9 @@ type vector struct {
 	Error       any // code, message and details, instead of Result
 }
 
-// plain makes values comparable: bytes, {"$hex": "..."} and numbers become strings.
-func plain(v any) any {
+// normalize converts binary data and numbers to strings, so that values decoded from JSON and from
+// MessagePack can be compared.
+func normalize(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		if text, ok := v["$hex"].(string); ok {
@@ -35,18 +36,23 @@ func plain(v any) any {
 			return string(b)
 		}
 		for key := range v {
-			v[key] = plain(v[key])
+			v[key] = normalize(v[key])
 		}
 	case []any:
 		for i := range v {
-			v[i] = plain(v[i])
+			v[i] = normalize(v[i])
 		}
 	case [][]byte:
-		var list []any
+		list := []any{}
 		for _, b := range v {
 			list = append(list, string(b))
 		}
 		return list
+	case OptionalInt:
+		if !v.Present {
+			return nil
+		}
+		return normalize(v.Value)
 	case []byte:
 		return string(v)
 	case json.Number, int64, uint64:
@@ -55,14 +61,14 @@ func plain(v any) any {
 	return v
 }
 
-// body returns the only frame in the text.
-func body(t *testing.T, text string) []byte {
+// parseHexFrame returns the payload of a hex-encoded frame.
+func parseHexFrame(t *testing.T, text string) []byte {
 	t.Helper()
 	b, err := hex.DecodeString(text)
 	check.Must(t, err)
 	frame, rest, err := Next(b, DefaultMaxFrame)
 	if err != nil || len(rest) > 0 {
-		t.Fatalf("not one frame: %v, %d bytes left", err, len(rest))
+		t.Fatalf("want exactly one frame, got error %v and %d trailing bytes", err, len(rest))
 	}
 	return frame
 }
@@ -89,41 +95,43 @@ func TestVectors(t *testing.T) {
 }
 
 func (v *vector) checkRequest(t *testing.T) {
-	var r Request
-	err := r.Decode(body(t, v.RequestHex))
+	r, err := decode(parseHexFrame(t, v.RequestHex))
 	if failure, ok := v.Error.([]any); ok && failure[0] == string(Protocol) {
 		if e, ok := errors.AsType[*Error](err); !ok || e.Code != Protocol {
-			t.Errorf("the request is to be refused: %v", err)
+			t.Errorf("got %v, want a protocol error", err)
 		}
 		return
 	}
 	if err != nil || r.Method.String() != v.Request.Method {
-		t.Fatalf("the method is %s, want %s; %v", r.Method, v.Request.Method, err)
+		t.Fatalf("method = %s, want %s; %v", r.Method, v.Request.Method, err)
 	}
 	for name, want := range v.Request.Params {
-		i, known := paramByName[name]
-		if given := r.Params.given>>i&1 == 1; !known || given == (want == nil) {
-			t.Errorf("%s: known %v, given %v", name, known, given)
+		field := r.field(name)
+		if want == nil {
+			if !field.IsZero() {
+				t.Errorf("%s = %v, want it to be absent", name, field)
+			}
 			continue
 		}
-		got := plain(reflect.ValueOf(params[i].in(&r.Params)).Elem().Interface())
-		if want := plain(want); want != nil && !reflect.DeepEqual(got, want) {
-			t.Errorf("%s is %v, want %v", name, got, want)
+		if got, want := normalize(field.Interface()), normalize(want); !reflect.DeepEqual(got, want) {
+			t.Errorf("%s = %v, want %v", name, got, want)
 		}
 	}
 }
 
 func (v *vector) checkResponse(t *testing.T) {
-	frame, want := body(t, v.ResponseHex), v.Result
+	frame := parseHexFrame(t, v.ResponseHex)
+	want := v.Result
 	_, got, err := DecodeResponse(frame)
 	if _, ok := errors.AsType[*Error](err); ok {
-		message, err := newDecoder(frame).value(maxDepth)
+		message, err := newDecoder(frame).readValue(maxDepth)
 		check.Must(t, err)
-		got, want = message.([]any)[2], v.Error
+		got = message.([]any)[2]
+		want = v.Error
 	} else if err != nil {
-		t.Fatalf("the response: %v", err)
+		t.Fatalf("decode response: %v", err)
 	}
-	if got, want := plain(got), plain(want); !reflect.DeepEqual(got, want) {
-		t.Errorf("the result is %v, want %v", got, want)
+	if got, want := normalize(got), normalize(want); !reflect.DeepEqual(got, want) {
+		t.Errorf("result = %v, want %v", got, want)
 	}
 }

@@ -17,119 +17,214 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-// raw is an encoded value.
+const testRequestID = 7
+
+// raw is a pre-encoded MessagePack value.
 type raw = msgpack.RawMessage
 
-// frameOf adds a header to a body.
-func frameOf(body []byte) []byte {
+func addHeader(body []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...)
 }
 
-// request returns the body of request 7. params are alternating names and values.
-func request(method string, params ...any) []byte {
-	return AppendRequest(nil, 7, method, Fields(params...))[HeaderSize:]
+// encodeRequest returns the payload of a request. params alternates between names and values.
+func encodeRequest(method string, params ...any) []byte {
+	return AppendRequest(nil, testRequestID, method, Fields(params...))[HeaderSize:]
 }
 
-func decode(body []byte) (Request, error) {
-	var r Request
-	err := r.Decode(body)
-	return r, err
+// decodedRequest is a Request together with its parameters, whatever their type.
+type decodedRequest struct {
+	Request
+	params reflect.Value
 }
 
-// wantProtocol fails the test unless err is a protocol error that keeps the connection open and
-// names the problem.
-func wantProtocol(t *testing.T, what string, err error, says string) {
+func decode(body []byte) (*decodedRequest, error) {
+	r := new(decodedRequest)
+	return r, r.decodeAll(body)
+}
+
+func (r *decodedRequest) decodeAll(body []byte) error {
+	if err := r.Decode(body); err != nil {
+		return err
+	}
+	params := reflect.New(r.Method.RequestType())
+	r.params = params.Elem()
+	return r.decodeParams(params.UnsafePointer())
+}
+
+// field finds a parameter by its struct tag, independently of the offsets in the schema.
+func (r *decodedRequest) field(name string) reflect.Value {
+	for _, field := range reflect.VisibleFields(r.params.Type()) {
+		if strings.TrimSuffix(field.Tag.Get("wire"), ",required") == name {
+			return r.params.FieldByIndex(field.Index)
+		}
+	}
+	panic(fmt.Sprintf("%s has no parameter %q", r.Method, name))
+}
+
+func mustDecode[R any](tb testing.TB, r *Request, body []byte) R {
+	if err := r.Decode(body); err != nil {
+		tb.Fatal(err)
+	}
+	params, err := DecodeParams[R](r)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return params
+}
+
+// assertProtocolError expects a non-fatal protocol error whose message contains wantErr.
+func assertProtocolError(t *testing.T, name string, err error, wantErr string) {
 	t.Helper()
-	if e, ok := errors.AsType[*Error](err); !ok || e.Code != Protocol || !strings.Contains(e.Message, says) {
-		t.Errorf("%s: %v, want a protocol error that says %q", what, err, says)
+	if e, ok := errors.AsType[*Error](err); !ok || e.Code != Protocol || !strings.Contains(e.Message, wantErr) {
+		t.Errorf("%s: %v, want a protocol error containing %q", name, err, wantErr)
 	}
 }
 
-// isKnown reports whether the daemon and clients know this error, or there is none.
-func isKnown(err error) bool {
+// isNilOrWireError reports whether err is one of the results that the decoders document.
+func isNilOrWireError(err error) bool {
 	_, ok := errors.AsType[*Error](err)
 	return err == nil || ok || errors.Is(err, ErrMalformed)
 }
 
-// samples has valid and invalid values for the parameter.
-func (f *param) samples() (right []any, wrong map[string]any) {
-	wrong = map[string]any{"a float": float32(1), "a map": Pairs{}, "an extension": raw{0xd4, 1, 1}}
-	switch f.in(&Params{}).(type) {
-	case *[]byte:
-		right = []any{"x", []byte("x")}
-		wrong["a number"], wrong["a flag"], wrong["a list"] = 1, true, []string{"x"}
-	case *[][]byte:
-		right = []any{[]string{"x"}, []string{}, [][]byte{[]byte("x")}}
-		wrong["a string"], wrong["a number"], wrong["a list of numbers"] = "x", 1, []int{1}
-	case *int64:
-		right = []any{1, uint64(math.MaxInt64), raw{0xcc, 200}}
-		wrong["a string"], wrong["a flag"], wrong["64 bits"] = "x", true, uint64(math.MaxUint64)
-	default:
-		right = []any{true, false}
-		wrong["a string"], wrong["a number"] = "x", 1
+// sampleValues returns valid and invalid values for a parameter.
+func sampleValues(p param) (valid, invalid []any) {
+	switch p.kind {
+	case kindBytes:
+		valid = []any{"x", []byte("x")}
+		invalid = []any{1, true, []string{"x"}}
+	case kindKeyList:
+		valid = []any{[]any{"x"}, []any{}, [][]byte{[]byte("x")}}
+		invalid = []any{"x", 1, []int{1}}
+	case kindInt, kindOptionalInt:
+		valid = []any{int64(1), int64(200), uint64(math.MaxInt64)}
+		invalid = []any{"x", true, uint64(math.MaxUint64)}
+	case kindBool:
+		valid = []any{true, false}
+		invalid = []any{"x", 1}
 	}
-	return right, wrong
+	extension := raw{0xd4, 1, 1}
+	return valid, append(invalid, float32(1), Pairs{}, extension)
 }
 
-func TestEveryParameterOfEveryMethod(t *testing.T) {
-	for method, m := range Methods() {
-		var needed []any // parameters without which no request is accepted
-		for i := range params {
-			if methods[m].must>>i&1 == 1 {
-				_, err := decode(request(method, needed...))
-				wantProtocol(t, method, err, " is needed")
-				valid, _ := params[i].samples()
-				needed = append(needed, params[i].name, valid[0])
-			}
+// allParams returns the parameters of all methods by name.
+func allParams() map[string]param {
+	byName := make(map[string]param)
+	for _, m := range Methods() {
+		for _, p := range m.Spec().schema.params {
+			byName[p.name] = p
 		}
-		for i := range params {
-			f := &params[i]
-			ask := func(value any) (Request, error) { return decode(request(method, append(needed, f.name, value)...)) }
-			right, wrong := f.samples()
-			if methods[m].may>>i&1 == 0 {
-				_, err := ask(right[0])
-				wantProtocol(t, method, err, fmt.Sprintf("%s has no parameter %q", method, f.name))
-				continue
-			}
-			for _, value := range right {
-				if r, err := ask(value); err != nil || r.Method != m || r.ID != 7 || r.Params.given>>i&1 == 0 {
-					t.Errorf("%s %s: %v, method %v, id %d, given %b", method, f.name, err, r.Method, r.ID, r.Params.given)
+	}
+	return byName
+}
+
+func TestMethodTable_IsConsistent(t *testing.T) {
+	for _, m := range Methods() {
+		spec := m.Spec()
+		if spec.Name == "" || methodByName[spec.Name] != m {
+			t.Errorf("method %d has an empty or duplicate name %q", m, spec.Name)
+		}
+		if len(spec.schema.params) > maxParams {
+			t.Errorf("%s has more than %d parameters", m, maxParams)
+		}
+		if spec.WaitParam != "" && spec.schema.indexOf([]byte(spec.WaitParam)) < 0 {
+			t.Errorf("%s has no parameter %q", m, spec.WaitParam)
+		}
+	}
+	params := allParams()
+	for name := range paramBounds {
+		if _, ok := params[name]; !ok {
+			t.Errorf("paramBounds has an entry for the unknown parameter %q", name)
+		}
+	}
+}
+
+func TestDecodeParams_EveryParameterOfEveryMethod(t *testing.T) {
+	for _, m := range Methods() {
+		t.Run(m.String(), func(t *testing.T) {
+			schema := m.Spec().schema
+			var required []any
+			for _, p := range schema.params {
+				if p.required {
+					_, err := decode(encodeRequest(m.String(), required...))
+					assertProtocolError(t, p.name, err, p.name+" is required")
+					valid, _ := sampleValues(p)
+					required = append(required, p.name, valid[0])
 				}
 			}
-			for kind, value := range wrong {
-				_, err := ask(value)
-				wantProtocol(t, f.name+" is "+kind, err, method+": "+f.name+" ")
+			for name, p := range allParams() {
+				if schema.indexOf([]byte(name)) >= 0 {
+					checkParam(t, m, p, required)
+					continue
+				}
+				valid, _ := sampleValues(p)
+				_, err := decode(encodeRequest(m.String(), append(required, name, valid[0])...))
+				assertProtocolError(t, name, err, fmt.Sprintf("%s has no parameter %q", m, name))
 			}
-			if r, err := ask(nil); err != nil || r.Params.given != methods[m].must {
-				t.Errorf("%s %s given as nil: %v, given %b; want absent", method, f.name, err, r.Params.given)
-			}
-		}
+		})
 	}
 }
 
-func TestRanges(t *testing.T) {
-	text := func(n int) string { return strings.Repeat("x", n) }
+// checkParam sends valid, invalid and nil values for p, after the required parameters of m.
+func checkParam(t *testing.T, m Method, p param, required []any) {
+	decodeWith := func(value any) (*decodedRequest, error) {
+		return decode(encodeRequest(m.String(), append(required, p.name, value)...))
+	}
+	valid, invalid := sampleValues(p)
+	for _, value := range valid {
+		r, err := decodeWith(value)
+		check.Must(t, err)
+		if r.Method != m || r.ID != testRequestID {
+			t.Errorf("%s: decoded method %v and ID %d", p.name, r.Method, r.ID)
+		}
+		if got := r.field(p.name).Interface(); !reflect.DeepEqual(normalize(got), normalize(value)) {
+			t.Errorf("%s = %v, want %v", p.name, got, value)
+		}
+	}
+	for _, value := range invalid {
+		_, err := decodeWith(value)
+		assertProtocolError(t, fmt.Sprintf("%s = %#v", p.name, value), err, fmt.Sprintf("%s: %s ", m, p.name))
+	}
+	withNil, err := decodeWith(nil)
+	check.Must(t, err)
+	without, err := decode(encodeRequest(m.String(), required...))
+	check.Must(t, err)
+	if !reflect.DeepEqual(withNil.params.Interface(), without.params.Interface()) {
+		t.Errorf("%s = nil: got %+v, want %+v", p.name, withNil.params, without.params)
+	}
+}
+
+func TestDecodeParams_PanicsOnWrongRequestType(t *testing.T) {
+	defer func() {
+		if recover() == nil {
+			t.Error("decoding kv.get into a FlushRequest did not panic")
+		}
+	}()
+	mustDecode[FlushRequest](t, new(Request), encodeRequest("kv.get", "key", "k"))
+}
+
+func TestDecodeParams_EnforcesBounds(t *testing.T) {
+	stringOfLen := func(n int) string { return strings.Repeat("x", n) }
 	for _, c := range []struct {
 		method, name string
 		value        any
-		says         string // part of the error; empty: no error
+		wantErr      string // substring of the error; empty if the value is valid
 	}{
-		{"kv.get", "key", text(MaxKey), ""},
-		{"kv.get", "key", text(MaxKey + 1), "65536 bytes long; the limit is 65535"},
+		{"kv.get", "key", stringOfLen(MaxKey), ""},
+		{"kv.get", "key", stringOfLen(MaxKey + 1), "65536 bytes long; the limit is 65535"},
 		{"kv.get", "key", "", "must not be empty"},
 		{"kv.flush", "bucket", "", ""},
-		{"kv.flush", "bucket", text(256), "the limit is 255"},
+		{"kv.flush", "bucket", stringOfLen(256), "the limit is 255"},
 		{"kv.mget", "keys", []string{""}, "must not be empty"},
-		{"kv.mget", "keys", []string{text(MaxKey + 1)}, "the limit is 65535"},
+		{"kv.mget", "keys", []string{stringOfLen(MaxKey + 1)}, "the limit is 65535"},
 		{"kv.mget", "keys", slices.Repeat([]string{"k"}, MaxKeys), ""},
 		{"kv.mget", "keys", slices.Repeat([]string{"k"}, MaxKeys+1), "has 16385 entries; the limit is 16384"},
 		{"session.open", "token", "", "must not be empty"},
-		{"session.open", "token", text(255), ""},
-		{"session.open", "token", text(256), "the limit is 255"},
+		{"session.open", "token", stringOfLen(255), ""},
+		{"session.open", "token", stringOfLen(256), "the limit is 255"},
 		{"session.open", "lease_ms", 0, ""},
 		{"session.open", "lease_ms", -1, "is -1; it must be at least 0"},
 		{"session.open", "wait_ms", -1, "it must be at least 0"},
-		// The daemon checks the id and refuses it. It is not a protocol error.
+		// Handlers validate session IDs, so an invalid ID is not a protocol error.
 		{"session.open", "id", "", ""},
 		{"session.commit", "data", "", ""},
 		{"session.commit", "fence", -1, "it must be at least 0"},
@@ -138,122 +233,124 @@ func TestRanges(t *testing.T) {
 		{"kv.scan", "cursor", -1, "it must be at least 0"},
 		{"lock.list", "limit", 0, "it must be at least 1"},
 	} {
-		_, err := decode(request(c.method, c.name, c.value))
-		if c.says != "" {
-			wantProtocol(t, c.method+" "+c.name, err, c.says)
+		_, err := decode(encodeRequest(c.method, c.name, c.value))
+		if c.wantErr != "" {
+			assertProtocolError(t, c.method+" "+c.name, err, c.wantErr)
 		} else if err != nil {
 			t.Errorf("%s %s: %v", c.method, c.name, err)
 		}
 	}
 }
 
-// TestAParameterThatWasNotSentIsNil, also if an earlier request had it.
-func TestAParameterThatWasNotSentIsNil(t *testing.T) {
-	r, err := decode(request("kv.set", "key", "k", "value", "", "ifeq", nil))
-	if p := r.Params; err != nil || p.Key == nil || p.Value == nil || p.IfEq != nil {
-		t.Errorf("%v, %+v", err, p)
+func TestDecodeParams_DistinguishesAbsentFromEmpty(t *testing.T) {
+	var r Request
+	set := mustDecode[SetRequest](t, &r, encodeRequest("kv.set", "key", "k", "value", "", "ifeq", nil))
+	if set.Key == nil || set.Value == nil || set.IfEq != nil {
+		t.Errorf("got %#v, want an empty Value and a nil IfEq", set)
 	}
-	if err := r.Decode(request("kv.mget", "keys", []string{"a"})); err != nil || r.Params.Key != nil || r.Params.Value != nil || len(r.Params.Keys) != 1 {
-		t.Errorf("the second request: %v, %+v", err, r.Params)
+	del := mustDecode[KeysRequest](t, &r, encodeRequest("kv.del", "keys", []string{"a"}))
+	if del.Key != nil || len(del.Keys) != 1 || r.KeyCount() != 1 {
+		t.Errorf("got %#v and %d keys, want a nil Key and one key", del, r.KeyCount())
 	}
-	if err := r.Decode(request("kv.incr_by", "key", "k")); err != nil || len(r.Params.Keys) != 0 || r.Params.Delta != 1 {
-		t.Errorf("the third request: %v, %+v", err, r.Params)
+	incr := mustDecode[IncrByRequest](t, &r, encodeRequest("kv.incr_by", "key", "k", "floor", 0))
+	if incr.Delta.Or(1) != 1 || incr.Floor.Or(1) != 0 || r.KeyCount() != 0 {
+		t.Errorf("got %+v and %d keys, want no Delta, a zero Floor and no keys", incr, r.KeyCount())
 	}
 }
 
-func TestNotification(t *testing.T) {
+func TestDecode_Notification(t *testing.T) {
 	r := Request{ID: 9}
-	if err := r.Decode(append([]byte{0x93, 2, 0xb2}, "server.end_request\x80"...)); err != nil || !r.Notification || r.Method.String() != "server.end_request" || r.ID != 0 {
-		t.Errorf("%+v, %v", r, err)
+	mustDecode[EndRequest](t, &r, []byte("\x93\x02\xb2server.end_request\x80"))
+	if !r.Notification || r.Method != ServerEndRequest || r.ID != 0 {
+		t.Errorf("got %+v, want a server.end_request notification", r)
 	}
-	if err := r.Decode(request("server.ping")); err != nil || r.Notification {
-		t.Errorf("the request after it: %+v, %v", r, err)
+	mustDecode[EmptyRequest](t, &r, encodeRequest("server.ping"))
+	if r.Notification {
+		t.Error("Notification is still set for the next request")
 	}
 }
 
-func TestUnknownMethod(t *testing.T) {
+func TestDecode_UnknownMethod(t *testing.T) {
 	for _, name := range []string{"", "kv", "kv.gets", "KV.GET", "unknown", "kv.get\x00"} {
-		r, err := decode(request(name))
-		wantProtocol(t, name, err, "there is no method")
-		if r.ID != 7 || r.Method != Unknown {
+		r, err := decode(encodeRequest(name))
+		assertProtocolError(t, name, err, "unknown method")
+		if r.ID != testRequestID || r.Method != Unknown {
 			t.Errorf("%q: id %d, method %v", name, r.ID, r.Method)
 		}
 	}
-	_, err := decode(request(strings.Repeat("m", 100_000)))
+	_, err := decode(encodeRequest(strings.Repeat("m", 100_000)))
 	if len(err.Error()) > 1000 {
-		t.Errorf("the error repeats a name of 100,000 bytes: %d bytes", len(err.Error()))
+		t.Errorf("error has %d bytes, want the method name truncated", len(err.Error()))
 	}
 }
 
-func TestMalformed(t *testing.T) {
-	ok := request("server.ping")
-	for what, body := range map[string][]byte{
-		"nothing":              {},
-		"text":                 []byte("GET / HTTP/1.1\r\n\r\n"),
-		"nil":                  {0xc0},
-		"a map":                {0x80},
-		"an empty array":       {0x90},
-		"an array of five":     append([]byte{0x95}, ok[1:]...),
-		"a response":           {0x94, 1, 7, 0xc0, 0xc0},
-		"kind 3":               {0x94, 3, 7, 0xa1, 'x', 0x80},
-		"kind as text":         {0x94, 0xa1, '0', 7, 0xa1, 'x', 0x80},
-		"a request of three":   {0x93, 0, 7, 0xa1, 'x'},
-		"a notification of 4":  {0x94, 2, 7, 0xa1, 'x', 0x80},
-		"kind 256":             {0x94, 0xcd, 1, 0, 7, 0xa1, 'x', 0x80},
-		"kind as nil":          {0x94, 0xc0, 7, 0xa1, 'x', 0x80},
-		"a negative id":        {0x94, 0, 0xff, 0xa1, 'x', 0x80},
-		"an id as nil":         {0x94, 0, 0xc0, 0xa1, 'x', 0x80},
-		"an id of 33 bits":     {0x94, 0, 0xcf, 0, 0, 0, 1, 0, 0, 0, 0, 0xa1, 'x', 0x80},
-		"an id as text":        {0x94, 0, 0xa1, '7', 0xa1, 'x', 0x80},
-		"a method as number":   {0x94, 0, 7, 9, 0x80},
-		"a method as nil":      {0x94, 0, 7, 0xc0, 0x80},
-		"the byte never used":  {0xc1},
-		"an array without end": {0xdd, 0xff, 0xff, 0xff, 0xff},
+func TestDecode_MalformedMessage(t *testing.T) {
+	ping := encodeRequest("server.ping")
+	for name, body := range map[string][]byte{
+		"empty input":         {},
+		"text":                []byte("GET / HTTP/1.1\r\n\r\n"),
+		"nil":                 {0xc0},
+		"map":                 {0x80},
+		"empty array":         {0x90},
+		"five elements":       append([]byte{0x95}, ping[1:]...),
+		"response":            {0x94, 1, 7, 0xc0, 0xc0},
+		"message type 3":      {0x94, 3, 7, 0xa1, 'x', 0x80},
+		"string message type": {0x94, 0xa1, '0', 7, 0xa1, 'x', 0x80},
+		"short request":       {0x93, 0, 7, 0xa1, 'x'},
+		"long notification":   {0x94, 2, 7, 0xa1, 'x', 0x80},
+		"message type 256":    {0x94, 0xcd, 1, 0, 7, 0xa1, 'x', 0x80},
+		"nil message type":    {0x94, 0xc0, 7, 0xa1, 'x', 0x80},
+		"negative ID":         {0x94, 0, 0xff, 0xa1, 'x', 0x80},
+		"nil ID":              {0x94, 0, 0xc0, 0xa1, 'x', 0x80},
+		"33-bit ID":           {0x94, 0, 0xcf, 0, 0, 0, 1, 0, 0, 0, 0, 0xa1, 'x', 0x80},
+		"string ID":           {0x94, 0, 0xa1, '7', 0xa1, 'x', 0x80},
+		"integer method":      {0x94, 0, 7, 9, 0x80},
+		"nil method":          {0x94, 0, 7, 0xc0, 0x80},
+		"invalid format code": {0xc1},
+		"truncated array":     {0xdd, 0xff, 0xff, 0xff, 0xff},
 	} {
 		if _, err := decode(body); !errors.Is(err, ErrMalformed) {
-			t.Errorf("%s: %v, want ErrMalformed", what, err)
+			t.Errorf("%s: %v, want ErrMalformed", name, err)
 		}
 	}
-	for what, params := range map[string][]byte{
-		"a list": {0x90}, "a number": {1}, "missing": {}, "text": {0xa1, 'x'}, "an extension and a map": {0xd4, 1, 1, 0x80},
+	for name, params := range map[string][]byte{
+		"list": {0x90}, "integer": {1}, "missing": {}, "text": {0xa1, 'x'}, "map after extension": {0xd4, 1, 1, 0x80},
 	} {
-		_, err := decode(append(ok[:len(ok)-1:len(ok)-1], params...))
-		wantProtocol(t, "params: "+what, err, "params must be a map")
+		_, err := decode(append(slices.Clip(ping[:len(ping)-1]), params...))
+		assertProtocolError(t, "params: "+name, err, "params must be a map")
 	}
-	_, err := decode(append(ok[:len(ok)-1:len(ok)-1], 0x81, 1, 1))
-	wantProtocol(t, "a name that is a number", err, "must be a string")
-	_, err = decode(append(ok, 0xc0, 0xc0, 0xc0))
-	wantProtocol(t, "trailing bytes", err, "3 bytes follow the message")
+	_, err := decode(append(slices.Clip(ping[:len(ping)-1]), 0x81, 1, 1))
+	assertProtocolError(t, "integer parameter name", err, "names must be strings")
+	_, err = decode(append(ping, 0xc0, 0xc0, 0xc0))
+	assertProtocolError(t, "trailing bytes", err, "3 trailing bytes")
 }
 
-// sample is a request with parameters of every kind.
-func sample() []byte {
-	return request("kv.set", "key", "a key", "value", bytes.Repeat([]byte("v"), 300), "ttl_ms", int64(1)<<40, "nx", true, "bucket", nil)
+// sampleRequest returns a request with string, binary, integer, boolean and nil parameters.
+func sampleRequest() []byte {
+	return encodeRequest("kv.set", "key", "a key", "value", bytes.Repeat([]byte("v"), 300), "ttl_ms", int64(1)<<40, "nx", true, "bucket", nil)
 }
 
-// TestADamagedRequestGivesAKnownError: it is cut off anywhere, or has any other byte.
-func TestADamagedRequestGivesAKnownError(t *testing.T) {
-	for _, body := range [][]byte{sample(), request("kv.mget", "keys", []string{"one", "two"})} {
+func TestDecode_TruncatedOrCorruptedInput(t *testing.T) {
+	for _, body := range [][]byte{sampleRequest(), encodeRequest("kv.mget", "keys", []string{"one", "two"})} {
 		for n := range body {
-			if _, err := decode(body[:n:n]); err == nil || !isKnown(err) {
-				t.Errorf("the first %d of %d bytes: %v", n, len(body), err)
+			if _, err := decode(body[:n:n]); err == nil || !isNilOrWireError(err) {
+				t.Errorf("truncated to %d of %d bytes: %v", n, len(body), err)
 			}
 		}
 	}
-	body := sample()
-	for at := range body[:40] {
+	body := sampleRequest()
+	for i := range body[:40] {
 		for value := range 256 {
-			changed := bytes.Clone(body)
-			changed[at] = byte(value)
-			if _, err := decode(changed); !isKnown(err) {
-				t.Errorf("byte %d as %#x: %v", at, value, err)
+			corrupted := bytes.Clone(body)
+			corrupted[i] = byte(value)
+			if _, err := decode(corrupted); !isNilOrWireError(err) {
+				t.Errorf("byte %d set to %#x: %v", i, value, err)
 			}
 		}
 	}
 }
 
-// grown returns how many bytes run allocates.
-func grown(run func()) uint64 {
+func allocatedBytes(run func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	run()
@@ -261,78 +358,81 @@ func grown(run func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-func TestLengthsAreNotTrusted(t *testing.T) {
-	const most = 64 << 10
+func TestDecode_DoesNotTrustDeclaredLengths(t *testing.T) {
+	const maxAllocated = 64 << 10
 	huge := func(code byte) raw { return raw{code, 0xff, 0xff, 0xff, 0xff} }
-	for what, body := range map[string][]byte{
-		"a list of keys":   request("kv.mget", "keys", huge(0xdd)),
-		"a list of 16,384": request("kv.mget", "keys", raw{0xdc, 0x40, 0x00, 0xa1, 'x'}),
-		"a text":           request("kv.get", "key", huge(0xdb)),
-		"a binary":         request("kv.set", "value", huge(0xc6)),
-		"a map":            append(request("kv.get")[:10], huge(0xdf)...),
-		"a method":         append([]byte{0x94, 0, 7}, huge(0xdb)...),
-		"a message":        huge(0xdd),
+	for name, body := range map[string][]byte{
+		"array32 key list": encodeRequest("kv.mget", "keys", huge(0xdd)),
+		"array16 key list": encodeRequest("kv.mget", "keys", raw{0xdc, 0x40, 0x00, 0xa1, 'x'}),
+		"string":           encodeRequest("kv.get", "key", huge(0xdb)),
+		"binary":           encodeRequest("kv.set", "value", huge(0xc6)),
+		"map":              append(encodeRequest("kv.get")[:10], huge(0xdf)...),
+		"method":           append([]byte{0x94, 0, 7}, huge(0xdb)...),
+		"message":          huge(0xdd),
 	} {
 		var err error
-		if n := grown(func() { _, err = decode(body) }); n > most || err == nil {
-			t.Errorf("%s that claims to be huge took %d bytes: %v", what, n, err)
+		if n := allocatedBytes(func() { _, err = decode(body) }); n > maxAllocated || err == nil {
+			t.Errorf("%s with a forged length: allocated %d bytes, error %v", name, n, err)
 		}
 	}
 }
 
-// TestForgetDropsEveryPointer, also those to the keys of an earlier, longer list.
-func TestForgetDropsEveryPointer(t *testing.T) {
+func TestReset_DropsFrameReferences(t *testing.T) {
 	for _, c := range []struct {
-		keys []int
-		kept bool
-	}{{[]int{200, 3}, true}, {[]int{keptKeys + 1}, false}, {[]int{MaxKeys, 1}, false}, {nil, false}} {
+		keyCounts []int
+		wantReuse bool
+	}{
+		{[]int{200, 3}, true},
+		{[]int{maxRetainedKeys + 1}, false},
+		{[]int{MaxKeys, 1}, false},
+		{nil, false},
+	} {
 		var r Request
-		for _, n := range c.keys {
-			check.Must(t, r.Decode(request("kv.mget", "keys", slices.Repeat([]string{"k"}, n))))
+		for _, n := range c.keyCounts {
+			mustDecode[MGetRequest](t, &r, encodeRequest("kv.mget", "keys", slices.Repeat([]string{"k"}, n)))
 		}
-		r.Params.Forget()
-		rest := r.Params
-		rest.Keys = nil
-		if !reflect.DeepEqual(rest, Params{}) {
-			t.Errorf("%v keys: what is left is %+v", c.keys, rest)
+		r.Reset()
+		if r.decoder != nil && r.decoder.frame != nil {
+			t.Errorf("%v keys: the frame is retained", c.keyCounts)
 		}
-		all := r.Params.Keys[:cap(r.Params.Keys)]
-		if len(r.Params.Keys) != 0 || (len(all) > 0) != c.kept || slices.ContainsFunc(all, func(key []byte) bool { return key != nil }) {
-			t.Errorf("%v keys: %q are kept", c.keys, all)
+		if reused := cap(r.keys) > 0; reused != c.wantReuse || len(r.keys) != 0 {
+			t.Errorf("%v keys: key list has length %d and capacity %d", c.keyCounts, len(r.keys), cap(r.keys))
+		}
+		if slices.ContainsFunc(r.keys[:cap(r.keys)], func(key []byte) bool { return key != nil }) {
+			t.Errorf("%v keys: a key is retained", c.keyCounts)
 		}
 	}
 }
 
-func TestDeepNestingIsRefusedAtOnce(t *testing.T) {
+func TestDecode_RejectsDeepNesting(t *testing.T) {
 	deep := append(bytes.Repeat([]byte{0x91}, 100_000), 0xc0)
 	deepMap := append(bytes.Repeat([]byte{0x81, 0xa1, 'x'}, 100_000), 0xc0)
-	for what, body := range map[string][]byte{
-		"a value of arrays": request("kv.set", "value", raw(deep)),
-		"a value of maps":   request("kv.set", "value", raw(deepMap)),
-		"keys":              request("kv.mget", "keys", raw(deep)),
-		"the message":       deep,
+	for name, body := range map[string][]byte{
+		"arrays in value": encodeRequest("kv.set", "value", raw(deep)),
+		"maps in value":   encodeRequest("kv.set", "value", raw(deepMap)),
+		"keys":            encodeRequest("kv.mget", "keys", raw(deep)),
+		"message":         deep,
 	} {
 		if _, err := decode(body); err == nil {
-			t.Errorf("%s, 100,000 deep, was accepted", what)
+			t.Errorf("%s: accepted 100,000 levels of nesting", name)
 		}
 	}
 }
 
-func TestDecodingAllocatesNothing(t *testing.T) {
+func TestDecode_DoesNotAllocate(t *testing.T) {
 	var r Request
-	get := request("kv.get", "key", "k", "bucket", "b")
-	commit := request("session.commit", "id", "x", "token", "t", "fence", 5, "data", make([]byte, 4096), "ttl_ms", 9, "release", true)
+	get := encodeRequest("kv.get", "key", "k", "bucket", "b")
+	commit := encodeRequest("session.commit", "id", "x", "token", "t", "fence", 5, "data", make([]byte, 4096), "ttl_ms", 9, "release", true)
 	if n := testing.AllocsPerRun(100, func() {
-		if r.Decode(get) != nil || r.Decode(commit) != nil {
-			t.Fatal("not decoded")
-		}
+		mustDecode[KeyRef](t, &r, get)
+		mustDecode[SessionCommitRequest](t, &r, commit)
 	}); n > 0 {
-		t.Errorf("two requests took %v allocations", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }
 
-func TestNext(t *testing.T) {
-	one, two := frameOf([]byte("one")), frameOf(nil)
+func TestNextFrame(t *testing.T) {
+	one, two := addHeader([]byte("one")), addHeader(nil)
 	frame, rest, err := Next(append(bytes.Clone(one), two...), 3)
 	if string(frame) != "one" || !bytes.Equal(rest, two) || err != nil {
 		t.Errorf("first: %q, %v, %v", frame, rest, err)
@@ -342,39 +442,39 @@ func TestNext(t *testing.T) {
 	}
 	for n := range one {
 		if _, rest, err := Next(one[:n], 3); !errors.Is(err, ErrIncomplete) || len(rest) != n {
-			t.Errorf("%d bytes of it: %v, %d left", n, err, len(rest))
+			t.Errorf("%d-byte prefix: got %v and %d remaining bytes, want ErrIncomplete", n, err, len(rest))
 		}
 	}
 	for _, header := range [][]byte{{0, 0, 0, 4}, {0xff, 0xff, 0xff, 0xff}, {0x80, 0, 0, 0}} {
 		_, _, err := Next(header, 3)
 		if e, ok := errors.AsType[*Error](err); !ok || e.Code != TooLarge || len(e.Details) != 2 {
-			t.Errorf("a frame that announces %v: %v", header, err)
+			t.Errorf("header %v: got %v, want too_large", header, err)
 		}
 	}
 }
 
-func TestDecodeResponseRefuses(t *testing.T) {
-	for what, body := range map[string][]byte{
-		"nothing":                 {},
-		"a request":               request("server.ping"),
-		"three parts":             {0x93, 1, 0, 0xc0},
-		"an id of text":           {0x94, 1, 0xa1, 'x', 0xc0, 0xc0},
-		"no result":               {0x94, 1, 0, 0xc0},
-		"an error of two parts":   {0x94, 1, 0, 0x92, 0xa1, 'c', 0xa1, 'm', 0xc0},
-		"an error of one word":    {0x94, 1, 0, 0xa1, 'c', 0xc0},
-		"a list that has no end":  {0x94, 1, 0, 0xc0, 0xdd, 0xff, 0xff, 0xff, 0xff},
-		"a map that has no end":   {0x94, 1, 0, 0xc0, 0xdf, 0xff, 0xff, 0xff, 0xff},
-		"a binary without end":    {0x94, 1, 0, 0xc0, 0xc6, 0xff, 0xff, 0xff, 0xff},
-		"a result a million deep": append([]byte{0x94, 1, 0, 0xc0}, bytes.Repeat([]byte{0x91}, 1_000_000)...),
+func TestDecodeResponse_RejectsMalformedInput(t *testing.T) {
+	for name, body := range map[string][]byte{
+		"empty input":          {},
+		"request":              encodeRequest("server.ping"),
+		"three elements":       {0x93, 1, 0, 0xc0},
+		"string ID":            {0x94, 1, 0xa1, 'x', 0xc0, 0xc0},
+		"no result":            {0x94, 1, 0, 0xc0},
+		"two-element error":    {0x94, 1, 0, 0x92, 0xa1, 'c', 0xa1, 'm', 0xc0},
+		"string error":         {0x94, 1, 0, 0xa1, 'c', 0xc0},
+		"truncated list":       {0x94, 1, 0, 0xc0, 0xdd, 0xff, 0xff, 0xff, 0xff},
+		"truncated map":        {0x94, 1, 0, 0xc0, 0xdf, 0xff, 0xff, 0xff, 0xff},
+		"truncated binary":     {0x94, 1, 0, 0xc0, 0xc6, 0xff, 0xff, 0xff, 0xff},
+		"deeply nested result": append([]byte{0x94, 1, 0, 0xc0}, bytes.Repeat([]byte{0x91}, 1_000_000)...),
 	} {
 		var err error
-		if n := grown(func() { _, _, err = DecodeResponse(body) }); n > 64<<20 || err == nil {
-			t.Errorf("%s took %d bytes: %v", what, n, err)
+		if n := allocatedBytes(func() { _, _, err = DecodeResponse(body) }); n > 64<<20 || err == nil {
+			t.Errorf("%s: allocated %d bytes, error %v", name, n, err)
 		}
 	}
 }
 
-func TestPairsAsJSONKeepTheirOrder(t *testing.T) {
+func TestPairs_MarshalJSONPreservesOrder(t *testing.T) {
 	b, err := Pairs{{"z", 1}, {"a", "x"}, {"m", Pairs{{"n", nil}}}, {"l", []Pairs{}}, {"e", Pairs(nil)}}.MarshalJSON()
 	if want := `{"z":1,"a":"x","m":{"n":null},"l":[],"e":{}}`; err != nil || string(b) != want {
 		t.Errorf("%s, %v; want %s", b, err, want)
@@ -382,45 +482,52 @@ func TestPairsAsJSONKeepTheirOrder(t *testing.T) {
 }
 
 func BenchmarkDecode(b *testing.B) {
-	body := request("session.commit", "id", "0123456789abcdef", "token", "0123456789abcdef0123456789abcdef", "fence", int64(1)<<60,
+	body := encodeRequest("session.commit", "id", "0123456789abcdef", "token", "0123456789abcdef0123456789abcdef", "fence", int64(1)<<60,
 		"data", make([]byte, 4096), "ttl_ms", 1_440_000, "release", true)
 	var r Request
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := r.Decode(body); err != nil { // check.Must takes time
-			b.Fatal(err)
-		}
+		mustDecode[SessionCommitRequest](b, &r, body)
 	}
 }
 
 func FuzzRequestDecode(f *testing.F) {
-	f.Add(sample())
-	f.Add(request("kv.mget", "keys", []string{"a", "b"}))
-	f.Add(request("session.open", "id", "x", "token", "t", "wait_ms", 5, "policy", "fail"))
+	f.Add(sampleRequest())
+	f.Add(encodeRequest("kv.mget", "keys", []string{"a", "b"}))
+	f.Add(encodeRequest("session.open", "id", "x", "token", "t", "wait_ms", 5, "policy", "fail"))
 	f.Add(append([]byte{0x93, 2, 0xb2}, "server.end_request\xc0"...))
 	f.Add([]byte{0xdd, 0xff, 0xff, 0xff, 0xff})
-	var used Request // nothing of one request may appear in the next
+	var reused decodedRequest // detects state that leaks between requests
 	f.Fuzz(func(t *testing.T, body []byte) {
-		var fresh Request
-		err := fresh.Decode(body)
-		if again := used.Decode(body); (err == nil) != (again == nil) || !isKnown(err) {
-			t.Fatalf("a fresh request says %v, a used one %v", err, again)
+		fresh, err := decode(body)
+		reusedErr := reused.decodeAll(body)
+		if (err == nil) != (reusedErr == nil) || !isNilOrWireError(err) {
+			t.Fatalf("fresh Request: %v; reused Request: %v", err, reusedErr)
 		}
 		if err != nil {
 			return
 		}
-		p, q, m := &fresh.Params, &used.Params, methods[fresh.Method]
-		if fresh.Method == Unknown || p.given != q.given || p.given&^m.may != 0 || m.must&^p.given != 0 || !bytes.Equal(p.Key, q.Key) || len(p.Keys) != len(q.Keys) {
-			t.Fatalf("%v: given %b and %b", fresh.Method, p.given, q.given)
+		if fresh.Method == Unknown || fresh.KeyCount() > MaxKeys {
+			t.Fatalf("accepted method %v with %d keys", fresh.Method, fresh.KeyCount())
 		}
-		if len(p.Keys) > MaxKeys || len(p.Key) > MaxKey || len(p.Token) > maxWord || len(p.Bucket) > maxWord || p.Lease < 0 || p.Fence < 0 {
-			t.Fatalf("out of range: %+v", p)
+		for _, p := range fresh.Method.Spec().schema.params {
+			field := fresh.field(p.name)
+			reusedField := reused.field(p.name)
+			switch {
+			case !reflect.DeepEqual(normalize(field.Interface()), normalize(reusedField.Interface())):
+				t.Fatalf("%s = %v, but %v with a reused Request", p.name, field, reusedField)
+			case p.required && field.IsZero():
+				t.Fatalf("required parameter %s is absent", p.name)
+			case p.kind == kindBytes && p.maxLen > 0 && field.Len() > p.maxLen,
+				p.kind == kindInt && field.Int() < p.minValue:
+				t.Fatalf("%s = %v is out of bounds", p.name, field)
+			}
 		}
 	})
 }
 
 func FuzzNext(f *testing.F) {
-	f.Add(frameOf([]byte("one")), 100)
+	f.Add(addHeader([]byte("one")), 100)
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0}, 100)
 	f.Add([]byte{0, 0, 0}, 0)
 	f.Fuzz(func(t *testing.T, b []byte, limit int) {
@@ -431,15 +538,15 @@ func FuzzNext(f *testing.F) {
 		var e *Error
 		switch {
 		case err == nil:
-			if len(frame) > limit || !bytes.Equal(append(frameOf(frame), rest...), b) {
-				t.Fatalf("%x was cut into %x and %x", b, frame, rest)
+			if len(frame) > limit || !bytes.Equal(append(addHeader(frame), rest...), b) {
+				t.Fatalf("%x was split into %x and %x", b, frame, rest)
 			}
 		case errors.Is(err, ErrIncomplete):
 			if len(b) >= HeaderSize && int(b[0])<<24|int(b[1])<<16|int(b[2])<<8|int(b[3]) <= len(b)-HeaderSize {
-				t.Fatalf("%x is complete", b)
+				t.Fatalf("ErrIncomplete for the complete frame %x", b)
 			}
 		case !errors.As(err, &e) || e.Code != TooLarge:
-			t.Fatalf("an error that the daemon does not know: %v", err)
+			t.Fatalf("unexpected error type: %v", err)
 		}
 	})
 }
@@ -449,7 +556,7 @@ func FuzzDecodeResponse(f *testing.F) {
 	f.Add(AppendError(nil, 1, &Error{Busy, "m", Pairs{{"reason", "wait_timeout"}}})[HeaderSize:])
 	f.Add([]byte{0x94, 1, 0, 0xc0, 0xdd, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if _, result, err := DecodeResponse(body); !isKnown(err) || err != nil && result != nil {
+		if _, result, err := DecodeResponse(body); !isNilOrWireError(err) || err != nil && result != nil {
 			t.Fatalf("%v, %v", result, err)
 		}
 	})

@@ -6,9 +6,9 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Writer appends messages and values to a buffer.
+// Writer appends MessagePack values and protocol frames to a buffer.
 type Writer struct {
-	Out *[]byte // the caller may append encoded values too
+	Out *[]byte // callers may also append to it directly
 	enc *msgpack.Encoder
 }
 
@@ -20,50 +20,51 @@ func NewWriter(out *[]byte) *Writer {
 	return w
 }
 
-// Write is part of io.Writer. It appends encoded values.
+// Write implements io.Writer. It appends b verbatim and never fails.
 func (w *Writer) Write(b []byte) (int, error) {
 	*w.Out = append(*w.Out, b...)
 	return len(b), nil
 }
 
-// WriteByte is part of io.ByteWriter.
+// WriteByte implements io.ByteWriter.
 func (w *Writer) WriteByte(b byte) error {
 	*w.Out = append(*w.Out, b)
 	return nil
 }
 
-// must panics if a value can't be encoded. Writing to the buffer does not fail.
-func must(err error) {
+// mustEncode panics on an encoding error. Writes cannot fail, so the only possible cause is a value
+// of an unsupported type.
+func mustEncode(err error) {
 	if err != nil {
-		panic("wire: a value that has no form: " + err.Error())
+		panic("wire: cannot encode value: " + err.Error())
 	}
 }
 
 // Nil appends nil.
-func (w *Writer) Nil() { must(w.enc.EncodeNil()) }
+func (w *Writer) Nil() { mustEncode(w.enc.EncodeNil()) }
 
-// Bool appends true or false.
-func (w *Writer) Bool(v bool) { must(w.enc.EncodeBool(v)) }
+// Bool appends a boolean.
+func (w *Writer) Bool(v bool) { mustEncode(w.enc.EncodeBool(v)) }
 
-// Int appends an integer.
-func (w *Writer) Int(n int64) { must(w.enc.EncodeInt(n)) }
+// Int appends a signed integer.
+func (w *Writer) Int(n int64) { mustEncode(w.enc.EncodeInt(n)) }
 
-// Uint appends an integer that is not negative.
-func (w *Writer) Uint(n uint64) { must(w.enc.EncodeUint(n)) }
+// Uint appends an unsigned integer.
+func (w *Writer) Uint(n uint64) { mustEncode(w.enc.EncodeUint(n)) }
 
 // Text appends a string.
-func (w *Writer) Text(s string) { must(w.enc.EncodeString(s)) }
+func (w *Writer) Text(s string) { mustEncode(w.enc.EncodeString(s)) }
 
-// Bytes appends the beginning of a binary of n bytes. The bytes follow.
-func (w *Writer) Bytes(n int) { must(w.enc.EncodeBytesLen(n)) }
+// Bytes appends the header of a bin value. The caller appends its n bytes.
+func (w *Writer) Bytes(n int) { mustEncode(w.enc.EncodeBytesLen(n)) }
 
-// List appends the beginning of a list. The n elements follow.
-func (w *Writer) List(n int) { must(w.enc.EncodeArrayLen(n)) }
+// List appends a list header. The caller appends its n elements.
+func (w *Writer) List(n int) { mustEncode(w.enc.EncodeArrayLen(n)) }
 
-// Map appends the beginning of a map. The n fields follow.
-func (w *Writer) Map(n int) { must(w.enc.EncodeMapLen(n)) }
+// Map appends a map header. The caller appends its n entries.
+func (w *Writer) Map(n int) { mustEncode(w.enc.EncodeMapLen(n)) }
 
-// Field appends a field's name. Its value follows.
+// Field appends a map key and returns w, for chaining the value.
 func (w *Writer) Field(name string) *Writer {
 	w.Text(name)
 	return w
@@ -73,7 +74,7 @@ func (w *Writer) Field(name string) *Writer {
 func (w *Writer) Pairs(p Pairs) {
 	w.Map(len(p))
 	for _, kv := range p {
-		w.Field(kv.Key).value(kv.Value)
+		w.Field(kv.Key).writeValue(kv.Value)
 	}
 }
 
@@ -85,7 +86,7 @@ func (w *Writer) Maps(list []Pairs) {
 	}
 }
 
-func (w *Writer) value(v any) {
+func (w *Writer) writeValue(v any) {
 	switch v := v.(type) {
 	case Pairs:
 		w.Pairs(v)
@@ -100,35 +101,35 @@ func (w *Writer) value(v any) {
 			w.Text(string(text))
 		}
 	default:
-		must(w.enc.Encode(v))
+		mustEncode(w.enc.Encode(v))
 	}
 }
 
-// Begin begins the answer to request id. The result follows, and then End with the length that Out
-// had before.
+// Begin starts a successful response to request id. The caller appends the result and calls
+// EndFrame.
 func (w *Writer) Begin(id uint32) {
-	w.begin(typeResponse, id)
+	w.beginFrame(typeResponse, id)
 	w.Nil()
 }
 
-// begin appends an empty header and the first elements of a message of four.
-func (w *Writer) begin(kind, id uint32) {
+// beginFrame appends a placeholder for the length prefix, the message type and the request ID.
+func (w *Writer) beginFrame(messageType, id uint32) {
 	*w.Out = append(*w.Out, 0, 0, 0, 0)
 	w.List(4)
-	w.Uint(uint64(kind))
+	w.Uint(uint64(messageType))
 	w.Uint(uint64(id))
 }
 
-// End completes the frame that begins at index start of Out.
+// End fills in the length prefix of the frame at offset start in Out.
 func (w *Writer) End(start int) {
 	frame := (*w.Out)[start:]
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-HeaderSize))
 }
 
-// Error appends an error as the answer to request id.
+// Error appends a complete error response to request id.
 func (w *Writer) Error(id uint32, e *Error) {
 	start := len(*w.Out)
-	w.begin(typeResponse, id)
+	w.beginFrame(typeResponse, id)
 	w.List(3)
 	w.Text(string(e.Code))
 	w.Text(e.Message)
@@ -137,16 +138,17 @@ func (w *Writer) Error(id uint32, e *Error) {
 	w.End(start)
 }
 
-// AppendError appends an error as the answer to request id.
+// AppendError appends a complete error response to b and returns the extended buffer.
 func AppendError(b []byte, id uint32, e *Error) []byte {
 	NewWriter(&b).Error(id, e)
 	return b
 }
 
-// AppendRequest appends a request. It is for clients.
+// AppendRequest appends a complete request to b and returns the extended buffer.
 func AppendRequest(b []byte, id uint32, method string, params Pairs) []byte {
-	start, w := len(b), NewWriter(&b)
-	w.begin(typeRequest, id)
+	start := len(b)
+	w := NewWriter(&b)
+	w.beginFrame(typeRequest, id)
 	w.Field(method).Pairs(params)
 	w.End(start)
 	return b

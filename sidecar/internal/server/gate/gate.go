@@ -97,16 +97,16 @@ func New(cfg Config) *Gate {
 	return g
 }
 
-// Stop admits all queued and future requests, and ends all claims.
+// Stop admits all queued and future requests, and releases all claims.
 func (g *Gate) Stop() { g.stop() }
 
 // Admit blocks until a request with this session cookie value may enter PHP, and returns its
 // ticket. The ticket is empty if the cookie is empty or the gate fails open.
 //
-// An error means that the request must not enter PHP: ctx ended, WaitTimeout passed, or the
+// An error means that the request must not enter PHP: ctx is done, WaitTimeout passed, or the
 // session's queue is full. Admitting those requests would hand the whole pool to one session.
 func (g *Gate) Admit(ctx context.Context, cookie string) (ticket string, err error) {
-	key := keyOf(cookie)
+	key := hashCookie(cookie)
 	w := make(waiter, 1)
 	ticket, err = g.admitOrEnqueue(cookie, w)
 	if !errors.Is(err, errWouldWait) {
@@ -139,7 +139,7 @@ func (g *Gate) admitOrEnqueue(cookie string, w waiter) (ticket string, err error
 		g.cfg.Metrics.noSession.Inc()
 		return "", nil
 	}
-	key := keyOf(cookie)
+	key := hashCookie(cookie)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	s := g.sessions[key]

@@ -76,7 +76,7 @@ func (f fixture) expectUsage(wantTickets, wantWaiters int) {
 	}
 }
 
-func TestQueueIsFIFO(t *testing.T) {
+func TestAdmit_QueueIsFIFO(t *testing.T) {
 	runWithGate(t, 1, func(_ *testing.T, f fixture) {
 		requests := []<-chan admission{f.admit("a"), f.admit("a"), f.admit("a"), f.admit("a")}
 		for i, request := range requests {
@@ -88,7 +88,7 @@ func TestQueueIsFIFO(t *testing.T) {
 	})
 }
 
-func TestClaimedTicketOutlivesTimeouts(t *testing.T) {
+func TestClaim_OutlivesTimeouts(t *testing.T) {
 	runWithGate(t, 1, func(t *testing.T, f fixture) {
 		f.claim(<-f.admit("a"))
 		if got := <-f.admit("a"); !errors.Is(got.err, errWaitTimeout) {
@@ -98,7 +98,7 @@ func TestClaimedTicketOutlivesTimeouts(t *testing.T) {
 	})
 }
 
-func TestUnclaimedTicketExpiresAndLateClaimCounts(t *testing.T) {
+func TestClaim_ReoccupiesSlotAfterExpiry(t *testing.T) {
 	runWithGate(t, 1, func(t *testing.T, f fixture) {
 		start := time.Now()
 		late := <-f.admit("a")
@@ -115,7 +115,7 @@ func TestUnclaimedTicketExpiresAndLateClaimCounts(t *testing.T) {
 	})
 }
 
-func TestRepeatedClaimsShareOneSlot(t *testing.T) {
+func TestClaim_DuplicatesShareOneSlot(t *testing.T) {
 	runWithGate(t, 1, func(_ *testing.T, f fixture) {
 		a := <-f.admit("a")
 		release := f.claim(a)
@@ -126,11 +126,11 @@ func TestRepeatedClaimsShareOneSlot(t *testing.T) {
 	})
 }
 
-func TestForgedTicketsAreRejected(t *testing.T) {
+func TestClaim_RejectsForgedTickets(t *testing.T) {
 	g := newGate(1)
-	valid := g.signer.newTicket(keyOf("a"))
+	valid := g.signer.newTicket(hashCookie("a"))
 	forged := []string{"", valid[2:], valid + "00", strings.ToUpper(valid)}
-	forged = append(forged, newSigner().newTicket(keyOf("a")))
+	forged = append(forged, newSigner().newTicket(hashCookie("a")))
 	for i := range valid {
 		digit := "0"
 		if valid[i] == '0' {
@@ -145,7 +145,7 @@ func TestForgedTicketsAreRejected(t *testing.T) {
 	}
 }
 
-func TestFullSessionRejectsAndFullGateFailsOpen(t *testing.T) {
+func TestAdmit_FullSessionRejectsAndFullGateFailsOpen(t *testing.T) {
 	runWithGate(t, 1, func(t *testing.T, f fixture) {
 		fillQueue := func(session int) {
 			for range 1 + maxWaitersPerSession {
@@ -172,7 +172,7 @@ func TestFullSessionRejectsAndFullGateFailsOpen(t *testing.T) {
 	})
 }
 
-func TestStopFailsOpen(t *testing.T) {
+func TestStop_FailsOpen(t *testing.T) {
 	runWithGate(t, 1, func(t *testing.T, f fixture) {
 		f.claim(<-f.admit("a"))
 		queued := f.admit("a")
@@ -185,7 +185,7 @@ func TestStopFailsOpen(t *testing.T) {
 	})
 }
 
-func TestLimitHoldsWhenCancellationsRaceWithReleases(t *testing.T) {
+func TestAdmit_EnforcesLimitUnderConcurrentCancellation(t *testing.T) {
 	runWithGate(t, 3, func(t *testing.T, f fixture) {
 		var running atomic.Int32
 		var requests sync.WaitGroup
@@ -225,7 +225,7 @@ func TestSessionCookie(t *testing.T) {
 	}
 }
 
-func TestAnnouncedBodyIsNotAwaited(t *testing.T) {
+func TestServeHTTP_DoesNotWaitForBody(t *testing.T) {
 	server := httptest.NewServer(newGate(1))
 	defer server.Close()
 	conn, err := net.Dial("tcp", server.Listener.Addr().String())

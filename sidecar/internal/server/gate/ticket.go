@@ -19,7 +19,7 @@ const (
 // sessionKey is a hash of a cookie value, so tickets do not reveal session IDs.
 type sessionKey [keySize]byte
 
-func keyOf(cookie string) sessionKey {
+func hashCookie(cookie string) sessionKey {
 	sum := sha256.Sum256([]byte(cookie))
 	return sessionKey(sum[:keySize])
 }

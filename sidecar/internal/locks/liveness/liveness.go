@@ -1,0 +1,139 @@
+// Package liveness lets a restarted daemon determine whether the clients of its predecessor still
+// need their locks. The state lives in kernel file locks, so it survives a daemon crash.
+//
+// # Model
+//
+// During the handshake the daemon passes each client an ID and a descriptor of a file in the data
+// directory. While the client may hold bound locks, it keeps a read lock on the byte whose offset
+// is its ID. The kernel releases that lock when the process exits. The journal records the ID with
+// each bound lock, so the next daemon can probe the byte.
+//
+// Clients need no access to the data directory, and may be in other PID or mount namespaces.
+//
+// # Guarantees
+//
+//   - A client that holds the lock on its byte is never reported as dead.
+//   - Clients of one File cannot affect the result for clients of another.
+//   - The result does not depend on clocks.
+//
+// # Does not guarantee
+//
+//   - That a dead client is detected: another client of the same File can lock every byte.
+package liveness
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"io"
+	"math"
+	"os"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+)
+
+// File is the liveness file of one tenant. It is safe for concurrent use.
+type File struct {
+	path     string
+	file     *os.File
+	fileID   int64 // shifted to its position in a client ID
+	runID    int64 // shifted to its position in a client ID
+	sequence atomic.Int64
+}
+
+// From the most significant bit, a client ID consists of a 23-bit file ID, a 16-bit run ID that is
+// chosen randomly at startup, and a 24-bit sequence number.
+const (
+	sequenceBits = 24
+	sequenceMask = 1<<sequenceBits - 1
+	fileIDShift  = sequenceBits + 16
+)
+
+// Open opens or creates the file at path. Its directory must be writable only by the daemon.
+func Open(path string) (*File, error) {
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	fileID, err := deriveFileID(f)
+	if err != nil {
+		f.Close()
+		return nil, fmt.Errorf("identify liveness file %s: %w", path, err)
+	}
+	var runID [2]byte
+	rand.Read(runID[:])
+	return &File{
+		path:   path,
+		file:   f,
+		fileID: fileID,
+		runID:  int64(binary.LittleEndian.Uint16(runID[:])) << sequenceBits,
+	}, nil
+}
+
+// deriveFileID hashes a random seed stored in the file, creating it if necessary, and the inode
+// number. Files on other hosts and restored backups therefore have different IDs.
+func deriveFileID(f *os.File) (int64, error) {
+	var b [16]byte
+	if _, err := f.ReadAt(b[:8], 0); errors.Is(err, io.EOF) {
+		rand.Read(b[:8])
+		if _, err := f.WriteAt(b[:8], 0); err != nil {
+			return 0, err
+		}
+	} else if err != nil {
+		return 0, err
+	}
+	var st unix.Stat_t
+	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
+		return 0, err
+	}
+	binary.LittleEndian.PutUint64(b[8:], st.Ino)
+	h := fnv.New64a()
+	h.Write(b[:])
+	return int64(h.Sum64()&math.MaxInt64) >> fileIDShift << fileIDShift, nil
+}
+
+// Give returns a descriptor and an ID for a client. The caller must close the descriptor. A
+// reconnecting client keeps previousID if it was issued for this file; a new client passes 0.
+func (f *File) Give(previousID int64) (*os.File, int64, error) {
+	file, err := os.OpenFile(f.path, os.O_RDONLY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return nil, 0, err
+	}
+	if f.ownsID(previousID) {
+		return file, previousID, nil
+	}
+	sequence := f.sequence.Add(1) & sequenceMask
+	return file, f.fileID | f.runID | sequence, nil
+}
+
+func (f *File) ownsID(id int64) bool {
+	return id != 0 && id>>fileIDShift<<fileIDShift == f.fileID
+}
+
+// Present reports whether the client holds the lock on its byte. known is false if the probe fails,
+// if id belongs to another file, or if the current run issued it. Current clients are tracked by
+// their connections, which may still contain unread requests after the process has exited.
+func (f *File) Present(id int64) (alive, known bool) {
+	if !f.ownsID(id) || id&^sequenceMask == f.fileID|f.runID {
+		return false, false
+	}
+	probe := unix.Flock_t{Type: unix.F_WRLCK, Whence: io.SeekStart, Start: id, Len: 1}
+	// Control pins the descriptor. Otherwise a concurrent Close during shutdown could let an
+	// unrelated file reuse it.
+	raw, err := f.file.SyscallConn()
+	if err != nil {
+		return false, false
+	}
+	var probeErr error
+	err = raw.Control(func(fd uintptr) { probeErr = unix.FcntlFlock(fd, unix.F_OFD_GETLK, &probe) })
+	if err != nil || probeErr != nil {
+		return false, false
+	}
+	return probe.Type != unix.F_UNLCK, true
+}
+
+// Close closes the daemon's descriptor. Those passed to clients remain open.
+func (f *File) Close() error { return f.file.Close() }

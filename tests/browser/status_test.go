@@ -33,7 +33,7 @@ func address(t *testing.T, d *harness.Daemon) string {
 func TestAStuckLockIsSeenAndReleased(t *testing.T) {
 	d := harness.StartDaemon(t, "")
 	p := openTab(t, address(t, d))
-	p.await("No lock is held.", true)
+	p.await("No locks are held.", true)
 	d.Dial("s").Ask("lock.acquire", "name", "nightly-report", "token", "t", "script", "/srv/index.php /report")
 	p.await("nightly-report", true) // without a reload
 	p.await("/report", true)
@@ -50,8 +50,8 @@ func TestAStuckLockIsSeenAndReleased(t *testing.T) {
 		t.Errorf("the question took the lock away: %v", err)
 	}
 	p.click("button.danger")
-	p.await("The lock is released.", true)
-	p.await("No lock is held.", true)
+	p.await("Lock released.", true)
+	p.await("No locks are held.", true)
 	p.mustBeQuiet()
 }
 

@@ -10,9 +10,9 @@ import (
 // example is a command of docs/commands.md with its documented output.
 type example struct{ command, output string }
 
-// examples returns the commands of all console blocks. A line that begins with "$ " is a command.
-// The lines after it are its output.
-func examples(t *testing.T) (list []example) {
+// parseExamples extracts the "$ " lines of all console blocks, each with the output that follows
+// it.
+func parseExamples(t *testing.T) (list []example) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/commands.md")
 	if err != nil {
@@ -30,26 +30,26 @@ func examples(t *testing.T) (list []example) {
 	return list
 }
 
-// pattern turns the documented output into a regular expression. "…" matches anything: the rest of
-// an id after some letters, or any lines if it is on a line of its own.
-func pattern(output string) *regexp.Regexp {
+// outputPattern compiles documented output to a regular expression. "…" matches any text within a
+// line or, on a line of its own, any number of lines.
+func outputPattern(output string) *regexp.Regexp {
 	quoted := regexp.QuoteMeta(output)
 	quoted = strings.ReplaceAll(quoted, "\n…\n", "\n(?s:.*\n)?")
 	return regexp.MustCompile("^" + strings.ReplaceAll(quoted, "…", ".*") + "$")
 }
 
-func TestTheExamplesOfTheManualHold(t *testing.T) {
-	h := open(t)
-	h.visit(alice, "", true)
-	h.visit(alice, "", false)
-	list := examples(t)
+func TestDocs_Examples(t *testing.T) {
+	sh := newShell(t)
+	sh.openSession(alice, "", true)
+	sh.openSession(alice, "", false)
+	list := parseExamples(t)
 	if len(list) < 30 {
-		t.Fatalf("docs/commands.md has %d examples; was its form changed?", len(list))
+		t.Fatalf("found only %d examples in docs/commands.md, want at least 30", len(list))
 	}
 	for _, e := range list {
-		r := h.bash("exec 2>&1; " + e.command)
-		if !pattern(e.output).MatchString(r.out) {
-			t.Errorf("$ %s\n%s\nbut docs/commands.md says\n%s", e.command, r.out, e.output)
+		r := sh.bash("exec 2>&1; " + e.command)
+		if !outputPattern(e.output).MatchString(r.out) {
+			t.Errorf("$ %s\n%s\nwant (from docs/commands.md):\n%s", e.command, r.out, e.output)
 		}
 	}
 }

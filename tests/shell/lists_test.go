@@ -25,36 +25,36 @@ type lock struct {
 	}
 }
 
-func (h *shell) locks() (list []lock) {
-	h.t.Helper()
-	r := h.run("locks", "--json")
+func (sh *shell) locks() (list []lock) {
+	sh.t.Helper()
+	r := sh.run("locks", "--json")
 	if err := json.Unmarshal([]byte(r.out), &list); r.code != 0 || err != nil {
-		h.t.Fatalf("locks --json: %s: %v", r, err)
+		sh.t.Fatalf("locks --json: %s: %v", r, err)
 	}
 	return list
 }
 
-// connections returns the daemon's number of connections, including the one for this question.
-func (h *shell) connections() float64 {
-	h.t.Helper()
+// connections returns the daemon's connection count, including the one used for the query.
+func (sh *shell) connections() float64 {
+	sh.t.Helper()
 	var status map[string]any
-	r := h.run("status", "--json")
+	r := sh.run("status", "--json")
 	if err := json.Unmarshal([]byte(r.out), &status); err != nil {
-		h.t.Fatalf("status --json: %s: %v", r, err)
+		sh.t.Fatalf("status --json: %s: %v", r, err)
 	}
 	n, _ := status["connections"].(float64)
 	return n
 }
 
-// visit opens a session. With commit it also writes the session. Without commit the connection
-// keeps the lock until the test ends.
-func (h *shell) visit(id, prefix string, commit bool) {
-	h.t.Helper()
-	c := h.Dial("s")
-	named := []any{"id", id, "prefix", prefix, "token", "t-" + id}
-	opened := c.Ask("session.open", append(named, "script", "/srv/www/cart.php")...)
+// openSession locks a session. With commit, it writes and releases the session; otherwise the lock
+// is held until the test finishes.
+func (sh *shell) openSession(id, prefix string, commit bool) {
+	sh.t.Helper()
+	c := sh.Dial("s")
+	params := []any{"id", id, "prefix", prefix, "token", "t-" + id}
+	opened := c.Ask("session.open", append(params, "script", "/srv/www/cart.php")...)
 	if commit {
-		c.Ask("session.commit", append(named, "fence", harness.Field(h.t, opened, "fence"),
+		c.Ask("session.commit", append(params, "fence", harness.Field(sh.t, opened, "fence"),
 			"data", "cart|i:1;", "ttl_ms", 1_430_000, "release", true)...)
 	}
 }
@@ -68,106 +68,105 @@ const (
 func handleOf(id string) string { return harness.SessionHandle(id) }
 
 func TestSessionsHandle_AcceptsCookieValues(t *testing.T) {
-	h := open(t)
-	h.expect(0, handleOf("a,b")+"\n", "sessions", "handle", "a%2Cb")
-	h.expect(0, `{"handle":"`+handleOf(alice)+`"}`+"\n", "sessions", "handle", alice, "--json")
-	h.expect(2, "", "sessions", "handle", "PHPSESSID="+alice)
+	sh := newShell(t)
+	sh.expect(0, handleOf("a,b")+"\n", "sessions", "handle", "a%2Cb")
+	sh.expect(0, `{"handle":"`+handleOf(alice)+`"}`+"\n", "sessions", "handle", alice, "--json")
+	sh.expect(2, "", "sessions", "handle", "PHPSESSID="+alice)
 }
 
-func TestLocksShowWhoHoldsWhat(t *testing.T) {
-	h := open(t)
-	s, _ := h.holdLock("nightly", "--bucket", "jobs")
-	h.visit(alice, "shop", false)
-	table := h.run("locks")
+func TestLocks_ListsHolders(t *testing.T) {
+	sh := newShell(t)
+	s, _ := sh.holdLock("nightly", "--bucket", "jobs")
+	sh.openSession(alice, "shop", false)
+	table := sh.run("locks")
 	for _, want := range []string{"KIND ", "nightly ", "jobs ", "session ", handleOf(alice), "shop ", "/srv/www/cart.php "} {
 		if !strings.Contains(table.out, want) {
 			t.Errorf("the table lacks %q:\n%s", want, table.out)
 		}
 	}
-	if strings.Contains(table.out, alice) || strings.Contains(h.run("locks", "--json").out, alice) {
-		t.Error("a list shows a whole session id")
+	if strings.Contains(table.out, alice) || strings.Contains(sh.run("locks", "--json").out, alice) {
+		t.Error("listing leaks a session ID")
 	}
-	for _, l := range h.locks() {
+	for _, l := range sh.locks() {
 		switch {
 		case len(l.Holders) != 1 || l.Holders[0].Fence == 0 || l.Holders[0].Token != "":
-			t.Errorf("%v: want one holder with a fence and no token", l)
+			t.Errorf("%v: want one holder with a fencing token and no lock token", l)
 		case l.Kind == "lock" && (l.Name != "nightly" || l.Holders[0].PID != s.cmd.Process.Pid):
 			t.Errorf("%v: want lock nightly of process %d", l, s.cmd.Process.Pid)
 		case l.Kind == "session" && (l.Name != handleOf(alice) || l.Bucket != "shop"):
 			t.Errorf("%v: want alice's session under the prefix shop", l)
 		}
 	}
-	r := h.run("locks", "--limit", "1")
+	r := sh.run("locks", "--limit", "1")
 	if strings.Count(r.out, "\n") != 2 || !strings.Contains(r.err, "first 1") {
 		t.Errorf("--limit 1: %s", r)
 	}
 }
 
-// Names come from scripts, so they must not be able to send control codes to the operator's
-// terminal.
-func TestNamesCannotSteerTheTerminal(t *testing.T) {
-	h := open(t)
-	h.holdLock("\x1b[2Jnice\nline")
-	r := h.run("locks")
+// Lock names are untrusted input.
+func TestLocks_EscapesControlCharacters(t *testing.T) {
+	sh := newShell(t)
+	sh.holdLock("\x1b[2Jnice\nline")
+	r := sh.run("locks")
 	if strings.Contains(r.out, "\x1b") || !strings.Contains(r.out, `"\x1b[2Jnice\nline"`) {
 		t.Fatal(r)
 	}
 }
 
-func TestWatchShowsTheLocksAgainAndAgain(t *testing.T) {
-	h := open(t)
-	s := h.begin("locks", "--watch", "--json", "--interval", "10ms")
+func TestLocks_Watch(t *testing.T) {
+	sh := newShell(t)
+	s := sh.startCLI("locks", "--watch", "--json", "--interval", "10ms")
 	s.expect("[]")
-	h.holdLock("l")
+	sh.holdLock("l")
 	eventually(t, "the lock is shown", func() (bool, string) {
-		line := s.line()
+		line := s.readLine()
 		return strings.Contains(line, `"name":"l"`), line
 	})
 	s.signal(syscall.SIGINT)
-	s.code()
+	s.wait()
 	if sig := s.cmd.ProcessState.Sys().(syscall.WaitStatus).Signal(); sig != syscall.SIGINT {
-		t.Fatalf("it ended by %v, want the interrupt", sig)
+		t.Fatalf("terminated by %v, want SIGINT", sig)
 	}
 }
 
-func TestReleaseByForce(t *testing.T) {
-	h := open(t)
-	h.expect(3, "false\n", "locks", "release", "l", "--force")
-	// This lock is detached.
-	h.Ask("lock.acquire", "name", "l", "token", "t")
-	h.expect(2, "", "locks", "release", "l")
-	h.expect(75, "", "lock", "run", "l", "--", "true")
-	h.expect(0, `{"released":true}`+"\n", "locks", "release", "l", "--force", "--json")
-	h.expect(0, "", "lock", "run", "l", "--", "true")
-	if !strings.Contains(h.Log(), "lock released by force") {
-		t.Error("the daemon's log does not tell")
+func TestLocks_ForceRelease(t *testing.T) {
+	sh := newShell(t)
+	sh.expect(3, "false\n", "locks", "release", "l", "--force")
+	// Acquire a lock that is not bound to a connection.
+	sh.Ask("lock.acquire", "name", "l", "token", "t")
+	sh.expect(2, "", "locks", "release", "l")
+	sh.expect(75, "", "lock", "run", "l", "--", "true")
+	sh.expect(0, `{"released":true}`+"\n", "locks", "release", "l", "--force", "--json")
+	sh.expect(0, "", "lock", "run", "l", "--", "true")
+	if !strings.Contains(sh.Log(), "lock released by force") {
+		t.Error("the forced release was not logged")
 	}
 }
 
-func (h *shell) sessions(args ...string) (ids []string) {
-	h.t.Helper()
+func (sh *shell) sessions(args ...string) (ids []string) {
+	sh.t.Helper()
 	var list []struct {
 		Handle, Prefix string
 		Size           int
 		Locked         bool
 	}
-	r := h.run(append([]string{"sessions", "--json"}, args...)...)
+	r := sh.run(append([]string{"sessions", "--json"}, args...)...)
 	if err := json.Unmarshal([]byte(r.out), &list); r.code != 0 || err != nil {
-		h.t.Fatalf("sessions --json %v: %s: %v", args, r, err)
+		sh.t.Fatalf("sessions --json %v: %s: %v", args, r, err)
 	}
 	for _, s := range list {
 		if s.Size != len("cart|i:1;") {
-			h.t.Errorf("session %s has %d bytes", s.Handle, s.Size)
+			sh.t.Errorf("session %s has %d bytes", s.Handle, s.Size)
 		}
 		ids = append(ids, s.Handle)
 	}
 	return ids
 }
 
-func TestSessionsAreShownWithoutTheirIDs(t *testing.T) {
-	h := open(t)
+func TestSessions_ListsHandlesNotIDs(t *testing.T) {
+	sh := newShell(t)
 	for _, id := range []string{alice, bob, carol} {
-		h.visit(id, "", true)
+		sh.openSession(id, "", true)
 	}
 	for _, c := range []struct {
 		id   []string
@@ -178,11 +177,11 @@ func TestSessionsAreShownWithoutTheirIDs(t *testing.T) {
 		{[]string{"--handle", alice[:16]}, 0},
 		{[]string{"--limit", "2"}, 2},
 	} {
-		if ids := h.sessions(c.id...); len(ids) != c.want {
+		if ids := sh.sessions(c.id...); len(ids) != c.want {
 			t.Errorf("sessions %v lists %v, want %d of them", c.id, ids, c.want)
 		}
 	}
-	r := h.run("sessions")
+	r := sh.run("sessions")
 	for _, id := range []string{alice, bob, carol} {
 		if strings.Contains(r.out, id[:6]) || !strings.Contains(r.out, handleOf(id)) {
 			t.Errorf("%s: the list is\n%s", id, r.out)
@@ -190,26 +189,26 @@ func TestSessionsAreShownWithoutTheirIDs(t *testing.T) {
 	}
 }
 
-func TestReleaseOfASessionByForce(t *testing.T) {
-	h := open(t)
+func TestSessions_ForceRelease(t *testing.T) {
+	sh := newShell(t)
 	for _, id := range []string{alice, bob, carol} {
-		h.visit(id, "shop", false)
+		sh.openSession(id, "shop", false)
 	}
-	h.expect(2, "", "sessions", "release", handleOf(carol))
-	h.expect(3, "false\n", "sessions", "release", handleOf(carol), "--force", "--prefix", "blog")
-	h.expect(0, "true\n", "sessions", "release", handleOf(carol), "--force", "--prefix", "shop")
-	h.expect(3, "false\n", "sessions", "release", handleOf(carol), "--force")
-	h.expect(2, "", "sessions", "release", alice[:6], "--force")
-	h.expect(3, "false\n", "sessions", "release", alice[:16], "--force")
-	h.expect(0, "true\n", "sessions", "release", handleOf(alice), "--force")
-	h.expect(0, "true\n", "sessions", "release", handleOf(bob), "--force")
-	if locks := h.locks(); len(locks) != 0 {
+	sh.expect(2, "", "sessions", "release", handleOf(carol))
+	sh.expect(3, "false\n", "sessions", "release", handleOf(carol), "--force", "--prefix", "blog")
+	sh.expect(0, "true\n", "sessions", "release", handleOf(carol), "--force", "--prefix", "shop")
+	sh.expect(3, "false\n", "sessions", "release", handleOf(carol), "--force")
+	sh.expect(2, "", "sessions", "release", alice[:6], "--force")
+	sh.expect(3, "false\n", "sessions", "release", alice[:16], "--force")
+	sh.expect(0, "true\n", "sessions", "release", handleOf(alice), "--force")
+	sh.expect(0, "true\n", "sessions", "release", handleOf(bob), "--force")
+	if locks := sh.locks(); len(locks) != 0 {
 		t.Fatalf("still held: %v", locks)
 	}
-	log := h.Log()
-	// There is at most one line in ten seconds.
+	log := sh.Log()
+	// The message is rate-limited to one every ten seconds.
 	if n := strings.Count(log, "lock released by force"); n < 1 || n > 2 {
-		t.Errorf("the log has %d lines of 3 releases", n)
+		t.Errorf("got %d log lines for 3 releases, want 1 or 2", n)
 	}
 	for _, id := range []string{alice, bob, carol} {
 		if strings.Contains(log, id[:6]) {
@@ -218,33 +217,33 @@ func TestReleaseOfASessionByForce(t *testing.T) {
 	}
 }
 
-func TestSessionsAreEnded(t *testing.T) {
-	h := open(t)
+func TestSessions_End(t *testing.T) {
+	sh := newShell(t)
 	for _, id := range []string{alice, bob, carol} {
-		h.visit(id, "", true)
+		sh.openSession(id, "", true)
 	}
-	h.visit(carol, "shop", true)
-	for _, wrong := range [][]string{nil, {handleOf(alice), "--all"}, {"--label", ""}, {"--label", "l", "--all"}} {
-		h.expect(2, "", append([]string{"sessions", "end"}, wrong...)...)
+	sh.openSession(carol, "shop", true)
+	for _, args := range [][]string{nil, {handleOf(alice), "--all"}, {"--label", ""}, {"--label", "l", "--all"}} {
+		sh.expect(2, "", append([]string{"sessions", "end"}, args...)...)
 	}
-	h.expect(2, "", "sessions", "end", alice[:6])
-	h.expect(0, "1\n", "sessions", "end", handleOf(alice))
-	h.expect(3, "0\n", "sessions", "end", handleOf(alice))
-	h.expect(0, "1\n", "sessions", "end", handleOf(bob))
-	h.expect(0, `{"ended":1}`+"\n", "sessions", "end", "--prefix", "shop", "--json")
-	h.expect(0, "1\n", "sessions", "end", "--all")
-	if ids := h.sessions(); len(ids) != 0 {
-		t.Errorf("left are %v", ids)
+	sh.expect(2, "", "sessions", "end", alice[:6])
+	sh.expect(0, "1\n", "sessions", "end", handleOf(alice))
+	sh.expect(3, "0\n", "sessions", "end", handleOf(alice))
+	sh.expect(0, "1\n", "sessions", "end", handleOf(bob))
+	sh.expect(0, `{"ended":1}`+"\n", "sessions", "end", "--prefix", "shop", "--json")
+	sh.expect(0, "1\n", "sessions", "end", "--all")
+	if ids := sh.sessions(); len(ids) != 0 {
+		t.Errorf("remaining sessions: %v", ids)
 	}
 }
 
-func TestTabOffersWhatThereIs(t *testing.T) {
-	h := open(t)
-	h.expect(0, "true\n", "kv", "set", "page:front", "x")
-	h.expect(0, "true\n", "kv", "set", "page:\nodd", "x")
-	h.holdLock("nightly")
-	h.holdLock("weekly", "--bucket", "jobs")
-	h.visit(carol, "", false)
+func TestCompletion(t *testing.T) {
+	sh := newShell(t)
+	sh.expect(0, "true\n", "kv", "set", "page:front", "x")
+	sh.expect(0, "true\n", "kv", "set", "page:\nodd", "x")
+	sh.holdLock("nightly")
+	sh.holdLock("weekly", "--bucket", "jobs")
+	sh.openSession(carol, "", false)
 	const noFiles = ":4\n"
 	for _, c := range []struct {
 		typed []string
@@ -259,15 +258,15 @@ func TestTabOffersWhatThereIs(t *testing.T) {
 		{[]string{"sessions", "release", handleOf(carol)[:2]}, handleOf(carol) + "\n" + noFiles},
 		{[]string{"sessions", "release", "x"}, noFiles},
 	} {
-		h.expect(0, c.want, append([]string{"__complete"}, c.typed...)...)
+		sh.expect(0, c.want, append([]string{"__complete"}, c.typed...)...)
 	}
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		if r := h.run("completion", shell); r.code != 0 || !strings.Contains(r.out, "coatcheck") {
+		if r := sh.run("completion", shell); r.code != 0 || !strings.Contains(r.out, "coatcheck") {
 			t.Errorf("completion %s: %s", shell, r)
 		}
 	}
-	r := h.bash(fmt.Sprintf("source <(%s completion bash) && complete -p coatcheck", harness.Program))
+	r := sh.bash(fmt.Sprintf("source <(%s completion bash) && complete -p coatcheck", harness.Program))
 	if !strings.Contains(r.out, "__start_coatcheck") {
-		t.Errorf("bash does not take the completion: %s", r)
+		t.Errorf("bash did not load the completion script: %s", r)
 	}
 }

@@ -10,30 +10,30 @@ import (
 	"testing"
 )
 
-// holdLock runs child under a lock. It returns when the child is running, with its pid.
-func (h *shell) holdLock(args ...string) (s *started, pid int) {
-	h.t.Helper()
-	return h.holdWith(self(h.t), args...)
+// holdLock starts the helper process under lock run, and returns its PID once it is ready.
+func (sh *shell) holdLock(args ...string) (s *process, pid int) {
+	sh.t.Helper()
+	return sh.holdLockWith(childCommand(sh.t), args...)
 }
 
-func (h *shell) holdWith(command []string, args ...string) (s *started, pid int) {
-	h.t.Helper()
-	s = h.begin(append(append(append([]string{"lock", "run"}, args...), "--"), command...)...)
-	if _, err := fmt.Sscanf(s.line(), "ready %d", &pid); err != nil {
-		h.t.Fatal(err)
+func (sh *shell) holdLockWith(command []string, args ...string) (s *process, pid int) {
+	sh.t.Helper()
+	s = sh.startCLI(append(append(append([]string{"lock", "run"}, args...), "--"), command...)...)
+	if _, err := fmt.Sscanf(s.readLine(), "ready %d", &pid); err != nil {
+		sh.t.Fatal(err)
 	}
 	return s, pid
 }
 
-func TestTheExitCodeIsTheCommands(t *testing.T) {
-	h := open(t)
+func TestLockRun_PropagatesIOAndExitCode(t *testing.T) {
+	sh := newShell(t)
 	last := uint64(0)
-	for range 3 { // its streams are the command's too, and the fence grows
-		r := h.runWith("in\x00", "lock", "run", "nightly", "--", "sh", "-c", "cat; echo err >&2; echo $COATCHECK_LOCK $COATCHECK_FENCING_TOKEN")
-		number, named := strings.CutPrefix(strings.TrimSpace(r.out), "in\x00nightly ")
+	for range 3 { // stdio is inherited and the fencing token increases
+		r := sh.runWithInput("in\x00", "lock", "run", "nightly", "--", "sh", "-c", "cat; echo err >&2; echo $COATCHECK_LOCK $COATCHECK_FENCING_TOKEN")
+		number, hasPrefix := strings.CutPrefix(strings.TrimSpace(r.out), "in\x00nightly ")
 		fence, err := strconv.ParseUint(number, 10, 63)
-		if r.code != 0 || !named || r.err != "err\n" || err != nil || fence <= last {
-			t.Fatalf("%s; want a fence above %d", r, last)
+		if r.code != 0 || !hasPrefix || r.err != "err\n" || err != nil || fence <= last {
+			t.Fatalf("%s; want a fencing token above %d", r, last)
 		}
 		last = fence
 	}
@@ -48,18 +48,18 @@ func TestTheExitCodeIsTheCommands(t *testing.T) {
 		{[]string{"sh", "-c", "kill -TERM $$"}, 128 + int(syscall.SIGTERM)},
 		{[]string{"./no-such-command"}, 127},
 		{[]string{"no-such-command"}, 127},
-		{[]string{h.Dir}, 126},
+		{[]string{sh.Dir}, 126},
 	} {
-		r := h.run(append([]string{"lock", "run", "l", "--"}, c.command...)...)
+		r := sh.run(append([]string{"lock", "run", "l", "--"}, c.command...)...)
 		if r.code != c.code {
 			t.Errorf("%v: %s; want exit %d", c.command, r, c.code)
 		}
-		h.expect(3, "false\n", "locks", "release", "l", "--force") // nothing is left behind
+		sh.expect(3, "false\n", "locks", "release", "l", "--force") // already released
 	}
 }
 
-func TestWrongCommandLinesOfLockRun(t *testing.T) {
-	h := open(t)
+func TestLockRun_UsageErrors(t *testing.T) {
+	sh := newShell(t)
 	for _, args := range [][]string{
 		{},
 		{"l"},
@@ -72,171 +72,171 @@ func TestWrongCommandLinesOfLockRun(t *testing.T) {
 		{"l", "--wait", "-1s", "--", "true"},
 		{"l", "--no-such-flag", "--", "true"},
 	} {
-		h.expect(64, "", append([]string{"lock", "run"}, args...)...)
+		sh.expect(64, "", append([]string{"lock", "run"}, args...)...)
 	}
-	h.expect(69, "", "lock", "run", "l", "--socket", h.Dir+"/nobody", "--", "true")
+	sh.expect(69, "", "lock", "run", "l", "--socket", sh.Dir+"/nobody", "--", "true")
 }
 
-func TestATakenLockIsToldWithItsHolder(t *testing.T) {
-	h := open(t)
-	s, _ := h.holdLock("nightly")
-	r := h.expect(75, "", "lock", "run", "nightly", "--", "echo", "started")
-	if want := fmt.Sprintf("coatcheck: lock nightly is taken: process %d (coatcheck/dev env) has held it for ", s.cmd.Process.Pid); !strings.HasPrefix(r.err, want) {
+func TestLockRun_BusyReportsHolder(t *testing.T) {
+	sh := newShell(t)
+	s, _ := sh.holdLock("nightly")
+	r := sh.expect(75, "", "lock", "run", "nightly", "--", "echo", "started")
+	if want := fmt.Sprintf("coatcheck: lock nightly is busy: held by PID %d (coatcheck/dev env) for ", s.cmd.Process.Pid); !strings.HasPrefix(r.err, want) {
 		t.Errorf("the error is %q, want it to begin with %q", r.err, want)
 	}
-	h.expect(0, "started\n", "lock", "run", "nightly", "--bucket", "other", "--", "echo", "started")
+	sh.expect(0, "started\n", "lock", "run", "nightly", "--bucket", "other", "--", "echo", "started")
 	s.in.Close()
-	if code := s.code(); code != 0 {
+	if code := s.wait(); code != 0 {
 		t.Errorf("the holder exited with %d, want 0", code)
 	}
-	h.expect(0, "started\n", "lock", "run", "nightly", "--", "echo", "started")
+	sh.expect(0, "started\n", "lock", "run", "nightly", "--", "echo", "started")
 }
 
-func TestAWaitGoesOnWithTheNextDaemon(t *testing.T) {
-	h := open(t, "data = 'DIR/data'")
-	holder, _ := h.holdLock("l")
-	h.expect(75, "", "lock", "run", "l", "--wait", "60ms", "--", "true")
-	waiter := h.begin("lock", "run", "l", "--wait", "1h", "--", "echo", "granted")
+func TestLockRun_WaitSurvivesRestart(t *testing.T) {
+	sh := newShell(t, "data = 'DIR/data'")
+	holder, _ := sh.holdLock("l")
+	sh.expect(75, "", "lock", "run", "l", "--wait", "60ms", "--", "true")
+	waiter := sh.startCLI("lock", "run", "l", "--wait", "1h", "--", "echo", "granted")
 	for range 2 {
 		eventually(t, "a process waits for the lock", func() (bool, string) {
-			r := h.run("locks", "--json")
+			r := sh.run("locks", "--json")
 			return strings.Contains(r.out, `"waiters":1`), r.String()
 		})
-		h.Restart()
+		sh.Restart()
 	}
 	holder.in.Close()
 	waiter.expect("granted")
-	if code := waiter.code(); code != 0 {
+	if code := waiter.wait(); code != 0 {
 		t.Fatalf("the waiter exited with %d, want 0", code)
 	}
 }
 
-func TestSlotsOfALock(t *testing.T) {
-	h := open(t)
-	h.holdLock("l", "--slots", "2")
-	second, _ := h.holdLock("l", "--slots", "2")
-	h.expect(75, "", "lock", "run", "l", "--slots", "2", "--", "echo", "third")
+func TestLockRun_Semaphore(t *testing.T) {
+	sh := newShell(t)
+	sh.holdLock("l", "--slots", "2")
+	second, _ := sh.holdLock("l", "--slots", "2")
+	sh.expect(75, "", "lock", "run", "l", "--slots", "2", "--", "echo", "third")
 	second.in.Close()
-	h.expect(0, "free\n", "lock", "run", "l", "--slots", "2", "--wait", "1m", "--", "echo", "free")
+	sh.expect(0, "free\n", "lock", "run", "l", "--slots", "2", "--wait", "1m", "--", "echo", "free")
 }
 
-// This tests the promise "a dead holder frees at once" for lock run.
-func TestADeadHolderFreesAtOnce(t *testing.T) {
-	h := open(t)
-	s, pid := h.holdLock("l", "--lease", "1h")
+// Covers the crash release guarantee for lock run.
+func TestLockRun_CrashRelease(t *testing.T) {
+	sh := newShell(t)
+	s, pid := sh.holdLock("l", "--lease", "1h")
 	s.signal(syscall.SIGKILL)
-	eventually(t, "the lock is free, an hour before its lease ends", func() (bool, string) {
-		r := h.run("lock", "run", "l", "--", "true")
+	eventually(t, "the lock is released before its lease expires", func() (bool, string) {
+		r := sh.run("lock", "run", "l", "--", "true")
 		return r.code == 0, r.String()
 	})
 	s.expect("signal 15") // the command must not continue as if it held the lock
 	s.in.Close()
 	for line := range s.lines { // the kernel may send the signal once for each dead thread
 		if line != "signal 15" {
-			t.Fatalf("the command printed %q, want nothing but its signal", line)
+			t.Fatalf("the command printed %q, want only SIGTERM", line)
 		}
 	}
-	eventually(t, "the command has gone", func() (bool, string) {
+	eventually(t, "the command has exited", func() (bool, string) {
 		err := syscall.Kill(pid, 0)
-		return err == syscall.ESRCH || zombie(pid), fmt.Sprint(err)
+		return err == syscall.ESRCH || isZombie(pid), fmt.Sprint(err)
 	})
 }
 
-// zombie reports whether a process has ended and its parent has not waited for it. In some
-// containers no process does that.
-func zombie(pid int) bool {
+// isZombie reports whether a process has exited but not been reaped, as happens in containers
+// without an init process.
+func isZombie(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, state, found := strings.Cut(string(stat), ") ")
 	return err == nil && found && strings.HasPrefix(state, "Z")
 }
 
-// Two hosts with two crontab lines each start the same job at the same time, fifty times.
-func TestOfRacingCronsOneRuns(t *testing.T) {
-	h := open(t)
+// Simulates the same cron job starting four times concurrently.
+func TestLockRun_MutualExclusion(t *testing.T) {
+	sh := newShell(t)
 	for round := range 50 {
-		var racers [4]*started
+		var racers [4]*process
 		for i := range racers {
-			racers[i] = h.begin(append([]string{"lock", "run", "cron", "--"}, self(t)...)...)
+			racers[i] = sh.startCLI(append([]string{"lock", "run", "cron", "--"}, childCommand(t)...)...)
 		}
-		var winners []*started
+		var winners []*process
 		for _, r := range racers {
-			// The winner holds the lock until the others have been told that it is taken.
-			if line, started := <-r.lines; started {
+			// The winner holds the lock until all others have exited.
+			if line, ok := <-r.lines; ok {
 				if !strings.HasPrefix(line, "ready ") {
 					t.Fatalf("round %d: a command printed %q", round, line)
 				}
 				winners = append(winners, r)
-			} else if code := r.code(); code != 75 {
-				t.Fatalf("round %d: a loser exited with %d, want 75; it said %s", round, code, r.err.String())
+			} else if code := r.wait(); code != 75 {
+				t.Fatalf("round %d: a loser exited with %d, want 75; stderr: %s", round, code, r.err.String())
 			}
 		}
 		if len(winners) != 1 {
 			t.Fatalf("round %d: %d commands run, want 1", round, len(winners))
 		}
 		winners[0].in.Close()
-		if code := winners[0].code(); code != 0 {
+		if code := winners[0].wait(); code != 0 {
 			t.Fatalf("round %d: the winner exited with %d", round, code)
 		}
 	}
 }
 
-func TestSignalsReachTheCommand(t *testing.T) {
-	h := open(t)
-	s, _ := h.holdLock("l")
+func TestLockRun_ForwardsSignals(t *testing.T) {
+	sh := newShell(t)
+	s, _ := sh.holdLock("l")
 	for _, sig := range []syscall.Signal{
 		syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH,
 	} {
 		s.signal(sig)
 		s.expect(fmt.Sprint("signal ", int(sig)))
 	}
-	h.expect(75, "", "lock", "run", "l", "--", "true")
+	sh.expect(75, "", "lock", "run", "l", "--", "true")
 	s.in.Close()
-	if code := s.code(); code != 0 {
+	if code := s.wait(); code != 0 {
 		t.Fatalf("exit code %d, want 0", code)
 	}
-	s.silent()
+	s.expectEOF()
 }
 
-// Signals that nohup makes the shell ignore must stay ignored.
-func TestIgnoredSignalsStayIgnored(t *testing.T) {
-	h := open(t)
-	r := h.bash(`trap "" HUP; coatcheck lock run l -- sh -c 'kill -HUP $$ $PPID; echo alive'`)
-	h.check(r, 0, "alive\n", "a command that ignores HUP")
+// nohup relies on ignored signals being inherited.
+func TestLockRun_PreservesIgnoredSignals(t *testing.T) {
+	sh := newShell(t)
+	r := sh.bash(`trap "" HUP; coatcheck lock run l -- sh -c 'kill -HUP $$ $PPID; echo alive'`)
+	sh.check(r, 0, "alive\n", "a command that ignores HUP")
 }
 
-func TestALostLockEndsTheCommand(t *testing.T) {
-	h := open(t)
-	s, _ := h.holdLock("l")
-	h.expect(0, "true\n", "locks", "release", "l", "--force")
-	next, _ := h.holdLock("l") // the next holder does not wait for the end of the last command
+func TestLockRun_TerminatesCommandOnLockLoss(t *testing.T) {
+	sh := newShell(t)
+	s, _ := sh.holdLock("l")
+	sh.expect(0, "true\n", "locks", "release", "l", "--force")
+	next, _ := sh.holdLock("l") // granted while the previous command is still running
 	s.expect("signal 15")
 	s.in.Close()
-	if code := s.code(); code != 76 {
+	if code := s.wait(); code != 76 {
 		t.Fatalf("exit code %d, want 76", code)
 	}
-	if want := "coatcheck: lock l was lost before the command ended: an operator released it, or its lease ended\n"; !strings.HasSuffix(s.err.String(), want) {
+	if want := "coatcheck: lock l was lost while the command was running: it was revoked or its lease expired\n"; !strings.HasSuffix(s.err.String(), want) {
 		t.Fatalf("the error is %q, want it to end with %q", s.err.String(), want)
 	}
 	next.in.Close()
-	if code := next.code(); code != 0 {
+	if code := next.wait(); code != 0 {
 		t.Fatalf("the next holder exited with %d, want 0", code)
 	}
-	// The loss must be reported even if it happens just before the command ends.
-	r := h.run("lock", "run", "l", "--", "sh", "-c", "coatcheck locks release l --force")
-	h.check(r, 76, "true\n", "a command that loses its lock and ends")
+	// The loss must be reported even if it happens just before the command exits.
+	r := sh.run("lock", "run", "l", "--", "sh", "-c", "coatcheck locks release l --force")
+	sh.check(r, 76, "true\n", "a command that loses its lock and exits")
 }
 
-func TestACommandThatStaysIsKilledWithWhatItStarted(t *testing.T) {
-	h := open(t)
-	helper := filepath.Join(h.Dir, "helper")
+func TestLockRun_KillsProcessGroupAfterGrace(t *testing.T) {
+	sh := newShell(t)
+	helper := filepath.Join(sh.Dir, "helper")
 	script := `trap "" TERM; (echo $BASHPID > ` + helper + `; exec sleep 1000) & echo ready $$; while :; do wait; done`
-	s, pid := h.holdWith([]string{"bash", "-c", script}, "l", "--grace", "50ms")
+	s, pid := sh.holdLockWith([]string{"bash", "-c", script}, "l", "--grace", "50ms")
 	eventually(t, "the helper runs", func() (bool, string) {
 		content, err := os.ReadFile(helper)
 		return strings.HasSuffix(string(content), "\n"), fmt.Sprint(err)
 	})
-	h.expect(0, "true\n", "locks", "release", "l", "--force")
-	if code := s.code(); code != 76 {
+	sh.expect(0, "true\n", "locks", "release", "l", "--force")
+	if code := s.wait(); code != 76 {
 		t.Fatalf("exit code %d, want 76", code)
 	}
 	content, err := os.ReadFile(helper)
@@ -248,91 +248,89 @@ func TestACommandThatStaysIsKilledWithWhatItStarted(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, pid := range []int{pid, helperPID} {
-		eventually(t, "the command and its helper have gone", func() (bool, string) {
+		eventually(t, "the command and its helper have exited", func() (bool, string) {
 			err := syscall.Kill(pid, 0)
-			return err == syscall.ESRCH || zombie(pid), fmt.Sprint(pid, err)
+			return err == syscall.ESRCH || isZombie(pid), fmt.Sprint(pid, err)
 		})
 	}
 }
 
-// TestALossOfTheDaemonIsALoss: a daemon that does not answer for a whole lease, or has forgotten
-// the lock, may give it to another client.
-func TestALossOfTheDaemonIsALoss(t *testing.T) {
-	for what, c := range map[string]struct {
-		lease string
-		act   func(*shell)
+// In each of these cases, the daemon may grant the lock to another client.
+func TestLockRun_DaemonFailureLosesLock(t *testing.T) {
+	for name, c := range map[string]struct {
+		lease  string
+		inject func(*shell)
 	}{
-		"it is dead":       {"1s", func(h *shell) { h.Kill() }},
-		"it stands still":  {"1s", func(h *shell) { h.Pause(h.t) }},
-		"it has forgotten": {"1h", func(h *shell) { h.Restart() }},
+		"killed":                        {"1s", func(sh *shell) { sh.Kill() }},
+		"paused":                        {"1s", func(sh *shell) { sh.Pause(sh.t) }},
+		"restarted without persistence": {"1h", func(sh *shell) { sh.Restart() }},
 	} {
-		t.Run(what, func(t *testing.T) {
-			h := open(t)
-			s, _ := h.holdLock("l", "--lease", c.lease)
-			c.act(h)
+		t.Run(name, func(t *testing.T) {
+			sh := newShell(t)
+			s, _ := sh.holdLock("l", "--lease", c.lease)
+			c.inject(sh)
 			s.expect("signal 15")
-			if what == "it stands still" {
-				h.Resume()
+			if name == "paused" {
+				sh.Resume()
 			}
 			s.in.Close()
-			if code := s.code(); code != 76 {
+			if code := s.wait(); code != 76 {
 				t.Fatalf("exit code %d, want 76", code)
 			}
 		})
 	}
 }
 
-func TestADaemonThatComesBackStillHasTheLock(t *testing.T) {
-	for _, end := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-		t.Run(end.String(), func(t *testing.T) {
-			h := open(t, "data = 'DIR/data'")
-			s, _ := h.holdLock("l", "--lease", "1h")
-			fence := h.locks()[0].Holders[0].Fence
-			h.Signal(end)
-			h.Wait()
-			h.Start()
-			eventually(t, "the command has taken its lock up again", func() (bool, string) {
-				held := h.locks()
-				return len(held) == 1 && held[0].Holders[0].Fence == fence && h.connections() > 1, fmt.Sprint(held)
+func TestLockRun_LockSurvivesRestart(t *testing.T) {
+	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+		t.Run(sig.String(), func(t *testing.T) {
+			sh := newShell(t, "data = 'DIR/data'")
+			s, _ := sh.holdLock("l", "--lease", "1h")
+			fence := sh.locks()[0].Holders[0].Fence
+			sh.Signal(sig)
+			sh.Wait()
+			sh.Start()
+			eventually(t, "lock run has reattached to its lock", func() (bool, string) {
+				held := sh.locks()
+				return len(held) == 1 && held[0].Holders[0].Fence == fence && sh.connections() > 1, fmt.Sprint(held)
 			})
-			h.expect(75, "", "lock", "run", "l", "--", "true")
+			sh.expect(75, "", "lock", "run", "l", "--", "true")
 			s.signal(syscall.SIGUSR1)
-			s.expect("signal 10") // and none before it
+			s.expect("signal 10") // not preceded by SIGTERM
 			s.signal(syscall.SIGKILL)
-			eventually(t, "the lock is free, an hour before its lease ends", func() (bool, string) {
-				return len(h.locks()) == 0, fmt.Sprint(h.locks())
+			eventually(t, "the lock is released before its lease expires", func() (bool, string) {
+				return len(sh.locks()) == 0, fmt.Sprint(sh.locks())
 			})
 		})
 	}
 }
 
-// TestAHolderThatDiesWithTheDaemonLeavesNothing: the journal restores the lock, and the daemon then
-// frees it.
-func TestAHolderThatDiesWithTheDaemonLeavesNothing(t *testing.T) {
-	h := open(t, "data = 'DIR/data'")
-	s, _ := h.holdLock("l", "--lease", "1h")
-	h.Kill()
+// The journal restores the lock, but the daemon must detect that its holder is dead.
+func TestLockRun_ReleasesOrphanedLockAfterRestart(t *testing.T) {
+	sh := newShell(t, "data = 'DIR/data'")
+	s, _ := sh.holdLock("l", "--lease", "1h")
+	sh.Kill()
 	s.signal(syscall.SIGKILL)
-	s.in.Close() // the command ends, too
-	s.code()
-	h.Start()
-	if held := h.locks(); len(held) != 1 {
-		t.Fatalf("the lock did not come back: %v", held)
+	s.in.Close() // let the child exit
+	s.wait()
+	sh.Start()
+	if held := sh.locks(); len(held) != 1 {
+		t.Fatalf("the lock was not restored: %v", held)
 	}
-	h.expect(0, "", "lock", "run", "l", "--", "true")
+	sh.expect(0, "", "lock", "run", "l", "--", "true")
 }
 
 // lock.max_hold limits only session locks.
-func TestALongCommandOutlivesTheLongestHold(t *testing.T) {
-	h := open(t, "lock.max_hold = '2s'")
-	s, _ := h.holdLock("l", "--lease", "2s")
-	eventually(t, "the lock has been held for twice the longest hold", func() (bool, string) {
-		locks := h.locks()
+func TestLockRun_IgnoresMaxHold(t *testing.T) {
+	sh := newShell(t, "lock.max_hold = '2s'")
+	s, _ := sh.holdLock("l", "--lease", "2s")
+	eventually(t, "the lock has been held for twice lock.max_hold", func() (bool, string) {
+		locks := sh.locks()
 		if len(locks) != 1 || len(locks[0].Holders) != 1 {
 			t.Fatalf("the lock is lost: %v", locks)
 		}
 		return locks[0].Holders[0].HeldMs > 4000, fmt.Sprint(locks)
 	})
 	s.signal(syscall.SIGKILL)
-	eventually(t, "the lock is free", func() (bool, string) { return len(h.locks()) == 0, fmt.Sprint(h.locks()) })
+	eventually(t, "the lock is free", func() (bool, string) { return len(sh.locks()) == 0, fmt.Sprint(sh.locks()) })
 }

@@ -1,5 +1,4 @@
-// Package shell tests the operator's commands with the real binary, which is both the daemon and
-// the command. It checks their output and exit codes.
+// Package shell tests the output and exit codes of the CLI against a real daemon.
 package shell
 
 import (
@@ -20,26 +19,24 @@ import (
 
 func TestMain(m *testing.M) {
 	if os.Getenv("COATCHECK_TEST_CHILD") != "" {
-		child()
+		runChild()
 		return
 	}
-	// Under nohup, or in the background of a script, a process starts with some signals ignored.
-	// The programs that the tests start would inherit that. If this process catches the signals,
-	// they have their default effect in those programs.
+	// Ignored signals (from nohup or a background job) are inherited across exec, whereas caught
+	// signals are reset. Catch them so that child processes get the default disposition.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT)
 	os.Exit(harness.Main(m))
 }
 
-// child is the command that runs under a lock: this test binary, started again. It prints "ready"
-// and the number of each signal that it receives. It ends at the end of its input. It does not
-// catch SIGPIPE and the signals of the Go runtime.
-func child() {
+// runChild is the helper process for lock run tests. It prints "ready" and its PID, then the number
+// of each signal it receives, and exits when its standard input closes.
+func runChild() {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT,
 		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH)
-	over := make(chan struct{})
+	eof := make(chan struct{})
 	go func() {
-		defer close(over)
+		defer close(eof)
 		bufio.NewReader(os.Stdin).ReadString(0)
 	}()
 	fmt.Println("ready", os.Getpid())
@@ -47,14 +44,14 @@ func child() {
 		select {
 		case s := <-signals:
 			fmt.Println("signal", int(s.(syscall.Signal)))
-		case <-over:
+		case <-eof:
 			return
 		}
 	}
 }
 
-// self returns the command line that runs child.
-func self(t *testing.T) []string {
+// childCommand returns the command line that re-executes the test binary as runChild.
+func childCommand(t *testing.T) []string {
 	t.Helper()
 	path, err := os.Executable()
 	if err != nil {
@@ -63,26 +60,24 @@ func self(t *testing.T) []string {
 	return []string{"env", "COATCHECK_TEST_CHILD=1", path}
 }
 
-// shell runs commands beside a daemon, in the daemon's directory.
+// shell runs CLI commands against a daemon, in the daemon's directory.
 type shell struct {
 	*harness.Daemon
 	t *testing.T
 }
 
-// open starts a daemon with these settings. The test runs beside others.
-func open(t *testing.T, settings ...string) *shell {
+// newShell marks the test as parallel and starts a daemon with the given TOML lines.
+func newShell(t *testing.T, settings ...string) *shell {
 	t.Helper()
 	t.Parallel()
 	return &shell{harness.StartDaemon(t, strings.Join(settings, "\n")), t}
 }
 
-// env returns the environment of the commands: that of the tests without coatcheck's settings, and
-// the socket. coatcheck is on the PATH.
-func (h *shell) env() []string {
-	return append(harness.Environment(), "COATCHECK_SOCKET="+h.Socket(), "PATH="+harness.Dir+":"+os.Getenv("PATH"))
+// env returns a clean environment that selects the test daemon and has coatcheck on its PATH.
+func (sh *shell) env() []string {
+	return append(harness.Environment(), "COATCHECK_SOCKET="+sh.Socket(), "PATH="+harness.Dir+":"+os.Getenv("PATH"))
 }
 
-// result is the result of a command.
 type result struct {
 	out, err string
 	code     int
@@ -90,99 +85,99 @@ type result struct {
 
 func (r result) String() string { return fmt.Sprintf("exit %d, out %q, err %q", r.code, r.out, r.err) }
 
-func (h *shell) command(args ...string) *exec.Cmd {
+func (sh *shell) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(harness.Program, args...)
-	cmd.Env, cmd.Dir = h.env(), h.Dir
+	cmd.Env, cmd.Dir = sh.env(), sh.Dir
 	return cmd
 }
 
-// run runs a command of coatcheck.
-func (h *shell) run(args ...string) result {
-	h.t.Helper()
-	return h.finish(h.command(args...))
+// run runs coatcheck to completion.
+func (sh *shell) run(args ...string) result {
+	sh.t.Helper()
+	return sh.runCommand(sh.command(args...))
 }
 
-// runWith runs a command of coatcheck with an input.
-func (h *shell) runWith(input string, args ...string) result {
-	h.t.Helper()
-	cmd := h.command(args...)
+// runWithInput is like run, with the given standard input.
+func (sh *shell) runWithInput(input string, args ...string) result {
+	sh.t.Helper()
+	cmd := sh.command(args...)
 	cmd.Stdin = strings.NewReader(input)
-	return h.finish(cmd)
+	return sh.runCommand(cmd)
 }
 
 // bash runs a line of bash, with coatcheck on its PATH.
-func (h *shell) bash(line string) result {
-	h.t.Helper()
+func (sh *shell) bash(line string) result {
+	sh.t.Helper()
 	cmd := exec.Command("bash", "-c", line)
-	cmd.Env, cmd.Dir = h.env(), h.Dir
-	return h.finish(cmd)
+	cmd.Env, cmd.Dir = sh.env(), sh.Dir
+	return sh.runCommand(cmd)
 }
 
-func (h *shell) finish(cmd *exec.Cmd) result {
-	h.t.Helper()
+func (sh *shell) runCommand(cmd *exec.Cmd) result {
+	sh.t.Helper()
 	var out, errOut bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	if err := cmd.Start(); err != nil {
-		h.t.Fatal(err)
+		sh.t.Fatal(err)
 	}
-	stop := time.AfterFunc(limit, func() { cmd.Process.Kill() })
+	stop := time.AfterFunc(waitTimeout, func() { cmd.Process.Kill() })
 	defer stop.Stop()
 	if err := cmd.Wait(); err != nil && cmd.ProcessState == nil {
-		h.t.Fatal(err)
+		sh.t.Fatal(err)
 	}
 	return result{out.String(), errOut.String(), cmd.ProcessState.ExitCode()}
 }
 
 // expect fails the test unless the command exits with this code and prints exactly this output.
-func (h *shell) expect(code int, out string, args ...string) result {
-	h.t.Helper()
-	r := h.run(args...)
-	h.check(r, code, out, args)
+func (sh *shell) expect(code int, out string, args ...string) result {
+	sh.t.Helper()
+	r := sh.run(args...)
+	sh.check(r, code, out, args)
 	return r
 }
 
-func (h *shell) check(r result, code int, out string, what any) {
-	h.t.Helper()
+func (sh *shell) check(r result, code int, out string, name any) {
+	sh.t.Helper()
 	if r.code != code || r.out != out {
-		h.t.Fatalf("%v: %s; want exit %d, out %q", what, r, code, out)
+		sh.t.Fatalf("%v: %s; want exit %d, out %q", name, r, code, out)
 	}
 }
 
-// limit is the time limit for every wait.
-const limit = harness.Patience
+// waitTimeout bounds every wait in this package.
+const waitTimeout = harness.Patience
 
-func eventually(t *testing.T, what string, condition func() (holds bool, seen string)) {
+func eventually(t *testing.T, name string, condition func() (holds bool, seen string)) {
 	t.Helper()
-	harness.Eventually(t, limit, what, condition)
+	harness.Eventually(t, waitTimeout, name, condition)
 }
 
-// started is a command that is running.
-type started struct {
+// process is a command running in the background.
+type process struct {
 	t     *testing.T
 	cmd   *exec.Cmd
 	in    interface{ Close() error }
-	lines chan string // of its output; closed at the end of the output
+	lines chan string // standard output; closed at EOF
 	err   harness.Buffer
 }
 
-// begin starts a command of coatcheck.
-func (h *shell) begin(args ...string) *started { return h.beginCommand(h.command(args...)) }
+// startCLI starts coatcheck in the background.
+func (sh *shell) startCLI(args ...string) *process { return sh.startCommand(sh.command(args...)) }
 
-func (h *shell) beginCommand(cmd *exec.Cmd) *started {
-	h.t.Helper()
-	s := &started{t: h.t, cmd: cmd, lines: make(chan string, 1024)}
+func (sh *shell) startCommand(cmd *exec.Cmd) *process {
+	sh.t.Helper()
+	s := &process{t: sh.t, cmd: cmd, lines: make(chan string, 1024)}
 	in, err := cmd.StdinPipe()
 	if err != nil {
-		h.t.Fatal(err)
+		sh.t.Fatal(err)
 	}
 	s.in = in
-	out, w, err := os.Pipe() // not StdoutPipe: Wait would not wait for its end
+	out, w, err := os.Pipe() // Wait would close a StdoutPipe before it is drained
 	if err != nil {
-		h.t.Fatal(err)
+		sh.t.Fatal(err)
 	}
 	cmd.Stdout, cmd.Stderr = w, &s.err
 	if err := cmd.Start(); err != nil {
-		h.t.Fatal(err)
+		sh.t.Fatal(err)
 	}
 	w.Close()
 	go func() {
@@ -192,7 +187,7 @@ func (h *shell) beginCommand(cmd *exec.Cmd) *started {
 			s.lines <- scanner.Text()
 		}
 	}()
-	h.t.Cleanup(func() {
+	sh.t.Cleanup(func() {
 		s.in.Close()
 		cmd.Process.Kill()
 		cmd.Wait()
@@ -200,53 +195,53 @@ func (h *shell) beginCommand(cmd *exec.Cmd) *started {
 	return s
 }
 
-// line returns the next line of the output.
-func (s *started) line() string {
+// readLine returns the next line of the output.
+func (s *process) readLine() string {
 	s.t.Helper()
 	select {
 	case line, ok := <-s.lines:
 		if !ok {
-			s.t.Fatalf("%v ended its output; it said: %s", s.cmd.Args, s.err.String())
+			s.t.Fatalf("%v: unexpected EOF; stderr: %s", s.cmd.Args, s.err.String())
 		}
 		return line
-	case <-time.After(limit):
-		s.t.Fatalf("%v prints nothing more; it said: %s", s.cmd.Args, s.err.String())
+	case <-time.After(waitTimeout):
+		s.t.Fatalf("%v: timed out waiting for output; stderr: %s", s.cmd.Args, s.err.String())
 		return ""
 	}
 }
 
-// expect fails the test unless the next line is this one.
-func (s *started) expect(line string) {
+// expect fails the test unless the next line of output equals line.
+func (s *process) expect(line string) {
 	s.t.Helper()
-	if got := s.line(); got != line {
+	if got := s.readLine(); got != line {
 		s.t.Fatalf("%v printed %q, want %q", s.cmd.Args, got, line)
 	}
 }
 
-// silent waits for the end of the output and fails the test if there is another line.
-func (s *started) silent() {
+// expectEOF fails the test if there is any more output.
+func (s *process) expectEOF() {
 	s.t.Helper()
 	select {
 	case line, more := <-s.lines:
 		if more {
-			s.t.Fatalf("%v printed %q, want nothing more", s.cmd.Args, line)
+			s.t.Fatalf("%v printed %q, want EOF", s.cmd.Args, line)
 		}
-	case <-time.After(limit):
-		s.t.Fatalf("the output of %v does not end", s.cmd.Args)
+	case <-time.After(waitTimeout):
+		s.t.Fatalf("%v: timed out waiting for EOF", s.cmd.Args)
 	}
 }
 
-func (s *started) signal(sig syscall.Signal) {
+func (s *process) signal(sig syscall.Signal) {
 	s.t.Helper()
 	if err := s.cmd.Process.Signal(sig); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// code waits for the end of the command and returns its exit code, or -1 if a signal killed it.
-func (s *started) code() int {
+// wait returns the exit code, or -1 if the process was killed by a signal.
+func (s *process) wait() int {
 	s.t.Helper()
-	stop := time.AfterFunc(limit, func() { s.cmd.Process.Kill() })
+	stop := time.AfterFunc(waitTimeout, func() { s.cmd.Process.Kill() })
 	defer stop.Stop()
 	err := s.cmd.Wait()
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {

@@ -14,31 +14,29 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 )
 
-// serviceData is the data directory of the systemd unit.
-const serviceData = "/var/lib/coatcheck"
+// serviceDataDir must match the systemd unit.
+const serviceDataDir = "/var/lib/coatcheck"
 
-// addData adds the flag for the data directory.
-func addData(cmd *cobra.Command, dir *string) {
-	cmd.Flags().StringVar(dir, "data", cmp.Or(os.Getenv("COATCHECK_DATA"), serviceData), "data `DIR` of the daemon (COATCHECK_DATA)")
+func addDataFlag(cmd *cobra.Command, dir *string) {
+	cmd.Flags().StringVar(dir, "data", cmp.Or(os.Getenv("COATCHECK_DATA"), serviceDataDir), "data `DIR` of the daemon (COATCHECK_DATA)")
 }
 
 func newBackup() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "backup FILE",
-		Short: "Copy the daemon's data to a file while it serves",
-		Long: `Copy the data directory to a file for "coatcheck restore". The daemon can serve
-meanwhile. The file contains everything as it was at one moment. If FILE is -,
-the copy goes to standard output.
+		Short: "Create an online backup",
+		Long: `Write a point-in-time backup of the data directory to FILE, or to standard
+output if FILE is -. The daemon can keep running.
 
-The file contains the sessions of all users, so protect it like passwords. If
-the data is encrypted, the file is encrypted too.`,
+Backups contain every user's session, so treat them as credentials. A backup of
+encrypted data is also encrypted.`,
 		Example: "  coatcheck backup /backup/coatcheck.tar\n  coatcheck backup - | zstd > /backup/coatcheck.tar.zst",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "-" {
 				_, err := journal.Backup(dir, cmd.OutOrStdout())
-				return failed(err)
+				return wrapFailure(err)
 			}
 			var size int64
 			err := replace(args[0], func(f *os.File) (err error) {
@@ -46,17 +44,17 @@ the data is encrypted, the file is encrypted too.`,
 				return err
 			})
 			if err != nil {
-				return failed(err)
+				return wrapFailure(err)
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", args[0], megabytes(size))
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", args[0], formatMegabytes(size))
 			return err
 		},
 	}
-	addData(cmd, &dir)
+	addDataFlag(cmd, &dir)
 	return cmd
 }
 
-func megabytes(n int64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }
+func formatMegabytes(n int64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }
 
 // replace writes a file of mode 0600. It appears, or replaces an earlier one, when it is complete
 // and on the disk.
@@ -73,21 +71,20 @@ func replace(path string, write func(*os.File) error) error {
 }
 
 func newRestore() *cobra.Command {
-	var f files
+	var f journalOptions
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Replace the daemon's data by a backup",
-		Long: `Replace the daemon's data by a backup. If FILE is -, the backup is read from
-standard input.
+		Short: "Restore the data directory from a backup",
+		Long: `Restore the data directory from FILE, or from standard input if FILE is -.
 
-The command first unpacks the backup beside the data and checks it. If the
-backup is damaged, nothing changes. Then the command restarts the service
-coatcheck, which uses the restored data. Pages wait during the restart. Changes
-made after the backup are lost. If you may need them, make another backup first.
+The backup is staged and verified first; a corrupt backup changes nothing. The
+coatcheck service is then restarted to load it, and PHP requests wait during the
+restart. All writes since the backup are lost, so consider taking another backup
+first.
 
-Without systemd, or if --data is not the directory of the service, restart the
-daemon yourself.`,
+If you do not use systemd, or --data is not the service's directory, restart the
+daemon manually.`,
 		Example: "  coatcheck restore /backup/coatcheck.tar",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -95,7 +92,7 @@ daemon yourself.`,
 			if args[0] != "-" {
 				file, err := os.Open(args[0])
 				if err != nil {
-					return failed(err)
+					return wrapFailure(err)
 				}
 				defer file.Close()
 				in = file
@@ -103,34 +100,34 @@ daemon yourself.`,
 			return f.restore(cmd, in, dir)
 		},
 	}
-	addData(cmd, &dir)
-	f.addKeys(cmd)
+	addDataFlag(cmd, &dir)
+	f.addKeyFileFlag(cmd)
 	return cmd
 }
 
-func (f *files) restore(cmd *cobra.Command, in io.Reader, dir string) error {
-	keys, err := f.keys()
+func (f *journalOptions) restore(cmd *cobra.Command, in io.Reader, dir string) error {
+	keys, err := f.loadKeys()
 	if err != nil {
-		return failed(err)
+		return wrapFailure(err)
 	}
 	report, err := journal.Restore(dir, in, keys)
 	if err == nil && report.Damage != nil {
-		err = fmt.Errorf("the backup is damaged (%s, offset %d: %w); nothing was changed",
+		err = fmt.Errorf("the backup is corrupt (%s, offset %d: %w); nothing was changed",
 			filepath.Base(report.Damage.File), report.Damage.Offset, report.Damage.What)
 	}
 	if err != nil {
-		return failed(err)
+		return wrapFailure(err)
 	}
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, "the backup is valid: %d records\n", report.Records)
-	if filepath.Clean(dir) == serviceData {
-		// It fails where there is no systemd, and does nothing if the service does not run.
+	if filepath.Clean(dir) == serviceDataDir {
+		// systemd is optional. The check below detects whether the daemon restarted.
 		_ = exec.CommandContext(cmd.Context(), "systemctl", "try-restart", "coatcheck.service").Run()
 	}
 	if journal.Restored(dir) {
-		fmt.Fprintf(out, "restart the daemon of %s now, so that it uses the backup\n", dir)
+		fmt.Fprintf(out, "restart the daemon that uses %s to complete the restore\n", dir)
 		return nil
 	}
-	fmt.Fprintln(out, "the daemon uses the backup now")
+	fmt.Fprintln(out, "restore complete")
 	return nil
 }

@@ -11,11 +11,11 @@ import (
 func newCluster() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Set up and change a cluster of hosts",
-		Long: `Set up and change a cluster of hosts. Only root and the user of the daemon may
-run the commands that ask the daemon.`,
+		Short: "Manage cluster membership and secrets",
+		Long: `Manage cluster membership and secrets. Subcommands that contact the daemon must
+be run as root or as the daemon's user.`,
 		Example: "  coatcheck cluster secret\n  coatcheck cluster leave",
-		RunE:    help,
+		RunE:    showHelp,
 	}
 	cmd.AddCommand(newClusterSecret(), newRotateSecret(), newClusterReload(), newClusterJoin(), newClusterLeave(), newClusterForget())
 	return cmd
@@ -24,17 +24,16 @@ run the commands that ask the daemon.`,
 func newClusterSecret() *cobra.Command {
 	return &cobra.Command{
 		Use:   "secret",
-		Short: "Print a new secret for the hosts of a cluster",
-		Long: `Print a new secret for the hosts of a cluster: 256 random bits.
+		Short: "Generate a cluster secret",
+		Long: `Print a random 256-bit cluster secret.
 
-The command does not store the secret. Put it into a file with mode 0600 on each
-host (cluster.secret_file). A secret that people invent is less safe, because
-any client that can connect to a host can test guesses.`,
+Save it on every node in a file with mode 0600 (cluster.secret_file). Do not use
+a passphrase instead: anyone who can connect to a node can attempt to guess it.`,
 		Example: "  (umask 077; coatcheck cluster secret > /etc/coatcheck/cluster.secret)",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), transport.NewSecret())
-			return failed(err)
+			return wrapFailure(err)
 		},
 	}
 }

@@ -29,20 +29,23 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 	return exit.code
 }
 
-// help is the action of a command that only has subcommands. Without an action, cobra would accept
-// unknown subcommands.
-func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+// showHelp is the action for command groups. Without one, cobra accepts unknown subcommands.
+func showHelp(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
 func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "coatcheck",
-		Short:         "Keeps PHP's sessions, locks and cache",
+		Short:         "Session, lock and cache daemon for PHP",
 		Example:       "  coatcheck serve --socket /run/coatcheck/coatcheck.sock\n  coatcheck lock run nightly -- /usr/local/bin/nightly",
 		Version:       version,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.AddCommand(newServe(), newCheckConfig(), newPing(), newStatus(), newTop(),
-		newKV(), newLock(), newLocks(), newSessions(), newBackup(), newRestore(), newImport(), newExport(), newJournal(), newRedisUser(), newMembers(), newCluster(), newTLS(), newExitCodes())
+	root.AddCommand(
+		newServe(), newCheckConfig(), newPing(), newStatus(), newTop(),
+		newKV(), newLock(), newLocks(), newSessions(),
+		newBackup(), newRestore(), newImport(), newExport(), newJournal(),
+		newRedisUser(), newMembers(), newCluster(), newTLS(), newExitCodes(),
+	)
 	return root
 }

@@ -11,51 +11,51 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// The exit codes of all commands. Codes from 64 on follow sysexits.h where it has a suitable one,
-// because few commands that run under `lock run` use these codes.
+// Exit codes. Those from 64 follow sysexits.h where possible, and are unlikely to collide with the
+// exit code of a child of lock run.
 const (
 	exitOK            = 0
 	exitFailed        = 1
 	exitUsage         = 2
-	exitNo            = 3
+	exitFalse         = 3
 	exitRunUsage      = 64
 	exitTooLarge      = 65
-	exitUnreadable    = 66 // the systemd unit knows it too
+	exitCorrupt       = 66 // RestartPreventExitStatus in the systemd unit
 	exitUnreachable   = 69
-	exitFault         = 70
+	exitInternal      = 70
 	exitUnknown       = 74
-	exitTaken         = 75
+	exitBusy          = 75
 	exitLost          = 76
 	exitRefused       = 77
 	exitNotExecutable = 126
 	exitNotFound      = 127
-	exitSignalled     = 128
+	exitSignaled      = 128
 )
 
-// exitCodes is the table of exit codes. docs/commands.md repeats it.
+// exitCodes documents the exit codes. A test keeps docs/commands.md in sync.
 var exitCodes = []struct {
 	code    int
 	meaning string
 }{
-	{exitOK, "done; the answer is yes"},
-	{exitFailed, "`serve` or `check-config` failed, `journal` failed or found damage, or a file could not be written or read"},
-	{exitUsage, "the command line is wrong"},
-	{exitNo, "the answer is no: the key does not exist, the condition was not met, or nobody held the lock"},
-	{exitRunUsage, "the command line of `lock run` is wrong"},
-	{exitTooLarge, "the value is too large for the daemon"},
-	{exitUnreadable, "`serve`: the data is damaged, or encrypted with a missing key. Another start would fail too"},
-	{exitUnreachable, "the daemon cannot be reached, is stopping, or cannot reach the other hosts; nothing was done"},
-	{exitFault, "an error of the daemon, or a daemon of another version; see its log"},
-	{exitUnknown, "there was no answer: the command may or may not have been done"},
-	{exitTaken, "`lock run`: another client holds the lock; the command was not started"},
-	{exitLost, "`lock run`: the lock was lost before the command ended"},
-	{exitRefused, "the daemon refused: the value is not an integer, memory is full, this user is not allowed, and so on; nothing was changed"},
+	{exitOK, "success"},
+	{exitFailed, "`serve`, `check-config` or `journal` failed, corruption was found, or file I/O failed"},
+	{exitUsage, "usage error"},
+	{exitFalse, "negative result: key not found, condition not met, or lock not held"},
+	{exitRunUsage, "`lock run`: usage error"},
+	{exitTooLarge, "value too large"},
+	{exitCorrupt, "`serve`: the data is corrupt or its encryption key is missing; restarting will not help"},
+	{exitUnreachable, "the daemon or cluster is unavailable; the operation was not executed"},
+	{exitInternal, "internal error or incompatible daemon version; see the daemon's log"},
+	{exitUnknown, "no response; the operation may or may not have been executed"},
+	{exitBusy, "`lock run`: another client holds the lock; the command was not started"},
+	{exitLost, "`lock run`: the lock was lost while the command was running"},
+	{exitRefused, "request rejected (such as not an integer, out of memory or permission denied); nothing changed"},
 	{exitNotExecutable, "`lock run`: the command cannot be executed"},
-	{exitNotFound, "`lock run`: the command does not exist"},
-	{exitSignalled, "and more: a signal ended the command of `lock run`; its number is added"},
+	{exitNotFound, "`lock run`: command not found"},
+	{exitSignaled, "`lock run`: the command was killed by a signal, whose number is added to 128"},
 }
 
-// exitError is an error with its own exit code. Without err the command prints no message.
+// exitError attaches an exit code to an error. If err is nil, no message is printed.
 type exitError struct {
 	code int
 	err  error
@@ -70,50 +70,50 @@ func (e *exitError) Error() string {
 
 func (e *exitError) Unwrap() error { return e.err }
 
-// failed returns the error for a failure of the daemon itself or of its settings.
-func failed(err error) error {
+// wrapFailure attaches exitFailed to a non-nil error.
+func wrapFailure(err error) error {
 	if err == nil {
 		return nil
 	}
 	return &exitError{exitFailed, err}
 }
 
-// yes returns nil if answer is true, and an error with exitNo otherwise.
-func yes(answer bool) error {
-	if answer {
+// exitUnless returns a silent exitFalse error unless ok is true.
+func exitUnless(ok bool) error {
+	if ok {
 		return nil
 	}
-	return &exitError{code: exitNo}
+	return &exitError{code: exitFalse}
 }
 
-// unreachable returns the error for a failed connection.
-func unreachable(err error) error {
+// wrapDialError attaches an exit code to a connection or handshake error.
+func wrapDialError(err error) error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
-		return &exitError{codeOf(e), err}
+		return &exitError{exitCodeFor(e), err}
 	}
 	return &exitError{exitUnreachable, err}
 }
 
-// unanswered returns the error for a failed request: the daemon's own error, or that it did not
-// answer.
-func unanswered(err error) error {
+// wrapCallError attaches an exit code to a request error. Without a response from the daemon, the
+// outcome is unknown.
+func wrapCallError(err error) error {
 	if err == nil {
 		return nil
 	}
 	if e, ok := errors.AsType[*wire.Error](err); ok {
-		return &exitError{codeOf(e), err}
+		return &exitError{exitCodeFor(e), err}
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w (--timeout)", err)
 	}
-	return &exitError{exitUnknown, fmt.Errorf("%w; it may or may not have been done", err)}
+	return &exitError{exitUnknown, fmt.Errorf("%w; the operation may or may not have been executed", err)}
 }
 
-// codeOf returns the exit code for an error that the daemon reported.
-func codeOf(e *wire.Error) int {
+// exitCodeFor returns the exit code for an error that the daemon reported.
+func exitCodeFor(e *wire.Error) int {
 	switch e.Code {
 	case wire.Busy:
-		return exitTaken
+		return exitBusy
 	case wire.Refused:
 		return exitRefused
 	case wire.Unreachable:
@@ -123,15 +123,15 @@ func codeOf(e *wire.Error) int {
 	case wire.Unavailable:
 		return exitUnreachable
 	}
-	return exitFault
+	return exitInternal
 }
 
-// newExitCodes returns a help page. It is not a command that can run.
+// newExitCodes returns the exit-codes help topic.
 func newExitCodes() *cobra.Command {
 	var page strings.Builder
-	page.WriteString("The exit codes of all commands:\n\n")
+	page.WriteString("Exit codes:\n\n")
 	for _, e := range exitCodes {
 		fmt.Fprintf(&page, "  %3d  %s\n", e.code, e.meaning)
 	}
-	return &cobra.Command{Use: "exit-codes", Short: "The exit codes of all commands", Long: strings.TrimRight(page.String(), "\n")}
+	return &cobra.Command{Use: "exit-codes", Short: "Exit codes", Long: strings.TrimRight(page.String(), "\n")}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -9,23 +10,23 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// files is what the commands on a data directory share.
-type files struct {
+// journalOptions holds the flags of commands that read a data directory directly.
+type journalOptions struct {
 	json    bool
 	keyFile string
 }
 
-func (f *files) addTo(cmd *cobra.Command) {
+func (f *journalOptions) addFlags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.json, "json", false, "print JSON")
-	f.addKeys(cmd)
+	f.addKeyFileFlag(cmd)
 }
 
-func (f *files) addKeys(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.keyFile, "key-file", "", "`FILE` of the keys with which the data is encrypted (journal.key_file)")
+func (f *journalOptions) addKeyFileFlag(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.keyFile, "key-file", "", "encryption key `FILE` (journal.key_file)")
 }
 
-// keys returns the keys of the file, or nil when none is named.
-func (f *files) keys() (*journal.Keys, error) {
+// loadKeys returns nil if --key-file is not set.
+func (f *journalOptions) loadKeys() (*journal.Keys, error) {
 	if f.keyFile == "" {
 		return nil, nil
 	}
@@ -37,47 +38,46 @@ func newJournal() *cobra.Command {
 		Use:     "journal",
 		Short:   "Check or repair a data directory",
 		Example: "  coatcheck journal check /var/lib/coatcheck",
-		RunE:    help,
+		RunE:    showHelp,
 	}
 	cmd.AddCommand(newJournalCheck(), newJournalRepair())
 	return cmd
 }
 
 func newJournalCheck() *cobra.Command {
-	var f files
+	var f journalOptions
 	cmd := &cobra.Command{
 		Use:   "check DIR",
-		Short: "Check a data directory without changing it",
-		Long: `Read a data directory as the daemon does at its start, without changing it.
+		Short: "Verify the integrity of a data directory",
+		Long: `Replay a data directory read-only, as the daemon would at startup.
 
-No daemon may use the directory meanwhile. If one does, check a copy. The
-command needs as much memory as the daemon. If the daemon would refuse to start
-with the directory, the exit code is 1, and the command prints where the damage
-is and how many records are before it.`,
+The directory must not be in use; to check a running daemon's data, use a copy.
+Replay needs as much memory as the daemon. If corruption is found, the command
+prints its location and the number of preceding valid records, and exits with 1.`,
 		Example: "  coatcheck journal check /var/lib/coatcheck",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			keys, err := f.keys()
+			keys, err := f.loadKeys()
 			if err != nil {
-				return failed(err)
+				return wrapFailure(err)
 			}
 			r, err := journal.Check(args[0], keys)
 			if err != nil {
-				return failed(err)
+				return wrapFailure(err)
 			}
-			return f.show(cmd, args[0], r)
+			return f.printReport(cmd, args[0], r)
 		},
 	}
-	f.addTo(cmd)
+	f.addFlags(cmd)
 	return cmd
 }
 
-// show prints what a check found.
-func (f *files) show(cmd *cobra.Command, dir string, r journal.Report) error {
+// printReport prints the result of a check, and returns an error if it found corruption.
+func (f *journalOptions) printReport(cmd *cobra.Command, dir string, r journal.Report) error {
 	if f.json {
 		err := printJSON(cmd.OutOrStdout(), wire.Pairs{
 			pair("ok", r.Damage == nil), pair("files", r.Files), pair("records", r.Records),
-			pair("torn", place(r.Torn)), pair("damage", place(r.Damage)),
+			pair("torn", corruptionJSON(r.Torn)), pair("corruption", corruptionJSON(r.Damage)),
 		})
 		if err == nil && r.Damage != nil {
 			err = &exitError{code: exitFailed}
@@ -85,60 +85,58 @@ func (f *files) show(cmd *cobra.Command, dir string, r journal.Report) error {
 		return err
 	}
 	if d := r.Damage; d != nil {
-		return failed(fmt.Errorf("%s, offset %d: %w; %d records are before it; to keep only those, run: coatcheck journal repair %s",
+		return wrapFailure(fmt.Errorf("%s, offset %d: %w; %d valid records precede it; to discard the rest, run: coatcheck journal repair %s",
 			d.File, d.Offset, d.What, r.Records, dir))
 	}
 	out := cmd.OutOrStdout()
-	fmt.Fprintf(out, "%s: %d files, %d records, no damage\n", dir, r.Files, r.Records)
+	fmt.Fprintf(out, "%s: %d files, %d records, no corruption\n", dir, r.Files, r.Records)
 	if d := r.Torn; d != nil {
-		fmt.Fprintf(out, "%s, offset %d: the last record is incomplete (%v); the daemon drops it when it starts\n", d.File, d.Offset, d.What)
+		fmt.Fprintf(out, "%s, offset %d: the last record is incomplete (%v); it will be discarded at startup\n", d.File, d.Offset, d.What)
 	}
 	return nil
 }
 
-// place says where damage is, as JSON.
-func place(d *journal.Damage) any {
+func corruptionJSON(d *journal.Damage) any {
 	if d == nil {
 		return nil
 	}
-	return wire.Pairs{pair("file", d.File), pair("offset", d.Offset), pair("what", d.What.Error())}
+	return wire.Pairs{pair("file", d.File), pair("offset", d.Offset), pair("error", d.What.Error())}
 }
 
 func newJournalRepair() *cobra.Command {
-	var f files
+	var f journalOptions
 	cmd := &cobra.Command{
 		Use:   "repair DIR",
-		Short: "Remove the damaged part of a data directory",
-		Long: `Keep the records before the damage, so that the daemon can start with the
-directory.
+		Short: "Truncate a corrupt journal",
+		Long: `Truncate the journal at the first corrupt record, so that the daemon can start.
 
-The removed data stays in the directory, in files with the ending .lost. All
-changes after the damage are lost, including sessions and locks. A damaged
-snapshot can't be repaired.`,
+All later writes are lost, including sessions and locks. The discarded data is
+saved in *.lost files in the same directory. A corrupt snapshot cannot be
+repaired.`,
 		Example: "  coatcheck journal repair /var/lib/coatcheck",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			keys, err := f.keys()
+			keys, err := f.loadKeys()
 			if err != nil {
-				return failed(err)
+				return wrapFailure(err)
 			}
-			did, err := journal.Repair(args[0], keys)
+			actions, err := journal.Repair(args[0], keys)
 			if f.json {
-				if did == nil {
-					did = []string{}
+				if actions == nil {
+					actions = []string{}
 				}
-				printJSON(cmd.OutOrStdout(), wire.Pairs{pair("did", did)})
-				return failed(err)
+				printErr := printJSON(cmd.OutOrStdout(), wire.Pairs{pair("actions", actions)})
+				return wrapFailure(errors.Join(err, printErr))
 			}
-			for _, what := range did {
-				fmt.Fprintln(cmd.OutOrStdout(), what)
+			for _, action := range actions {
+				fmt.Fprintln(cmd.OutOrStdout(), action)
 			}
-			if err == nil && len(did) == 0 {
-				fmt.Fprintln(cmd.OutOrStdout(), "there is nothing to repair")
+			if err == nil && len(actions) == 0 {
+				fmt.Fprintln(cmd.OutOrStdout(), "nothing to repair")
 			}
-			return failed(err)
+			return wrapFailure(err)
 		},
 	}
-	f.addTo(cmd)
+	f.addFlags(cmd)
 	return cmd
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// spoil changes the byte at an offset from the end.
-func spoil(t *testing.T, path string, fromEnd int) {
+// corruptByte inverts the byte at the given offset from the end of a file.
+func corruptByte(t *testing.T, path string, fromEnd int) {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -24,7 +24,7 @@ func spoil(t *testing.T, path string, fromEnd int) {
 	}
 }
 
-func TestJournalCheckTellsWhereDamageIsAndRepairKeepsWhatIsBefore(t *testing.T) {
+func TestJournal_CheckAndRepair(t *testing.T) {
 	keyFile := filepath.Join(t.TempDir(), "keys")
 	if err := os.WriteFile(keyFile, []byte(strings.Repeat("0f", 32)), 0o600); err != nil {
 		t.Fatal(err)
@@ -47,25 +47,25 @@ func TestJournalCheckTellsWhereDamageIsAndRepairKeepsWhatIsBefore(t *testing.T) 
 		t.Fatal(err)
 	}
 
-	wants(t, exitFailed, "no key file is set", "journal", "check", dir)
-	wants(t, exitFailed, "no key file is set", "journal", "repair", dir)
-	prints := func(code int, want string, args ...string) {
+	assertFails(t, exitFailed, "no key file is set", "journal", "check", dir)
+	assertFails(t, exitFailed, "no key file is set", "journal", "repair", dir)
+	assertOutput := func(code int, want string, args ...string) {
 		t.Helper()
-		if got, out, errOut := command(append(args, "--key-file", keyFile)...); got != code || !strings.Contains(out+errOut, want) {
+		if got, out, errOut := runCLI(append(args, "--key-file", keyFile)...); got != code || !strings.Contains(out+errOut, want) {
 			t.Errorf("%v: exit code %d: %s%s; want %d: %s", args, got, out, errOut, code, want)
 		}
 	}
-	prints(exitOK, dir+": 1 files, 3 records, no damage\n", "journal", "check", dir)
+	assertOutput(exitOK, dir+": 1 files, 3 records, no corruption\n", "journal", "check", dir)
 	info, err := os.Stat(segment)
 	if err != nil {
 		t.Fatal(err)
 	}
-	spoil(t, segment, int(info.Size())/3) // in the last but one record
-	prints(exitFailed, "to keep only those, run: coatcheck journal repair "+dir, "journal", "check", dir)
-	prints(exitFailed, `"ok":false`, "journal", "check", dir, "--json")
-	prints(exitOK, segment+" was cut to its first", "journal", "repair", dir)
-	prints(exitOK, "records, no damage", "journal", "check", dir)
-	prints(exitOK, "there is nothing to repair\n", "journal", "repair", dir)
-	prints(exitOK, `{"did":[]}`+"\n", "journal", "repair", dir, "--json")
-	prints(exitFailed, dir+"/none", "journal", "check", dir+"/none")
+	corruptByte(t, segment, int(info.Size())/3) // in the second-to-last record
+	assertOutput(exitFailed, "to discard the rest, run: coatcheck journal repair "+dir, "journal", "check", dir)
+	assertOutput(exitFailed, `"ok":false`, "journal", "check", dir, "--json")
+	assertOutput(exitOK, segment+" was cut to its first", "journal", "repair", dir)
+	assertOutput(exitOK, "records, no corruption", "journal", "check", dir)
+	assertOutput(exitOK, "nothing to repair\n", "journal", "repair", dir)
+	assertOutput(exitOK, `{"actions":[]}`+"\n", "journal", "repair", dir, "--json")
+	assertOutput(exitFailed, dir+"/none", "journal", "check", dir+"/none")
 }

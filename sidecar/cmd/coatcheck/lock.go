@@ -21,144 +21,144 @@ func newLock() *cobra.Command {
 		Short:   "Run a command under a lock",
 		Example: "  coatcheck lock run nightly -- /usr/local/bin/nightly",
 		Args:    cobra.NoArgs,
-		RunE:    help,
+		RunE:    showHelp,
 	}
 	cmd.AddCommand(newLockRun())
 	return cmd
 }
 
-// hold is a lock with its own connection. If this process dies, the connection closes and the
-// daemon releases the lock.
-type hold struct {
-	asker
+// boundLock is a lock bound to a dedicated connection, so the daemon releases it if this process
+// dies.
+type boundLock struct {
+	remote
 	bucket string
 	name   string
 	token  string
 	shared bool
-	slots  int // of a shared lock; 0: no limit
+	slots  int // maximum number of holders; 0 if unlimited
 	lease  time.Duration
-	script string // the command that runs, shown as the holder
+	script string // identifies the holder in listings
 
-	client   *client.Client
-	presence client.Presence
-	fence    uint64
-	sure     time.Time // the lock is ours for at least one lease from this time
+	client     *client.Client
+	liveness   client.Presence
+	fence      uint64
+	leaseStart time.Time // when the last successful acquire or renew was sent
 }
 
-// newToken returns a random token that cannot be guessed and was never used before.
+// newToken returns a random 128-bit lock token.
 func newToken() string {
 	var b [16]byte
-	rand.Read(b[:]) // it never fails
+	rand.Read(b[:]) // never returns an error
 	return hex.EncodeToString(b[:])
 }
 
-// named returns the parameters that every call about the lock has.
-func (h *hold) named() wire.Pairs {
-	return wire.Pairs{pair("name", h.name), pair("bucket", h.bucket), pair("token", h.token)}
+// baseParams returns the parameters that identify the lock and its holder.
+func (l *boundLock) baseParams() wire.Pairs {
+	return wire.Pairs{pair("name", l.name), pair("bucket", l.bucket), pair("token", l.token)}
 }
 
-// acquire connects and takes the lock. It waits for the lock for at most wait. If the daemon
-// restarts in the meantime, acquire asks again. The caller must close the hold.
-func (h *hold) acquire(ctx context.Context, wait time.Duration) error {
-	end := time.Now().Add(wait)
-	var restart time.Time // when the daemon last said that it restarts; zero: it did not
+// acquire blocks for up to wait until the lock is granted, retrying across daemon restarts. The
+// caller must call close, even after an error.
+func (l *boundLock) acquire(ctx context.Context, wait time.Duration) error {
+	deadline := time.Now().Add(wait)
+	var lastRestart time.Time // time of the last "starting" or "stopping" error
 	for {
-		err := h.connectAndAttempt(ctx, max(0, time.Until(end)))
-		if restarts(err) {
-			restart = time.Now()
+		err := l.dialAndAcquire(ctx, max(0, time.Until(deadline)))
+		if isRestarting(err) {
+			lastRestart = time.Now()
 		}
-		e, failed := errors.AsType[*exitError](err)
-		if !failed || e.code != exitUnreachable || time.Since(restart) > h.timeout {
+		e, ok := errors.AsType[*exitError](err)
+		if !ok || e.code != exitUnreachable || time.Since(lastRestart) > l.timeout {
 			return err
 		}
 		select {
-		case <-time.After(retryAfter):
+		case <-time.After(reconnectInterval):
 		case <-ctx.Done():
 			return err
 		}
 	}
 }
 
-// restarts reports whether the daemon said that it starts or stops.
-func restarts(err error) bool {
-	e, answered := errors.AsType[*wire.Error](err)
-	return answered && slices.ContainsFunc(e.Details, func(d wire.Pair) bool {
+// isRestarting reports whether err indicates that the daemon is starting or shutting down.
+func isRestarting(err error) bool {
+	e, responded := errors.AsType[*wire.Error](err)
+	return responded && slices.ContainsFunc(e.Details, func(d wire.Pair) bool {
 		return d.Key == "reason" && (d.Value == "starting" || d.Value == "stopping")
 	})
 }
 
 // dial connects as the lock's holder.
-func (h *hold) dial(ctx context.Context) (*client.Client, error) {
-	return h.dialBy(ctx, h.presence.Dial)
+func (l *boundLock) dial(ctx context.Context) (*client.Client, error) {
+	return l.dialWith(ctx, l.liveness.Dial)
 }
 
-// connectAndAttempt asks for the lock once, over a new connection.
-func (h *hold) connectAndAttempt(ctx context.Context, wait time.Duration) error {
-	c, err := h.dial(ctx)
+// dialAndAcquire makes one acquisition attempt on a new connection.
+func (l *boundLock) dialAndAcquire(ctx context.Context, wait time.Duration) error {
+	c, err := l.dial(ctx)
 	if err != nil {
 		return err
 	}
-	h.close()
-	h.client = c
-	return explainBusy(h.name, h.attempt(ctx, wait))
+	l.close()
+	l.client = c
+	return wrapAcquireError(l.name, l.sendAcquire(ctx, wait))
 }
 
-// attempt asks for the lock once.
-func (h *hold) attempt(ctx context.Context, wait time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, wait+h.timeout)
+// sendAcquire makes one acquisition attempt on the current connection.
+func (l *boundLock) sendAcquire(ctx context.Context, wait time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, wait+l.timeout)
 	defer cancel()
-	asked := time.Now()
-	params := append(h.named(),
-		pair("bound", true), pair("shared", h.shared), pair("lease_ms", h.lease.Milliseconds()),
-		pair("wait_ms", wait.Milliseconds()), pair("script", h.script))
-	if h.slots > 0 {
-		params = append(params, pair("slots", h.slots))
+	sentAt := time.Now()
+	params := append(l.baseParams(),
+		pair("bound", true), pair("shared", l.shared), pair("lease_ms", l.lease.Milliseconds()),
+		pair("wait_ms", wait.Milliseconds()), pair("script", l.script))
+	if l.slots > 0 {
+		params = append(params, pair("slots", l.slots))
 	}
-	answer, err := h.client.Call(ctx, "lock.acquire", params)
+	result, err := l.client.Call(ctx, "lock.acquire", params)
 	if err != nil {
 		return err
 	}
-	granted, _ := answer.(map[string]any)
-	h.fence, h.sure = uint64(row(granted).number("fence")), asked
+	granted, _ := result.(map[string]any)
+	l.fence = uint64(row(granted).getInt("fence"))
+	l.leaseStart = sentAt
 	return nil
 }
 
-// explainBusy turns the error for a busy lock into one that names the holder.
-func explainBusy(lock string, err error) error {
-	e, answered := errors.AsType[*wire.Error](err)
-	if !answered || e.Code != wire.Busy {
-		return unanswered(err)
+// wrapAcquireError is like wrapCallError, but describes the holder of a busy lock.
+func wrapAcquireError(lock string, err error) error {
+	e, responded := errors.AsType[*wire.Error](err)
+	if !responded || e.Code != wire.Busy {
+		return wrapCallError(err)
 	}
-	by := "another client holds it"
+	description := "held by another client"
 	for _, d := range e.Details {
 		if holder, ok := d.Value.(map[string]any); ok && d.Key == "holder" {
 			r := row(holder)
-			by = fmt.Sprintf("process %d (%s %s) has held it for %s", r.number("pid"),
-				shownOrDash(r.text("sapi")), shownOrDash(r.text("script")), duration(r.number("held_ms")))
+			description = fmt.Sprintf("held by PID %d (%s %s) for %s", r.getInt("pid"),
+				formatName(r.getString("sapi")), formatName(r.getString("script")), formatMillis(r.getInt("held_ms")))
 		}
 	}
-	return &exitError{exitTaken, fmt.Errorf("lock %s is taken: %s", shown(lock), by)}
+	return &exitError{exitBusy, fmt.Errorf("lock %s is busy: %s", quoteIfNeeded(lock), description)}
 }
 
-// maxCheck is the longest time between two checks that the lock is still held.
-const maxCheck = time.Second
+// maxRenewInterval bounds how long a revoked lock goes unnoticed.
+const maxRenewInterval = time.Second
 
 // errNotHeld is returned when this process has lost the lock.
-var errNotHeld = errors.New("an operator released it, or its lease ended")
+var errNotHeld = errors.New("it was revoked or its lease expired")
 
-// keep renews the lock until ctx ends or the lock is lost. It renews after each third of the lease,
-// and at least every second. The daemon renews the lock too while the connection is open, but only
-// for lock.max_hold.
-func (h *hold) keep(ctx context.Context) error {
+// keepAlive renews the lease until ctx is canceled, and returns an error if the lock is lost. The
+// daemon also renews bound locks; explicit renewal is how the client detects a loss.
+func (l *boundLock) keepAlive(ctx context.Context) error {
 	for ctx.Err() == nil {
-		err := h.client.Idle(ctx, min(h.lease/3, maxCheck))
+		err := l.client.Idle(ctx, min(l.lease/3, maxRenewInterval))
 		if err == nil && ctx.Err() == nil {
-			err = h.renew(ctx)
+			err = l.renew(ctx)
 		}
-		if _, answered := errors.AsType[*wire.Error](err); err != nil && !answered && !errors.Is(err, errNotHeld) {
-			err = h.resume(ctx, err)
+		if _, responded := errors.AsType[*wire.Error](err); err != nil && !responded && !errors.Is(err, errNotHeld) {
+			err = l.reconnect(ctx, err)
 		}
-		lost := errors.Is(err, errNotHeld) || err != nil && time.Since(h.sure) >= h.lease
+		lost := errors.Is(err, errNotHeld) || err != nil && time.Since(l.leaseStart) >= l.lease
 		if lost && ctx.Err() == nil {
 			return err
 		}
@@ -166,73 +166,71 @@ func (h *hold) keep(ctx context.Context) error {
 	return nil
 }
 
-// renew extends the lease. It waits for the answer only until the lease ends, because after that
-// another client may have the lock.
-func (h *hold) renew(ctx context.Context) error {
-	asked := time.Now()
-	ctx, cancel := context.WithDeadline(ctx, h.sure.Add(h.lease))
+// renew extends the lease. It times out when the current lease expires, since another client may
+// hold the lock from then on.
+func (l *boundLock) renew(ctx context.Context) error {
+	sentAt := time.Now()
+	ctx, cancel := context.WithDeadline(ctx, l.leaseStart.Add(l.lease))
 	defer cancel()
-	_, err := h.client.Call(ctx, "lock.renew", append(h.named(), pair("lease_ms", h.lease.Milliseconds())))
+	_, err := l.client.Call(ctx, "lock.renew", append(l.baseParams(), pair("lease_ms", l.lease.Milliseconds())))
 	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.Refused {
 		return errNotHeld
 	}
 	if err == nil {
-		h.sure = asked
+		l.leaseStart = sentAt
 	}
 	return err
 }
 
-// retryAfter is the pause between two tries to reach a daemon that restarts.
-const retryAfter = 100 * time.Millisecond
+const reconnectInterval = 100 * time.Millisecond
 
-// resume reconnects after a restart of the daemon and takes over the lock, which the daemon has
-// stored. It tries until the lease ends, and then returns the error why.
-func (h *hold) resume(ctx context.Context, why error) error {
-	h.client.Close()
-	ctx, cancel := context.WithDeadline(ctx, h.sure.Add(h.lease))
+// reconnect retries until it has reattached to the lock after a connection failure. If the lease
+// expires first, it returns cause.
+func (l *boundLock) reconnect(ctx context.Context, cause error) error {
+	l.client.Close()
+	ctx, cancel := context.WithDeadline(ctx, l.leaseStart.Add(l.lease))
 	defer cancel()
-	retry := time.NewTicker(retryAfter)
+	retry := time.NewTicker(reconnectInterval)
 	defer retry.Stop()
 	for {
-		if err := h.reattach(ctx); err == nil || errors.Is(err, errNotHeld) {
+		if err := l.reattach(ctx); err == nil || errors.Is(err, errNotHeld) {
 			return err
 		}
 		select {
 		case <-ctx.Done():
-			return why
+			return cause
 		case <-retry.C:
 		}
 	}
 }
 
-// reattach asks for the lock with the same token. If the answer has another fence, the lock was
-// free in between.
-func (h *hold) reattach(ctx context.Context) error {
-	c, err := h.dial(ctx)
+// reattach reacquires the lock with the same token. A different fencing token means that the lock
+// was not held continuously.
+func (l *boundLock) reattach(ctx context.Context) error {
+	c, err := l.dial(ctx)
 	if err != nil {
 		return err
 	}
-	h.client.Close()
-	h.client = c
-	fence := h.fence
-	err = h.attempt(ctx, 0)
-	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.Busy || err == nil && h.fence != fence {
+	l.client.Close()
+	l.client = c
+	fence := l.fence
+	err = l.sendAcquire(ctx, 0)
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.Busy || err == nil && l.fence != fence {
 		return errNotHeld
 	}
 	return err
 }
 
-// release releases the lock and reports whether it was still held. If the daemon does not answer,
-// closing the connection also releases the lock.
-func (h *hold) release(ctx context.Context) (held bool) {
-	answer, err := h.call(ctx, h.client, "lock.release", h.named())
-	held, _ = answer.(bool)
+// release releases the lock and reports whether it was still held. A failed request does not count
+// as a loss, because closing the connection also releases the lock.
+func (l *boundLock) release(ctx context.Context) (held bool) {
+	result, err := l.call(ctx, l.client, "lock.release", l.baseParams())
+	held, _ = result.(bool)
 	return held || err != nil
 }
 
-// close closes the connection, if there is one.
-func (h *hold) close() {
-	if h.client != nil {
-		h.client.Close()
+func (l *boundLock) close() {
+	if l.client != nil {
+		l.client.Close()
 	}
 }

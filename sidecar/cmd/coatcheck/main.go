@@ -1,7 +1,6 @@
 //go:build !man
 
-// Command coatcheck keeps PHP's sessions, locks and cache: the daemon, and the commands of its
-// operator.
+// Command coatcheck is the session, lock and cache daemon for PHP, and its administration CLI.
 package main
 
 import "os"

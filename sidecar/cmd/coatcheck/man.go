@@ -1,10 +1,10 @@
 //go:build man
 
-// With the build tag man, this program writes the manual pages of coatcheck's commands:
+// With the man build tag, this program generates the man pages:
 //
 //	go run -tags man ./sidecar/cmd/coatcheck DIR
 //
-// Their date is now, or that of the variable SOURCE_DATE_EPOCH.
+// Set SOURCE_DATE_EPOCH for a reproducible date.
 package main
 
 import (
@@ -14,12 +14,12 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// version is shown on no page, so that the pages change only with the commands.
+// version is empty so that the man pages do not change with every release.
 var version = ""
 
 func main() {
 	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "name the directory for the manual pages")
+		fmt.Fprintln(os.Stderr, "usage: go run -tags man ./sidecar/cmd/coatcheck DIR")
 		os.Exit(exitUsage)
 	}
 	root := newRoot()

@@ -13,92 +13,93 @@ import (
 )
 
 func newMembers() *cobra.Command {
-	var a asker
+	var r remote
 	cmd := &cobra.Command{
 		Use:   "members",
-		Short: "Show the hosts of the cluster",
-		Long: `Show the hosts of the cluster as this host sees them. The keys are divided into
-32 groups.
+		Short: "List cluster members",
+		Long: `List the cluster's members as seen from this node. Keys are partitioned into 32
+Raft groups.
 
-  LEADS   groups that the host leads: it decides all commands on their keys
-  VOTES   groups of which the host has a copy that counts for the majority
-  BEHIND  copies on the host that are incomplete, as far as this host can tell
+  LEADER   groups that the node leads
+  VOTER    groups in which the node has a voting replica
+  LAGGING  replicas on the node that are known not to have caught up
 
-Of two hosts, one leads all groups. The other has copies without a vote.
-
-The last line is about this host.`,
+In a two-node cluster, one node leads every group and the other is a learner.
+The last line shows the state of the local node.`,
 		Example: "  coatcheck members\n  coatcheck members --json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			answer, err := a.ask(cmd.Context(), "cluster.members", nil)
+			result, err := r.request(cmd.Context(), "cluster.members", nil)
 			if err != nil {
 				return err
 			}
-			if a.json {
-				return printJSON(cmd.OutOrStdout(), answer)
+			if r.json {
+				return printJSON(cmd.OutOrStdout(), result)
 			}
-			cluster, _ := answer.(map[string]any)
+			cluster, _ := result.(map[string]any)
 			return printMembers(cmd.OutOrStdout(), cluster)
 		},
 	}
-	a.addAll(cmd.Flags())
+	r.addFlags(cmd.Flags())
 	return cmd
 }
 
 func printMembers(w io.Writer, cluster row) error {
-	members := cluster.rows("members")
-	slices.SortStableFunc(members, func(a, b row) int { return strings.Compare(a.text("name"), b.text("name")) })
-	if err := printTable(w, "NAME:name,ID:id,ADDRESS:address,ALIVE:alive,SILENT FOR:last_contact_ms,LEADS:leads,VOTES:votes,BEHIND:behind", members); err != nil {
+	members := cluster.getRows("members")
+	slices.SortStableFunc(members, func(x, y row) int { return strings.Compare(x.getString("name"), y.getString("name")) })
+	if err := printTable(w, "NAME:name,ID:id,ADDRESS:address,ALIVE:alive,LAST CONTACT:last_contact_ms,"+
+		"LEADER:leader_groups,VOTER:voter_groups,LAGGING:lagging_groups", members); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "\nthis host is %s of cluster %s: %s\n", cluster.text("node"), cluster.text("cluster"), stateOf(cluster))
+	_, err := fmt.Fprintf(w, "\nlocal node %s of cluster %s: %s\n", cluster.getString("node"), cluster.getString("cluster"), describeNodeState(cluster))
 	return err
 }
 
-// stateOf describes the state of this host.
-func stateOf(cluster row) string {
+func describeNodeState(cluster row) string {
 	switch {
-	case cluster.flag("leaving"):
-		return "it has left or is leaving, and serves its clients by asking the other hosts"
-	case cluster.flag("ready"):
+	case cluster.getBool("leaving"):
+		return "draining or drained; forwarding requests to other nodes"
+	case cluster.getBool("ready"):
 		return "ready"
 	}
-	return cluster.text("not_ready_reason")
+	return cluster.getString("not_ready_reason")
 }
 
-// clusterLine returns the line about the cluster in the output of status.
-func clusterLine(c row) string {
-	return fmt.Sprintf("%s: %d members, %d alive; %s leads %d of %d groups: %s", c.text("id"), c.number("members"),
-		c.number("alive"), shown(c.text("name")), c.number("leader_groups"), c.number("groups"), stateOf(c))
+// formatClusterSummary returns the cluster line of the status command.
+func formatClusterSummary(c row) string {
+	return fmt.Sprintf("%s: %d members, %d alive; %s leads %d of %d groups: %s", c.getString("id"), c.getInt("members"),
+		c.getInt("alive"), quoteIfNeeded(c.getString("name")), c.getInt("leader_groups"), c.getInt("groups"), describeNodeState(c))
 }
 
-// clusterChange is a command that changes the cluster.
-type clusterChange struct {
-	asker
-	method string
-	done   string // what is printed
+// membershipChange describes a command that changes cluster membership.
+type membershipChange struct {
+	remote
+	method  string
+	message string // printed on success
 }
 
-func (c *clusterChange) command(cmd *cobra.Command, params func(args []string) wire.Pairs) *cobra.Command {
+func (c *membershipChange) bindCommand(cmd *cobra.Command, params func(args []string) wire.Pairs) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if _, err := c.ask(cmd.Context(), c.method, params(args)); err != nil {
+		if _, err := c.request(cmd.Context(), c.method, params(args)); err != nil {
 			return err
 		}
-		return c.print(cmd, pair("done", true), c.done)
+		return c.printValue(cmd, pair("done", true), c.message)
 	}
-	c.addAll(cmd.Flags())
+	c.addFlags(cmd.Flags())
 	return cmd
 }
 
 func newClusterJoin() *cobra.Command {
-	c := clusterChange{method: "cluster.join", done: "this host joins; coatcheck members shows when it is ready"}
-	return c.command(&cobra.Command{
+	c := membershipChange{method: "cluster.join", message: "joining; run coatcheck members to check readiness"}
+	return c.bindCommand(&cobra.Command{
 		Use:   "join [HOST:PORT]",
-		Short: "Connect this host to another one, or cancel a leave",
-		Long: `Connect this host to the host with the gossip address HOST:PORT, as the setting
-cluster.join does. The hosts that it finds are kept in the data directory, so
-one call is enough. The command also cancels an earlier "coatcheck cluster
-leave". For that, HOST:PORT is not needed.`,
+		Short: "Join a cluster, or cancel a leave",
+		Long: `Join the cluster through the node whose gossip address is HOST:PORT, like the
+cluster.join setting. Discovered members are persisted, so this is needed only
+once.
+
+The command also cancels a previous "coatcheck cluster leave", in which case
+HOST:PORT is optional.`,
 		Example: "  coatcheck cluster join 10.0.0.1:7946\n  coatcheck cluster join",
 		Args:    cobra.MaximumNArgs(1),
 	}, func(args []string) (p wire.Pairs) {
@@ -109,73 +110,70 @@ leave". For that, HOST:PORT is not needed.`,
 	})
 }
 
-// leavePatience must be longer than the daemon waits for the other hosts.
-const leavePatience = 90 * time.Second
+// leaveTimeout must exceed the daemon's own timeout for draining.
+const leaveTimeout = 90 * time.Second
 
 func newClusterLeave() *cobra.Command {
-	c := clusterChange{method: "cluster.leave", done: "the other hosts have taken over; until it stops or joins again, this host serves its clients by asking them"}
-	cmd := c.command(&cobra.Command{
+	c := membershipChange{method: "cluster.leave", message: "node drained; it forwards requests to other nodes until it is stopped or rejoins"}
+	cmd := c.bindCommand(&cobra.Command{
 		Use:   "leave",
-		Short: "Remove this host from the cluster for good",
-		Long: `Move all copies of this host to other hosts, and wait until they are complete.
-This host continues to serve its clients: it asks the other hosts. When its
-daemon stops, the host is removed from the cluster. "coatcheck cluster join"
-cancels the leave.
+		Short: "Drain this node and remove it from the cluster",
+		Long: `Move this node's replicas to other nodes and wait for them to catch up. The node
+keeps serving clients by forwarding their requests, and is removed from the
+cluster when it stops. Use "coatcheck cluster join" to cancel.
 
-Use this command only for a host that will not come back. A restart needs no
-leave: a daemon that gets SIGTERM first makes other hosts lead, and keeps its
-copies. If the command is interrupted, or takes longer than a minute, the host
-stays in the cluster.`,
+Use this only to decommission a node. A restart does not require it: on SIGTERM
+the daemon transfers leadership and retains its replicas. If the command is
+interrupted or takes longer than a minute, the node remains a member.`,
 		Example: "  coatcheck cluster leave && systemctl stop coatcheck",
 		Args:    cobra.NoArgs,
 	}, func([]string) wire.Pairs { return nil })
-	cmd.Flags().Lookup("timeout").DefValue = leavePatience.String()
-	c.timeout = leavePatience
+	cmd.Flags().Lookup("timeout").DefValue = leaveTimeout.String()
+	c.timeout = leaveTimeout
 	return cmd
 }
 
 func newClusterForget() *cobra.Command {
-	c := clusterChange{method: "cluster.forget", done: "forgotten; coatcheck members lists the host until all groups have dropped it"}
+	c := membershipChange{method: "cluster.forget", message: "removal started; coatcheck members lists the node until all groups have removed it"}
 	var force bool
-	cmd := c.command(&cobra.Command{
+	cmd := c.bindCommand(&cobra.Command{
 		Use:   "forget ID",
-		Short: "Remove a dead host from the cluster",
-		Long: `Remove a dead host from the cluster. Other hosts get the copies that it had.
-"coatcheck members" shows the ID. A host that is alive can't be removed: stop it
-first.
+		Short: "Remove a failed node from the cluster",
+		Long: `Remove a failed node and rebuild its replicas on other nodes. Run "coatcheck
+members" to find its ID. A running node must be stopped first.
 
-If too many hosts are dead, there is no majority left that could agree to the
-change. Then forget each dead host with --force. Three seconds after the last
-one, each group without a majority continues with the newest copy that is left.
-Data that only the dead hosts had is lost. If those hosts are alive after all,
-two clients can hold the same lock. So use --force only if you know that they
-are stopped for good.`,
+If quorum is permanently lost, remove each failed node with --force. Three
+seconds after the last removal, each group without a quorum recovers from its
+most up-to-date surviving replica. Writes that reached only the failed nodes are
+lost. If those nodes are in fact still running, this causes a split brain in
+which two clients can hold the same lock.`,
 		Example: "  coatcheck cluster forget 5f0c8a12be94d7e3",
 		Args:    cobra.ExactArgs(1),
 	}, func(args []string) wire.Pairs { return wire.Pairs{pair("id", args[0]), pair("force", force)} })
-	cmd.Flags().BoolVar(&force, "force", false, "decide without a majority")
+	cmd.Flags().BoolVar(&force, "force", false, "remove the node without a quorum (unsafe)")
 	return cmd
 }
 
 func newClusterReload() *cobra.Command {
-	var a asker
+	var r remote
 	cmd := &cobra.Command{
 		Use:   "reload",
-		Short: "Make the daemon read its secrets and certificates again",
-		Long: `Make the daemon read the files of cluster.secret_file and cluster.tls_* again,
-as SIGHUP does. If a file can't be used, nothing changes. The command prints the
-fingerprints of the secrets. The first secret is the one in use. Hosts with
-equal fingerprints have equal secrets.`,
+		Short: "Reload cluster secrets and certificates",
+		Long: `Reload cluster.secret_file and cluster.tls_*, as SIGHUP does. If any file is
+invalid, the current configuration stays in effect.
+
+Prints the fingerprints of the secrets, active secret first. Compare them across
+nodes to verify that the secrets match.`,
 		Example: "  coatcheck cluster reload",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			secrets, err := a.reload(cmd.Context())
+			secrets, err := r.reloadSecrets(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return a.printSecrets(cmd, secrets)
+			return r.printFingerprints(cmd, secrets)
 		},
 	}
-	a.addAll(cmd.Flags())
+	r.addFlags(cmd.Flags())
 	return cmd
 }

@@ -31,11 +31,11 @@ func (f *prefixFlags) params(cmd *cobra.Command) (wire.Pairs, error) {
 	return wire.Fields("prefix", prefix), err
 }
 
-// dialAsUser connects on behalf of a.user. It sends the UID of a local account, because a daemon in
+// dialAsUser connects on behalf of r.user. It sends the UID of a local account, because a daemon in
 // a container sees the same UIDs but not the same names.
-func (a *asker) dialAsUser(ctx context.Context, path, name string) (*client.Client, error) {
-	if account, err := user.Lookup(a.user); err == nil {
+func (r *remote) dialAsUser(ctx context.Context, path, name string) (*client.Client, error) {
+	if account, err := user.Lookup(r.user); err == nil {
 		return client.DialAs(ctx, path, name, account.Uid)
 	}
-	return client.DialAs(ctx, path, name, a.user)
+	return client.DialAs(ctx, path, name, r.user)
 }

@@ -12,20 +12,19 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 )
 
-// maxInput is more than any password has.
-const maxInput = 4 << 10
+// maxPasswordInput bounds the read from standard input.
+const maxPasswordInput = 4 << 10
 
 func newRedisUser() *cobra.Command {
 	return &cobra.Command{
 		Use:   "redis-user NAME [TENANT]",
-		Short: "Print a line for the file redis.users",
-		Long: `Print a line for the file redis.users. It allows a user to log in to the Redis
-endpoint.
+		Short: "Generate an entry for the redis.users file",
+		Long: `Print a redis.users entry that grants NAME access to TENANT, or to the default
+tenant, over the Redis protocol.
 
-The password is read from standard input, so it does not appear in the list of
-processes or in the shell's history. A newline at its end is ignored. The user
-sees the values of TENANT, or of the tenant "default". Clients that send only a
-password log in as the user "default".`,
+The password is read from standard input to keep it out of the process list and
+shell history. A trailing newline is ignored. Clients that send only a password
+authenticate as the user "default".`,
 		Example: "  coatcheck redis-user shop < password.txt >> /etc/coatcheck/redis.users",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -34,22 +33,22 @@ password log in as the user "default".`,
 				tenant = args[1]
 			}
 			if strings.ContainsAny(args[0]+tenant, ":\n") {
-				return errors.New("neither NAME nor TENANT can have a colon or a newline")
+				return errors.New("NAME and TENANT must not contain a colon or newline")
 			}
-			password, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), maxInput))
+			password, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), maxPasswordInput))
 			if err != nil {
-				return failed(fmt.Errorf("read the password from standard input: %w", err))
+				return wrapFailure(fmt.Errorf("read the password from standard input: %w", err))
 			}
 			password = bytes.TrimSuffix(password, []byte("\n"))
 			if len(password) == 0 {
-				return failed(errors.New("the password on standard input is empty"))
+				return wrapFailure(errors.New("the password on standard input is empty"))
 			}
 			hash, err := redis.HashPassword(password)
 			if err != nil {
-				return failed(err)
+				return wrapFailure(err)
 			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s:%s:%s\n", args[0], tenant, hash)
-			return failed(err)
+			return wrapFailure(err)
 		},
 	}
 }

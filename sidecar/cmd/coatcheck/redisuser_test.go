@@ -9,7 +9,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 )
 
-func TestRedisUserMakesALineThatTheEndpointTakes(t *testing.T) {
+func TestRedisUser_GeneratesValidEntry(t *testing.T) {
 	var out, errOut strings.Builder
 	if code := run([]string{"redis-user", "shop", "t1"}, strings.NewReader("secret\n"), &out, &errOut); code != 0 {
 		t.Fatalf("exit code %d: %s", code, errOut.String())
@@ -20,10 +20,10 @@ func TestRedisUserMakesALineThatTheEndpointTakes(t *testing.T) {
 	}
 	users, err := redis.ReadUsers(path)
 	if err != nil || users["shop"].Tenant != "t1" {
-		t.Errorf("the endpoint reads %v from %q: %v", users, out.String(), err)
+		t.Errorf("ReadUsers returned %v for %q: %v", users, out.String(), err)
 	}
 	if strings.Contains(out.String(), "secret") {
-		t.Error("the password stands in the line")
+		t.Error("output contains the plaintext password")
 	}
 	for _, args := range [][]string{{"redis-user", "a:b"}, {"redis-user"}} {
 		if code := run(args, strings.NewReader("secret"), &out, &errOut); code != exitUsage {

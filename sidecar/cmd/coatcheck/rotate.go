@@ -15,13 +15,13 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 )
 
-// reload tells the daemon to read its secrets again and returns their fingerprints.
-func (a *asker) reload(ctx context.Context) ([]string, error) {
-	answer, err := a.ask(ctx, "cluster.reload", nil)
+// reloadSecrets makes the daemon reload its secrets and returns their fingerprints.
+func (r *remote) reloadSecrets(ctx context.Context) ([]string, error) {
+	result, err := r.request(ctx, "cluster.reload", nil)
 	if err != nil {
 		return nil, err
 	}
-	m, _ := answer.(map[string]any)
+	m, _ := result.(map[string]any)
 	list, _ := m["secrets"].([]any)
 	secrets := make([]string, 0, len(list))
 	for _, s := range list {
@@ -30,80 +30,78 @@ func (a *asker) reload(ctx context.Context) ([]string, error) {
 	return secrets, nil
 }
 
-// printSecrets prints fingerprints of secrets.
-func (a *asker) printSecrets(cmd *cobra.Command, secrets []string) error {
-	return a.print(cmd, pair("secrets", secrets), "secrets in use: "+strings.Join(secrets, " "))
+func (r *remote) printFingerprints(cmd *cobra.Command, secrets []string) error {
+	return r.printValue(cmd, pair("secrets", secrets), "secrets in use: "+strings.Join(secrets, " "))
 }
 
-// The steps of changing a secret. Each takes the secrets in a file and returns the new content.
+// rotateSteps maps each rotation step to its transformation of the list of secrets.
 var rotateSteps = map[string]func(secrets []string) ([]string, error){
 	"add": func(s []string) ([]string, error) {
 		if len(s) != 1 {
-			return nil, fmt.Errorf("the file must have one secret, and has %d: finish the earlier change with drop", len(s))
+			return nil, fmt.Errorf("expected one secret, found %d: finish the previous rotation with drop", len(s))
 		}
 		return append(s, transport.NewSecret()), nil
 	},
 	"use": func(s []string) ([]string, error) {
 		if len(s) != 2 {
-			return nil, fmt.Errorf("the file must have two secrets, and has %d: run the step add first", len(s))
+			return nil, fmt.Errorf("expected two secrets, found %d: run the add step first", len(s))
 		}
 		return []string{s[1], s[0]}, nil
 	},
 	"drop": func(s []string) ([]string, error) {
 		if len(s) != 2 {
-			return nil, fmt.Errorf("the file must have two secrets, the new and the old one, and has %d", len(s))
+			return nil, fmt.Errorf("expected two secrets (new and old), found %d", len(s))
 		}
 		return s[:1], nil
 	},
 }
 
 func newRotateSecret() *cobra.Command {
-	var a asker
+	var r remote
 	cmd := &cobra.Command{
 		Use:   "rotate-secret add|use|drop FILE",
-		Short: "Change the secret of a running cluster, in steps",
-		Long: `Change the secret of a running cluster in three steps. Each step changes FILE
-(cluster.secret_file) on this host, and makes the daemon read it again. After
-each step, copy FILE to all other hosts and run "coatcheck cluster reload"
-there.
+		Short: "Rotate the cluster secret without downtime",
+		Long: `Rotate the cluster secret in three steps. Each step updates FILE
+(cluster.secret_file) and reloads the local daemon. After each step, copy FILE
+to all other nodes and run "coatcheck cluster reload" on them.
 
-  add   adds a new secret after the old one: all hosts accept both
-  use   puts the new secret first: all hosts use it, and accept both
-  drop  removes the old secret
+  add   append a new secret; both are accepted
+  use   activate the new secret; both are still accepted
+  drop  remove the old secret
 
-Each reload prints fingerprints. Continue with the next step when they are equal
-on all hosts. A host that you forget is locked out after drop. If the daemon
-refuses the file, the command restores its earlier content.`,
+Proceed only when all nodes report the same fingerprints. A node that was
+skipped is locked out after drop. If the daemon rejects the file, the change is
+rolled back.`,
 		Example:   "  coatcheck cluster rotate-secret add /etc/coatcheck/cluster.secret",
 		ValidArgs: []string{"add", "use", "drop"},
 		Args:      cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			step := rotateSteps[args[0]]
 			if step == nil {
-				return fmt.Errorf("%q is not a step: use add, use or drop", args[0])
+				return fmt.Errorf("unknown step %q: expected add, use or drop", args[0])
 			}
-			secrets, err := a.rotate(cmd.Context(), args[1], step)
+			secrets, err := r.rotateSecret(cmd.Context(), args[1], step)
 			if err != nil {
 				return err
 			}
-			return a.printSecrets(cmd, secrets)
+			return r.printFingerprints(cmd, secrets)
 		},
 	}
-	a.addAll(cmd.Flags())
+	r.addFlags(cmd.Flags())
 	return cmd
 }
 
-// rotate applies a step to a file of secrets and tells the daemon to read it. If the daemon refuses
-// the new file, rotate restores the old one.
-func (a *asker) rotate(ctx context.Context, path string, step func([]string) ([]string, error)) ([]string, error) {
+// rotateSecret applies step to the secret file and reloads the daemon. If the reload definitely
+// failed, it rolls the file back.
+func (r *remote) rotateSecret(ctx context.Context, path string, step func([]string) ([]string, error)) ([]string, error) {
 	path, err := filepath.EvalSymlinks(path)
 	if err != nil {
-		return nil, failed(err)
+		return nil, wrapFailure(err)
 	}
 	before, err := os.ReadFile(path)
 	info, statErr := os.Stat(path)
 	if err = errors.Join(err, statErr); err != nil {
-		return nil, failed(err)
+		return nil, wrapFailure(err)
 	}
 	write := func(content []byte) error {
 		return replace(path, func(f *os.File) error {
@@ -112,16 +110,16 @@ func (a *asker) rotate(ctx context.Context, path string, step func([]string) ([]
 			return errors.Join(err, f.Chown(int(owner.Uid), int(owner.Gid)), f.Chmod(info.Mode().Perm()))
 		})
 	}
-	after, count, err := rewritten(before, step)
+	after, count, err := applyRotateStep(before, step)
 	if err != nil {
-		return nil, failed(fmt.Errorf("%s: %w", path, err))
+		return nil, wrapFailure(fmt.Errorf("%s: %w", path, err))
 	}
 	if err := write(after); err != nil {
-		return nil, failed(err)
+		return nil, wrapFailure(err)
 	}
-	secrets, err := a.reload(ctx)
+	secrets, err := r.reloadSecrets(ctx)
 	if err == nil && len(secrets) != count {
-		err = failed(errors.New("the daemon has read another file (cluster.secret_file)"))
+		err = wrapFailure(errors.New("it is not the daemon's cluster.secret_file"))
 	}
 	if exit, ok := errors.AsType[*exitError](err); ok && exit.code != exitUnknown {
 		return nil, &exitError{exit.code, errors.Join(fmt.Errorf("%s is unchanged: %w", path, exit.err), write(before))}
@@ -129,13 +127,14 @@ func (a *asker) rotate(ctx context.Context, path string, step func([]string) ([]
 	return secrets, err
 }
 
-// rewritten returns the content of a file of secrets after a step, and the number of secrets. It
-// moves comments to the top.
-func rewritten(file []byte, step func([]string) ([]string, error)) ([]byte, int, error) {
+// applyRotateStep returns the updated file content and its number of secrets. Comments are moved to
+// the top.
+func applyRotateStep(file []byte, step func([]string) ([]string, error)) ([]byte, int, error) {
 	var out bytes.Buffer
 	var secrets []string
 	for line := range bytes.Lines(file) {
-		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] == '#' {
+		line = bytes.TrimSpace(line)
+		if len(line) > 0 && line[0] == '#' {
 			fmt.Fprintf(&out, "%s\n", line)
 		} else if len(line) > 0 {
 			secrets = append(secrets, string(line))

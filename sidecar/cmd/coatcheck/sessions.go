@@ -13,16 +13,15 @@ import (
 )
 
 func newSessions() *cobra.Command {
-	var l lister
+	var l listOptions
 	var handle, label string
 	var filter prefixFlags
 	cmd := &cobra.Command{
 		Use:   "sessions",
-		Short: "Show sessions, end them, or release their locks",
-		Long: `Show sessions without their data. Session IDs are credentials, so each session
-is identified by its handle, a one-way hash of the ID. "coatcheck sessions handle"
-prints the handle of an ID. --label takes the label that the application gave to
-the sessions, for example to all sessions of a user.`,
+		Short: "List, destroy or unlock sessions",
+		Long: `List session metadata. Session IDs are credentials, so each session is
+identified by its handle, a one-way hash of the ID; see "coatcheck sessions
+handle". --label matches a label set by the application, such as a user ID.`,
 		Example: "  coatcheck sessions --handle fba24aae19927ca1\n  coatcheck sessions --label user:42\n  coatcheck sessions --json --limit 10",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -39,17 +38,17 @@ the sessions, for example to all sessions of a user.`,
 			if cmd.Flags().Changed("label") {
 				params = append(params, pair("label", label))
 			}
-			return l.list(cmd, cmd.OutOrStdout(), "server.sessions", params,
+			return l.printList(cmd, cmd.OutOrStdout(), "server.sessions", params,
 				"HANDLE:handle,PREFIX:prefix,BYTES:size,EXPIRES IN:ttl_ms,LOCKED:locked,LABEL:label,USER:user")
 		},
 	}
-	l.addAll(cmd.PersistentFlags())
-	cmd.Flags().IntVar(&l.limit, "limit", 1000, "largest `NUMBER` of sessions to show")
+	l.addFlags(cmd.PersistentFlags())
+	cmd.Flags().IntVar(&l.limit, "limit", 1000, "maximum `NUMBER` of sessions to show")
 	cmd.Flags().StringVar(&handle, "handle", "", "only the session with this `HANDLE`")
 	cmd.Flags().StringVar(&label, "label", "", "only sessions with this `LABEL`")
 	filter.register(cmd)
 	cmd.PersistentFlags().StringVar(&l.user, "user", "", "only sessions of the Unix user with this `NAME` or UID")
-	cmd.AddCommand(newSessionsHandle(), newSessionsRelease(&l.asker), newSessionsEnd(&l.asker))
+	cmd.AddCommand(newSessionsHandle(), newSessionsRelease(&l.remote), newSessionsEnd(&l.remote))
 	return cmd
 }
 
@@ -94,18 +93,20 @@ does not contact the daemon.`,
 	}
 }
 
-func newSessionsRelease(a *asker) *cobra.Command {
-	r := releaser{asker: a}
+func newSessionsRelease(daemon *remote) *cobra.Command {
+	r := releaseOptions{remote: daemon}
 	var filter prefixFlags
 	cmd := &cobra.Command{
 		Use:   "release HANDLE --force",
-		Short: "Release the lock of a session without its token",
-		Long: `Release the lock of a session without its token. The command prints true. If no
-request held the lock, it prints false and exits with code 3. The request is not
-stopped. Its changes are stored unless another request gets the lock first.`,
+		Short: "Force-release a session lock",
+		Long: `Force-release a session lock. Prints true, or prints false and exits with 3 if
+the lock was not held.
+
+The holder keeps running. Its write succeeds unless another request acquires the
+lock first.`,
 		Example:           "  coatcheck sessions release fba24aae19927ca1 --force",
 		Args:              cobra.MatchAll(cobra.ExactArgs(1), checkHandles),
-		ValidArgsFunction: a.completeSession,
+		ValidArgsFunction: daemon.completeSession,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			params, err := filter.params(cmd)
 			if err != nil {
@@ -116,30 +117,30 @@ stopped. Its changes are stored unless another request gets the lock first.`,
 		},
 	}
 	filter.register(cmd)
-	r.addTo(cmd)
+	r.addForceFlag(cmd)
 	return cmd
 }
 
-// endTimeout is how long the daemon may take to end sessions, unless --timeout says otherwise. A
-// million sessions take some seconds.
+// endTimeout is the default timeout for sessions end. Destroying a million sessions takes several
+// seconds.
 const endTimeout = time.Minute
 
-func newSessionsEnd(a *asker) *cobra.Command {
+func newSessionsEnd(daemon *remote) *cobra.Command {
 	var label string
 	var filter prefixFlags
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "end HANDLE | --label LABEL | --prefix PREFIX | --all",
-		Short: "End sessions, so that their users are logged out",
-		Long: `End sessions and print how many there were. The users are logged out. Requests
-that still use such a session can't store it any more. If there was no such
-session, the exit code is 3. --prefix and --save-path limit the other options to
-one prefix. Without other options, they end all sessions with that prefix.`,
+		Short: "Destroy sessions to log users out",
+		Long: `Destroy the matching sessions and print their count. In-flight requests can no
+longer save them. Exits with 3 if nothing matched.
+
+--prefix and --save-path restrict the other selectors to one prefix. On their
+own, they select all sessions with that prefix.`,
 		Example:           "  coatcheck sessions end fba24aae19927ca1\n  coatcheck sessions end --label user:42\n  coatcheck sessions end --all",
 		Args:              cobra.MatchAll(cobra.MaximumNArgs(1), checkHandles),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			given := cmd.Flags().Changed
 			params, err := filter.params(cmd)
 			if err != nil {
 				return err
@@ -152,21 +153,21 @@ one prefix. Without other options, they end all sessions with that prefix.`,
 			case len(args) == 0 && label == "" && (all || len(params) > 0):
 				params = append(params, pair("all", true))
 			default:
-				return errors.New("choose the sessions with one of HANDLE, --label, --prefix and --all")
+				return errors.New("specify one of HANDLE, --label, --prefix or --all")
 			}
-			if !given("timeout") {
-				a.timeout = endTimeout
+			if !cmd.Flags().Changed("timeout") {
+				daemon.timeout = endTimeout
 			}
-			answer, err := a.ask(cmd.Context(), "session.end", params)
+			result, err := daemon.request(cmd.Context(), "session.end", params)
 			if err != nil {
 				return err
 			}
-			ended, _ := answer.(int64)
-			return errors.Join(a.print(cmd, pair("ended", ended), ended), yes(ended > 0))
+			ended, _ := result.(int64)
+			return errors.Join(daemon.printValue(cmd, pair("ended", ended), ended), exitUnless(ended > 0))
 		},
 	}
-	cmd.Flags().StringVar(&label, "label", "", "end all sessions with this `LABEL`")
+	cmd.Flags().StringVar(&label, "label", "", "destroy all sessions with this `LABEL`")
 	filter.register(cmd)
-	cmd.Flags().BoolVar(&all, "all", false, "end all sessions")
+	cmd.Flags().BoolVar(&all, "all", false, "destroy all sessions")
 	return cmd
 }

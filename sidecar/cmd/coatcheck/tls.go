@@ -10,19 +10,19 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 )
 
-// The default lifetime of certificates, in days. A host with an expired certificate drops out of
-// the cluster.
+// Default certificate lifetimes. They are long because a node with an expired certificate drops out
+// of the cluster.
 const (
-	authorityDays = 7300
-	nodeDays      = 3650
+	caDays   = 7300
+	nodeDays = 3650
 )
 
 func newTLS() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "tls",
-		Short:   "Make certificates for the hosts of a cluster",
+		Short:   "Generate cluster certificates",
 		Example: "  coatcheck tls ca /root/coatcheck-ca",
-		RunE:    help,
+		RunE:    showHelp,
 	}
 	cmd.AddCommand(newTLSCA(), newTLSNode())
 	return cmd
@@ -32,23 +32,23 @@ func newTLSCA() *cobra.Command {
 	var days int
 	cmd := &cobra.Command{
 		Use:   "ca DIR",
-		Short: "Make a certificate authority",
-		Long: `Make a certificate authority in an existing directory: the files ca.pem and
-ca-key.pem. Existing files are not overwritten.
+		Short: "Create a certificate authority (CA)",
+		Long: `Create a CA as ca.pem and ca-key.pem in DIR, which must exist. Existing files
+are never overwritten.
 
-Copy ca.pem to every host (cluster.tls_ca). With ca-key.pem anyone can add hosts
-to the cluster, so do not copy it to the hosts.`,
+Copy ca.pem to every node (cluster.tls_ca). Keep ca-key.pem off the nodes:
+anyone who has it can issue node certificates.`,
 		Example: "  coatcheck tls ca /root/coatcheck-ca",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := transport.MakeAuthority(args[0], time.Now(), lifetime(days)); err != nil {
-				return failed(err)
+			if err := transport.MakeAuthority(args[0], time.Now(), daysToDuration(days)); err != nil {
+				return wrapFailure(err)
 			}
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), filepath.Join(args[0], "ca.pem"))
-			return failed(err)
+			return wrapFailure(err)
 		},
 	}
-	registerDays(cmd, &days, authorityDays)
+	addDaysFlag(cmd, &days, caDays)
 	return cmd
 }
 
@@ -57,32 +57,32 @@ func newTLSNode() *cobra.Command {
 	var name, id string
 	cmd := &cobra.Command{
 		Use:   "node DIR --name NAME --cluster ID",
-		Short: "Make a certificate for a host",
-		Long: `Make a certificate for a host with the authority in DIR: the files NAME.pem and
-NAME-key.pem in DIR. Existing files are not overwritten.
+		Short: "Issue a node certificate",
+		Long: `Issue a certificate signed by the CA in DIR, and write it to NAME.pem and
+NAME-key.pem in the same directory. Existing files are never overwritten.
 
-Copy both files to the host NAME (cluster.tls_cert, cluster.tls_key). The
-certificate is valid only for the cluster ID.`,
+Copy both files to the node (cluster.tls_cert, cluster.tls_key). The certificate
+is valid only for the given cluster ID.`,
 		Example: "  coatcheck tls node /root/coatcheck-ca --name web1 --cluster shop",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := transport.MakeNode(args[0], name, id, time.Now(), lifetime(days)); err != nil {
-				return failed(err)
+			if err := transport.MakeNode(args[0], name, id, time.Now(), daysToDuration(days)); err != nil {
+				return wrapFailure(err)
 			}
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), filepath.Join(args[0], name+".pem"))
-			return failed(err)
+			return wrapFailure(err)
 		},
 	}
-	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the host: "+transport.NameRule)
+	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the node: "+transport.NameRule)
 	cmd.Flags().StringVar(&id, "cluster", "", "`ID` of the cluster (cluster.cluster_id)")
-	_ = cmd.MarkFlagRequired("name")    // fails only for a flag that is not there
-	_ = cmd.MarkFlagRequired("cluster") // the same
-	registerDays(cmd, &days, nodeDays)
+	cobra.CheckErr(cmd.MarkFlagRequired("name"))
+	cobra.CheckErr(cmd.MarkFlagRequired("cluster"))
+	addDaysFlag(cmd, &days, nodeDays)
 	return cmd
 }
 
-func registerDays(cmd *cobra.Command, days *int, usual int) {
-	cmd.Flags().IntVar(days, "days", usual, "number of days for which the certificate is valid")
+func addDaysFlag(cmd *cobra.Command, days *int, defaultDays int) {
+	cmd.Flags().IntVar(days, "days", defaultDays, "validity period in days")
 }
 
-func lifetime(days int) time.Duration { return time.Duration(days) * 24 * time.Hour }
+func daysToDuration(days int) time.Duration { return time.Duration(days) * 24 * time.Hour }

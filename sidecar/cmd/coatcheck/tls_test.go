@@ -11,12 +11,12 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 )
 
-func TestTLSMakesFilesThatLetAHostIn(t *testing.T) {
+func TestTLS_GeneratesUsableCertificates(t *testing.T) {
 	dir := t.TempDir()
-	if code, out, errOut := command("tls", "ca", dir); code != 0 || out != filepath.Join(dir, "ca.pem")+"\n" {
+	if code, out, errOut := runCLI("tls", "ca", dir); code != 0 || out != filepath.Join(dir, "ca.pem")+"\n" {
 		t.Fatalf("ca: exit code %d, %q: %s", code, out, errOut)
 	}
-	if code, out, errOut := command("tls", "node", dir, "--name", "web1", "--cluster", "shop"); code != 0 || out != filepath.Join(dir, "web1.pem")+"\n" {
+	if code, out, errOut := runCLI("tls", "node", dir, "--name", "web1", "--cluster", "shop"); code != 0 || out != filepath.Join(dir, "web1.pem")+"\n" {
 		t.Fatalf("node: exit code %d, %q: %s", code, out, errOut)
 	}
 	for _, name := range []string{"ca.pem", "ca-key.pem", "web1.pem", "web1-key.pem"} {
@@ -38,21 +38,21 @@ func TestTLSMakesFilesThatLetAHostIn(t *testing.T) {
 	}
 	defer c.Close()
 	if name := c.Self().Name; name != "web1" {
-		t.Errorf("the host is named %q", name)
+		t.Errorf("node name = %q, want web1", name)
 	}
 }
 
-func TestTLSOverwritesNothingAndSaysWhatIsMissing(t *testing.T) {
+func TestTLS_Errors(t *testing.T) {
 	dir := t.TempDir()
 	node := []string{"tls", "node", dir, "--name", "web1", "--cluster", "shop"}
-	if code, _, errOut := command(node...); code != exitFailed || !strings.Contains(errOut, "read the authority") {
-		t.Errorf("a node without an authority: exit code %d: %s", code, errOut)
+	if code, _, errOut := runCLI(node...); code != exitFailed || !strings.Contains(errOut, "read the authority") {
+		t.Errorf("missing CA: exit code %d: %s", code, errOut)
 	}
 	for _, args := range [][]string{{"tls", "ca", dir}, node} {
-		if code, _, errOut := command(args...); code != 0 {
+		if code, _, errOut := runCLI(args...); code != 0 {
 			t.Fatalf("%v: exit code %d: %s", args, code, errOut)
 		}
-		if code, _, errOut := command(args...); code != exitFailed || !strings.Contains(errOut, "exists") {
+		if code, _, errOut := runCLI(args...); code != exitFailed || !strings.Contains(errOut, "exists") {
 			t.Errorf("%v again: exit code %d: %s", args, code, errOut)
 		}
 	}
@@ -61,7 +61,7 @@ func TestTLSOverwritesNothingAndSaysWhatIsMissing(t *testing.T) {
 		{"tls", "node", dir, "--cluster", "shop"},
 		{"tls", "ca"},
 	} {
-		if code, _, _ := command(args...); code != exitUsage {
+		if code, _, _ := runCLI(args...); code != exitUsage {
 			t.Errorf("%v: exit code %d", args, code)
 		}
 	}
@@ -70,15 +70,15 @@ func TestTLSOverwritesNothingAndSaysWhatIsMissing(t *testing.T) {
 		{"tls", "node", dir, "--name", "web2", "--cluster", "a b"},
 		{"tls", "node", dir, "--name", "web2", "--cluster", "shop", "--days", "8000"},
 	} {
-		if code, _, errOut := command(args...); code != exitFailed {
+		if code, _, errOut := runCLI(args...); code != exitFailed {
 			t.Errorf("%v: exit code %d: %s", args, code, errOut)
 		}
 	}
 }
 
-func TestClusterSecretsDiffer(t *testing.T) {
-	_, first, _ := command("cluster", "secret")
-	_, second, _ := command("cluster", "secret")
+func TestClusterSecret_IsRandom(t *testing.T) {
+	_, first, _ := runCLI("cluster", "secret")
+	_, second, _ := runCLI("cluster", "secret")
 	if len(strings.TrimSpace(first)) < 40 || first == second {
 		t.Errorf("got %q and %q", first, second)
 	}

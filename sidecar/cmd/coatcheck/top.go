@@ -19,41 +19,40 @@ import (
 )
 
 func newTop() *cobra.Command {
-	var a asker
+	var r remote
 	var interval time.Duration
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show the status page in the terminal",
-		Long: `Show the status page in the terminal: locks and the requests that wait for them,
-the last hour, memory, php-fpm and the cluster. On a terminal the command
-repeats this until it is interrupted. Otherwise it prints the page once. The
-page shows all tenants, so only root and the user of the daemon may use this
-command.`,
+		Long: `Show locks, waiters, recent metrics, memory usage, php-fpm workers and cluster
+members. The display refreshes until interrupted; if standard output is not a
+terminal, it is printed once.
+
+The output covers all tenants, so it requires root or the daemon's user.`,
 		Example: "  coatcheck top\n  coatcheck top --json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if a.json || !isTerminal(cmd.OutOrStdout()) {
-				return a.top(cmd, cmd.OutOrStdout())
+			if r.json || !isTerminal(cmd.OutOrStdout()) {
+				return r.printOverview(cmd, cmd.OutOrStdout())
 			}
-			return repeat(cmd, interval, func(w io.Writer) error { return a.top(cmd, w) })
+			return watchOutput(cmd, interval, func(w io.Writer) error { return r.printOverview(cmd, w) })
 		},
 	}
-	a.addAll(cmd.Flags())
-	cmd.Flags().DurationVar(&interval, "interval", 2*time.Second, "`TIME` between two updates")
+	r.addFlags(cmd.Flags())
+	cmd.Flags().DurationVar(&interval, "interval", 2*time.Second, "refresh interval")
 	return cmd
 }
 
 //go:embed top.txt
-var page string
+var topTemplateText string
 
-var overview = template.Must(template.New("").Funcs(template.FuncMap{
-	"count": admin.Count, "size": admin.Size, "span": admin.Span, "shown": shownOrDash, "sparkline": sparkline,
-	"plain": plain,
-}).Parse(page))
+var topTemplate = template.Must(template.New("").Funcs(template.FuncMap{
+	"count": admin.Count, "size": admin.FormatSize, "duration": admin.FormatMillis, "name": formatName, "sparkline": sparkline,
+	"sanitize": stripControlChars,
+}).Parse(topTemplateText))
 
-// plain drops control characters. PHP scripts choose the names of buckets, and a terminal obeys
-// what it is sent.
-func plain(s string) string {
+// stripControlChars prevents terminal escape injection through client-supplied names.
+func stripControlChars(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return -1
@@ -62,42 +61,42 @@ func plain(s string) string {
 	}, s)
 }
 
-// top prints what the status page shows, in its order.
-func (a *asker) top(cmd *cobra.Command, w io.Writer) error {
-	answer, err := a.ask(cmd.Context(), "server.overview", nil)
+func (r *remote) printOverview(cmd *cobra.Command, w io.Writer) error {
+	result, err := r.request(cmd.Context(), "server.overview", nil)
 	if err != nil {
 		return err
 	}
-	text, _ := answer.(string)
-	if a.json {
+	text, _ := result.(string)
+	if r.json {
 		_, err := fmt.Fprintln(w, text)
 		return err
 	}
 	var o admin.Overview
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
-		return fmt.Errorf("read the daemon's answer; is it of another version? %w", err)
+		return fmt.Errorf("decode overview (the daemon's version may be incompatible): %w", err)
 	}
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	return errors.Join(overview.Execute(table, &o), table.Flush())
+	return errors.Join(topTemplate.Execute(table, &o), table.Flush())
 }
 
 // sparkWidth is the width of a sparkline in columns.
 const sparkWidth = 40
 
-// sparkline draws values with block characters. Each column shows the highest value of its time.
+// sparkline draws values with block characters, downsampling to the maximum per column.
 func sparkline(values []float64) string {
 	const blocks = "▁▂▃▄▅▆▇█"
 	if len(values) == 0 {
 		return ""
 	}
-	steps, most := []rune(blocks), slices.Max(values)
+	steps := []rune(blocks)
+	peak := slices.Max(values)
 	width := (len(values)*sparkWidth + admin.HistorySize - 1) / admin.HistorySize
 	line := make([]rune, 0, width)
 	for i := range width {
-		part := values[i*len(values)/width : (i+1)*len(values)/width]
+		window := values[i*len(values)/width : (i+1)*len(values)/width]
 		level := 0
-		if most > 0 && len(part) > 0 {
-			level = int(slices.Max(part) / most * float64(len(steps)-1))
+		if peak > 0 && len(window) > 0 {
+			level = int(slices.Max(window) / peak * float64(len(steps)-1))
 		}
 		line = append(line, steps[level])
 	}

@@ -7,15 +7,15 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 )
 
-// TestTopSendsNoControlCharacters: PHP scripts choose the names of buckets.
-func TestTopSendsNoControlCharacters(t *testing.T) {
+// Bucket names are untrusted input.
+func TestTop_StripsControlCharacters(t *testing.T) {
 	const evil = "Bucket \x1b[2Ja\u009bb\tc"
 	o := admin.Overview{
 		Problems: []string{evil}, Pool: &admin.Pool{Error: evil},
-		Tenants: []admin.Tenant{{Name: "shop", Uses: []admin.Use{{Name: evil, Entries: 3}}}},
+		Tenants: []admin.Tenant{{Name: "shop", Usage: []admin.Usage{{Name: evil, Entries: 3}}}},
 	}
 	var out strings.Builder
-	if err := overview.Execute(&out, &o); err != nil {
+	if err := topTemplate.Execute(&out, &o); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"! Bucket [2Jabc\n", "php-fpm: Bucket [2Jabc\n", "\nshop: Bucket [2Jabc\t3\t"} {

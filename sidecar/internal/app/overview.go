@@ -29,7 +29,7 @@ func (a *App) overview(ctx context.Context) (admin.Overview, error) {
 		Host: host, Version: a.version, UptimeMS: time.Since(a.started).Milliseconds(),
 		Sessions: all.Stats.Sessions, LocksHeld: all.Stats.Locks, Waiting: a.locker.Waiting(),
 		Memory: all.Stats.Bytes, MemoryLimit: all.Stats.Limit,
-		Problems: []string{}, Locks: []admin.Lock{}, Hosts: a.hostRows(), History: a.history.samples(), Pool: a.workers(ctx),
+		Problems: []string{}, Locks: []admin.Lock{}, Members: a.hostRows(), History: a.history.samples(), Pool: a.workers(ctx),
 	}
 	if err := a.addLocks(ctx, &o); err != nil {
 		return o, err
@@ -91,37 +91,37 @@ func (a *App) memoryOf(ctx context.Context, t *tenant.Tenant) (admin.Tenant, err
 		return admin.Tenant{}, err
 	}
 	s := stats.Stats
-	row := admin.Tenant{Name: t.Name, Memory: s.Bytes, Limit: s.Limit, Uses: []admin.Use{
+	row := admin.Tenant{Name: t.Name, Memory: s.Bytes, Limit: s.Limit, Usage: []admin.Usage{
 		{Name: "Sessions and locks", Entries: s.Sessions + s.Locks, Bytes: s.Bytes - s.ValueBytes},
 	}}
 	slices.SortFunc(buckets.Spaces, func(a, b store.SpaceInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
-	rest := admin.Use{Name: "Other buckets"}
+	rest := admin.Usage{Name: "Other buckets"}
 	for i, b := range buckets.Spaces {
 		switch {
 		case i >= maxBuckets:
 			rest.Entries += b.Values
 			rest.Bytes += b.Bytes
 		case b.Space.Bucket == "":
-			row.Uses = append(row.Uses, admin.Use{Name: "Values", Entries: b.Values, Bytes: b.Bytes})
+			row.Usage = append(row.Usage, admin.Usage{Name: "Values", Entries: b.Values, Bytes: b.Bytes})
 		default:
-			row.Uses = append(row.Uses, admin.Use{Name: "Bucket " + b.Space.Bucket, Entries: b.Values, Bytes: b.Bytes})
+			row.Usage = append(row.Usage, admin.Usage{Name: "Bucket " + b.Space.Bucket, Entries: b.Values, Bytes: b.Bytes})
 		}
 	}
 	if rest.Entries > 0 {
-		row.Uses = append(row.Uses, rest)
+		row.Usage = append(row.Usage, rest)
 	}
 	return row, nil
 }
 
 // hostRows returns the members of the cluster; none without a cluster.
-func (a *App) hostRows() []admin.Host {
-	rows := []admin.Host{}
+func (a *App) hostRows() []admin.Member {
+	rows := []admin.Member{}
 	if a.hosts == nil {
 		return rows
 	}
 	self := a.hosts.peers.Self().ID
 	a.hosts.each(func(m transport.Host, x cluster.HostStatus) {
-		rows = append(rows, admin.Host{Name: m.Name, Address: m.Addr, Self: m.ID == self, Alive: m.Alive, Leads: x.Leads, Behind: x.Behind})
+		rows = append(rows, admin.Member{Name: m.Name, Address: m.Addr, Self: m.ID == self, Alive: m.Alive, LeaderGroups: x.Leads, LaggingGroups: x.Behind})
 	})
 	return rows
 }
@@ -138,11 +138,11 @@ func (a *App) addProblems(o *admin.Overview) {
 		}
 	}
 	if o.Pool != nil && o.Pool.Queue > 0 {
-		add("%s requests wait for a php-fpm worker, and %s requests wait for a lock.", admin.Count(o.Pool.Queue), admin.Count(o.Waiting))
+		add("%s requests are queued for a php-fpm worker, and %s are waiting for a lock.", admin.Count(o.Pool.Queue), admin.Count(o.Waiting))
 	}
-	for _, h := range o.Hosts {
+	for _, h := range o.Members {
 		if !h.Alive {
-			add("Host %s is not alive.", h.Name)
+			add("Node %s is down.", h.Name)
 		}
 	}
 }

@@ -46,8 +46,8 @@ func TestTheOverviewShowsWhoHoldsAndWhoWaits(t *testing.T) {
 		len(o.Locks[0].Waiters) != 1 || o.Locks[0].Waiters[0].Script != "/srv/pay.php" || o.Waiting != 1 || o.Sessions != 1 {
 		t.Errorf("%+v", o)
 	}
-	uses := map[string]admin.Use{}
-	for _, u := range o.Tenants[0].Uses {
+	uses := map[string]admin.Usage{}
+	for _, u := range o.Tenants[0].Usage {
 		uses[u.Name] = u
 	}
 	if uses["Bucket pages"].Entries != 1 || uses["Bucket pages"].Bytes == 0 || uses["Sessions and locks"].Bytes == 0 || len(o.Problems) != 0 {

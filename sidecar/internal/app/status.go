@@ -100,7 +100,7 @@ func (a *App) poolIfAny(ctx context.Context) wire.Pairs {
 	if p == nil {
 		return nil
 	}
-	status := wire.Pairs{{Key: "name", Value: p.Name}, {Key: "busy", Value: p.Busy}, {Key: "idle", Value: p.All - p.Busy}, {Key: "queue", Value: p.Queue}}
+	status := wire.Pairs{{Key: "name", Value: p.Name}, {Key: "busy", Value: p.Busy}, {Key: "idle", Value: p.Total - p.Busy}, {Key: "queue", Value: p.Queue}}
 	if p.Error != "" {
 		status = wire.Pairs{{Key: "error", Value: p.Error}}
 	}
@@ -118,5 +118,5 @@ func (a *App) workers(ctx context.Context) *admin.Pool {
 	if err != nil {
 		return &admin.Pool{Error: err.Error()}
 	}
-	return &admin.Pool{Name: s.Pool, Busy: s.Busy, All: s.Workers, Queue: s.Queue}
+	return &admin.Pool{Name: s.Pool, Busy: s.Busy, Total: s.Workers, Queue: s.Queue}
 }

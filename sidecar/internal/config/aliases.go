@@ -19,16 +19,16 @@ func parseUserAliases(text string) (UserAliases, error) {
 	for entry := range strings.SplitSeq(text, ",") {
 		name, owner, _ := strings.Cut(strings.TrimSpace(entry), "=")
 		if name == "" || owner == "" || strings.ContainsAny(name+owner, ":= ") {
-			return nil, fmt.Errorf("%s is not USER=OWNER", quoted(entry))
+			return nil, fmt.Errorf("%s is not USER=OWNER", quote(entry))
 		}
 		if aliases[name] != "" {
-			return nil, fmt.Errorf("user %s is listed twice", quoted(name))
+			return nil, fmt.Errorf("user %s is listed twice", quote(name))
 		}
 		aliases[name] = owner
 	}
 	for _, owner := range aliases {
 		if next := aliases[owner]; next != "" && next != owner {
-			return nil, fmt.Errorf("owner %s is itself an alias of %s", quoted(owner), quoted(next))
+			return nil, fmt.Errorf("owner %s is itself an alias of %s", quote(owner), quote(next))
 		}
 	}
 	return aliases, nil

@@ -13,69 +13,69 @@ import (
 	"time"
 )
 
-func TestDurations(t *testing.T) {
-	parses(t, parseDuration, map[string]time.Duration{
+func TestParseDuration(t *testing.T) {
+	assertParses(t, parseDuration, map[string]time.Duration{
 		"0": 0, "0s": 0, "30s": 30 * time.Second, "1m30s": 90 * time.Second, "500ms": 500 * time.Millisecond,
 	})
-	refuses(t, parseDuration, map[string]string{
+	assertParseErrors(t, parseDuration, map[string]string{
 		"30": `"30s"`, "1.5": "unit", "": "not a duration", "soon": "not a duration", "5 s": "not a duration", "1d": "not a duration",
 	})
 }
 
-func TestSizes(t *testing.T) {
-	parses(t, parseSize, map[string]Size{
+func TestParseSize(t *testing.T) {
+	assertParses(t, parseSize, map[string]Size{
 		"0": 0, "1000": 1000, "64KiB": 65536, "16MiB": 16 << 20, "1GiB": 1 << 30, "2 MiB": 2 << 20,
 		"9223372036854775807": math.MaxInt64,
 	})
-	refuses(t, parseSize, map[string]string{
+	assertParseErrors(t, parseSize, map[string]string{
 		"16MB": "unknown unit", "16M": "unknown unit", "MiB": "not a size", "": "not a size", "-1": "not a size",
-		"1.5MiB": "not a size", "9223372036854775807GiB": "more bytes", "9223372036854775808": "not a size",
+		"1.5MiB": "not a size", "9223372036854775807GiB": "overflows", "9223372036854775808": "not a size",
 	})
 }
 
-func TestModes(t *testing.T) {
-	parses(t, parseMode, map[string]fs.FileMode{"0660": 0o660, "600": 0o600, "0o666": 0o666, "0": 0, "0777": 0o777})
-	refuses(t, parseMode, map[string]string{"": "0660", "0888": "0660", "1777": "0660", "rw-rw----": "0660", "-1": "0660"})
+func TestParseMode(t *testing.T) {
+	assertParses(t, parseMode, map[string]fs.FileMode{"0660": 0o660, "600": 0o600, "0o666": 0o666, "0": 0, "0777": 0o777})
+	assertParseErrors(t, parseMode, map[string]string{"": "0660", "0888": "0660", "1777": "0660", "rw-rw----": "0660", "-1": "0660"})
 }
 
-func TestLevels(t *testing.T) {
-	parses(t, parseLevel, map[string]slog.Level{
+func TestParseLevel(t *testing.T) {
+	assertParses(t, parseLevel, map[string]slog.Level{
 		"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,
 	})
-	refuses(t, parseLevel, map[string]string{"": "unknown", "verbose": "unknown", "INFO": "unknown", "info+1": "unknown"})
+	assertParseErrors(t, parseLevel, map[string]string{"": "unknown", "verbose": "unknown", "INFO": "unknown", "info+1": "unknown"})
 }
 
-func TestNumbers(t *testing.T) {
-	parses(t, parseInt, map[string]int{"64": 64, "-1": -1})
-	refuses(t, parseInt, map[string]string{"": "whole number", "1.5": "whole number", "0x10": "whole number", "many": "whole number"})
+func TestParseInt(t *testing.T) {
+	assertParses(t, parseInt, map[string]int{"64": 64, "-1": -1})
+	assertParseErrors(t, parseInt, map[string]string{"": "decimal integer", "1.5": "decimal integer", "0x10": "decimal integer", "many": "decimal integer"})
 }
 
-func TestAddresses(t *testing.T) {
-	parses(t, parseAddr, map[string]Addr{
-		"":                        {},
-		"127.0.0.1:8131":          {"tcp", "127.0.0.1:8131"},
-		":80":                     {"tcp", ":80"},
-		"[::1]:0":                 {"tcp", "[::1]:0"},
-		"unix:/run/php/fpm.sock":  {"unix", "/run/php/fpm.sock"},
-		"unix:///run/php/p/../s":  {"unix", "/run/php/s"},
-		"unix:/" + long(102):      {"unix", "/" + long(102)},
-		"localhost:9000":          {"tcp", "localhost:9000"},
-		"unix:/run/with space.so": {"unix", "/run/with space.so"},
+func TestParseAddr(t *testing.T) {
+	assertParses(t, parseAddr, map[string]Addr{
+		"":                             {},
+		"127.0.0.1:8131":               {"tcp", "127.0.0.1:8131"},
+		":80":                          {"tcp", ":80"},
+		"[::1]:0":                      {"tcp", "[::1]:0"},
+		"unix:/run/php/fpm.sock":       {"unix", "/run/php/fpm.sock"},
+		"unix:///run/php/p/../s":       {"unix", "/run/php/s"},
+		"unix:/" + stringOfLength(102): {"unix", "/" + stringOfLength(102)},
+		"localhost:9000":               {"tcp", "localhost:9000"},
+		"unix:/run/with space.so":      {"unix", "/run/with space.so"},
 	})
-	refuses(t, parseAddr, map[string]string{
-		"/run/php/fpm.sock":  `"unix:/run/php/fpm.sock"`,
-		"unix:fpm.sock":      "must begin with",
-		"unix:":              "must begin with",
-		"unix:/" + long(103): "104 bytes",
-		"8131":               "not an address",
-		"::1:80":             "not an address",
-		"host:http":          "port",
-		"host:65536":         "port",
-		"host:":              "port",
+	assertParseErrors(t, parseAddr, map[string]string{
+		"/run/php/fpm.sock":            `"unix:/run/php/fpm.sock"`,
+		"unix:fpm.sock":                "must be absolute",
+		"unix:":                        "must be absolute",
+		"unix:/" + stringOfLength(103): "104 bytes",
+		"8131":                         "not an address",
+		"::1:80":                       "not an address",
+		"host:http":                    "port",
+		"host:65536":                   "port",
+		"host:":                        "port",
 	})
 }
 
-func parses[T comparable](t *testing.T, parse func(string) (T, error), cases map[string]T) {
+func assertParses[T comparable](t *testing.T, parse func(string) (T, error), cases map[string]T) {
 	t.Helper()
 	for text, want := range cases {
 		if got, err := parse(text); err != nil || got != want {
@@ -84,28 +84,28 @@ func parses[T comparable](t *testing.T, parse func(string) (T, error), cases map
 	}
 }
 
-func refuses[T any](t *testing.T, parse func(string) (T, error), cases map[string]string) {
+func assertParseErrors[T any](t *testing.T, parse func(string) (T, error), cases map[string]string) {
 	t.Helper()
-	for text, why := range cases {
-		if got, err := parse(text); err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("%q: got %v, error %v; want an error with %q", text, got, err, why)
+	for text, wantErr := range cases {
+		if got, err := parse(text); err == nil || !strings.Contains(err.Error(), wantErr) {
+			t.Errorf("%q: got %v, error %v; want an error with %q", text, got, err, wantErr)
 		}
 	}
 }
 
-func long(n int) string { return strings.Repeat("a", n) }
+func stringOfLength(n int) string { return strings.Repeat("a", n) }
 
 func parseFlags(t *testing.T, arguments ...string) map[string]string {
 	t.Helper()
 	fs := flag.NewFlagSet("serve", flag.ContinueOnError)
-	given := RegisterFlags(fs)
+	values := RegisterFlags(fs)
 	if err := fs.Parse(arguments); err != nil {
 		t.Fatal(err)
 	}
-	return given
+	return values
 }
 
-func TestFlagsAreTheOnesThatScriptsDependOn(t *testing.T) {
+func TestRegisterFlags_StableNames(t *testing.T) {
 	var out strings.Builder
 	fs := flag.NewFlagSet("serve", flag.ContinueOnError)
 	fs.SetOutput(&out)
@@ -118,22 +118,22 @@ func TestFlagsAreTheOnesThatScriptsDependOn(t *testing.T) {
 	fs.PrintDefaults()
 	for _, want := range []string{"-socket PATH\n", "COATCHECK_LOG_LEVEL", "(default info)", "(default /run/coatcheck/coatcheck.sock)"} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("the help lacks %q:\n%s", want, out.String())
+			t.Errorf("usage does not contain %q:\n%s", want, out.String())
 		}
 	}
 }
 
-func TestNamesAreUnique(t *testing.T) {
+func TestSettings_UniqueVariables(t *testing.T) {
 	seen := make(map[string]bool)
 	for _, s := range settings {
-		if seen[s.variable()] || isOthersVariable(s.variable()) {
-			t.Errorf("%s: the variable %s has another use", s.key, s.variable())
+		if seen[s.variable()] || isReservedVariable(s.variable()) {
+			t.Errorf("%s: variable %s is duplicate or reserved", s.key, s.variable())
 		}
 		seen[s.variable()] = true
 	}
 }
 
-func TestLaterSourcesWin(t *testing.T) {
+func TestLoad_Precedence(t *testing.T) {
 	file := writeFile(t, "socket = '/file'\nlog_level = 'warn'\nlog_format = 'json'\nlimits.connections = 1_000\n")
 	environ := []string{"COATCHECK_SOCKET=/variable", "COATCHECK_LOG_LEVEL=error", "COATCHECK_CONFIG=/not/read", "HOME=/"}
 	c, warnings, err := Load(file, environ, parseFlags(t, "--socket", "/flag"))
@@ -145,7 +145,7 @@ func TestLaterSourcesWin(t *testing.T) {
 	}
 }
 
-func TestAnEmptyValueTurnsOff(t *testing.T) {
+func TestLoad_EmptyValueDisablesFeature(t *testing.T) {
 	file := writeFile(t, "socket = '/file'\nadmin = '127.0.0.1:1'\ndata = '/var/lib/coatcheck'")
 	c, _, err := Load("", []string{"COATCHECK_CONFIG=" + file, "COATCHECK_ADMIN="}, parseFlags(t, "--data", ""))
 	if err != nil || c.Socket != "/file" || !c.Admin.IsZero() || c.Data != "" {
@@ -153,12 +153,12 @@ func TestAnEmptyValueTurnsOff(t *testing.T) {
 	}
 }
 
-func TestWaysToWriteAFile(t *testing.T) {
+func TestLoad_TOMLSyntaxVariants(t *testing.T) {
 	for _, text := range []string{
 		"[lock]\nlease = '1s'",
 		"lock.lease = '1s'",
 		"lock = { lease = '1s' }",
-		"[lock]\nlease = '1s'\n[front]\n#timeout = '60s'", // a section of an earlier version
+		"[lock]\nlease = '1s'\n[front]\n#timeout = '60s'", // obsolete empty section
 		"[lock]\n'lease' = \"\"\"1s\"\"\"",
 	} {
 		c, _, err := Load(writeFile(t, text), nil, nil)
@@ -172,85 +172,85 @@ func TestWaysToWriteAFile(t *testing.T) {
 	}
 }
 
-func TestProblemsInAFile(t *testing.T) {
+func TestLoad_InvalidFile(t *testing.T) {
 	const a = "[tenants.a]\nsocket = '/run/a'\n"
 	for text, parts := range map[string][]string{
-		"[lock]\nlease = '10ms'":          {`:2: lock.lease = "10ms": out of range`, "a duration from 100ms to 24h"},
-		"[lock]\nlease = 30":              {`:2: lock.lease = "30":`, `write "30s"`},
-		"[lock]\nlease = 1.5":             {`:2: lock.lease = "1.5":`, "unit"},
-		"[limits]\nconnections = 'many'":  {`limits.connections = "many": not a whole number`, "from 1 to 1000000"},
-		"[limits]\nconnections = true":    {"in quotes"},
-		"[limits]\nconnections = [1]":     {"in quotes"},
-		"limits.max_frame = '16MB'":       {`:1: limits.max_frame = "16MB"`, "MiB", "from 64KiB to 256MiB"},
-		"socket_mode = 660":               {"in quotes", "octal"},
-		"socket = ''":                     {"PHP cannot reach", "a path"},
-		"socket = 'unix:/run/s'":          {"without \"unix:\""},
-		"socket = '@name'":                {"abstract"},
-		"socket = '/" + long(103) + "'":   {"104 bytes", "at most 103"},
-		"socket = {}":                     {"in quotes"},
-		"[socket]\npath = '/x'":           {":1: socket", "in quotes"},
-		"socket_group = 'no such group'":  {"no such group on this machine"},
-		"resp = '0.0.0.0:6379'":           {`:1: resp = "0.0.0.0:6379"`, "without a password", "redis.users"},
-		"resp = ':6379'":                  {"other machines can use it"},
-		"redis.users = 'users'":           {`:1: redis.users = "users": it is not an absolute path`},
-		"admin = '0.0.0.0:80'":            {`"0.0.0.0:80"`, "other machines", "loopback", "unix:/path"},
-		"admin = 'example.com:80'":        {"other machines"},
-		"cluster.bind = 'unix:/run/b'":    {"cannot be a Unix socket", "allowed: host:port, or empty"},
-		"fpm = '/run/php.sock'":           {`write "unix:/run/php.sock"`},
-		"log_level = 'loud'":              {"debug, info, warn, error"},
-		"log_format = 'xml'":              {"one of text, json"},
-		"\n\nsokcet = '/x'":               {":3: unknown key sokcet = \"/x\"; did you mean socket?", "[lock], [session], [gate], [journal], [limits], [memory], [redis], [cluster], [tenants.NAME]"},
-		"[lock]\nmax_hodl = '5m'":         {":2: unknown key lock.max_hodl = \"5m\"; did you mean lock.max_hold?; allowed in [lock]: lease, max_hold"},
-		"max_hold = '5m'":                 {"did you mean lock.max_hold?"},
-		"lock = { leese = '5m' }":         {":1: unknown key lock.leese"},
-		"'' = 1":                          {`:1: unknown key  = "1"`},
-		"lock.lease.x = 1":                {"lock.lease"},
-		"lock = 5":                        {`:1: unknown key lock = "5"`},
-		"[locks]\nlease = '1s'":           {":1: unknown key locks"},
-		"[[lock]]":                        {":1: unknown key lock"},
-		"socket = /run/x":                 {":1: not valid TOML"},
-		"x = 1\nx = 2":                    {":2: not valid TOML", "x"},
-		"socket = '" + long(500) + "\\n'": {"socket = \"" + long(100), "…: the path has 502 bytes"},
+		"[lock]\nlease = '10ms'":                    {`:2: lock.lease = "10ms": out of range`, "a duration from 100ms to 24h"},
+		"[lock]\nlease = 30":                        {`:2: lock.lease = "30":`, `use "30s"`},
+		"[lock]\nlease = 1.5":                       {`:2: lock.lease = "1.5":`, "unit"},
+		"[limits]\nconnections = 'many'":            {`limits.connections = "many": not a decimal integer`, "from 1 to 1000000"},
+		"[limits]\nconnections = true":              {"quoted string"},
+		"[limits]\nconnections = [1]":               {"quoted string"},
+		"limits.max_frame = '16MB'":                 {`:1: limits.max_frame = "16MB"`, "MiB", "from 64KiB to 256MiB"},
+		"socket_mode = 660":                         {"quoted string", "octal"},
+		"socket = ''":                               {"required for PHP", "a path"},
+		"socket = 'unix:/run/s'":                    {"omit the \"unix:\""},
+		"socket = '@name'":                          {"abstract"},
+		"socket = '/" + stringOfLength(103) + "'":   {"104 bytes", "at most 103"},
+		"socket = {}":                               {"quoted string"},
+		"[socket]\npath = '/x'":                     {":1: socket", "quoted string"},
+		"socket_group = 'no such group'":            {"unknown group"},
+		"resp = '0.0.0.0:6379'":                     {`:1: resp = "0.0.0.0:6379"`, "without authentication", "redis.users"},
+		"resp = ':6379'":                            {"remotely accessible"},
+		"redis.users = 'users'":                     {`:1: redis.users = "users": not an absolute path`},
+		"admin = '0.0.0.0:80'":                      {`"0.0.0.0:80"`, "remotely accessible", "loopback", "unix:/path"},
+		"admin = 'example.com:80'":                  {"remotely accessible"},
+		"cluster.bind = 'unix:/run/b'":              {"cannot be a Unix socket", "allowed: host:port, or empty"},
+		"fpm = '/run/php.sock'":                     {`use "unix:/run/php.sock"`},
+		"log_level = 'loud'":                        {"debug, info, warn, error"},
+		"log_format = 'xml'":                        {"one of text, json"},
+		"\n\nsokcet = '/x'":                         {":3: unknown key sokcet = \"/x\"; did you mean socket?", "[lock], [session], [gate], [journal], [limits], [memory], [redis], [cluster], [tenants.NAME]"},
+		"[lock]\nmax_hodl = '5m'":                   {":2: unknown key lock.max_hodl = \"5m\"; did you mean lock.max_hold?; allowed in [lock]: lease, max_hold"},
+		"max_hold = '5m'":                           {"did you mean lock.max_hold?"},
+		"lock = { leese = '5m' }":                   {":1: unknown key lock.leese"},
+		"'' = 1":                                    {`:1: unknown key  = "1"`},
+		"lock.lease.x = 1":                          {"lock.lease"},
+		"lock = 5":                                  {`:1: unknown key lock = "5"`},
+		"[locks]\nlease = '1s'":                     {":1: unknown key locks"},
+		"[[lock]]":                                  {":1: unknown key lock"},
+		"socket = /run/x":                           {":1: invalid TOML"},
+		"x = 1\nx = 2":                              {":2: invalid TOML", "x"},
+		"socket = '" + stringOfLength(500) + "\\n'": {"socket = \"" + stringOfLength(100), "…: path is too long (502 bytes)"},
 
 		a + "connections = -1":                                 {`:3: tenants.a.connections = "-1": out of range`, "from 0 to 1000000"},
-		a + "allowed_uids = ['root', 'no such one']":           {`:3: tenants.a.allowed_uids = "root,no such one": there is no user "no such one"`},
-		a + "allowed_uids = [-1]":                              {"no user"},
-		a + "owner = 'no such one'":                            {"there is no such user"},
-		a + "group = 'no such one'":                            {"there is no such group"},
+		a + "allowed_uids = ['root', 'no such one']":           {`:3: tenants.a.allowed_uids = "root,no such one": unknown user "no such one"`},
+		a + "allowed_uids = [-1]":                              {"unknown user"},
+		a + "owner = 'no such one'":                            {"unknown user"},
+		a + "group = 'no such one'":                            {"unknown group"},
 		a + "sokcet = 1":                                       {`:3: unknown key tenants.a.sokcet = "1"`, "allowed in [tenants.a]: socket, mode, owner"},
-		a + "[tenants.b]\nsocket = '/run/./a'":                 {":4: tenants.b.socket", "the path of tenants.a.socket too"},
-		a + "[tenants.b]\nsocket = '/run/a.new'":               {":4: tenants.b.socket", "names end with .new while"},
-		"socket = '/run/a'\n" + a:                              {":3: tenants.a.socket", "the path of socket too"},
-		"admin = 'unix:/run/a'\n" + a:                          {"the path of admin too"},
-		"[tenants.a]":                                          {`:1: tenants.a.socket = "": no client can reach this tenant`, "redis.users"},
+		a + "[tenants.b]\nsocket = '/run/./a'":                 {":4: tenants.b.socket", "conflicts with tenants.a.socket"},
+		a + "[tenants.b]\nsocket = '/run/a.new'":               {":4: tenants.b.socket", "temporary .new suffix"},
+		"socket = '/run/a'\n" + a:                              {":3: tenants.a.socket", "conflicts with socket"},
+		"admin = 'unix:/run/a'\n" + a:                          {"conflicts with admin"},
+		"[tenants.a]":                                          {`:1: tenants.a.socket = "": tenant is unreachable`, "redis.users"},
 		"[tenants.a]\nsocket = 'unix:/run/a'":                  {"not an absolute path"},
-		"[tenants.default]\nsocket = '/run/a'":                 {"at the top of the file"},
+		"[tenants.default]\nsocket = '/run/a'":                 {"top-level socket"},
 		"[tenants.default]\nmode = '0666'":                     {"socket_mode"},
-		"\n[tenants.'a b']\nsocket = '/run/a'":                 {`:2: [tenants."a b"]: a tenant cannot have this name`, "1 to 64 of"},
-		"[tenants." + long(65) + "]":                           {"cannot have this name"},
+		"\n[tenants.'a b']\nsocket = '/run/a'":                 {`:2: [tenants."a b"]: invalid tenant name`, "1 to 64 of"},
+		"[tenants." + stringOfLength(65) + "]":                 {"invalid tenant name"},
 		"[tenants.a.b]\nsocket = '/run/a'":                     {":1: unknown key tenants.a.b"},
 		"tenants = 5":                                          {`:1: unknown key tenants = "5"`},
-		"limits.input_buffer = '1MiB'":                         {":1: limits.input_buffer", "max_frame would never fit"},
-		"limits.output_buffer = '1MiB'":                        {":1: limits.output_buffer", "max_frame would never fit"},
-		"resp = '127.0.0.1:1'\nlimits.output_buffer = '32MiB'": {":2: limits.output_buffer", "redis.max_reply would never fit"},
+		"limits.input_buffer = '1MiB'":                         {":1: limits.input_buffer", "at least limits.max_frame"},
+		"limits.output_buffer = '1MiB'":                        {":1: limits.output_buffer", "twice limits.max_frame"},
+		"resp = '127.0.0.1:1'\nlimits.output_buffer = '32MiB'": {":2: limits.output_buffer", "twice redis.max_reply"},
 	} {
-		expectProblem(t, text, writeFile(t, text), nil, nil, parts)
+		assertLoadError(t, text, writeFile(t, text), nil, nil, parts)
 	}
 }
 
-func TestProblemsElsewhere(t *testing.T) {
-	expectProblem(t, "no file", "/no/such/file.toml", nil, nil, []string{"reading the configuration", "/no/such/file.toml", "no such file"})
-	expectProblem(t, "variable", "", []string{"COATCHECK_LOCK_LEASE=30"}, nil,
+func TestLoad_ErrorsIncludeSource(t *testing.T) {
+	assertLoadError(t, "no file", "/no/such/file.toml", nil, nil, []string{"read configuration", "/no/such/file.toml", "no such file"})
+	assertLoadError(t, "variable", "", []string{"COATCHECK_LOCK_LEASE=30"}, nil,
 		[]string{`variable COATCHECK_LOCK_LEASE: lock.lease = "30"`, `"30s"`, "from 100ms to 24h"})
-	expectProblem(t, "empty variable", "", []string{"COATCHECK_LIMITS_CONNECTIONS="}, nil,
+	assertLoadError(t, "empty variable", "", []string{"COATCHECK_LIMITS_CONNECTIONS="}, nil,
 		[]string{`variable COATCHECK_LIMITS_CONNECTIONS: limits.connections = ""`})
-	expectProblem(t, "flag", "", nil, parseFlags(t, "--admin", "10.0.0.1:80"),
+	assertLoadError(t, "flag", "", nil, parseFlags(t, "--admin", "10.0.0.1:80"),
 		[]string{`flag --admin: admin = "10.0.0.1:80"`, "loopback"})
-	expectProblem(t, "overridden", writeFile(t, "log_level = 'loud'"), []string{"COATCHECK_LOG_LEVEL=info"}, nil,
+	assertLoadError(t, "overridden", writeFile(t, "log_level = 'loud'"), []string{"COATCHECK_LOG_LEVEL=info"}, nil,
 		[]string{":1: log_level", `"loud"`})
 }
 
-func expectProblem(t *testing.T, name, file string, environ []string, flags map[string]string, parts []string) {
+func assertLoadError(t *testing.T, name, file string, environ []string, flags map[string]string, parts []string) {
 	t.Helper()
 	c, _, err := Load(file, environ, flags)
 	if err == nil {
@@ -258,16 +258,16 @@ func expectProblem(t *testing.T, name, file string, environ []string, flags map[
 		return
 	}
 	if !reflect.DeepEqual(c, Config{}) {
-		t.Errorf("%s: settings in spite of an error: %+v", name, c)
+		t.Errorf("%s: got a non-zero Config with an error: %+v", name, c)
 	}
 	for _, part := range parts {
 		if !strings.Contains(err.Error(), part) {
-			t.Errorf("%s: the error lacks %q:\n%v", name, part, err)
+			t.Errorf("%s: error does not contain %q:\n%v", name, part, err)
 		}
 	}
 }
 
-func TestEveryProblemIsReportedInTheOrderOfTheFile(t *testing.T) {
+func TestLoad_ReportsAllErrorsInLineOrder(t *testing.T) {
 	file := writeFile(t, "log_format = 'xml'\nsokcet = '/x'\nadmin = '0.0.0.0:1'\n[lock]\nlease = 5\n")
 	_, _, err := Load(file, []string{"COATCHECK_LOCK_MAX_HOLD=x"}, parseFlags(t, "--resp", "0.0.0.0:1"))
 	if err == nil {
@@ -286,7 +286,7 @@ func TestEveryProblemIsReportedInTheOrderOfTheFile(t *testing.T) {
 	}
 }
 
-func TestUnknownVariablesAreWarnings(t *testing.T) {
+func TestLoad_WarnsAboutUnknownVariables(t *testing.T) {
 	_, warnings, err := Load("", []string{
 		"COATCHECK_LOCK_LEESE=secret", "COATCHECK_FENCING_TOKEN=7", "COATCHECK_TEST_SOCKET=/x", "COATCHECK_DOCKER_TEST=1",
 		"COATCHECKER=1", "COATCHECK_ANYTHING_ELSE=1", "PATH=/bin",
@@ -302,14 +302,14 @@ func TestUnknownVariablesAreWarnings(t *testing.T) {
 	}
 }
 
-func TestAClusterIsWholeOrNone(t *testing.T) {
-	whole := map[string]string{
+func TestLoad_RejectsIncompleteCluster(t *testing.T) {
+	complete := map[string]string{
 		"bind": "127.0.0.1:7946", "cluster_id": "shop", "advertise": "127.0.0.1:7946",
 		"peer_bind": "127.0.0.1:7947", "secret_file": "/etc/coatcheck/secret", "bootstrap_expect": "3", "join": "127.0.0.1:7946,127.0.0.2:7946",
 	}
-	load := func(change map[string]string) error {
-		settings := maps.Clone(whole)
-		maps.Copy(settings, change)
+	load := func(overrides map[string]string) error {
+		settings := maps.Clone(complete)
+		maps.Copy(settings, overrides)
 		text := "[cluster]\n"
 		for key, value := range settings {
 			switch {
@@ -327,23 +327,23 @@ func TestAClusterIsWholeOrNone(t *testing.T) {
 	}
 	for _, c := range []struct{ key, value, want string }{
 		{"bind", "", "cluster.bind"},
-		{"bootstrap_expect", "", "how many hosts there are to be"},
-		{"cluster_id", "", "needs a name"},
-		{"cluster_id", "a b", "cannot have this name"},
+		{"bootstrap_expect", "", "required to bootstrap"},
+		{"cluster_id", "", "cluster ID is required"},
+		{"cluster_id", "a b", "invalid cluster ID"},
 		{"advertise", "", "set the address"},
-		{"peer_bind", "", "an address for their connections"},
-		{"secret_file", "", "no cluster starts without a secret"},
+		{"peer_bind", "", "address for peer connections"},
+		{"secret_file", "", "shared secret is required"},
 		{"secret_file", "secret", "not an absolute path"},
-		{"tls_cert", "/cert", "give all of tls_cert, tls_key and tls_ca"},
+		{"tls_cert", "/cert", "set all of tls_cert, tls_key and tls_ca"},
 		{"join", "127.0.0.1", "cluster.join"},
 	} {
 		if err := load(map[string]string{c.key: c.value}); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s = %q: the error lacks %q: %v", c.key, c.value, c.want, err)
+			t.Errorf("%s = %q: error does not contain %q: %v", c.key, c.value, c.want, err)
 		}
 	}
 }
 
-func TestGroups(t *testing.T) {
+func TestGroupExists(t *testing.T) {
 	for group, want := range map[string]bool{"": true, "root": true, "0": true, "54321": true, "no such group": false, "-1": false} {
 		if got := groupExists(group); got != want {
 			t.Errorf("%q: got %v", group, got)
@@ -351,20 +351,20 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-func TestCheckJudgesTheFileAlone(t *testing.T) {
-	t.Setenv("COATCHECK_LOG_LEVEL", "loud") // would be an error if it were looked at
+func TestCheck_IgnoresEnvironment(t *testing.T) {
+	t.Setenv("COATCHECK_LOG_LEVEL", "loud") // invalid, so Check would fail if it read the environment
 	if err := Check(writeFile(t, "socket = '/run/x.sock'\n")); err != nil {
 		t.Error(err)
 	}
 	bad := writeFile(t, "log_level = 'loud'\nx = 1\n")
 	want := bad + ":1: log_level = \"loud\": unknown level; allowed: one of debug, info, warn, error\n" +
-		bad + ":2: unknown key x = \"1\"; allowed" + allowedIn("")
+		bad + ":2: unknown key x = \"1\"; allowed" + describeAllowedKeys("")
 	if err := Check(bad); err == nil || err.Error() != want {
 		t.Errorf("got %v\nwant %s", err, want)
 	}
 }
 
-// FuzzLoad looks for a file or variable that makes Load panic.
+// FuzzLoad checks that no file or variable makes the loader panic.
 func FuzzLoad(f *testing.F) {
 	f.Add([]byte("socket = '/s'\n[lock]\nlease = '1s' # why\n[redis]\nconnections = 1_0\n"), "1s")
 	f.Add([]byte("lock = { lease = 1.5, x = [1, {}] }\n[[front]]\n'' = 1\n[a.\"b.c\"]"), "")

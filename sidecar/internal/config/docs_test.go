@@ -4,35 +4,40 @@ import (
 	"flag"
 	"fmt"
 	"go/ast"
+	"go/doc/comment"
 	"go/parser"
 	"go/token"
 	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write the example of a settings file")
+var update = flag.Bool("update", false, "regenerate the example configuration and the settings reference")
 
-// examplePath is the file that lists and explains all settings.
-const examplePath = "../../../docs/coatcheck.example.toml"
+const (
+	examplePath   = "../../../docs/coatcheck.example.toml"
+	referencePath = "../../../docs/reference/settings.md"
+)
 
-func TestTheExampleIsUpToDate(t *testing.T) {
-	want := example(readComments(t))
-	if *update {
-		if err := os.WriteFile(examplePath, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
+func TestGeneratedDocs_UpToDate(t *testing.T) {
+	c := readComments(t)
+	for path, want := range map[string]string{examplePath: renderExample(c), referencePath: renderReference(c)} {
+		if *update {
+			if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	if got, err := os.ReadFile(examplePath); err != nil || string(got) != want {
-		t.Errorf("%s does not say what config.go says (%v): run go generate ./sidecar/internal/config",
-			examplePath, err)
+		if got, err := os.ReadFile(path); err != nil || string(got) != want {
+			t.Errorf("%s is out of date (read error: %v): run go generate ./sidecar/internal/config", path, err)
+		}
 	}
 }
 
-func TestExampleGivesTheDefaults(t *testing.T) {
+func TestExample_MatchesDefaults(t *testing.T) {
 	text, err := os.ReadFile(examplePath)
 	if err != nil {
 		t.Fatal(err)
@@ -42,8 +47,8 @@ func TestExampleGivesTheDefaults(t *testing.T) {
 		t.Errorf("the example has %d settings, want %d", n, len(settings))
 	}
 	for name, content := range map[string][]byte{
-		"as it is":             text,
-		"all lines taken into": commented.ReplaceAll(text, []byte("$1")),
+		"unmodified":  text,
+		"uncommented": commented.ReplaceAll(text, []byte("$1")),
 	} {
 		got, _, err := Load(writeFile(t, string(content)), nil, nil)
 		if err != nil || !reflect.DeepEqual(got, Default()) {
@@ -52,10 +57,10 @@ func TestExampleGivesTheDefaults(t *testing.T) {
 	}
 }
 
-// comments are the comments of config.go by key; a section's by its name.
+// comments maps setting keys and section names to their doc comments, without the field name.
 type comments map[string]string
 
-// readComments takes the comments from the source, so that they need to be written only once.
+// readComments extracts the field comments from config.go.
 func readComments(t *testing.T) comments {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), "config.go", nil, parser.ParseComments)
@@ -104,46 +109,79 @@ func keyTag(field *ast.Field) string {
 	return key
 }
 
-// literal writes a default as a TOML value.
-func literal(s setting) string {
+// formatDefault formats the default as a TOML value.
+func formatDefault(s setting) string {
 	if s.kind.list {
-		return "[" + s.initial() + "]"
+		return "[" + s.defaultText() + "]"
 	}
-	if value := s.initial(); s.kind.bare && strings.Trim(value, "0123456789") == "" {
+	if value := s.defaultText(); s.kind.numeric && strings.Trim(value, "0123456789") == "" {
 		return value
 	}
-	if s.kind.noun == truth {
-		return s.initial()
+	if s.kind.description == boolDescription {
+		return s.defaultText()
 	}
-	return fmt.Sprintf("%q", s.initial())
+	return fmt.Sprintf("%q", s.defaultText())
 }
 
-// example generates docs/coatcheck.example.toml.
-func example(c comments) string {
+// renderExample generates docs/coatcheck.example.toml.
+func renderExample(c comments) string {
 	var b strings.Builder
-	b.WriteString("# Settings of the coatcheck daemon, all at their defaults: take away the # to change one.\n" +
-		"# Generated from sidecar/internal/config/config.go. docs/config.md explains how values are written.\n")
+	b.WriteString("# coatcheck configuration. All values are the defaults; uncomment a line to change it.\n" +
+		"# Generated from sidecar/internal/config/config.go. See docs/config.md for the syntax.\n")
 	section := ""
 	for _, s := range settings {
 		if s.section() != section {
 			section = s.section()
-			fmt.Fprintf(&b, "\n# %s %s\n[%s]\n", section, remark(c[section]), section)
+			fmt.Fprintf(&b, "\n%s\n[%s]\n", formatTOMLComment(section+" "+c[section]), section)
 		}
-		fmt.Fprintf(&b, "\n# %s %s\n# Allowed: %s.\n", s.name(), remark(c[s.key]), s.allowed())
+		fmt.Fprintf(&b, "\n%s\n# Allowed: %s.\n", formatTOMLComment(s.name()+" "+c[s.key]), s.describeAllowed())
 		if s.flag() != "" {
 			fmt.Fprintf(&b, "# Flag: --%s.\n", s.flag())
 		}
-		fmt.Fprintf(&b, "#%s = %s\n", s.name(), literal(s))
+		fmt.Fprintf(&b, "#%s = %s\n", s.name(), formatDefault(s))
 	}
-	// A table makes a tenant, so its header is commented out as well.
-	fmt.Fprintf(&b, "\n# %s %s\n#[%s]\n", "tenants.NAME", remark(c["tenants.NAME"]), "tenants.NAME")
-	for _, s := range settingsOfTenant("NAME") {
-		fmt.Fprintf(&b, "\n# %s %s\n# Allowed: %s.\n# %s = %s\n", s.name(), remark(c[s.key]), s.allowed(), s.name(), literal(s))
+	// Even an empty table defines a tenant, so the header is commented out too.
+	fmt.Fprintf(&b, "\n%s\n#[%s]\n", formatTOMLComment("tenants.NAME "+c["tenants.NAME"]), "tenants.NAME")
+	for _, s := range settingsForTenant("NAME") {
+		fmt.Fprintf(&b, "\n%s\n# Allowed: %s.\n# %s = %s\n", formatTOMLComment(s.name()+" "+c[s.key]), s.describeAllowed(), s.name(), formatDefault(s))
 	}
 	return b.String()
 }
 
-func remark(text string) string { return strings.ReplaceAll(text, "\n", "\n# ") }
+// renderReference generates docs/reference/settings.md.
+func renderReference(c comments) string {
+	var b strings.Builder
+	b.WriteString("# Settings reference\n\n" +
+		"<!-- Generated from sidecar/internal/config/config.go by go generate. Do not edit. -->\n\n" +
+		"This page lists every daemon setting. See [Configuration](../config.md) for precedence and value\n" +
+		"syntax, and [php.ini.example](../../php.ini.example) for the settings of the PHP extension.\n\n" +
+		"## Top-level settings\n")
+	section := ""
+	for _, s := range slices.Concat(settings, settingsForTenant("NAME")) {
+		if s.section() != section {
+			section = s.section()
+			fmt.Fprintf(&b, "\n## `[%s]`\n\n%s\n", section, wrapText("This section "+c[section], ""))
+		}
+		fmt.Fprintf(&b, "\n### `%s`\n\n%s\n\n", s.key, wrapText("`"+s.name()+"` "+c[s.key], ""))
+		fmt.Fprintf(&b, "* Default: `%s`\n* Allowed: %s\n", formatDefault(s), s.describeAllowed())
+		if s.tenant == "" {
+			fmt.Fprintf(&b, "* Environment variable: `%s`\n", s.variable())
+		}
+		if s.flag() != "" {
+			fmt.Fprintf(&b, "* Flag: `--%s`\n", s.flag())
+		}
+	}
+	return b.String()
+}
+
+// wrapText reflows doc comment text and prefixes each line.
+func wrapText(text, prefix string) string {
+	var p comment.Parser
+	printer := comment.Printer{TextPrefix: prefix, TextWidth: 92}
+	return strings.TrimSpace(string(printer.Text(p.Parse(text))))
+}
+
+func formatTOMLComment(text string) string { return wrapText(text, "# ") }
 
 func writeFile(t testing.TB, content string) string {
 	t.Helper()

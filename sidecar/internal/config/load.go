@@ -21,39 +21,39 @@ import (
 
 const (
 	variablePrefix = "COATCHECK_"
-	// fileVariable names the file where the flag --config does not.
+	// fileVariable selects the configuration file if --config is not set.
 	fileVariable = "COATCHECK_CONFIG"
 )
 
-// RegisterFlags adds the flags of the settings to fs. Parsing fs fills the map that RegisterFlags
-// returns. Pass this map to Load, which checks the values.
+// RegisterFlags defines the settings' flags on fs. Parsing fs stores their raw values in the
+// returned map, which should be passed to [Load].
 func RegisterFlags(fs *flag.FlagSet) map[string]string {
-	given := make(map[string]string)
+	values := make(map[string]string)
 	for _, s := range settings {
-		if name := s.flag(); name != "" {
-			// Package flag takes the argument's name from backquotes.
-			argument, usage, _ := strings.Cut(s.tag.Get("flag"), " ")
-			usage = fmt.Sprintf("`%s` %s (%s)", argument, usage, s.variable())
-			if s.initial() != "" {
-				usage += fmt.Sprintf(" (default %s)", s.initial())
-			}
-			fs.Func(name, usage, func(text string) error {
-				given[name] = text
-				return nil
-			})
+		name := s.flag()
+		if name == "" {
+			continue
 		}
+		// The flag package takes the argument's name from the backquoted word.
+		argument, usage, _ := strings.Cut(s.tag.Get("flag"), " ")
+		usage = fmt.Sprintf("`%s` %s (%s)", argument, usage, s.variable())
+		if s.defaultText() != "" {
+			usage += fmt.Sprintf(" (default %s)", s.defaultText())
+		}
+		fs.Func(name, usage, func(text string) error {
+			values[name] = text
+			return nil
+		})
 	}
-	return given
+	return values
 }
 
-// Load reads the settings from the file at path, the variables of environ ("NAME=value", as
-// os.Environ gives them) and the flags that RegisterFlags collected. With an empty path the
-// variable COATCHECK_CONFIG names the file; without that too there is none.
+// Load merges the file at path, environ (in the format of [os.Environ]) and the flags collected by
+// [RegisterFlags]. An empty path defaults to COATCHECK_CONFIG; the file is optional.
 //
-// The error joins every problem, one sentence each. A value that is overridden must still have the
-// right format, but it may be out of range. Warnings name variables that begin with COATCHECK_ but
-// belong to no setting. They do not stop the daemon, because other programs may use such names. The
-// warnings do not show the values.
+// The error joins all validation errors. Overridden values must parse, but are not range-checked.
+// Unknown COATCHECK_* variables may belong to other programs, so they only produce warnings, which
+// never include their values.
 func Load(path string, environ []string, flags map[string]string) (config Config, warnings []string, err error) {
 	variables := make(map[string]string)
 	for _, entry := range environ {
@@ -61,11 +61,12 @@ func Load(path string, environ []string, flags map[string]string) (config Config
 		variables[name] = text
 	}
 	l := newLoader()
-	if path = cmp.Or(path, variables[fileVariable]); path == "" || l.readFile(path) {
+	path = cmp.Or(path, variables[fileVariable])
+	if path == "" || l.readFile(path) {
 		warnings = l.readVariables(variables)
 		for _, s := range settings {
 			if text, ok := flags[s.flag()]; ok && s.flag() != "" {
-				l.set(s, given{"flag --" + s.flag(), 0, text})
+				l.set(s, rawValue{"flag --" + s.flag(), 0, text})
 			}
 		}
 		l.validate()
@@ -76,8 +77,7 @@ func Load(path string, environ []string, flags map[string]string) (config Config
 	return l.config, warnings, nil
 }
 
-// Check checks a file alone, without the environment and flags. The error has the problems, one a
-// line.
+// Check validates a file, ignoring the environment and flags. The error has one line per problem.
 func Check(path string) error {
 	l := newLoader()
 	if l.readFile(path) {
@@ -86,27 +86,33 @@ func Check(path string) error {
 	return l.err()
 }
 
-// A given is a value as it was written, and where.
-type given struct {
-	place string // "FILE:LINE", "variable NAME" or "flag --name"; empty: it is a default
-	line  int    // in the file, from 1; otherwise 0
-	text  string
+// rawValue is an unparsed value and its source.
+type rawValue struct {
+	source string // "FILE:LINE", "variable NAME" or "flag --name"; empty for a default
+	line   int    // 1-based; 0 if not from the file
+	text   string
 }
 
-// A loader collects values and problems, from the weakest source to the strongest.
+// lineError is a validation error with its line in the file, or 0 for other sources.
+type lineError struct {
+	line int
+	err  error
+}
+
+// loader applies sources in order of increasing precedence and accumulates errors.
 type loader struct {
-	config   Config
-	given    map[string]given // by key, the one that counts
-	path     string
-	lines    map[string]int // of the file, by key
-	problems []given        // text says what is wrong
+	config Config
+	values map[string]rawValue // effective value by key
+	path   string
+	lines  map[string]int // see indexKeyLines
+	errs   []lineError
 }
 
-// newLoader returns a loader that has the defaults.
+// newLoader returns a loader initialized with the defaults.
 func newLoader() *loader {
-	l := &loader{given: make(map[string]given)}
+	l := &loader{values: make(map[string]rawValue)}
 	for _, s := range settings {
-		s.in(&l.config).Set(s.tagged("default"))
+		s.field(&l.config).Set(s.parseTag("default"))
 	}
 	return l
 }
@@ -116,30 +122,29 @@ func (l *loader) readVariables(variables map[string]string) (warnings []string) 
 	for _, s := range settings {
 		names = append(names, s.variable())
 		if text, ok := variables[s.variable()]; ok {
-			l.set(s, given{"variable " + s.variable(), 0, text})
+			l.set(s, rawValue{"variable " + s.variable(), 0, text})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(variables)) {
-		if strings.HasPrefix(name, variablePrefix) && !slices.Contains(names, name) && !isOthersVariable(name) {
-			warnings = append(warnings, fmt.Sprintf("variable %s is no setting and has no effect%s", name, meant(name, names)))
+		if strings.HasPrefix(name, variablePrefix) && !slices.Contains(names, name) && !isReservedVariable(name) {
+			warnings = append(warnings, fmt.Sprintf("ignoring unknown environment variable %s%s", name, suggestName(name, names)))
 		}
 	}
 	return warnings
 }
 
-// isOthersVariable reports whether a variable that belongs to no setting has another known use: it
-// names the file, "coatcheck lock run" set it for its command, or it controls the tests.
-func isOthersVariable(name string) bool {
+// isReservedVariable reports whether name is used by coatcheck for something other than a setting.
+func isReservedVariable(name string) bool {
 	return slices.Contains([]string{fileVariable, "COATCHECK_FENCING_TOKEN", "COATCHECK_LOCK"}, name) ||
 		strings.HasPrefix(name, "COATCHECK_TEST_") || strings.HasPrefix(name, "COATCHECK_DOCKER_")
 }
 
-// readFile takes the settings of a TOML file. It returns false, with the problem reported, when
-// the file as a whole cannot be understood.
+// readFile applies a TOML file. If it cannot be read or parsed, readFile records the error and
+// returns false.
 func (l *loader) readFile(path string) bool {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		l.report(given{}, "reading the configuration: %v", err)
+		l.addError(rawValue{}, "read configuration: %v", err)
 		return false
 	}
 	return l.readTOML(path, text)
@@ -150,24 +155,26 @@ func (l *loader) readTOML(path string, text []byte) bool {
 	var table map[string]any
 	if err := toml.Unmarshal(text, &table); err != nil {
 		line := 0
-		if wrong, ok := errors.AsType[*toml.DecodeError](err); ok {
-			line, _ = wrong.Position()
+		if decodeErr, ok := errors.AsType[*toml.DecodeError](err); ok {
+			line, _ = decodeErr.Position()
 		}
-		l.report(given{fmt.Sprintf("%s:%d", path, line), line, ""}, "not valid TOML: %s", strings.TrimPrefix(err.Error(), "toml: "))
+		l.addError(rawValue{fmt.Sprintf("%s:%d", path, line), line, ""}, "invalid TOML: %s", strings.TrimPrefix(err.Error(), "toml: "))
 		return false
 	}
-	l.lines = lines(text)
+	l.lines = indexKeyLines(text)
 	l.readTable("", table)
 	return true
 }
 
-// lines returns the line of each key of a TOML document. Each part of a key has a dot before it.
-func lines(text []byte) map[string]int {
-	all, table := make(map[string]int), ""
+// indexKeyLines maps the keys of a TOML document, in the form ".section.name", to line numbers.
+func indexKeyLines(text []byte) map[string]int {
+	lines := make(map[string]int)
+	table := ""
 	var p unstable.Parser
 	p.Reset(text)
 	for p.NextExpression() {
-		e, key, line := p.Expression(), "", 0
+		e := p.Expression()
+		key, line := "", 0
 		for part := e.Key(); part.Next(); {
 			key += "." + string(part.Node().Data)
 			line = p.Shape(part.Node().Raw).Start.Line
@@ -177,85 +184,85 @@ func lines(text []byte) map[string]int {
 		} else {
 			table = key
 		}
-		all[key] = line
+		lines[key] = line
 	}
-	return all
+	return lines
 }
 
-// at returns a value with its place in the file: that of its key, or of the table that should have
-// the key.
-func (l *loader) at(key, text string) given {
+// locate attributes text to the line of key or, if key is absent, of its nearest enclosing table.
+func (l *loader) locate(key, text string) rawValue {
 	for key = "." + key; key != ""; key = key[:strings.LastIndexByte(key, '.')] {
 		if line := l.lines[key]; line > 0 {
-			return given{l.path + ":" + strconv.Itoa(line), line, text}
+			return rawValue{l.path + ":" + strconv.Itoa(line), line, text}
 		}
 	}
-	return given{l.path, 0, text}
+	return rawValue{l.path, 0, text}
 }
 
-// readTable takes the settings of a section; the top of the file is the empty one.
+// readTable applies the settings of a section. The top level is the empty section.
 func (l *loader) readTable(section string, table map[string]any) {
 	for _, name := range slices.Sorted(maps.Keys(table)) {
-		value, key := table[name], strings.TrimPrefix(section+"."+name, ".")
+		value := table[name]
+		key := strings.TrimPrefix(section+"."+name, ".")
 		inner, isTable := value.(map[string]any)
 		s, known := settingByKey(key)
 		switch {
 		case known && s.section() == section: // the flag --gate must not hide the section [gate]
 			l.readValue(s, key, value)
-		case isTable && section == tenants && !tenant.ValidName(name):
-			l.report(l.at(key, ""), "[tenants.%s]: a tenant cannot have this name; allowed: %s", quoted(name), tenant.NameRule)
-		case isTable && section == tenants:
-			l.config.tenant(name)
+		case isTable && section == tenantsSection && !tenant.ValidName(name):
+			l.addError(l.locate(key, ""), "[tenants.%s]: invalid tenant name; allowed: %s", quote(name), tenant.NameRule)
+		case isTable && section == tenantsSection:
+			l.config.ensureTenant(name)
 			l.readTable(key, inner)
-		case isTable && (key == tenants || len(namesIn(key)) > 0):
+		case isTable && (key == tenantsSection || len(namesInSection(key)) > 0):
 			l.readTable(key, inner)
 		case isTable && len(inner) == 0:
-			// The example of an earlier version had this section, and no setting in it is used.
+			// Tolerate empty sections left over from an older example file.
 		default:
-			l.report(l.at(key, ""), "unknown key %s = %s%s; allowed%s", key, quoted(fmt.Sprint(value)), meant(key, keys()), allowedIn(section))
+			l.addError(l.locate(key, ""), "unknown key %s = %s%s; allowed%s", key, quote(fmt.Sprint(value)), suggestName(key, allKeys()), describeAllowedKeys(section))
 		}
 	}
 }
 
-// readValue sets a setting if the value is of the right TOML type.
+// readValue checks the TOML type of value and applies it.
 func (l *loader) readValue(s setting, key string, value any) {
 	text, ok := fmt.Sprint(value), false
 	switch value := value.(type) {
 	case string:
 		ok = true
 	case int64, float64:
-		ok = s.kind.bare
+		ok = s.kind.numeric
 	case bool:
-		ok = s.kind.noun == truth
+		ok = s.kind.description == boolDescription
 	case []any:
 		var elements []string
 		for _, e := range value {
 			elements = append(elements, fmt.Sprint(e))
 		}
-		text, ok = strings.Join(elements, ","), s.kind.list
+		text = strings.Join(elements, ",")
+		ok = s.kind.list
 	}
-	if g := l.at(key, text); ok {
-		l.set(s, g)
+	if raw := l.locate(key, text); ok {
+		l.set(s, raw)
 	} else {
-		l.refuse(s, g, "it must be text in quotes")
+		l.rejectValue(s, raw, "must be a quoted string")
 	}
 }
 
-// keys returns the keys of all settings.
-func keys() (all []string) {
+func allKeys() (all []string) {
 	for _, s := range settings {
 		all = append(all, s.key)
 	}
 	return all
 }
 
-// namesIn returns the names of a section's settings; those at the top with the empty section.
-func namesIn(section string) (all []string) {
-	among := settings
-	if name, ok := strings.CutPrefix(section, tenants+"."); ok && tenant.ValidName(name) {
-		among = settingsOfTenant(name)
+// namesInSection returns the unqualified names of a section's settings.
+func namesInSection(section string) (all []string) {
+	candidates := settings
+	if name, ok := strings.CutPrefix(section, tenantsSection+"."); ok && tenant.ValidName(name) {
+		candidates = settingsForTenant(name)
 	}
-	for _, s := range among {
+	for _, s := range candidates {
 		if s.section() == section {
 			all = append(all, s.name())
 		}
@@ -263,61 +270,61 @@ func namesIn(section string) (all []string) {
 	return all
 }
 
-// allowedIn names what may stand in a section.
-func allowedIn(section string) string {
+// describeAllowedKeys lists the valid keys of a section for an error message.
+func describeAllowedKeys(section string) string {
 	if section != "" {
-		return " in [" + section + "]: " + strings.Join(namesIn(section), ", ")
+		return " in [" + section + "]: " + strings.Join(namesInSection(section), ", ")
 	}
-	all := namesIn("")
+	all := namesInSection("")
 	for _, s := range settings {
 		if table := "[" + s.section() + "]"; s.section() != "" && !slices.Contains(all, table) {
 			all = append(all, table)
 		}
 	}
-	return ": " + strings.Join(append(all, "["+tenants+".NAME]"), ", ")
+	return ": " + strings.Join(append(all, "["+tenantsSection+".NAME]"), ", ")
 }
 
-// set stores a value, which overrides an earlier one. It reports a value in the wrong format.
-func (l *loader) set(s setting, g given) {
-	value, err := s.kind.parse(g.text)
+// set parses and stores a value, overriding earlier sources.
+func (l *loader) set(s setting, raw rawValue) {
+	value, err := s.kind.parse(raw.text)
 	if err != nil {
-		l.refuse(s, g, err.Error())
+		l.rejectValue(s, raw, err.Error())
 		return
 	}
-	s.in(&l.config).Set(reflect.ValueOf(value))
-	l.given[s.key] = g
+	s.field(&l.config).Set(reflect.ValueOf(value))
+	l.values[s.key] = raw
 }
 
-// refuse reports a problem with a value: where, which key, the value and what is allowed.
-func (l *loader) refuse(s setting, g given, why string) {
-	l.report(g, "%s = %s: %s; allowed: %s", s.key, quoted(g.text), why, s.allowed())
+// rejectValue records a validation error that includes the allowed values.
+func (l *loader) rejectValue(s setting, raw rawValue, reason string) {
+	l.addError(raw, "%s = %s: %s; allowed: %s", s.key, quote(raw.text), reason, s.describeAllowed())
 }
 
-func (l *loader) report(at given, format string, args ...any) {
-	at.text = fmt.Sprintf(format, args...)
-	if at.place != "" {
-		at.text = at.place + ": " + at.text
+func (l *loader) addError(raw rawValue, format string, args ...any) {
+	err := fmt.Errorf(format, args...)
+	if raw.source != "" {
+		err = fmt.Errorf("%s: %w", raw.source, err)
 	}
-	l.problems = append(l.problems, at)
+	l.errs = append(l.errs, lineError{raw.line, err})
 }
 
-// err returns the problems joined, those of the file first and in the order of its lines.
+// err joins the recorded errors: those from the file in line order, then all others.
 func (l *loader) err() error {
-	slices.SortStableFunc(l.problems, func(a, b given) int {
+	slices.SortStableFunc(l.errs, func(a, b lineError) int {
 		return cmp.Compare(cmp.Or(a.line, math.MaxInt), cmp.Or(b.line, math.MaxInt))
 	})
 	var all []error
-	for _, p := range l.problems {
-		all = append(all, errors.New(p.text))
+	for _, p := range l.errs {
+		all = append(all, p.err)
 	}
 	return errors.Join(all...)
 }
 
-// quoted shows a text in quotes, on one line and not endlessly long.
-func quoted(text string) string {
-	const longest = 120
-	if len(text) > longest {
-		return strconv.Quote(text[:longest]) + "…"
+// quote quotes text for an error message, truncating it if necessary.
+func quote(text string) string {
+	const maxLength = 120
+	if len(text) > maxLength {
+		return strconv.Quote(text[:maxLength]) + "…"
 	}
 	return strconv.Quote(text)
 }

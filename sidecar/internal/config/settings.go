@@ -8,78 +8,78 @@ import (
 	"strings"
 )
 
-// A setting is one field of Config, or of a Tenant in it, and what its tags say.
+// setting describes one field of Config or Tenant.
 type setting struct {
-	key    string // name in the file, with its section: "lock.lease"
-	tenant string // name of the tenant; empty: a setting of the daemon
-	index  []int  // of the field in Config or Tenant, for reflect.Value.FieldByIndex
+	key    string // qualified TOML key, such as "lock.lease"
+	tenant string // empty for a global setting
+	index  []int  // for reflect.Value.FieldByIndex
 	kind   kind
 	tag    reflect.StructTag
 }
 
-// settings are all settings in the order of their fields, and tenantSettings those of one tenant.
-// They are never changed.
+// The global and per-tenant settings, in declaration order. Both are read-only.
 var (
-	settings       = settingsOf(reflect.TypeFor[Config](), "", nil)
-	tenantSettings = settingsOf(reflect.TypeFor[Tenant](), "", nil)
+	settings       = collectSettings(reflect.TypeFor[Config](), "", nil)
+	tenantSettings = collectSettings(reflect.TypeFor[Tenant](), "", nil)
 )
 
-func settingsOf(section reflect.Type, prefix string, index []int) (all []setting) {
+func collectSettings(section reflect.Type, prefix string, index []int) (all []setting) {
 	for i := range section.NumField() {
 		field := section.Field(i)
 		if field.Tag.Get("key") == "" || field.Type == reflect.TypeFor[[]Tenant]() {
 			continue
 		}
-		key, at := prefix+field.Tag.Get("key"), append(slices.Clone(index), i)
+		key := prefix + field.Tag.Get("key")
+		fieldIndex := append(slices.Clone(index), i)
 		if kind, ok := kinds[field.Type]; ok {
-			all = append(all, setting{key: key, index: at, kind: kind, tag: field.Tag})
+			all = append(all, setting{key: key, index: fieldIndex, kind: kind, tag: field.Tag})
 		} else {
-			all = append(all, settingsOf(field.Type, key+".", at)...)
+			all = append(all, collectSettings(field.Type, key+".", fieldIndex)...)
 		}
 	}
 	return all
 }
 
-// tenants is the section that has one table for each tenant.
-const tenants = "tenants"
+// tenantsSection contains one table per tenant.
+const tenantsSection = "tenants"
 
-// settingsOfTenant returns the settings of the named tenant.
-func settingsOfTenant(name string) []setting {
-	own := slices.Clone(tenantSettings)
-	for i := range own {
-		own[i].key, own[i].tenant = tenants+"."+name+"."+own[i].key, name
+// settingsForTenant returns the settings of the named tenant.
+func settingsForTenant(name string) []setting {
+	scoped := slices.Clone(tenantSettings)
+	for i := range scoped {
+		scoped[i].key = tenantsSection + "." + name + "." + scoped[i].key
+		scoped[i].tenant = name
 	}
-	return own
+	return scoped
 }
 
-// settingByKey returns the setting with that key. It also accepts the name of a flag, such as
-// log-level.
+// settingByKey looks up a setting by key or by flag name, such as log-level.
 func settingByKey(key string) (setting, bool) {
-	among := settings
-	if names := strings.Split(key, "."); len(names) == 3 && names[0] == tenants {
-		among = settingsOfTenant(names[1])
+	candidates := settings
+	if names := strings.Split(key, "."); len(names) == 3 && names[0] == tenantsSection {
+		candidates = settingsForTenant(names[1])
 	}
-	i := slices.IndexFunc(among, func(s setting) bool { return key == s.key || key == s.flag() && key != "" })
+	i := slices.IndexFunc(candidates, func(s setting) bool { return key == s.key || key == s.flag() && key != "" })
 	if i < 0 {
 		return setting{}, false
 	}
-	return among[i], true
+	return candidates[i], true
 }
 
-// section returns the section of the setting; top-level settings have the empty one.
+// section returns the setting's section, or "" at the top level.
 func (s setting) section() string { return s.key[:max(strings.LastIndexByte(s.key, '.'), 0)] }
 
 // name returns the key within its section.
-func (s setting) name() string { return lastName(s.key) }
+func (s setting) name() string { return baseName(s.key) }
 
-func lastName(key string) string { return key[strings.LastIndexByte(key, '.')+1:] }
+func baseName(key string) string { return key[strings.LastIndexByte(key, '.')+1:] }
 
 // variable returns the name of the environment variable.
 func (s setting) variable() string {
 	return variablePrefix + strings.ToUpper(strings.ReplaceAll(s.key, ".", "_"))
 }
 
-// flag returns the name of the flag without its dashes; empty when the setting has none.
+// flag returns the flag name without dashes, or "" if the setting has no flag.
 func (s setting) flag() string {
 	if s.tag.Get("flag") == "" {
 		return ""
@@ -87,31 +87,32 @@ func (s setting) flag() string {
 	return cmp.Or(s.tag.Get("flagname"), strings.ReplaceAll(s.key, "_", "-"))
 }
 
-// initial returns the default as one would write it in a variable.
-func (s setting) initial() string { return s.tag.Get("default") }
+// defaultText returns the default in environment variable syntax.
+func (s setting) defaultText() string { return s.tag.Get("default") }
 
-// tagged returns the value that a tag gives.
-func (s setting) tagged(tag string) reflect.Value {
+// parseTag parses a struct tag as a value of the setting's type.
+func (s setting) parseTag(tag string) reflect.Value {
 	value, err := s.kind.parse(s.tag.Get(tag))
 	if err != nil {
-		panic(fmt.Sprintf("config: the tag %s of %s: %v", tag, s.key, err))
+		panic(fmt.Sprintf("config: invalid %s tag on %s: %v", tag, s.key, err))
 	}
 	return reflect.ValueOf(value)
 }
 
-// in returns the setting's field in c, so that it can be set. It adds the tenant if it is missing.
-func (s setting) in(c *Config) reflect.Value {
+// field returns the addressable field in c, adding the setting's tenant if necessary.
+func (s setting) field(c *Config) reflect.Value {
 	if s.tenant != "" {
-		return reflect.ValueOf(c.tenant(s.tenant)).Elem().FieldByIndex(s.index)
+		return reflect.ValueOf(c.ensureTenant(s.tenant)).Elem().FieldByIndex(s.index)
 	}
 	return reflect.ValueOf(c).Elem().FieldByIndex(s.index)
 }
 
-// tenant returns the named tenant, and makes it when it is missing.
-func (c *Config) tenant(name string) *Tenant {
+// ensureTenant returns the named tenant, adding it if necessary.
+func (c *Config) ensureTenant(name string) *Tenant {
 	i := slices.IndexFunc(c.Tenants, func(t Tenant) bool { return t.Name == name })
 	if i < 0 {
-		i, c.Tenants = len(c.Tenants), append(c.Tenants, newTenant(name))
+		i = len(c.Tenants)
+		c.Tenants = append(c.Tenants, newTenant(name))
 	}
 	return &c.Tenants[i]
 }
@@ -120,35 +121,36 @@ func (c *Config) tenant(name string) *Tenant {
 func newTenant(name string) Tenant {
 	t := Tenant{Name: name}
 	for _, s := range tenantSettings {
-		reflect.ValueOf(&t).Elem().FieldByIndex(s.index).Set(s.tagged("default"))
+		reflect.ValueOf(&t).Elem().FieldByIndex(s.index).Set(s.parseTag("default"))
 	}
 	return t
 }
 
-// allowed says in words which values are allowed.
-func (s setting) allowed() string {
+// describeAllowed describes the allowed values for error messages and documentation.
+func (s setting) describeAllowed() string {
 	switch {
 	case s.tag.Get("oneof") != "":
 		return "one of " + strings.ReplaceAll(s.tag.Get("oneof"), " ", ", ")
 	case s.tag.Get("min") != "":
-		return fmt.Sprintf("%s from %s to %s", s.kind.noun, s.tag.Get("min"), s.tag.Get("max"))
+		return fmt.Sprintf("%s from %s to %s", s.kind.description, s.tag.Get("min"), s.tag.Get("max"))
 	}
-	return cmp.Or(s.tag.Get("allow"), s.kind.noun)
+	return cmp.Or(s.tag.Get("allow"), s.kind.description)
 }
 
-// complaint says what is wrong with the value by itself, if anything is.
-func (s setting) complaint(value reflect.Value) string {
-	words, allow := strings.Fields(s.tag.Get("oneof")), s.tag.Get("allow")
+// checkValue returns the tag constraint that value violates, or "" if it is valid.
+func (s setting) checkValue(value reflect.Value) string {
+	choices := strings.Fields(s.tag.Get("oneof"))
+	allow := s.tag.Get("allow")
 	address, _ := value.Interface().(Addr)
 	switch {
-	case len(words) > 0 && !slices.Contains(words, value.String()):
-		return "unknown word"
-	case s.tag.Get("min") != "" && (value.Int() < s.tagged("min").Int() || value.Int() > s.tagged("max").Int()):
+	case len(choices) > 0 && !slices.Contains(choices, value.String()):
+		return "unknown value"
+	case s.tag.Get("min") != "" && (value.Int() < s.parseTag("min").Int() || value.Int() > s.parseTag("max").Int()):
 		return "out of range"
 	case address.Network == "unix" && !strings.Contains(allow, "unix:"):
-		return "it cannot be a Unix socket"
+		return "cannot be a Unix socket"
 	case strings.Contains(allow, "absolute path") && !strings.HasPrefix(value.String()+"/", "/"):
-		return "it is not an absolute path"
+		return "not an absolute path"
 	}
 	return ""
 }

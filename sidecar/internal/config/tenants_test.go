@@ -24,7 +24,7 @@ waiters = 20
 waiters = 5
 `
 
-func TestTenantsOfAFile(t *testing.T) {
+func TestLoad_Tenants(t *testing.T) {
 	c, warnings, err := Load(writeFile(t, twoTenants), nil, nil)
 	if err != nil || len(warnings) != 0 {
 		t.Fatal(warnings, err)
@@ -43,11 +43,11 @@ func TestTenantsOfAFile(t *testing.T) {
 		t.Errorf("the default tenant is %+v", got)
 	}
 	if got := c.Tenant("nobody"); !reflect.DeepEqual(got, Tenant{Name: "nobody", Mode: 0o660}) {
-		t.Errorf("one that no table names is %+v", got)
+		t.Errorf("unconfigured tenant = %+v, want the defaults", got)
 	}
 }
 
-func TestWaysToWriteATenant(t *testing.T) {
+func TestLoad_TenantSyntaxVariants(t *testing.T) {
 	for _, text := range []string{
 		"[tenants.a]\nsocket = '/run/a'\nallowed_uids = [7]",
 		"[tenants]\na = { socket = '/run/a', allowed_uids = ['7'] }",
@@ -62,9 +62,7 @@ func TestWaysToWriteATenant(t *testing.T) {
 	}
 }
 
-// TestTheRedisProtocolLetsNobodyBeDefaultWhoIsNot: a client that cannot use the socket of the
-// tenant "default" cannot become that tenant by the Redis protocol.
-func TestTheRedisProtocolLetsNobodyBeDefaultWhoIsNot(t *testing.T) {
+func TestLoad_RedisCannotBypassTenantAccessControl(t *testing.T) {
 	const (
 		a     = "[tenants.a]\nsocket = '/run/a'\n"
 		uids  = "[tenants.default]\nallowed_uids = [7]\n"
@@ -73,12 +71,12 @@ func TestTheRedisProtocolLetsNobodyBeDefaultWhoIsNot(t *testing.T) {
 		users = "redis.users = '/etc/users'\n"
 	)
 	for text, parts := range map[string][]string{
-		tcp + uids:     {`:1: resp = "127.0.0.1:1"`, "tenants.default.allowed_uids does not apply", "set redis.users"},
-		unix + uids:    {`:1: resp = "unix:/run/r"`, "tenants.default.allowed_uids does not apply", "set redis.users"},
-		tcp + a:        {`:1: resp = "127.0.0.1:1"`, "those of other tenants", "set redis.users, or use a Unix socket"},
-		tcp + uids + a: {"allowed_uids does not apply", "those of other tenants"},
+		tcp + uids:     {`:1: resp = "127.0.0.1:1"`, "bypass tenants.default.allowed_uids", "set redis.users"},
+		unix + uids:    {`:1: resp = "unix:/run/r"`, "bypass tenants.default.allowed_uids", "set redis.users"},
+		tcp + a:        {`:1: resp = "127.0.0.1:1"`, "users of other tenants", "set redis.users, or use a Unix socket"},
+		tcp + uids + a: {"bypass tenants.default.allowed_uids", "users of other tenants"},
 	} {
-		expectProblem(t, text, writeFile(t, text), nil, nil, parts)
+		assertLoadError(t, text, writeFile(t, text), nil, nil, parts)
 	}
 	for _, text := range []string{
 		tcp, unix, unix + a, unix + "[tenants.default]\nwaiters = 1\n" + a, uids + a, tcp + "[tenants.default]\nwaiters = 1\n",
@@ -90,15 +88,13 @@ func TestTheRedisProtocolLetsNobodyBeDefaultWhoIsNot(t *testing.T) {
 	}
 }
 
-// TestATenantOfRedisUsersNeedsNoSocket: its users have passwords.
-func TestATenantOfRedisUsersNeedsNoSocket(t *testing.T) {
+func TestLoad_RedisOnlyTenant(t *testing.T) {
 	if _, _, err := Load(writeFile(t, "redis.users = '/etc/users'\n[tenants.a]\nwaiters = 1"), nil, nil); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestTheExampleOfATenant takes the example's table into use.
-func TestTheExampleOfATenant(t *testing.T) {
+func TestExample_TenantMatchesDefaults(t *testing.T) {
 	text, err := os.ReadFile(examplePath)
 	if err != nil {
 		t.Fatal(err)

@@ -18,25 +18,25 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// PHP is what a store does not tell about the PHP that uses it.
+// PHP holds the PHP configuration that cannot be derived from a store.
 type PHP struct {
-	Lifetime time.Duration // session.gc_maxlifetime, for sessions without an expiry of their own
-	User     string        // runs PHP, and so owns the files of sessions
+	Lifetime time.Duration // session.gc_maxlifetime, for sessions without a TTL
+	User     string        // name or UID of the owner of session files
 }
 
-// Open returns the store at an address, which has the form of PHP's session.save_path.
+// Open returns the store for an address in session.save_path syntax. The caller must close it.
 func Open(address string, php PHP) (Store, error) {
 	if !strings.Contains(address, "://") {
 		return openFiles(address, php)
 	}
 	u, err := url.Parse(address)
 	if err != nil {
-		// The whole error has the address, which can have a password.
-		return nil, fmt.Errorf("the address is no URL: %w", errors.Unwrap(err))
+		// Unwrap, because a url.Error includes the URL and therefore any password.
+		return nil, fmt.Errorf("invalid URL: %w", errors.Unwrap(err))
 	}
 	switch u.Scheme {
 	case "tcp", "redis", "tls", "rediss", "unix":
-		options, err := redisOptions(u)
+		options, err := parseRedisOptions(u)
 		if err != nil {
 			return nil, err
 		}
@@ -45,23 +45,23 @@ func Open(address string, php PHP) (Store, error) {
 			prefix: cmp.Or(u.Query().Get("prefix"), "PHPREDIS_SESSION:"),
 		}, nil
 	case "memcached":
-		return &memcached{address: withPort(u.Host, "11211"), lifetime: php.Lifetime, prefix: cmp.Or(u.Query().Get("prefix"), "memc.sess.key.")}, nil
+		return &memcachedStore{address: withDefaultPort(u.Host, "11211"), lifetime: php.Lifetime, prefix: cmp.Or(u.Query().Get("prefix"), "memc.sess.key.")}, nil
 	}
-	return nil, fmt.Errorf("%s://: %w", u.Scheme, errScheme)
+	return nil, fmt.Errorf("%s://: %w", u.Scheme, errUnsupportedAddress)
 }
 
-func withPort(host, port string) string {
+func withDefaultPort(host, port string) string {
 	if _, _, err := net.SplitHostPort(host); err == nil {
 		return host
 	}
 	return net.JoinHostPort(strings.Trim(host, "[]"), port)
 }
 
-// redisOptions reads an address as phpredis does. It also accepts redis://USER:PASSWORD@HOST/2. An
-// address without a password takes that of redis-cli's variable.
-func redisOptions(u *url.URL) (*redis.Options, error) {
+// parseRedisOptions accepts phpredis syntax and redis://USER:PASSWORD@HOST/DB. The password
+// defaults to REDISCLI_AUTH.
+func parseRedisOptions(u *url.URL) (*redis.Options, error) {
 	q := u.Query()
-	o := &redis.Options{Network: "tcp", Addr: withPort(u.Host, "6379"), Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true}
+	o := &redis.Options{Network: "tcp", Addr: withDefaultPort(u.Host, "6379"), Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true}
 	database := q.Get("database")
 	if u.Scheme == "unix" {
 		o.Network, o.Addr = "unix", u.Path
@@ -82,17 +82,17 @@ func redisOptions(u *url.URL) (*redis.Options, error) {
 	o.Username = cmp.Or(q.Get("auth[user]"), o.Username)
 	o.Password = cmp.Or(q.Get("auth[pass]"), q.Get("auth"), o.Password, os.Getenv("REDISCLI_AUTH"))
 	if u.Scheme == "tls" || u.Scheme == "rediss" {
-		o.TLSConfig, err = tlsConfig(u.Hostname(), q)
+		o.TLSConfig, err = parseTLSOptions(u.Hostname(), q)
 	}
 	return o, err
 }
 
-// tlsConfig reads the options of PHP's TLS streams that matter to a client.
-func tlsConfig(host string, q url.Values) (*tls.Config, error) {
+// parseTLSOptions translates PHP's SSL stream context options.
+func parseTLSOptions(host string, q url.Values) (*tls.Config, error) {
 	c := &tls.Config{ServerName: cmp.Or(q.Get("stream[peer_name]"), host)}
 	switch q.Get("stream[verify_peer]") {
 	case "0", "false":
-		c.InsecureSkipVerify = true //nolint:gosec // the user said so
+		c.InsecureSkipVerify = true //nolint:gosec // explicitly requested with verify_peer
 	}
 	if file := q.Get("stream[cafile]"); file != "" {
 		pem, err := os.ReadFile(file)
@@ -101,7 +101,7 @@ func tlsConfig(host string, q url.Values) (*tls.Config, error) {
 		}
 		c.RootCAs = x509.NewCertPool()
 		if !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s has no certificate", file)
+			return nil, fmt.Errorf("no certificates found in %s", file)
 		}
 	}
 	if file := q.Get("stream[local_cert]"); file != "" {
@@ -114,7 +114,7 @@ func tlsConfig(host string, q url.Values) (*tls.Config, error) {
 	return c, nil
 }
 
-// openFiles takes session.save_path of the handler "files": "[DEPTH;[MODE;]]DIRECTORY".
+// openFiles parses the files handler's save path: "[DEPTH;[MODE;]]DIRECTORY".
 func openFiles(path string, php PHP) (Store, error) {
 	dir := filesOptions.ReplaceAllString(path, "")
 	if dir == "" {
@@ -122,17 +122,17 @@ func openFiles(path string, php PHP) (Store, error) {
 	}
 	info, err := os.Stat(dir)
 	if err != nil {
-		return nil, fmt.Errorf("%w; %w", err, errScheme)
+		return nil, fmt.Errorf("%w; %w", err, errUnsupportedAddress)
 	}
 	if !info.IsDir() {
-		return nil, fmt.Errorf("%s is not a directory; %w", dir, errScheme)
+		return nil, fmt.Errorf("%s is not a directory; %w", dir, errUnsupportedAddress)
 	}
 	depth, _ := strconv.Atoi(path[:max(0, strings.IndexByte(path, ';'))])
-	if dir, err = filepath.EvalSymlinks(dir); err != nil { // filepath.WalkDir follows no symlink
+	if dir, err = filepath.EvalSymlinks(dir); err != nil { // filepath.WalkDir does not follow symlinks
 		return nil, err
 	}
 	if uid, err := strconv.Atoi(php.User); err == nil {
-		return &files{dir: dir, depth: depth, lifetime: php.Lifetime, uid: uid, gid: -1}, nil
+		return &fileStore{dir: dir, depth: depth, lifetime: php.Lifetime, uid: uid, gid: -1}, nil
 	}
 	owner, err := user.Lookup(php.User)
 	if err != nil {
@@ -140,6 +140,6 @@ func openFiles(path string, php PHP) (Store, error) {
 	}
 	uid, uidErr := strconv.Atoi(owner.Uid)
 	gid, gidErr := strconv.Atoi(owner.Gid)
-	f := &files{dir: dir, depth: depth, lifetime: php.Lifetime, uid: uid, gid: gid}
+	f := &fileStore{dir: dir, depth: depth, lifetime: php.Lifetime, uid: uid, gid: gid}
 	return f, errors.Join(uidErr, gidErr)
 }

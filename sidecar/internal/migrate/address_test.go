@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestAddressesAreThoseOfPhpredis(t *testing.T) {
+func TestOpen_PhpredisAddresses(t *testing.T) {
 	t.Setenv("REDISCLI_AUTH", "hidden")
 	for address, want := range map[string]string{
 		"tcp://127.0.0.1:6379":                                "tcp 127.0.0.1:6379 0 :hidden PHPREDIS_SESSION:",
@@ -38,13 +38,13 @@ func TestAddressesAreThoseOfPhpredis(t *testing.T) {
 	}
 }
 
-func TestCertificatesAreCheckedUnlessTheAddressSaysNo(t *testing.T) {
+func TestParseTLSOptions_VerifiesByDefault(t *testing.T) {
 	check := func(query string) (*tls.Config, error) {
 		q, err := url.ParseQuery(query)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return tlsConfig("h", q)
+		return parseTLSOptions("h", q)
 	}
 	if c, err := check(""); err != nil || c.InsecureSkipVerify {
 		t.Errorf("%v %v", c, err)
@@ -53,18 +53,18 @@ func TestCertificatesAreCheckedUnlessTheAddressSaysNo(t *testing.T) {
 		t.Errorf("%v %v", c, err)
 	}
 	if _, err := check("stream[cafile]=/none"); err == nil {
-		t.Error("a missing file is accepted")
+		t.Error("expected an error for a missing CA file")
 	}
 }
 
-func TestAWrongAddressIsExplained(t *testing.T) {
+func TestOpen_InvalidAddress(t *testing.T) {
 	for _, address := range []string{"/no/such/directory", "address_test.go", "http://h", "tcp://h?database=x", "tcp://:secret@h:port"} {
 		_, err := Open(address, PHP{Lifetime: time.Hour, User: "root"})
 		if err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", address, err)
 		}
 	}
-	if _, err := Open("http://h", PHP{Lifetime: time.Hour, User: "root"}); !errors.Is(err, errScheme) {
+	if _, err := Open("http://h", PHP{Lifetime: time.Hour, User: "root"}); !errors.Is(err, errUnsupportedAddress) {
 		t.Errorf("%v", err)
 	}
 }

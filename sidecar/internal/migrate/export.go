@@ -7,7 +7,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// Sessions returns the sessions of a keyspace in a store.
+// Sessions iterates over the unexpired sessions in a keyspace.
 func Sessions(from *store.Store, space store.Space) iter.Seq[Session] {
 	return func(yield func(Session) bool) {
 		for _, s := range from.ExportSessions(space, time.Now().UnixMilli()) {

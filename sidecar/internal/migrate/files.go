@@ -17,45 +17,44 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// files has the sessions of PHP's handler "files". PHP locks a file while a request uses it. It
-// refuses files that belong to another user, and so does this store: every user of the machine can
-// usually put files into the directory.
-type files struct {
+// fileStore implements Store for PHP's files handler. Like PHP, it ignores files owned by other
+// users, because session directories are usually world-writable.
+type fileStore struct {
 	dir      string
-	depth    int // of the subdirectories, named by the first characters of the ids
+	depth    int // levels of subdirectories, each named after one character of the ID
 	lifetime time.Duration
-	uid, gid int // of the user that runs PHP
+	uid, gid int // owner of the session files
 }
 
-const sessionFile = "sess_"
+const filePrefix = "sess_"
 
-func (f *files) path(id string) string {
+func (f *fileStore) path(id string) string {
 	parts := []string{f.dir}
 	for i := range min(f.depth, len(id)) {
 		parts = append(parts, id[i:i+1])
 	}
-	return filepath.Join(append(parts, sessionFile+id)...)
+	return filepath.Join(append(parts, filePrefix+id)...)
 }
 
-func (f *files) Each(ctx context.Context, do func(Session) error) error {
+func (f *fileStore) Each(ctx context.Context, visit func(Session) error) error {
 	return filepath.WalkDir(f.dir, func(path string, entry fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) { // it ended meanwhile
+		if errors.Is(err, fs.ErrNotExist) { // deleted during the walk
 			return nil
 		}
-		id, ok := strings.CutPrefix(filepath.Base(path), sessionFile)
-		if err != nil || ctx.Err() != nil || !ok || !isID(id) || !entry.Type().IsRegular() {
+		id, ok := strings.CutPrefix(filepath.Base(path), filePrefix)
+		if err != nil || ctx.Err() != nil || !ok || !isSessionID(id) || !entry.Type().IsRegular() {
 			return errors.Join(err, ctx.Err())
 		}
 		s, err := f.Get(ctx, id)
 		if err != nil || s == nil {
 			return err
 		}
-		return do(*s)
+		return visit(*s)
 	})
 }
 
 // redactError replaces the path of a session's file, which contains its ID, with its handle.
-func (f *files) redactError(action, id string, err error) error {
+func (f *fileStore) redactError(action, id string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -67,13 +66,13 @@ func (f *files) redactError(action, id string, err error) error {
 	return fmt.Errorf("%s session %s in %s: %w", action, store.HandleOf(id), f.dir, err)
 }
 
-func (f *files) Get(ctx context.Context, id string) (*Session, error) {
+func (f *fileStore) Get(ctx context.Context, id string) (*Session, error) {
 	s, err := f.readFile(ctx, id)
 	return s, f.redactError("read", id, err)
 }
 
-// readFile waits while a request uses the session, because the file may be half written.
-func (f *files) readFile(ctx context.Context, id string) (*Session, error) {
+// readFile takes a shared lock, so that it never sees a partial write by PHP.
+func (f *fileStore) readFile(ctx context.Context, id string) (*Session, error) {
 	file, err := os.OpenFile(f.path(id), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -108,17 +107,17 @@ func lockShared(ctx context.Context, file *os.File) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the file is in use: %w", ctx.Err())
+			return fmt.Errorf("wait for file lock: %w", ctx.Err())
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }
 
-func (f *files) Put(_ context.Context, s Session) error {
+func (f *fileStore) Put(_ context.Context, s Session) error {
 	return f.redactError("write", s.ID, f.writeFile(s))
 }
 
-func (f *files) writeFile(s Session) error {
+func (f *fileStore) writeFile(s Session) error {
 	path := f.path(s.ID)
 	file, err := os.CreateTemp(filepath.Dir(path), "coatcheck.*") // mode 0600
 	if err != nil {
@@ -129,11 +128,11 @@ func (f *files) writeFile(s Session) error {
 	if err = errors.Join(err, file.Chown(f.uid, f.gid), file.Close()); err != nil {
 		return err
 	}
-	written := s.Expires.Add(-f.lifetime)
-	if err := os.Chtimes(file.Name(), written, written); err != nil {
+	modTime := s.Expires.Add(-f.lifetime)
+	if err := os.Chtimes(file.Name(), modTime, modTime); err != nil {
 		return err
 	}
 	return os.Rename(file.Name(), path)
 }
 
-func (f *files) Close() error { return nil }
+func (f *fileStore) Close() error { return nil }

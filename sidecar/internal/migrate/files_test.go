@@ -10,7 +10,7 @@ import (
 )
 
 func TestFiles_ErrorsShowHandles(t *testing.T) {
-	f := &files{dir: t.TempDir(), uid: os.Getuid(), gid: os.Getgid()}
+	f := &fileStore{dir: t.TempDir(), uid: os.Getuid(), gid: os.Getgid()}
 	check.Must(t, os.Symlink("elsewhere", f.path("SECRET1")))
 	check.Must(t, os.Mkdir(f.path("SECRET2"), 0o700))
 	_, getErr := f.Get(t.Context(), "SECRET1")

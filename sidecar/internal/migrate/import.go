@@ -15,89 +15,88 @@ import (
 
 // Import copies sessions from other stores into a daemon.
 type Import struct {
-	From     []Store
+	Sources  []Store
 	To       *client.Client
-	Prefix   string           // see SessionPrefix
-	DryRun   bool             // only read
-	Progress func(seen int)   // is called after each session; nil: nothing is
-	copied   map[string]image // by id: what the daemon has from us
+	Prefix   string                 // see SessionPrefix
+	DryRun   bool                   // count sessions without writing them
+	Progress func(seen int)         // optional; called for each session scanned
+	copied   map[string]fingerprint // last imported version, by session ID
 }
 
-// image is a session as it was copied.
-type image struct {
+// fingerprint identifies a version of a session.
+type fingerprint struct {
 	hash    uint64
 	expires time.Time
 }
 
-// Counts is what a pass did.
-type Counts struct {
-	Seen    int   // sessions in the other stores
-	Bytes   int64 // of their data
-	Copied  int
-	Newer   int // sessions that are newer in the daemon, or in use there
-	Large   int // sessions that are larger than the daemon's limits.max_frame
-	Removed int // sessions that ended in the other store since the last pass
+// Stats summarizes a pass.
+type Stats struct {
+	Scanned  int   // sessions found in the sources
+	Bytes    int64 // total size of the sessions found
+	Copied   int
+	Newer    int // skipped: newer or locked in the daemon
+	TooLarge int // skipped: larger than limits.max_frame
+	Removed  int // deleted from the source since the previous pass
 }
 
-// ErrEmptied is returned when the other stores have lost all sessions since the last pass. The
-// daemon keeps its copies, because everybody would be logged out otherwise.
-var ErrEmptied = errors.New("the old store had sessions before, and now it has none: was it emptied or restarted? The daemon keeps those that were copied")
+// ErrSourceEmptied is returned when all sessions have disappeared from the sources since the
+// previous pass. The deletions are not propagated, because that would log out every user.
+var ErrSourceEmptied = errors.New("the source is now empty and may have been flushed or restarted; previously imported sessions were retained")
 
-// Pass copies the sessions that are new or have changed since the last pass, and removes those that
-// have ended.
-func (i *Import) Pass(ctx context.Context) (c Counts, err error) {
+// RunPass copies the sessions that were created or modified since the previous pass, and propagates
+// deletions. On error, the returned Stats cover the work done so far.
+func (i *Import) RunPass(ctx context.Context) (stats Stats, err error) {
 	if i.copied == nil {
-		i.copied = make(map[string]image)
+		i.copied = make(map[string]fingerprint)
 	}
 	seen := make(map[string]struct{})
-	for _, from := range i.From {
-		err := from.Each(ctx, func(s Session) error {
+	for _, source := range i.Sources {
+		err := source.Each(ctx, func(s Session) error {
 			seen[s.ID] = struct{}{}
-			c.Seen++
-			c.Bytes += int64(len(s.Data))
+			stats.Scanned++
+			stats.Bytes += int64(len(s.Data))
 			if i.Progress != nil {
-				i.Progress(c.Seen)
+				i.Progress(stats.Scanned)
 			}
-			return i.copy(ctx, s, &c)
+			return i.copySession(ctx, s, &stats)
 		})
 		if err != nil {
-			return c, fmt.Errorf("copy sessions: %w", err)
+			return stats, fmt.Errorf("copy sessions: %w", err)
 		}
 	}
-	if c.Seen == 0 && len(i.copied) > 0 {
-		return c, ErrEmptied
+	if stats.Scanned == 0 && len(i.copied) > 0 {
+		return stats, ErrSourceEmptied
 	}
-	for id, was := range i.copied {
-		if _, there := seen[id]; there || time.Now().After(was.expires) {
+	for id, previous := range i.copied {
+		if _, found := seen[id]; found || time.Now().After(previous.expires) {
 			continue
 		}
-		if err := i.removeEnded(ctx, id, &c); err != nil {
-			return c, fmt.Errorf("remove sessions that have ended: %w", err)
+		if err := i.propagateDeletion(ctx, id, &stats); err != nil {
+			return stats, fmt.Errorf("propagate deletions: %w", err)
 		}
 	}
-	return c, nil
+	return stats, nil
 }
 
-// noise is how much the expiry of an unchanged session can seem to differ, because it is computed
-// from the remaining lifetime.
-const noise = time.Second
+// expiryTolerance absorbs the jitter in expiry times that are computed from a relative TTL.
+const expiryTolerance = time.Second
 
-// copy copies a session, unless the daemon has a newer one.
-func (i *Import) copy(ctx context.Context, s Session, c *Counts) error {
-	now := image{xxhash.Sum64(s.Data), s.Expires}
-	was, again := i.copied[s.ID]
+// copySession imports s unless the daemon has a newer version.
+func (i *Import) copySession(ctx context.Context, s Session, stats *Stats) error {
+	current := fingerprint{xxhash.Sum64(s.Data), s.Expires}
+	previous, imported := i.copied[s.ID]
 	ttl := time.Until(s.Expires).Milliseconds()
-	if again && was.hash == now.hash && now.expires.Sub(was.expires) < noise || ttl < 1 {
+	if imported && previous.hash == current.hash && current.expires.Sub(previous.expires) < expiryTolerance || ttl < 1 {
 		return nil
 	}
 	if i.DryRun {
-		c.Copied++
+		stats.Copied++
 		return nil
 	}
 	token := rand.Text()
-	opened, err := i.ask(ctx, "session.open", s.ID, wire.Pairs{{Key: "token", Value: token}})
-	if isCode(err, wire.Busy) {
-		c.Newer++
+	opened, err := i.callSession(ctx, "session.open", s.ID, wire.Pairs{{Key: "token", Value: token}})
+	if hasCode(err, wire.Busy) {
+		stats.Newer++
 		return nil
 	}
 	if err != nil {
@@ -105,92 +104,92 @@ func (i *Import) copy(ctx context.Context, s Session, c *Counts) error {
 	}
 	session, _ := opened.(map[string]any)
 	if found, _ := session["found"].(bool); found {
-		has, err := i.expiry(ctx, s.ID)
+		storedExpiry, err := i.fetchExpiry(ctx, s.ID)
 		if err != nil {
 			return err
 		}
-		ours := again && has.Sub(was.expires).Abs() < noise
-		if !ours && !s.Expires.After(has) {
-			c.Newer++
-			_, err := i.ask(ctx, "session.release", s.ID, wire.Pairs{{Key: "token", Value: token}})
+		untouched := imported && storedExpiry.Sub(previous.expires).Abs() < expiryTolerance
+		if !untouched && !s.Expires.After(storedExpiry) {
+			stats.Newer++
+			_, err := i.callSession(ctx, "session.release", s.ID, wire.Pairs{{Key: "token", Value: token}})
 			return err
 		}
 	}
-	_, err = i.ask(ctx, "session.commit", s.ID, wire.Pairs{
+	_, err = i.callSession(ctx, "session.commit", s.ID, wire.Pairs{
 		{Key: "token", Value: token},
 		{Key: "fence", Value: session["fence"]},
 		{Key: "data", Value: s.Data},
 		{Key: "ttl_ms", Value: ttl},
 		{Key: "release", Value: true},
 	})
-	if isCode(err, wire.TooLarge) {
-		c.Large++
-		_, err := i.ask(ctx, "session.release", s.ID, wire.Pairs{{Key: "token", Value: token}})
+	if hasCode(err, wire.TooLarge) {
+		stats.TooLarge++
+		_, err := i.callSession(ctx, "session.release", s.ID, wire.Pairs{{Key: "token", Value: token}})
 		return err
 	}
 	if err == nil {
-		c.Copied++
-		i.copied[s.ID] = now
+		stats.Copied++
+		i.copied[s.ID] = current
 	}
 	return err
 }
 
-func isCode(err error, code wire.Code) bool {
+func hasCode(err error, code wire.Code) bool {
 	var e *wire.Error
 	return errors.As(err, &e) && e.Code == code
 }
 
-// expiry returns when a session of the daemon expires.
-func (i *Import) expiry(ctx context.Context, id string) (time.Time, error) {
-	answer, err := i.To.Call(ctx, "server.sessions", wire.Pairs{{Key: "id", Value: id}, {Key: "limit", Value: 10}})
+// fetchExpiry returns a session's expiry in the daemon, or the zero time if it does not exist.
+func (i *Import) fetchExpiry(ctx context.Context, id string) (time.Time, error) {
+	result, err := i.To.Call(ctx, "server.sessions", wire.Pairs{{Key: "id", Value: id}, {Key: "limit", Value: 10}})
 	if err != nil {
 		return time.Time{}, err
 	}
-	list, _ := answer.([]any)
+	list, _ := result.([]any)
 	for _, e := range list {
 		row, _ := e.(map[string]any)
 		if prefix, _ := row["prefix"].(string); prefix == i.Prefix {
-			left, _ := row["ttl_ms"].(int64)
-			return time.Now().Add(time.Duration(left) * time.Millisecond), nil
+			ttlMS, _ := row["ttl_ms"].(int64)
+			return time.Now().Add(time.Duration(ttlMS) * time.Millisecond), nil
 		}
 	}
-	return time.Time{}, nil // it has just expired
+	return time.Time{}, nil
 }
 
-// removeEnded ends a session that the last pass did not find, if it is really gone and nobody has
-// used it in the daemon since.
-func (i *Import) removeEnded(ctx context.Context, id string, c *Counts) error {
-	for _, from := range i.From {
-		s, err := from.Get(ctx, id)
+// propagateDeletion destroys a session that was missing from a scan. Scans can skip sessions, so it
+// rechecks the sources first. A session that has since been used in the daemon is retained.
+func (i *Import) propagateDeletion(ctx context.Context, id string, stats *Stats) error {
+	for _, source := range i.Sources {
+		s, err := source.Get(ctx, id)
 		if err != nil {
 			return err
 		}
 		if s != nil {
-			return i.copy(ctx, *s, c)
+			return i.copySession(ctx, *s, stats)
 		}
 	}
-	has, err := i.expiry(ctx, id)
+	storedExpiry, err := i.fetchExpiry(ctx, id)
 	if err != nil {
 		return err
 	}
-	if has.Sub(i.copied[id].expires).Abs() < noise {
-		if _, err := i.ask(ctx, "session.destroy", id, nil); err != nil {
+	if storedExpiry.Sub(i.copied[id].expires).Abs() < expiryTolerance {
+		if _, err := i.callSession(ctx, "session.destroy", id, nil); err != nil {
 			return err
 		}
-		c.Removed++
+		stats.Removed++
 	}
 	delete(i.copied, id)
 	return nil
 }
 
-func (i *Import) ask(ctx context.Context, method, id string, params wire.Pairs) (any, error) {
+func (i *Import) callSession(ctx context.Context, method, id string, params wire.Pairs) (any, error) {
 	return i.To.Call(ctx, method, append(wire.Pairs{{Key: "id", Value: id}, {Key: "prefix", Value: i.Prefix}}, params...))
 }
 
-// Hold makes PHP's requests for sessions wait until the client closes, and returns how many have
-// waited. It is for the last pass.
+// Hold blocks PHP's session requests for the final pass, until i.To is closed. It returns the
+// number of requests blocked so far and may be polled.
 func (i *Import) Hold(ctx context.Context) (int64, error) {
-	answer, err := i.To.Call(ctx, "session.hold", wire.Pairs{{Key: "prefix", Value: i.Prefix}})
-	waited, _ := answer.(int64)
-	return waited, err
+	result, err := i.To.Call(ctx, "session.hold", wire.Pairs{{Key: "prefix", Value: i.Prefix}})
+	blocked, _ := result.(int64)
+	return blocked, err
 }

@@ -12,35 +12,36 @@ import (
 	"time"
 )
 
-// memcached has the sessions of php-memcached. It needs memcached 1.6 or later.
-type memcached struct {
+// memcachedStore implements Store for php-memcached. It requires memcached 1.6 or later.
+type memcachedStore struct {
 	address  string
 	prefix   string
 	lifetime time.Duration
 
-	nc net.Conn // nil: not connected
-	r  *bufio.Reader
+	conn net.Conn // nil if disconnected
+	r    *bufio.Reader
 }
 
-// maxItem is the largest item that memcached can be told to keep.
-const maxItem = 1 << 30
+// maxItemSize is the upper bound of memcached's item size setting.
+const maxItemSize = 1 << 30
 
-var errMemcached = errors.New("the answer is not one of memcached's text protocol")
+var errUnexpectedResponse = errors.New("unexpected memcached response")
 
-// ask sends a command and lets read take the whole answer. After an error it begins a new
-// connection.
-func (m *memcached) ask(ctx context.Context, command string, read func(*bufio.Reader) error) error {
-	if m.nc == nil {
+// roundTrip sends a command and calls read, which must consume the entire response. Any error
+// closes the connection, and the next call reconnects.
+func (m *memcachedStore) roundTrip(ctx context.Context, command string, read func(*bufio.Reader) error) error {
+	if m.conn == nil {
 		var d net.Dialer
-		nc, err := d.DialContext(ctx, "tcp", m.address)
+		conn, err := d.DialContext(ctx, "tcp", m.address)
 		if err != nil {
 			return err
 		}
-		m.nc, m.r = nc, bufio.NewReader(nc)
+		m.conn = conn
+		m.r = bufio.NewReader(conn)
 	}
-	nc := m.nc
-	defer context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })()
-	_, err := io.WriteString(nc, command+"\r\n")
+	conn := m.conn
+	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
+	_, err := io.WriteString(conn, command+"\r\n")
 	if err == nil {
 		err = read(m.r)
 	}
@@ -50,15 +51,15 @@ func (m *memcached) ask(ctx context.Context, command string, read func(*bufio.Re
 	return err
 }
 
-func (m *memcached) Each(ctx context.Context, do func(Session) error) error {
-	ids, err := m.list(ctx)
+func (m *memcachedStore) Each(ctx context.Context, visit func(Session) error) error {
+	ids, err := m.listIDs(ctx)
 	if err != nil {
 		return err
 	}
 	for _, id := range ids {
 		s, err := m.Get(ctx, id)
 		if err == nil && s != nil {
-			err = do(*s)
+			err = visit(*s)
 		}
 		if err != nil {
 			return err
@@ -67,8 +68,8 @@ func (m *memcached) Each(ctx context.Context, do func(Session) error) error {
 	return nil
 }
 
-func (m *memcached) list(ctx context.Context) (ids []string, err error) {
-	err = m.ask(ctx, "lru_crawler metadump all", func(r *bufio.Reader) error {
+func (m *memcachedStore) listIDs(ctx context.Context) (ids []string, err error) {
+	err = m.roundTrip(ctx, "lru_crawler metadump all", func(r *bufio.Reader) error {
 		for {
 			line, err := r.ReadString('\n')
 			switch {
@@ -77,13 +78,13 @@ func (m *memcached) list(ctx context.Context) (ids []string, err error) {
 			case line == "END\r\n":
 				return nil
 			case !strings.HasPrefix(line, "key="):
-				return fmt.Errorf("%w, to the request for all keys: %.100q", errMemcached, line)
+				return fmt.Errorf("list keys: %w: %.100q", errUnexpectedResponse, line)
 			}
 			key, _, _ := strings.Cut(strings.TrimPrefix(line, "key="), " ")
 			if key, err = url.QueryUnescape(key); err != nil {
 				return err
 			}
-			if id, ours := strings.CutPrefix(key, m.prefix); ours && isID(id) {
+			if id, ok := strings.CutPrefix(key, m.prefix); ok && isSessionID(id) {
 				ids = append(ids, id)
 			}
 		}
@@ -91,22 +92,23 @@ func (m *memcached) list(ctx context.Context) (ids []string, err error) {
 	return ids, err
 }
 
-func (m *memcached) Get(ctx context.Context, id string) (s *Session, err error) {
-	err = m.ask(ctx, "mg "+m.prefix+id+" t v", func(r *bufio.Reader) error {
+func (m *memcachedStore) Get(ctx context.Context, id string) (s *Session, err error) {
+	err = m.roundTrip(ctx, "mg "+m.prefix+id+" t v", func(r *bufio.Reader) error {
 		line, err := r.ReadString('\n')
 		if err != nil || line == "EN\r\n" {
 			return err
 		}
-		var size, left int
-		if _, err := fmt.Sscanf(line, "VA %d t%d", &size, &left); err != nil || size < 0 || size > maxItem {
-			return fmt.Errorf("%w: %.100q", errMemcached, line)
+		var size, ttlSeconds int
+		if _, err := fmt.Sscanf(line, "VA %d t%d", &size, &ttlSeconds); err != nil || size < 0 || size > maxItemSize {
+			return fmt.Errorf("%w: %.100q", errUnexpectedResponse, line)
 		}
 		lifetime := m.lifetime
-		if left >= 0 {
-			// memcached counts whole seconds, and an older session must not seem newer.
-			lifetime = time.Duration(left-1) * time.Second
+		if ttlSeconds >= 0 {
+			// TTLs have one-second resolution. Round down, so that a stale session never appears
+			// newer.
+			lifetime = time.Duration(ttlSeconds-1) * time.Second
 		}
-		data, err := io.ReadAll(io.LimitReader(r, int64(size)+2)) // and the end of the line
+		data, err := io.ReadAll(io.LimitReader(r, int64(size)+2)) // including CRLF
 		if err == nil && len(data) < size+2 {
 			err = io.ErrUnexpectedEOF
 		}
@@ -121,21 +123,21 @@ func (m *memcached) Get(ctx context.Context, id string) (s *Session, err error) 
 	return s, nil
 }
 
-func (m *memcached) Put(ctx context.Context, s Session) error {
+func (m *memcachedStore) Put(ctx context.Context, s Session) error {
 	command := fmt.Sprintf("set %s%s 0 %d %d\r\n%s", m.prefix, s.ID, s.Expires.Unix(), len(s.Data), s.Data)
-	return m.ask(ctx, command, func(r *bufio.Reader) error {
+	return m.roundTrip(ctx, command, func(r *bufio.Reader) error {
 		line, err := r.ReadString('\n')
 		if err == nil && line != "STORED\r\n" {
-			err = fmt.Errorf("memcached does not store the session: %.100q", line)
+			err = fmt.Errorf("memcached rejected the session: %.100q", line)
 		}
 		return err
 	})
 }
 
-func (m *memcached) Close() error {
-	if m.nc == nil {
+func (m *memcachedStore) Close() error {
+	if m.conn == nil {
 		return nil
 	}
-	defer func() { m.nc = nil }()
-	return m.nc.Close()
+	defer func() { m.conn = nil }()
+	return m.conn.Close()
 }

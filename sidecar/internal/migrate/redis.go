@@ -9,62 +9,65 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// redisStore has the sessions of phpredis.
+// redisStore implements Store for phpredis.
 type redisStore struct {
 	client   *redis.Client
 	prefix   string
 	lifetime time.Duration
 }
 
-// scanned is how many keys one step of a scan looks at.
-const scanned = 1000
+// scanCount is the COUNT hint for SCAN.
+const scanCount = 1000
 
-func (r *redisStore) Each(ctx context.Context, do func(Session) error) error {
+func (r *redisStore) Each(ctx context.Context, visit func(Session) error) error {
 	pattern := escapeGlob(r.prefix) + "*"
 	for cursor := uint64(0); ; {
-		keys, next, err := r.client.Scan(ctx, cursor, pattern, scanned).Result()
+		keys, next, err := r.client.Scan(ctx, cursor, pattern, scanCount).Result()
 		if err != nil {
 			return err
 		}
 		var ids []string
 		for _, key := range keys {
-			if id := strings.TrimPrefix(key, r.prefix); isID(id) {
+			if id := strings.TrimPrefix(key, r.prefix); isSessionID(id) {
 				ids = append(ids, id)
 			}
 		}
-		sessions, err := r.read(ctx, ids)
+		sessions, err := r.readSessions(ctx, ids)
 		if err != nil {
 			return err
 		}
 		for _, s := range sessions {
-			if err := do(s); err != nil {
+			if err := visit(s); err != nil {
 				return err
 			}
 		}
-		if cursor = next; cursor == 0 {
+		if next == 0 {
 			return nil
 		}
+		cursor = next
 	}
 }
 
-// escapeGlob makes a pattern that matches text only.
+// escapeGlob quotes the glob metacharacters in text.
 func escapeGlob(text string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(text)
 }
 
-// read returns those of the sessions that exist. It asks for the lifetime before the data. If a
-// request writes the session in between, the session seems older than it is, and the next pass
-// copies it again.
-func (r *redisStore) read(ctx context.Context, ids []string) ([]Session, error) {
-	lifetimes, data := make([]*redis.DurationCmd, len(ids)), make([]*redis.StringCmd, len(ids))
-	asked := time.Now()
+// readSessions fetches the given sessions, omitting missing ones. PTTL must precede GET: a
+// concurrent write then makes the session appear older than it is, and the next pass copies it
+// again.
+func (r *redisStore) readSessions(ctx context.Context, ids []string) ([]Session, error) {
+	ttls := make([]*redis.DurationCmd, len(ids))
+	data := make([]*redis.StringCmd, len(ids))
+	start := time.Now()
 	_, err := r.client.Pipelined(ctx, func(p redis.Pipeliner) error {
 		for i, id := range ids {
-			lifetimes[i], data[i] = p.PTTL(ctx, r.prefix+id), p.Get(ctx, r.prefix+id)
+			ttls[i] = p.PTTL(ctx, r.prefix+id)
+			data[i] = p.Get(ctx, r.prefix+id)
 		}
 		return nil
 	})
-	var reply redis.Error // of one key: it is missing, or is not a string
+	var reply redis.Error // per-key error: missing or not a string
 	if err != nil && !errors.As(err, &reply) {
 		return nil, err
 	}
@@ -74,17 +77,17 @@ func (r *redisStore) read(ctx context.Context, ids []string) ([]Session, error) 
 		if err != nil {
 			continue
 		}
-		left := lifetimes[i].Val()
-		if left < 0 {
-			left = r.lifetime // it has none
+		ttl := ttls[i].Val()
+		if ttl < 0 {
+			ttl = r.lifetime // the key has no TTL
 		}
-		found = append(found, Session{id, b, asked.Add(left)})
+		found = append(found, Session{id, b, start.Add(ttl)})
 	}
 	return found, nil
 }
 
 func (r *redisStore) Get(ctx context.Context, id string) (*Session, error) {
-	found, err := r.read(ctx, []string{id})
+	found, err := r.readSessions(ctx, []string{id})
 	if err != nil || len(found) == 0 {
 		return nil, err
 	}

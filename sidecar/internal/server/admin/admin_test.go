@@ -22,114 +22,115 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// desk serves the pages for a store. A test can make the requests to the store fail.
-type desk struct {
-	t       *testing.T
-	arb     journal.Executor
-	ready   error
-	statusE error
-	failsAt int // the command that fails, and those behind it; 0: none does
-	asked   int // commands
-	cfg     Config
-	h       http.Handler
+// fixture serves the admin endpoints from an in-memory store, with error injection.
+type fixture struct {
+	t           *testing.T
+	executor    journal.Executor
+	readyErr    error
+	injectedErr error
+	failAfter   int // commands after this many fail; 0 disables
+	calls       int
+	cfg         Config
+	h           http.Handler
 }
 
-func newDesk(t *testing.T) *desk {
-	d := &desk{t: t}
-	d.arb = journal.NewLocal(store.New(store.Limits{}), func() int64 { return time.Now().UnixMilli() }, nil)
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{t: t}
+	f.executor = journal.NewLocal(store.New(store.Limits{}), func() int64 { return time.Now().UnixMilli() }, nil)
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "coatcheck_test_total", Help: "h"}, func() float64 { return 7 }))
-	d.cfg = Config{
-		Executor: d, Metrics: reg, Log: slog.New(slog.DiscardHandler), Overview: d.overview, OneTenant: true,
-		Ready: func() error { return d.ready },
+	f.cfg = Config{
+		Executor: f, Metrics: reg, Log: slog.New(slog.DiscardHandler), Overview: f.overview, OneTenant: true,
+		Ready: func() error { return f.readyErr },
 		Status: func(context.Context) (wire.Pairs, error) {
-			return wire.Pairs{{Key: "version", Value: "test"}}, d.statusE
+			return wire.Pairs{{Key: "version", Value: "test"}}, f.injectedErr
 		},
 	}
-	d.h = New(d.cfg)
-	return d
+	f.h = New(f.cfg)
+	return f
 }
 
-// Do is the pages' executor.
-func (d *desk) Do(ctx context.Context, c *store.Command) (store.Result, error) {
-	if d.asked++; d.statusE != nil {
-		return store.Result{}, d.statusE
+// Do wraps the executor to inject errors.
+func (f *fixture) Do(ctx context.Context, c *store.Command) (store.Result, error) {
+	f.calls++
+	if f.injectedErr != nil {
+		return store.Result{}, f.injectedErr
 	}
-	if d.failsAt > 0 && d.asked > d.failsAt {
+	if f.failAfter > 0 && f.calls > f.failAfter {
 		return store.Result{}, journal.ErrUnreachable
 	}
-	return d.arb.Do(ctx, c)
+	return f.executor.Do(ctx, c)
 }
 
-func (d *desk) do(c store.Command) {
-	d.t.Helper()
+func (f *fixture) execute(c store.Command) {
+	f.t.Helper()
 	c.Space = store.Space{Tenant: "default", Bucket: "b"}
-	if _, err := d.arb.Do(d.t.Context(), &c); err != nil {
-		d.t.Fatal(err)
+	if _, err := f.executor.Do(f.t.Context(), &c); err != nil {
+		f.t.Fatal(err)
 	}
 }
 
-func (d *desk) get(method, path string) (int, string) {
+func (f *fixture) request(method, path string) (int, string) {
 	w := httptest.NewRecorder()
 	r := httptest.NewRequest(method, path, nil)
 	r.Host = "127.0.0.1:8132"
-	d.h.ServeHTTP(w, r)
+	f.h.ServeHTTP(w, r)
 	return w.Code, w.Body.String()
 }
 
-// rows reads a page that is a list.
-func (d *desk) rows(path string) []map[string]any {
-	d.t.Helper()
-	code, body := d.get("GET", path)
+// getRows fetches and decodes a listing.
+func (f *fixture) getRows(path string) []map[string]any {
+	f.t.Helper()
+	code, body := f.request("GET", path)
 	var rows []map[string]any
 	if err := json.Unmarshal([]byte(body), &rows); code != 200 || err != nil || rows == nil {
-		d.t.Fatalf("%s: %d, %v, %s", path, code, err, body)
+		f.t.Fatalf("%s: %d, %v, %s", path, code, err, body)
 	}
 	return rows
 }
 
-func TestWhatThePagesAnswer(t *testing.T) {
-	d := newDesk(t)
-	alone := d.h
-	d.cfg.Members = func(context.Context) (wire.Pairs, error) {
-		return wire.Pairs{{Key: "cluster", Value: "shop"}}, d.statusE
+func TestEndpoints(t *testing.T) {
+	f := newFixture(t)
+	standalone := f.h
+	f.cfg.Members = func(context.Context) (wire.Pairs, error) {
+		return wire.Pairs{{Key: "cluster", Value: "shop"}}, f.injectedErr
 	}
-	inCluster := New(d.cfg)
-	d.h = alone
+	inCluster := New(f.cfg)
+	f.h = standalone
 	check := func(want map[string]string) {
 		t.Helper()
-		for page, answer := range want {
-			method, path, _ := strings.Cut(page, " ")
-			if code, body := d.get(method, path); !strings.HasPrefix(fmt.Sprint(code, " ", body), answer) {
-				t.Errorf("%s: %d %s, want %s", page, code, body, answer)
+		for request, wantPrefix := range want {
+			method, path, _ := strings.Cut(request, " ")
+			if code, body := f.request(method, path); !strings.HasPrefix(fmt.Sprint(code, " ", body), wantPrefix) {
+				t.Errorf("%s: %d %s, want %s", request, code, body, wantPrefix)
 			}
 		}
 	}
 	check(map[string]string{
 		"GET /healthz": "200 ok\n", "GET /readyz": "200 ready\n", "GET /metrics": "200 # HELP coatcheck_test_total", "GET /v1/status": `200 {"version":"test"}`,
-		"GET /v1/members": "404 this daemon is alone", "GET /status": "404", "POST /": "405", "GET /v1/locks/x": "404", "POST /v1/locks": "405", "DELETE /v1/sessions": "405",
+		"GET /v1/members": "404 clustering is disabled", "GET /status": "404", "POST /": "405", "GET /v1/locks/x": "404", "POST /v1/locks": "405", "DELETE /v1/sessions": "405",
 	})
-	d.h = inCluster
+	f.h = inCluster
 	check(map[string]string{"GET /v1/members": `200 {"cluster":"shop"}`})
-	d.ready, d.statusE = errors.New("the daemon is shutting down"), journal.ErrUnreachable
+	f.readyErr, f.injectedErr = errors.New("the daemon is shutting down"), journal.ErrUnreachable
 	unknown := "503 " + journal.ErrUnreachable.Error()
-	check(map[string]string{ // a failure is not an empty list
+	check(map[string]string{ // errors must not be reported as empty listings
 		"GET /healthz": "200", "GET /readyz": "503 the daemon is shutting down",
 		"GET /v1/status": unknown, "GET /v1/locks": unknown, "GET /v1/sessions": unknown, "GET /v1/members": unknown,
 	})
 }
 
-func TestLocksAndSessions(t *testing.T) {
-	d := newDesk(t)
-	if len(d.rows("/v1/locks")) != 0 || len(d.rows("/v1/sessions")) != 0 {
-		t.Error("an empty store has something")
+func TestList_LocksAndSessions(t *testing.T) {
+	f := newFixture(t)
+	if len(f.getRows("/v1/locks")) != 0 || len(f.getRows("/v1/sessions")) != 0 {
+		t.Error("listings of an empty store are not empty")
 	}
-	who := &store.Who{PID: 42, SAPI: "fpm-fcgi", Script: "/srv/a.php"}
-	d.do(store.Command{Op: store.OpSessionCommit, Key: []byte("abcdefSECRET"), Value: []byte("12345"), TTL: 60_000})
-	d.do(store.Command{Op: store.OpSessionOpen, Key: []byte("abcdefSECRET"), Token: []byte("012345SECRET"), Lease: 30_000, Bound: true, Who: who})
-	d.do(store.Command{Op: store.OpLockAcquire, Key: []byte("nightly"), Token: []byte("012345SECRET"), Shared: true, Who: who})
+	holderInfo := &store.Who{PID: 42, SAPI: "fpm-fcgi", Script: "/srv/a.php"}
+	f.execute(store.Command{Op: store.OpSessionCommit, Key: []byte("abcdefSECRET"), Value: []byte("12345"), TTL: 60_000})
+	f.execute(store.Command{Op: store.OpSessionOpen, Key: []byte("abcdefSECRET"), Token: []byte("012345SECRET"), Lease: 30_000, Bound: true, Who: holderInfo})
+	f.execute(store.Command{Op: store.OpLockAcquire, Key: []byte("nightly"), Token: []byte("012345SECRET"), Shared: true, Who: holderInfo})
 	byKind := map[any]map[string]any{}
-	for _, row := range d.rows("/v1/locks") {
+	for _, row := range f.getRows("/v1/locks") {
 		byKind[row["kind"]] = row
 	}
 	s, l := byKind["session"], byKind["lock"]
@@ -147,99 +148,94 @@ func TestLocksAndSessions(t *testing.T) {
 		t.Errorf("the holder: %v", holder)
 	}
 	if left, ok := holder["lease_left_ms"].(float64); !ok || left <= 0 || left > 30_000 {
-		t.Errorf("its lease ends in %v ms", holder["lease_left_ms"])
+		t.Errorf("lease_left_ms = %v, want 1 to 30000", holder["lease_left_ms"])
 	}
 	if _, has := l["holders"].([]any)[0].(map[string]any)["lease_left_ms"]; has {
-		t.Error("a lock without expiry has an end")
+		t.Error("lease_left_ms is set for a lock without a lease")
 	}
-	sessions := d.rows("/v1/sessions")
+	sessions := f.getRows("/v1/sessions")
 	if len(sessions) != 1 || sessions[0]["handle"] != string(store.HandleOf("abcdefSECRET")) || sessions[0]["size"] != 5.0 || sessions[0]["locked"] != true || sessions[0]["prefix"] != "b" {
 		t.Errorf("the sessions: %v", sessions)
 	}
 	for _, path := range []string{"/v1/locks", "/v1/sessions"} {
-		if _, body := d.get("GET", path); strings.Contains(body, "SECRET") {
-			t.Errorf("%s shows a credential in full: %s", path, body)
+		if _, body := f.request("GET", path); strings.Contains(body, "SECRET") {
+			t.Errorf("%s leaks a credential: %s", path, body)
 		}
 	}
 }
 
-func TestTheLengthOfLists(t *testing.T) {
-	d := newDesk(t)
+func TestList_Limit(t *testing.T) {
+	f := newFixture(t)
 	for i := range 1200 {
-		d.do(store.Command{Op: store.OpLockAcquire, Key: fmt.Appendf(nil, "l%d", i), Token: []byte("t")})
+		f.execute(store.Command{Op: store.OpLockAcquire, Key: fmt.Appendf(nil, "l%d", i), Token: []byte("t")})
 	}
 	for query, want := range map[string]int{"": 1000, "?limit=5": 5, "?limit=100000": 1200, "?limit=-1": 1000, "?limit=x": 1000, "?limit=0": 1000} {
-		if n := len(d.rows("/v1/locks" + query)); n != want {
+		if n := len(f.getRows("/v1/locks" + query)); n != want {
 			t.Errorf("/v1/locks%s has %d rows, want %d", query, n, want)
 		}
 	}
 }
 
-// TestOnlyALoopbackHostIsServed: a request with another host name is refused, which stops DNS
-// rebinding.
-func TestOnlyALoopbackHostIsServed(t *testing.T) {
-	d := newDesk(t)
-	ask := func(host string, at net.Addr) int {
+func TestAuthenticate_PreventsDNSRebinding(t *testing.T) {
+	f := newFixture(t)
+	send := func(host string, addr net.Addr) int {
 		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/v1/locks", nil)
 		r.Host = host
-		d.h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, at)))
+		f.h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, addr)))
 		return w.Code
 	}
 	tcp := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8132}
 	for _, host := range []string{"localhost", "LOCALHOST:8132", "127.0.0.1", "127.0.0.1:8132", "127.1.2.3:80", "[::1]:8132", "[::1]"} {
-		if code := ask(host, tcp); code != http.StatusOK {
+		if code := send(host, tcp); code != http.StatusOK {
 			t.Errorf("%s: %d", host, code)
 		}
 	}
 	for _, host := range []string{"", "evil.example", "evil.example:8132", "localhost.evil.example", "127.0.0.1.evil.example", "10.0.0.1:8132", "[::2]:8132", "127.0.0.1:8132:1"} {
-		if code := ask(host, tcp); code != http.StatusMisdirectedRequest {
+		if code := send(host, tcp); code != http.StatusMisdirectedRequest {
 			t.Errorf("%s: %d", host, code)
 		}
-		if code := ask(host, &net.UnixAddr{Net: "unix", Name: "/run/admin"}); code != http.StatusOK {
+		if code := send(host, &net.UnixAddr{Net: "unix", Name: "/run/admin"}); code != http.StatusOK {
 			t.Errorf("%s on a Unix socket: %d", host, code)
 		}
 	}
 }
 
-// TestFewPagesAreMadeAtOnce: a request above the limit gets status 503, and /healthz always
-// answers.
-func TestFewPagesAreMadeAtOnce(t *testing.T) {
-	d := newDesk(t)
-	goOn, inside := make(chan struct{}), make(chan struct{})
-	d.h = New(Config{Metrics: prometheus.NewRegistry(), Status: func(context.Context) (wire.Pairs, error) {
-		inside <- struct{}{}
-		<-goOn
+func TestConcurrencyLimit_PerEndpoint(t *testing.T) {
+	f := newFixture(t)
+	unblock, entered := make(chan struct{}), make(chan struct{})
+	f.h = New(Config{Metrics: prometheus.NewRegistry(), Status: func(context.Context) (wire.Pairs, error) {
+		entered <- struct{}{}
+		<-unblock
 		return nil, nil
 	}})
-	var all sync.WaitGroup
-	for range atOnce {
-		all.Go(func() {
-			if code, body := d.get("GET", "/v1/status"); code != 200 {
+	var wg sync.WaitGroup
+	for range maxConcurrentRequests {
+		wg.Go(func() {
+			if code, body := f.request("GET", "/v1/status"); code != 200 {
 				t.Errorf("status: %d %s", code, body)
 			}
 		})
-		<-inside
+		<-entered
 	}
-	if code, body := d.get("GET", "/v1/status"); code != 503 || !strings.Contains(body, "try again") {
-		t.Errorf("one too many is told %d %s", code, body)
+	if code, body := f.request("GET", "/v1/status"); code != 503 || !strings.Contains(body, "try again") {
+		t.Errorf("request over the limit: got %d %s, want 503", code, body)
 	}
 	for _, path := range []string{"/healthz", "/metrics"} {
-		if code, _ := d.get("GET", path); code != 200 {
+		if code, _ := f.request("GET", path); code != 200 {
 			t.Errorf("%s: %d", path, code)
 		}
 	}
-	close(goOn)
-	all.Wait()
+	close(unblock)
+	wg.Wait()
 }
 
-// TestAListThatBreaksOffDoesNotLookWhole.
-func TestAListThatBreaksOffDoesNotLookWhole(t *testing.T) {
-	d := newDesk(t)
+func TestList_AbortsConnectionOnError(t *testing.T) {
+	f := newFixture(t)
 	for i := range 1000 {
-		d.do(store.Command{Op: store.OpLockAcquire, Key: fmt.Appendf(nil, "l%d", i), Token: []byte("t")})
+		f.execute(store.Command{Op: store.OpLockAcquire, Key: fmt.Appendf(nil, "l%d", i), Token: []byte("t")})
 	}
-	d.failsAt = 200
-	s := httptest.NewServer(d.h)
+	f.failAfter = 200
+	s := httptest.NewServer(f.h)
 	defer s.Close()
 	r, err := http.Get(s.URL + "/v1/locks")
 	if err != nil {
@@ -247,6 +243,6 @@ func TestAListThatBreaksOffDoesNotLookWhole(t *testing.T) {
 	}
 	defer r.Body.Close()
 	if body, err := io.ReadAll(r.Body); err == nil {
-		t.Errorf("a part of the list is taken for the whole: %d bytes", len(body))
+		t.Errorf("read a truncated listing (%d bytes) without an error", len(body))
 	}
 }

@@ -8,68 +8,69 @@ import (
 	"time"
 )
 
-// How many samples the last hour has, and their interval.
+// The history covers one hour, with HistorySize samples taken HistoryInterval apart.
 const (
 	HistorySize     = 240
 	HistoryInterval = time.Hour / HistorySize
 )
 
-// Series is one figure over the last hour.
+// Series is the history of one metric.
 type Series struct {
-	Title     string
-	Now, Most string // the newest and the highest value, as text
-	Values    []float64
+	Title        string
+	Latest, Peak string // formatted for display
+	Values       []float64
 }
 
-// Series returns the figures of the history.
+// Series returns one time series per charted metric.
 func (o *Overview) Series() []Series {
-	of := func(title string, show func(float64) string, pick func(Sample) float64) Series {
-		s := Series{Title: title, Now: "–"}
+	newSeries := func(title string, format func(float64) string, value func(Sample) float64) Series {
+		s := Series{Title: title, Latest: "–"}
 		for _, sample := range o.History {
-			s.Values = append(s.Values, pick(sample))
+			s.Values = append(s.Values, value(sample))
 		}
 		if n := len(s.Values); n > 0 {
-			s.Now, s.Most = show(s.Values[n-1]), "at most "+show(slices.Max(s.Values))
+			s.Latest = format(s.Values[n-1])
+			s.Peak = "peak " + format(slices.Max(s.Values))
 		}
 		return s
 	}
-	ms := func(v float64) string { return Span(int64(v + .5)) }
+	ms := func(v float64) string { return FormatMillis(int64(v + .5)) }
 	return []Series{
-		of("Requests a second", Rate, func(s Sample) float64 { return s.Requests }),
-		of("Sessions", Rate, func(s Sample) float64 { return float64(s.Sessions) }),
-		of("Time a lock is held, average", ms, func(s Sample) float64 { return s.HeldMS }),
-		of("Wait for a lock, average", ms, func(s Sample) float64 { return s.WaitedMS }),
+		newSeries("Requests per second", FormatRate, func(s Sample) float64 { return s.Requests }),
+		newSeries("Sessions", FormatRate, func(s Sample) float64 { return float64(s.Sessions) }),
+		newSeries("Average lock hold time", ms, func(s Sample) float64 { return s.HeldMS }),
+		newSeries("Average lock wait time", ms, func(s Sample) float64 { return s.WaitedMS }),
 	}
 }
 
-// curveHeight is the height of a chart in its own units. Its width is HistorySize.
-const curveHeight = 60
+// chartHeight is in SVG user units. The width is HistorySize.
+const chartHeight = 60
 
-// curve draws values as a line that ends at the right edge. The figures beside it say the same in
-// words, so screen readers skip it.
-func curve(values []float64) template.HTML {
+// renderChart draws a right-aligned line chart. It is hidden from screen readers, which get the
+// caption instead.
+func renderChart(values []float64) template.HTML {
 	var points strings.Builder
 	first := HistorySize - len(values) + 1
 	for i, v := range values {
-		y := curveHeight - v/max(slices.Max(values), 1e-9)*(curveHeight-2)
+		y := chartHeight - v/max(slices.Max(values), 1e-9)*(chartHeight-2)
 		fmt.Fprintf(&points, "%d,%.1f ", first+i, y)
 	}
 	lines := ""
 	if len(values) > 0 {
 		lines = fmt.Sprintf(`<polygon class="area" points="%d,%d %s%d,%d"/><polyline class="curve" points="%s"/>`,
-			first, curveHeight, points.String(), HistorySize, curveHeight, strings.TrimSpace(points.String()))
+			first, chartHeight, points.String(), HistorySize, chartHeight, strings.TrimSpace(points.String()))
 	}
 	return template.HTML(fmt.Sprintf(`<svg viewBox="0 0 %d %d" preserveAspectRatio="none" aria-hidden="true">%s</svg>`,
-		HistorySize, curveHeight, lines))
+		HistorySize, chartHeight, lines))
 }
 
-// bar draws a share from 0 to 1.
-func bar(share float64) template.HTML {
+// renderBar draws a meter for a fraction between 0 and 1.
+func renderBar(fraction float64) template.HTML {
 	return template.HTML(fmt.Sprintf(`<svg viewBox="0 0 100 4" preserveAspectRatio="none"><rect class="track" width="100" height="4" rx="1"/>`+
-		`<rect width="%.1f" height="4" rx="1"/></svg>`, 100*min(1, max(0, share))))
+		`<rect width="%.1f" height="4" rx="1"/></svg>`, 100*min(1, max(0, fraction))))
 }
 
-// Count writes a number with a space between thousands.
+// Count formats n with narrow spaces as thousands separators.
 func Count(n int) string {
 	digits := fmt.Sprint(n)
 	for i := len(digits) - 3; i > 0 && digits[i-1] != '-'; i -= 3 {
@@ -78,16 +79,16 @@ func Count(n int) string {
 	return digits
 }
 
-// Rate writes a number of events a second.
-func Rate(v float64) string {
+// FormatRate formats a rate, with one decimal place for small values.
+func FormatRate(v float64) string {
 	if v >= .05 && v < 10 {
 		return fmt.Sprintf("%.1f", v)
 	}
 	return Count(int(v + .5))
 }
 
-// Size writes a number of bytes.
-func Size(n int64) string {
+// FormatSize formats a byte count with a binary unit.
+func FormatSize(n int64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
 	v, i := float64(n), 0
 	for ; v >= 1000 && i < len(units)-1; i++ {
@@ -99,8 +100,8 @@ func Size(n int64) string {
 	return fmt.Sprintf("%.1f %s", v, units[i])
 }
 
-// Span writes a number of milliseconds in the largest units that it fills.
-func Span(ms int64) string {
+// FormatMillis formats a duration in milliseconds with a human-readable unit.
+func FormatMillis(ms int64) string {
 	d := time.Duration(ms) * time.Millisecond
 	switch {
 	case d < time.Second:

@@ -15,23 +15,23 @@ const (
 )
 
 func TestRelease_DoesNotConfirmIDPrefixes(t *testing.T) {
-	d := newDesk(t)
-	d.lock(true, secretID, secretToken)
-	overview, err := d.overview(t.Context())
+	f := newFixture(t)
+	f.lock(true, secretID, secretToken)
+	overview, err := f.overview(t.Context())
 	check.Must(t, err)
 	query, err := url.ParseQuery(string(overview.Locks[0].Query()))
 	check.Must(t, err)
 	query.Set("name", "wrong")
-	wantCode, wantBody := d.get("GET", "/release?"+query.Encode())
+	wantCode, wantBody := f.request("GET", "/release?"+query.Encode())
 
 	for _, kind := range []string{"session", "lock"} {
 		for length := range len(secretID) + 1 {
 			query.Set("kind", kind)
 			query.Set("name", secretID[:length])
-			if code, body := d.get("GET", "/release?"+query.Encode()); code != wantCode || body != wantBody {
+			if code, body := f.request("GET", "/release?"+query.Encode()); code != wantCode || body != wantBody {
 				t.Fatalf("GET %v: status %d differs from the response to a wrong guess", query, code)
 			}
-			if got := d.form("/release", query).Header().Get("Location"); got != "/?notice=over" {
+			if got := f.postForm("/release", query).Header().Get("Location"); got != "/?notice=not_held" {
 				t.Fatalf("POST %v: redirected to %s", query, got)
 			}
 		}
@@ -39,13 +39,13 @@ func TestRelease_DoesNotConfirmIDPrefixes(t *testing.T) {
 }
 
 func TestPages_ShowNoPartOfIDsOrTokens(t *testing.T) {
-	d := newDesk(t)
-	d.do(store.Command{Op: store.OpSessionCommit, Key: []byte(secretID), Value: []byte("x"), TTL: 60_000})
-	d.lock(true, secretID, secretToken)
-	overview, err := d.overview(t.Context())
+	f := newFixture(t)
+	f.execute(store.Command{Op: store.OpSessionCommit, Key: []byte(secretID), Value: []byte("x"), TTL: 60_000})
+	f.lock(true, secretID, secretToken)
+	overview, err := f.overview(t.Context())
 	check.Must(t, err)
 	for _, path := range []string{"/", "/v1/locks", "/v1/sessions", "/release?" + string(overview.Locks[0].Query())} {
-		_, body := d.get("GET", path)
+		_, body := f.request("GET", path)
 		if !strings.Contains(body, string(store.HandleOf(secretID))) {
 			t.Errorf("%s lacks the handle", path)
 		}

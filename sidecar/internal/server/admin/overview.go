@@ -8,34 +8,34 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// Overview is what the status page and `coatcheck top` show. It has no session data, and it
-// identifies sessions by handle.
+// Overview is the data behind the status page and `coatcheck top`. It contains no session IDs or
+// session data.
 type Overview struct {
 	Host     string   `json:"host"`
 	Version  string   `json:"version"`
 	UptimeMS int64    `json:"uptime_ms"`
-	Problems []string `json:"problems"` // sentences; empty: everything works
+	Problems []string `json:"problems"` // empty if healthy
 
 	Sessions    int   `json:"sessions"`
 	LocksHeld   int   `json:"locks_held"`
-	Waiting     int   `json:"waiting"` // requests that wait for a lock of this host
+	Waiting     int   `json:"waiting"` // lock waiters on this node
 	Memory      int64 `json:"memory"`
-	MemoryLimit int64 `json:"memory_limit"` // 0: none
+	MemoryLimit int64 `json:"memory_limit"` // 0 if unlimited
 
-	Locks   []Lock   `json:"locks"` // those with the most waiters first; at most MaxLocks
+	Locks   []Lock   `json:"locks"` // most contended first; at most MaxLocks
 	Tenants []Tenant `json:"tenants"`
-	Pool    *Pool    `json:"pool"`    // nil: the daemon knows no php-fpm pool
-	Hosts   []Host   `json:"hosts"`   // empty without a cluster
-	History []Sample `json:"history"` // of the last hour, the oldest first
+	Pool    *Pool    `json:"pool"`    // nil if no php-fpm pool is configured
+	Members []Member `json:"members"` // empty if standalone
+	History []Sample `json:"history"` // last hour, oldest first
 }
 
-// The most locks in an overview, and the most waiters of each lock.
+// Limits on the locks in an Overview and on the waiters listed per lock.
 const (
 	MaxLocks   = 15
 	MaxWaiters = 3
 )
 
-// Lock is a held lock. Its fence identifies the grant.
+// Lock is a held lock. Its fencing token identifies the grant.
 type Lock struct {
 	Kind        string    `json:"kind"` // lock or session
 	Name        string    `json:"name"`
@@ -46,27 +46,27 @@ type Lock struct {
 	Holder      Process   `json:"holder"`
 	MoreHolders int       `json:"more_holders"`
 	Waiting     int       `json:"waiting"`
-	Waiters     []Process `json:"waiters"` // the first ones
+	Waiters     []Process `json:"waiters"` // head of the queue
 }
 
 // Process is a PHP process that holds a lock or waits for it.
 type Process struct {
-	PID    int    `json:"pid"`
-	SAPI   string `json:"sapi"`
-	Script string `json:"script"`
-	ForMS  int64  `json:"elapsed_ms"` // since when
+	PID       int    `json:"pid"`
+	SAPI      string `json:"sapi"`
+	Script    string `json:"script"`
+	ElapsedMS int64  `json:"elapsed_ms"` // time spent holding or waiting
 }
 
-// Tenant is the memory of a tenant's entries.
+// Tenant reports a tenant's memory usage.
 type Tenant struct {
-	Name   string `json:"name"`
-	Memory int64  `json:"memory"`
-	Limit  int64  `json:"limit"` // 0: none
-	Uses   []Use  `json:"uses"`
+	Name   string  `json:"name"`
+	Memory int64   `json:"memory"`
+	Limit  int64   `json:"limit"` // 0 if unlimited
+	Usage  []Usage `json:"usage"`
 }
 
-// Use is the memory of one kind of entries.
-type Use struct {
+// Usage reports the memory usage of one category of entries, such as a bucket.
+type Usage struct {
 	Name    string `json:"name"`
 	Entries int    `json:"entries"`
 	Bytes   int64  `json:"bytes"`
@@ -76,27 +76,27 @@ type Use struct {
 type Pool struct {
 	Name  string `json:"name"`
 	Busy  int    `json:"busy"`
-	All   int    `json:"all"`
+	Total int    `json:"total"`
 	Queue int    `json:"queue"`
-	Error string `json:"error"` // why the pool did not answer; empty: it did
+	Error string `json:"error"` // set if the status request failed
 }
 
-// Host is a member of the cluster, as this host sees it.
-type Host struct {
-	Name    string `json:"name"`
-	Address string `json:"address"`
-	Self    bool   `json:"self"`
-	Alive   bool   `json:"alive"`
-	Leads   int    `json:"leader_groups"`
-	Behind  int    `json:"lagging_groups"`
+// Member is a cluster member as seen from this node.
+type Member struct {
+	Name          string `json:"name"`
+	Address       string `json:"address"`
+	Self          bool   `json:"self"`
+	Alive         bool   `json:"alive"`
+	LeaderGroups  int    `json:"leader_groups"`
+	LaggingGroups int    `json:"lagging_groups"`
 }
 
-// Sample is the state of the daemon at one time.
+// Sample holds the metrics for one HistoryInterval.
 type Sample struct {
 	Sessions int     `json:"sessions"`
-	Requests float64 `json:"requests"`  // a second
-	WaitedMS float64 `json:"waited_ms"` // how long a request waited for a busy lock, on average
-	HeldMS   float64 `json:"held_ms"`   // how long a request held its locks, on average
+	Requests float64 `json:"requests"`  // per second
+	WaitedMS float64 `json:"waited_ms"` // mean wait for a contended lock
+	HeldMS   float64 `json:"held_ms"`   // mean lock hold time
 }
 
 // AddLock adds a held lock to the overview. now is the store's time.
@@ -109,21 +109,22 @@ func (o *Overview) AddLock(l store.LockInfo, waiters []locks.Waiter, waiting int
 		row.Kind = "session"
 	}
 	first := l.Holds[0]
-	row.Fence, row.Holder = first.Fence, process(first.Who, max(0, now-first.Since))
+	row.Fence = first.Fence
+	row.Holder = newProcess(first.Who, max(0, now-first.Since))
 	for _, w := range waiters {
-		row.Waiters = append(row.Waiters, process(w.Who, w.Waited.Milliseconds()))
+		row.Waiters = append(row.Waiters, newProcess(w.Who, w.Waited.Milliseconds()))
 	}
 	o.Locks = append(o.Locks, row)
 }
 
-// SortLocks sorts the locks and drops those beyond MaxLocks.
+// SortLocks orders the locks by contention, then by age, and truncates the list to MaxLocks.
 func (o *Overview) SortLocks() {
 	slices.SortFunc(o.Locks, func(a, b Lock) int {
-		return cmp.Or(cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(b.Holder.ForMS, a.Holder.ForMS), cmp.Compare(a.Fence, b.Fence))
+		return cmp.Or(cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(b.Holder.ElapsedMS, a.Holder.ElapsedMS), cmp.Compare(a.Fence, b.Fence))
 	})
 	o.Locks = o.Locks[:min(len(o.Locks), MaxLocks)]
 }
 
-func process(w store.Who, forMS int64) Process {
-	return Process{PID: w.PID, SAPI: w.SAPI, Script: w.Script, ForMS: forMS}
+func newProcess(w store.Who, elapsedMS int64) Process {
+	return Process{PID: w.PID, SAPI: w.SAPI, Script: w.Script, ElapsedMS: elapsedMS}
 }

@@ -17,23 +17,23 @@ import (
 var web embed.FS
 
 var templates = template.Must(template.New("").Funcs(template.FuncMap{
-	"count": Count, "size": Size, "span": Span, "rate": Rate,
-	"curve": curve,
-	"bar":   func(part, whole int64) template.HTML { return bar(float64(part) / float64(max(1, whole))) },
+	"count": Count, "size": FormatSize, "duration": FormatMillis, "rate": FormatRate,
+	"chart": renderChart,
+	"bar":   func(part, total int64) template.HTML { return renderBar(float64(part) / float64(max(1, total))) },
 }).ParseFS(web, "web/status.html"))
 
-// page is what the template of the status page gets.
-type page struct {
+// statusPage is the data for the status template.
+type statusPage struct {
 	Overview
-	Notice    string
-	MayChange bool
+	Notice     string
+	CanRelease bool
 }
 
-// ManyTenants reports whether the page must name tenants.
-func (p *page) ManyTenants() bool { return len(p.Tenants) > 1 }
+// MultiTenant reports whether tenant names should be shown.
+func (p *statusPage) MultiTenant() bool { return len(p.Tenants) > 1 }
 
 // Last returns the newest sample, or nil.
-func (p *page) Last() *Sample {
+func (p *statusPage) Last() *Sample {
 	if len(p.History) == 0 {
 		return nil
 	}
@@ -41,19 +41,19 @@ func (p *page) Last() *Sample {
 }
 
 // MoreLocks returns how many held locks are not listed.
-func (p *page) MoreLocks() int { return max(0, p.LocksHeld-len(p.Locks)) }
+func (p *statusPage) MoreLocks() int { return max(0, p.LocksHeld-len(p.Locks)) }
 
-// Cells returns a value for each worker: whether it is busy.
+// Cells returns the busy state of each cell in the worker grid.
 func (p *Pool) Cells() []bool {
-	const most = 200
-	cells := make([]bool, min(p.All, most))
+	const maxCells = 200
+	cells := make([]bool, min(p.Total, maxCells))
 	for i := range min(p.Busy, len(cells)) {
 		cells[i] = true
 	}
 	return cells
 }
 
-// Query identifies the lock in the address of its release.
+// Query returns the query string that identifies this grant to /release.
 func (l Lock) Query() template.URL {
 	q := url.Values{
 		"kind": {l.Kind}, "tenant": {l.Tenant}, "bucket": {l.Bucket}, "name": {l.Name},
@@ -62,46 +62,44 @@ func (l Lock) Query() template.URL {
 	return template.URL(q.Encode())
 }
 
-// notices are the messages that a release leaves on the status page.
+// notices maps the notice query parameter to the message shown after a release.
 var notices = map[string]string{
-	"released": "The lock is released.",
-	"over":     "The lock was already free.",
+	"released": "Lock released.",
+	"not_held": "The lock had already been released.",
 }
 
-// root serves the status page.
-func (p *pages) root(w http.ResponseWriter, r *http.Request) {
-	o, err := p.cfg.Overview(r.Context())
+func (s *server) handleStatusPage(w http.ResponseWriter, r *http.Request) {
+	o, err := s.cfg.Overview(r.Context())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	p.render(w, "status", &page{Overview: o, Notice: notices[r.FormValue("notice")], MayChange: p.mayChange(r)})
+	s.render(w, "status", &statusPage{Overview: o, Notice: notices[r.FormValue("notice")], CanRelease: s.canRelease(r)})
 }
 
-// render writes an HTML page. The policy lets the page load its own files only, and no other site
-// can show it in a frame.
-func (p *pages) render(w http.ResponseWriter, name string, data any) {
+// render executes a template. The content security policy blocks third-party resources and framing.
+func (s *server) render(w http.ResponseWriter, name string, data any) {
 	var b bytes.Buffer
 	if err := templates.ExecuteTemplate(&b, name, data); err != nil {
-		p.cfg.Log.Error("could not make a status page", "page", name, "error", err)
-		http.Error(w, "the page cannot be shown; the log of the daemon has the reason", http.StatusInternalServerError)
+		s.cfg.Log.Error("failed to render admin page", "page", name, "error", err)
+		http.Error(w, "failed to render the page; see the daemon's log", http.StatusInternalServerError)
 		return
 	}
 	h := w.Header()
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Cache-Control", "no-store")
-	h.Set("Referrer-Policy", "same-origin") // no-referrer would hide the origin of a release
+	h.Set("Referrer-Policy", "same-origin") // no-referrer would send "Origin: null" with the form
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; "+
 		"img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'")
 	w.Write(b.Bytes())
 }
 
-// file serves a file of the page.
-func file(name, contentType string) http.HandlerFunc {
+// serveAsset returns a handler for an embedded file.
+func serveAsset(name, contentType string) http.HandlerFunc {
 	content, err := web.ReadFile("web/" + name)
 	if err != nil {
-		panic("admin: " + err.Error()) // it is embedded
+		panic("admin: " + err.Error()) // assets are embedded at build time
 	}
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", contentType)
@@ -110,8 +108,9 @@ func file(name, contentType string) http.HandlerFunc {
 	}
 }
 
-// held finds the lock that a request names, by its fence. It returns nil if that grant is over.
-func (p *pages) held(ctx context.Context, r *http.Request) (*store.LockInfo, int64, error) {
+// findGrant returns the grant with the request's fencing token, and the store's current time. It
+// returns nil if that grant is no longer held.
+func (s *server) findGrant(ctx context.Context, r *http.Request) (*store.LockInfo, int64, error) {
 	fence, _ := strconv.ParseUint(r.FormValue("fence"), 10, 64)
 	wanted := store.LockInfo{
 		Space:   store.Space{Tenant: r.FormValue("tenant"), Bucket: r.FormValue("bucket")},
@@ -122,7 +121,7 @@ func (p *pages) held(ctx context.Context, r *http.Request) (*store.LockInfo, int
 		return nil, 0, nil
 	}
 	cmd := wanted.Lookup()
-	held, err := p.cfg.Executor.Do(ctx, &cmd)
+	held, err := s.cfg.Executor.Do(ctx, &cmd)
 	for _, l := range held.Locks {
 		for i := range l.Holds {
 			if l.Holds[i].Fence == fence && l.Space == wanted.Space {
@@ -134,33 +133,32 @@ func (p *pages) held(ctx context.Context, r *http.Request) (*store.LockInfo, int
 	return nil, 0, err
 }
 
-// askRelease serves the page that asks whether to release a lock.
-func (p *pages) askRelease(w http.ResponseWriter, r *http.Request) {
-	l, now, err := p.held(r.Context(), r)
+// confirmRelease serves the confirmation form.
+func (s *server) confirmRelease(w http.ResponseWriter, r *http.Request) {
+	l, now, err := s.findGrant(r.Context(), r)
 	switch {
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	case l == nil:
-		http.Redirect(w, r, "/?notice=over", http.StatusSeeOther)
+		http.Redirect(w, r, "/?notice=not_held", http.StatusSeeOther)
 	default:
 		var o Overview
 		o.AddLock(*l, nil, 0, now)
-		p.render(w, "release", struct{ Lock Lock }{o.Locks[0]})
+		s.render(w, "release", struct{ Lock Lock }{o.Locks[0]})
 	}
 }
 
-// release releases exactly the grant that the page showed. If another client has the lock now, it
-// keeps it.
-func (p *pages) release(w http.ResponseWriter, r *http.Request) {
-	l, _, err := p.held(r.Context(), r)
+// handleRelease revokes only the grant that the operator confirmed, never a later one.
+func (s *server) handleRelease(w http.ResponseWriter, r *http.Request) {
+	l, _, err := s.findGrant(r.Context(), r)
 	if err == nil && l != nil {
-		err = p.revokeGrant(r, l)
+		err = s.revokeGrant(r, l)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	notice := "over"
+	notice := "not_held"
 	if l != nil {
 		notice = "released"
 	}
@@ -168,7 +166,7 @@ func (p *pages) release(w http.ResponseWriter, r *http.Request) {
 }
 
 // revokeGrant releases the first grant of l, identified by its fencing token.
-func (p *pages) revokeGrant(r *http.Request, l *store.LockInfo) error {
+func (s *server) revokeGrant(r *http.Request, l *store.LockInfo) error {
 	cmd := store.Command{Space: l.Space, Fence: l.Holds[0].Fence}
 	logName := l.Name
 	if l.Session {
@@ -180,9 +178,9 @@ func (p *pages) revokeGrant(r *http.Request, l *store.LockInfo) error {
 		cmd.Key = []byte(l.Name)
 		logName = locks.Short(l.Name)
 	}
-	if _, err := p.cfg.Executor.Do(r.Context(), &cmd); err != nil {
+	if _, err := s.cfg.Executor.Do(r.Context(), &cmd); err != nil {
 		return err
 	}
-	p.cfg.Log.Warn("lock released by force", "lock", logName, "tenant", l.Space.Tenant, "from", "status page "+r.RemoteAddr)
+	s.cfg.Log.Warn("lock released by force", "lock", logName, "tenant", l.Space.Tenant, "from", "status page "+r.RemoteAddr)
 	return nil
 }

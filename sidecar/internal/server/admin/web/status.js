@@ -1,4 +1,4 @@
-// Keeps the status page up to date. Without JavaScript, a reload of the page does.
+// Refreshes the status page periodically. The page also works without JavaScript.
 'use strict';
 
 const pause = document.getElementById('pause');
@@ -7,42 +7,42 @@ let paused = false;
 document.getElementById('updates').hidden = false;
 pause.addEventListener('click', () => {
   paused = !paused;
-  pause.textContent = paused ? 'Continue updates' : 'Pause updates';
+  pause.textContent = paused ? 'Resume updates' : 'Pause updates';
 });
 
-// Replaces a part of the page, and keeps the focus.
-function replace(part, fresh) {
-  const focused = part.contains(document.activeElement) ? document.activeElement : null;
-  part.innerHTML = fresh.innerHTML;
+// Replaces a section's content while preserving keyboard focus.
+function replaceSection(section, fresh) {
+  const focused = section.contains(document.activeElement) ? document.activeElement : null;
+  section.innerHTML = fresh.innerHTML;
   if (focused) {
-    (document.getElementById(focused.id) || part).focus({ preventScroll: true });
+    (document.getElementById(focused.id) || section).focus({ preventScroll: true });
   }
 }
 
 async function update() {
-  const answer = await fetch('/', { signal: AbortSignal.timeout(10000) });
-  if (!answer.ok) {
-    throw new Error(`status ${answer.status}`);
+  const response = await fetch('/', { signal: AbortSignal.timeout(10000) });
+  if (!response.ok) {
+    throw new Error(`status ${response.status}`);
   }
-  const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
-  for (const part of document.querySelectorAll('[data-live]')) {
-    const fresh = page.getElementById(part.id);
-    if (fresh && fresh.innerHTML !== part.innerHTML) {
-      replace(part, fresh);
+  const page = new DOMParser().parseFromString(await response.text(), 'text/html');
+  for (const section of document.querySelectorAll('[data-live]')) {
+    const fresh = page.getElementById(section.id);
+    if (fresh && fresh.innerHTML !== section.innerHTML) {
+      replaceSection(section, fresh);
     }
   }
 }
 
-async function keepUpdating() {
-  const isReading = document.hidden || !getSelection().isCollapsed;
-  if (!isReading && !paused) {
+async function poll() {
+  const skipUpdate = document.hidden || !getSelection().isCollapsed;
+  if (!skipUpdate && !paused) {
     try {
       await update();
       stale.textContent = '';
     } catch {
-      stale.textContent = 'The daemon does not answer. These are old figures.';
+      stale.textContent = 'The daemon is not responding. This data is stale.';
     }
   }
-  setTimeout(keepUpdating, 2000);
+  setTimeout(poll, 2000);
 }
-setTimeout(keepUpdating, 2000);
+setTimeout(poll, 2000);

@@ -1,11 +1,9 @@
 #!/bin/sh
-# Builds modules/coatcheck.so for the PHP of $PHP_CONFIG (default: php-config). Further arguments go
-# to configure, e.g. --enable-coatcheck-werror.
+# Usage: build.sh [configure options]
 #
-# The build happens in a copy, build-tree/ (or $BUILD_TREE), so the source folder stays clean and
-# can be built for another PHP at any time; the result goes to modules/ (or $MODULES_DIR). phpize
-# writes absolute paths, so the copy is made anew when it has moved or the PHP, the arguments or
-# config.m4 have changed; otherwise only what changed is compiled.
+# Builds $MODULES_DIR/coatcheck.so (default: modules/) for the PHP that $PHP_CONFIG describes.
+# The build is incremental and runs out of tree, in $BUILD_TREE (default: build-tree/). The tree is
+# recreated when its path, the PHP version, the options or config.m4 change.
 set -eu
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -21,7 +19,7 @@ for tool in "$php_config" "$phpize" make cc pkg-config; do
 	}
 done
 
-# Two builds at once take turns.
+# Serialize concurrent builds.
 mkdir -p "$modules"
 exec 9>"$modules/.build.lock"
 flock 9
@@ -45,10 +43,9 @@ make -s coatcheck.la >build.log 2>&1 || {
 	cat build.log >&2
 	exit 1
 }
-# the warnings of a successful build are worth seeing as well
 grep -B2 -A6 'warning:' build.log >&2 || true
 
-# By rename: a running php-fpm has the old file mapped, and writing into it would crash its workers.
+# Replace atomically: overwriting the file in place would crash workers that have it mapped.
 cp .libs/coatcheck.so "$modules/.coatcheck.so.new"
 mv -f "$modules/.coatcheck.so.new" "$modules/coatcheck.so"
 echo "built $modules/coatcheck.so for PHP $("$php_config" --version)"

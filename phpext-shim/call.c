@@ -22,12 +22,11 @@ void coat_throw(const coat_batch *batch)
 	coat_throw_object(&exception);
 }
 
-/* Adds a call with the parameters of a PHP array, and notes how long it may wait and whether it may
- * take a lock that ends with the PHP request. If a parameter can't be sent, it throws a ValueError
- * for this argument, and returns false. */
-static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *params, uint32_t argument)
+/* Appends a raw request, accounting for its wait time and any bound lock it may acquire. Throws
+ * and returns false if the parameters cannot be encoded. */
+static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *params, uint32_t arg_num)
 {
-	coat_buffer *out = coat_request(batch, ZSTR_VAL(method), ZSTR_LEN(method));
+	coat_buffer *out = coat_batch_add(batch, ZSTR_VAL(method), ZSTR_LEN(method));
 	const char *wait_param = batch->last_method->wait_param;
 	zval *wait, *bound;
 
@@ -42,7 +41,7 @@ static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *par
 	if (zend_string_equals_literal(method, "session.open") || (bound && zend_is_true(bound))) {
 		batch->locks = COAT_BOUND_LOCKS;
 	}
-	return coat_put_array(out, params, argument);
+	return coat_put_array(out, params, arg_num);
 }
 
 PHP_FUNCTION(coatcheck_call)
@@ -54,9 +53,13 @@ PHP_FUNCTION(coatcheck_call)
 	coat_batch batch;
 	coat_error err;
 
-	if (zend_parse_parameters(ZEND_NUM_ARGS(), "S|hl!", &method, &params, &timeout_ms, &default_timeout) == FAILURE) {
-		RETURN_THROWS();
-	}
+	ZEND_PARSE_PARAMETERS_START(1, 3)
+		Z_PARAM_STR(method)
+		Z_PARAM_OPTIONAL
+		Z_PARAM_ARRAY_HT(params)
+		Z_PARAM_LONG_OR_NULL(timeout_ms, default_timeout)
+	ZEND_PARSE_PARAMETERS_END();
+
 	if (!default_timeout && timeout_ms < 1) {
 		zend_argument_value_error(3, "must be null or greater than 0");
 		RETURN_THROWS();
@@ -65,24 +68,24 @@ PHP_FUNCTION(coatcheck_call)
 	if (!coat_add_call(&batch, method, params, 2)) {
 		RETURN_THROWS();
 	}
-	if (!default_timeout) { /* it includes the wait */
+	if (!default_timeout) { /* an explicit timeout includes the wait */
 		batch.wait_ms = batch.wait_ms > 0 ? MAX(1, timeout_ms - batch.timeout_ms) : 0;
 		batch.timeout_ms = MAX(1, timeout_ms - batch.wait_ms);
 	}
-	if (!coat_exchange(&batch)) {
+	if (!coat_batch_execute(&batch)) {
 		coat_throw(&batch);
 		RETURN_THROWS();
 	}
 	coat_to_zval(&batch.result, return_value);
 }
 
-/* Adds a call [method, params], which its answer will replace. If it can't be sent, it throws an
- * exception and returns false. */
-static bool coat_pipeline_add(coat_batch *batch, coat_slot *slot, zval *call)
+/* Appends a [method, params] entry, which its result will overwrite. Throws and returns false if
+ * the entry is invalid. */
+static bool coat_pipeline_add(coat_batch *batch, coat_pipeline_slot *slot, zval *call)
 {
 	zval *method = NULL, *params = NULL;
 
-	slot->answer = call;
+	slot->response = call;
 	ZVAL_DEREF(call);
 	if (Z_TYPE_P(call) == IS_ARRAY) {
 		method = zend_hash_index_find_deref(Z_ARRVAL_P(call), 0);
@@ -101,25 +104,27 @@ PHP_FUNCTION(coatcheck_pipeline)
 	HashTable *calls;
 	coat_batch batch;
 	coat_error err;
-	coat_slot *slot;
+	coat_pipeline_slot *slot;
 	zval *call;
 
-	if (zend_parse_parameters(ZEND_NUM_ARGS(), "h", &calls) == FAILURE) {
-		RETURN_THROWS();
-	}
+	ZEND_PARSE_PARAMETERS_START(1, 1)
+		Z_PARAM_ARRAY_HT(calls)
+	ZEND_PARSE_PARAMETERS_END();
+
 	if (zend_hash_num_elements(calls) == 0) {
 		RETURN_EMPTY_ARRAY();
 	}
 	RETVAL_ARR(zend_array_dup(calls));
 	coat_batch_begin(&batch, &COAT_G(settings), &err);
-	slot = batch.slots = ecalloc(zend_hash_num_elements(calls), sizeof(coat_slot));
+	batch.slots = ecalloc(zend_hash_num_elements(calls), sizeof(coat_pipeline_slot));
+	slot = batch.slots;
 	ZEND_HASH_FOREACH_VAL(Z_ARRVAL_P(return_value), call) {
 		if (!coat_pipeline_add(&batch, slot++, call)) {
 			break;
 		}
 	}
 	ZEND_HASH_FOREACH_END();
-	if (!EG(exception) && !coat_exchange(&batch)) {
+	if (!EG(exception) && !coat_batch_execute(&batch)) {
 		coat_throw(&batch);
 	}
 	efree(batch.slots);

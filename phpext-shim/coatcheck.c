@@ -1,10 +1,9 @@
 /*
- * The module: settings, registration, phpinfo, and the clean-up at the end of a PHP request.
+ * Module lifecycle, INI directives and class registration.
  *
- * Loading the module opens no connection, because the master process of php-fpm loads it.
- *
- * The clean-up runs in post_deactivate, because our RSHUTDOWN runs before that of the session
- * module, which still has to write the session. The engine can't raise errors there any more.
+ * MINIT must not connect, because it runs in the php-fpm master. Request cleanup runs in
+ * post_deactivate, because our RSHUTDOWN would precede the session module's final write. Errors can
+ * no longer be raised at that point.
  */
 
 #ifdef HAVE_CONFIG_H
@@ -21,30 +20,32 @@
 
 ZEND_DECLARE_MODULE_GLOBALS(coatcheck)
 
-zend_class_entry *coat_exception_ces[COAT_ERROR_KINDS];
+zend_class_entry *coat_exception_ces[COAT_ERROR_KIND_COUNT];
 zend_class_entry *coat_lock_timeout_ce;
 zend_class_entry *coat_lock_lost_ce;
 
-/* An invalid value is refused with a warning, and the setting keeps its old value. */
 static ZEND_INI_MH(OnUpdateSetting)
 {
-	const char *name = ZSTR_VAL(entry->name) + strlen("coatcheck."), *value = new_value ? ZSTR_VAL(new_value) : "";
+	const char *name = ZSTR_VAL(entry->name) + strlen("coatcheck.");
+	const char *value = new_value ? ZSTR_VAL(new_value) : "";
 	size_t length = new_value ? ZSTR_LEN(new_value) : 0;
-	const char *allowed;
+	const char *expected;
 
-	if (length == 0 && strcmp(name, "session_locking") == 0) { /* Off without quotes */
-		length = strlen(value = "off");
+	if (length == 0 && strcmp(name, "session_locking") == 0) { /* the INI parser turns Off into "" */
+		value = "off";
+		length = strlen(value);
 	}
-	allowed = coat_setting_set((coat_settings *)ZEND_INI_GET_ADDR(), name, value, length);
-	if (allowed) {
-		php_error_docref(NULL, E_WARNING, "%s = \"%s\" is invalid; expected %s", ZSTR_VAL(entry->name), value, allowed);
+	expected = coat_setting_set((coat_settings *)ZEND_INI_GET_ADDR(), name, value, length);
+	if (expected) {
+		php_error_docref(
+			NULL, E_WARNING, "%s = \"%s\" is invalid; expected %s", ZSTR_VAL(entry->name), value, expected);
 	}
-	return allowed ? FAILURE : SUCCESS;
+	return expected ? FAILURE : SUCCESS;
 }
 
-#define COAT_INI(name, preset) \
-	STD_PHP_INI_ENTRY(         \
-		"coatcheck." name, preset, PHP_INI_ALL, OnUpdateSetting, settings, zend_coatcheck_globals, coatcheck_globals)
+#define COAT_INI(name, default_value)                                                           \
+	STD_PHP_INI_ENTRY("coatcheck." name, default_value, PHP_INI_ALL, OnUpdateSetting, settings, \
+		zend_coatcheck_globals, coatcheck_globals)
 
 PHP_INI_BEGIN()
 	COAT_INI("socket", "/run/coatcheck/coatcheck.sock")
@@ -97,7 +98,7 @@ static PHP_MINIT_FUNCTION(coatcheck)
 {
 	REGISTER_INI_ENTRIES();
 	coat_register_classes();
-	if (!coat_watch_forks() || coat_register_aliases() == FAILURE) {
+	if (!coat_install_fork_handler() || coat_register_ephpm_functions() == FAILURE) {
 		return FAILURE;
 	}
 	coat_install_cookie_filter();
@@ -122,7 +123,7 @@ static PHP_RINIT_FUNCTION(coatcheck)
 
 static ZEND_MODULE_POST_ZEND_DEACTIVATE_D(coatcheck)
 {
-	coat_session_forget();
+	coat_session_cleanup();
 	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
 		coat_end_request(conn);
 	}
@@ -133,14 +134,14 @@ static ZEND_MODULE_POST_ZEND_DEACTIVATE_D(coatcheck)
 static PHP_MINFO_FUNCTION(coatcheck)
 {
 	const char *socket = COAT_G(settings).socket;
-	const coat_connection *conn = coat_connection_for(socket);
+	const coat_connection *conn = coat_connection_get(socket);
 	char since[32], state[256] = "not connected (connects on first use)";
 	struct tm local;
 
 	if (conn->fd >= 0 && conn->pid == coat_pid) {
 		strftime(since, sizeof(since), "%Y-%m-%d %H:%M:%S", php_localtime_r(&conn->connected_at, &local));
 		snprintf(state, sizeof(state), "connected since %s, pid %d, daemon %s, frame limit %u bytes", since,
-			(int)conn->pid, conn->server[0] ? conn->server : "(version unknown)", conn->max_frame);
+			(int)conn->pid, conn->server_version[0] ? conn->server_version : "(version unknown)", conn->max_frame);
 	}
 	php_info_print_table_start();
 	php_info_print_table_row(2, "coatcheck support", "enabled");

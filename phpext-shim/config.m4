@@ -1,18 +1,16 @@
-dnl The PHP extension "coatcheck": sessions, locks and values kept by the coatcheck daemon.
-
 PHP_ARG_ENABLE([coatcheck],
   [whether to enable coatcheck],
   [AS_HELP_STRING([--enable-coatcheck], [Enable the coatcheck session handler and functions])],
   [yes])
 
 PHP_ARG_ENABLE([coatcheck-werror],
-  [whether warnings of the compiler are errors],
+  [whether to treat compiler warnings as errors],
   [AS_HELP_STRING([--enable-coatcheck-werror], [Treat compiler warnings as errors (developers)])],
   [no],
   [no])
 
 if test "$PHP_COATCHECK" != "no"; then
-  dnl The C library of MessagePack is called msgpack in Debian 12 and msgpack-c in later releases.
+  dnl The pkg-config module is msgpack in Debian 12 and msgpack-c in later releases.
   PKG_CHECK_MODULES([MSGPACK], [msgpack-c], [],
     [PKG_CHECK_MODULES([MSGPACK], [msgpackc], [],
       [PKG_CHECK_MODULES([MSGPACK], [msgpack], [],
@@ -21,7 +19,7 @@ if test "$PHP_COATCHECK" != "no"; then
   PHP_EVAL_LIBLINE([$MSGPACK_LIBS], [COATCHECK_SHARED_LIBADD])
   PHP_SUBST([COATCHECK_SHARED_LIBADD])
 
-  dnl PHP's own macros use designated and missing initializers and unused parameters freely.
+  dnl PHP's macros trigger the two warnings that are disabled here.
   COATCHECK_CFLAGS="-Wall -Wextra -Wno-unused-parameter -Wno-missing-field-initializers"
   COATCHECK_CFLAGS="$COATCHECK_CFLAGS -D_GNU_SOURCE -fvisibility=hidden -DZEND_ENABLE_STATIC_TSRMLS_CACHE=1"
   if test "$PHP_COATCHECK_WERROR" != "no"; then
@@ -29,7 +27,7 @@ if test "$PHP_COATCHECK" != "no"; then
   fi
 
   PHP_NEW_EXTENSION([coatcheck],
-    [call.c client.c coatcheck.c connection.c cookie.c ephpm.c error.c gate.c handle.c kv.c lock.c message.c presence.c save_path.c session.c session_daemon.c settings.c user_sessions.c],
+    [call.c client.c coatcheck.c connection.c cookie.c ephpm.c error.c gate.c handle.c kv.c liveness.c lock.c message.c save_path.c session.c session_client.c settings.c user_sessions.c],
     [$ext_shared], [], [$COATCHECK_CFLAGS])
   PHP_ADD_EXTENSION_DEP([coatcheck], [session])
 fi

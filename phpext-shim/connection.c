@@ -9,27 +9,26 @@
 #include <unistd.h>
 
 #define COAT_RECEIVE_CHUNK (16 * 1024)
-#define COAT_PAUSE_MS 10
+#define COAT_RECONNECT_DELAY_MS 10
 
-/* The maximum number of open connections. Each tenant has its own socket. */
+/* Bounds descriptor usage in a process that serves many tenants, each with its own socket. */
 #define COAT_CONNECTIONS_MAX 16
 #define COAT_WAIT_SLICE_MS 1000
 
-/* How long later requests wait for a daemon that did not answer the last one. */
-#define COAT_MOMENT_MS 100
+/* How long a request waits for a daemon that is already unresponsive. */
+#define COAT_GRACE_PERIOD_MS 100
 
-/* After this time without data, a new connection is tried. */
-#define COAT_SILENCE_MAX_MS 60000
+/* Reconnect once the daemon has been unresponsive for this long. */
+#define COAT_MAX_UNRESPONSIVE_MS 60000
 
-/* A daemon is expected back for this time after it last touched its socket, in seconds. It touches
- * it twice per second. */
-#define COAT_RESTART_S 5
+/* The daemon touches its socket twice per second. A refused connection within this window after
+ * the last touch is treated as a restart. */
+#define COAT_RECONNECT_WINDOW_S 5
 
-/* getpid() is a system call in glibc, and a PHP request with a lock would need four of them. The
- * pid changes only in a forked child. All threads share the variable. */
+/* Caching the PID saves four system calls per locked request. */
 pid_t coat_pid;
 
-/* The child must not keep its parent's locks alive by holding on to the socket or presence file. */
+/* The child must not keep its parent's locks alive by holding on to the socket or liveness file. */
 static void coat_reset_after_fork(void)
 {
 	coat_pid = getpid();
@@ -40,12 +39,12 @@ static void coat_reset_after_fork(void)
 #endif
 	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
 		coat_connection_close(conn);
-		coat_presence_forget(&conn->presence);
+		coat_liveness_close(&conn->liveness);
 		conn->acquired_objects = 0;
 	}
 }
 
-bool coat_watch_forks(void)
+bool coat_install_fork_handler(void)
 {
 	coat_pid = getpid();
 	return pthread_atfork(NULL, NULL, coat_reset_after_fork) == 0;
@@ -59,7 +58,7 @@ int64_t coat_now_ms(void)
 	return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
-coat_connection *coat_connection_for(const char *socket)
+coat_connection *coat_connection_get(const char *socket)
 {
 	coat_connection *conn = COAT_G(connections);
 
@@ -71,7 +70,7 @@ coat_connection *coat_connection_for(const char *socket)
 		conn->socket = pestrdup(socket, 1);
 		conn->fd = -1;
 		conn->next_id = 1;
-		coat_presence_init(&conn->presence);
+		coat_liveness_init(&conn->liveness);
 		conn->next = COAT_G(connections);
 		COAT_G(connections) = conn;
 	}
@@ -84,7 +83,7 @@ void coat_connections_free(coat_connection *connections)
 		coat_connection *next = connections->next;
 
 		coat_connection_close(connections);
-		coat_presence_forget(&connections->presence);
+		coat_liveness_close(&connections->liveness);
 		coat_buffer_free(&connections->out);
 		coat_buffer_free(&connections->backlog);
 		coat_buffer_free(&connections->deferred);
@@ -137,47 +136,50 @@ void coat_connection_close(coat_connection *conn)
 		close(conn->fd);
 	}
 	conn->fd = -1;
-	conn->mid_exchange = false;
+	conn->batch_state = COAT_BATCH_IDLE;
 	conn->locks = 0;
-	conn->is_owed = false;
-	conn->has_canceled = false;
+	conn->expects_stale = false;
 	coat_clear_backlog(conn);
 	conn->hello_id = 0;
 	conn->max_frame = 0;
 	conn->unsent_length = 0;
-	conn->in.frame = conn->in.length = 0;
-	if (!conn->presence.needed) {
-		coat_presence_forget(&conn->presence);
+	conn->in.frame = 0;
+	conn->in.length = 0;
+	if (!conn->liveness.locks) {
+		coat_liveness_close(&conn->liveness);
 	}
 }
 
 void coat_connection_trim(coat_connection *conn)
 {
 	coat_buffer_trim(&conn->out);
-	conn->in.is_kept = false;
+	conn->in.is_pinned = false;
 	if (conn->in.frame == conn->in.length) {
-		conn->in.frame = conn->in.length = 0;
+		conn->in.frame = 0;
+		conn->in.length = 0;
 		coat_buffer_trim(&conn->in);
 	}
 }
 
-int64_t coat_connection_patience_ms(const coat_connection *conn, int64_t asked_ms, zend_long timeout_ms)
+int64_t coat_connection_contact_deadline(const coat_connection *conn, int64_t started_ms, zend_long timeout_ms)
 {
-	return MAX(conn->heard_ms + timeout_ms, asked_ms + MIN(timeout_ms, COAT_MOMENT_MS));
+	return MAX(conn->last_contact_ms + timeout_ms, started_ms + MIN(timeout_ms, COAT_GRACE_PERIOD_MS));
 }
 
-bool coat_connection_alive(coat_connection *conn)
+bool coat_connection_try_reuse(coat_connection *conn)
 {
-	bool is_stuck = conn->is_silent && !conn->locks && coat_now_ms() > conn->heard_ms + COAT_SILENCE_MAX_MS;
+	bool is_stuck =
+		conn->is_unresponsive && !conn->locks && coat_now_ms() > conn->last_contact_ms + COAT_MAX_UNRESPONSIVE_MS;
 
-	conn->is_silent = conn->is_silent && !is_stuck;
+	if (is_stuck) {
+		conn->is_unresponsive = false;
+	}
 	if (conn->fd < 0) {
 		return false;
 	}
-	/* There is no check whether the daemon is still there. If it is not, sending fails before any
-	 * data is sent. */
-	if (conn->pid == coat_pid && !conn->mid_exchange && !is_stuck &&
-		(conn->is_owed || conn->in.frame == conn->in.length)) {
+	/* No need to probe the peer: if it has exited, send() fails without transmitting anything. */
+	if (conn->pid == coat_pid && conn->batch_state != COAT_BATCH_IN_FLIGHT && !is_stuck &&
+		(conn->expects_stale || conn->in.frame == conn->in.length)) {
 		return true;
 	}
 	coat_connection_close(conn);
@@ -185,7 +187,7 @@ bool coat_connection_alive(coat_connection *conn)
 }
 
 /* If too many connections are open, closes the oldest one that holds no lock. */
-static void coat_close_surplus(void)
+static void coat_evict_connection(void)
 {
 	coat_connection *conn, *oldest = NULL;
 	int open = 0;
@@ -193,7 +195,9 @@ static void coat_close_surplus(void)
 	for (conn = COAT_G(connections); conn; conn = conn->next) {
 		if (conn->fd >= 0) {
 			open++;
-			oldest = conn->locks ? oldest : conn;
+			if (!conn->locks) {
+				oldest = conn;
+			}
 		}
 	}
 	if (open >= COAT_CONNECTIONS_MAX && oldest) {
@@ -201,25 +205,26 @@ static void coat_close_surplus(void)
 	}
 }
 
-static bool coat_daemon_was_there(const char *socket)
+static bool coat_was_recently_touched(const char *socket)
 {
 	struct stat file;
 
-	return stat(socket, &file) == 0 && time(NULL) - file.st_mtime < COAT_RESTART_S;
+	return stat(socket, &file) == 0 && time(NULL) - file.st_mtime < COAT_RECONNECT_WINDOW_S;
 }
 
-/* Returns 0, or the errno of the failed step. recv() waits for data by itself, for up to one slice
- * of time, so that an answer needs no poll() before it. With a time limit it is not restarted after
- * a signal, so PHP's time limit still ends the wait. */
+/* Returns 0 or an errno value. SO_RCVTIMEO lets us block in recv() without a preceding poll(),
+ * and keeps signals from restarting the call, so max_execution_time can interrupt it. */
 static int coat_try_connect(coat_connection *conn)
 {
 	struct sockaddr_un address = {.sun_family = AF_UNIX};
-	struct timeval slice = {.tv_sec = COAT_WAIT_SLICE_MS / 1000}, moment = {.tv_usec = COAT_MOMENT_MS * 1000};
-	int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0), cause;
+	struct timeval receive_timeout = {.tv_sec = COAT_WAIT_SLICE_MS / 1000};
+	struct timeval connect_timeout = {.tv_usec = COAT_GRACE_PERIOD_MS * 1000};
+	int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+	int cause;
 
 	strncpy(address.sun_path, conn->socket, sizeof(address.sun_path) - 1);
-	if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &slice, sizeof(slice)) != 0 ||
-		setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &moment, sizeof(moment)) != 0 ||
+	if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &receive_timeout, sizeof(receive_timeout)) != 0 ||
+		setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &connect_timeout, sizeof(connect_timeout)) != 0 ||
 		connect(fd, (struct sockaddr *)&address, sizeof(address)) != 0) {
 		cause = errno;
 		if (fd >= 0) {
@@ -231,7 +236,7 @@ static int coat_try_connect(coat_connection *conn)
 	conn->pid = coat_pid;
 	conn->was_connected = true;
 	conn->connected_at = time(NULL);
-	conn->server[0] = '\0';
+	conn->server_version[0] = '\0';
 	return 0;
 }
 
@@ -257,38 +262,41 @@ static void coat_describe_connect_failure(int cause, zend_long timeout_ms, coat_
 	}
 }
 
-bool coat_connection_open(coat_connection *conn, zend_long timeout_ms, bool bridge, coat_error *err)
+bool coat_connection_open(coat_connection *conn, zend_long timeout_ms, bool await_restart, coat_error *err)
 {
 	int64_t now = coat_now_ms();
-	int64_t deadline = now + (conn->is_silent ? MIN(timeout_ms, COAT_MOMENT_MS) : timeout_ms);
+	int64_t deadline = now + (conn->is_unresponsive ? MIN(timeout_ms, COAT_GRACE_PERIOD_MS) : timeout_ms);
 	int cause;
 
-	conn->heard_ms = conn->is_silent ? conn->heard_ms : now;
-	coat_close_surplus();
+	if (!conn->is_unresponsive) {
+		conn->last_contact_ms = now;
+	}
+	coat_evict_connection();
 	for (;;) {
-		bool restarting, passing;
+		bool restarting, transient;
 
 		cause = coat_try_connect(conn);
 		if (cause == 0) {
 			return true;
 		}
-		restarting = bridge && cause == ECONNREFUSED && coat_daemon_was_there(conn->socket);
+		restarting = await_restart && cause == ECONNREFUSED && coat_was_recently_touched(conn->socket);
 		/* systemd removes the socket while a service restarts (RuntimeDirectory=). */
-		passing = cause == EAGAIN || cause == EINTR || (bridge && conn->was_connected && cause == ENOENT);
-		if (COAT_TIMED_OUT() || !(restarting || (passing && coat_now_ms() < deadline))) {
+		transient = cause == EAGAIN || cause == EINTR || (await_restart && conn->was_connected && cause == ENOENT);
+		if (COAT_TIMED_OUT() || !(restarting || (transient && coat_now_ms() < deadline))) {
 			break;
 		}
-		poll(NULL, 0, COAT_PAUSE_MS);
+		poll(NULL, 0, COAT_RECONNECT_DELAY_MS);
 	}
-	conn->is_silent = cause == EAGAIN;
-	conn->was_connected = conn->was_connected && (cause == EAGAIN || !bridge);
+	conn->is_unresponsive = cause == EAGAIN;
+	if (await_restart && cause != EAGAIN) {
+		conn->was_connected = false; /* wait for a restart only once per outage */
+	}
 	coat_describe_connect_failure(cause, timeout_ms, err);
 	return false;
 }
 
-/* Returns true if data was sent. If the connection is broken, the remaining data is dropped. The
- * daemon may have sent a reason before it closed the connection, so the caller reads that first and
- * then finds the end of the stream. */
+/* Returns whether anything was sent. A socket error only discards the pending data, so that the
+ * caller can still read an error response that precedes the EOF. */
 static bool coat_send_some(coat_connection *conn)
 {
 	ssize_t sent = send(conn->fd, conn->unsent, conn->unsent_length, MSG_NOSIGNAL | MSG_DONTWAIT);
@@ -305,30 +313,30 @@ static bool coat_send_some(coat_connection *conn)
 	return false;
 }
 
-/* Receives data. The end of the connection also counts as a sign that the daemon is alive. */
+/* EOF also clears the unresponsive state, so that the next attempt reconnects. */
 static coat_io coat_receive_some(coat_connection *conn, int flags)
 {
 	coat_buffer *in = &conn->in;
 	ssize_t received;
-	size_t room;
+	size_t available;
 
-	if (in->frame > 0 && !in->is_kept) {
+	if (in->frame > 0 && !in->is_pinned) {
 		in->length -= in->frame;
 		memmove(in->data, in->data + in->frame, in->length);
 		in->frame = 0;
 	}
 	coat_buffer_reserve(in, COAT_RECEIVE_CHUNK);
-	room = in->capacity - in->length - 1;
-	received = conn->hello_id ? coat_presence_receive(&conn->presence, conn->fd, in->data + in->length, room, flags)
-	                          : recv(conn->fd, in->data + in->length, room, flags);
+	available = in->capacity - in->length - 1;
+	received = conn->hello_id ? coat_liveness_recv(&conn->liveness, conn->fd, in->data + in->length, available, flags)
+	                          : recv(conn->fd, in->data + in->length, available, flags);
 	if (received < 0 && (errno == EAGAIN || errno == EINTR)) {
 		return COAT_IO_OK;
 	}
-	conn->heard_ms = coat_now_ms();
-	conn->is_silent = false;
+	conn->last_contact_ms = coat_now_ms();
+	conn->is_unresponsive = false;
 	if (received > 0) {
 		in->length += (size_t)received;
-		in->data[in->length] = '\0'; /* PHP's snprintf reads it, even if it knows the length */
+		in->data[in->length] = '\0'; /* PHP's snprintf reads past a %.*s precision */
 		return COAT_IO_OK;
 	}
 	return COAT_IO_CLOSED;
@@ -336,7 +344,7 @@ static coat_io coat_receive_some(coat_connection *conn, int flags)
 
 coat_io coat_connection_step(coat_connection *conn, int64_t deadline_ms)
 {
-	struct pollfd watch = {.fd = conn->fd, .events = POLLIN};
+	struct pollfd pfd = {.fd = conn->fd, .events = POLLIN};
 	bool has_backlog = !coat_flush_backlog(conn);
 	int64_t wait_ms;
 	int ready;
@@ -344,17 +352,16 @@ coat_io coat_connection_step(coat_connection *conn, int64_t deadline_ms)
 	if (!has_backlog && conn->unsent_length > 0 && coat_send_some(conn)) {
 		return COAT_IO_OK;
 	}
-	/* The signal of PHP's time limit may arrive at any time, and in another thread. So no wait is
-	 * longer than a slice. */
+	/* Wait in slices, because the timeout signal may arrive just before we block, or on another
+	 * thread. */
 	wait_ms = COAT_TIMED_OUT() ? 0 : MAX(0, MIN(deadline_ms - coat_now_ms(), COAT_WAIT_SLICE_MS));
 	if (has_backlog || conn->unsent_length > 0) {
-		/* Answers are also received while requests are being sent. Otherwise both sides could wait
-		 * for each other for ever. */
-		watch.events = POLLIN | POLLOUT;
+		/* Keep reading while writing, or both sides could deadlock on full socket buffers. */
+		pfd.events = POLLIN | POLLOUT;
 	} else if (wait_ms == COAT_WAIT_SLICE_MS) {
 		return coat_receive_some(conn, 0);
 	}
-	ready = poll(&watch, 1, (int)wait_ms);
+	ready = poll(&pfd, 1, (int)wait_ms);
 	if (ready > 0) {
 		return coat_receive_some(conn, MSG_DONTWAIT);
 	}
@@ -367,7 +374,7 @@ coat_io coat_connection_step(coat_connection *conn, int64_t deadline_ms)
 	return coat_now_ms() < deadline_ms ? COAT_IO_OK : COAT_IO_TIMEOUT;
 }
 
-void coat_connection_notify(coat_connection *conn, const char *frame, size_t length)
+void coat_connection_enqueue(coat_connection *conn, const char *frame, size_t length)
 {
 	if (conn->fd < 0) {
 		return;

@@ -1,98 +1,93 @@
 /*
- * The connection to a daemon's socket: opening, sending and receiving, with deadlines. This file
- * handles bytes and frames, not messages.
+ * Socket I/O with deadlines.
  *
- * Each process (each thread under ZTS) has one connection per socket. It is opened when it is first
- * needed, and stays open between PHP requests. A forked child has a copy of the descriptor. It only
- * closes it, because the daemon would take what the child sends for data from the parent.
+ * Each process (or thread, under ZTS) has one persistent connection per socket, opened on first
+ * use. A forked child closes the descriptors it inherits and opens its own.
  *
- * An invalid answer closes the connection. A late answer does not: each request has an id, so the
- * answer to an earlier request is recognised and skipped.
- *
- * A wait ends at its deadline, or when PHP's time limit (max_execution_time) is reached. Other
- * signals do not end a wait. Otherwise a child process that exits could make its parent lose the
- * session.
+ * Only the deadline and max_execution_time interrupt a wait. If other signals did, a SIGCHLD could
+ * cost a request its session.
  */
 
 #ifndef COATCHECK_CONNECTION_H
 #define COATCHECK_CONNECTION_H
 
 #include "error.h"
-#include "presence.h"
+#include "liveness.h"
 #include <time.h>
+
+/* The state of the connection's most recent batch. */
+typedef enum {
+	COAT_BATCH_IDLE,
+	COAT_BATCH_IN_FLIGHT, /* outside client.c, this means that a bailout interrupted the batch */
+	COAT_BATCH_CANCELED,  /* timed out; unsent data or unread responses may remain */
+} coat_batch_state;
 
 typedef struct coat_connection {
 	struct coat_connection *next;
 	char *socket;
-	int fd;                    /* -1: not connected */
-	pid_t pid;                 /* the process that connected */
-	bool was_connected;        /* this process has used the socket, which existed at the last try */
-	bool mid_exchange;         /* answers are missing; between exchanges: a bailout left it set */
-	bool is_owed;              /* answers to earlier requests may still arrive */
-	bool is_silent;            /* the last request timed out, and nothing has arrived since */
-	int64_t heard_ms;          /* time of the last response, or of the first request after it */
-	unsigned locks;            /* that this connection may hold, such as COAT_SESSION_LOCK */
+	int fd;             /* -1: not connected */
+	pid_t pid;          /* the process that connected */
+	bool was_connected; /* if so, a missing socket suggests a restart */
+	coat_batch_state batch_state;
+	bool expects_stale;        /* responses to earlier batches may arrive */
+	bool is_unresponsive;      /* nothing received since the last timeout */
+	int64_t last_contact_ms;   /* latest response, or the first request after it */
+	unsigned locks;            /* kinds of lock that the connection may hold */
 	unsigned acquired_objects; /* Coatcheck\Lock objects that hold their lock */
-	bool has_canceled;         /* the last exchange was canceled */
 	uint32_t next_id;
-	uint32_t hello_id;  /* id of a hello without an answer, or 0 */
-	uint32_t max_frame; /* 0 until hello is answered */
-	char server[64];    /* the daemon's version */
+	uint32_t hello_id;  /* nonzero during the handshake */
+	uint32_t max_frame; /* 0 until the handshake completes */
+	char server_version[64];
 	time_t connected_at;
-	coat_presence presence;
+	coat_liveness liveness;
 	coat_buffer deferred; /* see coat_defer_request. Survives reconnects */
 	coat_buffer out;
-	coat_buffer backlog; /* sent before anything else, from backlog.frame on */
-	const char *unsent;  /* data that is being sent */
+	coat_buffer backlog; /* pending from backlog.frame on; sent before `unsent` */
+	const char *unsent;  /* the remainder of the current batch */
 	size_t unsent_length;
 	size_t sent;
-	coat_buffer in; /* in.frame is where the next frame begins */
+	coat_buffer in;
 } coat_connection;
 
-/* The result of one step of an exchange. */
 typedef enum {
 	COAT_IO_OK,
-	COAT_IO_TIMEOUT,     /* the deadline has passed */
-	COAT_IO_INTERRUPTED, /* PHP's time limit was reached */
-	COAT_IO_CLOSED,      /* the daemon closed the connection, or it broke */
+	COAT_IO_TIMEOUT,
+	COAT_IO_INTERRUPTED, /* by max_execution_time */
+	COAT_IO_CLOSED,      /* EOF or socket error */
 } coat_io;
 
-/* The pid of this process. coat_watch_forks keeps it right, from the start of the module on. */
+/* The cached getpid(), kept current by the fork handler. */
 extern pid_t coat_pid;
-bool coat_watch_forks(void);
+bool coat_install_fork_handler(void);
 
 int64_t coat_now_ms(void);
 
-/* Returns the connection for a socket. It is created on first use, but not opened. */
-coat_connection *coat_connection_for(const char *socket);
+/* Finds or creates the connection for a socket path, without opening it. */
+coat_connection *coat_connection_get(const char *socket);
 void coat_connections_free(coat_connection *connections);
 
-/* Returns true if the connection is open and usable. It closes a connection that comes from the
- * parent process, that a bailout interrupted, or that has no locks and is long unresponsive. */
-bool coat_connection_alive(coat_connection *conn);
+/* Returns whether the connection can carry another batch. Closes it if it was inherited, was
+ * interrupted by a bailout, or has long been unresponsive and holds no locks. */
+bool coat_connection_try_reuse(coat_connection *conn);
 
-/* Connects to the daemon. If `bridge` is set and the daemon was alive a few seconds ago, it waits,
- * because the daemon is probably restarting. If the daemon stays away, this delays only the first
- * request. */
-bool coat_connection_open(coat_connection *conn, zend_long timeout_ms, bool bridge, coat_error *err);
+/* Connects, or returns false and sets err. With `await_restart`, keeps retrying if the daemon
+ * was running a few seconds ago, so a longer outage only delays the first requests. */
+bool coat_connection_open(coat_connection *conn, zend_long timeout_ms, bool await_restart, coat_error *err);
 
-/* Closes the connection without telling the daemon. */
 void coat_connection_close(coat_connection *conn);
 
-/* Returns the time by which the daemon must send something, for a request that was sent at
- * `asked_ms`. This is `timeout_ms` after the daemon last sent something. If that time has passed or
- * is near, the daemon gets a short time from `asked_ms` on. */
-int64_t coat_connection_patience_ms(const coat_connection *conn, int64_t asked_ms, zend_long timeout_ms);
+/* Returns the time at which the daemon counts as unresponsive: timeout_ms after the last
+ * contact, but no earlier than a short grace period after started_ms. */
+int64_t coat_connection_contact_deadline(const coat_connection *conn, int64_t started_ms, zend_long timeout_ms);
 
-/* Frees the memory of unusually large messages, if all received data has been processed. */
+/* Unpins the last response and frees oversized buffers. */
 void coat_connection_trim(coat_connection *conn);
 
-/* Sends as much as the kernel accepts. If nothing can be sent, it waits for the daemon and receives
- * what has arrived. */
+/* Makes progress: sends pending data if possible, otherwise waits for input. COAT_IO_OK does not
+ * imply that anything was transferred. */
 coat_io coat_connection_step(coat_connection *conn, int64_t deadline_ms);
 
-/* Sends a frame without blocking, after the rest of the data that is being sent. What the kernel
- * does not accept stays in the backlog. */
-void coat_connection_notify(coat_connection *conn, const char *frame, size_t length);
+/* Queues a frame behind any pending data and flushes as much as possible without blocking. */
+void coat_connection_enqueue(coat_connection *conn, const char *frame, size_t length);
 
 #endif

@@ -4,7 +4,7 @@
 #include "ephpm_arginfo.h"
 #include "kv.h"
 
-zend_result coat_register_aliases(void)
+zend_result coat_register_ephpm_functions(void)
 {
 	for (const zend_function_entry *entry = ext_functions; entry->fname; entry++) {
 		const zend_function_entry entries[] = {*entry, ZEND_FE_END};
@@ -27,7 +27,7 @@ static int64_t coat_ephpm_ttl_ms(int64_t ttl_s)
 /* On failure, warns and leaves the return value null. */
 static void coat_ephpm_send(coat_kv_request *request, zval *return_value)
 {
-	if (!coat_exchange(&request->batch)) {
+	if (!coat_batch_execute(&request->batch)) {
 		php_error_docref(NULL, E_WARNING, "coatcheck at %s: %s", request->batch.conn->socket, request->err.message);
 		return;
 	}

@@ -4,7 +4,7 @@
 #include <stdarg.h>
 
 /* Protocol error codes. The other kinds originate in the extension. */
-static const char *const coat_error_codes[COAT_ERROR_KINDS] = {
+static const char *const coat_error_codes[COAT_ERROR_KIND_COUNT] = {
 	[COAT_ERROR_INTERNAL] = "internal",
 	[COAT_ERROR_BUSY] = "busy",
 	[COAT_ERROR_REFUSED] = "refused",
@@ -27,9 +27,9 @@ void coat_error_set(coat_error *err, coat_error_kind kind, const char *format, .
 	va_end(arguments);
 }
 
-static coat_error_kind coat_kind_of_code(const coat_value *code)
+static coat_error_kind coat_lookup_error_kind(const coat_value *code)
 {
-	for (int kind = COAT_ERROR_INTERNAL; kind < COAT_ERROR_KINDS; kind++) {
+	for (int kind = COAT_ERROR_INTERNAL; kind < COAT_ERROR_KIND_COUNT; kind++) {
 		const char *known = coat_error_codes[kind];
 
 		if (known && strlen(known) == (size_t)code->number && memcmp(known, code->bytes, strlen(known)) == 0) {
@@ -39,24 +39,25 @@ static coat_error_kind coat_kind_of_code(const coat_value *code)
 	return COAT_ERROR_INTERNAL;
 }
 
-void coat_error_from_daemon(coat_error *err, const char *method, coat_cursor error)
+void coat_error_decode(coat_error *err, const char *method, coat_cursor error)
 {
-	coat_value parts, code, sentence;
+	coat_value parts, code, message;
 	size_t prefix = strlen(method);
 
-	if (!coat_read(&error, &parts) || parts.type != COAT_LIST || parts.number != 3 || !coat_read(&error, &code) ||
-		code.type != COAT_STRING || !coat_read(&error, &sentence) || sentence.type != COAT_STRING) {
+	if (!coat_read_value(&error, &parts) || parts.type != COAT_LIST || parts.number != 3 ||
+		!coat_read_value(&error, &code) || code.type != COAT_STRING || !coat_read_value(&error, &message) ||
+		message.type != COAT_STRING) {
 		coat_error_set(err, COAT_ERROR_PROTOCOL, "%s: malformed error, expected [code, message, details]", method);
 		return;
 	}
-	/* Some messages of the daemon already begin with the method. */
-	if ((size_t)sentence.number > prefix && memcmp(sentence.bytes, method, prefix) == 0) {
+	/* Avoid repeating the method if the message already starts with it. */
+	if ((size_t)message.number > prefix && memcmp(message.bytes, method, prefix) == 0) {
 		method = "";
 	}
-	coat_error_set(err, coat_kind_of_code(&code), "%s%s%.*s", method, *method ? ": " : "",
-		(int)MIN((size_t)sentence.number, sizeof(err->message)), sentence.bytes);
+	coat_error_set(err, coat_lookup_error_kind(&code), "%s%s%.*s", method, *method ? ": " : "",
+		(int)MIN((size_t)message.number, sizeof(err->message)), message.bytes);
 	err->details = error;
-	coat_get_text(error, "reason", err->reason, sizeof(err->reason));
+	coat_map_copy_string(error, "reason", err->reason, sizeof(err->reason));
 }
 
 void coat_exception_create(zval *exception, const coat_error *err, const char *socket)

@@ -7,7 +7,7 @@
 void coat_kv_begin(coat_kv_request *request, const char *method, const zend_string *key, const zend_string *bucket)
 {
 	coat_batch_begin(&request->batch, &COAT_G(settings), &request->err);
-	request->params = coat_request(&request->batch, method, strlen(method));
+	request->params = coat_batch_add(&request->batch, method, strlen(method));
 	coat_put_zstr(request->params, "key", key);
 	coat_put_zstr(request->params, "bucket", bucket);
 }
@@ -48,7 +48,7 @@ static zend_result coat_kv_put_ttl(coat_kv_request *request, double ttl_s, uint3
 /* On failure, throws and leaves `result` untouched. */
 static zend_result coat_kv_send(coat_kv_request *request, zval *result)
 {
-	if (!coat_exchange(&request->batch)) {
+	if (!coat_batch_execute(&request->batch)) {
 		coat_throw(&request->batch);
 		return FAILURE;
 	}

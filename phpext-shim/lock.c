@@ -1,6 +1,6 @@
 /*
- * The class Coatcheck\Lock. composer/client/polyfill/Lock.php is the same class in PHP, and
- * documents it. LockTest of that package runs against both.
+ * Coatcheck\Lock. The Composer client has a polyfill of this class, and runs the same tests against
+ * both implementations.
  */
 
 #include "php_coatcheck.h"
@@ -16,7 +16,7 @@
 typedef enum {
 	COAT_LOCK_FREE,
 	COAT_LOCK_ACQUIRED, /* held, as far as this process knows */
-	COAT_LOCK_LOST,     /* the application has been told, and has not released it yet */
+	COAT_LOCK_LOST,     /* the loss was reported, but release() has not been called */
 } coat_lock_state;
 
 typedef struct {
@@ -49,11 +49,11 @@ static coat_lock *coat_lock_from(zend_object *object)
 	return lock;
 }
 
-/* Withdraws presence with the last lock, so that a restarted daemon does not adopt a lock whose
- * release it missed. */
+/* Drops the liveness byte with the last lock, so that a restarted daemon does not adopt a lock
+ * whose release it missed. */
 static void coat_lock_set_state(coat_lock *lock, coat_lock_state state)
 {
-	coat_connection *conn = coat_connection_for(lock->socket);
+	coat_connection *conn = coat_connection_get(lock->socket);
 
 	if (lock->state == COAT_LOCK_ACQUIRED) {
 		conn->acquired_objects--;
@@ -62,7 +62,7 @@ static void coat_lock_set_state(coat_lock *lock, coat_lock_state state)
 		conn->acquired_objects++;
 	}
 	if (conn->acquired_objects == 0) {
-		coat_presence_end(&conn->presence, COAT_LOCK_OBJECTS);
+		coat_liveness_release(&conn->liveness, COAT_LOCK_OBJECTS);
 	}
 	lock->state = state;
 }
@@ -82,7 +82,7 @@ static coat_buffer *coat_lock_begin_request(
 
 	memcpy(settings.socket, lock->socket, sizeof(settings.socket));
 	coat_batch_begin(batch, &settings, err);
-	out = coat_request(batch, method, strlen(method));
+	out = coat_batch_add(batch, method, strlen(method));
 	coat_lock_put_identity(lock, out);
 	return out;
 }
@@ -130,7 +130,7 @@ static zend_result coat_lock_refresh_state(coat_lock *lock)
 	}
 	out = coat_lock_begin_request(lock, &batch, "lock.renew", &err);
 	coat_lock_put_binding(lock, &batch, out);
-	if (coat_exchange(&batch)) {
+	if (coat_batch_execute(&batch)) {
 		return SUCCESS;
 	}
 	if (err.kind == COAT_ERROR_REFUSED) {
@@ -162,7 +162,7 @@ static bool coat_lock_send_release(coat_lock *lock, coat_batch *batch, coat_erro
 	bool succeeded;
 
 	coat_lock_begin_request(lock, batch, "lock.release", err);
-	succeeded = coat_exchange(batch);
+	succeeded = coat_batch_execute(batch);
 	if (!succeeded) {
 		/* A restarted daemon renews this lock for as long as the process holds any other. */
 		coat_buffer *retry = coat_defer_request(batch->conn, "lock.release");
@@ -196,7 +196,7 @@ static void coat_lock_release(coat_lock *lock)
 	}
 	if (!coat_lock_send_release(lock, &batch, &err)) {
 		coat_throw(&batch);
-	} else if (!coat_read(&batch.result, &was_held) || !was_held.number) {
+	} else if (!coat_read_value(&batch.result, &was_held) || !was_held.number) {
 		coat_lock_throw_lost(lock);
 	}
 }
@@ -244,8 +244,8 @@ static bool coat_lock_acquire(coat_lock *lock, double wait_s, coat_lock_caller c
 	if (lock->slots > 0) {
 		coat_put_int(out, "slots", lock->slots);
 	}
-	if (coat_exchange(&batch)) {
-		lock->fencing_token = (zend_long)coat_get(batch.result, "fence", COAT_INT).number;
+	if (coat_batch_execute(&batch)) {
+		lock->fencing_token = (zend_long)coat_map_get(batch.result, "fence", COAT_INT).number;
 		coat_lock_set_state(lock, COAT_LOCK_ACQUIRED);
 		return true;
 	}

@@ -2,17 +2,17 @@
 #include <arpa/inet.h>
 #include <msgpack.h>
 
-#define COAT_BUFFER_KEEP (256 * 1024)
+#define COAT_MAX_IDLE_BUFFER (256 * 1024)
 
 void coat_buffer_reserve(coat_buffer *buffer, size_t extra)
 {
-	size_t needed = buffer->length + extra;
+	size_t required = buffer->length + extra;
 	size_t capacity = buffer->capacity ? buffer->capacity : 4096;
 
-	if (needed <= buffer->capacity) {
+	if (required <= buffer->capacity) {
 		return;
 	}
-	while (capacity < needed) {
+	while (capacity < required) {
 		capacity *= 2;
 	}
 	buffer->data = perealloc(buffer->data, capacity, 1);
@@ -29,12 +29,12 @@ void coat_buffer_free(coat_buffer *buffer)
 
 void coat_buffer_trim(coat_buffer *buffer)
 {
-	if (buffer->capacity > COAT_BUFFER_KEEP) {
+	if (buffer->capacity > COAT_MAX_IDLE_BUFFER) {
 		coat_buffer_free(buffer);
 	}
 }
 
-/* The callback of msgpack_packer. */
+/* msgpack_packer write callback. */
 static int coat_buffer_write(void *target, const char *bytes, size_t length)
 {
 	coat_buffer *buffer = target;
@@ -68,13 +68,13 @@ void coat_request_begin(coat_buffer *out, uint32_t id, const char *method, size_
 size_t coat_request_end(coat_buffer *out)
 {
 	size_t size = out->length - out->frame - 4;
-	uint32_t length = htonl((uint32_t)size); /* a request that is too long for it is never sent */
+	uint32_t length = htonl((uint32_t)size); /* oversized requests are rejected before sending */
 
 	memcpy(out->data + out->frame, &length, sizeof(length));
 	return size;
 }
 
-/* Writes the name of a parameter, and counts it. The count is in the first byte of the map. */
+/* Writes a parameter name and increments the count in the fixmap header. */
 static msgpack_packer coat_put_name(coat_buffer *out, const char *name)
 {
 	msgpack_packer packer = {out, coat_buffer_write};
@@ -116,20 +116,24 @@ void coat_put_flag(coat_buffer *out, const char *name, bool flag)
 	}
 }
 
-static bool coat_pack_zval(msgpack_packer *packer, zval *value, int depth, uint32_t argument);
+static bool coat_pack_zval(msgpack_packer *packer, zval *value, int depth, uint32_t arg_num);
 
-/* Packs an array, which is the nth container of the message, where n is `depth`. */
-static bool coat_pack_array(msgpack_packer *packer, HashTable *array, bool is_list, int depth, uint32_t argument)
+/* `depth` is the nesting level of the array; the message itself is level 1. */
+static bool coat_pack_array(msgpack_packer *packer, HashTable *array, bool is_list, int depth, uint32_t arg_num)
 {
 	zend_string *key;
 	zend_ulong index;
 	zval *value;
 
 	if (depth > COAT_MAX_DEPTH) {
-		zend_argument_value_error(argument, "must not nest arrays more than %d levels deep", COAT_MAX_DEPTH - 2);
+		zend_argument_value_error(arg_num, "must not nest arrays more than %d levels deep", COAT_MAX_DEPTH - 2);
 		return false;
 	}
-	(is_list ? msgpack_pack_array : msgpack_pack_map)(packer, zend_hash_num_elements(array));
+	if (is_list) {
+		msgpack_pack_array(packer, zend_hash_num_elements(array));
+	} else {
+		msgpack_pack_map(packer, zend_hash_num_elements(array));
+	}
 	ZEND_HASH_FOREACH_KEY_VAL(array, index, key, value) {
 		char digits[MAX_LENGTH_OF_LONG];
 
@@ -138,7 +142,7 @@ static bool coat_pack_array(msgpack_packer *packer, HashTable *array, bool is_li
 		} else if (!is_list) {
 			coat_pack_string(packer, digits, snprintf(digits, sizeof(digits), ZEND_LONG_FMT, (zend_long)index));
 		}
-		if (!coat_pack_zval(packer, value, depth + 1, argument)) {
+		if (!coat_pack_zval(packer, value, depth + 1, arg_num)) {
 			return false;
 		}
 	}
@@ -146,7 +150,7 @@ static bool coat_pack_array(msgpack_packer *packer, HashTable *array, bool is_li
 	return true;
 }
 
-static bool coat_pack_zval(msgpack_packer *packer, zval *value, int depth, uint32_t argument)
+static bool coat_pack_zval(msgpack_packer *packer, zval *value, int depth, uint32_t arg_num)
 {
 	ZVAL_DEREF(value);
 	switch (Z_TYPE_P(value)) {
@@ -169,9 +173,9 @@ static bool coat_pack_zval(msgpack_packer *packer, zval *value, int depth, uint3
 			coat_pack_string(packer, Z_STRVAL_P(value), Z_STRLEN_P(value));
 			return true;
 		case IS_ARRAY:
-			return coat_pack_array(packer, Z_ARRVAL_P(value), zend_array_is_list(Z_ARRVAL_P(value)), depth, argument);
+			return coat_pack_array(packer, Z_ARRVAL_P(value), zend_array_is_list(Z_ARRVAL_P(value)), depth, arg_num);
 		default:
-			zend_argument_value_error(argument, "must contain only null, bool, int, float, string and array, %s given",
+			zend_argument_value_error(arg_num, "must contain only null, bool, int, float, string and array, %s given",
 				zend_zval_type_name(value));
 			return false;
 	}
@@ -184,16 +188,16 @@ void coat_put_value(coat_buffer *out, const char *name, zval *value)
 	coat_pack_zval(&packer, value, 3, 0);
 }
 
-bool coat_put_array(coat_buffer *out, HashTable *params, uint32_t argument)
+bool coat_put_array(coat_buffer *out, HashTable *params, uint32_t arg_num)
 {
 	msgpack_packer packer = {out, coat_buffer_write};
 
 	out->length = out->params;
-	return coat_pack_array(&packer, params, false, 2, argument);
+	return coat_pack_array(&packer, params, false, 2, arg_num);
 }
 
-/* The values that begin with the bytes 0xc0 to 0xdf: their type, and the width of the number that
- * follows. The daemon sends no floats and no extension types: their type is COAT_NONE. */
+/* The type of each format byte from 0xc0 to 0xdf, and the width of its value or length field.
+ * Floats and extension types, which the daemon never sends, map to COAT_NONE. */
 /* clang-format off */
 static const unsigned char coat_formats[32][2] = {
 	[0x00] = {COAT_NIL, 0},
@@ -206,19 +210,19 @@ static const unsigned char coat_formats[32][2] = {
 };
 /* clang-format on */
 
-bool coat_read(coat_cursor *cursor, coat_value *value)
+bool coat_read_value(coat_cursor *cursor, coat_value *value)
 {
 	unsigned char first;
 	uint64_t number = 0;
 	int width = 0;
 
-	if (cursor->at == cursor->end) {
+	if (cursor->pos == cursor->end) {
 		return false;
 	}
-	first = *cursor->at++;
-	if (first <= 0x7f || first >= 0xe0) { /* a small integer */
+	first = *cursor->pos++;
+	if (first <= 0x7f || first >= 0xe0) { /* fixint */
 		*value = (coat_value){COAT_INT, (signed char)first, NULL};
-	} else if (first <= 0x9f) { /* a short map or list */
+	} else if (first <= 0x9f) { /* fixmap or fixarray */
 		*value = (coat_value){first <= 0x8f ? COAT_MAP : COAT_LIST, first & 0x0f, NULL};
 	} else if (first <= 0xbf) {
 		*value = (coat_value){COAT_STRING, first & 0x1f, NULL};
@@ -226,32 +230,32 @@ bool coat_read(coat_cursor *cursor, coat_value *value)
 		*value = (coat_value){coat_formats[first - 0xc0][0], first == 0xc3, NULL};
 		width = coat_formats[first - 0xc0][1];
 	}
-	if (value->type == COAT_NONE || cursor->end - cursor->at < width) {
+	if (value->type == COAT_NONE || cursor->end - cursor->pos < width) {
 		return false;
 	}
 	for (int i = 0; i < width; i++) {
-		number = number << 8 | *cursor->at++;
+		number = number << 8 | *cursor->pos++;
 	}
-	if (first >= 0xd0 && first <= 0xd3) { /* a signed integer */
+	if (first >= 0xd0 && first <= 0xd3) { /* sign-extend */
 		value->number = (int64_t)(number << (64 - 8 * width)) >> (64 - 8 * width);
 	} else if (width > 0) {
 		value->number = (int64_t)number;
 	}
 	if (value->type == COAT_STRING) {
-		value->bytes = (const char *)cursor->at;
-		if (value->number > cursor->end - cursor->at) {
+		value->bytes = (const char *)cursor->pos;
+		if (value->number > cursor->end - cursor->pos) {
 			return false;
 		}
-		cursor->at += value->number;
+		cursor->pos += value->number;
 	}
 	return true;
 }
 
-bool coat_skip(coat_cursor *cursor, int depth)
+bool coat_skip_value(coat_cursor *cursor, int depth)
 {
 	coat_value value, key;
 
-	if (!coat_read(cursor, &value)) {
+	if (!coat_read_value(cursor, &value)) {
 		return false;
 	}
 	if (value.type != COAT_LIST && value.type != COAT_MAP) {
@@ -261,34 +265,34 @@ bool coat_skip(coat_cursor *cursor, int depth)
 		return false;
 	}
 	while (value.number-- > 0) {
-		if (value.type == COAT_MAP && (!coat_read(cursor, &key) || key.type != COAT_STRING)) {
+		if (value.type == COAT_MAP && (!coat_read_value(cursor, &key) || key.type != COAT_STRING)) {
 			return false;
 		}
-		if (!coat_skip(cursor, depth + 1)) {
+		if (!coat_skip_value(cursor, depth + 1)) {
 			return false;
 		}
 	}
 	return true;
 }
 
-bool coat_read_answer(const char *frame, size_t length, coat_answer *answer)
+bool coat_parse_response(const char *frame, size_t length, coat_response *response)
 {
-	static const char head[] = {(char)0x94, 1}; /* a list of 4: 1, id, error, result */
-	coat_cursor cursor = {(const unsigned char *)frame + sizeof(head), (const unsigned char *)frame + length};
+	static const char header[] = {(char)0x94, 1}; /* [1, id, error, result] */
+	coat_cursor cursor = {(const unsigned char *)frame + sizeof(header), (const unsigned char *)frame + length};
 	coat_value id;
 
-	if (length < sizeof(head) || memcmp(frame, head, sizeof(head)) != 0 || !coat_read(&cursor, &id) ||
+	if (length < sizeof(header) || memcmp(frame, header, sizeof(header)) != 0 || !coat_read_value(&cursor, &id) ||
 		id.type != COAT_INT) {
 		return false;
 	}
-	answer->id = (uint64_t)id.number;
-	answer->error = cursor;
-	if (!coat_skip(&cursor, 1)) {
+	response->id = (uint64_t)id.number;
+	response->error = cursor;
+	if (!coat_skip_value(&cursor, 1)) {
 		return false;
 	}
-	answer->failed = *answer->error.at != 0xc0; /* nil */
-	answer->result = cursor;
-	return coat_skip(&cursor, 1) && cursor.at == cursor.end;
+	response->failed = *response->error.pos != 0xc0; /* nil */
+	response->result = cursor;
+	return coat_skip_value(&cursor, 1) && cursor.pos == cursor.end;
 }
 
 static void coat_items_to_zval(coat_cursor *cursor, const coat_value *items, zval *array)
@@ -302,7 +306,7 @@ static void coat_items_to_zval(coat_cursor *cursor, const coat_value *items, zva
 			coat_to_zval(cursor, &item);
 			zend_hash_next_index_insert_new(Z_ARRVAL_P(array), &item);
 		} else {
-			coat_read(cursor, &key);
+			coat_read_value(cursor, &key);
 			coat_to_zval(cursor, &item);
 			zend_symtable_str_update(Z_ARRVAL_P(array), key.bytes, (size_t)key.number, &item);
 		}
@@ -313,7 +317,7 @@ void coat_to_zval(coat_cursor *cursor, zval *value)
 {
 	coat_value read = {COAT_NONE, 0, NULL};
 
-	coat_read(cursor, &read);
+	coat_read_value(cursor, &read);
 	switch (read.type) {
 		case COAT_BOOL:
 			ZVAL_BOOL(value, read.number);
@@ -334,33 +338,33 @@ void coat_to_zval(coat_cursor *cursor, zval *value)
 	}
 }
 
-coat_cursor coat_find(coat_cursor map, const char *key)
+coat_cursor coat_map_find(coat_cursor map, const char *key)
 {
 	size_t length = strlen(key);
-	coat_value head, name;
+	coat_value header, name;
 
-	if (coat_read(&map, &head) && head.type == COAT_MAP) {
-		while (head.number-- > 0 && coat_read(&map, &name)) {
+	if (coat_read_value(&map, &header) && header.type == COAT_MAP) {
+		while (header.number-- > 0 && coat_read_value(&map, &name)) {
 			if ((size_t)name.number == length && memcmp(name.bytes, key, length) == 0) {
 				return map;
 			}
-			coat_skip(&map, 1);
+			coat_skip_value(&map, 1);
 		}
 	}
 	return (coat_cursor){NULL, NULL};
 }
 
-coat_value coat_get(coat_cursor map, const char *key, coat_type type)
+coat_value coat_map_get(coat_cursor map, const char *key, coat_type type)
 {
-	coat_cursor cursor = coat_find(map, key);
+	coat_cursor cursor = coat_map_find(map, key);
 	coat_value value;
 
-	return coat_read(&cursor, &value) && value.type == type ? value : (coat_value){COAT_NONE, 0, ""};
+	return coat_read_value(&cursor, &value) && value.type == type ? value : (coat_value){COAT_NONE, 0, ""};
 }
 
-void coat_get_text(coat_cursor map, const char *key, char *text, size_t size)
+void coat_map_copy_string(coat_cursor map, const char *key, char *text, size_t size)
 {
-	coat_value value = coat_get(map, key, COAT_STRING);
+	coat_value value = coat_map_get(map, key, COAT_STRING);
 
 	snprintf(text, size, "%.*s", (int)MIN((size_t)value.number, size), value.bytes);
 }

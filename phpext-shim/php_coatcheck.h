@@ -10,15 +10,14 @@
 extern zend_module_entry coatcheck_module_entry;
 #define phpext_coatcheck_ptr &coatcheck_module_entry
 
-/* The state of a thread, or of the process without ZTS. It stays between PHP requests, except
- * `session`, `session_error` and `ended_id`. */
+/* `connections` and `settings` persist across requests; the rest is reset at request shutdown. */
 ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
-	coat_connection *connections;   /* one per socket that was used */
+	coat_connection *connections;   /* linked list, newest first */
 	coat_session *session;          /* the session between open and close, or NULL */
 	char session_error[32];         /* see coatcheck_session_last_error(); empty: none */
 	char ended_id[COAT_ID_MAX + 1]; /* see cookie.c */
-	coat_settings settings;         /* the ini settings */
-	coat_gate_claim gate_claim;     /* of the current request */
+	coat_settings settings;         /* from INI directives */
+	coat_gate_claim gate_claim;
 ZEND_END_MODULE_GLOBALS(coatcheck)
 
 ZEND_EXTERN_MODULE_GLOBALS(coatcheck)
@@ -49,7 +48,7 @@ ZEND_TSRMLS_CACHE_EXTERN()
 	dest = Z_TYPE_P(_arg) == IS_TRUE;
 
 /* Registers each ephpm_kv_* function that no other extension provides. */
-zend_result coat_register_aliases(void);
+zend_result coat_register_ephpm_functions(void);
 
 /* If the Composer package's handler manages the sessions, passes the running call to this method of
  * its ActiveHandler and returns true. Only that handler knows its socket and prefix. */
@@ -65,7 +64,7 @@ void coat_throw_object(zval *exception);
 
 void coat_throw(const coat_batch *batch);
 
-/* The longest time that a function lets the daemon wait. */
+/* Upper bound for blocking requests. */
 #define COAT_MAX_WAIT_MS (24 * 3600 * 1000)
 
 #endif

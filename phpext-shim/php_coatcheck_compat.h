@@ -1,4 +1,4 @@
-/* All differences between PHP versions. No other file uses PHP_VERSION_ID. */
+/* Compatibility shims for the supported PHP versions. */
 
 #ifndef PHP_COATCHECK_COMPAT_H
 #define PHP_COATCHECK_COMPAT_H
@@ -26,13 +26,13 @@
 #endif
 #endif
 
-/* Since 8.4.27, PHP raises the fatal error of a lack of memory only when the decoder has returned.
- * An older release than that of the headers may have no field for it. */
+/* Since 8.4.27, PHP defers an out-of-memory error until the decoder returns. The runtime version
+ * is checked because a binary older than the headers may lack the flag. */
 #ifdef ZEND_HAS_OOM
-#define COAT_LACKS_MEMORY() \
+#define COAT_OUT_OF_MEMORY() \
 	(Z_LVAL_P(zend_get_constant_str(ZEND_STRL("PHP_VERSION_ID"))) >= PHP_VERSION_ID && ZEND_HAS_OOM())
 #else
-#define COAT_LACKS_MEMORY() false
+#define COAT_OUT_OF_MEMORY() false
 #endif
 
 #if PHP_VERSION_ID < 80600

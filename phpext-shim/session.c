@@ -1,27 +1,24 @@
 /*
- * The session save handler "coatcheck".
- *
- * PHP calls its functions in this order:
+ * The "coatcheck" session save handler. PHP invokes the callbacks in this order:
  *
  *     open -> [create_sid or validate_sid] -> read -> ... -> write or update_timestamp -> close
  *
- * After session_destroy() it calls destroy instead of write, and after session_abort() and
- * read_and_close nothing. session_reset() calls open again without a close. After an exception in a
- * subclass of SessionHandler there is no close. Every function can be called again.
+ * session_destroy() replaces the write with destroy; session_abort() and read_and_close skip it.
+ * session_reset() reopens without closing, and an exception in a SessionHandler subclass skips
+ * close. Any callback may be invoked more than once.
  *
- * read sends session.open, which takes the lock and returns the data. write sends session.commit,
- * which stores the data and releases the lock in one step.
+ * read sends session.open, which acquires the lock and returns the data. write sends
+ * session.commit, which atomically stores the data and releases the lock.
  *
  * session_regenerate_id() calls write or destroy, close, open, and read with the new ID. The
- * handler keeps the old session and its lock until that read, which sends session.regenerate.
+ * handler retains the old session and its lock until that read, which sends session.regenerate.
  *
- *  - A session that can't be read is never treated as empty: read fails.
- *  - A write sends the fence of its read. If it is refused, the lock is released all the same.
- *  - A forked child neither releases nor stores the session of its parent.
+ * Invariants:
+ *  - A failed read is never reported as an empty session.
+ *  - Every write carries the fencing token of its read. A rejected write still releases the lock.
+ *  - A forked child never writes or unlocks its parent's session.
  *
- * The handler does not use PS(). It needs only its arguments and mod_data, which is one struct per
- * thread, outside the request's heap. So a missing close leaves neither a lock (coat_end_request)
- * nor memory (coat_session_forget).
+ * The state lives in persistent memory, so post_deactivate can clean up if close is skipped.
  */
 
 #include "session.h"
@@ -30,12 +27,12 @@
 #include "php_coatcheck_compat.h"
 
 /* Raises a warning that identifies the session by its handle, because the ID is a credential. */
-static void coat_warn(const coat_session *session, const char *id, const char *what, const char *why)
+static void coat_warn(const coat_session *session, const char *id, const char *summary, const char *cause)
 {
 	coat_handle handle = coat_handle_of(id, strlen(id));
 
 	php_error_docref(
-		NULL, E_WARNING, "coatcheck at %s: %s session %s: %s", session->settings.socket, what, handle.text, why);
+		NULL, E_WARNING, "coatcheck at %s: %s session %s: %s", session->settings.socket, summary, handle.text, cause);
 }
 
 static void coat_set_last_error(const char *reason)
@@ -43,9 +40,12 @@ static void coat_set_last_error(const char *reason)
 	strlcpy(COAT_G(session_error), reason, sizeof(COAT_G(session_error)));
 }
 
-static const char *coat_refusal(const coat_error *err)
+static const char *coat_describe_failure(const coat_error *err)
 {
-	static const char *const texts[][2] = {
+	static const struct {
+		const char *reason;
+		const char *message;
+	} rejections[] = {
 		{"superseded", "rejected (superseded): the lease expired and the lock was granted to another request"},
 		{"destroyed", "rejected (destroyed): a concurrent request destroyed the session"},
 		{"conflict", "rejected (conflict): a concurrent request modified the session"},
@@ -55,53 +55,51 @@ static const char *coat_refusal(const coat_error *err)
 	if (err->outcome_unknown && strcmp(err->reason, "superseded") == 0) {
 		return "connection lost during the write; another request has since locked the session";
 	}
-	for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++) {
-		if (strcmp(texts[i][0], err->reason) == 0) {
-			return texts[i][1];
+	for (size_t i = 0; i < sizeof(rejections) / sizeof(rejections[0]); i++) {
+		if (strcmp(rejections[i].reason, err->reason) == 0) {
+			return rejections[i].message;
 		}
 	}
 	return err->message;
 }
 
-/* Warns about a failed step. Without an answer, the step may have been carried out. */
-static void coat_warn_failed(const coat_session *session, const char *id, const char *step, const coat_error *err)
+/* Raises a warning and records the reason for coatcheck_session_last_error(). */
+static void coat_warn_failed(const coat_session *session, const char *id, const char *operation, const coat_error *err)
 {
 	bool unknown = err->outcome_unknown || err->kind == COAT_ERROR_UNREACHABLE;
-	char what[64];
+	char summary[64];
 
 	if (unknown) {
 		coat_set_last_error("unknown");
 	} else {
 		coat_set_last_error(err->kind == COAT_ERROR_REFUSED ? err->reason : "failed");
 	}
-	snprintf(what, sizeof(what), unknown ? "outcome unknown after attempting to %s" : "failed to %s", step);
-	coat_warn(session, id, what, coat_refusal(err));
+	snprintf(summary, sizeof(summary), unknown ? "outcome unknown after attempting to %s" : "failed to %s", operation);
+	coat_warn(session, id, summary, coat_describe_failure(err));
 }
 
-/* Warns that the lock was not granted, and says what the request does instead. */
-static void coat_warn_busy(const coat_session *session)
+static void coat_warn_lock_timeout(const coat_session *session)
 {
 	static const char *const consequences[] = {
-		[COAT_UNLOCKED] = "continuing without the lock; the write will fail on conflict "
-						  "(coatcheck.lock_failure=unlocked)",
-		[COAT_FAIL] = "the session was not started (coatcheck.lock_failure=fail)",
-		[COAT_READONLY] = "continuing read-only; changes will be discarded "
-						  "(coatcheck.lock_failure=readonly)",
+		[COAT_POLICY_UNLOCKED] = "continuing without the lock; the write will fail on conflict "
+								 "(coatcheck.lock_failure=unlocked)",
+		[COAT_POLICY_FAIL] = "the session was not started (coatcheck.lock_failure=fail)",
+		[COAT_POLICY_READONLY] = "continuing read-only; changes will be discarded "
+								 "(coatcheck.lock_failure=readonly)",
 	};
-	char what[64], why[sizeof(session->holder) + 160];
+	char summary[64], cause[sizeof(session->holder) + 160];
 
-	snprintf(what, sizeof(what), "timed out after %.1f s waiting for", (double)session->waited_ms / 1000);
-	snprintf(why, sizeof(why), "%s; %s", session->holder, consequences[session->settings.lock_failure]);
-	coat_warn(session, session->id, what, why);
+	snprintf(summary, sizeof(summary), "timed out after %.1f s waiting for", (double)session->waited_ms / 1000);
+	snprintf(cause, sizeof(cause), "%s; %s", session->holder, consequences[session->settings.lock_failure]);
+	coat_warn(session, session->id, summary, cause);
 }
 
-/* Returns true if another request has the lock, and the changes of this one must be dropped. */
 static bool coat_is_readonly(const coat_session *session)
 {
-	return session->wants_lock && !session->locked && session->settings.lock_failure == COAT_READONLY;
+	return session->lock == COAT_LOCK_DENIED && session->settings.lock_failure == COAT_POLICY_READONLY;
 }
 
-/* Accepts the same ids as PHP's files handler. */
+/* Accepts the same IDs as the files handler. */
 static bool coat_id_is_valid(zend_string *id)
 {
 	static const char allowed[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789,-";
@@ -136,7 +134,7 @@ PHP_FUNCTION(coatcheck_session_label)
 		zend_argument_value_error(1, "must be at most %d bytes long", COAT_LABEL_MAX);
 		RETURN_THROWS();
 	}
-	if (!session || !session->is_read || session->pid != coat_pid || coat_is_readonly(session) ||
+	if (!session || !session->is_loaded || session->pid != coat_pid || coat_is_readonly(session) ||
 		session->record == COAT_RECORD_ENDED) {
 		RETURN_FALSE;
 	}
@@ -149,14 +147,14 @@ PHP_FUNCTION(coatcheck_session_label)
 static void coat_session_free(coat_session *session)
 {
 	coat_set_data(session, NULL);
-	coat_give_up(session);
+	coat_abandon_token(session);
 	if (COAT_G(session) == session) {
 		COAT_G(session) = NULL;
 	}
 	pefree(session, 1);
 }
 
-void coat_session_forget(void)
+void coat_session_cleanup(void)
 {
 	if (COAT_G(session)) {
 		coat_session_free(COAT_G(session));
@@ -179,7 +177,7 @@ static bool coat_is_strict_mode(void)
 
 static bool coat_in_regenerate_id(void)
 {
-	return coat_find_call("session_regenerate_id") != NULL;
+	return coat_find_call_frame("session_regenerate_id") != NULL;
 }
 
 /* Returns true between the write or destroy of session_regenerate_id() and its read. */
@@ -190,9 +188,9 @@ static bool coat_is_regenerating(const coat_session *session)
 
 /* Writes the session and releases its lock. A request that changed nothing has lost nothing if
  * another request has taken over or ended the session, so that is not a failure. */
-static zend_result coat_write(coat_session *session, zend_string *data, zend_long maxlifetime)
+static zend_result coat_write_session(coat_session *session, zend_string *data, zend_long maxlifetime)
 {
-	bool is_unchanged = coat_is_unchanged(session, data) && !session->label.is_new;
+	bool is_unchanged = coat_is_unchanged(session, data) && !session->label.is_dirty;
 	coat_error err;
 
 	if (coat_send_commit(session, data, maxlifetime, true, &err) || (is_unchanged && err.kind == COAT_ERROR_REFUSED)) {
@@ -211,13 +209,13 @@ PS_CLOSE_FUNC(coatcheck)
 		return SUCCESS;
 	}
 	/* As with the files handler, a new ID that is closed without a write has an empty session. */
-	if (session->is_read && session->pid == coat_pid &&
+	if (session->is_loaded && session->pid == coat_pid &&
 		(session->record == COAT_RECORD_COPIED || session->record == COAT_RECORD_ISSUED)) {
-		coat_write(session, ZSTR_EMPTY_ALLOC(), coat_maxlifetime());
+		coat_write_session(session, ZSTR_EMPTY_ALLOC(), coat_maxlifetime());
 	}
 	/* An error handler may have reopened the session during that write. */
 	if (COAT_G(session) == session) {
-		coat_release(session);
+		coat_release_session_lock(session);
 		coat_session_free(session);
 	}
 	return SUCCESS;
@@ -226,10 +224,10 @@ PS_CLOSE_FUNC(coatcheck)
 PS_OPEN_FUNC(coatcheck)
 {
 	coat_session *session;
-	char problem[256];
+	char error[256];
 
-	/* session_reset() opens again without a close. The old session must be closed first, or we
-	 * would wait for our own lock. */
+	/* session_reset() reopens without closing. Close first, or we would deadlock on our own
+	 * lock. */
 	PS_SET_MOD_DATA(COAT_G(session));
 	if (coat_is_regenerating(COAT_G(session))) {
 		return SUCCESS;
@@ -240,9 +238,9 @@ PS_OPEN_FUNC(coatcheck)
 
 	session = pecalloc(1, sizeof(*session), 1);
 	session->pid = coat_pid;
-	if (!coat_settings_load(&session->settings, COAT_SAVE_PATH(save_path), problem, sizeof(problem))) {
+	if (!coat_settings_load(&session->settings, COAT_SAVE_PATH(save_path), error, sizeof(error))) {
 		pefree(session, 1);
-		php_error_docref(NULL, E_WARNING, "coatcheck: session.save_path: %s", problem);
+		php_error_docref(NULL, E_WARNING, "coatcheck: session.save_path: %s", error);
 		return FAILURE;
 	}
 	COAT_G(session) = session;
@@ -257,12 +255,9 @@ static zend_result coat_fail_regeneration(coat_session *session, const coat_erro
 	coat_error destroy_err;
 
 	session->regeneration = COAT_REGENERATE_NONE;
-	if (is_logout) {
-		coat_ask(session, "session.destroy", session->id, session->token_out, &destroy_err);
-		if (destroy_err.kind != COAT_ERROR_NONE) {
-			coat_warn_failed(session, session->id, "destroy", &destroy_err);
-			return FAILURE;
-		}
+	if (is_logout && !coat_send_destroy(session, session->id, session->token_active, &destroy_err)) {
+		coat_warn_failed(session, session->id, "destroy", &destroy_err);
+		return FAILURE;
 	}
 	coat_warn_failed(session, session->id, "regenerate", err);
 	return FAILURE;
@@ -287,8 +282,10 @@ static zend_result coat_begin_regeneration(coat_session *session, coat_regenerat
 		(session->record == COAT_RECORD_MISSING || session->record == COAT_RECORD_ISSUED)) {
 		return SUCCESS;
 	}
-	return coat_send_commit(session, data, coat_maxlifetime(), false, &err) ? SUCCESS
-	                                                                        : coat_fail_regeneration(session, &err);
+	if (!coat_send_commit(session, data, coat_maxlifetime(), false, &err)) {
+		return coat_fail_regeneration(session, &err);
+	}
+	return SUCCESS;
 }
 
 static zend_result coat_finish_regeneration(coat_session *session, zend_string *new_id, zend_long maxlifetime)
@@ -313,16 +310,16 @@ PS_READ_FUNC(coatcheck)
 		*val = ZSTR_EMPTY_ALLOC();
 		return coat_finish_regeneration(session, key, maxlifetime);
 	}
-	if (!session->is_ahead || !coat_is_current(session, key)) {
+	if (!session->is_prefetched || !coat_is_current(session, key)) {
 		coat_open_session(session, key);
 	}
-	session->is_ahead = false;
-	if (session->is_read ? session->wants_lock && !session->locked : session->err.kind == COAT_ERROR_BUSY) {
-		coat_warn_busy(session);
-	} else if (!session->is_read) {
+	session->is_prefetched = false;
+	if (session->is_loaded ? session->lock == COAT_LOCK_DENIED : session->err.kind == COAT_ERROR_BUSY) {
+		coat_warn_lock_timeout(session);
+	} else if (!session->is_loaded) {
 		coat_warn(session, session->id, "failed to read", session->err.message);
 	}
-	if (!session->is_read) {
+	if (!session->is_loaded) {
 		return FAILURE;
 	}
 	if (session->record == COAT_RECORD_ENDED) {
@@ -335,9 +332,9 @@ PS_READ_FUNC(coatcheck)
 	return SUCCESS;
 }
 
-/* Writes a session that was not read, through SessionHandler. It first asks for the session's
- * fence, without a lock. The current session keeps its own token and fence. */
-static zend_result coat_write_other(
+/* Handles SessionHandler::write() for an ID other than the current one. An unlocked read
+ * supplies the fencing token; the current session is unaffected. */
+static zend_result coat_write_other_session(
 	const coat_session *session, zend_string *id, zend_string *data, zend_long maxlifetime)
 {
 	coat_session other = {.settings = session->settings, .pid = session->pid};
@@ -345,7 +342,7 @@ static zend_result coat_write_other(
 
 	coat_set_current(&other, id);
 	if (coat_send_open(&other, false)) {
-		result = coat_write(&other, data, maxlifetime);
+		result = coat_write_session(&other, data, maxlifetime);
 	} else {
 		coat_warn(&other, other.id, "failed to write", other.err.message);
 	}
@@ -359,7 +356,7 @@ static const char *coat_check_writable(const coat_session *session, zend_string 
 	if (session->pid != coat_pid) {
 		return "the session belongs to the parent process";
 	}
-	if (coat_is_current(session, id) && !session->is_read) {
+	if (coat_is_current(session, id) && !session->is_loaded) {
 		return "the preceding read failed";
 	}
 	if (coat_is_current(session, id) && coat_is_readonly(session) && !coat_is_unchanged(session, data)) {
@@ -372,24 +369,24 @@ static const char *coat_check_writable(const coat_session *session, zend_string 
 PS_WRITE_FUNC(coatcheck)
 {
 	coat_session *session = PS_GET_MOD_DATA();
-	const char *problem;
+	const char *error;
 
 	if (!session || !coat_check_id(session, key)) {
 		return FAILURE;
 	}
-	problem = coat_check_writable(session, key, val);
-	if (problem) {
+	error = coat_check_writable(session, key, val);
+	if (error) {
 		coat_set_last_error("readonly");
-		coat_warn(session, ZSTR_VAL(key), "failed to write", problem);
+		coat_warn(session, ZSTR_VAL(key), "failed to write", error);
 		return FAILURE;
 	}
 	if (!coat_is_current(session, key)) {
-		return coat_write_other(session, key, val, maxlifetime);
+		return coat_write_other_session(session, key, val, maxlifetime);
 	}
 	if (coat_in_regenerate_id()) {
 		return coat_begin_regeneration(session, COAT_REGENERATE_COPY, val);
 	}
-	return coat_write(session, val, maxlifetime);
+	return coat_write_session(session, val, maxlifetime);
 }
 
 PS_UPDATE_TIMESTAMP_FUNC(coatcheck)
@@ -420,12 +417,11 @@ PS_DESTROY_FUNC(coatcheck)
 	}
 	/* If a fatal error interrupts the decoding of a session, PHP destroys the session before the
 	 * PHP request shuts down. No script runs in between, so this is never a logout. */
-	if ((CG(unclean_shutdown) || COAT_LACKS_MEMORY()) && !(EG(flags) & EG_FLAGS_IN_SHUTDOWN)) {
-		coat_warn(session, ZSTR_VAL(key), "did not destroy",
-			"a fatal error interrupted decoding; check memory_limit");
+	if ((CG(unclean_shutdown) || COAT_OUT_OF_MEMORY()) && !(EG(flags) & EG_FLAGS_IN_SHUTDOWN)) {
+		coat_warn(session, ZSTR_VAL(key), "did not destroy", "a fatal error interrupted decoding; check memory_limit");
 		return SUCCESS;
 	}
-	if (session->is_read && coat_is_current(session, key)) {
+	if (session->is_loaded && coat_is_current(session, key)) {
 		if (coat_in_regenerate_id()) {
 			coat_regeneration regeneration =
 				coat_session_vars_are_empty() ? COAT_REGENERATE_DISCARD : COAT_REGENERATE_MOVE;
@@ -435,16 +431,15 @@ PS_DESTROY_FUNC(coatcheck)
 		session->record = COAT_RECORD_ENDED;
 		COAT_G(ended_id)[0] = '\0';
 	}
-	with_token = session->token_out && session->pid == coat_pid && coat_is_current(session, key);
-	coat_ask(session, "session.destroy", ZSTR_VAL(key), with_token, &err);
-	if (err.kind != COAT_ERROR_NONE) {
+	with_token = session->token_active && session->pid == coat_pid && coat_is_current(session, key);
+	if (!coat_send_destroy(session, ZSTR_VAL(key), with_token, &err)) {
 		coat_warn_failed(session, ZSTR_VAL(key), "destroy", &err);
 		return FAILURE;
 	}
 	return SUCCESS;
 }
 
-/* Nothing to do: the daemon removes expired sessions itself. */
+/* The daemon expires sessions itself. */
 PS_GC_FUNC(coatcheck)
 {
 	*nrdels = 0;
@@ -452,47 +447,49 @@ PS_GC_FUNC(coatcheck)
 }
 
 /*
- * Says whether a session with this id exists. If no session is open yet, PHP reads this one next.
- * So it is opened now, and read only takes the result.
+ * Reports whether a session exists. If none is current, PHP will read this one next, so it is
+ * prefetched to save a round trip.
  *
- * If the daemon can't be asked, the id counts as valid, and read fails. Otherwise PHP would send a
- * new cookie in strict mode, and a short outage would log out all users. An ID that a concurrent
- * request has just ended is valid too: a new cookie would overwrite the one of that request.
+ * If the daemon is unreachable, the ID is reported as valid and read fails. Otherwise strict mode
+ * would issue new cookies, and a brief outage would log everyone out. An ID that a concurrent
+ * request has just ended is also valid, because a new cookie would overwrite that request's.
  */
 PS_VALIDATE_SID_FUNC(coatcheck)
 {
 	coat_session *session = PS_GET_MOD_DATA();
 	coat_error err;
 
-	if (!session || !coat_id_is_valid(key) || strcmp(session->fresh_id, ZSTR_VAL(key)) == 0) {
+	if (!session || !coat_id_is_valid(key) || strcmp(session->generated_id, ZSTR_VAL(key)) == 0) {
 		return FAILURE;
 	}
-	if (session->id[0] && !(session->is_ahead && coat_is_current(session, key))) {
-		return coat_ask(session, "session.exists", ZSTR_VAL(key), false, &err) || err.kind != COAT_ERROR_NONE ? SUCCESS
-		                                                                                                      : FAILURE;
+	if (session->id[0] && !(session->is_prefetched && coat_is_current(session, key))) {
+		bool exists = coat_send_exists(session, ZSTR_VAL(key), &err);
+
+		return (exists || err.kind != COAT_ERROR_NONE) ? SUCCESS : FAILURE;
 	}
-	if (!session->is_ahead) {
-		session->is_ahead = true;
+	if (!session->is_prefetched) {
+		session->is_prefetched = true;
 		coat_open_session(session, key);
 	}
-	if (!session->is_read || session->record != COAT_RECORD_MISSING) {
+	if (!session->is_loaded || session->record != COAT_RECORD_MISSING) {
 		return SUCCESS;
 	}
-	coat_release(session);
-	session->is_ahead = false;
-	session->is_read = false;
+	coat_release_session_lock(session);
+	session->is_prefetched = false;
+	session->is_loaded = false;
 	session->id[0] = '\0';
 	return FAILURE;
 }
 
-/* The id is random enough that no session has it. So validate_sid needs no request for it. */
+/* Remembers the ID so that validate_sid can skip the collision check, which randomness makes
+ * moot. */
 PS_CREATE_SID_FUNC(coatcheck)
 {
 	coat_session *session = PS_GET_MOD_DATA();
 	zend_string *id = php_session_create_id(mod_data);
 
 	if (id && session) { /* SessionHandler::create_sid() may be called without an open */
-		snprintf(session->fresh_id, sizeof(session->fresh_id), "%s", ZSTR_VAL(id));
+		snprintf(session->generated_id, sizeof(session->generated_id), "%s", ZSTR_VAL(id));
 	}
 	return id;
 }
@@ -516,12 +513,12 @@ PHP_FUNCTION(coatcheck_session_info)
 	const coat_session *session = COAT_G(session);
 
 	ZEND_PARSE_PARAMETERS_NONE();
-	if (!session || !session->is_read) {
+	if (!session || !session->is_loaded) {
 		RETURN_NULL();
 	}
 	array_init(return_value);
 	add_assoc_bool(return_value, "locked", coat_confirm_lock(session));
-	add_assoc_stringl(return_value, "token_prefix", (char *)session->token, session->locked ? 6 : 0);
-	add_assoc_long(return_value, "fence", session->fence);
+	add_assoc_stringl(return_value, "token_prefix", (char *)session->token, session->lock == COAT_LOCK_GRANTED ? 6 : 0);
+	add_assoc_long(return_value, "fence", session->fencing_token);
 	add_assoc_long(return_value, "waited_ms", session->waited_ms);
 }

@@ -1,9 +1,9 @@
 /*
- * The session between PHP's open and close, and the requests of the save handler about it.
+ * Session state between PHP's open and close callbacks.
  *
- * Each lock has a new token, which is stored before it is sent, and kept until the daemon confirms
- * the release. If no answer comes, the token is given up. A lock that it may hold is then released
- * when the connection ends, or by means of the presence file (presence.h).
+ * Every acquisition uses a new random token, which is recorded before it is sent and stays active
+ * until the daemon confirms the release. Without a confirmation the token is abandoned, and its
+ * lock is released on disconnect or through the liveness file.
  */
 
 #ifndef COATCHECK_SESSION_H
@@ -17,11 +17,11 @@
 #define COAT_SCRIPT_MAX 255
 #define COAT_LABEL_MAX 255
 
-/* With a label, an application finds and ends all sessions of a user. */
+/* Groups sessions, typically by user. */
 typedef struct {
 	char text[COAT_LABEL_MAX];
 	size_t length;
-	bool is_new; /* the daemon does not have it yet */
+	bool is_dirty; /* changed since the last write */
 } coat_label;
 
 /* What session_regenerate_id() does with the session. It takes effect when PHP reads the new ID. */
@@ -41,43 +41,49 @@ typedef enum {
 	COAT_RECORD_ENDED,  /* replaced or destroyed by a concurrent request: empty and unwritable */
 } coat_record;
 
+/* The outcome of session.open. It stays GRANTED after the release; see token_active. */
+typedef enum {
+	COAT_LOCK_NOT_NEEDED, /* not requested, or the session has ended */
+	COAT_LOCK_DENIED,
+	COAT_LOCK_GRANTED,
+} coat_lock_outcome;
+
 typedef struct coat_session {
 	coat_settings settings;
-	pid_t pid;                      /* the process that opened the session */
-	char id[COAT_ID_MAX + 1];       /* of the current session, even if reading it failed */
-	char fresh_id[COAT_ID_MAX + 1]; /* the last id from create_sid */
+	pid_t pid;                          /* the process that opened the session */
+	char id[COAT_ID_MAX + 1];           /* set even if the read failed */
+	char generated_id[COAT_ID_MAX + 1]; /* the latest result of create_sid */
 	char token[COAT_TOKEN_LENGTH + 1];
-	bool token_out; /* the token was sent, and its release is not confirmed */
-	bool is_ahead;  /* validate_sid opened the session, and read only takes the result */
-	bool is_read;   /* session.open was answered, so the fence is known */
-	bool wants_lock;
-	bool locked;
+	bool token_active;  /* the token was sent, and its release is not confirmed */
+	bool is_prefetched; /* validate_sid has sent session.open on behalf of read */
+	bool is_loaded;     /* session.open succeeded */
+	coat_lock_outcome lock;
 	coat_record record;
 	coat_regeneration regeneration; /* if set, the struct and its lock outlive PHP's close */
-	zend_long fence;
+	zend_long fencing_token;
 	zend_long revision; /* of `data` */
 	zend_long waited_ms;
 	zend_string *data; /* as last read or written, on the request heap; or NULL */
 	coat_label label;
-	coat_error err;                    /* why it was not read */
-	char holder[COAT_SCRIPT_MAX + 96]; /* who has the lock that this request wanted, for warnings */
+	coat_error err;                    /* why session.open failed */
+	char holder[COAT_SCRIPT_MAX + 96]; /* describes the competing holder, for warnings */
 } coat_session;
 
 extern const ps_module coat_session_module;
 
 /* Frees a session that PHP did not close. It must not use the engine, which has shut down. */
-void coat_session_forget(void);
+void coat_session_cleanup(void);
 
-/* The functions of session_daemon.c return errors as values and raise no warnings. */
-void coat_label_set(coat_label *label, const char *text, size_t length, bool is_new);
+/* The functions below (session_client.c) return errors and never raise warnings. */
+void coat_label_set(coat_label *label, const char *text, size_t length, bool is_dirty);
 
 bool coat_is_current(const coat_session *session, zend_string *id);
 
 /* Makes `id` the current session. If another session was current, its token is released first. */
 void coat_set_current(coat_session *session, zend_string *id);
 
-/* Opens `id` as the current session. If the settings ask for a lock, it uses a new token. Returns
- * false and sets session->err if it fails. */
+/* Makes `id` current and loads it, locking it if the settings require. Returns false and sets
+ * session->err on failure. */
 bool coat_open_session(coat_session *session, zend_string *id);
 
 /* Opens the current session, with or without the lock. */
@@ -90,28 +96,29 @@ bool coat_is_unchanged(const coat_session *session, zend_string *data);
  * lock is released atomically with the write. Returns false and sets err on failure. */
 bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlifetime, bool release, coat_error *err);
 
-/* Carries out session->regeneration and makes `new_id` the current session. Returns false and sets
- * err on failure, in which case the old ID stays current. */
+/* Executes session->regeneration and makes `new_id` current. Returns false and sets err on
+ * failure, in which case the old ID stays current. */
 bool coat_send_regenerate(coat_session *session, zend_string *new_id, zend_long maxlifetime, coat_error *err);
 
-/* Sends session.exists, or with the token session.destroy or session.release, which release its
- * lock. Returns the answer. If it fails, it sets err and returns false. */
-bool coat_ask(coat_session *session, const char *method, const char *id, bool with_token, coat_error *err);
+/* Returns whether the session exists. On failure, returns false and sets err. */
+bool coat_send_exists(coat_session *session, const char *id, coat_error *err);
 
-/* Releases the lock that the token may hold. It does not report a failure, because the page has its
- * data. The token is then given up. */
-void coat_release(coat_session *session);
+/* With `release`, also releases the current lock. Returns false and sets err on failure. */
+bool coat_send_destroy(coat_session *session, const char *id, bool release, coat_error *err);
+
+/* Releases the lock, if any. On failure the token is silently abandoned, since no data is lost. */
+void coat_release_session_lock(coat_session *session);
 
 /* Returns true only if the daemon confirms that this process holds the lock. */
 bool coat_confirm_lock(const coat_session *session);
 
-/* Stops using the token. The daemon releases the lock that it may still hold. */
-void coat_give_up(coat_session *session);
+/* Deactivates the token, leaving it to the daemon to release any lock. */
+void coat_abandon_token(coat_session *session);
 
-/* Replaces the session's data. It takes over the reference, which may be NULL. */
+/* Takes ownership of `data`, which may be NULL. */
 void coat_set_data(coat_session *session, zend_string *data);
 
-/* Returns the running call of one of PHP's own functions, or NULL. */
-zend_execute_data *coat_find_call(const char *function);
+/* Returns the innermost stack frame of the named internal function, or NULL. */
+zend_execute_data *coat_find_call_frame(const char *function);
 
 #endif

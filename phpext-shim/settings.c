@@ -4,68 +4,51 @@
 #include "zend_strtod.h"
 #include <sys/stat.h>
 
-#define COAT_MAX_MS 86400000
+#define COAT_MAX_DURATION_MS 86400000
 
 typedef struct {
-	const char *word;
-	zend_long value;
-} coat_word;
-
-static const coat_word coat_lock_failures[] = {
-	{"unlocked", COAT_UNLOCKED}, {"fail", COAT_FAIL}, {"readonly", COAT_READONLY}, {NULL, 0}};
-
-/* PHP's own settings treat every unknown word as Off. So a misspelt On would turn off the locks. */
-static const coat_word coat_lockings[] = {{"on", COAT_LOCKING_ON}, {"yes", COAT_LOCKING_ON}, {"true", COAT_LOCKING_ON},
-	{"1", COAT_LOCKING_ON}, {"off", COAT_LOCKING_OFF}, {"no", COAT_LOCKING_OFF}, {"false", COAT_LOCKING_OFF},
-	{"0", COAT_LOCKING_OFF}, {"writers", COAT_LOCKING_WRITERS}, {"merge", COAT_LOCKING_MERGE}, {NULL, 0}};
-
-/* The settings that are a word or a time. Times are stored in milliseconds. */
-static const struct coat_setting {
 	const char *name;
-	size_t field;
-	const coat_word *words; /* or NULL for a time */
-	zend_long unit_ms;
-	zend_long least_ms;
-	const char *allowed;
-} coat_known_settings[] = {
-	{"lock_wait", offsetof(coat_settings, lock_wait_ms), NULL, 1000, 0, "0 to 86400 seconds"},
-	{"lock_lease", offsetof(coat_settings, lock_lease_ms), NULL, 1000, 1, "0.001 to 86400 seconds"},
-	{"timeout_ms", offsetof(coat_settings, timeout_ms), NULL, 1, 1, "an integer from 1 to 86400000"},
-	{"connect_timeout_ms", offsetof(coat_settings, connect_timeout_ms), NULL, 1, 1,
-		"an integer from 1 to 86400000"},
-	{"lock_failure", offsetof(coat_settings, lock_failure), coat_lock_failures, 0, 0, "unlocked, fail or readonly"},
-	{"session_locking", offsetof(coat_settings, session_locking), coat_lockings, 0, 0, "On, writers, merge or Off"},
-	{NULL, 0, NULL, 0, 0, NULL},
-};
+	zend_long value;
+} coat_enum_entry;
+
+static const coat_enum_entry coat_lock_failure_policies[] = {
+	{"unlocked", COAT_POLICY_UNLOCKED}, {"fail", COAT_POLICY_FAIL}, {"readonly", COAT_POLICY_READONLY}, {NULL, 0}};
+
+/* Stricter than PHP's boolean parsing, under which a typo would silently disable locking. */
+static const coat_enum_entry coat_locking_modes[] = {{"on", COAT_LOCKING_ON}, {"yes", COAT_LOCKING_ON},
+	{"true", COAT_LOCKING_ON}, {"1", COAT_LOCKING_ON}, {"off", COAT_LOCKING_OFF}, {"no", COAT_LOCKING_OFF},
+	{"false", COAT_LOCKING_OFF}, {"0", COAT_LOCKING_OFF}, {"writers", COAT_LOCKING_WRITERS},
+	{"merge", COAT_LOCKING_MERGE}, {NULL, 0}};
 
 const char *coat_lock_failure_name(zend_long failure)
 {
-	return coat_lock_failures[failure].word;
+	return coat_lock_failure_policies[failure].name;
 }
 
-static bool coat_parse_word(const coat_word *words, const char *text, size_t length, zend_long *value)
+static bool coat_parse_enum(const coat_enum_entry *entries, const char *text, size_t length, zend_long *value)
 {
-	for (; words->word; words++) {
-		if (strlen(words->word) == length && strncasecmp(words->word, text, length) == 0) {
-			*value = words->value;
+	for (; entries->name; entries++) {
+		if (strlen(entries->name) == length && strncasecmp(entries->name, text, length) == 0) {
+			*value = entries->value;
 			return true;
 		}
 	}
 	return false;
 }
 
-static bool coat_parse_time(const char *text, size_t length, zend_long unit_ms, zend_long least_ms, zend_long *ms)
+/* Parses a number of units into milliseconds. Fractions of a unit are allowed only for seconds. */
+static bool coat_parse_duration(const char *text, size_t length, zend_long unit_ms, zend_long min_ms, zend_long *ms)
 {
-	zend_long whole;
+	zend_long integer;
 	double number;
-	zend_uchar type = is_numeric_string(text, length, &whole, &number, false);
+	zend_uchar type = is_numeric_string(text, length, &integer, &number, false);
 
 	if (type == IS_LONG) {
-		number = (double)whole;
+		number = (double)integer;
 	} else if (type != IS_DOUBLE || unit_ms == 1) {
 		return false;
 	}
-	if (!(number >= 0) || number * unit_ms > COAT_MAX_MS || number * unit_ms + 0.5 < least_ms) {
+	if (!(number >= 0) || number * unit_ms > COAT_MAX_DURATION_MS || number * unit_ms + 0.5 < min_ms) {
 		return false;
 	}
 	*ms = (zend_long)(number * unit_ms + 0.5);
@@ -109,44 +92,60 @@ const char *coat_setting_set(coat_settings *settings, const char *name, const ch
 		settings->prefix_length = length;
 		return NULL;
 	}
-	for (const struct coat_setting *known = coat_known_settings; known->name; known++) {
-		zend_long *field = (zend_long *)((char *)settings + known->field);
-
-		if (strcmp(known->name, name) == 0) {
-			return (known->words ? coat_parse_word(known->words, value, length, field)
-								 : coat_parse_time(value, length, known->unit_ms, known->least_ms, field))
-			           ? NULL
-			           : known->allowed;
-		}
+	if (strcmp(name, "lock_wait") == 0) {
+		return coat_parse_duration(value, length, 1000, 0, &settings->lock_wait_ms) ? NULL : "0 to 86400 seconds";
+	}
+	if (strcmp(name, "lock_lease") == 0) {
+		return coat_parse_duration(value, length, 1000, 1, &settings->lock_lease_ms) ? NULL : "0.001 to 86400 seconds";
+	}
+	if (strcmp(name, "timeout_ms") == 0) {
+		return coat_parse_duration(value, length, 1, 1, &settings->timeout_ms) ? NULL : "an integer from 1 to 86400000";
+	}
+	if (strcmp(name, "connect_timeout_ms") == 0) {
+		return coat_parse_duration(value, length, 1, 1, &settings->connect_timeout_ms)
+		           ? NULL
+		           : "an integer from 1 to 86400000";
+	}
+	if (strcmp(name, "lock_failure") == 0) {
+		return coat_parse_enum(coat_lock_failure_policies, value, length, &settings->lock_failure)
+		           ? NULL
+		           : "unlocked, fail or readonly";
+	}
+	if (strcmp(name, "session_locking") == 0) {
+		return coat_parse_enum(coat_locking_modes, value, length, &settings->session_locking)
+		           ? NULL
+		           : "On, writers, merge or Off";
 	}
 	return "";
 }
 
-/* Reads one "name=value"; the value may be percent-encoded. */
-static bool coat_parse_option(coat_settings *settings, const char *pair, size_t length, char *problem, size_t size)
+/* Parses one name=value pair; the value may be percent-encoded. */
+static bool coat_parse_option(coat_settings *settings, const char *pair, size_t length, char *error, size_t size)
 {
 	char name[32], value[COAT_MERGE_KEYS_MAX * 3 + 1];
-	const char *equals = memchr(pair, '=', length), *allowed;
+	const char *equals = memchr(pair, '=', length);
+	const char *expected;
 	size_t name_length = equals ? (size_t)(equals - pair) : length;
 	size_t value_length = equals ? length - name_length - 1 : 0;
 
 	snprintf(name, sizeof(name), "%.*s", (int)MIN(name_length, sizeof(name)), pair);
 	if (!equals || value_length >= sizeof(value)) {
-		snprintf(problem, size, "option %s requires a value (name=value)", name);
+		snprintf(error, size, "option %s requires a value (name=value)", name);
 		return false;
 	}
 	memcpy(value, equals + 1, value_length);
 	value[value_length] = '\0';
 	value_length = php_raw_url_decode(value, value_length);
-	allowed = strcmp(name, "socket") == 0 ? "" : coat_setting_set(settings, name, value, value_length);
-	if (!allowed) {
+	expected = strcmp(name, "socket") == 0 ? "" : coat_setting_set(settings, name, value, value_length);
+	if (!expected) {
 		return true;
 	}
-	if (*allowed) {
-		snprintf(problem, size, "option %s has an invalid value \"%.60s\"", name, value);
+	if (*expected) {
+		snprintf(error, size, "option %s has an invalid value \"%.60s\"", name, value);
 	} else {
-		snprintf(problem, size,
-			"unknown option %s; valid options are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, "
+		snprintf(error, size,
+			"unknown option %s; valid options are lock_wait, lock_lease, lock_failure, session_locking, prefix, "
+			"timeout_ms, "
 			"connect_timeout_ms, merge_keys",
 			name);
 	}
@@ -160,7 +159,7 @@ static bool coat_is_socket(const char *path)
 	return path[0] == '/' && stat(path, &info) == 0 && S_ISSOCK(info.st_mode);
 }
 
-bool coat_settings_load(coat_settings *settings, const char *save_path, char *problem, size_t size)
+bool coat_settings_load(coat_settings *settings, const char *save_path, char *error, size_t size)
 {
 	const char *path = save_path ? save_path : "";
 	bool is_url = strncasecmp(path, "unix:", 5) == 0;
@@ -177,14 +176,14 @@ bool coat_settings_load(coat_settings *settings, const char *save_path, char *pr
 		is_valid = coat_apply_save_directory(settings, path);
 	}
 	if (!is_valid) {
-		snprintf(problem, size,
+		snprintf(error, size,
 			"\"%.100s\" is neither a directory nor a socket; use an absolute path or unix:///path?option=value", path);
 		return false;
 	}
 	while (*options) {
 		options++; /* ? or & */
 		length = strcspn(options, "&");
-		if (length > 0 && !coat_parse_option(settings, options, length, problem, size)) {
+		if (length > 0 && !coat_parse_option(settings, options, length, error, size)) {
 			return false;
 		}
 		options += length;

@@ -1,8 +1,7 @@
 /*
- * The settings: coatcheck.* in php.ini, and for a session also in session.save_path. That is the
- * path of a socket, or a URL unix:///path?name=value&... with settings that replace those of
- * php.ini. Without a path, coatcheck.socket is used. A directory, as for the files handler, selects
- * the session namespace: see save_path.h.
+ * Settings come from the coatcheck.* INI directives. For sessions, session.save_path can override
+ * them with a socket path or a unix:///path?name=value URL, or select a namespace with a directory
+ * (see save_path.h).
  */
 
 #ifndef COATCHECK_SETTINGS_H
@@ -10,19 +9,19 @@
 
 #include "php.h"
 
-/* What a session does if it does not get its lock in time. */
+/* What happens after the warning when the wait for a session lock times out. */
 typedef enum {
-	COAT_UNLOCKED, /* warn, continue with the data, write only if the session is unchanged */
-	COAT_FAIL,     /* warn, session_start() returns false */
-	COAT_READONLY, /* warn, continue with the data, do not write */
+	COAT_POLICY_UNLOCKED, /* continue; the write fails on conflict */
+	COAT_POLICY_FAIL,     /* session_start() returns false */
+	COAT_POLICY_READONLY, /* continue; changes are discarded */
 } coat_lock_failure;
 
 /* Which requests lock their session. */
 typedef enum {
-	COAT_LOCKING_OFF,     /* none. The last to write wins */
+	COAT_LOCKING_OFF,     /* none; last write wins */
 	COAT_LOCKING_ON,      /* all */
 	COAT_LOCKING_WRITERS, /* all but session_start(['read_and_close' => true]) */
-	COAT_LOCKING_MERGE,   /* none. Concurrent writes conflict, except for merge_keys */
+	COAT_LOCKING_MERGE,   /* none; concurrent writes conflict, except for merge_keys */
 } coat_locking;
 
 #define COAT_SOCKET_MAX 107 /* length of sun_path without the terminator */
@@ -42,15 +41,14 @@ typedef struct {
 	zend_long session_locking; /* a coat_locking */
 } coat_settings;
 
-/* Sets a setting by its name. If the value is not valid, the setting keeps its old value, and the
- * function returns what is allowed. Otherwise it returns NULL. */
+/* Parses and applies a setting. Returns NULL on success, "" if the name is unknown, and
+ * otherwise a description of the valid values. */
 const char *coat_setting_set(coat_settings *settings, const char *name, const char *value, size_t length);
 
-/* Returns the name that the ini setting uses. session.open uses the same name for its policy. */
+/* Returns the INI value, which is also the `policy` parameter of session.open. */
 const char *coat_lock_failure_name(zend_long failure);
 
-/* Fills settings from the ini settings and save_path. If it fails, `problem` names the wrong option
- * or value. */
-bool coat_settings_load(coat_settings *settings, const char *save_path, char *problem, size_t problem_size);
+/* Applies save_path on top of the INI settings. On failure, returns false and fills `error`. */
+bool coat_settings_load(coat_settings *settings, const char *save_path, char *error, size_t error_size);
 
 #endif

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Runs the .phpt tests of the extension: test.sh [--valgrind] [file.phpt ...]
-# They need modules/coatcheck.so (build.sh) and bin/coatcheck (make build).
+# Usage: test.sh [--valgrind] [file.phpt ...]
+#
+# Runs the .phpt tests. Requires modules/coatcheck.so (build.sh) and bin/coatcheck (make build).
 set -eu
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -24,21 +25,21 @@ for needed in "$COATCHECK_EXTENSION:build.sh" "$COATCHECK_DAEMON:make build" "$r
 	}
 done
 
-# run-tests has valgrind follow child processes. PHP's are worth it, the daemon and the shell are
-# not.
+# Trace only PHP child processes.
 [ -z "$valgrind" ] || export VALGRIND_OPTS='--trace-children-skip=*/coatcheck,*/sh,*/rm'
 
-# How long a test may wait for something that should have happened, in seconds. Only a test that
-# fails waits so long. One that does not even notice is ended after five times that.
-COATCHECK_TEST_PATIENCE_S=${COATCHECK_TEST_PATIENCE_S:-$([ -z "$valgrind" ] && echo 60 || echo 300)}
-export COATCHECK_TEST_PATIENCE_S
+# Timeout for each wait within a test; only failing tests reach it. A test as a whole is killed
+# after five times this value.
+COATCHECK_TEST_TIMEOUT_S=${COATCHECK_TEST_TIMEOUT_S:-$([ -z "$valgrind" ] && echo 60 || echo 300)}
+export COATCHECK_TEST_TIMEOUT_S
 
-# In a copy, because run-tests writes beside the tests.
+# Work on a copy, because run-tests.php writes next to the tests.
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cp "$here"/tests/* "$work"/
-# This copy of run-tests heeds TEST_TIMEOUT under valgrind, too.
-sed 's/[$]valgrind ? 300 : //' "$run_tests" >"$work/run-tests.php"
+# run-tests.php retries a failed test that sleeps or mentions a timeout, and has no option to turn
+# that off. Patch out the retry, and make it honor TEST_TIMEOUT under Valgrind.
+sed -e 's/goto retry;//' -e 's/[$]valgrind ? 300 : //' "$run_tests" >"$work/run-tests.php"
 if [ $# -gt 0 ]; then
 	for test in "$@"; do
 		set -- "$@" "$work/$(basename "$test")"
@@ -48,15 +49,14 @@ else
 	set -- "$work"
 fi
 
-# No php.ini: the machine's own extensions and settings stay out of the way. Debian has posix as a
-# shared extension, others have it built in.
+# The tests run without php.ini, so posix must be loaded explicitly unless it is built in.
 extensions=$COATCHECK_EXTENSION
 "$php" -n -m | grep -qx posix || extensions="posix $extensions"
 export COATCHECK_TEST_EXTENSIONS="$extensions"
 for extension in $extensions; do
 	set -- -d "extension=$extension" "$@"
 done
-# What PCRE compiles at run time reads beyond its subject on purpose, which valgrind cannot know.
+# PCRE's JIT deliberately reads past the subject, which Valgrind would report.
 [ -z "$valgrind" ] || set -- -m -d pcre.jit=0 "$@"
-TEST_PHP_EXECUTABLE=$(command -v "$php") NO_INTERACTION=1 TEST_TIMEOUT=$((COATCHECK_TEST_PATIENCE_S * 5)) \
+TEST_PHP_EXECUTABLE=$(command -v "$php") NO_INTERACTION=1 TEST_TIMEOUT=$((COATCHECK_TEST_TIMEOUT_S * 5)) \
 	"$php" -n "$work/run-tests.php" -n -q -j"${JOBS:-4}" -g FAIL,BORK,LEAK,SKIP --show-diff "$@"

@@ -7,7 +7,6 @@
 #include "handle.h"
 #include "php_ini.h"
 
-/* A request about the sessions with a label. */
 typedef struct {
 	coat_settings settings;
 	coat_batch batch;
@@ -40,7 +39,7 @@ bool coat_forward_to_package(INTERNAL_FUNCTION_PARAMETERS, const char *method)
 /* Throws and returns false if the label or the configuration is invalid. */
 static bool coat_begin_label_request(coat_label_request *request, const char *method, const zend_string *label)
 {
-	char problem[256];
+	char error[256];
 
 	if (!coat_is_save_handler()) {
 		zend_throw_error(NULL, "coatcheck is not the session save handler");
@@ -52,12 +51,12 @@ static bool coat_begin_label_request(coat_label_request *request, const char *me
 	}
 	if (COAT_G(session)) {
 		request->settings = COAT_G(session)->settings;
-	} else if (!coat_settings_load(&request->settings, INI_STR("session.save_path"), problem, sizeof(problem))) {
-		zend_value_error("coatcheck: session.save_path: %s", problem);
+	} else if (!coat_settings_load(&request->settings, INI_STR("session.save_path"), error, sizeof(error))) {
+		zend_value_error("coatcheck: session.save_path: %s", error);
 		return false;
 	}
 	coat_batch_begin(&request->batch, &request->settings, &request->err);
-	request->params = coat_request(&request->batch, method, strlen(method));
+	request->params = coat_batch_add(&request->batch, method, strlen(method));
 	coat_put_string(request->params, "prefix", request->settings.prefix, request->settings.prefix_length);
 	coat_put_flag(request->params, "own_user", true);
 	coat_put_string(request->params, "label", ZSTR_VAL(label), ZSTR_LEN(label));
@@ -69,8 +68,8 @@ static zend_long coat_send_label_request(coat_label_request *request, coat_type 
 {
 	coat_value result;
 
-	if (coat_exchange(&request->batch)) {
-		if (coat_read(&request->batch.result, &result) && result.type == expected) {
+	if (coat_batch_execute(&request->batch)) {
+		if (coat_read_value(&request->batch.result, &result) && result.type == expected) {
 			return (zend_long)result.number;
 		}
 		coat_error_set(&request->err, COAT_ERROR_PROTOCOL, "the response has an unexpected type");
@@ -87,13 +86,13 @@ static void coat_add_session_row(zval *list, coat_cursor session)
 	if (PS(id)) {
 		current = coat_handle_of(ZSTR_VAL(PS(id)), ZSTR_LEN(PS(id)));
 	}
-	coat_get_text(session, "handle", handle.text, sizeof(handle.text));
+	coat_map_copy_string(session, "handle", handle.text, sizeof(handle.text));
 	array_init(&row);
 	add_assoc_string(&row, "handle", handle.text);
 	add_assoc_bool(&row, "current", strcmp(handle.text, current.text) == 0);
-	add_assoc_bool(&row, "locked", coat_get(session, "locked", COAT_BOOL).number);
-	add_assoc_long(&row, "size", (zend_long)coat_get(session, "size", COAT_INT).number);
-	add_assoc_long(&row, "ttl_ms", (zend_long)coat_get(session, "ttl_ms", COAT_INT).number);
+	add_assoc_bool(&row, "locked", coat_map_get(session, "locked", COAT_BOOL).number);
+	add_assoc_long(&row, "size", (zend_long)coat_map_get(session, "size", COAT_INT).number);
+	add_assoc_long(&row, "ttl_ms", (zend_long)coat_map_get(session, "ttl_ms", COAT_INT).number);
 	add_next_index_zval(list, &row);
 }
 
@@ -102,9 +101,10 @@ PHP_FUNCTION(coatcheck_session_handle)
 	zend_string *id;
 	coat_handle handle;
 
-	if (zend_parse_parameters(ZEND_NUM_ARGS(), "S", &id) == FAILURE) {
-		RETURN_THROWS();
-	}
+	ZEND_PARSE_PARAMETERS_START(1, 1)
+		Z_PARAM_STR(id)
+	ZEND_PARSE_PARAMETERS_END();
+
 	handle = coat_handle_of(ZSTR_VAL(id), ZSTR_LEN(id));
 	RETURN_STRING(handle.text);
 }
@@ -114,9 +114,10 @@ PHP_FUNCTION(coatcheck_session_list)
 	zend_string *label;
 	coat_label_request request;
 
-	if (zend_parse_parameters(ZEND_NUM_ARGS(), "S", &label) == FAILURE) {
-		RETURN_THROWS();
-	}
+	ZEND_PARSE_PARAMETERS_START(1, 1)
+		Z_PARAM_STR(label)
+	ZEND_PARSE_PARAMETERS_END();
+
 	if (coat_forward_to_package(INTERNAL_FUNCTION_PARAM_PASSTHRU, "listSessions")) {
 		return;
 	}
@@ -124,9 +125,9 @@ PHP_FUNCTION(coatcheck_session_list)
 		RETURN_THROWS();
 	}
 	array_init(return_value);
-	for (zend_long left = coat_send_label_request(&request, COAT_LIST); left > 0; left--) {
+	for (zend_long remaining = coat_send_label_request(&request, COAT_LIST); remaining > 0; remaining--) {
 		coat_add_session_row(return_value, request.batch.result);
-		coat_skip(&request.batch.result, 0);
+		coat_skip_value(&request.batch.result, 0);
 	}
 }
 
@@ -135,9 +136,11 @@ PHP_FUNCTION(coatcheck_session_end)
 	zend_string *label, *handle;
 	coat_label_request request;
 
-	if (zend_parse_parameters(ZEND_NUM_ARGS(), "SS", &label, &handle) == FAILURE) {
-		RETURN_THROWS();
-	}
+	ZEND_PARSE_PARAMETERS_START(2, 2)
+		Z_PARAM_STR(label)
+		Z_PARAM_STR(handle)
+	ZEND_PARSE_PARAMETERS_END();
+
 	if (coat_forward_to_package(INTERNAL_FUNCTION_PARAM_PASSTHRU, "endSession")) {
 		return;
 	}
@@ -156,9 +159,10 @@ PHP_FUNCTION(coatcheck_session_end_others)
 	zend_string *label;
 	coat_label_request request;
 
-	if (zend_parse_parameters(ZEND_NUM_ARGS(), "S", &label) == FAILURE) {
-		RETURN_THROWS();
-	}
+	ZEND_PARSE_PARAMETERS_START(1, 1)
+		Z_PARAM_STR(label)
+	ZEND_PARSE_PARAMETERS_END();
+
 	if (coat_forward_to_package(INTERNAL_FUNCTION_PARAM_PASSTHRU, "endOtherSessions")) {
 		return;
 	}
@@ -176,9 +180,10 @@ PHP_FUNCTION(coatcheck_session_end_all)
 	zend_string *label;
 	coat_label_request request;
 
-	if (zend_parse_parameters(ZEND_NUM_ARGS(), "S", &label) == FAILURE) {
-		RETURN_THROWS();
-	}
+	ZEND_PARSE_PARAMETERS_START(1, 1)
+		Z_PARAM_STR(label)
+	ZEND_PARSE_PARAMETERS_END();
+
 	if (coat_forward_to_package(INTERNAL_FUNCTION_PARAM_PASSTHRU, "endAllSessions")) {
 		return;
 	}

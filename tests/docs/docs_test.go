@@ -108,7 +108,7 @@ func sentences(c string) (all []string) {
 func TestEveryWarningOfPHPIsExplained(t *testing.T) {
 	page, count := read(t, "docs/troubleshooting.md"), 0
 	var all strings.Builder
-	for _, file := range []string{"session.c", "session_daemon.c", "client.c", "connection.c", "settings.c", "error.c", "message.c"} {
+	for _, file := range []string{"session.c", "session_client.c", "client.c", "connection.c", "settings.c", "error.c", "message.c"} {
 		for _, sentence := range sentences(read(t, "phpext-shim/"+file)) {
 			all.WriteString(sentence + "\n")
 			if count++; !strings.Contains(page, sentence) {

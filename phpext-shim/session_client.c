@@ -4,8 +4,7 @@
 #include "SAPI.h"
 #include "ext/hash/php_hash.h"
 
-/* Used when session.gc_maxlifetime is 0 or less, because the session would expire before it is
- * read. This is PHP's default. */
+/* PHP's default, used if session.gc_maxlifetime is not positive. */
 #define COAT_DEFAULT_LIFETIME_S 1440
 #define COAT_MAX_LIFETIME_S (100 * 365 * 86400LL)
 
@@ -14,15 +13,15 @@ bool coat_is_current(const coat_session *session, zend_string *id)
 	return strcmp(session->id, ZSTR_VAL(id)) == 0;
 }
 
-/* Begins a request about a session. It may wait for a starting daemon as long as for the lock. */
-static coat_buffer *coat_session_request(const coat_session *session, coat_batch *batch, const char *method,
+/* Any session request may wait up to lock_wait for a daemon that is starting. */
+static coat_buffer *coat_begin_session_request(const coat_session *session, coat_batch *batch, const char *method,
 	const char *id, bool with_token, coat_error *err)
 {
 	coat_buffer *out;
 
 	coat_batch_begin(batch, &session->settings, err);
 	batch->wait_ms = session->settings.lock_wait_ms;
-	out = coat_request(batch, method, strlen(method));
+	out = coat_batch_add(batch, method, strlen(method));
 	coat_put_string(out, "id", id, strlen(id));
 	if (session->settings.prefix_length > 0) {
 		coat_put_string(out, "prefix", session->settings.prefix, session->settings.prefix_length);
@@ -31,31 +30,30 @@ static coat_buffer *coat_session_request(const coat_session *session, coat_batch
 	return out;
 }
 
-/* Sends a request about a session. A request for the lock that times out is canceled, so its
- * token needs no release. */
-static bool coat_session_exchange(coat_session *session, coat_batch *batch)
+/* An acquisition that times out is canceled, so its token needs no release. */
+static bool coat_execute_session_request(coat_session *session, coat_batch *batch)
 {
-	coat_exchange(batch);
+	coat_batch_execute(batch);
 	if ((batch->err->kind == COAT_ERROR_TIMEOUT && batch->locks) || batch->err->kind == COAT_ERROR_PROTOCOL) {
-		coat_give_up(session);
+		coat_abandon_token(session);
 	}
 	return batch->err->kind == COAT_ERROR_NONE;
 }
 
-void coat_give_up(coat_session *session)
+void coat_abandon_token(coat_session *session)
 {
-	if (session->token_out && session->pid == coat_pid) {
-		coat_presence_end(&coat_connection_for(session->settings.socket)->presence, COAT_SESSION_LOCK);
-		session->token_out = false;
+	if (session->token_active && session->pid == coat_pid) {
+		coat_liveness_release(&coat_connection_get(session->settings.socket)->liveness, COAT_SESSION_LOCK);
+		session->token_active = false;
 	}
 }
 
-/* Called when the token no longer holds a lock in the daemon. */
-static void coat_lock_is_over(coat_session *session)
+/* Records that the token is known not to hold a lock. */
+static void coat_mark_released(coat_session *session)
 {
-	if (session->token_out) {
-		coat_connection_for(session->settings.socket)->locks &= ~COAT_SESSION_LOCK;
-		coat_give_up(session);
+	if (session->token_active) {
+		coat_connection_get(session->settings.socket)->locks &= ~COAT_SESSION_LOCK;
+		coat_abandon_token(session);
 	}
 }
 
@@ -67,23 +65,39 @@ void coat_set_data(coat_session *session, zend_string *data)
 	session->data = data;
 }
 
-bool coat_ask(coat_session *session, const char *method, const char *id, bool with_token, coat_error *err)
+/* Returns the boolean result of a request. On failure, returns false and sets batch->err. */
+static bool coat_execute_for_bool(coat_session *session, coat_batch *batch, bool releases_lock)
 {
-	coat_value answer;
-	coat_batch batch;
+	coat_value result;
 
-	coat_session_request(session, &batch, method, id, with_token, err);
-	batch.no_bridge = strcmp(method, "session.release") == 0; /* not worth a wait */
-	if (!coat_session_exchange(session, &batch)) {
+	if (!coat_execute_session_request(session, batch)) {
 		return false;
 	}
-	if (with_token) {
-		coat_lock_is_over(session);
+	if (releases_lock) {
+		coat_mark_released(session);
 	}
-	if (!coat_read(&batch.result, &answer) || answer.type != COAT_BOOL) {
-		coat_error_set(err, COAT_ERROR_PROTOCOL, "%s: the response is not a boolean", method);
+	if (!coat_read_value(&batch->result, &result) || result.type != COAT_BOOL) {
+		coat_error_set(batch->err, COAT_ERROR_PROTOCOL, "%s: the response is not a boolean", batch->method);
+		return false;
 	}
-	return err->kind == COAT_ERROR_NONE && answer.number;
+	return result.number;
+}
+
+bool coat_send_exists(coat_session *session, const char *id, coat_error *err)
+{
+	coat_batch batch;
+
+	coat_begin_session_request(session, &batch, "session.exists", id, false, err);
+	return coat_execute_for_bool(session, &batch, false);
+}
+
+bool coat_send_destroy(coat_session *session, const char *id, bool release, coat_error *err)
+{
+	coat_batch batch;
+
+	coat_begin_session_request(session, &batch, "session.destroy", id, release, err);
+	coat_execute_for_bool(session, &batch, release);
+	return err->kind == COAT_ERROR_NONE;
 }
 
 bool coat_confirm_lock(const coat_session *session)
@@ -92,24 +106,27 @@ bool coat_confirm_lock(const coat_session *session)
 	coat_batch batch;
 	coat_error err;
 
-	if (!session->locked || !session->token_out || session->pid != coat_pid) {
+	if (session->lock != COAT_LOCK_GRANTED || !session->token_active || session->pid != coat_pid) {
 		return false;
 	}
-	coat_session_request(session, &batch, "session.is_locked", session->id, true, &err);
-	return coat_exchange(&batch) && coat_read(&batch.result, &is_locked) && is_locked.number;
+	coat_begin_session_request(session, &batch, "session.is_locked", session->id, true, &err);
+	return coat_batch_execute(&batch) && coat_read_value(&batch.result, &is_locked) && is_locked.number;
 }
 
-void coat_release(coat_session *session)
+void coat_release_session_lock(coat_session *session)
 {
+	coat_batch batch;
 	coat_error err;
 
-	if (session->token_out && session->pid == coat_pid) {
-		coat_ask(session, "session.release", session->id, true, &err);
-		coat_give_up(session);
+	if (session->token_active && session->pid == coat_pid) {
+		coat_begin_session_request(session, &batch, "session.release", session->id, true, &err);
+		batch.fail_fast = true; /* a restarted daemon releases abandoned locks itself */
+		coat_execute_for_bool(session, &batch, true);
+		coat_abandon_token(session);
 	}
 }
 
-static bool coat_new_token(coat_session *session)
+static bool coat_generate_token(coat_session *session)
 {
 	unsigned char random[COAT_TOKEN_LENGTH / 2];
 
@@ -122,98 +139,103 @@ static bool coat_new_token(coat_session *session)
 }
 
 /* Other clients see only the script file, because paths and queries can contain secrets. */
-static void coat_put_page(coat_buffer *out)
+static void coat_put_script(coat_buffer *out)
 {
 	const char *script = SG(request_info).path_translated ? SG(request_info).path_translated : "";
 
 	coat_put_string(out, "script", script, MIN(strlen(script), COAT_SCRIPT_MAX));
 }
 
-/* Stores the reason why the lock was not granted, for warnings. */
-static void coat_describe_holder(coat_session *session, coat_cursor answer)
+static void coat_describe_holder(coat_session *session, coat_cursor response)
 {
-	coat_cursor holder = coat_find(answer, "holder");
+	coat_cursor holder = coat_map_find(response, "holder");
 	char sapi[32], script[COAT_SCRIPT_MAX + 1];
 
-	if (!holder.at) {
+	if (!holder.pos) {
 		/* The daemon reports no holder if the lock was released a moment ago. */
 		snprintf(session->holder, sizeof(session->holder), "other requests are ahead in the lock queue");
 		return;
 	}
-	coat_get_text(holder, "sapi", sapi, sizeof(sapi));
-	coat_get_text(holder, "script", script, sizeof(script));
+	coat_map_copy_string(holder, "sapi", sapi, sizeof(sapi));
+	coat_map_copy_string(holder, "script", script, sizeof(script));
 	snprintf(session->holder, sizeof(session->holder), "pid " ZEND_LONG_FMT " (%s, %s) has held the lock for %.1f s",
-		(zend_long)coat_get(holder, "pid", COAT_INT).number, sapi[0] ? sapi : "unknown SAPI",
-		script[0] ? script : "unknown script", (double)coat_get(holder, "held_ms", COAT_INT).number / 1000);
+		(zend_long)coat_map_get(holder, "pid", COAT_INT).number, sapi[0] ? sapi : "unknown SAPI",
+		script[0] ? script : "unknown script", (double)coat_map_get(holder, "held_ms", COAT_INT).number / 1000);
 }
 
-void coat_label_set(coat_label *label, const char *text, size_t length, bool is_new)
+void coat_label_set(coat_label *label, const char *text, size_t length, bool is_dirty)
 {
 	label->length = MIN(length, sizeof(label->text));
 	memcpy(label->text, text, label->length);
-	label->is_new = is_new;
+	label->is_dirty = is_dirty;
 }
 
-static bool coat_take_open(coat_session *session, coat_cursor result)
+static bool coat_handle_open_response(coat_session *session, coat_cursor result)
 {
-	coat_value locked = coat_get(result, "locked", COAT_BOOL), found = coat_get(result, "found", COAT_BOOL);
-	coat_value fence = coat_get(result, "fence", COAT_INT), data = coat_get(result, "data", COAT_STRING);
-	coat_value label = coat_get(result, "label", COAT_STRING);
+	coat_value locked = coat_map_get(result, "locked", COAT_BOOL);
+	coat_value found = coat_map_get(result, "found", COAT_BOOL);
+	coat_value fencing_token = coat_map_get(result, "fence", COAT_INT);
+	coat_value data = coat_map_get(result, "data", COAT_STRING);
+	coat_value label = coat_map_get(result, "label", COAT_STRING);
 
-	if (!locked.type || !found.type || !fence.type || (found.number && !data.type)) {
+	if (!locked.type || !found.type || !fencing_token.type || (found.number && !data.type)) {
 		coat_error_set(
 			&session->err, COAT_ERROR_PROTOCOL, "session.open: the response is missing locked, found, fence or data");
 		return false;
 	}
-	session->locked = locked.number;
 	session->record = found.number ? COAT_RECORD_STORED : COAT_RECORD_MISSING;
-	if (coat_get(result, "ended", COAT_BOOL).number) {
+	if (coat_map_get(result, "ended", COAT_BOOL).number) {
 		session->record = COAT_RECORD_ENDED;
-		session->wants_lock = false;
+		session->lock = COAT_LOCK_NOT_NEEDED;
 	}
-	session->revision = (zend_long)coat_get(result, "revision", COAT_INT).number;
-	session->fence = (zend_long)fence.number;
-	if (!session->locked) {
-		coat_lock_is_over(session);
+	if (locked.number) {
+		session->lock = COAT_LOCK_GRANTED;
 	}
-	if (!session->label.is_new) {
+	session->revision = (zend_long)coat_map_get(result, "revision", COAT_INT).number;
+	session->fencing_token = (zend_long)fencing_token.number;
+	if (session->lock != COAT_LOCK_GRANTED) {
+		coat_mark_released(session);
+	}
+	if (!session->label.is_dirty) {
 		coat_label_set(&session->label, label.bytes, (size_t)label.number, false);
 	}
-	/* This may bail out. */
+	/* The allocation can bail out, so the lock state must be recorded first. */
 	coat_set_data(session, zend_string_init_fast(data.bytes, (size_t)data.number));
-	session->is_read = true;
+	session->is_loaded = true;
 	return true;
 }
 
 bool coat_send_open(coat_session *session, bool lock)
 {
 	const char *policy = coat_lock_failure_name(session->settings.lock_failure);
-	bool was_out = session->token_out, is_open;
-	coat_cursor answer;
+	bool was_active = session->token_active;
+	bool is_open;
+	coat_cursor response;
 	coat_buffer *out;
 	coat_batch batch;
 
-	session->is_read = false;
-	session->wants_lock = lock;
-	session->locked = false;
-	session->token_out = was_out || lock;
-	out = coat_session_request(session, &batch, "session.open", session->id, lock, &session->err);
+	session->is_loaded = false;
+	session->lock = lock ? COAT_LOCK_DENIED : COAT_LOCK_NOT_NEEDED;
+	session->token_active = was_active || lock;
+	out = coat_begin_session_request(session, &batch, "session.open", session->id, lock, &session->err);
 	if (lock) {
 		batch.locks = COAT_SESSION_LOCK;
 		coat_put_int(out, "lease_ms", session->settings.lock_lease_ms);
 		coat_put_int(out, "wait_ms", session->settings.lock_wait_ms);
 		coat_put_string(out, "policy", policy, strlen(policy));
 	}
-	coat_put_page(out);
-	is_open = coat_session_exchange(session, &batch);
-	answer = is_open ? batch.result : session->err.details;
-	if (!is_open && !was_out && !batch.in_doubt && session->err.kind == COAT_ERROR_CONNECTION) {
-		coat_lock_is_over(session); /* nothing was sent */
+	coat_put_script(out);
+	is_open = coat_execute_session_request(session, &batch);
+	response = is_open ? batch.result : session->err.details;
+	if (!is_open && !was_active && !batch.outcome_unknown && session->err.kind == COAT_ERROR_CONNECTION) {
+		coat_mark_released(session); /* nothing was sent */
 	}
-	is_open = is_open && coat_take_open(session, answer);
-	session->waited_ms = (zend_long)coat_get(answer, "waited_ms", COAT_INT).number;
-	if (lock && !session->locked) {
-		coat_describe_holder(session, answer);
+	if (is_open) {
+		is_open = coat_handle_open_response(session, response);
+	}
+	session->waited_ms = (zend_long)coat_map_get(response, "waited_ms", COAT_INT).number;
+	if (lock && session->lock != COAT_LOCK_GRANTED) {
+		coat_describe_holder(session, response);
 	}
 	return is_open;
 }
@@ -221,35 +243,42 @@ bool coat_send_open(coat_session *session, bool lock)
 void coat_set_current(coat_session *session, zend_string *id)
 {
 	if (!coat_is_current(session, id)) {
-		coat_release(session);
+		coat_release_session_lock(session);
 		if (session->id[0]) {
 			coat_label_set(&session->label, "", 0, false);
 		}
 	}
 	snprintf(session->id, sizeof(session->id), "%s", ZSTR_VAL(id));
-	session->is_read = false;
+	session->is_loaded = false;
 }
 
-zend_execute_data *coat_find_call(const char *function)
+zend_execute_data *coat_find_call_frame(const char *function)
 {
-	zend_execute_data *call = EG(current_execute_data);
+	for (zend_execute_data *call = EG(current_execute_data); call; call = call->prev_execute_data) {
+		const zend_function *func = call->func;
 
-	while (call && !(call->func && call->func->type == ZEND_INTERNAL_FUNCTION && call->func->common.function_name &&
-					   strcmp(ZSTR_VAL(call->func->common.function_name), function) == 0)) {
-		call = call->prev_execute_data;
+		if (func && func->type == ZEND_INTERNAL_FUNCTION && func->common.function_name &&
+			strcmp(ZSTR_VAL(func->common.function_name), function) == 0) {
+			return call;
+		}
 	}
-	return call;
+	return NULL;
 }
 
 /* PHP does not tell the save handler about session_start(['read_and_close' => true]). */
 static bool coat_is_read_and_close(void)
 {
-	zend_execute_data *call = coat_find_call("session_start");
-	zval *options = call && ZEND_CALL_NUM_ARGS(call) > 0 ? ZEND_CALL_ARG(call, 1) : NULL;
-	zval *option = options && Z_TYPE_P(options) == IS_ARRAY
-	                   ? zend_hash_str_find(Z_ARRVAL_P(options), ZEND_STRL("read_and_close"))
-	                   : NULL;
+	zend_execute_data *call = coat_find_call_frame("session_start");
+	zval *options, *option;
 
+	if (!call || ZEND_CALL_NUM_ARGS(call) == 0) {
+		return false;
+	}
+	options = ZEND_CALL_ARG(call, 1);
+	if (Z_TYPE_P(options) != IS_ARRAY) {
+		return false;
+	}
+	option = zend_hash_str_find(Z_ARRVAL_P(options), ZEND_STRL("read_and_close"));
 	return option && zend_is_true(option);
 }
 
@@ -259,7 +288,10 @@ bool coat_open_session(coat_session *session, zend_string *id)
 	bool lock = locking == COAT_LOCKING_ON || (locking == COAT_LOCKING_WRITERS && !coat_is_read_and_close());
 
 	coat_set_current(session, id);
-	return (!lock || session->token_out || coat_new_token(session)) && coat_send_open(session, lock);
+	if (lock && !session->token_active && !coat_generate_token(session)) {
+		return false;
+	}
+	return coat_send_open(session, lock);
 }
 
 static int64_t coat_ttl_ms(zend_long maxlifetime)
@@ -285,7 +317,7 @@ static const char *coat_conflict_policy(const coat_session *session)
 	if (session->settings.session_locking == COAT_LOCKING_OFF) {
 		return "overwrite";
 	}
-	if (session->settings.merge_keys[0] && !session->label.is_new && (session->locked || !session->wants_lock)) {
+	if (session->settings.merge_keys[0] && !session->label.is_dirty && session->lock != COAT_LOCK_DENIED) {
 		return "merge";
 	}
 	return "reject";
@@ -297,20 +329,20 @@ typedef struct {
 	bool release;
 	bool is_touch;
 	/* Also send what the daemon rarely needs: the data of a touch, or the base of a merge. */
-	bool is_complete;
+	bool full_payload;
 } coat_commit;
 
 static void coat_put_commit(coat_buffer *out, const coat_session *session, const coat_commit *commit)
 {
 	const char *policy = coat_conflict_policy(session);
 
-	coat_put_int(out, "fence", session->fence);
-	if (!commit->is_touch || commit->is_complete) {
+	coat_put_int(out, "fence", session->fencing_token);
+	if (!commit->is_touch || commit->full_payload) {
 		coat_put_string(out, "data", ZSTR_VAL(commit->data), ZSTR_LEN(commit->data));
 	}
 	coat_put_flag(out, "touch", commit->is_touch);
 	coat_put_int(out, "ttl_ms", coat_ttl_ms(commit->maxlifetime));
-	coat_put_flag(out, "release", commit->release && session->locked);
+	coat_put_flag(out, "release", commit->release && session->lock == COAT_LOCK_GRANTED);
 	if (session->revision != 0) {
 		coat_put_int(out, "revision", session->revision);
 	}
@@ -320,7 +352,7 @@ static void coat_put_commit(coat_buffer *out, const coat_session *session, const
 	/* The label belongs to the data: overwriting a concurrent write restores both. */
 	coat_put_string(out, "label", session->label.text, session->label.length);
 	coat_put_string(out, "on_conflict", policy, strlen(policy));
-	if (commit->is_complete) {
+	if (commit->full_payload) {
 		const char *format = zend_ini_string(ZEND_STRL("session.serialize_handler"), 0);
 
 		coat_put_string(out, "base", ZSTR_VAL(session->data), ZSTR_LEN(session->data));
@@ -329,25 +361,26 @@ static void coat_put_commit(coat_buffer *out, const coat_session *session, const
 	}
 }
 
-/* Returns true if the commit was stored. If it returns false without setting err, the daemon needs
- * a complete commit. */
+/* Returns whether the commit was stored. False without an error means that the daemon needs the
+ * full payload. */
 static bool coat_try_commit(coat_session *session, const coat_commit *commit, coat_error *err)
 {
 	coat_batch batch;
-	coat_buffer *out = coat_session_request(session, &batch, "session.commit", session->id, session->locked, err);
+	coat_buffer *out = coat_begin_session_request(
+		session, &batch, "session.commit", session->id, session->lock == COAT_LOCK_GRANTED, err);
 	coat_value stored;
 
-	batch.must_arrive = true;
+	batch.force_send = true;
 	coat_put_commit(out, session, commit);
-	if (!coat_session_exchange(session, &batch)) {
+	if (!coat_execute_session_request(session, &batch)) {
 		return false;
 	}
-	stored = coat_get(batch.result, "stored", COAT_BOOL);
+	stored = coat_map_get(batch.result, "stored", COAT_BOOL);
 	if (!stored.type) {
 		coat_error_set(err, COAT_ERROR_PROTOCOL, "session.commit: the response has no stored field");
 	}
 	if (stored.number) {
-		session->revision = (zend_long)coat_get(batch.result, "revision", COAT_INT).number;
+		session->revision = (zend_long)coat_map_get(batch.result, "revision", COAT_INT).number;
 	}
 	return stored.number;
 }
@@ -360,22 +393,22 @@ bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlif
 	if (session->record == COAT_RECORD_ISSUED) {
 		session->record = COAT_RECORD_MISSING; /* close must not retry a failed write */
 	}
-	commit.is_touch = coat_is_unchanged(session, data) && !session->label.is_new;
-	commit.is_complete = commit.is_touch && session->record == COAT_RECORD_MISSING;
+	commit.is_touch = coat_is_unchanged(session, data) && !session->label.is_dirty;
+	commit.full_payload = commit.is_touch && session->record == COAT_RECORD_MISSING;
 	if (session->record == COAT_RECORD_COPIED) {
 		session->record = COAT_RECORD_STORED; /* the copy stays if this write fails */
 	}
 	stored = coat_try_commit(session, &commit, err);
 	if (!stored && err->kind == COAT_ERROR_NONE) {
-		commit.is_complete = true;
+		commit.full_payload = true;
 		stored = coat_try_commit(session, &commit, err);
 	}
 	if (release && (stored || err->kind == COAT_ERROR_REFUSED)) {
-		coat_lock_is_over(session);
+		coat_mark_released(session);
 	}
 	if (stored) {
 		session->record = COAT_RECORD_STORED;
-		session->label.is_new = false;
+		session->label.is_dirty = false;
 		coat_set_data(session, zend_string_copy(data));
 	} else if (err->kind == COAT_ERROR_NONE) {
 		coat_error_set(err, COAT_ERROR_INTERNAL, "the daemon did not store the session");
@@ -386,31 +419,32 @@ bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlif
 bool coat_send_regenerate(coat_session *session, zend_string *new_id, zend_long maxlifetime, coat_error *err)
 {
 	coat_batch batch;
-	coat_buffer *out = coat_session_request(session, &batch, "session.regenerate", session->id, session->locked, err);
-	coat_value fence;
+	coat_buffer *out = coat_begin_session_request(
+		session, &batch, "session.regenerate", session->id, session->lock == COAT_LOCK_GRANTED, err);
+	coat_value fencing_token;
 
 	coat_put_string(out, "new_id", ZSTR_VAL(new_id), ZSTR_LEN(new_id));
-	coat_put_int(out, "fence", session->fence);
+	coat_put_int(out, "fence", session->fencing_token);
 	coat_put_int(out, "revision", session->revision);
 	coat_put_int(out, "ttl_ms", coat_ttl_ms(maxlifetime));
 	coat_put_flag(out, "keep_old", session->regeneration == COAT_REGENERATE_COPY);
 	coat_put_flag(out, "empty", session->regeneration == COAT_REGENERATE_DISCARD);
-	if (session->locked) {
+	if (session->lock == COAT_LOCK_GRANTED) {
 		batch.locks = COAT_SESSION_LOCK;
-		session->token_out = true;
+		session->token_active = true;
 		coat_put_int(out, "lease_ms", session->settings.lock_lease_ms);
 	}
-	if (!coat_session_exchange(session, &batch)) {
+	if (!coat_execute_session_request(session, &batch)) {
 		return false;
 	}
-	fence = coat_get(batch.result, "fence", COAT_INT);
-	if (!fence.type) {
+	fencing_token = coat_map_get(batch.result, "fence", COAT_INT);
+	if (!fencing_token.type) {
 		coat_error_set(err, COAT_ERROR_PROTOCOL, "session.regenerate: the response has no fencing token");
 		return false;
 	}
 	snprintf(session->id, sizeof(session->id), "%s", ZSTR_VAL(new_id));
-	session->fence = (zend_long)fence.number;
-	session->revision = (zend_long)coat_get(batch.result, "revision", COAT_INT).number;
+	session->fencing_token = (zend_long)fencing_token.number;
+	session->revision = (zend_long)coat_map_get(batch.result, "revision", COAT_INT).number;
 	session->record = COAT_RECORD_COPIED;
 	if (session->regeneration == COAT_REGENERATE_DISCARD) {
 		coat_set_data(session, ZSTR_EMPTY_ALLOC());

@@ -1,0 +1,113 @@
+#include "liveness.h"
+#include <fcntl.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+void coat_liveness_init(coat_liveness *liveness)
+{
+	*liveness = (coat_liveness){.fd = -1, .received_fd = -1};
+}
+
+static void coat_close_fd(int *fd)
+{
+	if (*fd >= 0) {
+		close(*fd);
+	}
+	*fd = -1;
+}
+
+ssize_t coat_liveness_recv(coat_liveness *liveness, int socket, void *bytes, size_t size, int flags)
+{
+	union {
+		struct cmsghdr header;
+		char bytes[CMSG_SPACE(sizeof(int))];
+	} control;
+	struct iovec iov = {bytes, size};
+	struct msghdr message = {
+		.msg_iov = &iov,
+		.msg_iovlen = 1,
+		.msg_control = &control,
+		.msg_controllen = CMSG_LEN(sizeof(int)), /* CMSG_SPACE would admit a second descriptor */
+	};
+	ssize_t received = recvmsg(socket, &message, MSG_CMSG_CLOEXEC | flags);
+	struct cmsghdr *header = received > 0 ? CMSG_FIRSTHDR(&message) : NULL;
+
+	if (header && header->cmsg_level == SOL_SOCKET && header->cmsg_type == SCM_RIGHTS) {
+		coat_close_fd(&liveness->received_fd);
+		memcpy(&liveness->received_fd, CMSG_DATA(header), sizeof(int));
+	}
+	return received;
+}
+
+static bool coat_set_byte_lock(const coat_liveness *liveness, short type)
+{
+	struct flock byte = {.l_type = type, .l_whence = SEEK_SET, .l_start = liveness->offset, .l_len = 1};
+
+	return fcntl(liveness->fd, F_OFD_SETLK, &byte) == 0;
+}
+
+static bool coat_lock_byte_if_needed(coat_liveness *liveness)
+{
+	if (liveness->fd < 0 || !liveness->locks || liveness->state != COAT_LIVENESS_UNLOCKED) {
+		return true;
+	}
+	if (!coat_set_byte_lock(liveness, F_RDLCK)) {
+		coat_close_fd(&liveness->fd);
+		liveness->state = COAT_LIVENESS_DISABLED;
+		return false;
+	}
+	liveness->state = COAT_LIVENESS_LOCKED;
+	return true;
+}
+
+static void coat_mark_unlocked(coat_liveness *liveness)
+{
+	if (liveness->state == COAT_LIVENESS_LOCKED) {
+		liveness->state = COAT_LIVENESS_UNLOCKED;
+	}
+}
+
+bool coat_liveness_adopt(coat_liveness *liveness, int64_t offset)
+{
+	int previous_fd = liveness->fd;
+	bool succeeded;
+
+	liveness->fd = liveness->received_fd;
+	liveness->received_fd = -1;
+	liveness->offset = offset;
+	coat_mark_unlocked(liveness);
+	if (offset <= 0) {
+		coat_close_fd(&liveness->fd);
+	}
+	succeeded = coat_lock_byte_if_needed(liveness);
+	coat_close_fd(&previous_fd); /* only now, so that the byte is never left unlocked */
+	if (offset != 0 && liveness->fd < 0) {
+		liveness->state = COAT_LIVENESS_DISABLED;
+		return false;
+	}
+	return succeeded;
+}
+
+bool coat_liveness_acquire(coat_liveness *liveness, unsigned locks)
+{
+	liveness->locks |= locks;
+	return coat_lock_byte_if_needed(liveness);
+}
+
+void coat_liveness_release(coat_liveness *liveness, unsigned locks)
+{
+	liveness->locks &= ~locks;
+	if (!liveness->locks && liveness->state == COAT_LIVENESS_LOCKED) {
+		coat_set_byte_lock(liveness, F_UNLCK);
+		coat_mark_unlocked(liveness);
+	}
+}
+
+void coat_liveness_close(coat_liveness *liveness)
+{
+	coat_close_fd(&liveness->fd);
+	coat_close_fd(&liveness->received_fd);
+	liveness->offset = 0;
+	liveness->locks = 0;
+	coat_mark_unlocked(liveness);
+}

@@ -27,7 +27,7 @@ done < <(grep -rHoE --include='*_test.go' '^func Fuzz[A-Za-z0-9_]+' "${directori
 if [[ -f phpext-shim/modules/coatcheck.so && $# -eq 0 ]]; then
     export COATCHECK_FUZZ_ROUNDS=20000 COATCHECK_FUZZ_SEED=${COATCHECK_FUZZ_SEED:-$RANDOM}
     printf 'the extension, %d corrupted responses, COATCHECK_FUZZ_SEED=%d\n' "$COATCHECK_FUZZ_ROUNDS" "$COATCHECK_FUZZ_SEED"
-    phpext-shim/test.sh random_replies_do_no_harm.phpt
+    phpext-shim/test.sh client_fuzz_responses.phpt
     targets=$((targets + 1))
 fi
 

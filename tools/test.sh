@@ -16,14 +16,14 @@ readonly LONG_SUITES=(fuzz all-memory)
 # Tests that transfer memory ownership between PHP, the extension and the persistent connection, or
 # that abort a request.
 readonly VALGRIND_TESTS=(
-    call_refuses_what_cannot_be_sent closed_in_the_middle_of_a_reply daemon_killed_in_the_middle
-    data_of_every_size_and_byte every_ending_writes_and_releases
-    end_of_a_request forked_child_leaves_its_parents_session_alone
-    kv_functions kv_functions_throw nonsense_from_the_daemon_closes_the_connection
-    pipeline_keeps_keys_and_order random_replies_do_no_harm regenerate_id_moves_data_and_lock
-    save_path_carries_socket_and_settings session_above_the_frame_limit
-    session_reset_releases_its_own_lock start_after_a_wrapped_read_threw
-    upload_progress_leaves_no_lock writes_through_a_handler_object
+    call_invalid_arguments client_retry_idempotent session_daemon_killed
+    session_binary_data shutdown_writes_session
+    shutdown_end_request fork_session_ownership
+    kv_functions kv_errors client_malformed_responses
+    pipeline client_fuzz_responses session_regenerate_id
+    session_save_path session_too_large
+    session_reset session_start_after_exception
+    session_upload_progress session_write_other_id
 )
 
 # The cluster simulation is single-threaded and ten times slower under the race detector, so only

@@ -1,13 +1,8 @@
 <?php
 /*
- * A daemon that does as a test tells it: for what the real one never does (garbage, silence, half an
- * answer) and for seeing what the extension sends.
- *
- *     $fake = new FakeDaemon(fn (array $request) => FakeDaemon::result($request, true));
- *
- * The callable gets each request but hello as [0, id, method, params] and returns the bytes to
- * answer, "" for none, or null to close the connection. It runs in a child process; what it and the
- * extension say is written down and read back with methods() and messages().
+ * A scriptable daemon for injecting faults and recording requests. It runs in a child process. The
+ * handler receives every request except hello as [0, id, method, params], and returns the bytes to
+ * send, "" to send nothing, or null to disconnect.
  */
 
 require_once __DIR__ . '/support.inc';
@@ -20,17 +15,17 @@ final class FakeDaemon
     private string $record;
     private int $pid;
 
-    /** @param array|Closure $hello the answer to hello, or a function that returns it; null: close */
-    public function __construct(callable $answer, private array|Closure $hello = self::HELLO)
+    /** @param array|Closure $hello the handshake result; a closure may return null to disconnect */
+    public function __construct(callable $handler, private array|Closure $hello = self::HELLO)
     {
         static $count = 0;
-        $this->socket = scratch_folder() . '/fake-' . ++$count . '.sock';
+        $this->socket = temp_dir() . '/fake-' . ++$count . '.sock';
         $this->record = $this->socket . '.record';
         touch($this->record);
         $server = stream_socket_server("unix://$this->socket", $code, $message);
-        $this->pid = in_child(fn () => $this->serve($server, $answer));
+        $this->pid = fork_child(fn () => $this->serve($server, $handler));
         fclose($server);
-        at_end(fn () => $this->kill());
+        register_cleanup(fn () => $this->kill());
         ini_set('coatcheck.socket', $this->socket);
     }
 
@@ -41,11 +36,12 @@ final class FakeDaemon
 
     public static function error(array $request, string $code, string $message, array $details = []): string
     {
-        return pack('N', strlen($body = "\x94\x01" . Wire::pack($request[1]) . "\x93" . Wire::pack($code) .
-            Wire::pack($message) . ($details === [] ? "\x80" : Wire::pack($details)) . "\xc0")) . $body;
+        $body = "\x94\x01" . Wire::pack($request[1]) . "\x93" . Wire::pack($code) .
+            Wire::pack($message) . ($details === [] ? "\x80" : Wire::pack($details)) . "\xc0";
+        return pack('N', strlen($body)) . $body;
     }
 
-    /** Answers as the real daemon does when nothing is the matter and nothing is stored. */
+    /** Responds like a healthy daemon with an empty store. */
     public static function session(array $request): string
     {
         return self::result($request, match ($request[2]) {
@@ -65,24 +61,24 @@ final class FakeDaemon
         }
     }
 
-    /** Waits until every connection has ended. */
+    /** Waits until all connections are closed. */
     public function awaitClose(): self
     {
         $is_closed = function (): bool {
             $count = array_count_values($this->methods());
             return ($count['close'] ?? 0) === ($count['connect'] ?? 0);
         };
-        wait_until($is_closed, fn () => 'the last connection to end after ' . implode(' ', $this->methods()));
+        wait_until($is_closed, fn () => 'the last connection to close after ' . implode(' ', $this->methods()));
         return $this;
     }
 
-    /** What arrived so far: messages, and the words "connect" and "close". */
+    /** Returns the received messages, interleaved with "connect" and "close" events. */
     public function messages(): array
     {
         return array_map(fn ($line) => unserialize(base64_decode($line)), file($this->record, FILE_IGNORE_NEW_LINES));
     }
 
-    /** The methods that arrived so far, in order, with "connect" and "close". */
+    /** Like messages(), but with method names only. */
     public function methods(): array
     {
         return array_map(
@@ -91,7 +87,7 @@ final class FakeDaemon
         );
     }
 
-    /** The frames that arrived so far, length and all; hello is among them. */
+    /** Returns the raw frames, including length prefixes, with hello first. */
     public function frames(): array
     {
         $hex = file($this->record . '.frames', FILE_IGNORE_NEW_LINES);
@@ -100,19 +96,19 @@ final class FakeDaemon
         return $frames;
     }
 
-    /** The parameters of each request of a method. */
+    /** Returns the parameters of every request for $method. */
     public function params(string $method): array
     {
-        $of = array_filter($this->messages(), fn ($message) => is_array($message) && $message[2] === $method);
-        return array_column($of, 3);
+        $requests = array_filter($this->messages(), fn ($message) => is_array($message) && $message[2] === $method);
+        return array_column($requests, 3);
     }
 
-    private function write(mixed $message): void
+    private function recordMessage(mixed $message): void
     {
         file_put_contents($this->record, base64_encode(serialize($message)) . "\n", FILE_APPEND);
     }
 
-    private function serve($server, callable $answer): void
+    private function serve($server, callable $handler): void
     {
         $clients = [];
         while (true) {
@@ -122,18 +118,18 @@ final class FakeDaemon
             foreach ($ready as $stream) {
                 if ($stream === $server) {
                     $clients[] = stream_socket_accept($server);
-                    $this->write('connect');
-                } elseif (!$this->answer($stream, $answer)) {
+                    $this->recordMessage('connect');
+                } elseif (!$this->handleRequests($stream, $handler)) {
                     fclose($stream);
                     $clients = array_filter($clients, is_resource(...));
-                    $this->write('close');
+                    $this->recordMessage('close');
                 }
             }
         }
     }
 
-    /** False when the connection is over. */
-    private function answer($stream, callable $answer): bool
+    /** Returns false if the connection should be closed. */
+    private function handleRequests($stream, callable $handler): bool
     {
         do {
             $frame = Wire::readFrame($stream);
@@ -142,7 +138,7 @@ final class FakeDaemon
             }
             file_put_contents("$this->record.frames", bin2hex(pack('N', strlen($frame)) . $frame) . "\n", FILE_APPEND);
             $message = Wire::unpack($frame);
-            $this->write($message);
+            $this->recordMessage($message);
             if ($message[0] === 2) {
                 continue;
             }
@@ -150,7 +146,7 @@ final class FakeDaemon
                 $hello = $this->hello instanceof Closure ? ($this->hello)() : $this->hello;
                 $bytes = $hello === null ? null : self::result($message, $hello);
             } else {
-                $bytes = $answer($message);
+                $bytes = $handler($message);
             }
             if ($bytes === null) {
                 return false;

@@ -1,72 +1,71 @@
 <?php
 /*
- * What the tests share: a real daemon of their own, other PHP processes, and a few looks at this one.
- * Everything that is started here ends with the test.
+ * Shared fixtures. Every process started here is stopped when the test exits.
  */
 
 // Output before session_start() would make it fail.
 ob_start();
 
 /*
- * Time limits. Valgrind and a busy machine may make any step here a hundred times slower, so no
- * test that passes comes near a limit. test.sh says how long a test may wait in vain. The extension
- * waits as long, and a test that is about one of its limits sets that one.
+ * A passing test never reaches TIMEOUT_S (set by test.sh), even under Valgrind or heavy load.
+ * SHORT_TIMEOUT_MS is for timeouts that a test waits out, but that a healthy daemon must meet.
  */
-define('PATIENCE_S', (int) getenv('COATCHECK_TEST_PATIENCE_S'));
-if (!defined('IS_WORKER')) { // a worker is started with its settings
-    ini_set('coatcheck.timeout_ms', (string) (PATIENCE_S * 1000));
-    ini_set('coatcheck.lock_wait', (string) PATIENCE_S);
-    ini_set('coatcheck.lock_lease', (string) PATIENCE_S);
+define('TIMEOUT_S', (int) getenv('COATCHECK_TEST_TIMEOUT_S'));
+define('SHORT_TIMEOUT_MS', intdiv(TIMEOUT_S * 1000, 30));
+if (!defined('IS_WORKER')) { // workers get their settings on the command line
+    ini_set('coatcheck.timeout_ms', (string) (TIMEOUT_S * 1000));
+    ini_set('coatcheck.lock_wait', (string) TIMEOUT_S);
+    ini_set('coatcheck.lock_lease', (string) TIMEOUT_S);
 }
 
-/** Says "at once" unless the run took as long as one of the extension's limits. */
-function at_once(callable $run): string
+/** Returns "no timeout" if $run finishes within TIMEOUT_S, otherwise its duration. */
+function check_no_timeout(callable $run): string
 {
-    $took = milliseconds($run);
-    return $took < PATIENCE_S * 1000 ? 'at once' : "after $took ms";
+    $elapsed = measure_ms($run);
+    return $elapsed < TIMEOUT_S * 1000 ? 'no timeout' : "after $elapsed ms";
 }
 
-/** Waits for a condition; a test that waits in vain says for what. */
-function wait_until(callable $condition, string|Closure $what): void
+/** Polls $condition, and fails the test after TIMEOUT_S. */
+function wait_until(callable $condition, string|Closure $description): void
 {
-    $limit = microtime(true) + PATIENCE_S;
+    $deadline = microtime(true) + TIMEOUT_S;
     while (!$condition()) {
-        if (microtime(true) > $limit) {
-            exit("waited in vain for " . (is_string($what) ? $what : $what()) . "\n");
+        if (microtime(true) > $deadline) {
+            exit("timed out waiting for " . (is_string($description) ? $description : $description()) . "\n");
         }
         usleep(2000);
     }
 }
 
-/** A folder that vanishes with the process that made it. */
-function scratch_folder(): string
+/** Returns a directory that is removed when this process exits. */
+function temp_dir(): string
 {
-    static $folder = null;
-    if ($folder === null) {
-        $folder = sys_get_temp_dir() . '/coatcheck-phpt-' . getmypid() . '-' . bin2hex(random_bytes(4));
-        mkdir($folder, 0755);
-        at_end(fn () => shell_exec('rm -rf ' . escapeshellarg($folder)));
+    static $directory = null;
+    if ($directory === null) {
+        $directory = sys_get_temp_dir() . '/coatcheck-phpt-' . getmypid() . '-' . bin2hex(random_bytes(4));
+        mkdir($directory, 0755);
+        register_cleanup(fn () => shell_exec('rm -rf ' . escapeshellarg($directory)));
     }
-    return $folder;
+    return $directory;
 }
 
-/** Runs at the end of this process, the last one first, but not in its forked children. */
-function at_end(callable $tidy): void
+/** Registers a cleanup callback. Callbacks run in reverse order, and not in forked children. */
+function register_cleanup(callable $cleanup): void
 {
-    static $all = [];
-    if ($all === []) {
+    static $callbacks = [];
+    if ($callbacks === []) {
         $pid = getmypid();
-        register_shutdown_function(function () use ($pid, &$all) {
-            while (getmypid() === $pid && $all !== []) {
-                array_pop($all)();
+        register_shutdown_function(function () use ($pid, &$callbacks) {
+            while (getmypid() === $pid && $callbacks !== []) {
+                array_pop($callbacks)();
             }
         });
     }
-    $all[] = $tidy;
+    $callbacks[] = $cleanup;
 }
 
-/** Runs a callable in a forked child and returns its pid. The child ends without PHP's shutdown. */
-function in_child(callable $run): int
+/** Runs $run in a forked child, which skips PHP's shutdown. Returns the child's PID. */
+function fork_child(callable $run): int
 {
     $pid = pcntl_fork();
     if ($pid === 0) {
@@ -74,19 +73,18 @@ function in_child(callable $run): int
         while (ob_get_level() > 0) {
             ob_end_flush();
         }
-        vanish();
+        kill_self();
     }
     return $pid;
 }
 
-/** Ends this process as kill -9 does. */
-function vanish(): never
+function kill_self(): never
 {
     posix_kill(getmypid(), SIGKILL);
     exit;
 }
 
-/** The real daemon, on a socket of its own. */
+/** A real daemon on a private socket. */
 final class Daemon
 {
     public readonly string $socket;
@@ -98,25 +96,25 @@ final class Daemon
     /** @param array<string, string> $settings COATCHECK_* variables without the prefix */
     public function __construct(array $settings = [], bool $durable = false)
     {
-        $this->socket = scratch_folder() . '/daemon.sock';
+        $this->socket = temp_dir() . '/daemon.sock';
         $this->command = [getenv('COATCHECK_DAEMON'), 'serve', '--socket', $this->socket, '--log-level', 'error'];
         if ($durable) {
-            array_push($this->command, '--data', scratch_folder() . '/data');
+            array_push($this->command, '--data', temp_dir() . '/data');
         }
-        $settings += ['LIMITS_MESSAGE_TIMEOUT' => PATIENCE_S . 's']; // of a slow client of ours
+        $settings += ['LIMITS_MESSAGE_TIMEOUT' => TIMEOUT_S . 's']; // tolerate slow clients
         $this->environment = getenv();
         foreach ($settings as $name => $value) {
             $this->environment["COATCHECK_$name"] = $value;
         }
         $this->start();
-        at_end(fn () => $this->kill());
+        register_cleanup(fn () => $this->kill());
         ini_set('coatcheck.socket', $this->socket);
     }
 
     public function start(): void
     {
-        $this->open($this->command);
-        wait_until($this->answers(...), fn () => "the daemon to answer; its log:\n" . $this->log());
+        $this->spawn($this->command);
+        wait_until($this->isReady(...), fn () => "the daemon to become ready; log:\n" . $this->log());
     }
 
     public function pid(): int
@@ -124,20 +122,20 @@ final class Daemon
         return proc_get_status($this->process)['pid'];
     }
 
-    /** Ends it at once, as kill -9 and a crash do. */
+    /** Simulates a crash. */
     public function kill(): void
     {
-        $this->end(SIGKILL);
+        $this->terminate(SIGKILL);
     }
 
-    /** Ends it in order. */
+    /** Shuts down gracefully. */
     public function stop(): void
     {
-        $this->end(SIGTERM);
+        $this->terminate(SIGTERM);
     }
 
-    /** It accepts connections (the kernel does) and answers nothing. */
-    public function hang(): void
+    /** Simulates a hang. The kernel still accepts connections. */
+    public function suspend(): void
     {
         proc_terminate($this->process, SIGSTOP);
         $pid = $this->pid();
@@ -149,31 +147,31 @@ final class Daemon
         proc_terminate($this->process, SIGCONT);
     }
 
-    /** Asked over a connection of its own, so that the one under test is left alone. */
+    /** Uses a separate connection, to avoid disturbing the one under test. */
     public function status(): array
     {
-        return Peer::ask($this->socket, 'server.status');
+        return RawClient::call($this->socket, 'server.status');
     }
 
-    public function locks(): int
+    public function countLocks(): int
     {
         return $this->status()['locks'];
     }
 
     public function log(): string
     {
-        return file_get_contents(scratch_folder() . '/daemon.log');
+        return file_get_contents(temp_dir() . '/daemon.log');
     }
 
-    /** Starts in a while, so that something can go on meanwhile. */
-    public function startLater(float $seconds): void
+    /** Returns immediately and starts the daemon after a delay. */
+    public function startAfter(float $seconds): void
     {
-        $this->open(['/bin/sh', '-c', "sleep $seconds; exec \"\$0\" \"\$@\"", ...$this->command]);
+        $this->spawn(['/bin/sh', '-c', "sleep $seconds; exec \"\$0\" \"\$@\"", ...$this->command]);
     }
 
-    private function open(array $command): void
+    private function spawn(array $command): void
     {
-        $log = ['file', scratch_folder() . '/daemon.log', 'a'];
+        $log = ['file', temp_dir() . '/daemon.log', 'a'];
         $this->process = proc_open($command, [['file', '/dev/null', 'r'], $log, $log], $pipes, null, $this->environment);
     }
 
@@ -182,75 +180,74 @@ final class Daemon
         return array_map(fn ($file) => preg_replace('/.*\) (.).*/s', '$1', file_get_contents($file)), glob("/proc/$pid/task/*/stat"));
     }
 
-    private function answers(): bool
+    private function isReady(): bool
     {
         try {
-            return Peer::ask($this->socket, 'session.exists', ['id' => 'ready']) === false;
+            return RawClient::call($this->socket, 'session.exists', ['id' => 'ready']) === false;
         } catch (RuntimeException) {
             return false;
         }
     }
 
-    private function end(int $signal): void
+    private function terminate(int $signal): void
     {
         if ($this->process !== null) {
             proc_terminate($this->process, $signal);
             $pid = $this->pid();
-            wait_until(fn () => !proc_get_status($this->process)['running'], "daemon $pid to end");
+            wait_until(fn () => !proc_get_status($this->process)['running'], "daemon $pid to exit");
             proc_close($this->process);
             $this->process = null;
         }
     }
 }
 
-/** A client in PHP, as independent of the extension as can be. */
-final class Peer
+/** A minimal client that does not depend on the extension. */
+final class RawClient
 {
-    public static function ask(string $socket, string $method, array $params = []): mixed
+    public static function call(string $socket, string $method, array $params = []): mixed
     {
-        $stream = @stream_socket_client("unix://$socket", $code, $message, PATIENCE_S);
+        $stream = @stream_socket_client("unix://$socket", $code, $message, TIMEOUT_S);
         if ($stream === false) {
-            throw new RuntimeException("no connection: $message");
+            throw new RuntimeException("failed to connect: $message");
         }
         $hello = ['version' => 1, 'client' => 'phpt', 'pid' => getmypid(), 'sapi' => 'cli'];
         fwrite($stream, Wire::frame([0, 1, 'hello', $hello]) . Wire::frame([0, 2, $method, $params]));
         do {
-            $reply = Wire::read($stream);
-        } while ($reply !== null && $reply[1] !== 2);
+            $response = Wire::read($stream);
+        } while ($response !== null && $response[1] !== 2);
         fclose($stream);
-        if ($reply === null || $reply[2] !== null) {
-            throw new RuntimeException('no good answer: ' . json_encode($reply));
+        if ($response === null || $response[2] !== null) {
+            throw new RuntimeException('request failed: ' . json_encode($response));
         }
-        return $reply[3];
+        return $response[3];
     }
 }
 
-/** Another PHP process with the extension, talked to by lines. */
+/** A PHP subprocess with the extension loaded, controlled through stdin and stdout. */
 final class Worker
 {
     /** @var resource */
     private $process;
     private array $pipes = [];
 
-    /** @param string $code what follows "<?php" and the set-up of sessions */
+    /** @param string $code PHP code without the opening tag */
     public function __construct(string $code, array $ini = [])
     {
         static $count = 0;
-        $file = scratch_folder() . '/worker-' . ++$count . '.php';
+        $file = temp_dir() . '/worker-' . ++$count . '.php';
         file_put_contents($file, '<?php const IS_WORKER = true; require ' . var_export(__FILE__, true) . ";\n" . $code);
         $command = php_command($ini);
         $command[] = $file;
         $this->process = proc_open($command, [['pipe', 'r'], ['pipe', 'w'], STDERR], $this->pipes);
     }
 
-    /** Waits for its next line. */
-    public function line(): string
+    public function readLine(): string
     {
         return rtrim((string) fgets($this->pipes[1]), "\n");
     }
 
-    /** Lets it go on from pause(). */
-    public function go(): void
+    /** Unblocks pause() in the worker. */
+    public function resume(): void
     {
         fwrite($this->pipes[0], "go\n");
     }
@@ -258,20 +255,20 @@ final class Worker
     public function kill(): void
     {
         proc_terminate($this->process, SIGKILL);
-        $this->rest();
+        $this->wait();
     }
 
-    /** Everything that it still says until it has ended. */
-    public function rest(): string
+    /** Waits for the worker to exit and returns its remaining output. */
+    public function wait(): string
     {
-        $rest = stream_get_contents($this->pipes[1]);
+        $output = stream_get_contents($this->pipes[1]);
         array_map('fclose', $this->pipes);
         proc_close($this->process);
-        return $rest;
+        return $output;
     }
 }
 
-/** The command line of another PHP with the extension and these settings. */
+/** Builds the command line for a PHP subprocess. */
 function php_command(array $ini = []): array
 {
     $ini += ini_for_sessions() + ['display_errors' => '1', 'html_errors' => '0', 'error_log' => '/dev/stdout'];
@@ -290,49 +287,49 @@ final class WebServer
 {
     private int $port;
 
-    /** @param array<string, string> $pages code after "<?php" by file name */
-    public function __construct(array $pages, array $ini = [])
+    /** @param array<string, string> $scripts PHP code without the opening tag, by file name */
+    public function __construct(array $scripts, array $ini = [])
     {
-        mkdir($root = scratch_folder() . '/www');
-        foreach ($pages as $name => $code) {
+        mkdir($root = temp_dir() . '/www');
+        foreach ($scripts as $name => $code) {
             file_put_contents("$root/$name", "<?php $code");
         }
         $probe = stream_socket_server('tcp://127.0.0.1:0');
         $this->port = (int) substr(strrchr(stream_socket_get_name($probe, false), ':'), 1);
         fclose($probe);
-        $log = ['file', scratch_folder() . '/www.log', 'a'];
+        $log = ['file', temp_dir() . '/www.log', 'a'];
         $command = [...php_command($ini), '-S', "127.0.0.1:$this->port", '-t', $root];
         $process = proc_open($command, [['file', '/dev/null', 'r'], $log, $log], $pipes);
-        at_end(function () use ($process) {
+        register_cleanup(function () use ($process) {
             proc_terminate($process, SIGKILL);
             proc_close($process);
         });
         wait_until(fn () => is_resource(@stream_socket_client("tcp://127.0.0.1:$this->port")), 'the web server');
     }
 
-    /** The body of the answer to a request. */
+    /** Sends a request and returns the response body. */
     public function request(string $path, string $headers = '', string $body = ''): string
     {
-        $stream = stream_socket_client("tcp://127.0.0.1:$this->port", $code, $message, PATIENCE_S);
+        $stream = stream_socket_client("tcp://127.0.0.1:$this->port", $code, $message, TIMEOUT_S);
         $method = $body === '' ? 'GET' : 'POST';
         fwrite($stream, "$method $path HTTP/1.0\r\nContent-Length: " . strlen($body) . "\r\n$headers\r\n$body");
         return explode("\r\n\r\n", stream_get_contents($stream), 2)[1] ?? '';
     }
 }
 
-/** In a worker: says a line now. */
-function say(string $line): void
+/** Writes a line to the parent, bypassing output buffering. */
+function send_line(string $line): void
 {
     fwrite(STDOUT, "$line\n");
 }
 
-/** In a worker: waits for go(). */
+/** Blocks until the parent calls Worker::resume(). */
 function pause(): void
 {
     fgets(STDIN);
 }
 
-/** ini settings with which sessions work in the command line. */
+/** Returns the INI settings needed for sessions under the CLI. */
 function ini_for_sessions(): array
 {
     return [
@@ -351,7 +348,6 @@ function ini_for_sessions(): array
     ];
 }
 
-/** Makes this process keep its sessions by coatcheck. */
 function use_coatcheck_sessions(): void
 {
     foreach (ini_for_sessions() as $name => $value) {
@@ -361,32 +357,38 @@ function use_coatcheck_sessions(): void
     }
 }
 
-/** Starts the session of this id and says how that went. */
-function start(string $id, array $options = []): bool
+function start_session(string $id, array $options = []): bool
 {
     session_id($id);
     return session_start($options);
 }
 
-/** Reads a session's data without touching it, from another connection. */
-function stored(string $socket, string $id, string $prefix = ''): ?string
+/** Reads session data over a separate connection, without locking or refreshing it. */
+function read_session(string $socket, string $id, string $prefix = ''): ?string
 {
     $params = ['id' => $id] + ($prefix === '' ? [] : ['prefix' => $prefix]);
-    $session = Peer::ask($socket, 'session.open', $params);
+    $session = RawClient::call($socket, 'session.open', $params);
     return $session['found'] ? $session['data'] : null;
 }
 
-/** Descriptors that are open in this process. */
-function open_descriptors(): int
+function count_open_fds(): int
 {
-    return count(scandir('/proc/self/fd')) - 3; // ., .. and the one of scandir itself
+    return count(scandir('/proc/self/fd')) - 3; // exclude ".", ".." and scandir()'s own descriptor
 }
 
-function milliseconds(callable $run): float
+function measure_ms(callable $run): float
 {
     $begin = hrtime(true);
     $run();
     return (hrtime(true) - $begin) / 1e6;
+}
+
+/** Takes a fixed number of samples, so that a single scheduling delay cannot decide a test. */
+function median_of_five(callable $measure): float
+{
+    $samples = array_map(fn () => $measure(), range(1, 5));
+    sort($samples);
+    return $samples[2];
 }
 
 require_once __DIR__ . '/wire.inc';

@@ -1,10 +1,10 @@
 <?php
 /*
- * MessagePack and frames in plain PHP, for the tests' own client and fake daemon: written from the
- * format's specification, so that the extension is not tested against itself.
+ * An independent implementation of MessagePack and framing, so that the extension is not tested
+ * against itself.
  */
 
-/** A string that is to be written as bin, as the daemon does with stored bytes. */
+/** Marks a string for encoding as bin, which the daemon uses for stored data. */
 final class Bin
 {
     public function __construct(public readonly string $bytes)
@@ -14,7 +14,7 @@ final class Bin
 
 final class Wire
 {
-    /** A list of message parts as one frame. The last part is a map even when empty. */
+    /** Encodes a frame. An empty array in the last position becomes a map. */
     public static function frame(array $message): string
     {
         $body = chr(0x90 | count($message));
@@ -29,23 +29,23 @@ final class Wire
         return match (true) {
             $value === null => "\xc0",
             is_bool($value) => $value ? "\xc3" : "\xc2",
-            is_int($value) => self::integer($value),
+            is_int($value) => self::packInt($value),
             is_float($value) => "\xcb" . pack('E', $value),
-            is_string($value) => self::sized($value, [0xa0, 31], ["\xd9", "\xda", "\xdb"]),
-            $value instanceof Bin => self::sized($value->bytes, null, ["\xc4", "\xc5", "\xc6"]),
-            array_is_list($value) => self::container(count($value), 0x90, "\xdc") . implode('', array_map(self::pack(...), $value)),
-            default => self::map($value),
+            is_string($value) => self::packBytes($value, [0xa0, 31], ["\xd9", "\xda", "\xdb"]),
+            $value instanceof Bin => self::packBytes($value->bytes, null, ["\xc4", "\xc5", "\xc6"]),
+            array_is_list($value) => self::packHeader(count($value), 0x90, "\xdc") . implode('', array_map(self::pack(...), $value)),
+            default => self::packMap($value),
         };
     }
 
-    /** The message of the next frame of a stream, or null at its end. */
+    /** Reads and decodes the next frame. Returns null at EOF. */
     public static function read($stream): ?array
     {
         $frame = self::readFrame($stream);
         return $frame === null ? null : self::unpack($frame);
     }
 
-    /** The body of the next frame of a stream, or null at its end. */
+    /** Reads the body of the next frame. Returns null at EOF. */
     public static function readFrame($stream): ?string
     {
         $length = self::readBytes($stream, 4);
@@ -54,8 +54,8 @@ final class Wire
 
     public static function unpack(string $bytes): mixed
     {
-        $at = 0;
-        return self::value($bytes, $at);
+        $offset = 0;
+        return self::unpackValue($bytes, $offset);
     }
 
     private static function readBytes($stream, int $length): ?string
@@ -64,7 +64,7 @@ final class Wire
         return strlen($bytes) === $length ? $bytes : null;
     }
 
-    private static function integer(int $value): string
+    private static function packInt(int $value): string
     {
         return match (true) {
             $value >= 0 && $value <= 0x7f => chr($value),
@@ -80,56 +80,56 @@ final class Wire
         };
     }
 
-    private static function sized(string $bytes, ?array $fix, array $marks): string
+    private static function packBytes(string $bytes, ?array $fix, array $markers): string
     {
         $length = strlen($bytes);
         return match (true) {
             $fix !== null && $length <= $fix[1] => chr($fix[0] | $length),
-            $length <= 0xff => $marks[0] . chr($length),
-            $length <= 0xffff => $marks[1] . pack('n', $length),
-            default => $marks[2] . pack('N', $length),
+            $length <= 0xff => $markers[0] . chr($length),
+            $length <= 0xffff => $markers[1] . pack('n', $length),
+            default => $markers[2] . pack('N', $length),
         } . $bytes;
     }
 
-    private static function container(int $count, int $fix, string $mark): string
+    private static function packHeader(int $count, int $fix, string $marker): string
     {
-        return $count <= 15 ? chr($fix | $count) : $mark . pack('n', $count);
+        return $count <= 15 ? chr($fix | $count) : $marker . pack('n', $count);
     }
 
-    private static function map(array $map): string
+    private static function packMap(array $map): string
     {
-        $packed = self::container(count($map), 0x80, "\xde");
+        $packed = self::packHeader(count($map), 0x80, "\xde");
         foreach ($map as $key => $value) {
             $packed .= self::pack((string) $key) . self::pack($value);
         }
         return $packed;
     }
 
-    private static function take(string $bytes, int &$at, int $length): string
+    private static function consume(string $bytes, int &$offset, int $length): string
     {
-        $at += $length;
-        return substr($bytes, $at - $length, $length);
+        $offset += $length;
+        return substr($bytes, $offset - $length, $length);
     }
 
-    private static function value(string $bytes, int &$at): mixed
+    private static function unpackValue(string $bytes, int &$offset): mixed
     {
-        $first = ord(self::take($bytes, $at, 1));
-        $number = function (string $format, int $size) use ($bytes, &$at): int|float {
-            return unpack($format, self::take($bytes, $at, $size))[1];
+        $first = ord(self::consume($bytes, $offset, 1));
+        $number = function (string $format, int $size) use ($bytes, &$offset): int|float {
+            return unpack($format, self::consume($bytes, $offset, $size))[1];
         };
         return match (true) {
             $first <= 0x7f => $first,
-            $first <= 0x8f => self::pairs($bytes, $at, $first & 0x0f),
-            $first <= 0x9f => self::items($bytes, $at, $first & 0x0f),
-            $first <= 0xbf => self::take($bytes, $at, $first & 0x1f),
+            $first <= 0x8f => self::unpackMap($bytes, $offset, $first & 0x0f),
+            $first <= 0x9f => self::unpackList($bytes, $offset, $first & 0x0f),
+            $first <= 0xbf => self::consume($bytes, $offset, $first & 0x1f),
             $first >= 0xe0 => $first - 0x100,
             default => match ($first) {
                 0xc0 => null,
                 0xc2 => false,
                 0xc3 => true,
-                0xc4, 0xd9 => self::take($bytes, $at, $number('C', 1)),
-                0xc5, 0xda => self::take($bytes, $at, $number('n', 2)),
-                0xc6, 0xdb => self::take($bytes, $at, $number('N', 4)),
+                0xc4, 0xd9 => self::consume($bytes, $offset, $number('C', 1)),
+                0xc5, 0xda => self::consume($bytes, $offset, $number('n', 2)),
+                0xc6, 0xdb => self::consume($bytes, $offset, $number('N', 4)),
                 0xca => $number('G', 4),
                 0xcb => $number('E', 8),
                 0xcc => $number('C', 1),
@@ -139,29 +139,29 @@ final class Wire
                 0xd0 => $number('c', 1),
                 0xd1 => ($number('n', 2) ^ 0x8000) - 0x8000,
                 0xd2 => ($number('N', 4) ^ 0x80000000) - 0x80000000,
-                0xdc => self::items($bytes, $at, $number('n', 2)),
-                0xdd => self::items($bytes, $at, $number('N', 4)),
-                0xde => self::pairs($bytes, $at, $number('n', 2)),
-                0xdf => self::pairs($bytes, $at, $number('N', 4)),
+                0xdc => self::unpackList($bytes, $offset, $number('n', 2)),
+                0xdd => self::unpackList($bytes, $offset, $number('N', 4)),
+                0xde => self::unpackMap($bytes, $offset, $number('n', 2)),
+                0xdf => self::unpackMap($bytes, $offset, $number('N', 4)),
             },
         };
     }
 
-    private static function items(string $bytes, int &$at, int $count): array
+    private static function unpackList(string $bytes, int &$offset, int $count): array
     {
         $items = [];
         while ($count-- > 0) {
-            $items[] = self::value($bytes, $at);
+            $items[] = self::unpackValue($bytes, $offset);
         }
         return $items;
     }
 
-    private static function pairs(string $bytes, int &$at, int $count): array
+    private static function unpackMap(string $bytes, int &$offset, int $count): array
     {
         $pairs = [];
         while ($count-- > 0) {
-            $key = self::value($bytes, $at);
-            $pairs[$key] = self::value($bytes, $at);
+            $key = self::unpackValue($bytes, $offset);
+            $pairs[$key] = self::unpackValue($bytes, $offset);
         }
         return $pairs;
     }

@@ -44,7 +44,7 @@ func trouble(p *harness.Page) outcome {
 		return unknownCommit
 	case has("rejected (superseded)"):
 		return superseded
-	case has("is busy"):
+	case has("waiting for session"):
 		return busy
 	case has("nothing was done"), has("nothing was changed"), has("nothing was sent"),
 		has("is shutting down"), has("is starting"):

@@ -105,7 +105,7 @@ func TestLabelStaysWithItsData(t *testing.T) {
 	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
 		owner := s.start(v, "stay,set:a:1")
-		s.run(v, "unset:user,label:", noLockWait).MustWarn(t, "busy")
+		s.run(v, "unset:user,label:", noLockWait).MustWarn(t, "waiting for session")
 		owner.end().MustBeOK(t)
 		check(t, s.Ask("session.end", "label", "eve") == int64(1), "the holder restored the data without the label")
 
@@ -168,7 +168,7 @@ func TestLockTimeout_StoresExactlyOneWrite(t *testing.T) {
 	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
 		owner := s.start(v, "stay,set:user:alice", mergeKeys)
-		s.run(v, "set:verified:1,set:seen:1", noLockWait, mergeKeys).MustWarn(t, "busy")
+		s.run(v, "set:verified:1,set:seen:1", noLockWait, mergeKeys).MustWarn(t, "waiting for session")
 		late := s.start(v, "stay,set:seen:2", noLockWait, mergeKeys)
 		owner.end().MustBeOK(t)
 		page := late.end()

@@ -1,0 +1,20 @@
+--TEST--
+A process keeps at most 16 connections open
+--FILE--
+<?php
+require __DIR__ . '/support.inc';
+$daemon = new Daemon();
+$links = [];
+for ($i = 0; $i < 40; $i++) {
+    symlink($daemon->socket, $links[] = temp_dir() . "/tenant-$i.sock");
+}
+coatcheck_call('server.ping');
+$before = count_open_fds();
+foreach ([...$links, ...$links] as $link) {
+    ini_set('coatcheck.socket', $link);
+    coatcheck_call('server.ping');
+}
+var_dump(count_open_fds() - $before);
+?>
+--EXPECT--
+int(15)

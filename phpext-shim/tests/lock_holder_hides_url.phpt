@@ -1,0 +1,16 @@
+--TEST--
+Lock holder information includes the script but not the URL
+--CGI--
+--ENV--
+REQUEST_URI=/shop/checkout?secret=1
+--FILE--
+<?php
+require __DIR__ . '/support.inc';
+$daemon = new Daemon();
+use_coatcheck_sessions();
+start_session('visitor');
+echo preg_replace('~\S*/~', '', coatcheck_call('server.locks')[0]['holders'][0]['script'], 1), "\n";
+session_write_close();
+?>
+--EXPECT--
+lock_holder_hides_url.php

@@ -1,0 +1,26 @@
+--TEST--
+Locking prevents lost updates among 20 concurrent requests
+--FILE--
+<?php
+require __DIR__ . '/support.inc';
+$daemon = new Daemon();
+use_coatcheck_sessions();
+
+$children = [];
+for ($i = 0; $i < 20; $i++) {
+    $children[] = fork_child(function () {
+        start_session('parallel');
+        $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1;
+        usleep(20000); // widen the race window
+        session_write_close();
+    });
+}
+foreach ($children as $child) {
+    pcntl_waitpid($child, $status);
+}
+start_session('parallel', ['read_and_close' => true]);
+var_dump($_SESSION['n'], $daemon->countLocks());
+?>
+--EXPECT--
+int(20)
+int(0)

@@ -1,0 +1,29 @@
+--TEST--
+The lock timeout warning handles a lock that has waiters but no holder
+--FILE--
+<?php
+require __DIR__ . '/fake_daemon.inc';
+$fake = new FakeDaemon(fn (array $request) => match (true) {
+    $request[2] !== 'session.open' => FakeDaemon::session($request),
+    $request[3]['policy'] === 'fail' => FakeDaemon::error($request, 'busy', 'the lock is busy', ['reason' => 'wait_timeout', 'waited_ms' => 0, 'waiters' => 64]),
+    default => FakeDaemon::result($request, ['data' => new Bin(''), 'found' => false, 'fence' => 7, 'locked' => false, 'waited_ms' => 0]),
+});
+use_coatcheck_sessions();
+foreach (['unlocked', 'readonly', 'fail'] as $policy) {
+    ini_set('coatcheck.lock_failure', $policy);
+    var_dump(start_session('free'));
+    session_abort();
+}
+?>
+--EXPECTF--
+
+Warning: session_start(): coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; continuing without the lock; the write will fail on conflict (coatcheck.lock_failure=unlocked) in %s on line %d
+bool(true)
+
+Warning: session_start(): coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; continuing read-only; changes will be discarded (coatcheck.lock_failure=readonly) in %s on line %d
+bool(true)
+
+Warning: session_start(): coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; the session was not started (coatcheck.lock_failure=fail) in %s on line %d
+
+Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
+bool(false)

@@ -1,0 +1,27 @@
+--TEST--
+A request that ends with a partially sent frame releases its locks, and the worker recovers
+--FILE--
+<?php
+require __DIR__ . '/support.inc';
+$daemon = new Daemon();
+$server = new WebServer([
+    'timeout.php' => '
+        $lock = new Coatcheck\Lock("lock", workerScoped: true);
+        $lock->acquire();
+        posix_kill((int) $_GET["daemon"], SIGSTOP);
+        ini_set("coatcheck.timeout_ms", "100");
+        try {
+            coatcheck_kv_set("large", str_repeat("x", 8 << 20));
+        } catch (Coatcheck\TimeoutException) {
+            echo "timed out\n";
+        }',
+    'next.php' => 'echo coatcheck_kv_incr("n");',
+]);
+echo $server->request("/timeout.php?daemon={$daemon->pid()}");
+$daemon->resume();
+wait_until(fn () => $daemon->countLocks() === 0, 'the lock to be released');
+echo $server->request('/next.php');
+?>
+--EXPECT--
+timed out
+1

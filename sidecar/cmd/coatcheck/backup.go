@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 )
 
@@ -39,7 +39,7 @@ encrypted data is also encrypted.`,
 				return wrapFailure(err)
 			}
 			var size int64
-			err := replace(args[0], func(f *os.File) (err error) {
+			err := fsutil.Replace(args[0], func(f *os.File) (err error) {
 				size, err = journal.Backup(dir, f)
 				return err
 			})
@@ -55,20 +55,6 @@ encrypted data is also encrypted.`,
 }
 
 func formatMegabytes(n int64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }
-
-// replace writes a file of mode 0600. It appears, or replaces an earlier one, when it is complete
-// and on the disk.
-func replace(path string, write func(*os.File) error) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	if err := errors.Join(write(f), f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("write %s: %w", f.Name(), err)
-	}
-	return os.Rename(f.Name(), path)
-}
 
 func newRestore() *cobra.Command {
 	var f journalOptions

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // reloadSecrets makes the daemon reload its secrets and returns their fingerprints.
@@ -104,7 +105,7 @@ func (r *remote) rotateSecret(ctx context.Context, path string, step func([]stri
 		return nil, wrapFailure(err)
 	}
 	write := func(content []byte) error {
-		return replace(path, func(f *os.File) error {
+		return fsutil.Replace(path, func(f *os.File) error {
 			owner := info.Sys().(*syscall.Stat_t)
 			_, err := f.Write(content)
 			return errors.Join(err, f.Chown(int(owner.Uid), int(owner.Gid)), f.Chmod(info.Mode().Perm()))

@@ -252,8 +252,8 @@ func (a *App) makeJournal(state *store.Store) error {
 // closeJournal closes the journal. In a cluster it also records that all data is on the disk.
 func (a *App) closeJournal() error {
 	err := a.journal.Close()
-	if err == nil && a.hosts != nil && a.loaded.Load() && a.hosts.run.word == runs {
-		a.hosts.run.write(stopped)
+	if err == nil && a.hosts != nil && a.loaded.Load() {
+		return a.hosts.marker.markStopped()
 	}
 	return err
 }

@@ -26,7 +26,7 @@ type hosts struct {
 	peers    *transport.Cluster
 	engine   *cluster.Engine
 	executor *cluster.Executor
-	run      *runFile // nil without a data directory
+	marker   *shutdownMarker // nil without a data directory
 
 	stopTicks func() // nil: there are none
 
@@ -67,8 +67,13 @@ func (a *App) joinPeers(state *store.Store) error {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return fmt.Errorf("make the cluster's directory: %w", err)
 		}
-		h.run = &runFile{path: filepath.Join(dir, "run"), machine: machine()}
-		doubtful = a.cfg.Journal.Fsync != "always" && h.run.isDoubtful()
+		h.marker = &shutdownMarker{path: filepath.Join(dir, "run"), bootID: machine()}
+		if a.cfg.Journal.Fsync != "always" {
+			var err error
+			if doubtful, err = h.marker.markStarted(); err != nil {
+				return err
+			}
+		}
 	}
 	var err error
 	h.peers, err = transport.Start(transport.Config{
@@ -153,7 +158,7 @@ func (a *App) joinGroups() error {
 	}
 	h.engine.Start()
 	h.peers.Handle(h)
-	h.stopTicks = background(h.beat)
+	h.stopTicks = background(a.beat)
 	a.onStop("leads", func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
@@ -166,7 +171,8 @@ func (a *App) joinGroups() error {
 }
 
 // beat calls the engine's Tick regularly until ctx ends.
-func (h *hosts) beat(ctx context.Context) {
+func (a *App) beat(ctx context.Context) {
+	h := a.hosts
 	tick := time.NewTicker(cluster.Tick)
 	defer tick.Stop()
 	for {
@@ -175,8 +181,10 @@ func (h *hosts) beat(ctx context.Context) {
 			return
 		case <-tick.C:
 			h.engine.Tick()
-			if h.run != nil {
-				h.run.settle(h.engine)
+			if h.marker != nil && h.marker.isUnclean() && !h.engine.Doubtful() {
+				if err := h.marker.markRecovered(); err != nil {
+					a.log.Warn("failed to record recovery from an unclean shutdown", "error", err)
+				}
 			}
 		}
 	}

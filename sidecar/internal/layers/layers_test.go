@@ -18,7 +18,7 @@ import (
 // layers lists the packages. A package imports only from layers before its own. Add a new package
 // here.
 var layers = [][]string{
-	{"varint", "phpsession"},
+	{"varint", "phpsession", "fsutil"},
 	{"wire", "store", "tenant"},
 	{"client", "server", "locks/liveness", "journal"},
 	{"cluster/transport"},

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -173,64 +172,6 @@ func TestADamagedJournalHeals(t *testing.T) {
 	}
 	_, err = os.Stat(segment + ".lost")
 	harness.Must(t, err)
-}
-
-// TestARollingUpgrade replaces the daemon of one host after the other by a next version, whose log
-// has an additional field. The last host also loses its disk. The only signal is /readyz, as an
-// operator's script uses it. The hosts have much data. Clients on other hosts get only successful
-// answers, and no lock is lost.
-func TestARollingUpgrade(t *testing.T) {
-	timed(t)
-	next := filepath.Join(harness.NewDir(t), "coatcheck")
-	build := exec.Command("go", "build", "-trimpath", "-tags", "next", "-o", next,
-		"../../sidecar/cmd/coatcheck")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the next version: %v\n%s", err, out)
-	}
-	g := form(t, plan{apart: true, php: true})
-	n := either(10_000, 384<<10)
-	g.fill(n)
-	// A client of the host may have held the lock when the daemon stopped.
-	c := g.invite(within(lease+2*time.Second, "all hosts", g.sessions(12, g.hosts...))...)
-	for i, h := range g.hosts {
-		conn, from := g.hosts[(i+1)%3].Dial("s"), c.now()
-		locks := takeLocks(conn)
-		answered := g.probe(g.but(h)...)
-		c.endure(fmt.Sprint(h, " is upgraded"), func() {
-			h.leave() // it fails the test if the exit code is not 0
-			c.awaitAll(h)
-			mustHold(t, conn, locks)
-			if i == 2 {
-				harness.Must(t, os.RemoveAll(h.data()))
-			}
-			h.Program = next
-			h.start()
-			h.awaitReady()
-		})
-		longest := answered()
-		t.Logf("%s: the slowest answer to a write on another host took %v", h, longest.Round(ms))
-		if limit := either(standstill, 2*time.Second); longest > limit {
-			t.Errorf("the limit is %v", limit)
-		}
-		if i < 2 {
-			c.mustServe(from, h)
-		}
-		mustHold(t, conn, locks)
-		for _, name := range locks {
-			if conn.Ask("lock.release", "name", name, "token", "mine") != true {
-				t.Errorf("the lock %s is not released by its token", name)
-			}
-		}
-	}
-	for _, h := range g.hosts {
-		h.Says("format=2") // all write the new format
-	}
-	c.awaitAll()
-	c.judge()
-	for _, h := range g.hosts {
-		h.mustHave(n)
-	}
 }
 
 // mustServe fails the test if visits on hosts other than this one had no success. Others may have

@@ -59,6 +59,7 @@ const (
 	tagShardSet         protowire.Number = 34 // packed fixed64; a bitmap
 	tagDroppedFence     protowire.Number = 35 // uint64
 	tagRemovalRevisions protowire.Number = 36 // packed uint64
+	tagShardRevision    protowire.Number = 37 // uint64
 )
 
 // append appends the encoded record to b. It allocates only to grow b.
@@ -153,7 +154,7 @@ func appendHold(b []byte, h *hold) []byte {
 }
 
 func appendShardState(b []byte, sh *shard) []byte {
-	b = appendIntField(b, tagRevision, sh.stamp)
+	b = appendIntField(b, tagShardRevision, sh.stamp)
 	b = appendIntField(b, tagDroppedFence, sh.forgotten)
 	size := 0
 	for _, revision := range &sh.removed {
@@ -425,7 +426,7 @@ func (h *hold) ensureClient() *Who {
 
 func decodeShardStateField(sh *shard, f *fieldScanner) {
 	switch f.tag {
-	case tagRevision:
+	case tagShardRevision:
 		sh.stamp = f.value
 	case tagDroppedFence:
 		sh.forgotten = f.value

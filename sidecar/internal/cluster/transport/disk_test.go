@@ -50,7 +50,7 @@ func TestTheAddressBookIsKept(t *testing.T) {
 	if _, err := d.loadBook("blog"); err == nil || !strings.Contains(err.Error(), `belongs to cluster "test"`) {
 		t.Errorf("another cluster: %v", err)
 	}
-	if left, err := filepath.Glob(filepath.Join(cfg.Dir, "*.new-*")); err != nil || len(left) > 0 {
+	if left, err := filepath.Glob(filepath.Join(cfg.Dir, ".cluster-*")); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
 }

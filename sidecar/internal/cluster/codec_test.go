@@ -1,0 +1,138 @@
+package cluster
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/coatcheck/coatcheck/tests/check"
+)
+
+// sampleMessages returns every message type with all its fields populated.
+func sampleMessages() map[string]any {
+	pos := logPosition{Index: 1, Term: 2}
+	entry := logEntry{Type: pb.EntryConfChangeV2, Term: 3, Index: 4, Data: []byte("data")}
+	config := groupConfig{
+		Voters: []uint64{1, 2}, Learners: []uint64{3}, VotersOutgoing: []uint64{4},
+		LearnersNext: []uint64{5}, AutoLeave: true,
+	}
+	metadata := snapshotMetadata{Base: pos, Config: config, Ahead: logPosition{Index: 3, Term: 4}}
+	return map[string]any{
+		"packet_header": &packetHeader{Condition: isFormed | isCopying, ClusterUUID: 1 << 63},
+		"raft": &item{Group: 31, Raft: &raftMessage{
+			Type: pb.MsgApp, To: 1, From: 2, Term: 4, LogTerm: 5, Index: 6, Commit: 7, Reject: true,
+			RejectHint: 8, Context: []byte("ctx"), Entries: []logEntry{entry}, SentAt: 9, ClockOffset: -10,
+		}},
+		"leadership":      &item{Leadership: &leadershipNotice{Term: 9, ReplicaStatus: partWhole, Config: config}},
+		"route":           &item{Route: &routeHint{Leader: 1, Term: 2}},
+		"invite":          &item{Invite: &replicaInvite{Term: 1, LastReplicaID: 2}},
+		"accept":          &item{Accept: &replicaAccept{ReplicaID: 1}},
+		"bootstrap":       &item{Bootstrap: &config},
+		"evict":           &item{Evict: &evictionRequest{Tenant: "shop", Bytes: 1}},
+		"removal":         &item{Removal: &removalNotice{Node: 1, Force: true}},
+		"claim":           &item{Claim: &pos},
+		"claim_empty_log": &item{Claim: &logPosition{}},
+		"snapshot_request": &item{SnapshotRequest: &snapshotRequest{
+			TransferID: 1, Term: 2, Applied: 3, Shard: 4, Offset: 5,
+		}},
+		"snapshot_chunk": &item{SnapshotChunk: &snapshotChunk{
+			TransferID: 1, Shard: 2, Offset: 3, ShardSize: 4, Data: []byte("data"),
+		}},
+		"snapshot_metadata": &metadata,
+		"wake":              &wakeRequest{Keys: []wakeKey{{Tenant: "shop", Bucket: "b", Key: "\xff", Session: true}}},
+		"relay_header":      &relayHeader{Leader: 1},
+		"receipt_header":    &receiptHeader{Group: 3, Entry: pos},
+		"error":             &errorResponse{Message: "not the leader"},
+		"wal_record": &walRecord{
+			Group: 1, ReplicaID: 2, Snapshot: metadata, Entry: entry, Term: 3, Vote: 4, Commit: 5,
+			Ahead: pos, ClockOffset: -6, ClusterUUID: 7,
+		},
+	}
+}
+
+// addUnknownKeys adds a key to every map in a generically decoded message.
+func addUnknownKeys(value any) {
+	switch value := value.(type) {
+	case map[any]any:
+		for _, child := range value {
+			addUnknownKeys(child)
+		}
+		value[1000] = []any{"new", 1}
+	case []any:
+		for _, child := range value {
+			addUnknownKeys(child)
+		}
+	}
+}
+
+func TestMessageCodec_Golden(t *testing.T) {
+	for name, want := range sampleMessages() {
+		golden := check.Golden(t, name, appendMessage(nil, want))
+		var extended any
+		check.Must(t, messageDecoder.Unmarshal(golden, &extended))
+		addUnknownKeys(extended)
+		for _, encoded := range [][]byte{golden, appendMessage(nil, extended)} {
+			got := reflect.New(reflect.TypeOf(want).Elem()).Interface()
+			rest, err := decodeMessage(encoded, got)
+			if err != nil || len(rest) > 0 || !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: decodeMessage(%x) = %+v, %v; want %+v", name, encoded, got, err, want)
+			}
+		}
+	}
+}
+
+func TestMessageCodec_GoldenWAL(t *testing.T) {
+	replica := replay{
+		id:      0x101,
+		base:    base{position{1, 2}, &pb.ConfState{Voters: []uint64{0x101}}},
+		hard:    &pb.HardState{Term: new(uint64(3))},
+		entries: []*pb.Entry{{Index: new(uint64(2)), Data: []byte("data")}},
+	}
+	wal := slices.Concat(encodeOrigin(4), encodeClock(1, -5), encodeAhead(1, replica.id, dropped))
+	replica.emit(1, spoiled, func(record []byte) { wal = append(wal, record...) })
+	check.Golden(t, "wal", wal)
+}
+
+func TestMessageCodec_GoldenEntryPayload(t *testing.T) {
+	golden := check.Golden(t, "entry_payload", appendEntryRecord(nil, []byte("record")))
+	unknown := protowire.AppendString(protowire.AppendTag(nil, 1000, protowire.BytesType), "new")
+	var records []string
+	collect := func(record []byte) { records = append(records, string(record)) }
+	check.Must(t, forEachEntryRecord(slices.Concat(golden, unknown, golden), collect))
+	if want := []string{"record", "record"}; !slices.Equal(records, want) {
+		t.Errorf("records = %q, want %q", records, want)
+	}
+	if err := forEachEntryRecord(golden[:len(golden)-1], collect); !errors.Is(err, errMessage) {
+		t.Errorf("truncated payload: error = %v, want errMessage", err)
+	}
+}
+
+func TestMessageCodec_RejectsInvalidFields(t *testing.T) {
+	for _, message := range []any{
+		&item{Group: Groups},
+		&item{Raft: &raftMessage{Entries: []logEntry{{Type: 9}}}},
+		&receiptHeader{Group: -1},
+		&walRecord{Group: Groups},
+		&walRecord{Entry: logEntry{Type: -1}},
+	} {
+		if _, err := decodeMessage(appendMessage(nil, message), message); !errors.Is(err, errMessage) {
+			t.Errorf("decodeMessage(%+v) = %v, want errMessage", message, err)
+		}
+	}
+}
+
+func TestReceive_SkipsUnknownItems(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	engine, sender := w.hosts[0].engine, w.hosts[1].id
+	packet := appendMessage(nil, &packetHeader{})
+	packet = appendMessage(packet, map[int]string{1000: "new item type"})
+	packet = appendMessage(packet, &item{Group: 3, Route: &routeHint{Leader: sender, Term: 99}})
+	engine.Receive(sender, packet)
+	if term := engine.routes[3].Load().term; term != 99 {
+		t.Errorf("term = %d, want 99 from the item after the unknown one", term)
+	}
+}

@@ -1,3 +1,14 @@
+// Package client is a Go client for the coatcheck protocol on a Unix socket. docs/protocol.md lists
+// the methods with their parameters and results.
+//
+//	c, err := client.Dial(ctx, "/run/coatcheck/coatcheck.sock", "my-tool")
+//	if err != nil {
+//		return err
+//	}
+//	defer c.Close()
+//	value, err := c.Call(ctx, "kv.get", client.NewParams("key", "greeting"))
+//
+// The client never reconnects and never retries a request.
 package client
 
 import (
@@ -8,171 +19,185 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// Client is one connection to a daemon.
+const (
+	// responseOverhead is the number of bytes by which a response may exceed the daemon's frame
+	// limit. It leaves room for the fields that accompany a value of the maximum size.
+	responseOverhead = 8 << 10
+	minReadBuffer    = 4 << 10
+)
+
+// Client is a connection to a daemon. It is not safe for concurrent use.
 type Client struct {
-	path     string
-	nc       net.Conn
-	id       uint32
-	in       []byte // read and not yet used
-	out      []byte
-	maxFrame int
+	path      string
+	conn      net.Conn
+	requestID uint32 // of the most recent request
+	readBuf   []byte
+	writeBuf  []byte
+	maxFrame  int // in bytes, as announced by the daemon
 }
 
-// Dial connects to the socket at path and sends the hello message. The daemon shows name as the
-// client's name.
+// Dial connects to the socket at path and performs the handshake. name identifies the client in the
+// daemon's logs and lock listings.
 func Dial(ctx context.Context, path, name string) (*Client, error) {
-	return dialWithHello(ctx, path, name)
+	return dialWithParams(ctx, path, name, nil)
 }
 
-// DialAs is like Dial, but the client accesses the sessions of the given user (a name or UID). The
-// daemon refuses this unless the caller is that user, root or the daemon's own user.
+// DialAs is like [Dial], but the client accesses the sessions of the given user (a name or UID).
+// The daemon refuses this unless the caller is that user, root or the daemon's own user.
 func DialAs(ctx context.Context, path, name, user string) (*Client, error) {
-	return dialWithHello(ctx, path, name, wire.Pair{Key: "user", Value: user})
+	return dialWithParams(ctx, path, name, NewParams("user", user))
 }
 
-func dialWithHello(ctx context.Context, path, name string, hello ...wire.Pair) (*Client, error) {
-	nc, err := connect(ctx, path)
+func dialWithParams(ctx context.Context, path, name string, extra Params) (*Client, error) {
+	conn, err := dialSocket(ctx, path)
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{path: path, nc: nc, maxFrame: wire.DefaultMaxFrame}
-	_, err = c.greet(ctx, name, hello...)
-	return c, err
-}
-
-func connect(ctx context.Context, path string) (net.Conn, error) {
-	var d net.Dialer
-	nc, err := d.DialContext(ctx, "unix", path)
-	if err != nil {
-		return nil, explain(path, err)
-	}
-	return nc, nil
-}
-
-// greet sends the hello message, with further parameters, and returns the answer. It closes c after
-// an error.
-func (c *Client) greet(ctx context.Context, name string, further ...wire.Pair) (map[string]any, error) {
-	answer, err := c.Call(ctx, "hello", append(wire.Fields(
-		"version", wire.Version, "client", name, "pid", os.Getpid(), "sapi", name,
-	), further...))
-	if err != nil {
-		c.nc.Close()
+	c := newClient(path, conn)
+	if _, err := c.sendHello(ctx, name, extra); err != nil {
+		c.Close()
 		return nil, err
 	}
-	hello, _ := answer.(map[string]any)
-	if n, ok := hello["max_frame"].(int64); ok {
-		c.maxFrame = int(n)
+	return c, nil
+}
+
+func newClient(path string, conn net.Conn) *Client {
+	return &Client{path: path, conn: conn, maxFrame: wire.DefaultMaxFrame}
+}
+
+func dialSocket(ctx context.Context, path string) (*net.UnixConn, error) {
+	var dialer net.Dialer
+	conn, err := dialer.DialUnix(ctx, "unix", nil, &net.UnixAddr{Net: "unix", Name: path})
+	switch {
+	case err == nil:
+		return conn, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("no daemon at %s: no such socket; check the path and that coatcheck is running", path)
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return nil, fmt.Errorf("no daemon at %s: %w; start coatcheck", path, syscall.ECONNREFUSED)
+	case errors.Is(err, fs.ErrPermission):
+		return nil, fmt.Errorf("connect to %s: permission denied; join the socket's group or run as its owner", path)
+	default:
+		return nil, fmt.Errorf("connect to %s: %w", path, err)
+	}
+}
+
+// sendHello performs the handshake and returns the daemon's response.
+func (c *Client) sendHello(ctx context.Context, name string, extra Params) (map[string]any, error) {
+	params := NewParams("version", ProtocolVersion, "client", name, "pid", os.Getpid(), "sapi", name)
+	result, err := c.Call(ctx, "hello", append(params, extra...))
+	if err != nil {
+		return nil, err
+	}
+	hello, _ := result.(map[string]any)
+	if maxFrame, ok := hello["max_frame"].(int64); ok {
+		c.maxFrame = int(maxFrame)
 	}
 	return hello, nil
 }
 
-func explain(path string, err error) error {
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("no daemon at %s: there is no such socket; is coatcheck running, and with this --socket?", path)
-	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("no daemon at %s: the socket exists, but no daemon listens; start coatcheck", path)
-	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("not allowed to use %s: join the socket's group or run as its owner", path)
-	}
-	return fmt.Errorf("connect to %s: %w", path, err)
-}
+// Close closes the connection, which releases the locks that are bound to it.
+func (c *Client) Close() error { return c.conn.Close() }
 
-// Close closes the connection. Bound locks taken through it are released.
-func (c *Client) Close() error { return c.nc.Close() }
-
-// Call sends one request and returns its result, as decoded by wire.DecodeResponse. It returns a
-// *wire.Error if the daemon reports an error or if the request is too large. After any other error
-// the outcome of the request is unknown, and the Client cannot be used again. Such an error wraps
-// context.DeadlineExceeded if ctx has expired.
-func (c *Client) Call(ctx context.Context, method string, params wire.Pairs) (any, error) {
-	c.id++
-	c.out = wire.AppendRequest(c.out[:0], c.id, method, params)
-	if size := len(c.out) - wire.HeaderSize; size > c.maxFrame {
+// Call sends a request and returns its result, which is composed of nil, bool, int64, uint64,
+// string, []byte, []any and map[string]any.
+//
+// It returns an [*Error] if the daemon responds with an error or the request exceeds the frame
+// limit. After any other error the outcome of the request is unknown and the Client must be closed.
+// If ctx is done first, the error wraps [context.Canceled] or [context.DeadlineExceeded].
+func (c *Client) Call(ctx context.Context, method string, params Params) (any, error) {
+	c.requestID++
+	c.writeBuf = AppendRequest(c.writeBuf[:0], c.requestID, method, params)
+	if size := len(c.writeBuf) - HeaderSize; size > c.maxFrame {
 		return nil, wire.TooLargeError("the request", size, c.maxFrame)
 	}
-	deadline, _ := ctx.Deadline() // the zero time means none
-	c.nc.SetDeadline(deadline)
-	defer c.interrupt(ctx)()
-	if _, err := c.nc.Write(c.out); err != nil {
-		return nil, c.failed(ctx, method, err)
+	deadline, _ := ctx.Deadline() // the zero time clears the previous deadline
+	c.conn.SetDeadline(deadline)
+	stopWatching := c.watchContext(ctx)
+	defer stopWatching()
+
+	if _, err := c.conn.Write(c.writeBuf); err != nil {
+		return nil, c.wrapIOError(ctx, method, err)
 	}
-	frame, err := c.read()
+	frame, err := c.readFrame()
 	if err != nil {
-		return nil, c.failed(ctx, method, err)
+		return nil, c.wrapIOError(ctx, method, err)
 	}
-	id, result, err := wire.DecodeResponse(frame)
-	if err == nil && id != c.id {
-		return nil, fmt.Errorf("%s at %s: the answer is to request %d, not %d", method, c.path, id, c.id)
+	id, result, err := DecodeResponse(frame)
+	if err == nil && id != c.requestID {
+		return nil, fmt.Errorf("%s at %s: response has ID %d, expected %d", method, c.path, id, c.requestID)
 	}
 	return result, err
 }
 
-// Idle waits for d or until ctx ends, and then returns nil. It returns an error as soon as the
-// daemon closes the connection.
+// Idle monitors the connection between requests. It returns nil after d or when ctx is done, and an
+// error as soon as the daemon closes the connection.
 func (c *Client) Idle(ctx context.Context, d time.Duration) error {
-	c.nc.SetReadDeadline(time.Now().Add(d))
-	defer c.interrupt(ctx)()
-	var unasked [1]byte
-	_, err := c.nc.Read(unasked[:])
+	c.conn.SetReadDeadline(time.Now().Add(d))
+	stopWatching := c.watchContext(ctx)
+	defer stopWatching()
+
+	var buf [1]byte
+	_, err := c.conn.Read(buf[:])
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil
 	case err == nil:
-		err = errors.New("the daemon sent an answer without a request")
+		err = errors.New("unsolicited response from the daemon")
 	}
-	return c.failed(context.Background(), "connection", err)
+	return c.wrapIOError(context.Background(), "connection", err)
 }
 
-// interrupt makes reads and writes fail when ctx ends. The caller calls end to stop this.
-func (c *Client) interrupt(ctx context.Context) (end func()) {
-	done := make(chan struct{})
-	stop := context.AfterFunc(ctx, func() {
-		defer close(done)
-		c.nc.SetDeadline(time.Unix(1, 0))
+// watchContext interrupts pending I/O when ctx is done, until the returned function is called.
+func (c *Client) watchContext(ctx context.Context) (stop func()) {
+	interrupted := make(chan struct{})
+	unregister := context.AfterFunc(ctx, func() {
+		defer close(interrupted)
+		c.conn.SetDeadline(time.Unix(1, 0))
 	})
 	return func() {
-		if !stop() {
-			<-done // otherwise it could interrupt the next call
+		if !unregister() {
+			// Wait for the callback so that it cannot interrupt the next request.
+			<-interrupted
 		}
 	}
 }
 
-func (c *Client) failed(ctx context.Context, what string, err error) error {
+func (c *Client) wrapIOError(ctx context.Context, operation string, err error) error {
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		err = ctx.Err()
-	case errors.Is(err, os.ErrDeadlineExceeded): // ctx's, which may be a moment behind
-		err = fmt.Errorf("no answer in time: %w", context.DeadlineExceeded)
+	case errors.Is(err, os.ErrDeadlineExceeded): // the socket can time out before ctx does
+		err = fmt.Errorf("timed out waiting for a response: %w", context.DeadlineExceeded)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		err = fmt.Errorf("the daemon closed the connection: %w", err)
 	}
-	return fmt.Errorf("%s at %s: %w", what, c.path, err)
+	return fmt.Errorf("%s at %s: %w", operation, c.path, err)
 }
 
-// read returns the next frame, which is valid until the next read.
-func (c *Client) read() ([]byte, error) {
-	c.in = c.in[:0]
+// readFrame returns the next frame. The slice is valid until the next call.
+func (c *Client) readFrame() ([]byte, error) {
+	c.readBuf = c.readBuf[:0]
 	for {
-		frame, _, err := wire.Next(c.in, c.maxFrame+responseOverhead)
+		frame, _, err := wire.Next(c.readBuf, c.maxFrame+responseOverhead)
 		if !errors.Is(err, wire.ErrIncomplete) {
 			return frame, err
 		}
-		if len(c.in) == cap(c.in) {
-			c.in = append(c.in, make([]byte, max(4096, len(c.in)))...)[:len(c.in)]
+		filled := len(c.readBuf)
+		if filled == cap(c.readBuf) {
+			c.readBuf = slices.Grow(c.readBuf, max(minReadBuffer, filled))
 		}
-		n, err := c.nc.Read(c.in[len(c.in):cap(c.in)])
-		c.in = c.in[:len(c.in)+n]
+		n, err := c.conn.Read(c.readBuf[filled:cap(c.readBuf)])
+		c.readBuf = c.readBuf[:filled+n]
 		if n == 0 && err != nil {
 			return nil, err
 		}
 	}
 }
-
-const responseOverhead = 8 << 10

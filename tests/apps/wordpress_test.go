@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -504,8 +505,9 @@ func (w *wordpress) buttonsOfThePageWork(admin *visitor) {
 
 func (w *wordpress) waitsOnceForADaemonThatHangs() {
 	w.t.Helper()
-	// A page that does not remember that the daemon hangs takes longer.
-	const limit = 2 * time.Second
+	// A request that waits for the unresponsive daemon again takes a full timeout longer.
+	const clientTimeout = 2 * time.Second
+	limit := w.measureMedianLatency() + clientTimeout
 	w.Pause(w.t)
 	var pages sync.WaitGroup
 	for range w.plan.workers { // each of them waits once, all at the same time
@@ -516,14 +518,24 @@ func (w *wordpress) waitsOnceForADaemonThatHangs() {
 		})
 	}
 	pages.Wait()
-	harness.Eventually(w.t, harness.Patience, "a page waits for the daemon no more", func() (bool, string) {
-		began := time.Now()
-		w.wantOnPage("/", "The first post")
-		took := time.Since(began)
-		return took < limit, took.String()
-	})
+	if latency := w.measureMedianLatency(); latency >= limit {
+		w.t.Errorf("median latency with an unresponsive daemon = %v, want less than %v", latency, limit)
+	}
 	w.Resume()
 	w.awaitPersistentCache()
+}
+
+// measureMedianLatency returns the median time to load the home page.
+func (w *wordpress) measureMedianLatency() time.Duration {
+	w.t.Helper()
+	latencies := make([]time.Duration, 5)
+	for i := range latencies {
+		start := time.Now()
+		w.wantOnPage("/", "The first post")
+		latencies[i] = time.Since(start)
+	}
+	slices.Sort(latencies)
+	return latencies[len(latencies)/2]
 }
 
 func (w *wordpress) goesOnWithoutItsDaemon(admin *visitor) {

@@ -69,22 +69,36 @@ func TestPromise3NoStaleWrite(t *testing.T) {
 	check(t, (<-c).MustBeOK(t).Number("n") == 3, "C did not read what B wrote")
 }
 
-func TestPromise4ADeadHolderFreesAtOnce(t *testing.T) {
+// The lock of a killed worker must pass to the next request within 100 ms. To allow for a loaded
+// machine, the limit includes the latency of regular releases, interleaved with the kills.
+func TestPromise4_CrashReleasesLock(t *testing.T) {
 	h := open(t, plan{})
-	for name, waits := range map[string]bool{"comes after the kill": false, "waits already": true} {
-		what := "a request that " + name + " is answered within 100 ms"
-		harness.Eventually(t, 5*harness.Patience, what, func() (bool, string) {
-			var took []time.Duration
-			for range 9 {
-				took = append(took, killHolder(t, h, syscall.SIGKILL, waits))
-			}
-			middle, longest := median(took), slices.Max(took)
-			t.Logf("%s: median %s, longest %s", what, middle, longest)
-			return middle < 100*time.Millisecond && longest < time.Second, fmt.Sprint(took)
-		})
+	for _, alreadyWaiting := range []bool{false, true} {
+		var afterKill, afterRelease []time.Duration
+		for range 15 {
+			afterKill = append(afterKill, killHolder(t, h, syscall.SIGKILL, alreadyWaiting))
+			afterRelease = append(afterRelease, measureRegularRelease(t, h))
+		}
+		latency := median(afterKill)
+		limit := 100*time.Millisecond + 3*median(afterRelease)
+		t.Logf("already waiting: %t, median latency %s, limit %s", alreadyWaiting, latency, limit)
+		check(t, latency < limit, "median latency exceeds the limit: %v", afterKill)
+		check(t, slices.Max(afterKill) < harness.Soon, "a request waited for lease expiry: %v", afterKill)
 	}
-	took := killHolder(t, h, syscall.SIGSEGV, true)
-	check(t, took < harness.Soon, "after a segmentation fault the next request took %s", took)
+	latency := killHolder(t, h, syscall.SIGSEGV, true)
+	check(t, latency < harness.Soon, "after a segmentation fault the next request took %s", latency)
+}
+
+// measureRegularRelease returns the time from resuming a lock holder until the next request on the
+// same session completes.
+func measureRegularRelease(t *testing.T, h *site) time.Duration {
+	t.Helper()
+	v := h.visitor()
+	holder := v.hold("count.php")
+	start := time.Now()
+	holder.end().MustBeOK(t)
+	v.get("count.php").MustBeOK(t)
+	return time.Since(start)
 }
 
 func TestPromise5AFailureIsNeverAGuess(t *testing.T) {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"slices"
 	"syscall"
@@ -182,4 +183,35 @@ func killHolder(t *testing.T, h *site, s syscall.Signal, waits bool) time.Durati
 	check(t, a.Number("n") == 2, "the killed request's change was stored: %s", a)
 	check(t, !(<-killed.answer).Ended(), "the holder was not killed")
 	return took
+}
+
+// Like the files handler, coatcheck discards the changes of a request that php-fpm terminates.
+func TestRequestTerminateTimeout_ReleasesLockWithoutWriting(t *testing.T) {
+	t.Parallel()
+	h := open(t, plan{pool: []string{"request_terminate_timeout=3s"}})
+	for name, query := range map[string]string{
+		"coatcheck": "",
+		"files":     "ini[session.save_handler]=files&ini[session.save_path]=" + h.Path("files"),
+	} {
+		v := h.visitor()
+		v.get("count.php", query).MustBeOK(t)
+		terminated := <-v.hold("count.php", query).answer
+		check(t, terminated.Status == http.StatusBadGateway, "%s: request was not terminated: %s", name, terminated)
+		// If the lock were still held, this request would be terminated too.
+		stored := v.stored(t, query)
+		check(t, stored == `{"n":1}`, `%s: session = %s, want {"n":1}`, name, stored)
+	}
+	h.await("locks", 0)
+}
+
+// For a named lock, lease_ms = 0 means no expiry. A session lock must get the default lease instead.
+func TestSessionOpen_ZeroLeaseUsesDefault(t *testing.T) {
+	t.Parallel()
+	c := harness.StartDaemon(t, "lock.lease = '5m'\n").Dial("s")
+	c.Ask("session.open", "id", "visitor", "token", "t", "lease_ms", 0)
+	lock := c.Ask("server.locks").([]any)[0]
+	holder := harness.Field(t, lock, "holders").([]any)[0]
+	remainingMs, _ := harness.Field(t, holder, "lease_left_ms").(int64)
+	remaining := time.Duration(remainingMs) * time.Millisecond
+	check(t, remaining > 4*time.Minute && remaining <= 5*time.Minute, "remaining lease = %s, want about 5m", remaining)
 }

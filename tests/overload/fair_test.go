@@ -99,18 +99,10 @@ func noise(n int) []byte {
 	return b
 }
 
-// cycle returns how long a visitor needs to open and commit a session, as pages do. It takes the
-// median of each round and returns the best round, because other load on the machine only makes
-// rounds longer. It stops when a round takes at most enough.
-func cycle(c *harness.Client, enough time.Duration) time.Duration {
-	best := time.Hour
-	for range 10 {
-		took := cycles(c, 100*time.Millisecond)
-		if best = min(best, took[len(took)/2]); best <= enough {
-			break
-		}
-	}
-	return best
+// measureMedianCycle returns the median time to open and commit a session.
+func measureMedianCycle(c *harness.Client) time.Duration {
+	latencies := cycles(c, 400*time.Millisecond)
+	return latencies[len(latencies)/2]
 }
 
 // fill sends many requests over one connection and waits for the answers.
@@ -144,7 +136,7 @@ func resp(commands ...string) []byte {
 
 // The limits for a visitor's session cycle while another tenant's connections send long requests:
 // ten times the time alone, or turnAfter if the machine is busy with something else. Before long
-// requests paused, the best round took 20 to 160 ms.
+// requests paused, a cycle took 20 to 160 ms.
 const (
 	mostTimes = 10
 	turnAfter = 10 * time.Millisecond
@@ -176,7 +168,7 @@ func TestLongRequestsOfOneTenantDoNotHoldOthersUp(t *testing.T) {
 	many := strings.Repeat(" k", 10_000)
 
 	visitor := d.Dial("visited")
-	alone := cycle(visitor, 0)
+	alone := measureMedianCycle(visitor)
 	for what, long := range map[string][]byte{
 		"gets":      bytes.Repeat(request("kv.get", "key", "k"), 100),
 		"sessions":  request("server.sessions", "handle", "zz"),
@@ -202,7 +194,7 @@ func TestLongRequestsOfOneTenantDoNotHoldOthersUp(t *testing.T) {
 		}
 		t.Run(what, func(t *testing.T) {
 			defer startFlood(t, d, socket, 8, once, long)()
-			took := cycle(visitor, mostTimes*alone)
+			took := measureMedianCycle(visitor)
 			t.Logf("%v, %.1f times as long as alone", took.Round(time.Microsecond), float64(took)/float64(alone))
 			if took > max(mostTimes*alone, turnAfter) {
 				t.Errorf("alone it takes %v", alone)

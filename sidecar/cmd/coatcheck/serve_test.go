@@ -136,5 +136,5 @@ func TestServe_Lifecycle(t *testing.T) {
 	case <-time.After(20 * time.Second):
 		t.Fatalf("serve did not exit after SIGTERM: %s", log)
 	}
-	assertFails(t, exitUnreachable, "no daemon listens", "ping", "--socket", socket)
+	assertFails(t, exitUnreachable, "connection refused", "ping", "--socket", socket)
 }

@@ -165,10 +165,13 @@ func (a *App) startStore() error {
 		Eviction: evictions[a.cfg.Memory.Eviction],
 	})
 	a.clock = journal.NewBootClock(time.Now())
+	// Registered first so that it closes last: the sockets and the cluster write to the journal.
+	a.onStop("journal", a.closeJournal)
 	if !a.cfg.Cluster.Bind.IsZero() {
 		if err := a.joinPeers(state); err != nil {
 			return err
 		}
+		a.onStop("cluster", a.leavePeers)
 	}
 	var keeper journal.Keeper
 	if a.cfg.Data != "" {
@@ -176,10 +179,6 @@ func (a *App) startStore() error {
 			return err
 		}
 		keeper = a.journal
-		a.onStop("journal", a.closeJournal) // after the sockets, for what is still committed there
-	}
-	if a.hosts != nil {
-		a.onStop("cluster", a.leavePeers)
 	}
 	a.local = journal.NewLocal(state, a.clock.Now, keeper)
 	a.executor = a.local
@@ -251,6 +250,9 @@ func (a *App) makeJournal(state *store.Store) error {
 
 // closeJournal closes the journal. In a cluster it also records that all data is on the disk.
 func (a *App) closeJournal() error {
+	if a.journal == nil {
+		return nil
+	}
 	err := a.journal.Close()
 	if err == nil && a.hosts != nil && a.loaded.Load() {
 		return a.hosts.marker.markStopped()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -316,7 +317,7 @@ func TestAHostThatHasLeftGoesOnServingItsClients(t *testing.T) {
 	})
 }
 
-func TestAClusterRefusesToLeaveValuesOut(t *testing.T) {
+func TestStart_ClusterRequiresJournalValues(t *testing.T) {
 	t.Parallel()
 	cfg := newHosts(t, true).cfgs[0]
 	cfg.Journal.Values = false
@@ -325,7 +326,14 @@ func TestAClusterRefusesToLeaveValuesOut(t *testing.T) {
 		a.Stop()
 	}
 	if err == nil || !strings.Contains(err.Error(), "journal.values") {
-		t.Errorf("it starts without values: %v", err)
+		t.Errorf("Start() = %v, want an error that names journal.values", err)
+	}
+	for _, address := range []config.Addr{cfg.Cluster.Bind, cfg.Cluster.PeerBind} {
+		listener, err := net.Listen(address.Network, address.Address)
+		if err != nil {
+			t.Fatalf("failed start leaked a cluster listener: %v", err)
+		}
+		listener.Close()
 	}
 }
 

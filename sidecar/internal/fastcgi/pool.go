@@ -17,39 +17,40 @@ import (
 	"github.com/yookoala/gofast"
 )
 
-// Pool asks a php-fpm pool for its ping and its status.
+// Pool is a client for the monitoring endpoints of a php-fpm pool. It is safe for concurrent use.
 type Pool struct {
 	// Address is where the pool listens: "unix:/path/to.sock" or "host:port".
 	Address string
 
-	// StatusAddress is the pool's pm.status_listen, which answers even while all workers are busy.
-	// If it is empty, the status waits for a worker.
+	// StatusAddress is the pool's pm.status_listen, which responds even if all workers are busy. If
+	// it is empty, status requests go to Address and need a free worker.
 	StatusAddress string
 }
 
 // Status is the state of a pool's workers.
 type Status struct {
-	Pool    string // its name
+	Pool    string // pool name
 	Workers int
 	Busy    int
-	Queue   int // connections that wait for a worker; 0 if the system cannot tell
+	Queue   int // length of the listen queue; 0 if php-fpm cannot determine it
 }
 
-// Ping checks that a worker of the pool answers.
+// Ping checks that a worker responds. The pool must set ping.path = /ping.
 func (p *Pool) Ping(ctx context.Context) error {
-	_, err := get(ctx, p.Address, "/ping", "")
+	_, err := fetchEndpoint(ctx, p.Address, "/ping", "")
 	if err != nil {
 		return fmt.Errorf("ping php-fpm at %s (ping.path = /ping): %w", p.Address, err)
 	}
 	return nil
 }
 
-// Status asks the pool about its workers. It counts them by their states, because php-fpm's own
-// "active processes" also counts workers that only hold a kept connection.
+// Status returns the pool's worker utilization. The pool must set pm.status_path = /status. Busy is
+// derived from the state of each worker, because php-fpm's "active processes" includes workers that
+// only hold an idle keep-alive connection.
 func (p *Pool) Status(ctx context.Context) (Status, error) {
 	const path = "/status"
 	address := cmp.Or(p.StatusAddress, p.Address)
-	body, err := get(ctx, address, path, "json&full")
+	body, err := fetchEndpoint(ctx, address, path, "json&full")
 	var page struct {
 		Pool      string `json:"pool"`
 		Queue     int    `json:"listen queue"`
@@ -68,7 +69,7 @@ func (p *Pool) Status(ctx context.Context) (Status, error) {
 	for _, w := range page.Processes {
 		switch w.State {
 		case "Getting request informations", "Running", "Ending", "Finishing":
-			if !strings.HasPrefix(w.URI, path+"?") { // otherwise it answers this question
+			if !strings.HasPrefix(w.URI, path+"?") { // exclude the worker that serves this request
 				s.Busy++
 			}
 		}
@@ -76,31 +77,32 @@ func (p *Pool) Status(ctx context.Context) (Status, error) {
 	return s, nil
 }
 
-// poolTimeout is how long php-fpm may take to answer a ping or a status request.
-const poolTimeout = 2 * time.Second
+// requestTimeout bounds a ping or status request.
+const requestTimeout = 2 * time.Second
 
-// get fetches one of php-fpm's own pages.
-func get(ctx context.Context, address, path, query string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, poolTimeout)
+// fetchEndpoint returns the response body of a built-in php-fpm endpoint.
+func fetchEndpoint(ctx context.Context, address, path, query string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	network := "tcp"
 	addr, isUnix := strings.CutPrefix(address, "unix:")
 	if isUnix {
 		network = "unix"
 	}
-	nc, err := new(net.Dialer).DialContext(ctx, network, addr)
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}
-	defer nc.Close()
-	// gofast waits for a read or a write without a limit; closing the connection is what ends it.
-	defer context.AfterFunc(ctx, func() { nc.Close() })()
-	client, err := gofast.SimpleClientFactory(func() (net.Conn, error) { return nc, nil })()
+	defer conn.Close()
+	// gofast sets no I/O deadlines, so only closing the connection interrupts it.
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	defer stop()
+	client, err := gofast.SimpleClientFactory(func() (net.Conn, error) { return conn, nil })()
 	if err != nil {
 		return nil, err
 	}
-	// The request is there for its context: without one, gofast hangs on a header line that it
-	// finds too long.
+	// The HTTP request only carries the context. Without one, gofast hangs on an oversized header
+	// line.
 	raw, err := http.NewRequestWithContext(ctx, http.MethodGet, "/", nil)
 	if err != nil {
 		return nil, err
@@ -114,27 +116,27 @@ func get(ctx context.Context, address, path, query string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer := capture{header: make(http.Header)}
-	err = pipe.WriteTo(&answer, io.Discard)
+	response := responseBuffer{header: make(http.Header)}
+	err = pipe.WriteTo(&response, io.Discard)
 	switch {
 	case ctx.Err() != nil:
-		return nil, fmt.Errorf("no worker answered: %w", ctx.Err())
+		return nil, fmt.Errorf("no worker responded: %w", ctx.Err())
 	case err != nil:
 		return nil, err
-	case answer.status != http.StatusOK:
-		return nil, fmt.Errorf("php-fpm answered %d: set the path in the pool's configuration", answer.status)
-	case answer.Len() == 0:
-		return nil, errors.New("php-fpm's answer is empty")
+	case response.status != http.StatusOK:
+		return nil, fmt.Errorf("unexpected status %d; set the path in the pool's configuration", response.status)
+	case response.Len() == 0:
+		return nil, errors.New("empty response")
 	}
-	return answer.Bytes(), nil
+	return response.Bytes(), nil
 }
 
-// capture is the http.ResponseWriter that gofast writes to.
-type capture struct {
+// responseBuffer is the http.ResponseWriter that gofast writes to.
+type responseBuffer struct {
 	bytes.Buffer
 	header http.Header
 	status int
 }
 
-func (c *capture) Header() http.Header    { return c.header }
-func (c *capture) WriteHeader(status int) { c.status = status }
+func (c *responseBuffer) Header() http.Header    { return c.header }
+func (c *responseBuffer) WriteHeader(status int) { c.status = status }

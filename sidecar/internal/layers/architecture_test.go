@@ -7,14 +7,13 @@ import (
 	"testing"
 )
 
-// TestArchitectureNamesWhatExists: each row of docs/architecture.md names functions of its file.
-func TestArchitectureNamesWhatExists(t *testing.T) {
+func TestArchitectureDoc_ReferencesExistingFunctions(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/architecture.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	quoted := regexp.MustCompile("`([^`]+)`")
-	named := 0
+	references := 0
 	for row := range strings.Lines(string(page)) {
 		cells := strings.Split(row, "|")
 		if len(cells) != 5 || !strings.Contains(cells[2], "`") {
@@ -27,14 +26,14 @@ func TestArchitectureNamesWhatExists(t *testing.T) {
 			continue
 		}
 		for _, name := range quoted.FindAllStringSubmatch(cells[3], -1) {
-			named++
-			begins := regexp.MustCompile(`(?m)^(func (\([^)]*\) )?|bool )?` + name[1] + `\(`)
-			if !begins.Match(code) {
+			references++
+			declaration := regexp.MustCompile(`(?m)^(func (\([^)]*\) )?|bool )?` + name[1] + `\(`)
+			if !declaration.Match(code) {
 				t.Errorf("%s has no function %s", path, name[1])
 			}
 		}
 	}
-	if named < 20 {
-		t.Errorf("only %d functions are named: has the page another form?", named)
+	if references < 20 {
+		t.Errorf("found only %d function references; update this test if the table format changed", references)
 	}
 }

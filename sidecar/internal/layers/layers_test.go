@@ -1,5 +1,4 @@
-// Package layers has only tests. They check which packages under sidecar import which others, and
-// that some packages read no clock and start no goroutine.
+// Package layers contains tests that enforce the architecture of the packages under sidecar/.
 package layers
 
 import (
@@ -10,13 +9,11 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 )
 
-// layers lists the packages. A package imports only from layers before its own. Add a new package
-// here.
+// layers orders the packages from lowest to highest. A package may import only from lower layers.
 var layers = [][]string{
 	{"varint", "phpsession", "fsutil"},
 	{"wire", "store", "tenant"},
@@ -30,72 +27,125 @@ var layers = [][]string{
 	{"cmd/coatcheck"},
 }
 
-// only lists modules that one package alone may import.
-var only = map[string]string{
-	"github.com/yookoala/gofast":        "fastcgi", // checks the answers that gofast does not check
-	"github.com/vmihailenco/msgpack/v5": "wire",    // refuses values that msgpack would accept
-	"go.etcd.io/raft/v3":                "cluster", // the store does not know how commands travel
+// restrictedModules maps a third-party module to the only package that may import it.
+var restrictedModules = map[string]string{
+	"github.com/yookoala/gofast":        "fastcgi", // adds timeouts and response validation
+	"github.com/vmihailenco/msgpack/v5": "wire",    // decodes more strictly than the library
+	"go.etcd.io/raft/v3":                "cluster", // keeps the store independent of replication
 }
 
-// pure packages do no I/O, know no clock and start no goroutine. All randomness and the time arrive
-// from outside.
+// Pure packages are deterministic: they perform no I/O, start no goroutines, and take time and
+// randomness as inputs.
 var (
 	pure         = []string{"store", "wire"}
 	impureImport = regexp.MustCompile(`^(os|net|log|syscall|context|math/rand|crypto/rand)(/|$)`)
 	impureCode   = regexp.MustCompile(`\btime\.(Now|Since|Until|After|AfterFunc|Tick|NewTimer|NewTicker|Sleep)\b|\w "time"|(?m)^\s*go \w`)
 )
 
-// layerOf returns the number of the layer of a package, or -1 when it is in none.
+// layerOf returns the index of a package's layer, or -1 if the package is not listed.
 func layerOf(name string) int {
 	return slices.IndexFunc(layers, func(l []string) bool { return slices.Contains(l, name) })
 }
 
-func TestPackagesImportOnlyFromEarlierLayers(t *testing.T) {
-	seen := make(map[string]bool)
-	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+// sourceFile is a non-test Go file under sidecar/.
+type sourceFile struct {
+	path    string
+	pkg     string // as listed in layers
+	text    []byte
+	imports []string
+}
+
+func loadSources(t *testing.T) []sourceFile {
+	t.Helper()
+	root := os.DirFS("../..")
+	var files []sourceFile
+	err := fs.WalkDir(root, ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
-		text, err := os.ReadFile(path)
+		text, err := fs.ReadFile(root, path)
 		if err != nil {
 			return err
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), path, text, parser.ImportsOnly)
+		parsed, err := parser.ParseFile(token.NewFileSet(), path, text, parser.ImportsOnly)
 		if err != nil {
 			return err
 		}
-		name := strings.TrimPrefix(filepath.ToSlash(filepath.Dir(path)), "../../")
-		name = strings.TrimPrefix(name, "internal/")
-		seen[name] = true
-		layer, isPure := layerOf(name), slices.Contains(pure, name)
-		if layer < 0 {
-			t.Errorf("%s has no layer: add it to the list in sidecar/internal/layers", name)
+		file := sourceFile{path: path, pkg: strings.TrimPrefix(filepath.Dir(path), "internal/"), text: text}
+		for _, spec := range parsed.Imports {
+			file.imports = append(file.imports, strings.Trim(spec.Path.Value, `"`))
 		}
-		for _, i := range file.Imports {
-			imported, _ := strconv.Unquote(i.Path.Value)
-			other, ours := strings.CutPrefix(imported, "github.com/coatcheck/coatcheck/sidecar/")
-			other = strings.TrimPrefix(other, "internal/")
-			if ours && layerOf(other) >= layer {
-				t.Errorf("%s (layer %d) imports %s (layer %d)", path, layer, other, layerOf(other))
-			}
-			for module, allowed := range only {
-				if strings.HasPrefix(imported+"/", module+"/") && name != allowed {
-					t.Errorf("%s imports %s, which only %q may", path, imported, allowed)
-				}
-			}
-			if isPure && impureImport.MatchString(imported) {
-				t.Errorf("%s imports %s: the package does no I/O and waits for nothing", path, imported)
-			}
-		}
-		if found := impureCode.Find(text); isPure && found != nil {
-			t.Errorf("%s has %q: the time arrives from outside, and there are no goroutines", path, found)
-		}
+		files = append(files, file)
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if count := len(slices.Concat(layers...)); len(seen) != count {
-		t.Errorf("%d packages were seen, %d are listed", len(seen), count)
+	return files
+}
+
+func TestLayers_ListEveryPackage(t *testing.T) {
+	found := make(map[string]bool)
+	for _, file := range loadSources(t) {
+		found[file.pkg] = true
+	}
+	for pkg := range found {
+		if layerOf(pkg) < 0 {
+			t.Errorf("package %s is missing from layers", pkg)
+		}
+	}
+	for _, pkg := range slices.Concat(layers...) {
+		if !found[pkg] {
+			t.Errorf("layers lists %s, which does not exist", pkg)
+		}
+	}
+}
+
+func TestImports_PointToLowerLayers(t *testing.T) {
+	for _, file := range loadSources(t) {
+		for _, imported := range file.imports {
+			pkg, inSidecar := strings.CutPrefix(imported, "github.com/coatcheck/coatcheck/sidecar/")
+			pkg = strings.TrimPrefix(pkg, "internal/")
+			if inSidecar && layerOf(pkg) >= layerOf(file.pkg) {
+				t.Errorf("%s (layer %d) imports %s (layer %d)", file.path, layerOf(file.pkg), pkg, layerOf(pkg))
+			}
+		}
+	}
+}
+
+func TestImports_ExcludeDevelopmentCode(t *testing.T) {
+	development := regexp.MustCompile(`^github.com/coatcheck/coatcheck/(tools|tests)/`)
+	for _, file := range loadSources(t) {
+		if slices.ContainsFunc(file.imports, development.MatchString) {
+			t.Errorf("%s imports a package from tools/ or tests/", file.path)
+		}
+	}
+}
+
+func TestImports_RespectRestrictedModules(t *testing.T) {
+	for _, file := range loadSources(t) {
+		for _, imported := range file.imports {
+			for module, owner := range restrictedModules {
+				if strings.HasPrefix(imported+"/", module+"/") && file.pkg != owner {
+					t.Errorf("%s imports %s, which is restricted to package %s", file.path, imported, owner)
+				}
+			}
+		}
+	}
+}
+
+func TestPurePackages_HaveNoSideEffects(t *testing.T) {
+	for _, file := range loadSources(t) {
+		if !slices.Contains(pure, file.pkg) {
+			continue
+		}
+		for _, imported := range file.imports {
+			if impureImport.MatchString(imported) {
+				t.Errorf("%s imports %s, but must not perform I/O, block or use randomness", file.path, imported)
+			}
+		}
+		if match := impureCode.Find(file.text); match != nil {
+			t.Errorf("%s contains %q, but must not read the clock or start goroutines", file.path, match)
+		}
 	}
 }

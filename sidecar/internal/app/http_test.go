@@ -1,0 +1,37 @@
+package app
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/check"
+)
+
+func TestHTTPServer_LimitsSlowClients(t *testing.T) {
+	s := httpServer(http.NotFoundHandler(), maxConnections, slog.New(slog.DiscardHandler))
+	if s.ReadHeaderTimeout <= 0 || s.IdleTimeout <= 0 || s.MaxHeaderBytes <= 0 {
+		t.Errorf("ReadHeaderTimeout = %v, IdleTimeout = %v, MaxHeaderBytes = %d; want all positive",
+			s.ReadHeaderTimeout, s.IdleTimeout, s.MaxHeaderBytes)
+	}
+}
+
+func TestAdmin_DisconnectsAfterHeaderTimeout(t *testing.T) {
+	t.Parallel()
+	cfg := settings(t.TempDir())
+	start(t, cfg)
+	conn, err := net.Dial(cfg.Admin.Network, cfg.Admin.Address)
+	check.Must(t, err)
+	defer conn.Close()
+
+	// Shorter than the idle timeout, so only the header timeout can close the connection.
+	check.Must(t, conn.SetDeadline(time.Now().Add(45*time.Second)))
+	_, err = io.WriteString(conn, "GET /readyz HTTP/1.1\r\nHost: localhost\r\n")
+	check.Must(t, err)
+	if response, err := io.ReadAll(conn); err != nil || len(response) > 0 {
+		t.Errorf("read = %q, %v; want the connection closed without a response", response, err)
+	}
+}

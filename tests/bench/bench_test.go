@@ -1,8 +1,8 @@
-// Package bench compares coatcheck with phpredis and Redis, php-memcached, and PHP's files handler.
-// run.sh starts it. docs/performance.md says how to read the results.
+// Package bench compares coatcheck with phpredis, php-memcached and PHP's files handler. Run it
+// with run.sh; docs/performance.md explains the results.
 //
-// The contenders take turns in each round, so other load on the machine affects all of them
-// equally. A run fails if something can't be measured, but never because of a result.
+// Backends are interleaved in each round so that background load affects them equally. A run fails
+// only if a measurement cannot be taken, never because of its result.
 package bench
 
 import (
@@ -20,73 +20,77 @@ import (
 )
 
 var (
-	suite    = flag.String("suite", "", "what to measure: sessions, gate, values or memory")
-	only     = flag.String("only", "", "measure only what has this `TEXT` in its name")
-	each     = flag.Duration("each", 2*time.Second, "how long each measurement takes")
-	rounds   = flag.Int("rounds", 7, "how often each is taken")
-	sessions = flag.Int("sessions", 1_000_000, "how many sessions the memory suite stores")
+	suite         = flag.String("suite", "", "suite to run: sessions, gate, values or memory")
+	only          = flag.String("only", "", "run only the benchmarks whose name matches `regexp`")
+	roundDuration = flag.Duration("duration", 2*time.Second, "measurement time per backend and round")
+	rounds        = flag.Int("rounds", 7, "number of rounds")
+	sessionCount  = flag.Int("sessions", 1_000_000, "number of sessions in the memory suite")
 )
 
 func TestMain(m *testing.M) {
-	if flag.Parse(); *suite == "" { // `go test` runs only the tests of the arithmetic
+	flag.Parse()
+	if *suite == "" { // only unit tests run, so skip building the daemon
 		os.Exit(m.Run())
 	}
 	os.Exit(harness.Main(m))
 }
 
 func TestBench(t *testing.T) {
-	if *suite == "" {
-		t.Skip("tests/bench/run.sh runs the measurements")
+	switch *suite {
+	case "":
+		t.Skip("use tests/bench/run.sh to run the benchmarks")
+	case "sessions":
+		startEnvironment(t).runSessionSuite()
+	case "values":
+		startEnvironment(t).runValueSuite()
+	case "memory":
+		startEnvironment(t).runMemorySuite()
+	case "gate":
+		runGateSuite(t)
+	default:
+		t.Fatalf("unknown suite %q (available: sessions, gate, values, memory)", *suite)
 	}
-	if *suite == "gate" {
-		benchmarkGate(t)
-		return
-	}
-	run := map[string]func(*machine){
-		"sessions": (*machine).sessions, "values": (*machine).values, "memory": (*machine).memory,
-	}[*suite]
-	if run == nil {
-		t.Fatalf("-suite %q: it can be sessions, gate, values or memory", *suite)
-	}
-	run(start(t))
 }
+
+// journalSetting enables the journal with its default options, as the Debian package does.
+const journalSetting = "data = 'DIR/data'\n"
 
 // workers is the number of workers in each php-fpm pool, and the number of concurrent visitors.
 const workers = 8
 
-// The contenders' names.
+// Backend names.
 const (
 	coatcheck     = "coatcheck"
 	redisLocked   = "phpredis, lock"
 	redisUnlocked = "phpredis, no lock"
 )
 
-// contender is a way to store sessions.
-type contender struct {
-	name     string
-	locks    bool
-	settings string // of PHP; COATCHECK, REDIS and MEMCACHED stand for the sockets
-	dir      string // of its php-fpm
+// backend is a store under test.
+type backend struct {
+	name  string
+	locks bool
+	ini   string // php.ini lines; COATCHECK, REDIS and MEMCACHED expand to socket paths
+	dir   string // directory of its php-fpm pool
 }
 
-// contenders lists the ways to store sessions. All keep their connections open, as coatcheck does.
-// They wait for a lock without a limit and ask for it every 2 ms. With their default settings they
-// give up early, and phpredis then continues without the lock.
-var contenders = []contender{
-	{name: coatcheck, locks: true, settings: `
+// backends lists the session handlers. All use persistent connections, as coatcheck does. phpredis
+// and memcached poll for a lock every 2 ms until they get it; by default they give up early, and
+// phpredis then continues without the lock.
+var backends = []backend{
+	{name: coatcheck, locks: true, ini: `
 session.save_handler = coatcheck
 session.save_path = "unix://COATCHECK"`},
-	{name: redisLocked, locks: true, settings: `
+	{name: redisLocked, locks: true, ini: `
 session.save_handler = redis
 session.save_path = "unix://REDIS?persistent=1"
 redis.session.locking_enabled = 1
 redis.session.lock_retries = -1
 redis.session.lock_wait_time = 2000
 redis.session.lock_expire = 60`},
-	{name: redisUnlocked, settings: `
+	{name: redisUnlocked, ini: `
 session.save_handler = redis
 session.save_path = "unix://REDIS?persistent=1"`},
-	{name: "memcached, lock", locks: true, settings: `
+	{name: "memcached, lock", locks: true, ini: `
 session.save_handler = memcached
 session.save_path = "MEMCACHED:0"
 memcached.sess_persistent = 1
@@ -95,13 +99,14 @@ memcached.sess_lock_wait_min = 2
 memcached.sess_lock_wait_max = 2
 memcached.sess_lock_retries = 30000
 memcached.sess_lock_expire = 60`},
-	{name: "files", locks: true, settings: `
+	{name: "files", locks: true, ini: `
 session.save_handler = files
 session.save_path = DIR/files`},
 }
 
-// common has the settings of all contenders. Some extensions need igbinary and msgpack.
-const common = `
+// commonIni applies to all backends. The redis and memcached extensions depend on igbinary and
+// msgpack.
+const commonIni = `
 zend_extension = opcache.so
 extension = igbinary.so
 extension = msgpack.so
@@ -115,51 +120,48 @@ display_errors = 0
 log_errors = 1
 error_log = DIR/php.log`
 
-// machine has everything that was started for the run.
-type machine struct {
+// environment holds the servers of a benchmark run.
+type environment struct {
 	t                *testing.T
 	daemon           *harness.Daemon
-	redis, memcached string // the sockets
-	www              string // a copy of the pages
-	contenders       []contender
+	redis, memcached string // socket paths
+	docroot          string // a copy of www/ that the workers can read
+	backends         []backend
 }
 
-// start starts all servers.
-func start(t *testing.T) *machine {
+func startEnvironment(t *testing.T) *environment {
 	dir := harness.NewDir(t)
-	m := &machine{t: t, redis: harness.StartRedis(t)}
-	m.memcached, m.www = dir+"/memcached", dir+"/www"
-	m.daemon = harness.StartDaemon(t, `socket_mode = '0666'
+	e := &environment{t: t, redis: harness.StartRedis(t), memcached: dir + "/memcached", docroot: dir + "/www"}
+	e.daemon = harness.StartDaemon(t, journalSetting+`socket_mode = '0666'
 resp = 'unix:DIR/resp'
 log_level = 'warn'
 `)
-	memcached := exec.Command(harness.Find(t, "memcached"), "-s", m.memcached, "-a", "0777")
+	memcached := exec.Command(harness.Find(t, "memcached"), "-s", e.memcached, "-a", "0777")
 	memcached.Args = append(memcached.Args, "-m", "256", "-u", "root")
-	harness.StartProcess(t, m.memcached+".log", memcached)
-	harness.Eventually(t, harness.Patience, "memcached answers", func() (bool, string) {
-		c, err := net.Dial("unix", m.memcached)
-		return err == nil && c.Close() == nil, fmt.Sprint(err)
+	harness.StartProcess(t, e.memcached+".log", memcached)
+	harness.Eventually(t, harness.Patience, "memcached accepts connections", func() (bool, string) {
+		conn, err := net.Dial("unix", e.memcached)
+		return err == nil && conn.Close() == nil, fmt.Sprint(err)
 	})
-	harness.Must(t, os.Chmod(m.redis, 0o777))
-	harness.Must(t, os.CopyFS(m.www, os.DirFS("www")))
-	names := strings.NewReplacer("COATCHECK", m.daemon.Socket(), "REDIS", m.redis,
-		"MEMCACHED", m.memcached, "EXTENSION", harness.Extension)
-	for _, c := range contenders {
-		c.dir = harness.NewDir(t)
-		harness.GiveToWorkers(t, c.dir+"/files")
-		harness.StartPool(t, c.dir, harness.PHP{
-			Workers: workers, Docroot: m.www, Ini: []string{names.Replace(common + c.settings)},
+	harness.Must(t, os.Chmod(e.redis, 0o777))
+	harness.Must(t, os.CopyFS(e.docroot, os.DirFS("www")))
+	placeholders := strings.NewReplacer("COATCHECK", e.daemon.Socket(), "REDIS", e.redis,
+		"MEMCACHED", e.memcached, "EXTENSION", harness.Extension)
+	for _, b := range backends {
+		b.dir = harness.NewDir(t)
+		harness.GiveToWorkers(t, b.dir+"/files")
+		harness.StartPool(t, b.dir, harness.PHP{
+			Workers: workers, Docroot: e.docroot, Ini: []string{placeholders.Replace(commonIni + b.ini)},
 		})
-		m.contenders = append(m.contenders, c)
+		e.backends = append(e.backends, b)
 	}
-	return m
+	return e
 }
 
-// script runs a script with the PHP command line and the contender's settings, and decodes its
-// output.
-func (c contender) script(into any, name string, args ...any) error {
+// runScript runs a PHP CLI script with the backend's settings and decodes its JSON output.
+func (b backend) runScript(result any, name string, args ...any) error {
 	command := []string{
-		"-c", c.dir + "/php.ini", "-d", "session.use_cookies=0", "-d", "session.cache_limiter=",
+		"-c", b.dir + "/php.ini", "-d", "session.use_cookies=0", "-d", "session.cache_limiter=",
 		name,
 	}
 	for _, arg := range args {
@@ -169,11 +171,11 @@ func (c contender) script(into any, name string, args ...any) error {
 	cmd.Env = append(harness.Environment(), "PHP_INI_SCAN_DIR=")
 	out, err := cmd.Output()
 	if err == nil {
-		err = json.Unmarshal(out, into)
+		err = json.Unmarshal(out, result)
 	}
 	if err != nil {
-		said, _ := os.ReadFile(c.dir + "/php.log")
-		return fmt.Errorf("%s as %s: %w: %.500s%s", name, c.name, err, out, said)
+		errorLog, _ := os.ReadFile(b.dir + "/php.log")
+		return fmt.Errorf("run %s with %s: %w: %.500s%s", name, b.name, err, out, errorLog)
 	}
 	return nil
 }

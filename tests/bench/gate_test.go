@@ -15,9 +15,9 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// benchmarkGate compares the nginx configuration of docs/gate.md with and without the gate.
-func benchmarkGate(t *testing.T) {
-	d := harness.StartDaemon(t, harness.ForWorkers()+harness.GateSetting)
+// runGateSuite compares the nginx configuration of docs/gate.md with and without the gate.
+func runGateSuite(t *testing.T) {
+	d := harness.StartDaemon(t, journalSetting+harness.ForWorkers()+harness.GateSetting)
 	harness.Must(t, os.CopyFS(d.Path("www"), os.DirFS("www")))
 	harness.Must(t, os.Link(d.Path("www/session.php"), d.Path("www/index.php")))
 	harness.StartPool(t, d.Dir, harness.PHP{Workers: workers, Ini: d.SessionIni()})
@@ -29,28 +29,28 @@ func benchmarkGate(t *testing.T) {
 		"gate":    startNginx(),
 		"no gate": startNginx("auth_request /coatcheck/try;", ""),
 	}
-	both := []contender{{name: "gate"}, {name: "no gate"}}
-	m := &machine{t: t}
+	both := []backend{{name: "gate"}, {name: "no gate"}}
+	e := &environment{t: t}
 
-	m.measure(table{
+	e.runBenchmark(benchmark{
 		name: "isolation",
-		what: "one visitor sends 30 requests of 300 ms to never-seen URLs while other visitors " +
+		description: "one visitor sends 30 requests of 300 ms to unique URLs while other visitors " +
 			"open their own sessions (target: under 50 ms)",
-		figure: "slowest, ms", baseline: "no gate",
-		take: func(c contender, _ time.Duration) (sample, error) {
-			return browsers[c.name].measureIsolation(), nil
+		metric: "slowest, ms", baseline: "no gate",
+		measure: func(b backend, _ time.Duration) (sample, error) {
+			return browsers[b.name].measureIsolation(), nil
 		},
 	}, both)
 	for _, visitor := range []struct{ name, session string }{{"no cookie", ""}, {"cookie", "a"}} {
-		m.measure(table{
-			name:   "overhead, " + visitor.name,
-			what:   "sequential requests that open no session (target: under 2,000 us more)",
-			figure: "median, us", baseline: "no gate",
-			take: func(c contender, duration time.Duration) (s sample, err error) {
+		e.runBenchmark(benchmark{
+			name:        "overhead, " + visitor.name,
+			description: "sequential requests that open no session (target: under 2,000 us more)",
+			metric:      "median, us", baseline: "no gate",
+			measure: func(b backend, duration time.Duration) (s sample, err error) {
 				for start := time.Now(); time.Since(start) < duration; {
-					browsers[c.name].timeRequest(&s, visitor.session, "plain.php")
+					browsers[b.name].timeRequest(&s, visitor.session, "plain.php")
 				}
-				s.figure = quantile(s.times, 0.5).Seconds() * 1e6
+				s.value = quantile(s.latencies, 0.5).Seconds() * 1e6
 				return s, nil
 			},
 		}, both)
@@ -86,14 +86,14 @@ func (b browser) timeRequest(s *sample, session, path string) {
 	} else {
 		s.done++
 	}
-	s.times = append(s.times, time.Since(start))
+	s.latencies = append(s.latencies, time.Since(start))
 }
 
 func (b browser) measureIsolation() (s sample) {
-	session := fresh()
+	session := rand.Text()
 	var requests sync.WaitGroup
 	var finished, failed atomic.Int32
-	for range burst {
+	for range burstSize {
 		requests.Go(func() {
 			if err := b.get(session, rand.Text()+"?hold_us=300000"); err != nil {
 				failed.Add(1)
@@ -102,13 +102,13 @@ func (b browser) measureIsolation() (s sample) {
 		})
 	}
 	for range time.Tick(20 * time.Millisecond) {
-		b.timeRequest(&s, fresh(), rand.Text())
-		if finished.Load() == burst {
+		b.timeRequest(&s, rand.Text(), rand.Text())
+		if finished.Load() == burstSize {
 			break
 		}
 	}
 	requests.Wait()
 	s.failed += int(failed.Load())
-	s.figure = slices.Max(s.times).Seconds() * 1e3
+	s.value = slices.Max(s.latencies).Seconds() * 1e3
 	return s
 }

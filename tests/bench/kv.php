@@ -1,19 +1,18 @@
 <?php
 
 /**
- * Runs one operation on values of 200 bytes again and again in this process.
+ * Measures one key-value operation on 200-byte values.
  *
  *     php kv.php SECONDS OPERATION API REDIS-SOCKET MEMCACHED-SOCKET
  *
- * OPERATION is get, get16 (16 values), set, incr or lock (set if absent, and delete if it still
- * holds my token). Prints JSON: each operation's time in nanoseconds, and how many gave an
- * unexpected answer.
+ * OPERATION is get, get16 (16 gets), set, incr or lock (set-if-absent followed by
+ * compare-and-delete). Prints JSON with the latencies and the number of unexpected results.
  */
 
 declare(strict_types=1);
 
 const KEYS = 64;
-const MANY = 16;
+const BATCH_SIZE = 16;
 const WARM_UP = 2 * KEYS;
 const DELETE_IF_EQUAL = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
@@ -25,7 +24,7 @@ $memcached = new Memcached();
 $memcached->setOptions([Memcached::OPT_BINARY_PROTOCOL => true, Memcached::OPT_COMPRESSION => false]);
 $memcached->addServer($memcachedSocket, 0);
 
-// Each operation says whether the answer is right.
+// Each operation returns whether it got the expected result.
 $operations = match ($api) {
     'coatcheck', 'coatcheck-pipeline' => [
         'set' => fn ($key, $value) => coatcheck_kv_set($key, $value),
@@ -33,7 +32,7 @@ $operations = match ($api) {
         'incr' => fn ($key) => coatcheck_kv_incr($key . 'n') > 0,
         'lock' => fn ($key, $value) => coatcheck_kv_setnx($key . 'l', $value, 30.0)
             && coatcheck_kv_del_if_eq($key . 'l', $value),
-        'pipeline' => fn ($key) => coatcheck_pipeline(array_fill(0, MANY, ['kv.get', ['key' => $key]])),
+        'pipeline' => fn ($key) => coatcheck_pipeline(array_fill(0, BATCH_SIZE, ['kv.get', ['key' => $key]])),
     ],
     'phpredis', 'phpredis-pipeline' => [
         'set' => fn ($key, $value) => $redis->set($key, $value),
@@ -43,7 +42,7 @@ $operations = match ($api) {
             && $redis->evalSha($sha, [$key . 'l', $value], 1) === 1,
         'pipeline' => function ($key) use ($redis) {
             $pipeline = $redis->multi(Redis::PIPELINE);
-            for ($i = 0; $i < MANY; $i++) {
+            for ($i = 0; $i < BATCH_SIZE; $i++) {
                 $pipeline->get($key);
             }
             return $pipeline->exec();
@@ -61,12 +60,12 @@ $operations = match ($api) {
     ],
 };
 $operations['get16'] = str_ends_with($api, 'pipeline')
-    ? fn ($key, $value) => $operations['pipeline']($key) === array_fill(0, MANY, $value)
+    ? fn ($key, $value) => $operations['pipeline']($key) === array_fill(0, BATCH_SIZE, $value)
     : function ($key, $value) use ($operations) {
-        for ($i = 0, $right = true; $i < MANY; $i++) {
-            $right = $operations['get']($key, $value) && $right;
+        for ($i = 0, $ok = true; $i < BATCH_SIZE; $i++) {
+            $ok = $operations['get']($key, $value) && $ok;
         }
-        return $right;
+        return $ok;
     };
 $operation = $operations[$name];
 $value = substr(base64_encode(random_bytes(150)), 0, 200);
@@ -74,15 +73,15 @@ for ($i = 0; $i < KEYS; $i++) {
     $operations['set']("bench$i", $value);
 }
 
-$times = [];
-$wrong = 0;
-$end = hrtime(true) + (int) ((float) $seconds * 1e9);
-for ($i = 0; ($began = hrtime(true)) < $end || $i <= WARM_UP; $i++) {
-    $right = $operation('bench' . $i % KEYS, $value);
-    if ($i >= WARM_UP && count($times) < 200_000) {
-        $times[] = hrtime(true) - $began;
+$latencies = [];
+$mismatches = 0;
+$deadline = hrtime(true) + (int) ((float) $seconds * 1e9);
+for ($i = 0; ($start = hrtime(true)) < $deadline || $i <= WARM_UP; $i++) {
+    $ok = $operation('bench' . $i % KEYS, $value);
+    if ($i >= WARM_UP && count($latencies) < 200_000) {
+        $latencies[] = hrtime(true) - $start;
     }
-    $wrong += $right ? 0 : 1;
+    $mismatches += $ok ? 0 : 1;
 }
 
-echo json_encode(['times_ns' => $times, 'wrong' => $wrong], JSON_THROW_ON_ERROR);
+echo json_encode(['latencies_ns' => $latencies, 'mismatches' => $mismatches], JSON_THROW_ON_ERROR);

@@ -1,7 +1,7 @@
 <?php
 
 /**
- * Stores sessions of 1 KiB that do not compress, in pipelines.
+ * Stores incompressible 1 KiB sessions using pipelines.
  *
  *     php memory.php API SESSIONS REDIS-SOCKET
  *
@@ -14,11 +14,11 @@ declare(strict_types=1);
 $redis = new Redis();
 $redis->connect($socket);
 
-/** Stores sessions of these ids, and says how many are stored. */
+/** Stores one session per ID and returns the number of successful writes. */
 $store = match ($api) {
     'coatcheck' => fn (array $ids): int => count(array_filter(coatcheck_pipeline(array_map(fn ($id) => [
         'session.commit', ['id' => $id, 'data' => random_bytes(1024), 'ttl_ms' => 86_400_000],
-    ], $ids)), fn ($answer) => $answer['stored'])),
+    ], $ids)), fn ($response) => $response['stored'])),
     'phpredis' => function (array $ids) use ($redis): int {
         $pipeline = $redis->multi(Redis::PIPELINE);
         foreach ($ids as $id) {

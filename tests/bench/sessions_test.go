@@ -1,9 +1,9 @@
 package bench
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -16,229 +16,242 @@ import (
 	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 
-// sessions runs the measurements of `make bench`.
-func (m *machine) sessions() {
-	locking := slices.Clone(m.contenders)
-	locking = slices.DeleteFunc(locking, func(c contender) bool { return !c.locks })
-	m.measure(table{
-		name:   "cycle",
-		what:   "session_start(), a change of 4 KiB, session_write_close(), in one PHP process",
-		figure: "median, us", baseline: redisLocked,
-		take: func(c contender, each time.Duration) (sample, error) {
-			return c.repeat(each, "cycle.php", fresh())
+// burstSize is the number of concurrent requests in one visitor's burst.
+const burstSize = 30
+
+// Variants that run on coatcheck's php-fpm pool.
+const (
+	noSession      = "no session"
+	coatcheckMerge = "coatcheck, merge"
+)
+
+func (e *environment) runSessionSuite() {
+	locking := slices.DeleteFunc(slices.Clone(e.backends), func(b backend) bool { return !b.locks })
+	plain := backend{name: noSession, dir: e.backends[0].dir}
+	merging := backend{name: coatcheckMerge, dir: e.backends[0].dir}
+
+	e.runBenchmark(benchmark{
+		name:        "cycle",
+		description: "session_start(), a 4 KiB update and session_write_close() in one PHP process",
+		metric:      "median, us",
+		baseline:    redisLocked,
+		measure: func(b backend, duration time.Duration) (sample, error) {
+			return b.measureScript(duration, "cycle.php", rand.Text())
 		},
-	}, m.contenders)
-	m.measure(table{
+	}, e.backends)
+	e.runBenchmark(benchmark{
 		name: "handover",
-		what: "4 PHP processes want one session and keep it for 2 ms: from session_write_close() " +
-			"until session_start() returns in a process that waited",
-		figure: "median, us", baseline: redisLocked, take: handover,
+		description: "4 processes contend for one session and hold it for 2 ms; " +
+			"time from session_write_close() until a waiter's session_start() returns",
+		metric:   "median, us",
+		baseline: redisLocked,
+		measure:  measureHandover,
 	}, locking)
 
-	plain, merged := m.contenders[0], m.contenders[0]
-	plain.name, merged.name = "no session", coatcheck+", merge"
-	m.pages("pages, distinct", "8 visitors without a pause, each with 32 sessions",
-		"session.php", 32, append(m.contenders, plain))
-	m.pages("pages, shared", "the same, and the visitors share one session",
-		"session.php", 0, m.contenders)
-	m.pages("pages, held", "the same, and the page keeps the session for 10 ms",
-		"session.php?hold_us=10000", 0, m.contenders)
+	e.runBenchmark(e.newThroughputBenchmark("pages, distinct", "8 concurrent clients with 32 sessions each",
+		"session.php", 32*workers), append(e.backends, plain))
+	e.runBenchmark(e.newThroughputBenchmark("pages, shared", "8 concurrent clients on one session",
+		"session.php", 1), e.backends)
+	e.runBenchmark(e.newThroughputBenchmark("pages, held", "8 concurrent clients that hold one session for 10 ms",
+		"session.php?hold_us=10000", 1), e.backends)
 
-	m.measure(table{
-		name: "neighbour",
-		what: "one visitor sends 30 requests at once, which keep the session for 50 ms each; " +
-			"another one gets pages without a session",
-		figure: "slowest, ms", baseline: redisLocked,
-		take: func(c contender, _ time.Duration) (sample, error) {
-			f := m.front(c)
-			defer f.Close()
-			return f.neighbour(), nil
-		},
+	e.runBenchmark(benchmark{
+		name: "isolation",
+		description: "latency of requests without a session while another visitor sends " +
+			"30 concurrent requests that hold their session for 50 ms",
+		metric:   "slowest, ms",
+		baseline: redisLocked,
+		measure:  e.measureIsolation,
 	}, locking)
-	m.measure(table{
-		name:   "burst",
-		what:   "the same requests, which each add a key of their own",
-		figure: "all answered after, ms", baseline: redisLocked,
-		take: func(c contender, _ time.Duration) (s sample, err error) {
-			f, page := m.front(c), "cart.php?hold_us=50000"
-			defer f.Close()
-			if c.name == merged.name {
-				page += "&merge=1"
-			}
-			id, began := fresh(), time.Now()
-			f.burst(id, page).Wait()
-			s.figure, s.done = time.Since(began).Seconds()*1e3, burst
-			s.lost = burst + 1 - f.count(id, page)
-			return s, nil
-		},
-	}, append([]contender{merged}, locking...))
+	e.runBenchmark(benchmark{
+		name:        "burst",
+		description: "30 concurrent requests of 50 ms that each add a distinct key to one session",
+		metric:      "total, ms",
+		baseline:    redisLocked,
+		measure:     e.measureBurst,
+	}, append([]backend{merging}, locking...))
 }
 
-var ids int
-
-// fresh returns a new prefix for session ids.
-func fresh() string {
-	ids++
-	return fmt.Sprintf("bench-%d-", ids)
-}
-
-// repeat runs a script that repeats one operation and prints how long each run took.
-func (c contender) repeat(each time.Duration, name string, args ...any) (sample, error) {
-	var out struct {
-		Times []time.Duration `json:"times_ns"`
-		Wrong int
+// measureScript runs a script that repeats an operation and reports the latency of each iteration.
+func (b backend) measureScript(duration time.Duration, script string, args ...any) (sample, error) {
+	var output struct {
+		Latencies  []time.Duration `json:"latencies_ns"`
+		Mismatches int
 	}
-	err := c.script(&out, name, append([]any{each.Seconds()}, args...)...)
+	err := b.runScript(&output, script, append([]any{duration.Seconds()}, args...)...)
 	return sample{
-		figure: quantile(out.Times, 0.5).Seconds() * 1e6, times: out.Times,
-		done: len(out.Times) - out.Wrong, lost: out.Wrong,
+		value:     quantile(output.Latencies, 0.5).Seconds() * 1e6,
+		latencies: output.Latencies,
+		done:      len(output.Latencies) - output.Mismatches,
+		lost:      output.Mismatches,
 	}, err
 }
 
-// handover measures the time from the release of a lock to the grant for the next waiter.
-func handover(c contender, each time.Duration) (s sample, err error) {
-	var results [4]struct {
-		Handovers        []time.Duration `json:"handovers_ns"`
-		Added, Failed, N int
+// measureHandover measures the time from releasing a lock until the next waiter acquires it.
+func measureHandover(b backend, duration time.Duration) (sample, error) {
+	const (
+		processes = 4
+		hold      = 2 * time.Millisecond
+	)
+	var outputs [processes]struct {
+		Handovers                   []time.Duration `json:"handovers_ns"`
+		Increments, Failed, Counter int
 	}
-	var errs [4]error
-	var all sync.WaitGroup
-	id, n := fresh(), 0
-	for i := range results {
-		all.Go(func() { errs[i] = c.script(&results[i], "handover.php", each.Seconds(), id, 2000) })
+	var errs [processes]error
+	var wg sync.WaitGroup
+	id := rand.Text()
+	for i := range processes {
+		wg.Go(func() {
+			errs[i] = b.runScript(&outputs[i], "handover.php", duration.Seconds(), id, hold.Microseconds())
+		})
 	}
-	all.Wait()
-	for _, r := range results {
-		s.times = append(s.times, r.Handovers...)
-		s.done, s.failed = s.done+r.Added, s.failed+r.Failed
-		n = max(n, r.N) // the last process saw all increments
+	wg.Wait()
+
+	var total sample
+	counter := 0
+	for _, output := range outputs {
+		total.add(sample{latencies: output.Handovers, done: output.Increments, failed: output.Failed})
+		counter = max(counter, output.Counter) // the last process to exit reads the final value
 	}
-	s.figure, s.lost = quantile(s.times, 0.5).Seconds()*1e6, s.done-n
-	return s, errors.Join(errs[:]...)
+	total.value = quantile(total.latencies, 0.5).Seconds() * 1e6
+	total.lost = total.done - counter
+	return total, errors.Join(errs[:]...)
 }
 
-// front sends requests to a contender's php-fpm through this project's own front end, which it
-// calls as a function. So the work of a web server or an HTTP client is not measured.
-type front struct{ *demoserver.Handler }
+// fpmClient calls the demo server's handler directly, which keeps HTTP out of the measurement.
+type fpmClient struct{ *demoserver.Handler }
 
-// front returns the front of a contender.
-func (m *machine) front(c contender) front {
-	cfg := demoserver.Config{
-		FPMAddress: "unix:" + c.dir + "/fpm.sock", Docroot: m.www,
-		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
-	}
-	f, err := demoserver.Open(cfg)
-	harness.Must(m.t, err)
-	return front{f}
+func (e *environment) openFPMClient(b backend) fpmClient {
+	handler, err := demoserver.Open(demoserver.Config{
+		FPMAddress: "unix:" + b.dir + "/fpm.sock",
+		Docroot:    e.docroot,
+		Logger:     slog.New(slog.DiscardHandler),
+	})
+	harness.Must(e.t, err)
+	return fpmClient{handler}
 }
 
-// get returns the body of a page, or "" if it failed.
-func (f front) get(id, page string) string {
-	r := httptest.NewRequest(http.MethodGet, "/"+page, nil)
-	r.Header.Set("Cookie", "PHPSESSID="+id)
+// increment requests a script that increments a counter, and returns the counter's new value.
+func (c fpmClient) increment(sessionID, script string) (int, error) {
+	r := httptest.NewRequest(http.MethodGet, "/"+script, nil)
+	r.Header.Set("Cookie", "PHPSESSID="+sessionID)
 	w := httptest.NewRecorder()
-	f.ServeHTTP(w, r)
+	c.ServeHTTP(w, r)
 	if w.Code != http.StatusOK {
-		return ""
+		return 0, fmt.Errorf("%s: status %d", script, w.Code)
 	}
-	return w.Body.String()
+	return strconv.Atoi(w.Body.String())
 }
 
-// count returns the number that a page shows, which includes this visit.
-func (f front) count(id, page string) int {
-	n, _ := strconv.Atoi(f.get(id, page))
-	return n
-}
-
-// pages measures a page. Each visitor has so many sessions; 0 means that all share one.
-func (m *machine) pages(name, what, page string, perVisitor int, among []contender) {
-	m.measure(table{
-		name: name, what: what, figure: "requests/s", baseline: redisUnlocked,
-		take: func(c contender, each time.Duration) (s sample, err error) {
-			f, page := m.front(c), page
-			defer f.Close()
-			if c.name == "no session" {
-				page = "plain.php"
-			}
-			shared, began := fresh(), time.Now()
-			var visitors [workers]sample
-			var all sync.WaitGroup
-			id := func(visitor, i int) string {
-				if perVisitor == 0 {
-					return shared
-				}
-				return fmt.Sprint(shared, visitor, "-", i%perVisitor)
-			}
-			for v := range visitors {
-				all.Go(func() {
-					for i := 0; time.Since(began) < each; i++ {
-						asked := time.Now()
-						if f.get(id(v, i), page) == "" {
-							visitors[v].failed++
-							continue
-						}
-						visitors[v].times = append(visitors[v].times, time.Since(asked))
-					}
-				})
-			}
-			all.Wait()
-			s.figure = time.Since(began).Seconds()
-			for v := range visitors {
-				s.times = append(s.times, visitors[v].times...)
-				s.failed += visitors[v].failed
-			}
-			s.done = len(s.times)
-			s.figure = float64(s.done) / s.figure
-			if c.name == "no session" {
-				return s, nil
-			}
-			s.lost = s.done
-			for v := range visitors {
-				for i := range max(perVisitor, 1) {
-					if v == 0 || perVisitor > 0 {
-						s.lost -= f.count(id(v, i), page) - 1
-					}
-				}
-			}
-			return s, nil
-		},
-	}, among)
-}
-
-// burst is how many requests one visitor sends at once.
-const burst = 30
-
-// burst sends the requests.
-func (f front) burst(id, page string) *sync.WaitGroup {
-	var requests sync.WaitGroup
-	for range burst {
-		requests.Go(func() { f.get(id, page) })
+// timeRequest sends a request and records its outcome in s.
+func (c fpmClient) timeRequest(s *sample, sessionID, script string) {
+	start := time.Now()
+	if _, err := c.increment(sessionID, script); err != nil {
+		s.failed++
+		return
 	}
-	return &requests
+	s.done++
+	s.latencies = append(s.latencies, time.Since(start))
 }
 
-// neighbour lets one visitor send a burst of requests, and measures the pages of another one.
-func (f front) neighbour() (s sample) {
-	const page = "session.php?hold_us=50000"
-	id, done := fresh(), make(chan struct{})
-	requests := f.burst(id, page)
-	go func() {
-		requests.Wait()
-		close(done)
-	}()
-	for ended := false; !ended; {
-		began := time.Now()
-		if f.get("", "plain.php") == "" {
-			s.failed++
+// countLostUpdates returns how many of the acknowledged updates are missing from the sessions.
+func (c fpmClient) countLostUpdates(acknowledged int, script string, sessionIDs ...string) (int, error) {
+	lost := acknowledged
+	for _, id := range sessionIDs {
+		counter, err := c.increment(id, script)
+		if err != nil {
+			return 0, err
 		}
-		s.times = append(s.times, time.Since(began))
+		lost -= counter - 1 // exclude this request
+	}
+	return lost, nil
+}
+
+// runClients runs n clients concurrently and merges their samples.
+func runClients(n int, run func(client int, s *sample)) sample {
+	samples := make([]sample, n)
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() { run(i, &samples[i]) })
+	}
+	wg.Wait()
+	var total sample
+	for _, s := range samples {
+		total.add(s)
+	}
+	return total
+}
+
+// newThroughputBenchmark returns a closed-loop benchmark with one client per php-fpm worker. If
+// sessionCount is a multiple of workers, no two clients share a session.
+func (e *environment) newThroughputBenchmark(name, description, script string, sessionCount int) benchmark {
+	measure := func(b backend, duration time.Duration) (total sample, err error) {
+		c := e.openFPMClient(b)
+		defer c.Close()
+		target := script
+		if b.name == noSession {
+			target = "plain.php"
+		}
+		ids := make([]string, sessionCount)
+		for i := range ids {
+			ids[i] = rand.Text()
+		}
+
+		start := time.Now()
+		total = runClients(workers, func(client int, s *sample) {
+			for i := client; time.Since(start) < duration; i += workers {
+				c.timeRequest(s, ids[i%sessionCount], target)
+			}
+		})
+		total.value = float64(total.done) / time.Since(start).Seconds()
+		if b.name != noSession {
+			total.lost, err = c.countLostUpdates(total.done, target, ids...)
+		}
+		return total, err
+	}
+	return benchmark{name: name, description: description, metric: "requests/s", baseline: redisUnlocked, measure: measure}
+}
+
+// sendBurst sends concurrent requests on a new session. The sample's value is the total time in
+// milliseconds.
+func (c fpmClient) sendBurst(script string) (total sample, err error) {
+	id := rand.Text()
+	start := time.Now()
+	total = runClients(burstSize, func(_ int, s *sample) { c.timeRequest(s, id, script) })
+	total.value = time.Since(start).Seconds() * 1e3
+	total.lost, err = c.countLostUpdates(total.done, script, id)
+	return total, err
+}
+
+func (e *environment) measureBurst(b backend, _ time.Duration) (sample, error) {
+	c := e.openFPMClient(b)
+	defer c.Close()
+	script := "cart.php?hold_us=50000"
+	if b.name == coatcheckMerge {
+		script += "&merge=1"
+	}
+	return c.sendBurst(script)
+}
+
+// measureIsolation measures the worst latency of one visitor during another visitor's burst.
+func (e *environment) measureIsolation(b backend, _ time.Duration) (sample, error) {
+	c := e.openFPMClient(b)
+	defer c.Close()
+	var burst, probes sample
+	burstErr := make(chan error)
+	go func() {
+		var err error
+		burst, err = c.sendBurst("session.php?hold_us=50000")
+		burstErr <- err
+	}()
+	for {
+		c.timeRequest(&probes, "", "plain.php")
 		select {
-		case <-done:
-			ended = true
+		case err := <-burstErr:
+			probes.value = quantile(probes.latencies, 1).Seconds() * 1e3
+			probes.add(sample{failed: burst.failed, lost: burst.lost})
+			return probes, err
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
-	s.done, s.figure = len(s.times), slices.Max(s.times).Seconds()*1e3
-	s.lost = burst + 1 - f.count(id, page)
-	return s
 }

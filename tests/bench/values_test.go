@@ -11,83 +11,81 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// values measures single operations on values of 200 bytes, in one PHP process and by the Redis
-// protocol.
-func (m *machine) values() {
-	for _, x := range []struct{ operation, what, apis string }{
+// runValueSuite benchmarks operations on 200-byte values, from PHP and over the Redis protocol.
+func (e *environment) runValueSuite() {
+	for _, workload := range []struct{ operation, description, apis string }{
 		{"get", "one value", "coatcheck phpredis memcached APCu"},
 		{"get16", "16 values", "coatcheck coatcheck-pipeline phpredis phpredis-pipeline"},
 		{"set", "one value", "coatcheck phpredis memcached APCu"},
 		{"incr", "a counter", "coatcheck phpredis memcached APCu"},
-		{"lock", "set if absent, and delete if it is my token", "coatcheck phpredis"},
+		{"lock", "set-if-absent followed by compare-and-delete", "coatcheck phpredis"},
 	} {
-		var among []contender
-		for api := range strings.FieldsSeq(x.apis) {
-			among = append(among, contender{name: api, dir: m.contenders[0].dir})
+		var backends []backend
+		for api := range strings.FieldsSeq(workload.apis) {
+			backends = append(backends, backend{name: api, dir: e.backends[0].dir})
 		}
-		m.measure(table{
-			name: "php " + x.operation, what: x.what, figure: "median, us", baseline: "phpredis",
-			take: func(c contender, each time.Duration) (sample, error) {
-				return c.repeat(each, "kv.php", x.operation, c.name, m.redis, m.memcached)
+		e.runBenchmark(benchmark{
+			name: "php " + workload.operation, description: workload.description, metric: "median, us", baseline: "phpredis",
+			measure: func(b backend, duration time.Duration) (sample, error) {
+				return b.measureScript(duration, "kv.php", workload.operation, b.name, e.redis, e.memcached)
 			},
-		}, among)
+		}, backends)
 	}
 
-	servers := []contender{
-		{name: coatcheck, dir: m.daemon.Path("resp")}, {name: "redis", dir: m.redis},
-	}
-	// redis-benchmark takes a number of requests, not a time.
+	servers := []backend{{name: coatcheck}, {name: "redis"}}
+	sockets := map[string]string{coatcheck: e.daemon.Path("resp"), "redis": e.redis}
+	// redis-benchmark takes a number of requests, not a duration.
 	for pipeline, perSecond := range map[int]float64{1: 30_000, 16: 200_000} {
 		for _, operation := range []string{"get", "set", "incr"} {
-			m.measure(table{
-				name:   fmt.Sprintf("resp %s, %d at a time", operation, pipeline),
-				what:   "redis-benchmark with 50 connections",
-				figure: "requests/s", baseline: "redis",
-				take: func(c contender, each time.Duration) (sample, error) {
-					requests := int(each.Seconds() * perSecond)
-					return redisBenchmark(c.dir, operation, requests, pipeline)
+			e.runBenchmark(benchmark{
+				name:        fmt.Sprintf("resp %s, pipeline depth %d", operation, pipeline),
+				description: "redis-benchmark with 50 connections",
+				metric:      "requests/s", baseline: "redis",
+				measure: func(b backend, duration time.Duration) (sample, error) {
+					requests := int(duration.Seconds() * perSecond)
+					return runRedisBenchmark(sockets[b.name], operation, requests, pipeline)
 				},
 			}, servers)
 		}
 	}
 }
 
-// redisBenchmark returns the requests a second that redis-benchmark reports.
-func redisBenchmark(socket, operation string, requests, pipeline int) (sample, error) {
+// runRedisBenchmark returns the throughput that redis-benchmark reports.
+func runRedisBenchmark(socket, operation string, requests, pipeline int) (sample, error) {
 	args := fmt.Sprintf("-s %s -t %s -n %d -P %d -c 50 -d 200 -r 10000 --csv", socket, operation,
 		requests, pipeline)
 	out, err := exec.Command("redis-benchmark", strings.Fields(args)...).Output()
-	// It may first print a warning that the server does not report its configuration.
-	_, answer, _ := strings.Cut(string(out), `"test",`)
-	records, _ := csv.NewReader(strings.NewReader(`"test",` + answer)).ReadAll()
+	// Skip any warnings that precede the CSV header.
+	_, report, _ := strings.Cut(string(out), `"test",`)
+	records, _ := csv.NewReader(strings.NewReader(`"test",` + report)).ReadAll()
 	if err != nil || len(records) != 2 || len(records[1]) < 2 {
 		return sample{}, fmt.Errorf("redis-benchmark %s: %w: %s", args, err, out)
 	}
 	perSecond, err := strconv.ParseFloat(records[1][1], 64)
-	return sample{figure: perSecond, done: requests}, err
+	return sample{value: perSecond, done: requests}, err
 }
 
-// memory measures the resident memory that a session of 1 KiB takes: when all sessions were written
-// once, and when all were written again, which leaves garbage.
-func (m *machine) memory() {
+// runMemorySuite measures resident memory per 1 KiB session, after the initial write and again
+// after overwriting every session, which creates garbage.
+func (e *environment) runMemorySuite() {
 	resident := map[string]func() int64{
-		coatcheck: m.daemon.Resident,
+		coatcheck: e.daemon.Resident,
 		"phpredis": func() int64 {
-			_, rss, _ := strings.Cut(harness.DialRedis(m.t, m.redis).Do("INFO", "memory").Text,
+			_, rss, _ := strings.Cut(harness.DialRedis(e.t, e.redis).Do("INFO", "memory").Text,
 				"used_memory_rss:")
 			rss, _, _ = strings.Cut(rss, "\r\n")
 			n, err := strconv.ParseInt(rss, 10, 64)
-			harness.Must(m.t, err)
+			harness.Must(e.t, err)
 			return n
 		},
 	}
 	for name, resident := range resident {
 		before := resident()
-		for _, time := range []string{"once", "twice"} {
+		for _, pass := range []string{"once", "twice"} {
 			var stored int
-			harness.Must(m.t, m.contenders[0].script(&stored, "memory.php", name, *sessions,
-				m.redis))
-			fmt.Printf("%s, written %s: %d bytes for each of %d sessions\n", name, time,
+			harness.Must(e.t, e.backends[0].runScript(&stored, "memory.php", name, *sessionCount,
+				e.redis))
+			fmt.Printf("%s, written %s: %d bytes for each of %d sessions\n", name, pass,
 				(resident()-before)/int64(stored), stored)
 		}
 	}

@@ -101,7 +101,7 @@ $directory = sys_get_temp_dir() . '/coatcheck-bench-' . getmypid();
 mkdir($directory);
 putenv("COATCHECK_TEST_DIR=$directory");
 putenv('COATCHECK_TEST_DAEMON=' . dirname(__DIR__, 2) . '/bin/coatcheck');
-$daemon = Daemon::start();
+$daemon = Daemon::start(['COATCHECK_DATA' => "$directory/data"]);
 $redis = "$directory/redis.sock";
 $server = proc_open(['redis-server', '--port', '0', '--unixsocket', $redis, '--save', '', '--dir', $directory], [
     1 => ['file', '/dev/null', 'w'],

@@ -17,9 +17,8 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-// startRealPHP starts a php-fpm with two workers, and returns its pool. It skips the test where
-// php-fpm is not installed.
-func startRealPHP(t *testing.T) string {
+// startRealFPM starts php-fpm with two workers and returns its address.
+func startRealFPM(t *testing.T) string {
 	t.Helper()
 	var program string
 	for _, name := range []string{"php-fpm8.2", "/usr/sbin/php-fpm8.2", "php-fpm"} {
@@ -28,11 +27,11 @@ func startRealPHP(t *testing.T) string {
 		}
 	}
 	if program == "" {
-		t.Skip("php-fpm is not installed: run tools/install.sh run")
+		t.Fatal("php-fpm is not installed: run tools/install.sh run")
 	}
 	dir := t.TempDir()
 	conf := strings.ReplaceAll("[global]\ndaemonize = no\nerror_log = DIR/log\n[test]\nuser = root\nlisten = DIR/fpm.sock\npm = static\npm.max_children = 2\n"+
-		"pm.status_path = /status\npm.status_listen = DIR/status.sock\nping.path = /ping\n", "DIR", dir)
+		"ping.path = /ping\n", "DIR", dir)
 	if err := os.WriteFile(dir+"/conf", []byte(conf), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -45,14 +44,16 @@ func startRealPHP(t *testing.T) string {
 		cmd.Wait()
 	})
 	address := "unix:" + dir + "/fpm.sock"
-	handler := &Handler{cfg: Config{FPMAddress: address, Timeout: limit}}
+	handler, err := Open(Config{FPMAddress: address, Docroot: dir})
+	check.Must(t, err)
+	defer handler.Close()
 	check.Until(t, "php-fpm responds", func() bool { return handler.Ping(t.Context()) == nil })
 	return address
 }
 
-func TestPHPSeesTheRequestAsUnderOtherServers(t *testing.T) {
-	f := serve(t, startRealPHP(t), nil)
-	f.file("sub/dump.php", `<?php echo json_encode(['server' => $_SERVER, 'get' => $_GET, 'post' => $_POST, 'cookie' => $_COOKIE]);`)
+func TestPHP_PopulatesSuperglobals(t *testing.T) {
+	f := startServer(t, startRealFPM(t), nil)
+	f.writeFile("sub/dump.php", `<?php echo json_encode(['server' => $_SERVER, 'get' => $_GET, 'post' => $_POST, 'cookie' => $_COOKIE]);`)
 	body := "name=value&large=" + strings.Repeat("x", 1<<20)
 	r, err := http.NewRequest(http.MethodPost, f.URL+"/sub/dump.php/extra%20path?a=1", io.MultiReader(strings.NewReader(body)))
 	if err != nil {
@@ -60,16 +61,16 @@ func TestPHPSeesTheRequestAsUnderOtherServers(t *testing.T) {
 	}
 	r.Header = http.Header{"Content-Type": {"application/x-www-form-urlencoded"}, "Cookie": {"id=42"}}
 	r.SetBasicAuth("user", "pass")
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
+	defer resp.Body.Close()
 	var got struct {
 		Server            map[string]any
 		Get, Post, Cookie map[string]string
 	}
-	if err := json.NewDecoder(answer.Body).Decode(&got); err != nil {
+	if err := json.NewDecoder(resp.Body).Decode(&got); err != nil {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{
@@ -82,36 +83,33 @@ func TestPHPSeesTheRequestAsUnderOtherServers(t *testing.T) {
 		}
 	}
 	if got.Get["a"] != "1" || got.Post["name"] != "value" || len(got.Post["large"]) != 1<<20 || got.Cookie["id"] != "42" {
-		t.Errorf("PHP gets %v, %d fields, %v", got.Get, len(got.Post), got.Cookie)
+		t.Errorf("$_GET = %v, count($_POST) = %d, $_COOKIE = %v", got.Get, len(got.Post), got.Cookie)
 	}
 }
 
-func TestPHPNeverRunsAnUpload(t *testing.T) {
-	f := serve(t, startRealPHP(t), nil)
-	f.file("upload.jpg", `<?php echo 'RAN';`)
-	f.file("copy.php.bak", `<?php echo 'RAN';`)
+func TestPHP_NeverExecutesUploads(t *testing.T) {
+	f := startServer(t, startRealFPM(t), nil)
+	f.writeFile("upload.jpg", `<?php echo 'RAN';`)
+	f.writeFile("copy.php.bak", `<?php echo 'RAN';`)
 	for _, target := range []string{
 		"/upload.jpg", "/upload.jpg/x.php", "/upload.jpg%00.php", "/upload.jpg/.php", "/upload.jpg%2fx.php",
 		"/copy.php.bak", "/copy.php.bak/x.php", "/index.php/upload.jpg", "/index.php/../upload.jpg/x.php",
 	} {
 		if _, body, _ := f.get(target); body == "RAN" {
-			t.Errorf("%s ran", target)
+			t.Errorf("%s was executed", target)
 		}
 	}
 }
 
-// TestPHPAnswersManyVisitors through few workers, of which scripts kill some. The visitor of a
-// killed script is told so.
-func TestPHPAnswersManyVisitors(t *testing.T) {
-	pool := startRealPHP(t)
-	f := serve(t, pool, nil)
-	f.file("page.php", `<?php echo 'early'; fastcgi_finish_request(); usleep(1000);`)
-	f.file("large.php", `<?php for ($i = 0; $i < 1000; $i++) { echo str_repeat('x', 5000); }`)
-	f.file("kill.php", `<?php exec('kill -9 ' . getmypid());`)
-	f.file("half.php", `<?php echo str_repeat('x', 20000); flush(); exec('kill -9 ' . getmypid());`)
-	var visitors sync.WaitGroup
+func TestPHP_ConcurrentRequestsAndWorkerCrashes(t *testing.T) {
+	f := startServer(t, startRealFPM(t), nil)
+	f.writeFile("page.php", `<?php echo 'early'; fastcgi_finish_request(); usleep(1000);`)
+	f.writeFile("large.php", `<?php for ($i = 0; $i < 1000; $i++) { echo str_repeat('x', 5000); }`)
+	f.writeFile("kill.php", `<?php exec('kill -9 ' . getmypid());`)
+	f.writeFile("half.php", `<?php echo str_repeat('x', 20000); flush(); exec('kill -9 ' . getmypid());`)
+	var clients sync.WaitGroup
 	for range 16 {
-		visitors.Go(func() {
+		clients.Go(func() {
 			for range 8 {
 				if r, body, err := f.get("/page.php"); body != "early" || err != nil {
 					t.Errorf("%d %q %v", r.StatusCode, body, err)
@@ -122,7 +120,7 @@ func TestPHPAnswersManyVisitors(t *testing.T) {
 			}
 		})
 	}
-	visitors.Wait()
+	clients.Wait()
 	if err := f.Config.Handler.(*Handler).Ping(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -132,8 +130,8 @@ func TestPHPAnswersManyVisitors(t *testing.T) {
 	}
 	defer r.Body.Close()
 	if b, err := io.ReadAll(r.Body); err == nil || errors.Is(err, io.EOF) || !bytes.HasPrefix(b, []byte("xxx")) {
-		t.Errorf("the visitor took half a page for a whole one: %d bytes", len(b))
+		t.Errorf("read %d bytes, %v; want partial output and a read error", len(b), err)
 	}
 	r2, body, err := f.get("/kill.php")
-	f.fails(errBrokenOff, r2, body, err)
+	f.assertFailure(errTruncated, r2, body, err)
 }

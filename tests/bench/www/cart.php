@@ -1,8 +1,8 @@
 <?php
 
 /**
- * Adds a key of its own to the session. ?hold_us=10000 keeps the session for 10 ms, and ?merge=1
- * takes no lock. Answers with the number of keys.
+ * Adds a unique key to the session and prints the number of keys. ?hold_us=N holds the session for
+ * N microseconds, and ?merge=1 uses merge mode instead of locking.
  */
 
 declare(strict_types=1);

@@ -1,6 +1,6 @@
 <?php
 
-/** A page without a session. */
+/** Baseline request that opens no session. */
 
 declare(strict_types=1);
 

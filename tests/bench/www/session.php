@@ -1,8 +1,7 @@
 <?php
 
 /**
- * A trivial session page: one more visit. ?hold_us=10000 keeps the session for 10 ms. Answers with
- * the number of visits.
+ * Increments a session counter and prints it. ?hold_us=N holds the session for N microseconds.
  */
 
 declare(strict_types=1);

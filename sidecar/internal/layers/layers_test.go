@@ -24,7 +24,7 @@ var layers = [][]string{
 	{"server/php", "server/redis", "server/gate", "server/admin", "fastcgi"},
 	{"config", "migrate"},
 	{"app"},
-	{"cmd/coatcheck"},
+	{"cmd/coatcheck", "wire/genmethods"},
 }
 
 // restrictedModules maps a third-party module to the only package that may import it.

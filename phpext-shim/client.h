@@ -32,7 +32,7 @@ typedef struct {
 /* Tracks the single retry that a batch gets after losing its connection. */
 typedef enum {
 	COAT_RETRY_UNUSED,
-	COAT_RETRY_RECONNECTED,      /* replaced a stale connection before sending; the retry is unused */
+	COAT_RETRY_RECONNECTED,      /* replaced a stale connection; the retry is still unused */
 	COAT_RETRY_AWAITING_RESTART, /* used on an established connection; failed handshakes are free */
 	COAT_RETRY_EXHAUSTED,
 } coat_retry_state;

@@ -31,7 +31,7 @@ static ZEND_INI_MH(OnUpdateSetting)
 	size_t length = new_value ? ZSTR_LEN(new_value) : 0;
 	const char *expected;
 
-	if (length == 0 && strcmp(name, "session_locking") == 0) { /* the INI parser turns Off into "" */
+	if (length == 0 && strcmp(name, "session_locking") == 0) { /* an unquoted Off is parsed as "" */
 		value = "off";
 		length = strlen(value);
 	}

@@ -1,7 +1,7 @@
 /*
  * MessagePack encoding of requests and zero-copy decoding of responses.
  *
- * Input is untrusted. coat_parse_response() validates a whole frame before anything else reads it, so
+ * Input is untrusted. coat_parse_response() validates a whole frame before it is used, so
  * a forged length can cause neither an out-of-bounds read nor a large allocation.
  */
 

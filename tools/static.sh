@@ -67,6 +67,7 @@ run_check gofmt check_gofmt
 run_check bin/golangci-lint bin/golangci-lint run
 run_check shellcheck check_shell
 run_check clang-format check_c_format
+run_check phpext-shim/gen-arginfo.sh phpext-shim/gen-arginfo.sh --check
 run_check cppcheck check_c
 run_check phpcs check_php
 

@@ -5,7 +5,11 @@ An empty cookie gets a new ID; a malformed one is rejected with a warning
 require __DIR__ . '/support.inc';
 $daemon = new Daemon();
 $server = new WebServer(
-    ['page.php' => 'ob_start(); $ok = session_start(); $output = ob_get_clean(); $output = str_contains($output, "invalid session ID: expected 1 to") ? " with a warning" : $output;
+    ['page.php' => '
+        ob_start();
+        $ok = session_start();
+        $output = ob_get_clean();
+        $output = str_contains($output, "invalid session ID: expected 1 to") ? " with a warning" : $output;
         echo $ok ? "started " . preg_replace("/[0-9a-z]{32}/", "a new ID", session_id()) : "rejected", $output;'],
     ['session.use_cookies' => '1']
 );

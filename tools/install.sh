@@ -31,8 +31,8 @@ lint   shellcheck         shellcheck              shellcheck
 lint   clang-format       clang-format            clang-format 14
 lint   cppcheck           cppcheck                cppcheck
 lint   php-codesniffer    phpcs                   PHP_CodeSniffer
+lint   php-parser         php-parse               PHP-Parser, for gen_stub.php
 fmt    shfmt              shfmt                   shfmt
-test   php-parser         php-parse               PHP-Parser, for gen_stub.php
 test   nginx              nginx                   nginx, for the gate tests
 test   caddy              caddy                   Caddy, for the gate tests
 test   redis-server       redis-server            Redis 7, the reference for differential tests

@@ -167,7 +167,7 @@ func TestADamagedJournalHeals(t *testing.T) {
 		h.mustHave(n)
 		h.Kill()
 	}
-	if said := strings.Count(h.Log(), "the journal is damaged"); said != 1 {
+	if said := strings.Count(h.Log(), "journal is corrupt"); said != 1 {
 		t.Errorf("the log names the damage %d times:\n%s", said, h.Tail())
 	}
 	_, err = os.Stat(segment + ".lost")
@@ -203,7 +203,7 @@ func takeLocks(c *harness.Client) (names []string) {
 }
 
 // mustHold fails the test if another can take one of the locks.
-func mustHold(t *testing.T, c *harness.Client, names []string) {
+func mustHold(t testing.TB, c *harness.Client, names []string) {
 	t.Helper()
 	for _, name := range names {
 		c.Fails(client.Busy, "wait_timeout", "lock.acquire", "name", name, "token", "another's")

@@ -103,7 +103,7 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 		t.Errorf("readiness is %d", status)
 	}
 	expect(t, body, "no space left on device")
-	d.Says("the journal cannot be written: changes are refused until it can")
+	d.Says("journal write failed; rejecting writes until it recovers")
 
 	mustBeRead := func() {
 		t.Helper()
@@ -134,7 +134,7 @@ func TestAFullDiskIsSurvived(t *testing.T) {
 	for _, name := range []string{"ballast", "rest", "rest-of-the-start"} {
 		harness.Must(t, os.Remove(filepath.Join(disk, name)))
 	}
-	d.Says("the journal can be written again")
+	d.Says("journal is writable again")
 	for n := range 2 {
 		if a := pool.Get("stays", "count.php").MustBeOK(t); a.Number("n") != n+2 {
 			t.Errorf("the session counts to %d, want %d", a.Number("n"), n+2)
@@ -177,7 +177,7 @@ func TestDirectoriesThatAreRefused(t *testing.T) {
 			harness.Must(t, syscall.Mount("tmpfs", disk, "tmpfs",
 				syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 			return disk
-		}, 0, []string{"read-only file system", "must be able to write there"}},
+		}, 0, []string{"read-only file system", "must be writable"}},
 		"of another user": {ofRoot, nobody, anothers},
 		"in a directory of another user": {func(t *testing.T) string {
 			return filepath.Join(ofRoot(t), "data")
@@ -247,7 +247,7 @@ func TestDamageIsNamedWithTheCommandThatRepairs(t *testing.T) {
 	harness.Must(t, err)
 	b[60] ^= 1 // in the first record
 	harness.Must(t, os.WriteFile(segment, b, 0o600))
-	expect(t, d.EndsWith(unreadable), segment, "offset ", "damaged", "coatcheck journal repair "+d.data)
+	expect(t, d.EndsWith(unreadable), segment, "offset ", "corrupt", "coatcheck journal repair "+d.data)
 	out, err := exec.Command(harness.Program, "journal", "repair", d.data).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)

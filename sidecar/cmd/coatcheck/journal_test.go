@@ -63,7 +63,7 @@ func TestJournal_CheckAndRepair(t *testing.T) {
 	corruptByte(t, segment, int(info.Size())/3) // in the second-to-last record
 	assertOutput(exitFailed, "to discard the rest, run: coatcheck journal repair "+dir, "journal", "check", dir)
 	assertOutput(exitFailed, `"ok":false`, "journal", "check", dir, "--json")
-	assertOutput(exitOK, segment+" was cut to its first", "journal", "repair", dir)
+	assertOutput(exitOK, segment+" was truncated to", "journal", "repair", dir)
 	assertOutput(exitOK, "records, no corruption", "journal", "check", dir)
 	assertOutput(exitOK, "nothing to repair\n", "journal", "repair", dir)
 	assertOutput(exitOK, `{"actions":[]}`+"\n", "journal", "repair", dir, "--json")

@@ -12,45 +12,43 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// A restored journal is a directory inside the data directory. Its name says how far the
-// replacement of the old files has come. So each step can be repeated after a crash.
+// A backup is staged in a subdirectory of the data directory. The subdirectory's name records the
+// progress of the restore, which makes every step idempotent across crashes.
 const (
-	restoring = "restored.new" // not complete, or not checked
-	restored  = "restored"     // the next start removes the old files
-	// the old files are gone; the next start moves these to their places
-	replacing = "restored.moving"
-	discarded = "restored.old" // replaced by a later backup
+	unpackingDir  = "restored.new"    // being unpacked and verified
+	stagedDir     = "restored"        // verified; the next startup removes the old journal
+	installingDir = "restored.moving" // the old journal is gone; files are being moved in
+	supersededDir = "restored.old"    // replaced by a later restore
 )
 
-const clusterName = "cluster"
+const clusterDir = "cluster"
 
-// errOfHost is returned for the data of a cluster's host. It is one part of the cluster's data, and
-// an old copy would contradict the other hosts.
-var errOfHost = errors.New("this is the data of a host of a cluster, which the other hosts have too: " +
-	"to replace a lost host, start a new one with an empty directory")
+// errClusterBackup is returned for the directory of a cluster node. It may hold only part of the
+// data, and restoring it would make the node diverge from the other replicas.
+var errClusterBackup = errors.New("not supported for the data directory of a cluster node: " +
+	"to replace a lost node, start a new one with an empty directory")
 
-func openWhole(dir string) (directory, error) {
+func openStandaloneDir(dir string) (directory, error) {
 	d, err := openDirectory(dir)
 	if err != nil {
 		return d, err
 	}
-	if _, err := d.Lstat(clusterName); err == nil {
+	if _, err := d.Lstat(clusterDir); err == nil {
 		d.Close()
-		return d, fmt.Errorf("%s: %w", dir, errOfHost)
+		return d, fmt.Errorf("%s: %w", dir, errClusterBackup)
 	}
 	return d, nil
 }
 
-// Backup writes the journal in dir to w as a tar file, which Restore reads. A daemon can use dir
-// meanwhile. The backup has the state of one moment during the call. It returns the size of the
-// data.
+// Backup writes a point-in-time copy of the journal in dir to w as a tar archive, and returns the
+// number of journal bytes copied. A daemon may be using dir.
 func Backup(dir string, w io.Writer) (size int64, err error) {
-	d, err := openWhole(dir)
+	d, err := openStandaloneDir(dir)
 	if err != nil {
 		return 0, err
 	}
 	defer d.Close()
-	files, synced, err := d.openCurrent()
+	files, synced, err := d.openLiveFiles()
 	if err != nil {
 		return 0, err
 	}
@@ -58,7 +56,7 @@ func Backup(dir string, w io.Writer) (size int64, err error) {
 	t := tar.NewWriter(w)
 	if synced != (position{}) {
 		b := synced.encode()
-		if err := writeMember(t, syncedName, int64(len(b))); err != nil {
+		if err := writeTarHeader(t, watermarkName, int64(len(b))); err != nil {
 			return 0, err
 		}
 		if _, err := t.Write(b); err != nil {
@@ -70,18 +68,19 @@ func Backup(dir string, w io.Writer) (size int64, err error) {
 		if err != nil {
 			return size, err
 		}
-		if err := writeMember(t, info.Name(), info.Size()); err != nil {
+		if err := writeTarHeader(t, info.Name(), info.Size()); err != nil {
 			return size, err
 		}
-		n, err := io.CopyN(t, f, info.Size()) // the daemon may have appended more
-		if size += n; err != nil {
+		n, err := io.CopyN(t, f, info.Size()) // the file may still be growing
+		size += n
+		if err != nil {
 			return size, fmt.Errorf("copy %s: %w", f.Name(), err)
 		}
 	}
 	return size, t.Close()
 }
 
-func writeMember(t *tar.Writer, name string, size int64) error {
+func writeTarHeader(t *tar.Writer, name string, size int64) error {
 	return t.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o600, ModTime: time.Now()})
 }
 
@@ -91,26 +90,26 @@ func closeAll(files []*os.File) {
 	}
 }
 
-// openCurrent opens the files that a start would read now. A snapshot that ends meanwhile can
-// remove some of them before they are open. Then it begins again.
-func (d directory) openCurrent() (files []*os.File, synced position, err error) {
-	const tries = 100
-	for range tries {
-		var c contents
-		if c, err = list(d, nil); err != nil {
+// openLiveFiles opens the files that a replay would read. It retries because a concurrent
+// compaction can remove files between listing and opening them.
+func (d directory) openLiveFiles() (files []*os.File, synced position, err error) {
+	const maxAttempts = 100
+	for range maxAttempts {
+		var c fileSet
+		if c, err = listFiles(d, nil); err != nil {
 			return nil, synced, err
 		}
-		if files, err = c.openCurrent(); err == nil {
+		if files, err = c.openLiveFiles(); err == nil {
 			return files, c.synced, nil
 		}
 	}
 	return nil, synced, err
 }
 
-func (c contents) openCurrent() (files []*os.File, err error) {
-	snapshot, segments, damage := c.current()
-	if damage != nil {
-		return nil, damage
+func (c fileSet) openLiveFiles() (files []*os.File, err error) {
+	snapshot, segments, corruption := c.liveFiles()
+	if corruption != nil {
+		return nil, corruption
 	}
 	var names []string
 	if snapshot > 0 {
@@ -118,7 +117,7 @@ func (c contents) openCurrent() (files []*os.File, err error) {
 	}
 	for i, n := range segments {
 		if n != segments[0]+uint64(i) {
-			return nil, &Damage{c.path(segmentPrefix, segments[0]+uint64(i)), 0, errNoSegment}
+			return nil, &Damage{c.path(segmentPrefix, segments[0]+uint64(i)), 0, errMissingSegment}
 		}
 		names = append(names, fileName(segmentPrefix, n))
 	}
@@ -133,67 +132,67 @@ func (c contents) openCurrent() (files []*os.File, err error) {
 	return files, nil
 }
 
-// Restore unpacks and checks a backup in dir. The next start of a daemon replaces its data by it.
-// Until then, a daemon that uses dir goes on as before. If Restore returns an error, or if the
-// report has damage, nothing will be replaced.
+// Restore unpacks and verifies a backup, and stages it in dir to replace the journal at the next
+// startup. A running daemon is not affected. A backup that fails verification, as indicated by the
+// error or the report, is not staged.
 func Restore(dir string, r io.Reader, keys *Keys) (report Report, err error) {
-	d, err := openWhole(dir)
+	d, err := openStandaloneDir(dir)
 	if err != nil {
 		return report, err
 	}
 	defer d.Close()
-	defer d.RemoveAll(restoring)
-	if err := d.RemoveAll(discarded); err != nil {
+	defer d.RemoveAll(unpackingDir)
+	if err := d.RemoveAll(supersededDir); err != nil {
 		return report, err
 	}
-	if err := d.unpack(r); err != nil {
+	if err := d.unpackBackup(r); err != nil {
 		return report, err
 	}
-	if report, err = Check(d.path(restoring), keys); err != nil || report.Damage != nil {
+	if report, err = Check(d.path(unpackingDir), keys); err != nil || report.Damage != nil {
 		return report, err
 	}
-	// An earlier backup can be there that no daemon has used yet. A daemon that starts now must
-	// find it whole or not at all.
-	if err := d.Rename(restored, discarded); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	// Remove a previously staged backup atomically, because a daemon may start at any time.
+	if err := d.Rename(stagedDir, supersededDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return report, err
 	}
-	if err := d.Rename(restoring, restored); err != nil {
+	if err := d.Rename(unpackingDir, stagedDir); err != nil {
 		return report, err
 	}
-	return report, errors.Join(d.RemoveAll(discarded), d.sync())
+	return report, errors.Join(d.RemoveAll(supersededDir), d.sync())
 }
 
-// Restored reports whether a restored journal in dir waits for the next start of a daemon.
+// Restored reports whether dir contains a staged backup that the next startup will
+// install.
 func Restored(dir string) bool {
 	d, err := openDirectory(dir)
 	if err != nil {
 		return false
 	}
 	defer d.Close()
-	_, err = d.Lstat(restored)
+	_, err = d.Lstat(stagedDir)
 	return err == nil
 }
 
-func (d directory) unpack(r io.Reader) error {
-	if err := d.RemoveAll(restoring); err != nil {
+func (d directory) unpackBackup(r io.Reader) error {
+	if err := d.RemoveAll(unpackingDir); err != nil {
 		return err
 	}
-	if err := d.Mkdir(restoring, 0o700); err != nil {
-		return explain(d.path(restoring), err)
+	if err := d.Mkdir(unpackingDir, 0o700); err != nil {
+		return withHint(d.path(unpackingDir), err)
 	}
-	root, err := d.OpenRoot(restoring)
+	root, err := d.OpenRoot(unpackingDir)
 	if err != nil {
 		return err
 	}
-	to := directory{root}
-	defer to.Close()
+	staging := directory{root}
+	defer staging.Close()
 	if os.Geteuid() == 0 {
-		f, err := to.Open(".")
+		f, err := staging.Open(".")
 		if err != nil {
 			return err
 		}
 		defer f.Close()
-		if err := d.giveToOwner(f); err != nil {
+		if err := d.inheritOwner(f); err != nil {
 			return err
 		}
 	}
@@ -202,33 +201,33 @@ func (d directory) unpack(r io.Reader) error {
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) && files > 0 {
-			return to.sync()
+			return staging.sync()
 		}
-		if err != nil || h.Typeflag != tar.TypeReg || !isJournal(h.Name) {
-			return fmt.Errorf("this is not a backup of coatcheck: %w", errors.Join(err, errNotJournal))
+		if err != nil || h.Typeflag != tar.TypeReg || !isJournalFile(h.Name) {
+			return fmt.Errorf("not a coatcheck backup: %w", errors.Join(err, errNotJournal))
 		}
-		if err := to.write(h.Name, t); err != nil {
+		if err := staging.writeFile(h.Name, t); err != nil {
 			return fmt.Errorf("unpack %s: %w", h.Name, err)
 		}
 		files++
 	}
 }
 
-var errNotJournal = errors.New("it must contain only the files of a journal")
+var errNotJournal = errors.New("expected a tar archive of journal files")
 
-func isJournal(name string) bool {
+func isJournalFile(name string) bool {
 	var n uint64
 	for _, prefix := range []string{segmentPrefix, snapshotPrefix} {
 		if _, err := fmt.Sscanf(name, prefix+"%d", &n); err == nil && name == fileName(prefix, n) {
 			return true
 		}
 	}
-	return name == syncedName
+	return name == watermarkName
 }
 
-// write makes a file of everything in r, and makes it durable.
-func (d directory) write(name string, r io.Reader) error {
-	f, err := d.replace(name)
+// writeFile creates and syncs a file with the contents of r.
+func (d directory) writeFile(name string, r io.Reader) error {
+	f, err := d.recreate(name)
 	if err != nil {
 		return err
 	}
@@ -236,33 +235,38 @@ func (d directory) write(name string, r io.Reader) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// useRestored replaces the journal by a restored one, if there is one. The caller has locked the
-// directory.
-func (d directory) useRestored() (used bool, err error) {
-	if _, err := d.Lstat(restored); err == nil {
-		if err := d.eachFile(".", func(name string) error { return d.Remove(name) }); err != nil {
+// installStagedBackup replaces the journal with the staged backup, if any. The caller holds the
+// directory lock.
+func (d directory) installStagedBackup() (installed bool, err error) {
+	if _, err := d.Lstat(stagedDir); err == nil {
+		if err := d.forEachJournalFile(".", func(name string) error { return d.Remove(name) }); err != nil {
 			return false, err
 		}
-		if err := errors.Join(d.sync(), d.Rename(restored, replacing), d.sync()); err != nil {
+		if err := d.sync(); err != nil {
+			return false, err
+		}
+		if err := d.Rename(stagedDir, installingDir); err != nil {
+			return false, err
+		}
+		if err := d.sync(); err != nil {
 			return false, err
 		}
 	}
-	if _, err := d.Lstat(replacing); errors.Is(err, fs.ErrNotExist) {
+	if _, err := d.Lstat(installingDir); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	err = d.eachFile(replacing, func(name string) error { return d.Rename(replacing+"/"+name, name) })
-	return true, errors.Join(err, d.sync(), d.Remove(replacing), d.sync())
+	err = d.forEachJournalFile(installingDir, func(name string) error { return d.Rename(installingDir+"/"+name, name) })
+	return true, errors.Join(err, d.sync(), d.Remove(installingDir), d.sync())
 }
 
-// eachFile calls do with the name of each file of the journal in a directory inside of d.
-func (d directory) eachFile(inside string, do func(name string) error) error {
-	entries, err := fs.ReadDir(d.FS(), inside)
+func (d directory) forEachJournalFile(subdir string, visit func(name string) error) error {
+	entries, err := fs.ReadDir(d.FS(), subdir)
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
-		if isJournal(e.Name()) {
-			if err := do(e.Name()); err != nil {
+		if isJournalFile(e.Name()) {
+			if err := visit(e.Name()); err != nil {
 				return err
 			}
 		}
@@ -270,17 +274,17 @@ func (d directory) eachFile(inside string, do func(name string) error) error {
 	return nil
 }
 
-// Load reads the journal in dir into a new store. A daemon can use dir meanwhile.
+// Load replays the journal in dir into a new store. A daemon may be using dir.
 func Load(dir string, keys *Keys) (*store.Store, error) {
-	d, err := openWhole(dir)
+	d, err := openStandaloneDir(dir)
 	if err != nil {
 		return nil, err
 	}
 	defer d.Close()
-	const tries = 10 // a snapshot can replace the files before they are read
-	for range tries {
-		var c contents
-		if c, err = list(d, keys); err != nil {
+	const maxAttempts = 10 // a concurrent compaction can remove files before they are read
+	for range maxAttempts {
+		var c fileSet
+		if c, err = listFiles(d, keys); err != nil {
 			return nil, err
 		}
 		s := store.New(store.Limits{})

@@ -12,8 +12,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-// backedUp returns a backup of dir.
-func backedUp(t *testing.T, dir string) *bytes.Buffer {
+func mustBackup(t *testing.T, dir string) *bytes.Buffer {
 	t.Helper()
 	var b bytes.Buffer
 	if _, err := Backup(dir, &b); err != nil {
@@ -22,21 +21,19 @@ func backedUp(t *testing.T, dir string) *bytes.Buffer {
 	return &b
 }
 
-// restore restores a backup that must be sound.
-func restore(t *testing.T, dir string, backup *bytes.Buffer, keys *Keys) {
+func mustRestore(t *testing.T, dir string, backup *bytes.Buffer, keys *Keys) {
 	t.Helper()
 	report, err := Restore(dir, bytes.NewReader(backup.Bytes()), keys)
 	if err != nil || report.Damage != nil {
-		t.Fatalf("%v %v", err, report.Damage)
+		t.Fatalf("Restore() = %v, corruption: %v", err, report.Damage)
 	}
 }
 
-// TestABackupIsTheStateOfOneMoment makes backups while changes are written and snapshots replace
-// the files. Two values always grow one after the other, so no backup may show the second one
-// ahead, nor lack a change that was committed before the backup began.
-func TestABackupIsTheStateOfOneMoment(t *testing.T) {
+// Two counters are incremented in order while snapshots replace the files. No backup may show the
+// second ahead of the first, or miss a write that was committed before the backup started.
+func TestBackup_IsPointInTime(t *testing.T) {
 	cfg := Config{Dir: t.TempDir(), Values: true}
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	defer j.Close()
 	set(t, s, j, "first", "0")
 	set(t, s, j, "second", "0")
@@ -52,109 +49,104 @@ func TestABackupIsTheStateOfOneMoment(t *testing.T) {
 			s.Apply(setCommand("first", strconv.Itoa(i)))
 			s.Apply(setCommand("second", strconv.Itoa(i)))
 			if j.Commit() != nil || i%20 == 0 && j.Snapshot() != nil {
-				t.Error("the journal cannot be written")
+				t.Error("commit or snapshot failed")
 				return
 			}
 		}
 	}()
 	for range 50 {
 		committed, _ := strconv.Atoi(get(s, "second"))
-		backup := backedUp(t, cfg.Dir)
+		backup := mustBackup(t, cfg.Dir)
 		copied := Config{Dir: t.TempDir(), Values: true}
-		restore(t, copied.Dir, backup, nil)
-		state, journal := open(t, copied)
+		mustRestore(t, copied.Dir, backup, nil)
+		state, journal := mustOpen(t, copied)
 		first, _ := strconv.Atoi(get(state, "first"))
 		second, _ := strconv.Atoi(get(state, "second"))
 		journal.Close()
 		if first < second || first > second+1 || first < committed-1 {
-			t.Fatalf("%d and %d in a backup that began after %d", first, second, committed)
+			t.Fatalf("backup has counters %d and %d, but started after %d", first, second, committed)
 		}
 	}
 	close(stop)
 	<-done
 }
 
-// TestARestoreSurvivesACrashAtEachStep repeats the replacement of the data from each state that a
-// crash can leave.
-func TestARestoreSurvivesACrashAtEachStep(t *testing.T) {
+func TestRestore_ResumesAfterCrash(t *testing.T) {
 	crashes := map[string]func(t *testing.T, dir string) error{
 		"none": func(*testing.T, string) error { return nil },
-		"an old file is gone": func(_ *testing.T, dir string) error {
+		"while removing old files": func(_ *testing.T, dir string) error {
 			return os.Remove(filepath.Join(dir, fileName(segmentPrefix, 1)))
 		},
-		"one of the new files is in its place": func(t *testing.T, dir string) error {
-			for _, n := range listed(t, dir).segments {
+		"while moving new files": func(t *testing.T, dir string) error {
+			for _, n := range mustListFiles(t, dir).segments {
 				os.Remove(filepath.Join(dir, fileName(segmentPrefix, n)))
 			}
-			moving := filepath.Join(dir, replacing)
-			return errors.Join(os.Remove(filepath.Join(dir, syncedName)), os.Rename(filepath.Join(dir, restored), moving),
-				os.Rename(filepath.Join(moving, syncedName), filepath.Join(dir, syncedName)))
+			moving := filepath.Join(dir, installingDir)
+			return errors.Join(os.Remove(filepath.Join(dir, watermarkName)), os.Rename(filepath.Join(dir, stagedDir), moving),
+				os.Rename(filepath.Join(moving, watermarkName), filepath.Join(dir, watermarkName)))
 		},
 	}
-	for name, crashed := range crashes {
+	for name, simulateCrash := range crashes {
 		t.Run(name, func(t *testing.T) {
 			cfg := Config{Dir: t.TempDir(), Values: true}
-			s, j := open(t, cfg)
+			s, j := mustOpen(t, cfg)
 			set(t, s, j, "k", "old")
 			j.Tick()
-			backup := backedUp(t, cfg.Dir)
+			backup := mustBackup(t, cfg.Dir)
 			set(t, s, j, "k", "new")
-			restore(t, cfg.Dir, backedUp(t, cfg.Dir), nil) // which the next one replaces
-			restore(t, cfg.Dir, backup, nil)
-			set(t, s, j, "k", "newer") // the daemon goes on meanwhile
+			mustRestore(t, cfg.Dir, mustBackup(t, cfg.Dir), nil) // superseded by the next restore
+			mustRestore(t, cfg.Dir, backup, nil)
+			set(t, s, j, "k", "newer") // the running daemon is not affected
 			j.Close()
-			check.Must(t, crashed(t, cfg.Dir))
-			for range 2 { // the second start finds nothing to do
-				comesBack(t, cfg, "k", "old")
+			check.Must(t, simulateCrash(t, cfg.Dir))
+			for range 2 { // the second startup has nothing to install
+				assertRecovered(t, cfg, "k", "old")
 			}
 			if Restored(cfg.Dir) {
-				t.Error("the restored files are still there")
+				t.Error("the backup is still staged")
 			}
 		})
 	}
 }
 
-// TestABadBackupChangesNothing: neither garbage nor a damaged or sealed backup replaces anything.
-func TestABadBackupChangesNothing(t *testing.T) {
-	key := keys(t, keyA)
-	sealed := Config{Dir: t.TempDir(), Values: true, Keys: key}
-	s, j := open(t, sealed)
-	set(t, s, j, "k", "sealed")
+func TestRestore_RejectsInvalidBackup(t *testing.T) {
+	key := mustLoadKeys(t, keyA)
+	encrypted := Config{Dir: t.TempDir(), Values: true, Keys: key}
+	s, j := mustOpen(t, encrypted)
+	set(t, s, j, "k", "encrypted")
 	j.Close()
-	good := backedUp(t, sealed.Dir)
-	restore(t, t.TempDir(), good, key)
+	good := mustBackup(t, encrypted.Dir)
+	mustRestore(t, t.TempDir(), good, key)
 
-	damaged := bytes.Clone(good.Bytes())
-	damaged[bytes.Index(damaged, []byte(segmentMagic))+headSize+5] ^= 1
+	corrupt := bytes.Clone(good.Bytes())
+	corrupt[bytes.Index(corrupt, []byte(segmentMagic))+headerSize+5] ^= 1
 	for name, backup := range map[string][]byte{
-		"garbage": []byte(strings.Repeat("x", 5000)), "empty": nil, "cut off": good.Bytes()[:good.Len()/2],
-		"a missing key": good.Bytes(), "damaged": damaged,
+		"garbage": []byte(strings.Repeat("x", 5000)), "empty": nil, "truncated": good.Bytes()[:good.Len()/2],
+		"missing key": good.Bytes(), "corrupt": corrupt,
 	} {
 		dir := t.TempDir()
-		var with *Keys
-		if name == "damaged" {
-			with = key
+		var restoreKeys *Keys
+		if name == "corrupt" {
+			restoreKeys = key
 		}
-		report, err := Restore(dir, bytes.NewReader(backup), with)
+		report, err := Restore(dir, bytes.NewReader(backup), restoreKeys)
 		if err == nil && report.Damage == nil {
-			t.Errorf("%s: it was accepted", name)
+			t.Errorf("%s: Restore accepted the backup", name)
 		}
 		if entries, _ := os.ReadDir(dir); len(entries) != 0 {
-			t.Errorf("%s: %s was left", name, entries[0].Name())
+			t.Errorf("%s: Restore left %s behind", name, entries[0].Name())
 		}
 	}
 }
 
-// TestABackupOfAnIncompleteDirectoryIsRefused: a backup of a directory whose data a start can't
-// read is refused.
-func TestABackupOfAnIncompleteDirectoryIsRefused(t *testing.T) {
+func TestBackup_RejectsMissingSnapshot(t *testing.T) {
 	cfg := Config{Dir: t.TempDir(), Values: true}
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", "1")
 	check.Must(t, j.Snapshot())
 	j.Close()
 	check.Must(t, os.Remove(filepath.Join(cfg.Dir, fileName(snapshotPrefix, 2))))
-	if _, err := Backup(cfg.Dir, &bytes.Buffer{}); !errors.Is(err, errNoSnapshot) {
-		t.Errorf("%v", err)
+	if _, err := Backup(cfg.Dir, &bytes.Buffer{}); !errors.Is(err, errMissingSnapshot) {
+		t.Errorf("Backup() = %v, want errMissingSnapshot", err)
 	}
 }

@@ -13,54 +13,54 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// Report is what Check found.
+// Report is the result of Check.
 type Report struct {
-	Files   int     // files that a start would read
-	Records uint64  // all records, or those before the damage
-	Torn    *Damage // cut-off end of the last segment, which a start would drop; nil: none
-	Damage  *Damage // damage that makes a start fail; nil: none
+	Files   int     // segments, plus the newest snapshot
+	Records uint64  // valid records, up to the first corruption
+	Torn    *Damage // torn write that startup would drop, or nil
+	Damage  *Damage // corruption that would prevent startup, or nil
 }
 
-// Check reads the journal in dir as a start would, and changes nothing. No daemon may use dir at
-// the same time. It returns an error that wraps ErrKey if a file is encrypted with a key that is
-// not in keys.
+// Check verifies the journal in dir without modifying it. It fails if a daemon is using dir, and
+// returns an error wrapping ErrMissingKey if keys lacks the key of a file.
 func Check(dir string, keys *Keys) (Report, error) {
 	d, err := openDirectory(dir)
 	if err != nil {
 		return Report{}, err
 	}
 	defer d.Close()
-	release, err := shareDir(d)
+	release, err := lockDirShared(d)
 	if err != nil {
 		return Report{}, err
 	}
 	defer release()
-	c, err := list(d, keys)
+	c, err := listFiles(d, keys)
 	if err != nil {
 		return Report{}, err
 	}
 	return c.check()
 }
 
-func (c contents) check() (Report, error) {
-	r, err := c.replay(store.New(store.Limits{}).Restore, ignored{})
-	report := Report{Files: len(c.segments) + min(len(c.snapshots), 1), Records: r.total, Torn: r.torn}
+func (c fileSet) check() (Report, error) {
+	r, err := c.replay(store.New(store.Limits{}).Restore, nopClusterLog{})
+	report := Report{Files: len(c.segments) + min(len(c.snapshots), 1), Records: r.records, Torn: r.torn}
 	if errors.As(err, &report.Damage) {
 		return report, nil
 	}
 	return report, err
 }
 
-type ignored struct{}
+// nopClusterLog lets Check verify the framing of cluster records without decoding them.
+type nopClusterLog struct{}
 
-func (ignored) Restore([]byte) error                { return nil }
-func (ignored) Discard() bool                       { return false }
-func (ignored) Snapshot() func(emit func(b []byte)) { return nil }
+func (nopClusterLog) Restore([]byte) error                { return nil }
+func (nopClusterLog) Discard() bool                       { return false }
+func (nopClusterLog) Snapshot() func(emit func(b []byte)) { return nil }
 
-// shareDir prevents daemons from using a directory while it is read.
-func shareDir(dir directory) (release func(), err error) {
+// lockDirShared keeps daemons out of the directory until release is called.
+func lockDirShared(dir directory) (release func(), err error) {
 	f, err := dir.open(lockName, os.O_RDONLY)
-	if errors.Is(err, fs.ErrNotExist) { // no daemon has ever used the directory
+	if errors.Is(err, fs.ErrNotExist) { // no daemon has used the directory yet
 		return func() {}, nil
 	}
 	if err != nil {
@@ -73,11 +73,10 @@ func shareDir(dir directory) (release func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// Repair makes a damaged journal usable again. It keeps exactly the records before the damage. The
-// rest is moved to files whose names end in .lost, which nothing reads. It returns one sentence for
-// each thing that it did. It can't repair a damaged or missing snapshot: a part of a snapshot has
-// some of the keys, and not the state of an earlier time.
-func Repair(dir string, keys *Keys) (did []string, err error) {
+// Repair truncates the journal at the first corruption, moves the remainder to *.lost files, and
+// returns a description of each action. A corrupt or missing snapshot cannot be repaired, because
+// part of a snapshot is a subset of the keys rather than an earlier state.
+func Repair(dir string, keys *Keys) (actions []string, err error) {
 	d, err := openDirectory(dir)
 	if err != nil {
 		return nil, err
@@ -88,7 +87,7 @@ func Repair(dir string, keys *Keys) (did []string, err error) {
 		return nil, err
 	}
 	defer lock.Close()
-	c, err := list(d, keys)
+	c, err := listFiles(d, keys)
 	if err != nil {
 		return nil, err
 	}
@@ -96,68 +95,70 @@ func Repair(dir string, keys *Keys) (did []string, err error) {
 	if err != nil || report.Damage == nil {
 		return nil, err
 	}
-	if err := c.repairable(report.Damage); err != nil {
+	if err := c.checkRepairable(report.Damage); err != nil {
 		return nil, err
 	}
-	if did, err = c.cutAt(report.Damage); err != nil {
-		return did, err
+	if actions, err = c.truncateAt(report.Damage); err != nil {
+		return actions, err
 	}
-	if err := d.Remove(syncedName); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return did, err // the file would describe data that is gone
+	// The watermark may now point past the end of the journal.
+	if err := d.Remove(watermarkName); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return actions, err
 	}
-	return did, d.sync()
+	return actions, d.sync()
 }
 
-// repairable returns an error if the damage is in a snapshot.
-func (c contents) repairable(d *Damage) error {
-	const instead = "restore the directory from a backup, or move it away to start without data"
-	if errors.Is(d, errNoSnapshot) {
-		return fmt.Errorf("%s is missing, which cannot be repaired: put it back, %s", d.File, instead)
+func (c fileSet) checkRepairable(d *Damage) error {
+	const hint = "restore the directory from a backup, or move it aside to start empty"
+	if errors.Is(d, errMissingSnapshot) {
+		return fmt.Errorf("%s is missing, which cannot be repaired: put it back, %s", d.File, hint)
 	}
 	if n := len(c.snapshots); n > 0 && d.File == c.path(snapshotPrefix, c.snapshots[n-1]) {
-		return fmt.Errorf("%s is a damaged snapshot, which cannot be repaired: %s", d.File, instead)
+		return fmt.Errorf("%s is a corrupt snapshot, which cannot be repaired: %s", d.File, hint)
 	}
 	return nil
 }
 
-// cutAt removes the damage, and everything after it, from the segments.
-func (c contents) cutAt(d *Damage) (did []string, err error) {
-	damaged := filepath.Base(d.File)
+// truncateAt moves the corruption and everything after it out of the segments.
+func (c fileSet) truncateAt(d *Damage) (actions []string, err error) {
+	corruptName := filepath.Base(d.File)
 	for _, n := range c.segments {
 		name := fileName(segmentPrefix, n)
-		if name < damaged {
+		if name < corruptName {
 			continue
 		}
-		lost := c.dir.unused(name + ".lost")
-		what := fmt.Sprintf("%s is kept as %s and no longer read", c.dir.path(name), c.dir.path(lost))
-		if name == damaged && d.Offset >= headSize {
-			what = fmt.Sprintf("%s was cut to its first %d bytes; the rest is kept as %s",
+		lost := c.dir.uniqueName(name + ".lost")
+		action := fmt.Sprintf("%s was moved to %s", c.dir.path(name), c.dir.path(lost))
+		if name == corruptName && d.Offset >= headerSize {
+			action = fmt.Sprintf("%s was truncated to %d bytes; the remainder was saved as %s",
 				d.File, d.Offset, c.dir.path(lost))
 			err = c.dir.splitFile(name, lost, d.Offset)
 		} else {
 			err = c.dir.Rename(name, lost)
 		}
 		if err != nil {
-			return did, err
+			return actions, err
 		}
-		did = append(did, what)
+		actions = append(actions, action)
 	}
-	if _, err := c.dir.Lstat(damaged); !errors.Is(err, fs.ErrNotExist) {
-		return did, err
+	if _, err := c.dir.Lstat(corruptName); !errors.Is(err, fs.ErrNotExist) {
+		return actions, err
 	}
-	// The next segment, or a snapshot, needs a segment with this number.
+	// Recreate the segment so that the sequence has no gap.
 	var number uint64
-	fmt.Sscanf(damaged, segmentPrefix+"%d", &number)
-	f, err := c.dir.open(damaged, os.O_WRONLY|os.O_CREATE)
-	if err != nil {
-		return did, err
+	if _, err := fmt.Sscanf(corruptName, segmentPrefix+"%d", &number); err != nil {
+		return actions, fmt.Errorf("parse segment name %s: %w", corruptName, err)
 	}
-	_, err = f.Write(newHead(number, nil).encode(segmentMagic))
-	return append(did, d.File+" is now an empty segment"), errors.Join(err, f.Sync(), f.Close())
+	f, err := c.dir.open(corruptName, os.O_WRONLY|os.O_CREATE)
+	if err != nil {
+		return actions, err
+	}
+	_, err = f.Write(newHeader(number, nil).encode(segmentMagic))
+	return append(actions, d.File+" was recreated as an empty segment"), errors.Join(err, f.Sync(), f.Close())
 }
 
-// unused returns name, or name with a number if such a file exists.
-func (d directory) unused(name string) string {
+// uniqueName returns name, with a numeric suffix if that file exists.
+func (d directory) uniqueName(name string) string {
 	free := name
 	for n := 2; ; n++ {
 		if _, err := d.Lstat(free); errors.Is(err, fs.ErrNotExist) {
@@ -167,7 +168,7 @@ func (d directory) unused(name string) string {
 	}
 }
 
-// splitFile moves everything after the first size bytes of a file to another file.
+// splitFile truncates a file to size and saves the removed bytes in the file rest.
 func (d directory) splitFile(name, rest string, size int64) error {
 	f, err := d.open(name, os.O_RDWR)
 	if err != nil {

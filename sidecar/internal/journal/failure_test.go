@@ -15,26 +15,26 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-// recovers calls Tick until the journal can be written.
-func recovers(t *testing.T, j *Journal) {
+// tickUntilWritable fails the test unless the journal recovers within the maximum backoff.
+func tickUntilWritable(t *testing.T, j *Journal) {
 	t.Helper()
-	for range longestPause + 2 {
-		if tick(j); j.Ready() == nil {
+	for range maxBackoffTicks + 2 {
+		tick(j)
+		if j.Ready() == nil {
 			return
 		}
 	}
-	t.Fatalf("it does not recover: %v", j.Ready())
+	t.Fatalf("journal actions not recover: %v", j.Ready())
 }
 
-// TestAnFsyncThatFailsDuringASnapshotIsNotForgotten: the snapshot replaces the files before it, but
-// not the segment that failed meanwhile.
-func TestAnFsyncThatFailsDuringASnapshotIsNotForgotten(t *testing.T) {
-	f := &faults{}
-	s, j := open(t, f.config(t))
+// A snapshot supersedes earlier segments, but not the one that is active while it is written.
+func TestFsyncFailure_OutlivesConcurrentSnapshot(t *testing.T) {
+	f := &faultInjector{}
+	s, j := mustOpen(t, f.config(t))
 	f.create = func(name string) error {
-		if strings.HasSuffix(name, ".new") {
+		if strings.HasPrefix(name, snapshotPrefix) {
 			f.set(nil, syscall.EIO)
-			j.sync()
+			j.syncSegment()
 			f.set(nil, nil)
 		}
 		return nil
@@ -42,86 +42,80 @@ func TestAnFsyncThatFailsDuringASnapshotIsNotForgotten(t *testing.T) {
 	set(t, s, j, "k", "1")
 	check.Must(t, j.Snapshot())
 	if err := j.Ready(); !errors.Is(err, ErrNotWritable) || !errors.Is(err, errFsync) {
-		t.Errorf("the failure is forgotten: %v", err)
+		t.Errorf("Ready() = %v, want errFsync", err)
 	}
 	crash(j)
 }
 
-// TestAnFsyncThatFailsWhenASegmentIsFinishedIsNotForgotten: a later successful fsync of the same
-// segment does not make it trusted again.
-func TestAnFsyncThatFailsWhenASegmentIsFinishedIsNotForgotten(t *testing.T) {
-	f := &faults{}
-	s, j := open(t, f.config(t))
+// A later successful fsync of the same segment must not clear the failure.
+func TestFsyncFailure_DuringRotationPoisonsSegment(t *testing.T) {
+	f := &faultInjector{}
+	s, j := mustOpen(t, f.config(t))
 	defer j.Close()
 	set(t, s, j, "k", "1")
 	f.set(nil, syscall.EIO)
 	if err := j.Snapshot(); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("the snapshot: %v", err)
+		t.Fatalf("Snapshot() = %v, want the injected error", err)
 	}
 	f.set(nil, nil)
 	if err := j.Ready(); !errors.Is(err, errFsync) {
-		t.Errorf("the failure is forgotten: %v", err)
+		t.Errorf("Ready() = %v, want errFsync", err)
 	}
-	recovers(t, j)
-	if c := listed(t, j.cfg.Dir); len(c.snapshots) != 1 {
-		t.Errorf("it recovered without a snapshot")
+	tickUntilWritable(t, j)
+	if c := mustListFiles(t, j.cfg.Dir); len(c.snapshots) != 1 {
+		t.Errorf("journal recovered without a snapshot")
 	}
 }
 
-// TestSnapshotsThatFailLeaveNothingBehind: failed snapshots leave no files and no gaps in the
-// numbers, however often they are tried.
-func TestSnapshotsThatFailLeaveNothingBehind(t *testing.T) {
-	f := &faults{}
+func TestSnapshot_CleansUpAfterFailure(t *testing.T) {
+	f := &faultInjector{}
 	cfg := f.config(t)
 	full := true
 	f.create = func(name string) error {
-		if full && strings.HasSuffix(name, ".new") {
+		if full && strings.HasPrefix(name, snapshotPrefix) {
 			return syscall.ENOSPC
 		}
 		return nil
 	}
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", "1")
 	f.set(nil, syscall.EIO)
-	tick(j) // the fsync fails: from now on only a snapshot helps
+	tick(j) // poisons the segment
 	f.set(nil, nil)
-	for range 5 * longestPause {
+	for range 5 * maxBackoffTicks {
 		tick(j)
 	}
-	// The files are LOCK, SYNCED and two segments.
+	// Expect LOCK, SYNCED and two segments.
 	if files, err := os.ReadDir(cfg.Dir); err != nil || len(files) > 4 {
-		t.Errorf("there are %v: %v", files, err)
+		t.Errorf("files = %v, %v; want at most 4", files, err)
 	}
 	if j.Ready() == nil {
-		t.Error("it is ready without a snapshot")
+		t.Error("journal became writable without a snapshot")
 	}
 	full = false
-	recovers(t, j)
+	tickUntilWritable(t, j)
 	set(t, s, j, "k", "2")
 	crash(j)
-	comesBack(t, cfg, "k", "2")
+	assertRecovered(t, cfg, "k", "2")
 }
 
-// TestASegmentThatCannotBeBegunLeavesTheOldOneInUse: the old segment's end mark is removed again.
-func TestASegmentThatCannotBeBegunLeavesTheOldOneInUse(t *testing.T) {
-	f := &faults{}
+func TestRotate_KeepsActiveSegmentOnFailure(t *testing.T) {
+	f := &faultInjector{}
 	cfg := f.config(t)
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	set(t, s, j, "before", "1")
 	f.create = func(string) error { return syscall.ENOSPC }
 	if err := j.Snapshot(); !errors.Is(err, syscall.ENOSPC) {
-		t.Fatalf("the snapshot: %v", err)
+		t.Fatalf("Snapshot() = %v, want the injected error", err)
 	}
 	set(t, s, j, "after", "1")
 	crash(j)
-	comesBack(t, cfg, "before", "1", "after", "1")
+	assertRecovered(t, cfg, "before", "1", "after", "1")
 }
 
-// TestAFileThatIsMissingIsNoticed: a check and a start notice a missing snapshot and each missing
-// segment.
-func TestAFileThatIsMissingIsNoticed(t *testing.T) {
-	whole := t.TempDir()
-	s, j := open(t, Config{Dir: whole, Values: true})
+func TestOpen_DetectsMissingFiles(t *testing.T) {
+	intact := t.TempDir()
+	s, j := mustOpen(t, Config{Dir: intact, Values: true})
 	for i := range 5 {
 		set(t, s, j, fmt.Sprint("k", i), "1")
 		if i == 1 {
@@ -130,191 +124,191 @@ func TestAFileThatIsMissingIsNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c := listed(t, whole)
+	c := mustListFiles(t, intact)
 	set(t, s, j, "last", "1")
 	if len(c.snapshots) != 1 || len(c.segments) < 4 {
-		t.Fatalf("there are %+v", c)
+		t.Fatalf("files = %+v, want one snapshot and at least 4 segments", c)
 	}
 	crash(j)
-	// The value says whether nothing is left to start with.
+	// Maps each file to whether its loss is beyond repair.
 	lost := map[string]bool{c.path(snapshotPrefix, c.snapshots[0]): true}
 	for _, n := range c.segments {
 		lost[c.path(segmentPrefix, n)] = false
 	}
-	for path, all := range lost {
-		dir, name := copyOf(t, whole), filepath.Base(path)
+	for path, unrepairable := range lost {
+		dir, name := copyDir(t, intact), filepath.Base(path)
 		check.Must(t, os.Remove(filepath.Join(dir, name)))
 		if report, err := Check(dir, nil); err != nil || report.Damage == nil || filepath.Base(report.Damage.File) != name {
-			t.Errorf("%s: the check says %+v, %v", name, report, err)
+			t.Errorf("%s: Check() = %+v, %v", name, report, err)
 		}
 		var d *Damage
-		if err := start(Config{Dir: dir, Values: true}); !errors.As(err, &d) || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: the start says %v", name, err)
+		if err := openError(Config{Dir: dir, Values: true}); !errors.As(err, &d) || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s: Open() = %v", name, err)
 		}
 		before, _ := os.ReadDir(dir)
-		did, err := Repair(dir, nil)
-		if all {
-			if after, _ := os.ReadDir(dir); err == nil || !strings.Contains(err.Error(), "cannot be repaired") || len(did) > 0 || len(after) != len(before) {
-				t.Errorf("%s: the repair did %v, %v", name, did, err)
+		actions, err := Repair(dir, nil)
+		if unrepairable {
+			if after, _ := os.ReadDir(dir); err == nil || !strings.Contains(err.Error(), "cannot be repaired") || len(actions) > 0 || len(after) != len(before) {
+				t.Errorf("%s: Repair() = %v, %v", name, actions, err)
 			}
 			continue
 		}
-		if err != nil || len(did) == 0 {
-			t.Errorf("%s: the repair did %v, %v", name, did, err)
+		if err != nil || len(actions) == 0 {
+			t.Errorf("%s: Repair() = %v, %v", name, actions, err)
 		}
-		comesBack(t, Config{Dir: dir}, "k0", "1", "last", "(none)")
+		assertRecovered(t, Config{Dir: dir}, "k0", "1", "last", "(none)")
 	}
 }
 
-// TestWhatWasOnTheDiskIsNotDropped: after a clean stop this is the whole journal, and after a crash
-// it is the part that was synced before. A start names the missing file, a check agrees, and a
-// repair keeps what is left.
-func TestWhatWasOnTheDiskIsNotDropped(t *testing.T) {
-	end := map[string]func(*Journal) error{
-		"a clean stop": (*Journal).Close,
-		"a crash":      func(j *Journal) error { j.Tick(); crash(j); return nil },
+// Losing synced data is corruption rather than a torn write. Open and Check must report the same
+// error, and Repair must keep the records before it.
+func TestOpen_DetectsLossOfSyncedData(t *testing.T) {
+	shutdowns := map[string]func(*Journal) error{
+		"clean shutdown": (*Journal).Close,
+		"crash": func(j *Journal) error {
+			j.Tick()
+			crash(j)
+			return nil
+		},
 	}
-	spoil := map[string]func(b []byte, record int) []byte{
-		"half of it is zeros":   func(b []byte, _ int) []byte { clear(b[len(b)/2:]); return b },
-		"all of it is zeros":    func(b []byte, _ int) []byte { clear(b); return b },
-		"the last byte is gone": func(b []byte, _ int) []byte { return b[:len(b)-1] },
-		"a record is gone":      func(b []byte, record int) []byte { return b[:len(b)-record] },
-		"it is empty":           func([]byte, int) []byte { return nil },
+	corruptions := map[string]func(b []byte, record int) []byte{
+		"second half zeroed":  func(b []byte, _ int) []byte { clear(b[len(b)/2:]); return b },
+		"fully zeroed":        func(b []byte, _ int) []byte { clear(b); return b },
+		"last byte missing":   func(b []byte, _ int) []byte { return b[:len(b)-1] },
+		"last record missing": func(b []byte, record int) []byte { return b[:len(b)-record] },
+		"empty":               func([]byte, int) []byte { return nil },
 	}
-	for how, end := range end {
-		for what, spoil := range spoil {
+	for shutdown, stop := range shutdowns {
+		for scenario, corrupt := range corruptions {
 			cfg := Config{Dir: t.TempDir(), Values: true}
-			s, j := open(t, cfg)
+			s, j := mustOpen(t, cfg)
 			set(t, s, j, "k0", "value")
 			before := j.seg.size.Load()
 			for i := range 9 {
 				set(t, s, j, fmt.Sprint("k", i+1), "value")
 			}
 			record := int(j.seg.size.Load()-before) / 9
-			check.Must(t, end(j))
+			check.Must(t, stop(j))
 			path := filepath.Join(cfg.Dir, fileName(segmentPrefix, 1))
-			writeFile(t, path, spoil(readFile(t, path), record))
+			writeFile(t, path, corrupt(readFile(t, path), record))
 			var d *Damage
-			err := start(Config{Dir: cfg.Dir, Values: true})
-			if !errors.As(err, &d) || d.File != path || !strings.Contains(err.Error(), "were on the disk") {
-				t.Errorf("%s, %s: the start says %v", how, what, err)
+			err := openError(Config{Dir: cfg.Dir, Values: true})
+			if !errors.As(err, &d) || d.File != path || !strings.Contains(err.Error(), "had been synced") {
+				t.Errorf("%s, %s: Open() = %v", shutdown, scenario, err)
 				continue
 			}
 			report, err := Check(cfg.Dir, nil)
 			if err != nil || report.Damage == nil || report.Damage.Error() != d.Error() {
-				t.Errorf("%s, %s: the check says %+v, %v", how, what, report, err)
+				t.Errorf("%s, %s: Check() = %+v, %v", shutdown, scenario, report, err)
 			}
-			if did, err := Repair(cfg.Dir, nil); err != nil || len(did) == 0 {
-				t.Errorf("%s, %s: the repair did %v, %v", how, what, did, err)
+			if actions, err := Repair(cfg.Dir, nil); err != nil || len(actions) == 0 {
+				t.Errorf("%s, %s: Repair() = %v, %v", shutdown, scenario, actions, err)
 			}
-			s, j = open(t, cfg)
+			s, j = mustOpen(t, cfg)
 			if n := s.Apply(&store.Command{Op: store.OpStats, Now: now}).Stats.Values; uint64(n) != report.Records {
-				t.Errorf("%s, %s: the repair left %d of %d records", how, what, n, report.Records)
+				t.Errorf("%s, %s: Repair() kept %d of %d records", shutdown, scenario, n, report.Records)
 			}
 			j.Close()
 		}
 	}
 }
 
-// TestAStartOnAFullDiskServesWhatWasKept: the daemon accepts changes again by itself when the disk
-// has room.
-func TestAStartOnAFullDiskServesWhatWasKept(t *testing.T) {
+func TestOpen_ServesReadsOnFullDisk(t *testing.T) {
 	for _, values := range []bool{true, false} {
-		f := &faults{}
+		f := &faultInjector{}
 		cfg := f.config(t)
-		s, j := open(t, cfg)
-		keep := &store.Command{Op: store.OpSessionCommit, Now: now, Key: []byte("sid"), Value: []byte("kept"), TTL: 1000}
-		s.Apply(keep)
+		s, j := mustOpen(t, cfg)
+		commit := &store.Command{Op: store.OpSessionCommit, Now: now, Key: []byte("sid"), Value: []byte("kept"), TTL: 1000}
+		s.Apply(commit)
 		set(t, s, j, "k", "1")
 		crash(j)
 
 		cfg.Values = values
 		f.create = func(string) error { return syscall.ENOSPC }
-		s, j = open(t, cfg)
+		s, j = mustOpen(t, cfg)
 		if r := s.Apply(&store.Command{Op: store.OpSessionOpen, Now: now, Key: []byte("sid")}); string(r.Value) != "kept" {
-			t.Errorf("the session is %q", r.Value)
+			t.Errorf("session = %q, want kept", r.Value)
 		}
 		if err := j.Ready(); !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("it says %v", err)
+			t.Errorf("Ready() = %v, want ENOSPC", err)
 		}
 		if err := j.Close(); !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("close: %v", err)
+			t.Errorf("Close() = %v, want ENOSPC", err)
 		}
-		s, j = open(t, cfg)
+		s, j = mustOpen(t, cfg)
 		tick(j)
 		f.create = nil
-		recovers(t, j)
-		keep.Value = []byte("new")
-		s.Apply(keep)
+		tickUntilWritable(t, j)
+		commit.Value = []byte("new")
+		s.Apply(commit)
 		check.Must(t, j.Commit())
 		crash(j)
 		cfg.Values = true
-		s, j = open(t, cfg)
+		s, j = mustOpen(t, cfg)
 		if r := s.Apply(&store.Command{Op: store.OpSessionOpen, Now: now, Key: []byte("sid")}); string(r.Value) != "new" {
-			t.Errorf("after that the session is %q", r.Value)
+			t.Errorf("session after recovery = %q, want new", r.Value)
 		}
 		if got := get(s, "k"); (got == "1") != values {
-			t.Errorf("with journal.values = %v, the value from before is %s", values, got)
+			t.Errorf("with journal.values = %v, the earlier value is %s", values, got)
 		}
 		j.Close()
 	}
 }
 
-// slowSync is a file whose fsync begins when the test reads from begun, and ends when the test
-// sends to end.
-type slowSync struct {
+// blockingSyncFile sends on started when an fsync begins, and blocks it until release receives.
+type blockingSyncFile struct {
 	file
-	begun, end chan struct{}
+	started, release chan struct{}
 }
 
-func (s slowSync) Sync() error {
-	s.begun <- struct{}{}
-	<-s.end
+func (s blockingSyncFile) Sync() error {
+	s.started <- struct{}{}
+	<-s.release
 	return s.file.Sync()
 }
 
-// TestASlowFsyncHoldsNobodyUp tests the default of journal.fsync.
-func TestASlowFsyncHoldsNobodyUp(t *testing.T) {
-	cfg := (&faults{}).config(t)
-	s, j := open(t, cfg)
+func TestEverySec_SlowFsyncDoesNotBlockWriters(t *testing.T) {
+	cfg := (&faultInjector{}).config(t)
+	s, j := mustOpen(t, cfg)
 	defer j.Close()
 	set(t, s, j, "k", "1")
-	real := j.seg.file
-	slow := slowSync{real, make(chan struct{}), make(chan struct{})}
+	original := j.seg.file
+	slow := blockingSyncFile{original, make(chan struct{}), make(chan struct{})}
 	j.seg.file = slow
 	var tick sync.WaitGroup
 	tick.Go(j.Tick)
-	<-slow.begun
-	set(t, s, j, "k", "2") // would block for ever if a Commit waited for the fsync
+	<-slow.started
+	set(t, s, j, "k", "2") // deadlocks if Commit waits for the fsync
 	flushed := make(chan struct{})
 	j.Take(store.NoValues())
 	if j.Flush(func() { close(flushed) }) {
-		t.Error("Flush writes to a file during its fsync")
+		t.Error("Flush wrote synchronously during an fsync")
 	}
 	<-flushed
-	slow.end <- struct{}{}
+	slow.release <- struct{}{}
 	tick.Wait()
-	if j.Take(store.NoValues()); !j.Flush(nil) {
-		t.Error("Flush leaves a write to later without a reason")
+	j.Take(store.NoValues())
+	if !j.Flush(nil) {
+		t.Error("Flush deferred a write although the segment was idle")
 	}
 	flushed = make(chan struct{})
-	j.exclusively(func() error { // as while a segment is finished, which takes three fsyncs
-		if j.Take(store.NoValues()); j.Flush(func() { close(flushed) }) {
-			t.Error("Flush writes to a segment that is in use")
+	j.withSegment(func() error { // simulates a rotation, which takes three fsyncs
+		j.Take(store.NoValues())
+		if j.Flush(func() { close(flushed) }) {
+			t.Error("Flush wrote to a segment that was in use")
 		}
 		return nil
 	})
 	<-flushed
-	j.seg.file = real
+	j.seg.file = original
 }
 
-// TestLocksOfAFullDiskTakeLittleMemory: this holds however long the disk is full. When there is
-// room again, a snapshot contains the omitted records: a late writer is still refused after a
-// crash.
-func TestLocksOfAFullDiskTakeLittleMemory(t *testing.T) {
-	f := &faults{}
+// Lock records are dropped while the disk is full. The snapshot after recovery must cover them, so
+// that a stale writer is still fenced off after a crash.
+func TestFullDisk_BoundsBufferedLockRecords(t *testing.T) {
+	f := &faultInjector{}
 	cfg := f.config(t)
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	session := func(op store.Op, token string) store.Result {
 		return s.Apply(&store.Command{Op: op, Now: now, Key: []byte("sid"), Token: []byte(token), Lease: 1000, Fence: 1, Value: []byte("late"), TTL: 1000})
 	}
@@ -329,52 +323,50 @@ func TestLocksOfAFullDiskTakeLittleMemory(t *testing.T) {
 		session(store.OpSessionRelease, token)
 		j.Commit()
 	}
-	if len(j.pending) > 2*keptBuffer || j.omitted == 0 {
-		t.Errorf("%d bytes are pending, %d records were omitted", len(j.pending), j.omitted)
+	if len(j.pending) > 2*maxRetainedBuffer || j.omittedRecords == 0 {
+		t.Errorf("%d bytes are pending, %d records were omitted", len(j.pending), j.omittedRecords)
 	}
 	f.set(nil, nil)
-	recovers(t, j)
+	tickUntilWritable(t, j)
 	tick(j)
-	if j.omitted != 0 {
-		t.Errorf("%d records are missing", j.omitted)
+	if j.omittedRecords != 0 {
+		t.Errorf("%d omitted records are not covered by a snapshot", j.omittedRecords)
 	}
 	crash(j)
-	s, j = open(t, Config{Dir: cfg.Dir, Values: true})
+	s, j = mustOpen(t, Config{Dir: cfg.Dir, Values: true})
 	defer j.Close()
 	commit := &store.Command{Op: store.OpSessionCommit, Now: now, Key: []byte("sid"), Token: []byte("late"), Fence: late.Fence, TTL: 1000}
 	if r := s.Apply(commit); r.Status != store.Refused {
-		t.Errorf("the late writer overwrites: %+v", r)
+		t.Errorf("stale write was accepted: %+v", r)
 	}
 }
 
-func TestCloseWhileTheDiskFailsSaysSoAndGivesTheDirectoryFree(t *testing.T) {
-	f := &faults{}
+func TestClose_ReportsErrorAndUnlocksDirectory(t *testing.T) {
+	f := &faultInjector{}
 	cfg := f.config(t)
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", "1")
 	f.set(syscall.ENOSPC, nil)
 	s.Apply(setCommand("k", "2"))
 	if err := j.Commit(); !errors.Is(err, ErrNotWritable) {
-		t.Fatalf("the commit: %v", err)
+		t.Fatalf("Commit() = %v, want ErrNotWritable", err)
 	}
 	if err := j.Close(); !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("close: %v", err)
+		t.Errorf("Close() = %v, want ENOSPC", err)
 	}
 	s.Apply(setCommand("k", "3"))
 	if err := j.Commit(); !errors.Is(err, errClosed) {
-		t.Errorf("a commit after close: %v", err)
+		t.Errorf("Commit() after Close() = %v, want errClosed", err)
 	}
-	comesBack(t, cfg, "k", "1")
+	assertRecovered(t, cfg, "k", "1")
 }
 
-// TestValuesLeftOutOnceDoNotComeBackOlder: values that were kept before journal.values was turned
-// off are outdated when it is turned on again.
-func TestValuesLeftOutOnceDoNotComeBackOlder(t *testing.T) {
+func TestOpen_DoesNotResurrectUnpersistedValues(t *testing.T) {
 	dir := t.TempDir()
 	for i, values := range []bool{true, false, true} {
-		s, j := open(t, Config{Dir: dir, Values: values})
+		s, j := mustOpen(t, Config{Dir: dir, Values: values})
 		if got := get(s, "k"); got != "(none)" {
-			t.Errorf("start %d: k is %s", i, got)
+			t.Errorf("run %d: k = %s, want no value", i, got)
 		}
 		if i < 2 {
 			set(t, s, j, "k", fmt.Sprint(i))
@@ -384,54 +376,52 @@ func TestValuesLeftOutOnceDoNotComeBackOlder(t *testing.T) {
 	}
 }
 
-// TestDataThatLooksLikeFramesDoesNotMakeATornEndDamage: a client that can write sessions must not
-// be able to prevent the daemon from starting.
-func TestDataThatLooksLikeFramesDoesNotMakeATornEndDamage(t *testing.T) {
+// A client must not be able to prevent startup by storing data that looks like frames.
+func TestTornWrite_IgnoresForgedFrames(t *testing.T) {
 	cfg := Config{Dir: t.TempDir(), Values: true}
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	set(t, s, j, "before", "1")
-	forged := bytes.Repeat(plain().appendRecord(nil, []byte("record")), 1000)
+	forged := bytes.Repeat(newPlaintextCodec().appendRecord(nil, []byte("record")), 1000)
 	set(t, s, j, "forged", string(forged))
 	path := filepath.Join(cfg.Dir, fileName(segmentPrefix, j.seg.number))
 	size := j.seg.size.Load()
 	crash(j)
 	check.Must(t, os.Truncate(path, size-5))
-	comesBack(t, cfg, "before", "1", "forged", "(none)")
+	assertRecovered(t, cfg, "before", "1", "forged", "(none)")
 }
 
-// TestALastSegmentOfZerosIsTorn: some file systems leave such a file if the power fails while it is
-// being made.
-func TestALastSegmentOfZerosIsTorn(t *testing.T) {
+// Some file systems leave a zero-filled file if the power fails during its creation.
+func TestTornWrite_ZeroFilledLastSegment(t *testing.T) {
 	cfg := Config{Dir: t.TempDir(), Values: true}
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", "1")
 	crash(j)
-	for _, size := range []int{0, 10, headSize, 4096} {
-		synced := readFile(t, filepath.Join(cfg.Dir, syncedName))
-		_, j = open(t, cfg)
+	for _, size := range []int{0, 10, headerSize, 4096} {
+		synced := readFile(t, filepath.Join(cfg.Dir, watermarkName))
+		_, j = mustOpen(t, cfg)
 		crash(j)
 		writeFile(t, filepath.Join(cfg.Dir, fileName(segmentPrefix, j.seg.number)), make([]byte, size))
-		// SYNCED is written only after the segment exists.
-		writeFile(t, filepath.Join(cfg.Dir, syncedName), synced)
-		comesBack(t, cfg, "k", "1")
+		// The watermark would not have advanced before the segment was synced.
+		writeFile(t, filepath.Join(cfg.Dir, watermarkName), synced)
+		assertRecovered(t, cfg, "k", "1")
 	}
 }
 
-func TestVeryLargeRecordsAreKept(t *testing.T) {
-	for name, k := range map[string]*Keys{"plain": nil, "sealed": keys(t, keyA)} {
+func TestReplay_LargeRecords(t *testing.T) {
+	for name, k := range map[string]*Keys{"plain": nil, "encrypted": mustLoadKeys(t, keyA)} {
 		cfg := Config{Dir: t.TempDir(), Values: true, Keys: k}
-		s, j := open(t, cfg)
+		s, j := mustOpen(t, cfg)
 		data := bytes.Repeat([]byte("0123456789abcdef"), 1<<20)
 		s.Apply(&store.Command{Op: store.OpSessionCommit, Now: now, Key: []byte("sid"), Value: data, TTL: 1000})
 		set(t, s, j, "after", "1")
 		crash(j)
-		s, j = open(t, cfg)
+		s, j = mustOpen(t, cfg)
 		r := s.Apply(&store.Command{Op: store.OpSessionOpen, Now: now, Key: []byte("sid")})
 		if !bytes.Equal(r.Value, data) || get(s, "after") != "1" {
-			t.Errorf("%s: it came back with %d bytes", name, len(r.Value))
+			t.Errorf("%s: replayed session has %d bytes", name, len(r.Value))
 		}
-		if cap(j.pending)+cap(j.spare)+cap(j.seg.frames) > 3*keptBuffer {
-			t.Errorf("%s: buffers of %d, %d and %d bytes are kept", name, cap(j.pending), cap(j.spare), cap(j.seg.frames))
+		if cap(j.pending)+cap(j.spare)+cap(j.seg.frames) > 3*maxRetainedBuffer {
+			t.Errorf("%s: buffers of %d, %d and %d bytes were retained", name, cap(j.pending), cap(j.spare), cap(j.seg.frames))
 		}
 		crash(j)
 	}

@@ -10,147 +10,141 @@ import (
 	"hash/crc32"
 )
 
-// A file begins with its head:
+// Segments and snapshots start with a header. Integers are little-endian.
 //
-//	 8 bytes  kind of file, and the version of its format
-//	 8 bytes  number of the file, little endian, as all numbers
-//	16 bytes  salt, random
-//	 8 bytes  id of the encryption key; zero: records are not encrypted
-//	 4 bytes  CRC-32C of the bytes before
+//	 8 bytes  magic: file type and format version
+//	 8 bytes  sequence number
+//	16 bytes  random salt
+//	 8 bytes  encryption key ID, or zero
+//	 4 bytes  CRC-32C of the preceding bytes
 //
-// Frames follow. Each is a record or the end mark:
+// A sequence of frames follows:
 //
-//	2 bytes  mark, by which frames can be found after damage
+//	2 bytes  marker: record or trailer; used to find frames after corruption
 //	4 bytes  CRC-32C of the salt, the length and the payload
-//	         length of the payload, a varint
-//	         the payload
+//	varint   payload length
+//	         payload
 //
-// The payload of a record is the record itself. If it is encrypted, the payload is an 8-byte nonce,
-// which is unique in the file, and the record, encrypted by AES-256-GCM with a key that is derived
-// from the salt. The payload of the end mark is the number of records before it. The end mark
-// follows the last record of a snapshot, and of a segment that another segment follows.
+// A record's payload is either plaintext, or an 8-byte nonce followed by AES-256-GCM ciphertext.
+// The trailer's payload is the record count. A trailer seals every snapshot and every segment but
+// the last. Salting the checksum prevents clients from forging frames inside their data.
 //
-// The salt is part of the checksum, so that a client can't store session data that looks like
-// frames.
+// The SYNCED file is overwritten in place after each fsync of a segment:
 //
-// Format 2 has records that format 1 does not have. Files of format 1 can still be read.
+//	8 bytes  magic
+//	8 bytes  segment number
+//	8 bytes  synced length of that segment
+//	4 bytes  CRC-32C of the preceding bytes
 //
-// The file SYNCED is overwritten in place after each fsync of a segment:
-//
-//	8 bytes  kind of file, and the version of its format
-//	8 bytes  number of the segment
-//	8 bytes  how much of the segment is on the disk, in bytes
-//	4 bytes  CRC-32C of the bytes before
+// Adding a field to a record does not change the format version.
 const (
-	segmentMagic  = "coatjrn\x03"
-	snapshotMagic = "coatsnp\x03"
-	syncedMagic   = "coatsyn\x01"
-	headSize      = 44
+	segmentMagic   = "coatjrn\x03"
+	snapshotMagic  = "coatsnp\x03"
+	watermarkMagic = "coatsyn\x01"
+	headerSize     = 44
 
-	firstOfMark = 0xC0
-	recordMark  = 0xA700 | firstOfMark
-	endMark     = 0xE000 | firstOfMark
+	markerFirstByte = 0xC0
+	recordMarker    = 0xA700 | markerFirstByte
+	trailerMarker   = 0xE000 | markerFirstByte
 
-	frameFixed = 6                                  // mark and checksum
-	frameHead  = frameFixed + binary.MaxVarintLen64 // at most
+	framePrefixSize    = 6
+	maxFrameHeaderSize = framePrefixSize + binary.MaxVarintLen64
 
 	counterSize = 8
 )
 
-var errDamaged = errors.New("damaged")
+var errCorrupt = errors.New("corrupt data")
 
-type head struct {
+type header struct {
 	number uint64
 	salt   [16]byte
 	key    keyID
 }
 
-func newHead(number uint64, keys *Keys) head {
-	h := head{number: number, key: keys.current()}
+func newHeader(number uint64, keys *Keys) header {
+	h := header{number: number, key: keys.currentID()}
 	rand.Read(h.salt[:])
 	return h
 }
 
-func (h head) encode(magic string) []byte {
+func (h header) encode(magic string) []byte {
 	b := binary.LittleEndian.AppendUint64([]byte(magic), h.number)
 	b = append(append(b, h.salt[:]...), h.key[:]...)
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// decodeHead reads the head of a file. It returns an error that wraps errDamaged if b is not a head
-// of this kind and number.
-func decodeHead(b []byte, magic string, number uint64) (h head, err error) {
-	kind := len(magic) - 1
+// decodeHeader decodes a file header and verifies its type and sequence number. Errors wrap
+// errCorrupt, except for an unsupported format version, which must not be repaired or discarded.
+func decodeHeader(b []byte, magic string, number uint64) (h header, err error) {
+	versionOffset := len(magic) - 1
 	switch {
-	case len(b) < headSize:
-		return h, fmt.Errorf("%w: the file's head is incomplete", errDamaged)
-	case crc32.Checksum(b[:headSize-4], castagnoli) != binary.LittleEndian.Uint32(b[headSize-4:]):
-		return h, fmt.Errorf("%w: the checksum of the file's head is wrong", errDamaged)
-	case string(b[:kind]) != magic[:kind]:
-		return h, fmt.Errorf("%w: this is a %q file, not a %q file", errDamaged, b[:kind], magic[:kind])
-	case b[kind] != magic[kind]:
-		return h, fmt.Errorf("the file has format %d and this coatcheck reads format %d: use the version that wrote it", b[kind], magic[kind])
+	case len(b) < headerSize:
+		return h, fmt.Errorf("%w: truncated file header", errCorrupt)
+	case crc32.Checksum(b[:headerSize-4], castagnoli) != binary.LittleEndian.Uint32(b[headerSize-4:]):
+		return h, fmt.Errorf("%w: file header checksum mismatch", errCorrupt)
+	case string(b[:versionOffset]) != magic[:versionOffset]:
+		return h, fmt.Errorf("%w: file type is %q, expected %q", errCorrupt, b[:versionOffset], magic[:versionOffset])
+	case b[versionOffset] != magic[versionOffset]:
+		return h, fmt.Errorf("unsupported journal format %d (this version reads format %d): "+
+			"run the version that wrote it, or move the data directory aside to start empty", b[versionOffset], magic[versionOffset])
 	}
 	h.number = binary.LittleEndian.Uint64(b[8:])
 	copy(h.salt[:], b[16:])
 	copy(h.key[:], b[32:])
 	if h.number != number {
-		return h, fmt.Errorf("%w: this is file %d by its head", errDamaged, h.number)
+		return h, fmt.Errorf("%w: unexpected sequence number %d in the file header", errCorrupt, h.number)
 	}
 	return h, nil
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// codec writes and reads the frames of one file.
+// codec encodes and decodes the frames of one file.
 type codec struct {
 	seed    uint32      // checksum of the salt
-	aead    cipher.AEAD // nil: records are not encrypted
-	counter uint64      // last used nonce; never goes back, even if a write failed
+	aead    cipher.AEAD // nil if the file is not encrypted
+	counter uint64      // last nonce; never rewound, even after a failed write
 }
 
-// newCodec returns an error that wraps ErrKey if keys does not contain the file's key.
-func newCodec(h head, keys *Keys) (*codec, error) {
+// newCodec returns an error wrapping ErrMissingKey if keys lacks the file's key.
+func newCodec(h header, keys *Keys) (*codec, error) {
 	c := &codec{seed: crc32.Checksum(h.salt[:], castagnoli)}
 	if h.key == noKey {
 		return c, nil
 	}
-	aead, err := keys.aead(h)
+	aead, err := keys.newCipher(h)
 	c.aead = aead
 	return c, err
 }
 
-// beginFrame appends the head of a frame to b, with an empty checksum.
-func beginFrame(b []byte, mark uint16, size int) []byte {
+// appendFrameHeader leaves the checksum blank for setChecksum.
+func appendFrameHeader(b []byte, mark uint16, size int) []byte {
 	b = binary.LittleEndian.AppendUint16(b, mark)
 	return binary.AppendUvarint(append(b, 0, 0, 0, 0), uint64(size))
 }
 
-// sum sets the checksum of the last frame in b. The frame begins at start.
-func (c *codec) sum(b []byte, start int) []byte {
-	binary.LittleEndian.PutUint32(b[start+2:], crc32.Update(c.seed, castagnoli, b[start+frameFixed:]))
+// setChecksum fills in the checksum of the frame b[start:].
+func (c *codec) setChecksum(b []byte, start int) []byte {
+	binary.LittleEndian.PutUint32(b[start+2:], crc32.Update(c.seed, castagnoli, b[start+framePrefixSize:]))
 	return b
 }
 
-// appendRecord appends a record's frame to b.
 func (c *codec) appendRecord(b, record []byte) []byte {
 	start := len(b)
 	if c.aead == nil {
-		return c.sum(append(beginFrame(b, recordMark, len(record)), record...), start)
+		return c.setChecksum(append(appendFrameHeader(b, recordMarker, len(record)), record...), start)
 	}
 	c.counter++
-	b = beginFrame(b, recordMark, counterSize+len(record)+c.aead.Overhead())
+	b = appendFrameHeader(b, recordMarker, counterSize+len(record)+c.aead.Overhead())
 	b = binary.LittleEndian.AppendUint64(b, c.counter)
-	return c.sum(c.aead.Seal(b, nonce(c.counter), record, nil), start)
+	return c.setChecksum(c.aead.Seal(b, nonce(c.counter), record, nil), start)
 }
 
-// appendPending appends a record with its length first.
-func appendPending(b, record []byte) []byte {
+func appendLengthPrefixed(b, record []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(record))), record...)
 }
 
-// appendRecords appends the frames of records, which have their lengths first. It returns the
-// number of records.
+// appendRecords frames a sequence of length-prefixed records and also returns their count.
 func (c *codec) appendRecords(b, records []byte) ([]byte, uint64) {
 	count := uint64(0)
 	for len(records) > 0 {
@@ -163,81 +157,79 @@ func (c *codec) appendRecords(b, records []byte) ([]byte, uint64) {
 	return b, count
 }
 
-// appendEnd appends the end mark to b. The mark is not encrypted: a daemon that completes a file
-// after a crash does not know which nonces were used.
-func (c *codec) appendEnd(b []byte, records uint64) []byte {
+// appendTrailer appends the frame that seals a file. It is not encrypted, because crash recovery
+// cannot know which nonces were already used.
+func (c *codec) appendTrailer(b []byte, records uint64) []byte {
 	start := len(b)
 	n := binary.AppendUvarint(nil, records)
-	return c.sum(append(beginFrame(b, endMark, len(n)), n...), start)
+	return c.setChecksum(append(appendFrameHeader(b, trailerMarker, len(n)), n...), start)
 }
 
 func nonce(counter uint64) []byte {
 	return binary.LittleEndian.AppendUint64(make([]byte, 4, 12), counter)
 }
 
-// frame is the head of a frame.
-type frame struct {
-	mark uint16
-	sum  uint32
-	head int    // bytes before the payload
-	size uint64 // of the payload
+type frameHeader struct {
+	marker      uint16
+	checksum    uint32
+	headerSize  int // bytes before the payload
+	payloadSize uint64
 }
 
-// decodeFrame reads the head of the frame at the beginning of b. left is the number of bytes left
-// in the file.
-func decodeFrame(b []byte, left int64) (f frame, err error) {
-	if len(b) < frameFixed+1 {
-		return f, fmt.Errorf("%w: a record is incomplete", errDamaged)
+// decodeFrameHeader decodes the frame header at the start of b. remaining is the number of bytes
+// from there to the end of the file.
+func decodeFrameHeader(b []byte, remaining int64) (f frameHeader, err error) {
+	if len(b) < framePrefixSize+1 {
+		return f, fmt.Errorf("%w: truncated record", errCorrupt)
 	}
-	f.mark, f.sum = binary.LittleEndian.Uint16(b), binary.LittleEndian.Uint32(b[2:])
-	size, n := binary.Uvarint(b[frameFixed:])
+	f.marker, f.checksum = binary.LittleEndian.Uint16(b), binary.LittleEndian.Uint32(b[2:])
+	size, n := binary.Uvarint(b[framePrefixSize:])
 	switch {
-	case f.mark != recordMark && f.mark != endMark:
-		return f, fmt.Errorf("%w: there is no record", errDamaged)
-	case n < 0 || n == 0 && len(b) >= frameHead || size == 0 && n > 0:
-		return f, fmt.Errorf("%w: a record's length is impossible", errDamaged)
-	case n == 0 || size > uint64(left)-uint64(frameFixed+n):
-		return f, fmt.Errorf("%w: a record is incomplete", errDamaged)
+	case f.marker != recordMarker && f.marker != trailerMarker:
+		return f, fmt.Errorf("%w: invalid frame marker", errCorrupt)
+	case n < 0 || n == 0 && len(b) >= maxFrameHeaderSize || size == 0 && n > 0:
+		return f, fmt.Errorf("%w: invalid record length", errCorrupt)
+	case n == 0 || size > uint64(remaining)-uint64(framePrefixSize+n):
+		return f, fmt.Errorf("%w: truncated record", errCorrupt)
 	}
-	f.head, f.size = frameFixed+n, size
+	f.headerSize, f.payloadSize = framePrefixSize+n, size
 	return f, nil
 }
 
-// whole reports whether b contains the complete frame with the right checksum.
-func (f frame) whole(c *codec, b []byte) bool {
-	return crc32.Update(c.seed, castagnoli, b[frameFixed:uint64(f.head)+f.size]) == f.sum
+// checksumMatches verifies the frame at the start of b, which must contain all of it.
+func (f frameHeader) checksumMatches(c *codec, b []byte) bool {
+	return crc32.Update(c.seed, castagnoli, b[framePrefixSize:uint64(f.headerSize)+f.payloadSize]) == f.checksum
 }
 
-// open returns the record in the payload of a complete frame. It decrypts in place.
-func (c *codec) open(payload []byte) ([]byte, error) {
+// decrypt returns the record in a frame's payload, decrypting it in place if necessary.
+func (c *codec) decrypt(payload []byte) ([]byte, error) {
 	if c.aead == nil {
 		return payload, nil
 	}
 	if len(payload) <= counterSize+c.aead.Overhead() {
-		return nil, fmt.Errorf("%w: an encrypted record is too short", errDamaged)
+		return nil, fmt.Errorf("%w: encrypted record is too short", errCorrupt)
 	}
 	sealed := payload[counterSize:]
 	record, err := c.aead.Open(sealed[:0], nonce(binary.LittleEndian.Uint64(payload)), sealed, nil)
 	if err != nil {
-		return nil, fmt.Errorf("%w: a record cannot be decrypted with the file's key", errDamaged)
+		return nil, fmt.Errorf("%w: record failed authentication", errCorrupt)
 	}
 	return record, nil
 }
 
-// frameFollows reports whether a complete frame begins anywhere in b. If so, the bytes before it
-// are damaged, and not just a cut-off end.
-func (c *codec) frameFollows(b []byte) bool {
+// containsFrame reports whether a valid frame starts at any offset of b.
+func (c *codec) containsFrame(b []byte) bool {
 	for at := 0; at >= 0; {
 		b = b[at:]
-		f, err := decodeFrame(b[:min(len(b), frameHead)], int64(len(b)))
-		if err == nil && f.whole(c, b) {
+		f, err := decodeFrameHeader(b[:min(len(b), maxFrameHeaderSize)], int64(len(b)))
+		if err == nil && f.checksumMatches(c, b) {
 			return true
 		}
 		if len(b) == 0 {
 			return false
 		}
 		b = b[1:]
-		at = bytes.IndexByte(b, firstOfMark)
+		at = bytes.IndexByte(b, markerFirstByte)
 	}
 	return false
 }

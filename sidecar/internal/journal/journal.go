@@ -14,123 +14,125 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// Fsync says when written records are safe from a loss of power.
+// Fsync is the policy that determines when written records reach stable storage.
 type Fsync uint8
 
 const (
-	EverySec Fsync = iota // within a second
+	EverySec Fsync = iota // once per second
 	Always                // before Commit returns
-	Never                 // when the kernel writes them
+	Never                 // whenever the kernel flushes them
 )
 
-// Config is the configuration of a Journal.
+// Config configures a Journal.
 type Config struct {
 	Dir     string
 	Fsync   Fsync
-	Values  bool  // keep values, not only sessions and locks
-	Keys    *Keys // encryption keys; nil: no encryption
-	Grow    int64 // smallest size of the segments that a snapshot replaces, in bytes; 0: 64 MiB
+	Values  bool  // persist values in addition to sessions and locks
+	Keys    *Keys // nil disables encryption
+	Grow    int64 // minimum segment bytes that trigger a snapshot; defaults to 64 MiB
 	Log     *slog.Logger
-	Metrics *Metrics // nil: none
+	Metrics *Metrics // optional
 
-	// Cluster is the log of a cluster, which is kept instead of the store's changes; nil: none. The
-	// store's records are then copies of entries that complete the log.
+	// Cluster is the Raft log, or nil for a standalone daemon. If it is set, the journal does not
+	// subscribe to the store, and store records appear only as part of snapshots.
 	Cluster ClusterLog
 
-	create func(dir directory, name string) (file, error) // for tests; nil: the real one
+	// wrapFile lets tests inject I/O errors into new segments and snapshots.
+	wrapFile func(name string, f *os.File) (file, error)
 }
 
-// ClusterLog is this host's part of a log that several hosts share. The first byte of its records
-// is 128 or more, which distinguishes them from the store's records.
+// ClusterLog is this node's copy of the replicated log. Its records start with a byte of 0x80 or
+// more, which distinguishes them from store records.
 type ClusterLog interface {
-	// Restore replays a record. Records are passed in their order.
+	// Restore replays one record. Records are passed in log order.
 	Restore(record []byte) error
-	// Discard is called when the files are damaged. If other hosts have the data, it drops the
-	// replayed records and returns true. The journal then begins with new files.
+	// Discard is called when the journal is corrupt. If the data can be recovered from other
+	// replicas, it drops the replayed state and returns true, and the journal starts empty.
 	Discard() bool
-	// Snapshot is called before the store's entries are copied. It returns a function that is
-	// called after the copy, and that emits the records that complete it.
+	// Snapshot is called before the store is written to a snapshot. The returned function is
+	// called afterwards and emits the log records that belong in the same file.
 	Snapshot() func(emit func(record []byte))
 }
 
-// IsLog reports whether a record belongs to a ClusterLog.
+// IsLog reports whether a record belongs to a ClusterLog rather than to the store.
 func IsLog(record []byte) bool { return len(record) > 0 && record[0] >= 0x80 }
 
-var errOfCluster = errors.New("the directory belongs to a host of a cluster, and this daemon is in no cluster: " +
+var errClusterDisabled = errors.New("the data directory belongs to a cluster node, but clustering is disabled: " +
 	"set cluster.bind, or choose another directory")
 
-const defaultGrow = 64 << 20
+const defaultSnapshotThreshold = 64 << 20
 
-// ErrNotWritable is returned while the journal cannot be written.
-var ErrNotWritable = errors.New("the journal cannot be written")
+// ErrNotWritable is returned when the journal is closed or has not recovered from an I/O error.
+var ErrNotWritable = errors.New("journal is not writable")
 
-// Journal keeps the records of one store. It is safe for concurrent use, except that only one
-// goroutine may call Tick, and only one may call Close.
+// Journal persists the records of one store. It is safe for concurrent use, except that Tick and
+// Close must each be called from a single goroutine.
 //
-// Lock order: snapshots, then a shard of the store, then mu.
+// Lock order: snapshotMu, a store shard, mu.
 type Journal struct {
 	cfg   Config
 	store *store.Store
 	dir   directory
-	lock  *os.File // nil: not open
+	lock  *os.File // nil until Open succeeds
 
-	mu      sync.Mutex
-	turn    sync.Cond // broadcast when a write has ended
-	pending []byte    // records to write, each with its length first; guarded by mu
-	spare   []byte    // the next buffer for pending; guarded by mu
-	taken   uint64    // total bytes of records taken; guarded by mu
-	safe    uint64    // part of taken that Commit need not wait for; guarded by mu
-	writing bool      // a goroutine uses the segment, without holding mu; guarded by mu
-	failure error     // why records cannot be written; guarded by mu
-	// poisoned is the number of a segment that can't be trusted until a snapshot replaces it; 0:
-	// none. Guarded by mu.
+	// mu guards the fields of this block and the next.
+	mu             sync.Mutex
+	writeDone      sync.Cond // signaled when writing becomes false
+	pending        []byte    // length-prefixed records waiting to be written
+	spare          []byte    // swapped with pending on each write
+	appendedBytes  uint64    // total bytes ever added to pending
+	committedBytes uint64    // prefix of appendedBytes that satisfies the fsync policy
+	writing        bool      // a goroutine is using seg without holding mu
+	failure        error     // nil while the journal is writable
+	// poisoned is the number of a segment whose fsync failed, or zero. The journal stays
+	// unwritable until a snapshot supersedes that segment.
 	poisoned uint64
 
-	since    int64 // bytes of segments since the last snapshot began; guarded by mu
-	snapshot int64 // size of the last snapshot in bytes; guarded by mu
-	rekey    bool  // some files are not encrypted with the current key; guarded by mu
-	// omitted counts records that were not written. Only a snapshot contains their changes. Guarded
-	// by mu.
-	omitted int
+	segmentBytes   int64 // written since the last snapshot started
+	snapshotBytes  int64 // size of the last snapshot
+	needsRekey     bool  // some file is not encrypted with the current key
+	omittedRecords int   // dropped during a failure; the next snapshot covers them
 
-	// seg is used by the goroutine that has set writing. It is replaced only while mu is held too.
-	seg    *segment
-	synced *synced
+	// seg is owned by the goroutine that set writing. Replacing it also requires mu.
+	seg       *segment
+	watermark *watermark
 
-	broken   atomic.Bool // failure is not nil
-	unsynced atomic.Bool
-	syncing  atomic.Bool // a Tick waits for an fsync
+	failed   atomic.Bool // mirrors failure != nil, so that Ready needs no lock
+	unsynced atomic.Bool // the next Tick must fsync
+	syncing  atomic.Bool // a periodic fsync is in progress
 	closing  atomic.Bool
 
-	snapshots  sync.Mutex     // held while a snapshot is taken
-	background sync.WaitGroup // the snapshot that Tick has started
-	snapping   bool           // Tick has started a snapshot; guarded by mu
-	tries      int            // failed snapshots in a row; guarded by mu
-	pause      int            // ticks until the next try; guarded by mu
+	snapshotMu       sync.Mutex     // serializes snapshots
+	background       sync.WaitGroup // tracks the snapshot started by Tick
+	snapshotRunning  bool           // guarded by mu
+	snapshotFailures int            // consecutive; guarded by mu
+	backoffTicks     int            // until the next snapshot attempt; guarded by mu
 }
 
-// New returns a journal of s, which must be empty. Call Open before using it.
+// New returns a journal for s, which must be empty. Call Open before any other method.
 func New(cfg Config, s *store.Store) *Journal {
-	if cfg.create == nil {
-		cfg.create = createFile
+	if cfg.wrapFile == nil {
+		cfg.wrapFile = func(_ string, f *os.File) (file, error) { return f, nil }
 	}
 	if cfg.Grow == 0 {
-		cfg.Grow = defaultGrow
+		cfg.Grow = defaultSnapshotThreshold
 	}
 	if cfg.Metrics == nil {
 		cfg.Metrics = NewMetrics(prometheus.NewRegistry())
 	}
 	j := &Journal{cfg: cfg, store: s, failure: errNotOpen}
-	j.turn.L = &j.mu
-	j.broken.Store(true)
+	j.writeDone.L = &j.mu
+	j.failed.Store(true)
 	return j
 }
 
-var errNotOpen = fmt.Errorf("%w: it is not open", ErrNotWritable)
+var errNotOpen = fmt.Errorf("%w: not open", ErrNotWritable)
 
-// Open locks the directory, replays it into the store, and then records the store's changes. It
-// makes a missing directory. The store must not be used during the call. Open returns a *Damage if
-// the files are damaged, and an error that wraps ErrKey if they are encrypted with a missing key.
+// Open creates and locks the directory, replays it into the store, and starts recording changes.
+// The store must not be used until Open returns.
+//
+// It returns a *CorruptionError if a file is corrupt or missing, and an error wrapping
+// ErrMissingKey if a file's encryption key is not available.
 func (j *Journal) Open() error {
 	if err := MakeDir(j.cfg.Dir); err != nil {
 		return err
@@ -150,85 +152,89 @@ func (j *Journal) Open() error {
 	}
 	j.lock = lock
 	if j.cfg.Cluster == nil {
-		j.store.OnChange(j.take)
+		j.store.OnChange(j.Take)
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.failure = nil
-	j.broken.Store(false)
+	j.failed.Store(false)
 	j.cfg.Metrics.writable.Set(1)
-	if !j.seg.begun() {
-		j.write() // it logs the reason if it fails
+	if !j.seg.isCreated() {
+		j.writeLocked() // records and logs the reason
 	}
 	return nil
 }
 
-// load replays the directory and begins a new segment. It completes the last segment with an end
-// mark. If the disk has no room for a new segment, the daemon serves the old data, and each write
-// tries again to begin the segment.
+// load replays the directory, seals the last segment and creates a new one. On a full disk it
+// defers the creation to the next write, so that existing data can still be served.
 func (j *Journal) load() error {
-	began := time.Now()
-	if err := removeUnfinished(j.dir); err != nil {
+	start := time.Now()
+	if err := removeTempSnapshots(j.dir); err != nil {
 		return err
 	}
-	used, err := j.dir.useRestored()
+	installed, err := j.dir.installStagedBackup()
 	if err != nil {
-		return fmt.Errorf("put the restored backup in place: %w", err)
+		return fmt.Errorf("install restored backup: %w", err)
 	}
-	if used {
-		j.cfg.Log.Info("a restored backup replaces the data", "dir", j.cfg.Dir)
+	if installed {
+		j.cfg.Log.Info("installed restored backup", "dir", j.cfg.Dir)
 	}
-	c, err := list(j.dir, j.cfg.Keys)
+	c, err := listFiles(j.dir, j.cfg.Keys)
 	if err != nil {
 		return err
 	}
-	j.since, j.snapshot = c.sizes()
-	if size := j.since + j.snapshot; size >= manyBytes {
-		UseHugePages(size + size/2) // entries take more than their records
+	j.segmentBytes, j.snapshotBytes = c.sizes()
+	if size := j.segmentBytes + j.snapshotBytes; size >= hugePageThreshold {
+		UseHugePages(size + size/2) // entries are larger in memory than on disk
 	}
-	r, err := c.replay(j.restore, j.cfg.Cluster)
-	// A record with a right checksum that can't be read is from a newer version.
-	if d, is := errors.AsType[*Damage](err); is && !errors.Is(err, store.ErrRecord) && j.cfg.Cluster != nil && j.cfg.Cluster.Discard() {
-		r, j.since, j.snapshot, err = replayed{}, 0, 0, j.setAside(c, d)
+	r, err := c.replay(j.restoreRecord, j.cfg.Cluster)
+	// A record that passes its checksum but cannot be decoded comes from a newer version, and is
+	// no reason to discard the journal.
+	d, corrupt := errors.AsType[*Damage](err)
+	if corrupt && !errors.Is(err, store.ErrRecord) && j.cfg.Cluster != nil && j.cfg.Cluster.Discard() {
+		r = replayResult{}
+		j.segmentBytes, j.snapshotBytes = 0, 0
+		err = j.quarantine(c, d)
 	}
 	if err != nil {
 		return err
 	}
 	if r.torn != nil {
-		j.cfg.Log.Warn("the last record of the journal is incomplete and is dropped; all records before it are kept",
-			"file", r.torn.File, "offset", r.torn.Offset, "what", r.torn.What, "records_before", r.total)
+		j.cfg.Log.Warn("dropped incomplete record at the end of the journal",
+			"file", r.torn.File, "offset", r.torn.Offset, "error", r.torn.What, "records", r.records)
 	}
-	if r.last != nil && !r.last.ended {
-		if err := j.complete(fileName(segmentPrefix, r.number), r); err != nil {
+	if r.last != nil && !r.last.sealed {
+		if err := j.sealRecoveredSegment(fileName(segmentPrefix, r.number), r); err != nil {
 			return err
 		}
 	}
-	if j.synced, err = openSynced(j.dir); err != nil {
+	if j.watermark, err = openWatermark(j.dir); err != nil {
 		return err
 	}
 	if j.seg, err = j.createSegment(r.number + 1); err != nil {
-		if r.total == 0 {
+		if r.records == 0 {
 			return err
 		}
 		j.seg = &segment{number: r.number + 1}
 	}
-	j.rekey = r.rekey
+	j.needsRekey = r.needsRekey
 	if !j.cfg.Values {
-		if err := j.leaveValuesOut(); err != nil {
+		if err := j.markValuesOmitted(); err != nil {
 			return err
 		}
 	}
-	took := time.Since(began)
-	j.cfg.Metrics.replay.Set(took.Seconds())
-	j.cfg.Log.Info("journal replayed", "dir", j.cfg.Dir, "records", r.total, "bytes", r.bytes, "took", took.Round(time.Millisecond).String())
+	elapsed := time.Since(start)
+	j.cfg.Metrics.replay.Set(elapsed.Seconds())
+	j.cfg.Log.Info("journal replayed", "dir", j.cfg.Dir, "records", r.records, "bytes", r.bytes,
+		"duration", elapsed.Round(time.Millisecond).String())
 	return nil
 }
 
-// setAside renames all files, so that no start reads them. It begins with the oldest, so that a
-// crash leaves damage, and not the state of an earlier time.
-func (j *Journal) setAside(c contents, d *Damage) error {
-	j.cfg.Log.Error("the journal is damaged: this host copies all data from the others; check the disk, and delete the files *.lost",
-		"file", d.File, "offset", d.Offset, "what", d.What)
+// quarantine renames all journal files so that they are never replayed. It goes from oldest to
+// newest, so an interrupted run leaves a detectable gap rather than a valid but stale journal.
+func (j *Journal) quarantine(c fileSet, d *Damage) error {
+	j.cfg.Log.Error("journal is corrupt, recovering from other replicas; check the disk and delete the *.lost files",
+		"file", d.File, "offset", d.Offset, "error", d.What)
 	var names []string
 	for _, n := range c.snapshots {
 		names = append(names, fileName(snapshotPrefix, n))
@@ -236,35 +242,35 @@ func (j *Journal) setAside(c contents, d *Damage) error {
 	for _, n := range c.segments {
 		names = append(names, fileName(segmentPrefix, n))
 	}
-	for _, name := range append(names, syncedName) {
-		if err := j.dir.Rename(name, j.dir.unused(name+".lost")); err != nil && !errors.Is(err, os.ErrNotExist) {
+	for _, name := range append(names, watermarkName) {
+		if err := j.dir.Rename(name, j.dir.uniqueName(name+".lost")); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
 	return j.dir.sync()
 }
 
-func (j *Journal) restore(record []byte) error {
+func (j *Journal) restoreRecord(record []byte) error {
 	if !j.cfg.Values && store.IsCache(record) {
 		return nil
 	}
 	return j.store.Restore(record)
 }
 
-// leaveValuesOut records that values are not kept from now on. Otherwise a later start that keeps
-// values would restore outdated ones.
-func (j *Journal) leaveValuesOut() error {
-	if !j.seg.begun() {
-		j.take(store.NoValues())
+// markValuesOmitted records that values are no longer persisted. Without the marker, enabling
+// persistence again would resurrect stale values.
+func (j *Journal) markValuesOmitted() error {
+	if !j.seg.isCreated() {
+		j.Take(store.NoValues())
 		return nil
 	}
-	n, err := j.seg.append(appendPending(nil, store.NoValues()), false)
-	j.since += int64(n)
+	n, err := j.seg.append(appendLengthPrefixed(nil, store.NoValues()), false)
+	j.segmentBytes += int64(n)
 	return err
 }
 
-// complete cuts the last segment after its last good record and appends the end mark.
-func (j *Journal) complete(name string, r replayed) error {
+// sealRecoveredSegment truncates a segment after its last valid record and appends the trailer.
+func (j *Journal) sealRecoveredSegment(name string, r replayResult) error {
 	f, err := j.dir.open(name, os.O_WRONLY)
 	if err != nil {
 		return err
@@ -272,47 +278,45 @@ func (j *Journal) complete(name string, r replayed) error {
 	defer f.Close()
 	var tail []byte
 	c := r.last.codec
-	if c == nil { // the head was not written completely
-		h := newHead(r.number, nil)
+	if c == nil { // the header itself was torn
+		h := newHeader(r.number, nil)
 		if c, err = newCodec(h, nil); err != nil {
 			return err
 		}
 		tail = h.encode(segmentMagic)
 	}
-	tail = c.appendEnd(tail, r.last.records)
+	tail = c.appendTrailer(tail, r.last.records)
 	if err := f.Truncate(r.last.offset); err != nil {
-		return fmt.Errorf("cut %s to its good part: %w", f.Name(), err)
+		return fmt.Errorf("truncate %s: %w", f.Name(), err)
 	}
 	if _, err := f.WriteAt(tail, r.last.offset); err != nil {
-		return fmt.Errorf("complete %s: %w", f.Name(), err)
+		return fmt.Errorf("seal %s: %w", f.Name(), err)
 	}
 	return f.Sync()
 }
 
-// Take adds a record of the ClusterLog, or a record of a copy of the store's entries.
-func (j *Journal) Take(record []byte) { j.take(record) }
-
-// take receives the store's records. It only copies them, because the store holds a shard
-// meanwhile.
-func (j *Journal) take(record []byte) {
+// Take copies a record into the write buffer. It does no I/O, because the store calls
+// it with a shard locked. Use Commit or Flush to write the buffer.
+func (j *Journal) Take(record []byte) {
 	if !j.cfg.Values && store.IsCache(record) {
 		return
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.failure != nil && len(j.pending) > keptBuffer && store.IsTransient(record) {
-		j.omitted++ // clients can still lock sessions on a full disk, without filling the memory
+	if j.failure != nil && len(j.pending) > maxRetainedBuffer && store.IsTransient(record) {
+		// Sessions can still be locked on a full disk, which must not exhaust memory.
+		j.omittedRecords++
 		return
 	}
 	before := len(j.pending)
-	j.pending = appendPending(j.pending, record)
-	j.taken += uint64(len(j.pending) - before)
+	j.pending = appendLengthPrefixed(j.pending, record)
+	j.appendedBytes += uint64(len(j.pending) - before)
 }
 
-// Ready returns nil if the journal can be written. Otherwise commands that change something must be
-// refused. The error then wraps ErrNotWritable and has the reason.
+// Ready returns nil if the journal is writable. Otherwise it returns an error wrapping
+// ErrNotWritable and the cause, and the caller must reject writes.
 func (j *Journal) Ready() error {
-	if !j.broken.Load() {
+	if !j.failed.Load() {
 		return nil
 	}
 	j.mu.Lock()
@@ -320,38 +324,37 @@ func (j *Journal) Ready() error {
 	return j.failure
 }
 
-// Commit returns when all records taken before are as safe as Fsync demands. It returns an error
-// that wraps ErrNotWritable if that fails: the change is then made in memory, but may be lost.
+// Commit blocks until all buffered records satisfy the fsync policy. Concurrent calls share one
+// write. After an error, which wraps ErrNotWritable, the changes exist in memory but may be lost.
 func (j *Journal) Commit() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for want := j.taken; j.safe < want; {
+	for want := j.appendedBytes; j.committedBytes < want; {
 		switch {
 		case j.failure != nil:
 			return j.failure
 		case j.writing:
-			j.turn.Wait()
+			j.writeDone.Wait()
 		default:
-			j.write()
+			j.writeLocked()
 		}
 	}
 	return nil
 }
 
-// flushPause is the pause between two tries to write to a full disk.
-const flushPause = 100 * time.Millisecond
+const flushRetryInterval = 100 * time.Millisecond
 
-// Flush is a Commit for callers that must not wait for the disk. It returns true if all records
-// taken before are as safe as Fsync demands. Otherwise it returns false, and calls then when they
-// are. That is so while an fsync runs, because the kernel can block writes to the same file, and
-// while another goroutine uses the segment.
-func (j *Journal) Flush(then func()) bool {
+// Flush is a Commit that does not wait for an fsync or for another writer. It returns true if the
+// commit completed synchronously. Otherwise it retries in the background and calls onCommit on
+// success, unless the journal is closed first.
+func (j *Journal) Flush(onCommit func()) bool {
 	j.mu.Lock()
-	want := j.taken
-	if j.safe < want && j.cfg.Fsync != Always && !j.syncing.Load() && !j.writing && j.failure == nil {
-		j.write()
+	want := j.appendedBytes
+	// The kernel may block writes to a file that is being synced.
+	if j.committedBytes < want && j.cfg.Fsync != Always && !j.syncing.Load() && !j.writing && j.failure == nil {
+		j.writeLocked()
 	}
-	done := j.safe >= want
+	done := j.committedBytes >= want
 	j.mu.Unlock()
 	if done {
 		return true
@@ -360,59 +363,59 @@ func (j *Journal) Flush(then func()) bool {
 		for {
 			switch err := j.Commit(); {
 			case err == nil:
-				then()
+				onCommit()
 				return
 			case errors.Is(err, errClosed):
 				return
 			}
-			time.Sleep(flushPause)
+			time.Sleep(flushRetryInterval)
 		}
 	}()
 	return false
 }
 
-// Sync returns when all records taken before are safe from a loss of power, whatever Fsync says. It
-// returns an error that wraps ErrNotWritable if that fails.
+// Sync blocks until all buffered records are on stable storage, regardless of the fsync policy.
+// Errors wrap ErrNotWritable.
 func (j *Journal) Sync() error {
 	if err := j.Commit(); err != nil {
 		return err
 	}
 	if j.cfg.Fsync != Always {
-		j.sync()
+		j.syncSegment()
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.failure
 }
 
-// write writes the pending records. The caller holds mu, which write releases while it writes.
-func (j *Journal) write() {
+// writeLocked writes the pending records. The caller holds mu, which is released during the I/O.
+func (j *Journal) writeLocked() {
 	records := j.pending
 	j.pending, j.spare = j.spare[:0], nil
 	j.writing = true
 	j.mu.Unlock()
-	n, err := j.append(records)
+	n, err := j.appendToSegment(records)
 	j.mu.Lock()
 	j.writing = false
 	if err != nil {
-		// The records are written again later, before those that came meanwhile.
+		// Requeue the records ahead of any that were appended in the meantime.
 		j.pending = append(records, j.pending...)
-		j.fail(err, j.seg)
+		j.markFailed(err, j.seg)
 	} else {
-		j.safe += uint64(len(records))
-		j.since += int64(n)
-		if cap(records) <= keptBuffer {
+		j.committedBytes += uint64(len(records))
+		j.segmentBytes += int64(n)
+		if cap(records) <= maxRetainedBuffer {
 			j.spare = records
 		}
 		j.unsynced.Store(j.cfg.Fsync == EverySec)
-		j.recover()
+		j.clearFailure()
 	}
-	j.turn.Broadcast()
+	j.writeDone.Broadcast()
 }
 
-// append appends to the segment. It first begins the segment if the disk had no room for it before.
-func (j *Journal) append(records []byte) (int, error) {
-	if !j.seg.begun() {
+// appendToSegment writes to the active segment, creating it first if that was deferred.
+func (j *Journal) appendToSegment(records []byte) (int, error) {
+	if !j.seg.isCreated() {
 		seg, err := j.createSegment(j.seg.number)
 		if err != nil {
 			return 0, err
@@ -424,136 +427,132 @@ func (j *Journal) append(records []byte) (int, error) {
 	return j.seg.append(records, j.cfg.Fsync == Always)
 }
 
-const keptBuffer = 1 << 20
+// maxRetainedBuffer is the capacity above which a buffer is released instead of reused.
+const maxRetainedBuffer = 1 << 20
 
-// fail makes the journal refuse changes, because a segment could not be written. The caller holds
-// mu.
-func (j *Journal) fail(err error, seg *segment) {
+// markFailed makes the journal unwritable after an I/O error on seg. The caller holds mu.
+func (j *Journal) markFailed(err error, seg *segment) {
 	if errors.Is(err, errFsync) {
 		j.poisoned = seg.number
 	}
 	if j.failure == nil {
-		j.cfg.Log.Error("the journal cannot be written: changes are refused until it can", "dir", j.cfg.Dir, "error", err)
+		j.cfg.Log.Error("journal write failed; rejecting writes until it recovers", "dir", j.cfg.Dir, "error", err)
 	}
-	j.failure = fmt.Errorf("%w: %w; changes are refused until it can", ErrNotWritable, err)
-	j.broken.Store(true)
+	j.failure = fmt.Errorf("%w: %w; writes are rejected until it recovers", ErrNotWritable, err)
+	j.failed.Store(true)
 	j.cfg.Metrics.writable.Set(0)
 }
 
-// recover accepts changes again after a failure. The caller holds mu.
-func (j *Journal) recover() {
+// clearFailure makes the journal writable unless a segment is poisoned. The caller holds mu.
+func (j *Journal) clearFailure() {
 	if j.failure == nil || j.poisoned != 0 {
 		return
 	}
 	j.failure = nil
-	j.broken.Store(false)
+	j.failed.Store(false)
 	j.cfg.Metrics.writable.Set(1)
-	j.cfg.Log.Info("the journal can be written again", "dir", j.cfg.Dir)
+	j.cfg.Log.Info("journal is writable again", "dir", j.cfg.Dir)
 }
 
-// Tick must be called at least once a second. It makes records durable under EverySec, tries again
-// after a failure, and starts a snapshot when the segments have grown.
+// Tick runs the periodic fsync, retries failed writes and starts a snapshot when one is due. It
+// must be called at least once per second.
 func (j *Journal) Tick() {
 	j.writePending()
 	if j.unsynced.Swap(false) {
-		j.sync()
+		j.syncSegment()
 	}
-	if j.wantsSnapshot() {
-		j.background.Go(j.trySnapshot)
+	if j.claimSnapshot() {
+		j.background.Go(j.runSnapshot)
 	}
 }
 
-// writePending writes records that no Commit waits for, such as evictions, and records whose write
-// failed before.
+// writePending retries failed writes and writes records that nobody commits, such as evictions.
 func (j *Journal) writePending() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !j.writing && j.poisoned == 0 && (len(j.pending) > 0 || !j.seg.begun()) {
-		j.write()
+	if !j.writing && j.poisoned == 0 && (len(j.pending) > 0 || !j.seg.isCreated()) {
+		j.writeLocked()
 	}
-	j.cfg.Metrics.bytes.WithLabelValues("segments").Set(float64(j.since))
-	j.cfg.Metrics.bytes.WithLabelValues("snapshot").Set(float64(j.snapshot))
+	j.cfg.Metrics.bytes.WithLabelValues("segments").Set(float64(j.segmentBytes))
+	j.cfg.Metrics.bytes.WithLabelValues("snapshot").Set(float64(j.snapshotBytes))
 }
 
-// sync makes the written records durable. New records need not wait for it.
-func (j *Journal) sync() {
+// syncSegment fsyncs the active segment without blocking writers.
+func (j *Journal) syncSegment() {
 	j.mu.Lock()
 	seg := j.seg
 	j.mu.Unlock()
 	j.syncing.Store(true)
 	defer j.syncing.Store(false)
-	// A closed segment was synced before.
+	// A concurrent rotation may close the segment, but syncs it first.
 	if err := seg.sync(); err != nil && !errors.Is(err, os.ErrClosed) {
 		j.mu.Lock()
-		j.fail(err, seg)
+		j.markFailed(err, seg)
 		j.mu.Unlock()
 	}
 }
 
-// wantsSnapshot reports whether to take a snapshot, and marks it as started. After a failed fsync
-// the kernel may have dropped written data. So only a snapshot of everything in new files repairs
-// the directory.
-func (j *Journal) wantsSnapshot() bool {
+// claimSnapshot reports whether a snapshot is due, and if so marks it as running.
+func (j *Journal) claimSnapshot() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	switch {
-	case j.snapping:
+	case j.snapshotRunning:
 		return false
-	case j.pause > 0:
-		j.pause--
+	case j.backoffTicks > 0:
+		j.backoffTicks--
 		return false
-	case j.poisoned != 0:
+	case j.poisoned != 0: // only a snapshot can recover from a failed fsync
 	case j.failure != nil:
-		return false // a full disk: a snapshot would not fit either
-	case j.rekey, j.omitted > 0:
-	case j.since < max(j.cfg.Grow, j.snapshot):
+		return false // the disk is probably full, so a snapshot would fail too
+	case j.needsRekey, j.omittedRecords > 0:
+	case j.segmentBytes < max(j.cfg.Grow, j.snapshotBytes):
 		return false
 	}
-	j.snapping = true
+	j.snapshotRunning = true
 	return true
 }
 
-// trySnapshot takes a snapshot. The pause before the next try grows with each failure, because each
-// try may fill the disk for a while.
-func (j *Journal) trySnapshot() {
+// runSnapshot takes a snapshot. It backs off exponentially after a failure, because every attempt
+// may fill the disk temporarily.
+func (j *Journal) runSnapshot() {
 	err := j.Snapshot()
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.snapping = false
+	j.snapshotRunning = false
 	if err == nil {
-		j.tries = 0
+		j.snapshotFailures = 0
 		return
 	}
-	j.tries++
-	j.pause = min(1<<j.tries, longestPause)
+	j.snapshotFailures++
+	j.backoffTicks = min(1<<j.snapshotFailures, maxBackoffTicks)
 	if errors.Is(err, errClosed) {
 		return
 	}
 	j.cfg.Metrics.failures.WithLabelValues("snapshot").Inc()
-	j.cfg.Log.Warn("could not take a snapshot, trying again; the journal grows until then", "dir", j.cfg.Dir, "error", err)
+	j.cfg.Log.Warn("snapshot failed; the journal grows until a retry succeeds", "dir", j.cfg.Dir, "error", err)
 }
 
-const longestPause = 64
+const maxBackoffTicks = 64
 
-// exclusively runs f while no other goroutine uses the segment.
-func (j *Journal) exclusively(f func() error) error {
+// withSegment runs f with exclusive access to the active segment.
+func (j *Journal) withSegment(f func() error) error {
 	j.mu.Lock()
 	for j.writing {
-		j.turn.Wait()
+		j.writeDone.Wait()
 	}
 	j.writing = true
 	j.mu.Unlock()
 	err := f()
 	j.mu.Lock()
 	j.writing = false
-	j.turn.Broadcast()
+	j.writeDone.Broadcast()
 	j.mu.Unlock()
 	return err
 }
 
-// Settle prepares for Close: it stops a running snapshot, starts no new ones, and syncs. The
-// journal still accepts records, and Close is then fast. Settle does nothing if the journal is not
-// open.
+// Settle cancels and disables snapshots and syncs the journal, so that Close is fast.
+// Records are still accepted. It is a no-op if the journal was never opened.
 func (j *Journal) Settle() error {
 	if j.lock == nil {
 		return nil
@@ -563,19 +562,19 @@ func (j *Journal) Settle() error {
 	return j.Sync()
 }
 
-// Close writes and syncs the remaining records and unlocks the directory. It does nothing if the
-// journal is not open.
+// Close syncs the remaining records and unlocks the directory. It is a no-op if the journal was
+// never opened.
 func (j *Journal) Close() error {
 	if j.lock == nil {
 		return nil
 	}
 	err := j.Settle()
-	err = errors.Join(err, j.exclusively(func() error {
-		err := errors.Join(j.seg.close(), j.synced.close())
+	err = errors.Join(err, j.withSegment(func() error {
+		err := errors.Join(j.seg.close(), j.watermark.close())
 		j.mu.Lock()
 		defer j.mu.Unlock()
 		j.failure = errClosed
-		j.broken.Store(true)
+		j.failed.Store(true)
 		j.cfg.Metrics.writable.Set(0)
 		return err
 	}))

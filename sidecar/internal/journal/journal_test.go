@@ -22,7 +22,6 @@ import (
 
 const now = 1_800_000_000_000
 
-// tryOpen returns a store with its journal, or the error of its start.
 func tryOpen(cfg Config) (*store.Store, *Journal, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -32,22 +31,19 @@ func tryOpen(cfg Config) (*store.Store, *Journal, error) {
 	return s, j, j.Open()
 }
 
-// start returns the error of a start.
-func start(cfg Config) error {
+func openError(cfg Config) error {
 	_, _, err := tryOpen(cfg)
 	return err
 }
 
-// open returns a store with its journal.
-func open(t testing.TB, cfg Config) (*store.Store, *Journal) {
+func mustOpen(t testing.TB, cfg Config) (*store.Store, *Journal) {
 	t.Helper()
 	s, j, err := tryOpen(cfg)
 	check.Must(t, err)
 	return s, j
 }
 
-// copyOf returns a copy of a directory.
-func copyOf(t *testing.T, dir string) string {
+func copyDir(t *testing.T, dir string) string {
 	t.Helper()
 	copied := t.TempDir()
 	check.Must(t, os.CopyFS(copied, os.DirFS(dir)))
@@ -66,7 +62,7 @@ func readFile(t testing.TB, path string) []byte {
 	return b
 }
 
-// set stores a value and commits.
+// set stores a value and commits it.
 func set(t *testing.T, s *store.Store, j *Journal, key, value string) {
 	t.Helper()
 	s.Apply(setCommand(key, value))
@@ -85,48 +81,46 @@ func get(s *store.Store, key string) string {
 	return string(r.Value)
 }
 
-// comesBack fails the test unless a start finds these keys with these values, which are in turn.
-func comesBack(t *testing.T, cfg Config, list ...string) {
+// assertRecovered reopens the journal and checks alternating keys and values.
+func assertRecovered(t *testing.T, cfg Config, pairs ...string) {
 	t.Helper()
-	s, j := open(t, Config{Dir: cfg.Dir, Values: true, Keys: cfg.Keys})
+	s, j := mustOpen(t, Config{Dir: cfg.Dir, Values: true, Keys: cfg.Keys})
 	defer crash(j)
-	for i := 0; i < len(list); i += 2 {
-		if got := get(s, list[i]); got != list[i+1] {
-			t.Errorf("%s came back as %.99s, want %.99s", list[i], got, list[i+1])
+	for i := 0; i < len(pairs); i += 2 {
+		if got := get(s, pairs[i]); got != pairs[i+1] {
+			t.Errorf("after replay, %s = %.99s, want %.99s", pairs[i], got, pairs[i+1])
 		}
 	}
 }
 
-// tick calls Tick and waits for the snapshot that it may start.
+// tick calls Tick and waits for any snapshot that it starts.
 func tick(j *Journal) {
 	j.Tick()
 	j.background.Wait()
 }
 
-// crash stops a journal as kill -9 does: it writes nothing more.
+// crash simulates kill -9 by closing the files without writing anything.
 func crash(j *Journal) {
 	j.background.Wait()
 	j.seg.file.Close()
-	j.synced.file.Close()
+	j.watermark.file.Close()
 	j.lock.Close()
 	j.dir.Close()
 }
 
-// listed returns the journal's files in dir.
-func listed(t *testing.T, dir string) contents {
+func mustListFiles(t *testing.T, dir string) fileSet {
 	t.Helper()
 	d, err := openDirectory(dir)
 	check.Must(t, err)
 	t.Cleanup(func() { d.Close() })
-	c, err := list(d, nil)
+	c, err := listFiles(d, nil)
 	check.Must(t, err)
 	return c
 }
 
-// TestASnapshotReplacesSegmentsWhileServiceGoesOn takes snapshots while other goroutines write.
-func TestASnapshotReplacesSegmentsWhileServiceGoesOn(t *testing.T) {
+func TestSnapshot_CompactsUnderConcurrentWrites(t *testing.T) {
 	cfg := Config{Dir: t.TempDir(), Values: true}
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	var wg sync.WaitGroup
 	for w := range 4 {
 		wg.Go(func() {
@@ -143,47 +137,47 @@ func TestASnapshotReplacesSegmentsWhileServiceGoesOn(t *testing.T) {
 	}
 	wg.Wait()
 	crash(j)
-	c := listed(t, cfg.Dir)
+	c := mustListFiles(t, cfg.Dir)
 	if len(c.snapshots) != 1 || len(c.segments) != 1 || c.snapshots[0] != c.segments[0] {
-		t.Errorf("left are %v and %v", c.segments, c.snapshots)
+		t.Errorf("segments = %v, snapshots = %v; want one of each with the same number", c.segments, c.snapshots)
 	}
-	s, j = open(t, cfg)
+	s, j = mustOpen(t, cfg)
 	defer j.Close()
 	for w := range 4 {
 		for i := range 100 {
 			if got, want := get(s, fmt.Sprintf("%d-%d", w, i)), fmt.Sprint(1900+i); got != want {
-				t.Fatalf("%d-%d is %s, not %s", w, i, got, want)
+				t.Fatalf("%d-%d = %s, want %s", w, i, got, want)
 			}
 		}
 	}
 }
 
-func TestTickTakesASnapshotWhenTheSegmentsHaveGrown(t *testing.T) {
+func TestTick_SnapshotsAtThreshold(t *testing.T) {
 	cfg := Config{Dir: t.TempDir(), Values: true, Grow: 10_000}
-	s, j := open(t, cfg)
+	s, j := mustOpen(t, cfg)
 	defer j.Close()
 	for i := range 100 {
 		tick(j)
 		set(t, s, j, "k", strings.Repeat(fmt.Sprint(i%10), 200))
 	}
-	c := listed(t, cfg.Dir)
+	c := mustListFiles(t, cfg.Dir)
 	if len(c.snapshots) != 1 {
-		t.Errorf("there are snapshots %v", c.snapshots)
+		t.Errorf("snapshots = %v, want one", c.snapshots)
 	}
 	if segments, _ := c.sizes(); segments > 2*cfg.Grow {
-		t.Errorf("the segments have %d bytes", segments)
+		t.Errorf("segments total %d bytes, want at most twice the threshold", segments)
 	}
 }
 
-// history writes a value for each step, and takes a snapshot at one of them.
-func history(t *testing.T, dir string, steps int, snapshotAt int) {
+// writeHistory writes two values per step across several segments and one snapshot.
+func writeHistory(t *testing.T, dir string, steps int, snapshotAt int) {
 	t.Helper()
-	s, j := open(t, Config{Dir: dir, Values: true})
+	s, j := mustOpen(t, Config{Dir: dir, Values: true})
 	for i := range steps {
 		if i == snapshotAt {
 			check.Must(t, j.Snapshot())
 		}
-		if i%10 == 9 { // several segments
+		if i%10 == 9 {
 			if _, err := j.rotate(); err != nil {
 				t.Fatal(err)
 			}
@@ -194,55 +188,54 @@ func history(t *testing.T, dir string, steps int, snapshotAt int) {
 	crash(j)
 }
 
-// TestDamageGivesAPrefixOrIsRefused flips and cuts bytes at random. A start either restores exactly
-// the first n steps and logs that an end was cut off, or it fails with file and offset. After a
-// repair the journal starts with the first n steps.
-func TestDamageGivesAPrefixOrIsRefused(t *testing.T) {
+// After a random bit flip or truncation, Open must either recover a prefix of the history and log
+// the torn write, or fail with the location. Repair must then recover a prefix.
+func TestOpen_RecoversPrefixOrReportsCorruption(t *testing.T) {
 	const steps = 35
-	whole := t.TempDir()
-	history(t, whole, steps, 12)
+	intact := t.TempDir()
+	writeHistory(t, intact, steps, 12)
 	rnd := rand.New(rand.NewPCG(3, 9))
-	refusals, prefixes := 0, 0
+	rejections, recoveries := 0, 0
 	for range 400 {
-		dir := copyOf(t, whole)
-		what := damage(t, dir, rnd)
+		dir := copyDir(t, intact)
+		scenario := corruptRandomFile(t, dir, rnd)
 		log, lines := check.NewLog()
 		s, j, err := tryOpen(Config{Dir: dir, Values: true, Log: log})
 		var d *Damage
 		switch {
 		case err == nil:
-			prefixes++
-			n := checkPrefix(t, s, what)
-			if n < steps && !strings.Contains(lines.String(), "is incomplete") && !strings.Contains(what, "boundary") {
-				t.Errorf("%s: only %d steps, and nothing said: %s", what, n, lines)
+			recoveries++
+			n := assertPrefix(t, s, scenario)
+			if n < steps && !strings.Contains(lines.String(), "dropped incomplete record") && !strings.Contains(scenario, "boundary") {
+				t.Errorf("%s: recovered only %d steps without a warning: %s", scenario, n, lines)
 			}
 			crash(j)
 			continue
 		case !errors.As(err, &d) || d.File == "":
-			t.Fatalf("%s: refused without a place: %v", what, err)
+			t.Fatalf("%s: error has no location: %v", scenario, err)
 		}
-		refusals++
+		rejections++
 		if _, err := Repair(dir, nil); err != nil {
-			if !strings.Contains(err.Error(), "damaged snapshot") {
-				t.Fatalf("%s: repair: %v", what, err)
+			if !strings.Contains(err.Error(), "corrupt snapshot") {
+				t.Fatalf("%s: repair: %v", scenario, err)
 			}
 			continue
 		}
-		s, j = open(t, Config{Dir: dir, Values: true})
-		checkPrefix(t, s, what+", repaired")
+		s, j = mustOpen(t, Config{Dir: dir, Values: true})
+		assertPrefix(t, s, scenario+", repaired")
 		crash(j)
 	}
-	if refusals < 50 || prefixes < 20 {
-		t.Errorf("%d refusals and %d prefixes: the damage was one-sided", refusals, prefixes)
+	if rejections < 50 || recoveries < 20 {
+		t.Errorf("%d rejections and %d recoveries: one outcome is barely covered", rejections, recoveries)
 	}
 }
 
-// damage changes one of the files at random and returns what it did.
-func damage(t *testing.T, dir string, rnd *rand.Rand) string {
+// corruptRandomFile flips a bit in or truncates one file, and describes the change.
+func corruptRandomFile(t *testing.T, dir string, rnd *rand.Rand) string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*-*"))
 	if err != nil || len(files) < 3 {
-		t.Fatalf("files are %v: %v", files, err)
+		t.Fatalf("journal files = %v: %v", files, err)
 	}
 	slices.Sort(files)
 	path := files[rnd.IntN(len(files))]
@@ -251,18 +244,18 @@ func damage(t *testing.T, dir string, rnd *rand.Rand) string {
 	}
 	b := readFile(t, path)
 	at := rnd.IntN(len(b))
-	what := fmt.Sprintf("%s, bit flipped at %d of %d", filepath.Base(path), at, len(b))
+	scenario := fmt.Sprintf("%s, bit flipped at %d of %d", filepath.Base(path), at, len(b))
 	if rnd.IntN(2) == 0 {
-		what = fmt.Sprintf("%s, cut to %d of %d", filepath.Base(path), at, len(b))
-		if isBoundary(b, at) {
-			what += ", a boundary"
+		scenario = fmt.Sprintf("%s, truncated to %d of %d", filepath.Base(path), at, len(b))
+		if isFrameBoundary(b, at) {
+			scenario += ", a boundary"
 		}
 		b = b[:at]
 	} else {
 		b[at] ^= 1 << rnd.IntN(8)
 	}
 	writeFile(t, path, b)
-	return what
+	return scenario
 }
 
 func lastSegment(files []string) (name string) {
@@ -274,22 +267,21 @@ func lastSegment(files []string) (name string) {
 	return name
 }
 
-// isBoundary reports whether a complete record ends at this offset. A file that is cut there looks
-// like a journal that ends there.
-func isBoundary(b []byte, at int) bool {
-	end := headSize
+// isFrameBoundary reports whether a frame ends at the offset. Truncation there is undetectable.
+func isFrameBoundary(b []byte, at int) bool {
+	end := headerSize
 	for end < at {
-		f, err := decodeFrame(b[end:min(end+frameHead, len(b))], int64(len(b)-end))
+		f, err := decodeFrameHeader(b[end:min(end+maxFrameHeaderSize, len(b))], int64(len(b)-end))
 		if err != nil {
 			return false
 		}
-		end += f.head + int(f.size)
+		end += f.headerSize + int(f.payloadSize)
 	}
 	return end == at
 }
 
-// checkPrefix fails unless the store has exactly the first n steps, and returns n.
-func checkPrefix(t *testing.T, s *store.Store, what string) int {
+// assertPrefix checks that the store contains exactly the first n steps, and returns n.
+func assertPrefix(t *testing.T, s *store.Store, scenario string) int {
 	t.Helper()
 	n := 0
 	if last := get(s, "step"); last != "(none)" {
@@ -298,89 +290,85 @@ func checkPrefix(t *testing.T, s *store.Store, what string) int {
 	}
 	for i := range 100 {
 		done := get(s, fmt.Sprint("step", i)) == "done"
-		// The second value of the last step may have been cut off.
+		// The last step's second write may have been lost.
 		if i < n-1 && !done || i >= n && done {
-			t.Fatalf("%s: of %d steps, step %d is done: %t", what, n, i, done)
+			t.Fatalf("%s: not a prefix of %d steps: step %d present = %t", scenario, n, i, done)
 		}
 	}
 	return n
 }
 
-// faulty is a file whose writes or fsyncs fail on demand.
-type faulty struct {
+type faultyFile struct {
 	file
-	faults *faults
+	faults *faultInjector
 }
 
-// faults are what fails now.
-type faults struct {
+// faultInjector holds the errors that file operations currently return.
+type faultInjector struct {
 	mu     sync.Mutex
 	write  error
 	sync   error
-	create func(name string) error // nil: files can be made; set before the journal is used
+	create func(name string) error // optional; not guarded by mu
 }
 
-// config returns a configuration with this disk.
-func (f *faults) config(t *testing.T) Config {
-	return Config{Dir: t.TempDir(), Values: true, create: func(dir directory, name string) (file, error) {
+func (f *faultInjector) config(t *testing.T) Config {
+	return Config{Dir: t.TempDir(), Values: true, wrapFile: func(name string, raw *os.File) (file, error) {
 		if f.create != nil {
 			if err := f.create(name); err != nil {
 				return nil, err
 			}
 		}
-		real, err := createFile(dir, name)
-		return &faulty{real, f}, err
+		return &faultyFile{raw, f}, nil
 	}}
 }
 
-func (f *faults) set(write, sync error) {
+func (f *faultInjector) set(write, sync error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.write, f.sync = write, sync
 }
 
-func (f *faults) now() (write, sync error) {
+func (f *faultInjector) current() (write, sync error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.write, f.sync
 }
 
-func (f *faulty) Write(b []byte) (int, error) {
-	if err, _ := f.faults.now(); err != nil {
-		n, _ := f.file.Write(b[:len(b)/2]) // as a disk does that becomes full
+func (f *faultyFile) Write(b []byte) (int, error) {
+	if err, _ := f.faults.current(); err != nil {
+		n, _ := f.file.Write(b[:len(b)/2]) // a short write, as on a disk that fills up
 		return n, err
 	}
 	return f.file.Write(b)
 }
 
-func (f *faulty) Sync() error {
-	if _, err := f.faults.now(); err != nil {
+func (f *faultyFile) Sync() error {
+	if _, err := f.faults.current(); err != nil {
 		return err
 	}
 	return f.file.Sync()
 }
 
-// TestAFailingDiskRefusesChangesUntilItRecovers tests a full disk and a failing fsync.
-func TestAFailingDiskRefusesChangesUntilItRecovers(t *testing.T) {
+func TestDiskFailure_RejectsWritesUntilRecovery(t *testing.T) {
 	for name, fault := range map[string]struct{ write, sync error }{
 		"full disk": {write: syscall.ENOSPC},
 		"fsync":     {sync: syscall.EIO},
 	} {
 		for _, fsync := range []Fsync{Always, EverySec} {
 			t.Run(fmt.Sprint(name, fsync), func(t *testing.T) {
-				f := &faults{}
+				f := &faultInjector{}
 				log, lines := check.NewLog()
 				metrics := prometheus.NewRegistry()
 				cfg := f.config(t)
 				cfg.Fsync, cfg.Log, cfg.Metrics = fsync, log, NewMetrics(metrics)
-				expect := func(writable float64) {
+				assertWritable := func(writable float64) {
 					t.Helper()
 					if got := check.Metric(t, metrics, "coatcheck_journal_writable"); got != writable {
 						t.Errorf("coatcheck_journal_writable is %v", got)
 					}
 				}
-				s, j := open(t, cfg)
-				expect(1)
+				s, j := mustOpen(t, cfg)
+				assertWritable(1)
 				set(t, s, j, "before", "1")
 				f.set(fault.write, fault.sync)
 				s.Apply(setCommand("during", "1"))
@@ -394,101 +382,100 @@ func TestAFailingDiskRefusesChangesUntilItRecovers(t *testing.T) {
 				}
 				tick(j)
 				if err := j.Ready(); err == nil {
-					t.Fatal("ready though the disk still fails")
+					t.Fatal("Ready() = nil while the disk is failing")
 				}
-				expect(0)
+				assertWritable(0)
 				if check.Metric(t, metrics, "coatcheck_journal_failures_total") == 0 {
-					t.Error("no failure is counted")
+					t.Error("the failure counter was not incremented")
 				}
 				if get(s, "before") != "1" {
-					t.Error("reads must go on")
+					t.Error("read failed while the journal was unwritable")
 				}
 				f.set(nil, nil)
-				recovers(t, j)
-				expect(1)
+				tickUntilWritable(t, j)
+				assertWritable(1)
 				set(t, s, j, "after", "1")
 				crash(j)
-				if !strings.Contains(lines.String(), "can be written again") {
-					t.Errorf("the log does not tell of the recovery: %s", lines)
+				if !strings.Contains(lines.String(), "writable again") {
+					t.Errorf("recovery was not logged: %s", lines)
 				}
-				comesBack(t, cfg, "before", "1", "during", "1", "after", "1")
+				assertRecovered(t, cfg, "before", "1", "during", "1", "after", "1")
 			})
 		}
 	}
 }
 
-var plainHead = newHead(1, nil)
+var plaintextHeader = newHeader(1, nil)
 
-func plain() *codec {
-	c, err := newCodec(plainHead, nil)
+func newPlaintextCodec() *codec {
+	c, err := newCodec(plaintextHeader, nil)
 	if err != nil {
 		panic(err)
 	}
 	return c
 }
 
-// FuzzReplay: with any content of a segment or a snapshot, encrypted or not, a replay ends with
-// records or with a named damage. Check and a start agree on the damage.
+// FuzzReplay checks that no segment or snapshot causes a panic, and that Check and Open agree on
+// whether it is valid.
 func FuzzReplay(f *testing.F) {
 	key := strings.Repeat("5c", keySize)
-	for _, sealed := range []bool{false, true} {
+	for _, encrypted := range []bool{false, true} {
 		path := filepath.Join(f.TempDir(), "keys")
 		if err := os.WriteFile(path, []byte(key), 0o600); err != nil {
 			f.Fatal(err)
 		}
 		var keys *Keys
-		if sealed {
+		if encrypted {
 			keys, _ = LoadKeys(path)
 		}
 		for _, kind := range []struct {
 			magic    string
 			snapshot bool
 		}{{segmentMagic, false}, {snapshotMagic, true}} {
-			h := newHead(1, keys)
+			h := newHeader(1, keys)
 			c, err := newCodec(h, keys)
 			if err != nil {
 				f.Fatal(err)
 			}
-			records := c.appendRecord(h.encode(kind.magic), setRecord())
-			f.Add(kind.snapshot, c.appendRecord(records, []byte("no record of the store's")))
-			f.Add(kind.snapshot, c.appendEnd(records, 1))
-			f.Add(kind.snapshot, c.appendEnd(h.encode(kind.magic), 0))
+			records := c.appendRecord(h.encode(kind.magic), sampleRecord())
+			f.Add(kind.snapshot, c.appendRecord(records, []byte("invalid store record")))
+			f.Add(kind.snapshot, c.appendTrailer(records, 1))
+			f.Add(kind.snapshot, c.appendTrailer(h.encode(kind.magic), 0))
 			f.Add(kind.snapshot, records[:len(records)-1])
 		}
 	}
 	f.Add(false, []byte("coat"))
 	f.Fuzz(func(t *testing.T, snapshot bool, b []byte) {
-		dir, keys := t.TempDir(), keys(t, key)
+		dir, keys := t.TempDir(), mustLoadKeys(t, key)
 		prefix := segmentPrefix
 		if snapshot {
 			prefix = snapshotPrefix
 		}
 		writeFile(t, filepath.Join(dir, fileName(prefix, 1)), b)
 		report, err := Check(dir, keys)
-		_, j, started := tryOpen(Config{Dir: dir, Values: true, Fsync: Never, Keys: keys})
-		if started == nil {
+		_, j, openErr := tryOpen(Config{Dir: dir, Values: true, Fsync: Never, Keys: keys})
+		if openErr == nil {
 			j.Close()
 		}
-		if refused := err != nil || report.Damage != nil; refused != (started != nil) {
-			t.Fatalf("the check says %+v, %v; the start says %v", report, err, started)
+		if rejected := err != nil || report.Damage != nil; rejected != (openErr != nil) {
+			t.Fatalf("Check() = %+v, %v, but Open() = %v", report, err, openErr)
 		}
 	})
 }
 
-// setRecord returns the record of a set as a store makes it.
-func setRecord() (record []byte) {
+func sampleRecord() (record []byte) {
 	s := store.New(store.Limits{})
 	s.OnChange(func(b []byte) { record = bytes.Clone(b) })
 	s.Apply(setCommand("key", "value"))
 	return record
 }
 
-// BenchmarkReplay measures the replay of 200,000 sessions of 1 KiB. cpu-ms/op is the CPU time,
-// which other load on the machine hardly changes.
+// BenchmarkReplay replays 200,000 sessions of 1 KiB. cpu-ms/op is less sensitive to other load
+// than wall time.
 func BenchmarkReplay(b *testing.B) {
 	const sessions = 200_000
 	cfg := Config{Dir: b.TempDir(), Values: true, Fsync: Never}
-	s, j := open(b, cfg)
+	s, j := mustOpen(b, cfg)
 	data := bytes.Repeat([]byte("x"), 1<<10)
 	for i := range sessions {
 		s.Apply(&store.Command{
@@ -501,16 +488,15 @@ func BenchmarkReplay(b *testing.B) {
 	}
 	check.Must(b, j.Close())
 	b.SetBytes(sessions << 10)
-	before := processorTime(b)
+	before := cpuNanoseconds(b)
 	for b.Loop() {
-		_, j := open(b, cfg)
+		_, j := mustOpen(b, cfg)
 		check.Must(b, j.Close())
 	}
-	b.ReportMetric(float64(processorTime(b)-before)/1e6/float64(b.N), "cpu-ms/op")
+	b.ReportMetric(float64(cpuNanoseconds(b)-before)/1e6/float64(b.N), "cpu-ms/op")
 }
 
-// processorTime returns the CPU time of this process in nanoseconds.
-func processorTime(b *testing.B) int64 {
+func cpuNanoseconds(b *testing.B) int64 {
 	var u syscall.Rusage
 	check.Must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
 	return u.Utime.Nano() + u.Stime.Nano()

@@ -14,12 +14,12 @@ import (
 	"os"
 )
 
-// ErrKey is returned when a file is encrypted with a key that is not in the key file. The file is
-// not damaged.
-var ErrKey = errors.New("the key is missing")
+// ErrKey is returned when a file is intact but encrypted with a key that is not in the
+// key file.
+var ErrKey = errors.New("missing encryption key")
 
-// Keys are the encryption keys of a journal. The first key encrypts new files. Each file names its
-// key, so older files stay readable. A nil *Keys means no encryption.
+// Keys is a key ring. The first key encrypts new files, and the others keep older files readable.
+// A nil *Keys disables encryption.
 type Keys struct {
 	ids  []keyID
 	keys map[keyID][]byte
@@ -34,9 +34,9 @@ func (id keyID) String() string { return hex.EncodeToString(id[:]) }
 
 const keySize = 32
 
-// LoadKeys reads a key file: one key a line, as 64 hexadecimal digits. Empty lines and lines that
-// begin with # are ignored. The file must belong to root or to the daemon's user, and no other user
-// may have access.
+// LoadKeys reads a file with one key of 64 hexadecimal digits per line. Blank lines and lines
+// starting with # are ignored. The file must be owned by root or the daemon's user, and be
+// inaccessible to other users.
 func LoadKeys(path string) (*Keys, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -63,32 +63,32 @@ func LoadKeys(path string) (*Keys, error) {
 			continue
 		}
 		key, err := hex.DecodeString(string(line))
-		if err != nil || len(key) != keySize { // err would quote the key
-			return nil, fmt.Errorf("key file %s, line %d: a key is %d hexadecimal digits, as of: openssl rand -hex %d", path, number, 2*keySize, keySize)
+		if err != nil || len(key) != keySize { // do not wrap err: it quotes part of the key
+			return nil, fmt.Errorf("key file %s, line %d: expected %d hexadecimal digits; generate a key with: openssl rand -hex %d", path, number, 2*keySize, keySize)
 		}
 		k.add(key)
 	}
 	if len(k.ids) == 0 {
-		return nil, fmt.Errorf("key file %s: it contains no key", path)
+		return nil, fmt.Errorf("key file %s contains no key", path)
 	}
 	return k, nil
 }
 
-// checkKeyFile returns an error if users other than root and own have access to the file. If root
-// owns the file, the group may read it: root can give the daemon access by the group or by an
-// access list, which shows as the group's rights.
-func checkKeyFile(info fs.FileInfo, own int) error {
-	others := fs.FileMode(0o077)
+// checkKeyFile verifies that only root and euid can access the file. A root-owned file may be
+// group-readable, because root grants access through the group or an ACL, and an ACL shows up in
+// the group bits.
+func checkKeyFile(info fs.FileInfo, euid int) error {
+	forbidden := fs.FileMode(0o077)
 	owner := ownerOf(info)
-	if owner == 0 && own != 0 {
-		others = 0o037
+	if owner == 0 && euid != 0 {
+		forbidden = 0o037
 	}
 	switch {
-	case owner != 0 && owner != own:
-		return fmt.Errorf("it belongs to user %d: chown it to root or to the daemon's user (%d)", owner, own)
-	case info.Mode()&others != 0:
-		return fmt.Errorf("other users may have read it (mode %04o): chmod 600 it, "+
-			"and replace its keys", info.Mode().Perm())
+	case owner != 0 && owner != euid:
+		return fmt.Errorf("owned by user %d: chown it to root or to the daemon's user (%d)", owner, euid)
+	case info.Mode()&forbidden != 0:
+		return fmt.Errorf("accessible to other users (mode %04o): chmod 600 it, "+
+			"and rotate its keys", info.Mode().Perm())
 	}
 	return nil
 }
@@ -100,25 +100,25 @@ func (k *Keys) add(key []byte) {
 	k.keys[id] = key
 }
 
-// derive makes a key or an id from a key. The result does not reveal the key.
+// derive runs HKDF-SHA256. The purpose strings are part of the file format.
 func derive(key, salt []byte, purpose string, size int) []byte {
 	b, err := hkdf.Key(sha256.New, key, salt, purpose, size)
 	if err != nil {
-		panic("journal: derive a key: " + err.Error()) // only for impossible sizes
+		panic("journal: derive a key: " + err.Error()) // size exceeds the HKDF limit
 	}
 	return b
 }
 
-// current returns the id of the key that encrypts new files.
-func (k *Keys) current() keyID {
+// currentID returns the ID of the key that encrypts new files.
+func (k *Keys) currentID() keyID {
 	if k == nil {
 		return noKey
 	}
 	return k.ids[0]
 }
 
-// aead returns the cipher of a file. Each file has its own derived key.
-func (k *Keys) aead(h head) (cipher.AEAD, error) {
+// newCipher returns the cipher for a file, keyed by the file's salt.
+func (k *Keys) newCipher(h header) (cipher.AEAD, error) {
 	if k == nil {
 		return nil, fmt.Errorf("%w: the file is encrypted with key %s, and no key file is set (journal.key_file)", ErrKey, h.key)
 	}

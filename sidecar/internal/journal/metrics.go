@@ -2,7 +2,7 @@ package journal
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Metrics are the metrics of a journal.
+// Metrics holds the journal's Prometheus collectors.
 type Metrics struct {
 	writable prometheus.Gauge
 	written  prometheus.Counter
@@ -13,7 +13,7 @@ type Metrics struct {
 	bytes    *prometheus.GaugeVec
 }
 
-// NewMetrics makes the metrics and registers them with r.
+// NewMetrics creates the collectors and registers them with r.
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		writable: prometheus.NewGauge(prometheus.GaugeOpts{
@@ -27,11 +27,11 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		}, []string{"operation"}),
 		fsync: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "coatcheck_journal_fsync_seconds", Help: "Latency of journal segment fsync calls.",
-			Buckets: prometheus.ExponentialBuckets(0.0001, 3, 11), // to 6 s
+			Buckets: prometheus.ExponentialBuckets(0.0001, 3, 11), // up to 6 s
 		}),
 		snapshot: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "coatcheck_journal_snapshot_seconds", Help: "Duration of successful snapshots.",
-			Buckets: prometheus.ExponentialBuckets(0.01, 3, 10), // to 200 s
+			Buckets: prometheus.ExponentialBuckets(0.01, 3, 10), // up to 200 s
 		}),
 		replay: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "coatcheck_journal_replay_seconds", Help: "Duration of the journal replay at startup.",
@@ -41,8 +41,8 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		}, []string{"type"}),
 	}
 	r.MustRegister(m.writable, m.written, m.failures, m.fsync, m.snapshot, m.replay, m.bytes)
-	for _, what := range []string{"write", "fsync", "snapshot"} {
-		m.failures.WithLabelValues(what)
+	for _, operation := range []string{"write", "fsync", "snapshot"} {
+		m.failures.WithLabelValues(operation)
 	}
 	return m
 }

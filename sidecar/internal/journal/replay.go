@@ -16,18 +16,19 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// Damage describes where a file is damaged. Open returns it when it can't read the journal.
+// Damage reports a corrupt or missing journal file.
 type Damage struct {
 	File   string
-	Offset int64
+	Offset int64 // of the first invalid byte or frame
 	What   error
 }
 
 func (d *Damage) Error() string {
-	if errors.Is(d.What, errNoSnapshot) {
+	if errors.Is(d.What, errMissingSnapshot) {
 		return fmt.Sprintf("%s: %v; put it back, or restore the directory from a backup", d.File, d.What)
 	}
-	return fmt.Sprintf("%s, offset %d: %v; for details run: coatcheck journal check %s; to keep only the records before it run: coatcheck journal repair %s",
+	return fmt.Sprintf("%s, offset %d: %v; for details, run: coatcheck journal check %s; "+
+		"to discard everything from this offset on, run: coatcheck journal repair %s",
 		d.File, d.Offset, d.What, filepath.Dir(d.File), filepath.Dir(d.File))
 }
 
@@ -40,8 +41,8 @@ const (
 
 func fileName(prefix string, number uint64) string { return fmt.Sprintf("%s%016d", prefix, number) }
 
-// contents lists the files of a journal's directory, by their numbers in ascending order.
-type contents struct {
+// fileSet lists a directory's segments and snapshots by ascending sequence number.
+type fileSet struct {
 	dir       directory
 	keys      *Keys
 	segments  []uint64
@@ -49,15 +50,15 @@ type contents struct {
 	synced    position
 }
 
-// list reads the directory. It skips unfinished snapshots.
-func list(dir directory, keys *Keys) (c contents, err error) {
+// listFiles scans the directory, ignoring temporary files.
+func listFiles(dir directory, keys *Keys) (c fileSet, err error) {
 	c.dir, c.keys = dir, keys
-	if c.synced, err = readSynced(dir); err != nil {
+	if c.synced, err = readWatermark(dir); err != nil {
 		return c, err
 	}
 	entries, err := fs.ReadDir(dir.FS(), ".")
 	if err != nil {
-		return c, explain(dir.Name(), err)
+		return c, withHint(dir.Name(), err)
 	}
 	for _, e := range entries {
 		for prefix, numbers := range map[string]*[]uint64{segmentPrefix: &c.segments, snapshotPrefix: &c.snapshots} {
@@ -75,12 +76,12 @@ func list(dir directory, keys *Keys) (c contents, err error) {
 	return c, nil
 }
 
-// sizes returns the total size of all segments, and the size of the newest snapshot.
-func (c contents) sizes() (segments, snapshot int64) {
+// sizes returns the total size of the segments and the size of the newest snapshot.
+func (c fileSet) sizes() (segments, snapshot int64) {
 	size := func(prefix string, number uint64) int64 {
 		info, err := c.dir.Lstat(fileName(prefix, number))
 		if err != nil {
-			return 0
+			return 0 // replay reports inaccessible files
 		}
 		return info.Size()
 	}
@@ -93,25 +94,25 @@ func (c contents) sizes() (segments, snapshot int64) {
 	return segments, snapshot
 }
 
-type replayed struct {
-	number uint64   // of the last segment; 0: there is none
-	last   *scanner // of the last segment; nil: there is none
-	torn   *Damage  // cut-off end of the last segment, which is dropped
-	total  uint64   // records of all files
-	bytes  int64    // of all files
-	rekey  bool     // a file is not encrypted with the current key
+type replayResult struct {
+	number     uint64   // of the last segment; zero if there is none
+	last       *scanner // of the last segment; nil if there is none
+	torn       *Damage  // incomplete write at the end of the last segment, if any
+	records    uint64
+	bytes      int64
+	needsRekey bool // some file is not encrypted with the current key
 }
 
-func (r *replayed) add(s *scanner, keys *Keys) {
-	r.total += s.records
+func (r *replayResult) addFile(s *scanner, keys *Keys) {
+	r.records += s.records
 	r.bytes += s.offset
-	r.rekey = r.rekey || s.key != keys.current()
+	r.needsRekey = r.needsRekey || s.key != keys.currentID()
 }
 
-// current returns the newest snapshot, or 0, and the segments that complete it. It returns damage
-// if the snapshot is missing: segments are numbered from 1 on, and the first ones are removed only
-// when a snapshot replaces them.
-func (c contents) current() (snapshot uint64, segments []uint64, damage *Damage) {
+// liveFiles returns the newest snapshot (zero if there is none) and the segments that follow it.
+// Segments are numbered from 1 and are removed only by compaction, so a higher first number
+// without a snapshot means that the snapshot was lost.
+func (c fileSet) liveFiles() (snapshot uint64, segments []uint64, corruption *Damage) {
 	if n := len(c.snapshots); n > 0 {
 		snapshot = c.snapshots[n-1]
 		at, _ := slices.BinarySearch(c.segments, snapshot)
@@ -122,99 +123,96 @@ func (c contents) current() (snapshot uint64, segments []uint64, damage *Damage)
 		first = c.segments[0]
 	}
 	if first > 1 {
-		return 0, nil, &Damage{c.path(snapshotPrefix, first), 0, errNoSnapshot}
+		return 0, nil, &Damage{c.path(snapshotPrefix, first), 0, errMissingSnapshot}
 	}
 	return 0, c.segments, nil
 }
 
-// replay passes the records of the store to restore, and those of a cluster's log to log: first the
-// newest snapshot, then the segments from the snapshot's number on. Without a log, its records are
-// an error. restore must be safe for concurrent use. A cut-off end of the last segment is reported
-// in the result and is not an error.
-func (c contents) replay(restore func(record []byte) error, log ClusterLog) (r replayed, err error) {
-	to := newRestorers(restore, log)
-	defer to.end()
-	snapshot, segments, damage := c.current()
-	if damage != nil {
-		return r, damage
+// replay reads the newest snapshot and then the segments that follow it. Store records go to
+// restore, which must be safe for concurrent use. Cluster records go to log, and are an error if
+// log is nil. A torn write at the end of the last segment is reported in the result.
+func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (r replayResult, err error) {
+	pool := newReplayPool(restore, log)
+	defer pool.close()
+	snapshot, segments, corruption := c.liveFiles()
+	if corruption != nil {
+		return r, corruption
 	}
 	if snapshot > 0 {
-		s, err := c.read(snapshotPrefix, snapshotMagic, snapshot, to)
+		s, err := c.replayFile(snapshotPrefix, snapshotMagic, snapshot, pool)
 		if err == nil {
-			err = c.mustHaveEnded(s, snapshotPrefix, snapshot)
+			err = c.checkSealed(s, snapshotPrefix, snapshot)
 		}
 		if err != nil {
 			return r, err
 		}
-		r.add(s, c.keys)
+		r.addFile(s, c.keys)
 		if len(segments) == 0 || segments[0] != snapshot {
 			return r, &Damage{c.path(segmentPrefix, snapshot), 0, errors.New("the segment that follows the snapshot is missing")}
 		}
 	}
 	for i, number := range segments {
 		if i > 0 && number != segments[i-1]+1 {
-			return r, &Damage{c.path(segmentPrefix, segments[i-1]+1), 0, errNoSegment}
+			return r, &Damage{c.path(segmentPrefix, segments[i-1]+1), 0, errMissingSegment}
 		}
 		last := i == len(segments)-1
-		s, err := c.read(segmentPrefix, segmentMagic, number, to)
+		s, err := c.replayFile(segmentPrefix, segmentMagic, number, pool)
 		switch {
 		case err != nil && last:
-			r.torn, err = c.torn(s, err)
+			r.torn, err = c.classifyTornWrite(s, err)
 		case err == nil && !last:
-			err = c.mustHaveEnded(s, segmentPrefix, number)
+			err = c.checkSealed(s, segmentPrefix, number)
 		}
 		if err != nil {
-			r.total += s.records
+			r.records += s.records
 			return r, err
 		}
 		r.number, r.last = number, s
-		r.add(s, c.keys)
+		r.addFile(s, c.keys)
 	}
-	if d := c.lost(r); d != nil {
+	if d := c.checkWatermark(r); d != nil {
 		return r, d
 	}
 	return r, nil
 }
 
-// lost returns the damage if a part of the journal is missing that was on the disk already. A crash
-// or a loss of power can only cut off what follows that part.
-func (c contents) lost(r replayed) *Damage {
+// checkWatermark detects the loss of synced data, which neither a crash nor a power failure can
+// explain.
+func (c fileSet) checkWatermark(r replayResult) *Damage {
 	switch {
 	case r.number < c.synced.segment:
-		return &Damage{c.path(segmentPrefix, r.number+1), 0, errNoSegment}
-	case r.number > c.synced.segment || r.last == nil || r.last.offset >= c.synced.size:
+		return &Damage{c.path(segmentPrefix, r.number+1), 0, errMissingSegment}
+	case r.number > c.synced.segment || r.last == nil || r.last.offset >= c.synced.offset:
 		return nil
 	}
-	what := fmt.Errorf("%w: the file ends here", errDamaged)
+	cause := fmt.Errorf("%w: unexpected end of file", errCorrupt)
 	if r.torn != nil {
-		what = r.torn.What
+		cause = r.torn.What
 	}
 	return &Damage{
 		c.path(segmentPrefix, r.number), r.last.offset,
-		fmt.Errorf("%w, but %d bytes of it were on the disk", what, c.synced.size),
+		fmt.Errorf("%w, although %d bytes had been synced", cause, c.synced.offset),
 	}
 }
 
 var (
-	errNoSegment = errors.New("the segment is missing")
-	// errNoSnapshot is returned when segments can't be used because their snapshot is missing.
-	errNoSnapshot = errors.New("the snapshot, which the segments complete, is missing; and so are the segments that it replaced")
+	errMissingSegment  = errors.New("segment is missing")
+	errMissingSnapshot = errors.New("snapshot is missing, and the segments it replaced were already removed")
 )
 
-func (c contents) path(prefix string, number uint64) string {
+func (c fileSet) path(prefix string, number uint64) string {
 	return c.dir.path(fileName(prefix, number))
 }
 
-func (c contents) mustHaveEnded(s *scanner, prefix string, number uint64) error {
-	if s.ended {
+func (c fileSet) checkSealed(s *scanner, prefix string, number uint64) error {
+	if s.sealed {
 		return nil
 	}
-	return &Damage{c.path(prefix, number), s.offset, fmt.Errorf("%w: the end mark is missing", errDamaged)}
+	return &Damage{c.path(prefix, number), s.offset, fmt.Errorf("%w: missing trailer", errCorrupt)}
 }
 
-// read restores the records of one file. The returned scanner has the position that was reached,
-// also after an error.
-func (c contents) read(prefix, magic string, number uint64, to *restorers) (*scanner, error) {
+// replayFile replays one file. The returned scanner holds the position reached, even on error.
+func (c fileSet) replayFile(prefix, magic string, number uint64, pool *replayPool) (*scanner, error) {
 	path := c.path(prefix, number)
 	f, err := c.dir.open(fileName(prefix, number), os.O_RDONLY)
 	if err != nil {
@@ -225,34 +223,34 @@ func (c contents) read(prefix, magic string, number uint64, to *restorers) (*sca
 	if err != nil {
 		return &scanner{}, err
 	}
-	s := &scanner{r: bufio.NewReaderSize(f, scanBuffer), size: info.Size()}
+	s := &scanner{r: bufio.NewReaderSize(f, scanBufferSize), size: info.Size()}
 	at := int64(0)
-	for err = s.start(magic, number, c.keys); err == nil; {
+	for err = s.readHeader(magic, number, c.keys); err == nil; {
 		at = s.offset
 		var record []byte
 		if record, err = s.next(); err == nil {
-			err = to.restore(record, at)
+			err = pool.submit(record, at)
 		}
 	}
-	if failed := to.wait(); failed != nil {
+	if failed := pool.wait(); failed != nil {
 		at, err = failed.Offset, failed.What
 	}
 	switch {
 	case errors.Is(err, io.EOF):
 		return s, nil
-	case errors.Is(err, errDamaged), errors.Is(err, store.ErrRecord):
+	case errors.Is(err, errCorrupt), errors.Is(err, store.ErrRecord):
 		s.offset = at
 		return s, &Damage{path, at, err}
 	}
 	return s, fmt.Errorf("read %s: %w", path, err)
 }
 
-// torn checks whether err is a cut-off end of the last segment, which a crash can leave. This is so
-// if no complete record follows the damage. torn then returns it as damage to drop. A file without
-// a complete head was cut off when it was made, and has nothing else.
-func (c contents) torn(s *scanner, err error) (*Damage, error) {
+// classifyTornWrite returns err as its first result if a crash can explain it, and as its second
+// otherwise. A crash leaves either an invalid tail with no valid frame after it, or a new file
+// that is all zeros or shorter than a header.
+func (c fileSet) classifyTornWrite(s *scanner, err error) (*Damage, error) {
 	var d *Damage
-	if !errors.As(err, &d) || !errors.Is(err, errDamaged) {
+	if !errors.As(err, &d) || !errors.Is(err, errCorrupt) {
 		return nil, err
 	}
 	f, openErr := c.dir.open(filepath.Base(d.File), os.O_RDONLY)
@@ -265,12 +263,12 @@ func (c contents) torn(s *scanner, err error) (*Damage, error) {
 		return nil, err
 	}
 	if s.codec == nil {
-		if len(rest) >= headSize && len(bytes.Trim(rest, "\x00")) > 0 {
+		if len(rest) >= headerSize && len(bytes.Trim(rest, "\x00")) > 0 {
 			return nil, err
 		}
 		return d, nil
 	}
-	if s.codec.frameFollows(rest[min(1, len(rest)):]) {
+	if s.codec.containsFrame(rest[min(1, len(rest)):]) {
 		return nil, err
 	}
 	return d, nil

@@ -8,68 +8,69 @@ import (
 	"io"
 )
 
-// scanBuffer is the size of the read buffer. Larger records are read into a buffer of their own.
-const scanBuffer = 1 << 20
+// scanBufferSize is the size of the read buffer. Larger records use a separate buffer.
+const scanBufferSize = 1 << 20
 
+// scanner reads and verifies the frames of one file.
 type scanner struct {
-	r       *bufio.Reader
-	size    int64  // of the file
-	offset  int64  // of the next frame
-	codec   *codec // nil: the head is damaged
-	key     keyID
-	records uint64
-	ended   bool // the end mark was read
-	large   []byte
+	r        *bufio.Reader
+	size     int64  // of the file
+	offset   int64  // of the next frame
+	codec    *codec // nil until a valid header was read
+	key      keyID
+	records  uint64
+	sealed   bool   // the trailer was read
+	overflow []byte // for frames that exceed scanBufferSize
 }
 
-// start reads the file's head. It returns an error that wraps errDamaged if it is not the expected
-// head, and one that wraps ErrKey if the file's key is missing.
-func (s *scanner) start(magic string, number uint64, keys *Keys) error {
-	b, err := s.peek(min(headSize, s.size))
+// readHeader returns an error wrapping errCorrupt if the file header is invalid, or ErrMissingKey
+// if the file's key is not available.
+func (s *scanner) readHeader(magic string, number uint64, keys *Keys) error {
+	b, err := s.peek(min(headerSize, s.size))
 	if err != nil {
 		return err
 	}
-	h, err := decodeHead(b, magic, number)
+	h, err := decodeHeader(b, magic, number)
 	if err != nil {
 		return err
 	}
 	if s.codec, err = newCodec(h, keys); err != nil {
 		return err
 	}
-	s.r.Discard(headSize)
-	s.offset, s.key = headSize, h.key
+	_, _ = s.r.Discard(headerSize)
+	s.offset, s.key = headerSize, h.key
 	return nil
 }
 
-// next returns the next record, which is valid until the next call. It returns io.EOF at the end of
-// the file, and an error that wraps errDamaged if there is no complete frame at offset.
+// next returns the next record, which is valid until the following call. It returns io.EOF at the
+// end of the file, and an error wrapping errCorrupt if the frame at offset is invalid.
 func (s *scanner) next() ([]byte, error) {
-	left := s.size - s.offset
-	if left == 0 {
+	remaining := s.size - s.offset
+	if remaining == 0 {
 		return nil, io.EOF
 	}
-	if s.ended {
-		return nil, fmt.Errorf("%w: there is data after the end mark", errDamaged)
+	if s.sealed {
+		return nil, fmt.Errorf("%w: unexpected data after the trailer", errCorrupt)
 	}
-	b, err := s.peek(min(frameHead, left))
+	b, err := s.peek(min(maxFrameHeaderSize, remaining))
 	if err != nil {
 		return nil, err
 	}
-	f, err := decodeFrame(b, left)
+	f, err := decodeFrameHeader(b, remaining)
 	if err != nil {
 		return nil, err
 	}
-	if b, err = s.take(f.head + int(f.size)); err != nil {
+	if b, err = s.consume(f.headerSize + int(f.payloadSize)); err != nil {
 		return nil, err
 	}
-	if !f.whole(s.codec, b) {
-		return nil, fmt.Errorf("%w: a record's checksum is wrong", errDamaged)
+	if !f.checksumMatches(s.codec, b) {
+		return nil, fmt.Errorf("%w: record checksum mismatch", errCorrupt)
 	}
-	payload := b[f.head:]
-	if f.mark == endMark {
-		return nil, s.end(payload, int64(len(b)))
+	payload := b[f.headerSize:]
+	if f.marker == trailerMarker {
+		return nil, s.verifyTrailer(payload, int64(len(b)))
 	}
-	record, err := s.codec.open(payload)
+	record, err := s.codec.decrypt(payload)
 	if err != nil {
 		return nil, err
 	}
@@ -78,38 +79,37 @@ func (s *scanner) next() ([]byte, error) {
 	return record, nil
 }
 
-// peek returns the next size bytes without consuming them.
 func (s *scanner) peek(size int64) ([]byte, error) {
 	b, err := s.r.Peek(int(size))
 	if errors.Is(err, io.EOF) {
-		err = io.ErrUnexpectedEOF // the file was longer a moment ago
+		err = io.ErrUnexpectedEOF // the file was truncated concurrently
 	}
 	return b, err
 }
 
-// take consumes and returns the next size bytes, which are valid until the next read. The file must
-// have them.
-func (s *scanner) take(size int) ([]byte, error) {
+// consume returns the next size bytes, which are valid until the next read.
+func (s *scanner) consume(size int) ([]byte, error) {
 	if size <= s.r.Size() {
 		b, err := s.peek(int64(size))
-		s.r.Discard(len(b)) // they stay in the buffer until more is read
+		_, _ = s.r.Discard(len(b)) // cannot fail for buffered bytes
 		return b, err
 	}
-	if cap(s.large) < size {
-		s.large = make([]byte, size)
+	if cap(s.overflow) < size {
+		s.overflow = make([]byte, size)
 	}
-	_, err := io.ReadFull(s.r, s.large[:size])
-	return s.large[:size], err
+	_, err := io.ReadFull(s.r, s.overflow[:size])
+	return s.overflow[:size], err
 }
 
-func (s *scanner) end(payload []byte, size int64) error {
+// verifyTrailer returns io.EOF if the trailer is valid and is the last frame of the file.
+func (s *scanner) verifyTrailer(payload []byte, size int64) error {
 	if n, width := binary.Uvarint(payload); width <= 0 || n != s.records {
-		return fmt.Errorf("%w: the end mark counts %d records, there are %d", errDamaged, n, s.records)
+		return fmt.Errorf("%w: trailer expects %d records, found %d", errCorrupt, n, s.records)
 	}
-	s.ended = true
+	s.sealed = true
 	s.offset += size
 	if s.offset != s.size {
-		return fmt.Errorf("%w: there is data after the end mark", errDamaged)
+		return fmt.Errorf("%w: unexpected data after the trailer", errCorrupt)
 	}
 	return io.EOF
 }

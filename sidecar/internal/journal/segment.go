@@ -13,6 +13,7 @@ import (
 	"time"
 )
 
+// file is the subset of *os.File that the journal writes through.
 type file interface {
 	Write(b []byte) (int, error)
 	Truncate(size int64) error
@@ -21,60 +22,68 @@ type file interface {
 	Close() error
 }
 
-func createFile(dir directory, name string) (file, error) { return dir.replace(name) }
+func (j *Journal) createFile(name string) (file, error) {
+	raw, err := j.dir.recreate(name)
+	if err != nil {
+		return nil, err
+	}
+	f, err := j.cfg.wrapFile(name, raw)
+	if err != nil {
+		return nil, errors.Join(err, raw.Close(), j.dir.Remove(name))
+	}
+	return f, nil
+}
 
-// errFsync is returned when an fsync failed. The kernel reports such a failure only once and may
-// have dropped the data. So the file can't be trusted from then on, even if a later fsync succeeds.
+// errFsync marks a failed fsync. The kernel reports the failure only once and may have dropped the
+// dirty pages, so the file cannot be trusted even if a later fsync succeeds.
 var errFsync = errors.New("fsync failed")
 
-// segment is the file to which records are appended. Only one goroutine at a time may use it, but
-// sync and close may be called by any.
+// segment is an append-only journal file. Only sync and close are safe for concurrent use.
 type segment struct {
-	file    file
-	metrics *Metrics
-	synced  *synced
-	codec   *codec
-	number  uint64
-	size    atomic.Int64 // of the good part, in bytes
-	records uint64
-	ragged  bool // there may be bytes after the good part
-	frames  []byte
+	file      file // nil while creation is deferred
+	metrics   *Metrics
+	watermark *watermark
+	codec     *codec
+	number    uint64
+	size      atomic.Int64 // length of the valid prefix
+	records   uint64
+	dirtyTail bool   // the file may extend past size
+	frames    []byte // reusable encoding buffer
 }
 
 func (j *Journal) createSegment(number uint64) (*segment, error) {
 	name := fileName(segmentPrefix, number)
-	h := newHead(number, j.cfg.Keys)
+	h := newHeader(number, j.cfg.Keys)
 	c, err := newCodec(h, j.cfg.Keys)
 	if err != nil {
 		return nil, err
 	}
-	f, err := j.cfg.create(j.dir, name)
+	f, err := j.createFile(name)
 	if err != nil {
 		return nil, err
 	}
-	s := &segment{file: f, metrics: j.cfg.Metrics, synced: j.synced, codec: c, number: number}
+	s := &segment{file: f, metrics: j.cfg.Metrics, watermark: j.watermark, codec: c, number: number}
 	_, err = f.Write(h.encode(segmentMagic))
 	if err == nil {
 		err = j.dir.sync()
 	}
 	if err == nil {
-		s.size.Store(headSize)
+		s.size.Store(headerSize)
 		err = s.sync()
 	}
 	if err != nil {
-		f.Close()
-		j.dir.Remove(name)
-		return nil, fmt.Errorf("begin %s: %w", j.dir.path(name), err)
+		err = errors.Join(err, f.Close(), j.dir.Remove(name))
+		return nil, fmt.Errorf("create %s: %w", j.dir.path(name), err)
 	}
 	return s, nil
 }
 
-func (s *segment) begun() bool { return s.file != nil }
+func (s *segment) isCreated() bool { return s.file != nil }
 
-// append appends records, each with its length first. It returns the number of bytes written. If it
-// fails, none of the records counts.
+// append writes length-prefixed records and returns the number of bytes added to the file. On
+// error, the valid prefix includes none of them.
 func (s *segment) append(records []byte, sync bool) (int, error) {
-	if err := s.cut(); err != nil {
+	if err := s.truncateTail(); err != nil {
 		return 0, err
 	}
 	var count uint64
@@ -83,14 +92,14 @@ func (s *segment) append(records []byte, sync bool) (int, error) {
 	if err := s.write(s.frames); err != nil {
 		return 0, err
 	}
-	if cap(s.frames) > keptBuffer {
+	if cap(s.frames) > maxRetainedBuffer {
 		s.frames = nil
 	}
 	s.size.Add(int64(written))
 	if sync {
 		if err := s.sync(); err != nil {
 			s.size.Add(-int64(written))
-			s.ragged = true
+			s.dirtyTail = true
 			return 0, err
 		}
 	}
@@ -98,20 +107,20 @@ func (s *segment) append(records []byte, sync bool) (int, error) {
 	return written, nil
 }
 
-// write appends frames. If it fails, the good part stays unchanged.
+// write appends frames and rolls back a partial write.
 func (s *segment) write(frames []byte) error {
 	if _, err := s.file.Write(frames); err != nil {
-		s.ragged = true
+		s.dirtyTail = true
 		s.metrics.failures.WithLabelValues("write").Inc()
-		return errors.Join(err, s.cut())
+		return errors.Join(err, s.truncateTail())
 	}
 	s.metrics.written.Add(float64(len(frames)))
 	return nil
 }
 
-// cut removes bytes after the good part.
-func (s *segment) cut() error {
-	if !s.ragged {
+// truncateTail removes any bytes after the valid prefix.
+func (s *segment) truncateTail() error {
+	if !s.dirtyTail {
 		return nil
 	}
 	size := s.size.Load()
@@ -121,36 +130,35 @@ func (s *segment) cut() error {
 	if _, err := s.file.Seek(size, io.SeekStart); err != nil {
 		return err
 	}
-	s.ragged = false
+	s.dirtyTail = false
 	return nil
 }
 
-// finish appends the end mark and makes the segment durable. If no new segment is begun afterwards,
-// the next append cuts the end mark off again.
-func (s *segment) finish() error {
-	if err := s.cut(); err != nil {
+// seal appends the trailer and syncs. The trailer is not part of the valid prefix, so if rotation
+// then fails, the next append removes it again.
+func (s *segment) seal() error {
+	if err := s.truncateTail(); err != nil {
 		return err
 	}
-	if err := s.write(s.codec.appendEnd(nil, s.records)); err != nil {
+	if err := s.write(s.codec.appendTrailer(nil, s.records)); err != nil {
 		return err
 	}
-	s.ragged = true
+	s.dirtyTail = true
 	return s.sync()
 }
 
 func (s *segment) close() error {
-	if !s.begun() {
+	if !s.isCreated() {
 		return nil
 	}
 	return errors.Join(s.sync(), s.file.Close())
 }
 
-// sync makes what is written durable.
 func (s *segment) sync() error {
-	if !s.begun() {
+	if !s.isCreated() {
 		return nil
 	}
-	began, size := time.Now(), s.size.Load()
+	start, size := time.Now(), s.size.Load()
 	if err := s.file.Sync(); err != nil {
 		if errors.Is(err, os.ErrClosed) {
 			return err
@@ -158,39 +166,38 @@ func (s *segment) sync() error {
 		s.metrics.failures.WithLabelValues("fsync").Inc()
 		return fmt.Errorf("%w: %w", errFsync, err)
 	}
-	s.metrics.fsync.Observe(time.Since(began).Seconds())
-	if err := s.synced.advance(position{s.number, size}); err != nil {
+	s.metrics.fsync.Observe(time.Since(start).Seconds())
+	if err := s.watermark.advance(position{s.number, size}); err != nil {
 		s.metrics.failures.WithLabelValues("write").Inc()
 	}
 	return nil
 }
 
-// syncedName is the name of the file that records how much of the journal is on the disk.
-const syncedName = "SYNCED"
+// watermarkName is the file that records how much of the journal has been synced.
+const watermarkName = "SYNCED"
 
-// position is a place in the journal.
+// position is a byte offset in a segment.
 type position struct {
 	segment uint64
-	size    int64 // of the segment up to there
+	offset  int64
 }
 
 func (p position) before(q position) bool {
-	return p.segment < q.segment || p.segment == q.segment && p.size < q.size
+	return p.segment < q.segment || p.segment == q.segment && p.offset < q.offset
 }
 
-// syncedSize is the size of an encoded position.
-const syncedSize = 28
+const watermarkSize = 28
 
 func (p position) encode() []byte {
-	b := binary.LittleEndian.AppendUint64([]byte(syncedMagic), p.segment)
-	b = binary.LittleEndian.AppendUint64(b, uint64(p.size))
+	b := binary.LittleEndian.AppendUint64([]byte(watermarkMagic), p.segment)
+	b = binary.LittleEndian.AppendUint64(b, uint64(p.offset))
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// readSynced returns the position up to which the journal was on the disk. It returns the zero
-// position if the file is damaged or missing, as in directories of earlier versions.
-func readSynced(d directory) (p position, err error) {
-	f, err := d.open(syncedName, os.O_RDONLY)
+// readWatermark returns the position up to which the journal was synced. A missing or corrupt file
+// yields the zero position, which is always a valid lower bound.
+func readWatermark(d directory) (p position, err error) {
+	f, err := d.open(watermarkName, os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, nil
 	}
@@ -198,41 +205,41 @@ func readSynced(d directory) (p position, err error) {
 		return p, err
 	}
 	defer f.Close()
-	var b [syncedSize]byte
+	var b [watermarkSize]byte
 	_, err = f.ReadAt(b[:], 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return p, err
 	}
-	if err != nil || string(b[:8]) != syncedMagic ||
-		crc32.Checksum(b[:syncedSize-4], castagnoli) != binary.LittleEndian.Uint32(b[syncedSize-4:]) {
+	if err != nil || string(b[:8]) != watermarkMagic ||
+		crc32.Checksum(b[:watermarkSize-4], castagnoli) != binary.LittleEndian.Uint32(b[watermarkSize-4:]) {
 		return p, nil
 	}
 	return position{binary.LittleEndian.Uint64(b[8:]), int64(binary.LittleEndian.Uint64(b[16:]))}, nil
 }
 
-// synced updates the file.
-type synced struct {
-	mu   sync.Mutex
-	file *os.File
-	at   position // guarded by mu
+// watermark maintains the SYNCED file. It is safe for concurrent use.
+type watermark struct {
+	mu       sync.Mutex
+	file     *os.File
+	position position // guarded by mu
 }
 
-func openSynced(d directory) (*synced, error) {
-	f, err := d.open(syncedName, os.O_WRONLY|os.O_CREATE)
-	return &synced{file: f}, err
+func openWatermark(d directory) (*watermark, error) {
+	f, err := d.open(watermarkName, os.O_WRONLY|os.O_CREATE)
+	return &watermark{file: f}, err
 }
 
-// advance records that the journal is on the disk up to p. It does not sync the file: an outdated
-// position is lower, but not wrong. For the same reason the caller only counts an error.
-func (s *synced) advance(p position) error {
+// advance records that the journal is synced up to p. A stale watermark is still a valid lower
+// bound, so the file is not synced and an error is not fatal.
+func (s *watermark) advance(p position) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.at.before(p) {
+	if !s.position.before(p) {
 		return nil
 	}
-	s.at = p
+	s.position = p
 	_, err := s.file.WriteAt(p.encode(), 0)
 	return err
 }
 
-func (s *synced) close() error { return errors.Join(s.file.Sync(), s.file.Close()) }
+func (s *watermark) close() error { return errors.Join(s.file.Sync(), s.file.Close()) }

@@ -4,73 +4,67 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// errClosed is returned after Close. It also stops a running snapshot.
-var errClosed = fmt.Errorf("%w: it is closed", ErrNotWritable)
+// errClosed is returned after Close, and by a snapshot that shutdown cancels.
+var errClosed = fmt.Errorf("%w: closed", ErrNotWritable)
 
-// Snapshot writes all entries to a new file and removes the segments that it replaces. Commands can
-// run meanwhile.
+// Snapshot compacts the journal: it writes the whole store to a new file and removes the files
+// that this supersedes. The store keeps serving requests meanwhile.
 func (j *Journal) Snapshot() error {
-	j.snapshots.Lock()
-	defer j.snapshots.Unlock()
+	j.snapshotMu.Lock()
+	defer j.snapshotMu.Unlock()
 	if j.closing.Load() {
 		return errClosed
 	}
-	began := time.Now()
+	start := time.Now()
 	number, err := j.rotate()
 	if err != nil {
-		return fmt.Errorf("begin a segment: %w", err)
+		return fmt.Errorf("rotate segment: %w", err)
 	}
 	j.mu.Lock()
-	replaced, rekeyed, omitted := j.since, j.rekey, j.omitted
+	replaced, rekeyed, omitted := j.segmentBytes, j.needsRekey, j.omittedRecords
 	j.mu.Unlock()
-	name := fileName(snapshotPrefix, number)
-	size, err := j.writeSnapshot(name+".new", number)
-	if err == nil {
-		err = j.dir.Rename(name+".new", name)
-	}
-	if err == nil {
-		err = j.dir.sync()
-	}
+	size, err := j.saveSnapshot(number)
 	if err != nil {
-		j.dir.Remove(name + ".new")
-		return fmt.Errorf("snapshot %s: %w", j.dir.path(name), err)
+		return err
 	}
-	j.cfg.Metrics.snapshot.Observe(time.Since(began).Seconds())
-	j.replace(number, replaced, size, omitted)
-	err = j.removeBefore(number)
+	j.cfg.Metrics.snapshot.Observe(time.Since(start).Seconds())
+	j.recordSnapshot(number, replaced, size, omitted)
+	err = j.removeFilesBefore(number)
 	switch {
 	case err != nil:
-		j.cfg.Log.Warn("could not remove journal files that a snapshot replaced; the next one tries again", "dir", j.cfg.Dir, "error", err)
+		j.cfg.Log.Warn("failed to remove compacted journal files; retrying after the next snapshot", "dir", j.cfg.Dir, "error", err)
 	case rekeyed:
-		j.cfg.Log.Info("all journal files are encrypted with the current key", "dir", j.cfg.Dir, "key", j.cfg.Keys.current().String())
+		j.cfg.Log.Info("all journal files are encrypted with the current key", "dir", j.cfg.Dir, "key", j.cfg.Keys.currentID().String())
 	}
 	return nil
 }
 
-// replace updates the counters after a snapshot of size bytes. The snapshot replaces the segments
-// before number, which had so many bytes, and contains the changes of so many omitted records.
-func (j *Journal) replace(number uint64, bytes, size int64, omitted int) {
+// recordSnapshot updates the accounting after a snapshot of size bytes. The snapshot supersedes
+// compactedBytes in the segments before number, and covers the omitted records.
+func (j *Journal) recordSnapshot(number uint64, compactedBytes, size int64, omitted int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.since -= bytes
-	j.snapshot = size
-	j.rekey = false
-	j.omitted -= omitted
-	if j.poisoned < number { // the snapshot has its records in new files
+	j.segmentBytes -= compactedBytes
+	j.snapshotBytes = size
+	j.needsRekey = false
+	j.omittedRecords -= omitted
+	if j.poisoned < number {
 		j.poisoned = 0
-		j.recover()
+		j.clearFailure()
 	}
 }
 
-// rotate finishes the segment, begins the next one and returns its number. Pending records go to
-// the new segment. A segment without records is not replaced.
+// rotate seals the active segment, creates the next one and returns its number. Pending records go
+// to the new segment. An empty segment is reused unless it is poisoned.
 func (j *Journal) rotate() (number uint64, err error) {
-	err = j.exclusively(func() error {
+	err = j.withSegment(func() error {
 		j.mu.Lock()
 		trusted := j.poisoned != j.seg.number
 		j.mu.Unlock()
@@ -79,10 +73,10 @@ func (j *Journal) rotate() (number uint64, err error) {
 			number = old.number
 			return nil
 		}
-		if err := old.finish(); err != nil && trusted {
+		if err := old.seal(); err != nil && trusted {
 			if errors.Is(err, errFsync) {
 				j.mu.Lock()
-				j.fail(err, old)
+				j.markFailed(err, old)
 				j.mu.Unlock()
 			}
 			return err
@@ -95,32 +89,44 @@ func (j *Journal) rotate() (number uint64, err error) {
 		j.seg = next
 		j.mu.Unlock()
 		number = next.number
-		old.file.Close() // it was synced, or is not trusted anyway
+		_ = old.file.Close() // already synced, or poisoned
 		return nil
 	})
 	return number, err
 }
 
-// syncEvery is how many bytes of a snapshot are written between two fsyncs. One fsync of a large
-// file can block the writes to all files of its disk.
-const syncEvery = 16 << 20
+func (j *Journal) saveSnapshot(number uint64) (size int64, err error) {
+	name := fileName(snapshotPrefix, number)
+	err = fsutil.ReplaceIn(j.dir.Root, name, func(temp *os.File) error {
+		if err := j.dir.inheritOwner(temp); err != nil {
+			return err
+		}
+		f, err := j.cfg.wrapFile(name, temp)
+		if err != nil {
+			return err
+		}
+		size, err = j.writeSnapshot(f, number)
+		return err
+	})
+	return size, err
+}
 
-// writeSnapshot writes the snapshot and makes it durable. It holds a shard only while it copies the
-// shard's entries.
-func (j *Journal) writeSnapshot(name string, number uint64) (size int64, err error) {
-	h := newHead(number, j.cfg.Keys)
+// snapshotSyncBytes is the number of bytes between fsyncs of a snapshot. A single large fsync can
+// stall all writes to the same disk.
+const snapshotSyncBytes = 16 << 20
+
+// writeSnapshot writes and syncs a snapshot. No shard is locked during I/O.
+func (j *Journal) writeSnapshot(f file, number uint64) (size int64, err error) {
+	h := newHeader(number, j.cfg.Keys)
 	c, err := newCodec(h, j.cfg.Keys)
 	if err != nil {
 		return 0, err
 	}
-	f, err := j.cfg.create(j.dir, name)
-	if err != nil {
+	w := bufio.NewWriterSize(f, 1<<20)
+	if _, err := w.Write(h.encode(snapshotMagic)); err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	w := bufio.NewWriterSize(f, 1<<20)
-	w.Write(h.encode(snapshotMagic))
-	size = headSize
+	size = headerSize
 	var entries, frames []byte
 	var records uint64
 	write := func() error {
@@ -130,14 +136,14 @@ func (j *Journal) writeSnapshot(name string, number uint64) (size int64, err err
 		size += int64(len(frames))
 		records += n
 		_, err := w.Write(frames)
-		if err == nil && size/syncEvery != (size-int64(len(frames)))/syncEvery {
+		if err == nil && size/snapshotSyncBytes != (size-int64(len(frames)))/snapshotSyncBytes {
 			err = f.Sync()
 		}
 		return err
 	}
-	var complete func(emit func([]byte))
+	var emitClusterLog func(emit func([]byte))
 	if j.cfg.Cluster != nil {
-		complete = j.cfg.Cluster.Snapshot()
+		emitClusterLog = j.cfg.Cluster.Snapshot()
 	}
 	for shard := range store.Shards {
 		if j.closing.Load() {
@@ -145,17 +151,17 @@ func (j *Journal) writeSnapshot(name string, number uint64) (size int64, err err
 		}
 		j.store.Snapshot(shard, func(record []byte) {
 			if j.cfg.Values || !store.IsCache(record) {
-				entries = appendPending(entries, record)
+				entries = appendLengthPrefixed(entries, record)
 			}
 		})
 		if err := write(); err != nil {
 			return 0, err
 		}
 	}
-	if complete != nil {
-		complete(func(record []byte) { entries = appendPending(entries, record) })
-		// The snapshot needs the records that the log has got meanwhile. After a failed fsync they
-		// can only be written when the snapshot is in place.
+	if emitClusterLog != nil {
+		emitClusterLog(func(record []byte) { entries = appendLengthPrefixed(entries, record) })
+		// The snapshot depends on log records appended while it was taken. After a failed fsync,
+		// they cannot be written until the snapshot is installed.
 		if err := j.Commit(); err != nil && !errors.Is(err, errFsync) {
 			return 0, err
 		}
@@ -163,16 +169,18 @@ func (j *Journal) writeSnapshot(name string, number uint64) (size int64, err err
 			return 0, err
 		}
 	}
-	end := c.appendEnd(nil, records)
-	w.Write(end)
+	end := c.appendTrailer(nil, records)
+	if _, err := w.Write(end); err != nil {
+		return 0, err
+	}
 	if err := w.Flush(); err != nil {
 		return 0, err
 	}
 	return size + int64(len(end)), f.Sync()
 }
 
-func (j *Journal) removeBefore(number uint64) error {
-	c, err := list(j.dir, nil)
+func (j *Journal) removeFilesBefore(number uint64) error {
+	c, err := listFiles(j.dir, nil)
 	if err != nil {
 		return err
 	}

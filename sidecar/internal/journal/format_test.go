@@ -1,0 +1,76 @@
+package journal
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/check"
+)
+
+// encodeFile returns a sealed file with sequence number 1, a fixed salt and one record.
+func encodeFile(t *testing.T, magic string, ring *Keys) []byte {
+	t.Helper()
+	h := header{number: 1, salt: [16]byte{1, 2, 3}, key: ring.currentID()}
+	c, err := newCodec(h, ring)
+	check.Must(t, err)
+	return c.appendTrailer(c.appendRecord(h.encode(magic), sampleRecord()), 1)
+}
+
+func TestFormat_Golden(t *testing.T) {
+	for name, ring := range map[string]*Keys{"plaintext": nil, "encrypted": mustLoadKeys(t, keyA)} {
+		dir := t.TempDir()
+		for prefix, magic := range map[string]string{segmentPrefix: segmentMagic, snapshotPrefix: snapshotMagic} {
+			golden := check.Golden(t, prefix+name, encodeFile(t, magic, ring))
+			writeFile(t, filepath.Join(dir, fileName(prefix, 1)), golden)
+		}
+		want := position{1, headerSize}
+		writeFile(t, filepath.Join(dir, watermarkName), check.Golden(t, "watermark", want.encode()))
+		if got := mustListFiles(t, dir).synced; got != want {
+			t.Errorf("watermark = %v, want %v", got, want)
+		}
+		assertRecovered(t, Config{Dir: dir, Keys: ring}, "key", "value")
+	}
+}
+
+func TestOpen_RejectsOtherFormatVersions(t *testing.T) {
+	for _, version := range []rune{1, 2, 4} {
+		dir := t.TempDir()
+		path := filepath.Join(dir, fileName(segmentPrefix, 1))
+		content := encodeFile(t, "coatjrn"+string(version), nil)
+		writeFile(t, path, content)
+		_, repairErr := Repair(dir, nil)
+		want := fmt.Sprintf("%s: unsupported journal format %d", path, version)
+		for _, err := range []error{repairErr, openError(Config{Dir: dir})} {
+			if err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), want) {
+				t.Errorf("error = %v, want %q", err, want)
+			}
+		}
+		if !bytes.Equal(readFile(t, path), content) {
+			t.Errorf("the format %d file was modified", version)
+		}
+	}
+}
+
+func TestOpen_RemovesInterruptedSnapshot(t *testing.T) {
+	dir := t.TempDir()
+	var tempPath string
+	_, j := mustOpen(t, Config{Dir: dir, wrapFile: func(name string, f *os.File) (file, error) {
+		if strings.HasPrefix(name, snapshotPrefix) {
+			tempPath = f.Name()
+		}
+		return f, nil
+	}})
+	check.Must(t, j.Snapshot())
+	crash(j)
+	writeFile(t, tempPath, []byte("partial"))
+	assertRecovered(t, Config{Dir: dir})
+	if _, err := os.Stat(tempPath); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("Stat(%s) = %v, want ErrNotExist", tempPath, err)
+	}
+}

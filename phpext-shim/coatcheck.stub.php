@@ -9,7 +9,7 @@
 
 namespace {
     /**
-     * Sends a raw request (see docs/protocol.md) and returns its result. $timeoutMs defaults to
+     * Sends a raw request (see docs/reference/protocol.md) and returns its result. $timeoutMs defaults to
      * coatcheck.timeout_ms plus any wait that $params specifies.
      *
      * @throws \Coatcheck\Exception if the request fails
@@ -279,7 +279,7 @@ namespace Coatcheck {
         /** Returns the daemon's machine-readable reason, such as "superseded", or "". */
         public function getReason(): string {}
 
-        /** Returns the error details described in docs/protocol.md. */
+        /** Returns the error details described in docs/reference/protocol.md. */
         public function getDetails(): array {}
 
         /** Returns whether the request may have taken effect despite the error. */
@@ -379,7 +379,7 @@ namespace Coatcheck {
     }
 
     /**
-     * A named lock owned by this process. See docs/locks.md.
+     * A named lock owned by this process. See docs/guides/locks.md.
      *
      * @not-serializable
      */

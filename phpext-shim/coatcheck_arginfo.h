@@ -1,5 +1,5 @@
 /* This is a generated file, edit the .stub.php file instead.
- * Stub hash: 3b7802feceec3f6a90d0dd569ee91b9c6abddcbd */
+ * Stub hash: d59c6277d47dcae360c75faa350e88133e68c413 */
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_call, 0, 1, IS_MIXED, 0)
 	ZEND_ARG_TYPE_INFO(0, method, IS_STRING, 0)

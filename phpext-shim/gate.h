@@ -1,5 +1,5 @@
 /*
- * Admission tickets of the gate (docs/gate.md).
+ * Admission tickets of the gate (docs/guides/gate.md).
  *
  * A claim is a dedicated connection to the gate; closing it returns the ticket. Nothing is read
  * from it, so a claim costs no round trip and does not wait for an unresponsive daemon.

@@ -2,7 +2,7 @@
 
 /**
  * WordPress's functions of the object cache, through version 6.9, for the global $wp_object_cache.
- * WordPress documents each function. docs/wordpress.md has the additional guarantees.
+ * WordPress documents each function. docs/guides/wordpress.md has the additional guarantees.
  */
 
 declare(strict_types=1);

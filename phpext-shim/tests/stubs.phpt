@@ -1,5 +1,5 @@
 --TEST--
-The stubs, the compiled extension and docs/php-functions.md declare the same API
+The stubs, the compiled extension and docs/reference/php-functions.md declare the same API
 --FILE--
 <?php
 $stubs = array_map(file_get_contents(...), glob(getenv('COATCHECK_SOURCE') . '/phpext-shim/*.stub.php'));
@@ -33,15 +33,15 @@ foreach ((new ReflectionExtension('coatcheck'))->getClasses() as $class) {
     echo $parent($class) === $parent($stub) ? '' : "{$class->getName()} has a different parent\n";
 }
 
-$manual = str_replace('\\|', '|', file_get_contents(getenv('COATCHECK_SOURCE') . '/docs/php-functions.md'));
+$manual = str_replace('\\|', '|', file_get_contents(getenv('COATCHECK_SOURCE') . '/docs/reference/php-functions.md'));
 preg_match_all('/^ *function ((\w+)\(.*\): .*) \{\}$/m', $source, $written, PREG_SET_ORDER);
 foreach ($written as [, $line, $name]) {
     $documented = str_starts_with($name, 'ephpm_') ? "`$name`" : "| `$line` |";
-    echo str_contains($manual, $documented) ? '' : "docs/php-functions.md lacks $documented\n";
+    echo str_contains($manual, $documented) ? '' : "docs/reference/php-functions.md lacks $documented\n";
 }
 preg_match_all('/\b(?:coatcheck|ephpm)_\w+/', $manual, $named);
 foreach (array_diff($named[0], $exported) as $unknown) {
-    echo function_exists($unknown) ? '' : "docs/php-functions.md mentions undefined function $unknown\n";
+    echo function_exists($unknown) ? '' : "docs/reference/php-functions.md mentions undefined function $unknown\n";
 }
 echo count($written) - count($declared), ' undocumented, ', count($declared), ' functions, ', count((new ReflectionExtension('coatcheck'))->getClasses()), " classes\n";
 ?>

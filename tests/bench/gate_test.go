@@ -15,7 +15,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// runGateSuite compares the nginx configuration of docs/gate.md with and without the gate.
+// runGateSuite compares the nginx configuration of docs/guides/gate.md with and without the gate.
 func runGateSuite(t *testing.T) {
 	d := harness.StartDaemon(t, journalSetting+harness.ForWorkers()+harness.GateSetting)
 	harness.Must(t, os.CopyFS(d.Path("www"), os.DirFS("www")))

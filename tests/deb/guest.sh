@@ -46,13 +46,13 @@ NGINX
     [[ $phase == chroot ]] || systemctl restart nginx
 }
 
-# Runs the commands of docs/get-started.md verbatim.
+# Runs the commands of docs/getting-started.md verbatim.
 test_getting_started() {
     local start=$SECONDS
-    awk '/^```sh$/ { on = 1; next } /^```$/ { on = 0 } on' get-started.md >commands
-    (cd initial && bash -euo pipefail ../commands) >commands.log 2>&1 || die "get-started.md: $(tail -n 20 commands.log)"
-    grep -qx 21 commands.log || die "get-started.md produced the wrong count: $(tail -n 20 commands.log)"
-    log "the commands of get-started.md took $((SECONDS - start)) s"
+    awk '/^```sh$/ { on = 1; next } /^```$/ { on = 0 } on' getting-started.md >commands
+    (cd initial && bash -euo pipefail ../commands) >commands.log 2>&1 || die "getting-started.md: $(tail -n 20 commands.log)"
+    grep -qx 21 commands.log || die "getting-started.md produced the wrong count: $(tail -n 20 commands.log)"
+    log "the commands of getting-started.md took $((SECONDS - start)) s"
 }
 
 test_session_locking() {

@@ -13,7 +13,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// difference is a row of the table in docs/compatibility.md.
+// difference is a row of the table in docs/reference/compatibility.md.
 type difference struct {
 	name string
 
@@ -160,7 +160,7 @@ func (b *browser) runScript(script string) {
 }
 
 func TestDifferences_MatchDocumentation(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(harness.Root, "docs/compatibility.md"))
+	page, err := os.ReadFile(filepath.Join(harness.Root, "docs/reference/compatibility.md"))
 	harness.Must(t, err)
 	var documented, tested []string
 	for _, row := range regexp.MustCompile(`(?m)^\| (.*?) \|`).FindAllSubmatch(page, -1)[1:] {

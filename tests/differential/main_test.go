@@ -1,5 +1,5 @@
 // Package differential runs the same requests through php-fpm with PHP's files handler, the
-// extension and the Composer handler, and compares the results. docs/compatibility.md lists the
+// extension and the Composer handler, and compares the results. docs/reference/compatibility.md lists the
 // intended differences.
 package differential
 

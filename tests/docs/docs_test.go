@@ -66,17 +66,17 @@ func found(t *testing.T, expression, text string, least int) map[string]bool {
 }
 
 func TestEveryLineOfTheLogIsExplained(t *testing.T) {
-	daemon, page := source(t, "sidecar", ".go"), read(t, "docs/troubleshooting.md")
+	daemon, page := source(t, "sidecar", ".go"), read(t, "docs/guides/troubleshooting.md")
 	for line := range found(t, `[lL]og\.(?:Warn|Error)\("([^"]+)"`, daemon, 30) {
 		if !strings.Contains(page, "`"+line+"`") {
-			t.Errorf("docs/troubleshooting.md does not explain the log line %q", line)
+			t.Errorf("docs/guides/troubleshooting.md does not explain the log line %q", line)
 		}
 	}
 	_, page, _ = strings.Cut(page, "## What the log of the daemon says")
 	for cell := range found(t, "(?m)^\\| (`[^|]+`) \\|", page, 40) {
 		for line := range found(t, "`([^`]+)`", cell, 1) {
 			if !strings.Contains(daemon, `"`+line+`"`) {
-				t.Errorf("docs/troubleshooting.md explains %q, which the daemon does not log", line)
+				t.Errorf("docs/guides/troubleshooting.md explains %q, which the daemon does not log", line)
 			}
 		}
 	}
@@ -106,13 +106,13 @@ func sentences(c string) (all []string) {
 }
 
 func TestEveryWarningOfPHPIsExplained(t *testing.T) {
-	page, count := read(t, "docs/troubleshooting.md"), 0
+	page, count := read(t, "docs/guides/troubleshooting.md"), 0
 	var all strings.Builder
 	for _, file := range []string{"session.c", "session_client.c", "client.c", "connection.c", "settings.c", "error.c", "message.c"} {
 		for _, sentence := range sentences(read(t, "phpext-shim/"+file)) {
 			all.WriteString(sentence + "\n")
 			if count++; !strings.Contains(page, sentence) {
-				t.Errorf("docs/troubleshooting.md does not explain %q of %s", sentence, file)
+				t.Errorf("docs/guides/troubleshooting.md does not explain %q of %s", sentence, file)
 			}
 		}
 	}
@@ -126,7 +126,7 @@ func TestEveryWarningOfPHPIsExplained(t *testing.T) {
 		for text := range found(t, "`([^`]+)`", cell, 1) {
 			for part := range strings.SplitSeq(text, "…") {
 				if part = strings.Trim(part, edges); strings.Count(part, " ") >= 2 && !strings.Contains(said, part) {
-					t.Errorf("docs/troubleshooting.md explains %q, which PHP does not say", part)
+					t.Errorf("docs/guides/troubleshooting.md explains %q, which PHP does not say", part)
 				}
 			}
 		}
@@ -225,9 +225,9 @@ func TestEveryTestThatTheThreatModelNamesIsThere(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for name := range found(t, "`((?:Test|Fuzz)[A-Za-z0-9]+|[a-z_]+\\.phpt)`", read(t, "docs/security.md"), 30) {
+	for name := range found(t, "`((?:Test|Fuzz)[A-Za-z0-9]+|[a-z_]+\\.phpt)`", read(t, "docs/guides/security.md"), 30) {
 		if !there[name] {
-			t.Errorf("docs/security.md names %s, which is not there", name)
+			t.Errorf("docs/guides/security.md names %s, which is not there", name)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// Package gate tests the gate with php-fpm behind nginx and Caddy, configured from docs/gate.md.
+// Package gate tests the gate with php-fpm behind nginx and Caddy, configured from docs/guides/gate.md.
 package gate
 
 import (

@@ -14,7 +14,7 @@ import (
 // GateSetting is the line of a daemon's settings that StartNginx and StartCaddy require.
 const GateSetting = "gate.address = 'unix:DIR/gate.sock'\n"
 
-// WebConfig adapts a web server configuration of docs/gate.md to a test.
+// WebConfig adapts a web server configuration of docs/guides/gate.md to a test.
 type WebConfig struct {
 	// Daemon's directory holds gate.sock and the pool's fpm.sock.
 	Daemon  *Daemon
@@ -66,14 +66,14 @@ func StartCaddy(t testing.TB, cfg WebConfig) *WebServer {
 
 func (cfg WebConfig) render(t testing.TB, language string, edits ...string) string {
 	t.Helper()
-	page, err := os.ReadFile(Root + "/docs/gate.md")
+	page, err := os.ReadFile(Root + "/docs/guides/gate.md")
 	Must(t, err)
 	_, block, _ := strings.Cut(string(page), "```"+language+"\n")
 	block, _, _ = strings.Cut(block, "```")
 	edits = append(edits, cfg.Edits...)
 	for i := 0; i < len(edits); i += 2 {
 		if !strings.Contains(block, edits[i]) {
-			t.Fatalf("the %s configuration in docs/gate.md lacks %q", language, edits[i])
+			t.Fatalf("the %s configuration in docs/guides/gate.md lacks %q", language, edits[i])
 		}
 		block = strings.ReplaceAll(block, edits[i], edits[i+1])
 	}

@@ -20,7 +20,7 @@ import (
 // small has the settings for a host with little memory.
 const small = "memory.limit = '64MiB'\nlimits.input_buffer = '64MiB'\nlimits.output_buffer = '128MiB'\nresp = 'unix:DIR/resp'\n"
 
-// most is the largest memory of a daemon with these settings, by the rule in docs/operations.md.
+// most is the largest memory of a daemon with these settings, by the rule in docs/guides/operations.md.
 const most = 64<<20*4/3 + 2*(64+128)<<20 + 150<<20
 
 // startSmall starts a daemon with small settings. The daemon ends if it asks the kernel for much

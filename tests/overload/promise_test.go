@@ -277,7 +277,7 @@ func (s source) visit(path string, first []byte, next func() []byte) {
 const howLong = "COATCHECK_TEST_OVERLOAD"
 
 // TestPromise8NobodyWaitsForAStranger: two hundred clients of one tenant send valid and half-valid
-// requests by both protocols. The daemon's memory stays below what docs/operations.md says, also
+// requests by both protocols. The daemon's memory stays below what docs/guides/operations.md says, also
 // when there is no other tenant with which they take turns, and the session cycle of another tenant
 // below ten times its quiet median.
 func TestPromise8NobodyWaitsForAStranger(t *testing.T) {

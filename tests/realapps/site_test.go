@@ -81,16 +81,16 @@ http {
 }
 `
 
-// readDocumentedServer returns the nginx configuration from docs/gate.md.
+// readDocumentedServer returns the nginx configuration from docs/guides/gate.md.
 func readDocumentedServer(t *testing.T, replacements map[string]string) string {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join(harness.Root, "docs/gate.md"))
+	page, err := os.ReadFile(filepath.Join(harness.Root, "docs/guides/gate.md"))
 	harness.Must(t, err)
 	_, block, _ := strings.Cut(string(page), "```nginx\n")
 	block, _, _ = strings.Cut(block, "```")
 	for text, replacement := range replacements {
 		if !strings.Contains(block, text) {
-			t.Fatalf("the nginx configuration in docs/gate.md lacks %q", text)
+			t.Fatalf("the nginx configuration in docs/guides/gate.md lacks %q", text)
 		}
 		block = strings.ReplaceAll(block, text, replacement)
 	}

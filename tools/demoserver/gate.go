@@ -12,7 +12,7 @@ import (
 // daemon adds to each request.
 const gateProbeTimeout = 2 * time.Second
 
-// gateClient implements the web server's side of the protocol in docs/gate.md.
+// gateClient implements the web server's side of the protocol in docs/guides/gate.md.
 type gateClient struct {
 	address     string
 	waitTimeout time.Duration

@@ -15,6 +15,6 @@ class Exception extends \RuntimeException
     /** The daemon's reason in one word, such as superseded, not_holder or wait_timeout. */
     public string $reason = '';
 
-    /** @var array<string, mixed> the details of the error; docs/protocol.md lists the fields */
+    /** @var array<string, mixed> the details of the error; docs/reference/protocol.md lists the fields */
     public array $details = [];
 }

@@ -245,7 +245,7 @@ trait Values
     }
 
     /**
-     * Sends a request by its name in docs/protocol.md, as Transport::call() does.
+     * Sends a request by its name in docs/reference/protocol.md, as Transport::call() does.
      *
      * @param array<string, mixed> $params
      */

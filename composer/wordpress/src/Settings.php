@@ -7,7 +7,7 @@ namespace Coatcheck\WordPress;
 use Coatcheck\Client\Client;
 
 /**
- * The settings from the constants in wp-config.php. docs/wordpress.md explains them.
+ * The settings from the constants in wp-config.php. docs/guides/wordpress.md explains them.
  */
 final class Settings
 {

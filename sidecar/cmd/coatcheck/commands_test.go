@@ -51,11 +51,11 @@ func TestCommands_SocketAndJSONFlags(t *testing.T) {
 	})
 }
 
-// exitCodeRow matches a row of the exit code table in docs/commands.md.
+// exitCodeRow matches a row of the exit code table in docs/reference/commands.md.
 var exitCodeRow = regexp.MustCompile(`(?m)^\| (\d+) \| (.*) \|$`)
 
 func TestDocs_ExitCodes(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/commands.md")
+	page, err := os.ReadFile("../../../docs/reference/commands.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestDocs_ExitCodes(t *testing.T) {
 		defined = append(defined, fmt.Sprint(e.code, " ", e.meaning))
 	}
 	if got, want := strings.Join(documented, "\n"), strings.Join(defined, "\n"); got != want {
-		t.Errorf("docs/commands.md lists\n%s\nwant\n%s", got, want)
+		t.Errorf("docs/reference/commands.md lists\n%s\nwant\n%s", got, want)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestSystemdUnit_NoRestartOnCorruption(t *testing.T) {
 
 func TestDocs_CommandsAndFlags(t *testing.T) {
 	var manual strings.Builder
-	pages, err := filepath.Glob("../../../docs/*.md")
+	pages, err := filepath.Glob("../../../docs/*/*.md")
 	if err != nil || len(pages) < 10 {
 		t.Fatal(pages, err)
 	}
@@ -100,13 +100,13 @@ func TestDocs_CommandsAndFlags(t *testing.T) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { options[f.Name] = true })
 		cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) { options[f.Name] = true })
 	})
-	page, err := os.ReadFile("../../../docs/commands.md")
+	page, err := os.ReadFile("../../../docs/reference/commands.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range regexp.MustCompile("[ `]--([a-z-]+)").FindAllStringSubmatch(string(page), -1) {
 		if !options[m[1]] {
-			t.Errorf("docs/commands.md mentions unknown flag --%s", m[1])
+			t.Errorf("docs/reference/commands.md mentions unknown flag --%s", m[1])
 		}
 	}
 }

@@ -32,7 +32,7 @@ const (
 	exitSignaled      = 128
 )
 
-// exitCodes documents the exit codes. A test keeps docs/commands.md in sync.
+// exitCodes documents the exit codes. A test keeps docs/reference/commands.md in sync.
 var exitCodes = []struct {
 	code    int
 	meaning string

@@ -384,20 +384,20 @@ func TestAHostWithoutAMajorityIsNotReady(t *testing.T) {
 	}
 }
 
-// setUp is the block of settings in docs/cluster.md.
+// setUp is the block of settings in docs/guides/cluster.md.
 var setUp = regexp.MustCompile(`(?m)^    \[cluster\]\n(?:    .+\n)+`)
 
 // TestTheSetUpOfTheManualWorks: three hosts, word for word but for the addresses and the path of
 // the secret.
 func TestTheSetUpOfTheManualWorks(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/cluster.md")
+	page, err := os.ReadFile("../../../docs/guides/cluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	block := setUp.FindString(string(page))
 	if lines := strings.Count(block, "\n"); lines == 0 || lines > 10 {
-		t.Fatalf("the settings in docs/cluster.md have %d lines, and promise no more than ten", lines)
+		t.Fatalf("the settings in docs/guides/cluster.md have %d lines, and promise no more than ten", lines)
 	}
 	o := newHosts(t, true)
 	own := o.cfgs // where they may be

@@ -12,7 +12,7 @@ import (
 
 var scaleAll = flag.Bool("scale", false, "simulate up to 100 hosts")
 
-// TestScale measures the figures of docs/scale.md. Leaders and copies must spread evenly, and more
+// TestScale measures the figures of docs/internals/scale.md. Leaders and copies must spread evenly, and more
 // hosts must mean less work for the busiest one.
 func TestScale(t *testing.T) {
 	sizes := []int{3, 10}

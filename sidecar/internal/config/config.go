@@ -85,7 +85,7 @@ type Config struct {
 	// Session configures session lifetime and ownership.
 	Session Session `key:"session"`
 
-	// Gate limits the number of concurrent PHP requests per session. See docs/gate.md.
+	// Gate limits the number of concurrent PHP requests per session. See docs/guides/gate.md.
 	Gate Gate `key:"gate"`
 
 	// Journal configures persistence. It applies only if data is set.
@@ -101,7 +101,7 @@ type Config struct {
 	Redis Redis `key:"redis"`
 
 	// Cluster configures replication across nodes, and is enabled by setting bind. See
-	// docs/cluster.md.
+	// docs/guides/cluster.md.
 	Cluster Cluster `key:"cluster"`
 
 	// Tenants defines isolated keyspaces with their own sockets and quotas, one table per tenant.

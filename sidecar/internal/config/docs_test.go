@@ -127,7 +127,7 @@ func formatDefault(s setting) string {
 func renderExample(c comments) string {
 	var b strings.Builder
 	b.WriteString("# coatcheck configuration. All values are the defaults; uncomment a line to change it.\n" +
-		"# Generated from sidecar/internal/config/config.go. See docs/config.md for the syntax.\n")
+		"# Generated from sidecar/internal/config/config.go. See docs/reference/config.md for the syntax.\n")
 	section := ""
 	for _, s := range settings {
 		if s.section() != section {
@@ -153,7 +153,7 @@ func renderReference(c comments) string {
 	var b strings.Builder
 	b.WriteString("# Settings reference\n\n" +
 		"<!-- Generated from sidecar/internal/config/config.go by go generate. Do not edit. -->\n\n" +
-		"This page lists every daemon setting. See [Configuration](../config.md) for precedence and value\n" +
+		"This page lists every daemon setting. See [Configuration](config.md) for precedence and value\n" +
 		"syntax, and [php.ini.example](../../php.ini.example) for the settings of the PHP extension.\n\n" +
 		"## Top-level settings\n")
 	section := ""

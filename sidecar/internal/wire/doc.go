@@ -1,4 +1,4 @@
-// Package wire encodes and decodes the client protocol specified in docs/protocol.md. It operates
+// Package wire encodes and decodes the client protocol specified in docs/reference/protocol.md. It operates
 // on byte slices and performs no I/O.
 //
 // A request is decoded in two steps: [Request.Decode] reads the envelope and identifies the

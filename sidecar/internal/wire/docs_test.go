@@ -12,7 +12,7 @@ import (
 
 func readProtocolDoc(t *testing.T) string {
 	t.Helper()
-	b, err := os.ReadFile("../../../docs/protocol.md")
+	b, err := os.ReadFile("../../../docs/reference/protocol.md")
 	check.Must(t, err)
 	return string(b)
 }
@@ -60,7 +60,7 @@ func TestProtocolDoc_MatchesMethods(t *testing.T) {
 		documented[name] = true
 		m, ok := methodByName[name]
 		if !ok {
-			t.Errorf("docs/protocol.md documents the unknown method %s", name)
+			t.Errorf("docs/reference/protocol.md documents the unknown method %s", name)
 			continue
 		}
 		// Parentheses contain defaults and enum values, not parameter names.
@@ -76,12 +76,12 @@ func TestProtocolDoc_MatchesMethods(t *testing.T) {
 		slices.Sort(inDocs)
 		slices.Sort(inCode)
 		if !slices.Equal(slices.Compact(inDocs), inCode) {
-			t.Errorf("%s: docs/protocol.md lists the parameters %v, want %v", name, inDocs, inCode)
+			t.Errorf("%s: docs/reference/protocol.md lists the parameters %v, want %v", name, inDocs, inCode)
 		}
 	}
 	for name := range methodByName {
 		if !documented[name] {
-			t.Errorf("docs/protocol.md does not document the method %s", name)
+			t.Errorf("docs/reference/protocol.md does not document the method %s", name)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func TestProtocolDoc_MatchesErrorCodes(t *testing.T) {
 		inCode = append(inCode, string(c))
 	}
 	if !slices.Equal(inDocs, inCode) {
-		t.Errorf("docs/protocol.md lists the codes %v, want %v", inDocs, inCode)
+		t.Errorf("docs/reference/protocol.md lists the codes %v, want %v", inDocs, inCode)
 	}
 }
 
@@ -104,10 +104,10 @@ func TestProtocolDoc_MatchesLimits(t *testing.T) {
 	doc := readProtocolDoc(t)
 	for _, phrase := range []string{"Keys are 1 to 65,535 bytes", "`token` is 1 to 255 bytes", "(16 MiB by default", "`version` = 1"} {
 		if !strings.Contains(doc, phrase) {
-			t.Errorf("docs/protocol.md no longer contains %q; check the limit and update this test", phrase)
+			t.Errorf("docs/reference/protocol.md no longer contains %q; check the limit and update this test", phrase)
 		}
 	}
 	if MaxKey != 65_535 || maxNameLen != 255 || DefaultMaxFrame != 16<<20 || Version != 1 {
-		t.Error("a limit changed; update docs/protocol.md and this test")
+		t.Error("a limit changed; update docs/reference/protocol.md and this test")
 	}
 }

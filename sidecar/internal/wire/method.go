@@ -8,7 +8,7 @@ import "reflect"
 // change between releases.
 type Method uint8
 
-// The methods, in the order of docs/protocol.md. Unknown stands for any unrecognized name.
+// The methods, in the order of docs/reference/protocol.md. Unknown stands for any unrecognized name.
 const (
 	Unknown Method = iota
 

@@ -6,7 +6,7 @@ namespace Coatcheck\Client\Exception;
 
 /**
  * The request is valid, but the current state does not allow it. Nothing was changed. reason() is
- * one of the reasons in docs/protocol.md.
+ * one of the reasons in docs/reference/protocol.md.
  */
 final class RefusedException extends \Coatcheck\RefusedException implements RequestFailed
 {

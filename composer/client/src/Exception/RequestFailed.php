@@ -15,7 +15,7 @@ interface RequestFailed extends CoatcheckException
      */
     public function reason(): string;
 
-    /** @return array<string, mixed> the details of the error; docs/protocol.md lists the fields */
+    /** @return array<string, mixed> the details of the error; docs/reference/protocol.md lists the fields */
     public function details(): array;
 
     /**

@@ -27,7 +27,7 @@ use Coatcheck\Client\Exception\UnavailableException;
  *   can be sent twice (see Methods).
  * - Locks bound to the connection end with the PHP request, also on a persistent connection.
  *
- * docs/php.md says what it does when the daemon hangs, restarts or is missing.
+ * docs/guides/php.md says what it does when the daemon hangs, restarts or is missing.
  */
 final class StreamTransport implements Transport
 {

@@ -8,7 +8,7 @@ use Coatcheck\Client\Exception\InvalidArgumentException;
 use Coatcheck\Client\Exception\RequestFailed;
 
 /**
- * Sends requests to the daemon at one socket. docs/protocol.md has the methods and their
+ * Sends requests to the daemon at one socket. docs/reference/protocol.md has the methods and their
  * parameters.
  *
  * A transport waits for an answer up to its time limit. If the request itself asks the daemon to

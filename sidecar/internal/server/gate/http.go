@@ -13,7 +13,7 @@ import (
 // TicketHeader carries a ticket from the gate to the web server, and from PHP to the gate.
 const TicketHeader = "Coatcheck-Ticket"
 
-// ServeHTTP serves the endpoints described in docs/gate.md.
+// ServeHTTP serves the endpoints described in docs/guides/gate.md.
 //
 // Web servers call /try, which never blocks, before /wait. That lets them use a short timeout for
 // almost every request, so an unresponsive daemon delays the site only briefly.

@@ -1,4 +1,4 @@
-// Package php serves the client protocol (docs/protocol.md) on a Unix socket. It accepts
+// Package php serves the client protocol (docs/reference/protocol.md) on a Unix socket. It accepts
 // connections, asks the kernel for the client's process and user, turns requests into store
 // commands, and writes the answers. It makes no decisions about keys or locks, and its only state
 // is that of its connections.

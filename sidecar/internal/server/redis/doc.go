@@ -1,6 +1,6 @@
 // Package redis serves the Redis protocol, RESP2 and RESP3, on a listener. It accepts
 // connections, authenticates clients, turns commands into store commands, and answers as Redis
-// does. docs/redis.md lists the commands and the differences from Redis. The package's only state
+// does. docs/reference/redis.md lists the commands and the differences from Redis. The package's only state
 // is that of its connections, the passwords that it has checked, and the known scripts.
 //
 // # Model

@@ -117,9 +117,8 @@ func (t *Tenant) Allows(uid int) bool { return len(t.uids) == 0 || slices.Contai
 // TooManyRequests is returned when a request exceeds the tenant's rate limit.
 type TooManyRequests struct {
 	Setting string
-	// Limit returns the limit, or 0 if unlimited.
-	Limit int
-	Wait  time.Duration
+	Limit   int
+	Wait    time.Duration
 }
 
 func (e *TooManyRequests) Error() string {
@@ -186,7 +185,7 @@ func (q *Quota) Give(n int64) { q.used.Add(-n) }
 // Used returns the number of units in use.
 func (q *Quota) Used() int64 { return q.used.Load() }
 
-// Limit returns the limit. 0 means no limit.
+// Limit returns the limit, or 0 if unlimited.
 func (q *Quota) Limit() int64 { return q.limit }
 
 // Set is an immutable collection of tenants.

@@ -75,7 +75,7 @@ func (h *host) mustKeepLeases(strike func()) {
 func buildWithClockOffset(t *testing.T) (program string) {
 	t.Helper()
 	const reading = "wall: now.UnixMilli()"
-	file, dir := filepath.Join(harness.Root, "sidecar/internal/journal/local.go"), harness.NewDir(t)
+	file, dir := filepath.Join(harness.Root, "sidecar/internal/clock/clock.go"), harness.NewDir(t)
 	source, err := os.ReadFile(file)
 	if err != nil || strings.Count(string(source), reading) != 1 {
 		t.Fatalf("%s does not read the clock by %q any more: adapt this test", file, reading)

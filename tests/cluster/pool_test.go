@@ -46,7 +46,7 @@ func trouble(p *harness.Page) outcome {
 		return superseded
 	case has("waiting for session"):
 		return busy
-	case has("nothing was done"), has("nothing was changed"), has("nothing was sent"),
+	case has("not executed"), has("nothing was changed"), has("nothing was sent"),
 		has("is shutting down"), has("is starting"):
 		return notDone
 	case has("no such socket"), has("no daemon listens"), has("did not accept the connection"),

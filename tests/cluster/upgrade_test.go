@@ -17,6 +17,7 @@ import (
 
 // extendedMessages lists, by package, the CBOR structs that gain a field in the next version.
 var extendedMessages = map[string][]string{
+	"command": {"Header", "Result", "SessionOpen", "SessionOpenResponse", "SessionCommit"},
 	"cluster": {
 		"packetHeader", "item", "raftMessage", "logEntry", "leadershipNotice", "groupConfig",
 		"snapshotRequest", "snapshotChunk", "snapshotMetadata", "wakeRequest", "walRecord",

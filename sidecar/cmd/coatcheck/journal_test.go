@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -41,7 +42,7 @@ func TestJournal_CheckAndRepair(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, key := range []string{"a", "b", "c"} {
-		s.Apply(&store.Command{Op: store.OpSet, Now: 1, Key: []byte(key), Value: []byte("value")})
+		s.Apply(&command.Set{Header: command.Header{Now: 1, Key: []byte(key)}, Value: []byte("value")})
 	}
 	if err := j.Close(); err != nil {
 		t.Fatal(err)

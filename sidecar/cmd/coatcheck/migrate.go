@@ -13,9 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // migrationOptions holds the flags shared by import and export.
@@ -241,7 +241,7 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	if account, err := user.LookupId(name); err == nil {
 		name = account.Username // as the daemon stores it
 	}
-	namespace := store.Namespace{User: cmp.Or(e.owner, name), Prefix: prefix}
+	namespace := command.Namespace{User: cmp.Or(e.owner, name), Prefix: prefix}
 	fmt.Fprintf(cmd.OutOrStdout(), "Namespace: user %s, prefix %q\n", namespace.User, prefix)
 	existingExpiry := make(map[string]time.Time) // by session ID
 	err = destination.Each(cmd.Context(), func(s migrate.Session) error {
@@ -253,7 +253,7 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	}
 	printProgress := newProgressPrinter(cmd.ErrOrStderr())
 	copied, newer := 0, 0
-	for s := range migrate.Sessions(state, store.Space{Tenant: e.tenant, Bucket: namespace.Bucket()}) {
+	for s := range migrate.Sessions(state, command.Keyspace{Tenant: e.tenant, Bucket: namespace.Bucket()}) {
 		if existingExpiry[s.ID].After(s.Expires) {
 			newer++
 			continue

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -55,7 +55,7 @@ handle". --label matches a label set by the application, such as a user ID.`,
 // checkHandles rejects malformed handles without echoing them, because they may be session IDs.
 func checkHandles(_ *cobra.Command, args []string) error {
 	for _, arg := range args {
-		if !store.Handle(arg).Valid() {
+		if !command.Handle(arg).Valid() {
 			return errors.New(`a session handle is 16 hexadecimal digits; "coatcheck sessions handle" prints the handle of an ID`)
 		}
 	}
@@ -85,9 +85,9 @@ does not contact the daemon.`,
 				return errors.New("a session ID is 1 to 256 of the characters A-Z a-z 0-9 , -")
 			}
 			if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
-				return printJSON(cmd.OutOrStdout(), map[string]any{"handle": string(store.HandleOf(id))})
+				return printJSON(cmd.OutOrStdout(), map[string]any{"handle": string(command.HandleOf(id))})
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), store.HandleOf(id))
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), command.HandleOf(id))
 			return err
 		},
 	}

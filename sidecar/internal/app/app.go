@@ -18,6 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
@@ -40,10 +42,10 @@ type App struct {
 	started time.Time
 
 	registry  *prometheus.Registry
-	clock     *journal.BootClock
+	clock     *clock.Boot
 	local     *journal.Local   // executes commands on the store of this host
 	hosts     *hosts           // nil without a cluster
-	executor  journal.Executor // local, or that of the cluster
+	executor  command.Executor // local, or that of the cluster
 	locker    *locks.Locker
 	lockTimes *locks.Metrics
 	history   history
@@ -142,15 +144,16 @@ func background(part func(context.Context)) (stop func()) {
 }
 
 // stats returns the counts of all tenants' entries on this host, copies included.
-func (a *App) stats() store.Stats { return a.statsOf("") }
+func (a *App) stats() command.Stats { return a.statsOf("") }
 
 // statsOf returns the counts of one tenant's entries. The empty name means all tenants.
-func (a *App) statsOf(tenant string) store.Stats {
-	r, err := a.local.Do(context.Background(), &store.Command{Op: store.OpStats, Space: store.Space{Tenant: tenant}})
+func (a *App) statsOf(tenant string) command.Stats {
+	stats := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}}
+	_, err := a.local.Do(context.Background(), stats)
 	if err != nil {
 		a.log.Warn("could not count the stored entries", "error", err)
 	}
-	return r.Stats
+	return stats.Response
 }
 
 // evictions are the values of memory.eviction.
@@ -164,7 +167,7 @@ func (a *App) startStore() error {
 		Total: int64(a.cfg.Memory.Limit), Tenant: int64(a.cfg.Memory.TenantLimit), Tenants: a.memoryLimits(),
 		Eviction: evictions[a.cfg.Memory.Eviction],
 	})
-	a.clock = journal.NewBootClock(time.Now())
+	a.clock = clock.NewBoot(time.Now())
 	// Registered first so that it closes last: the sockets and the cluster write to the journal.
 	a.onStop("journal", a.closeJournal)
 	if !a.cfg.Cluster.Bind.IsZero() {
@@ -196,12 +199,12 @@ func (a *App) startStore() error {
 }
 
 // needed reports whether a lock that an earlier daemon granted is still needed, if that is known.
-func (a *App) needed(tenant string, h *store.Hold) (needed, known bool) {
+func (a *App) needed(tenant string, h *command.Hold) (needed, known bool) {
 	f := a.clients[tenant]
 	if f == nil {
 		return false, false
 	}
-	return f.Present(h.Who.Presence)
+	return f.Present(h.Client.LivenessID)
 }
 
 // openPresence opens the file by which the clients of a tenant show that they still need their
@@ -324,7 +327,7 @@ func (a *App) housekeep(ctx context.Context) {
 			if a.journal != nil {
 				a.journal.Tick()
 			}
-			if _, err := journal.Sweep(ctx, a.executor, sweepLimit); err != nil {
+			if _, err := command.SweepAll(ctx, a.executor, sweepLimit); err != nil {
 				a.log.Warn("could not remove expired entries, trying again", "error", err)
 			}
 			a.sample(time.Now())
@@ -431,7 +434,7 @@ func (a *App) roomFor(tenant string) error {
 	switch {
 	case s.Limit == 0 || used+sessionSize <= s.Limit:
 		return nil
-	case s.Own:
+	case s.PerTenant:
 		return errors.New("its memory is full, and its new sessions are refused (memory_limit)")
 	}
 	return errMemoryFull

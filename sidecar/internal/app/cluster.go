@@ -14,6 +14,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -98,7 +99,7 @@ func (a *App) joinPeers(state *store.Store) error {
 	})
 	h.executor = cluster.NewExecutor(cluster.Routing{
 		Engine: h.engine, Call: h.peers.Call, Reservation: a.answersTo,
-		Wake: func(space store.Space, session bool, key string) { a.locker.Wake(space, session, key) },
+		Wake: func(space command.Keyspace, session bool, key string) { a.locker.Wake(space, session, key) },
 	})
 	a.hosts = h
 	return nil

@@ -15,8 +15,8 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -277,7 +277,7 @@ func TestAUserIsLoggedOutOnAllHosts(t *testing.T) {
 	holder := dial(t, o.cfgs[2])
 	for i := range n / 2 {
 		id := fmt.Sprint("login", i)
-		handle := string(store.HandleOf(id))
+		handle := string(command.HandleOf(id))
 		ask(t, holder, "session.open", "id", id, "token", "t")
 		if ask(t, c, "session.force_release", "handle", handle) != true {
 			t.Errorf("session %s was not released by its handle", id)

@@ -12,23 +12,23 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
 // overview returns what the status page shows. Counts and locks are those of this host, copies of
 // other hosts' data included.
 func (a *App) overview(ctx context.Context) (admin.Overview, error) {
-	all, err := a.local.Do(ctx, &store.Command{Op: store.OpStats})
-	if err != nil {
+	all := &command.GetStats{}
+	if _, err := a.local.Do(ctx, all); err != nil {
 		return admin.Overview{}, err
 	}
 	host, _ := os.Hostname()
 	o := admin.Overview{
 		Host: host, Version: a.version, UptimeMS: time.Since(a.started).Milliseconds(),
-		Sessions: all.Stats.Sessions, LocksHeld: all.Stats.Locks, Waiting: a.locker.Waiting(),
-		Memory: all.Stats.Bytes, MemoryLimit: all.Stats.Limit,
+		Sessions: all.Response.Sessions, LocksHeld: all.Response.Locks, Waiting: a.locker.Waiting(),
+		Memory: all.Response.Bytes, MemoryLimit: all.Response.Limit,
 		Problems: []string{}, Locks: []admin.Lock{}, Members: a.hostRows(), History: a.history.samples(), Pool: a.workers(ctx),
 	}
 	if err := a.addLocks(ctx, &o); err != nil {
@@ -56,9 +56,9 @@ func (a *App) overviewJSON(ctx context.Context) ([]byte, error) {
 
 // addLocks adds the locks for which most requests wait, and those that are held longest.
 func (a *App) addLocks(ctx context.Context, o *admin.Overview) error {
-	add := func(cmd store.Command, wanted func(l *store.LockInfo, waiting int) bool) error {
-		r, err := a.local.Do(ctx, &cmd)
-		for _, l := range r.Locks {
+	add := func(cmd command.Returning[command.LocksResponse], wanted func(l *command.LockInfo, waiting int) bool) error {
+		r, err := a.local.Do(ctx, cmd)
+		for _, l := range cmd.TypedResponse().Locks {
 			if waiters, n := a.locker.Queue(&l, admin.MaxWaiters); wanted(&l, n) {
 				o.AddLock(l, waiters, n, r.Now)
 			}
@@ -66,12 +66,12 @@ func (a *App) addLocks(ctx context.Context, o *admin.Overview) error {
 		return err
 	}
 	for _, c := range a.locker.Contended(admin.MaxLocks) {
-		err := add(c.Lookup(), func(l *store.LockInfo, n int) bool { return n > 0 && l.Space == c.Space })
+		err := add(c.Lookup(), func(l *command.LockInfo, n int) bool { return n > 0 && l.Keyspace == c.Keyspace })
 		if err != nil {
 			return err
 		}
 	}
-	err := add(store.Command{Op: store.OpListOldest, Limit: admin.MaxLocks}, func(_ *store.LockInfo, n int) bool { return n == 0 })
+	err := add(&command.ListOldestLocks{Limit: admin.MaxLocks}, func(_ *command.LockInfo, n int) bool { return n == 0 })
 	o.SortLocks()
 	return err
 }
@@ -81,30 +81,30 @@ const maxBuckets = 8
 
 // memoryOf returns the memory that a tenant uses, its largest buckets first.
 func (a *App) memoryOf(ctx context.Context, t *tenant.Tenant) (admin.Tenant, error) {
-	space := store.Space{Tenant: t.Name}
-	stats, err := a.local.Do(ctx, &store.Command{Op: store.OpStats, Space: space})
-	if err != nil {
+	space := command.Keyspace{Tenant: t.Name}
+	stats := &command.GetStats{Header: command.Header{Keyspace: space}}
+	if _, err := a.local.Do(ctx, stats); err != nil {
 		return admin.Tenant{}, err
 	}
-	buckets, err := a.local.Do(ctx, &store.Command{Op: store.OpListSpaces, Space: space, Limit: 1 << 20})
-	if err != nil {
+	buckets := &command.ListKeyspaces{Header: command.Header{Keyspace: space}, Limit: 1 << 20}
+	if _, err := a.local.Do(ctx, buckets); err != nil {
 		return admin.Tenant{}, err
 	}
-	s := stats.Stats
+	s := stats.Response
 	row := admin.Tenant{Name: t.Name, Memory: s.Bytes, Limit: s.Limit, Usage: []admin.Usage{
 		{Name: "Sessions and locks", Entries: s.Sessions + s.Locks, Bytes: s.Bytes - s.ValueBytes},
 	}}
-	slices.SortFunc(buckets.Spaces, func(a, b store.SpaceInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	slices.SortFunc(buckets.Response.Keyspaces, func(a, b command.KeyspaceInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	rest := admin.Usage{Name: "Other buckets"}
-	for i, b := range buckets.Spaces {
+	for i, b := range buckets.Response.Keyspaces {
 		switch {
 		case i >= maxBuckets:
 			rest.Entries += b.Values
 			rest.Bytes += b.Bytes
-		case b.Space.Bucket == "":
+		case b.Keyspace.Bucket == "":
 			row.Usage = append(row.Usage, admin.Usage{Name: "Values", Entries: b.Values, Bytes: b.Bytes})
 		default:
-			row.Usage = append(row.Usage, admin.Usage{Name: "Bucket " + b.Space.Bucket, Entries: b.Values, Bytes: b.Bytes})
+			row.Usage = append(row.Usage, admin.Usage{Name: "Bucket " + b.Keyspace.Bucket, Entries: b.Values, Bytes: b.Bytes})
 		}
 	}
 	if rest.Entries > 0 {

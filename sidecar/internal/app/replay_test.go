@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // The admin server starts before the replay, and sends its commands through the locker.
@@ -14,7 +14,7 @@ func TestReplay_RejectsCommandsUntilComplete(t *testing.T) {
 	client := a.locker.NewClient()
 	for replayed, want := range map[bool]error{false: php.ErrStarting, true: nil} {
 		a.loaded.Store(replayed)
-		_, err := client.Do(t.Context(), &store.Command{Op: store.OpLockForce, Key: []byte("k")})
+		_, err := client.Do(t.Context(), &command.LockForceRelease{Header: command.Header{Key: []byte("k")}})
 		if !errors.Is(err, want) {
 			t.Errorf("replayed = %v: got %v, want %v", replayed, err, want)
 		}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -81,16 +81,17 @@ func (a *App) clusterIfAny() wire.Pairs {
 // count returns the counts of a tenant's entries on this host, copies included. The empty name
 // means all tenants.
 func (a *App) count(ctx context.Context, tenant string, connections, waiters int) (wire.Pairs, error) {
-	r, err := a.local.Do(ctx, &store.Command{Op: store.OpStats, Space: store.Space{Tenant: tenant}})
+	stats := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}}
+	_, err := a.local.Do(ctx, stats)
 	return wire.Pairs{
 		{Key: "connections", Value: connections},
-		{Key: "sessions", Value: r.Stats.Sessions},
-		{Key: "locks", Value: r.Stats.Locks},
+		{Key: "sessions", Value: stats.Response.Sessions},
+		{Key: "locks", Value: stats.Response.Locks},
 		{Key: "waiters", Value: waiters},
-		{Key: "values", Value: r.Stats.Values},
-		{Key: "memory", Value: r.Stats.Bytes},
-		{Key: "memory_limit", Value: r.Stats.Limit},
-		{Key: "evicted", Value: r.Stats.Evicted},
+		{Key: "values", Value: stats.Response.Values},
+		{Key: "memory", Value: stats.Response.Bytes},
+		{Key: "memory_limit", Value: stats.Response.Limit},
+		{Key: "evicted", Value: stats.Response.Evicted},
 	}, err
 }
 

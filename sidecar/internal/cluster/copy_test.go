@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -40,10 +41,10 @@ func (w *world) mustBeEqual() {
 }
 
 // setnx returns a command that sets a new key to size bytes that can't be compressed.
-func setnx(key []byte, size int) store.Command {
+func setnx(key []byte, size int) *command.Set {
 	value := make([]byte, size)
 	rand.NewChaCha8([32]byte{}).Read(value)
-	return store.Command{Op: store.OpSet, Space: simSpace, Key: key, Value: value, If: store.IfAbsent}
+	return &command.Set{Header: command.ForKey(simSpace, key), Value: value, If: command.IfAbsent}
 }
 
 // TestACopyConfirmsNoChangeThatItReplaces: a leader is cut off while a change waits for a majority.
@@ -54,7 +55,7 @@ func TestACopyConfirmsNoChangeThatItReplaces(t *testing.T) {
 	old, others := w.leaderOf(0)
 	keys := keysOf(0, 2)
 	w.isolate(old.index)
-	_, waits, _ := old.engine.decide(new(setnx(keys[0], 1)), old.id)
+	_, waits, _ := old.engine.decide(setnx(keys[0], 1), old.id)
 	w.do(others[0], setnx(keys[1], 1))
 	for _, h := range others {
 		h.engine.groups[0].log.compact(0)
@@ -76,12 +77,12 @@ func TestASpoiledReplicaLeavesTheLeadToAnother(t *testing.T) {
 	w.isolate(others[1].index)
 	w.do(leader, setnx(keys[0], 1))
 	leader.kill()
-	others[0].store.Apply(new(setnx(keys[1], 1))) // as a command from its time as the leader
+	others[0].store.Apply(setnx(keys[1], 1)) // as a command from its time as the leader
 	w.pass(100)
 	clear(w.cut)
 	w.pass(10_000)
 	for i, key := range keys {
-		if found := !w.do(others[1], setnx(key, 1)).Done; found != (i == 0) {
+		if found := !w.do(others[1], setnx(key, 1)).Applied; found != (i == 0) {
 			t.Errorf("key %d is there: %v", i, found)
 		}
 	}
@@ -114,7 +115,7 @@ func TestOldEntriesDoNotUndoACopy(t *testing.T) {
 	w.do(h, setnx(key, 1))
 	w.pass(50)
 	h.kill()
-	w.do(leader, store.Command{Op: store.OpDel, Space: simSpace, Key: key})
+	w.do(leader, &command.Delete{Header: command.ForKey(simSpace, key)})
 	w.pass(200) // the packets for the host are lost
 	leader.engine.groups[0].log.compact(0)
 	h.start()
@@ -125,7 +126,7 @@ func TestOldEntriesDoNotUndoACopy(t *testing.T) {
 	for g.pull != nil {
 		w.pass(1)
 	}
-	if h.store.Apply(&store.Command{Op: store.OpGet, Space: simSpace, Key: key}).Found {
+	if h.store.Apply(&command.Get{Header: command.ForKey(simSpace, key)}).Found {
 		t.Error("the deleted key is back")
 	}
 	w.mustBeEqual()
@@ -176,10 +177,10 @@ func TestABrokenReplicaHealsAlone(t *testing.T) {
 				w.do(h, setnx(key, 100))
 			}
 			breaks(h)
-			h.ask(new(setnx(keys[3], 1)), func(store.Result, error) {})
+			h.ask(setnx(keys[3], 1), func(command.Result, error) {})
 			w.pass(100)
 			w.mustBeEqual()
-			if w.do(others[0], setnx(keys[0], 1)).Done {
+			if w.do(others[0], setnx(keys[0], 1)).Applied {
 				t.Error("a key is lost")
 			}
 			if n := strings.Count(w.log.String(), `broken and will be copied from another host" group=0`); n != 1 {
@@ -204,7 +205,7 @@ func TestAFullCacheEvictsTheSameEverywhere(t *testing.T) {
 			w.settle()
 			refused, most := 0, int64(0)
 			for n := range 5000 {
-				if !w.do(w.any(), setnx(fmt.Append(nil, n), 1000)).Done {
+				if !w.do(w.any(), setnx(fmt.Append(nil, n), 1000)).Applied {
 					refused++
 				}
 				most = max(most, w.any().store.Size())
@@ -226,7 +227,7 @@ func TestASnapshotKnowsOfChangesThatTheCoreDrops(t *testing.T) {
 	leader, others := w.leaderOf(0)
 	e := leader.engine
 	e.groups[0].node.TransferLeader(others[0].engine.groups[0].id)
-	leader.store.Apply(new(setnx(keysOf(0, 1)[0], 1)))
+	leader.store.Apply(setnx(keysOf(0, 1)[0], 1))
 	if ahead := e.reach(0, e.groups[0].id); ahead != spoiled {
 		t.Errorf("the copy counts as complete at %v", ahead)
 	}

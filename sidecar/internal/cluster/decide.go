@@ -9,13 +9,12 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 var (
-	errNotLeader = fmt.Errorf("this host does not lead the key's group: %w", journal.ErrNotDecided)
-	errNoLease   = fmt.Errorf("a majority of the group's hosts is silent: %w", journal.ErrNotDecided)
+	errNotLeader = fmt.Errorf("this host does not lead the key's group: %w", command.ErrUnavailable)
+	errNoLease   = fmt.Errorf("a majority of the group's hosts is silent: %w", command.ErrUnavailable)
 	errDeposed   = errors.New("another host leads the key's group now")
 	errSilent    = errors.New("no majority of the group's hosts has confirmed it")
 )
@@ -24,9 +23,9 @@ var (
 const mostBacklog = 20_000
 
 // confirm returns when a majority has everything that an answer depends on. t may be nil. It
-// returns an error that wraps journal.ErrNotDecided if nothing was done, and one that wraps
-// journal.ErrUnreachable if the change may have been made.
-func (e *Engine) confirm(ctx context.Context, c *store.Command, r *store.Result, t *ticket) (err error) {
+// returns an error that wraps command.ErrUnavailable if nothing was done, and one that wraps
+// command.ErrOutcomeUnknown if the change may have been made.
+func (e *Engine) confirm(ctx context.Context, c command.Command, r command.Result, t *ticket) (err error) {
 	if t == nil {
 		return nil
 	}
@@ -42,24 +41,24 @@ func (e *Engine) confirm(ctx context.Context, c *store.Command, r *store.Result,
 }
 
 // outcome returns the error for an answer that could not be confirmed.
-func outcome(c *store.Command, r *store.Result, err error) error {
+func outcome(c command.Command, r command.Result, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case r.Changed && c.Op.Changes():
-		return fmt.Errorf("%w: %w", journal.ErrUnreachable, err)
+	case r.Changed && c.Op().Properties().Mutates:
+		return fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
 	}
-	return fmt.Errorf("%w: %w", journal.ErrNotDecided, err)
+	return fmt.Errorf("%w: %w", command.ErrUnavailable, err)
 }
 
 // decide applies a command for a client of a host. It returns the ticket that its answer must wait
 // for; nil: none.
-func (e *Engine) decide(c *store.Command, asker uint64) (r store.Result, t *ticket, err error) {
+func (e *Engine) decide(c command.Command, asker uint64) (r command.Result, t *ticket, err error) {
 	var one [1]*group
 	groups := e.groupsOf(c, one[:0])
 	leads := make([]*lead, 0, 1)
 	now := e.cfg.Clock()
-	c.Now = 0
+	c.Head().Now = 0
 	for i, g := range groups {
 		l, err := g.enter(now)
 		if err != nil {
@@ -67,22 +66,23 @@ func (e *Engine) decide(c *store.Command, asker uint64) (r store.Result, t *tick
 			return r, nil, err
 		}
 		leads = append(leads, l)
-		c.Now = max(c.Now, g.clock.now(now))
+		c.Head().Now = max(c.Head().Now, g.clock.now(now))
 		g.asker.Store(asker)
 	}
 	defer leave(groups)
 	e.stall()
+	properties := command.PropertiesOf(c)
 	switch {
-	case !whole(c):
+	case !properties.Atomic:
 		r = e.cfg.Store.ApplyWithClock(c, e.shardClock)
 	case len(groups) > 1:
-		return r, nil, journal.ErrSeveralOwners
+		return r, nil, command.ErrCrossGroup
 	default:
-		c.Yield = nil // the group is blocked meanwhile
+		c.Head().Yield = nil // the group is blocked meanwhile
 		groups[0].pending.step(func() { r = e.cfg.Store.ApplyWithClock(c, e.shardClock) })
 	}
 	e.stall()
-	async := r.Changed && isCasual(c) && groups[0].backlog() < mostBacklog
+	async := r.Changed && properties.Ack == command.AckLeader && groups[0].backlog() < mostBacklog
 	if !async && !e.cfg.faults.noWait {
 		t = e.await(c, r.Changed, groups, leads)
 	}
@@ -99,31 +99,13 @@ func (e *Engine) stall() {
 	}
 }
 
-// whole reports whether a command on several keys must be done completely or not at all. Its
-// records go into one entry of the log.
-func whole(c *store.Command) bool {
-	return c.Op == store.OpRename || c.Op == store.OpBatch && (c.OneStep || c.If == store.IfAbsent)
-}
-
-// isCasual reports whether a command is a plain write of a cache value. Its answer does not wait
-// for a majority.
-func isCasual(c *store.Command) bool {
-	switch c.Op {
-	case store.OpSet, store.OpAppend, store.OpIncr, store.OpIncrFloat, store.OpHashSet, store.OpHashIncr:
-		return c.If == store.Always
-	case store.OpExpire: // a time that is over removes the value
-		return c.If == store.Always && c.Expiry == store.AnyExpiry && c.TTL > 0
-	}
-	return false
-}
-
 // groupsOf appends the groups of a command's keys.
-func (e *Engine) groupsOf(c *store.Command, all []*group) []*group {
-	if c.SingleKey() {
-		return append(all, &e.groups[groupOf(store.ShardOfKey(c.Key))])
+func (e *Engine) groupsOf(c command.Command, all []*group) []*group {
+	if c.Op().SingleKey() {
+		return append(all, &e.groups[groupOf(command.ShardOfKey(c.Head().Key))])
 	}
 	last := -1
-	for shard := range c.Shards().All() {
+	for shard := range command.ShardsOf(c).All() {
 		if n := groupOf(shard); n != last {
 			all, last = append(all, &e.groups[n]), n
 		}
@@ -158,13 +140,13 @@ func (g *group) backlog() uint64 { return g.pending.count.Load() - g.waiting.saf
 // await returns the ticket that the answer to an applied command must wait for; nil: none. For a
 // change, a committed entry proves that this host was the leader. An answer that only reads needs
 // the lease as proof.
-func (e *Engine) await(c *store.Command, changed bool, groups []*group, leads []*lead) *ticket {
+func (e *Engine) await(c command.Command, changed bool, groups []*group, leads []*lead) *ticket {
 	now := e.cfg.Clock()
 	var t *ticket
 	for i, g := range groups {
 		w := wait{last: g.pending.count.Load(), since: now}
-		if c.SingleKey() {
-			w.last = g.pending.last[store.ShardOfKey(c.Key)%shardsPerGroup].Load()
+		if c.Op().SingleKey() {
+			w.last = g.pending.last[command.ShardOfKey(c.Head().Key)%shardsPerGroup].Load()
 		}
 		l := leads[i]
 		if !changed && (l.moved.Load() || now >= l.until.Load()) {

@@ -44,7 +44,7 @@
 //
 //   - Acknowledged changes are kept as long as a majority of the group's voters keeps its data.
 //   - One leader at a time decides commands. An answer never shows a change that can still be lost.
-//   - An error that wraps journal.ErrNotDecided means that nothing was done.
+//   - An error that wraps command.ErrUnavailable means that nothing was done.
 //
 // # Does not guarantee
 //

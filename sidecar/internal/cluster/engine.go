@@ -12,14 +12,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 const (
 	// Groups is the number of groups. At most so many hosts can share the work.
 	Groups         = 32
-	shardsPerGroup = store.Shards / Groups
+	shardsPerGroup = command.Shards / Groups
 
 	// Tick is the interval at which Engine.Tick must be called.
 	Tick = 100 * time.Millisecond
@@ -45,9 +46,9 @@ const (
 type Config struct {
 	ID     uint64 // of this host; the last byte is ignored
 	Store  *store.Store
-	Disk   Disk          // nil: memory only
-	Clock  journal.Clock // ms
-	Expect int           // number of hosts that must have met before they form a cluster
+	Disk   Disk       // nil: memory only
+	Clock  clock.Func // ms
+	Expect int        // number of hosts that must have met before they form a cluster
 
 	// Doubtful says that the disk may lack the last acknowledged changes, because the machine lost
 	// its power.
@@ -88,7 +89,7 @@ type Engine struct {
 	routes  [Groups]atomic.Pointer[route]
 	silent  atomic.Pointer[silence]
 
-	shardClock store.ShardClock // the clock of each shard's group
+	shardClock command.ShardClock // the clock of each shard's group
 
 	inbox struct {
 		sync.Mutex

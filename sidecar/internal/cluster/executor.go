@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -28,7 +27,7 @@ type Routing struct {
 
 	// Wake is called when another host's command released or changed a lock or key that clients may
 	// wait for here. An empty key means all keys of the space. Wake must not block.
-	Wake func(space store.Space, session bool, key string)
+	Wake func(space command.Keyspace, session bool, key string)
 
 	// Reservation returns an empty reservation of memory for an answer to a client of a tenant.
 	Reservation func(tenant string) tenant.Reservation
@@ -46,7 +45,7 @@ type Routing struct {
 // # Does not guarantee
 //
 // That a command on keys of several groups is one step, or that a list shows one moment. A command
-// that must be one step is refused with [journal.ErrSeveralOwners] if its keys are in several
+// that must be one step is refused with [command.ErrCrossGroup] if its keys are in several
 // groups.
 type Executor struct {
 	Routing
@@ -57,7 +56,7 @@ type Executor struct {
 	passed atomic.Uint64 // number of questions sent through another host
 }
 
-var _ journal.Executor = (*Executor)(nil)
+var _ command.Executor = (*Executor)(nil)
 
 // NewExecutor returns an Executor for an Engine.
 func NewExecutor(r Routing) *Executor {
@@ -82,25 +81,27 @@ func (a *Executor) Serve(ctx context.Context, from uint64, question []byte, repl
 	}
 }
 
-// Do sends the command to its leader and sets the command's time to that of the decision. It
-// returns an error that wraps journal.ErrNotDecided, journal.ErrUnreachable or
-// journal.ErrSeveralOwners.
-func (a *Executor) Do(ctx context.Context, c *store.Command) (store.Result, error) {
-	switch c.Op {
-	case store.OpSweep:
+// Do implements command.Executor. It routes the command according to the operation table.
+func (a *Executor) Do(ctx context.Context, c command.Command) (command.Result, error) {
+	properties := command.PropertiesOf(c)
+	switch c := c.(type) {
+	case *command.Sweep:
 		return a.engine.sweep(c)
-	case store.OpBatch:
-		if !whole(c) {
+	case *command.Scan:
+		return a.scan(ctx, c)
+	case *command.Batch:
+		if !properties.Atomic {
 			return a.batch(ctx, c)
 		}
-	case store.OpScan:
-		return a.scan(ctx, c)
-	case store.OpFlush, store.OpFlushTenant, store.OpRandomKey, store.OpListLocks, store.OpListHeld,
-		store.OpListSession, store.OpEndSessions, store.OpUnlockSession, store.OpListSpaces, store.OpSize, store.OpStats:
-		return a.gather(ctx, c)
 	}
-	if whole(c) && len(a.engine.groupsOf(c, nil)) > 1 {
-		return store.Result{}, journal.ErrSeveralOwners
+	switch properties.Routing {
+	case command.Broadcast:
+		return a.gather(ctx, c, command.ShardsOf(c))
+	case command.Local:
+		return command.Result{}, fmt.Errorf("%v must be executed in the local store", c.Op())
+	}
+	if properties.Atomic && len(a.engine.groupsOf(c, nil)) > 1 {
+		return command.Result{}, command.ErrCrossGroup
 	}
 	return a.askLeader(ctx, c)
 }
@@ -108,11 +109,12 @@ func (a *Executor) Do(ctx context.Context, c *store.Command) (store.Result, erro
 // sweep removes expired entries from one shard if this node is its leader and holds the lease.
 // Followers learn of the removals from the log. No response depends on a sweep, so it does not wait
 // for a quorum.
-func (e *Engine) sweep(c *store.Command) (store.Result, error) {
-	g := &e.groups[groupOf(int(c.Cursor%store.Shards))]
+func (e *Engine) sweep(c *command.Sweep) (command.Result, error) {
+	command.ResetResponse(c)
+	g := &e.groups[groupOf(c.Shard)]
 	r, _, err := e.decide(c, g.asker.Load()) // does not change which follower is served first
-	if errors.Is(err, journal.ErrNotDecided) {
-		return store.Result{}, nil
+	if errors.Is(err, command.ErrUnavailable) {
+		return command.Result{}, nil
 	}
 	return r, err
 }

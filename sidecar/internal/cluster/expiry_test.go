@@ -7,7 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -33,7 +34,7 @@ func (w *world) repeat(interval time.Duration, stopped *bool, f func()) {
 // sweep sweeps all shards as the daemon does.
 func (h *simHost) sweep() {
 	executor := NewExecutor(Routing{Engine: h.engine})
-	if _, err := journal.Sweep(h.w.t.Context(), executor, 1000); err != nil {
+	if _, err := command.SweepAll(h.w.t.Context(), executor, 1000); err != nil {
 		h.w.t.Fatalf("node %d: sweep: %v", h.index, err)
 	}
 }
@@ -42,11 +43,12 @@ func (h *simHost) sweep() {
 // and reads the store by its local clock for the status page.
 func (h *simHost) runHousekeeping() {
 	h.w.sweep(h)
-	ops := []store.Op{store.OpListOldest, store.OpListHeld, store.OpListSpaces, store.OpStats}
+	ops := []command.Op{command.OpListOldestLocks, command.OpListHeldLocks, command.OpListKeyspaces}
 	for _, op := range ops {
-		if h.store.Apply(&store.Command{Op: op, Now: h.clock(), Limit: 1000}).Stats.Evicted > 0 {
-			h.w.struck[eventEviction]++
-		}
+		h.store.Apply(commandtest.New(op, commandtest.Args{"Now": h.clock(), "Limit": 1000}))
+	}
+	if commandtest.Run(h.store.Apply, &command.GetStats{Header: command.Header{Now: h.clock()}}).Response.Evicted > 0 {
+		h.w.struck[eventEviction]++
 	}
 }
 
@@ -101,9 +103,9 @@ func (w *world) checkReclamation() (violations []string) {
 		violations = append(violations, diff)
 	}
 	for _, h := range running {
-		for shard := range store.Shards {
-			c := store.Command{Op: store.OpSweep, Now: h.clock(), Cursor: uint64(shard), Limit: 1}
-			if h.engine.groups[groupOf(shard)].hasPart() && h.store.Apply(&c).N > 0 {
+		for shard := range command.Shards {
+			c := &command.Sweep{Header: command.Header{Now: h.clock()}, Shard: shard, Limit: 1}
+			if h.engine.groups[groupOf(shard)].hasPart() && commandtest.Run(h.store.Apply, c).Response.Count > 0 {
 				violations = append(violations,
 					fmt.Sprintf("node %d retains expired entries in shard %d", h.index, shard))
 			}
@@ -115,38 +117,35 @@ func (w *world) checkReclamation() (violations []string) {
 // renewable is a kind of entry that a client creates once and then keeps alive.
 type renewable struct {
 	name                string
-	create, renew, read store.Command
+	create, renew, read command.Command
 }
 
 var renewableKinds = []renewable{
 	{
 		name:   "setnx",
-		create: store.Command{Op: store.OpSet, If: store.IfAbsent},
-		renew:  store.Command{Op: store.OpExpire, If: store.IfEqual, Match: []byte("owner")},
-		read:   store.Command{Op: store.OpGet},
+		create: &command.Set{If: command.IfAbsent},
+		renew:  &command.Expire{If: command.IfEqual, Expected: []byte("owner")},
+		read:   &command.Get{},
 	},
 	{
 		name:   "lock",
-		create: store.Command{Op: store.OpLockAcquire, Token: []byte("owner")},
-		renew:  store.Command{Op: store.OpLockRenew, Token: []byte("owner")},
-		read:   store.Command{Op: store.OpLockInfo},
+		create: &command.LockAcquire{Claim: command.Claim{Token: []byte("owner")}},
+		renew:  &command.LockRenew{Token: []byte("owner")},
+		read:   &command.LockInspect{},
 	},
 	{
 		name:   "session",
-		create: store.Command{Op: store.OpSessionCommit},
-		renew:  store.Command{Op: store.OpSessionCommit, Touch: true},
-		read:   store.Command{Op: store.OpSessionExists},
+		create: &command.SessionCommit{},
+		renew:  &command.SessionCommit{Touch: true},
+		read:   &command.SessionExists{},
 	},
 }
 
 // forKey completes a command of a renewable. The entry lives for simLease.
-func forKey(c store.Command, key []byte) store.Command {
-	c.Space = simSpace
-	c.Key = key
-	c.Value = []byte("owner")
-	c.TTL = simLease
-	c.Lease = simLease
-	return c
+func forKey(c command.Command, key []byte) command.Command {
+	return commandtest.Set(command.Clone(c), commandtest.Args{
+		"Keyspace": simSpace, "Key": key, "Value": "owner", "TTLMillis": simLease, "Lease": simLease * time.Millisecond,
+	})
 }
 
 // renewalWorkload verifies that no entry disappears before its acknowledged deadline.
@@ -167,12 +166,12 @@ func (l *renewalWorkload) create(kind renewable) {
 	key := fmt.Append(nil, kind.name, l.created)
 	var deadline int64 // acknowledged, ms
 	gone := false
-	send := func(c store.Command) {
+	send := func(c command.Command) {
 		sent, promised := w.now, deadline
-		w.any().ask(new(forKey(c, key)), func(r store.Result, err error) {
+		w.any().ask(forKey(c, key), func(r command.Result, err error) {
 			switch {
 			case err != nil || gone:
-			case r.Done:
+			case r.Applied:
 				w.struck[eventRenewal]++
 				// The margin allows for the slewing of the group's clock.
 				deadline = max(deadline, sent+simLease-simLease/20)
@@ -200,14 +199,14 @@ func (h *simHost) sweepWithoutLog() {
 	e := h.engine
 	h.store.OnCopy(nil, e.mayEvict)
 	defer h.store.OnCopy(e.record, e.mayEvict)
-	for shard := range store.Shards {
+	for shard := range command.Shards {
 		g := &e.groups[groupOf(shard)]
 		now := g.clock.now(h.clock())
 		if g.lead.Load() == nil {
 			now -= time.Minute.Milliseconds()
 		}
-		c := store.Command{Op: store.OpSweep, Now: now, Cursor: uint64(shard), Limit: 1000}
-		h.store.Apply(&c)
+		c := &command.Sweep{Header: command.Header{Now: now}, Shard: shard, Limit: 1000}
+		h.store.Apply(c)
 	}
 }
 
@@ -260,7 +259,7 @@ func TestExpiry_SeenByReadSurvivesFailover(t *testing.T) {
 			h.start()
 		}
 		w.pass(5000)
-		if w.do(others[0], forKey(kind.renew, key)).Done {
+		if w.do(others[0], forKey(kind.renew, key)).Applied {
 			t.Errorf("%s was renewed after a client saw it expire", kind.name)
 		}
 	}
@@ -291,7 +290,7 @@ func TestExpiry_DataWithoutReplicaIsCleared(t *testing.T) {
 	h.kill()
 	standalone.OnChange(h.disk.Take)
 	for group := range Groups {
-		standalone.Apply(new(setnx(keysOf(group, 1)[0], 1)))
+		standalone.Apply(setnx(keysOf(group, 1)[0], 1))
 	}
 	h.start()
 	w.pass(30_000)
@@ -311,18 +310,20 @@ func TestExpiry_CommandAcrossGroupsUsesEachGroupsClock(t *testing.T) {
 	for _, kind := range renewableKinds {
 		w.do(h, forKey(kind.create, key))
 	}
-	ops := []store.Op{store.OpScan, store.OpListLocks, store.OpListSession, store.OpRandomKey}
+	ops := []command.Op{command.OpScan, command.OpListLocks, command.OpListSessions, command.OpRandomKey}
 	for _, op := range ops {
-		r := w.do(h, store.Command{Op: op, Space: simSpace, Limit: 10})
-		if len(r.Keys)+len(r.Locks)+len(r.Sessions) != 1 {
+		c := commandtest.New(op, commandtest.Args{"Keyspace": simSpace, "Limit": 10})
+		w.do(h, c)
+		if commandtest.Listed(c) != 1 {
 			t.Errorf("operation %d misses a live entry", op)
 		}
 	}
 	for _, kind := range renewableKinds {
 		// The write makes the store estimate the response first, which also reads the key.
-		batch := []store.Command{setnx(otherKey, 1), forKey(kind.read, key)}
-		c := store.Command{Op: store.OpBatch, Space: simSpace, Batch: batch}
-		if !w.do(h, c).Batch[1].Found {
+		batch := []command.Command{setnx(otherKey, 1), forKey(kind.read, key)}
+		c := &command.Batch{Header: command.Header{Keyspace: simSpace}, Commands: batch}
+		w.do(h, c)
+		if !c.Response.Results[1].Found {
 			t.Errorf("a batch expired a live %s", kind.name)
 		}
 	}
@@ -339,7 +340,7 @@ func TestExpiry_DelayedRenewalDoesNotShortenLease(t *testing.T) {
 			w.pass(simLease * 2 / 3)
 			w.do(h, forKey(kind.renew, key))
 		}
-		if _, _, err := h.engine.decide(new(forKey(kind.renew, key)), h.id); err != nil {
+		if _, _, err := h.engine.decide(forKey(kind.renew, key), h.id); err != nil {
 			t.Fatal(err)
 		}
 		w.pass(simLease * 2 / 3)

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -15,8 +15,8 @@ func FuzzReceive(f *testing.F) {
 	w := newWorld(f, 1, 3)
 	w.settle()
 	for _, h := range w.hosts {
-		h.ask(&store.Command{Op: store.OpSet, Key: []byte("k"), Value: []byte("v"), If: store.IfAbsent},
-			func(store.Result, error) {})
+		h.ask(&command.Set{Header: command.Header{Key: []byte("k")}, Value: []byte("v"), If: command.IfAbsent},
+			func(command.Result, error) {})
 	}
 	to, from := w.hosts[0], w.hosts[1]
 	seeds := 0
@@ -35,19 +35,22 @@ func FuzzServe(f *testing.F) {
 	w := newWorld(f, 1, 3)
 	w.settle()
 	a := NewExecutor(Routing{
-		Engine: w.hosts[0].engine, Wake: func(store.Space, bool, string) {},
-		Call:        func(context.Context, uint64, []byte) ([]byte, error) { return nil, journal.ErrNotDecided },
+		Engine: w.hosts[0].engine, Wake: func(command.Keyspace, bool, string) {},
+		Call:        func(context.Context, uint64, []byte) ([]byte, error) { return nil, command.ErrUnavailable },
 		Reservation: func(string) tenant.Reservation { return tenant.Reservation{} },
 	})
 	over, end := context.WithCancel(context.Background())
 	end()
-	for _, c := range []store.Command{
-		{Op: store.OpSet, Key: []byte("k"), Value: []byte("v")},
-		{Op: store.OpSessionOpen, Key: []byte("id"), Token: []byte("t"), Lease: 1000},
-		{Op: store.OpBatch, Batch: []store.Command{{Op: store.OpGet, Key: []byte("k")}}},
-		{Op: store.OpScan, Limit: 10},
+	for _, c := range []command.Command{
+		&command.Set{Header: command.Header{Key: []byte("k")}, Value: []byte("v")},
+		&command.SessionOpen{
+			Header: command.Header{Key: []byte("id")},
+			Claim:  command.Claim{Token: []byte("t"), Lease: time.Second},
+		},
+		&command.Batch{Commands: []command.Command{&command.Get{Header: command.Header{Key: []byte("k")}}}},
+		&command.Scan{Limit: 10},
 	} {
-		body := store.AppendCommand(nil, &c)
+		body := command.AppendRequest(nil, c)
 		f.Add(append([]byte{questionCommand}, body...))
 		f.Add(slices.Concat(appendMessage([]byte{questionPass}, &relayHeader{Leader: 1}), []byte{questionCommand}, body))
 	}

@@ -7,57 +7,63 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // part is the part of a command that one leader decides.
 type part struct {
 	leader uint64
-	shards store.ShardSet // of the leader
-	c      store.Command
+	shards command.ShardSet // of the leader
+	c      command.Command
 	at     []int // indexes of its commands in the whole batch
-	r      store.Result
+	r      command.Result
 	err    error
 }
 
 // divide returns a part of a command for each leader of the given shards.
-func (e *Engine) divide(c *store.Command, about store.ShardSet) []*part {
+func (e *Engine) divide(c command.Command, about command.ShardSet) []*part {
 	by := make(map[uint64]*part)
 	leader := func(shard int) uint64 { return e.routes[groupOf(shard)].Load().host }
 	for shard := range about.All() {
 		p := by[leader(shard)]
 		if p == nil {
-			p = &part{leader: leader(shard), c: *c}
-			p.c.Batch, p.c.Yield = nil, nil // the parts run in parallel
+			p = &part{leader: leader(shard), c: command.Clone(c)}
+			p.c.Head().Yield = nil // the parts run in parallel
 			by[p.leader] = p
 		}
 		p.shards.Add(shard)
 	}
-	for i := range c.Batch {
-		for _, p := range by {
-			if p.shards.Has(store.ShardOfKey(c.Batch[i].Key)) {
-				p.c.Batch, p.at = append(p.c.Batch, c.Batch[i]), append(p.at, i)
-			}
-		}
-	}
 	// Sort the parts, so that the merged result does not depend on the order of the answers.
 	parts := slices.SortedFunc(maps.Values(by), func(a, b *part) int { return cmp.Compare(a.leader, b.leader) })
 	for _, p := range parts {
-		if c.Op != store.OpBatch {
-			p.c.Only = &p.shards
+		if batch, ok := p.c.(*command.Batch); ok {
+			p.narrowBatch(batch)
+		} else {
+			p.c.Head().Only = &p.shards
 		}
 	}
 	return parts
 }
 
+// narrowBatch reduces the part's clone of a batch to the commands in the part's shards. They are
+// shared with the original batch, which thereby receives their responses.
+func (p *part) narrowBatch(batch *command.Batch) {
+	all := batch.Commands
+	batch.Commands = nil
+	for i, c := range all {
+		if p.shards.Has(command.ShardOfKey(c.Head().Key)) {
+			batch.Commands = append(batch.Commands, c)
+			p.at = append(p.at, i)
+		}
+	}
+}
+
 // scatter makes the leaders of the given shards run their parts of a command in parallel. It asks
 // again for the parts that no leader decided. If a part is missing in the end, the error names the
 // hosts that failed. It wraps ErrNotDecided only if no part was done.
-func (a *Executor) scatter(ctx context.Context, c *store.Command, about store.ShardSet) ([]*part, error) {
+func (a *Executor) scatter(ctx context.Context, c command.Command, about command.ShardSet) ([]*part, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	pause := firstPause
@@ -70,7 +76,7 @@ func (a *Executor) scatter(ctx context.Context, c *store.Command, about store.Sh
 			switch {
 			case part.err == nil:
 				done = append(done, part)
-			case errors.Is(part.err, journal.ErrNotDecided), errors.Is(part.err, journal.ErrUnreachable) && repeatable(&part.c):
+			case errors.Is(part.err, command.ErrUnavailable), errors.Is(part.err, command.ErrOutcomeUnknown) && command.PropertiesOf(part.c).Idempotent:
 				open = append(open, part.err)
 				continue
 			default:
@@ -86,12 +92,12 @@ func (a *Executor) scatter(ctx context.Context, c *store.Command, about store.Sh
 		switch {
 		case err == nil:
 			return done, nil
-		case errors.Is(err, journal.ErrUnreachable):
-			return nil, fmt.Errorf("%w: %s", journal.ErrUnreachable, err)
-		case len(done) > 0 && !repeatable(c):
-			return nil, fmt.Errorf("%w: only a part of it was done: %s", journal.ErrUnreachable, err)
+		case errors.Is(err, command.ErrOutcomeUnknown):
+			return nil, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, err)
+		case len(done) > 0 && !command.PropertiesOf(c).Idempotent:
+			return nil, fmt.Errorf("%w: only a part of it was done: %s", command.ErrOutcomeUnknown, err)
 		}
-		return nil, fmt.Errorf("%w: %s", journal.ErrNotDecided, err)
+		return nil, fmt.Errorf("%w: %s", command.ErrUnavailable, err)
 	}
 }
 
@@ -99,7 +105,7 @@ func (a *Executor) scatter(ctx context.Context, c *store.Command, about store.Sh
 func (a *Executor) tryAll(ctx context.Context, parts []*part) []*part {
 	var asked sync.WaitGroup
 	for i, p := range parts {
-		try := func() { p.r, p.err = a.try(ctx, p.leader, &p.c) }
+		try := func() { p.r, p.err = a.try(ctx, p.leader, p.c) }
 		if i == len(parts)-1 { // this goroutine handles the last one
 			try()
 		} else {
@@ -111,135 +117,81 @@ func (a *Executor) tryAll(ctx context.Context, parts []*part) []*part {
 }
 
 // batch decides a batch of independent commands. The commands of each leader are one step.
-func (a *Executor) batch(ctx context.Context, c *store.Command) (store.Result, error) {
-	if slices.ContainsFunc(c.Batch, func(b store.Command) bool { return b.Op.Flushes() }) {
+func (a *Executor) batch(ctx context.Context, c *command.Batch) (command.Result, error) {
+	command.ResetResponse(c)
+	if slices.ContainsFunc(c.Commands, func(b command.Command) bool { return b.Op().Properties().Flushes }) {
 		return a.oneByOne(ctx, c)
 	}
-	parts, err := a.scatter(ctx, c, c.Shards())
+	parts, err := a.scatter(ctx, c, command.ShardsOf(c))
 	if err != nil {
-		return store.Result{}, err
+		return command.Result{}, err
 	}
 	size := int64(0)
-	r := store.Result{Done: true, Batch: make([]store.Result, len(c.Batch))}
+	r := command.Result{Applied: true}
+	results := make([]command.Result, len(c.Commands))
 	for _, p := range parts {
-		size += p.r.Size()
+		size += command.ResponseSize(p.c, p.r)
 		r.Changed, r.Now = r.Changed || p.r.Changed, max(r.Now, p.r.Now)
-		for k, i := range p.at {
-			if k < len(p.r.Batch) {
-				r.Batch[i] = p.r.Batch[k]
-			}
+		for k, result := range command.ResponseOf[command.BatchResponse](p.c).Results {
+			results[p.at[k]] = result
 		}
 	}
 	// only commands that read have a size, so nothing was changed
-	if c.MaxResult > 0 && size > c.MaxResult {
-		return store.TooLargeResult(size), nil
+	if c.Exceeds(size) {
+		return command.RefuseSize(command.ResponseTooLarge, size), nil
 	}
+	c.Response.Results = results
 	return r, nil
 }
 
 // oneByOne decides the commands of a batch one after another. It is used for a batch with a flush,
 // which involves all leaders.
-func (a *Executor) oneByOne(ctx context.Context, c *store.Command) (store.Result, error) {
-	r := store.Result{Done: true, Batch: make([]store.Result, len(c.Batch))}
-	for i := range c.Batch {
+func (a *Executor) oneByOne(ctx context.Context, c *command.Batch) (command.Result, error) {
+	r := command.Result{Applied: true}
+	results := make([]command.Result, len(c.Commands))
+	for i := range c.Commands {
 		var err error
-		r.Batch[i], err = a.Do(ctx, &c.Batch[i])
-		if i > 0 && (errors.Is(err, journal.ErrNotDecided) || errors.Is(err, journal.ErrCannotKeep)) {
-			err = fmt.Errorf("%w: the commands before it were done: %s", journal.ErrUnreachable, err)
+		results[i], err = a.Do(ctx, c.Commands[i])
+		if i > 0 && (errors.Is(err, command.ErrUnavailable) || errors.Is(err, command.ErrReadOnly)) {
+			err = fmt.Errorf("%w: the commands before it were done: %s", command.ErrOutcomeUnknown, err)
 		}
 		if err != nil {
-			return store.Result{}, err
+			return command.Result{}, err
 		}
-		r.Changed, r.Now = r.Changed || r.Batch[i].Changed, r.Batch[i].Now
+		r.Changed, r.Now = r.Changed || results[i].Changed, results[i].Now
 	}
+	c.Response.Results = results
 	return r, nil
 }
 
-// gather runs a command that covers all keys on all leaders, and merges the answers.
-func (a *Executor) gather(ctx context.Context, c *store.Command) (store.Result, error) {
-	parts, err := a.scatter(ctx, c, c.Shards())
+// gather runs a command on the leaders of the given shards and merges their responses.
+func (a *Executor) gather(ctx context.Context, c command.Command, shards command.ShardSet) (command.Result, error) {
+	parts, err := a.scatter(ctx, c, shards)
 	if err != nil {
-		return store.Result{}, err
+		return command.Result{}, err
 	}
-	if c.Op == store.OpRandomKey {
-		return pickOne(c, parts), nil
+	var r command.Result
+	executed := make([]command.Command, len(parts))
+	for i, p := range parts {
+		executed[i] = p.c
+		r.Now = max(r.Now, p.r.Now)
+		r.Found = r.Found || p.r.Found
+		r.Applied = r.Applied || p.r.Applied
+		r.Changed = r.Changed || p.r.Changed
 	}
-	r := store.Result{Done: c.Op.Flushes()}
-	for _, p := range parts {
-		r.Changed, r.Now = r.Changed || p.r.Changed, max(r.Now, p.r.Now)
-		r.N += p.r.N
-		r.Locks = append(r.Locks, p.r.Locks...)
-		r.Sessions = append(r.Sessions, p.r.Sessions...)
-		r.Spaces = append(r.Spaces, p.r.Spaces...)
-		addStats(&r.Stats, &p.r.Stats)
-	}
-	r.Locks = r.Locks[:min(len(r.Locks), max(0, c.Limit))]
-	r.Sessions = r.Sessions[:min(len(r.Sessions), max(0, c.Limit))]
-	r.Spaces = mergeSpaces(r.Spaces)
+	command.Merge(c, executed)
 	return r, nil
 }
 
-// pickOne returns one of the keys that the leaders picked. The command's Cursor is the random
-// number.
-func pickOne(c *store.Command, parts []*part) store.Result {
-	parts = slices.DeleteFunc(parts, func(p *part) bool { return !p.r.Found })
-	if len(parts) == 0 {
-		return store.Result{}
+// scan divides the limit among the leaders of the shards that the cursor has not passed.
+func (a *Executor) scan(ctx context.Context, c *command.Scan) (command.Result, error) {
+	var remaining command.ShardSet
+	for shard := command.ShardOfPosition(c.Cursor); shard < command.Shards; shard++ {
+		remaining.Add(shard)
 	}
-	return parts[c.Cursor%uint64(len(parts))].r
-}
-
-func addStats(sum, s *store.Stats) {
-	sum.Values += s.Values
-	sum.Sessions += s.Sessions
-	sum.Locks += s.Locks
-	sum.Bytes += s.Bytes
-	sum.ValueBytes += s.ValueBytes
-	sum.Limit += s.Limit
-	sum.Evicted += s.Evicted
-	sum.Own = sum.Own || s.Own
-}
-
-// mergeSpaces adds up the entries of the same space, and sorts them.
-func mergeSpaces(all []store.SpaceInfo) (merged []store.SpaceInfo) {
-	slices.SortFunc(all, func(a, b store.SpaceInfo) int {
-		return cmp.Or(strings.Compare(a.Space.Tenant, b.Space.Tenant), strings.Compare(a.Space.Bucket, b.Space.Bucket))
-	})
-	for _, i := range all {
-		if n := len(merged); n > 0 && merged[n-1].Space == i.Space {
-			sum := &merged[n-1]
-			sum.Values, sum.Expiring, sum.Bytes = sum.Values+i.Values, sum.Expiring+i.Expiring, sum.Bytes+i.Bytes
-		} else {
-			merged = append(merged, i)
-		}
-	}
-	return merged
-}
-
-// scan does one step of a scan. Every leader scans its shards. Keys after the lowest of the
-// returned cursors are left for the next step. A cursor is a position in the order of all keys, so
-// leaders may change during a scan.
-func (a *Executor) scan(ctx context.Context, c *store.Command) (store.Result, error) {
-	var about store.ShardSet
-	for shard := store.ShardOfPosition(c.Cursor); shard < store.Shards; shard++ {
-		about.Add(shard)
-	}
-	each := *c
-	each.Limit = c.Limit/max(1, len(a.engine.divide(c, about))) + 1
-	parts, err := a.scatter(ctx, &each, about)
-	if err != nil {
-		return store.Result{}, err
-	}
-	var r store.Result
-	for _, p := range parts {
-		if at := p.r.Cursor; at != 0 && (r.Cursor == 0 || at < r.Cursor) {
-			r.Cursor = at
-		}
-		r.Keys = append(r.Keys, p.r.Keys...)
-	}
-	r.Keys = slices.DeleteFunc(r.Keys, func(key string) bool { return r.Cursor != 0 && store.Position(key) >= r.Cursor })
-	slices.SortFunc(r.Keys, func(a, b string) int {
-		return cmp.Or(cmp.Compare(store.Position(a), store.Position(b)), strings.Compare(a, b))
-	})
-	return r, nil
+	perLeader := command.Clone(c)
+	perLeader.Limit = c.Limit/max(1, len(a.engine.divide(c, remaining))) + 1
+	r, err := a.gather(ctx, perLeader, remaining)
+	c.Response = perLeader.Response
+	return r, err
 }

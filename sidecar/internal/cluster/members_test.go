@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -39,10 +40,10 @@ func (h *simHost) wantsKeys(prefix string, free, taken int) {
 	h.w.t.Helper()
 	got := make(map[bool]int)
 	for n := range probeKeys {
-		c := store.Command{Op: store.OpSet, Space: simSpace, Key: fmt.Append(nil, prefix, n), If: store.IfAbsent}
-		h.persist(c, 10, func(r store.Result, err error) {
+		c := &command.Set{Header: command.ForKey(simSpace, fmt.Append(nil, prefix, n)), If: command.IfAbsent}
+		h.persist(c, 10, func(r command.Result, err error) {
 			if err == nil {
-				got[r.Done]++
+				got[r.Applied]++
 			}
 		})
 	}
@@ -143,7 +144,7 @@ func TestForceGivesEachGroupOneLeader(t *testing.T) {
 				w := withKeys(t, seed, c.hosts)
 				left, kept := w.hosts[c.dead:], 0
 				for n := range probeKeys {
-					n := groupOf(store.ShardOfKey(fmt.Append(nil, "old", n)))
+					n := groupOf(command.ShardOfKey(fmt.Append(nil, "old", n)))
 					if slices.ContainsFunc(left, func(h *simHost) bool { return h.engine.groups[n].hasPart() }) {
 						kept++
 					}
@@ -321,7 +322,7 @@ func TestTwoClustersNeverMix(t *testing.T) {
 func TestANewClusterDropsNoData(t *testing.T) {
 	w := newWorld(t, 1, 3)
 	for _, h := range w.hosts[:2] {
-		h.store.Apply(new(setnx([]byte("k"), 1)))
+		h.store.Apply(setnx([]byte("k"), 1))
 	}
 	if w.pass(5000); slices.Max(w.leads()) > 0 || !strings.Contains(w.log.String(), "several hosts have data") {
 		t.Fatalf("the hosts lead %v groups:\n%s", w.leads(), w.tail())
@@ -329,7 +330,7 @@ func TestANewClusterDropsNoData(t *testing.T) {
 	w.hosts[0].kill()
 	w.hosts[0].start() // without its data
 	w.mustBeEqual()
-	if w.do(w.hosts[0], setnx([]byte("k"), 1)).Done {
+	if w.do(w.hosts[0], setnx([]byte("k"), 1)).Applied {
 		t.Error("the data of the other host is lost")
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // registerCall is a call on a key that clients use as a lock.
@@ -67,24 +67,25 @@ func (a *registers) use(h *simHost, client int, seen string) {
 		return
 	}
 	c := registerCall{"get", fmt.Sprint("register", w.random.IntN(3)), seen}
-	cmd := store.Command{Op: store.OpGet, Space: simSpace, Key: []byte(c.key)}
+	header := command.ForKey(simSpace, []byte(c.key))
+	var cmd command.Command = &command.Get{Header: header}
 	switch w.random.IntN(3) {
 	case 0:
 		c.op, c.token = "setnx", fmt.Sprintf("%d-%d", client, a.events)
-		cmd.Op, cmd.If, cmd.Value = store.OpSet, store.IfAbsent, []byte(c.token)
+		cmd = &command.Set{Header: header, If: command.IfAbsent, Value: []byte(c.token)}
 	case 1:
 		c.op = "del_if_eq"
-		cmd.Op, cmd.If, cmd.Match = store.OpDel, store.IfEqual, []byte(c.token)
+		cmd = &command.Delete{Header: header, If: command.IfEqual, Expected: []byte(c.token)}
 	}
 	a.events++
 	called := a.events
-	h.persist(cmd, 50, func(r store.Result, err error) {
+	h.persist(cmd, 50, func(r command.Result, err error) {
 		a.events++
-		reply, returned := registerReply{done: r.Done, value: string(r.Value)}, a.events
+		reply, returned := registerReply{done: r.Applied, value: commandtest.Value(cmd)}, a.events
 		if err != nil {
 			reply, returned = registerReply{unknown: true}, math.MaxInt64
 		}
-		if err == nil || c.op != "get" && errors.Is(err, journal.ErrUnreachable) {
+		if err == nil || c.op != "get" && errors.Is(err, command.ErrOutcomeUnknown) {
 			a.history = append(a.history, porcupine.Operation{
 				ClientId: client, Input: c, Call: called, Output: reply, Return: returned,
 			})

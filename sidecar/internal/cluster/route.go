@@ -9,18 +9,17 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
 // askLeader asks the current leader of the command's group until it answers or the time is up.
-func (a *Executor) askLeader(ctx context.Context, c *store.Command) (store.Result, error) {
-	key := c.Key
-	if c.Op == store.OpBatch {
-		key = c.Batch[0].Key
+func (a *Executor) askLeader(ctx context.Context, c command.Command) (command.Result, error) {
+	key := c.Head().Key
+	if batch, ok := c.(*command.Batch); ok {
+		key = batch.Commands[0].Head().Key
 	}
-	leader := &a.engine.routes[groupOf(store.ShardOfKey(key))]
+	leader := &a.engine.routes[groupOf(command.ShardOfKey(key))]
 	began, pause := time.Now(), time.Duration(0)
 	var unknown error // of a try that may have been served
 	for {
@@ -28,16 +27,16 @@ func (a *Executor) askLeader(ctx context.Context, c *store.Command) (store.Resul
 		changed := a.engine.leaderChanged()
 		r, err := a.try(ctx, leader.Load().host, c)
 		switch {
-		case err == nil && (unknown == nil || settles(c, &r)):
+		case err == nil && (unknown == nil || command.Conclusive(c, r)):
 			return r, nil
 		case err == nil:
-			return store.Result{}, unknown
-		case errors.Is(err, journal.ErrUnreachable):
-			if unknown = err; !repeatable(c) {
-				return store.Result{}, err
+			return command.Result{}, unknown
+		case errors.Is(err, command.ErrOutcomeUnknown):
+			if unknown = err; !command.PropertiesOf(c).Idempotent {
+				return command.Result{}, err
 			}
-		case !errors.Is(err, journal.ErrNotDecided):
-			return store.Result{}, cmp.Or(unknown, err)
+		case !errors.Is(err, command.ErrUnavailable):
+			return command.Result{}, cmp.Or(unknown, err)
 		}
 		if pause == 0 { // most commands need only one try, and no timer
 			var cancel context.CancelFunc
@@ -46,42 +45,10 @@ func (a *Executor) askLeader(ctx context.Context, c *store.Command) (store.Resul
 			pause = firstPause
 		}
 		if !waitForLeader(ctx, &pause, changed) {
-			return store.Result{}, cmp.Or(unknown, err)
+			return command.Result{}, cmp.Or(unknown, err)
 		}
 		a.m.again.Inc()
 	}
-}
-
-// repeatable reports whether a command that may have been served can be sent again. This is so if
-// it changes nothing, or if its token makes the repetition harmless.
-func repeatable(c *store.Command) bool {
-	switch c.Op {
-	case store.OpSessionOpen, store.OpSessionRelease, store.OpSessionLapse, store.OpSessionRenew,
-		store.OpSessionReplace, store.OpLockAcquire, store.OpLockRenew, store.OpLockRelease:
-		return true
-	case store.OpSessionCommit: // a second merge could overwrite a newer declared key
-		return (len(c.Token) > 0 || c.Touch) && c.Write.Merge == nil
-	case store.OpBatch:
-		return !slices.ContainsFunc(c.Batch, func(b store.Command) bool { return b.Op.Changes() })
-	}
-	return !c.Op.Changes()
-}
-
-// settles reports whether an answer is valid although an earlier try may have been served, or may
-// still be. It is valid if the requested change is done now. If a lock is busy, the earlier try
-// could still get it. If a write is refused, the earlier try may be the reason.
-func settles(c *store.Command, r *store.Result) bool {
-	switch c.Op {
-	case store.OpSessionOpen:
-		return len(c.Token) == 0 || r.Locked || r.Session.Ended
-	case store.OpSessionCommit:
-		return r.Status == store.OK && r.Session.Outcome != store.CommitNeedsBase
-	case store.OpLockAcquire, store.OpSessionReplace:
-		return r.Status == store.OK
-	case store.OpSessionRelease, store.OpLockRelease:
-		return r.Done
-	}
-	return true
 }
 
 const (
@@ -104,12 +71,12 @@ func waitForLeader(ctx context.Context, pause *time.Duration, changed <-chan str
 	return ctx.Err() == nil
 }
 
-// try asks a host once. It returns an error that wraps journal.ErrNotDecided if nothing was done,
-// and one that wraps journal.ErrUnreachable if the outcome is unknown.
-func (a *Executor) try(ctx context.Context, leader uint64, c *store.Command) (store.Result, error) {
+// try asks a host once. It returns an error that wraps command.ErrUnavailable if nothing was done,
+// and one that wraps command.ErrOutcomeUnknown if the outcome is unknown.
+func (a *Executor) try(ctx context.Context, leader uint64, c command.Command) (command.Result, error) {
 	switch leader {
 	case 0:
-		return store.Result{}, fmt.Errorf("no host leads the key's group: %w", journal.ErrNotDecided)
+		return command.Result{}, fmt.Errorf("no host leads the key's group: %w", command.ErrUnavailable)
 	case a.self:
 		return a.decide(ctx, leader, c)
 	}
@@ -118,7 +85,7 @@ func (a *Executor) try(ctx context.Context, leader uint64, c *store.Command) (st
 	case err == nil:
 		a.m.decided.Inc()
 		return r, nil
-	case errors.Is(err, journal.ErrNotDecided), errors.Is(err, journal.ErrCannotKeep):
+	case errors.Is(err, command.ErrUnavailable), errors.Is(err, command.ErrReadOnly), errors.Is(err, command.ErrIncompatible):
 		a.m.notDecided.Inc()
 	default:
 		a.m.unknown.Inc()
@@ -128,18 +95,18 @@ func (a *Executor) try(ctx context.Context, leader uint64, c *store.Command) (st
 
 // decide decides a command on this host for asker. It wakes clients on other hosts that wait for
 // what the command changed.
-func (a *Executor) decide(ctx context.Context, asker uint64, c *store.Command) (store.Result, error) {
+func (a *Executor) decide(ctx context.Context, asker uint64, c command.Command) (command.Result, error) {
 	r, t, err := a.engine.decide(c, asker)
 	if err == nil {
-		err = a.engine.confirm(ctx, c, &r, t)
+		err = a.engine.confirm(ctx, c, r, t)
 	}
-	a.noteDecided(asker, c, &r, err)
+	a.noteDecided(asker, c, r, err)
 	return r, err
 }
 
 // ask asks another host to decide a command.
-func (a *Executor) ask(ctx context.Context, leader uint64, c *store.Command) (store.Result, error) {
-	body := store.AppendCommand(append(make([]byte, 0, 256+len(c.Value)), questionCommand), c)
+func (a *Executor) ask(ctx context.Context, leader uint64, c command.Command) (command.Result, error) {
+	body := command.AppendRequest(append(make([]byte, 0, 256), questionCommand), c)
 	to, body := a.way(leader, body)
 	answer, err := a.Call(ctx, to, body)
 	if err == nil {
@@ -147,13 +114,13 @@ func (a *Executor) ask(ctx context.Context, leader uint64, c *store.Command) (st
 	}
 	switch {
 	case errors.Is(err, transport.ErrTooLarge): // a retry would fail too
-		return store.Result{}, err
+		return command.Result{}, err
 	case errors.Is(err, transport.ErrNotSent):
-		return store.Result{}, fmt.Errorf("%w: %w", journal.ErrNotDecided, err)
+		return command.Result{}, fmt.Errorf("%w: %w", command.ErrUnavailable, err)
 	case err != nil:
-		return store.Result{}, fmt.Errorf("%w: %w", journal.ErrUnreachable, err)
+		return command.Result{}, fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
 	}
-	return readAnswer(answer)
+	return readAnswer(answer, c)
 }
 
 // way returns where to send a question for a leader: directly, or through another host if the
@@ -194,97 +161,106 @@ func (a *Executor) pass(ctx context.Context, body []byte) ([]byte, error) {
 
 // The first byte of an answer to a command.
 const (
-	answerDecided    byte = iota + 1 // the result
-	answerNotDecided                 // an errorResponse; nothing was done
-	answerUnknown                    // an errorResponse; it may have been done
-	answerSeveral                    // the keys are in several groups; nothing was done
-	answerReceipt                    // a receiptHeader, then the response
+	answerDecided      byte = iota + 1 // the result
+	answerNotDecided                   // an errorResponse; nothing was done
+	answerUnknown                      // an errorResponse; it may have been done
+	answerSeveral                      // the keys are in several groups; nothing was done
+	answerReceipt                      // a receiptHeader, then the response
+	answerIncompatible                 // the leader does not support the command; nothing was executed
 )
 
 // serveCommand decides a command for a host that considers this one the leader.
 func (a *Executor) serveCommand(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
-	c, err := store.DecodeCommand(body)
-	if err == nil && c.Op == store.OpSweep {
-		err = fmt.Errorf("%w: sweeps are never forwarded", errMessage)
+	c, err := command.DecodeRequest(body)
+	if errors.Is(err, command.ErrIncompatible) {
+		reply(answerTo(nil, command.Result{}, err), nil)
+		return
+	}
+	if err == nil && c.Op().Properties().Routing == command.Local {
+		err = fmt.Errorf("%w: %v is never forwarded", errMessage, c.Op())
 	}
 	if err != nil {
 		reply(nil, err)
 		return
 	}
-	most := c.MaxResult
-	c.MaxResult = min(most, tenant.Free)
-	if !c.SingleKey() {
+	most := c.Head().MaxResponseBytes
+	c.Head().MaxResponseBytes = min(most, tenant.Free)
+	if !c.Op().SingleKey() {
 		go a.serveSlowly(ctx, from, c, most, reply)
 		return
 	}
 	r, t, err := a.engine.decide(c, from)
-	if err == nil && r.Reason == store.ResultTooLarge {
+	if err == nil && r.Reason == command.ResponseTooLarge {
 		go a.serveSlowly(ctx, from, c, most, reply)
 		return
 	}
 	finish := func(head []byte, err error) {
-		a.noteDecided(from, c, &r, err)
-		reply(append(head, answerTo(&r, err)...), nil)
+		a.noteDecided(from, c, r, err)
+		reply(append(head, answerTo(c, r, err)...), nil)
 	}
 	if err != nil || t == nil {
 		finish(nil, err)
 	} else if at, ok := a.engine.receipt(from, t); ok {
 		finish(at.encode(), nil)
 	} else {
-		go func() { finish(nil, a.engine.confirm(ctx, c, &r, t)) }()
+		go func() { finish(nil, a.engine.confirm(ctx, c, r, t)) }()
 	}
 }
 
 // serveSlowly decides a command that may take long, or whose result may be large. The asking host
 // has reserved most bytes for the result. This host builds the answer too, so it reserves the
 // memory as for its own clients: see locks.Reserver.
-func (a *Executor) serveSlowly(ctx context.Context, from uint64, c *store.Command, most int64, reply func([]byte, error)) {
+func (a *Executor) serveSlowly(ctx context.Context, from uint64, c command.Command, most int64, reply func([]byte, error)) {
 	var memory tenant.Reservation
 	defer func() { memory.Release() }()
 	for {
 		r, err := a.decide(ctx, from, c)
-		if err == nil && r.Reason == store.ResultTooLarge && r.N <= most {
+		if err == nil && r.Reason == command.ResponseTooLarge && r.RequiredBytes <= most {
 			if memory.Has() == tenant.Free {
-				memory = a.Reservation(c.Space.Tenant)
+				memory = a.Reservation(c.Head().Keyspace.Tenant)
 			}
-			if err = memory.Ensure(r.N, nil); err == nil {
-				c.MaxResult = r.N
+			if err = memory.Ensure(r.RequiredBytes, nil); err == nil {
+				c.Head().MaxResponseBytes = r.RequiredBytes
 				continue
 			}
-			err = fmt.Errorf("%w: %w", journal.ErrNotDecided, err)
+			err = fmt.Errorf("%w: %w", command.ErrUnavailable, err)
 		}
-		reply(answerTo(&r, err), nil)
+		reply(answerTo(c, r, err), nil)
 		return
 	}
 }
 
 // answerTo returns the answer with the outcome of a command.
-func answerTo(r *store.Result, err error) []byte {
+func answerTo(c command.Command, r command.Result, err error) []byte {
 	kind := answerUnknown
 	switch {
 	case err == nil:
-		return store.AppendResult([]byte{answerDecided}, r)
-	case errors.Is(err, journal.ErrNotDecided):
+		return command.AppendResponse([]byte{answerDecided}, c, r)
+	case errors.Is(err, command.ErrUnavailable):
 		kind = answerNotDecided
-	case errors.Is(err, journal.ErrSeveralOwners):
+	case errors.Is(err, command.ErrCrossGroup):
 		kind = answerSeveral
+	case errors.Is(err, command.ErrIncompatible):
+		kind = answerIncompatible
 	}
 	return encodeError(kind, err.Error())
 }
 
 // readAnswer reads the answer of serveCommand.
-func readAnswer(b []byte) (res store.Result, err error) {
+func readAnswer(b []byte, c command.Command) (res command.Result, err error) {
 	kind, body := splitKind(b)
 	switch kind {
 	case answerDecided:
-		if res, err = store.DecodeResult(body); err != nil {
-			err = fmt.Errorf("%w: %w", journal.ErrUnreachable, err)
+		if res, err = command.DecodeResponse(body, c); err != nil {
+			err = fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
 		}
 		return res, err
 	case answerNotDecided:
-		return res, fmt.Errorf("%w: %s", journal.ErrNotDecided, decodeError(body))
+		return res, fmt.Errorf("%w: %s", command.ErrUnavailable, decodeError(body))
+	case answerIncompatible:
+		return res, fmt.Errorf("%w: the leader does not support this %v request; upgrade it", command.ErrIncompatible, c.Op())
 	case answerSeveral:
-		return res, journal.ErrSeveralOwners
+		return res, command.ErrCrossGroup
 	}
-	return res, fmt.Errorf("%w: %s", journal.ErrUnreachable, decodeError(body))
+	return res, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, decodeError(body))
 }

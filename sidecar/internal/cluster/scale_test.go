@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 var scaleAll = flag.Bool("scale", false, "simulate up to 100 hosts")
@@ -64,8 +64,8 @@ func (w *world) busiest() (bytes int) {
 	}
 	left := 6000
 	for n := range left {
-		w.hosts[n%len(w.hosts)].ask(new(setnx(fmt.Append(nil, n), 4<<10)), func(r store.Result, _ error) {
-			if r.Done {
+		w.hosts[n%len(w.hosts)].ask(setnx(fmt.Append(nil, n), 4<<10), func(r command.Result, _ error) {
+			if r.Applied {
 				left--
 			}
 		})

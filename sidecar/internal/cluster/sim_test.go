@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // TestClustersOfAllSizesBeginSoon: a cluster serves within a second after its hosts have met.
@@ -163,7 +163,7 @@ func (w *world) history(ms int64, faults []fault) (wrong []string) {
 		r.use(h, i, "")
 	}
 	pairs := &simPairs{keys: keysOf(w.random.IntN(Groups), 2), ends: &ends}
-	w.do(w.any(), store.Command{Op: store.OpSet, If: store.IfAbsent, Space: renamedSpace, Key: pairs.keys[0]})
+	w.do(w.any(), &command.Set{Header: command.ForKey(renamedSpace, pairs.keys[0]), If: command.IfAbsent})
 	ledger := &simLedger{kept: make(map[string]bool), ends: &ends}
 	for _, h := range w.hosts {
 		pairs.use(h)
@@ -207,12 +207,13 @@ func (w *world) history(ms int64, faults []fault) (wrong []string) {
 	wrong = slices.Concat(wrong, r.judge(), pairs.wrong, expiryViolations())
 	final := make([]int, len(keys))
 	for i, k := range keys {
-		w.any().persist(store.Command{Op: store.OpSessionOpen, Space: simSpace, Key: []byte(k.name)}, 50,
-			func(r store.Result, err error) {
+		open := &command.SessionOpen{Header: command.ForKey(simSpace, []byte(k.name))}
+		w.any().persist(open, 50,
+			func(r command.Result, err error) {
 				if err != nil {
 					wrong = append(wrong, fmt.Sprintf("%s cannot be read: %v", k.name, err))
 				}
-				final[i], _ = strconv.Atoi(string(r.Value))
+				final[i], _ = strconv.Atoi(string(open.Response.Value))
 			})
 	}
 	w.pass(5000)
@@ -277,12 +278,12 @@ func TestTheSimulationFindsFaults(t *testing.T) {
 }
 
 // do runs a command for a client of a host, and fails the test if it gets no result.
-func (w *world) do(h *simHost, c store.Command) store.Result {
+func (w *world) do(h *simHost, c command.Command) command.Result {
 	w.t.Helper()
-	var result *store.Result
-	h.persist(c, 200, func(r store.Result, err error) {
+	var result *command.Result
+	h.persist(c, 200, func(r command.Result, err error) {
 		if result = &r; err != nil {
-			w.t.Fatalf("command %d on %s: %v\n%s", c.Op, c.Key, err, w.tail())
+			w.t.Fatalf("command %d on %s: %v\n%s", c.Op(), c.Head().Key, err, w.tail())
 		}
 	})
 	for result == nil {
@@ -334,8 +335,8 @@ func TestAMovedLeadLeavesNoDoubt(t *testing.T) {
 	done, until := 0, w.now+12_000
 	var change func(h *simHost, n int)
 	change = func(h *simHost, n int) {
-		h.persist(store.Command{Op: store.OpSet, Space: simSpace, Key: fmt.Append(nil, h.index, n), If: store.IfAbsent}, 500,
-			func(_ store.Result, err error) {
+		h.persist(&command.Set{Header: command.ForKey(simSpace, fmt.Append(nil, h.index, n)), If: command.IfAbsent}, 500,
+			func(_ command.Result, err error) {
 				if err != nil {
 					t.Errorf("%d: change %d of host %d: %v", w.now, n, h.index, err)
 				}
@@ -377,10 +378,8 @@ func TestASlowDiskStopsOnlyItself(t *testing.T) {
 	}
 	served := 0
 	for n := range 200 {
-		w.hosts[n%2].persist(store.Command{
-			Op: store.OpSet, Space: simSpace, Key: fmt.Append(nil, n), If: store.IfAbsent,
-		}, 50, func(r store.Result, err error) {
-			if err == nil && r.Done {
+		w.hosts[n%2].persist(&command.Set{Header: command.ForKey(simSpace, fmt.Append(nil, n)), If: command.IfAbsent}, 50, func(r command.Result, err error) {
+			if err == nil && r.Applied {
 				served++
 			}
 		})
@@ -397,8 +396,8 @@ func TestASpoiledMajorityIsRepaired(t *testing.T) {
 	w.settle()
 	leader := w.hosts[0]
 	for n := range 1000 {
-		leader.persist(store.Command{Op: store.OpSet, Space: simSpace, Key: fmt.Append(nil, n)}, 0,
-			func(store.Result, error) {})
+		leader.persist(&command.Set{Header: command.ForKey(simSpace, fmt.Append(nil, n))}, 0,
+			func(command.Result, error) {})
 	}
 	w.pass(1000)
 	for n := range Groups {
@@ -456,18 +455,16 @@ func TestAChangeCostsOnePacketEachWay(t *testing.T) {
 	const changes = 1000
 	n, began := 0, w.now
 	packets, flushes = w.packets, w.flushes
-	var next func(store.Result, error)
-	next = func(_ store.Result, err error) {
+	var next func(command.Result, error)
+	next = func(_ command.Result, err error) {
 		if err != nil {
 			t.Fatal(err)
 		}
 		if n++; n <= changes {
-			w.hosts[0].persist(store.Command{
-				Op: store.OpSet, Space: simSpace, Key: fmt.Append(nil, n), If: store.IfAbsent,
-			}, 0, next)
+			w.hosts[0].persist(&command.Set{Header: command.ForKey(simSpace, fmt.Append(nil, n)), If: command.IfAbsent}, 0, next)
 		}
 	}
-	for next(store.Result{}, nil); n <= changes; {
+	for next(command.Result{}, nil); n <= changes; {
 		w.pass(1)
 	}
 	took := float64(w.now - began)

@@ -7,41 +7,44 @@ import (
 	"iter"
 	"slices"
 	"strconv"
+	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
-var simSpace = store.Space{Tenant: "t"}
+var simSpace = command.Keyspace{Tenant: "t"}
 
 // ask sends a command to the leader that the host knows, once, for a client of the host.
-func (h *simHost) ask(c *store.Command, answer func(store.Result, error)) {
+func (h *simHost) ask(c command.Command, answer func(command.Result, error)) {
 	w := h.w
-	lost := fmt.Errorf("lost: %w", journal.ErrUnreachable)
+	lost := fmt.Errorf("lost: %w", command.ErrOutcomeUnknown)
 	if h.engine == nil {
-		w.at(1, func() { answer(store.Result{}, journal.ErrNotDecided) })
+		w.at(1, func() { answer(command.Result{}, command.ErrUnavailable) })
 		return
 	}
 	n := h.engine.groupsOf(c, nil)[0].n
 	leader := w.host(h.engine.routes[n].Load().host)
 	if leader == nil || leader.engine == nil || w.cut[[2]int{h.index, leader.index}] {
-		w.at(10, func() { answer(store.Result{}, journal.ErrNotDecided) })
+		w.at(10, func() { answer(command.Result{}, command.ErrUnavailable) })
 		return
 	}
 	answered := false
-	once := func(r store.Result, err error) {
+	once := func(r command.Result, err error) {
 		if !answered {
 			answered = true
 			answer(r, err)
 		}
 	}
 	if h == leader { // a client waits longer than a host
-		w.at(10_000, func() { once(store.Result{}, lost) })
+		w.at(10_000, func() { once(command.Result{}, lost) })
 	} else {
-		h.traffic, leader.traffic = h.traffic+len(c.Value), leader.traffic+len(c.Value)
-		w.at(2500, func() { once(store.Result{}, lost) })
+		size := len(command.AppendRequest(nil, c))
+		h.traffic += size
+		leader.traffic += size
+		w.at(2500, func() { once(command.Result{}, lost) })
 	}
-	reply := func(r store.Result, at *receipt, err error) {
+	reply := func(r command.Result, at *receipt, err error) {
 		if h == leader {
 			once(r, err)
 			return
@@ -53,7 +56,7 @@ func (h *simHost) ask(c *store.Command, answer func(store.Result, error)) {
 			case err != nil || at == nil:
 				once(r, err)
 			case h.engine != nil && h.run == run:
-				h.await(run, h.engine.hold(*at), w.now+2500, func(err error) { once(r, outcome(c, &r, err)) })
+				h.await(run, h.engine.hold(*at), w.now+2500, func(err error) { once(r, outcome(c, r, err)) })
 			}
 		})
 	}
@@ -62,7 +65,7 @@ func (h *simHost) ask(c *store.Command, answer func(store.Result, error)) {
 }
 
 // serve decides a command when the host is not paused, and answers when the Engine allows it.
-func (h *simHost) serve(run int, asker *simHost, c *store.Command, reply func(store.Result, *receipt, error)) {
+func (h *simHost) serve(run int, asker *simHost, c command.Command, reply func(command.Result, *receipt, error)) {
 	if h.engine == nil || h.run != run {
 		return
 	}
@@ -82,7 +85,7 @@ func (h *simHost) serve(run int, asker *simHost, c *store.Command, reply func(st
 			h.w.receipts++
 			reply(r, &at, nil)
 		} else {
-			h.await(run, t, h.w.now+patience.Milliseconds(), func(err error) { reply(r, nil, outcome(c, &r, err)) })
+			h.await(run, t, h.w.now+patience.Milliseconds(), func(err error) { reply(r, nil, outcome(c, r, err)) })
 		}
 	})
 }
@@ -133,10 +136,9 @@ func (h *simHost) await(run int, t *ticket, until int64, then func(error)) {
 }
 
 // persist retries a command that no host decided.
-func (h *simHost) persist(c store.Command, tries int, answer func(store.Result, error)) {
-	try := c
-	h.ask(&try, func(r store.Result, err error) {
-		if err != nil && !errors.Is(err, journal.ErrUnreachable) && tries > 0 {
+func (h *simHost) persist(c command.Command, tries int, answer func(command.Result, error)) {
+	h.ask(c, func(r command.Result, err error) {
+		if err != nil && !errors.Is(err, command.ErrOutcomeUnknown) && tries > 0 {
 			h.w.at(20, func() { h.persist(c, tries-1, answer) })
 			return
 		}
@@ -191,16 +193,18 @@ func (v *simVisitor) come() {
 func (v *simVisitor) open(token []byte) {
 	w := v.h.w
 	one := &simVisit{called: w.now}
-	v.h.persist(store.Command{
-		Op: store.OpSessionOpen, Space: simSpace, Key: []byte(v.key.name), Token: token, Lease: simLease,
-	}, 50, func(r store.Result, err error) {
-		if err != nil || !r.Locked {
+	open := &command.SessionOpen{
+		Header: command.ForKey(simSpace, []byte(v.key.name)),
+		Claim:  command.Claim{Token: token, Lease: simLease * time.Millisecond},
+	}
+	v.h.persist(open, 50, func(r command.Result, err error) {
+		if err != nil || !open.Response.Locked {
 			v.come()
 			return
 		}
 		v.key.visits = append(v.key.visits, one)
-		one.granted, one.fence = w.now, r.Fence
-		one.read, _ = strconv.Atoi(string(r.Value))
+		one.granted, one.fence = w.now, open.Response.FencingToken
+		one.read, _ = strconv.Atoi(string(open.Response.Value))
 		w.at(w.random.Int64N(20), func() { v.commit(one, token) })
 	})
 }
@@ -209,11 +213,12 @@ func (v *simVisitor) open(token []byte) {
 func (v *simVisitor) look() {
 	w := v.h.w
 	one := &simVisit{called: w.now, readOnly: true}
-	v.h.persist(store.Command{Op: store.OpSessionOpen, Space: simSpace, Key: []byte(v.key.name)}, 50,
-		func(r store.Result, err error) {
+	open := &command.SessionOpen{Header: command.ForKey(simSpace, []byte(v.key.name))}
+	v.h.persist(open, 50,
+		func(r command.Result, err error) {
 			if err == nil {
 				one.granted = w.now
-				one.read, _ = strconv.Atoi(string(r.Value))
+				one.read, _ = strconv.Atoi(string(open.Response.Value))
 				v.key.visits = append(v.key.visits, one)
 			}
 			v.come()
@@ -223,13 +228,16 @@ func (v *simVisitor) look() {
 func (v *simVisitor) commit(one *simVisit, token []byte) {
 	w := v.h.w
 	one.storing, one.wrote = w.now, one.read+1
-	v.h.persist(store.Command{
-		Op: store.OpSessionCommit, Space: simSpace, Key: []byte(v.key.name), Token: token, Fence: one.fence,
-		Value: []byte(strconv.Itoa(one.wrote)), TTL: 3_600_000, Release: true,
-	}, 50, func(r store.Result, err error) {
+	v.h.persist(&command.SessionCommit{
+		Header:    command.ForKey(simSpace, []byte(v.key.name)),
+		Guard:     command.Guard{Token: token, FencingToken: one.fence},
+		Value:     []byte(strconv.Itoa(one.wrote)),
+		TTLMillis: 3_600_000,
+		Release:   true,
+	}, 50, func(r command.Result, err error) {
 		one.over = w.now
-		one.stored = err == nil && r.Status == store.OK
-		one.unknown = errors.Is(err, journal.ErrUnreachable)
+		one.stored = err == nil && r.Status == command.OK
+		one.unknown = errors.Is(err, command.ErrOutcomeUnknown)
 		v.come()
 	})
 }
@@ -238,10 +246,13 @@ func (v *simVisitor) commit(one *simVisit, token []byte) {
 func (v *simVisitor) takeNX(token []byte) {
 	w := v.h.w
 	one := &simVisit{called: w.now}
-	v.h.persist(store.Command{
-		Op: store.OpSet, Space: simSpace, Key: []byte(v.key.name), Value: token, If: store.IfAbsent, TTL: simLease,
-	}, 50, func(r store.Result, err error) {
-		if err != nil || !r.Done {
+	v.h.persist(&command.Set{
+		Header: command.ForKey(simSpace, []byte(v.key.name)),
+		Expiry: command.Expiry{TTLMillis: simLease},
+		Value:  token,
+		If:     command.IfAbsent,
+	}, 50, func(r command.Result, err error) {
+		if err != nil || !r.Applied {
 			v.come()
 			return
 		}
@@ -249,9 +260,7 @@ func (v *simVisitor) takeNX(token []byte) {
 		one.granted = w.now
 		w.at(w.random.Int64N(40), func() {
 			one.storing = w.now
-			v.h.persist(store.Command{
-				Op: store.OpDel, Space: simSpace, Key: []byte(v.key.name), If: store.IfEqual, Match: token,
-			}, 50, func(store.Result, error) { v.come() })
+			v.h.persist(&command.Delete{Header: command.ForKey(simSpace, []byte(v.key.name)), If: command.IfEqual, Expected: token}, 50, func(command.Result, error) { v.come() })
 		})
 	})
 }
@@ -297,7 +306,7 @@ func (k *simKey) judge(final int) (wrong []string) {
 // keysOf returns keys of one group.
 func keysOf(group, n int) (keys [][]byte) {
 	for i := 0; len(keys) < n; i++ {
-		if key := fmt.Append(nil, "k", i); groupOf(store.ShardOfKey(key)) == group {
+		if key := fmt.Append(nil, "k", i); groupOf(command.ShardOfKey(key)) == group {
 			keys = append(keys, key)
 		}
 	}
@@ -313,15 +322,15 @@ type simPairs struct {
 }
 
 var (
-	flushedSpace = store.Space{Tenant: "t", Bucket: "flushed"}
-	renamedSpace = store.Space{Tenant: "t", Bucket: "renamed"}
+	flushedSpace = command.Keyspace{Tenant: "t", Bucket: "flushed"}
+	renamedSpace = command.Keyspace{Tenant: "t", Bucket: "renamed"}
 )
 
 // both returns one step on both keys.
-func (p *simPairs) both(op store.Op, space store.Space, value []byte) store.Command {
-	c := store.Command{Op: store.OpBatch, OneStep: true, Space: space, Key: p.keys[0]}
+func (p *simPairs) both(op command.Op, space command.Keyspace, value []byte) *command.Batch {
+	c := &command.Batch{Header: command.ForKey(space, p.keys[0]), Atomic: true}
 	for _, key := range p.keys {
-		c.Batch = append(c.Batch, store.Command{Op: op, Space: space, Key: key, Value: value})
+		c.Commands = append(c.Commands, commandtest.New(op, commandtest.Args{"Keyspace": space, "Key": key, "Value": value}))
 	}
 	return c
 }
@@ -331,22 +340,25 @@ func (p *simPairs) use(h *simHost) {
 	if *p.ends {
 		return
 	}
-	c, whole := p.both(store.OpSet, flushedSpace, fmt.Append(nil, w.now)), func([]store.Result) bool { return true }
+	var c command.Command = p.both(command.OpSet, flushedSpace, fmt.Append(nil, w.now))
+	whole := func() bool { return true }
 	switch n := w.random.IntN(7); n {
 	case 0, 1:
-		c = store.Command{Op: store.OpRename, Space: renamedSpace, Key: p.keys[n], NewKey: p.keys[1-n]}
+		c = &command.Rename{Header: command.ForKey(renamedSpace, p.keys[n]), NewKey: p.keys[1-n]}
 	case 2:
-		c = store.Command{Op: store.OpFlush, Space: flushedSpace, Key: p.keys[0], Only: new(c.Shards())}
+		c = &command.Flush{Header: command.Header{Keyspace: flushedSpace, Key: p.keys[0], Only: new(command.ShardsOf(c))}}
 	case 3:
-		c = p.both(store.OpGet, flushedSpace, nil)
-		whole = func(r []store.Result) bool { return string(r[0].Value) == string(r[1].Value) }
+		read := p.both(command.OpGet, flushedSpace, nil)
+		c = read
+		whole = func() bool { return commandtest.Value(read.Commands[0]) == commandtest.Value(read.Commands[1]) }
 	case 4:
-		c = p.both(store.OpGet, renamedSpace, nil)
-		whole = func(r []store.Result) bool { return r[0].Found != r[1].Found }
+		read := p.both(command.OpGet, renamedSpace, nil)
+		c = read
+		whole = func() bool { return read.Response.Results[0].Found != read.Response.Results[1].Found }
 	}
-	h.persist(c, 50, func(r store.Result, err error) {
-		if err == nil && !whole(r.Batch) {
-			p.wrong = append(p.wrong, fmt.Sprintf("%d: half of a command is seen in the bucket %s", w.now, c.Space.Bucket))
+	h.persist(c, 50, func(r command.Result, err error) {
+		if err == nil && !whole() {
+			p.wrong = append(p.wrong, fmt.Sprintf("%d: half of a command is seen in the bucket %s", w.now, c.Head().Keyspace.Bucket))
 		}
 		w.at(w.random.Int64N(300), func() { p.use(h) })
 	})
@@ -366,14 +378,14 @@ func (l *simLedger) use(h *simHost) {
 	}
 	l.written++
 	key := fmt.Append(nil, "once", l.written)
-	h.persist(store.Command{Op: store.OpSet, Space: simSpace, Key: key, If: store.IfAbsent}, 0, func(r store.Result, err error) {
+	h.persist(&command.Set{Header: command.ForKey(simSpace, key), If: command.IfAbsent}, 0, func(r command.Result, err error) {
 		switch {
-		case err != nil || !r.Done:
+		case err != nil || !r.Applied:
 		case h.w.random.IntN(2) == 0:
 			l.kept[string(key)] = true
 		default:
 			h.w.at(h.w.random.Int64N(3000), func() {
-				h.w.any().ask(&store.Command{Op: store.OpDel, Space: simSpace, Key: key}, func(_ store.Result, err error) {
+				h.w.any().ask(&command.Delete{Header: command.ForKey(simSpace, key)}, func(_ command.Result, err error) {
 					if err == nil {
 						l.kept[string(key)] = false
 					}
@@ -388,10 +400,10 @@ func (l *simLedger) use(h *simHost) {
 func (l *simLedger) judge(w *world) (wrong []string) {
 	for name, exists := range l.kept {
 		key := []byte(name)
-		n := groupOf(store.ShardOfKey(key))
+		n := groupOf(command.ShardOfKey(key))
 		for _, h := range w.hosts {
 			if h.engine != nil && h.engine.groups[n].hasPart() &&
-				h.store.Apply(&store.Command{Op: store.OpGet, Space: simSpace, Key: key}).Found != exists {
+				h.store.Apply(&command.Get{Header: command.ForKey(simSpace, key)}).Found != exists {
 				wrong = append(wrong, fmt.Sprintf("host %d has lost a change of %s of group %d", h.index, key, n))
 			}
 		}

@@ -7,18 +7,18 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // name identifies a lock or key that a client waits for.
 type name struct {
-	space   store.Space
+	space   command.Keyspace
 	session bool
 	key     string
 }
 
-func nameOf(c *store.Command) name {
-	return name{space: c.Space, session: c.Op.OfSession(), key: string(c.Key)}
+func nameOf(c command.Command) name {
+	return name{space: c.Head().Keyspace, session: c.Op().Properties().Target == command.Sessions, key: string(c.Head().Key)}
 }
 
 // waking remembers which hosts wait for locks and keys that this host leads. Waiting clients also
@@ -48,12 +48,12 @@ const (
 // noteDecided handles a command that was decided here for a host. If the command found a lock busy
 // or asked for a version, the host may wait for it from now on. If the command released or changed
 // something, waiting clients are woken.
-func (a *Executor) noteDecided(asker uint64, c *store.Command, r *store.Result, err error) {
+func (a *Executor) noteDecided(asker uint64, c command.Command, r command.Result, err error) {
 	w, remote := &a.waking, asker != a.self
 	switch {
 	case err != nil:
 		return
-	case remote && (r.Status == store.Busy || c.Op == store.OpVersion):
+	case remote && (r.Status == command.Busy || c.Op() == command.OpGetVersion):
 		w.remember(nameOf(c), asker, a.engine.cfg.Clock())
 		return
 	case !remote && !w.any.Load():
@@ -69,19 +69,19 @@ func (a *Executor) noteDecided(asker uint64, c *store.Command, r *store.Result, 
 }
 
 // changed appends the names that a command released or changed.
-func changed(names []name, c *store.Command, r *store.Result) []name {
-	switch {
-	case c.Frees(r), c.Op.ChangesString():
+func changed(names []name, c command.Command, r command.Result) []name {
+	if command.Unblocks(c, r) || c.Op().Properties().ChangesVersion {
 		names = append(names, nameOf(c))
-	case c.Op == store.OpFlush:
-		names = append(names, name{space: c.Space})
-	case c.Op == store.OpBatch:
-		for i := range r.Batch {
-			names = changed(names, &c.Batch[i], &r.Batch[i])
-		}
 	}
-	if c.Op == store.OpRename {
-		names = append(names, name{space: c.Space, key: string(c.NewKey)})
+	switch c := c.(type) {
+	case *command.Flush:
+		names = append(names, name{space: c.Keyspace})
+	case *command.Rename:
+		names = append(names, name{space: c.Keyspace, key: string(c.NewKey)})
+	case *command.Batch:
+		for i, result := range c.Response.Results {
+			names = changed(names, c.Commands[i], result)
+		}
 	}
 	return names
 }
@@ -169,7 +169,7 @@ func (a *Executor) serveWake(body []byte) error {
 		return err
 	}
 	for _, k := range req.Keys {
-		a.Wake(store.Space{Tenant: k.Tenant, Bucket: k.Bucket}, k.Session, k.Key)
+		a.Wake(command.Keyspace{Tenant: k.Tenant, Bucket: k.Bucket}, k.Session, k.Key)
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -40,8 +41,8 @@ type world struct {
 	stalls                  bool           // some commands pause in the middle
 	struck                  map[string]int // number of faults, by name
 
-	effective map[store.Op]int // requests of the opWorkload that took effect
-	sweep     func(*simHost)   // replaced to plant a bug
+	effective map[command.Op]int // requests of the opWorkload that took effect
+	sweep     func(*simHost)     // replaced to plant a bug
 }
 
 // simHost is a host of a world.
@@ -104,7 +105,7 @@ func newWorld(t testing.TB, seed uint64, hosts int, options ...func(*world)) *wo
 	w := &world{
 		t: t, random: rand.New(rand.NewPCG(seed, 1)), now: 1_000_000, cut: make(map[[2]int]bool), delay: 2, late: 1,
 		expect: hosts, log: new(strings.Builder), struck: make(map[string]int),
-		effective: make(map[store.Op]int), sweep: (*simHost).sweep,
+		effective: make(map[command.Op]int), sweep: (*simHost).sweep,
 		limits: store.Limits{Tenants: map[string]int64{opSpace.Tenant: opMemoryLimit}},
 	}
 	for _, option := range options {
@@ -343,7 +344,7 @@ func (d *simDisk) snapshot() {
 	from = func(shard int) {
 		switch {
 		case h.engine != e:
-		case shard < store.Shards:
+		case shard < command.Shards:
 			h.store.Snapshot(shard, keep)
 			h.w.at(h.w.random.Int64N(30), func() { from(shard + 1) })
 		default:

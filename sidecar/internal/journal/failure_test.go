@@ -10,7 +10,10 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
@@ -205,7 +208,7 @@ func TestOpen_DetectsLossOfSyncedData(t *testing.T) {
 				t.Errorf("%s, %s: Repair() = %v, %v", shutdown, scenario, actions, err)
 			}
 			s, j = mustOpen(t, cfg)
-			if n := s.Apply(&store.Command{Op: store.OpStats, Now: now}).Stats.Values; uint64(n) != report.Records {
+			if n := commandtest.Run(s.Apply, &command.GetStats{Header: command.Header{Now: now}}).Response.Values; uint64(n) != report.Records {
 				t.Errorf("%s, %s: Repair() kept %d of %d records", shutdown, scenario, n, report.Records)
 			}
 			j.Close()
@@ -218,7 +221,7 @@ func TestOpen_ServesReadsOnFullDisk(t *testing.T) {
 		f := &faultInjector{}
 		cfg := f.config(t)
 		s, j := mustOpen(t, cfg)
-		commit := &store.Command{Op: store.OpSessionCommit, Now: now, Key: []byte("sid"), Value: []byte("kept"), TTL: 1000}
+		commit := &command.SessionCommit{Header: command.Header{Now: now, Key: []byte("sid")}, Value: []byte("kept"), TTLMillis: 1000}
 		s.Apply(commit)
 		set(t, s, j, "k", "1")
 		crash(j)
@@ -226,8 +229,8 @@ func TestOpen_ServesReadsOnFullDisk(t *testing.T) {
 		cfg.Values = values
 		f.create = func(string) error { return syscall.ENOSPC }
 		s, j = mustOpen(t, cfg)
-		if r := s.Apply(&store.Command{Op: store.OpSessionOpen, Now: now, Key: []byte("sid")}); string(r.Value) != "kept" {
-			t.Errorf("session = %q, want kept", r.Value)
+		if r := commandtest.Run(s.Apply, &command.SessionOpen{Header: command.Header{Now: now, Key: []byte("sid")}}); string(r.Response.Value) != "kept" {
+			t.Errorf("session = %q, want kept", r.Response.Value)
 		}
 		if err := j.Ready(); !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("Ready() = %v, want ENOSPC", err)
@@ -245,8 +248,8 @@ func TestOpen_ServesReadsOnFullDisk(t *testing.T) {
 		crash(j)
 		cfg.Values = true
 		s, j = mustOpen(t, cfg)
-		if r := s.Apply(&store.Command{Op: store.OpSessionOpen, Now: now, Key: []byte("sid")}); string(r.Value) != "new" {
-			t.Errorf("session after recovery = %q, want new", r.Value)
+		if r := commandtest.Run(s.Apply, &command.SessionOpen{Header: command.Header{Now: now, Key: []byte("sid")}}); string(r.Response.Value) != "new" {
+			t.Errorf("session after recovery = %q, want new", r.Response.Value)
 		}
 		if got := get(s, "k"); (got == "1") != values {
 			t.Errorf("with journal.values = %v, the earlier value is %s", values, got)
@@ -309,18 +312,20 @@ func TestFullDisk_BoundsBufferedLockRecords(t *testing.T) {
 	f := &faultInjector{}
 	cfg := f.config(t)
 	s, j := mustOpen(t, cfg)
-	session := func(op store.Op, token string) store.Result {
-		return s.Apply(&store.Command{Op: op, Now: now, Key: []byte("sid"), Token: []byte(token), Lease: 1000, Fence: 1, Value: []byte("late"), TTL: 1000})
+	session := func(op command.Op, token string) command.Command {
+		c := commandtest.New(op, commandtest.Args{"Now": now, "Key": "sid", "Token": token, "Lease": time.Second})
+		s.Apply(c)
+		return c
 	}
-	late := session(store.OpSessionOpen, "late")
+	late := session(command.OpSessionOpen, "late")
 	check.Must(t, j.Commit())
 	f.set(syscall.ENOSPC, nil)
 	tick(j)
-	session(store.OpSessionForce, "")
+	session(command.OpSessionForceRelease, "")
 	token := strings.Repeat("t", 200)
 	for range 20_000 {
-		session(store.OpSessionOpen, token)
-		session(store.OpSessionRelease, token)
+		session(command.OpSessionOpen, token)
+		session(command.OpSessionRelease, token)
 		j.Commit()
 	}
 	if len(j.pending) > 2*maxRetainedBuffer || j.omittedRecords == 0 {
@@ -335,8 +340,12 @@ func TestFullDisk_BoundsBufferedLockRecords(t *testing.T) {
 	crash(j)
 	s, j = mustOpen(t, Config{Dir: cfg.Dir, Values: true})
 	defer j.Close()
-	commit := &store.Command{Op: store.OpSessionCommit, Now: now, Key: []byte("sid"), Token: []byte("late"), Fence: late.Fence, TTL: 1000}
-	if r := s.Apply(commit); r.Status != store.Refused {
+	commit := &command.SessionCommit{
+		Header:    command.Header{Now: now, Key: []byte("sid")},
+		Guard:     command.Guard{Token: []byte("late"), FencingToken: command.ResponseOf[command.SessionOpenResponse](late).FencingToken},
+		TTLMillis: 1000,
+	}
+	if r := s.Apply(commit); r.Status != command.Refused {
 		t.Errorf("stale write was accepted: %+v", r)
 	}
 }
@@ -412,13 +421,13 @@ func TestReplay_LargeRecords(t *testing.T) {
 		cfg := Config{Dir: t.TempDir(), Values: true, Keys: k}
 		s, j := mustOpen(t, cfg)
 		data := bytes.Repeat([]byte("0123456789abcdef"), 1<<20)
-		s.Apply(&store.Command{Op: store.OpSessionCommit, Now: now, Key: []byte("sid"), Value: data, TTL: 1000})
+		s.Apply(&command.SessionCommit{Header: command.Header{Now: now, Key: []byte("sid")}, Value: data, TTLMillis: 1000})
 		set(t, s, j, "after", "1")
 		crash(j)
 		s, j = mustOpen(t, cfg)
-		r := s.Apply(&store.Command{Op: store.OpSessionOpen, Now: now, Key: []byte("sid")})
-		if !bytes.Equal(r.Value, data) || get(s, "after") != "1" {
-			t.Errorf("%s: replayed session has %d bytes", name, len(r.Value))
+		r := commandtest.Run(s.Apply, &command.SessionOpen{Header: command.Header{Now: now, Key: []byte("sid")}})
+		if !bytes.Equal(r.Response.Value, data) || get(s, "after") != "1" {
+			t.Errorf("%s: replayed session has %d bytes", name, len(r.Response.Value))
 		}
 		if cap(j.pending)+cap(j.spare)+cap(j.seg.frames) > 3*maxRetainedBuffer {
 			t.Errorf("%s: buffers of %d, %d and %d bytes were retained", name, cap(j.pending), cap(j.spare), cap(j.seg.frames))

@@ -16,6 +16,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
@@ -69,16 +71,16 @@ func set(t *testing.T, s *store.Store, j *Journal, key, value string) {
 	check.Must(t, j.Commit())
 }
 
-func setCommand(key, value string) *store.Command {
-	return &store.Command{Op: store.OpSet, Now: now, Key: []byte(key), Value: []byte(value)}
+func setCommand(key, value string) command.Command {
+	return &command.Set{Header: command.Header{Now: now, Key: []byte(key)}, Value: []byte(value)}
 }
 
 func get(s *store.Store, key string) string {
-	r := s.Apply(&store.Command{Op: store.OpGet, Now: now, Key: []byte(key)})
+	r := commandtest.Run(s.Apply, &command.Get{Header: command.Header{Now: now, Key: []byte(key)}})
 	if !r.Found {
 		return "(none)"
 	}
-	return string(r.Value)
+	return string(r.Response.Value)
 }
 
 // assertRecovered reopens the journal and checks alternating keys and values.
@@ -478,9 +480,10 @@ func BenchmarkReplay(b *testing.B) {
 	s, j := mustOpen(b, cfg)
 	data := bytes.Repeat([]byte("x"), 1<<10)
 	for i := range sessions {
-		s.Apply(&store.Command{
-			Op: store.OpSessionCommit, Now: now, Space: store.Space{Tenant: "default"},
-			Key: fmt.Appendf(nil, "%032x", i*7919), Value: data, TTL: 86_400_000 + int64(i*7919%86_400_000),
+		s.Apply(&command.SessionCommit{
+			Header:    command.Header{Now: now, Keyspace: command.Keyspace{Tenant: "default"}, Key: fmt.Appendf(nil, "%032x", i*7919)},
+			Value:     data,
+			TTLMillis: 86_400_000 + int64(i*7919%86_400_000),
 		})
 		if i%100 == 0 {
 			check.Must(b, j.Commit())

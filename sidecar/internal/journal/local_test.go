@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-var space = store.Space{Tenant: "t"}
+var space = command.Keyspace{Tenant: "t"}
 
 // keeper is a Keeper that fails if the test wants it to.
 type keeper struct {
@@ -30,10 +32,10 @@ func TestAChangeIsKeptBeforeItIsAnswered(t *testing.T) {
 	s.OnChange(func([]byte) {})
 	a := NewLocal(s, func() int64 { return 1_000_000 }, k)
 	for _, c := range []struct {
-		op   store.Op
+		op   command.Op
 		kept int
-	}{{store.OpLockAcquire, 1}, {store.OpLockInfo, 1}, {store.OpLockRelease, 2}} {
-		_, err := a.Do(t.Context(), &store.Command{Op: c.op, Space: space, Key: []byte("k"), Token: []byte("t")})
+	}{{command.OpLockAcquire, 1}, {command.OpLockInspect, 1}, {command.OpLockRelease, 2}} {
+		_, err := a.Do(t.Context(), commandtest.New(c.op, commandtest.Args{"Keyspace": space, "Key": []byte("k"), "Token": []byte("t")}))
 		if err != nil || k.commits != c.kept {
 			t.Errorf("after operation %d: %v, kept %d times, want %d", c.op, err, k.commits, c.kept)
 		}
@@ -44,60 +46,60 @@ func TestAChangeIsKeptBeforeItIsAnswered(t *testing.T) {
 // because the keeper notices the full disk only by this change.
 func TestOnAFullDiskSessionsAreReadAndNothingIsStored(t *testing.T) {
 	full := errors.New("the disk is full")
-	open := store.Command{Op: store.OpSessionOpen, Token: []byte("t"), Lease: 1000}
-	commit := store.Command{Op: store.OpSessionCommit, Token: []byte("t"), Fence: 1, Value: []byte("new"), TTL: 1000, Release: true}
-	touch, named := commit, store.Command{Op: store.OpLockAcquire, Token: []byte("t"), Lease: 1000}
+	open := &command.SessionOpen{Claim: command.Claim{Token: []byte("t"), Lease: time.Second}}
+	commit := &command.SessionCommit{Guard: command.Guard{Token: []byte("t")}, Value: []byte("new"), TTLMillis: 1000, Release: true}
+	touch := command.Clone(commit)
+	named := &command.LockAcquire{Claim: command.Claim{Token: []byte("t"), Lease: time.Second}}
 	touch.Touch = true
-	as := func(c store.Command, op store.Op) store.Command {
-		c.Op = op
-		return c
+	byHolder := func(op command.Op) command.Command {
+		return commandtest.New(op, commandtest.Args{"Token": "t", "Lease": time.Second})
 	}
 	for what, c := range map[string]struct {
-		before, then store.Command
+		before, then command.Command
 		want         error // nil: it is answered as ever
 	}{
-		"a session is opened":         {store.Command{}, open, nil},
-		"its lease is renewed":        {open, as(open, store.OpSessionRenew), nil},
-		"it is released":              {open, as(open, store.OpSessionRelease), nil},
-		"its client has gone":         {open, as(open, store.OpSessionLapse), nil},
+		"a session is opened":         {&command.SessionOpen{}, open, nil},
+		"its lease is renewed":        {open, byHolder(command.OpSessionRenew), nil},
+		"it is released":              {open, byHolder(command.OpSessionRelease), nil},
+		"its client has gone":         {open, byHolder(command.OpSessionRevoke), nil},
 		"its life begins anew":        {open, touch, nil},
-		"it is stored":                {open, commit, ErrCannotKeep},
-		"it is destroyed":             {open, as(open, store.OpSessionDestroy), ErrNotKept},
-		"a lock is acquired":          {store.Command{}, named, ErrCannotKeep},
-		"a lock's lease is renewed":   {named, as(named, store.OpLockRenew), nil},
-		"a lock is released":          {named, as(named, store.OpLockRelease), ErrNotKept},
-		"a lock is released by force": {named, as(named, store.OpLockForce), ErrNotKept},
-		"a value is set":              {store.Command{}, store.Command{Op: store.OpSet, Value: []byte("v")}, ErrCannotKeep},
+		"it is stored":                {open, commit, command.ErrReadOnly},
+		"it is destroyed":             {open, byHolder(command.OpSessionDestroy), command.ErrNotDurable},
+		"a lock is acquired":          {&command.SessionOpen{}, named, command.ErrReadOnly},
+		"a lock's lease is renewed":   {named, byHolder(command.OpLockRenew), nil},
+		"a lock is released":          {named, byHolder(command.OpLockRelease), command.ErrNotDurable},
+		"a lock is released by force": {named, byHolder(command.OpLockForceRelease), command.ErrNotDurable},
+		"a value is set":              {&command.SessionOpen{}, &command.Set{Value: []byte("v")}, command.ErrReadOnly},
 	} {
 		for _, known := range []bool{false, true} {
 			k := &keeper{}
 			s := store.New(store.Limits{})
 			s.OnChange(func([]byte) {})
 			a := NewLocal(s, func() int64 { return 1_000_000 }, k)
-			do := func(c store.Command) (store.Result, error) {
-				c.Space, c.Key = space, []byte("k")
-				return a.Do(t.Context(), &c)
+			do := func(c command.Command) (command.Result, error) {
+				c.Head().Keyspace, c.Head().Key = space, []byte("k")
+				return a.Do(t.Context(), c)
 			}
-			do(store.Command{Op: store.OpSessionCommit, Value: []byte("old"), TTL: 1000})
-			r, _ := do(c.before)
-			if c.then.Fence > 0 {
-				c.then.Fence = r.Fence
+			do(&command.SessionCommit{Value: []byte("old"), TTLMillis: 1000})
+			do(c.before)
+			if write, ok := c.then.(*command.SessionCommit); ok {
+				write.FencingToken = open.Response.FencingToken
 			}
 			k.commit = full
 			want := c.want
 			if known {
 				k.ready = full
-			} else if want == ErrCannotKeep {
-				want = ErrNotKept
+			} else if want == command.ErrReadOnly {
+				want = command.ErrNotDurable
 			}
 			r, err := do(c.then)
 			if !errors.Is(err, want) || want != nil && !errors.Is(err, full) {
 				t.Errorf("%s, and that it is full is known: %v: %v, want %v", what, known, err, want)
 			}
-			if made := r.Done || r.Locked || r.Found || r.Changed; made == errors.Is(err, ErrCannotKeep) {
+			if made := r.Applied || r.Found || r.Changed; made == errors.Is(err, command.ErrReadOnly) {
 				t.Errorf("%s, and that it is full is known: %v: made is %v: %+v", what, known, made, r)
 			}
-			if r, err := do(store.Command{Op: store.OpSessionExists}); err != nil || r.Found == (c.then.Op == store.OpSessionDestroy) {
+			if r, err := do(&command.SessionExists{}); err != nil || r.Found == (c.then.Op() == command.OpSessionDestroy) {
 				t.Errorf("%s: after that the session exists: %v, %v", what, r.Found, err)
 			}
 		}
@@ -108,36 +110,16 @@ func TestSweepVisitsEveryShard(t *testing.T) {
 	now := int64(1_000_000)
 	a := NewLocal(store.New(store.Limits{}), func() int64 { return now }, nil)
 	for i := range 2000 {
-		a.Do(t.Context(), &store.Command{Op: store.OpSet, Space: space, Key: fmt.Appendf(nil, "%d", i), TTL: 10})
+		a.Do(t.Context(), &command.Set{
+			Header: command.ForKey(space, fmt.Appendf(nil, "%d", i)),
+			Expiry: command.Expiry{TTLMillis: 10},
+		})
 	}
 	now += 10
-	if n, err := Sweep(t.Context(), a, 1); err != nil || n != store.Shards {
+	if n, err := command.SweepAll(t.Context(), a, 1); err != nil || n != command.Shards {
 		t.Errorf("with a limit of 1 it dropped %d, %v; want one of each shard", n, err)
 	}
-	if n, err := Sweep(t.Context(), a, 1000); err != nil || n != 2000-store.Shards {
+	if n, err := command.SweepAll(t.Context(), a, 1000); err != nil || n != 2000-command.Shards {
 		t.Errorf("then it dropped %d, %v", n, err)
-	}
-}
-
-func TestBootClockCountsTimeInSuspend(t *testing.T) {
-	now := time.Now()
-	b := NewBootClock(now)
-	for range 1000 { // noise between the two clocks is no suspend
-		b.Adjust()
-	}
-	before := b.Now()
-	if d := before - now.UnixMilli(); d < 0 || d > 10_000 || b.missed.Load() != 0 {
-		t.Errorf("it is %d ms off", d)
-	}
-	b.boot -= 60_000 // CLOCK_BOOTTIME has gone a minute further than the monotonic clock
-	b.Adjust()
-	if d := b.Now() - before; d < 60_000 || d > 70_000 {
-		t.Errorf("after a minute in suspend it went on by %d ms", d)
-	}
-	b.boot += 60_000 // whatever the clocks do, it never goes back
-	last := b.Now()
-	b.Adjust()
-	if n := b.Now(); n < last {
-		t.Errorf("it went back from %d to %d", last, n)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -145,7 +146,7 @@ func (j *Journal) writeSnapshot(f file, number uint64) (size int64, err error) {
 	if j.cfg.Cluster != nil {
 		emitClusterLog = j.cfg.Cluster.Snapshot()
 	}
-	for shard := range store.Shards {
+	for shard := range command.Shards {
 		if j.closing.Load() {
 			return 0, errClosed
 		}

@@ -15,8 +15,8 @@ import (
 
 // layers orders the packages from lowest to highest. A package may import only from lower layers.
 var layers = [][]string{
-	{"varint", "phpsession", "fsutil"},
-	{"wire", "store", "tenant"},
+	{"command", "clock", "phpsession", "fsutil"},
+	{"wire", "store", "tenant", "command/commandtest"},
 	{"client", "server", "locks/liveness", "journal"},
 	{"cluster/transport"},
 	{"cluster"},

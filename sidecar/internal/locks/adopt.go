@@ -5,7 +5,7 @@ import (
 	"math"
 	"sync"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // AdoptLocks renews the bound named locks that this host's clients acquired before the daemon
@@ -26,11 +26,12 @@ func (l *Locker) AdoptLocks(ctx context.Context) {
 }
 
 // listHeld retries until ctx is done, because a cluster may not have a quorum yet.
-func (l *Locker) listHeld(ctx context.Context) []store.LockInfo {
+func (l *Locker) listHeld(ctx context.Context) []command.LockInfo {
 	for {
-		r, err := l.do(ctx, &store.Command{Op: store.OpListHeld, Limit: math.MaxInt32})
+		list := &command.ListHeldLocks{Limit: math.MaxInt32}
+		_, err := l.do(ctx, list)
 		if err == nil {
-			return r.Locks
+			return list.Response.Locks
 		}
 		l.cfg.Log.Debug("failed to list the locks from before the restart, retrying", "error", err)
 		if err := l.pause(ctx, renewalPause, nil); err != nil {
@@ -41,22 +42,23 @@ func (l *Locker) listHeld(ctx context.Context) []store.LockInfo {
 
 // renewAdopted only renews. A lock that is no longer needed expires, or is released as soon as
 // another client requests it.
-func (l *Locker) renewAdopted(ctx context.Context, lock *store.LockInfo, hold *store.Hold) {
+func (l *Locker) renewAdopted(ctx context.Context, lock *command.LockInfo, hold *command.Hold) {
 	for {
-		if needed, _ := l.cfg.Needed(lock.Space.Tenant, hold); !needed {
+		if needed, _ := l.cfg.Needed(lock.Keyspace.Tenant, hold); !needed {
 			return
 		}
-		renew := store.Command{
-			Op: store.OpLockRenew, Space: lock.Space, Key: []byte(lock.Name), Fence: hold.Fence,
-			Lease: l.cfg.Lease.Milliseconds(),
+		renew := &command.LockRenew{
+			Header:       command.ForKey(lock.Keyspace, []byte(lock.Name)),
+			FencingToken: hold.FencingToken,
+			Lease:        l.cfg.Lease,
 		}
 		interval := l.cfg.Lease / 3
-		r, err := l.do(ctx, &renew)
+		r, err := l.do(ctx, renew)
 		if err != nil {
-			l.notRenewed(&renew, err)
+			l.notRenewed(nameOf(renew), err)
 			interval = min(interval, renewalPause)
 		}
-		if r.Status == store.Refused {
+		if r.Status == command.Refused {
 			return
 		}
 		if err := l.pause(ctx, interval, nil); err != nil {

@@ -3,9 +3,8 @@ package locks
 import (
 	"context"
 	"slices"
-	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // Request describes the protocol request on whose behalf a lock is acquired.
@@ -91,18 +90,18 @@ const (
 )
 
 // acquireDetached tries once to acquire a lock that is not bound to the client.
-func (c *Client) acquireDetached(ctx context.Context, cmd *store.Command) (store.Result, error) {
+func (c *Client) acquireDetached(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
 	// Interrupting the command would leave its outcome unknown, and the lock may have no expiry.
 	r, err := c.l.acquire(context.WithoutCancel(ctx), cmd)
-	if err != nil || r.Status != store.OK || r.Reacquired {
+	if err != nil || r.Status != command.OK || cmd.LockGrant().Reacquired {
 		return r, err
 	}
-	h := &held{cmd: renewal(cmd), since: time.Now(), request: requestOf(ctx)}
+	h := newHeld(ctx, cmd)
 	if ctx.Err() != nil {
 		c.releaseDetached(h)
-		return store.Result{}, ErrClosed
+		return command.Result{}, ErrClosed
 	}
-	if len(cmd.Key) > maxDetachedName {
+	if len(cmd.Head().Key) > maxDetachedName {
 		return r, nil
 	}
 	c.mu.Lock()

@@ -6,8 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 func TestNamedLock_OutlastsMaxHold(t *testing.T) {
@@ -25,8 +24,8 @@ func TestNamedLock_OutlastsMaxHold(t *testing.T) {
 func TestNamedLock_ExpiresAfterFailedRelease(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
 		h.take(c, lock("a", true))
-		h.decide(func(context.Context, *store.Command) (*answer, bool) {
-			return &answer{err: journal.ErrNotDecided}, true
+		h.decide(func(context.Context, command.Command) (*answer, bool) {
+			return &answer{err: command.ErrUnavailable}, true
 		})
 		if _, err := c.Do(h.ctx, release(lock("a", true))); err == nil {
 			t.Fatal("the release succeeded")
@@ -49,7 +48,7 @@ func TestWait_CanceledDuringGrant(t *testing.T) {
 				}
 				ctx, cancel := context.WithCancel(h.ctx)
 				defer cancel()
-				h.decide(func(context.Context, *store.Command) (*answer, bool) {
+				h.decide(func(context.Context, command.Command) (*answer, bool) {
 					cancel()
 					return nil, false
 				})
@@ -64,10 +63,10 @@ func TestWait_CanceledDuringGrant(t *testing.T) {
 
 func TestAdoptLocks_RenewsWhileNeeded(t *testing.T) {
 	var exited atomic.Bool
-	needed := func(string, *store.Hold) (bool, bool) { return !exited.Load(), true }
+	needed := func(string, *command.Hold) (bool, bool) { return !exited.Load(), true }
 	inside(t, func(c *Config) { c.Needed = needed }, func(h *fixture, _ *Client) {
 		beforeRestart := lock("a", true)
-		beforeRestart.Lease = 30_000
+		beforeRestart.Lease = 30 * time.Second
 		if _, err := h.local.Do(h.ctx, beforeRestart); err != nil {
 			t.Fatal(err)
 		}

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // Time limits for releasing the lock of a client that has gone or did not release it. The first try
@@ -46,9 +44,10 @@ type heldName struct {
 }
 
 type held struct {
-	cmd   store.Command // renews the lock
-	since time.Time
-	lease time.Duration
+	heldName
+	client *command.ClientInfo // nil: unknown
+	since  time.Time
+	lease  time.Duration
 	// request is the request that acquired the lock. Its ID is 0 if Cancel must not release it.
 	request Request
 	// granted is false if the host that decides did not answer: the lock may have been granted.
@@ -59,104 +58,126 @@ type held struct {
 	swept   atomic.Bool // the client or its request has ended, and the lock is being released
 }
 
-// Do runs a command without waiting. OpSessionOpen and OpLockAcquire also return Busy when other
+// Do runs a command without waiting. SessionOpen and LockAcquire also return Busy when other
 // clients wait for the lock, unless the command's token already holds it.
-func (c *Client) Do(ctx context.Context, cmd *store.Command) (store.Result, error) {
-	if cmd.Op == store.OpLockAcquire || cmd.Op == store.OpSessionOpen && len(cmd.Token) > 0 {
+func (c *Client) Do(ctx context.Context, cmd command.Command) (command.Result, error) {
+	switch cmd := cmd.(type) {
+	case *command.LockAcquire:
 		cmd.Queued = c.l.queued(cmd)
 		return c.attempt(ctx, cmd)
-	}
-	if cmd.Op == store.OpLockRenew && (cmd.Bound || c.find(cmd) != nil) {
-		return c.renewBound(ctx, cmd)
+	case *command.SessionOpen:
+		if len(cmd.Token) > 0 {
+			cmd.Queued = c.l.queued(cmd)
+			return c.attempt(ctx, cmd)
+		}
+	case *command.LockRenew:
+		if cmd.Bound || c.find(heldNameOf(cmd, cmd.Token)) != nil {
+			return c.renewBound(ctx, cmd)
+		}
 	}
 	r, err := c.l.do(ctx, cmd)
 	if made(err) {
-		c.note(cmd, r)
-	} else if cmd.Op == store.OpLockRelease {
-		c.stopRenewing(cmd)
+		if token := relinquishedToken(cmd, r); len(token) > 0 {
+			c.forget(heldNameOf(cmd, token))
+		}
+	} else if release, ok := cmd.(*command.LockRelease); ok {
+		c.stopRenewing(heldNameOf(cmd, release.Token))
 	}
 	return r, err
 }
 
+// relinquishedToken returns the token whose lock needs no more renewals after cmd, or nil.
+func relinquishedToken(cmd command.Command, r command.Result) []byte {
+	switch cmd := cmd.(type) {
+	case *command.SessionCommit:
+		if cmd.Release && (r.Applied || r.Status == command.Refused) {
+			return cmd.Token
+		}
+	case *command.SessionReplace:
+		if r.Applied {
+			return cmd.Token
+		}
+	case *command.SessionRelease:
+		return cmd.Token
+	case *command.SessionDestroy:
+		return cmd.Token
+	case *command.LockRelease:
+		return cmd.Token
+	}
+	return nil
+}
+
 // renewBound renews a named lock and binds it to the client, which may have acquired it over an
 // earlier connection.
-func (c *Client) renewBound(ctx context.Context, cmd *store.Command) (store.Result, error) {
-	cmd.Lease = c.l.boundLease(cmd)
+func (c *Client) renewBound(ctx context.Context, cmd *command.LockRenew) (command.Result, error) {
+	cmd.Lease = c.l.boundLease(cmd, cmd.Lease)
 	r, err := c.l.do(ctx, cmd)
-	if err == nil && r.Status == store.OK {
-		c.keep(ctx, cmd, true, Request{WorkerScoped: requestOf(ctx).WorkerScoped})
+	if err == nil && r.Status == command.OK {
+		c.keep(ctx, &held{
+			heldName: heldNameOf(cmd, cmd.Token), client: cmd.Client, since: time.Now(), lease: cmd.Lease,
+			request: Request{WorkerScoped: requestOf(ctx).WorkerScoped}, granted: true,
+		})
 	}
 	return r, err
 }
 
 // stopRenewing lets a lock expire after its release has failed. Otherwise a long-running process
 // would hold it indefinitely.
-func (c *Client) stopRenewing(cmd *store.Command) {
-	n := heldNameOf(cmd)
+func (c *Client) stopRenewing(n heldName) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if h := c.held[n]; h != nil {
 		c.l.ended(h)
-		c.held[n] = &held{cmd: h.cmd, since: h.since}
+		c.held[n] = &held{heldName: n, client: h.client, lease: h.lease, since: h.since}
 	}
 }
 
-// note updates the client's locks after a command. A lock that the command released is no longer
-// renewed.
-func (c *Client) note(cmd *store.Command, r store.Result) {
-	switch cmd.Op {
-	case store.OpSessionCommit:
-		if cmd.Release && (r.Done || r.Status == store.Refused) {
-			c.forget(cmd)
-		}
-	case store.OpSessionReplace:
-		if r.Done {
-			c.forget(cmd)
-		}
-	case store.OpSessionRelease, store.OpSessionDestroy, store.OpLockRelease:
-		c.forget(cmd)
-	}
-}
-
-func (c *Client) find(cmd *store.Command) *held {
+func (c *Client) find(n heldName) *held {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if h := c.held[heldNameOf(cmd)]; h != nil && h.granted {
+	if h := c.held[n]; h != nil && h.granted {
 		return h
 	}
 	return nil
 }
 
-func (c *Client) attempt(ctx context.Context, cmd *store.Command) (store.Result, error) {
-	if cmd.Op == store.OpLockAcquire && !cmd.Bound {
+func (c *Client) attempt(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
+	claim := cmd.LockClaim()
+	open, isSession := cmd.(*command.SessionOpen)
+	if !isSession && !claim.Bound {
 		return c.acquireDetached(ctx, cmd)
 	}
-	cmd.Bound = true
-	cmd.Lease = c.l.boundLease(cmd)
+	claim.Bound = true
+	claim.Lease = c.l.boundLease(cmd, claim.Lease)
 	r, err := c.l.acquire(ctx, cmd)
-	if r.Status == store.Busy && cmd.WaitingSince == 0 {
-		cmd.WaitingSince = r.Fence
+	if isSession && r.Status == command.Busy && open.WaitingSince == 0 {
+		open.WaitingSince = open.Response.FencingToken
 	}
-	granted := err == nil && r.Status == store.OK && !r.Session.Ended
-	request := requestOf(ctx)
-	if r.Reacquired {
-		request.ID = 0
-	}
-	if !granted && !errors.Is(err, journal.ErrUnreachable) || c.keep(ctx, cmd, granted, request) {
+	ended := isSession && open.Response.Ended
+	granted := err == nil && r.Status == command.OK && !ended
+	if !granted && !errors.Is(err, command.ErrOutcomeUnknown) {
 		return r, err
 	}
-	c.lapse(&held{cmd: renewal(cmd), since: time.Now()})
+	h := newHeld(ctx, cmd)
+	h.granted = granted
+	if made(err) && cmd.LockGrant().Reacquired {
+		h.request.ID = 0
+	}
+	if c.keep(ctx, h) {
+		return r, err
+	}
+	c.lapse(h)
 	if granted {
-		return store.Result{}, ErrClosed
+		return command.Result{}, ErrClosed
 	}
 	return r, err
 }
 
 // acquire tries once to acquire a lock. It first releases holders that exited while the daemon was
 // down.
-func (l *Locker) acquire(ctx context.Context, cmd *store.Command) (store.Result, error) {
+func (l *Locker) acquire(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
 	r, err := l.do(ctx, cmd)
-	for err == nil && r.Status == store.Busy && l.settleEarlier(ctx, cmd, r.Holder, r.Now) {
+	for err == nil && r.Status == command.Busy && l.settleEarlier(ctx, nameOf(cmd), cmd.LockGrant().Holder, r.Now) {
 		r, err = l.do(ctx, cmd)
 	}
 	return r, err
@@ -167,79 +188,89 @@ const renewalPause = time.Second
 
 const minLease = 100 * time.Millisecond
 
-// maxHold returns for how long the lock of cmd is renewed. Only session locks are limited, so that
+// maxHold returns for how long a lock is renewed. Only session locks are limited, so that
 // a stuck request cannot lock a visitor out.
-func (l *Locker) maxHold(cmd *store.Command) time.Duration {
-	if cmd.Op.OfSession() {
+func (l *Locker) maxHold(isSession bool) time.Duration {
+	if isSession {
 		return l.cfg.MaxHold
 	}
 	return math.MaxInt64
 }
 
-// boundLease returns the lease of a bound lock in milliseconds. It is what the client asked for,
-// but at least minLease and at most the longest hold.
-func (l *Locker) boundLease(cmd *store.Command) int64 {
-	ms := cmd.Lease
-	if ms <= 0 {
-		ms = l.cfg.Lease.Milliseconds()
+// boundLease returns the lease of a bound lock: the requested one or the default, but at least
+// minLease and at most the maximum hold time.
+func (l *Locker) boundLease(cmd command.Command, lease time.Duration) time.Duration {
+	if lease <= 0 {
+		lease = l.cfg.Lease
 	}
-	ms = max(ms, minLease.Milliseconds())
-	if limit := l.maxHold(cmd); limit > 0 {
-		ms = min(ms, limit.Milliseconds())
+	lease = max(lease, minLease)
+	if limit := l.maxHold(cmd.Op().Properties().Target == command.Sessions); limit > 0 {
+		lease = min(lease, limit)
 	}
-	return ms
+	return lease
 }
 
-// renewal returns the command that renews the lock that cmd takes.
-func renewal(cmd *store.Command) store.Command {
-	op := store.OpLockRenew
-	if cmd.Op == store.OpSessionOpen {
-		op = store.OpSessionRenew
-	}
-	return store.Command{
-		Op: op, Space: cmd.Space, Key: slices.Clone(cmd.Key), Token: slices.Clone(cmd.Token), Lease: cmd.Lease, Who: cmd.Who,
+func newHeld(ctx context.Context, cmd command.Acquirer) *held {
+	claim := cmd.LockClaim()
+	return &held{
+		heldName: heldNameOf(cmd, claim.Token), client: claim.Client, since: time.Now(),
+		lease: claim.Lease, request: requestOf(ctx),
 	}
 }
 
-// releaseOf returns the command that releases a lock, for the command that renews it.
-func releaseOf(renew store.Command) *store.Command {
-	if renew.Op == store.OpSessionRenew {
-		renew.Op = store.OpSessionLapse
-	} else {
-		renew.Op = store.OpLockRelease
-	}
-	return &renew
+func heldNameOf(cmd command.Command, token []byte) heldName {
+	return heldName{name: nameOf(cmd), token: string(token)}
 }
 
-func heldNameOf(cmd *store.Command) heldName {
-	return heldName{name: nameOf(cmd), token: string(cmd.Token)}
+func (n heldName) renewCommand(lease time.Duration) command.Command {
+	header := command.ForKey(n.space, []byte(n.key))
+	if n.session {
+		return &command.SessionRenew{Header: header, Token: []byte(n.token), Lease: lease}
+	}
+	return &command.LockRenew{Header: header, Token: []byte(n.token), Lease: lease}
+}
+
+// revokeCommand returns the command that frees the lock on behalf of its holder.
+func (n heldName) revokeCommand() command.Command {
+	header := command.ForKey(n.space, []byte(n.key))
+	if n.session {
+		return &command.SessionRevoke{Header: header, Token: []byte(n.token)}
+	}
+	return &command.LockRelease{Header: header, Token: []byte(n.token)}
+}
+
+// forLog identifies the lock in logs.
+func (n name) forLog() string {
+	if n.session {
+		return string(command.HandleOf(n.key))
+	}
+	return Short(n.key)
 }
 
 // keep remembers a bound lock, and starts to renew it if it was granted. It returns false if the
 // client has closed, or if ctx, the context of the request, has ended and the lock is new.
-func (c *Client) keep(ctx context.Context, cmd *store.Command, granted bool, request Request) bool {
-	now, n := time.Now(), heldNameOf(cmd)
-	h := &held{cmd: renewal(cmd), since: now, request: request, lease: Milliseconds(cmd.Lease), granted: granted}
+func (c *Client) keep(ctx context.Context, h *held) bool {
+	now := h.since
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	old := c.held[n]
+	old := c.held[h.heldName]
 	if c.held == nil || ctx.Err() != nil && old == nil {
 		return false
 	}
 	switch {
 	case old == nil || !old.granted:
-		if granted {
+		if h.granted {
 			c.l.held.Add(1)
 		}
-	case granted: // the client repeated the request for the lock
+	case h.granted: // the client repeated the request for the lock
 		h.since = old.since
 		h.request = old.request
 	default:
 		return true
 	}
-	c.held[n] = h
+	c.held[h.heldName] = h
 	h.due = now.Add(h.lease / 3)
-	if granted && c.l.maxHold(cmd) > 0 && (c.armed.IsZero() || h.due.Before(c.armed)) {
+	if h.granted && c.l.maxHold(h.session) > 0 && (c.armed.IsZero() || h.due.Before(c.armed)) {
 		c.arm(h.due)
 	}
 	return true
@@ -302,8 +333,7 @@ func (c *Client) rearm() {
 	}
 }
 
-func (c *Client) forget(cmd *store.Command) {
-	n := heldNameOf(cmd)
+func (c *Client) forget(n heldName) {
 	c.mu.Lock()
 	h := c.held[n]
 	delete(c.held, n)
@@ -319,26 +349,25 @@ func (c *Client) renew(h *held) {
 	if !c.isTracked(h) {
 		return
 	}
-	left := c.l.maxHold(&h.cmd) - time.Since(h.since)
+	left := c.l.maxHold(h.session) - time.Since(h.since)
 	if left <= 0 {
 		c.l.lost(h, "it reached lock.max_hold")
-		c.forget(&h.cmd)
+		c.forget(h.heldName)
 		return
 	}
-	cmd := h.cmd
-	cmd.Lease = max(1, min(h.lease, left).Milliseconds())
+	cmd := h.renewCommand(max(time.Millisecond, min(h.lease, left)))
 	ctx, cancel := context.WithTimeout(context.Background(), h.lease/3)
 	defer cancel()
-	r, err := c.l.do(ctx, &cmd)
+	r, err := c.l.do(ctx, cmd)
 	next := min(h.lease, left) / 3
 	if err != nil {
-		c.l.notRenewed(&cmd, err)
+		c.l.notRenewed(h.name, err)
 		next = min(next, renewalPause)
 	}
-	if r.Status == store.Refused {
+	if r.Status == command.Refused {
 		if c.isTracked(h) { // otherwise it was released during the renewal
 			c.l.lost(h, "its lease had ended")
-			c.forget(&h.cmd)
+			c.forget(h.heldName)
 		}
 		return
 	}
@@ -353,16 +382,16 @@ func (c *Client) renew(h *held) {
 	h.due = time.Now().Add(max(time.Millisecond, next))
 }
 
-func (l *Locker) notRenewed(cmd *store.Command, err error) {
+func (l *Locker) notRenewed(n name, err error) {
 	l.cfg.Log.Warn("could not renew a lock, trying again",
-		"lock", logName(cmd), "error", err)
+		"lock", n.forLog(), "error", err)
 }
 
 // isTracked reports whether h is still renewed.
 func (c *Client) isTracked(h *held) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.held[heldNameOf(&h.cmd)] == h
+	return c.held[h.heldName] == h
 }
 
 func (l *Locker) ended(h *held) {
@@ -379,24 +408,16 @@ func (l *Locker) lost(h *held, why string) {
 
 func (h *held) attrs() []any {
 	attrs := []any{
-		"lock", logName(&h.cmd), "tenant", h.cmd.Space.Tenant,
+		"lock", h.forLog(), "tenant", h.space.Tenant,
 		"held", time.Since(h.since).Round(time.Millisecond).String(),
 	}
-	if w := h.cmd.Who; w != nil {
+	if w := h.client; w != nil {
 		attrs = append(attrs, "pid", w.PID, "script", w.Script)
 	}
 	return attrs
 }
 
-// logName returns how logs identify the lock of a command.
-func logName(cmd *store.Command) string {
-	if cmd.Op.OfSession() {
-		return string(store.HandleOf(cmd.Key))
-	}
-	return Short(string(cmd.Key))
-}
-
-// Short truncates a client-chosen name for logs. Never pass it a session ID: use store.HandleOf.
+// Short truncates a client-chosen name for logs. Never pass it a session ID: use command.HandleOf.
 func Short(s string) string {
 	const shown = 6
 	if len(s) <= shown {
@@ -453,11 +474,11 @@ func (c *Client) lapse(h *held) {
 	if err == nil {
 		return
 	}
-	again := errors.Is(err, journal.ErrUnreachable) || errors.Is(err, journal.ErrNotDecided) || errors.Is(err, journal.ErrCannotKeep)
+	again := errors.Is(err, command.ErrOutcomeUnknown) || errors.Is(err, command.ErrUnavailable) || errors.Is(err, command.ErrReadOnly)
 	c.l.cfg.Log.Warn("could not release the lock of a client that has disconnected; it is free when its lease ends",
-		"lock", logName(&h.cmd), "trying_again", again, "error", err)
+		"lock", h.forLog(), "trying_again", again, "error", err)
 	if again {
-		go c.l.lapseLater(h, time.Now().Add(Milliseconds(h.cmd.Lease)))
+		go c.l.lapseLater(h, time.Now().Add(h.lease))
 	}
 }
 
@@ -481,45 +502,44 @@ func (l *Locker) lapseLater(h *held, until time.Time) {
 // connection here shows that it is alive. If the client no longer needs the lock, settleEarlier
 // releases it and returns true. Otherwise the client keeps the lock, as if the daemon had not
 // restarted.
-func (l *Locker) settleEarlier(ctx context.Context, cmd *store.Command, holder *store.Hold, now int64) bool {
+func (l *Locker) settleEarlier(ctx context.Context, n name, holder *command.Hold, now int64) bool {
 	if holder == nil || !holder.Bound || l.cfg.Needed == nil {
 		return false
 	}
-	needed, known := l.cfg.Needed(cmd.Space.Tenant, holder)
+	needed, known := l.cfg.Needed(n.space.Tenant, holder)
 	if !known {
 		return false
 	}
-	renew := renewal(cmd)
-	renew.Token = []byte(holder.Token)
+	grant := heldName{n, holder.Token}
 	if needed {
 		// The lease is extended when another client wants the lock, until the longest hold. Until
 		// then it does not matter whether the lease has ended.
-		renew.Lease = min(l.cfg.Lease, l.maxHold(cmd)-Milliseconds(max(0, now-holder.Since))).Milliseconds()
-		if renew.Lease > 0 && holder.Until-now <= renew.Lease/2 {
-			if _, err := l.do(ctx, &renew); err != nil {
-				l.notRenewed(&renew, err)
+		lease := min(l.cfg.Lease, l.maxHold(n.session)-Milliseconds(max(0, now-holder.Since)))
+		if lease >= time.Millisecond && holder.Until-now <= lease.Milliseconds()/2 {
+			if _, err := l.do(ctx, grant.renewCommand(lease)); err != nil {
+				l.notRenewed(n, err)
 			}
 		}
 		return false
 	}
-	r, err := l.do(ctx, releaseOf(renew))
-	if !made(err) || !r.Done {
+	r, err := l.do(ctx, grant.revokeCommand())
+	if !made(err) || !r.Applied {
 		return false
 	}
 	l.cfg.Metrics.Swept.Inc()
 	l.cfg.Log.Info("lock released: its client ended while no daemon was running",
-		"lock", logName(cmd), "tenant", cmd.Space.Tenant, "pid", holder.Who.PID, "script", holder.Who.Script)
+		"lock", n.forLog(), "tenant", n.space.Tenant, "pid", holder.Client.PID, "script", holder.Client.Script)
 	return true
 }
 
 func (l *Locker) lapse(h *held, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	r, err := l.do(ctx, releaseOf(h.cmd))
+	r, err := l.do(ctx, h.revokeCommand())
 	if !made(err) {
 		return err
 	}
-	if r.Done {
+	if r.Applied {
 		l.cfg.Metrics.Swept.Inc()
 		l.leftover.Info("lock released: its client ended without releasing it", h.attrs()...)
 	}

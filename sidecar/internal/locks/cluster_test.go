@@ -8,39 +8,38 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // These tests run a locker whose locks are owned by other hosts, which may not answer.
 
 // unanswered makes the answers to one kind of command get lost. The command itself may be carried
 // out or not.
-func (h *fixture) unanswered(op store.Op, lost bool) {
-	h.decide(func(ctx context.Context, c *store.Command) (*answer, bool) {
-		if c.Op != op {
+func (h *fixture) unanswered(op command.Op, lost bool) {
+	h.decide(func(ctx context.Context, c command.Command) (*answer, bool) {
+		if c.Op() != op {
 			return nil, false
 		}
 		if !lost {
-			own := *c
-			h.local.Do(ctx, &own)
+			h.local.Do(ctx, command.Clone(c))
 		}
-		return &answer{err: journal.ErrUnreachable}, true
+		return &answer{err: command.ErrOutcomeUnknown}, true
 	})
 }
 
 // releases returns the times at which the lock of client a was released.
 func (h *fixture) releases() []time.Duration {
-	return append(h.asks(store.OpSessionLapse, "a"), h.asks(store.OpLockRelease, "a")...)
+	return append(h.asks(command.OpSessionRevoke, "a"), h.asks(command.OpLockRelease, "a")...)
 }
 
 // TestAGrantThatNobodyHeardOfIsReleased: If a grant's answer is lost, the lock is released when the
 // request or the client ends.
 func TestAGrantThatNobodyHeardOfIsReleased(t *testing.T) {
-	ends := map[string]func(*Client, *store.Command, context.CancelFunc){
-		"close":          func(c *Client, _ *store.Command, _ context.CancelFunc) { c.Close() },
-		"request's end":  func(c *Client, _ *store.Command, cancel context.CancelFunc) { cancel(); c.EndRequest() },
-		"own release":    func(c *Client, cmd *store.Command, _ context.CancelFunc) { c.Do(context.Background(), release(cmd)) },
+	ends := map[string]func(*Client, command.Acquirer, context.CancelFunc){
+		"close":          func(c *Client, _ command.Acquirer, _ context.CancelFunc) { c.Close() },
+		"request's end":  func(c *Client, _ command.Acquirer, cancel context.CancelFunc) { cancel(); c.EndRequest() },
+		"own release":    func(c *Client, cmd command.Acquirer, _ context.CancelFunc) { c.Do(context.Background(), release(cmd)) },
 		"already closed": nil,
 	}
 	for _, kind := range both {
@@ -49,11 +48,11 @@ func TestAGrantThatNobodyHeardOfIsReleased(t *testing.T) {
 				ctx, cancel := context.WithCancel(h.ctx)
 				defer cancel()
 				cmd := kind("a")
-				h.unanswered(cmd.Op, false)
+				h.unanswered(cmd.Op(), false)
 				if end == nil {
 					c.Close()
 				}
-				if _, err := c.Do(ctx, cmd); !errors.Is(err, journal.ErrUnreachable) {
+				if _, err := c.Do(ctx, cmd); !errors.Is(err, command.ErrOutcomeUnknown) {
 					t.Fatalf("%s: %v", what, err)
 				}
 				h.decide(nil)
@@ -82,11 +81,11 @@ func TestAGrantThatNobodyHeardOfIsReleased(t *testing.T) {
 // shows that it was granted.
 func TestADoubtedGrantIsNotRenewed(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
-		h.unanswered(store.OpSessionOpen, false)
+		h.unanswered(command.OpSessionOpen, false)
 		c.Do(h.ctx, session("a"))
 		h.decide(nil)
 		time.Sleep(20 * time.Second)
-		if n := len(h.asks(store.OpSessionRenew, "a")); n > 0 {
+		if n := len(h.asks(command.OpSessionRenew, "a")); n > 0 {
 			t.Errorf("it was renewed %d times", n)
 		}
 		h.take(c, session("a"))
@@ -100,11 +99,11 @@ func TestADoubtedGrantIsNotRenewed(t *testing.T) {
 // TestTheReleaseOfADeadClientsLockIsTriedAgain: The release is repeated until its result is known,
 // but only while the lease can still last.
 func TestTheReleaseOfADeadClientsLockIsTriedAgain(t *testing.T) {
-	for _, why := range []error{journal.ErrUnreachable, journal.ErrNotDecided, journal.ErrCannotKeep} {
+	for _, why := range []error{command.ErrOutcomeUnknown, command.ErrUnavailable, command.ErrReadOnly} {
 		for _, kind := range both {
 			silent := func(h *fixture, until time.Duration) {
-				h.decide(func(ctx context.Context, c *store.Command) (*answer, bool) {
-					if c.Op != store.OpSessionLapse && c.Op != store.OpLockRelease || h.now() >= until {
+				h.decide(func(ctx context.Context, c command.Command) (*answer, bool) {
+					if c.Op() != command.OpSessionRevoke && c.Op() != command.OpLockRelease || h.now() >= until {
 						return nil, false
 					}
 					<-ctx.Done()
@@ -152,16 +151,16 @@ func TestASilentOwnerDelaysNoOthersLocks(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
 		h.take(c, session("a"))
 		h.take(c, lock("b", true))
-		h.decide(func(ctx context.Context, cmd *store.Command) (*answer, bool) {
-			if cmd.Op == store.OpLockRenew {
+		h.decide(func(ctx context.Context, cmd command.Command) (*answer, bool) {
+			if cmd.Op() == command.OpLockRenew {
 				return nil, false
 			}
 			<-ctx.Done()
-			return &answer{err: journal.ErrUnreachable}, true
+			return &answer{err: command.ErrOutcomeUnknown}, true
 		})
 		time.Sleep(45 * time.Second)
 		want := []time.Duration{10 * time.Second, 20 * time.Second, 30 * time.Second, 40 * time.Second}
-		if got := h.asks(store.OpLockRenew, "b"); !slices.Equal(got, want) {
+		if got := h.asks(command.OpLockRenew, "b"); !slices.Equal(got, want) {
 			t.Errorf("the other lock was renewed at %v, want %v", got, want)
 		}
 		closed := make(chan bool)
@@ -170,7 +169,7 @@ func TestASilentOwnerDelaysNoOthersLocks(t *testing.T) {
 			close(closed)
 		}()
 		synctest.Wait()
-		for op, token := range map[store.Op]string{store.OpSessionLapse: "a", store.OpLockRelease: "b"} {
+		for op, token := range map[command.Op]string{command.OpSessionRevoke: "a", command.OpLockRelease: "b"} {
 			if got := h.asks(op, token); len(got) != 1 || got[0] != 45*time.Second {
 				t.Errorf("the release of %s was asked for at %v", token, got)
 			}
@@ -183,17 +182,18 @@ func TestASilentOwnerDelaysNoOthersLocks(t *testing.T) {
 // TestALockThatNobodyCanDecideIsWaitedFor: The client waits until its time limit.
 func TestALockThatNobodyCanDecideIsWaitedFor(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
-		h.decide(func(ctx context.Context, cmd *store.Command) (*answer, bool) {
-			return &answer{err: journal.ErrNotDecided}, h.now() < 3*time.Second
+		h.decide(func(ctx context.Context, cmd command.Command) (*answer, bool) {
+			return &answer{err: command.ErrUnavailable}, h.now() < 3*time.Second
 		})
-		if e := <-h.wait(c, session("a"), 30*time.Second); e.err != nil || !e.r.Locked || e.at < 3*time.Second || e.at > 3*time.Second+maxBackoff {
+		open := session("a")
+		if e := <-h.wait(c, open, 30*time.Second); e.err != nil || !open.Response.Locked || e.at < 3*time.Second || e.at > 3*time.Second+maxBackoff {
 			t.Errorf("%+v", e)
 		}
-		h.decide(func(ctx context.Context, cmd *store.Command) (*answer, bool) {
-			return &answer{err: journal.ErrNotDecided}, true
+		h.decide(func(ctx context.Context, cmd command.Command) (*answer, bool) {
+			return &answer{err: command.ErrUnavailable}, true
 		})
 		began := h.now()
-		if e := <-h.wait(c, lock("b", true), 5*time.Second); !errors.Is(e.err, journal.ErrNotDecided) || e.at-began != 5*time.Second {
+		if e := <-h.wait(c, lock("b", true), 5*time.Second); !errors.Is(e.err, command.ErrUnavailable) || e.at-began != 5*time.Second {
 			t.Errorf("%+v", e)
 		}
 		h.decide(nil)
@@ -212,19 +212,19 @@ func TestWhatHappensElsewhereIsSeen(t *testing.T) {
 		"told of others": {func(l *Locker) {
 			l.Wake(space, false, "other")
 			l.Wake(space, true, "k")
-			l.Wake(store.Space{}, false, "k")
+			l.Wake(command.Keyspace{}, false, "k")
 		}, 2 * time.Second},
 		"not told": {func(*Locker) {}, 2 * time.Second},
 	} {
 		inside(t, func(c *Config) { c.LookAgain = time.Second }, func(h *fixture, c *Client) {
 			watch := h.watch(c, "k", time.Minute)
 			time.Sleep(1500 * time.Millisecond)
-			set := &store.Command{Op: store.OpSet, Space: space, Key: []byte("k"), Value: []byte("v")}
+			set := &command.Set{Header: command.ForKey(space, []byte("k")), Value: []byte("v")}
 			if _, err := h.local.Do(h.ctx, set); err != nil {
 				t.Fatal(err)
 			}
 			w.tell(h.l)
-			if e := <-watch; !e.changed || string(e.r.Value) != "v" || e.at != w.at {
+			if e := <-watch; !e.changed || string(e.r.Response.Value) != "v" || e.at != w.at {
 				t.Errorf("%s: %+v, want at %v", what, e, w.at)
 			}
 		})
@@ -236,7 +236,7 @@ func TestAReleaseElsewhereWakesTheHead(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
 		other := h.client()
 		held := session("elsewhere")
-		if r, err := h.local.Do(h.ctx, held); err != nil || !r.Locked {
+		if r, err := h.local.Do(h.ctx, held); err != nil || !held.Response.Locked {
 			t.Fatal(r, err)
 		}
 		first, second := h.wait(c, session("a"), time.Minute), h.wait(other, session("b"), time.Minute)
@@ -245,7 +245,7 @@ func TestAReleaseElsewhereWakesTheHead(t *testing.T) {
 		if _, err := h.local.Do(h.ctx, release(held)); err != nil {
 			t.Fatal(err)
 		}
-		h.l.Wake(held.Space, true, string(held.Key))
+		h.l.Wake(held.Keyspace, true, string(held.Key))
 		h.granted(first, "the first of the queue", 1234*time.Millisecond)
 		h.still(second, "the second of the queue")
 	})
@@ -256,37 +256,43 @@ func TestAReleaseElsewhereWakesTheHead(t *testing.T) {
 func TestALockThatAnEarlierDaemonGrantedIsFreeWhenItsClientLeft(t *testing.T) {
 	const left, there = 7, 8 // presence numbers of the clients
 	withLeft := func(c *Config) {
-		c.Needed = func(tenant string, h *store.Hold) (needed, known bool) {
-			return h.Who.Presence == there, tenant == "default" && h.Who.Presence != 0
+		c.Needed = func(tenant string, h *command.Hold) (needed, known bool) {
+			return h.Client.LivenessID == there, tenant == "default" && h.Client.LivenessID != 0
 		}
 	}
-	for _, op := range []store.Op{store.OpSessionOpen, store.OpLockAcquire} {
-		command := func(token string, presence int64) *store.Command {
-			return &store.Command{
-				Op: op, Space: space, Key: []byte("k"), Token: []byte(token), Lease: 30_000, Bound: true,
-				Shared: presence != 0, Who: &store.Who{Presence: presence},
-			}
+	for _, op := range []command.Op{command.OpSessionOpen, command.OpLockAcquire} {
+		acquire := func(token string, presence int64) command.Acquirer {
+			return commandtest.New(op, commandtest.Args{
+				"Keyspace": space,
+				"Key":      []byte("k"),
+				"Token":    []byte(token),
+				"Lease":    30 * time.Second,
+				"Bound":    true,
+				"Shared":   presence != 0,
+				"Client":   &command.ClientInfo{LivenessID: presence},
+			}).(command.Acquirer)
 		}
 		inside(t, withLeft, func(h *fixture, c *Client) {
 			before := func(token string, presence int64) {
-				if r, err := h.local.Do(h.ctx, command(token, presence)); err != nil || r.Status != store.OK {
+				if r, err := h.local.Do(h.ctx, acquire(token, presence)); err != nil || r.Status != command.OK {
 					t.Fatalf("%s: %+v, %v", token, r, err)
 				}
 			}
 			before("a", left)
-			if op == store.OpLockAcquire {
+			if op == command.OpLockAcquire {
 				before("b", left)
 			}
-			r, err := c.Do(h.ctx, command("next", 0))
-			if err != nil || r.Status != store.OK {
+			r, err := c.Do(h.ctx, acquire("next", 0))
+			if err != nil || r.Status != command.OK {
 				t.Errorf("operation %d: %+v, %v", op, r, err)
 			}
 			h.at(0)
 			c.EndRequest()
 
 			before("c", there)
-			r, err = c.Wait(h.ctx, command("next", 0), time.Second)
-			if err != nil || r.Status != store.Busy || r.Holder.Token != "c" {
+			next := acquire("next", 0)
+			r, err = c.Wait(h.ctx, next, time.Second)
+			if err != nil || r.Status != command.Busy || next.LockGrant().Holder.Token != "c" {
 				t.Errorf("operation %d, while the client is there: %+v, %v", op, r, err)
 			}
 			h.at(time.Second)
@@ -299,19 +305,19 @@ func TestALockThatAnEarlierDaemonGrantedIsFreeWhenItsClientLeft(t *testing.T) {
 func TestALockThatAnEarlierDaemonGrantedIsKeptWhileItsClientNeedsIt(t *testing.T) {
 	for _, kind := range both {
 		for needs, want := range map[time.Duration]time.Duration{5 * time.Minute: 5 * time.Minute, 15 * time.Minute: 10 * time.Minute} {
-			if kind("").Op == store.OpLockAcquire {
+			if kind("").Op() == command.OpLockAcquire {
 				want = needs
 			}
 			needed := func(c *Config) {
 				began := time.Now()
-				c.Needed = func(string, *store.Hold) (needed, known bool) { return time.Since(began) < needs, true }
+				c.Needed = func(string, *command.Hold) (needed, known bool) { return time.Since(began) < needs, true }
 			}
 			inside(t, needed, func(h *fixture, c *Client) {
 				before := kind("before")
-				before.Bound, before.Lease = true, 30_000
+				before.LockClaim().Bound, before.LockClaim().Lease = true, 30*time.Second
 				h.local.Do(h.ctx, before)
 				e := <-h.wait(c, kind("next"), time.Hour)
-				if e.err != nil || e.r.Status != store.OK || e.at < want || e.at > want+time.Second {
+				if e.err != nil || e.r.Status != command.OK || e.at < want || e.at > want+time.Second {
 					t.Errorf("the lock was needed for %v, and the next has it at %v: %+v, %v", needs, e.at, e.r, e.err)
 				}
 			})

@@ -13,6 +13,8 @@ import (
 	"github.com/anishathalye/porcupine"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -153,20 +155,20 @@ func TestLocksAreLinearizable(t *testing.T) {
 			if holds {
 				return call{op: "release", token: token.(string)}, func() reply {
 					r, err := c.Do(t.Context(), release(kind(token.(string))))
-					return reply{ok: err == nil && r.Done}
+					return reply{ok: err == nil && r.Applied}
 				}
 			}
 			cmd := kind(fmt.Sprintf("%p-%d", c, i))
-			return call{op: "acquire", token: string(cmd.Token)}, func() reply {
+			return call{op: "acquire", token: string(cmd.LockClaim().Token)}, func() reply {
 				r, err := c.Do(t.Context(), cmd)
-				if err == nil && r.Status == store.Busy {
+				if err == nil && r.Status == command.Busy {
 					r, err = c.Wait(t.Context(), cmd, time.Duration(rnd.IntN(3))*time.Millisecond)
 				}
-				ok := err == nil && r.Status == store.OK
+				ok := err == nil && r.Status == command.OK
 				if ok {
-					tokens.Store(c, string(cmd.Token))
+					tokens.Store(c, string(cmd.LockClaim().Token))
 				}
-				return reply{ok: ok, fence: r.Fence}
+				return reply{ok: ok, fence: cmd.LockGrant().FencingToken}
 			}
 		}
 		history := record(lockerAt(realTime), last+1, work)
@@ -191,20 +193,22 @@ func TestLocksAreLinearizable(t *testing.T) {
 
 // try makes one call on a value.
 func try(t *testing.T, c *Client, in call) reply {
-	cmd := &store.Command{Op: store.OpSet, Space: space, Key: []byte(in.key), Value: []byte(in.token), TTL: in.ttl}
+	header := command.ForKey(space, []byte(in.key))
+	set := &command.Set{Header: header, Expiry: command.Expiry{TTLMillis: in.ttl}, Value: []byte(in.token)}
+	var cmd command.Command = set
 	switch in.op {
 	case "setnx":
-		cmd.If = store.IfAbsent
+		set.If = command.IfAbsent
 	case "get":
-		cmd.Op = store.OpGet
+		cmd = &command.Get{Header: header}
 	case "del_if_eq":
-		cmd.Op, cmd.If, cmd.Match = store.OpDel, store.IfEqual, []byte(in.token)
+		cmd = &command.Delete{Header: header, If: command.IfEqual, Expected: []byte(in.token)}
 	}
 	r, err := c.Do(t.Context(), cmd)
 	if err != nil {
 		t.Error(err)
 	}
-	return reply{ok: r.Done, value: string(r.Value)}
+	return reply{ok: r.Applied, value: commandtest.Value(cmd)}
 }
 
 func TestValuesAreLinearizableAcrossExpiry(t *testing.T) {

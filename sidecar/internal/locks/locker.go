@@ -9,9 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 var (
@@ -30,14 +29,14 @@ type Config struct {
 	LookAgain time.Duration
 	// Needed reports whether a client still needs a bound lock that it took from an earlier daemon.
 	// known is false if that can't be determined. A nil Needed means that it never can.
-	Needed  func(tenant string, h *store.Hold) (needed, known bool)
+	Needed  func(tenant string, h *command.Hold) (needed, known bool)
 	Log     *slog.Logger
 	Metrics *Metrics
 }
 
 // Locker has the queues of this host. It is safe for concurrent use.
 type Locker struct {
-	arb journal.Executor
+	arb command.Executor
 	cfg Config
 
 	stopping chan struct{} // closed by Stop
@@ -55,7 +54,7 @@ type Locker struct {
 }
 
 type name struct {
-	space   store.Space
+	space   command.Keyspace
 	session bool
 	key     string
 }
@@ -63,13 +62,13 @@ type name struct {
 // listed returns the name as it appears in the store's listings: a session has its handle.
 func (n name) listed() name {
 	if n.session {
-		n.key = string(store.HandleOf(n.key))
+		n.key = string(command.HandleOf(n.key))
 	}
 	return n
 }
 
 // New returns a Locker that uses arb to decide.
-func New(arb journal.Executor, cfg Config) *Locker {
+func New(arb command.Executor, cfg Config) *Locker {
 	return &Locker{
 		arb:      arb,
 		cfg:      cfg,
@@ -101,7 +100,7 @@ func (l *Locker) Waiting() int { return int(l.waiting.Load()) }
 func (l *Locker) Held() int { return int(l.held.Load()) }
 
 // Waiters returns the number of waiters for one lock.
-func (l *Locker) Waiters(c *store.Command) int {
+func (l *Locker) Waiters(c command.Command) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if q := l.queues[nameOf(c)]; q != nil {
@@ -120,9 +119,9 @@ func (l *Locker) NewClient() *Client {
 // Wake reports that a lock was released or a key was changed on another host. session says that the
 // lock is a session's. An empty key means all keys of the space. Waiters and watches then check for
 // themselves, so an unnecessary call does no harm.
-func (l *Locker) Wake(space store.Space, session bool, key string) {
+func (l *Locker) Wake(space command.Keyspace, session bool, key string) {
 	if key == "" {
-		l.flushed(func(s store.Space) bool { return s == space })
+		l.flushed(func(s command.Keyspace) bool { return s == space })
 		return
 	}
 	n := name{space: space, session: session, key: key}
@@ -130,43 +129,41 @@ func (l *Locker) Wake(space store.Space, session bool, key string) {
 	l.changed(n)
 }
 
-func nameOf(c *store.Command) name {
-	return name{space: c.Space, session: c.Op.OfSession(), key: string(c.Key)}
+func nameOf(c command.Command) name {
+	return name{space: c.Head().Keyspace, session: c.Op().Properties().Target == command.Sessions, key: string(c.Head().Key)}
 }
 
-func (l *Locker) do(ctx context.Context, c *store.Command) (store.Result, error) {
+func (l *Locker) do(ctx context.Context, c command.Command) (command.Result, error) {
 	r, err := l.decide(ctx, c)
 	if made(err) {
-		l.tell(c, &r)
+		l.tell(c, r)
 	}
 	return r, err
 }
 
 // made reports whether a command was carried out. With ErrNotKept it was, but the change may be
 // lost when this daemon ends.
-func made(err error) bool { return err == nil || errors.Is(err, journal.ErrNotKept) }
+func made(err error) bool { return err == nil || errors.Is(err, command.ErrNotDurable) }
 
 // tell wakes the waiters and watches that a command affects.
-func (l *Locker) tell(c *store.Command, r *store.Result) {
-	if l.waiting.Load() > 0 && c.Frees(r) { // nameOf allocates, so it runs only if needed
+func (l *Locker) tell(c command.Command, r command.Result) {
+	if l.waiting.Load() > 0 && command.Unblocks(c, r) { // nameOf allocates, so it runs only if needed
 		l.wake(nameOf(c))
 	}
-	if l.watching.Load() > 0 && c.Op.ChangesString() {
+	if l.watching.Load() > 0 && c.Op().Properties().ChangesVersion {
 		l.changed(nameOf(c))
 	}
-	switch c.Op {
-	case store.OpRename:
-		to := *c
-		to.Key = c.NewKey
-		l.changed(nameOf(&to))
-	case store.OpBatch:
-		for i := range r.Batch {
-			l.tell(&c.Batch[i], &r.Batch[i])
+	switch c := c.(type) {
+	case *command.Rename:
+		l.changed(name{space: c.Keyspace, key: string(c.NewKey)})
+	case *command.Batch:
+		for i, result := range c.Response.Results {
+			l.tell(c.Commands[i], result)
 		}
-	case store.OpFlush, store.OpFlushTenant:
-		l.flushed(func(s store.Space) bool {
-			return s == c.Space || c.Op == store.OpFlushTenant && s.Tenant == c.Space.Tenant
-		})
+	case *command.Flush:
+		l.flushed(func(k command.Keyspace) bool { return k == c.Keyspace })
+	case *command.FlushTenant:
+		l.flushed(func(k command.Keyspace) bool { return k.Tenant == c.Keyspace.Tenant })
 	}
 }
 
@@ -177,26 +174,26 @@ type Reserver interface{ Reserve(bytes int64) error }
 type reserverKey struct{}
 
 // WithReserver returns a context for commands that take the memory for their results from r.
-// Results that fit in Command.MaxResult need no memory from r.
+// Results that fit in MaxResponseBytes need no memory from r.
 func WithReserver(ctx context.Context, r Reserver) context.Context {
 	return context.WithValue(ctx, reserverKey{}, r)
 }
 
-// decide runs a command. If the result is larger than Command.MaxResult, it reserves memory for the
+// decide runs a command. If the result is larger than MaxResponseBytes, it reserves memory for the
 // result and runs the command again.
-func (l *Locker) decide(ctx context.Context, c *store.Command) (store.Result, error) {
+func (l *Locker) decide(ctx context.Context, c command.Command) (command.Result, error) {
 	for {
 		r, err := l.arb.Do(ctx, c)
-		if err != nil || r.Reason != store.ResultTooLarge {
+		if err != nil || r.Reason != command.ResponseTooLarge {
 			return r, err
 		}
 		reserver, ok := ctx.Value(reserverKey{}).(Reserver)
 		if !ok {
 			return r, nil
 		}
-		if err := reserver.Reserve(r.N); err != nil {
-			return store.Result{}, err
+		if err := reserver.Reserve(r.RequiredBytes); err != nil {
+			return command.Result{}, err
 		}
-		c.MaxResult = r.N
+		c.Head().MaxResponseBytes = r.RequiredBytes
 	}
 }

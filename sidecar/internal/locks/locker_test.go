@@ -17,6 +17,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/check"
@@ -27,7 +29,7 @@ import (
 type fixture struct {
 	t       *testing.T
 	l       *Locker
-	local   journal.Executor
+	local   command.Executor
 	born    time.Time
 	reg     *prometheus.Registry
 	log     *check.Log
@@ -35,24 +37,24 @@ type fixture struct {
 	clients []*Client
 
 	mu    sync.Mutex
-	asked []asked                                               // guarded by mu
-	hook  func(context.Context, *store.Command) (*answer, bool) // guarded by mu
+	asked []asked                                                // guarded by mu
+	hook  func(context.Context, command.Command) (*answer, bool) // guarded by mu
 }
 
 // asked is a command and the time when it arrived.
 type asked struct {
-	op    store.Op
+	op    command.Op
 	token string
 	at    time.Duration
 }
 
 // answer is the answer of an executor.
 type answer struct {
-	r   store.Result
+	r   command.Result
 	err error
 }
 
-var space = store.Space{Tenant: "default"}
+var space = command.Keyspace{Tenant: "default"}
 
 // inside runs a test in a bubble, with one client. change can change the usual settings.
 func inside(t *testing.T, change func(*Config), test func(h *fixture, c *Client)) {
@@ -83,9 +85,9 @@ func (h *fixture) client() *Client {
 }
 
 // Do makes the fixture the executor of its locker.
-func (h *fixture) Do(ctx context.Context, c *store.Command) (store.Result, error) {
+func (h *fixture) Do(ctx context.Context, c command.Command) (command.Result, error) {
 	h.mu.Lock()
-	h.asked = append(h.asked, asked{c.Op, string(c.Token), h.now()})
+	h.asked = append(h.asked, asked{c.Op(), commandtest.Token(c), h.now()})
 	hook := h.hook
 	h.mu.Unlock()
 	if hook != nil {
@@ -98,7 +100,7 @@ func (h *fixture) Do(ctx context.Context, c *store.Command) (store.Result, error
 
 // decide lets hook answer commands instead of the store. hook returns true for the commands that it
 // answers.
-func (h *fixture) decide(hook func(context.Context, *store.Command) (*answer, bool)) {
+func (h *fixture) decide(hook func(context.Context, command.Command) (*answer, bool)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.hook = hook
@@ -108,7 +110,7 @@ func (h *fixture) decide(hook func(context.Context, *store.Command) (*answer, bo
 func (h *fixture) now() time.Duration { return time.Since(h.born) }
 
 // asks returns the times at which the executor received op for token.
-func (h *fixture) asks(op store.Op, token string) (times []time.Duration) {
+func (h *fixture) asks(op command.Op, token string) (times []time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, a := range h.asked {
@@ -127,49 +129,57 @@ func (h *fixture) at(want time.Duration) {
 	}
 }
 
-func session(token string) *store.Command {
-	return &store.Command{
-		Op: store.OpSessionOpen, Space: space, Key: []byte("sid"), Token: []byte(token), Lease: 30_000,
-		Who: &store.Who{PID: 7, Script: token + ".php"},
+func session(token string) *command.SessionOpen {
+	return &command.SessionOpen{
+		Header: command.ForKey(space, []byte("sid")),
+		Claim: command.Claim{
+			Token:  []byte(token),
+			Lease:  30 * time.Second,
+			Client: &command.ClientInfo{PID: 7, Script: token + ".php"},
+		},
 	}
 }
 
 // both has the commands that take the lock of a session, and a named lock that is bound.
-var both = []func(token string) *store.Command{session, func(token string) *store.Command { return lock(token, true) }}
+var both = []func(token string) command.Acquirer{
+	func(token string) command.Acquirer { return session(token) },
+	func(token string) command.Acquirer { return lock(token, true) },
+}
 
-func lock(token string, bound bool) *store.Command {
-	return &store.Command{Op: store.OpLockAcquire, Space: space, Key: []byte("lock"), Token: []byte(token), Bound: bound}
+func lock(token string, bound bool) *command.LockAcquire {
+	return &command.LockAcquire{
+		Header: command.ForKey(space, []byte("lock")),
+		Claim:  command.Claim{Token: []byte(token), Bound: bound},
+	}
 }
 
 // release returns the command that releases the lock of acquire.
-func release(acquire *store.Command) *store.Command {
-	c := *acquire
-	c.Op = store.OpLockRelease
-	if acquire.Op == store.OpSessionOpen {
-		c.Op = store.OpSessionRelease
+func release(acquire command.Acquirer) command.Command {
+	if acquire.Op() == command.OpSessionOpen {
+		return &command.SessionRelease{Header: *acquire.Head(), Token: acquire.LockClaim().Token}
 	}
-	return &c
+	return &command.LockRelease{Header: *acquire.Head(), Token: acquire.LockClaim().Token}
 }
 
 // take takes a lock that is free.
-func (h *fixture) take(c *Client, cmd *store.Command) store.Result {
+func (h *fixture) take(c *Client, cmd command.Acquirer) *command.Grant {
 	h.t.Helper()
 	r, err := c.Do(h.ctx, cmd)
-	if err != nil || r.Status != store.OK {
-		h.t.Fatalf("%s is not granted its lock: %+v, %v", cmd.Token, r, err)
+	if err != nil || r.Status != command.OK {
+		h.t.Fatalf("%s is not granted its lock: %+v, %v", cmd.LockClaim().Token, r, err)
 	}
-	return r
+	return cmd.LockGrant()
 }
 
 // ended is the result of a wait, and the time when it ended.
 type ended struct {
-	r   store.Result
+	r   command.Result
 	err error
 	at  time.Duration
 }
 
 // wait starts a wait in its own goroutine. It returns when the waiter is in the queue.
-func (h *fixture) wait(c *Client, cmd *store.Command, patience time.Duration) <-chan ended {
+func (h *fixture) wait(c *Client, cmd command.Acquirer, patience time.Duration) <-chan ended {
 	done := make(chan ended, 1)
 	go func() {
 		r, err := c.Wait(h.ctx, cmd, patience)
@@ -182,7 +192,7 @@ func (h *fixture) wait(c *Client, cmd *store.Command, patience time.Duration) <-
 // granted fails the test unless the wait ends with the lock, at this time after the start.
 func (h *fixture) granted(wait <-chan ended, what string, at time.Duration) {
 	h.t.Helper()
-	if e := <-wait; e.err != nil || e.r.Status != store.OK || e.at != at {
+	if e := <-wait; e.err != nil || e.r.Status != command.OK || e.at != at {
 		h.t.Errorf("%s: %+v, want the lock at %v", what, e, at)
 	}
 }
@@ -199,18 +209,19 @@ func (h *fixture) still(wait <-chan ended, what string) {
 }
 
 // isFree reports whether another client could take the lock now. It does not change the lock.
-func (h *fixture) isFree(acquire *store.Command) bool {
+func (h *fixture) isFree(acquire command.Acquirer) bool {
 	h.t.Helper()
-	probe := *acquire
-	probe.Token, probe.Lease = []byte("probe"), 1000
-	r, err := h.local.Do(h.ctx, &probe)
+	probe := command.Clone(acquire)
+	probe.LockClaim().Token = []byte("probe")
+	probe.LockClaim().Lease = time.Second
+	r, err := h.local.Do(h.ctx, probe)
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	if r.Status == store.OK {
-		h.local.Do(h.ctx, release(&probe))
+	if r.Status == command.OK {
+		h.local.Do(h.ctx, release(probe))
 	}
-	return r.Status == store.OK
+	return r.Status == command.OK
 }
 
 func TestBackOffWhenTheReleaseIsNotSeenHere(t *testing.T) {
@@ -220,12 +231,12 @@ func TestBackOffWhenTheReleaseIsNotSeenHere(t *testing.T) {
 		time.Sleep(560 * time.Millisecond)
 		h.local.Do(h.ctx, release(lock("a", false))) // the locker does not notice
 		e := <-w
-		if e.err != nil || e.r.Status != store.OK {
+		if e.err != nil || e.r.Status != command.OK {
 			t.Fatalf("%+v", e)
 		}
 		ms := time.Millisecond
 		want := []time.Duration{0, 10 * ms, 30 * ms, 70 * ms, 150 * ms, 250 * ms, 350 * ms, 450 * ms, 550 * ms, 650 * ms}
-		if got := h.asks(store.OpLockAcquire, "b"); !slices.Equal(got, want) {
+		if got := h.asks(command.OpLockAcquire, "b"); !slices.Equal(got, want) {
 			t.Errorf("it asked at %v, want %v", got, want)
 		}
 	})
@@ -237,10 +248,10 @@ func TestOnlyTheHeadOfAQueueAsks(t *testing.T) {
 		h.wait(c, lock("b", false), time.Minute)
 		h.wait(c, lock("c", false), time.Minute)
 		time.Sleep(10 * time.Second)
-		if n := len(h.asks(store.OpLockAcquire, "c")); n > 0 {
+		if n := len(h.asks(command.OpLockAcquire, "c")); n > 0 {
 			t.Errorf("the second in the queue asked %d times", n)
 		}
-		if n := len(h.asks(store.OpLockAcquire, "b")); n < 90 || n > 110 {
+		if n := len(h.asks(command.OpLockAcquire, "b")); n < 90 || n > 110 {
 			t.Errorf("in ten seconds the first asked %d times, want about 100", n)
 		}
 		h.l.Stop()
@@ -252,14 +263,14 @@ func TestOnlyTheLastTryOfAWaitAsksForTheData(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
 		h.take(c, session("a"))
 		var wanted []bool
-		h.decide(func(_ context.Context, cmd *store.Command) (*answer, bool) {
-			if cmd.Op == store.OpSessionOpen && string(cmd.Token) == "b" {
-				wanted = append(wanted, cmd.WantOld)
+		h.decide(func(_ context.Context, cmd command.Command) (*answer, bool) {
+			if open, ok := cmd.(*command.SessionOpen); ok && string(open.Token) == "b" {
+				wanted = append(wanted, open.ReadIfBusy)
 			}
 			return nil, false
 		})
 		b := session("b")
-		b.WantOld = true
+		b.ReadIfBusy = true
 		<-h.wait(c, b, 5*time.Second)
 		last := len(wanted) - 1
 		if last < 10 || !wanted[last] || slices.Contains(wanted[:last], true) {
@@ -291,7 +302,7 @@ func TestTheLengthOfAQueueCostsNobodyTheLock(t *testing.T) {
 				switch {
 				case errors.Is(err, context.Canceled):
 					gone.Add(1)
-				case err != nil || r.Status != store.OK:
+				case err != nil || r.Status != command.OK:
 					t.Errorf("waiter %d: %+v, %v", i, r, err)
 				default:
 					number++
@@ -323,7 +334,7 @@ func TestNobodyIsGrantedALockAheadOfTheQueue(t *testing.T) {
 		w := h.wait(c, session("b"), time.Minute)
 		h.local.Do(h.ctx, release(session("a"))) // the first waiter does not know yet
 		r, err := c.Do(h.ctx, session("c"))
-		if err != nil || r.Status != store.Busy {
+		if err != nil || r.Status != command.Busy {
 			t.Errorf("one who came after the queue: %+v, %v", r, err)
 		}
 		h.granted(w, "the head", minBackoff)
@@ -333,20 +344,23 @@ func TestNobodyIsGrantedALockAheadOfTheQueue(t *testing.T) {
 func TestTheHolderMayAskAgainThoughOthersWait(t *testing.T) {
 	// The answer to the first request may have been lost. The same token gets the same grant at
 	// once.
-	detached := func(token string) *store.Command { return lock(token, false) }
+	detached := func(token string) command.Acquirer { return lock(token, false) }
 	for _, kind := range append(both, detached) {
 		inside(t, nil, func(h *fixture, c *Client) {
 			other := h.client()
 			first := h.take(c, kind("a"))
 			w := h.wait(other, kind("b"), time.Minute)
 			for _, again := range []*Client{c, other} {
-				r, err := again.Do(h.ctx, kind("a"))
-				if err != nil || r.Status != store.OK || r.Fence != first.Fence {
-					t.Errorf("the same token again: %+v, %v; want fence %d", r, err, first.Fence)
+				retry := kind("a")
+				r, err := again.Do(h.ctx, retry)
+				if err != nil || r.Status != command.OK || retry.LockGrant().FencingToken != first.FencingToken {
+					t.Errorf("the same token again: %+v, %v; want fence %d", r, err, first.FencingToken)
 				}
 			}
 			h.still(w, "the waiter")
-			if r, err := other.Do(h.ctx, kind("c")); err != nil || r.Status != store.Busy || r.Holder == nil || r.Holder.Token != "a" {
+			third := kind("c")
+			r, err := other.Do(h.ctx, third)
+			if holder := third.LockGrant().Holder; err != nil || r.Status != command.Busy || holder == nil || holder.Token != "a" {
 				t.Errorf("another token: %+v, %v; want busy with the holder", r, err)
 			}
 		})
@@ -370,16 +384,16 @@ func TestAWaiterWhoseRequestHasEndedIsDroppedBeforeAGrant(t *testing.T) {
 		if err := <-gone; !errors.Is(err, context.Canceled) {
 			t.Errorf("the dead one's wait: %v", err)
 		}
-		before := len(h.asks(store.OpSessionOpen, "b"))
+		before := len(h.asks(command.OpSessionOpen, "b"))
 		c.Do(h.ctx, release(session("a")))
 		h.granted(next, "the next", 0)
 		if n := h.l.Waiting(); n != 0 {
 			t.Errorf("then %d wait", n)
 		}
-		if n := len(h.asks(store.OpSessionOpen, "b")); n != before {
+		if n := len(h.asks(command.OpSessionOpen, "b")); n != before {
 			t.Error("the dead one was asked for")
 		}
-		if r, err := dead.Do(h.ctx, session("d")); err == nil && r.Status == store.OK {
+		if r, err := dead.Do(h.ctx, session("d")); err == nil && r.Status == command.OK {
 			t.Error("a client that closed was granted a lock")
 		}
 	})
@@ -397,8 +411,8 @@ func TestAGrantThatCrossedItsClientsEndIsReleased(t *testing.T) {
 				ctx, cancel := context.WithCancel(h.ctx)
 				defer cancel()
 				decided, goOn := make(chan bool), make(chan bool)
-				h.decide(func(ctx context.Context, cmd *store.Command) (*answer, bool) {
-					if string(cmd.Token) != "a" || cmd.Op != kind("").Op {
+				h.decide(func(ctx context.Context, cmd command.Command) (*answer, bool) {
+					if commandtest.Token(cmd) != "a" || cmd.Op() != kind("").Op() {
 						return nil, false
 					}
 					r, err := h.local.Do(ctx, cmd) // the answer is on its way
@@ -432,7 +446,7 @@ func TestPromise4ALongHolderIsRenewedADetachedLockIsNot(t *testing.T) {
 		h.take(c, session("a"))
 		h.take(c, lock("bound", true))
 		free := lock("free", false)
-		free.Key, free.Lease = []byte("free"), 45_000
+		free.Key, free.Lease = []byte("free"), 45*time.Second
 		h.take(c, free)
 		time.Sleep(44 * time.Second)
 		synctest.Wait()
@@ -440,13 +454,13 @@ func TestPromise4ALongHolderIsRenewedADetachedLockIsNot(t *testing.T) {
 			t.Error("a lock ended within its lease")
 		}
 		third := []time.Duration{10 * time.Second, 20 * time.Second, 30 * time.Second, 40 * time.Second}
-		if got := h.asks(store.OpSessionRenew, "a"); !slices.Equal(got, third) {
+		if got := h.asks(command.OpSessionRenew, "a"); !slices.Equal(got, third) {
 			t.Errorf("the session's lock was renewed at %v, want %v", got, third)
 		}
-		if got := h.asks(store.OpLockRenew, "bound"); !slices.Equal(got, third) {
+		if got := h.asks(command.OpLockRenew, "bound"); !slices.Equal(got, third) {
 			t.Errorf("the bound lock was renewed at %v, want %v", got, third)
 		}
-		if got := h.asks(store.OpLockRenew, "free"); len(got) > 0 {
+		if got := h.asks(command.OpLockRenew, "free"); len(got) > 0 {
 			t.Errorf("the detached lock was renewed at %v", got)
 		}
 		time.Sleep(time.Second)
@@ -462,7 +476,7 @@ func TestALockIsRenewedUntilTheLongestHold(t *testing.T) {
 	for most, want := range map[time.Duration]time.Duration{0: 30 * time.Second, 5 * time.Second: 5 * time.Second, time.Minute: time.Minute} {
 		inside(t, func(c *Config) { c.MaxHold = most }, func(h *fixture, c *Client) {
 			h.take(c, session("a")) // asks for 30 s
-			if e := <-h.wait(h.client(), session("b"), 5*time.Minute); e.r.Status != store.OK || e.at < want-2*time.Millisecond || e.at > want+2*time.Millisecond {
+			if e := <-h.wait(h.client(), session("b"), 5*time.Minute); e.r.Status != command.OK || e.at < want-2*time.Millisecond || e.at > want+2*time.Millisecond {
 				t.Errorf("the waiter: %+v, want a grant after %v", e, want)
 			}
 			if most == 0 {
@@ -486,7 +500,7 @@ func TestEachLockIsRenewedInTime(t *testing.T) {
 		h.take(c, lock("long", true)) // due in ten seconds
 		time.Sleep(time.Second)
 		s := session("short")
-		s.Lease = 1 // raised to the minimum
+		s.Lease = time.Millisecond // raised to the minimum
 		h.take(c, s)
 		other := lock("other", true)
 		other.Key = []byte("other")
@@ -508,8 +522,7 @@ func TestEachLockIsRenewedInTime(t *testing.T) {
 func TestALockThatWasTakenAwayIsReportedLost(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
 		h.take(c, lock("a", true))
-		force := lock("", true)
-		force.Op = store.OpLockForce
+		force := &command.LockForceRelease{Header: lock("", true).Header}
 		c.Do(h.ctx, force)
 		time.Sleep(11 * time.Second)
 		synctest.Wait()
@@ -520,20 +533,25 @@ func TestALockThatWasTakenAwayIsReportedLost(t *testing.T) {
 }
 
 func TestReleasedLocksAreNotRenewed(t *testing.T) {
-	for what, end := range map[string]*store.Command{
+	for what, end := range map[string]command.Command{
 		"release": release(session("a")),
-		"destroy": {Op: store.OpSessionDestroy, Space: space, Key: []byte("sid"), Token: []byte("a")},
-		"commit":  {Op: store.OpSessionCommit, Space: space, Key: []byte("sid"), Token: []byte("a"), Release: true, TTL: 1000},
+		"destroy": &command.SessionDestroy{Header: command.ForKey(space, []byte("sid")), Token: []byte("a")},
+		"commit": &command.SessionCommit{
+			Header:    command.ForKey(space, []byte("sid")),
+			Guard:     command.Guard{Token: []byte("a")},
+			Release:   true,
+			TTLMillis: 1000,
+		},
 	} {
 		inside(t, nil, func(h *fixture, c *Client) {
-			end.Fence = h.take(c, session("a")).Fence
+			commandtest.Set(end, commandtest.Args{"FencingToken": h.take(c, session("a")).FencingToken})
 			c.Do(h.ctx, end)
 			if n := h.l.Held(); n != 0 {
 				t.Errorf("%s: %d are counted as held", what, n)
 			}
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			if n := len(h.asks(store.OpSessionRenew, "a")); n > 0 {
+			if n := len(h.asks(command.OpSessionRenew, "a")); n > 0 {
 				t.Errorf("%s: renewed %d times", what, n)
 			}
 		})
@@ -546,8 +564,8 @@ func TestARenewalThatOvertakesTheEndDoesNotReviveTheLock(t *testing.T) {
 		inside(t, nil, func(h *fixture, c *Client) {
 			h.take(c, session("a"))
 			arrived, goOn := make(chan bool), make(chan bool)
-			h.decide(func(_ context.Context, cmd *store.Command) (*answer, bool) {
-				if cmd.Op == store.OpSessionRenew {
+			h.decide(func(_ context.Context, cmd command.Command) (*answer, bool) {
+				if cmd.Op() == command.OpSessionRenew {
 					arrived <- true
 					<-goOn
 				}
@@ -597,7 +615,7 @@ func TestAStopEndsWaitsAndLeavesLocksToTheirLeases(t *testing.T) {
 		w := h.wait(other, session("b"), time.Minute)
 		watching := make(chan error, 1)
 		go func() {
-			key := &store.Command{Op: store.OpVersion, Space: space, Key: []byte("k")}
+			key := &command.GetVersion{Header: command.ForKey(space, []byte("k"))}
 			_, _, err := other.Watch(h.ctx, key, 1, time.Minute)
 			watching <- err
 		}()
@@ -610,8 +628,12 @@ func TestAStopEndsWaitsAndLeavesLocksToTheirLeases(t *testing.T) {
 		if err := <-watching; !errors.Is(err, ErrStopping) {
 			t.Errorf("the watcher: %v", err)
 		}
-		commit := &store.Command{Op: store.OpSessionCommit, Space: space, Key: []byte("sid"), Token: []byte("a"), Fence: held.Fence, TTL: 1000}
-		if r, err := c.Do(h.ctx, commit); err != nil || !r.Done {
+		commit := &command.SessionCommit{
+			Header:    command.ForKey(space, []byte("sid")),
+			Guard:     command.Guard{Token: []byte("a"), FencingToken: held.FencingToken},
+			TTLMillis: 1000,
+		}
+		if r, err := c.Do(h.ctx, commit); err != nil || !r.Applied {
 			t.Errorf("the holder's commit: %+v, %v", r, err)
 		}
 		c.Close()
@@ -632,7 +654,7 @@ func TestAStopEndsWaitsAndLeavesLocksToTheirLeases(t *testing.T) {
 
 func TestSharedWaitersFollowEachOther(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
-		shared := func(token string) *store.Command {
+		shared := func(token string) command.Acquirer {
 			cmd := lock(token, true)
 			cmd.Shared = true
 			return cmd
@@ -656,9 +678,9 @@ func TestSharedWaitersFollowEachOther(t *testing.T) {
 
 func TestWaitersForSlotsFollowEachOther(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
-		slot := func(token string, slots int) *store.Command {
+		slot := func(token string, slots int) command.Acquirer {
 			cmd := lock(token, true)
-			cmd.Shared, cmd.Limit = true, slots
+			cmd.Shared, cmd.MaxHolders = true, slots
 			return cmd
 		}
 		h.take(c, slot("a", 2))
@@ -681,13 +703,13 @@ func TestWaitersForSlotsFollowEachOther(t *testing.T) {
 func TestAnUnreachableReleaseMayBeRetried(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
 		h.take(c, session("a"))
-		h.decide(func(_ context.Context, cmd *store.Command) (*answer, bool) {
-			if cmd.Op == store.OpSessionRelease {
-				return &answer{err: journal.ErrUnreachable}, true
+		h.decide(func(_ context.Context, cmd command.Command) (*answer, bool) {
+			if cmd.Op() == command.OpSessionRelease {
+				return &answer{err: command.ErrOutcomeUnknown}, true
 			}
 			return nil, false
 		})
-		if _, err := c.Do(h.ctx, release(session("a"))); !errors.Is(err, journal.ErrUnreachable) {
+		if _, err := c.Do(h.ctx, release(session("a"))); !errors.Is(err, command.ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -704,10 +726,10 @@ func TestAnUnreachableReleaseMayBeRetried(t *testing.T) {
 func TestRenewalGoesOnWhenTheOwnerIsAwayForAWhile(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
 		h.take(c, session("a"))
-		h.decide(func(ctx context.Context, cmd *store.Command) (*answer, bool) {
-			if cmd.Op == store.OpSessionRenew && h.now() < 15*time.Second {
+		h.decide(func(ctx context.Context, cmd command.Command) (*answer, bool) {
+			if cmd.Op() == command.OpSessionRenew && h.now() < 15*time.Second {
 				<-ctx.Done() // the owner does not answer
-				return &answer{err: errors.Join(journal.ErrUnreachable, ctx.Err())}, true
+				return &answer{err: errors.Join(command.ErrOutcomeUnknown, ctx.Err())}, true
 			}
 			return nil, false
 		})
@@ -750,7 +772,7 @@ func heapBytes() int64 {
 // renewal of bound locks.
 func TestBoundLocksAreAccountedForAsTheyTakeMemory(t *testing.T) {
 	const n = 3_000
-	for what, op := range map[string]store.Op{"session": store.OpSessionOpen, "lock": store.OpLockAcquire} {
+	for what, op := range map[string]command.Op{"session": command.OpSessionOpen, "lock": command.OpLockAcquire} {
 		for _, length := range []int{32, 2000} {
 			s := store.New(store.Limits{})
 			l := New(journal.NewLocal(s, func() int64 { return time.Now().UnixMilli() }, nil), Config{
@@ -760,13 +782,13 @@ func TestBoundLocksAreAccountedForAsTheyTakeMemory(t *testing.T) {
 			before := heapBytes()
 			for i := range n {
 				id := fmt.Appendf(nil, "%0*d", length, i)
-				c := store.Command{Op: op, Space: space, Key: id, Token: id[length-32:], Bound: true}
-				if _, err := client.Do(context.Background(), &c); err != nil {
+				c := commandtest.New(op, commandtest.Args{"Keyspace": space, "Key": id, "Token": id[length-32:], "Bound": true})
+				if _, err := client.Do(context.Background(), c); err != nil {
 					t.Fatal(err)
 				}
 			}
 			took := heapBytes() - before
-			told := s.Apply(&store.Command{Op: store.OpStats}).Stats.Bytes
+			told := commandtest.Run(s.Apply, &command.GetStats{}).Response.Bytes
 			if told < took*80/100 || told > took*120/100 {
 				t.Errorf("%s, names of %d bytes: %d bytes are accounted for, they take %d", what, length, told/n, took/n)
 			}

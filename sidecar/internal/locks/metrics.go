@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // Metrics has the metrics of a Locker.
@@ -78,14 +78,14 @@ func (t *Times) add(histogram prometheus.Metric) {
 }
 
 // waited records the duration and the outcome of one wait.
-func (m *Metrics) waited(d time.Duration, r store.Result, err error) {
+func (m *Metrics) waited(d time.Duration, r command.Result, err error) {
 	outcome := "granted"
 	switch {
 	case errors.Is(err, ErrClosed), errors.Is(err, ErrStopping), errors.Is(err, context.Canceled):
 		outcome = "dropped"
 	case err != nil:
 		outcome = "failed"
-	case r.Status == store.Busy:
+	case r.Status == command.Busy:
 		outcome = "busy"
 	}
 	m.Waits.WithLabelValues(outcome).Observe(d.Seconds())

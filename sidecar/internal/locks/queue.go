@@ -7,8 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // The shortest and the longest pause between two tries of a queue's first waiter.
@@ -21,8 +20,8 @@ const (
 // released or when the waiter becomes the first in the queue.
 type waiter struct {
 	wake  chan struct{}
-	place *list.Element // in its queue
-	who   *store.Who    // nil: unknown
+	place *list.Element       // in its queue
+	who   *command.ClientInfo // nil: unknown
 	since time.Time
 }
 
@@ -36,7 +35,7 @@ func (w *waiter) signal() {
 // head returns the first waiter of a queue. The queue must not be empty.
 func head(queue *list.List) *waiter { return queue.Front().Value.(*waiter) }
 
-func (l *Locker) queued(c *store.Command) bool {
+func (l *Locker) queued(c command.Command) bool {
 	if l.waiting.Load() == 0 {
 		return false
 	}
@@ -46,7 +45,7 @@ func (l *Locker) queued(c *store.Command) bool {
 }
 
 // enqueue adds a waiter at the end of the queue, and wakes it if it is the first.
-func (l *Locker) enqueue(n name, who *store.Who) *waiter {
+func (l *Locker) enqueue(n name, who *command.ClientInfo) *waiter {
 	w := &waiter{wake: make(chan struct{}, 1), who: who, since: time.Now()}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -82,16 +81,16 @@ func (l *Locker) dequeue(n name, w *waiter) {
 
 // Waiter describes a client that waits for a lock.
 type Waiter struct {
-	Who    store.Who
+	Who    command.ClientInfo
 	Waited time.Duration
 }
 
 // Queue returns the first waiters of a held lock, at most limit, and the number of all waiters on
 // this host.
-func (l *Locker) Queue(held *store.LockInfo, limit int) (first []Waiter, all int) {
+func (l *Locker) Queue(held *command.LockInfo, limit int) (first []Waiter, all int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	queue := l.listed[name{space: held.Space, session: held.Session, key: held.Name}]
+	queue := l.listed[name{space: held.Keyspace, session: held.Session, key: held.Name}]
 	if queue == nil {
 		return nil, 0
 	}
@@ -107,7 +106,7 @@ func (l *Locker) Queue(held *store.LockInfo, limit int) (first []Waiter, all int
 }
 
 // Contended returns the names of the locks with the most waiters on this host, at most limit.
-func (l *Locker) Contended(limit int) (first []store.LockInfo) {
+func (l *Locker) Contended(limit int) (first []command.LockInfo) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var names []name
@@ -117,7 +116,7 @@ func (l *Locker) Contended(limit int) (first []store.LockInfo) {
 		names = names[:min(len(names), limit)]
 	}
 	for _, n := range names {
-		first = append(first, store.LockInfo{Space: n.space, Name: n.listed().key, Session: n.session})
+		first = append(first, command.LockInfo{Keyspace: n.space, Name: n.listed().key, Session: n.session})
 	}
 	return first
 }
@@ -139,34 +138,39 @@ func (l *Locker) wake(n name) {
 	}
 }
 
-// Wait takes the lock of an OpSessionOpen or OpLockAcquire, and waits up to wait for it. The number
+// Wait takes the lock of a SessionOpen or LockAcquire, and waits up to wait for it. The number
 // of waiters is not limited. It returns a Busy result if the lock is still held at the end.
 // Otherwise it returns ErrStopping, ErrClosed, or the error of the executor or of ctx. It also
-// continues to wait while the executor can't decide (journal.ErrNotDecided).
-func (c *Client) Wait(ctx context.Context, cmd *store.Command, wait time.Duration) (store.Result, error) {
+// continues to wait while the executor can't decide (command.ErrUnavailable).
+func (c *Client) Wait(ctx context.Context, cmd command.Acquirer, wait time.Duration) (command.Result, error) {
 	began := time.Now()
 	r, err := c.wait(ctx, cmd, began.Add(wait))
 	c.l.cfg.Metrics.waited(time.Since(began), r, err)
 	return r, err
 }
 
-func (c *Client) wait(ctx context.Context, cmd *store.Command, end time.Time) (store.Result, error) {
+func (c *Client) wait(ctx context.Context, cmd command.Acquirer, end time.Time) (command.Result, error) {
 	l, n := c.l, nameOf(cmd)
-	w := l.enqueue(n, cmd.Who)
+	w := l.enqueue(n, cmd.LockClaim().Client)
 	defer l.dequeue(n, w)
-	cmd.Queued = false // an earlier try may have set it, and the waiter itself is in the queue now
+	cmd.LockClaim().Queued = false // an earlier try may have set it, and the waiter itself is in the queue now
 
 	// A client that continues without the lock needs the data, but only in the last answer. Earlier
 	// answers would send it for nothing, perhaps from another host.
-	want := cmd.WantOld
-	cmd.WantOld = false
+	open, isSession := cmd.(*command.SessionOpen)
+	readIfBusy := isSession && open.ReadIfBusy
+	if readIfBusy {
+		open.ReadIfBusy = false
+	}
 	pause := time.Until(end)
 	for backoff := minBackoff; ; {
 		if err := l.pause(ctx, max(0, pause), w.wake); err != nil {
-			return store.Result{}, err
+			return command.Result{}, err
 		}
 		if pause = time.Until(end); pause <= 0 {
-			cmd.WantOld = want
+			if readIfBusy {
+				open.ReadIfBusy = true
+			}
 			return c.attempt(ctx, cmd)
 		}
 		if !l.isHead(n, w) {
@@ -174,19 +178,19 @@ func (c *Client) wait(ctx context.Context, cmd *store.Command, end time.Time) (s
 		}
 		r, err := c.attempt(ctx, cmd)
 		switch {
-		case errors.Is(err, journal.ErrNotDecided):
+		case errors.Is(err, command.ErrUnavailable):
 			pause = min(pause, backoff)
-		case err != nil || r.Status != store.Busy:
+		case err != nil || r.Status != command.Busy:
 			return r, err
 		default:
-			pause = min(pause, backoff, leaseLeft(r.Now, r.Holder))
+			pause = min(pause, backoff, leaseLeft(r.Now, cmd.LockGrant().Holder))
 		}
 		backoff = min(2*backoff, maxBackoff)
 	}
 }
 
 // leaseLeft returns how long the holder's lease still lasts. When it ends, the lock is free.
-func leaseLeft(now int64, h *store.Hold) time.Duration {
+func leaseLeft(now int64, h *command.Hold) time.Duration {
 	if h.Until == 0 {
 		return maxBackoff
 	}

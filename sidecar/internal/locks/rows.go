@@ -1,32 +1,32 @@
 package locks
 
 import (
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // Holder describes the holder of a lock to clients. now is the time in milliseconds.
-func Holder(h *store.Hold, now int64) wire.Pairs {
+func Holder(h *command.Hold, now int64) wire.Pairs {
 	return wire.Fields(
-		"pid", h.Who.PID, "sapi", h.Who.SAPI, "script", h.Who.Script, "held_ms", max(0, now-h.Since),
-		"fence", h.Fence,
+		"pid", h.Client.PID, "sapi", h.Client.SAPI, "script", h.Client.Script, "held_ms", max(0, now-h.Since),
+		"fence", h.FencingToken,
 	)
 }
 
 // Lock describes a held lock and its holders to operators.
-func Lock(l store.LockInfo, now int64) wire.Pairs {
+func Lock(l command.LockInfo, now int64) wire.Pairs {
 	kind := "lock"
-	namespace := store.Namespace{Prefix: l.Space.Bucket}
+	namespace := command.Namespace{Prefix: l.Keyspace.Bucket}
 	if l.Session {
 		kind = "session"
-		namespace = l.Space.Namespace()
+		namespace = l.Keyspace.Namespace()
 	}
 	holders := make([]wire.Pairs, 0, len(l.Holds))
 	for i := range l.Holds {
 		holders = append(holders, hold(&l.Holds[i], now))
 	}
 	row := wire.Fields(
-		"kind", kind, "name", l.Name, "tenant", l.Space.Tenant, "bucket", namespace.Prefix, "shared", l.Shared,
+		"kind", kind, "name", l.Name, "tenant", l.Keyspace.Tenant, "bucket", namespace.Prefix, "shared", l.Shared,
 		"holders", holders,
 	)
 	if l.Session {
@@ -36,7 +36,7 @@ func Lock(l store.LockInfo, now int64) wire.Pairs {
 }
 
 // hold returns a holder's row for operators. A lease without an end has no lease_left_ms.
-func hold(h *store.Hold, now int64) wire.Pairs {
+func hold(h *command.Hold, now int64) wire.Pairs {
 	row := append(Holder(h, now), wire.Pair{Key: "bound", Value: h.Bound})
 	if h.Until != 0 {
 		row = append(row, wire.Pair{Key: "lease_left_ms", Value: h.Until - now})
@@ -45,10 +45,10 @@ func hold(h *store.Hold, now int64) wire.Pairs {
 }
 
 // Session describes a session record to operators.
-func Session(s store.SessionInfo, now int64) wire.Pairs {
+func Session(s command.SessionInfo, now int64) wire.Pairs {
 	row := wire.Fields(
-		"handle", string(s.Handle), "tenant", s.Space.Tenant, "user", s.Space.Namespace().User,
-		"prefix", s.Space.Namespace().Prefix, "size", s.Size,
+		"handle", string(s.Handle), "tenant", s.Keyspace.Tenant, "user", s.Keyspace.Namespace().User,
+		"prefix", s.Keyspace.Namespace().Prefix, "size", s.Size,
 		"ttl_ms", s.ExpiresAt-now, "locked", s.Locked,
 	)
 	if s.Label != "" {

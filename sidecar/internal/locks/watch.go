@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // watched is a key or a session's lock with at least one watch. When the key changes or the lock is
@@ -15,13 +15,13 @@ type watched struct {
 	change   chan struct{}
 }
 
-// Watch waits until the version of a key differs from version, and returns the key's new state. cmd
-// is an OpVersion command. When timeout ends first, done and err are nil. Watch returns ErrClosed,
+// Watch waits until the version of a key differs from version, and leaves the key's new state in
+// cmd.Response. When timeout ends first, done and err are nil. Watch returns ErrClosed,
 // ErrStopping, or the error of the executor or of ctx.
 //
 // The caller calls done when it no longer needs the result. Until then, the client's other watches
 // do not read their keys. One change can end many watches, and their results can be large.
-func (c *Client) Watch(ctx context.Context, cmd *store.Command, version uint64, timeout time.Duration) (r store.Result, done func(), err error) {
+func (c *Client) Watch(ctx context.Context, cmd *command.GetVersion, version uint64, timeout time.Duration) (r command.Result, done func(), err error) {
 	n := nameOf(cmd)
 	within, cancel := context.WithTimeoutCause(ctx, timeout, errTimeUp)
 	defer cancel()
@@ -29,21 +29,21 @@ func (c *Client) Watch(ctx context.Context, cmd *store.Command, version uint64, 
 		change := c.l.watch(n) // before the key is read, so that no change is missed
 		if err = c.l.pause(within, -1, c.looks); err == nil {
 			r, err = c.l.decide(ctx, cmd)
-			if err == nil && r.Version != version {
+			if err == nil && cmd.Response.Version != version {
 				c.l.unwatch(n, change)
 				return r, c.looked, nil
 			}
 			c.looked()
 		}
 		if err == nil {
-			err = c.l.pause(within, c.l.lookAgain(r.N), change)
+			err = c.l.pause(within, c.l.lookAgain(cmd.Response.TTLMillis), change)
 		}
 		c.l.unwatch(n, change)
 		switch {
 		case errors.Is(err, errTimeUp):
-			return store.Result{}, nil, nil
+			return command.Result{}, nil, nil
 		case err != nil:
-			return store.Result{}, nil, err
+			return command.Result{}, nil, err
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (l *Locker) changed(n name) {
 	}
 }
 
-func (l *Locker) flushed(is func(store.Space) bool) {
+func (l *Locker) flushed(is func(command.Keyspace) bool) {
 	if l.watching.Load() == 0 {
 		return
 	}

@@ -6,39 +6,44 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
 // seen is the result of a watch, and the time when it ended.
 type seen struct {
-	r       store.Result
+	r       commandtest.Reply[command.VersionResponse]
 	changed bool
 	err     error
 	at      time.Duration
 }
 
 // watchOnce watches a key, and calls done at once.
-func watchOnce(ctx context.Context, c *Client, key string, known uint64, timeout time.Duration) (r store.Result, changed bool, err error) {
-	r, done, err := c.Watch(ctx, versionOf(key), known, timeout)
+func watchOnce(ctx context.Context, c *Client, key string, known uint64, timeout time.Duration) (r commandtest.Reply[command.VersionResponse], changed bool, err error) {
+	cmd := versionOf(key)
+	result, done, err := c.Watch(ctx, cmd, known, timeout)
+	r.Result = result
+	r.Response = cmd.Response
 	if done != nil {
 		done()
 	}
 	return r, done != nil, err
 }
 
-func versionOf(key string) *store.Command {
-	return &store.Command{Op: store.OpVersion, Space: space, Key: []byte(key)}
+func versionOf(key string) *command.GetVersion {
+	return &command.GetVersion{Header: command.ForKey(space, []byte(key))}
 }
 
 // version returns the current version of the key.
 func (h *fixture) version(key string) uint64 {
 	h.t.Helper()
-	r, err := h.local.Do(h.ctx, versionOf(key))
+	cmd := versionOf(key)
+	_, err := h.local.Do(h.ctx, cmd)
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	return r.Version
+	return cmd.Response.Version
 }
 
 // watch watches a key from its current version on, in its own goroutine. It returns when the watch
@@ -57,8 +62,12 @@ func (h *fixture) watch(c *Client, key string, timeout time.Duration) <-chan see
 // set sets a key through the locker, as clients do.
 func (h *fixture) set(c *Client, key, value string, ttl int64) {
 	h.t.Helper()
-	cmd := &store.Command{Op: store.OpSet, Space: space, Key: []byte(key), Value: []byte(value), TTL: ttl}
-	if r, err := c.Do(h.ctx, cmd); err != nil || !r.Done {
+	cmd := &command.Set{
+		Header: command.ForKey(space, []byte(key)),
+		Expiry: command.Expiry{TTLMillis: ttl},
+		Value:  []byte(value),
+	}
+	if r, err := c.Do(h.ctx, cmd); err != nil || !r.Applied {
 		h.t.Fatalf("set: %+v, %v", r, err)
 	}
 }
@@ -90,7 +99,7 @@ func TestWatchesOfAClientLookOneAfterTheOther(t *testing.T) {
 		}
 		h.set(other, "k", "v", 0)
 		done := oneEnds()
-		if r, done, err := other.Watch(h.ctx, versionOf("k"), known, time.Minute); err != nil || done == nil || string(r.Value) != "v" {
+		if r, changed, err := watchOnce(h.ctx, other, "k", known, time.Minute); err != nil || !changed || string(r.Response.Value) != "v" {
 			t.Errorf("another client's: %+v, %v", r, err)
 		}
 		begin(time.Second)
@@ -107,23 +116,25 @@ func TestWatchesOfAClientLookOneAfterTheOther(t *testing.T) {
 
 func TestWatchWakes(t *testing.T) {
 	for what, w := range map[string]struct {
-		do    store.Command // on the key "k"
-		value string        // the value after the command; "": missing
+		do    command.Command // on the key "k"
+		value string          // the value after the command; "": missing
 		at    time.Duration
 	}{
-		"a write":               {store.Command{Op: store.OpSet, Value: []byte("1")}, "1", 0},
-		"an increment":          {store.Command{Op: store.OpIncr, Delta: 4}, "9", 0},
-		"an append":             {store.Command{Op: store.OpAppend, Value: []byte("1"), Limit: 100}, "51", 0},
-		"a deletion":            {store.Command{Op: store.OpDel}, "", 0},
-		"a getdel":              {store.Command{Op: store.OpGetDel}, "", 0},
-		"a flush":               {store.Command{Op: store.OpFlush}, "", 0},
-		"its expiry":            {store.Command{Op: store.OpGet}, "", 20 * time.Second},
-		"an expiry made sooner": {store.Command{Op: store.OpExpire, TTL: 7000}, "", 7 * time.Second},
-		"a rename away":         {store.Command{Op: store.OpRename, NewKey: []byte("elsewhere")}, "", 0},
-		"a batch": {store.Command{Op: store.OpBatch, Batch: []store.Command{
-			{Op: store.OpSet, Space: space, Key: []byte("other"), Value: []byte("x")},
-			{Op: store.OpSet, Space: space, Key: []byte("k"), Value: []byte("2")},
-		}}, "2", 0},
+		"a write":               {&command.Set{Value: []byte("1")}, "1", 0},
+		"an increment":          {&command.Incr{Delta: 4}, "9", 0},
+		"an append":             {&command.Append{Value: []byte("1"), MaxLength: 100}, "51", 0},
+		"a deletion":            {&command.Delete{}, "", 0},
+		"a getdel":              {&command.GetDelete{}, "", 0},
+		"a flush":               {&command.Flush{}, "", 0},
+		"its expiry":            {&command.Get{}, "", 20 * time.Second},
+		"an expiry made sooner": {&command.Expire{Expiry: command.Expiry{TTLMillis: 7000}}, "", 7 * time.Second},
+		"a rename away":         {&command.Rename{NewKey: []byte("elsewhere")}, "", 0},
+		"a batch": {&command.Batch{
+			Commands: []command.Command{
+				&command.Set{Header: command.ForKey(space, []byte("other")), Value: []byte("x")},
+				&command.Set{Header: command.ForKey(space, []byte("k")), Value: []byte("2")},
+			},
+		}, "2", 0},
 	} {
 		t.Run(what, func(t *testing.T) {
 			inside(t, nil, func(h *fixture, c *Client) {
@@ -131,12 +142,12 @@ func TestWatchWakes(t *testing.T) {
 				h.set(c, "k", "5", 20_000)
 				before := h.version("k")
 				one, two := h.watch(c, "k", time.Minute), h.watch(other, "k", time.Minute)
-				w.do.Space, w.do.Key = space, []byte("k")
-				_, err := other.Do(h.ctx, &w.do)
+				w.do.Head().Keyspace, w.do.Head().Key = space, []byte("k")
+				_, err := other.Do(h.ctx, w.do)
 				check.Must(t, err)
 				for _, ch := range []<-chan seen{one, two} {
 					e := <-ch
-					if e.err != nil || !e.changed || e.at != w.at || string(e.r.Value) != w.value || e.r.Found != (w.value != "") || e.r.Version <= before {
+					if e.err != nil || !e.changed || e.at != w.at || string(e.r.Response.Value) != w.value || e.r.Found != (w.value != "") || e.r.Response.Version <= before {
 						t.Errorf("%+v, want %q at %v with a version above %d", e, w.value, w.at, before)
 					}
 				}
@@ -152,25 +163,25 @@ func TestWatchDoesNotWakeForOtherThings(t *testing.T) {
 	inside(t, nil, func(h *fixture, c *Client) {
 		h.set(c, "k", "v", 0)
 		w := h.watch(c, "k", time.Minute)
-		do := func(cmd store.Command) {
-			cmd.Key = []byte("k")
-			if cmd.Space == (store.Space{}) {
-				cmd.Space = space
+		do := func(cmd command.Command) {
+			cmd.Head().Key = []byte("k")
+			if cmd.Head().Keyspace == (command.Keyspace{}) {
+				cmd.Head().Keyspace = space
 			}
-			if _, err := c.Do(h.ctx, &cmd); err != nil {
+			if _, err := c.Do(h.ctx, cmd); err != nil {
 				h.t.Fatal(err)
 			}
 			synctest.Wait()
 		}
-		do(store.Command{Op: store.OpExpire, TTL: 50_000}) // changes only the expiry
-		do(store.Command{Op: store.OpExpire})
-		do(store.Command{Op: store.OpGet})
-		do(store.Command{Op: store.OpSet, If: store.IfAbsent})
-		do(store.Command{Op: store.OpDel, If: store.IfEqual, Match: []byte("w")})
-		do(store.Command{Op: store.OpIncr, Delta: 1}) // refused, because the value is not a number
-		do(store.Command{Op: store.OpSet, Space: store.Space{Tenant: "default", Bucket: "other"}})
-		do(store.Command{Op: store.OpFlush, Space: store.Space{Tenant: "other"}})
-		do(store.Command{Op: store.OpLockAcquire, Token: []byte("t")})
+		do(&command.Expire{Expiry: command.Expiry{TTLMillis: 50_000}}) // changes only the expiry
+		do(&command.Expire{})
+		do(&command.Get{})
+		do(&command.Set{If: command.IfAbsent})
+		do(&command.Delete{If: command.IfEqual, Expected: []byte("w")})
+		do(&command.Incr{Delta: 1}) // refused, because the value is not a number
+		do(&command.Set{Header: command.Header{Keyspace: command.Keyspace{Tenant: "default", Bucket: "other"}}})
+		do(&command.Flush{Header: command.Header{Keyspace: command.Keyspace{Tenant: "other"}}})
+		do(&command.LockAcquire{Claim: command.Claim{Token: []byte("t")}})
 		h.set(c, "other", "v", 0)
 		if e := <-w; e.err != nil || e.changed || e.at != time.Minute {
 			t.Errorf("%+v, want that the time is up", e)
@@ -185,7 +196,7 @@ func TestWatchNeverMissesAChange(t *testing.T) {
 		for range 3 {
 			go func() {
 				for range last / 3 {
-					c.Do(h.ctx, &store.Command{Op: store.OpIncr, Space: space, Key: []byte("k"), Delta: 1})
+					c.Do(h.ctx, &command.Incr{Header: command.ForKey(space, []byte("k")), Delta: 1})
 				}
 			}()
 		}
@@ -195,8 +206,8 @@ func TestWatchNeverMissesAChange(t *testing.T) {
 			if err != nil || !changed {
 				t.Fatalf("the watcher hung at version %d: %v, %v", known, changed, err)
 			}
-			known = r.Version
-			if string(r.Value) == "300" {
+			known = r.Response.Version
+			if string(r.Response.Value) == "300" {
 				return
 			}
 		}

@@ -4,11 +4,12 @@ import (
 	"iter"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // Sessions iterates over the unexpired sessions in a keyspace.
-func Sessions(from *store.Store, space store.Space) iter.Seq[Session] {
+func Sessions(from *store.Store, space command.Keyspace) iter.Seq[Session] {
 	return func(yield func(Session) bool) {
 		for _, s := range from.ExportSessions(space, time.Now().UnixMilli()) {
 			if !yield(Session{s.ID, s.Data, time.UnixMilli(s.ExpiresAt)}) {

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // fileStore implements Store for PHP's files handler. Like PHP, it ignores files owned by other
@@ -63,7 +63,7 @@ func (f *fileStore) redactError(action, id string, err error) error {
 	} else if linkErr, ok := errors.AsType[*os.LinkError](err); ok {
 		err = os.NewSyscallError(linkErr.Op, linkErr.Err)
 	}
-	return fmt.Errorf("%s session %s in %s: %w", action, store.HandleOf(id), f.dir, err)
+	return fmt.Errorf("%s session %s in %s: %w", action, command.HandleOf(id), f.dir, err)
 }
 
 func (f *fileStore) Get(ctx context.Context, id string) (*Session, error) {

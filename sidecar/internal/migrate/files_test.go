@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
@@ -16,7 +16,7 @@ func TestFiles_ErrorsShowHandles(t *testing.T) {
 	_, getErr := f.Get(t.Context(), "SECRET1")
 	putErr := f.Put(t.Context(), Session{ID: "SECRET2"})
 	for id, err := range map[string]error{"SECRET1": getErr, "SECRET2": putErr} {
-		if err == nil || strings.Contains(err.Error(), "SECRET") || !strings.Contains(err.Error(), string(store.HandleOf(id))) {
+		if err == nil || strings.Contains(err.Error(), "SECRET") || !strings.Contains(err.Error(), string(command.HandleOf(id))) {
 			t.Errorf("error: %v", err)
 		}
 	}

@@ -1,35 +1,34 @@
 package store
 
-// ShardClock returns the current time of a shard in milliseconds since 1970. It is called while the
-// shard is locked, and must not block.
-type ShardClock func(shard int) int64
+import "github.com/coatcheck/coatcheck/sidecar/internal/command"
 
 // ApplyWithClock is like Apply, but refreshes c.Now from clock once a shard is locked. A delayed
 // renewal therefore cannot move a deadline backwards, and a command that spans shards checks each
 // entry against the clock that set its deadline. Sweeps, flushes and eviction do not refresh c.Now,
 // so the caller must still set it unless the command has a single key.
-func (s *Store) ApplyWithClock(c *Command, clock ShardClock) Result {
-	c.clock = clock
+func (s *Store) ApplyWithClock(c command.Command, clock command.ShardClock) command.Result {
+	h := c.Head()
+	h.Clock = clock
 	r := s.Apply(c)
-	c.clock = nil
+	h.Clock = nil
 	return r
 }
 
 // refreshTime sets Now to the time of a shard that the caller has locked.
-func (c *Command) refreshTime(shard int) {
-	if c.clock != nil {
-		c.Now = c.clock(shard)
+func refreshTime(c *command.Header, shard int) {
+	if c.Clock != nil {
+		c.Now = c.Clock(shard)
 	}
 }
 
 // setBatchTimes sets the time of some commands of batch c, whose shards the caller has locked. An
 // atomic batch runs at a single instant; its shards must share a clock.
-func (c *Command) setBatchTimes(commands []Command) {
-	atomic := c.OneStep || c.If == IfAbsent
+func setBatchTimes(c *command.Batch, commands []command.Command) {
+	atomic := c.Atomic || c.IfAllAbsent
 	for i := range commands {
 		if i == 0 || !atomic {
-			c.refreshTime(ShardOfKey(commands[i].Key))
+			refreshTime(&c.Header, command.ShardOfKey(commands[i].Head().Key))
 		}
-		commands[i].Now = c.Now
+		commands[i].Head().Now = c.Now
 	}
 }

@@ -2,13 +2,15 @@ package store
 
 import (
 	"slices"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // Snapshot calls emit with the records that make up one shard. Together with the records of all
 // changes since Snapshot began, they restore the shard. The shard is held during each call of emit,
 // but not between all of them. emit must copy what it keeps.
 func (s *Store) Snapshot(shard int, emit func(record []byte)) {
-	w := &walk{c: &Command{}}
+	w := &walk{c: &command.Header{}}
 	for _, t := range s.tenants.Load().all {
 		w.shard = &t.shards[shard]
 		w.mu.Lock()
@@ -38,7 +40,7 @@ func (s *Store) Copy(b []byte, shard int) []byte {
 }
 
 func (s *Store) lockOfAll(number int) (held []*shard, release func()) {
-	return lockShards(oneShard(number), slices.Clone(s.tenants.Load().all)...)
+	return lockShards(command.OneShard(number), slices.Clone(s.tenants.Load().all)...)
 }
 
 // snapshot emits the records that make up the shard. After each entry it calls next with the size
@@ -74,5 +76,5 @@ func (sh *shard) snapshot(emit func(record []byte), next func(size int)) {
 			done()
 		}
 	}
-	put(record{kind: recState, space: Space{Tenant: sh.tenant.name}, shard: sh.number, state: sh})
+	put(record{kind: recState, space: command.Keyspace{Tenant: sh.tenant.name}, shard: sh.number, state: sh})
 }

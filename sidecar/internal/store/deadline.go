@@ -1,6 +1,10 @@
 package store
 
-import "container/heap"
+import (
+	"container/heap"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
 
 type perishable interface {
 	when() *deadline
@@ -80,21 +84,20 @@ func (h *deadlines) sweep(sh *shard, now int64, limit int) int {
 }
 
 // sweep drops expired entries in one shard of each tenant, at most Limit per tenant.
-func (s *Store) sweep(c *Command) Result {
-	var r Result
+func (s *Store) sweep(c *command.Sweep) command.Result {
 	for _, t := range s.tenants.Load().all {
-		sh := &t.shards[c.Cursor%Shards]
+		sh := &t.shards[c.Shard]
 		for left := c.Limit; left > 0; {
 			some := min(left, atOnce)
 			sh.mu.Lock()
 			dropped := sh.due.sweep(sh, c.Now, some)
 			dropped += sh.expiring.sweep(sh, c.Now, some-dropped)
 			sh.mu.Unlock()
-			r.N += int64(dropped)
-			if left -= dropped; dropped < some || !c.pause() {
+			c.Response.Count += int64(dropped)
+			if left -= dropped; dropped < some || !pause(&c.Header) {
 				break
 			}
 		}
 	}
-	return r
+	return command.Result{}
 }

@@ -3,6 +3,9 @@ package store
 import (
 	"fmt"
 	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 func TestASweepDropsWhatIsOverAndNothingElse(t *testing.T) {
@@ -14,8 +17,8 @@ func TestASweepDropsWhatIsOverAndNothingElse(t *testing.T) {
 		d.now += 100
 		for left := 100; left > 0; { // at most three of each shard at a time
 			before := left
-			for shard := range uint64(Shards) {
-				n := int(d.do(Command{Op: OpSweep, Cursor: shard, Limit: 3}).N)
+			for shard := range command.Shards {
+				n := int(commandtest.Run(d.do, &command.Sweep{Shard: shard, Limit: 3}).Response.Count)
 				if left -= n; n > 3 {
 					t.Fatalf("a sweep of at most 3 dropped %d", n)
 				}
@@ -24,7 +27,7 @@ func TestASweepDropsWhatIsOverAndNothingElse(t *testing.T) {
 				t.Fatalf("after %d ms, %d of 100 expired values are left", d.now-start, left)
 			}
 		}
-		if n, want := d.do(Command{Op: OpStats}).Stats.Values, 2000-int(d.now-start); n != want {
+		if n, want := commandtest.Run(d.do, &command.GetStats{}).Response.Values, 2000-int(d.now-start); n != want {
 			t.Fatalf("after %d ms %d values are left, want %d", d.now-start, n, want)
 		}
 	}

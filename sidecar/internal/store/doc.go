@@ -6,7 +6,7 @@
 //
 // # Model
 //
-// A key belongs to a [Space], which is one bucket of one tenant. Each tenant has 256 shards of its
+// A key belongs to a keyspace, which is one bucket of one tenant. Each tenant has 256 shards of its
 // own, so one tenant never waits for the work of another. A hash of the key alone chooses the
 // shard, so a session and its lock share a shard.
 //
@@ -14,7 +14,7 @@
 // mutex while it calls other packages, except for the functions of OnChange, OnCopy, Snapshot and
 // Copy. Only a flush, a rename and a batch hold several shards, and they always lock them in the
 // same order. A command that looks at many entries releases the shard after every few hundred of
-// them (see [Command.Yield]).
+// them (see [command.Header.Yield]).
 //
 // # Fences and versions
 //

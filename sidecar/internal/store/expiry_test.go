@@ -5,6 +5,10 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // addExpiringEntries stores one entry of every kind under the key "k". They expire after a second,
@@ -12,30 +16,32 @@ import (
 func (d *desk) addExpiringEntries() {
 	key := []byte("k")
 	d.set("k", "1", 1000)
-	d.do(Command{Op: OpSessionCommit, Key: key, Value: []byte("data"), TTL: 1000})
-	d.do(Command{Op: OpLockAcquire, Key: key, Token: []byte("short"), Shared: true, Lease: 1000})
-	d.do(Command{Op: OpLockAcquire, Key: key, Token: []byte("long"), Shared: true})
+	d.do(&command.SessionCommit{Header: forKey(key), Value: []byte("data"), TTLMillis: 1000})
+	d.do(&command.LockAcquire{
+		Header: forKey(key),
+		Claim:  command.Claim{Token: []byte("short"), Lease: time.Second},
+		Shared: true,
+	})
+	d.do(&command.LockAcquire{Header: forKey(key), Claim: command.Claim{Token: []byte("long")}, Shared: true})
 }
 
 // applyToKey runs any operation with arguments that make it visit the key "k".
-func (d *desk) applyToKey(op Op) Result {
+func (d *desk) applyToKey(op command.Op) command.Result {
 	key := []byte("k")
-	c := *anyCommand(rand.New(rand.NewPCG(1, uint64(op))), d.now)
-	c.Op, c.Space, c.Key, c.Match = op, d.in, key, nil
-	c.NewKey = []byte("new")
-	c.Pairs = [][]byte{key, key}
-	c.Cursor = shardOf(key)
-	c.Batch = []Command{{Op: OpGet, Space: d.in, Key: key}}
-	return d.do(c)
+	c := randomCommand(rand.New(rand.NewPCG(1, uint64(op))), op, d.now)
+	return d.do(commandtest.Set(c, commandtest.Args{
+		"Keyspace": d.in, "Key": key, "NewKey": "new", "Shard": command.ShardOfKey(key), "Seed": command.ShardOfKey(key),
+		"Commands": []command.Command{&command.Get{Header: command.ForKey(d.in, key)}},
+	}))
 }
 
 func TestExpiry_EveryOperationRecordsIt(t *testing.T) {
-	for _, op := range Ops() {
+	for _, op := range command.Ops() {
 		d := newDesk(t)
 		log := logOf(d.s)
 		d.addExpiringEntries()
 		d.now += 2000
-		if r := d.applyToKey(op); r.Changed && !op.Changes() {
+		if r := d.applyToKey(op); r.Changed && !op.Properties().Mutates {
 			t.Errorf("operation %d: a read is reported as a write", op)
 		}
 		replica := newStore()
@@ -51,8 +57,8 @@ func TestExpiry_PurgeOfTombstonesAndLockRecordsIsRecorded(t *testing.T) {
 	d.in.Tenant = "t" // the tenant that forgotten inspects
 	log := logOf(d.s)
 	d.open("abandoned", "token", 1000)
-	d.commit("destroyed", Command{Value: []byte("data")})
-	d.do(Command{Op: OpSessionDestroy, Key: []byte("destroyed")})
+	d.commit("destroyed", &command.SessionCommit{Value: []byte("data")})
+	d.do(&command.SessionDestroy{Header: forKey("destroyed")})
 	d.now += 1000 + remember
 	if n := d.sweep(); n != 2 {
 		t.Fatalf("swept %d entries, want 2", n)
@@ -70,19 +76,23 @@ func TestExpiry_ListingsOnlyFilter(t *testing.T) {
 	d.addExpiringEntries()
 	before := dump(d.s)
 	d.now += 2000
-	for _, op := range []Op{
-		OpListLocks, OpListHeld, OpListOldest, OpListSession, OpListSpaces, OpScan, OpSize, OpStats,
+	for _, op := range []command.Op{
+		command.OpListLocks, command.OpListHeldLocks, command.OpListOldestLocks, command.OpListSessions, command.OpListKeyspaces, command.OpScan, command.OpCountKeys, command.OpGetStats,
 	} {
-		r := d.do(Command{Op: op, Limit: 10})
+		c := commandtest.New(op, commandtest.Args{"Limit": 10})
+		d.do(c)
 		if !slices.EqualFunc(dump(d.s), before, bytes.Equal) {
 			t.Fatalf("operation %d modified the store", op)
 		}
-		if len(r.Keys)+len(r.Sessions) > 0 {
-			t.Errorf("operation %d lists expired entries: %+v", op, r)
+		listing, listsLocks := c.(command.Returning[command.LocksResponse])
+		if !listsLocks {
+			if commandtest.Listed(c) > 0 {
+				t.Errorf("%v lists expired entries: %+v", op, c)
+			}
+			continue
 		}
-		listsLocks := op == OpListLocks || op == OpListHeld || op == OpListOldest
-		if listsLocks && (len(r.Locks) != 1 || len(r.Locks[0].Holds) != 1) {
-			t.Errorf("operation %d lists %+v, want one lock with one holder", op, r.Locks)
+		if held := listing.TypedResponse().Locks; len(held) != 1 || len(held[0].Holds) != 1 {
+			t.Errorf("%v lists %+v, want one lock with one holder", op, held)
 		}
 	}
 }
@@ -93,9 +103,9 @@ func TestExpiry_ReplayKeepsExtendedEntries(t *testing.T) {
 	d.addExpiringEntries()
 	snapshot := dump(d.s)
 	log := logOf(d.s)
-	d.do(Command{Op: OpExpire, Key: key, TTL: 9000})
-	d.do(Command{Op: OpSessionCommit, Key: key, Touch: true, TTL: 9000})
-	d.do(Command{Op: OpLockRenew, Key: key, Token: []byte("short"), Lease: 9000})
+	d.do(&command.Expire{Header: forKey(key), Expiry: command.Expiry{TTLMillis: 9000}})
+	d.do(&command.SessionCommit{Header: forKey(key), Touch: true, TTLMillis: 9000})
+	d.do(&command.LockRenew{Header: forKey(key), Token: []byte("short"), Lease: 9 * time.Second})
 
 	replayed.now += 5000
 	restore(t, replayed.s, snapshot...)

@@ -7,6 +7,8 @@ import (
 	"unsafe"
 
 	"github.com/google/btree"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 type field struct {
@@ -64,9 +66,8 @@ func needOf(field, data int) int64 {
 	return fieldSlot + roundUp(field) + roundUp(data+data/8)
 }
 
-// hashSet sets the fields in Pairs: name, value, name, value. N of the result counts the new
-// fields.
-func (sh *shard) hashSet(v *value, c *Command) Result {
+// hashSet sets the fields in Pairs: name, value, name, value.
+func (sh *shard) hashSet(v *value, c *command.HashSet) command.Result {
 	need := int64(0)
 	for i := 0; i < len(c.Pairs); i += 2 {
 		need += needOf(len(c.Pairs[i]), len(c.Pairs[i+1]))
@@ -80,16 +81,16 @@ func (sh *shard) hashSet(v *value, c *Command) Result {
 	kind := recFields
 	if v == nil {
 		kind = recHash
-		v = sh.link(c)
+		v = sh.link(&c.Header)
 		v.hash = newFields()
 		sh.chargeValue(v, v.baseCost())
 	}
 	v.stamp = sh.next(c.Now)
-	sh.watches.invalidate(c)
-	r := Result{Found: true, Done: true}
+	sh.watches.invalidate(&c.Header)
+	r := command.Result{Found: true, Applied: true}
 	for i := 0; i < len(c.Pairs); i += 2 {
 		if sh.setField(v, field{string(c.Pairs[i]), slices.Clone(c.Pairs[i+1])}) {
-			r.N++
+			c.Response.Count++
 		}
 	}
 	sh.noteFields(v, kind, c.Pairs)
@@ -121,89 +122,96 @@ func (sh *shard) removeField(v *value, name []byte) bool {
 	return had
 }
 
-// hashGet returns the values of the fields in Pairs, and nil for missing fields.
-func (sh *shard) hashGet(v *value, c *Command) Result {
-	r := Result{Found: v != nil, Values: make([][]byte, len(c.Pairs))}
+// hashGet returns the values of the requested fields, and nil for missing fields.
+func (sh *shard) hashGet(v *value, c *command.HashGet) command.Result {
+	r := command.Result{Found: v != nil}
+	c.Response.Values = make([][]byte, len(c.Fields))
 	if v != nil {
-		for i, name := range c.Pairs {
+		for i, name := range c.Fields {
 			f, _ := v.hash.Get(named(name))
-			r.Values[i] = f.data
+			c.Response.Values[i] = f.data
 		}
 	}
-	if n := r.Size(); c.lacks(n) {
-		return TooLargeResult(n)
+	if n := command.ResponseSize(c, r); c.Exceeds(n) {
+		c.Response.Values = nil
+		return command.RefuseSize(command.ResponseTooLarge, n)
 	}
 	return r
 }
 
-// hashDel removes the fields in Pairs, and the hash if no fields are left. N of the result counts
-// the removed fields.
-func (sh *shard) hashDel(v *value, c *Command) Result {
-	var r Result
-	for _, name := range c.Pairs {
+// hashDel removes the requested fields, and the hash if no fields are left.
+func (sh *shard) hashDel(v *value, c *command.HashDelete) command.Result {
+	var r command.Result
+	for _, name := range c.Fields {
 		if sh.removeField(v, name) {
-			r.N++
+			c.Response.Count++
 		}
 	}
-	if r.N > 0 {
-		r.Done = true
+	if c.Response.Count > 0 {
+		r.Applied = true
 		v.stamp = sh.next(c.Now)
-		sh.watches.invalidate(c)
+		sh.watches.invalidate(&c.Header)
 	}
 	switch {
 	case v.hash.Len() == 0:
 		sh.erase(v, c.Now)
-	case r.Done:
-		sh.noteFields(v, recNoFields, c.Pairs)
+	case r.Applied:
+		sh.noteFields(v, recNoFields, c.Fields)
 	}
 	return r
 }
 
 // hashAll returns the names and values of all fields, sorted by name.
-func (sh *shard) hashAll(v *value, c *Command) Result {
-	if c.lacks(v.cost) {
-		return TooLargeResult(v.cost)
+func (sh *shard) hashAll(v *value, c *command.HashGetAll) command.Result {
+	if c.Exceeds(v.cost) {
+		return command.RefuseSize(command.ResponseTooLarge, v.cost)
 	}
-	return Result{Found: true, N: int64(v.hash.Len()), listing: &listing{v.hash.Clone(), v.cost}}
+	c.Response.Pending = &hashSnapshot{v.hash.Clone(), v.cost}
+	return command.Result{Found: true}
 }
 
-type listing struct {
+type hashSnapshot struct {
 	*fields
-	size int64 // estimated size in bytes
+	size int64
 }
 
-// listFields fills in the names and values of a result's fields.
-func (r *Result) listFields(c *Command) {
-	r.Keys, r.Values = make([]string, 0, r.N), make([][]byte, 0, r.N)
-	r.listing.Ascend(func(f field) bool {
-		r.Keys, r.Values = append(r.Keys, f.name), append(r.Values, f.data)
-		return len(r.Keys)%atOnce != 0 || c.pause()
+// Size returns the estimated size in bytes.
+func (s *hashSnapshot) Size() int64 { return s.size }
+
+// listFields fills in a response from its pending snapshot, if it has one.
+func listFields(r *command.HashGetAllResponse, c *command.Header) {
+	snapshot, ok := r.Pending.(*hashSnapshot)
+	if !ok {
+		return
+	}
+	r.Pending = nil
+	r.Fields = make([]string, 0, snapshot.Len())
+	r.Values = make([][]byte, 0, snapshot.Len())
+	snapshot.Ascend(func(f field) bool {
+		r.Fields = append(r.Fields, f.name)
+		r.Values = append(r.Values, f.data)
+		return len(r.Fields)%atOnce != 0 || pause(c)
 	})
-	r.listing = nil
 }
 
-func (sh *shard) hashLen(v *value, _ *Command) Result {
-	return Result{Found: true, N: int64(v.hash.Len())}
+func (sh *shard) hashLen(v *value, c *command.HashLen) command.Result {
+	c.Response.Count = int64(v.hash.Len())
+	return command.Result{Found: true}
 }
 
-// hashIncr adds Delta to the field Pairs[0].
-func (sh *shard) hashIncr(v *value, c *Command) Result {
+// hashIncr adds Delta to a field.
+func (sh *shard) hashIncr(v *value, c *command.HashIncr) command.Result {
 	var old field
 	exists := false
 	if v != nil {
-		old, exists = v.hash.Get(named(c.Pairs[0]))
+		old, exists = v.hash.Get(named(c.Field))
 	}
-	n, why := c.sum(old.data, exists)
-	if why != NoReason {
-		return refused(why)
+	n, why := addInteger(old.data, exists, c.Delta)
+	if why != command.NoReason {
+		return command.Refuse(why)
 	}
-	set := *c
-	set.Pairs = [][]byte{c.Pairs[0], strconv.AppendInt(nil, n, 10)}
-	r := sh.hashSet(v, &set)
-	if r.Status == OK {
-		r.N = n
-	}
-	return r
+	c.Response.Number = n
+	return sh.hashSet(v, &command.HashSet{Header: c.Header, Pairs: [][]byte{c.Field, strconv.AppendInt(nil, n, 10)}})
 }
 
 func sizeOf(pieces [][]byte) (n int) {

@@ -3,6 +3,8 @@ package store
 import (
 	"encoding/binary"
 	"unsafe"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // hold is a grant of a lock to one token. The zero hold has no holder.
@@ -12,8 +14,8 @@ type hold struct {
 	since int64
 	until int64 // end of the lease, ms; 0: none
 	bound bool
-	ended bool // ended by a command before its time; it can't be renewed
-	who   *Who // not nil if there is a token
+	ended bool                // ended by a command before its time; it can't be renewed
+	who   *command.ClientInfo // not nil if there is a token
 }
 
 // is reports whether the grant belongs to token, even if its lease is over.
@@ -42,11 +44,10 @@ func bytesOf(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)
 // live reports whether the lock is held at now.
 func (h *hold) live(now int64) bool { return h.token != "" && (h.until == 0 || now < h.until) }
 
-// boundBase is the memory that the daemon needs to renew a bound lock, beside two copies of its
-// name.
-const boundBase = 710
+// boundBase is the memory that the daemon needs to renew a bound lock, beside a copy of its name.
+const boundBase = 310
 
-const whoSize = int64(unsafe.Sizeof(Who{}))
+const whoSize = int64(unsafe.Sizeof(command.ClientInfo{}))
 
 // cost returns the memory of the hold, without the hold struct itself. name is the length of the
 // lock's name.
@@ -56,24 +57,27 @@ func (h *hold) cost(name int) int64 {
 	}
 	cost := roundUp(len(h.token)) + whoSize + roundUp(len(h.who.SAPI)) + roundUp(len(h.who.Script))
 	if h.bound {
-		cost += boundBase + 2*roundUp(name)
+		cost += boundBase + roundUp(name)
 	}
 	return cost
 }
 
-func (h *hold) info() Hold {
-	return Hold{Token: h.token, Fence: h.fence, Since: h.since, Until: h.until, Bound: h.bound, Who: *h.who}
+func (h *hold) info() command.Hold {
+	return command.Hold{Token: h.token, FencingToken: h.fence, Since: h.since, Until: h.until, Bound: h.bound, Client: *h.who}
 }
 
 // listed describes the hold for a listing, which never includes the token.
-func (h *hold) listed() Hold {
+func (h *hold) listed() command.Hold {
 	info := h.info()
 	info.Token = ""
 	return info
 }
 
-// busy returns the answer for clients that must wait for h.
-func (h *hold) busy() Result { return Result{Status: Busy, Holder: new(h.info())} }
+// busy responds to a client that must wait for h.
+func (h *hold) busy(grant *command.Grant) command.Result {
+	grant.Holder = new(h.info())
+	return command.Result{Status: command.Busy}
+}
 
 // leaseEnd returns when a lease that starts now ends. A lease of 0 never ends.
 func leaseEnd(now, lease int64) int64 {
@@ -91,11 +95,11 @@ func later(now, d int64) int64 {
 	return 1<<63 - 1
 }
 
-// hold returns the hold that the command asks for. It has no fence yet.
-func (c *Command) hold() hold {
-	h := hold{token: string(c.Token), since: c.Now, until: leaseEnd(c.Now, c.Lease), bound: c.Bound, who: c.Who}
+// newHold returns the hold for a claim. It has no fencing token yet.
+func newHold(c *command.Claim, now int64) hold {
+	h := hold{token: string(c.Token), since: now, until: leaseEnd(now, c.Lease.Milliseconds()), bound: c.Bound, who: c.Client}
 	if h.who == nil {
-		h.who = new(Who)
+		h.who = new(command.ClientInfo)
 	}
 	return h
 }

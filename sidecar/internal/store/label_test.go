@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // soundLabels fails the test unless labels and sessions know each other.
@@ -28,8 +31,8 @@ func (sp *space) soundLabels(t testing.TB) {
 }
 
 // labelled returns the handles of the sessions with a label, sorted.
-func (d *desk) labelled(label string) (handles []Handle) {
-	for _, s := range d.do(Command{Op: OpListSession, Label: []byte(label), Limit: 1000}).Sessions {
+func (d *desk) labelled(label string) (handles []command.Handle) {
+	for _, s := range commandtest.Run(d.do, &command.ListSessions{SessionFilter: command.SessionFilter{Label: []byte(label)}, Limit: 1000}).Response.Sessions {
 		if s.Label != label {
 			d.t.Errorf("session %s has the label %q, want %q", s.Handle, s.Label, label)
 		}
@@ -41,9 +44,9 @@ func (d *desk) labelled(label string) (handles []Handle) {
 
 func (d *desk) wantLabelled(label string, ids ...string) {
 	d.t.Helper()
-	var want []Handle
+	var want []command.Handle
 	for _, id := range ids {
-		want = append(want, HandleOf(id))
+		want = append(want, command.HandleOf(id))
 	}
 	slices.Sort(want)
 	if got := d.labelled(label); !slices.Equal(got, want) {
@@ -53,8 +56,8 @@ func (d *desk) wantLabelled(label string, ids ...string) {
 
 func TestSessionsAreFoundByTheirLabel(t *testing.T) {
 	d := newDesk(t)
-	put := func(id, data string, label []byte, ttl int64) Result {
-		return d.do(Command{Op: OpSessionCommit, Key: []byte(id), Value: []byte(data), Label: label, TTL: ttl})
+	put := func(id, data string, label []byte, ttl int64) command.Result {
+		return d.do(&command.SessionCommit{Header: forKey(id), Value: []byte(data), Label: label, TTLMillis: ttl})
 	}
 	for i := range 5 {
 		put(fmt.Sprint("id", i), "v", []byte("user:42"), 1000*int64(i+1))
@@ -64,12 +67,12 @@ func TestSessionsAreFoundByTheirLabel(t *testing.T) {
 	d.wantLabelled("user:42", "id0", "id1", "id2", "id3", "id4")
 
 	put("id0", "w", nil, 60_000) // keeps its label
-	if r := d.do(Command{Op: OpSessionOpen, Key: []byte("id0")}); r.Label != "user:42" {
-		t.Errorf("an opened session has the label %q", r.Label)
+	if r := commandtest.Run(d.do, &command.SessionOpen{Header: forKey("id0")}); r.Response.Label != "user:42" {
+		t.Errorf("an opened session has the label %q", r.Response.Label)
 	}
 	put("id1", "w", []byte(""), 60_000)
-	d.do(Command{Op: OpSessionCommit, Key: []byte("id2"), Touch: true, Label: []byte("user:4"), TTL: 60_000})
-	d.do(Command{Op: OpSessionDestroy, Key: []byte("id3")})
+	d.do(&command.SessionCommit{Header: forKey("id2"), Touch: true, Label: []byte("user:4"), TTLMillis: 60_000})
+	d.do(&command.SessionDestroy{Header: forKey("id3")})
 	d.wantLabelled("user:42", "id0", "id4")
 	d.wantLabelled("user:4", "id2", "other")
 
@@ -84,15 +87,15 @@ func TestALabelBelongsToItsBucketWhenAsked(t *testing.T) {
 	d := newDesk(t)
 	for _, bucket := range []string{"a", "b"} {
 		d.in.Bucket = bucket
-		d.do(Command{Op: OpSessionCommit, Key: []byte("in-" + bucket), Value: []byte("v"), Label: []byte("l"), TTL: 60_000})
+		d.do(&command.SessionCommit{Header: forKey("in-" + bucket), Value: []byte("v"), Label: []byte("l"), TTLMillis: 60_000})
 	}
 	d.wantLabelled("l", "in-a", "in-b")
-	r := d.do(Command{Op: OpListSession, Label: []byte("l"), OneBucket: true, Limit: 9})
-	if len(r.Sessions) != 1 || r.Sessions[0].Handle != HandleOf("in-b") {
-		t.Errorf("in bucket b: %+v", r.Sessions)
+	r := commandtest.Run(d.do, &command.ListSessions{SessionFilter: command.SessionFilter{Label: []byte("l"), OneBucket: true}, Limit: 9})
+	if len(r.Response.Sessions) != 1 || r.Response.Sessions[0].Handle != command.HandleOf("in-b") {
+		t.Errorf("in bucket b: %+v", r.Response.Sessions)
 	}
-	if r := d.do(Command{Op: OpListSession, OneBucket: true, Limit: 9}); len(r.Sessions) != 1 {
-		t.Errorf("all of bucket b: %+v", r.Sessions)
+	if r := commandtest.Run(d.do, &command.ListSessions{SessionFilter: command.SessionFilter{OneBucket: true}, Limit: 9}); len(r.Response.Sessions) != 1 {
+		t.Errorf("all of bucket b: %+v", r.Response.Sessions)
 	}
 }
 
@@ -101,9 +104,9 @@ func TestALabelBelongsToItsBucketWhenAsked(t *testing.T) {
 func TestTheLabelOfAReplacedSessionDoesNotComeBack(t *testing.T) {
 	d := newDesk(t)
 	log := logOf(d.s)
-	d.do(Command{Op: OpSessionCommit, Key: []byte("id"), Value: []byte("v"), Label: []byte("l"), TTL: 10})
+	d.do(&command.SessionCommit{Header: forKey("id"), Value: []byte("v"), Label: []byte("l"), TTLMillis: 10})
 	d.now += 20
-	d.do(Command{Op: OpSessionCommit, Key: []byte("id"), Value: []byte("w"), TTL: 60_000})
+	d.do(&command.SessionCommit{Header: forKey("id"), Value: []byte("w"), TTLMillis: 60_000})
 	d.s = New(Limits{})
 	restore(t, d.s, *log...)
 	d.wantLabelled("l")
@@ -112,25 +115,30 @@ func TestTheLabelOfAReplacedSessionDoesNotComeBack(t *testing.T) {
 // TestALongLabelIsListedWhileSessionsEnd: sessions that stay are listed, whatever goes meanwhile.
 func TestALongLabelIsListedWhileSessionsEnd(t *testing.T) {
 	d := newDesk(t)
-	const n = 300 * Shards
+	const n = 300 * command.Shards
 	for i := range n {
-		d.do(Command{Op: OpSessionCommit, Key: fmt.Append(nil, "id", i), Value: []byte("v"), Label: []byte("l"), TTL: 60_000})
+		d.do(&command.SessionCommit{
+			Header:    forKey(fmt.Append(nil, "id", i)),
+			Value:     []byte("v"),
+			Label:     []byte("l"),
+			TTLMillis: 60_000,
+		})
 	}
 	gone := 0
-	c := Command{Op: OpListSession, Label: []byte("l"), Limit: n}
+	c := &command.ListSessions{SessionFilter: command.SessionFilter{Label: []byte("l")}, Limit: n}
 	c.Yield = func() bool {
 		for range 100 {
-			d.do(Command{Op: OpSessionDestroy, Key: fmt.Append(nil, "id", 2*gone)})
+			d.do(&command.SessionDestroy{Header: forKey(fmt.Append(nil, "id", 2*gone))})
 			gone++
 		}
 		return true
 	}
-	listed := map[Handle]bool{}
-	for _, s := range d.do(c).Sessions {
+	listed := map[command.Handle]bool{}
+	for _, s := range commandtest.Run(d.do, c).Response.Sessions {
 		listed[s.Handle] = true
 	}
 	for i := 1; i < n; i += 2 {
-		if id := fmt.Sprint("id", i); !listed[HandleOf(id)] {
+		if id := fmt.Sprint("id", i); !listed[command.HandleOf(id)] {
 			t.Fatalf("%s is not listed; %d are gone", id, gone)
 		}
 	}

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // heldLock is a lock with a holder: a named lock, or the lock of a session.
 type heldLock interface {
-	info() LockInfo
+	info() command.LockInfo
 	since() int64 // time of the oldest grant
 }
 
@@ -22,41 +24,30 @@ func (l *lock) since() int64 {
 
 func (x *session) since() int64 { return x.hold.since }
 
-func (x *session) info() LockInfo {
-	return LockInfo{Space: x.space.name, Name: string(HandleOf(x.key)), Session: true, Holds: []Hold{x.hold.listed()}}
+func (x *session) info() command.LockInfo {
+	return command.LockInfo{Keyspace: x.space.name, Name: string(command.HandleOf(x.key)), Session: true, Holds: []command.Hold{x.hold.listed()}}
 }
 
-// Lookup returns a command that lists the current holders of this lock, and of locks with the same
-// name in other buckets of its tenant.
-func (l *LockInfo) Lookup() Command {
-	c := Command{Op: OpListHeld, Space: l.Space, Limit: 1 << 20}
-	if l.Session {
-		c.Handle = Handle(l.Name)
-	} else {
-		c.Key = []byte(l.Name)
-	}
-	return c
-}
-
-// heldLocks calls visit for the shard's held locks that the command lists, until visit returns
-// false. It returns false when the listing must stop.
-func (w *walk) heldLocks(visit func(heldLock) bool) bool {
+// heldLocks calls visit for the shard's held locks that match f. It returns false if visit does, or
+// if the command was canceled.
+func (w *walk) heldLocks(f *lockFilter, visit func(heldLock) bool) bool {
 	for _, sp := range w.spaces {
-		if w.c.Handle != "" || w.c.Op == OpListLocks && sp.name.Bucket != w.c.Space.Bucket {
+		if f.sessions.Handle != "" || f.namedInBucket && sp.name.Bucket != w.c.Keyspace.Bucket {
 			continue
 		}
 		for name, l := range sp.locks {
 			l = l.withoutExpired(w.c.Now)
-			if len(l.list) > 0 && w.c.lists(name) && !visit(l) || !w.next() {
+			matches := strings.HasPrefix(name, f.namePrefix) && (len(w.c.Key) == 0 || name == string(w.c.Key))
+			if len(l.list) > 0 && matches && !visit(l) || !w.next() {
 				return false
 			}
 		}
 	}
-	if w.c.Op == OpListLocks || len(w.c.Match) > 0 || len(w.c.Key) > 0 { // never applied to IDs
+	if f.namedInBucket || f.namePrefix != "" || len(w.c.Key) > 0 { // never applied to IDs
 		return true
 	}
 	for x := range w.held {
-		selected := w.c.selectsSpace(x.space) && w.c.selectsSession(x)
+		selected := x.space.matches(&f.sessions, w.c.Keyspace.Bucket) && x.matches(&f.sessions)
 		if x.hold.live(w.c.Now) && selected && !visit(x) || !w.next() {
 			return false
 		}
@@ -64,30 +55,44 @@ func (w *walk) heldLocks(visit func(heldLock) bool) bool {
 	return true
 }
 
-// lists reports whether the name of a named lock begins with Match, or is Key.
-func (c *Command) lists(name string) bool {
-	return strings.HasPrefix(name, string(c.Match)) && (len(c.Key) == 0 || name == string(c.Key))
+// lockFilter selects held locks. The zero value selects all.
+type lockFilter struct {
+	namedInBucket bool // only the named locks of the command's bucket
+	namePrefix    string
+	sessions      command.SessionFilter
 }
 
-// listLocks lists held locks: the named locks of a space, or all locks of a tenant, or of all
-// tenants. The length of the list counts holders, because a lock can have many.
-func (s *Store) listLocks(c *Command) (r Result) {
+// listLocks lists the named locks of a keyspace.
+func (s *Store) listLocks(c *command.ListLocks) command.Result {
+	c.Response.Locks = s.collectLocks(c, &lockFilter{namedInBucket: true, namePrefix: string(c.NamePrefix)}, c.Limit)
+	return command.Result{}
+}
+
+func (s *Store) listHeldLocks(c *command.ListHeldLocks) command.Result {
+	c.Response.Locks = s.collectLocks(c, &lockFilter{namePrefix: string(c.NamePrefix), sessions: c.SessionFilter}, c.Limit)
+	return command.Result{}
+}
+
+// collectLocks limits holders rather than locks, because one lock can have many.
+func (s *Store) collectLocks(c command.Command, f *lockFilter, maxHolders int) (locks []command.LockInfo) {
+	holders := 0
 	s.each(c, func(w *walk) bool {
-		return w.heldLocks(func(l heldLock) bool {
-			i := l.info()
-			r.Locks = append(r.Locks, i)
-			r.N += int64(len(i.Holds))
-			return r.N < int64(c.Limit)
+		return w.heldLocks(f, func(l heldLock) bool {
+			info := l.info()
+			locks = append(locks, info)
+			holders += len(info.Holds)
+			return holders < maxHolders
 		})
 	})
-	return r
+	return locks
 }
 
 // listOldest lists the held locks that were granted first, the oldest first.
-func (s *Store) listOldest(c *Command) (r Result) {
+func (s *Store) listOldest(c *command.ListOldestLocks) command.Result {
+	r := &c.Response
 	s.each(c, func(w *walk) bool {
-		return w.heldLocks(func(l heldLock) bool {
-			at, _ := slices.BinarySearchFunc(r.Locks, l.since(), func(i LockInfo, since int64) int {
+		return w.heldLocks(&lockFilter{}, func(l heldLock) bool {
+			at, _ := slices.BinarySearchFunc(r.Locks, l.since(), func(i command.LockInfo, since int64) int {
 				return cmp.Compare(i.Holds[0].Since, since)
 			})
 			if at < c.Limit {
@@ -97,24 +102,25 @@ func (s *Store) listOldest(c *Command) (r Result) {
 			return true
 		})
 	})
-	return r
+	return command.Result{}
 }
 
 // listSpaces lists the spaces that have values, of one tenant or of all.
-func (s *Store) listSpaces(c *Command) (r Result) {
-	at := make(map[Space]int) // index in r.Spaces
+func (s *Store) listSpaces(c *command.ListKeyspaces) command.Result {
+	r := &c.Response
+	at := make(map[command.Keyspace]int) // index in r.Spaces
 	s.each(c, func(w *walk) bool {
 		for _, b := range w.buckets {
 			i, known := at[b.name]
 			if !known && len(at) < c.Limit {
 				i, known = len(at), true
 				at[b.name] = i
-				r.Spaces = append(r.Spaces, SpaceInfo{Space: b.name})
+				r.Keyspaces = append(r.Keyspaces, command.KeyspaceInfo{Keyspace: b.name})
 			}
 			if known {
-				r.Spaces[i].Values += len(b.values)
-				r.Spaces[i].Expiring += len(b.due)
-				r.Spaces[i].Bytes += b.bytes
+				r.Keyspaces[i].Values += len(b.values)
+				r.Keyspaces[i].Expiring += len(b.due)
+				r.Keyspaces[i].Bytes += b.bytes
 			}
 			if !w.next() {
 				return false
@@ -122,35 +128,38 @@ func (s *Store) listSpaces(c *Command) (r Result) {
 		}
 		return true
 	})
-	slices.SortFunc(r.Spaces, func(a, b SpaceInfo) int {
-		return cmp.Or(cmp.Compare(a.Space.Tenant, b.Space.Tenant), cmp.Compare(a.Space.Bucket, b.Space.Bucket))
+	slices.SortFunc(r.Keyspaces, func(a, b command.KeyspaceInfo) int {
+		return a.Keyspace.Compare(b.Keyspace)
 	})
-	return r
+	return command.Result{}
 }
 
-func (s *Store) size(c *Command) (r Result) {
+func (s *Store) size(c *command.CountKeys) command.Result {
+	r := &c.Response
 	s.each(c, func(w *walk) bool {
-		if b := w.buckets[c.Space.Bucket]; b != nil {
-			r.N += int64(len(b.values))
+		if b := w.buckets[c.Keyspace.Bucket]; b != nil {
+			r.Count += int64(len(b.values))
 		}
 		return true
 	})
-	return r
+	return command.Result{}
 }
 
 // stats counts the entries of a tenant, or of all tenants if the name is empty.
-func (s *Store) stats(c *Command) Result {
+func (s *Store) stats(c *command.GetStats) command.Result {
 	u, limit := &s.total, s.limits.Total
-	if c.Space.Tenant != "" {
-		u = &s.tenant(c.Space.Tenant).usage
+	if c.Keyspace.Tenant != "" {
+		u = &s.tenant(c.Keyspace.Tenant).usage
 		if limit == 0 || u.limit != 0 && u.limit < limit {
 			limit = u.limit
 		}
 	}
-	st := Stats{
-		Bytes: u.bytes.Load(), ValueBytes: u.values.Load(), Limit: limit, Own: c.Space.Tenant != "" && limit == u.limit,
-		Evicted: u.evicted.Load(),
-	}
+	st := &c.Response
+	st.Bytes = u.bytes.Load()
+	st.ValueBytes = u.values.Load()
+	st.Limit = limit
+	st.PerTenant = c.Keyspace.Tenant != "" && limit == u.limit
+	st.Evicted = u.evicted.Load()
 	if c.Only != nil { // usage is not counted per shard
 		st.Bytes, st.ValueBytes = 0, 0
 	}
@@ -172,5 +181,5 @@ func (s *Store) stats(c *Command) Result {
 		}
 		return true
 	})
-	return Result{Stats: st}
+	return command.Result{}
 }

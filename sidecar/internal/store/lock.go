@@ -6,6 +6,8 @@ import (
 	"math"
 	"slices"
 	"unsafe"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // lock is a named lock with its holders: one exclusive holder, or several shared ones. A lock
@@ -138,10 +140,10 @@ func (sh *shard) settleLock(l *lock) {
 }
 
 // endLock drops a lock because of a command.
-func (sh *shard) endLock(l *lock) Result {
+func (sh *shard) endLock(l *lock) command.Result {
 	sh.note(record{kind: recLockGone, space: l.space.name, key: bytesOf(l.key), stamp: sh.stamp})
 	l.drop(sh)
-	return Result{Done: true}
+	return command.Result{Applied: true}
 }
 
 // record returns the record of a hold that was granted or renewed at now.
@@ -149,17 +151,18 @@ func (l *lock) record(one []hold, now int64) record {
 	return record{kind: recHold, space: l.space.name, key: bytesOf(l.key), now: now, shared: l.shared, holds: one}
 }
 
-// settleHold records and updates the lock after a hold was granted or renewed at now.
-func (sh *shard) settleHold(l *lock, own int, now int64) Result {
-	r := Result{Done: true, Fence: l.list[own].fence}
+// settleHold records and updates the lock after a hold was granted or renewed at now. It returns the
+// fencing token.
+func (sh *shard) settleHold(l *lock, own int, now int64) uint64 {
+	fencingToken := l.list[own].fence
 	sh.note(l.record(l.list[own:own+1], now))
 	heap.Fix(l, own)
 	sh.settleLock(l)
-	return r
+	return fencingToken
 }
 
 // lock returns the lock of the command's name if it is held, else nil.
-func (sh *shard) lock(c *Command) *lock {
+func (sh *shard) lock(c *command.Header) *lock {
 	l := sh.knownLock(c)
 	if l != nil && l.over(c.Now) {
 		l.expire(sh, c.Now)
@@ -171,54 +174,54 @@ func (sh *shard) lock(c *Command) *lock {
 }
 
 // knownLock returns the lock of the command's name, even if its leases are over, or nil.
-func (sh *shard) knownLock(c *Command) *lock {
+func (sh *shard) knownLock(c *command.Header) *lock {
 	if sp := sh.space(c); sp != nil {
 		return sp.locks[string(c.Key)]
 	}
 	return nil
 }
 
-func (sh *shard) acquireLock(l *lock, c *Command) Result {
+func (sh *shard) acquireLock(l *lock, c *command.LockAcquire) command.Result {
 	own := -1
 	if l != nil {
 		own = l.find(c.Token)
 	}
 	if c.Queued && own < 0 { // the client must wait in a queue, although the lock may be free
 		if l == nil {
-			return Result{Status: Busy}
+			return command.Result{Status: command.Busy}
 		}
-		return l.list[0].busy()
+		return l.list[0].busy(&c.Response)
 	}
 	if other := l.inTheWay(own, c); other >= 0 {
-		return l.list[other].busy()
+		return l.list[other].busy(&c.Response)
 	}
 	reacquired := own >= 0
 	if !reacquired {
-		h := c.hold()
+		h := newHold(&c.Claim, c.Now)
 		need := holdSize + h.cost(len(c.Key))
 		if l == nil {
 			need += lockBase + roundUp(len(c.Key))
 		}
-		if !sh.admits(c, need) {
+		if !c.IgnoreLimits && !sh.fits(need) {
 			return sh.full(need)
 		}
 		h.fence = sh.next(c.Now)
-		l = sh.makeLock(l, c)
+		l = sh.makeLock(l, &c.Header)
 		own = l.add(h)
 	} else { // a retry, or a conversion between shared and exclusive
-		l.list[own].until = leaseEnd(c.Now, c.Lease)
+		l.list[own].until = leaseEnd(c.Now, c.Lease.Milliseconds())
 		if l.shared && !c.Shared { // other holders may have got higher fences while it was shared
 			l.list[own].fence = sh.next(c.Now)
 		}
 	}
 	l.shared = c.Shared
-	r := sh.settleHold(l, own, c.Now)
-	r.Reacquired = reacquired
-	return r
+	c.Response.FencingToken = sh.settleHold(l, own, c.Now)
+	c.Response.Reacquired = reacquired
+	return command.Result{Applied: true}
 }
 
 // makeLock returns l. If l is nil, it makes a lock without holders for the command's name.
-func (sh *shard) makeLock(l *lock, c *Command) *lock {
+func (sh *shard) makeLock(l *lock, c *command.Header) *lock {
 	if l == nil {
 		sp := sh.makeSpace(c)
 		l = &lock{space: sp, key: string(c.Key)}
@@ -231,11 +234,11 @@ func (sh *shard) makeLock(l *lock, c *Command) *lock {
 // inTheWay returns the index of a hold that blocks the command's token, or -1. If all slots are
 // taken, this is the hold whose lease ends first. own is the index of the token's own hold, or -1.
 // l may be nil.
-func (l *lock) inTheWay(own int, c *Command) int {
+func (l *lock) inTheWay(own int, c *command.LockAcquire) int {
 	switch {
 	case l == nil || own == 0 && len(l.list) == 1:
 		return -1
-	case c.Shared && l.shared && (own >= 0 || c.Limit == 0 || len(l.list) < c.Limit):
+	case c.Shared && l.shared && (own >= 0 || c.MaxHolders == 0 || len(l.list) < c.MaxHolders):
 		return -1
 	case own == 0:
 		return 1
@@ -245,59 +248,60 @@ func (l *lock) inTheWay(own int, c *Command) int {
 
 // renewLock extends the lease of Token's hold. The daemon itself may select the hold by Fence
 // instead, because listings have no tokens. Clients must always send a token.
-func (sh *shard) renewLock(l *lock, c *Command) Result {
+func (sh *shard) renewLock(l *lock, c *command.LockRenew) command.Result {
 	if l == nil {
-		return refused(NotHolder)
+		return command.Refuse(command.NotHolder)
 	}
 	own := l.find(c.Token)
 	if len(c.Token) == 0 {
-		own = slices.IndexFunc(l.list, func(h hold) bool { return h.fence == c.Fence })
+		own = slices.IndexFunc(l.list, func(h hold) bool { return h.fence == c.FencingToken })
 	}
 	if own < 0 {
-		return refused(NotHolder)
+		return command.Refuse(command.NotHolder)
 	}
-	l.list[own].until = leaseEnd(c.Now, c.Lease)
-	return sh.settleHold(l, own, c.Now)
+	l.list[own].until = leaseEnd(c.Now, c.Lease.Milliseconds())
+	c.Response.FencingToken = sh.settleHold(l, own, c.Now)
+	return command.Result{Applied: true}
 }
 
-func (sh *shard) releaseLock(l *lock, c *Command) Result {
+func (sh *shard) releaseLock(l *lock, c *command.LockRelease) command.Result {
 	switch {
 	case !l.release(c.Token):
-		return Result{}
+		return command.Result{}
 	case len(l.list) == 0:
 		return sh.endLock(l)
 	}
 	sh.settleLock(l)
 	sh.note(record{kind: recHoldGone, space: l.space.name, key: c.Key, now: c.Now, data: c.Token})
-	return Result{Done: true}
+	return command.Result{Applied: true}
 }
 
-func (sh *shard) forceLock(l *lock, c *Command) Result {
-	if c.Fence == 0 {
+func (sh *shard) forceLock(l *lock, c *command.LockForceRelease) command.Result {
+	if c.FencingToken == 0 {
 		return sh.endLock(l)
 	}
-	i := slices.IndexFunc(l.list, func(h hold) bool { return h.fence == c.Fence })
+	i := slices.IndexFunc(l.list, func(h hold) bool { return h.fence == c.FencingToken })
 	if i < 0 {
-		return Result{}
+		return command.Result{}
 	}
-	release := *c
-	release.Token = []byte(l.list[i].token)
-	return sh.releaseLock(l, &release)
+	return sh.releaseLock(l, &command.LockRelease{Header: c.Header, Token: []byte(l.list[i].token)})
 }
 
 // maxShown is the largest number of holders that a listing shows for one lock.
 const maxShown = 1000
 
 // info describes the lock and at most maxShown of its holders, in the order of their grants.
-func (l *lock) info() LockInfo {
-	i := LockInfo{Space: l.space.name, Name: l.key, Shared: l.shared}
+func (l *lock) info() command.LockInfo {
+	i := command.LockInfo{Keyspace: l.space.name, Name: l.key, Shared: l.shared}
 	for k := range l.list[:min(len(l.list), maxShown)] {
 		i.Holds = append(i.Holds, l.list[k].listed())
 	}
-	slices.SortFunc(i.Holds, func(a, b Hold) int { return cmp.Compare(a.Fence, b.Fence) })
+	slices.SortFunc(i.Holds, func(a, b command.Hold) int { return cmp.Compare(a.FencingToken, b.FencingToken) })
 	return i
 }
 
-func (sh *shard) lockInfo(l *lock, c *Command) Result {
-	return Result{Found: true, Done: l.find(c.Token) >= 0, Locks: []LockInfo{l.info()}}
+func (sh *shard) inspectLock(l *lock, c *command.LockInspect) command.Result {
+	c.Response.Lock = l.info()
+	c.Response.Owned = l.find(c.Token) >= 0
+	return command.Result{Found: true}
 }

@@ -4,6 +4,8 @@ import (
 	"iter"
 	"sync/atomic"
 	"unsafe"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // The estimated memory of an entry beside its bytes: its struct, its slot in a map (Go's maps keep
@@ -110,18 +112,14 @@ func (sh *shard) fits(need int64) bool {
 	return need <= 0 || sh.store.total.fits(need) && sh.tenant.usage.fits(need)
 }
 
-// admits reports whether the command may use need more bytes.
-func (sh *shard) admits(c *Command, need int64) bool { return c.IgnoreLimits || sh.fits(need) }
-
 // full returns the answer to a command that needs more memory than there is.
-func (sh *shard) full(need int64) Result {
-	r := refused(Full)
-	r.N = need
+func (sh *shard) full(need int64) command.Result {
+	r := command.RefuseSize(command.Full, need)
 	u, own := &sh.tenant.usage, true
 	if u.fits(need) {
 		u, own = &sh.store.total, false
 	}
-	r.Stats.Bytes, r.Stats.Limit, r.Stats.Own = u.bytes.Load(), u.limit, own
+	r.Memory = &command.MemoryUsage{Bytes: u.bytes.Load(), Limit: u.limit, PerTenant: own}
 	return r
 }
 
@@ -142,11 +140,11 @@ func (s *Store) largest() (largest *tenant) {
 // tenant's own limit is reached, it evicts values of that tenant. If the common limit is reached,
 // it evicts values of the largest tenant, and then of any tenant. It begins at the shard of the
 // command's key and holds one shard at a time. It never evicts sessions or locks.
-func (s *Store) evictFor(c *Command, need int64) bool {
+func (s *Store) evictFor(c *command.Header, need int64) bool {
 	if s.limits.Eviction == EvictNone {
 		return false
 	}
-	mine := s.tenant(c.Space.Tenant)
+	mine := s.tenant(c.Keyspace.Tenant)
 	if !s.total.couldFit(need) || !mine.usage.couldFit(need) {
 		return false // the write will be refused anyway, so evict nothing
 	}
@@ -168,18 +166,18 @@ func (s *Store) evictFor(c *Command, need int64) bool {
 
 // evictUntil evicts values of the tenant that next returns, until enough returns true. It returns
 // false when no values are left, or when the command is given up.
-func (s *Store) evictUntil(c *Command, enough func() bool, next func() *tenant) bool {
-	at := int(position(c.Key) >> positionShift)
-	for idle, evicted := 0, 0; idle < Shards; at++ {
+func (s *Store) evictUntil(c *command.Header, enough func() bool, next func() *tenant) bool {
+	at := command.ShardOfKey(c.Key)
+	for idle, evicted := 0, 0; idle < command.Shards; at++ {
 		if enough() {
 			return true
 		}
-		if next().shards[at%Shards].evict(c.Now) == 0 {
+		if next().shards[at%command.Shards].evict(c.Now) == 0 {
 			idle++
 			continue
 		}
 		idle = 0
-		if evicted++; evicted%atOnce == 0 && !c.pause() {
+		if evicted++; evicted%atOnce == 0 && !pause(c) {
 			return false
 		}
 	}

@@ -6,6 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // balance returns the memory that the store reports, and the sum over its shards.
@@ -49,13 +53,17 @@ func TestASmallCacheSurvivesBesideALargeOne(t *testing.T) {
 	} {
 		d := newDesk(t)
 		d.s = New(limits)
-		put := func(tenant string, n int) Stats {
+		put := func(tenant string, n int) command.Stats {
 			d.in.Tenant = tenant
 			for i := range n {
 				d.now++
-				d.do(Command{Op: OpSet, Key: fmt.Append(nil, "k", i), Value: make([]byte, 500), TTL: 1 << 40})
+				d.do(&command.Set{
+					Header: forKey(fmt.Append(nil, "k", i)),
+					Expiry: command.Expiry{TTLMillis: 1 << 40},
+					Value:  make([]byte, 500),
+				})
 			}
-			return d.do(Command{Op: OpStats}).Stats
+			return commandtest.Run(d.do, &command.GetStats{}).Response
 		}
 		put("small", 100)
 		large := put("large", 10_000)
@@ -76,25 +84,25 @@ func TestStatsCountWhatIsThere(t *testing.T) {
 		for i := range n {
 			id := fmt.Sprint("id", i)
 			d.set(id, "v", 0)
-			d.commit(id, Command{Value: []byte("v")})
+			d.commit(id, &command.SessionCommit{Value: []byte("v")})
 			d.open(id, "t", 1000)
 			d.open(id+"without data", "t", 1000)
 			d.acquire(id, "t", 1000, true)
 			d.acquire(id, "u", 100, true)
 		}
-		st := d.do(Command{Op: OpStats}).Stats
+		st := commandtest.Run(d.do, &command.GetStats{}).Response
 		if st.Values != n || st.Sessions != n || st.Locks != 3*n {
 			t.Errorf("tenant %s: %+v, want %d of each, and %d locks", tenant, st, n, 3*n)
 		}
 		sum += st.Bytes
 	}
-	all := d.s.Apply(&Command{Op: OpStats, Now: d.now}).Stats
+	all := commandtest.Run(d.s.Apply, &command.GetStats{Header: command.Header{Now: d.now}}).Response
 	if all.Values != 3 || all.Sessions != 3 || all.Locks != 9 || all.Bytes != sum {
 		t.Errorf("of all: %+v", all)
 	}
 	d.now += 1000
 	d.sweep()
-	if n := d.s.Apply(&Command{Op: OpStats, Now: d.now}).Stats.Locks; n != 0 {
+	if n := commandtest.Run(d.s.Apply, &command.GetStats{Header: command.Header{Now: d.now}}).Response.Locks; n != 0 {
 		t.Errorf("%d locks are counted after their leases", n)
 	}
 }
@@ -102,15 +110,19 @@ func TestStatsCountWhatIsThere(t *testing.T) {
 // TestAFurtherHoldNeedsMemoryToo: each holder of a shared lock is charged for its token and names.
 // Its release gives the memory back.
 func TestAFurtherHoldNeedsMemoryToo(t *testing.T) {
-	d := &desk{t: t, s: New(Limits{Total: 100_000}), now: start, in: Space{Tenant: "default"}}
-	hold := func(i int) Command {
-		return Command{Op: OpLockAcquire, Key: []byte("l"), Token: fmt.Appendf(nil, "%0200d", i), Shared: true, Who: &Who{Script: strings.Repeat("s", 1000)}}
+	d := &desk{t: t, s: New(Limits{Total: 100_000}), now: start, in: command.Keyspace{Tenant: "default"}}
+	hold := func(i int) *command.LockAcquire {
+		return &command.LockAcquire{
+			Header: forKey("l"),
+			Claim:  command.Claim{Token: fmt.Appendf(nil, "%0200d", i), Client: &command.ClientInfo{Script: strings.Repeat("s", 1000)}},
+			Shared: true,
+		}
 	}
 	n := 0
 	for ; ; n++ {
-		if r := d.do(hold(n)); r.Status == Refused {
-			wantRefused(t, "one hold more", r, Full)
-			if r.N < 1200 || r.Stats.Limit != 100_000 {
+		if r := d.do(hold(n)); r.Status == command.Refused {
+			wantRefused(t, "one hold more", r, command.Full)
+			if r.RequiredBytes < 1200 || r.Memory.Limit != 100_000 {
 				t.Errorf("it does not say what is needed and allowed: %+v", r)
 			}
 			break
@@ -122,11 +134,11 @@ func TestAFurtherHoldNeedsMemoryToo(t *testing.T) {
 	if n < 60 {
 		t.Errorf("only %d holds fit", n)
 	}
-	if r := d.do(hold(0)); !r.Done { // a retry takes nothing
+	if r := d.do(hold(0)); !r.Applied { // a retry takes nothing
 		t.Errorf("a retry is refused: %+v", r)
 	}
 	for i := range n {
-		if r := d.do(Command{Op: OpLockRelease, Key: []byte("l"), Token: hold(i).Token}); !r.Done {
+		if r := d.do(&command.LockRelease{Header: forKey("l"), Token: hold(i).Token}); !r.Applied {
 			t.Errorf("the release of %d: %+v", i, r)
 		}
 		if told, added := d.balance(); told != added || told > 110_000 {
@@ -144,25 +156,25 @@ func TestAFurtherHoldNeedsMemoryToo(t *testing.T) {
 func TestALimitOfATenantsOwn(t *testing.T) {
 	d := &desk{t: t, s: New(Limits{Total: 200_000, Tenant: 50_000, Tenants: map[string]int64{"small": 5_000, "free": 0}}), now: start}
 	for tenant, limit := range map[string]int64{"small": 5_000, "free": 200_000, "other": 50_000} {
-		d.in = Space{Tenant: tenant}
-		if st := d.do(Command{Op: OpStats}).Stats; st.Limit != limit {
+		d.in = command.Keyspace{Tenant: tenant}
+		if st := commandtest.Run(d.do, &command.GetStats{}).Response; st.Limit != limit {
 			t.Errorf("tenant %s has %d bytes, want %d", tenant, st.Limit, limit)
 		}
 	}
-	d.in = Space{Tenant: "small"}
+	d.in = command.Keyspace{Tenant: "small"}
 	for i := range 3 {
 		id := fmt.Sprint("id", i)
 		grant := d.open(id, "t", 1000)
-		d.commit(id, Command{Token: []byte("t"), Fence: grant.Fence, Value: make([]byte, 1000)})
+		d.commit(id, &command.SessionCommit{Guard: command.Guard{Token: []byte("t"), FencingToken: grant.Response.FencingToken}, Value: make([]byte, 1000)})
 	}
 	incompressible := noise(4000)
-	r := d.do(Command{Op: OpSet, Key: []byte("k"), Value: incompressible})
-	wantRefused(t, "a value beside the sessions", r, Full)
-	if !r.Stats.Own || r.Stats.Limit != 5_000 {
-		t.Errorf("the refusal names the limit of all: %+v", r.Stats)
+	r := d.do(&command.Set{Header: forKey("k"), Value: incompressible})
+	wantRefused(t, "a value beside the sessions", r, command.Full)
+	if !r.Memory.PerTenant || r.Memory.Limit != 5_000 {
+		t.Errorf("the refusal names the limit of all: %+v", r.Memory)
 	}
-	d.in = Space{Tenant: "free"}
-	if r := d.do(Command{Op: OpSet, Key: []byte("k"), Value: incompressible}); !r.Done {
+	d.in = command.Keyspace{Tenant: "free"}
+	if r := d.do(&command.Set{Header: forKey("k"), Value: incompressible}); !r.Applied {
 		t.Errorf("another tenant was refused too: %+v", r)
 	}
 }
@@ -178,23 +190,23 @@ func fullDesk(t *testing.T, limit int64) *desk {
 	return d
 }
 
-func (d *desk) values() int { return d.do(Command{Op: OpStats}).Stats.Values }
+func (d *desk) values() int { return commandtest.Run(d.do, &command.GetStats{}).Response.Values }
 
 func TestAFullCacheMakesRoomForEveryKindOfWrite(t *testing.T) {
 	d := fullDesk(t, 1<<20)
 	for i := range 200 {
 		data := noise(1 + i*37)
 		key := func(kind string) []byte { return fmt.Append(nil, kind, i) }
-		for _, c := range []Command{
-			{Op: OpSet, Key: key("s"), Value: data},
-			{Op: OpAppend, Key: key("a"), Value: data, Limit: 1 << 20},
-			{Op: OpIncr, Key: key("i"), Delta: 1},
-			{Op: OpHashSet, Key: key("h"), Pairs: [][]byte{[]byte("f"), data, data[:1], data}},
-			{Op: OpHashIncr, Key: key("j"), Pairs: [][]byte{[]byte("f")}, Delta: 1},
-			{Op: OpSessionOpen, Key: key("o"), Token: []byte("t"), Lease: 1000},
+		for _, c := range []command.Command{
+			&command.Set{Header: forKey(key("s")), Value: data},
+			&command.Append{Header: forKey(key("a")), Value: data, MaxLength: 1 << 20},
+			&command.Incr{Header: forKey(key("i")), Delta: 1},
+			&command.HashSet{Header: forKey(key("h")), Pairs: [][]byte{[]byte("f"), data, data[:1], data}},
+			&command.HashIncr{Header: forKey(key("j")), Field: []byte("f"), Delta: 1},
+			&command.SessionOpen{Header: forKey(key("o")), Claim: command.Claim{Token: []byte("t"), Lease: time.Second}},
 		} {
-			if r := d.do(c); r.Status != OK {
-				t.Fatalf("%d bytes, command %d: %v, %d needed, %+v", len(data), c.Op, r.Reason, r.N, r.Stats)
+			if r := d.do(c); r.Status != command.OK {
+				t.Fatalf("%d bytes, command %d: %v, %d needed, %+v", len(data), c.Op(), r.Reason, r.RequiredBytes, r.Memory)
 			}
 		}
 	}
@@ -204,22 +216,35 @@ func TestAFullCacheMakesRoomForEveryKindOfWrite(t *testing.T) {
 func TestAWriteThatCanNeverFitChangesNothing(t *testing.T) {
 	d := fullDesk(t, 1<<20)
 	grant := d.open("id", "t", 60_000)
-	d.commit("id", Command{Token: []byte("t"), Fence: grant.Fence, Value: []byte("old")})
+	d.commit("id", &command.SessionCommit{Guard: command.Guard{Token: []byte("t"), FencingToken: grant.Response.FencingToken}, Value: []byte("old")})
 	d.set("k", "v", 0)
 	huge, before := noise(2<<20), d.values()
-	for _, c := range []Command{
-		{Op: OpSet, Key: []byte("k"), Value: huge},
-		{Op: OpAppend, Key: []byte("k"), Value: huge, Limit: 4 << 20},
-		{Op: OpBatch, Batch: []Command{{Op: OpSet, Space: d.in, Key: []byte("k"), Value: huge}}},
-		{Op: OpSessionCommit, Key: []byte("id"), Token: []byte("t"), Fence: grant.Fence, Value: huge, TTL: 1000, Release: true},
+	for _, c := range []command.Command{
+		&command.Set{Header: forKey("k"), Value: huge},
+		&command.Append{Header: forKey("k"), Value: huge, MaxLength: 4 << 20},
+		&command.Batch{Commands: []command.Command{&command.Set{Header: command.ForKey(d.in, []byte("k")), Value: huge}}},
+		&command.SessionCommit{
+			Header:    forKey("id"),
+			Guard:     command.Guard{Token: []byte("t"), FencingToken: grant.Response.FencingToken},
+			Value:     huge,
+			TTLMillis: 1000,
+			Release:   true,
+		},
 	} {
-		r := d.do(c)
-		refusal := append(r.Batch, r)[0]
-		if refusal.Reason != Full || refusal.N < 1<<20 || refusal.Stats.Limit != 1<<20 || r.Released != c.Release {
-			t.Errorf("command %d: %+v", c.Op, refusal)
+		refusal := d.do(c)
+		if batch, ok := c.(*command.Batch); ok {
+			refusal = batch.Response.Results[0]
+		}
+		if commit, ok := c.(*command.SessionCommit); ok && !commit.Response.Released {
+			t.Error("the refused commit did not release its lock")
+		}
+		if refusal.Reason != command.Full || refusal.RequiredBytes < 1<<20 || refusal.Memory.Limit != 1<<20 {
+			t.Errorf("command %d: %+v", c.Op(), refusal)
 		}
 	}
-	d.do(Command{Op: OpBatch, Batch: slices.Repeat([]Command{{Op: OpGet, Space: d.in, Key: []byte("missing")}}, 5000)})
+	d.do(&command.Batch{
+		Commands: slices.Repeat([]command.Command{&command.Get{Header: command.ForKey(d.in, []byte("missing"))}}, 5000),
+	})
 	if after := d.values(); after != before || d.get("k") != "v" || d.peek("id") != "old" {
 		t.Errorf("%d of %d values are left, with %q and %q", after, before, d.get("k"), d.peek("id"))
 	}
@@ -237,49 +262,61 @@ func heapBytes() int64 {
 // too; without it the estimate is within a tenth.
 func TestMemoryIsAccountedForAsItIsTaken(t *testing.T) {
 	word := func(i int) []byte { return fmt.Append(nil, "name", i) }
-	lock := func(key []byte, i int) Command {
-		return Command{
-			Op: OpLockAcquire, Key: key, Token: fmt.Appendf(nil, "%032d", i), Shared: true,
-			Who: &Who{SAPI: strings.Clone("fpm-fcgi"), Script: fmt.Sprintf("/srv/www/shop/%0100d.php", i)},
+	lock := func(key []byte, i int) *command.LockAcquire {
+		return &command.LockAcquire{
+			Header: forKey(key),
+			Claim: command.Claim{
+				Token:  fmt.Appendf(nil, "%032d", i),
+				Client: &command.ClientInfo{SAPI: strings.Clone("fpm-fcgi"), Script: fmt.Sprintf("/srv/www/shop/%0100d.php", i)},
+			},
+			Shared: true,
 		}
 	}
-	field := func(fields int) func(i int) Command {
-		return func(i int) Command {
-			return Command{Op: OpHashSet, Key: word(i / fields), Pairs: [][]byte{fmt.Append(nil, "f", i%fields), []byte("value")}}
+	field := func(fields int) func(i int) command.Command {
+		return func(i int) command.Command {
+			return &command.HashSet{
+				Header: forKey(word(i / fields)),
+				Pairs:  [][]byte{fmt.Append(nil, "f", i%fields), []byte("value")},
+			}
 		}
 	}
-	inBucket := func(c Command, length int) func(i int) Command {
-		return func(i int) Command {
-			c.Key, c.Token, c.Lease, c.Space = word(i), []byte("t"), 60_000, Space{Tenant: "default", Bucket: fmt.Sprintf("%0*d", length, i)}
-			return c
+	inBucket := func(c command.Command, length int) func(i int) command.Command {
+		return func(i int) command.Command {
+			keyspace := command.Keyspace{Tenant: "default", Bucket: fmt.Sprintf("%0*d", length, i)}
+			return commandtest.Set(c, commandtest.Args{"Keyspace": keyspace, "Key": word(i), "Token": "t", "Lease": time.Minute})
 		}
 	}
-	for what, command := range map[string]func(i int) Command{
-		"locks":        func(i int) Command { return lock(word(i), i) },
-		"shared locks": func(i int) Command { return lock(word(i/1000), i) },
-		"locks of sessions": func(i int) Command {
+	for what, build := range map[string]func(i int) command.Command{
+		"locks":        func(i int) command.Command { return lock(word(i), i) },
+		"shared locks": func(i int) command.Command { return lock(word(i/1000), i) },
+		"locks of sessions": func(i int) command.Command {
 			c := lock(word(i), i)
-			c.Op, c.Lease = OpSessionOpen, 60_000
-			return c
+			c.Lease = time.Minute
+			return &command.SessionOpen{Header: c.Header, Claim: c.Claim}
 		},
-		"labels": func(i int) Command {
-			return Command{Op: OpSessionCommit, Key: word(i), Value: []byte("v"), Label: fmt.Append(nil, "customer:", i), TTL: 60_000}
+		"labels": func(i int) command.Command {
+			return &command.SessionCommit{
+				Header:    forKey(word(i)),
+				Value:     []byte("v"),
+				Label:     fmt.Append(nil, "customer:", i),
+				TTLMillis: 60_000,
+			}
 		},
 		"hashes of 1 field":                   field(1),
 		"hashes of 9 fields":                  field(9),
 		"hashes of 100 fields":                field(100),
-		"buckets of values":                   inBucket(Command{Op: OpSet, Value: []byte("v")}, 5),
-		"buckets of values with long names":   inBucket(Command{Op: OpSet, Value: []byte("v")}, 1000),
-		"buckets of sessions with long names": inBucket(Command{Op: OpSessionOpen}, 1000),
-		"buckets of locks":                    inBucket(Command{Op: OpLockAcquire}, 5),
+		"buckets of values":                   inBucket(&command.Set{Value: []byte("v")}, 5),
+		"buckets of values with long names":   inBucket(&command.Set{Value: []byte("v")}, 1000),
+		"buckets of sessions with long names": inBucket(&command.SessionOpen{}, 1000),
+		"buckets of locks":                    inBucket(&command.LockAcquire{}, 5),
 	} {
 		d := newDesk(t)
 		before := heapBytes()
 		for i := range 30_000 {
-			d.do(command(i))
+			d.do(build(i))
 		}
 		took := heapBytes() - before
-		if told := d.do(Command{Op: OpStats}).Stats.Bytes; told < took*80/100 || told > took*120/100 {
+		if told := commandtest.Run(d.do, &command.GetStats{}).Response.Bytes; told < took*80/100 || told > took*120/100 {
 			t.Errorf("%s: %d bytes are accounted for, they take %d", what, told, took)
 		}
 		runtime.KeepAlive(d)
@@ -290,11 +327,11 @@ func TestMadeUpSessionsLeaveNoTombstones(t *testing.T) {
 	d := newDesk(t)
 	for i := range 1000 {
 		id := fmt.Append(nil, "id", i)
-		d.do(Command{Op: OpSessionDestroy, Key: id})
-		d.do(Command{Op: OpSessionOpen, Key: id, Token: id, Lease: 1000})
-		d.do(Command{Op: OpSessionDestroy, Key: id, Token: id})
+		d.do(&command.SessionDestroy{Header: forKey(id)})
+		d.do(&command.SessionOpen{Header: forKey(id), Claim: command.Claim{Token: id, Lease: time.Second}})
+		d.do(&command.SessionDestroy{Header: forKey(id), Token: id})
 	}
-	if n := d.do(Command{Op: OpStats}).Stats.Bytes; n != 0 {
+	if n := commandtest.Run(d.do, &command.GetStats{}).Response.Bytes; n != 0 {
 		t.Errorf("%d bytes are taken", n)
 	}
 }

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // The reference model says in simple code what must happen to a session. It forgets nothing. Where
@@ -67,9 +70,7 @@ type modelHold struct {
 func (x *trial) fail(format string, args ...any) {
 	x.t.Helper()
 	for _, s := range x.log {
-		x.t.Logf("%d: command %d on %s, token %q, fence %d, lease %d, ttl %d, value %q, touch %v, release %v -> %s, fence %d, released %v",
-			s.c.Now-start, s.c.Op, s.c.Key, s.c.Token, s.c.Fence, s.c.Lease, s.c.TTL, s.c.Value, s.c.Touch, s.c.Release,
-			told(s.r), s.r.Fence, s.r.Released)
+		x.t.Logf("%d: %v %+v -> %+v", s.r.Now-start, s.c.Op(), s.c, s.r)
 	}
 	x.t.Fatalf(format, args...)
 }
@@ -97,7 +98,7 @@ func TestSessionsAndLocksAgreeWithTheReference(t *testing.T) {
 	}
 	d := newDesk(t) // shared: each sequence has its own space and leaves nothing behind
 	for seed := range uint64(sequences) {
-		d.in, d.log = Space{Tenant: "t", Bucket: fmt.Sprint(seed)}, []step{}
+		d.in, d.log = command.Keyspace{Tenant: "t", Bucket: fmt.Sprint(seed)}, []step{}
 		x := &trial{
 			desk: d, rnd: rand.New(rand.NewPCG(seed, 3)),
 			ids: map[string]*modelSession{}, locks: map[string]map[string]*modelHold{}, fences: map[string]uint64{},
@@ -155,12 +156,12 @@ func (x *trial) sessionStep() {
 	case 9:
 		r := x.open(id, "", 0)
 		x.checkData(id, m, r)
-		m.free = append(m.free, r.Fence)
-		m.issued = max(m.issued, r.Fence)
+		m.free = append(m.free, r.Response.FencingToken)
+		m.issued = max(m.issued, r.Response.FencingToken)
 	case 10:
 		x.commitFree(id, m)
 	case 11:
-		if got := x.do(Command{Op: OpSessionExists, Key: []byte(id)}).Found; got != m.record(x.now) {
+		if got := x.do(&command.SessionExists{Header: forKey(id)}).Found; got != m.record(x.now) {
 			x.fail("exists %s: %v", id, got)
 		}
 		if x.rnd.IntN(3) == 0 {
@@ -169,25 +170,25 @@ func (x *trial) sessionStep() {
 	}
 }
 
-func (x *trial) checkData(id string, m *modelSession, r Result) {
+func (x *trial) checkData(id string, m *modelSession, r openReply) {
 	x.t.Helper()
-	if r.Found != m.record(x.now) || r.Found && string(r.Value) != m.data {
-		x.fail("%s: the data is %q (%v), want %q (%v)", id, r.Value, r.Found, m.data, m.record(x.now))
+	if r.Found != m.record(x.now) || r.Found && string(r.Response.Value) != m.data {
+		x.fail("%s: the data is %q (%v), want %q (%v)", id, r.Response.Value, r.Found, m.data, m.record(x.now))
 	}
 }
 
 // granted records a grant to a new token.
-func (x *trial) granted(id string, m *modelSession, r Result, token string, lease int64) {
+func (x *trial) granted(id string, m *modelSession, r openReply, token string, lease int64) {
 	x.t.Helper()
-	if !r.Locked {
+	if !r.Response.Locked {
 		x.fail("open %s as %s: not granted, held by %q until %d", id, token, m.holder, m.until-start)
 	}
-	if r.Fence <= m.issued {
-		x.fail("open %s as %s: fence %d after %d", id, token, r.Fence, m.issued)
+	if r.Response.FencingToken <= m.issued {
+		x.fail("open %s as %s: fence %d after %d", id, token, r.Response.FencingToken, m.issued)
 	}
-	m.holder, m.until, m.grant, m.issued = token, x.now+lease, r.Fence, r.Fence
+	m.holder, m.until, m.grant, m.issued = token, x.now+lease, r.Response.FencingToken, r.Response.FencingToken
 	m.ended = false
-	m.read = append(m.read, visit{token, r.Fence})
+	m.read = append(m.read, visit{token, r.Response.FencingToken})
 }
 
 func (x *trial) openNew(id string, m *modelSession, lease int64) {
@@ -196,10 +197,10 @@ func (x *trial) openNew(id string, m *modelSession, lease int64) {
 	m.has = m.record(x.now)
 	x.checkData(id, m, r)
 	if m.live(x.now) {
-		if r.Status != Busy || r.Locked || r.Holder == nil || r.Holder.Token != m.holder {
+		if r.Status != command.Busy || r.Response.Locked || r.Response.Holder == nil || r.Response.Holder.Token != m.holder {
 			x.fail("open %s as %s: %+v although %s holds it", id, token, r, m.holder)
 		}
-		m.issued = max(m.issued, r.Fence)
+		m.issued = max(m.issued, r.Response.FencingToken)
 		return
 	}
 	x.granted(id, m, r, token, lease)
@@ -215,14 +216,14 @@ func (x *trial) openAgain(id string, m *modelSession, lease int64) {
 	x.checkData(id, m, r)
 	switch {
 	case m.live(x.now) && m.holder != v.token:
-		if r.Status != Busy {
+		if r.Status != command.Busy {
 			x.fail("open %s again as %s: %+v although %s holds it", id, v.token, r, m.holder)
 		}
-		m.issued = max(m.issued, r.Fence)
-	case m.holder == v.token && m.destroyed < m.grant && r.Fence == m.grant:
+		m.issued = max(m.issued, r.Response.FencingToken)
+	case m.holder == v.token && m.destroyed < m.grant && r.Response.FencingToken == m.grant:
 		m.until, m.ended = x.now+lease, false // the same grant
 	case m.holder == v.token && m.destroyed < m.grant && m.blurred < m.grant:
-		x.fail("open %s again as %s: fence %d, want its grant's %d", id, v.token, r.Fence, m.grant)
+		x.fail("open %s again as %s: fence %d, want its grant's %d", id, v.token, r.Response.FencingToken, m.grant)
 	default:
 		x.granted(id, m, r, v.token, lease)
 	}
@@ -233,9 +234,11 @@ func (x *trial) commitLocked(id string, m *modelSession) {
 	if !ok {
 		return
 	}
-	c := Command{
-		Token: []byte(v.token), Fence: v.fence, TTL: 1 + x.rnd.Int64N(2*remember),
-		Release: x.rnd.IntN(2) == 0, Touch: x.rnd.IntN(4) == 0,
+	c := &command.SessionCommit{
+		Guard:     command.Guard{Token: []byte(v.token), FencingToken: v.fence},
+		TTLMillis: 1 + x.rnd.Int64N(2*remember),
+		Release:   x.rnd.IntN(2) == 0,
+		Touch:     x.rnd.IntN(4) == 0,
 	}
 	if !c.Touch {
 		c.Value = []byte(x.token())
@@ -245,29 +248,29 @@ func (x *trial) commitLocked(id string, m *modelSession) {
 	mustRefuse := m.destroyed > v.fence || m.grant > v.fence
 	mayForget := v.fence <= m.blurred
 	switch {
-	case mustRefuse && r.Status != Refused:
+	case mustRefuse && r.Status != command.Refused:
 		x.fail("a stale write was accepted: destroyed %d, last grant %d", m.destroyed, m.grant)
-	case !mustRefuse && !mayForget && r.Status == Refused:
+	case !mustRefuse && !mayForget && r.Status == command.Refused:
 		x.fail("an innocent write was refused: %v", r.Reason)
-	case r.Status == Refused && !mayForget && m.destroyed > v.fence && r.Reason != Destroyed,
-		r.Status == Refused && !mayForget && m.destroyed <= v.fence && r.Reason != Superseded:
+	case r.Status == command.Refused && !mayForget && m.destroyed > v.fence && r.Reason != command.Destroyed,
+		r.Status == command.Refused && !mayForget && m.destroyed <= v.fence && r.Reason != command.Superseded:
 		x.fail("refused because %v", r.Reason)
-	case r.Status == Refused:
-		if r.Released != (c.Release && held) {
-			x.fail("a refused write released: %v", r.Released)
+	case r.Status == command.Refused:
+		if r.Response.Released != (c.Release && held) {
+			x.fail("a refused write released: %v", r.Response.Released)
 		}
 	case c.Touch && !m.record(x.now):
-		if r.Done || r.Released {
+		if r.Applied || r.Response.Released {
 			x.fail("a touch of nothing: %+v", r)
 		}
 		return
-	case !r.Done:
+	case !r.Applied:
 		x.fail("a write was neither done nor refused")
 	default:
 		if !c.Touch {
 			m.data = string(c.Value)
 		}
-		m.has, m.expiresAt = true, x.now+c.TTL
+		m.has, m.expiresAt = true, x.now+c.TTLMillis
 	}
 	if c.Release && m.holder == v.token {
 		m.holder = ""
@@ -279,16 +282,20 @@ func (x *trial) commitFree(id string, m *modelSession) {
 		return
 	}
 	fence := m.free[x.rnd.IntN(len(m.free))]
-	c := Command{Fence: fence, Value: []byte(x.token()), TTL: 1 + x.rnd.Int64N(remember)}
+	c := &command.SessionCommit{
+		Guard:     command.Guard{FencingToken: fence},
+		Value:     []byte(x.token()),
+		TTLMillis: 1 + x.rnd.Int64N(remember),
+	}
 	r := x.commit(id, c)
 	switch {
-	case m.destroyed > fence && m.destroyed > m.unsure && m.tombstone > x.now && r.Status != Refused:
+	case m.destroyed > fence && m.destroyed > m.unsure && m.tombstone > x.now && r.Status != command.Refused:
 		x.fail("a write from before the destruction was accepted")
-	case m.destroyed <= fence && !r.Done:
+	case m.destroyed <= fence && !r.Applied:
 		x.fail("a write without a lock was refused: %v", r.Reason)
 	}
-	if r.Done {
-		m.data, m.has, m.expiresAt = string(c.Value), true, x.now+c.TTL
+	if r.Applied {
+		m.data, m.has, m.expiresAt = string(c.Value), true, x.now+c.TTLMillis
 	}
 }
 
@@ -297,9 +304,9 @@ func (x *trial) releaseSession(id string, m *modelSession) {
 	if !ok {
 		return
 	}
-	r := x.do(Command{Op: OpSessionRelease, Key: []byte(id), Token: []byte(v.token)})
-	if want := m.holder == v.token && m.live(x.now); r.Done != want {
-		x.fail("release: %v, want %v", r.Done, want)
+	r := x.do(&command.SessionRelease{Header: forKey(id), Token: []byte(v.token)})
+	if want := m.holder == v.token && m.live(x.now); r.Applied != want {
+		x.fail("release: %v, want %v", r.Applied, want)
 	}
 	if m.holder == v.token {
 		m.holder = ""
@@ -307,15 +314,15 @@ func (x *trial) releaseSession(id string, m *modelSession) {
 }
 
 func (x *trial) lapseOrForce(id string, m *modelSession) {
-	c := Command{Op: OpSessionForce, Key: []byte(id)}
+	var c command.Command = &command.SessionForceRelease{Header: forKey(id)}
 	want := m.live(x.now)
 	if v, ok := x.some(m); ok && x.rnd.IntN(3) > 0 {
-		c.Op, c.Token = OpSessionLapse, []byte(v.token)
+		c = &command.SessionRevoke{Header: forKey(id), Token: []byte(v.token)}
 		want = want && m.holder == v.token
 	}
 	r := x.do(c)
-	if r.Done != want {
-		x.fail("%v, want %v", r.Done, want)
+	if r.Applied != want {
+		x.fail("%v, want %v", r.Applied, want)
 	}
 	if want {
 		m.until, m.ended = x.now, true
@@ -327,19 +334,19 @@ func (x *trial) renewSession(id string, m *modelSession, lease int64) {
 	if !ok {
 		return
 	}
-	r := x.do(Command{Op: OpSessionRenew, Key: []byte(id), Token: []byte(v.token), Lease: lease})
+	r := x.do(&command.SessionRenew{Header: forKey(id), Token: []byte(v.token), Lease: millis(lease)})
 	forgotten := m.blurred >= m.grant
 	switch {
-	case (m.holder != v.token || m.ended) && r.Done, m.holder == v.token && !m.ended && !r.Done && !forgotten:
+	case (m.holder != v.token || m.ended) && r.Applied, m.holder == v.token && !m.ended && !r.Applied && !forgotten:
 		x.fail("renewal: %+v", r)
-	case r.Done:
+	case r.Applied:
 		m.has = m.record(x.now)
 		m.until = x.now + lease
 	}
 }
 
 func (x *trial) destroySession(id string, m *modelSession) {
-	c := Command{Op: OpSessionDestroy, Key: []byte(id)}
+	c := &command.SessionDestroy{Header: forKey(id)}
 	if v, ok := x.some(m); ok && x.rnd.IntN(2) == 0 {
 		c.Token = []byte(v.token)
 	}
@@ -348,8 +355,8 @@ func (x *trial) destroySession(id string, m *modelSession) {
 	// for another one.
 	unsure := !m.record(x.now) && (m.holder != "" && !m.live(x.now) || m.tombstone > x.now && m.destroyed == m.unsure)
 	traceless := !m.record(x.now) && m.tombstone <= x.now && (m.holder == "" || m.holder == string(c.Token))
-	r := x.do(c)
-	if r.Found != m.record(x.now) || r.Released != held {
+	r := commandtest.Run(x.do, c)
+	if r.Found != m.record(x.now) || r.Response.Released != held {
 		x.fail("destroy: %+v", r)
 	}
 	if traceless { // nothing to destroy, and no client has read anything
@@ -391,19 +398,19 @@ func (x *trial) lockStep() {
 			}
 		}
 		r := x.acquire(name, token, lease, shared)
-		if (r.Status == OK) != free {
+		if (r.Status == command.OK) != free {
 			x.fail("acquire: %+v with %d holders", r, len(holds))
 		}
 		if free {
 			own := holds[token]
 			keeps := own != nil && (shared || !own.shared) // else it is a new grant
-			if keeps && r.Fence != own.fence || !keeps && r.Fence <= x.fences[name] {
-				x.fail("acquire: fence %d after %d, its own hold is %+v", r.Fence, x.fences[name], own)
+			if keeps && r.Response.FencingToken != own.fence || !keeps && r.Response.FencingToken <= x.fences[name] {
+				x.fail("acquire: fence %d after %d, its own hold is %+v", r.Response.FencingToken, x.fences[name], own)
 			}
-			x.fences[name] = max(x.fences[name], r.Fence)
-			holds[token] = &modelHold{until, shared, r.Fence}
-		} else if holds[r.Holder.Token] == nil || r.Holder.Token == token {
-			x.fail("acquire: in the way is %q, who holds nothing", r.Holder.Token)
+			x.fences[name] = max(x.fences[name], r.Response.FencingToken)
+			holds[token] = &modelHold{until, shared, r.Response.FencingToken}
+		} else if holds[r.Response.Holder.Token] == nil || r.Response.Holder.Token == token {
+			x.fail("acquire: in the way is %q, who holds nothing", r.Response.Holder.Token)
 		}
 	case 2:
 		got := x.unlock(name, token)
@@ -412,18 +419,18 @@ func (x *trial) lockStep() {
 		}
 		delete(holds, token)
 	case 3:
-		r := x.do(Command{Op: OpLockRenew, Key: []byte(name), Token: []byte(token), Lease: lease})
-		if r.Done != (holds[token] != nil) {
+		r := x.do(&command.LockRenew{Header: forKey(name), Token: []byte(token), Lease: millis(lease)})
+		if r.Applied != (holds[token] != nil) {
 			x.fail("renew: %+v", r)
 		}
-		if r.Done {
+		if r.Applied {
 			holds[token].until = until
 		}
 	case 4:
 		if x.rnd.IntN(5) > 0 {
 			return
 		}
-		got := x.do(Command{Op: OpLockForce, Key: []byte(name)}).Done
+		got := x.do(&command.LockForceRelease{Header: forKey(name)}).Applied
 		if got != (len(holds) > 0) {
 			x.fail("force: %v", got)
 		}
@@ -437,7 +444,7 @@ func (x *trial) compareLists() {
 	want := map[string]bool{}
 	for id, m := range x.ids {
 		if m.live(x.now) {
-			want[fmt.Sprintf("session %s %d", HandleOf(id), m.grant)] = true
+			want[fmt.Sprintf("session %s %d", command.HandleOf(id), m.grant)] = true
 		}
 	}
 	locks := len(want)
@@ -451,20 +458,20 @@ func (x *trial) compareLists() {
 		locks += min(1, len(want)-before)
 	}
 	got := map[string]bool{}
-	for _, l := range x.do(Command{Op: OpListHeld, Limit: 1000}).Locks {
+	for _, l := range commandtest.Run(x.do, &command.ListHeldLocks{Limit: 1000}).Response.Locks {
 		kind := "lock "
 		if l.Session {
 			kind = "session "
 		}
 		for _, h := range l.Holds {
-			got[fmt.Sprintf("%s%s %d", kind, l.Name, h.Fence)] = true
+			got[fmt.Sprintf("%s%s %d", kind, l.Name, h.FencingToken)] = true
 		}
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		x.fail("the list shows %v, held are %v", got, want)
 	}
 	x.sweep()
-	if n := x.do(Command{Op: OpStats}).Stats.Locks; n != locks {
+	if n := commandtest.Run(x.do, &command.GetStats{}).Response.Locks; n != locks {
 		x.fail("the statistics count %d locks, held are %d", n, locks)
 	}
 }

@@ -3,6 +3,8 @@ package store
 import (
 	"errors"
 	"sync"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // recordKind is the first byte of an encoded record. The values are permanent, and those from 0x80
@@ -39,7 +41,7 @@ const (
 // their order stays the same.
 type record struct {
 	kind  recordKind
-	space Space
+	space command.Keyspace
 	key   []byte
 	stamp uint64 // of the change
 
@@ -55,7 +57,7 @@ type record struct {
 	before int      // length of a string before an append
 	fields [][]byte // of a hash: names and values, or only names. Of a step: its records
 
-	about ShardSet // of a flush
+	about command.ShardSet // of a flush
 	shard int
 	state *shard // has the stamps of the shard
 }

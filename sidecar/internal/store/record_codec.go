@@ -6,6 +6,8 @@ import (
 	"math"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // An encoded record is one recordKind byte followed by a protobuf message. Decoders skip unknown
@@ -150,7 +152,7 @@ func appendHold(b []byte, h *hold) []byte {
 	b = appendIntField(b, tagClientPID, h.who.PID)
 	b = appendStringField(b, tagClientSAPI, h.who.SAPI)
 	b = appendStringField(b, tagClientScript, h.who.Script)
-	return appendIntField(b, tagClientLiveID, h.who.Presence)
+	return appendIntField(b, tagClientLiveID, h.who.LivenessID)
 }
 
 func appendShardState(b []byte, sh *shard) []byte {
@@ -349,7 +351,7 @@ func (r *record) decodeField(f *fieldScanner) {
 		}
 		r.fields = f.appendRepeated(r.fields)
 	case tagShard:
-		r.shard = f.boundedInt(Shards)
+		r.shard = f.boundedInt(command.Shards)
 	case tagShardSet:
 		if len(f.bytes) != 8*len(r.about) {
 			f.fail("shard set has the wrong size")
@@ -413,13 +415,13 @@ func decodeHoldField(h *hold, f *fieldScanner) {
 	case tagClientScript:
 		h.ensureClient().Script = string(f.bytes)
 	case tagClientLiveID:
-		h.ensureClient().Presence = int64(f.value)
+		h.ensureClient().LivenessID = int64(f.value)
 	}
 }
 
-func (h *hold) ensureClient() *Who {
+func (h *hold) ensureClient() *command.ClientInfo {
 	if h.who == nil {
-		h.who = new(Who)
+		h.who = new(command.ClientInfo)
 	}
 	return h.who
 }
@@ -468,9 +470,9 @@ func ShardOf(b []byte) int {
 		return decodeOneField(b, tagShard).shard
 	case recFlushIn, recFlushTenant:
 		shards := decodeOneField(b, tagShardSet).about
-		return shards.only()
+		return shards.Single()
 	}
-	return ShardOfKey(findBytesField(b, tagKey))
+	return command.ShardOfKey(findBytesField(b, tagKey))
 }
 
 // decodeOneField decodes a single field of a non-empty record. It leaves validation to Restore.

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
@@ -15,7 +16,7 @@ import (
 func sampleRecords() map[string]*record {
 	holder := hold{token: "token", fence: 1, since: 2, until: 3, bound: true, ended: true}
 	client := holder.ensureClient()
-	client.PID, client.SAPI, client.Script, client.Presence = 4, "cli", "job.php", -5
+	client.PID, client.SAPI, client.Script, client.LivenessID = 4, "cli", "job.php", -5
 	s := &session{
 		expiresAt: 6, grant: 7, destroyed: 8, tombstone: 9, hold: holder,
 		data: []byte("data"), written: 10, mergeable: true, label: &label{text: "user:1"},
@@ -38,8 +39,8 @@ func sampleRecords() map[string]*record {
 		"hash":             {kind: recHash, key: key, stamp: 1, at: 2, fields: pairs},
 		"hash_set":         {kind: recFields, key: key, stamp: 1, fields: pairs},
 		"hash_delete":      {kind: recNoFields, key: key, stamp: 1, fields: pairs[:1]},
-		"flush_bucket":     {kind: recFlushIn, stamp: 1, about: oneShard(70)},
-		"flush_tenant":     {kind: recFlushTenant, stamp: 1, about: oneShard(71)},
+		"flush_bucket":     {kind: recFlushIn, stamp: 1, about: command.OneShard(70)},
+		"flush_tenant":     {kind: recFlushTenant, stamp: 1, about: command.OneShard(71)},
 		"lock_grant":       {kind: recHold, key: key, now: 20, shared: true, holds: []hold{holder}},
 		"lock_release":     {kind: recHoldGone, key: key, now: 20, data: []byte("token")},
 		"lock_delete":      {kind: recLockGone, key: key, stamp: 1},
@@ -110,7 +111,7 @@ func TestRecordCodec_RejectsMalformedInput(t *testing.T) {
 		"unknown kind":         {byte(maxRecordKind) + 1},
 		"truncated":            value[:len(value)-1],
 		"holder without token": {byte(recHold)},
-		"shard out of range":   appendIntField([]byte{byte(recClear)}, tagShard, int(Shards)),
+		"shard out of range":   appendIntField([]byte{byte(recClear)}, tagShard, int(command.Shards)),
 		"short shard set":      appendStringField([]byte{byte(recFlushIn)}, tagShardSet, "x"),
 		"nested batch":         appendNestedRecord([]byte{byte(recTogether)}, []byte{byte(recTogether)}),
 	} {

@@ -5,6 +5,8 @@ import (
 	"unsafe"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // replacedGrace is how long an ID counts as just replaced. It covers requests that the browser sent
@@ -28,7 +30,7 @@ func (x *session) justReplaced(now int64) bool {
 // endedFor reports whether an open must get an empty, unwritable session. Treating the ID as
 // unknown would make PHP issue a new cookie, which would overwrite the cookie of a concurrent
 // login. x may be nil.
-func (x *session) endedFor(c *Command) bool {
+func (x *session) endedFor(c *command.SessionOpen) bool {
 	if x == nil || x.destroyed == 0 || x.has(c.Now) {
 		return false
 	}
@@ -36,21 +38,21 @@ func (x *session) endedFor(c *Command) bool {
 }
 
 // replaceSession is the commit point of an ID regeneration. The caller has copied the session at
-// Write.Revision to the ID NewKey, and discards that copy if this command is refused.
-func (sh *shard) replaceSession(x *session, c *Command) Result {
+// Revision to the ID NewKey, and discards that copy if this command is refused.
+func (sh *shard) replaceSession(x *session, c *command.SessionReplace) command.Result {
 	successor := xxhash.Sum64(c.NewKey)
 	if x != nil && x.replaced != nil && x.replaced.successor == successor {
-		return Result{Done: true}
+		return command.Result{Applied: true}
 	}
-	if reason := sh.checkWrite(x, c); reason != NoReason {
-		return refused(reason)
+	if reason := sh.checkWrite(x, &c.Guard, c.Now); reason != command.NoReason {
+		return command.Refuse(reason)
 	}
-	if x.changedSince(c) {
-		return refused(Conflict)
+	if x.changedSince(c.Revision, c.Now) {
+		return command.Refuse(command.Conflict)
 	}
-	x = sh.makeSession(x, c)
+	x = sh.makeSession(x, &c.Header)
 	x.replaced = &replacement{graceEnd: later(c.Now, replacedGrace.Milliseconds()), successor: successor}
-	if !c.Write.KeepData {
+	if !c.KeepData {
 		x.tombstone = max(x.tombstone, x.replaced.graceEnd)
 		if x.has(c.Now) {
 			x.tombstone = later(c.Now, remember)
@@ -58,11 +60,10 @@ func (sh *shard) replaceSession(x *session, c *Command) Result {
 		sh.setData(x, nil)
 		x.destroyed = sh.next(c.Now)
 	}
-	r := Result{Done: true}
 	if x.hold.is(c.Token) {
-		r.Released = true
+		c.Response.Released = true
 		sh.setHold(x, hold{})
 	}
 	sh.settle(x, c.Now)
-	return r
+	return command.Result{Applied: true}
 }

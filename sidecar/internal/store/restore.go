@@ -1,6 +1,10 @@
 package store
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
 
 // Restore replays one record of this store. It returns an error that wraps ErrRecord when it is not
 // one; then nothing of it has an effect that could be mistaken for a record's.
@@ -17,7 +21,7 @@ func (s *Store) Restore(b []byte) error {
 			}
 		}
 	case recNoValues:
-		s.each(&Command{Op: OpFlushTenant}, func(w *walk) bool {
+		s.each(&command.FlushTenant{}, func(w *walk) bool {
 			w.dropValues(w.stamp)
 			return true
 		})
@@ -64,9 +68,9 @@ func (s *Store) Clear(shard int) {
 }
 
 func (s *Store) restoreFlush(r *record) {
-	c := &Command{Op: OpFlush, Space: r.space}
+	var c command.Command = &command.Flush{Header: command.Header{Keyspace: r.space}}
 	if r.kind == recFlushTenant {
-		c.Op = OpFlushTenant
+		c = &command.FlushTenant{Header: command.Header{Keyspace: r.space}}
 	}
 	held, release := lockShards(r.about, s.tenant(r.space.Tenant))
 	defer release()
@@ -76,7 +80,7 @@ func (s *Store) restoreFlush(r *record) {
 }
 
 func (s *Store) restoreEntry(r *record) {
-	c := &Command{Space: r.space, Key: r.key}
+	c := &command.Header{Keyspace: r.space, Key: r.key}
 	sh := s.shard(c)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -96,7 +100,7 @@ func (s *Store) restoreEntry(r *record) {
 	}
 }
 
-func (sh *shard) restoreSession(r *record, c *Command) {
+func (sh *shard) restoreSession(r *record, c *command.Header) {
 	sp, image := sh.makeSpace(c), r.session
 	x := sp.sessions[string(c.Key)]
 	if x == nil {
@@ -124,7 +128,7 @@ func (sh *shard) restoreSession(r *record, c *Command) {
 	sh.recharge(&x.cost, x.costs())
 }
 
-func (sh *shard) restoreLock(r *record, c *Command) {
+func (sh *shard) restoreLock(r *record, c *command.Header) {
 	l := sh.knownLock(c)
 	switch {
 	case r.kind == recHold:
@@ -146,7 +150,7 @@ func (sh *shard) restoreLock(r *record, c *Command) {
 	sh.settleLock(l)
 }
 
-func (sh *shard) restoreValue(r *record, c *Command) {
+func (sh *shard) restoreValue(r *record, c *command.Header) {
 	sh.watches.invalidate(c)
 	v := sh.value(c)
 	if r.kind == recValue || r.kind == recHash {

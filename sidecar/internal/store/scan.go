@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // scanned limits the work of one scan. The scan stops after the shard in which it has seen
@@ -18,12 +20,12 @@ type entry struct {
 // scan returns keys of one space in the order of their positions, from Cursor on. It returns Limit
 // keys or a few more. The position of a key never changes, so a key that exists during the whole
 // scan is returned exactly once.
-func (s *Store) scan(c *Command) Result {
-	var r Result
+func (s *Store) scan(c *command.Scan) command.Result {
+	r := &c.Response
 	from, seen := c.Cursor, 0
-	t := s.tenant(c.Space.Tenant)
-	for i := from >> positionShift; i < Shards; i++ {
-		if !c.among(int(i)) {
+	t := s.tenant(c.Keyspace.Tenant)
+	for i := from >> command.PositionShift; i < command.Shards; i++ {
+		if !c.Covers(int(i)) {
 			continue
 		}
 		entries, n := t.shards[i].entries(c, from)
@@ -32,30 +34,30 @@ func (s *Store) scan(c *Command) Result {
 			// them.
 			if len(r.Keys) >= c.Limit && e.at != from {
 				r.Cursor = e.at
-				return r
+				return command.Result{}
 			}
 			from = e.at
 			r.Keys = append(r.Keys, e.key)
 		}
-		if seen += n; seen >= scanned*c.Limit && i+1 < Shards {
-			r.Cursor = (i + 1) << positionShift
-			return r
+		if seen += n; seen >= scanned*c.Limit && i+1 < command.Shards {
+			r.Cursor = (i + 1) << command.PositionShift
+			return command.Result{}
 		}
 	}
-	return r
+	return command.Result{}
 }
 
 // entries returns the shard's matching keys from a position on, in order. seen is the number of
 // keys that it looked at.
-func (sh *shard) entries(c *Command, from uint64) (matching []entry, seen int) {
+func (sh *shard) entries(c *command.Scan, from uint64) (matching []entry, seen int) {
 	sh.mu.Lock()
-	c.refreshTime(sh.number)
-	w := &walk{shard: sh, c: c}
-	if b := sh.buckets[c.Space.Bucket]; b != nil {
+	refreshTime(&c.Header, sh.number)
+	w := &walk{shard: sh, c: &c.Header}
+	if b := sh.buckets[c.Keyspace.Bucket]; b != nil {
 		for key, v := range b.values {
 			seen++
-			if !v.over(c.Now) && strings.HasPrefix(key, string(c.Match)) {
-				if at := Position(key); at >= from {
+			if !v.over(c.Now) && strings.HasPrefix(key, string(c.KeyPrefix)) {
+				if at := command.Position(key); at >= from {
 					matching = append(matching, entry{at, key})
 				}
 			}
@@ -71,34 +73,35 @@ func (sh *shard) entries(c *Command, from uint64) (matching []entry, seen int) {
 	return matching, seen
 }
 
-// randomKey returns a key of the space, if there is one. The command's Cursor is the random number.
-func (s *Store) randomKey(c *Command) Result {
-	t := s.tenant(c.Space.Tenant)
-	for i := range uint64(Shards) {
-		shard := (c.Cursor + i) % Shards
-		if !c.among(int(shard)) {
+// randomKey returns a key of the space, if there is one. The command's Seed is the random number.
+func (s *Store) randomKey(c *command.RandomKey) command.Result {
+	t := s.tenant(c.Keyspace.Tenant)
+	for i := range uint64(command.Shards) {
+		shard := (c.Seed + i) % command.Shards
+		if !c.Covers(int(shard)) {
 			continue
 		}
 		if key, ok := t.shards[shard].randomKey(c); ok {
-			return Result{Found: true, Keys: []string{key}}
+			c.Response.Key = key
+			return command.Result{Found: true}
 		}
 	}
-	return Result{}
+	return command.Result{}
 }
 
 // randomKey returns a key of the space in this shard. It drops the expired keys that it finds, so
 // that later calls do not find them again.
-func (sh *shard) randomKey(c *Command) (string, bool) {
+func (sh *shard) randomKey(c *command.RandomKey) (string, bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	c.refreshTime(sh.number)
-	w := &walk{shard: sh, c: c}
+	refreshTime(&c.Header, sh.number)
+	w := &walk{shard: sh, c: &c.Header}
 	for {
-		b := sh.buckets[c.Space.Bucket]
+		b := sh.buckets[c.Keyspace.Bucket]
 		if b == nil {
 			return "", false
 		}
-		v := b.list[(c.Cursor/Shards)%uint64(len(b.list))]
+		v := b.list[(c.Seed/command.Shards)%uint64(len(b.list))]
 		if !v.over(c.Now) {
 			return v.key, true
 		}

@@ -1,41 +1,49 @@
 package store
 
-import "iter"
+import (
+	"iter"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
 
 // This file has the commands that act on a selection of sessions.
 //
-// Invariant: a session ID never leaves the store in a Result, and IDs are only compared in full.
+// Invariant: a session ID never leaves the store in a response, and IDs are only compared in full.
 // That is why sessions are ended and unlocked here, instead of by a caller that lists them first.
 
-// selectsSpace reports whether the command covers the sessions of a space.
-func (c *Command) selectsSpace(sp *space) bool {
-	if c.OneBucket && sp.name.Bucket != c.Space.Bucket {
+// matches reports whether f selects the sessions of the space. bucket is that of the command.
+func (sp *space) matches(f *command.SessionFilter, bucket string) bool {
+	if f.OneBucket && sp.name.Bucket != bucket {
 		return false
 	}
-	return c.selectsNamespace(sp.name.Namespace())
+	namespace := sp.name.Namespace()
+	if f.User != "" && namespace.User != f.User {
+		return false
+	}
+	return f.Prefix == nil || namespace.Prefix == string(f.Prefix)
 }
 
-// selectsSession reports whether x passes the command's Label, Handle and ExceptID filters.
-func (c *Command) selectsSession(x *session) bool {
-	if c.Label != nil && x.labelText() != string(c.Label) {
+// matches reports whether x passes the Label, Handle and ExceptID filters.
+func (x *session) matches(f *command.SessionFilter) bool {
+	if f.Label != nil && x.labelText() != string(f.Label) {
 		return false
 	}
-	if c.Handle != "" && HandleOf(x.key) != c.Handle {
+	if f.Handle != "" && command.HandleOf(x.key) != f.Handle {
 		return false
 	}
-	return !isSecret(x.key, c.ExceptID)
+	return !isSecret(x.key, f.ExceptID)
 }
 
 // candidates returns a superset of the selected sessions, from an index if there is one. The caller
 // may remove sessions, or unlock the shard, between iterations.
-func (sp *space) candidates(c *Command) iter.Seq[*session] {
+func (sp *space) candidates(id, label []byte) iter.Seq[*session] {
 	return func(yield func(*session) bool) {
-		switch l := sp.labels[string(c.Label)]; {
-		case len(c.Key) > 0:
-			if x := sp.sessions[string(c.Key)]; x != nil {
+		switch l := sp.labels[string(label)]; {
+		case len(id) > 0:
+			if x := sp.sessions[string(id)]; x != nil {
 				yield(x)
 			}
-		case c.Label == nil:
+		case label == nil:
 			for _, x := range sp.sessions {
 				if !yield(x) {
 					return
@@ -53,15 +61,15 @@ func (sp *space) candidates(c *Command) iter.Seq[*session] {
 }
 
 // selectedSessions returns the live sessions that c selects, each with its locked shard.
-func (s *Store) selectedSessions(c *Command) iter.Seq2[*shard, *session] {
+func (s *Store) selectedSessions(c command.Command, f *command.SessionFilter) iter.Seq2[*shard, *session] {
 	return func(yield func(*shard, *session) bool) {
 		s.each(c, func(w *walk) bool {
 			for _, sp := range w.spaces {
-				if !c.selectsSpace(sp) {
+				if !sp.matches(f, w.c.Keyspace.Bucket) {
 					continue
 				}
-				for x := range sp.candidates(c) {
-					if x.has(c.Now) && c.selectsSession(x) && !yield(w.shard, x) {
+				for x := range sp.candidates(w.c.Key, f.Label) {
+					if x.has(w.c.Now) && x.matches(f) && !yield(w.shard, x) {
 						return false
 					}
 					if !w.next() {
@@ -77,36 +85,38 @@ func (s *Store) selectedSessions(c *Command) iter.Seq2[*shard, *session] {
 	}
 }
 
-func (s *Store) listSessions(c *Command) (r Result) {
-	for _, x := range s.selectedSessions(c) {
+func (s *Store) listSessions(c *command.ListSessions) command.Result {
+	r := &c.Response
+	for _, x := range s.selectedSessions(c, &c.SessionFilter) {
 		if len(r.Sessions) >= c.Limit {
 			break
 		}
-		r.Sessions = append(r.Sessions, SessionInfo{
-			Space: x.space.name, Handle: HandleOf(x.key), Size: len(x.data),
+		r.Sessions = append(r.Sessions, command.SessionInfo{
+			Keyspace: x.space.name, Handle: command.HandleOf(x.key), Size: len(x.data),
 			ExpiresAt: x.expiresAt, Locked: x.hold.live(c.Now), Label: x.labelText(),
 		})
 	}
-	return r
+	return command.Result{}
 }
 
-func (s *Store) endSessions(c *Command) (r Result) {
-	for sh, x := range s.selectedSessions(c) {
-		sh.destroySession(x, &Command{Op: OpSessionDestroy, Now: c.Now})
-		r.N++
+func (s *Store) endSessions(c *command.EndSessions) command.Result {
+	r := &c.Response
+	for sh, x := range s.selectedSessions(c, &c.SessionFilter) {
+		sh.destroySession(x, &command.SessionDestroy{Header: command.Header{Now: c.Now}})
+		r.Count++
 	}
-	r.Changed = r.N > 0
-	return r
+	return command.Result{Changed: r.Count > 0}
 }
 
 // unlockSession searches the held locks, because a new session is locked before it has data.
-func (s *Store) unlockSession(c *Command) (r Result) {
+func (s *Store) unlockSession(c *command.UnlockSession) command.Result {
+	r := &c.Response
 	s.each(c, func(w *walk) bool {
 		for x := range w.held {
-			matchesFence := c.Fence == 0 || c.Fence == x.hold.fence
-			if matchesFence && c.selectsSpace(x.space) && HandleOf(x.key) == c.Handle {
-				if w.lapseSession(x, &Command{Op: OpSessionForce, Now: c.Now}).Done {
-					r.N++
+			matchesFence := c.FencingToken == 0 || c.FencingToken == x.hold.fence
+			if matchesFence && x.space.matches(&c.SessionFilter, c.Keyspace.Bucket) && command.HandleOf(x.key) == c.Handle {
+				if w.revokeLease(x, c.Now) {
+					r.Count++
 				}
 			}
 			if !w.next() {
@@ -115,8 +125,7 @@ func (s *Store) unlockSession(c *Command) (r Result) {
 		}
 		return true
 	})
-	r.Changed = r.N > 0
-	return r
+	return command.Result{Changed: r.Count > 0}
 }
 
 // ExportedSession is a session including its ID and data.
@@ -129,9 +138,13 @@ type ExportedSession struct {
 // ExportSessions returns the sessions of a space that are live at now (ms since 1970). It is for
 // offline tools that have loaded a data directory. It is deliberately not a command, so that no
 // server can reach it through an executor.
-func (s *Store) ExportSessions(space Space, now int64) []ExportedSession {
+func (s *Store) ExportSessions(space command.Keyspace, now int64) []ExportedSession {
 	var sessions []ExportedSession
-	for _, x := range s.selectedSessions(&Command{Op: OpListSession, Now: now, Space: space, OneBucket: true}) {
+	c := &command.ListSessions{
+		Header:        command.Header{Now: now, Keyspace: space},
+		SessionFilter: command.SessionFilter{OneBucket: true},
+	}
+	for _, x := range s.selectedSessions(c, &c.SessionFilter) {
 		sessions = append(sessions, ExportedSession{ID: x.key, Data: x.data, ExpiresAt: x.expiresAt})
 	}
 	return sessions

@@ -2,6 +2,8 @@ package store
 
 import (
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // remember is how long the store remembers an ended lease and a destroyed session. In this time it
@@ -27,7 +29,7 @@ type session struct {
 	replaced  *replacement // nil: the ID was not regenerated
 	place     uint32       // in label.sessions
 	fresh     bool         // data or label changed since they were last recorded
-	mergeable bool         // see SessionWrite.Mergeable
+	mergeable bool         // see command.SessionCommit.Mergeable
 }
 
 func (x *session) drop(sh *shard) {
@@ -137,7 +139,7 @@ func (x *session) end() int64 {
 	return max(at, x.tombstone)
 }
 
-func (sh *shard) session(c *Command) *session {
+func (sh *shard) session(c *command.Header) *session {
 	sp := sh.space(c)
 	if sp == nil {
 		return nil
@@ -151,7 +153,7 @@ func (sh *shard) session(c *Command) *session {
 }
 
 // makeSession returns x. If x is nil, it makes an entry for the command's id.
-func (sh *shard) makeSession(x *session, c *Command) *session {
+func (sh *shard) makeSession(x *session, c *command.Header) *session {
 	if x != nil {
 		return x
 	}
@@ -161,132 +163,154 @@ func (sh *shard) makeSession(x *session, c *Command) *session {
 	return x
 }
 
-// answer adds the session's data to a result. It returns ResultTooLarge if the command has no room
-// for the data.
-func (x *session) answer(r Result, c *Command) Result {
+// read adds the session's data to the response and returns r, or refuses if the data is too large.
+// x may be nil.
+func (x *session) read(r command.Result, c *command.SessionOpen) command.Result {
 	switch {
 	case !x.has(c.Now):
 		return r
-	case c.lacks(int64(len(x.data))):
-		return TooLargeResult(int64(len(x.data)))
+	case c.Exceeds(int64(len(x.data))):
+		return command.RefuseSize(command.ResponseTooLarge, int64(len(x.data)))
 	}
-	r.Value, r.Found, r.Label = x.data, true, x.labelText()
-	r.Session = SessionResult{Revision: x.written, Mergeable: x.mergeable, Replaced: x.justReplaced(c.Now)}
+	r.Found = true
+	c.Response.Value = x.data
+	c.Response.Label = x.labelText()
+	c.Response.Revision = x.written
+	c.Response.Mergeable = x.mergeable
+	c.Response.Replaced = x.justReplaced(c.Now)
 	return r
 }
 
-func (sh *shard) openSession(x *session, c *Command) Result {
+func (sh *shard) openSession(x *session, c *command.SessionOpen) command.Result {
 	if x.endedFor(c) {
-		return Result{Fence: x.destroyed - 1, Session: SessionResult{Ended: true}}
+		c.Response.FencingToken = x.destroyed - 1
+		c.Response.Ended = true
+		return command.Result{}
 	}
 	if len(c.Token) == 0 {
 		// A later destruction of the session gets a higher stamp.
-		return x.answer(Result{Fence: sh.next(c.Now)}, c)
+		c.Response.FencingToken = sh.next(c.Now)
+		return x.read(command.Result{}, c)
 	}
 	held := x != nil && x.hold.live(c.Now)
 	mine := x != nil && x.hold.is(c.Token)
 	if !(held && mine) && (held || c.Queued) {
-		r := Result{Status: Busy}
+		r := command.Result{Status: command.Busy}
 		if held {
-			r = x.hold.busy()
+			r = x.hold.busy(&c.Response.Grant)
 		}
-		r.Fence = sh.next(c.Now)
-		if !c.WantOld {
+		c.Response.FencingToken = sh.next(c.Now)
+		if !c.ReadIfBusy {
 			return r
 		}
-		return x.answer(r, c)
+		return x.read(r, c)
 	}
-	if r := x.answer(Result{}, c); r.Status == Refused {
+	r := x.read(command.Result{}, c)
+	if r.Status == command.Refused {
 		return r
 	}
 	sh.dropExpiredData(x, c.Now)
 	// A retry gets the same grant, because the client may not have received the first answer.
 	if retry := mine && x.destroyed < x.hold.fence; !retry {
-		h := c.hold()
-		if need := sessionCost(len(c.Key), 0) + heldSlot + h.cost(len(c.Key)); x == nil && !sh.admits(c, need) {
+		h := newHold(&c.Claim, c.Now)
+		if need := sessionCost(len(c.Key), 0) + heldSlot + h.cost(len(c.Key)); x == nil && !c.IgnoreLimits && !sh.fits(need) {
 			return sh.full(need)
 		}
-		x = sh.makeSession(x, c)
+		x = sh.makeSession(x, &c.Header)
 		h.fence = sh.next(c.Now)
 		sh.setHold(x, h)
 		x.grant = h.fence
 	}
-	x.hold.until = later(c.Now, c.Lease) // never 0: a session's lock always has an end
+	x.hold.until = later(c.Now, c.Lease.Milliseconds()) // never 0: a session's lock always has an end
 	x.hold.ended = false
 	sh.settle(x, c.Now)
-	return x.answer(Result{Locked: true, Fence: x.hold.fence}, c)
+	c.Response.Locked = true
+	c.Response.FencingToken = x.hold.fence
+	return r
 }
 
 // checkFencingToken returns why a write must be refused, or NoReason. x may be nil.
-func (sh *shard) checkFencingToken(x *session, c *Command) Reason {
+func (sh *shard) checkFencingToken(x *session, g *command.Guard, now int64) command.Reason {
 	switch {
-	case c.Fence > sh.latest(c.Now):
-		return NotHolder // no such fence was issued here; it would be higher than all later grants
-	case x != nil && x.destroyed > c.Fence:
-		return Destroyed
-	case len(c.Token) == 0:
-		return NoReason
-	case (x == nil || x.grant == 0) && c.Fence <= sh.forgotten:
+	case g.FencingToken > sh.latest(now):
+		return command.NotHolder // no such fence was issued here; it would be higher than all later grants
+	case x != nil && x.destroyed > g.FencingToken:
+		return command.Destroyed
+	case len(g.Token) == 0:
+		return command.NoReason
+	case (x == nil || x.grant == 0) && g.FencingToken <= sh.forgotten:
 		// The old entry is gone. A write without a lock may have made a new one, which does not
 		// know the earlier grants.
-		return Forgotten
+		return command.Forgotten
 	case x == nil:
-		return NoReason
-	case x.grant > c.Fence:
-		return Superseded
-	case x.hold.token != "" && !x.hold.is(c.Token):
-		return NotHolder
+		return command.NoReason
+	case x.grant > g.FencingToken:
+		return command.Superseded
+	case x.hold.token != "" && !x.hold.is(g.Token):
+		return command.NotHolder
 	}
-	return NoReason
+	return command.NoReason
 }
 
-// endHold releases the session's lock if the command's token holds it.
-func (sh *shard) endHold(x *session, c *Command) bool {
-	if !x.hold.is(c.Token) {
+// endHold releases the session's lock if token holds it.
+func (sh *shard) endHold(x *session, token []byte, now int64) bool {
+	if !x.hold.is(token) {
 		return false
 	}
-	held := x.hold.live(c.Now)
+	held := x.hold.live(now)
 	sh.setHold(x, hold{})
-	sh.settle(x, c.Now)
+	sh.settle(x, now)
 	return held
 }
 
-func (sh *shard) releaseSession(x *session, c *Command) Result {
-	return Result{Done: sh.endHold(x, c)}
+func (sh *shard) releaseSession(x *session, c *command.SessionRelease) command.Result {
+	return command.Result{Applied: sh.endHold(x, c.Token, c.Now)}
 }
 
-// lapseSession ends the lease of a client that has disconnected, or of any holder by force. The
-// grant is remembered: if nobody else gets the lock before, the client may still write.
-func (sh *shard) lapseSession(x *session, c *Command) Result {
-	if c.Op == OpSessionLapse && !x.hold.is(c.Token) || !x.hold.live(c.Now) {
-		return Result{}
+func (sh *shard) revokeSession(x *session, c *command.SessionRevoke) command.Result {
+	if !x.hold.is(c.Token) {
+		return command.Result{}
 	}
-	x.hold.until, x.hold.ended = c.Now, true
-	sh.settle(x, c.Now)
-	return Result{Done: true}
+	return command.Result{Applied: sh.revokeLease(x, c.Now)}
+}
+
+func (sh *shard) forceReleaseSession(x *session, c *command.SessionForceRelease) command.Result {
+	return command.Result{Applied: sh.revokeLease(x, c.Now)}
+}
+
+// revokeLease ends the session's lease and reports whether it had one. The grant is retained, so
+// its holder may still write until another client acquires the lock.
+func (sh *shard) revokeLease(x *session, now int64) bool {
+	if !x.hold.live(now) {
+		return false
+	}
+	x.hold.until = now
+	x.hold.ended = true
+	sh.settle(x, now)
+	return true
 }
 
 // renewSession extends the lease of the last grant. This also works shortly after the lease ran
 // out, if no other client got the lock. It does not work after an operator ended the lease, or
 // after the client disconnected.
-func (sh *shard) renewSession(x *session, c *Command) Result {
+func (sh *shard) renewSession(x *session, c *command.SessionRenew) command.Result {
 	if x == nil || !x.hold.is(c.Token) || x.hold.ended {
-		return refused(NotHolder)
+		return command.Refuse(command.NotHolder)
 	}
 	sh.dropExpiredData(x, c.Now)
-	x.hold.until = later(c.Now, c.Lease)
+	x.hold.until = later(c.Now, c.Lease.Milliseconds())
 	sh.settle(x, c.Now)
-	return Result{Done: true, Fence: x.hold.fence}
+	return command.Result{Applied: true}
 }
 
 // destroySession removes the session's data and leaves a tombstone, so that clients that read the
 // session before can't write it again. If the session does not exist and no other client has its
 // lock, no tombstone is needed. So invented session ids cost no memory.
-func (sh *shard) destroySession(x *session, c *Command) Result {
-	r := Result{Found: x.has(c.Now)}
+func (sh *shard) destroySession(x *session, c *command.SessionDestroy) command.Result {
+	r := command.Result{Found: x.has(c.Now)}
 	mine := x.hold.is(c.Token)
 	if !r.Found && x.tombstone == 0 && (x.hold.token == "" || mine) {
-		r.Released = sh.endHold(x, c)
+		c.Response.Released = sh.endHold(x, c.Token, c.Now)
 		return r
 	}
 	if r.Found {
@@ -296,13 +320,14 @@ func (sh *shard) destroySession(x *session, c *Command) Result {
 	x.destroyed = sh.next(c.Now)
 	x.tombstone = later(c.Now, remember)
 	if mine {
-		r.Released = x.hold.live(c.Now)
+		c.Response.Released = x.hold.live(c.Now)
 		sh.setHold(x, hold{})
 	}
 	sh.settle(x, c.Now)
 	return r
 }
 
-func (sh *shard) sessionExists(x *session, c *Command) Result {
-	return Result{Found: x.has(c.Now), Locked: x.hold.is(c.Token) && x.hold.live(c.Now)}
+func (sh *shard) sessionExists(x *session, c *command.SessionExists) command.Result {
+	c.Response.Locked = x.hold.is(c.Token) && x.hold.live(c.Now)
+	return command.Result{Found: x.has(c.Now)}
 }

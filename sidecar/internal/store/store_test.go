@@ -1,11 +1,15 @@
 package store
 
 import (
+	"bytes"
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"reflect"
 	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // start is the time at which the tests begin, in milliseconds since 1970.
@@ -16,38 +20,55 @@ type desk struct {
 	t   testing.TB
 	s   *Store
 	now int64
-	in  Space
+	in  command.Keyspace
 	log []step // nil: not kept
 }
 
 // step is a command with its result.
 type step struct {
-	c Command
-	r Result
+	c command.Command
+	r command.Result
 }
 
 func newStore() *Store { return New(Limits{}) }
 
+func forKey[K string | []byte](key K) command.Header { return command.Header{Key: []byte(key)} }
+
+func millis(n int64) time.Duration {
+	return time.Duration(min(n, math.MaxInt64/1_000_000)) * time.Millisecond
+}
+
+type (
+	openReply    = commandtest.Reply[command.SessionOpenResponse]
+	commitReply  = commandtest.Reply[command.SessionCommitResponse]
+	acquireReply = commandtest.Reply[command.Grant]
+)
+
+// applyEncoded returns the complete outcome of a command in a comparable form.
+func applyEncoded(apply func(command.Command) command.Result, c command.Command) []byte {
+	return command.AppendResponse(nil, c, apply(c))
+}
+
 func newDesk(t testing.TB) *desk {
-	return &desk{t: t, s: newStore(), now: start, in: Space{Tenant: "default"}}
+	return &desk{t: t, s: newStore(), now: start, in: command.Keyspace{Tenant: "default"}}
 }
 
 // do applies a command at the desk's time and in its space.
-func (d *desk) do(c Command) Result {
-	c.Now = d.now
-	if c.Space == (Space{}) {
-		c.Space = d.in
+func (d *desk) do(c command.Command) command.Result {
+	c.Head().Now = d.now
+	if c.Head().Keyspace == (command.Keyspace{}) {
+		c.Head().Keyspace = d.in
 	}
-	r := d.s.Apply(&c)
-	if d.log != nil && c.Op != OpSweep {
+	r := d.s.Apply(c)
+	if d.log != nil && c.Op() != command.OpSweep {
 		d.log = append(d.log, step{c, r})
 	}
 	return r
 }
 
 func (d *desk) sweep() (dropped int64) {
-	for shard := range uint64(Shards) {
-		dropped += d.do(Command{Op: OpSweep, Cursor: shard, Limit: math.MaxInt}).N
+	for shard := range command.Shards {
+		dropped += commandtest.Run(d.do, &command.Sweep{Shard: shard, Limit: math.MaxInt}).Response.Count
 	}
 	return dropped
 }
@@ -117,26 +138,26 @@ func (d *desk) sound() {
 
 func (d *desk) set(key, value string, ttl int64) {
 	d.t.Helper()
-	if r := d.do(Command{Op: OpSet, Key: []byte(key), Value: []byte(value), TTL: ttl}); !r.Done {
+	if r := d.do(&command.Set{Header: forKey(key), Expiry: command.Expiry{TTLMillis: ttl}, Value: []byte(value)}); !r.Applied {
 		d.t.Fatalf("set %q: not done", key)
 	}
 }
 
 // get returns the key's value, or "<missing>".
 func (d *desk) get(key string) string {
-	r := d.do(Command{Op: OpGet, Key: []byte(key)})
+	r := commandtest.Run(d.do, &command.Get{Header: forKey(key)})
 	if !r.Found {
 		return missing
 	}
-	return string(r.Value)
+	return string(r.Response.Value)
 }
 
 func (d *desk) ttl(key string) int64 {
-	r := d.do(Command{Op: OpTTL, Key: []byte(key)})
+	r := commandtest.Run(d.do, &command.TTL{Header: forKey(key)})
 	if !r.Found {
 		return -2
 	}
-	return r.N
+	return r.Response.TTLMillis
 }
 
 // TestResultsDependOnCommandsAlone: two stores that get the same commands give the same results,
@@ -148,7 +169,7 @@ func TestResultsDependOnCommandsAlone(t *testing.T) {
 		for step := range 1000 {
 			a.now += rnd.Int64N(3) * rnd.Int64N(20_000)
 			c := someChange(rnd, a.now)
-			if ra, rb := a.s.Apply(c), b.Apply(c); !reflect.DeepEqual(ra, rb) {
+			if ra, rb := applyEncoded(a.s.Apply, c), applyEncoded(b.Apply, c); !bytes.Equal(ra, rb) {
 				t.Fatalf("seed %d, step %d: %+v\nfirst store:  %+v\nsecond store: %+v", seed, step, c, ra, rb)
 			}
 			if step%50 == 0 {
@@ -184,14 +205,14 @@ func TestStampsGrowWithTheTimeAndWithoutIt(t *testing.T) {
 // of other buckets and tenants.
 func TestNamesDoNotMeet(t *testing.T) {
 	d := newDesk(t)
-	for _, d.in = range []Space{{"default", ""}, {"default", "b"}, {"other", ""}} {
-		if d.get("k") != missing || !d.open("k", "t1", 1000).Locked || d.acquire("k", "t2", 1000, false).Status != OK {
+	for _, d.in = range []command.Keyspace{{Tenant: "default"}, {Tenant: "default", Bucket: "b"}, {Tenant: "other"}} {
+		if d.get("k") != missing || !d.open("k", "t1", 1000).Response.Locked || d.acquire("k", "t2", 1000, false).Status != command.OK {
 			t.Errorf("space %v meets what another has", d.in)
 		}
 		d.set("k", "value", 0)
 	}
-	d.do(Command{Op: OpSessionDestroy, Key: []byte("k")})
-	d.do(Command{Op: OpLockForce, Key: []byte("k")})
+	d.do(&command.SessionDestroy{Header: forKey("k")})
+	d.do(&command.LockForceRelease{Header: forKey("k")})
 	if got := d.get("k"); got != "value" {
 		t.Errorf("the value is %q", got)
 	}
@@ -202,14 +223,14 @@ func TestCommandsLeaveNothingBehind(t *testing.T) {
 	// empty.
 	d := newDesk(t)
 	for i := range 1000 {
-		in := Space{Tenant: "t", Bucket: fmt.Sprint(i % 50)}
+		in := command.Keyspace{Tenant: "t", Bucket: fmt.Sprint(i % 50)}
 		key := fmt.Appendf(nil, "k%d", i)
-		d.do(Command{Op: OpSet, Space: in, Key: key, Value: key, TTL: 1 + int64(i)})
-		d.do(Command{Op: OpSessionOpen, Space: in, Key: key, Token: key, Lease: 5})
-		d.do(Command{Op: OpSessionCommit, Space: in, Key: key, Value: key, TTL: int64(i) + 1})
-		d.do(Command{Op: OpLockAcquire, Space: in, Key: key, Token: key, Lease: 7})
+		d.do(&command.Set{Header: command.ForKey(in, key), Expiry: command.Expiry{TTLMillis: 1 + int64(i)}, Value: key})
+		d.do(&command.SessionOpen{Header: command.ForKey(in, key), Claim: command.Claim{Token: key, Lease: 5 * time.Millisecond}})
+		d.do(&command.SessionCommit{Header: command.ForKey(in, key), Value: key, TTLMillis: int64(i) + 1})
+		d.do(&command.LockAcquire{Header: command.ForKey(in, key), Claim: command.Claim{Token: key, Lease: 7 * time.Millisecond}})
 		// it does not exist, so nothing is left behind
-		d.do(Command{Op: OpSessionDestroy, Space: in, Key: append(key, 'd')})
+		d.do(&command.SessionDestroy{Header: command.ForKey(in, append(key, 'd'))})
 	}
 	d.sound()
 	d.now += remember + 10_000
@@ -229,27 +250,27 @@ func TestTheStoreKeepsNoSliceOfACommand(t *testing.T) {
 	}
 	renewInputs := func() { copy(key, "key"); copy(token, "token"); copy(value, "value") }
 
-	d.do(Command{Op: OpSet, Key: key, Value: value})
-	d.do(Command{Op: OpSessionOpen, Key: key, Token: token, Lease: 1000})
-	d.do(Command{Op: OpSessionCommit, Key: key, Value: value, TTL: 1000})
-	d.do(Command{Op: OpLockAcquire, Key: key, Token: token, Lease: 1000})
+	d.do(&command.Set{Header: forKey(key), Value: value})
+	d.do(&command.SessionOpen{Header: forKey(key), Claim: command.Claim{Token: token, Lease: time.Second}})
+	d.do(&command.SessionCommit{Header: forKey(key), Value: value, TTLMillis: 1000})
+	d.do(&command.LockAcquire{Header: forKey(key), Claim: command.Claim{Token: token, Lease: time.Second}})
 	spoil()
 	if got := d.get("key"); got != "value" {
 		t.Errorf("the value became %q", got)
 	}
 	renewInputs()
-	if r := d.do(Command{Op: OpSessionOpen, Key: key, Token: token, Lease: 1000}); !r.Locked || string(r.Value) != "value" {
+	if r := commandtest.Run(d.do, &command.SessionOpen{Header: forKey(key), Claim: command.Claim{Token: token, Lease: time.Second}}); !r.Response.Locked || string(r.Response.Value) != "value" {
 		t.Errorf("the session became %+v", r)
 	}
-	if r := d.do(Command{Op: OpLockRelease, Key: key, Token: token}); !r.Done {
+	if r := d.do(&command.LockRelease{Header: forKey(key), Token: token}); !r.Applied {
 		t.Error("the lock forgot its token")
 	}
 }
 
 func TestReasonsHaveTheNamesOfTheProtocol(t *testing.T) {
-	for why, want := range map[Reason]string{
-		Superseded: "superseded", Destroyed: "destroyed", Forgotten: "token_expired",
-		NotHolder: "not_holder", NotInteger: "not_integer", Overflow: "overflow", TooLong: "too_long",
+	for why, want := range map[command.Reason]string{
+		command.Superseded: "superseded", command.Destroyed: "destroyed", command.Forgotten: "token_expired",
+		command.NotHolder: "not_holder", command.NotInteger: "not_integer", command.Overflow: "overflow", command.TooLong: "too_long",
 	} {
 		if got := why.String(); got != want {
 			t.Errorf("reason %d is called %q, want %q", why, got, want)

@@ -7,6 +7,9 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // TestAnAppendCostsWhatItAppends: in memory, in the journal and in the records for other hosts, an
@@ -18,15 +21,15 @@ func TestAnAppendCostsWhatItAppends(t *testing.T) {
 		d := newDesk(t)
 		recorded := 0
 		d.s.OnChange(func(record []byte) { recorded += len(record) })
-		d.do(Command{Op: OpSet, Key: []byte("k"), Value: large})
+		d.do(&command.Set{Header: forKey("k"), Value: large})
 		recorded = 0
-		one := Command{Op: OpAppend, Space: d.in, Key: []byte("k"), Value: []byte("x"), Limit: 1 << 30}
+		one := &command.Append{Header: command.ForKey(d.in, []byte("k")), Value: []byte("x"), MaxLength: 1 << 30}
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		for range appends {
 			d.do(one)
 		}
-		d.do(Command{Op: OpBatch, OneStep: true, Batch: slices.Repeat([]Command{one}, appends)})
+		d.do(&command.Batch{Atomic: true, Commands: slices.Repeat([]command.Command{one}, appends)})
 		runtime.ReadMemStats(&after)
 		if recorded > 2*appends*100 {
 			t.Errorf("%s: %d appends of a byte make records of %d bytes", name, 2*appends, recorded)
@@ -56,18 +59,18 @@ func TestAppendsOfAnySize(t *testing.T) {
 		for i := range 60 {
 			b := bytes.Repeat(fmt.Append(nil, i, " "), rnd.IntN(1<<rnd.IntN(14)))
 			want = append(want, b...)
-			if r := d.do(Command{Op: OpAppend, Key: []byte("k"), Value: b, Limit: 1 << 30}); r.N != int64(len(want)) {
-				t.Fatalf("its length is %d, want %d", r.N, len(want))
+			if r := commandtest.Run(d.do, &command.Append{Header: forKey("k"), Value: b, MaxLength: 1 << 30}); r.Response.Length != int64(len(want)) {
+				t.Fatalf("its length is %d, want %d", r.Response.Length, len(want))
 			}
-			reads = append(reads, read{d.do(Command{Op: OpGet, Key: []byte("k")}).Value, len(want)})
+			reads = append(reads, read{commandtest.Run(d.do, &command.Get{Header: forKey("k")}).Response.Value, len(want)})
 		}
 		for _, r := range reads {
 			if !bytes.Equal(r.got, want[:r.length]) {
 				t.Fatalf("a reader got %d bytes, or others, of %d", len(r.got), r.length)
 			}
 		}
-		if r := replayed.Apply(&Command{Op: OpGet, Space: d.in, Key: []byte("k")}); !bytes.Equal(r.Value, want) {
-			t.Errorf("a replay gives %d bytes, or others, of %d", len(r.Value), len(want))
+		if r := commandtest.Run(replayed.Apply, &command.Get{Header: command.ForKey(d.in, []byte("k"))}); !bytes.Equal(r.Response.Value, want) {
+			t.Errorf("a replay gives %d bytes, or others, of %d", len(r.Response.Value), len(want))
 		}
 		if told, added := d.balance(); told != added || told > 2*int64(len(want))+2000 {
 			t.Errorf("%d bytes are accounted for, %d add up, the value has %d", told, added, len(want))

@@ -1,6 +1,10 @@
 package store
 
-import "maps"
+import (
+	"maps"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
 
 // tenant holds all entries of one tenant. Tenants share no mutex, so that none waits for another's
 // work. They share no stamps, which would show the activity of other tenants. An empty tenant is
@@ -8,7 +12,7 @@ import "maps"
 type tenant struct {
 	name   string
 	usage  usage
-	shards [Shards]shard
+	shards [command.Shards]shard
 }
 
 // tenants is the list of tenants in a store. It is replaced, never changed.
@@ -55,15 +59,15 @@ func (s *Store) newTenant(name string) *tenant {
 }
 
 // shard returns the shard of a command's key.
-func (s *Store) shard(c *Command) *shard {
-	return &s.tenant(c.Space.Tenant).shards[shardOf(c.Key)]
+func (s *Store) shard(c *command.Header) *shard {
+	return &s.tenant(c.Keyspace.Tenant).shards[command.ShardOfKey(c.Key)]
 }
 
 // of returns the tenants that a listing or count covers: the command's tenant, or all if its name
 // is empty.
-func (s *Store) of(c *Command) []*tenant {
-	if c.Space.Tenant == "" {
+func (s *Store) of(c *command.Header) []*tenant {
+	if c.Keyspace.Tenant == "" {
 		return s.tenants.Load().all
 	}
-	return []*tenant{s.tenant(c.Space.Tenant)}
+	return []*tenant{s.tenant(c.Keyspace.Tenant)}
 }

@@ -3,6 +3,9 @@ package store
 import (
 	"fmt"
 	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // TestATenantLearnsNothingOfOthers: versions, fences and refusals do not depend on what another
@@ -11,11 +14,9 @@ func TestATenantLearnsNothingOfOthers(t *testing.T) {
 	told := func(busy bool) (told []string) {
 		d := newDesk(t)
 		key := inOneShard()[0]
-		note := func(what string, c Command) Result {
-			c.Key = key
-			r := d.do(c)
-			told = append(told, fmt.Sprintf("%s: %+v", what, r))
-			return r
+		note := func(what string, c command.Command) {
+			c.Head().Key = key
+			told = append(told, fmt.Sprintf("%s: %x", what, applyEncoded(d.do, c)))
 		}
 		others := func() {
 			if !busy {
@@ -24,33 +25,35 @@ func TestATenantLearnsNothingOfOthers(t *testing.T) {
 			d.in.Tenant = "other"
 			defer func() { d.in.Tenant = "default" }()
 			for _, name := range inOneShard()[:100] {
-				for _, c := range []Command{
-					{Op: OpSet, Value: []byte("v")},
-					{Op: OpDel},
-					{Op: OpSessionOpen, Token: []byte("t"), Lease: 1000},
+				for _, c := range []command.Command{
+					&command.Set{Value: []byte("v")},
+					&command.Delete{},
+					&command.SessionOpen{Claim: command.Claim{Token: []byte("t"), Lease: time.Second}},
 					// there was no record: it is forgotten
-					{Op: OpSessionRelease, Token: []byte("t")},
-					{Op: OpSet, Value: []byte("v"), TTL: 1},
+					&command.SessionRelease{Token: []byte("t")},
+					&command.Set{Expiry: command.Expiry{TTLMillis: 1}, Value: []byte("v")},
 				} {
-					c.Key = name
+					c.Head().Key = name
 					d.do(c)
 				}
 			}
-			d.do(Command{Op: OpFlush})
+			d.do(&command.Flush{})
 		}
 		others()
-		note("version of a missing key", Command{Op: OpVersion})
-		fence := note("fence of a reader", Command{Op: OpSessionOpen}).Fence
+		note("version of a missing key", &command.GetVersion{})
+		open := &command.SessionOpen{}
+		note("fence of a reader", open)
+		fence := open.Response.FencingToken
 		d.now++
 		others()
-		note("write of a forgotten session", Command{Op: OpSessionCommit, Token: []byte("t"), Fence: fence, TTL: 1000})
-		note("set", Command{Op: OpSet, Value: []byte("v")})
-		note("version", Command{Op: OpVersion})
-		note("removal", Command{Op: OpDel})
+		note("write of a forgotten session", &command.SessionCommit{Guard: command.Guard{Token: []byte("t"), FencingToken: fence}, TTLMillis: 1000})
+		note("set", &command.Set{Value: []byte("v")})
+		note("version", &command.GetVersion{})
+		note("removal", &command.Delete{})
 		others()
-		note("version of a removed key", Command{Op: OpVersion})
-		note("statistics", Command{Op: OpStats})
-		note("a random key", Command{Op: OpRandomKey, Cursor: 99})
+		note("version of a removed key", &command.GetVersion{})
+		note("statistics", &command.GetStats{})
+		note("a random key", &command.RandomKey{Seed: 99})
 		return told
 	}
 	quiet, busy := told(false), told(true)
@@ -64,13 +67,13 @@ func TestATenantLearnsNothingOfOthers(t *testing.T) {
 // TestNobodyWaitsForAnotherTenantsShard.
 func TestNobodyWaitsForAnotherTenantsShard(t *testing.T) {
 	d := newDesk(t)
-	for i := range Shards {
+	for i := range command.Shards {
 		sh := &d.s.tenant("other").shards[i]
 		sh.mu.Lock()
 		defer sh.mu.Unlock()
 	}
 	d.set("k", "v", 0)
 	d.open("id", "t", 1000)
-	d.do(Command{Op: OpFlush})
-	d.do(Command{Op: OpStats})
+	d.do(&command.Flush{})
+	d.do(&command.GetStats{})
 }

@@ -9,12 +9,14 @@ import (
 	"strconv"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // bucket holds the values of one Space in one shard. A flush replaces the whole bucket.
 type bucket struct {
 	deadline // first expiry of its values
-	name     Space
+	name     command.Keyspace
 	values   map[string]*value
 	list     []*value  // the same values without order, to take samples from
 	due      deadlines // values with an expiry
@@ -26,18 +28,18 @@ type bucket struct {
 func (b *bucket) expire(sh *shard, now int64) { b.due[0].expire(sh, now) }
 
 // makeBucket returns the command's bucket. It makes a missing one.
-func (sh *shard) makeBucket(c *Command) *bucket {
-	b := sh.buckets[c.Space.Bucket]
+func (sh *shard) makeBucket(c *command.Header) *bucket {
+	b := sh.buckets[c.Keyspace.Bucket]
 	if b == nil {
 		if sh.buckets == nil {
 			sh.buckets = make(map[string]*bucket)
 		}
 		b = &bucket{
-			name: c.Space, values: make(map[string]*value), place: len(sh.list),
-			bytes: bucketCost(c.Space.Bucket),
+			name: c.Keyspace, values: make(map[string]*value), place: len(sh.list),
+			bytes: bucketCost(c.Keyspace.Bucket),
 		}
 		sh.chargeValues(b.bytes)
-		sh.buckets[c.Space.Bucket] = b
+		sh.buckets[c.Keyspace.Bucket] = b
 		sh.list = append(sh.list, b)
 	}
 	return b
@@ -81,8 +83,10 @@ type value struct {
 
 // length returns the length of a string.
 func (v *value) length() int {
-	r := found(v)
-	return r.Len()
+	if v.plain > 0 {
+		return v.plain + len(v.appended())
+	}
+	return len(v.data) + len(v.appended())
 }
 
 // appended returns the tail of a string.
@@ -140,15 +144,15 @@ const slots = 16
 func slot(key string) uint64 { return xxhash.Sum64String(key) % slots }
 
 // value returns the value of the command's key, even if it has expired, or nil if it is missing.
-func (sh *shard) value(c *Command) *value {
-	if b := sh.buckets[c.Space.Bucket]; b != nil {
+func (sh *shard) value(c *command.Header) *value {
+	if b := sh.buckets[c.Keyspace.Bucket]; b != nil {
 		return b.values[string(c.Key)]
 	}
 	return nil
 }
 
 // lookup returns the value of the command's key, or nil if it is missing or expired.
-func (sh *shard) lookup(c *Command) *value {
+func (sh *shard) lookup(c *command.Header) *value {
 	v := sh.value(c)
 	if v == nil {
 		return nil
@@ -163,7 +167,7 @@ func (sh *shard) lookup(c *Command) *value {
 
 // put stores a string and returns r. The value owns data from then on. If memory does not suffice,
 // put changes nothing.
-func (sh *shard) put(v *value, c *Command, data []byte, plain int, keepTTL bool, r Result) Result {
+func (sh *shard) put(v *value, c *command.Header, data []byte, plain int, expiresAt int64, r command.Result) command.Result {
 	cost := valueCost(len(c.Key)) + int64(cap(data))
 	need := cost
 	if v != nil {
@@ -173,21 +177,19 @@ func (sh *shard) put(v *value, c *Command, data []byte, plain int, keepTTL bool,
 		return sh.full(need)
 	}
 	if v == nil {
-		v, keepTTL = sh.link(c), false
+		v = sh.link(c)
 	}
 	v.data, v.plain, v.tail, v.hash = data, plain, nil, nil
 	v.stamp = sh.next(c.Now)
 	sh.chargeValue(v, cost)
-	if !keepTTL {
-		sh.schedule(v, c.expiry())
-	}
+	sh.schedule(v, expiresAt)
 	sh.watches.invalidate(c)
 	sh.noteOrErase(v, c, recValue)
 	return r
 }
 
 // link makes an empty value for the command's key.
-func (sh *shard) link(c *Command) *value {
+func (sh *shard) link(c *command.Header) *value {
 	b := sh.makeBucket(c)
 	v := &value{bucket: b, key: string(c.Key), place: int32(len(b.list)), used: uint32(c.Now / 1000)}
 	b.values[v.key] = v
@@ -196,41 +198,50 @@ func (sh *shard) link(c *Command) *value {
 	return v
 }
 
-// expiry returns the time of the expiry that the command asks for; 0: none.
-func (c *Command) expiry() int64 {
-	if c.At == 0 && c.TTL > 0 {
-		return later(c.Now, c.TTL)
+// deadlineOf returns e in Unix milliseconds; 0: never.
+func deadlineOf(e command.Expiry, now int64) int64 {
+	if e.At == 0 && e.TTLMillis > 0 {
+		return later(now, e.TTLMillis)
 	}
-	return c.At
+	return e.At
 }
 
-// found is the result of reading a string.
-func found(v *value) Result {
+// read puts a string into a response, or refuses if it is too large. v may be nil.
+func read(c *command.Header, v *value, response *command.ValueResponse) command.Result {
 	if v == nil {
-		return Result{}
+		return command.Result{}
 	}
-	return Result{Found: true, Value: v.data, plain: v.plain, tail: v.appended()}
+	if size := int64(v.length()); c.Exceeds(size) {
+		return command.RefuseSize(command.ResponseTooLarge, size)
+	}
+	*response = v.stored()
+	return command.Result{Found: true}
 }
 
-// read returns the result of reading a string, or ResultTooLarge if the command has no room for it.
-func read(c *Command, v *value) Result {
-	if v != nil && c.lacks(int64(v.length())) {
-		return TooLargeResult(int64(v.length()))
-	}
-	return found(v)
+// stored returns a string without copying or decompressing it.
+func (v *value) stored() command.ValueResponse {
+	return command.ValueResponse{Value: v.data, UncompressedLen: v.plain, Tail: v.appended()}
 }
 
-// meets reports whether v meets the command's condition. v may be nil.
-func (v *value) meets(c *Command) bool {
-	switch c.If {
-	case IfAbsent:
+// deadlineOr returns the value's expiry time, or fallback if v is nil.
+func (v *value) deadlineOr(fallback int64) int64 {
+	if v == nil {
+		return fallback
+	}
+	return v.at
+}
+
+// meets reports whether v meets a condition. v may be nil.
+func (v *value) meets(condition command.Condition, expected []byte) bool {
+	switch condition {
+	case command.IfAbsent:
 		return v == nil
-	case IfPresent:
+	case command.IfPresent:
 		return v != nil
-	case IfEqual:
-		return v != nil && v.equals(c.Match)
-	case IfNotEqual:
-		return v != nil && !v.equals(c.Match)
+	case command.IfEqual:
+		return v != nil && v.equals(expected)
+	case command.IfNotEqual:
+		return v != nil && !v.equals(expected)
 	}
 	return true
 }
@@ -252,39 +263,44 @@ func (v *value) equals(match []byte) bool {
 
 // text returns the uncompressed bytes of a string.
 func (v *value) text() []byte {
-	r := found(v)
-	r.settle(&Command{})
+	r := v.stored()
+	r.Flatten()
 	return r.Value
 }
 
-func (sh *shard) get(v *value, c *Command) Result { return read(c, v) }
+func (sh *shard) get(v *value, c *command.Get) command.Result { return read(&c.Header, v, &c.Response) }
 
-func (sh *shard) strlen(v *value, _ *Command) Result {
-	return Result{Found: true, N: int64(v.length())}
+func (sh *shard) strlen(v *value, c *command.Strlen) command.Result {
+	c.Response.Length = int64(v.length())
+	return command.Result{Found: true}
 }
 
-func (sh *shard) set(v *value, c *Command) Result {
+func (sh *shard) set(v *value, c *command.Set) command.Result {
 	isHash := v != nil && v.hash != nil
-	if isHash && c.WantOld || isHash && c.If >= IfEqual {
-		return refused(WrongType)
+	if isHash && c.ReturnOld || isHash && c.If >= command.IfEqual {
+		return command.Refuse(command.WrongType)
 	}
-	r := Result{Found: v != nil}
-	if c.WantOld {
-		r = read(c, v)
+	r := command.Result{Found: v != nil}
+	if c.ReturnOld {
+		r = read(&c.Header, v, &c.Response)
 	}
-	if r.Status == Refused || !v.meets(c) {
+	if r.Status == command.Refused || !v.meets(c.If, c.Expected) {
 		return r
 	}
-	data, plain := c.packed, len(c.Value)
+	data, plain := c.Compressed, len(c.Value)
 	if data == nil {
 		data, plain = slices.Clone(c.Value), 0
 	}
-	r.Done = true
-	return sh.put(v, c, data, plain, c.KeepTTL, r)
+	r.Applied = true
+	expiresAt := deadlineOf(c.Expiry, c.Now)
+	if c.KeepTTL {
+		expiresAt = v.deadlineOr(expiresAt)
+	}
+	return sh.put(v, &c.Header, data, plain, expiresAt, r)
 }
 
 // noteOrErase records a change of a value. It removes the value if the command's At is in the past.
-func (sh *shard) noteOrErase(v *value, c *Command, kind recordKind) {
+func (sh *shard) noteOrErase(v *value, c *command.Header, kind recordKind) {
 	if v.over(c.Now) {
 		sh.erase(v, c.Now)
 	} else {
@@ -292,19 +308,19 @@ func (sh *shard) noteOrErase(v *value, c *Command, kind recordKind) {
 	}
 }
 
-func (sh *shard) del(v *value, c *Command) Result {
-	if c.If >= IfEqual && v.hash != nil {
-		return refused(WrongType)
+func (sh *shard) del(v *value, c *command.Delete) command.Result {
+	if c.If >= command.IfEqual && v.hash != nil {
+		return command.Refuse(command.WrongType)
 	}
-	if !v.meets(c) {
-		return Result{Found: true}
+	if !v.meets(c.If, c.Expected) {
+		return command.Result{Found: true}
 	}
 	sh.erase(v, c.Now)
-	return Result{Found: true, Done: true}
+	return command.Result{Found: true, Applied: true}
 }
 
-func (sh *shard) getDel(v *value, c *Command) Result {
-	r := read(c, v)
+func (sh *shard) getDel(v *value, c *command.GetDelete) command.Result {
+	r := read(&c.Header, v, &c.Response)
 	if r.Found {
 		sh.erase(v, c.Now)
 	}
@@ -312,42 +328,41 @@ func (sh *shard) getDel(v *value, c *Command) Result {
 }
 
 // expire sets the expiry to TTL or At, or removes it. A time in the past removes the value.
-func (sh *shard) expire(v *value, c *Command) Result {
-	if c.WantOld && v.hash != nil {
-		return refused(WrongType)
+func (sh *shard) expire(v *value, c *command.Expire) command.Result {
+	if c.ReturnValue && v.hash != nil {
+		return command.Refuse(command.WrongType)
 	}
-	if !v.meets(c) || !c.Expiry.allows(v.at, c) {
-		return Result{}
+	if !v.meets(c.If, c.Expected) || !allowsExpiry(c.When, v.at, deadlineOf(c.Expiry, c.Now)) {
+		return command.Result{}
 	}
-	r := Result{Found: true}
-	if c.WantOld {
-		r = read(c, v)
+	r := command.Result{Found: true}
+	if c.ReturnValue {
+		r = read(&c.Header, v, &c.Response)
 	}
-	if r.Status == Refused {
+	if r.Status == command.Refused {
 		return r
 	}
-	r.Done = v.at != 0 || c.TTL > 0 || c.At > 0
-	if r.Done {
-		sh.watches.invalidate(c)
+	r.Applied = v.at != 0 || c.TTLMillis > 0 || c.At > 0
+	if r.Applied {
+		sh.watches.invalidate(&c.Header)
 	}
-	sh.schedule(v, c.expiry())
-	sh.noteOrErase(v, c, recValueMeta)
+	sh.schedule(v, deadlineOf(c.Expiry, c.Now))
+	sh.noteOrErase(v, &c.Header, recValueMeta)
 	return r
 }
 
-// allows reports whether the command may replace an expiry at old; 0 means no expiry.
-func (x ExpiryCondition) allows(old int64, c *Command) bool {
-	at := c.expiry()
-	switch x {
-	case IfNoExpiry:
+// allowsExpiry reports whether the expiry time at may replace old; 0 means no expiry.
+func allowsExpiry(condition command.ExpiryCondition, old, at int64) bool {
+	switch condition {
+	case command.IfNoExpiry:
 		return old == 0
-	case IfExpiry:
+	case command.IfExpiry:
 		return old != 0
-	case IfLater: // no expiry counts as the latest of all
+	case command.IfLater: // no expiry counts as the latest of all
 		return old != 0 && at > old
-	case IfSooner:
+	case command.IfSooner:
 		return old == 0 || at < old
-	case IfSoonerExpiry:
+	case command.IfSoonerExpiry:
 		return old != 0 && at < old
 	}
 	return true
@@ -361,8 +376,10 @@ func (v *value) left(now int64) int64 {
 	return v.at - now
 }
 
-func (sh *shard) ttl(v *value, c *Command) Result {
-	return Result{Found: true, N: v.left(c.Now), Hash: v.hash != nil}
+func (sh *shard) ttl(v *value, c *command.TTL) command.Result {
+	c.Response.TTLMillis = v.left(c.Now)
+	c.Response.IsHash = v.hash != nil
+	return command.Result{Found: true}
 }
 
 // maxDigits is the length of the longest 64-bit integer.
@@ -388,44 +405,46 @@ func ParseInt(b []byte) (int64, bool) {
 	return int64(n), n <= math.MaxInt64
 }
 
-// sum returns Delta plus the number in old, which is 0 if nothing exists.
-func (c *Command) sum(old []byte, exists bool) (int64, Reason) {
+// addInteger returns delta plus the number in old, which is 0 if nothing exists.
+func addInteger(old []byte, exists bool, delta int64) (int64, command.Reason) {
 	n, ok := int64(0), true
 	if exists {
 		n, ok = ParseInt(old)
 	}
-	switch sum := n + c.Delta; {
+	switch sum := n + delta; {
 	case !ok:
-		return 0, NotInteger
-	case (sum > n) != (c.Delta > 0) && c.Delta != 0:
-		return 0, Overflow
-	case c.Floor != nil:
-		return max(sum, *c.Floor), NoReason
+		return 0, command.NotInteger
+	case (sum > n) != (delta > 0) && delta != 0:
+		return 0, command.Overflow
 	default:
-		return sum, NoReason
+		return sum, command.NoReason
 	}
 }
 
-func (sh *shard) incr(v *value, c *Command) Result {
+func (sh *shard) incr(v *value, c *command.Incr) command.Result {
 	var old []byte
 	switch {
-	case v == nil && c.If == IfPresent:
-		return Result{}
+	case v == nil && c.MustExist:
+		return command.Result{}
 	case v != nil && v.length() <= maxDigits:
 		old = v.text()
 	}
-	n, why := c.sum(old, v != nil)
-	if why != NoReason {
-		return refused(why)
+	n, why := addInteger(old, v != nil, c.Delta)
+	if why != command.NoReason {
+		return command.Refuse(why)
 	}
-	return sh.put(v, c, strconv.AppendInt(nil, n, 10), 0, true, Result{Found: true, N: n})
+	if c.Floor != nil {
+		n = max(n, *c.Floor)
+	}
+	c.Response.Number = n
+	return sh.put(v, &c.Header, strconv.AppendInt(nil, n, 10), 0, v.deadlineOr(deadlineOf(c.Expiry, c.Now)), command.Result{Found: true})
 }
 
-func (sh *shard) incrFloat(v *value, c *Command) Result {
-	n, ok := parseFloat(c.Value)
+func (sh *shard) incrFloat(v *value, c *command.IncrFloat) command.Result {
+	n, ok := parseFloat(c.Increment)
 	if ok && v != nil {
 		if v.length() > maxFloat {
-			return refused(NotFloat)
+			return command.Refuse(command.NotFloat)
 		}
 		var old *big.Float
 		if old, ok = parseFloat(v.text()); ok {
@@ -434,12 +453,13 @@ func (sh *shard) incrFloat(v *value, c *Command) Result {
 	}
 	switch {
 	case !ok:
-		return refused(NotFloat)
+		return command.Refuse(command.NotFloat)
 	case n.MantExp(nil) > maxExponent:
-		return refused(NotFinite)
+		return command.Refuse(command.NotFinite)
 	}
 	digits := formatFloat(n)
-	return sh.put(v, c, digits, 0, true, Result{Found: true, Value: digits})
+	c.Response.Value = digits
+	return sh.put(v, &c.Header, digits, 0, v.deadlineOr(0), command.Result{Found: true})
 }
 
 // Redis on x86 adds with extended precision. The same mantissa and the same highest exponent give
@@ -469,33 +489,34 @@ func formatFloat(n *big.Float) []byte {
 	return slices.Clip(digits)
 }
 
-func (sh *shard) append(v *value, c *Command) Result {
+func (sh *shard) append(v *value, c *command.Append) command.Result {
 	before := 0
 	if v != nil {
 		before = v.length()
 	}
-	r := Result{N: int64(before + len(c.Value))}
+	length := int64(before + len(c.Value))
+	c.Response.Length = length
 	switch {
-	case r.N > int64(c.Limit):
-		return Result{Status: Refused, Reason: TooLong, N: r.N}
+	case length > int64(c.MaxLength):
+		return command.RefuseSize(command.TooLong, length)
 	case v == nil:
-		return sh.put(nil, c, slices.Clone(c.Value), 0, true, r)
+		return sh.put(nil, &c.Header, slices.Clone(c.Value), 0, 0, command.Result{})
 	case len(c.Value) == 0:
-		sh.watches.invalidate(c) // Redis counts this as a write
-		return r
+		sh.watches.invalidate(&c.Header) // Redis counts this as a write
+		return command.Result{}
 	}
 	if need := v.growth(len(c.Value)); !sh.fits(int64(need)) {
 		return sh.full(int64(need))
 	}
 	from := v.stamp
 	v.extend(c.Value)
-	sh.watches.invalidate(c)
+	sh.watches.invalidate(&c.Header)
 	v.stamp = sh.next(c.Now)
 	sh.chargeValue(v, v.baseCost())
 	change := v.record(recAppended)
 	change.before, change.from, change.data = before, from, c.Value
 	sh.note(change)
-	return r
+	return command.Result{}
 }
 
 const (
@@ -539,16 +560,19 @@ func (v *value) extend(b []byte) {
 	*v.tail = append(*v.tail, b...)
 }
 
-func (sh *shard) version(v *value, c *Command) Result {
+func (sh *shard) version(v *value, c *command.GetVersion) command.Result {
 	if v == nil {
-		return Result{Version: max(1, sh.removed[slot(string(c.Key))]), N: -1}
+		c.Response.Version = max(1, sh.removed[slot(string(c.Key))])
+		c.Response.TTLMillis = -1
+		return command.Result{}
 	}
-	r := Result{Found: true}
-	if v.stamp != c.Fence {
-		r = read(c, v)
+	r := command.Result{Found: true}
+	if v.stamp != c.KnownVersion {
+		r = read(&c.Header, v, &c.Response.ValueResponse)
 	}
-	if r.Status == OK {
-		r.Version, r.N = v.stamp, v.left(c.Now)
+	if r.Status == command.OK {
+		c.Response.Version = v.stamp
+		c.Response.TTLMillis = v.left(c.Now)
 	}
 	return r
 }
@@ -590,31 +614,35 @@ func (v *value) image(put func(record), next func()) {
 	put(r)
 }
 
+func (s *Store) flushKeyspace(c *command.Flush) command.Result { return s.flush(c) }
+
+func (s *Store) flushTenant(c *command.FlushTenant) command.Result { return s.flush(c) }
+
 // flush drops every value of a space or of a tenant. It holds all affected shards of the tenant at
 // once, so that no client sees a half-flushed bucket.
-func (s *Store) flush(c *Command) Result {
-	t := s.tenant(c.Space.Tenant)
-	for i := range c.Shards().All() {
+func (s *Store) flush(c command.Command) command.Result {
+	t := s.tenant(c.Head().Keyspace.Tenant)
+	for i := range command.ShardsOf(c).All() {
 		t.shards[i].mu.Lock()
 		defer t.shards[i].mu.Unlock()
 	}
 	t.flush(c)
-	return Result{Done: true, Changed: true}
+	return command.Result{Applied: true, Changed: true}
 }
 
 // flush flushes the shards. The caller holds them. All shards use one stamp, which is higher than
 // all of theirs.
-func (t *tenant) flush(c *Command) {
-	about := c.Shards()
+func (t *tenant) flush(c command.Command) {
+	about := command.ShardsOf(c)
 	var gone uint64
 	for i := range about.All() {
-		gone = max(gone, t.shards[i].next(c.Now))
+		gone = max(gone, t.shards[i].next(c.Head().Now))
 	}
 	for i := range about.All() {
 		t.shards[i].flush(c, gone)
 	}
-	r := record{kind: recFlushIn, space: c.Space, stamp: gone, about: about}
-	if c.Op == OpFlushTenant {
+	r := record{kind: recFlushIn, space: c.Head().Keyspace, stamp: gone, about: about}
+	if c.Op() == command.OpFlushTenant {
 		r.kind = recFlushTenant
 	}
 	for i := range about.All() {
@@ -623,18 +651,18 @@ func (t *tenant) flush(c *Command) {
 			sh.note(r)
 			break
 		}
-		r.about = oneShard(i)
+		r.about = command.OneShard(i)
 		sh.note(r)
 	}
 }
 
 // flush drops the values of the command's space, or of its tenant, in this shard. gone is the stamp
 // of the flush.
-func (sh *shard) flush(c *Command, gone uint64) {
+func (sh *shard) flush(c command.Command, gone uint64) {
 	sh.stamp = max(sh.stamp, gone)
-	if c.Op == OpFlushTenant {
+	if c.Op() == command.OpFlushTenant {
 		sh.dropValues(gone)
-	} else if b := sh.buckets[c.Space.Bucket]; b != nil {
+	} else if b := sh.buckets[c.Head().Keyspace.Bucket]; b != nil {
 		sh.lose(len(b.values), gone)
 		sh.dropBucket(b)
 	}

@@ -5,16 +5,30 @@ import (
 	"math"
 	"strings"
 	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 const missing = "<missing>"
 
 // told says in short what a result has.
-func told(r Result) string {
-	switch text := fmt.Sprintf("%s %d", r.Value, r.N); {
-	case r.Status == Refused:
+func told(c command.Command, r command.Result) string {
+	var number int64
+	switch c := c.(type) {
+	case *command.TTL:
+		number = c.Response.TTLMillis
+	case *command.GetVersion:
+		number = c.Response.TTLMillis
+	case *command.Incr:
+		number = c.Response.Number
+	case *command.Append:
+		number = c.Response.Length
+	}
+	switch text := fmt.Sprintf("%s %d", commandtest.Value(c), number); {
+	case r.Status == command.Refused:
 		return r.Reason.String()
-	case r.Done:
+	case r.Applied:
 		return "done " + text
 	case r.Found:
 		return "found " + text
@@ -28,70 +42,70 @@ func TestValues(t *testing.T) {
 	long, zero, seven := strings.Repeat("token ", 10_000), int64(0), int64(-7)
 	for _, c := range []struct {
 		before string // it expires in 5,000 ms
-		c      Command
+		c      command.Command
 		want   string
 		after  string
 		ttl    int64
 	}{
-		{missing, Command{Op: OpSet, Value: []byte("v"), TTL: 100}, "done  0", "v", 100},
-		{missing, Command{Op: OpSet, Value: []byte("v"), TTL: -5}, "done  0", "v", -1},
-		{"old", Command{Op: OpSet, Value: []byte("v"), WantOld: true}, "done old 0", "v", -1},
-		{"old", Command{Op: OpSet, Value: []byte("v"), KeepTTL: true}, "done  0", "v", 5000},
-		{missing, Command{Op: OpSet, Value: []byte("v"), KeepTTL: true}, "done  0", "v", -1},
-		{missing, Command{Op: OpSet, Value: []byte("v"), If: IfAbsent}, "done  0", "v", -1},
-		{"old", Command{Op: OpSet, Value: []byte("v"), If: IfAbsent}, "found  0", "old", 5000},
-		{missing, Command{Op: OpSet, Value: []byte("v"), If: IfPresent}, "no  0", missing, -2},
-		{"old", Command{Op: OpSet, Value: []byte("v"), If: IfPresent, TTL: 7}, "done  0", "v", 7},
-		{"old", Command{Op: OpSet, Value: []byte("v"), If: IfEqual, Match: []byte("old")}, "done  0", "v", -1},
-		{"old", Command{Op: OpSet, Value: []byte("v"), If: IfEqual, Match: []byte("olD")}, "found  0", "old", 5000},
-		{missing, Command{Op: OpSet, Value: []byte("v"), If: IfEqual}, "no  0", missing, -2},
-		{"old", Command{Op: OpSet}, "done  0", "", -1},
+		{missing, &command.Set{Expiry: command.Expiry{TTLMillis: 100}, Value: []byte("v")}, "done  0", "v", 100},
+		{missing, &command.Set{Expiry: command.Expiry{TTLMillis: -5}, Value: []byte("v")}, "done  0", "v", -1},
+		{"old", &command.Set{Value: []byte("v"), ReturnOld: true}, "done old 0", "v", -1},
+		{"old", &command.Set{Value: []byte("v"), KeepTTL: true}, "done  0", "v", 5000},
+		{missing, &command.Set{Value: []byte("v"), KeepTTL: true}, "done  0", "v", -1},
+		{missing, &command.Set{Value: []byte("v"), If: command.IfAbsent}, "done  0", "v", -1},
+		{"old", &command.Set{Value: []byte("v"), If: command.IfAbsent}, "found  0", "old", 5000},
+		{missing, &command.Set{Value: []byte("v"), If: command.IfPresent}, "no  0", missing, -2},
+		{"old", &command.Set{Expiry: command.Expiry{TTLMillis: 7}, Value: []byte("v"), If: command.IfPresent}, "done  0", "v", 7},
+		{"old", &command.Set{Value: []byte("v"), If: command.IfEqual, Expected: []byte("old")}, "done  0", "v", -1},
+		{"old", &command.Set{Value: []byte("v"), If: command.IfEqual, Expected: []byte("olD")}, "found  0", "old", 5000},
+		{missing, &command.Set{Value: []byte("v"), If: command.IfEqual}, "no  0", missing, -2},
+		{"old", &command.Set{}, "done  0", "", -1},
 
-		{missing, Command{Op: OpDel}, "no  0", missing, -2},
-		{"old", Command{Op: OpDel, If: IfEqual, Match: []byte("ol")}, "found  0", "old", 5000},
-		{"old", Command{Op: OpDel, If: IfEqual, Match: []byte("old")}, "done  0", missing, -2},
-		{"", Command{Op: OpDel, If: IfEqual}, "done  0", missing, -2},
-		{long, Command{Op: OpDel, If: IfEqual, Match: []byte(long[1:] + "t")}, "found  0", long, 5000},
-		{long, Command{Op: OpDel, If: IfEqual, Match: []byte(long)}, "done  0", missing, -2},
-		{"old", Command{Op: OpGetDel}, "found old 0", missing, -2},
-		{missing, Command{Op: OpGetDel}, "no  0", missing, -2},
+		{missing, &command.Delete{}, "no  0", missing, -2},
+		{"old", &command.Delete{If: command.IfEqual, Expected: []byte("ol")}, "found  0", "old", 5000},
+		{"old", &command.Delete{If: command.IfEqual, Expected: []byte("old")}, "done  0", missing, -2},
+		{"", &command.Delete{If: command.IfEqual}, "done  0", missing, -2},
+		{long, &command.Delete{If: command.IfEqual, Expected: []byte(long[1:] + "t")}, "found  0", long, 5000},
+		{long, &command.Delete{If: command.IfEqual, Expected: []byte(long)}, "done  0", missing, -2},
+		{"old", &command.GetDelete{}, "found old 0", missing, -2},
+		{missing, &command.GetDelete{}, "no  0", missing, -2},
 
-		{missing, Command{Op: OpExpire, TTL: 100}, "no  0", missing, -2},
-		{"old", Command{Op: OpExpire, TTL: 100}, "done  0", "old", 100},
-		{"old", Command{Op: OpExpire}, "done  0", "old", -1},
-		{"old", Command{Op: OpExpire, TTL: 7, If: IfEqual, Match: []byte("w")}, "no  0", "old", 5000},
-		{"old", Command{Op: OpExpire, TTL: 7, If: IfEqual, Match: []byte("old"), WantOld: true}, "done old 0", "old", 7},
-		{"old", Command{Op: OpTTL}, "found  5000", "old", 5000},
-		{"old", Command{Op: OpVersion}, "found old 5000", "old", 5000},
-		{missing, Command{Op: OpVersion}, "no  -1", missing, -2},
+		{missing, &command.Expire{Expiry: command.Expiry{TTLMillis: 100}}, "no  0", missing, -2},
+		{"old", &command.Expire{Expiry: command.Expiry{TTLMillis: 100}}, "done  0", "old", 100},
+		{"old", &command.Expire{}, "done  0", "old", -1},
+		{"old", &command.Expire{Expiry: command.Expiry{TTLMillis: 7}, If: command.IfEqual, Expected: []byte("w")}, "no  0", "old", 5000},
+		{"old", &command.Expire{Expiry: command.Expiry{TTLMillis: 7}, If: command.IfEqual, Expected: []byte("old"), ReturnValue: true}, "done old 0", "old", 7},
+		{"old", &command.TTL{}, "found  5000", "old", 5000},
+		{"old", &command.GetVersion{}, "found old 5000", "old", 5000},
+		{missing, &command.GetVersion{}, "no  -1", missing, -2},
 
-		{missing, Command{Op: OpIncr, Delta: 5, TTL: 100}, "found  5", "5", 100},
-		{"7", Command{Op: OpIncr, Delta: -9, TTL: 100}, "found  -2", "-2", 5000},
-		{missing, Command{Op: OpIncr, Delta: 1, If: IfPresent}, "no  0", missing, -2},
-		{"9223372036854775806", Command{Op: OpIncr, Delta: 1}, "found  9223372036854775807", "9223372036854775807", 5000},
-		{"9223372036854775807", Command{Op: OpIncr, Delta: 1}, "overflow", "9223372036854775807", 5000},
-		{"-9223372036854775808", Command{Op: OpIncr, Delta: -1}, "overflow", "-9223372036854775808", 5000},
-		{"-1", Command{Op: OpIncr, Delta: math.MinInt64}, "overflow", "-1", 5000},
-		{"-9223372036854775808", Command{Op: OpIncr, Delta: math.MaxInt64}, "found  -1", "-1", 5000},
-		{"3", Command{Op: OpIncr, Delta: -5, Floor: &zero}, "found  0", "0", 5000},
-		{"9", Command{Op: OpIncr, Delta: -5, Floor: &zero}, "found  4", "4", 5000},
-		{missing, Command{Op: OpIncr, Delta: -50, Floor: &seven}, "found  -7", "-7", -1},
-		{"", Command{Op: OpIncr, Delta: 1}, "not_integer", "", 5000},
-		{"12 ", Command{Op: OpIncr, Delta: 1}, "not_integer", "12 ", 5000},
-		{long, Command{Op: OpIncr, Delta: 1}, "not_integer", long, 5000},
+		{missing, &command.Incr{Expiry: command.Expiry{TTLMillis: 100}, Delta: 5}, "found  5", "5", 100},
+		{"7", &command.Incr{Expiry: command.Expiry{TTLMillis: 100}, Delta: -9}, "found  -2", "-2", 5000},
+		{missing, &command.Incr{Delta: 1, MustExist: true}, "no  0", missing, -2},
+		{"9223372036854775806", &command.Incr{Delta: 1}, "found  9223372036854775807", "9223372036854775807", 5000},
+		{"9223372036854775807", &command.Incr{Delta: 1}, "overflow", "9223372036854775807", 5000},
+		{"-9223372036854775808", &command.Incr{Delta: -1}, "overflow", "-9223372036854775808", 5000},
+		{"-1", &command.Incr{Delta: math.MinInt64}, "overflow", "-1", 5000},
+		{"-9223372036854775808", &command.Incr{Delta: math.MaxInt64}, "found  -1", "-1", 5000},
+		{"3", &command.Incr{Delta: -5, Floor: &zero}, "found  0", "0", 5000},
+		{"9", &command.Incr{Delta: -5, Floor: &zero}, "found  4", "4", 5000},
+		{missing, &command.Incr{Delta: -50, Floor: &seven}, "found  -7", "-7", -1},
+		{"", &command.Incr{Delta: 1}, "not_integer", "", 5000},
+		{"12 ", &command.Incr{Delta: 1}, "not_integer", "12 ", 5000},
+		{long, &command.Incr{Delta: 1}, "not_integer", long, 5000},
 
-		{missing, Command{Op: OpAppend, Value: []byte("ab"), Limit: 2}, "no  2", "ab", -1},
-		{missing, Command{Op: OpAppend, Value: []byte("abc"), Limit: 2}, "too_long", missing, -2},
-		{"ab", Command{Op: OpAppend, Value: []byte("cde"), Limit: 5}, "no  5", "abcde", 5000},
-		{"ab", Command{Op: OpAppend, Value: []byte("cdef"), Limit: 5}, "too_long", "ab", 5000},
+		{missing, &command.Append{Value: []byte("ab"), MaxLength: 2}, "no  2", "ab", -1},
+		{missing, &command.Append{Value: []byte("abc"), MaxLength: 2}, "too_long", missing, -2},
+		{"ab", &command.Append{Value: []byte("cde"), MaxLength: 5}, "no  5", "abcde", 5000},
+		{"ab", &command.Append{Value: []byte("cdef"), MaxLength: 5}, "too_long", "ab", 5000},
 	} {
 		d := newDesk(t)
-		c.c.Key = []byte("k")
+		c.c.Head().Key = []byte("k")
 		check := func() {
 			t.Helper()
-			if got, after, ttl := told(d.do(c.c)), d.get("k"), d.ttl("k"); got != c.want || after != c.after || ttl != c.ttl {
+			if got, after, ttl := told(c.c, d.do(c.c)), d.get("k"), d.ttl("k"); got != c.want || after != c.after || ttl != c.ttl {
 				t.Errorf("command %d with %+.30q: %s, want %s; then the value is %.30q with a ttl of %d, want %.30q, %d",
-					c.c.Op, c.before, got, c.want, after, ttl, c.after, c.ttl)
+					c.c.Op(), c.before, got, c.want, after, ttl, c.after, c.ttl)
 			}
 			d.sound()
 		}
@@ -125,7 +139,7 @@ func TestParseInt(t *testing.T) {
 }
 
 func (d *desk) version(key string) uint64 {
-	return d.do(Command{Op: OpVersion, Key: []byte(key)}).Version
+	return commandtest.Run(d.do, &command.GetVersion{Header: forKey(key)}).Response.Version
 }
 
 func TestVersionsGrow(t *testing.T) {
@@ -145,29 +159,29 @@ func TestVersionsGrow(t *testing.T) {
 	}
 	grows("a write", func() { d.set("k", "v", 0) })
 	grows("the same write", func() { d.set("k", "v", 0) })
-	grows("an increment", func() { d.set("k", "1", 0); d.do(Command{Op: OpIncr, Key: []byte("k"), Delta: 1}) })
-	grows("an append", func() { d.do(Command{Op: OpAppend, Key: []byte("k"), Value: []byte("x"), Limit: 10}) })
-	grows("a deletion", func() { d.do(Command{Op: OpDel, Key: []byte("k")}) })
+	grows("an increment", func() { d.set("k", "1", 0); d.do(&command.Incr{Header: forKey("k"), Delta: 1}) })
+	grows("an append", func() { d.do(&command.Append{Header: forKey("k"), Value: []byte("x"), MaxLength: 10}) })
+	grows("a deletion", func() { d.do(&command.Delete{Header: forKey("k")}) })
 	grows("a write after it", func() { d.set("k", "v", 10) })
 	grows("an expiry", func() { d.now += 10 })
 	grows("a write in the moment of the expiry", func() { d.set("k", "v", 5) })
 	grows("an expiry that is noticed late", func() { d.now += 60_000; d.sweep() })
 	grows("a write", func() { d.set("k", "v", 0) })
-	grows("a getdel", func() { d.do(Command{Op: OpGetDel, Key: []byte("k")}) })
+	grows("a getdel", func() { d.do(&command.GetDelete{Header: forKey("k")}) })
 	grows("a write", func() { d.set("k", "v", 0) })
-	grows("a flush", func() { d.do(Command{Op: OpFlush}) })
+	grows("a flush", func() { d.do(&command.Flush{}) })
 
 	d.set("k", "v", 1000)
 	last = d.version("k")
-	for what, c := range map[string]Command{
-		"a change of the expiry":  {Op: OpExpire, TTL: 5000},
-		"a read":                  {Op: OpGet},
-		"a set that did not":      {Op: OpSet, If: IfAbsent},
-		"a deletion that did not": {Op: OpDel, If: IfEqual, Match: []byte("w")},
-		"a refused increment":     {Op: OpIncr, Delta: 1},
-		"persist":                 {Op: OpExpire},
+	for what, c := range map[string]command.Command{
+		"a change of the expiry":  &command.Expire{Expiry: command.Expiry{TTLMillis: 5000}},
+		"a read":                  &command.Get{},
+		"a set that did not":      &command.Set{If: command.IfAbsent},
+		"a deletion that did not": &command.Delete{If: command.IfEqual, Expected: []byte("w")},
+		"a refused increment":     &command.Incr{Delta: 1},
+		"persist":                 &command.Expire{},
 	} {
-		c.Key = []byte("k")
+		c.Head().Key = []byte("k")
 		d.do(c)
 		if now := d.version("k"); now != last {
 			t.Errorf("%s changed the version", what)
@@ -196,11 +210,11 @@ func (d *desk) scanAll(prefix string, limit int, between func()) map[string]int 
 	seen := map[string]int{}
 	var cursor uint64
 	for steps := 0; ; steps++ {
-		r := d.do(Command{Op: OpScan, Match: []byte(prefix), Cursor: cursor, Limit: limit})
-		for _, key := range r.Keys {
+		r := commandtest.Run(d.do, &command.Scan{KeyPrefix: []byte(prefix), Cursor: cursor, Limit: limit})
+		for _, key := range r.Response.Keys {
 			seen[key]++
 		}
-		if cursor = r.Cursor; cursor == 0 {
+		if cursor = r.Response.Cursor; cursor == 0 {
 			return seen
 		}
 		if steps > 100_000 {
@@ -220,7 +234,7 @@ func TestScanReturnsWhatIsThereThroughoutExactlyOnce(t *testing.T) {
 		next := 0
 		seen := d.scanAll("", limit, func() { // others come and go meanwhile
 			for range min(20, 3000-next) {
-				d.do(Command{Op: OpDel, Key: fmt.Appendf(nil, "go%d", next)})
+				d.do(&command.Delete{Header: forKey(fmt.Appendf(nil, "go%d", next))})
 				d.set(fmt.Sprintf("come%d", next), "v", 0)
 				next++
 			}
@@ -258,15 +272,15 @@ func TestScanStepIsBounded(t *testing.T) {
 	for i := range 20_000 {
 		d.set(fmt.Sprint(i), "v", 0)
 	}
-	r := d.do(Command{Op: OpScan, Limit: 10})
-	if len(r.Keys) != 10 || r.Cursor == 0 {
-		t.Errorf("a step for 10 of 20,000 keys returned %d, cursor %d", len(r.Keys), r.Cursor)
+	r := commandtest.Run(d.do, &command.Scan{Limit: 10})
+	if len(r.Response.Keys) != 10 || r.Response.Cursor == 0 {
+		t.Errorf("a step for 10 of 20,000 keys returned %d, cursor %d", len(r.Response.Keys), r.Response.Cursor)
 	}
-	if r.Cursor > math.MaxInt64 {
-		t.Errorf("cursor %d does not fit in PHP's integer", r.Cursor)
+	if r.Response.Cursor > math.MaxInt64 {
+		t.Errorf("cursor %d does not fit in PHP's integer", r.Response.Cursor)
 	}
 	// A search for a rare prefix must not visit the whole bucket in one step.
-	if r := d.do(Command{Op: OpScan, Match: []byte("needle"), Limit: 10}); r.Cursor == 0 {
+	if r := commandtest.Run(d.do, &command.Scan{KeyPrefix: []byte("needle"), Limit: 10}); r.Response.Cursor == 0 {
 		t.Error("a step that found nothing looked at all 20,000 keys")
 	}
 }

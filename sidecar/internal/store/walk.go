@@ -1,6 +1,10 @@
 package store
 
-import "runtime"
+import (
+	"runtime"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
 
 // atOnce is how many entries a command looks at before it releases the shard. This takes some
 // microseconds.
@@ -10,19 +14,19 @@ const atOnce = 256
 // the processor, so that a long listing does not delay them.
 type walk struct {
 	*shard // its mutex is held
-	c      *Command
+	c      *command.Header
 	seen   int // entries since the last pause
 }
 
 // each calls visit for each shard that the command covers, until visit returns false. It holds the
 // shard's mutex during the call.
-func (s *Store) each(c *Command, visit func(*walk) bool) {
-	w := &walk{c: c}
-	for _, t := range s.of(c) {
-		for i := range c.Shards().All() {
+func (s *Store) each(c command.Command, visit func(*walk) bool) {
+	w := &walk{c: c.Head()}
+	for _, t := range s.of(c.Head()) {
+		for i := range command.ShardsOf(c).All() {
 			w.shard = &t.shards[i]
 			w.mu.Lock()
-			c.refreshTime(i)
+			refreshTime(c.Head(), i)
 			more := visit(w) && w.next()
 			w.mu.Unlock()
 			if !more {
@@ -42,12 +46,12 @@ func (w *walk) next() bool {
 	w.seen = 0
 	w.mu.Unlock()
 	defer w.mu.Lock()
-	return w.c.pause()
+	return pause(w.c)
 }
 
 // pause lets other goroutines run and reports whether the command is still wanted. The caller must
 // hold no shard.
-func (c *Command) pause() bool {
+func pause(c *command.Header) bool {
 	if c.Yield != nil {
 		return c.Yield()
 	}

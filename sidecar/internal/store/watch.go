@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // A watch records that a key has not been written since the watch was created. All clients that
@@ -32,8 +34,8 @@ type watchTable struct {
 	clock   uint64 // counts OpWatch commands
 }
 
-func watchKeyOf(c *Command) watchKey {
-	return watchKey{xxhash.Sum64String(c.Space.Bucket), xxhash.Sum64(c.Key)}
+func watchKeyOf(c *command.Header) watchKey {
+	return watchKey{xxhash.Sum64String(c.Keyspace.Bucket), xxhash.Sum64(c.Key)}
 }
 
 // token returns the watch token for the key's current value, which may be nil.
@@ -45,16 +47,16 @@ func (w watch) token(v *value) uint64 {
 }
 
 // invalidate makes all watch tokens for the command's key stale.
-func (t *watchTable) invalidate(c *Command) {
+func (t *watchTable) invalidate(c *command.Header) {
 	if len(t.entries) > 0 {
 		delete(t.entries, watchKeyOf(c))
 	}
 }
 
 // newID returns an ID that no node reuses, even if the same command is delivered twice.
-func (t *watchTable) newID(c *Command) uint64 {
+func (t *watchTable) newID(c *command.Watch) uint64 {
 	seed := make([]byte, 0, 24)
-	seed = binary.LittleEndian.AppendUint64(seed, c.WatchNonce)
+	seed = binary.LittleEndian.AppendUint64(seed, c.Nonce)
 	seed = binary.LittleEndian.AppendUint64(seed, uint64(c.Now))
 	seed = binary.LittleEndian.AppendUint64(seed, t.clock)
 	return xxhash.Sum64(seed)
@@ -72,13 +74,13 @@ func (t *watchTable) dropLeastRecentlyUsed() {
 	delete(t.entries, victim)
 }
 
-func (sh *shard) watchValue(v *value, c *Command) Result {
+func (sh *shard) watchValue(v *value, c *command.Watch) command.Result {
 	t := &sh.watches
 	if t.entries == nil {
 		t.entries = make(map[watchKey]watch)
 	}
 	t.clock++
-	key := watchKeyOf(c)
+	key := watchKeyOf(&c.Header)
 	w, ok := t.entries[key]
 	if !ok {
 		w.id = t.newID(c)
@@ -88,18 +90,25 @@ func (sh *shard) watchValue(v *value, c *Command) Result {
 	if len(t.entries) > maxWatchesPerShard {
 		t.dropLeastRecentlyUsed()
 	}
-	return Result{WatchToken: w.token(v)}
+	c.Response.WatchToken = w.token(v)
+	return command.Result{}
 }
 
-func (sh *shard) checkWatch(v *value, c *Command) Result {
-	w, ok := sh.watches.entries[watchKeyOf(c)]
-	return Result{Done: ok && w.token(v) == c.WatchToken}
+func (sh *shard) checkWatch(v *value, c *command.CheckWatch) command.Result {
+	w, ok := sh.watches.entries[watchKeyOf(&c.Header)]
+	c.Response.Unmodified = ok && w.token(v) == c.WatchToken
+	return command.Result{}
 }
 
 // checkWatches reports whether every OpCheckWatch of a batch passes. The caller holds the shards.
-func (s *Store) checkWatches(batch []Command) bool {
-	for i := range batch {
-		if c := &batch[i]; c.Op == OpCheckWatch && !s.shard(c).run(c).Done {
+func (s *Store) checkWatches(batch []command.Command) bool {
+	for _, c := range batch {
+		check, ok := c.(*command.CheckWatch)
+		if !ok {
+			continue
+		}
+		s.step(check)
+		if !check.Response.Unmodified {
 			return false
 		}
 	}

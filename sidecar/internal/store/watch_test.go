@@ -3,13 +3,16 @@ package store
 import (
 	"fmt"
 	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // startWatch watches a key and returns a function that reports whether it is still unmodified.
 func startWatch(s *Store, key []byte) func() bool {
-	token := s.Apply(&Command{Op: OpWatch, Now: 1, Key: key}).WatchToken
+	token := commandtest.Run(s.Apply, &command.Watch{Header: command.Header{Now: 1, Key: key}}).Response.WatchToken
 	return func() bool {
-		return s.Apply(&Command{Op: OpCheckWatch, Now: 1, Key: key, WatchToken: token}).Done
+		return commandtest.Run(s.Apply, &command.CheckWatch{Header: command.Header{Now: 1, Key: key}, WatchToken: token}).Response.Unmodified
 	}
 }
 
@@ -17,7 +20,7 @@ func TestWatch_InvalidatedWithoutClientWrite(t *testing.T) {
 	key := []byte("key")
 	for name, modify := range map[string]func(*Store) error{
 		"eviction": func(s *Store) error {
-			s.Evict("", ShardOfKey(key), 1, 1)
+			s.Evict("", command.ShardOfKey(key), 1, 1)
 			return nil
 		},
 		"record from another leader": func(s *Store) error {
@@ -26,7 +29,7 @@ func TestWatch_InvalidatedWithoutClientWrite(t *testing.T) {
 		},
 	} {
 		s := New(Limits{})
-		s.Apply(&Command{Op: OpSet, Now: 1, Key: key})
+		s.Apply(&command.Set{Header: command.Header{Now: 1, Key: key}})
 		unmodified := startWatch(s, key)
 		if !unmodified() {
 			t.Fatalf("%s: a new watch is stale", name)
@@ -46,7 +49,7 @@ func TestWatch_InvalidatedBySnapshotTransfer(t *testing.T) {
 	key := []byte("key")
 	s := New(Limits{})
 	unmodified := startWatch(s, key)
-	if err := s.Restore(New(Limits{}).Copy(nil, ShardOfKey(key))); err != nil {
+	if err := s.Restore(New(Limits{}).Copy(nil, command.ShardOfKey(key))); err != nil {
 		t.Fatal(err)
 	}
 	if unmodified() {
@@ -58,7 +61,7 @@ func TestWatch_FullTableDropsOldestWatch(t *testing.T) {
 	s := New(Limits{})
 	var watches []func() bool
 	for i := 0; len(watches) <= maxWatchesPerShard; i++ {
-		if key := fmt.Append(nil, i); ShardOfKey(key) == 0 {
+		if key := fmt.Append(nil, i); command.ShardOfKey(key) == 0 {
 			watches = append(watches, startWatch(s, key))
 		}
 	}

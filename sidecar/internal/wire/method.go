@@ -1,6 +1,10 @@
 package wire
 
-import "reflect"
+import (
+	"reflect"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
 
 //go:generate go run ./genmethods ../../..
 
@@ -93,14 +97,24 @@ type MethodSpec struct {
 	schema schema
 }
 
+// retryOf returns the policy of a method that executes op.
+func retryOf(op command.Op) RetryPolicy {
+	if op.Properties().Idempotent {
+		return RetryAlways
+	}
+	return RetryNever
+}
+
+// Methods that execute a store operation inherit its idempotency, except for session.commit,
+// session.destroy and lock.release: see docs/decisions/client-retries.md.
 var methods = [...]MethodSpec{
 	Unknown: {Name: "unknown"},
 
 	Hello:            {Name: "hello", schema: schemaOf[HelloRequest]()},
 	ServerPing:       {Name: "server.ping", schema: schemaOf[EmptyRequest](), Retry: RetryAlways},
 	ServerStatus:     {Name: "server.status", schema: schemaOf[EmptyRequest](), Retry: RetryAlways},
-	ServerLocks:      {Name: "server.locks", schema: schemaOf[ServerLocksRequest](), Retry: RetryAlways},
-	ServerSessions:   {Name: "server.sessions", schema: schemaOf[ServerSessionsRequest](), Retry: RetryAlways},
+	ServerLocks:      {Name: "server.locks", schema: schemaOf[ServerLocksRequest](), Retry: retryOf(command.OpListHeldLocks)},
+	ServerSessions:   {Name: "server.sessions", schema: schemaOf[ServerSessionsRequest](), Retry: retryOf(command.OpListSessions)},
 	ServerOverview:   {Name: "server.overview", schema: schemaOf[EmptyRequest](), Retry: RetryAlways},
 	ServerCancel:     {Name: "server.cancel", schema: schemaOf[CancelRequest]()},
 	ServerEndRequest: {Name: "server.end_request", schema: schemaOf[EndRequest](), Releases: true},
@@ -111,42 +125,42 @@ var methods = [...]MethodSpec{
 	ClusterForget:  {Name: "cluster.forget", schema: schemaOf[ClusterForgetRequest]()},
 	ClusterReload:  {Name: "cluster.reload", schema: schemaOf[EmptyRequest]()},
 
-	SessionOpen:         {Name: "session.open", schema: schemaOf[SessionOpenRequest](), Retry: RetryAlways, WaitParam: "wait_ms"},
+	SessionOpen:         {Name: "session.open", schema: schemaOf[SessionOpenRequest](), Retry: retryOf(command.OpSessionOpen), WaitParam: "wait_ms"},
 	SessionCommit:       {Name: "session.commit", schema: schemaOf[SessionCommitRequest](), Retry: RetryIfFenced, Releases: true},
-	SessionRegenerate:   {Name: "session.regenerate", schema: schemaOf[SessionRegenerateRequest](), Retry: RetryAlways},
-	SessionRelease:      {Name: "session.release", schema: schemaOf[SessionLockRequest](), Retry: RetryAlways, Releases: true},
-	SessionIsLocked:     {Name: "session.is_locked", schema: schemaOf[SessionLockRequest](), Retry: RetryAlways},
+	SessionRegenerate:   {Name: "session.regenerate", schema: schemaOf[SessionRegenerateRequest](), Retry: retryOf(command.OpSessionReplace)},
+	SessionRelease:      {Name: "session.release", schema: schemaOf[SessionLockRequest](), Retry: retryOf(command.OpSessionRelease), Releases: true},
+	SessionIsLocked:     {Name: "session.is_locked", schema: schemaOf[SessionLockRequest](), Retry: retryOf(command.OpSessionExists)},
 	SessionDestroy:      {Name: "session.destroy", schema: schemaOf[SessionDestroyRequest](), Retry: RetryAlways},
-	SessionExists:       {Name: "session.exists", schema: schemaOf[SessionRef](), Retry: RetryAlways},
+	SessionExists:       {Name: "session.exists", schema: schemaOf[SessionRef](), Retry: retryOf(command.OpSessionExists)},
 	SessionHold:         {Name: "session.hold", schema: schemaOf[SessionHoldRequest]()},
-	SessionForceRelease: {Name: "session.force_release", schema: schemaOf[SessionForceReleaseRequest]()},
-	SessionEnd:          {Name: "session.end", schema: schemaOf[SessionEndRequest]()},
+	SessionForceRelease: {Name: "session.force_release", schema: schemaOf[SessionForceReleaseRequest](), Retry: retryOf(command.OpSessionForceRelease)},
+	SessionEnd:          {Name: "session.end", schema: schemaOf[SessionEndRequest](), Retry: retryOf(command.OpEndSessions)},
 
-	LockAcquire:      {Name: "lock.acquire", schema: schemaOf[LockAcquireRequest](), Retry: RetryAlways, WaitParam: "wait_ms"},
-	LockRenew:        {Name: "lock.renew", schema: schemaOf[LockRenewRequest](), Retry: RetryAlways},
-	LockRelease:      {Name: "lock.release", schema: schemaOf[LockReleaseRequest](), Releases: true},
-	LockInfo:         {Name: "lock.info", schema: schemaOf[LockInfoRequest](), Retry: RetryAlways},
-	LockList:         {Name: "lock.list", schema: schemaOf[LockListRequest](), Retry: RetryAlways},
-	LockForceRelease: {Name: "lock.force_release", schema: schemaOf[LockRef]()},
+	LockAcquire:      {Name: "lock.acquire", schema: schemaOf[LockAcquireRequest](), Retry: retryOf(command.OpLockAcquire), WaitParam: "wait_ms"},
+	LockRenew:        {Name: "lock.renew", schema: schemaOf[LockRenewRequest](), Retry: retryOf(command.OpLockRenew)},
+	LockRelease:      {Name: "lock.release", schema: schemaOf[LockReleaseRequest](), Retry: RetryNever, Releases: true},
+	LockInfo:         {Name: "lock.info", schema: schemaOf[LockInfoRequest](), Retry: retryOf(command.OpLockInspect)},
+	LockList:         {Name: "lock.list", schema: schemaOf[LockListRequest](), Retry: retryOf(command.OpListLocks)},
+	LockForceRelease: {Name: "lock.force_release", schema: schemaOf[LockRef](), Retry: retryOf(command.OpLockForceRelease)},
 
-	KVGet:        {Name: "kv.get", schema: schemaOf[KeyRef](), Retry: RetryAlways},
-	KVMGet:       {Name: "kv.mget", schema: schemaOf[MGetRequest](), Retry: RetryAlways},
-	KVSet:        {Name: "kv.set", schema: schemaOf[SetRequest]()},
-	KVSetNX:      {Name: "kv.setnx", schema: schemaOf[SetNXRequest]()},
-	KVDel:        {Name: "kv.del", schema: schemaOf[KeysRequest]()},
-	KVDelIfEq:    {Name: "kv.del_if_eq", schema: schemaOf[DelIfEqRequest]()},
-	KVExpire:     {Name: "kv.expire", schema: schemaOf[ExpireRequest]()},
-	KVExpireIfEq: {Name: "kv.expire_if_eq", schema: schemaOf[ExpireIfEqRequest]()},
-	KVPersist:    {Name: "kv.persist", schema: schemaOf[KeyRef]()},
-	KVTTL:        {Name: "kv.ttl", schema: schemaOf[KeyRef](), Retry: RetryAlways},
-	KVIncrBy:     {Name: "kv.incr_by", schema: schemaOf[IncrByRequest]()},
-	KVAppend:     {Name: "kv.append", schema: schemaOf[AppendValueRequest]()},
-	KVGetDel:     {Name: "kv.getdel", schema: schemaOf[KeyRef]()},
-	KVExists:     {Name: "kv.exists", schema: schemaOf[KeysRequest](), Retry: RetryAlways},
-	KVStrlen:     {Name: "kv.strlen", schema: schemaOf[KeyRef](), Retry: RetryAlways},
-	KVScan:       {Name: "kv.scan", schema: schemaOf[ScanRequest](), Retry: RetryAlways},
-	KVFlush:      {Name: "kv.flush", schema: schemaOf[FlushRequest]()},
-	KVWait:       {Name: "kv.wait", schema: schemaOf[WaitRequest](), Retry: RetryAlways, WaitParam: "timeout_ms"},
+	KVGet:        {Name: "kv.get", schema: schemaOf[KeyRef](), Retry: retryOf(command.OpGet)},
+	KVMGet:       {Name: "kv.mget", schema: schemaOf[MGetRequest](), Retry: retryOf(command.OpGet)},
+	KVSet:        {Name: "kv.set", schema: schemaOf[SetRequest](), Retry: retryOf(command.OpSet)},
+	KVSetNX:      {Name: "kv.setnx", schema: schemaOf[SetNXRequest](), Retry: retryOf(command.OpSet)},
+	KVDel:        {Name: "kv.del", schema: schemaOf[KeysRequest](), Retry: retryOf(command.OpDelete)},
+	KVDelIfEq:    {Name: "kv.del_if_eq", schema: schemaOf[DelIfEqRequest](), Retry: retryOf(command.OpDelete)},
+	KVExpire:     {Name: "kv.expire", schema: schemaOf[ExpireRequest](), Retry: retryOf(command.OpExpire)},
+	KVExpireIfEq: {Name: "kv.expire_if_eq", schema: schemaOf[ExpireIfEqRequest](), Retry: retryOf(command.OpExpire)},
+	KVPersist:    {Name: "kv.persist", schema: schemaOf[KeyRef](), Retry: retryOf(command.OpExpire)},
+	KVTTL:        {Name: "kv.ttl", schema: schemaOf[KeyRef](), Retry: retryOf(command.OpTTL)},
+	KVIncrBy:     {Name: "kv.incr_by", schema: schemaOf[IncrByRequest](), Retry: retryOf(command.OpIncr)},
+	KVAppend:     {Name: "kv.append", schema: schemaOf[AppendValueRequest](), Retry: retryOf(command.OpAppend)},
+	KVGetDel:     {Name: "kv.getdel", schema: schemaOf[KeyRef](), Retry: retryOf(command.OpGetDelete)},
+	KVExists:     {Name: "kv.exists", schema: schemaOf[KeysRequest](), Retry: retryOf(command.OpTTL)},
+	KVStrlen:     {Name: "kv.strlen", schema: schemaOf[KeyRef](), Retry: retryOf(command.OpStrlen)},
+	KVScan:       {Name: "kv.scan", schema: schemaOf[ScanRequest](), Retry: retryOf(command.OpScan)},
+	KVFlush:      {Name: "kv.flush", schema: schemaOf[FlushRequest](), Retry: retryOf(command.OpFlush)},
+	KVWait:       {Name: "kv.wait", schema: schemaOf[WaitRequest](), Retry: retryOf(command.OpGetVersion), WaitParam: "timeout_ms"},
 }
 
 var methodByName = func() map[string]Method {

@@ -21,15 +21,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // Config holds the handler's dependencies.
 type Config struct {
-	Executor journal.Executor // must wake lock waiters on release
+	Executor command.Executor // must wake lock waiters on release
 	Metrics  prometheus.Gatherer
 	Ready    func() error                              // returns nil if the daemon is ready
 	Status   func(context.Context) (wire.Pairs, error) // result of server.status
@@ -132,30 +131,36 @@ func (s *server) handleMembers(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) handleLocks(w http.ResponseWriter, r *http.Request) {
-	s.streamList(w, r, store.OpListHeld, func(res *store.Result, row func(wire.Pairs)) {
-		for _, l := range res.Locks {
+	cmd := &command.ListHeldLocks{Limit: listLimit(r)}
+	s.streamList(w, r, cmd, cmd.Limit, func(now int64, row func(wire.Pairs)) {
+		for _, l := range cmd.Response.Locks {
 			l.Holds = l.Holds[:min(len(l.Holds), maxHolders)]
-			row(locks.Lock(l, res.Now))
+			row(locks.Lock(l, now))
 		}
 	})
 }
 
 func (s *server) handleSessions(w http.ResponseWriter, r *http.Request) {
-	s.streamList(w, r, store.OpListSession, func(res *store.Result, row func(wire.Pairs)) {
-		for _, s := range res.Sessions {
-			row(locks.Session(s, res.Now))
+	cmd := &command.ListSessions{Limit: listLimit(r)}
+	s.streamList(w, r, cmd, cmd.Limit, func(now int64, row func(wire.Pairs)) {
+		for _, s := range cmd.Response.Sessions {
+			row(locks.Session(s, now))
 		}
 	})
 }
 
-// streamList writes a JSON array one shard at a time, up to the request's limit parameter. An error
-// after the first row aborts the connection, so that a truncated listing cannot be mistaken for a
-// complete one.
-func (s *server) streamList(w http.ResponseWriter, r *http.Request, op store.Op, rows func(*store.Result, func(wire.Pairs))) {
-	remaining := defaultListLimit
+// listLimit returns the number of rows that a request asks for.
+func listLimit(r *http.Request) int {
 	if n, err := strconv.Atoi(r.FormValue("limit")); err == nil && n > 0 {
-		remaining = min(n, maxListLimit)
+		return min(n, maxListLimit)
 	}
+	return defaultListLimit
+}
+
+// streamList writes up to limit rows as a JSON array, one shard at a time. An error after the first
+// row aborts the connection, so that a truncated listing cannot be mistaken for a complete one.
+func (s *server) streamList(w http.ResponseWriter, r *http.Request, cmd command.Command, limit int, rows func(now int64, row func(wire.Pairs))) {
+	remaining := limit
 	w.Header().Set("Content-Type", "application/json")
 	separator := "["
 	row := func(row wire.Pairs) {
@@ -169,11 +174,9 @@ func (s *server) streamList(w http.ResponseWriter, r *http.Request, op store.Op,
 		separator = ","
 		remaining--
 	}
-	for shard := 0; shard < store.Shards && remaining > 0; shard++ {
-		var only store.ShardSet
-		only.Add(shard)
-		cmd := store.Command{Op: op, Limit: remaining, Only: &only}
-		res, err := s.cfg.Executor.Do(r.Context(), &cmd)
+	for shard := 0; shard < command.Shards && remaining > 0; shard++ {
+		cmd.Head().Only = new(command.OneShard(shard))
+		res, err := s.cfg.Executor.Do(r.Context(), cmd)
 		switch {
 		case err != nil && separator == "[":
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -182,7 +185,7 @@ func (s *server) streamList(w http.ResponseWriter, r *http.Request, op store.Op,
 			s.abortResponse(err)
 		}
 		extendWriteDeadline(w)
-		rows(&res, row)
+		rows(res.Now, row)
 	}
 	fmt.Fprintf(w, "%s]\n", strings.TrimSuffix(separator, ","))
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -25,7 +26,7 @@ import (
 // fixture serves the admin endpoints from an in-memory store, with error injection.
 type fixture struct {
 	t           *testing.T
-	executor    journal.Executor
+	executor    command.Executor
 	readyErr    error
 	injectedErr error
 	failAfter   int // commands after this many fail; 0 disables
@@ -51,21 +52,21 @@ func newFixture(t *testing.T) *fixture {
 }
 
 // Do wraps the executor to inject errors.
-func (f *fixture) Do(ctx context.Context, c *store.Command) (store.Result, error) {
+func (f *fixture) Do(ctx context.Context, c command.Command) (command.Result, error) {
 	f.calls++
 	if f.injectedErr != nil {
-		return store.Result{}, f.injectedErr
+		return command.Result{}, f.injectedErr
 	}
 	if f.failAfter > 0 && f.calls > f.failAfter {
-		return store.Result{}, journal.ErrUnreachable
+		return command.Result{}, command.ErrOutcomeUnknown
 	}
 	return f.executor.Do(ctx, c)
 }
 
-func (f *fixture) execute(c store.Command) {
+func (f *fixture) execute(c command.Command) {
 	f.t.Helper()
-	c.Space = store.Space{Tenant: "default", Bucket: "b"}
-	if _, err := f.executor.Do(f.t.Context(), &c); err != nil {
+	c.Head().Keyspace = command.Keyspace{Tenant: "default", Bucket: "b"}
+	if _, err := f.executor.Do(f.t.Context(), c); err != nil {
 		f.t.Fatal(err)
 	}
 }
@@ -112,8 +113,8 @@ func TestEndpoints(t *testing.T) {
 	})
 	f.h = inCluster
 	check(map[string]string{"GET /v1/members": `200 {"cluster":"shop"}`})
-	f.readyErr, f.injectedErr = errors.New("the daemon is shutting down"), journal.ErrUnreachable
-	unknown := "503 " + journal.ErrUnreachable.Error()
+	f.readyErr, f.injectedErr = errors.New("the daemon is shutting down"), command.ErrOutcomeUnknown
+	unknown := "503 " + command.ErrOutcomeUnknown.Error()
 	check(map[string]string{ // errors must not be reported as empty listings
 		"GET /healthz": "200", "GET /readyz": "503 the daemon is shutting down",
 		"GET /v1/status": unknown, "GET /v1/locks": unknown, "GET /v1/sessions": unknown, "GET /v1/members": unknown,
@@ -125,10 +126,17 @@ func TestList_LocksAndSessions(t *testing.T) {
 	if len(f.getRows("/v1/locks")) != 0 || len(f.getRows("/v1/sessions")) != 0 {
 		t.Error("listings of an empty store are not empty")
 	}
-	holderInfo := &store.Who{PID: 42, SAPI: "fpm-fcgi", Script: "/srv/a.php"}
-	f.execute(store.Command{Op: store.OpSessionCommit, Key: []byte("abcdefSECRET"), Value: []byte("12345"), TTL: 60_000})
-	f.execute(store.Command{Op: store.OpSessionOpen, Key: []byte("abcdefSECRET"), Token: []byte("012345SECRET"), Lease: 30_000, Bound: true, Who: holderInfo})
-	f.execute(store.Command{Op: store.OpLockAcquire, Key: []byte("nightly"), Token: []byte("012345SECRET"), Shared: true, Who: holderInfo})
+	holderInfo := &command.ClientInfo{PID: 42, SAPI: "fpm-fcgi", Script: "/srv/a.php"}
+	f.execute(&command.SessionCommit{Header: command.Header{Key: []byte("abcdefSECRET")}, Value: []byte("12345"), TTLMillis: 60_000})
+	f.execute(&command.SessionOpen{
+		Header: command.Header{Key: []byte("abcdefSECRET")},
+		Claim:  command.Claim{Token: []byte("012345SECRET"), Lease: 30 * time.Second, Bound: true, Client: holderInfo},
+	})
+	f.execute(&command.LockAcquire{
+		Header: command.Header{Key: []byte("nightly")},
+		Claim:  command.Claim{Token: []byte("012345SECRET"), Client: holderInfo},
+		Shared: true,
+	})
 	byKind := map[any]map[string]any{}
 	for _, row := range f.getRows("/v1/locks") {
 		byKind[row["kind"]] = row
@@ -137,7 +145,7 @@ func TestList_LocksAndSessions(t *testing.T) {
 	if s == nil || l == nil {
 		t.Fatalf("the locks are %v", byKind)
 	}
-	if s["name"] != string(store.HandleOf("abcdefSECRET")) || s["tenant"] != "default" || s["bucket"] != "b" || s["shared"] != false {
+	if s["name"] != string(command.HandleOf("abcdefSECRET")) || s["tenant"] != "default" || s["bucket"] != "b" || s["shared"] != false {
 		t.Errorf("the session's lock: %v", s)
 	}
 	if l["name"] != "nightly" || l["shared"] != true {
@@ -154,7 +162,7 @@ func TestList_LocksAndSessions(t *testing.T) {
 		t.Error("lease_left_ms is set for a lock without a lease")
 	}
 	sessions := f.getRows("/v1/sessions")
-	if len(sessions) != 1 || sessions[0]["handle"] != string(store.HandleOf("abcdefSECRET")) || sessions[0]["size"] != 5.0 || sessions[0]["locked"] != true || sessions[0]["prefix"] != "b" {
+	if len(sessions) != 1 || sessions[0]["handle"] != string(command.HandleOf("abcdefSECRET")) || sessions[0]["size"] != 5.0 || sessions[0]["locked"] != true || sessions[0]["prefix"] != "b" {
 		t.Errorf("the sessions: %v", sessions)
 	}
 	for _, path := range []string{"/v1/locks", "/v1/sessions"} {
@@ -167,7 +175,10 @@ func TestList_LocksAndSessions(t *testing.T) {
 func TestList_Limit(t *testing.T) {
 	f := newFixture(t)
 	for i := range 1200 {
-		f.execute(store.Command{Op: store.OpLockAcquire, Key: fmt.Appendf(nil, "l%d", i), Token: []byte("t")})
+		f.execute(&command.LockAcquire{
+			Header: command.Header{Key: fmt.Appendf(nil, "l%d", i)},
+			Claim:  command.Claim{Token: []byte("t")},
+		})
 	}
 	for query, want := range map[string]int{"": 1000, "?limit=5": 5, "?limit=100000": 1200, "?limit=-1": 1000, "?limit=x": 1000, "?limit=0": 1000} {
 		if n := len(f.getRows("/v1/locks" + query)); n != want {
@@ -232,7 +243,10 @@ func TestConcurrencyLimit_PerEndpoint(t *testing.T) {
 func TestList_AbortsConnectionOnError(t *testing.T) {
 	f := newFixture(t)
 	for i := range 1000 {
-		f.execute(store.Command{Op: store.OpLockAcquire, Key: fmt.Appendf(nil, "l%d", i), Token: []byte("t")})
+		f.execute(&command.LockAcquire{
+			Header: command.Header{Key: fmt.Appendf(nil, "l%d", i)},
+			Claim:  command.Claim{Token: []byte("t")},
+		})
 	}
 	f.failAfter = 200
 	s := httptest.NewServer(f.h)

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
@@ -40,13 +40,13 @@ func TestRelease_DoesNotConfirmIDPrefixes(t *testing.T) {
 
 func TestPages_ShowNoPartOfIDsOrTokens(t *testing.T) {
 	f := newFixture(t)
-	f.execute(store.Command{Op: store.OpSessionCommit, Key: []byte(secretID), Value: []byte("x"), TTL: 60_000})
+	f.execute(&command.SessionCommit{Header: command.Header{Key: []byte(secretID)}, Value: []byte("x"), TTLMillis: 60_000})
 	f.lock(true, secretID, secretToken)
 	overview, err := f.overview(t.Context())
 	check.Must(t, err)
 	for _, path := range []string{"/", "/v1/locks", "/v1/sessions", "/release?" + string(overview.Locks[0].Query())} {
 		_, body := f.request("GET", path)
-		if !strings.Contains(body, string(store.HandleOf(secretID))) {
+		if !strings.Contains(body, string(command.HandleOf(secretID))) {
 			t.Errorf("%s lacks the handle", path)
 		}
 		if strings.Contains(body, secretID[:2]) || strings.Contains(body, secretToken[:2]) {

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // Overview is the data behind the status page and `coatcheck top`. It contains no session IDs or
@@ -100,17 +100,17 @@ type Sample struct {
 }
 
 // AddLock adds a held lock to the overview. now is the store's time.
-func (o *Overview) AddLock(l store.LockInfo, waiters []locks.Waiter, waiting int, now int64) {
+func (o *Overview) AddLock(l command.LockInfo, waiters []locks.Waiter, waiting int, now int64) {
 	row := Lock{
-		Kind: "lock", Name: l.Name, Tenant: l.Space.Tenant, Bucket: l.Space.Bucket, Shared: l.Shared,
+		Kind: "lock", Name: l.Name, Tenant: l.Keyspace.Tenant, Bucket: l.Keyspace.Bucket, Shared: l.Shared,
 		MoreHolders: len(l.Holds) - 1, Waiting: waiting, Waiters: make([]Process, 0, len(waiters)),
 	}
 	if l.Session {
 		row.Kind = "session"
 	}
 	first := l.Holds[0]
-	row.Fence = first.Fence
-	row.Holder = newProcess(first.Who, max(0, now-first.Since))
+	row.Fence = first.FencingToken
+	row.Holder = newProcess(first.Client, max(0, now-first.Since))
 	for _, w := range waiters {
 		row.Waiters = append(row.Waiters, newProcess(w.Who, w.Waited.Milliseconds()))
 	}
@@ -125,6 +125,6 @@ func (o *Overview) SortLocks() {
 	o.Locks = o.Locks[:min(len(o.Locks), MaxLocks)]
 }
 
-func newProcess(w store.Who, elapsedMS int64) Process {
+func newProcess(w command.ClientInfo, elapsedMS int64) Process {
 	return Process{PID: w.PID, SAPI: w.SAPI, Script: w.Script, ElapsedMS: elapsedMS}
 }

@@ -9,8 +9,8 @@ import (
 	"net/url"
 	"strconv"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 //go:embed web
@@ -110,21 +110,21 @@ func serveAsset(name, contentType string) http.HandlerFunc {
 
 // findGrant returns the grant with the request's fencing token, and the store's current time. It
 // returns nil if that grant is no longer held.
-func (s *server) findGrant(ctx context.Context, r *http.Request) (*store.LockInfo, int64, error) {
+func (s *server) findGrant(ctx context.Context, r *http.Request) (*command.LockInfo, int64, error) {
 	fence, _ := strconv.ParseUint(r.FormValue("fence"), 10, 64)
-	wanted := store.LockInfo{
-		Space:   store.Space{Tenant: r.FormValue("tenant"), Bucket: r.FormValue("bucket")},
-		Name:    r.FormValue("name"),
-		Session: r.FormValue("kind") == "session",
+	wanted := command.LockInfo{
+		Keyspace: command.Keyspace{Tenant: r.FormValue("tenant"), Bucket: r.FormValue("bucket")},
+		Name:     r.FormValue("name"),
+		Session:  r.FormValue("kind") == "session",
 	}
-	if wanted.Space.Tenant == "" || wanted.Name == "" || fence == 0 {
+	if wanted.Keyspace.Tenant == "" || wanted.Name == "" || fence == 0 {
 		return nil, 0, nil
 	}
 	cmd := wanted.Lookup()
-	held, err := s.cfg.Executor.Do(ctx, &cmd)
-	for _, l := range held.Locks {
+	held, err := s.cfg.Executor.Do(ctx, cmd)
+	for _, l := range cmd.Response.Locks {
 		for i := range l.Holds {
-			if l.Holds[i].Fence == fence && l.Space == wanted.Space {
+			if l.Holds[i].FencingToken == fence && l.Keyspace == wanted.Keyspace {
 				l.Holds = l.Holds[i : i+1]
 				return &l, held.Now, nil
 			}
@@ -166,21 +166,22 @@ func (s *server) handleRelease(w http.ResponseWriter, r *http.Request) {
 }
 
 // revokeGrant releases the first grant of l, identified by its fencing token.
-func (s *server) revokeGrant(r *http.Request, l *store.LockInfo) error {
-	cmd := store.Command{Space: l.Space, Fence: l.Holds[0].Fence}
+func (s *server) revokeGrant(r *http.Request, l *command.LockInfo) error {
+	var cmd command.Command
 	logName := l.Name
 	if l.Session {
-		cmd.Op = store.OpUnlockSession
-		cmd.Handle = store.Handle(l.Name)
-		cmd.OneBucket = true
+		cmd = &command.UnlockSession{
+			Header:        command.Header{Keyspace: l.Keyspace},
+			SessionFilter: command.SessionFilter{Handle: command.Handle(l.Name), OneBucket: true},
+			FencingToken:  l.Holds[0].FencingToken,
+		}
 	} else {
-		cmd.Op = store.OpLockForce
-		cmd.Key = []byte(l.Name)
+		cmd = &command.LockForceRelease{Header: command.ForKey(l.Keyspace, []byte(l.Name)), FencingToken: l.Holds[0].FencingToken}
 		logName = locks.Short(l.Name)
 	}
-	if _, err := s.cfg.Executor.Do(r.Context(), &cmd); err != nil {
+	if _, err := s.cfg.Executor.Do(r.Context(), cmd); err != nil {
 		return err
 	}
-	s.cfg.Log.Warn("lock released by force", "lock", logName, "tenant", l.Space.Tenant, "from", "status page "+r.RemoteAddr)
+	s.cfg.Log.Warn("lock released by force", "lock", logName, "tenant", l.Keyspace.Tenant, "from", "status page "+r.RemoteAddr)
 	return nil
 }

@@ -8,18 +8,19 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // overview lists the locks in the fixture's store, each with fake waiters.
 func (f *fixture) overview(ctx context.Context) (Overview, error) {
-	cmd := store.Command{Op: store.OpListHeld, Limit: 100}
-	r, err := f.executor.Do(ctx, &cmd)
-	o := Overview{Host: "web1", Version: "test", LocksHeld: len(r.Locks), Tenants: []Tenant{{Name: "default"}}}
-	for _, l := range r.Locks {
-		o.AddLock(l, []locks.Waiter{{Who: store.Who{PID: 77, Script: "/srv/waits.php"}}}, 5, cmd.Now)
+	cmd := &command.ListHeldLocks{Limit: 100}
+	r, err := f.executor.Do(ctx, cmd)
+	o := Overview{Host: "web1", Version: "test", LocksHeld: len(cmd.Response.Locks), Tenants: []Tenant{{Name: "default"}}}
+	for _, l := range cmd.Response.Locks {
+		o.AddLock(l, []locks.Waiter{{Who: command.ClientInfo{PID: 77, Script: "/srv/waits.php"}}}, 5, r.Now)
 	}
 	o.SortLocks()
 	return o, err
@@ -38,12 +39,17 @@ func (f *fixture) postForm(path string, values url.Values, header ...string) *ht
 }
 
 func (f *fixture) lock(session bool, name, token string) {
-	cmd := store.Command{
-		Op: store.OpLockAcquire, Key: []byte(name), Token: []byte(token), Lease: 60_000,
-		Who: &store.Who{PID: 42, SAPI: "fpm-fcgi", Script: `/srv/<script>alert(1)</script>.php`},
+	cmd := &command.LockAcquire{
+		Header: command.Header{Key: []byte(name)},
+		Claim: command.Claim{
+			Token:  []byte(token),
+			Lease:  60 * time.Second,
+			Client: &command.ClientInfo{PID: 42, SAPI: "fpm-fcgi", Script: `/srv/<script>alert(1)</script>.php`},
+		},
 	}
 	if session {
-		cmd.Op = store.OpSessionOpen
+		f.execute(&command.SessionOpen{Header: cmd.Header, Claim: cmd.Claim})
+		return
 	}
 	f.execute(cmd)
 }
@@ -52,7 +58,7 @@ func TestStatusPage_ShowsHolderAndWaiters(t *testing.T) {
 	f := newFixture(t)
 	f.lock(true, "abcdefSECRET", "012345SECRET")
 	code, body := f.request("GET", "/")
-	for _, want := range []string{"web1", string(store.HandleOf("abcdefSECRET")), "PID 42", "<strong>5</strong>", "/srv/waits.php", "PID 77", "/release?"} {
+	for _, want := range []string{"web1", string(command.HandleOf("abcdefSECRET")), "PID 42", "<strong>5</strong>", "/srv/waits.php", "PID 77", "/release?"} {
 		if !strings.Contains(body, want) {
 			t.Errorf("the page lacks %q", want)
 		}

@@ -1,7 +1,7 @@
 package php
 
 import (
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -9,11 +9,11 @@ import (
 // the remainder of a frame could be read but never written again.
 const commitOverhead = 8 << 10
 
-var conflictPolicies = map[string]store.ConflictPolicy{
-	"":          store.ConflictOverwrite,
-	"overwrite": store.ConflictOverwrite,
-	"reject":    store.ConflictReject,
-	"merge":     store.ConflictMerge,
+var conflictPolicies = map[string]command.ConflictPolicy{
+	"":          command.ConflictOverwrite,
+	"overwrite": command.ConflictOverwrite,
+	"reject":    command.ConflictReject,
+	"merge":     command.ConflictMerge,
 }
 
 func sessionCommit(c *conn, req wire.SessionCommitRequest, w *wire.Writer) error {
@@ -25,22 +25,22 @@ func sessionCommit(c *conn, req wire.SessionCommitRequest, w *wire.Writer) error
 	switch {
 	case err != nil:
 		return err
-	case r.Reason == store.TooLong:
-		return wire.TooLargeError("the merged session", int(r.N), cmd.Write.Merge.MaxBytes)
-	case r.Status == store.Refused:
+	case r.Reason == command.TooLong:
+		return wire.TooLargeError("the merged session", int(r.RequiredBytes), cmd.Merge.MaxBytes)
+	case r.Status == command.Refused:
 		c.reportRejectedCommit(cmd, r.Reason)
 		return refusal(&r)
 	}
-	c.reportConcurrentCommit(cmd, &r.Session)
+	c.reportConcurrentCommit(cmd)
 	w.Map(3)
-	w.Field("stored").Bool(r.Done)
-	w.Field("released").Bool(r.Released)
-	w.Field("revision").Uint(r.Session.Revision)
+	w.Field("stored").Bool(r.Applied)
+	w.Field("released").Bool(cmd.Response.Released)
+	w.Field("revision").Uint(cmd.Response.Revision)
 	return nil
 }
 
-func (c *conn) commitCommand(req wire.SessionCommitRequest) (*store.Command, error) {
-	cmd, err := c.sessionCommand(store.OpSessionCommit, req.SessionRef, req.Token)
+func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCommit, error) {
+	header, err := c.sessionHeader(req.SessionRef)
 	policy, isPolicy := conflictPolicies[string(req.OnConflict)]
 	switch {
 	case err != nil:
@@ -52,17 +52,22 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*store.Command, err
 	case !isPolicy:
 		return nil, c.misused("on_conflict is %q; it must be overwrite, reject or merge", req.OnConflict)
 	}
-	cmd.Fence, cmd.Value, cmd.TTL = uint64(req.FencingToken), req.Data, req.TTLMillis
-	cmd.Touch, cmd.Release, cmd.Label = req.Touch, req.Release, req.Label
-	cmd.FirstTTL = c.s.cfg.FirstLifetime.Milliseconds()
-	cmd.Write = store.SessionWrite{
-		Revision:        uint64(req.Revision),
+	cmd := &c.reused.commit
+	*cmd = command.SessionCommit{
+		Header:          header,
+		Guard:           command.Guard{Token: req.Token, FencingToken: uint64(req.FencingToken), Revision: uint64(req.Revision)},
+		Value:           req.Data,
+		Label:           req.Label,
+		TTLMillis:       req.TTLMillis,
+		FirstTTLMillis:  c.s.cfg.FirstLifetime.Milliseconds(),
+		Touch:           req.Touch,
+		Release:         req.Release,
 		OnConflict:      policy,
 		CreateIfMissing: req.Touch && req.Data != nil,
-		Mergeable:       policy == store.ConflictMerge && len(req.Token) == 0,
+		Mergeable:       policy == command.ConflictMerge && len(req.Token) == 0,
 	}
 	if req.MergeBase != nil {
-		cmd.Write.Merge = &store.MergeInput{
+		cmd.Merge = &command.MergeInput{
 			Base: req.MergeBase, Format: string(req.Format), Keys: string(req.MergeKeys),
 			MaxBytes: c.s.cfg.MaxFrame - commitOverhead,
 		}
@@ -71,21 +76,22 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*store.Command, err
 }
 
 // reportRejectedCommit logs and counts a rejected commit, unless it had nothing to write.
-func (c *conn) reportRejectedCommit(cmd *store.Command, reason store.Reason) {
-	if cmd.Touch && cmd.Label == nil && reason != store.Full {
+func (c *conn) reportRejectedCommit(cmd *command.SessionCommit, reason command.Reason) {
+	if cmd.Touch && cmd.Label == nil && reason != command.Full {
 		return
 	}
 	c.s.cfg.Metrics.refusals.WithLabelValues(reason.String()).Inc()
-	c.s.net.Log.Warn("session write refused", c.commitAttrs(cmd, "fence", cmd.Fence, "why", reason.String())...)
+	c.s.net.Log.Warn("session write refused", c.commitAttrs(cmd, "fence", cmd.FencingToken, "why", reason.String())...)
 }
 
 // reportConcurrentCommit logs and counts the concurrent changes that a commit merged or discarded.
-func (c *conn) reportConcurrentCommit(cmd *store.Command, r *store.SessionResult) {
+func (c *conn) reportConcurrentCommit(cmd *command.SessionCommit) {
+	r := &cmd.Response
 	metrics := c.s.cfg.Metrics
 	switch r.Outcome {
-	case store.CommitMerged:
+	case command.CommitMerged:
 		metrics.merges.Inc()
-	case store.CommitOverwrote:
+	case command.CommitOverwrote:
 		metrics.sessionOverwrites.Inc()
 		c.s.net.Log.Warn("lock holder overwrote a concurrent session write", c.commitAttrs(cmd)...)
 	}
@@ -95,7 +101,7 @@ func (c *conn) reportConcurrentCommit(cmd *store.Command, r *store.SessionResult
 	}
 }
 
-func (c *conn) commitAttrs(cmd *store.Command, more ...any) []any {
-	attrs := []any{"session", store.HandleOf(cmd.Key), "tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "script", c.who.Script}
+func (c *conn) commitAttrs(cmd *command.SessionCommit, more ...any) []any {
+	attrs := []any{"session", command.HandleOf(cmd.Key), "tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "script", c.who.Script}
 	return append(attrs, more...)
 }

@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -30,7 +30,7 @@ type conn struct {
 	s       *Server
 	client  *locks.Client
 	peer    peer
-	who     *store.Who // its locks point to it too: replaced, never changed
+	who     *command.ClientInfo // its locks point to it too: replaced, never changed
 	opened  time.Time
 	greeted bool
 	waits   waits
@@ -44,11 +44,19 @@ type conn struct {
 	req    wire.Request
 	w      *wire.Writer // writes to Out
 	later  bool         // the current request is answered when its wait ends
-	cmd    store.Command
+	reused reusedCommands
 	bucket string          // the last bucket's name, cached to save allocations
 	memory reserver        // for the answers in Out
 	ctx    context.Context // for commands; they reserve memory in memory
 	yield  func() bool     // c.proceed, stored to save allocations
+}
+
+// reusedCommands holds the most frequent commands, so that executing them does not allocate.
+type reusedCommands struct {
+	get    command.Get
+	set    command.Set
+	open   command.SessionOpen
+	commit command.SessionCommit
 }
 
 // peer is the client's process and user, as the kernel reports them.
@@ -94,7 +102,7 @@ func (c *conn) serve() {
 // begin prepares an admitted connection for its first request.
 func (c *conn) begin() {
 	c.client = c.s.locker.NewClient()
-	c.who = &store.Who{PID: c.peer.pid}
+	c.who = &command.ClientInfo{PID: c.peer.pid}
 	c.waits = waits{c: c}
 	c.w = wire.NewWriter(&c.Out)
 	c.yield = c.proceed
@@ -163,7 +171,7 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 // connection has given back.
 func (c *conn) forget() {
 	c.req.Reset()
-	c.cmd = store.Command{}
+	c.reused = reusedCommands{}
 	if len(c.bucket) > keptName {
 		c.bucket = ""
 	}
@@ -249,15 +257,12 @@ func (r *reserver) check(n int64, err error) error {
 	return err
 }
 
-func (c *conn) command(op store.Op, bucket, key []byte) *store.Command {
+func (c *conn) header(bucket, key []byte) command.Header {
 	if string(bucket) != c.bucket {
 		c.bucket = string(bucket)
 	}
-	c.cmd = store.Command{
-		Op: op, Space: store.Space{Tenant: c.s.cfg.Tenant.Name, Bucket: c.bucket}, Key: key,
-		MaxResult: tenant.Free, SessionUser: c.sessions.listedUser,
-	}
-	return &c.cmd
+	keyspace := command.Keyspace{Tenant: c.s.cfg.Tenant.Name, Bucket: c.bucket}
+	return command.Header{Keyspace: keyspace, Key: key, MaxResponseBytes: tenant.Free}
 }
 
 // proceed is called from time to time by long requests. It lets other connections run. It returns
@@ -268,22 +273,22 @@ func (c *conn) proceed() bool {
 	return c.s.net.Context.Err() == nil && (c.Ending() || !c.Gone())
 }
 
-func (c *conn) do(cmd *store.Command) (store.Result, error) {
-	cmd.Yield = c.yield
+func (c *conn) do(cmd command.Command) (command.Result, error) {
+	cmd.Head().Yield = c.yield
 	return c.client.Do(c.ctx, cmd)
 }
 
 // ask is like do, and returns an error if the store refuses the command.
-func (c *conn) ask(cmd *store.Command) (store.Result, error) {
+func (c *conn) ask(cmd command.Command) (command.Result, error) {
 	r, err := c.do(cmd)
-	if err == nil && r.Status == store.Refused {
+	if err == nil && r.Status == command.Refused {
 		err = refusal(&r)
 	}
 	return r, err
 }
 
 // requester returns the client's identity, with the script that runs now.
-func (c *conn) requester(script []byte) *store.Who {
+func (c *conn) requester(script []byte) *command.ClientInfo {
 	const shown = 1 << 10
 	if script = script[:min(len(script), shown)]; string(script) != c.who.Script {
 		who := *c.who
@@ -295,9 +300,15 @@ func (c *conn) requester(script []byte) *store.Who {
 
 // own copies a command, so that it stays valid after its frame is gone and the connection's turn
 // has ended.
-func own(cmd *store.Command) *store.Command {
-	o := *cmd
-	o.Yield = nil
-	o.Key, o.Token = slices.Clone(cmd.Key), slices.Clone(cmd.Token)
-	return &o
+func own[C command.Command](cmd C) C {
+	clone := command.Clone(cmd)
+	command.ResetResponse(clone)
+	h := clone.Head()
+	h.Yield = nil
+	h.Key = slices.Clone(h.Key)
+	if acquirer, ok := any(clone).(command.Acquirer); ok {
+		claim := acquirer.LockClaim()
+		claim.Token = slices.Clone(claim.Token)
+	}
+	return clone
 }

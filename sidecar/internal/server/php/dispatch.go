@@ -3,7 +3,7 @@ package php
 import (
 	"reflect"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -41,11 +41,11 @@ var handlers = []handler{
 	wire.LockList:         newHandler(lockList, admitRateLimited),
 	wire.LockForceRelease: newHandler(lockForceRelease, admitRateExempt),
 
-	wire.KVGet:        newHandler(get(store.OpGet), admitRateLimited),
+	wire.KVGet:        newHandler(kvGet, admitRateLimited),
 	wire.KVMGet:       newHandler(kvMGet, admitRateLimited),
 	wire.KVSet:        newHandler(kvSet, admitRateLimited),
 	wire.KVSetNX:      newHandler(kvSetNX, admitRateLimited),
-	wire.KVDel:        newHandler(count(store.OpDel), admitRateLimited),
+	wire.KVDel:        newHandler(count(command.OpDelete), admitRateLimited),
 	wire.KVDelIfEq:    newHandler(kvDelIfEq, admitRateExempt), // releases a lock stored as a value
 	wire.KVExpire:     newHandler(kvExpire, admitRateLimited),
 	wire.KVExpireIfEq: newHandler(kvExpireIfEq, admitRateExempt), // renews a lock stored as a value
@@ -53,8 +53,8 @@ var handlers = []handler{
 	wire.KVTTL:        newHandler(kvTTL, admitRateLimited),
 	wire.KVIncrBy:     newHandler(kvIncrBy, admitRateLimited),
 	wire.KVAppend:     newHandler(kvAppend, admitRateLimited),
-	wire.KVGetDel:     newHandler(get(store.OpGetDel), admitRateLimited),
-	wire.KVExists:     newHandler(count(store.OpTTL), admitRateLimited),
+	wire.KVGetDel:     newHandler(kvGetDel, admitRateLimited),
+	wire.KVExists:     newHandler(count(command.OpTTL), admitRateLimited),
 	wire.KVStrlen:     newHandler(kvStrlen, admitRateLimited),
 	wire.KVScan:       newHandler(kvScan, admitRateLimited),
 	wire.KVFlush:      newHandler(kvFlush, admitRateLimited),

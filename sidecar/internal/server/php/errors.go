@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -32,11 +31,12 @@ var failures = []struct {
 	{errHeld, wire.Unavailable, "starting"},
 	{server.ErrUnfinished, wire.Unavailable, tenant.Unfinished.String()},
 	{tenant.ErrNoMemory, wire.Unavailable, tenant.Unread.String()},
-	{journal.ErrCannotKeep, wire.Unavailable, "journal_unwritable"},
-	{journal.ErrNotDecided, wire.Unavailable, ""},
-	{journal.ErrSeveralOwners, wire.Refused, "cross_group"},
-	{journal.ErrNotKept, wire.Unreachable, "not_persisted"},
-	{journal.ErrUnreachable, wire.Unreachable, ""},
+	{command.ErrReadOnly, wire.Unavailable, "journal_unwritable"},
+	{command.ErrUnavailable, wire.Unavailable, ""},
+	{command.ErrIncompatible, wire.Refused, "incompatible_version"},
+	{command.ErrCrossGroup, wire.Refused, "cross_group"},
+	{command.ErrNotDurable, wire.Unreachable, "not_persisted"},
+	{command.ErrOutcomeUnknown, wire.Unreachable, ""},
 }
 
 func asError(err error) *wire.Error {
@@ -60,32 +60,32 @@ func (c *conn) misused(format string, args ...any) *wire.Error {
 }
 
 // refusals has the message for each reason why the store refuses a command.
-var refusals = map[store.Reason]string{
-	store.Superseded: "the lock was granted to another request since",
-	store.Destroyed:  "the session was destroyed after it was read",
-	store.Forgotten:  "the lock ended so long ago that the daemon cannot know whether another request got it",
-	store.NotHolder:  "this token does not hold the lock",
-	store.Conflict:   "another request changed the session after it was read",
-	store.NotInteger: "the value is not a 64-bit integer",
-	store.Overflow:   "the result does not fit in 64 bits",
-	store.TooLong:    "the value would be too long",
-	store.WrongType:  "the key holds a hash",
-	store.NotFloat:   "the value is not a number",
-	store.NotFinite:  "the result would not be a finite number",
-	store.Full:       "memory is full and nothing more can be evicted",
+var refusals = map[command.Reason]string{
+	command.Superseded: "the lock was granted to another request since",
+	command.Destroyed:  "the session was destroyed after it was read",
+	command.Forgotten:  "the lock ended so long ago that the daemon cannot know whether another request got it",
+	command.NotHolder:  "this token does not hold the lock",
+	command.Conflict:   "another request changed the session after it was read",
+	command.NotInteger: "the value is not a 64-bit integer",
+	command.Overflow:   "the result does not fit in 64 bits",
+	command.TooLong:    "the value would be too long",
+	command.WrongType:  "the key holds a hash",
+	command.NotFloat:   "the value is not a number",
+	command.NotFinite:  "the result would not be a finite number",
+	command.Full:       "memory is full and nothing more can be evicted",
 }
 
-func refusal(r *store.Result) *wire.Error {
-	if r.Reason != store.Full {
+func refusal(r *command.Result) *wire.Error {
+	if r.Reason != command.Full {
 		return failure(wire.Refused, r.Reason.String(), refusals[r.Reason])
 	}
 	setting := "memory.limit"
-	if r.Stats.Own {
+	if r.Memory.PerTenant {
 		setting = "the tenant's memory_limit, or memory.tenant_limit"
 	}
 	return failure(wire.Refused, r.Reason.String(),
-		fmt.Sprintf("%s: %d bytes are needed, %d of %d are in use (%s)", refusals[r.Reason], r.N, r.Stats.Bytes, r.Stats.Limit, setting),
-		"needed", r.N, "used", r.Stats.Bytes, "limit", r.Stats.Limit)
+		fmt.Sprintf("%s: %d bytes are needed, %d of %d are in use (%s)", refusals[r.Reason], r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting),
+		"needed", r.RequiredBytes, "used", r.Memory.Bytes, "limit", r.Memory.Limit)
 }
 
 // overLimit returns the error for something above a limit, with the setting that has the limit.
@@ -113,8 +113,9 @@ func (c *conn) tooManyWait() *wire.Error {
 }
 
 func busy(o *outcome) *wire.Error {
+	holder := o.cmd.LockGrant().Holder
 	message := "another holds the lock"
-	if o.Holder == nil { // released, and not yet granted to the next waiter
+	if holder == nil { // released, and not yet granted to the next waiter
 		message = "the lock is about to be granted to the first waiting request"
 	}
 	if o.waited > 0 {
@@ -122,8 +123,8 @@ func busy(o *outcome) *wire.Error {
 	}
 	e := failure(wire.Busy, "wait_timeout", message,
 		"waited_ms", o.waited.Milliseconds(), "waiters", o.waiters)
-	if o.Holder != nil {
-		e.Details = append(e.Details, wire.Fields("holder", locks.Holder(o.Holder, o.Now))...)
+	if holder != nil {
+		e.Details = append(e.Details, wire.Fields("holder", locks.Holder(holder, o.Now))...)
 	}
 	return e
 }

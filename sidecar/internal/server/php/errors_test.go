@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -57,13 +58,13 @@ func TestPromise5AChangeThatIsNotKeptIsNotRefused(t *testing.T) {
 
 // hesitant is an executor that does not decide the next commands.
 type hesitant struct {
-	journal.Executor
+	command.Executor
 	undecided atomic.Int32
 }
 
-func (h *hesitant) Do(ctx context.Context, c *store.Command) (store.Result, error) {
+func (h *hesitant) Do(ctx context.Context, c command.Command) (command.Result, error) {
 	if h.undecided.Add(-1) >= 0 {
-		return store.Result{}, journal.ErrNotDecided
+		return command.Result{}, command.ErrUnavailable
 	}
 	return h.Executor.Do(ctx, c)
 }

@@ -5,9 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -18,7 +17,7 @@ func greet(c *conn, req wire.HelloRequest, w *wire.Writer) error {
 	if err := c.authorizeSessions(string(req.User)); err != nil {
 		return err
 	}
-	who := store.Who{PID: c.peer.pid, SAPI: string(req.SAPI)}
+	who := command.ClientInfo{PID: c.peer.pid, SAPI: string(req.SAPI)}
 	if who.PID == 0 { // the client is in another PID namespace
 		who.PID = int(req.PID)
 	}
@@ -30,8 +29,8 @@ func greet(c *conn, req wire.HelloRequest, w *wire.Writer) error {
 		} else { // the client is served without it
 			c.Warn("a client's locks would outlast its requests after an outage", "error", err)
 		}
-		who.Presence = number
-		answer = append(answer, wire.Pair{Key: "presence", Value: who.Presence})
+		who.LivenessID = number
+		answer = append(answer, wire.Pair{Key: "presence", Value: who.LivenessID})
 	}
 	c.who = &who
 	c.greeted = true
@@ -78,36 +77,37 @@ func status(c *conn, _ wire.EmptyRequest, w *wire.Writer) error {
 }
 
 type outcome struct {
-	store.Result
+	command.Result
+	cmd     command.Acquirer // has the response
 	waited  time.Duration
 	waiters int // number of other waiters, if the lock is Busy
 }
 
 // contended tries to take a lock. It answers at once if it gets the lock or if waitMS is 0.
 // Otherwise the answer is sent when the wait is over.
-func (c *conn) contended(cmd *store.Command, waitMS int64, w *wire.Writer, answer func(outcome, *wire.Writer) error) error {
-	var o outcome
+func (c *conn) contended(cmd command.Acquirer, waitMS int64, w *wire.Writer, answer func(outcome, *wire.Writer) error) error {
+	o := outcome{cmd: cmd}
 	var err error
 	o.Result, err = c.do(cmd)
-	if cmd.Bound {
+	if cmd.LockClaim().Bound {
 		c.watchPeerExit()
 	}
 	// The lock's owner in the cluster is changing.
-	undecided := errors.Is(err, journal.ErrNotDecided) && len(cmd.Token) > 0
-	if waitMS > 0 && (undecided || err == nil && o.Status == store.Busy) {
+	undecided := errors.Is(err, command.ErrUnavailable) && len(cmd.LockClaim().Token) > 0
+	if waitMS > 0 && (undecided || err == nil && o.Status == command.Busy) {
 		return c.answerLater(c.wait(own(cmd), locks.Milliseconds(waitMS), answer))
 	}
-	return c.conclude(cmd, &o, err, w, answer)
+	return c.conclude(&o, err, w, answer)
 }
 
-func (c *conn) conclude(cmd *store.Command, o *outcome, err error, w *wire.Writer, answer func(outcome, *wire.Writer) error) error {
+func (c *conn) conclude(o *outcome, err error, w *wire.Writer, answer func(outcome, *wire.Writer) error) error {
 	switch {
 	case err != nil:
 		return err
-	case o.Status == store.Refused:
+	case o.Status == command.Refused:
 		return refusal(&o.Result)
-	case o.Status == store.Busy:
-		o.waiters = c.s.locker.Waiters(cmd)
+	case o.Status == command.Busy:
+		o.waiters = c.s.locker.Waiters(o.cmd)
 	}
 	return answer(*o, w)
 }
@@ -115,14 +115,14 @@ func (c *conn) conclude(cmd *store.Command, o *outcome, err error, w *wire.Write
 // wait returns the wait for a busy lock. It counts against the tenant's waiters, but is never
 // refused for their number. A refused client would continue without the lock, and an update would
 // be lost.
-func (c *conn) wait(cmd *store.Command, patience time.Duration, answer func(outcome, *wire.Writer) error) *wait {
-	later := &wait{quota: &c.s.cfg.Tenant.Waiters, kept: keeps(cmd), acquiresLock: true}
+func (c *conn) wait(cmd command.Acquirer, patience time.Duration, answer func(outcome, *wire.Writer) error) *wait {
+	later := &wait{quota: &c.s.cfg.Tenant.Waiters, kept: keeps(cmd.Head().Key, cmd.LockClaim().Token), acquiresLock: true}
 	later.quota.Add(1)
 	request := c.lockRequest
 	later.run = func(ctx context.Context, w *wire.Writer) error {
 		began := time.Now()
 		r, err := c.client.Wait(locks.WithRequest(ctx, &request), cmd, patience)
-		return c.conclude(cmd, &outcome{Result: r, waited: time.Since(began)}, err, w, answer)
+		return c.conclude(&outcome{Result: r, cmd: cmd, waited: time.Since(began)}, err, w, answer)
 	}
 	return later
 }

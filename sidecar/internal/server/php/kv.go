@@ -4,53 +4,55 @@ import (
 	"context"
 	"slices"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-func (c *conn) kvCommand(op store.Op, req wire.KeyRef) *store.Command {
-	return c.command(op, req.Bucket, req.Key)
-}
-
-// onlyIf makes a command apply only if the key has this value. Nil means that it always applies.
-func onlyIf(cmd *store.Command, value []byte) *store.Command {
-	if value != nil {
-		cmd.If, cmd.Match = store.IfEqual, value
-	}
-	return cmd
-}
-
 // writeFound writes a value, or nil if the key does not exist.
-func writeFound(w *wire.Writer, r *store.Result) {
-	if !r.Found {
+func writeFound(w *wire.Writer, found bool, value *command.ValueResponse) {
+	if !found {
 		w.Nil()
 		return
 	}
-	writeValue(w, r)
+	writeValue(w, value)
 }
 
-func writeValue(w *wire.Writer, r *store.Result) {
-	*w.Out = slices.Grow(*w.Out, r.Len()+16)
-	w.Bytes(r.Len())
-	*w.Out = r.Append(*w.Out)
+func writeValue(w *wire.Writer, value *command.ValueResponse) {
+	*w.Out = slices.Grow(*w.Out, value.Len()+16)
+	w.Bytes(value.Len())
+	*w.Out = value.Append(*w.Out)
 }
 
-// get returns the handler of a method that answers with the value of a key.
-func get(op store.Op) func(*conn, wire.KeyRef, *wire.Writer) error {
-	return func(c *conn, req wire.KeyRef, w *wire.Writer) error {
-		r, err := c.ask(c.kvCommand(op, req))
-		writeFound(w, &r)
-		return err
+// ifExpected returns the condition of a request with an optional expected value.
+func ifExpected(expected []byte) command.Condition {
+	if expected == nil {
+		return command.Always
 	}
+	return command.IfEqual
+}
+
+func kvGet(c *conn, req wire.KeyRef, w *wire.Writer) error {
+	cmd := &c.reused.get
+	*cmd = command.Get{Header: c.header(req.Bucket, req.Key)}
+	r, err := c.ask(cmd)
+	writeFound(w, r.Found, &cmd.Response)
+	return err
+}
+
+func kvGetDel(c *conn, req wire.KeyRef, w *wire.Writer) error {
+	cmd := &command.GetDelete{Header: c.header(req.Bucket, req.Key)}
+	r, err := c.ask(cmd)
+	writeFound(w, r.Found, &cmd.Response)
+	return err
 }
 
 // keysAtOnce is after how many keys of one request other connections may run.
 const keysAtOnce = 32
 
-func (c *conn) oneOf(i int, cmd *store.Command) (store.Result, error) {
+func (c *conn) oneOf(i int, cmd command.Command) (command.Result, error) {
 	if i%keysAtOnce == keysAtOnce-1 && !c.proceed() {
-		return store.Result{}, locks.ErrClosed
+		return command.Result{}, locks.ErrClosed
 	}
 	return c.ask(cmd)
 }
@@ -59,41 +61,50 @@ func kvMGet(c *conn, req wire.MGetRequest, w *wire.Writer) error {
 	before := len(*w.Out)
 	w.List(len(req.Keys))
 	for i, key := range req.Keys {
-		cmd := c.command(store.OpGet, req.Bucket, key)
-		cmd.MaxResult = max(1, c.Memory.Has()-int64(len(*w.Out)-before))
+		cmd := &c.reused.get
+		*cmd = command.Get{Header: c.header(req.Bucket, key)}
+		cmd.MaxResponseBytes = max(1, c.Memory.Has()-int64(len(*w.Out)-before))
 		r, err := c.oneOf(i, cmd)
 		if err != nil {
 			return err
 		}
-		if size := len(*w.Out) - before + r.Len(); size > c.s.cfg.MaxFrame {
+		if size := len(*w.Out) - before + cmd.Response.Len(); size > c.s.cfg.MaxFrame {
 			return wire.TooLargeError("the answer", size, c.s.cfg.MaxFrame)
 		}
-		writeFound(w, &r)
+		writeFound(w, r.Found, &cmd.Response)
 	}
 	return nil
 }
 
 func kvSet(c *conn, req wire.SetRequest, w *wire.Writer) error {
-	cmd := onlyIf(c.kvCommand(store.OpSet, req.KeyRef), req.IfEq)
+	cmd := &c.reused.set
+	*cmd = command.Set{
+		Header:    c.header(req.Bucket, req.Key),
+		Expiry:    command.Expiry{TTLMillis: req.TTLMillis},
+		Value:     req.Value,
+		If:        ifExpected(req.IfEq),
+		Expected:  req.IfEq,
+		KeepTTL:   req.KeepTTL,
+		ReturnOld: req.Get,
+	}
 	switch {
 	case req.NX && req.XX, (req.NX || req.XX) && req.IfEq != nil:
 		return c.misused("give at most one of nx, xx and ifeq")
 	case req.KeepTTL && req.TTLMillis > 0:
 		return c.misused("give at most one of ttl_ms and keepttl")
 	case req.NX:
-		cmd.If = store.IfAbsent
+		cmd.If = command.IfAbsent
 	case req.XX:
-		cmd.If = store.IfPresent
+		cmd.If = command.IfPresent
 	}
-	cmd.Value, cmd.TTL, cmd.KeepTTL, cmd.WantOld = req.Value, req.TTLMillis, req.KeepTTL, req.Get
 	r, err := c.ask(cmd)
 	if !req.Get {
-		w.Bool(r.Done)
+		w.Bool(r.Applied)
 		return err
 	}
 	w.List(2)
-	w.Bool(r.Done)
-	writeFound(w, &r)
+	w.Bool(r.Applied)
+	writeFound(w, r.Found, &cmd.Response)
 	return err
 }
 
@@ -103,7 +114,7 @@ func kvSetNX(c *conn, req wire.SetNXRequest, w *wire.Writer) error {
 
 // count returns the handler of a method that runs a command for each key of the request, and
 // answers how many keys were found or changed.
-func count(op store.Op) func(*conn, wire.KeysRequest, *wire.Writer) error {
+func count(op command.Op) func(*conn, wire.KeysRequest, *wire.Writer) error {
 	return func(c *conn, req wire.KeysRequest, w *wire.Writer) error {
 		keys, n := req.Keys, 0
 		if req.Key != nil {
@@ -112,12 +123,14 @@ func count(op store.Op) func(*conn, wire.KeysRequest, *wire.Writer) error {
 		if len(keys) == 0 {
 			return c.misused("a key is needed")
 		}
+		cmd := op.New()
 		for i, key := range keys {
-			r, err := c.oneOf(i, c.command(op, req.Bucket, key))
+			*cmd.Head() = c.header(req.Bucket, key)
+			r, err := c.oneOf(i, cmd)
 			if err != nil {
 				return err
 			}
-			if r.Done || r.Found {
+			if r.Applied || r.Found {
 				n++
 			}
 		}
@@ -127,18 +140,19 @@ func count(op store.Op) func(*conn, wire.KeysRequest, *wire.Writer) error {
 }
 
 // respondChanged executes cmd and responds with whether it changed anything.
-func (c *conn) respondChanged(cmd *store.Command, w *wire.Writer) error {
+func (c *conn) respondChanged(cmd command.Command, w *wire.Writer) error {
 	r, err := c.ask(cmd)
-	w.Bool(r.Done)
+	w.Bool(r.Applied)
 	return err
 }
 
 func kvDelIfEq(c *conn, req wire.DelIfEqRequest, w *wire.Writer) error {
-	return c.respondChanged(onlyIf(c.kvCommand(store.OpDel, req.KeyRef), req.Expected), w)
+	cmd := &command.Delete{Header: c.header(req.Bucket, req.Key), If: ifExpected(req.Expected), Expected: req.Expected}
+	return c.respondChanged(cmd, w)
 }
 
 func kvFlush(c *conn, req wire.FlushRequest, w *wire.Writer) error {
-	return c.respondChanged(c.command(store.OpFlush, req.Bucket, nil), w)
+	return c.respondChanged(&command.Flush{Header: c.header(req.Bucket, nil)}, w)
 }
 
 func kvExpire(c *conn, req wire.ExpireRequest, w *wire.Writer) error {
@@ -151,34 +165,36 @@ func kvExpireIfEq(c *conn, req wire.ExpireIfEqRequest, w *wire.Writer) error {
 		w.Bool(false)
 		return nil
 	}
-	cmd := onlyIf(c.kvCommand(store.OpExpire, req.KeyRef), req.Expected)
-	cmd.TTL = req.TTLMillis
+	cmd := &command.Expire{Header: c.header(req.Bucket, req.Key), If: ifExpected(req.Expected), Expected: req.Expected}
+	cmd.TTLMillis = req.TTLMillis
 	return c.respondChanged(cmd, w)
 }
 
 func kvPersist(c *conn, req wire.KeyRef, w *wire.Writer) error {
-	return c.respondChanged(c.kvCommand(store.OpExpire, req), w)
+	return c.respondChanged(&command.Expire{Header: c.header(req.Bucket, req.Key)}, w)
 }
 
 func kvTTL(c *conn, req wire.KeyRef, w *wire.Writer) error {
-	r, err := c.ask(c.kvCommand(store.OpTTL, req))
+	cmd := &command.TTL{Header: c.header(req.Bucket, req.Key)}
+	r, err := c.ask(cmd)
 	if !r.Found {
-		r.N = -2
+		w.Int(-2)
+		return err
 	}
-	w.Int(r.N)
+	w.Int(cmd.Response.TTLMillis)
 	return err
 }
 
 func kvIncrBy(c *conn, req wire.IncrByRequest, w *wire.Writer) error {
-	cmd := c.kvCommand(store.OpIncr, req.KeyRef)
+	cmd := &command.Incr{Header: c.header(req.Bucket, req.Key)}
 	switch string(req.IfMissing) {
 	case "", "create":
 	case "fail":
-		cmd.If = store.IfPresent
+		cmd.MustExist = true
 	default:
 		return c.misused("missing is %q; it can be create or fail", req.IfMissing)
 	}
-	cmd.Delta, cmd.TTL = req.Delta.Or(1), req.TTLMillis
+	cmd.Delta, cmd.TTLMillis = req.Delta.Or(1), req.TTLMillis
 	if req.Floor.Present {
 		cmd.Floor = new(req.Floor.Value)
 	}
@@ -187,24 +203,25 @@ func kvIncrBy(c *conn, req wire.IncrByRequest, w *wire.Writer) error {
 		w.Nil()
 		return err
 	}
-	w.Int(r.N)
+	w.Int(cmd.Response.Number)
 	return err
 }
 
 func kvAppend(c *conn, req wire.AppendValueRequest, w *wire.Writer) error {
-	cmd := c.kvCommand(store.OpAppend, req.KeyRef)
-	cmd.Value, cmd.Limit = req.Value, c.s.cfg.MaxFrame
+	cmd := &command.Append{Header: c.header(req.Bucket, req.Key)}
+	cmd.Value, cmd.MaxLength = req.Value, c.s.cfg.MaxFrame
 	r, err := c.ask(cmd)
-	if r.Reason == store.TooLong {
-		err = wire.TooLargeError("the value", int(r.N), cmd.Limit)
+	if r.Reason == command.TooLong {
+		err = wire.TooLargeError("the value", int(r.RequiredBytes), cmd.MaxLength)
 	}
-	w.Int(r.N)
+	w.Int(cmd.Response.Length)
 	return err
 }
 
 func kvStrlen(c *conn, req wire.KeyRef, w *wire.Writer) error {
-	r, err := c.ask(c.kvCommand(store.OpStrlen, req))
-	w.Int(r.N)
+	cmd := &command.Strlen{Header: c.header(req.Bucket, req.Key)}
+	_, err := c.ask(cmd)
+	w.Int(cmd.Response.Length)
 	return err
 }
 
@@ -215,23 +232,27 @@ const (
 )
 
 func kvScan(c *conn, req wire.ScanRequest, w *wire.Writer) error {
-	cmd := c.command(store.OpScan, req.Bucket, nil)
-	cmd.Match, cmd.Cursor, cmd.Limit = req.StartsWith, uint64(req.Cursor), limited(req.Count, scanCount, maxScanCount)
-	r, err := c.ask(cmd)
+	cmd := &command.Scan{
+		Header:    c.header(req.Bucket, nil),
+		KeyPrefix: req.StartsWith,
+		Cursor:    uint64(req.Cursor),
+		Limit:     limited(req.Count, scanCount, maxScanCount),
+	}
+	_, err := c.ask(cmd)
 	if err != nil {
 		return err
 	}
 	size := 0
-	for _, key := range r.Keys {
+	for _, key := range cmd.Response.Keys {
 		size += len(key)
 	}
 	if err := c.memory.take(int64(size)); err != nil {
 		return err
 	}
 	w.List(2)
-	w.Uint(r.Cursor)
-	w.List(len(r.Keys))
-	for _, key := range r.Keys {
+	w.Uint(cmd.Response.Cursor)
+	w.List(len(cmd.Response.Keys))
+	for _, key := range cmd.Response.Keys {
 		w.Bytes(len(key))
 		*w.Out = append(*w.Out, key...)
 	}
@@ -239,27 +260,28 @@ func kvScan(c *conn, req wire.ScanRequest, w *wire.Writer) error {
 }
 
 func kvWait(c *conn, req wire.WaitRequest, w *wire.Writer) error {
-	cmd, known, timeout := own(c.kvCommand(store.OpVersion, req.KeyRef)), uint64(req.Version), locks.Milliseconds(req.TimeoutMillis)
-	cmd.Fence = known
-	answer := func(w *wire.Writer, r *store.Result, changed bool) {
+	known := uint64(req.Version)
+	timeout := locks.Milliseconds(req.TimeoutMillis)
+	cmd := own(&command.GetVersion{Header: c.header(req.Bucket, req.Key), KnownVersion: known})
+	answer := func(w *wire.Writer, r *command.Result, changed bool) {
 		if !changed {
 			w.Nil()
 			return
 		}
 		w.Map(2)
-		writeFound(w.Field("value"), r)
-		w.Field("version").Uint(r.Version)
+		writeFound(w.Field("value"), r.Found, &cmd.Response.ValueResponse)
+		w.Field("version").Uint(cmd.Response.Version)
 	}
 	r, err := c.do(cmd)
-	if err != nil || r.Version != known || timeout == 0 {
-		answer(w, &r, r.Version != known)
+	if err != nil || cmd.Response.Version != known || timeout == 0 {
+		answer(w, &r, cmd.Response.Version != known)
 		return err
 	}
 	waiters := &c.s.cfg.Tenant.Waiters
 	if !waiters.Take(1) {
 		return c.tooManyWait()
 	}
-	later := &wait{quota: waiters, kept: keeps(cmd)}
+	later := &wait{quota: waiters, kept: keeps(cmd.Key, nil)}
 	later.run = func(ctx context.Context, w *wire.Writer) error {
 		r, done, err := c.client.Watch(ctx, cmd, known, timeout)
 		later.after = done

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
@@ -43,7 +44,7 @@ func open(t testing.TB, change func(*Config, *locks.Config)) *testServer {
 func now() int64 { return time.Now().UnixMilli() }
 
 // openOver is like open, with another executor.
-func openOver(t testing.TB, executor journal.Executor, change func(*Config, *locks.Config)) *testServer {
+func openOver(t testing.TB, executor command.Executor, change func(*Config, *locks.Config)) *testServer {
 	t.Helper()
 	log, lines := check.NewLog()
 	h := &testServer{t: t, path: filepath.Join(t.TempDir(), "s"), log: lines}

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -78,5 +78,5 @@ func isUnknownUser(err error) bool {
 
 // sessionBucket returns the bucket of the client's sessions with this prefix.
 func (c *conn) sessionBucket(prefix []byte) string {
-	return store.Namespace{User: c.sessions.user, Prefix: string(prefix)}.Bucket()
+	return command.Namespace{User: c.sessions.user, Prefix: string(prefix)}.Bucket()
 }

@@ -3,8 +3,8 @@ package php
 import (
 	"context"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -25,31 +25,44 @@ func limited(wanted int64, normal, most int) int {
 	return int(min(wanted, int64(most)))
 }
 
-// list runs a command that lists locks or sessions. If wanted is 0, the default limit applies.
-func (c *conn) list(cmd *store.Command, wanted int64) (store.Result, error) {
-	cmd.Limit = limited(wanted, listed, maxListed)
-	if err := c.memory.take(int64(cmd.Limit) * rowCost); err != nil {
-		return store.Result{}, err
+// list reserves memory for limit rows and executes a listing.
+func (c *conn) list(cmd command.Command, limit int) (command.Result, error) {
+	if err := c.memory.take(int64(limit) * rowCost); err != nil {
+		return command.Result{}, err
 	}
-	r, err := c.do(cmd)
-	if err == nil {
-		err = c.memory.take(r.N * rowCost) // the last lock may have many holders
-	}
+	return c.do(cmd)
+}
+
+// listLocks is like list, and also accounts for the holders of the last lock beyond the limit.
+func (c *conn) listLocks(cmd command.Returning[command.LocksResponse], limit int) (command.Result, error) {
+	r, err := c.list(cmd, limit)
 	if err != nil {
-		return store.Result{}, err
+		return r, err
 	}
-	return r, nil
+	rows := 0
+	for _, lock := range cmd.TypedResponse().Locks {
+		rows += len(lock.Holds)
+	}
+	return r, c.memory.take(int64(rows) * rowCost)
 }
 
 func serverLocks(c *conn, req wire.ServerLocksRequest, w *wire.Writer) error {
-	r, err := c.list(c.command(store.OpListHeld, nil, nil), req.Limit)
-	w.List(len(r.Locks))
-	for _, l := range r.Locks {
+	cmd := &command.ListHeldLocks{
+		Header:        c.header(nil, nil),
+		SessionFilter: command.SessionFilter{User: c.sessions.listedUser},
+		Limit:         limited(req.Limit, listed, maxListed),
+	}
+	r, err := c.listLocks(cmd, cmd.Limit)
+	if err != nil {
+		return err
+	}
+	w.List(len(cmd.Response.Locks))
+	for _, l := range cmd.Response.Locks {
 		_, waiters := c.s.locker.Queue(&l, 0)
 		row := append(locks.Lock(l, r.Now), wire.Pair{Key: "waiters", Value: waiters})
 		w.Pairs(row)
 	}
-	return err
+	return nil
 }
 
 // overview answers with the data of the status page. It shows all tenants, so only operators get

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -31,17 +31,17 @@ const (
 // atomic for applications. Every step is idempotent. See docs/decisions/session-regeneration.md.
 type regeneration struct {
 	conn    *conn
-	read    *store.Command // reads the old ID
-	open    *store.Command // locks the new ID
-	write   *store.Command // writes the copy
-	replace *store.Command // replaces the old ID
+	read    *command.SessionOpen    // reads the old ID
+	open    *command.SessionOpen    // locks the new ID
+	write   *command.SessionCommit  // writes the copy
+	replace *command.SessionReplace // replaces the old ID
 
 	clientRevision uint64
 	startsEmpty    bool // the client has cleared its session, so only the label is copied
 }
 
 func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest, _ *wire.Writer) error {
-	cmd, err := c.sessionCommand(store.OpSessionOpen, req.SessionRef, req.Token)
+	source, err := c.sessionHeader(req.SessionRef)
 	switch {
 	case err != nil:
 		return err
@@ -50,24 +50,28 @@ func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest, _ *wire.Write
 	case req.TTLMillis < 1:
 		return c.misused("ttl_ms is %d; it must be at least 1", req.TTLMillis)
 	}
-	old := own(cmd)
-	newID := slices.Clone(req.NewID)
+	source.Key = slices.Clone(req.ID)
+	target := source
+	target.Key = slices.Clone(req.NewID)
+	token := slices.Clone(req.Token)
 	g := regeneration{
 		conn: c,
-		read: &store.Command{Op: store.OpSessionOpen, Space: old.Space, Key: old.Key, MaxResult: old.MaxResult},
-		open: &store.Command{
-			Op: store.OpSessionOpen, Space: old.Space, Key: newID, Token: old.Token,
-			Lease: req.LeaseMillis, Who: c.who, MaxResult: old.MaxResult,
+		read: &command.SessionOpen{Header: source},
+		open: &command.SessionOpen{
+			Header: target,
+			Claim:  command.Claim{Token: token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.who},
 		},
-		write: &store.Command{Op: store.OpSessionCommit, Space: old.Space, Key: newID, Token: old.Token, TTL: req.TTLMillis},
-		replace: &store.Command{
-			Op: store.OpSessionReplace, Space: old.Space, Key: old.Key, NewKey: newID, Token: old.Token,
-			Fence: uint64(req.FencingToken), Write: store.SessionWrite{KeepData: req.KeepOld},
+		write: &command.SessionCommit{Header: target, Guard: command.Guard{Token: token}, TTLMillis: req.TTLMillis},
+		replace: &command.SessionReplace{
+			Header:   source,
+			Guard:    command.Guard{Token: token, FencingToken: uint64(req.FencingToken)},
+			NewKey:   target.Key,
+			KeepData: req.KeepOld,
 		},
 		clientRevision: uint64(req.Revision),
 		startsEmpty:    req.Empty,
 	}
-	return c.answerLater(&wait{run: g.run, kept: 2 * keeps(old)})
+	return c.answerLater(&wait{run: g.run, kept: 2 * keeps(source.Key, token)})
 }
 
 func (g *regeneration) run(ctx context.Context, w *wire.Writer) error {
@@ -75,20 +79,20 @@ func (g *regeneration) run(ctx context.Context, w *wire.Writer) error {
 	if err != nil {
 		return err
 	}
-	if opened.Session.Ended {
-		return refusal(&store.Result{Reason: store.Destroyed})
+	if g.open.Response.Ended {
+		return refusal(&command.Result{Reason: command.Destroyed})
 	}
-	g.write.Fence = opened.Fence
-	revision, err := g.copyAndReplace(ctx, opened.Session.Revision)
+	g.write.FencingToken = g.open.Response.FencingToken
+	revision, err := g.copyAndReplace(ctx, g.open.Response.Revision)
 	if err != nil {
 		// If the new ID already had data, this is a retry and the copy may be the live session.
-		if !opened.Found && !errors.Is(err, journal.ErrUnreachable) {
+		if !opened.Found && !errors.Is(err, command.ErrOutcomeUnknown) {
 			g.discardCopy(context.WithoutCancel(ctx))
 		}
 		return err
 	}
 	w.Map(2)
-	w.Field("fence").Uint(opened.Fence)
+	w.Field("fence").Uint(g.open.Response.FencingToken)
 	w.Field("revision").Uint(revision)
 	return nil
 }
@@ -97,7 +101,7 @@ func (g *regeneration) run(ctx context.Context, w *wire.Writer) error {
 // the new ID.
 func (g *regeneration) copyAndReplace(ctx context.Context, revision uint64) (uint64, error) {
 	if revision != 0 && len(g.open.Token) == 0 {
-		revision = store.StaleRevision // an earlier attempt may have copied a concurrent write
+		revision = command.StaleRevision // an earlier attempt may have copied a concurrent write
 	}
 	for attempt := 1; ; attempt++ {
 		source, err := g.execute(ctx, g.read)
@@ -105,12 +109,12 @@ func (g *regeneration) copyAndReplace(ctx context.Context, revision uint64) (uin
 			return 0, err
 		}
 		if !source.Found && revision == 0 && g.clientRevision != 0 {
-			return 0, refusal(&store.Result{Reason: store.Destroyed})
+			return 0, refusal(&command.Result{Reason: command.Destroyed})
 		}
-		g.replace.Write.Revision = g.clientRevision
+		g.replace.Revision = g.clientRevision
 		if source.Found {
-			g.replace.Write.Revision = source.Session.Revision
-			if revision, err = g.writeCopy(ctx, &source); err != nil {
+			g.replace.Revision = g.read.Response.Revision
+			if revision, err = g.writeCopy(ctx, &g.read.Response); err != nil {
 				return 0, err
 			}
 			if err := g.conn.awaitEndBarrier(ctx); err != nil {
@@ -118,79 +122,83 @@ func (g *regeneration) copyAndReplace(ctx context.Context, revision uint64) (uin
 			}
 		}
 		replaced, err := g.execute(ctx, g.replace)
-		if replaced.Reason != store.Conflict || attempt == maxCopyAttempts {
+		if replaced.Reason != command.Conflict || attempt == maxCopyAttempts {
 			return revision, err
 		}
 	}
 }
 
-func (g *regeneration) writeCopy(ctx context.Context, source *store.Result) (revision uint64, err error) {
+func (g *regeneration) writeCopy(ctx context.Context, source *command.SessionOpenResponse) (revision uint64, err error) {
 	g.write.Label = []byte(source.Label)
-	g.write.Write.Mergeable = source.Session.Mergeable
+	g.write.Mergeable = source.Mergeable
 	if !g.startsEmpty {
 		g.write.Value = source.Value
 	}
-	written, err := g.execute(ctx, g.write)
-	if !g.startsEmpty && source.Session.Revision != g.clientRevision {
-		return store.StaleRevision, err // the client's commit must still see the concurrent write
+	_, err = g.execute(ctx, g.write)
+	if !g.startsEmpty && source.Revision != g.clientRevision {
+		return command.StaleRevision, err // the client's commit must still see the concurrent write
 	}
-	return written.Session.Revision, err
+	return g.write.Response.Revision, err
 }
 
 func (g *regeneration) discardCopy(ctx context.Context) {
-	destroy := &store.Command{Op: store.OpSessionDestroy, Space: g.open.Space, Key: g.open.Key, Token: g.open.Token}
+	destroy := &command.SessionDestroy{Header: command.ForKey(g.open.Keyspace, g.open.Key), Token: g.open.Token}
 	if _, err := g.conn.client.Do(ctx, destroy); err != nil {
 		g.conn.s.net.Log.Warn("failed to remove the unused copy of a session; it will expire",
-			"session", store.HandleOf(destroy.Key), "error", err)
+			"session", command.HandleOf(destroy.Key), "error", err)
 	}
 }
 
 // execute runs one step, using the memory reserve if necessary. A refusal is returned as an error.
-func (g *regeneration) execute(ctx context.Context, cmd *store.Command) (store.Result, error) {
+func (g *regeneration) execute(ctx context.Context, cmd command.Command) (command.Result, error) {
 	r, err := g.conn.client.Do(ctx, cmd)
-	if err == nil && r.Reason == store.Full && r.Stats.Bytes <= r.Stats.Limit+r.Stats.Limit/memoryReserveDivisor {
-		cmd.IgnoreLimits = true
+	if err == nil && r.Reason == command.Full && r.Memory.Bytes <= r.Memory.Limit+r.Memory.Limit/memoryReserveDivisor {
+		switch cmd := cmd.(type) {
+		case *command.SessionOpen:
+			cmd.IgnoreLimits = true
+		case *command.SessionCommit:
+			cmd.IgnoreLimits = true
+		}
 		r, err = g.conn.client.Do(ctx, cmd)
 	}
 	switch {
 	case err != nil:
 		return r, err
-	case r.Status == store.Busy:
-		return r, busy(&outcome{Result: r})
-	case r.Status == store.Refused:
+	case r.Status == command.Busy:
+		return r, busy(&outcome{Result: r, cmd: g.open}) // no other step acquires a lock
+	case r.Status == command.Refused:
 		return r, refusal(&r)
 	}
 	return r, nil
 }
 
-// endBarrier returns a command on the shared lock that session.end holds while it runs.
+// endBarrier addresses the shared lock that session.end holds while it runs.
 //
 // session.end visits one shard after another, so on its own it would miss a session that moves
 // to a visited shard. A regeneration therefore waits for the current holders after it has
 // written the copy. Each session.end then either starts later and finds the copy, or has already
 // destroyed the original, which fails the replacement.
-func (c *conn) endBarrier(op store.Op) *store.Command {
-	space := store.Space{Tenant: c.s.cfg.Tenant.Name, Bucket: "coatcheck:internal"}
-	return &store.Command{Op: op, Space: space, Key: []byte("session.end")}
+func (c *conn) endBarrier() command.Header {
+	space := command.Keyspace{Tenant: c.s.cfg.Tenant.Name, Bucket: "coatcheck:internal"}
+	return command.ForKey(space, []byte("session.end"))
 }
 
 // withEndBarrier calls endSessions while holding the barrier.
 func (c *conn) withEndBarrier(endSessions func() error) error {
-	cmd := c.endBarrier(store.OpLockAcquire)
-	cmd.Token = []byte(rand.Text())
-	cmd.Lease = barrierLease.Milliseconds()
-	cmd.Who = c.who
-	cmd.Shared, cmd.Bound, cmd.IgnoreLimits = true, true, true
+	cmd := &command.LockAcquire{
+		Header: c.endBarrier(),
+		Claim:  command.Claim{Token: []byte(rand.Text()), Lease: barrierLease, Client: c.who, Bound: true, IgnoreLimits: true},
+		Shared: true,
+	}
 	if _, err := c.ask(cmd); err != nil {
 		return err
 	}
 	endErr := endSessions()
-	cmd.Op = store.OpLockRelease
-	released, err := c.ask(cmd)
+	released, err := c.ask(&command.LockRelease{Header: c.endBarrier(), Token: cmd.Token})
 	switch {
 	case endErr != nil:
 		return endErr
-	case err == nil && !released.Done:
+	case err == nil && !released.Applied:
 		return failure(wire.Unreachable, "interrupted", "a session that changed its ID may have been missed; retry")
 	}
 	return err
@@ -201,13 +209,14 @@ func (c *conn) awaitEndBarrier(ctx context.Context) error {
 	deadline := time.Now().Add(barrierTimeout)
 	var newest uint64
 	for {
-		r, err := c.client.Do(ctx, c.endBarrier(store.OpLockInfo))
+		inspect := &command.LockInspect{Header: c.endBarrier()}
+		r, err := c.client.Do(ctx, inspect)
 		if err != nil || !r.Found {
 			return err
 		}
 		var fences []uint64
-		for _, hold := range r.Locks[0].Holds {
-			fences = append(fences, hold.Fence)
+		for _, hold := range inspect.Response.Lock.Holds {
+			fences = append(fences, hold.FencingToken)
 		}
 		if newest == 0 {
 			newest = slices.Max(fences)

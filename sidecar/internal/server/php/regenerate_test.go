@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -13,11 +14,11 @@ import (
 
 // interceptedExecutor calls before ahead of each command.
 type interceptedExecutor struct {
-	journal.Executor
-	before func(*store.Command)
+	command.Executor
+	before func(command.Command)
 }
 
-func (e interceptedExecutor) Do(ctx context.Context, c *store.Command) (store.Result, error) {
+func (e interceptedExecutor) Do(ctx context.Context, c command.Command) (command.Result, error) {
 	e.before(c)
 	return e.Executor.Do(ctx, c)
 }
@@ -30,7 +31,7 @@ func (v *visitor) regenerateParams(id, newID string) []any {
 
 func idInShard(shard int) string {
 	for i := 0; ; i++ {
-		if id := fmt.Sprint(i); store.ShardOfKey([]byte(id)) == shard {
+		if id := fmt.Sprint(i); command.ShardOfKey([]byte(id)) == shard {
 			return id
 		}
 	}
@@ -53,12 +54,12 @@ func TestRegenerate_CannotOutrunSessionEnd(t *testing.T) {
 	halfway, resume := make(chan struct{}), make(chan struct{})
 	resumeEnd := sync.OnceFunc(func() { close(resume) })
 	polls := 0
-	h := openOver(t, interceptedExecutor{journal.NewLocal(store.New(store.Limits{}), now, nil), func(c *store.Command) {
+	h := openOver(t, interceptedExecutor{journal.NewLocal(store.New(store.Limits{}), now, nil), func(c command.Command) {
 		switch {
-		case c.Op == store.OpEndSessions && c.Only.Has(1):
+		case c.Op() == command.OpEndSessions && c.Head().Only.Has(1):
 			close(halfway)
 			<-resume
-		case c.Op == store.OpLockInfo:
+		case c.Op() == command.OpLockInspect:
 			if polls++; polls == 2 {
 				resumeEnd()
 			}

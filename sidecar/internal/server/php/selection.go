@@ -3,38 +3,36 @@ package php
 import (
 	"cmp"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// selectSessions returns a command for the sessions that pass every filter in req. An empty filter is
-// an error, because ignoring it would select the sessions of other users.
-func (c *conn) selectSessions(op store.Op, req wire.SessionFilter) (*store.Command, error) {
+// sessionFilter converts the filters of a request, except for the ID. An empty filter is an error,
+// because ignoring it would select the sessions of other users.
+func (c *conn) sessionFilter(req wire.SessionFilter) (command.SessionFilter, error) {
 	switch {
 	case req.ID != nil && len(req.ID) == 0:
-		return nil, c.misused("id must not be empty")
+		return command.SessionFilter{}, c.misused("id must not be empty")
 	case req.Label != nil && len(req.Label) == 0:
-		return nil, c.misused("label must not be empty")
+		return command.SessionFilter{}, c.misused("label must not be empty")
 	}
-	cmd := c.command(op, nil, req.ID)
+	filter := command.SessionFilter{User: c.sessions.listedUser, Prefix: req.Prefix, Handle: command.Handle(req.Handle), Label: req.Label}
 	if req.OwnUser {
-		cmd.SessionUser = c.sessions.user
+		filter.User = c.sessions.user
 	}
-	cmd.SessionPrefix = req.Prefix
-	cmd.Handle = store.Handle(req.Handle)
-	cmd.Label = req.Label
-	return cmd, nil
+	return filter, nil
 }
 
 func serverSessions(c *conn, req wire.ServerSessionsRequest, w *wire.Writer) error {
-	cmd, err := c.selectSessions(store.OpListSession, req.SessionFilter)
+	filter, err := c.sessionFilter(req.SessionFilter)
 	if err != nil {
 		return err
 	}
-	r, err := c.list(cmd, req.Limit)
-	w.List(len(r.Sessions))
-	for _, s := range r.Sessions {
+	cmd := &command.ListSessions{Header: c.header(nil, req.ID), SessionFilter: filter, Limit: limited(req.Limit, listed, maxListed)}
+	r, err := c.list(cmd, cmd.Limit)
+	w.List(len(cmd.Response.Sessions))
+	for _, s := range cmd.Response.Sessions {
 		w.Pairs(locks.Session(s, r.Now))
 	}
 	return err
@@ -45,34 +43,36 @@ func sessionEnd(c *conn, req wire.SessionEndRequest, w *wire.Writer) error {
 	if filtered := req.ID != nil || req.Handle != nil || req.Label != nil; filtered == req.All {
 		return c.misused("pass either all, or at least one of id, handle and label")
 	}
-	cmd, err := c.selectSessions(store.OpEndSessions, req.SessionFilter)
+	filter, err := c.sessionFilter(req.SessionFilter)
 	if err != nil {
 		return err
 	}
-	cmd.ExceptID = req.ExceptID
-	var r store.Result
+	filter.ExceptID = req.ExceptID
+	cmd := &command.EndSessions{Header: c.header(nil, req.ID), SessionFilter: filter}
+	var ended int64
 	err = c.withEndBarrier(func() (err error) {
 		if req.All {
-			r.N, err = c.endShardByShard(*cmd)
+			ended, err = c.endShardByShard(cmd)
 		} else {
-			r, err = c.do(cmd)
+			_, err = c.do(cmd)
+			ended = cmd.Response.Count
 		}
 		return err
 	})
-	if r.N > 0 {
-		c.s.net.Log.Info("sessions ended", "number", r.N, "tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
+	if ended > 0 {
+		c.s.net.Log.Info("sessions ended", "number", ended, "tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
 	}
-	w.Int(r.N)
+	w.Int(ended)
 	return err
 }
 
 // endShardByShard bounds the number of records that wait for the disk or a quorum at a time.
-func (c *conn) endShardByShard(cmd store.Command) (ended int64, err error) {
-	for shard := range store.Shards {
-		cmd.Only = new(store.ShardSet)
-		cmd.Only.Add(shard)
-		r, err := c.do(&cmd)
-		ended += r.N
+func (c *conn) endShardByShard(cmd *command.EndSessions) (ended int64, err error) {
+	for shard := range command.Shards {
+		cmd.Only = new(command.OneShard(shard))
+		command.ResetResponse(cmd) // a failed command may not overwrite the previous count
+		_, err := c.do(cmd)
+		ended += cmd.Response.Count
 		if err != nil {
 			return ended, err
 		}
@@ -81,25 +81,32 @@ func (c *conn) endShardByShard(cmd store.Command) (ended int64, err error) {
 }
 
 func sessionForceRelease(c *conn, req wire.SessionForceReleaseRequest, w *wire.Writer) error {
-	var cmd *store.Command
-	var err error
-	switch {
-	case (req.ID == nil) == (req.Handle == nil):
+	if (req.ID == nil) == (req.Handle == nil) {
 		return c.misused("pass either id or handle")
-	case req.ID != nil:
-		cmd, err = c.sessionCommand(store.OpSessionForce, req.SessionRef, nil)
-	default:
-		cmd, err = c.selectSessions(store.OpUnlockSession, wire.SessionFilter{SessionRef: req.SessionRef, Handle: req.Handle})
 	}
-	if err != nil {
-		return err
-	}
-	r, err := c.do(cmd)
-	released := r.Done || r.N > 0
+	released, err := c.forceReleaseSession(req)
 	if released {
-		c.s.net.Log.Warn("lock released by force", "lock", cmp.Or(cmd.Handle, store.HandleOf(req.ID)),
+		c.s.net.Log.Warn("lock released by force", "lock", cmp.Or(command.Handle(req.Handle), command.HandleOf(req.ID)),
 			"tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
 	}
 	w.Bool(released)
 	return err
+}
+
+func (c *conn) forceReleaseSession(req wire.SessionForceReleaseRequest) (released bool, err error) {
+	if req.ID != nil {
+		header, err := c.sessionHeader(req.SessionRef)
+		if err != nil {
+			return false, err
+		}
+		r, err := c.do(&command.SessionForceRelease{Header: header})
+		return r.Applied, err
+	}
+	filter, err := c.sessionFilter(wire.SessionFilter{SessionRef: req.SessionRef, Handle: req.Handle})
+	if err != nil {
+		return false, err
+	}
+	cmd := &command.UnlockSession{Header: c.header(nil, nil), SessionFilter: filter}
+	_, err = c.do(cmd)
+	return cmd.Response.Count > 0, err
 }

@@ -3,23 +3,22 @@ package php
 import (
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-func (c *conn) sessionCommand(op store.Op, session wire.SessionRef, token []byte) (*store.Command, error) {
+func (c *conn) sessionHeader(session wire.SessionRef) (command.Header, error) {
 	if !wire.IsSessionID(session.ID) {
-		return nil, failure(wire.Refused, "invalid_id", "the session id must be 1 to 256 of the characters A-Z a-z 0-9 , -")
+		return command.Header{}, failure(wire.Refused, "invalid_id", "the session id must be 1 to 256 of the characters A-Z a-z 0-9 , -")
 	}
-	cmd := c.command(op, nil, session.ID)
-	cmd.Space.Bucket = c.sessionBucket(session.Prefix)
-	cmd.Token = token
-	return cmd, nil
+	header := c.header(nil, session.ID)
+	header.Keyspace.Bucket = c.sessionBucket(session.Prefix)
+	return header, nil
 }
 
 func sessionOpen(c *conn, req wire.SessionOpenRequest, w *wire.Writer) error {
-	cmd, err := c.sessionCommand(store.OpSessionOpen, req.SessionRef, req.Token)
+	header, err := c.sessionHeader(req.SessionRef)
 	if err != nil {
 		return err
 	}
@@ -27,10 +26,15 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest, w *wire.Writer) error {
 	if !goOn && len(req.Policy) > 0 && string(req.Policy) != "fail" {
 		return c.misused("policy is %q; it can be fail, unlocked or readonly", req.Policy)
 	}
-	cmd.Lease, cmd.Who, cmd.WantOld = req.LeaseMillis, c.requester(req.Script), goOn
-	who, id := cmd.Who, string(req.ID)
+	cmd := &c.reused.open
+	*cmd = command.SessionOpen{
+		Header:     header,
+		Claim:      command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.requester(req.Script)},
+		ReadIfBusy: goOn,
+	}
+	who, id := cmd.Client, string(req.ID)
 	return c.contended(cmd, req.WaitMillis, w, func(o outcome, w *wire.Writer) error {
-		if o.Status == store.Busy {
+		if o.Status == command.Busy {
 			c.logBusy(id, who, o)
 			if !goOn {
 				return busy(&o)
@@ -42,65 +46,67 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest, w *wire.Writer) error {
 }
 
 func writeOpened(w *wire.Writer, o *outcome) {
+	opened := command.ResponseOf[command.SessionOpenResponse](o.cmd)
 	fields := 6
-	for _, present := range [...]bool{o.Holder != nil, o.Label != "", o.Session.Ended, o.Session.Replaced} {
+	for _, present := range [...]bool{opened.Holder != nil, opened.Label != "", opened.Ended, opened.Replaced} {
 		if present {
 			fields++
 		}
 	}
 	w.Map(fields)
-	writeValue(w.Field("data"), &o.Result)
+	writeValue(w.Field("data"), &command.ValueResponse{Value: opened.Value})
 	w.Field("found").Bool(o.Found)
-	w.Field("fence").Uint(o.Fence)
-	w.Field("locked").Bool(o.Locked)
+	w.Field("fence").Uint(opened.FencingToken)
+	w.Field("locked").Bool(opened.Locked)
 	w.Field("waited_ms").Int(o.waited.Milliseconds())
-	w.Field("revision").Uint(o.Session.Revision)
-	if o.Session.Ended {
+	w.Field("revision").Uint(opened.Revision)
+	if opened.Ended {
 		w.Field("ended").Bool(true)
 	}
-	if o.Session.Replaced {
+	if opened.Replaced {
 		w.Field("replaced").Bool(true)
 	}
-	if o.Label != "" {
-		w.Field("label").Text(o.Label)
+	if opened.Label != "" {
+		w.Field("label").Text(opened.Label)
 	}
-	if o.Holder != nil {
-		w.Field("holder").Pairs(locks.Holder(o.Holder, o.Now))
+	if opened.Holder != nil {
+		w.Field("holder").Pairs(locks.Holder(opened.Holder, o.Now))
 	}
 }
 
 // logBusy logs which client did not get a session's lock, which client holds it, and how long the
 // first one waited.
-func (c *conn) logBusy(id string, who *store.Who, o outcome) {
+func (c *conn) logBusy(id string, who *command.ClientInfo, o outcome) {
 	attrs := []any{
-		"session", store.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", who.PID, "script", who.Script,
+		"session", command.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", who.PID, "script", who.Script,
 		"waited", o.waited.Round(time.Millisecond).String(), "waiters", o.waiters,
 	}
-	if o.Holder != nil {
-		attrs = append(attrs, "holder_pid", o.Holder.Who.PID, "holder_script", o.Holder.Who.Script)
+	if holder := o.cmd.LockGrant().Holder; holder != nil {
+		attrs = append(attrs, "holder_pid", holder.Client.PID, "holder_script", holder.Client.Script)
 	}
 	c.s.net.Log.Warn("session lock not granted", attrs...)
 }
 
 func sessionRelease(c *conn, req wire.SessionLockRequest, w *wire.Writer) error {
-	return c.runSessionOp(store.OpSessionRelease, req.SessionRef, req.Token, w)
+	return c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.SessionRef, w)
 }
 
 func sessionDestroy(c *conn, req wire.SessionDestroyRequest, w *wire.Writer) error {
-	return c.runSessionOp(store.OpSessionDestroy, req.SessionRef, req.Token, w)
+	return c.runSessionOp(&command.SessionDestroy{Token: req.Token}, req.SessionRef, w)
 }
 
 func sessionExists(c *conn, req wire.SessionRef, w *wire.Writer) error {
-	return c.runSessionOp(store.OpSessionExists, req, nil, w)
+	return c.runSessionOp(&command.SessionExists{}, req, w)
 }
 
-// runSessionOp executes op and responds with whether it found or changed the session.
-func (c *conn) runSessionOp(op store.Op, session wire.SessionRef, token []byte, w *wire.Writer) error {
-	cmd, err := c.sessionCommand(op, session, token)
+// runSessionOp executes cmd and responds with whether it found or changed the session.
+func (c *conn) runSessionOp(cmd command.Command, session wire.SessionRef, w *wire.Writer) error {
+	header, err := c.sessionHeader(session)
 	if err != nil {
 		return err
 	}
+	*cmd.Head() = header
 	r, err := c.ask(cmd)
-	w.Bool(r.Done || r.Found)
+	w.Bool(r.Applied || r.Found)
 	return err
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
@@ -16,7 +16,7 @@ func (v *visitor) login(prefix, id, label string) {
 	v.ask("session.commit", "id", id, "prefix", prefix, "data", "x", "ttl_ms", 60_000, "label", label)
 }
 
-func handleOf(id string) string { return string(store.HandleOf(id)) }
+func handleOf(id string) string { return string(command.HandleOf(id)) }
 
 // handles returns the handles of a list of sessions.
 func (v *visitor) handles(params ...any) map[string]bool {

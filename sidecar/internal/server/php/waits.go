@@ -8,7 +8,6 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -50,7 +49,7 @@ type wait struct {
 
 // keeps returns how many bytes of its request a wait keeps. The key and the token are stored twice:
 // in the command, and in the name that it waits for.
-func keeps(cmd *store.Command) int64 { return 2 * int64(len(cmd.Key)+len(cmd.Token)) }
+func keeps(key, token []byte) int64 { return 2 * int64(len(key)+len(token)) }
 
 // over gives back the quotas that the wait has used.
 func (w *wait) over(t *tenant.Tenant) {

@@ -3,7 +3,7 @@ package redis
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // trait is a property of a command.
@@ -20,8 +20,8 @@ const (
 	ends
 )
 
-// command is an entry of the command table. It has either plan and reply, or run.
-type command struct {
+// commandSpec is an entry of the command table. It has either plan and reply, or run.
+type commandSpec struct {
 	name   string
 	arity  int // number of arguments with the name, as in Redis; negative: the minimum
 	traits trait
@@ -48,10 +48,10 @@ type command struct {
 // the step.
 type keyRange struct{ first, last, step int }
 
-func (cmd *command) has(t trait) bool { return cmd.traits&t != 0 }
+func (cmd *commandSpec) has(t trait) bool { return cmd.traits&t != 0 }
 
 // takes reports whether the command accepts n arguments, with its name.
-func (cmd *command) takes(n int) bool {
+func (cmd *commandSpec) takes(n int) bool {
 	if cmd.arity < 0 {
 		return n >= -cmd.arity
 	}
@@ -59,16 +59,16 @@ func (cmd *command) takes(n int) bool {
 }
 
 // endsSomething reports whether a call has the trait ends.
-func (cmd *command) endsSomething(c *conn, args [][]byte) bool {
+func (cmd *commandSpec) endsSomething(c *conn, args [][]byte) bool {
 	return cmd.has(ends) || cmd.ends != nil && cmd.ends(c, args)
 }
 
 // call is one use of a planned command.
 type call struct {
-	cmd       *command
+	cmd       *commandSpec
 	args      [][]byte
-	cmds      []store.Command
-	rs        []store.Result // results of cmds; nil if allAbsent is set and a key exists
+	cmds      []command.Command
+	rs        []command.Result // results of cmds; nil if allAbsent is set and a key exists
 	reply     func(*conn, *call)
 	failed    failure
 	allAbsent bool // run the commands only if all keys are missing
@@ -78,7 +78,7 @@ type call struct {
 const longestName = 16
 
 // find returns the command with this name, or nil. Upper and lower case are equal.
-func (s *Server) find(name []byte) *command {
+func (s *Server) find(name []byte) *commandSpec {
 	var lower [longestName]byte
 	if len(name) > longestName {
 		return nil
@@ -119,8 +119,8 @@ func (c *conn) planCall(q *call) failure {
 	if f := q.cmd.plan(c, q); f != "" {
 		return f
 	}
-	for i := range c.plan[from:] {
-		if cmd := &c.plan[from+i]; !cmd.Op.Flushes() && !isKey(cmd.Key) {
+	for _, cmd := range c.plan[from:] {
+		if !cmd.Op().Properties().Flushes && !isKey(cmd.Head().Key) {
 			return errKeyLength
 		}
 	}
@@ -129,41 +129,59 @@ func (c *conn) planCall(q *call) failure {
 
 func isKey(key []byte) bool { return len(key) > 0 && len(key) <= maxKey }
 
-// add adds a store command to the plan. The caller may change the command until the next add.
-func (c *conn) add(op store.Op, key []byte) *store.Command {
-	n := len(c.plan)
-	if n%elementsAtOnce == elementsAtOnce-1 {
+// add appends a store command on key to the plan, and returns it.
+func add[C command.Command](c *conn, cmd C, key []byte) C {
+	if len(c.plan)%elementsAtOnce == elementsAtOnce-1 {
 		c.proceed()
 	}
-	if n < cap(c.plan) {
-		c.plan = c.plan[:n+1]
-		c.plan[n] = store.Command{}
-	} else {
-		c.plan = append(c.plan, store.Command{})
-	}
-	cmd := &c.plan[n]
-	cmd.Op, cmd.Space, cmd.Key = op, c.space, key
+	*cmd.Head() = command.ForKey(c.space, key)
+	c.plan = append(c.plan, cmd)
 	return cmd
 }
 
-// plain returns a plan with one store command without options.
-func plain(op store.Op) func(*conn, *call) failure {
-	return with(op, func(*store.Command, [][]byte) {})
+// reusedCommands holds the first command of a plan if it is a Get or a Set, so that the most
+// frequent requests do not allocate.
+type reusedCommands struct {
+	get command.Get
+	set command.Set
 }
 
-// with returns a plan with one store command, to which set adds the client's arguments.
-func with(op store.Op, set func(cmd *store.Command, args [][]byte)) func(*conn, *call) failure {
+func planGet(c *conn, q *call) failure {
+	cmd := &c.reused.get
+	if len(c.plan) > 0 {
+		cmd = new(command.Get)
+	}
+	add(c, cmd, q.args[1])
+	return ""
+}
+
+func (c *conn) addSet(key, value []byte) *command.Set {
+	cmd := &c.reused.set
+	if len(c.plan) > 0 {
+		cmd = new(command.Set)
+	}
+	*cmd = command.Set{Value: value}
+	return add(c, cmd, key)
+}
+
+// plain returns a plan with one store command without options.
+func plain(op command.Op) func(*conn, *call) failure {
+	return with(func([][]byte) command.Command { return op.New() })
+}
+
+// with returns a plan with one store command, which is built from the client's arguments.
+func with(build func(args [][]byte) command.Command) func(*conn, *call) failure {
 	return func(c *conn, q *call) failure {
-		set(c.add(op, q.args[1]), q.args)
+		add(c, build(q.args), q.args[1])
 		return ""
 	}
 }
 
 // forEachKey returns a plan with the same store command for each key.
-func forEachKey(op store.Op) func(*conn, *call) failure {
+func forEachKey(op command.Op) func(*conn, *call) failure {
 	return func(c *conn, q *call) failure {
 		for _, key := range q.args[1:] {
-			c.add(op, key)
+			add(c, op.New(), key)
 		}
 		return ""
 	}
@@ -171,11 +189,15 @@ func forEachKey(op store.Op) func(*conn, *call) failure {
 
 // Replies that several commands share. They use the first result, unless stated otherwise.
 
-func replyOK(c *conn, _ *call)          { c.w.ok() }
-func replyN(c *conn, q *call)           { c.w.int(q.rs[0].N) }
-func replyDone(c *conn, q *call)        { c.w.flag(q.rs[0].Done) }
-func replyValue(c *conn, q *call)       { c.w.value(&q.rs[0]) }
-func replyStoredValue(c *conn, q *call) { c.w.bulk(q.rs[0].Value) }
+func replyOK(c *conn, _ *call)     { c.w.ok() }
+func replyDone(c *conn, q *call)   { c.w.flag(q.rs[0].Applied) }
+func replyValue(c *conn, q *call)  { c.w.value(q.cmds[0], q.rs[0]) }
+func replyCount(c *conn, q *call)  { c.w.int(response[command.CountResponse](q).Count) }
+func replyLength(c *conn, q *call) { c.w.int(response[command.LengthResponse](q).Length) }
+func replyNumber(c *conn, q *call) { c.w.int(response[command.NumberResponse](q).Number) }
+
+// response returns the response to the call's first store command.
+func response[R any](q *call) *R { return command.ResponseOf[R](q.cmds[0]) }
 
 // replyHowMany answers the number of results that found a value.
 func replyHowMany(c *conn, q *call) {

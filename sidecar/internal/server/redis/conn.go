@@ -11,9 +11,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -34,7 +34,7 @@ type conn struct {
 	name   string // set by CLIENT SETNAME or HELLO
 	user   string // the authenticated user
 	authed bool
-	space  store.Space
+	space  command.Keyspace
 	db     int
 	authBy time.Time   // deadline for authenticating; zero: not needed
 	wrong  int         // number of wrong passwords that the client has sent
@@ -48,8 +48,9 @@ type conn struct {
 	quit     bool
 
 	call   call // the current command, outside of MULTI
-	plan   []store.Command
-	single [1]store.Result
+	plan   []command.Command
+	reused reusedCommands
+	single [1]command.Result
 	multi  *transaction // nil outside of MULTI
 
 	watches watchSet
@@ -162,7 +163,8 @@ func (c *conn) unfinished() int { return c.in.extra() + c.multi.size() + c.watch
 // forget drops the references to finished commands and their results. A reference would keep a
 // buffer in memory that the connection has given back, and that no longer counts against a quota.
 func (c *conn) forget() {
-	c.call, c.single[0] = call{}, store.Result{}
+	c.call, c.single[0] = call{}, command.Result{}
+	c.reused = reusedCommands{}
 	clear(c.plan[:cap(c.plan)]) // also the plans of earlier commands in the pipeline
 	c.plan = c.plan[:0]
 	c.in.forget()
@@ -241,7 +243,7 @@ func (c *conn) overflows() bool {
 const elementsAtOnce = 256
 
 // execute finds and runs a command. It returns nil if the command does not exist.
-func (c *conn) execute(args [][]byte) *command {
+func (c *conn) execute(args [][]byte) *commandSpec {
 	cmd := c.s.find(args[0])
 	if cmd == nil && is(args[0], "post", "host:") {
 		// A web page may have made a browser send an HTTP request here. Its body could contain
@@ -285,7 +287,7 @@ func (c *conn) execute(args [][]byte) *command {
 
 // reject answers a command that can't run. Inside MULTI, the later EXEC then fails. If the command
 // is EXEC itself, the transaction ends.
-func (c *conn) reject(cmd *command, f failure) {
+func (c *conn) reject(cmd *commandSpec, f failure) {
 	c.multi.spoil()
 	if cmd != nil && cmd.name == "exec" {
 		c.endTransaction()
@@ -295,7 +297,7 @@ func (c *conn) reject(cmd *command, f failure) {
 }
 
 // admit returns a failure if the command can't run.
-func (c *conn) admit(cmd *command, args [][]byte) failure {
+func (c *conn) admit(cmd *commandSpec, args [][]byte) failure {
 	switch {
 	case cmd == nil:
 		c.reportUnsupportedCommand(printable(args[0]))
@@ -315,39 +317,37 @@ func (c *conn) admit(cmd *command, args [][]byte) failure {
 }
 
 // decide runs the store commands of one call as one atomic step.
-func (c *conn) decide(q *call) ([]store.Result, failure) {
+func (c *conn) decide(q *call) ([]command.Result, failure) {
 	switch {
 	case len(q.cmds) == 0:
 		return nil, ""
 	case len(q.cmds) > 1 || q.allAbsent:
-		batch := store.Command{Batch: q.cmds}
-		if q.allAbsent {
-			batch.If = store.IfAbsent
-		}
-		return c.decideAll(&batch)
+		return c.decideAll(&command.Batch{Commands: q.cmds, IfAllAbsent: q.allAbsent})
 	}
 	var f failure
-	c.single[0], f = c.do(&q.cmds[0])
+	c.single[0], f = c.do(q.cmds[0])
 	return c.single[:], f
 }
 
 // do runs a store command. It makes room for a large result in the answer's buffer.
-func (c *conn) do(cmd *store.Command) (store.Result, failure) {
-	cmd.MaxResult, cmd.Yield = tenant.Free, c.yield
+func (c *conn) do(cmd command.Command) (command.Result, failure) {
+	header := cmd.Head()
+	header.MaxResponseBytes = tenant.Free
+	header.Yield = c.yield
 	r, err := c.client.Do(c.ctx, cmd)
 	if err != nil {
 		return r, undecided(err)
 	}
-	if n := r.Size(); n > tenant.Free {
+	if n := command.ResponseSize(cmd, r); n > tenant.Free {
 		c.Out = slices.Grow(c.Out, int(n))
 	}
 	return r, ""
 }
 
 // one runs a store command outside of a plan. Its refusal is a failure too.
-func (c *conn) one(cmd *store.Command) (store.Result, failure) {
+func (c *conn) one(cmd command.Command) (command.Result, failure) {
 	r, f := c.do(cmd)
-	if f == "" && r.Status != store.OK {
+	if f == "" && r.Status != command.OK {
 		f = refusal(&r)
 	}
 	return r, f
@@ -355,17 +355,17 @@ func (c *conn) one(cmd *store.Command) (store.Result, failure) {
 
 // decideAll runs a batch of store commands as one atomic step. It returns no results if the batch
 // did not run because a key existed or a watched key was modified.
-func (c *conn) decideAll(batch *store.Command) ([]store.Result, failure) {
-	batch.Op, batch.Space = store.OpBatch, c.space
-	r, f := c.do(batch)
-	return r.Batch, f
+func (c *conn) decideAll(batch *command.Batch) ([]command.Result, failure) {
+	batch.Keyspace = c.space
+	_, f := c.do(batch)
+	return batch.Response.Results, f
 }
 
 // answer writes the reply of a call that has its results.
 func (c *conn) answer(q *call) {
 	if q.failed == "" && !q.cmd.has(looksAtRefusals) {
 		for i := range q.rs {
-			if q.rs[i].Status != store.OK {
+			if q.rs[i].Status != command.OK {
 				q.failed = refusal(&q.rs[i])
 				break
 			}

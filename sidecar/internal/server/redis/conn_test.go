@@ -7,9 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // standingConn is the server's end of a connection whose client sends nothing. The test serves the
@@ -22,7 +21,7 @@ type standingConn struct {
 func standing(t testing.TB) *standingConn { return standingOn(t, inMemory()) }
 
 // standingOn is like standing, with another executor.
-func standingOn(t testing.TB, a journal.Executor) *standingConn {
+func standingOn(t testing.TB, a command.Executor) *standingConn {
 	t.Helper()
 	s, listener := newServer(t, a)
 	dial(t, listener.Addr().String())
@@ -73,8 +72,8 @@ func TestReadingAllocatesNothing(t *testing.T) {
 // failing is an executor that decides nothing.
 type failing struct{ err error }
 
-func (f failing) Do(context.Context, *store.Command) (store.Result, error) {
-	return store.Result{}, f.err
+func (f failing) Do(context.Context, command.Command) (command.Result, error) {
+	return command.Result{}, f.err
 }
 
 // TestNothingIsGuessedWhenNothingIsDecided: If the owner does not answer, every command returns
@@ -82,12 +81,12 @@ func (f failing) Do(context.Context, *store.Command) (store.Result, error) {
 // missing key.
 func TestNothingIsGuessedWhenNothingIsDecided(t *testing.T) {
 	for err, class := range map[error]string{
-		fmt.Errorf("node b: %w", journal.ErrUnreachable): "-CLUSTERDOWN ",
-		fmt.Errorf("node b: %w", journal.ErrNotDecided):  "-TRYAGAIN ",
-		journal.ErrSeveralOwners:                         "-CROSSSLOT ",
-		fmt.Errorf("disk: %w", journal.ErrCannotKeep):    "-MISCONF ",
-		fmt.Errorf("disk: %w", journal.ErrNotKept):       "-CLUSTERDOWN ",
-		errors.New("something else"):                     "-ERR ",
+		fmt.Errorf("node b: %w", command.ErrOutcomeUnknown): "-CLUSTERDOWN ",
+		fmt.Errorf("node b: %w", command.ErrUnavailable):    "-TRYAGAIN ",
+		command.ErrCrossGroup:                               "-CROSSSLOT ",
+		fmt.Errorf("disk: %w", command.ErrReadOnly):         "-MISCONF ",
+		fmt.Errorf("disk: %w", command.ErrNotDurable):       "-CLUSTERDOWN ",
+		errors.New("something else"):                        "-ERR ",
 	} {
 		c := standingOn(t, failing{err})
 		for _, command := range []string{

@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // failure is an error message in the Redis format: an upper-case class, a space, and a sentence.
@@ -54,24 +53,24 @@ const (
 )
 
 // refusals has the message for each reason why the store refuses a command.
-var refusals = map[store.Reason]failure{
-	store.NotInteger: errNotInteger,
-	store.Overflow:   "ERR increment or decrement would overflow",
-	store.TooLong:    errLongString,
-	store.WrongType:  errWrongType,
-	store.NotFloat:   errNotFloat,
-	store.NotFinite:  "ERR increment would produce NaN or Infinity",
+var refusals = map[command.Reason]failure{
+	command.NotInteger: errNotInteger,
+	command.Overflow:   "ERR increment or decrement would overflow",
+	command.TooLong:    errLongString,
+	command.WrongType:  errWrongType,
+	command.NotFloat:   errNotFloat,
+	command.NotFinite:  "ERR increment would produce NaN or Infinity",
 }
 
 // refusal returns the failure for a refused result.
-func refusal(r *store.Result) failure {
-	if r.Reason == store.Full {
+func refusal(r *command.Result) failure {
+	if r.Reason == command.Full {
 		setting := "memory.limit"
-		if r.Stats.Own {
+		if r.Memory.PerTenant {
 			setting = "the tenant's memory_limit, or memory.tenant_limit"
 		}
 		return failure(fmt.Sprintf("%s %d bytes are needed, %d of %d are in use (%s)",
-			errFull, r.N, r.Stats.Bytes, r.Stats.Limit, setting))
+			errFull, r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting))
 	}
 	if f, ok := refusals[r.Reason]; ok {
 		return f
@@ -87,13 +86,13 @@ func undecided(err error) failure {
 	switch {
 	case errors.As(err, &f):
 		return f
-	case errors.Is(err, journal.ErrUnreachable):
+	case errors.Is(err, command.ErrOutcomeUnknown):
 		return failure("CLUSTERDOWN " + err.Error())
-	case errors.Is(err, journal.ErrNotDecided):
+	case errors.Is(err, command.ErrUnavailable):
 		return failure("TRYAGAIN " + err.Error())
-	case errors.Is(err, journal.ErrSeveralOwners):
+	case errors.Is(err, command.ErrCrossGroup):
 		return failure("CROSSSLOT " + err.Error())
-	case errors.Is(err, journal.ErrCannotKeep):
+	case errors.Is(err, command.ErrReadOnly):
 		return failure("MISCONF " + err.Error())
 	}
 	return failure("ERR " + err.Error())

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -36,7 +37,7 @@ const past = 1
 
 // expire sets a store command's expiry to the client's number. A number of 0 or less is an error,
 // unless the value may expire at once.
-func expire(cmd *store.Command, u unit, number []byte, name string, atOnce bool) failure {
+func expire(expiry *command.Expiry, u unit, number []byte, name string, atOnce bool) failure {
 	n, ok := store.ParseInt(number)
 	if !ok {
 		return errNotInteger
@@ -46,11 +47,11 @@ func expire(cmd *store.Command, u unit, number []byte, name string, atOnce bool)
 	case !ok || n <= 0 && !atOnce:
 		return invalidExpiry(name)
 	case n <= 0:
-		cmd.At = past
+		expiry.At = past
 	case u.absolute:
-		cmd.At = n
+		expiry.At = n
 	default:
-		cmd.TTL = n
+		expiry.TTLMillis = n
 	}
 	return ""
 }
@@ -61,12 +62,12 @@ func planExpire(c *conn, q *call) failure {
 	if f != "" {
 		return f
 	}
-	cmd := c.add(store.OpExpire, q.args[1])
-	cmd.Expiry = condition
-	return expire(cmd, unitOf(q.args[0]), q.args[2], q.cmd.name, true)
+	cmd := add(c, &command.Expire{}, q.args[1])
+	cmd.When = condition
+	return expire(&cmd.Expiry, unitOf(q.args[0]), q.args[2], q.cmd.name, true)
 }
 
-func expiryCondition(options [][]byte) (store.ExpiryCondition, failure) {
+func expiryCondition(options [][]byte) (command.ExpiryCondition, failure) {
 	const nx, xx, gt, lt = 1, 2, 4, 8
 	given := 0
 	for _, o := range options {
@@ -78,17 +79,17 @@ func expiryCondition(options [][]byte) (store.ExpiryCondition, failure) {
 	}
 	switch given {
 	case 0:
-		return store.AnyExpiry, ""
+		return command.AnyExpiry, ""
 	case nx:
-		return store.IfNoExpiry, ""
+		return command.IfNoExpiry, ""
 	case xx:
-		return store.IfExpiry, ""
+		return command.IfExpiry, ""
 	case gt, gt | xx: // a key without an expiry never matches GT, so XX changes nothing
-		return store.IfLater, ""
+		return command.IfLater, ""
 	case lt:
-		return store.IfSooner, ""
+		return command.IfSooner, ""
 	case lt | xx:
-		return store.IfSoonerExpiry, ""
+		return command.IfSoonerExpiry, ""
 	}
 	if given&nx != 0 {
 		return 0, errNX
@@ -100,13 +101,13 @@ func expiryCondition(options [][]byte) (store.ExpiryCondition, failure) {
 func replyTTL(unit time.Duration) func(*conn, *call) {
 	ms := unit.Milliseconds()
 	return func(c *conn, q *call) {
-		switch r := &q.rs[0]; {
-		case !r.Found:
+		switch r := response[command.TTLResponse](q); {
+		case !q.rs[0].Found:
 			c.w.int(-2)
-		case r.N < 0:
+		case r.TTLMillis < 0:
 			c.w.int(-1)
 		default:
-			c.w.int((r.N + ms/2) / ms)
+			c.w.int((r.TTLMillis + ms/2) / ms)
 		}
 	}
 }

@@ -1,42 +1,57 @@
 package redis
 
-import "github.com/coatcheck/coatcheck/sidecar/internal/store"
+import (
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
 
 // planHSet plans HSET and HMSET: a key, then pairs of field and value.
 func planHSet(c *conn, q *call) failure {
 	if len(q.args)%2 != 0 {
 		return wrongArity(q.cmd.name)
 	}
-	return planFields(store.OpHashSet)(c, q)
+	add(c, &command.HashSet{Pairs: q.args[2:]}, q.args[1])
+	return ""
 }
 
-// planFields returns the plan of a command on a hash: a key, then fields.
-func planFields(op store.Op) func(*conn, *call) failure {
-	return with(op, func(cmd *store.Command, args [][]byte) { cmd.Pairs = args[2:] })
+func getFields(args [][]byte) command.Command { return &command.HashGet{Fields: args[2:]} }
+
+func deleteFields(args [][]byte) command.Command { return &command.HashDelete{Fields: args[2:]} }
+
+func planHIncrBy(c *conn, q *call) failure {
+	delta, ok := store.ParseInt(q.args[3])
+	if !ok {
+		return errNotInteger
+	}
+	add(c, &command.HashIncr{Field: q.args[2], Delta: delta}, q.args[1])
+	return ""
 }
 
 func replyHIncrBy(c *conn, q *call) {
 	r := &q.rs[0]
 	switch {
-	case r.Reason == store.NotInteger:
+	case r.Reason == command.NotInteger:
 		c.w.fail("ERR hash value is not an integer")
-	case r.Status != store.OK:
+	case r.Status != command.OK:
 		c.w.fail(refusal(r))
 	default:
-		c.w.int(r.N)
+		replyNumber(c, q)
 	}
 }
 
-func replyHGet(c *conn, q *call) { c.w.bulkOrNull(q.rs[0].Values[0]) }
+func replyHGet(c *conn, q *call) { c.w.bulkOrNull(response[command.HashGetResponse](q).Values[0]) }
 
-func replyHExists(c *conn, q *call) { c.w.flag(q.rs[0].Values[0] != nil) }
+func replyHExists(c *conn, q *call) { c.w.flag(response[command.HashGetResponse](q).Values[0] != nil) }
 
-func replyHKeys(c *conn, q *call) { c.replyKeys(q.rs[0].Keys) }
+func replyHKeys(c *conn, q *call) { c.replyKeys(response[command.HashGetAllResponse](q).Fields) }
 
-// replyHVals answers the values of all fields, or of those that the client named.
-func replyHVals(c *conn, q *call) {
-	c.w.array(len(q.rs[0].Values))
-	for _, value := range q.rs[0].Values {
+func replyHVals(c *conn, q *call) { c.replyFieldValues(response[command.HashGetAllResponse](q).Values) }
+
+func replyHMGet(c *conn, q *call) { c.replyFieldValues(response[command.HashGetResponse](q).Values) }
+
+func (c *conn) replyFieldValues(values [][]byte) {
+	c.w.array(len(values))
+	for _, value := range values {
 		if c.w.bulkOrNull(value); c.overflows() {
 			return
 		}
@@ -44,9 +59,9 @@ func replyHVals(c *conn, q *call) {
 }
 
 func replyHGetAll(c *conn, q *call) {
-	r := &q.rs[0]
-	c.w.mapping(len(r.Keys))
-	for i, field := range r.Keys {
+	r := response[command.HashGetAllResponse](q)
+	c.w.mapping(len(r.Fields))
+	for i, field := range r.Fields {
 		c.w.bulkText(field)
 		if c.w.bulk(r.Values[i]); c.overflows() {
 			return

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -70,9 +71,10 @@ func (c *conn) maxClients() int64 {
 	return c.s.cfg.Connections.Limit()
 }
 
-func (c *conn) stats() (store.Stats, failure) {
-	r, f := c.do(&store.Command{Op: store.OpStats, Space: store.Space{Tenant: c.Tenant.Name}})
-	return r.Stats, f
+func (c *conn) stats() (command.Stats, failure) {
+	cmd := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: c.Tenant.Name}}}
+	_, f := c.do(cmd)
+	return cmd.Response, f
 }
 
 // maxSpaces is how many buckets INFO reads.
@@ -80,11 +82,10 @@ const maxSpaces = 10_000
 
 // keyspace returns the number of values in each of the tenant's databases.
 func (c *conn) keyspace() (lines []any, f failure) {
-	r, f := c.do(&store.Command{
-		Op: store.OpListSpaces, Space: store.Space{Tenant: c.Tenant.Name}, Limit: maxSpaces,
-	})
-	for _, s := range r.Spaces {
-		name := cmp.Or(s.Space.Bucket, "0")
+	cmd := &command.ListKeyspaces{Header: command.Header{Keyspace: command.Keyspace{Tenant: c.Tenant.Name}}, Limit: maxSpaces}
+	_, f = c.do(cmd)
+	for _, s := range cmd.Response.Keyspaces {
+		name := cmp.Or(s.Keyspace.Bucket, "0")
 		if _, numbered := store.ParseInt([]byte(name)); numbered && s.Values > 0 {
 			lines = append(lines, "db"+name, fmt.Sprintf("keys=%d,expires=%d,avg_ttl=0", s.Values, s.Expiring))
 		}

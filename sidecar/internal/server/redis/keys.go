@@ -6,17 +6,18 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-func replyType(c *conn, q *call) { c.w.simple(typeOf(&q.rs[0])) }
+func replyType(c *conn, q *call) { c.w.simple(typeOf(q.rs[0].Found, response[command.TTLResponse](q))) }
 
 // typeOf returns the Redis name of the type that OpTTL found.
-func typeOf(r *store.Result) string {
+func typeOf(found bool, r *command.TTLResponse) string {
 	switch {
-	case !r.Found:
+	case !found:
 		return "none"
-	case r.Hash:
+	case r.IsHash:
 		return "hash"
 	}
 	return "string"
@@ -28,7 +29,7 @@ const manyKeys = 1000
 
 // inSteps runs the same store command for many keys, in several steps. It calls visit with each
 // result. It stops when visit returns false.
-func (c *conn) inSteps(op store.Op, keys [][]byte, visit func(*store.Result) bool) failure {
+func (c *conn) inSteps(op command.Op, keys [][]byte, visit func(command.Command, command.Result) bool) failure {
 	if slices.ContainsFunc(keys, func(key []byte) bool { return !isKey(key) }) {
 		return errKeyLength
 	}
@@ -38,14 +39,14 @@ func (c *conn) inSteps(op store.Op, keys [][]byte, visit func(*store.Result) boo
 	for some := range slices.Chunk(keys, manyKeys) {
 		c.plan = c.plan[:0]
 		for _, key := range some {
-			c.add(op, key)
+			add(c, op.New(), key)
 		}
-		rs, f := c.decideAll(&store.Command{Batch: c.plan})
+		rs, f := c.decideAll(&command.Batch{Commands: c.plan})
 		if f != "" {
 			return f
 		}
 		for i := range rs {
-			if !visit(&rs[i]) {
+			if !visit(c.plan[i], rs[i]) {
 				return ""
 			}
 		}
@@ -54,10 +55,10 @@ func (c *conn) inSteps(op store.Op, keys [][]byte, visit func(*store.Result) boo
 }
 
 // countMany returns a function that answers for how many of many keys something was found.
-func countMany(op store.Op) func(*conn, [][]byte) failure {
+func countMany(op command.Op) func(*conn, [][]byte) failure {
 	return func(c *conn, args [][]byte) failure {
 		n := int64(0)
-		f := c.inSteps(op, args[1:], func(r *store.Result) bool {
+		f := c.inSteps(op, args[1:], func(_ command.Command, r command.Result) bool {
 			if r.Found {
 				n++
 			}
@@ -70,18 +71,19 @@ func countMany(op store.Op) func(*conn, [][]byte) failure {
 
 // runRename returns the function for RENAME, or for RENAMENX if condition is set. A rename writes
 // the whole value to the disk.
-func runRename(condition store.Condition) func(*conn, [][]byte) failure {
+func runRename(condition command.Condition) func(*conn, [][]byte) failure {
 	return func(c *conn, args [][]byte) (f failure) {
 		if !isKey(args[1]) || !isKey(args[2]) {
 			return errKeyLength
 		}
-		var r store.Result
+		var r command.Result
 		c.Slot.Release() // Rewrite may wait for other connections
 		c.Tenant.Rewrite(func() int64 {
 			c.Slot.Acquire()
 			defer c.Slot.Release()
-			r, f = c.one(&store.Command{Op: store.OpRename, Space: c.space, Key: args[1], NewKey: args[2], If: condition})
-			return r.N
+			cmd := &command.Rename{Header: command.ForKey(c.space, args[1]), NewKey: args[2], NoOverwrite: condition == command.IfAbsent}
+			r, f = c.one(cmd)
+			return cmd.Response.MovedBytes
 		})
 		c.Slot.Acquire()
 		if f == "" {
@@ -91,10 +93,10 @@ func runRename(condition store.Condition) func(*conn, [][]byte) failure {
 		case f != "":
 		case !r.Found:
 			f = errNoKey
-		case condition == store.Always:
+		case condition == command.Always:
 			c.w.ok()
 		default:
-			c.w.flag(r.Done)
+			c.w.flag(r.Applied)
 		}
 		return f
 	}
@@ -102,9 +104,9 @@ func runRename(condition store.Condition) func(*conn, [][]byte) failure {
 
 // planFlush returns the plan of FLUSHDB or FLUSHALL. The options ASYNC and SYNC have no effect,
 // because a flush is always fast.
-func planFlush(op store.Op) func(*conn, *call) failure {
+func planFlush(op command.Op) func(*conn, *call) failure {
 	return func(c *conn, q *call) failure {
-		c.add(op, nil)
+		add(c, op.New(), nil)
 		if len(q.args) > 2 || len(q.args) == 2 && !is(q.args[1], "async", "sync") {
 			return errSyntax
 		}
@@ -113,15 +115,17 @@ func planFlush(op store.Op) func(*conn, *call) failure {
 }
 
 func runDBSize(c *conn, _ [][]byte) failure {
-	r, f := c.one(&store.Command{Op: store.OpSize, Space: c.space})
-	c.w.int(r.N)
+	cmd := &command.CountKeys{Header: command.Header{Keyspace: c.space}}
+	_, f := c.one(cmd)
+	c.w.int(cmd.Response.Count)
 	return f
 }
 
 func runRandomKey(c *conn, _ [][]byte) failure {
-	r, f := c.one(&store.Command{Op: store.OpRandomKey, Space: c.space, Cursor: rand.Uint64()})
+	cmd := &command.RandomKey{Header: command.Header{Keyspace: c.space}, Seed: rand.Uint64()}
+	r, f := c.one(cmd)
 	if r.Found {
-		c.w.bulkText(r.Keys[0])
+		c.w.bulkText(cmd.Response.Key)
 	} else {
 		c.w.null()
 	}
@@ -171,8 +175,8 @@ func (c *conn) matching(g *glob, keys []string) (some []string, size int, f fail
 }
 
 // scanOf returns a scan of the keys that can match the pattern.
-func (c *conn) scanOf(pattern []byte, count int) store.Command {
-	return store.Command{Op: store.OpScan, Space: c.space, Match: literalPrefix(pattern), Limit: count}
+func (c *conn) scanOf(pattern []byte, count int) *command.Scan {
+	return &command.Scan{Header: command.Header{Keyspace: c.space}, KeyPrefix: literalPrefix(pattern), Limit: count}
 }
 
 func runKeys(c *conn, args [][]byte) failure {
@@ -183,11 +187,11 @@ func runKeys(c *conn, args [][]byte) failure {
 	cmd := c.scanOf(args[1], maxScanCount)
 	var keys []string
 	for size := 0; ; {
-		r, f := c.one(&cmd)
+		_, f = c.one(cmd)
 		if f != "" {
 			return f
 		}
-		some, more, f := c.matching(g, r.Keys)
+		some, more, f := c.matching(g, cmd.Response.Keys)
 		keys, size = append(keys, some...), size+more
 		if f == "" && size-keyCost*len(keys) > c.s.cfg.OutputBuffer {
 			f = errLargeReply
@@ -195,7 +199,7 @@ func runKeys(c *conn, args [][]byte) failure {
 		if f == "" {
 			f = c.take(int64(size))
 		}
-		if cmd.Cursor = r.Cursor; f == "" && cmd.Cursor > 0 {
+		if cmd.Cursor = cmd.Response.Cursor; f == "" && cmd.Cursor > 0 {
 			f = c.proceed()
 		}
 		if f != "" {
@@ -235,11 +239,11 @@ func runScan(c *conn, args [][]byte) failure {
 	// Redis may return more than COUNT keys too.
 	cmd := c.scanOf(o.pattern, max(o.count, leastScanCount))
 	cmd.Cursor = cursor
-	r, f := c.one(&cmd)
+	_, f = c.one(cmd)
 	if f != "" {
 		return f
 	}
-	keys, size, f := c.matching(g, r.Keys)
+	keys, size, f := c.matching(g, cmd.Response.Keys)
 	if f == "" && o.kind != nil {
 		keys, f = c.ofType(keys, o.kind)
 	}
@@ -247,7 +251,7 @@ func runScan(c *conn, args [][]byte) failure {
 		f = c.take(int64(size))
 	}
 	c.w.array(2)
-	c.w.bulkText(strconv.FormatUint(r.Cursor, 10))
+	c.w.bulkText(strconv.FormatUint(cmd.Response.Cursor, 10))
 	c.replyKeys(keys)
 	return f
 }
@@ -294,14 +298,15 @@ func (c *conn) ofType(keys []string, kind []byte) (some []string, f failure) {
 		if i%keysAtOnce == keysAtOnce-1 {
 			f = c.proceed()
 		}
-		var r store.Result
+		cmd := &command.TTL{Header: command.ForKey(c.space, []byte(key))}
+		var r command.Result
 		if f == "" {
-			r, f = c.one(&store.Command{Op: store.OpTTL, Space: c.space, Key: []byte(key)})
+			r, f = c.one(cmd)
 		}
 		if f != "" {
 			return nil, f
 		}
-		if bytes.EqualFold([]byte(typeOf(&r)), kind) {
+		if bytes.EqualFold([]byte(typeOf(r.Found, &cmd.Response)), kind) {
 			some = append(some, key)
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"unsafe"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -37,8 +37,8 @@ func (c *conn) noMemory(n int64) failure {
 	return errNoMemory
 }
 
-// stepCost is the memory for a store command and its result. It is much more than a short key has.
-const stepCost = int64(unsafe.Sizeof(store.Command{}) + unsafe.Sizeof(store.Result{}))
+// stepCost is the memory for a plan entry with the largest store command, and its result.
+const stepCost = int64(unsafe.Sizeof(command.Command(nil)) + unsafe.Sizeof(command.Set{}) + unsafe.Sizeof(command.Result{}))
 
 // makePlan starts a new plan for up to steps store commands. It returns a failure if there is no
 // memory for them and their results.
@@ -51,7 +51,7 @@ func (c *conn) makePlan(steps int) failure {
 }
 
 // steps returns the largest number of store commands for a call with n arguments, with its name.
-func (cmd *command) steps(n int) int {
+func (cmd *commandSpec) steps(n int) int {
 	if cmd.keys.last < 0 {
 		return n / cmd.keys.step
 	}

@@ -41,7 +41,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 
 // count counts one answered command. cmd is nil if the command does not exist. class is the first
 // word of the error, or empty.
-func (m *Metrics) count(cmd *command, class string) {
+func (m *Metrics) count(cmd *commandSpec, class string) {
 	switch {
 	case class == "":
 		cmd.served.Inc()

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"unsafe"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // transaction has the commands that a client has queued after MULTI. It is nil outside of MULTI.
@@ -40,7 +40,7 @@ func (t *transaction) queued() int {
 // argumentCost is the memory for a queued argument, without its bytes.
 const argumentCost = 32
 
-func (c *conn) queue(cmd *command, args [][]byte) failure {
+func (c *conn) queue(cmd *commandSpec, args [][]byte) failure {
 	t := c.multi
 	size := 0
 	for _, arg := range args {
@@ -114,10 +114,10 @@ func runExec(c *conn, _ [][]byte) failure {
 	db := c.db
 	ends := c.planAll(t.calls)
 	c.planWatchChecks(watches)
-	var rs []store.Result
+	var rs []command.Result
 	if len(c.plan) > 0 {
 		var f failure
-		rs, f = c.decideAll(&store.Command{Batch: c.plan, OneStep: true})
+		rs, f = c.decideAll(&command.Batch{Commands: c.plan, Atomic: true})
 		if f != "" {
 			c.selectDB(db) // planning has applied any queued SELECT
 			return f

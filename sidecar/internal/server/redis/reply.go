@@ -5,8 +5,8 @@ import (
 
 	"github.com/tidwall/redcon"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // writer writes replies in the client's version of the protocol.
@@ -39,13 +39,14 @@ func (w *writer) bulkOrNull(b []byte) {
 }
 
 // value writes a value, or null if there is none.
-func (w *writer) value(r *store.Result) {
+func (w *writer) value(cmd command.Command, r command.Result) {
 	if !r.Found {
 		w.null()
 		return
 	}
-	w.header('$', r.Len())
-	w.Out = append(r.Append(w.Out), "\r\n"...)
+	value := command.ValueOf(cmd)
+	w.header('$', value.Len())
+	w.Out = append(value.Append(w.Out), "\r\n"...)
 }
 
 func (w *writer) flag(b bool) {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -63,23 +64,23 @@ var knownScripts = func() map[string]*script {
 
 // planOwnerDel deletes the key if its value is args[0].
 func planOwnerDel(c *conn, _ *call, key []byte, args [][]byte) failure {
-	cmd := c.add(store.OpDel, key)
-	cmd.If, cmd.Match = store.IfEqual, args[0]
+	cmd := add(c, &command.Delete{}, key)
+	cmd.If, cmd.Expected = command.IfEqual, args[0]
 	return ""
 }
 
 // planOwnerExpire sets the key's expiry to args[1] if its value is args[0].
 func planOwnerExpire(name string) func(*conn, *call, []byte, [][]byte) failure {
 	return func(c *conn, _ *call, key []byte, args [][]byte) failure {
-		return expire(c.addOwnerExpire(key, args[0]), unitOf([]byte(name)), args[1], name, true)
+		return expire(&c.addOwnerExpire(key, args[0]).Expiry, unitOf([]byte(name)), args[1], name, true)
 	}
 }
 
-// addOwnerExpire adds an OpExpire to the plan. WantOld only makes a hash an error, as it is for GET
-// in the script.
-func (c *conn) addOwnerExpire(key, owner []byte) *store.Command {
-	cmd := c.add(store.OpExpire, key)
-	cmd.If, cmd.Match, cmd.WantOld = store.IfEqual, owner, true
+// addOwnerExpire adds an Expire to the plan. ReturnValue only makes a hash an error, as it is for
+// GET in the script.
+func (c *conn) addOwnerExpire(key, owner []byte) *command.Expire {
+	cmd := add(c, &command.Expire{}, key)
+	cmd.If, cmd.Expected, cmd.ReturnValue = command.IfEqual, owner, true
 	return cmd
 }
 
@@ -98,9 +99,9 @@ func replyRefresh(c *conn, q *call) { c.w.flag(q.rs[0].Found) }
 
 // planLaravelAdd sets the key to args[0] for args[1] seconds, if the key is missing.
 func planLaravelAdd(c *conn, _ *call, key []byte, args [][]byte) failure {
-	cmd := c.add(store.OpSet, key)
-	cmd.Value, cmd.If = args[0], store.IfAbsent
-	return expire(cmd, unit{seconds: true}, args[1], "setex", false)
+	cmd := c.addSet(key, args[0])
+	cmd.If = command.IfAbsent
+	return expire(&cmd.Expiry, unit{seconds: true}, args[1], "setex", false)
 }
 
 // scripts remembers the digests of scripts, per tenant. It is safe for concurrent use.

@@ -38,9 +38,9 @@ type Server struct {
 	cfg    Config
 	locker *locks.Locker
 	net    *server.Server
-	table  map[string]*command
+	table  map[string]*commandSpec
 	// subcommands have names such as client|id
-	subcommands map[string]*command
+	subcommands map[string]*commandSpec
 	scripts     *scripts
 	login       *login
 	started     time.Time

@@ -16,6 +16,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -30,12 +31,12 @@ func serve(t *testing.T, change ...func(*Config)) (*Server, string) {
 	return s, listener.Addr().String()
 }
 
-func inMemory() journal.Executor {
+func inMemory() command.Executor {
 	return journal.NewLocal(store.New(store.Limits{}), func() int64 { return 1_000_000 }, nil)
 }
 
 // newServer returns a server that does not accept connections yet.
-func newServer(t testing.TB, a journal.Executor, change ...func(*Config)) (*Server, net.Listener) {
+func newServer(t testing.TB, a command.Executor, change ...func(*Config)) (*Server, net.Listener) {
 	t.Helper()
 	listener, err := net.Listen("unix", filepath.Join(t.TempDir(), "resp.sock"))
 	if err != nil {

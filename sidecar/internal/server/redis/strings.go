@@ -3,14 +3,14 @@ package redis
 import (
 	"math"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // planSet plans SET key value, with the options NX, XX or IFEQ value, GET, and EX, PX, EXAT, PXAT
 // or KEEPTTL.
 func planSet(c *conn, q *call) failure {
-	cmd := c.add(store.OpSet, q.args[1])
-	cmd.Value = q.args[2]
+	cmd := c.addSet(q.args[1], q.args[2])
 	if len(q.args) == 3 {
 		return ""
 	}
@@ -19,16 +19,16 @@ func planSet(c *conn, q *call) failure {
 		more := len(options) > 1
 		word := options[0]
 		switch {
-		case is(word, "nx") && cmd.If == store.Always:
-			cmd.If = store.IfAbsent
-		case is(word, "xx") && cmd.If == store.Always:
-			cmd.If = store.IfPresent
-		case is(word, "ifeq") && cmd.If == store.Always && more:
+		case is(word, "nx") && cmd.If == command.Always:
+			cmd.If = command.IfAbsent
+		case is(word, "xx") && cmd.If == command.Always:
+			cmd.If = command.IfPresent
+		case is(word, "ifeq") && cmd.If == command.Always && more:
 			options = options[1:]
-			cmd.If, cmd.Match = store.IfEqual, options[0]
-		case is(word, "nx") && cmd.If == store.IfAbsent, is(word, "xx") && cmd.If == store.IfPresent:
+			cmd.If, cmd.Expected = command.IfEqual, options[0]
+		case is(word, "nx") && cmd.If == command.IfAbsent, is(word, "xx") && cmd.If == command.IfPresent:
 		case is(word, "get"):
-			cmd.WantOld = true
+			cmd.ReturnOld = true
 		case is(word, "keepttl") && expiry == nil:
 			cmd.KeepTTL = true
 		case is(word, "ex", "px", "exat", "pxat") && expiry == nil && !cmd.KeepTTL && more:
@@ -39,7 +39,7 @@ func planSet(c *conn, q *call) failure {
 		}
 	}
 	if expiry != nil {
-		return expire(cmd, unitOf(timeUnit), expiry, q.cmd.name, false)
+		return expire(&cmd.Expiry, unitOf(timeUnit), expiry, q.cmd.name, false)
 	}
 	return ""
 }
@@ -47,9 +47,9 @@ func planSet(c *conn, q *call) failure {
 // replySet answers OK or null, or the old value if GET was given.
 func replySet(c *conn, q *call) {
 	switch r := &q.rs[0]; {
-	case q.cmds[0].WantOld:
-		c.w.value(r)
-	case r.Done:
+	case q.cmds[0].(*command.Set).ReturnOld:
+		replyValue(c, q)
+	case r.Applied:
 		c.w.ok()
 	default:
 		c.w.null()
@@ -58,35 +58,43 @@ func replySet(c *conn, q *call) {
 
 // planSetEx plans SETEX and PSETEX: key, time, value.
 func planSetEx(c *conn, q *call) failure {
-	cmd := c.add(store.OpSet, q.args[1])
-	cmd.Value = q.args[3]
-	return expire(cmd, unitOf(q.args[0]), q.args[2], q.cmd.name, false)
+	cmd := c.addSet(q.args[1], q.args[3])
+	return expire(&cmd.Expiry, unitOf(q.args[0]), q.args[2], q.cmd.name, false)
 }
 
-func setIfAbsent(cmd *store.Command, args [][]byte) { cmd.Value, cmd.If = args[2], store.IfAbsent }
+func setIfAbsent(args [][]byte) command.Command {
+	return &command.Set{Value: args[2], If: command.IfAbsent}
+}
 
-func setAndGet(cmd *store.Command, args [][]byte) { cmd.Value, cmd.WantOld = args[2], true }
+func setAndGet(args [][]byte) command.Command { return &command.Set{Value: args[2], ReturnOld: true} }
 
-func ifEqual(cmd *store.Command, args [][]byte) { cmd.If, cmd.Match = store.IfEqual, args[2] }
+func deleteIfEqual(args [][]byte) command.Command {
+	return &command.Delete{If: command.IfEqual, Expected: args[2]}
+}
+
+func increment([][]byte) command.Command { return &command.Incr{Delta: 1} }
+
+func decrement([][]byte) command.Command { return &command.Incr{Delta: -1} }
+
+func incrementFloat(args [][]byte) command.Command { return &command.IncrFloat{Increment: args[2]} }
 
 // planGetEx plans GETEX key, with the options EX, PX, EXAT, PXAT or PERSIST.
 func planGetEx(c *conn, q *call) failure {
 	options := q.args[2:]
 	if len(options) == 0 {
-		c.add(store.OpGet, q.args[1])
-		return ""
+		return planGet(c, q)
 	}
-	cmd := c.add(store.OpExpire, q.args[1])
-	cmd.WantOld = true
+	cmd := &command.Expire{ReturnValue: true}
 	switch {
 	case is(options[0], "ex", "px", "exat", "pxat") && len(options) == 2:
-		if f := expire(cmd, unitOf(options[0]), options[1], q.cmd.name, false); f != "" {
-			cmd.Op = store.OpGet
+		if f := expire(&cmd.Expiry, unitOf(options[0]), options[1], q.cmd.name, false); f != "" {
 			q.reply = failWhenFound(f)
+			return planGet(c, q)
 		}
 	case !is(options[0], "persist") || len(options) > 1:
 		return errSyntax
 	}
+	add(c, cmd, q.args[1])
 	return ""
 }
 
@@ -106,7 +114,7 @@ func failWhenFound(f failure) func(*conn, *call) {
 func replyMGet(c *conn, q *call) {
 	c.w.array(len(q.rs))
 	for i := range q.rs {
-		if c.w.value(&q.rs[i]); c.overflows() {
+		if c.w.value(q.cmds[i], q.rs[i]); c.overflows() {
 			return
 		}
 	}
@@ -114,8 +122,8 @@ func replyMGet(c *conn, q *call) {
 
 func runMGet(c *conn, args [][]byte) failure {
 	c.w.array(len(args) - 1)
-	return c.inSteps(store.OpGet, args[1:], func(r *store.Result) bool {
-		c.w.value(r)
+	return c.inSteps(command.OpGet, args[1:], func(cmd command.Command, r command.Result) bool {
+		c.w.value(cmd, r)
 		return !c.overflows()
 	})
 }
@@ -127,7 +135,7 @@ func planMSet(c *conn, q *call) failure {
 		return wrongArity(q.cmd.name)
 	}
 	for ; len(pairs) > 0; pairs = pairs[2:] {
-		c.add(store.OpSet, pairs[0]).Value = pairs[1]
+		c.addSet(pairs[0], pairs[1])
 	}
 	return ""
 }
@@ -139,46 +147,43 @@ func planMSetNX(c *conn, q *call) failure {
 
 func replyMSetNX(c *conn, q *call) { c.w.flag(q.rs != nil) }
 
-// planAdd returns the plan of INCRBY, DECRBY and HINCRBY: a key, maybe a field, and a number to add
-// or, if sign is -1, to subtract.
-func planAdd(op store.Op, sign int64) func(*conn, *call) failure {
+// planAdd returns the plan of INCRBY, or of DECRBY if sign is -1.
+func planAdd(sign int64) func(*conn, *call) failure {
 	return func(c *conn, q *call) failure {
-		last := len(q.args) - 1
-		delta, ok := store.ParseInt(q.args[last])
+		delta, ok := store.ParseInt(q.args[2])
 		switch {
 		case !ok:
 			return errNotInteger
 		case sign < 0 && delta == math.MinInt64:
 			return "ERR decrement would overflow"
 		}
-		cmd := c.add(op, q.args[1])
-		cmd.Pairs, cmd.Delta = q.args[2:last], sign*delta
+		add(c, &command.Incr{Delta: sign * delta}, q.args[1])
 		return ""
 	}
 }
 
 func planAppend(c *conn, q *call) failure {
-	cmd := c.add(store.OpAppend, q.args[1])
-	cmd.Value, cmd.Limit = q.args[2], c.s.cfg.MaxCommand
+	cmd := add(c, &command.Append{}, q.args[1])
+	cmd.Value, cmd.MaxLength = q.args[2], c.s.cfg.MaxCommand
 	return ""
 }
 
 // planDelEx plans DELEX key, with the options IFEQ value or IFNE value.
 func planDelEx(c *conn, q *call) failure {
-	cmd := c.add(store.OpDel, q.args[1])
+	cmd := add(c, &command.Delete{}, q.args[1])
 	switch len(q.args) {
 	case 2:
 		return ""
 	case 4:
-		cmd.Match = q.args[3]
+		cmd.Expected = q.args[3]
 	default:
 		return wrongArity(q.cmd.name)
 	}
 	switch word := q.args[2]; {
 	case is(word, "ifeq"):
-		cmd.If = store.IfEqual
+		cmd.If = command.IfEqual
 	case is(word, "ifne"):
-		cmd.If = store.IfNotEqual
+		cmd.If = command.IfNotEqual
 	case is(word, "ifdeq", "ifdne"):
 		return errDigest
 	default:

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // The positions of a command's keys, as COMMAND reports them.
@@ -19,61 +19,61 @@ var (
 )
 
 // newTable returns the commands by name. Each server has its own table with its own counters.
-func newTable() map[string]*command {
+func newTable() map[string]*commandSpec {
 	return byName(stringCommands(), keyCommands(), hashCommands(), connectionCommands())
 }
 
-func byName(lists ...[]command) map[string]*command {
-	table := make(map[string]*command)
+func byName(lists ...[]commandSpec) map[string]*commandSpec {
+	table := make(map[string]*commandSpec)
 	for _, cmd := range slices.Concat(lists...) {
 		table[cmd.name] = &cmd
 	}
 	return table
 }
 
-func stringCommands() []command {
-	return []command{
-		{name: "get", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpGet), reply: replyValue},
+func stringCommands() []commandSpec {
+	return []commandSpec{
+		{name: "get", arity: 2, traits: quick, keys: oneKey, plan: planGet, reply: replyValue},
 		{name: "set", arity: -3, traits: writes, keys: oneKey, plan: planSet, reply: replySet},
 		{name: "setex", arity: 4, traits: writes, keys: oneKey, plan: planSetEx, reply: replyOK},
 		{name: "psetex", arity: 4, traits: writes, keys: oneKey, plan: planSetEx, reply: replyOK},
-		{name: "setnx", arity: 3, traits: writes | quick, keys: oneKey, plan: with(store.OpSet, setIfAbsent), reply: replyDone},
-		{name: "getset", arity: 3, traits: writes | quick, keys: oneKey, plan: with(store.OpSet, setAndGet), reply: replyValue},
-		{name: "getdel", arity: 2, traits: writes | quick, keys: oneKey, plan: plain(store.OpGetDel), reply: replyValue},
+		{name: "setnx", arity: 3, traits: writes | quick, keys: oneKey, plan: with(setIfAbsent), reply: replyDone},
+		{name: "getset", arity: 3, traits: writes | quick, keys: oneKey, plan: with(setAndGet), reply: replyValue},
+		{name: "getdel", arity: 2, traits: writes | quick, keys: oneKey, plan: plain(command.OpGetDelete), reply: replyValue},
 		{name: "getex", arity: -2, traits: writes | quick, keys: oneKey, plan: planGetEx, reply: replyValue},
-		{name: "mget", arity: -2, traits: looksAtRefusals, keys: allKeys, plan: forEachKey(store.OpGet), reply: replyMGet, many: runMGet},
+		{name: "mget", arity: -2, traits: looksAtRefusals, keys: allKeys, plan: forEachKey(command.OpGet), reply: replyMGet, many: runMGet},
 		{name: "mset", arity: -3, traits: writes, keys: keyPairs, plan: planMSet, reply: replyOK},
 		{name: "msetnx", arity: -3, traits: writes | notInMulti, keys: keyPairs, plan: planMSetNX, reply: replyMSetNX},
-		{name: "incr", arity: 2, traits: writes | quick, keys: oneKey, plan: with(store.OpIncr, func(cmd *store.Command, _ [][]byte) { cmd.Delta = 1 }), reply: replyN},
-		{name: "decr", arity: 2, traits: writes | quick, keys: oneKey, plan: with(store.OpIncr, func(cmd *store.Command, _ [][]byte) { cmd.Delta = -1 }), reply: replyN},
-		{name: "incrby", arity: 3, traits: writes | quick, keys: oneKey, plan: planAdd(store.OpIncr, 1), reply: replyN},
-		{name: "decrby", arity: 3, traits: writes | quick, keys: oneKey, plan: planAdd(store.OpIncr, -1), reply: replyN},
-		{name: "incrbyfloat", arity: 3, traits: writes | quick, keys: oneKey, plan: with(store.OpIncrFloat, func(cmd *store.Command, args [][]byte) { cmd.Value = args[2] }), reply: replyStoredValue},
-		{name: "append", arity: 3, traits: writes | quick, keys: oneKey, plan: planAppend, reply: replyN},
-		{name: "strlen", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpStrlen), reply: replyN},
-		{name: "delifeq", arity: 3, traits: writes | quick | ends, keys: oneKey, plan: with(store.OpDel, ifEqual), reply: replyDone},
+		{name: "incr", arity: 2, traits: writes | quick, keys: oneKey, plan: with(increment), reply: replyNumber},
+		{name: "decr", arity: 2, traits: writes | quick, keys: oneKey, plan: with(decrement), reply: replyNumber},
+		{name: "incrby", arity: 3, traits: writes | quick, keys: oneKey, plan: planAdd(1), reply: replyNumber},
+		{name: "decrby", arity: 3, traits: writes | quick, keys: oneKey, plan: planAdd(-1), reply: replyNumber},
+		{name: "incrbyfloat", arity: 3, traits: writes | quick, keys: oneKey, plan: with(incrementFloat), reply: replyValue},
+		{name: "append", arity: 3, traits: writes | quick, keys: oneKey, plan: planAppend, reply: replyLength},
+		{name: "strlen", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpStrlen), reply: replyLength},
+		{name: "delifeq", arity: 3, traits: writes | quick | ends, keys: oneKey, plan: with(deleteIfEqual), reply: replyDone},
 		{name: "delex", arity: -2, traits: writes | quick | ends, keys: oneKey, plan: planDelEx, reply: replyDone},
 	}
 }
 
-func keyCommands() []command {
-	return []command{
-		{name: "del", arity: -2, traits: writes, keys: allKeys, plan: forEachKey(store.OpDel), reply: replyHowMany, many: countMany(store.OpDel)},
-		{name: "unlink", arity: -2, traits: writes | quick, keys: allKeys, plan: forEachKey(store.OpDel), reply: replyHowMany, many: countMany(store.OpDel)},
-		{name: "exists", arity: -2, traits: quick, keys: allKeys, plan: forEachKey(store.OpTTL), reply: replyHowMany, many: countMany(store.OpTTL)},
-		{name: "touch", arity: -2, traits: quick, keys: allKeys, plan: forEachKey(store.OpTTL), reply: replyHowMany, many: countMany(store.OpTTL)},
+func keyCommands() []commandSpec {
+	return []commandSpec{
+		{name: "del", arity: -2, traits: writes, keys: allKeys, plan: forEachKey(command.OpDelete), reply: replyHowMany, many: countMany(command.OpDelete)},
+		{name: "unlink", arity: -2, traits: writes | quick, keys: allKeys, plan: forEachKey(command.OpDelete), reply: replyHowMany, many: countMany(command.OpDelete)},
+		{name: "exists", arity: -2, traits: quick, keys: allKeys, plan: forEachKey(command.OpTTL), reply: replyHowMany, many: countMany(command.OpTTL)},
+		{name: "touch", arity: -2, traits: quick, keys: allKeys, plan: forEachKey(command.OpTTL), reply: replyHowMany, many: countMany(command.OpTTL)},
 		{name: "expire", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
 		{name: "pexpire", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
 		{name: "expireat", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
 		{name: "pexpireat", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
-		{name: "persist", arity: 2, traits: writes | quick, keys: oneKey, plan: plain(store.OpExpire), reply: replyDone},
-		{name: "ttl", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpTTL), reply: replyTTL(time.Second)},
-		{name: "pttl", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpTTL), reply: replyTTL(time.Millisecond)},
-		{name: "type", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpTTL), reply: replyType},
-		{name: "rename", arity: 3, traits: writes | notInMulti, keys: twoKeys, run: runRename(store.Always)},
-		{name: "renamenx", arity: 3, traits: writes | notInMulti, keys: twoKeys, run: runRename(store.IfAbsent)},
-		{name: "flushdb", arity: -1, traits: writes, keys: noKeys, plan: planFlush(store.OpFlush), reply: replyOK},
-		{name: "flushall", arity: -1, traits: writes, keys: noKeys, plan: planFlush(store.OpFlushTenant), reply: replyOK},
+		{name: "persist", arity: 2, traits: writes | quick, keys: oneKey, plan: plain(command.OpExpire), reply: replyDone},
+		{name: "ttl", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpTTL), reply: replyTTL(time.Second)},
+		{name: "pttl", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpTTL), reply: replyTTL(time.Millisecond)},
+		{name: "type", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpTTL), reply: replyType},
+		{name: "rename", arity: 3, traits: writes | notInMulti, keys: twoKeys, run: runRename(command.Always)},
+		{name: "renamenx", arity: 3, traits: writes | notInMulti, keys: twoKeys, run: runRename(command.IfAbsent)},
+		{name: "flushdb", arity: -1, traits: writes, keys: noKeys, plan: planFlush(command.OpFlush), reply: replyOK},
+		{name: "flushall", arity: -1, traits: writes, keys: noKeys, plan: planFlush(command.OpFlushTenant), reply: replyOK},
 		{name: "dbsize", arity: 1, traits: notInMulti, keys: noKeys, run: runDBSize},
 		{name: "randomkey", arity: 1, traits: notInMulti, keys: noKeys, run: runRandomKey},
 		{name: "keys", arity: 2, traits: notInMulti, keys: noKeys, run: runKeys},
@@ -81,24 +81,24 @@ func keyCommands() []command {
 	}
 }
 
-func hashCommands() []command {
-	return []command{
-		{name: "hset", arity: -4, traits: writes | quick, keys: oneKey, plan: planHSet, reply: replyN},
+func hashCommands() []commandSpec {
+	return []commandSpec{
+		{name: "hset", arity: -4, traits: writes | quick, keys: oneKey, plan: planHSet, reply: replyCount},
 		{name: "hmset", arity: -4, traits: writes | quick, keys: oneKey, plan: planHSet, reply: replyOK},
-		{name: "hget", arity: 3, traits: quick, keys: oneKey, plan: planFields(store.OpHashGet), reply: replyHGet},
-		{name: "hmget", arity: -3, traits: quick, keys: oneKey, plan: planFields(store.OpHashGet), reply: replyHVals},
-		{name: "hexists", arity: 3, traits: quick, keys: oneKey, plan: planFields(store.OpHashGet), reply: replyHExists},
-		{name: "hdel", arity: -3, traits: writes | quick, keys: oneKey, plan: planFields(store.OpHashDel), reply: replyN},
-		{name: "hgetall", arity: 2, keys: oneKey, plan: plain(store.OpHashAll), reply: replyHGetAll},
-		{name: "hkeys", arity: 2, keys: oneKey, plan: plain(store.OpHashAll), reply: replyHKeys},
-		{name: "hvals", arity: 2, keys: oneKey, plan: plain(store.OpHashAll), reply: replyHVals},
-		{name: "hlen", arity: 2, traits: quick, keys: oneKey, plan: plain(store.OpHashLen), reply: replyN},
-		{name: "hincrby", arity: 4, traits: writes | quick | looksAtRefusals, keys: oneKey, plan: planAdd(store.OpHashIncr, 1), reply: replyHIncrBy},
+		{name: "hget", arity: 3, traits: quick, keys: oneKey, plan: with(getFields), reply: replyHGet},
+		{name: "hmget", arity: -3, traits: quick, keys: oneKey, plan: with(getFields), reply: replyHMGet},
+		{name: "hexists", arity: 3, traits: quick, keys: oneKey, plan: with(getFields), reply: replyHExists},
+		{name: "hdel", arity: -3, traits: writes | quick, keys: oneKey, plan: with(deleteFields), reply: replyCount},
+		{name: "hgetall", arity: 2, keys: oneKey, plan: plain(command.OpHashGetAll), reply: replyHGetAll},
+		{name: "hkeys", arity: 2, keys: oneKey, plan: plain(command.OpHashGetAll), reply: replyHKeys},
+		{name: "hvals", arity: 2, keys: oneKey, plan: plain(command.OpHashGetAll), reply: replyHVals},
+		{name: "hlen", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpHashLen), reply: replyCount},
+		{name: "hincrby", arity: 4, traits: writes | quick | looksAtRefusals, keys: oneKey, plan: planHIncrBy, reply: replyHIncrBy},
 	}
 }
 
-func connectionCommands() []command {
-	return []command{
+func connectionCommands() []commandSpec {
+	return []commandSpec{
 		{name: "ping", arity: -1, traits: quick, plan: planPing, reply: replyPing},
 		{name: "echo", arity: 2, traits: quick, plan: planNothing, reply: replyEcho},
 		{name: "select", arity: 2, traits: quick, plan: planSelect, reply: replyOK},
@@ -123,8 +123,8 @@ func connectionCommands() []command {
 }
 
 // subcommands returns the commands whose name has two words.
-func subcommands() []command {
-	return []command{
+func subcommands() []commandSpec {
+	return []commandSpec{
 		{name: "client|getname", arity: 2, run: runGetName},
 		{name: "client|id", arity: 2, run: func(c *conn, _ [][]byte) failure { c.w.int(c.id); return "" }},
 		{name: "client|info", arity: 2, run: func(c *conn, _ [][]byte) failure { c.w.text(c.info()); return "" }},
@@ -190,7 +190,7 @@ func runCommandInfo(c *conn, args [][]byte) failure {
 }
 
 // replyCommand describes a command with the ten elements of Redis 7. The last four are empty.
-func (c *conn) replyCommand(cmd *command) {
+func (c *conn) replyCommand(cmd *commandSpec) {
 	c.w.array(10)
 	c.w.bulkText(cmd.name)
 	c.w.int(int64(cmd.arity))
@@ -209,7 +209,7 @@ func (c *conn) replyCommand(cmd *command) {
 }
 
 // flags returns the command's traits with the names of Redis.
-func (cmd *command) flags() []string {
+func (cmd *commandSpec) flags() []string {
 	var flags []string
 	switch {
 	case cmd.has(writes):

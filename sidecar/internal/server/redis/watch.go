@@ -3,7 +3,7 @@ package redis
 import (
 	"math/rand/v2"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 const (
@@ -18,7 +18,7 @@ const (
 )
 
 type watchedKey struct {
-	space store.Space
+	space command.Keyspace
 	key   string
 }
 
@@ -68,14 +68,14 @@ func (c *conn) watchKeys(keys [][]byte) failure {
 		if len(w.tokens) > maxWatchedKeys || w.bytes > c.in.limits.size {
 			return errTooManyWatches
 		}
-		c.add(store.OpWatch, key).WatchNonce = rand.Uint64()
+		add(c, &command.Watch{}, key).Nonce = rand.Uint64()
 	}
 	results, f := c.decide(&call{cmds: c.plan})
 	if f != "" {
 		return f
 	}
 	for i := range results {
-		w.tokens[watchedKey{c.space, string(c.plan[i].Key)}] = results[i].WatchToken
+		w.tokens[watchedKey{c.space, string(c.plan[i].Head().Key)}] = command.ResponseOf[command.WatchResponse](c.plan[i]).WatchToken
 	}
 	return ""
 }
@@ -88,8 +88,8 @@ func planUnwatch(c *conn, _ *call) failure {
 // planWatchChecks makes the planned batch conditional on the watched keys.
 func (c *conn) planWatchChecks(w watchSet) {
 	for watched, token := range w.tokens {
-		cmd := c.add(store.OpCheckWatch, []byte(watched.key))
-		cmd.Space = watched.space
+		cmd := add(c, &command.CheckWatch{}, []byte(watched.key))
+		cmd.Keyspace = watched.space
 		cmd.WatchToken = token
 	}
 }

@@ -5,17 +5,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
 // watchOutage is an executor that has no quorum during WATCH.
-type watchOutage struct{ journal.Executor }
+type watchOutage struct{ command.Executor }
 
-func (e watchOutage) Do(ctx context.Context, c *store.Command) (store.Result, error) {
-	if c.Op == store.OpWatch {
-		return store.Result{}, journal.ErrNotDecided
+func (e watchOutage) Do(ctx context.Context, c command.Command) (command.Result, error) {
+	if c.Op() == command.OpWatch {
+		return command.Result{}, command.ErrUnavailable
 	}
 	return e.Executor.Do(ctx, c)
 }

@@ -1,4 +1,4 @@
-package store
+package command
 
 import "strings"
 
@@ -12,22 +12,14 @@ type Namespace struct {
 	Prefix string
 }
 
-// Bucket returns the Space.Bucket under which the namespace's sessions are stored.
+// Bucket returns the Keyspace.Bucket under which the namespace's sessions are stored.
 func (n Namespace) Bucket() string { return n.User + ":" + n.Prefix }
 
-// Namespace returns the namespace of a space that contains sessions.
-func (s Space) Namespace() Namespace {
-	user, prefix, ok := strings.Cut(s.Bucket, ":")
+// Namespace returns the namespace of a keyspace that contains sessions.
+func (k Keyspace) Namespace() Namespace {
+	user, prefix, ok := strings.Cut(k.Bucket, ":")
 	if !ok {
-		return Namespace{Prefix: s.Bucket}
+		return Namespace{Prefix: k.Bucket}
 	}
 	return Namespace{User: user, Prefix: prefix}
-}
-
-// selectsNamespace reports whether a namespace passes the command's filters.
-func (c *Command) selectsNamespace(n Namespace) bool {
-	if c.SessionUser != "" && n.User != c.SessionUser {
-		return false
-	}
-	return c.SessionPrefix == nil || n.Prefix == string(c.SessionPrefix)
 }

@@ -1,4 +1,4 @@
-package store
+package command
 
 import (
 	"iter"
@@ -6,6 +6,12 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 )
+
+// Shards is the number of shards of each tenant.
+const Shards = 256
+
+// PositionShift converts between a Position and its shard, which is the top 8 of its 63 bits.
+const PositionShift = 63 - 8
 
 // ShardSet is a set of shards. Its zero value is empty.
 type ShardSet [Shards / 64]uint64
@@ -59,8 +65,8 @@ func (s ShardSet) All() iter.Seq[int] {
 	}
 }
 
-// only returns the shard if the set has exactly one, else -1.
-func (s ShardSet) only() int {
+// Single returns the shard if the set has exactly one, else -1.
+func (s ShardSet) Single() int {
 	if s.Len() == 1 {
 		for shard := range s.All() {
 			return shard
@@ -69,7 +75,8 @@ func (s ShardSet) only() int {
 	return -1
 }
 
-func oneShard(shard int) (s ShardSet) {
+// OneShard returns a set of one shard.
+func OneShard(shard int) (s ShardSet) {
 	s.Add(shard)
 	return s
 }
@@ -79,46 +86,34 @@ func oneShard(shard int) (s ShardSet) {
 func Position(key string) uint64 { return xxhash.Sum64String(key) >> 1 }
 
 // ShardOfPosition returns the shard of a position.
-func ShardOfPosition(at uint64) int { return int(at >> positionShift) }
+func ShardOfPosition(at uint64) int { return int(at >> PositionShift) }
 
 // ShardOfKey returns the shard of a key. The key's session, lock and value are in the same shard.
-func ShardOfKey(key []byte) int { return int(shardOf(key)) }
+func ShardOfKey(key []byte) int { return ShardOfPosition(xxhash.Sum64(key) >> 1) }
 
-// Shards returns the shards that the command reads or changes: the shard of its key, the shards of
-// a batch's commands, or the shards in Only. All shards are returned if Only is nil.
-func (c *Command) Shards() (s ShardSet) {
+// ShardsOf returns the shards that the commands read or change.
+func ShardsOf(commands ...Command) (s ShardSet) {
+	for _, c := range commands {
+		s.union(shardsOf(c))
+	}
+	return s
+}
+
+func shardsOf(c Command) ShardSet {
+	if s, ok := c.(sharder); ok {
+		return s.shards()
+	}
+	h := c.Head()
 	switch {
-	case c.Op < opSingleKeys:
-		s.Add(ShardOfKey(c.Key))
-	case c.Op == OpRename:
-		s.Add(ShardOfKey(c.Key))
-		s.Add(ShardOfKey(c.NewKey))
-	case c.Op == OpBatch:
-		s = shardsOf(c.Batch)
-	case c.Op == OpSweep:
-		s.Add(int(c.Cursor % Shards))
-	case (c.Op == OpListSession || c.Op == OpEndSessions || c.Op == OpListHeld) && len(c.Key) > 0:
-		if at := ShardOfKey(c.Key); c.among(at) {
-			s.Add(at)
+	case c.Op().SingleKey():
+		return OneShard(ShardOfKey(h.Key))
+	case len(h.Key) > 0 && c.Op().Properties().Target != Values:
+		if shard := ShardOfKey(h.Key); h.Covers(shard) {
+			return OneShard(shard)
 		}
-	case c.Only != nil:
-		s = *c.Only
-	default:
-		s = AllShards()
+		return ShardSet{}
+	case h.Only != nil:
+		return *h.Only
 	}
-	return s
+	return AllShards()
 }
-
-// shardsOf returns the shards of all commands of a batch.
-func shardsOf(batch []Command) (s ShardSet) {
-	for i := range batch {
-		s.union(batch[i].Shards())
-	}
-	return s
-}
-
-// SingleKey reports whether the command works on its Key alone.
-func (c *Command) SingleKey() bool { return c.Op < opSingleKeys }
-
-// among reports whether a command without a key looks at a shard.
-func (c *Command) among(shard int) bool { return c.Only == nil || c.Only.Has(shard) }

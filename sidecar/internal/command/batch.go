@@ -1,0 +1,80 @@
+package command
+
+// Watch starts to track modifications of a key, for optimistic transactions.
+type Watch struct {
+	Header                 `cbor:"1,keyasint,omitzero"`
+	Returns[WatchResponse] `cbor:"-"`
+
+	// Nonce is random. It makes watch tokens unique across nodes and restarts.
+	Nonce uint64 `cbor:"2,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*Watch) Op() Op { return OpWatch }
+
+// WatchResponse is the response to Watch.
+type WatchResponse struct {
+	WatchToken uint64 `cbor:"1,keyasint,omitzero"` // valid only in the store that issued it
+}
+
+// CheckWatch reports whether a key was modified since a Watch. If so, an atomic Batch that
+// contains the check, at any position, is not executed.
+type CheckWatch struct {
+	Header                      `cbor:"1,keyasint,omitzero"`
+	Returns[CheckWatchResponse] `cbor:"-"`
+
+	WatchToken uint64 `cbor:"2,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*CheckWatch) Op() Op { return OpCheckWatch }
+
+// CheckWatchResponse is the response to CheckWatch.
+type CheckWatchResponse struct {
+	Unmodified bool `cbor:"1,keyasint,omitzero"`
+}
+
+// Batch executes single-key commands and flushes in order. A refused command does not stop the
+// others. Result.Applied is false if a precondition failed and nothing was executed.
+type Batch struct {
+	Header                 `cbor:"1,keyasint,omitzero"`
+	Returns[BatchResponse] `cbor:"-"`
+
+	// Atomic forbids splitting the batch, between nodes or over time.
+	Atomic bool `cbor:"2,keyasint,omitzero"`
+	// IfAllAbsent executes the batch only if none of its keys exists. It implies Atomic.
+	IfAllAbsent bool `cbor:"3,keyasint,omitzero"`
+	// Commands are encoded after the batch. Each receives its own Response.
+	Commands []Command `cbor:"-"`
+}
+
+// Op implements Command.
+func (*Batch) Op() Op { return OpBatch }
+
+// BatchResponse is the response to Batch.
+type BatchResponse struct {
+	Results []Result `cbor:"1,keyasint,omitzero"` // one per command; nil unless Applied
+}
+
+func (c *Batch) refine(p Properties) Properties {
+	p.Atomic = c.Atomic || c.IfAllAbsent
+	p.Mutates = false
+	p.Durability = Preferred
+	for _, member := range c.Commands {
+		of := PropertiesOf(member)
+		p.Mutates = p.Mutates || of.Mutates
+		p.ReturnsValue = p.ReturnsValue || of.ReturnsValue
+		p.Durability = min(p.Durability, of.Durability)
+	}
+	p.Idempotent = !p.Mutates
+	return p
+}
+
+func (c *Batch) shards() ShardSet { return ShardsOf(c.Commands...) }
+
+func (c *Batch) responseSize() (size int64) {
+	for i, r := range c.Response.Results {
+		size += ResponseSize(c.Commands[i], r)
+	}
+	return size
+}

@@ -1,0 +1,158 @@
+package command
+
+import "reflect"
+
+// A Command is a pointer to one of this package's request types. Executing it overwrites its
+// Response, so it must not be executed concurrently. The store copies the bytes that it retains.
+type Command interface {
+	Op() Op
+	Head() *Header
+}
+
+// Header is the part of a request that all operations have in common.
+type Header struct {
+	// Keyspace is where the command applies. An empty Tenant makes a listing cover all tenants.
+	Keyspace Keyspace `cbor:"1,keyasint,omitzero"`
+	// Key is the key, session ID or lock name. It is optional for listings of sessions and locks.
+	Key []byte `cbor:"2,keyasint,omitzero"`
+	// Only restricts a command that covers all keys to some shards, unless it is nil.
+	Only *ShardSet `cbor:"3,keyasint,omitzero"`
+	// MaxResponseBytes limits the size of returned values, unless it is 0. A command that exceeds
+	// it is refused before it changes anything. See also ValueResponse.
+	MaxResponseBytes int64 `cbor:"4,keyasint,omitzero"`
+	// Now is the time of execution in Unix milliseconds. The Executor sets it.
+	Now int64 `cbor:"-"`
+	// Clock, if set, refreshes Now once a shard is locked. The store manages it.
+	Clock ShardClock `cbor:"-"`
+	// Yield, if set, is called periodically by a long-running command while it holds no shard. If
+	// it returns false, the command stops with an incomplete response.
+	Yield func() bool `cbor:"-"`
+}
+
+// ShardClock returns the current time of a shard in Unix milliseconds. It must not block.
+type ShardClock func(shard int) int64
+
+// ForKey returns the header of a command on one key.
+func ForKey(keyspace Keyspace, key []byte) Header { return Header{Keyspace: keyspace, Key: key} }
+
+// Head implements Command.
+func (h *Header) Head() *Header { return h }
+
+// Exceeds reports whether a response of size bytes exceeds MaxResponseBytes.
+func (h *Header) Exceeds(size int64) bool { return h.MaxResponseBytes > 0 && size > h.MaxResponseBytes }
+
+// Covers reports whether Only admits a shard.
+func (h *Header) Covers(shard int) bool { return h.Only == nil || h.Only.Has(shard) }
+
+// Returns is embedded by the requests that return an R in addition to their Result.
+type Returns[R any] struct {
+	// Response is filled in by the execution. It is meaningful only if the command was executed.
+	Response R
+}
+
+// TypedResponse implements Returning.
+func (r *Returns[R]) TypedResponse() *R { return &r.Response }
+
+func (r *Returns[R]) response() any { return &r.Response }
+
+func (r *Returns[R]) resetResponse() { *r = Returns[R]{} }
+
+// Returning is a command whose response has type R.
+type Returning[R any] interface {
+	Command
+	TypedResponse() *R
+}
+
+type responder interface {
+	response() any
+	resetResponse()
+}
+
+// ResponseOf returns the response of c. It panics if the response is not an R.
+func ResponseOf[R any](c Command) *R { return c.(Returning[R]).TypedResponse() }
+
+// ResetResponse discards the response of an earlier execution.
+func ResetResponse(c Command) {
+	if r, ok := c.(responder); ok {
+		r.resetResponse()
+	}
+}
+
+// Clone returns a shallow copy of c.
+func Clone[C Command](c C) C {
+	clone := c.Op().New()
+	reflect.ValueOf(clone).Elem().Set(reflect.ValueOf(c).Elem())
+	return clone.(C)
+}
+
+// A request type implements these optional interfaces for whatever depends on its arguments or its
+// response, and therefore cannot be stated in the operation table.
+type (
+	refiner   interface{ refine(Properties) Properties } // see PropertiesOf
+	validator interface{ valid() bool }                  // see DecodeRequest
+	sharder   interface{ shards() ShardSet }             // see ShardsOf
+	sizer     interface{ responseSize() int64 }          // see ResponseSize
+	unblocker interface{ unblocks(Result) bool }         // see Unblocks
+	concluder interface{ conclusive(Result) bool }       // see Conclusive
+	merger    interface{ merge(parts []Command) }        // see Merge
+)
+
+// PropertiesOf returns the properties of c's operation, adjusted for its arguments.
+func PropertiesOf(c Command) Properties {
+	p := c.Op().Properties()
+	if r, ok := c.(refiner); ok {
+		return r.refine(p)
+	}
+	return p
+}
+
+// ResponseSize returns the size in bytes of the values in c's response. If c was refused with
+// ResponseTooLarge, it is the size that they would have.
+func ResponseSize(c Command, r Result) int64 {
+	if r.Reason == ResponseTooLarge {
+		return r.RequiredBytes
+	}
+	if value := ValueOf(c); value != nil {
+		return int64(value.Len())
+	}
+	if s, ok := c.(sizer); ok {
+		return s.responseSize()
+	}
+	return 0
+}
+
+// Unblocks reports whether the execution of c may allow a waiter to acquire c's lock.
+func Unblocks(c Command, r Result) bool {
+	if u, ok := c.(unblocker); ok {
+		return u.unblocks(r)
+	}
+	return r.Applied && c.Op().Properties().ReleasesLock
+}
+
+// Conclusive reports whether the result of a retry holds regardless of an earlier attempt whose
+// outcome is unknown. For example, Busy does not, because a delayed attempt may still acquire the
+// lock. Neither does a refusal that the earlier attempt may have caused.
+func Conclusive(c Command, r Result) bool {
+	if x, ok := c.(concluder); ok {
+		return x.conclusive(r)
+	}
+	return true
+}
+
+// Merge sets the response of a Broadcast command from clones that ran on disjoint shards.
+func Merge(c Command, parts []Command) {
+	ResetResponse(c)
+	if m, ok := c.(merger); ok {
+		m.merge(parts)
+	}
+}
+
+func responses[R any](commands []Command) []*R {
+	all := make([]*R, len(commands))
+	for i, c := range commands {
+		all[i] = ResponseOf[R](c)
+	}
+	return all
+}
+
+func truncate[T any](list []T, limit int) []T { return list[:min(len(list), max(0, limit))] }

@@ -1,0 +1,56 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+var (
+	// ErrOutcomeUnknown means that the command may or may not have been executed.
+	ErrOutcomeUnknown = errors.New("no response from the key's leader: the outcome is unknown")
+	// ErrUnavailable means that no node can currently execute the command. It is safe to retry.
+	ErrUnavailable = errors.New("not executed: no leader is available")
+	// ErrCrossGroup means that the keys of an atomic command belong to several replication groups.
+	ErrCrossGroup = errors.New("not executed: the keys of an atomic command belong to different replication groups")
+	// ErrIncompatible means that the leader runs a version that does not support the command.
+	ErrIncompatible = errors.New("not executed: incompatible version")
+	// ErrReadOnly means that a mutation was rejected because the journal is not writable.
+	ErrReadOnly = errors.New("nothing was changed")
+	// ErrNotDurable means that a mutation was applied but not persisted. A restart may undo it, so
+	// this error also matches ErrOutcomeUnknown.
+	ErrNotDurable error = notDurableError{}
+)
+
+type notDurableError struct{}
+
+func (notDurableError) Error() string {
+	return "the change was applied but may not survive a restart: the outcome is unknown"
+}
+
+func (notDurableError) Is(target error) bool { return target == ErrOutcomeUnknown }
+
+// Executor runs commands in the store that owns their keys, on this node or another.
+type Executor interface {
+	// Do executes c and fills in its Response. It never waits for a lock, and does not use c after
+	// it returns.
+	//
+	// The result and the response are valid if the error is nil or ErrNotDurable. After
+	// ErrOutcomeUnknown it is safe to retry an idempotent command, or to release a lock with the
+	// same token. This package's other errors mean that nothing was executed.
+	Do(ctx context.Context, c Command) (Result, error)
+}
+
+// SweepAll sweeps every shard with the given limit and returns the number of removed entries. It
+// stops at the first error.
+func SweepAll(ctx context.Context, executor Executor, limit int) (removed int64, err error) {
+	var sweep Sweep
+	for shard := range Shards {
+		sweep = Sweep{Shard: shard, Limit: limit}
+		if _, err := executor.Do(ctx, &sweep); err != nil {
+			return removed, fmt.Errorf("sweep shard %d: %w", shard, err)
+		}
+		removed += sweep.Response.Count
+	}
+	return removed, nil
+}

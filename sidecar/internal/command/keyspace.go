@@ -1,0 +1,214 @@
+package command
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A Keyspace is one bucket of one tenant. Entries with the same key in different keyspaces are
+// unrelated.
+type Keyspace struct {
+	Tenant string `cbor:"1,keyasint,omitzero"`
+	Bucket string `cbor:"2,keyasint,omitzero"`
+}
+
+// Compare orders keyspaces by tenant, then by bucket.
+func (k Keyspace) Compare(other Keyspace) int {
+	return cmp.Or(cmp.Compare(k.Tenant, other.Tenant), cmp.Compare(k.Bucket, other.Bucket))
+}
+
+// Scan returns about Limit keys in Position order. A key that exists throughout an iteration is
+// returned exactly once.
+type Scan struct {
+	Header                `cbor:"1,keyasint,omitzero"`
+	Returns[ScanResponse] `cbor:"-"`
+
+	KeyPrefix []byte `cbor:"2,keyasint,omitzero"`
+	Cursor    uint64 `cbor:"3,keyasint,omitzero"` // 0 starts an iteration
+	Limit     int    `cbor:"4,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*Scan) Op() Op { return OpScan }
+
+// ScanResponse is the response to Scan.
+type ScanResponse struct {
+	Keys   []string `cbor:"1,keyasint,omitzero"`
+	Cursor uint64   `cbor:"2,keyasint,omitzero"` // 0 ends the iteration
+}
+
+// merge leaves the keys beyond the lowest cursor to the next call. A cursor is a position among
+// all keys, so leaders may change during an iteration.
+func (c *Scan) merge(parts []Command) {
+	r := &c.Response
+	for _, part := range responses[ScanResponse](parts) {
+		if part.Cursor != 0 && (r.Cursor == 0 || part.Cursor < r.Cursor) {
+			r.Cursor = part.Cursor
+		}
+		r.Keys = append(r.Keys, part.Keys...)
+	}
+	r.Keys = slices.DeleteFunc(r.Keys, func(key string) bool {
+		return r.Cursor != 0 && Position(key) >= r.Cursor
+	})
+	slices.SortFunc(r.Keys, func(a, b string) int {
+		return cmp.Or(cmp.Compare(Position(a), Position(b)), cmp.Compare(a, b))
+	})
+}
+
+// RandomKey returns a key that is determined by Seed.
+type RandomKey struct {
+	Header                     `cbor:"1,keyasint,omitzero"`
+	Returns[RandomKeyResponse] `cbor:"-"`
+
+	Seed uint64 `cbor:"2,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*RandomKey) Op() Op { return OpRandomKey }
+
+// RandomKeyResponse is the response to RandomKey.
+type RandomKeyResponse struct {
+	Key string `cbor:"1,keyasint,omitzero"` // empty if the keyspace is empty
+}
+
+func (c *RandomKey) merge(parts []Command) {
+	found := slices.DeleteFunc(responses[RandomKeyResponse](parts), func(r *RandomKeyResponse) bool {
+		return r.Key == ""
+	})
+	if len(found) > 0 {
+		c.Response = *found[c.Seed%uint64(len(found))]
+	}
+}
+
+// Flush deletes all values of a keyspace.
+type Flush struct {
+	Header `cbor:"1,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*Flush) Op() Op { return OpFlush }
+
+// FlushTenant deletes all values of a tenant.
+type FlushTenant struct {
+	Header `cbor:"1,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*FlushTenant) Op() Op { return OpFlushTenant }
+
+// CountKeys counts the values of a keyspace.
+type CountKeys struct {
+	Header                 `cbor:"1,keyasint,omitzero"`
+	Returns[CountResponse] `cbor:"-"`
+}
+
+// Op implements Command.
+func (*CountKeys) Op() Op { return OpCountKeys }
+
+func (c *CountKeys) merge(parts []Command) { c.Response = sumCounts(parts) }
+
+// CountResponse is the number of entries that a command found or affected.
+type CountResponse struct {
+	Count int64 `cbor:"1,keyasint,omitzero"`
+}
+
+func sumCounts(parts []Command) (sum CountResponse) {
+	for _, part := range responses[CountResponse](parts) {
+		sum.Count += part.Count
+	}
+	return sum
+}
+
+// KeyspaceInfo counts the values of a keyspace, including expired ones that await removal.
+type KeyspaceInfo struct {
+	Keyspace Keyspace `cbor:"1,keyasint,omitzero"`
+	Values   int      `cbor:"2,keyasint,omitzero"`
+	Expiring int      `cbor:"3,keyasint,omitzero"` // values with an expiry
+	Bytes    int64    `cbor:"4,keyasint,omitzero"` // estimated memory
+}
+
+// ListKeyspaces lists the keyspaces that contain values, up to Limit per node.
+type ListKeyspaces struct {
+	Header                     `cbor:"1,keyasint,omitzero"`
+	Returns[KeyspacesResponse] `cbor:"-"`
+
+	Limit int `cbor:"2,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*ListKeyspaces) Op() Op { return OpListKeyspaces }
+
+// KeyspacesResponse is the response to ListKeyspaces.
+type KeyspacesResponse struct {
+	Keyspaces []KeyspaceInfo `cbor:"1,keyasint,omitzero"` // sorted
+}
+
+func (c *ListKeyspaces) merge(parts []Command) {
+	var all, merged []KeyspaceInfo
+	for _, part := range responses[KeyspacesResponse](parts) {
+		all = append(all, part.Keyspaces...)
+	}
+	slices.SortFunc(all, func(a, b KeyspaceInfo) int { return a.Keyspace.Compare(b.Keyspace) })
+	for i, info := range all {
+		if i == 0 || info.Keyspace != all[i-1].Keyspace {
+			merged = append(merged, info)
+			continue
+		}
+		sum := &merged[len(merged)-1]
+		sum.Values += info.Values
+		sum.Expiring += info.Expiring
+		sum.Bytes += info.Bytes
+	}
+	c.Response.Keyspaces = merged
+}
+
+// GetStats counts the entries and the memory of a tenant.
+type GetStats struct {
+	Header         `cbor:"1,keyasint,omitzero"`
+	Returns[Stats] `cbor:"-"`
+}
+
+// Op implements Command.
+func (*GetStats) Op() Op { return OpGetStats }
+
+// Stats is the response to GetStats. It includes expired values and sessions that await removal.
+type Stats struct {
+	MemoryUsage `cbor:"1,keyasint,omitzero"`
+
+	Values     int   `cbor:"2,keyasint,omitzero"`
+	Sessions   int   `cbor:"3,keyasint,omitzero"`
+	Locks      int   `cbor:"4,keyasint,omitzero"` // named locks and session locks
+	ValueBytes int64 `cbor:"5,keyasint,omitzero"` // the part of Bytes used by values
+	Evicted    int64 `cbor:"6,keyasint,omitzero"` // values evicted since startup
+}
+
+func (c *GetStats) merge(parts []Command) {
+	sum := &c.Response
+	for _, part := range responses[Stats](parts) {
+		sum.Values += part.Values
+		sum.Sessions += part.Sessions
+		sum.Locks += part.Locks
+		sum.Bytes += part.Bytes
+		sum.ValueBytes += part.ValueBytes
+		sum.Limit += part.Limit
+		sum.Evicted += part.Evicted
+		sum.PerTenant = sum.PerTenant || part.PerTenant
+	}
+}
+
+// Sweep removes up to Limit expired entries per tenant from one shard, and counts them. It is not
+// a mutation, because no client can observe it.
+type Sweep struct {
+	Header                 `cbor:"1,keyasint,omitzero"`
+	Returns[CountResponse] `cbor:"-"`
+
+	Shard int `cbor:"2,keyasint,omitzero"`
+	Limit int `cbor:"3,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*Sweep) Op() Op { return OpSweep }
+
+func (c *Sweep) shards() ShardSet { return OneShard(c.Shard) }
+
+func (c *Sweep) valid() bool { return c.Shard >= 0 && c.Shard < Shards }

@@ -1,0 +1,231 @@
+package command
+
+import (
+	"fmt"
+	"reflect"
+)
+
+// Op is the code of an operation.
+type Op uint8
+
+// The codes are sent between nodes. Never change or reuse one.
+const (
+	OpSessionOpen         Op = 1
+	OpSessionCommit       Op = 2
+	OpSessionRelease      Op = 3
+	OpSessionRevoke       Op = 4
+	OpSessionRenew        Op = 5
+	OpSessionDestroy      Op = 6
+	OpSessionReplace      Op = 7
+	OpSessionExists       Op = 8
+	OpSessionForceRelease Op = 9
+	OpListSessions        Op = 10
+	OpEndSessions         Op = 11
+	OpUnlockSession       Op = 12
+
+	OpLockAcquire      Op = 13
+	OpLockRenew        Op = 14
+	OpLockRelease      Op = 15
+	OpLockInspect      Op = 16
+	OpLockForceRelease Op = 17
+	OpListLocks        Op = 18
+	OpListHeldLocks    Op = 19
+	OpListOldestLocks  Op = 20
+
+	OpGet        Op = 21
+	OpStrlen     Op = 22
+	OpSet        Op = 23
+	OpDelete     Op = 24
+	OpGetDelete  Op = 25
+	OpExpire     Op = 26
+	OpTTL        Op = 27
+	OpIncr       Op = 28
+	OpIncrFloat  Op = 29
+	OpAppend     Op = 30
+	OpGetVersion Op = 31
+	OpRename     Op = 32
+
+	OpHashSet    Op = 33
+	OpHashGet    Op = 34
+	OpHashDelete Op = 35
+	OpHashGetAll Op = 36
+	OpHashLen    Op = 37
+	OpHashIncr   Op = 38
+
+	OpWatch      Op = 39
+	OpCheckWatch Op = 40
+	OpBatch      Op = 41
+
+	OpScan          Op = 42
+	OpRandomKey     Op = 43
+	OpFlush         Op = 44
+	OpFlushTenant   Op = 45
+	OpCountKeys     Op = 46
+	OpListKeyspaces Op = 47
+	OpGetStats      Op = 48
+	OpSweep         Op = 49
+)
+
+// operations is the operation table.
+var operations = [...]operation{
+	OpSessionOpen:         define[SessionOpen](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort}),
+	OpSessionCommit:       define[SessionCommit](Properties{Target: Sessions, Mutates: true, Idempotent: true}),
+	OpSessionRelease:      define[SessionRelease](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort, ReleasesLock: true}),
+	OpSessionRevoke:       define[SessionRevoke](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort, ReleasesLock: true}),
+	OpSessionRenew:        define[SessionRenew](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort}),
+	OpSessionDestroy:      define[SessionDestroy](Properties{Target: Sessions, Mutates: true, Durability: Preferred}),
+	OpSessionReplace:      define[SessionReplace](Properties{Target: Sessions, Mutates: true, Idempotent: true}),
+	OpSessionExists:       define[SessionExists](Properties{Target: Sessions, Idempotent: true}),
+	OpSessionForceRelease: define[SessionForceRelease](Properties{Target: Sessions, Mutates: true, Durability: BestEffort, ReleasesLock: true}),
+	OpListSessions:        define[ListSessions](Properties{Target: Sessions, Routing: Broadcast, Idempotent: true}),
+	OpEndSessions:         define[EndSessions](Properties{Target: Sessions, Routing: Broadcast, Mutates: true, Durability: Preferred}),
+	OpUnlockSession:       define[UnlockSession](Properties{Target: Sessions, Routing: Broadcast, Mutates: true, Durability: BestEffort}),
+
+	OpLockAcquire:      define[LockAcquire](Properties{Target: Locks, Mutates: true, Idempotent: true}),
+	OpLockRenew:        define[LockRenew](Properties{Target: Locks, Mutates: true, Idempotent: true, Durability: BestEffort}),
+	OpLockRelease:      define[LockRelease](Properties{Target: Locks, Mutates: true, Idempotent: true, Durability: Preferred, ReleasesLock: true}),
+	OpLockInspect:      define[LockInspect](Properties{Target: Locks, Idempotent: true}),
+	OpLockForceRelease: define[LockForceRelease](Properties{Target: Locks, Mutates: true, Durability: Preferred, ReleasesLock: true}),
+	OpListLocks:        define[ListLocks](Properties{Target: Locks, Routing: Broadcast, Idempotent: true}),
+	OpListHeldLocks:    define[ListHeldLocks](Properties{Target: Locks, Routing: Broadcast, Idempotent: true}),
+	OpListOldestLocks:  define[ListOldestLocks](Properties{Target: Locks, Routing: Local, Idempotent: true}),
+
+	OpGet:        define[Get](Properties{Idempotent: true, ReturnsValue: true}),
+	OpStrlen:     define[Strlen](Properties{Idempotent: true}),
+	OpSet:        define[Set](Properties{Mutates: true, Ack: AckLeader, ChangesVersion: true}),
+	OpDelete:     define[Delete](Properties{Mutates: true, ChangesVersion: true}),
+	OpGetDelete:  define[GetDelete](Properties{Mutates: true, ReturnsValue: true, ChangesVersion: true}),
+	OpExpire:     define[Expire](Properties{Mutates: true, Ack: AckLeader, ChangesVersion: true}),
+	OpTTL:        define[TTL](Properties{Idempotent: true}),
+	OpIncr:       define[Incr](Properties{Mutates: true, Ack: AckLeader, ChangesVersion: true}),
+	OpIncrFloat:  define[IncrFloat](Properties{Mutates: true, Ack: AckLeader, ChangesVersion: true}),
+	OpAppend:     define[Append](Properties{Mutates: true, Ack: AckLeader, ChangesVersion: true}),
+	OpGetVersion: define[GetVersion](Properties{Idempotent: true, ReturnsValue: true}),
+	OpRename:     define[Rename](Properties{Routing: ByKeys, Atomic: true, Mutates: true, ChangesVersion: true}),
+
+	OpHashSet:    define[HashSet](Properties{Mutates: true, Ack: AckLeader}),
+	OpHashGet:    define[HashGet](Properties{Idempotent: true, ReturnsValue: true}),
+	OpHashDelete: define[HashDelete](Properties{Mutates: true}),
+	OpHashGetAll: define[HashGetAll](Properties{Idempotent: true, ReturnsValue: true}),
+	OpHashLen:    define[HashLen](Properties{Idempotent: true}),
+	OpHashIncr:   define[HashIncr](Properties{Mutates: true, Ack: AckLeader}),
+
+	OpWatch:      define[Watch](Properties{Idempotent: true}),
+	OpCheckWatch: define[CheckWatch](Properties{Idempotent: true}),
+	OpBatch:      define[Batch](Properties{Routing: ByKeys, Mutates: true}),
+
+	OpScan:          define[Scan](Properties{Routing: Broadcast, Idempotent: true}),
+	OpRandomKey:     define[RandomKey](Properties{Routing: Broadcast, Idempotent: true}),
+	OpFlush:         define[Flush](Properties{Routing: Broadcast, Mutates: true, Flushes: true}),
+	OpFlushTenant:   define[FlushTenant](Properties{Routing: Broadcast, Mutates: true, Flushes: true}),
+	OpCountKeys:     define[CountKeys](Properties{Routing: Broadcast, Idempotent: true}),
+	OpListKeyspaces: define[ListKeyspaces](Properties{Routing: Broadcast, Idempotent: true}),
+	OpGetStats:      define[GetStats](Properties{Routing: Broadcast, Idempotent: true}),
+	OpSweep:         define[Sweep](Properties{Routing: Local, Idempotent: true}),
+}
+
+// Properties tell the layers between a server and the store how to treat an operation.
+type Properties struct {
+	Target     Target
+	Routing    Routing
+	Durability Durability
+	Ack        Ack
+	// Mutates means that the operation can change the outcome of a later command.
+	Mutates bool
+	// Idempotent means that it may be retried when its outcome is unknown.
+	Idempotent bool
+	// Atomic means that it changes several keys, and must change all of them or none.
+	Atomic bool
+	// ReturnsValue means that its response contains the key's stored value, or parts of it.
+	ReturnsValue bool
+	// ChangesVersion means that it can change the response to GetVersion for its key.
+	ChangesVersion bool
+	// ReleasesLock means that it has released its lock if Result.Applied is set.
+	ReleasesLock bool
+	// Flushes means that it deletes values without naming their keys.
+	Flushes bool
+}
+
+// Target is the kind of entry on which an operation acts. Each kind has its own keys.
+type Target uint8
+
+// The targets.
+const (
+	Values Target = iota
+	Sessions
+	Locks
+)
+
+// Routing determines which nodes of a cluster execute an operation.
+type Routing uint8
+
+const (
+	// ByKey selects the leader of Header.Key.
+	ByKey Routing = iota
+	// ByKeys selects the leaders of the keys that the request names.
+	ByKeys
+	// Broadcast selects all leaders. Their responses are merged.
+	Broadcast
+	// Local operations are never forwarded.
+	Local
+)
+
+// Durability determines what happens to a mutation that cannot be written to the journal. The
+// levels are ordered from strictest to weakest.
+type Durability uint8
+
+const (
+	// Required mutations are rejected.
+	Required Durability = iota
+	// Preferred mutations take effect, and the client is told that a restart may undo them.
+	Preferred
+	// BestEffort mutations take effect silently. Fencing tokens make their loss harmless.
+	BestEffort
+)
+
+// Ack determines when a cluster acknowledges a mutation.
+type Ack uint8
+
+const (
+	// AckQuorum waits until a quorum has the mutation.
+	AckQuorum Ack = iota
+	// AckLeader responds immediately and replicates asynchronously.
+	AckLeader
+)
+
+type operation struct {
+	Properties
+	request reflect.Type
+}
+
+func define[Request any](p Properties) operation { return operation{p, reflect.TypeFor[Request]()} }
+
+// Ops returns all operations in the order of their codes.
+func Ops() []Op {
+	var ops []Op
+	for op := range Op(len(operations)) {
+		if op.known() {
+			ops = append(ops, op)
+		}
+	}
+	return ops
+}
+
+func (op Op) known() bool { return int(op) < len(operations) && operations[op].request != nil }
+
+// New returns an empty request.
+func (op Op) New() Command { return reflect.New(operations[op].request).Interface().(Command) }
+
+// Properties returns the operation's row of the table. Use PropertiesOf for a specific request.
+func (op Op) Properties() Properties { return operations[op].Properties }
+
+// SingleKey reports whether the operation acts on Header.Key alone.
+func (op Op) SingleKey() bool { return operations[op].Routing == ByKey }
+
+// String returns the name of the request type.
+func (op Op) String() string {
+	if !op.known() {
+		return fmt.Sprintf("Op(%d)", op)
+	}
+	return operations[op].request.Name()
+}

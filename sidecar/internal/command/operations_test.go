@@ -1,0 +1,75 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"testing"
+)
+
+func TestOperations_AreConsistent(t *testing.T) {
+	for _, op := range Ops() {
+		c := op.New()
+		p := PropertiesOf(c)
+		if c.Op() != op {
+			t.Errorf("%v has code %d in the table, but reports %d", op, op, c.Op())
+		}
+		if !p.Mutates && !p.Idempotent {
+			t.Errorf("%v is a read, so it must be idempotent", op)
+		}
+		_, hasResponse := c.(responder)
+		if _, merges := c.(merger); merges != (hasResponse && p.Routing == Broadcast) {
+			t.Errorf("%v must have a merge method if and only if it is broadcast and has a response", op)
+		}
+		if _, ok := c.(sharder); !ok && p.Routing == ByKeys {
+			t.Errorf("%v has several keys, so it needs a shards method", op)
+		}
+	}
+}
+
+func TestPropertiesOf_DependsOnArguments(t *testing.T) {
+	locked := Guard{Token: []byte("t")}
+	relative := Expiry{TTLMillis: 1}
+	for _, test := range []struct {
+		command    Command
+		idempotent bool
+		durability Durability
+		ack        Ack
+	}{
+		{&SessionCommit{}, false, Required, AckQuorum},
+		{&SessionCommit{Guard: locked}, true, Required, AckQuorum},
+		{&SessionCommit{Guard: locked, Merge: &MergeInput{}}, false, Required, AckQuorum},
+		{&SessionCommit{Touch: true}, true, BestEffort, AckQuorum},
+		{&SessionCommit{Touch: true, Label: []byte{}}, true, Required, AckQuorum},
+		{&Set{}, false, Required, AckLeader},
+		{&Set{If: IfAbsent}, false, Required, AckQuorum},
+		{&Expire{Expiry: relative}, false, Required, AckLeader},
+		{&Expire{Expiry: relative, If: IfEqual}, false, Required, AckQuorum},
+		{&Expire{Expiry: Expiry{At: 1}}, false, Required, AckQuorum},
+		{&Batch{Commands: []Command{&Get{}}}, true, Required, AckQuorum},
+		{&Batch{Commands: []Command{&Get{}, &Set{}}}, false, Required, AckQuorum},
+	} {
+		p := PropertiesOf(test.command)
+		if p.Idempotent != test.idempotent || p.Durability != test.durability || p.Ack != test.ack {
+			t.Errorf("%v %+v: got %+v", test.command.Op(), test.command, p)
+		}
+	}
+}
+
+// failingSweeper removes one entry per shard, and fails at the given shard.
+type failingSweeper struct{ shard int }
+
+func (f failingSweeper) Do(_ context.Context, c Command) (Result, error) {
+	sweep := c.(*Sweep)
+	if sweep.Shard == f.shard {
+		return Result{}, ErrUnavailable
+	}
+	sweep.Response.Count = 1
+	return Result{}, nil
+}
+
+func TestSweepAll_StopsAtFirstError(t *testing.T) {
+	removed, err := SweepAll(t.Context(), failingSweeper{shard: 3}, 10)
+	if removed != 3 || !errors.Is(err, ErrUnavailable) {
+		t.Errorf("got %d, %v", removed, err)
+	}
+}

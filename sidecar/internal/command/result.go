@@ -1,0 +1,85 @@
+package command
+
+// Status is the overall outcome of an executed command.
+type Status uint8
+
+// The statuses. Their numbers are sent between nodes.
+const (
+	OK      Status = iota
+	Busy           // another client holds the lock
+	Refused        // nothing was changed; see Result.Reason
+)
+
+// Reason explains why a command was refused.
+type Reason uint8
+
+// The reasons. Their numbers are sent between nodes, so new ones must be appended.
+const (
+	NoReason         Reason = iota
+	Superseded              // another client has acquired the lock since
+	Destroyed               // the session was destroyed after it was read
+	Forgotten               // the store no longer knows whether the grant was superseded
+	NotHolder               // the token does not hold the lock
+	Conflict                // another client wrote the session after it was read
+	NotInteger              // the value is not a decimal 64-bit integer
+	Overflow                // the result does not fit in 64 bits
+	TooLong                 // the value would exceed the request's length limit
+	WrongType               // a string operation found a hash, or vice versa
+	NotFloat                // the value is not a number
+	NotFinite               // the result is not finite
+	Full                    // the memory limit is reached
+	ResponseTooLarge        // the response would exceed Header.MaxResponseBytes
+)
+
+var reasonNames = [...]string{
+	NoReason:         "",
+	Superseded:       "superseded",
+	Destroyed:        "destroyed",
+	Forgotten:        "token_expired",
+	NotHolder:        "not_holder",
+	Conflict:         "conflict",
+	NotInteger:       "not_integer",
+	Overflow:         "overflow",
+	TooLong:          "too_long",
+	WrongType:        "wrong_type",
+	NotFloat:         "not_float",
+	NotFinite:        "not_finite",
+	Full:             "full",
+	ResponseTooLarge: "result_too_large",
+}
+
+// String returns the reason's name in the client protocol.
+func (r Reason) String() string { return reasonNames[r] }
+
+// Result is the part of the outcome that all operations have in common.
+type Result struct {
+	// Now is when the command was executed, in Unix milliseconds.
+	Now    int64  `cbor:"1,keyasint,omitzero"`
+	Status Status `cbor:"2,keyasint,omitzero"`
+	Reason Reason `cbor:"3,keyasint,omitzero"`
+	// Found reports that the command found its entry.
+	Found bool `cbor:"4,keyasint,omitzero"`
+	// Applied reports that a write that can be skipped, for example by a condition, was performed.
+	Applied bool `cbor:"5,keyasint,omitzero"`
+	// Changed reports that the store emitted a record, other than for expiry or eviction.
+	Changed bool `cbor:"6,keyasint,omitzero"`
+	// RequiredBytes is the size that exceeded a limit: see TooLong, Full and ResponseTooLarge.
+	RequiredBytes int64 `cbor:"7,keyasint,omitzero"`
+	// Memory is set if Reason is Full.
+	Memory *MemoryUsage `cbor:"8,keyasint,omitzero"`
+}
+
+// MemoryUsage is the estimated memory in use and the limit that applies to it.
+type MemoryUsage struct {
+	Bytes     int64 `cbor:"1,keyasint,omitzero"`
+	Limit     int64 `cbor:"2,keyasint,omitzero"` // 0: none
+	PerTenant bool  `cbor:"3,keyasint,omitzero"` // Limit is the tenant's, not the global one
+}
+
+// Refuse returns the result of a refused command.
+func Refuse(reason Reason) Result { return Result{Status: Refused, Reason: reason} }
+
+// RefuseSize returns the result of a command that was refused because size exceeds a limit.
+func RefuseSize(reason Reason, size int64) Result {
+	return Result{Status: Refused, Reason: reason, RequiredBytes: size}
+}

@@ -1,0 +1,318 @@
+package command
+
+import "time"
+
+// StaleRevision never matches the revision of a session. It is issued to a client that does not
+// have the stored data.
+const StaleRevision = 1
+
+// SessionOpen reads a session and acquires its lock. With an empty Token it only reads.
+type SessionOpen struct {
+	Header                       `cbor:"1,keyasint,omitzero"`
+	Returns[SessionOpenResponse] `cbor:"-"`
+	Claim                        `cbor:"2,keyasint,omitzero"`
+
+	// ReadIfBusy returns the data even if another client holds the lock.
+	ReadIfBusy bool `cbor:"3,keyasint,omitzero"`
+	// WaitingSince is the fencing token of the client's first Busy response, or 0.
+	WaitingSince uint64 `cbor:"4,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*SessionOpen) Op() Op { return OpSessionOpen }
+
+// SessionOpenResponse is the response to SessionOpen.
+type SessionOpenResponse struct {
+	Grant `cbor:"1,keyasint,omitzero"`
+
+	Value     []byte `cbor:"2,keyasint,omitzero"` // owned by the store; must not be modified
+	Label     string `cbor:"3,keyasint,omitzero"`
+	Locked    bool   `cbor:"4,keyasint,omitzero"` // the lock was granted
+	Revision  uint64 `cbor:"5,keyasint,omitzero"` // for the client's next commit
+	Mergeable bool   `cbor:"6,keyasint,omitzero"` // the data was written in merge mode
+	Replaced  bool   `cbor:"7,keyasint,omitzero"` // the visitor has just been given a new ID
+	// Ended reports that the session was just replaced, or was destroyed while the client waited
+	// for its lock. No lock is granted, and every commit with the returned fencing token fails.
+	Ended bool `cbor:"8,keyasint,omitzero"`
+}
+
+// LockGrant implements Acquirer.
+func (c *SessionOpen) LockGrant() *Grant { return &c.Response.Grant }
+
+func (c *SessionOpen) responseSize() int64 { return int64(len(c.Response.Value)) }
+
+func (c *SessionOpen) conclusive(Result) bool {
+	return len(c.Token) == 0 || c.Response.Locked || c.Response.Ended
+}
+
+// Guard identifies the SessionOpen on which a write is based. The store rejects stale writes.
+type Guard struct {
+	Token        []byte `cbor:"1,keyasint,omitzero"` // empty if the client took no lock
+	FencingToken uint64 `cbor:"2,keyasint,omitzero"`
+	Revision     uint64 `cbor:"3,keyasint,omitzero"` // 0 if the session did not exist
+}
+
+// ConflictPolicy determines what a commit does if the session has changed since the client read it.
+type ConflictPolicy uint8
+
+const (
+	// ConflictOverwrite stores the data regardless of the revision.
+	ConflictOverwrite ConflictPolicy = iota
+	// ConflictReject rejects the commit with Conflict, unless the client holds the lock.
+	ConflictReject
+	// ConflictMerge merges the declared keys, and applies ConflictReject to all other keys.
+	ConflictMerge
+)
+
+// SessionCommit writes a session or extends its lifetime.
+type SessionCommit struct {
+	Header                         `cbor:"1,keyasint,omitzero"`
+	Returns[SessionCommitResponse] `cbor:"-"`
+	Guard                          `cbor:"2,keyasint,omitzero"`
+
+	Value     []byte `cbor:"3,keyasint,omitzero"`
+	Label     []byte `cbor:"4,keyasint,omitzero"` // nil keeps the label, empty removes it
+	TTLMillis int64  `cbor:"5,keyasint,omitzero"`
+	// FirstTTLMillis caps the lifetime of a session that does not exist yet, unless it is 0.
+	FirstTTLMillis int64 `cbor:"6,keyasint,omitzero"`
+	// Touch extends the lifetime without storing Value.
+	Touch bool `cbor:"7,keyasint,omitzero"`
+	// CreateIfMissing makes a touch store Value if the session does not exist.
+	CreateIfMissing bool `cbor:"8,keyasint,omitzero"`
+	// Release releases the lock, even if the commit is refused.
+	Release    bool           `cbor:"9,keyasint,omitzero"`
+	OnConflict ConflictPolicy `cbor:"10,keyasint,omitzero"`
+	// Mergeable marks a write made in merge mode. A lock holder merges only with such writes, so
+	// in locking mode the stored session is always exactly what one request wrote.
+	Mergeable bool `cbor:"11,keyasint,omitzero"`
+	// Merge is nil until the store has responded with CommitNeedsBase.
+	Merge *MergeInput `cbor:"12,keyasint,omitzero"`
+	// IgnoreLimits exempts the session from the memory limit. The caller bounds the excess.
+	IgnoreLimits bool `cbor:"13,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*SessionCommit) Op() Op { return OpSessionCommit }
+
+// MergeInput is what a three-way merge needs besides the two conflicting versions.
+type MergeInput struct {
+	Base     []byte `cbor:"1,keyasint,omitzero"` // the data that the client read
+	Format   string `cbor:"2,keyasint,omitzero"` // a phpsession.Format
+	Keys     string `cbor:"3,keyasint,omitzero"` // the declared key paths
+	MaxBytes int    `cbor:"4,keyasint,omitzero"` // limit for the merged session; 0: none
+}
+
+// CommitOutcome reports how a commit dealt with concurrent writes.
+type CommitOutcome uint8
+
+const (
+	// CommitUncontended means that there was no concurrent write, or that it was not checked for.
+	CommitUncontended CommitOutcome = iota
+	// CommitNeedsBase means that nothing was stored or released. Retry with a MergeInput.
+	CommitNeedsBase
+	// CommitMerged means that the commit was merged with a concurrent write.
+	CommitMerged
+	// CommitOverwrote means that the lock holder discarded a concurrent write of undeclared keys.
+	CommitOverwrote
+)
+
+// SessionCommitResponse is the response to SessionCommit.
+type SessionCommitResponse struct {
+	Released bool          `cbor:"1,keyasint,omitzero"`
+	Revision uint64        `cbor:"2,keyasint,omitzero"` // for the client's next commit
+	Outcome  CommitOutcome `cbor:"3,keyasint,omitzero"`
+	// OverwrittenKeys lists the declared key paths under which a concurrent change was discarded.
+	OverwrittenKeys []string `cbor:"4,keyasint,omitzero"`
+	// Concurrent carries a conflicting write from the store's handler to its merge step.
+	Concurrent *ConcurrentWrite `cbor:"-"`
+}
+
+// ConcurrentWrite is the stored version with which a commit has to be merged.
+type ConcurrentWrite struct {
+	Data      []byte
+	Revision  uint64
+	HoldsLock bool // the committing client holds the session's lock
+}
+
+func (c *SessionCommit) refine(p Properties) Properties {
+	// A second merge could overwrite a newer value of a declared key.
+	p.Idempotent = (len(c.Token) > 0 || c.Touch) && c.Merge == nil
+	if c.Touch && c.Label == nil && !c.CreateIfMissing {
+		p.Durability = BestEffort // read-only requests keep working when the disk is full
+	}
+	return p
+}
+
+func (c *SessionCommit) valid() bool { return c.OnConflict <= ConflictMerge }
+
+func (c *SessionCommit) unblocks(Result) bool { return c.Response.Released }
+
+func (c *SessionCommit) conclusive(r Result) bool {
+	return r.Status == OK && c.Response.Outcome != CommitNeedsBase
+}
+
+// SessionRelease releases a session's lock if Token holds it.
+type SessionRelease struct {
+	Header `cbor:"1,keyasint,omitzero"`
+
+	Token []byte `cbor:"2,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*SessionRelease) Op() Op { return OpSessionRelease }
+
+func (*SessionRelease) conclusive(r Result) bool { return r.Applied }
+
+// SessionRevoke ends the lease of a holder that has disconnected. The holder may still commit
+// until another client acquires the lock.
+type SessionRevoke struct {
+	Header `cbor:"1,keyasint,omitzero"`
+
+	Token []byte `cbor:"2,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*SessionRevoke) Op() Op { return OpSessionRevoke }
+
+// SessionRenew extends the lease of a session's lock, or is refused with NotHolder.
+type SessionRenew struct {
+	Header `cbor:"1,keyasint,omitzero"`
+
+	Token []byte        `cbor:"2,keyasint,omitzero"`
+	Lease time.Duration `cbor:"3,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*SessionRenew) Op() Op { return OpSessionRenew }
+
+// ReleaseResponse reports whether a command also released the session's lock.
+type ReleaseResponse struct {
+	Released bool `cbor:"1,keyasint,omitzero"`
+}
+
+// SessionDestroy deletes a session, and releases its lock if Token holds it.
+type SessionDestroy struct {
+	Header                   `cbor:"1,keyasint,omitzero"`
+	Returns[ReleaseResponse] `cbor:"-"`
+
+	Token []byte `cbor:"2,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*SessionDestroy) Op() Op { return OpSessionDestroy }
+
+func (c *SessionDestroy) unblocks(Result) bool { return c.Response.Released }
+
+// SessionReplace records that a session continues under a new ID, to which the caller has already
+// copied it.
+type SessionReplace struct {
+	Header                   `cbor:"1,keyasint,omitzero"`
+	Returns[ReleaseResponse] `cbor:"-"`
+	Guard                    `cbor:"2,keyasint,omitzero"`
+
+	NewKey   []byte `cbor:"3,keyasint,omitzero"`
+	KeepData bool   `cbor:"4,keyasint,omitzero"` // keep the session under its old ID as well
+}
+
+// Op implements Command.
+func (*SessionReplace) Op() Op { return OpSessionReplace }
+
+func (c *SessionReplace) unblocks(Result) bool { return c.Response.Released }
+
+func (*SessionReplace) conclusive(r Result) bool { return r.Status == OK }
+
+// SessionExists reports in Result.Found whether a session exists.
+type SessionExists struct {
+	Header                         `cbor:"1,keyasint,omitzero"`
+	Returns[SessionExistsResponse] `cbor:"-"`
+
+	Token []byte `cbor:"2,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*SessionExists) Op() Op { return OpSessionExists }
+
+// SessionExistsResponse is the response to SessionExists.
+type SessionExistsResponse struct {
+	Locked bool `cbor:"1,keyasint,omitzero"` // Token holds the lock
+}
+
+// SessionForceRelease is like SessionRevoke for any holder.
+type SessionForceRelease struct {
+	Header `cbor:"1,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*SessionForceRelease) Op() Op { return OpSessionForceRelease }
+
+// SessionFilter selects the sessions that match all of its non-zero fields.
+type SessionFilter struct {
+	Handle    Handle `cbor:"1,keyasint,omitzero"`
+	Label     []byte `cbor:"2,keyasint,omitzero"`
+	ExceptID  []byte `cbor:"3,keyasint,omitzero"` // excludes the session with this ID
+	OneBucket bool   `cbor:"4,keyasint,omitzero"` // only the bucket of Header.Keyspace
+	Prefix    []byte `cbor:"5,keyasint,omitzero"` // of the Namespace; nil: any
+	User      string `cbor:"6,keyasint,omitzero"` // of the Namespace
+}
+
+// SessionInfo describes a stored session.
+type SessionInfo struct {
+	Keyspace  Keyspace `cbor:"1,keyasint,omitzero"`
+	Handle    Handle   `cbor:"2,keyasint,omitzero"`
+	Size      int      `cbor:"3,keyasint,omitzero"` // bytes
+	ExpiresAt int64    `cbor:"4,keyasint,omitzero"` // Unix milliseconds
+	Locked    bool     `cbor:"5,keyasint,omitzero"`
+	Label     string   `cbor:"6,keyasint,omitzero"`
+}
+
+// ListSessions lists up to Limit sessions.
+type ListSessions struct {
+	Header                    `cbor:"1,keyasint,omitzero"`
+	Returns[SessionsResponse] `cbor:"-"`
+	SessionFilter             `cbor:"2,keyasint,omitzero"`
+
+	Limit int `cbor:"3,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*ListSessions) Op() Op { return OpListSessions }
+
+// SessionsResponse is the response to ListSessions.
+type SessionsResponse struct {
+	Sessions []SessionInfo `cbor:"1,keyasint,omitzero"`
+}
+
+func (c *ListSessions) merge(parts []Command) {
+	var all []SessionInfo
+	for _, part := range responses[SessionsResponse](parts) {
+		all = append(all, part.Sessions...)
+	}
+	c.Response.Sessions = truncate(all, c.Limit)
+}
+
+// EndSessions destroys the selected sessions and counts them.
+type EndSessions struct {
+	Header                 `cbor:"1,keyasint,omitzero"`
+	Returns[CountResponse] `cbor:"-"`
+	SessionFilter          `cbor:"2,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*EndSessions) Op() Op { return OpEndSessions }
+
+func (c *EndSessions) merge(parts []Command) { c.Response = sumCounts(parts) }
+
+// UnlockSession is SessionForceRelease by Handle, and counts the revoked leases. Waiters are not
+// notified; they find the lock at their next poll.
+type UnlockSession struct {
+	Header                 `cbor:"1,keyasint,omitzero"`
+	Returns[CountResponse] `cbor:"-"`
+	SessionFilter          `cbor:"2,keyasint,omitzero"`
+
+	FencingToken uint64 `cbor:"3,keyasint,omitzero"` // of the grant to revoke; 0: any
+}
+
+// Op implements Command.
+func (*UnlockSession) Op() Op { return OpUnlockSession }
+
+func (c *UnlockSession) merge(parts []Command) { c.Response = sumCounts(parts) }

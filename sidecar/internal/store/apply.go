@@ -1,0 +1,205 @@
+package store
+
+import (
+	"math"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// handlers holds the implementation of every operation, by code.
+var handlers [math.MaxUint8 + 1]handler
+
+func init() {
+	onSession((*shard).openSession, alsoIfMissing)
+	onSession((*shard).commitSession, alsoIfMissing)
+	onSession((*shard).releaseSession, ifFound)
+	onSession((*shard).revokeSession, ifFound)
+	onSession((*shard).renewSession, alsoIfMissing)
+	onSession((*shard).destroySession, ifFound)
+	onSession((*shard).replaceSession, alsoIfMissing)
+	onSession((*shard).sessionExists, ifFound)
+	onSession((*shard).forceReleaseSession, ifFound)
+
+	onLock((*shard).acquireLock, alsoIfMissing)
+	onLock((*shard).renewLock, alsoIfMissing)
+	onLock((*shard).releaseLock, ifFound)
+	onLock((*shard).inspectLock, ifFound)
+	onLock((*shard).forceLock, ifFound)
+
+	onValue((*shard).get, stringValue, ifFound)
+	onValue((*shard).strlen, stringValue, ifFound)
+	onValue((*shard).getDel, stringValue, ifFound)
+	onValue((*shard).incr, stringValue, alsoIfMissing)
+	onValue((*shard).incrFloat, stringValue, alsoIfMissing)
+	onValue((*shard).append, stringValue, alsoIfMissing)
+	onValue((*shard).version, stringValue, alsoIfMissing)
+	onValue((*shard).set, anyValue, alsoIfMissing)
+	onValue((*shard).del, anyValue, ifFound)
+	onValue((*shard).expire, anyValue, ifFound)
+	onValue((*shard).ttl, anyValue, ifFound)
+	onValue((*shard).watchValue, anyValue, alsoIfMissing)
+	onValue((*shard).checkWatch, anyValue, alsoIfMissing)
+	onValue((*shard).hashSet, hashValue, alsoIfMissing)
+	onValue((*shard).hashGet, hashValue, alsoIfMissing)
+	onValue((*shard).hashDel, hashValue, ifFound)
+	onValue((*shard).hashAll, hashValue, ifFound)
+	onValue((*shard).hashLen, hashValue, ifFound)
+	onValue((*shard).hashIncr, hashValue, alsoIfMissing)
+
+	onStore((*Store).batch)
+	onStore((*Store).rename)
+	onStore((*Store).flushKeyspace)
+	onStore((*Store).flushTenant)
+	onStore((*Store).sweep)
+	onStore((*Store).scan)
+	onStore((*Store).randomKey)
+	onStore((*Store).listLocks)
+	onStore((*Store).listHeldLocks)
+	onStore((*Store).listOldest)
+	onStore((*Store).listSessions)
+	onStore((*Store).endSessions)
+	onStore((*Store).unlockSession)
+	onStore((*Store).size)
+	onStore((*Store).listSpaces)
+	onStore((*Store).stats)
+}
+
+// A handler has exactly one of its functions.
+type handler struct {
+	singleKey func(*shard, command.Command) command.Result // called with the shard locked
+	multiKey  func(*Store, command.Command) command.Result // locks the shards that it needs
+}
+
+// missingPolicy determines whether a handler runs if its key has no entry.
+type missingPolicy uint8
+
+const (
+	ifFound       missingPolicy = iota // a missing entry yields an empty result
+	alsoIfMissing                      // the handler receives nil
+)
+
+// valueType is the type of value that a handler accepts. Others are refused with WrongType.
+type valueType uint8
+
+const (
+	anyValue valueType = iota
+	stringValue
+	hashValue
+)
+
+func handlerOf[C command.Command]() *handler {
+	var request C
+	return &handlers[request.Op()]
+}
+
+func onSession[C command.Command](handle func(*shard, *session, C) command.Result, policy missingPolicy) {
+	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
+		x := sh.session(c.Head())
+		if x == nil && policy == ifFound {
+			return command.Result{}
+		}
+		return handle(sh, x, c.(C))
+	}
+}
+
+func onLock[C command.Command](handle func(*shard, *lock, C) command.Result, policy missingPolicy) {
+	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
+		l := sh.lock(c.Head())
+		if l == nil && policy == ifFound {
+			return command.Result{}
+		}
+		return handle(sh, l, c.(C))
+	}
+}
+
+func onValue[C command.Command](handle func(*shard, *value, C) command.Result, accepts valueType, policy missingPolicy) {
+	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
+		v := sh.lookup(c.Head())
+		if v == nil && policy == ifFound {
+			return command.Result{}
+		}
+		if v != nil && accepts != anyValue && (v.hash != nil) != (accepts == hashValue) {
+			return command.Refuse(command.WrongType)
+		}
+		return handle(sh, v, c.(C))
+	}
+}
+
+func onStore[C command.Command](handle func(*Store, C) command.Result) {
+	handlerOf[C]().multiKey = func(s *Store, c command.Command) command.Result { return handle(s, c.(C)) }
+}
+
+// maxEvictionRetries bounds the retries of a command whose freed memory other commands use first.
+const maxEvictionRetries = 3
+
+// Apply executes a command and fills in its response. Values are compressed and decompressed
+// outside the shard's mutex, except where a comparison or an increment needs them.
+func (s *Store) Apply(c command.Command) (r command.Result) {
+	h := c.Head()
+	s.prepare(c)
+	commit, isCommit := c.(*command.SessionCommit)
+	// A command that is refused with Full has changed nothing, so it can run again after eviction.
+	for retries := 0; ; retries++ {
+		r = s.run(c)
+		if isCommit && commit.Response.Concurrent != nil {
+			r = s.mergeAndCommit(commit)
+		}
+		if r.Reason != command.Full || retries == maxEvictionRetries || !s.evictFor(h, r.RequiredBytes) {
+			break
+		}
+	}
+	if isCommit && commit.Release && r.Status == command.Refused {
+		released := s.run(&command.SessionRelease{Header: commit.Header, Token: commit.Token})
+		commit.Response.Released = released.Applied
+		r.Changed = released.Changed
+	}
+	r.Now = h.Now
+	finishResponse(c, h)
+	return r
+}
+
+// prepare compresses a command's values. It also evicts for a batch, which cannot be retried.
+func (s *Store) prepare(c command.Command) {
+	switch c := c.(type) {
+	case *command.Set:
+		c.Compressed = command.Compress(c.Value)
+	case *command.Batch:
+		s.prepareBatch(c)
+	}
+}
+
+// finishResponse does the work on a response that needs no mutex. outer is the header of c, or of
+// the batch that contains it.
+func finishResponse(c command.Command, outer *command.Header) {
+	switch c := c.(type) {
+	case *command.Batch:
+		for i := range c.Response.Results {
+			finishResponse(c.Commands[i], outer)
+		}
+	case *command.HashGetAll:
+		listFields(&c.Response, outer)
+	}
+	if outer.MaxResponseBytes != 0 {
+		return
+	}
+	if value := command.ValueOf(c); value != nil {
+		value.Flatten()
+	}
+}
+
+func (s *Store) run(c command.Command) command.Result {
+	command.ResetResponse(c)
+	handler := &handlers[c.Op()]
+	if handler.multiKey != nil {
+		return handler.multiKey(s, c)
+	}
+	h := c.Head()
+	sh := s.shard(h)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	refreshTime(h, sh.number)
+	sh.changed = false
+	r := handler.singleKey(sh, c)
+	r.Changed = sh.changed
+	return r
+}

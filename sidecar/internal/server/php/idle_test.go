@@ -1,6 +1,7 @@
 package php
 
 import (
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -35,8 +36,7 @@ func TestIdleConnection_DoesNotRetainLastRequest(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := open(t, func(c *Config, _ *locks.Config) { c.MaxFrame = wire.DefaultMaxFrame })
-			addIdleConnection := func() {
-				conn := h.greeted()
+			roundTrip := func(conn *rawConn) {
 				conn.send(slices.Concat(requests...))
 				for range requests {
 					if id, _, err := conn.next(); id != 2 {
@@ -44,10 +44,15 @@ func TestIdleConnection_DoesNotRetainLastRequest(t *testing.T) {
 					}
 				}
 			}
-			addIdleConnection() // include the stored value in the baseline
+			// The baseline must include the stored value and the store's compressors, which are
+			// allocated lazily, up to one per processor.
+			warmup := h.greeted()
+			for range runtime.GOMAXPROCS(0) {
+				roundTrip(warmup)
+			}
 			baseline := heap()
 			for range connections {
-				addIdleConnection()
+				roundTrip(h.greeted())
 			}
 			check.Until(t, "idle connections have released their requests", func() bool {
 				return heap()-baseline < maxGrowth

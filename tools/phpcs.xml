@@ -10,6 +10,7 @@
         <exclude-pattern>tests/php/*</exclude-pattern>
         <exclude-pattern>tests/bench/*</exclude-pattern>
     </rule>
+    <rule ref="./phpcs/Coatcheck/Sniffs/Commenting/TagPositionSniff.php"/>
     <rule ref="Generic.Files.LineLength">
         <properties>
             <property name="lineLimit" value="120"/>

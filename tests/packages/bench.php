@@ -1,14 +1,12 @@
 <?php
 
 /**
- * How long a get and a locked session cycle take over the client's transports, against the
- * extension and phpredis.
+ * Benchmarks a get and a locked session cycle on each transport, against phpredis.
  *
  *     php tests/packages/bench.php [ROUNDS]
  *
- * Each measurement is a PHP process of its own; rounds of all contenders take turns, so that
- * whatever else the machine does strikes all of them. Prints medians as ratios. Needs
- * bin/coatcheck, the built extension, redis-server and phpredis.
+ * Each measurement runs in its own process, and rounds are interleaved so that background load
+ * affects all backends equally. Requires bin/coatcheck, the extension, redis-server and phpredis.
  */
 
 declare(strict_types=1);
@@ -21,29 +19,31 @@ use Coatcheck\Tests\Packages\Daemon;
 const CYCLES = 2000;
 const VALUE_BYTES = 200;
 
-/** @return callable(): mixed one step of what is measured */
-function step(string $what, string $with, string $socket, string $redis): callable
+/**
+ * @return callable(): mixed the operation to measure
+ */
+function createOperation(string $workload, string $backend, string $socket, string $redis): callable
 {
-    if ($what === 'cycle') {
-        return sessionStep($with, $socket);
+    if ($workload === 'cycle') {
+        return createSessionCycle($backend, $socket);
     }
-    if ($with === 'phpredis') {
+    if ($backend === 'phpredis') {
         $connection = new Redis();
         $connection->connect($redis);
         $connection->set('key', str_repeat('v', VALUE_BYTES));
         return static fn () => $connection->get('key');
     }
-    $options = $with === 'extension' ? ['transport' => 'extension'] : ['transport' => 'stream', 'codec' => $with];
+    $options = $backend === 'extension' ? ['transport' => 'extension'] : ['transport' => 'stream', 'codec' => $backend];
     $client = Client::connect($socket, $options);
     $client->set('key', str_repeat('v', VALUE_BYTES));
-    return $with === 'extension' ? static fn () => coatcheck_kv_get('key') : static fn () => $client->get('key');
+    return $backend === 'extension' ? static fn () => coatcheck_kv_get('key') : static fn () => $client->get('key');
 }
 
 /** @return callable(): void */
-function sessionStep(string $with, string $socket): callable
+function createSessionCycle(string $backend, string $socket): callable
 {
-    if (in_array($with, ['auto', 'plain'], true)) {
-        Coatcheck\Session\register(['socket' => $socket, 'transport' => 'stream', 'codec' => $with]);
+    if (in_array($backend, ['auto', 'plain'], true)) {
+        Coatcheck\Session\register(['socket' => $socket, 'transport' => 'stream', 'codec' => $backend]);
     }
     return static function (): void {
         session_id('benchmark');
@@ -53,20 +53,22 @@ function sessionStep(string $with, string $socket): callable
     };
 }
 
-/** Microseconds of one step: the median of CYCLES. */
-function measure(callable $step): float
+/**
+ * Returns the median duration of the operation in microseconds.
+ */
+function measure(callable $operation): float
 {
     $times = [];
     for ($i = 0; $i < CYCLES; $i++) {
-        $from = hrtime(true);
-        $step();
-        $times[] = hrtime(true) - $from;
+        $startedAt = hrtime(true);
+        $operation();
+        $times[] = hrtime(true) - $startedAt;
     }
     sort($times);
     return $times[intdiv(CYCLES, 2)] / 1000;
 }
 
-function child(string $what, string $with, string $socket, string $redis): float
+function measureInSubprocess(string $workload, string $backend, string $socket, string $redis): float
 {
     $ini = [
         'extension' => dirname(__DIR__, 2) . '/phpext-shim/modules/coatcheck.so',
@@ -75,9 +77,9 @@ function child(string $what, string $with, string $socket, string $redis): float
         'session.cache_limiter' => '',
     ];
     $ini += match (true) {
-        $what === 'get' => [],
-        $with === 'extension' => ['session.save_handler' => 'coatcheck', 'session.save_path' => ''],
-        $with === 'phpredis' => [
+        $workload === 'get' => [],
+        $backend === 'extension' => ['session.save_handler' => 'coatcheck', 'session.save_path' => ''],
+        $backend === 'phpredis' => [
             'session.save_handler' => 'redis', 'session.save_path' => "unix://$redis", 'redis.session.locking_enabled' => '1',
         ],
         default => [],
@@ -86,13 +88,13 @@ function child(string $what, string $with, string $socket, string $redis): float
     foreach ($ini as $name => $value) {
         array_push($command, '-d', "$name=\"$value\"");
     }
-    $process = proc_open([...$command, __FILE__, 'child', $what, $with, $socket, $redis], [1 => ['pipe', 'w']], $pipes);
+    $process = proc_open([...$command, __FILE__, 'child', $workload, $backend, $socket, $redis], [1 => ['pipe', 'w']], $pipes);
     return (float) stream_get_contents($pipes[1]);
 }
 
 if (($argv[1] ?? '') === 'child') {
     ob_start();
-    $microseconds = measure(step(...array_slice($argv, 2)));
+    $microseconds = measure(createOperation(...array_slice($argv, 2)));
     ob_end_clean();
     exit(sprintf('%.3f', $microseconds));
 }
@@ -109,22 +111,22 @@ $server = proc_open(['redis-server', '--port', '0', '--unixsocket', $redis, '--s
 Daemon::eventually('redis-server listens', fn () => @stream_socket_client("unix://$redis") !== false);
 
 $rounds = (int) ($argv[1] ?? 9);
-foreach (['get', 'cycle'] as $what) {
+foreach (['get', 'cycle'] as $workload) {
     $times = [];
     for ($round = 0; $round < $rounds; $round++) {
-        foreach (['phpredis', 'extension', 'auto', 'plain'] as $with) {
-            $times[$with][] = child($what, $with, $daemon->socket, $redis);
+        foreach (['phpredis', 'extension', 'auto', 'plain'] as $backend) {
+            $times[$backend][] = measureInSubprocess($workload, $backend, $daemon->socket, $redis);
         }
     }
-    foreach ($times as $with => $values) {
+    foreach ($times as $backend => $values) {
         sort($values);
-        $times[$with] = $values[intdiv(count($values), 2)];
+        $times[$backend] = $values[intdiv(count($values), 2)];
     }
-    foreach ($times as $with => $time) {
+    foreach ($times as $backend => $time) {
         printf(
             "%-6s %-10s %7.1f us   %.2f of phpredis   %.2f of the extension\n",
-            $what,
-            $with,
+            $workload,
+            $backend,
             $time,
             $time / $times['phpredis'],
             $time / $times['extension'],

@@ -1,9 +1,7 @@
 <?php
 
 /**
- * Loads the packages under composer/ and their tests as Composer would, without Composer: PSR-4 and
- * the files of each composer.json. A package's own tests/bootstrap.php begins with this file and
- * then loads what Debian installed of the framework.
+ * Autoloads the packages and their test classes according to each composer.json, without Composer.
  */
 
 declare(strict_types=1);

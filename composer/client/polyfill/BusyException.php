@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-/** Another client holds the lock, and the wait is over. */
+/**
+ * Another client still held the lock when the wait timed out.
+ */
 class BusyException extends Exception
 {
 }

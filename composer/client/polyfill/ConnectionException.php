@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-/** There is no connection to the daemon, or it broke before the answer came. */
+/**
+ * The connection to the daemon failed, or was lost before the response arrived.
+ */
 class ConnectionException extends Exception
 {
 }

@@ -5,16 +5,34 @@ declare(strict_types=1);
 namespace Coatcheck;
 
 /**
- * A failed request. Failures without their own class, such as a fault of the daemon, use this one.
+ * The base class for failed requests. Internal daemon errors use it directly.
  *
- * Where the extension is loaded it defines the classes of this directory, and these files are never
- * read.
+ * The extension declares the same hierarchy, which takes precedence when it is loaded.
  */
-class Exception extends \RuntimeException
+class Exception extends \RuntimeException implements ExceptionInterface
 {
-    /** The daemon's reason in one word, such as superseded, not_holder or wait_timeout. */
-    public string $reason = '';
+    protected string $reason = '';
 
-    /** @var array<string, mixed> the details of the error; docs/reference/protocol.md lists the fields */
-    public array $details = [];
+    /** @var array<string, mixed> */
+    protected array $details = [];
+
+    protected bool $outcomeUnknown = false;
+
+    /** Returns a machine-readable reason such as "not_holder", or "" if there is none. */
+    public function getReason(): string
+    {
+        return $this->reason;
+    }
+
+    /** @return array<string, mixed> the error's fields, as listed in docs/reference/protocol.md */
+    public function getDetails(): array
+    {
+        return $this->details;
+    }
+
+    /** Reports whether the request may have been executed despite the error. */
+    public function isOutcomeUnknown(): bool
+    {
+        return $this->outcomeUnknown;
+    }
 }

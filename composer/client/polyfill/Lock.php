@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\Token;
 
 /**
@@ -15,7 +16,7 @@ use Coatcheck\Client\Token;
  * The lock has no TTL. It is held until it is released, this object is destroyed, the request ends
  * or the process exits. It is not reentrant, and a forked child does not inherit it.
  */
-final class Lock
+final class Lock implements LockInterface
 {
     private const MAX_WAIT_SECONDS = 86400;
     private const MAX_SOCKET_LENGTH = 107;
@@ -25,7 +26,7 @@ final class Lock
     /** Held, as far as this process knows. */
     private const ACQUIRED = 'acquired';
 
-    /** The application has been told of the loss, and has not released the lock yet. */
+    /** The loss has been reported to the application, which has not called release() yet. */
     private const LOST = 'lost';
 
     /** @var array<string, Client> by socket path */
@@ -49,7 +50,7 @@ final class Lock
      * @param bool $workerScoped retain the lock across a long-running worker's requests or jobs
      * @param string|null $socket the daemon's socket; by default coatcheck.socket in php.ini
      *
-     * @throws \ValueError
+     * @throws \ValueError if $name is empty, $slots is negative or $socket is invalid
      */
     public function __construct(
         private readonly string $name,
@@ -75,26 +76,11 @@ final class Lock
         ]));
     }
 
-    /**
-     * Acquires the lock. Waiters are served in FIFO order.
-     *
-     * @return int the fencing token
-     *
-     * @throws LockTimeoutException if the lock is not available within $waitSeconds
-     * @throws LockLostException if this object lost its previous acquisition unnoticed
-     * @throws \LogicException if this object already holds the lock
-     * @throws Exception if the request fails; the lock is not held
-     */
     public function acquire(float $waitSeconds = 30.0): int
     {
         return $this->requestLock($waitSeconds, inRun: false);
     }
 
-    /**
-     * Like acquire(), but returns false instead of throwing LockTimeoutException.
-     *
-     * @throws Exception|\LogicException
-     */
     public function tryAcquire(float $waitSeconds = 0.0): bool
     {
         try {
@@ -105,12 +91,6 @@ final class Lock
         }
     }
 
-    /**
-     * Releases the lock. Does nothing if it has not been acquired.
-     *
-     * @throws LockLostException if the lock was lost at any time since it was acquired
-     * @throws Exception if the request fails; the lock is given up regardless
-     */
     public function release(): void
     {
         if ($this->state() === self::FREE) {
@@ -122,18 +102,6 @@ final class Lock
         }
     }
 
-    /**
-     * Calls $callback under the lock, which stays held even if the callback is a worker loop. An
-     * exception from the callback takes precedence over a failure to release.
-     *
-     * @template T
-     * @param callable(): T $callback
-     * @return T
-     *
-     * @throws LockTimeoutException if the lock is not available within $waitSeconds
-     * @throws LockLostException if the lock was lost while the callback ran
-     * @throws Exception|\LogicException as acquire() and release() do
-     */
     public function run(callable $callback, float $waitSeconds = 30.0): mixed
     {
         $this->requestLock($waitSeconds, inRun: true);
@@ -146,11 +114,6 @@ final class Lock
         }
     }
 
-    /**
-     * Checks with the daemon whether this object holds the lock.
-     *
-     * @throws Exception if the request fails
-     */
     public function isHeld(): bool
     {
         if ($this->state() !== self::ACQUIRED) {
@@ -172,11 +135,6 @@ final class Lock
         }
     }
 
-    /**
-     * @throws LockLostException if the lock was lost
-     * @throws \LogicException if it has not been acquired
-     * @throws Exception if the request fails
-     */
     public function assertHeld(): void
     {
         if ($this->state() === self::FREE) {
@@ -187,11 +145,6 @@ final class Lock
         }
     }
 
-    /**
-     * Returns a number that increases with every acquisition of this name.
-     *
-     * @throws Exception|\LogicException as assertHeld() does
-     */
     public function fencingToken(): int
     {
         $this->assertHeld();
@@ -241,10 +194,8 @@ final class Lock
                 workerScoped: $this->workerScoped || $inRun,
             );
         } catch (BusyException $busy) {
-            $timeout = new LockTimeoutException("Timed out waiting for lock \"$this->name\"");
-            $timeout->reason = $busy->reason;
-            $timeout->details = $busy->details;
-            throw $timeout;
+            $message = "Timed out waiting for lock \"$this->name\"";
+            throw ExceptionFactory::create(LockTimeoutException::class, $message, $busy->getDetails());
         } catch (UnreachableOwnerException $unknown) {
             $this->recordAcquisition($token, $inRun); // the lock may have been granted
             $this->releaseQuietly();

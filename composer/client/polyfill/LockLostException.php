@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-/** The lock ended before its holder released it, so the work under it was not exclusive. */
+/**
+ * The lock was lost before it was released, so mutual exclusion was not guaranteed.
+ */
 class LockLostException extends Exception
 {
 }

@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-/** The lock was still held by someone else when the wait ended. `details` describes the holder. */
+/**
+ * Waiting for a lock timed out. getDetails() describes the current holder.
+ */
 class LockTimeoutException extends BusyException
 {
 }

@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-/** A frame, method or parameter is wrong. */
+/**
+ * The request or the response is malformed.
+ */
 class ProtocolException extends Exception
 {
 }

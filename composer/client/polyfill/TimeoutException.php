@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-/** No answer came in time. */
+/**
+ * The daemon did not respond within the timeout.
+ */
 class TimeoutException extends Exception
 {
 }

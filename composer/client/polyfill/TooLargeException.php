@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-/** The request or its answer is larger than the daemon allows. */
+/**
+ * The request or its response exceeds the daemon's size limit.
+ */
 class TooLargeException extends Exception
 {
 }

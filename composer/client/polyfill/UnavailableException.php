@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-/** The daemon is starting or shutting down. */
+/**
+ * The daemon is starting or shutting down, or the cluster has no quorum.
+ */
 class UnavailableException extends Exception
 {
 }

@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-/** The owner of the key did not answer, so the outcome is unknown. */
+/**
+ * The key's leader did not respond, so the outcome is unknown.
+ */
 class UnreachableOwnerException extends Exception
 {
 }

@@ -4,14 +4,14 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
-use Coatcheck\Client\Transport\Transport;
+use Coatcheck\Client\Transport\TransportInterface;
 
 /**
- * The values of one bucket, a separate keyspace of the tenant. A flush takes constant time.
+ * A separate keyspace within a tenant.
  */
-final class Bucket
+final class Bucket implements KeyValueInterface
 {
-    use Values;
+    use KeyValueCommands;
 
     /** @var array{bucket?: string} added to the parameters of every request */
     private readonly array $params;
@@ -19,7 +19,7 @@ final class Bucket
     /**
      * @param string $name empty for the default bucket
      */
-    public function __construct(private readonly Transport $transport, string $name)
+    public function __construct(private readonly TransportInterface $transport, string $name)
     {
         $this->params = $name === '' ? [] : ['bucket' => $name];
     }

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
-use Coatcheck\Client\Exception\InvalidArgumentException;
+use Coatcheck\InvalidArgumentException;
 
 /**
  * Converts seconds to the protocol's milliseconds. Fractions of a millisecond are rounded up.
@@ -15,21 +15,29 @@ final class Duration
 {
     private const MAX_SECONDS = 1e12;
 
-    /** Converts a time to live or a lease, which must be above 0. null means no expiry. */
-    public static function lifeMs(?float $seconds, string $what): ?int
+    /**
+     * Converts a TTL or lease duration. Null means no expiry.
+     *
+     * @throws InvalidArgumentException if the duration is not positive or is too large
+     */
+    public static function ttlToMs(?float $seconds, string $parameterName): ?int
     {
         if ($seconds !== null && $seconds <= 0) {
-            throw new InvalidArgumentException("$what must be greater than 0, not $seconds");
+            throw new InvalidArgumentException("$parameterName must be greater than 0, not $seconds");
         }
-        return $seconds === null ? null : self::waitMs($seconds, $what);
+        return $seconds === null ? null : self::timeoutToMs($seconds, $parameterName);
     }
 
-    /** Converts a time to wait. 0 means not to wait. */
-    public static function waitMs(float $seconds, string $what): int
+    /**
+     * Converts a wait timeout. Zero means non-blocking.
+     *
+     * @throws InvalidArgumentException if the duration is negative or too large
+     */
+    public static function timeoutToMs(float $seconds, string $parameterName): int
     {
-        if (!($seconds >= 0 && $seconds <= self::MAX_SECONDS)) { // NAN is neither
+        if (!($seconds >= 0 && $seconds <= self::MAX_SECONDS)) { // also rejects NAN
             throw new InvalidArgumentException(
-                sprintf('%s must be from 0 to %.0f, not %s', $what, self::MAX_SECONDS, $seconds)
+                sprintf('%s must be between 0 and %.0f, not %s', $parameterName, self::MAX_SECONDS, $seconds)
             );
         }
         return (int) ceil(round($seconds * 1000, 6));

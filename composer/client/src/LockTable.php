@@ -5,26 +5,28 @@ declare(strict_types=1);
 namespace Coatcheck\Client;
 
 /**
- * The held locks as a table for people, as the commands of the frameworks' packages print it.
+ * Formats held locks for the console commands of the framework packages.
+ *
+ * @internal
  */
 final class LockTable
 {
-    public const TITLES = ['Kind', 'Bucket', 'Name', 'Waiters', 'Holder', 'Held', 'Left'];
+    public const HEADERS = ['Kind', 'Bucket', 'Name', 'Waiters', 'Holder', 'Held', 'Left'];
 
     /**
-     * @param list<array<string, mixed>> $locks the answer of Client::heldLocks()
+     * @param list<array<string, mixed>> $locks the result of Client::heldLocks()
      * @return list<list<string|int>>
      */
     public static function rows(array $locks): array
     {
-        return array_map(self::row(...), $locks);
+        return array_map(self::formatRow(...), $locks);
     }
 
     /**
      * @param array<string, mixed> $lock
      * @return list<string|int>
      */
-    private static function row(array $lock): array
+    private static function formatRow(array $lock): array
     {
         $holders = $lock['holders'] ?? [];
         return [
@@ -33,12 +35,12 @@ final class LockTable
             $lock['name'] ?? '',
             $lock['waiters'] ?? 0,
             implode("\n", array_map(static fn (array $h) => trim("pid {$h['pid']} " . ($h['script'] ?? '')), $holders)),
-            implode("\n", array_map(static fn (array $h) => self::seconds($h['held_ms'] ?? null), $holders)),
-            implode("\n", array_map(static fn (array $h) => self::seconds($h['lease_left_ms'] ?? null), $holders)),
+            implode("\n", array_map(static fn (array $h) => self::formatDuration($h['held_ms'] ?? null), $holders)),
+            implode("\n", array_map(static fn (array $h) => self::formatDuration($h['lease_left_ms'] ?? null), $holders)),
         ];
     }
 
-    private static function seconds(?int $ms): string
+    private static function formatDuration(?int $ms): string
     {
         return $ms === null ? 'no expiry' : sprintf('%.1f s', $ms / 1000);
     }

@@ -14,9 +14,9 @@ enum Regeneration
     /** The data is kept under both IDs. */
     case Copy;
 
-    /** The data moves to the new ID, and the old ID ends. */
+    /** The data moves to the new ID, and the old ID is revoked. */
     case Move;
 
-    /** The application has cleared the session: the old ID ends, and the new one starts empty. */
+    /** The application cleared the session: the old ID is revoked and the new one starts empty. */
     case Discard;
 }

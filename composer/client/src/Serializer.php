@@ -5,15 +5,13 @@ declare(strict_types=1);
 namespace Coatcheck\Client;
 
 /**
- * Converts PHP values to the daemon's strings and back. Integers are stored as digits, so that
- * incrBy() works on them. All other values are stored by serialize(), whose output never begins
- * like a number.
+ * Converts between PHP values and stored strings. Integers are stored in decimal so that incr()
+ * works on them. Everything else uses serialize(), whose output never looks like a number.
  */
 final class Serializer
 {
     /**
-     * @param bool|list<class-string> $allowedClasses the classes that may be read back, as for
-     *     unserialize()
+     * @param bool|list<class-string> $allowedClasses the allowed_classes option of unserialize()
      */
     public function __construct(private readonly bool|array $allowedClasses = true)
     {
@@ -24,7 +22,7 @@ final class Serializer
         return is_int($value) ? (string) $value : serialize($value);
     }
 
-    /** @throws \UnexpectedValueException when serialize() did not produce these bytes */
+    /** @throws \UnexpectedValueException if $stored is not a valid serialized value */
     public function unserialize(string $stored): mixed
     {
         if (preg_match('/^-?\d+$/D', $stored) === 1 && (string) (int) $stored === $stored) {
@@ -32,7 +30,7 @@ final class Serializer
         }
         $value = @unserialize($stored, ['allowed_classes' => $this->allowedClasses]);
         if ($value === false && $stored !== 'b:0;') {
-            throw new \UnexpectedValueException('the stored bytes are not a serialised value');
+            throw new \UnexpectedValueException('failed to unserialize the stored value');
         }
         return $value;
     }

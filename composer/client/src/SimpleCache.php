@@ -4,19 +4,15 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
-use Coatcheck\Client\Exception\CacheFailure;
-use Coatcheck\Client\Exception\InvalidCacheArgument;
-use Coatcheck\Client\Exception\RequestFailed;
+use Coatcheck\Client\Psr16\CacheException;
+use Coatcheck\Client\Psr16\InvalidCacheArgumentException;
+use Coatcheck\Exception as CoatcheckException;
 use Psr\SimpleCache\CacheInterface;
 
 /**
- * A PSR-16 cache over the values of one bucket. clear() empties that bucket only.
+ * A PSR-16 cache backed by one bucket. Compatible with psr/simple-cache 1, 2 and 3.
  *
- * Integers are stored as digits, so that increment() and other languages can use them. All other
- * values are stored by serialize(). Many keys cost one round trip. If the daemon cannot be asked,
- * the cache throws a CacheFailure and never reports a miss.
- *
- * The signatures fit psr/simple-cache 1, 2 and 3.
+ * Multi-key operations take one round trip. Errors are never reported as cache misses.
  */
 final class SimpleCache implements CacheInterface
 {
@@ -26,46 +22,58 @@ final class SimpleCache implements CacheInterface
     private readonly Serializer $serializer;
 
     /**
-     * @param Bucket $bucket from Client::bucket()
-     * @param int|null $defaultTtlSeconds for values that are set without a time to live; null means
-     *     no expiry
-     * @param bool|list<class-string> $allowedClasses the classes that may be read back, as for
-     *     unserialize()
+     * @param KeyValueInterface $bucket from Client::bucket(); clear() flushes it
+     * @param int|null $defaultTtlSeconds applies to values set without a TTL; null for no expiry
+     * @param bool|list<class-string> $allowedClasses the allowed_classes option of unserialize()
      */
     public function __construct(
-        private readonly Bucket $bucket,
+        private readonly KeyValueInterface $bucket,
         private readonly ?int $defaultTtlSeconds = null,
         bool|array $allowedClasses = true,
     ) {
         $this->serializer = new Serializer($allowedClasses);
     }
 
+    /**
+     * @throws InvalidCacheArgumentException if an argument is invalid
+     * @throws CacheException if the request fails
+     */
     public function get($key, $default = null): mixed
     {
-        return $this->read($this->ask(fn () => $this->bucket->get(self::key($key))), $default);
+        return $this->decodeValue($this->execute(fn () => $this->bucket->get(self::validateKey($key))), $default);
     }
 
-    /** @param int|\DateInterval|null $ttl in seconds */
+    /**
+     * @param int|\DateInterval|null $ttl in seconds
+     *
+     * @throws InvalidCacheArgumentException if an argument is invalid
+     * @throws CacheException if the request fails
+     */
     public function set($key, $value, $ttl = null): bool
     {
-        $key = self::key($key);
-        $ttlSeconds = $this->ttlSeconds($ttl);
+        $key = self::validateKey($key);
+        $ttlSeconds = $this->normalizeTtl($ttl);
         if ($ttlSeconds !== null && $ttlSeconds <= 0) {
-            $this->ask(fn () => $this->bucket->del($key));
+            $this->execute(fn () => $this->bucket->del($key));
             return true;
         }
-        return $this->ask(fn () => $this->bucket->set($key, $this->serializer->serialize($value), $ttlSeconds));
+        return $this->execute(fn () => $this->bucket->set($key, $this->serializer->serialize($value), $ttlSeconds));
     }
 
+    /**
+     * @throws InvalidCacheArgumentException if an argument is invalid
+     * @throws CacheException if the request fails
+     */
     public function delete($key): bool
     {
-        $this->ask(fn () => $this->bucket->del(self::key($key)));
+        $this->execute(fn () => $this->bucket->del(self::validateKey($key)));
         return true;
     }
 
+    /** @throws CacheException if the request fails */
     public function clear(): bool
     {
-        $this->ask(fn () => $this->bucket->flush());
+        $this->execute(fn () => $this->bucket->flush());
         return true;
     }
 
@@ -73,95 +81,108 @@ final class SimpleCache implements CacheInterface
      * @param iterable<string> $keys
      * @return iterable<string, mixed> an array, or a generator if an array would turn a key such as
      *     "12" into an integer
+     *
+     * @throws InvalidCacheArgumentException if an argument is invalid
+     * @throws CacheException if the request fails
      */
     public function getMultiple($keys, $default = null): iterable
     {
-        $stored = $this->ask(fn () => $this->bucket->mget(self::keys($keys)));
-        $values = array_map(fn (?string $value) => $this->read($value, $default), $stored);
-        return array_filter(array_keys($values), is_int(...)) === [] ? $values : self::underStrings($values);
+        $stored = $this->execute(fn () => $this->bucket->mget(self::validateKeys($keys)));
+        $values = array_map(fn (?string $value) => $this->decodeValue($value, $default), $stored);
+        return array_filter(array_keys($values), is_int(...)) === [] ? $values : self::yieldWithStringKeys($values);
     }
 
     /**
      * @param iterable<array-key, mixed> $values
      * @param int|\DateInterval|null $ttl in seconds
+     *
+     * @throws InvalidCacheArgumentException if an argument is invalid
+     * @throws CacheException if the request fails
      */
     public function setMultiple($values, $ttl = null): bool
     {
         $stored = [];
-        foreach (self::iterable($values, 'values') as $key => $value) {
+        foreach (self::validateIterable($values, 'values') as $key => $value) {
             // PHP turns an array key such as "12" into an integer
-            $stored[self::key(is_int($key) ? (string) $key : $key)] = $this->serializer->serialize($value);
+            $stored[self::validateKey(is_int($key) ? (string) $key : $key)] = $this->serializer->serialize($value);
         }
-        $ttlSeconds = $this->ttlSeconds($ttl);
+        $ttlSeconds = $this->normalizeTtl($ttl);
         if ($ttlSeconds !== null && $ttlSeconds <= 0) {
-            $this->ask(fn () => $this->bucket->del(array_keys($stored)));
+            $this->execute(fn () => $this->bucket->del(array_keys($stored)));
             return true;
         }
-        foreach ($this->ask(fn () => $this->bucket->mset($stored, $ttlSeconds)) as $failure) {
-            throw CacheFailure::of($failure);
-        }
-        return true;
-    }
-
-    /** @param iterable<string> $keys */
-    public function deleteMultiple($keys): bool
-    {
-        $this->ask(fn () => $this->bucket->del(self::keys($keys)));
-        return true;
-    }
-
-    public function has($key): bool
-    {
-        return $this->ask(fn () => $this->bucket->exists(self::key($key))) === 1;
+        return $this->execute(fn () => $this->bucket->mset($stored, $ttlSeconds));
     }
 
     /**
-     * Adds to an integer in one step and keeps its expiry. This method is not part of PSR-16.
+     * @param iterable<string> $keys
      *
-     * @param float|null $ttlIfNewSeconds the expiry, if this call creates the key
-     *
-     * @throws CacheFailure when the value is not an integer
+     * @throws InvalidCacheArgumentException if an argument is invalid
+     * @throws CacheException if the request fails
      */
-    public function increment(string $key, int $by = 1, ?float $ttlIfNewSeconds = null): int
+    public function deleteMultiple($keys): bool
     {
-        return $this->ask(fn () => $this->bucket->incrBy(self::key($key), $by, $ttlIfNewSeconds));
+        $this->execute(fn () => $this->bucket->del(self::validateKeys($keys)));
+        return true;
     }
 
-    private static function key(mixed $key): string
+    /**
+     * @throws InvalidCacheArgumentException if an argument is invalid
+     * @throws CacheException if the request fails
+     */
+    public function has($key): bool
+    {
+        return $this->execute(fn () => $this->bucket->exists(self::validateKey($key))) === 1;
+    }
+
+    /**
+     * Atomically increments an integer and preserves its TTL. Not part of PSR-16.
+     *
+     * @param float|null $ttlSeconds applies only if this call creates the key
+     *
+     * @throws InvalidCacheArgumentException if an argument is invalid
+     * @throws CacheException if the request fails
+     */
+    public function increment(string $key, int $by = 1, ?float $ttlSeconds = null): int
+    {
+        return $this->execute(fn () => $this->bucket->incr(self::validateKey($key), $by, $ttlSeconds));
+    }
+
+    private static function validateKey(mixed $key): string
     {
         return match (true) {
-            !is_string($key) => throw new InvalidCacheArgument(
+            !is_string($key) => throw new InvalidCacheArgumentException(
                 'a cache key must be a string, not ' . get_debug_type($key)
             ),
-            $key === '' || strlen($key) > self::MAX_KEY_LENGTH => throw new InvalidCacheArgument(
-                'a cache key must have 1 to ' . self::MAX_KEY_LENGTH . ' bytes'
+            $key === '' || strlen($key) > self::MAX_KEY_LENGTH => throw new InvalidCacheArgumentException(
+                'a cache key must be 1 to ' . self::MAX_KEY_LENGTH . ' bytes'
             ),
-            strpbrk($key, self::RESERVED) !== false => throw new InvalidCacheArgument(
-                "the cache key \"$key\" has one of the reserved characters " . self::RESERVED
+            strpbrk($key, self::RESERVED) !== false => throw new InvalidCacheArgumentException(
+                "the cache key \"$key\" contains one of the reserved characters " . self::RESERVED
             ),
             default => $key,
         };
     }
 
     /** @return list<string> */
-    private static function keys(mixed $keys): array
+    private static function validateKeys(mixed $keys): array
     {
-        $checked = [];
-        foreach (self::iterable($keys, 'keys') as $key) {
-            $checked[] = self::key($key);
+        $validKeys = [];
+        foreach (self::validateIterable($keys, 'keys') as $key) {
+            $validKeys[] = self::validateKey($key);
         }
-        return $checked;
+        return $validKeys;
     }
 
-    private static function iterable(mixed $given, string $what): iterable
+    private static function validateIterable(mixed $value, string $name): iterable
     {
-        return is_iterable($given)
-            ? $given
-            : throw new InvalidCacheArgument("cache $what must be iterable, not " . get_debug_type($given));
+        return is_iterable($value)
+            ? $value
+            : throw new InvalidCacheArgumentException("cache $name must be iterable, not " . get_debug_type($value));
     }
 
     /** @return float|null seconds from now, can be 0 or negative; null for no expiry */
-    private function ttlSeconds(mixed $ttl): ?float
+    private function normalizeTtl(mixed $ttl): ?float
     {
         $ttl ??= $this->defaultTtlSeconds;
         if ($ttl instanceof \DateInterval) {
@@ -170,25 +191,22 @@ final class SimpleCache implements CacheInterface
         }
         return $ttl === null || is_int($ttl)
             ? $ttl
-            : throw new InvalidCacheArgument('a TTL must be null, int or DateInterval, not ' . get_debug_type($ttl));
+            : throw new InvalidCacheArgumentException('a TTL must be null, int or DateInterval, not ' . get_debug_type($ttl));
     }
 
     /**
      * @param array<array-key, mixed> $values
      * @return \Generator<string, mixed>
      */
-    private static function underStrings(array $values): \Generator
+    private static function yieldWithStringKeys(array $values): \Generator
     {
         foreach ($values as $key => $value) {
             yield (string) $key => $value;
         }
     }
 
-    /**
-     * A value is a miss if it cannot be read back, because its class is missing or its bytes are
-     * damaged.
-     */
-    private function read(?string $stored, mixed $default): mixed
+    /** Treats a value that cannot be unserialized as a cache miss. */
+    private function decodeValue(?string $stored, mixed $default): mixed
     {
         if ($stored === null) {
             return $default;
@@ -205,12 +223,12 @@ final class SimpleCache implements CacheInterface
      * @param callable(): T $request
      * @return T
      */
-    private function ask(callable $request): mixed
+    private function execute(callable $request): mixed
     {
         try {
             return $request();
-        } catch (RequestFailed $failure) {
-            throw CacheFailure::of($failure);
+        } catch (CoatcheckException $exception) {
+            throw new CacheException($exception->getMessage(), 0, $exception);
         }
     }
 }

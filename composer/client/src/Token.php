@@ -5,8 +5,8 @@ declare(strict_types=1);
 namespace Coatcheck\Client;
 
 /**
- * The secret of one acquisition of a lock: 128 random bits as 32 hexadecimal digits. Any process
- * that has the token can renew and release the lock.
+ * Generates lock tokens: 128 random bits in hexadecimal. A token is a secret, because any process
+ * that knows it can renew or release the lock.
  */
 final class Token
 {

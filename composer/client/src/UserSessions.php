@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
-use Coatcheck\Client\Exception\RequestFailed;
+use Coatcheck\Exception as CoatcheckException;
 
 /**
  * The sessions of one site that carry a label, typically the logins of one user. Obtain it from the
@@ -25,7 +25,7 @@ final class UserSessions
      * @throws \ValueError if the label is empty or longer than 255 bytes
      */
     public function __construct(
-        private readonly Client $client,
+        private readonly ClientInterface $client,
         string $prefix,
         string $label,
         #[\SensitiveParameter] private readonly string $currentId = '',
@@ -42,7 +42,7 @@ final class UserSessions
      *
      * @return list<array{handle: string, current: bool, locked: bool, size: int, ttl_ms: int}>
      *
-     * @throws RequestFailed
+     * @throws CoatcheckException if the request fails
      */
     public function list(): array
     {
@@ -61,7 +61,7 @@ final class UserSessions
      *
      * @return bool false if no session with the label has this handle
      *
-     * @throws RequestFailed
+     * @throws CoatcheckException if the request fails
      */
     public function end(string $handle): bool
     {
@@ -72,7 +72,7 @@ final class UserSessions
     /**
      * Ends all sessions except the current one, and returns how many were ended.
      *
-     * @throws RequestFailed
+     * @throws CoatcheckException if the request fails
      */
     public function endOthers(): int
     {
@@ -82,7 +82,7 @@ final class UserSessions
     /**
      * Ends all sessions including the current one, and returns how many were ended.
      *
-     * @throws RequestFailed
+     * @throws CoatcheckException if the request fails
      */
     public function endAll(): int
     {

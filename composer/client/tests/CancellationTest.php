@@ -6,7 +6,7 @@ namespace Coatcheck\Client\Tests;
 
 use Coatcheck\Client\Client;
 use Coatcheck\ConnectionException;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\Thrown;
 use Coatcheck\TimeoutException;
@@ -16,8 +16,8 @@ use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
 
 /**
- * A failed request leaves the connection's locks alone. The client uses the extension if it is
- * loaded, so the two runs of the suite cover both transports.
+ * A failed request must not affect the connection's other locks. The client uses the extension if
+ * it is loaded, so the two runs of the suite cover both transports.
  */
 final class CancellationTest extends TestCase
 {
@@ -39,7 +39,7 @@ final class CancellationTest extends TestCase
 
     protected function tearDown(): void
     {
-        ini_restore('coatcheck.socket');
+        ini_set('coatcheck.socket', Daemon::sharedSocket());
         ini_restore('coatcheck.timeout_ms');
         unset($this->daemon, $this->observer);
     }
@@ -84,14 +84,14 @@ final class CancellationTest extends TestCase
     public function testRetriesDuringAnImport(): void
     {
         $client = $this->connectAndLock();
-        $import = Child::fork(function (\Closure $report): bool {
+        $import = ChildProcess::fork(function (\Closure $report): bool {
             $report($this->observer->call('session.hold'));
             Daemon::eventually('the request is retried', fn () => $this->observer->call('session.hold') >= 2);
             return true;
         });
-        $import->tells();
+        $import->receive();
         $client->call('session.open', ['id' => 'other', 'wait_ms' => 60_000]);
-        self::assertTrue($import->end());
+        self::assertTrue($import->wait());
         $this->assertUnaffected($client);
     }
 
@@ -102,11 +102,11 @@ final class CancellationTest extends TestCase
         $client->acquireLock('released', 'token', null, bound: true);
         $wasAsync = pcntl_async_signals(true);
         pcntl_signal(SIGUSR1, static function () use ($client): void {
-            self::assertSame('concurrent_use', Thrown::by($client->ping(...), UnavailableException::class)->reason);
+            self::assertSame('concurrent_use', Thrown::by($client->ping(...), UnavailableException::class)->getReason());
             Thrown::by(static fn () => $client->releaseLock('released', 'token'), UnavailableException::class);
             throw new \DomainException();
         });
-        $sender = Child::fork(function (): void {
+        $sender = ChildProcess::fork(function (): void {
             Daemon::eventually('the parent waits', fn () => $this->observer->lockInfo('busy')['waiters'] === 1);
             posix_kill(posix_getppid(), SIGUSR1);
         });

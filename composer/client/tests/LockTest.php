@@ -8,7 +8,7 @@ use Coatcheck\Client\Client;
 use Coatcheck\Lock;
 use Coatcheck\LockLostException;
 use Coatcheck\LockTimeoutException;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\Thrown;
 use PHPUnit\Framework\Attributes\Group;
@@ -30,17 +30,25 @@ final class LockTest extends TestCase
         $this->observer = Client::connect(Daemon::sharedSocket(), ['transport' => 'stream']);
     }
 
-    public function testReadmeExampleAndSignaturesAreTheSameWithOnlyTheExtensionOrOnlyComposer(): void
+    public function testExtensionAndPolyfillHaveSameApi(): void
     {
         $code = <<<'PHP'
             echo (new Coatcheck\Lock('report'))->run(fn () => "done\n", waitSeconds: 5);
-            foreach (preg_grep('/^(?!__)|__construct/', get_class_methods(Coatcheck\Lock::class)) as $name) {
-                $method = new ReflectionMethod(Coatcheck\Lock::class, $name);
-                echo "$name: {$method->getReturnType()}\n";
-                foreach ($method->getParameters() as $p) {
-                    echo "{$p->getType()} $p->name ", $p->isOptional() ? var_export($p->getDefaultValue(), true) : '', "\n";
+            foreach ([Coatcheck\Lock::class, Coatcheck\LockInterface::class, Coatcheck\Exception::class] as $class) {
+                foreach (preg_grep('/^(?!__)|__construct/', get_class_methods($class)) as $name) {
+                    $method = new ReflectionMethod($class, $name);
+                    $parameters = array_map(
+                        fn ($p) => "{$p->getType()} $p->name " . ($p->isOptional() ? var_export($p->getDefaultValue(), true) : ''),
+                        $method->getParameters(),
+                    );
+                    $api[] = "$class::$name(" . implode(', ', $parameters) . "): {$method->getReturnType()}";
+                }
+                foreach (class_implements($class) as $interface) {
+                    $api[] = "$class implements $interface";
                 }
             }
+            sort($api);
+            echo implode("\n", $api);
             PHP;
         $run = static fn (string ...$arguments) => shell_exec(implode(' ', array_map(
             escapeshellarg(...),
@@ -48,7 +56,8 @@ final class LockTest extends TestCase
         )));
         $autoloader = var_export(dirname(__DIR__, 3) . '/tests/packages/bootstrap.php', true);
         $native = $run('-d', 'extension=' . getenv('COATCHECK_TEST_EXTENSION'), '-r', $code);
-        self::assertStringStartsWith("done\n__construct", $native);
+        self::assertStringStartsWith("done\n", $native);
+        self::assertStringContainsString('Lock::__construct', $native);
         self::assertSame($native, $run('-r', "require $autoloader; $code"));
     }
 
@@ -63,8 +72,8 @@ final class LockTest extends TestCase
         self::assertFalse($second->isHeld());
         $second->release();
         $timeout = Thrown::by(static fn () => $second->acquire(0.05), LockTimeoutException::class);
-        self::assertSame(getmypid(), $timeout->details['holder']['pid']);
-        self::assertSame('wait_timeout', $timeout->reason);
+        self::assertSame(getmypid(), $timeout->getDetails()['holder']['pid']);
+        self::assertSame('wait_timeout', $timeout->getReason());
         Thrown::by(static fn () => $second->run(self::fail(...), waitSeconds: 0), LockTimeoutException::class);
         $first->release();
         self::assertGreaterThan($token, $second->acquire());
@@ -74,10 +83,10 @@ final class LockTest extends TestCase
     {
         $lock = $this->createLock();
         $token = $lock->acquire();
-        $waiter = Child::fork(fn () => $this->createLock()->acquire());
+        $waiter = ChildProcess::fork(fn () => $this->createLock()->acquire());
         Daemon::eventually('the child waits', fn () => $this->observer->lockInfo($this->name)['waiters'] === 1);
         $lock->release();
-        self::assertGreaterThan($token, (int) $waiter->end());
+        self::assertGreaterThan($token, (int) $waiter->wait());
     }
 
     public function testRunAndDestructorRelease(): void
@@ -150,12 +159,12 @@ final class LockTest extends TestCase
     {
         $lock = $this->createLock();
         $lock->acquire();
-        $child = Child::fork(static function () use ($lock): array {
+        $child = ChildProcess::fork(static function () use ($lock): array {
             Client::endRequest();
             $lock->release();
             return [$lock->isHeld(), $lock->tryAcquire()];
         });
-        self::assertSame([false, false], $child->end());
+        self::assertSame([false, false], $child->wait());
         self::assertTrue($lock->isHeld());
     }
 
@@ -167,7 +176,7 @@ final class LockTest extends TestCase
     #[TestWith([true])]
     public function testKilledHolderReleasesItsLocksWhileItsChildLives(bool $exec): void
     {
-        $holder = Child::fork(function (\Closure $report) use ($exec): void {
+        $holder = ChildProcess::fork(function (\Closure $report) use ($exec): void {
             $client = Client::connect(Daemon::sharedSocket());
             $client->call('session.open', ['id' => $this->name, 'token' => 'holder']);
             $lock = $this->createLock();
@@ -180,7 +189,7 @@ final class LockTest extends TestCase
             }
             sleep(120); // until it is killed
         });
-        $survivor = $holder->tells();
+        $survivor = $holder->receive();
         try {
             self::assertFalse($this->createLock()->tryAcquire());
             $holder->kill();
@@ -197,16 +206,16 @@ final class LockTest extends TestCase
         $client = Client::connect(Daemon::sharedSocket());
         $session = ['id' => $this->name, 'token' => 'token'];
         $client->call('session.open', $session);
-        $ofRequest = $this->createLock();
-        $ofRequest->acquire();
-        $ofWorker = $this->createLock(bucket: 'worker', workerScoped: true);
-        $ofWorker->acquire();
+        $requestLock = $this->createLock();
+        $requestLock->acquire();
+        $workerLock = $this->createLock(bucket: 'worker', workerScoped: true);
+        $workerLock->acquire();
 
         $this->createLock(bucket: 'loop')->run(Client::endRequest(...));
 
         self::assertFalse($this->observer->call('session.is_locked', $session));
-        self::assertTrue($ofWorker->isHeld());
-        Thrown::by($ofRequest->release(...), LockLostException::class);
+        self::assertTrue($workerLock->isHeld());
+        Thrown::by($requestLock->release(...), LockLostException::class);
     }
 
     public function testRestartWithoutDataLosesTheLock(): void
@@ -214,7 +223,7 @@ final class LockTest extends TestCase
         $daemon = Daemon::start();
         Thrown::by(static fn () => (new Lock('lock', socket: $daemon->socket))->run(static function () use ($daemon): void {
             $daemon->kill();
-            $daemon->startAgain();
+            $daemon->restart();
         }), LockLostException::class);
     }
 
@@ -224,7 +233,7 @@ final class LockTest extends TestCase
         $lock = new Lock('lock', socket: $daemon->socket);
         $token = $lock->acquire();
         $daemon->kill();
-        $daemon->startAgain();
+        $daemon->restart();
         self::assertSame($token, $lock->fencingToken());
         Client::endRequest();
         Thrown::by($lock->release(...), LockLostException::class);
@@ -242,7 +251,7 @@ final class LockTest extends TestCase
             };
             $before = $expiresAfterMs();
             $daemon->kill();
-            $daemon->startAgain();
+            $daemon->restart();
             Daemon::eventually('the lease is extended', static fn () => $expiresAfterMs() > $before);
             self::assertFalse((new Lock('lock', socket: $daemon->socket))->tryAcquire());
         });
@@ -250,7 +259,7 @@ final class LockTest extends TestCase
 
     /** @group extension */
     #[Group('extension')]
-    public function testReleaseDuringAnOutageIsRepeated(): void
+    public function testReleaseDuringOutageIsRetried(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
         (new Lock('worker', socket: $daemon->socket))->run(static function () use ($daemon): void {
@@ -259,7 +268,7 @@ final class LockTest extends TestCase
             $daemon->kill();
             touch($daemon->socket, time() - 60); // too long ago for the client to await a restart
             Thrown::by($job->release(...), \Coatcheck\ConnectionException::class);
-            $daemon->startAgain();
+            $daemon->restart();
             self::assertFalse((new Lock('worker', socket: $daemon->socket))->tryAcquire());
             self::assertTrue($job->run($job->isHeld(...), waitSeconds: 0));
         });

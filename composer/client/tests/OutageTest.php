@@ -5,11 +5,11 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Tests;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\ConnectionException;
-use Coatcheck\Client\Exception\TimeoutException;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\ConnectionException;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\Thrown;
+use Coatcheck\TimeoutException;
 use PHPUnit\Framework\TestCase;
 
 /**
@@ -17,95 +17,92 @@ use PHPUnit\Framework\TestCase;
  */
 final class OutageTest extends TestCase
 {
-    public function testAMissingDaemonIsSaidAtOnce(): void
+    public function testMissingSocketFailsImmediately(): void
     {
-        $began = microtime(true);
-        $client = self::client(getenv('COATCHECK_TEST_DIR') . '/missing.sock', connectTimeout: 30.0);
-        $failure = Thrown::by(static fn () => $client->get('key'), ConnectionException::class);
-        self::assertStringContainsString('there is no such socket', $failure->getMessage());
-        self::assertFalse($failure->outcomeIsUnknown());
-        self::assertInstanceOf(\Coatcheck\ConnectionException::class, $failure);
-        self::assertLessThan(15.0, microtime(true) - $began);
+        $startedAt = microtime(true);
+        $client = self::createClient(getenv('COATCHECK_TEST_DIR') . '/missing.sock', connectTimeout: 30.0);
+        $exception = Thrown::by(static fn () => $client->get('key'), ConnectionException::class);
+        self::assertStringContainsString('no such socket', $exception->getMessage());
+        self::assertFalse($exception->isOutcomeUnknown());
+        self::assertSame(ConnectionException::class, $exception::class);
+        self::assertLessThan(15.0, microtime(true) - $startedAt);
     }
 
-    public function testASocketWithoutADaemonIsSaidAtOnce(): void
+    public function testStaleSocketFailsImmediately(): void
     {
         $daemon = Daemon::start();
         $daemon->kill();
         touch($daemon->socket, time() - 5); // stopped 5 s ago
         $this->expectException(ConnectionException::class);
-        $this->expectExceptionMessage('no daemon listens on it');
-        self::client($daemon->socket)->get('key');
+        $this->expectExceptionMessage('no daemon listens on this socket');
+        self::createClient($daemon->socket)->get('key');
     }
 
-    public function testARestartBetweenTwoRequestsIsNotNoticed(): void
+    public function testReconnectsAfterRestart(): void
     {
         $daemon = Daemon::start();
-        $client = self::client($daemon->socket);
+        $client = self::createClient($daemon->socket);
         $client->set('key', 'v');
         $daemon->stop();
-        $daemon->startAgain();
-        self::assertTrue($client->set('key', 'w'), 'a request that does harm twice is sent: nothing of it was before');
+        $daemon->restart();
+        self::assertTrue($client->set('key', 'w'), 'an unsent request is retried even if it is not idempotent');
         $daemon->kill();
-        $daemon->startAgain();
+        $daemon->restart();
         self::assertNull($client->get('key'));
     }
 
-    public function testADaemonThatRestartsIsWaitedFor(): void
+    public function testWaitsForRestartingDaemon(): void
     {
         $daemon = Daemon::start();
         $daemon->kill();
-        $child = Child::fork(static fn () => self::client($daemon->socket)->set('key', 'bridged'));
+        $child = ChildProcess::fork(static fn () => self::createClient($daemon->socket)->set('key', 'value'));
         usleep(100_000); // so that the first attempt fails
-        $daemon->startAgain();
-        self::assertTrue($child->end());
-        self::assertSame('bridged', self::client($daemon->socket)->get('key'));
+        $daemon->restart();
+        self::assertTrue($child->wait());
+        self::assertSame('value', self::createClient($daemon->socket)->get('key'));
     }
 
-    public function testAWaitGoesOnWithTheNextDaemon(): void
+    public function testLockWaitSurvivesRestart(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . '/data']);
-        $holder = self::client($daemon->socket);
+        $holder = self::createClient($daemon->socket);
         $holder->acquireLock('held', 'holder', 60);
-        $child = Child::fork(static fn () => self::client($daemon->socket)->acquireLock('held', 'waiter', 60, 20));
-        $waits = static fn () => (self::client($daemon->socket)->lockInfo('held')['waiters'] ?? 0) === 1;
-        Daemon::eventually('it waits', $waits);
+        $child = ChildProcess::fork(static fn () => self::createClient($daemon->socket)->acquireLock('held', 'waiter', 60, 20));
+        $isWaiting = static fn () => (self::createClient($daemon->socket)->lockInfo('held')['waiters'] ?? 0) === 1;
+        Daemon::eventually('the request is waiting', $isWaiting);
         $daemon->stop();
-        $daemon->startAgain();
-        Daemon::eventually('it waits again', $waits);
+        $daemon->restart();
+        Daemon::eventually('the request is waiting again', $isWaiting);
         self::assertTrue($holder->releaseLock('held', 'holder'));
-        self::assertArrayHasKey('fence', $child->end());
+        self::assertArrayHasKey('fence', $child->wait());
     }
 
-    public function testADaemonThatHangsIsATimeout(): void
+    public function testUnresponsiveDaemonTimesOut(): void
     {
         $daemon = Daemon::start();
-        $client = self::client($daemon->socket, timeout: 1.0);
+        $client = self::createClient($daemon->socket, timeout: 1.0);
         $client->ping();
         $daemon->pause();
-        self::assertTrue(Thrown::by(static fn () => $client->incrBy('n'), TimeoutException::class)->outcomeIsUnknown());
-        self::assertHangs($client);
+        self::assertTrue(Thrown::by(static fn () => $client->incr('n'), TimeoutException::class)->isOutcomeUnknown());
+        self::assertFailsFast($client);
         $daemon->resume();
-        Daemon::eventually('the daemon has counted', fn () => self::valueOf($client, 'n') === '1');
+        Daemon::eventually('the increment is applied', fn () => self::tryGet($client, 'n') === '1');
     }
 
-    /**
-     * After one timeout the next requests fail within a moment. On a busy machine, some take
-     * longer.
-     */
-    private static function assertHangs(Client $client): void
+    /** Polls because an individual request can be slow on a busy machine. */
+    private static function assertFailsFast(Client $client): void
     {
-        Daemon::eventually('a request fails before half of the time limit', static function () use ($client): bool {
-            $began = microtime(true);
-            $failure = Thrown::by(static fn () => $client->set('n', 'never sent'), ConnectionException::class);
-            self::assertStringContainsString('nothing was sent', $failure->getMessage());
-            self::assertFalse($failure->outcomeIsUnknown());
-            return microtime(true) - $began < 0.5;
+        Daemon::eventually('a request fails within half the timeout', static function () use ($client): bool {
+            $startedAt = microtime(true);
+            $exception = Thrown::by(static fn () => $client->set('n', 'never sent'), ConnectionException::class);
+            self::assertStringContainsString('nothing was sent', $exception->getMessage());
+            self::assertFalse($exception->isOutcomeUnknown());
+            return microtime(true) - $startedAt < 0.5;
         });
     }
 
-    /** Returns the value, or null while the daemon is not back. */
-    private static function valueOf(Client $client, string $key): ?string
+    /** Returns null while the daemon is unreachable. */
+    private static function tryGet(Client $client, string $key): ?string
     {
         try {
             return $client->get($key);
@@ -114,31 +111,31 @@ final class OutageTest extends TestCase
         }
     }
 
-    public function testAnAcquireWhoseAnswerWasLostMayBeRepeatedOrReleased(): void
+    public function testTimedOutAcquireCanBeRetriedAndReleased(): void
     {
         $daemon = Daemon::start();
-        $client = self::client($daemon->socket, timeout: 1.0);
+        $client = self::createClient($daemon->socket, timeout: 1.0);
         $daemon->pause();
         Thrown::by(static fn () => $client->acquireLock('nightly', 'token', 60), TimeoutException::class);
         $daemon->resume();
-        self::client($daemon->socket)->set('key', 'v');
-        Daemon::eventually('the client recovers', static fn () => self::valueOf($client, 'key') === 'v');
+        self::createClient($daemon->socket)->set('key', 'v');
+        Daemon::eventually('the client recovers', static fn () => self::tryGet($client, 'key') === 'v');
         $client->acquireLock('nightly', 'token', 60);
         self::assertTrue($client->releaseLock('nightly', 'token'));
     }
 
-    public function testADaemonKilledInTheMiddleOfAWaitIsAConnectionFailure(): void
+    public function testCrashDuringLockWaitThrowsConnectionException(): void
     {
         $daemon = Daemon::start();
-        self::client($daemon->socket)->acquireLock('held', 'holder', 60);
-        $child = Child::fork(static fn () => self::client($daemon->socket, connectTimeout: 0.1)->acquireLock('held', 'waiter', 60, 20));
-        $watcher = self::client($daemon->socket);
-        Daemon::eventually('it waits', fn () => ($watcher->lockInfo('held')['waiters'] ?? 0) === 1);
+        self::createClient($daemon->socket)->acquireLock('held', 'holder', 60);
+        $child = ChildProcess::fork(static fn () => self::createClient($daemon->socket, connectTimeout: 0.1)->acquireLock('held', 'waiter', 60, 20));
+        $watcher = self::createClient($daemon->socket);
+        Daemon::eventually('the request is waiting', fn () => ($watcher->lockInfo('held')['waiters'] ?? 0) === 1);
         $daemon->kill();
-        self::assertStringStartsWith(ConnectionException::class, $child->end());
+        self::assertStringStartsWith(ConnectionException::class, $child->wait());
     }
 
-    private static function client(string $socket, float $timeout = 5.0, float $connectTimeout = 1.0): Client
+    private static function createClient(string $socket, float $timeout = 5.0, float $connectTimeout = 1.0): Client
     {
         return Client::connect(
             $socket,

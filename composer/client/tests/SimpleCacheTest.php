@@ -4,22 +4,21 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests;
 
-use Coatcheck\Client\Bucket;
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\CacheFailure;
-use Coatcheck\Client\Exception\ConnectionException;
+use Coatcheck\Client\KeyValueInterface;
+use Coatcheck\Client\Psr16\CacheException;
 use Coatcheck\Client\SimpleCache;
+use Coatcheck\ConnectionException;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\Thrown;
 use PHPUnit\Framework\TestCase;
-use Psr\SimpleCache\CacheException;
 
 /**
- * Guarantees of the PSR-16 cache that the PHP cache group's tests do not cover.
+ * Covers behavior beyond the PSR-16 conformance tests.
  */
 final class SimpleCacheTest extends TestCase
 {
-    private Bucket $bucket;
+    private KeyValueInterface $bucket;
     private SimpleCache $cache;
 
     protected function setUp(): void
@@ -29,16 +28,16 @@ final class SimpleCacheTest extends TestCase
         $this->cache = new SimpleCache($this->bucket);
     }
 
-    public function testIntegersAreRawSoThatIncrementWorks(): void
+    public function testIntegersAreStoredUnserialized(): void
     {
         $this->cache->set('n', 5, 100);
         self::assertSame(7, $this->cache->increment('n', 2));
         self::assertSame(7, $this->cache->get('n'));
         self::assertSame('7', $this->bucket->get('n'));
-        self::assertGreaterThan(90_000, $this->bucket->ttlMs('n'));
+        self::assertGreaterThan(90_000, $this->bucket->pttl('n'));
     }
 
-    public function testEveryTypeComesBackAsItWas(): void
+    public function testAllTypesRoundTrip(): void
     {
         $values = [
             'int' => -5, 'zero' => 0, 'max' => PHP_INT_MAX, 'text that looks like a number' => '5', 'false' => false,
@@ -52,7 +51,7 @@ final class SimpleCacheTest extends TestCase
         }
     }
 
-    public function testNumericKeysAreKept(): void
+    public function testPreservesNumericKeys(): void
     {
         self::assertTrue($this->cache->setMultiple(['1' => 'one', 'a' => 'A', '12' => 'dozen']));
         $pairs = [];
@@ -62,50 +61,50 @@ final class SimpleCacheTest extends TestCase
         self::assertSame([['12', 'dozen'], ['x', null], ['1', 'one']], $pairs);
     }
 
-    public function testWhatCannotBeReadBackIsAMiss(): void
+    public function testCorruptValueIsCacheMiss(): void
     {
-        $this->bucket->set('key', 'O:not serialised');
+        $this->bucket->set('key', 'O:not serialized');
         self::assertSame('default', $this->cache->get('key', 'default'));
         self::assertSame(['key' => 'default'], $this->cache->getMultiple(['key'], 'default'));
     }
 
-    public function testOnlyAllowedClassesAreMade(): void
+    public function testHonorsAllowedClasses(): void
     {
         $this->cache->set('key', new \ArrayObject());
-        $careful = new SimpleCache($this->bucket, null, false);
-        self::assertInstanceOf(\__PHP_Incomplete_Class::class, $careful->get('key'));
+        $restricted = new SimpleCache($this->bucket, null, false);
+        self::assertInstanceOf(\__PHP_Incomplete_Class::class, $restricted->get('key'));
     }
 
-    public function testALifeMayHaveADefault(): void
+    public function testDefaultTtl(): void
     {
         (new SimpleCache($this->bucket, 100))->setMultiple(['a' => 1, 'b' => 2]);
-        self::assertGreaterThan(90_000, $this->bucket->ttlMs('b'));
+        self::assertGreaterThan(90_000, $this->bucket->pttl('b'));
         (new SimpleCache($this->bucket, 100))->set('a', 1, 1000);
-        self::assertGreaterThan(900_000, $this->bucket->ttlMs('a'));
+        self::assertGreaterThan(900_000, $this->bucket->pttl('a'));
     }
 
-    public function testClearTouchesThisBucketOnly(): void
+    public function testClearAffectsOnlyItsBucket(): void
     {
-        $neighbour = new SimpleCache(Client::connect(Daemon::sharedSocket())->bucket('neighbour'));
-        $neighbour->set('key', 'kept');
+        $neighbor = new SimpleCache(Client::connect(Daemon::sharedSocket())->bucket('neighbor'));
+        $neighbor->set('key', 'kept');
         $this->cache->set('key', 'gone');
         self::assertTrue($this->cache->clear());
         self::assertFalse($this->cache->has('key'));
-        self::assertSame('kept', $neighbour->get('key'));
+        self::assertSame('kept', $neighbor->get('key'));
     }
 
-    public function testAFailureIsNeverAMiss(): void
+    public function testErrorIsNotReportedAsCacheMiss(): void
     {
         $socket = getenv('COATCHECK_TEST_DIR') . '/missing.sock';
         $cache = new SimpleCache(Client::connect($socket, ['transport' => 'stream'])->bucket('simple'));
-        $failure = Thrown::by(static fn () => $cache->get('key', 'default'), CacheException::class);
-        self::assertInstanceOf(ConnectionException::class, $failure->getPrevious());
+        $exception = Thrown::by(static fn () => $cache->get('key', 'default'), \Psr\SimpleCache\CacheException::class);
+        self::assertInstanceOf(ConnectionException::class, $exception->getPrevious());
     }
 
-    public function testIncrementOfWhatIsNoInteger(): void
+    public function testIncrementOfNonIntegerThrows(): void
     {
         $this->cache->set('key', 'text');
-        $this->expectException(CacheFailure::class);
+        $this->expectException(CacheException::class);
         $this->cache->increment('key');
     }
 }

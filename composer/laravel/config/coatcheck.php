@@ -42,7 +42,7 @@ return [
 
         // What happens after lock_wait: "unlocked" goes on without the lock and logs a warning,
         // "readonly" goes on and does not save, "fail" throws
-        // Coatcheck\Client\Exception\BusyException.
+        // Coatcheck\BusyException.
         'lock_failure' => 'unlocked',
 
         // Paths that only read their session, as patterns of Request::is(). These requests take no

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 
 /**
  * The clients of an application, one for each DSN. Cache, locks, sessions and commands share a
@@ -12,7 +13,7 @@ use Coatcheck\Client\Client;
  */
 final class Clients
 {
-    /** @var array<string, Client> */
+    /** @var array<string, ClientInterface> */
     private array $clients = [];
 
     /**
@@ -23,7 +24,7 @@ final class Clients
     {
     }
 
-    public function get(?string $dsn = null): Client
+    public function get(?string $dsn = null): ClientInterface
     {
         $dsn ??= $this->defaultDsn;
         return $this->clients[$dsn] ??= Client::connect($dsn, $this->options);

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel;
 
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\SavePath;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Laravel\Cache\CoatcheckRepository;
@@ -41,6 +42,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
             $config = $app->make('config');
             return new Clients($config->get('coatcheck.dsn'), $config->get('coatcheck.options', []));
         });
+        $this->app->bindIf(ClientInterface::class, static fn ($app) => $app->make(Clients::class)->get());
         $this->app->singleton(CoatcheckSessionHandler::class, self::sessionHandler(...));
         $this->app->bindIf(SchedulerMutex::class, EventMutex::class);
         // Laravel binds the inner functions to its managers, so they cannot be static or methods.
@@ -110,7 +112,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $settings = $config->get('coatcheck.session', []);
         $files = $config->get('session.files') ?: $app->storagePath() . '/framework/sessions';
         $directory = isset($settings['prefix']) ? '' : SavePath::resolveDirectory($files) ?? $app->basePath($files);
-        $settings['merge_keys'] = SessionOptions::mergeKeys(Payload::BOOKKEEPING_KEYS, $settings['merge_keys'] ?? []);
+        $settings['merge_keys'] = SessionOptions::joinMergeKeys(Payload::BOOKKEEPING_KEYS, $settings['merge_keys'] ?? []);
         return new CoatcheckSessionHandler(
             $app->make(Clients::class)->get(),
             new SessionOptions(['ttl' => max(1, 60 * $config->get('session.lifetime', 120))]

@@ -6,7 +6,7 @@ namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\Laravel\Tests\Support\UniqueJob;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Illuminate\Bus\UniqueLock;
 use Illuminate\Cache\Repository as Cache;
 use Illuminate\Console\Scheduling\CacheEventMutex;
@@ -24,10 +24,10 @@ final class FrameworkLocksTest extends LaravelTestCase
     public function testAUniqueJobsLockOutlivesTheRequestAndIsReleasedByTheWorker(): void
     {
         $acquire = fn () => (new UniqueLock($this->cache()))->acquire(new UniqueJob('order-1'));
-        self::assertTrue(Child::fork($acquire)->end(), 'the web request has ended, and its process too');
+        self::assertTrue(ChildProcess::fork($acquire)->wait(), 'the web request has ended, and its process too');
         self::assertFalse($acquire());
         self::assertTrue((new UniqueLock($this->cache()))->acquire(new UniqueJob('order-2')));
-        Child::fork(fn () => $this->releaseAsTheWorkerDoes(new UniqueJob('order-1')))->end();
+        ChildProcess::fork(fn () => $this->releaseAsTheWorkerDoes(new UniqueJob('order-1')))->wait();
         self::assertTrue($acquire());
     }
 
@@ -55,8 +55,8 @@ final class FrameworkLocksTest extends LaravelTestCase
         $event = new Event($mutex, 'php artisan report');
         // To ask for the lock of an event does not take it.
         $exists = static fn () => count(array_filter(range(1, 100), static fn () => $mutex->exists($event)));
-        self::assertSame([0, 0, 0, 0], Child::race(4, $exists));
-        self::assertTrue(Child::fork(static fn () => (bool) $mutex->create($event))->end());
+        self::assertSame([0, 0, 0, 0], ChildProcess::race(4, $exists));
+        self::assertTrue(ChildProcess::fork(static fn () => (bool) $mutex->create($event))->wait());
         self::assertFalse((bool) $mutex->create($event));
         self::assertTrue($mutex->exists($event));
         $mutex->forget($event);
@@ -68,7 +68,7 @@ final class FrameworkLocksTest extends LaravelTestCase
     {
         $event = new Event(new CacheEventMutex($this->app->make('cache')), 'php artisan report');
         $time = now();
-        $answers = Child::race(20, fn () => (new CacheSchedulingMutex($this->app->make('cache')))->create($event, $time));
+        $answers = ChildProcess::race(20, fn () => (new CacheSchedulingMutex($this->app->make('cache')))->create($event, $time));
         self::assertCount(1, array_keys($answers, true, true), json_encode($answers));
     }
 
@@ -102,14 +102,14 @@ final class FrameworkLocksTest extends LaravelTestCase
 
     public function testAFunnelWaitsInTheDaemon(): void
     {
-        $holder = Child::fork(fn (\Closure $tell) => $this->cache()->funnel('reports')->limit(1)->then(function () use ($tell) {
-            $tell('in');
+        $holder = ChildProcess::fork(fn (\Closure $send) => $this->cache()->funnel('reports')->limit(1)->then(function () use ($send) {
+            $send('in');
             usleep(100_000); // keeps the place for a while
             return 'out';
         }));
-        self::assertSame('in', $holder->tells());
+        self::assertSame('in', $holder->receive());
         self::assertSame('ran', $this->cache()->funnel('reports')->limit(1)->block(30)->then(static fn () => 'ran'));
-        self::assertSame('out', $holder->end());
+        self::assertSame('out', $holder->wait());
     }
 
     public function testAThrottleLetsSoManyInWithinATime(): void

@@ -5,14 +5,14 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\TimeoutException;
 use Coatcheck\Laravel\Cache\CoatcheckLock;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\SpyTransport;
 use Coatcheck\Tests\Packages\Thrown;
+use Coatcheck\TimeoutException;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 use PHPUnit\Framework\Attributes\TestWith;
 
@@ -101,11 +101,11 @@ final class LockTest extends LaravelTestCase
     {
         $held = $this->lock();
         $held->get();
-        $child = Child::fork(fn () => $this->lock()->block(30));
+        $child = ChildProcess::fork(fn () => $this->lock()->block(30));
         $waiters = fn () => $this->client()->lockInfo('foo', '', "laravel:$this->prefix")['waiters'];
         Daemon::eventually('the daemon has a waiter', static fn () => $waiters() === 1);
         $held->release();
-        self::assertTrue($child->end());
+        self::assertTrue($child->wait());
     }
 
     public function testBlockCostsOneRoundTrip(): void
@@ -114,10 +114,10 @@ final class LockTest extends LaravelTestCase
         $store = new CoatcheckStore(new Client($transport), $this->prefix);
         $this->lock(0.2)->get();
         self::assertTrue($store->lock('foo', 60)->block(20));
-        self::assertSame(['lock.acquire'], $transport->take());
+        self::assertSame(['lock.acquire'], $transport->drainRoundTrips());
         $store->lock('another', 60, 'an owner of its own')->get();
         // The extension's Lock, which serializes the attempts, does not pass through the spy.
-        self::assertCount(extension_loaded('coatcheck') ? 2 : 4, $transport->take());
+        self::assertCount(extension_loaded('coatcheck') ? 2 : 4, $transport->drainRoundTrips());
     }
 
     public function testAnOwnerThatOthersKnowWaitsForItselfToo(): void
@@ -129,11 +129,11 @@ final class LockTest extends LaravelTestCase
 
     public function testALockOutlivesTheProcessThatTookIt(): void
     {
-        $owner = Child::fork(function () {
+        $owner = ChildProcess::fork(function () {
             $lock = $this->lock(0);
             $lock->get();
             return $lock->owner();
-        })->end();
+        })->wait();
         self::assertMatchesRegularExpression('/^[0-9a-f]{32}$/', $owner);
         self::assertTrue($this->lock()->isLocked());
         self::assertTrue($this->cache()->restoreLock('foo', $owner)->release());
@@ -174,7 +174,7 @@ final class LockTest extends LaravelTestCase
     public function testOneOfManyProcessesGetsIt(): void
     {
         foreach ([null, 'same for all'] as $owner) {
-            $granted = Child::race(40, fn () => $this->lock(0, $owner)->get());
+            $granted = ChildProcess::race(40, fn () => $this->lock(0, $owner)->get());
             self::assertSame([true], array_values(array_filter($granted)));
             $this->lock()->forceRelease();
         }
@@ -187,7 +187,7 @@ final class LockTest extends LaravelTestCase
         $lock = (new CoatcheckStore($client, 'p'))->lock('foo', 60);
         $client->ping();
         $daemon->pause();
-        self::assertTrue(Thrown::by(static fn () => $lock->get(), TimeoutException::class)->outcomeIsUnknown());
+        self::assertTrue(Thrown::by(static fn () => $lock->get(), TimeoutException::class)->isOutcomeUnknown());
         $daemon->resume();
         self::assertTrue($lock->get());
         self::assertTrue($lock->release());

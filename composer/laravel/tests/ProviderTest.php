@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Laravel\Clients;
 use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\Tests\Packages\Daemon;
@@ -20,6 +22,11 @@ use Symfony\Component\Console\Tester\CommandTester;
  */
 final class ProviderTest extends LaravelTestCase
 {
+    public function testClientInterfaceResolvesToDefaultClient(): void
+    {
+        self::assertSame($this->app->make(Clients::class)->get(), $this->app->make(ClientInterface::class));
+    }
+
     public function testApplicationsWithSeparateSessionDirectoriesStaySeparate(): void
     {
         $id = bin2hex(random_bytes(20));

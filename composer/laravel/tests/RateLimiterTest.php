@@ -8,7 +8,7 @@ use Coatcheck\Client\Client;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\RateLimiting\AtomicRateLimiter;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\SpyTransport;
 use Illuminate\Cache\RateLimiter;
@@ -73,7 +73,7 @@ final class RateLimiterTest extends LaravelTestCase
     public function testTheDecayMayBeADate(): void
     {
         $this->limiter()->hit('k', now()->addMinutes(2));
-        self::assertEqualsWithDelta(120_000, $this->values()->ttlMs('k'), 20_000);
+        self::assertEqualsWithDelta(120_000, $this->values()->pttl('k'), 20_000);
         self::assertEqualsWithDelta(120, $this->limiter()->availableIn('k'), 3);
     }
 
@@ -84,23 +84,23 @@ final class RateLimiterTest extends LaravelTestCase
         $limiter = new AtomicRateLimiter($this->app->make('cache')->repository($store), $store);
         $limiter->hit('k', 60);
         $limiter->hit('k', 3600);
-        self::assertSame(['kv.setnx kv.incr_by', 'kv.setnx kv.incr_by'], $transport->take());
-        self::assertEqualsWithDelta(60_000, $this->values()->ttlMs('k'), 20_000);
-        self::assertEqualsWithDelta(60_000, $this->values()->ttlMs('k:timer'), 20_000);
+        self::assertSame(['kv.setnx kv.incr_by', 'kv.setnx kv.incr_by'], $transport->drainRoundTrips());
+        self::assertEqualsWithDelta(60_000, $this->values()->pttl('k'), 20_000);
+        self::assertEqualsWithDelta(60_000, $this->values()->pttl('k:timer'), 20_000);
     }
 
     /** A counter that expires between two steps must not be created again without an expiry. */
     public function testACounterThatIsHammeredOverItsEndStillEnds(): void
     {
         $began = microtime(true);
-        $counts = Child::race(4, function (): array {
+        $counts = ChildProcess::race(4, function (): array {
             $limiter = $this->limiter();
             $values = $this->values();
             $withoutEnd = $hits = $restarts = 0;
             for ($until = microtime(true) + 3; microtime(true) < $until;) {
                 $restarts += $limiter->hit('k', 1) === 1 ? 1 : 0;
                 $hits++;
-                $withoutEnd += $values->ttlMs('k') === -1 ? 1 : 0;
+                $withoutEnd += $values->pttl('k') === -1 ? 1 : 0;
                 usleep(1_000);
             }
             return [$hits, $restarts, $withoutEnd];
@@ -116,7 +116,7 @@ final class RateLimiterTest extends LaravelTestCase
 
     public function testNoHitOfManyProcessesIsLost(): void
     {
-        Child::race(10, function (): void {
+        ChildProcess::race(10, function (): void {
             for ($n = 0; $n < 20; $n++) {
                 $this->limiter()->hit('k', 60);
             }
@@ -130,7 +130,7 @@ final class RateLimiterTest extends LaravelTestCase
         self::assertSame(1, $limiter->hit('k', 60));
         self::assertSame(2, $limiter->hit('k', 60));
         self::assertTrue($limiter->tooManyAttempts('k', 2));
-        self::assertEqualsWithDelta(60_000, $this->values()->ttlMs('k'), 20_000);
+        self::assertEqualsWithDelta(60_000, $this->values()->pttl('k'), 20_000);
     }
 
     private function limiter(): RateLimiter

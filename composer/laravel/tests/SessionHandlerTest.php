@@ -15,14 +15,14 @@ use Coatcheck\Tests\Packages\SessionHandlerContract;
  */
 final class SessionHandlerTest extends SessionHandlerContract
 {
-    protected function handlerWith(Client $client, array $options = []): CoatcheckSessionHandler
+    protected function createHandlerWith(Client $client, array $options = []): CoatcheckSessionHandler
     {
         return new CoatcheckSessionHandler($client, new SessionOptions($options), new CurrentRequest(), $this->log);
     }
 
     public function testAForgottenHandlerReleases(): void
     {
-        $handler = $this->holder();
+        $handler = $this->createLockHolder();
         self::assertTrue($this->isLocked());
         unset($handler);
         self::assertFalse($this->isLocked());
@@ -30,34 +30,34 @@ final class SessionHandlerTest extends SessionHandlerContract
 
     public function testAnIdThatNobodyReadIsSaved(): void
     {
-        self::assertTrue($this->handler()->write($this->id, 'migrated'));
-        self::assertSame(['session.commit'], $this->transport->take());
-        self::assertSame('migrated', $this->stored());
+        self::assertTrue($this->createHandler()->write($this->id, 'migrated'));
+        self::assertSame(['session.commit'], $this->transport->drainRoundTrips());
+        self::assertSame('migrated', $this->readStoredData());
     }
 
     public function testTheOldIdIsReleasedWhenTheSessionMovesOn(): void
     {
-        $this->holder()->setExists(false);
+        $this->createLockHolder()->setExists(false);
         self::assertFalse($this->isLocked());
     }
 
     public function testASecondSaveWithoutNewDataIsNoFailure(): void
     {
-        $handler = $this->holder();
+        $handler = $this->createLockHolder();
         $handler->write($this->id, 'early');
         $this->store('of another');
         self::assertTrue($handler->write($this->id, 'early'));
         self::assertSame([], $this->log->lines);
-        self::assertSame('of another', $this->stored());
+        self::assertSame('of another', $this->readStoredData());
     }
 
     public function testASaveAfterTheEndOverwritesNobody(): void
     {
-        $handler = $this->holder();
+        $handler = $this->createLockHolder();
         $handler->write($this->id, 'early');
         $handler->end();
         self::assertTrue($handler->write($this->id, 'late'), 'nobody came in between');
-        $other = $this->holder();
+        $other = $this->createLockHolder();
         self::assertFalse($handler->write($this->id, 'while it is held'));
         $other->write($this->id, 'of another');
         $handler->end();
@@ -69,7 +69,7 @@ final class SessionHandlerTest extends SessionHandlerContract
 
     public function testADestroyedSessionStaysDestroyed(): void
     {
-        $handler = $this->holder();
+        $handler = $this->createLockHolder();
         $handler->write($this->id, 'logged in');
         $handler->end();
         self::client()->destroySession($this->id);

@@ -6,7 +6,7 @@ namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Thrown;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 use Illuminate\Encryption\Encrypter;
@@ -36,7 +36,7 @@ final class StartSessionTest extends LaravelTestCase
     public function testTwentyRequestsAtOnceKeepTwentyWithoutABlockOnTheRoute(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('n', 0));
-        Child::race(20, fn () => $this->serve($id, static fn (Store $session) => $session->increment('n')));
+        ChildProcess::race(20, fn () => $this->serve($id, static fn (Store $session) => $session->increment('n')));
         $this->serve($id, static fn (Store $session) => self::assertSame(20, $session->get('n')));
     }
 

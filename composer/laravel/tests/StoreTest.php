@@ -4,14 +4,14 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
-use Coatcheck\Client\Exception\ConnectionException;
-use Coatcheck\Client\Exception\RefusedException;
-use Coatcheck\Client\Exception\TooLargeException;
+use Coatcheck\ConnectionException;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\RefusedException;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\SpyTransport;
 use Coatcheck\Tests\Packages\Thrown;
+use Coatcheck\TooLargeException;
 
 /**
  * The cache store with Laravel's repository.
@@ -64,18 +64,18 @@ final class StoreTest extends LaravelTestCase
     public function testTheTimeToLiveIsTheOneGiven(): void
     {
         $this->cache()->put('k', 'v', 60);
-        self::assertEqualsWithDelta(60_000, $this->values()->ttlMs('k'), 20_000);
+        self::assertEqualsWithDelta(60_000, $this->values()->pttl('k'), 20_000);
         $this->cache()->put('k', 'v', now()->addMinutes(5));
-        self::assertEqualsWithDelta(300_000, $this->values()->ttlMs('k'), 20_000);
+        self::assertEqualsWithDelta(300_000, $this->values()->pttl('k'), 20_000);
         $this->cache()->forever('k', 'v');
-        self::assertSame(-1, $this->values()->ttlMs('k'));
+        self::assertSame(-1, $this->values()->pttl('k'));
         $this->cache()->put('k', 'v');
-        self::assertSame(-1, $this->values()->ttlMs('k'));
+        self::assertSame(-1, $this->values()->pttl('k'));
         $this->cache()->put('k', 'v', 0);
         self::assertNull($this->cache()->get('k'));
         foreach ([[0, 1_000], [0.25, 250]] as [$seconds, $ms]) {
             $this->store()->put('k', 'v', $seconds);
-            self::assertLessThanOrEqual($ms, $this->values()->ttlMs('k'), 'the store takes 0 as one second');
+            self::assertLessThanOrEqual($ms, $this->values()->pttl('k'), 'the store takes 0 as one second');
         }
     }
 
@@ -94,13 +94,13 @@ final class StoreTest extends LaravelTestCase
     {
         self::assertTrue($this->cache()->putMany([7 => 'seven', '8' => 8, 'x' => [1]], 60));
         self::assertSame([7 => 'seven', 8 => 8, 'x' => [1]], $this->cache()->many([7, 8, 'x']));
-        self::assertEqualsWithDelta(60_000, $this->values()->ttlMs('8'), 20_000);
+        self::assertEqualsWithDelta(60_000, $this->values()->pttl('8'), 20_000);
     }
 
     public function testPutManySaysWhatWasNotStoredAndStoresTheRest(): void
     {
         $put = fn () => $this->cache()->putMany(['a' => 1, 'large' => random_bytes(17 << 20), 'b' => 2], 60);
-        self::assertGreaterThan(17 << 20, Thrown::by($put, TooLargeException::class)->size());
+        self::assertGreaterThan(17 << 20, Thrown::by($put, TooLargeException::class)->getDetails()['size']);
     }
 
     public function testAddStoresOnlyWhatIsMissing(): void
@@ -108,14 +108,14 @@ final class StoreTest extends LaravelTestCase
         self::assertTrue($this->cache()->add('k', 'first', 60));
         self::assertFalse($this->cache()->add('k', 'second', 60));
         self::assertSame('first', $this->cache()->get('k'));
-        self::assertEqualsWithDelta(60_000, $this->values()->ttlMs('k'), 20_000);
+        self::assertEqualsWithDelta(60_000, $this->values()->pttl('k'), 20_000);
         self::assertTrue($this->cache()->add('for ever', 'v'));
         self::assertFalse($this->cache()->add('never', 'v', 0));
     }
 
     public function testAddInManyProcessesAtOnceIsTrueOnce(): void
     {
-        $added = Child::race(20, fn (int $i) => $this->cache()->add('k', $i, 60));
+        $added = ChildProcess::race(20, fn (int $i) => $this->cache()->add('k', $i, 60));
         self::assertCount(1, array_keys($added, true, true), json_encode($added));
     }
 
@@ -126,18 +126,18 @@ final class StoreTest extends LaravelTestCase
             self::assertSame(7, $this->cache()->increment('k', 2));
             self::assertSame(7, $this->cache()->get('k'));
             self::assertSame(4, $this->cache()->decrement('k', 3));
-            self::assertEqualsWithDelta(60_000, $this->values()->ttlMs('k'), 20_000);
+            self::assertEqualsWithDelta(60_000, $this->values()->pttl('k'), 20_000);
         }
         self::assertSame(1, $this->cache()->increment('up'));
         self::assertSame(-1, $this->cache()->decrement('down'));
-        self::assertSame(-1, $this->values()->ttlMs('up'));
+        self::assertSame(-1, $this->values()->pttl('up'));
     }
 
     public function testWhatIsNoNumberDoesNotCount(): void
     {
         $this->cache()->put('k', 'words', 60);
         $refusal = Thrown::by(fn () => $this->cache()->increment('k'), RefusedException::class);
-        self::assertSame('not_integer', $refusal->reason());
+        self::assertSame('not_integer', $refusal->getReason());
         self::assertSame('words', $this->cache()->get('k'));
     }
 
@@ -152,7 +152,7 @@ final class StoreTest extends LaravelTestCase
     {
         $this->cache()->put('k', 'v', 5);
         self::assertTrue($this->store()->touch('k', 60));
-        self::assertEqualsWithDelta(60_000, $this->values()->ttlMs('k'), 20_000);
+        self::assertEqualsWithDelta(60_000, $this->values()->pttl('k'), 20_000);
         self::assertSame('v', $this->cache()->get('k'));
         self::assertTrue($this->cache()->forget('k'));
         self::assertFalse($this->cache()->forget('k'));
@@ -194,8 +194,8 @@ final class StoreTest extends LaravelTestCase
             new CoatcheckStore(new \Coatcheck\Client\Client($transport), $this->prefix)
         );
         $cache->putMany(array_fill_keys(range(1, 200), 'v'), 60);
-        self::assertSame(['kv.set'], $transport->take());
+        self::assertSame(['kv.set'], $transport->drainRoundTrips());
         self::assertSame(array_fill_keys(range(1, 200), 'v'), $cache->many(range(1, 200)));
-        self::assertSame(['kv.mget'], $transport->take());
+        self::assertSame(['kv.mget'], $transport->drainRoundTrips());
     }
 }

@@ -7,7 +7,7 @@ namespace Coatcheck\Laravel\Tests;
 use Coatcheck\Client\Client;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\SpyTransport;
 use Illuminate\Cache\TaggedCache;
@@ -65,7 +65,7 @@ final class TagsTest extends LaravelTestCase
         self::assertSame(7, $tagged->get('hits'));
         self::assertSame(6, $tagged->decrement('hits'));
         self::assertSame(['hits' => 6], $tagged->many(['hits']));
-        self::assertEqualsWithDelta(60_000, $this->values()->ttlMs($tagged->taggedItemKey('hits')), 20_000);
+        self::assertEqualsWithDelta(60_000, $this->values()->pttl($tagged->taggedItemKey('hits')), 20_000);
         self::assertNull($this->cache()->get('hits'));
         self::assertFalse($tagged->add('hits', 'second', 60));
         self::assertTrue($tagged->add('new', 'first', 60));
@@ -89,13 +89,13 @@ final class TagsTest extends LaravelTestCase
         $transport = new SpyTransport($this->client());
         $tagged = (new CoatcheckStore(new Client($transport), $this->prefix))->tags(['a', 'b']);
         $tagged->putMany(['warm' => 1], 60);
-        $transport->take();
+        $transport->drainRoundTrips();
         $tagged->putMany(array_fill_keys(range(1, 100), 'v'), 60);
-        self::assertCount(2, $transport->take());
+        self::assertCount(2, $transport->drainRoundTrips());
         $tagged->many(range(1, 100));
-        self::assertCount(2, $transport->take());
+        self::assertCount(2, $transport->drainRoundTrips());
         $tagged->get(5);
-        self::assertCount(2, $transport->take());
+        self::assertCount(2, $transport->drainRoundTrips());
     }
 
     public function testRememberAndPullAndForget(): void
@@ -142,19 +142,19 @@ final class TagsTest extends LaravelTestCase
         $item = fn (string $key) => $this->tagged('a', 'b')->taggedItemKey($key);
         foreach ($this->ids() as $id) {
             $index = $this->client()->bucket("laravel-tag:$id");
-            self::assertEqualsWithDelta(90_000, $index->ttlMs($item('k')), 20_000);
-            self::assertEqualsWithDelta(60_000, $index->ttlMs($item('once')), 20_000);
-            self::assertSame(-1, $index->ttlMs($item('n')));
+            self::assertEqualsWithDelta(90_000, $index->pttl($item('k')), 20_000);
+            self::assertEqualsWithDelta(60_000, $index->pttl($item('once')), 20_000);
+            self::assertSame(-1, $index->pttl($item('n')));
         }
         $this->tagged('a', 'b')->put('n', 1, 60);
         foreach ($this->ids() as $id) {
-            self::assertEqualsWithDelta(60_000, $this->client()->bucket("laravel-tag:$id")->ttlMs($item('n')), 20_000);
+            self::assertEqualsWithDelta(60_000, $this->client()->bucket("laravel-tag:$id")->pttl($item('n')), 20_000);
         }
     }
 
     public function testATagsIdOutlivesItsValuesAndEndsAfterThem(): void
     {
-        $left = fn (string $name) => $this->client()->bucket("laravel-tags:$this->prefix")->ttlMs("tag:$name");
+        $left = fn (string $name) => $this->client()->bucket("laravel-tags:$this->prefix")->pttl("tag:$name");
         $month = 30 * 86_400_000;
         $this->tagged('short', 'long')->put('k', 'v', 60);
         $ids = $this->ids();
@@ -218,7 +218,7 @@ final class TagsTest extends LaravelTestCase
         $cache = fn (array $names) => $this->app->make('cache')
             ->repository(new CoatcheckStore(Client::connect($daemon->socket, ['transport' => 'stream']), 'p'))
             ->tags($names);
-        Child::race(6, static function (int $i) use ($cache, $tags): void {
+        ChildProcess::race(6, static function (int $i) use ($cache, $tags): void {
             mt_srand($i);
             for ($n = 0; $n < 150; $n++) {
                 $some = $cache(array_slice($tags, mt_rand(0, 1), mt_rand(1, 2)));

@@ -12,7 +12,7 @@ namespace Coatcheck\Session;
  */
 final class ActiveHandler
 {
-    /** @var \WeakReference<Handler>|null weak, so that a replaced handler is forgotten */
+    /** @var \WeakReference<Handler>|null weak, so that a replaced handler can be freed */
     private static ?\WeakReference $handler = null;
 
     public static function set(Handler $handler): void

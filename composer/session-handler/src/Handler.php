@@ -5,17 +5,19 @@ declare(strict_types=1);
 namespace Coatcheck\Session;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\CoatcheckException;
-use Coatcheck\Client\Exception\RequestFailed;
-use Coatcheck\Client\HeldSession;
-use Coatcheck\Client\OpenedSession;
+use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\Regeneration;
-use Coatcheck\Client\Script;
+use Coatcheck\Client\RequestContext;
+use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\UserSessions;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\ExceptionInterface;
+use Coatcheck\InvalidArgumentException;
 
 /**
- * Keeps $_SESSION in coatcheck on hosts that cannot load the extension.
+ * A session handler for hosts that cannot load the extension.
  *
  * PHP calls the methods in this order:
  *
@@ -24,46 +26,43 @@ use Coatcheck\Client\UserSessions;
  * After session_destroy(), PHP calls destroy instead of write. After session_abort() and with
  * read_and_close, it does not write. In session_reset(), it calls open a second time without close.
  *
- * A request with a lock takes two round trips: read takes the lock and fetches the data, and write
- * stores the data and releases the lock.
+ * A locked request takes two round trips: read() locks and fetches the session, and write() stores
+ * and unlocks it.
  *
- * - If a session cannot be read, read fails with a warning that has the reason. PHP never gets an
- *   empty session instead.
- * - A write sends the fence of its read. If the daemon refuses it, nothing was stored and the lock
- *   is released. The warning has the reason.
- * - The lock ends with the process, also when it is killed, and with the request at the latest.
- * - Only the process that took a lock releases it. A forked child neither releases nor stores.
- * - Every method can be called again. A second write or close does no harm.
+ * - A failed read raises a warning and returns false. It never yields an empty session.
+ * - Every write carries a fencing token. A rejected write stores nothing, releases the lock and
+ *   raises a warning.
+ * - The lock is released at the end of the request at the latest, even if the process is killed.
+ * - A forked child neither writes nor unlocks its parent's session.
+ * - Repeated calls to write() and close() are safe.
  */
 final class Handler implements
     \SessionHandlerInterface,
     \SessionIdInterface,
     \SessionUpdateTimestampHandlerInterface
 {
-    /**
-     * How many new ids are tried. A second attempt already means that the random source is broken.
-     */
-    private const SID_ATTEMPTS = 3;
+    /** The limit on ID generation attempts. Any collision suggests a broken random source. */
+    private const MAX_ID_ATTEMPTS = 3;
 
-    private ?Client $client = null;
+    private ?ClientInterface $client = null;
     private ?Settings $settings = null;
     private bool $isOpen = false;
 
     /** The session that PHP has open; null before it reads one. */
-    private ?HeldSession $session = null;
+    private ?ManagedSession $session = null;
 
-    /** The id that create_sid has just created. No session has it. */
-    private string $freshId = '';
+    /** The ID that create_sid() just generated, which is known to be unused. */
+    private string $generatedId = '';
 
     private ?string $lastError = null;
 
-    /** The answer that validateId or create_sid has already received, for the read that follows. */
-    private OpenedSession|RequestFailed|null $ahead = null;
+    /** The result that validateId() or create_sid() prefetched for the following read(). */
+    private SessionOpenResult|CoatcheckException|null $prefetched = null;
 
     /**
      * @param array<string, mixed> $options see Settings
      *
-     * @throws CoatcheckException when an option is invalid
+     * @throws InvalidArgumentException if an option is invalid
      */
     public function __construct(private readonly array $options = [])
     {
@@ -76,15 +75,16 @@ final class Handler implements
         if ($this->session?->isRegenerating()) {
             return true;
         }
-        $this->close(); // after session_reset(); otherwise this request waits for itself
+        $this->close(); // otherwise session_reset() would deadlock on this request's own lock
         try {
             $this->connect(Settings::withSavePath($this->options, $path));
-        } catch (CoatcheckException $problem) {
-            Warnings::raise("coatcheck: session.save_path: {$problem->getMessage()}");
+        } catch (ExceptionInterface $exception) {
+            Warnings::raise("coatcheck: session.save_path: {$exception->getMessage()}");
             return false;
         }
         $this->lastError = null;
-        return $this->isOpen = true;
+        $this->isOpen = true;
+        return true;
     }
 
     public function close(): bool
@@ -93,33 +93,33 @@ final class Handler implements
             return true; // the old session and its lock are kept until PHP reads the new ID
         }
         if ($this->session !== null) {
-            $this->attempt($this->session->id, 'write', $this->session->saveEmptyIfNew(...));
+            $this->runOrWarn($this->session->id, 'write', $this->session->saveEmptyIfNew(...));
         }
         $this->session?->release();
         $this->session = null;
         $this->isOpen = false;
-        $this->ahead = null;
-        $this->freshId = '';
+        $this->prefetched = null;
+        $this->generatedId = '';
         return true;
     }
 
     public function read(string $id): string|false
     {
-        if (!$this->isOpen || !$this->check($id)) {
+        if (!$this->isOpen || !$this->checkId($id)) {
             return false;
         }
         if ($this->session?->isRegenerating() && $this->session->id !== $id) {
             $regenerate = fn () => $this->session->finishRegeneration($id);
-            return $this->attempt($this->session->id, 'regenerate', $regenerate) ? '' : false;
+            return $this->runOrWarn($this->session->id, 'regenerate', $regenerate) ? '' : false;
         }
-        $opened = $this->takeAhead($id) ?? $this->openNow($id);
-        if ($opened instanceof RequestFailed) {
-            Warnings::notRead($this->settings->socket, $id, $opened);
+        $opened = $this->consumePrefetched($id) ?? $this->openSession($id);
+        if ($opened instanceof CoatcheckException) {
+            Warnings::raiseReadFailure($this->settings->socket, $id, $opened);
             return false;
         }
         if ($this->session->lacksLock()) {
             $policy = $this->settings->session->lockFailure;
-            Warnings::busy($this->settings->socket, $id, $opened->waitedSeconds, $opened->holder, $policy);
+            Warnings::raiseLockTimeout($this->settings->socket, $id, $opened->waitedSeconds, $opened->holder, $policy);
         }
         if (filter_var(ini_get('session.use_strict_mode'), FILTER_VALIDATE_BOOL)) {
             $this->session->reserveId(); // or the next request would get yet another cookie
@@ -129,19 +129,19 @@ final class Handler implements
 
     public function write(string $id, string $data): bool
     {
-        if (!$this->isOpen || !$this->check($id)) {
+        if (!$this->isOpen || !$this->checkId($id)) {
             return false;
         }
         if ($this->session?->id !== $id) {
-            return $this->writeOther($id, $data);
+            return $this->writeUnopenedSession($id, $data);
         }
-        $refusal = $this->session->refusal($data);
-        if ($refusal !== null) {
+        $rejection = $this->session->explainWriteDenial($data);
+        if ($rejection !== null) {
             $this->lastError = 'readonly';
-            $this->warn($id, 'failed to write', $refusal);
+            $this->warn($id, 'failed to write', $rejection);
             return false;
         }
-        if (Script::isRegeneratingId()) {
+        if (RequestContext::isRegeneratingId()) {
             return $this->beginRegeneration(Regeneration::Copy, $data);
         }
         return $this->save($this->session, $data);
@@ -153,23 +153,23 @@ final class Handler implements
             return $this->write($id, $data);
         }
         // In a forked child, the parent process extends the lifetime.
-        return !$this->session->isOurs() || $this->write($id, $this->session->data);
+        return !$this->session->isOwnedByProcess() || $this->write($id, $this->session->data);
     }
 
     public function destroy(string $id): bool
     {
-        if (!$this->isOpen || !$this->check($id)) {
+        if (!$this->isOpen || !$this->checkId($id)) {
             return false;
         }
-        if (Script::wasCutOff()) {
+        if (RequestContext::isDecodingAborted()) {
             $this->warn($id, 'did not destroy', 'a fatal error interrupted decoding; check memory_limit');
             return true;
         }
-        if ($this->session?->id === $id && Script::isRegeneratingId()) {
+        if ($this->session?->id === $id && RequestContext::isRegeneratingId()) {
             return $this->beginRegeneration(($_SESSION ?? null) === [] ? Regeneration::Discard : Regeneration::Move);
         }
-        $session = $this->session?->id === $id ? $this->session : $this->held($id);
-        return $this->attempt($id, 'destroy', $session->destroy(...));
+        $session = $this->session?->id === $id ? $this->session : $this->createSession($id);
+        return $this->runOrWarn($id, 'destroy', $session->destroy(...));
     }
 
     /**
@@ -189,39 +189,42 @@ final class Handler implements
 
     public function validateId(string $id): bool
     {
-        if (!$this->isOpen || !self::isValidId($id) || $id === $this->freshId) {
+        if (!$this->isOpen || !self::isValidId($id) || $id === $this->generatedId) {
             return false;
         }
-        if (($this->ahead !== null && $this->session?->id === $id) || $this->exists($id, true)) {
+        if (($this->prefetched !== null && $this->session?->id === $id) || $this->exists($id, true)) {
             return true;
         }
-        $this->closeAhead();
+        $this->discardPrefetched();
         return false;
     }
 
+    /** @throws \RuntimeException if every generated ID is already in use */
     public function create_sid(): string // phpcs:ignore PSR1.Methods.CamelCapsMethodName
     {
-        for ($attempt = 0; $attempt < self::SID_ATTEMPTS; $attempt++) {
+        for ($attempt = 0; $attempt < self::MAX_ID_ATTEMPTS; $attempt++) {
             $id = session_create_id();
             if ($id !== false && (!$this->isOpen || !$this->exists($id, false))) {
-                return $this->freshId = $id;
+                $this->generatedId = $id;
+                return $id;
             }
-            $this->closeAhead();
+            $this->discardPrefetched();
         }
-        throw new \RuntimeException('coatcheck: PHP makes session ids that exist already; its random source is broken');
+        throw new \RuntimeException('coatcheck: failed to generate an unused session ID; check the random source');
     }
 
     /**
-     * Labels the current session, as the extension's coatcheck_session_label() does. A site can
-     * then list and end all sessions of a user: see userSessions().
-     * The label is sent with the next write, and follows the session to a new id.
+     * Labels the current session so that userSessions() can find it. The label is stored with the
+     * next write and survives ID regeneration.
      *
-     * @param string $label up to 255 bytes, such as user:42; empty removes it
-     * @return bool false when there is no session that this request can write
+     * @param string $label a label such as "user:42"; empty removes it
+     * @return bool false if this request has no writable session
+     *
+     * @throws \ValueError if the label is longer than 255 bytes
      */
     public function label(string $label): bool
     {
-        if ($this->session?->opened?->isEnded !== false || !$this->session->isOurs() || $this->session->isReadonly) {
+        if ($this->session?->opened?->isEnded !== false || !$this->session->isOwnedByProcess() || $this->session->isReadonly) {
             return false;
         }
         $this->session->setLabel($label);
@@ -229,8 +232,7 @@ final class Handler implements
     }
 
     /**
-     * Returns the lock of the current session, in the form of the extension's
-     * coatcheck_session_info(); null without a session.
+     * Returns the lock status like coatcheck_session_info(), or null if no session is open.
      *
      * @return array{locked: bool}|null
      */
@@ -250,121 +252,119 @@ final class Handler implements
         if (session_status() !== PHP_SESSION_ACTIVE) {
             try {
                 $this->connect(Settings::withSavePath($this->options, (string) session_save_path()));
-            } catch (CoatcheckException $problem) {
-                throw new \ValueError("coatcheck: session.save_path: {$problem->getMessage()}", 0, $problem);
+            } catch (ExceptionInterface $exception) {
+                throw new \ValueError("coatcheck: session.save_path: {$exception->getMessage()}", 0, $exception);
             }
         }
         return new UserSessions($this->client, $this->settings->session->prefix, $label, (string) session_id());
     }
 
-    /** Keeps the client and its connection if the new settings lead to the same daemon. */
+    /** Reuses the client unless the connection settings have changed. */
     private function connect(Settings $settings): void
     {
-        if ($this->client === null || !$settings->reachAs($this->settings)) {
+        if ($this->client === null || !$settings->hasSameConnection($this->settings)) {
             $this->client = Client::connect($settings->socket, $settings->connection);
         }
         $this->settings = $settings;
     }
 
     /**
-     * Tells whether there is a session with this id. If none is open yet, PHP reads this one next:
-     * so it is opened now, and read needs no request of its own.
+     * Reports whether a session exists. If no session is open, PHP will read this one next, so it
+     * is prefetched to save a round trip.
      *
-     * If the daemon cannot be asked, this function returns $ifUnknown and keeps the failure for
-     * read, which then fails. In strict mode, "false" would make PHP send a new cookie, and a short
-     * outage would log all users out.
+     * On error, returns $ifUnknown and defers the error to read(). Returning false in strict mode
+     * would make PHP issue a new cookie, so a brief outage would log everyone out.
      */
     private function exists(string $id, bool $ifUnknown): bool
     {
         if ($this->session === null) {
-            $this->ahead = $this->openNow($id);
-            return $this->ahead instanceof OpenedSession ? $this->ahead->isFound || $this->ahead->isEnded : $ifUnknown;
+            $this->prefetched = $this->openSession($id);
+            return $this->prefetched instanceof SessionOpenResult ? $this->prefetched->isFound || $this->prefetched->isEnded : $ifUnknown;
         }
         try {
             return $this->client->sessionExists($id, $this->settings->session->prefix);
-        } catch (RequestFailed $failure) {
-            $this->ahead = $failure;
+        } catch (CoatcheckException $exception) {
+            $this->prefetched = $exception;
             return $ifUnknown;
         }
     }
 
-    /** Closes a session that exists() has opened and that PHP will not read. */
-    private function closeAhead(): void
+    /** Releases a prefetched session that PHP will not read. */
+    private function discardPrefetched(): void
     {
-        if ($this->ahead !== null) {
-            $this->ahead = null;
+        if ($this->prefetched !== null) {
+            $this->prefetched = null;
             $this->session?->release();
             $this->session = null;
         }
     }
 
-    private function takeAhead(string $id): OpenedSession|RequestFailed|null
+    private function consumePrefetched(string $id): SessionOpenResult|CoatcheckException|null
     {
-        $ahead = $this->ahead;
-        $this->ahead = null;
-        return $ahead instanceof RequestFailed || $this->session?->id === $id ? $ahead : null;
+        $prefetched = $this->prefetched;
+        $this->prefetched = null;
+        return $prefetched instanceof CoatcheckException || $this->session?->id === $id ? $prefetched : null;
     }
 
-    private function openNow(string $id): OpenedSession|RequestFailed
+    private function openSession(string $id): SessionOpenResult|CoatcheckException
     {
         if ($this->session?->id !== $id) {
             $this->session?->release();
-            $this->session = $this->held($id);
+            $this->session = $this->createSession($id);
         }
         try {
             return $this->session->open();
-        } catch (RequestFailed $failure) {
-            return $failure;
+        } catch (CoatcheckException $exception) {
+            return $exception;
         }
     }
 
-    private function held(string $id): HeldSession
+    private function createSession(string $id): ManagedSession
     {
-        return new HeldSession($this->client, $id, $this->settings->session);
+        return new ManagedSession($this->client, $id, $this->settings->session);
     }
 
-    private function save(HeldSession $session, string $data): bool
+    private function save(ManagedSession $session, string $data): bool
     {
-        $step = $session->isUnchanged($data) ? 'refresh' : 'write';
-        return $this->attempt($session->id, $step, static fn () => $session->save($data));
+        $action = $session->isUnchanged($data) ? 'refresh' : 'write';
+        return $this->runOrWarn($session->id, $action, static fn () => $session->save($data));
     }
 
     private function beginRegeneration(Regeneration $regeneration, ?string $data = null): bool
     {
         $begin = fn () => $this->session->beginRegeneration($regeneration, $data);
-        return $this->attempt($this->session->id, 'regenerate', $begin);
+        return $this->runOrWarn($this->session->id, 'regenerate', $begin);
     }
 
     /** Runs an operation and reports its failure as a warning. */
-    private function attempt(string $id, string $step, \Closure $operation): bool
+    private function runOrWarn(string $id, string $action, \Closure $operation): bool
     {
         try {
             $operation();
-        } catch (RequestFailed $failure) {
-            $this->lastError = HeldSession::errorCode($failure);
-            Warnings::failed($this->settings->socket, $id, $step, $failure);
+        } catch (CoatcheckException $exception) {
+            $this->lastError = ManagedSession::errorCode($exception);
+            Warnings::raiseFailure($this->settings->socket, $id, $action, $exception);
             return false;
         }
         return true;
     }
 
     /**
-     * Writes a session that was not read. It first gets the fence, without a lock. The current
-     * session keeps its own fence and lock.
+     * Writes a session other than the open one, after fetching its fencing token without locking.
      */
-    private function writeOther(string $id, string $data): bool
+    private function writeUnopenedSession(string $id, string $data): bool
     {
-        $other = $this->held($id);
+        $other = $this->createSession($id);
         try {
             $other->open(SessionOptions::MERGE);
-        } catch (RequestFailed $failure) {
-            $this->warn($id, 'failed to write', Warnings::cause($this->settings->socket, $failure));
+        } catch (CoatcheckException $exception) {
+            $this->warn($id, 'failed to write', Warnings::describeCause($this->settings->socket, $exception));
             return false;
         }
         return $this->save($other, $data);
     }
 
-    private function check(string $id): bool
+    private function checkId(string $id): bool
     {
         if (self::isValidId($id)) {
             return true;
@@ -374,9 +374,9 @@ final class Handler implements
         return false;
     }
 
-    private function warn(string $id, string $what, string $why): void
+    private function warn(string $id, string $summary, string $cause): void
     {
-        Warnings::session($this->settings->socket, $id, $what, $why);
+        Warnings::raiseForSession($this->settings->socket, $id, $summary, $cause);
     }
 
     /** The same rule as in PHP's files handler. */

@@ -1,6 +1,8 @@
 <?php
 
-/** The extension's functions for a user's sessions, for hosts without the extension. */
+/**
+ * Polyfills for the extension's coatcheck_session_*() functions.
+ */
 
 declare(strict_types=1);
 

@@ -8,78 +8,78 @@ use Coatcheck\Tests\Packages\Daemon;
 use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
- * Only one request at a time uses a session, and no request overwrites another's changes.
+ * Tests mutual exclusion and the prevention of lost updates.
  */
 final class LockingTest extends SessionTestCase
 {
-    public function testTwentyParallelRequestsLoseNothing(): void
+    public function testConcurrentRequestsLoseNoUpdates(): void
     {
-        $pages = array_map(fn () => $this->page('count', 'parallel'), range(1, 20));
-        foreach ($pages as $page) {
-            self::assertSame('', trim($page->body()));
+        $requests = array_map(fn () => $this->request('count', 'parallel'), range(1, 20));
+        foreach ($requests as $request) {
+            self::assertSame('', trim($request->body()));
         }
-        self::assertSame('n|i:20;', $this->stored('parallel'));
-        self::assertSame(0, $this->locks());
+        self::assertSame('n|i:20;', $this->readStoredData('parallel'));
+        self::assertSame(0, $this->countLocks());
     }
 
-    public function testAKilledHolderFreesItsLockAtOnce(): void
+    public function testKilledHolderReleasesLockImmediately(): void
     {
-        $holder = $this->holder('killed');
-        $next = $this->page('start', 'killed', ['set' => 'next']);
-        Daemon::eventually('it waits', fn () => ($this->client->heldLocks()[0]['waiters'] ?? 0) === 1);
-        $began = microtime(true);
+        $holder = $this->startHolder('killed');
+        $next = $this->request('start', 'killed', ['set' => 'next']);
+        Daemon::eventually('the request is waiting', fn () => ($this->client->heldLocks()[0]['waiters'] ?? 0) === 1);
+        $startedAt = microtime(true);
         $holder->kill();
         self::assertSame("bool(true)\n[]\nbool(true)\n", $next->body());
-        self::assertLessThan(20.0, microtime(true) - $began, 'its lease lasts for 30 s');
-        self::assertSame('set|s:4:"next";', $this->stored('killed'));
+        self::assertLessThan(20.0, microtime(true) - $startedAt, 'released before the 30 s lease expires');
+        self::assertSame('set|s:4:"next";', $this->readStoredData('killed'));
     }
 
-    public function testADestroyBeatsASlowerWriter(): void
+    public function testRejectsWriteAfterConcurrentDestroy(): void
     {
-        $this->page('start', 'doomed', ['set' => 'Ada'])->body();
-        $slow = $this->holder('doomed', 'back');
+        $this->request('start', 'doomed', ['set' => 'Ada'])->body();
+        $slow = $this->startHolder('doomed', 'back');
         self::assertStringContainsString(
             "bool(true)\n",
-            $this->page('destroy', 'doomed', [], ['lock_wait' => 0])->body(),
+            $this->request('destroy', 'doomed', [], ['lock_wait' => 0])->body(),
         );
-        self::assertNull($this->stored('doomed'));
-        $this->open('back');
+        self::assertNull($this->readStoredData('doomed'));
+        $this->resumeHolder('back');
         self::assertStringContainsString(
             'failed to write session 72332124596221e5: rejected (destroyed): a concurrent request destroyed the session',
             $slow->body(),
         );
-        self::assertNull($this->stored('doomed'));
-        self::assertSame(0, $this->locks());
-        $this->page('start', 'doomed', ['set' => 'Bob'])->body();
-        self::assertSame('set|s:3:"Bob";', $this->stored('doomed'));
+        self::assertNull($this->readStoredData('doomed'));
+        self::assertSame(0, $this->countLocks());
+        $this->request('start', 'doomed', ['set' => 'Bob'])->body();
+        self::assertSame('set|s:3:"Bob";', $this->readStoredData('doomed'));
     }
 
-    public function testAStaleWriteIsRefused(): void
+    public function testRejectsStaleWrite(): void
     {
         $this->useDaemon(['COATCHECK_LOCK_MAX_HOLD' => '0s']);
-        $a = $this->holder('overrun', 'A', ['lock_lease' => 0.3]);
-        $b = $this->holder('overrun', 'B', ['lock_lease' => 600]);
-        $this->open('A');
+        $a = $this->startHolder('overrun', 'A', ['lock_lease' => 0.3]);
+        $b = $this->startHolder('overrun', 'B', ['lock_lease' => 600]);
+        $this->resumeHolder('A');
         self::assertStringContainsString(
             'failed to write session e424d754ac4a7222: rejected (superseded): the lease expired and the lock was granted to another request',
             $a->body(),
         );
-        self::assertNull($this->stored('overrun'));
-        self::assertSame(1, $this->locks(), 'B keeps its lock');
-        $this->open('B');
+        self::assertNull($this->readStoredData('overrun'));
+        self::assertSame(1, $this->countLocks(), 'B keeps its lock');
+        $this->resumeHolder('B');
         self::assertStringNotContainsString('Warning', $b->body());
-        self::assertSame('by|s:1:"B";', $this->stored('overrun'));
+        self::assertSame('by|s:1:"B";', $this->readStoredData('overrun'));
     }
 
     /**
-     * @dataProvider failures
+     * @dataProvider lockFailurePolicies
      */
-    #[DataProvider('failures')]
-    public function testALockThatCannotBeHad(string $mode, string $answer, string $warning, string $stored): void
+    #[DataProvider('lockFailurePolicies')]
+    public function testLockFailurePolicy(string $mode, string $response, string $warning, string $stored): void
     {
-        $this->page('start', 'contended', ['set' => 'before'])->body();
-        $holder = $this->holder('contended');
-        $body = $this->page(
+        $this->request('start', 'contended', ['set' => 'before'])->body();
+        $holder = $this->startHolder('contended');
+        $body = $this->request(
             'start',
             'contended',
             ['set' => 'other'],
@@ -90,15 +90,15 @@ final class LockingTest extends SessionTestCase
                 . 'the lock for \d+\.\d s; ' . $warning . '~',
             $body,
         );
-        self::assertStringContainsString($answer, $body);
-        self::assertStringContainsString($stored, (string) $this->stored('contended'));
-        $this->open();
+        self::assertStringContainsString($response, $body);
+        self::assertStringContainsString($stored, (string) $this->readStoredData('contended'));
+        $this->resumeHolder();
         self::assertStringNotContainsString('Warning', $holder->body());
-        self::assertSame(0, $this->locks());
+        self::assertSame(0, $this->countLocks());
     }
 
     /** @return array<string, array{string, string, string, string}> */
-    public static function failures(): array
+    public static function lockFailurePolicies(): array
     {
         return [
             'unlocked' => ['unlocked', "bool(true)\n{\"set\":\"before\"}", 'continuing without the lock;', 'other'],
@@ -107,52 +107,52 @@ final class LockingTest extends SessionTestCase
         ];
     }
 
-    public function testWithoutLocksNobodyWaitsAndTheDestroyedStaysRefused(): void
+    public function testUnlockedModeDoesNotBlockButHonorsDestroy(): void
     {
         $options = ['session_locking' => 'Off'];
-        $slow = $this->holder('free', 'slow', $options);
-        self::assertSame("bool(true)\n[]\nbool(true)\n", $this->page('start', 'free', [], $options)->body());
-        self::assertSame(0, $this->locks());
-        $this->page('destroy', 'free', [], $options)->body();
-        $this->open('slow');
+        $slow = $this->startHolder('free', 'slow', $options);
+        self::assertSame("bool(true)\n[]\nbool(true)\n", $this->request('start', 'free', [], $options)->body());
+        self::assertSame(0, $this->countLocks());
+        $this->request('destroy', 'free', [], $options)->body();
+        $this->resumeHolder('slow');
         self::assertStringContainsString('rejected (destroyed)', $slow->body());
     }
 
-    public function testMergedRequestsDoNotWaitAndKeepTheChangesOfBoth(): void
+    public function testMergeModeCombinesConcurrentWrites(): void
     {
         $options = ['session_locking' => 'merge', 'merge_keys' => 'by'];
-        $slow = $this->holder('merged', 'slow', $options);
-        $quick = $this->page('start', 'merged', ['set' => 'quick'], $options);
+        $slow = $this->startHolder('merged', 'slow', $options);
+        $quick = $this->request('start', 'merged', ['set' => 'quick'], $options);
         self::assertSame("bool(true)\n[]\nbool(true)\n", $quick->body());
-        $this->open('slow');
+        $this->resumeHolder('slow');
         self::assertStringNotContainsString('Warning', $slow->body());
-        self::assertSame('set|s:5:"quick";by|s:4:"slow";', $this->stored('merged'));
+        self::assertSame('set|s:5:"quick";by|s:4:"slow";', $this->readStoredData('merged'));
     }
 
     public function testRegeneratingMovesDataAndLock(): void
     {
         foreach (['0', '1'] as $delete) {
-            $this->page('start', "old$delete", ['set' => 'v'])->body();
-            $body = $this->page('regenerate', "old$delete", ['delete' => $delete])->body();
+            $this->request('start', "old$delete", ['set' => 'v'])->body();
+            $body = $this->request('regenerate', "old$delete", ['delete' => $delete])->body();
             self::assertSame(1, preg_match("/^bool\\(true\\)\nold old$delete\nnew (\S+)\n$/D", $body, $match), $body);
-            self::assertStringContainsString('n|i:2', (string) $this->stored($match[1]));
-            self::assertSame($delete === '1', $this->stored("old$delete") === null);
+            self::assertStringContainsString('n|i:2', (string) $this->readStoredData($match[1]));
+            self::assertSame($delete === '1', $this->readStoredData("old$delete") === null);
         }
-        self::assertSame(0, $this->locks());
+        self::assertSame(0, $this->countLocks());
     }
 
-    public function testAResetDoesNotWaitForItsOwnLock(): void
+    public function testResetDoesNotDeadlock(): void
     {
-        self::assertSame("int(1)\nbool(true)\nbool(true)\n", $this->page('reset', 'reset')->body());
-        self::assertSame(0, $this->locks());
+        self::assertSame("int(1)\nbool(true)\nbool(true)\n", $this->request('reset', 'reset')->body());
+        self::assertSame(0, $this->countLocks());
     }
 
-    public function testAForkedChildNeitherWritesNorReleases(): void
+    public function testForkedChildNeitherWritesNorUnlocks(): void
     {
-        $body = $this->page('fork', 'forked')->body();
+        $body = $this->request('fork', 'forked')->body();
         self::assertStringContainsString('the session belongs to the parent process', $body);
         self::assertStringContainsString('parent ended', $body);
-        self::assertSame('by|s:6:"parent";', $this->stored('forked'));
-        self::assertSame(0, $this->locks());
+        self::assertSame('by|s:6:"parent";', $this->readStoredData('forked'));
+        self::assertSame(0, $this->countLocks());
     }
 }

@@ -4,82 +4,81 @@ declare(strict_types=1);
 
 namespace Coatcheck\Session\Tests;
 
+use Coatcheck\Tests\Packages\CgiRequest;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\Ini;
-use Coatcheck\Tests\Packages\Page;
 
 /**
- * This handler together with the extension's: they share sessions and locks, and write the same
- * warnings.
+ * Tests interoperability with the extension's handler: shared data, shared locks, same warnings.
  */
 final class NativeHandlerTest extends SessionTestCase
 {
-    public function testTheyReadWhatTheOtherWroteAndWaitForEachOther(): void
+    public function testHandlersShareDataAndLocks(): void
     {
-        $this->page('start', 'shared', ['set' => 'by the package'])->body();
-        self::assertStringContainsString('{"set":"by the package"}', $this->native('start', 'shared', ['set' => 'native'])->body());
-        self::assertStringContainsString('{"set":"native"}', $this->page('start', 'shared')->body());
-        $holder = $this->native('hold', 'shared', ['gate' => $this->gate()]);
+        $this->request('start', 'shared', ['set' => 'by the package'])->body();
+        self::assertStringContainsString('{"set":"by the package"}', $this->requestNative('start', 'shared', ['set' => 'native'])->body());
+        self::assertStringContainsString('{"set":"native"}', $this->request('start', 'shared')->body());
+        $holder = $this->requestNative('hold', 'shared', ['barrier' => $this->barrierPath()]);
         $holder->awaitOutput('held');
-        $waiter = $this->page('start', 'shared');
-        Daemon::eventually('it waits', fn () => ($this->client->heldLocks()[0]['waiters'] ?? 0) === 1);
-        $this->open();
-        $holder->end();
+        $waiter = $this->request('start', 'shared');
+        Daemon::eventually('the request is waiting', fn () => ($this->client->heldLocks()[0]['waiters'] ?? 0) === 1);
+        $this->resumeHolder();
+        $holder->wait();
         self::assertStringContainsString('"by":"holder"', $waiter->body());
     }
 
-    public function testTwentyOfBothLoseNothing(): void
+    public function testMixedHandlersLoseNoUpdates(): void
     {
-        $pages = [];
+        $requests = [];
         for ($i = 0; $i < 10; $i++) {
-            $pages[] = $this->page('count', 'both');
-            $pages[] = $this->native('count', 'both');
+            $requests[] = $this->request('count', 'both');
+            $requests[] = $this->requestNative('count', 'both');
         }
-        array_map(static fn (Page $page) => $page->end(), $pages);
-        self::assertSame('n|i:20;', $this->stored('both'));
+        array_map(static fn (CgiRequest $request) => $request->wait(), $requests);
+        self::assertSame('n|i:20;', $this->readStoredData('both'));
     }
 
-    public function testTheyWarnAlikeOfAContendedSession(): void
+    public function testContentionWarningsMatch(): void
     {
-        $holder = $this->holder('contended');
+        $holder = $this->startHolder('contended');
         foreach (['fail', 'readonly', 'unlocked'] as $mode) {
             $options = ['lock_failure' => $mode, 'lock_wait' => '0'];
-            $ours = $this->page('start', 'contended', ['set' => 'x'], $options)->body();
-            $native = $this->native('start', 'contended', ['set' => 'x'], $options)->body();
-            self::assertSame(self::warnings($native), self::warnings($ours));
-            self::assertNotSame([], self::warnings($ours));
+            $ours = $this->request('start', 'contended', ['set' => 'x'], $options)->body();
+            $native = $this->requestNative('start', 'contended', ['set' => 'x'], $options)->body();
+            self::assertSame(self::extractWarnings($native), self::extractWarnings($ours));
+            self::assertNotSame([], self::extractWarnings($ours));
         }
-        $this->open();
-        $holder->end();
+        $this->resumeHolder();
+        $holder->wait();
     }
 
-    public function testTheyWarnAlikeOfADestroyedSessionAndOfAnOutage(): void
+    public function testDestroyAndOutageWarningsMatch(): void
     {
         $warnings = [];
-        foreach (['page', 'native'] as $which) {
-            $slow = $this->{$which}('hold', 'doomed', ['gate' => $this->gate($which)]);
+        foreach (['package' => $this->request(...), 'native' => $this->requestNative(...)] as $handler => $startRequest) {
+            $slow = $startRequest('hold', 'doomed', ['barrier' => $this->barrierPath($handler)]);
             $slow->awaitOutput('held');
             $this->client->destroySession('doomed');
-            $this->open($which);
-            $warnings[$which] = self::warnings($slow->body());
+            $this->resumeHolder($handler);
+            $warnings[$handler] = self::extractWarnings($slow->body());
         }
-        self::assertSame($warnings['native'], $warnings['page']);
-        self::assertNotSame([], $warnings['page']);
+        self::assertSame($warnings['native'], $warnings['package']);
+        self::assertNotSame([], $warnings['package']);
         $this->daemon->kill();
         self::assertSame(
-            self::warnings($this->native('start', 'outage')->body()),
-            self::warnings($this->page('start', 'outage')->body()),
+            self::extractWarnings($this->requestNative('start', 'outage')->body()),
+            self::extractWarnings($this->request('start', 'outage')->body()),
         );
     }
 
-    public function testRegisterRecommendsTheExtensionWhereItIsLoaded(): void
+    public function testRegisterRecommendsLoadedExtension(): void
     {
         self::assertMatchesRegularExpression(
-            '/^silently: The extension coatcheck is loaded: session\.save_handler = coatcheck .* better choice/',
-            $this->page('advice', 'advice', [], [], Ini::extension($this->daemon->socket))->body(),
+            '/^silently: The coatcheck extension is loaded; use session\.save_handler = coatcheck instead/',
+            $this->request('deprecation', 'advice', [], [], Ini::extension($this->daemon->socket))->body(),
         );
-        if (getenv('COATCHECK_TEST_MODE') === 'stream') {
-            self::assertSame("bool(true)\n", $this->page('advice', 'advice')->body());
+        if (!extension_loaded('coatcheck')) {
+            self::assertSame("bool(true)\n", $this->request('deprecation', 'advice')->body());
         }
     }
 
@@ -89,22 +88,22 @@ final class NativeHandlerTest extends SessionTestCase
      * @param array<string, string> $query
      * @param array<string, string> $settings
      */
-    private function native(string $name, string $id, array $query = [], array $settings = []): Page
+    private function requestNative(string $name, string $id, array $query = [], array $settings = []): CgiRequest
     {
         $ini = ['session.save_handler' => 'coatcheck'] + Ini::extension($this->daemon->socket);
         foreach ($settings as $setting => $value) {
             $ini["coatcheck.$setting"] = $value;
         }
-        return Page::begin(__DIR__ . "/pages/$name.php", $query, "PHPSESSID=$id", [], $ini);
+        return CgiRequest::start(__DIR__ . "/www/$name.php", $query, "PHPSESSID=$id", [], $ini);
     }
 
     /**
-     * Returns coatcheck's warnings in a page. The parts that always differ are removed: the
-     * function's name, times, and the prefix of the extension's settings.
+     * Extracts coatcheck's warnings from a response, normalizing source locations, durations and
+     * the prefix of INI settings.
      *
      * @return list<string>
      */
-    private static function warnings(string $body): array
+    private static function extractWarnings(string $body): array
     {
         preg_match_all('/coatcheck at .*? in \S+ on line \d+$/m', $body, $matches);
         return array_map(

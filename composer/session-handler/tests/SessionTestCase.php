@@ -5,14 +5,14 @@ declare(strict_types=1);
 namespace Coatcheck\Session\Tests;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Tests\Packages\CgiRequest;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\Ini;
-use Coatcheck\Tests\Packages\Page;
 use PHPUnit\Framework\TestCase;
 
 /**
- * Sends requests to the scripts in pages/ with a real PHP and the test's own daemon. In the
- * extension's run, the pages also load the extension, and the handler uses it.
+ * Runs the scripts in www/ under php-cgi against a dedicated daemon. If PHPUnit has loaded the
+ * extension, the scripts load it too and the handler uses it as its transport.
  */
 abstract class SessionTestCase extends TestCase
 {
@@ -26,7 +26,7 @@ abstract class SessionTestCase extends TestCase
 
     protected function tearDown(): void
     {
-        unset($this->daemon, $this->client); // PHPUnit keeps this object until the end
+        unset($this->daemon, $this->client); // PHPUnit retains test instances until the run ends
     }
 
     /** @param array<string, string> $settings */
@@ -38,21 +38,21 @@ abstract class SessionTestCase extends TestCase
 
     /**
      * @param array<string, string> $query
-     * @param array<string, mixed> $options of the handler
+     * @param array<string, mixed> $options handler options
      * @param array<string, string> $ini
      */
-    protected function page(
+    protected function request(
         string $name,
         string $id = '',
         array $query = [],
         array $options = [],
         array $ini = [],
-    ): Page {
-        if (getenv('COATCHECK_TEST_MODE') === 'extension') {
+    ): CgiRequest {
+        if (extension_loaded('coatcheck')) {
             $ini += Ini::extension($this->daemon->socket);
         }
-        return Page::begin(
-            __DIR__ . "/pages/$name.php",
+        return CgiRequest::start(
+            __DIR__ . "/www/$name.php",
             $query,
             $id === '' ? '' : "PHPSESSID=$id",
             ['OPTIONS' => json_encode($options + ['socket' => $this->daemon->socket], JSON_THROW_ON_ERROR)],
@@ -61,35 +61,35 @@ abstract class SessionTestCase extends TestCase
     }
 
     /**
-     * Starts a request that holds the session until gate() is opened.
+     * Starts a request that holds the session until resumeHolder() is called.
      *
      * @param array<string, mixed> $options
      * @param array<string, string> $ini
      */
-    protected function holder(string $id, string $by = 'holder', array $options = [], array $ini = []): Page
+    protected function startHolder(string $id, string $name = 'holder', array $options = [], array $ini = []): CgiRequest
     {
-        $page = $this->page('hold', $id, ['gate' => $this->gate($by), 'by' => $by], $options, $ini);
-        $page->awaitOutput('held');
-        return $page;
+        $request = $this->request('hold', $id, ['barrier' => $this->barrierPath($name), 'by' => $name], $options, $ini);
+        $request->awaitOutput('held');
+        return $request;
     }
 
-    protected function gate(string $by = 'holder'): string
+    protected function barrierPath(string $name = 'holder'): string
     {
-        return dirname($this->daemon->socket) . "/gate-$by";
+        return dirname($this->daemon->socket) . "/barrier-$name";
     }
 
-    protected function open(string $by = 'holder'): void
+    protected function resumeHolder(string $name = 'holder'): void
     {
-        touch($this->gate($by));
+        touch($this->barrierPath($name));
     }
 
-    protected function stored(string $id, string $prefix = ''): ?string
+    protected function readStoredData(string $id, string $prefix = ''): ?string
     {
         $opened = $this->client->openSession($id, prefix: $prefix);
         return $opened->isFound ? $opened->data : null;
     }
 
-    protected function locks(): int
+    protected function countLocks(): int
     {
         return count($this->client->heldLocks());
     }

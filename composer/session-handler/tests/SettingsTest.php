@@ -4,8 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Session\Tests;
 
-use Coatcheck\Client\Exception\InvalidArgumentException;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\InvalidArgumentException;
 use Coatcheck\Session\Handler;
 use Coatcheck\Session\Settings;
 use Coatcheck\Tests\Packages\Thrown;
@@ -16,7 +16,7 @@ use PHPUnit\Framework\TestCase;
  */
 final class SettingsTest extends TestCase
 {
-    public function testDefaultsAreThoseOfTheExtension(): void
+    public function testDefaultsMatchExtension(): void
     {
         $settings = new Settings();
         $session = $settings->session;
@@ -31,7 +31,7 @@ final class SettingsTest extends TestCase
         );
     }
 
-    public function testValuesCanBeTextsAsInPhpIni(): void
+    public function testAcceptsIniStyleStrings(): void
     {
         $values = [
             ['lock_wait', '0', 'waitSeconds', 0.0], ['lock_wait', 0.25, 'waitSeconds', 0.25],
@@ -45,7 +45,7 @@ final class SettingsTest extends TestCase
         self::assertSame('/run/other.sock', (new Settings(['socket' => 'unix:///run/other.sock']))->socket);
     }
 
-    public function testABadValueIsRefusedByItsName(): void
+    public function testInvalidValueErrorNamesOption(): void
     {
         $values = [
             ['lock_wait', '-1'], ['lock_wait', 'soon'], ['lock_wait', 1e9], ['lock_lease', '0'], ['lock_lease', ''],
@@ -55,15 +55,15 @@ final class SettingsTest extends TestCase
             ['session_locking', ''], ['lock_wiat', 5], ['transport', 'pigeon'], ['persistent', 'maybe'],
         ];
         foreach ($values as [$name, $value]) {
-            $refusal = Thrown::by(static fn () => new Handler([$name => $value]), InvalidArgumentException::class);
-            self::assertStringContainsString($name, $refusal->getMessage());
+            $rejection = Thrown::by(static fn () => new Handler([$name => $value]), InvalidArgumentException::class);
+            self::assertStringContainsString($name, $rejection->getMessage());
         }
         foreach ([0, 'long', -1] as $ttl) {
             Thrown::by(static fn () => new SessionOptions(['ttl' => $ttl]), InvalidArgumentException::class);
         }
     }
 
-    public function testTheSavePathGoesBeforeTheOptions(): void
+    public function testSavePathOverridesOptions(): void
     {
         $given = ['socket' => '/a.sock', 'prefix' => 'given', 'lock_wait' => 1];
         $settings = Settings::withSavePath($given, 'unix:///b.sock?prefix=a%26b&lock_failure=fail');
@@ -78,10 +78,10 @@ final class SettingsTest extends TestCase
         self::assertSame('/a.sock', Settings::withSavePath($given, '/tmp')->socket);
         self::assertSame('/a.sock', Settings::withSavePath($given, 'unix://?lock_wait=2')->socket);
         self::assertSame('/srv/b//given', Settings::withSavePath($given, '/srv/b')->session->prefix);
-        $refusal = Thrown::by(
+        $rejection = Thrown::by(
             static fn () => Settings::withSavePath($given, 'unix:///b.sock?prefix'),
             InvalidArgumentException::class,
         );
-        self::assertStringContainsString('the option prefix needs a value', $refusal->getMessage());
+        self::assertStringContainsString('the option prefix needs a value', $rejection->getMessage());
     }
 }

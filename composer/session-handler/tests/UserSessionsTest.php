@@ -17,7 +17,7 @@ final class UserSessionsTest extends SessionTestCase
     public static function handlers(): iterable
     {
         yield 'package' => [[]];
-        if (getenv('COATCHECK_TEST_MODE') === 'extension') {
+        if (extension_loaded('coatcheck')) {
             yield 'native' => [['session.save_handler' => 'coatcheck']];
         }
     }
@@ -42,22 +42,22 @@ final class UserSessionsTest extends SessionTestCase
         self::assertFalse($this->call('end', ['alice', SessionHandle::of('tv')]));
         self::assertFalse($this->call('end', ['alice', ''], 'phone'));
         self::assertTrue($this->call('end', ['alice', SessionHandle::of('tablet')]));
-        self::assertNull($this->stored('tablet'));
+        self::assertNull($this->readStoredData('tablet'));
 
         self::assertSame(1, $this->call('end_others', ['alice'], 'phone', ['close' => '1']));
-        self::assertNull($this->stored('laptop'));
-        self::assertNotNull($this->stored('phone'));
+        self::assertNull($this->readStoredData('laptop'));
+        self::assertNotNull($this->readStoredData('phone'));
 
         self::assertSame(1, $this->call('end_all', ['alice'], 'phone', ['close' => '1']));
-        self::assertNull($this->stored('phone'));
-        self::assertNotNull($this->stored('tv'));
+        self::assertNull($this->readStoredData('phone'));
+        self::assertNotNull($this->readStoredData('tv'));
     }
 
     /** @dataProvider handlers */
     #[DataProvider('handlers')]
     public function testOtherSitesAreNotAffected(array $ini): void
     {
-        // The pages run as the daemon's user, who may access the sessions of all pool users.
+        // The scripts run as the daemon's user, who may access the sessions of all pool users.
         $this->client->call('hello', ['version' => 1, 'user' => 'nobody']);
         $this->client->call('session.commit', ['id' => 'phone', 'data' => 'x', 'ttl_ms' => 600_000, 'label' => 'alice']);
 
@@ -72,7 +72,7 @@ final class UserSessionsTest extends SessionTestCase
             self::assertSame(1, $this->call('end_all', ['alice']), $savePath);
             self::assertFalse($this->call('end', ['alice', SessionHandle::of('phone')]), $savePath);
         }
-        self::assertSame('x', $this->stored('phone'));
+        self::assertSame('x', $this->readStoredData('phone'));
     }
 
     /** @dataProvider handlers */
@@ -89,7 +89,7 @@ final class UserSessionsTest extends SessionTestCase
         self::assertSame(\Coatcheck\Exception::class, $this->call('end_others', ['alice']));
     }
 
-    public function testHandleMatchesTheDaemons(): void
+    public function testHandleMatchesDaemon(): void
     {
         self::assertSame('ce146e03ef168d7e', $this->call('handle', ['abc']));
     }
@@ -101,7 +101,7 @@ final class UserSessionsTest extends SessionTestCase
     private function call(string $function, array $arguments, string $id = '', array $query = []): mixed
     {
         $query += ['function' => $function, 'arguments' => $arguments];
-        $body = $this->page('user', $id, $query, ini: $this->ini)->body();
+        $body = $this->request('user', $id, $query, ini: $this->ini)->body();
         self::assertJson($body, $body);
         return json_decode($body, true);
     }

@@ -28,7 +28,7 @@ final class Dsn
         string $bucket,
         mixed $connection,
     ): PersistingStoreInterface {
-        return self::isOurs($connection)
+        return self::isCoatcheckDsn($connection)
             ? new CoatcheckStore(Client::connect($connection), $initialTtl, $maxWait, $bucket)
             : StoreFactory::createStore($connection);
     }
@@ -45,12 +45,12 @@ final class Dsn
         mixed $connection,
         mixed ...$more,
     ): \SessionHandlerInterface {
-        return self::isOurs($connection)
+        return self::isCoatcheckDsn($connection)
             ? new CoatcheckSessionHandler(Client::connect($connection), $options, $logger, $requests)
             : SessionHandlerFactory::createHandler($connection, ...$more);
     }
 
-    private static function isOurs(mixed $connection): bool
+    private static function isCoatcheckDsn(mixed $connection): bool
     {
         return is_string($connection) && str_starts_with($connection, 'coatcheck://');
     }

@@ -4,12 +4,12 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
-use Coatcheck\Client\Exception\CoatcheckException;
-use Coatcheck\Client\Exception\ProtocolException;
-use Coatcheck\Client\Exception\RefusedException;
-use Coatcheck\Client\Exception\RequestFailed;
-use Coatcheck\Client\Exception\TooLargeException;
-use Coatcheck\Client\Transport\Transport;
+use Coatcheck\Client\Transport\TransportInterface;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\ExceptionInterface;
+use Coatcheck\ProtocolException;
+use Coatcheck\RefusedException;
+use Coatcheck\TooLargeException;
 
 /**
  * The connection to the daemon, with a circuit breaker: after a failure that is not specific to one
@@ -20,11 +20,11 @@ final class Daemon
     /** How often this request has waited for a response. */
     public int $roundTrips = 0;
 
-    private ?Transport $transport = null;
+    private ?TransportInterface $transport = null;
     private ?string $trouble = null;
     private bool $hasLogged = false;
 
-    /** @param \Closure(): Transport $connect */
+    /** @param \Closure(): TransportInterface $connect */
     public function __construct(private readonly \Closure $connect)
     {
     }
@@ -35,7 +35,7 @@ final class Daemon
      * @param array<array-key, array{string, array<string, mixed>}> $calls
      * @return array<array-key, mixed>|null the responses by the keys of the calls; null when the
      *     daemon is unavailable. A refused, oversized or invalid request yields
-     *     a RequestFailed
+     *     a CoatcheckException
      */
     public function ask(array $calls): ?array
     {
@@ -50,12 +50,12 @@ final class Daemon
                 fn (array $call) => count($calls) === 1 ? $failure : $this->ask([$call])[0] ?? $failure,
                 $calls,
             );
-        } catch (CoatcheckException $failure) {
+        } catch (ExceptionInterface $failure) {
             $this->giveUp($failure);
             return null;
         }
         foreach ($responses as $response) {
-            if ($response instanceof RequestFailed && !self::isAboutOneCall($response)) {
+            if ($response instanceof CoatcheckException && !self::isAboutOneCall($response)) {
                 $this->giveUp($response);
                 return null;
             }
@@ -90,7 +90,7 @@ final class Daemon
         }
     }
 
-    private function transport(): Transport
+    private function transport(): TransportInterface
     {
         return $this->transport ??= ($this->connect)();
     }
@@ -102,10 +102,10 @@ final class Daemon
     }
 
     /** True when the failure concerns one call only, so the daemon itself works. */
-    private static function isAboutOneCall(RequestFailed $failure): bool
+    private static function isAboutOneCall(CoatcheckException $failure): bool
     {
         return $failure instanceof TooLargeException
             || $failure instanceof ProtocolException
-            || ($failure instanceof RefusedException && !in_array($failure->reason(), ['rate', 'uid', 'waiters'], true));
+            || ($failure instanceof RefusedException && !in_array($failure->getReason(), ['rate', 'uid', 'waiters'], true));
     }
 }

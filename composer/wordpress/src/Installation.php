@@ -4,8 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
-use Coatcheck\Client\Exception\CoatcheckException;
 use Coatcheck\Client\Transport\ExtensionTransport;
+use Coatcheck\ExceptionInterface;
 
 /**
  * The administrator's actions and figures, for the settings page and the commands.
@@ -81,7 +81,7 @@ final class Installation
                 'test' => $this->test(),
                 default => throw new \RuntimeException('This action is unknown.'),
             }];
-        } catch (CoatcheckException | \RuntimeException $failure) {
+        } catch (ExceptionInterface | \RuntimeException $failure) {
             return [false, $failure->getMessage()];
         }
     }
@@ -99,14 +99,14 @@ final class Installation
         try {
             $client = $this->settings->client();
             $daemon = $client->status();
-        } catch (CoatcheckException $failure) {
+        } catch (ExceptionInterface $failure) {
             return $status + ['Daemon' => $failure->getMessage(), 'Notes' => $this->notes()];
         }
         $limit = $daemon['memory_limit'] > 0 ? sprintf(' of %.1f MiB', $daemon['memory_limit'] / 2 ** 20) : ', no limit';
         return $status + [
             'Daemon' => sprintf('%s, up for %d s', $daemon['version'], intdiv((int) $daemon['uptime_ms'], 1000)),
-            'Socket' => $client->transport->socket()
-                . ($client->transport instanceof ExtensionTransport ? ', by the extension' : ', by a stream'),
+            'Socket' => $client->getTransport()->socket()
+                . ($client->getTransport() instanceof ExtensionTransport ? ', by the extension' : ', by a stream'),
             'Values' => sprintf('%d, of all that share the daemon\'s socket', $daemon['values']),
             'Memory' => sprintf('%.1f MiB', $daemon['memory'] / 2 ** 20) . $limit,
             'Evicted' => (string) $daemon['evicted'],

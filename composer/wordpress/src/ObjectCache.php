@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
-use Coatcheck\Client\Exception\RequestFailed;
+use Coatcheck\Exception as CoatcheckException;
 
 // phpcs:disable PSR1.Methods.CamelCapsMethodName -- the names are WordPress's
 
@@ -446,7 +446,7 @@ final class ObjectCache
     /**
      * Applies the outcome of a write to the local cache.
      *
-     * @param bool|int|RequestFailed|null $response whether kv.set wrote, or how many keys kv.del or
+     * @param bool|int|CoatcheckException|null $response whether kv.set wrote, or how many keys kv.del or
      *     kv.exists found; null for a non-persistent group or an unavailable daemon
      */
     private function finishWrite(string $condition, Name $name, mixed $value, mixed $response): bool
@@ -454,7 +454,7 @@ final class ObjectCache
         if ($response === null) {
             return $this->storeLocally($condition, $name, $value);
         }
-        if ($response instanceof RequestFailed) {
+        if ($response instanceof CoatcheckException) {
             $this->spaces->daemon->log($response->getMessage());
             $this->storeLocally($condition, $name, $value);
             if ($condition !== 'nx') { // the previous value is stale now
@@ -493,7 +493,7 @@ final class ObjectCache
     {
         $params = ['delta' => $offset, 'missing' => 'fail', 'floor' => 0];
         $responses = $name->space->ask([['kv.incr_by', $name, $params]]);
-        if ($responses === null || !$responses[0] instanceof RequestFailed) {
+        if ($responses === null || !$responses[0] instanceof CoatcheckException) {
             return $responses === null ? null : $responses[0] ?? false;
         }
         do { // the value is not an integer of the daemon

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 
 /**
  * The settings from the constants in wp-config.php. docs/guides/wordpress.md explains them.
@@ -53,7 +54,7 @@ final class Settings
         return new MissedWrites($this->stateDirectories, $this->secret);
     }
 
-    public function client(): Client
+    public function client(): ClientInterface
     {
         return Client::connect($this->dsn, array_diff_key(self::OPTIONS, $this->optionsOfDsn()));
     }

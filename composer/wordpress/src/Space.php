@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
+use Coatcheck\Exception as CoatcheckException;
+
 /**
  * The values of one site, or the values that all sites of a network share. A space is one bucket of
  * the daemon.
@@ -36,7 +38,7 @@ final class Space
      *     params
      * @param bool $isChange true when the daemon's values are wrong if it misses the calls
      * @return array<array-key, mixed>|null the responses; null if the daemon is unavailable. The
-     *     response to a refused call is a RequestFailed
+     *     response to a refused call is a CoatcheckException
      */
     public function ask(array $calls, bool $isChange = true): ?array
     {
@@ -59,7 +61,11 @@ final class Space
         return null;
     }
 
-    /** Empties the space in constant time. @return bool true on success */
+    /**
+     * Empties the space in constant time.
+     *
+     * @return bool true on success
+     */
     public function flush(): bool
     {
         $this->generations = null;
@@ -70,7 +76,11 @@ final class Space
         return $isEmpty;
     }
 
-    /** Empties one group in constant time. @return bool true on success */
+    /**
+     * Empties one group in constant time.
+     *
+     * @return bool true on success
+     */
     public function flushGroup(string $group): bool
     {
         for ($try = 0; $try < self::MAX_ATTEMPTS && $this->loadGenerations(); $try++) {

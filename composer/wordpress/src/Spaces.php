@@ -25,7 +25,7 @@ final class Spaces
     public static function of(Settings $settings): self
     {
         return new self(
-            new Daemon(static fn () => $settings->client()->transport),
+            new Daemon(static fn () => $settings->client()->getTransport()),
             $settings->missedWrites(),
             $settings->prefix,
         );

@@ -89,7 +89,7 @@ final class ApiTest extends CacheTestCase
             self::assertSame(14, $this->request()->decr('hits', 2));
             $bucket = $this->client()->bucket("$this->prefix:all");
             $keys = preg_grep('/:hits$/', [...$bucket->keys()]);
-            self::assertEqualsWithDelta(95_000, $bucket->ttlMs(reset($keys)), 5000);
+            self::assertEqualsWithDelta(95_000, $bucket->pttl(reset($keys)), 5000);
             self::assertSame(0, $cache->decr('hits', 100));
             self::assertSame(0, $this->request()->get('hits'));
         }

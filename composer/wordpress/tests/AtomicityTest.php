@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress\Tests;
 
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\WordPress\ObjectCache;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use PHPUnit\Framework\Attributes\DataProvider;
@@ -107,10 +107,10 @@ final class AtomicityTest extends CacheTestCase
     {
         $children = [];
         foreach (range(1, self::PROCESSES) as $number) {
-            $children[] = Child::fork(fn () => $work($this->request(), $number));
+            $children[] = ChildProcess::fork(fn () => $work($this->request(), $number));
         }
-        $told = array_map(static fn (Child $child) => $child->tells(), $children);
-        array_walk($children, static fn (Child $child) => $child->await());
+        $told = array_map(static fn (ChildProcess $child) => $child->receive(), $children);
+        array_walk($children, static fn (ChildProcess $child) => $child->awaitExit());
         return $told;
     }
 

@@ -117,7 +117,11 @@ final class CommandTest extends CacheTestCase
         self::assertFalse($this->request()->get('key'));
     }
 
-    /** Runs a command. @return string what it prints */
+    /**
+     * Runs a command.
+     *
+     * @return string what it prints
+     */
     private function command(string $name, mixed ...$arguments): string
     {
         $settings = new Settings($this->socket, $this->prefix, [$this->stateDirectory], 'secret');

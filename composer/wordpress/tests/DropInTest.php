@@ -80,7 +80,7 @@ final class DropInTest extends CacheTestCase
         $bucket = $this->client()->bucket('wordpress:' . substr(hash('sha256', $this->prefix), 0, 16) . ':all');
         $keys = preg_grep('/:key$/', [...$bucket->keys()]);
         self::assertCount(1, $keys);
-        self::assertEqualsWithDelta(60_000, $bucket->ttlMs(reset($keys)), 30_000);
+        self::assertEqualsWithDelta(60_000, $bucket->pttl(reset($keys)), 30_000);
     }
 
     public function testACacheThatWasSwitchedOffIsEmptyAfterwards(): void

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress\Tests;
 
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use Coatcheck\WordPress\Tests\Support\Options;
 
@@ -40,15 +40,15 @@ final class OptionsTest extends CacheTestCase
         foreach (range(1, 20) as $round) {
             $children = [];
             foreach (['first', 'second', 'third'] as $value) {
-                $children[] = Child::fork(function () use ($value, $round): void {
+                $children[] = ChildProcess::fork(function () use ($value, $round): void {
                     $options = $this->options();
                     iterator_count($options->update('loaded', "$value $round"));
                     $options->cache->close();
                 });
             }
             foreach ($children as $child) {
-                $child->tells();
-                $child->await();
+                $child->receive();
+                $child->awaitExit();
             }
             $this->assertLikeDatabase();
         }

@@ -64,7 +64,7 @@ final class OutageTest extends CacheTestCase
             self::assertSame('value', $cache->get('key', '', true));
             self::assertTrue($cache->set('other', 'value'));
             self::assertSame('value', $cache->get('other'));
-            $this->daemon->startAgain();
+            $this->daemon->restart();
             self::assertFalse($cache->get('third'), 'and it stays with that: no half state');
             self::assertSame('value', $cache->get('other', '', true));
         });
@@ -170,7 +170,7 @@ final class OutageTest extends CacheTestCase
         $worker = $this->request();
         $this->daemon->stop();
         $this->logged(static fn () => $worker->set('key', 'value'));
-        $this->daemon->startAgain();
+        $this->daemon->restart();
         $worker->flush_runtime();
         $worker->set('key', 'again');
         self::assertSame('again', $this->request()->get('key'));

@@ -15,13 +15,13 @@ final class SettingsTest extends TestCase
         foreach (['', 'unix://', 'coatcheck://'] as $scheme) {
             $settings = new Settings($scheme . Daemon::sharedSocket() . '?timeout=7', 'prefix', []);
             $settings->client()->ping();
-            self::assertSame(Daemon::sharedSocket(), $settings->client()->transport->socket());
+            self::assertSame(Daemon::sharedSocket(), $settings->client()->getTransport()->socket());
         }
     }
 
     public function testTheTimeLimitOfTheDsnComesFirst(): void
     {
-        $this->expectException(\Coatcheck\Client\Exception\InvalidArgumentException::class);
+        $this->expectException(\Coatcheck\InvalidArgumentException::class);
         (new Settings(Daemon::sharedSocket() . '?timeout=-1', 'prefix', []))->client();
     }
 

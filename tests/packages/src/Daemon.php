@@ -5,22 +5,19 @@ declare(strict_types=1);
 namespace Coatcheck\Tests\Packages;
 
 /**
- * A daemon of a test's own, which it may kill, pause and start again. It keeps nothing unless given
- * a data directory.
+ * A daemon that a test can kill, pause and restart. Persistence requires COATCHECK_DATA.
  */
 final class Daemon
 {
-    /** Less than a lease of 30 s, whose end would also free a lock. */
-    private const PATIENCE_SECONDS = 20.0;
+    /** Shorter than the 30 s lease, so that lease expiry cannot mask a leaked lock. */
+    private const TIMEOUT_SECONDS = 20.0;
 
     public readonly string $socket;
 
     /** @var resource|null */
     private $process = null;
 
-    /**
-     * @param array<string, string> $settings names and values of serve's COATCHECK_* variables
-     */
+    /** @param array<string, string> $settings COATCHECK_* environment variables */
     private function __construct(private readonly string $directory, private readonly array $settings)
     {
         $this->socket = "$directory/coatcheck.sock";
@@ -29,24 +26,24 @@ final class Daemon
     /** @param array<string, string> $settings such as ['COATCHECK_LIMITS_MAX_FRAME' => '65536'] */
     public static function start(array $settings = []): self
     {
-        $directory = self::required('COATCHECK_TEST_DIR') . '/daemon-' . bin2hex(random_bytes(4));
+        $directory = self::requireEnv('COATCHECK_TEST_DIR') . '/daemon-' . bin2hex(random_bytes(4));
         mkdir($directory);
         $daemon = new self($directory, $settings);
-        $daemon->startAgain();
+        $daemon->restart();
         return $daemon;
     }
 
     /** The socket of the daemon that the whole suite shares. */
     public static function sharedSocket(): string
     {
-        return self::required('COATCHECK_TEST_SOCKET');
+        return self::requireEnv('COATCHECK_TEST_SOCKET');
     }
 
-    public function startAgain(): void
+    public function restart(): void
     {
         $this->process = proc_open(
             [
-                self::required('COATCHECK_TEST_DAEMON'), 'serve', '--socket', $this->socket,
+                self::requireEnv('COATCHECK_TEST_DAEMON'), 'serve', '--socket', $this->socket,
                 '--data', $this->settings['COATCHECK_DATA'] ?? '',
                 '--admin', "unix:$this->directory/admin.sock", '--log-level', 'warn',
             ],
@@ -56,12 +53,12 @@ final class Daemon
             $this->settings + ['PATH' => (string) getenv('PATH')],
         );
         self::eventually('the daemon listens', function (): bool {
-            $connection = @stream_socket_client("unix://$this->socket", $number, $problem, 1.0);
+            $connection = @stream_socket_client("unix://$this->socket", $errno, $errorMessage, 1.0);
             return $connection !== false && fclose($connection);
         });
     }
 
-    /** What it counts, as on its page /metrics. */
+    /** Returns the response of the /metrics endpoint. */
     public function metrics(): string
     {
         $connection = stream_socket_client("unix://$this->directory/admin.sock");
@@ -74,19 +71,19 @@ final class Daemon
         return proc_get_status($this->process)['pid'];
     }
 
-    /** As a crash: SIGKILL, and the socket's file stays. */
+    /** Simulates a crash, which leaves the socket file behind. */
     public function kill(): void
     {
-        $this->end(SIGKILL);
+        $this->terminate(SIGKILL);
     }
 
-    /** As an operator does it: SIGTERM. */
+    /** Shuts down gracefully. */
     public function stop(): void
     {
-        $this->end(SIGTERM);
+        $this->terminate(SIGTERM);
     }
 
-    /** It hangs from here on. */
+    /** Suspends the process until resume() is called. */
     public function pause(): void
     {
         posix_kill($this->pid(), SIGSTOP);
@@ -108,23 +105,27 @@ final class Daemon
     public function __destruct()
     {
         if ($this->process !== null) {
-            $this->end(SIGKILL);
+            $this->terminate(SIGKILL);
         }
     }
 
-    /** Waits until a condition holds; fails after a while and says for what it waited. */
-    public static function eventually(string $what, callable $condition): void
+    /**
+     * Polls until the condition holds.
+     *
+     * @throws \RuntimeException on timeout
+     */
+    public static function eventually(string $description, callable $condition): void
     {
-        $until = microtime(true) + self::PATIENCE_SECONDS;
+        $deadline = microtime(true) + self::TIMEOUT_SECONDS;
         while (!$condition()) {
-            if (microtime(true) > $until) {
-                throw new \RuntimeException("waited in vain until $what");
+            if (microtime(true) > $deadline) {
+                throw new \RuntimeException("timed out waiting until $description");
             }
             usleep(2_000);
         }
     }
 
-    private function end(int $signal): void
+    private function terminate(int $signal): void
     {
         $status = proc_get_status($this->process);
         if ($status['running']) {
@@ -135,11 +136,11 @@ final class Daemon
         $this->process = null;
     }
 
-    private static function required(string $variable): string
+    private static function requireEnv(string $variable): string
     {
         $value = getenv($variable);
         return is_string($value) && $value !== ''
             ? $value
-            : throw new \RuntimeException("$variable is not set; run the suite by tests/packages/run.sh");
+            : throw new \RuntimeException("$variable is not set; call TestEnvironment::setUp() first");
     }
 }

@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Tests\Packages;
 
 /**
- * Settings of a PHP that a test starts, as options of its command line.
+ * Builds INI options for PHP subprocesses.
  */
 final class Ini
 {
@@ -25,7 +25,7 @@ final class Ini
     }
 
     /**
-     * What loads the extension for this socket.
+     * Returns the settings that load the extension and point it at a socket.
      *
      * @return array<string, string>
      */

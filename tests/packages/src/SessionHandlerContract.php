@@ -4,55 +4,55 @@ declare(strict_types=1);
 
 namespace Coatcheck\Tests\Packages;
 
+use Coatcheck\BusyException;
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\BusyException;
-use Coatcheck\Client\Exception\ConnectionException;
-use Coatcheck\Client\Exception\TimeoutException;
-use Coatcheck\Client\Exception\TooLargeException;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Token;
+use Coatcheck\ConnectionException;
+use Coatcheck\TimeoutException;
+use Coatcheck\TooLargeException;
 use PHPUnit\Framework\Attributes\TestWith;
 use PHPUnit\Framework\TestCase;
 
 /**
- * What the frameworks' session handlers have in common. Two handlers represent two requests.
+ * Contract tests for the frameworks' session handlers. Each handler instance represents a request.
  */
 abstract class SessionHandlerContract extends TestCase
 {
     protected string $id;
-    protected MemoryLog $log;
+    protected MemoryLogger $log;
 
-    /** The transport of handler(). */
+    /** Records the requests of handlers from createHandler(). */
     protected SpyTransport $transport;
 
     /** @param array<string, mixed> $options see SessionOptions */
-    abstract protected function handlerWith(Client $client, array $options = []): \SessionHandlerInterface;
+    abstract protected function createHandlerWith(Client $client, array $options = []): \SessionHandlerInterface;
 
     protected function setUp(): void
     {
         $this->id = bin2hex(random_bytes(20));
-        $this->log = new MemoryLog();
+        $this->log = new MemoryLogger();
         $this->transport = new SpyTransport(self::client());
     }
 
-    public function testALockedRequestTakesTwoRoundTrips(): void
+    public function testLockedRequestTakesTwoRoundTrips(): void
     {
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         $data = random_bytes(1 << 20);
         self::assertSame('', $handler->read($this->id));
         self::assertTrue($this->isLocked());
         self::assertTrue($handler->write($this->id, $data));
         self::assertFalse($this->isLocked());
         self::assertTrue($handler->close());
-        self::assertSame(['session.open', 'session.commit'], $this->transport->take());
+        self::assertSame(['session.open', 'session.commit'], $this->transport->drainRoundTrips());
         self::assertTrue($data === $handler->read($this->id));
         self::assertSame([], $this->log->lines);
     }
 
-    public function testUnchangedDataIsNotSentAgainAndARecordThatHasVanishedIsWritten(): void
+    public function testUnchangedDataIsSentOnlyIfSessionExpired(): void
     {
         $this->store('data', 5);
-        $handler = $this->handler(['ttl' => 500]);
+        $handler = $this->createHandler(['ttl' => 500]);
         $handler->read($this->id);
         self::assertTrue($this->saveUnchanged($handler, 'data'));
         self::assertTrue($this->transport->lastParams['touch']);
@@ -64,46 +64,46 @@ abstract class SessionHandlerContract extends TestCase
         self::client()->call('session.force_release', ['id' => $this->id]); // lets it expire
         Daemon::eventually('the record is gone', fn () => !self::client()->sessionExists($this->id));
         self::assertTrue($this->saveUnchanged($handler, 'data'));
-        self::assertSame('data', $this->stored());
+        self::assertSame('data', $this->readStoredData());
         self::assertFalse($this->isLocked());
     }
 
-    public function testTheNextRequestWaitsAndSeesWhatTheFirstWrote(): void
+    public function testWaiterReadsHoldersWrite(): void
     {
-        $first = $this->handler();
+        $first = $this->createHandler();
         $first->read($this->id);
-        $next = Child::fork(fn () => $this->handlerWith(self::client())->read($this->id));
-        Daemon::eventually('it waits', fn () => $this->lock()['waiters'] === 1);
+        $next = ChildProcess::fork(fn () => $this->createHandlerWith(self::client())->read($this->id));
+        Daemon::eventually('the request is waiting', fn () => $this->findLock()['waiters'] === 1);
         $first->write($this->id, 'from the first');
-        self::assertSame('from the first', $next->end());
+        self::assertSame('from the first', $next->wait());
     }
 
-    public function testTheLockIsFreeWhenItsProcessDies(): void
+    public function testLockIsReleasedWhenProcessDies(): void
     {
-        $child = Child::fork(function (callable $tell): void {
-            $handler = $this->handlerWith(self::client());
-            $tell($handler->read($this->id));
+        $child = ChildProcess::fork(function (callable $send): void {
+            $handler = $this->createHandlerWith(self::client());
+            $send($handler->read($this->id));
             sleep(60); // until it is killed
         });
-        $child->tells();
+        $child->receive();
         self::assertTrue($this->isLocked());
         $child->kill();
         Daemon::eventually('the lock is free', fn () => !$this->isLocked());
     }
 
-    public function testARequestThatDoesNotWriteReleasesAtItsEnd(): void
+    public function testCloseWithoutWriteReleasesLock(): void
     {
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         $handler->read($this->id);
         self::assertTrue($handler->close());
         self::assertFalse($this->isLocked());
-        self::assertTrue($handler->close(), 'again does nothing');
-        self::assertSame(['session.open', 'session.release'], $this->transport->take());
+        self::assertTrue($handler->close(), 'close() is idempotent');
+        self::assertSame(['session.open', 'session.release'], $this->transport->drainRoundTrips());
     }
 
-    public function testARequestThatReadsAgainDoesNotWaitForItself(): void
+    public function testRepeatedReadDoesNotDeadlock(): void
     {
-        $handler = $this->handler(['lock_failure' => 'fail']);
+        $handler = $this->createHandler(['lock_failure' => 'fail']);
         $handler->read($this->id);
         self::assertSame('', $handler->read($this->id));
         $handler->write($this->id, 'data');
@@ -118,177 +118,181 @@ abstract class SessionHandlerContract extends TestCase
      */
     #[TestWith([false])]
     #[TestWith([true])]
-    public function testAWriteIsRefusedAfterADestroyAndAfterAnotherRequest(bool $isDestroyed): void
+    public function testRejectsWriteAfterConcurrentDestroyOrWrite(bool $isDestroyed): void
     {
         $this->store('old');
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         $handler->read($this->id);
         self::client()->forceReleaseSession($this->id);
-        $isDestroyed ? self::client()->destroySession($this->id) : $this->store('of another');
+        if ($isDestroyed) {
+            self::client()->destroySession($this->id);
+        } else {
+            $this->store('concurrent write');
+        }
 
         self::assertFalse($handler->write($this->id, 'stale'));
-        self::assertSame($isDestroyed ? '' : 'of another', $this->stored());
+        self::assertSame($isDestroyed ? '' : 'concurrent write', $this->readStoredData());
         self::assertSame(!$isDestroyed, self::client()->sessionExists($this->id));
         $reason = $isDestroyed ? 'destroyed' : 'grant';
         self::assertMatchesRegularExpression("/not (saved|written).*$reason/", $this->log->text());
-        self::assertStringContainsString(\Coatcheck\Client\SessionHandle::of($this->id), $this->log->text());
+        self::assertStringContainsString(SessionHandle::of($this->id), $this->log->text());
         self::assertStringNotContainsString($this->id, $this->log->text());
     }
 
-    public function testALeaseThatRanOutWhileNobodyCameRefusesNothing(): void
+    public function testWriteSucceedsAfterUncontendedLockLoss(): void
     {
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         $handler->read($this->id);
         self::client()->forceReleaseSession($this->id);
         self::assertTrue($handler->write($this->id, 'data'));
         self::assertSame([], $this->log->lines);
     }
 
-    public function testASecondWriteOverwritesNobody(): void
+    public function testRepeatedWriteDoesNotOverwriteConcurrentWrite(): void
     {
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         $handler->read($this->id);
         self::assertTrue($handler->write($this->id, 'first'));
-        self::assertTrue($handler->write($this->id, 'second'), 'nobody came in between');
-        $this->store('of another');
+        self::assertTrue($handler->write($this->id, 'second'), 'there was no concurrent write');
+        $this->store('concurrent write');
         self::assertFalse($handler->write($this->id, 'third'));
-        self::assertSame('of another', $this->stored());
+        self::assertSame('concurrent write', $this->readStoredData());
     }
 
-    public function testDestroyDeletesAndReleasesInOneStep(): void
+    public function testDestroyDeletesAndUnlocksAtomically(): void
     {
         $this->store('data');
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         $handler->read($this->id);
-        $this->transport->take();
+        $this->transport->drainRoundTrips();
         self::assertTrue($handler->destroy($this->id));
         $handler->close();
-        self::assertSame(['session.destroy'], $this->transport->take());
+        self::assertSame(['session.destroy'], $this->transport->drainRoundTrips());
         self::assertFalse(self::client()->sessionExists($this->id));
         self::assertFalse($this->isLocked());
         self::assertSame('', $handler->read($this->id), 'a later start works');
         self::assertTrue($handler->write($this->id, 'new'));
-        self::assertSame('new', $this->stored());
+        self::assertSame('new', $this->readStoredData());
     }
 
-    public function testAContendedSessionCanBeUsedWithoutItsLock(): void
+    public function testUnlockedPolicyContinuesWithoutLock(): void
     {
         $this->store('a|i:1;');
-        $holder = $this->holder();
-        $handler = $this->handler(['lock_wait' => 0]);
+        $holder = $this->createLockHolder();
+        $handler = $this->createHandler(['lock_wait' => 0]);
         self::assertSame('a|i:1;', $handler->read($this->id));
         self::assertMatchesRegularExpression('/pid\W+' . getmypid() . '/', $this->log->text());
         self::assertTrue($handler->write($this->id, 'a|i:1;late|i:1;'));
         $handler->close();
         self::assertTrue($this->isLocked(), 'the holder still has its lock');
         self::assertTrue($holder->write($this->id, 'a|i:1;holder|i:1;'));
-        self::assertSame('a|i:1;holder|i:1;', $this->stored(), 'exactly what the holder wrote');
+        self::assertSame('a|i:1;holder|i:1;', $this->readStoredData(), 'exactly what the holder wrote');
     }
 
-    public function testAContendedSessionCanBeReadOnly(): void
+    public function testReadonlyPolicyDiscardsChanges(): void
     {
         $this->store('data');
-        $holder = $this->holder();
-        $handler = $this->handler(['lock_wait' => 0, 'lock_failure' => 'readonly']);
+        $holder = $this->createLockHolder();
+        $handler = $this->createHandler(['lock_wait' => 0, 'lock_failure' => 'readonly']);
         foreach (['data', 'more', ''] as $data) {
             self::assertSame('data', $handler->read($this->id));
             $handler->write($this->id, $data);
         }
-        self::assertSame('data', $this->stored());
-        self::assertTrue($holder->write($this->id, 'of the holder'));
+        self::assertSame('data', $this->readStoredData());
+        self::assertTrue($holder->write($this->id, 'from the holder'));
     }
 
-    public function testAContendedSessionCanBeAFailure(): void
+    public function testFailPolicyThrows(): void
     {
-        $holder = $this->holder();
-        $handler = $this->handler(['lock_wait' => 0.1, 'lock_failure' => 'fail']);
+        $holder = $this->createLockHolder();
+        $handler = $this->createHandler(['lock_wait' => 0.1, 'lock_failure' => 'fail']);
         $busy = Thrown::by(fn () => $handler->read($this->id), BusyException::class);
-        self::assertSame(getmypid(), $busy->holder()['pid']);
-        self::assertGreaterThanOrEqual(0.1, $busy->waitedSeconds());
+        self::assertSame(getmypid(), $busy->getDetails()['holder']['pid']);
+        self::assertGreaterThanOrEqual(100, $busy->getDetails()['waited_ms']);
         $handler->close();
         self::assertTrue($this->isLocked());
         $holder->close();
     }
 
-    public function testWithoutLockingNobodyWaits(): void
+    public function testDisabledLockingDoesNotBlock(): void
     {
         $this->store('data');
-        $holder = $this->holder();
-        $handler = $this->handler(['locking' => false]);
+        $holder = $this->createLockHolder();
+        $handler = $this->createHandler(['locking' => false]);
         self::assertSame('data', $handler->read($this->id));
         self::assertTrue($handler->write($this->id, 'more'));
-        self::assertSame(['session.open', 'session.commit'], $this->transport->take());
-        self::assertSame('more', $this->stored());
+        self::assertSame(['session.open', 'session.commit'], $this->transport->drainRoundTrips());
+        self::assertSame('more', $this->readStoredData());
         $holder->close();
         self::assertSame([], $this->log->lines);
     }
 
-    public function testPrefixesAreSeparate(): void
+    public function testPrefixesAreIsolated(): void
     {
         $this->store('without');
-        $handler = $this->handler(['prefix' => 'shop']);
+        $handler = $this->createHandler(['prefix' => 'shop']);
         self::assertSame('', $handler->read($this->id));
-        $handler->write($this->id, 'of the shop');
-        self::assertSame('without', $this->stored());
-        self::assertSame('of the shop', self::client()->openSession($this->id, prefix: 'shop')->data);
+        $handler->write($this->id, 'from the shop');
+        self::assertSame('without', $this->readStoredData());
+        self::assertSame('from the shop', self::client()->openSession($this->id, prefix: 'shop')->data);
     }
 
-    public function testAFailureIsAnExceptionAndNeverAnEmptySession(): void
+    public function testErrorThrowsInsteadOfYieldingEmptySession(): void
     {
         $daemon = Daemon::start(['COATCHECK_LIMITS_MAX_FRAME' => '65536']);
-        $handler = $this->handlerWith(Client::connect($daemon->socket, ['transport' => 'stream']));
+        $handler = $this->createHandlerWith(Client::connect($daemon->socket, ['transport' => 'stream']));
         $handler->read($this->id);
         Thrown::by(fn () => $handler->write($this->id, str_repeat('x', 100_000)), TooLargeException::class);
         $daemon->kill();
-        touch($daemon->socket, time() - 60); // it does not seem to restart
+        touch($daemon->socket, time() - 60); // too old for the client to wait for a restart
         Thrown::by(fn () => $handler->write($this->id, 'data'), ConnectionException::class);
-        $failure = Thrown::by(fn () => $handler->read($this->id), ConnectionException::class);
-        self::assertStringContainsString($daemon->socket, $failure->getMessage());
-        self::assertTrue($handler->close(), 'a release that fails hides nothing');
+        $exception = Thrown::by(fn () => $handler->read($this->id), ConnectionException::class);
+        self::assertStringContainsString($daemon->socket, $exception->getMessage());
+        self::assertTrue($handler->close(), 'a failed release must not mask the original error');
     }
 
-    public function testAGrantWhoseAnswerWasLostHoldsNobodyUp(): void
+    public function testTimedOutOpenDoesNotLeakLock(): void
     {
         $daemon = Daemon::start();
         $client = Client::connect($daemon->socket, ['timeout' => 1.0, 'transport' => 'stream']);
         $client->ping();
         $daemon->pause();
-        $handler = $this->handlerWith($client);
+        $handler = $this->createHandlerWith($client);
         Thrown::by(fn () => $handler->read($this->id), TimeoutException::class);
         $daemon->resume();
         $handler->close();
-        $next = $this->handlerWith(Client::connect($daemon->socket, ['transport' => 'stream']), ['lock_failure' => 'fail']);
+        $next = $this->createHandlerWith(Client::connect($daemon->socket, ['transport' => 'stream']), ['lock_failure' => 'fail']);
         self::assertSame('', $next->read($this->id));
     }
 
-    public function testAForkedProcessNeitherWritesNorReleases(): void
+    public function testForkedChildNeitherWritesNorUnlocks(): void
     {
         $this->store('data');
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         $handler->read($this->id);
-        $child = Child::fork(fn () => [$handler->write($this->id, 'of the child'), $handler->close()]);
-        self::assertSame([false, true], $child->end());
+        $child = ChildProcess::fork(fn () => [$handler->write($this->id, 'from the child'), $handler->close()]);
+        self::assertSame([false, true], $child->wait());
         self::assertTrue($this->isLocked());
-        self::assertTrue($handler->write($this->id, 'of the parent'));
-        self::assertSame('of the parent', $this->stored());
+        self::assertTrue($handler->write($this->id, 'from the parent'));
+        self::assertSame('from the parent', $this->readStoredData());
     }
 
-    /** The daemon's client with the transport of this run. */
+    /** Connects to the shared daemon, through the extension if it is loaded. */
     protected static function client(): Client
     {
         return Client::connect(Daemon::sharedSocket());
     }
 
     /** @param array<string, mixed> $options */
-    protected function handler(array $options = []): \SessionHandlerInterface
+    protected function createHandler(array $options = []): \SessionHandlerInterface
     {
-        return $this->handlerWith(new Client($this->transport), $options);
+        return $this->createHandlerWith(new Client($this->transport), $options);
     }
 
     /** Returns a handler that has read the session. */
-    protected function holder(): \SessionHandlerInterface
+    protected function createLockHolder(): \SessionHandlerInterface
     {
-        $handler = $this->handlerWith(self::client());
+        $handler = $this->createHandlerWith(self::client());
         $handler->read($this->id);
         return $handler;
     }
@@ -303,22 +307,22 @@ abstract class SessionHandlerContract extends TestCase
     protected function store(string $data, float $ttlSeconds = 1000.0): void
     {
         $client = self::client();
-        $fence = $client->openSession($this->id, $token = Token::random())->fence;
-        $client->commitSession($this->id, $fence, $data, $ttlSeconds, $token);
+        $fencingToken = $client->openSession($this->id, $token = Token::random())->fencingToken;
+        $client->commitSession($this->id, $fencingToken, $data, $ttlSeconds, $token);
     }
 
-    protected function stored(): string
+    protected function readStoredData(): string
     {
         return self::client()->openSession($this->id)->data;
     }
 
     protected function isLocked(?string $id = null): bool
     {
-        return $this->lock($id) !== null;
+        return $this->findLock($id) !== null;
     }
 
     /** @return array<string, mixed>|null */
-    protected function lock(?string $id = null): ?array
+    protected function findLock(?string $id = null): ?array
     {
         foreach (self::client()->heldLocks() as $lock) {
             if ($lock['kind'] === 'session' && $lock['name'] === SessionHandle::of($id ?? $this->id)) {

@@ -5,12 +5,12 @@ declare(strict_types=1);
 namespace Coatcheck\Tests\Packages;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Transport\Transport;
+use Coatcheck\Client\Transport\TransportInterface;
 
 /**
- * Records the requests to the daemon, and can act between two of them, in place of another client.
+ * Records round trips. A hook lets tests interleave another client's requests between them.
  */
-final class SpyTransport implements Transport
+final class SpyTransport implements TransportInterface
 {
     /** @var array<string, mixed> the parameters of the last single request */
     public array $lastParams = [];
@@ -18,7 +18,7 @@ final class SpyTransport implements Transport
     /** @var list<string> */
     private array $trips = [];
 
-    /** @param (\Closure(string): void)|null $after is given the methods of each round trip */
+    /** @param (\Closure(string): void)|null $after called with the methods of each round trip */
     public function __construct(private readonly Client $client, private readonly ?\Closure $after = null)
     {
     }
@@ -26,33 +26,36 @@ final class SpyTransport implements Transport
     public function call(string $method, array $params = []): mixed
     {
         $this->lastParams = $params;
-        $answer = $this->client->transport->call($method, $params);
+        $response = $this->client->getTransport()->call($method, $params);
         $this->record($method);
-        return $answer;
+        return $response;
     }
 
     public function pipeline(array $calls): array
     {
-        $answers = $this->client->transport->pipeline($calls);
+        $responses = $this->client->getTransport()->pipeline($calls);
         $this->record(implode(' ', array_unique(array_column($calls, 0))));
-        return $answers;
+        return $responses;
     }
 
     public function socket(): string
     {
-        return $this->client->transport->socket();
+        return $this->client->getTransport()->socket();
     }
 
     /** @return list<string> the methods of each round trip since the last call */
-    public function take(): array
+    public function drainRoundTrips(): array
     {
-        [$trips, $this->trips] = [$this->trips, []];
+        $trips = $this->trips;
+        $this->trips = [];
         return $trips;
     }
 
     private function record(string $methods): void
     {
         $this->trips[] = $methods;
-        $this->after === null || ($this->after)($methods);
+        if ($this->after !== null) {
+            ($this->after)($methods);
+        }
     }
 }

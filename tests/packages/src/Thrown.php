@@ -7,7 +7,7 @@ namespace Coatcheck\Tests\Packages;
 use PHPUnit\Framework\Assert;
 
 /**
- * The exception of code that must fail.
+ * Asserts that a callback throws, and returns the exception for further assertions.
  */
 final class Thrown
 {
@@ -16,14 +16,14 @@ final class Thrown
      * @param class-string<T> $class
      * @return T
      */
-    public static function by(callable $act, string $class): \Throwable
+    public static function by(callable $callback, string $class): \Throwable
     {
         try {
-            $act();
+            $callback();
         } catch (\Throwable $thrown) {
             Assert::assertInstanceOf($class, $thrown, $thrown->getMessage());
             return $thrown;
         }
-        Assert::fail("it did not throw $class");
+        Assert::fail("Expected $class to be thrown");
     }
 }

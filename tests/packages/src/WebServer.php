@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Tests\Packages;
 
 /**
- * One PHP process that serves many requests, by PHP's own web server on a loopback port.
+ * PHP's built-in web server on a loopback port: one process that serves many requests.
  */
 final class WebServer
 {
@@ -14,8 +14,8 @@ final class WebServer
     private readonly string $address;
 
     /**
-     * @param string $directory of the scripts
-     * @param array<string, string> $environment what the scripts find in getenv()
+     * @param string $directory the document root
+     * @param array<string, string> $environment
      * @param array<string, string> $ini
      */
     public function __construct(string $directory, array $environment, array $ini = [])

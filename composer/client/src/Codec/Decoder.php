@@ -5,9 +5,8 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Codec;
 
 /**
- * Decodes the part of MessagePack that the protocol uses. The peer is not trusted: a length in the
- * bytes never causes an allocation larger than the bytes themselves, and a value that does not fit
- * in memory_limit is not decoded.
+ * Decodes the subset of MessagePack that the protocol uses. Input is untrusted: length prefixes
+ * cannot cause large allocations, and values that would exceed memory_limit are rejected.
  *
  * @internal
  */
@@ -19,137 +18,135 @@ final class Decoder
     private readonly ?\MessagePack $extension;
 
     private string $bytes = '';
-    private int $at = 0;
+    private int $offset = 0;
     private int $end = 0;
 
-    /** @param bool $isPlain true to use no ext-msgpack, even if it is loaded */
+    /** @param bool $isPlain disables ext-msgpack even if it is loaded */
     public function __construct(bool $isPlain = false)
     {
         // false: never create PHP objects from the data
         $this->extension = $isPlain || !class_exists(\MessagePack::class, false) ? null : new \MessagePack(false);
     }
 
-    /**
-     * @throws MalformedMessage when the bytes are not one value, or the value is too large for this
-     *     process
-     */
+    /** @throws MalformedMessageException if the input is not exactly one value, or is too large to decode */
     public function decode(string $bytes): mixed
     {
-        Weight::check($bytes);
+        MemoryEstimator::assertFitsInMemory($bytes);
         if ($this->extension !== null) {
             $value = @$this->extension->unpack($bytes);
             return $value !== false || $bytes === "\xc2"
                 ? $value
-                : throw new MalformedMessage('ext-msgpack cannot read it');
+                : throw new MalformedMessageException('rejected by ext-msgpack');
         }
-        [$this->bytes, $this->at, $this->end] = [$bytes, 0, strlen($bytes)];
+        $this->bytes = $bytes;
+        $this->offset = 0;
+        $this->end = strlen($bytes);
         try {
-            $value = $this->value(0);
-            return $this->at === $this->end
+            $value = $this->readValue(0);
+            return $this->offset === $this->end
                 ? $value
-                : throw new MalformedMessage('there are bytes after the value');
+                : throw new MalformedMessageException('trailing bytes after the value');
         } finally {
-            $this->bytes = ''; // frees a large answer
+            $this->bytes = ''; // do not retain a large response
         }
     }
 
-    private function value(int $depth): mixed
+    private function readValue(int $depth): mixed
     {
-        $first = $this->number('C', 1);
+        $type = $this->readInteger('C', 1);
         return match (true) {
-            $first <= 0x7f => $first,
-            $first <= 0x8f => $this->map($first & 0x0f, $depth),
-            $first <= 0x9f => $this->list($first & 0x0f, $depth),
-            $first <= 0xbf => $this->take($first & 0x1f),
-            $first >= 0xe0 => $first - 0x100,
-            default => $this->marked($first, $depth),
+            $type <= 0x7f => $type,
+            $type <= 0x8f => $this->readMap($type & 0x0f, $depth),
+            $type <= 0x9f => $this->readList($type & 0x0f, $depth),
+            $type <= 0xbf => $this->readBytes($type & 0x1f),
+            $type >= 0xe0 => $type - 0x100,
+            default => $this->readTypedValue($type, $depth),
         };
     }
 
-    private function marked(int $mark, int $depth): mixed
+    private function readTypedValue(int $type, int $depth): mixed
     {
-        return match ($mark) {
+        return match ($type) {
             0xc0 => null,
             0xc2 => false,
             0xc3 => true,
-            0xc4, 0xd9 => $this->take($this->number('C', 1)),
-            0xc5, 0xda => $this->take($this->number('n', 2)),
-            0xc6, 0xdb => $this->take($this->number('N', 4)),
-            0xca => unpack('G', $this->take(4))[1],
-            0xcb => unpack('E', $this->take(8))[1],
-            0xcc => $this->number('C', 1),
-            0xcd => $this->number('n', 2),
-            0xce => $this->number('N', 4),
-            0xcf => $this->unsigned(),
-            0xd0 => $this->number('c', 1),
-            0xd1 => ($this->number('n', 2) ^ 0x8000) - 0x8000,
-            0xd2 => ($this->number('N', 4) ^ 0x80000000) - 0x80000000,
-            0xd3 => $this->number('J', 8),
-            0xdc => $this->list($this->number('n', 2), $depth),
-            0xdd => $this->list($this->number('N', 4), $depth),
-            0xde => $this->map($this->number('n', 2), $depth),
-            0xdf => $this->map($this->number('N', 4), $depth),
-            default => throw new MalformedMessage(sprintf('no value of the protocol begins with 0x%02x', $mark)),
+            0xc4, 0xd9 => $this->readBytes($this->readInteger('C', 1)),
+            0xc5, 0xda => $this->readBytes($this->readInteger('n', 2)),
+            0xc6, 0xdb => $this->readBytes($this->readInteger('N', 4)),
+            0xca => unpack('G', $this->readBytes(4))[1],
+            0xcb => unpack('E', $this->readBytes(8))[1],
+            0xcc => $this->readInteger('C', 1),
+            0xcd => $this->readInteger('n', 2),
+            0xce => $this->readInteger('N', 4),
+            0xcf => $this->readUint64(),
+            0xd0 => $this->readInteger('c', 1),
+            0xd1 => ($this->readInteger('n', 2) ^ 0x8000) - 0x8000,
+            0xd2 => ($this->readInteger('N', 4) ^ 0x80000000) - 0x80000000,
+            0xd3 => $this->readInteger('J', 8),
+            0xdc => $this->readList($this->readInteger('n', 2), $depth),
+            0xdd => $this->readList($this->readInteger('N', 4), $depth),
+            0xde => $this->readMap($this->readInteger('n', 2), $depth),
+            0xdf => $this->readMap($this->readInteger('N', 4), $depth),
+            default => throw new MalformedMessageException(sprintf('unsupported type 0x%02x', $type)),
         };
     }
 
-    private function take(int $length): string
+    private function readBytes(int $length): string
     {
-        if ($length > $this->end - $this->at) {
-            throw new MalformedMessage('a value is longer than its frame');
+        if ($length > $this->end - $this->offset) {
+            throw new MalformedMessageException('truncated value');
         }
-        $this->at += $length;
-        return substr($this->bytes, $this->at - $length, $length);
+        $this->offset += $length;
+        return substr($this->bytes, $this->offset - $length, $length);
     }
 
-    private function number(string $format, int $size): int
+    private function readInteger(string $format, int $size): int
     {
-        return unpack($format, $this->take($size))[1];
+        return unpack($format, $this->readBytes($size))[1];
     }
 
-    private function unsigned(): int
+    private function readUint64(): int
     {
-        $number = $this->number('J', 8);
+        $number = $this->readInteger('J', 8);
         if ($number < 0) {
-            throw new MalformedMessage('an integer is above 2^63 - 1');
+            throw new MalformedMessageException('integer overflow');
         }
         return $number;
     }
 
     /**
-     * A count above the number of remaining bytes is harmless: no memory is allocated for it, and
-     * decoding fails at the end of the bytes.
+     * Enforces the nesting limit. Element counts need no check, because nothing is preallocated.
      */
-    private function enter(int $depth): int
+    private function increaseDepth(int $depth): int
     {
         if ($depth >= self::MAX_DEPTH) {
-            throw new MalformedMessage('lists or maps are nested too deep');
+            throw new MalformedMessageException('maximum nesting depth exceeded');
         }
         return $depth + 1;
     }
 
     /** @return list<mixed> */
-    private function list(int $count, int $depth): array
+    private function readList(int $count, int $depth): array
     {
-        $depth = $this->enter($depth);
+        $depth = $this->increaseDepth($depth);
         $list = [];
         while ($count-- > 0) {
-            $list[] = $this->value($depth);
+            $list[] = $this->readValue($depth);
         }
         return $list;
     }
 
     /** @return array<array-key, mixed> */
-    private function map(int $count, int $depth): array
+    private function readMap(int $count, int $depth): array
     {
-        $depth = $this->enter($depth);
+        $depth = $this->increaseDepth($depth);
         $map = [];
         while ($count-- > 0) {
-            $key = $this->value($depth);
+            $key = $this->readValue($depth);
             if (!is_string($key)) {
-                throw new MalformedMessage('the key of a map is not a string');
+                throw new MalformedMessageException('map key is not a string');
             }
-            $map[$key] = $this->value($depth);
+            $map[$key] = $this->readValue($depth);
         }
         return $map;
     }

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Codec;
 
-use Coatcheck\Client\Exception\InvalidArgumentException;
+use Coatcheck\InvalidArgumentException;
 
 /**
  * Encodes PHP values as MessagePack, each in its shortest form. A PHP list becomes an array, any
@@ -14,21 +14,19 @@ use Coatcheck\Client\Exception\InvalidArgumentException;
  */
 final class Encoder
 {
-    /**
-     * The protocol allows 16 levels. The message itself is the first, and the parameters are the
-     * second.
-     */
+    /** The protocol allows 16 levels, one of which is the message envelope. */
     private const MAX_DEPTH = 15;
 
+    /** @throws InvalidArgumentException if the value has an unsupported type or is too deep */
     public static function encode(mixed $value, int $depth = 0): string
     {
         return match (true) {
-            is_string($value) => self::string($value),
-            is_int($value) => self::integer($value),
+            is_string($value) => self::encodeString($value),
+            is_int($value) => self::encodeInteger($value),
             $value === null => "\xc0",
             is_bool($value) => $value ? "\xc3" : "\xc2",
             is_float($value) => "\xcb" . pack('E', $value),
-            is_array($value) => self::container($value, $depth),
+            is_array($value) => self::encodeArray($value, $depth),
             default => throw new InvalidArgumentException(
                 'only null, bool, int, float, string and array can be sent, not ' . get_debug_type($value)
             ),
@@ -36,16 +34,16 @@ final class Encoder
     }
 
     /** @param array<string, mixed> $map */
-    public static function map(array $map, int $depth = 0): string
+    public static function encodeMap(array $map, int $depth = 0): string
     {
-        $packed = self::header(count($map), 0x80, "\xde", "\xdf");
+        $packed = self::encodeHeader(count($map), 0x80, "\xde", "\xdf");
         foreach ($map as $key => $value) {
-            $packed .= self::string((string) $key) . self::encode($value, $depth + 1);
+            $packed .= self::encodeString((string) $key) . self::encode($value, $depth + 1);
         }
         return $packed;
     }
 
-    public static function integer(int $value): string
+    public static function encodeInteger(int $value): string
     {
         return match (true) {
             $value >= 0 => match (true) {
@@ -63,7 +61,7 @@ final class Encoder
         };
     }
 
-    public static function string(string $bytes): string
+    public static function encodeString(string $bytes): string
     {
         $length = strlen($bytes);
         return match (true) {
@@ -75,27 +73,27 @@ final class Encoder
     }
 
     /** @param array<array-key, mixed> $array */
-    private static function container(array $array, int $depth): string
+    private static function encodeArray(array $array, int $depth): string
     {
         if ($depth >= self::MAX_DEPTH) {
             throw new InvalidArgumentException('arrays must not be nested more than ' . self::MAX_DEPTH . ' deep');
         }
         if (!array_is_list($array)) {
-            return self::map($array, $depth);
+            return self::encodeMap($array, $depth);
         }
-        $packed = self::header(count($array), 0x90, "\xdc", "\xdd");
+        $packed = self::encodeHeader(count($array), 0x90, "\xdc", "\xdd");
         foreach ($array as $value) {
             $packed .= self::encode($value, $depth + 1);
         }
         return $packed;
     }
 
-    private static function header(int $count, int $fix, string $mark16, string $mark32): string
+    private static function encodeHeader(int $count, int $fixType, string $type16, string $type32): string
     {
         return match (true) {
-            $count <= 15 => chr($fix | $count),
-            $count <= 0xffff => $mark16 . pack('n', $count),
-            default => $mark32 . pack('N', $count),
+            $count <= 15 => chr($fixType | $count),
+            $count <= 0xffff => $type16 . pack('n', $count),
+            default => $type32 . pack('N', $count),
         };
     }
 }

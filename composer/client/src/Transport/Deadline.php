@@ -20,19 +20,19 @@ final class Deadline
         return new self(hrtime(true) + (int) ($seconds * 1e9));
     }
 
-    /** The deadline in $seconds from now, or this one if it is earlier. */
-    public function orIn(float $seconds): self
+    /** Returns the earlier of this deadline and $seconds from now. */
+    public function cappedAt(float $seconds): self
     {
         return new self(min($this->atNs, self::in($seconds)->atNs));
     }
 
-    public function isOver(): bool
+    public function hasExpired(): bool
     {
         return hrtime(true) >= $this->atNs;
     }
 
     /** Never negative. */
-    public function leftMicroseconds(): int
+    public function remainingMicroseconds(): int
     {
         return max(0, intdiv($this->atNs - hrtime(true), 1000));
     }

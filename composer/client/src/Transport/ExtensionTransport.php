@@ -4,29 +4,26 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Transport;
 
-use Coatcheck\Client\Exception\Failures;
-use Coatcheck\Client\Exception\InvalidArgumentException;
-use Coatcheck\Client\Exception\RequestFailed;
+use Coatcheck\InvalidArgumentException;
 
 /**
- * Sends requests by the extension's coatcheck_call(), with the socket of coatcheck.socket and the
- * extension's time limits. The extension keeps one connection for each socket in a process, ends
- * bound locks with the PHP request and handles forks.
+ * Sends requests through the extension, which manages the connection, timeouts, forks and the
+ * release of bound locks.
  */
-final class ExtensionTransport implements Transport
+final class ExtensionTransport implements TransportInterface
 {
-    /** @param string $socket must be the extension's */
+    /** @throws InvalidArgumentException if the extension is not loaded or uses another socket */
     public function __construct(private readonly string $socket)
     {
-        if (!self::serves($socket)) {
+        if (!self::supportsSocket($socket)) {
             throw new InvalidArgumentException(extension_loaded('coatcheck')
                 ? 'the extension\'s socket is ' . self::configuredSocket() . " (coatcheck.socket), not $socket"
-                : 'the extension coatcheck is not loaded');
+                : 'the coatcheck extension is not loaded');
         }
     }
 
-    /** True when the extension is loaded and its setting coatcheck.socket is this path. */
-    public static function serves(string $socket): bool
+    /** Reports whether the extension is loaded and configured for this socket. */
+    public static function supportsSocket(string $socket): bool
     {
         return extension_loaded('coatcheck') && self::configuredSocket() === $socket;
     }
@@ -43,8 +40,6 @@ final class ExtensionTransport implements Transport
     {
         try {
             return coatcheck_call($method, $params);
-        } catch (\Coatcheck\Exception $failure) {
-            throw Failures::ofExtension($failure);
         } catch (\ValueError $error) {
             throw new InvalidArgumentException("$method: {$error->getMessage()}", 0, $error);
         }
@@ -53,16 +48,10 @@ final class ExtensionTransport implements Transport
     public function pipeline(array $calls): array
     {
         try {
-            $answers = coatcheck_pipeline($calls);
-        } catch (\Coatcheck\Exception $failure) {
-            throw Failures::ofExtension($failure);
+            return coatcheck_pipeline($calls);
         } catch (\ValueError | \TypeError $error) {
             throw new InvalidArgumentException($error->getMessage(), 0, $error);
         }
-        return array_map(
-            static fn ($answer) => $answer instanceof \Coatcheck\Exception ? Failures::ofExtension($answer) : $answer,
-            $answers,
-        );
     }
 
     public function socket(): string

@@ -4,13 +4,12 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Transport;
 
-use Coatcheck\Client\Exception\BusyException;
-use Coatcheck\Client\Exception\RefusedException;
-use Coatcheck\Client\Exception\RequestFailed;
+use Coatcheck\BusyException;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\RefusedException;
 
 /**
- * The properties of the protocol's methods: whether a request can be sent twice, asks the daemon to
- * wait, can leave a bound lock, or ends one.
+ * Classifies protocol methods by their retry, blocking and locking behavior.
  *
  * @internal
  */
@@ -18,9 +17,7 @@ final class Methods
 {
     private const MAX_WAIT_MS = 24 * 3600 * 1000;
 
-    /**
-     * How long a session request waits for a daemon that starts. This is the default of lock_wait.
-     */
+    /** How long session requests wait for daemon startup. Matches the default lock_wait. */
     private const SESSION_START_SECONDS = 30.0;
 
     /**
@@ -37,7 +34,7 @@ final class Methods
     }
 
     /**
-     * Returns how long the request itself asks the daemon to wait.
+     * Returns how long the request may block in the daemon.
      *
      * @param array<string, mixed> $params
      */
@@ -48,11 +45,11 @@ final class Methods
     }
 
     /**
-     * Returns how long the request may wait for a daemon that starts.
+     * Returns how long the request may wait for daemon startup.
      *
      * @param array<string, mixed> $params
      */
-    public static function startSeconds(string $method, array $params): float
+    public static function startupWaitSeconds(string $method, array $params): float
     {
         return str_starts_with($method, 'session.') && !isset($params['wait_ms'])
             ? self::SESSION_START_SECONDS
@@ -66,30 +63,30 @@ final class Methods
     }
 
     /**
-     * True when this request can leave a lock that is bound to the connection.
+     * Reports whether the request may acquire a lock that is bound to the connection.
      *
      * @param array<string, mixed> $params
      */
-    public static function mayBind(string $method, array $params): bool
+    public static function mayBindLock(string $method, array $params): bool
     {
         return isset($params['token'])
             && ($method === 'session.open' || $method === 'session.regenerate' || ($params['bound'] ?? false) === true);
     }
 
     /**
-     * True when the answer means that the token's session lock is free. A refused commit releases
-     * it too. A commit without data that found no record does not.
+     * Reports whether the response confirms that the token no longer holds its session lock. A
+     * rejected commit releases the lock; a TTL refresh of a missing session does not.
      *
      * @param array<string, mixed> $params
      */
-    public static function unbinds(string $method, array $params, mixed $answer): bool
+    public static function releasesSessionLock(string $method, array $params, mixed $response): bool
     {
         return match ($method) {
-            'session.release', 'session.destroy' => !$answer instanceof RequestFailed,
+            'session.release', 'session.destroy' => !$response instanceof CoatcheckException,
             'session.commit' => ($params['release'] ?? false) === true
-                && ($answer instanceof RefusedException || (is_array($answer) && ($answer['released'] ?? false) === true)),
-            'session.open' => $answer instanceof BusyException
-                || (is_array($answer) && ($answer['locked'] ?? true) === false),
+                && ($response instanceof RefusedException || (is_array($response) && ($response['released'] ?? false) === true)),
+            'session.open' => $response instanceof BusyException
+                || (is_array($response) && ($response['locked'] ?? true) === false),
             default => false,
         };
     }

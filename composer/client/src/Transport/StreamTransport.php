@@ -5,80 +5,74 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Transport;
 
 use Coatcheck\Client\Codec\Decoder;
-use Coatcheck\Client\Codec\MalformedMessage;
-use Coatcheck\Client\Codec\OversizedMessage;
+use Coatcheck\Client\Codec\MalformedMessageException;
+use Coatcheck\Client\Codec\OversizedMessageException;
 use Coatcheck\Client\ConnectOptions;
-use Coatcheck\Client\Exception\ConnectionException;
-use Coatcheck\Client\Exception\Failures;
-use Coatcheck\Client\Exception\InvalidArgumentException;
-use Coatcheck\Client\Exception\ProtocolException;
-use Coatcheck\Client\Exception\RequestFailed;
-use Coatcheck\Client\Exception\TimeoutException;
-use Coatcheck\Client\Exception\TooLargeException;
-use Coatcheck\Client\Exception\UnavailableException;
+use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\ConnectionException;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\InvalidArgumentException;
+use Coatcheck\ProtocolException;
+use Coatcheck\TimeoutException;
+use Coatcheck\TooLargeException;
+use Coatcheck\UnavailableException;
 
 /**
- * Sends requests over a stream socket of PHP, without the extension.
+ * Sends requests over a PHP stream socket, without the extension.
  *
  * - Every read and write has a deadline. A timeout cancels only its own requests: the connection
  *   and its locks survive, and late responses are discarded by ID.
- * - One exchange runs at a time. Concurrent use throws UnavailableException.
- * - A broken connection is replaced once, if nothing of the request was sent or if all its methods
- *   can be sent twice (see Methods).
- * - Locks bound to the connection end with the PHP request, also on a persistent connection.
- *
- * docs/guides/php.md says what it does when the daemon hangs, restarts or is missing.
+ * - One batch is in flight at a time. Concurrent use throws UnavailableException.
+ * - After a disconnect, a batch is retried once if it is idempotent or was never sent.
+ * - Bound locks are released at the end of the PHP request, even on a persistent connection.
  */
-final class StreamTransport implements Transport
+final class StreamTransport implements TransportInterface
 {
     private const PROTOCOL_VERSION = 1;
     private const CLIENT = 'coatcheck-client/1.0.0';
     private const DEFAULT_MAX_FRAME = 16 * 1024 * 1024;
 
-    /** The highest limits.max_frame that a daemon can have. */
-    private const HIGHEST_MAX_FRAME = 256 * 1024 * 1024;
+    /** The upper bound of the daemon's limits.max_frame setting. */
+    private const MAX_FRAME_LIMIT = 256 * 1024 * 1024;
 
-    /** The size of an answer's envelope around data that fills a frame. */
-    private const FRAME_SLACK = 64 * 1024;
+    /** The allowance for the response envelope around a maximum-size value. */
+    private const ENVELOPE_BYTES = 64 * 1024;
 
-    /**
-     * The transport sends a larger request only after the answer to hello, which has the daemon's
-     * size limit.
-     */
-    private const SENT_WITH_HELLO = 64 * 1024;
+    /** Larger batches wait for the handshake, which reports the daemon's frame size limit. */
+    private const MAX_BYTES_BEFORE_HANDSHAKE = 64 * 1024;
 
-    /** If a request waits, the daemon is pinged after this part of the time limit. */
-    private const PING_AFTER = 0.25;
+    /** The fraction of the timeout after which a blocking request sends a keepalive ping. */
+    private const KEEPALIVE_FRACTION = 0.25;
 
-    /** @var array<string, Link> the persistent connections of this PHP request, by socket */
-    private static array $kept = [];
+    /** @var array<string, Connection> the persistent connections of this PHP request, by socket */
+    private static array $persistentConnections = [];
 
-    /** @var \WeakMap<Link, ConnectOptions>|null the connections that have requested bound locks */
+    /** @var \WeakMap<Connection, ConnectOptions>|null the connections that have requested bound locks */
     private static ?\WeakMap $lockHolders = null;
 
-    private Link $link;
+    private Connection $connection;
     private readonly Decoder $decoder;
-    private readonly Signals $signals;
+    private readonly SignalGuard $signals;
 
     /** Responses with lower IDs belong to canceled requests. */
     private int $firstExpectedId = 0;
 
     public function __construct(private readonly ConnectOptions $options)
     {
-        $this->link = $options->keepsConnection
-            ? self::$kept[$options->socket] ??= new Link($options)
-            : new Link($options);
+        $this->connection = $options->isPersistent
+            ? self::$persistentConnections[$options->socket] ??= new Connection($options)
+            : new Connection($options);
         $this->decoder = new Decoder($options->codec === 'plain');
-        $this->signals = new Signals();
+        $this->signals = new SignalGuard();
     }
 
     public function call(string $method, array $params = []): mixed
     {
-        [$answer] = $this->exchange([[$method, $params]]);
-        if ($answer instanceof RequestFailed) {
-            throw $answer;
+        [$response] = $this->executeBatch([[$method, $params]]);
+        if ($response instanceof CoatcheckException) {
+            throw $response;
         }
-        return $answer;
+        return $response;
     }
 
     public function pipeline(array $calls): array
@@ -89,11 +83,11 @@ final class StreamTransport implements Transport
         $requests = [];
         foreach ($calls as $call) {
             if (!is_array($call) || !is_string($call[0] ?? null) || !is_array($call[1] ?? [])) {
-                throw new InvalidArgumentException('a call of a pipeline must be [string method, array params]');
+                throw new InvalidArgumentException('each pipeline entry must be [string $method, array $params]');
             }
             $requests[] = [$call[0], $call[1] ?? []];
         }
-        return array_combine(array_keys($calls), $this->exchange($requests));
+        return array_combine(array_keys($calls), $this->executeBatch($requests));
     }
 
     public function socket(): string
@@ -104,17 +98,17 @@ final class StreamTransport implements Transport
     /** Client::endRequest() for all stream connections of this process. */
     public static function endRequest(): void
     {
-        foreach (self::$lockHolders ?? [] as $link => $options) {
-            if (!$link->mayHoldLocks()) {
+        foreach (self::$lockHolders ?? [] as $connection => $options) {
+            if (!$connection->mayHoldLocks()) {
                 continue;
             }
             // A persistent connection can outlive the transport that acquired its locks.
             $transport = new self($options);
-            $transport->link = $link;
+            $transport->connection = $connection;
             try {
                 $transport->call('server.end_request', ['worker' => true]);
-                $link->sessionTokens = [];
-            } catch (RequestFailed) {
+                $connection->sessionTokens = [];
+            } catch (CoatcheckException) {
                 // Either the request is queued for the daemon, or the connection is gone and its
                 // locks with it.
             }
@@ -123,232 +117,233 @@ final class StreamTransport implements Transport
 
     /**
      * @param non-empty-list<array{string, array<string, mixed>}> $requests
-     * @return list<mixed> results and failures, in their order
+     * @return list<mixed> results and exceptions in request order
      */
-    private function exchange(array $requests): array
+    private function executeBatch(array $requests): array
     {
-        $exchange = new Exchange($requests, $this->options, $this->link->takeIds(count($requests)));
-        $this->rejectConcurrentUse($exchange);
+        $batch = new RequestBatch($requests, $this->options, $this->connection->reserveIds(count($requests)));
+        $this->rejectConcurrentUse($batch);
         $this->signals->defer();
-        $this->link->activeExchange = \WeakReference::create($exchange);
+        $this->connection->activeBatch = \WeakReference::create($batch);
         try {
-            return $this->sendWithRetries($exchange);
+            return $this->sendWithRetries($batch);
         } finally {
-            $this->link->activeExchange = null;
-            $this->link->flushWithoutBlocking();
-            $this->resumeSignals($exchange);
+            $this->connection->activeBatch = null;
+            $this->connection->flushWithoutBlocking();
+            $this->resumeSignals($batch);
         }
     }
 
     /** If a signal handler throws, the caller never learns of the locks that it was granted. */
-    private function resumeSignals(Exchange $exchange): void
+    private function resumeSignals(RequestBatch $batch): void
     {
         try {
             $this->signals->resume();
         } catch (\Throwable $interruption) {
-            $this->cancel($exchange);
+            $this->cancel($batch);
             throw $interruption;
         }
     }
 
     /**
-     * Another Fiber, a coroutine, a signal handler or a destructor may run during an exchange.
+     * Another Fiber, a coroutine, a signal handler or a destructor may run during a batch.
      *
-     * @throws UnavailableException
+     * @throws UnavailableException if another batch is in flight
      */
-    private function rejectConcurrentUse(Exchange $exchange): void
+    private function rejectConcurrentUse(RequestBatch $batch): void
     {
-        if ($this->link->activeExchange === null) {
+        if ($this->connection->activeBatch === null) {
             return;
         }
-        if ($this->link->activeExchange->get() === null || (error_get_last()['type'] ?? 0) === E_ERROR) {
-            $this->link->close(); // exit() or a fatal error ended that exchange in an unknown state
+        if ($this->connection->activeBatch->get() === null || (error_get_last()['type'] ?? 0) === E_ERROR) {
+            $this->connection->close(); // exit() or a fatal error ended that batch in an unknown state
             return;
         }
-        throw UnavailableException::because(
-            "coatcheck at {$this->options->socket}: {$exchange->requests[0][0]}: another request is in progress "
+        throw ExceptionFactory::create(
+            UnavailableException::class,
+            "coatcheck at {$this->options->socket}: {$batch->requests[0][0]}: another request is in progress "
                 . 'on this connection; use a separate client for each concurrent task',
             ['reason' => 'concurrent_use'],
-            $this->enqueueReleases($exchange),
+            $this->enqueueReleases($batch),
         );
     }
 
-    /** @return bool whether the rejected exchange had releases, which are sent regardless */
-    private function enqueueReleases(Exchange $exchange): bool
+    /** @return bool whether the rejected batch had releases, which are sent regardless */
+    private function enqueueReleases(RequestBatch $batch): bool
     {
-        $releases = $this->link->mayHoldLocks() ? $exchange->encodeReleases() : '';
-        $this->link->enqueue($releases);
+        $releases = $this->connection->mayHoldLocks() ? $batch->encodeReleases() : '';
+        $this->connection->enqueue($releases);
         return $releases !== '';
     }
 
     /** @return list<mixed> */
-    private function sendWithRetries(Exchange $exchange): array
+    private function sendWithRetries(RequestBatch $batch): array
     {
         try {
-            $this->link->awaitRecovery();
+            $this->connection->awaitRecovery();
         } catch (ConnectionException $unresponsive) {
-            $exchange->wasSent = $this->enqueueReleases($exchange);
-            throw $exchange->wasSent ? $this->failure($exchange, Broken::timedOut()) : $unresponsive;
+            $batch->wasSent = $this->enqueueReleases($batch);
+            throw $batch->wasSent ? $this->convertException($batch, TransportException::timedOut()) : $unresponsive;
         }
         while (true) {
-            $heldLocks = $this->link->mayHoldLocks();
-            if (!$this->attempt($exchange)) {
+            $heldLocks = $this->connection->mayHoldLocks();
+            if (!$this->sendOnce($batch)) {
                 continue;
             }
-            $responses = $exchange->answers();
-            if (!$exchange->mayBeAskedLater()) {
+            $responses = $batch->responses();
+            if (!$batch->shouldRetryUnavailable()) {
                 return $responses;
             }
             // Only a daemon that is stopping retains the locks of a closed connection.
-            if (!$heldLocks || $responses[0]->reason() === 'stopping') {
-                $this->link->close();
+            if (!$heldLocks || $responses[0]->getReason() === 'stopping') {
+                $this->connection->close();
             }
-            $this->link->pause();
-            $exchange->forgetSent();
+            $this->connection->backOff();
+            $batch->resetForRetry();
         }
     }
 
-    /** Ends the waits of an exchange, and releases the locks that it was granted. */
-    private function cancel(Exchange $exchange): void
+    /** Cancels the batch's blocking requests and releases any locks that it acquired. */
+    private function cancel(RequestBatch $batch): void
     {
-        if ($this->link->isAlive()) {
-            $ping = Exchange::frame($this->link->takeIds(1), 'server.ping', []);
-            $this->link->enqueue($exchange->encodeCancellation() . $ping, 1);
-            $this->link->flushWithoutBlocking();
+        if ($this->connection->isAlive()) {
+            $ping = RequestBatch::encodeRequest($this->connection->reserveIds(1), 'server.ping', []);
+            $this->connection->enqueue($batch->encodeCancellation() . $ping, 1);
+            $this->connection->flushWithoutBlocking();
         }
     }
 
     /**
-     * Tries once, over the existing connection or a new one.
+     * Makes one attempt, connecting first if necessary.
      *
-     * @return bool false when the connection broke and another attempt is allowed
+     * @return bool false if the connection was lost and the batch should be retried
      */
-    private function attempt(Exchange $exchange): bool
+    private function sendOnce(RequestBatch $batch): bool
     {
-        $wasThere = $this->connect($exchange);
-        $deadline = Deadline::in($this->options->timeoutSeconds + $exchange->waitSeconds);
-        $this->firstExpectedId = $this->link->hasOutstandingResponses() ? $exchange->firstId : 0;
+        $wasReused = $this->connect($batch);
+        $deadline = Deadline::in($this->options->timeoutSeconds + $batch->waitSeconds);
+        $this->firstExpectedId = $this->connection->hasOutstandingResponses() ? $batch->firstId : 0;
         $isComplete = false;
         try {
-            $this->checkSize($exchange, $deadline);
-            $this->converse($exchange, $deadline);
+            $this->checkSize($batch, $deadline);
+            $this->sendAndReceive($batch, $deadline);
             $isComplete = true;
             return true;
-        } catch (Broken $broken) {
-            $wasGreeted = $this->link->isGreeted;
-            if ($broken->how === Broken::TIMED_OUT) {
-                $this->link->markUnresponsive();
-            } elseif ($broken->how !== Broken::OVERSIZED) {
-                $this->link->close();
+        } catch (TransportException $exception) {
+            $wasEstablished = $this->connection->isEstablished;
+            if ($exception->kind === TransportException::TIMED_OUT) {
+                $this->connection->markUnresponsive();
+            } elseif ($exception->kind !== TransportException::OVERSIZED) {
+                $this->connection->close();
             }
-            if ($broken->how !== Broken::CLOSED || !$exchange->mayBeTriedAgain($wasThere, $wasGreeted)) {
-                throw $this->failure($exchange, $broken);
+            if ($exception->kind !== TransportException::CLOSED || !$batch->handleDisconnect($wasReused, $wasEstablished)) {
+                throw $this->convertException($batch, $exception);
             }
-            if (!$wasGreeted) {
-                $this->link->pause();
+            if (!$wasEstablished) {
+                $this->connection->backOff();
             }
             return false;
         } finally {
             // This also covers an exception from a signal handler, and a destroyed Fiber.
             if (!$isComplete) {
-                $this->cancel($exchange);
+                $this->cancel($batch);
             }
         }
     }
 
-    /** @return bool true when there was a connection before */
-    private function connect(Exchange $exchange): bool
+    /** @return bool whether an existing connection was reused */
+    private function connect(RequestBatch $batch): bool
     {
-        if ($this->link->isAlive()) {
+        if ($this->connection->isAlive()) {
             return true;
         }
         try {
-            $this->link->open();
-        } catch (ConnectionException $failure) {
-            throw $exchange->wasSent ? ConnectionException::because($failure->getMessage(), [], true) : $failure;
+            $this->connection->open();
+        } catch (ConnectionException $exception) {
+            throw $batch->wasSent ? ExceptionFactory::create(ConnectionException::class, $exception->getMessage(), [], true) : $exception;
         }
         return false;
     }
 
-    /**
-     * Learns the daemon's size limit before a large request is sent, because answers can arrive
-     * during the sending.
-     */
-    private function checkSize(Exchange $exchange, Deadline $deadline): void
+    /** Checks a large batch against the daemon's frame size limit before sending it. */
+    private function checkSize(RequestBatch $batch, Deadline $deadline): void
     {
-        if (strlen($exchange->frames) <= self::SENT_WITH_HELLO) {
+        if (strlen($batch->frames) <= self::MAX_BYTES_BEFORE_HANDSHAKE) {
             return;
         }
-        if ($this->link->maxFrame === null) {
-            $id = $this->link->takeIds(1);
-            $this->link->enqueue($this->hello($id), 1);
-            $this->link->flush($this->limit(), $deadline);
-            [, $answered, $error, $result] = $this->receive($deadline);
-            $answered === $id || throw Broken::nonsense('the daemon sent an answer without a request');
-            $this->takeHello($error, $result);
+        if ($this->connection->maxFrame === null) {
+            $id = $this->connection->reserveIds(1);
+            $this->connection->enqueue($this->encodeHello($id), 1);
+            $this->connection->flush($this->maxResponseBytes(), $deadline);
+            [, $responseId, $error, $result] = $this->receive($deadline);
+            if ($responseId !== $id) {
+                throw TransportException::malformed('unexpected response ID');
+            }
+            $this->completeHandshake($error, $result);
         }
-        if ($exchange->largest > $this->link->maxFrame) {
-            throw TooLargeException::because(
-                "coatcheck at {$this->options->socket}: {$exchange->requests[0][0]}: the request of {$exchange->largest} bytes "
-                    . "is above the daemon's limit of {$this->link->maxFrame} bytes; nothing was sent",
-                ['size' => $exchange->largest, 'limit' => $this->link->maxFrame],
+        if ($batch->largestFrameBytes > $this->connection->maxFrame) {
+            throw ExceptionFactory::create(
+                TooLargeException::class,
+                "coatcheck at {$this->options->socket}: {$batch->requests[0][0]}: the request of {$batch->largestFrameBytes} bytes "
+                    . "exceeds the daemon's limit of {$this->connection->maxFrame} bytes; nothing was sent",
+                ['size' => $batch->largestFrameBytes, 'limit' => $this->connection->maxFrame],
             );
         }
     }
 
-    private function converse(Exchange $exchange, Deadline $deadline): void
+    private function sendAndReceive(RequestBatch $batch, Deadline $deadline): void
     {
-        $helloId = $this->link->isGreeted ? null : $this->link->takeIds(1);
+        $helloId = $this->connection->isEstablished ? null : $this->connection->reserveIds(1);
         if ($helloId !== null) {
-            $this->link->enqueue($this->hello($helloId), 1);
+            $this->connection->enqueue($this->encodeHello($helloId), 1);
         }
-        $this->bind($exchange);
-        $this->link->enqueue($exchange->frames, count($exchange->requests));
-        $unsent = $this->link->flush($this->limit(), $deadline);
-        $exchange->wasSent = $exchange->wasSent || $unsent < strlen($exchange->frames);
+        $this->trackBoundLocks($batch);
+        $this->connection->enqueue($batch->frames, count($batch->requests));
+        $unsent = $this->connection->flush($this->maxResponseBytes(), $deadline);
+        $batch->wasSent = $batch->wasSent || $unsent < strlen($batch->frames);
         $pingId = null;
-        while (!$this->link->isGreeted || !$exchange->isComplete() || $pingId !== null) {
+        while (!$this->connection->isEstablished || !$batch->isComplete() || $pingId !== null) {
             try {
-                [, $id, $error, $result] = $this->receive($this->silenceEnds($exchange, $pingId, $deadline));
-            } catch (Broken $broken) {
-                $mayBeSilent = $exchange->waitSeconds > 0 && $pingId === null && !$deadline->isOver();
-                if ($broken->how !== Broken::TIMED_OUT || !$mayBeSilent) {
-                    throw $broken;
+                [, $id, $error, $result] = $this->receive($this->nextReadDeadline($batch, $pingId, $deadline));
+            } catch (TransportException $exception) {
+                $shouldPing = $batch->waitSeconds > 0 && $pingId === null && !$deadline->hasExpired();
+                if ($exception->kind !== TransportException::TIMED_OUT || !$shouldPing) {
+                    throw $exception;
                 }
-                $pingId = $this->ping($deadline);
+                $pingId = $this->sendPing($deadline);
                 continue;
             }
             match ($id) {
                 $pingId => $pingId = null,
-                $helloId => $this->takeHello($error, $result), // server.status may answer first
-                default => $exchange->take($id, $error, $result),
+                $helloId => $this->completeHandshake($error, $result), // responses can arrive out of order
+                default => $batch->addResponse($id, $error, $result),
             };
         }
-        $this->unbind($exchange);
+        $this->untrackReleasedLocks($batch);
     }
 
     /**
-     * Returns the deadline for the next answer. While a request waits, the daemon is silent for a
-     * long time. So it is pinged after a part of the time limit, and has the rest of it to answer.
+     * Returns the deadline for the next read. A blocking request splits the timeout into an idle
+     * period before the keepalive ping and the time allowed for its response.
      */
-    private function silenceEnds(Exchange $exchange, ?int $pingId, Deadline $deadline): Deadline
+    private function nextReadDeadline(RequestBatch $batch, ?int $pingId, Deadline $deadline): Deadline
     {
-        $part = $pingId === null ? self::PING_AFTER : 1 - self::PING_AFTER;
-        return $exchange->waitSeconds > 0 ? $deadline->orIn($part * $this->options->timeoutSeconds) : $deadline;
+        $fraction = $pingId === null ? self::KEEPALIVE_FRACTION : 1 - self::KEEPALIVE_FRACTION;
+        return $batch->waitSeconds > 0 ? $deadline->cappedAt($fraction * $this->options->timeoutSeconds) : $deadline;
     }
 
-    /** @return int the id of the ping */
-    private function ping(Deadline $deadline): int
+    /** @return int the request ID */
+    private function sendPing(Deadline $deadline): int
     {
-        $id = $this->link->takeIds(1);
-        $this->link->enqueue(Exchange::frame($id, 'server.ping', []), 1);
-        $this->link->flush($this->limit(), $deadline);
+        $id = $this->connection->reserveIds(1);
+        $this->connection->enqueue(RequestBatch::encodeRequest($id, 'server.ping', []), 1);
+        $this->connection->flush($this->maxResponseBytes(), $deadline);
         return $id;
     }
 
-    private function hello(int $id): string
+    private function encodeHello(int $id): string
     {
-        return Exchange::frame($id, 'hello', [
+        return RequestBatch::encodeRequest($id, 'hello', [
             'version' => self::PROTOCOL_VERSION,
             'client' => self::CLIENT,
             'pid' => getmypid(),
@@ -356,18 +351,18 @@ final class StreamTransport implements Transport
         ]);
     }
 
-    private function takeHello(mixed $error, mixed $result): void
+    private function completeHandshake(mixed $error, mixed $result): void
     {
         if ($error !== null) {
-            $this->link->close();
-            throw Failures::ofDaemon($this->options->socket, 'hello', $error);
+            $this->connection->close();
+            throw ExceptionFactory::fromResponse($this->options->socket, 'hello', $error);
         }
         $maxFrame = is_array($result) ? $result['max_frame'] ?? null : null;
-        if (!is_int($maxFrame) || $maxFrame < 1 || $maxFrame > self::HIGHEST_MAX_FRAME) {
-            throw Broken::nonsense('the answer to hello names no max_frame that a daemon can have');
+        if (!is_int($maxFrame) || $maxFrame < 1 || $maxFrame > self::MAX_FRAME_LIMIT) {
+            throw TransportException::malformed('invalid max_frame in the handshake response');
         }
-        $this->link->maxFrame = $maxFrame;
-        $this->link->isGreeted = true;
+        $this->connection->maxFrame = $maxFrame;
+        $this->connection->isEstablished = true;
     }
 
     /**
@@ -378,24 +373,24 @@ final class StreamTransport implements Transport
     private function receive(Deadline $deadline): array
     {
         do {
-            $frame = $this->link->receive($this->limit(), $deadline, $this->signals);
+            $frame = $this->connection->receive($this->maxResponseBytes(), $deadline, $this->signals);
         } while ($this->firstExpectedId > 0 && $this->isLateResponse($frame));
         try {
             $response = $this->decoder->decode($frame);
-        } catch (OversizedMessage $oversized) {
-            throw Broken::oversized($oversized->getMessage());
-        } catch (MalformedMessage $malformed) {
-            throw Broken::nonsense("the reply is not a message ({$malformed->getMessage()})");
+        } catch (OversizedMessageException $oversized) {
+            throw TransportException::oversized($oversized->getMessage());
+        } catch (MalformedMessageException $malformed) {
+            throw TransportException::malformed("malformed response ({$malformed->getMessage()})");
         }
         if (
             !is_array($response) || !array_is_list($response) || count($response) !== 4
             || $response[0] !== 1 || !is_int($response[1])
         ) {
-            throw Broken::nonsense('the reply is not an answer');
+            throw TransportException::malformed('invalid response envelope');
         }
-        if ($response[1] === 0 && $response[2] !== null) { // our bytes were invalid
-            $this->link->close();
-            throw Failures::ofDaemon($this->options->socket, 'frame', $response[2]);
+        if ($response[1] === 0 && $response[2] !== null) { // the daemon could not parse a frame
+            $this->connection->close();
+            throw ExceptionFactory::fromResponse($this->options->socket, 'frame', $response[2]);
         }
         return $response;
     }
@@ -414,37 +409,37 @@ final class StreamTransport implements Transport
     }
 
     /** The maximum size of a response, in bytes. */
-    private function limit(): int
+    private function maxResponseBytes(): int
     {
         // A persistent connection does not remember the limit that an earlier PHP request learned.
-        $fallback = $this->link->isGreeted ? self::HIGHEST_MAX_FRAME : self::DEFAULT_MAX_FRAME;
-        return ($this->link->maxFrame ?? $fallback) + self::FRAME_SLACK;
+        $fallback = $this->connection->isEstablished ? self::MAX_FRAME_LIMIT : self::DEFAULT_MAX_FRAME;
+        return ($this->connection->maxFrame ?? $fallback) + self::ENVELOPE_BYTES;
     }
 
-    private function bind(Exchange $exchange): void
+    private function trackBoundLocks(RequestBatch $batch): void
     {
-        foreach ($exchange->requests as [$method, $params]) {
-            if (!Methods::mayBind($method, $params)) {
+        foreach ($batch->requests as [$method, $params]) {
+            if (!Methods::mayBindLock($method, $params)) {
                 continue;
             }
             if (isset($params['name'])) {
-                $this->link->mayHoldNamedLocks = true;
+                $this->connection->mayHoldNamedLocks = true;
             } else {
-                $this->link->sessionTokens[(string) $params['token']] = true;
+                $this->connection->sessionTokens[(string) $params['token']] = true;
             }
             $this->registerLockHolder();
         }
     }
 
-    private function unbind(Exchange $exchange): void
+    private function untrackReleasedLocks(RequestBatch $batch): void
     {
-        if ($this->link->sessionTokens === []) {
+        if ($this->connection->sessionTokens === []) {
             return;
         }
-        $answers = $exchange->answers();
-        foreach ($exchange->requests as $index => [$method, $params]) {
-            if (isset($params['token']) && Methods::unbinds($method, $params, $answers[$index])) {
-                unset($this->link->sessionTokens[(string) $params['token']]);
+        $responses = $batch->responses();
+        foreach ($batch->requests as $index => [$method, $params]) {
+            if (isset($params['token']) && Methods::releasesSessionLock($method, $params, $responses[$index])) {
+                unset($this->connection->sessionTokens[(string) $params['token']]);
             }
         }
     }
@@ -458,25 +453,25 @@ final class StreamTransport implements Transport
     {
         if (self::$lockHolders === null && PHP_SAPI !== 'cli') {
             register_shutdown_function(static fn () => register_shutdown_function(static function (): void {
-                foreach (self::$lockHolders as $link => $options) {
-                    $link->endRequest();
+                foreach (self::$lockHolders as $connection => $options) {
+                    $connection->endRequest();
                 }
             }));
         }
         self::$lockHolders ??= new \WeakMap();
-        self::$lockHolders[$this->link] = $this->options;
+        self::$lockHolders[$this->connection] = $this->options;
     }
 
-    private function failure(Exchange $exchange, Broken $broken): RequestFailed
+    private function convertException(RequestBatch $batch, TransportException $exception): CoatcheckException
     {
         // After a timeout, unsent requests stay queued.
-        $isUnknown = $exchange->wasSent || $broken->how === Broken::TIMED_OUT;
-        $message = "coatcheck at {$this->options->socket}: {$exchange->requests[0][0]}: {$broken->getMessage()}"
-            . ($isUnknown && !$exchange->isResendable ? '; whether it was carried out is unknown' : '');
-        return match ($broken->how) {
-            Broken::TIMED_OUT => TimeoutException::because($message, [], $isUnknown),
-            Broken::NONSENSE, Broken::OVERSIZED => ProtocolException::because($message, [], $isUnknown),
-            default => ConnectionException::because($message, [], $isUnknown),
+        $isUnknown = $batch->wasSent || $exception->kind === TransportException::TIMED_OUT;
+        $message = "coatcheck at {$this->options->socket}: {$batch->requests[0][0]}: {$exception->getMessage()}"
+            . ($isUnknown && !$batch->isIdempotent ? '; the request may or may not have been executed' : '');
+        return match ($exception->kind) {
+            TransportException::TIMED_OUT => ExceptionFactory::create(TimeoutException::class, $message, [], $isUnknown),
+            TransportException::MALFORMED, TransportException::OVERSIZED => ExceptionFactory::create(ProtocolException::class, $message, [], $isUnknown),
+            default => ExceptionFactory::create(ConnectionException::class, $message, [], $isUnknown),
         };
     }
 }

@@ -13,10 +13,10 @@ use PHPUnit\Framework\TestCase;
  */
 abstract class ClientContract extends TestCase
 {
-    use ValueCases;
+    use KeyValueCases;
     use LockCases;
     use SessionCases;
-    use FailureCases;
+    use ErrorCases;
     use ForkCases;
 
     /** The options of Client::connect(). */
@@ -31,13 +31,13 @@ abstract class ClientContract extends TestCase
     }
 
     /** Returns a name that no other test uses, because locks and sessions outlive a flush. */
-    protected static function fresh(string $what): string
+    protected static function uniqueName(string $prefix): string
     {
-        return $what . '-' . bin2hex(random_bytes(6));
+        return $prefix . '-' . bin2hex(random_bytes(6));
     }
 
     /** Returns another client of the same daemon. It always has its own connection. */
-    protected static function other(): Client
+    protected static function connectOtherClient(): Client
     {
         return Client::connect(Daemon::sharedSocket(), ['transport' => 'stream']);
     }

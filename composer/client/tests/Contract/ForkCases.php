@@ -4,14 +4,14 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Contract;
 
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 
 trait ForkCases
 {
-    public function testAForkedChildMixesNoAnswers(): void
+    public function testForkedChildUsesItsOwnConnection(): void
     {
         $this->client->set('who', 'parent');
-        $child = Child::fork(function (): array {
+        $child = ChildProcess::fork(function (): array {
             $seen = [];
             for ($i = 0; $i < 200; $i++) {
                 $this->client->set("child$i", "c$i");
@@ -23,6 +23,6 @@ trait ForkCases
             $this->client->set("parent$i", "p$i");
             self::assertSame("p$i", $this->client->get("parent$i"));
         }
-        self::assertSame([true], $child->end());
+        self::assertSame([true], $child->wait());
     }
 }

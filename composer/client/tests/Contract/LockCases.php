@@ -4,17 +4,17 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Contract;
 
-use Coatcheck\Client\Exception\BusyException;
-use Coatcheck\Client\Exception\RefusedException;
+use Coatcheck\BusyException;
 use Coatcheck\Client\Token;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\RefusedException;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Thrown;
 
 trait LockCases
 {
     public function testExpiredTokenCannotReleaseOrRenew(): void
     {
-        $name = self::fresh('lock');
+        $name = self::uniqueName('lock');
         $this->client->acquireLock($name, 'first', 0.05);
         $this->client->acquireLock($name, 'second', 30, waitSeconds: 20);
         self::assertFalse($this->client->releaseLock($name, 'first'));
@@ -24,19 +24,19 @@ trait LockCases
 
     public function testDetachedLockOutlivesItsProcess(): void
     {
-        $name = self::fresh('lock');
-        Child::fork(fn () => $this->client->acquireLock($name, 'token', 60))->end();
+        $name = self::uniqueName('lock');
+        ChildProcess::fork(fn () => $this->client->acquireLock($name, 'token', 60))->wait();
         $busy = Thrown::by(fn () => $this->client->acquireLock($name, 'other', 60, 0.1), BusyException::class);
-        self::assertGreaterThanOrEqual(0.1, $busy->waitedSeconds());
+        self::assertGreaterThanOrEqual(100, $busy->getDetails()['waited_ms']);
         $this->client->renewLock($name, 'token', 600);
         $held = array_column($this->client->heldLocks(), null, 'name')[$name];
         self::assertGreaterThan(60_000, $held['holders'][0]['lease_left_ms']);
         self::assertTrue($this->client->releaseLock($name, 'token'));
     }
 
-    public function testOnlyTheLastReaderCanBecomeAWriter(): void
+    public function testOnlySoleReaderCanUpgrade(): void
     {
-        $name = self::fresh('lock');
+        $name = self::uniqueName('lock');
         $acquire = fn (string $token, bool $shared) => $this->client->acquireLock($name, $token, 60, shared: $shared);
         $acquire('one', true);
         $acquire('two', true);
@@ -51,22 +51,22 @@ trait LockCases
 
     public function testBucketsSeparateLocks(): void
     {
-        $name = self::fresh('lock');
+        $name = self::uniqueName('lock');
         $inside = $this->client->lock($name, bucket: 'shop');
         $outside = $this->client->lock($name);
         self::assertTrue($inside->tryAcquire() && $outside->tryAcquire());
         self::assertSame([$name], array_column($this->client->lockList($name, bucket: 'shop'), 'name'));
     }
 
-    public function testLocksByTokenAlone(): void
+    public function testTokenBasedLockLifecycle(): void
     {
-        $name = self::fresh('lock');
+        $name = self::uniqueName('lock');
         $token = Token::random();
-        $fence = $this->client->acquireLock($name, $token, 60)['fence'];
-        self::assertSame($fence, $this->client->acquireLock($name, $token, 60)['fence']);
-        self::assertSame($fence, $this->client->renewLock($name, $token, 60));
+        $fencingToken = $this->client->acquireLock($name, $token, 60)['fence'];
+        self::assertSame($fencingToken, $this->client->acquireLock($name, $token, 60)['fence']);
+        self::assertSame($fencingToken, $this->client->renewLock($name, $token, 60));
         $busy = Thrown::by(fn () => $this->client->acquireLock($name, Token::random(), 60), BusyException::class);
-        self::assertSame($fence, $busy->holder()['fence']);
+        self::assertSame($fencingToken, $busy->getDetails()['holder']['fence']);
         self::assertTrue($this->client->releaseLock($name, $token));
         Thrown::by(fn () => $this->client->renewLock($name, $token, 60), RefusedException::class);
     }

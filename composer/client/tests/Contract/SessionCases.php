@@ -4,32 +4,32 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Contract;
 
-use Coatcheck\Client\Exception\BusyException;
-use Coatcheck\Client\Exception\RefusedException;
+use Coatcheck\BusyException;
+use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\SessionHandle;
-use Coatcheck\Client\HeldSession;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\Token;
+use Coatcheck\RefusedException;
 use Coatcheck\Tests\Packages\Thrown;
 
 trait SessionCases
 {
     public function testHeldSessionReportsALostLock(): void
     {
-        $session = new HeldSession($this->client, self::fresh('session'), new SessionOptions([]));
+        $session = new ManagedSession($this->client, self::uniqueName('session'), new SessionOptions([]));
         $session->open();
         self::assertTrue($session->confirmLock());
         $this->client->endRequest();
         self::assertFalse($session->confirmLock());
     }
 
-    public function testASessionIsReadLockedAndWritten(): void
+    public function testSessionLifecycle(): void
     {
-        $id = self::fresh('session');
+        $id = self::uniqueName('session');
         $token = Token::random();
         $opened = $this->client->openSession($id, $token);
         self::assertSame(['', false, true], [$opened->data, $opened->isFound, $opened->isLocked]);
-        self::assertTrue($this->client->commitSession($id, $opened->fence, "data\0", 60, $token));
+        self::assertTrue($this->client->commitSession($id, $opened->fencingToken, "data\0", 60, $token));
         $again = $this->client->openSession($id);
         self::assertSame(["data\0", true, false], [$again->data, $again->isFound, $again->isLocked]);
         self::assertTrue($this->client->sessionExists($id));
@@ -37,10 +37,10 @@ trait SessionCases
         self::assertFalse($this->client->releaseSession($id, $token));
     }
 
-    public function testABusySessionNamesItsHolder(): void
+    public function testBusySessionReportsHolder(): void
     {
-        $id = self::fresh('session');
-        $other = self::other();
+        $id = self::uniqueName('session');
+        $other = self::connectOtherClient();
         $token = Token::random();
         $other->openSession($id, $token, script: '/srv/holder.php');
         $readonly = $this->client->openSession($id, Token::random(), policy: 'readonly');
@@ -51,43 +51,43 @@ trait SessionCases
         Thrown::by(fn () => $this->client->openSession($id, Token::random()), BusyException::class);
     }
 
-    public function testAStaleWriteIsRefused(): void
+    public function testRejectsStaleWrite(): void
     {
-        $id = self::fresh('session');
+        $id = self::uniqueName('session');
         $old = $this->client->openSession($id, $oldToken = Token::random());
         self::assertTrue($this->client->forceReleaseSession($id));
         $new = $this->client->openSession($id, $newToken = Token::random());
-        $write = fn () => $this->client->commitSession($id, $old->fence, 'stale', 60, $oldToken);
-        self::assertSame('superseded', Thrown::by($write, RefusedException::class)->reason());
-        self::assertTrue($this->client->commitSession($id, $new->fence, 'fresh', 60, $newToken));
+        $write = fn () => $this->client->commitSession($id, $old->fencingToken, 'stale', 60, $oldToken);
+        self::assertSame('superseded', Thrown::by($write, RefusedException::class)->getReason());
+        self::assertTrue($this->client->commitSession($id, $new->fencingToken, 'fresh', 60, $newToken));
         self::assertSame('fresh', $this->client->openSession($id)->data);
     }
 
-    public function testAWriteAfterTheDestroyIsRefused(): void
+    public function testRejectsWriteAfterDestroy(): void
     {
-        $id = self::fresh('session');
+        $id = self::uniqueName('session');
         $first = $this->client->openSession($id, $token = Token::random());
-        $this->client->commitSession($id, $first->fence, 'data', 60, $token);
+        $this->client->commitSession($id, $first->fencingToken, 'data', 60, $token);
         $reader = $this->client->openSession($id);
         self::assertTrue($this->client->destroySession($id));
         self::assertFalse($this->client->destroySession($id));
-        $write = fn () => $this->client->commitSession($id, $reader->fence, 'back', 60);
-        self::assertSame('destroyed', Thrown::by($write, RefusedException::class)->reason());
+        $write = fn () => $this->client->commitSession($id, $reader->fencingToken, 'back', 60);
+        self::assertSame('destroyed', Thrown::by($write, RefusedException::class)->getReason());
         self::assertFalse($this->client->sessionExists($id));
     }
 
-    public function testATouchOfAMissingRecordAsksForTheData(): void
+    public function testRefreshingMissingSessionRequiresData(): void
     {
-        $id = self::fresh('session');
+        $id = self::uniqueName('session');
         $opened = $this->client->openSession($id, $token = Token::random());
-        self::assertFalse($this->client->commitSession($id, $opened->fence, null, 60, $token));
-        self::assertTrue($this->client->commitSession($id, $opened->fence, '', 60, $token));
-        $shown = $this->client->sessions($id);
-        self::assertCount(1, $shown);
-        self::assertSame(SessionHandle::of($id), $shown[0]['handle']);
+        self::assertFalse($this->client->commitSession($id, $opened->fencingToken, null, 60, $token));
+        self::assertTrue($this->client->commitSession($id, $opened->fencingToken, '', 60, $token));
+        $sessions = $this->client->sessions($id);
+        self::assertCount(1, $sessions);
+        self::assertSame(SessionHandle::of($id), $sessions[0]['handle']);
     }
 
-    public function testAnIdThatIsNoneIsRefused(): void
+    public function testRejectsInvalidSessionId(): void
     {
         Thrown::by(fn () => $this->client->openSession('../etc/passwd'), RefusedException::class);
     }

@@ -1,8 +1,7 @@
 <?php
 
 /**
- * A request to a PHP process that serves many requests. ?do= says what to do with the persistent
- * connection.
+ * Runs the scenario named by ?do= on a persistent connection.
  */
 
 declare(strict_types=1);
@@ -17,34 +16,36 @@ $client = Client::connect(getenv('COATCHECK_TEST_SOCKET'), [
     'timeout' => $_GET['timeout'] ?? 5.0,
 ]);
 
-/** Takes a lock that no destructor releases. */
-$forget = static function (string $name) use ($client): void {
+/**
+ * Acquires a lock that no destructor releases.
+ */
+$leakLock = static function (string $name) use ($client): void {
     $client->acquireLock($name, 'token of ' . $name, 30.0, bound: true);
 };
 
 echo json_encode(match ($_GET['do']) {
     'pid' => getmypid(),
     'connections' => $client->status()['connections'],
-    'forget' => $forget($_GET['lock']),
-    'forget and end badly' => [$forget($_GET['lock']), ini_set('memory_limit', '4M'), str_repeat('x', 100 << 20)],
-    'forget and time out' => [
-        $forget($_GET['lock']),
+    'leak lock' => $leakLock($_GET['lock']),
+    'leak lock and crash' => [$leakLock($_GET['lock']), ini_set('memory_limit', '4M'), str_repeat('x', 100 << 20)],
+    'leak lock and time out' => [
+        $leakLock($_GET['lock']),
         posix_kill((int) $_GET['daemon'], SIGSTOP),
         $client->set('large', str_repeat('x', 8 << 20)),
     ],
     'two clients' => [
-        $forget($_GET['lock']),
+        $leakLock($_GET['lock']),
         Client::connect(getenv('COATCHECK_TEST_SOCKET'), ['transport' => 'stream'])->lockInfo($_GET['lock']) !== null,
     ][1],
-    'hold in a late shutdown function' => register_shutdown_function(static function () use ($client, $forget): void {
-        $forget($_GET['lock']);
+    'hold in a late shutdown function' => register_shutdown_function(static function () use ($client, $leakLock): void {
+        $leakLock($_GET['lock']);
         // no other shutdown function runs
         exit(json_encode($client->lockInfo($_GET['lock']) !== null));
     }),
-    'end in the middle' => (static function () use ($client): void {
-        // The request ends while the answer is still arriving, and nothing reads the rest.
+    'exit mid-response' => (static function () use ($client): void {
+        // The request ends while the response is still arriving, and nothing reads the rest.
         pcntl_async_signals(true);
-        pcntl_signal(SIGALRM, static fn () => exit('ended in the middle'));
+        pcntl_signal(SIGALRM, static fn () => exit('exited mid-response'));
         pcntl_alarm(1);
         $client->get('key');
     })(),

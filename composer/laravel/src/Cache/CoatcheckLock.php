@@ -4,11 +4,11 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Cache;
 
-use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\BusyException;
-use Coatcheck\Client\Exception\RefusedException;
+use Coatcheck\BusyException;
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Token;
+use Coatcheck\RefusedException;
 use Illuminate\Cache\Lock;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 
@@ -19,7 +19,7 @@ use Illuminate\Contracts\Cache\LockTimeoutException;
  * - block() is one request. The daemon answers it when the lock is granted. Nothing polls, and
  *   waiters are served in the order in which they came.
  * - As on Laravel's other stores, get() is false while the lock is held, also for its own owner.
- * - If the answer to an acquisition was lost (an exception with outcomeIsUnknown()), it can be
+ * - If the answer to an acquisition was lost (an exception with isOutcomeUnknown()), it can be
  *   repeated or released.
  */
 final class CoatcheckLock extends Lock
@@ -39,7 +39,7 @@ final class CoatcheckLock extends Lock
      * @param string|null $owner by default a new secret
      */
     public function __construct(
-        private readonly Client $client,
+        private readonly ClientInterface $client,
         private readonly string $bucket,
         string $name,
         $seconds,
@@ -60,6 +60,7 @@ final class CoatcheckLock extends Lock
         return str_starts_with($name, $prefix) ? $prefix . SessionHandle::of(substr($name, strlen($prefix))) : $name;
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function acquire()
     {
         return $this->ownerIsNew ? $this->ask(0.0) : $this->tryOnce();
@@ -95,12 +96,15 @@ final class CoatcheckLock extends Lock
     /**
      * @return bool false when this owner no longer holds the lock, because it was released or has
      *     expired
+     *
+     * @throws \Coatcheck\Exception if the request fails
      */
     public function release()
     {
         return $this->client->releaseLock($this->name, $this->owner, $this->bucket);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function forceRelease()
     {
         $this->client->forceReleaseLock($this->name, $this->bucket);
@@ -111,6 +115,8 @@ final class CoatcheckLock extends Lock
      *
      * @param int|float|null $seconds by default the lock's own; 0 for no expiry
      * @return bool false when this owner no longer holds the lock
+     *
+     * @throws \Coatcheck\Exception if the request fails
      */
     public function refresh($seconds = null)
     {
@@ -123,6 +129,7 @@ final class CoatcheckLock extends Lock
         }
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function isLocked(): bool
     {
         return $this->client->lockInfo($this->name, '', $this->bucket) !== null;

@@ -12,13 +12,21 @@ use Illuminate\Cache\Repository;
  */
 final class CoatcheckRepository extends Repository
 {
-    /** Limits how many processes run a callback at the same time. @param string $name */
+    /**
+     * Limits how many processes run a callback at the same time.
+     *
+     * @param string $name
+     */
     public function funnel($name)
     {
         return new Funnel($this->store, (string) $name);
     }
 
-    /** Limits how often a callback runs in a time. @param string $name */
+    /**
+     * Limits how often a callback runs in a time.
+     *
+     * @param string $name
+     */
     public function throttle($name)
     {
         return new Throttle($this->store, (string) $name);

@@ -4,11 +4,11 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Cache;
 
-use Coatcheck\Client\Bucket;
-use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\RefusedException;
-use Coatcheck\Client\Exception\RequestFailed;
+use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Client\Serializer;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\RefusedException;
 use Illuminate\Cache\TaggableStore;
 use Illuminate\Contracts\Cache\LockProvider;
 
@@ -21,7 +21,7 @@ use Illuminate\Contracts\Cache\LockProvider;
  *   them.
  * - Integers are stored as digits, so increment() works on values of put(), and get() returns an
  *   int.
- * - A miss is null. If the daemon cannot be asked, the store throws a RequestFailed and never
+ * - A miss is null. If the daemon cannot be asked, the store throws a CoatcheckException and never
  *   reports a miss.
  */
 final class CoatcheckStore extends TaggableStore implements LockProvider, FlushesLocks
@@ -36,13 +36,14 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      *     unserialize()
      */
     public function __construct(
-        private readonly Client $client,
+        private readonly ClientInterface $client,
         private string $prefix = '',
         bool|array $allowedClasses = true,
     ) {
         $this->serializer = new Serializer($allowedClasses);
     }
 
+    /** @throws CoatcheckException if the request fails */
     public function get($key)
     {
         return $this->read($this->values()->get((string) $key));
@@ -53,13 +54,19 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      *
      * @param array<array-key, string|int> $keys
      * @return array<array-key, mixed> a value for each key; null for a miss
+     *
+     * @throws CoatcheckException if the request fails
      */
     public function many(array $keys)
     {
         return array_map($this->read(...), $this->values()->mget($keys));
     }
 
-    /** @param int|float $seconds may be below 1; 0 and negative numbers count as 1 */
+    /**
+     * @param int|float $seconds may be below 1; 0 and negative numbers count as 1
+     *
+     * @throws CoatcheckException if the request fails
+     */
     public function put($key, $value, $seconds)
     {
         return $this->values()->set((string) $key, $this->serialize($value), Numbers::toLive($seconds));
@@ -71,18 +78,20 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      * @param array<array-key, mixed> $values
      * @param int|float $seconds
      *
-     * @throws RequestFailed the first failure; the other values are stored
+     * @throws CoatcheckException the first failure; the other values are stored
      */
     public function putMany(array $values, $seconds)
     {
-        $failures = $this->values()->mset(array_map($this->serialize(...), $values), Numbers::toLive($seconds));
-        foreach ($failures as $failure) {
-            throw $failure;
-        }
-        return true;
+        return $this->values()->mset(array_map($this->serialize(...), $values), Numbers::toLive($seconds));
     }
 
-    /** Stores the value when the key is missing, in one step. @param int|float $seconds */
+    /**
+     * Stores the value when the key is missing, in one step.
+     *
+     * @param int|float $seconds
+     *
+     * @throws CoatcheckException if the request fails
+     */
     public function add($key, $value, $seconds)
     {
         return $this->values()->setnx((string) $key, $this->serialize($value), Numbers::toLive($seconds));
@@ -100,6 +109,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         return $this->incrementOrCreate((string) $key, Numbers::whole($value), null);
     }
 
+    /** @throws CoatcheckException if the request fails */
     public function decrement($key, $value = 1)
     {
         return $this->incrementOrCreate((string) $key, -Numbers::whole($value), null);
@@ -110,33 +120,41 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      * step.
      *
      * @param float|null $ttlIfNewSeconds null for no expiry
+     *
+     * @throws CoatcheckException if the request fails
      */
     public function incrementOrCreate(string $key, int $by, ?float $ttlIfNewSeconds): int
     {
         try {
-            return $this->values()->incrBy($key, $by, $ttlIfNewSeconds);
+            return $this->values()->incr($key, $by, $ttlIfNewSeconds);
         } catch (RefusedException $refusal) {
-            if ($refusal->reason() !== 'not_integer' || !$this->rewriteAsDigits($key)) {
+            if ($refusal->getReason() !== 'not_integer' || !$this->rewriteAsDigits($key)) {
                 throw $refusal;
             }
-            return $this->values()->incrBy($key, $by, $ttlIfNewSeconds);
+            return $this->values()->incr($key, $by, $ttlIfNewSeconds);
         }
     }
 
+    /** @throws CoatcheckException if the request fails */
     public function forever($key, $value)
     {
         return $this->values()->set((string) $key, $this->serialize($value));
     }
 
     /**
-     * Restarts the value's time to live. @param int|float $seconds @return bool false when it is
-     * missing
+     * Restarts the value's time to live.
+     *
+     * @param int|float $seconds
+     * @return bool false when it is missing
+     *
+     * @throws CoatcheckException if the request fails
      */
     public function touch($key, $seconds)
     {
         return $this->values()->expire((string) $key, Numbers::toLive($seconds));
     }
 
+    /** @throws CoatcheckException if the request fails */
     public function forget($key)
     {
         return $this->values()->del((string) $key) > 0;
@@ -145,6 +163,8 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     /**
      * Empties this prefix, including tagged values. Locks, sessions and other prefixes are not
      * affected.
+     *
+     * @throws CoatcheckException if the request fails
      */
     public function flush()
     {
@@ -183,7 +203,11 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         return $this->lock($name, 0, $owner);
     }
 
-    /** Releases all locks of this prefix. */
+    /**
+     * Releases all locks of this prefix.
+     *
+     * @throws CoatcheckException if the request fails
+     */
     public function flushLocks(): bool
     {
         do {
@@ -212,7 +236,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         $this->prefix = (string) $prefix;
     }
 
-    public function client(): Client
+    public function client(): ClientInterface
     {
         return $this->client;
     }
@@ -262,7 +286,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         return true;
     }
 
-    private function values(): Bucket
+    private function values(): KeyValueInterface
     {
         return $this->client->bucket($this->valuesBucket());
     }

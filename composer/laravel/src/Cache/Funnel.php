@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Cache;
 
-use Coatcheck\Client\Exception\BusyException;
+use Coatcheck\BusyException;
 use Coatcheck\Client\Token;
 use Illuminate\Redis\Limiters\ConcurrencyLimiterBuilder;
 
@@ -18,6 +18,7 @@ final class Funnel extends ConcurrencyLimiterBuilder
 {
     use Limiter;
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function then(callable $callback, ?callable $failure = null)
     {
         $client = $this->connection->client();

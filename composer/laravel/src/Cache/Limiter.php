@@ -11,7 +11,11 @@ namespace Coatcheck\Laravel\Cache;
  */
 trait Limiter
 {
-    /** Has no effect, because nothing polls. @param int $sleep */
+    /**
+     * Has no effect, because nothing polls.
+     *
+     * @param int $sleep
+     */
     public function sleep($sleep): self
     {
         return $this;

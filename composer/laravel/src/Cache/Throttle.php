@@ -22,7 +22,7 @@ final class Throttle extends DurationLimiterBuilder
         $values = $this->connection->client()->bucket($this->connection->valuesBucket());
         $deadline = hrtime(true) + (int) ($this->timeout * 1e9);
         while ($this->connection->incrementOrCreate($key, 1, Numbers::toLive($this->decay)) > $this->maxLocks) {
-            $leftMs = max(1, $values->ttlMs($key)); // below 0 when the period has just ended
+            $leftMs = max(1, $values->pttl($key)); // below 0 when the period has just ended
             if (hrtime(true) + $leftMs * 1_000_000 > $deadline) {
                 return $this->fail($failure);
             }

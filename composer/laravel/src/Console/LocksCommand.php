@@ -4,8 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Console;
 
-use Coatcheck\Client\Exception\RequestFailed;
 use Coatcheck\Client\LockTable;
+use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\Laravel\Clients;
 use Illuminate\Console\Command;
 
@@ -23,14 +23,14 @@ final class LocksCommand extends Command
     {
         try {
             $locks = $clients->get($this->option('dsn'))->heldLocks((int) $this->option('limit'));
-        } catch (RequestFailed $failure) {
+        } catch (CoatcheckException $failure) {
             $this->error($failure->getMessage());
             return 1;
         }
         match (true) {
             (bool) $this->option('json') => $this->line((string) json_encode($locks)),
             $locks === [] => $this->info('No lock is held.'),
-            default => $this->table(LockTable::TITLES, LockTable::rows($locks)),
+            default => $this->table(LockTable::HEADERS, LockTable::rows($locks)),
         };
         return 0;
     }

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Console;
 
-use Coatcheck\Client\Exception\RequestFailed;
+use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\Laravel\Clients;
 use Illuminate\Console\Command;
 
@@ -21,7 +21,7 @@ final class StatusCommand extends Command
     {
         try {
             $status = $clients->get($this->option('dsn'))->status();
-        } catch (RequestFailed $failure) {
+        } catch (CoatcheckException $failure) {
             $this->error($failure->getMessage());
             return 1;
         }

@@ -4,14 +4,14 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Session;
 
-use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\BusyException;
-use Coatcheck\Client\Exception\RefusedException;
-use Coatcheck\Client\Exception\RequestFailed;
-use Coatcheck\Client\HeldSession;
+use Coatcheck\BusyException;
+use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\Regeneration;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\RefusedException;
 use Illuminate\Session\ExistenceAwareInterface;
 use Illuminate\Session\Store;
 use Psr\Log\LoggerInterface;
@@ -37,7 +37,7 @@ use Symfony\Component\HttpFoundation\Response;
  */
 final class CoatcheckSessionHandler implements \SessionHandlerInterface, ExistenceAwareInterface
 {
-    /** @var array<string, HeldSession|null> by id; null when this request has destroyed it */
+    /** @var array<string, ManagedSession|null> by id; null when this request has destroyed it */
     private array $sessions = [];
 
     /**
@@ -47,7 +47,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     private bool $isOver = false;
 
     /** The session that awaits its new ID, which Laravel reveals only in the next write. */
-    private ?HeldSession $migrating = null;
+    private ?ManagedSession $migrating = null;
 
     /** @var \WeakReference<Store>|null the store that has that ID */
     private ?\WeakReference $migratingStore = null;
@@ -58,7 +58,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     private ?string $lastError = null;
 
     public function __construct(
-        private readonly Client $client,
+        private readonly ClientInterface $client,
         private readonly SessionOptions $options,
         private readonly CurrentRequest $request,
         private readonly LoggerInterface $log,
@@ -79,7 +79,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     }
 
     /**
-     * @throws RequestFailed when the daemon did not return the session
+     * @throws CoatcheckException when the daemon did not return the session
      * @throws BusyException when another request holds the session and lock_failure is `fail`
      */
     public function read(string $id): string
@@ -95,7 +95,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         }
         $isReadOnly = $this->request->onlyReadsItsSession();
         $session = $this->sessions[$id] ?? null;
-        if ($session === null || !$session->isOurs()) {
+        if ($session === null || !$session->isOwnedByProcess()) {
             $session = $this->sessions[$id] = $this->held($id);
         }
         $opened = $session->open(match (true) {
@@ -114,7 +114,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         return $opened->data;
     }
 
-    /** @return bool false when the session was not saved; see lastError() */
+    /**
+     * @return bool false when the session was not saved; see lastError()
+     *
+     * @throws CoatcheckException if the request fails
+     */
     public function write(string $id, string $data): bool
     {
         if ($this->isMigrationTarget($id) && !$this->finishMigration($id)) {
@@ -123,7 +127,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         // A session whose ID was created in this request has been neither read nor locked.
         $isUnread = !array_key_exists($id, $this->sessions);
         $session = $isUnread ? $this->held($id) : $this->sessions[$id];
-        if ($session === null || !$session->isOurs() || ($session->opened === null && !$isUnread)) {
+        if ($session === null || !$session->isOwnedByProcess() || ($session->opened === null && !$isUnread)) {
             return false; // destroyed, of the parent process, or reading it failed
         }
         $this->hasStaleId = $session->isReplaced;
@@ -136,8 +140,8 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         try {
             $session->commit($data, release: true);
         } catch (RefusedException $refusal) {
-            $this->hasStaleId = $this->hasStaleId || $refusal->reason() === 'destroyed';
-            if ($refusal->reason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
+            $this->hasStaleId = $this->hasStaleId || $refusal->getReason() === 'destroyed';
+            if ($refusal->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
                 $this->reportRefusal($id, $refusal);
                 return false;
             }
@@ -145,6 +149,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         return true;
     }
 
+    /** @throws CoatcheckException if the request fails */
     public function destroy(string $id): bool
     {
         // An empty session carries nothing to its new ID. It is a logout and takes effect now.
@@ -209,7 +214,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     {
         try {
             $this->abandonMigration();
-        } catch (RequestFailed $failure) {
+        } catch (CoatcheckException $failure) {
             $this->log->error('coatcheck: the replaced session was not destroyed: ' . $failure->getMessage());
         }
         $this->release();
@@ -275,23 +280,23 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     {
         $session = $this->migrating;
         $this->migrating = null;
-        if ($session?->regeneration === Regeneration::Move && $session->isOurs()) {
+        if ($session?->regeneration === Regeneration::Move && $session->isOwnedByProcess()) {
             $session->destroy();
         }
     }
 
     private function reportRefusal(string $id, RefusedException $refusal): void
     {
-        $this->lastError = HeldSession::errorCode($refusal);
+        $this->lastError = ManagedSession::errorCode($refusal);
         $this->log->error('coatcheck: the session was not saved: ' . $refusal->getMessage(), [
             'session' => SessionHandle::of($id),
-            'reason' => $refusal->reason(),
+            'reason' => $refusal->getReason(),
         ]);
     }
 
-    private function held(string $id): HeldSession
+    private function held(string $id): ManagedSession
     {
-        return new HeldSession($this->client, $id, $this->options, $this->payload->format());
+        return new ManagedSession($this->client, $id, $this->options, $this->payload->format());
     }
 
     private function release(): void

@@ -9,7 +9,7 @@ use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\MemoryLog;
+use Coatcheck\Tests\Packages\MemoryLogger;
 use Illuminate\Cache\CacheServiceProvider;
 use Illuminate\Cache\Repository as Cache;
 use Illuminate\Config\Repository as Config;
@@ -26,13 +26,13 @@ use PHPUnit\Framework\TestCase;
 abstract class LaravelTestCase extends TestCase
 {
     protected Application $app;
-    protected MemoryLog $log;
+    protected MemoryLogger $log;
     protected string $prefix;
 
     protected function setUp(): void
     {
         $this->prefix = 'test-' . bin2hex(random_bytes(4)) . '-';
-        $this->log = new MemoryLog();
+        $this->log = new MemoryLogger();
         $this->app = $this->application();
     }
 

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Cache;
 
-use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 use Symfony\Component\Cache\PruneableInterface;
@@ -27,7 +27,7 @@ final class CoatcheckAdapter extends AbstractAdapter implements PruneableInterfa
      * @param string $bucket the prefix of this adapter's bucket names
      */
     public function __construct(
-        Client $client,
+        ClientInterface $client,
         string $namespace = '',
         int $defaultLifetime = 0,
         ?MarshallerInterface $marshaller = null,

@@ -4,8 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Cache;
 
-use Coatcheck\Client\Bucket;
-use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\KeyValueInterface;
 use Symfony\Component\Cache\Adapter\AbstractTagAwareAdapter;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 use Symfony\Component\Cache\PruneableInterface;
@@ -36,7 +36,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
     private const VERSION_BYTES = 8;
 
     /** The versions, by tag. */
-    private readonly Bucket $tags;
+    private readonly KeyValueInterface $tags;
 
     /**
      * @param int $defaultLifetime in seconds, for items without a lifetime; 0 for $maxLifetime
@@ -44,7 +44,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
      * @param int $maxLifetime in seconds
      */
     public function __construct(
-        Client $client,
+        ClientInterface $client,
         private readonly string $poolNamespace = '',
         int $defaultLifetime = 0,
         ?MarshallerInterface $marshaller = null,

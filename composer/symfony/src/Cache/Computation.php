@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Cache;
 
-use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 use Psr\Cache\CacheItemPoolInterface;
 use Psr\Log\LoggerInterface;
 use Symfony\Contracts\Cache\ItemInterface;
@@ -23,7 +23,7 @@ final class Computation
     /** True while this process computes an item. */
     private static bool $isRunning = false;
 
-    public function __construct(private readonly Client $client, private readonly string $bucket)
+    public function __construct(private readonly ClientInterface $client, private readonly string $bucket)
     {
     }
 

@@ -4,10 +4,11 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Cache;
 
-use Coatcheck\Client\Bucket;
-use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\RequestFailed;
-use Coatcheck\Client\Exception\TooLargeException;
+use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\Duration;
+use Coatcheck\Client\KeyValueInterface;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\TooLargeException;
 use Symfony\Component\Cache\Marshaller\DefaultMarshaller;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 
@@ -19,7 +20,7 @@ use Symfony\Component\Cache\Marshaller\MarshallerInterface;
  */
 trait ItemPool
 {
-    private Bucket $items;
+    private KeyValueInterface $items;
     private string $root;
     private MarshallerInterface $marshaller;
 
@@ -30,7 +31,7 @@ trait ItemPool
     }
 
     /** @return string the name of the pool's bucket */
-    private function connect(Client $client, string $bucket, string $namespace, ?MarshallerInterface $with): string
+    private function connect(ClientInterface $client, string $bucket, string $namespace, ?MarshallerInterface $with): string
     {
         $name = $namespace === '' ? $bucket : "$bucket:$namespace";
         $this->items = $client->bucket($name);
@@ -91,13 +92,19 @@ trait ItemPool
      *
      * @return list<string> the ids that were not stored
      *
-     * @throws RequestFailed when a single value was given and refused, so that Symfony logs the
+     * @throws CoatcheckException when a single value was given and refused, so that Symfony logs the
      *     reason
      */
     protected function doSave(array $values, int $lifetime): array
     {
         $marshalled = $this->marshaller->marshall($values, $failed);
-        $refused = $this->items->mset($marshalled, $lifetime > 0 ? (float) $lifetime : null);
+        $ttl = $lifetime > 0 ? ['ttl_ms' => Duration::ttlToMs($lifetime, 'lifetime')] : [];
+        $calls = [];
+        foreach ($marshalled as $id => $value) {
+            $calls[$id] = ['kv.set', ['key' => (string) $id, 'value' => $value] + $ttl];
+        }
+        // Unlike mset(), a pipeline reports which items failed.
+        $refused = array_filter($this->items->pipeline($calls), static fn ($result) => $result instanceof CoatcheckException);
         if (count($values) === 1 && $refused !== []) {
             throw reset($refused);
         }

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Command;
 
-use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\LockTable;
 use Symfony\Component\Console\Command\Command;
 use Symfony\Component\Console\Input\InputInterface;
@@ -16,7 +16,7 @@ use Symfony\Component\Console\Style\SymfonyStyle;
  */
 final class LocksCommand extends Command
 {
-    public function __construct(private readonly Client $client)
+    public function __construct(private readonly ClientInterface $client)
     {
         parent::__construct('coatcheck:locks');
         $this->setDescription('List the held locks, including those of sessions');
@@ -24,7 +24,7 @@ final class LocksCommand extends Command
 
     protected function execute(InputInterface $input, OutputInterface $output): int
     {
-        (new SymfonyStyle($input, $output))->table(LockTable::TITLES, LockTable::rows($this->client->heldLocks()));
+        (new SymfonyStyle($input, $output))->table(LockTable::HEADERS, LockTable::rows($this->client->heldLocks()));
         return 0;
     }
 }

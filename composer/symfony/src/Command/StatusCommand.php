@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Command;
 
-use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 use Symfony\Component\Console\Command\Command;
 use Symfony\Component\Console\Input\InputInterface;
 use Symfony\Component\Console\Output\OutputInterface;
@@ -15,7 +15,7 @@ use Symfony\Component\Console\Style\SymfonyStyle;
  */
 final class StatusCommand extends Command
 {
-    public function __construct(private readonly Client $client)
+    public function __construct(private readonly ClientInterface $client)
     {
         parent::__construct('coatcheck:status');
         $this->setDescription('Show the state of the coatcheck daemon');
@@ -23,7 +23,7 @@ final class StatusCommand extends Command
 
     protected function execute(InputInterface $input, OutputInterface $output): int
     {
-        $rows = ['socket' => $this->client->transport->socket()] + $this->client->status();
+        $rows = ['socket' => $this->client->getTransport()->socket()] + $this->client->status();
         (new SymfonyStyle($input, $output))->table(['Name', 'Value'], array_map(
             static fn ($name, $value) => [$name, is_scalar($value) ? $value : json_encode($value)],
             array_keys($rows),

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\DependencyInjection;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\Command\LocksCommand;
@@ -29,7 +30,7 @@ use Symfony\Component\Semaphore\PersistingStoreInterface as SemaphoreStoreInterf
 
 /**
  * Registers the services:
- * - coatcheck.client, also by its class
+ * - coatcheck.client, autowired as ClientInterface or Client
  * - cache.adapter.coatcheck and cache.adapter.coatcheck_tag_aware, for use in framework.cache
  * - coatcheck.lock.store, coatcheck.lock.bound_store and a LockFactory for each:
  *   coatcheck.lock.factory, coatcheck.lock.bound_factory
@@ -47,6 +48,7 @@ final class CoatcheckExtension extends Extension
         $client = new Reference('coatcheck.client');
         $container->register('coatcheck.client', Client::class)
             ->setFactory([Client::class, 'connect'])->addArgument($config['dsn']);
+        $container->setAlias(ClientInterface::class, 'coatcheck.client');
         $container->setAlias(Client::class, 'coatcheck.client');
         $container->setParameter('coatcheck.session.options', $config['session']);
         $container->register('coatcheck.request_resetter', RequestResetter::class)

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Lock;
 
-use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 use Symfony\Component\Lock\Key;
 
 /**
@@ -19,7 +19,7 @@ final class BoundCoatcheckStore extends DaemonStore
      * @param string $bucket a separate keyspace for the names of these locks
      */
     public function __construct(
-        Client $client,
+        ClientInterface $client,
         private readonly float $lease = 30.0,
         ?float $maxWait = null,
         string $bucket = '',

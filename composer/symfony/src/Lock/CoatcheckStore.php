@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Lock;
 
-use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 use Symfony\Component\Lock\Exception\InvalidTtlException;
 use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\Store\ExpiringStoreTrait;
@@ -39,7 +39,7 @@ final class CoatcheckStore extends DaemonStore
      * @throws InvalidTtlException when $initialTtl is not above 0
      */
     public function __construct(
-        Client $client,
+        ClientInterface $client,
         private readonly float $initialTtl = 300.0,
         ?float $maxWait = null,
         string $bucket = '',

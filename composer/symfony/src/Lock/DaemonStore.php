@@ -4,12 +4,12 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Lock;
 
-use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\BusyException;
-use Coatcheck\Client\Exception\InvalidArgumentException;
-use Coatcheck\Client\Exception\RefusedException;
-use Coatcheck\Client\Exception\RequestFailed;
+use Coatcheck\BusyException;
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Token;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\InvalidArgumentException;
+use Coatcheck\RefusedException;
 use Symfony\Component\Lock\BlockingSharedLockStoreInterface;
 use Symfony\Component\Lock\BlockingStoreInterface;
 use Symfony\Component\Lock\Exception\LockAcquiringException;
@@ -44,7 +44,7 @@ abstract class DaemonStore implements BlockingStoreInterface, BlockingSharedLock
      * @param float|null $maxWait how many seconds a blocking acquisition waits; null for no limit
      */
     protected function __construct(
-        private readonly Client $client,
+        private readonly ClientInterface $client,
         private readonly bool $isBound,
         private readonly float $leaseSeconds,
         private readonly ?float $maxWait,
@@ -111,12 +111,16 @@ abstract class DaemonStore implements BlockingStoreInterface, BlockingSharedLock
             );
         } catch (RefusedException $refused) {
             throw new LockConflictedException("the lock \"$key\" is no longer held", 0, $refused);
-        } catch (RequestFailed $failure) {
+        } catch (CoatcheckException $failure) {
             throw new LockStorageException("the lock \"$key\" is not renewed: {$failure->getMessage()}", 0, $failure);
         }
     }
 
-    /** Releases the lock. Does nothing when this key does not hold it. */
+    /**
+     * Releases the lock. Does nothing when this key does not hold it.
+     *
+     * @throws LockReleasingException if the request fails
+     */
     public function delete(Key $key): void
     {
         $token = $this->token($key);
@@ -125,19 +129,20 @@ abstract class DaemonStore implements BlockingStoreInterface, BlockingSharedLock
         }
         try {
             $this->client->releaseLock((string) $key, $token, $this->bucket);
-        } catch (RequestFailed $failure) {
+        } catch (CoatcheckException $failure) {
             $message = "the lock \"$key\" is not released: {$failure->getMessage()}";
             throw new LockReleasingException($message, 0, $failure);
         }
         $this->forget($key);
     }
 
+    /** @throws LockStorageException if the request fails */
     public function exists(Key $key): bool
     {
         $token = $this->token($key);
         try {
             return $token !== null && ($this->client->lockInfo((string) $key, $token, $this->bucket)['owned'] ?? false);
-        } catch (RequestFailed $failure) {
+        } catch (CoatcheckException $failure) {
             throw new LockStorageException("the lock \"$key\" is not known: {$failure->getMessage()}", 0, $failure);
         }
     }
@@ -153,7 +158,7 @@ abstract class DaemonStore implements BlockingStoreInterface, BlockingSharedLock
                 if ($left <= self::PATIENCE_SECONDS) {
                     throw new LockConflictedException($busy->getMessage(), 0, $busy);
                 }
-            } catch (RequestFailed | InvalidArgumentException $failure) {
+            } catch (CoatcheckException | InvalidArgumentException $failure) {
                 throw new LockAcquiringException($failure->getMessage(), 0, $failure);
             }
         }
@@ -184,10 +189,10 @@ abstract class DaemonStore implements BlockingStoreInterface, BlockingSharedLock
     private function abandon(Key $key, \Throwable $notTaken): void
     {
         $failure = $notTaken->getPrevious();
-        if ($failure instanceof RequestFailed && $failure->outcomeIsUnknown()) {
+        if ($failure instanceof CoatcheckException && $failure->isOutcomeUnknown()) {
             try {
                 $this->client->releaseLock((string) $key, $this->token($key), $this->bucket);
-            } catch (RequestFailed) {
+            } catch (CoatcheckException) {
                 // The lock stays until its lease ends.
             }
         }

@@ -4,10 +4,10 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Lock;
 
-use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\BusyException;
-use Coatcheck\Client\Exception\RefusedException;
+use Coatcheck\BusyException;
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Token;
+use Coatcheck\RefusedException;
 use Symfony\Component\Semaphore\Exception\SemaphoreAcquiringException;
 use Symfony\Component\Semaphore\Exception\SemaphoreExpiredException;
 use Symfony\Component\Semaphore\Key;
@@ -21,7 +21,7 @@ use Symfony\Component\Semaphore\PersistingStoreInterface;
  */
 final class SemaphoreStore implements PersistingStoreInterface
 {
-    public function __construct(private readonly Client $client, private readonly string $bucket = 'semaphores')
+    public function __construct(private readonly ClientInterface $client, private readonly string $bucket = 'semaphores')
     {
     }
 

@@ -4,16 +4,17 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Session;
 
-use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\RefusedException;
-use Coatcheck\Client\Exception\RequestFailed;
-use Coatcheck\Client\HeldSession;
-use Coatcheck\Client\OpenedSession;
+use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\Regeneration;
+use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SavePath;
-use Coatcheck\Client\Script;
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\RefusedException;
 use Psr\Log\LoggerInterface;
 use Symfony\Component\HttpFoundation\RequestStack;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHandler;
@@ -39,7 +40,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
      * interrupted write. The second write has the same fence and cannot overwrite another request's
      * data.
      */
-    private ?HeldSession $session = null;
+    private ?ManagedSession $session = null;
     private bool $isWriting = false;
     private ?string $lastError = null;
 
@@ -48,7 +49,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
      *     the non-default directory in PHP's session.save_path, or else the option save_path.
      */
     public function __construct(
-        private readonly Client $client,
+        private readonly ClientInterface $client,
         array $options = [],
         private readonly ?LoggerInterface $logger = null,
         private readonly ?RequestStack $requests = null,
@@ -78,6 +79,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     /**
      * In strict mode PHP calls this first. The answer comes from a read, so the lock is taken here.
+     *
+     * @throws CoatcheckException if the request fails
      */
     public function validateId(#[\SensitiveParameter] $sessionId): bool
     {
@@ -88,6 +91,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         return parent::validateId($sessionId) || $this->session->opened->isEnded;
     }
 
+    /** @throws CoatcheckException if the request fails */
     public function read(#[\SensitiveParameter] $sessionId): string
     {
         if ($this->session?->isRegenerating()) {
@@ -105,15 +109,17 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     /**
      * The parent class destroys a session when its data is empty, and otherwise calls doWrite().
+     *
+     * @throws CoatcheckException if the request fails
      */
     public function write(#[\SensitiveParameter] $sessionId, $data): bool
     {
         $session = $this->session?->id === $sessionId ? $this->session : null;
-        $refusal = $session?->refusal($data);
+        $refusal = $session?->explainWriteDenial($data);
         if ($refusal !== null) {
-            return $this->refuse($session, $data, RefusedException::because($refusal, ['reason' => 'readonly']));
+            return $this->refuse($session, $data, ExceptionFactory::create(RefusedException::class, $refusal, ['reason' => 'readonly']));
         }
-        if ($session !== null && Script::isRegeneratingId()) {
+        if ($session !== null && RequestContext::isRegeneratingId()) {
             return $this->beginRegeneration(Regeneration::Copy, $data);
         }
         if ($session?->opened->isEnded || ($session?->opened->isLocked === false && $session->data !== '')) {
@@ -128,6 +134,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         }
     }
 
+    /** @throws CoatcheckException if the request fails */
     public function updateTimestamp(#[\SensitiveParameter] $sessionId, $data): bool
     {
         $session = $this->session;
@@ -135,7 +142,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             return $this->doWrite($sessionId, $data);
         }
         // In a forked child, the parent process extends the lifetime.
-        return !$session->isOurs() || $this->doWrite($sessionId, $session->data);
+        return !$session->isOwnedByProcess() || $this->doWrite($sessionId, $session->data);
     }
 
     /** Returns why the session was not saved, such as "conflict", or null. */
@@ -144,13 +151,14 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         return $this->lastError;
     }
 
+    /** @throws CoatcheckException if the request fails */
     public function destroy(#[\SensitiveParameter] $sessionId): bool
     {
-        if (Script::wasCutOff()) {
+        if (RequestContext::isDecodingAborted()) {
             $this->warn($sessionId, 'is kept: a fatal error ended the request while PHP decoded it');
             return true;
         }
-        if ($this->session?->id === $sessionId && Script::isRegeneratingId()) {
+        if ($this->session?->id === $sessionId && RequestContext::isRegeneratingId()) {
             $bags = array_diff_key($_SESSION, ['_sf2_meta' => true]);
             $isCleared = array_filter($bags, static fn (mixed $bag) => $bag !== []) === [];
             return $this->beginRegeneration($isCleared ? Regeneration::Discard : Regeneration::Move);
@@ -167,7 +175,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         }
         try {
             $this->session?->saveEmptyIfNew();
-        } catch (RequestFailed $failure) {
+        } catch (CoatcheckException $failure) {
             $this->warn($this->session->id, "is not written: {$failure->getMessage()}");
         }
         $failure = $this->session?->release();
@@ -187,12 +195,12 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     protected function doRead(#[\SensitiveParameter] string $sessionId): string
     {
         // After session_reset(), PHP reads a session that it has not closed.
-        if ($this->session?->id !== $sessionId || !$this->session->isOurs()) {
+        if ($this->session?->id !== $sessionId || !$this->session->isOwnedByProcess()) {
             $this->session = $this->held($sessionId);
         }
         // A route can have an option of its own, in the request's attribute _session_locking.
         $own = $this->requests?->getMainRequest()?->attributes->get('_session_locking');
-        $opened = $this->session->open($own === null ? null : SessionOptions::locking($own));
+        $opened = $this->session->open($own === null ? null : SessionOptions::parseLockingMode($own));
         if ($this->session->lacksLock()) {
             $this->warnOfContention($sessionId, $opened);
         }
@@ -219,7 +227,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     protected function doDestroy(#[\SensitiveParameter] string $sessionId): bool
     {
-        $session = $this->session?->id === $sessionId && $this->session->isOurs() ? $this->session : null;
+        $session = $this->session?->id === $sessionId && $this->session->isOwnedByProcess() ? $this->session : null;
         if ($this->isWriting && $session !== null) {
             // Any request may destroy a session, but only one that may still write can write it
             // empty. The lock is kept until the session is deleted.
@@ -236,9 +244,9 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         return true;
     }
 
-    private function held(string $id): HeldSession
+    private function held(string $id): ManagedSession
     {
-        return new HeldSession($this->client, $id, $this->options);
+        return new ManagedSession($this->client, $id, $this->options);
     }
 
     /**
@@ -248,7 +256,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
      */
     private static function qualifyMergeKeys(mixed $attributePaths): array
     {
-        preg_match_all('/(?:\\\\.|[^,])+/s', SessionOptions::mergeKeys($attributePaths), $matches);
+        preg_match_all('/(?:\\\\.|[^,])+/s', SessionOptions::joinMergeKeys($attributePaths), $matches);
         $paths = array_map(static fn (string $path) => '_sf2_attributes.' . trim($path), $matches[0]);
         return ['_sf2_meta', '_symfony_flashes.*', ...$paths];
     }
@@ -259,7 +267,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $this->session->beginRegeneration($regeneration, $data);
             return true;
         } catch (RefusedException $refusal) {
-            $this->lastError = HeldSession::errorCode($refusal);
+            $this->lastError = ManagedSession::errorCode($refusal);
             $this->warn($this->session->id, "is not regenerated: {$refusal->getMessage()}");
             return false;
         }
@@ -269,7 +277,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     {
         try {
             $this->session->finishRegeneration($newId);
-        } catch (RequestFailed $failure) {
+        } catch (CoatcheckException $failure) {
             $this->keepBrowserCookie(true);
             $this->close();
             throw $failure;
@@ -282,18 +290,18 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     }
 
     /** Reports a refused write, unless it changed only the timestamps that Symfony maintains. */
-    private function refuse(HeldSession $session, string $data, RefusedException $refusal): bool
+    private function refuse(ManagedSession $session, string $data, RefusedException $refusal): bool
     {
         [$before, $after] = preg_replace('/_sf2_meta(\||";)a:3:\{[^{}]*\}/', '', [$session->data, $data]);
         if ($before === $after && $session->opened !== null) {
             return true;
         }
-        $this->lastError = HeldSession::errorCode($refusal);
+        $this->lastError = ManagedSession::errorCode($refusal);
         $this->warn($session->id, "is not written: {$refusal->getMessage()}");
         return false;
     }
 
-    private function warnOfContention(string $id, OpenedSession $opened): void
+    private function warnOfContention(string $id, SessionOpenResult $opened): void
     {
         $holder = $opened->holder ?? [];
         $this->warn($id, sprintf(

@@ -74,7 +74,7 @@ final class CoatcheckBundleTest extends TestCase
         self::assertInstanceOf(CoatcheckTagAwareAdapter::class, $consumer->app);
         self::assertSame($consumer->app, $consumer->appTagged);
         self::assertInstanceOf(Client::class, $consumer->client);
-        self::assertSame(Daemon::sharedSocket(), $consumer->client->transport->socket());
+        self::assertSame(Daemon::sharedSocket(), $consumer->client->getTransport()->socket());
 
         foreach ([$consumer->plain, $consumer->tagged, $consumer->wrapped, $consumer->app] as $i => $pool) {
             $pool->save($pool->getItem('key')->set($i));
@@ -125,7 +125,7 @@ final class CoatcheckBundleTest extends TestCase
                 'handler_id' => '%env(COATCHECK_TEST_DSN)%', 'storage_factory_id' => 'session.storage.factory.native',
             ]]);
             self::assertInstanceOf(CoatcheckSessionHandler::class, $container->get('test.session_handler'));
-            self::assertSame(Daemon::sharedSocket(), $container->get(Consumer::class)->client->transport->socket());
+            self::assertSame(Daemon::sharedSocket(), $container->get(Consumer::class)->client->getTransport()->socket());
         } finally {
             unset($_SERVER['COATCHECK_TEST_DSN']);
         }

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Tests\Bundle;
 
-use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 use Psr\Cache\CacheItemPoolInterface;
 use Symfony\Component\Lock\LockFactory;
 use Symfony\Contracts\Cache\CacheInterface;
@@ -22,7 +22,7 @@ final class Consumer
         public readonly CacheItemPoolInterface $app,
         public readonly TagAwareCacheInterface $appTagged,
         public readonly LockFactory $locks,
-        public readonly Client $client,
+        public readonly ClientInterface $client,
     ) {
     }
 }

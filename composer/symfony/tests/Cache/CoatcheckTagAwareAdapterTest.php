@@ -7,7 +7,7 @@ namespace Coatcheck\Symfony\Tests\Cache;
 use Coatcheck\Client\Client;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\MemoryLog;
+use Coatcheck\Tests\Packages\MemoryLogger;
 use Coatcheck\Tests\Packages\SpyTransport;
 use Symfony\Component\Cache\CacheItem;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
@@ -118,8 +118,8 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
 
         self::assertSame(['blue', 'red'], $keys);
         self::assertSame(8, $index->strlen('red'));
-        self::assertGreaterThan(60_000, $index->ttlMs('red'), 'a tag outlives its items');
-        self::assertLessThanOrEqual(120_000, $index->ttlMs('red'), 'and ends');
+        self::assertGreaterThan(60_000, $index->pttl('red'), 'a tag outlives its items');
+        self::assertLessThanOrEqual(120_000, $index->pttl('red'), 'and ends');
         $pool->clear();
         self::assertSame([], iterator_to_array($index->keys()));
     }
@@ -130,10 +130,10 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         $index = self::client()->bucket($this->bucket() . '@tags');
         $this->save($pool, 'short', ['red'], 60);
         $this->save($pool, 'long', ['red'], 3600);
-        self::assertGreaterThan(3_600_000, $index->ttlMs('red'));
+        self::assertGreaterThan(3_600_000, $index->pttl('red'));
 
         $this->save($pool, 'short', ['red'], 60);
-        self::assertGreaterThan(3_600_000, $index->ttlMs('red'), 'a shorter one takes nothing away');
+        self::assertGreaterThan(3_600_000, $index->pttl('red'), 'a shorter one takes nothing away');
     }
 
     public function testItemsWithoutAnExpiryEndAfterTheLongestLifetime(): void
@@ -144,9 +144,9 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
 
         $items = self::client()->bucket($this->bucket());
         foreach (['endless', 'long'] as $key) {
-            self::assertEqualsWithDelta(1_000_000, $items->ttlMs("$this->name:$key"), 30_000);
+            self::assertEqualsWithDelta(1_000_000, $items->pttl("$this->name:$key"), 30_000);
         }
-        self::assertLessThanOrEqual(2_000_000, self::client()->bucket($this->bucket() . '@tags')->ttlMs('red'));
+        self::assertLessThanOrEqual(2_000_000, self::client()->bucket($this->bucket() . '@tags')->pttl('red'));
     }
 
     public function testALostTagCostsAMissAndBringsNothingBack(): void
@@ -166,23 +166,23 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         $transport = new SpyTransport(self::client());
         $pool = $this->pool(new Client($transport));
         $item = $pool->getItem('red');
-        $transport->take();
+        $transport->drainRoundTrips();
 
         $pool->save($item->set('x')->tag(['red', 'blue', 'green'])->expiresAfter(60));
-        self::assertSame(['kv.set kv.ttl', 'kv.set'], $transport->take());
+        self::assertSame(['kv.set kv.ttl', 'kv.set'], $transport->drainRoundTrips());
 
         $pool->getItem('red');
-        self::assertSame(['kv.mget', 'kv.mget'], $transport->take());
+        self::assertSame(['kv.mget', 'kv.mget'], $transport->drainRoundTrips());
 
         $pool->invalidateTags(['red', 'blue']);
-        self::assertSame(['kv.del'], $transport->take());
+        self::assertSame(['kv.del'], $transport->drainRoundTrips());
     }
 
     public function testAnInvalidationThatFailsIsFalseAndLogged(): void
     {
         $daemon = Daemon::start();
         $pool = $this->pool(self::clientOf($daemon));
-        $pool->setLogger($logger = new MemoryLog());
+        $pool->setLogger($logger = new MemoryLogger());
         $daemon->kill();
 
         self::assertFalse($pool->invalidateTags(['red']));

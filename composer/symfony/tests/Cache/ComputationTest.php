@@ -7,7 +7,7 @@ namespace Coatcheck\Symfony\Tests\Cache;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\Tests\AsksDaemon;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
 use Symfony\Contracts\Cache\CacheInterface;
@@ -36,7 +36,7 @@ final class ComputationTest extends TestCase
         $namespace = self::freshName();
         $first = $this->computeSlowly($class, $namespace, 'item', 0.2);
         self::assertSame('slow', $this->pool($class, $namespace)->get('item', static fn () => 'computed again'));
-        $first->await();
+        $first->awaitExit();
     }
 
     public function testAProcessThatDiesLeavesTheComputationToTheNext(): void
@@ -54,16 +54,16 @@ final class ComputationTest extends TestCase
         return ['plain' => [CoatcheckAdapter::class], 'with tags' => [CoatcheckTagAwareAdapter::class]];
     }
 
-    private function computeSlowly(string $class, string $namespace, string $key, float $seconds = 60): Child
+    private function computeSlowly(string $class, string $namespace, string $key, float $seconds = 60): ChildProcess
     {
-        $child = Child::fork(function (\Closure $tell) use ($class, $namespace, $key, $seconds): void {
-            $this->pool($class, $namespace)->get($key, static function () use ($tell, $seconds): string {
-                $tell('computing');
+        $child = ChildProcess::fork(function (\Closure $send) use ($class, $namespace, $key, $seconds): void {
+            $this->pool($class, $namespace)->get($key, static function () use ($send, $seconds): string {
+                $send('computing');
                 usleep((int) ($seconds * 1e6)); // the computation takes this long
                 return 'slow';
             });
         });
-        self::assertSame('computing', $child->tells());
+        self::assertSame('computing', $child->receive());
         return $child;
     }
 

@@ -7,7 +7,7 @@ namespace Coatcheck\Symfony\Tests\Cache;
 use Coatcheck\Client\Client;
 use Coatcheck\Symfony\Tests\AsksDaemon;
 use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\MemoryLog;
+use Coatcheck\Tests\Packages\MemoryLogger;
 use Coatcheck\Tests\Packages\SpyTransport;
 use PHPUnit\Framework\TestCase;
 use Symfony\Component\Cache\Adapter\AdapterInterface;
@@ -96,9 +96,9 @@ abstract class PoolContract extends TestCase
         $longer = $this->pool(namespace: 'longer');
         $pool->save($pool->getItem('key')->set('x'));
         $longer->save($longer->getItem('key')->set('x'));
-        $transport->take();
+        $transport->drainRoundTrips();
         self::assertTrue($pool->clear());
-        self::assertSame(['kv.flush'], array_values(array_unique($transport->take())), 'however many items');
+        self::assertSame(['kv.flush'], array_values(array_unique($transport->drainRoundTrips())), 'however many items');
         self::assertFalse($pool->hasItem('key'));
         self::assertTrue($longer->hasItem('key'), 'whose namespace begins with that of the cleared one');
     }
@@ -106,7 +106,7 @@ abstract class PoolContract extends TestCase
     public function testAValueThatCannotBeSerialisedIsReportedAndTheOthersAreStored(): void
     {
         $pool = $this->pool();
-        $pool->setLogger($logger = new MemoryLog());
+        $pool->setLogger($logger = new MemoryLogger());
         $pool->save($pool->getItem('bad')->set('old'));
         $pool->saveDeferred($pool->getItem('good')->set('x'));
         $pool->saveDeferred($pool->getItem('bad')->set(static fn () => 'a closure'));
@@ -120,7 +120,7 @@ abstract class PoolContract extends TestCase
     public function testAValueThatCannotBeReadBackIsAMissOfItsOwn(): void
     {
         $pool = $this->pool();
-        $pool->setLogger($logger = new MemoryLog());
+        $pool->setLogger($logger = new MemoryLogger());
         $pool->save($pool->getItem('good')->set('x'));
         $pool->save($pool->getItem('bad')->set(new Unreadable()));
 
@@ -138,7 +138,7 @@ abstract class PoolContract extends TestCase
     {
         $daemon = Daemon::start(['COATCHECK_LIMITS_MAX_FRAME' => '65536']);
         $pool = $this->pool(self::clientOf($daemon));
-        $pool->setLogger($logger = new MemoryLog());
+        $pool->setLogger($logger = new MemoryLogger());
 
         self::assertFalse($pool->save($pool->getItem('large')->set(str_repeat('x', 100_000))));
         self::assertStringContainsString('65536', $logger->text(), 'which names the limit');
@@ -167,13 +167,13 @@ abstract class PoolContract extends TestCase
         foreach (['a', 'b', 'c'] as $key) {
             $pool->saveDeferred($pool->getItem($key)->set($key));
         }
-        $transport->take();
+        $transport->drainRoundTrips();
         $pool->commit();
-        self::assertCount(1, $transport->take(), 'many are saved in one as well');
+        self::assertCount(1, $transport->drainRoundTrips(), 'many are saved in one as well');
 
         iterator_to_array($pool->getItems(['a', 'b', 'c', 'missing']));
 
-        self::assertSame(['kv.mget'], $transport->take());
+        self::assertSame(['kv.mget'], $transport->drainRoundTrips());
     }
 
     public function testNumericKeysStayWhatTheyAre(): void
@@ -241,7 +241,7 @@ abstract class PoolContract extends TestCase
     {
         $daemon = Daemon::start();
         $pool = $this->pool(self::clientOf($daemon));
-        $pool->setLogger($logger = new MemoryLog());
+        $pool->setLogger($logger = new MemoryLogger());
         $pool->save($pool->getItem('key')->set('x'));
         $daemon->kill();
 
@@ -253,7 +253,7 @@ abstract class PoolContract extends TestCase
         self::assertSame('computed', $pool->get('other', static fn () => 'computed'));
         self::assertStringContainsString($daemon->socket, $logger->text());
 
-        $daemon->startAgain();
+        $daemon->restart();
         self::assertTrue($pool->save($pool->getItem('key')->set('z')), 'it goes on when the daemon is back');
     }
 

@@ -6,7 +6,7 @@ namespace Coatcheck\Symfony\Tests\Lock;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\Thrown;
 use Symfony\Component\Lock\Exception\UnserializableKeyException;
@@ -31,13 +31,13 @@ final class BoundCoatcheckStoreTest extends LockStoreContract
 
     public function testTheLockIsFreeWhenItsProcessDies(): void
     {
-        $child = Child::fork(function (callable $tell): void {
+        $child = ChildProcess::fork(function (callable $send): void {
             $store = $this->store();
             $store->save(new Key($this->name));
-            $tell('held');
+            $send('held');
             sleep(60); // until it is killed
         });
-        self::assertSame('held', $child->tells());
+        self::assertSame('held', $child->receive());
         self::assertConflict(fn () => $this->store()->save(new Key($this->name)));
         $child->kill();
         Daemon::eventually('the lock is free', fn () => self::client()->lockInfo($this->name) === null);

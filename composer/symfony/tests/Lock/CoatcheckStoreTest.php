@@ -6,7 +6,7 @@ namespace Coatcheck\Symfony\Tests\Lock;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Symfony\Lock\CoatcheckStore;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\Thrown;
 use Symfony\Component\Lock\Exception\InvalidTtlException;
@@ -67,16 +67,16 @@ final class CoatcheckStoreTest extends LockStoreContract
         });
         $this->store(initialTtl: 20.0)->waitAndSave($key = new Key($this->name));
         $left = $key->getRemainingLifetime();
-        $sinceRelease = microtime(true) - $holder->end();
+        $sinceRelease = microtime(true) - $holder->wait();
         self::assertEqualsWithDelta(20.0, $left, $sinceRelease + 0.01);
     }
 
     public function testTheLockOutlivesItsProcessAndGoesOnInAnother(): void
     {
-        $key = Child::fork(function (): string {
+        $key = ChildProcess::fork(function (): string {
             $this->store()->save($key = new Key($this->name));
             return base64_encode(serialize($key));
-        })->end();
+        })->wait();
         $key = unserialize(base64_decode($key));
         self::assertMatchesRegularExpression('/^[0-9a-f]{32}$/', $key->getState(CoatcheckStore::class));
         $store = $this->store();

@@ -5,13 +5,14 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Lock;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Exception\TimeoutException;
+use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Symfony\Lock\DaemonStore;
 use Coatcheck\Symfony\Tests\AsksDaemon;
-use Coatcheck\Tests\Packages\Child;
+use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\SpyTransport;
 use Coatcheck\Tests\Packages\Thrown;
+use Coatcheck\TimeoutException;
 use PHPUnit\Framework\TestCase;
 use Symfony\Component\Lock\Exception\LockAcquiringException;
 use Symfony\Component\Lock\Exception\LockConflictedException;
@@ -110,9 +111,9 @@ abstract class LockStoreContract extends TestCase
             $transport = new SpyTransport(self::client());
             $store = $this->store(new Client($transport));
             $store->$wait($key = new Key($this->name));
-            self::assertSame(['lock.acquire'], $transport->take());
+            self::assertSame(['lock.acquire'], $transport->drainRoundTrips());
             self::assertTrue($store->exists($key));
-            $holder->await();
+            $holder->awaitExit();
             $store->delete($key);
         }
     }
@@ -135,7 +136,7 @@ abstract class LockStoreContract extends TestCase
         $lock = (new LockFactory($store))->createLock(self::freshName(), null);
         self::assertTrue($lock->acquire());
         $store->save($key = new Key($this->name));
-        $child = Child::fork(static function () use (&$lock, $store, $key): array {
+        $child = ChildProcess::fork(static function () use (&$lock, $store, $key): array {
             $seen = [$lock->isAcquired(), $store->exists($key)];
             $store->delete($key);
             unset($lock); // the destructor releases the lock, if it still has it
@@ -143,7 +144,7 @@ abstract class LockStoreContract extends TestCase
             self::assertConflict(static fn () => $store->save($key));
             return $seen;
         });
-        self::assertSame([false, false], $child->end());
+        self::assertSame([false, false], $child->wait());
         self::assertTrue($lock->isAcquired());
         self::assertTrue($store->exists($key));
     }
@@ -154,11 +155,11 @@ abstract class LockStoreContract extends TestCase
         $factory = new LockFactory($this->store(new Client($transport)));
         [$lock, $other] = [$factory->createLock($this->name, null), $factory->createLock($this->name, 10)];
         self::assertTrue($lock->acquire());
-        self::assertSame(['lock.acquire'], $transport->take());
+        self::assertSame(['lock.acquire'], $transport->drainRoundTrips());
         self::assertFalse($other->acquire());
-        $transport->take();
+        $transport->drainRoundTrips();
         $lock->release();
-        self::assertSame(['lock.release'], $transport->take());
+        self::assertSame(['lock.release'], $transport->drainRoundTrips());
         self::assertTrue($other->acquireRead());
         self::assertTrue($lock->acquireRead(true));
         $other->refresh();
@@ -188,7 +189,7 @@ abstract class LockStoreContract extends TestCase
     {
         $client = self::client();
         $store = $this->store(new Client(new SpyTransport($client, static function (string $method): void {
-            $method !== 'lock.acquire' || throw TimeoutException::because('the answer was lost', [], true);
+            $method !== 'lock.acquire' || throw ExceptionFactory::create(TimeoutException::class, 'the answer was lost', [], true);
         })));
         Thrown::by(fn () => $store->save(new Key($this->name)), LockAcquiringException::class);
         self::assertNull(self::client()->lockInfo($this->name));
@@ -198,17 +199,17 @@ abstract class LockStoreContract extends TestCase
     }
 
     /** Starts a process that holds the lock while $work runs, releases it, and tells the result. */
-    protected function holdInAChild(callable $work): Child
+    protected function holdInAChild(callable $work): ChildProcess
     {
-        $child = Child::fork(function (callable $tell) use ($work): mixed {
+        $child = ChildProcess::fork(function (callable $send) use ($work): mixed {
             $store = $this->store();
             $store->save($key = new Key($this->name));
-            $tell('held');
+            $send('held');
             $result = $work();
             $store->delete($key);
             return $result;
         });
-        self::assertSame('held', $child->tells());
+        self::assertSame('held', $child->receive());
         return $child;
     }
 

@@ -7,7 +7,7 @@ namespace Coatcheck\Symfony\Tests\Session;
 use Coatcheck\Client\Client;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\Page;
+use Coatcheck\Tests\Packages\CgiRequest;
 use Coatcheck\Tests\Packages\SessionHandlerContract;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\RequestStack;
@@ -19,7 +19,7 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\NullSessionHandler;
  */
 final class CoatcheckSessionHandlerTest extends SessionHandlerContract
 {
-    protected function handlerWith(Client $client, array $options = []): CoatcheckSessionHandler
+    protected function createHandlerWith(Client $client, array $options = []): CoatcheckSessionHandler
     {
         $handler = new CoatcheckSessionHandler($client, $options, $this->log);
         $handler->open('', 'PHPSESSID');
@@ -29,41 +29,41 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
     public function testStrictModeTakesTwoRoundTripsAsWell(): void
     {
         $this->store('data');
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         self::assertTrue($handler->validateId($this->id));
         self::assertSame('data', $handler->read($this->id));
         self::assertTrue($handler->write($this->id, 'more'));
         $handler->close();
-        self::assertSame(['session.open', 'session.commit'], $this->transport->take());
+        self::assertSame(['session.open', 'session.commit'], $this->transport->drainRoundTrips());
     }
 
     public function testAnIdThatStrictModeRefusesIsNotLockedAndTheNewOneIs(): void
     {
         $unknown = bin2hex(random_bytes(16));
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         self::assertFalse($handler->validateId($unknown));
         self::assertSame('', $handler->read($this->id));
         self::assertSame([false, true], [$this->isLocked($unknown), $this->isLocked()]);
         self::assertTrue($handler->write($this->id, 'data'));
-        self::assertSame('data', $this->stored());
+        self::assertSame('data', $this->readStoredData());
     }
 
     public function testAnIdOfRegenerateIsLockedOnce(): void
     {
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         self::assertFalse($handler->validateId($this->id));
         self::assertSame('', $handler->read($this->id));
-        self::assertSame(['session.open'], $this->transport->take());
+        self::assertSame(['session.open'], $this->transport->drainRoundTrips());
         self::assertTrue($this->isLocked());
     }
 
     public function testWhatNoSessionCanBeCalledIsUnknownWithoutAskingTheDaemon(): void
     {
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         foreach (['', '../etc/passwd', "a\0b", "a\n", str_repeat('a', 257), 'ä'] as $id) {
             self::assertFalse($handler->validateId($id));
         }
-        self::assertSame([], $this->transport->take());
+        self::assertSame([], $this->transport->drainRoundTrips());
         self::assertSame('', $handler->read($this->id), 'the new id is read');
         self::assertTrue($this->isLocked());
     }
@@ -71,39 +71,39 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
     public function testAnEmptySessionIsDestroyedAndNoLockIsLeft(): void
     {
         $this->store('data');
-        $handler = $this->handler();
+        $handler = $this->createHandler();
         $handler->read($this->id);
         self::assertTrue($handler->write($this->id, ''));
         $handler->close();
         self::assertFalse(self::client()->sessionExists($this->id));
         self::assertFalse($this->isLocked());
 
-        $this->transport->take();
+        $this->transport->drainRoundTrips();
         $handler->read($this->id);
         $handler->write($this->id, '');
         $handler->close();
-        self::assertSame(['session.open', 'session.release'], $this->transport->take(), 'one that never was');
+        self::assertSame(['session.open', 'session.release'], $this->transport->drainRoundTrips(), 'one that never was');
     }
 
     public function testAStaleEmptySessionDestroysNothing(): void
     {
         $this->store('old');
-        $handler = $this->holder();
+        $handler = $this->createLockHolder();
         self::client()->forceReleaseSession($this->id);
         $this->store('of another');
         self::assertFalse($handler->write($this->id, ''));
-        self::assertSame('of another', $this->stored());
+        self::assertSame('of another', $this->readStoredData());
     }
 
     public function testAFatalErrorWhileTheSessionIsDecodedCostsNeitherItNorItsCookie(): void
     {
         $this->store($data = '_sf2_attributes|O:6:"Broken":0:{}');
         $environment = ['SOCKET' => Daemon::sharedSocket()];
-        $page = Page::begin(__DIR__ . '/pages/cut.php', [], "PHPSESSID=$this->id", $environment)->end();
+        $page = CgiRequest::start(__DIR__ . '/pages/cut.php', [], "PHPSESSID=$this->id", $environment)->wait();
         self::assertStringContainsString('Fatal error: Class Broken', $page);
         self::assertStringContainsString('is kept: a fatal error', $page);
         self::assertStringNotContainsString('Set-Cookie: PHPSESSID=deleted', $page);
-        self::assertSame($data, $this->stored());
+        self::assertSame($data, $this->readStoredData());
     }
 
     public function testARefusedWriteIsAWarningWhereThereIsNoLogger(): void
@@ -131,8 +131,8 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         $this->store($encode(['a' => 1]));
         $requests = new RequestStack();
         $requests->push(new Request([], [], ['_session_locking' => 'merge']));
-        $locked = $this->handler($options);
-        $site = $this->handler(['locking' => 'merge'] + $options);
+        $locked = $this->createHandler($options);
+        $site = $this->createHandler(['locking' => 'merge'] + $options);
         $route = new CoatcheckSessionHandler(self::client(), $options, $this->log, $requests);
         foreach ([$locked, $site, $route] as $handler) {
             self::assertSame($encode(['a' => 1]), $handler->read($this->id));
@@ -140,17 +140,17 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         self::assertTrue($site->write($this->id, $encode(['a' => 1, 'site' => 1])));
         self::assertTrue($route->write($this->id, $encode(['a' => 2])));
         self::assertTrue($locked->write($this->id, $encode(['a' => 1, 'locked' => 1])));
-        self::assertSame($encode(['a' => 2, 'site' => 1, 'locked' => 1]), $this->stored());
+        self::assertSame($encode(['a' => 2, 'site' => 1, 'locked' => 1]), $this->readStoredData());
         self::assertSame([], $this->log->lines);
     }
 
     public function testAWriteOfAnIdThatNobodyReadIsStored(): void
     {
-        $handler = new MigratingSessionHandler(new NullSessionHandler(), $this->handler());
+        $handler = new MigratingSessionHandler(new NullSessionHandler(), $this->createHandler());
         $handler->open('', 'PHPSESSID');
         $handler->read($this->id);
         self::assertTrue($handler->write($this->id, 'migrated'));
         $handler->close();
-        self::assertSame('migrated', $this->stored());
+        self::assertSame('migrated', $this->readStoredData());
     }
 }

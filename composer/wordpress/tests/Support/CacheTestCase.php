@@ -41,7 +41,7 @@ abstract class CacheTestCase extends TestCase
      */
     protected function request(?int $site = null): ObjectCache
     {
-        $transport = $this->transport = new CountingTransport($this->client()->transport);
+        $transport = $this->transport = new CountingTransport($this->client()->getTransport());
         $daemon = new Daemon(static fn () => $transport);
         $spaces = new Spaces($daemon, new MissedWrites([$this->stateDirectory], 'secret'), $this->prefix);
         $cache = new ObjectCache($spaces, $site);
@@ -56,8 +56,9 @@ abstract class CacheTestCase extends TestCase
     }
 
     /**
-     * Runs the function and keeps its log lines out of the suite's output. @return list<string> the
-     * lines
+     * Runs the function and keeps its log lines out of the suite's output.
+     *
+     * @return list<string> the lines
      */
     protected function logged(callable $function): array
     {

@@ -4,12 +4,12 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress\Tests\Support;
 
-use Coatcheck\Client\Transport\Transport;
+use Coatcheck\Client\Transport\TransportInterface;
 
 /**
  * Counts round trips, and can spoil a request.
  */
-final class CountingTransport implements Transport
+final class CountingTransport implements TransportInterface
 {
     public int $roundTrips = 0;
 
@@ -19,7 +19,7 @@ final class CountingTransport implements Transport
      */
     public ?array $spoiled = null;
 
-    public function __construct(private readonly Transport $transport)
+    public function __construct(private readonly TransportInterface $transport)
     {
     }
 

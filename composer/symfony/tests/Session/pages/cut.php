@@ -11,7 +11,7 @@ use Coatcheck\Client\Client;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Symfony\Component\HttpFoundation\Session\Storage\NativeSessionStorage;
 
-require __DIR__ . '/../../bootstrap.php';
+require __DIR__ . '/../../autoload.php';
 
 spl_autoload_register(static fn (string $class) => eval("class $class { abstract function none(); }"));
 $handler = new CoatcheckSessionHandler(Client::connect((string) getenv('SOCKET'), ['transport' => 'stream']));

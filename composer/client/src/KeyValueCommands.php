@@ -1,0 +1,243 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client;
+
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\InvalidArgumentException;
+
+/**
+ * Implements KeyValueInterface on top of call() and pipeline().
+ *
+ * @internal
+ */
+trait KeyValueCommands
+{
+    public function get(string $key): ?string
+    {
+        return $this->call('kv.get', ['key' => $key]);
+    }
+
+    public function mget(array $keys): array
+    {
+        if ($keys === []) {
+            return [];
+        }
+        return array_combine($keys, array_merge(...$this->callInChunks('kv.mget', $keys)));
+    }
+
+    public function set(
+        string $key,
+        string $value,
+        ?float $ttlSeconds = null,
+        bool $nx = false,
+        bool $xx = false,
+        ?string $ifEqual = null,
+        bool $keepTtl = false,
+    ): bool {
+        return $this->call('kv.set', self::buildSetParams($key, $value, $ttlSeconds, $nx, $xx, $ifEqual, $keepTtl));
+    }
+
+    public function getSet(
+        string $key,
+        string $value,
+        ?float $ttlSeconds = null,
+        bool $nx = false,
+        bool $xx = false,
+        ?string $ifEqual = null,
+        bool $keepTtl = false,
+    ): ?string {
+        $params = self::buildSetParams($key, $value, $ttlSeconds, $nx, $xx, $ifEqual, $keepTtl);
+        [, $previous] = $this->call('kv.set', $params + ['get' => true]);
+        return $previous;
+    }
+
+    public function mset(array $values, ?float $ttlSeconds = null): bool
+    {
+        $calls = [];
+        foreach ($values as $key => $value) {
+            $calls[$key] = ['kv.set', self::buildSetParams((string) $key, $value, $ttlSeconds)];
+        }
+        self::throwFirstError($this->pipeline($calls));
+        return true;
+    }
+
+    public function setnx(string $key, string $value, ?float $ttlSeconds = null): bool
+    {
+        return $this->call('kv.setnx', ['key' => $key, 'value' => $value, ...self::ttlParam($ttlSeconds)]);
+    }
+
+    public function del(string|array $keys, string ...$otherKeys): int
+    {
+        $keys = $otherKeys === [] ? $keys : [...(array) $keys, ...$otherKeys];
+        return is_string($keys)
+            ? $this->call('kv.del', ['key' => $keys])
+            : array_sum($this->callInChunks('kv.del', $keys));
+    }
+
+    public function delIfEqual(string $key, string $value): bool
+    {
+        return $this->call('kv.del_if_eq', ['key' => $key, 'value' => $value]);
+    }
+
+    public function expire(string $key, float $ttlSeconds): bool
+    {
+        return $this->call('kv.expire', ['key' => $key, ...self::ttlParam($ttlSeconds)]);
+    }
+
+    public function expireIfEqual(string $key, string $value, float $ttlSeconds): bool
+    {
+        return $this->call('kv.expire_if_eq', ['key' => $key, 'value' => $value, ...self::ttlParam($ttlSeconds)]);
+    }
+
+    public function persist(string $key): bool
+    {
+        return $this->call('kv.persist', ['key' => $key]);
+    }
+
+    public function ttl(string $key): int
+    {
+        $ttlMs = $this->pttl($key);
+        return $ttlMs > 0 ? intdiv($ttlMs + 999, 1000) : $ttlMs;
+    }
+
+    public function pttl(string $key): int
+    {
+        return $this->call('kv.ttl', ['key' => $key]);
+    }
+
+    public function incr(
+        string $key,
+        int $by = 1,
+        ?float $ttlSeconds = null,
+        bool $create = true,
+        ?int $floor = null,
+    ): ?int {
+        $params = ['key' => $key, 'delta' => $by, ...self::ttlParam($ttlSeconds)];
+        $params += $create ? [] : ['missing' => 'fail'];
+        return $this->call('kv.incr_by', $params + ($floor === null ? [] : ['floor' => $floor]));
+    }
+
+    public function decr(
+        string $key,
+        int $by = 1,
+        ?float $ttlSeconds = null,
+        bool $create = true,
+        ?int $floor = null,
+    ): ?int {
+        if ($by === PHP_INT_MIN) {
+            throw new InvalidArgumentException('by must be greater than PHP_INT_MIN');
+        }
+        return $this->incr($key, -$by, $ttlSeconds, $create, $floor);
+    }
+
+    public function append(string $key, string $value): int
+    {
+        return $this->call('kv.append', ['key' => $key, 'value' => $value]);
+    }
+
+    public function getDel(string $key): ?string
+    {
+        return $this->call('kv.getdel', ['key' => $key]);
+    }
+
+    public function exists(string|array $keys, string ...$otherKeys): int
+    {
+        $keys = $otherKeys === [] ? $keys : [...(array) $keys, ...$otherKeys];
+        return is_string($keys)
+            ? $this->call('kv.exists', ['key' => $keys])
+            : array_sum($this->callInChunks('kv.exists', $keys));
+    }
+
+    public function strlen(string $key): int
+    {
+        return $this->call('kv.strlen', ['key' => $key]);
+    }
+
+    public function scan(string $prefix = '', int $cursor = 0, int $count = 1000): array
+    {
+        return $this->call('kv.scan', ['starts_with' => $prefix, 'cursor' => $cursor, 'count' => $count]);
+    }
+
+    public function keys(string $prefix = '', int $count = 1000): \Generator
+    {
+        $cursor = 0;
+        do {
+            [$cursor, $keys] = $this->scan($prefix, $cursor, $count);
+            foreach ($keys as $key) {
+                yield $key;
+            }
+        } while ($cursor !== 0);
+    }
+
+    public function flush(): bool
+    {
+        $this->call('kv.flush', []);
+        return true;
+    }
+
+    public function wait(string $key, int $lastVersion, float $timeoutSeconds): ?array
+    {
+        $timeoutMs = Duration::timeoutToMs($timeoutSeconds, 'timeoutSeconds');
+        return $this->call('kv.wait', ['key' => $key, 'version' => $lastVersion, 'timeout_ms' => $timeoutMs]);
+    }
+
+    public function callAll(array $calls): array
+    {
+        $responses = [];
+        foreach (array_chunk($calls, 1000, true) as $chunk) {
+            $responses += $this->pipeline($chunk);
+        }
+        self::throwFirstError($responses);
+        return $responses;
+    }
+
+    /** @param array<array-key, mixed> $responses */
+    private static function throwFirstError(array $responses): void
+    {
+        foreach ($responses as $response) {
+            if ($response instanceof CoatcheckException) {
+                throw $response;
+            }
+        }
+    }
+
+    /** @return array<string, mixed> */
+    private static function buildSetParams(
+        string $key,
+        string $value,
+        ?float $ttlSeconds,
+        bool $nx = false,
+        bool $xx = false,
+        ?string $ifEqual = null,
+        bool $keepTtl = false,
+    ): array {
+        return ['key' => $key, 'value' => $value]
+            + self::ttlParam($ttlSeconds)
+            + ($nx ? ['nx' => true] : [])
+            + ($xx ? ['xx' => true] : [])
+            + ($ifEqual === null ? [] : ['ifeq' => $ifEqual])
+            + ($keepTtl ? ['keepttl' => true] : []);
+    }
+
+    /** @return array{ttl_ms?: int} */
+    private static function ttlParam(?float $seconds): array
+    {
+        return $seconds === null ? [] : ['ttl_ms' => Duration::ttlToMs($seconds, 'ttlSeconds')];
+    }
+
+    /**
+     * Splits a multi-key request at the daemon's limit of 16,384 keys, and pipelines the chunks.
+     *
+     * @param array<array-key, string|int> $keys
+     * @return list<mixed> one response per chunk
+     */
+    private function callInChunks(string $method, array $keys): array
+    {
+        $chunks = array_chunk(array_map(strval(...), $keys), 16_384);
+        return count($chunks) === 1
+            ? [$this->call($method, ['keys' => $chunks[0]])]
+            : $this->callAll(array_map(static fn (array $chunk) => [$method, ['keys' => $chunk]], $chunks));
+    }
+}

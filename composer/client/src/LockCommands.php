@@ -1,0 +1,98 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client;
+
+use Coatcheck\Lock;
+use Coatcheck\LockInterface;
+
+/**
+ * Implements the lock methods of ClientInterface.
+ *
+ * @internal
+ */
+trait LockCommands
+{
+    public function lock(
+        string $name,
+        bool $shared = false,
+        int $slots = 0,
+        string $bucket = '',
+        bool $workerScoped = false,
+    ): LockInterface {
+        $lock = new Lock($name, $shared, $slots, $bucket, $workerScoped, $this->transport->socket());
+        if (!extension_loaded('coatcheck')) {
+            // A public setter would make the class differ from the extension's.
+            (fn (Client $client) => $this->client = $client)->call($lock, $this);
+        }
+        return $lock;
+    }
+
+    public function acquireLock(
+        string $name,
+        string $token,
+        ?float $leaseSeconds,
+        float $waitSeconds = 0.0,
+        bool $bound = false,
+        bool $shared = false,
+        string $bucket = '',
+        ?string $script = null,
+        int $slots = 0,
+        bool $workerScoped = false,
+    ): array {
+        return $this->call('lock.acquire', self::lockParams($name, $bucket, $token) + array_filter([
+            'lease_ms' => Duration::ttlToMs($leaseSeconds, 'leaseSeconds'),
+            'wait_ms' => Duration::timeoutToMs($waitSeconds, 'waitSeconds'),
+            'bound' => $bound,
+            'shared' => $shared,
+            'slots' => $slots,
+            'worker' => $workerScoped,
+            'script' => RequestContext::scriptName($script),
+        ]));
+    }
+
+    public function renewLock(
+        string $name,
+        string $token,
+        ?float $leaseSeconds,
+        string $bucket = '',
+        bool $bound = false,
+        bool $workerScoped = false,
+    ): int {
+        return $this->call('lock.renew', self::lockParams($name, $bucket, $token) + array_filter([
+            'lease_ms' => Duration::ttlToMs($leaseSeconds, 'leaseSeconds'),
+            'bound' => $bound,
+            'worker' => $workerScoped,
+        ]))['fence'];
+    }
+
+    public function releaseLock(string $name, string $token, string $bucket = ''): bool
+    {
+        return $this->call('lock.release', self::lockParams($name, $bucket, $token));
+    }
+
+    public function forceReleaseLock(string $name, string $bucket = ''): bool
+    {
+        return $this->call('lock.force_release', self::lockParams($name, $bucket));
+    }
+
+    public function lockInfo(string $name, string $token = '', string $bucket = ''): ?array
+    {
+        return $this->call('lock.info', self::lockParams($name, $bucket, $token));
+    }
+
+    public function lockList(string $prefix = '', int $limit = 1000, string $bucket = ''): array
+    {
+        return $this->call('lock.list', array_filter(['starts_with' => $prefix, 'bucket' => $bucket], 'strlen')
+            + ['limit' => $limit]);
+    }
+
+    /** @return array<string, string> */
+    private static function lockParams(string $name, string $bucket, string $token = ''): array
+    {
+        return ['name' => $name]
+            + ($bucket === '' ? [] : ['bucket' => $bucket])
+            + ($token === '' ? [] : ['token' => $token]);
+    }
+}

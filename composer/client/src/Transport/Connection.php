@@ -1,0 +1,515 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client\Transport;
+
+use Coatcheck\Client\ConnectOptions;
+use Coatcheck\ConnectionException;
+
+/**
+ * A framed connection to the daemon. All I/O has a deadline.
+ *
+ * A persistent stream outlives the PHP request, but this object does not. State is passed to the
+ * next request in the stream's chunk size, which PHP preserves:
+ *
+ * - PHP's default: the stream is new.
+ * - READY: the handshake is complete and no response is outstanding.
+ * - BUSY: responses are outstanding, so the next PHP request reconnects.
+ * - UNRESPONSIVE and above: a request timed out. Requests fail fast until data arrives.
+ *
+ * Closing the connection releases its bound locks. Within a PHP request it is therefore closed only
+ * when it is broken or holds none.
+ *
+ * A forked child closes its inherited descriptor without writing to it, because the daemon would
+ * attribute the data to the parent.
+ *
+ * @internal
+ */
+final class Connection
+{
+    private const READY = 65536;
+    private const BUSY = 65537;
+
+    /** A base value, to which the monotonic time of the timeout is added in seconds. */
+    private const UNRESPONSIVE = 1 << 20;
+
+    /** How long a request waits for an unresponsive daemon to recover. */
+    private const PROBE_MICROSECONDS = 100_000;
+
+    /** After this time a new connection is tried, in case only the old one is stuck. */
+    private const MAX_UNRESPONSIVE_SECONDS = 60;
+
+    /** The frame of [2, "server.end_request", {}]. */
+    private const END_REQUEST = "\0\0\0\x16\x93\x02\xb2server.end_request\x80";
+
+    /** An empty Unix socket buffer accepts this many bytes without blocking. */
+    private const WRITE_CHUNK_BYTES = 65536;
+
+    private const RETRY_MICROSECONDS = 10_000;
+
+    /** A daemon that was alive within this window is assumed to be restarting. */
+    private const RESTART_WINDOW_SECONDS = 5;
+
+    /** errno values on Linux and BSD. */
+    private const ENOENT = [2];
+    private const PERMISSION_ERRORS = [1, 13];
+    private const ECONNREFUSED = [111, 61];
+    private const EINTR = [4];
+    private const EAGAIN = [11, 35];
+
+    public bool $isEstablished = false;
+
+    /** The daemon's frame size limit in bytes; null until the handshake reports it. */
+    public ?int $maxFrame = null;
+
+    /** @var array<string, true> the tokens of session locks that this connection may hold */
+    public array $sessionTokens = [];
+
+    /** Whether a bound named lock was requested over this connection. */
+    public bool $mayHoldNamedLocks = false;
+
+    /** @var \WeakReference<RequestBatch>|null the batch in flight */
+    public ?\WeakReference $activeBatch = null;
+
+    /** The write buffer. It may start in the middle of a frame. */
+    private string $writeBuffer = '';
+
+    /** An upper bound on the responses still to come: a canceled wait never gets one. */
+    private int $outstanding = 0;
+
+    /** The monotonic time of the last timeout in seconds, if nothing has been received since. */
+    private ?int $unresponsiveSince = null;
+
+    /** @var resource|null */
+    private $stream = null;
+
+    private int $nextId;
+    private int $pid = 0;
+    private string $readBuffer = '';
+
+    /** The number of bytes already consumed from the read buffer. */
+    private int $readOffset = 0;
+    private bool $wasConnected = false;
+
+    /** Whether the peer sent more data than the pending requests can account for. */
+    private bool $hasUnsolicitedData = false;
+
+    public function __construct(private readonly ConnectOptions $options)
+    {
+        // A random start prevents late responses to an earlier PHP request from matching.
+        $this->nextId = random_int(1, 0x3fffffff);
+    }
+
+    /** Reserves $count consecutive request IDs and returns the first. */
+    public function reserveIds(int $count): int
+    {
+        $first = $this->nextId > 0x7fffffff - $count ? 1 : $this->nextId;
+        $this->nextId = $first + $count;
+        return $first;
+    }
+
+    public function mayHoldLocks(): bool
+    {
+        return $this->mayHoldNamedLocks || $this->sessionTokens !== [];
+    }
+
+    public function hasOutstandingResponses(): bool
+    {
+        return $this->outstanding > 0;
+    }
+
+    /** Reports whether this process has a usable connection, and closes an unusable one. */
+    public function isAlive(): bool
+    {
+        if ($this->stream === null) {
+            return false;
+        }
+        if ($this->ownsStream() && ($this->readBuffer === '' || $this->outstanding > 0)) {
+            return true;
+        }
+        $this->close();
+        return false;
+    }
+
+    /**
+     * Connects, or reuses a persistent connection. Waits for a daemon that is restarting, but fails
+     * immediately if none is running.
+     *
+     * @throws ConnectionException if the connection fails
+     */
+    public function open(): void
+    {
+        $deadline = Deadline::in($this->options->connectTimeoutSeconds);
+        while (true) {
+            $stream = $this->tryToConnect($errno, $errorMessage);
+            if ($stream !== null) {
+                $this->adoptStream($stream);
+                return;
+            }
+            $isRestarting = in_array($errno, self::ECONNREFUSED, true) && $this->wasRecentlyAlive();
+            // systemd's RuntimeDirectory= removes the socket while a service restarts
+            $isTransient = in_array($errno, [...self::EAGAIN, ...self::EINTR], true)
+                || ($this->wasConnected && in_array($errno, self::ENOENT, true));
+            if (!$isRestarting && (!$isTransient || $deadline->hasExpired())) {
+                $this->wasConnected = false;
+                throw new ConnectionException($this->describeConnectError($errno, $errorMessage));
+            }
+            usleep(self::RETRY_MICROSECONDS);
+        }
+    }
+
+    /** Records a timeout. The caller sends a ping, whose response will signal recovery. */
+    public function markUnresponsive(): void
+    {
+        $this->unresponsiveSince = self::now();
+        $this->saveState();
+    }
+
+    /**
+     * After a timeout, briefly waits for the daemon to send anything. May close the connection.
+     *
+     * @throws ConnectionException if the daemon is still unresponsive
+     */
+    public function awaitRecovery(): void
+    {
+        if ($this->unresponsiveSince === null || !$this->isAlive()) {
+            return;
+        }
+        $seconds = self::now() - $this->unresponsiveSince;
+        $deadline = Deadline::in(self::PROBE_MICROSECONDS / 1e6);
+        stream_set_chunk_size($this->stream, self::BUSY); // it also sizes the read buffer
+        $this->sendWhileReceiving(PHP_INT_MAX, $deadline);
+        try {
+            if ($this->unresponsiveSince !== null) {
+                $this->fillReadBuffer($deadline);
+            }
+        } catch (TransportException $exception) {
+            if ($exception->kind === TransportException::TIMED_OUT && ($this->mayHoldLocks() || $seconds <= self::MAX_UNRESPONSIVE_SECONDS)) {
+                throw $this->createUnresponsiveException($seconds);
+            }
+            $this->close();
+        }
+    }
+
+    /** A running daemon updates its socket's mtime twice per second. */
+    private function wasRecentlyAlive(): bool
+    {
+        clearstatcache(true, $this->options->socket);
+        return time() - (int) @filemtime($this->options->socket) < self::RESTART_WINDOW_SECONDS;
+    }
+
+    /** Closes the connection without sending anything. */
+    public function close(): void
+    {
+        if ($this->ownsStream()) {
+            // Child processes inherit the descriptor, so fclose() alone may not end the connection.
+            @stream_socket_shutdown($this->stream, STREAM_SHUT_RDWR);
+        }
+        if (is_resource($this->stream)) {
+            fclose($this->stream);
+        }
+        $this->stream = null;
+        $this->readBuffer = '';
+        $this->readOffset = 0;
+        $this->outstanding = 0;
+        $this->unresponsiveSince = null;
+        $this->hasUnsolicitedData = false;
+        $this->isEstablished = false;
+        $this->maxFrame = null;
+        $this->writeBuffer = '';
+        $this->sessionTokens = [];
+        $this->mayHoldNamedLocks = false;
+    }
+
+    public function backOff(): void
+    {
+        usleep(5 * self::RETRY_MICROSECONDS);
+    }
+
+    /** Appends frames to the output, without any I/O. They will cause $responses responses. */
+    public function enqueue(string $frames, int $responses = 0): void
+    {
+        $this->writeBuffer .= $frames;
+        $this->outstanding += $responses;
+    }
+
+    /**
+     * Flushes the write buffer. Stops early on disconnect, on timeout, or if the peer sends
+     * unexpected data; the next receive() reports the cause.
+     *
+     * @return int the number of bytes that remain unsent
+     */
+    public function flush(int $maxFrameBytes, Deadline $deadline): int
+    {
+        stream_set_chunk_size($this->stream, self::BUSY);
+        if (strlen($this->writeBuffer) <= self::WRITE_CHUNK_BYTES) {
+            $this->applyDeadline($deadline);
+            $sent = (int) @fwrite($this->stream, $this->writeBuffer);
+            $this->writeBuffer = substr($this->writeBuffer, $sent);
+        } else {
+            $this->sendWhileReceiving($maxFrameBytes, $deadline);
+        }
+        return strlen($this->writeBuffer);
+    }
+
+    /** Sends as much of the output as the kernel accepts immediately, and saves the state. */
+    public function flushWithoutBlocking(): void
+    {
+        if ($this->writeBuffer !== '' && $this->ownsStream()) {
+            stream_set_blocking($this->stream, false);
+            $sent = (int) @fwrite($this->stream, $this->writeBuffer);
+            $this->writeBuffer = substr($this->writeBuffer, $sent);
+            stream_set_blocking($this->stream, true);
+        }
+        $this->saveState();
+    }
+
+    /** Releases all bound locks at the end of the PHP request, without waiting for the daemon. */
+    public function endRequest(): void
+    {
+        if (!$this->mayHoldLocks() || !$this->isAlive()) {
+            return;
+        }
+        $this->sessionTokens = [];
+        $this->mayHoldNamedLocks = false;
+        if ($this->outstanding > 0) {
+            // A notification could be stuck behind a partial request or an unread response. The
+            // reading half still shows the next PHP request when the daemon recovers.
+            @stream_socket_shutdown($this->stream, STREAM_SHUT_WR);
+            return;
+        }
+        $this->enqueue(self::END_REQUEST);
+        $this->flushWithoutBlocking();
+    }
+
+    private function ownsStream(): bool
+    {
+        return is_resource($this->stream) && $this->pid === getmypid();
+    }
+
+    /** Stores the state in the stream, for the next PHP request. */
+    private function saveState(): void
+    {
+        if (is_resource($this->stream)) {
+            stream_set_chunk_size($this->stream, match (true) {
+                $this->unresponsiveSince !== null => self::UNRESPONSIVE + $this->unresponsiveSince,
+                $this->outstanding > 0 || $this->writeBuffer !== '' || !$this->isEstablished => self::BUSY,
+                default => self::READY,
+            });
+        }
+    }
+
+    /**
+     * Returns the payload of the next frame.
+     *
+     * @throws TransportException on disconnect, on timeout, or if the frame exceeds $maxFrameBytes bytes
+     */
+    public function receive(int $maxFrameBytes, Deadline $deadline, SignalGuard $signals): string
+    {
+        if ($this->hasUnsolicitedData) {
+            throw TransportException::malformed('received unsolicited data');
+        }
+        while (true) {
+            $buffered = strlen($this->readBuffer) - $this->readOffset;
+            if ($buffered >= 4) {
+                $length = unpack('N', $this->readBuffer, $this->readOffset)[1];
+                if (!self::isValidFrameLength($length, $maxFrameBytes)) {
+                    throw TransportException::malformed('invalid frame length');
+                }
+                if ($buffered >= 4 + $length) {
+                    $body = substr($this->readBuffer, $this->readOffset + 4, $length);
+                    $this->readOffset += 4 + $length;
+                    if ($buffered === 4 + $length) {
+                        $this->readBuffer = '';
+                        $this->readOffset = 0;
+                    }
+                    $this->outstanding--;
+                    return $body;
+                }
+            }
+            $signals->dispatch();
+            $this->fillReadBuffer($deadline);
+        }
+    }
+
+    private static function isValidFrameLength(int $length, int $maxFrameBytes): bool
+    {
+        return $length > 0 && $length <= $maxFrameBytes;
+    }
+
+    private function fillReadBuffer(Deadline $deadline): void
+    {
+        $this->applyDeadline($deadline);
+        $bytes = @fread($this->stream, self::READY);
+        if ($bytes !== false && $bytes !== '') {
+            // Compacting only here copies less than one frame, however long the pipeline is.
+            if ($this->readOffset > 0) {
+                $this->readBuffer = substr($this->readBuffer, $this->readOffset);
+                $this->readOffset = 0;
+            }
+            $this->readBuffer .= $bytes;
+            $this->unresponsiveSince = null;
+            return;
+        }
+        $timedOut = stream_get_meta_data($this->stream)['timed_out'];
+        throw $timedOut ? TransportException::timedOut() : TransportException::closed();
+    }
+
+    /** Sets the stream timeout for the next fread() or fwrite(). */
+    private function applyDeadline(Deadline $deadline): void
+    {
+        $remaining = $deadline->remainingMicroseconds();
+        if ($remaining === 0) {
+            throw TransportException::timedOut();
+        }
+        stream_set_timeout($this->stream, intdiv($remaining, 1_000_000), $remaining % 1_000_000);
+    }
+
+    /** Drains responses while writing, to avoid a deadlock when both socket buffers are full. */
+    private function sendWhileReceiving(int $maxFrameBytes, Deadline $deadline): void
+    {
+        stream_set_blocking($this->stream, false);
+        try {
+            $sent = $this->writeChunks($this->writeBuffer, $this->outstanding, $maxFrameBytes, $deadline);
+            $this->writeBuffer = substr($this->writeBuffer, $sent);
+        } finally {
+            if (is_resource($this->stream)) {
+                stream_set_blocking($this->stream, true);
+            }
+        }
+    }
+
+    private function writeChunks(string $bytes, int $responses, int $maxFrameBytes, Deadline $deadline): int
+    {
+        $length = strlen($bytes);
+        $sent = 0;
+        $frameOffset = $this->readOffset; // position of the next frame in the read buffer
+        while ($sent < $length && !$deadline->hasExpired()) {
+            $written = @fwrite($this->stream, substr($bytes, $sent, self::WRITE_CHUNK_BYTES));
+            if ($written === false && feof($this->stream)) {
+                return $sent;
+            }
+            $sent += (int) $written;
+            if ($written > 0) {
+                $this->unresponsiveSince = null; // the daemon is reading again
+            }
+            $this->readBuffer .= (string) @fread($this->stream, self::READY);
+            while (!$this->hasUnsolicitedData && strlen($this->readBuffer) - $frameOffset >= 4) {
+                $size = unpack('N', $this->readBuffer, $frameOffset)[1];
+                $responses--;
+                $this->hasUnsolicitedData = $responses < 0 || !self::isValidFrameLength($size, $maxFrameBytes);
+                $frameOffset += 4 + $size;
+            }
+            if ($this->hasUnsolicitedData) {
+                return $sent;
+            }
+            if ((int) $written === 0 && $sent < $length) {
+                $this->awaitIo($deadline);
+            }
+        }
+        return $sent;
+    }
+
+    private function awaitIo(Deadline $deadline): void
+    {
+        $remaining = $deadline->remainingMicroseconds();
+        $read = $write = [$this->stream];
+        $except = null;
+        if (@stream_select($read, $write, $except, intdiv($remaining, 1_000_000), $remaining % 1_000_000) === false) {
+            usleep(1_000); // a signal, or a descriptor number that is too high for select()
+        }
+    }
+
+    /**
+     * @return resource|null
+     */
+    private function tryToConnect(?int &$errno, ?string &$errorMessage)
+    {
+        $flags = STREAM_CLIENT_CONNECT | ($this->options->isPersistent ? STREAM_CLIENT_PERSISTENT : 0);
+        $stream = @stream_socket_client(
+            'unix://' . $this->options->socket,
+            $errno,
+            $errorMessage,
+            $this->options->connectTimeoutSeconds,
+            $flags,
+        );
+        return $stream === false ? null : $stream;
+    }
+
+    /**
+     * @param resource $stream
+     */
+    private function adoptStream($stream): void
+    {
+        $state = stream_set_chunk_size($stream, self::BUSY);
+        if ($state >= self::UNRESPONSIVE) {
+            $this->probeUnresponsiveStream($stream, $state);
+        }
+        if ($state >= self::BUSY) {
+            @stream_socket_shutdown($stream, STREAM_SHUT_RDWR);
+            fclose($stream);
+            $this->open();
+            return;
+        }
+        stream_set_chunk_size($stream, self::READY);
+        stream_set_blocking($stream, true);
+        $this->stream = $stream;
+        $this->pid = (int) getmypid();
+        $this->wasConnected = true;
+        $this->isEstablished = $state === self::READY;
+        if ($this->isEstablished) { // releases locks that an earlier PHP request left behind
+            $this->enqueue(self::END_REQUEST);
+        }
+    }
+
+    /**
+     * @param resource $stream
+     *
+     * @throws ConnectionException if the daemon is still unresponsive
+     */
+    private function probeUnresponsiveStream($stream, int $state): void
+    {
+        $seconds = self::now() - ($state - self::UNRESPONSIVE);
+        $read = [$stream];
+        $none = null;
+        if (
+            $seconds > self::MAX_UNRESPONSIVE_SECONDS
+            || @stream_select($read, $none, $none, 0, self::PROBE_MICROSECONDS) !== 0
+        ) {
+            return;
+        }
+        stream_set_chunk_size($stream, $state);
+        throw $this->createUnresponsiveException($seconds);
+    }
+
+    private function createUnresponsiveException(int $seconds): ConnectionException
+    {
+        return new ConnectionException(
+            "coatcheck at {$this->options->socket}: the daemon has been unresponsive "
+                . "for $seconds s; nothing was sent"
+        );
+    }
+
+    private static function now(): int
+    {
+        return intdiv(hrtime(true), 1_000_000_000);
+    }
+
+    private function describeConnectError(?int $errno, ?string $errorMessage): string
+    {
+        return "coatcheck at {$this->options->socket}: " . match (true) {
+            in_array($errno, self::ENOENT, true) => 'no such socket; check that the daemon is running '
+                . '(coatcheck serve) and that the path is correct',
+            in_array($errno, self::PERMISSION_ERRORS, true) => 'permission denied; this user must be in the '
+                . "socket's group and have access to its directory",
+            in_array($errno, self::ECONNREFUSED, true) => 'connection refused; no daemon listens on this socket; '
+                . 'start it (coatcheck serve)',
+            in_array($errno, self::EAGAIN, true) => sprintf(
+                'the daemon did not accept the connection within %g s; it is hung or overloaded',
+                $this->options->connectTimeoutSeconds,
+            ),
+            default => "cannot connect: $errorMessage",
+        };
+    }
+}

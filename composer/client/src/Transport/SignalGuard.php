@@ -1,0 +1,41 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client\Transport;
+
+/**
+ * Defers asynchronous signal handlers to points where the connection's state is consistent. A
+ * handler that threw right after fread() would otherwise lose the bytes that were read.
+ *
+ * @internal
+ */
+final class SignalGuard
+{
+    private bool $isDeferring = false;
+
+    public function defer(): void
+    {
+        $this->isDeferring = function_exists('pcntl_async_signals')
+            && function_exists('pcntl_signal_dispatch')
+            && pcntl_async_signals(false);
+    }
+
+    /** Runs the pending handlers, which may throw or exit. */
+    public function dispatch(): void
+    {
+        if ($this->isDeferring) {
+            pcntl_signal_dispatch();
+        }
+    }
+
+    /** Restores asynchronous delivery and runs the pending handlers. */
+    public function resume(): void
+    {
+        if ($this->isDeferring) {
+            $this->isDeferring = false;
+            pcntl_async_signals(true);
+            pcntl_signal_dispatch();
+        }
+    }
+}

@@ -1,0 +1,64 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client\Tests\Contract;
+
+use Coatcheck\ExceptionInterface;
+use Coatcheck\InvalidArgumentException;
+use Coatcheck\ProtocolException;
+use Coatcheck\Tests\Packages\Thrown;
+use Coatcheck\TooLargeException;
+
+trait ErrorCases
+{
+    public function testInvalidRequestThrowsProtocolException(): void
+    {
+        self::assertNull($this->client->get('missing'));
+        foreach ([['kv.nothing', []], ['kv.get', ['kye' => 'misspelt']], ['kv.get', ['key' => 1.5]]] as [$method, $params]) {
+            $exception = Thrown::by(fn () => $this->client->call($method, $params), ProtocolException::class);
+            self::assertSame(ProtocolException::class, $exception::class);
+            self::assertInstanceOf(ExceptionInterface::class, $exception);
+            self::assertStringContainsString($this->client->getTransport()->socket(), $exception->getMessage());
+            self::assertStringContainsString($method, $exception->getMessage());
+            self::assertFalse($exception->isOutcomeUnknown());
+        }
+        self::assertTrue($this->client->ping());
+    }
+
+    public function testOversizedRequestIsNotSent(): void
+    {
+        $this->client->set('key', 'kept');
+        $exception = Thrown::by(fn () => $this->client->set('key', str_repeat('x', 17 << 20)), TooLargeException::class);
+        self::assertGreaterThan(17 << 20, $exception->getDetails()['size']);
+        self::assertSame(16 << 20, $exception->getDetails()['limit']);
+        self::assertSame('kept', $this->client->get('key'));
+    }
+
+    public function testLargeValueRoundTrips(): void
+    {
+        $value = random_bytes(15 << 20);
+        $this->client->set('large', $value);
+        self::assertTrue($value === $this->client->get('large'));
+    }
+
+    public function testUnencodableParameterThrows(): void
+    {
+        $tooDeep = [[[[[[[[[[[[[[[[[[[[1]]]]]]]]]]]]]]]]]]]];
+        foreach ([new \stdClass(), STDERR, $tooDeep] as $value) {
+            $set = fn () => $this->client->call('kv.set', ['key' => 'k', 'value' => $value]);
+            Thrown::by($set, InvalidArgumentException::class);
+        }
+        foreach (['server.ping', [], ['kv.get', 'key']] as $invalidCall) {
+            Thrown::by(fn () => $this->client->pipeline([['server.ping'], $invalidCall]), InvalidArgumentException::class);
+        }
+    }
+
+    public function testConnectionIsUsableAfterWaitTimeout(): void
+    {
+        $this->client->set('key', 'v');
+        $version = $this->client->wait('key', 0, 0)['version'];
+        self::assertNull($this->client->wait('key', $version, 0.15));
+        $this->client->ping();
+    }
+}

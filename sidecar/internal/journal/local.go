@@ -32,7 +32,7 @@ func NewLocal(s *store.Store, now clock.Func, k Keeper) *Local {
 // Do implements command.Executor. It returns once the change is persisted. If that fails, the
 // outcome depends on the [command.Durability] of c.
 func (l *Local) Do(_ context.Context, c command.Command) (command.Result, error) {
-	if l.keeper != nil && c.Op().Properties().Mutates {
+	if l.keeper != nil && command.PropertiesOf(c).Mutates {
 		if err := l.keeper.Ready(); err != nil && command.PropertiesOf(c).Durability == command.Required {
 			return command.Result{}, fmt.Errorf("%w: %w", command.ErrReadOnly, err)
 		}

@@ -123,3 +123,12 @@ func TestSweepVisitsEveryShard(t *testing.T) {
 		t.Errorf("then it dropped %d, %v", n, err)
 	}
 }
+
+func TestLocal_ServesReadOnlyBatchOnFullDisk(t *testing.T) {
+	k := &keeper{ready: errors.New("the disk is full")}
+	local := NewLocal(store.New(store.Limits{}), func() int64 { return 1 }, k)
+	batch := &command.Batch{Commands: []command.Command{&command.Get{Header: command.ForKey(space, []byte("k"))}}}
+	if r, err := local.Do(t.Context(), batch); err != nil || !r.Applied {
+		t.Errorf("got %+v, %v", r, err)
+	}
+}

@@ -139,34 +139,51 @@ func add[C command.Command](c *conn, cmd C, key []byte) C {
 	return cmd
 }
 
-// reusedCommands holds the first command of a plan if it is a Get or a Set, so that the most
-// frequent requests do not allocate.
+// reusedCommands holds the first command of a plan, so that frequent requests do not allocate.
 type reusedCommands struct {
-	get command.Get
-	set command.Set
+	get    command.Get
+	set    command.Set
+	ttl    command.TTL
+	strlen command.Strlen
+}
+
+// addOp appends a store command without arguments to the plan.
+func (c *conn) addOp(op command.Op, key []byte) command.Command { return add(c, c.newCommand(op), key) }
+
+func (c *conn) newCommand(op command.Op) command.Command {
+	if len(c.plan) == 0 {
+		switch op {
+		case command.OpGet:
+			return &c.reused.get
+		case command.OpTTL:
+			return &c.reused.ttl
+		case command.OpStrlen:
+			return &c.reused.strlen
+		case command.OpSet:
+			c.reused.set = command.Set{}
+			return &c.reused.set
+		}
+	}
+	return op.New()
 }
 
 func planGet(c *conn, q *call) failure {
-	cmd := &c.reused.get
-	if len(c.plan) > 0 {
-		cmd = new(command.Get)
-	}
-	add(c, cmd, q.args[1])
+	c.addOp(command.OpGet, q.args[1])
 	return ""
 }
 
 func (c *conn) addSet(key, value []byte) *command.Set {
-	cmd := &c.reused.set
-	if len(c.plan) > 0 {
-		cmd = new(command.Set)
-	}
-	*cmd = command.Set{Value: value}
-	return add(c, cmd, key)
+	cmd := c.addOp(command.OpSet, key).(*command.Set)
+	cmd.Value = value
+	return cmd
 }
 
 // plain returns a plan with one store command without options.
 func plain(op command.Op) func(*conn, *call) failure {
-	return with(func([][]byte) command.Command { return op.New() })
+	return func(c *conn, q *call) failure {
+		c.addOp(op, q.args[1])
+		return ""
+	}
 }
 
 // with returns a plan with one store command, which is built from the client's arguments.
@@ -181,7 +198,7 @@ func with(build func(args [][]byte) command.Command) func(*conn, *call) failure 
 func forEachKey(op command.Op) func(*conn, *call) failure {
 	return func(c *conn, q *call) failure {
 		for _, key := range q.args[1:] {
-			add(c, op.New(), key)
+			c.addOp(op, key)
 		}
 		return ""
 	}

@@ -39,7 +39,7 @@ func (c *conn) inSteps(op command.Op, keys [][]byte, visit func(command.Command,
 	for some := range slices.Chunk(keys, manyKeys) {
 		c.plan = c.plan[:0]
 		for _, key := range some {
-			add(c, op.New(), key)
+			c.addOp(op, key)
 		}
 		rs, f := c.decideAll(&command.Batch{Commands: c.plan})
 		if f != "" {
@@ -106,7 +106,7 @@ func runRename(condition command.Condition) func(*conn, [][]byte) failure {
 // because a flush is always fast.
 func planFlush(op command.Op) func(*conn, *call) failure {
 	return func(c *conn, q *call) failure {
-		add(c, op.New(), nil)
+		c.addOp(op, nil)
 		if len(q.args) > 2 || len(q.args) == 2 && !is(q.args[1], "async", "sync") {
 			return errSyntax
 		}

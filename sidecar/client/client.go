@@ -186,7 +186,7 @@ func (c *Client) wrapIOError(ctx context.Context, operation string, err error) e
 func (c *Client) readFrame() ([]byte, error) {
 	c.readBuf = c.readBuf[:0]
 	for {
-		frame, _, err := wire.Next(c.readBuf, c.maxFrame+responseOverhead)
+		frame, _, err := wire.NextFrame(c.readBuf, c.maxFrame+responseOverhead)
 		if !errors.Is(err, wire.ErrIncomplete) {
 			return frame, err
 		}

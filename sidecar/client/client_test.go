@@ -125,8 +125,8 @@ func TestCall_RejectsOversizedRequestLocally(t *testing.T) {
 
 func encodeResponse(id uint32, writeResult func(*wire.Writer)) (frame []byte) {
 	w := wire.NewWriter(&frame)
-	w.Begin(id)
+	w.BeginResponse(id)
 	writeResult(w)
-	w.End(0)
+	w.EndFrame(0)
 	return frame
 }

@@ -11,19 +11,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Presence lets bound locks survive a daemon restart. It holds a read lock on one byte of the
+// Liveness lets bound locks survive a daemon restart. It holds a read lock on one byte of the
 // daemon's liveness file. The kernel drops that lock when this process exits, so a restarted daemon
 // can tell whether the lock holder is still alive (docs/reference/protocol.md).
 //
 // The zero value is ready to use. It is not safe for concurrent use.
-type Presence struct {
+type Liveness struct {
 	file   *os.File // nil if the daemon does not track liveness
 	offset int64    // of the locked byte; 0 if there is none
 }
 
 // Dial is like the package-level [Dial], and also registers this process for liveness tracking.
 // Reconnect with the same receiver to retain bound locks.
-func (l *Presence) Dial(ctx context.Context, path, name string) (*Client, error) {
+func (l *Liveness) Dial(ctx context.Context, path, name string) (*Client, error) {
 	socket, err := dialSocket(ctx, path)
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (l *Presence) Dial(ctx context.Context, path, name string) (*Client, error)
 
 // replaceLock acquires the new lock before it releases the previous one, so that the process never
 // appears to be dead. An offset of 0 only releases the previous lock.
-func (l *Presence) replaceLock(file *os.File, offset int64) error {
+func (l *Liveness) replaceLock(file *os.File, offset int64) error {
 	if offset != 0 {
 		if file == nil {
 			return errors.New("handshake did not include the liveness file descriptor")

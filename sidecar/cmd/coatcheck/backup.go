@@ -97,9 +97,9 @@ func (f *journalOptions) restore(cmd *cobra.Command, in io.Reader, dir string) e
 		return wrapFailure(err)
 	}
 	report, err := journal.Restore(dir, in, keys)
-	if err == nil && report.Damage != nil {
+	if err == nil && report.Corruption != nil {
 		err = fmt.Errorf("the backup is corrupt (%s, offset %d: %w); nothing was changed",
-			filepath.Base(report.Damage.File), report.Damage.Offset, report.Damage.What)
+			filepath.Base(report.Corruption.File), report.Corruption.Offset, report.Corruption.Err)
 	}
 	if err != nil {
 		return wrapFailure(err)
@@ -110,7 +110,7 @@ func (f *journalOptions) restore(cmd *cobra.Command, in io.Reader, dir string) e
 		// systemd is optional. The check below detects whether the daemon restarted.
 		_ = exec.CommandContext(cmd.Context(), "systemctl", "try-restart", "coatcheck.service").Run()
 	}
-	if journal.Restored(dir) {
+	if journal.HasStagedBackup(dir) {
 		fmt.Fprintf(out, "restart the daemon that uses %s to complete the restore\n", dir)
 		return nil
 	}

@@ -76,31 +76,31 @@ prints its location and the number of preceding valid records, and exits with 1.
 func (f *journalOptions) printReport(cmd *cobra.Command, dir string, r journal.Report) error {
 	if f.json {
 		err := printJSON(cmd.OutOrStdout(), wire.Pairs{
-			pair("ok", r.Damage == nil), pair("files", r.Files), pair("records", r.Records),
-			pair("torn", corruptionJSON(r.Torn)), pair("corruption", corruptionJSON(r.Damage)),
+			pair("ok", r.Corruption == nil), pair("files", r.Files), pair("records", r.Records),
+			pair("torn", corruptionJSON(r.Torn)), pair("corruption", corruptionJSON(r.Corruption)),
 		})
-		if err == nil && r.Damage != nil {
+		if err == nil && r.Corruption != nil {
 			err = &exitError{code: exitFailed}
 		}
 		return err
 	}
-	if d := r.Damage; d != nil {
+	if d := r.Corruption; d != nil {
 		return wrapFailure(fmt.Errorf("%s, offset %d: %w; %d valid records precede it; to discard the rest, run: coatcheck journal repair %s",
-			d.File, d.Offset, d.What, r.Records, dir))
+			d.File, d.Offset, d.Err, r.Records, dir))
 	}
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, "%s: %d files, %d records, no corruption\n", dir, r.Files, r.Records)
 	if d := r.Torn; d != nil {
-		fmt.Fprintf(out, "%s, offset %d: the last record is incomplete (%v); it will be discarded at startup\n", d.File, d.Offset, d.What)
+		fmt.Fprintf(out, "%s, offset %d: the last record is incomplete (%v); it will be discarded at startup\n", d.File, d.Offset, d.Err)
 	}
 	return nil
 }
 
-func corruptionJSON(d *journal.Damage) any {
+func corruptionJSON(d *journal.CorruptionError) any {
 	if d == nil {
 		return nil
 	}
-	return wire.Pairs{pair("file", d.File), pair("offset", d.Offset), pair("error", d.What.Error())}
+	return wire.Pairs{pair("file", d.File), pair("offset", d.Offset), pair("error", d.Err.Error())}
 }
 
 func newJournalRepair() *cobra.Command {

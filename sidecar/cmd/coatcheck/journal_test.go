@@ -37,7 +37,7 @@ func TestJournal_CheckAndRepair(t *testing.T) {
 	dir := t.TempDir()
 	segment := filepath.Join(dir, "journal-0000000000000001")
 	s := store.New(store.Limits{})
-	j := journal.New(journal.Config{Dir: dir, Values: true, Keys: keys, Log: slog.New(slog.DiscardHandler)}, s)
+	j := journal.New(journal.Config{Dir: dir, PersistValues: true, Keys: keys, Log: slog.New(slog.DiscardHandler)}, s)
 	if err := j.Open(); err != nil {
 		t.Fatal(err)
 	}

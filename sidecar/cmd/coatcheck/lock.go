@@ -40,7 +40,7 @@ type boundLock struct {
 	script string // identifies the holder in listings
 
 	client     *client.Client
-	liveness   client.Presence
+	liveness   client.Liveness
 	fence      uint64
 	leaseStart time.Time // when the last successful acquire or renew was sent
 }

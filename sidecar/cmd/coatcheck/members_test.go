@@ -30,7 +30,7 @@ func startSingleNode(t *testing.T) *singleNode {
 	cfg := config.Default()
 	cfg.Socket = node.socket
 	cfg.Data = filepath.Join(dir, "data")
-	cfg.Cluster.Expect = 1
+	cfg.Cluster.BootstrapExpect = 1
 	cfg.Cluster.ClusterID = "shop"
 	cfg.Cluster.Name = "web1"
 	cfg.Cluster.SecretFile = node.secret

@@ -55,7 +55,7 @@ func serve(cmd *cobra.Command, file string, flagValues map[string]string) error 
 		log.Warn(w)
 	}
 	a, err := app.Start(cfg, version, log)
-	if _, corrupt := errors.AsType[*journal.Damage](err); corrupt || errors.Is(err, journal.ErrKey) {
+	if _, corrupt := errors.AsType[*journal.CorruptionError](err); corrupt || errors.Is(err, journal.ErrMissingKey) {
 		return &exitError{exitCorrupt, err}
 	}
 	if err != nil {

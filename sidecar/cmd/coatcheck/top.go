@@ -47,7 +47,7 @@ The output covers all tenants, so it requires root or the daemon's user.`,
 var topTemplateText string
 
 var topTemplate = template.Must(template.New("").Funcs(template.FuncMap{
-	"count": admin.Count, "size": admin.FormatSize, "duration": admin.FormatMillis, "name": formatName, "sparkline": sparkline,
+	"count": admin.FormatCount, "size": admin.FormatSize, "duration": admin.FormatMillis, "name": formatName, "sparkline": sparkline,
 	"sanitize": stripControlChars,
 }).Parse(topTemplateText))
 

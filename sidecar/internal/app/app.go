@@ -204,7 +204,7 @@ func (a *App) needed(tenant string, h *command.Hold) (needed, known bool) {
 	if f == nil {
 		return false, false
 	}
-	return f.Present(h.Client.LivenessID)
+	return f.IsAlive(h.Client.LivenessID)
 }
 
 // openPresence opens the file by which the clients of a tenant show that they still need their
@@ -238,11 +238,11 @@ func (a *App) makeJournal(state *store.Store) error {
 		}
 	}
 	cfg := journal.Config{
-		Dir: a.cfg.Data, Fsync: fsyncs[a.cfg.Journal.Fsync], Values: a.cfg.Journal.Values, Keys: keys,
-		Grow: int64(a.cfg.Journal.SnapshotAfter), Log: a.log, Metrics: journal.NewMetrics(a.registry),
+		Dir: a.cfg.Data, Fsync: fsyncs[a.cfg.Journal.Fsync], PersistValues: a.cfg.Journal.Values, Keys: keys,
+		SnapshotThreshold: int64(a.cfg.Journal.SnapshotAfter), Log: a.log, Metrics: journal.NewMetrics(a.registry),
 	}
 	if a.hosts != nil {
-		if !cfg.Values {
+		if !cfg.PersistValues {
 			return errors.New("journal.values is false, but the log of a cluster always has the values: remove the setting")
 		}
 		cfg.Cluster = a.hosts.engine
@@ -294,7 +294,7 @@ func (a *App) startHousekeeping() error {
 		if a.journal == nil {
 			return nil
 		}
-		return a.journal.Settle()
+		return a.journal.PrepareClose()
 	})
 	return nil
 }
@@ -349,15 +349,15 @@ func (a *App) openSockets() error {
 	})
 	all := tenant.NewQuota(int64(a.cfg.Limits.Connections))
 	metrics := php.NewMetrics(a.registry)
-	open := func(name, path string, file server.File) error {
+	open := func(name, path string, file server.SocketPermissions) error {
 		clients, err := a.openPresence(name)
 		if err != nil {
 			return err
 		}
 		s, err := php.Listen(php.Config{
-			Path: path, File: file, Listener: a.inherited.take(path), Tenant: a.tenants.Of(name), Connections: all,
+			Path: path, File: file, Listener: a.inherited.take(path), Tenant: a.tenants.MustGet(name), Connections: all,
 			UserAliases: a.cfg.Session.UserAliases,
-			MaxFrame:    int(a.cfg.Limits.MaxFrame), Timeout: a.cfg.Limits.MessageTimeout, FirstLifetime: a.cfg.Session.FirstLifetime, Version: a.version, Log: a.log, Metrics: metrics,
+			MaxFrame:    int(a.cfg.Limits.MaxFrame), Timeout: a.cfg.Limits.MessageTimeout, FirstLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.status(name) }, Pool: a.poolOf(name),
 			Cluster: a.operable(), Presence: clients, Overview: a.overviewJSON,
 		}, a.locker)
@@ -374,7 +374,7 @@ func (a *App) openSockets() error {
 		if t.Socket == "" {
 			continue
 		}
-		if err := open(t.Name, t.Socket, server.File{Mode: t.Mode, Owner: t.Owner, Group: t.Group}); err != nil {
+		if err := open(t.Name, t.Socket, server.SocketPermissions{Mode: t.Mode, Owner: t.Owner, Group: t.Group}); err != nil {
 			return fmt.Errorf("tenant %s: %w", t.Name, err)
 		}
 	}

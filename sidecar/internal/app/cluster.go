@@ -93,7 +93,7 @@ func (a *App) joinPeers(state *store.Store) error {
 	}
 	h.engine = cluster.New(cluster.Config{
 		After: func(d time.Duration, f func()) { time.AfterFunc(d, f) },
-		ID:    h.peers.Self().ID, Store: state, Disk: disk, Clock: a.clock.Now, Expect: cfg.Expect,
+		ID:    h.peers.Self().ID, Store: state, Disk: disk, Clock: a.clock.Now, Expect: cfg.BootstrapExpect,
 		Doubtful: doubtful, Send: h.peers.Send, Hosts: h.book, Drop: h.peers.Drop,
 		Log: a.log, Metrics: cluster.NewMetrics(a.registry),
 	})
@@ -116,13 +116,13 @@ func (h *hosts) book() (all []cluster.Host) {
 // answersTo returns a reservation for an answer to a client of a tenant on another host. A tenant
 // that this host does not know shares the memory of the default one.
 func (a *App) answersTo(name string) tenant.Reservation {
-	t := a.tenants.Of(config.DefaultTenant)
+	t := a.tenants.MustGet(config.DefaultTenant)
 	for _, own := range a.tenants.All() {
 		if own.Name == name {
 			t = own
 		}
 	}
-	return t.Reservation(answerMemoryTimeout)
+	return t.NewReservation(answerMemoryTimeout)
 }
 
 // Serve is part of transport.Handler.
@@ -137,7 +137,7 @@ func (h *hosts) Receive(from uint64, packet []byte) { h.engine.Receive(from, pac
 type clusterDisk struct{ a *App }
 
 // Take is part of cluster.Disk.
-func (d clusterDisk) Take(record []byte) { d.a.journal.Take(record) }
+func (d clusterDisk) Take(record []byte) { d.a.journal.Append(record) }
 
 // Flush is part of cluster.Disk.
 func (d clusterDisk) Flush(then func()) bool { return d.a.journal.Flush(then) }
@@ -146,7 +146,7 @@ func (d clusterDisk) Flush(then func()) bool { return d.a.journal.Flush(then) }
 // client, plus the fields that hosts add.
 func (a *App) peerFrame() int {
 	const besides = 4 << 20
-	return int(max(a.cfg.Limits.MaxFrame, a.cfg.Redis.MaxCommand, a.cfg.Redis.OutputBuffer)) + besides
+	return int(max(a.cfg.Limits.MaxFrame, a.cfg.Redis.MaxCommand, a.cfg.Redis.MaxReply)) + besides
 }
 
 // joinGroups starts the cluster engine after the stored data is loaded. It is one of the last steps

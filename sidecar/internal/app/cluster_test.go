@@ -53,7 +53,7 @@ func newHosts(t *testing.T, data bool) *testHosts {
 		cfg.Cluster.Bind = config.Addr{Network: "tcp", Address: gossip}
 		cfg.Cluster.Advertise = cfg.Cluster.Bind
 		cfg.Cluster.PeerBind = config.Addr{Network: "tcp", Address: host + ":7947"}
-		cfg.Cluster.Expect, cfg.Cluster.SecretFile = 3, secret
+		cfg.Cluster.BootstrapExpect, cfg.Cluster.SecretFile = 3, secret
 		o.cfgs[i] = cfg
 	}
 	for i := range o.cfgs {

@@ -33,9 +33,9 @@ func (a *App) startAdmin() error {
 	}
 	pages := admin.New(admin.Config{
 		Executor: a.locker.NewClient(), Metrics: a.registry, Ready: a.ready, Status: a.statusOfAll, Members: a.members(),
-		Overview: a.overview, Token: token, OneTenant: len(a.tenants.All()) == 1, Log: a.log,
+		Overview: a.overview, Token: token, SingleTenant: len(a.tenants.All()) == 1, Log: a.log,
 	})
-	return a.serveHTTP("admin", a.cfg.Admin, server.File{Mode: operatorsOnly}, pages, maxConnections)
+	return a.serveHTTP("admin", a.cfg.Admin, server.SocketPermissions{Mode: operatorsOnly}, pages, maxConnections)
 }
 
 // startRESP serves the Redis protocol. It runs after loadJournal, so no client sees a store that is
@@ -52,7 +52,7 @@ func (a *App) startRESP() error {
 		Address: a.cfg.RESP.String(), Tenants: a.tenants, Tenant: config.DefaultTenant, Users: a.users,
 		Connections:  tenant.NewQuota(int64(a.cfg.Redis.Connections)),
 		MaxArguments: a.cfg.Redis.MaxArguments, MaxCommand: int(a.cfg.Redis.MaxCommand),
-		OutputBuffer: int(a.cfg.Redis.OutputBuffer), IdleTimeout: a.cfg.Redis.IdleTimeout, Timeout: a.cfg.Limits.MessageTimeout,
+		OutputBuffer: int(a.cfg.Redis.MaxReply), IdleTimeout: a.cfg.Redis.IdleTimeout, Timeout: a.cfg.Limits.MessageTimeout,
 		Version: a.version, Log: a.log, Metrics: redis.NewMetrics(a.registry),
 	}, listener, a.locker)
 	a.registry.MustRegister(collector(func(send func(name, help string, value int64, labels ...string)) {
@@ -75,7 +75,7 @@ const maxConnections = 1_000
 const stopTimeout = 5 * time.Second
 
 // serveHTTP serves an address until Stop. file is for a Unix socket.
-func (a *App) serveHTTP(name string, address config.Addr, file server.File, h http.Handler, connections int32) error {
+func (a *App) serveHTTP(name string, address config.Addr, file server.SocketPermissions, h http.Handler, connections int32) error {
 	listener, err := a.listen(name, address, file)
 	if err != nil {
 		return err
@@ -142,13 +142,13 @@ func (l fileListener) Close() error {
 }
 
 // socketFile returns the mode and group of the sockets that clients use.
-func (a *App) socketFile() server.File {
-	return server.File{Mode: a.cfg.SocketMode, Group: a.cfg.SocketGroup}
+func (a *App) socketFile() server.SocketPermissions {
+	return server.SocketPermissions{Mode: a.cfg.SocketMode, Group: a.cfg.SocketGroup}
 }
 
 // listen listens at the address of a setting, unless systemd passed that socket. file is for a Unix
 // socket.
-func (a *App) listen(name string, address config.Addr, file server.File) (l net.Listener, err error) {
+func (a *App) listen(name string, address config.Addr, file server.SocketPermissions) (l net.Listener, err error) {
 	if l = a.inherited.take(address.Address); l != nil {
 		return l, nil
 	}

@@ -80,6 +80,6 @@ func (a *App) collectTenant(t *tenant.Tenant, send func(name, help string, value
 		}
 	}
 	for _, why := range tenant.Reasons() {
-		send("coatcheck_tenant_rejections_total", "Rejected requests and connections per tenant, by reason.", t.Refused(why), "reason", why.String())
+		send("coatcheck_tenant_rejections_total", "Rejected requests and connections per tenant, by reason.", t.Rejections(why), "reason", why.String())
 	}
 }

@@ -138,7 +138,7 @@ func (a *App) addProblems(o *admin.Overview) {
 		}
 	}
 	if o.Pool != nil && o.Pool.Queue > 0 {
-		add("%s requests are queued for a php-fpm worker, and %s are waiting for a lock.", admin.Count(o.Pool.Queue), admin.Count(o.Waiting))
+		add("%s requests are queued for a php-fpm worker, and %s are waiting for a lock.", admin.FormatCount(o.Pool.Queue), admin.FormatCount(o.Waiting))
 	}
 	for _, h := range o.Members {
 		if !h.Alive {

@@ -15,7 +15,7 @@ const statusTimeout = time.Second
 
 // status returns the status that a tenant may see.
 func (a *App) status(name string) (wire.Pairs, error) {
-	t := a.tenants.Of(name)
+	t := a.tenants.MustGet(name)
 	counts, err := a.count(context.Background(), name, int(t.Connections.Used()), int(t.Waiters.Used()))
 	if err != nil {
 		return nil, err

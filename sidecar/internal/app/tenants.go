@@ -49,7 +49,7 @@ func (a *App) startTenants() (err error) {
 func (a *App) limitsOf(t config.Tenant) tenant.Limits {
 	return tenant.Limits{
 		UIDs: t.AllowedUIDs, Connections: t.Connections, Rate: t.RequestsPerSecond, Waiters: t.Waiters,
-		Unfinished: int64(a.cfg.Limits.Unfinished), Unread: int64(a.cfg.Limits.Unread),
+		InputBuffer: int64(a.cfg.Limits.InputBuffer), OutputBuffer: int64(a.cfg.Limits.OutputBuffer),
 	}
 }
 

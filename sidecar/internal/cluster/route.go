@@ -184,7 +184,7 @@ func (a *Executor) serveCommand(ctx context.Context, from uint64, body []byte, r
 		return
 	}
 	most := c.Head().MaxResponseBytes
-	c.Head().MaxResponseBytes = min(most, tenant.Free)
+	c.Head().MaxResponseBytes = min(most, tenant.UnreservedBytes)
 	if !c.Op().SingleKey() {
 		go a.serveSlowly(ctx, from, c, most, reply)
 		return
@@ -216,7 +216,7 @@ func (a *Executor) serveSlowly(ctx context.Context, from uint64, c command.Comma
 	for {
 		r, err := a.decide(ctx, from, c)
 		if err == nil && r.Reason == command.ResponseTooLarge && r.RequiredBytes <= most {
-			if memory.Has() == tenant.Free {
+			if memory.Capacity() == tenant.UnreservedBytes {
 				memory = a.Reservation(c.Head().Keyspace.Tenant)
 			}
 			if err = memory.Ensure(r.RequiredBytes, nil); err == nil {

@@ -21,11 +21,11 @@ func TestAnAnswerForAnotherHostReservesItsMemory(t *testing.T) {
 	h, value := w.hosts[0], bytes.Repeat([]byte("v"), 1<<20)
 	h.ask(&command.Set{Header: command.ForKey(simSpace, []byte("k")), Value: value}, func(command.Result, error) {})
 	w.pass(100)
-	tenants := tenant.NewSet(map[string]tenant.Limits{simSpace.Tenant: {Unread: 4 << 20}}, nil)
-	memory := &tenants.Of(simSpace.Tenant).Unread
+	tenants := tenant.NewSet(map[string]tenant.Limits{simSpace.Tenant: {OutputBuffer: 4 << 20}}, nil)
+	memory := &tenants.MustGet(simSpace.Tenant).OutputBuffer
 	a := NewExecutor(Routing{
 		Engine: h.engine, Wake: func(command.Keyspace, bool, string) {},
-		Reservation: func(name string) tenant.Reservation { return tenants.Of(name).Reservation(0) },
+		Reservation: func(name string) tenant.Reservation { return tenants.MustGet(name).NewReservation(0) },
 	})
 	ask := func(op command.Op) (r commandtest.Reply[command.ValueResponse], reserved int64, err error) {
 		c := commandtest.New(op, commandtest.Args{"Keyspace": simSpace, "Key": []byte("k"), "MaxResponseBytes": 2 << 20})
@@ -39,14 +39,14 @@ func TestAnAnswerForAnotherHostReservesItsMemory(t *testing.T) {
 		<-answered
 		return r, reserved, err
 	}
-	if r, reserved, err := ask(command.OpGet); err != nil || !bytes.Equal(r.Response.Value, value) || reserved < 1<<20-tenant.Free {
+	if r, reserved, err := ask(command.OpGet); err != nil || !bytes.Equal(r.Response.Value, value) || reserved < 1<<20-tenant.UnreservedBytes {
 		t.Errorf("%d bytes, %v, with %d bytes reserved", len(r.Response.Value), err, reserved)
 	}
-	memory.Take(3 << 20) // for other answers
+	memory.TryAcquire(3 << 20) // for other answers
 	if _, _, err := ask(command.OpGetDelete); !errors.Is(err, command.ErrUnavailable) {
 		t.Errorf("without memory: %v", err)
 	}
-	memory.Give(3 << 20)
+	memory.Release(3 << 20)
 	if r, _, err := ask(command.OpGet); err != nil || !r.Found {
 		t.Errorf("after a refusal: %+v, %v", r.Found, err)
 	}

@@ -170,7 +170,7 @@ func (h *simHost) start() {
 	})
 	for _, record := range h.disk.records {
 		restore := h.store.Restore
-		if journal.IsLog(record) {
+		if journal.IsClusterRecord(record) {
 			restore = h.engine.Restore
 		}
 		if err := restore(record); err != nil {

@@ -169,10 +169,10 @@ type Lock struct {
 
 // Session is the section [session].
 type Session struct {
-	// FirstLifetime caps the lifetime of a session until its second write, so that sessions created
+	// InitialLifetime caps the lifetime of a session until its second write, so that sessions created
 	// by bots and health checks expire early. 0 disables the cap. A session ID issued at login may
 	// also have been written only once, so allow for the time that visitors spend on one page.
-	FirstLifetime time.Duration `key:"initial_lifetime" default:"0s" min:"0s" max:"720h"`
+	InitialLifetime time.Duration `key:"initial_lifetime" default:"0s" min:"0s" max:"720h"`
 
 	// UserAliases lets Unix users share sessions. By default each user has its own, as with PHP's
 	// files handler. "deploy=www-data" gives the user deploy the sessions of www-data. The left
@@ -217,21 +217,21 @@ type Limits struct {
 	// limit (ulimit -n) must be higher than this value.
 	Connections int `key:"connections" default:"10000" min:"1" max:"1000000"`
 
-	// Unfinished is the per-tenant memory limit for pending requests, across both protocols. At the
+	// InputBuffer is the per-tenant memory limit for pending requests, across both protocols. At the
 	// limit, clients that send more partial input are disconnected and requests that would block
 	// are rejected. It must be at least max_frame and redis.max_command. It covers:
 	//   - partially received requests, beyond the first 4 KiB per connection.
 	//   - commands queued between MULTI and EXEC.
 	//   - blocked requests, at twice the length of the key or lock name, plus 8 KiB if the
 	//     connection has other requests pending.
-	Unfinished Size `key:"input_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
+	InputBuffer Size `key:"input_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
 
-	// Unread is the per-tenant memory limit for responses that clients have not yet read, across
+	// OutputBuffer is the per-tenant memory limit for responses that clients have not yet read, across
 	// both protocols. A response over 64 KiB may reserve at most half of the remaining space;
 	// otherwise it waits a few seconds and is then rejected. Clients that do not read a response
 	// within 10 seconds are disconnected. It must be at least twice max_frame and twice
 	// redis.max_reply.
-	Unread Size `key:"output_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
+	OutputBuffer Size `key:"output_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
 
 	// MessageTimeout is the time allowed for the handshake, and for the rest of a request to arrive
 	// after its first byte. Redis commands get an extra second per MiB. Slower clients are
@@ -274,8 +274,8 @@ type Redis struct {
 	// grow as data arrives.
 	MaxCommand Size `key:"max_command" default:"16MiB" min:"16KiB" max:"512MiB"`
 
-	// OutputBuffer is the maximum size of a reply. Commands that would exceed it return an error.
-	OutputBuffer Size `key:"max_reply" default:"64MiB" min:"64KiB" max:"4GiB"`
+	// MaxReply is the maximum size of a reply. Commands that would exceed it return an error.
+	MaxReply Size `key:"max_reply" default:"64MiB" min:"64KiB" max:"4GiB"`
 
 	// IdleTimeout closes connections that have been idle for this long; 0 disables it. Partially
 	// received commands are subject to limits.message_timeout instead.
@@ -310,12 +310,12 @@ type Cluster struct {
 	// Join lists the gossip addresses of seed nodes, and may include this node. Seeds and
 	// previously known members are contacted every ten seconds. Hostnames are resolved on each
 	// attempt and may have multiple addresses.
-	Join List `key:"join" default:""`
+	Join AddrList `key:"join" default:""`
 
-	// Expect is the number of nodes required to bootstrap a new cluster. Nodes can join and leave
+	// BootstrapExpect is the number of nodes required to bootstrap a new cluster. Nodes can join and leave
 	// afterwards. Keep it above half the cluster size, so that new nodes cannot bootstrap a second
 	// cluster during a partition.
-	Expect int `key:"bootstrap_expect" default:"0" min:"0" max:"256"`
+	BootstrapExpect int `key:"bootstrap_expect" default:"0" min:"0" max:"256"`
 
 	// SecretFile contains the cluster's shared secrets, one per line. The first is used and all are
 	// accepted, which allows rotation. The file must be accessible only to its owner.

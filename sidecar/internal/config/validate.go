@@ -46,7 +46,7 @@ func (c *Config) clusterRules() []rule {
 	}
 	return []rule{
 		{"cluster.cluster_id", cluster.ClusterID == "", "a cluster ID is required"},
-		{"cluster.bootstrap_expect", cluster.Expect == 0, "set the number of nodes required to bootstrap the cluster"},
+		{"cluster.bootstrap_expect", cluster.BootstrapExpect == 0, "set the number of nodes required to bootstrap the cluster"},
 		{"cluster.advertise", cluster.Advertise.IsZero(), "set the address at which other nodes reach cluster.bind"},
 		{"cluster.peer_bind", cluster.PeerBind.IsZero(), "a listen address for peer connections is required"},
 		{"cluster.secret_file", cluster.SecretFile == "", "a shared secret is required; generate one with: coatcheck cluster secret"},
@@ -107,10 +107,10 @@ func (c *Config) socketRules() (all []rule) {
 // on its own.
 func (c *Config) crossFieldRules() []rule {
 	return append(slices.Concat(c.socketRules(), c.clusterRules(), c.redisAccessRules()), []rule{
-		{"limits.input_buffer", c.Limits.Unfinished < c.Limits.MaxFrame, "must be at least limits.max_frame"},
-		{"limits.input_buffer", !c.RESP.IsZero() && c.Limits.Unfinished < c.Redis.MaxCommand, "must be at least redis.max_command"},
-		{"limits.output_buffer", c.Limits.Unread < 2*c.Limits.MaxFrame, "must be at least twice limits.max_frame"},
-		{"limits.output_buffer", !c.RESP.IsZero() && c.Limits.Unread < 2*c.Redis.OutputBuffer, "must be at least twice redis.max_reply"},
+		{"limits.input_buffer", c.Limits.InputBuffer < c.Limits.MaxFrame, "must be at least limits.max_frame"},
+		{"limits.input_buffer", !c.RESP.IsZero() && c.Limits.InputBuffer < c.Redis.MaxCommand, "must be at least redis.max_command"},
+		{"limits.output_buffer", c.Limits.OutputBuffer < 2*c.Limits.MaxFrame, "must be at least twice limits.max_frame"},
+		{"limits.output_buffer", !c.RESP.IsZero() && c.Limits.OutputBuffer < 2*c.Redis.MaxReply, "must be at least twice redis.max_reply"},
 		{
 			"resp", c.RESP.Network == "tcp" && !c.RESP.isLoopback() && c.Redis.Users == "",
 			"remotely accessible without authentication: set redis.users, or use a loopback address or a Unix socket",

@@ -38,7 +38,7 @@ var kinds = map[reflect.Type]kind{
 	reflect.TypeFor[fs.FileMode]():   {description: "permission bits in octal, from 0000 to 0777", parse: untyped(parseMode)},
 	reflect.TypeFor[slog.Level]():    {description: "one of debug, info, warn, error", parse: untyped(parseLevel)},
 	reflect.TypeFor[UIDs]():          {description: "a list of local user names or UIDs, or empty", numeric: true, list: true, parse: untyped(parseUIDs)},
-	reflect.TypeFor[List]():          {description: "a list of host:port, or empty", list: true, parse: untyped(parseList)},
+	reflect.TypeFor[AddrList]():      {description: "a list of host:port, or empty", list: true, parse: untyped(parseList)},
 	reflect.TypeFor[UserAliases]():   {description: "a list of USER=OWNER, or empty", list: true, parse: untyped(parseUserAliases)},
 	reflect.TypeFor[Addr]():          {description: "an address", parse: untyped(parseAddr)},
 }
@@ -139,15 +139,15 @@ func parseUIDs(text string) (UIDs, error) {
 	return uids, nil
 }
 
-// List is a list of host:port addresses.
-type List []string
+// AddrList is a list of host:port addresses.
+type AddrList []string
 
 // parseList parses comma-separated host:port addresses.
-func parseList(text string) (List, error) {
+func parseList(text string) (AddrList, error) {
 	if text == "" {
 		return nil, nil
 	}
-	var list List
+	var list AddrList
 	for address := range strings.SplitSeq(text, ",") {
 		a, err := parseAddr(strings.TrimSpace(address))
 		if err != nil {

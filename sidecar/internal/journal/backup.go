@@ -117,7 +117,7 @@ func (c fileSet) openLiveFiles() (files []*os.File, err error) {
 	}
 	for i, n := range segments {
 		if n != segments[0]+uint64(i) {
-			return nil, &Damage{c.path(segmentPrefix, segments[0]+uint64(i)), 0, errMissingSegment}
+			return nil, &CorruptionError{c.path(segmentPrefix, segments[0]+uint64(i)), 0, errMissingSegment}
 		}
 		names = append(names, fileName(segmentPrefix, n))
 	}
@@ -148,7 +148,7 @@ func Restore(dir string, r io.Reader, keys *Keys) (report Report, err error) {
 	if err := d.unpackBackup(r); err != nil {
 		return report, err
 	}
-	if report, err = Check(d.path(unpackingDir), keys); err != nil || report.Damage != nil {
+	if report, err = Check(d.path(unpackingDir), keys); err != nil || report.Corruption != nil {
 		return report, err
 	}
 	// Remove a previously staged backup atomically, because a daemon may start at any time.
@@ -161,9 +161,9 @@ func Restore(dir string, r io.Reader, keys *Keys) (report Report, err error) {
 	return report, errors.Join(d.RemoveAll(supersededDir), d.sync())
 }
 
-// Restored reports whether dir contains a staged backup that the next startup will
+// HasStagedBackup reports whether dir contains a staged backup that the next startup will
 // install.
-func Restored(dir string) bool {
+func HasStagedBackup(dir string) bool {
 	d, err := openDirectory(dir)
 	if err != nil {
 		return false

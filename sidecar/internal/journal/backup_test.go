@@ -24,15 +24,15 @@ func mustBackup(t *testing.T, dir string) *bytes.Buffer {
 func mustRestore(t *testing.T, dir string, backup *bytes.Buffer, keys *Keys) {
 	t.Helper()
 	report, err := Restore(dir, bytes.NewReader(backup.Bytes()), keys)
-	if err != nil || report.Damage != nil {
-		t.Fatalf("Restore() = %v, corruption: %v", err, report.Damage)
+	if err != nil || report.Corruption != nil {
+		t.Fatalf("Restore() = %v, corruption: %v", err, report.Corruption)
 	}
 }
 
 // Two counters are incremented in order while snapshots replace the files. No backup may show the
 // second ahead of the first, or miss a write that was committed before the backup started.
 func TestBackup_IsPointInTime(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), Values: true}
+	cfg := Config{Dir: t.TempDir(), PersistValues: true}
 	s, j := mustOpen(t, cfg)
 	defer j.Close()
 	set(t, s, j, "first", "0")
@@ -57,7 +57,7 @@ func TestBackup_IsPointInTime(t *testing.T) {
 	for range 50 {
 		committed, _ := strconv.Atoi(get(s, "second"))
 		backup := mustBackup(t, cfg.Dir)
-		copied := Config{Dir: t.TempDir(), Values: true}
+		copied := Config{Dir: t.TempDir(), PersistValues: true}
 		mustRestore(t, copied.Dir, backup, nil)
 		state, journal := mustOpen(t, copied)
 		first, _ := strconv.Atoi(get(state, "first"))
@@ -88,7 +88,7 @@ func TestRestore_ResumesAfterCrash(t *testing.T) {
 	}
 	for name, simulateCrash := range crashes {
 		t.Run(name, func(t *testing.T) {
-			cfg := Config{Dir: t.TempDir(), Values: true}
+			cfg := Config{Dir: t.TempDir(), PersistValues: true}
 			s, j := mustOpen(t, cfg)
 			set(t, s, j, "k", "old")
 			j.Tick()
@@ -102,7 +102,7 @@ func TestRestore_ResumesAfterCrash(t *testing.T) {
 			for range 2 { // the second startup has nothing to install
 				assertRecovered(t, cfg, "k", "old")
 			}
-			if Restored(cfg.Dir) {
+			if HasStagedBackup(cfg.Dir) {
 				t.Error("the backup is still staged")
 			}
 		})
@@ -111,7 +111,7 @@ func TestRestore_ResumesAfterCrash(t *testing.T) {
 
 func TestRestore_RejectsInvalidBackup(t *testing.T) {
 	key := mustLoadKeys(t, keyA)
-	encrypted := Config{Dir: t.TempDir(), Values: true, Keys: key}
+	encrypted := Config{Dir: t.TempDir(), PersistValues: true, Keys: key}
 	s, j := mustOpen(t, encrypted)
 	set(t, s, j, "k", "encrypted")
 	j.Close()
@@ -130,7 +130,7 @@ func TestRestore_RejectsInvalidBackup(t *testing.T) {
 			restoreKeys = key
 		}
 		report, err := Restore(dir, bytes.NewReader(backup), restoreKeys)
-		if err == nil && report.Damage == nil {
+		if err == nil && report.Corruption == nil {
 			t.Errorf("%s: Restore accepted the backup", name)
 		}
 		if entries, _ := os.ReadDir(dir); len(entries) != 0 {
@@ -140,7 +140,7 @@ func TestRestore_RejectsInvalidBackup(t *testing.T) {
 }
 
 func TestBackup_RejectsMissingSnapshot(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), Values: true}
+	cfg := Config{Dir: t.TempDir(), PersistValues: true}
 	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", "1")
 	check.Must(t, j.Snapshot())

@@ -15,10 +15,10 @@ import (
 
 // Report is the result of Check.
 type Report struct {
-	Files   int     // segments, plus the newest snapshot
-	Records uint64  // valid records, up to the first corruption
-	Torn    *Damage // torn write that startup would drop, or nil
-	Damage  *Damage // corruption that would prevent startup, or nil
+	Files      int              // segments, plus the newest snapshot
+	Records    uint64           // valid records, up to the first corruption
+	Torn       *CorruptionError // torn write that startup would drop, or nil
+	Corruption *CorruptionError // corruption that would prevent startup, or nil
 }
 
 // Check verifies the journal in dir without modifying it. It fails if a daemon is using dir, and
@@ -44,7 +44,7 @@ func Check(dir string, keys *Keys) (Report, error) {
 func (c fileSet) check() (Report, error) {
 	r, err := c.replay(store.New(store.Limits{}).Restore, nopClusterLog{})
 	report := Report{Files: len(c.segments) + min(len(c.snapshots), 1), Records: r.records, Torn: r.torn}
-	if errors.As(err, &report.Damage) {
+	if errors.As(err, &report.Corruption) {
 		return report, nil
 	}
 	return report, err
@@ -92,13 +92,13 @@ func Repair(dir string, keys *Keys) (actions []string, err error) {
 		return nil, err
 	}
 	report, err := c.check()
-	if err != nil || report.Damage == nil {
+	if err != nil || report.Corruption == nil {
 		return nil, err
 	}
-	if err := c.checkRepairable(report.Damage); err != nil {
+	if err := c.checkRepairable(report.Corruption); err != nil {
 		return nil, err
 	}
-	if actions, err = c.truncateAt(report.Damage); err != nil {
+	if actions, err = c.truncateAt(report.Corruption); err != nil {
 		return actions, err
 	}
 	// The watermark may now point past the end of the journal.
@@ -108,7 +108,7 @@ func Repair(dir string, keys *Keys) (actions []string, err error) {
 	return actions, d.sync()
 }
 
-func (c fileSet) checkRepairable(d *Damage) error {
+func (c fileSet) checkRepairable(d *CorruptionError) error {
 	const hint = "restore the directory from a backup, or move it aside to start empty"
 	if errors.Is(d, errMissingSnapshot) {
 		return fmt.Errorf("%s is missing, which cannot be repaired: put it back, %s", d.File, hint)
@@ -120,7 +120,7 @@ func (c fileSet) checkRepairable(d *Damage) error {
 }
 
 // truncateAt moves the corruption and everything after it out of the segments.
-func (c fileSet) truncateAt(d *Damage) (actions []string, err error) {
+func (c fileSet) truncateAt(d *CorruptionError) (actions []string, err error) {
 	corruptName := filepath.Base(d.File)
 	for _, n := range c.segments {
 		name := fileName(segmentPrefix, n)

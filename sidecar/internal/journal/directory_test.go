@@ -11,7 +11,7 @@ import (
 
 func TestDirectory_RejectsSymlinks(t *testing.T) {
 	intact := t.TempDir()
-	s, j := mustOpen(t, Config{Dir: intact, Values: true})
+	s, j := mustOpen(t, Config{Dir: intact, PersistValues: true})
 	set(t, s, j, "k", "1")
 	check.Must(t, j.Snapshot())
 	check.Must(t, j.Close())
@@ -33,7 +33,7 @@ func TestDirectory_RejectsSymlinks(t *testing.T) {
 }
 
 func TestSnapshot_ReplacesSymlinkWithoutFollowingIt(t *testing.T) {
-	cfg, target := Config{Dir: t.TempDir(), Values: true}, filepath.Join(t.TempDir(), "file")
+	cfg, target := Config{Dir: t.TempDir(), PersistValues: true}, filepath.Join(t.TempDir(), "file")
 	writeFile(t, target, []byte("untouched"))
 	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", "1")

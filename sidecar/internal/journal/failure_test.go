@@ -118,7 +118,7 @@ func TestRotate_KeepsActiveSegmentOnFailure(t *testing.T) {
 
 func TestOpen_DetectsMissingFiles(t *testing.T) {
 	intact := t.TempDir()
-	s, j := mustOpen(t, Config{Dir: intact, Values: true})
+	s, j := mustOpen(t, Config{Dir: intact, PersistValues: true})
 	for i := range 5 {
 		set(t, s, j, fmt.Sprint("k", i), "1")
 		if i == 1 {
@@ -141,11 +141,11 @@ func TestOpen_DetectsMissingFiles(t *testing.T) {
 	for path, unrepairable := range lost {
 		dir, name := copyDir(t, intact), filepath.Base(path)
 		check.Must(t, os.Remove(filepath.Join(dir, name)))
-		if report, err := Check(dir, nil); err != nil || report.Damage == nil || filepath.Base(report.Damage.File) != name {
+		if report, err := Check(dir, nil); err != nil || report.Corruption == nil || filepath.Base(report.Corruption.File) != name {
 			t.Errorf("%s: Check() = %+v, %v", name, report, err)
 		}
-		var d *Damage
-		if err := openError(Config{Dir: dir, Values: true}); !errors.As(err, &d) || !strings.Contains(err.Error(), name) {
+		var d *CorruptionError
+		if err := openError(Config{Dir: dir, PersistValues: true}); !errors.As(err, &d) || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: Open() = %v", name, err)
 		}
 		before, _ := os.ReadDir(dir)
@@ -183,7 +183,7 @@ func TestOpen_DetectsLossOfSyncedData(t *testing.T) {
 	}
 	for shutdown, stop := range shutdowns {
 		for scenario, corrupt := range corruptions {
-			cfg := Config{Dir: t.TempDir(), Values: true}
+			cfg := Config{Dir: t.TempDir(), PersistValues: true}
 			s, j := mustOpen(t, cfg)
 			set(t, s, j, "k0", "value")
 			before := j.seg.size.Load()
@@ -194,14 +194,14 @@ func TestOpen_DetectsLossOfSyncedData(t *testing.T) {
 			check.Must(t, stop(j))
 			path := filepath.Join(cfg.Dir, fileName(segmentPrefix, 1))
 			writeFile(t, path, corrupt(readFile(t, path), record))
-			var d *Damage
-			err := openError(Config{Dir: cfg.Dir, Values: true})
+			var d *CorruptionError
+			err := openError(Config{Dir: cfg.Dir, PersistValues: true})
 			if !errors.As(err, &d) || d.File != path || !strings.Contains(err.Error(), "had been synced") {
 				t.Errorf("%s, %s: Open() = %v", shutdown, scenario, err)
 				continue
 			}
 			report, err := Check(cfg.Dir, nil)
-			if err != nil || report.Damage == nil || report.Damage.Error() != d.Error() {
+			if err != nil || report.Corruption == nil || report.Corruption.Error() != d.Error() {
 				t.Errorf("%s, %s: Check() = %+v, %v", shutdown, scenario, report, err)
 			}
 			if actions, err := Repair(cfg.Dir, nil); err != nil || len(actions) == 0 {
@@ -226,7 +226,7 @@ func TestOpen_ServesReadsOnFullDisk(t *testing.T) {
 		set(t, s, j, "k", "1")
 		crash(j)
 
-		cfg.Values = values
+		cfg.PersistValues = values
 		f.create = func(string) error { return syscall.ENOSPC }
 		s, j = mustOpen(t, cfg)
 		if r := commandtest.Run(s.Apply, &command.SessionOpen{Header: command.Header{Now: now, Key: []byte("sid")}}); string(r.Response.Value) != "kept" {
@@ -246,7 +246,7 @@ func TestOpen_ServesReadsOnFullDisk(t *testing.T) {
 		s.Apply(commit)
 		check.Must(t, j.Commit())
 		crash(j)
-		cfg.Values = true
+		cfg.PersistValues = true
 		s, j = mustOpen(t, cfg)
 		if r := commandtest.Run(s.Apply, &command.SessionOpen{Header: command.Header{Now: now, Key: []byte("sid")}}); string(r.Response.Value) != "new" {
 			t.Errorf("session after recovery = %q, want new", r.Response.Value)
@@ -283,20 +283,20 @@ func TestEverySec_SlowFsyncDoesNotBlockWriters(t *testing.T) {
 	<-slow.started
 	set(t, s, j, "k", "2") // deadlocks if Commit waits for the fsync
 	flushed := make(chan struct{})
-	j.Take(store.NoValues())
+	j.Append(store.NoValues())
 	if j.Flush(func() { close(flushed) }) {
 		t.Error("Flush wrote synchronously during an fsync")
 	}
 	<-flushed
 	slow.release <- struct{}{}
 	tick.Wait()
-	j.Take(store.NoValues())
+	j.Append(store.NoValues())
 	if !j.Flush(nil) {
 		t.Error("Flush deferred a write although the segment was idle")
 	}
 	flushed = make(chan struct{})
 	j.withSegment(func() error { // simulates a rotation, which takes three fsyncs
-		j.Take(store.NoValues())
+		j.Append(store.NoValues())
 		if j.Flush(func() { close(flushed) }) {
 			t.Error("Flush wrote to a segment that was in use")
 		}
@@ -338,7 +338,7 @@ func TestFullDisk_BoundsBufferedLockRecords(t *testing.T) {
 		t.Errorf("%d omitted records are not covered by a snapshot", j.omittedRecords)
 	}
 	crash(j)
-	s, j = mustOpen(t, Config{Dir: cfg.Dir, Values: true})
+	s, j = mustOpen(t, Config{Dir: cfg.Dir, PersistValues: true})
 	defer j.Close()
 	commit := &command.SessionCommit{
 		Header:    command.Header{Now: now, Key: []byte("sid")},
@@ -373,7 +373,7 @@ func TestClose_ReportsErrorAndUnlocksDirectory(t *testing.T) {
 func TestOpen_DoesNotResurrectUnpersistedValues(t *testing.T) {
 	dir := t.TempDir()
 	for i, values := range []bool{true, false, true} {
-		s, j := mustOpen(t, Config{Dir: dir, Values: values})
+		s, j := mustOpen(t, Config{Dir: dir, PersistValues: values})
 		if got := get(s, "k"); got != "(none)" {
 			t.Errorf("run %d: k = %s, want no value", i, got)
 		}
@@ -387,7 +387,7 @@ func TestOpen_DoesNotResurrectUnpersistedValues(t *testing.T) {
 
 // A client must not be able to prevent startup by storing data that looks like frames.
 func TestTornWrite_IgnoresForgedFrames(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), Values: true}
+	cfg := Config{Dir: t.TempDir(), PersistValues: true}
 	s, j := mustOpen(t, cfg)
 	set(t, s, j, "before", "1")
 	forged := bytes.Repeat(newPlaintextCodec().appendRecord(nil, []byte("record")), 1000)
@@ -401,7 +401,7 @@ func TestTornWrite_IgnoresForgedFrames(t *testing.T) {
 
 // Some file systems leave a zero-filled file if the power fails during its creation.
 func TestTornWrite_ZeroFilledLastSegment(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), Values: true}
+	cfg := Config{Dir: t.TempDir(), PersistValues: true}
 	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", "1")
 	crash(j)
@@ -418,7 +418,7 @@ func TestTornWrite_ZeroFilledLastSegment(t *testing.T) {
 
 func TestReplay_LargeRecords(t *testing.T) {
 	for name, k := range map[string]*Keys{"plain": nil, "encrypted": mustLoadKeys(t, keyA)} {
-		cfg := Config{Dir: t.TempDir(), Values: true, Keys: k}
+		cfg := Config{Dir: t.TempDir(), PersistValues: true, Keys: k}
 		s, j := mustOpen(t, cfg)
 		data := bytes.Repeat([]byte("0123456789abcdef"), 1<<20)
 		s.Apply(&command.SessionCommit{Header: command.Header{Now: now, Key: []byte("sid")}, Value: data, TTLMillis: 1000})

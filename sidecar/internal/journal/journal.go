@@ -25,13 +25,13 @@ const (
 
 // Config configures a Journal.
 type Config struct {
-	Dir     string
-	Fsync   Fsync
-	Values  bool  // persist values in addition to sessions and locks
-	Keys    *Keys // nil disables encryption
-	Grow    int64 // minimum segment bytes that trigger a snapshot; defaults to 64 MiB
-	Log     *slog.Logger
-	Metrics *Metrics // optional
+	Dir               string
+	Fsync             Fsync
+	PersistValues     bool  // persist values in addition to sessions and locks
+	Keys              *Keys // nil disables encryption
+	SnapshotThreshold int64 // minimum segment bytes that trigger a snapshot; defaults to 64 MiB
+	Log               *slog.Logger
+	Metrics           *Metrics // optional
 
 	// Cluster is the Raft log, or nil for a standalone daemon. If it is set, the journal does not
 	// subscribe to the store, and store records appear only as part of snapshots.
@@ -54,8 +54,8 @@ type ClusterLog interface {
 	Snapshot() func(emit func(record []byte))
 }
 
-// IsLog reports whether a record belongs to a ClusterLog rather than to the store.
-func IsLog(record []byte) bool { return len(record) > 0 && record[0] >= 0x80 }
+// IsClusterRecord reports whether a record belongs to a ClusterLog rather than to the store.
+func IsClusterRecord(record []byte) bool { return len(record) > 0 && record[0] >= 0x80 }
 
 var errClusterDisabled = errors.New("the data directory belongs to a cluster node, but clustering is disabled: " +
 	"set cluster.bind, or choose another directory")
@@ -114,8 +114,8 @@ func New(cfg Config, s *store.Store) *Journal {
 	if cfg.wrapFile == nil {
 		cfg.wrapFile = func(_ string, f *os.File) (file, error) { return f, nil }
 	}
-	if cfg.Grow == 0 {
-		cfg.Grow = defaultSnapshotThreshold
+	if cfg.SnapshotThreshold == 0 {
+		cfg.SnapshotThreshold = defaultSnapshotThreshold
 	}
 	if cfg.Metrics == nil {
 		cfg.Metrics = NewMetrics(prometheus.NewRegistry())
@@ -152,7 +152,7 @@ func (j *Journal) Open() error {
 	}
 	j.lock = lock
 	if j.cfg.Cluster == nil {
-		j.store.OnChange(j.Take)
+		j.store.OnChange(j.Append)
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -190,7 +190,7 @@ func (j *Journal) load() error {
 	r, err := c.replay(j.restoreRecord, j.cfg.Cluster)
 	// A record that passes its checksum but cannot be decoded comes from a newer version, and is
 	// no reason to discard the journal.
-	d, corrupt := errors.AsType[*Damage](err)
+	d, corrupt := errors.AsType[*CorruptionError](err)
 	if corrupt && !errors.Is(err, store.ErrRecord) && j.cfg.Cluster != nil && j.cfg.Cluster.Discard() {
 		r = replayResult{}
 		j.segmentBytes, j.snapshotBytes = 0, 0
@@ -201,7 +201,7 @@ func (j *Journal) load() error {
 	}
 	if r.torn != nil {
 		j.cfg.Log.Warn("dropped incomplete record at the end of the journal",
-			"file", r.torn.File, "offset", r.torn.Offset, "error", r.torn.What, "records", r.records)
+			"file", r.torn.File, "offset", r.torn.Offset, "error", r.torn.Err, "records", r.records)
 	}
 	if r.last != nil && !r.last.sealed {
 		if err := j.sealRecoveredSegment(fileName(segmentPrefix, r.number), r); err != nil {
@@ -218,7 +218,7 @@ func (j *Journal) load() error {
 		j.seg = &segment{number: r.number + 1}
 	}
 	j.needsRekey = r.needsRekey
-	if !j.cfg.Values {
+	if !j.cfg.PersistValues {
 		if err := j.markValuesOmitted(); err != nil {
 			return err
 		}
@@ -232,9 +232,9 @@ func (j *Journal) load() error {
 
 // quarantine renames all journal files so that they are never replayed. It goes from oldest to
 // newest, so an interrupted run leaves a detectable gap rather than a valid but stale journal.
-func (j *Journal) quarantine(c fileSet, d *Damage) error {
+func (j *Journal) quarantine(c fileSet, d *CorruptionError) error {
 	j.cfg.Log.Error("journal is corrupt, recovering from other replicas; check the disk and delete the *.lost files",
-		"file", d.File, "offset", d.Offset, "error", d.What)
+		"file", d.File, "offset", d.Offset, "error", d.Err)
 	var names []string
 	for _, n := range c.snapshots {
 		names = append(names, fileName(snapshotPrefix, n))
@@ -251,7 +251,7 @@ func (j *Journal) quarantine(c fileSet, d *Damage) error {
 }
 
 func (j *Journal) restoreRecord(record []byte) error {
-	if !j.cfg.Values && store.IsCache(record) {
+	if !j.cfg.PersistValues && store.IsCache(record) {
 		return nil
 	}
 	return j.store.Restore(record)
@@ -261,7 +261,7 @@ func (j *Journal) restoreRecord(record []byte) error {
 // persistence again would resurrect stale values.
 func (j *Journal) markValuesOmitted() error {
 	if !j.seg.isCreated() {
-		j.Take(store.NoValues())
+		j.Append(store.NoValues())
 		return nil
 	}
 	n, err := j.seg.append(appendLengthPrefixed(nil, store.NoValues()), false)
@@ -295,10 +295,10 @@ func (j *Journal) sealRecoveredSegment(name string, r replayResult) error {
 	return f.Sync()
 }
 
-// Take copies a record into the write buffer. It does no I/O, because the store calls
+// Append copies a record into the write buffer. It does no I/O, because the store calls
 // it with a shard locked. Use Commit or Flush to write the buffer.
-func (j *Journal) Take(record []byte) {
-	if !j.cfg.Values && store.IsCache(record) {
+func (j *Journal) Append(record []byte) {
+	if !j.cfg.PersistValues && store.IsCache(record) {
 		return
 	}
 	j.mu.Lock()
@@ -506,7 +506,7 @@ func (j *Journal) claimSnapshot() bool {
 	case j.failure != nil:
 		return false // the disk is probably full, so a snapshot would fail too
 	case j.needsRekey, j.omittedRecords > 0:
-	case j.segmentBytes < max(j.cfg.Grow, j.snapshotBytes):
+	case j.segmentBytes < max(j.cfg.SnapshotThreshold, j.snapshotBytes):
 		return false
 	}
 	j.snapshotRunning = true
@@ -551,9 +551,9 @@ func (j *Journal) withSegment(f func() error) error {
 	return err
 }
 
-// Settle cancels and disables snapshots and syncs the journal, so that Close is fast.
+// PrepareClose cancels and disables snapshots and syncs the journal, so that Close is fast.
 // Records are still accepted. It is a no-op if the journal was never opened.
-func (j *Journal) Settle() error {
+func (j *Journal) PrepareClose() error {
 	if j.lock == nil {
 		return nil
 	}
@@ -568,7 +568,7 @@ func (j *Journal) Close() error {
 	if j.lock == nil {
 		return nil
 	}
-	err := j.Settle()
+	err := j.PrepareClose()
 	err = errors.Join(err, j.withSegment(func() error {
 		err := errors.Join(j.seg.close(), j.watermark.close())
 		j.mu.Lock()

@@ -86,7 +86,7 @@ func get(s *store.Store, key string) string {
 // assertRecovered reopens the journal and checks alternating keys and values.
 func assertRecovered(t *testing.T, cfg Config, pairs ...string) {
 	t.Helper()
-	s, j := mustOpen(t, Config{Dir: cfg.Dir, Values: true, Keys: cfg.Keys})
+	s, j := mustOpen(t, Config{Dir: cfg.Dir, PersistValues: true, Keys: cfg.Keys})
 	defer crash(j)
 	for i := 0; i < len(pairs); i += 2 {
 		if got := get(s, pairs[i]); got != pairs[i+1] {
@@ -121,7 +121,7 @@ func mustListFiles(t *testing.T, dir string) fileSet {
 }
 
 func TestSnapshot_CompactsUnderConcurrentWrites(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), Values: true}
+	cfg := Config{Dir: t.TempDir(), PersistValues: true}
 	s, j := mustOpen(t, cfg)
 	var wg sync.WaitGroup
 	for w := range 4 {
@@ -155,7 +155,7 @@ func TestSnapshot_CompactsUnderConcurrentWrites(t *testing.T) {
 }
 
 func TestTick_SnapshotsAtThreshold(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), Values: true, Grow: 10_000}
+	cfg := Config{Dir: t.TempDir(), PersistValues: true, SnapshotThreshold: 10_000}
 	s, j := mustOpen(t, cfg)
 	defer j.Close()
 	for i := range 100 {
@@ -166,7 +166,7 @@ func TestTick_SnapshotsAtThreshold(t *testing.T) {
 	if len(c.snapshots) != 1 {
 		t.Errorf("snapshots = %v, want one", c.snapshots)
 	}
-	if segments, _ := c.sizes(); segments > 2*cfg.Grow {
+	if segments, _ := c.sizes(); segments > 2*cfg.SnapshotThreshold {
 		t.Errorf("segments total %d bytes, want at most twice the threshold", segments)
 	}
 }
@@ -174,7 +174,7 @@ func TestTick_SnapshotsAtThreshold(t *testing.T) {
 // writeHistory writes two values per step across several segments and one snapshot.
 func writeHistory(t *testing.T, dir string, steps int, snapshotAt int) {
 	t.Helper()
-	s, j := mustOpen(t, Config{Dir: dir, Values: true})
+	s, j := mustOpen(t, Config{Dir: dir, PersistValues: true})
 	for i := range steps {
 		if i == snapshotAt {
 			check.Must(t, j.Snapshot())
@@ -202,8 +202,8 @@ func TestOpen_RecoversPrefixOrReportsCorruption(t *testing.T) {
 		dir := copyDir(t, intact)
 		scenario := corruptRandomFile(t, dir, rnd)
 		log, lines := check.NewLog()
-		s, j, err := tryOpen(Config{Dir: dir, Values: true, Log: log})
-		var d *Damage
+		s, j, err := tryOpen(Config{Dir: dir, PersistValues: true, Log: log})
+		var d *CorruptionError
 		switch {
 		case err == nil:
 			recoveries++
@@ -223,7 +223,7 @@ func TestOpen_RecoversPrefixOrReportsCorruption(t *testing.T) {
 			}
 			continue
 		}
-		s, j = mustOpen(t, Config{Dir: dir, Values: true})
+		s, j = mustOpen(t, Config{Dir: dir, PersistValues: true})
 		assertPrefix(t, s, scenario+", repaired")
 		crash(j)
 	}
@@ -314,7 +314,7 @@ type faultInjector struct {
 }
 
 func (f *faultInjector) config(t *testing.T) Config {
-	return Config{Dir: t.TempDir(), Values: true, wrapFile: func(name string, raw *os.File) (file, error) {
+	return Config{Dir: t.TempDir(), PersistValues: true, wrapFile: func(name string, raw *os.File) (file, error) {
 		if f.create != nil {
 			if err := f.create(name); err != nil {
 				return nil, err
@@ -455,11 +455,11 @@ func FuzzReplay(f *testing.F) {
 		}
 		writeFile(t, filepath.Join(dir, fileName(prefix, 1)), b)
 		report, err := Check(dir, keys)
-		_, j, openErr := tryOpen(Config{Dir: dir, Values: true, Fsync: Never, Keys: keys})
+		_, j, openErr := tryOpen(Config{Dir: dir, PersistValues: true, Fsync: Never, Keys: keys})
 		if openErr == nil {
 			j.Close()
 		}
-		if rejected := err != nil || report.Damage != nil; rejected != (openErr != nil) {
+		if rejected := err != nil || report.Corruption != nil; rejected != (openErr != nil) {
 			t.Fatalf("Check() = %+v, %v, but Open() = %v", report, err, openErr)
 		}
 	})
@@ -476,7 +476,7 @@ func sampleRecord() (record []byte) {
 // than wall time.
 func BenchmarkReplay(b *testing.B) {
 	const sessions = 200_000
-	cfg := Config{Dir: b.TempDir(), Values: true, Fsync: Never}
+	cfg := Config{Dir: b.TempDir(), PersistValues: true, Fsync: Never}
 	s, j := mustOpen(b, cfg)
 	data := bytes.Repeat([]byte("x"), 1<<10)
 	for i := range sessions {

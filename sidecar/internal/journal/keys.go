@@ -14,9 +14,9 @@ import (
 	"os"
 )
 
-// ErrKey is returned when a file is intact but encrypted with a key that is not in the
+// ErrMissingKey is returned when a file is intact but encrypted with a key that is not in the
 // key file.
-var ErrKey = errors.New("missing encryption key")
+var ErrMissingKey = errors.New("missing encryption key")
 
 // Keys is a key ring. The first key encrypts new files, and the others keep older files readable.
 // A nil *Keys disables encryption.
@@ -120,11 +120,11 @@ func (k *Keys) currentID() keyID {
 // newCipher returns the cipher for a file, keyed by the file's salt.
 func (k *Keys) newCipher(h header) (cipher.AEAD, error) {
 	if k == nil {
-		return nil, fmt.Errorf("%w: the file is encrypted with key %s, and no key file is set (journal.key_file)", ErrKey, h.key)
+		return nil, fmt.Errorf("%w: the file is encrypted with key %s, and no key file is set (journal.key_file)", ErrMissingKey, h.key)
 	}
 	key := k.keys[h.key]
 	if key == nil {
-		return nil, fmt.Errorf("%w: the file is encrypted with key %s, which is not in the key file; add it there, after the first key", ErrKey, h.key)
+		return nil, fmt.Errorf("%w: the file is encrypted with key %s, which is not in the key file; add it there, after the first key", ErrMissingKey, h.key)
 	}
 	block, err := aes.NewCipher(derive(key, h.salt[:], "coatcheck journal, key of a file", keySize))
 	if err != nil {

@@ -50,7 +50,7 @@ func containsSecret(t *testing.T, dir string) bool {
 
 func TestEncryption_LeavesNoPlaintext(t *testing.T) {
 	for name, k := range map[string]*Keys{"plain": nil, "encrypted": mustLoadKeys(t, keyA)} {
-		cfg := Config{Dir: t.TempDir(), Values: true, Keys: k}
+		cfg := Config{Dir: t.TempDir(), PersistValues: true, Keys: k}
 		s, j := mustOpen(t, cfg)
 		set(t, s, j, "in the snapshot", secret)
 		check.Must(t, j.Snapshot())
@@ -65,7 +65,7 @@ func TestEncryption_LeavesNoPlaintext(t *testing.T) {
 
 // The first snapshot after a key change re-encrypts everything, which makes the old key obsolete.
 func TestEncryption_RotatesKeys(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), Values: true}
+	cfg := Config{Dir: t.TempDir(), PersistValues: true}
 	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", secret)
 	crash(j)
@@ -89,7 +89,7 @@ func TestEncryption_RotatesKeys(t *testing.T) {
 }
 
 func TestEncryption_MissingKeyIsNotCorruption(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), Values: true, Keys: mustLoadKeys(t, keyA)}
+	cfg := Config{Dir: t.TempDir(), PersistValues: true, Keys: mustLoadKeys(t, keyA)}
 	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", secret)
 	crash(j)
@@ -97,14 +97,14 @@ func TestEncryption_MissingKeyIsNotCorruption(t *testing.T) {
 		other := cfg
 		other.Keys = k
 		err := openError(other)
-		var d *Damage
-		if !errors.Is(err, ErrKey) || errors.As(err, &d) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), cfg.Keys.currentID().String()) {
+		var d *CorruptionError
+		if !errors.Is(err, ErrMissingKey) || errors.As(err, &d) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), cfg.Keys.currentID().String()) {
 			t.Errorf("open: %v", err)
 		}
-		if _, err := Check(cfg.Dir, k); !errors.Is(err, ErrKey) {
+		if _, err := Check(cfg.Dir, k); !errors.Is(err, ErrMissingKey) {
 			t.Errorf("check: %v", err)
 		}
-		if actions, err := Repair(cfg.Dir, k); !errors.Is(err, ErrKey) || len(actions) > 0 {
+		if actions, err := Repair(cfg.Dir, k); !errors.Is(err, ErrMissingKey) || len(actions) > 0 {
 			t.Errorf("Repair() = %q, %v; want a missing key error", actions, err)
 		}
 	}

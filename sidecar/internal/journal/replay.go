@@ -16,23 +16,23 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// Damage reports a corrupt or missing journal file.
-type Damage struct {
+// CorruptionError reports a corrupt or missing journal file.
+type CorruptionError struct {
 	File   string
 	Offset int64 // of the first invalid byte or frame
-	What   error
+	Err    error
 }
 
-func (d *Damage) Error() string {
-	if errors.Is(d.What, errMissingSnapshot) {
-		return fmt.Sprintf("%s: %v; put it back, or restore the directory from a backup", d.File, d.What)
+func (d *CorruptionError) Error() string {
+	if errors.Is(d.Err, errMissingSnapshot) {
+		return fmt.Sprintf("%s: %v; put it back, or restore the directory from a backup", d.File, d.Err)
 	}
 	return fmt.Sprintf("%s, offset %d: %v; for details, run: coatcheck journal check %s; "+
 		"to discard everything from this offset on, run: coatcheck journal repair %s",
-		d.File, d.Offset, d.What, filepath.Dir(d.File), filepath.Dir(d.File))
+		d.File, d.Offset, d.Err, filepath.Dir(d.File), filepath.Dir(d.File))
 }
 
-func (d *Damage) Unwrap() error { return d.What }
+func (d *CorruptionError) Unwrap() error { return d.Err }
 
 const (
 	segmentPrefix  = "journal-"
@@ -95,9 +95,9 @@ func (c fileSet) sizes() (segments, snapshot int64) {
 }
 
 type replayResult struct {
-	number     uint64   // of the last segment; zero if there is none
-	last       *scanner // of the last segment; nil if there is none
-	torn       *Damage  // incomplete write at the end of the last segment, if any
+	number     uint64           // of the last segment; zero if there is none
+	last       *scanner         // of the last segment; nil if there is none
+	torn       *CorruptionError // incomplete write at the end of the last segment, if any
 	records    uint64
 	bytes      int64
 	needsRekey bool // some file is not encrypted with the current key
@@ -112,7 +112,7 @@ func (r *replayResult) addFile(s *scanner, keys *Keys) {
 // liveFiles returns the newest snapshot (zero if there is none) and the segments that follow it.
 // Segments are numbered from 1 and are removed only by compaction, so a higher first number
 // without a snapshot means that the snapshot was lost.
-func (c fileSet) liveFiles() (snapshot uint64, segments []uint64, corruption *Damage) {
+func (c fileSet) liveFiles() (snapshot uint64, segments []uint64, corruption *CorruptionError) {
 	if n := len(c.snapshots); n > 0 {
 		snapshot = c.snapshots[n-1]
 		at, _ := slices.BinarySearch(c.segments, snapshot)
@@ -123,7 +123,7 @@ func (c fileSet) liveFiles() (snapshot uint64, segments []uint64, corruption *Da
 		first = c.segments[0]
 	}
 	if first > 1 {
-		return 0, nil, &Damage{c.path(snapshotPrefix, first), 0, errMissingSnapshot}
+		return 0, nil, &CorruptionError{c.path(snapshotPrefix, first), 0, errMissingSnapshot}
 	}
 	return 0, c.segments, nil
 }
@@ -148,12 +148,12 @@ func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (r re
 		}
 		r.addFile(s, c.keys)
 		if len(segments) == 0 || segments[0] != snapshot {
-			return r, &Damage{c.path(segmentPrefix, snapshot), 0, errors.New("the segment that follows the snapshot is missing")}
+			return r, &CorruptionError{c.path(segmentPrefix, snapshot), 0, errors.New("the segment that follows the snapshot is missing")}
 		}
 	}
 	for i, number := range segments {
 		if i > 0 && number != segments[i-1]+1 {
-			return r, &Damage{c.path(segmentPrefix, segments[i-1]+1), 0, errMissingSegment}
+			return r, &CorruptionError{c.path(segmentPrefix, segments[i-1]+1), 0, errMissingSegment}
 		}
 		last := i == len(segments)-1
 		s, err := c.replayFile(segmentPrefix, segmentMagic, number, pool)
@@ -178,18 +178,18 @@ func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (r re
 
 // checkWatermark detects the loss of synced data, which neither a crash nor a power failure can
 // explain.
-func (c fileSet) checkWatermark(r replayResult) *Damage {
+func (c fileSet) checkWatermark(r replayResult) *CorruptionError {
 	switch {
 	case r.number < c.synced.segment:
-		return &Damage{c.path(segmentPrefix, r.number+1), 0, errMissingSegment}
+		return &CorruptionError{c.path(segmentPrefix, r.number+1), 0, errMissingSegment}
 	case r.number > c.synced.segment || r.last == nil || r.last.offset >= c.synced.offset:
 		return nil
 	}
 	cause := fmt.Errorf("%w: unexpected end of file", errCorrupt)
 	if r.torn != nil {
-		cause = r.torn.What
+		cause = r.torn.Err
 	}
-	return &Damage{
+	return &CorruptionError{
 		c.path(segmentPrefix, r.number), r.last.offset,
 		fmt.Errorf("%w, although %d bytes had been synced", cause, c.synced.offset),
 	}
@@ -208,7 +208,7 @@ func (c fileSet) checkSealed(s *scanner, prefix string, number uint64) error {
 	if s.sealed {
 		return nil
 	}
-	return &Damage{c.path(prefix, number), s.offset, fmt.Errorf("%w: missing trailer", errCorrupt)}
+	return &CorruptionError{c.path(prefix, number), s.offset, fmt.Errorf("%w: missing trailer", errCorrupt)}
 }
 
 // replayFile replays one file. The returned scanner holds the position reached, even on error.
@@ -233,14 +233,14 @@ func (c fileSet) replayFile(prefix, magic string, number uint64, pool *replayPoo
 		}
 	}
 	if failed := pool.wait(); failed != nil {
-		at, err = failed.Offset, failed.What
+		at, err = failed.Offset, failed.Err
 	}
 	switch {
 	case errors.Is(err, io.EOF):
 		return s, nil
 	case errors.Is(err, errCorrupt), errors.Is(err, store.ErrRecord):
 		s.offset = at
-		return s, &Damage{path, at, err}
+		return s, &CorruptionError{path, at, err}
 	}
 	return s, fmt.Errorf("read %s: %w", path, err)
 }
@@ -248,8 +248,8 @@ func (c fileSet) replayFile(prefix, magic string, number uint64, pool *replayPoo
 // classifyTornWrite returns err as its first result if a crash can explain it, and as its second
 // otherwise. A crash leaves either an invalid tail with no valid frame after it, or a new file
 // that is all zeros or shorter than a header.
-func (c fileSet) classifyTornWrite(s *scanner, err error) (*Damage, error) {
-	var d *Damage
+func (c fileSet) classifyTornWrite(s *scanner, err error) (*CorruptionError, error) {
+	var d *CorruptionError
 	if !errors.As(err, &d) || !errors.Is(err, errCorrupt) {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ type replayPool struct {
 	inFlight sync.WaitGroup
 
 	mu     sync.Mutex
-	failed *Damage // the failure at the lowest offset, without File; guarded by mu
+	failed *CorruptionError // the failure at the lowest offset, without File; guarded by mu
 }
 
 type batch struct {
@@ -61,7 +61,7 @@ func (r *replayPool) runWorker(work <-chan batch) {
 		begin := 0
 		for _, p := range b.locations {
 			if err := r.apply(b.records[begin:p.end]); err != nil {
-				r.recordFailure(&Damage{Offset: p.offset, What: err})
+				r.recordFailure(&CorruptionError{Offset: p.offset, Err: err})
 				break
 			}
 			begin = p.end
@@ -76,7 +76,7 @@ func (r *replayPool) runWorker(work <-chan batch) {
 	}
 }
 
-func (r *replayPool) recordFailure(d *Damage) {
+func (r *replayPool) recordFailure(d *CorruptionError) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.failed == nil || d.Offset < r.failed.Offset {
@@ -85,7 +85,7 @@ func (r *replayPool) recordFailure(d *Damage) {
 }
 
 func (r *replayPool) submit(record []byte, offset int64) error {
-	if IsLog(record) {
+	if IsClusterRecord(record) {
 		if r.log == nil {
 			return errClusterDisabled
 		}
@@ -120,7 +120,7 @@ func (r *replayPool) dispatchBatch(i int) {
 }
 
 // wait blocks until all submitted records are processed and returns the earliest failure.
-func (r *replayPool) wait() *Damage {
+func (r *replayPool) wait() *CorruptionError {
 	for i := range r.pending {
 		r.dispatchBatch(i)
 	}

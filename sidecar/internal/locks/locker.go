@@ -72,7 +72,7 @@ func New(arb command.Executor, cfg Config) *Locker {
 	return &Locker{
 		arb:      arb,
 		cfg:      cfg,
-		leftover: server.LimitLog(cfg.Log),
+		leftover: server.RateLimitLog(cfg.Log),
 		stopping: make(chan struct{}),
 		queues:   make(map[name]*list.List),
 		listed:   make(map[name]*list.List),

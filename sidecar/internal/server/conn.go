@@ -23,9 +23,9 @@ const (
 	FlushSize = 64 << 10
 )
 
-// ErrUnfinished is returned when partial and blocked requests exhaust the tenant's input buffer
+// ErrInputBufferFull is returned when partial and blocked requests exhaust the tenant's input buffer
 // quota.
-var ErrUnfinished = errors.New("the tenant's input buffer limit was reached (limits.input_buffer)")
+var ErrInputBufferFull = errors.New("the tenant's input buffer limit was reached (limits.input_buffer)")
 
 // Protocol parses and executes the requests of one connection, on that connection's goroutine.
 type Protocol interface {
@@ -33,24 +33,24 @@ type Protocol interface {
 	// and returns the number of bytes consumed. It must not retain in. An error closes the
 	// connection; io.EOF does so without sending a reason.
 	Serve(in []byte) (consumed int, err error)
-	// ReadBy returns the deadline for the next read, or the zero time for none. buffered is the
+	// ReadDeadline returns the deadline for the next read, or the zero time for none. buffered is the
 	// size of the partial request, if any.
-	ReadBy(buffered int) time.Time
-	// Explain appends a final error response to Conn.Out.
-	Explain(err error)
-	// Peer returns log attributes that identify the client.
-	Peer() []any
+	ReadDeadline(buffered int) time.Time
+	// AppendCloseReason appends a final error response to Conn.Out.
+	AppendCloseReason(err error)
+	// LogAttrs returns log attributes that identify the client.
+	LogAttrs() []any
 }
 
 // Conn is a client connection. Unless noted otherwise, only its own goroutine may use it.
 type Conn struct {
 	*socket
 
-	Tenant *tenant.Tenant     // nil until the client has authenticated
-	Out    []byte             // unsent responses
-	Memory tenant.Reservation // covers Out
-	Slot   *tenant.Slot       // held during Protocol.Serve
-	Began  time.Time          // when a partial request first blocked, or zero
+	Tenant       *tenant.Tenant     // nil until the client has authenticated
+	Out          []byte             // unsent responses
+	Memory       tenant.Reservation // covers Out
+	Slot         *tenant.Slot       // held during Protocol.Serve
+	PartialSince time.Time          // when a partial request first blocked, or zero
 
 	server       *Server
 	protocol     Protocol
@@ -80,26 +80,26 @@ func (s *Server) NewConn(nc net.Conn, protocol Protocol) (*Conn, error) {
 	return c, nil
 }
 
-// Join moves the connection to tenant t. It returns false, and changes nothing, if t has reached
+// JoinTenant moves the connection to tenant t. It returns false, and changes nothing, if t has reached
 // its connection limit. The caller must not hold c.Slot.
-func (c *Conn) Join(t *tenant.Tenant) bool {
-	if !t.Connections.Take(1) {
+func (c *Conn) JoinTenant(t *tenant.Tenant) bool {
+	if !t.Connections.TryAcquire(1) {
 		return false
 	}
-	c.Leave()
+	c.LeaveTenant()
 	c.Tenant = t
-	c.Slot = t.Slot()
-	c.Memory = t.Reservation(c.server.MemoryTimeout)
-	c.outputQuota = &t.Unread
+	c.Slot = t.NewSlot()
+	c.Memory = t.NewReservation(c.server.MemoryTimeout)
+	c.outputQuota = &t.OutputBuffer
 	return true
 }
 
-// Leave releases all quota that the connection holds. It is idempotent.
-func (c *Conn) Leave() {
+// LeaveTenant releases all quota that the connection holds. It is idempotent.
+func (c *Conn) LeaveTenant() {
 	if t := c.Tenant; t != nil {
 		c.Memory.Release()
-		t.Unfinished.Give(int64(c.charged))
-		t.Connections.Give(1)
+		t.InputBuffer.Release(int64(c.charged))
+		t.Connections.Release(1)
 		c.Tenant = nil
 		c.charged = 0
 	}
@@ -155,13 +155,13 @@ func (c *Conn) readOnce(fd uintptr) bool {
 		return true
 	}
 	var n int
-	n, c.readErr = ReadNow(fd, c.in[len(c.in):cap(c.in)])
-	if errors.Is(c.readErr, ErrNotYet) && len(c.in) == 0 && c.draining.Load() {
+	n, c.readErr = ReadNonblocking(fd, c.in[len(c.in):cap(c.in)])
+	if errors.Is(c.readErr, ErrWouldBlock) && len(c.in) == 0 && c.draining.Load() {
 		if err := unix.Shutdown(int(fd), unix.SHUT_RD); err == nil {
-			n, c.readErr = ReadNow(fd, c.in[:cap(c.in)])
+			n, c.readErr = ReadNonblocking(fd, c.in[:cap(c.in)])
 		}
 	}
-	if errors.Is(c.readErr, ErrNotYet) {
+	if errors.Is(c.readErr, ErrWouldBlock) {
 		c.readErr = c.prepareToBlock()
 		return c.readErr != nil
 	}
@@ -190,17 +190,17 @@ func (c *Conn) growInput() error {
 // prepareToBlock runs before waiting for input. It releases the buffers of an idle connection,
 // charges the tenant for those of a partial request, and updates the read deadline.
 func (c *Conn) prepareToBlock() error {
-	c.Slot.Idle()
+	c.Slot.MarkIdle()
 	if len(c.in) == 0 {
-		c.Began = time.Time{}
+		c.PartialSince = time.Time{}
 		c.releaseBuffers()
-	} else if c.Began.IsZero() {
-		c.Began = time.Now()
+	} else if c.PartialSince.IsZero() {
+		c.PartialSince = time.Now()
 	}
 	if err := c.chargeInput(cap(c.in) - initialBufferSize); err != nil {
 		return err
 	}
-	if deadline := c.protocol.ReadBy(len(c.in)); deadline != c.readDeadline {
+	if deadline := c.protocol.ReadDeadline(len(c.in)); deadline != c.readDeadline {
 		c.readDeadline = deadline
 		c.nc.SetReadDeadline(deadline)
 		if c.draining.Load() { // the call above may have overwritten startDrain's deadline
@@ -210,9 +210,9 @@ func (c *Conn) prepareToBlock() error {
 	return nil
 }
 
-// Hold declares how many request bytes the protocol stores outside the input buffer. It returns
+// SetRetainedInput declares how many request bytes the protocol stores outside the input buffer. It returns
 // ErrInputBufferFull if they exceed the tenant's quota.
-func (c *Conn) Hold(bytes int) error {
+func (c *Conn) SetRetainedInput(bytes int) error {
 	c.retained = bytes
 	return c.chargeInput(cap(c.in) - FlushSize)
 }
@@ -225,9 +225,9 @@ func (c *Conn) chargeInput(bufferBytes int) error {
 	case delta == 0 || c.Tenant == nil:
 		return nil
 	case delta < 0:
-		c.Tenant.Unfinished.Give(int64(-delta))
-	case !c.Tenant.Unfinished.Take(int64(delta)):
-		return ErrUnfinished
+		c.Tenant.InputBuffer.Release(int64(-delta))
+	case !c.Tenant.InputBuffer.TryAcquire(int64(delta)):
+		return ErrInputBufferFull
 	}
 	c.charged += delta
 	return nil
@@ -257,28 +257,28 @@ func (c *Conn) serveInput() error {
 		remaining := copy(c.in, c.in[consumed:])
 		c.in = c.in[:remaining]
 	}
-	c.Began = time.Time{} // any remaining bytes start a new request
+	c.PartialSince = time.Time{} // any remaining bytes start a new request
 	return err
 }
 
 func (c *Conn) reportCloseReason(err error) {
-	if errors.Is(err, ErrUnfinished) {
-		c.Refused(c.Tenant, tenant.Unfinished, "connection closed: input buffer limit reached", "limit", c.Tenant.Unfinished.Limit())
+	if errors.Is(err, ErrInputBufferFull) {
+		c.ReportRejection(c.Tenant, tenant.ReasonInputBuffer, "connection closed: input buffer limit reached", "limit", c.Tenant.InputBuffer.Limit())
 	}
-	c.protocol.Explain(err)
+	c.protocol.AppendCloseReason(err)
 }
 
-// Refused counts and logs a rejection, unless t is nil. It is safe for concurrent use.
-func (c *Conn) Refused(t *tenant.Tenant, reason tenant.Reason, message string, attrs ...any) {
+// ReportRejection counts and logs a rejection, unless t is nil. It is safe for concurrent use.
+func (c *Conn) ReportRejection(t *tenant.Tenant, reason tenant.Reason, message string, attrs ...any) {
 	if t != nil {
-		t.Refuse(reason)
+		t.CountRejection(reason)
 		c.Warn(message, append(attrs, "tenant", t.Name)...)
 	}
 }
 
 // Warn logs a rate-limited warning about this client. message must be a constant.
 func (c *Conn) Warn(message string, attrs ...any) {
-	c.server.Log.Warn(message, append(attrs, c.protocol.Peer()...)...)
+	c.server.Log.Warn(message, append(attrs, c.protocol.LogAttrs()...)...)
 }
 
 // Flush writes Out and releases its reservation. On error it closes the connection.
@@ -289,7 +289,7 @@ func (c *Conn) Flush() error {
 		out, err = c.sendAttachment()
 	}
 	if err == nil && len(out) > 0 {
-		err = c.Send(out, c.Memory.Settle(len(out)))
+		err = c.Send(out, c.Memory.ShrinkTo(len(out)))
 	}
 	c.Memory.Release()
 	if cap(c.Out) > FlushSize {
@@ -299,16 +299,16 @@ func (c *Conn) Flush() error {
 	return err
 }
 
-// FlushInTurn is Flush for use within Protocol.Serve. It releases c.Slot during the write.
-func (c *Conn) FlushInTurn() error {
+// FlushAndYield is Flush for use within Protocol.Serve. It releases c.Slot during the write.
+func (c *Conn) FlushAndYield() error {
 	c.Slot.Release()
 	defer c.Slot.Acquire()
 	return c.Flush()
 }
 
-// Attach passes f to the client with the next flush, and takes ownership of f. The connection must
+// AttachFile passes f to the client with the next flush, and takes ownership of f. The connection must
 // be a Unix socket.
-func (c *Conn) Attach(f *os.File) {
+func (c *Conn) AttachFile(f *os.File) {
 	if c.attachment != nil {
 		c.attachment.Close()
 	}
@@ -347,11 +347,11 @@ func (c *Conn) lockWriter(unreserved int64) error {
 		c.writeMu.Lock()
 		return nil
 	}
-	if !c.outputQuota.Take(unreserved) {
+	if !c.outputQuota.TryAcquire(unreserved) {
 		return errOutputBufferFull
 	}
 	c.writeMu.Lock()
-	c.outputQuota.Give(unreserved)
+	c.outputQuota.Release(unreserved)
 	return nil
 }
 
@@ -362,9 +362,9 @@ func (c *Conn) closeOnWriteError(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		c.Refused(c.Tenant, tenant.Unread, "connection closed: write timed out", "waited", c.timeout.String())
+		c.ReportRejection(c.Tenant, tenant.ReasonOutputBuffer, "connection closed: write timed out", "waited", c.timeout.String())
 	case errors.Is(err, errOutputBufferFull):
-		c.Refused(c.Tenant, tenant.Unread, "connection closed: output buffer limit reached",
+		c.ReportRejection(c.Tenant, tenant.ReasonOutputBuffer, "connection closed: output buffer limit reached",
 			"limit", c.outputQuota.Limit())
 	}
 	c.Close()
@@ -378,14 +378,14 @@ func (c *Conn) Reject() {
 	}
 }
 
-// Descriptor provides access to the underlying file descriptor.
-func (c *Conn) Descriptor() syscall.RawConn { return c.raw }
+// RawConn provides access to the underlying file descriptor.
+func (c *Conn) RawConn() syscall.RawConn { return c.raw }
 
-// Address returns the client's address. It does not distinguish the clients of a Unix socket.
-func (c *Conn) Address() net.Addr { return c.nc.RemoteAddr() }
+// RemoteAddr returns the client's address. It does not distinguish the clients of a Unix socket.
+func (c *Conn) RemoteAddr() net.Addr { return c.nc.RemoteAddr() }
 
-// Ending reports whether the server is shutting down. It is safe for concurrent use.
-func (c *Conn) Ending() bool { return c.draining.Load() }
+// Draining reports whether the server is shutting down. It is safe for concurrent use.
+func (c *Conn) Draining() bool { return c.draining.Load() }
 
 // startDrain makes Run return once it has served all received requests. See readOnce.
 func (c *Conn) startDrain() {

@@ -39,21 +39,21 @@ func (c *echoConn) Serve(in []byte) (consumed int, err error) {
 	}
 }
 
-func (c *echoConn) ReadBy(int) time.Time {
-	if c.Began.IsZero() {
+func (c *echoConn) ReadDeadline(int) time.Time {
+	if c.PartialSince.IsZero() {
 		return time.Time{}
 	}
-	return c.Began.Add(c.timeout)
+	return c.PartialSince.Add(c.timeout)
 }
 
-func (c *echoConn) Explain(err error) {
+func (c *echoConn) AppendCloseReason(err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = os.ErrDeadlineExceeded
 	}
 	c.Out = fmt.Appendln(c.Out, err)
 }
 
-func (c *echoConn) Peer() []any { return []any{"client", "test"} }
+func (c *echoConn) LogAttrs() []any { return []any{"client", "test"} }
 
 func (c *echoConn) serve() {
 	defer c.Close()
@@ -77,7 +77,7 @@ func newEchoConn(t *testing.T, s *Server, limits tenant.Limits) (*echoConn, net.
 	var err error
 	c.Conn, err = s.NewConn(server, c)
 	check.Must(t, err)
-	if !c.Join(tenant.New("a", limits, nil)) {
+	if !c.JoinTenant(tenant.New("a", limits, nil)) {
 		t.Fatal("tenant rejected the connection")
 	}
 	return c, client
@@ -89,9 +89,9 @@ func TestRun_SendsResponsesAndCloseReason(t *testing.T) {
 		"a\nb\nend\nc\n":  "a\nb\n",
 		"a\n\nb\n":        "a\nempty line\n",
 		"a\npartial":      "a\n" + os.ErrDeadlineExceeded.Error() + "\n",
-		"a\n" + oversized: "a\n" + ErrUnfinished.Error() + "\n",
+		"a\n" + oversized: "a\n" + ErrInputBufferFull.Error() + "\n",
 	} {
-		c, client := newEchoConn(t, newTestServer(t), tenant.Limits{Unfinished: 100 << 10})
+		c, client := newEchoConn(t, newTestServer(t), tenant.Limits{InputBuffer: 100 << 10})
 		if strings.HasSuffix(in, "partial") {
 			c.timeout = 10 * time.Millisecond
 		}
@@ -105,8 +105,8 @@ func TestRun_SendsResponsesAndCloseReason(t *testing.T) {
 			t.Errorf("%.20q: got %q, %v; want %q", in, got, err, want)
 		}
 		c.server.Close()
-		c.Leave()
-		if owner.Unfinished.Used() != 0 || owner.Connections.Used() != 0 || owner.Unread.Used() != 0 {
+		c.LeaveTenant()
+		if owner.InputBuffer.Used() != 0 || owner.Connections.Used() != 0 || owner.OutputBuffer.Used() != 0 {
 			t.Errorf("%.20q: tenant quota leaked", in)
 		}
 	}
@@ -133,8 +133,8 @@ func TestRun_ChargesAndReleasesLargeInputBuffer(t *testing.T) {
 	const limit = 200 << 10
 	s := newTestServer(t)
 	defer s.Close()
-	c, client := newEchoConn(t, s, tenant.Limits{Unfinished: limit})
-	quota := &c.Tenant.Unfinished
+	c, client := newEchoConn(t, s, tenant.Limits{InputBuffer: limit})
+	quota := &c.Tenant.InputBuffer
 	s.Go(c.Conn, c.serve)
 
 	line := strings.Repeat("x", 90<<10)
@@ -167,7 +167,7 @@ func TestReject_SendsReason(t *testing.T) {
 func TestRateLimitLog_SuppressesPerMessageAndTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
-		log := LimitLog(slog.New(slog.NewTextHandler(&b, nil)).With("socket", "s"))
+		log := RateLimitLog(slog.New(slog.NewTextHandler(&b, nil)).With("socket", "s"))
 		write := func() {
 			for range 100 {
 				log.Warn("refused", "tenant", "a", "pid", 1)

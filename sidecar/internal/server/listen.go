@@ -16,8 +16,8 @@ import (
 // TemporarySuffix is appended to a Unix socket's path until its permissions are set.
 const TemporarySuffix = ".new"
 
-// File holds the mode and ownership of a socket file.
-type File struct {
+// SocketPermissions holds the mode and ownership of a socket file.
+type SocketPermissions struct {
 	Mode  fs.FileMode
 	Owner string // name or UID; defaults to the daemon's user
 	Group string // name or GID; defaults to the daemon's group
@@ -48,7 +48,7 @@ func checkSocketPath(path string) error {
 
 // ListenUnix listens on a Unix socket, replacing a stale socket file. It fails if path is in use or
 // is not a socket. Closing the listener does not remove the file.
-func ListenUnix(path string, perms File) (net.Listener, error) {
+func ListenUnix(path string, perms SocketPermissions) (net.Listener, error) {
 	if err := checkSocketPath(path); err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func ListenUnix(path string, perms File) (net.Listener, error) {
 
 // createSocket binds a temporary path under a restrictive umask, so that no client can connect
 // before the permissions are set.
-func createSocket(path string, perms File) (net.Listener, error) {
+func createSocket(path string, perms SocketPermissions) (net.Listener, error) {
 	tempPath := path + TemporarySuffix
 	if err := os.Remove(tempPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -91,7 +91,7 @@ func createSocket(path string, perms File) (net.Listener, error) {
 var errChown = errors.New("cannot change ownership")
 
 // publishSocket applies perms and atomically renames the socket to path.
-func publishSocket(tempPath, path string, perms File) error {
+func publishSocket(tempPath, path string, perms SocketPermissions) error {
 	if perms.Owner != "" {
 		uid, err := lookupUID(perms.Owner)
 		if err != nil {

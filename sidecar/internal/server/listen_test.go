@@ -15,7 +15,7 @@ import (
 )
 
 func listenIn(dir, name string, mode fs.FileMode, group string) (net.Listener, error) {
-	return ListenUnix(filepath.Join(dir, name), File{Mode: mode, Group: group})
+	return ListenUnix(filepath.Join(dir, name), SocketPermissions{Mode: mode, Group: group})
 }
 
 func TestListenUnix_SetsPermissions(t *testing.T) {
@@ -47,7 +47,7 @@ func TestPublishSocket_RejectsReplacedFile(t *testing.T) {
 	link := filepath.Join(dir, "link.new")
 	check.Must(t, os.Symlink(target, link))
 	for _, replacement := range []string{link, target} {
-		if err := publishSocket(replacement, filepath.Join(dir, "link"), File{Mode: 0o666}); !errors.Is(err, errNotSocket) {
+		if err := publishSocket(replacement, filepath.Join(dir, "link"), SocketPermissions{Mode: 0o666}); !errors.Is(err, errNotSocket) {
 			t.Errorf("publishSocket(%s) = %v, want errNotSocket", replacement, err)
 		}
 	}

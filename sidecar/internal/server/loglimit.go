@@ -9,15 +9,15 @@ import (
 
 const logInterval = 10 * time.Second
 
-// LogLimit allows one log record every ten seconds. The zero value is ready to use.
-type LogLimit struct {
+// LogLimiter allows one log record every ten seconds. The zero value is ready to use.
+type LogLimiter struct {
 	mu          sync.Mutex
 	nextAllowed time.Time // guarded by mu
 	suppressed  int64     // guarded by mu
 }
 
 // Allow reports whether a record may be logged and, if so, how many were suppressed before it.
-func (l *LogLimit) Allow(now time.Time) (suppressed int64, ok bool) {
+func (l *LogLimiter) Allow(now time.Time) (suppressed int64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now.Before(l.nextAllowed) {
@@ -30,10 +30,10 @@ func (l *LogLimit) Allow(now time.Time) (suppressed int64, ok bool) {
 	return suppressed, true
 }
 
-// LimitLog returns a logger that emits each message at most once every ten seconds per value of the
+// RateLimitLog returns a logger that emits each message at most once every ten seconds per value of the
 // "tenant" attribute, with a count of the suppressed records. Messages must be constants, because
 // the limiters are never evicted.
-func LimitLog(log *slog.Logger) *slog.Logger {
+func RateLimitLog(log *slog.Logger) *slog.Logger {
 	return slog.New(&rateLimitedHandler{Handler: log.Handler(), limiters: new(sync.Map)})
 }
 
@@ -65,9 +65,9 @@ func (h *rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	})
 	limiter, ok := h.limiters.Load(key)
 	if !ok {
-		limiter, _ = h.limiters.LoadOrStore(key, &LogLimit{})
+		limiter, _ = h.limiters.LoadOrStore(key, &LogLimiter{})
 	}
-	suppressed, ok := limiter.(*LogLimit).Allow(r.Time)
+	suppressed, ok := limiter.(*LogLimiter).Allow(r.Time)
 	if !ok {
 		return nil
 	}

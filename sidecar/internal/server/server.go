@@ -27,8 +27,8 @@ type Server struct {
 	WriteTimeout time.Duration
 	// MemoryTimeout bounds how long a response may wait for output buffer quota.
 	MemoryTimeout time.Duration
-	// Grace bounds how long Close waits before it closes connections forcibly.
-	Grace time.Duration
+	// DrainTimeout bounds how long Close waits before it closes connections forcibly.
+	DrainTimeout time.Duration
 
 	// Context is the parent context of blocked requests. It is canceled when draining times out.
 	Context context.Context
@@ -48,10 +48,10 @@ func New(l net.Listener, log *slog.Logger, memoryTimeout time.Duration) *Server 
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Server{
 		Listener:      l,
-		Log:           LimitLog(log),
+		Log:           RateLimitLog(log),
 		WriteTimeout:  defaultWriteTimeout,
 		MemoryTimeout: memoryTimeout,
-		Grace:         defaultDrainTimeout,
+		DrainTimeout:  defaultDrainTimeout,
 		Context:       ctx,
 		cancel:        cancel,
 		buffers:       sync.Pool{New: func() any { return new(buffers) }},
@@ -109,7 +109,7 @@ func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
-	forceClose := time.AfterFunc(s.Grace, func() {
+	forceClose := time.AfterFunc(s.DrainTimeout, func() {
 		s.cancel()
 		s.forEachConn((*Conn).Close)
 	})

@@ -14,8 +14,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// ErrNotYet is returned by a non-blocking read when no data is available.
-var ErrNotYet error = syscall.EAGAIN
+// ErrWouldBlock is returned by a non-blocking read when no data is available.
+var ErrWouldBlock error = syscall.EAGAIN
 
 // errOutputBufferFull is returned when a write would block and the response does not fit in the
 // tenant's output buffer quota.
@@ -37,7 +37,7 @@ type socket struct {
 	writeErr    error
 	unreserved  int64                 // bytes to charge to outputQuota while stalled
 	stalled     bool                  // the write has blocked and its deadline is armed
-	outputQuota *tenant.Memory        // nil if unlimited
+	outputQuota *tenant.MemoryQuota   // nil if unlimited
 	tryWrite    func(fd uintptr) bool // writeNonblocking, cached to avoid an allocation per write
 }
 
@@ -59,9 +59,9 @@ func newSocket(nc net.Conn, writeTimeout time.Duration) (*socket, error) {
 // still counts against the tenant's quota. Call it before the first write.
 func (s *socket) TolerateSlowReader(isExempt func() bool) { s.isExempt = isExempt }
 
-// Gone reports whether the peer has closed or half-closed the connection; TCP cannot distinguish
+// PeerClosed reports whether the peer has closed or half-closed the connection; TCP cannot distinguish
 // the two. It also returns true once draining has shut down the read side.
-func (s *socket) Gone() bool {
+func (s *socket) PeerClosed() bool {
 	closed := false
 	err := s.raw.Control(func(fd uintptr) {
 		poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
@@ -71,15 +71,15 @@ func (s *socket) Gone() bool {
 	return closed || err != nil
 }
 
-// ReadNow reads available data into b, which must not be empty. It returns ErrWouldBlock if there
+// ReadNonblocking reads available data into b, which must not be empty. It returns ErrWouldBlock if there
 // is none, and io.EOF if the connection is closed or has failed.
-func ReadNow(fd uintptr, b []byte) (int, error) {
+func ReadNonblocking(fd uintptr, b []byte) (int, error) {
 	for {
 		n, _, errno := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)))
 		switch {
 		case errno == syscall.EINTR:
 		case errno == syscall.EAGAIN:
-			return 0, ErrNotYet
+			return 0, ErrWouldBlock
 		case errno != 0 || n == 0:
 			return 0, io.EOF
 		default:
@@ -95,7 +95,7 @@ func (s *socket) write(b []byte, reserved int64) error {
 	s.unreserved = max(0, int64(len(b))-reserved)
 	s.writeErr = nil
 	err := s.raw.Write(s.tryWrite)
-	for errors.Is(err, os.ErrDeadlineExceeded) && s.isExempt != nil && s.isExempt() && !s.Gone() {
+	for errors.Is(err, os.ErrDeadlineExceeded) && s.isExempt != nil && s.isExempt() && !s.PeerClosed() {
 		_ = s.nc.SetWriteDeadline(time.Now().Add(s.timeout)) // Write reports a closed connection
 		err = s.raw.Write(s.tryWrite)
 	}
@@ -106,7 +106,7 @@ func (s *socket) write(b []byte, reserved int64) error {
 		s.stalled = false
 		_ = s.nc.SetWriteDeadline(time.Time{}) // fails only when the connection is closed
 		if s.outputQuota != nil {
-			s.outputQuota.Give(s.unreserved)
+			s.outputQuota.Release(s.unreserved)
 		}
 	}
 	s.out = nil
@@ -139,7 +139,7 @@ func (s *socket) beginStall() bool {
 	if s.stalled {
 		return true
 	}
-	if s.outputQuota != nil && s.unreserved > 0 && !s.outputQuota.Take(s.unreserved) {
+	if s.outputQuota != nil && s.unreserved > 0 && !s.outputQuota.TryAcquire(s.unreserved) {
 		s.writeErr = errOutputBufferFull
 		return false
 	}

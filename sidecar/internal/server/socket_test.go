@@ -32,13 +32,13 @@ func newSocketPair(t *testing.T) (server, client net.Conn) {
 	return server, client
 }
 
-func newOutputQuota(limit int64) *tenant.Memory {
-	return &tenant.New("a", tenant.Limits{Unread: limit}, nil).Unread
+func newOutputQuota(limit int64) *tenant.MemoryQuota {
+	return &tenant.New("a", tenant.Limits{OutputBuffer: limit}, nil).OutputBuffer
 }
 
-func available(m *tenant.Memory) int64 { return m.Limit() - m.Used() }
+func available(m *tenant.MemoryQuota) int64 { return m.Limit() - m.Used() }
 
-func newTestSocket(t *testing.T, nc net.Conn, timeout time.Duration, outputQuota *tenant.Memory) *socket {
+func newTestSocket(t *testing.T, nc net.Conn, timeout time.Duration, outputQuota *tenant.MemoryQuota) *socket {
 	t.Helper()
 	s, err := newSocket(nc, timeout)
 	check.Must(t, err)
@@ -70,7 +70,7 @@ func TestWrite_ChargesQuotaWhileBlocked(t *testing.T) {
 func TestWrite_DoesNotChargeReservedBytes(t *testing.T) {
 	server, client := newSocketPair(t)
 	quota := newOutputQuota(blockingSize)
-	quota.Add(blockingSize) // the caller's reservation
+	quota.ForceAcquire(blockingSize) // the caller's reservation
 	s := newTestSocket(t, server, 30*time.Second, quota)
 	written := make(chan error, 1)
 	go func() { written <- s.write(make([]byte, blockingSize), blockingSize) }()

@@ -51,10 +51,10 @@ type rewriteThrottle struct {
 	drainedAt time.Duration
 }
 
-// Rewrite runs write, a small request that may rewrite a large value on disk, and then sleeps as
+// ThrottleRewrite runs write, a small request that may rewrite a large value on disk, and then sleeps as
 // needed to keep the tenant within rewriteRate. write returns the number of bytes written. Calls
 // for the same tenant are serialized.
-func (t *Tenant) Rewrite(write func() (bytes int64)) {
+func (t *Tenant) ThrottleRewrite(write func() (bytes int64)) {
 	r := &t.rewrites
 	r.semaphore <- struct{}{}
 	defer func() { <-r.semaphore }()

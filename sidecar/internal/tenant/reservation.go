@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// Free is the response size that needs no reservation. These bytes count against the quota only
+// UnreservedBytes is the response size that needs no reservation. These bytes count against the quota only
 // while a write is blocked.
-const Free = 64 << 10
+const UnreservedBytes = 64 << 10
 
 // ErrNoMemory is returned when memory for a response cannot be reserved within the timeout.
 var ErrNoMemory = errors.New("the tenant's output buffer limit was reached (limits.output_buffer)")
@@ -18,14 +18,14 @@ var ErrNoMemory = errors.New("the tenant's output buffer limit was reached (limi
 // It is not safe for concurrent use. The zero value is unlimited and serves unauthenticated
 // clients.
 type Reservation struct {
-	memory   *Memory
+	memory   *MemoryQuota
 	timeout  time.Duration
 	reserved int64
 }
 
-// Reservation returns an empty Reservation that waits up to timeout for memory.
-func (t *Tenant) Reservation(timeout time.Duration) Reservation {
-	return Reservation{memory: &t.Unread, timeout: timeout}
+// NewReservation returns an empty Reservation that waits up to timeout for memory.
+func (t *Tenant) NewReservation(timeout time.Duration) Reservation {
+	return Reservation{memory: &t.OutputBuffer, timeout: timeout}
 }
 
 // Reserve grows the reservation by at least n bytes, doubling it to amortize small increments. It
@@ -49,35 +49,35 @@ func (r *Reservation) Reserve(n int64, slot *Slot) error {
 
 // Ensure grows the reservation until its capacity is at least n bytes.
 func (r *Reservation) Ensure(n int64, slot *Slot) error {
-	if shortfall := n - r.Has(); shortfall > 0 {
+	if shortfall := n - r.Capacity(); shortfall > 0 {
 		return r.Reserve(shortfall, slot)
 	}
 	return nil
 }
 
-// Settle releases everything beyond n bytes, the final size of the response. It returns the number
+// ShrinkTo releases everything beyond n bytes, the final size of the response. It returns the number
 // of bytes that remain reserved.
-func (r *Reservation) Settle(n int) int64 {
+func (r *Reservation) ShrinkTo(n int) int64 {
 	if excess := r.reserved - int64(n); excess > 0 {
 		r.reserved -= excess
-		r.memory.Give(excess)
+		r.memory.Release(excess)
 	}
 	return r.reserved
 }
 
-// Has returns the largest response size that the reservation covers, in bytes.
-func (r *Reservation) Has() int64 { return r.reserved + Free }
+// Capacity returns the largest response size that the reservation covers, in bytes.
+func (r *Reservation) Capacity() int64 { return r.reserved + UnreservedBytes }
 
 // Release returns all reserved bytes to the quota.
 func (r *Reservation) Release() {
 	if r.reserved > 0 {
-		r.memory.Give(r.reserved)
+		r.memory.Release(r.reserved)
 		r.reserved = 0
 	}
 }
 
-// Memory is a byte quota that supports blocking acquisition.
-type Memory struct {
+// MemoryQuota is a byte quota that supports blocking acquisition.
+type MemoryQuota struct {
 	Quota
 	waiters atomic.Int32 // goroutines in awaitReservation
 
@@ -87,7 +87,7 @@ type Memory struct {
 
 // tryReserve acquires n bytes if that is at most half of the remaining quota, so that large
 // responses cannot starve small ones.
-func (m *Memory) tryReserve(n int64) bool {
+func (m *MemoryQuota) tryReserve(n int64) bool {
 	for {
 		used := m.used.Load()
 		if m.limit != 0 && n > (m.limit-used)/2 {
@@ -101,7 +101,7 @@ func (m *Memory) tryReserve(n int64) bool {
 
 // awaitReservation blocks until tryReserve succeeds. It returns false on timeout, or immediately if
 // n can never fit.
-func (m *Memory) awaitReservation(n int64, timeout time.Duration) bool {
+func (m *MemoryQuota) awaitReservation(n int64, timeout time.Duration) bool {
 	if n > m.limit/2 {
 		return false
 	}
@@ -122,7 +122,7 @@ func (m *Memory) awaitReservation(n int64, timeout time.Duration) bool {
 	}
 }
 
-func (m *Memory) releaseSignal() <-chan struct{} {
+func (m *MemoryQuota) releaseSignal() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.released == nil {
@@ -131,9 +131,9 @@ func (m *Memory) releaseSignal() <-chan struct{} {
 	return m.released
 }
 
-// Give returns n bytes to the quota and wakes all waiters.
-func (m *Memory) Give(n int64) {
-	m.Quota.Give(n)
+// Release returns n bytes to the quota and wakes all waiters.
+func (m *MemoryQuota) Release(n int64) {
+	m.Quota.Release(n)
 	if m.waiters.Load() == 0 {
 		return
 	}

@@ -70,8 +70,8 @@ var epoch = time.Now()
 
 func monotonicNow() time.Duration { return time.Since(epoch) }
 
-// Slot returns a Slot for one of the tenant's connections.
-func (t *Tenant) Slot() *Slot { return &Slot{tenant: t} }
+// NewSlot returns a Slot for one of the tenant's connections.
+func (t *Tenant) NewSlot() *Slot { return &Slot{tenant: t} }
 
 // scheduler returns nil if the connection is not subject to scheduling.
 func (s *Slot) scheduler() *Scheduler {
@@ -119,8 +119,8 @@ func (s *Slot) Release() {
 	}
 }
 
-// Served counts a completed request, and yields if the time slice has expired.
-func (s *Slot) Served() {
+// FinishRequest counts a completed request, and yields if the time slice has expired.
+func (s *Slot) FinishRequest() {
 	if s == nil {
 		return
 	}
@@ -156,8 +156,8 @@ func (s *Slot) requeue() {
 	s.Acquire()
 }
 
-// Idle resets the request count when the client has no pending requests.
-func (s *Slot) Idle() {
+// MarkIdle resets the request count when the client has no pending requests.
+func (s *Slot) MarkIdle() {
 	if s != nil {
 		s.served = 0
 	}

@@ -13,14 +13,14 @@ func TestScheduler_IdleTenantHasBoundedCredit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sched := NewScheduler(1)
 		busy, quiet := New("a", Limits{}, sched), New("b", Limits{}, sched)
-		long := busy.Slot()
+		long := busy.NewSlot()
 		long.Acquire()
 		time.Sleep(time.Minute)
 		long.Release()
 		long.Acquire()
 		served := make(chan struct{})
 		go func() {
-			short := quiet.Slot()
+			short := quiet.NewSlot()
 			short.Acquire()
 			close(served)
 			short.Release()
@@ -47,7 +47,7 @@ type admissionRecorder struct {
 }
 
 func (r *admissionRecorder) enqueue(name string, t *Tenant) {
-	s := t.Slot()
+	s := t.NewSlot()
 	r.mu.Lock()
 	r.slots[name] = s
 	r.mu.Unlock()
@@ -119,7 +119,7 @@ func TestYield_PreemptsExpiredSlice(t *testing.T) {
 		sched := NewScheduler(1)
 		a, b := New("a", Limits{}, sched), New("b", Limits{}, sched)
 		r := &admissionRecorder{slots: make(map[string]*Slot)}
-		long := a.Slot()
+		long := a.NewSlot()
 		long.Acquire()
 		r.enqueue("b1", b)
 		long.Yield()
@@ -186,14 +186,14 @@ func TestScheduler_BoundsConcurrency(t *testing.T) {
 		var wg sync.WaitGroup
 		var completed sync.Map
 		for i := range 50 {
-			s := New(fmt.Sprint("t", i%5), Limits{}, sched).Slot()
+			s := New(fmt.Sprint("t", i%5), Limits{}, sched).NewSlot()
 			wg.Go(func() {
 				for n := range 200 {
 					s.Acquire()
 					if running := sched.running.Load(); running < 1 || running > 2 {
 						t.Errorf("%d running, want 1 or 2", running)
 					}
-					s.Served()
+					s.FinishRequest()
 					s.Release()
 					completed.Store(i, n+1)
 				}
@@ -213,7 +213,7 @@ func TestScheduler_BoundsConcurrency(t *testing.T) {
 }
 
 func BenchmarkScheduler_Uncontended(b *testing.B) {
-	s := New("a", Limits{}, NewScheduler(8)).Slot()
+	s := New("a", Limits{}, NewScheduler(8)).NewSlot()
 	for b.Loop() {
 		s.Acquire()
 		s.Release()

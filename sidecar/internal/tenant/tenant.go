@@ -25,21 +25,21 @@ import (
 
 // Limits configures the quotas of a tenant. Zero means unlimited.
 type Limits struct {
-	UIDs        []int // users allowed on its socket; empty allows anyone who can open it
-	Connections int   // concurrent connections
-	Rate        int   // requests per second
-	Waiters     int   // concurrently blocked requests
-	Unfinished  int64 // bytes of partially received and blocked requests
-	Unread      int64 // bytes of unsent responses
+	UIDs         []int // users allowed on its socket; empty allows anyone who can open it
+	Connections  int   // concurrent connections
+	Rate         int   // requests per second
+	Waiters      int   // concurrently blocked requests
+	InputBuffer  int64 // bytes of partially received and blocked requests
+	OutputBuffer int64 // bytes of unsent responses
 }
 
 // Tenant tracks the resource usage of one tenant.
 type Tenant struct {
-	Name        string
-	Connections Quota
-	Waiters     Quota
-	Unfinished  Quota
-	Unread      Memory
+	Name         string
+	Connections  Quota
+	Waiters      Quota
+	InputBuffer  Quota
+	OutputBuffer MemoryQuota
 
 	uids       []int
 	rate       *rateLimiter // nil if unlimited
@@ -56,12 +56,12 @@ type Reason uint8
 
 // Rejection reasons, one for each field of Limits.
 const (
-	UID Reason = iota
-	Connections
-	Rate
-	Waiters
-	Unfinished
-	Unread
+	ReasonUID Reason = iota
+	ReasonConnections
+	ReasonRate
+	ReasonWaiters
+	ReasonInputBuffer
+	ReasonOutputBuffer
 	numReasons
 )
 
@@ -81,15 +81,15 @@ func Reasons() (all []Reason) {
 // New returns a Tenant. A nil scheduler disables scheduling.
 func New(name string, l Limits, scheduler *Scheduler) *Tenant {
 	t := &Tenant{
-		Name:        name,
-		Connections: Quota{limit: int64(l.Connections)},
-		Waiters:     Quota{limit: int64(l.Waiters)},
-		Unfinished:  Quota{limit: l.Unfinished},
-		Unread:      Memory{Quota: Quota{limit: l.Unread}},
-		uids:        l.UIDs,
-		scheduler:   scheduler,
-		start:       time.Now(),
-		rewrites:    rewriteThrottle{semaphore: make(chan struct{}, 1)},
+		Name:         name,
+		Connections:  Quota{limit: int64(l.Connections)},
+		Waiters:      Quota{limit: int64(l.Waiters)},
+		InputBuffer:  Quota{limit: l.InputBuffer},
+		OutputBuffer: MemoryQuota{Quota: Quota{limit: l.OutputBuffer}},
+		uids:         l.UIDs,
+		scheduler:    scheduler,
+		start:        time.Now(),
+		rewrites:     rewriteThrottle{semaphore: make(chan struct{}, 1)},
 	}
 	if l.Rate > 0 {
 		t.rate = newRateLimiter(l.Rate)
@@ -111,30 +111,30 @@ const NameRule = "1 to 64 of a-z A-Z 0-9 _ -"
 // Setting returns the fully qualified key of a tenant setting.
 func (t *Tenant) Setting(name string) string { return "tenants." + t.Name + "." + name }
 
-// Allows reports whether the user may connect to the tenant's socket.
-func (t *Tenant) Allows(uid int) bool { return len(t.uids) == 0 || slices.Contains(t.uids, uid) }
+// AllowsUID reports whether the user may connect to the tenant's socket.
+func (t *Tenant) AllowsUID(uid int) bool { return len(t.uids) == 0 || slices.Contains(t.uids, uid) }
 
-// TooManyRequests is returned when a request exceeds the tenant's rate limit.
-type TooManyRequests struct {
-	Setting string
-	Limit   int
-	Wait    time.Duration
+// RateLimitError is returned when a request exceeds the tenant's rate limit.
+type RateLimitError struct {
+	Setting    string
+	Limit      int
+	RetryAfter time.Duration
 }
 
-func (e *TooManyRequests) Error() string {
-	return fmt.Sprintf("more than %d requests per second (%s); retry in %d ms", e.Limit, e.Setting, e.Milliseconds())
+func (e *RateLimitError) Error() string {
+	return fmt.Sprintf("more than %d requests per second (%s); retry in %d ms", e.Limit, e.Setting, e.RetryAfterMillis())
 }
 
-// Milliseconds returns the retry delay in milliseconds, rounded up.
-func (e *TooManyRequests) Milliseconds() int64 {
-	return (e.Wait + time.Millisecond - 1).Milliseconds()
+// RetryAfterMillis returns the retry delay in milliseconds, rounded up.
+func (e *RateLimitError) RetryAfterMillis() int64 {
+	return (e.RetryAfter + time.Millisecond - 1).Milliseconds()
 }
 
-// Ask counts a request and returns a [*RateLimitError] if it exceeds the rate limit.
+// AdmitRequest counts a request and returns a [*RateLimitError] if it exceeds the rate limit.
 //
 // Exempt requests consume the rate but are never rejected. Commits and releases are exempt, because
 // rejecting them would lose writes and leave locks held.
-func (t *Tenant) Ask(exempt bool) error {
+func (t *Tenant) AdmitRequest(exempt bool) error {
 	t.requests.Add(1)
 	if t.rate == nil {
 		return nil
@@ -143,18 +143,18 @@ func (t *Tenant) Ask(exempt bool) error {
 	if retryAfter == 0 {
 		return nil
 	}
-	t.Refuse(Rate)
-	return &TooManyRequests{Setting: t.Setting("requests_per_second"), Limit: t.rate.limit, Wait: retryAfter}
+	t.CountRejection(ReasonRate)
+	return &RateLimitError{Setting: t.Setting("requests_per_second"), Limit: t.rate.limit, RetryAfter: retryAfter}
 }
 
 // Requests returns the total number of requests, including rejected ones.
 func (t *Tenant) Requests() int64 { return t.requests.Load() }
 
-// Refuse increments the rejection counter for reason.
-func (t *Tenant) Refuse(reason Reason) { t.rejections[reason].Add(1) }
+// CountRejection increments the rejection counter for reason.
+func (t *Tenant) CountRejection(reason Reason) { t.rejections[reason].Add(1) }
 
-// Refused returns the total number of rejections for reason.
-func (t *Tenant) Refused(reason Reason) int64 { return t.rejections[reason].Load() }
+// Rejections returns the total number of rejections for reason.
+func (t *Tenant) Rejections(reason Reason) int64 { return t.rejections[reason].Load() }
 
 // Quota is a non-blocking weighted semaphore. The zero value is unlimited.
 type Quota struct {
@@ -165,9 +165,9 @@ type Quota struct {
 // NewQuota returns a Quota with the given limit. Zero means unlimited.
 func NewQuota(limit int64) *Quota { return &Quota{limit: limit} }
 
-// Take acquires n units and reports whether it succeeded. Two concurrent calls may both fail even
+// TryAcquire acquires n units and reports whether it succeeded. Two concurrent calls may both fail even
 // though one of them would fit.
-func (q *Quota) Take(n int64) bool {
+func (q *Quota) TryAcquire(n int64) bool {
 	used := q.used.Add(n)
 	if q.limit == 0 || used <= q.limit {
 		return true
@@ -176,11 +176,11 @@ func (q *Quota) Take(n int64) bool {
 	return false
 }
 
-// Add acquires n units even if that exceeds the limit.
-func (q *Quota) Add(n int64) { q.used.Add(n) }
+// ForceAcquire acquires n units even if that exceeds the limit.
+func (q *Quota) ForceAcquire(n int64) { q.used.Add(n) }
 
-// Give returns n previously acquired units.
-func (q *Quota) Give(n int64) { q.used.Add(-n) }
+// Release returns n previously acquired units.
+func (q *Quota) Release(n int64) { q.used.Add(-n) }
 
 // Used returns the number of units in use.
 func (q *Quota) Used() int64 { return q.used.Load() }
@@ -200,8 +200,8 @@ func NewSet(limits map[string]Limits, scheduler *Scheduler) *Set {
 	return s
 }
 
-// Of returns the named tenant. It panics if the tenant does not exist.
-func (s *Set) Of(name string) *Tenant {
+// MustGet returns the named tenant. It panics if the tenant does not exist.
+func (s *Set) MustGet(name string) *Tenant {
 	t := s.byName[name]
 	if t == nil {
 		panic("tenant: unknown tenant " + name)

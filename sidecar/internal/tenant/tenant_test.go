@@ -25,14 +25,14 @@ func TestValidName(t *testing.T) {
 
 func TestQuota_EnforcesLimit(t *testing.T) {
 	q := NewQuota(3)
-	if !q.Take(2) || q.Take(2) || !q.Take(1) || q.Take(1) {
+	if !q.TryAcquire(2) || q.TryAcquire(2) || !q.TryAcquire(1) || q.TryAcquire(1) {
 		t.Errorf("limit not enforced exactly; %d of 3 in use", q.Used())
 	}
-	q.Give(2)
-	if !q.Take(2) || q.Used() != 3 {
+	q.Release(2)
+	if !q.TryAcquire(2) || q.Used() != 3 {
 		t.Errorf("cannot reacquire released units; %d of 3 in use", q.Used())
 	}
-	if unlimited := NewQuota(0); !unlimited.Take(1<<40) || unlimited.Used() != 1<<40 {
+	if unlimited := NewQuota(0); !unlimited.TryAcquire(1<<40) || unlimited.Used() != 1<<40 {
 		t.Errorf("unlimited quota: Used() = %d, want 1<<40", unlimited.Used())
 	}
 }
@@ -41,7 +41,7 @@ func TestRateLimit_BurstAndRefill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := New("a", Limits{Rate: 10}, nil)
 		drainBucket := func() (n int) {
-			for a.Ask(false) == nil {
+			for a.AdmitRequest(false) == nil {
 				n++
 			}
 			return n
@@ -64,24 +64,24 @@ func TestRateLimit_RetryAfterIsExact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := New("a", Limits{Rate: 7}, nil)
 		for range 7 {
-			a.Ask(false)
+			a.AdmitRequest(false)
 		}
 		for range 20 {
-			e, _ := errors.AsType[*TooManyRequests](a.Ask(false))
-			if e == nil || e.Wait <= 0 || e.Setting != "tenants.a.requests_per_second" {
+			e, _ := errors.AsType[*RateLimitError](a.AdmitRequest(false))
+			if e == nil || e.RetryAfter <= 0 || e.Setting != "tenants.a.requests_per_second" {
 				t.Fatalf("request over the limit: got %v, want a rate limit error", e)
 			}
-			time.Sleep(e.Wait - 1)
-			if a.Ask(false) == nil {
+			time.Sleep(e.RetryAfter - 1)
+			if a.AdmitRequest(false) == nil {
 				t.Fatal("request admitted before the retry delay elapsed")
 			}
 			time.Sleep(1)
-			if err := a.Ask(false); err != nil {
+			if err := a.AdmitRequest(false); err != nil {
 				t.Fatalf("request after the retry delay: %v", err)
 			}
 		}
-		if a.Requests() != 7+20*3 || a.Refused(Rate) != 20*2 {
-			t.Errorf("counted %d requests and %d rejections, want 67 and 40", a.Requests(), a.Refused(Rate))
+		if a.Requests() != 7+20*3 || a.Rejections(ReasonRate) != 20*2 {
+			t.Errorf("counted %d requests and %d rejections, want 67 and 40", a.Requests(), a.Rejections(ReasonRate))
 		}
 	})
 }
@@ -90,14 +90,14 @@ func TestRateLimit_ExemptRequestsIncurBoundedDebt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := New("a", Limits{Rate: 10}, nil)
 		for range 10_000 {
-			check.Must(t, a.Ask(true))
+			check.Must(t, a.AdmitRequest(true))
 		}
-		e, _ := errors.AsType[*TooManyRequests](a.Ask(false))
-		if e == nil || e.Wait > 1100*time.Millisecond || e.Wait < time.Second {
+		e, _ := errors.AsType[*RateLimitError](a.AdmitRequest(false))
+		if e == nil || e.RetryAfter > 1100*time.Millisecond || e.RetryAfter < time.Second {
 			t.Fatalf("got %v, want a retry delay of about 1s", e)
 		}
-		time.Sleep(e.Wait)
-		if err := a.Ask(false); err != nil {
+		time.Sleep(e.RetryAfter)
+		if err := a.AdmitRequest(false); err != nil {
 			t.Errorf("request after the retry delay: %v", err)
 		}
 	})
@@ -111,7 +111,7 @@ func TestRateLimit_ConcurrentRequests(t *testing.T) {
 		for range 8 {
 			wg.Go(func() {
 				for range 1000 {
-					if a.Ask(false) == nil {
+					if a.AdmitRequest(false) == nil {
 						served.Add(1)
 					}
 				}
@@ -130,9 +130,9 @@ func TestThrottleRewrite_LimitsEachTenantSeparately(t *testing.T) {
 		start := time.Now()
 		var wg sync.WaitGroup
 		for range 10 {
-			wg.Go(func() { a.Rewrite(func() int64 { return rewriteRate / 2 }) })
+			wg.Go(func() { a.ThrottleRewrite(func() int64 { return rewriteRate / 2 }) })
 		}
-		b.Rewrite(func() int64 { return rewriteRate / 2 })
+		b.ThrottleRewrite(func() int64 { return rewriteRate / 2 })
 		if elapsed := time.Since(start); elapsed != 0 {
 			t.Errorf("unrelated tenant was delayed by %v", elapsed)
 		}
@@ -142,7 +142,7 @@ func TestThrottleRewrite_LimitsEachTenantSeparately(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		start = time.Now()
-		a.Rewrite(func() int64 { return rewriteRate })
+		a.ThrottleRewrite(func() int64 { return rewriteRate })
 		if elapsed := time.Since(start); elapsed != 0 {
 			t.Errorf("rewrite after an idle period was delayed by %v", elapsed)
 		}

@@ -107,7 +107,7 @@ func TestProtocolDoc_MatchesLimits(t *testing.T) {
 			t.Errorf("docs/reference/protocol.md no longer contains %q; check the limit and update this test", phrase)
 		}
 	}
-	if MaxKey != 65_535 || maxNameLen != 255 || DefaultMaxFrame != 16<<20 || Version != 1 {
+	if MaxKeyLen != 65_535 || maxNameLen != 255 || DefaultMaxFrame != 16<<20 || Version != 1 {
 		t.Error("a limit changed; update docs/reference/protocol.md and this test")
 	}
 }

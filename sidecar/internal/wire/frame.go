@@ -18,10 +18,10 @@ const (
 // ErrIncomplete is returned when the input ends in the middle of a frame.
 var ErrIncomplete = errors.New("incomplete frame")
 
-// Next splits b into the payload of its first frame and the remaining bytes. It returns
+// NextFrame splits b into the payload of its first frame and the remaining bytes. It returns
 // ErrIncomplete if more input is needed, and an [*Error] with code TooLarge if the payload exceeds
 // limit bytes.
-func Next(b []byte, limit int) (frame, rest []byte, err error) {
+func NextFrame(b []byte, limit int) (frame, rest []byte, err error) {
 	if len(b) < HeaderSize {
 		return nil, b, ErrIncomplete
 	}

@@ -5,8 +5,8 @@ import "math"
 const (
 	// MaxKeys is the maximum number of keys in a request.
 	MaxKeys = 16_384
-	// MaxKey is the maximum length of a key or lock name, in bytes.
-	MaxKey = 65_535
+	// MaxKeyLen is the maximum length of a key or lock name, in bytes.
+	MaxKeyLen = 65_535
 
 	maxNameLen      = 255 // tokens, buckets, labels and other short strings
 	maxMergeKeysLen = 2048
@@ -23,15 +23,15 @@ type bounds struct {
 
 // paramBounds is keyed by parameter name, so a parameter has the same bounds in every method.
 var paramBounds = map[string]bounds{
-	"key":  {maxLen: MaxKey, nonEmpty: true},
-	"keys": {maxLen: MaxKey, nonEmpty: true},
-	"name": {maxLen: MaxKey, nonEmpty: true},
+	"key":  {maxLen: MaxKeyLen, nonEmpty: true},
+	"keys": {maxLen: MaxKeyLen, nonEmpty: true},
+	"name": {maxLen: MaxKeyLen, nonEmpty: true},
 
-	"except":      {maxLen: MaxKey},
-	"id":          {maxLen: MaxKey},
-	"new_id":      {maxLen: MaxKey},
-	"prefix":      {maxLen: MaxKey},
-	"starts_with": {maxLen: MaxKey},
+	"except":      {maxLen: MaxKeyLen},
+	"id":          {maxLen: MaxKeyLen},
+	"new_id":      {maxLen: MaxKeyLen},
+	"prefix":      {maxLen: MaxKeyLen},
+	"starts_with": {maxLen: MaxKeyLen},
 
 	"address": {maxLen: maxNameLen, nonEmpty: true},
 	"handle":  {maxLen: maxNameLen, nonEmpty: true},

@@ -66,7 +66,7 @@ func parseHexFrame(t *testing.T, text string) []byte {
 	t.Helper()
 	b, err := hex.DecodeString(text)
 	check.Must(t, err)
-	frame, rest, err := Next(b, DefaultMaxFrame)
+	frame, rest, err := NextFrame(b, DefaultMaxFrame)
 	if err != nil || len(rest) > 0 {
 		t.Fatalf("want exactly one frame, got error %v and %d trailing bytes", err, len(rest))
 	}

@@ -209,13 +209,13 @@ func TestDecodeParams_EnforcesBounds(t *testing.T) {
 		value        any
 		wantErr      string // substring of the error; empty if the value is valid
 	}{
-		{"kv.get", "key", stringOfLen(MaxKey), ""},
-		{"kv.get", "key", stringOfLen(MaxKey + 1), "65536 bytes long; the limit is 65535"},
+		{"kv.get", "key", stringOfLen(MaxKeyLen), ""},
+		{"kv.get", "key", stringOfLen(MaxKeyLen + 1), "65536 bytes long; the limit is 65535"},
 		{"kv.get", "key", "", "must not be empty"},
 		{"kv.flush", "bucket", "", ""},
 		{"kv.flush", "bucket", stringOfLen(256), "the limit is 255"},
 		{"kv.mget", "keys", []string{""}, "must not be empty"},
-		{"kv.mget", "keys", []string{stringOfLen(MaxKey + 1)}, "the limit is 65535"},
+		{"kv.mget", "keys", []string{stringOfLen(MaxKeyLen + 1)}, "the limit is 65535"},
 		{"kv.mget", "keys", slices.Repeat([]string{"k"}, MaxKeys), ""},
 		{"kv.mget", "keys", slices.Repeat([]string{"k"}, MaxKeys+1), "has 16385 entries; the limit is 16384"},
 		{"session.open", "token", "", "must not be empty"},
@@ -433,20 +433,20 @@ func TestDecode_DoesNotAllocate(t *testing.T) {
 
 func TestNextFrame(t *testing.T) {
 	one, two := addHeader([]byte("one")), addHeader(nil)
-	frame, rest, err := Next(append(bytes.Clone(one), two...), 3)
+	frame, rest, err := NextFrame(append(bytes.Clone(one), two...), 3)
 	if string(frame) != "one" || !bytes.Equal(rest, two) || err != nil {
 		t.Errorf("first: %q, %v, %v", frame, rest, err)
 	}
-	if frame, rest, err = Next(rest, 3); len(frame) != 0 || len(rest) != 0 || err != nil {
+	if frame, rest, err = NextFrame(rest, 3); len(frame) != 0 || len(rest) != 0 || err != nil {
 		t.Errorf("second: %q, %v, %v", frame, rest, err)
 	}
 	for n := range one {
-		if _, rest, err := Next(one[:n], 3); !errors.Is(err, ErrIncomplete) || len(rest) != n {
+		if _, rest, err := NextFrame(one[:n], 3); !errors.Is(err, ErrIncomplete) || len(rest) != n {
 			t.Errorf("%d-byte prefix: got %v and %d remaining bytes, want ErrIncomplete", n, err, len(rest))
 		}
 	}
 	for _, header := range [][]byte{{0, 0, 0, 4}, {0xff, 0xff, 0xff, 0xff}, {0x80, 0, 0, 0}} {
-		_, _, err := Next(header, 3)
+		_, _, err := NextFrame(header, 3)
 		if e, ok := errors.AsType[*Error](err); !ok || e.Code != TooLarge || len(e.Details) != 2 {
 			t.Errorf("header %v: got %v, want too_large", header, err)
 		}
@@ -534,7 +534,7 @@ func FuzzNext(f *testing.F) {
 		if limit < 0 {
 			return
 		}
-		frame, rest, err := Next(b, limit)
+		frame, rest, err := NextFrame(b, limit)
 		var e *Error
 		switch {
 		case err == nil:

@@ -55,8 +55,8 @@ func (w *Writer) Uint(n uint64) { mustEncode(w.enc.EncodeUint(n)) }
 // Text appends a string.
 func (w *Writer) Text(s string) { mustEncode(w.enc.EncodeString(s)) }
 
-// Bytes appends the header of a bin value. The caller appends its n bytes.
-func (w *Writer) Bytes(n int) { mustEncode(w.enc.EncodeBytesLen(n)) }
+// BinaryHeader appends the header of a bin value. The caller appends its n bytes.
+func (w *Writer) BinaryHeader(n int) { mustEncode(w.enc.EncodeBytesLen(n)) }
 
 // List appends a list header. The caller appends its n elements.
 func (w *Writer) List(n int) { mustEncode(w.enc.EncodeArrayLen(n)) }
@@ -93,7 +93,7 @@ func (w *Writer) writeValue(v any) {
 	case []Pairs:
 		w.Maps(v)
 	case []byte:
-		w.Bytes(len(v))
+		w.BinaryHeader(len(v))
 		*w.Out = append(*w.Out, v...)
 	case [][]byte:
 		w.List(len(v))
@@ -105,9 +105,9 @@ func (w *Writer) writeValue(v any) {
 	}
 }
 
-// Begin starts a successful response to request id. The caller appends the result and calls
+// BeginResponse starts a successful response to request id. The caller appends the result and calls
 // EndFrame.
-func (w *Writer) Begin(id uint32) {
+func (w *Writer) BeginResponse(id uint32) {
 	w.beginFrame(typeResponse, id)
 	w.Nil()
 }
@@ -120,8 +120,8 @@ func (w *Writer) beginFrame(messageType, id uint32) {
 	w.Uint(uint64(id))
 }
 
-// End fills in the length prefix of the frame at offset start in Out.
-func (w *Writer) End(start int) {
+// EndFrame fills in the length prefix of the frame at offset start in Out.
+func (w *Writer) EndFrame(start int) {
 	frame := (*w.Out)[start:]
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-HeaderSize))
 }
@@ -135,7 +135,7 @@ func (w *Writer) Error(id uint32, e *Error) {
 	w.Text(e.Message)
 	w.Pairs(e.Details)
 	w.Nil()
-	w.End(start)
+	w.EndFrame(start)
 }
 
 // AppendError appends a complete error response to b and returns the extended buffer.
@@ -150,6 +150,6 @@ func AppendRequest(b []byte, id uint32, method string, params Pairs) []byte {
 	w := NewWriter(&b)
 	w.beginFrame(typeRequest, id)
 	w.Field(method).Pairs(params)
-	w.End(start)
+	w.EndFrame(start)
 	return b
 }

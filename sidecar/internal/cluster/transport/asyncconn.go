@@ -61,8 +61,8 @@ func (o *asyncConn) Read(b []byte) (int, error) {
 
 // readNow reads available bytes. It returns false when there are none.
 func (o *asyncConn) readNow(fd uintptr) bool {
-	o.read, o.readErr = server.ReadNow(fd, o.in)
-	return !errors.Is(o.readErr, server.ErrNotYet)
+	o.read, o.readErr = server.ReadNonblocking(fd, o.in)
+	return !errors.Is(o.readErr, server.ErrWouldBlock)
 }
 
 // writeNow writes what the kernel takes. The goroutine writes the rest, and gets the error if there

@@ -90,7 +90,7 @@ func Start(cfg Config) (*Cluster, error) {
 func newCluster(cfg Config) *Cluster {
 	cfg.MaxFrame = min(max(cfg.MaxFrame, minFrame), maxFrame)
 	return &Cluster{
-		cfg: cfg, limited: server.LimitLog(cfg.Log),
+		cfg: cfg, limited: server.RateLimitLog(cfg.Log),
 		alive: make(map[uint64]Address), conns: make(map[uint64]*conn), dialed: make(map[uint64]bool),
 	}
 }

@@ -95,9 +95,9 @@ func deriveFileID(f *os.File) (int64, error) {
 	return int64(h.Sum64()&math.MaxInt64) >> fileIDShift << fileIDShift, nil
 }
 
-// Give returns a descriptor and an ID for a client. The caller must close the descriptor. A
+// Register returns a descriptor and an ID for a client. The caller must close the descriptor. A
 // reconnecting client keeps previousID if it was issued for this file; a new client passes 0.
-func (f *File) Give(previousID int64) (*os.File, int64, error) {
+func (f *File) Register(previousID int64) (*os.File, int64, error) {
 	file, err := os.OpenFile(f.path, os.O_RDONLY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return nil, 0, err
@@ -113,10 +113,10 @@ func (f *File) ownsID(id int64) bool {
 	return id != 0 && id>>fileIDShift<<fileIDShift == f.fileID
 }
 
-// Present reports whether the client holds the lock on its byte. known is false if the probe fails,
+// IsAlive reports whether the client holds the lock on its byte. known is false if the probe fails,
 // if id belongs to another file, or if the current run issued it. Current clients are tracked by
 // their connections, which may still contain unread requests after the process has exited.
-func (f *File) Present(id int64) (alive, known bool) {
+func (f *File) IsAlive(id int64) (alive, known bool) {
 	if !f.ownsID(id) || id&^sequenceMask == f.fileID|f.runID {
 		return false, false
 	}

@@ -23,7 +23,7 @@ func openFile(t *testing.T, path string) *File {
 // registerClient registers a client and locks its byte.
 func registerClient(t *testing.T, f *File, previousID int64) (*os.File, int64) {
 	t.Helper()
-	file, id, err := f.Give(previousID)
+	file, id, err := f.Register(previousID)
 	check.Must(t, err)
 	t.Cleanup(func() { file.Close() })
 	setLock(t, file, unix.F_RDLCK, id)
@@ -37,7 +37,7 @@ func setLock(t *testing.T, file *os.File, lockType int16, id int64) {
 }
 
 func isDead(f *File, id int64) bool {
-	alive, known := f.Present(id)
+	alive, known := f.IsAlive(id)
 	return known && !alive
 }
 
@@ -52,7 +52,7 @@ func TestIsAlive_FollowsByteLockAfterRestart(t *testing.T) {
 	}
 	setLock(t, first, unix.F_RDLCK, a)
 	f = openFile(t, path) // simulate a restart
-	if alive, known := f.Present(a); !alive || !known {
+	if alive, known := f.IsAlive(a); !alive || !known {
 		t.Errorf("alive = %t, known = %t; want both true", alive, known)
 	}
 	if a == b || isDead(f, a) || isDead(f, b) {

@@ -60,7 +60,7 @@ func (s *server) hasValidToken(r *http.Request) bool {
 
 // canRelease reports whether an authenticated request is authorized to release locks.
 func (s *server) canRelease(r *http.Request) bool {
-	return isUnix(r) || s.cfg.Token != "" || s.cfg.OneTenant
+	return isUnix(r) || s.cfg.Token != "" || s.cfg.SingleTenant
 }
 
 // publicPaths are exempt from authentication, for load balancers and container probes.

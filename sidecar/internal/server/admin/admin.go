@@ -36,9 +36,9 @@ type Config struct {
 	Members  func(context.Context) (wire.Pairs, error)
 	Overview func(context.Context) (Overview, error)
 	// Token authenticates TCP requests. It may be empty only for a loopback or Unix listener.
-	Token     string
-	OneTenant bool // allows unauthenticated local users to release locks
-	Log       *slog.Logger
+	Token        string
+	SingleTenant bool // allows unauthenticated local users to release locks
+	Log          *slog.Logger
 }
 
 // Size limits for listings.

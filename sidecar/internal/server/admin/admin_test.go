@@ -41,7 +41,7 @@ func newFixture(t *testing.T) *fixture {
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "coatcheck_test_total", Help: "h"}, func() float64 { return 7 }))
 	f.cfg = Config{
-		Executor: f, Metrics: reg, Log: slog.New(slog.DiscardHandler), Overview: f.overview, OneTenant: true,
+		Executor: f, Metrics: reg, Log: slog.New(slog.DiscardHandler), Overview: f.overview, SingleTenant: true,
 		Ready: func() error { return f.readyErr },
 		Status: func(context.Context) (wire.Pairs, error) {
 			return wire.Pairs{{Key: "version", Value: "test"}}, f.injectedErr

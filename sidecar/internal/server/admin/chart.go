@@ -70,8 +70,8 @@ func renderBar(fraction float64) template.HTML {
 		`<rect width="%.1f" height="4" rx="1"/></svg>`, 100*min(1, max(0, fraction))))
 }
 
-// Count formats n with narrow spaces as thousands separators.
-func Count(n int) string {
+// FormatCount formats n with narrow spaces as thousands separators.
+func FormatCount(n int) string {
 	digits := fmt.Sprint(n)
 	for i := len(digits) - 3; i > 0 && digits[i-1] != '-'; i -= 3 {
 		digits = digits[:i] + "\u202f" + digits[i:]
@@ -84,7 +84,7 @@ func FormatRate(v float64) string {
 	if v >= .05 && v < 10 {
 		return fmt.Sprintf("%.1f", v)
 	}
-	return Count(int(v + .5))
+	return FormatCount(int(v + .5))
 }
 
 // FormatSize formats a byte count with a binary unit.

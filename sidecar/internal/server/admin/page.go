@@ -17,7 +17,7 @@ import (
 var web embed.FS
 
 var templates = template.Must(template.New("").Funcs(template.FuncMap{
-	"count": Count, "size": FormatSize, "duration": FormatMillis, "rate": FormatRate,
+	"count": FormatCount, "size": FormatSize, "duration": FormatMillis, "rate": FormatRate,
 	"chart": renderChart,
 	"bar":   func(part, total int64) template.HTML { return renderBar(float64(part) / float64(max(1, total))) },
 }).ParseFS(web, "web/status.html"))

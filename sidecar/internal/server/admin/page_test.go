@@ -146,7 +146,7 @@ func TestAccessControl(t *testing.T) {
 		{"valid token", token, 2, tcp, token, 200, 303},
 	} {
 		f := newFixture(t)
-		f.cfg.Token, f.cfg.OneTenant = c.token, c.tenants == 1
+		f.cfg.Token, f.cfg.SingleTenant = c.token, c.tenants == 1
 		f.h = New(f.cfg)
 		send := func(method, path string, auth func(*http.Request)) int {
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, path, nil)
@@ -176,7 +176,7 @@ func TestAccessControl(t *testing.T) {
 
 func TestFormatting(t *testing.T) {
 	for got, want := range map[string]string{
-		Count(0): "0", Count(1234567): "1\u202f234\u202f567", Count(999): "999",
+		FormatCount(0): "0", FormatCount(1234567): "1\u202f234\u202f567", FormatCount(999): "999",
 		FormatSize(0): "0 B", FormatSize(999): "999 B", FormatSize(1536): "1.5 KiB", FormatSize(200 << 20): "200 MiB", FormatSize(1 << 30): "1.0 GiB",
 		FormatMillis(5): "5 ms", FormatMillis(1500): "1.5 s", FormatMillis(90_000): "90 s", FormatMillis(600_000): "10 min", FormatMillis(10_800_000): "3 h", FormatMillis(864_000_000): "10 days",
 		FormatRate(0): "0", FormatRate(1.25): "1.2", FormatRate(1234.5): "1\u202f235",

@@ -86,7 +86,7 @@ type slot struct {
 
 // New returns a Gate. Tickets of any other Gate, including one before a restart, are invalid.
 func New(cfg Config) *Gate {
-	cfg.Log = server.LimitLog(cfg.Log)
+	cfg.Log = server.RateLimitLog(cfg.Log)
 	g := &Gate{
 		cfg:      cfg,
 		signer:   newSigner(),

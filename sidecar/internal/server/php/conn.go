@@ -68,7 +68,7 @@ func newConn(s *Server, nc net.Conn) (*conn, error) {
 	if c.Conn, err = s.net.NewConn(nc, c); err != nil {
 		return nil, err
 	}
-	c.peer = peerOf(c.Descriptor())
+	c.peer = peerOf(c.RawConn())
 	return c, nil
 }
 
@@ -112,26 +112,26 @@ func (c *conn) begin() {
 	c.TolerateSlowReader(c.client.HoldsLocks)
 }
 
-// Peer is part of server.Protocol.
-func (c *conn) Peer() []any { return []any{"pid", c.peer.pid, "uid", c.peer.uid} }
+// LogAttrs is part of server.Protocol.
+func (c *conn) LogAttrs() []any { return []any{"pid", c.peer.pid, "uid", c.peer.uid} }
 
-// ReadBy gives the client limits.message_timeout for hello and for each unfinished message. A lock
+// ReadDeadline gives the client limits.message_timeout for hello and for each unfinished message. A lock
 // holder is exempt: if it times out while sending, it completes the message with its next request.
-func (c *conn) ReadBy(int) time.Time {
+func (c *conn) ReadDeadline(int) time.Time {
 	switch {
 	case !c.greeted:
 		return c.opened.Add(c.s.cfg.Timeout)
-	case !c.Began.IsZero() && !c.client.HoldsLocks():
-		return c.Began.Add(c.s.cfg.Timeout)
+	case !c.PartialSince.IsZero() && !c.client.HoldsLocks():
+		return c.PartialSince.Add(c.s.cfg.Timeout)
 	}
 	return time.Time{}
 }
 
-// Explain sends an error that belongs to no request.
-func (c *conn) Explain(err error) {
+// AppendCloseReason sends an error that belongs to no request.
+func (c *conn) AppendCloseReason(err error) {
 	e := asError(err)
 	switch {
-	case errors.Is(err, server.ErrUnfinished):
+	case errors.Is(err, server.ErrInputBufferFull):
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		what := "a message that was begun"
 		if !c.greeted {
@@ -148,9 +148,9 @@ func (c *conn) Explain(err error) {
 
 // Serve runs all requests that have arrived completely.
 func (c *conn) Serve(in []byte) (used int, err error) {
-	for rest := in; ; c.Slot.Served() {
+	for rest := in; ; c.Slot.FinishRequest() {
 		var frame []byte
-		frame, rest, err = wire.Next(rest, c.s.cfg.MaxFrame)
+		frame, rest, err = wire.NextFrame(rest, c.s.cfg.MaxFrame)
 		if errors.Is(err, wire.ErrIncomplete) {
 			c.forget()
 			return len(in) - len(rest), nil
@@ -159,7 +159,7 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 			err = c.serveFrame(frame)
 		}
 		if err == nil && len(c.Out) >= server.FlushSize {
-			err = c.FlushInTurn()
+			err = c.FlushAndYield()
 		}
 		if err != nil {
 			return 0, err
@@ -185,7 +185,7 @@ func (c *conn) serveFrame(frame []byte) error {
 	}
 	r := &c.req
 	start := len(c.Out)
-	c.w.Begin(r.ID)
+	c.w.BeginResponse(r.ID)
 	c.later = false
 	if err == nil {
 		err = c.call(r)
@@ -198,7 +198,7 @@ func (c *conn) serveFrame(frame []byte) error {
 		c.Out = c.Out[:start]
 		c.w.Error(r.ID, asError(err))
 	case !c.later:
-		c.w.End(start)
+		c.w.EndFrame(start)
 	}
 	if c.later || r.Notification {
 		c.Out = c.Out[:start]
@@ -252,8 +252,8 @@ func (r *reserver) check(n int64, err error) error {
 	if err == nil {
 		return nil
 	}
-	r.c.Refused(r.c.s.cfg.Tenant, tenant.Unread, "answer refused: other answers use the memory",
-		"size", n, "limit", r.c.s.cfg.Tenant.Unread.Limit())
+	r.c.ReportRejection(r.c.s.cfg.Tenant, tenant.ReasonOutputBuffer, "answer refused: other answers use the memory",
+		"size", n, "limit", r.c.s.cfg.Tenant.OutputBuffer.Limit())
 	return err
 }
 
@@ -262,7 +262,7 @@ func (c *conn) header(bucket, key []byte) command.Header {
 		c.bucket = string(bucket)
 	}
 	keyspace := command.Keyspace{Tenant: c.s.cfg.Tenant.Name, Bucket: c.bucket}
-	return command.Header{Keyspace: keyspace, Key: key, MaxResponseBytes: tenant.Free}
+	return command.Header{Keyspace: keyspace, Key: key, MaxResponseBytes: tenant.UnreservedBytes}
 }
 
 // proceed is called from time to time by long requests. It lets other connections run. It returns
@@ -270,7 +270,7 @@ func (c *conn) header(bucket, key []byte) command.Header {
 // client has gone: the answer would always be yes.
 func (c *conn) proceed() bool {
 	c.Slot.Yield()
-	return c.s.net.Context.Err() == nil && (c.Ending() || !c.Gone())
+	return c.s.net.Context.Err() == nil && (c.Draining() || !c.PeerClosed())
 }
 
 func (c *conn) do(cmd command.Command) (command.Result, error) {

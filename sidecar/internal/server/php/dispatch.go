@@ -135,7 +135,7 @@ func (c *conn) admitWhenReady(rateExempt bool) error {
 
 // chargeRate counts a request against the tenant's rate limit. An exempt request is never rejected.
 func (c *conn) chargeRate(exempt bool) error {
-	if err := c.s.cfg.Tenant.Ask(exempt); err != nil {
+	if err := c.s.cfg.Tenant.AdmitRequest(exempt); err != nil {
 		return c.tooFast(err)
 	}
 	return nil

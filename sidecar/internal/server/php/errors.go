@@ -29,8 +29,8 @@ var failures = []struct {
 	{locks.ErrClosed, wire.Unavailable, "stopping"},
 	{ErrStarting, wire.Unavailable, "starting"},
 	{errHeld, wire.Unavailable, "starting"},
-	{server.ErrUnfinished, wire.Unavailable, tenant.Unfinished.String()},
-	{tenant.ErrNoMemory, wire.Unavailable, tenant.Unread.String()},
+	{server.ErrInputBufferFull, wire.Unavailable, tenant.ReasonInputBuffer.String()},
+	{tenant.ErrNoMemory, wire.Unavailable, tenant.ReasonOutputBuffer.String()},
 	{command.ErrReadOnly, wire.Unavailable, "journal_unwritable"},
 	{command.ErrUnavailable, wire.Unavailable, ""},
 	{command.ErrIncompatible, wire.Refused, "incompatible_version"},
@@ -94,21 +94,21 @@ func overLimit(code wire.Code, why tenant.Reason, message string, limit int64, s
 }
 
 func (c *conn) tooFast(err error) error {
-	e, ok := errors.AsType[*tenant.TooManyRequests](err)
+	e, ok := errors.AsType[*tenant.RateLimitError](err)
 	if !ok {
 		return err
 	}
 	c.Warn("request refused: the tenant sends too many", "tenant", c.s.cfg.Tenant.Name, "limit", e.Limit)
-	refused := overLimit(wire.Refused, tenant.Rate, e.Error(), int64(e.Limit), e.Setting)
-	refused.Details = append(refused.Details, wire.Fields("retry_after_ms", e.Milliseconds())...)
+	refused := overLimit(wire.Refused, tenant.ReasonRate, e.Error(), int64(e.Limit), e.Setting)
+	refused.Details = append(refused.Details, wire.Fields("retry_after_ms", e.RetryAfterMillis())...)
 	return refused
 }
 
 func (c *conn) tooManyWait() *wire.Error {
 	t := c.s.cfg.Tenant
 	limit, setting := t.Waiters.Limit(), t.Setting("waiters")
-	c.Refused(t, tenant.Waiters, "wait refused: too many requests of the tenant wait", "limit", limit)
-	return overLimit(wire.Refused, tenant.Waiters,
+	c.ReportRejection(t, tenant.ReasonWaiters, "wait refused: too many requests of the tenant wait", "limit", limit)
+	return overLimit(wire.Refused, tenant.ReasonWaiters,
 		fmt.Sprintf("%d requests of tenant %s wait already, which is the limit (%s)", limit, t.Name, setting), limit, setting)
 }
 

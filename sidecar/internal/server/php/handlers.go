@@ -23,9 +23,9 @@ func greet(c *conn, req wire.HelloRequest, w *wire.Writer) error {
 	}
 	answer := wire.Fields("version", wire.Version, "server", c.s.cfg.Version, "max_frame", c.s.cfg.MaxFrame)
 	if req.LivenessID.Present && c.s.cfg.Presence != nil {
-		file, number, err := c.s.cfg.Presence.Give(req.LivenessID.Value)
+		file, number, err := c.s.cfg.Presence.Register(req.LivenessID.Value)
 		if err == nil {
-			c.Attach(file)
+			c.AttachFile(file)
 		} else { // the client is served without it
 			c.Warn("a client's locks would outlast its requests after an outage", "error", err)
 		}
@@ -117,7 +117,7 @@ func (c *conn) conclude(o *outcome, err error, w *wire.Writer, answer func(outco
 // be lost.
 func (c *conn) wait(cmd command.Acquirer, patience time.Duration, answer func(outcome, *wire.Writer) error) *wait {
 	later := &wait{quota: &c.s.cfg.Tenant.Waiters, kept: keeps(cmd.Head().Key, cmd.LockClaim().Token), acquiresLock: true}
-	later.quota.Add(1)
+	later.quota.ForceAcquire(1)
 	request := c.lockRequest
 	later.run = func(ctx context.Context, w *wire.Writer) error {
 		began := time.Now()

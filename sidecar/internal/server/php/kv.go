@@ -20,7 +20,7 @@ func writeFound(w *wire.Writer, found bool, value *command.ValueResponse) {
 
 func writeValue(w *wire.Writer, value *command.ValueResponse) {
 	*w.Out = slices.Grow(*w.Out, value.Len()+16)
-	w.Bytes(value.Len())
+	w.BinaryHeader(value.Len())
 	*w.Out = value.Append(*w.Out)
 }
 
@@ -63,7 +63,7 @@ func kvMGet(c *conn, req wire.MGetRequest, w *wire.Writer) error {
 	for i, key := range req.Keys {
 		cmd := &c.reused.get
 		*cmd = command.Get{Header: c.header(req.Bucket, key)}
-		cmd.MaxResponseBytes = max(1, c.Memory.Has()-int64(len(*w.Out)-before))
+		cmd.MaxResponseBytes = max(1, c.Memory.Capacity()-int64(len(*w.Out)-before))
 		r, err := c.oneOf(i, cmd)
 		if err != nil {
 			return err
@@ -253,7 +253,7 @@ func kvScan(c *conn, req wire.ScanRequest, w *wire.Writer) error {
 	w.Uint(cmd.Response.Cursor)
 	w.List(len(cmd.Response.Keys))
 	for _, key := range cmd.Response.Keys {
-		w.Bytes(len(key))
+		w.BinaryHeader(len(key))
 		*w.Out = append(*w.Out, key...)
 	}
 	return nil
@@ -278,7 +278,7 @@ func kvWait(c *conn, req wire.WaitRequest, w *wire.Writer) error {
 		return err
 	}
 	waiters := &c.s.cfg.Tenant.Waiters
-	if !waiters.Take(1) {
+	if !waiters.TryAcquire(1) {
 		return c.tooManyWait()
 	}
 	later := &wait{quota: waiters, kept: keeps(cmd.Key, nil)}

@@ -50,7 +50,7 @@ func openOver(t testing.TB, executor command.Executor, change func(*Config, *loc
 	h := &testServer{t: t, path: filepath.Join(t.TempDir(), "s"), log: lines}
 	reg := prometheus.NewRegistry()
 	cfg := Config{
-		Path: h.path, File: server.File{Mode: 0o660}, Tenant: tenant.New("default", tenant.Limits{}, nil), MaxFrame: 1 << 20,
+		Path: h.path, File: server.SocketPermissions{Mode: 0o660}, Tenant: tenant.New("default", tenant.Limits{}, nil), MaxFrame: 1 << 20,
 		Connections: tenant.NewQuota(100), Timeout: limit, Version: "test",
 		Log: log, Metrics: NewMetrics(reg),
 		Status: func() (wire.Pairs, error) { return wire.Fields("version", "test"), nil },
@@ -221,7 +221,7 @@ func (r *rawConn) send(parts ...[]byte) {
 // frame reads one frame. io.EOF means that the daemon closed the connection.
 func (r *rawConn) frame() ([]byte, error) {
 	for {
-		frame, rest, err := wire.Next(r.b, 64<<20)
+		frame, rest, err := wire.NextFrame(r.b, 64<<20)
 		if err == nil {
 			r.b = rest
 			return frame, nil

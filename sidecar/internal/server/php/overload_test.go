@@ -35,7 +35,7 @@ func TestAGrantedSessionIsCountedBeforeItsAnswerIsMade(t *testing.T) {
 	const size = 4 << 20
 	h := open(t, func(c *Config, _ *locks.Config) {
 		c.MaxFrame = 16 << 20
-		c.Tenant = tenant.New("default", tenant.Limits{Unread: 2*size + size/2}, nil)
+		c.Tenant = tenant.New("default", tenant.Limits{OutputBuffer: 2*size + size/2}, nil)
 	}).another(func(s *Server) { s.net.MemoryTimeout = time.Millisecond })
 	h.s.Ready()
 	holder, r := h.visit(), h.greeted()
@@ -46,9 +46,9 @@ func TestAGrantedSessionIsCountedBeforeItsAnswerIsMade(t *testing.T) {
 	}
 	check.Until(t, "both wait", func() bool { return h.l.Waiting() == 2 })
 	holder.ask("session.release", "id", "a", "token", "h")
-	check.Until(t, "the first answer is not read", func() bool { return h.s.cfg.Tenant.Unread.Used() >= size })
+	check.Until(t, "the first answer is not read", func() bool { return h.s.cfg.Tenant.OutputBuffer.Used() >= size })
 	holder.ask("session.release", "id", "b", "token", "h")
-	check.Until(t, "the second is refused", func() bool { return h.s.cfg.Tenant.Refused(tenant.Unread) == 1 })
+	check.Until(t, "the second is refused", func() bool { return h.s.cfg.Tenant.Rejections(tenant.ReasonOutputBuffer) == 1 })
 	if h.l.Held() != 1 {
 		t.Errorf("%d locks are held, want that of the first answer", h.l.Held())
 	}
@@ -66,16 +66,16 @@ func TestAGrantedSessionIsCountedBeforeItsAnswerIsMade(t *testing.T) {
 			t.Errorf("an answer has the id %d", id)
 		}
 	}
-	check.Until(t, "nothing is counted any more", func() bool { return h.s.cfg.Tenant.Unread.Used() == 0 })
+	check.Until(t, "nothing is counted any more", func() bool { return h.s.cfg.Tenant.OutputBuffer.Used() == 0 })
 }
 
 // TestWhatWaitsKeepIsCounted: The memory that waits keep counts as unfinished messages. Above the
 // limit, waits are refused.
 func TestWhatWaitsKeepIsCounted(t *testing.T) {
 	h := open(t, func(c *Config, _ *locks.Config) {
-		c.Tenant = tenant.New("default", tenant.Limits{Unfinished: 350 << 10}, nil)
+		c.Tenant = tenant.New("default", tenant.Limits{InputBuffer: 350 << 10}, nil)
 	})
-	quota := &h.s.cfg.Tenant.Unfinished
+	quota := &h.s.cfg.Tenant.InputBuffer
 	name := strings.Repeat("k", 60_000)
 	h.visit().ask("lock.acquire", "name", name, "token", "holder")
 	r, v := h.greeted(), h.visit()

@@ -10,7 +10,7 @@ func (c *conn) watchPeerExit() {
 		return
 	}
 	var err error
-	if c.stopPeerWatch, err = server.WatchPeerExit(c.Descriptor()); err != nil {
+	if c.stopPeerWatch, err = server.WatchPeerExit(c.RawConn()); err != nil {
 		c.Warn("cannot watch the client process: its child processes can keep its locks alive", "error", err)
 	}
 }

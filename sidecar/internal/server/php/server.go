@@ -24,8 +24,8 @@ const memoryTimeout = 4 * time.Second
 
 // Config configures a Server.
 type Config struct {
-	Path string      // path of the socket
-	File server.File // mode and owner of the socket
+	Path string                   // path of the socket
+	File server.SocketPermissions // mode and owner of the socket
 	// Listener is set when the socket is already open. The Server does not remove its file.
 	Listener    net.Listener
 	Tenant      *tenant.Tenant // the tenant that the socket serves
@@ -115,34 +115,34 @@ func (s *Server) accept(nc net.Conn) {
 func (c *conn) admit() *wire.Error {
 	s, t := c.s, c.s.cfg.Tenant
 	switch {
-	case !t.Allows(c.peer.uid):
+	case !t.AllowsUID(c.peer.uid):
 		return c.denyUser()
-	case !s.cfg.Connections.Take(1):
+	case !s.cfg.Connections.TryAcquire(1):
 		s.cfg.Metrics.turnedAway.Inc()
 		c.Warn("connection refused: too many", "limit", s.cfg.Connections.Limit())
 		return tooMany("limits.connections", "on this daemon", s.cfg.Connections.Limit())
-	case !c.Join(t):
-		s.cfg.Connections.Give(1)
-		c.Refused(c.s.cfg.Tenant, tenant.Connections, "connection refused: the tenant has too many", "limit", t.Connections.Limit())
+	case !c.JoinTenant(t):
+		s.cfg.Connections.Release(1)
+		c.ReportRejection(c.s.cfg.Tenant, tenant.ReasonConnections, "connection refused: the tenant has too many", "limit", t.Connections.Limit())
 		return tooMany(t.Setting("connections"), "of tenant "+t.Name, t.Connections.Limit())
 	}
 	return nil
 }
 
 func (c *conn) giveBack() {
-	c.Leave()
-	c.s.cfg.Connections.Give(1)
+	c.LeaveTenant()
+	c.s.cfg.Connections.Release(1)
 }
 
 func (c *conn) denyUser() *wire.Error {
 	setting, uid := c.s.cfg.Tenant.Setting("allowed_uids"), c.peer.uid
-	c.Refused(c.s.cfg.Tenant, tenant.UID, "connection refused: the user is not allowed", "setting", setting)
-	return failure(wire.Refused, tenant.UID.String(), fmt.Sprintf("the user with number %d may not use this socket (%s)", uid, setting),
+	c.ReportRejection(c.s.cfg.Tenant, tenant.ReasonUID, "connection refused: the user is not allowed", "setting", setting)
+	return failure(wire.Refused, tenant.ReasonUID.String(), fmt.Sprintf("the user with number %d may not use this socket (%s)", uid, setting),
 		"uid", uid, "setting", setting)
 }
 
 func tooMany(setting, whose string, limit int64) *wire.Error {
-	return overLimit(wire.Unavailable, tenant.Connections,
+	return overLimit(wire.Unavailable, tenant.ReasonConnections,
 		fmt.Sprintf("%d connections %s are open, which is the limit (%s)", limit, whose, setting), limit, setting)
 }
 

@@ -82,7 +82,7 @@ func notification(method string, params wire.Pairs) (frame []byte) {
 	frame = append(frame, 0, 0, 0, 0, 0x93, 2)
 	w := wire.NewWriter(&frame)
 	w.Field(method).Pairs(params)
-	w.End(0)
+	w.EndFrame(0)
 	return frame
 }
 
@@ -298,11 +298,11 @@ func TestCloseLeavesNoRequestUnanswered(t *testing.T) {
 // TestCloseLetsAClientFinishItsMessage: The server does not wait for a client that sends nothing.
 func TestCloseLetsAClientFinishItsMessage(t *testing.T) {
 	h := open(t, nil)
-	h.s.net.Grace = limit
+	h.s.net.DrainTimeout = limit
 	set := wire.AppendRequest(nil, 2, "kv.set", p("key", "k", "value", strings.Repeat("v", 100_000)))
 	r := h.greeted()
 	r.send(set[:50_000])
-	check.Until(t, "the first half is read", func() bool { return h.s.cfg.Tenant.Unfinished.Used() > 40_000 })
+	check.Until(t, "the first half is read", func() bool { return h.s.cfg.Tenant.InputBuffer.Used() > 40_000 })
 	closed := make(chan struct{})
 	go func() {
 		h.s.Close()

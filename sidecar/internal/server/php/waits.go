@@ -54,9 +54,9 @@ func keeps(key, token []byte) int64 { return 2 * int64(len(key)+len(token)) }
 // over gives back the quotas that the wait has used.
 func (w *wait) over(t *tenant.Tenant) {
 	if w.quota != nil {
-		w.quota.Give(1)
+		w.quota.Release(1)
 	}
-	t.Unfinished.Give(w.kept)
+	t.InputBuffer.Release(w.kept)
 }
 
 // answerLater answers the current request when w has waited. What its handler writes is not sent.
@@ -79,11 +79,11 @@ func (ws *waits) start(r *wire.Request, w *wait) {
 	ctx := ws.register(w, id)
 	ws.running.Go(func() {
 		defer func() { <-ws.slots }()
-		reserved := c.s.cfg.Tenant.Reservation(c.s.net.MemoryTimeout)
+		reserved := c.s.cfg.Tenant.NewReservation(c.s.net.MemoryTimeout)
 		defer reserved.Release()
 		var out []byte
 		answer := wire.NewWriter(&out)
-		answer.Begin(id)
+		answer.BeginResponse(id)
 		err := w.run(locks.WithReserver(ctx, &reserver{c: c, reserved: &reserved}), answer)
 		w.over(c.s.cfg.Tenant)
 		ws.unregister(w)
@@ -97,11 +97,11 @@ func (ws *waits) start(r *wire.Request, w *wait) {
 			out = nil
 			answer.Error(id, asError(err))
 		default:
-			answer.End(0)
+			answer.EndFrame(0)
 		}
 		c.s.cfg.Metrics.count(method, err)
 		if !unanswered {
-			c.Send(out, reserved.Settle(len(out)))
+			c.Send(out, reserved.ShrinkTo(len(out)))
 		}
 	})
 }
@@ -156,11 +156,11 @@ func (ws *waits) reserve(w *wait) error {
 	if len(ws.slots) > 0 {
 		w.kept += waitCost
 	}
-	if !t.Unfinished.Take(w.kept) {
+	if !t.InputBuffer.TryAcquire(w.kept) {
 		w.kept = 0
 		w.over(t)
-		ws.c.Refused(t, tenant.Unfinished, "wait refused: too many unfinished messages", "limit", t.Unfinished.Limit())
-		return server.ErrUnfinished
+		ws.c.ReportRejection(t, tenant.ReasonInputBuffer, "wait refused: too many unfinished messages", "limit", t.InputBuffer.Limit())
+		return server.ErrInputBufferFull
 	}
 	select {
 	case ws.slots <- struct{}{}:

@@ -80,9 +80,9 @@ func newConn(s *Server, nc net.Conn) (*conn, error) {
 // setUser sets the connection's user and tenant. It returns a failure if the tenant has no free
 // connection. A client that authenticates again loses its earlier user.
 func (c *conn) setUser(user, name string) failure {
-	if t := c.s.cfg.Tenants.Of(name); t != c.Tenant {
-		if !c.Join(t) {
-			c.Refused(t, tenant.Connections, "connection refused: the tenant has too many", "limit", t.Connections.Limit())
+	if t := c.s.cfg.Tenants.MustGet(name); t != c.Tenant {
+		if !c.JoinTenant(t) {
+			c.ReportRejection(t, tenant.ReasonConnections, "connection refused: the tenant has too many", "limit", t.Connections.Limit())
 			return failure(fmt.Sprintf("%s of tenant %s: %d (%s)", errMaxClients, t.Name, t.Connections.Limit(), t.Setting("connections")))
 		}
 		if !c.s.unauthenticated.leave(c) {
@@ -108,14 +108,14 @@ func (c *conn) serve() {
 
 // giveBack gives back what the connection has used of all quotas.
 func (c *conn) giveBack() {
-	c.Leave()
+	c.LeaveTenant()
 	if c.s.unauthenticated.leave(c) {
-		c.s.cfg.Connections.Give(1)
+		c.s.cfg.Connections.Release(1)
 	}
 }
 
-// Peer is part of server.Protocol.
-func (c *conn) Peer() []any { return []any{"client", c.Address().String()} }
+// LogAttrs is part of server.Protocol.
+func (c *conn) LogAttrs() []any { return []any{"client", c.RemoteAddr().String()} }
 
 // Serve answers all commands that have arrived completely.
 func (c *conn) Serve(in []byte) (used int, err error) {
@@ -124,7 +124,7 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 	c.forget()
 	used = c.in.used()
 	if err == nil {
-		err = c.Hold(c.unfinished())
+		err = c.SetRetainedInput(c.unfinished())
 	}
 	if err == nil && c.authOverdue() { // the client sends other commands all the time
 		err = os.ErrDeadlineExceeded
@@ -140,7 +140,7 @@ func (c *conn) serveCommands() error {
 			return nil
 		}
 		if err == nil && len(args) > keptArguments {
-			err = c.Hold(c.unfinished())
+			err = c.SetRetainedInput(c.unfinished())
 		}
 		if err != nil {
 			return err
@@ -148,11 +148,11 @@ func (c *conn) serveCommands() error {
 		c.serveCommand(args)
 		if len(c.Out) >= server.FlushSize {
 			c.forget()
-			if err := c.FlushInTurn(); err != nil {
+			if err := c.FlushAndYield(); err != nil {
 				return err
 			}
 		}
-		c.Slot.Served()
+		c.Slot.FinishRequest()
 	}
 	return io.EOF
 }
@@ -170,16 +170,16 @@ func (c *conn) forget() {
 	c.in.forget()
 }
 
-// ReadBy returns the earliest deadline: for an idle client, for a command to arrive completely, and
+// ReadDeadline returns the earliest deadline: for an idle client, for a command to arrive completely, and
 // for authenticating.
-func (c *conn) ReadBy(arrived int) time.Time {
+func (c *conn) ReadDeadline(arrived int) time.Time {
 	var by time.Time
 	if limit := c.s.cfg.IdleTimeout; limit > 0 {
 		// Rounded, because a new deadline takes longer than reading the clock.
 		by = c.s.started.Add((time.Since(c.s.started) + limit).Truncate(limit / 16))
 	}
-	if !c.Began.IsZero() {
-		whole := c.Began.Add(c.s.cfg.Timeout + time.Duration(arrived/slowest)*time.Second)
+	if !c.PartialSince.IsZero() {
+		whole := c.PartialSince.Add(c.s.cfg.Timeout + time.Duration(arrived/slowest)*time.Second)
 		if by.IsZero() || whole.Before(by) {
 			by = whole
 		}
@@ -196,18 +196,18 @@ func (c *conn) mustAuthenticate() bool { return c.Tenant == nil && !c.authBy.IsZ
 // authOverdue reports whether the deadline for authenticating has passed.
 func (c *conn) authOverdue() bool { return c.mustAuthenticate() && !time.Now().Before(c.authBy) }
 
-// Explain writes the reason why the connection ends. An idle client gets none.
-func (c *conn) Explain(err error) {
+// AppendCloseReason writes the reason why the connection ends. An idle client gets none.
+func (c *conn) AppendCloseReason(err error) {
 	late := errors.Is(err, os.ErrDeadlineExceeded)
 	switch {
-	case errors.Is(err, server.ErrUnfinished):
+	case errors.Is(err, server.ErrInputBufferFull):
 	case late && c.authOverdue():
 		c.Warn("connection closed: it did not authenticate in time")
 		err = fmt.Errorf("no AUTH within %v (limits.message_timeout)", c.s.cfg.Timeout)
-	case late && c.Began.IsZero():
+	case late && c.PartialSince.IsZero():
 		return
 	case late:
-		err = fmt.Errorf("a command that was begun %v ago has not arrived whole", time.Since(c.Began).Round(time.Second))
+		err = fmt.Errorf("a command that was begun %v ago has not arrived whole", time.Since(c.PartialSince).Round(time.Second))
 		fallthrough
 	default:
 		c.s.cfg.Metrics.malformed.Inc()
@@ -309,7 +309,7 @@ func (c *conn) admit(cmd *commandSpec, args [][]byte) failure {
 	case c.Tenant == nil:
 		return ""
 	}
-	if err := c.Tenant.Ask(cmd.endsSomething(c, args)); err != nil {
+	if err := c.Tenant.AdmitRequest(cmd.endsSomething(c, args)); err != nil {
 		c.Warn("request refused: the tenant sends too many", "tenant", c.Tenant.Name)
 		return failure("THROTTLED " + err.Error())
 	}
@@ -332,13 +332,13 @@ func (c *conn) decide(q *call) ([]command.Result, failure) {
 // do runs a store command. It makes room for a large result in the answer's buffer.
 func (c *conn) do(cmd command.Command) (command.Result, failure) {
 	header := cmd.Head()
-	header.MaxResponseBytes = tenant.Free
+	header.MaxResponseBytes = tenant.UnreservedBytes
 	header.Yield = c.yield
 	r, err := c.client.Do(c.ctx, cmd)
 	if err != nil {
 		return r, undecided(err)
 	}
-	if n := command.ResponseSize(cmd, r); n > tenant.Free {
+	if n := command.ResponseSize(cmd, r); n > tenant.UnreservedBytes {
 		c.Out = slices.Grow(c.Out, int(n))
 	}
 	return r, ""

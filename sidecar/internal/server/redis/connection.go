@@ -111,7 +111,7 @@ func (c *conn) authenticate(user string, password []byte) failure {
 		return ""
 	}
 	c.Slot.Release() // the check takes long
-	name, f := c.s.login.check(user, password, c.Address(), c.unneeded)
+	name, f := c.s.login.check(user, password, c.RemoteAddr(), c.unneeded)
 	if f == "" {
 		f = c.setUser(user, name)
 	}
@@ -213,5 +213,5 @@ func runSetName(c *conn, args [][]byte) failure {
 // info describes the connection in one line.
 func (c *conn) info() string {
 	return fmt.Sprintf("id=%d addr=%s laddr=%s name=%s db=%d multi=%d user=%s resp=%d\n",
-		c.id, c.Address(), c.s.cfg.Address, c.name, c.db, c.multi.queued(), c.user, c.protocol())
+		c.id, c.RemoteAddr(), c.s.cfg.Address, c.name, c.db, c.multi.queued(), c.user, c.protocol())
 }

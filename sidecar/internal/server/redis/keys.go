@@ -78,7 +78,7 @@ func runRename(condition command.Condition) func(*conn, [][]byte) failure {
 		}
 		var r command.Result
 		c.Slot.Release() // Rewrite may wait for other connections
-		c.Tenant.Rewrite(func() int64 {
+		c.Tenant.ThrottleRewrite(func() int64 {
 			c.Slot.Acquire()
 			defer c.Slot.Release()
 			cmd := &command.Rename{Header: command.ForKey(c.space, args[1]), NewKey: args[2], NoOverwrite: condition == command.IfAbsent}

@@ -21,7 +21,7 @@ func TestShortArgumentsAreCountedAtWhatTheyTake(t *testing.T) {
 		go io.WriteString(c, in)
 		if said := c.ends(); !strings.HasSuffix(said, "(limits.input_buffer)\r\n") {
 			t.Errorf("%s was taken, though there is room for %d bytes: %.100q",
-				what, s.cfg.Tenants.Of("test").Unfinished.Limit(), said[max(0, len(said)-100):])
+				what, s.cfg.Tenants.MustGet("test").InputBuffer.Limit(), said[max(0, len(said)-100):])
 		}
 		s.Close()
 	}
@@ -84,7 +84,7 @@ func slowly(t *testing.T, s *Server, path string) *client {
 	if _, err := io.WriteString(c, strings.Repeat(encode("KEYS", "*"+strings.Repeat("a", maxPattern-2)+"b"), 60)); err != nil {
 		t.Fatal(err)
 	}
-	within(t, 10*time.Second, "the keys are not looked at", func() bool { return s.cfg.Tenants.Of("test").Requests() > 30 })
+	within(t, 10*time.Second, "the keys are not looked at", func() bool { return s.cfg.Tenants.MustGet("test").Requests() > 30 })
 	return c
 }
 

@@ -33,7 +33,7 @@ func (c *conn) take(n int64) failure {
 }
 
 func (c *conn) noMemory(n int64) failure {
-	c.Refused(c.Tenant, tenant.Unread, "answer refused: other answers use the memory", "size", n, "limit", c.Tenant.Unread.Limit())
+	c.ReportRejection(c.Tenant, tenant.ReasonOutputBuffer, "answer refused: other answers use the memory", "size", n, "limit", c.Tenant.OutputBuffer.Limit())
 	return errNoMemory
 }
 

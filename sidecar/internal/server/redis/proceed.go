@@ -19,9 +19,9 @@ func (c *conn) proceed() failure {
 // unneeded returns a failure if the answer is no longer needed.
 func (c *conn) unneeded() failure {
 	switch {
-	case c.Ending():
+	case c.Draining():
 		return errStopping
-	case c.Gone():
+	case c.PeerClosed():
 		return errGone
 	}
 	return ""

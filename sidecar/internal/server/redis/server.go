@@ -89,7 +89,7 @@ func (s *Server) accept(nc net.Conn) {
 // admit counts the connection against the limits. It returns a failure if a limit is reached.
 func (s *Server) admit(c *conn) failure {
 	known := s.login.open()
-	if known && !s.cfg.Connections.Take(1) || !known && !s.admitUnauthenticated(c) {
+	if known && !s.cfg.Connections.TryAcquire(1) || !known && !s.admitUnauthenticated(c) {
 		s.cfg.Metrics.turnedAway.Inc()
 		c.Warn("connection refused: too many", "limit", s.cfg.Connections.Limit())
 		return errMaxClients
@@ -99,7 +99,7 @@ func (s *Server) admit(c *conn) failure {
 	}
 	f := c.setUser(defaultUser, s.cfg.Tenant)
 	if f != "" {
-		s.cfg.Connections.Give(1)
+		s.cfg.Connections.Release(1)
 	}
 	return f
 }

@@ -46,7 +46,7 @@ func (s *Server) admitUnauthenticated(c *conn) bool {
 	if l.line.Len() >= l.limit {
 		s.dropOldest()
 	}
-	if !s.cfg.Connections.Take(1) && !(s.dropOldest() && s.cfg.Connections.Take(1)) {
+	if !s.cfg.Connections.TryAcquire(1) && !(s.dropOldest() && s.cfg.Connections.TryAcquire(1)) {
 		return false
 	}
 	c.place = l.line.PushBack(c)
@@ -62,7 +62,7 @@ func (s *Server) dropOldest() bool {
 	}
 	c := s.unauthenticated.line.Remove(oldest).(*conn)
 	c.place, c.dropped = nil, true
-	s.cfg.Connections.Give(1)
+	s.cfg.Connections.Release(1)
 	c.Close()
 	s.cfg.Metrics.turnedAway.Inc()
 	c.Warn("connection closed: it did not authenticate and others need its place", "limit", s.unauthenticated.limit)

@@ -36,7 +36,7 @@ type unsupportedTracker struct {
 	requests *prometheus.CounterVec
 
 	mu      sync.Mutex // guards the fields below
-	limits  map[feature]*server.LogLimit
+	limits  map[feature]*server.LogLimiter
 	scripts int // number of script names in limits
 }
 
@@ -47,11 +47,11 @@ func newUnsupportedTracker(r prometheus.Registerer) *unsupportedTracker {
 	}, []string{"kind", "name"})
 	requests.WithLabelValues(kindCommand, otherName) // export the metric from the start
 	r.MustRegister(requests)
-	return &unsupportedTracker{requests: requests, limits: make(map[feature]*server.LogLimit)}
+	return &unsupportedTracker{requests: requests, limits: make(map[feature]*server.LogLimiter)}
 }
 
 // countRequest counts one request and returns the log limit of its feature.
-func (t *unsupportedTracker) countRequest(f feature) *server.LogLimit {
+func (t *unsupportedTracker) countRequest(f feature) *server.LogLimiter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if f.kind == kindScript && t.limits[f] == nil {
@@ -62,7 +62,7 @@ func (t *unsupportedTracker) countRequest(f feature) *server.LogLimit {
 		}
 	}
 	if t.limits[f] == nil {
-		t.limits[f] = new(server.LogLimit)
+		t.limits[f] = new(server.LogLimiter)
 	}
 	t.requests.WithLabelValues(f.kind, f.name).Inc()
 	return t.limits[f]
@@ -76,7 +76,7 @@ func (c *conn) reportUnsupported(kind, name string) {
 	limit := c.s.cfg.Metrics.unsupported.countRequest(feature{kind, name})
 	if unlogged, ok := limit.Allow(time.Now()); ok {
 		c.s.cfg.Log.Warn("unsupported Redis request", "kind", kind, "name", name,
-			"tenant", c.space.Tenant, "client", c.Address().String(), "unlogged", unlogged)
+			"tenant", c.space.Tenant, "client", c.RemoteAddr().String(), "unlogged", unlogged)
 	}
 }
 

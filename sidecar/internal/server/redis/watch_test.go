@@ -59,7 +59,7 @@ func TestWatch_TenantSwitchAbortsTransaction(t *testing.T) {
 
 func TestWatch_KeysCountAgainstTenantQuota(t *testing.T) {
 	s, path := serve(t, func(c *Config) {
-		c.Tenants = tenant.NewSet(map[string]tenant.Limits{"test": {Unfinished: 2000}}, nil)
+		c.Tenants = tenant.NewSet(map[string]tenant.Limits{"test": {InputBuffer: 2000}}, nil)
 	})
 	defer s.Close()
 	c := dial(t, path)

@@ -1,11 +1,10 @@
 <?php
 
 /**
- * Loads the classes of this package and of coatcheck/client on demand. The client can be in the
- * site's own Composer autoloader, in a vendor directory here, or in a copy here or in the parent
- * directory (a checkout).
+ * Registers autoloaders for this package and coatcheck/client. The client is looked up in the
+ * site's Composer autoloader, ./vendor, ./client and ../client, in that order.
  *
- * @return bool true when both packages were found
+ * @return bool whether the client was found
  */
 
 declare(strict_types=1);

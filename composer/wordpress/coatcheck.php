@@ -3,7 +3,7 @@
 /**
  * Plugin Name: coatcheck
  * Plugin URI: https://github.com/coatcheck/coatcheck
- * Description: The object cache in coatcheck: shared by all workers, atomic, flushed for one site.
+ * Description: A persistent object cache with atomic operations and per-site flushing.
  * Version: 1.0.0
  * Requires at least: 6.1
  * Requires PHP: 8.1
@@ -15,13 +15,13 @@
         return;
     }
     if (PHP_VERSION_ID >= 80100 && require __DIR__ . '/autoload.php') {
-        Coatcheck\WordPress\Plugin::start(__FILE__);
+        Coatcheck\WordPress\Plugin::register(__FILE__);
         return;
     }
     add_action('admin_notices', static function () {
-        $text = PHP_VERSION_ID < 80100
-            ? 'coatcheck needs PHP 8.1 or later.'
-            : 'coatcheck needs coatcheck/client: its README says how it is installed.';
-        printf('<div class="notice notice-error"><p>%s</p></div>', esc_html($text));
+        $message = PHP_VERSION_ID < 80100
+            ? 'coatcheck requires PHP 8.1 or later.'
+            : 'coatcheck requires the coatcheck/client package. See the plugin README for installation steps.';
+        printf('<div class="notice notice-error"><p>%s</p></div>', esc_html($message));
     });
 })();

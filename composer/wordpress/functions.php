@@ -1,8 +1,8 @@
 <?php
 
 /**
- * WordPress's functions of the object cache, through version 6.9, for the global $wp_object_cache.
- * WordPress documents each function. docs/guides/wordpress.md has the additional guarantees.
+ * The object cache API as of WordPress 6.9. Signatures match wp-includes/cache.php; see ObjectCache
+ * for the additional guarantees.
  */
 
 declare(strict_types=1);

@@ -4,49 +4,51 @@ declare(strict_types=1);
 
 return [
 
-    // The daemon's socket, as a path or coatcheck:///path?timeout=5. A cache store in
-    // config/cache.php can have its own `dsn`.
+    // The daemon's socket: a path, or a DSN such as coatcheck:///path?timeout=5. Each store in
+    // config/cache.php can override it with a `dsn` key.
     'dsn' => env('COATCHECK_DSN', '/run/coatcheck/coatcheck.sock'),
 
-    // More options of Coatcheck\Client\Client::connect(), such as ['timeout' => 2.0] in seconds.
+    // Options for Coatcheck\Client\Client::connect(), such as ['timeout' => 2.0] (seconds).
     'options' => [],
 
-    // For SESSION_DRIVER=coatcheck. The sessions' lifetime is in config/session.php.
+    // Applies when SESSION_DRIVER=coatcheck. Set the session lifetime in config/session.php.
     'session' => [
 
-        // The session namespace. Null derives it from the directory in session.files, so
-        // applications are as separate as with the file driver. Set a name if that directory
-        // differs between releases or hosts, or to share sessions between applications.
+        // The session namespace. By default it is derived from the session.files directory, which
+        // isolates applications just as the file driver does. Set it if that directory differs
+        // between releases or hosts, or to share sessions between applications.
         'prefix' => env('COATCHECK_SESSION_PREFIX'),
 
-        // True: only one request at a time uses a session, from its start until it is saved.
-        // "merge": requests do not wait, and concurrent changes conflict unless they are to
-        // merge_keys. False: requests do not wait, and the last one to save wins.
+        // How concurrent requests to one session are handled:
+        // - true: each request locks the session until it is saved.
+        // - "merge": no locking; concurrent changes outside merge_keys conflict.
+        // - false: no locking; the last write wins.
         'locking' => true,
 
-        // Paths whose sessions are merged, as patterns of Request::is(). "locking" applies to all
-        // others. For a single route, use ->mergeSession().
+        // Request::is() patterns that use merge mode regardless of "locking". For a single route,
+        // call ->mergeSession().
         'merge' => [],
 
         // Keys that are independent of the rest of the session, such as ['last_seen', 'uploads.*'].
         // Laravel's own _token, _previous and _flash are always included.
         'merge_keys' => [],
 
-        // Seconds that the lock lasts after the daemon loses sight of the process. The daemon
-        // renews the lock while the process lives, for lock.max_hold (10 minutes) at most, and
-        // frees it at once when the process dies.
+        // The lock's lease in seconds. The daemon renews it while the process is alive, up to
+        // lock.max_hold (10 minutes by default), and releases the lock as soon as the process
+        // exits.
         'lock_lease' => 30,
 
-        // Seconds that a request waits for a session that another request holds.
+        // The maximum time to wait for the session lock, in seconds.
         'lock_wait' => 30,
 
-        // What happens after lock_wait: "unlocked" goes on without the lock and logs a warning,
-        // "readonly" goes on and does not save, "fail" throws
-        // Coatcheck\BusyException.
+        // What to do when lock_wait is exceeded:
+        // - "unlocked": log a warning and continue without the lock.
+        // - "readonly": continue, but discard changes to the session.
+        // - "fail": throw Coatcheck\BusyException.
         'lock_failure' => 'unlocked',
 
-        // Paths that only read their session, as patterns of Request::is(). These requests take no
-        // lock, do not wait and save nothing. For a single route, use ->readOnlySession().
+        // Request::is() patterns whose requests neither lock nor save the session. For a single
+        // route, call ->readOnlySession().
         'read_only' => [],
     ],
 ];

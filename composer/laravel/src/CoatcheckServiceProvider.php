@@ -25,7 +25,7 @@ use Illuminate\Session\SessionManager;
 use Illuminate\Support\ServiceProvider;
 
 /**
- * Registers the cache driver and the session driver `coatcheck`, and a cache store with that name.
+ * Registers the `coatcheck` cache and session drivers and a default `coatcheck` cache store.
  */
 final class CoatcheckServiceProvider extends ServiceProvider
 {
@@ -38,17 +38,17 @@ final class CoatcheckServiceProvider extends ServiceProvider
         if (!$config->has('cache.stores.coatcheck')) {
             $config->set('cache.stores.coatcheck', ['driver' => 'coatcheck']);
         }
-        $this->app->singleton(Clients::class, static function ($app): Clients {
+        $this->app->singleton(ClientRegistry::class, static function ($app): ClientRegistry {
             $config = $app->make('config');
-            return new Clients($config->get('coatcheck.dsn'), $config->get('coatcheck.options', []));
+            return new ClientRegistry($config->get('coatcheck.dsn'), $config->get('coatcheck.options', []));
         });
-        $this->app->bindIf(ClientInterface::class, static fn ($app) => $app->make(Clients::class)->get());
-        $this->app->singleton(CoatcheckSessionHandler::class, self::sessionHandler(...));
+        $this->app->bindIf(ClientInterface::class, static fn ($app) => $app->make(ClientRegistry::class)->get());
+        $this->app->singleton(CoatcheckSessionHandler::class, self::createSessionHandler(...));
         $this->app->bindIf(SchedulerMutex::class, EventMutex::class);
-        // Laravel binds the inner functions to its managers, so they cannot be static or methods.
+        // Laravel rebinds the driver closures to its managers, so they must not be static.
         $this->callAfterResolving('cache', static function (CacheManager $cache): void {
             $cache->extend('coatcheck', function ($app, array $settings) {
-                return CoatcheckServiceProvider::repository($app, $settings);
+                return CoatcheckServiceProvider::createRepository($app, $settings);
             });
         });
         $this->callAfterResolving('session', static function (SessionManager $sessions): void {
@@ -56,7 +56,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
                 return $app->make(CoatcheckSessionHandler::class);
             });
         });
-        $this->app->extend(RateLimiter::class, static fn (RateLimiter $limiter) => AtomicRateLimiter::insteadOf($limiter));
+        $this->app->extend(RateLimiter::class, static fn (RateLimiter $limiter) => AtomicRateLimiter::replaceDefault($limiter));
     }
 
     public function boot(): void
@@ -66,7 +66,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $this->app->booted(WorkerHooks::register(...));
         $this->app->terminating(function (): void {
             if ($this->app->resolved(CoatcheckSessionHandler::class)) {
-                $this->app->make(CoatcheckSessionHandler::class)->end();
+                $this->app->make(CoatcheckSessionHandler::class)->endRequest();
             }
         });
         $this->app->make('events')->listen(RequestHandled::class, static function (RequestHandled $event): void {
@@ -77,10 +77,10 @@ final class CoatcheckServiceProvider extends ServiceProvider
         });
         if (class_exists(Route::class)) {
             $macros = ['readOnlySession' => CurrentRequest::READ_ONLY, 'mergeSession' => CurrentRequest::MERGE];
-            foreach ($macros as $name => $mark) {
-                Route::macro($name, function () use ($mark): Route {
+            foreach ($macros as $name => $actionKey) {
+                Route::macro($name, function () use ($actionKey): Route {
                     /** @var Route $this */
-                    return $this->setAction([$mark => true] + $this->getAction());
+                    return $this->setAction([$actionKey => true] + $this->getAction());
                 });
             }
         }
@@ -89,14 +89,13 @@ final class CoatcheckServiceProvider extends ServiceProvider
     /**
      * @internal
      *
-     * @param array<string, mixed> $settings of a store in config/cache.php; dsn and prefix are
-     *     optional
+     * @param array<string, mixed> $settings the store's entry in config/cache.php
      */
-    public static function repository(mixed $app, array $settings): CoatcheckRepository
+    public static function createRepository(mixed $app, array $settings): CoatcheckRepository
     {
         $config = $app->make('config');
         $repository = new CoatcheckRepository(new CoatcheckStore(
-            $app->make(Clients::class)->get($settings['dsn'] ?? null),
+            $app->make(ClientRegistry::class)->get($settings['dsn'] ?? null),
             (string) ($settings['prefix'] ?? $config->get('cache.prefix', '')),
             $config->get('cache.serializable_classes') ?? true,
         ), $settings);
@@ -106,7 +105,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         return $repository;
     }
 
-    private static function sessionHandler(mixed $app): CoatcheckSessionHandler
+    private static function createSessionHandler(mixed $app): CoatcheckSessionHandler
     {
         $config = $app->make('config');
         $settings = $config->get('coatcheck.session', []);
@@ -114,7 +113,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $directory = isset($settings['prefix']) ? '' : SavePath::resolveDirectory($files) ?? $app->basePath($files);
         $settings['merge_keys'] = SessionOptions::joinMergeKeys(Payload::BOOKKEEPING_KEYS, $settings['merge_keys'] ?? []);
         return new CoatcheckSessionHandler(
-            $app->make(Clients::class)->get(),
+            $app->make(ClientRegistry::class)->get(),
             new SessionOptions(['ttl' => max(1, 60 * $config->get('session.lifetime', 120))]
                 + array_intersect_key($settings, SessionOptions::DEFAULTS), $directory),
             new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? []),

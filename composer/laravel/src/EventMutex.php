@@ -10,9 +10,11 @@ use Illuminate\Console\Scheduling\CacheEventMutex;
 use Illuminate\Console\Scheduling\Event;
 
 /**
- * The scheduler's locks against events that overlap. Some versions of Laravel ask whether a lock
- * exists by taking it, so two schedulers disturb each other. Others keep the lock as a value, which
- * can be evicted. This one is a lock on all versions, and asks without taking it.
+ * Prevents scheduled tasks from overlapping.
+ *
+ * Depending on the version, Laravel's mutex either uses a cache entry, which can be evicted, or
+ * implements exists() by briefly acquiring the lock, which races with other schedulers. This one
+ * always uses a lock and inspects it without acquiring it.
  */
 final class EventMutex extends CacheEventMutex
 {
@@ -29,7 +31,11 @@ final class EventMutex extends CacheEventMutex
     public function forget(Event $event)
     {
         $lock = $this->lock($event);
-        $lock === null ? parent::forget($event) : $lock->forceRelease();
+        if ($lock === null) {
+            parent::forget($event);
+        } else {
+            $lock->forceRelease();
+        }
     }
 
     /** Returns null when the scheduler uses another store. */

@@ -17,21 +17,21 @@ use Illuminate\Queue\Middleware\WithoutOverlapping;
 use Illuminate\Support\Defer\DeferredCallbackCollection;
 
 /**
- * Laravel's features that use locks: unique jobs, jobs that do not overlap, the scheduler.
+ * Tests the Laravel features built on locks: unique jobs, overlap prevention and limiters.
  */
 final class FrameworkLocksTest extends LaravelTestCase
 {
-    public function testAUniqueJobsLockOutlivesTheRequestAndIsReleasedByTheWorker(): void
+    public function testUniqueJobLockSurvivesRequestAndIsReleasedByWorker(): void
     {
         $acquire = fn () => (new UniqueLock($this->cache()))->acquire(new UniqueJob('order-1'));
-        self::assertTrue(ChildProcess::fork($acquire)->wait(), 'the web request has ended, and its process too');
+        self::assertTrue(ChildProcess::fork($acquire)->wait(), 'the dispatching process must acquire the lock');
         self::assertFalse($acquire());
         self::assertTrue((new UniqueLock($this->cache()))->acquire(new UniqueJob('order-2')));
-        ChildProcess::fork(fn () => $this->releaseAsTheWorkerDoes(new UniqueJob('order-1')))->wait();
+        ChildProcess::fork(fn () => $this->releaseFromWorker(new UniqueJob('order-1')))->wait();
         self::assertTrue($acquire());
     }
 
-    public function testAJobDoesNotOverlapItself(): void
+    public function testWithoutOverlappingMiddlewareReleasesOverlappingJob(): void
     {
         $this->app->instance(\Illuminate\Contracts\Cache\Repository::class, $this->cache());
         $ran = [];
@@ -49,11 +49,11 @@ final class FrameworkLocksTest extends LaravelTestCase
         self::assertSame(1, $job->releases);
     }
 
-    public function testAScheduledEventRunsOnceAtATime(): void
+    public function testEventMutexPreventsOverlap(): void
     {
         $mutex = $this->app->make(EventMutex::class);
         $event = new Event($mutex, 'php artisan report');
-        // To ask for the lock of an event does not take it.
+        // exists() must not acquire the lock, even briefly.
         $exists = static fn () => count(array_filter(range(1, 100), static fn () => $mutex->exists($event)));
         self::assertSame([0, 0, 0, 0], ChildProcess::race(4, $exists));
         self::assertTrue(ChildProcess::fork(static fn () => (bool) $mutex->create($event))->wait());
@@ -64,47 +64,48 @@ final class FrameworkLocksTest extends LaravelTestCase
         self::assertTrue((bool) $mutex->create($event));
     }
 
-    public function testOneOfManyServersRunsAScheduledEvent(): void
+    public function testSchedulingMutexHasOneWinner(): void
     {
         $event = new Event(new CacheEventMutex($this->app->make('cache')), 'php artisan report');
         $time = now();
-        $answers = ChildProcess::race(20, fn () => (new CacheSchedulingMutex($this->app->make('cache')))->create($event, $time));
-        self::assertCount(1, array_keys($answers, true, true), json_encode($answers));
+        $results = ChildProcess::race(20, fn () => (new CacheSchedulingMutex($this->app->make('cache')))->create($event, $time));
+        self::assertCount(1, array_keys($results, true, true), json_encode($results));
     }
 
-    public function testAFlexibleValueIsRefreshedAfterTheResponse(): void
+    public function testFlexibleRefreshesValueAfterResponse(): void
     {
-        $this->needs('flexible', 'Laravel 11');
-        $this->app->instance(DeferredCallbackCollection::class, $deferred = new DeferredCallbackCollection());
+        $this->requireCacheMethod('flexible', 'Laravel 11');
+        $deferred = new DeferredCallbackCollection();
+        $this->app->instance(DeferredCallbackCollection::class, $deferred);
         foreach ([$this->cache(), $this->cache()->tags('t')] as $cache) {
-            $made = 0;
-            $make = static function () use (&$made): int {
-                return ++$made;
+            $calls = 0;
+            $compute = static function () use (&$calls): int {
+                return ++$calls;
             };
-            self::assertSame(1, $cache->flexible('k', [60, 120], $make));
-            self::assertSame(1, $cache->flexible('k', [0, 120], $make), 'stale, and answered at once');
+            self::assertSame(1, $cache->flexible('k', [60, 120], $compute));
+            self::assertSame(1, $cache->flexible('k', [0, 120], $compute), 'the stale value must be served');
             $deferred->invoke();
-            self::assertSame(2, $cache->flexible('k', [60, 120], $make));
+            self::assertSame(2, $cache->flexible('k', [60, 120], $compute));
         }
     }
 
-    public function testAFunnelLetsSoManyIn(): void
+    public function testFunnelLimitsConcurrency(): void
     {
-        $in = fn (callable $do) => $this->cache()->funnel('reports')->limit(2)->releaseAfter(60)->block(0)->then(
-            $do,
+        $enter = fn (callable $callback) => $this->cache()->funnel('reports')->limit(2)->releaseAfter(60)->block(0)->then(
+            $callback,
             static fn () => 'full',
         );
-        self::assertSame('full', $in(static fn () => $in(static fn () => $in(static fn () => 'a third'))));
-        self::assertSame('again', $in(static fn () => 'again'));
-        $this->expectExceptionMessage('reports was not free within 0 s');
-        $in(fn () => $in(fn () => $this->cache()->funnel('reports')->limit(2)->block(0)->then(static fn () => 'a third')));
+        self::assertSame('full', $enter(static fn () => $enter(static fn () => $enter(static fn () => 'a third'))));
+        self::assertSame('again', $enter(static fn () => 'again'));
+        $this->expectExceptionMessage('Timed out after 0s waiting for limiter [reports].');
+        $enter(fn () => $enter(fn () => $this->cache()->funnel('reports')->limit(2)->block(0)->then(static fn () => 'a third')));
     }
 
-    public function testAFunnelWaitsInTheDaemon(): void
+    public function testFunnelBlocksUntilSlotIsFree(): void
     {
         $holder = ChildProcess::fork(fn (\Closure $send) => $this->cache()->funnel('reports')->limit(1)->then(function () use ($send) {
             $send('in');
-            usleep(100_000); // keeps the place for a while
+            usleep(100_000); // holds the slot
             return 'out';
         }));
         self::assertSame('in', $holder->receive());
@@ -112,7 +113,7 @@ final class FrameworkLocksTest extends LaravelTestCase
         self::assertSame('out', $holder->wait());
     }
 
-    public function testAThrottleLetsSoManyInWithinATime(): void
+    public function testThrottleLimitsCallsPerWindow(): void
     {
         $run = fn (int $block) => $this->cache()->throttle('mails')->allow(2)->every(1)->block($block)->then(
             static fn () => 'ran',
@@ -120,12 +121,12 @@ final class FrameworkLocksTest extends LaravelTestCase
         );
         $first = [$run(0), $run(0), $run(0)];
         self::assertSame(['ran', 'ran', 'too many'], $first);
-        self::assertSame('ran', $run(30), 'in the next period');
+        self::assertSame('ran', $run(30), 'must run in the next window');
     }
 
-    public function testWithoutOverlappingRunsUnderTheLock(): void
+    public function testWithoutOverlappingHoldsLock(): void
     {
-        $this->needs('withoutOverlapping', 'Laravel 12');
+        $this->requireCacheMethod('withoutOverlapping', 'Laravel 12');
         self::assertSame('ran', $this->cache()->withoutOverlapping('report', function () {
             self::assertTrue($this->cache()->lock('report')->isLocked());
             return 'ran';
@@ -133,22 +134,21 @@ final class FrameworkLocksTest extends LaravelTestCase
         self::assertFalse($this->cache()->lock('report')->isLocked());
     }
 
-    private function needs(string $method, string $version): void
+    private function requireCacheMethod(string $method, string $version): void
     {
         if (!method_exists(Cache::class, $method)) {
-            self::markTestSkipped("Cache::$method() came with $version");
+            self::markTestSkipped("Cache::$method() requires $version");
         }
     }
 
-    /**
-     * Releases the lock by force, as CallQueuedHandler does, because the worker does not know the
-     * owner.
-     */
-    private function releaseAsTheWorkerDoes(UniqueJob $job): void
+    /** Force-releases the lock like CallQueuedHandler, which does not have the owner token. */
+    private function releaseFromWorker(UniqueJob $job): void
     {
         $lock = new UniqueLock($this->cache());
-        method_exists($lock, 'release')
-            ? $lock->release($job)
-            : $this->cache()->lock('laravel_unique_job:' . $job::class . $job->uniqueId)->forceRelease();
+        if (method_exists($lock, 'release')) {
+            $lock->release($job);
+        } else {
+            $this->cache()->lock('laravel_unique_job:' . $job::class . $job->uniqueId)->forceRelease();
+        }
     }
 }

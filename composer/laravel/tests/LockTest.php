@@ -17,7 +17,7 @@ use Illuminate\Contracts\Cache\LockTimeoutException;
 use PHPUnit\Framework\Attributes\TestWith;
 
 /**
- * The lock provider. The cases of Laravel's own Redis tests, and the additional guarantees.
+ * Tests cache locks for parity with Laravel's Redis locks, and coatcheck's additional guarantees.
  */
 final class LockTest extends LaravelTestCase
 {
@@ -27,7 +27,7 @@ final class LockTest extends LaravelTestCase
      */
     #[TestWith([null])]
     #[TestWith(['owner'])]
-    public function testNobodyTakesItTwice(?string $owner): void
+    public function testLockIsNotReentrant(?string $owner): void
     {
         $lock = $this->lock(60, $owner);
         self::assertTrue($lock->get());
@@ -38,10 +38,10 @@ final class LockTest extends LaravelTestCase
         self::assertTrue($lock->get());
         $this->lock()->forceRelease();
         self::assertTrue($this->lock(60, $owner)->get());
-        self::assertSame([], $this->client()->lockList('', 10, "laravel:$this->prefix#try"), 'trying leaves nothing behind');
+        self::assertSame([], $this->client()->lockList('', 10, "laravel:$this->prefix#try"), 'the guard lock leaked');
     }
 
-    public function testOnlyTheOwnerReleases(): void
+    public function testOnlyOwnerCanRelease(): void
     {
         $lock = $this->lock();
         $lock->get();
@@ -55,8 +55,8 @@ final class LockTest extends LaravelTestCase
         self::assertFalse($lock->release());
     }
 
-    /** phpredis compared serialised tokens, so no lock was ever released. */
-    public function testAnyBytesCanBeAnOwner(): void
+    /** Owner tokens must be compared as raw bytes, without serialization. */
+    public function testOwnerIsBinarySafe(): void
     {
         foreach (['short', "\0\xff binary", str_repeat('long', 50), 's:5:"owner";', '7'] as $owner) {
             self::assertTrue($this->lock(60, $owner)->get());
@@ -64,7 +64,7 @@ final class LockTest extends LaravelTestCase
         }
     }
 
-    public function testAnExpiredLockIsNotReleasedFromItsNextHolder(): void
+    public function testExpiredOwnerCannotReleaseNextHolder(): void
     {
         $first = $this->lock(0.05);
         $first->get();
@@ -74,7 +74,7 @@ final class LockTest extends LaravelTestCase
         self::assertTrue($second->isOwnedByCurrentProcess());
     }
 
-    public function testTheCallbackRunsUnderTheLock(): void
+    public function testCallbackRunsWhileLockIsHeld(): void
     {
         $run = fn () => [$this->lock()->get(), 'result'];
         self::assertSame([false, 'result'], $this->lock()->get($run));
@@ -85,19 +85,19 @@ final class LockTest extends LaravelTestCase
         self::assertFalse($this->lock()->isLocked());
     }
 
-    public function testBlockGivesUpInTimeAndRunsNothing(): void
+    public function testBlockTimesOutWithoutRunningCallback(): void
     {
         self::assertTrue($this->lock()->block(0));
         Thrown::by(fn () => $this->lock()->block(0), LockTimeoutException::class);
-        $from = hrtime(true);
-        $block = fn () => $this->lock()->block(0.3, static fn () => self::fail('it ran without the lock'));
+        $start = hrtime(true);
+        $block = fn () => $this->lock()->block(0.3, static fn () => self::fail('the callback ran without the lock'));
         Thrown::by($block, LockTimeoutException::class);
-        $took = (hrtime(true) - $from) / 1e9;
-        self::assertGreaterThanOrEqual(0.3, $took);
-        self::assertLessThan(20.0, $took, 'the lock is held for 60 s');
+        $elapsed = (hrtime(true) - $start) / 1e9;
+        self::assertGreaterThanOrEqual(0.3, $elapsed);
+        self::assertLessThan(20.0, $elapsed, 'block() must not wait for the lock to expire');
     }
 
-    public function testBlockWaitsInTheDaemonAndIsWokenByTheRelease(): void
+    public function testReleaseWakesBlockedWaiter(): void
     {
         $held = $this->lock();
         $held->get();
@@ -108,26 +108,26 @@ final class LockTest extends LaravelTestCase
         self::assertTrue($child->wait());
     }
 
-    public function testBlockCostsOneRoundTrip(): void
+    public function testBlockUsesOneRoundTrip(): void
     {
         $transport = new SpyTransport($this->client());
         $store = new CoatcheckStore(new Client($transport), $this->prefix);
         $this->lock(0.2)->get();
         self::assertTrue($store->lock('foo', 60)->block(20));
         self::assertSame(['lock.acquire'], $transport->drainRoundTrips());
-        $store->lock('another', 60, 'an owner of its own')->get();
-        // The extension's Lock, which serializes the attempts, does not pass through the spy.
+        $store->lock('another', 60, 'explicit owner')->get();
+        // With the extension, the guard lock bypasses the spy.
         self::assertCount(extension_loaded('coatcheck') ? 2 : 4, $transport->drainRoundTrips());
     }
 
-    public function testAnOwnerThatOthersKnowWaitsForItselfToo(): void
+    public function testBlockWaitsForHolderWithSameOwner(): void
     {
         $this->lock(0.2, 'shared owner')->get();
         self::assertTrue($this->lock(60, 'shared owner')->block(20));
         Thrown::by(fn () => $this->lock(60, 'shared owner')->block(0.1), LockTimeoutException::class);
     }
 
-    public function testALockOutlivesTheProcessThatTookIt(): void
+    public function testLockSurvivesProcessExit(): void
     {
         $owner = ChildProcess::fork(function () {
             $lock = $this->lock(0);
@@ -139,10 +139,10 @@ final class LockTest extends LaravelTestCase
         self::assertTrue($this->cache()->restoreLock('foo', $owner)->release());
     }
 
-    public function testWhoOwnsIt(): void
+    public function testOwnershipChecks(): void
     {
         $lock = $this->lock();
-        self::assertTrue($lock->isOwnedBy(null), 'as on the stores of Laravel');
+        self::assertTrue($lock->isOwnedBy(null), 'a free lock has a null owner');
         self::assertFalse($lock->isLocked());
         self::assertFalse($lock->isOwnedByCurrentProcess());
         $lock->get();
@@ -154,10 +154,10 @@ final class LockTest extends LaravelTestCase
         self::assertFalse($this->lock()->isOwnedByCurrentProcess());
     }
 
-    public function testRefreshBeginsItsTimeAnew(): void
+    public function testRefreshResetsTtl(): void
     {
         $lock = $this->lock(5);
-        self::assertFalse($lock->refresh(60), 'it is not held');
+        self::assertFalse($lock->refresh(60), 'the lock is not held yet');
         $lock->get();
         self::assertTrue($lock->refresh(60));
         self::assertEqualsWithDelta(60_000, $this->leaseLeftMs(), 20_000);
@@ -168,19 +168,19 @@ final class LockTest extends LaravelTestCase
         $lock->forceRelease();
         $this->lock(0)->get();
         self::assertNull($this->leaseLeftMs());
-        self::assertFalse($lock->refresh(60), 'another has it');
+        self::assertFalse($lock->refresh(60), 'the lock has another owner');
     }
 
-    public function testOneOfManyProcessesGetsIt(): void
+    public function testConcurrentAcquisitionHasOneWinner(): void
     {
-        foreach ([null, 'same for all'] as $owner) {
+        foreach ([null, 'shared owner'] as $owner) {
             $granted = ChildProcess::race(40, fn () => $this->lock(0, $owner)->get());
             self::assertSame([true], array_values(array_filter($granted)));
             $this->lock()->forceRelease();
         }
     }
 
-    public function testALockWhoseAnswerWasLostCanBeTakenAgain(): void
+    public function testAcquisitionCanBeRetriedAfterLostResponse(): void
     {
         $daemon = Daemon::start();
         $client = Client::connect($daemon->socket, ['timeout' => 1.0, 'transport' => 'stream']);
@@ -193,10 +193,10 @@ final class LockTest extends LaravelTestCase
         self::assertTrue($lock->release());
     }
 
-    public function testFlushLocksEndsThoseOfThisPrefix(): void
+    public function testFlushLocksAffectsOnlyOwnPrefix(): void
     {
-        $theirs = (new CoatcheckStore($this->client(), "other-$this->prefix"))->lock('foo', 60);
-        self::assertTrue($theirs->get());
+        $otherLock = (new CoatcheckStore($this->client(), "other-$this->prefix"))->lock('foo', 60);
+        self::assertTrue($otherLock->get());
         $this->cache()->put('k', 'v', 60);
         foreach (['foo', 'bar'] as $name) {
             self::assertTrue($this->cache()->lock($name, 60)->get());
@@ -205,7 +205,7 @@ final class LockTest extends LaravelTestCase
         self::assertTrue($this->store()->flushLocks());
         self::assertSame([], $this->client()->lockList('', 10, "laravel:$this->prefix"));
         self::assertSame('v', $this->cache()->get('k'));
-        self::assertTrue($theirs->isLocked());
+        self::assertTrue($otherLock->isLocked());
     }
 
     private function lock(int|float $seconds = 60, ?string $owner = null): CoatcheckLock

@@ -6,7 +6,7 @@ namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\SessionHandle;
-use Coatcheck\Laravel\Clients;
+use Coatcheck\Laravel\ClientRegistry;
 use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\Tests\Packages\Daemon;
@@ -18,20 +18,20 @@ use Illuminate\Support\ServiceProvider;
 use Symfony\Component\Console\Tester\CommandTester;
 
 /**
- * The drivers that the provider registers, and the commands.
+ * Tests driver registration and the Artisan commands.
  */
 final class ProviderTest extends LaravelTestCase
 {
     public function testClientInterfaceResolvesToDefaultClient(): void
     {
-        self::assertSame($this->app->make(Clients::class)->get(), $this->app->make(ClientInterface::class));
+        self::assertSame($this->app->make(ClientRegistry::class)->get(), $this->app->make(ClientInterface::class));
     }
 
-    public function testApplicationsWithSeparateSessionDirectoriesStaySeparate(): void
+    public function testSessionDirectoriesIsolateApplications(): void
     {
         $id = bin2hex(random_bytes(20));
         $visit = function (string $directory, ?string $prefix = null) use ($id): string {
-            $app = $this->application(['session.files' => $directory, 'coatcheck.session' => ['prefix' => $prefix]]);
+            $app = $this->createApplication(['session.files' => $directory, 'coatcheck.session' => ['prefix' => $prefix]]);
             $handler = $app->make('session')->driver()->getHandler();
             $previous = $handler->read($id);
             $handler->write($id, $directory);
@@ -44,7 +44,7 @@ final class ProviderTest extends LaravelTestCase
         self::assertSame('/srv/a', $visit('/srv/b', 'shared'));
     }
 
-    public function testLaravelDiscoversTheProvider(): void
+    public function testProviderIsAutoDiscovered(): void
     {
         $base = getenv('COATCHECK_TEST_DIR') . '/discovery';
         mkdir("$base/vendor/composer", 0777, true);
@@ -55,11 +55,11 @@ final class ProviderTest extends LaravelTestCase
         self::assertSame([CoatcheckServiceProvider::class], $manifest->providers());
     }
 
-    public function testAStoreIsThereWithoutAnyConfigurationAndCanHaveItsOwnPrefixAndDaemon(): void
+    public function testDefaultStoreExistsAndPrefixAndDsnCanBeOverridden(): void
     {
         self::assertSame($this->prefix, $this->app->make('cache')->store()->getStore()->getPrefix());
         $daemon = Daemon::start();
-        $app = $this->application(['cache.stores' => [
+        $app = $this->createApplication(['cache.stores' => [
             'coatcheck' => ['driver' => 'coatcheck', 'prefix' => 'mine'],
             'second' => ['driver' => 'coatcheck', 'prefix' => 'second', 'dsn' => "coatcheck://$daemon->socket?timeout=1"],
         ]]);
@@ -84,7 +84,7 @@ final class ProviderTest extends LaravelTestCase
         self::assertSame([['k', 'v'], ['k', 'tagged']], $hits);
     }
 
-    public function testTheConfigurationIsPublished(): void
+    public function testConfigurationIsPublishable(): void
     {
         $paths = ServiceProvider::pathsToPublish(CoatcheckServiceProvider::class, 'coatcheck-config');
         self::assertCount(1, $paths);
@@ -97,67 +97,67 @@ final class ProviderTest extends LaravelTestCase
         );
     }
 
-    public function testStatusShowsTheDaemon(): void
+    public function testStatusReportsDaemonStatistics(): void
     {
-        [$code, $text] = $this->artisan('coatcheck:status');
+        [$code, $output] = $this->artisan('coatcheck:status');
         self::assertSame(0, $code);
-        self::assertMatchesRegularExpression('/\| version +\| \S+/', $text);
-        self::assertMatchesRegularExpression('/\| locks +\| \d+/', $text);
+        self::assertMatchesRegularExpression('/\| version +\| \S+/', $output);
+        self::assertMatchesRegularExpression('/\| locks +\| \d+/', $output);
         [$code, $json] = $this->artisan('coatcheck:status', ['--json' => true]);
         self::assertSame(0, $code);
         self::assertArrayHasKey('uptime_ms', json_decode($json, true));
     }
 
-    public function testStatusSaysWhichDriversAreInUseAndWhatIsWrong(): void
+    public function testStatusWarnsAboutOtherDrivers(): void
     {
         self::assertStringNotContainsString('The default', $this->artisan('coatcheck:status')[1]);
         $this->app->make('config')->set(['cache.default' => 'file', 'cache.stores.file' => ['driver' => 'file']]);
-        [$code, $text] = $this->artisan('coatcheck:status');
+        [$code, $output] = $this->artisan('coatcheck:status');
         self::assertSame(0, $code);
-        self::assertMatchesRegularExpression('/\| cache +\| file/', $text);
+        self::assertMatchesRegularExpression('/\| cache +\| file/', $output);
         $variable = version_compare($this->app->version(), '11.0', '<') ? 'CACHE_DRIVER' : 'CACHE_STORE';
-        self::assertStringContainsString("set $variable=coatcheck", $text);
+        self::assertStringContainsString("set $variable=coatcheck", $output);
     }
 
-    public function testLocksShowsWhoHoldsWhatAndNoSecret(): void
+    public function testLocksListsHoldersWithoutSecrets(): void
     {
         $lock = $this->cache()->lock('nightly-report', 60);
         $lock->get();
         $handler = $this->handler();
         $id = bin2hex(random_bytes(20));
         $handler->read($id);
-        [$code, $text] = $this->artisan('coatcheck:locks');
+        [$code, $output] = $this->artisan('coatcheck:locks');
         self::assertSame(0, $code);
-        self::assertStringContainsString('nightly-report', $text);
-        self::assertStringContainsString("laravel:$this->prefix", $text);
-        self::assertStringContainsString('pid ' . getmypid(), $text);
-        self::assertStringContainsString(SessionHandle::of($id), $text);
-        self::assertStringNotContainsString($id, $text);
-        self::assertStringNotContainsString($lock->owner(), $text);
+        self::assertStringContainsString('nightly-report', $output);
+        self::assertStringContainsString("laravel:$this->prefix", $output);
+        self::assertStringContainsString('pid ' . getmypid(), $output);
+        self::assertStringContainsString(SessionHandle::of($id), $output);
+        self::assertStringNotContainsString($id, $output);
+        self::assertStringNotContainsString($lock->owner(), $output);
         [, $json] = $this->artisan('coatcheck:locks', ['--json' => true, '--limit' => '1']);
         self::assertCount(1, json_decode($json, true));
     }
 
-    public function testLocksSaysWhenThereIsNone(): void
+    public function testLocksReportsEmptyList(): void
     {
         $daemon = Daemon::start();
-        [$code, $text] = $this->artisan('coatcheck:locks', ['--dsn' => $daemon->socket]);
+        [$code, $output] = $this->artisan('coatcheck:locks', ['--dsn' => $daemon->socket]);
         self::assertSame(0, $code);
-        self::assertStringContainsString('No lock is held.', $text);
+        self::assertStringContainsString('No locks are held.', $output);
     }
 
-    public function testACommandWithoutADaemonSaysWhichSocketAndFails(): void
+    public function testCommandsReportUnreachableSocket(): void
     {
         foreach (['coatcheck:status', 'coatcheck:locks'] as $command) {
-            [$code, $text] = $this->artisan($command, ['--dsn' => '/nonexistent/coatcheck.sock']);
+            [$code, $output] = $this->artisan($command, ['--dsn' => '/nonexistent/coatcheck.sock']);
             self::assertSame(1, $code);
-            self::assertStringContainsString('/nonexistent/coatcheck.sock', $text);
+            self::assertStringContainsString('/nonexistent/coatcheck.sock', $output);
         }
     }
 
     /**
      * @param array<string, mixed> $arguments
-     * @return array{int, string} exit code and what it printed
+     * @return array{int, string} exit code and output
      */
     private function artisan(string $name, array $arguments = []): array
     {

@@ -14,25 +14,25 @@ use Coatcheck\Tests\Packages\SpyTransport;
 use Illuminate\Cache\RateLimiter;
 
 /**
- * The rate limiter in Laravel's container.
+ * Tests the rate limiter that the container resolves.
  */
 final class RateLimiterTest extends LaravelTestCase
 {
-    public function testTheLimiterIsOursWhereItsCountersAre(): void
+    public function testLimiterIsReplacedOnlyForCoatcheckStores(): void
     {
         self::assertInstanceOf(AtomicRateLimiter::class, $this->limiter());
-        $other = $this->application(['cache.limiter' => 'memory', 'cache.stores.memory' => ['driver' => 'array']]);
+        $other = $this->createApplication(['cache.limiter' => 'memory', 'cache.stores.memory' => ['driver' => 'array']]);
         self::assertSame(RateLimiter::class, $other->make(RateLimiter::class)::class);
     }
 
-    public function testLimitersThatWereNamedBeforeAreKept(): void
+    public function testNamedLimitersArePreserved(): void
     {
         $plain = new RateLimiter($this->cache());
         $plain->for('uploads', static fn () => 'limit');
-        self::assertSame('limit', AtomicRateLimiter::insteadOf($plain)->limiter('uploads')());
+        self::assertSame('limit', AtomicRateLimiter::replaceDefault($plain)->limiter('uploads')());
     }
 
-    public function testHitsAreCountedUntilThereAreTooMany(): void
+    public function testHitsCountTowardLimit(): void
     {
         $limiter = $this->limiter();
         self::assertSame(0, $limiter->attempts('k'));
@@ -45,7 +45,7 @@ final class RateLimiterTest extends LaravelTestCase
         self::assertEqualsWithDelta(60, $limiter->availableIn('k'), 2);
     }
 
-    public function testClearForgetsTheHits(): void
+    public function testClearResetsHits(): void
     {
         $limiter = $this->limiter();
         $limiter->hit('k', 60);
@@ -55,14 +55,14 @@ final class RateLimiterTest extends LaravelTestCase
         self::assertSame([], iterator_to_array($this->values()->keys(), false));
     }
 
-    public function testAttemptRunsUntilItIsLimited(): void
+    public function testAttemptStopsAtLimit(): void
     {
         $limiter = $this->limiter();
         self::assertSame('ran', $limiter->attempt('k', 1, static fn () => 'ran'));
         self::assertFalse($limiter->attempt('k', 1, static fn () => 'ran'));
     }
 
-    public function testManyHitsAtOnceAndBack(): void
+    public function testIncrementAcceptsPositiveAndNegativeAmounts(): void
     {
         $limiter = $this->limiter();
         self::assertSame(5, $limiter->increment('k', 60, 5));
@@ -70,14 +70,14 @@ final class RateLimiterTest extends LaravelTestCase
         self::assertSame(3, $limiter->attempts('k'));
     }
 
-    public function testTheDecayMayBeADate(): void
+    public function testDecayAcceptsDateTime(): void
     {
         $this->limiter()->hit('k', now()->addMinutes(2));
         self::assertEqualsWithDelta(120_000, $this->values()->pttl('k'), 20_000);
         self::assertEqualsWithDelta(120, $this->limiter()->availableIn('k'), 3);
     }
 
-    public function testCounterAndTimerGetTheirTimeInOneRoundTripAndKeepIt(): void
+    public function testHitUsesOneRoundTripAndPreservesTtl(): void
     {
         $transport = new SpyTransport($this->client());
         $store = new CoatcheckStore(new Client($transport), $this->prefix);
@@ -89,32 +89,34 @@ final class RateLimiterTest extends LaravelTestCase
         self::assertEqualsWithDelta(60_000, $this->values()->pttl('k:timer'), 20_000);
     }
 
-    /** A counter that expires between two steps must not be created again without an expiry. */
-    public function testACounterThatIsHammeredOverItsEndStillEnds(): void
+    /** A counter that expires during a hit must not be recreated without a TTL. */
+    public function testCounterAlwaysHasTtlUnderContention(): void
     {
-        $began = microtime(true);
+        $start = microtime(true);
         $counts = ChildProcess::race(4, function (): array {
             $limiter = $this->limiter();
             $values = $this->values();
-            $withoutEnd = $hits = $restarts = 0;
+            $hits = 0;
+            $restarts = 0;
+            $withoutTtl = 0;
             for ($until = microtime(true) + 3; microtime(true) < $until;) {
                 $restarts += $limiter->hit('k', 1) === 1 ? 1 : 0;
                 $hits++;
-                $withoutEnd += $values->pttl('k') === -1 ? 1 : 0;
+                $withoutTtl += $values->pttl('k') === -1 ? 1 : 0;
                 usleep(1_000);
             }
-            return [$hits, $restarts, $withoutEnd];
+            return [$hits, $restarts, $withoutTtl];
         });
         $sums = array_map(array_sum(...), [array_column($counts, 0), array_column($counts, 1), array_column($counts, 2)]);
-        [$hits, $restarts, $withoutEnd] = $sums;
+        [$hits, $restarts, $withoutTtl] = $sums;
         self::assertGreaterThan(100, $hits);
-        self::assertSame(0, $withoutEnd);
-        self::assertGreaterThanOrEqual(2, $restarts, 'a counter ends after a second');
-        self::assertLessThanOrEqual(1 + (int) (microtime(true) - $began), $restarts, 'only one process begins the next');
-        Daemon::eventually('the counter has ended', fn () => $this->limiter()->attempts('k') === 0);
+        self::assertSame(0, $withoutTtl);
+        self::assertGreaterThanOrEqual(2, $restarts, 'the counter must expire every second');
+        self::assertLessThanOrEqual(1 + (int) (microtime(true) - $start), $restarts, 'each window must start only once');
+        Daemon::eventually('the counter has ended', fn () => $this->limiter()->attempts('the counter expires') === 0);
     }
 
-    public function testNoHitOfManyProcessesIsLost(): void
+    public function testConcurrentHitsAreNotLost(): void
     {
         ChildProcess::race(10, function (): void {
             for ($n = 0; $n < 20; $n++) {
@@ -124,7 +126,7 @@ final class RateLimiterTest extends LaravelTestCase
         self::assertSame(200, $this->limiter()->attempts('k'));
     }
 
-    public function testLaravelsOwnLimiterWorksOnTheStoreToo(): void
+    public function testStoreSupportsDefaultLimiter(): void
     {
         $limiter = new RateLimiter($this->cache());
         self::assertSame(1, $limiter->hit('k', 60));

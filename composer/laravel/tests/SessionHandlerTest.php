@@ -11,7 +11,7 @@ use Coatcheck\Laravel\Session\CurrentRequest;
 use Coatcheck\Tests\Packages\SessionHandlerContract;
 
 /**
- * The session handler without Laravel's middleware.
+ * Tests the session handler in isolation from Laravel's middleware.
  */
 final class SessionHandlerTest extends SessionHandlerContract
 {
@@ -20,7 +20,7 @@ final class SessionHandlerTest extends SessionHandlerContract
         return new CoatcheckSessionHandler($client, new SessionOptions($options), new CurrentRequest(), $this->log);
     }
 
-    public function testAForgottenHandlerReleases(): void
+    public function testDestructorReleasesLock(): void
     {
         $handler = $this->createLockHolder();
         self::assertTrue($this->isLocked());
@@ -28,50 +28,50 @@ final class SessionHandlerTest extends SessionHandlerContract
         self::assertFalse($this->isLocked());
     }
 
-    public function testAnIdThatNobodyReadIsSaved(): void
+    public function testWriteWithoutReadIsSaved(): void
     {
         self::assertTrue($this->createHandler()->write($this->id, 'migrated'));
         self::assertSame(['session.commit'], $this->transport->drainRoundTrips());
         self::assertSame('migrated', $this->readStoredData());
     }
 
-    public function testTheOldIdIsReleasedWhenTheSessionMovesOn(): void
+    public function testSetExistsFalseReleasesOldId(): void
     {
         $this->createLockHolder()->setExists(false);
         self::assertFalse($this->isLocked());
     }
 
-    public function testASecondSaveWithoutNewDataIsNoFailure(): void
+    public function testRepeatedSaveOfUnchangedDataSucceeds(): void
     {
         $handler = $this->createLockHolder();
         $handler->write($this->id, 'early');
-        $this->store('of another');
+        $this->store('concurrent write');
         self::assertTrue($handler->write($this->id, 'early'));
         self::assertSame([], $this->log->lines);
-        self::assertSame('of another', $this->readStoredData());
+        self::assertSame('concurrent write', $this->readStoredData());
     }
 
-    public function testASaveAfterTheEndOverwritesNobody(): void
+    public function testLateSaveDoesNotOverwriteOtherRequests(): void
     {
         $handler = $this->createLockHolder();
         $handler->write($this->id, 'early');
-        $handler->end();
-        self::assertTrue($handler->write($this->id, 'late'), 'nobody came in between');
+        $handler->endRequest();
+        self::assertTrue($handler->write($this->id, 'late'), 'no other request has intervened');
         $other = $this->createLockHolder();
         self::assertFalse($handler->write($this->id, 'while it is held'));
-        $other->write($this->id, 'of another');
-        $handler->end();
+        $other->write($this->id, 'concurrent write');
+        $handler->endRequest();
         self::assertFalse($handler->write($this->id, 'stale'));
         self::assertStringContainsString('"reason":"superseded"', $this->log->lines[1]);
-        self::assertSame('of another', $handler->read($this->id), 'the next request of this process');
+        self::assertSame('concurrent write', $handler->read($this->id), 'the next request must read current data');
         self::assertTrue($handler->write($this->id, 'next'));
     }
 
-    public function testADestroyedSessionStaysDestroyed(): void
+    public function testWriteDoesNotResurrectDestroyedSession(): void
     {
         $handler = $this->createLockHolder();
         $handler->write($this->id, 'logged in');
-        $handler->end();
+        $handler->endRequest();
         self::client()->destroySession($this->id);
         self::assertFalse($handler->write($this->id, 'logged in, and more'));
         $unread = bin2hex(random_bytes(20));

@@ -18,11 +18,11 @@ use Illuminate\Session\Middleware\StartSession;
 use Illuminate\Session\Store;
 
 /**
- * The session driver with Laravel's own middleware and session store.
+ * Tests the session driver through Laravel's StartSession middleware.
  */
 final class StartSessionTest extends LaravelTestCase
 {
-    public function testTheLockIsHeldFromStartToSaveAndTheNextRequestHasWhatTheFirstPut(): void
+    public function testSessionIsLockedDuringRequestAndPersisted(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('name', 'Anne'));
         $this->serve($id, function (Store $session) use ($id): void {
@@ -33,42 +33,43 @@ final class StartSessionTest extends LaravelTestCase
         self::assertSame([], $this->log->lines);
     }
 
-    public function testTwentyRequestsAtOnceKeepTwentyWithoutABlockOnTheRoute(): void
+    public function testConcurrentIncrementsAreNotLost(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('n', 0));
         ChildProcess::race(20, fn () => $this->serve($id, static fn (Store $session) => $session->increment('n')));
         $this->serve($id, static fn (Store $session) => self::assertSame(20, $session->get('n')));
     }
 
-    public function testFlashedDataLivesForOneRequest(): void
+    public function testFlashDataLastsOneRequest(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->flash('status', 'saved'));
         $this->serve($id, static fn (Store $session) => self::assertSame('saved', $session->get('status')));
         $this->serve($id, static fn (Store $session) => self::assertNull($session->get('status')));
     }
 
-    public function testTheOldIdStaysLockedUntilTheSessionHasMoved(): void
+    public function testOldIdStaysLockedUntilMigrationCompletes(): void
     {
-        // whether the old session and the data are still there afterwards
-        $ways = ['invalidate' => [false, false], 'regenerate' => [true, true], 'migrate' => [false, true]];
-        foreach ($ways as $way => [$hasOld, $hasData]) {
+        // method => [old session survives, data survives]
+        $cases = ['invalidate' => [false, false], 'regenerate' => [true, true], 'migrate' => [false, true]];
+        foreach ($cases as $method => [$hasOld, $hasData]) {
             $id = $this->serve(null, static fn (Store $session) => $session->put('name', 'Anne'));
-            $new = $this->serve($id, function (Store $session) use ($id, $way): void {
-                $way === 'migrate' ? $session->migrate(true) : $session->$way(); // a login migrates
-                self::assertSame($way !== 'invalidate', $this->isLocked($id));
+            $new = $this->serve($id, function (Store $session) use ($id, $method): void {
+                $arguments = $method === 'migrate' ? [true] : []; // a login calls migrate(true)
+                $session->$method(...$arguments);
+                self::assertSame($method !== 'invalidate', $this->isLocked($id));
             });
             self::assertFalse($this->isLocked($id));
             self::assertNotSame($id, $new);
-            self::assertSame($hasOld, $this->client()->sessionExists($id, $this->prefix), $way);
-            $this->serve($new, static fn (Store $session) => self::assertSame($hasData, $session->has('name'), $way));
+            self::assertSame($hasOld, $this->client()->sessionExists($id, $this->prefix), $method);
+            $this->serve($new, static fn (Store $session) => self::assertSame($hasData, $session->has('name'), $method));
         }
         self::assertSame([], $this->log->lines);
     }
 
-    public function testAnExceptionThatNobodyTurnsIntoAResponseGivesTheLockBackWhenTheApplicationTerminates(): void
+    public function testTerminateReleasesLockAfterUncaughtException(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('n', 1));
-        $app = $this->application();
+        $app = $this->createApplication();
         $fail = static function (Store $session): void {
             $session->put('n', 2);
             throw new \DomainException();
@@ -80,10 +81,10 @@ final class StartSessionTest extends LaravelTestCase
         $this->serve($id, static fn (Store $session) => self::assertSame(1, $session->get('n')));
     }
 
-    public function testOneWorkerServesManyRequests(): void
+    public function testHandlerIsReusableAcrossRequests(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('n', 0));
-        $app = $this->application();
+        $app = $this->createApplication();
         foreach (range(1, 3) as $n) {
             $this->handle($app, $this->request($id), static function (Store $session) use ($n): void {
                 self::assertSame($n - 1, $session->get('n'));
@@ -95,10 +96,10 @@ final class StartSessionTest extends LaravelTestCase
         $this->serve($id, static fn (Store $session) => self::assertSame(3, $session->get('n')));
     }
 
-    public function testASaveOfATerminatingCallbackNeverOverwritesTheNextRequest(): void
+    public function testTerminatingCallbackCannotOverwriteNextRequest(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('n', 1));
-        $app = $this->application();
+        $app = $this->createApplication();
         $app->terminating(function () use ($app, $id): void {
             $this->serve($id, static fn (Store $session) => $session->put('n', 3));
             $session = $app->make('session')->driver();
@@ -111,42 +112,42 @@ final class StartSessionTest extends LaravelTestCase
         $this->serve($id, static fn (Store $session) => self::assertSame(3, $session->get('n')));
     }
 
-    public function testARouteThatOnlyReadsWaitsForNobodyAndSavesNothing(): void
+    public function testReadOnlyRouteNeitherWaitsNorSaves(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('n', 1));
         $holder = $this->handler();
         $holder->read($id);
         $request = $this->request($id, (new Route(['GET'], '/poll', static fn () => null))->readOnlySession());
-        $this->handle($this->application(), $request, static function (Store $session): void {
+        $this->handle($this->createApplication(), $request, static function (Store $session): void {
             self::assertSame(1, $session->get('n'));
             $session->put('n', 2);
         });
-        $holder->end();
+        $holder->endRequest();
         $this->serve($id, static fn (Store $session) => self::assertSame(1, $session->get('n')));
         self::assertSame([], $this->log->lines);
     }
 
-    public function testPathsThatOnlyReadAreConfigured(): void
+    public function testReadOnlyPathsAreNotLocked(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('n', 1));
-        $app = $this->application(['coatcheck.session' => ['prefix' => $this->prefix, 'read_only' => ['poll/*']]]);
+        $app = $this->createApplication(['coatcheck.session' => ['prefix' => $this->prefix, 'read_only' => ['poll/*']]]);
         $this->handle($app, $this->request($id, null, '/poll/news'), fn () => self::assertFalse($this->isLocked($id)));
         $this->handle($app, $this->request($id, null, '/other'), fn () => self::assertTrue($this->isLocked($id)));
     }
 
-    public function testMergedRequestsWaitForNobodyAndKeepTheChangesOfAll(): void
+    public function testMergeModePreservesConcurrentChangesWithoutWaiting(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('cart', ['a' => 1]));
         $route = (new Route(['GET'], '/widget', static fn () => null))->mergeSession();
         $common = ['prefix' => $this->prefix, 'merge_keys' => ['cart.*']];
-        $holder = $this->application(['coatcheck.session' => $common]);
+        $holder = $this->createApplication(['coatcheck.session' => $common]);
         $this->handle($holder, $this->request($id), function (Store $locked) use ($id, $route, $common): void {
             $locked->put('cart.locked', 1);
-            $ways = ['site' => [['locking' => 'merge'], null], 'path' => [['merge' => ['widget']], null], 'route' => [[], $route]];
-            foreach ($ways as $way => [$settings, $route]) {
-                $app = $this->application(['coatcheck.session' => $settings + $common]);
+            $scopes = ['site' => [['locking' => 'merge'], null], 'path' => [['merge' => ['widget']], null], 'route' => [[], $route]];
+            foreach ($scopes as $scope => [$settings, $route]) {
+                $app = $this->createApplication(['coatcheck.session' => $settings + $common]);
                 $request = $this->request($id, $route, '/widget');
-                $this->handle($app, $request, static fn (Store $session) => $session->put("cart.$way", 1));
+                $this->handle($app, $request, static fn (Store $session) => $session->put("cart.$scope", 1));
             }
         });
         $this->serve($id, static function (Store $session): void {
@@ -155,27 +156,27 @@ final class StartSessionTest extends LaravelTestCase
         self::assertSame([], $this->log->lines);
     }
 
-    public function testAReadOnlyRequestMakesNoSession(): void
+    public function testReadOnlyRequestDoesNotCreateSession(): void
     {
-        $app = $this->application(['coatcheck.session' => ['prefix' => $this->prefix, 'read_only' => ['*']]]);
+        $app = $this->createApplication(['coatcheck.session' => ['prefix' => $this->prefix, 'read_only' => ['*']]]);
         $id = $this->handle($app, $this->request(null), static fn (Store $session) => $session->put('n', 1));
         self::assertFalse($this->client()->sessionExists($id, $this->prefix));
     }
 
-    public function testOthersSeeTheRouteAndNotTheAddress(): void
+    public function testLockHolderShowsRoutePatternInsteadOfUrl(): void
     {
         $id = $this->serve(null, static fn () => null);
         $route = new Route(['GET'], '/reset/{secret}', static fn () => null);
-        $this->handle($this->application(), $this->request($id, $route, '/reset/s3cret'), function () use ($id): void {
-            self::assertSame('GET reset/{secret}', $this->lockOf($id)['holders'][0]['script']);
+        $this->handle($this->createApplication(), $this->request($id, $route, '/reset/s3cret'), function () use ($id): void {
+            self::assertSame('GET reset/{secret}', $this->findLock($id)['holders'][0]['script']);
         });
     }
 
-    public function testLaravelsOwnBlockWorksBesideIt(): void
+    public function testRouteBlockingWorksAndRedactsSessionId(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('n', 1));
         $route = (new Route(['GET'], '/blocked', static fn () => null))->block(10, 1);
-        $this->handle($this->application(), $this->request($id, $route), function () use ($id): void {
+        $this->handle($this->createApplication(), $this->request($id, $route), function () use ($id): void {
             self::assertTrue($this->cache()->lock("session:$id", 10)->isLocked());
             $locks = $this->client()->heldLocks();
             self::assertContains('session:' . SessionHandle::of($id), array_column($locks, 'name'));
@@ -183,25 +184,25 @@ final class StartSessionTest extends LaravelTestCase
         });
         self::assertFalse($this->cache()->lock("session:$id", 10)->isLocked());
         $this->cache()->lock("session:$id", 10)->get();
-        $blocked = fn () => $this->handle($this->application(), $this->request($id, $route), static fn () => null);
+        $blocked = fn () => $this->handle($this->createApplication(), $this->request($id, $route), static fn () => null);
         Thrown::by($blocked, LockTimeoutException::class);
     }
 
-    public function testAnEncryptedSession(): void
+    public function testEncryptedSessionRoundTrips(): void
     {
         $config = ['session.encrypt' => true];
         $encrypter = new Encrypter(str_repeat('k', 16), 'AES-128-CBC');
-        $serve = function (?string $id, callable $do) use ($config, $encrypter): string {
-            $app = $this->application($config);
+        $serve = function (?string $id, callable $callback) use ($config, $encrypter): string {
+            $app = $this->createApplication($config);
             $app->instance('encrypter', $encrypter);
-            return $this->handle($app, $this->request($id), $do);
+            return $this->handle($app, $this->request($id), $callback);
         };
         $id = $serve(null, static fn (Store $session) => $session->put('name', 'Anne'));
         $serve($id, static fn (Store $session) => self::assertSame('Anne', $session->get('name')));
         self::assertStringNotContainsString('Anne', $this->client()->openSession($id, prefix: $this->prefix)->data);
     }
 
-    public function testALoginAfterAnEarlySaveIgnoresReadersInBetween(): void
+    public function testLoginAfterEarlySaveIgnoresInterveningReaders(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('name', 'Anne'));
         $new = $this->serve($id, function (Store $session) use ($id): void {
@@ -218,7 +219,7 @@ final class StartSessionTest extends LaravelTestCase
         $id = bin2hex(random_bytes(20));
         $handlers = [];
         for ($i = 0; $i < 12; $i++) {
-            $handlers[$i] = $this->application([
+            $handlers[$i] = $this->createApplication([
                 'session.serialization' => 'json',
                 'coatcheck.session' => ['prefix' => $this->prefix, 'locking' => 'merge', 'merge_keys' => 'key*'],
             ])->make('session')->getHandler();
@@ -234,23 +235,23 @@ final class StartSessionTest extends LaravelTestCase
     }
 
     /**
-     * Serves a request with its own application, as php-fpm does.
+     * Serves a request with a fresh application, as php-fpm does.
      *
-     * @return string the session's id after the request
+     * @return string the session ID after the request
      */
-    private function serve(?string $id, callable $do): string
+    private function serve(?string $id, callable $callback): string
     {
-        $app = $this->application();
-        $after = $this->handle($app, $this->request($id), $do);
+        $app = $this->createApplication();
+        $newId = $this->handle($app, $this->request($id), $callback);
         $app->terminate();
-        return $after;
+        return $newId;
     }
 
-    private function handle(Application $app, Request $request, callable $do): string
+    private function handle(Application $app, Request $request, callable $callback): string
     {
         $app->instance('request', $request);
-        $app->make(StartSession::class)->handle($request, static function (Request $request) use ($do): Response {
-            $do($request->session());
+        $app->make(StartSession::class)->handle($request, static function (Request $request) use ($callback): Response {
+            $callback($request->session());
             return new Response('done');
         });
         return $request->session()->getId();
@@ -268,11 +269,11 @@ final class StartSessionTest extends LaravelTestCase
 
     private function isLocked(string $id): bool
     {
-        return $this->lockOf($id) !== null;
+        return $this->findLock($id) !== null;
     }
 
     /** @return array<string, mixed>|null */
-    private function lockOf(string $id): ?array
+    private function findLock(string $id): ?array
     {
         foreach ($this->client()->heldLocks() as $lock) {
             if ($lock['kind'] === 'session' && $lock['name'] === SessionHandle::of($id)) {

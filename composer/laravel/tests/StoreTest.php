@@ -14,11 +14,11 @@ use Coatcheck\Tests\Packages\Thrown;
 use Coatcheck\TooLargeException;
 
 /**
- * The cache store with Laravel's repository.
+ * Tests the cache store through Laravel's cache repository.
  */
 final class StoreTest extends LaravelTestCase
 {
-    public function testAMissIsNullAndFalseIsNone(): void
+    public function testMissReturnsNullAndStoredFalseIsHit(): void
     {
         self::assertNull($this->cache()->get('missing'));
         self::assertSame('default', $this->cache()->get('missing', 'default'));
@@ -29,7 +29,7 @@ final class StoreTest extends LaravelTestCase
         self::assertFalse($this->cache()->get('k', 'default'));
     }
 
-    public function testAValueComesBackAsItWas(): void
+    public function testValuesRoundTrip(): void
     {
         $values = [
             'a text', '', "\0\xff\x80", '0123', '7', '1e3', 0, -5, PHP_INT_MAX, PHP_INT_MIN, 1.5, 2.0, INF, -INF, true,
@@ -47,21 +47,21 @@ final class StoreTest extends LaravelTestCase
         self::assertEquals(new \ArrayObject(['a' => 1]), $this->cache()->get('k'));
     }
 
-    public function testOnlyClassesThatAreAllowedComeBack(): void
+    public function testSerializableClassesAreEnforced(): void
     {
         $this->cache()->put('k', new \ArrayObject(), 60);
-        $app = $this->application(['cache.serializable_classes' => [\SplStack::class]]);
+        $app = $this->createApplication(['cache.serializable_classes' => [\SplStack::class]]);
         self::assertInstanceOf(\__PHP_Incomplete_Class::class, $app->make('cache')->store('coatcheck')->getStore()->get('k'));
         self::assertInstanceOf(\ArrayObject::class, $this->store()->get('k'));
     }
 
-    public function testWhatCannotBeReadBackIsAMiss(): void
+    public function testCorruptValueIsMiss(): void
     {
         $this->values()->set('k', 'O:7:"broken');
         self::assertNull($this->cache()->get('k'));
     }
 
-    public function testTheTimeToLiveIsTheOneGiven(): void
+    public function testPutSetsTtl(): void
     {
         $this->cache()->put('k', 'v', 60);
         self::assertEqualsWithDelta(60_000, $this->values()->pttl('k'), 20_000);
@@ -75,7 +75,7 @@ final class StoreTest extends LaravelTestCase
         self::assertNull($this->cache()->get('k'));
         foreach ([[0, 1_000], [0.25, 250]] as [$seconds, $ms]) {
             $this->store()->put('k', 'v', $seconds);
-            self::assertLessThanOrEqual($ms, $this->values()->pttl('k'), 'the store takes 0 as one second');
+            self::assertLessThanOrEqual($ms, $this->values()->pttl('k'), '0 means one second; fractions are allowed');
         }
     }
 
@@ -84,7 +84,7 @@ final class StoreTest extends LaravelTestCase
         $this->cache()->put('1', 'one', 60);
         $this->cache()->put('a', 'letter', 60);
         self::assertSame([1 => 'one', 2 => null, 'a' => 'letter'], $this->store()->many([1, '2', 'a']));
-        // Laravel 8's repository confuses it with the default of a miss
+        // Avoid a miss: Laravel 8's repository mishandles defaults for numeric keys.
         $this->cache()->put('2', 'two', 60);
         self::assertSame([1 => 'one', 2 => 'two', 'a' => 'letter'], $this->cache()->many([1, '2', 'a']));
         self::assertSame([], $this->cache()->many([]));
@@ -97,31 +97,31 @@ final class StoreTest extends LaravelTestCase
         self::assertEqualsWithDelta(60_000, $this->values()->pttl('8'), 20_000);
     }
 
-    public function testPutManySaysWhatWasNotStoredAndStoresTheRest(): void
+    public function testPutManyThrowsForOversizedValue(): void
     {
         $put = fn () => $this->cache()->putMany(['a' => 1, 'large' => random_bytes(17 << 20), 'b' => 2], 60);
         self::assertGreaterThan(17 << 20, Thrown::by($put, TooLargeException::class)->getDetails()['size']);
     }
 
-    public function testAddStoresOnlyWhatIsMissing(): void
+    public function testAddDoesNotOverwrite(): void
     {
         self::assertTrue($this->cache()->add('k', 'first', 60));
         self::assertFalse($this->cache()->add('k', 'second', 60));
         self::assertSame('first', $this->cache()->get('k'));
         self::assertEqualsWithDelta(60_000, $this->values()->pttl('k'), 20_000);
-        self::assertTrue($this->cache()->add('for ever', 'v'));
+        self::assertTrue($this->cache()->add('forever', 'v'));
         self::assertFalse($this->cache()->add('never', 'v', 0));
     }
 
-    public function testAddInManyProcessesAtOnceIsTrueOnce(): void
+    public function testConcurrentAddHasOneWinner(): void
     {
         $added = ChildProcess::race(20, fn (int $i) => $this->cache()->add('k', $i, 60));
         self::assertCount(1, array_keys($added, true, true), json_encode($added));
     }
 
-    public function testACounterCountsKeepsItsTimeToLiveAndStaysAnInteger(): void
+    public function testCountersPreserveTtlAndIntegerType(): void
     {
-        foreach ([5, '5'] as $five) { // other stores count a text as well
+        foreach ([5, '5'] as $five) { // other stores also increment numeric strings
             $this->cache()->put('k', $five, 60);
             self::assertSame(7, $this->cache()->increment('k', 2));
             self::assertSame(7, $this->cache()->get('k'));
@@ -133,22 +133,22 @@ final class StoreTest extends LaravelTestCase
         self::assertSame(-1, $this->values()->pttl('up'));
     }
 
-    public function testWhatIsNoNumberDoesNotCount(): void
+    public function testIncrementRejectsNonNumericValue(): void
     {
         $this->cache()->put('k', 'words', 60);
-        $refusal = Thrown::by(fn () => $this->cache()->increment('k'), RefusedException::class);
-        self::assertSame('not_integer', $refusal->getReason());
+        $e = Thrown::by(fn () => $this->cache()->increment('k'), RefusedException::class);
+        self::assertSame('not_integer', $e->getReason());
         self::assertSame('words', $this->cache()->get('k'));
     }
 
-    public function testACounterChangesByWholeNumbersOnly(): void
+    public function testIncrementRejectsFractionalAmount(): void
     {
         self::assertSame(3, $this->cache()->increment('k', '3'));
         $this->expectException(\InvalidArgumentException::class);
         $this->cache()->increment('k', 1.5);
     }
 
-    public function testTouchBeginsTheLifeAnew(): void
+    public function testTouchResetsTtl(): void
     {
         $this->cache()->put('k', 'v', 5);
         self::assertTrue($this->store()->touch('k', 60));
@@ -159,7 +159,7 @@ final class StoreTest extends LaravelTestCase
         self::assertFalse($this->store()->touch('k', 60));
     }
 
-    public function testAFlushTouchesNoOtherPrefixAndNoLockAndNoSession(): void
+    public function testFlushPreservesOtherPrefixesLocksAndSessions(): void
     {
         $other = new CoatcheckStore($this->client(), "other-$this->prefix");
         $other->put('k', 'theirs', 60);
@@ -181,13 +181,13 @@ final class StoreTest extends LaravelTestCase
         self::assertSame('theirs', $this->store()->get('k'));
     }
 
-    public function testADaemonThatCannotBeAskedIsNoMiss(): void
+    public function testConnectionErrorIsNotReportedAsMiss(): void
     {
-        $app = $this->application(['cache.stores.gone' => ['driver' => 'coatcheck', 'dsn' => '/nonexistent/coatcheck.sock']]);
+        $app = $this->createApplication(['cache.stores.gone' => ['driver' => 'coatcheck', 'dsn' => '/nonexistent/coatcheck.sock']]);
         Thrown::by(static fn () => $app->make('cache')->store('gone')->get('k'), ConnectionException::class);
     }
 
-    public function testManyKeysCostOneRoundTrip(): void
+    public function testBatchUsesOneRoundTrip(): void
     {
         $transport = new SpyTransport($this->client());
         $cache = $this->app->make('cache')->repository(

@@ -13,11 +13,11 @@ use Coatcheck\Tests\Packages\SpyTransport;
 use Illuminate\Cache\TaggedCache;
 
 /**
- * Tagged values. The cases of Laravel's own Redis tests, and checks that nothing is left behind.
+ * Tests cache tags for parity with Laravel's Redis store, and checks for leaked entries.
  */
 final class TagsTest extends LaravelTestCase
 {
-    public function testATaggedValueIsFoundUnderItsTagsOnly(): void
+    public function testTaggedValueRequiresSameTags(): void
     {
         $this->cache()->tags('people', 'authors')->put('name', 'Anne', 60);
         self::assertSame('Anne', $this->tagged('people', 'authors', 'people')->get('name'));
@@ -29,7 +29,7 @@ final class TagsTest extends LaravelTestCase
         self::assertSame('untagged', $this->cache()->tags([])->get('name'));
     }
 
-    public function testAFlushOfOneTagRemovesWhatHasItAndNothingElse(): void
+    public function testFlushRemovesOnlyTaggedValues(): void
     {
         $this->tagged('people', 'authors')->put('anne', 'Anne', 60);
         $this->tagged('people', 'artists')->put('john', 'John', 60);
@@ -49,7 +49,7 @@ final class TagsTest extends LaravelTestCase
         self::assertSame('v', $this->cache()->get('plain'));
     }
 
-    public function testNamesThatLookLikeNumbersAreTags(): void
+    public function testNumericTagsAreSupported(): void
     {
         $this->cache()->tags(['7', 8])->put('9', 'v', 60);
         self::assertSame('v', $this->cache()->tags([7, '8'])->get('9'));
@@ -57,7 +57,7 @@ final class TagsTest extends LaravelTestCase
         self::assertNull($this->cache()->tags([7, 8])->get('9'));
     }
 
-    public function testACounterIsTheKeyThatGetReads(): void
+    public function testCountersUseSameKeysAsGet(): void
     {
         $tagged = $this->tagged('a', 'b');
         $tagged->put('hits', 5, 60);
@@ -72,7 +72,7 @@ final class TagsTest extends LaravelTestCase
         self::assertSame('first', $tagged->get('new'));
     }
 
-    public function testManyValuesAreTheKeysThatGetReads(): void
+    public function testBatchesUseSameKeysAsGet(): void
     {
         $tagged = $this->tagged('a', 'b');
         self::assertTrue($tagged->putMany(['x' => 1, 7 => 'seven'], 60));
@@ -84,7 +84,7 @@ final class TagsTest extends LaravelTestCase
         self::assertTrue($tagged->getStore()->putMany([], 60));
     }
 
-    public function testManyValuesCostTwoRoundTripsWhateverTheirNumber(): void
+    public function testBatchUsesTwoRoundTrips(): void
     {
         $transport = new SpyTransport($this->client());
         $tagged = (new CoatcheckStore(new Client($transport), $this->prefix))->tags(['a', 'b']);
@@ -108,10 +108,10 @@ final class TagsTest extends LaravelTestCase
         self::assertFalse($tagged->forget('k'));
         $tagged->forever('k', 'v');
         self::assertTrue($tagged->forget('k'));
-        $this->assertNothingIsLeft();
+        $this->assertNoLeakedEntries();
     }
 
-    public function testAFlushLeavesNothing(): void
+    public function testFlushDeletesValuesAndIndexEntries(): void
     {
         foreach (range(1, 3) as $round) {
             foreach (range(1, 30) as $i) {
@@ -122,18 +122,18 @@ final class TagsTest extends LaravelTestCase
             $ids = $this->ids();
             self::assertCount(31, $ids);
             $this->tagged('a')->flush();
-            $this->assertNothingIsLeft($ids);
+            $this->assertNoLeakedEntries($ids);
         }
     }
 
-    public function testMoreValuesThanOneStepRemovesAreAllRemoved(): void
+    public function testFlushSpansMultipleBatches(): void
     {
         $this->tagged('a', 'b')->putMany(array_fill_keys(range(1, 2500), 'v'), 60);
         $this->tagged('b')->flush();
-        $this->assertNothingIsLeft();
+        $this->assertNoLeakedEntries();
     }
 
-    public function testTheIndexEndsWithTheValues(): void
+    public function testIndexEntriesExpireWithValues(): void
     {
         $this->tagged('a', 'b')->put('k', 'v', 60);
         $this->tagged('a', 'b')->add('once', 'v', 60);
@@ -152,43 +152,43 @@ final class TagsTest extends LaravelTestCase
         }
     }
 
-    public function testATagsIdOutlivesItsValuesAndEndsAfterThem(): void
+    public function testTagIdOutlivesItsValues(): void
     {
-        $left = fn (string $name) => $this->client()->bucket("laravel-tags:$this->prefix")->pttl("tag:$name");
+        $tagTtl = fn (string $name) => $this->client()->bucket("laravel-tags:$this->prefix")->pttl("tag:$name");
         $month = 30 * 86_400_000;
         $this->tagged('short', 'long')->put('k', 'v', 60);
         $ids = $this->ids();
-        self::assertEqualsWithDelta($month, $left('short'), 60_000);
+        self::assertEqualsWithDelta($month, $tagTtl('short'), 60_000);
         $this->client()->bucket("laravel-tags:$this->prefix")->expire('tag:short', 100);
         $this->tagged('short')->add('another', 'v', 60);
-        self::assertEqualsWithDelta($month, $left('short'), 60_000, 'a value lets it live on');
+        self::assertEqualsWithDelta($month, $tagTtl('short'), 60_000, 'a write must extend the TTL');
 
         $this->tagged('long')->put('k', 'v', 40 * 86_400);
-        self::assertSame(-1, $left('long'));
+        self::assertSame(-1, $tagTtl('long'));
         $this->tagged('long')->put('k', 'v', 60);
-        self::assertSame(-1, $left('long'), 'other values may still be there');
+        self::assertSame(-1, $tagTtl('long'), 'a permanent ID must stay permanent');
         self::assertEqualsCanonicalizing($ids, $this->ids());
         self::assertSame('v', $this->tagged('short', 'long')->get('k'));
 
         foreach (['forever' => 'v', 'increment' => 1] as $method => $value) {
             $this->tagged($method)->$method('k', $value);
-            self::assertSame(-1, $left($method));
+            self::assertSame(-1, $tagTtl($method));
         }
         $this->tagged('long', 'forever', 'increment')->flush();
-        self::assertSame(-2, $left('long'));
+        self::assertSame(-2, $tagTtl('long'));
         self::assertNull($this->tagged('increment')->get('k'));
     }
 
-    public function testAFlushOfTheWholeCacheLeavesNothing(): void
+    public function testStoreFlushDeletesTagIndexes(): void
     {
         $this->tagged('a', 'b')->forever('k', 'v');
         $ids = $this->ids();
         $this->cache()->flush();
-        $this->assertNothingIsLeft($ids);
+        $this->assertNoLeakedEntries($ids);
         self::assertNull($this->tagged('a', 'b')->get('k'));
     }
 
-    public function testAValueThatIsStoredWhileItsTagIsFlushedIsGoneWithIt(): void
+    public function testWriteRacingWithFlushIsDeleted(): void
     {
         $operations = [
             'put' => static fn ($cache) => $cache->put('k', 'v', 60),
@@ -197,21 +197,24 @@ final class TagsTest extends LaravelTestCase
             'add' => static fn ($cache) => $cache->add('k', 'v', 60),
         ];
         foreach ($operations as $name => $operation) {
-            $this->tagged('a', 'b')->get('k'); // the tags have ids
+            $this->tagged('a', 'b')->get('k'); // creates the tag IDs
             $ids = $this->ids();
-            $flushes = 0;
-            $transport = new SpyTransport($this->client(), function () use (&$flushes): void {
-                // Another process flushes a tag after this one has read the tags' ids.
-                $flushes++ === 0 && $this->tagged('a')->flush();
+            $roundTrips = 0;
+            $transport = new SpyTransport($this->client(), function () use (&$roundTrips): void {
+                // Flush a tag right after the writer has read the tag IDs.
+                $roundTrips++;
+                if ($roundTrips === 1) {
+                    $this->tagged('a')->flush();
+                }
             });
             $operation((new CoatcheckStore(new Client($transport), $this->prefix))->tags(['a', 'b']));
-            self::assertGreaterThan(0, $flushes, $name);
+            self::assertGreaterThan(0, $roundTrips, $name);
             self::assertNull($this->tagged('a', 'b')->get('k'), $name);
-            $this->assertNothingIsLeft($ids);
+            $this->assertNoLeakedEntries($ids);
         }
     }
 
-    public function testNothingIsLeftAfterManyProcessesStoredAndFlushedAtOnce(): void
+    public function testConcurrentWritesAndFlushesDoNotLeak(): void
     {
         $daemon = Daemon::start();
         $tags = ['a', 'b', 'c'];
@@ -221,15 +224,15 @@ final class TagsTest extends LaravelTestCase
         ChildProcess::race(6, static function (int $i) use ($cache, $tags): void {
             mt_srand($i);
             for ($n = 0; $n < 150; $n++) {
-                $some = $cache(array_slice($tags, mt_rand(0, 1), mt_rand(1, 2)));
+                $tagged = $cache(array_slice($tags, mt_rand(0, 1), mt_rand(1, 2)));
                 match (mt_rand(0, 6)) {
-                    0 => $some->put('k' . mt_rand(0, 9), 'v', 60),
-                    1 => $some->forever('k' . mt_rand(0, 9), 'v'),
-                    2 => $some->add('k' . mt_rand(0, 9), 'v', 60),
-                    3 => $some->increment('n' . mt_rand(0, 9)),
-                    4 => $some->putMany(['x' => 1, 'y' => 2], 60),
-                    5 => $some->forget('k' . mt_rand(0, 9)),
-                    6 => $some->flush(),
+                    0 => $tagged->put('k' . mt_rand(0, 9), 'v', 60),
+                    1 => $tagged->forever('k' . mt_rand(0, 9), 'v'),
+                    2 => $tagged->add('k' . mt_rand(0, 9), 'v', 60),
+                    3 => $tagged->increment('n' . mt_rand(0, 9)),
+                    4 => $tagged->putMany(['x' => 1, 'y' => 2], 60),
+                    5 => $tagged->forget('k' . mt_rand(0, 9)),
+                    6 => $tagged->flush(),
                 };
             }
         });
@@ -252,8 +255,8 @@ final class TagsTest extends LaravelTestCase
         );
     }
 
-    /** @param list<string>|null $ids of the tags, by default the current ones */
-    private function assertNothingIsLeft(?array $ids = null): void
+    /** @param list<string>|null $ids the tag IDs to check; defaults to the current ones */
+    private function assertNoLeakedEntries(?array $ids = null): void
     {
         self::assertSame([], iterator_to_array($this->values()->keys(), false));
         foreach ($ids ?? $this->ids() as $id) {

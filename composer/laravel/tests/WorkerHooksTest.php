@@ -17,7 +17,7 @@ use Illuminate\Queue\WorkerOptions;
 
 final class WorkerHooksTest extends LaravelTestCase
 {
-    public function testQueueWorkerReleasesTheLocksOfEachJob(): void
+    public function testQueueWorkerReleasesLocksAfterEachJob(): void
     {
         $leftover = $this->client()->lock("{$this->prefix}job");
         $cacheLock = $this->store()->lock('cache');
@@ -38,7 +38,7 @@ final class WorkerHooksTest extends LaravelTestCase
         self::assertTrue($cacheLock->release());
     }
 
-    public function testSyncJobLeavesTheLocksOfItsCaller(): void
+    public function testSyncJobDoesNotReleaseCallerLocks(): void
     {
         $lock = $this->client()->lock($this->prefix);
         $lock->acquire();
@@ -56,7 +56,7 @@ final class WorkerHooksTest extends LaravelTestCase
     }
 
     /** Debian does not package Octane, so the events are dispatched by name. */
-    public function testOctaneEventsEndTheRequest(): void
+    public function testOctaneEventsReleaseLocks(): void
     {
         $lock = $this->client()->lock($this->prefix);
         foreach (['RequestTerminated', 'TaskTerminated', 'TickTerminated', 'WorkerErrorOccurred'] as $event) {

@@ -11,20 +11,21 @@ use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\HttpKernel\Bundle\Bundle;
 
 /**
- * Registers the client, the cache adapters, the lock stores and the session handler as services of
- * a Symfony application. DependencyInjection\Configuration has the settings.
+ * Integrates coatcheck's cache adapters, lock stores and session handler with Symfony.
+ *
+ * @see DependencyInjection\Configuration
  */
 final class CoatcheckBundle extends Bundle
 {
     public function boot(): void
     {
-        // Symfony resets only instantiated services, and Coatcheck\Lock needs no service.
+        // Symfony resets only instantiated services, and nothing else depends on this one.
         $this->container->get('coatcheck.request_resetter');
     }
 
     public function build(ContainerBuilder $container): void
     {
-        // Must run before Symfony's pass that sets the pools' arguments and removes their tags.
+        // Must run before CachePoolPass, which resolves pool arguments and removes their tags.
         $container->addCompilerPass(new TagAwarePoolsPass(), PassConfig::TYPE_BEFORE_OPTIMIZATION, 64);
         $container->addCompilerPass(new FrameworkPass());
     }

@@ -10,7 +10,7 @@ use Symfony\Component\HttpKernel\Event\RequestEvent;
 use Symfony\Component\HttpKernel\KernelEvents;
 
 /**
- * Holds each request's gate ticket in a long-running worker. kernel.reset is too late to return
+ * Holds each request's gate ticket in a long-running worker. kernel.reset is too late to release
  * it, because it runs only when the worker's next request arrives.
  *
  * @internal

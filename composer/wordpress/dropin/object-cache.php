@@ -3,12 +3,12 @@
 /**
  * Plugin Name: coatcheck object cache (drop-in)
  * Plugin URI: https://github.com/coatcheck/coatcheck
- * Description: Hands the object cache to the plugin coatcheck. Without it WordPress uses its own.
+ * Description: Loads the object cache from the coatcheck plugin.
  * Version: 1.0.0
  *
- * This file is copied to wp-content/object-cache.php. It is small and works with any PHP, so the
- * site still runs if the plugin was moved or PHP is too old. The daemon then misses changes, and no
- * note is written. So flush every site when the plugin is back.
+ * This file is copied to wp-content/object-cache.php. It must parse on old PHP versions, so that
+ * the site can fall back to the core cache if PHP is unsupported or the plugin is missing. Writes
+ * missed in that state are not recorded: flush every site after restoring the plugin.
  */
 
 (static function () {
@@ -18,13 +18,13 @@
     $plugins = defined('WP_PLUGIN_DIR') ? WP_PLUGIN_DIR : WP_CONTENT_DIR . '/plugins';
     $directory = defined('COATCHECK_WORDPRESS_DIR') ? COATCHECK_WORDPRESS_DIR : $plugins . '/coatcheck';
     if (PHP_VERSION_ID < 80100) {
-        error_log('coatcheck: the object cache needs PHP 8.1 or later; WordPress uses its own');
+        error_log('coatcheck: PHP 8.1 or later is required; falling back to the core object cache');
     } elseif (!is_file($directory . '/autoload.php') || !require $directory . '/autoload.php') {
-        error_log("coatcheck: the plugin or coatcheck/client is not in $directory; WordPress uses its own object cache. "
-            . 'Flush every site when it is back: wp coatcheck flush --network');
-    } elseif (Coatcheck\WordPress\Installation::isSwitchedOff()) {
-        // Changes that the daemon misses meanwhile lead to a flush afterwards.
-        Coatcheck\WordPress\Settings::ofThisSite()->missedWrites()->note('');
+        error_log("coatcheck: plugin or coatcheck/client not found in $directory; falling back to the core "
+            . 'object cache. After restoring it, run: wp coatcheck flush --network');
+    } elseif (Coatcheck\WordPress\Installation::isDisabled()) {
+        // Force a flush when the cache is re-enabled.
+        Coatcheck\WordPress\Settings::fromEnvironment()->missedWrites()->record(Coatcheck\WordPress\MissedWrites::ALL_BUCKETS);
     } else {
         require_once $directory . '/functions.php';
     }

@@ -19,12 +19,12 @@ final class AllOptions
     private const LEASE_PREFIX = "\0";
     private const LEASE_MS = 30_000;
 
-    /** @var array<array-key, string> the lease seen at the last miss, by space */
+    /** @var array<array-key, string> the lease seen at the last miss, indexed by keyspace */
     private array $leases = [];
 
-    public static function matches(Name $name): bool
+    public static function matches(CacheKey $cacheKey): bool
     {
-        return $name->group === 'options' && $name->key === 'alloptions';
+        return $cacheKey->group === 'options' && $cacheKey->key === 'alloptions';
     }
 
     /**
@@ -32,38 +32,38 @@ final class AllOptions
      *     it has changed the database, and the lease's other holders may have read it before that
      * @return string|false|null the encoded options; null on a miss; false if the request failed
      */
-    public function read(Name $name, bool $force): string|false|null
+    public function read(CacheKey $cacheKey, bool $force): string|false|null
     {
-        $stored = ($name->space->ask([['kv.get', $name, []]], false) ?? [false])[0];
-        $stored ??= $this->placeLease($name, ['nx' => true]);
+        $stored = ($cacheKey->keyspace->send([['kv.get', $cacheKey, []]], false) ?? [false])[0];
+        $stored ??= $this->placeLease($cacheKey, ['nx' => true]);
         if ($force && self::isLease($stored)) {
-            $stored = $this->placeLease($name, ['ifeq' => $stored]);
+            $stored = $this->placeLease($cacheKey, ['ifeq' => $stored]);
         }
         if (is_string($stored) && !self::isLease($stored)) {
             return $stored;
         }
         // Without a lease, the bare prefix matches nothing and the next add fails.
-        $this->leases[$name->space->name] = is_string($stored) ? $stored : self::LEASE_PREFIX;
+        $this->leases[$cacheKey->keyspace->name] = is_string($stored) ? $stored : self::LEASE_PREFIX;
         return $stored === false ? false : null;
     }
 
     /** @return array{ifeq: string}|array{nx: true} the kv.set condition for adding the entry */
-    public function consumeLease(Name $name): array
+    public function consumeLease(CacheKey $cacheKey): array
     {
-        $lease = $this->leases[$name->space->name] ?? null;
-        unset($this->leases[$name->space->name]);
+        $lease = $this->leases[$cacheKey->keyspace->name] ?? null;
+        unset($this->leases[$cacheKey->keyspace->name]);
         return $lease === null ? ['nx' => true] : ['ifeq' => $lease];
     }
 
     /**
-     * @param array<string, mixed> $condition of kv.set
-     * @return string|null what the entry holds afterwards; null if it is missing or unknown
+     * @param array<string, mixed> $condition the kv.set precondition
+     * @return string|null the entry's resulting value; null if it is missing or the request failed
      */
-    private function placeLease(Name $name, array $condition): ?string
+    private function placeLease(CacheKey $cacheKey, array $condition): ?string
     {
         $lease = self::LEASE_PREFIX . random_bytes(16);
         $params = ['value' => $lease, 'ttl_ms' => self::LEASE_MS, 'get' => true] + $condition;
-        $response = $name->space->ask([['kv.set', $name, $params]], false)[0] ?? null;
+        $response = $cacheKey->keyspace->send([['kv.set', $cacheKey, $params]], false)[0] ?? null;
         if (!is_array($response)) {
             return null;
         }

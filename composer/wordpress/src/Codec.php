@@ -7,18 +7,15 @@ namespace Coatcheck\WordPress;
 use Coatcheck\Client\Serializer;
 
 /**
- * Converts PHP values to the daemon's strings and back. Large ones are compressed.
+ * Serializes cached values and compresses large ones.
  */
 final class Codec
 {
-    /**
-     * From this size on, compression takes less time than it saves the daemon's memory. No page
-     * reads such values often.
-     */
-    private const COMPRESSED_FROM_BYTES = 256 * 1024;
+    /** Values this large are rarely read, so the memory saved outweighs the CPU cost. */
+    private const COMPRESSION_THRESHOLD_BYTES = 256 * 1024;
 
-    /** What a compressed value begins with. No other value does. */
-    private const COMPRESSED = "\2";
+    /** No serialized value starts with this byte. */
+    private const COMPRESSED_PREFIX = "\2";
 
     private readonly Serializer $serializer;
 
@@ -27,25 +24,27 @@ final class Codec
         $this->serializer = new Serializer();
     }
 
-    /** @return string|null null for a value that cannot be serialised, such as a closure */
+    /** @return string|null null if the value is not serializable, such as a closure */
     public function encode(mixed $value): ?string
     {
         try {
             $encoded = $this->serializer->serialize($value);
-            return strlen($encoded) >= self::COMPRESSED_FROM_BYTES && function_exists('gzcompress')
-                ? self::COMPRESSED . gzcompress($encoded, 1)
+            return strlen($encoded) >= self::COMPRESSION_THRESHOLD_BYTES && function_exists('gzcompress')
+                ? self::COMPRESSED_PREFIX . gzcompress($encoded, 1)
                 : $encoded;
         } catch (\Throwable) {
             return null;
         }
     }
 
-    /** @return array{mixed}|null null when the bytes or the class are broken */
+    /** @return array{mixed}|null the value wrapped in an array; null if it cannot be decoded */
     public function decode(string $stored): ?array
     {
         try {
-            $isCompressed = str_starts_with($stored, self::COMPRESSED);
-            return [$this->serializer->unserialize($isCompressed ? (string) @gzuncompress(substr($stored, 1)) : $stored)];
+            if (str_starts_with($stored, self::COMPRESSED_PREFIX)) {
+                $stored = (string) @gzuncompress(substr($stored, 1));
+            }
+            return [$this->serializer->unserialize($stored)];
         } catch (\Throwable) {
             return null;
         }

@@ -5,77 +5,78 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress;
 
 /**
- * The file object-cache.php in wp-content, which WordPress loads in place of its own cache. Another
- * plugin's file is never changed.
+ * Installs and removes wp-content/object-cache.php. Never modifies another plugin's drop-in.
  */
 final class DropIn
 {
-    private const MARK = 'Plugin Name: coatcheck object cache (drop-in)';
+    private const HEADER = 'Plugin Name: coatcheck object cache (drop-in)';
 
     /**
-     * @param string $source the package's file
-     * @param string $target where WordPress looks for the file
+     * @param string $source path of the bundled drop-in
+     * @param string $target path from which WordPress loads it
      */
     public function __construct(private readonly string $source, public readonly string $target)
     {
     }
 
-    /** @return string one of: enabled, outdated, foreign, disabled */
+    /** @return 'enabled'|'outdated'|'foreign'|'disabled' "foreign" if another plugin owns it */
     public function state(): string
     {
         $content = $this->content();
         return match (true) {
             $content === '' => 'disabled',
-            !str_contains($content, self::MARK) => 'foreign',
+            !str_contains($content, self::HEADER) => 'foreign',
             $content === file_get_contents($this->source) => 'enabled',
             default => 'outdated',
         };
     }
 
-    /** The name in the file's header, such as that of another plugin. */
+    /** Returns the plugin name from the header of the installed drop-in. */
     public function name(): string
     {
-        return preg_match('/Plugin Name:(.*)/i', $this->content(), $found) === 1 ? trim($found[1]) : 'another plugin';
+        return preg_match('/Plugin Name:(.*)/i', $this->content(), $match) === 1 ? trim($match[1]) : 'another plugin';
     }
 
-    /** @throws \RuntimeException when the file cannot be written; the message says what to do */
+    /** @throws \RuntimeException if the file is not writable or belongs to another plugin */
     public function install(): void
     {
-        $this->mustNotBeForeign();
+        $this->assertNotForeign();
         $temporary = "$this->target." . bin2hex(random_bytes(4));
         if (!@copy($this->source, $temporary) || !@rename($temporary, $this->target)) {
             @unlink($temporary);
-            throw new \RuntimeException("cannot write $this->target: copy $this->source there by hand, then flush every site");
+            throw new \RuntimeException(
+                "Cannot write $this->target. Copy $this->source there manually, then flush every site."
+            );
         }
-        $this->forgetCompiled();
+        $this->invalidateOpcache();
     }
 
-    /** @throws \RuntimeException when the file cannot be removed; the message says what to do */
+    /** @throws \RuntimeException if the file cannot be removed or belongs to another plugin */
     public function remove(): void
     {
-        $this->mustNotBeForeign();
+        $this->assertNotForeign();
         if (is_file($this->target) && !@unlink($this->target)) {
-            throw new \RuntimeException("cannot remove $this->target: remove it by hand");
+            throw new \RuntimeException("Cannot remove $this->target. Delete it manually.");
         }
-        $this->forgetCompiled();
+        $this->invalidateOpcache();
     }
 
-    private function mustNotBeForeign(): void
+    private function assertNotForeign(): void
     {
         if ($this->state() === 'foreign') {
             throw new \RuntimeException(
-                "$this->target is that of {$this->name()}: disable its object cache first, or remove the file"
+                "$this->target belongs to {$this->name()}. Disable that object cache or delete the file first."
             );
         }
     }
 
-    /** Empty when there is no file. */
+    /** Returns the installed file's contents, or an empty string if it does not exist. */
     private function content(): string
     {
         return is_file($this->target) ? (string) file_get_contents($this->target) : '';
     }
 
-    private function forgetCompiled(): void
+    private function invalidateOpcache(): void
     {
         clearstatcache(true, $this->target);
         if (function_exists('opcache_invalidate')) {

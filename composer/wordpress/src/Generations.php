@@ -5,50 +5,49 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress;
 
 /**
- * The generations of the groups in a space. A value's key begins with the generation of its group.
- * So a new generation flushes exactly that group, in constant time. The old values go when memory
- * is needed.
+ * Maps the groups of a keyspace to their current generations.
  *
- * Generations are random and never repeat. If the daemon evicts their record, a new one is created
- * and every value of the space is a miss. Flushed values never come back.
+ * Every key is prefixed with its group's generation, so assigning a new generation flushes the
+ * group in constant time. The unreachable entries are eventually evicted.
+ *
+ * Generations are random and never reused. If this record is itself evicted, every key in the
+ * keyspace becomes a miss; flushed entries are never resurrected.
  */
 final class Generations
 {
-    /**
-     * The most groups with their own generation. One more flush starts a new generation for all
-     * groups.
-     */
-    private const GROUPS_MAX = 500;
+    /** Flushing more distinct groups than this invalidates the whole keyspace. */
+    private const MAX_FLUSHED_GROUPS = 500;
 
     /**
-     * The most notes that are remembered. Each host has a note of its own, and a forgotten note
-     * leads to another flush. So this limits the number of hosts.
+     * Number of handled markers to retain. Each host has its own marker, and dropping one triggers
+     * another flush, so this bounds the number of hosts.
      */
-    private const NOTES_MAX = 200;
+    private const MAX_MARKERS = 200;
 
-    /** The longest key that is stored unchanged, in bytes. Longer keys are hashed. */
-    private const KEY_MAX = 1024;
+    /** Longer keys are hashed. */
+    private const MAX_KEY_BYTES = 1024;
 
-    /** The record as the daemon stores it. */
+    /** The serialized record, as stored in the daemon. */
     public readonly string $raw;
 
     /**
-     * @param array<array-key, string> $flushed the groups with their own generation
-     * @param list<string> $notes about missed changes that have led to a flush
+     * @param string $base the generation of groups that have not been flushed individually
+     * @param array<array-key, string> $flushed generations of the other groups, indexed by group
+     * @param list<string> $markers MissedWrites markers that have already triggered a flush
      */
     private function __construct(
         private readonly string $base,
         private readonly array $flushed,
-        private readonly array $notes,
+        private readonly array $markers,
     ) {
-        $this->raw = serialize([$base, $flushed, $notes]);
+        $this->raw = serialize([$base, $flushed, $markers]);
     }
 
-    /** Begins new generations for all groups, because of a note if there is one. */
-    public static function begin(?self $before = null, string $note = ''): self
+    /** Starts a new generation for all groups and records $marker, if any, as handled. */
+    public static function create(?self $previous = null, string $marker = ''): self
     {
-        $notes = array_filter([...$before->notes ?? [], $note]);
-        return new self(self::random(), [], array_slice($notes, -self::NOTES_MAX));
+        $markers = array_filter([...$previous->markers ?? [], $marker]);
+        return new self(self::newGeneration(), [], array_slice($markers, -self::MAX_MARKERS));
     }
 
     /** @return self|null null when $raw is not a valid record */
@@ -60,29 +59,33 @@ final class Generations
             : null;
     }
 
-    /** True when these generations began after the note, or there is none. */
-    public function isAfter(string $note): bool
+    /** Checks whether the marker has already triggered a flush. An empty marker needs none. */
+    public function hasHandled(string $marker): bool
     {
-        return $note === '' || in_array($note, $this->notes, true);
+        return $marker === '' || in_array($marker, $this->markers, true);
     }
 
-    /** Returns the generations after the flush of a group. */
-    public function afterFlushOf(string $group): self
+    /** Returns a copy in which the group has a new generation. */
+    public function withGroupFlushed(string $group): self
     {
-        return isset($this->flushed[$group]) || count($this->flushed) < self::GROUPS_MAX
-            ? new self($this->base, [$group => self::random()] + $this->flushed, $this->notes)
-            : self::begin($this);
+        return isset($this->flushed[$group]) || count($this->flushed) < self::MAX_FLUSHED_GROUPS
+            ? new self($this->base, [$group => self::newGeneration()] + $this->flushed, $this->markers)
+            : self::create($this);
     }
 
-    /** Returns the daemon's key for a value. */
-    public function keyOf(Name $name): string
+    /** Returns the key under which the daemon stores an entry. */
+    public function buildStorageKey(CacheKey $cacheKey): string
     {
-        $generation = $this->flushed[$name->group] ?? $this->base;
-        $rest = strlen($name->group) . ":$name->group:$name->key"; // the length makes it unique
-        return strlen($rest) <= self::KEY_MAX ? "$generation:$rest" : "$generation:#" . hash('sha256', $rest);
+        $generation = $this->flushed[$cacheKey->group] ?? $this->base;
+        // The length prefix distinguishes ("a:b", "c") from ("a", "b:c").
+        $suffix = strlen($cacheKey->group) . ":$cacheKey->group:$cacheKey->key";
+        if (strlen($suffix) > self::MAX_KEY_BYTES) {
+            $suffix = '#' . hash('sha256', $suffix);
+        }
+        return "$generation:$suffix";
     }
 
-    private static function random(): string
+    private static function newGeneration(): string
     {
         return bin2hex(random_bytes(8));
     }

@@ -8,7 +8,7 @@ use Coatcheck\Client\Transport\ExtensionTransport;
 use Coatcheck\ExceptionInterface;
 
 /**
- * The administrator's actions and figures, for the settings page and the commands.
+ * Administrative actions and status, shared by the settings page and the WP-CLI command.
  */
 final class Installation
 {
@@ -18,57 +18,56 @@ final class Installation
     ) {
     }
 
-    public static function ofThisSite(): self
+    public static function fromEnvironment(): self
     {
         $source = dirname(__DIR__) . '/dropin/object-cache.php';
-        return new self(Settings::ofThisSite(), new DropIn($source, WP_CONTENT_DIR . '/object-cache.php'));
+        return new self(Settings::fromEnvironment(), new DropIn($source, WP_CONTENT_DIR . '/object-cache.php'));
     }
 
-    /** This request's cache if it is coatcheck's, otherwise null. */
+    /** Returns the active object cache, or null if coatcheck does not provide it. */
     public static function cache(): ?ObjectCache
     {
         $cache = $GLOBALS['wp_object_cache'] ?? null;
         return $cache instanceof ObjectCache ? $cache : null;
     }
 
-    /** True while the constant COATCHECK_DISABLED turns the cache off. */
-    public static function isSwitchedOff(): bool
+    /** Checks the COATCHECK_DISABLED constant. */
+    public static function isDisabled(): bool
     {
         return defined('COATCHECK_DISABLED') && constant('COATCHECK_DISABLED');
     }
 
-    /** @return string one of: enabled, outdated, foreign, disabled */
+    /** @return 'enabled'|'outdated'|'foreign'|'disabled' the state of the drop-in */
     public function state(): string
     {
         return $this->dropIn->state();
     }
 
-    /** Says why the cache is not in use, and what to do; null when it is. */
-    public function advice(): ?string
+    /** Returns the setup step that the administrator still has to take, if any. */
+    public function setupNotice(): ?string
     {
         return match ($this->state()) {
-            'disabled' => 'The object cache is still off. Enable it at Settings > coatcheck, or by: wp coatcheck enable',
-            'outdated' => 'The drop-in is of another version. Update it at Settings > coatcheck, or by: wp coatcheck enable',
-            'foreign' => "The object cache is that of \"{$this->dropIn->name()}\". Disable it there, or remove "
-                . "{$this->dropIn->target}. Then enable it at Settings > coatcheck.",
-            default => self::isSwitchedOff() ? 'COATCHECK_DISABLED in wp-config.php turns the object cache off.' : null,
+            'disabled' => 'The object cache is disabled. Enable it under Settings > coatcheck, '
+                . 'or run: wp coatcheck enable',
+            'outdated' => 'The drop-in is out of date. Update it under Settings > coatcheck, '
+                . 'or run: wp coatcheck enable',
+            'foreign' => "The object cache is provided by \"{$this->dropIn->name()}\". Disable it or delete "
+                . "{$this->dropIn->target}, then enable coatcheck under Settings > coatcheck.",
+            default => self::isDisabled() ? 'The object cache is disabled by COATCHECK_DISABLED.' : null,
         };
     }
 
-    /**
-     * True when the drop-in may be installed and removed. DISALLOW_FILE_MODS and a filter of the
-     * site control this.
-     */
-    public function mayChangeFiles(): bool
+    /** Honors DISALLOW_FILE_MODS and the file_mod_allowed filter. */
+    public function canModifyFiles(): bool
     {
         return wp_is_file_mod_allowed('coatcheck_drop_in');
     }
 
     /**
-     * Carries out an action: enable or disable the cache, flush this site or the whole network, or
-     * test the connection.
+     * Runs an administrative action.
      *
-     * @return array{bool, string} whether it succeeded, and a message
+     * @param string $action "enable", "disable", "flush", "flush-network" or "test"
+     * @return array{bool, string} a success flag and a message for the user
      */
     public function run(string $action): array
     {
@@ -76,51 +75,50 @@ final class Installation
             return [true, match ($action) {
                 'enable' => $this->enable(),
                 'disable' => $this->disable(),
-                'flush' => self::flushed($this->flushSite()),
-                'flush-network' => self::flushed($this->flushNetwork()),
-                'test' => $this->test(),
-                default => throw new \RuntimeException('This action is unknown.'),
+                'flush' => self::reportFlush($this->flushSite()),
+                'flush-network' => self::reportFlush($this->flushNetwork()),
+                'test' => $this->testConnection(),
+                default => throw new \RuntimeException('Unknown action.'),
             }];
-        } catch (ExceptionInterface | \RuntimeException $failure) {
-            return [false, $failure->getMessage()];
+        } catch (ExceptionInterface | \RuntimeException $e) {
+            return [false, $e->getMessage()];
         }
     }
 
-    /** Empties the cache of a deleted site. */
-    public function flushSpaceOf(int $site): void
+    public function flushDeletedSite(int $site): void
     {
-        Spaces::of($this->settings)->get((string) $site)->flush();
+        Keyspaces::fromSettings($this->settings)->get((string) $site)->flush();
     }
 
-    /** @return array<string, string> the figures by their titles */
+    /** @return array<string, string> display values, indexed by label */
     public function status(): array
     {
-        $status = array_filter(['Drop-in' => $this->state(), 'To do' => $this->advice()]);
+        $status = array_filter(['Drop-in' => $this->state(), 'Setup' => $this->setupNotice()]);
         try {
             $client = $this->settings->client();
             $daemon = $client->status();
-        } catch (ExceptionInterface $failure) {
-            return $status + ['Daemon' => $failure->getMessage(), 'Notes' => $this->notes()];
+        } catch (ExceptionInterface $e) {
+            return $status + ['Daemon' => $e->getMessage(), 'Markers' => $this->describeMarkerDirectory()];
         }
         $limit = $daemon['memory_limit'] > 0 ? sprintf(' of %.1f MiB', $daemon['memory_limit'] / 2 ** 20) : ', no limit';
         return $status + [
             'Daemon' => sprintf('%s, up for %d s', $daemon['version'], intdiv((int) $daemon['uptime_ms'], 1000)),
             'Socket' => $client->getTransport()->socket()
-                . ($client->getTransport() instanceof ExtensionTransport ? ', by the extension' : ', by a stream'),
-            'Values' => sprintf('%d, of all that share the daemon\'s socket', $daemon['values']),
+                . ($client->getTransport() instanceof ExtensionTransport ? ' (extension)' : ' (stream)'),
+            'Values' => sprintf('%d (all applications on this socket)', $daemon['values']),
             'Memory' => sprintf('%.1f MiB', $daemon['memory'] / 2 ** 20) . $limit,
             'Evicted' => (string) $daemon['evicted'],
             'Bucket' => $this->settings->prefix,
-            'Notes' => $this->notes(),
+            'Markers' => $this->describeMarkerDirectory(),
         ];
     }
 
-    /** Flushes every site first, because the daemon's values may be older than the database. */
+    /** Flushes every site first, because entries cached earlier may be stale. */
     private function enable(): string
     {
-        $this->mustAllowChanges();
+        $this->assertCanModifyFiles();
         if ($this->state() === 'disabled' && !$this->flushNetwork()) {
-            throw new \RuntimeException("nothing was changed: {$this->run('test')[1]}");
+            throw new \RuntimeException("Cannot enable the object cache: {$this->run('test')[1]}");
         }
         $this->dropIn->install();
         return 'The object cache is enabled.';
@@ -128,66 +126,68 @@ final class Installation
 
     private function disable(): string
     {
-        $this->mustAllowChanges();
+        $this->assertCanModifyFiles();
         $this->dropIn->remove();
         return 'The object cache is disabled.';
     }
 
-    private function mustAllowChanges(): void
+    private function assertCanModifyFiles(): void
     {
-        if (!$this->mayChangeFiles()) {
+        if (!$this->canModifyFiles()) {
             throw new \RuntimeException(
-                'this site allows no changes to its files (DISALLOW_FILE_MODS). When you deploy it, put '
-                . "{$this->dropIn->target} in place or remove it, then flush every site"
+                'File modifications are disabled (DISALLOW_FILE_MODS). Install or remove '
+                . "{$this->dropIn->target} during deployment, then flush every site."
             );
         }
     }
 
     private function flushSite(): bool
     {
-        $space = is_multisite() ? (string) get_current_blog_id() : Spaces::SHARED;
-        return self::cache()?->flush() ?? Spaces::of($this->settings)->get($space)->flush();
+        $keyspace = is_multisite() ? (string) get_current_blog_id() : Keyspaces::SHARED;
+        return self::cache()?->flush() ?? Keyspaces::fromSettings($this->settings)->get($keyspace)->flush();
     }
 
     private function flushNetwork(): bool
     {
         self::cache()?->flush_runtime();
-        $spaces = Spaces::of($this->settings);
-        $isFlushed = $spaces->get(Spaces::SHARED)->flush();
+        $keyspaces = Keyspaces::fromSettings($this->settings);
+        $isFlushed = $keyspaces->get(Keyspaces::SHARED)->flush();
         foreach (is_multisite() ? get_sites(['fields' => 'ids', 'number' => 0]) : [] as $site) {
-            $isFlushed = $spaces->get((string) $site)->flush() && $isFlushed;
+            $isFlushed = $keyspaces->get((string) $site)->flush() && $isFlushed;
         }
         return $isFlushed;
     }
 
-    private static function flushed(bool $isFlushed): string
+    private static function reportFlush(bool $isFlushed): string
     {
-        return $isFlushed ? 'The cache is empty.' : throw new \RuntimeException(
-            'The daemon does not answer. The cache is emptied before it is used again.'
-        );
+        if (!$isFlushed) {
+            throw new \RuntimeException('The daemon is unavailable. The cache will be flushed before its next use.');
+        }
+        return 'The cache was flushed.';
     }
 
     /** Writes a value and reads it back. */
-    private function test(): string
+    private function testConnection(): string
     {
-        $from = hrtime(true);
+        $start = hrtime(true);
         $bucket = $this->settings->client()->bucket("{$this->settings->prefix}:test");
-        $bucket->set('test', $sent = bin2hex(random_bytes(8)), 10);
-        return $bucket->get('test') === $sent
-            ? sprintf('A value was written and read in %.2f ms.', (hrtime(true) - $from) / 1e6)
-            : throw new \RuntimeException('A value was written, and another was read.');
+        $value = bin2hex(random_bytes(8));
+        $bucket->set('test', $value, 10);
+        if ($bucket->get('test') !== $value) {
+            throw new \RuntimeException('Connection test failed: the value read differs from the value written.');
+        }
+        return sprintf('Connection test passed in %.2f ms.', (hrtime(true) - $start) / 1e6);
     }
 
-    /** Says where notes about missed changes are stored. */
-    private function notes(): string
+    private function describeMarkerDirectory(): string
     {
-        $wanted = $this->settings->stateDirectories;
+        $candidates = $this->settings->stateDirectories;
         $directory = $this->settings->missedWrites()->directory();
         return match ($directory) {
-            null => 'cannot be written to ' . implode(' or ', $wanted)
-                . ': an outage leaves old values, set COATCHECK_STATE_DIR',
-            $wanted[0] => "in $directory",
-            default => "in $directory, because $wanted[0] cannot be written to",
+            null => 'cannot write to ' . implode(' or ', $candidates)
+                . '; set COATCHECK_STATE_DIR to avoid stale entries after an outage',
+            $candidates[0] => $directory,
+            default => "$directory ($candidates[0] is not writable)",
         };
     }
 }

@@ -5,33 +5,35 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress;
 
 /**
- * Notes in a file that the daemon missed a change. The daemon keeps its values over a restart, and
- * they would be older than the database. So a process that finds a new note flushes the cache
- * first.
+ * Records in marker files that a write did not reach the daemon.
  *
- * A note is a small file with a random text. It is never deleted, because a newer note could be
- * deleted with it. Instead, the generations name the notes that have led to a flush.
+ * Cached entries survive an outage and may be stale afterwards, so a process that finds an
+ * unhandled marker flushes the keyspace before using it.
+ *
+ * A marker is a random token. Its file is never deleted, because that would race with the next
+ * write to it. Instead, Generations tracks which markers have been handled.
  */
 final class MissedWrites
 {
+    public const ALL_BUCKETS = '';
+
     private bool $hasLogged = false;
 
     /**
-     * @param list<string> $directories a note is written to the first directory that accepts it
-     * @param string $secret makes the files' names unpredictable
+     * @param list<string> $directories candidate marker directories, in order of preference
+     * @param string $secret makes the file names unpredictable
      */
     public function __construct(private readonly array $directories, private readonly string $secret)
     {
     }
 
     /**
-     * Writes a note. If no directory accepts it, an error is logged, because values may be older
-     * than the database until a flush.
+     * Writes a new marker, or logs an error if no directory is writable.
      *
-     * @param string $bucket empty for all buckets of the site or network
-     * @return bool true when the note was written
+     * @param string $bucket a bucket name, or ALL_BUCKETS
+     * @return bool whether the marker was written
      */
-    public function note(string $bucket): bool
+    public function record(string $bucket): bool
     {
         foreach ($this->files($bucket) as $file) {
             if (!is_link($file) && @file_put_contents($file, bin2hex(random_bytes(8))) !== false) {
@@ -40,14 +42,14 @@ final class MissedWrites
         }
         if (!$this->hasLogged) {
             $this->hasLogged = true;
-            $where = implode(' or ', $this->directories);
-            error_log("coatcheck: cannot record in $where which writes the daemon missed: flush the cache when it is back, "
-                . 'and set COATCHECK_STATE_DIR to a directory that PHP may write to');
+            $directories = implode(' or ', $this->directories);
+            error_log("coatcheck: cannot record missed writes in $directories. Flush the cache once the daemon "
+                . 'is available, and set COATCHECK_STATE_DIR to a writable directory');
         }
         return false;
     }
 
-    /** @return string|null the first writable directory; null when there is none */
+    /** Returns the first writable directory, if any. */
     public function directory(): ?string
     {
         foreach ($this->directories as $directory) {
@@ -58,16 +60,18 @@ final class MissedWrites
         return null;
     }
 
-    /** @return string the texts of the latest notes about this bucket; empty when there is none */
-    public function latest(string $bucket): string
+    /**
+     * Returns the bucket's current markers combined into one, or an empty string if it has none.
+     */
+    public function readMarker(string $bucket): string
     {
-        $texts = [];
-        foreach ([...$this->files($bucket), ...$this->files('')] as $file) {
+        $markers = [];
+        foreach ([...$this->files($bucket), ...$this->files(self::ALL_BUCKETS)] as $file) {
             if (is_file($file)) {
-                $texts[] = substr((string) @file_get_contents($file), 0, 16);
+                $markers[] = substr((string) @file_get_contents($file), 0, 16);
             }
         }
-        return implode('-', $texts);
+        return implode('-', $markers);
     }
 
     /** @return list<string> */

@@ -6,7 +6,7 @@ namespace Coatcheck\WordPress;
 
 use Coatcheck\Exception as CoatcheckException;
 
-// phpcs:disable PSR1.Methods.CamelCapsMethodName -- the names are WordPress's
+// phpcs:disable PSR1.Methods.CamelCapsMethodName -- must match WP_Object_Cache
 
 /**
  * WordPress's object cache: a per-request local cache in front of the daemon.
@@ -22,24 +22,20 @@ use Coatcheck\Exception as CoatcheckException;
  *
  * As with every object cache, repeated reads are served locally unless they pass $force.
  */
-#[\AllowDynamicProperties] // importers empty the properties of every known cache
+#[\AllowDynamicProperties] // importers reset properties that other cache implementations declare
 final class ObjectCache
 {
     private const FEATURES = [
         'add_multiple', 'set_multiple', 'get_multiple', 'delete_multiple', 'flush_runtime', 'flush_group',
     ];
 
-    /**
-     * Longer times are shortened to this one, about 31,700 years. In milliseconds it still fits in
-     * an integer.
-     */
-    private const LIFETIME_MAX_SECONDS = 10 ** 12;
+    /** Caps TTLs (at about 31,700 years) so that converting to milliseconds cannot overflow. */
+    private const MAX_TTL_SECONDS = 10 ** 12;
 
     /**
-     * The values in this PHP request, by group and key. Assign [] to free their memory.
+     * The local cache, indexed by group and key. Callers may assign [] to free memory.
      *
-     * Objects are cloned when they are stored and when they are read. So changing a returned object
-     * does not change the cache.
+     * Objects are cloned on write and on read, so callers cannot mutate a cached object.
      *
      * @var array<array-key, array<array-key, mixed>>
      */
@@ -47,46 +43,48 @@ final class ObjectCache
     public int $cache_hits = 0;
     public int $cache_misses = 0;
 
-    /** @var array<int, array<array-key, array<array-key, mixed>>> the values of other sites */
+    /** @var array<int, array<array-key, array<array-key, mixed>>> local caches by site ID */
     private array $otherSites = [];
 
-    /** @var array<array-key, true> the groups that all sites of a network share */
+    /** @var array<array-key, true> groups shared across a multisite network */
     private array $globalGroups = [];
 
-    /** @var array<array-key, true> the groups that are not stored in the daemon */
-    private array $localGroups = [];
+    /** @var array<array-key, true> */
+    private array $nonPersistentGroups = [];
 
-    private readonly Spaces $spaces;
+    private readonly Keyspaces $keyspaces;
     private readonly AllOptions $allOptions;
     private readonly Codec $codec;
 
     /**
-     * @param Spaces|null $spaces null for the cache of this site, as WordPress creates it
-     * @param int|null $site the current site of a network; null for a single site
-     * @param int $maxLifetimeSeconds the maximum TTL of a value; 0 for no limit
+     * @param Keyspaces|null $keyspaces null to read all settings from wp-config.php
+     * @param int|null $site the current site ID on multisite, otherwise null
+     * @param int $mainSite the ID of the site whose flush also clears the global groups
+     * @param int $maxLifetimeSeconds the maximum TTL; 0 for no limit
      */
     public function __construct(
-        ?Spaces $spaces = null,
+        ?Keyspaces $keyspaces = null,
         private ?int $site = null,
         private int $mainSite = 1,
         private int $maxLifetimeSeconds = 0,
     ) {
-        if ($spaces === null) {
-            $paramss = Settings::ofThisSite();
-            $spaces = Spaces::of($paramss);
+        if ($keyspaces === null) {
+            $settings = Settings::fromEnvironment();
+            $keyspaces = Keyspaces::fromSettings($settings);
             $this->site = is_multisite() ? get_current_blog_id() : null;
             $this->mainSite = defined('BLOG_ID_CURRENT_SITE') ? (int) constant('BLOG_ID_CURRENT_SITE') : 1;
-            $this->maxLifetimeSeconds = $paramss->maxLifetimeSeconds;
-            $this->add_non_persistent_groups($paramss->ignoredGroups);
+            $this->maxLifetimeSeconds = $settings->maxLifetimeSeconds;
+            $this->add_non_persistent_groups($settings->ignoredGroups);
         }
-        $this->spaces = $spaces;
+        $this->keyspaces = $keyspaces;
         $this->allOptions = new AllOptions();
         $this->codec = new Codec();
     }
 
+    /** Stores a value unless the key exists. $expire is a TTL in seconds; 0 means no expiry. */
     public function add(mixed $key, mixed $data, mixed $group = '', int $expire = 0): bool
     {
-        return $this->isValid($key, __FUNCTION__) && $this->add_multiple([$key => $data], $group, $expire)[$key];
+        return $this->validateKey($key, __FUNCTION__) && $this->add_multiple([$key => $data], $group, $expire)[$key];
     }
 
     /**
@@ -100,14 +98,15 @@ final class ObjectCache
             : $this->store('nx', $data, $group, $expire);
     }
 
+    /** Stores a value only if the key exists. */
     public function replace(mixed $key, mixed $data, mixed $group = '', int $expire = 0): bool
     {
-        return $this->isValid($key, __FUNCTION__) && $this->store('xx', [$key => $data], $group, $expire)[$key];
+        return $this->validateKey($key, __FUNCTION__) && $this->store('xx', [$key => $data], $group, $expire)[$key];
     }
 
     public function set(mixed $key, mixed $data, mixed $group = '', int $expire = 0): bool
     {
-        return $this->isValid($key, __FUNCTION__) && $this->set_multiple([$key => $data], $group, $expire)[$key];
+        return $this->validateKey($key, __FUNCTION__) && $this->set_multiple([$key => $data], $group, $expire)[$key];
     }
 
     /**
@@ -119,9 +118,14 @@ final class ObjectCache
         return $this->store('', $data, $group, $expire);
     }
 
+    /**
+     * @param bool $force bypass the local cache
+     * @param bool|null $found set to whether the key exists, to tell a miss from a stored false
+     * @return mixed the value, or false on a miss
+     */
     public function get(mixed $key, mixed $group = '', mixed $force = false, mixed &$found = null): mixed
     {
-        // A request reads thousands of values from its local cache, so this path calls no function.
+        // Hot path: a request makes thousands of local reads, so avoid method calls here.
         if (!$force && (is_string($key) || is_int($key))) {
             $value = $this->cache[$group ?: 'default'][$key] ?? null;
             if ($value !== null) {
@@ -130,7 +134,7 @@ final class ObjectCache
                 return is_object($value) ? clone $value : $value;
             }
         }
-        $values = $this->isValid($key, __FUNCTION__) ? $this->fetch([$key], $group, (bool) $force) : [];
+        $values = $this->validateKey($key, __FUNCTION__) ? $this->fetch([$key], $group, (bool) $force) : [];
         $found = $values !== [];
         return $found ? $values[$key] : false;
     }
@@ -146,7 +150,7 @@ final class ObjectCache
 
     public function delete(mixed $key, mixed $group = ''): bool
     {
-        return $this->isValid($key, __FUNCTION__) && $this->delete_multiple([$key], $group)[$key];
+        return $this->validateKey($key, __FUNCTION__) && $this->delete_multiple([$key], $group)[$key];
     }
 
     /**
@@ -155,30 +159,31 @@ final class ObjectCache
      */
     public function delete_multiple(array $keys, mixed $group = ''): array
     {
-        $group = self::group($group);
+        $group = self::normalizeGroup($group);
         $deleted = array_fill_keys($keys, false);
         $calls = [];
-        foreach ($this->names($keys, $group) as $key => $name) {
+        foreach ($this->qualifyKeys($keys, $group) as $key => $cacheKey) {
             $deleted[$key] = $this->has($group, $key);
             unset($this->cache[$group][$key]);
             if ($this->isPersistent($group)) {
-                $calls[$key] = ['kv.del', $name, []];
+                $calls[$key] = ['kv.del', $cacheKey, []];
             }
         }
-        foreach ($this->spaceOf($group)->ask($calls) ?? [] as $key => $response) {
+        foreach ($this->keyspaceFor($group)->send($calls) ?? [] as $key => $response) {
             $deleted[$key] = $response === 1;
         }
         return $deleted;
     }
 
+    /** @return int|float|false the new value, clamped at 0; false if the key does not exist */
     public function incr(mixed $key, int $offset = 1, mixed $group = ''): int|float|false
     {
-        $group = self::group($group);
-        if (!$this->isValid($key, __FUNCTION__)) {
+        $group = self::normalizeGroup($group);
+        if (!$this->validateKey($key, __FUNCTION__)) {
             return false;
         }
         $new = $this->isPersistent($group)
-            ? $this->incrementInDaemon(new Name($this->spaceOf($group), $group, $key), $offset)
+            ? $this->incrementInDaemon(new CacheKey($this->keyspaceFor($group), $group, $key), $offset)
             : null;
         if ($new === null && $this->has($group, $key)) {
             $new = self::sum($this->cache[$group][$key], $offset);
@@ -187,7 +192,8 @@ final class ObjectCache
             unset($this->cache[$group][$key]);
             return false;
         }
-        return $this->cache[$group][$key] = $new;
+        $this->cache[$group][$key] = $new;
+        return $new;
     }
 
     public function decr(mixed $key, int $offset = 1, mixed $group = ''): int|float|false
@@ -196,35 +202,35 @@ final class ObjectCache
     }
 
     /**
-     * Empties the cache of this site. Values that the sites of a network share are flushed with its
-     * main site.
+     * Flushes the current site. Flushing the main site also flushes the global groups.
      *
-     * @return bool true when the daemon has done it
+     * @return bool whether the daemon acknowledged the flush
      */
     public function flush(): bool
     {
         $this->flush_runtime();
-        $isFlushed = $this->site === null || $this->spaces->get((string) $this->site)->flush();
+        $isFlushed = $this->site === null || $this->keyspaces->get((string) $this->site)->flush();
         if ($this->site === null || $this->site === $this->mainSite) {
-            $isFlushed = $this->spaces->get(Spaces::SHARED)->flush() && $isFlushed;
+            $isFlushed = $this->keyspaces->get(Keyspaces::SHARED)->flush() && $isFlushed;
         }
         return $isFlushed;
     }
 
-    /** Empties this request's local cache. After a failure, the daemon is retried. */
+    /** Clears the local cache and resets the circuit breaker. */
     public function flush_runtime(): bool
     {
-        $this->cache = $this->otherSites = [];
-        $this->spaces->forget();
-        $this->spaces->daemon->tryAgain();
+        $this->cache = [];
+        $this->otherSites = [];
+        $this->keyspaces->resetGenerations();
+        $this->keyspaces->connection->closeCircuit();
         return true;
     }
 
     public function flush_group(mixed $group): bool
     {
-        $group = self::group($group);
+        $group = self::normalizeGroup($group);
         unset($this->cache[$group]);
-        return !$this->isPersistent($group) || $this->spaceOf($group)->flushGroup($group);
+        return !$this->isPersistent($group) || $this->keyspaceFor($group)->flushGroup($group);
     }
 
     public function supports(mixed $feature): bool
@@ -237,16 +243,16 @@ final class ObjectCache
         return true;
     }
 
-    /** @param string|array<array-key, string> $groups that all sites of a network share */
+    /** @param string|array<array-key, string> $groups groups to share across the network */
     public function add_global_groups(mixed $groups): void
     {
         $this->globalGroups += array_fill_keys((array) $groups, true);
     }
 
-    /** @param string|array<array-key, string> $groups that are not stored in the daemon */
+    /** @param string|array<array-key, string> $groups groups to cache only locally */
     public function add_non_persistent_groups(mixed $groups): void
     {
-        $this->localGroups += array_fill_keys((array) $groups, true);
+        $this->nonPersistentGroups += array_fill_keys((array) $groups, true);
     }
 
     public function switch_to_blog(mixed $site): void
@@ -262,7 +268,7 @@ final class ObjectCache
         $this->site = $site;
     }
 
-    /** Drops the local cache of the site's values, as WordPress before 3.5 expects. */
+    /** Clears non-global groups from the local cache. Deprecated in core since WordPress 3.5. */
     public function reset(): void
     {
         if ($this->site !== null) {
@@ -277,7 +283,7 @@ final class ObjectCache
      */
     public function get_multiple_salted(array $keys, mixed $group, mixed $salt): array
     {
-        $salt = self::salt($salt);
+        $salt = self::normalizeSalt($salt);
         return array_map(
             static fn ($value) => is_array($value) && ($value['salt'] ?? null) === $salt ? $value['data'] ?? false : false,
             $this->get_multiple($keys, $group),
@@ -291,25 +297,27 @@ final class ObjectCache
      */
     public function set_multiple_salted(array $data, mixed $group, mixed $salt, int $expire = 0): array
     {
-        $salt = self::salt($salt);
+        $salt = self::normalizeSalt($salt);
         $salted = array_map(static fn ($value) => ['data' => $value, 'salt' => $salt], $data);
         return $this->store('', $salted, $group, $expire);
     }
 
     /**
-     * @return array{hits: int, misses: int, round_trips: int, trouble: string|null} of this request
+     * Returns statistics for the current request.
+     *
+     * @return array{hits: int, misses: int, round_trips: int, error: string|null}
      */
     public function info(): array
     {
         return [
             'hits' => $this->cache_hits,
             'misses' => $this->cache_misses,
-            'round_trips' => $this->spaces->daemon->roundTrips,
-            'trouble' => $this->spaces->daemon->trouble(),
+            'round_trips' => $this->keyspaces->connection->roundTrips,
+            'error' => $this->keyspaces->connection->error(),
         ];
     }
 
-    /** Prints the statistics of this request, as WordPress's own cache does. */
+    /** Prints statistics for the current request as HTML, like the core cache. */
     public function stats(): void
     {
         printf(
@@ -317,7 +325,7 @@ final class ObjectCache
                 . '<strong>Round trips to coatcheck:</strong> %d</p><ul>',
             $this->cache_hits,
             $this->cache_misses,
-            $this->spaces->daemon->roundTrips,
+            $this->keyspaces->connection->roundTrips,
         );
         ksort($this->cache);
         foreach ($this->cache as $group => $values) {
@@ -339,83 +347,85 @@ final class ObjectCache
      */
     private function fetch(array $keys, mixed $group, bool $force): array
     {
-        $group = self::group($group);
-        $names = $this->names($keys, $group);
-        $this->load($names, $force);
+        $group = self::normalizeGroup($group);
+        $cacheKeys = $this->qualifyKeys($keys, $group);
+        $this->load($cacheKeys, $force);
         $values = [];
-        foreach ($names as $key => $name) {
+        foreach ($cacheKeys as $key => $cacheKey) {
             if ($this->has($group, $key)) {
                 $value = $this->cache[$group][$key];
                 $values[$key] = is_object($value) ? clone $value : $value;
             }
         }
         $this->cache_hits += count($values);
-        $this->cache_misses += count($names) - count($values);
+        $this->cache_misses += count($cacheKeys) - count($values);
         return $values;
     }
 
     /**
-     * Copies the daemon's values to the local cache, where they are not there yet.
+     * Loads entries that are missing from the local cache.
      *
-     * @param array<array-key, Name> $names of one group
-     * @param bool $force true to copy them in any case
+     * @param array<array-key, CacheKey> $cacheKeys keys that all belong to one group
+     * @param bool $force also reload entries that are cached locally
      */
-    private function load(array $names, bool $force): void
+    private function load(array $cacheKeys, bool $force): void
     {
-        $names = $force ? $names : array_filter($names, fn (Name $name) => !$this->has($name->group, $name->key));
-        if ($names === [] || !$this->isPersistent(reset($names)->group)) {
+        if (!$force) {
+            $cacheKeys = array_filter($cacheKeys, fn (CacheKey $key) => !$this->has($key->group, $key->key));
+        }
+        if ($cacheKeys === [] || !$this->isPersistent(reset($cacheKeys)->group)) {
             return;
         }
-        foreach ($this->readFromDaemon($names, $force) as $key => $raw) {
+        foreach ($this->readFromDaemon($cacheKeys, $force) as $key => $raw) {
             $value = $raw === null ? null : $this->codec->decode($raw);
             if ($value !== null) {
-                $this->cache[$names[$key]->group][$key] = $value[0];
+                $this->cache[$cacheKeys[$key]->group][$key] = $value[0];
                 continue;
             }
-            unset($this->cache[$names[$key]->group][$key]);
+            unset($this->cache[$cacheKeys[$key]->group][$key]);
             if ($raw !== null) { // a corrupt value would block every add
-                $names[$key]->space->ask([['kv.del_if_eq', $names[$key], ['value' => $raw]]], false);
+                $cacheKeys[$key]->keyspace->send([['kv.del_if_eq', $cacheKeys[$key], ['value' => $raw]]], false);
             }
         }
     }
 
     /**
-     * @param non-empty-array<array-key, Name> $names of one group
+     * @param non-empty-array<array-key, CacheKey> $cacheKeys keys that all belong to one group
      * @return array<array-key, string|null> encoded values, null for a miss; omits failed reads
      */
-    private function readFromDaemon(array $names, bool $force): array
+    private function readFromDaemon(array $cacheKeys, bool $force): array
     {
         $responses = [];
         $calls = [];
-        foreach ($names as $key => $name) {
-            if (AllOptions::matches($name)) {
-                $responses[$key] = $this->allOptions->read($name, $force);
+        foreach ($cacheKeys as $key => $cacheKey) {
+            if (AllOptions::matches($cacheKey)) {
+                $responses[$key] = $this->allOptions->read($cacheKey, $force);
             } else {
-                $calls[$key] = ['kv.get', $name, []];
+                $calls[$key] = ['kv.get', $cacheKey, []];
             }
         }
-        $responses += reset($names)->space->ask($calls, false) ?? [];
+        $responses += reset($cacheKeys)->keyspace->send($calls, false) ?? [];
         return array_filter($responses, static fn ($raw) => $raw === null || is_string($raw));
     }
 
     /**
-     * @param string $condition nx: only missing keys; xx: only existing keys; empty: all
+     * @param string $condition "nx" to add, "xx" to replace, or "" to write unconditionally
      * @param array<array-key, mixed> $data
      * @return array<array-key, bool>
      */
     private function store(string $condition, array $data, mixed $group, int $expire): array
     {
-        $group = self::group($group);
-        $names = $this->names(array_keys($data), $group);
+        $group = self::normalizeGroup($group);
+        $cacheKeys = $this->qualifyKeys(array_keys($data), $group);
         $calls = [];
-        foreach ($this->isPersistent($group) ? $names : [] as $key => $name) {
-            $calls[$key] = $this->buildWrite($condition, $name, $data[$key], $expire);
+        foreach ($this->isPersistent($group) ? $cacheKeys : [] as $key => $cacheKey) {
+            $calls[$key] = $this->buildWrite($condition, $cacheKey, $data[$key], $expire);
         }
-        $responses = $this->spaceOf($group)->ask($calls, $condition !== 'nx');
+        $responses = $this->keyspaceFor($group)->send($calls, $condition !== 'nx');
         $stored = array_fill_keys(array_keys($data), false);
-        foreach ($names as $key => $name) {
+        foreach ($cacheKeys as $key => $cacheKey) {
             $response = $responses[$key] ?? null;
-            $stored[$key] = $this->finishWrite($condition, $name, $data[$key], $response);
+            $stored[$key] = $this->finishWrite($condition, $cacheKey, $data[$key], $response);
         }
         return $stored;
     }
@@ -423,96 +433,94 @@ final class ObjectCache
     /**
      * A value that cannot be serialized stays local, and invalidates the value that it overwrites.
      *
-     * @return array{string, Name, array<string, mixed>} a call for Space::ask()
+     * @return array{string, CacheKey, array<string, mixed>} a call for Keyspace::send()
      */
-    private function buildWrite(string $condition, Name $name, mixed $value, int $expire): array
+    private function buildWrite(string $condition, CacheKey $cacheKey, mixed $value, int $expire): array
     {
-        $isAllOptions = AllOptions::matches($name);
+        $isAllOptions = AllOptions::matches($cacheKey);
         if ($isAllOptions && $condition !== 'nx') {
-            return ['kv.del', $name, []];
+            return ['kv.del', $cacheKey, []];
         }
         $params = $this->buildSetParams($value, $expire);
         if ($params === null) {
-            return [$condition === 'nx' ? 'kv.exists' : 'kv.del', $name, []];
+            return [$condition === 'nx' ? 'kv.exists' : 'kv.del', $cacheKey, []];
         }
         if ($isAllOptions) {
-            $params += $this->allOptions->consumeLease($name);
+            $params += $this->allOptions->consumeLease($cacheKey);
         } elseif ($condition !== '') {
             $params[$condition] = true;
         }
-        return ['kv.set', $name, $params];
+        return ['kv.set', $cacheKey, $params];
     }
 
     /**
      * Applies the outcome of a write to the local cache.
      *
-     * @param bool|int|CoatcheckException|null $response whether kv.set wrote, or how many keys kv.del or
-     *     kv.exists found; null for a non-persistent group or an unavailable daemon
+     * @param bool|int|CoatcheckException|null $response whether kv.set wrote, or how many keys
+     *     kv.del or kv.exists found; null for a non-persistent group or an unavailable daemon
      */
-    private function finishWrite(string $condition, Name $name, mixed $value, mixed $response): bool
+    private function finishWrite(string $condition, CacheKey $cacheKey, mixed $value, mixed $response): bool
     {
         if ($response === null) {
-            return $this->storeLocally($condition, $name, $value);
+            return $this->storeLocally($condition, $cacheKey, $value);
         }
         if ($response instanceof CoatcheckException) {
-            $this->spaces->daemon->log($response->getMessage());
-            $this->storeLocally($condition, $name, $value);
+            $this->keyspaces->connection->logOnce($response->getMessage());
+            $this->storeLocally($condition, $cacheKey, $value);
             if ($condition !== 'nx') { // the previous value is stale now
-                $name->space->ask([['kv.del', $name, []]]);
+                $cacheKey->keyspace->send([['kv.del', $cacheKey, []]]);
             }
             return false;
         }
         $isStored = is_bool($response) ? $response : match ($condition) {
-            'nx' => $response === 0 && !$this->has($name->group, $name->key),
+            'nx' => $response === 0 && !$this->has($cacheKey->group, $cacheKey->key),
             'xx' => $response === 1,
             '' => true,
         };
         if ($isStored) {
-            $this->storeLocally('', $name, $value);
+            $this->storeLocally('', $cacheKey, $value);
         } elseif ($condition === 'xx') {
-            unset($this->cache[$name->group][$name->key]);
+            unset($this->cache[$cacheKey->group][$cacheKey->key]);
         }
         return $isStored;
     }
 
-    /** Stores a value in the local cache, by the rules of WordPress's own cache. */
-    private function storeLocally(string $condition, Name $name, mixed $value): bool
+    /** Stores a value in the local cache, with the semantics of the core cache. */
+    private function storeLocally(string $condition, CacheKey $cacheKey, mixed $value): bool
     {
-        if ($condition !== '' && $this->has($name->group, $name->key) !== ($condition === 'xx')) {
+        if ($condition !== '' && $this->has($cacheKey->group, $cacheKey->key) !== ($condition === 'xx')) {
             return false;
         }
-        $this->cache[$name->group][$name->key] = is_object($value) ? clone $value : $value;
+        $this->cache[$cacheKey->group][$cacheKey->key] = is_object($value) ? clone $value : $value;
         return true;
     }
 
     /**
-     * @return int|float|false|null the new number; false when it is missing; null when the daemon
-     *     is unavailable
+     * @return int|float|false|null the new value; false if the key does not exist; null if the
+     *     daemon is unavailable
      */
-    private function incrementInDaemon(Name $name, int $offset): int|float|false|null
+    private function incrementInDaemon(CacheKey $cacheKey, int $offset): int|float|false|null
     {
         $params = ['delta' => $offset, 'missing' => 'fail', 'floor' => 0];
-        $responses = $name->space->ask([['kv.incr_by', $name, $params]]);
+        $responses = $cacheKey->keyspace->send([['kv.incr_by', $cacheKey, $params]]);
         if ($responses === null || !$responses[0] instanceof CoatcheckException) {
             return $responses === null ? null : $responses[0] ?? false;
         }
-        do { // the value is not an integer of the daemon
-            $raw = $name->space->ask([['kv.get', $name, []]], false)[0] ?? null;
+        // The daemon increments only integers. Fall back to compare-and-swap for other types.
+        do {
+            $raw = $cacheKey->keyspace->send([['kv.get', $cacheKey, []]], false)[0] ?? null;
             $value = is_string($raw) ? $this->codec->decode($raw) : null;
             if ($value === null) {
-                return $this->spaces->daemon->trouble() === null ? false : null;
+                return $this->keyspaces->connection->error() === null ? false : null;
             }
             $new = self::sum($value[0], $offset);
             $params = ['value' => (string) $this->codec->encode($new), 'ifeq' => $raw, 'keepttl' => true];
-            $isSet = $name->space->ask([['kv.set', $name, $params]])[0] ?? null;
+            $isSet = $cacheKey->keyspace->send([['kv.set', $cacheKey, $params]])[0] ?? null;
         } while ($isSet === false);
         return $isSet === true ? $new : null;
     }
 
-    /**
-     * Adds by WordPress's rules: a value that is not a number counts as 0, and the result is at
-     * least 0.
-     */
+    /** Adds like WordPress core: non-numeric values count as 0, and the result is clamped at 0. */
     private static function sum(mixed $value, int $offset): int|float
     {
         return max(0, (is_numeric($value) ? $value + 0 : 0) + $offset);
@@ -525,33 +533,34 @@ final class ObjectCache
 
     private function isPersistent(string $group): bool
     {
-        return !isset($this->localGroups[$group]);
+        return !isset($this->nonPersistentGroups[$group]);
     }
 
-    private function spaceOf(string $group): Space
+    private function keyspaceFor(string $group): Keyspace
     {
-        return $this->spaces->get($this->site === null || isset($this->globalGroups[$group]) ? Spaces::SHARED : (string) $this->site);
+        $isGlobal = $this->site === null || isset($this->globalGroups[$group]);
+        return $this->keyspaces->get($isGlobal ? Keyspaces::SHARED : (string) $this->site);
     }
 
-    private static function group(mixed $group): string
+    private static function normalizeGroup(mixed $group): string
     {
         return empty($group) ? 'default' : (string) $group;
     }
 
     /**
      * @param array<array-key, mixed> $keys
-     * @return array<array-key, Name> without those of invalid keys
+     * @return array<array-key, CacheKey> invalid keys are omitted
      */
-    private function names(array $keys, string $group): array
+    private function qualifyKeys(array $keys, string $group): array
     {
-        $space = $this->spaceOf($group);
-        $names = [];
+        $keyspace = $this->keyspaceFor($group);
+        $cacheKeys = [];
         foreach ($keys as $key) {
-            if ($this->isValid($key, 'get_multiple')) {
-                $names[$key] = new Name($space, $group, $key);
+            if ($this->validateKey($key, 'get_multiple')) {
+                $cacheKeys[$key] = new CacheKey($keyspace, $group, $key);
             }
         }
-        return $names;
+        return $cacheKeys;
     }
 
     /**
@@ -561,25 +570,32 @@ final class ObjectCache
     private function buildSetParams(mixed $value, int $expire): ?array
     {
         $encoded = $this->codec->encode($value);
-        $expire = $expire === 0 ? $this->maxLifetimeSeconds : $expire;
-        $seconds = min($expire, $this->maxLifetimeSeconds ?: self::LIFETIME_MAX_SECONDS);
-        return $encoded === null ? null : ['value' => $encoded] + ($expire === 0 ? [] : ['ttl_ms' => max(1, $seconds * 1000)]);
+        if ($encoded === null) {
+            return null;
+        }
+        $expire = $expire ?: $this->maxLifetimeSeconds;
+        if ($expire === 0) {
+            return ['value' => $encoded];
+        }
+        $seconds = min($expire, $this->maxLifetimeSeconds ?: self::MAX_TTL_SECONDS);
+        return ['value' => $encoded, 'ttl_ms' => max(1, $seconds * 1000)];
     }
 
     /** @param string|array<array-key, string> $salt */
-    private static function salt(mixed $salt): string
+    private static function normalizeSalt(mixed $salt): string
     {
         return is_array($salt) ? implode(':', $salt) : (string) $salt;
     }
 
-    private function isValid(mixed $key, string $method): bool
+    private function validateKey(mixed $key, string $method): bool
     {
         if (is_int($key) || (is_string($key) && trim($key) !== '')) {
             return true;
         }
         if (function_exists('_doing_it_wrong')) {
-            $what = is_string($key) ? 'an empty string' : gettype($key);
-            _doing_it_wrong("WP_Object_Cache::$method", "The key of a value must be an integer or a text, not $what.", '6.1.0');
+            $actual = is_string($key) ? 'an empty string' : gettype($key);
+            $message = "Expected an integer or a non-empty string as the cache key, got $actual.";
+            _doing_it_wrong("WP_Object_Cache::$method", $message, '6.1.0');
         }
         return false;
     }

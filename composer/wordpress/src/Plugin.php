@@ -8,25 +8,28 @@ use Coatcheck\WordPress\Admin\SettingsPage;
 use Coatcheck\WordPress\Cli\CoatcheckCommand;
 
 /**
- * Registers the page, the admin bar and the commands with WordPress.
+ * Registers the plugin's hooks and WP-CLI command.
  */
 final class Plugin
 {
-    public static function start(string $file): void
+    /** @param string $file path of the main plugin file */
+    public static function register(string $file): void
     {
-        $installation = Installation::ofThisSite();
+        $installation = Installation::fromEnvironment();
         $page = new SettingsPage($installation);
         add_action('admin_menu', $page->addToMenu(...));
         add_action('network_admin_menu', $page->addToMenu(...));
-        add_action('admin_notices', $page->remind(...));
-        add_action('admin_bar_menu', $page->addToBar(...), 90);
-        add_action('wp_delete_site', static fn (\WP_Site $site) => $installation->flushSpaceOf((int) $site->blog_id));
-        add_filter('plugin_action_links_' . plugin_basename($file), $page->addLink(...));
+        add_action('admin_notices', $page->renderSetupNotice(...));
+        add_action('admin_bar_menu', $page->addToAdminBar(...), 90);
+        add_action('wp_delete_site', static fn (\WP_Site $site) => $installation->flushDeletedSite((int) $site->blog_id));
+        add_filter('plugin_action_links_' . plugin_basename($file), $page->addSettingsLink(...));
         register_deactivation_hook($file, static function (bool $isNetworkWide) use ($installation): void {
-            // If one site of a network deactivates the plugin, the other sites keep the cache.
+            // The drop-in is network-wide, so deactivating on a single site must not remove it.
             if ((!is_multisite() || $isNetworkWide) && in_array($installation->state(), ['enabled', 'outdated'], true)) {
-                [$isDone, $message] = $installation->run('disable');
-                $isDone || error_log("coatcheck: $message"); // the drop-in stays, and works
+                [$succeeded, $message] = $installation->run('disable');
+                if (!$succeeded) {
+                    error_log("coatcheck: $message");
+                }
             }
         });
         if (defined('WP_CLI') && constant('WP_CLI')) {

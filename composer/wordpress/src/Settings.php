@@ -8,21 +8,20 @@ use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 
 /**
- * The settings from the constants in wp-config.php. docs/guides/wordpress.md explains them.
+ * Configuration read from the constants in wp-config.php. See docs/guides/wordpress.md.
  */
 final class Settings
 {
-    /**
-     * Time limits in seconds, so that a page does not wait long for a daemon that hangs. The DSN
-     * can override them.
-     */
-    private const OPTIONS = ['connect_timeout' => 0.5, 'timeout' => 2.0];
+    /** In seconds. Short, so that an unresponsive daemon cannot stall the site. */
+    private const DEFAULT_TIMEOUTS = ['connect_timeout' => 0.5, 'timeout' => 2.0];
 
     /**
-     * @param string $prefix of the buckets' names
-     * @param list<string> $stateDirectories in the order of preference
-     * @param list<string> $ignoredGroups that are not stored in the daemon
-     * @param int $maxLifetimeSeconds the longest life of a value; 0 for no limit
+     * @param string $dsn the daemon's socket; DSN options override the default timeouts
+     * @param string $prefix the bucket name prefix
+     * @param list<string> $stateDirectories candidate marker directories, in order of preference
+     * @param string $secret makes marker file names unpredictable
+     * @param list<string> $ignoredGroups groups to treat as non-persistent
+     * @param int $maxLifetimeSeconds the maximum TTL; 0 for no limit
      */
     public function __construct(
         public readonly string $dsn,
@@ -34,14 +33,14 @@ final class Settings
     ) {
     }
 
-    public static function ofThisSite(): self
+    public static function fromEnvironment(): self
     {
-        $own = self::constant('COATCHECK_PREFIX') . self::constant('WP_CACHE_KEY_SALT');
+        $customPrefix = self::constant('COATCHECK_PREFIX') . self::constant('WP_CACHE_KEY_SALT');
         $database = [self::constant('DB_HOST'), self::constant('DB_NAME'), $GLOBALS['table_prefix'] ?? ''];
         $stateDirectory = self::constant('COATCHECK_STATE_DIR');
         return new self(
             self::constant('COATCHECK_DSN') ?: (string) getenv('COATCHECK_DSN') ?: Client::DEFAULT_SOCKET,
-            'wordpress:' . substr(hash('sha256', $own !== '' ? $own : implode("\0", $database)), 0, 16),
+            'wordpress:' . substr(hash('sha256', $customPrefix !== '' ? $customPrefix : implode("\0", $database)), 0, 16),
             [$stateDirectory !== '' ? $stateDirectory : self::constant('WP_CONTENT_DIR'), sys_get_temp_dir()],
             self::constant('AUTH_KEY'),
             array_values((array) (defined('COATCHECK_IGNORED_GROUPS') ? constant('COATCHECK_IGNORED_GROUPS') : [])),
@@ -56,11 +55,11 @@ final class Settings
 
     public function client(): ClientInterface
     {
-        return Client::connect($this->dsn, array_diff_key(self::OPTIONS, $this->optionsOfDsn()));
+        return Client::connect($this->dsn, array_diff_key(self::DEFAULT_TIMEOUTS, $this->parseDsnOptions()));
     }
 
     /** @return array<array-key, mixed> */
-    private function optionsOfDsn(): array
+    private function parseDsnOptions(): array
     {
         parse_str(explode('?', $this->dsn, 2)[1] ?? '', $options);
         return $options;

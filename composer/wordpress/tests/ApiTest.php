@@ -8,13 +8,13 @@ use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
- * WordPress's guarantees for its object cache, in one request and between two.
+ * Tests the object cache API, within a request and across requests.
  */
 final class ApiTest extends CacheTestCase
 {
-    /** @dataProvider values */
-    #[DataProvider('values')]
-    public function testWhatOneRequestSetsTheNextGets(mixed $value): void
+    /** @dataProvider provideValues */
+    #[DataProvider('provideValues')]
+    public function testValuePersistsAcrossRequests(mixed $value): void
     {
         self::assertTrue($this->request()->set('key', $value));
         $next = $this->request();
@@ -24,24 +24,24 @@ final class ApiTest extends CacheTestCase
     }
 
     /** @return array<string, array{mixed}> */
-    public static function values(): array
+    public static function provideValues(): array
     {
         return [
-            'text' => ['alpha'], 'empty text' => [''], 'digits as text' => ['007'], 'a number as text' => ['5'],
+            'string' => ['alpha'], 'empty string' => [''], 'leading zeros' => ['007'], 'numeric string' => ['5'],
             'integer' => [5], 'zero' => [0], 'negative' => [-3], 'float' => [1.5], 'null' => [null],
             'false' => [false], 'true' => [true], 'array' => [['a' => [1, null]]], 'object' => [(object) ['a' => 1]],
             'binary' => ["\0\xff" . str_repeat("\x80", 300)], 'large' => [str_repeat('x', 2_000_000)],
         ];
     }
 
-    public function testAStoredNullOrFalseIsFoundAndAMissIsNot(): void
+    public function testFoundDistinguishesFalsyValuesFromMisses(): void
     {
         $cache = $this->request();
         foreach ([null, false, 0, ''] as $value) {
             $cache->set('key', $value);
             self::assertSame($value, $cache->get('key', '', false, $found));
             self::assertTrue($found);
-            self::assertFalse($cache->add('key', 'other'), 'it is there');
+            self::assertFalse($cache->add('key', 'other'), 'the key already exists');
         }
         self::assertFalse($cache->get('nothing', '', false, $found));
         self::assertFalse($found);
@@ -61,7 +61,7 @@ final class ApiTest extends CacheTestCase
         self::assertFalse($this->request()->get('key'));
     }
 
-    public function testAddReplaceAndDeleteTellWhatTheDaemonHad(): void
+    public function testConditionalWritesUseDaemonState(): void
     {
         $cache = $this->request();
         self::assertFalse($cache->replace('key', 'value'));
@@ -73,15 +73,15 @@ final class ApiTest extends CacheTestCase
         $other = $this->request();
         self::assertTrue($other->delete('key'));
         self::assertFalse($other->delete('key'));
-        self::assertFalse($cache->replace('key', 'again'), 'the own copy does not count');
+        self::assertFalse($cache->replace('key', 'again'), 'the local cache must be ignored');
         self::assertFalse($cache->get('key'));
     }
 
-    public function testCountersChangeInTheDaemonKeepTheirTimeToLiveAndStopAtZero(): void
+    public function testCountersAreSharedPreserveTtlAndClampAtZero(): void
     {
         $cache = $this->request();
         self::assertFalse($cache->incr('hits'));
-        self::assertFalse($cache->get('hits'), 'a missing one stays missing');
+        self::assertFalse($cache->get('hits'), 'incr() must not create the key');
         foreach ([5, '5'] as $five) {
             $this->request()->set('hits', $five, '', 100);
             self::assertSame(6, $cache->incr('hits'));
@@ -94,25 +94,25 @@ final class ApiTest extends CacheTestCase
             self::assertSame(0, $this->request()->get('hits'));
         }
         $this->request()->delete('hits');
-        self::assertFalse($cache->incr('hits'), 'the own copy does not count');
+        self::assertFalse($cache->incr('hits'), 'the local cache must be ignored');
         self::assertFalse($cache->get('hits'));
     }
 
-    /** @dataProvider noIntegers */
-    #[DataProvider('noIntegers')]
-    public function testWhatIsNoIntegerCountsAsWordPressCountsIt(mixed $value, int|float $after): void
+    /** @dataProvider provideNonIntegers */
+    #[DataProvider('provideNonIntegers')]
+    public function testIncrCoercesNonIntegersLikeCore(mixed $value, int|float $expected): void
     {
         $this->request()->set('hits', $value);
-        self::assertSame($after, $this->request()->incr('hits', 2));
-        self::assertSame($after, $this->request()->get('hits'));
+        self::assertSame($expected, $this->request()->incr('hits', 2));
+        self::assertSame($expected, $this->request()->get('hits'));
     }
 
     /** @return array<string, array{mixed, int|float}> */
-    public static function noIntegers(): array
+    public static function provideNonIntegers(): array
     {
         return [
-            'text' => ['word', 2], 'digits' => ['5', 7], 'float' => [1.5, 3.5], 'array' => [[1], 2], 'null' => [null, 2],
-            'negative' => [-10, 0], 'the largest' => [PHP_INT_MAX, PHP_INT_MAX + 2],
+            'string' => ['word', 2], 'digits' => ['5', 7], 'float' => [1.5, 3.5], 'array' => [[1], 2], 'null' => [null, 2],
+            'negative' => [-10, 0], 'overflow' => [PHP_INT_MAX, PHP_INT_MAX + 2],
         ];
     }
 
@@ -120,32 +120,32 @@ final class ApiTest extends CacheTestCase
     {
         $this->request()->set('short', 'value', '', 1);
         $this->request()->set('long', 'value', '', 90 * 86400);
-        $this->request()->set('over', 'value', '', -1);
+        $this->request()->set('expired', 'value', '', -1);
         self::assertSame('value', $this->request()->get('short'));
         \Coatcheck\Tests\Packages\Daemon::eventually(
             'the values expired',
-            fn () => $this->request()->get('short') === false && $this->request()->get('over') === false,
+            fn () => $this->request()->get('short') === false && $this->request()->get('expired') === false,
         );
         self::assertSame('value', $this->request()->get('long'));
     }
 
-    public function testObjectsAreClonedOnTheirWayInAndOut(): void
+    public function testObjectsAreClonedOnWriteAndRead(): void
     {
         $cache = $this->request();
         $object = new \ArrayObject(['a']);
         $cache->set('key', $object);
         $object->append('b');
-        $got = $cache->get('key');
-        self::assertCount(1, $got);
-        $got->append('c');
+        $cached = $cache->get('key');
+        self::assertCount(1, $cached);
+        $cached->append('c');
         self::assertCount(1, $cache->get('key'));
         self::assertCount(1, $cache->get_multiple(['key'])['key']);
         $other = $this->request();
         $other->get('key')->append('d');
-        self::assertCount(1, $other->get('key'), 'also those that came from the daemon');
+        self::assertCount(1, $other->get('key'), 'objects loaded from the daemon must be cloned too');
     }
 
-    public function testForceSkipsTheOwnCopyAndFlushRuntimeForgetsIt(): void
+    public function testForceBypassesLocalCacheAndFlushRuntimeClearsIt(): void
     {
         $cache = $this->request();
         $cache->set('key', 'old');
@@ -162,7 +162,7 @@ final class ApiTest extends CacheTestCase
         self::assertFalse($cache->get('key'));
     }
 
-    public function testManyValuesTakeOneRoundTripAndKeepTheirKeysAndOrder(): void
+    public function testBatchUsesOneRoundTripAndPreservesKeyOrder(): void
     {
         $writer = $this->request();
         self::assertSame(['b' => true, 7 => true], $writer->set_multiple(['b' => 'B', 7 => 'seven'], 'g'));
@@ -177,9 +177,9 @@ final class ApiTest extends CacheTestCase
         self::assertFalse($this->request()->get('b', 'g'));
     }
 
-    /** @dataProvider noKeys */
-    #[DataProvider('noKeys')]
-    public function testWhatIsNoKeyIsRefusedAndSaidSo(mixed $key): void
+    /** @dataProvider provideInvalidKeys */
+    #[DataProvider('provideInvalidKeys')]
+    public function testInvalidKeyIsRejectedWithNotice(mixed $key): void
     {
         $cache = $this->request();
         self::assertFalse($cache->set($key, 'value'));
@@ -195,12 +195,12 @@ final class ApiTest extends CacheTestCase
     }
 
     /** @return array<string, array{mixed}> */
-    public static function noKeys(): array
+    public static function provideInvalidKeys(): array
     {
         return ['empty' => [''], 'blank' => [" \t\n\0"], 'null' => [null], 'false' => [false], 'float' => [1.5], 'array' => [[]]];
     }
 
-    public function testAnInvalidKeyAmongManyIsFalse(): void
+    public function testInvalidKeyDoesNotFailBatch(): void
     {
         $cache = $this->request();
         self::assertSame(['' => false, 'a' => true], $cache->set_multiple(['' => 1, 'a' => 1]));
@@ -208,7 +208,7 @@ final class ApiTest extends CacheTestCase
         self::assertSame(['' => false, 'a' => true], $cache->delete_multiple(['', 'a']));
     }
 
-    public function testKeysAndGroupsThatLookAlikeAreDifferent(): void
+    public function testSimilarKeysAndGroupsDoNotCollide(): void
     {
         $names = [['a', 'b:c'], ['a:b', 'c'], ['a', 'b-c'], ['a', 'b c'], ['1:a', 'b'], ['a', '1:b'], ['A', 'b:c']];
         $names[] = ['a', str_repeat('k', 70_000)];
@@ -222,10 +222,10 @@ final class ApiTest extends CacheTestCase
         foreach ($names as $index => [$group, $key]) {
             self::assertSame("value $index", $reader->get($key, $group));
         }
-        self::assertSame($reader->get('a'), $reader->get('a', 'default'), 'no group is this one');
+        self::assertSame($reader->get('a'), $reader->get('a', 'default'), 'an empty group means "default"');
     }
 
-    public function testNonPersistentGroupsNeverLeaveTheRequest(): void
+    public function testNonPersistentGroupsStayLocal(): void
     {
         $cache = $this->request();
         self::assertTrue($cache->set('key', 1, 'counts'));
@@ -245,7 +245,7 @@ final class ApiTest extends CacheTestCase
         self::assertSame(0, $this->transport->roundTrips);
     }
 
-    public function testFlushEmptiesTheCacheForEveryRequest(): void
+    public function testFlushAffectsAllRequests(): void
     {
         $cache = $this->request();
         $other = $this->request();
@@ -256,7 +256,7 @@ final class ApiTest extends CacheTestCase
         self::assertFalse($this->request()->get('key'));
     }
 
-    public function testFlushGroupEmptiesExactlyThatGroup(): void
+    public function testFlushGroupAffectsOnlyThatGroup(): void
     {
         $cache = $this->request();
         foreach (['group1', 'group10', 'group', 'group1:x', ''] as $group) {
@@ -264,7 +264,7 @@ final class ApiTest extends CacheTestCase
         }
         $before = $this->transport->roundTrips;
         self::assertTrue($cache->flush_group('group1'));
-        self::assertSame(1, $this->transport->roundTrips - $before, 'however many values there are');
+        self::assertSame(1, $this->transport->roundTrips - $before, 'a group flush must take one round trip');
         self::assertFalse($cache->get('key', 'group1'));
         $next = $this->request();
         self::assertFalse($next->get('key', 'group1'));
@@ -276,35 +276,35 @@ final class ApiTest extends CacheTestCase
         self::assertSame('new', $this->request()->get('key', 'group1'));
     }
 
-    public function testARunningRequestSeesTheFlushOfAGroupByAnother(): void
+    public function testRunningRequestObservesConcurrentFlush(): void
     {
         $cache = $this->request();
         $cache->set('key', 'value', 'g');
         $this->request()->flush_group('g');
         self::assertFalse($cache->get('key', 'g', true));
         $cache->set('key', 'ours', 'g');
-        self::assertSame('ours', $this->request()->get('key', 'g'), 'and what it sets belongs to the new generation');
+        self::assertSame('ours', $this->request()->get('key', 'g'), 'set() must use the new generation');
         $this->request()->flush();
         $this->request()->set('key', 'theirs', 'g');
         $cache->delete('key', 'g');
-        self::assertFalse($this->request()->get('key', 'g'), 'and what it deletes is what the others have');
+        self::assertFalse($this->request()->get('key', 'g'), 'delete() must use the new generation');
     }
 
-    public function testWhatWasFlushedDoesNotComeBackWhenTheRecordOfItIsEvictedOrBroken(): void
+    public function testLosingGenerationsRecordDoesNotResurrectFlushedEntries(): void
     {
         $generations = $this->client()->bucket("$this->prefix:all");
-        foreach ([$generations->del(...), static fn (string $key) => $generations->set($key, 'no record')] as $harm) {
+        foreach ([$generations->del(...), static fn (string $key) => $generations->set($key, 'corrupt')] as $destroy) {
             $cache = $this->request();
             $cache->set('key', 'flushed', 'g');
             $cache->flush_group('g');
-            $harm('generations');
+            $destroy('generations');
             self::assertFalse($this->request()->get('key', 'g'));
             $this->request()->set('key', 'value', 'h');
             self::assertSame('value', $this->request()->get('key', 'h'));
         }
     }
 
-    public function testSaltedValuesAreMissesWithAnotherSalt(): void
+    public function testSaltMismatchIsMiss(): void
     {
         $cache = $this->request();
         self::assertSame(['a' => true, 'b' => true], $cache->set_multiple_salted(['a' => 1, 'b' => []], 'g', ['1', '2'], 60));
@@ -318,16 +318,16 @@ final class ApiTest extends CacheTestCase
         self::assertSame(['number' => 'value'], $next->get_multiple_salted(['number'], 'g', 17));
     }
 
-    public function testWhatCannotLeaveTheRequestStaysInIt(): void
+    public function testUnserializableValueStaysLocal(): void
     {
         $cache = $this->request();
         $cache->set('key', 'old');
         self::assertTrue($cache->set('key', static fn () => 1));
         self::assertInstanceOf(\Closure::class, $cache->get('key'));
-        self::assertFalse($this->request()->get('key'), 'and the old value is gone');
+        self::assertFalse($this->request()->get('key'), 'the previous value must be invalidated');
     }
 
-    public function testBytesThatCannotBeReadAreAMiss(): void
+    public function testCorruptValueIsMiss(): void
     {
         $cache = $this->request();
         $cache->set('key', 'value');
@@ -345,7 +345,7 @@ final class ApiTest extends CacheTestCase
         self::assertFalse($next->get('key', 'posts'));
         self::assertTrue($next->add('key', 'from the database', 'posts'));
         $next->close();
-        self::assertSame('from the database', $this->request()->get('key', 'posts'), 'it is replaced');
+        self::assertSame('from the database', $this->request()->get('key', 'posts'), 'add() must replace it');
     }
 
     public function testStatisticsCountHitsMissesAndRoundTrips(): void
@@ -363,27 +363,28 @@ final class ApiTest extends CacheTestCase
 
     public function testLargeValuesAreCompressed(): void
     {
-        $this->request()->set('key', $value = str_repeat('many words ', 2 << 20));
+        $value = str_repeat('many words ', 2 << 20);
+        $this->request()->set('key', $value);
         self::assertSame($value, $this->request()->get('key'));
         $bucket = $this->client()->bucket("$this->prefix:all");
         self::assertLessThan(1 << 20, max(array_map($bucket->strlen(...), [...$bucket->keys()])));
     }
 
-    public function testAValueTooLargeForTheDaemonIsFalseAndLeavesNoOlderOne(): void
+    public function testOversizedValueFailsAndInvalidatesPreviousValue(): void
     {
         $cache = $this->request();
         $cache->set('key', 'old');
-        $lines = $this->logged(function () use ($cache): void {
+        $lines = $this->captureLog(function () use ($cache): void {
             $results = $cache->set_multiple(['key' => random_bytes(17 << 20), 'small' => 'value']);
             self::assertSame(['key' => false, 'small' => true], $results);
         });
         self::assertCount(1, $lines);
         self::assertFalse($this->request()->get('key'));
         self::assertSame('value', $this->request()->get('small'));
-        self::assertSame(17 << 20, strlen($cache->get('key')), 'this request has it');
+        self::assertSame(17 << 20, strlen($cache->get('key')), 'the value must still be cached locally');
     }
 
-    public function testAnyNumberOfValuesIsReadInOneRoundTrip(): void
+    public function testLargeBatchIsReadInOneRoundTrip(): void
     {
         $values = array_fill_keys(range(1, 33_000), 'v');
         $this->request()->set_multiple($values, 'g');
@@ -394,25 +395,25 @@ final class ApiTest extends CacheTestCase
         self::assertSame(1, $this->transport->roundTrips - $before);
     }
 
-    public function testACallThatTheDaemonDoesNotUnderstandCostsNothingElse(): void
+    public function testProtocolErrorAffectsOnlyFailingCall(): void
     {
         $this->request()->set('other', 'value');
         $cache = $this->request();
-        $this->transport->spoiled = ['kv.set', ['value' => ['no text']]];
-        $lines = $this->logged(static function () use ($cache): void {
-            self::assertFalse($cache->set('key', 'of this request'));
-            self::assertSame('of this request', $cache->get('key'));
+        $this->transport->override = ['kv.set', ['value' => ['not a string']]];
+        $lines = $this->captureLog(static function () use ($cache): void {
+            self::assertFalse($cache->set('key', 'local'));
+            self::assertSame('local', $cache->get('key'));
             self::assertTrue($cache->set('another', 'value'));
         });
         self::assertCount(1, $lines, implode("\n", $lines));
-        self::assertNull($cache->info()['trouble']);
+        self::assertNull($cache->info()['error']);
         self::assertFalse($this->request()->get('key'));
         self::assertSame('value', $this->request()->get('other'), 'nothing was flushed');
         self::assertSame('value', $this->request()->get('another'));
         self::assertSame([], glob("$this->stateDirectory/.coatcheck-*"));
     }
 
-    public function testTheLargestNumbersAreValid(): void
+    public function testExtremeIntegerArgumentsAreAccepted(): void
     {
         $cache = $this->request();
         self::assertTrue($cache->set('key', 'value', '', PHP_INT_MAX));
@@ -420,10 +421,10 @@ final class ApiTest extends CacheTestCase
         self::assertSame('value', $this->request()->get('key'));
         $cache->set('n', 0);
         self::assertSame(PHP_INT_MAX, $cache->decr('n', PHP_INT_MIN));
-        self::assertNull($cache->info()['trouble']);
+        self::assertNull($cache->info()['error']);
     }
 
-    public function testFiveHundredGroupsAreFlushedIndividually(): void
+    public function testExceedingFlushedGroupLimitFlushesKeyspace(): void
     {
         $cache = $this->request();
         $cache->set('key', 'value', 'kept');

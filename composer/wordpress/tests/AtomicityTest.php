@@ -10,20 +10,20 @@ use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
- * Many processes at once, each with its own request.
+ * Tests atomicity and visibility across concurrent requests.
  */
 final class AtomicityTest extends CacheTestCase
 {
     private const PROCESSES = 10;
 
-    public function testOfManyWhoAddOneSucceeds(): void
+    public function testConcurrentAddHasOneWinner(): void
     {
-        $told = $this->inProcesses(fn (ObjectCache $cache) => $cache->add('lock', getmypid(), 'g', 60));
-        self::assertSame(1, array_sum(array_map('intval', $told)));
+        $results = $this->runConcurrently(fn (ObjectCache $cache) => $cache->add('lock', getmypid(), 'g', 60));
+        self::assertSame(1, array_sum(array_map('intval', $results)));
     }
 
-    /** @dataProvider entries */
-    #[DataProvider('entries')]
+    /** @dataProvider provideKeys */
+    #[DataProvider('provideKeys')]
     public function testEveryWriteIsVisibleWhenItReturns(string $key, string $group): void
     {
         $first = $this->request();
@@ -45,7 +45,7 @@ final class AtomicityTest extends CacheTestCase
     }
 
     /** @return array<string, array{string, string}> */
-    public static function entries(): array
+    public static function provideKeys(): array
     {
         return [
             'plugin' => ['key', 'plugin'],
@@ -66,11 +66,11 @@ final class AtomicityTest extends CacheTestCase
         self::assertSame('theirs', $this->request()->get('lock'));
     }
 
-    public function testOfManyIncrementsNoneIsLost(): void
+    public function testConcurrentIncrementsAreNotLost(): void
     {
         $this->request()->set('hits', 0);
         $this->request()->set('text', '0');
-        $this->inProcesses(static function (ObjectCache $cache): bool {
+        $this->runConcurrently(static function (ObjectCache $cache): bool {
             foreach (range(1, 50) as $ignored) {
                 $cache->incr('hits');
                 $cache->incr('text');
@@ -78,12 +78,12 @@ final class AtomicityTest extends CacheTestCase
             return true;
         });
         self::assertSame(50 * self::PROCESSES, $this->request()->get('hits'));
-        self::assertSame(50 * self::PROCESSES, $this->request()->get('text'), 'also of what was no integer');
+        self::assertSame(50 * self::PROCESSES, $this->request()->get('text'), 'numeric strings must be atomic too');
     }
 
-    public function testManyWhoFlushDoNotStopThoseWhoReadAndWrite(): void
+    public function testConcurrentFlushesDoNotFailReadsOrWrites(): void
     {
-        $told = $this->inProcesses(static function (ObjectCache $cache, int $number): bool {
+        $results = $this->runConcurrently(static function (ObjectCache $cache, int $number): bool {
             foreach (range(1, 20) as $round) {
                 match ($number % 3) {
                     0 => $cache->flush_group('g'),
@@ -92,9 +92,9 @@ final class AtomicityTest extends CacheTestCase
                 };
             }
             $cache->set("key $number", 'last', 'g');
-            return $cache->info()['trouble'] === null;
+            return $cache->info()['error'] === null;
         });
-        self::assertNotContains(false, $told);
+        self::assertNotContains(false, $results);
         $this->request()->flush_group('g');
         self::assertFalse($this->request()->get('key 1', 'g'));
     }
@@ -103,26 +103,26 @@ final class AtomicityTest extends CacheTestCase
      * @param callable(ObjectCache, int): mixed $work
      * @return list<mixed> the results
      */
-    private function inProcesses(callable $work): array
+    private function runConcurrently(callable $work): array
     {
         $children = [];
         foreach (range(1, self::PROCESSES) as $number) {
             $children[] = ChildProcess::fork(fn () => $work($this->request(), $number));
         }
-        $told = array_map(static fn (ChildProcess $child) => $child->receive(), $children);
+        $results = array_map(static fn (ChildProcess $child) => $child->receive(), $children);
         array_walk($children, static fn (ChildProcess $child) => $child->awaitExit());
-        return $told;
+        return $results;
     }
 
-    public function testEachChangeAfterAFlushByAnotherRequestArrives(): void
+    public function testDeletesApplyAfterConcurrentFlush(): void
     {
         $editor = $this->request();
         self::assertFalse($editor->get(1, 'posts'));
         self::assertTrue($this->request()->flush());
-        $page = $this->request();
-        self::assertSame([1 => false, 2 => false, 3 => false], $page->get_multiple([1, 2, 3], 'posts'));
-        self::assertSame([1 => true, 2 => true, 3 => true], $page->set_multiple([1 => 'old', 2 => 'old', 3 => 'old'], 'posts'));
-        $page->close();
+        $reader = $this->request();
+        self::assertSame([1 => false, 2 => false, 3 => false], $reader->get_multiple([1, 2, 3], 'posts'));
+        self::assertSame([1 => true, 2 => true, 3 => true], $reader->set_multiple([1 => 'old', 2 => 'old', 3 => 'old'], 'posts'));
+        $reader->close();
 
         $editor->delete(1, 'posts');
         $editor->delete(2, 'posts');
@@ -131,7 +131,7 @@ final class AtomicityTest extends CacheTestCase
         self::assertSame([1 => false, 2 => false, 3 => false], $this->request()->get_multiple([1, 2, 3], 'posts'));
     }
 
-    public function testAnAnswerAfterAFlushByAnotherRequestIsOfTheNewValues(): void
+    public function testReadUsesNewGenerationAfterConcurrentFlush(): void
     {
         $editor = $this->request();
         self::assertFalse($editor->get(1, 'posts'));

@@ -22,112 +22,110 @@ final class CommandTest extends CacheTestCase
 
     protected function tearDown(): void
     {
-        unset($GLOBALS['sites'], $GLOBALS['wp_object_cache'], $GLOBALS['no_file_changes']);
+        unset($GLOBALS['sites'], $GLOBALS['wp_object_cache'], $GLOBALS['disallow_file_mods']);
     }
 
-    public function testStatusTellsTheDropInsStateAndTheDaemons(): void
+    public function testStatusReportsDropInAndDaemon(): void
     {
-        $printed = $this->command('status');
-        self::assertMatchesRegularExpression('/^line: Drop-in: +disabled$/m', $printed);
-        self::assertMatchesRegularExpression('/^line: Socket: +' . preg_quote($this->socket, '/') . '/m', $printed);
-        self::assertMatchesRegularExpression('/^line: To do: +The object cache is still off. Enable it/m', $printed);
-        self::assertMatchesRegularExpression('/^line: Memory: +[\d.]+ MiB, no limit$/m', $printed);
-        self::assertMatchesRegularExpression('/^line: Test: +A value was written and read in/m', $printed);
-        self::assertStringContainsString("Notes:    in $this->stateDirectory\n", $printed);
+        $output = $this->runCommand('status');
+        self::assertMatchesRegularExpression('/^line: Drop-in: +disabled$/m', $output);
+        self::assertMatchesRegularExpression('/^line: Socket: +' . preg_quote($this->socket, '/') . '/m', $output);
+        self::assertMatchesRegularExpression('/^line: Setup: +The object cache is disabled. Enable it/m', $output);
+        self::assertMatchesRegularExpression('/^line: Memory: +[\d.]+ MiB, no limit$/m', $output);
+        self::assertMatchesRegularExpression('/^line: Test: +Connection test passed in/m', $output);
+        self::assertStringContainsString("Markers:  $this->stateDirectory\n", $output);
         $this->stateDirectory .= '/none';
-        $this->socket = "$this->stateDirectory/nobody.sock";
-        self::assertStringContainsString('Notes:    cannot be written to', $this->command('status'));
+        $this->socket = "$this->stateDirectory/missing.sock";
+        self::assertStringContainsString('Markers:  cannot write to', $this->runCommand('status'));
     }
 
-    public function testEnableFlushesEverySiteAndPutsTheDropInInPlace(): void
+    public function testEnableFlushesAllSitesAndInstallsDropIn(): void
     {
         $GLOBALS['sites'] = [1, 2];
         foreach ([1, 2] as $site) {
             $cache = $this->request($site);
-            $cache->set('key', 'older than the database');
-            $cache->set('key', 'older than the database', 'users');
+            $cache->set('key', 'stale');
+            $cache->set('key', 'stale', 'users');
             $cache->close();
         }
-        self::assertSame("success: The object cache is enabled.\n", $this->command('enable'));
+        self::assertSame("success: The object cache is enabled.\n", $this->runCommand('enable'));
         self::assertFileExists($this->target);
         self::assertFalse($this->request(1)->get('key'));
         self::assertFalse($this->request(2)->get('key'));
         self::assertFalse($this->request(2)->get('key', 'users'));
-        self::assertSame("success: The object cache is disabled.\n", $this->command('disable'));
+        self::assertSame("success: The object cache is disabled.\n", $this->runCommand('disable'));
         self::assertFileDoesNotExist($this->target);
     }
 
-    public function testEnableChangesNothingWithoutADaemon(): void
+    public function testEnableFailsWhenDaemonIsUnavailable(): void
     {
-        $this->socket = "$this->stateDirectory/nobody.sock";
-        self::assertStringStartsWith('error: nothing was changed', $this->command('enable'));
+        $this->socket = "$this->stateDirectory/missing.sock";
+        self::assertStringStartsWith('error: Cannot enable the object cache', $this->runCommand('enable'));
         self::assertFileDoesNotExist($this->target);
     }
 
-    public function testWhereFilesMayNotBeChangedTheDropInStaysAsItIs(): void
+    public function testDisallowFileModsIsHonored(): void
     {
-        $GLOBALS['no_file_changes'] = true;
-        self::assertStringStartsWith('error: this site allows no changes', $this->command('enable'));
+        $GLOBALS['disallow_file_mods'] = true;
+        self::assertStringStartsWith('error: File modifications are disabled', $this->runCommand('enable'));
         self::assertFileDoesNotExist($this->target);
-        unset($GLOBALS['no_file_changes']);
-        $this->command('enable');
-        $GLOBALS['no_file_changes'] = true;
-        self::assertStringStartsWith('error: this site allows no changes', $this->command('disable'));
+        unset($GLOBALS['disallow_file_mods']);
+        $this->runCommand('enable');
+        $GLOBALS['disallow_file_mods'] = true;
+        self::assertStringStartsWith('error: File modifications are disabled', $this->runCommand('disable'));
         self::assertFileExists($this->target);
     }
 
-    public function testTheDropInOfAnotherPluginStays(): void
+    public function testForeignDropInIsNotModified(): void
     {
-        file_put_contents($this->target, $theirs = "<?php\n/*\n * Plugin Name: Another Cache\n */");
+        $foreign = "<?php\n/*\n * Plugin Name: Another Cache\n */";
+        file_put_contents($this->target, $foreign);
         foreach (['enable', 'disable'] as $action) {
-            self::assertStringStartsWith("error: $this->target is that of Another Cache", $this->command($action));
+            self::assertStringStartsWith("error: $this->target belongs to Another Cache", $this->runCommand($action));
         }
-        self::assertStringEqualsFile($this->target, $theirs);
-        self::assertStringContainsString('"Another Cache". Disable it there', $this->command('status'));
+        self::assertStringEqualsFile($this->target, $foreign);
+        self::assertStringContainsString('"Another Cache". Disable it or delete', $this->runCommand('status'));
     }
 
-    public function testFlushIsOfThisSiteUnlessTheNetworkIsMeant(): void
+    public function testFlushAffectsOtherSitesOnlyWithNetworkFlag(): void
     {
         $GLOBALS['sites'] = [2, 3];
         foreach ([2, 3] as $site) {
             $this->request($site)->set('key', 'value');
         }
-        self::assertSame("success: The cache is empty.\n", $this->command('flush'));
+        self::assertSame("success: The cache was flushed.\n", $this->runCommand('flush'));
         self::assertFalse($this->request(2)->get('key'));
         self::assertSame('value', $this->request(3)->get('key'));
-        $this->command('flush', [], ['network' => true]);
+        $this->runCommand('flush', [], ['network' => true]);
         self::assertFalse($this->request(3)->get('key'));
     }
 
-    public function testFlushEmptiesTheCopyOfTheRunningProcessToo(): void
+    public function testFlushClearsLocalCache(): void
     {
-        $cache = $GLOBALS['wp_object_cache'] = $this->request();
+        $cache = $this->request();
+        $GLOBALS['wp_object_cache'] = $cache;
         $cache->set('key', 'value');
-        $this->command('flush');
+        $this->runCommand('flush');
         self::assertFalse($cache->get('key'));
     }
 
-    public function testAFlushThatTheDaemonDoesNotLearnOfIsAnErrorAndIsMadeUpFor(): void
+    public function testFailedFlushReportsErrorAndIsAppliedLater(): void
     {
         $this->request()->set('key', 'value');
         $socket = $this->socket;
-        $this->socket = "$this->stateDirectory/nobody.sock";
-        self::assertStringStartsWith('error: ', $this->command('flush'));
+        $this->socket = "$this->stateDirectory/missing.sock";
+        self::assertStringStartsWith('error: ', $this->runCommand('flush'));
         $this->socket = $socket;
         self::assertFalse($this->request()->get('key'));
     }
 
-    /**
-     * Runs a command.
-     *
-     * @return string what it prints
-     */
-    private function command(string $name, mixed ...$arguments): string
+    /** Runs a subcommand and returns its output. */
+    private function runCommand(string $name, mixed ...$arguments): string
     {
         $settings = new Settings($this->socket, $this->prefix, [$this->stateDirectory], 'secret');
         $dropIn = new DropIn(__DIR__ . '/../dropin/object-cache.php', $this->target);
         ob_start();
-        $this->logged(static fn () => (new CoatcheckCommand(new Installation($settings, $dropIn)))->$name(...$arguments));
+        $this->captureLog(static fn () => (new CoatcheckCommand(new Installation($settings, $dropIn)))->$name(...$arguments));
         return (string) ob_get_clean();
     }
 }

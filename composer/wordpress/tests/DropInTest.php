@@ -11,19 +11,19 @@ final class DropInTest extends CacheTestCase
 {
     private const SOURCE = __DIR__ . '/../dropin/object-cache.php';
 
-    private string $content;
+    private string $contentDir;
     private DropIn $dropIn;
 
     protected function setUp(): void
     {
         parent::setUp();
-        $this->content = "$this->stateDirectory/wp-content";
-        mkdir("$this->content/plugins", 0777, true);
-        symlink(dirname(__DIR__), "$this->content/plugins/coatcheck");
-        $this->dropIn = new DropIn(self::SOURCE, "$this->content/object-cache.php");
+        $this->contentDir = "$this->stateDirectory/wp-content";
+        mkdir("$this->contentDir/plugins", 0777, true);
+        symlink(dirname(__DIR__), "$this->contentDir/plugins/coatcheck");
+        $this->dropIn = new DropIn(self::SOURCE, "$this->contentDir/object-cache.php");
     }
 
-    public function testItIsInstalledUpdatedAndRemoved(): void
+    public function testInstallUpdateAndRemove(): void
     {
         self::assertSame('disabled', $this->dropIn->state());
         $this->dropIn->install();
@@ -34,73 +34,73 @@ final class DropInTest extends CacheTestCase
         self::assertSame('enabled', $this->dropIn->state());
         $this->dropIn->remove();
         $this->dropIn->remove();
-        self::assertSame(['plugins'], array_values(array_diff(scandir($this->content), ['.', '..'])));
+        self::assertSame(['plugins'], array_values(array_diff(scandir($this->contentDir), ['.', '..'])));
     }
 
-    public function testWhatCannotBeWrittenIsSaidWithWhatToDo(): void
+    public function testInstallFailureSuggestsManualCopy(): void
     {
         $this->expectException(\RuntimeException::class);
-        $this->expectExceptionMessage('by hand');
-        (new DropIn(self::SOURCE, "$this->content/missing/object-cache.php"))->install();
+        $this->expectExceptionMessage('manually');
+        (new DropIn(self::SOURCE, "$this->contentDir/missing/object-cache.php"))->install();
     }
 
-    public function testItsFunctionsAreThoseOfWordPressAndAnswerAsTheyDo(): void
+    public function testSignaturesAndResultsMatchCore(): void
     {
-        $theirs = [$this->site('signatures'), $this->site('values')];
+        $core = [$this->runScenario('signatures'), $this->runScenario('values')];
         $this->dropIn->install();
-        self::assertSame($theirs[1], $this->site('values'));
-        $ours = $this->site('signatures');
-        self::assertEquals($theirs[0], array_intersect_key($ours, $theirs[0]));
+        self::assertSame($core[1], $this->runScenario('values'));
+        $signatures = $this->runScenario('signatures');
+        self::assertEquals($core[0], array_intersect_key($signatures, $core[0]));
         $since69 = ['get_multiple_salted', 'get_salted', 'set_multiple_salted', 'set_salted'];
-        self::assertEqualsCanonicalizing($since69, array_keys(array_diff_key($ours, $theirs[0])));
+        self::assertEqualsCanonicalizing($since69, array_keys(array_diff_key($signatures, $core[0])));
     }
 
-    public function testWithoutThePluginWordPressUsesItsOwnCache(): void
+    public function testFallsBackToCoreCacheWhenPluginIsMissing(): void
     {
         $this->dropIn->install();
-        unlink("$this->content/plugins/coatcheck");
-        self::assertFalse($this->site('ours', $log));
-        self::assertStringContainsString("$this->content/plugins/coatcheck", $log);
+        unlink("$this->contentDir/plugins/coatcheck");
+        self::assertFalse($this->runScenario('uses-drop-in', $log));
+        self::assertStringContainsString("$this->contentDir/plugins/coatcheck", $log);
         self::assertStringContainsString('wp coatcheck flush --network', $log);
     }
 
-    public function testACacheNeedsNoArgumentsAndGivesItsMemoryBack(): void
+    public function testSupportsDefaultConstructionAndPropertyReset(): void
     {
         $this->dropIn->install();
-        self::assertSame(['value', 'new'], $this->site('another', $log));
+        self::assertSame(['value', 'new'], $this->runScenario('second-instance', $log));
         self::assertSame('', $log);
     }
 
-    public function testIgnoredGroupsStayInTheRequestAndValuesLiveAsLongAsAllowed(): void
+    public function testIgnoredGroupsAndMaxLifetimeAreApplied(): void
     {
         $this->dropIn->install();
         $constants = ['COATCHECK_IGNORED_GROUPS' => ['ignored'], 'COATCHECK_MAX_LIFETIME' => 60, 'COATCHECK_PREFIX' => $this->prefix];
-        $this->site('set', constants: $constants);
-        self::assertSame(['value', false], $this->site('get', constants: $constants));
+        $this->runScenario('set', constants: $constants);
+        self::assertSame(['value', false], $this->runScenario('get', constants: $constants));
         $bucket = $this->client()->bucket('wordpress:' . substr(hash('sha256', $this->prefix), 0, 16) . ':all');
         $keys = preg_grep('/:key$/', [...$bucket->keys()]);
         self::assertCount(1, $keys);
         self::assertEqualsWithDelta(60_000, $bucket->pttl(reset($keys)), 30_000);
     }
 
-    public function testACacheThatWasSwitchedOffIsEmptyAfterwards(): void
+    public function testReenablingFlushesCache(): void
     {
         $this->dropIn->install();
-        $this->site('set');
-        self::assertFalse($this->site('ours', constants: ['COATCHECK_DISABLED' => true]));
-        self::assertSame([false, false], $this->site('get'));
-        $this->site('set');
-        self::assertSame(['value', 'value'], $this->site('get'), 'it is flushed once');
+        $this->runScenario('set');
+        self::assertFalse($this->runScenario('uses-drop-in', constants: ['COATCHECK_DISABLED' => true]));
+        self::assertSame([false, false], $this->runScenario('get'));
+        $this->runScenario('set');
+        self::assertSame(['value', 'value'], $this->runScenario('get'), 'the flush must not repeat');
     }
 
-    /** @param array<string, mixed> $constants of wp-config.php */
-    private function site(string $what, ?string &$log = null, array $constants = []): mixed
+    /** @param array<string, mixed> $constants wp-config.php constants */
+    private function runScenario(string $scenario, ?string &$log = null, array $constants = []): mixed
     {
         if (!is_file('/usr/share/wordpress/wp-includes/cache.php') && getenv('CI') === false) {
             self::markTestSkipped('WordPress is not installed: run tools/install.sh test');
         }
         $process = proc_open(
-            [PHP_BINARY, '-d', 'error_log=', __DIR__ . '/pages/site.php', $this->content, $what],
+            [PHP_BINARY, '-d', 'error_log=', __DIR__ . '/Fixtures/site.php', $this->contentDir, $scenario],
             [['file', '/dev/null', 'r'], ['pipe', 'w'], ['pipe', 'w']],
             $pipes,
             null,
@@ -112,8 +112,8 @@ final class DropInTest extends CacheTestCase
         $output = (string) stream_get_contents($pipes[1]);
         $log = (string) stream_get_contents($pipes[2]);
         proc_close($process);
-        $answer = json_decode($output, true);
+        $result = json_decode($output, true);
         self::assertSame(JSON_ERROR_NONE, json_last_error(), "$output\n$log");
-        return $answer;
+        return $result;
     }
 }

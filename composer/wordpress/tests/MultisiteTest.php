@@ -8,46 +8,46 @@ use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 
 final class MultisiteTest extends CacheTestCase
 {
-    public function testEverySiteHasItsOwnValuesAndSharesTheGlobalGroups(): void
+    public function testSitesShareOnlyGlobalGroups(): void
     {
         $cache = $this->request(1);
-        $cache->set('key', 'of site 1');
-        $cache->set('key', 'of all', 'global-group');
+        $cache->set('key', 'site 1');
+        $cache->set('key', 'global', 'global-group');
         $cache->switch_to_blog(2);
         self::assertFalse($cache->get('key'));
-        self::assertSame('of all', $cache->get('key', 'global-group'));
-        $cache->set('key', 'of site 2');
+        self::assertSame('global', $cache->get('key', 'global-group'));
+        $cache->set('key', 'site 2');
         $cache->switch_to_blog('1');
-        self::assertSame('of site 1', $cache->get('key'));
-        self::assertSame('of site 2', $this->request(2)->get('key'));
-        self::assertSame('of all', $this->request(3)->get('key', 'global-group'));
+        self::assertSame('site 1', $cache->get('key'));
+        self::assertSame('site 2', $this->request(2)->get('key'));
+        self::assertSame('global', $this->request(3)->get('key', 'global-group'));
         $single = $this->request();
         $single->set('key', 'value');
         $single->switch_to_blog(2);
-        self::assertSame('value', $single->get('key'), 'a single site has nothing to switch to');
+        self::assertSame('value', $single->get('key'), 'switch_to_blog() is a no-op without multisite');
     }
 
-    public function testTheFlushOfASiteTouchesNoOtherAndSharedValuesGoWithTheMainSite(): void
+    public function testFlushIsPerSiteAndMainSiteFlushesGlobalGroups(): void
     {
         foreach ([1, 2, 12] as $site) {
             $this->request($site)->set('key', $site);
         }
-        $this->request(1)->set('key', 'of all', 'global-group');
+        $this->request(1)->set('key', 'global', 'global-group');
         self::assertTrue($this->request(2)->flush());
         self::assertFalse($this->request(2)->get('key'));
         self::assertSame(1, $this->request(1)->get('key'));
-        self::assertSame('of all', $this->request(2)->get('key', 'global-group'));
+        self::assertSame('global', $this->request(2)->get('key', 'global-group'));
         self::assertTrue($this->request(1)->flush());
         self::assertFalse($this->request(2)->get('key', 'global-group'));
         self::assertSame(12, $this->request(12)->get('key'));
     }
 
-    public function testFlushGroupIsOfThisSiteUnlessTheGroupIsGlobal(): void
+    public function testFlushGroupIsPerSiteUnlessGroupIsGlobal(): void
     {
         foreach ([1, 2] as $site) {
             $this->request($site)->set('key', $site, 'g');
         }
-        $this->request(1)->set('key', 'of all', 'users');
+        $this->request(1)->set('key', 'global', 'users');
         $this->request(1)->flush_group('g');
         self::assertFalse($this->request(1)->get('key', 'g'));
         self::assertSame(2, $this->request(2)->get('key', 'g'));
@@ -55,7 +55,7 @@ final class MultisiteTest extends CacheTestCase
         self::assertFalse($this->request(1)->get('key', 'users'));
     }
 
-    public function testInstallationsThatShareADaemonShareNothingElse(): void
+    public function testInstallationsSharingDaemonAreIsolated(): void
     {
         $cache = $this->request();
         $cache->set('key', 'ours');
@@ -68,15 +68,15 @@ final class MultisiteTest extends CacheTestCase
         self::assertSame('ours', $this->request()->get('key'));
     }
 
-    public function testResetForgetsTheCopyOfThisSiteAlone(): void
+    public function testResetClearsOnlyNonGlobalGroups(): void
     {
         $cache = $this->request(1);
         $cache->set('key', 'old');
-        $cache->set('key', 'of all', 'users');
+        $cache->set('key', 'global', 'users');
         $this->request(1)->set('key', 'new');
         $this->request(1)->set('key', 'new', 'users');
         $cache->reset();
         self::assertSame('new', $cache->get('key'));
-        self::assertSame('of all', $cache->get('key', 'users'));
+        self::assertSame('global', $cache->get('key', 'users'));
     }
 }

@@ -9,8 +9,7 @@ use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use Coatcheck\WordPress\Tests\Support\Options;
 
 /**
- * Sequences of parallel requests in which WordPress with a simple cache shows options that the
- * database does not have.
+ * Tests interleavings that would leave stale options in a last-write-wins cache.
  */
 final class OptionsTest extends CacheTestCase
 {
@@ -23,19 +22,19 @@ final class OptionsTest extends CacheTestCase
         }
     }
 
-    public function testOfTwoChangesOfOneOptionTheDatabaseDecides(): void
+    public function testInterleavedUpdatesMatchDatabase(): void
     {
         foreach ([[0, 1], [1, 0]] as $order) {
             $changes = [$this->options()->update('loaded', 'first'), $this->options()->update('loaded', 'second')];
-            $changes[0]->current(); // runs to the database
+            $changes[0]->current(); // writes to the database
             $changes[1]->current();
-            $changes[$order[0]]->next(); // runs to the end
+            $changes[$order[0]]->next(); // updates the cache
             $changes[$order[1]]->next();
-            $this->assertLikeDatabase();
+            $this->assertCacheMatchesDatabase();
         }
     }
 
-    public function testChangesAtTheSameTimeInManyProcesses(): void
+    public function testConcurrentUpdatesMatchDatabase(): void
     {
         foreach (range(1, 20) as $round) {
             $children = [];
@@ -50,21 +49,21 @@ final class OptionsTest extends CacheTestCase
                 $child->receive();
                 $child->awaitExit();
             }
-            $this->assertLikeDatabase();
+            $this->assertCacheMatchesDatabase();
         }
     }
 
-    public function testWhatWasReadBeforeAChangeIsNotStoredAfterIt(): void
+    public function testStaleReadIsNotCachedAfterUpdate(): void
     {
         foreach (['update', 'delete', 'update'] as $change) {
             $this->options()->cache->flush();
             $reader = $this->options();
             self::assertFalse($reader->cache->get('alloptions', 'options'));
-            $read = $reader->stored();
+            $read = $reader->readDatabase();
             iterator_count($this->options()->$change('loaded', 'new'));
             $reader->cache->add('alloptions', $read, 'options');
             $reader->cache->close();
-            $this->assertLikeDatabase();
+            $this->assertCacheMatchesDatabase();
         }
     }
 
@@ -89,14 +88,14 @@ final class OptionsTest extends CacheTestCase
         self::assertSame(['a' => '1'], $second->get('alloptions', 'options'));
     }
 
-    public function testAReaderThatDiedKeepsNoOtherFromStoring(): void
+    public function testAbandonedLeaseDoesNotBlockOtherReaders(): void
     {
         $this->request()->get('alloptions', 'options');
-        $this->options()->loaded();
+        $this->options()->loadAllOptions();
         self::assertIsArray($this->request()->get('alloptions', 'options'));
     }
 
-    public function testNamesOfMissingOptionsAreRememberedAndForgotten(): void
+    public function testNotOptionsTracksMissingOptions(): void
     {
         foreach (['x', 'y'] as $name) {
             $options = $this->options();
@@ -108,9 +107,9 @@ final class OptionsTest extends CacheTestCase
         self::assertSame(['y' => true], $this->request()->get('notoptions', 'options'));
     }
 
-    public function testAMapTooLargeForTheDaemonLeavesNoOlderOne(): void
+    public function testOversizedAllOptionsInvalidatesPreviousValue(): void
     {
-        $this->options()->loaded();
+        $this->options()->loadAllOptions();
         $cache = $this->request();
         $all = ['large' => random_bytes(17 << 20)] + $cache->get('alloptions', 'options', true);
         $cache->set('alloptions', $all, 'options');
@@ -123,13 +122,13 @@ final class OptionsTest extends CacheTestCase
         return new Options($this->request(), "$this->stateDirectory/options");
     }
 
-    /** Reads each option in two new requests. The first one can fill the cache. */
-    private function assertLikeDatabase(): void
+    /** Reads each option twice: the first request may populate the cache for the second. */
+    private function assertCacheMatchesDatabase(): void
     {
         foreach (['loaded', 'single', 'other', 'single other'] as $name) {
             foreach (range(1, 2) as $request) {
                 $options = $this->options();
-                self::assertSame($options->stored()[$name] ?? false, $options->get($name), "$name, request $request");
+                self::assertSame($options->readDatabase()[$name] ?? false, $options->get($name), "$name, request $request");
                 $options->cache->close();
             }
         }

@@ -10,8 +10,7 @@ use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
- * A request continues without the daemon. When the daemon is back, no value is older than the
- * database.
+ * Tests that requests succeed during a daemon outage and that no stale entry is served afterwards.
  */
 final class OutageTest extends CacheTestCase
 {
@@ -25,10 +24,10 @@ final class OutageTest extends CacheTestCase
         $this->timeoutSeconds = 0.5;
     }
 
-    public function testWithoutADaemonARequestHasWordPressOwnCacheAndOneLineInTheLog(): void
+    public function testFallsBackToLocalCacheAndLogsOnce(): void
     {
         $this->daemon->stop();
-        $lines = $this->logged(function (): void {
+        $lines = $this->captureLog(function (): void {
             $cache = $this->request();
             self::assertFalse($cache->get('key'));
             self::assertTrue($cache->add('key', 5));
@@ -46,68 +45,68 @@ final class OutageTest extends CacheTestCase
             self::assertFalse($cache->add('alloptions', ['a' => '2'], 'options'));
             self::assertTrue($cache->set('alloptions', ['a' => '3'], 'options'));
             self::assertSame(['a' => '3'], $cache->get('alloptions', 'options', true));
-            self::assertFalse($cache->flush(), 'the daemon does not know');
+            self::assertFalse($cache->flush(), 'the flush cannot reach the daemon');
             self::assertFalse($cache->get('key'));
             self::assertTrue($cache->close());
-            self::assertNotNull($cache->info()['trouble']);
+            self::assertNotNull($cache->info()['error']);
         });
         self::assertCount(1, $lines, implode("\n", $lines));
         self::assertStringContainsString($this->socket, $lines[0]);
     }
 
-    public function testADaemonThatDiesInTheMiddleLeavesTheRequestWhatItHas(): void
+    public function testDaemonCrashPreservesLocalCache(): void
     {
         $cache = $this->request();
         $cache->set('key', 'value');
-        $lines = $this->logged(function () use ($cache): void {
+        $lines = $this->captureLog(function () use ($cache): void {
             $this->daemon->kill();
             self::assertSame('value', $cache->get('key', '', true));
             self::assertTrue($cache->set('other', 'value'));
             self::assertSame('value', $cache->get('other'));
             $this->daemon->restart();
-            self::assertFalse($cache->get('third'), 'and it stays with that: no half state');
+            self::assertFalse($cache->get('third'), 'the circuit must stay open for this request');
             self::assertSame('value', $cache->get('other', '', true));
         });
         self::assertCount(1, $lines, implode("\n", $lines));
     }
 
-    public function testADaemonThatHangsCostsARequestItsTimeLimitOnce(): void
+    public function testUnresponsiveDaemonCausesOnlyOneTimeout(): void
     {
         $cache = $this->request();
         $cache->set('key', 'value');
         $this->daemon->pause();
-        $from = microtime(true);
-        $lines = $this->logged(static function () use ($cache): void {
+        $start = microtime(true);
+        $lines = $this->captureLog(static function () use ($cache): void {
             foreach (range(1, 20) as $number) {
                 $cache->get("key $number");
             }
         });
-        self::assertLessThan(20.0, microtime(true) - $from, 'each of the 20 would take 2 s');
+        self::assertLessThan(20.0, microtime(true) - $start, 'only the first read may wait for a timeout');
         self::assertCount(1, $lines);
         $this->daemon->resume();
     }
 
-    /** @dataProvider changes */
-    #[DataProvider('changes')]
-    public function testWhatChangedMeanwhileIsReadFromTheDatabaseAfterwards(callable $change): void
+    /** @dataProvider provideWrites */
+    #[DataProvider('provideWrites')]
+    public function testMissedWriteTriggersFlushAfterOutage(callable $write): void
     {
         $cache = $this->request();
         $cache->set('key', 'old', 'g');
         $cache->add('alloptions', ['a' => 'old'], 'options');
         $this->daemon->pause();
-        $this->logged(function () use ($change): void {
-            $change($this->request());
+        $this->captureLog(function () use ($write): void {
+            $write($this->request());
         });
         $this->daemon->resume();
         $cache = $this->request();
         self::assertFalse($cache->get('key', 'g'));
         self::assertFalse($cache->get('alloptions', 'options'));
         $cache->set('key', 'new', 'g');
-        self::assertSame('new', $this->request()->get('key', 'g'), 'it is flushed once');
+        self::assertSame('new', $this->request()->get('key', 'g'), 'the flush must not repeat');
     }
 
     /** @return array<string, array{callable}> */
-    public static function changes(): array
+    public static function provideWrites(): array
     {
         return [
             'set' => [static fn ($cache) => $cache->set('key', 'new', 'g')],
@@ -115,15 +114,15 @@ final class OutageTest extends CacheTestCase
             'incr' => [static fn ($cache) => $cache->incr('key', 1, 'g')],
             'options' => [static fn ($cache) => $cache->set('alloptions', ['a' => 'new'], 'options')],
             'flush' => [static fn ($cache) => $cache->flush()],
-            'flush of a group' => [static fn ($cache) => $cache->flush_group('g')],
+            'flush_group' => [static fn ($cache) => $cache->flush_group('g')],
         ];
     }
 
-    public function testWhatIsOnlyAddedMeanwhileCostsNobodyHisValues(): void
+    public function testMissedAddDoesNotTriggerFlush(): void
     {
         $this->request()->set('key', 'value');
         $this->daemon->pause();
-        $this->logged(function (): void {
+        $this->captureLog(function (): void {
             $cache = $this->request();
             $cache->get('other');
             $cache->add('other', 'value');
@@ -132,22 +131,22 @@ final class OutageTest extends CacheTestCase
         self::assertSame('value', $this->request()->get('key'));
     }
 
-    public function testAFlushAfterAnOutageIsNotRepeatedByTheNextRequest(): void
+    public function testExplicitFlushHandlesPendingMarker(): void
     {
         $missed = new MissedWrites([$this->stateDirectory], 'secret');
-        $missed->note("$this->prefix:all");
+        $missed->record("$this->prefix:all");
         $cache = $this->request();
         $cache->flush();
         $cache->set('key', 'value');
         self::assertSame('value', $this->request()->get('key'));
     }
 
-    public function testOneSiteThatChangedMeanwhileIsFlushedAlone(): void
+    public function testMissedWriteFlushesOnlyAffectedSite(): void
     {
         $this->request(1)->set('key', 'value');
         $this->request(2)->set('key', 'value');
         $this->daemon->pause();
-        $this->logged(function (): void {
+        $this->captureLog(function (): void {
             $this->request(2)->delete('key');
         });
         $this->daemon->resume();
@@ -155,48 +154,48 @@ final class OutageTest extends CacheTestCase
         self::assertFalse($this->request(2)->get('key'));
     }
 
-    public function testAChangeThatADaemonDidNotAnswerIsNotLost(): void
+    public function testTimedOutWriteRecordsMarker(): void
     {
         $cache = $this->request();
         $cache->delete(1, 'posts');
         $cache->close();
         $this->daemon->pause();
-        $this->logged(static fn () => $cache->delete(2, 'posts'));
+        $this->captureLog(static fn () => $cache->delete(2, 'posts'));
         self::assertCount(1, glob("$this->stateDirectory/.coatcheck-*"), 'the next request flushes');
     }
 
-    public function testAWorkerThatFlushesItsCopyAsksTheDaemonAgain(): void
+    public function testFlushRuntimeResetsCircuitBreaker(): void
     {
         $worker = $this->request();
         $this->daemon->stop();
-        $this->logged(static fn () => $worker->set('key', 'value'));
+        $this->captureLog(static fn () => $worker->set('key', 'value'));
         $this->daemon->restart();
         $worker->flush_runtime();
         $worker->set('key', 'again');
         self::assertSame('again', $this->request()->get('key'));
     }
 
-    public function testANoteIsWrittenThroughNoLink(): void
+    public function testMarkerWriteDoesNotFollowSymlinks(): void
     {
         $this->daemon->stop();
-        $this->logged(fn () => $this->request()->delete('key'));
-        $notes = glob("$this->stateDirectory/.coatcheck-*");
-        self::assertCount(1, $notes);
-        unlink($notes[0]);
-        file_put_contents("$this->stateDirectory/victim", 'precious');
-        symlink("$this->stateDirectory/victim", $notes[0]);
-        $this->logged(fn () => $this->request()->delete('key'));
-        self::assertSame('precious', file_get_contents("$this->stateDirectory/victim"));
+        $this->captureLog(fn () => $this->request()->delete('key'));
+        $markers = glob("$this->stateDirectory/.coatcheck-*");
+        self::assertCount(1, $markers);
+        unlink($markers[0]);
+        file_put_contents("$this->stateDirectory/victim", 'original');
+        symlink("$this->stateDirectory/victim", $markers[0]);
+        $this->captureLog(fn () => $this->request()->delete('key'));
+        self::assertSame('original', file_get_contents("$this->stateDirectory/victim"));
     }
 
-    public function testANoteGoesToTheFirstDirectoryThatTakesItOrIsMissedInTheLog(): void
+    public function testMarkerUsesFirstWritableDirectoryOrLogsError(): void
     {
         $missed = new MissedWrites(["$this->stateDirectory/none", $this->stateDirectory], 'secret');
-        self::assertTrue($missed->note('bucket'));
+        self::assertTrue($missed->record('bucket'));
         self::assertSame($this->stateDirectory, $missed->directory());
-        self::assertNotSame('', $missed->latest('bucket'));
+        self::assertNotSame('', $missed->readMarker('bucket'));
         $missed = new MissedWrites(["$this->stateDirectory/none"], 'secret');
-        $lines = $this->logged(static fn () => $missed->note('bucket') || $missed->note('bucket'));
+        $lines = $this->captureLog(static fn () => $missed->record('bucket') || $missed->record('bucket'));
         self::assertNull($missed->directory());
         self::assertCount(1, $lines, implode("\n", $lines));
         self::assertStringContainsString("$this->stateDirectory/none", $lines[0]);

@@ -10,7 +10,7 @@ use PHPUnit\Framework\TestCase;
 
 final class SettingsTest extends TestCase
 {
-    public function testADsnMayHaveOptionsOfItsOwn(): void
+    public function testDsnAcceptsOptions(): void
     {
         foreach (['', 'unix://', 'coatcheck://'] as $scheme) {
             $settings = new Settings($scheme . Daemon::sharedSocket() . '?timeout=7', 'prefix', []);
@@ -19,19 +19,19 @@ final class SettingsTest extends TestCase
         }
     }
 
-    public function testTheTimeLimitOfTheDsnComesFirst(): void
+    public function testDsnTimeoutOverridesDefault(): void
     {
         $this->expectException(\Coatcheck\InvalidArgumentException::class);
         (new Settings(Daemon::sharedSocket() . '?timeout=-1', 'prefix', []))->client();
     }
 
-    public function testInstallationsWithOtherDatabasesHaveOtherPrefixes(): void
+    public function testPrefixDependsOnTablePrefix(): void
     {
         $GLOBALS['table_prefix'] = 'one_';
-        $one = Settings::ofThisSite()->prefix;
-        self::assertSame($one, Settings::ofThisSite()->prefix);
+        $one = Settings::fromEnvironment()->prefix;
+        self::assertSame($one, Settings::fromEnvironment()->prefix);
         $GLOBALS['table_prefix'] = 'two_';
-        self::assertNotSame($one, Settings::ofThisSite()->prefix);
+        self::assertNotSame($one, Settings::fromEnvironment()->prefix);
         unset($GLOBALS['table_prefix']);
     }
 }

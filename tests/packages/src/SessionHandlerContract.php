@@ -134,7 +134,7 @@ abstract class SessionHandlerContract extends TestCase
         self::assertSame($isDestroyed ? '' : 'concurrent write', $this->readStoredData());
         self::assertSame(!$isDestroyed, self::client()->sessionExists($this->id));
         $reason = $isDestroyed ? 'destroyed' : 'grant';
-        self::assertMatchesRegularExpression("/not (saved|written).*$reason/", $this->log->text());
+        self::assertMatchesRegularExpression("/Failed to write session.*$reason/", $this->log->text());
         self::assertStringContainsString(SessionHandle::of($this->id), $this->log->text());
         self::assertStringNotContainsString($this->id, $this->log->text());
     }

@@ -7,15 +7,15 @@ namespace Coatcheck\Laravel\Cache;
 use Illuminate\Cache\Repository;
 
 /**
- * Laravel's cache repository with limiters that wait in the daemon. They have the methods of
- * Redis::funnel() and Redis::throttle(), on every version of Laravel.
+ * Adds equivalents of Redis::funnel() and Redis::throttle() to the cache repository.
  */
 final class CoatcheckRepository extends Repository
 {
     /**
-     * Limits how many processes run a callback at the same time.
+     * Creates a concurrency limiter.
      *
      * @param string $name
+     * @return Funnel
      */
     public function funnel($name)
     {
@@ -23,9 +23,10 @@ final class CoatcheckRepository extends Repository
     }
 
     /**
-     * Limits how often a callback runs in a time.
+     * Creates a fixed-window rate limiter.
      *
      * @param string $name
+     * @return Throttle
      */
     public function throttle($name)
     {

@@ -13,27 +13,22 @@ use Illuminate\Cache\TaggableStore;
 use Illuminate\Contracts\Cache\LockProvider;
 
 /**
- * Laravel's cache in the daemon.
+ * A Laravel cache store backed by coatcheck.
  *
- * - Each prefix has its own bucket. flush() empties it in constant time and touches no other
- *   values.
- * - Locks have a separate place under the same prefix. Neither flush() nor a lack of memory removes
- *   them.
- * - Integers are stored as digits, so increment() works on values of put(), and get() returns an
- *   int.
- * - A miss is null. If the daemon cannot be asked, the store throws a CoatcheckException and never
- *   reports a miss.
+ * - Each prefix has its own bucket, so flush() does not affect other applications.
+ * - Locks are stored separately from values and are never flushed with them or evicted.
+ * - Integers are stored in decimal, so put(), increment() and get() interoperate.
+ * - Connection errors throw; they are never reported as cache misses.
  */
 final class CoatcheckStore extends TaggableStore implements LockProvider, FlushesLocks
 {
-    /** The most locks that the daemon lists in one answer. */
-    private const LOCKS_AT_ONCE = 10_000;
+    /** The daemon's maximum page size for listing locks. */
+    private const LOCK_PAGE_SIZE = 10_000;
 
     private readonly Serializer $serializer;
 
     /**
-     * @param bool|list<class-string> $allowedClasses the classes that may be read back, as for
-     *     unserialize()
+     * @param bool|list<class-string> $allowedClasses the allowed_classes option of unserialize()
      */
     public function __construct(
         private readonly ClientInterface $client,
@@ -46,7 +41,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     /** @throws CoatcheckException if the request fails */
     public function get($key)
     {
-        return $this->read($this->values()->get((string) $key));
+        return $this->unserialize($this->values()->get((string) $key));
     }
 
     /**
@@ -59,17 +54,17 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function many(array $keys)
     {
-        return array_map($this->read(...), $this->values()->mget($keys));
+        return array_map($this->unserialize(...), $this->values()->mget($keys));
     }
 
     /**
-     * @param int|float $seconds may be below 1; 0 and negative numbers count as 1
+     * @param int|float $seconds the TTL, which may be fractional; 0 or less means one second
      *
      * @throws CoatcheckException if the request fails
      */
     public function put($key, $value, $seconds)
     {
-        return $this->values()->set((string) $key, $this->serialize($value), Numbers::toLive($seconds));
+        return $this->values()->set((string) $key, $this->serialize($value), Arguments::toTtlSeconds($seconds));
     }
 
     /**
@@ -78,15 +73,15 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      * @param array<array-key, mixed> $values
      * @param int|float $seconds
      *
-     * @throws CoatcheckException the first failure; the other values are stored
+     * @throws CoatcheckException if a value is rejected; the others may still have been stored
      */
     public function putMany(array $values, $seconds)
     {
-        return $this->values()->mset(array_map($this->serialize(...), $values), Numbers::toLive($seconds));
+        return $this->values()->mset(array_map($this->serialize(...), $values), Arguments::toTtlSeconds($seconds));
     }
 
     /**
-     * Stores the value when the key is missing, in one step.
+     * Atomically stores a value if the key does not exist.
      *
      * @param int|float $seconds
      *
@@ -94,30 +89,29 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function add($key, $value, $seconds)
     {
-        return $this->values()->setnx((string) $key, $this->serialize($value), Numbers::toLive($seconds));
+        return $this->values()->setnx((string) $key, $this->serialize($value), Arguments::toTtlSeconds($seconds));
     }
 
     /**
-     * Adds to an integer in one step and keeps its time to live. A missing key counts as 0 and gets
-     * no expiry.
+     * Atomically increments an integer, preserving its TTL. A missing key starts at 0 and does not
+     * expire.
      *
      * @throws RefusedException when the value is not an integer, or the result does not fit in 64
      *     bits (reason not_integer, overflow)
      */
     public function increment($key, $value = 1)
     {
-        return $this->incrementOrCreate((string) $key, Numbers::whole($value), null);
+        return $this->incrementOrCreate((string) $key, Arguments::toInteger($value), null);
     }
 
     /** @throws CoatcheckException if the request fails */
     public function decrement($key, $value = 1)
     {
-        return $this->incrementOrCreate((string) $key, -Numbers::whole($value), null);
+        return $this->incrementOrCreate((string) $key, -Arguments::toInteger($value), null);
     }
 
     /**
-     * Like increment(), but if this call creates the key, it sets the time to live in the same
-     * step.
+     * Like increment(), but atomically sets a TTL if the call creates the key.
      *
      * @param float|null $ttlIfNewSeconds null for no expiry
      *
@@ -127,9 +121,9 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     {
         try {
             return $this->values()->incr($key, $by, $ttlIfNewSeconds);
-        } catch (RefusedException $refusal) {
-            if ($refusal->getReason() !== 'not_integer' || !$this->rewriteAsDigits($key)) {
-                throw $refusal;
+        } catch (RefusedException $e) {
+            if ($e->getReason() !== 'not_integer' || !$this->convertToInteger($key)) {
+                throw $e;
             }
             return $this->values()->incr($key, $by, $ttlIfNewSeconds);
         }
@@ -142,16 +136,16 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     }
 
     /**
-     * Restarts the value's time to live.
+     * Resets the TTL of a key.
      *
      * @param int|float $seconds
-     * @return bool false when it is missing
+     * @return bool false if the key does not exist
      *
      * @throws CoatcheckException if the request fails
      */
     public function touch($key, $seconds)
     {
-        return $this->values()->expire((string) $key, Numbers::toLive($seconds));
+        return $this->values()->expire((string) $key, Arguments::toTtlSeconds($seconds));
     }
 
     /** @throws CoatcheckException if the request fails */
@@ -161,7 +155,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     }
 
     /**
-     * Empties this prefix, including tagged values. Locks, sessions and other prefixes are not
+     * Flushes this prefix, including tagged values. Locks, sessions and other prefixes are not
      * affected.
      *
      * @throws CoatcheckException if the request fails
@@ -172,7 +166,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         $calls = [];
         foreach (array_filter($tags->mget(iterator_to_array($tags->keys(), false))) as $tag => $id) {
             $calls[] = ['kv.del_if_eq', ['bucket' => $this->tagsBucket(), 'key' => $tag, 'value' => $id]];
-            $calls[] = ['kv.flush', ['bucket' => TagIndex::bucket(CoatcheckTagSet::idIn($id))]];
+            $calls[] = ['kv.flush', ['bucket' => TagIndex::bucket(CoatcheckTagSet::parseId($id))]];
         }
         $calls[] = ['kv.flush', ['bucket' => $this->valuesBucket()]];
         $this->client->callAll($calls);
@@ -186,15 +180,15 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     }
 
     /**
-     * Returns a lock that belongs to its owner string. Any process that knows the string can
-     * release the lock.
+     * Creates a lock that any process can release with the owner token.
      *
-     * @param int|float $seconds 0 for no expiry
-     * @param string|null $owner by default a new secret
+     * @param int|float $seconds the TTL; 0 for no expiry
+     * @param string|null $owner the owner token; random by default
+     * @return CoatcheckLock
      */
     public function lock($name, $seconds = 0, $owner = null)
     {
-        $name = CoatcheckLock::daemonName((string) $name);
+        $name = CoatcheckLock::redactName((string) $name);
         return new CoatcheckLock($this->client, $this->valuesBucket(), $name, $seconds, $owner);
     }
 
@@ -204,19 +198,19 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     }
 
     /**
-     * Releases all locks of this prefix.
+     * Force-releases every lock under this prefix.
      *
      * @throws CoatcheckException if the request fails
      */
     public function flushLocks(): bool
     {
         do {
-            $held = $this->client->lockList('', self::LOCKS_AT_ONCE, $this->valuesBucket());
+            $held = $this->client->lockList('', self::LOCK_PAGE_SIZE, $this->valuesBucket());
             $this->client->callAll(array_map(fn (array $lock): array => [
                 'lock.force_release',
                 ['bucket' => $this->valuesBucket(), 'name' => $lock['name']],
             ], $held));
-        } while (count($held) === self::LOCKS_AT_ONCE);
+        } while (count($held) === self::LOCK_PAGE_SIZE);
         return true;
     }
 
@@ -230,7 +224,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         return $this->prefix;
     }
 
-    /** @param string $prefix the keyspace from now on */
+    /** @param string $prefix */
     public function setPrefix($prefix)
     {
         $this->prefix = (string) $prefix;
@@ -241,13 +235,13 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         return $this->client;
     }
 
-    /** The name of the bucket with the values, and of the one with the locks. */
+    /** Returns the name of the bucket for values and locks. */
     public function valuesBucket(): string
     {
         return "laravel:$this->prefix";
     }
 
-    /** The name of the bucket with the tags' ids. */
+    /** Returns the name of the bucket that maps tags to their IDs. */
     public function tagsBucket(): string
     {
         return "laravel-tags:$this->prefix";
@@ -259,11 +253,8 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         return $this->serializer->serialize($value);
     }
 
-    /**
-     * A value is a miss if it cannot be read back, because its class is missing or its bytes are
-     * damaged.
-     */
-    private function read(?string $stored): mixed
+    /** Treats a value that cannot be unserialized as a cache miss. */
+    private function unserialize(?string $stored): mixed
     {
         try {
             return $stored === null ? null : $this->serializer->unserialize($stored);
@@ -273,12 +264,15 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     }
 
     /**
-     * Stores the string "5" as the number 5, so that increment() works on it as on other stores.
+     * Rewrites a serialized string such as "5" as an integer, because other stores can increment
+     * numeric strings.
+     *
+     * @return bool false if the value is not an integer string
      */
-    private function rewriteAsDigits(string $key): bool
+    private function convertToInteger(string $key): bool
     {
         $stored = $this->values()->get($key);
-        $value = $this->read($stored);
+        $value = $this->unserialize($stored);
         if (!is_string($value) || (string) (int) $value !== $value) {
             return false;
         }

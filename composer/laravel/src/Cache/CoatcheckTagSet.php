@@ -7,22 +7,21 @@ namespace Coatcheck\Laravel\Cache;
 use Illuminate\Cache\TagSet;
 
 /**
- * A set of tags of a store. Each tag has an id while it is in use, and the keys of tagged values
- * contain these ids. So a tag that loses its id loses its values. A flush first deletes the id and
- * then the values.
+ * Maps tag names to random IDs. The key of a tagged value includes the IDs of its tags, so deleting
+ * an ID invalidates those values immediately. A flush then deletes them to free memory.
  *
- * An id must outlive its values. Storing a value extends the id's lifetime. A value without an
- * expiry, or with a late one, makes the id permanent. The stored id contains this mark, so both
- * change in one step.
+ * An ID must outlive its values, so every write extends its TTL. A value that would outlive that
+ * TTL makes the ID permanent. The permanent flag is part of the stored ID, so that the flag and the
+ * TTL change atomically.
  */
 final class CoatcheckTagSet extends TagSet
 {
-    private const KEYS_AT_ONCE = 1000;
+    private const DELETE_BATCH_SIZE = 1000;
 
-    /** How long an id lives after a value was stored under it: 30 days. */
-    private const ID_LIFE_MS = 30 * 86_400_000;
+    /** An ID expires 30 days after the last write that used it. */
+    private const ID_TTL_MS = 30 * 86_400_000;
 
-    /** Marks an id without an expiry. */
+    /** Suffix of a stored ID that does not expire. */
     private const PERMANENT = '!';
 
     /** @param array<array-key, mixed> $names */
@@ -32,35 +31,34 @@ final class CoatcheckTagSet extends TagSet
     }
 
     /**
-     * Returns the ids of the tags in their order. Creates the missing ones.
+     * Returns the tag IDs in order, creating any that are missing.
      *
      * @return list<string>
      */
     public function ids(): array
     {
-        $calls = $this->lookUp();
-        $known = $calls === [] ? [] : $this->known($this->values->client()->callAll($calls)[0]);
+        $calls = $this->buildLookupCalls();
+        $known = $calls === [] ? [] : $this->parseIds($this->values->client()->callAll($calls)[0]);
         $ids = array_combine($this->names, $known);
         $missing = array_keys($ids, null, true);
-        return array_values($missing === [] ? $ids : array_replace($ids, $this->create($missing)));
+        return array_values($missing === [] ? $ids : array_replace($ids, $this->createIds($missing)));
     }
 
     /**
-     * @param list<string|null> $stored the answer to lookUp()
+     * @param list<string|null> $stored the response to buildLookupCalls()
      * @return list<string|null> the ids, null for a tag without one
      */
-    public function known(array $stored): array
+    public function parseIds(array $stored): array
     {
-        return array_map(static fn (?string $id) => $id === null ? null : self::idIn($id), $stored);
+        return array_map(static fn (?string $id) => $id === null ? null : self::parseId($id), $stored);
     }
 
     /**
-     * Returns the request that reads the ids, so that it can be sent with others in one round trip.
-     * known() decodes its answer.
+     * Builds the call that reads the IDs, for use in a pipeline. See parseIds().
      *
-     * @return list<array{string, array<string, mixed>}> one request, or none without tags
+     * @return list<array{string, array<string, mixed>}> one call, or none if the set is empty
      */
-    public function lookUp(): array
+    public function buildLookupCalls(): array
     {
         return $this->names === [] ? [] : [['kv.mget', [
             'bucket' => $this->values->tagsBucket(),
@@ -69,26 +67,25 @@ final class CoatcheckTagSet extends TagSet
     }
 
     /**
-     * Returns the requests that extend the ids' lifetimes beyond a value's. They change an id only
-     * if the tag still has it.
+     * Builds the calls that make the IDs outlive a value. They skip IDs that have been flushed.
      *
-     * @param list<string> $ids of the tags, in their order
-     * @param int|null $ttlMs the value's time to live in milliseconds; null for no expiry
+     * @param list<string> $ids the tag IDs, in order
+     * @param int|null $ttlMs the value's TTL; null for no expiry
      * @return list<array{string, array<string, mixed>}>
      */
-    public function prolong(array $ids, ?int $ttlMs): array
+    public function buildExtendCalls(array $ids, ?int $ttlMs): array
     {
         $calls = [];
         foreach ($this->names as $i => $name) {
             $tag = ['bucket' => $this->values->tagsBucket(), 'key' => $this->tagKey($name)];
-            $calls[] = $ttlMs === null || $ttlMs > self::ID_LIFE_MS
+            $calls[] = $ttlMs === null || $ttlMs > self::ID_TTL_MS
                 ? ['kv.set', $tag + ['value' => $ids[$i] . self::PERMANENT, 'ifeq' => $ids[$i]]]
-                : ['kv.expire_if_eq', $tag + ['value' => $ids[$i], 'ttl_ms' => self::ID_LIFE_MS]];
+                : ['kv.expire_if_eq', $tag + ['value' => $ids[$i], 'ttl_ms' => self::ID_TTL_MS]];
         }
         return $calls;
     }
 
-    public static function idIn(string $stored): string
+    public static function parseId(string $stored): string
     {
         return rtrim($stored, self::PERMANENT);
     }
@@ -100,7 +97,7 @@ final class CoatcheckTagSet extends TagSet
 
     public function tagId($name)
     {
-        return $this->create([$name])[$name];
+        return $this->createIds([$name])[$name];
     }
 
     public function tagKey($name)
@@ -124,7 +121,7 @@ final class CoatcheckTagSet extends TagSet
         $tags = $this->values->client()->bucket($this->values->tagsBucket());
         $stored = $tags->getDel($this->tagKey($name));
         if ($stored !== null) {
-            $this->sweep(self::idIn($stored));
+            $this->deleteTaggedValues(self::parseId($stored));
         }
     }
 
@@ -134,23 +131,24 @@ final class CoatcheckTagSet extends TagSet
     }
 
     /**
-     * Creates ids for tags. If several processes do this at once, all use the id of the first.
+     * Creates missing tag IDs. If processes race, the first write wins and all of them use its ID.
      *
      * @param non-empty-list<array-key> $names
      * @return array<array-key, string>
      */
-    private function create(array $names): array
+    private function createIds(array $names): array
     {
         $calls = [];
         foreach ($names as $name) {
             $tag = ['bucket' => $this->values->tagsBucket(), 'key' => $this->tagKey($name)];
-            $calls[] = ['kv.setnx', $tag + ['value' => self::newId(), 'ttl_ms' => self::ID_LIFE_MS]];
+            $calls[] = ['kv.setnx', $tag + ['value' => self::newId(), 'ttl_ms' => self::ID_TTL_MS]];
             $calls[] = ['kv.get', $tag];
         }
-        $answers = $this->values->client()->callAll($calls);
+        $responses = $this->values->client()->callAll($calls);
         $ids = [];
         foreach ($names as $i => $name) {
-            $ids[$name] = self::idIn($answers[2 * $i + 1] ?? self::newId()); // flushed: unused
+            // If the tag was flushed between the two calls, use an ID that matches nothing.
+            $ids[$name] = self::parseId($responses[2 * $i + 1] ?? self::newId());
         }
         return $ids;
     }
@@ -160,15 +158,15 @@ final class CoatcheckTagSet extends TagSet
         return bin2hex(random_bytes(8));
     }
 
-    private function sweep(string $id): void
+    private function deleteTaggedValues(string $id): void
     {
         $client = $this->values->client();
         $index = $client->bucket(TagIndex::bucket($id));
         $cursor = 0;
         do {
-            [$cursor, $itemKeys] = $index->scan('', $cursor, self::KEYS_AT_ONCE);
-            foreach (array_chunk($itemKeys, self::KEYS_AT_ONCE) as $part) {
-                $client->callAll(TagIndex::removal($this->values->valuesBucket(), $part));
+            [$cursor, $itemKeys] = $index->scan('', $cursor, self::DELETE_BATCH_SIZE);
+            foreach (array_chunk($itemKeys, self::DELETE_BATCH_SIZE) as $batch) {
+                $client->callAll(TagIndex::buildDeleteCalls($this->values->valuesBucket(), $batch));
             }
         } while ($cursor !== 0);
     }

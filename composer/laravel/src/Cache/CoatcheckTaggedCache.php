@@ -8,8 +8,8 @@ use Illuminate\Cache\Repository;
 use Illuminate\Cache\TaggedCache;
 
 /**
- * A cache with tags. TaggedStore handles the tags, so this class passes keys on unchanged, and many
- * items cost as few round trips as without tags.
+ * Delegates key tagging to TaggedStore and passes keys through unchanged, so that many() and
+ * putMany() stay batched.
  */
 final class CoatcheckTaggedCache extends TaggedCache
 {

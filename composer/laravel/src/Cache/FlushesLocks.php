@@ -6,7 +6,7 @@ namespace Coatcheck\Laravel\Cache;
 
 use Illuminate\Contracts\Cache\CanFlushLocks;
 
-// Laravel 13 has this interface. Older versions do not need it, but the methods work there too.
+// CanFlushLocks was added in Laravel 13. Declare an equivalent for older versions.
 if (interface_exists(CanFlushLocks::class)) {
     class_alias(CanFlushLocks::class, FlushesLocks::class);
 } else {
@@ -15,7 +15,7 @@ if (interface_exists(CanFlushLocks::class)) {
         /** Releases all locks of the store. */
         public function flushLocks(): bool;
 
-        /** True when locks can be flushed without the values. */
+        /** Checks whether locks can be flushed independently of cached values. */
         public function hasSeparateLockStore(): bool;
     }
 }

@@ -9,14 +9,14 @@ use Coatcheck\Client\Token;
 use Illuminate\Redis\Limiters\ConcurrencyLimiterBuilder;
 
 /**
- * Runs a callback while fewer than limit() processes do. Those that wait are served in the order in
- * which they came. A place is free after releaseAfter() seconds at the latest.
+ * Limits a callback to limit() concurrent executions. Waiters are served in FIFO order, and a slot
+ * expires after releaseAfter() seconds.
  *
  * @property CoatcheckStore $connection
  */
 final class Funnel extends ConcurrencyLimiterBuilder
 {
-    use Limiter;
+    use LimiterTrait;
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function then(callable $callback, ?callable $failure = null)
@@ -29,13 +29,13 @@ final class Funnel extends ConcurrencyLimiterBuilder
             $client->acquireLock(
                 $name,
                 $token,
-                Numbers::ofLease($this->releaseAfter),
+                Arguments::toLeaseSeconds($this->releaseAfter),
                 (float) $this->timeout,
                 bucket: $bucket,
                 slots: max(1, (int) $this->maxLocks),
             );
         } catch (BusyException) {
-            return $this->fail($failure);
+            return $this->handleTimeout($failure);
         }
         try {
             return $callback();

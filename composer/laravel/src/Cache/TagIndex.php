@@ -5,15 +5,16 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Cache;
 
 /**
- * The index of tagged values. A value's key contains the ids of its tags. Each tag has its own
- * bucket with an entry for that key, which lives as long as the value:
+ * Defines the storage layout of tagged values. Each tag has an index bucket with one entry per
+ * value, and that entry shares the value's key and TTL:
  *
+ *             bucket                  key
  *     value   laravel:PREFIX          ID1.ID2:KEY
  *     index   laravel-tag:ID1         ID1.ID2:KEY
  *             laravel-tag:ID2         ID1.ID2:KEY
- *     ids     laravel-tags:PREFIX     NAME        is ID
+ *     tag ID  laravel-tags:PREFIX     tag:NAME
  *
- * So the key alone is enough to find all its entries and remove them together with the value.
+ * Because a key includes its tag IDs, all of its index entries can be found from the key alone.
  *
  * @internal
  */
@@ -31,26 +32,26 @@ final class TagIndex
     }
 
     /** @return list<string> */
-    public static function idsOf(string $itemKey): array
+    public static function extractIds(string $itemKey): array
     {
         $ids = strstr($itemKey, ':', true);
         return $ids === '' || $ids === false ? [] : explode('.', $ids);
     }
 
     /**
-     * Returns the requests that remove values and their index entries. The last answer is the
-     * number of removed values. The entries are removed first: if another process stores the same
-     * value in between, there is an extra entry, never a missing one.
+     * Builds the calls that delete values and their index entries. The last response is the number
+     * of deleted values. Index entries are deleted first, so a concurrent write can leave an
+     * orphaned entry but never an unindexed value.
      *
      * @param non-empty-list<string> $itemKeys
      * @return list<array{string, array<string, mixed>}>
      */
-    public static function removal(string $valuesBucket, array $itemKeys): array
+    public static function buildDeleteCalls(string $valuesBucket, array $itemKeys): array
     {
         $byId = [];
         foreach ($itemKeys as $itemKey) {
-            foreach (self::idsOf($itemKey) as $id) {
-                $byId["$id."][] = $itemKey; // the dot keeps PHP from turning the key into a number
+            foreach (self::extractIds($itemKey) as $id) {
+                $byId["$id."][] = $itemKey; // the dot prevents coercion to an integer key
             }
         }
         $calls = [];
@@ -62,17 +63,17 @@ final class TagIndex
     }
 
     /**
-     * Returns the requests that add a value to the index.
+     * Builds the calls that add a value to the index.
      *
      * @param int|null $ttlMs milliseconds; null for no expiry
      * @return list<array{string, array<string, mixed>}>
      */
-    public static function entries(string $itemKey, ?int $ttlMs): array
+    public static function buildInsertCalls(string $itemKey, ?int $ttlMs): array
     {
         $ttl = $ttlMs === null ? [] : ['ttl_ms' => $ttlMs];
         return array_map(
             static fn (string $id) => ['kv.set', ['bucket' => self::bucket($id), 'key' => $itemKey, 'value' => ''] + $ttl],
-            self::idsOf($itemKey),
+            self::extractIds($itemKey),
         );
     }
 }

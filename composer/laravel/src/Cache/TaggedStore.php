@@ -8,11 +8,10 @@ use Illuminate\Contracts\Cache\LockProvider;
 use Illuminate\Contracts\Cache\Store;
 
 /**
- * The values of a store under a set of tags. All operations, including counters and many(), use the
- * same key for the same name. Each costs one extra round trip for the tags' ids.
+ * A view of a store through a set of tags. All operations, including counters and many(), derive
+ * keys the same way, at the cost of one extra round trip to read the tag IDs.
  *
- * If a tag is flushed while a value is being stored, the storing process notices it and removes the
- * value.
+ * If a tag is flushed during a write, the writer detects this and deletes its own value.
  */
 final class TaggedStore implements Store, LockProvider
 {
@@ -31,46 +30,46 @@ final class TaggedStore implements Store, LockProvider
     public function many(array $keys)
     {
         $ids = $this->tags->ids();
-        $keyOf = [];
+        $originalKeys = [];
         foreach ($keys as $key) {
-            $keyOf[TagIndex::itemKey($ids, (string) $key)] = $key;
+            $originalKeys[TagIndex::itemKey($ids, (string) $key)] = $key;
         }
-        return array_combine($keyOf, $this->store->many(array_keys($keyOf)));
+        return array_combine($originalKeys, $this->store->many(array_keys($originalKeys)));
     }
 
     public function put($key, $value, $seconds)
     {
-        return $this->store([$key => $value], Numbers::toLive($seconds));
+        return $this->writeItems([$key => $value], Arguments::toTtlSeconds($seconds));
     }
 
     public function putMany(array $values, $seconds)
     {
-        return $this->store($values, Numbers::toLive($seconds));
+        return $this->writeItems($values, Arguments::toTtlSeconds($seconds));
     }
 
     public function forever($key, $value)
     {
-        return $this->store([$key => $value], null);
+        return $this->writeItems([$key => $value], null);
     }
 
     public function add($key, $value, $seconds)
     {
-        return $this->change($key, fn (string $itemKey) => $this->store->add($itemKey, $value, $seconds));
+        return $this->updateItem($key, fn (string $itemKey) => $this->store->add($itemKey, $value, $seconds));
     }
 
     public function increment($key, $value = 1)
     {
-        return $this->change($key, fn (string $itemKey) => $this->store->increment($itemKey, $value));
+        return $this->updateItem($key, fn (string $itemKey) => $this->store->increment($itemKey, $value));
     }
 
     public function decrement($key, $value = 1)
     {
-        return $this->change($key, fn (string $itemKey) => $this->store->decrement($itemKey, $value));
+        return $this->updateItem($key, fn (string $itemKey) => $this->store->decrement($itemKey, $value));
     }
 
     public function touch($key, $seconds)
     {
-        return $this->change($key, fn (string $itemKey) => $this->store->touch($itemKey, $seconds));
+        return $this->updateItem($key, fn (string $itemKey) => $this->store->touch($itemKey, $seconds));
     }
 
     public function forget($key)
@@ -106,72 +105,74 @@ final class TaggedStore implements Store, LockProvider
     }
 
     /** @param array<array-key, mixed> $values */
-    private function store(array $values, ?float $ttlSeconds): bool
+    private function writeItems(array $values, ?float $ttlSeconds): bool
     {
         if ($values === []) {
             return true;
         }
         $ids = $this->tags->ids();
         $ttlMs = $ttlSeconds === null ? null : (int) ceil($ttlSeconds * 1000);
-        $calls = $itemKeys = [];
+        $calls = [];
+        $itemKeys = [];
         foreach ($values as $key => $value) {
-            $itemKeys[] = $itemKey = TagIndex::itemKey($ids, (string) $key);
-            $setting = ['key' => $itemKey, 'value' => $this->store->serialize($value)];
+            $itemKey = TagIndex::itemKey($ids, (string) $key);
+            $itemKeys[] = $itemKey;
+            $params = ['key' => $itemKey, 'value' => $this->store->serialize($value)];
             $ttl = $ttlMs === null ? [] : ['ttl_ms' => $ttlMs];
-            $calls[] = ['kv.set', ['bucket' => $this->store->valuesBucket()] + $setting + $ttl];
-            array_push($calls, ...TagIndex::entries($itemKey, $ttlMs));
+            $calls[] = ['kv.set', ['bucket' => $this->store->valuesBucket()] + $params + $ttl];
+            array_push($calls, ...TagIndex::buildInsertCalls($itemKey, $ttlMs));
         }
-        array_push($calls, ...$this->tags->prolong($ids, $ttlMs), ...$this->tags->lookUp());
-        $answers = $this->store->client()->callAll($calls);
-        $this->removeIfFlushed($itemKeys, $ids, $ids === [] ? [] : array_pop($answers));
+        array_push($calls, ...$this->tags->buildExtendCalls($ids, $ttlMs), ...$this->tags->buildLookupCalls());
+        $responses = $this->store->client()->callAll($calls);
+        $this->removeIfFlushed($itemKeys, $ids, $ids === [] ? [] : array_pop($responses));
         return true;
     }
 
     /** Runs an operation that may change the value's expiry, and updates the index to match. */
-    private function change(mixed $key, \Closure $operation): mixed
+    private function updateItem(mixed $key, \Closure $operation): mixed
     {
         $ids = $this->tags->ids();
         $itemKey = TagIndex::itemKey($ids, (string) $key);
         $result = $operation($itemKey);
         if ($result !== false && $ids !== []) {
-            $this->followExpiry($itemKey, $ids);
+            $this->syncIndexTtl($itemKey, $ids);
         }
         return $result;
     }
 
     /** @param non-empty-list<string> $ids */
-    private function followExpiry(string $itemKey, array $ids): void
+    private function syncIndexTtl(string $itemKey, array $ids): void
     {
-        // The entry's expiry is read first. It was written after the value, so it must not seem to
-        // end sooner.
+        // Read the index entry's TTL first. Otherwise the time between the two reads could make it
+        // appear to expire before the value.
         [$entryMs, $valueMs, $stored] = $this->store->client()->callAll([
             ['kv.ttl', ['bucket' => TagIndex::bucket($ids[0]), 'key' => $itemKey]],
             ['kv.ttl', ['bucket' => $this->store->valuesBucket(), 'key' => $itemKey]],
-            ...$this->tags->lookUp(),
-            ...$this->tags->prolong($ids, 1),
+            ...$this->tags->buildLookupCalls(),
+            ...$this->tags->buildExtendCalls($ids, 1),
         ]);
-        $follows = match ($valueMs) {
+        $isInSync = match ($valueMs) {
             self::MISSING => true,
             self::NO_EXPIRY => $entryMs === self::NO_EXPIRY,
             default => $entryMs >= $valueMs,
         };
-        if (!$follows) {
+        if (!$isInSync) {
             $ttlMs = $valueMs === self::NO_EXPIRY ? null : max(1, $valueMs);
-            $calls = [...TagIndex::entries($itemKey, $ttlMs), ...$this->tags->prolong($ids, $ttlMs)];
-            $answers = $this->store->client()->callAll([...$calls, ...$this->tags->lookUp()]);
-            $stored = array_pop($answers);
+            $calls = [...TagIndex::buildInsertCalls($itemKey, $ttlMs), ...$this->tags->buildExtendCalls($ids, $ttlMs)];
+            $responses = $this->store->client()->callAll([...$calls, ...$this->tags->buildLookupCalls()]);
+            $stored = array_pop($responses);
         }
         $this->removeIfFlushed([$itemKey], $ids, $stored);
     }
 
     /**
      * @param non-empty-list<string> $itemKeys
-     * @param list<string> $ids the ids under which the values were stored
-     * @param list<string|null> $stored the answer to the tags' lookUp() after that
+     * @param list<string> $ids the tag IDs that the write used
+     * @param list<string|null> $stored the stored tag IDs, read after the write
      */
     private function removeIfFlushed(array $itemKeys, array $ids, array $stored): void
     {
-        if ($this->tags->known($stored) !== $ids) {
+        if ($this->tags->parseIds($stored) !== $ids) {
             $this->remove($itemKeys);
         }
     }
@@ -179,8 +180,8 @@ final class TaggedStore implements Store, LockProvider
     /** @param non-empty-list<string> $itemKeys */
     private function remove(array $itemKeys): int
     {
-        $removal = TagIndex::removal($this->store->valuesBucket(), $itemKeys);
-        $answers = $this->store->client()->callAll($removal);
-        return array_pop($answers);
+        $calls = TagIndex::buildDeleteCalls($this->store->valuesBucket(), $itemKeys);
+        $responses = $this->store->client()->callAll($calls);
+        return array_pop($responses);
     }
 }

@@ -7,26 +7,26 @@ namespace Coatcheck\Laravel\Cache;
 use Illuminate\Redis\Limiters\DurationLimiterBuilder;
 
 /**
- * Runs a callback at most allow() times in every() seconds. If there were more, it waits for the
- * next period, for block() seconds at most.
+ * Limits a callback to allow() executions per window of every() seconds. Once the limit is reached,
+ * callers wait up to block() seconds for the next window.
  *
  * @property CoatcheckStore $connection
  */
 final class Throttle extends DurationLimiterBuilder
 {
-    use Limiter;
+    use LimiterTrait;
 
     public function then(callable $callback, ?callable $failure = null)
     {
         $key = "throttle:$this->name";
         $values = $this->connection->client()->bucket($this->connection->valuesBucket());
         $deadline = hrtime(true) + (int) ($this->timeout * 1e9);
-        while ($this->connection->incrementOrCreate($key, 1, Numbers::toLive($this->decay)) > $this->maxLocks) {
-            $leftMs = max(1, $values->pttl($key)); // below 0 when the period has just ended
-            if (hrtime(true) + $leftMs * 1_000_000 > $deadline) {
-                return $this->fail($failure);
+        while ($this->connection->incrementOrCreate($key, 1, Arguments::toTtlSeconds($this->decay)) > $this->maxLocks) {
+            $remainingMs = max(1, $values->pttl($key)); // negative if the window just expired
+            if (hrtime(true) + $remainingMs * 1_000_000 > $deadline) {
+                return $this->handleTimeout($failure);
             }
-            usleep($leftMs * 1000);
+            usleep($remainingMs * 1000);
         }
         return $callback();
     }

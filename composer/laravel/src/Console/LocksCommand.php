@@ -6,30 +6,32 @@ namespace Coatcheck\Laravel\Console;
 
 use Coatcheck\Client\LockTable;
 use Coatcheck\Exception as CoatcheckException;
-use Coatcheck\Laravel\Clients;
+use Coatcheck\Laravel\ClientRegistry;
 use Illuminate\Console\Command;
 
 /**
- * php artisan coatcheck:locks
+ * Lists held locks and their holders.
  */
 final class LocksCommand extends Command
 {
-    protected $signature = 'coatcheck:locks {--dsn= : The daemon, instead of the one in config/coatcheck.php}
-        {--limit=1000 : As many as are shown at most} {--json : Print JSON}';
+    protected $signature = 'coatcheck:locks
+        {--dsn= : Override the DSN in config/coatcheck.php}
+        {--limit=1000 : The maximum number of locks to list}
+        {--json : Output as JSON}';
 
-    protected $description = 'List the held locks, including those of sessions';
+    protected $description = 'List held locks, including session locks';
 
-    public function handle(Clients $clients): int
+    public function handle(ClientRegistry $clients): int
     {
         try {
             $locks = $clients->get($this->option('dsn'))->heldLocks((int) $this->option('limit'));
-        } catch (CoatcheckException $failure) {
-            $this->error($failure->getMessage());
+        } catch (CoatcheckException $e) {
+            $this->error($e->getMessage());
             return 1;
         }
         match (true) {
             (bool) $this->option('json') => $this->line((string) json_encode($locks)),
-            $locks === [] => $this->info('No lock is held.'),
+            $locks === [] => $this->info('No locks are held.'),
             default => $this->table(LockTable::HEADERS, LockTable::rows($locks)),
         };
         return 0;

@@ -5,24 +5,26 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Console;
 
 use Coatcheck\Exception as CoatcheckException;
-use Coatcheck\Laravel\Clients;
+use Coatcheck\Laravel\ClientRegistry;
 use Illuminate\Console\Command;
 
 /**
- * php artisan coatcheck:status
+ * Shows the daemon's status and warns if the application is not configured to use it.
  */
 final class StatusCommand extends Command
 {
-    protected $signature = 'coatcheck:status {--dsn= : The daemon, instead of the one in config/coatcheck.php} {--json : Print JSON}';
+    protected $signature = 'coatcheck:status
+        {--dsn= : Override the DSN in config/coatcheck.php}
+        {--json : Output as JSON}';
 
-    protected $description = 'Show the state of the coatcheck daemon, and the drivers in use';
+    protected $description = 'Show the status of the coatcheck daemon and the active drivers';
 
-    public function handle(Clients $clients): int
+    public function handle(ClientRegistry $clients): int
     {
         try {
             $status = $clients->get($this->option('dsn'))->status();
-        } catch (CoatcheckException $failure) {
-            $this->error($failure->getMessage());
+        } catch (CoatcheckException $e) {
+            $this->error($e->getMessage());
             return 1;
         }
         if ($this->option('json')) {
@@ -38,9 +40,9 @@ final class StatusCommand extends Command
             array_keys($status),
             $status,
         ));
-        foreach (['cache' => $this->cacheVariable(), 'session' => 'SESSION_DRIVER'] as $part => $variable) {
-            if ($status[$part] !== 'coatcheck') {
-                $this->warn("The default $part driver is {$status[$part]}. To use coatcheck, set $variable=coatcheck"
+        foreach (['cache' => $this->cacheVariable(), 'session' => 'SESSION_DRIVER'] as $service => $variable) {
+            if ($status[$service] !== 'coatcheck') {
+                $this->warn("The default $service driver is {$status[$service]}. To use coatcheck, set $variable=coatcheck"
                     . ' in .env and run: php artisan config:clear');
             }
         }

@@ -4,14 +4,14 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\RateLimiting;
 
+use Coatcheck\Laravel\Cache\Arguments;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
-use Coatcheck\Laravel\Cache\Numbers;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Contracts\Cache\Repository;
 
 /**
- * Laravel's rate limiter with one round trip for each hit. The counter gets its time to live in the
- * step that creates it. So every counter expires, and no hit is lost between two steps.
+ * A rate limiter that records a hit in one round trip. Each counter is created atomically with its
+ * TTL, so it always expires and no hit is lost.
  */
 final class AtomicRateLimiter extends RateLimiter
 {
@@ -20,8 +20,8 @@ final class AtomicRateLimiter extends RateLimiter
         parent::__construct($cache);
     }
 
-    /** Replaces Laravel's own limiter if its counters are in a coatcheck store. */
-    public static function insteadOf(RateLimiter $limiter): RateLimiter
+    /** Returns a replacement for the default limiter if that uses a coatcheck store. */
+    public static function replaceDefault(RateLimiter $limiter): RateLimiter
     {
         $store = $limiter->cache->getStore();
         if ($limiter::class !== RateLimiter::class || !$store instanceof CoatcheckStore) {
@@ -38,22 +38,22 @@ final class AtomicRateLimiter extends RateLimiter
     }
 
     /**
-     * @param int $decaySeconds the time to live, if this call creates the counter
+     * @param int $decaySeconds the TTL, if this call creates the counter
      * @return int the number of hits so far
      */
     public function increment($key, $decaySeconds = 60, $amount = 1)
     {
         $key = $this->cleanRateLimiterKey($key);
-        $ttl = ['ttl_ms' => (int) ceil(Numbers::toLive($this->secondsOf($decaySeconds)) * 1000)];
+        $ttl = ['ttl_ms' => (int) ceil(Arguments::toTtlSeconds($this->toSeconds($decaySeconds)) * 1000)];
         $bucket = ['bucket' => $this->store->valuesBucket()];
         $availableAt = $this->store->serialize($this->availableAt($decaySeconds));
         return $this->store->client()->callAll([
             ['kv.setnx', $bucket + ['key' => "$key:timer", 'value' => $availableAt] + $ttl],
-            ['kv.incr_by', $bucket + ['key' => $key, 'delta' => Numbers::whole($amount)] + $ttl],
+            ['kv.incr_by', $bucket + ['key' => $key, 'delta' => Arguments::toInteger($amount)] + $ttl],
         ])[1];
     }
 
-    private function secondsOf(\DateTimeInterface|\DateInterval|int|float|string $decay): int|float
+    private function toSeconds(\DateTimeInterface|\DateInterval|int|float|string $decay): int|float
     {
         return is_numeric($decay) ? +$decay : $this->secondsUntil($decay);
     }

@@ -18,41 +18,40 @@ use Psr\Log\LoggerInterface;
 use Symfony\Component\HttpFoundation\Response;
 
 /**
- * Sessions with locks: one request of a session at a time, in two round trips.
+ * A session handler that serializes the requests of a session, using two round trips per request.
  *
- *     StartSession begins     read      takes the lock (waits in the daemon) and fetches the data
- *     StartSession ends       write     saves the data and releases the lock, in one step
- *     invalidate              destroy   deletes the record, refuses later writes, releases the lock
- *     migrate, regenerate     setExists keeps the lock; the next write moves the session atomically
- *     the request is over     end       releases all other locks, if the request did not save
+ *     Laravel                 handler       effect
+ *     session start           read          acquires the lock and loads the data
+ *     session save            write         atomically saves the data and releases the lock
+ *     invalidate              destroy       deletes the session and releases the lock
+ *     migrate, regenerate     setExists     retains the lock; the next write moves the session
+ *     terminate               endRequest    releases any remaining locks
  *
  * Guarantees:
- * - A failed read is an exception, never an empty session.
- * - A write is refused when the session was destroyed or given to another request since it was
- *   read. Nothing is overwritten, the response is still sent, and the log has the reason.
- * - The lock of a dead process is free at once.
- *
- * The same rule holds for a second save in a request, after the first has released the lock, and
- * for a save after the request's end (by a terminating callback).
+ * - A failed read throws; it never yields an empty session.
+ * - A write is rejected and logged if the session was destroyed or acquired by another request
+ *   since it was read. The response is still sent. This also covers saves after the lock has been
+ *   released, such as those from a terminating callback.
+ * - The lock is released as soon as the process exits.
  */
 final class CoatcheckSessionHandler implements \SessionHandlerInterface, ExistenceAwareInterface
 {
-    /** @var array<string, ManagedSession|null> by id; null when this request has destroyed it */
+    /** @var array<string, ManagedSession|null> indexed by ID; null if this request destroyed it */
     private array $sessions = [];
 
     /**
-     * True when the request that read the sessions has ended. They are kept until the next request
-     * reads, so that a late save can be checked.
+     * True between requests. The previous request's sessions are retained until the next read, so
+     * that a late save still carries its fencing token.
      */
-    private bool $isOver = false;
+    private bool $hasRequestEnded = false;
 
     /** The session that awaits its new ID, which Laravel reveals only in the next write. */
     private ?ManagedSession $migrating = null;
 
-    /** @var \WeakReference<Store>|null the store that has that ID */
+    /** @var \WeakReference<Store>|null the store that is being migrated */
     private ?\WeakReference $migratingStore = null;
 
-    /** True when this request's session ID must not replace the one that the browser has. */
+    /** True if the response must not overwrite the browser's session cookie. */
     private bool $hasStaleId = false;
 
     private ?string $lastError = null;
@@ -71,42 +70,43 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         return true;
     }
 
-    /** Called after session_set_save_handler(), but never by Laravel. */
+    /** Only called by PHP's native session module; Laravel does not use it. */
     public function close(): bool
     {
-        $this->end();
+        $this->endRequest();
         return true;
     }
 
     /**
-     * @throws CoatcheckException when the daemon did not return the session
-     * @throws BusyException when another request holds the session and lock_failure is `fail`
+     * @throws BusyException if the lock wait times out and lock_failure is "fail"
+     * @throws CoatcheckException if the request fails
      */
     public function read(string $id): string
     {
-        if ($this->isOver) {
+        if ($this->hasRequestEnded) {
             $this->sessions = [];
-            $this->isOver = false;
+            $this->hasRequestEnded = false;
             $this->hasStaleId = false;
             $this->lastError = null;
         }
         if ($this->isMigrationTarget($id)) {
             return '';
         }
-        $isReadOnly = $this->request->onlyReadsItsSession();
+        $isReadOnly = $this->request->isReadOnly();
         $session = $this->sessions[$id] ?? null;
         if ($session === null || !$session->isOwnedByProcess()) {
-            $session = $this->sessions[$id] = $this->held($id);
+            $session = $this->createSession($id);
+            $this->sessions[$id] = $session;
         }
         $opened = $session->open(match (true) {
             $isReadOnly => SessionOptions::UNLOCKED,
-            $this->request->mergesItsSession() => SessionOptions::MERGE,
+            $this->request->usesMergeMode() => SessionOptions::MERGE,
             default => null,
-        }, $this->request->name());
+        }, $this->request->describe());
         if ($session->lacksLock()) {
             $this->log->warning(
-                'coatcheck: another request holds the session; this one continues '
-                    . ($session->isReadonly ? 'and will not save it' : 'without its lock'),
+                'coatcheck: Timed out waiting for the session lock; continuing '
+                    . ($session->isReadonly ? 'in read-only mode' : 'without the lock'),
                 ['session' => SessionHandle::of($id), 'waited_s' => $opened->waitedSeconds, 'holder' => $opened->holder],
             );
         }
@@ -126,9 +126,9 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         }
         // A session whose ID was created in this request has been neither read nor locked.
         $isUnread = !array_key_exists($id, $this->sessions);
-        $session = $isUnread ? $this->held($id) : $this->sessions[$id];
+        $session = $isUnread ? $this->createSession($id) : $this->sessions[$id];
         if ($session === null || !$session->isOwnedByProcess() || ($session->opened === null && !$isUnread)) {
-            return false; // destroyed, of the parent process, or reading it failed
+            return false; // destroyed, inherited through fork(), or never read successfully
         }
         $this->hasStaleId = $session->isReplaced;
         if ($session->isReadonly || $this->payload->equals($data, $session->data)) {
@@ -139,10 +139,10 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         }
         try {
             $session->commit($data, release: true);
-        } catch (RefusedException $refusal) {
-            $this->hasStaleId = $this->hasStaleId || $refusal->getReason() === 'destroyed';
-            if ($refusal->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
-                $this->reportRefusal($id, $refusal);
+        } catch (RefusedException $e) {
+            $this->hasStaleId = $this->hasStaleId || $e->getReason() === 'destroyed';
+            if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
+                $this->reportRejectedWrite($id, $e);
                 return false;
             }
         }
@@ -152,15 +152,15 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     /** @throws CoatcheckException if the request fails */
     public function destroy(string $id): bool
     {
-        // An empty session carries nothing to its new ID. It is a logout and takes effect now.
-        $store = self::callingMigration();
+        // Migrating an empty session is a logout, which must take effect immediately.
+        $store = self::findMigratingStore();
         if ($store !== null && $store->all() !== [] && $this->beginMigration($store, Regeneration::Move)) {
             return true;
         }
         if ($this->isMigrationTarget($id)) {
             $this->abandonMigration();
         }
-        ($this->sessions[$id] ?? $this->held($id))->destroy();
+        ($this->sessions[$id] ?? $this->createSession($id))->destroy();
         $this->sessions[$id] = null;
         return true;
     }
@@ -179,7 +179,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     public function removeStaleCookies(Response $response, string $sessionCookie): void
     {
-        if (!$this->hasStaleId || $this->isOver) {
+        if (!$this->hasStaleId || $this->hasRequestEnded) {
             return;
         }
         foreach ($response->headers->getCookies() as $cookie) {
@@ -196,13 +196,13 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     }
 
     /**
-     * Laravel calls this when the session continues under a new id.
+     * Laravel calls this with false when it regenerates the session ID.
      *
      * @param bool $value
      */
     public function setExists($value): static
     {
-        $store = self::callingMigration();
+        $store = self::findMigratingStore();
         if (!$value && ($store === null || !$this->beginMigration($store, Regeneration::Copy))) {
             $this->release();
         }
@@ -210,27 +210,27 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     }
 
     /** Ends the request and releases its locks. Unsaved data is dropped. */
-    public function end(): void
+    public function endRequest(): void
     {
         try {
             $this->abandonMigration();
-        } catch (CoatcheckException $failure) {
-            $this->log->error('coatcheck: the replaced session was not destroyed: ' . $failure->getMessage());
+        } catch (CoatcheckException $e) {
+            $this->log->error('coatcheck: Failed to destroy the previous session: ' . $e->getMessage());
         }
         $this->release();
-        if ($this->isOver) { // this request has read none
+        if ($this->hasRequestEnded) { // this request did not read a session
             $this->sessions = array_filter($this->sessions);
         }
-        $this->isOver = true;
+        $this->hasRequestEnded = true;
     }
 
     public function __destruct()
     {
-        $this->end();
+        $this->endRequest();
     }
 
     /** Returns the store whose migrate() method is calling the handler. */
-    private static function callingMigration(): ?Store
+    private static function findMigratingStore(): ?Store
     {
         foreach (debug_backtrace(DEBUG_BACKTRACE_PROVIDE_OBJECT | DEBUG_BACKTRACE_IGNORE_ARGS, 8) as $frame) {
             if ($frame['function'] === 'migrate' && ($frame['object'] ?? null) instanceof Store) {
@@ -266,8 +266,8 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         $this->hasStaleId = true;
         try {
             $session->finishRegeneration($newId);
-        } catch (RefusedException $refusal) {
-            $this->reportRefusal($oldId, $refusal);
+        } catch (RefusedException $e) {
+            $this->reportRejectedWrite($oldId, $e);
             return false;
         }
         $this->sessions[$oldId] = null;
@@ -275,7 +275,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         return true;
     }
 
-    /** The application asked to destroy the old ID, which also holds if it never saves. */
+    /** Cancels a pending migration, but still destroys the old session if that was requested. */
     private function abandonMigration(): void
     {
         $session = $this->migrating;
@@ -285,16 +285,16 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         }
     }
 
-    private function reportRefusal(string $id, RefusedException $refusal): void
+    private function reportRejectedWrite(string $id, RefusedException $e): void
     {
-        $this->lastError = ManagedSession::errorCode($refusal);
-        $this->log->error('coatcheck: the session was not saved: ' . $refusal->getMessage(), [
+        $this->lastError = ManagedSession::errorCode($e);
+        $this->log->error('coatcheck: Failed to write session: ' . $e->getMessage(), [
             'session' => SessionHandle::of($id),
-            'reason' => $refusal->getReason(),
+            'reason' => $e->getReason(),
         ]);
     }
 
-    private function held(string $id): ManagedSession
+    private function createSession(string $id): ManagedSession
     {
         return new ManagedSession($this->client, $id, $this->options, $this->payload->format());
     }

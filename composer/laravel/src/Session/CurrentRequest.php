@@ -9,30 +9,30 @@ use Illuminate\Http\Request;
 use Illuminate\Routing\Route;
 
 /**
- * The facts about the current request that the session needs.
+ * Derives per-request session options from the current route and path.
  */
 final class CurrentRequest
 {
-    /** The key in a route's action that marks the route as read-only for the session. */
+    /** The route action key set by readOnlySession(). */
     public const READ_ONLY = 'coatcheck_read_only_session';
 
-    /** The key in a route's action that marks the route's sessions as merged. */
+    /** The route action key set by mergeSession(). */
     public const MERGE = 'coatcheck_merge_session';
 
     /**
-     * @param list<string> $readOnlyPaths patterns of Request::is()
-     * @param list<string> $mergePaths patterns of Request::is()
+     * @param list<string> $readOnlyPaths Request::is() patterns
+     * @param list<string> $mergePaths Request::is() patterns
      */
     public function __construct(private readonly array $readOnlyPaths = [], private readonly array $mergePaths = [])
     {
     }
 
-    public function onlyReadsItsSession(): bool
+    public function isReadOnly(): bool
     {
         return $this->matches(self::READ_ONLY, $this->readOnlyPaths);
     }
 
-    public function mergesItsSession(): bool
+    public function usesMergeMode(): bool
     {
         return $this->matches(self::MERGE, $this->mergePaths);
     }
@@ -47,10 +47,9 @@ final class CurrentRequest
     }
 
     /**
-     * The holder's name that others see: method and route. The URL itself is left out because it
-     * may contain secrets.
+     * Describes the lock holder by method and route pattern. The actual URL may contain secrets.
      */
-    public function name(): ?string
+    public function describe(): ?string
     {
         $request = $this->request();
         $route = $request?->route();

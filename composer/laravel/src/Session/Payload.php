@@ -8,7 +8,7 @@ use Illuminate\Contracts\Encryption\DecryptException;
 use Illuminate\Contracts\Encryption\Encrypter;
 
 /**
- * The encoding of Laravel's session data.
+ * Decodes and compares Laravel session payloads.
  *
  * @internal
  */
@@ -18,7 +18,7 @@ final class Payload
     public const BOOKKEEPING_KEYS = ['_token', '_previous', '_flash'];
 
     /**
-     * @param string $serialization the setting session.serialization: php or json
+     * @param string $serialization the value of session.serialization: "php" or "json"
      * @param Encrypter|null $encrypter set if session.encrypt is enabled
      */
     public function __construct(
@@ -27,7 +27,7 @@ final class Payload
     ) {
     }
 
-    /** Returns the format as the daemon names it. */
+    /** Returns the protocol's name for the payload format. */
     public function format(): string
     {
         return match (true) {
@@ -37,7 +37,7 @@ final class Payload
         };
     }
 
-    /** Compares plaintexts, because each encryption of the same data has different bytes. */
+    /** Compares plaintexts, because encryption is randomized. */
     public function equals(string $a, string $b): bool
     {
         return $this->decrypt($a) === $this->decrypt($b);

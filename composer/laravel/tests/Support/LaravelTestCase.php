@@ -20,8 +20,8 @@ use Illuminate\Support\Facades\Facade;
 use PHPUnit\Framework\TestCase;
 
 /**
- * A test with a Laravel application that uses the package's provider. Each test has its own
- * keyspace in the shared daemon.
+ * Boots a Laravel application with the service provider. Each test gets a unique prefix in the
+ * shared daemon.
  */
 abstract class LaravelTestCase extends TestCase
 {
@@ -33,7 +33,7 @@ abstract class LaravelTestCase extends TestCase
     {
         $this->prefix = 'test-' . bin2hex(random_bytes(4)) . '-';
         $this->log = new MemoryLogger();
-        $this->app = $this->application();
+        $this->app = $this->createApplication();
     }
 
     protected function tearDown(): void
@@ -42,8 +42,8 @@ abstract class LaravelTestCase extends TestCase
         Application::setInstance(null);
     }
 
-    /** @param array<string, mixed> $config more settings, as for Repository::set() */
-    protected function application(array $config = []): Application
+    /** @param array<string, mixed> $config configuration overrides in dot notation */
+    protected function createApplication(array $config = []): Application
     {
         $app = new Application(getenv('COATCHECK_TEST_DIR') . '/app');
         $app->instance('config', new Config(['app' => ['name' => 'test'], 'cache' => [], 'session' => []]));
@@ -81,7 +81,7 @@ abstract class LaravelTestCase extends TestCase
         return $this->cache()->getStore();
     }
 
-    /** The test's own connection, to check what the application has stored. */
+    /** Returns a separate connection for inspecting what the application stored. */
     protected function client(): Client
     {
         return Client::connect(Daemon::sharedSocket(), ['persistent' => false, 'transport' => 'stream']);
@@ -92,9 +92,9 @@ abstract class LaravelTestCase extends TestCase
         return $this->client()->bucket("laravel:$this->prefix");
     }
 
-    /** Returns a handler that looks like another process to the daemon. */
+    /** Returns the session handler of a new application, to simulate a concurrent request. */
     protected function handler(array $config = []): CoatcheckSessionHandler
     {
-        return $this->application($config)->make(CoatcheckSessionHandler::class);
+        return $this->createApplication($config)->make(CoatcheckSessionHandler::class);
     }
 }

@@ -7,7 +7,7 @@ namespace Coatcheck\Laravel\Tests\Support;
 use Illuminate\Contracts\Queue\ShouldBeUnique;
 
 /**
- * A job that can be in the queue only once.
+ * A unique job that counts how often it is released back to the queue.
  */
 final class UniqueJob implements ShouldBeUnique
 {

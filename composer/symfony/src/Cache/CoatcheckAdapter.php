@@ -10,15 +10,15 @@ use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 use Symfony\Component\Cache\PruneableInterface;
 
 /**
- * A cache pool in the daemon. Many items take one round trip, clear() takes constant time, and the
- * daemon removes expired items.
+ * A cache adapter backed by coatcheck. Batches take one round trip, clear() runs in constant time,
+ * and expired items need no pruning.
  *
- * Each namespace has its own bucket. So clear() of a pool without a namespace does not touch pools
- * with one.
+ * Each namespace has its own bucket, so clearing a pool without a namespace does not affect
+ * namespaced pools.
  */
 final class CoatcheckAdapter extends AbstractAdapter implements PruneableInterface
 {
-    use ItemPool;
+    use CoatcheckAdapterTrait;
 
     public const DEFAULT_BUCKET = 'cache';
 
@@ -34,6 +34,6 @@ final class CoatcheckAdapter extends AbstractAdapter implements PruneableInterfa
         string $bucket = self::DEFAULT_BUCKET,
     ) {
         parent::__construct($namespace, $defaultLifetime);
-        $this->connect($client, $bucket, $namespace, $marshaller);
+        $this->init($client, $bucket, $namespace, $marshaller);
     }
 }

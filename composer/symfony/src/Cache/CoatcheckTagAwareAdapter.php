@@ -11,20 +11,19 @@ use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 use Symfony\Component\Cache\PruneableInterface;
 
 /**
- * A cache pool with tagged items. invalidateTags() takes one round trip, however many items there
- * are, and applies to all processes at once. Reading takes one round trip, or two when there are
- * tagged items among the hits.
+ * A tag-aware cache adapter. invalidateTags() takes one round trip regardless of the number of
+ * items. Reads take one round trip, or two if any hit is tagged.
  *
- * Each tag in use has a version, which is a random number. An item has the versions of its tags,
- * and is valid while they are the same. So a tag is invalidated by deleting its version. The daemon
- * may evict versions like other values. That only causes misses, and an old item never comes back.
+ * Each tag has a random version. An item records the versions of its tags and is valid only while
+ * they match, so deleting a version invalidates the tag. Evicting a version is safe: it causes
+ * misses, but never resurrects an invalidated item.
  *
- * No item lives longer than $maxLifetime, because its tags must outlive it and should not live
- * forever.
+ * Item lifetimes are capped at $maxLifetime, so that versions can outlive their items and still
+ * expire.
  */
 final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements PruneableInterface
 {
-    use ItemPool {
+    use CoatcheckAdapterTrait {
         doFetch as private fetchItems;
         doClear as private clearItems;
         doSave as private saveItems;
@@ -35,7 +34,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
 
     private const VERSION_BYTES = 8;
 
-    /** The versions, by tag. */
+    /** Maps each tag to its current version. */
     private readonly KeyValueInterface $tags;
 
     /**
@@ -52,8 +51,9 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
         private readonly int $maxLifetime = self::DEFAULT_MAX_LIFETIME,
     ) {
         parent::__construct($poolNamespace, $defaultLifetime);
-        // A namespace cannot contain an @, so no pool uses this bucket.
-        $this->tags = $client->bucket($this->connect($client, $bucket, $poolNamespace, $marshaller) . '@tags');
+        $itemsBucket = $this->init($client, $bucket, $poolNamespace, $marshaller);
+        // "@" is not allowed in namespaces, so this name cannot collide with another pool.
+        $this->tags = $client->bucket("$itemsBucket@tags");
     }
 
     protected function doFetch(array $ids): array
@@ -74,7 +74,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
 
     protected function doClear(string $namespace): bool
     {
-        if ($namespace === $this->root) {
+        if ($namespace === $this->namespacePrefix) {
             $this->tags->flush();
         }
         return $this->clearItems($namespace);
@@ -87,17 +87,14 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
         foreach ($values as $value) {
             $tags += array_fill_keys($value['tags'], true);
         }
-        $versions = $this->claim(array_keys($tags), $lifetime);
+        $versions = $this->ensureTagVersions(array_keys($tags), $lifetime);
         foreach ($values as $id => $value) {
             $values[$id]['versions'] = array_intersect_key($versions, array_fill_keys($value['tags'], true));
         }
         return $this->saveItems($values, $lifetime);
     }
 
-    /**
-     * The parent class reads each item's tags first. That is not needed here, because the index has
-     * no entries for items.
-     */
+    /** Skips reading the items' tags, because there are no tag-to-item relations to clean up. */
     protected function doDeleteYieldTags(array $ids): iterable
     {
         $this->doDelete($ids);
@@ -111,43 +108,44 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
 
     protected function doInvalidate(array $tagIds): bool
     {
-        $this->tags->del(array_map($this->tag(...), $tagIds));
+        $this->tags->del(array_map($this->parseTagName(...), $tagIds));
         return true;
     }
 
     /**
-     * Returns the versions of tags for new items with this lifetime. Creates missing versions. They
-     * expire after twice the lifetime. This takes one round trip, or two when a tag would not
-     * outlive the items.
+     * Returns the tags' versions, creating missing ones and extending those that would expire
+     * before the items. Versions get twice the item lifetime, so most saves can skip the second
+     * round trip.
      *
      * @param list<array-key> $tags
      * @return array<array-key, string> by tag
      */
-    private function claim(array $tags, int $lifetimeSeconds): array
+    private function ensureTagVersions(array $tags, int $lifetimeSeconds): array
     {
         $ttlMs = 2 * $lifetimeSeconds * 1000;
-        $calls = $fresh = [];
+        $calls = [];
+        $versions = [];
         foreach ($tags as $tag) {
-            $fresh[$tag] = random_bytes(self::VERSION_BYTES);
+            $versions[$tag] = random_bytes(self::VERSION_BYTES);
             $calls["set $tag"] = ['kv.set', [
-                'key' => (string) $tag, 'value' => $fresh[$tag], 'nx' => true, 'get' => true, 'ttl_ms' => $ttlMs,
+                'key' => (string) $tag, 'value' => $versions[$tag], 'nx' => true, 'get' => true, 'ttl_ms' => $ttlMs,
             ]];
             $calls["ttl $tag"] = ['kv.ttl', ['key' => (string) $tag]];
         }
-        $answers = $this->tags->callAll($calls);
-        $short = [];
+        $responses = $this->tags->callAll($calls);
+        $extendCalls = [];
         foreach ($tags as $tag) {
-            $fresh[$tag] = $answers["set $tag"][1] ?? $fresh[$tag];
-            if ($answers["ttl $tag"] < $lifetimeSeconds * 1000) {
-                $short[] = ['kv.expire', ['key' => (string) $tag, 'ttl_ms' => $ttlMs]];
+            $versions[$tag] = $responses["set $tag"][1] ?? $versions[$tag];
+            if ($responses["ttl $tag"] < $lifetimeSeconds * 1000) {
+                $extendCalls[] = ['kv.expire', ['key' => (string) $tag, 'ttl_ms' => $ttlMs]];
             }
         }
-        $this->tags->callAll($short);
-        return $fresh;
+        $this->tags->callAll($extendCalls);
+        return $versions;
     }
 
     /**
-     * @param array<array-key, string> $versions of the item's tags when it was saved
+     * @param array<array-key, string> $versions the tag versions recorded in the item
      * @param array<array-key, string|null> $current
      */
     private static function isCurrent(array $versions, array $current): bool
@@ -160,11 +158,8 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
         return true;
     }
 
-    /**
-     * Returns a tag's name from Symfony's tag id. The id begins with the namespace and a marker
-     * between control characters.
-     */
-    private function tag(string $tagId): string
+    /** Strips the namespace and the "\0tags\0" (or "\1tags\1") prefix from a Symfony tag ID. */
+    private function parseTagName(string $tagId): string
     {
         $afterNamespace = $this->poolNamespace === '' ? $tagId : substr($tagId, strlen($this->poolNamespace) + 1);
         return preg_split('/[\x00\x01]tags[\x00\x01]/', $afterNamespace, 2)[1];

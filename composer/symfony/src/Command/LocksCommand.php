@@ -12,14 +12,14 @@ use Symfony\Component\Console\Output\OutputInterface;
 use Symfony\Component\Console\Style\SymfonyStyle;
 
 /**
- * bin/console coatcheck:locks
+ * Lists held locks and their holders.
  */
 final class LocksCommand extends Command
 {
     public function __construct(private readonly ClientInterface $client)
     {
         parent::__construct('coatcheck:locks');
-        $this->setDescription('List the held locks, including those of sessions');
+        $this->setDescription('List held locks, including session locks');
     }
 
     protected function execute(InputInterface $input, OutputInterface $output): int

@@ -11,14 +11,14 @@ use Symfony\Component\Console\Output\OutputInterface;
 use Symfony\Component\Console\Style\SymfonyStyle;
 
 /**
- * bin/console coatcheck:status
+ * Shows the daemon's status.
  */
 final class StatusCommand extends Command
 {
     public function __construct(private readonly ClientInterface $client)
     {
         parent::__construct('coatcheck:status');
-        $this->setDescription('Show the state of the coatcheck daemon');
+        $this->setDescription('Show the status of the coatcheck daemon');
     }
 
     protected function execute(InputInterface $input, OutputInterface $output): int

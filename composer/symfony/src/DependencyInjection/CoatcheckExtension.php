@@ -38,7 +38,7 @@ use Symfony\Component\Semaphore\PersistingStoreInterface as SemaphoreStoreInterf
  * - coatcheck.session_handler, for use in framework.session.handler_id
  * - the commands coatcheck:status and coatcheck:locks
  *
- * Services that need a missing component are left out.
+ * A service is skipped if its Symfony component is not installed.
  */
 final class CoatcheckExtension extends Extension
 {
@@ -81,16 +81,16 @@ final class CoatcheckExtension extends Extension
     }
 
     /**
-     * Adds a parent definition for pools, as for Symfony's own adapters.
+     * Registers an abstract adapter definition for cache pools to extend.
      *
      * @param class-string $class
-     * @param mixed ...$more arguments after those that every pool has
+     * @param mixed ...$arguments adapter-specific constructor arguments
      */
-    private static function addAdapter(ContainerBuilder $container, string $name, string $class, mixed ...$more): void
+    private static function addAdapter(ContainerBuilder $container, string $name, string $class, mixed ...$arguments): void
     {
         $marshaller = new Reference('cache.default_marshaller', ContainerInterface::IGNORE_ON_INVALID_REFERENCE);
         $container->register("cache.adapter.$name", $class)
-            ->setArguments([new AbstractArgument('client'), '', 0, $marshaller, ...$more])
+            ->setArguments([new AbstractArgument('client'), '', 0, $marshaller, ...$arguments])
             ->setAbstract(true)
             ->addMethodCall('setLogger', [new Reference('logger', ContainerInterface::IGNORE_ON_INVALID_REFERENCE)])
             ->addTag('cache.pool', [

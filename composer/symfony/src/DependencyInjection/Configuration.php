@@ -13,7 +13,7 @@ use Symfony\Component\Config\Definition\Builder\TreeBuilder;
 use Symfony\Component\Config\Definition\ConfigurationInterface;
 
 /**
- * The settings under `coatcheck:`.
+ * Defines the `coatcheck` configuration tree.
  */
 final class Configuration implements ConfigurationInterface
 {
@@ -22,53 +22,54 @@ final class Configuration implements ConfigurationInterface
         $tree = new TreeBuilder('coatcheck');
         $root = $tree->getRootNode();
         $root->children()->scalarNode('dsn')
-            ->info('The socket of the daemon, with options of Coatcheck\Client\Client::connect() as its query.')
+            ->info('The daemon socket. Query parameters are passed to Client::connect() as options.')
             ->defaultValue('coatcheck://' . Client::DEFAULT_SOCKET)->cannotBeEmpty();
-        $root->append(self::cache())->append(self::lock())->append(self::session());
+        $root->append(self::createCacheNode())->append(self::createLockNode())->append(self::createSessionNode());
         return $tree;
     }
 
-    private static function cache(): ArrayNodeDefinition
+    private static function createCacheNode(): ArrayNodeDefinition
     {
-        $section = self::section('cache');
+        $section = self::createSection('cache');
         $section->children()->scalarNode('bucket')
-            ->info('Prefix of the names of the buckets. Each application that uses the daemon needs its own.')
+            ->info('Bucket name prefix. Must be unique among the applications that share a daemon.')
             ->defaultValue(CoatcheckAdapter::DEFAULT_BUCKET)->cannotBeEmpty();
         $section->children()->integerNode('max_lifetime')
-            ->info('Longest lifetime of a tagged item, in seconds.')
+            ->info('Maximum lifetime of an item in a tag-aware pool, in seconds.')
             ->defaultValue(CoatcheckTagAwareAdapter::DEFAULT_MAX_LIFETIME)->min(1);
         return $section;
     }
 
-    private static function lock(): ArrayNodeDefinition
+    private static function createLockNode(): ArrayNodeDefinition
     {
-        $section = self::section('lock');
+        $section = self::createSection('lock');
         $section->children()->booleanNode('default')
-            ->info("Make LockFactory and Symfony's own lock.factory use coatcheck.lock.store.")->defaultFalse();
+            ->info('Use coatcheck.lock.store for the default LockFactory (lock.factory).')->defaultFalse();
         $section->children()->floatNode('initial_ttl')
-            ->info('Lease of a lock until its own TTL is set, in seconds.')->defaultValue(300.0)->min(0.001);
+            ->info('TTL of a lock until it is first refreshed, in seconds.')->defaultValue(300.0)->min(0.001);
         $section->children()->scalarNode('max_wait')
-            ->info('Longest wait of a blocking acquisition, in seconds; null: no limit.')->defaultNull()
+            ->info('Timeout for blocking acquisitions, in seconds; null waits indefinitely.')->defaultNull()
             ->validate()
                 ->ifTrue(static fn (mixed $seconds): bool => $seconds !== null && !is_numeric($seconds))
-                ->thenInvalid('must be a number of seconds or null, not %s')
+                ->thenInvalid('Expected a number of seconds or null, got %s.')
             ->end();
         $section->children()->scalarNode('bucket')
-            ->info('Bucket of the locks. Each application that uses the daemon can have its own.')->defaultValue('');
+            ->info('Namespace for lock names, to isolate applications that share a daemon.')->defaultValue('');
         return $section;
     }
 
-    private static function session(): ArrayNodeDefinition
+    private static function createSessionNode(): ArrayNodeDefinition
     {
-        $section = self::section('session');
+        $section = self::createSection('session');
         $info = [
             'prefix' => 'Session namespace; default: the session directory. Set it if that differs between releases or hosts.',
             'ttl' => 'Lifetime in seconds; default: session.gc_maxlifetime.',
-            'locking' => 'true: one request of a session at a time; merge: all at the same time, and concurrent changes conflict unless they are to merge_keys; false: all at the same time, and the last one wins.',
+            'locking' => 'true: lock the session; merge: no locking, and concurrent changes outside merge_keys '
+                . 'conflict; false: no locking, and the last write wins.',
             'merge_keys' => 'Session attributes that are independent of all others, such as [last_seen, "uploads.*"].',
-            'lock_lease' => 'Seconds after which a lock is free if its host has failed.',
-            'lock_wait' => 'Longest wait for the lock, in seconds.',
-            'lock_failure' => 'What happens without the lock after that wait: unlocked, readonly or fail.',
+            'lock_lease' => 'Seconds until the lock expires if the host of its holder fails.',
+            'lock_wait' => 'Maximum time to wait for the lock, in seconds.',
+            'lock_failure' => 'Behavior when lock_wait is exceeded: unlocked, readonly or fail.',
         ];
         foreach (['prefix' => null] + SessionOptions::DEFAULTS as $name => $default) {
             $section->children()->node($name, is_array($default) ? 'variable' : 'scalar')
@@ -77,7 +78,7 @@ final class Configuration implements ConfigurationInterface
         return $section;
     }
 
-    private static function section(string $name): ArrayNodeDefinition
+    private static function createSection(string $name): ArrayNodeDefinition
     {
         $section = (new TreeBuilder($name))->getRootNode();
         $section->addDefaultsIfNotSet();

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\DependencyInjection;
 
-use Coatcheck\Symfony\Dsn;
+use Coatcheck\Symfony\DsnServiceFactory;
 use Symfony\Component\DependencyInjection\Compiler\CompilerPassInterface;
 use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\Definition;
@@ -14,10 +14,10 @@ use Symfony\Component\Lock\LockFactory;
 use Symfony\Component\Lock\Store\StoreFactory;
 
 /**
- * Makes framework.lock and framework.session.handler_id accept coatcheck://. Symfony has a fixed
- * list of DSNs there, and reports another one only when the service is used.
+ * Adds coatcheck:// support to framework.lock and framework.session.handler_id by replacing
+ * Symfony's factories, whose lists of DSN schemes are not extensible.
  *
- * With `coatcheck.lock.default`, all services that use Symfony's LockFactory get coatcheck's locks.
+ * Also replaces the default LockFactory if `coatcheck.lock.default` is enabled.
  *
  * @internal
  */
@@ -40,14 +40,14 @@ final class FrameworkPass implements CompilerPassInterface
         $requests = new Reference('request_stack', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
         foreach ($container->getDefinitions() as $definition) {
             match ($definition->getFactory()) {
-                [StoreFactory::class, 'createStore'] => self::replace(
+                [StoreFactory::class, 'createStore'] => self::replaceFactory(
                     $definition,
-                    'lockStore',
+                    'createLockStore',
                     $container->getParameter('coatcheck.lock.arguments'),
                 ),
-                [SessionHandlerFactory::class, 'createHandler'] => self::replace(
+                [SessionHandlerFactory::class, 'createHandler'] => self::replaceFactory(
                     $definition,
-                    'sessionHandler',
+                    'createSessionHandler',
                     [$container->getParameter('coatcheck.session.options'), $logger, $requests],
                 ),
                 default => null,
@@ -55,10 +55,10 @@ final class FrameworkPass implements CompilerPassInterface
         }
     }
 
-    /** @param list<mixed> $arguments before those of Symfony's factory */
-    private static function replace(Definition $definition, string $method, array $arguments): void
+    /** @param list<mixed> $arguments prepended to the original factory arguments */
+    private static function replaceFactory(Definition $definition, string $method, array $arguments): void
     {
-        $definition->setFactory([Dsn::class, $method]);
+        $definition->setFactory([DsnServiceFactory::class, $method]);
         $definition->setArguments([...$arguments, ...array_values($definition->getArguments())]);
     }
 }

@@ -11,9 +11,8 @@ use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\Definition;
 
 /**
- * FrameworkBundle adds a tag-aware wrapper to every pool, except for the one adapter that it knows
- * as tag-aware. coatcheck's pools are tag-aware too, so this pass puts the pool itself in place of
- * the wrapper.
+ * Removes the redundant TagAwareAdapter that FrameworkBundle wraps around coatcheck's tag-aware
+ * pools. The bundle recognizes only its Redis adapter as natively tag-aware.
  *
  * @internal
  */
@@ -23,7 +22,7 @@ final class TagAwarePoolsPass implements CompilerPassInterface
     {
         foreach (array_keys($container->findTaggedServiceIds('cache.pool')) as $id) {
             $pool = $container->getDefinition($id);
-            if ($pool->isAbstract() || self::rootClass($pool, $container) !== CoatcheckTagAwareAdapter::class) {
+            if ($pool->isAbstract() || self::resolveClass($pool, $container) !== CoatcheckTagAwareAdapter::class) {
                 continue;
             }
             $wrapper = $id === 'cache.app' ? 'cache.app.taggable' : ".$id.taggable";
@@ -34,7 +33,7 @@ final class TagAwarePoolsPass implements CompilerPassInterface
         }
     }
 
-    private static function rootClass(Definition $pool, ContainerBuilder $container): ?string
+    private static function resolveClass(Definition $pool, ContainerBuilder $container): ?string
     {
         while ($pool instanceof ChildDefinition && $pool->getClass() === null) {
             $pool = $container->findDefinition($pool->getParent());

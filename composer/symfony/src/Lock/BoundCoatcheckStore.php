@@ -8,15 +8,15 @@ use Coatcheck\Client\ClientInterface;
 use Symfony\Component\Lock\Key;
 
 /**
- * Locks that belong to this process, as in Symfony's FlockStore. They need no TTL, survive
- * kernel.reset, and are released as soon as the process exits. Their keys cannot be serialized.
+ * Stores process-bound locks, like Symfony's FlockStore. They need no TTL, survive kernel.reset,
+ * and are released as soon as the process exits. Their keys cannot be serialized.
  */
-final class BoundCoatcheckStore extends DaemonStore
+final class BoundCoatcheckStore extends AbstractCoatcheckStore
 {
     /**
-     * @param float $lease how many seconds a lock lasts without renewal
-     * @param float|null $maxWait how many seconds a blocking acquisition waits; null for no limit
-     * @param string $bucket a separate keyspace for the names of these locks
+     * @param float $lease the lease in seconds, which the daemon renews automatically
+     * @param float|null $maxWait the timeout for blocking acquisitions in seconds; null for none
+     * @param string $bucket the namespace for lock names
      */
     public function __construct(
         ClientInterface $client,
@@ -28,16 +28,19 @@ final class BoundCoatcheckStore extends DaemonStore
     }
 
     /**
-     * The lock lasts as long as the process. This call verifies that it is still held.
+     * Verifies that the lock is still held. $ttl is ignored, because the daemon renews the lease.
+     *
+     * @throws \Symfony\Component\Lock\Exception\LockConflictedException if the lock is not held
+     * @throws \Symfony\Component\Lock\Exception\LockStorageException if the request fails
      */
     public function putOffExpiration(Key $key, float $ttl): void
     {
         $this->renew($key, $this->lease);
     }
 
-    protected function take(Key $key, bool $shared, ?float $maxWait): float
+    protected function acquire(Key $key, bool $shared, ?float $maxWait): float
     {
         $key->markUnserializable();
-        return parent::take($key, $shared, $maxWait);
+        return parent::acquire($key, $shared, $maxWait);
     }
 }

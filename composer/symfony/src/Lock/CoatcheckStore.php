@@ -10,33 +10,30 @@ use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\Store\ExpiringStoreTrait;
 
 /**
- * Locks that belong to their key. They outlive the process until their time is over, and a
- * serialised key works in another process.
+ * Stores expiring locks that are owned by their Key. They survive the process, and a serialized key
+ * can be used in another one.
  *
- * The daemon does the waiting: one request, first in first out, no polling. The daemon also
- * converts a lock between shared and exclusive in one step. Only a sole reader can become the
- * writer. TTLs are exact to a millisecond.
+ * Blocking acquisitions wait in the daemon's FIFO queue. Promotion and demotion are atomic; a
+ * reader can be promoted only if it is the sole holder. TTLs have millisecond precision.
  *
- * A forked process does not hold its parent's locks. Neither its copy of the key nor the destructor
- * of its copy of the Lock releases anything.
+ * A forked child does not inherit its parent's locks and cannot release them.
  */
-final class CoatcheckStore extends DaemonStore
+final class CoatcheckStore extends AbstractCoatcheckStore
 {
     use ExpiringStoreTrait;
 
     /**
-     * The daemon counts in whole milliseconds, so a lease may start almost one millisecond early.
-     * The store asks for one more, so that the lease never ends before the key does.
+     * The daemon's clock resolution. It is added to every lease, so that rounding cannot make a
+     * lock expire before its Key does.
      */
-    private const CLOCK_STEP_SECONDS = 0.001;
+    private const CLOCK_RESOLUTION_SECONDS = 0.001;
 
     /**
-     * @param float $initialTtl how many seconds a lock lasts until putOffExpiration()
-     * @param float|null $maxWait how many seconds a blocking acquisition waits; null for no limit,
-     *     as in Symfony
-     * @param string $bucket a separate keyspace for the names of these locks
+     * @param float $initialTtl the TTL in seconds until the first putOffExpiration()
+     * @param float|null $maxWait the timeout for blocking acquisitions in seconds; null for none
+     * @param string $bucket the namespace for lock names
      *
-     * @throws InvalidTtlException when $initialTtl is not above 0
+     * @throws InvalidTtlException if $initialTtl is not positive
      */
     public function __construct(
         ClientInterface $client,
@@ -45,29 +42,35 @@ final class CoatcheckStore extends DaemonStore
         string $bucket = '',
     ) {
         self::checkTtl($initialTtl);
-        parent::__construct($client, false, $initialTtl + self::CLOCK_STEP_SECONDS, $maxWait, $bucket);
+        parent::__construct($client, false, $initialTtl + self::CLOCK_RESOLUTION_SECONDS, $maxWait, $bucket);
     }
 
+    /**
+     * @throws InvalidTtlException if $ttl is not positive
+     * @throws \Symfony\Component\Lock\Exception\LockConflictedException if the lock is not held
+     * @throws \Symfony\Component\Lock\Exception\LockExpiredException if $ttl has already elapsed
+     * @throws \Symfony\Component\Lock\Exception\LockStorageException if the request fails
+     */
     public function putOffExpiration(Key $key, float $ttl): void
     {
         self::checkTtl($ttl);
         $key->reduceLifetime($ttl);
-        $this->renew($key, $ttl + self::CLOCK_STEP_SECONDS);
+        $this->renew($key, $ttl + self::CLOCK_RESOLUTION_SECONDS);
         $this->checkNotExpired($key);
     }
 
-    protected function take(Key $key, bool $shared, ?float $maxWait): float
+    protected function acquire(Key $key, bool $shared, ?float $maxWait): float
     {
-        $spent = parent::take($key, $shared, $maxWait);
-        $key->reduceLifetime($this->initialTtl - $spent);
+        $elapsed = parent::acquire($key, $shared, $maxWait);
+        $key->reduceLifetime($this->initialTtl - $elapsed);
         $this->checkNotExpired($key);
-        return $spent;
+        return $elapsed;
     }
 
     private static function checkTtl(float $seconds): void
     {
         if (!($seconds > 0)) {
-            throw new InvalidTtlException("a lock must last longer than 0 seconds, not $seconds");
+            throw new InvalidTtlException("The lock TTL must be positive, got $seconds.");
         }
     }
 }

@@ -14,10 +14,10 @@ use Symfony\Component\Semaphore\Key;
 use Symfony\Component\Semaphore\PersistingStoreInterface;
 
 /**
- * Semaphores of symfony/semaphore in the daemon. A serialised key works in another process.
+ * A store for symfony/semaphore. A serialized key can be used in another process.
  *
- * A key with a weight takes as many slots, in one round trip. If there are not enough, it gives
- * back those that it got. So two heavy keys that come at the same time can both fail.
+ * A key with weight N acquires N slots in one round trip, and rolls back if any is unavailable.
+ * This is not atomic, so two weighted keys that race can both fail.
  */
 final class SemaphoreStore implements PersistingStoreInterface
 {
@@ -31,23 +31,25 @@ final class SemaphoreStore implements PersistingStoreInterface
         if (!$key->hasState(self::class)) {
             $key->setState(self::class, Token::random());
         }
-        $answers = $this->forEachSlot($key, 'lock.acquire', [
+        $responses = $this->forEachSlot($key, 'lock.acquire', [
             'lease_ms' => max(1, (int) ceil($ttlInSecond * 1000)),
             'slots' => $key->getLimit(),
         ]);
-        foreach ($answers as $answer) {
-            if ($answer instanceof \Throwable) {
+        foreach ($responses as $response) {
+            if ($response instanceof \Throwable) {
                 $this->delete($key);
-                throw $answer instanceof BusyException
-                    ? new SemaphoreAcquiringException($key, $answer->getMessage())
-                    : $answer;
+                throw $response instanceof BusyException
+                    ? new SemaphoreAcquiringException($key, $response->getMessage())
+                    : $response;
             }
         }
     }
 
     public function delete(Key $key): void
     {
-        $key->hasState(self::class) && $this->forEachSlot($key, 'lock.release', []);
+        if ($key->hasState(self::class)) {
+            $this->forEachSlot($key, 'lock.release', []);
+        }
         $key->removeState(self::class);
     }
 
@@ -60,21 +62,22 @@ final class SemaphoreStore implements PersistingStoreInterface
     /** @throws SemaphoreExpiredException when the key has lost a slot */
     public function putOffExpiration(Key $key, float $ttlInSecond): void
     {
-        $answers = $key->hasState(self::class)
-            ? $this->forEachSlot($key, 'lock.renew', ['lease_ms' => max(1, (int) ceil($ttlInSecond * 1000))])
-            : [new SemaphoreExpiredException($key, 'it was not acquired')];
-        foreach ($answers as $answer) {
-            if ($answer instanceof \Throwable) {
-                throw $answer instanceof RefusedException
-                    ? new SemaphoreExpiredException($key, $answer->getMessage())
-                    : $answer;
+        if (!$key->hasState(self::class)) {
+            throw new SemaphoreExpiredException($key, 'it was not acquired');
+        }
+        $responses = $this->forEachSlot($key, 'lock.renew', ['lease_ms' => max(1, (int) ceil($ttlInSecond * 1000))]);
+        foreach ($responses as $response) {
+            if ($response instanceof \Throwable) {
+                throw $response instanceof RefusedException
+                    ? new SemaphoreExpiredException($key, $response->getMessage())
+                    : $response;
             }
         }
     }
 
     /**
      * @param array<string, mixed> $params
-     * @return list<mixed> the answers
+     * @return list<mixed> a response or exception for each slot
      */
     private function forEachSlot(Key $key, string $method, array $params): array
     {

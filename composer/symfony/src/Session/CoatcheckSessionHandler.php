@@ -20,13 +20,13 @@ use Symfony\Component\HttpFoundation\RequestStack;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHandler;
 
 /**
- * Sessions in the daemon, with locks. A request holds its session from the read to the write. Other
- * requests of the session wait in the daemon, first in first out. This takes two round trips: the
- * read takes the lock, and the write releases it.
+ * A locking session handler. The read acquires the lock and the write releases it, so a request
+ * takes two round trips. Concurrent requests to the same session wait in FIFO order.
  *
- * A write is refused when the session was destroyed or given to another request since the read.
- * Nothing is overwritten, and the log has the reason. A failed read is an exception, never an empty
- * session. When the process dies, its lock is free at once.
+ * - A write is rejected and logged if the session was destroyed or acquired by another request
+ *   since it was read.
+ * - A failed read throws; it never yields an empty session.
+ * - The lock is released as soon as the process exits.
  */
 final class CoatcheckSessionHandler extends AbstractSessionHandler
 {
@@ -36,9 +36,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     private readonly array $config;
 
     /**
-     * The session that was read last. It is kept after its write, because PHP repeats an
-     * interrupted write. The second write has the same fence and cannot overwrite another request's
-     * data.
+     * The most recently read session. It is retained after the write because PHP retries an
+     * interrupted write, and the retry must carry the same fencing token.
      */
     private ?ManagedSession $session = null;
     private bool $isWriting = false;
@@ -78,13 +77,13 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     }
 
     /**
-     * In strict mode PHP calls this first. The answer comes from a read, so the lock is taken here.
+     * Called before read() in strict mode. Validation reads the session, so it acquires the lock.
      *
      * @throws CoatcheckException if the request fails
      */
     public function validateId(#[\SensitiveParameter] $sessionId): bool
     {
-        // An invalid id in a cookie counts as unknown. It must not cause an error page.
+        // Treat a malformed cookie as an unknown session rather than an error.
         if (preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $sessionId) !== 1 || $this->session?->isRegenerating()) {
             return false;
         }
@@ -99,11 +98,10 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             return '';
         }
         if ($this->session?->id !== $sessionId) {
-            $this->close(); // the session of an id that strict mode refused
+            $this->close(); // releases an ID that strict mode rejected
         }
         $data = parent::read($sessionId);
-        // After strict mode has refused an id, the parent class answers for the new id without
-        // reading.
+        // After strict mode rejects an ID, the parent class skips doRead() for its replacement.
         return $this->session?->id === $sessionId ? $data : $this->doRead($sessionId);
     }
 
@@ -115,15 +113,16 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     public function write(#[\SensitiveParameter] $sessionId, $data): bool
     {
         $session = $this->session?->id === $sessionId ? $this->session : null;
-        $refusal = $session?->explainWriteDenial($data);
-        if ($refusal !== null) {
-            return $this->refuse($session, $data, ExceptionFactory::create(RefusedException::class, $refusal, ['reason' => 'readonly']));
+        $denial = $session?->explainWriteDenial($data);
+        if ($denial !== null) {
+            $e = ExceptionFactory::create(RefusedException::class, $denial, ['reason' => 'readonly']);
+            return $this->handleRejectedWrite($session, $data, $e);
         }
         if ($session !== null && RequestContext::isRegeneratingId()) {
             return $this->beginRegeneration(Regeneration::Copy, $data);
         }
         if ($session?->opened->isEnded || ($session?->opened->isLocked === false && $session->data !== '')) {
-            // Without the lock, the parent class would destroy what other requests are writing.
+            // Bypass the parent's destroy-if-empty, which is unsafe without the lock.
             return $this->doWrite($sessionId, $data);
         }
         $this->isWriting = true;
@@ -155,7 +154,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     public function destroy(#[\SensitiveParameter] $sessionId): bool
     {
         if (RequestContext::isDecodingAborted()) {
-            $this->warn($sessionId, 'is kept: a fatal error ended the request while PHP decoded it');
+            $this->warn('Preserved session', $sessionId, 'a fatal error occurred while decoding it');
             return true;
         }
         if ($this->session?->id === $sessionId && RequestContext::isRegeneratingId()) {
@@ -175,12 +174,12 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         }
         try {
             $this->session?->saveEmptyIfNew();
-        } catch (CoatcheckException $failure) {
-            $this->warn($this->session->id, "is not written: {$failure->getMessage()}");
+        } catch (CoatcheckException $e) {
+            $this->warn('Failed to write session', $this->session->id, $e->getMessage());
         }
-        $failure = $this->session?->release();
-        if ($failure !== null) {
-            $this->warn($this->session->id, "is not released: {$failure->getMessage()}");
+        $e = $this->session?->release();
+        if ($e !== null) {
+            $this->warn('Failed to unlock session', $this->session->id, $e->getMessage());
         }
         $this->session = null;
         return true;
@@ -196,13 +195,13 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     {
         // After session_reset(), PHP reads a session that it has not closed.
         if ($this->session?->id !== $sessionId || !$this->session->isOwnedByProcess()) {
-            $this->session = $this->held($sessionId);
+            $this->session = $this->createSession($sessionId);
         }
-        // A route can have an option of its own, in the request's attribute _session_locking.
-        $own = $this->requests?->getMainRequest()?->attributes->get('_session_locking');
-        $opened = $this->session->open($own === null ? null : SessionOptions::parseLockingMode($own));
+        // A route can override the locking mode with the _session_locking attribute.
+        $mode = $this->requests?->getMainRequest()?->attributes->get('_session_locking');
+        $opened = $this->session->open($mode === null ? null : SessionOptions::parseLockingMode($mode));
         if ($this->session->lacksLock()) {
-            $this->warnOfContention($sessionId, $opened);
+            $this->warnLockTimeout($sessionId, $opened);
         }
         $this->lastError = null;
         $this->keepBrowserCookie($opened->isEnded);
@@ -213,15 +212,15 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     {
         $session = $this->session;
         if ($session?->id !== $sessionId) {
-            // MigratingSessionHandler writes without a read before.
-            $session = $this->held($sessionId);
+            // MigratingSessionHandler writes without reading first.
+            $session = $this->createSession($sessionId);
             $session->open(SessionOptions::MERGE);
         }
         try {
             $session->save($data);
             return true;
-        } catch (RefusedException $refused) {
-            return $this->refuse($session, $data, $refused);
+        } catch (RefusedException $e) {
+            return $this->handleRejectedWrite($session, $data, $e);
         }
     }
 
@@ -229,22 +228,22 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     {
         $session = $this->session?->id === $sessionId && $this->session->isOwnedByProcess() ? $this->session : null;
         if ($this->isWriting && $session !== null) {
-            // Any request may destroy a session, but only one that may still write can write it
-            // empty. The lock is kept until the session is deleted.
+            // This destroy stands in for an empty write, so it must pass the fencing check. Commit
+            // first, and hold the lock until the session is deleted.
             try {
                 $session->commit('', false);
-            } catch (RefusedException $refused) {
-                return $this->refuse($session, '', $refused);
+            } catch (RefusedException $e) {
+                return $this->handleRejectedWrite($session, '', $e);
             }
         }
-        ($session ?? $this->held($sessionId))->destroy();
+        ($session ?? $this->createSession($sessionId))->destroy();
         if ($session !== null) {
             $this->session = null;
         }
         return true;
     }
 
-    private function held(string $id): ManagedSession
+    private function createSession(string $id): ManagedSession
     {
         return new ManagedSession($this->client, $id, $this->options);
     }
@@ -266,9 +265,9 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         try {
             $this->session->beginRegeneration($regeneration, $data);
             return true;
-        } catch (RefusedException $refusal) {
-            $this->lastError = ManagedSession::errorCode($refusal);
-            $this->warn($this->session->id, "is not regenerated: {$refusal->getMessage()}");
+        } catch (RefusedException $e) {
+            $this->lastError = ManagedSession::errorCode($e);
+            $this->warn('Failed to regenerate session', $this->session->id, $e->getMessage());
             return false;
         }
     }
@@ -277,10 +276,10 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     {
         try {
             $this->session->finishRegeneration($newId);
-        } catch (CoatcheckException $failure) {
+        } catch (CoatcheckException $e) {
             $this->keepBrowserCookie(true);
             $this->close();
-            throw $failure;
+            throw $e;
         }
     }
 
@@ -289,35 +288,37 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         $this->requests?->getMainRequest()?->attributes->set(StaleCookieListener::KEEP_COOKIE, $keep);
     }
 
-    /** Reports a refused write, unless it changed only the timestamps that Symfony maintains. */
-    private function refuse(ManagedSession $session, string $data, RefusedException $refusal): bool
+    /** Reports a rejected write, unless it changed only the timestamps that Symfony maintains. */
+    private function handleRejectedWrite(ManagedSession $session, string $data, RefusedException $e): bool
     {
         [$before, $after] = preg_replace('/_sf2_meta(\||";)a:3:\{[^{}]*\}/', '', [$session->data, $data]);
         if ($before === $after && $session->opened !== null) {
             return true;
         }
-        $this->lastError = ManagedSession::errorCode($refusal);
-        $this->warn($session->id, "is not written: {$refusal->getMessage()}");
+        $this->lastError = ManagedSession::errorCode($e);
+        $this->warn('Failed to write session', $session->id, $e->getMessage());
         return false;
     }
 
-    private function warnOfContention(string $id, SessionOpenResult $opened): void
+    private function warnLockTimeout(string $id, SessionOpenResult $opened): void
     {
         $holder = $opened->holder ?? [];
-        $this->warn($id, sprintf(
-            'is not locked: after %.1f s of waiting, pid %d (%s) had held it for %.1f s; this request continues, and %s',
+        $this->warn('Failed to lock session', $id, sprintf(
+            'timed out after %.1f s; pid %d (%s) has held the lock for %.1f s. Continuing %s',
             $opened->waitedSeconds,
             $holder['pid'] ?? 0,
             $holder['script'] ?? '',
             ($holder['held_ms'] ?? 0) / 1000,
-            $this->options->lockFailure === 'readonly' ? 'its changes will be dropped' : 'can write only if the session stays unchanged',
+            $this->options->lockFailure === 'readonly'
+                ? 'in read-only mode'
+                : 'without the lock; the write will fail if the session changes in the meantime',
         ));
     }
 
-    /** A session ID is a credential, so the log has its handle. */
-    private function warn(string $id, string $what): void
+    /** Logs the session's handle rather than its ID, which is a credential. */
+    private function warn(string $summary, string $id, string $reason): void
     {
-        $message = sprintf('The session %s %s.', SessionHandle::of($id), $what);
+        $message = sprintf('%s %s: %s.', $summary, SessionHandle::of($id), $reason);
         if ($this->logger === null) {
             trigger_error("coatcheck: $message", E_USER_WARNING);
         } else {

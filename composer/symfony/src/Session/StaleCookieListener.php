@@ -14,12 +14,12 @@ use Symfony\Component\HttpKernel\KernelEvents;
  */
 final class StaleCookieListener implements EventSubscriberInterface
 {
-    /** The request attribute that the session handler sets if the browser's cookie must stay. */
+    /** The request attribute that tells this listener to preserve the browser's cookie. */
     public const KEEP_COOKIE = '_coatcheck_keep_cookie';
 
     public static function getSubscribedEvents(): array
     {
-        // Symfony's SessionListener has the priority -1000.
+        // Runs after Symfony's SessionListener (priority -1000).
         return [KernelEvents::RESPONSE => ['removeSessionCookie', -1001]];
     }
 

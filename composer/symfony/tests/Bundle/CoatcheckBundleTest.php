@@ -10,7 +10,7 @@ use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\DependencyInjection\Configuration;
 use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
-use Coatcheck\Symfony\Tests\AsksDaemon;
+use Coatcheck\Symfony\Tests\ClientTestTrait;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\GateDaemon;
 use PHPUnit\Framework\TestCase;
@@ -30,19 +30,16 @@ use Symfony\Component\HttpKernel\KernelInterface;
 use Symfony\Component\Lock\LockFactory;
 
 /**
- * The bundle in a real kernel.
+ * Tests the bundle in a booted kernel.
  */
 final class CoatcheckBundleTest extends TestCase
 {
-    use AsksDaemon;
+    use ClientTestTrait;
 
     private string $directory;
     private ?KernelInterface $kernel = null;
 
-    /**
-     * @var array{callable|null, callable|null} the handlers of errors and exceptions before a
-     *     kernel sets its own
-     */
+    /** @var array{callable|null, callable|null} the error and exception handlers to restore */
     private array $handlers;
 
     protected function setUp(): void
@@ -69,8 +66,8 @@ final class CoatcheckBundleTest extends TestCase
         $container = $this->boot();
         $consumer = $container->get(Consumer::class);
         self::assertInstanceOf(CoatcheckAdapter::class, $consumer->plain);
-        self::assertInstanceOf(CoatcheckTagAwareAdapter::class, $consumer->tagged, 'without a second index over it');
-        self::assertInstanceOf(TagAwareAdapter::class, $consumer->wrapped, "Symfony's own over the plain adapter");
+        self::assertInstanceOf(CoatcheckTagAwareAdapter::class, $consumer->tagged, 'the pool must not be wrapped');
+        self::assertInstanceOf(TagAwareAdapter::class, $consumer->wrapped, "tags: true must wrap the plain adapter");
         self::assertInstanceOf(CoatcheckTagAwareAdapter::class, $consumer->app);
         self::assertSame($consumer->app, $consumer->appTagged);
         self::assertInstanceOf(Client::class, $consumer->client);
@@ -86,15 +83,16 @@ final class CoatcheckBundleTest extends TestCase
         }
         self::assertSame([0, null, 2, 3], $hits);
 
-        $brief = $container->get('test.brief');
-        $brief->save($brief->getItem('key')->set('x'));
-        Daemon::eventually('the default lifetime ends', static fn () => !$brief->hasItem('key'));
+        $shortLived = $container->get('test.short_lived');
+        $shortLived->save($shortLived->getItem('key')->set('x'));
+        Daemon::eventually('the default lifetime ends', static fn () => !$shortLived->hasItem('the item expires'));
     }
 
-    public function testLocksOfTheApplicationAreOurs(): void
+    public function testDefaultLockFactoryCanBeReplaced(): void
     {
         $container = $this->boot(['lock' => ['default' => true]]);
-        $lock = $container->get(Consumer::class)->locks->createLock($name = self::freshName());
+        $name = self::uniqueName();
+        $lock = $container->get(Consumer::class)->locks->createLock($name);
 
         self::assertTrue($lock->acquire());
         self::assertNotNull(self::client()->lockInfo($name));
@@ -102,22 +100,23 @@ final class CoatcheckBundleTest extends TestCase
         self::assertSame($container->get('test.lock.factory'), $container->get(Consumer::class)->locks);
     }
 
-    public function testLocksOfTheApplicationStayWhatTheyAreUnlessAskedFor(): void
+    public function testDefaultLockFactoryIsUnchangedByDefault(): void
     {
         $container = $this->boot();
-        $lock = $container->get(Consumer::class)->locks->createLock($name = self::freshName());
+        $name = self::uniqueName();
+        $lock = $container->get(Consumer::class)->locks->createLock($name);
         $lock->acquire();
         self::assertNull(self::client()->lockInfo($name));
         $lock->release();
 
         self::assertInstanceOf(BoundCoatcheckStore::class, $container->get('test.bound_store'));
-        $ours = $container->get('test.factory')->createLock($name);
-        self::assertTrue($ours->acquire());
+        $coatcheckLock = $container->get('test.factory')->createLock($name);
+        self::assertTrue($coatcheckLock->acquire());
         self::assertNotNull(self::client()->lockInfo($name));
-        $ours->release();
+        $coatcheckLock->release();
     }
 
-    public function testSymfonysOwnSettingsAcceptTheDsnAndTheConsoleShowsTheDaemonAndItsLocks(): void
+    public function testFrameworkAcceptsDsnAndCommandsReportStatus(): void
     {
         $_SERVER['COATCHECK_TEST_DSN'] = 'coatcheck://' . Daemon::sharedSocket() . '?timeout=3';
         try {
@@ -129,7 +128,8 @@ final class CoatcheckBundleTest extends TestCase
         } finally {
             unset($_SERVER['COATCHECK_TEST_DSN']);
         }
-        $lock = $container->get('test.lock.invoice')->createLock($name = self::freshName());
+        $name = self::uniqueName();
+        $lock = $container->get('test.lock.invoice')->createLock($name);
         self::assertTrue($lock->acquire());
         self::assertNotNull(self::client()->lockInfo($name));
         foreach (['coatcheck:status' => 'uptime_ms', 'coatcheck:locks' => $name] as $command => $text) {
@@ -139,22 +139,22 @@ final class CoatcheckBundleTest extends TestCase
         }
         $lock->release();
         $other = $container->get('test.lock.factory')->createLock($name);
-        self::assertTrue($other->acquire(), 'and other DSNs are still those of Symfony');
+        self::assertTrue($other->acquire(), 'other DSNs must be delegated to Symfony');
         self::assertNull(self::client()->lockInfo($name));
     }
 
     public function testKernelResetReleasesRequestLocksButNotSymfonyLocks(): void
     {
         $container = $this->boot([]);
-        $leftover = self::client()->lock(self::freshName());
+        $leftover = self::client()->lock(self::uniqueName());
         $leftover->acquire();
-        $aroundWorker = (new LockFactory(new BoundCoatcheckStore(self::client())))->createLock(self::freshName());
-        $aroundWorker->acquire();
+        $workerLock = (new LockFactory(new BoundCoatcheckStore(self::client())))->createLock(self::uniqueName());
+        $workerLock->acquire();
 
         $container->get('services_resetter')->reset();
 
         self::assertFalse($leftover->isHeld());
-        self::assertTrue($aroundWorker->isAcquired());
+        self::assertTrue($workerLock->isAcquired());
     }
 
     public function testWorkerHoldsEachGateTicketUntilTerminate(): void
@@ -172,20 +172,22 @@ final class CoatcheckBundleTest extends TestCase
         }
     }
 
-    public function testTheSessionHandlerIsOursWithItsOptions(): void
+    public function testSessionHandlerReceivesOptions(): void
     {
-        $container = $this->boot(['session' => ['prefix' => $prefix = self::freshName(), 'ttl' => 77]]);
+        $prefix = self::uniqueName();
+        $container = $this->boot(['session' => ['prefix' => $prefix, 'ttl' => 77]]);
         $handler = $container->get('test.session_handler');
         self::assertInstanceOf(CoatcheckSessionHandler::class, $handler);
         $handler->open('', 'PHPSESSID');
-        $handler->read($id = bin2hex(random_bytes(16)));
+        $id = bin2hex(random_bytes(16));
+        $handler->read($id);
         $handler->write($id, 'data');
         $handler->close();
 
         self::assertSame('data', self::client()->openSession($id, prefix: $prefix)->data);
     }
 
-    public function testTheSessionDirectorySelectsTheNamespace(): void
+    public function testSessionDirectorySelectsNamespace(): void
     {
         $handler = $this->boot([], ['session' => [
             'handler_id' => 'coatcheck.session_handler', 'save_path' => '/srv/framework/',
@@ -197,14 +199,15 @@ final class CoatcheckBundleTest extends TestCase
         ];
         foreach ($prefixes as $savePath => $prefix) {
             $handler->open($savePath, 'PHPSESSID');
-            $handler->read($id = bin2hex(random_bytes(16)));
+            $id = bin2hex(random_bytes(16));
+            $handler->read($id);
             $handler->write($id, 'data');
             $handler->close();
             self::assertSame('data', self::client()->openSession($id, prefix: $prefix)->data, $savePath);
         }
     }
 
-    public function testTheProfilerSeesThePools(): void
+    public function testProfilerTracesPools(): void
     {
         $container = $this->boot(debug: true, framework: ['profiler' => ['collect' => true]]);
         $consumer = $container->get(Consumer::class);
@@ -218,7 +221,7 @@ final class CoatcheckBundleTest extends TestCase
         self::assertSame(['getItem', 'invalidateTags'], $calls);
     }
 
-    public function testTheConsoleClearsPoolsAndDeletesItems(): void
+    public function testCachePoolCommands(): void
     {
         $container = $this->boot();
         $pool = $container->get(Consumer::class)->tagged;
@@ -236,7 +239,7 @@ final class CoatcheckBundleTest extends TestCase
         }
     }
 
-    public function testEverySettingMayBeGivenAsItsDefault(): void
+    public function testDefaultConfigurationIsValidInput(): void
     {
         $defaults = [
             'dsn' => 'coatcheck:///run/coatcheck/coatcheck.sock',
@@ -253,26 +256,26 @@ final class CoatcheckBundleTest extends TestCase
         self::assertSame($defaults, $processor->processConfiguration(new Configuration(), [$defaults]));
     }
 
-    public function testAPoolMayHaveAnotherClient(): void
+    public function testPoolAcceptsCustomProvider(): void
     {
         $other = Daemon::start();
         $container = $this->boot(other: $other->socket);
-        $pool = $container->get('test.elsewhere');
+        $pool = $container->get('test.secondary');
         $pool->save($pool->getItem('key')->set('x'));
 
         self::assertTrue($pool->hasItem('key'));
-        self::assertSame(1, self::clientOf($other)->status()['values']);
+        self::assertSame(1, self::connectTo($other)->status()['values']);
     }
 
-    public function testAWrongSettingIsRefusedWhenTheContainerIsBuilt(): void
+    public function testUnknownOptionFailsCompilation(): void
     {
         $this->expectException(InvalidConfigurationException::class);
         $this->boot(['sesion' => []]);
     }
 
-    public function testNothingConnectsBeforeItIsUsed(): void
+    public function testConnectionIsLazy(): void
     {
-        $container = $this->boot(['dsn' => 'coatcheck:///nowhere/coatcheck.sock?transport=stream']);
+        $container = $this->boot(['dsn' => 'coatcheck:///nonexistent/coatcheck.sock?transport=stream']);
 
         self::assertInstanceOf(CoatcheckAdapter::class, $container->get(Consumer::class)->plain);
     }
@@ -294,7 +297,7 @@ final class CoatcheckBundleTest extends TestCase
         array $config = [],
         array $framework = [],
         bool $debug = false,
-        string $other = '/nowhere/coatcheck.sock',
+        string $other = '/nonexistent/coatcheck.sock',
     ): object {
         $config += ['dsn' => 'coatcheck://' . Daemon::sharedSocket()];
         $framework += [
@@ -309,10 +312,10 @@ final class CoatcheckBundleTest extends TestCase
                 'app' => 'cache.adapter.coatcheck_tag_aware',
                 'pools' => [
                     'plain' => ['adapter' => 'cache.adapter.coatcheck'],
-                    'brief' => ['adapter' => 'cache.adapter.coatcheck', 'default_lifetime' => 1],
+                    'short_lived' => ['adapter' => 'cache.adapter.coatcheck', 'default_lifetime' => 1],
                     'tagged' => ['adapter' => 'cache.adapter.coatcheck_tag_aware'],
                     'wrapped' => ['adapter' => 'cache.adapter.coatcheck', 'tags' => true],
-                    'elsewhere' => ['adapter' => 'cache.adapter.coatcheck', 'provider' => 'other_coatcheck'],
+                    'secondary' => ['adapter' => 'cache.adapter.coatcheck', 'provider' => 'other_coatcheck'],
                 ],
             ],
         ];
@@ -329,8 +332,8 @@ final class CoatcheckBundleTest extends TestCase
                     'test.lock.factory' => 'lock.factory',
                     'test.lock.invoice' => 'lock.invoice.factory',
                     'test.session_handler' => 'session.handler',
-                    'test.brief' => 'brief',
-                    'test.elsewhere' => 'elsewhere',
+                    'test.short_lived' => 'short_lived',
+                    'test.secondary' => 'secondary',
                 ] as $alias => $id
             ) {
                 $container->setAlias($alias, $id)->setPublic(true);

@@ -11,7 +11,7 @@ use Symfony\Contracts\Cache\CacheInterface;
 use Symfony\Contracts\Cache\TagAwareCacheInterface;
 
 /**
- * An application's service that uses everything that Symfony can autowire by type and name.
+ * Exposes the autowired services to the tests.
  */
 final class Consumer
 {

@@ -16,8 +16,7 @@ use Symfony\Component\HttpKernel\Kernel;
 final class TestKernel extends Kernel
 {
     /**
-     * @param array<string, array<string, mixed>> $config by extension, added to the minimum that
-     *     FrameworkBundle needs
+     * @param array<string, array<string, mixed>> $config configuration, indexed by extension alias
      * @param callable(ContainerBuilder): void $configure
      */
     public function __construct(

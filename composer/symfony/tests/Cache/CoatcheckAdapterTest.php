@@ -12,7 +12,7 @@ use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 
 final class CoatcheckAdapterTest extends PoolContract
 {
-    protected function pool(
+    protected function createPool(
         ?Client $client = null,
         string $namespace = '',
         ?MarshallerInterface $marshaller = null,
@@ -20,7 +20,7 @@ final class CoatcheckAdapterTest extends PoolContract
         return new CoatcheckAdapter($client ?? self::client(), $this->name . $namespace, 0, $marshaller);
     }
 
-    public function testClearWithoutANamespaceEmptiesThatBucket(): void
+    public function testClearWithoutNamespace(): void
     {
         $pool = new CoatcheckAdapter(self::client(), bucket: $this->name);
         $pool->save($pool->getItem('key')->set('x'));
@@ -29,9 +29,9 @@ final class CoatcheckAdapterTest extends PoolContract
         self::assertFalse($pool->hasItem('key'));
     }
 
-    public function testSymfonysTagAwareWrapperWorksOverIt(): void
+    public function testCanBeWrappedInTagAwareAdapter(): void
     {
-        $pool = new TagAwareAdapter($this->pool());
+        $pool = new TagAwareAdapter($this->createPool());
         $pool->save($pool->getItem('key')->set('x')->tag('red'));
         self::assertTrue($pool->hasItem('key'));
 
@@ -39,9 +39,9 @@ final class CoatcheckAdapterTest extends PoolContract
         self::assertFalse($pool->hasItem('key'));
     }
 
-    public function testVersionedNamespacesClear(): void
+    public function testClearWithVersioning(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $pool->enableVersioning();
         $pool->save($pool->getItem('key')->set('x'));
         self::assertTrue($pool->hasItem('key'));
@@ -52,9 +52,9 @@ final class CoatcheckAdapterTest extends PoolContract
         self::assertSame('y', $pool->getItem('key')->get());
     }
 
-    public function testASubNamespaceIsClearedAlone(): void
+    public function testClearingSubNamespacePreservesParent(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         if (!method_exists($pool, 'withSubNamespace')) {
             self::assertFalse(interface_exists(\Symfony\Contracts\Cache\NamespacedPoolInterface::class, false));
             return;

@@ -14,7 +14,7 @@ use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 
 final class CoatcheckTagAwareAdapterTest extends PoolContract
 {
-    protected function pool(
+    protected function createPool(
         ?Client $client = null,
         string $namespace = '',
         ?MarshallerInterface $marshaller = null,
@@ -23,9 +23,9 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         return new CoatcheckTagAwareAdapter($client ?? self::client(), $name, 0, $marshaller);
     }
 
-    public function testInvalidatingATagTakesItsItemsAndNoOthers(): void
+    public function testInvalidateTagsAffectsOnlyTaggedItems(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $this->save($pool, 'none', []);
         $this->save($pool, 'red', ['red']);
         $this->save($pool, 'both', ['red', 'blue']);
@@ -41,21 +41,21 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         self::assertFalse($pool->invalidateTags([]));
     }
 
-    public function testAnItemSavedAgainAfterAnInvalidationCounts(): void
+    public function testItemCanBeSavedAfterInvalidation(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         foreach ([1, 2] as $round) {
             $pool->saveDeferred($pool->getItem('red')->set('x')->tag('red'));
             $pool->commit();
             self::assertTrue($pool->hasItem('red'));
-            $this->pool()->invalidateTags(['red']); // in another process
+            $this->createPool()->invalidateTags(['red']); // through another adapter instance
             self::assertFalse($pool->getItem('red')->isHit(), "round $round");
         }
     }
 
-    public function testAnItemLosesTheTagsThatItIsSavedWithout(): void
+    public function testSaveReplacesTags(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $this->save($pool, 'red', ['red', 'blue']);
         $item = $pool->getItem('red');
         $pool->save($item->tag('green')); // the item no longer has its old tags
@@ -66,18 +66,18 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         self::assertFalse($pool->hasItem('red'));
     }
 
-    public function testAnItemTellsItsTags(): void
+    public function testMetadataContainsTags(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $this->save($pool, 'red', ['red', '12']);
         $tags = $pool->getItem('red')->getMetadata()[CacheItem::METADATA_TAGS];
         self::assertEquals(['red' => 'red', '12' => '12'], $tags);
     }
 
-    public function testTagsOfOnePoolAreNoneOfAnother(): void
+    public function testTagsAreScopedToPool(): void
     {
-        $one = $this->pool();
-        $other = $this->pool(namespace: 'other');
+        $one = $this->createPool();
+        $other = $this->createPool(namespace: 'other');
         $this->save($one, 'red', ['red']);
         $this->save($other, 'red', ['red']);
 
@@ -87,25 +87,25 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         self::assertTrue($other->hasItem('red'));
     }
 
-    public function testAnItemSavedWithATagThatWasInvalidatedMeanwhileIsAMiss(): void
+    public function testInvalidationDuringSaveCausesMiss(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $this->save($pool, 'red', ['red']);
         $interruptions = 0;
         $interrupted = new SpyTransport(self::client(), function (string $methods) use (&$interruptions): void {
-            if ($methods === 'kv.set kv.ttl') { // the versions are read, the item is not saved yet
-                $this->pool()->invalidateTags(['red']);
+            if ($methods === 'kv.set kv.ttl') { // between reading the versions and saving the item
+                $this->createPool()->invalidateTags(['red']);
                 $interruptions++;
             }
         });
-        $this->save($this->pool(new Client($interrupted)), 'red', ['red']);
+        $this->save($this->createPool(new Client($interrupted)), 'red', ['red']);
         self::assertSame(1, $interruptions);
         self::assertFalse($pool->hasItem('red'));
     }
 
-    public function testTheIndexHasOneSmallExpiringKeyForEachTagHoweverManyItems(): void
+    public function testIndexHasOneExpiringKeyPerTag(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         for ($i = 0; $i < 500; $i++) {
             $pool->saveDeferred($pool->getItem("item$i")->set($i)->tag(['red', 'blue'])->expiresAfter(60));
         }
@@ -119,24 +119,24 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         self::assertSame(['blue', 'red'], $keys);
         self::assertSame(8, $index->strlen('red'));
         self::assertGreaterThan(60_000, $index->pttl('red'), 'a tag outlives its items');
-        self::assertLessThanOrEqual(120_000, $index->pttl('red'), 'and ends');
+        self::assertLessThanOrEqual(120_000, $index->pttl('red'), 'a tag must expire eventually');
         $pool->clear();
         self::assertSame([], iterator_to_array($index->keys()));
     }
 
-    public function testATagLivesAsLongAsTheLongestItem(): void
+    public function testTagOutlivesLongestLivedItem(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $index = self::client()->bucket($this->bucket() . '@tags');
         $this->save($pool, 'short', ['red'], 60);
         $this->save($pool, 'long', ['red'], 3600);
         self::assertGreaterThan(3_600_000, $index->pttl('red'));
 
         $this->save($pool, 'short', ['red'], 60);
-        self::assertGreaterThan(3_600_000, $index->pttl('red'), 'a shorter one takes nothing away');
+        self::assertGreaterThan(3_600_000, $index->pttl('red'), 'a short-lived item must not reduce the TTL');
     }
 
-    public function testItemsWithoutAnExpiryEndAfterTheLongestLifetime(): void
+    public function testMaxLifetimeCapsItemLifetime(): void
     {
         $pool = new CoatcheckTagAwareAdapter(self::client(), $this->name, maxLifetime: 1000);
         $this->save($pool, 'endless', ['red'], null);
@@ -149,9 +149,9 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         self::assertLessThanOrEqual(2_000_000, self::client()->bucket($this->bucket() . '@tags')->pttl('red'));
     }
 
-    public function testALostTagCostsAMissAndBringsNothingBack(): void
+    public function testEvictedTagDoesNotResurrectItems(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $this->save($pool, 'old', ['red']);
         self::client()->bucket($this->bucket() . '@tags')->flush(); // as if it had been evicted
 
@@ -161,10 +161,10 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         self::assertTrue($pool->hasItem('new'));
     }
 
-    public function testTaggedItemsAreReadAndSavedInTwoRoundTripsAndInvalidatedInOne(): void
+    public function testRoundTripsOfTaggedOperations(): void
     {
         $transport = new SpyTransport(self::client());
-        $pool = $this->pool(new Client($transport));
+        $pool = $this->createPool(new Client($transport));
         $item = $pool->getItem('red');
         $transport->drainRoundTrips();
 
@@ -178,11 +178,12 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         self::assertSame(['kv.del'], $transport->drainRoundTrips());
     }
 
-    public function testAnInvalidationThatFailsIsFalseAndLogged(): void
+    public function testFailedInvalidationReturnsFalseAndLogs(): void
     {
         $daemon = Daemon::start();
-        $pool = $this->pool(self::clientOf($daemon));
-        $pool->setLogger($logger = new MemoryLogger());
+        $pool = $this->createPool(self::connectTo($daemon));
+        $logger = new MemoryLogger();
+        $pool->setLogger($logger);
         $daemon->kill();
 
         self::assertFalse($pool->invalidateTags(['red']));

@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Cache;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Symfony\Tests\AsksDaemon;
+use Coatcheck\Symfony\Tests\ClientTestTrait;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\MemoryLogger;
 use Coatcheck\Tests\Packages\SpyTransport;
@@ -19,15 +19,15 @@ use Symfony\Component\Cache\PruneableInterface;
 use Symfony\Contracts\Cache\ItemInterface;
 
 /**
- * Symfony's requirements for every adapter, and the additional guarantees.
+ * Contract tests that both cache adapters must pass.
  */
 abstract class PoolContract extends TestCase
 {
-    use AsksDaemon;
+    use ClientTestTrait;
 
     protected string $name;
 
-    abstract protected function pool(
+    abstract protected function createPool(
         ?Client $client = null,
         string $namespace = '',
         ?MarshallerInterface $marshaller = null,
@@ -35,22 +35,22 @@ abstract class PoolContract extends TestCase
 
     protected function setUp(): void
     {
-        $this->name = self::freshName();
+        $this->name = self::uniqueName();
     }
 
-    public function testGetComputesOnceAndKeepsExpiryAndTimeOfComputing(): void
+    public function testGetComputesOnceAndRecordsMetadata(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $computed = 0;
         $compute = static function (ItemInterface $item) use (&$computed): string {
             self::assertSame('key', $item->getKey());
             $item->expiresAfter(100);
-            usleep(10_000); // the computation takes this long
+            usleep(10_000); // makes the computation time measurable
             return 'value ' . ++$computed;
         };
         self::assertSame('value 1', $pool->get('key', $compute));
         self::assertSame('value 1', $pool->get('key', $compute));
-        self::assertSame('value 2', $pool->get('key', $compute, INF), 'beta INF computes anew');
+        self::assertSame('value 2', $pool->get('key', $compute, INF), 'beta=INF forces recomputation');
         $metadata = $pool->getItem('key')->getMetadata();
         self::assertEqualsWithDelta(microtime(true) + 100, $metadata[CacheItem::METADATA_EXPIRY], 20);
         self::assertGreaterThan(0, $metadata[CacheItem::METADATA_CTIME]);
@@ -58,23 +58,23 @@ abstract class PoolContract extends TestCase
         self::assertFalse($pool->getItem('key')->isHit());
     }
 
-    public function testGetMayAskForTheSameKeyInsideAndStoresNothingThatTheCallbackForbids(): void
+    public function testGetSupportsRecursionAndHonorsSaveFlag(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $value = $pool->get('outer', static fn () => $pool->get('outer', static fn () => 'inner') . ' and outer');
         self::assertSame('inner and outer', $value);
         self::assertSame('inner and outer', $pool->getItem('outer')->get());
-        $refuse = static function ($item, bool &$save): string {
+        $skipSave = static function ($item, bool &$save): string {
             $save = false;
-            return 'not for storing';
+            return 'unsaved';
         };
-        self::assertSame('not for storing', $pool->get('key', $refuse));
+        self::assertSame('unsaved', $pool->get('key', $skipSave));
         self::assertFalse($pool->getItem('key')->isHit());
     }
 
-    public function testClearWithAPrefixTakesAnyNumberOfItemsThatBeginSo(): void
+    public function testClearWithPrefixSpansMultipleBatches(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $keys = array_map(static fn (int $i) => "many_$i", range(1, 2500));
         foreach (['other', ...$keys] as $key) {
             $pool->saveDeferred($pool->getItem($key)->set('x'));
@@ -89,24 +89,25 @@ abstract class PoolContract extends TestCase
         self::assertTrue($pool->hasItem('other'));
     }
 
-    public function testClearTouchesNoOtherPool(): void
+    public function testClearDoesNotAffectOtherPools(): void
     {
         $transport = new SpyTransport(self::client());
-        $pool = $this->pool(new Client($transport));
-        $longer = $this->pool(namespace: 'longer');
+        $pool = $this->createPool(new Client($transport));
+        $longer = $this->createPool(namespace: 'longer');
         $pool->save($pool->getItem('key')->set('x'));
         $longer->save($longer->getItem('key')->set('x'));
         $transport->drainRoundTrips();
         self::assertTrue($pool->clear());
-        self::assertSame(['kv.flush'], array_values(array_unique($transport->drainRoundTrips())), 'however many items');
+        self::assertSame(['kv.flush'], array_values(array_unique($transport->drainRoundTrips())), 'clear() must not scan');
         self::assertFalse($pool->hasItem('key'));
-        self::assertTrue($longer->hasItem('key'), 'whose namespace begins with that of the cleared one');
+        self::assertTrue($longer->hasItem('key'), 'a pool with an overlapping namespace prefix must survive');
     }
 
-    public function testAValueThatCannotBeSerialisedIsReportedAndTheOthersAreStored(): void
+    public function testUnserializableValueDoesNotFailOtherItems(): void
     {
-        $pool = $this->pool();
-        $pool->setLogger($logger = new MemoryLogger());
+        $pool = $this->createPool();
+        $logger = new MemoryLogger();
+        $pool->setLogger($logger);
         $pool->save($pool->getItem('bad')->set('old'));
         $pool->saveDeferred($pool->getItem('good')->set('x'));
         $pool->saveDeferred($pool->getItem('bad')->set(static fn () => 'a closure'));
@@ -117,12 +118,13 @@ abstract class PoolContract extends TestCase
         self::assertStringContainsString('bad"', $logger->text());
     }
 
-    public function testAValueThatCannotBeReadBackIsAMissOfItsOwn(): void
+    public function testUnmarshallingErrorAffectsOnlyThatItem(): void
     {
-        $pool = $this->pool();
-        $pool->setLogger($logger = new MemoryLogger());
+        $pool = $this->createPool();
+        $logger = new MemoryLogger();
+        $pool->setLogger($logger);
         $pool->save($pool->getItem('good')->set('x'));
-        $pool->save($pool->getItem('bad')->set(new Unreadable()));
+        $pool->save($pool->getItem('bad')->set(new ThrowsOnUnserialize()));
 
         $hits = [];
         foreach ($pool->getItems(['bad', 'good']) as $key => $item) {
@@ -131,17 +133,18 @@ abstract class PoolContract extends TestCase
 
         self::assertEquals(['bad' => false, 'good' => true], $hits);
         self::assertFalse($pool->getItem('bad')->isHit());
-        self::assertStringContainsString('not again', $logger->text());
+        self::assertStringContainsString('unserialize failed', $logger->text());
     }
 
-    public function testAValueLargerThanAFrameIsReportedWithTheReasonAndTheOthersAreStored(): void
+    public function testOversizedValueIsLoggedAndDoesNotFailOtherItems(): void
     {
         $daemon = Daemon::start(['COATCHECK_LIMITS_MAX_FRAME' => '65536']);
-        $pool = $this->pool(self::clientOf($daemon));
-        $pool->setLogger($logger = new MemoryLogger());
+        $pool = $this->createPool(self::connectTo($daemon));
+        $logger = new MemoryLogger();
+        $pool->setLogger($logger);
 
         self::assertFalse($pool->save($pool->getItem('large')->set(str_repeat('x', 100_000))));
-        self::assertStringContainsString('65536', $logger->text(), 'which names the limit');
+        self::assertStringContainsString('65536', $logger->text(), 'the log must include the limit');
 
         $pool->saveDeferred($pool->getItem('large')->set(str_repeat('x', 100_000)));
         $pool->saveDeferred($pool->getItem('small')->set('x'));
@@ -149,7 +152,7 @@ abstract class PoolContract extends TestCase
         self::assertTrue($pool->hasItem('small'));
         self::assertFalse($pool->hasItem('large'));
 
-        // Values that together are larger than a frame are read all the same.
+        // A batch read may exceed the frame size in total.
         $keys = array_map(static fn (int $i) => "part$i", range(1, 9));
         foreach ($keys as $key) {
             self::assertTrue($pool->save($pool->getItem($key)->set(str_repeat('x', 30_000))));
@@ -160,25 +163,25 @@ abstract class PoolContract extends TestCase
         self::assertCount(9, array_filter($items, static fn (CacheItem $item) => $item->isHit()));
     }
 
-    public function testManyItemsAreReadInOneRoundTrip(): void
+    public function testBatchUsesOneRoundTrip(): void
     {
         $transport = new SpyTransport(self::client());
-        $pool = $this->pool(new Client($transport));
+        $pool = $this->createPool(new Client($transport));
         foreach (['a', 'b', 'c'] as $key) {
             $pool->saveDeferred($pool->getItem($key)->set($key));
         }
         $transport->drainRoundTrips();
         $pool->commit();
-        self::assertCount(1, $transport->drainRoundTrips(), 'many are saved in one as well');
+        self::assertCount(1, $transport->drainRoundTrips(), 'commit() must take one round trip');
 
         iterator_to_array($pool->getItems(['a', 'b', 'c', 'missing']));
 
         self::assertSame(['kv.mget'], $transport->drainRoundTrips());
     }
 
-    public function testNumericKeysStayWhatTheyAre(): void
+    public function testNumericKeysArePreserved(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $pool->saveDeferred($pool->getItem('1')->set('one'));
         $pool->saveDeferred($pool->getItem('02')->set('two'));
         $pool->commit();
@@ -197,7 +200,7 @@ abstract class PoolContract extends TestCase
 
     public function testKeysAndValuesAreBinarySafe(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $values = [
             "a\0b" => random_bytes(100_000), "a\0c" => "\0", "k\xff" => null, 'false' => false, 'list' => [1, [2]],
         ];
@@ -210,9 +213,9 @@ abstract class PoolContract extends TestCase
         }
     }
 
-    public function testValuesThatLookLikeSymfonysEnvelopeAreKept(): void
+    public function testValuesResemblingMetadataEnvelopeRoundTrip(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $almost = "\x9D" . str_repeat("\0", 8) . "\x5E";
         foreach ([['value' => 1], ['value' => 1, 'tags' => ['x']], [$almost => 'x']] as $value) {
             $pool->save($pool->getItem('key')->set($value));
@@ -220,28 +223,29 @@ abstract class PoolContract extends TestCase
         }
     }
 
-    public function testDeferredItemsAreSavedWhenThePoolIsReset(): void
+    public function testResetCommitsDeferredItems(): void
     {
-        $pool = $this->pool();
+        $pool = $this->createPool();
         $pool->saveDeferred($pool->getItem('reset')->set('x'));
         $pool->reset();
-        self::assertTrue($this->pool()->hasItem('reset'));
+        self::assertTrue($this->createPool()->hasItem('reset'));
     }
 
-    public function testTheMarshallerDecidesWhatIsStored(): void
+    public function testCustomMarshallerIsUsed(): void
     {
-        $pool = $this->pool(marshaller: new DeflateMarshaller(new DefaultMarshaller()));
+        $pool = $this->createPool(marshaller: new DeflateMarshaller(new DefaultMarshaller()));
         $pool->save($pool->getItem('key')->set(str_repeat('x', 10_000)));
 
         self::assertSame(str_repeat('x', 10_000), $pool->getItem('key')->get());
         self::assertLessThan(1000, self::client()->bucket($this->bucket())->strlen($this->name . ':key'));
     }
 
-    public function testAPoolWithoutItsDaemonMissesAndLogsWhy(): void
+    public function testOutageCausesMissesAndIsLogged(): void
     {
         $daemon = Daemon::start();
-        $pool = $this->pool(self::clientOf($daemon));
-        $pool->setLogger($logger = new MemoryLogger());
+        $pool = $this->createPool(self::connectTo($daemon));
+        $logger = new MemoryLogger();
+        $pool->setLogger($logger);
         $pool->save($pool->getItem('key')->set('x'));
         $daemon->kill();
 
@@ -254,10 +258,10 @@ abstract class PoolContract extends TestCase
         self::assertStringContainsString($daemon->socket, $logger->text());
 
         $daemon->restart();
-        self::assertTrue($pool->save($pool->getItem('key')->set('z')), 'it goes on when the daemon is back');
+        self::assertTrue($pool->save($pool->getItem('key')->set('z')), 'the pool must reconnect');
     }
 
-    /** The bucket with this pool's items. */
+    /** Returns the name of the pool's item bucket. */
     protected function bucket(): string
     {
         return 'cache:' . $this->name;

@@ -6,21 +6,21 @@ namespace Coatcheck\Symfony\Tests\Cache;
 
 use Cache\IntegrationTests\CachePoolTest;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
-use Coatcheck\Symfony\Tests\AsksDaemon;
+use Coatcheck\Symfony\Tests\ClientTestTrait;
 use Psr\Cache\CacheItemPoolInterface;
 
 /**
- * The PSR-6 suite of php-cache.
+ * Runs the PSR-6 integration tests against CoatcheckTagAwareAdapter.
  */
 final class PsrTagAwarePoolTest extends CachePoolTest
 {
-    use AsksDaemon;
+    use ClientTestTrait;
 
     private string $name;
 
     public function createCachePool(): CacheItemPoolInterface
     {
-        $this->name ??= self::freshName();
+        $this->name ??= self::uniqueName();
         return new CoatcheckTagAwareAdapter(self::client(), $this->name);
     }
 }

@@ -16,28 +16,31 @@ use Symfony\Component\Lock\LockFactory;
 
 final class CoatcheckStoreTest extends LockStoreContract
 {
-    protected function store(?Client $client = null, ?float $maxWait = null, float $initialTtl = 300.0): CoatcheckStore
+    protected function createStore(?Client $client = null, ?float $maxWait = null, float $initialTtl = 300.0): CoatcheckStore
     {
         return new CoatcheckStore($client ?? self::client(), $initialTtl, $maxWait);
     }
 
-    public function testALockEndsWithItsTtl(): void
+    public function testLockExpiresAfterTtl(): void
     {
-        $store = $this->store();
-        $store->save($key = new Key($this->name));
+        $store = $this->createStore();
+        $key = new Key($this->name);
+        $store->save($key);
         $store->putOffExpiration($key, 0.5);
         self::assertLessThanOrEqual(0.5, $key->getRemainingLifetime());
-        Daemon::eventually('the lock ends', static fn () => !$store->exists($key));
-        self::assertTrue($key->isExpired(), 'the key never thinks that it lasts longer than the daemon does');
-        $store->save($next = new Key($this->name));
+        Daemon::eventually('the lock expires', static fn () => !$store->exists($key));
+        self::assertTrue($key->isExpired(), 'the key must not outlive the lock');
+        $next = new Key($this->name);
+        $store->save($next);
         $store->delete($key);
-        self::assertTrue($store->exists($next), 'the key that has ended releases nothing');
+        self::assertTrue($store->exists($next), 'an expired key must not release the next holder');
     }
 
-    public function testPuttingOffKeepsTheLock(): void
+    public function testPutOffExpirationExtendsLock(): void
     {
-        $store = $this->store(initialTtl: 2.0);
-        $store->save($key = new Key($this->name));
+        $store = $this->createStore(initialTtl: 2.0);
+        $key = new Key($this->name);
+        $store->save($key);
         $key->resetLifetime();
         $store->putOffExpiration($key, 60.0);
         usleep(2_100_000);
@@ -45,61 +48,66 @@ final class CoatcheckStoreTest extends LockStoreContract
         self::assertFalse($key->isExpired());
     }
 
-    public function testATtlOfAMicrosecondHasEndedAtOnceAndOneOfZeroIsRefused(): void
+    public function testTinyTtlExpiresAndNonPositiveTtlIsRejected(): void
     {
-        $store = $this->store();
-        $store->save($key = new Key($this->name));
+        $store = $this->createStore();
+        $key = new Key($this->name);
+        $store->save($key);
         foreach ([0.0, -1.0] as $ttl) {
             Thrown::by(static fn () => $store->putOffExpiration($key, $ttl), InvalidTtlException::class);
         }
         self::assertTrue($store->exists($key));
         Thrown::by(static fn () => $store->putOffExpiration($key, 0.000_001), LockExpiredException::class);
         self::assertFalse($store->exists($key));
-        Thrown::by(fn () => $this->store(initialTtl: 0.000_001)->save(new Key($this->name)), LockExpiredException::class);
-        Thrown::by(fn () => $this->store(initialTtl: 0.0), InvalidTtlException::class);
+        Thrown::by(fn () => $this->createStore(initialTtl: 0.000_001)->save(new Key($this->name)), LockExpiredException::class);
+        Thrown::by(fn () => $this->createStore(initialTtl: 0.0), InvalidTtlException::class);
     }
 
-    public function testWaitingCostsNothingOfTheLease(): void
+    public function testWaitTimeDoesNotShortenLease(): void
     {
-        $holder = $this->holdInAChild(static function (): float {
+        $holder = $this->holdLockInChild(static function (): float {
             usleep(1_000_000);
             return microtime(true);
         });
-        $this->store(initialTtl: 20.0)->waitAndSave($key = new Key($this->name));
-        $left = $key->getRemainingLifetime();
+        $key = new Key($this->name);
+        $this->createStore(initialTtl: 20.0)->waitAndSave($key);
+        $remaining = $key->getRemainingLifetime();
         $sinceRelease = microtime(true) - $holder->wait();
-        self::assertEqualsWithDelta(20.0, $left, $sinceRelease + 0.01);
+        self::assertEqualsWithDelta(20.0, $remaining, $sinceRelease + 0.01);
     }
 
-    public function testTheLockOutlivesItsProcessAndGoesOnInAnother(): void
+    public function testSerializedKeyWorksInAnotherProcess(): void
     {
         $key = ChildProcess::fork(function (): string {
-            $this->store()->save($key = new Key($this->name));
+            $key = new Key($this->name);
+            $this->createStore()->save($key);
             return base64_encode(serialize($key));
         })->wait();
         $key = unserialize(base64_decode($key));
         self::assertMatchesRegularExpression('/^[0-9a-f]{32}$/', $key->getState(CoatcheckStore::class));
-        $store = $this->store();
+        $store = $this->createStore();
         self::assertTrue($store->exists($key));
         $store->putOffExpiration($key, 60);
         $store->delete($key);
         self::assertFalse($store->exists($key));
     }
 
-    public function testSymfonysLockOfAShortTtlReportsItsEnd(): void
+    public function testLockReportsExpiration(): void
     {
-        $lock = (new LockFactory($this->store()))->createLock($this->name, 0.5);
+        $lock = (new LockFactory($this->createStore()))->createLock($this->name, 0.5);
         self::assertTrue($lock->acquire());
-        Daemon::eventually('the lock ends', static fn () => !$lock->isAcquired());
+        Daemon::eventually('the lock expires', static fn () => !$lock->isAcquired());
         self::assertTrue($lock->isExpired());
     }
 
-    public function testBucketsAreLocksOfTheirOwn(): void
+    public function testBucketsIsolateLocks(): void
     {
-        $store = $this->store();
+        $store = $this->createStore();
         $other = new CoatcheckStore(self::client(), bucket: $this->name);
-        $store->save($one = new Key($this->name));
-        $other->save($two = new Key($this->name));
+        $one = new Key($this->name);
+        $store->save($one);
+        $two = new Key($this->name);
+        $other->save($two);
         self::assertTrue($store->exists($one) && $other->exists($two));
     }
 }

@@ -6,8 +6,8 @@ namespace Coatcheck\Symfony\Tests\Lock;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ExceptionFactory;
-use Coatcheck\Symfony\Lock\DaemonStore;
-use Coatcheck\Symfony\Tests\AsksDaemon;
+use Coatcheck\Symfony\Lock\AbstractCoatcheckStore;
+use Coatcheck\Symfony\Tests\ClientTestTrait;
 use Coatcheck\Tests\Packages\ChildProcess;
 use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\SpyTransport;
@@ -22,19 +22,19 @@ use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\LockFactory;
 
 /**
- * Symfony's requirements for a store that blocks and shares locks, and the additional guarantees.
+ * Contract tests that both lock stores must pass.
  */
 abstract class LockStoreContract extends TestCase
 {
-    use AsksDaemon;
+    use ClientTestTrait;
 
     protected string $name;
 
-    abstract protected function store(?Client $client = null, ?float $maxWait = null): DaemonStore;
+    abstract protected function createStore(?Client $client = null, ?float $maxWait = null): AbstractCoatcheckStore;
 
     protected function setUp(): void
     {
-        $this->name = self::freshName();
+        $this->name = self::uniqueName();
     }
 
     protected function tearDown(): void
@@ -42,17 +42,18 @@ abstract class LockStoreContract extends TestCase
         self::client()->forceReleaseLock($this->name);
     }
 
-    public function testOneKeyOfAResourceHasTheLock(): void
+    public function testLockIsExclusive(): void
     {
-        $store = $this->store();
-        [$one, $other] = $this->keys(2);
+        $store = $this->createStore();
+        [$one, $other] = $this->createKeys(2);
         self::assertFalse($store->exists($one));
         $store->save($one);
         $store->save($one);
         self::assertConflict(static fn () => $store->save($other));
         $store->delete($other);
         self::assertSame([true, false], [$store->exists($one), $store->exists($other)]);
-        $store->save($different = new Key(self::freshName()));
+        $different = new Key(self::uniqueName());
+        $store->save($different);
         $store->delete($different);
 
         $store->delete($one);
@@ -61,10 +62,10 @@ abstract class LockStoreContract extends TestCase
         self::assertSame([false, true], [$store->exists($one), $store->exists($other)]);
     }
 
-    public function testPuttingOffWithoutHoldingConflicts(): void
+    public function testPutOffExpirationRequiresOwnership(): void
     {
-        $store = $this->store();
-        [$one, $other] = $this->keys(2);
+        $store = $this->createStore();
+        [$one, $other] = $this->createKeys(2);
         self::assertConflict(static fn () => $store->putOffExpiration($other, 10));
         $store->save($one);
         self::assertConflict(static fn () => $store->putOffExpiration($other, 10));
@@ -74,10 +75,10 @@ abstract class LockStoreContract extends TestCase
         self::assertFalse($store->exists($one));
     }
 
-    public function testReadersShareAndKeepTheWriterOut(): void
+    public function testReadersShareLockAndExcludeWriter(): void
     {
-        $store = $this->store();
-        [$reader, $second, $writer] = $this->keys(3);
+        $store = $this->createStore();
+        [$reader, $second, $writer] = $this->createKeys(3);
         $store->saveRead($reader);
         $store->saveRead($second);
         self::assertTrue($store->exists($reader) && $store->exists($second));
@@ -89,28 +90,29 @@ abstract class LockStoreContract extends TestCase
         self::assertConflict(static fn () => $store->saveRead($reader));
     }
 
-    public function testASoleReaderIsPromotedAndAWriterDemoted(): void
+    public function testPromotionAndDemotion(): void
     {
-        $store = $this->store();
-        [$key, $other] = $this->keys(2);
+        $store = $this->createStore();
+        [$key, $other] = $this->createKeys(2);
         $store->saveRead($key);
         $store->save($key);
         self::assertConflict(static fn () => $store->saveRead($other));
         $store->saveRead($key);
         $store->saveRead($other);
         self::assertConflict(static fn () => $store->save($key));
-        self::assertTrue($store->exists($key) && $store->exists($other), 'it stays a reader');
+        self::assertTrue($store->exists($key) && $store->exists($other), 'a failed promotion must retain the read lock');
     }
 
-    public function testWaitingIsOneRequestThatIsAnsweredWithTheRelease(): void
+    public function testBlockingAcquireUsesOneRequest(): void
     {
         foreach (['waitAndSave', 'waitAndSaveRead'] as $wait) {
-            $holder = $this->holdInAChild(function (): void {
-                Daemon::eventually('it waits', fn () => self::client()->lockInfo($this->name)['waiters'] === 1);
+            $holder = $this->holdLockInChild(function (): void {
+                Daemon::eventually('the waiter is queued', fn () => self::client()->lockInfo($this->name)['waiters'] === 1);
             });
             $transport = new SpyTransport(self::client());
-            $store = $this->store(new Client($transport));
-            $store->$wait($key = new Key($this->name));
+            $store = $this->createStore(new Client($transport));
+            $key = new Key($this->name);
+            $store->$wait($key);
             self::assertSame(['lock.acquire'], $transport->drainRoundTrips());
             self::assertTrue($store->exists($key));
             $holder->awaitExit();
@@ -118,28 +120,29 @@ abstract class LockStoreContract extends TestCase
         }
     }
 
-    public function testAWaitMayHaveALimit(): void
+    public function testBlockingAcquireTimesOut(): void
     {
-        $store = $this->store(maxWait: 0.2);
-        [$one, $other] = $this->keys(2);
+        $store = $this->createStore(maxWait: 0.2);
+        [$one, $other] = $this->createKeys(2);
         $store->save($one);
-        $began = microtime(true);
+        $start = microtime(true);
         self::assertConflict(static fn () => $store->waitAndSave($other));
-        self::assertGreaterThanOrEqual(0.19, microtime(true) - $began);
+        self::assertGreaterThanOrEqual(0.19, microtime(true) - $start);
         self::assertConflict(static fn () => $store->waitAndSaveRead($other));
-        self::assertFalse($other->hasState($store::class), 'a fork could share its token');
+        self::assertFalse($other->hasState($store::class), 'the unused token must be discarded');
     }
 
-    public function testAForkedProcessHoldsNothingOfItsParent(): void
+    public function testForkedChildDoesNotInheritLocks(): void
     {
-        $store = $this->store();
-        $lock = (new LockFactory($store))->createLock(self::freshName(), null);
+        $store = $this->createStore();
+        $lock = (new LockFactory($store))->createLock(self::uniqueName(), null);
         self::assertTrue($lock->acquire());
-        $store->save($key = new Key($this->name));
+        $key = new Key($this->name);
+        $store->save($key);
         $child = ChildProcess::fork(static function () use (&$lock, $store, $key): array {
             $seen = [$lock->isAcquired(), $store->exists($key)];
             $store->delete($key);
-            unset($lock); // the destructor releases the lock, if it still has it
+            unset($lock); // the destructor must not release the parent's lock
             gc_collect_cycles();
             self::assertConflict(static fn () => $store->save($key));
             return $seen;
@@ -149,11 +152,12 @@ abstract class LockStoreContract extends TestCase
         self::assertTrue($store->exists($key));
     }
 
-    public function testSymfonysLockTakesAndReleasesInOneRoundTripEach(): void
+    public function testAcquireAndReleaseUseOneRoundTripEach(): void
     {
         $transport = new SpyTransport(self::client());
-        $factory = new LockFactory($this->store(new Client($transport)));
-        [$lock, $other] = [$factory->createLock($this->name, null), $factory->createLock($this->name, 10)];
+        $factory = new LockFactory($this->createStore(new Client($transport)));
+        $lock = $factory->createLock($this->name, null);
+        $other = $factory->createLock($this->name, 10);
         self::assertTrue($lock->acquire());
         self::assertSame(['lock.acquire'], $transport->drainRoundTrips());
         self::assertFalse($other->acquire());
@@ -165,13 +169,14 @@ abstract class LockStoreContract extends TestCase
         $other->refresh();
     }
 
-    public function testEveryFailureOfTheDaemonIsAnExceptionOfSymfonys(): void
+    public function testConnectionErrorsAreTranslated(): void
     {
         $daemon = Daemon::start();
-        $store = $this->store(self::clientOf($daemon));
-        $store->save($key = new Key($this->name));
+        $store = $this->createStore(self::connectTo($daemon));
+        $key = new Key($this->name);
+        $store->save($key);
         $daemon->kill();
-        touch($daemon->socket, time() - 60); // it does not seem to restart
+        touch($daemon->socket, time() - 60); // an old socket file skips the reconnect window
         $calls = [
             'save' => LockAcquiringException::class, 'waitAndSave' => LockAcquiringException::class,
             'exists' => LockStorageException::class, 'putOffExpiration' => LockStorageException::class,
@@ -179,31 +184,35 @@ abstract class LockStoreContract extends TestCase
         ];
         foreach ($calls as $method => $class) {
             $arguments = $method === 'putOffExpiration' ? [$key, 9.0] : [$key];
-            $failure = Thrown::by(static fn () => $store->$method(...$arguments), $class);
-            self::assertStringContainsString($daemon->socket, $failure->getMessage());
+            $e = Thrown::by(static fn () => $store->$method(...$arguments), $class);
+            self::assertStringContainsString($daemon->socket, $e->getMessage());
         }
     }
 
-    /** The daemon hangs just after the grant. */
-    public function testAGrantWhoseAnswerNeverCameIsReleasedUnlessItWasHeldBefore(): void
+    /** Simulates a timeout after the daemon has granted the lock. */
+    public function testLostResponseRollsBackOnlyNewAcquisition(): void
     {
         $client = self::client();
-        $store = $this->store(new Client(new SpyTransport($client, static function (string $method): void {
-            $method !== 'lock.acquire' || throw ExceptionFactory::create(TimeoutException::class, 'the answer was lost', [], true);
+        $store = $this->createStore(new Client(new SpyTransport($client, static function (string $method): void {
+            if ($method === 'lock.acquire') {
+                throw ExceptionFactory::create(TimeoutException::class, 'response lost', [], true);
+            }
         })));
         Thrown::by(fn () => $store->save(new Key($this->name)), LockAcquiringException::class);
         self::assertNull(self::client()->lockInfo($this->name));
-        $this->store($client)->save($key = new Key($this->name));
+        $key = new Key($this->name);
+        $this->createStore($client)->save($key);
         Thrown::by(static fn () => $store->save($key), LockAcquiringException::class);
-        self::assertTrue($this->store($client)->exists($key));
+        self::assertTrue($this->createStore($client)->exists($key));
     }
 
-    /** Starts a process that holds the lock while $work runs, releases it, and tells the result. */
-    protected function holdInAChild(callable $work): ChildProcess
+    /** Forks a child that holds the lock while it runs $work, then reports the result. */
+    protected function holdLockInChild(callable $work): ChildProcess
     {
         $child = ChildProcess::fork(function (callable $send) use ($work): mixed {
-            $store = $this->store();
-            $store->save($key = new Key($this->name));
+            $store = $this->createStore();
+            $key = new Key($this->name);
+            $store->save($key);
             $send('held');
             $result = $work();
             $store->delete($key);
@@ -214,13 +223,13 @@ abstract class LockStoreContract extends TestCase
     }
 
     /** @return list<Key> keys of the same resource */
-    private function keys(int $count): array
+    private function createKeys(int $count): array
     {
         return array_map(fn () => new Key($this->name), range(1, $count));
     }
 
-    protected static function assertConflict(callable $act): void
+    protected static function assertConflict(callable $callback): void
     {
-        self::assertNotSame('', Thrown::by($act, LockConflictedException::class)->getMessage());
+        self::assertNotSame('', Thrown::by($callback, LockConflictedException::class)->getMessage());
     }
 }

@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Lock;
 
 use Coatcheck\Symfony\Lock\SemaphoreStore;
-use Coatcheck\Symfony\Tests\AsksDaemon;
+use Coatcheck\Symfony\Tests\ClientTestTrait;
 use PHPUnit\Framework\TestCase;
 use Symfony\Component\Semaphore\Exception\SemaphoreExpiredException;
 use Symfony\Component\Semaphore\Key;
@@ -13,12 +13,12 @@ use Symfony\Component\Semaphore\SemaphoreFactory;
 
 final class SemaphoreStoreTest extends TestCase
 {
-    use AsksDaemon;
+    use ClientTestTrait;
 
-    public function testSoManyHoldASemaphore(): void
+    public function testLimitIsEnforced(): void
     {
         $factory = new SemaphoreFactory(new SemaphoreStore(self::client()));
-        $name = self::freshName();
+        $name = self::uniqueName();
         $holders = [$factory->createSemaphore($name, 2), $factory->createSemaphore($name, 2)];
         $third = $factory->createSemaphore($name, 2);
         self::assertSame([true, true, false], array_map(static fn ($s) => $s->acquire(), [...$holders, $third]));
@@ -28,23 +28,24 @@ final class SemaphoreStoreTest extends TestCase
         self::assertTrue($third->acquire());
     }
 
-    public function testAWeightTakesSeveralSlotsOrNone(): void
+    public function testFailedWeightedAcquireRollsBack(): void
     {
         $factory = new SemaphoreFactory(new SemaphoreStore(self::client()));
-        $name = self::freshName();
+        $name = self::uniqueName();
         $light = $factory->createSemaphore($name, 4);
         $heavy = $factory->createSemaphore($name, 4, 3);
         $other = $factory->createSemaphore($name, 4, 3);
         self::assertSame([true, true, false], array_map(static fn ($s) => $s->acquire(), [$light, $heavy, $other]));
         $heavy->release();
-        self::assertTrue($other->acquire(), 'the failed attempt keeps no slot');
+        self::assertTrue($other->acquire(), 'the failed attempt must not leak slots');
     }
 
-    public function testALostSemaphoreCannotBeRefreshed(): void
+    public function testLostSemaphoreCannotBeRefreshed(): void
     {
         $store = new SemaphoreStore(self::client());
-        $store->save($key = new Key(self::freshName(), 1), 60);
-        self::assertTrue($store->exists(unserialize(serialize($key))), 'also in another process');
+        $key = new Key(self::uniqueName(), 1);
+        $store->save($key, 60);
+        self::assertTrue($store->exists(unserialize(serialize($key))), 'the key must survive serialization');
         self::client()->forceReleaseLock((string) $key, 'semaphores');
         self::assertFalse($store->exists($key));
         $this->expectException(SemaphoreExpiredException::class);

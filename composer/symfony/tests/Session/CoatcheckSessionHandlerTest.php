@@ -6,8 +6,8 @@ namespace Coatcheck\Symfony\Tests\Session;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
-use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\CgiRequest;
+use Coatcheck\Tests\Packages\Daemon;
 use Coatcheck\Tests\Packages\SessionHandlerContract;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\RequestStack;
@@ -15,7 +15,7 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\MigratingSessionHan
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\NullSessionHandler;
 
 /**
- * The handler's callbacks, called as PHP does.
+ * Tests the handler by calling its methods in the same order as PHP's session module.
  */
 final class CoatcheckSessionHandlerTest extends SessionHandlerContract
 {
@@ -26,7 +26,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         return $handler;
     }
 
-    public function testStrictModeTakesTwoRoundTripsAsWell(): void
+    public function testStrictModeUsesTwoRoundTrips(): void
     {
         $this->store('data');
         $handler = $this->createHandler();
@@ -37,7 +37,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         self::assertSame(['session.open', 'session.commit'], $this->transport->drainRoundTrips());
     }
 
-    public function testAnIdThatStrictModeRefusesIsNotLockedAndTheNewOneIs(): void
+    public function testStrictModeUnlocksRejectedIdAndLocksReplacement(): void
     {
         $unknown = bin2hex(random_bytes(16));
         $handler = $this->createHandler();
@@ -48,7 +48,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         self::assertSame('data', $this->readStoredData());
     }
 
-    public function testAnIdOfRegenerateIsLockedOnce(): void
+    public function testRegeneratedIdIsLockedOnce(): void
     {
         $handler = $this->createHandler();
         self::assertFalse($handler->validateId($this->id));
@@ -57,18 +57,18 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         self::assertTrue($this->isLocked());
     }
 
-    public function testWhatNoSessionCanBeCalledIsUnknownWithoutAskingTheDaemon(): void
+    public function testMalformedIdIsRejectedLocally(): void
     {
         $handler = $this->createHandler();
         foreach (['', '../etc/passwd', "a\0b", "a\n", str_repeat('a', 257), 'ä'] as $id) {
             self::assertFalse($handler->validateId($id));
         }
         self::assertSame([], $this->transport->drainRoundTrips());
-        self::assertSame('', $handler->read($this->id), 'the new id is read');
+        self::assertSame('', $handler->read($this->id), 'the replacement ID must be readable');
         self::assertTrue($this->isLocked());
     }
 
-    public function testAnEmptySessionIsDestroyedAndNoLockIsLeft(): void
+    public function testEmptyWriteDestroysSessionAndReleasesLock(): void
     {
         $this->store('data');
         $handler = $this->createHandler();
@@ -82,31 +82,32 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         $handler->read($this->id);
         $handler->write($this->id, '');
         $handler->close();
-        self::assertSame(['session.open', 'session.release'], $this->transport->drainRoundTrips(), 'one that never was');
+        self::assertSame(['session.open', 'session.release'], $this->transport->drainRoundTrips(), 'a missing session is only unlocked');
     }
 
-    public function testAStaleEmptySessionDestroysNothing(): void
+    public function testStaleEmptyWriteDoesNotDestroySession(): void
     {
         $this->store('old');
         $handler = $this->createLockHolder();
         self::client()->forceReleaseSession($this->id);
-        $this->store('of another');
+        $this->store('concurrent write');
         self::assertFalse($handler->write($this->id, ''));
-        self::assertSame('of another', $this->readStoredData());
+        self::assertSame('concurrent write', $this->readStoredData());
     }
 
-    public function testAFatalErrorWhileTheSessionIsDecodedCostsNeitherItNorItsCookie(): void
+    public function testFatalErrorDuringDecodePreservesSessionAndCookie(): void
     {
-        $this->store($data = '_sf2_attributes|O:6:"Broken":0:{}');
+        $data = '_sf2_attributes|O:6:"Broken":0:{}';
+        $this->store($data);
         $environment = ['SOCKET' => Daemon::sharedSocket()];
-        $page = CgiRequest::start(__DIR__ . '/pages/cut.php', [], "PHPSESSID=$this->id", $environment)->wait();
-        self::assertStringContainsString('Fatal error: Class Broken', $page);
-        self::assertStringContainsString('is kept: a fatal error', $page);
-        self::assertStringNotContainsString('Set-Cookie: PHPSESSID=deleted', $page);
+        $response = CgiRequest::start(__DIR__ . '/Fixtures/fatal_error_on_decode.php', [], "PHPSESSID=$this->id", $environment)->wait();
+        self::assertStringContainsString('Fatal error: Class Broken', $response);
+        self::assertStringContainsString('a fatal error occurred while decoding it', $response);
+        self::assertStringNotContainsString('Set-Cookie: PHPSESSID=deleted', $response);
         self::assertSame($data, $this->readStoredData());
     }
 
-    public function testARefusedWriteIsAWarningWhereThereIsNoLogger(): void
+    public function testRejectedWriteTriggersWarningWithoutLogger(): void
     {
         $handler = new CoatcheckSessionHandler(self::client());
         $handler->read($this->id);
@@ -121,10 +122,10 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         } finally {
             restore_error_handler();
         }
-        self::assertStringContainsString('is not written', $warnings[E_USER_WARNING]);
+        self::assertStringContainsString('Failed to write session', $warnings[E_USER_WARNING]);
     }
 
-    public function testMergedRequestsKeepTheChangesOfAll(): void
+    public function testMergeModePreservesConcurrentChanges(): void
     {
         $encode = static fn (array $attributes) => '_sf2_attributes|' . serialize($attributes);
         $options = ['merge_keys' => 'site, locked'];
@@ -144,7 +145,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         self::assertSame([], $this->log->lines);
     }
 
-    public function testAWriteOfAnIdThatNobodyReadIsStored(): void
+    public function testWriteWithoutReadIsSaved(): void
     {
         $handler = new MigratingSessionHandler(new NullSessionHandler(), $this->createHandler());
         $handler->open('', 'PHPSESSID');

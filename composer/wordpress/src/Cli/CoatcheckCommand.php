@@ -7,7 +7,7 @@ namespace Coatcheck\WordPress\Cli;
 use Coatcheck\WordPress\Installation;
 
 /**
- * Looks after the object cache that coatcheck keeps.
+ * Manages the coatcheck object cache.
  */
 final class CoatcheckCommand
 {
@@ -16,7 +16,7 @@ final class CoatcheckCommand
     }
 
     /**
-     * Shows the drop-in's state and the daemon's.
+     * Shows the status of the drop-in and the daemon.
      *
      * ## EXAMPLES
      *
@@ -24,19 +24,19 @@ final class CoatcheckCommand
      */
     public function status(): void
     {
-        foreach ($this->installation->status() as $title => $text) {
-            \WP_CLI::line(str_pad("$title:", 10) . $text);
+        foreach ($this->installation->status() as $label => $value) {
+            \WP_CLI::line(str_pad("$label:", 10) . $value);
         }
         \WP_CLI::line(str_pad('Test:', 10) . $this->installation->run('test')[1]);
     }
 
     /**
-     * Empties the cache of this site, and of no other.
+     * Flushes the object cache of the current site.
      *
      * ## OPTIONS
      *
      * [--network]
-     * : Empties that of every site.
+     * : Flush every site in the network.
      *
      * ## EXAMPLES
      *
@@ -51,7 +51,7 @@ final class CoatcheckCommand
     }
 
     /**
-     * Puts the drop-in in place, after a flush of every site.
+     * Flushes every site and installs the drop-in.
      */
     public function enable(): void
     {
@@ -59,7 +59,7 @@ final class CoatcheckCommand
     }
 
     /**
-     * Removes the drop-in. WordPress goes on with its own cache.
+     * Removes the drop-in, reverting to the non-persistent core cache.
      */
     public function disable(): void
     {
@@ -68,7 +68,11 @@ final class CoatcheckCommand
 
     private function run(string $action): void
     {
-        [$isDone, $message] = $this->installation->run($action);
-        $isDone ? \WP_CLI::success($message) : \WP_CLI::error($message);
+        [$succeeded, $message] = $this->installation->run($action);
+        if ($succeeded) {
+            \WP_CLI::success($message);
+        } else {
+            \WP_CLI::error($message);
+        }
     }
 }

@@ -5,15 +5,15 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress\Tests\Support;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Tests\Packages\Daemon as TestDaemon;
-use Coatcheck\WordPress\Daemon;
+use Coatcheck\Tests\Packages\Daemon;
+use Coatcheck\WordPress\Connection;
+use Coatcheck\WordPress\Keyspaces;
 use Coatcheck\WordPress\MissedWrites;
 use Coatcheck\WordPress\ObjectCache;
-use Coatcheck\WordPress\Spaces;
 use PHPUnit\Framework\TestCase;
 
 /**
- * Creates caches as in separate PHP requests of one installation. Each has its own local copy.
+ * Simulates separate requests to one WordPress installation, each with its own local cache.
  */
 abstract class CacheTestCase extends TestCase
 {
@@ -22,7 +22,7 @@ abstract class CacheTestCase extends TestCase
     protected string $socket;
     protected float $timeoutSeconds = 5.0;
 
-    /** The transport of the newest cache. */
+    /** The transport of the most recently created cache. */
     protected CountingTransport $transport;
 
     protected function setUp(): void
@@ -30,21 +30,22 @@ abstract class CacheTestCase extends TestCase
         $this->prefix = 'test-' . bin2hex(random_bytes(6));
         $this->stateDirectory = getenv('COATCHECK_TEST_DIR') . "/$this->prefix";
         mkdir($this->stateDirectory);
-        $this->socket = TestDaemon::sharedSocket();
+        $this->socket = Daemon::sharedSocket();
         $GLOBALS['doing_it_wrong'] = [];
     }
 
     /**
-     * Begins a request.
+     * Returns the object cache of a new request.
      *
-     * @param int|null $site of a network; null for a single site
+     * @param int|null $site the site ID on multisite, otherwise null
      */
     protected function request(?int $site = null): ObjectCache
     {
-        $transport = $this->transport = new CountingTransport($this->client()->getTransport());
-        $daemon = new Daemon(static fn () => $transport);
-        $spaces = new Spaces($daemon, new MissedWrites([$this->stateDirectory], 'secret'), $this->prefix);
-        $cache = new ObjectCache($spaces, $site);
+        $transport = new CountingTransport($this->client()->getTransport());
+        $this->transport = $transport;
+        $connection = new Connection(static fn () => $transport);
+        $keyspaces = new Keyspaces($connection, new MissedWrites([$this->stateDirectory], 'secret'), $this->prefix);
+        $cache = new ObjectCache($keyspaces, $site);
         $cache->add_global_groups(['users', 'site-options', 'global-group']);
         $cache->add_non_persistent_groups('counts');
         return $cache;
@@ -56,18 +57,18 @@ abstract class CacheTestCase extends TestCase
     }
 
     /**
-     * Runs the function and keeps its log lines out of the suite's output.
+     * Runs the callback with error_log redirected to a file.
      *
-     * @return list<string> the lines
+     * @return list<string> the logged lines
      */
-    protected function logged(callable $function): array
+    protected function captureLog(callable $callback): array
     {
         $file = "$this->stateDirectory/log";
-        $before = ini_set('error_log', $file);
+        $previous = ini_set('error_log', $file);
         try {
-            $function();
+            $callback();
         } finally {
-            ini_set('error_log', (string) $before);
+            ini_set('error_log', (string) $previous);
         }
         return is_file($file) ? file($file, FILE_IGNORE_NEW_LINES) : [];
     }

@@ -7,17 +7,17 @@ namespace Coatcheck\WordPress\Tests\Support;
 use Coatcheck\Client\Transport\TransportInterface;
 
 /**
- * Counts round trips, and can spoil a request.
+ * Counts round trips and can inject invalid parameters into a call.
  */
 final class CountingTransport implements TransportInterface
 {
     public int $roundTrips = 0;
 
     /**
-     * @var array{string, array<string, mixed>}|null the method, and parameters for its next call,
-     *     even invalid ones
+     * @var array{string, array<string, mixed>}|null a method and the parameters to override in its
+     *     next call
      */
-    public ?array $spoiled = null;
+    public ?array $override = null;
 
     public function __construct(private readonly TransportInterface $transport)
     {
@@ -32,9 +32,9 @@ final class CountingTransport implements TransportInterface
     {
         $this->roundTrips++;
         foreach ($calls as $key => [$method, $params]) {
-            if ($method === ($this->spoiled[0] ?? null)) {
-                $calls[$key] = [$method, $this->spoiled[1] + $params];
-                $this->spoiled = null;
+            if ($method === ($this->override[0] ?? null)) {
+                $calls[$key] = [$method, $this->override[1] + $params];
+                $this->override = null;
             }
         }
         return $this->transport->pipeline($calls);

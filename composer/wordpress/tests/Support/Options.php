@@ -7,11 +7,11 @@ namespace Coatcheck\WordPress\Tests\Support;
 use Coatcheck\WordPress\ObjectCache;
 
 /**
- * Reads and changes options in one request, with the cache calls that WordPress makes. Options
- * whose names begin with "single" are not loaded at the start.
+ * Emulates the cache calls of the WordPress options API. Options prefixed with "single" are not
+ * autoloaded.
  *
- * The database is a directory with a file for each option. The methods that change an option yield
- * once, between the database and the cache.
+ * The fake database is a directory with one file per option. update() and delete() yield between
+ * the database write and the cache write, so that tests can interleave them.
  */
 final class Options
 {
@@ -19,12 +19,12 @@ final class Options
     {
     }
 
-    /** @return array<string, string> what the database has */
-    public function stored(): array
+    /** @return array<string, string> all options in the database */
+    public function readDatabase(): array
     {
         $rows = [];
         foreach (glob("$this->database/*") as $file) {
-            $rows[basename($file)] = @file_get_contents($file); // false after a deletion
+            $rows[basename($file)] = @file_get_contents($file); // false if deleted concurrently
         }
         return array_filter($rows, 'is_string');
     }
@@ -43,11 +43,11 @@ final class Options
             $missing = [];
             $this->cache->set('notoptions', $missing, 'options');
         }
-        $value = isset($missing[$name]) ? false : $this->loaded()[$name] ?? $this->cache->get($name, 'options');
+        $value = isset($missing[$name]) ? false : $this->loadAllOptions()[$name] ?? $this->cache->get($name, 'options');
         if ($value !== false || isset($missing[$name])) {
             return $value;
         }
-        $value = $this->stored()[$name] ?? false;
+        $value = $this->readDatabase()[$name] ?? false;
         if ($value === false) {
             $this->cache->set('notoptions', $missing + [$name => true], 'options');
         } else {
@@ -62,8 +62,8 @@ final class Options
         $isNew = $this->get($name) === false;
         $this->store($name, $value);
         yield;
-        if (self::isLoaded($name)) {
-            $this->cache->set('alloptions', [$name => $value] + $this->loaded(true), 'options');
+        if (self::isAutoloaded($name)) {
+            $this->cache->set('alloptions', [$name => $value] + $this->loadAllOptions(true), 'options');
         } else {
             $this->cache->set($name, $value, 'options');
         }
@@ -78,26 +78,26 @@ final class Options
     {
         unlink("$this->database/$name");
         yield;
-        $loaded = self::isLoaded($name) ? $this->loaded(true) : [];
+        $loaded = self::isAutoloaded($name) ? $this->loadAllOptions(true) : [];
         if (isset($loaded[$name])) {
             $this->cache->set('alloptions', array_diff_key($loaded, [$name => true]), 'options');
-        } elseif (!self::isLoaded($name)) {
+        } elseif (!self::isAutoloaded($name)) {
             $this->cache->delete($name, 'options');
         }
     }
 
-    /** @return array<string, string> the options that are loaded at the start */
-    public function loaded(bool $force = false): array
+    /** @return array<string, string> the autoloaded options */
+    public function loadAllOptions(bool $force = false): array
     {
         $all = $this->cache->get('alloptions', 'options', $force);
         if (!is_array($all)) {
-            $all = array_filter($this->stored(), self::isLoaded(...), ARRAY_FILTER_USE_KEY);
+            $all = array_filter($this->readDatabase(), self::isAutoloaded(...), ARRAY_FILTER_USE_KEY);
             $this->cache->add('alloptions', $all, 'options');
         }
         return $all;
     }
 
-    private static function isLoaded(string $name): bool
+    private static function isAutoloaded(string $name): bool
     {
         return !str_starts_with($name, 'single');
     }

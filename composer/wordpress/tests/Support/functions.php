@@ -1,8 +1,7 @@
 <?php
 
 /**
- * Minimal versions of the WordPress functions that the cache, its drop-in and its commands call,
- * and of WP-CLI.
+ * Test doubles for the WordPress and WP-CLI APIs that the plugin uses.
  */
 
 declare(strict_types=1);
@@ -10,7 +9,8 @@ declare(strict_types=1);
 function wp_suspend_cache_addition(?bool $suspend = null): bool
 {
     static $isSuspended = false;
-    return $isSuspended = $suspend ?? $isSuspended;
+    $isSuspended = $suspend ?? $isSuspended;
+    return $isSuspended;
 }
 
 function _doing_it_wrong(string $function, string $message, string $version): void
@@ -36,7 +36,7 @@ function get_sites(array $query): array
 
 function wp_is_file_mod_allowed(string $context): bool
 {
-    return $context === 'coatcheck_drop_in' && !isset($GLOBALS['no_file_changes']);
+    return $context === 'coatcheck_drop_in' && !isset($GLOBALS['disallow_file_mods']);
 }
 
 // phpcs:ignore PSR1.Classes.ClassDeclaration, Squiz.Classes.ValidClassName -- WP-CLI's name

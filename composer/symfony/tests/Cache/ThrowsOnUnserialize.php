@@ -5,9 +5,9 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Cache;
 
 /**
- * An object that can be stored but not read back.
+ * Serializes successfully, but throws when it is unserialized.
  */
-final class Unreadable
+final class ThrowsOnUnserialize
 {
     public function __serialize(): array
     {
@@ -16,6 +16,6 @@ final class Unreadable
 
     public function __unserialize(array $data): void
     {
-        throw new \DomainException('not again');
+        throw new \DomainException('unserialize failed');
     }
 }

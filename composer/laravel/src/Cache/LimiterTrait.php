@@ -5,14 +5,14 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Cache;
 
 /**
- * The common part of the limiters.
+ * Behavior shared by Funnel and Throttle.
  *
  * @internal
  */
-trait Limiter
+trait LimiterTrait
 {
     /**
-     * Has no effect, because nothing polls.
+     * Exists for compatibility with the Redis limiters. There is no polling interval to set.
      *
      * @param int $sleep
      */
@@ -21,13 +21,13 @@ trait Limiter
         return $this;
     }
 
-    /** Ends as Laravel's limiters do when there was no place in time. */
-    private function fail(?callable $failure): mixed
+    /** Passes a LimiterTimeoutException to the failure callback, or throws it if there is none. */
+    private function handleTimeout(?callable $failure): mixed
     {
         $class = class_exists(\Illuminate\Cache\Limiters\LimiterTimeoutException::class)
             ? \Illuminate\Cache\Limiters\LimiterTimeoutException::class
             : \Illuminate\Contracts\Redis\LimiterTimeoutException::class;
-        $exception = new $class("$this->name was not free within $this->timeout s");
+        $exception = new $class("Timed out after {$this->timeout}s waiting for limiter [$this->name].");
         return $failure === null ? throw $exception : $failure($exception);
     }
 }

@@ -1,11 +1,10 @@
 <?php
 
 /**
- * Loads an object cache as WordPress does: the given drop-in or WordPress's own. Prints the
- * requested facts.
+ * Loads the drop-in (or the core cache if there is none), runs a scenario and prints its result as
+ * JSON.
  *
- * @param string $argv[1] wp-content
- * @param string $argv[2] what to print: ours, signatures, values, another, set or get
+ * Usage: php site.php WP_CONTENT_DIR SCENARIO
  */
 
 declare(strict_types=1);
@@ -22,31 +21,33 @@ require __DIR__ . '/../Support/functions.php';
 if (is_file(WP_CONTENT_DIR . '/object-cache.php')) {
     require WP_CONTENT_DIR . '/object-cache.php';
 }
-$isOurs = function_exists('wp_cache_init');
-if (!$isOurs) {
+$usesDropIn = function_exists('wp_cache_init');
+if (!$usesDropIn) {
     require ABSPATH . 'wp-includes/cache.php';
 }
 wp_cache_init();
 
 echo json_encode(match ($argv[2]) {
-    'ours' => $isOurs,
-    'signatures' => signatures(),
-    'values' => values(),
-    'another' => another(),
+    'uses-drop-in' => $usesDropIn,
+    'signatures' => collect_signatures(),
+    'values' => call_each_function(),
+    'second-instance' => read_from_second_instance(),
     'set' => [wp_cache_set('key', 'value'), wp_cache_set('key', 'value', 'ignored')],
     'get' => [wp_cache_get('key'), wp_cache_get('key', 'ignored')],
 });
 
-/** @return array<string, list<string>> the parameters of every function of the cache */
-function signatures(): array
+/**
+ * @return array<string, list<string>> the parameters of each wp_cache_*() function
+ */
+function collect_signatures(): array
 {
     $signatures = [];
     foreach (get_defined_functions()['user'] as $function) {
         if (str_starts_with($function, 'wp_cache_')) {
             $signatures[substr($function, 9)] = array_map(
-                static fn (ReflectionParameter $of) => ($of->isPassedByReference() ? '&' : '')
-                    . $of->getName()
-                    . ($of->isDefaultValueAvailable() ? ' = ' . var_export($of->getDefaultValue(), true) : ''),
+                static fn (ReflectionParameter $param) => ($param->isPassedByReference() ? '&' : '')
+                    . $param->getName()
+                    . ($param->isDefaultValueAvailable() ? ' = ' . var_export($param->getDefaultValue(), true) : ''),
                 (new ReflectionFunction($function))->getParameters(),
             );
         }
@@ -55,7 +56,7 @@ function signatures(): array
 }
 
 /** @return array<string, mixed> the result of each function */
-function values(): array
+function call_each_function(): array
 {
     wp_cache_add_global_groups(['users']);
     wp_cache_add_non_persistent_groups('counts');
@@ -82,14 +83,16 @@ function values(): array
     ];
 }
 
-/** @return list<mixed> what a second cache of the request has, as in the tests of WordPress */
-function another(): array
+/**
+ * @return list<mixed> values read through a second instance, which the core test suite creates
+ */
+function read_from_second_instance(): array
 {
     $class = get_class($GLOBALS['wp_object_cache']);
     $cache = new $class();
     wp_cache_set('key', 'value');
     $seen = [$cache->get('key')];
-    // importers free memory so
+    // Importers reset these properties to free memory.
     foreach (['group_ops', 'stats', 'memcache_debug', 'cache'] as $property) {
         $cache->$property = [];
     }

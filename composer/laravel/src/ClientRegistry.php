@@ -8,17 +8,16 @@ use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 
 /**
- * The clients of an application, one for each DSN. Cache, locks, sessions and commands share a
- * connection.
+ * Provides one shared client per DSN to the cache, locks, sessions and commands.
  */
-final class Clients
+final class ClientRegistry
 {
     /** @var array<string, ClientInterface> */
     private array $clients = [];
 
     /**
      * @param string $defaultDsn the socket's path, or coatcheck:///path?options
-     * @param array<string, mixed> $options of Client::connect()
+     * @param array<string, mixed> $options options for Client::connect()
      */
     public function __construct(private readonly string $defaultDsn, private readonly array $options = [])
     {

@@ -1,8 +1,7 @@
 <?php
 
 /**
- * A fatal error occurs while PHP decodes the session of a Symfony page, because a class cannot be
- * loaded.
+ * Triggers a fatal error during session decoding by autoloading an invalid class.
  */
 
 declare(strict_types=1);

@@ -13,15 +13,15 @@ use Symfony\Component\Cache\Marshaller\DefaultMarshaller;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 
 /**
- * The common part of the adapters: the items of a pool. Each namespace has its own bucket, so
- * clearing a pool takes constant time and touches no other pool.
+ * Item storage shared by both cache adapters. Each namespace has its own bucket, so a pool can be
+ * cleared in constant time without affecting others.
  *
  * @internal
  */
-trait ItemPool
+trait CoatcheckAdapterTrait
 {
     private KeyValueInterface $items;
-    private string $root;
+    private string $namespacePrefix;
     private MarshallerInterface $marshaller;
 
     /** Does nothing, because the daemon removes expired items. */
@@ -31,32 +31,31 @@ trait ItemPool
     }
 
     /** @return string the name of the pool's bucket */
-    private function connect(ClientInterface $client, string $bucket, string $namespace, ?MarshallerInterface $with): string
+    private function init(ClientInterface $client, string $bucket, string $namespace, ?MarshallerInterface $marshaller): string
     {
         $name = $namespace === '' ? $bucket : "$bucket:$namespace";
         $this->items = $client->bucket($name);
-        $this->root = $namespace === '' ? '' : "$namespace:";
-        $this->marshaller = $with ?? new DefaultMarshaller();
-        $this->setCallbackWrapper((new Computation($client, $name))->__invoke(...));
+        $this->namespacePrefix = $namespace === '' ? '' : "$namespace:";
+        $this->marshaller = $marshaller ?? new DefaultMarshaller();
+        $this->setCallbackWrapper((new StampedeProtection($client, $name))->__invoke(...));
         return $name;
     }
 
     /**
-     * Returns the existing values. This takes one round trip, unless the values together are larger
-     * than a frame.
+     * Fetches items in one round trip, unless the response exceeds the frame size limit.
      *
-     * If one of several values cannot be read back, it is a miss. If it is the only one, the method
-     * throws an exception, so that Symfony logs the reason.
+     * In a batch, an item that cannot be unmarshalled is a miss. For a single item, the exception
+     * is rethrown so that Symfony logs it.
      */
     protected function doFetch(array $ids): array
     {
         $values = [];
-        foreach ($this->stored($ids) as $id => $stored) {
+        foreach ($this->fetchRaw($ids) as $id => $stored) {
             try {
                 $values[$id] = $this->marshaller->unmarshall($stored);
-            } catch (\Exception $unreadable) {
+            } catch (\Exception $e) {
                 if (count($ids) === 1) {
-                    throw $unreadable;
+                    throw $e;
                 }
             }
         }
@@ -74,10 +73,10 @@ trait ItemPool
         return true;
     }
 
-    /** Takes constant time if the prefix is that of the whole pool. */
+    /** Runs in constant time when clearing the entire pool; otherwise scans for the prefix. */
     protected function doClear(string $namespace): bool
     {
-        if ($namespace === $this->root) {
+        if ($namespace === $this->namespacePrefix) {
             $this->items->flush();
         } else {
             foreach (array_chunk(iterator_to_array($this->items->keys($namespace), false), 1000) as $ids) {
@@ -90,10 +89,9 @@ trait ItemPool
     /**
      * Stores values in one round trip.
      *
-     * @return list<string> the ids that were not stored
+     * @return list<string> the IDs that could not be saved
      *
-     * @throws CoatcheckException when a single value was given and refused, so that Symfony logs the
-     *     reason
+     * @throws CoatcheckException if the only item is rejected, so that Symfony logs the reason
      */
     protected function doSave(array $values, int $lifetime): array
     {
@@ -104,27 +102,29 @@ trait ItemPool
             $calls[$id] = ['kv.set', ['key' => (string) $id, 'value' => $value] + $ttl];
         }
         // Unlike mset(), a pipeline reports which items failed.
-        $refused = array_filter($this->items->pipeline($calls), static fn ($result) => $result instanceof CoatcheckException);
-        if (count($values) === 1 && $refused !== []) {
-            throw reset($refused);
+        $errors = array_filter($this->items->pipeline($calls), static fn ($result) => $result instanceof CoatcheckException);
+        if (count($values) === 1 && $errors !== []) {
+            throw reset($errors);
         }
-        return array_map(strval(...), [...array_values($failed ?? []), ...array_keys($refused)]);
+        return array_map(strval(...), [...array_values($failed ?? []), ...array_keys($errors)]);
     }
 
     /**
+     * Fetches marshalled values, splitting the batch in half if it exceeds the frame size limit.
+     *
      * @param array<array-key, string> $ids
      * @return array<array-key, string>
      */
-    private function stored(array $ids): array
+    private function fetchRaw(array $ids): array
     {
         try {
             return array_filter($this->items->mget($ids), is_string(...));
-        } catch (TooLargeException $tooLarge) {
+        } catch (TooLargeException $e) {
             if (count($ids) < 2) {
-                throw $tooLarge;
+                throw $e;
             }
-            [$some, $others] = array_chunk($ids, intdiv(count($ids) + 1, 2));
-            return $this->stored($some) + $this->stored($others);
+            [$firstHalf, $secondHalf] = array_chunk($ids, intdiv(count($ids) + 1, 2));
+            return $this->fetchRaw($firstHalf) + $this->fetchRaw($secondHalf);
         }
     }
 }

@@ -10,24 +10,24 @@ use Psr\Log\LoggerInterface;
 use Symfony\Contracts\Cache\ItemInterface;
 
 /**
- * Lets one process at a time compute a missing item. The others wait in the daemon, and then read
- * it. Each item has its own lock, so a slow computation delays no other item.
+ * Prevents cache stampedes: one process computes a missing item while the others wait for its
+ * result. Locks are per item, so a slow callback does not block unrelated keys.
  *
  * @internal
  */
-final class Computation
+final class StampedeProtection
 {
-    /** After this time a process computes the item itself. */
+    /** After this timeout, a waiting process computes the item itself. */
     private const WAIT_SECONDS = 30.0;
 
     /** True while this process computes an item. */
-    private static bool $isRunning = false;
+    private static bool $isComputing = false;
 
     public function __construct(private readonly ClientInterface $client, private readonly string $bucket)
     {
     }
 
-    /** The parameters are those of Symfony\Component\Cache\LockRegistry::compute(). */
+    /** Has the same signature as Symfony\Component\Cache\LockRegistry::compute(). */
     public function __invoke(
         callable $callback,
         ItemInterface $item,
@@ -36,9 +36,8 @@ final class Computation
         ?\Closure $setMetadata = null,
         ?LoggerInterface $logger = null,
     ): mixed {
-        // A computation that needs other items never waits for them. Otherwise two processes could
-        // wait for each other.
-        if (self::$isRunning) {
+        // Nested computations skip locking, because they could deadlock with another process.
+        if (self::$isComputing) {
             return $callback($item, $save);
         }
         $lock = $this->client->lock($item->getKey(), bucket: "$this->bucket@computing");
@@ -51,21 +50,26 @@ final class Computation
                     return $computed->get();
                 }
             }
-        } catch (\Coatcheck\Exception $failure) {
-            $logger?->warning('Item "{key}" is computed without a lock', ['key' => $item->getKey(), 'exception' => $failure]);
+        } catch (\Coatcheck\Exception $e) {
+            $logger?->warning('Failed to lock item "{key}"; computing it without stampede protection.', [
+                'key' => $item->getKey(),
+                'exception' => $e,
+            ]);
         }
-        self::$isRunning = true;
+        self::$isComputing = true;
         try {
             $value = $callback($item, $save);
             if ($save) {
-                $setMetadata === null || $setMetadata($item);
+                if ($setMetadata !== null) {
+                    $setMetadata($item);
+                }
                 $pool->save($item->set($value));
                 $save = false;
             }
             return $value;
         } finally {
-            self::$isRunning = false;
-            unset($lock); // releases it
+            self::$isComputing = false;
+            unset($lock); // the destructor releases the lock
         }
     }
 }

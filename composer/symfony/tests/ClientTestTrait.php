@@ -8,9 +8,9 @@ use Coatcheck\Client\Client;
 use Coatcheck\Tests\Packages\Daemon;
 
 /**
- * Creates clients of the shared daemon, with the transport of this run, and of a test's own daemon.
+ * Creates clients for the shared test daemon or a dedicated one.
  */
-trait AsksDaemon
+trait ClientTestTrait
 {
     protected static function client(): Client
     {
@@ -18,13 +18,13 @@ trait AsksDaemon
     }
 
     /** Always uses a stream, because the extension has only one socket. */
-    protected static function clientOf(Daemon $daemon): Client
+    protected static function connectTo(Daemon $daemon): Client
     {
         return Client::connect($daemon->socket, ['transport' => 'stream']);
     }
 
     /** Returns a name that no other test uses. */
-    protected static function freshName(): string
+    protected static function uniqueName(): string
     {
         return 'test' . bin2hex(random_bytes(6));
     }

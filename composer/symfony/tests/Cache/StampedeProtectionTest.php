@@ -6,50 +6,50 @@ namespace Coatcheck\Symfony\Tests\Cache;
 
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
-use Coatcheck\Symfony\Tests\AsksDaemon;
+use Coatcheck\Symfony\Tests\ClientTestTrait;
 use Coatcheck\Tests\Packages\ChildProcess;
 use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
 use Symfony\Contracts\Cache\CacheInterface;
 
-final class ComputationTest extends TestCase
+final class StampedeProtectionTest extends TestCase
 {
-    use AsksDaemon;
+    use ClientTestTrait;
 
-    /** @dataProvider pools */
-    #[DataProvider('pools')]
-    public function testASlowComputationDelaysNoOtherItem(string $class): void
+    /** @dataProvider provideAdapters */
+    #[DataProvider('provideAdapters')]
+    public function testSlowCallbackDoesNotBlockOtherKeys(string $class): void
     {
-        $namespace = self::freshName();
+        $namespace = self::uniqueName();
         $slow = $this->computeSlowly($class, $namespace, 'slow');
-        foreach (range(1, 60) as $number) { // Symfony's own protection has 26 locks for all items
-            self::assertSame($number, $this->pool($class, $namespace)->get("item$number", static fn () => $number));
+        foreach (range(1, 60) as $number) { // enough keys to collide in Symfony's LockRegistry
+            self::assertSame($number, $this->createPool($class, $namespace)->get("item$number", static fn () => $number));
         }
-        self::assertFalse($this->pool($class, $namespace)->hasItem('slow'), 'it is still computed');
+        self::assertFalse($this->createPool($class, $namespace)->hasItem('slow'), 'the slow callback must still be running');
         $slow->kill();
     }
 
-    /** @dataProvider pools */
-    #[DataProvider('pools')]
-    public function testOneProcessComputesAnItemAndTheOthersGetIt(string $class): void
+    /** @dataProvider provideAdapters */
+    #[DataProvider('provideAdapters')]
+    public function testWaiterReusesComputedValue(string $class): void
     {
-        $namespace = self::freshName();
+        $namespace = self::uniqueName();
         $first = $this->computeSlowly($class, $namespace, 'item', 0.2);
-        self::assertSame('slow', $this->pool($class, $namespace)->get('item', static fn () => 'computed again'));
+        self::assertSame('slow', $this->createPool($class, $namespace)->get('item', static fn () => 'computed again'));
         $first->awaitExit();
     }
 
-    public function testAProcessThatDiesLeavesTheComputationToTheNext(): void
+    public function testNextProcessComputesItemAfterCrash(): void
     {
-        $namespace = self::freshName();
+        $namespace = self::uniqueName();
         $this->computeSlowly(CoatcheckAdapter::class, $namespace, 'item')->kill();
-        $pool = $this->pool(CoatcheckAdapter::class, $namespace);
+        $pool = $this->createPool(CoatcheckAdapter::class, $namespace);
         self::assertSame('next', $pool->get('item', static fn () => 'next'));
         self::assertSame('outer inner', $pool->get('outer', static fn () => 'outer ' . $pool->get('inner', static fn () => 'inner')));
     }
 
     /** @return array<string, array{class-string}> */
-    public static function pools(): array
+    public static function provideAdapters(): array
     {
         return ['plain' => [CoatcheckAdapter::class], 'with tags' => [CoatcheckTagAwareAdapter::class]];
     }
@@ -57,9 +57,9 @@ final class ComputationTest extends TestCase
     private function computeSlowly(string $class, string $namespace, string $key, float $seconds = 60): ChildProcess
     {
         $child = ChildProcess::fork(function (\Closure $send) use ($class, $namespace, $key, $seconds): void {
-            $this->pool($class, $namespace)->get($key, static function () use ($send, $seconds): string {
+            $this->createPool($class, $namespace)->get($key, static function () use ($send, $seconds): string {
                 $send('computing');
-                usleep((int) ($seconds * 1e6)); // the computation takes this long
+                usleep((int) ($seconds * 1e6)); // simulates a slow computation
                 return 'slow';
             });
         });
@@ -67,7 +67,7 @@ final class ComputationTest extends TestCase
         return $child;
     }
 
-    private function pool(string $class, string $namespace): CacheInterface
+    private function createPool(string $class, string $namespace): CacheInterface
     {
         return new $class(self::client(), $namespace);
     }

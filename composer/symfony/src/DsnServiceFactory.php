@@ -14,15 +14,15 @@ use Symfony\Component\Lock\PersistingStoreInterface;
 use Symfony\Component\Lock\Store\StoreFactory;
 
 /**
- * Creates the services for the DSNs in Symfony's own configuration. Symfony creates those that do
- * not begin with coatcheck://. A DSN can come from the environment, so it is known only here.
+ * Creates services for coatcheck:// DSNs and delegates all others to Symfony. The choice is made at
+ * runtime, because a DSN may come from an environment variable.
  *
  * @internal
  */
-final class Dsn
+final class DsnServiceFactory
 {
-    /** Takes the place of StoreFactory::createStore(). */
-    public static function lockStore(
+    /** Wraps StoreFactory::createStore(). */
+    public static function createLockStore(
         float $initialTtl,
         ?float $maxWait,
         string $bucket,
@@ -34,20 +34,20 @@ final class Dsn
     }
 
     /**
-     * Takes the place of SessionHandlerFactory::createHandler().
+     * Wraps SessionHandlerFactory::createHandler().
      *
-     * @param array<string, mixed> $options of coatcheck's handler
+     * @param array<string, mixed> $options options for CoatcheckSessionHandler
      */
-    public static function sessionHandler(
+    public static function createSessionHandler(
         array $options,
         ?LoggerInterface $logger,
         ?RequestStack $requests,
         mixed $connection,
-        mixed ...$more,
+        mixed ...$arguments,
     ): \SessionHandlerInterface {
         return self::isCoatcheckDsn($connection)
             ? new CoatcheckSessionHandler(Client::connect($connection), $options, $logger, $requests)
-            : SessionHandlerFactory::createHandler($connection, ...$more);
+            : SessionHandlerFactory::createHandler($connection, ...$arguments);
     }
 
     private static function isCoatcheckDsn(mixed $connection): bool

@@ -1,0 +1,107 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\WordPress;
+
+use Coatcheck\Client\Transport\TransportInterface;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\ExceptionInterface;
+use Coatcheck\ProtocolException;
+use Coatcheck\RefusedException;
+use Coatcheck\TooLargeException;
+
+/**
+ * A lazy connection to the daemon with a circuit breaker. After a connection-level error, further
+ * calls fail immediately, so a PHP request waits for at most one timeout.
+ */
+final class Connection
+{
+    /** Number of round trips made during this PHP request. */
+    public int $roundTrips = 0;
+
+    private ?TransportInterface $transport = null;
+    private ?string $error = null;
+    private bool $hasLogged = false;
+
+    /** @param \Closure(): TransportInterface $connect */
+    public function __construct(private readonly \Closure $connect)
+    {
+    }
+
+    /**
+     * Sends a batch of calls in one round trip.
+     *
+     * @param array<array-key, array{string, array<string, mixed>}> $calls method and parameters
+     * @return array<array-key, mixed>|null responses, indexed like $calls, with an exception in
+     *     place of each rejected, oversized or invalid call; null if the daemon is unavailable
+     */
+    public function send(array $calls): ?array
+    {
+        if ($this->error !== null) {
+            return null;
+        }
+        $this->roundTrips++;
+        try {
+            $responses = $this->transport()->pipeline($calls);
+        } catch (TooLargeException $e) { // one call is too large; nothing was sent
+            return array_map(
+                fn (array $call) => count($calls) === 1 ? $e : $this->send([$call])[0] ?? $e,
+                $calls,
+            );
+        } catch (ExceptionInterface $e) {
+            $this->openCircuit($e);
+            return null;
+        }
+        foreach ($responses as $response) {
+            if ($response instanceof CoatcheckException && !self::isCallError($response)) {
+                $this->openCircuit($response);
+                return null;
+            }
+            if ($response instanceof ProtocolException) { // indicates a bug
+                $this->logOnce($response->getMessage());
+            }
+        }
+        return $responses;
+    }
+
+    /** Returns the error that opened the circuit, or null while it is closed. */
+    public function error(): ?string
+    {
+        return $this->error;
+    }
+
+    /** Lets the next call try the daemon again. */
+    public function closeCircuit(): void
+    {
+        $this->error = null;
+    }
+
+    /** Logs only the first message of a PHP request; later errors usually share its cause. */
+    public function logOnce(string $message): void
+    {
+        if (!$this->hasLogged) {
+            $this->hasLogged = true;
+            error_log(str_starts_with($message, 'coatcheck') ? $message : "coatcheck: $message");
+        }
+    }
+
+    private function transport(): TransportInterface
+    {
+        return $this->transport ??= ($this->connect)();
+    }
+
+    private function openCircuit(\Throwable $e): void
+    {
+        $this->error = $e->getMessage();
+        $this->logOnce("{$this->error}. Using a non-persistent object cache for this request");
+    }
+
+    /** Checks whether an error affects only one call, rather than the whole connection. */
+    private static function isCallError(CoatcheckException $e): bool
+    {
+        return $e instanceof TooLargeException
+            || $e instanceof ProtocolException
+            || ($e instanceof RefusedException && !in_array($e->getReason(), ['rate', 'uid', 'waiters'], true));
+    }
+}

@@ -18,8 +18,8 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// eachTransport runs the test with the extension and without it, beside other tests.
-func eachTransport(t *testing.T, p plan, test func(t *testing.T, s *site)) {
+// forEachTransport runs test in parallel with and without the extension.
+func forEachTransport(t *testing.T, cfg siteConfig, test func(t *testing.T, s *site)) {
 	t.Parallel()
 	for _, extension := range []bool{false, true} {
 		name := "stream"
@@ -28,79 +28,79 @@ func eachTransport(t *testing.T, p plan, test func(t *testing.T, s *site)) {
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p := p
-			p.extension = extension
-			test(t, open(t, p))
+			cfg := cfg
+			cfg.extension = extension
+			test(t, startSite(t, cfg))
 		})
 	}
 }
 
-// eachFramework runs the test with the applications of Laravel and Symfony, which have the same
-// pages.
-func eachFramework(t *testing.T, p plan, test func(t *testing.T, s *site)) {
+// forEachFramework runs test against the Laravel and Symfony applications, which expose the same
+// routes.
+func forEachFramework(t *testing.T, cfg siteConfig, test func(t *testing.T, s *site)) {
 	t.Parallel()
 	for _, app := range []string{"laravel", "symfony"} {
 		t.Run(app, func(t *testing.T) {
-			p := p
-			p.app = app
-			eachTransport(t, p, test)
+			cfg := cfg
+			cfg.app = app
+			forEachTransport(t, cfg, test)
 		})
 	}
 }
 
-func TestTwentyOfTwentyParallelRequestsOnOneSessionAreKept(t *testing.T) {
-	eachFramework(t, plan{workers: 8}, countsTwentyOfTwenty)
+func TestSession_ConcurrentWritesAreNotLost(t *testing.T) {
+	forEachFramework(t, siteConfig{workers: 8}, checkConcurrentIncrements)
 }
 
-func TestSymfonyKeepsTwentyOfTwentyWithTheNativeHandlerAsWell(t *testing.T) {
+func TestSession_ConcurrentWritesAreNotLost_SymfonyNativeHandler(t *testing.T) {
 	t.Parallel()
-	p := plan{app: "symfony", workers: 8, extension: true, env: map[string]string{"SHOP_SESSIONS": "native"}}
-	p.ini = []string{"session.save_handler=coatcheck"}
-	countsTwentyOfTwenty(t, open(t, p))
+	cfg := siteConfig{app: "symfony", workers: 8, extension: true, env: map[string]string{"SHOP_SESSIONS": "native"}}
+	cfg.ini = []string{"session.save_handler=coatcheck"}
+	checkConcurrentIncrements(t, startSite(t, cfg))
 }
 
-func countsTwentyOfTwenty(t *testing.T, s *site) {
-	v := s.visitor()
-	v.want("/count", "1")
+func checkConcurrentIncrements(t *testing.T, s *site) {
+	b := s.newBrowser()
+	b.expectBody("/count", "1")
 	var wg sync.WaitGroup
 	for range 20 {
 		wg.Go(func() {
-			if _, err := v.get("/count?hold=5"); err != nil {
+			if _, err := b.get("/count?hold=5"); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	wg.Wait()
-	v.want("/count", "22")
+	b.expectBody("/count", "22")
 }
 
-func TestWaitingRequestDoesNotUndoLogin(t *testing.T) {
-	eachFramework(t, plan{}, func(t *testing.T, s *site) {
-		waiterKeepsLogin(t, s)
+func TestSession_WaiterDoesNotUndoLogin(t *testing.T) {
+	forEachFramework(t, siteConfig{}, func(t *testing.T, s *site) {
+		checkWaiterPreservesLogin(t, s)
 
-		v := s.visitor()
-		finishLogin := v.beginLogin("")
+		b := s.newBrowser()
+		finishLogin := b.beginLogin("")
 		s.Ask("session.end", "all", true)
-		t.Log("login after all sessions were ended:", finishLogin())
-		v.want("/count", "1")
+		t.Log("login after all sessions were revoked:", finishLogin())
+		b.expectBody("/count", "1")
 	})
 }
 
-func TestWaitingRequestDoesNotUndoLogin_SymfonyNativeHandler(t *testing.T) {
+func TestSession_WaiterDoesNotUndoLogin_SymfonyNativeHandler(t *testing.T) {
 	t.Parallel()
-	waiterKeepsLogin(t, open(t, plan{
+	checkWaiterPreservesLogin(t, startSite(t, siteConfig{
 		app: "symfony", extension: true, ini: []string{"session.save_handler=coatcheck"},
 		env: map[string]string{"SHOP_SESSIONS": "native"},
 	}))
 }
 
-func waiterKeepsLogin(t *testing.T, s *site) {
-	for query, page := range map[string]string{"reader": "/cart", "writer": "/add?thing=1", "keep": "/cart"} {
-		v := s.visitor()
-		finishLogin := v.beginLogin(query)
+func checkWaiterPreservesLogin(t *testing.T, s *site) {
+	for query, path := range map[string]string{"reader": "/cart", "writer": "/add?item=1", "keep": "/cart"} {
+		b := s.newBrowser()
+		finishLogin := b.beginLogin(query)
 		var waiter sync.WaitGroup
 		waiter.Go(func() {
-			response, err := v.client.Get(s.pool.Web.URL + page)
+			response, err := b.client.Get(s.pool.Web.URL + path)
 			if err != nil {
 				t.Error(err)
 				return
@@ -114,22 +114,22 @@ func waiterKeepsLogin(t *testing.T, s *site) {
 		err := finishLogin()
 		waiter.Wait()
 		harness.Must(t, err)
-		v.want("/count", "2")
+		b.expectBody("/count", "2")
 	}
 }
 
 // beginLogin creates a session and starts a login that pauses before it regenerates the ID.
-func (v *visitor) beginLogin(query string) (finish func() error) {
-	v.want("/count", "1")
-	signal := filepath.Join(v.s.app, "var", rand.Text())
+func (b *browser) beginLogin(query string) (finish func() error) {
+	b.expectBody("/count", "1")
+	signal := filepath.Join(b.s.app, "var", rand.Text())
 	result := make(chan error, 1)
 	go func() {
-		_, err := v.get("/login?until=" + signal + "&" + query)
+		_, err := b.get("/login?until=" + signal + "&" + query)
 		result <- err
 	}()
-	v.s.awaitStatus("locks", 1)
+	b.s.awaitStatus("locks", 1)
 	return func() error {
-		harness.Must(v.s.t, os.WriteFile(signal, nil, 0o644))
+		harness.Must(b.s.t, os.WriteFile(signal, nil, 0o644))
 		return <-result
 	}
 }
@@ -141,157 +141,165 @@ func (s *site) awaitStatus(field string, want int64) {
 	})
 }
 
-func TestParallelRequestsAreMerged(t *testing.T) {
-	eachFramework(t, plan{env: merged}, mergesParallelRequests)
+func TestSession_MergesConcurrentWrites(t *testing.T) {
+	forEachFramework(t, siteConfig{env: mergeModeEnv}, checkConcurrentWritesMerge)
 }
 
-func TestSessionsSurviveLoginLogoutAFailureAndARestartOfTheDaemon(t *testing.T) {
-	eachFramework(t, plan{workers: 1}, lifeCycle)
+func TestSession_Lifecycle(t *testing.T) {
+	forEachFramework(t, siteConfig{workers: 1}, checkSessionLifecycle)
 }
 
-func TestSessionsHaveTheSameLifeCycleWhenTheyAreMerged(t *testing.T) {
-	eachFramework(t, plan{workers: 1, env: merged}, lifeCycle)
+func TestSession_LifecycleInMergeMode(t *testing.T) {
+	forEachFramework(t, siteConfig{workers: 1, env: mergeModeEnv}, checkSessionLifecycle)
 }
 
-func lifeCycle(t *testing.T, s *site) {
-	if s.plan.app == "symfony" {
-		s.lifeCycle(nil)
-		return
-	}
-	s.lifeCycle(func(v *visitor) {
-		v.want("/save-early", "saved")
-		v.want("/count", "51")
-		if body, err := v.get("/fail"); err == nil || body != "failed on purpose" {
+// checkSessionLifecycle follows a session through a login, a daemon crash and a logout.
+func checkSessionLifecycle(t *testing.T, s *site) {
+	b := s.newBrowser()
+	b.expectBody("/count", "1")
+	b.expectBody("/login", "regenerated")
+	b.expectBody("/count", "2")
+	s.Kill()
+	s.Start()
+	b.expectBody("/count", "3")
+	if s.config.app == "laravel" {
+		b.expectBody("/save-early", "saved")
+		b.expectBody("/count", "51")
+		if body, err := b.get("/fail"); err == nil || body != "failed on purpose" {
 			t.Errorf("/fail: %q, %v", body, err)
 		}
-		// Laravel saves the session even if the request failed with an error page.
-		v.want("/count", "101")
-	})
+		// Laravel saves the session even if the controller throws.
+		b.expectBody("/count", "101")
+	}
+	b.expectBody("/logout", "logged out")
+	b.expectBody("/count", "1")
+	s.newBrowser().expectBody("/count", "1")
 }
 
-func TestASessionIsFreeWhenItsWorkerIsKilled(t *testing.T) {
-	eachFramework(t, plan{}, func(t *testing.T, s *site) {
-		v := s.visitor()
-		v.want("/count", "1")
-		stayed := make(chan error, 1)
+func TestSession_UnlockedWhenWorkerIsKilled(t *testing.T) {
+	forEachFramework(t, siteConfig{}, func(t *testing.T, s *site) {
+		b := s.newBrowser()
+		b.expectBody("/count", "1")
+		holderErr := make(chan error, 1)
 		go func() {
-			_, err := v.get("/stay")
-			stayed <- err
+			_, err := b.get("/hang")
+			holderErr <- err
 		}()
 		var pid int
 		harness.Eventually(t, harness.Patience, "a worker holds the session", func() (bool, string) {
-			content, err := os.ReadFile(filepath.Join(s.app, "var/stays"))
-			line, whole := strings.CutSuffix(string(content), "\n")
-			if err == nil && whole {
+			content, err := os.ReadFile(filepath.Join(s.app, "var/holder.pid"))
+			line, complete := strings.CutSuffix(string(content), "\n")
+			if err == nil && complete {
 				pid, err = strconv.Atoi(line)
 			}
 			return pid != 0, fmt.Sprint(line, err)
 		})
-		if s.plan.app == "laravel" {
-			v.want("/peek", "1") // a read-only route waits for nobody
-			if locks := s.artisan("coatcheck:locks"); !strings.Contains(locks, "GET stay") {
-				t.Errorf("coatcheck:locks does not show who holds the session:\n%s", locks)
+		if s.config.app == "laravel" {
+			b.expectBody("/peek", "1") // read-only routes do not wait for the lock
+			if locks := s.artisan("coatcheck:locks"); !strings.Contains(locks, "GET hang") {
+				t.Errorf("coatcheck:locks does not list the lock holder:\n%s", locks)
 			}
 		}
 		harness.Must(t, syscall.Kill(pid, syscall.SIGKILL))
-		v.wantSoon("/count", "2")
-		if err := <-stayed; err == nil {
-			t.Error("the request of the killed worker has an answer")
+		b.expectBodyBeforeLeaseExpiry("/count", "2")
+		if err := <-holderErr; err == nil {
+			t.Error("the request succeeded although its worker was killed")
 		}
 	})
 }
 
-func TestLaravelSessionIsFreeWhenAScriptExitsInTheMiddle(t *testing.T) {
-	eachTransport(t, plan{app: "laravel"}, func(_ *testing.T, s *site) {
-		v := s.visitor()
-		v.want("/count", "1")
-		v.want("/leave", "left")
-		v.wantSoon("/count", "2")
+func TestLaravel_SessionUnlockedOnExit(t *testing.T) {
+	forEachTransport(t, siteConfig{app: "laravel"}, func(_ *testing.T, s *site) {
+		b := s.newBrowser()
+		b.expectBody("/count", "1")
+		b.expectBody("/quit", "exited")
+		b.expectBodyBeforeLeaseExpiry("/count", "2")
 	})
 }
 
-// wantSoon fails the test unless the page is this, and came sooner than the end of a lease of 30 s.
-func (v *visitor) wantSoon(path, want string) {
-	v.s.t.Helper()
-	began := time.Now()
-	v.want(path, want)
-	if took := time.Since(began); took > 20*time.Second {
-		v.s.t.Errorf("%s waited %s, as long as a lease", path, took)
+// expectBodyBeforeLeaseExpiry is like expectBody, but also fails if the request appears to have
+// waited for the 30-second lease to expire.
+func (b *browser) expectBodyBeforeLeaseExpiry(path, want string) {
+	b.s.t.Helper()
+	start := time.Now()
+	b.expectBody(path, want)
+	if elapsed := time.Since(start); elapsed > 20*time.Second {
+		b.s.t.Errorf("%s took %s; the lock was not released promptly", path, elapsed)
 	}
 }
 
-func TestALockIsReleasedInAnotherProcess(t *testing.T) {
-	eachFramework(t, plan{}, func(t *testing.T, s *site) {
-		v := s.visitor()
-		key, err := v.get("/lock")
+func TestLock_ReleasedByAnotherProcess(t *testing.T) {
+	forEachFramework(t, siteConfig{}, func(t *testing.T, s *site) {
+		b := s.newBrowser()
+		key, err := b.get("/lock")
 		harness.Must(t, err)
-		if key == "taken" {
-			t.Fatal("nobody had the lock, and it was taken")
+		if key == "busy" {
+			t.Fatal("failed to acquire an uncontended lock")
 		}
-		v.want("/lock", "taken")
+		b.expectBody("/lock", "busy")
 		for _, worker := range s.pool.Children(t) {
-			harness.Must(t, syscall.Kill(worker, syscall.SIGKILL)) // one of them took the lock
+			harness.Must(t, syscall.Kill(worker, syscall.SIGKILL)) // includes the lock holder
 		}
 		harness.Eventually(t, harness.Patience, "php-fpm has new workers", func() (bool, string) {
-			body, err := v.get("/lock")
-			return err == nil && body == "taken", fmt.Sprint(body, err)
+			body, err := b.get("/lock")
+			return err == nil && body == "busy", fmt.Sprint(body, err)
 		})
-		v.want("/unlock?key="+url.QueryEscape(key), "released")
-		v.want("/unlock?key="+url.QueryEscape(key), "not its own")
+		b.expectBody("/unlock?key="+url.QueryEscape(key), "released")
+		b.expectBody("/unlock?key="+url.QueryEscape(key), "not owner")
 	})
 }
 
-func TestLaravelLimitsRequestsOverAllWorkers(t *testing.T) {
-	eachTransport(t, plan{app: "laravel"}, func(t *testing.T, s *site) {
-		v := s.visitor()
+func TestLaravel_RateLimitIsSharedByWorkers(t *testing.T) {
+	forEachTransport(t, siteConfig{app: "laravel"}, func(t *testing.T, s *site) {
+		b := s.newBrowser()
 		for range 3 {
-			v.want("/limited", "served")
+			b.expectBody("/limited", "served")
 		}
-		if body, err := v.get("/limited"); err == nil || !strings.Contains(err.Error(), "status 429") {
+		if body, err := b.get("/limited"); err == nil || !strings.Contains(err.Error(), "status 429") {
 			t.Errorf("the fourth request: %q, %v; want status 429", body, err)
 		}
 	})
 }
 
-func TestTheCacheIsSharedAndFlushedForEveryWorker(t *testing.T) {
-	eachFramework(t, plan{}, func(t *testing.T, s *site) {
-		v := s.visitor()
-		written, err := v.get("/article")
+func TestCache_TagInvalidationReachesAllWorkers(t *testing.T) {
+	forEachFramework(t, siteConfig{}, func(t *testing.T, s *site) {
+		b := s.newBrowser()
+		cached, err := b.get("/article")
 		harness.Must(t, err)
 		for range 10 {
-			v.want("/article", written)
+			b.expectBody("/article", cached)
 		}
-		v.want("/publish", "published")
-		again, err := v.get("/article")
+		b.expectBody("/publish", "published")
+		refreshed, err := b.get("/article")
 		harness.Must(t, err)
-		if again == written {
-			t.Error("the article is still the old one")
+		if refreshed == cached {
+			t.Error("the cached article was not invalidated")
 		}
-		v.want("/article", again)
+		b.expectBody("/article", refreshed)
 	})
 }
 
-func TestSymfonyGivesItsOwnIdsToVisitorsWhoBringOthers(t *testing.T) {
-	eachTransport(t, plan{app: "symfony"}, func(t *testing.T, s *site) {
-		for _, id := range []string{"an-id-of-an-attacker-00000000000", "../../etc/passwd", "", strings.Repeat("a", 300)} {
+func TestSymfony_RejectsUnknownSessionIDs(t *testing.T) {
+	forEachTransport(t, siteConfig{app: "symfony"}, func(t *testing.T, s *site) {
+		for _, id := range []string{"attacker-selected-id-00000000000", "../../etc/passwd", "", strings.Repeat("a", 300)} {
 			request, err := http.NewRequest(http.MethodGet, s.pool.Web.URL+"/count", nil)
 			harness.Must(t, err)
 			request.Header.Set("Cookie", "PHPSESSID="+id)
 			response, err := http.DefaultClient.Do(request)
 			harness.Must(t, err)
 			harness.Must(t, response.Body.Close())
-			var given string
+			var issued string
 			for _, cookie := range response.Cookies() {
-				given = cookie.Value
+				issued = cookie.Value
 			}
-			if response.StatusCode != http.StatusOK || len(given) < 22 || given == id {
-				t.Errorf("with the id %q: status %d and the id %q", id, response.StatusCode, given)
+			if response.StatusCode != http.StatusOK || len(issued) < 22 || issued == id {
+				t.Errorf("session ID %q: got status %d and ID %q, want 200 and a new ID", id, response.StatusCode, issued)
 			}
 		}
 	})
 }
 
-// artisan runs a command of the application and returns what it printed.
+// artisan runs an Artisan command and returns its output.
 func (s *site) artisan(args ...string) string {
 	s.t.Helper()
 	cmd := exec.Command("php", append([]string{filepath.Join(s.app, "artisan")}, args...)...)

@@ -7,8 +7,8 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-func TestFrameworksReturnGateTickets(t *testing.T) {
-	eachFramework(t, plan{workers: 1}, func(t *testing.T, s *site) {
+func TestGate_FrameworksReleaseTickets(t *testing.T) {
+	forEachFramework(t, siteConfig{workers: 1}, func(t *testing.T, s *site) {
 		s.Settings += harness.GateSetting + "gate.claim_timeout = '1h'\n"
 		s.Restart()
 		s.Says("gate=unix:")

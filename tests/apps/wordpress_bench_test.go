@@ -12,21 +12,21 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// TestWordPressBesideRedisCache measures the object caches of coatcheck and of the plugin
-// redis-cache by turns: the processor time of php-fpm for the front page, and how often a page
-// waits for its cache. tests/bench/wordpress.sh runs it.
-func TestWordPressBesideRedisCache(t *testing.T) {
-	const rounds, pages = 21, 20
+// TestWordPress_CompareWithRedisCache benchmarks coatcheck against the redis-cache plugin in
+// interleaved rounds. It reports php-fpm's CPU time for the front page and the round trips per
+// request. Run it with tests/bench/wordpress.sh.
+func TestWordPress_CompareWithRedisCache(t *testing.T) {
+	const rounds, requests = 21, 20
 	plugin := os.Getenv("REDIS_CACHE_PLUGIN")
 	if plugin == "" {
-		t.Skip("REDIS_CACHE_PLUGIN does not name the directory of the plugin redis-cache")
+		t.Skip("set REDIS_CACHE_PLUGIN to the directory of the redis-cache plugin")
 	}
-	server := startWordPressServer(t)
-	server.open(t, installed, false).install()
-	names := []string{"redis-cache", "coatcheck, by a stream", "coatcheck, by the extension"}
-	sites := []*wordpress{server.open(t, "redis", false), server.open(t, "stream", false), server.open(t, "extension", true)}
+	fixture := newWordPressFixture(t)
+	fixture.startSite(t, templateDatabase, false).install()
+	names := []string{"redis-cache", "coatcheck (stream)", "coatcheck (extension)"}
+	sites := []*wordpress{fixture.startSite(t, "redis", false), fixture.startSite(t, "stream", false), fixture.startSite(t, "extension", true)}
 	for i, w := range sites {
-		admin := w.visitor()
+		admin := w.newBrowser()
 		w.logIn(admin)
 		if i == 0 {
 			w.useRedisCache(plugin)
@@ -35,14 +35,14 @@ func TestWordPressBesideRedisCache(t *testing.T) {
 		}
 		t.Logf("%-28s %s", names[i], w.countRoundTrips(admin))
 	}
-	costs := make([][]float64, len(sites)) // milliseconds for a page, by site and round
+	costs := make([][]float64, len(sites)) // CPU milliseconds per request, by site and round
 	for range rounds {
 		for i, w := range sites {
-			before := w.processorTime()
-			for range pages {
-				w.page("/")
+			before := w.cpuTime()
+			for range requests {
+				w.getPage("/")
 			}
-			costs[i] = append(costs[i], (w.processorTime()-before).Seconds()*1000/pages)
+			costs[i] = append(costs[i], (w.cpuTime()-before).Seconds()*1000/requests)
 		}
 	}
 	for i := range sites {
@@ -52,7 +52,7 @@ func TestWordPressBesideRedisCache(t *testing.T) {
 		}
 		slices.Sort(ratios)
 		slices.Sort(costs[i])
-		t.Logf("%-28s front page: %.2f ms of php-fpm, %.3f times redis-cache (%.3f to %.3f in the middle half of %d rounds)",
+		t.Logf("%-28s front page: %.2f ms CPU, %.3fx redis-cache (interquartile range %.3f-%.3f, %d rounds)",
 			names[i], costs[i][rounds/2], ratios[rounds/2], ratios[rounds/4], ratios[rounds*3/4], rounds)
 	}
 }
@@ -64,12 +64,12 @@ func (w *wordpress) useRedisCache(plugin string) {
 	harness.Must(w.t, os.WriteFile(filepath.Join(w.app, "public/redis"), []byte(socket), 0o644))
 	cp(w.t, "-rL", plugin, filepath.Join(w.content, "plugins/redis-cache"))
 	cp(w.t, filepath.Join(plugin, "includes/object-cache.php"), w.content)
-	w.visitor().want("/?probe=info", "WP_Object_Cache")
+	w.newBrowser().expectBody("/?probe=info", "WP_Object_Cache")
 }
 
-// countRoundTrips visits pages and changes posts. It does each thing three times, and counts the
-// last one.
-func (w *wordpress) countRoundTrips(admin *visitor) string {
+// countRoundTrips reports the round trips needed to create, view and edit posts. Each operation
+// runs three times to warm the cache, and only the last run is counted.
+func (w *wordpress) countRoundTrips(admin *browser) string {
 	w.t.Helper()
 	var posts [3]string
 	for i := range posts {
@@ -77,20 +77,20 @@ func (w *wordpress) countRoundTrips(admin *visitor) string {
 	}
 	text := fmt.Sprintf("round trips: new post %d", w.roundTrips())
 	for _, post := range posts {
-		w.page(post)
+		w.getPage(post)
 	}
 	text += fmt.Sprintf(", first visit %d", w.roundTrips())
 	for _, post := range posts {
-		w.save(admin, post, "Edited")
+		w.savePost(admin, post, "Edited")
 	}
-	text += fmt.Sprintf(", edit by REST %d", w.roundTrips())
+	text += fmt.Sprintf(", REST edit %d", w.roundTrips())
 	for range posts {
-		w.page("/")
+		w.getPage("/")
 	}
 	return text + fmt.Sprintf(", front page %d", w.roundTrips())
 }
 
-// roundTrips returns how often the last request waited for the daemon.
+// roundTrips returns the number of cache round trips made by the last request.
 func (w *wordpress) roundTrips() int {
 	w.t.Helper()
 	content, err := os.ReadFile(filepath.Join(w.content, "round-trips"))
@@ -100,8 +100,8 @@ func (w *wordpress) roundTrips() int {
 	return trips
 }
 
-// processorTime returns how long the workers of php-fpm have used a processor.
-func (w *wordpress) processorTime() (total time.Duration) {
+// cpuTime returns the total CPU time consumed by the php-fpm workers.
+func (w *wordpress) cpuTime() (total time.Duration) {
 	w.t.Helper()
 	for _, pid := range w.pool.Children(w.t) {
 		content, err := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", pid))

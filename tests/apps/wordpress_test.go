@@ -32,17 +32,17 @@ const (
 func TestWordPress(t *testing.T) {
 	t.Parallel()
 	harness.NeedPHP(t)
-	server := startWordPressServer(t)
-	server.open(t, installed, false).install()
+	fixture := newWordPressFixture(t)
+	fixture.startSite(t, templateDatabase, false).install()
 	for name, test := range map[string]func(t *testing.T){
-		"works with its daemon and without it, by a stream": func(t *testing.T) {
-			server.open(t, "stream", false).worksWithItsDaemonAndWithoutIt()
+		"stream": func(t *testing.T) {
+			fixture.startSite(t, "stream", false).checkSingleSite()
 		},
-		"works with its daemon and without it, by the extension": func(t *testing.T) {
-			server.open(t, "extension", true).worksWithItsDaemonAndWithoutIt()
+		"extension": func(t *testing.T) {
+			fixture.startSite(t, "extension", true).checkSingleSite()
 		},
-		"a flush of one site touches no other site of the network": func(t *testing.T) {
-			server.open(t, "network", false).flushesOneSiteOfTheNetwork()
+		"multisite": func(t *testing.T) {
+			fixture.startSite(t, "network", false).checkMultisiteFlush()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -52,101 +52,100 @@ func TestWordPress(t *testing.T) {
 	}
 }
 
-func (w *wordpress) worksWithItsDaemonAndWithoutIt() {
-	admin := w.visitor()
+func (w *wordpress) checkSingleSite() {
+	admin := w.newBrowser()
 	w.logIn(admin)
 	w.enableCache(admin)
 
 	link := w.publish(admin, "The first post")
-	w.comment(admin, link, "A remark of weight")
-	w.wantOnPage("/", "The first post")
-	w.wantOnPage(link, "A remark of weight")
-	if w.plan.extension {
-		v := w.visitor()
-		v.want("/?probe=cart", "0") // the session's cookie
-		v.fillCart("/?probe=add&", "/?probe=cart")
+	w.addComment(admin, link, "The first comment")
+	w.expectPageContains("/", "The first post")
+	w.expectPageContains(link, "The first comment")
+	if w.config.extension {
+		b := w.newBrowser()
+		b.expectBody("/?probe=cart", "0") // obtains the session cookie
+		b.fillCart("/?probe=add&", "/?probe=cart")
 	}
 
-	w.keepsTwentyOptionsChangedAtOnce()
-	w.showsTheOptionThatTheDatabaseHas()
+	w.checkConcurrentOptionUpdates()
+	w.checkConflictingOptionUpdates()
 	w.checkCounterUnderDatabaseLock()
 	w.checkAddHasOneWinner()
-	w.buttonsOfThePageWork(admin)
-	w.waitsOnceForADaemonThatHangs()
-	w.goesOnWithoutItsDaemon(admin)
+	w.checkSettingsPage(admin)
+	w.checkUnresponsiveDaemon()
+	w.checkDaemonOutage(admin)
 	w.disableCache(admin)
 }
 
-func (w *wordpress) flushesOneSiteOfTheNetwork() {
-	admin := w.visitor()
+func (w *wordpress) checkMultisiteFlush() {
+	admin := w.newBrowser()
 	w.logIn(admin)
 	w.enableCache(admin)
-	w.php(filepath.Join(w.app, "make-network.php"))
-	v := w.visitor()
-	v.want("/?probe=flush", "flushed")
-	v.want("/?probe=second-site", "2")
-	v.want("/?probe=site", "1")
-	v.want("/two/?probe=site", "2")
+	w.runPHP(filepath.Join(w.app, "make-network.php"))
+	b := w.newBrowser()
+	b.expectBody("/?probe=flush", "flushed")
+	b.expectBody("/?probe=second-site", "2")
+	b.expectBody("/?probe=site", "1")
+	b.expectBody("/two/?probe=site", "2")
 
 	for _, site := range []string{"", "/two"} {
-		v.want(site+"/?probe=set&name=key&value=of"+url.QueryEscape(site), "set")
+		b.expectBody(site+"/?probe=set&name=key&value=site"+url.QueryEscape(site), "set")
 	}
-	v.want("/two/?probe=update&name=blogname&value=Second", "updated")
-	v.want("/two/?probe=flush", "flushed")
-	v.want("/two/?probe=get&name=key", "false")
-	v.want("/?probe=get&name=key", "'of'")
-	v.want("/two/?probe=set&name=key&value=again", "set")
-	v.want("/?probe=flush", "flushed")
-	v.want("/?probe=get&name=key", "false")
-	v.want("/two/?probe=get&name=key", "'again'")
-	v.want("/two/?probe=option&name=blogname", "Second")
-	v.want("/?probe=stale", "")
-	v.want("/two/?probe=stale", "")
+	b.expectBody("/two/?probe=update&name=blogname&value=Second", "updated")
+	b.expectBody("/two/?probe=flush", "flushed")
+	b.expectBody("/two/?probe=get&name=key", "false")
+	b.expectBody("/?probe=get&name=key", "'site'")
+	b.expectBody("/two/?probe=set&name=key&value=again", "set")
+	b.expectBody("/?probe=flush", "flushed")
+	b.expectBody("/?probe=get&name=key", "false")
+	b.expectBody("/two/?probe=get&name=key", "'again'")
+	b.expectBody("/two/?probe=option&name=blogname", "Second")
+	b.expectBody("/?probe=stale", "")
+	b.expectBody("/two/?probe=stale", "")
 }
 
-// wordpress is a site on which WordPress runs.
+// wordpress is a site that runs WordPress.
 type wordpress struct {
 	*site
-	// address is that of the web front. The site's name has no port, because sites of a network
-	// must not have one.
+	// address is the web server's listen address. URLs use wordpressHost instead, because multisite
+	// does not allow a port in the domain.
 	address string
 	content string // wp-content
 }
 
-func (w *wordpress) visitor() *visitor {
-	v := w.site.visitor()
-	v.client.Transport = &http.Transport{MaxIdleConnsPerHost: 64, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+func (w *wordpress) newBrowser() *browser {
+	b := w.site.newBrowser()
+	b.client.Transport = &http.Transport{MaxIdleConnsPerHost: 64, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "tcp", w.address)
 	}}
-	return v
+	return b
 }
 
-// server is a MariaDB server, and the files of WordPress.
-type server struct {
+// wordpressFixture holds the MariaDB server and the WordPress files that all sites share.
+type wordpressFixture struct {
 	socket string
 	files  string
 }
 
-// startWordPressServer starts a database server without a network port, and copies the files.
-func startWordPressServer(t *testing.T) server {
+// newWordPressFixture starts MariaDB on a Unix socket and copies the WordPress files.
+func newWordPressFixture(t *testing.T) wordpressFixture {
 	t.Helper()
-	for what, missing := range map[string]bool{
-		"WordPress (package wordpress)":              !exists(wordpressCore + "/wp-settings.php"),
-		"its theme":                                  !exists(filepath.Join(wordpressCore, "wp-content/themes", wordpressTheme)),
-		"PHP's extension mysqli (package php-mysql)": exec.Command("php", "-r", "exit(extension_loaded('mysqli') ? 0 : 1);").Run() != nil,
+	for dependency, missing := range map[string]bool{
+		"WordPress (package wordpress)":            !exists(wordpressCore + "/wp-settings.php"),
+		"the default WordPress theme":              !exists(filepath.Join(wordpressCore, "wp-content/themes", wordpressTheme)),
+		"the mysqli extension (package php-mysql)": exec.Command("php", "-r", "exit(extension_loaded('mysqli') ? 0 : 1);").Run() != nil,
 	} {
 		if missing {
-			harness.Missing(t, what+" is not installed: run tools/install.sh test")
+			harness.Missing(t, dependency+" is not installed: run tools/install.sh test")
 		}
 	}
-	s := server{socket: harness.StartMariaDB(t), files: filepath.Join(harness.NewDir(t), "files")}
+	s := wordpressFixture{socket: harness.StartMariaDB(t), files: filepath.Join(harness.NewDir(t), "files")}
 	s.copyFiles(t)
 	return s
 }
 
-// copyFiles copies WordPress and the plugin. It installs the plugin's files as the plugin's README
-// says.
-func (s server) copyFiles(t *testing.T) {
+// copyFiles copies WordPress and installs the plugin as documented.
+func (s wordpressFixture) copyFiles(t *testing.T) {
 	t.Helper()
 	for _, copied := range [][2]string{
 		{wordpressCore + "/wp-includes", "wp-includes"},
@@ -163,7 +162,7 @@ func (s server) copyFiles(t *testing.T) {
 	} {
 		to := filepath.Join(s.files, copied[1])
 		harness.Must(t, os.MkdirAll(filepath.Dir(to), 0o755))
-		cp(t, "-rL", copied[0], to) // with the targets of links
+		cp(t, "-rL", copied[0], to) // -L dereferences Debian's symlinks
 	}
 }
 
@@ -179,85 +178,84 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// installed is the name of the site on which WordPress is installed.
-const installed = "installed"
+// templateDatabase holds the fresh installation that other sites are cloned from.
+const templateDatabase = "templateDatabase"
 
-// copyDatabase is a PHP script that copies the database of that site, if it is there.
+// copyDatabase is a PHP script that creates a site's database from templateDatabase.
 const copyDatabase = `
 $db = new mysqli("localhost", "root", "", "", 0, getenv("WORDPRESS_DATABASE_SOCKET"));
 $name = getenv("WORDPRESS_DATABASE");
 $db->query("CREATE DATABASE $name");
-foreach ($db->query("SHOW TABLES FROM ` + installed + `")->fetch_all() as [$table]) {
-	$db->query("CREATE TABLE $name.$table LIKE ` + installed + `.$table");
-	$db->query("INSERT INTO $name.$table SELECT * FROM ` + installed + `.$table");
+foreach ($db->query("SHOW TABLES FROM ` + templateDatabase + `")->fetch_all() as [$table]) {
+	$db->query("CREATE TABLE $name.$table LIKE ` + templateDatabase + `.$table");
+	$db->query("INSERT INTO $name.$table SELECT * FROM ` + templateDatabase + `.$table");
 }`
 
-// open opens a site with WordPress.
-func (s server) open(t *testing.T, name string, extension bool) *wordpress {
+// startSite starts a WordPress site with its own copy of the files and the database.
+func (s wordpressFixture) startSite(t *testing.T, name string, extension bool) *wordpress {
 	t.Helper()
-	w := &wordpress{site: open(t, plan{
+	w := &wordpress{site: startSite(t, siteConfig{
 		app: "wordpress", extension: extension, workers: 8,
 		env: map[string]string{"WORDPRESS_DATABASE": name, "WORDPRESS_DATABASE_SOCKET": s.socket},
 	})}
-	w.address, w.pool.Web.URL = w.pool.Web.Listener.Addr().String(), "http://"+wordpressHost
+	w.address = w.pool.Web.Listener.Addr().String()
+	w.pool.Web.URL = "http://" + wordpressHost
 	public := filepath.Join(w.app, "public")
 	w.content = filepath.Join(public, "wp-content")
 	cp(t, "-rl", s.files+"/.", public)
 	harness.GiveToWorkers(t, w.content)
 	harness.GiveToWorkers(t, public)
-	w.php("-r", copyDatabase)
+	w.runPHP("-r", copyDatabase)
 	return w
 }
 
-// php runs a script on the command line, as the user of the workers.
-func (w *wordpress) php(args ...string) string {
+// runPHP runs the PHP CLI in the site's environment. Any output fails the test.
+func (w *wordpress) runPHP(args ...string) {
 	w.t.Helper()
 	cmd := exec.Command("php", args...)
 	cmd.Env = append(os.Environ(), "COATCHECK_SOCKET="+w.Socket(), "WORDPRESS_HOST="+wordpressHost)
-	for name, value := range w.plan.env {
+	for name, value := range w.config.env {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
 	out, err := cmd.CombinedOutput()
 	if err != nil || len(out) > 0 {
 		w.t.Fatalf("php %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
-	return string(out)
 }
 
 func (w *wordpress) install() {
 	w.t.Helper()
-	body := w.post(w.visitor(), "/wp-admin/install.php?step=2", url.Values{
-		"weblog_title": {"A site for tests"}, "user_name": {"admin"}, "admin_password": {"a long passphrase"},
+	body := w.post(w.newBrowser(), "/wp-admin/install.php?step=2", url.Values{
+		"weblog_title": {"Test site"}, "user_name": {"admin"}, "admin_password": {"a long passphrase"},
 		"admin_password2": {"a long passphrase"}, "pw_weak": {"on"}, "admin_email": {"admin@example.org"}, "blog_public": {"0"},
 	})
 	if !strings.Contains(body, "wp-login.php") {
-		w.t.Fatalf("the installation ended with:\n%s\n%s", body, w.pool.Tail())
+		w.t.Fatalf("installation failed:\n%s\n%s", body, w.pool.Tail())
 	}
 }
 
-func (w *wordpress) logIn(v *visitor) {
+func (w *wordpress) logIn(b *browser) {
 	w.t.Helper()
-	harness.Must(w.t, errOf(v.get("/wp-login.php"))) // sets the cookie that the form expects
-	w.post(v, "/wp-login.php", url.Values{"log": {"admin"}, "pwd": {"a long passphrase"}, "testcookie": {"1"}, "redirect_to": {"/wp-admin/index.php"}})
-	if body := w.admin(v, "index.php"); !strings.Contains(body, "wp-admin-bar-my-account") {
+	_, err := b.get("/wp-login.php") // sets the test cookie that the login form requires
+	harness.Must(w.t, err)
+	w.post(b, "/wp-login.php", url.Values{"log": {"admin"}, "pwd": {"a long passphrase"}, "testcookie": {"1"}, "redirect_to": {"/wp-admin/index.php"}})
+	if body := w.getAdminPage(b, "index.php"); !strings.Contains(body, "wp-admin-bar-my-account") {
 		w.t.Fatalf("not logged in:\n%s", body)
 	}
 }
 
-func errOf(_ string, err error) error { return err }
-
-// admin returns a page of wp-admin.
-func (w *wordpress) admin(v *visitor, path string) string {
+// getAdminPage returns the body of a page under /wp-admin.
+func (w *wordpress) getAdminPage(b *browser, path string) string {
 	w.t.Helper()
-	body, err := v.get("/wp-admin/" + path)
+	body, err := b.get("/wp-admin/" + path)
 	harness.Must(w.t, err)
 	return body
 }
 
-// post sends a form and returns the resulting page. It follows a redirect.
-func (w *wordpress) post(v *visitor, path string, form url.Values) string {
+// post submits a form, follows redirects and returns the response body.
+func (w *wordpress) post(b *browser, path string, form url.Values) string {
 	w.t.Helper()
-	response, err := v.client.PostForm(w.pool.Web.URL+path, form)
+	response, err := b.client.PostForm(w.pool.Web.URL+path, form)
 	harness.Must(w.t, err)
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
@@ -268,146 +266,147 @@ func (w *wordpress) post(v *visitor, path string, form url.Values) string {
 	return string(body)
 }
 
-// page returns a page as a visitor without a login sees it.
-func (w *wordpress) page(path string) string {
+// getPage returns the body of a page as an anonymous user.
+func (w *wordpress) getPage(path string) string {
 	w.t.Helper()
-	body, err := w.visitor().get(path)
+	body, err := w.newBrowser().get(path)
 	harness.Must(w.t, err)
 	return body
 }
 
-func (w *wordpress) wantOnPage(path, text string) {
+func (w *wordpress) expectPageContains(path, text string) {
 	w.t.Helper()
-	if body := w.page(path); !strings.Contains(body, text) {
+	if body := w.getPage(path); !strings.Contains(body, text) {
 		w.t.Fatalf("%s does not show %q:\n%s", path, text, body)
 	}
 }
 
 const settingsPage = "/wp-admin/options-general.php?page=coatcheck"
 
-// press clicks a button on the plugin's page and returns the result.
-func (w *wordpress) press(v *visitor, action string) string {
+// submitAction submits a form on the settings page and returns the resulting notice.
+func (w *wordpress) submitAction(b *browser, action string) string {
 	w.t.Helper()
-	body, err := v.get(settingsPage)
+	body, err := b.get(settingsPage)
 	harness.Must(w.t, err)
 	form := regexp.MustCompile(`(?s)name="_wpnonce" value="([0-9a-f]+)"[^>]*>(?:<input[^>]*>){0,2}<input type="hidden" name="coatcheck_action" value="` + action + `"`)
 	found := form.FindStringSubmatch(body)
 	if found == nil {
 		w.t.Fatalf("the page has no button %s:\n%s", action, body)
 	}
-	return w.outcome(w.post(v, settingsPage, url.Values{"_wpnonce": {found[1]}, "coatcheck_action": {action}}))
+	return w.parseNotice(w.post(b, settingsPage, url.Values{"_wpnonce": {found[1]}, "coatcheck_action": {action}}))
 }
 
-func (w *wordpress) outcome(body string) string {
+func (w *wordpress) parseNotice(body string) string {
 	w.t.Helper()
 	found := regexp.MustCompile(`(?s)id="coatcheck-outcome"><p>(.*?)</p>`).FindStringSubmatch(body)
 	if found == nil {
-		w.t.Fatalf("the page tells no outcome:\n%s", body)
+		w.t.Fatalf("the page has no result notice:\n%s", body)
 	}
 	return found[1]
 }
 
-func (w *wordpress) enableCache(v *visitor) {
+func (w *wordpress) enableCache(b *browser) {
 	w.t.Helper()
-	w.visitor().want("/?probe=info", "none")
-	link := regexp.MustCompile(`plugins\.php\?action=activate&amp;plugin=coatcheck%2Fcoatcheck\.php[^"]*`).FindString(w.admin(v, "plugins.php"))
+	w.newBrowser().expectBody("/?probe=info", "none")
+	link := regexp.MustCompile(`plugins\.php\?action=activate&amp;plugin=coatcheck%2Fcoatcheck\.php[^"]*`).FindString(w.getAdminPage(b, "plugins.php"))
 	if link == "" {
-		w.t.Fatal("the plugin is not among the plugins")
+		w.t.Fatal("the Plugins screen has no activation link for coatcheck")
 	}
-	w.admin(v, strings.ReplaceAll(link, "&amp;", "&"))
-	if outcome := w.press(v, "enable"); !strings.Contains(outcome, "enabled") {
+	w.getAdminPage(b, strings.ReplaceAll(link, "&amp;", "&"))
+	if outcome := w.submitAction(b, "enable"); !strings.Contains(outcome, "enabled") {
 		w.t.Fatalf("the cache was not enabled: %s", outcome)
 	}
-	w.visitor().want("/?probe=info", `Coatcheck\WordPress\ObjectCache`)
+	w.newBrowser().expectBody("/?probe=info", `Coatcheck\WordPress\ObjectCache`)
 }
 
-func (w *wordpress) disableCache(v *visitor) {
+func (w *wordpress) disableCache(b *browser) {
 	w.t.Helper()
-	if outcome := w.press(v, "disable"); !strings.Contains(outcome, "disabled") {
+	if outcome := w.submitAction(b, "disable"); !strings.Contains(outcome, "disabled") {
 		w.t.Fatalf("the cache was not disabled: %s", outcome)
 	}
-	w.visitor().want("/?probe=info", "none")
+	w.newBrowser().expectBody("/?probe=info", "none")
 	if exists(filepath.Join(w.content, "object-cache.php")) {
-		w.t.Error("the drop-in is still there")
+		w.t.Error("the drop-in was not removed")
 	}
 }
 
-// publish writes a post by the REST interface and returns its path.
-func (w *wordpress) publish(v *visitor, title string) string {
+// publish creates a post through the REST API and returns its path.
+func (w *wordpress) publish(b *browser, title string) string {
 	w.t.Helper()
-	return w.save(v, "", title)
+	return w.savePost(b, "", title)
 }
 
-// save writes a new post, or changes the post at a path, and returns its path.
-func (w *wordpress) save(v *visitor, path, title string) string {
+// savePost updates the post at path, or creates one if path is empty, and returns its path.
+func (w *wordpress) savePost(b *browser, path, title string) string {
 	w.t.Helper()
-	nonce := w.admin(v, "admin-ajax.php?action=rest-nonce")
+	nonce := w.getAdminPage(b, "admin-ajax.php?action=rest-nonce")
 	body := strings.NewReader(url.Values{"title": {title}, "status": {"publish"}, "content": {"Text of " + title}}.Encode())
 	route := "/index.php?rest_route=/wp/v2/posts" + strings.Replace(path, "/?p=", "/", 1)
 	request, err := http.NewRequest(http.MethodPost, w.pool.Web.URL+route, body)
 	harness.Must(w.t, err)
 	request.Header.Set("X-WP-Nonce", nonce)
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	response, err := v.client.Do(request)
+	response, err := b.client.Do(request)
 	harness.Must(w.t, err)
 	defer response.Body.Close()
-	answer, err := io.ReadAll(response.Body)
+	responseBody, err := io.ReadAll(response.Body)
 	harness.Must(w.t, err)
-	id := regexp.MustCompile(`^\{"id":(\d+)`).FindSubmatch(answer)
+	id := regexp.MustCompile(`^\{"id":(\d+)`).FindSubmatch(responseBody)
 	if response.StatusCode > http.StatusCreated || id == nil {
-		w.t.Fatalf("save %q: status %d\n%s", title, response.StatusCode, answer)
+		w.t.Fatalf("save %q: status %d\n%s", title, response.StatusCode, responseBody)
 	}
 	return "/?p=" + string(id[1])
 }
 
-func (w *wordpress) comment(v *visitor, post, text string) {
+func (w *wordpress) addComment(b *browser, post, text string) {
 	w.t.Helper()
-	w.page(post) // the page is now in the cache, without the comment
+	w.getPage(post) // warms the cache, so that the comment has to invalidate it
 	id := strings.TrimPrefix(post, "/?p=")
-	w.post(v, "/wp-comments-post.php", url.Values{"comment": {text}, "comment_post_ID": {id}, "comment_parent": {"0"}})
+	w.post(b, "/wp-comments-post.php", url.Values{"comment": {text}, "comment_post_ID": {id}, "comment_parent": {"0"}})
 }
 
-// keepsTwentyOptionsChangedAtOnce changes and creates options, each in its own request, all at
-// once.
-func (w *wordpress) keepsTwentyOptionsChangedAtOnce() {
+// checkConcurrentOptionUpdates creates and updates distinct options concurrently and verifies that
+// no update is lost.
+func (w *wordpress) checkConcurrentOptionUpdates() {
 	w.t.Helper()
 	const options = 20
-	v := w.visitor()
+	b := w.newBrowser()
 	for i := range options / 2 {
-		v.want(fmt.Sprintf("/?probe=update&name=probe_%d&value=old", i), "updated")
+		b.expectBody(fmt.Sprintf("/?probe=update&name=probe_%d&value=old", i), "updated")
 	}
 	for round := range 2 {
 		var wg sync.WaitGroup
 		for i := range options {
 			wg.Go(func() {
 				path := fmt.Sprintf("/?probe=update&name=probe_%d&value=round%d", i, round)
-				if body, err := v.get(path); err != nil || body != "updated" {
+				if body, err := b.get(path); err != nil || body != "updated" {
 					w.t.Errorf("%s: %q, %v", path, body, err)
 				}
 			})
 		}
 		wg.Wait()
-		v.want("/?probe=cached&name=probe_", strings.TrimSpace(strings.Repeat(fmt.Sprintf("round%d ", round), options)))
-		v.want("/?probe=stale", "")
+		b.expectBody("/?probe=cached&name=probe_", strings.TrimSpace(strings.Repeat(fmt.Sprintf("round%d ", round), options)))
+		b.expectBody("/?probe=stale", "")
 	}
 }
 
-// showsTheOptionThatTheDatabaseHas changes one option twice at the same time.
-func (w *wordpress) showsTheOptionThatTheDatabaseHas() {
+// checkConflictingOptionUpdates races two updates of one option and verifies that the cache matches
+// the database.
+func (w *wordpress) checkConflictingOptionUpdates() {
 	w.t.Helper()
-	v := w.visitor()
+	b := w.newBrowser()
 	for round := range 50 {
 		var wg sync.WaitGroup
 		for _, value := range []string{"first", "second"} {
 			wg.Go(func() {
 				path := fmt.Sprintf("/?probe=update&name=probe_0&value=%s%d", value, round)
-				if body, err := v.get(path); err != nil || body != "updated" {
+				if body, err := b.get(path); err != nil || body != "updated" {
 					w.t.Errorf("%s: %q, %v", path, body, err)
 				}
 			})
 		}
 		wg.Wait()
-		v.want("/?probe=stale", "")
+		b.expectBody("/?probe=stale", "")
 	}
 }
 
@@ -417,13 +416,13 @@ const concurrentRequests = 6
 // probeConcurrently sends identical requests that meet at a barrier, and returns their bodies.
 func (w *wordpress) probeConcurrently(query string) []string {
 	w.t.Helper()
-	path := fmt.Sprintf("/?%s&together=%d", query, concurrentRequests)
+	path := fmt.Sprintf("/?%s&concurrency=%d", query, concurrentRequests)
 	bodies := make([]string, concurrentRequests)
 	var wg sync.WaitGroup
 	for i := range bodies {
 		wg.Go(func() {
 			var err error
-			if bodies[i], err = w.visitor().get(path); err != nil {
+			if bodies[i], err = w.newBrowser().get(path); err != nil {
 				w.t.Errorf("%s: %v", path, err)
 			}
 		})
@@ -438,10 +437,10 @@ func (w *wordpress) probeConcurrently(query string) []string {
 func (w *wordpress) checkCounterUnderDatabaseLock() {
 	w.t.Helper()
 	const rounds = 5
-	w.visitor().want("/?probe=next-number&together=0", "1")
+	w.newBrowser().expectBody("/?probe=next-number&concurrency=0", "1")
 	distinct := make(map[string]bool)
 	for range rounds {
-		w.visitor().want("/?probe=option&name=counter", strconv.Itoa(1+len(distinct)))
+		w.newBrowser().expectBody("/?probe=option&name=counter", strconv.Itoa(1+len(distinct)))
 		for _, number := range w.probeConcurrently("probe=next-number") {
 			distinct[number] = true
 		}
@@ -471,53 +470,53 @@ func (w *wordpress) awaitPersistentCache() {
 	w.t.Helper()
 	value := rand.Text()
 	harness.Eventually(w.t, harness.Patience, "the cache is persistent again", func() (bool, string) {
-		w.page("/?probe=set&name=persistent&value=" + value)
-		got := w.page("/?probe=get&name=persistent")
+		w.getPage("/?probe=set&name=persistent&value=" + value)
+		got := w.getPage("/?probe=get&name=persistent")
 		return got == "'"+value+"'", got
 	})
 }
 
-func (w *wordpress) buttonsOfThePageWork(admin *visitor) {
+func (w *wordpress) checkSettingsPage(admin *browser) {
 	w.t.Helper()
-	if outcome := w.press(admin, "test"); !strings.Contains(outcome, "written and read") {
-		w.t.Errorf("the test of the connection says: %s", outcome)
+	if outcome := w.submitAction(admin, "test"); !strings.Contains(outcome, "test passed") {
+		w.t.Errorf("connection test failed: %s", outcome)
 	}
-	v := w.visitor()
-	v.want("/?probe=set&name=key&value=x", "set")
-	v.want("/?probe=get&name=key", "'x'")
-	if outcome := w.press(admin, "flush"); !strings.Contains(outcome, "empty") {
-		w.t.Errorf("the flush says: %s", outcome)
+	b := w.newBrowser()
+	b.expectBody("/?probe=set&name=key&value=x", "set")
+	b.expectBody("/?probe=get&name=key", "'x'")
+	if outcome := w.submitAction(admin, "flush"); !strings.Contains(outcome, "was flushed") {
+		w.t.Errorf("flush failed: %s", outcome)
 	}
-	v.want("/?probe=get&name=key", "false")
-	v.want("/?probe=set&name=key&value=x", "set")
-	for who, visitor := range map[string]*visitor{"a visitor": w.visitor(), "the administrator without a nonce": admin} {
-		response, err := visitor.client.PostForm(w.pool.Web.URL+settingsPage, url.Values{"coatcheck_action": {"flush"}, "_wpnonce": {"0123456789"}})
+	b.expectBody("/?probe=get&name=key", "false")
+	b.expectBody("/?probe=set&name=key&value=x", "set")
+	for role, user := range map[string]*browser{"an anonymous user": w.newBrowser(), "the administrator with an invalid nonce": admin} {
+		response, err := user.client.PostForm(w.pool.Web.URL+settingsPage, url.Values{"coatcheck_action": {"flush"}, "_wpnonce": {"0123456789"}})
 		harness.Must(w.t, err)
 		harness.Must(w.t, response.Body.Close())
-		if body, err := v.get("/?probe=get&name=key"); err != nil || body != "'x'" {
-			w.t.Errorf("%s flushed the cache: %s, %v", who, body, err)
+		if body, err := b.get("/?probe=get&name=key"); err != nil || body != "'x'" {
+			w.t.Errorf("%s flushed the cache: %s, %v", role, body, err)
 		}
 	}
-	if bar := w.admin(admin, "index.php"); !strings.Contains(bar, "wp-admin-bar-coatcheck") {
-		w.t.Error("the admin bar tells nothing of the cache")
+	if bar := w.getAdminPage(admin, "index.php"); !strings.Contains(bar, "wp-admin-bar-coatcheck") {
+		w.t.Error("the admin bar has no cache statistics")
 	}
 }
 
-func (w *wordpress) waitsOnceForADaemonThatHangs() {
+func (w *wordpress) checkUnresponsiveDaemon() {
 	w.t.Helper()
 	// A request that waits for the unresponsive daemon again takes a full timeout longer.
 	const clientTimeout = 2 * time.Second
 	limit := w.measureMedianLatency() + clientTimeout
 	w.Pause(w.t)
-	var pages sync.WaitGroup
-	for range w.plan.workers { // each of them waits once, all at the same time
-		pages.Go(func() {
-			if _, err := w.visitor().get("/"); err != nil {
+	var requests sync.WaitGroup
+	for range w.config.workers { // lets each worker time out once
+		requests.Go(func() {
+			if _, err := w.newBrowser().get("/"); err != nil {
 				w.t.Error(err)
 			}
 		})
 	}
-	pages.Wait()
+	requests.Wait()
 	if latency := w.measureMedianLatency(); latency >= limit {
 		w.t.Errorf("median latency with an unresponsive daemon = %v, want less than %v", latency, limit)
 	}
@@ -531,27 +530,27 @@ func (w *wordpress) measureMedianLatency() time.Duration {
 	latencies := make([]time.Duration, 5)
 	for i := range latencies {
 		start := time.Now()
-		w.wantOnPage("/", "The first post")
+		w.expectPageContains("/", "The first post")
 		latencies[i] = time.Since(start)
 	}
 	slices.Sort(latencies)
 	return latencies[len(latencies)/2]
 }
 
-func (w *wordpress) goesOnWithoutItsDaemon(admin *visitor) {
+func (w *wordpress) checkDaemonOutage(admin *browser) {
 	w.t.Helper()
-	v := w.visitor()
-	v.want("/?probe=update&name=probe_0&value=before", "updated")
+	b := w.newBrowser()
+	b.expectBody("/?probe=update&name=probe_0&value=before", "updated")
 	w.Kill()
-	w.wantOnPage("/", "The first post")
+	w.expectPageContains("/", "The first post")
 	w.publish(admin, "Written without a daemon")
-	w.wantOnPage("/", "Written without a daemon")
-	v.want("/?probe=update&name=probe_0&value=meanwhile", "updated")
-	v.want("/?probe=update&name=probe_new&value=meanwhile", "updated")
+	w.expectPageContains("/", "Written without a daemon")
+	b.expectBody("/?probe=update&name=probe_0&value=during-outage", "updated")
+	b.expectBody("/?probe=update&name=probe_new&value=during-outage", "updated")
 	w.Start()
-	w.wantOnPage("/", "Written without a daemon")
-	v.want("/?probe=option&name=probe_0", "meanwhile")
-	v.want("/?probe=option&name=probe_new", "meanwhile")
-	v.want("/?probe=stale", "")
+	w.expectPageContains("/", "Written without a daemon")
+	b.expectBody("/?probe=option&name=probe_0", "during-outage")
+	b.expectBody("/?probe=option&name=probe_new", "during-outage")
+	b.expectBody("/?probe=stale", "")
 	w.awaitPersistentCache()
 }

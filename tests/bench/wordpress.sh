@@ -7,4 +7,4 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 REDIS_CACHE_PLUGIN=$(realpath "${1:?pass the directory of the redis-cache plugin}") \
-    exec go test -count=1 -timeout 30m -v -run TestWordPressBesideRedisCache ./tests/apps
+    exec go test -count=1 -timeout 30m -v -run TestWordPress_CompareWithRedisCache ./tests/apps

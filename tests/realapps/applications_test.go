@@ -19,7 +19,7 @@ const privateName = "confidential"
 
 type application struct {
 	name          string
-	cookie        string   // the session's name
+	cookie        string   // session cookie name
 	privatePage   string   // shows privateName after a login
 	passwordField string   // identifies the login form
 	resources     []string // other URLs that PHP serves during a visit

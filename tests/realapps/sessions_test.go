@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-func TestLogin_ParallelRequests_Logout(t *testing.T) {
+func TestSession_Lifecycle(t *testing.T) {
 	db := startDatabase(t)
 	for _, app := range []*application{phpMyAdmin, adminer, postfixAdmin} {
 		t.Run(app.name, func(t *testing.T) {
@@ -24,7 +24,7 @@ func TestLogin_ParallelRequests_Logout(t *testing.T) {
 			for _, m := range modes {
 				t.Run(string(m), func(t *testing.T) {
 					daemon := startDaemon(t)
-					id := visit(t, app, startSite(t, daemon, db, app, docroot, m))
+					id := runLoginScenario(t, app, startSite(t, daemon, db, app, docroot, m))
 					checkDaemon(t, daemon, m, id)
 				})
 			}
@@ -32,8 +32,8 @@ func TestLogin_ParallelRequests_Logout(t *testing.T) {
 	}
 }
 
-// visit logs two users in and one of them out. It returns the session ID of the other.
-func visit(t *testing.T, app *application, site string) string {
+// runLoginScenario logs two users in and one of them out. It returns the other's session ID.
+func runLoginScenario(t *testing.T, app *application, site string) string {
 	t.Helper()
 	colleague := newBrowser(t, site)
 	app.logIn(colleague, app.expectLoginForm(colleague, "on the first visit"))
@@ -72,7 +72,7 @@ func visit(t *testing.T, app *application, site string) string {
 func checkDaemon(t *testing.T, daemon *harness.Daemon, m mode, id string) {
 	t.Helper()
 	if stored := strings.Contains(daemon.Page("/v1/sessions"), harness.SessionHandle(id)); stored != (m != withFiles) {
-		t.Errorf("the daemon has the session: %t", stored)
+		t.Errorf("session stored in the daemon = %t, want %t", stored, !stored)
 	}
 	harness.Eventually(t, harness.Soon, "all locks are released", func() (bool, string) {
 		locks := daemon.Page("/v1/locks")
@@ -90,7 +90,7 @@ func checkDaemon(t *testing.T, daemon *harness.Daemon, m mode, id string) {
 	daemon.AwaitMetric("coatcheck_gate_tickets", 0)
 }
 
-func TestPostfixAdmin_InstallationsStaySeparate(t *testing.T) {
+func TestPostfixAdmin_InstallationsAreIsolated(t *testing.T) {
 	app := postfixAdmin
 	db := startDatabase(t)
 	firstRoot := app.install(t, db)

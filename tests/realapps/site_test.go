@@ -16,8 +16,8 @@ import (
 
 const workers = 8
 
-// mode is a way to store sessions. The files handler is the control: it shows that an expectation
-// describes the application.
+// mode selects the session backend. The files handler is the control: it confirms that each
+// expectation holds for the application without coatcheck.
 type mode string
 
 const (
@@ -70,7 +70,7 @@ func startSite(t *testing.T, daemon *harness.Daemon, db database, app *applicati
 	return socket
 }
 
-// The workers run as root because the harness gives php-fpm's socket to the user of the tests.
+// nginx runs as root because php-fpm's socket is owned by the user who runs the tests.
 const nginxConfig = `user root; daemon off; worker_processes 1; pid nginx.pid; error_log stderr;
 events {}
 http {

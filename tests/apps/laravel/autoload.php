@@ -1,8 +1,8 @@
 <?php
 
 /**
- * In place of vendor/autoload.php: the packages of this checkout, and the Laravel that Debian
- * installed or that COATCHECK_TEST_AUTOLOAD names.
+ * Replaces vendor/autoload.php. Loads the coatcheck packages from this checkout, and Laravel from
+ * COATCHECK_TEST_AUTOLOAD or the Debian package.
  */
 
 declare(strict_types=1);

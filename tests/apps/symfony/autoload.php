@@ -1,15 +1,16 @@
 <?php
 
 /**
- * In place of vendor/autoload.php: the packages of this checkout, and the Symfony that Debian
- * installed or that COATCHECK_TEST_AUTOLOAD names.
+ * Replaces vendor/autoload.php. Loads the coatcheck packages from this checkout, and Symfony from
+ * COATCHECK_TEST_AUTOLOAD or the Debian packages.
  */
 
 declare(strict_types=1);
 
 require dirname(__DIR__, 2) . '/packages/bootstrap.php';
-if (is_string($symfony = getenv('COATCHECK_TEST_AUTOLOAD')) && $symfony !== '') {
-    require_once $symfony;
+$autoloader = getenv('COATCHECK_TEST_AUTOLOAD');
+if ($autoloader) {
+    require_once $autoloader;
 } else {
     foreach (['Cache', 'Lock', 'HttpFoundation', 'HttpKernel', 'DependencyInjection'] as $component) {
         require_once "Symfony/Component/$component/autoload.php";

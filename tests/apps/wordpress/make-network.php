@@ -1,8 +1,7 @@
 <?php
 
 /**
- * Makes a network with a second site of an installed single site, as the page Tools > Network Setup
- * does.
+ * Converts the installed site to a multisite network, like Tools > Network Setup.
  */
 
 declare(strict_types=1);

@@ -8,7 +8,7 @@ use Illuminate\Foundation\Http\Kernel as HttpKernel;
 use Illuminate\Session\Middleware\StartSession;
 
 /**
- * Requests, each with its session.
+ * Starts a session for every route in the "web" group.
  */
 final class Kernel extends HttpKernel
 {

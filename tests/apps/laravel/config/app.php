@@ -15,7 +15,7 @@ return [
         Illuminate\Encryption\EncryptionServiceProvider::class,
         Illuminate\Filesystem\FilesystemServiceProvider::class,
         Illuminate\Session\SessionServiceProvider::class,
-        // Composer's list of installed packages names it where there is one
+        // Package auto-discovery requires Composer, so register the provider explicitly.
         Coatcheck\Laravel\CoatcheckServiceProvider::class,
     ],
 ];

@@ -2,13 +2,13 @@
 
 declare(strict_types=1);
 
-use App\Shop;
+use App\ShopKernel;
 use Symfony\Component\HttpFoundation\Request;
 
 require dirname(__DIR__) . '/autoload.php';
-require dirname(__DIR__) . '/Shop.php';
+require dirname(__DIR__) . '/ShopKernel.php';
 
-$kernel = new Shop('prod', false);
+$kernel = new ShopKernel('prod', false);
 $request = Request::createFromGlobals();
 $response = $kernel->handle($request);
 $response->send();

@@ -1,7 +1,7 @@
 <?php
 
 /**
- * A site whose database and daemon are the test's own, and which asks nobody outside.
+ * Configures WordPress to use the test's database and daemon, with external requests blocked.
  */
 
 declare(strict_types=1);
@@ -14,15 +14,15 @@ define('DB_CHARSET', 'utf8mb4');
 define('DB_COLLATE', '');
 
 foreach (['AUTH', 'SECURE_AUTH', 'LOGGED_IN', 'NONCE'] as $name) {
-    define("{$name}_KEY", "the $name key of a site for tests");
-    define("{$name}_SALT", "the $name salt of a site for tests");
+    define("{$name}_KEY", "test $name key");
+    define("{$name}_SALT", "test $name salt");
 }
 
 define('WP_HTTP_BLOCK_EXTERNAL', true);
 define('DISABLE_WP_CRON', true);
 define('AUTOMATIC_UPDATER_DISABLED', true);
 define('COATCHECK_DSN', (string) getenv('COATCHECK_SOCKET'));
-if (is_file(__DIR__ . '/redis')) { // tests/bench/wordpress.sh compares with the plugin redis-cache
+if (is_file(__DIR__ . '/redis')) { // the redis-cache baseline of tests/bench/wordpress.sh
     define('WP_REDIS_SCHEME', 'unix');
     define('WP_REDIS_PATH', file_get_contents(__DIR__ . '/redis'));
 }

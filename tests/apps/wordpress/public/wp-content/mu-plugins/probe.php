@@ -1,7 +1,7 @@
 <?php
 
 /**
- * What the test asks of a running site: ?probe=... answers with a text instead of a page.
+ * Test endpoints: a request with ?probe=ACTION runs that action and returns plain text.
  */
 
 declare(strict_types=1);
@@ -23,17 +23,17 @@ add_action('init', static function (): void {
         'flush' => wp_cache_flush() ? 'flushed' : 'not flushed',
         'second-site' => (string) wp_insert_site(['domain' => $_SERVER['HTTP_HOST'], 'path' => '/two/', 'user_id' => 1]),
         'site' => (string) get_current_blog_id(),
-        'add' => add_to_session((string) $_GET['thing'], (int) $_GET['together']),
-        'next-number' => next_number((int) $_GET['together']),
-        'cache-add' => race_to_add($name, $_GET['group'], (int) $_GET['together']),
-        'cart' => (string) count(merged_session()),
+        'add' => add_to_session((string) $_GET['item'], (int) $_GET['concurrency']),
+        'next-number' => next_number((int) $_GET['concurrency']),
+        'cache-add' => race_to_add($name, $_GET['group'], (int) $_GET['concurrency']),
+        'cart' => (string) count(start_merged_session()),
         'info' => wp_using_ext_object_cache() ? get_class($GLOBALS['wp_object_cache']) : 'none',
     };
     exit;
 });
 
-// WordPress closes its cache in a shutdown function that was registered before this one. The plugin
-// redis-cache counts its calls in a property.
+// Records the request's round trips. This runs after WordPress has closed the cache. The
+// redis-cache plugin exposes its count as $cache_calls.
 register_shutdown_function(static function (): void {
     if (wp_using_ext_object_cache()) {
         $cache = $GLOBALS['wp_object_cache'];
@@ -55,10 +55,10 @@ function await_barrier(int $count): void
 }
 
 /** Allocates a number as invoice plugins do, from an option that is not autoloaded. */
-function next_number(int $together): int
+function next_number(int $concurrency): int
 {
     global $wpdb;
-    await_barrier($together);
+    await_barrier($concurrency);
     $wpdb->query("SELECT GET_LOCK(DATABASE(), 60)");
     $number = (int) get_option('counter') + 1;
     update_option('counter', $number, false);
@@ -67,19 +67,19 @@ function next_number(int $together): int
 }
 
 /** Adds a key after all competing requests have seen it missing. */
-function race_to_add(string $key, string $group, int $together): string
+function race_to_add(string $key, string $group, int $concurrency): string
 {
     wp_cache_get($key, $group);
-    await_barrier($together);
+    await_barrier($concurrency);
     return wp_cache_add($key, getmypid(), $group) ? 'won' : 'lost';
 }
 
 /**
- * Starts a session as plugins do, and without the lock.
+ * Starts a native PHP session in merge mode.
  *
  * @return array<string, mixed>
  */
-function merged_session(): array
+function start_merged_session(): array
 {
     ini_set('session.save_handler', 'coatcheck');
     ini_set('coatcheck.session_locking', 'merge');
@@ -88,29 +88,31 @@ function merged_session(): array
     return $_SESSION;
 }
 
-/** Adds to the session while other requests of the visitor are here too. */
-function add_to_session(string $thing, int $together): string
+/**
+ * Adds an item to the session, then waits until $concurrency requests have done so.
+ */
+function add_to_session(string $item, int $concurrency): string
 {
-    merged_session();
-    $_SESSION["thing $thing"] = 1;
-    touch(WP_CONTENT_DIR . "/inside-$thing");
-    while (count(glob(WP_CONTENT_DIR . '/inside-*')) < $together) {
+    start_merged_session();
+    $_SESSION["item $item"] = 1;
+    touch(WP_CONTENT_DIR . "/barrier-$item");
+    while (count(glob(WP_CONTENT_DIR . '/barrier-*')) < $concurrency) {
         usleep(1000);
     }
     return 'added';
 }
 
 /**
- * @return array<string, string> the options whose names begin so, as the cache has them
+ * @return array<string, string> the cached autoloaded options whose names start with $prefix
  */
 function cached_options(string $prefix): array
 {
-    $isMeant = static fn (string $name) => str_starts_with($name, $prefix);
-    return array_filter(wp_cache_get('alloptions', 'options', true) ?: [], $isMeant, ARRAY_FILTER_USE_KEY);
+    $hasPrefix = static fn (string $name) => str_starts_with($name, $prefix);
+    return array_filter(wp_cache_get('alloptions', 'options', true) ?: [], $hasPrefix, ARRAY_FILTER_USE_KEY);
 }
 
 /**
- * @return list<string> the options that the cache has otherwise than the database
+ * @return list<string> names of autoloaded options that differ between cache and database
  */
 function stale_options(): array
 {

@@ -9,14 +9,14 @@ use Illuminate\Http\Request;
 use Illuminate\Routing\Router;
 
 /**
- * One page for each behaviour.
+ * Provides one route for each scenario in frameworks_test.go.
  */
-final class Pages
+final class ShopController
 {
     public static function register(Router $router): void
     {
         $router->middleware('web')->group(static function (Router $router): void {
-            foreach (['count', 'login', 'logout', 'stay', 'leave', 'fail', 'save-early', 'add', 'cart'] as $name) {
+            foreach (['count', 'login', 'logout', 'hang', 'quit', 'fail', 'save-early', 'add', 'cart'] as $name) {
                 $router->get("/$name", self::class . '@' . lcfirst(str_replace('-', '', ucwords($name, '-'))));
             }
             $router->get('/peek', self::class . '@peek')->readOnlySession();
@@ -40,12 +40,12 @@ final class Pages
         return (string) $request->session()->get('n', 0);
     }
 
-    /** Adds a thing to the cart, while other requests of the visitor are in this page too. */
+    /** Adds an item to the cart, then waits until ?concurrency requests have done so. */
     public function add(Request $request): string
     {
-        $request->session()->put('cart.thing' . $request->query('thing'), 1);
-        touch(storage_path('inside-' . $request->query('thing')));
-        while (count(glob(storage_path('inside-*'))) < (int) $request->query('together')) {
+        $request->session()->put('cart.item' . $request->query('item'), 1);
+        touch(storage_path('barrier-' . $request->query('item')));
+        while (count(glob(storage_path('barrier-*'))) < (int) $request->query('concurrency')) {
             usleep(1000);
         }
         return 'added';
@@ -63,28 +63,28 @@ final class Pages
             usleep(1000);
         }
         $request->session()->regenerate(!$request->query->has('keep'));
-        return $before === $request->session()->getId() ? 'the same id' : 'a new id';
+        return $before === $request->session()->getId() ? 'unchanged' : 'regenerated';
     }
 
     public function logout(Request $request): string
     {
         $request->session()->invalidate();
-        return 'bye';
+        return 'logged out';
     }
 
-    /** Holds the session until its process is killed; writes its pid into a file. */
-    public function stay(): string
+    /** Writes the worker's PID to a file and holds the session until the worker is killed. */
+    public function hang(): string
     {
-        file_put_contents(storage_path('stays'), getmypid() . "\n");
+        file_put_contents(storage_path('holder.pid'), getmypid() . "\n");
         sleep(60);
-        return 'nobody killed me';
+        return 'not killed';
     }
 
-    /** Ends without a word: no terminate(), no save. */
-    public function leave(Request $request): never
+    /** Exits without saving the session or running terminable middleware. */
+    public function quit(Request $request): never
     {
         $request->session()->put('n', 100);
-        exit('left');
+        exit('exited');
     }
 
     public function fail(Request $request): never
@@ -93,7 +93,7 @@ final class Pages
         throw new \DomainException('failed on purpose');
     }
 
-    /** Saves early and works on, holding nothing. */
+    /** Saves the session, and so releases its lock, before the request completes. */
     public function saveEarly(Request $request): string
     {
         $request->session()->put('n', 50);
@@ -104,12 +104,12 @@ final class Pages
     public function lock(Factory $cache): string
     {
         $lock = $cache->store()->lock('order', 60);
-        return $lock->get() ? $lock->owner() : 'taken';
+        return $lock->get() ? $lock->owner() : 'busy';
     }
 
     public function unlock(Factory $cache, Request $request): string
     {
-        return $cache->store()->restoreLock('order', $request->query('key'))->release() ? 'released' : 'not its own';
+        return $cache->store()->restoreLock('order', $request->query('key'))->release() ? 'released' : 'not owner';
     }
 
     public function article(Factory $cache): string

@@ -18,9 +18,9 @@ use Symfony\Contracts\Cache\ItemInterface;
 use Symfony\Contracts\Cache\TagAwareCacheInterface;
 
 /**
- * A small Symfony application that keeps its sessions, cache and locks in coatcheck.
+ * A minimal Symfony application that uses coatcheck for sessions, caching and locks.
  */
-final class Shop extends Kernel
+final class ShopKernel extends Kernel
 {
     use MicroKernelTrait;
 
@@ -34,10 +34,7 @@ final class Shop extends Kernel
         return __DIR__;
     }
 
-    /**
-     * Adds one to a number in the session; with ?hold it stays in the page for so many
-     * milliseconds.
-     */
+    /** Increments a session counter, sleeping ?hold milliseconds between read and write. */
     public function count(Request $request): Response
     {
         $session = $request->getSession();
@@ -47,13 +44,13 @@ final class Shop extends Kernel
         return new Response((string) $count);
     }
 
-    /** Adds a thing to the cart, while other requests of the visitor are in this page too. */
+    /** Adds an item to the cart, then waits until ?concurrency requests have done so. */
     public function add(Request $request): Response
     {
-        $thing = $request->query->get('thing');
-        $request->getSession()->set("cart-$thing", 1);
-        touch(__DIR__ . "/var/inside-$thing");
-        while (count(glob(__DIR__ . '/var/inside-*')) < $request->query->getInt('together')) {
+        $item = $request->query->get('item');
+        $request->getSession()->set("cart-$item", 1);
+        touch(__DIR__ . "/var/barrier-$item");
+        while (count(glob(__DIR__ . '/var/barrier-*')) < $request->query->getInt('concurrency')) {
             usleep(1000);
         }
         return new Response('added');
@@ -65,7 +62,7 @@ final class Shop extends Kernel
         return new Response((string) count(preg_grep('~^cart-~', $names)));
     }
 
-    /** The id changes as it does at a login. */
+    /** Regenerates the session ID, after waiting for the file ?until to exist. */
     public function login(Request $request): Response
     {
         $session = $request->getSession();
@@ -75,30 +72,30 @@ final class Shop extends Kernel
             usleep(1000);
         }
         $session->migrate(!$request->query->has('keep'));
-        return new Response($before !== $session->getId() ? 'a new id' : 'the same id');
+        return new Response($before !== $session->getId() ? 'regenerated' : 'unchanged');
     }
 
     public function logout(Request $request): Response
     {
         $request->getSession()->invalidate();
-        return new Response('bye');
+        return new Response('logged out');
     }
 
-    /** Reads the session, tells its process in var/ and stays until that process is killed. */
-    public function stay(Request $request): Response
+    /** Writes the worker's PID to a file and holds the session until the worker is killed. */
+    public function hang(Request $request): Response
     {
         $request->getSession()->get('count');
-        file_put_contents(__DIR__ . '/var/stays', getmypid() . "\n");
+        file_put_contents(__DIR__ . '/var/holder.pid', getmypid() . "\n");
         sleep(50);
-        return new Response('nobody killed it');
+        return new Response('not killed');
     }
 
-    /** Takes a lock and returns its key, for another process. */
+    /** Acquires a lock and returns its serialized key, so that another process can release it. */
     public function lock(LockFactory $locks): Response
     {
         $key = new Key('nightly report');
         $lock = $locks->createLockFromKey($key, 60, false);
-        return new Response($lock->acquire() ? base64_encode(serialize($key)) : 'taken');
+        return new Response($lock->acquire() ? base64_encode(serialize($key)) : 'busy');
     }
 
     public function unlock(Request $request, LockFactory $locks): Response
@@ -106,7 +103,7 @@ final class Shop extends Kernel
         $key = unserialize(base64_decode($request->query->get('key')), ['allowed_classes' => [Key::class]]);
         $lock = $locks->createLockFromKey($key, 60, false);
         if (!$lock->isAcquired()) {
-            return new Response('not its own');
+            return new Response('not owner');
         }
         $lock->release();
         return new Response('released');
@@ -128,7 +125,7 @@ final class Shop extends Kernel
     private function configureContainer(ContainerConfigurator $container): void
     {
         $container->extension('framework', [
-            'secret' => 'of the test',
+            'secret' => 'test-secret',
             'http_method_override' => false,
             'session' => [
                 'handler_id' => getenv('SHOP_SESSIONS') === 'native' ? null : 'coatcheck.session_handler',
@@ -147,7 +144,7 @@ final class Shop extends Kernel
 
     private function configureRoutes(RoutingConfigurator $routes): void
     {
-        foreach (['count', 'add', 'cart', 'login', 'logout', 'stay', 'lock', 'unlock', 'article', 'publish'] as $name) {
+        foreach (['count', 'add', 'cart', 'login', 'logout', 'hang', 'lock', 'unlock', 'article', 'publish'] as $name) {
             $routes->add($name, "/$name")->controller(['kernel', $name]);
         }
     }

@@ -9,9 +9,9 @@ use Illuminate\Http\Response;
 use Symfony\Component\HttpKernel\Exception\HttpExceptionInterface;
 
 /**
- * Failures as plain text.
+ * Renders exceptions as plain text.
  */
-final class Failures extends Handler
+final class PlainTextExceptionHandler extends Handler
 {
     public function render($request, \Throwable $e)
     {

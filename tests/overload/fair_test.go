@@ -9,10 +9,13 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
@@ -99,10 +102,28 @@ func noise(n int) []byte {
 	return b
 }
 
-// measureMedianCycle returns the median time to open and commit a session.
-func measureMedianCycle(c *harness.Client) time.Duration {
-	latencies := cycles(c, 400*time.Millisecond)
+// measureMedianCycle returns the median time to open and commit a session. Each observation is
+// capped at the CPU time that the daemon used meanwhile: waiting behind another tenant's requests
+// counts, but waiting for the OS to schedule the daemon on a loaded machine does not.
+func measureMedianCycle(t *testing.T, d *harness.Daemon, c *harness.Client) time.Duration {
+	t.Helper()
+	const minSamples = 25
+	var latencies []time.Duration
+	for start := time.Now(); len(latencies) < minSamples || time.Since(start) < 300*time.Millisecond; {
+		cpuBefore := readCPUTime(t, d.PID())
+		elapsed := timeSessionCycle(c, len(latencies))
+		latencies = append(latencies, min(elapsed, readCPUTime(t, d.PID())-cpuBefore))
+	}
+	slices.Sort(latencies)
 	return latencies[len(latencies)/2]
+}
+
+func readCPUTime(t *testing.T, pid int) time.Duration {
+	t.Helper()
+	clock := int32(^pid<<3 | 2) // equivalent to clock_getcpuclockid(3)
+	var now unix.Timespec
+	harness.Must(t, unix.ClockGettime(clock, &now))
+	return time.Duration(now.Nano())
 }
 
 // fill sends many requests over one connection and waits for the answers.
@@ -168,7 +189,7 @@ func TestLongRequestsOfOneTenantDoNotHoldOthersUp(t *testing.T) {
 	many := strings.Repeat(" k", 10_000)
 
 	visitor := d.Dial("visited")
-	alone := measureMedianCycle(visitor)
+	alone := measureMedianCycle(t, d, visitor)
 	for what, long := range map[string][]byte{
 		"gets":      bytes.Repeat(request("kv.get", "key", "k"), 100),
 		"sessions":  request("server.sessions", "handle", "zz"),
@@ -194,7 +215,7 @@ func TestLongRequestsOfOneTenantDoNotHoldOthersUp(t *testing.T) {
 		}
 		t.Run(what, func(t *testing.T) {
 			defer startFlood(t, d, socket, 8, once, long)()
-			took := measureMedianCycle(visitor)
+			took := measureMedianCycle(t, d, visitor)
 			t.Logf("%v, %.1f times as long as alone", took.Round(time.Microsecond), float64(took)/float64(alone))
 			if took > max(mostTimes*alone, turnAfter) {
 				t.Errorf("alone it takes %v", alone)

@@ -325,14 +325,20 @@ func attacked(t *testing.T, d *harness.Daemon, meanwhile func()) {
 
 // cycles opens and commits sessions for a while and returns how long each cycle took, in order.
 func cycles(c *harness.Client, d time.Duration) (took []time.Duration) {
-	data := make([]byte, 4<<10)
 	for end := time.Now().Add(d); time.Now().Before(end); {
-		id, began := fmt.Sprint("visitor", len(took)%100), time.Now()
-		o := c.Ask("session.open", "id", id, "token", "t", "wait_ms", 1000)
-		c.Ask("session.commit", "id", id, "token", "t", "release", true,
-			"fence", o.(map[string]any)["fence"], "data", data, "ttl_ms", 60_000)
-		took = append(took, time.Since(began))
+		took = append(took, timeSessionCycle(c, len(took)))
 	}
 	slices.Sort(took)
 	return took
+}
+
+// timeSessionCycle opens and commits one of 100 sessions, and returns the elapsed time.
+func timeSessionCycle(c *harness.Client, iteration int) time.Duration {
+	id := fmt.Sprint("visitor", iteration%100)
+	data := make([]byte, 4<<10)
+	start := time.Now()
+	o := c.Ask("session.open", "id", id, "token", "t", "wait_ms", 1000)
+	c.Ask("session.commit", "id", id, "token", "t", "release", true,
+		"fence", o.(map[string]any)["fence"], "data", data, "ttl_ms", 60_000)
+	return time.Since(start)
 }

@@ -56,8 +56,8 @@ bench: ## Benchmark against phpredis, Redis, memcached and files (20 minutes)
 	tests/bench/run.sh -suite memory
 
 chaos: ## Check durability across 200 daemon crashes and 5,000 PHP faults (4 minutes)
-	CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 30m -v -run NothingAcknowledged ./tests/crash
-	CHAOS_ROUNDS=5000 $(GO) test -count=1 -timeout 30m -v -run ChaosOfPHPProcesses ./tests/e2e
+	CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 30m -v -run Kill_PreservesAcknowledgedWrites ./tests/crash
+	CHAOS_ROUNDS=5000 $(GO) test -count=1 -timeout 30m -v -run Chaos_KilledAndPausedWorkers ./tests/e2e
 
 chaos-cluster: ## Inject faults into simulated and real clusters; CLUSTER_SEED replays a run (needs root; 40 minutes)
 	GOGC=400 $(GO) test -timeout 60m -run NothingAcknowledged ./sidecar/internal/cluster -seeds 1000

@@ -1,4 +1,5 @@
-// Package check has what the tests of every package need. It imports none of ours.
+// Package check provides assertions and fixtures for unit tests. It imports no other coatcheck
+// package, so any package can use it.
 package check
 
 import (
@@ -11,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Must ends the test if there is an error.
+// Must fails the test immediately if err is not nil.
 func Must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -19,32 +20,32 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Patience is how long a test waits for something that must happen, even on a busy machine.
+// Patience bounds every wait in a test. It is generous enough for a heavily loaded machine.
 const Patience = 20 * time.Second
 
-// Until waits for a condition, and ends the test if it does not become true.
+// Until polls condition until it returns true, and fails the test on timeout.
 func Until(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(Patience); !condition(); time.Sleep(200 * time.Microsecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v in vain: %s", Patience, what)
+			t.Fatalf("timed out after %v waiting until %s", Patience, what)
 		}
 	}
 }
 
-// Log keeps the lines of a logger. It is safe for concurrent use.
+// Log captures a logger's output. It is safe for concurrent use.
 type Log struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-// NewLog returns a logger of all levels, and its lines.
+// NewLog returns a debug-level logger and the Log that captures its output.
 func NewLog() (*slog.Logger, *Log) {
 	l := &Log{}
 	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug})), l
 }
 
-// Write is part of io.Writer.
+// Write implements io.Writer.
 func (l *Log) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -71,6 +72,6 @@ func Metric(t testing.TB, r prometheus.Gatherer, name string) (sum float64) {
 		}
 		return sum
 	}
-	t.Fatalf("there is no metric %s", name)
+	t.Fatalf("metric %s not found", name)
 	return 0
 }

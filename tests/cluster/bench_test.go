@@ -16,10 +16,10 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-const mostClients = 64
+const maxClients = 64
 
-// turn tells a PHP process what to measure: see cluster_cycles.php.
-type turn struct {
+// benchTarget is a configuration to measure. Its exported fields are sent to cluster_cycles.php.
+type benchTarget struct {
 	name     string
 	Handler  string
 	Socket   string
@@ -28,8 +28,9 @@ type turn struct {
 	End      time.Duration
 }
 
-// replicated starts a Redis with one replica, without persistence, and connects to it.
-func replicated(b *testing.B) (r *harness.Redis, socket string) {
+// startReplicatedRedis starts a Redis primary and replica without persistence, and connects to the
+// primary.
+func startReplicatedRedis(b *testing.B) (r *harness.Redis, socket string) {
 	b.Helper()
 	dir := harness.NewDir(b)
 	socket = filepath.Join(dir, "redis.sock")
@@ -47,46 +48,46 @@ func replicated(b *testing.B) (r *harness.Redis, socket string) {
 	}
 	port := start("main", "--unixsocket", socket)
 	start("replica", "--replicaof", "127.0.0.1", strconv.Itoa(port))
-	harness.Eventually(b, patience, "redis-server answers", func() (bool, string) {
+	harness.Eventually(b, waitTimeout, "redis-server accepts connections", func() (bool, string) {
 		c, err := net.Dial("unix", socket)
 		return err == nil && c.Close() == nil, fmt.Sprint(err)
 	})
 	r = harness.DialRedis(b, socket)
-	harness.Eventually(b, patience, "the replica is connected", func() (bool, string) {
-		said := r.Ask("WAIT", "1", "100")
-		return said == ":1", said
+	harness.Eventually(b, waitTimeout, "the replica is connected", func() (bool, string) {
+		reply := r.Ask("WAIT", "1", "100")
+		return reply == ":1", reply
 	})
 	return r, socket
 }
 
-// ids returns a new session id for each client. With a condition, all ids meet it.
-func ids(meets func(id string) bool) (all []string) {
-	for len(all) < mostClients {
-		if id := randomHex(); meets == nil || meets(id) {
-			all = append(all, id)
+// generateSessionIDs returns one random ID per client, filtered by accept unless it is nil.
+func generateSessionIDs(accept func(id string) bool) (result []string) {
+	for len(result) < maxClients {
+		if id := randomHex(); accept == nil || accept(id) {
+			result = append(result, id)
 		}
 	}
-	return all
+	return result
 }
 
-// contenders starts one daemon and a cluster of three. One host of the cluster is measured with
-// sessions that it leads, and with sessions of other leaders.
-func contenders(b *testing.B, program string) []turn {
+// startTargets starts a standalone daemon and a three-node cluster. One cluster node is measured
+// twice: as the leader of the sessions and as a follower.
+func startTargets(b *testing.B, program string) []benchTarget {
 	b.Helper()
-	alone := form(b, plan{size: 1, alone: true, program: program}).hosts[0]
-	three := form(b, plan{program: program})
-	h, name := three.hosts[0], filepath.Base(program)
-	led := func(here bool) []string {
-		return ids(func(id string) bool { return (three.ownerOf(id) == h) == here })
+	standalone := startCluster(b, config{size: 1, standalone: true, program: program}).nodes[0]
+	cl := startCluster(b, config{program: program})
+	n, name := cl.nodes[0], filepath.Base(program)
+	sessionsLedBy := func(local bool) []string {
+		return generateSessionIDs(func(id string) bool { return (cl.leaderOf(id) == n) == local })
 	}
-	return []turn{
-		{name + ", alone", "coatcheck", alone.Socket(), ids(nil), "", 0},
-		{name + ", leader here", "coatcheck", h.Socket(), led(true), "", 0},
-		{name + ", leader elsewhere", "coatcheck", h.Socket(), led(false), "", 0},
+	return []benchTarget{
+		{name + ", standalone", "coatcheck", standalone.Socket(), generateSessionIDs(nil), "", 0},
+		{name + ", local leader", "coatcheck", n.Socket(), sessionsLedBy(true), "", 0},
+		{name + ", remote leader", "coatcheck", n.Socket(), sessionsLedBy(false), "", 0},
 	}
 }
 
-// worker is a PHP process that runs turns.
+// worker is a PHP process running cluster_cycles.php.
 type worker struct {
 	*json.Encoder
 	*json.Decoder
@@ -112,10 +113,10 @@ func startWorker(b *testing.B) worker {
 	return worker{json.NewEncoder(in), json.NewDecoder(out)}
 }
 
-// run lets the workers run cycles for a while, each on its own session, and returns their times.
-func (t turn) run(b *testing.B, workers []worker, long time.Duration) (all []time.Duration) {
+// run has each worker cycle on its own session for the given duration, and returns all latencies.
+func (t benchTarget) run(b *testing.B, workers []worker, duration time.Duration) (latencies []time.Duration) {
 	b.Helper()
-	t.End = monotonic() + long
+	t.End = monotonic() + duration
 	for i, w := range workers {
 		t.Session = t.sessions[i]
 		harness.Must(b, w.Encode(t))
@@ -123,45 +124,45 @@ func (t turn) run(b *testing.B, workers []worker, long time.Duration) (all []tim
 	for _, w := range workers {
 		var times []time.Duration
 		harness.Must(b, w.Decode(&times))
-		all = append(all, times...)
+		latencies = append(latencies, times...)
 	}
-	return all
+	return latencies
 }
 
-func middle[T any](sorted []T) T { return sorted[len(sorted)/2] }
+func median[T any](sorted []T) T { return sorted[len(sorted)/2] }
 
-// BenchmarkBesideRedis compares PHP's locked session cycle with that of phpredis on a Redis with
-// one replica. WAIT 1 follows its lock and its write, so both survive the loss of a host, as they
-// do in a cluster. The contenders take turns, so other load on the machine affects all equally.
-// BENCH_OLD=FILE adds another build of the daemon.
-func BenchmarkBesideRedis(b *testing.B) {
-	const long = 200 * time.Millisecond
-	redis, socket := replicated(b)
-	all := []turn{{"phpredis, WAIT 1", "redis", socket, ids(nil), "", 0}}
+// BenchmarkVersusRedis compares the locked session cycle with phpredis on a Redis with one replica.
+// WAIT 1 follows the lock and the write, so that both survive a node failure, as they do in a
+// cluster. Targets are interleaved so that background load affects them equally. BENCH_OLD=FILE
+// adds another daemon binary.
+func BenchmarkVersusRedis(b *testing.B) {
+	const duration = 200 * time.Millisecond
+	redis, socket := startReplicatedRedis(b)
+	targets := []benchTarget{{"phpredis, WAIT 1", "redis", socket, generateSessionIDs(nil), "", 0}}
 	for _, program := range append([]string{harness.Program}, strings.Fields(os.Getenv("BENCH_OLD"))...) {
-		all = append(all, contenders(b, program)...)
+		targets = append(targets, startTargets(b, program)...)
 	}
 	var workers []worker
-	for _, clients := range []int{1, 16, mostClients} {
+	for _, clients := range []int{1, 16, maxClients} {
 		for len(workers) < clients {
 			workers = append(workers, startWorker(b))
 		}
 		b.Run(fmt.Sprint(clients), func(b *testing.B) {
-			taken := make([][]time.Duration, len(all))
+			latencies := make([][]time.Duration, len(targets))
 			for b.Loop() {
-				for i, t := range all {
-					taken[i] = append(taken[i], t.run(b, workers, long)...)
+				for i, t := range targets {
+					latencies[i] = append(latencies[i], t.run(b, workers, duration)...)
 				}
 			}
 			if n := strings.Count(redis.Ask("CLIENT", "LIST", "TYPE", "normal"), " fd="); n != clients+1 {
-				b.Errorf("Redis has %d connections: WAIT does not use those of the sessions", n)
+				b.Errorf("Redis has %d connections: WAIT does not share the session handler's connection", n)
 			}
 			fmt.Printf("%2d clients %36s %9s %9s %6s\n", clients, "cycles/s", "p50 us", "p99 us", "ratio")
-			for i, times := range taken {
+			for i, times := range latencies {
 				slices.Sort(times)
-				fmt.Printf("%-38s %8.0f %9d %9d %6.2f\n", all[i].name, float64(len(times))/long.Seconds()/float64(b.N),
-					middle(times).Microseconds(), times[len(times)*99/100].Microseconds(),
-					float64(middle(times))/float64(middle(taken[0])))
+				fmt.Printf("%-38s %8.0f %9d %9d %6.2f\n", targets[i].name, float64(len(times))/duration.Seconds()/float64(b.N),
+					median(times).Microseconds(), times[len(times)*99/100].Microseconds(),
+					float64(median(times))/float64(median(latencies[0])))
 			}
 		})
 	}

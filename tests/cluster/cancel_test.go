@@ -6,9 +6,9 @@ import "testing"
 // the nodes that forward to it are covered.
 func TestCancel_ReleasesOnlyNewGrants(t *testing.T) {
 	t.Parallel()
-	for _, h := range form(t, plan{size: 3}).hosts {
-		h.insist("lock.acquire", "name", "old", "token", "t")
-		c := h.Dial("s")
+	for _, n := range startCluster(t, config{size: 3}).nodes {
+		n.callWithRetry("lock.acquire", "name", "old", "token", "t")
+		c := n.Dial("s")
 		c.Ask("lock.acquire", "name", "old", "token", "t")
 		c.Ask("lock.acquire", "name", "new", "token", "t")
 		c.Ask("session.open", "id", "new", "token", "t")

@@ -9,31 +9,31 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// TestPausedNodeKeepsRenewedLocks pauses a node while short SET NX locks are renewed. When it
+// TestPausedNode_KeepsRenewedLocks pauses a node while short SET NX locks are renewed. When it
 // resumes, it still believes that it leads its groups, and its locks look expired. The renewal
 // records carry no value, so they cannot restore a lock that the node has dropped on its own.
-func TestPausedNodeKeepsRenewedLocks(t *testing.T) {
+func TestPausedNode_KeepsRenewedLocks(t *testing.T) {
 	t.Parallel()
 	const (
-		lockCount = 10 * groups
+		lockCount = 10 * numGroups
 		firstTTL  = 8 * time.Second // must outlast an election
 	)
-	g := form(t, plan{})
-	paused, active := g.hosts[0], g.hosts[1]
+	cl := startCluster(t, config{})
+	paused, active := cl.nodes[0], cl.nodes[1]
 	for i := range lockCount {
-		active.insist("kv.setnx", "key", fmt.Sprint("lock", i), "value", "first",
+		active.callWithRetry("kv.setnx", "key", fmt.Sprint("lock", i), "value", "first",
 			"ttl_ms", firstTTL.Milliseconds())
 	}
-	active.insist("kv.setnx", "key", "unrenewed", "value", "first",
+	active.callWithRetry("kv.setnx", "key", "unrenewed", "value", "first",
 		"ttl_ms", firstTTL.Milliseconds())
 
 	paused.Pause(t)
-	g.awaitPlaces(healing, g.but(paused)...)
+	cl.awaitBalanced(recoveryTimeout, cl.nodesExcept(paused)...)
 	// On an overloaded machine a lock can expire before its renewal. That lock is really free.
 	var renewed []string
 	for i := lockCount - 1; i >= 0; i-- { // the newest have the most time left
 		key := fmt.Sprint("lock", i)
-		if active.insist("kv.expire_if_eq", "key", key, "value", "first",
+		if active.callWithRetry("kv.expire_if_eq", "key", key, "value", "first",
 			"ttl_ms", time.Hour.Milliseconds()) == true {
 			renewed = append(renewed, key)
 		}
@@ -41,17 +41,17 @@ func TestPausedNodeKeepsRenewedLocks(t *testing.T) {
 	if len(renewed) == 0 {
 		t.Fatalf("no lock was renewed within %v", firstTTL)
 	}
-	harness.Eventually(t, healing, "the first TTL passes", func() (bool, string) {
-		return active.insist("kv.get", "key", "unrenewed") == nil, "the unrenewed lock exists"
+	harness.Eventually(t, recoveryTimeout, "the first TTL passes", func() (bool, string) {
+		return active.callWithRetry("kv.get", "key", "unrenewed") == nil, "the unrenewed lock exists"
 	})
 	paused.Resume()
-	g.awaitPlaces(healing, g.hosts...)
+	cl.awaitBalanced(recoveryTimeout, cl.nodes...)
 
 	// Stopping another node moves more groups to the resumed one.
-	g.hosts[2].leave()
+	cl.nodes[2].stop()
 	stolen := 0
 	for _, key := range renewed {
-		if active.insist("kv.setnx", "key", key, "value", "second") == true {
+		if active.callWithRetry("kv.setnx", "key", key, "value", "second") == true {
 			stolen++
 		}
 	}
@@ -61,21 +61,21 @@ func TestPausedNodeKeepsRenewedLocks(t *testing.T) {
 	paused.AwaitMetric("coatcheck_values", float64(len(renewed)))
 }
 
-// TestRestartKeepsTouchedSessions restarts all nodes when the sessions in their snapshots look
+// TestRestart_KeepsTouchedSessions restarts all nodes when the sessions in their snapshots look
 // expired. The touches that extended them are in the log, which is applied only after an election.
-func TestRestartKeepsTouchedSessions(t *testing.T) {
+func TestRestart_KeepsTouchedSessions(t *testing.T) {
 	t.Parallel()
 	const (
 		sessionCount = 100
 		firstTTL     = 10 * time.Minute
 	)
-	g := form(t, plan{program: buildWithClockOffset(t), before: func(h *host) {
-		h.Env = []string{"COATCHECK_JOURNAL_SNAPSHOT_AFTER=256KiB"}
+	cl := startCluster(t, config{program: buildWithClockOffset(t), beforeStart: func(n *node) {
+		n.Env = []string{"COATCHECK_JOURNAL_SNAPSHOT_AFTER=256KiB"}
 	}})
-	node := g.hosts[0]
+	node := cl.nodes[0]
 	commit := func(id string, ttl time.Duration, params ...any) {
-		fence := harness.Field(t, node.insist("session.open", "id", id, "token", "t"), "fence")
-		node.insist("session.commit", append(params, "id", id, "token", "t", "fence", fence,
+		fence := harness.Field(t, node.callWithRetry("session.open", "id", id, "token", "t"), "fence")
+		node.callWithRetry("session.commit", append(params, "id", id, "token", "t", "fence", fence,
 			"ttl_ms", ttl.Milliseconds(), "release", true)...)
 	}
 	for i := range sessionCount {
@@ -83,32 +83,32 @@ func TestRestartKeepsTouchedSessions(t *testing.T) {
 	}
 	// This session is never touched, and its size triggers a snapshot.
 	commit("abandoned", firstTTL, "data", strings.Repeat("x", 256<<10))
-	for _, h := range g.hosts {
-		h.awaitAbove("coatcheck_journal_snapshot_seconds_count", 0)
+	for _, n := range cl.nodes {
+		n.awaitMetricAbove("coatcheck_journal_snapshot_seconds_count", 0)
 	}
 	for i := range sessionCount {
 		commit(fmt.Sprint("session", i), 6*firstTTL, "touch", true)
 	}
 
-	for _, h := range g.hosts {
-		h.Kill()
+	for _, n := range cl.nodes {
+		n.Kill()
 	}
-	for _, h := range g.hosts {
-		h.Env = []string{fmt.Sprint("CLOCK_OFFSET_MS=", (2 * firstTTL).Milliseconds())}
-		h.start()
+	for _, n := range cl.nodes {
+		n.Env = []string{fmt.Sprint("CLOCK_OFFSET_MS=", (2 * firstTTL).Milliseconds())}
+		n.start()
 	}
-	g.awaitPlaces(healing, g.hosts...)
+	cl.awaitBalanced(recoveryTimeout, cl.nodes...)
 
 	lost := 0
 	for i := range sessionCount {
-		if node.insist("session.exists", "id", fmt.Sprint("session", i)) != true {
+		if node.callWithRetry("session.exists", "id", fmt.Sprint("session", i)) != true {
 			lost++
 		}
 	}
 	if lost > 0 {
 		t.Fatalf("%d of %d users were logged out", lost, sessionCount)
 	}
-	for _, h := range g.hosts { // every replica reclaims the abandoned session
-		h.AwaitMetric("coatcheck_sessions", sessionCount)
+	for _, n := range cl.nodes { // every replica reclaims the abandoned session
+		n.AwaitMetric("coatcheck_sessions", sessionCount)
 	}
 }

@@ -16,273 +16,266 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// How long a key may stand still. On a quiet machine, the keys of a host that failed wait for about
-// a second and other keys for at most a fifth. On a machine with ten times its load, hosts hear
-// from each other late.
+// Bounds on unavailability. On an idle machine, keys led by a failed node stall for about 1 s and
+// other keys for at most 200 ms. The bounds allow for delayed heartbeats under tenfold overload.
 const (
-	takeover   = 10 * time.Second
-	standstill = 4500 * time.Millisecond // shorter than the wait for a leader that has failed
-	healing    = 30 * time.Second        // until all hosts have their places again
+	failoverTimeout    = 10 * time.Second
+	maxUnaffectedStall = 4500 * time.Millisecond // below the timeout for an unresponsive leader
+	recoveryTimeout    = 30 * time.Second        // until leadership is balanced again
 )
 
-// endure lets something happen to a host under load. The host's keys may stand still for a while,
-// and all other keys not. No acknowledged write may be lost, and no lock may have two holders.
-// It returns how long each key of the host stood still.
-func (g *team) endure(h *host, what string, strike func(c *load)) (gaps []time.Duration) {
-	g.t.Helper()
-	// The clients of these keys are on other hosts, so no client of h holds a lock.
-	var of, others []*session
-	for len(of) < 8 || len(others) < 8 {
-		s := g.sessions(1, g.but(h)...)[0]
-		if s.owner == h && len(of) < 8 {
-			of = append(of, s)
-		} else if s.owner != h && len(others) < 8 {
-			others = append(others, s)
+// runFault injects a fault into one node under load. Only keys led by that node may stall, and
+// durability and mutual exclusion must hold. It returns the longest stall of each affected key.
+func (cl *cluster) runFault(n *node, fault string, inject func(w *workload)) (stalls []time.Duration) {
+	cl.t.Helper()
+	// These clients connect to the other nodes, so the fault does not orphan their locks.
+	var affected, unaffected []*session
+	for len(affected) < 8 || len(unaffected) < 8 {
+		s := cl.newSessions(1, cl.nodesExcept(n)...)[0]
+		if s.leader == n && len(affected) < 8 {
+			affected = append(affected, s)
+		} else if s.leader != n && len(unaffected) < 8 {
+			unaffected = append(unaffected, s)
 		}
 	}
-	c := g.invite(slices.Concat(within(takeover, "this host", of),
-		within(standstill, "others", others), g.sessions(8, g.hosts...))...)
-	from := c.now()
-	c.endure(fmt.Sprint(h, " ", what), func() {
-		strike(c)
-		g.awaitPlaces(healing, g.hosts...)
+	w := cl.startWorkload(slices.Concat(withMaxStall(failoverTimeout, "the failed node", affected),
+		withMaxStall(maxUnaffectedStall, "other nodes", unaffected), cl.newSessions(8, cl.nodes...))...)
+	from := w.now()
+	w.runFault(fmt.Sprint(n, " ", fault), func() {
+		inject(w)
+		cl.awaitBalanced(recoveryTimeout, cl.nodes...)
 	})
-	for _, s := range of {
-		gaps = append(gaps, s.gap(from, c.now()))
+	for _, s := range affected {
+		stalls = append(stalls, s.longestStall(from, w.now()))
 	}
-	c.judge()
-	return gaps
+	w.verify()
+	return stalls
 }
 
-// TestAHostFails: hosts are killed, and come back with their data or without it. Others stop for a
-// while, as virtual machines can, and then may not acknowledge anything because of their outdated
-// state.
-func TestAHostFails(t *testing.T) {
+// Nodes are killed and restarted, with or without their data. Others are paused, as a virtual
+// machine can be, and must not acknowledge requests from stale state when they resume.
+func TestNodeFailure_KillAndPause(t *testing.T) {
 	t.Parallel()
-	random := chance()
-	g := form(t, plan{apart: true, php: true})
-	var gaps []time.Duration
-	for range either(1, 6) {
-		for _, forgets := range []bool{false, true} {
-			h := g.hosts[random.IntN(3)]
-			what := fmt.Sprint("is killed; its disk is lost: ", forgets)
-			gaps = append(gaps, g.endure(h, what, func(c *load) {
-				h.Kill()
-				c.awaitAll(h)
-				if forgets {
-					harness.Must(t, os.RemoveAll(h.data()))
+	random := newRand()
+	cl := startCluster(t, config{netns: true, php: true})
+	var stalls []time.Duration
+	for range shortOrLong(1, 6) {
+		for _, wipeDisk := range []bool{false, true} {
+			n := cl.nodes[random.IntN(3)]
+			fault := fmt.Sprint("is killed, wipeDisk=", wipeDisk)
+			stalls = append(stalls, cl.runFault(n, fault, func(w *workload) {
+				n.Kill()
+				w.awaitProgress(n)
+				if wipeDisk {
+					harness.Must(t, os.RemoveAll(n.dataDir()))
 				}
-				h.start()
+				n.start()
 			})...)
 		}
 	}
-	slices.Sort(gaps)
-	t.Logf("the keys of a killed host were back after %v at the median", middle(gaps).Round(ms))
-	// The short form has too few kills for a median, and shares the machine with other suites.
-	if limit := 2500 * ms; longForm && middle(gaps) > limit {
-		t.Errorf("the limit is %v", limit)
+	slices.Sort(stalls)
+	t.Logf("median failover time: %v", median(stalls).Round(ms))
+	// Short mode has too few samples, and shares the machine with other suites.
+	if limit := 2500 * ms; longMode && median(stalls) > limit {
+		t.Errorf("median failover time exceeds %v", limit)
 	}
-	for _, pause := range either([]time.Duration{1, 3}, []time.Duration{1, 3, 7, 40}) {
-		h := g.hosts[random.IntN(3)]
-		g.endure(h, fmt.Sprintf("stops for %d s", pause), func(c *load) {
-			h.Pause(t)
-			c.meanwhile(pause * time.Second)
-			h.Resume()
+	for _, pause := range shortOrLong([]time.Duration{1, 3}, []time.Duration{1, 3, 7, 40}) {
+		n := cl.nodes[random.IntN(3)]
+		cl.runFault(n, fmt.Sprintf("is paused for %d s", pause), func(w *workload) {
+			n.Pause(t)
+			w.runFor(pause * time.Second)
+			n.Resume()
 		})
 	}
 }
 
-// TestAllHostsAreKilled kills all hosts at once under load, and starts them again.
-func TestAllHostsAreKilled(t *testing.T) {
+func TestNodeFailure_AllNodes(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{apart: true, php: true})
-	c := g.invite(within(healing, "all hosts", g.sessions(16, g.hosts...))...)
-	for range either(1, 10) {
-		c.endure("all hosts are killed", func() {
-			for _, h := range g.hosts {
-				h.Signal(syscall.SIGKILL)
+	cl := startCluster(t, config{netns: true, php: true})
+	w := cl.startWorkload(withMaxStall(recoveryTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
+	for range shortOrLong(1, 10) {
+		w.runFault("all nodes are killed", func() {
+			for _, n := range cl.nodes {
+				n.Signal(syscall.SIGKILL)
 			}
-			for _, h := range g.hosts {
-				h.Wait()
-				h.start()
+			for _, n := range cl.nodes {
+				n.Wait()
+				n.start()
 			}
-			g.awaitPlaces(healing, g.hosts...)
+			cl.awaitBalanced(recoveryTimeout, cl.nodes...)
 		})
 	}
-	c.judge()
+	w.verify()
 }
 
-// TestAHostIsKilledRightAfterAnotherCameBack: at that time leaders have just moved, and copies are
-// still being made.
-func TestAHostIsKilledRightAfterAnotherCameBack(t *testing.T) {
+// Right after a restart, leadership has just moved and replicas are still catching up.
+func TestNodeFailure_AfterPeerRestart(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{apart: true, php: true})
-	c := g.invite(g.sessions(16, g.hosts...)...)
-	for i, h := range g.hosts {
-		next := g.hosts[(i+1)%3]
-		h.leave()
-		h.start()
-		h.insist("server.ping")
+	cl := startCluster(t, config{netns: true, php: true})
+	w := cl.startWorkload(cl.newSessions(16, cl.nodes...)...)
+	for i, n := range cl.nodes {
+		next := cl.nodes[(i+1)%3]
+		n.stop()
+		n.start()
+		n.callWithRetry("server.ping")
 		next.Kill()
 		next.start()
-		g.awaitPlaces(patience, g.hosts...)
+		cl.awaitBalanced(waitTimeout, cl.nodes...)
 	}
-	c.awaitAll()
-	c.judge()
+	w.awaitProgress()
+	w.verify()
 }
 
-// TestAKillFollowsALeaderChange kills a host as soon as it has taken over its first group: from a
-// dead host, and then after its own return. The two other hosts must serve all keys without it.
-func TestAKillFollowsALeaderChange(t *testing.T) {
+// A node is killed as soon as it gains leadership of a group: first in a failover, then after its
+// own restart. The other two nodes must serve all keys.
+func TestNodeFailure_AfterLeaderChange(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{apart: true, php: true})
-	g.fill(either(10_000, 100_000)) // a new leader has no time to copy these to another host
-	c := g.invite(within(2*takeover, "all hosts", g.sessions(16, g.hosts...))...)
-	for i := range either(1, 6) {
-		old := g.hosts[i%3]
-		c.endure("a leader and its successor are killed", func() {
-			next := g.killLeader(old)
+	cl := startCluster(t, config{netns: true, php: true})
+	cl.seedSessions(shortOrLong(10_000, 100_000)) // too much for a new leader to transfer before it is killed
+	w := cl.startWorkload(withMaxStall(2*failoverTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
+	for i := range shortOrLong(1, 6) {
+		old := cl.nodes[i%3]
+		w.runFault("a leader and its successor are killed", func() {
+			next := cl.killLeader(old)
 			next.Kill()
 			old.start()
-			c.awaitAll(next)
+			w.awaitProgress(next)
 			next.start()
-			next.awaitAbove(groupsLed, 0)
+			next.awaitMetricAbove(groupsLedMetric, 0)
 			next.Kill()
-			c.awaitAll(next)
+			w.awaitProgress(next)
 			next.start()
-			g.awaitPlaces(healing, g.hosts...)
+			cl.awaitBalanced(recoveryTimeout, cl.nodes...)
 		})
 	}
-	c.judge()
+	w.verify()
 }
 
-// killLeader kills a host, and returns the first other host that then leads more groups.
-func (g *team) killLeader(old *host) (next *host) {
-	g.t.Helper()
-	led := make(map[*host]float64)
-	for _, h := range g.but(old) {
-		led[h] = h.Metric(groupsLed)
+// killLeader kills a node and returns the first node that takes over one of its groups.
+func (cl *cluster) killLeader(old *node) (next *node) {
+	cl.t.Helper()
+	led := make(map[*node]float64)
+	for _, n := range cl.nodesExcept(old) {
+		led[n] = n.Metric(groupsLedMetric)
 	}
 	old.Kill()
-	harness.Eventually(g.t, patience, "another host takes over", func() (bool, string) {
+	harness.Eventually(cl.t, waitTimeout, "another node takes over", func() (bool, string) {
 		for next = range led {
-			if next.Metric(groupsLed) > led[next] {
+			if next.Metric(groupsLedMetric) > led[next] {
 				return true, ""
 			}
 		}
-		return false, fmt.Sprint("the hosts lead at most ", led)
+		return false, fmt.Sprint("groups led before the kill: ", led)
 	})
 	return next
 }
 
-// TestAKillInterruptsACopy kills a host while a returned host still copies the sessions that it has
-// missed. Only one live host has them then. The two live hosts must serve all keys.
-func TestAKillInterruptsACopy(t *testing.T) {
+// A node is killed while a rejoining node is still receiving snapshots, which leaves a single
+// up-to-date replica. The two live nodes must serve all keys.
+func TestNodeFailure_DuringSnapshotTransfer(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{apart: true, php: true})
-	returned, killed, complete := g.hosts[0], g.hosts[1], g.hosts[2]
-	// A group has no majority until its copy is complete, so the limit includes the whole copy.
-	c := g.invite(within(patience, "all hosts", g.sessions(16, g.hosts...))...)
-	returned.leave()
-	// The short form repeats its writes. Otherwise the leaders would still have them in their logs,
-	// and no copy would be needed.
-	n, size, repeats := either(8, 768), either(2<<20, 512<<10), either(4, 1)
+	cl := startCluster(t, config{netns: true, php: true})
+	rejoined, killed, upToDate := cl.nodes[0], cl.nodes[1], cl.nodes[2]
+	// A group has no quorum until its snapshot is installed, so the bound includes the transfer.
+	w := cl.startWorkload(withMaxStall(waitTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
+	rejoined.stop()
+	// Short mode repeats its writes to force log compaction. Otherwise no snapshot would be needed.
+	numSessions, size, repeats := shortOrLong(8, 768), shortOrLong(2<<20, 512<<10), shortOrLong(4, 1)
 	data := make([]byte, size)
-	rand.Read(data) // the store cannot compress it
-	for i := range n * repeats {
-		complete.insist("session.commit", "id", fmt.Sprint("missed", i%n), "data", data,
+	rand.Read(data) // incompressible
+	for i := range numSessions * repeats {
+		upToDate.callWithRetry("session.commit", "id", fmt.Sprint("missed", i%numSessions), "data", data,
 			"ttl_ms", 3_600_000)
 	}
 	const storedBytes = "coatcheck_memory_bytes"
-	endThrottle := returned.throttle(n * size / 5) // the copy takes at least five seconds
-	returned.start()
-	returned.awaitAbove(storedBytes, float64(n*size/10))
-	c.endure("a host is killed during a copy", func() {
+	endThrottle := rejoined.throttle(numSessions * size / 5) // the transfer takes at least 5 s
+	rejoined.start()
+	rejoined.awaitMetricAbove(storedBytes, float64(numSessions*size/10))
+	w.runFault("a node is killed during a snapshot transfer", func() {
 		killed.Kill()
-		has := int(returned.Metric(storedBytes))
-		t.Logf("%s had copied %d of %d MiB", returned, has>>20, n*size>>20)
-		if has >= n*size {
-			t.Error("the copy was complete before the kill")
+		received := int(rejoined.Metric(storedBytes))
+		t.Logf("%s had received %d of %d MiB", rejoined, received>>20, numSessions*size>>20)
+		if received >= numSessions*size {
+			t.Error("the snapshot transfer completed before the kill")
 		}
 		endThrottle()
 	}, killed)
-	for i := range n {
-		opened := returned.insist("session.open", "id", fmt.Sprint("missed", i))
+	for i := range numSessions {
+		opened := rejoined.callWithRetry("session.open", "id", fmt.Sprint("missed", i))
 		if fmt.Sprintf("%s", harness.Field(t, opened, "data")) != string(data) {
-			t.Fatalf("session %d of %d is lost or damaged", i, n)
+			t.Fatalf("session %d of %d is lost or corrupt", i, numSessions)
 		}
 	}
-	returned.awaitAbove("coatcheck_cluster_snapshots_installed_total", 0)
+	rejoined.awaitMetricAbove("coatcheck_cluster_snapshots_installed_total", 0)
 	killed.start()
-	g.awaitPlaces(patience, g.hosts...)
-	c.awaitAll()
-	c.judge()
+	cl.awaitBalanced(waitTimeout, cl.nodes...)
+	w.awaitProgress()
+	w.verify()
 }
 
-// TestADiskIsFull fills the disk of one host. The other hosts decide instead of it. It takes part
-// again when its disk has room.
-func TestADiskIsFull(t *testing.T) {
+// The other nodes take over from a node with a full disk, which recovers once space is freed.
+func TestDiskFull_FailsOverAndRecovers(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{before: func(h *host) {
-		if h.index != 1 {
+	cl := startCluster(t, config{beforeStart: func(n *node) {
+		if n.index != 1 {
 			return
 		}
-		if err := syscall.Mount("tmpfs", h.data(), "tmpfs", 0, "size=24m"); err != nil {
-			harness.Missing(t, fmt.Sprint("a small file system cannot be had: ", err))
+		if err := syscall.Mount("tmpfs", n.dataDir(), "tmpfs", 0, "size=24m"); err != nil {
+			harness.Missing(t, fmt.Sprint("cannot mount a tmpfs: ", err))
 		}
-		t.Cleanup(func() { syscall.Unmount(h.data(), syscall.MNT_DETACH) })
+		t.Cleanup(func() { syscall.Unmount(n.dataDir(), syscall.MNT_DETACH) })
 	}})
-	c := g.invite(within(takeover, "all hosts", g.sessions(16, g.hosts...))...)
-	ballast := filepath.Join(g.hosts[1].data(), "ballast")
-	c.endure("a disk is full", func() {
+	w := cl.startWorkload(withMaxStall(failoverTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
+	ballast := filepath.Join(cl.nodes[1].dataDir(), "ballast")
+	w.runFault("a disk is full", func() {
 		err := os.WriteFile(ballast, make([]byte, 24<<20), 0o600)
 		if !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("the disk is not full: %v", err)
 		}
-		c.meanwhile(either(5*time.Second, 30*time.Second))
+		w.runFor(shortOrLong(5*time.Second, 30*time.Second))
 	})
 	harness.Must(t, os.Remove(ballast))
-	g.awaitPlaces(patience, g.hosts...)
-	c.awaitAll()
-	c.judge()
+	cl.awaitBalanced(waitTimeout, cl.nodes...)
+	w.awaitProgress()
+	w.verify()
 }
 
-// TestADiskIsSlow makes each fsync of one host take 3 s, and restarts another host. During the
-// restart the majority needs the slow disk. Before and after it, all hosts must serve all keys.
-func TestADiskIsSlow(t *testing.T) {
+// Every fsync on one node takes 3 s while another node restarts, so the quorum temporarily depends
+// on the slow disk. Before and after the restart, all nodes must serve all keys.
+func TestSlowDisk_DuringPeerRestart(t *testing.T) {
 	t.Parallel()
 	for _, policy := range []string{"always", "everysec"} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
-			g := form(t, plan{fsync: policy})
-			c := g.invite(within(healing, "all hosts", g.sessions(16, g.hosts...))...)
-			for i := range either(1, 3) {
-				slow, restarted := g.hosts[i], g.hosts[(i+1)%3]
+			cl := startCluster(t, config{fsync: policy})
+			w := cl.startWorkload(withMaxStall(recoveryTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
+			for i := range shortOrLong(1, 3) {
+				slow, restarted := cl.nodes[i], cl.nodes[(i+1)%3]
 				var strace *harness.Process
-				c.endure(fmt.Sprint(slow, " is slow"), func() { strace = slow.delayFsync() })
-				c.endure(fmt.Sprint(restarted, " restarts"), func() {
-					restarted.leave()
+				w.runFault(fmt.Sprint(slow, " is slow"), func() { strace = slow.delayFsync() })
+				w.runFault(fmt.Sprint(restarted, " restarts"), func() {
+					restarted.stop()
 					restarted.start()
-					restarted.awaitAbove(groupsLed, 0)
-					c.meanwhile(either(0, 15*time.Second))
+					restarted.awaitMetricAbove(groupsLedMetric, 0)
+					w.runFor(shortOrLong(0, 15*time.Second))
 				})
 				strace.Stop()
 			}
-			c.judge()
+			w.verify()
 		})
 	}
 }
 
-// delayFsync delays each fsync of the daemon by 3 s, until the returned process ends. It returns
+// delayFsync delays each fsync of the daemon by 3 s, until the returned process exits. It returns
 // after the first delayed call.
-func (h *host) delayFsync() *harness.Process {
-	t := h.team.t
+func (n *node) delayFsync() *harness.Process {
+	t := n.cluster.t
 	t.Helper()
-	p := harness.StartProcess(t, h.Path("strace.log"), exec.Command(harness.Find(t, "strace"),
-		"-f", "-p", fmt.Sprint(h.PID()), "-e", "signal=none", "-e", "trace=fsync,fdatasync",
+	p := harness.StartProcess(t, n.Path("strace.log"), exec.Command(harness.Find(t, "strace"),
+		"-f", "-p", fmt.Sprint(n.PID()), "-e", "signal=none", "-e", "trace=fsync,fdatasync",
 		"-e", "inject=fsync,fdatasync:delay_enter=3s"))
-	harness.Eventually(t, patience, "an fsync is delayed", func() (bool, string) {
-		h.MustRun()
+	harness.Eventually(t, waitTimeout, "an fsync is delayed", func() (bool, string) {
+		n.MustRun()
 		if !p.Running() {
 			harness.Missing(t, "strace cannot attach to the daemon: "+p.Tail())
 		}
@@ -291,87 +284,85 @@ func (h *host) delayFsync() *harness.Process {
 	return p
 }
 
-// TestALinkIsCut cuts the connection between two live hosts that other hosts can still reach. All
-// hosts must serve every key, because questions take the way through another host. Then a host is
-// killed.
-func TestALinkIsCut(t *testing.T) {
+// Links fail between nodes that remain reachable through others. Every node must still serve every
+// key by relaying requests. Then a node is killed.
+func TestPartition_Partial(t *testing.T) {
 	t.Parallel()
 	for size, links := range map[int][][2]int{
 		3: {{0, 1}},
-		5: {{0, 2}, {1, 3}, {2, 4}, {3, 0}, {4, 1}}, // the hosts are a ring
+		5: {{0, 2}, {1, 3}, {2, 4}, {3, 0}, {4, 1}}, // the remaining links form a ring
 	} {
-		t.Run(fmt.Sprint(size, " hosts"), func(t *testing.T) {
+		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
 			t.Parallel()
-			g := form(t, plan{size: size, apart: true, php: true})
-			c := g.invite(within(takeover, "all hosts", g.sessions(24, g.hosts...))...)
-			c.endure("a link is cut", func() {
+			cl := startCluster(t, config{size: size, netns: true, php: true})
+			w := cl.startWorkload(withMaxStall(failoverTimeout, "all nodes", cl.newSessions(24, cl.nodes...))...)
+			w.runFault("partial partition", func() {
 				for _, link := range links {
-					cut([]*host{g.hosts[link[0]]}, []*host{g.hosts[link[1]]}, true, true)
+					partition([]*node{cl.nodes[link[0]]}, []*node{cl.nodes[link[1]]}, true, true)
 				}
-				c.meanwhile(either(8*time.Second, 30*time.Second))
+				w.runFor(shortOrLong(8*time.Second, 30*time.Second))
 			})
-			killed := g.hosts[chance().IntN(len(g.hosts))]
+			killed := cl.nodes[newRand().IntN(len(cl.nodes))]
 			killed.Kill()
-			c.meanwhile(2 * time.Second)
-			g.heal()
-			c.awaitAll(killed) // its disk must not be needed
+			w.runFor(2 * time.Second)
+			cl.heal()
+			w.awaitProgress(killed) // recovery must not depend on the killed node's data
 			killed.start()
-			g.awaitPlaces(patience, g.hosts...)
-			c.awaitAll()
-			c.judge()
+			cl.awaitBalanced(waitTimeout, cl.nodes...)
+			w.awaitProgress()
+			w.verify()
 		})
 	}
 }
 
-// TestAMinorityIsCutOff cuts off a minority from the other hosts for a while.
-func TestAMinorityIsCutOff(t *testing.T) {
+func TestPartition_Minority(t *testing.T) {
 	t.Parallel()
-	type cutting struct {
-		size, off int
-		oneWay    bool
-		long      time.Duration
+	type testCase struct {
+		size, minoritySize int
+		oneWay             bool
+		duration           time.Duration
 	}
-	list := []cutting{{3, 1, false, 5 * time.Second}, {5, 2, true, 5 * time.Second}}
-	if longForm {
-		list = append(list, cutting{3, 1, true, 5 * time.Second},
-			cutting{5, 2, false, 5 * time.Second})
-		for _, x := range list[:4] {
-			x.long = time.Minute
-			list = append(list, x)
+	cases := []testCase{{3, 1, false, 5 * time.Second}, {5, 2, true, 5 * time.Second}}
+	if longMode {
+		cases = append(cases, testCase{3, 1, true, 5 * time.Second},
+			testCase{5, 2, false, 5 * time.Second})
+		for _, tc := range cases[:4] {
+			tc.duration = time.Minute
+			cases = append(cases, tc)
 		}
 	}
-	random := chance()
-	for _, x := range list {
-		deaf := !x.oneWay || random.IntN(2) == 0
-		mute := !x.oneWay || !deaf
-		name := fmt.Sprintf("%d of %d for %v, deaf %v, mute %v", x.off, x.size, x.long, deaf, mute)
+	random := newRand()
+	for _, tc := range cases {
+		dropInbound := !tc.oneWay || random.IntN(2) == 0
+		dropOutbound := !tc.oneWay || !dropInbound
+		name := fmt.Sprintf("%d of %d for %v, dropInbound=%v, dropOutbound=%v", tc.minoritySize, tc.size, tc.duration, dropInbound, dropOutbound)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g := form(t, plan{size: x.size, apart: true, php: true})
-			minority, majority := g.hosts[:x.off], g.hosts[x.off:]
+			cl := startCluster(t, config{size: tc.size, netns: true, php: true})
+			minority, majority := cl.nodes[:tc.minoritySize], cl.nodes[tc.minoritySize:]
 			const limit = 15 * time.Second
-			most := limit
-			if x.off > 1 { // a group may have lost two of its three voters
-				most += x.long
+			maxStall := limit
+			if tc.minoritySize > 1 { // a group may have lost two of its three voters
+				maxStall += tc.duration
 			}
-			rest := within(most, "the majority's clients", g.sessions(12, majority...))
-			c := g.invite(append(g.sessions(12, g.hosts...), rest...)...)
-			from := c.now()
-			c.endure("a minority is cut off", func() {
-				cut(minority, majority, deaf, mute)
-				c.meanwhile(x.long)
-				g.heal()
-				g.awaitPlaces(healing, g.hosts...)
+			majoritySessions := withMaxStall(maxStall, "the majority side", cl.newSessions(12, majority...))
+			w := cl.startWorkload(append(cl.newSessions(12, cl.nodes...), majoritySessions...)...)
+			from := w.now()
+			w.runFault("minority partition", func() {
+				partition(minority, majority, dropInbound, dropOutbound)
+				w.runFor(tc.duration)
+				cl.heal()
+				cl.awaitBalanced(recoveryTimeout, cl.nodes...)
 			})
-			var gaps []time.Duration
-			for _, s := range rest {
-				gaps = append(gaps, s.gap(from, c.now()))
+			var stalls []time.Duration
+			for _, s := range majoritySessions {
+				stalls = append(stalls, s.longestStall(from, w.now()))
 			}
-			slices.Sort(gaps)
-			if middle(gaps) >= limit {
-				t.Errorf("half of the keys stood still for %v or longer", middle(gaps))
+			slices.Sort(stalls)
+			if median(stalls) >= limit {
+				t.Errorf("median stall of %v exceeds the limit", median(stalls))
 			}
-			c.judge()
+			w.verify()
 		})
 	}
 }

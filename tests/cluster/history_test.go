@@ -11,211 +11,211 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// verdict lists the errors in histories.
-type verdict struct {
-	lost  int      // acknowledged writes that a later reader did not see
-	wrong []string // errors that are never allowed
+// checkResult holds the anomalies found in a history.
+type checkResult struct {
+	lost       int      // acknowledged writes that a later reader did not see
+	violations []string // all other safety violations
 }
 
-// judge stops the clients, checks all their visits, and compares them with the stored data.
-func (c *load) judge() {
-	t := c.t
+// verify stops the clients and checks their histories against the final state.
+func (w *workload) verify() {
+	t := w.t
 	t.Helper()
-	c.leave()
-	c.judgeMarks()
+	w.stop()
+	w.verifyCanaries()
 	lost, total := 0, 0
-	for _, s := range c.sessions {
+	for _, s := range w.sessions {
 		final := 0
-		if !s.isKey {
+		if !s.isSetNXLock {
 			final = s.read(t)
 		}
-		v := s.judge(final)
-		for _, w := range v.wrong {
-			t.Errorf("session %s: %s", s.id[:6], w)
+		r := s.verify(final)
+		for _, violation := range r.violations {
+			t.Errorf("session %s: %s", s.id[:6], violation)
 		}
-		lost += v.lost
+		lost += r.lost
 		total += final
 	}
-	n := c.tally(0)
-	t.Logf("visits: %s; %d counted in the end; %d acknowledged writes lost", tallied(n), total,
+	n := w.countOutcomes(0)
+	t.Logf("operations: %s; sum of counters: %d; acknowledged writes lost: %d", formatOutcomes(n), total,
 		lost)
 	if lost > 0 {
 		t.Errorf("%d acknowledged writes were lost", lost)
 	}
 	if n[stored] == 0 {
-		t.Error("nothing was stored")
+		t.Error("no write succeeded")
 	}
 }
 
-// read returns the stored counter. It retries until the host answers.
+// read returns the stored counter, retrying until the node responds.
 func (s *session) read(t testing.TB) (n int) {
 	t.Helper()
-	harness.Eventually(t, patience, "the session can be read", func() (bool, string) {
-		answer, err := s.hosts[0].Call("session.open", "id", s.id)
+	harness.Eventually(t, waitTimeout, "the session can be read", func() (bool, string) {
+		resp, err := s.nodes[0].Call("session.open", "id", s.id)
 		if err != nil {
 			return false, err.Error()
 		}
-		data := answer.(map[string]any)["data"]
-		if s.byPHP {
+		data := resp.(map[string]any)["data"]
+		if s.viaPHP {
 			data = strings.TrimSuffix(strings.TrimPrefix(fmt.Sprintf("%s", data), "n|i:"), ";")
 		}
-		n, err = count(data)
+		n, err = parseCounter(data)
 		return err == nil, fmt.Sprint(err)
 	})
 	return n
 }
 
-// judge checks the visits of a session.
-func (s *session) judge(final int) (v verdict) {
+// verify checks the session's history against the final value of its counter.
+func (s *session) verify(final int) (r checkResult) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v.checkOutcomes(s.visits)
-	v.checkHolders(s.visits)
-	if s.isKey {
-		return v
+	r.checkOutcomes(s.history)
+	r.checkHolders(s.history)
+	if s.isSetNXLock {
+		return r
 	}
-	v.checkFences(s.visits)
-	v.checkWrites(s.visits, final)
-	return v
+	r.checkFences(s.history)
+	r.checkWrites(s.history, final)
+	return r
 }
 
-func (v *verdict) fail(format string, args ...any) {
-	v.wrong = append(v.wrong, fmt.Sprintf(format, args...))
+func (r *checkResult) fail(format string, args ...any) {
+	r.violations = append(r.violations, fmt.Sprintf(format, args...))
 }
 
-func (v *verdict) checkOutcomes(visits []visit) {
-	for _, one := range visits {
-		if one.what == odd {
-			v.fail("an answer that is none: %+v", one)
+func (r *checkResult) checkOutcomes(history []operation) {
+	for _, op := range history {
+		if op.outcome == unexpected {
+			r.fail("unexpected response: %+v", op)
 		}
 	}
 }
 
-// wasGranted reports whether the visit got the lock.
-func (one *visit) wasGranted() bool { return one.fence > 0 }
+// wasGranted reports whether the operation acquired the lock.
+func (op *operation) wasGranted() bool { return op.fence > 0 }
 
-// heldUntil returns the time until which the visit certainly held the lock: it had not asked for
-// the release, and its first lease was not over. That lease began after the visit asked for the
-// lock.
-func (one *visit) heldUntil() time.Duration {
-	until := one.called + lease
-	if one.storing > 0 {
-		until = min(until, one.storing)
+// heldUntil returns a lower bound on when the operation stopped holding the lock: the earlier of
+// its release request and the expiry of its first lease, which cannot have started before the
+// invocation.
+func (op *operation) heldUntil() time.Duration {
+	until := op.invoked + lease
+	if op.releasing > 0 {
+		until = min(until, op.releasing)
 	}
 	return until
 }
 
-// checkHolders finds visits that held the lock at the same time.
-func (v *verdict) checkHolders(visits []visit) {
-	var held []visit
-	for _, one := range visits {
-		if one.wasGranted() && one.heldUntil() > one.granted {
-			held = append(held, one)
+// checkHolders checks mutual exclusion.
+func (r *checkResult) checkHolders(history []operation) {
+	var held []operation
+	for _, op := range history {
+		if op.wasGranted() && op.heldUntil() > op.granted {
+			held = append(held, op)
 		}
 	}
-	slices.SortFunc(held, func(a, b visit) int { return cmp.Compare(a.granted, b.granted) })
+	slices.SortFunc(held, func(a, b operation) int { return cmp.Compare(a.granted, b.granted) })
 	for i := 1; i < len(held); i++ {
 		if a, b := &held[i-1], &held[i]; b.granted < a.heldUntil() {
-			v.fail("two held the lock: %+v and %+v", *a, *b)
+			r.fail("overlapping lock holders: %+v and %+v", *a, *b)
 		}
 	}
 }
 
-// checkFences finds a lock that was requested after an earlier grant and got no higher fence.
-func (v *verdict) checkFences(visits []visit) {
-	byCall := slices.Clone(visits)
-	byCall = slices.DeleteFunc(byCall, func(one visit) bool { return !one.wasGranted() })
+// checkFences checks that a lock requested after an earlier grant gets a higher fencing token.
+func (r *checkResult) checkFences(history []operation) {
+	byCall := slices.Clone(history)
+	byCall = slices.DeleteFunc(byCall, func(op operation) bool { return !op.wasGranted() })
 	byGrant := slices.Clone(byCall)
-	slices.SortFunc(byCall, func(a, b visit) int { return cmp.Compare(a.called, b.called) })
-	slices.SortFunc(byGrant, func(a, b visit) int { return cmp.Compare(a.granted, b.granted) })
-	var last visit // the earlier visit with the highest fence
+	slices.SortFunc(byCall, func(a, b operation) int { return cmp.Compare(a.invoked, b.invoked) })
+	slices.SortFunc(byGrant, func(a, b operation) int { return cmp.Compare(a.granted, b.granted) })
+	var last operation // the earlier grant with the highest fencing token
 	next := 0
-	for _, one := range byCall {
-		for next < len(byGrant) && byGrant[next].granted < one.called {
+	for _, op := range byCall {
+		for next < len(byGrant) && byGrant[next].granted < op.invoked {
 			if byGrant[next].fence > last.fence {
 				last = byGrant[next]
 			}
 			next++
 		}
-		if one.fence <= last.fence {
-			v.fail("fence %d was granted after fence %d: %+v and %+v", one.fence, last.fence, one,
+		if op.fence <= last.fence {
+			r.fail("fencing token %d was granted after %d: %+v and %+v", op.fence, last.fence, op,
 				last)
 		}
 	}
 }
 
-// checkWrites finds acknowledged writes that are missing later. Each lost write also costs the
-// counts of the visits that continued from an older value.
-func (v *verdict) checkWrites(visits []visit, final int) {
-	acked := slices.Clone(visits)
-	acked = slices.DeleteFunc(acked, func(one visit) bool { return one.what != stored })
-	slices.SortFunc(acked, func(a, b visit) int { return cmp.Compare(a.fence, b.fence) })
-	open := 0
-	for _, one := range visits {
-		if one.what == unknownCommit {
-			open++
+// checkWrites counts lost increments: the amount by which a later read, or the final value, is
+// below an acknowledged write.
+func (r *checkResult) checkWrites(history []operation, final int) {
+	acked := slices.Clone(history)
+	acked = slices.DeleteFunc(acked, func(op operation) bool { return op.outcome != stored })
+	slices.SortFunc(acked, func(a, b operation) int { return cmp.Compare(a.fence, b.fence) })
+	indeterminate := 0
+	for _, op := range history {
+		if op.outcome == unknownCommit {
+			indeterminate++
 		}
 	}
 	for i := 1; i < len(acked); i++ {
 		if acked[i].fence == acked[i-1].fence {
-			v.fail("two writes by one fence: %+v and %+v", acked[i-1], acked[i])
+			r.fail("two writes share a fencing token: %+v and %+v", acked[i-1], acked[i])
 		}
-		if back := acked[i-1].wrote - acked[i].read; back > 0 {
-			v.lost += back
+		if regression := acked[i-1].wrote - acked[i].read; regression > 0 {
+			r.lost += regression
 		}
 	}
 	if len(acked) > 0 {
-		v.lost += max(0, acked[len(acked)-1].wrote-final)
+		r.lost += max(0, acked[len(acked)-1].wrote-final)
 	}
-	if final > len(acked)+open {
-		v.fail("%d is stored, of %d acknowledged writes and %d unknown ones", final, len(acked),
-			open)
+	if final > len(acked)+indeterminate {
+		r.fail("counter is %d after %d acknowledged and %d indeterminate writes", final, len(acked),
+			indeterminate)
 	}
-	if final < len(acked)-v.lost {
-		v.fail("%d is stored, of %d acknowledged writes, and only %d are seen to be lost", final,
-			len(acked), v.lost)
+	if final < len(acked)-r.lost {
+		r.fail("counter is %d after %d acknowledged writes, of which only %d are known to be lost", final,
+			len(acked), r.lost)
 	}
 }
 
-// TestTheJudgeSeesWhatIsWrong: if the judge did not find errors, the histories would prove nothing.
-func TestTheJudgeSeesWhatIsWrong(t *testing.T) {
+// The fault tests are only meaningful if the checker detects invalid histories.
+func TestHistoryChecker_DetectsViolations(t *testing.T) {
 	const ms = time.Millisecond
-	good := []visit{
-		{called: 0, granted: 1 * ms, storing: 2 * ms, over: 3 * ms, fence: 1, read: 0, wrote: 1},
+	valid := []operation{
+		{invoked: 0, granted: 1 * ms, releasing: 2 * ms, completed: 3 * ms, fence: 1, read: 0, wrote: 1},
 		{
-			called: 1 * ms, granted: 4 * ms, storing: 5 * ms, over: 6 * ms, fence: 2, read: 1,
+			invoked: 1 * ms, granted: 4 * ms, releasing: 5 * ms, completed: 6 * ms, fence: 2, read: 1,
 			wrote: 2,
 		},
 	}
-	for _, c := range []struct {
-		what  string
-		spoil func(v []visit) (final int)
-		wrong string
-		lost  int
+	for _, tc := range []struct {
+		name       string
+		corrupt    func(v []operation) (final int)
+		violations string
+		lost       int
 	}{
-		{"nothing", func([]visit) int { return 2 }, "", 0},
-		{"two holders", func(v []visit) int {
+		{"valid history", func([]operation) int { return 2 }, "", 0},
+		{"two holders", func(v []operation) int {
 			v[1].granted = 1500 * time.Microsecond
 			return 2
-		}, "two held the lock", 0},
-		{"a fence that does not grow", func(v []visit) int {
-			v[1].called, v[0].fence = 2*ms, 3
+		}, "overlapping lock holders", 0},
+		{"non-monotonic fencing token", func(v []operation) int {
+			v[1].invoked, v[0].fence = 2*ms, 3
 			v[0].read, v[0].wrote, v[1].wrote = 2, 3, 2
 			return 3
 		}, "was granted after", 0},
-		{"a write that the next did not read", func(v []visit) int {
+		{"stale read", func(v []operation) int {
 			v[1].read, v[1].wrote = 0, 1
 			return 1
 		}, "", 1},
-		{"a write that is not there", func([]visit) int { return 1 }, "", 1},
-		{"more than was written", func([]visit) int { return 3 }, "is stored, of 2", 0},
+		{"lost final write", func([]operation) int { return 1 }, "", 1},
+		{"phantom write", func([]operation) int { return 3 }, "counter is 3 after 2", 0},
 	} {
-		visits := slices.Clone(good)
-		final := c.spoil(visits)
-		v := (&session{visits: visits}).judge(final)
-		said := strings.Join(v.wrong, "\n")
-		if v.lost != c.lost || c.wrong == "" && said != "" || !strings.Contains(said, c.wrong) {
-			t.Errorf("%s: %d lost, and: %s", c.what, v.lost, said)
+		history := slices.Clone(valid)
+		final := tc.corrupt(history)
+		v := (&session{history: history}).verify(final)
+		got := strings.Join(v.violations, "\n")
+		if v.lost != tc.lost || tc.violations == "" && got != "" || !strings.Contains(got, tc.violations) {
+			t.Errorf("%s: got %d lost writes and violations %q", tc.name, v.lost, got)
 		}
 	}
 }

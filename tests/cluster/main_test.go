@@ -1,13 +1,12 @@
-// Package cluster tests the promises of a cluster. Several daemons, the built binary, form one
-// store, while hosts are killed, stopped, cut off or slow, and while they leave and join.
+// Package cluster tests the guarantees of a cluster of real daemons while nodes are killed, paused,
+// partitioned, slowed down, removed and added.
 //
-// Most tests of faults put the hosts into network namespaces behind a bridge, which needs root, and
-// give each host a php-fpm pool. Other hosts use different addresses in 127.0.0.0/8. Each test
-// makes a [team] of hosts with a [load] of clients. Then the test checks the histories that the
-// clients recorded. No test sleeps: it waits for a condition, with a limit.
+// Most fault tests run each node in a network namespace, which requires root, with its own php-fpm
+// pool. The others use distinct addresses in 127.0.0.0/8. A typical test starts a [cluster] and a
+// [workload], injects faults, and checks the recorded histories.
 //
-// CLUSTER_LONG=1 runs the long form of each test, which takes some 20 minutes. CLUSTER_SEED repeats
-// a run with the same random numbers.
+// CLUSTER_LONG=1 enables long mode, which takes about 20 minutes. CLUSTER_SEED fixes the random
+// seed.
 package cluster
 
 import (
@@ -21,18 +20,17 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// longForm and seed are set by the environment.
 var (
-	longForm = os.Getenv("CLUSTER_LONG") != ""
+	longMode = os.Getenv("CLUSTER_LONG") != ""
 	seed     = uint64(time.Now().UnixNano())
 )
 
-const patience = harness.Patience
+const waitTimeout = harness.Patience
 
 func TestMain(m *testing.M) {
-	if given := os.Getenv("CLUSTER_SEED"); given != "" {
+	if value := os.Getenv("CLUSTER_SEED"); value != "" {
 		var err error
-		if seed, err = strconv.ParseUint(given, 10, 64); err != nil {
+		if seed, err = strconv.ParseUint(value, 10, 64); err != nil {
 			fmt.Fprintln(os.Stderr, "CLUSTER_SEED:", err)
 			os.Exit(1)
 		}
@@ -41,13 +39,13 @@ func TestMain(m *testing.M) {
 	os.Exit(harness.Main(m))
 }
 
-// either returns short in the short form of the tests, and long in the long form.
-func either[T any](short, long T) T {
-	if longForm {
-		return long
+// shortOrLong selects a test parameter according to CLUSTER_LONG.
+func shortOrLong[T any](short, extended T) T {
+	if longMode {
+		return extended
 	}
 	return short
 }
 
-// chance returns random numbers.
-func chance() *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
+// newRand returns a generator seeded with CLUSTER_SEED.
+func newRand() *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }

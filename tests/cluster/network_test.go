@@ -10,24 +10,23 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// TestPeersAreFarAway delays the data between hosts by 20 ms in each direction. Gossip is not
-// delayed.
-func TestPeersAreFarAway(t *testing.T) {
+// Peer traffic is delayed by 20 ms in each direction. Gossip is not delayed.
+func TestNetwork_HighLatency(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{apart: true, php: true, peerAdvertise: func(h *host) string {
-		far := strings.TrimSuffix(h.peering(), "7") + "8" // the next port
-		h.delay(far, 20*time.Millisecond)
-		return far
+	cl := startCluster(t, config{netns: true, php: true, peerAdvertise: func(n *node) string {
+		proxyAddress := strings.TrimSuffix(n.peerAddress(), "7") + "8" // the next port
+		n.startDelayProxy(proxyAddress, 20*time.Millisecond)
+		return proxyAddress
 	}})
-	g.serveFor(either(2*time.Second, 20*time.Second))
+	cl.checkSteadyState(shortOrLong(2*time.Second, 20*time.Second))
 }
 
-// delay starts a proxy in front of the host's address for peers, which forwards all data later.
-// Not every kernel has netem.
-func (h *host) delay(listen string, late time.Duration) {
-	t := h.team.t
+// startDelayProxy starts a proxy that adds latency to the node's peer connections. Unlike netem, it
+// works on every kernel.
+func (n *node) startDelayProxy(listen string, delay time.Duration) {
+	t := n.cluster.t
 	t.Helper()
-	l, err := socketIn(h, net.Listen, listen)
+	l, err := openSocketInNetns(n, net.Listen, listen)
 	harness.Must(t, err)
 	t.Cleanup(func() { l.Close() })
 	go func() {
@@ -36,85 +35,84 @@ func (h *host) delay(listen string, late time.Duration) {
 			if err != nil {
 				return
 			}
-			out, err := socketIn(h, net.Dial, h.peering())
+			out, err := openSocketInNetns(n, net.Dial, n.peerAddress())
 			if err != nil {
 				in.Close()
 				continue
 			}
-			go forward(in, out, late)
-			go forward(out, in, late)
+			go forward(in, out, delay)
+			go forward(out, in, delay)
 		}
 	}()
 }
 
-// forward forwards the data of one side, later and in order, until one side closes its connection.
-func forward(from, to net.Conn, late time.Duration) {
-	type piece struct {
+// forward copies data with a fixed delay until either connection closes.
+func forward(from, to net.Conn, delay time.Duration) {
+	type chunk struct {
 		data []byte
 		due  time.Time
 	}
-	pieces := make(chan piece, 1<<12)
+	chunks := make(chan chunk, 1<<12)
 	go func() {
 		defer to.Close()
-		for p := range pieces {
+		for p := range chunks {
 			<-time.After(time.Until(p.due))
 			if _, err := to.Write(p.data); err != nil {
 				from.Close() // the rest is dropped
 			}
 		}
 	}()
-	defer close(pieces)
+	defer close(chunks)
 	for {
 		b := make([]byte, 32<<10)
 		n, err := from.Read(b)
 		if err != nil {
 			return
 		}
-		pieces <- piece{b[:n], time.Now().Add(late)}
+		chunks <- chunk{b[:n], time.Now().Add(delay)}
 	}
 }
 
-// TestPacketsAreLost drops one in a hundred of all packets between hosts.
-func TestPacketsAreLost(t *testing.T) {
+// One percent of the packets between nodes are dropped.
+func TestNetwork_PacketLoss(t *testing.T) {
 	t.Parallel()
-	g := form(t, plan{apart: true, php: true})
-	for _, h := range g.hosts {
-		h.run("iptables -w -A INPUT -i eth0 -m statistic --mode random --probability 0.01 -j DROP")
+	cl := startCluster(t, config{netns: true, php: true})
+	for _, n := range cl.nodes {
+		n.run("iptables -w -A INPUT -i eth0 -m statistic --mode random --probability 0.01 -j DROP")
 	}
-	g.serveFor(either(2*time.Second, 60*time.Second))
+	cl.checkSteadyState(shortOrLong(2*time.Second, 60*time.Second))
 }
 
-// serveFor runs a load for a while. It logs how long visits took, for sessions that the client's
-// host leads and for others.
-func (g *team) serveFor(long time.Duration) {
-	t := g.t
+// checkSteadyState runs and verifies a workload, and logs its latency for local and remote leaders.
+func (cl *cluster) checkSteadyState(duration time.Duration) {
+	t := cl.t
 	t.Helper()
-	var single []*session // with one client, which waits for no lock
-	for _, h := range g.hosts {
-		single = append(single, g.sessions(6, h)...)
+	var uncontended []*session // one client each, so latency includes no lock wait
+	for _, n := range cl.nodes {
+		uncontended = append(uncontended, cl.newSessions(6, n)...)
 	}
-	c := g.invite(append(g.sessions(9, g.hosts...), single...)...)
-	from := c.now()
-	c.meanwhile(long)
-	n := c.tally(from)
-	c.leave()
-	took := make(map[bool][]time.Duration) // by whether the client's host leads the session
-	for _, s := range single {
-		for _, v := range s.visits {
-			if v.called >= from && v.what == stored {
-				here := s.owner == s.hosts[0]
-				took[here] = append(took[here], v.granted-v.called+v.over-v.storing)
+	w := cl.startWorkload(append(cl.newSessions(9, cl.nodes...), uncontended...)...)
+	from := w.now()
+	w.runFor(duration)
+	counts := w.countOutcomes(from)
+	w.stop()
+	latencies := make(map[bool][]time.Duration) // keyed by whether the leader is local
+	for _, s := range uncontended {
+		for _, op := range s.history {
+			if op.invoked >= from && op.outcome == stored {
+				local := s.leader == s.nodes[0]
+				latencies[local] = append(latencies[local], op.granted-op.invoked+op.completed-op.releasing)
 			}
 		}
 	}
-	for here, all := range took {
+	for local, all := range latencies {
 		slices.Sort(all)
-		t.Logf("%d visits, led by the client's host: %v: p50 %v, p99 %v", len(all), here,
-			middle(all), all[len(all)*99/100])
+		t.Logf("%d operations, local leader %v: p50 %v, p99 %v", len(all), local,
+			median(all), all[len(all)*99/100])
 	}
-	t.Logf("in %v: %s", long, tallied(n))
-	if bad := n[odd] + n[superseded] + n[away] + n[notDone]; bad > 0 {
-		t.Errorf("%d visits ended badly", bad)
+	t.Logf("in %v: %s", duration, formatOutcomes(counts))
+	if failed := counts[unexpected] + counts[superseded] + counts[daemonDown] + counts[unavailable]; failed > 0 {
+		t.Errorf("%d operations failed", failed)
 	}
-	c.judge()
+	w.verify()
 }

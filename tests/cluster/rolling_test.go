@@ -18,58 +18,58 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// fill stores sessions of 1 KiB.
-func (g *team) fill(n int) {
-	g.t.Helper()
-	clients := either(16, 128)
+// seedSessions stores sessions of 1 KiB each.
+func (cl *cluster) seedSessions(total int) {
+	cl.t.Helper()
+	clients := shortOrLong(16, 128)
 	data := make([]byte, 1<<10)
 	for i := range data {
 		data[i] = byte(i*7 + i>>5) // only partly compressible
 	}
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for k := range clients {
-		c := g.hosts[k%len(g.hosts)].Dial("s")
-		all.Go(func() {
-			for i := k; i < n; i += clients {
+		c := cl.nodes[k%len(cl.nodes)].Dial("s")
+		wg.Go(func() {
+			for i := k; i < total; i += clients {
 				commit := harness.P("id", fmt.Sprint("filler", i), "data", data, "ttl_ms",
 					3_600_000)
-				_, err := c.Call(g.t.Context(), "session.commit", commit)
-				for began := time.Now(); err != nil && time.Since(began) < patience; {
-					// to commit it twice does no harm
-					_, err = c.Call(g.t.Context(), "session.commit", commit)
+				_, err := c.Call(cl.t.Context(), "session.commit", commit)
+				for start := time.Now(); err != nil && time.Since(start) < waitTimeout; {
+					// The commit is idempotent.
+					_, err = c.Call(cl.t.Context(), "session.commit", commit)
 				}
 				if err != nil {
-					g.t.Errorf("session %d: %v", i, err)
+					cl.t.Errorf("session %d: %v", i, err)
 					return
 				}
 			}
 		})
 	}
-	all.Wait()
-	if g.t.Failed() {
-		g.t.FailNow()
+	wg.Wait()
+	if cl.t.Failed() {
+		cl.t.FailNow()
 	}
 }
 
-// probe writes sessions of all groups on the given hosts, one after another. The returned function
-// ends it and returns the longest time that an answer took. A failed write fails the test.
-func (g *team) probe(hosts ...*host) (end func() time.Duration) {
+// startLatencyProbe continuously writes sessions of all groups through each node. stop returns the
+// maximum latency. A failed write fails the test.
+func (cl *cluster) startLatencyProbe(nodes ...*node) (stop func() time.Duration) {
 	const pause = 2 * time.Millisecond
-	ctx, cancel := context.WithCancel(g.t.Context())
-	longest := make([]time.Duration, len(hosts))
+	ctx, cancel := context.WithCancel(cl.t.Context())
+	maxLatency := make([]time.Duration, len(nodes))
 	var clients sync.WaitGroup
-	for i, h := range hosts {
-		c := h.Dial("s")
+	for i, n := range nodes {
+		c := n.Dial("s")
 		clients.Go(func() {
-			for n := 0; ctx.Err() == nil; n++ {
-				began := time.Now()
-				_, err := c.Call(g.t.Context(), "session.commit", harness.P("id",
-					fmt.Sprint("probe", n%(4*groups)), "data", "x", "ttl_ms", 3_600_000))
+			for seq := 0; ctx.Err() == nil; seq++ {
+				start := time.Now()
+				_, err := c.Call(cl.t.Context(), "session.commit", harness.P("id",
+					fmt.Sprint("probe", seq%(4*numGroups)), "data", "x", "ttl_ms", 3_600_000))
 				if err != nil {
-					g.t.Errorf("a write on %s: %v", h, err)
+					cl.t.Errorf("a write on %s: %v", n, err)
 					return // the connection cannot be used again
 				}
-				longest[i] = max(longest[i], time.Since(began))
+				maxLatency[i] = max(maxLatency[i], time.Since(start))
 				c.Idle(ctx, pause)
 			}
 		})
@@ -77,13 +77,13 @@ func (g *team) probe(hosts ...*host) (end func() time.Duration) {
 	return func() time.Duration {
 		cancel()
 		clients.Wait()
-		return slices.Max(longest)
+		return slices.Max(maxLatency)
 	}
 }
 
-// machinePause returns a function that tells by how much a timer of this process was late, at most.
-// A virtual machine can stop all its processes for 100 ms.
-func machinePause(t *testing.T) (longest func() time.Duration) {
+// monitorSchedulerDelay returns a function that reports the maximum timer delay so far. A
+// hypervisor can pause the entire machine for 100 ms.
+func monitorSchedulerDelay(t *testing.T) (maxLatency func() time.Duration) {
 	var late atomic.Int64
 	go func() {
 		for t.Context().Err() == nil {
@@ -95,102 +95,105 @@ func machinePause(t *testing.T) (longest func() time.Duration) {
 	return func() time.Duration { return time.Duration(late.Load()) }
 }
 
-// timed lets a test run beside others, except in its long form, which checks short time limits.
-func timed(t *testing.T) {
-	if !longForm {
+// parallelUnlessLong marks the test as parallel, except in long mode, where latency bounds are
+// tight.
+func parallelUnlessLong(t *testing.T) {
+	if !longMode {
 		t.Parallel()
 	}
 }
 
 // awaitReady waits until /readyz is 200.
-func (h *host) awaitReady() {
-	h.team.t.Helper()
-	harness.Eventually(h.team.t, either(patience, 5*time.Minute), "/readyz is 200", func() (bool, string) {
-		h.MustRun()
-		status, body := h.TryPage("/readyz")
+func (n *node) awaitReady() {
+	n.cluster.t.Helper()
+	harness.Eventually(n.cluster.t, shortOrLong(waitTimeout, 5*time.Minute), "/readyz is 200", func() (bool, string) {
+		n.MustRun()
+		status, body := n.TryPage("/readyz")
 		return status == http.StatusOK, body
 	})
 }
 
-// TestAJoinStopsNoClient: a new host copies all sessions and takes its share of the leads, while
-// clients of the other hosts write.
-func TestAJoinStopsNoClient(t *testing.T) {
-	timed(t)
-	g := form(t, plan{})
-	n, h := either(10_000, 1_000_000), g.hosts[2]
-	g.fill(n)
-	h.leave()
-	harness.Must(t, os.RemoveAll(h.data()))
-	syscall.Sync() // the hosts share a disk, which is still busy with that
-	answered, stood, began := g.probe(g.but(h)...), machinePause(t), time.Now()
-	h.start()
-	h.awaitReady()
-	harness.Eventually(t, patience, "the host leads its share", func() (bool, string) {
-		led := h.Metric("coatcheck_cluster_groups_led")
-		return led >= groups/3, fmt.Sprint(led)
+// An empty node receives all sessions and its share of leadership while clients write through the
+// other nodes.
+func TestJoin_DoesNotStallClients(t *testing.T) {
+	parallelUnlessLong(t)
+	cl := startCluster(t, config{})
+	numSessions, n := shortOrLong(10_000, 1_000_000), cl.nodes[2]
+	cl.seedSessions(numSessions)
+	n.stop()
+	harness.Must(t, os.RemoveAll(n.dataDir()))
+	syscall.Sync() // flush pending I/O, because the nodes share a disk
+	stopProbe := cl.startLatencyProbe(cl.nodesExcept(n)...)
+	schedulerDelay := monitorSchedulerDelay(t)
+	start := time.Now()
+	n.start()
+	n.awaitReady()
+	harness.Eventually(t, waitTimeout, "the node leads its share of groups", func() (bool, string) {
+		led := n.Metric("coatcheck_cluster_groups_led")
+		return led >= numGroups/3, fmt.Sprint(led)
 	})
-	longest, pause := answered(), stood()
-	t.Logf("the join took %v, the slowest answer %v, and the longest pause of the machine %v",
-		time.Since(began).Round(ms), longest.Round(ms), pause.Round(ms))
-	if limit := either(standstill, 100*ms) + pause; longest > limit {
-		t.Errorf("the limit is %v", limit)
+	maxLatency, pause := stopProbe(), schedulerDelay()
+	t.Logf("join took %v; max write latency %v, max scheduler delay %v",
+		time.Since(start).Round(ms), maxLatency.Round(ms), pause.Round(ms))
+	if limit := shortOrLong(maxUnaffectedStall, 100*ms) + pause; maxLatency > limit {
+		t.Errorf("write latency exceeds %v", limit)
 	}
-	h.mustHave(n)
+	n.checkSessionCount(numSessions)
 }
 
-// mustHave fails the test if the host has fewer than n sessions.
-func (h *host) mustHave(n int) {
-	t := h.team.t
+// checkSessionCount asserts that the node stores at least numSessions sessions.
+func (n *node) checkSessionCount(numSessions int) {
+	t := n.cluster.t
 	t.Helper()
-	if has := fence(harness.Field(t, h.Ask("server.status"), "sessions")); has < int64(n) {
-		t.Errorf("%s has %d sessions of at least %d", h, has, n)
+	if got := toInt64(harness.Field(t, n.Ask("server.status"), "sessions")); got < int64(numSessions) {
+		t.Errorf("%s has %d sessions, want at least %d", n, got, numSessions)
 	}
 }
 
-// TestADamagedJournalHeals changes a byte in the middle of a host's journal. The daemon starts,
-// says so, and copies the data from the other hosts.
-func TestADamagedJournalHeals(t *testing.T) {
+// A node with a corrupt byte in its journal starts, logs the corruption and recovers from its
+// peers.
+func TestCorruptJournal_RecoversFromPeers(t *testing.T) {
 	t.Parallel()
-	const n = 1000
-	g := form(t, plan{})
-	g.fill(n)
-	h := g.hosts[0]
-	h.leave()
-	segment := filepath.Join(h.data(), "journal-0000000000000001")
+	const numSessions = 1000
+	cl := startCluster(t, config{})
+	cl.seedSessions(numSessions)
+	n := cl.nodes[0]
+	n.stop()
+	segment := filepath.Join(n.dataDir(), "journal-0000000000000001")
 	b, err := os.ReadFile(segment)
 	harness.Must(t, err)
 	b[len(b)/2]++
 	harness.Must(t, os.WriteFile(segment, b, 0o600))
 	for range 2 { // the second start reads the new files
-		h.start()
-		g.awaitPlaces(patience, g.hosts...)
-		h.mustHave(n)
-		h.Kill()
+		n.start()
+		cl.awaitBalanced(waitTimeout, cl.nodes...)
+		n.checkSessionCount(numSessions)
+		n.Kill()
 	}
-	if said := strings.Count(h.Log(), "journal is corrupt"); said != 1 {
-		t.Errorf("the log names the damage %d times:\n%s", said, h.Tail())
+	if got := strings.Count(n.Log(), "journal is corrupt"); got != 1 {
+		t.Errorf("corruption was logged %d times, want once:\n%s", got, n.Tail())
 	}
 	_, err = os.Stat(segment + ".lost")
 	harness.Must(t, err)
 }
 
-// mustServe fails the test if visits on hosts other than this one had no success. Others may have
-// had the lock during the whole wait.
-func (c *load) mustServe(since time.Duration, without *host) {
-	c.t.Helper()
-	for _, s := range c.sessions {
+// checkNoFailures asserts that every operation since the given time succeeded or found the lock
+// busy, except on the excluded node.
+func (w *workload) checkNoFailures(since time.Duration, excluded *node) {
+	w.t.Helper()
+	for _, s := range w.sessions {
 		s.mu.Lock()
-		for _, v := range s.visits {
-			if v.over >= since && v.host != without.index && v.what != stored && v.what != busy {
-				c.t.Errorf("a visit on a host that stayed: %s, %+v", v.what, v)
+		for _, op := range s.history {
+			if op.completed >= since && op.node != excluded.index && op.outcome != stored && op.outcome != busy {
+				w.t.Errorf("operation failed on a healthy node: %s, %+v", op.outcome, op)
 			}
 		}
 		s.mu.Unlock()
 	}
 }
 
-// takeLocks takes locks. There are enough for each host to lead some.
-func takeLocks(c *harness.Client) (names []string) {
+// acquireLocks acquires enough locks for every node to lead some of them.
+func acquireLocks(c *harness.Client) (names []string) {
 	for i := range 24 {
 		names = append(names, randomHex())
 		lock := []any{"name", names[i], "token", "mine"}
@@ -202,8 +205,8 @@ func takeLocks(c *harness.Client) (names []string) {
 	return names
 }
 
-// mustHold fails the test if another can take one of the locks.
-func mustHold(t testing.TB, c *harness.Client, names []string) {
+// checkLocksHeld asserts that no other client can acquire the locks.
+func checkLocksHeld(t testing.TB, c *harness.Client, names []string) {
 	t.Helper()
 	for _, name := range names {
 		c.Fails(client.Busy, "wait_timeout", "lock.acquire", "name", name, "token", "another's")

@@ -119,9 +119,9 @@ func buildNextVersion(t *testing.T) string {
 }
 
 // journalContains reports whether any segment or snapshot of the node contains text.
-func (h *host) journalContains(text string) bool {
-	paths, err := filepath.Glob(filepath.Join(h.data(), "*-0*"))
-	harness.Must(h.team.t, err)
+func (n *node) journalContains(text string) bool {
+	paths, err := filepath.Glob(filepath.Join(n.dataDir(), "*-0*"))
+	harness.Must(n.cluster.t, err)
 	return slices.ContainsFunc(paths, func(path string) bool {
 		content, err := os.ReadFile(path) // compaction may have removed it
 		return err == nil && bytes.Contains(content, []byte(text))
@@ -132,36 +132,36 @@ func (h *host) journalContains(text string) bool {
 // only for /readyz between steps. Requests on the other nodes must succeed throughout, and no lock
 // or session may be lost.
 func TestRollingUpgrade_AndRollback(t *testing.T) {
-	timed(t)
+	parallelUnlessLong(t)
 	next := buildNextVersion(t)
-	g := form(t, plan{apart: true, php: true})
-	current := g.hosts[0].Program
-	sessions := either(10_000, 384<<10)
-	g.fill(sessions)
+	cl := startCluster(t, config{netns: true, php: true})
+	current := cl.nodes[0].Program
+	sessions := shortOrLong(10_000, 384<<10)
+	cl.seedSessions(sessions)
 	// A client of the restarting node may hold a session lock until its lease expires.
-	c := g.invite(within(lease+2*time.Second, "all hosts", g.sessions(12, g.hosts...))...)
+	w := cl.startWorkload(withMaxStall(lease+2*time.Second, "all nodes", cl.newSessions(12, cl.nodes...))...)
 
 	// Wiping the second node forces a snapshot transfer from one leader of each version. The other
 	// two replay a journal that the other version wrote.
 	const wipedNode = 1
-	for i, h := range g.hosts {
-		replaceBinary(c, h, next, i == wipedNode)
+	for i, n := range cl.nodes {
+		replaceBinary(w, n, next, i == wipedNode)
 		if i == 0 {
-			harness.Eventually(t, patience, "an old node persists a new record", func() (bool, string) {
-				return g.hosts[2].journalContains(addedRecordField), "not in its journal"
+			harness.Eventually(t, waitTimeout, "an old node persists a new record", func() (bool, string) {
+				return cl.nodes[2].journalContains(addedRecordField), "not in its journal"
 			})
 		}
 	}
-	for i, h := range g.hosts {
-		replaceBinary(c, h, current, i == wipedNode)
+	for i, n := range cl.nodes {
+		replaceBinary(w, n, current, i == wipedNode)
 	}
-	c.awaitAll()
-	c.judge()
+	w.awaitProgress()
+	w.verify()
 
 	var logs []byte
-	for _, h := range g.hosts {
-		h.mustHave(sessions)
-		logs = append(logs, h.Log()...)
+	for _, n := range cl.nodes {
+		n.checkSessionCount(sessions)
+		logs = append(logs, n.Log()...)
 	}
 	for pkg, types := range extendedMessages {
 		for _, name := range types {
@@ -173,32 +173,32 @@ func TestRollingUpgrade_AndRollback(t *testing.T) {
 }
 
 // replaceBinary restarts a node with another binary, and checks that the other nodes keep serving.
-func replaceBinary(c *load, h *host, binary string, wipeData bool) {
-	g, t := h.team, h.team.t
-	client := g.but(h)[0].Dial("s")
-	start := c.now()
-	locks := takeLocks(client)
-	stopProbe := g.probe(g.but(h)...)
-	c.endure(fmt.Sprint(h, " changes version"), func() {
-		h.leave() // fails the test unless the exit code is 0
-		c.awaitAll(h)
-		mustHold(t, client, locks)
+func replaceBinary(w *workload, n *node, binary string, wipeData bool) {
+	cl, t := n.cluster, n.cluster.t
+	client := cl.nodesExcept(n)[0].Dial("s")
+	start := w.now()
+	locks := acquireLocks(client)
+	stopProbe := cl.startLatencyProbe(cl.nodesExcept(n)...)
+	w.runFault(fmt.Sprint(n, " changes version"), func() {
+		n.stop() // fails the test unless the exit code is 0
+		w.awaitProgress(n)
+		checkLocksHeld(t, client, locks)
 		if wipeData {
-			harness.Must(t, os.RemoveAll(h.data()))
+			harness.Must(t, os.RemoveAll(n.dataDir()))
 		}
-		h.Program = binary
-		h.start()
-		h.awaitReady()
+		n.Program = binary
+		n.start()
+		n.awaitReady()
 	})
 	latency := stopProbe()
-	t.Logf("%s: maximum write latency on the other nodes: %v", h, latency.Round(ms))
-	if limit := either(standstill, 2*time.Second); latency > limit {
+	t.Logf("%s: maximum write latency on the other nodes: %v", n, latency.Round(ms))
+	if limit := shortOrLong(maxUnaffectedStall, 2*time.Second); latency > limit {
 		t.Errorf("write latency exceeds %v", limit)
 	}
 	if !wipeData {
-		c.mustServe(start, h)
+		w.checkNoFailures(start, n)
 	}
-	mustHold(t, client, locks)
+	checkLocksHeld(t, client, locks)
 	for _, name := range locks {
 		if client.Ask("lock.release", "name", name, "token", "mine") != true {
 			t.Errorf("the holder could not release lock %s", name)

@@ -18,7 +18,7 @@ func wantReply(t *testing.T, got, prefix string) {
 // awaitWatchedCommit retries as clients do, because leader rebalancing aborts transactions.
 func awaitWatchedCommit(t *testing.T, c *harness.Redis, key, value string) {
 	t.Helper()
-	harness.Eventually(t, patience, "a watched transaction commits", func() (bool, string) {
+	harness.Eventually(t, waitTimeout, "a watched transaction commits", func() (bool, string) {
 		c.Do("WATCH", key)
 		reply := c.Transact("SET", key, value)
 		return reply == "*[+OK]", reply
@@ -26,12 +26,12 @@ func awaitWatchedCommit(t *testing.T, c *harness.Redis, key, value string) {
 }
 
 func TestRedisWatch(t *testing.T) {
-	g := form(t, plan{})
+	cl := startCluster(t, config{})
 
 	t.Run("modification through another node", func(t *testing.T) {
-		for i, h := range g.hosts {
-			c := harness.DialRedis(t, h.Path("resp"))
-			other := harness.DialRedis(t, g.hosts[(i+1)%len(g.hosts)].Path("resp"))
+		for i, n := range cl.nodes {
+			c := harness.DialRedis(t, n.Path("resp"))
+			other := harness.DialRedis(t, cl.nodes[(i+1)%len(cl.nodes)].Path("resp"))
 			for _, modification := range []string{"SET k 1", "EXPIRE k 1000", "DEL k", "FLUSHDB"} {
 				awaitWatchedCommit(t, c, "k", "1")
 				wantReply(t, c.Ask("WATCH", "k"), "+OK")
@@ -47,7 +47,7 @@ func TestRedisWatch(t *testing.T) {
 	})
 
 	t.Run("keys of several groups", func(t *testing.T) {
-		c := harness.DialRedis(t, g.hosts[0].Path("resp"))
+		c := harness.DialRedis(t, cl.nodes[0].Path("resp"))
 		wantReply(t, c.Ask("WATCH", "a", "b", "c", "d"), "+OK")
 		wantReply(t, c.Transact("SET", "a", "1"), "-CROSSSLOT")
 		wantReply(t, c.Ask("EXISTS", "a"), ":0")
@@ -55,25 +55,25 @@ func TestRedisWatch(t *testing.T) {
 
 	t.Run("Drupal lock", func(t *testing.T) {
 		var sockets []string
-		for _, h := range g.hosts {
-			sockets = append(sockets, h.Path("resp"))
+		for _, n := range cl.nodes {
+			sockets = append(sockets, n.Path("resp"))
 		}
 		harness.CheckDrupalLock(t, sockets...)
 	})
 
 	t.Run("leader change", func(t *testing.T) {
 		// With many keys, the killed node leads some of them wherever leadership has moved.
-		other := harness.DialRedis(t, g.hosts[1].Path("resp"))
+		other := harness.DialRedis(t, cl.nodes[1].Path("resp"))
 		watchers := make(map[string]*harness.Redis)
-		for i := range 2 * groups {
+		for i := range 2 * numGroups {
 			key := fmt.Sprint("failover", i)
-			watchers[key] = harness.DialRedis(t, g.hosts[0].Path("resp"))
+			watchers[key] = harness.DialRedis(t, cl.nodes[0].Path("resp"))
 			wantReply(t, watchers[key].Ask("WATCH", key), "+OK")
 			wantReply(t, other.Ask("SETNX", key, "1"), ":1")
 			wantReply(t, other.Ask("DEL", key), ":1")
 		}
-		g.hosts[2].Kill()
-		g.awaitPlaces(patience, g.hosts[:2]...)
+		cl.nodes[2].Kill()
+		cl.awaitBalanced(waitTimeout, cl.nodes[:2]...)
 		for key, c := range watchers {
 			wantReply(t, other.Ask("WATCH", key), "+OK") // must not revive the older watch
 			wantReply(t, c.Transact("SET", key, "stale"), "*null")

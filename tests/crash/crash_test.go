@@ -1,6 +1,5 @@
-// Package crash kills the daemon, the built binary, at random moments under load. After each start
-// it checks that everything acknowledged is still there. It also has the tests of the daemon with
-// full disks, damaged files and systemd.
+// Package crash tests durability. It kills the daemon at random points under load and verifies all
+// acknowledged writes after each restart. It also covers full disks, corruption and systemd.
 //
 // CRASH_ROUNDS is the number of kills; the default is 12.
 package crash
@@ -31,9 +30,8 @@ type daemon struct {
 	data string
 }
 
-// place makes a daemon and does not start it. data is the data directory; empty: one in the
-// daemon's directory.
-func place(t testing.TB, data, settings string) *daemon {
+// newDaemon prepares a daemon without starting it. An empty data directory defaults to DIR/data.
+func newDaemon(t testing.TB, data, settings string) *daemon {
 	t.Helper()
 	d := &daemon{harness.NewDaemon(t, ""), t, data}
 	d.data = cmp.Or(data, d.Path("data"))
@@ -41,32 +39,31 @@ func place(t testing.TB, data, settings string) *daemon {
 	return d
 }
 
-// serves returns nil when the daemon answers requests.
-func (d *daemon) serves() error {
+// probe returns nil if the daemon serves requests.
+func (d *daemon) probe() error {
 	_, err := d.Call("kv.exists", "key", "k")
 	return err
 }
 
-// await waits until is returns nil. It fails the test if the daemon ends.
-func (d *daemon) await(is func() error) {
+// await polls condition until it returns nil. It fails the test if the daemon exits.
+func (d *daemon) await(condition func() error) {
 	d.t.Helper()
-	harness.Eventually(d.t, harness.Patience, "there is no error", func() (bool, string) {
+	harness.Eventually(d.t, harness.Patience, "the probe succeeds", func() (bool, string) {
 		d.MustRun()
-		err := is()
+		err := condition()
 		return err == nil, fmt.Sprint(err)
 	})
 }
 
-// isStarting reports whether an answer says that the daemon is not ready yet.
+// isStarting reports whether err means that the daemon is still starting.
 func isStarting(err error) bool {
 	var e *client.Error
 	return errors.As(err, &e) && e.Code == client.Unavailable && e.Message == "the daemon is starting"
 }
 
-// TestNothingAcknowledgedIsLost kills the daemon while writers write, and starts it again. Each
-// writer then compares the data with what was acknowledged. Half of the rounds use the defaults,
-// and the others use different settings of the journal.
-func TestNothingAcknowledgedIsLost(t *testing.T) {
+// After each kill, every writer compares the recovered state with its acknowledged writes. Half of
+// the rounds use the default journal settings.
+func TestKill_PreservesAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	keyFile := filepath.Join(t.TempDir(), "keys")
 	harness.Must(t, os.WriteFile(keyFile, []byte(strings.Repeat("5c", 32)), 0o600))
@@ -81,13 +78,13 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 		name, _, _ := strings.Cut(setting, " ")
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := place(t, "", setting)
-			w := newWorld(t, name != "journal.values")
+			d := newDaemon(t, "", setting)
+			w := newWorkload(t, name != "journal.values")
 			for range rounds {
-				if rand.IntN(4) == 0 { // kill it while it starts
+				if rand.IntN(4) == 0 { // also kill it during recovery
 					d.Launch()
 					d.await(func() error {
-						if err := d.serves(); !isStarting(err) {
+						if err := d.probe(); !isStarting(err) {
 							return err
 						}
 						return nil
@@ -96,7 +93,7 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 				}
 				d.Start()
 				w.check(d)
-				w.crash(d, 1+rand.Int64N(4000))
+				w.runUntilKill(d, 1+rand.Int64N(4000))
 			}
 			d.Start()
 			w.check(d)
@@ -105,40 +102,40 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 	}
 }
 
-// writer repeats one kind of operation. After a crash it checks its data.
+// writer repeats one kind of operation and tracks the state it expects.
 type writer interface {
-	// check compares the data after a start with what was acknowledged.
-	check(c *caller)
-	// step does the next operation.
-	step(c *caller)
+	// check compares the recovered state with the acknowledged writes.
+	check(c *conn)
+	// step performs the next operation.
+	step(c *conn)
 }
 
-// world is the state of all writers.
-type world struct {
+// workload is a set of concurrent writers.
+type workload struct {
 	t            *testing.T
 	writers      []writer
 	acknowledged int64
 }
 
-// newWorld makes the writers. values says whether values survive the daemon.
-func newWorld(t *testing.T, values bool) *world {
-	w := &world{t: t, writers: []writer{&valueWriter{kept: values, keys: make([]known, 8)}}}
+// newWorkload creates the writers. persistValues must match journal.values.
+func newWorkload(t *testing.T, persistValues bool) *workload {
+	w := &workload{t: t, writers: []writer{&valueWriter{persistent: persistValues, keys: make([]expectedValue, 8)}}}
 	for i := range 4 {
 		w.writers = append(w.writers, &lockWriter{
-			name: fmt.Sprint("session-", i), key: "id", take: "session.open",
-			release: "session.release", data: known{sure: none},
+			name: fmt.Sprint("session-", i), key: "id", acquire: "session.open",
+			release: "session.release", data: expectedValue{acked: absent},
 		}, &lockWriter{
-			name: fmt.Sprint("lock-", i), key: "name", take: "lock.acquire",
+			name: fmt.Sprint("lock-", i), key: "name", acquire: "lock.acquire",
 			release: "lock.release",
 		})
 	}
 	return w
 }
 
-func (w *world) check(d *daemon) {
-	for _, one := range w.writers {
-		c := w.caller(d)
-		one.check(c)
+func (w *workload) check(d *daemon) {
+	for _, wr := range w.writers {
+		c := w.dial(d)
+		wr.check(c)
 		c.Close()
 	}
 	if w.t.Failed() {
@@ -146,55 +143,56 @@ func (w *world) check(d *daemon) {
 	}
 }
 
-// crash lets the writers write, and kills the daemon after so many acknowledged steps.
-func (w *world) crash(d *daemon, steps int64) {
+// runUntilKill runs the writers and kills the daemon after the given number of acknowledged steps.
+func (w *workload) runUntilKill(d *daemon, steps int64) {
 	var acks atomic.Int64
-	var all sync.WaitGroup
-	for _, one := range w.writers {
-		c := w.caller(d)
-		all.Go(func() {
+	var wg sync.WaitGroup
+	for _, wr := range w.writers {
+		c := w.dial(d)
+		wg.Go(func() {
 			defer c.Close()
-			for !c.gone && !w.t.Failed() {
-				if one.step(c); !c.gone {
+			for !c.disconnected && !w.t.Failed() {
+				wr.step(c)
+				if !c.disconnected {
 					acks.Add(1)
 				}
 			}
 		})
 	}
-	harness.Eventually(w.t, harness.Patience, fmt.Sprint(steps, " steps"), func() (bool, string) {
+	harness.Eventually(w.t, harness.Patience, fmt.Sprint(steps, " steps are acknowledged"), func() (bool, string) {
 		return acks.Load() >= steps || w.t.Failed(), fmt.Sprint(acks.Load())
 	})
 	d.Kill()
-	all.Wait()
+	wg.Wait()
 	w.acknowledged += acks.Load()
 }
 
-func (w *world) caller(d *daemon) *caller {
+func (w *workload) dial(d *daemon) *conn {
 	c, err := d.TryDial("s")
 	harness.Must(w.t, err)
-	return &caller{Client: c.Client, t: w.t}
+	return &conn{Client: c.Client, t: w.t}
 }
 
-// caller is a connection that notices when the daemon is gone.
-type caller struct {
+// conn is a client connection that records transport failures.
+type conn struct {
 	*client.Client
-	t    *testing.T
-	gone bool // the last call got no answer, so its outcome is unknown
+	t            *testing.T
+	disconnected bool // the last request got no response, so its outcome is unknown
 }
 
 // call returns the result of a request, or the code of its error.
-func (c *caller) call(method string, params ...any) (any, client.Code) {
+func (c *conn) call(method string, params ...any) (any, client.Code) {
 	result, err := c.Call(c.t.Context(), method, harness.P(params...))
 	var e *client.Error
 	if errors.As(err, &e) {
 		return nil, e.Code
 	}
-	c.gone = err != nil
+	c.disconnected = err != nil
 	return result, ""
 }
 
-// number returns an integer from an answer.
-func number(v any) int64 {
+// toInt64 converts a decoded integer. It returns -1 for any other type.
+func toInt64(v any) int64 {
 	switch n := v.(type) {
 	case int64:
 		return n
@@ -204,157 +202,162 @@ func number(v any) int64 {
 	return -1
 }
 
-const none = "(none)"
+const absent = "(none)"
 
-// text returns data from an answer.
-func text(v any) string {
+// toString converts a decoded value. It returns absent for nil.
+func toString(v any) string {
 	if v == nil {
-		return none
+		return absent
 	}
 	return fmt.Sprintf("%s", v)
 }
 
-// known holds the possible values of a key: the last acknowledged one (sure), or a later one whose
-// request got no answer (maybe).
-type known struct{ sure, maybe string }
+// expectedValue holds the values that a key may have after a crash: the last acknowledged write, or
+// a write that was in flight.
+type expectedValue struct{ acked, pending string }
 
-// settle accepts the value that was found, if it is possible.
-func (k *known) settle(c *caller, key, found string) {
-	if found != k.sure && (k.maybe == "" || found != k.maybe) {
-		c.t.Errorf("%s: found %.30q; acknowledged was %.30q, and asked for since %.30q", key, found,
-			k.sure, k.maybe)
+// resolve asserts that found is one of the possible values, and makes it the acknowledged one.
+func (k *expectedValue) resolve(c *conn, key, found string) {
+	if found != k.acked && (k.pending == "" || found != k.pending) {
+		c.t.Errorf("%s = %.30q, want %.30q (acknowledged) or %.30q (in flight)", key, found,
+			k.acked, k.pending)
 	}
-	k.sure, k.maybe = found, ""
+	k.acked, k.pending = found, ""
 }
 
-// lockWriter takes the lock of a session, or a detached lock, and releases it, in turn. The release
-// of a session also writes its data.
+// lockWriter alternately acquires and releases a session lock or a detached named lock. Releasing a
+// session also writes its data.
 type lockWriter struct {
-	name, key, take, release string // of the methods and their parameter
+	name             string
+	key              string // request parameter that carries name
+	acquire, release string // method names
 
-	data  known // of the session; sure is empty for another lock
-	fence int64 // of the last grant
-	token string
-	asked bool // the lock may be held by the token
-	held  bool // this is acknowledged
-	n     int
+	data      expectedValue // session data; acked is empty for a named lock
+	fence     int64         // fencing token of the last grant
+	token     string
+	requested bool // token may hold the lock
+	held      bool // token is known to hold the lock
+	n         int
 }
 
-const lease = 600_000 // ms: longer than any test
+const leaseMillis = 600_000 // outlasts any test
 
-func (l *lockWriter) check(c *caller) {
-	stranger, code := c.call(l.take, l.key, l.name, "token", "stranger", "lease_ms", lease)
+func (l *lockWriter) check(c *conn) {
+	rival, code := c.call(l.acquire, l.key, l.name, "token", "rival", "lease_ms", leaseMillis)
 	if code == "" {
 		if l.held {
-			c.t.Errorf("%s: the held lock was given to another: %v", l.name, stranger)
+			c.t.Errorf("%s: held lock was granted to a second client: %v", l.name, rival)
 		}
-		l.granted(c, stranger)
-		c.call(l.release, l.key, l.name, "token", "stranger")
-	} else if !l.asked {
-		c.t.Errorf("%s: the released lock is back: %s", l.name, code)
+		l.checkFencingToken(c, rival)
+		c.call(l.release, l.key, l.name, "token", "rival")
+	} else if !l.requested {
+		c.t.Errorf("%s: released lock is held after recovery: %s", l.name, code)
 	} else if released, _ := c.call(l.release, l.key, l.name, "token", l.token); released != true {
-		c.t.Errorf("%s: it is held, and not by the token that asked last", l.name)
+		c.t.Errorf("%s: lock is held by an unexpected token", l.name)
 	}
-	l.held, l.asked = false, false
-	if l.data.sure != "" {
-		r, _ := c.call(l.take, l.key, l.name)
-		l.data.settle(c, l.name, dataOf(r))
+	l.held, l.requested = false, false
+	if l.data.acked != "" {
+		r, _ := c.call(l.acquire, l.key, l.name)
+		l.data.resolve(c, l.name, sessionData(r))
 	}
 }
 
-// dataOf returns the data of a session that was opened.
-func dataOf(opened any) string {
+// sessionData extracts the data from a session.open response.
+func sessionData(opened any) string {
 	if r, _ := opened.(map[string]any); r["found"] == true {
-		return text(r["data"])
+		return toString(r["data"])
 	}
-	return none
+	return absent
 }
 
-// granted checks the fence of a new grant.
-func (l *lockWriter) granted(c *caller, answer any) {
-	r, _ := answer.(map[string]any)
-	fence := number(r["fence"])
+// checkFencingToken asserts that fencing tokens increase with each grant.
+func (l *lockWriter) checkFencingToken(c *conn, resp any) {
+	r, _ := resp.(map[string]any)
+	fence := toInt64(r["fence"])
 	if fence <= l.fence {
-		c.t.Errorf("%s: fence %d after %d", l.name, fence, l.fence)
+		c.t.Errorf("%s: fencing token %d was granted after %d", l.name, fence, l.fence)
 	}
 	l.fence = fence
 }
 
-func (l *lockWriter) step(c *caller) {
+func (l *lockWriter) step(c *conn) {
 	l.n++
 	if !l.held {
-		l.token, l.asked = fmt.Sprint(l.name, l.n), true
-		r, code := c.call(l.take, l.key, l.name, "token", l.token, "lease_ms", lease)
-		if c.gone {
+		l.token = fmt.Sprint(l.name, l.n)
+		l.requested = true
+		r, code := c.call(l.acquire, l.key, l.name, "token", l.token, "lease_ms", leaseMillis)
+		if c.disconnected {
 			return
 		}
 		l.held = true
-		if l.granted(c, r); code != "" || l.data.sure != "" && dataOf(r) != l.data.sure {
-			c.t.Errorf("%s: taken with %.30q %s, and %.30q was written", l.name, dataOf(r), code,
-				l.data.sure)
+		l.checkFencingToken(c, r)
+		if code != "" || l.data.acked != "" && sessionData(r) != l.data.acked {
+			c.t.Errorf("%s: acquire returned %.30q %s, want %.30q", l.name, sessionData(r), code,
+				l.data.acked)
 		}
 		return
 	}
 	l.held = false // from now on the lock may be free
 	var r any
 	var code client.Code
-	if l.data.sure == "" {
+	if l.data.acked == "" {
 		r, code = c.call(l.release, l.key, l.name, "token", l.token)
 	} else {
-		l.data.maybe = fmt.Sprint(l.n, strings.Repeat(" data", l.n%500))
+		l.data.pending = fmt.Sprint(l.n, strings.Repeat(" data", l.n%500))
 		r, code = c.call("session.commit", "id", l.name, "token", l.token, "fence", l.fence,
-			"data", []byte(l.data.maybe), "ttl_ms", lease, "release", true)
+			"data", []byte(l.data.pending), "ttl_ms", leaseMillis, "release", true)
 		if done, _ := r.(map[string]any); done["stored"] == true {
 			r = done["released"]
 		}
 	}
-	if c.gone {
+	if c.disconnected {
 		return
 	}
-	if l.asked = false; code != "" || r != true {
-		c.t.Errorf("%s: the release answered %v %s", l.name, r, code)
+	l.requested = false
+	if code != "" || r != true {
+		c.t.Errorf("%s: release returned %v %s, want true", l.name, r, code)
 	}
-	if l.data.sure != "" {
-		l.data.settle(c, l.name, l.data.maybe)
+	if l.data.acked != "" {
+		l.data.resolve(c, l.name, l.data.pending)
 	}
 }
 
 // valueWriter increments the first key, and sets and deletes the others.
 type valueWriter struct {
-	kept bool // values survive the daemon
-	keys []known
-	n    int
+	persistent bool // values survive a restart
+	keys       []expectedValue
+	n          int
 }
 
-func (v *valueWriter) check(c *caller) {
+func (v *valueWriter) check(c *conn) {
 	for i := range v.keys {
-		if !v.kept || v.keys[i].sure == "" {
-			v.keys[i] = known{sure: none}
+		if !v.persistent || v.keys[i].acked == "" {
+			v.keys[i] = expectedValue{acked: absent}
 		}
 		r, _ := c.call("kv.get", "key", fmt.Sprint(i))
-		v.keys[i].settle(c, fmt.Sprint("value ", i), text(r))
+		v.keys[i].resolve(c, fmt.Sprint("value ", i), toString(r))
 	}
 }
 
-func (v *valueWriter) step(c *caller) {
+func (v *valueWriter) step(c *conn) {
 	v.n++
 	i := v.n % len(v.keys)
 	k, key := &v.keys[i], fmt.Sprint(i)
 	switch {
 	case i == 0:
-		before, _ := strconv.Atoi(k.sure) // 0 when there is none
-		k.maybe = strconv.Itoa(before + 1)
-		if r, _ := c.call("kv.incr_by", "key", key); !c.gone && number(r) != int64(before+1) {
-			c.t.Errorf("the increment of %d answered %v", before, r)
+		before, _ := strconv.Atoi(k.acked) // an absent key counts as 0
+		k.pending = strconv.Itoa(before + 1)
+		if r, _ := c.call("kv.incr_by", "key", key); !c.disconnected && toInt64(r) != int64(before+1) {
+			c.t.Errorf("incrementing %d returned %v", before, r)
 		}
 	case v.n%5 == 0:
-		k.maybe = none
+		k.pending = absent
 		c.call("kv.del", "key", key)
 	default:
-		k.maybe = fmt.Sprint(v.n, strings.Repeat(" value", v.n%300))
-		c.call("kv.set", "key", key, "value", []byte(k.maybe))
+		k.pending = fmt.Sprint(v.n, strings.Repeat(" value", v.n%300))
+		c.call("kv.set", "key", key, "value", []byte(k.pending))
 	}
-	if !c.gone {
-		k.settle(c, key, k.maybe)
+	if !c.disconnected {
+		k.resolve(c, key, k.pending)
 	}
 }

@@ -16,15 +16,14 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// BenchmarkRestart measures the time and the CPU time until the daemon serves again with a million
-// sessions of 1 KiB. RESTART_SESSIONS sets another number. It also counts the requests
-// that were answered "starting" meanwhile.
+// BenchmarkRestart measures the wall and CPU time to recover a million sessions of 1 KiB, or
+// RESTART_SESSIONS if set. It also counts the requests rejected during recovery.
 //
 //	go test -run '^$' -bench Restart -benchtime 3x ./tests/crash
 func BenchmarkRestart(b *testing.B) {
 	sessions, err := strconv.Atoi(cmp.Or(os.Getenv("RESTART_SESSIONS"), "1000000"))
 	harness.Must(b, err)
-	d := place(b, "", "")
+	d := newDaemon(b, "", "")
 	d.seedSessions(sessions)
 	starting, user, system := 0, time.Duration(0), time.Duration(0)
 	for b.Loop() {
@@ -40,32 +39,30 @@ func BenchmarkRestart(b *testing.B) {
 	b.ReportMetric(float64(system.Milliseconds())/float64(b.N), "system-ms/op")
 }
 
-// TestADaemonThatReadsItsJournalAnswersThatItIsStarting: it answers so on its socket, and then
-// serves the restored data.
-func TestADaemonThatReadsItsJournalAnswersThatItIsStarting(t *testing.T) {
+func TestRecovery_ReportsStartingUntilReady(t *testing.T) {
 	t.Parallel()
-	const sessions = 100_000 // enough to see the daemon while it reads them
-	d := place(t, "", "")
+	const sessions = 100_000 // makes recovery long enough to observe
+	d := newDaemon(t, "", "")
 	d.seedSessions(sessions)
 	if d.restart(sessions) == 0 {
-		t.Error("the daemon did not answer that it is starting")
+		t.Error("no request was rejected during recovery")
 	}
 }
 
-// restart starts the daemon and waits until it serves so many sessions. It returns how many
-// requests were answered "starting".
+// restart starts the daemon, waits for recovery and checks the session count. It returns the number
+// of requests rejected during recovery.
 func (d *daemon) restart(sessions int64) (starting int) {
 	d.t.Helper()
 	d.Launch()
 	d.await(func() error {
-		err := d.serves()
+		err := d.probe()
 		if isStarting(err) {
 			starting++
 		}
 		return err
 	})
-	if n := number(harness.Field(d.t, d.Ask("server.status"), "sessions")); n != sessions {
-		d.t.Fatalf("%v sessions came back", n)
+	if n := toInt64(harness.Field(d.t, d.Ask("server.status"), "sessions")); n != sessions {
+		d.t.Fatalf("recovered %d sessions, want %d", n, sessions)
 	}
 	return starting
 }

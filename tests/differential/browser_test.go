@@ -94,7 +94,7 @@ func newBrowser(t *testing.T, site *deployment, strict bool) *browser {
 	return b
 }
 
-// request returns the named request. A new one is sent to the next node in turn.
+// request returns the named request. New requests are distributed round-robin across nodes.
 func (b *browser) request(name string) *request {
 	if r := b.requests[name]; r != nil {
 		return r

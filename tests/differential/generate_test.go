@@ -19,7 +19,7 @@ const (
 	defaultSeedCount      = 60
 )
 
-// The operations for a request with and without an active session. Repetition is weight.
+// Operations for requests with and without an active session. Duplicates increase the weight.
 var (
 	activeOperations = []string{
 		"write", "write", "write", "write", "write", "unset", "clear", "read", "reset",
@@ -42,9 +42,9 @@ type generator struct {
 	script  []expectation
 	running []string // names of the requests that have not ended
 
-	// replaced has the IDs that session_regenerate_id(true) has replaced.
+	// replaced holds the IDs that session_regenerate_id(true) has replaced.
 	replaced map[string]bool
-	// orphaned has the requests whose session was removed while they waited for it.
+	// orphaned holds the requests whose session was removed while they waited for it.
 	orphaned map[*request]bool
 }
 

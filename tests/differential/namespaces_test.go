@@ -152,20 +152,20 @@ func TestUsers_AreIsolated(t *testing.T) {
 	expectCount(t, other, "id", 2)
 
 	root := cli{t: t, daemon: daemon}
-	stranger := cli{t: t, daemon: daemon, user: "nobody"}
+	otherUser := cli{t: t, daemon: daemon, user: "nobody"}
 	for _, listing := range []string{"sessions", "locks"} {
 		root.expect(0, `"user":"www-data"`, listing, "--json")
-		if output := stranger.expect(0, "", listing, "--json"); strings.Contains(output, `"www-data"`) {
+		if output := otherUser.expect(0, "", listing, "--json"); strings.Contains(output, `"www-data"`) {
 			t.Errorf("%s lists another user's session: %s", listing, output)
 		}
 	}
-	stranger.expect(77, "only root", "sessions", "--user", "www-data")
+	otherUser.expect(77, "only root", "sessions", "--user", "www-data")
 	handle := harness.SessionHandle("id")
-	stranger.expect(3, "false", "sessions", "release", handle, "--force")
+	otherUser.expect(3, "false", "sessions", "release", handle, "--force")
 	root.expect(0, "true", "sessions", "release", handle, "--force", "--user", "www-data")
 
-	stranger.expect(0, "1\n", "sessions", "end", "--label", "admin")
-	stranger.expect(0, "1\n", "sessions", "end", "--all", "--user", "nobody")
+	otherUser.expect(0, "1\n", "sessions", "end", "--label", "admin")
+	otherUser.expect(0, "1\n", "sessions", "end", "--all", "--user", "nobody")
 	daemon.Restart()
 	expectCount(t, owner, "id", 2)
 	expectCount(t, other, "id", 1, "label=admin")
@@ -185,8 +185,8 @@ func TestUsers_AliasesShareSessionsAcrossNodes(t *testing.T) {
 	expectCount(t, startPool(t, extension, nodes[2], runAs("54322")), "id", 3)
 	expectCount(t, startPool(t, extension, nodes[2], runAs("nobody")), "id", 1)
 	for _, node := range nodes {
-		stranger := cli{t: t, daemon: node, user: "nobody"}
-		if output := stranger.expect(0, "nobody", "sessions"); strings.Contains(output, "www-data") {
+		otherUser := cli{t: t, daemon: node, user: "nobody"}
+		if output := otherUser.expect(0, "nobody", "sessions"); strings.Contains(output, "www-data") {
 			t.Errorf("another user's session is listed: %s", output)
 		}
 	}
@@ -201,7 +201,7 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 	root := cli{t: t, daemon: daemon}
 	before := startPool(t, files, nil, runAs("nobody"))
 	after := startPool(t, extension, daemon, runAs("nobody"))
-	stranger := startPool(t, extension, daemon, runAs("www-data"))
+	otherUser := startPool(t, extension, daemon, runAs("www-data"))
 	link := harness.NewDir(t) + "/link"
 	harness.Must(t, os.Symlink(newSharedDir(t), link))
 	nested := harness.NewDir(t)
@@ -213,7 +213,7 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 		expectCount(t, before, "id", 1, savePath(path))
 		root.expect(0, "1 copied", "import", "--once", "--user", "nobody", path)
 		expectCount(t, after, "id", 2, savePath(path))
-		expectCount(t, stranger, "id", 1, savePath(path))
+		expectCount(t, otherUser, "id", 1, savePath(path))
 		root.expect(0, "\n1 sessions copied", "export", "--user", nobody.Uid, path)
 		expectCount(t, before, "id", 3, savePath(path))
 	}

@@ -13,22 +13,21 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// TestOperatorsSeeRefusedLocksAndNoCredentials: each refusal is counted, and is one line in the
-// log. Ids and tokens are never shown in full.
-func TestOperatorsSeeRefusedLocksAndNoCredentials(t *testing.T) {
+// Each lock failure is counted and logged once. No output may contain a full session ID or token.
+func TestLockFailures_AreReportedWithoutSecrets(t *testing.T) {
 	t.Parallel()
-	h, v, a, b := overrun(t)
+	s, v, a, b := expireHolderLease(t)
 	token := rand.Text()
-	h.Ask("lock.acquire", "name", "report", "token", token)
+	s.Ask("lock.acquire", "name", "report", "token", token)
 	busy := v.get("count.php", "ini[coatcheck.lock_wait]=0.1",
 		"ini[coatcheck.lock_failure]=fail").MustWarn(t, harness.SessionHandle(v.id))
-	shown := busy.Warning()
+	output := busy.Warning()
 	for _, page := range []string{"/v1/locks", "/v1/sessions", "/v1/status", "/metrics"} {
-		shown += h.Page(page)
+		output += s.Page(page)
 	}
-	shown += a.end().MustWarn(t, "superseded").Warning()
-	b.end().MustBeOK(t)
-	for sample, least := range map[string]float64{
+	output += a.finish().MustWarn(t, "superseded").Warning()
+	b.finish().MustBeOK(t)
+	for sample, minimum := range map[string]float64{
 		`coatcheck_requests_total{method="session.open",outcome="ok"}`:        3,
 		`coatcheck_requests_total{method="session.open",outcome="busy"}`:      1,
 		`coatcheck_requests_total{method="session.commit",outcome="ok"}`:      2,
@@ -40,57 +39,57 @@ func TestOperatorsSeeRefusedLocksAndNoCredentials(t *testing.T) {
 		`coatcheck_connections`:                                               1,
 		`coatcheck_sessions`:                                                  1,
 	} {
-		check(t, h.Metric(sample) >= least, "%s is %v, expected at least %v", sample,
-			h.Metric(sample), least)
+		require(t, s.Metric(sample) >= minimum, "%s = %v, want at least %v", sample,
+			s.Metric(sample), minimum)
 	}
-	h.Stop()
-	for _, x := range []struct {
-		message, why string
-		pid          int
+	s.Stop()
+	for _, tc := range []struct {
+		message, detail string
+		pid             int
 	}{
 		{"session write refused", "superseded", a.pid},
 		{"session lock not granted", fmt.Sprint(b.pid), busy.Number("pid")},
 	} {
-		lines := regexp.MustCompile(`(?m)^.*"`+x.message+`".*$`).FindAllString(h.Log(), -1)
-		check(t, len(lines) == 1, "%d lines say %q:\n%s", len(lines), x.message, h.Log())
+		lines := regexp.MustCompile(`(?m)^.*"`+tc.message+`".*$`).FindAllString(s.Log(), -1)
+		require(t, len(lines) == 1, "got %d log lines with %q, want 1:\n%s", len(lines), tc.message, s.Log())
 		var line map[string]any
 		harness.Must(t, json.Unmarshal([]byte(lines[0]), &line))
-		check(t, line["level"] == "WARN" && line["session"] == harness.SessionHandle(v.id) &&
-			line["pid"] == float64(x.pid) &&
+		require(t, line["level"] == "WARN" && line["session"] == harness.SessionHandle(v.id) &&
+			line["pid"] == float64(tc.pid) &&
 			strings.HasSuffix(fmt.Sprint(line["script"]), "/count.php") &&
-			strings.Contains(lines[0], x.why), "the line is %s", lines[0])
+			strings.Contains(lines[0], tc.detail), "unexpected log line: %s", lines[0])
 	}
-	shown += h.Log()
-	check(t, strings.Contains(shown, harness.SessionHandle(v.id)),
-		"nothing was shown at all")
-	full := regexp.MustCompile(`[0-9a-f]{20,}|` + v.id[:7] + "|" +
-		token[:6]).FindString(strings.ReplaceAll(shown, h.Dir, ""))
-	check(t, full == "", "an id or token is shown in full: %s", full)
+	output += s.Log()
+	require(t, strings.Contains(output, harness.SessionHandle(v.id)),
+		"output does not contain the session handle")
+	leaked := regexp.MustCompile(`[0-9a-f]{20,}|` + v.id[:7] + "|" +
+		token[:6]).FindString(strings.ReplaceAll(output, s.Dir, ""))
+	require(t, leaked == "", "output leaks a session ID or token: %s", leaked)
 }
 
-func TestStatusNamesBusyAndIdleWorkers(t *testing.T) {
+func TestStatus_ReportsBusyAndIdleWorkers(t *testing.T) {
 	t.Parallel()
-	h := open(t, plan{
+	s := startSite(t, siteConfig{
 		workers: 3,
 		pool:    []string{"pm.status_path=/status", "pm.status_listen=DIR/fpm-status.sock"},
 		daemon:  "fpm = 'unix:DIR/fpm.sock'\nfpm_status = 'unix:DIR/fpm-status.sock'\n",
 	})
-	held := h.visitor().hold("count.php")
-	out, err := exec.Command(harness.Program, "status", "--socket", h.Socket()).CombinedOutput()
-	check(t, err == nil, "coatcheck status: %v: %s", err, out)
-	check(t, regexp.MustCompile(`busy\W+1\b`).Match(out) &&
-		regexp.MustCompile(`idle\W+2\b`).Match(out), "coatcheck status says:\n%s", out)
-	held.end().MustBeOK(t)
+	held := s.visitor().hold("count.php")
+	out, err := exec.Command(harness.Program, "status", "--socket", s.Socket()).CombinedOutput()
+	require(t, err == nil, "coatcheck status: %v: %s", err, out)
+	require(t, regexp.MustCompile(`busy\W+1\b`).Match(out) &&
+		regexp.MustCompile(`idle\W+2\b`).Match(out), "want 1 busy and 2 idle workers, got:\n%s", out)
+	held.finish().MustBeOK(t)
 }
 
 func TestDemoServer_RunsScripts(t *testing.T) {
 	t.Parallel()
-	h := open(t, plan{})
-	v := h.visitor()
-	for _, a := range v.together(20, 4, "count.php") {
-		a.MustBeOK(t)
+	s := startSite(t, siteConfig{})
+	v := s.visitor()
+	for _, resp := range v.getConcurrently(20, 4, "count.php") {
+		resp.MustBeOK(t)
 	}
-	check(t, v.stored(t) == `{"n":20}`, "20 requests counted to %s", v.stored(t))
+	require(t, v.readSession(t) == `{"n":20}`, "session after 20 increments = %s", v.readSession(t))
 	missing := v.get("no_such_script.php")
-	check(t, missing.Status == http.StatusNotFound, "a script that is not there: %s", missing)
+	require(t, missing.Status == http.StatusNotFound, "missing script: want status 404, got %s", missing)
 }

@@ -18,119 +18,120 @@ const (
 	chaosMaxHold = time.Second
 )
 
-// strikes lists what happens to a worker: it is killed, or stopped for a while.
-var strikes = []struct {
-	stage string        // of its script; "": any
-	stop  time.Duration // 0: it is killed
+// faults lists the ways in which a worker is killed or paused.
+var faults = []struct {
+	stage string        // stage of chaos.php to target; empty means any
+	pause time.Duration // zero kills the worker
 }{
 	{"", 0},
-	{"asking", 0},
-	{"inside", 0},
-	{"storing", 0},
+	{"acquiring", 0},
+	{"locked", 0},
+	{"committing", 0},
 	{"", 25 * time.Millisecond},
-	{"inside", chaosLease + 50*time.Millisecond}, // the daemon renews the lease
-	{"inside", chaosMaxHold + 300*time.Millisecond},
+	{"locked", chaosLease + 50*time.Millisecond}, // the daemon renews the lease
+	{"locked", chaosMaxHold + 300*time.Millisecond},
 }
 
-// TestChaosOfPHPProcesses kills, stops and continues workers of php-fpm while clients count in 50
-// sessions. No acknowledged count may be lost, and none may be counted twice. A process that was
-// stopped until another client got its lock may not store its session. In the end the daemon must
-// be as small as before and hold no lock.
+// Workers are killed and paused while clients increment counters in 50 sessions. No acknowledged
+// increment may be lost or duplicated, and a worker that lost its lock while paused must be fenced
+// off. Afterwards the daemon must have leaked no locks, descriptors, goroutines or memory.
 //
-// CHAOS_ROUNDS is the number of strikes; the default is 150.
-func TestChaosOfPHPProcesses(t *testing.T) {
+// CHAOS_ROUNDS sets the number of faults (default 150).
+func TestChaos_KilledAndPausedWorkers(t *testing.T) {
 	rounds := 150
-	if given := os.Getenv("CHAOS_ROUNDS"); given != "" {
+	if value := os.Getenv("CHAOS_ROUNDS"); value != "" {
 		var err error
-		rounds, err = strconv.Atoi(given)
+		rounds, err = strconv.Atoi(value)
 		harness.Must(t, err)
 	}
-	h := open(t, plan{
+	s := startSite(t, siteConfig{
 		workers: chaosWorkers,
 		ini: []string{
 			fmt.Sprint("coatcheck.lock_lease=", chaosLease.Seconds()),
 			"coatcheck.lock_failure=fail", "max_execution_time=0",
 		},
 		daemon: "lock.max_hold = '" + chaosMaxHold.String() + "'\n",
-		env:    []string{"GOGC=50"}, // little garbage, which would look like growth
+		env:    []string{"GOGC=50"}, // keeps uncollected garbage from looking like a leak
 	})
-	c := &chaos{h: h, stopped: make(chan struct{}, chaosWorkers/4), blows: make(map[string]int)}
-	load := h.invite(50, 3, "count", "count", "count", "count", "count", "count", "count", "count",
+	c := &chaos{s: s, paused: make(chan struct{}, chaosWorkers/4), injected: make(map[string]int)}
+	load := s.startWorkload(50, 3, "count", "count", "count", "count", "count", "count", "count", "count",
 		"abort", "exit")
-	load.awaitCounted(500) // every worker has its connection afterwards
-	before := h.TryMetrics()
+	load.awaitIncrements(500) // warm up, so that every worker is connected
+	before := s.TryMetrics()
 	for range rounds {
-		x := strikes[rand.IntN(len(strikes))]
-		c.strike(x.stage, x.stop)
-		load.awaitCounted(1 + rand.IntN(5))
+		fault := faults[rand.IntN(len(faults))]
+		c.injectFault(fault.stage, fault.pause)
+		load.awaitIncrements(1 + rand.IntN(5))
 	}
-	harness.Eventually(t, harness.Patience, "a late write is refused", func() (bool, string) {
+	harness.Eventually(t, harness.Patience, "a stale write is rejected", func() (bool, string) {
 		load.mu.Lock()
 		defer load.mu.Unlock()
-		if load.refused == 0 {
-			c.strike("inside", 2*chaosMaxHold)
+		if load.superseded == 0 {
+			c.injectFault("locked", 2*chaosMaxHold)
 		}
-		return load.refused > 0, fmt.Sprint(c.blows)
+		return load.superseded > 0, fmt.Sprint(c.injected)
 	})
-	for range cap(c.stopped) {
-		c.stopped <- struct{}{} // until no worker is stopped
+	for range cap(c.paused) {
+		c.paused <- struct{}{} // blocks until every worker has resumed
 	}
-	load.leave(t)
-	t.Logf("%v", c.blows)
-	check(t, len(load.failed) == 0,
-		"%d answers that are neither a success, a refusal nor a kill: %v", len(load.failed),
+	load.stopAndVerify(t)
+	t.Logf("%v", c.injected)
+	require(t, len(load.failed) == 0,
+		"%d unexpected failures: %v", len(load.failed),
 		load.failed)
-	check(t, load.unanswered > 0 && load.unanswered <= c.kills,
-		"%d requests without an answer, %d kills", load.unanswered, c.kills)
-	h.await("locks", 0)
-	h.await("waiters", 0)
-	after := h.TryMetrics()
-	// There are usually fewer afterwards, because a killed worker may not have connected again.
-	for name, more := range map[string]float64{
+	require(t, load.killed > 0 && load.killed <= c.kills,
+		"%d requests got no response after %d kills", load.killed, c.kills)
+	s.awaitStatus("locks", 0)
+	s.awaitStatus("waiters", 0)
+	after := s.TryMetrics()
+	// The values usually drop, because replacement workers may not have connected yet.
+	for name, slack := range map[string]float64{
 		"process_open_fds": 2, "go_goroutines": 4, "go_memstats_heap_inuse_bytes": 8 << 20,
 	} {
-		check(t, before[name] > 0 && after[name] <= before[name]+more, "%s: %v before, %v after",
+		require(t, before[name] > 0 && after[name] <= before[name]+slack, "%s: %v before, %v after",
 			name, before[name], after[name])
 	}
 }
 
 type chaos struct {
-	h       *site
-	kills   int
-	stopped chan struct{}  // has an element for each stopped worker
-	blows   map[string]int // by kind and stage
+	s        *site
+	kills    int
+	paused   chan struct{}  // semaphore with one element per paused worker
+	injected map[string]int // fault counts by kind and stage
 }
 
-// strike kills a worker, or stops it for a while. It prefers one at this stage of its script. At
-// most a quarter of the workers are stopped at the same time.
-func (c *chaos) strike(stage string, stop time.Duration) {
-	if stop > 0 {
+// injectFault kills or pauses a worker, preferring one at the given stage. At most a quarter of the
+// workers are paused at a time.
+func (c *chaos) injectFault(stage string, pause time.Duration) {
+	if pause > 0 {
 		select {
-		case c.stopped <- struct{}{}:
+		case c.paused <- struct{}{}:
 		default:
 			return
 		}
 	}
-	pids := c.h.pool.Children(c.h.t)
-	check(c.h.t, len(pids) > 0, "php-fpm has no workers")
-	pid, at := 0, ""
+	pids := c.s.pool.Children(c.s.t)
+	require(c.s.t, len(pids) > 0, "php-fpm has no workers")
+	pid, workerStage := 0, ""
 	for _, i := range rand.Perm(len(pids)) {
-		is, _ := os.ReadFile(c.h.Path(fmt.Sprint("files/", pids[i]))) // missing: a new worker
-		if pid, at = pids[i], string(is); stage == "" || at == stage {
+		pid = pids[i]
+		content, _ := os.ReadFile(c.s.Path(fmt.Sprint("files/", pid))) // a new worker has no file
+		workerStage = string(content)
+		if stage == "" || workerStage == stage {
 			break
 		}
 	}
-	if stop == 0 {
+	if pause == 0 {
 		if syscall.Kill(pid, syscall.SIGKILL) == nil {
 			c.kills++
-			c.blows["kill "+at]++
+			c.injected["kill "+workerStage]++
 		}
 		return
 	}
 	syscall.Kill(pid, syscall.SIGSTOP)
-	c.blows[fmt.Sprint("stop ", at, " ", stop)]++
-	time.AfterFunc(stop, func() {
+	c.injected[fmt.Sprint("pause ", workerStage, " ", pause)]++
+	time.AfterFunc(pause, func() {
 		syscall.Kill(pid, syscall.SIGCONT) // it may have been killed
-		<-c.stopped
+		<-c.paused
 	})
 }

@@ -22,15 +22,15 @@ type scriptedSite struct {
 	handler string // the query parameter that selects the handler
 }
 
-func forEachHandler(t *testing.T, p plan, test func(*testing.T, scriptedSite)) {
+func forEachHandler(t *testing.T, cfg siteConfig, test func(*testing.T, scriptedSite)) {
 	t.Parallel()
-	t.Run("extension", func(t *testing.T) { test(t, scriptedSite{site: open(t, p)}) })
+	t.Run("extension", func(t *testing.T) { test(t, scriptedSite{site: startSite(t, cfg)}) })
 	t.Run("package", func(t *testing.T) {
-		h := open(t, p)
+		s := startSite(t, cfg)
 		for _, dir := range []string{"composer", "tests/packages"} {
-			harness.Must(t, os.CopyFS(h.Path(dir), os.DirFS(filepath.Join(harness.Root, dir))))
+			harness.Must(t, os.CopyFS(s.Path(dir), os.DirFS(filepath.Join(harness.Root, dir))))
 		}
-		test(t, scriptedSite{site: h, handler: "packages=" + h.Dir})
+		test(t, scriptedSite{site: s, handler: "packages=" + s.Dir})
 	})
 }
 
@@ -38,7 +38,7 @@ func (s scriptedSite) run(v *visitor, steps string, query ...string) *harness.Pa
 	return v.get("steps.php", append(query, s.handler, "do="+steps)...)
 }
 
-// start returns once the request has reached its step "stay".
+// start returns once the request has reached its "pause" step.
 func (s scriptedSite) start(v *visitor, steps string, query ...string) *holder {
 	return v.hold("steps.php", append(query, s.handler, "do="+steps)...)
 }
@@ -57,31 +57,31 @@ func (s scriptedSite) successor(page *harness.Page) *visitor {
 
 func (s scriptedSite) assertStored(v *visitor, want string) {
 	s.t.Helper()
-	got := v.stored(s.t, mergeMode)
-	check(s.t, got == want, "the session is %s, want %s", got, want)
+	got := v.readSession(s.t, mergeMode)
+	require(s.t, got == want, "the session is %s, want %s", got, want)
 }
 
-func TestWaitingRequestDoesNotUndoLogin(t *testing.T) {
-	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+func TestWaiter_DoesNotUndoLogin(t *testing.T) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		for _, ending := range []string{"move", "destroy"} {
 			v := s.login()
-			login := s.start(v, "stay,"+ending, strictMode)
-			waiter := v.begin("steps.php", s.handler, strictMode, "do=")
-			s.await("waiters", 1)
-			login.end().MustBeOK(t)
+			login := s.start(v, "pause,"+ending, strictMode)
+			waiter := v.getAsync("steps.php", s.handler, strictMode, "do=")
+			s.awaitStatus("waiters", 1)
+			login.finish().MustBeOK(t)
 			page := (<-waiter).MustBeOK(t)
-			check(t, len(page.Cookies) == 0 && page.Number("read") == 0, "after %s: %s", ending, page)
+			require(t, len(page.Cookies) == 0 && page.Number("read") == 0, "after %s: %s", ending, page)
 		}
 	})
 }
 
-func TestJustReplacedIDIsEmptyAndUnwritable(t *testing.T) {
-	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+func TestReplacedID_IsEmptyAndUnwritable(t *testing.T) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		for _, mode := range []string{"", strictMode} {
 			v := s.login()
 			next := s.successor(s.run(v, "move"))
 			page := s.run(v, "set:a:1", mode)
-			check(t, len(page.Cookies) == 0 && page.Facts["error"] == "destroyed", "%s: %s", mode, page)
+			require(t, len(page.Cookies) == 0 && page.Facts["error"] == "destroyed", "%s: %s", mode, page)
 			s.assertStored(v, "[]")
 			s.assertStored(next, `{"user":"eve"}`)
 		}
@@ -90,51 +90,51 @@ func TestJustReplacedIDIsEmptyAndUnwritable(t *testing.T) {
 
 // The browser discards the response to the first of two submitted logins.
 func TestRegenerate_OfReplacedIDStartsNewSession(t *testing.T) {
-	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
 		s.run(v, "move").MustBeOK(t)
 		for _, step := range []string{"move", "copy"} {
 			page := s.run(v, step+",set:a:1", strictMode).MustBeOK(t)
-			check(t, len(page.Cookies) == 1, "%s: cookies %v", step, page.Cookies)
+			require(t, len(page.Cookies) == 1, "%s: cookies %v", step, page.Cookies)
 			s.assertStored(s.successor(page), `{"a":"1"}`)
 		}
 	})
 }
 
-func TestLabelStaysWithItsData(t *testing.T) {
-	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+func TestLabel_IsWrittenAtomicallyWithData(t *testing.T) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
-		owner := s.start(v, "stay,set:a:1")
+		owner := s.start(v, "pause,set:a:1")
 		s.run(v, "unset:user,label:", noLockWait).MustWarn(t, "waiting for session")
-		owner.end().MustBeOK(t)
-		check(t, s.Ask("session.end", "label", "eve") == int64(1), "the holder restored the data without the label")
+		owner.finish().MustBeOK(t)
+		require(t, s.Ask("session.end", "label", "eve") == int64(1), "the holder restored the data without the label")
 
 		v = s.login()
-		relabel := s.start(v, "stay,label:eve2", mergeMode, mergeKeys)
-		ping := s.start(v, "stay,set:seen:1", mergeMode, mergeKeys)
+		relabel := s.start(v, "pause,label:eve2", mergeMode, mergeKeys)
+		ping := s.start(v, "pause,set:seen:1", mergeMode, mergeKeys)
 		s.run(v, "set:user:alice,label:alice", mergeMode, mergeKeys).MustBeOK(t)
-		relabel.end().MustWarn(t, "conflict")
-		ping.end().MustBeOK(t)
-		check(t, s.Ask("session.end", "label", "alice") == int64(1), "a stale request changed the label")
+		relabel.finish().MustWarn(t, "conflict")
+		ping.finish().MustBeOK(t)
+		require(t, s.Ask("session.end", "label", "alice") == int64(1), "a stale request changed the label")
 	})
 }
 
 func TestRegenerate_DoesNotSurviveLogoutEverywhere(t *testing.T) {
-	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		for _, mode := range []string{"", mergeMode} {
-			for _, steps := range []string{"stay,move", "stay,copy", "move,stay", "copy,move,stay"} {
+			for _, steps := range []string{"pause,move", "pause,copy", "move,pause", "copy,move,pause"} {
 				request := s.start(s.login(), steps+",set:a:1", mode)
 				s.Ask("session.end", "label", "eve")
-				page := request.end().MustWarn(t, "destroyed")
+				page := request.finish().MustWarn(t, "destroyed")
 				s.assertStored(s.successor(page), "[]")
-				s.await("locks", 0)
+				s.awaitStatus("locks", 0)
 			}
 		}
 	})
 }
 
 func TestRegenerate_AtMemoryLimitKeepsSession(t *testing.T) {
-	forEachHandler(t, plan{daemon: "[memory]\nlimit = '1MiB'\n"}, func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, siteConfig{daemon: "[memory]\nlimit = '1MiB'\n"}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
 		for i, size := 0, 1<<16; size > 0; i++ {
 			if _, err := s.Call("session.commit", "id", fmt.Sprint(i), "data", make([]byte, size), "ttl_ms", 600_000); err != nil {
@@ -149,59 +149,59 @@ func TestRegenerate_AtMemoryLimitKeepsSession(t *testing.T) {
 }
 
 func TestRegenerate_DoesNotReviveRemovedData(t *testing.T) {
-	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		s.assertStored(s.successor(s.run(s.login(), "move,abort").MustBeOK(t)), "[]")
 
 		v := s.login()
-		slow := s.start(v, "stay,move,set:a:1", mergeMode)
+		slow := s.start(v, "pause,move,set:a:1", mergeMode)
 		s.run(v, "unset:user", mergeMode).MustBeOK(t)
-		s.assertStored(s.successor(slow.end().MustWarn(t, "conflict")), "[]")
+		s.assertStored(s.successor(slow.finish().MustWarn(t, "conflict")), "[]")
 
 		v = s.login()
-		logout := s.start(v, "stay,unset:user,move", mergeMode)
+		logout := s.start(v, "pause,unset:user,move", mergeMode)
 		s.run(v, "set:a:1", mergeMode).MustBeOK(t)
-		s.assertStored(s.successor(logout.end().MustBeOK(t)), "[]")
+		s.assertStored(s.successor(logout.finish().MustBeOK(t)), "[]")
 	})
 }
 
 func TestLockTimeout_StoresExactlyOneWrite(t *testing.T) {
-	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
-		owner := s.start(v, "stay,set:user:alice", mergeKeys)
+		owner := s.start(v, "pause,set:user:alice", mergeKeys)
 		s.run(v, "set:verified:1,set:seen:1", noLockWait, mergeKeys).MustWarn(t, "waiting for session")
-		late := s.start(v, "stay,set:seen:2", noLockWait, mergeKeys)
-		owner.end().MustBeOK(t)
-		page := late.end()
-		check(t, page.Facts["error"] == "conflict" && page.Number("read") == 3, "%s", page)
+		late := s.start(v, "pause,set:seen:2", noLockWait, mergeKeys)
+		owner.finish().MustBeOK(t)
+		page := late.finish()
+		require(t, page.Facts["error"] == "conflict" && page.Number("read") == 3, "%s", page)
 		s.assertStored(v, `{"user":"alice"}`)
 		s.Says("lock holder overwrote a concurrent session write")
 	})
 }
 
 func TestMerge_OnlyDeclaredKeys(t *testing.T) {
-	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
-		verify := s.start(v, "stay,set:verified:1", mergeMode, mergeKeys)
-		ping := s.start(v, "stay,set:seen:1", mergeMode, mergeKeys)
-		owner := s.start(v, "stay,set:user:bob", mergeKeys)
+		verify := s.start(v, "pause,set:verified:1", mergeMode, mergeKeys)
+		ping := s.start(v, "pause,set:seen:1", mergeMode, mergeKeys)
+		owner := s.start(v, "pause,set:user:bob", mergeKeys)
 		s.run(v, "set:user:alice", mergeMode, mergeKeys).MustBeOK(t)
-		page := verify.end().MustWarn(t, "conflict")
-		check(t, page.Facts["error"] == "conflict", "%s", page)
-		ping.end().MustBeOK(t)
+		page := verify.finish().MustWarn(t, "conflict")
+		require(t, page.Facts["error"] == "conflict", "%s", page)
+		ping.finish().MustBeOK(t)
 		s.assertStored(v, `{"seen":"1","user":"alice"}`)
-		owner.end().MustBeOK(t)
+		owner.finish().MustBeOK(t)
 		s.assertStored(v, `{"seen":"1","user":"bob"}`)
 	})
 }
 
-func TestUnchangedRequestGetsNoWarning(t *testing.T) {
-	forEachHandler(t, plan{}, func(t *testing.T, s scriptedSite) {
+func TestUnchangedSession_CausesNoWarning(t *testing.T) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		for _, lazyWrite := range []string{"0", "1"} {
 			for steps, want := range map[string]string{"set:user:bob": `{"user":"bob"}`, "destroy": "[]", "move": "[]"} {
 				for _, v := range []*visitor{s.login(), s.visitor()} {
-					reader := s.start(v, "stay", mergeMode, "ini[session.lazy_write]="+lazyWrite)
+					reader := s.start(v, "pause", mergeMode, "ini[session.lazy_write]="+lazyWrite)
 					s.run(v, steps, mergeMode).MustBeOK(t)
-					reader.end().MustBeOK(t)
+					reader.finish().MustBeOK(t)
 					s.assertStored(v, want)
 				}
 			}

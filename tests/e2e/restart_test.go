@@ -7,39 +7,39 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// TestARestartLosesNoPageAndNoUpdate: one page holds its session for longer than each restart
-// takes. Other requests wait for that session, and other visitors use their own sessions.
-func TestARestartLosesNoPageAndNoUpdate(t *testing.T) {
-	for _, passed := range []bool{false, true} {
-		t.Run(fmt.Sprint("systemd has the socket: ", passed), func(t *testing.T) {
+// One request holds its session across each restart, while others are queued for that session and
+// other visitors use their own.
+func TestRestart_LosesNoRequestsOrUpdates(t *testing.T) {
+	for _, socketActivated := range []bool{false, true} {
+		t.Run(fmt.Sprint("socket_activated=", socketActivated), func(t *testing.T) {
 			const restarts, waiters = 4, 3
-			h := open(t, plan{
-				workers: 10, passed: passed, daemon: "data = 'DIR/data'\n",
-				// so that some workers are new in each restart
+			s := startSite(t, siteConfig{
+				workers: 10, socketActivated: socketActivated, daemon: "data = 'DIR/data'\n",
+				// Recycle workers, so that some connect for the first time during a restart.
 				pool: []string{"pm.max_requests=10"},
 			})
-			others := h.invite(4, 1, "count")
-			slow := h.visitor()
+			others := s.startWorkload(4, 1, "count")
+			slow := s.visitor()
 			for range restarts {
 				first := slow.hold("call_in_session.php")
 				var queue []<-chan *harness.Page
 				for range waiters {
-					queue = append(queue, slow.begin("count.php"))
+					queue = append(queue, slow.getAsync("count.php"))
 				}
-				h.await("waiters", waiters)
-				h.Restart()
-				h.await("waiters", waiters) // again
-				first.end().MustBeOK(t)
-				for _, answer := range queue {
-					(<-answer).MustBeOK(t)
+				s.awaitStatus("waiters", waiters)
+				s.Restart()
+				s.awaitStatus("waiters", waiters) // the waiters have reconnected
+				first.finish().MustBeOK(t)
+				for _, response := range queue {
+					(<-response).MustBeOK(t)
 				}
-				others.awaitCounted(50)
+				others.awaitIncrements(50)
 			}
-			others.leave(t)
-			check(t, len(others.failed)+others.unanswered+others.refused == 0,
-				"pages of other visitors failed: %v", others.failed)
+			others.stopAndVerify(t)
+			require(t, len(others.failed)+others.killed+others.superseded == 0,
+				"requests of other visitors failed: %v", others.failed)
 			want := fmt.Sprintf(`{"n":%d}`, restarts*(1+waiters))
-			check(t, slow.stored(t) == want, "the session is %s, want %s", slow.stored(t), want)
+			require(t, slow.readSession(t) == want, "session = %s, want %s", slow.readSession(t), want)
 		})
 	}
 }

@@ -1,12 +1,10 @@
-// Package e2e tests coatcheck's promises with the real parts: the daemon's binary, the extension in
-// php-fpm's workers, and requests over FastCGI. Each behaviour has a PHP script in tests/php.
+// Package e2e tests coatcheck's guarantees end to end, with the daemon binary, the extension in
+// php-fpm, and the scripts in tests/php.
 //
-// It has only what needs php-fpm or the whole daemon. What PHP's functions, settings and warnings
-// do is tested by phpext-shim/tests, which also use a real daemon. Their tests are the only proof,
-// so don't delete one because of this package.
+// It covers only behavior that requires php-fpm or the complete daemon. PHP functions, settings and
+// warnings are covered by phpext-shim/tests and are not repeated here.
 //
-// No test sleeps. A request keeps its session until the test lets it go on, and the test waits for
-// a condition, with a limit.
+// Tests do not sleep. They pause a request while it holds its session, and poll for conditions.
 package e2e
 
 import (
@@ -26,144 +24,144 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// check fails the test with this message if holds is false.
-func check(t *testing.T, holds bool, format string, args ...any) {
+// require fails the test immediately unless condition is true.
+func require(t *testing.T, condition bool, format string, args ...any) {
 	t.Helper()
-	if !holds {
+	if !condition {
 		t.Fatalf(format, args...)
 	}
 }
 
-// plan says how a site differs from the default. In its lines, DIR stands for the site's directory.
-type plan struct {
-	workers int      // of php-fpm; 0: 4
-	ini     []string // more lines of php.ini
-	pool    []string // more lines of the pool's configuration
-	daemon  string   // more lines of the daemon's settings
-	env     []string // variables of the daemon
-	passed  bool     // the daemon gets its socket from systemd, which keeps it open during restarts
+// siteConfig overrides the defaults of a site. DIR expands to the site's directory.
+type siteConfig struct {
+	workers         int      // php-fpm workers; defaults to 4
+	ini             []string // extra php.ini lines
+	pool            []string // extra pool configuration lines
+	daemon          string   // extra daemon configuration
+	env             []string // extra daemon environment variables
+	socketActivated bool     // the socket is inherited, as from systemd, and survives restarts
 }
 
-// site is a daemon and a php-fpm that keeps its sessions there.
+// site is a daemon and a php-fpm pool that stores its sessions in it.
 type site struct {
 	*harness.Daemon
 	t    *testing.T
 	pool *harness.Pool
-	held atomic.Int64 // number of requests that were held
+	held atomic.Int64 // counts calls to hold, for unique file names
 }
 
-// open starts a site. It stops when the test ends.
-func open(t *testing.T, p plan) *site {
+// startSite starts a site and stops it during test cleanup.
+func startSite(t *testing.T, cfg siteConfig) *site {
 	t.Helper()
 	harness.NeedPHP(t)
-	h := &site{
-		Daemon: harness.NewDaemon(t, "log_format = 'json'\n"+harness.ForWorkers()+p.daemon),
+	s := &site{
+		Daemon: harness.NewDaemon(t, "log_format = 'json'\n"+harness.ForWorkers()+cfg.daemon),
 		t:      t,
 	}
-	h.Env = p.env
-	harness.GiveToWorkers(t, h.Path("files"))
-	if p.passed {
-		h.Listen()
+	s.Env = cfg.env
+	harness.GiveToWorkers(t, s.Path("files"))
+	if cfg.socketActivated {
+		s.Listen()
 	}
-	h.Start()
-	ini := append(h.SessionIni(), "session.serialize_handler=php_serialize")
-	h.pool = harness.StartPool(t, h.Dir, harness.PHP{
-		Workers: p.workers, Ini: append(ini, p.ini...),
-		Conf: p.pool,
+	s.Start()
+	ini := append(s.SessionIni(), "session.serialize_handler=php_serialize")
+	s.pool = harness.StartPool(t, s.Dir, harness.PHP{
+		Workers: cfg.workers, Ini: append(ini, cfg.ini...),
+		Conf: cfg.pool,
 	})
-	return h
+	return s
 }
 
-// await waits until a field of server.status has this value.
-func (h *site) await(field string, value int64) {
-	h.t.Helper()
+// awaitStatus waits until a field of server.status has the given value.
+func (s *site) awaitStatus(field string, value int64) {
+	s.t.Helper()
 	what := fmt.Sprint(field, " is ", value)
-	harness.Eventually(h.t, harness.Patience, what, func() (bool, string) {
-		status := h.Ask("server.status")
-		return harness.Field(h.t, status, field) == value, fmt.Sprint(status, h.Page("/v1/locks"))
+	harness.Eventually(s.t, harness.Patience, what, func() (bool, string) {
+		status := s.Ask("server.status")
+		return harness.Field(s.t, status, field) == value, fmt.Sprint(status, s.Page("/v1/locks"))
 	})
 }
 
-// visitor is a client with a session cookie. Its methods may be called in parallel.
+// visitor is a client with a session cookie. It is safe for concurrent use.
 type visitor struct {
-	h  *site
+	s  *site
 	id string
 }
 
-// visitor returns a new visitor that already has a session id, as after an earlier visit.
-func (h *site) visitor() *visitor { return &visitor{h, rand.Text()} }
+// visitor returns a visitor with a random session ID.
+func (s *site) visitor() *visitor { return &visitor{s, rand.Text()} }
 
 func (v *visitor) get(script string, query ...string) *harness.Page {
-	return v.h.pool.Get(v.id, script, query...)
+	return v.s.pool.Get(v.id, script, query...)
 }
 
-// begin sends a request and does not wait for its answer.
-func (v *visitor) begin(script string, query ...string) <-chan *harness.Page {
-	answer := make(chan *harness.Page, 1)
-	go func() { answer <- v.get(script, query...) }()
-	return answer
+// getAsync sends a request in the background.
+func (v *visitor) getAsync(script string, query ...string) <-chan *harness.Page {
+	response := make(chan *harness.Page, 1)
+	go func() { response <- v.get(script, query...) }()
+	return response
 }
 
-// together sends n requests, at most `abreast` at a time, and returns their answers.
-func (v *visitor) together(n, abreast int, script string, query ...string) []*harness.Page {
-	answers := make([]*harness.Page, n)
-	slots := make(chan struct{}, abreast)
-	var all sync.WaitGroup
+// getConcurrently sends n requests with bounded concurrency and returns their responses.
+func (v *visitor) getConcurrently(n, concurrency int, script string, query ...string) []*harness.Page {
+	responses := make([]*harness.Page, n)
+	slots := make(chan struct{}, concurrency)
+	var wg sync.WaitGroup
 	for i := range n {
 		slots <- struct{}{}
-		all.Go(func() {
-			answers[i] = v.get(script, query...)
+		wg.Go(func() {
+			responses[i] = v.get(script, query...)
 			<-slots
 		})
 	}
-	all.Wait()
-	return answers
+	wg.Wait()
+	return responses
 }
 
-// holder is a request that keeps its session until the test lets it go on.
+// holder is a request that is paused with its session open.
 type holder struct {
-	h      *site
-	pid    int // of its worker
-	answer <-chan *harness.Page
-	until  string // the file for which its script waits
+	s          *site
+	pid        int // worker PID
+	response   <-chan *harness.Page
+	resumeFile string // the script resumes once this file exists
 }
 
-// hold sends a request and waits until it has its session.
+// hold sends a request and waits until it pauses with its session open.
 func (v *visitor) hold(script string, query ...string) *holder {
-	t := v.h.t
+	t := v.s.t
 	t.Helper()
-	file := v.h.Path(fmt.Sprint("files/held-", v.h.held.Add(1)))
-	r := &holder{h: v.h, until: file + ".until"}
-	r.answer = v.begin(script, append(query, "sign="+file, "until="+r.until)...)
-	harness.Eventually(t, harness.Patience, "the request has its session", func() (bool, string) {
+	file := v.s.Path(fmt.Sprint("files/held-", v.s.held.Add(1)))
+	r := &holder{s: v.s, resumeFile: file + ".until"}
+	r.response = v.getAsync(script, append(query, "pid_file="+file, "resume_file="+r.resumeFile)...)
+	harness.Eventually(t, harness.Patience, "the request holds its session", func() (bool, string) {
 		content, err := os.ReadFile(file)
-		line, whole := strings.CutSuffix(string(content), "\n")
-		if err == nil && whole {
+		line, complete := strings.CutSuffix(string(content), "\n")
+		if err == nil && complete {
 			r.pid, err = strconv.Atoi(line)
 		}
-		return whole && err == nil, fmt.Sprint(line, err)
+		return complete && err == nil, fmt.Sprint(line, err)
 	})
 	return r
 }
 
-// end lets the request go on, and returns its answer.
-func (r *holder) end() *harness.Page {
-	r.h.t.Helper()
-	harness.Must(r.h.t, os.WriteFile(r.until, nil, 0o644))
-	return <-r.answer
+// finish resumes the request and returns its response.
+func (r *holder) finish() *harness.Page {
+	r.s.t.Helper()
+	harness.Must(r.s.t, os.WriteFile(r.resumeFile, nil, 0o644))
+	return <-r.response
 }
 
-// kill sends a signal to the request's worker, which must end it.
-func (r *holder) kill(s syscall.Signal) {
-	r.h.t.Helper()
-	if s == syscall.SIGSEGV {
-		r.h.pool.Crashes.Add(1)
+// kill sends a fatal signal to the request's worker.
+func (r *holder) kill(sig syscall.Signal) {
+	r.s.t.Helper()
+	if sig == syscall.SIGSEGV {
+		r.s.pool.Crashes.Add(1)
 	}
-	harness.Must(r.h.t, syscall.Kill(r.pid, s))
+	harness.Must(r.s.t, syscall.Kill(r.pid, sig))
 }
 
-// stored returns the session's data as a later request reads it. That request leaves no lock.
-func (v *visitor) stored(t *testing.T, query ...string) string {
+// readSession returns the stored session as JSON, using a read_and_close request.
+func (v *visitor) readSession(t *testing.T, query ...string) string {
 	t.Helper()
 	data, err := json.Marshal(v.get("read.php", query...).MustBeOK(t).Facts["data"])
 	harness.Must(t, err)

@@ -15,7 +15,7 @@ import (
 	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 
-func TestBurstLeavesWorkersForOtherVisitors(t *testing.T) {
+func TestBurst_LeavesWorkersForOtherVisitors(t *testing.T) {
 	forEachServer(t, options{}, testBurst)
 	t.Run("http2", func(t *testing.T) {
 		s := startSite(t, options{})
@@ -48,7 +48,7 @@ func testBurst(t *testing.T, s *site) {
 	s.AwaitMetric(ticketsMetric, 0)
 }
 
-func TestTicketIsHeldUntilTheRequestEnds(t *testing.T) {
+func TestTicket_IsHeldUntilRequestCompletes(t *testing.T) {
 	forEachClaimant(t, options{}, func(t *testing.T, s *site) {
 		for _, query := range []string{
 			"", "after=exit", "after=exception", "after=fatal",
@@ -90,7 +90,7 @@ func TestClientDisconnect(t *testing.T) {
 	})
 }
 
-func TestWaitTimeoutDoesNotAdmit(t *testing.T) {
+func TestWaitTimeout_DoesNotAdmit(t *testing.T) {
 	o := options{env: []string{"COATCHECK_GATE_WAIT_TIMEOUT=100ms"}}
 	forEachServer(t, o, func(_ *testing.T, s *site) {
 		resume := s.occupySlots("alice")
@@ -107,7 +107,7 @@ func TestWaitTimeoutDoesNotAdmit(t *testing.T) {
 	})
 }
 
-func TestOnlyPHPRequestsTakeTickets(t *testing.T) {
+func TestTicket_IsIssuedOnlyForPHPRequests(t *testing.T) {
 	forEachServer(t, options{}, func(t *testing.T, s *site) {
 		for _, path := range []string{"/", "/rewritten/slug", "/app/", "/app"} {
 			s.get(path, "alice").expectOK()
@@ -124,13 +124,13 @@ func TestOnlyPHPRequestsTakeTickets(t *testing.T) {
 	})
 }
 
-func TestAccelRedirectNeedsOneSlot(t *testing.T) {
+func TestAccelRedirect_NeedsOneSlot(t *testing.T) {
 	s := startSite(t, options{env: []string{"COATCHECK_GATE_CONCURRENCY=1"}})
 	s.get("/?after=redirect", "alice").expectOK()
 	s.AwaitMetric(ticketsMetric, 0)
 }
 
-func TestQueuedRequestArrivesUnchanged(t *testing.T) {
+func TestQueuedRequest_ArrivesUnchanged(t *testing.T) {
 	forEachServer(t, options{}, func(t *testing.T, s *site) {
 		resume := s.occupySlots("alice")
 		upload := s.send("/upload?a=1", "alice", make([]byte, 20<<20))
@@ -146,7 +146,7 @@ func TestQueuedRequestArrivesUnchanged(t *testing.T) {
 	})
 }
 
-func TestCaddyPreservesPathInfo(t *testing.T) {
+func TestCaddy_PreservesPathInfo(t *testing.T) {
 	s := startSite(t, options{server: "caddy"})
 	got := s.get("/index.php/a/b", "alice").expectOK()
 	if got.PathInfo != "/a/b" || got.Ticket == "" {
@@ -154,7 +154,7 @@ func TestCaddyPreservesPathInfo(t *testing.T) {
 	}
 }
 
-func TestVisitorCannotSupplyTicket(t *testing.T) {
+func TestTicket_CannotBeSuppliedByVisitor(t *testing.T) {
 	forEachServer(t, options{}, func(t *testing.T, s *site) {
 		ticket := s.get("/", "alice").expectOK().Ticket
 		s.AwaitMetric(claimsMetric, 1)
@@ -172,7 +172,7 @@ func TestVisitorCannotSupplyTicket(t *testing.T) {
 	})
 }
 
-func TestFailsOpenWhenDaemonIsKilled(t *testing.T) {
+func TestFailOpen_DaemonKilled(t *testing.T) {
 	forEachServer(t, options{}, func(t *testing.T, s *site) {
 		resume := s.occupySlots("alice")
 		queued := s.send("/", "alice", []byte("form"))
@@ -187,7 +187,7 @@ func TestFailsOpenWhenDaemonIsKilled(t *testing.T) {
 	})
 }
 
-func TestFailsOpenWhenDaemonHangs(t *testing.T) {
+func TestFailOpen_DaemonUnresponsive(t *testing.T) {
 	forEachServer(t, options{shortTimeout: true}, func(t *testing.T, s *site) {
 		s.Pause(t)
 		defer s.Resume()
@@ -195,7 +195,7 @@ func TestFailsOpenWhenDaemonHangs(t *testing.T) {
 	})
 }
 
-func TestFailedClaimIsLoggedAndTicketExpires(t *testing.T) {
+func TestClaim_FailureIsLoggedAndTicketExpires(t *testing.T) {
 	o := options{
 		env:   []string{"COATCHECK_GATE_CLAIM_TIMEOUT=100ms"},
 		edits: []string{"ADDRESS unix:", "ADDRESS unix:/missing"},
@@ -211,7 +211,7 @@ func TestFailedClaimIsLoggedAndTicketExpires(t *testing.T) {
 	})
 }
 
-func TestClaimOverTCP(t *testing.T) {
+func TestClaim_OverTCP(t *testing.T) {
 	address := reserveAddress(t)
 	o := options{
 		env:   []string{"COATCHECK_GATE_ADDRESS=" + address},
@@ -226,7 +226,7 @@ func TestClaimOverTCP(t *testing.T) {
 }
 
 // The claim cannot be a round trip: the gate sends nothing while a ticket is held.
-func TestLockedRequestTakesTwoRoundTrips(t *testing.T) {
+func TestLockedRequest_TakesTwoRoundTrips(t *testing.T) {
 	s := startSite(t, options{})
 	const requests = 20
 	for range requests {

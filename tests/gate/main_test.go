@@ -1,4 +1,5 @@
-// Package gate tests the gate with php-fpm behind nginx and Caddy, configured from docs/guides/gate.md.
+// Package gate tests the gate with php-fpm behind nginx and Caddy, using the configurations in
+// docs/guides/gate.md.
 package gate
 
 import (
@@ -194,7 +195,7 @@ func (s *site) block(session, query string) *blockedRequest {
 	claims := s.Metric(claimsMetric)
 	pidFile := s.Path("var/" + rand.Text())
 	b := &blockedRequest{resumeFile: pidFile + ".resume"}
-	b.request = s.get(fmt.Sprintf("/?sign=%s&until=%s&%s", pidFile, b.resumeFile, query), session)
+	b.request = s.get(fmt.Sprintf("/?pid_file=%s&resume_file=%s&%s", pidFile, b.resumeFile, query), session)
 	harness.Eventually(s.t, harness.Patience, "the request is in PHP", func() (bool, string) {
 		text, err := os.ReadFile(pidFile)
 		if err == nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-func TestPackagedSettingsGiveSocketsToWebUser(t *testing.T) {
+func TestPackagedSettings_GrantWebUserSocketAccess(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("switching users requires root")
 	}

@@ -11,13 +11,14 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/client"
 )
 
-// Client is a client of one of the daemon's sockets.
+// Client is a native protocol connection with test assertions.
 type Client struct {
 	*client.Client
 	t testing.TB
 }
 
-// Dial connects to one of the daemon's sockets until the end of the test.
+// Dial connects to the named socket in the daemon's directory. The connection is closed during test
+// cleanup.
 func (d *Daemon) Dial(socket string) *Client {
 	d.t.Helper()
 	c, err := d.TryDial(socket)
@@ -37,7 +38,7 @@ func (d *Daemon) TryDial(socket string) (*Client, error) {
 	return &Client{c, d.t}, nil
 }
 
-// Call sends one request over a connection of its own.
+// Call sends one request on a new connection. params are alternating names and values.
 func (d *Daemon) Call(method string, params ...any) (any, error) {
 	c, err := d.TryDial("s")
 	if err != nil {
@@ -49,7 +50,7 @@ func (d *Daemon) Call(method string, params ...any) (any, error) {
 	return c.Call(ctx, method, P(params...))
 }
 
-// Ask calls a method over a connection of its own, and fails the test if the method fails.
+// Ask is like Call, but fails the test on error.
 func (d *Daemon) Ask(method string, params ...any) any {
 	d.t.Helper()
 	result, err := d.Call(method, params...)
@@ -59,10 +60,10 @@ func (d *Daemon) Ask(method string, params ...any) any {
 	return result
 }
 
-// P makes parameters from names and values in turn.
+// P builds request parameters from alternating names and values.
 var P = client.NewParams
 
-// Ask calls a method and fails the test if the method fails.
+// Ask sends a request and returns its result. It fails the test on error.
 func (c *Client) Ask(method string, params ...any) any {
 	c.t.Helper()
 	result, err := c.Call(c.t.Context(), method, P(params...))
@@ -72,20 +73,20 @@ func (c *Client) Ask(method string, params ...any) any {
 	return result
 }
 
-// Fails calls a method and fails the test unless the method fails with this code and reason. An
-// error without a reason has the reason "".
+// Fails sends a request and asserts that it fails with the given code and reason. An empty reason
+// matches an error that has none.
 func (c *Client) Fails(code client.Code, reason, method string, params ...any) *client.Error {
 	c.t.Helper()
 	result, err := c.Call(c.t.Context(), method, P(params...))
 	return Refused(c.t, fmt.Sprintf("%s %v: %v", method, params, result), err, code, reason)
 }
 
-// Refused fails the test unless err is an error of the daemon with this code and reason.
+// Refused asserts that err is a daemon error with the given code and reason, and returns it.
 func Refused(t testing.TB, what string, err error, code client.Code, reason string) *client.Error {
 	t.Helper()
 	var e *client.Error
 	if errors.As(err, &e) && e.Code == code {
-		if why, _ := Detail(e, "reason").(string); why == reason {
+		if got, _ := Detail(e, "reason").(string); got == reason {
 			return e
 		}
 	}
@@ -93,7 +94,7 @@ func Refused(t testing.TB, what string, err error, code client.Code, reason stri
 	return nil
 }
 
-// Detail returns a detail of an error, or nil.
+// Detail returns the named error detail, or nil if it is absent.
 func Detail(e *client.Error, key string) any {
 	for _, d := range e.Details {
 		if d.Key == key {
@@ -103,12 +104,12 @@ func Detail(e *client.Error, key string) any {
 	return nil
 }
 
-// Field returns an entry of a result that is a map.
+// Field returns result[key]. It fails the test if result is not a map.
 func Field(t testing.TB, result any, key string) any {
 	t.Helper()
 	m, ok := result.(map[string]any)
 	if !ok {
-		t.Fatalf("%v is no map", result)
+		t.Fatalf("result %v is not a map", result)
 	}
 	return m[key]
 }

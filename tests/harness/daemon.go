@@ -19,24 +19,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Daemon is the built daemon with a directory of its own. It can be killed and started again. The
-// fields can be changed before each start.
+// Daemon runs the coatcheck binary in a private directory. It can be restarted, and changes to its
+// fields take effect at the next start.
 type Daemon struct {
 	*Process // nil before the first start
 
 	Dir      string
-	Program  string   // another build of the daemon; "": the current one
-	Settings string   // the settings file; DIR stands for the directory
-	Env      []string // variables in addition to Environment; DIR stands for the directory
-	Within   []string // a command that runs the daemon, such as nsenter; nil: none
-	User     uint32   // runs the daemon; 0: the user that runs the tests
+	Program  string   // path of an alternative binary; empty means the current build
+	Settings string   // configuration file contents; DIR expands to Dir
+	Env      []string // extra environment variables; DIR expands to Dir
+	Within   []string // optional command prefix, such as nsenter
+	User     uint32   // UID to run as; zero means the current user
 
-	t      testing.TB
-	passed *os.File // the socket, as systemd passes it; nil: the daemon makes its own
+	t               testing.TB
+	inheritedSocket *os.File // non-nil with socket activation
 }
 
-// NewDaemon makes the directory of a daemon and does not start the daemon. The socket is DIR/s, and
-// the admin pages are on DIR/admin. settings has further lines of the settings file.
+// NewDaemon prepares a daemon without starting it. The client socket is DIR/s and the admin socket
+// is DIR/admin; settings is appended to the configuration file.
 func NewDaemon(t testing.TB, settings string) *Daemon {
 	t.Helper()
 	d := &Daemon{t: t, Dir: NewDir(t), Settings: settings}
@@ -44,8 +44,8 @@ func NewDaemon(t testing.TB, settings string) *Daemon {
 		if d.Process == nil {
 			return
 		}
-		if _, ended := d.Stop(); !ended {
-			t.Error("the daemon does not stop")
+		if _, exited := d.Stop(); !exited {
+			t.Error("timed out waiting for the daemon to exit")
 		}
 		for _, crash := range []string{"panic:", "fatal error:", "DATA RACE", "SIGSEGV"} {
 			if i := strings.Index(d.Log(), crash); i >= 0 {
@@ -53,13 +53,13 @@ func NewDaemon(t testing.TB, settings string) *Daemon {
 			}
 		}
 		if t.Failed() {
-			t.Logf("the end of the daemon's log:\n%s", d.Tail())
+			t.Logf("daemon log tail:\n%s", d.Tail())
 		}
 	})
 	return d
 }
 
-// StartDaemon starts a daemon with these settings and waits until it serves.
+// StartDaemon starts a daemon with the given settings and waits until it is ready.
 func StartDaemon(t testing.TB, settings string) *Daemon {
 	t.Helper()
 	d := NewDaemon(t, settings)
@@ -67,7 +67,7 @@ func StartDaemon(t testing.TB, settings string) *Daemon {
 	return d
 }
 
-// ForWorkers is a line of the settings that lets php-fpm's workers use the daemon's socket.
+// ForWorkers returns the configuration line that grants php-fpm workers access to the socket.
 func ForWorkers() string {
 	if Worker == nil {
 		return ""
@@ -75,23 +75,23 @@ func ForWorkers() string {
 	return "socket_group = '" + Worker.Gid + "'\n"
 }
 
-// Launch starts the daemon and does not wait for it.
+// Launch starts the daemon without waiting for readiness.
 func (d *Daemon) Launch() {
 	d.t.Helper()
-	in := func(text string) string { return strings.ReplaceAll(text, "DIR", d.Dir) }
+	expandDir := func(text string) string { return strings.ReplaceAll(text, "DIR", d.Dir) }
 	file := d.Path("coatcheck.toml")
-	Must(d.t, os.WriteFile(file, []byte(in("socket = 'DIR/s'\nadmin = 'unix:DIR/admin'\n"+d.Settings)), 0o644))
+	Must(d.t, os.WriteFile(file, []byte(expandDir("socket = 'DIR/s'\nadmin = 'unix:DIR/admin'\n"+d.Settings)), 0o644))
 	command := append(append([]string{}, d.Within...), cmp.Or(d.Program, Program), "serve", "--config", file)
-	if d.passed != nil {
+	if d.inheritedSocket != nil {
 		command = append([]string{"sh", "-c", `LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@"`}, command...)
 	}
 	cmd := exec.Command(command[0], command[1:]...)
-	if d.passed != nil {
-		cmd.ExtraFiles = []*os.File{d.passed}
+	if d.inheritedSocket != nil {
+		cmd.ExtraFiles = []*os.File{d.inheritedSocket}
 	}
 	cmd.Env = Environment()
 	for _, variable := range d.Env {
-		cmd.Env = append(cmd.Env, in(variable))
+		cmd.Env = append(cmd.Env, expandDir(variable))
 	}
 	if d.User != 0 {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: d.User, Gid: d.User}}
@@ -101,7 +101,7 @@ func (d *Daemon) Launch() {
 	Must(d.t, err)
 }
 
-// Start starts the daemon and waits until it serves.
+// Start starts the daemon and waits until it is ready.
 func (d *Daemon) Start() {
 	d.t.Helper()
 	d.Launch()
@@ -112,31 +112,31 @@ func (d *Daemon) Start() {
 	})
 }
 
-// Restart stops the daemon as an upgrade does, and starts it again.
+// Restart stops the daemon gracefully and starts it again.
 func (d *Daemon) Restart() {
 	d.t.Helper()
 	if code, _ := d.Stop(); code != 0 {
-		d.t.Fatalf("the daemon ended with %d: %s", code, d.Tail())
+		d.t.Fatalf("daemon exited with code %d: %s", code, d.Tail())
 	}
 	d.Start()
 }
 
-// MustRun fails the test if the daemon has ended.
+// MustRun fails the test if the daemon has exited.
 func (d *Daemon) MustRun() {
 	d.t.Helper()
 	if !d.Running() {
-		d.t.Fatalf("the daemon ended: %s", d.Tail())
+		d.t.Fatalf("daemon exited unexpectedly: %s", d.Tail())
 	}
 }
 
-// Refuses starts the daemon, which must end by itself with exit code 1. It returns the last line of
-// the log.
+// Refuses starts the daemon, asserts that it exits with code 1, and returns its error message.
 func (d *Daemon) Refuses() string {
 	d.t.Helper()
 	return d.EndsWith(1)
 }
 
-// EndsWith is like Refuses, for another exit code.
+// EndsWith starts the daemon, asserts that it exits with the given code, and returns its error
+// message.
 func (d *Daemon) EndsWith(want int) string {
 	d.t.Helper()
 	d.Launch()
@@ -144,22 +144,22 @@ func (d *Daemon) EndsWith(want int) string {
 	lines := strings.Split(strings.TrimSpace(d.Log()), "\n")
 	last := lines[len(lines)-1]
 	if code != want || !strings.HasPrefix(last, "coatcheck: ") {
-		d.t.Fatalf("exit code %d, and the last line is: %s", code, last)
+		d.t.Fatalf("daemon exited with code %d, want %d and an error message; last log line: %s", code, want, last)
 	}
 	return last
 }
 
-// Listen makes the daemon's socket, as systemd does for a socket unit. Each daemon that is started
-// gets it.
+// Listen creates the client socket and passes it to the daemon at every start, like a systemd
+// socket unit.
 func (d *Daemon) Listen() {
 	d.t.Helper()
 	l, err := net.Listen("unix", d.Socket())
 	Must(d.t, err)
 	d.t.Cleanup(func() { l.Close() })
 	Must(d.t, os.Chmod(d.Socket(), 0o666))
-	d.passed, err = l.(*net.UnixListener).File()
+	d.inheritedSocket, err = l.(*net.UnixListener).File()
 	Must(d.t, err)
-	d.t.Cleanup(func() { d.passed.Close() })
+	d.t.Cleanup(func() { d.inheritedSocket.Close() })
 }
 
 // Path returns the path of a file in the daemon's directory.
@@ -168,24 +168,24 @@ func (d *Daemon) Path(name string) string { return filepath.Join(d.Dir, name) }
 // Socket returns the path of the daemon's socket.
 func (d *Daemon) Socket() string { return d.Path("s") }
 
-// Says waits until the log has a line with this text.
+// Says waits until the daemon's log contains text.
 func (d *Daemon) Says(text string) {
 	d.t.Helper()
-	Eventually(d.t, Patience, fmt.Sprintf("the log says %q", text), func() (bool, string) {
+	Eventually(d.t, Patience, fmt.Sprintf("the log contains %q", text), func() (bool, string) {
 		return strings.Contains(d.Log(), text), d.Tail()
 	})
 }
 
-// TryPage returns one of the daemon's admin pages. If the daemon does not answer, status is 0 and
-// body is the error.
+// TryPage sends a GET request to the admin endpoint. On a transport error, status is 0 and body is
+// the error message.
 func (d *Daemon) TryPage(path string) (status int, body string) {
-	web := &http.Client{Timeout: Patience, Transport: &http.Transport{
+	httpClient := &http.Client{Timeout: Patience, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", d.Path("admin"))
 		},
 	}}
-	r, err := web.Get("http://admin" + path)
+	r, err := httpClient.Get("http://admin" + path)
 	if err != nil {
 		return 0, err.Error()
 	}
@@ -197,7 +197,7 @@ func (d *Daemon) TryPage(path string) (status int, body string) {
 	return r.StatusCode, string(content)
 }
 
-// Page returns one of the daemon's admin pages.
+// Page returns the body of an admin response. It fails the test unless the status is 200.
 func (d *Daemon) Page(path string) string {
 	d.t.Helper()
 	status, body := d.TryPage(path)
@@ -207,8 +207,8 @@ func (d *Daemon) Page(path string) string {
 	return body
 }
 
-// TryMetrics returns the values of the metrics page by name, which includes the labels. They are
-// nil if the daemon does not answer.
+// TryMetrics scrapes /metrics and returns the samples, keyed by name and labels. It returns nil if
+// the scrape fails.
 func (d *Daemon) TryMetrics() (metrics map[string]float64) {
 	status, body := d.TryPage("/metrics")
 	if status != http.StatusOK {
@@ -229,7 +229,7 @@ func (d *Daemon) Metric(name string) float64 {
 	d.t.Helper()
 	metrics := d.TryMetrics()
 	if metrics == nil {
-		d.t.Fatalf("the daemon does not show its metrics: %s", d.Tail())
+		d.t.Fatalf("failed to scrape metrics: %s", d.Tail())
 	}
 	if n, found := metrics[name]; found {
 		return n
@@ -237,7 +237,7 @@ func (d *Daemon) Metric(name string) float64 {
 	return -1
 }
 
-// AwaitMetric waits until a metric has this value.
+// AwaitMetric waits until a metric equals value.
 func (d *Daemon) AwaitMetric(name string, value float64) {
 	d.t.Helper()
 	Eventually(d.t, Patience, fmt.Sprintf("%s is %v", name, value), func() (bool, string) {
@@ -247,25 +247,24 @@ func (d *Daemon) AwaitMetric(name string, value float64) {
 }
 
 // Resident returns the daemon's resident memory in bytes.
-func (d *Daemon) Resident() int64 { return d.memory("VmRSS") }
+func (d *Daemon) Resident() int64 { return d.readMemoryStat("VmRSS") }
 
-// Peak returns the highest resident memory of the daemon in bytes.
-func (d *Daemon) Peak() int64 { return d.memory("VmHWM") }
+// Peak returns the daemon's peak resident memory in bytes.
+func (d *Daemon) Peak() int64 { return d.readMemoryStat("VmHWM") }
 
-func (d *Daemon) memory(field string) int64 {
+func (d *Daemon) readMemoryStat(field string) int64 {
 	d.t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.PID()))
 	m := regexp.MustCompile(field + `:\s+(\d+) kB`).FindSubmatch(status)
 	if err != nil || m == nil {
-		d.t.Fatalf("the daemon's memory is not known: %v", err)
+		d.t.Fatalf("read %s of the daemon: %v", field, err)
 	}
 	kib, _ := strconv.ParseInt(string(m[1]), 10, 64)
 	return kib << 10
 }
 
-// LimitMemory makes the kernel refuse more memory to the daemon, which then ends. Memory that is
-// reserved and not used counts too. The Go runtime reserves a few hundred MiB, so the limit is
-// higher by that.
+// LimitMemory sets RLIMIT_DATA, so that the daemon crashes if it allocates more than bytes. The
+// limit includes headroom for address space that the Go runtime reserves but does not use.
 func (d *Daemon) LimitMemory(bytes uint64) {
 	d.t.Helper()
 	const reserve = 400 << 20

@@ -1,18 +1,18 @@
-// Package harness starts what the end-to-end tests need: the built daemon, php-fpm with a web
-// server, and Redis. It has clients for them, and one way to wait for a condition.
+// Package harness runs the processes that system tests need (the daemon, php-fpm, web servers,
+// Redis and MariaDB) and provides clients for them.
 //
 //	func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 //
-//	func TestAValueSurvivesAKill(t *testing.T) {
+//	func TestValue_SurvivesKill(t *testing.T) {
 //		d := harness.StartDaemon(t, "data = 'DIR/data'")
-//		d.Dial("s").Ask("kv.set", "key", "k", "value", "v")
+//		d.Dial("s").MustCall("kv.set", "key", "k", "value", "v")
 //		d.Kill()
 //		d.Start()
-//		d.Dial("s").Ask("kv.get", "key", "k")
+//		d.Dial("s").MustCall("kv.get", "key", "k")
 //	}
 //
-// Everything that a test starts ends with the test. If the test fails, it prints the ends of the
-// logs. A daemon that crashes fails its test.
+// Processes are stopped during test cleanup, and their log tails are printed if the test failed. A
+// daemon crash fails the test.
 //
 // COATCHECK_TEST_RACE=1 builds the daemon with the race detector.
 package harness
@@ -33,81 +33,83 @@ import (
 
 // These are set by Main.
 var (
-	Root      string     // the checkout
-	Dir       string     // has all files that the tests make; every user can read it
-	Program   string     // the built daemon, which is also the operator's command
-	Extension string     // a copy of the PHP extension; empty: it is not built
+	Root      string     // repository root
+	Dir       string     // world-readable parent of all temporary files
+	Program   string     // path of the coatcheck binary
+	Extension string     // path of a copy of the PHP extension; empty if it is not built
 	Scripts   string     // a copy of tests/php
-	Worker    *user.User // runs php-fpm's workers; nil: the user that runs the tests
+	Worker    *user.User // user of php-fpm workers; nil means the current user
 )
 
 // Main builds the daemon, runs the tests and removes their files.
 func Main(m *testing.M) int {
 	defer func() { os.RemoveAll(Dir) }()
-	if err := prepare(); err != nil {
-		fmt.Fprintln(os.Stderr, "prepare the tests:", err)
+	if err := setUp(); err != nil {
+		fmt.Fprintln(os.Stderr, "set up tests:", err)
 		return 1
 	}
-	// Tests mostly wait, so more of them than there are processors run at the same time.
+	// Tests mostly wait, so parallelism can exceed the number of CPUs.
 	flag.Set("test.parallel", "4")
 	return m.Run()
 }
 
-func prepare() (err error) {
+func setUp() (err error) {
 	if Root, err = filepath.Abs("../.."); err != nil {
 		return err
 	}
 	if Dir, err = os.MkdirTemp("", "coatcheck-test."); err != nil {
 		return err
 	}
-	if os.Getuid() == 0 { // root could open any socket
+	if os.Getuid() == 0 { // workers running as root would bypass socket permissions
 		if Worker, err = user.Lookup("www-data"); err != nil {
 			if Worker, err = user.Lookup("nobody"); err != nil {
-				return fmt.Errorf("root runs the tests, and php-fpm's workers need another user: %w", err)
+				return fmt.Errorf("look up an unprivileged user for php-fpm workers: %w", err)
 			}
 		}
 	}
 	Program, Scripts = filepath.Join(Dir, "coatcheck"), filepath.Join(Dir, "php")
 	return errors.Join(
-		os.Chmod(Dir, 0o755), os.CopyFS(Scripts, os.DirFS(filepath.Join(Root, "tests/php"))), copyExtension(), build(),
+		os.Chmod(Dir, 0o755), os.CopyFS(Scripts, os.DirFS(filepath.Join(Root, "tests/php"))), copyExtension(), buildDaemon(),
 	)
 }
 
 // copyExtension copies the extension, so that a new build does not disturb running tests.
 func copyExtension() error {
-	built, err := os.ReadFile(filepath.Join(Root, "phpext-shim/modules/coatcheck.so"))
+	content, err := os.ReadFile(filepath.Join(Root, "phpext-shim/modules/coatcheck.so"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	Extension = filepath.Join(Dir, "coatcheck.so")
-	return errors.Join(err, os.WriteFile(Extension, built, 0o644))
+	return errors.Join(err, os.WriteFile(Extension, content, 0o644))
 }
 
-// build uses the same flags for the compiler as `make build`, so that only the linker has work.
-func build() error {
+// buildDaemon uses the compiler flags of `make build` in order to share its build cache.
+func buildDaemon() error {
 	args, cgo := []string{"build", "-trimpath", "-ldflags=-s", "-o", Program}, "CGO_ENABLED=0"
 	if os.Getenv("COATCHECK_TEST_RACE") != "" {
-		args, cgo = append(args, "-race"), "CGO_ENABLED=1"
+		args = append(args, "-race")
+		cgo = "CGO_ENABLED=1"
 	}
 	cmd := exec.Command("go", append(args, "./sidecar/cmd/coatcheck")...)
-	cmd.Dir, cmd.Env = Root, append(os.Environ(), cgo)
+	cmd.Dir = Root
+	cmd.Env = append(os.Environ(), cgo)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the daemon: %w\n%s", err, out)
 	}
 	return nil
 }
 
-// Missing skips a test that needs something. In CI it fails the test instead.
-func Missing(t testing.TB, what string) {
+// Missing skips a test whose prerequisite is unavailable. In CI it fails the test instead.
+func Missing(t testing.TB, reason string) {
 	t.Helper()
 	if os.Getenv("CI") != "" {
-		t.Fatal(what)
+		t.Fatal(reason)
 	}
-	t.Skip(what)
+	t.Skip(reason)
 }
 
-// Find returns the path of the first of these programs that is installed. It skips the test if
-// there is none.
+// Find returns the path of the first installed program in names. If there is none, it skips the
+// test, or fails it in CI.
 func Find(t testing.TB, names ...string) string {
 	t.Helper()
 	for _, name := range names {
@@ -121,8 +123,8 @@ func Find(t testing.TB, names ...string) string {
 	return ""
 }
 
-// NewDir makes a directory that every user can read. It is removed after the test. Its path is
-// short enough for sockets, which that of t.TempDir may not be.
+// NewDir creates a world-readable temporary directory. Unlike with t.TempDir, its path is always
+// short enough for Unix sockets.
 func NewDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(Dir, "")
@@ -132,7 +134,7 @@ func NewDir(t testing.TB) string {
 	return dir
 }
 
-// GiveToWorkers makes a directory, unless it exists, into which php-fpm's workers may write.
+// GiveToWorkers creates dir if necessary and makes it writable by php-fpm workers.
 func GiveToWorkers(t testing.TB, dir string) {
 	t.Helper()
 	Must(t, os.MkdirAll(dir, 0o755))
@@ -154,7 +156,7 @@ func WorkerName(t testing.TB) string {
 	return current.Username
 }
 
-// Must fails the test if there is an error.
+// Must fails the test immediately if err is not nil.
 func Must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -162,7 +164,7 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Environment returns the environment of the tests without the settings of a daemon.
+// Environment returns the process environment without variables that configure the daemon.
 func Environment() []string {
 	var env []string
 	for _, variable := range os.Environ() {

@@ -15,22 +15,21 @@ import (
 	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 
-// PHP describes a php-fpm pool and the scripts that it runs. In all lines, DIR stands for the
-// pool's directory.
+// PHP configures a php-fpm pool. In Ini and Conf, DIR expands to the pool's directory.
 type PHP struct {
-	Workers    int      // 0: 4
+	Workers    int      // defaults to 4
 	Ini        []string // lines of php.ini
 	Conf       []string // lines of the pool's configuration
-	Docroot    string   // empty: Scripts
-	Fallback   string   // the script for paths that have no file; empty: none
+	Docroot    string   // defaults to Scripts
+	Fallback   string   // optional front controller for paths that match no file
 	Extensions bool     // load the extensions that are installed on this machine
 }
 
-// Pool is a php-fpm with a web server in front of it. A worker that crashes fails the test.
+// Pool is a php-fpm pool behind an HTTP server. An unexpected worker crash fails the test.
 type Pool struct {
 	*Process
 	Web     *httptest.Server
-	Crashes atomic.Int32 // that the test causes
+	Crashes atomic.Int32 // number of crashes that the test causes deliberately
 }
 
 // NeedPHP skips the test if php-fpm or the extension is missing.
@@ -43,8 +42,8 @@ func NeedPHP(t testing.TB) {
 	}
 }
 
-// SessionIni returns the lines of php.ini that keep sessions in the daemon, and that show every
-// error in the page. The output is buffered, so that a script can start several sessions.
+// SessionIni returns php.ini lines that store sessions in the daemon and display all errors. Output
+// is buffered so that a script can start several sessions.
 func (d *Daemon) SessionIni() []string {
 	return []string{
 		"extension=" + Extension, "session.save_handler=coatcheck", `session.save_path="unix://` + d.Socket() + `"`,
@@ -54,9 +53,8 @@ func (d *Daemon) SessionIni() []string {
 	}
 }
 
-// StartPool starts php-fpm with its files in dir, and waits until it answers. It listens on
-// DIR/fpm.sock. Start it after its daemon: it then stops first, and its workers can still store
-// their sessions.
+// StartPool starts php-fpm on DIR/fpm.sock and waits until it is ready. Call it after starting the
+// daemon: cleanup runs in reverse order, so exiting workers can still write their sessions.
 func StartPool(t testing.TB, dir string, p PHP) *Pool {
 	t.Helper()
 	NeedPHP(t)
@@ -85,29 +83,28 @@ func StartPool(t testing.TB, dir string, p PHP) *Pool {
 		cmd.Env = append(cmd.Env, "PHP_INI_SCAN_DIR=")
 	}
 	pool := new(Pool)
-	t.Cleanup(func() { pool.findCrashes(t) }) // after the end of php-fpm
+	t.Cleanup(func() { pool.checkCrashes(t) }) // runs after php-fpm has exited
 	pool.Process = StartProcess(t, log, cmd)
 	address := "unix:" + filepath.Join(dir, "fpm.sock")
-	handler := pool.serve(t, demoserver.Config{FPMAddress: address, Docroot: p.Docroot, Fallback: p.Fallback})
-	Eventually(t, Patience, "php-fpm answers its ping", func() (bool, string) {
+	handler := pool.startHTTPServer(t, demoserver.Config{FPMAddress: address, Docroot: p.Docroot, Fallback: p.Fallback})
+	Eventually(t, Patience, "php-fpm responds to a ping", func() (bool, string) {
 		err := handler.Ping(context.Background())
 		return err == nil, fmt.Sprint(err, "\n", pool.Tail())
 	})
 	return pool
 }
 
-func (p *Pool) findCrashes(t testing.TB) {
+func (p *Pool) checkCrashes(t testing.TB) {
 	t.Helper()
 	for _, signal := range []string{"SIGSEGV", "SIGABRT", "SIGBUS"} {
 		if n := strings.Count(p.Log(), signal); n > int(p.Crashes.Load()) {
-			t.Errorf("workers ended %d times by %s; the test caused %d crashes:\n%s", n, signal, p.Crashes.Load(), p.Tail())
+			t.Errorf("%d workers died of %s, want at most %d:\n%s", n, signal, p.Crashes.Load(), p.Tail())
 		}
 	}
 }
 
-// serve starts the web server, without the daemon, so that it answers while the daemon is down. It
-// writes to the log of php-fpm.
-func (p *Pool) serve(t testing.TB, c demoserver.Config) *demoserver.Handler {
+// startHTTPServer starts an in-process front end that shares php-fpm's log file.
+func (p *Pool) startHTTPServer(t testing.TB, c demoserver.Config) *demoserver.Handler {
 	t.Helper()
 	log, err := os.OpenFile(p.log, os.O_APPEND|os.O_WRONLY, 0)
 	Must(t, err)

@@ -15,39 +15,38 @@ import (
 	"time"
 )
 
-// Limits for waiting. A busy machine can delay any process for seconds.
+// Timeouts are generous because a loaded machine can stall any process for seconds.
 const (
-	// Patience is the limit for what must happen at some time.
+	// Patience bounds the wait for anything that must happen eventually.
 	Patience = 60 * time.Second
-	// Soon is the limit for what must not wait for the end of a lease. It is half of the default
-	// lease.
+	// Soon bounds operations that must not wait for lease expiry. It is half the default lease.
 	Soon = 15 * time.Second
 )
 
-// Eventually waits for a condition, which also describes the last state. It fails the test after
-// the limit.
-func Eventually(t testing.TB, limit time.Duration, what string, condition func() (holds bool, seen string)) {
+// Eventually polls condition until it succeeds. On timeout it fails the test and reports the last
+// state that condition returned.
+func Eventually(t testing.TB, timeout time.Duration, what string, condition func() (ok bool, state string)) {
 	t.Helper()
-	// between two looks; many of them would slow a machine down
-	const longest = 20 * time.Millisecond
-	deadline := time.Now().Add(limit)
-	for pause := time.Millisecond; ; pause = min(pause*5/4, longest) {
-		holds, seen := condition()
-		if holds {
+	// Back off, so that polling does not add significant load.
+	const maxInterval = 20 * time.Millisecond
+	deadline := time.Now().Add(timeout)
+	for interval := time.Millisecond; ; interval = min(interval*5/4, maxInterval) {
+		ok, state := condition()
+		if ok {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("after %s still not: %s; last seen: %s", limit, what, seen)
+			t.Fatalf("timed out after %s waiting until %s; last state: %s", timeout, what, state)
 		}
-		<-time.After(pause)
+		<-time.After(interval)
 	}
 }
 
-// Process is a program that runs beside the tests. Its output is appended to a log file.
+// Process is a child process whose output is appended to a log file.
 type Process struct {
-	cmd   *exec.Cmd
-	log   string
-	ended chan struct{} // closed when the process has ended
+	cmd    *exec.Cmd
+	log    string
+	exited chan struct{} // closed when the process exits
 }
 
 // Run starts a program. The caller must stop it.
@@ -61,14 +60,14 @@ func Run(log string, cmd *exec.Cmd) (*Process, error) {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
-	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL // if the tests themselves are killed
+	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL // leave no orphans if the test binary is killed
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
-	p := &Process{cmd: cmd, log: log, ended: make(chan struct{})}
+	p := &Process{cmd: cmd, log: log, exited: make(chan struct{})}
 	go func() {
 		cmd.Wait() // its exit code is in cmd.ProcessState
-		close(p.ended)
+		close(p.exited)
 	}()
 	return p, nil
 }
@@ -81,42 +80,42 @@ func StartProcess(t testing.TB, log string, cmd *exec.Cmd) *Process {
 	t.Cleanup(func() {
 		p.Stop()
 		if t.Failed() {
-			t.Logf("the end of %s:\n%s", log, p.Tail())
+			t.Logf("tail of %s:\n%s", log, p.Tail())
 		}
 	})
 	return p
 }
 
-// PID returns the process id.
+// PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Running reports whether the process was started and has not ended.
+// Running reports whether the process has started and not yet exited.
 func (p *Process) Running() bool {
 	if p == nil {
 		return false
 	}
 	select {
-	case <-p.ended:
+	case <-p.exited:
 		return false
 	default:
 		return true
 	}
 }
 
-// Ended returns the exit code and the resources of a process that has ended.
+// Ended returns the exit status and resource usage. The process must have exited.
 func (p *Process) Ended() *os.ProcessState { return p.cmd.ProcessState }
 
-// Signal sends a signal, if the process has not ended.
+// Signal sends a signal. It is a no-op if the process has exited.
 func (p *Process) Signal(s syscall.Signal) {
 	if err := p.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		panic(err) // a child process can always be signalled
 	}
 }
 
-// Wait returns the exit code of a process that ends by itself, and kills it if it does not.
-func (p *Process) Wait() (code int, ended bool) {
+// Wait waits for the process to exit. On timeout it kills the process and returns -1, false.
+func (p *Process) Wait() (code int, exited bool) {
 	select {
-	case <-p.ended:
+	case <-p.exited:
 		return p.cmd.ProcessState.ExitCode(), true
 	case <-time.After(Patience):
 		p.Kill()
@@ -124,20 +123,20 @@ func (p *Process) Wait() (code int, ended bool) {
 	}
 }
 
-// Stop asks the process to end. It returns the exit code, and whether the process ended in time.
-func (p *Process) Stop() (code int, ended bool) {
+// Stop sends SIGTERM, resumes the process if it is paused, and calls Wait.
+func (p *Process) Stop() (code int, exited bool) {
 	p.Signal(syscall.SIGTERM)
 	p.Signal(syscall.SIGCONT)
 	return p.Wait()
 }
 
-// Kill kills the process as kill -9 does.
+// Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() {
 	p.Signal(syscall.SIGKILL)
-	<-p.ended
+	<-p.exited
 }
 
-// Pause stops the process with a signal. It returns when all threads have stopped.
+// Pause sends SIGSTOP and waits until all threads have stopped.
 func (p *Process) Pause(t testing.TB) {
 	t.Helper()
 	p.Signal(syscall.SIGSTOP)
@@ -159,7 +158,7 @@ func (p *Process) Pause(t testing.TB) {
 // Resume continues a paused process.
 func (p *Process) Resume() { p.Signal(syscall.SIGCONT) }
 
-// Children returns the ids of the processes that this one started, such as php-fpm's workers.
+// Children returns the PIDs of the direct children, such as php-fpm's workers.
 func (p *Process) Children(t testing.TB) (pids []int) {
 	t.Helper()
 	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", p.PID()))
@@ -181,14 +180,14 @@ func (p *Process) Log() string {
 	return string(content)
 }
 
-// Tail returns the end of the log.
+// Tail returns the last lines of the log.
 func (p *Process) Tail() string {
-	const shown = 60
+	const maxLines = 60
 	lines := strings.Split(strings.TrimSpace(p.Log()), "\n")
-	return strings.Join(lines[max(0, len(lines)-shown):], "\n")
+	return strings.Join(lines[max(0, len(lines)-maxLines):], "\n")
 }
 
-// Buffer is a buffer that can be read while a program writes to it.
+// Buffer captures output and is safe for concurrent use.
 type Buffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer

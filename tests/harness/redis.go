@@ -22,7 +22,7 @@ func StartRedis(t testing.TB) string {
 	socket := filepath.Join(dir, "redis.sock")
 	p := StartProcess(t, filepath.Join(dir, "redis.log"), exec.Command(Find(t, "redis-server"), "--port", "0",
 		"--unixsocket", socket, "--save", "", "--appendonly", "no", "--dir", dir, "--databases", "65536"))
-	Eventually(t, Patience, "redis-server answers", func() (bool, string) {
+	Eventually(t, Patience, "redis-server accepts connections", func() (bool, string) {
 		c, err := net.Dial("unix", socket)
 		if err != nil {
 			return false, p.Tail()
@@ -32,14 +32,14 @@ func StartRedis(t testing.TB) string {
 	return socket
 }
 
-// Redis is a client of the Redis protocol. It shows replies as they are on the wire.
+// Redis is a minimal RESP client that preserves the wire types of replies.
 type Redis struct {
 	net.Conn
-	T testing.TB // is failed by errors
+	T testing.TB // I/O errors fail this test
 	r *bufio.Reader
 }
 
-// DialRedis connects to a server of the Redis protocol until the end of the test.
+// DialRedis connects to a RESP server. The connection is closed during test cleanup.
 func DialRedis(t testing.TB, socket string) *Redis {
 	t.Helper()
 	nc, err := net.Dial("unix", socket)
@@ -48,8 +48,8 @@ func DialRedis(t testing.TB, socket string) *Redis {
 	return &Redis{nc, t, bufio.NewReader(nc)}
 }
 
-// Redis connects to the daemon's Redis-protocol endpoint, DIR/resp. The user's password is the same
-// as the name. With an empty name it does not authenticate.
+// Redis connects to the daemon's RESP endpoint at DIR/resp. Unless user is empty, it authenticates
+// with user as both name and password.
 func (d *Daemon) Redis(user string) *Redis {
 	d.t.Helper()
 	c := DialRedis(d.t, d.Path("resp"))
@@ -61,7 +61,7 @@ func (d *Daemon) Redis(user string) *Redis {
 	return c
 }
 
-// Command writes a command as clients do.
+// Command encodes a command as a RESP array of bulk strings.
 func Command(args ...string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "*%d\r\n", len(args))
@@ -71,7 +71,7 @@ func Command(args ...string) string {
 	return b.String()
 }
 
-// Send sends bytes.
+// Send writes raw bytes to the connection.
 func (c *Redis) Send(bytes string) {
 	c.T.Helper()
 	c.SetDeadline(time.Now().Add(Patience))
@@ -93,18 +93,18 @@ func (c *Redis) Ask(args ...string) string {
 	return c.Do(args...).String()
 }
 
-// Rest returns what the server sends before it closes the connection.
+// Rest reads until the server closes the connection.
 func (c *Redis) Rest() string {
 	c.T.Helper()
 	c.SetReadDeadline(time.Now().Add(Patience))
-	said, err := io.ReadAll(c.r)
+	data, err := io.ReadAll(c.r)
 	if err != nil && !errors.Is(err, syscall.ECONNRESET) {
-		c.T.Fatalf("the connection does not close: %v, after %.200q", err, said)
+		c.T.Fatalf("connection was not closed: %v, after reading %.200q", err, data)
 	}
-	return string(said)
+	return string(data)
 }
 
-// Reply reads a reply.
+// Reply reads the next reply, failing the test on error.
 func (c *Redis) Reply() Reply {
 	c.T.Helper()
 	r, err := c.TryReply()
@@ -114,7 +114,7 @@ func (c *Redis) Reply() Reply {
 	return r
 }
 
-// Reply is a reply: its kind on the wire, and its text or its elements.
+// Reply is a decoded RESP reply. Kind is its type prefix on the wire.
 type Reply struct {
 	Kind     byte
 	Text     string
@@ -122,17 +122,17 @@ type Reply struct {
 	Elements []Reply
 }
 
-// String formats a reply. Replies that are the same to a client give the same text.
+// String returns a canonical form, in which equivalent replies compare equal.
 func (r Reply) String() string {
 	switch {
 	case r.Null:
 		return string(r.Kind) + "null"
 	case strings.IndexByte("*%~", r.Kind) >= 0:
-		words := make([]string, len(r.Elements))
+		parts := make([]string, len(r.Elements))
 		for i, e := range r.Elements {
-			words[i] = e.String()
+			parts[i] = e.String()
 		}
-		return fmt.Sprintf("%c[%s]", r.Kind, strings.Join(words, " "))
+		return fmt.Sprintf("%c[%s]", r.Kind, strings.Join(parts, " "))
 	case r.Kind == '$':
 		return strconv.Quote(r.Text)
 	}

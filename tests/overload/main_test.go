@@ -1,6 +1,5 @@
-// Package overload sends the daemon, the built binary, more requests than it can or should serve.
-// It checks that the daemon reports this, that its memory stays limited, and that clients with few
-// requests are still served.
+// Package overload checks that an overloaded daemon reports its limits, keeps its memory bounded
+// and continues to serve well-behaved clients.
 package overload
 
 import (
@@ -17,11 +16,11 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if socket := os.Getenv(flood); socket != "" {
-		os.Exit(flooding(socket))
+	if socket := os.Getenv(floodEnv); socket != "" {
+		os.Exit(runFlood(socket))
 	}
-	if dir := os.Getenv(anything); dir != "" {
-		os.Exit(sendAnything(dir))
+	if dir := os.Getenv(fuzzEnv); dir != "" {
+		os.Exit(runFuzzClients(dir))
 	}
 	os.Exit(harness.Main(m))
 }
@@ -36,17 +35,16 @@ func request(method string, params ...any) []byte {
 	return client.AppendRequest(nil, 2, method, harness.P(params...))
 }
 
-// connect opens n connections to one of the daemon's sockets and calls each for every connection,
-// some at a time.
-func connect(t *testing.T, d *harness.Daemon, socket string, n int, each func(net.Conn) error) []net.Conn {
+// connect opens n connections to the named socket and calls setUp on each, concurrently.
+func connect(t *testing.T, d *harness.Daemon, socket string, n int, setUp func(net.Conn) error) []net.Conn {
 	t.Helper()
 	conns := make([]net.Conn, n)
 	errs := make([]error, n)
-	var all sync.WaitGroup
-	const atATime = 16
-	for worker := range atATime {
-		all.Go(func() {
-			for i := worker; i < n && errs[worker] == nil; i += atATime {
+	var wg sync.WaitGroup
+	const concurrency = 16
+	for worker := range concurrency {
+		wg.Go(func() {
+			for i := worker; i < n && errs[worker] == nil; i += concurrency {
 				nc, err := net.Dial("unix", d.Path(socket))
 				if err != nil {
 					errs[worker] = err
@@ -54,11 +52,11 @@ func connect(t *testing.T, d *harness.Daemon, socket string, n int, each func(ne
 				}
 				conns[i] = nc
 				nc.SetDeadline(time.Now().Add(harness.Patience))
-				errs[worker] = each(nc)
+				errs[worker] = setUp(nc)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	t.Cleanup(func() {
 		for _, nc := range conns {
 			if nc != nil {
@@ -70,20 +68,20 @@ func connect(t *testing.T, d *harness.Daemon, socket string, n int, each func(ne
 	return conns
 }
 
-// greet sends hello and reads the answer.
-func greet(nc net.Conn) error {
+// handshake sends hello and reads the response.
+func handshake(nc net.Conn) error {
 	if _, err := nc.Write(hello()); err != nil {
 		return err
 	}
-	return frames(nc, 1)
+	return readResponses(nc, 1)
 }
 
-// frames reads n answers and returns the error of the last one.
-func frames(nc net.Conn, n int) (err error) {
+// readResponses reads n responses. It returns the first I/O error or the last response's error.
+func readResponses(nc net.Conn, n int) (err error) {
 	r := bufio.NewReaderSize(nc, 64<<10)
 	for range n {
-		_, err = answer(r)
-		if _, answered := errors.AsType[*client.Error](err); err != nil && !answered {
+		_, err = readResponse(r)
+		if _, isResponse := errors.AsType[*client.Error](err); err != nil && !isResponse {
 			return err
 		}
 	}

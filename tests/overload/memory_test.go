@@ -17,33 +17,32 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// small has the settings for a host with little memory.
-const small = "memory.limit = '64MiB'\nlimits.input_buffer = '64MiB'\nlimits.output_buffer = '128MiB'\nresp = 'unix:DIR/resp'\n"
+const lowMemorySettings = "memory.limit = '64MiB'\nlimits.input_buffer = '64MiB'\nlimits.output_buffer = '128MiB'\nresp = 'unix:DIR/resp'\n"
 
-// most is the largest memory of a daemon with these settings, by the rule in docs/guides/operations.md.
-const most = 64<<20*4/3 + 2*(64+128)<<20 + 150<<20
+// maxRSS is the memory bound for lowMemorySettings according to docs/guides/operations.md.
+const maxRSS = 64<<20*4/3 + 2*(64+128)<<20 + 150<<20
 
-// startSmall starts a daemon with small settings. The daemon ends if it asks the kernel for much
-// more memory than it may have.
-func startSmall(t *testing.T, more string) *harness.Daemon {
-	d := harness.StartDaemon(t, small+more)
-	d.LimitMemory(most + most/2)
+// startLowMemoryDaemon starts a daemon and checks its peak RSS during cleanup. A resource limit
+// protects the machine from runaway allocation.
+func startLowMemoryDaemon(t *testing.T, extraSettings string) *harness.Daemon {
+	d := harness.StartDaemon(t, lowMemorySettings+extraSettings)
+	d.LimitMemory(maxRSS + maxRSS/2)
 	t.Cleanup(func() {
-		t.Logf("it had %d MiB at most", d.Peak()>>20)
-		if peak := d.Peak(); peak > most {
-			t.Errorf("the daemon had %d MiB, more than %d", peak>>20, most>>20)
+		t.Logf("peak RSS: %d MiB", d.Peak()>>20)
+		if peak := d.Peak(); peak > maxRSS {
+			t.Errorf("peak RSS = %d MiB, want at most %d", peak>>20, maxRSS>>20)
 		}
 	})
 	return d
 }
 
-// answer reads an answer. It returns the answer's length or its error.
-func answer(r *bufio.Reader) (int, error) {
-	var head [client.HeaderSize]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
+// readResponse reads one response and returns its length and error.
+func readResponse(r *bufio.Reader) (int, error) {
+	var header [client.HeaderSize]byte
+	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return 0, err
 	}
-	n := int(binary.BigEndian.Uint32(head[:]))
+	n := int(binary.BigEndian.Uint32(header[:]))
 	if n > 1<<20 {
 		return r.Discard(n)
 	}
@@ -55,12 +54,11 @@ func answer(r *bufio.Reader) (int, error) {
 	return n, err
 }
 
-// reply reads a reply of the Redis protocol that is a list of strings. It returns their total
-// length.
-func reply(r *bufio.Reader) (size int, err error) {
+// readArrayReply reads a RESP array of bulk strings and returns their total length.
+func readArrayReply(r *bufio.Reader) (size int, err error) {
 	line, err := r.ReadString('\n')
 	var elements int
-	if _, scanned := fmt.Sscanf(line, "*%d", &elements); err != nil || scanned != nil {
+	if _, scanErr := fmt.Sscanf(line, "*%d", &elements); err != nil || scanErr != nil {
 		return 0, fmt.Errorf("%q, %w", line, err)
 	}
 	for range elements {
@@ -76,81 +74,81 @@ func reply(r *bufio.Reader) (size int, err error) {
 	return size, nil
 }
 
-// TestLargeAnswersWaitForMemory: many clients ask for a value or session of 15 MiB at once. Each
-// gets it, or an error with the reason. Visitors with small sessions are not affected.
-func TestLargeAnswersWaitForMemory(t *testing.T) {
+// Many clients request 15 MiB concurrently. Each gets its response or an error that names the
+// limit, and small sessions are still served.
+func TestMemory_LargeResponsesApplyBackpressure(t *testing.T) {
 	const size = 15 << 20
-	greeted := func(r *bufio.Reader) (int, error) {
-		if _, err := answer(r); err != nil {
+	readAfterHello := func(r *bufio.Reader) (int, error) {
+		if _, err := readResponse(r); err != nil {
 			return 0, err
 		}
-		return answer(r)
+		return readResponse(r)
 	}
-	for name, c := range map[string]struct {
-		socket string
-		n      int
-		ask    string
-		read   func(*bufio.Reader) (int, error)
-		size   int
+	for name, tc := range map[string]struct {
+		socket  string
+		n       int
+		payload string
+		read    func(*bufio.Reader) (int, error)
+		size    int
 	}{
-		"MGET":         {"resp", 40, harness.Command("MGET", "z", "z", "z", "z"), reply, 4 * size},
-		"kv.get":       {"s", 80, string(hello()) + string(request("kv.get", "key", "z")), greeted, size},
-		"kv.mget":      {"s", 80, string(hello()) + string(request("kv.mget", "keys", []string{"z"})), greeted, size},
-		"session.open": {"s", 80, string(hello()) + string(request("session.open", "id", "z")), greeted, size},
+		"MGET":         {"resp", 40, harness.Command("MGET", "z", "z", "z", "z"), readArrayReply, 4 * size},
+		"kv.get":       {"s", 80, string(hello()) + string(request("kv.get", "key", "z")), readAfterHello, size},
+		"kv.mget":      {"s", 80, string(hello()) + string(request("kv.mget", "keys", []string{"z"})), readAfterHello, size},
+		"session.open": {"s", 80, string(hello()) + string(request("session.open", "id", "z")), readAfterHello, size},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := startSmall(t, "")
+			d := startLowMemoryDaemon(t, "")
 			w := d.Dial("s")
 			w.Ask("kv.set", "key", "z", "value", make([]byte, size))
 			fence := harness.Field(t, w.Ask("session.open", "id", "z", "token", "t"), "fence")
 			w.Ask("session.commit", "id", "z", "token", "t", "fence", fence, "data", make([]byte, size), "ttl_ms", 600_000, "release", true)
 
-			var reading sync.WaitGroup
+			var readers sync.WaitGroup
 			var mu sync.Mutex
-			whole, refused := 0, 0
-			connect(t, d, c.socket, c.n, func(nc net.Conn) error {
+			served, rejected := 0, 0
+			connect(t, d, tc.socket, tc.n, func(nc net.Conn) error {
 				nc.SetDeadline(time.Now().Add(2 * harness.Patience))
-				reading.Go(func() {
-					n, err := c.read(bufio.NewReaderSize(nc, 1<<20))
+				readers.Go(func() {
+					n, err := tc.read(bufio.NewReaderSize(nc, 1<<20))
 					mu.Lock()
 					defer mu.Unlock()
 					switch {
-					case err == nil && n >= c.size:
-						whole++
+					case err == nil && n >= tc.size:
+						served++
 					case err != nil && strings.Contains(err.Error(), "limits.output_buffer"):
-						refused++
+						rejected++
 					default:
-						t.Errorf("an answer of %d bytes, %v", n, err)
+						t.Errorf("unexpected response: %d bytes, error %v", n, err)
 					}
 				})
-				_, err := io.WriteString(nc, c.ask)
+				_, err := io.WriteString(nc, tc.payload)
 				return err
 			})
-			answered, done := context.WithCancel(t.Context())
+			ctx, cancel := context.WithCancel(t.Context())
 			go func() {
-				reading.Wait()
-				done()
+				readers.Wait()
+				cancel()
 			}()
-			visits := 0
-			for visitor := d.Dial("s"); answered.Err() == nil; {
-				visits += len(cycles(visitor, 10*time.Millisecond))
+			cycleCount := 0
+			for visitor := d.Dial("s"); ctx.Err() == nil; {
+				cycleCount += len(measureCycles(visitor, 10*time.Millisecond))
 			}
-			t.Logf("%d answers, %d refused, %d visits meanwhile", whole, refused, visits)
-			if whole == 0 {
-				t.Error("there was no answer")
+			t.Logf("%d served, %d rejected, %d concurrent session cycles", served, rejected, cycleCount)
+			if served == 0 {
+				t.Error("no request was served")
 			}
 		})
 	}
 }
 
-// TestShortKeysTakeLittleMemory: while it runs, a command with many keys of one byte takes a
-// hundred times its size. Many such commands take turns.
-func TestShortKeysTakeLittleMemory(t *testing.T) {
+// A command with many one-byte keys needs about 100 times its size to execute, so the daemon must
+// limit how many run concurrently.
+func TestMemory_BoundedForCommandsWithManyKeys(t *testing.T) {
 	const n, keys = 60, 20_000
 	many := func(command string) string {
 		return harness.Command(append([]string{command}, strings.Split(strings.Repeat("k", keys), "")...)...)
 	}
-	for name, c := range map[string]struct{ ask, want string }{
+	for name, tc := range map[string]struct{ payload, want string }{
 		"MGET": {many("MGET"), fmt.Sprintf("*%d\r\n", keys)},
 		"DEL":  {many("DEL"), ":0\r\n"},
 		"EXEC": {
@@ -159,41 +157,41 @@ func TestShortKeysTakeLittleMemory(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := startSmall(t, "")
-			var reading sync.WaitGroup
-			var whole atomic.Int32
+			d := startLowMemoryDaemon(t, "")
+			var readers sync.WaitGroup
+			var served atomic.Int32
 			connect(t, d, "resp", n, func(nc net.Conn) error {
 				nc.SetDeadline(time.Now().Add(2 * harness.Patience))
-				reading.Go(func() {
-					got := make([]byte, len(c.want))
+				readers.Go(func() {
+					got := make([]byte, len(tc.want))
 					k, _ := io.ReadFull(nc, got)
-					if string(got) == c.want {
-						whole.Add(1)
+					if string(got) == tc.want {
+						served.Add(1)
 						return
 					}
 					rest, err := bufio.NewReader(nc).ReadString('\n')
-					if said := string(got[:k]) + rest; !strings.Contains(said, "limits.") {
-						t.Errorf("the reply ends with %q, %v", said[max(0, len(said)-100):], err)
+					if received := string(got[:k]) + rest; !strings.Contains(received, "limits.") {
+						t.Errorf("the reply ends with %q, %v", received[max(0, len(received)-100):], err)
 					}
 				})
-				io.WriteString(nc, c.ask) // an error means that the daemon closed the connection
+				io.WriteString(nc, tc.payload) // an error means that the daemon closed the connection
 				return nil
 			})
-			reading.Wait()
-			t.Logf("%d of %d were served", whole.Load(), n)
-			if whole.Load() == 0 {
-				t.Error("none was served")
+			readers.Wait()
+			t.Logf("%d of %d were served", served.Load(), n)
+			if served.Load() == 0 {
+				t.Error("no request was served")
 			}
 		})
 	}
 }
 
-// TestAdminClientsThatDoNotRead: sixty clients ask for a list of 50,000 sessions and read nothing.
-// The daemon closes their connections, and other clients get their pages meanwhile.
-func TestAdminClientsThatDoNotRead(t *testing.T) {
-	d := startSmall(t, "")
+// Sixty clients request a listing of 50,000 sessions and never read it. The daemon must disconnect
+// them and keep serving other admin requests.
+func TestMemory_BoundedForStalledAdminClients(t *testing.T) {
+	d := startLowMemoryDaemon(t, "")
 	const sessions, clients = 50_000, 60
-	fill(t, d, sessions, func(i int) []byte {
+	pipelineRequests(t, d, sessions, func(i int) []byte {
 		return request("session.commit", "id", fmt.Sprint("id", i), "fence", 0, "data", "x", "ttl_ms", 600_000)
 	})
 	connect(t, d, "admin", clients, func(nc net.Conn) error {
@@ -202,7 +200,7 @@ func TestAdminClientsThatDoNotRead(t *testing.T) {
 	})
 	d.Page("/healthz")
 	if n := d.Metric("coatcheck_sessions"); n != sessions {
-		t.Errorf("there are %v sessions", n)
+		t.Errorf("session count = %v, want %d", n, sessions)
 	}
 	harness.Eventually(t, harness.Patience, "the list can be read again", func() (bool, string) {
 		nc, err := net.Dial("unix", d.Path("admin"))

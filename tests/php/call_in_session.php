@@ -1,16 +1,16 @@
 <?php
 
-// Holds a session, and asks the daemon for something else before it ends.
+// Pauses with the session open, then makes a KV call before closing it.
 
 declare(strict_types=1);
 
 session_start();
-$n = count_visit();
-stay();
+$n = increment_counter();
+pause();
 try {
-    $told = coatcheck_kv_get('something');
+    $result = coatcheck_kv_get('something');
 } catch (Coatcheck\Exception $e) {
-    $told = $e::class;
+    $result = $e::class;
 }
 $closed = session_write_close();
-answer(['n' => $n, 'told' => $told]);
+respond(['n' => $n, 'result' => $result]);

@@ -1,57 +1,57 @@
 <?php
 
-// One visit among many while processes are killed and stopped. It tells at each stage where it is,
-// in a file named after its process, so that the test can aim.
+// Runs one request of the chaos test. It publishes its current stage in a file named after its PID,
+// so that the test can target faults.
 
 declare(strict_types=1);
 
-function stage(string $stage): void
+function set_stage(string $stage): void
 {
     file_put_contents($_GET['stages'] . '/' . getmypid(), $stage);
 }
 
-/** Counts, and tells the number only when it is stored. */
-function count_and_close(): void
+/** Increments the counter and reports it after the write. */
+function increment_and_close(): void
 {
-    stage('asking');
+    set_stage('acquiring');
     $started = session_start();
-    stage('inside');
-    $n = $started ? count_visit() : null;
-    stay();
-    stage('storing');
+    set_stage('locked');
+    $n = $started ? increment_counter() : null;
+    pause();
+    set_stage('committing');
     $closed = session_write_close();
-    stage('idle');
-    answer(['n' => $n, 'started' => $started, 'closed' => $closed]);
+    set_stage('idle');
+    respond(['n' => $n, 'started' => $started, 'closed' => $closed]);
 }
 
-function count_and_abort(): void
+function increment_and_abort(): void
 {
-    stage('asking');
+    set_stage('acquiring');
     $started = session_start();
-    stage('inside');
-    count_visit();
-    stay();
-    answer(['started' => $started, 'closed' => session_abort()]);
-    stage('idle');
+    set_stage('locked');
+    increment_counter();
+    pause();
+    respond(['started' => $started, 'closed' => session_abort()]);
+    set_stage('idle');
 }
 
-/** Leaves a bound lock and an unchanged session to the end of the request. */
-function exit_without_a_close(): never
+/** Leaves a bound lock and an unchanged session for request shutdown to release. */
+function exit_without_closing(): never
 {
-    stage('asking');
+    set_stage('acquiring');
     coatcheck_call('lock.acquire', [
         'name' => 'forgotten', 'token' => bin2hex(random_bytes(16)), 'bound' => true, 'wait_ms' => 25_000,
     ], 30_000);
     $started = session_start();
-    stage('inside');
-    stay();
-    answer(['started' => $started, 'closed' => true]);
-    stage('storing');
+    set_stage('locked');
+    pause();
+    respond(['started' => $started, 'closed' => true]);
+    set_stage('committing');
     exit;
 }
 
 match ($_GET['do']) {
-    'count' => count_and_close(),
-    'abort' => count_and_abort(),
-    'exit' => exit_without_a_close(),
+    'count' => increment_and_close(),
+    'abort' => increment_and_abort(),
+    'exit' => exit_without_closing(),
 };

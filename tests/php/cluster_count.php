@@ -1,26 +1,25 @@
 <?php
 
-// Counts a visit, and tells when it asked for the session, had it, asked for its end and was
-// answered, by the clock that all processes of this machine share. With `size`, the session also
-// holds so many bytes, other ones each time, and says whether those before were whole.
+// Increments the counter and reports CLOCK_MONOTONIC timestamps for each phase. With ?size, it also
+// verifies the previous payload and stores a new random one of that many bytes.
 
 declare(strict_types=1);
 
-$called = hrtime(true);
+$invoked = hrtime(true);
 $started = session_start();
 $granted = hrtime(true);
-$n = $started ? count_visit() : null;
+$n = $started ? increment_counter() : null;
 $size = (int) ($_GET['size'] ?? 0);
-$whole = true;
+$intact = true;
 if ($started && $size > 0) {
-    $whole = !isset($_SESSION['sum']) || hash('xxh3', $_SESSION['bytes']) === $_SESSION['sum'];
+    $intact = !isset($_SESSION['sum']) || hash('xxh3', $_SESSION['bytes']) === $_SESSION['sum'];
     $_SESSION['bytes'] = random_bytes($size);
     $_SESSION['sum'] = hash('xxh3', $_SESSION['bytes']);
 }
-stay();
-$storing = hrtime(true);
+pause();
+$releasing = hrtime(true);
 $closed = $started && session_write_close();
-answer([
-    'n' => $n, 'started' => $started, 'closed' => $closed, 'whole' => $whole,
-    'called_ns' => $called, 'granted_ns' => $granted, 'storing_ns' => $storing, 'over_ns' => hrtime(true),
+respond([
+    'n' => $n, 'started' => $started, 'closed' => $closed, 'intact' => $intact,
+    'invoked_ns' => $invoked, 'granted_ns' => $granted, 'releasing_ns' => $releasing, 'completed_ns' => hrtime(true),
 ]);

@@ -1,11 +1,11 @@
 <?php
 
-// Counts a visit, stays a while with the session open, and tells the number only when it is stored.
+// Increments the counter, pauses with the session open, and reports the value after the write.
 
 declare(strict_types=1);
 
 $started = session_start();
-$n = $started ? count_visit() : null;
-stay();
+$n = $started ? increment_counter() : null;
+pause();
 $closed = session_write_close();
-answer(['n' => $n, 'started' => $started, 'closed' => $closed, 'pid' => getmypid(), 'id' => session_id()]);
+respond(['n' => $n, 'started' => $started, 'closed' => $closed, 'pid' => getmypid(), 'id' => session_id()]);

@@ -1,9 +1,9 @@
 <?php
 
-// Destroys the session, as a log-out does.
+// Destroys the session, as on logout.
 
 declare(strict_types=1);
 
 $started = session_start();
 $destroyed = session_destroy();
-answer(['started' => $started, 'destroyed' => $destroyed]);
+respond(['started' => $started, 'destroyed' => $destroyed]);

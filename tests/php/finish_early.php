@@ -1,12 +1,12 @@
 <?php
 
-// Sends its answer and goes on with the session open.
+// Finishes the response, then continues with the session open.
 
 declare(strict_types=1);
 
 session_start();
-count_visit();
-answer(['pid' => getmypid()]);
+increment_counter();
+respond(['pid' => getmypid()]);
 fastcgi_finish_request();
-stay();
+pause();
 $_SESSION['late'] = true;

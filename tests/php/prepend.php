@@ -1,46 +1,47 @@
 <?php
 
-// Runs before each script, and takes over the settings in the query, as in
-// ?ini[session.use_strict_mode]=1.
+// Prepended to every script. Defines shared helpers and applies INI overrides from the query
+// string, such as ?ini[session.use_strict_mode]=1.
 
 declare(strict_types=1);
 
 foreach ($_GET['ini'] ?? [] as $name => $value) {
     if (ini_set($name, $value) === false) {
-        throw new RuntimeException("the setting $name cannot be made here");
+        throw new RuntimeException("Failed to set INI option $name");
     }
 }
 
-/** Prints facts for the test, as one line of JSON. */
-function answer(array $facts): void
+/** Prints the result as one line of JSON. */
+function respond(array $fields): void
 {
-    echo json_encode($facts, JSON_THROW_ON_ERROR), "\n";
+    echo json_encode($fields, JSON_THROW_ON_ERROR), "\n";
 }
 
-/** Writes the pid to the file that `sign` of the query names. */
-function give_sign(): void
+/** Writes the worker's PID to ?pid_file, if given. */
+function write_pid_file(): void
 {
-    if (isset($_GET['sign'])) {
-        file_put_contents($_GET['sign'], getmypid() . "\n");
+    if (isset($_GET['pid_file'])) {
+        file_put_contents($_GET['pid_file'], getmypid() . "\n");
     }
 }
 
 /**
- * Gives a sign, and stays for hold_ms milliseconds of the query and until the file that `until`
- * names is there, or the test is over and has removed its directory.
+ * Writes the PID file, sleeps for ?hold_ms, and then blocks until ?resume_file exists or test
+ * cleanup has removed its directory.
  */
-function stay(): void
+function pause(): void
 {
-    give_sign();
+    write_pid_file();
     usleep((int) ($_GET['hold_ms'] ?? 0) * 1000);
-    while (isset($_GET['until']) && !file_exists($_GET['until']) && is_dir(dirname($_GET['until']))) {
+    $resumeFile = $_GET['resume_file'] ?? null;
+    while ($resumeFile !== null && !file_exists($resumeFile) && is_dir(dirname($resumeFile))) {
         usleep(1000);
         clearstatcache();
     }
 }
 
-/** Adds one to the session's counter. */
-function count_visit(): int
+/** Increments the session's counter and returns the new value. */
+function increment_counter(): int
 {
     return $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1;
 }

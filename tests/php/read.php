@@ -1,8 +1,8 @@
 <?php
 
-// Tells what a session holds.
+// Prints the session data.
 
 declare(strict_types=1);
 
 $started = session_start(['read_and_close' => true]);
-answer(['data' => $started ? $_SESSION : null, 'started' => $started]);
+respond(['data' => $started ? $_SESSION : null, 'started' => $started]);

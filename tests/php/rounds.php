@@ -1,6 +1,6 @@
 <?php
 
-// Goes through the whole life of a session many times in one request.
+// Repeats the full session lifecycle within one request.
 
 declare(strict_types=1);
 
@@ -11,7 +11,7 @@ for ($i = 1; $i <= $rounds; $i++) {
     session_abort();
     session_start(['read_and_close' => true]);
     session_start();
-    count_visit();
+    increment_counter();
     session_gc();
     session_regenerate_id(true);
     session_write_close();
@@ -22,4 +22,4 @@ for ($i = 1; $i <= $rounds; $i++) {
     $_SESSION['round'] = $i;
     session_write_close();
 }
-answer(['rounds' => $_SESSION['round'], 'n' => $_SESSION['n'], 'pid' => getmypid()]);
+respond(['rounds' => $_SESSION['round'], 'n' => $_SESSION['n'], 'pid' => getmypid()]);

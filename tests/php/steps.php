@@ -1,6 +1,6 @@
 <?php
 
-// Starts the session and runs the comma-separated steps in ?do, such as set:user:eve,stay,move.
+// Starts the session and runs the comma-separated steps in ?do, such as set:user:eve,pause,move.
 
 declare(strict_types=1);
 
@@ -12,10 +12,10 @@ if (isset($_GET['packages'])) {
 }
 
 session_start();
-$facts = ['read' => count($_SESSION)];
+$fields = ['read' => count($_SESSION)];
 foreach (array_filter(explode(',', $_GET['do'])) as $step) {
     [$action, $key, $value] = explode(':', $step) + [null, null, null];
-    $facts[$action] = match ($action) {
+    $fields[$action] = match ($action) {
         'set' => $_SESSION[$key] = $value,
         'unset' => $_SESSION = array_diff_key($_SESSION, [$key => true]),
         'label' => coatcheck_session_label($key),
@@ -23,11 +23,11 @@ foreach (array_filter(explode(',', $_GET['do'])) as $step) {
         'copy' => session_regenerate_id(false),
         'destroy' => session_destroy(),
         'abort' => session_abort(),
-        'stay' => stay(),
+        'pause' => pause(),
     };
 }
 session_write_close();
-answer($facts + [
+respond($fields + [
     'id' => session_id(),
     'error' => coatcheck_session_last_error(),
 ]);

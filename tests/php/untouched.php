@@ -5,5 +5,5 @@
 declare(strict_types=1);
 
 $started = session_start();
-stay();
-answer(['started' => $started, 'data' => $_SESSION, 'id' => session_id(), 'pid' => getmypid()]);
+pause();
+respond(['started' => $started, 'data' => $_SESSION, 'id' => session_id(), 'pid' => getmypid()]);

@@ -14,7 +14,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// run runs a program and returns what it printed.
+// run executes a program and returns its trimmed output.
 func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -26,27 +26,27 @@ func run(t *testing.T, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// needsPHP skips the test if PHP can't load what a script needs.
-func needsPHP(t *testing.T, code, what string) {
+// requirePHP skips the test unless the PHP code, which probes for a dependency, succeeds.
+func requirePHP(t *testing.T, code, what string) {
 	t.Helper()
 	harness.Find(t, "php")
 	if err := exec.Command("php", "-r", code).Run(); err != nil {
-		harness.Missing(t, "PHP without "+what)
+		harness.Missing(t, "PHP lacks "+what)
 	}
 }
 
 const hasPHPRedis = "exit(extension_loaded('redis') ? 0 : 1);"
 
 func TestPHPRedis(t *testing.T) {
-	needsPHP(t, hasPHPRedis, "its redis extension")
+	requirePHP(t, hasPHPRedis, "the redis extension")
 	if got := run(t, "php", "php/phpredis.php", startEndpoint(t).resp); got != "ok" {
 		t.Error(got)
 	}
 }
 
-func TestLaravelsCacheAndLock(t *testing.T) {
-	needsPHP(t, hasPHPRedis, "its redis extension")
-	needsPHP(t, "@include 'Illuminate/Container/autoload.php'; @include 'Illuminate/Cache/autoload.php'; @include 'Illuminate/Redis/autoload.php'; "+
+func TestLaravel_CacheAndLock(t *testing.T) {
+	requirePHP(t, hasPHPRedis, "the redis extension")
+	requirePHP(t, "@include 'Illuminate/Container/autoload.php'; @include 'Illuminate/Cache/autoload.php'; @include 'Illuminate/Redis/autoload.php'; "+
 		"exit(class_exists('Illuminate\\Redis\\RedisManager') && class_exists('Illuminate\\Cache\\RedisStore') ? 0 : 1);",
 		"Debian's php-illuminate-cache, php-illuminate-container and php-illuminate-redis")
 	e := startEndpoint(t)
@@ -55,9 +55,9 @@ func TestLaravelsCacheAndLock(t *testing.T) {
 	}
 }
 
-// TestPHPRedisSessionsLoseNoIncrement: 20 processes count in one session, with phpredis's own lock.
-func TestPHPRedisSessionsLoseNoIncrement(t *testing.T) {
-	needsPHP(t, hasPHPRedis, "its redis extension")
+// 20 processes increment a counter in one session, using phpredis session locking.
+func TestPHPRedis_SessionsLoseNoUpdates(t *testing.T) {
+	requirePHP(t, hasPHPRedis, "the redis extension")
 	e := startEndpoint(t)
 	const processes, times = 20, 10
 	errs := make(chan error, processes)
@@ -76,9 +76,9 @@ func TestPHPRedisSessionsLoseNoIncrement(t *testing.T) {
 		}
 	}
 	if got := run(t, "php", "php/increments.php", "unix://"+e.resp, "thesession", "1"); got != fmt.Sprint(processes*times+1) {
-		t.Errorf("the session counted to %s, want %d", got, processes*times+1)
+		t.Errorf("counter = %s, want %d", got, processes*times+1)
 	}
-	dial(t, e.resp).expect("dbsize → :1") // the session, and no lock
+	dial(t, e.resp).expect("dbsize → :1") // only the session; no lock remains
 }
 
 func TestRedisCLI(t *testing.T) {
@@ -143,14 +143,14 @@ func checkGoRedis(t *testing.T, c *redis.Client) {
 	ttl, err := c.TTL(ctx, "k").Result()
 	check("TTL", 100*time.Second, ttl, err)
 	if _, err := c.Get(ctx, "missing").Result(); !errors.Is(err, redis.Nil) {
-		t.Errorf("Get of nothing: %v", err)
+		t.Errorf("Get of a missing key: error = %v, want redis.Nil", err)
 	}
 	_, err = c.HSet(ctx, "h", "f", "v", "g", "w").Result()
 	check("HSet", "", "", err)
 	fields, err := c.HGetAll(ctx, "h").Result()
 	check("HGetAll", map[string]string{"f": "v", "g": "w"}, fields, err)
 	release := redis.NewScript(`if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`)
-	for i, token := range []string{"other", "w"} { // EVALSHA, and EVAL when that is not known
+	for i, token := range []string{"other", "w"} { // Run tries EVALSHA and falls back to EVAL
 		n, err := release.Run(ctx, c, []string{"k"}, token).Int()
 		check("release with "+token, i, n, err)
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// The suites in tests/overload test the limits of connections and memory.
+// Connection and memory limits are tested in tests/overload.
 
-func TestCommandsAreLimited(t *testing.T) {
+func TestLimits_CommandSize(t *testing.T) {
 	e := startEndpoint(t, "redis.max_arguments = 16", "redis.max_command = '16KiB'")
 	for sent, want := range map[string]string{
 		"*17\r\n":                       "-ERR Protocol error: invalid multibulk length\r\n",
@@ -24,22 +24,22 @@ func TestCommandsAreLimited(t *testing.T) {
 	} {
 		c := dial(t, e.resp)
 		c.Send(sent)
-		if told := c.Rest(); told != want {
-			t.Errorf("%.60q: %q", sent, told)
+		if got := c.Rest(); got != want {
+			t.Errorf("%.60q: %q", sent, got)
 		}
 	}
 	c := dial(t, e.resp)
-	ten := strings.Repeat("v", 10<<10)
+	value10KiB := strings.Repeat("v", 10<<10)
 	c.expect(`
-		set k ` + ten + ` → +OK
-		append k ` + ten + ` → -ERR string exceeds maximum allowed size (proto-max-bulk-len)
+		set k ` + value10KiB + ` → +OK
+		append k ` + value10KiB + ` → -ERR string exceeds maximum allowed size (proto-max-bulk-len)
 		multi → +OK
-		set k ` + ten + ` → +QUEUED
-		set k ` + ten + ` → -ERR the transaction is too large (redis.max_command, redis.max_arguments)
+		set k ` + value10KiB + ` → +QUEUED
+		set k ` + value10KiB + ` → -ERR the transaction is too large (redis.max_command, redis.max_arguments)
 		exec → -EXECABORT Transaction discarded because of previous errors.`)
 }
 
-func TestAWebPageCannotSendCommands(t *testing.T) {
+func TestCrossProtocolHTTPRequest_IsRejected(t *testing.T) {
 	e := startEndpoint(t)
 	for _, method := range []string{"POST", "GET"} {
 		c := dial(t, e.resp)
@@ -49,43 +49,43 @@ func TestAWebPageCannotSendCommands(t *testing.T) {
 	dial(t, e.resp).expect("exists k → :0")
 }
 
-func TestRepliesAreLimited(t *testing.T) {
+func TestLimits_ReplySize(t *testing.T) {
 	e := startEndpoint(t, "redis.max_reply = '64KiB'")
 	c := dial(t, e.resp)
-	large := "-ERR the reply would be larger than redis.max_reply allows; ask for less at a time"
+	tooLarge := "-ERR the reply would be larger than redis.max_reply allows; ask for less at a time"
 	for i := range 200 {
 		c.Do("SET", fmt.Sprintf("key:%d:%s", i, strings.Repeat("k", 400)), "v")
 		c.Do("HSET", "h", fmt.Sprint(i), strings.Repeat(fmt.Sprint(i, " "), 200))
 	}
-	c.Do("SET", "zeros", strings.Repeat("0", 60_000)) // takes only some bytes when compressed
+	c.Do("SET", "zeros", strings.Repeat("0", 60_000)) // compresses to a few bytes
 	c.expect(`
-		keys * → ` + large + `
-		hgetall h → ` + large + `
-		hvals h → ` + large + `
-		mget` + strings.Repeat(" zeros", 1_000) + ` → ` + large + `
+		keys * → ` + tooLarge + `
+		hgetall h → ` + tooLarge + `
+		hvals h → ` + tooLarge + `
+		mget` + strings.Repeat(" zeros", 1_000) + ` → ` + tooLarge + `
 		multi → +OK
 		get zeros → +QUEUED
 		get zeros → +QUEUED
-		exec → ` + large + `
+		exec → ` + tooLarge + `
 		ping → +PONG`)
 }
 
-func TestIdleClientsAreDisconnected(t *testing.T) {
+func TestLimits_IdleTimeout(t *testing.T) {
 	e := startEndpoint(t, "redis.idle_timeout = '100ms'")
 	c := dial(t, e.resp)
 	c.expect("ping → +PONG")
-	if said := c.Rest(); said != "" {
-		t.Errorf("it was told %q", said)
+	if got := c.Rest(); got != "" {
+		t.Errorf("received %q before the disconnect, want nothing", got)
 	}
 }
 
-// TestFullMemory: the error says how much memory is used, and the old value stays.
-func TestFullMemory(t *testing.T) {
+// The error must name the limit, and the old value must be preserved.
+func TestLimits_OutOfMemory(t *testing.T) {
 	e := startEndpoint(t, "memory.limit = '1MiB'", "memory.eviction = 'noeviction'")
 	c := dial(t, e.resp)
 	c.expect("set k old → +OK")
 	large := make([]byte, 2<<20)
-	rand.Read(large) // it cannot be compressed
+	rand.Read(large) // incompressible
 	got := c.Do("SET", "k", string(large)).String()
 	if !strings.HasPrefix(got, "-OOM command not allowed when used memory > 'maxmemory'.") || !strings.Contains(got, "memory.limit") {
 		t.Errorf("SET: %.200s", got)
@@ -93,31 +93,29 @@ func TestFullMemory(t *testing.T) {
 	c.expect(`get k → "old"`)
 }
 
-// TestStop: the daemon answers the requests that it has received. Then it closes the connections
-// and the socket.
-func TestStop(t *testing.T) {
+func TestShutdown_ClosesConnectionsAndRemovesSocket(t *testing.T) {
 	e := startEndpoint(t)
 	c := dial(t, e.resp)
 	c.expect("set k v → +OK")
 	e.Stop()
 	c.Rest()
 	if _, err := os.Stat(e.resp); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the socket is still there: %v", err)
+		t.Errorf("socket file was not removed: %v", err)
 	}
 }
 
-func TestPipelinesAreAnsweredTogether(t *testing.T) {
+func TestPipeline_BatchesReplies(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)
 	c.Send(strings.Repeat(harness.Command("INCR", "n"), 100))
 	for i := range 100 {
 		if got := c.Reply().String(); got != fmt.Sprintf(":%d", i+1) {
-			t.Fatalf("answer %d is %s", i, got)
+			t.Fatalf("unexpected reply %d: %s", i, got)
 		}
 	}
 	c.SetReadDeadline(time.Now().Add(harness.Patience))
 	c.Send(strings.Repeat(harness.Command("PING"), 50))
-	answers := make([]byte, 50*len("+PONG\r\n")+1)
-	if n, err := c.Read(answers); err != nil || n != len(answers)-1 {
-		t.Errorf("the first of the answers had %d bytes, %v", n, err)
+	replies := make([]byte, 50*len("+PONG\r\n")+1)
+	if n, err := c.Read(replies); err != nil || n != len(replies)-1 {
+		t.Errorf("first read returned %d bytes, %v; want all replies", n, err)
 	}
 }

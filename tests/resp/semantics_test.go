@@ -10,7 +10,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-// expect sends commands, one a line, and compares each reply with the text after "→".
+// expect sends commands, one per line, and compares each reply with the text after "→".
 func (c *client) expect(script string) {
 	c.T.Helper()
 	for line := range strings.Lines(script) {
@@ -18,7 +18,7 @@ func (c *client) expect(script string) {
 		if !found {
 			continue
 		}
-		if got := strings.TrimSpace(c.Do(words(command)...).String()); got != want {
+		if got := strings.TrimSpace(c.Do(splitArgs(command)...).String()); got != want {
 			c.T.Errorf("%.80s: %.200s, want %.200s", command, got, want)
 		}
 	}
@@ -49,7 +49,7 @@ func TestDelIfEq(t *testing.T) {
 	long := strings.Repeat("token ", 1_000) // compressed in the store
 	c.Do("SET", "k", long)
 	if got := c.Do("DELIFEQ", "k", long[1:]).String() + c.Do("DELIFEQ", "k", long).String(); got != ":0:1" {
-		t.Errorf("of a long value: %s", got)
+		t.Errorf("DELIFEQ on a compressed value = %s, want :0:1", got)
 	}
 }
 
@@ -104,29 +104,28 @@ func TestSetIfEq(t *testing.T) {
 		set h w ifeq v → ` + wrongType)
 }
 
-func TestKeysThatAreNone(t *testing.T) {
+func TestInvalidKeyLength_IsRejected(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)
-	none := "-ERR a key must have 1 to 65535 bytes"
+	invalidKey := "-ERR a key must have 1 to 65535 bytes"
 	c.expect(`
-		set "" v → ` + none + `
-		get "" → ` + none + `
-		mget a "" → ` + none + `
-		rename a "" → ` + none + `
+		set "" v → ` + invalidKey + `
+		get "" → ` + invalidKey + `
+		mget a "" → ` + invalidKey + `
+		rename a "" → ` + invalidKey + `
 		multi → +OK
 		set "" v → +QUEUED
 		set k v → +QUEUED
-		exec → *[` + none + ` +OK]`)
-	if got := c.Do("SET", strings.Repeat("k", 65_536), "v").String(); got != none {
-		t.Errorf("a long key: %s", got)
+		exec → *[` + invalidKey + ` +OK]`)
+	if got := c.Do("SET", strings.Repeat("k", 65_536), "v").String(); got != invalidKey {
+		t.Errorf("SET with an oversized key = %s", got)
 	}
 	if got := c.Do("SET", strings.Repeat("k", 65_535), "v").String(); got != "+OK" {
-		t.Errorf("the longest key: %s", got)
+		t.Errorf("SET with a maximum-length key = %s", got)
 	}
 }
 
-// TestOtherScriptsAreRefusedWithAdvice: such a script changes nothing, and the error says what to
-// use instead.
-func TestOtherScriptsAreRefusedWithAdvice(t *testing.T) {
+// An unsupported script must have no effect, and the error must suggest alternatives.
+func TestUnsupportedScript_IsRejected(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)
 	for _, command := range [][]string{
 		{"EVAL", `redis.call("set",KEYS[1],ARGV[1])`, "1", "k", "v"},
@@ -148,24 +147,23 @@ func TestOtherScriptsAreRefusedWithAdvice(t *testing.T) {
 		exec → -EXECABORT Transaction discarded because of previous errors.`)
 }
 
-func TestTheSocketsBucketsAreDatabases(t *testing.T) {
+func TestDatabases_MapToBuckets(t *testing.T) {
 	e := startEndpoint(t)
 	c := dial(t, e.resp)
-	e.Ask("kv.set", "key", "k", "value", "of none")
-	e.Ask("kv.set", "key", "k", "value", "of 3", "bucket", "3")
+	e.Ask("kv.set", "key", "k", "value", "default")
+	e.Ask("kv.set", "key", "k", "value", "bucket 3", "bucket", "3")
 	c.expect(`
-		get k → "of none"
+		get k → "default"
 		select 3 → +OK
-		get k → "of 3"
+		get k → "bucket 3"
 		set k "from redis" → +OK`)
 	got := e.Ask("kv.get", "key", "k", "bucket", "3")
 	if b, _ := got.([]byte); string(b) != "from redis" {
-		t.Errorf("the socket sees %q", got)
+		t.Errorf("kv.get = %q, want the value written over RESP", got)
 	}
 }
 
-// TestSessionsAndLocksAreNotReachable: neither their names nor a flush can reach them.
-func TestSessionsAndLocksAreNotReachable(t *testing.T) {
+func TestSessionsAndLocks_AreInaccessible(t *testing.T) {
 	e := startEndpoint(t)
 	c := dial(t, e.resp)
 	e.Ask("session.commit", "id", "abc", "data", "secret", "ttl_ms", 100_000)
@@ -181,10 +179,10 @@ func TestSessionsAndLocksAreNotReachable(t *testing.T) {
 		flushdb → +OK
 		flushall → +OK`)
 	if exists := e.Ask("session.exists", "id", "abc"); exists != true {
-		t.Error("the session is gone")
+		t.Error("the session was deleted")
 	}
-	if free := e.Ask("lock.release", "name", "job", "token", "token"); free != true {
-		t.Error("the lock is gone")
+	if released := e.Ask("lock.release", "name", "job", "token", "token"); released != true {
+		t.Error("the lock was deleted")
 	}
 }
 
@@ -206,7 +204,7 @@ func withUsers(t *testing.T, names ...string) string {
 	return "redis.users = '" + path + "'"
 }
 
-func TestUsersSeeTheirTenantOnly(t *testing.T) {
+func TestAuth_ConfinesUserToTenant(t *testing.T) {
 	e := startEndpoint(t, withUsers(t, "shop", "blog", "default"))
 	shop, blog, other := dial(t, e.resp), dial(t, e.resp), dial(t, e.resp)
 	shop.expect(`
@@ -241,8 +239,8 @@ func TestUsersSeeTheirTenantOnly(t *testing.T) {
 	}
 }
 
-// TestCommandsOfManyKeys: they are run in several steps, and answer like commands with few keys.
-func TestCommandsOfManyKeys(t *testing.T) {
+// Commands with many keys execute in batches, which must not affect their replies.
+func TestMultiKeyCommands_SpanBatches(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)
 	c.expect(`
 		set a 1 → +OK
@@ -260,10 +258,10 @@ func TestCommandsOfManyKeys(t *testing.T) {
 		}
 	}
 	if got := call("DEL"); !strings.Contains(got, ":0") {
-		t.Errorf("DEL, when there are none: %s", got)
+		t.Errorf("DEL of missing keys = %s, want :0", got)
 	}
 	many[1_500] = ""
 	if got := call("DEL"); !strings.HasPrefix(got, "-ERR") {
-		t.Errorf("DEL with a key that cannot be: %s", got)
+		t.Errorf("DEL with an invalid key = %s, want an error", got)
 	}
 }

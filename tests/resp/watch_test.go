@@ -15,18 +15,18 @@ import (
 )
 
 // compareSequence sends commands, separated by semicolons, to both servers.
-func (w *twins) compareSequence(sequence string) {
-	w.t.Helper()
+func (p *serverPair) compareSequence(sequence string) {
+	p.t.Helper()
 	for command := range strings.SplitSeq(sequence, ";") {
-		w.same(words(command)...)
+		p.compare(splitArgs(command)...)
 	}
 }
 
 func TestWatch_DetectsSameModificationsAsRedis(t *testing.T) {
 	reference := harness.StartRedis(t)
 	e := startEndpoint(t)
-	w := &twins{t: t, redis: dial(t, reference), ours: dial(t, e.resp)}
-	other := &twins{t: t, redis: dial(t, reference), ours: dial(t, e.resp)}
+	p := &serverPair{t: t, redis: dial(t, reference), coatcheck: dial(t, e.resp)}
+	other := &serverPair{t: t, redis: dial(t, reference), coatcheck: dial(t, e.resp)}
 	for _, setup := range []string{"DEL k", "SET k 1", "SET k 1 EX 1000", "HSET k f 1 g 1"} {
 		for _, modification := range []string{
 			"GET k", "TOUCH k", "SET k 1", "SET k 2; SET k 1", "SET k 1; DEL k", "DEL k; SET k 1",
@@ -40,17 +40,17 @@ func TestWatch_DetectsSameModificationsAsRedis(t *testing.T) {
 			"SELECT 1; SET k 1; DEL k; SET k 1; FLUSHDB; SELECT 0", "MULTI; SET k 1; EXEC",
 			"SET k 1; WATCH k; UNWATCH", "DEL k; WATCH k; UNWATCH", "WATCH k; UNWATCH",
 		} {
-			w.sent = []string{"modification: " + modification}
-			w.compareSequence("FLUSHDB;" + setup + "; WATCH unrelated k")
+			p.sent = []string{"modification: " + modification}
+			p.compareSequence("FLUSHDB;" + setup + "; WATCH unrelated k")
 			other.compareSequence(modification)
-			w.compareSequence("MULTI; INCR executed; EXEC; GET executed")
+			p.compareSequence("MULTI; INCR executed; EXEC; GET executed")
 		}
 	}
 }
 
 func TestWatch_ConnectionStateMatchesRedis(t *testing.T) {
 	for _, version := range []string{"2", "3"} {
-		w := newTwins(t, version)
+		p := newServerPair(t, version)
 		for _, sequence := range []string{
 			"PING", "WATCH k", "WATCH", "UNWATCH", "UNWATCH x", "EXEC", "EXEC x", "DISCARD",
 			"SELECT 1", "MULTI; EXEC", "MULTI; DISCARD", "MULTI; UNWATCH; EXEC",
@@ -59,23 +59,23 @@ func TestWatch_ConnectionStateMatchesRedis(t *testing.T) {
 			"RESET", "MULTI; RESET", // last, because RESET returns to RESP2
 		} {
 			for _, format := range []string{"%s", "INCR k; %s", "%s; INCR k"} {
-				w.compareSequence("SELECT 0; FLUSHDB; SET k 1; WATCH k k")
-				w.compareSequence(fmt.Sprintf(format, sequence))
-				w.compareSequence("MULTI; INCR n; EXEC; MGET k n")
+				p.compareSequence("SELECT 0; FLUSHDB; SET k 1; WATCH k k")
+				p.compareSequence(fmt.Sprintf(format, sequence))
+				p.compareSequence("MULTI; INCR n; EXEC; MGET k n")
 			}
 		}
 	}
 }
 
 func TestWatch_RandomSequencesMatchRedis(t *testing.T) {
-	w := newTwins(t, "3")
+	p := newServerPair(t, "3")
 	g := generator{rand.New(rand.NewPCG(1, 2)), new(int)}
 	for range 500 {
-		w.same("WATCH", g.key(), g.key())
-		w.same(g.exact()...)
-		w.same("MULTI")
-		w.same(g.exact()...)
-		w.same("EXEC")
+		p.compare("WATCH", g.key(), g.key())
+		p.compare(g.deterministicCommand()...)
+		p.compare("MULTI")
+		p.compare(g.deterministicCommand()...)
+		p.compare("EXEC")
 	}
 }
 
@@ -160,7 +160,7 @@ func TestWatch_ConcurrentIncrementsAreNotLost(t *testing.T) {
 }
 
 func TestWatch_DrupalLock(t *testing.T) {
-	needsPHP(t, hasPHPRedis, "its redis extension")
+	requirePHP(t, hasPHPRedis, "the redis extension")
 	t.Run("redis", func(t *testing.T) { harness.CheckDrupalLock(t, harness.StartRedis(t)) })
 	t.Run("coatcheck", func(t *testing.T) { harness.CheckDrupalLock(t, startEndpoint(t).resp) })
 }

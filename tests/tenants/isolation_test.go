@@ -1,6 +1,5 @@
-// Package tenants tests that tenants are isolated. Two tenants use one daemon, the built binary,
-// each over a socket and as a user of the Redis protocol. Neither may see the data of the other,
-// delay it or use up its resources.
+// Package tenants tests tenant isolation over the native and Redis protocols. No tenant may see
+// another's data, delay it or exhaust its resources.
 package tenants
 
 import (
@@ -16,9 +15,8 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// write opens a session and commits data. The commit also releases the lock. write returns the
-// error of the commit.
-func write(t *testing.T, c *harness.Client, id string, data []byte) error {
+// writeSession opens a session, commits data and releases the lock.
+func writeSession(t *testing.T, c *harness.Client, id string, data []byte) error {
 	t.Helper()
 	opened, err := c.Call(t.Context(), "session.open", harness.P("id", id, "token", "t"))
 	if err != nil {
@@ -29,12 +27,12 @@ func write(t *testing.T, c *harness.Client, id string, data []byte) error {
 	return err
 }
 
-// TestEqualNamesDoNotMeet: both tenants use the same session, lock and key at the same time.
-func TestEqualNamesDoNotMeet(t *testing.T) {
-	d := open(t, "", "", "")
+// All tenants use the same session ID, lock name and key concurrently.
+func TestIsolation_IdenticalNamesDoNotCollide(t *testing.T) {
+	d := startDaemon(t, "", "", "")
 	clients := map[string]*harness.Client{"a": d.Dial("a"), "b": d.Dial("b"), "s": d.Dial("s")}
 	for name, c := range clients {
-		harness.Must(t, write(t, c, "same", []byte("of "+name)))
+		harness.Must(t, writeSession(t, c, "same", []byte("tenant "+name)))
 		if o := c.Ask("session.open", "id", "same", "token", "held"); harness.Field(t, o, "locked") != true {
 			t.Errorf("%s: the session is locked by another tenant: %v", name, o)
 		}
@@ -42,34 +40,34 @@ func TestEqualNamesDoNotMeet(t *testing.T) {
 		c.Ask("kv.set", "key", "same", "value", name)
 	}
 	for name, c := range clients {
-		if o := c.Ask("session.open", "id", "same"); string(harness.Field(t, o, "data").([]byte)) != "of "+name {
-			t.Errorf("%s reads %v", name, o)
+		if o := c.Ask("session.open", "id", "same"); string(harness.Field(t, o, "data").([]byte)) != "tenant "+name {
+			t.Errorf("tenant %s read the wrong session: %v", name, o)
 		}
 		if v := c.Ask("kv.get", "key", "same"); string(v.([]byte)) != name {
-			t.Errorf("%s reads %s", name, v)
+			t.Errorf("tenant %s read the wrong value: %s", name, v)
 		}
 		c.Fails(client.Busy, "wait_timeout", "lock.acquire", "name", "same", "token", "other")
 	}
 	if clients["a"].Ask("lock.release", "name", "same", "token", "b") != false {
-		t.Error("a token of b released a lock of a")
+		t.Error("tenant b's token released tenant a's lock")
 	}
 	clients["b"].Ask("session.destroy", "id", "same")
 	if clients["a"].Ask("session.exists", "id", "same") != true {
-		t.Error("b destroyed a session of a")
+		t.Error("tenant b destroyed tenant a's session")
 	}
 	clients["b"].Ask("kv.flush")
 	if clients["a"].Ask("kv.exists", "key", "same") != int64(1) || clients["b"].Ask("kv.exists", "key", "same") != int64(0) {
-		t.Error("a flush of b flushed a, or not b")
+		t.Error("tenant b's flush must remove its own key and no other")
 	}
 }
 
-// TestListsShowTheAskingTenantAlone: operators, who ask over HTTP, see the tenant of each line.
-func TestListsShowTheAskingTenantAlone(t *testing.T) {
-	d := open(t, "", "", "")
+// Only the admin API lists all tenants, and it labels each entry.
+func TestIsolation_ListingsAreScopedToTenant(t *testing.T) {
+	d := startDaemon(t, "", "", "")
 	a, b := d.Dial("a"), d.Dial("b")
 	for i := range 3 {
 		id := fmt.Sprint("session", i)
-		harness.Must(t, write(t, a, id, []byte("x")))
+		harness.Must(t, writeSession(t, a, id, []byte("x")))
 		a.Ask("session.open", "id", id, "token", "t")
 		a.Ask("lock.acquire", "name", fmt.Sprint("lock", i), "token", "t")
 		a.Ask("kv.set", "key", fmt.Sprint("key", i), "value", "v")
@@ -81,38 +79,37 @@ func TestListsShowTheAskingTenantAlone(t *testing.T) {
 		}
 	}
 	if scan := b.Ask("kv.scan").([]any); len(scan[1].([]any)) != 0 {
-		t.Errorf("b scans %v", scan)
+		t.Errorf("tenant b: kv.scan = %v, want no keys", scan)
 	}
 	for name, want := range map[string]int64{"sessions": 0, "values": 0, "locks": 1, "connections": 1} {
 		if got := harness.Field(t, b.Ask("server.status"), name); got != want {
-			t.Errorf("the status of b: %s is %v, want %d", name, got, want)
+			t.Errorf("tenant b: status field %s = %v, want %d", name, got, want)
 		}
 	}
 	if b.Ask("session.force_release", "id", "session0") != false || b.Ask("session.force_release", "handle", harness.SessionHandle("session0")) != false ||
 		b.Ask("lock.force_release", "name", "lock0") != false || a.Ask("lock.force_release", "name", "lock0") != true {
-		t.Error("a force-release reaches another tenant, or not the own one")
+		t.Error("force release must affect the caller's tenant and no other")
 	}
 	locks := d.Page("/v1/locks")
 	if strings.Count(locks, `"tenant":"a"`) != 5 || strings.Count(locks, `"tenant":"b"`) != 1 {
-		t.Errorf("operators see %s", locks)
+		t.Errorf("unexpected /v1/locks response: %s", locks)
 	}
 	if sessions := d.Page("/v1/sessions"); strings.Count(sessions, `"tenant":"a"`) != 3 {
-		t.Errorf("operators see %s", sessions)
+		t.Errorf("unexpected /v1/sessions response: %s", sessions)
 	}
 	if status := d.Page("/v1/status"); !strings.Contains(status, `"tenants":[{"tenant":"a",`) || !strings.Contains(status, `"locks":6`) {
-		t.Errorf("operators see %s", status)
+		t.Errorf("unexpected /v1/status response: %s", status)
 	}
 }
 
-// TestRedisUsersSeeTheirTenantAlone: a user of the Redis protocol sees the same data as the
-// tenant's socket.
-func TestRedisUsersSeeTheirTenantAlone(t *testing.T) {
-	d := open(t, "", "", "")
+// A RESP user sees the same data as its tenant's socket.
+func TestIsolation_RedisUsersAreScopedToTenant(t *testing.T) {
+	d := startDaemon(t, "", "", "")
 	a, b := d.Redis("a"), d.Redis("b")
 	a.Do("MSET", "k1", "v1", "k2", "v2")
 	a.Do("SELECT", "3")
 	a.Do("SET", "k3", "v3")
-	d.Dial("b").Ask("kv.set", "key", "own", "value", "of the socket")
+	d.Dial("b").Ask("kv.set", "key", "own", "value", "native")
 	for _, c := range []struct {
 		command string
 		want    string
@@ -122,7 +119,7 @@ func TestRedisUsersSeeTheirTenantAlone(t *testing.T) {
 		{"KEYS *", `*["own"]`},
 		{"SCAN 0", `*["0" *["own"]]`},
 		{"RANDOMKEY", `"own"`},
-		{"GET own", `"of the socket"`},
+		{"GET own", `"native"`},
 		{"DEL k1 k2", ":0"},
 		{"FLUSHALL", "+OK"},
 		{"DBSIZE", ":0"},
@@ -132,86 +129,85 @@ func TestRedisUsersSeeTheirTenantAlone(t *testing.T) {
 		}
 	}
 	if info := b.Do("INFO").Text; !strings.Contains(info, "used_memory:0\r\n") || !strings.Contains(info, "connected_clients:2\r\n") || strings.Contains(info, "db0:") {
-		t.Errorf("INFO of b tells of others: %s", info)
+		t.Errorf("tenant b's INFO includes other tenants: %s", info)
 	}
 	if got := a.Ask("GET", "k3"); got != `"v3"` {
-		t.Errorf("b flushed a: %s", got)
+		t.Errorf("tenant b's FLUSHALL affected tenant a: GET = %s", got)
 	}
 	if v := d.Dial("a").Ask("kv.get", "key", "k3", "bucket", "3"); string(v.([]byte)) != "v3" {
-		t.Errorf("the socket of a reads %s", v)
+		t.Errorf("tenant a: kv.get = %s, want v3", v)
 	}
 	if reply := d.Redis("").Ask("GET", "k3"); !strings.HasPrefix(reply, "-NOAUTH") {
-		t.Errorf("nobody reads %s", reply)
+		t.Errorf("unauthenticated GET = %s, want NOAUTH", reply)
 	}
 }
 
-// noise returns data that can't be compressed.
-func noise(n int) []byte {
+// randomBytes returns incompressible data.
+func randomBytes(n int) []byte {
 	b := make([]byte, n)
 	rand.NewChaCha8([32]byte{byte(n)}).Read(b)
 	return b
 }
 
-// TestAFullTenantRefusesItselfAlone: a full tenant evicts only its own cache, too.
-func TestAFullTenantRefusesItselfAlone(t *testing.T) {
-	d := open(t, "", "memory_limit = '1MiB'", "")
+// Both evictions and rejections are confined to the tenant that reached its limit.
+func TestMemoryLimit_AffectsOnlyOwnTenant(t *testing.T) {
+	d := startDaemon(t, "", "memory_limit = '1MiB'", "")
 	a, b, redis := d.Dial("a"), d.Dial("b"), d.Redis("a")
-	const kept = 50
-	for i := range kept {
-		b.Ask("kv.set", "key", fmt.Sprint("k", i), "value", noise(10_000))
+	const valueCount = 50
+	for i := range valueCount {
+		b.Ask("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000))
 	}
 	for i := range 1000 {
-		a.Ask("kv.set", "key", fmt.Sprint("k", i), "value", noise(10_000))
+		a.Ask("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000))
 	}
 	if n := harness.Field(t, a.Ask("server.status"), "evicted"); n.(int64) < 800 {
-		t.Errorf("a evicted %v of its 1000 values", n)
+		t.Errorf("tenant a evicted %v of 1000 values, want at least 800", n)
 	}
 	var err error
 	for i := 0; err == nil && i < 1000; i++ {
-		err = write(t, a, fmt.Sprint("id", i), noise(10_000))
+		err = writeSession(t, a, fmt.Sprint("id", i), randomBytes(10_000))
 	}
-	e := harness.Refused(t, "the sessions of a", err, client.Refused, "full")
+	e := harness.Refused(t, "session write above the limit", err, client.Refused, "full")
 	if !strings.Contains(e.Message, "the tenant's memory_limit") {
-		t.Errorf("the message does not say whose limit it is: %s", e.Message)
+		t.Errorf("error does not name the tenant's limit: %s", e.Message)
 	}
-	if reply := redis.Ask("SET", "k", string(noise(20_000))); !strings.HasPrefix(reply, "-OOM") || !strings.Contains(reply, "the tenant's memory_limit") {
-		t.Errorf("over the Redis protocol: %.200s", reply)
+	if reply := redis.Ask("SET", "k", string(randomBytes(20_000))); !strings.HasPrefix(reply, "-OOM") || !strings.Contains(reply, "the tenant's memory_limit") {
+		t.Errorf("SET = %.200s, want OOM naming the tenant's limit", reply)
 	}
 	if reply := redis.Ask("CONFIG", "GET", "maxmemory"); reply != `*["maxmemory" "1048576"]` {
-		t.Errorf("a is told %s", reply)
+		t.Errorf("CONFIG GET maxmemory = %s, want the tenant's limit", reply)
 	}
-	if err := write(t, b, "id", noise(100_000)); err != nil {
-		t.Errorf("b is refused too: %v", err)
+	if err := writeSession(t, b, "id", randomBytes(100_000)); err != nil {
+		t.Errorf("tenant b's write failed: %v", err)
 	}
-	if s := b.Ask("server.status"); harness.Field(t, s, "values") != int64(kept) || harness.Field(t, s, "evicted") != int64(0) {
-		t.Errorf("values of b were evicted: %v", s)
+	if s := b.Ask("server.status"); harness.Field(t, s, "values") != int64(valueCount) || harness.Field(t, s, "evicted") != int64(0) {
+		t.Errorf("tenant b's values were evicted: %v", s)
 	}
 	if n := d.Metric(`coatcheck_tenant_memory_bytes{tenant="a"}`); n <= 0 || n > 1<<20 {
-		t.Errorf("a takes %v bytes", n)
+		t.Errorf("tenant a uses %v bytes, want up to 1 MiB", n)
 	}
 }
 
-// TestTheLargestTenantMakesRoom tests tenants that share one limit.
-func TestTheLargestTenantMakesRoom(t *testing.T) {
-	d := open(t, "memory.limit = '4MiB'", "", "")
+func TestSharedMemoryLimit_EvictsFromLargestTenant(t *testing.T) {
+	d := startDaemon(t, "memory.limit = '4MiB'", "", "")
 	a, b := d.Dial("a"), d.Dial("b")
 	for i := range 20 {
-		b.Ask("kv.set", "key", fmt.Sprint("k", i), "value", noise(10_000))
+		b.Ask("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000))
 	}
 	for i := range 1000 {
-		a.Ask("kv.set", "key", fmt.Sprint("k", i), "value", noise(10_000))
+		a.Ask("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000))
 	}
 	if s := b.Ask("server.status"); harness.Field(t, s, "values") != int64(20) {
-		t.Errorf("a evicted values of b: %v", s)
+		t.Errorf("tenant b's values were evicted: %v", s)
 	}
 	d.Says("a tenant without a memory limit can fill the memory of all")
 }
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// shared is the settings file of a daemon with the tenants a and b. Their Redis-protocol users are
-// also named a and b. The settings of each tenant are at the end.
-const shared = `
+// settingsTemplate configures tenants a and b. Its arguments are the RESP users file, the global
+// settings, and the settings of each tenant.
+const settingsTemplate = `
 resp = 'unix:DIR/resp'
 redis.users = '%s'
 %s
@@ -223,8 +219,8 @@ socket = 'DIR/b'
 %s
 `
 
-// open starts a daemon with the tenants a and b.
-func open(t *testing.T, top, a, b string) *harness.Daemon {
+// startDaemon starts a daemon with tenants a and b, each with a RESP user of the same name.
+func startDaemon(t *testing.T, global, a, b string) *harness.Daemon {
 	t.Helper()
 	users := ""
 	for _, user := range []string{"a", "b"} {
@@ -234,5 +230,5 @@ func open(t *testing.T, top, a, b string) *harness.Daemon {
 	}
 	file := t.TempDir() + "/users"
 	harness.Must(t, os.WriteFile(file, []byte(users), 0o600))
-	return harness.StartDaemon(t, fmt.Sprintf(shared, file, top, a, b))
+	return harness.StartDaemon(t, fmt.Sprintf(settingsTemplate, file, global, a, b))
 }

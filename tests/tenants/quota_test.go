@@ -14,26 +14,26 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-func TestOnlyAllowedUsersConnect(t *testing.T) {
-	me := os.Getuid()
-	d := open(t, "", fmt.Sprintf("allowed_uids = [%d, 54321]", me+1), fmt.Sprintf("allowed_uids = [%d]\nmode = '0666'", me))
+func TestAllowedUIDs_RejectsOtherUsers(t *testing.T) {
+	uid := os.Getuid()
+	d := startDaemon(t, "", fmt.Sprintf("allowed_uids = [%d, 54321]", uid+1), fmt.Sprintf("allowed_uids = [%d]\nmode = '0666'", uid))
 	for range 20 {
 		_, err := d.TryDial("a")
-		e := harness.Refused(t, "a stranger", err, client.Refused, "uid")
-		if harness.Detail(e, "uid") != int64(me) || harness.Detail(e, "setting") != "tenants.a.allowed_uids" || !strings.Contains(e.Message, fmt.Sprint(me)) {
-			t.Fatalf("the error names %v: %s", e.Details, e.Message)
+		e := harness.Refused(t, "disallowed UID", err, client.Refused, "uid")
+		if harness.Detail(e, "uid") != int64(uid) || harness.Detail(e, "setting") != "tenants.a.allowed_uids" || !strings.Contains(e.Message, fmt.Sprint(uid)) {
+			t.Fatalf("unexpected error details %v: %s", e.Details, e.Message)
 		}
 	}
 	d.Dial("b").Ask("server.ping")
 	d.Says("connection refused: the user is not allowed")
 	if n := strings.Count(d.Log(), "the user is not allowed"); n > 3 {
-		t.Errorf("20 refusals made %d lines", n)
+		t.Errorf("20 rejections produced %d log lines, want at most 3", n)
 	}
 	if n := d.Metric(`coatcheck_tenant_rejections_total{reason="uid",tenant="a"}`); n != 20 {
-		t.Errorf("the metric counts %v refusals, want 20", n)
+		t.Errorf("rejection count = %v, want 20", n)
 	}
-	if me != 0 {
-		t.Skip("only root can come as another user")
+	if uid != 0 {
+		t.Skip("switching users requires root")
 	}
 	for socket, want := range map[string]string{"a": "pong", "b": "the user with number 54321 may not use this socket (tenants.b.allowed_uids)"} {
 		harness.Must(t, errors.Join(os.Chmod(d.Path(socket), 0o666), os.Chmod(d.Dir, 0o755)))
@@ -46,151 +46,147 @@ func TestOnlyAllowedUsersConnect(t *testing.T) {
 	}
 }
 
-// TestConnectionsOfATenantAreBounded: one limit covers both protocols, and does not affect other
-// tenants.
-func TestConnectionsOfATenantAreBounded(t *testing.T) {
-	d := open(t, "", "connections = 3", "")
+// The limit is shared by both protocols and does not affect other tenants.
+func TestConnectionLimit_IsPerTenant(t *testing.T) {
+	d := startDaemon(t, "", "connections = 3", "")
 	first := d.Dial("a")
 	d.Dial("a").Ask("server.ping")
 	d.Redis("a").Do("PING")
 	_, err := d.TryDial("a")
-	e := harness.Refused(t, "the fourth", err, client.Unavailable, "connections")
+	e := harness.Refused(t, "fourth connection", err, client.Unavailable, "connections")
 	if want := "3 connections of tenant a are open, which is the limit (tenants.a.connections)"; e.Message != want {
-		t.Errorf("it is told %q, want %q", e.Message, want)
+		t.Errorf("message = %q, want %q", e.Message, want)
 	}
 	if reply := d.Redis("").Ask("AUTH", "a", "a"); reply != "-ERR max number of clients reached of tenant a: 3 (tenants.a.connections)" {
-		t.Errorf("over the Redis protocol it is told %q", reply)
+		t.Errorf("AUTH above the limit = %q", reply)
 	}
 	d.Dial("b").Ask("server.ping")
 	d.Redis("b").Do("PING")
 	d.Says("connection refused: the tenant has too many")
 	if n := d.Metric(`coatcheck_tenant_rejections_total{reason="connections",tenant="a"}`); n != 2 {
-		t.Errorf("the metric counts %v refusals, want 2", n)
+		t.Errorf("rejection count = %v, want 2", n)
 	}
 	first.Close()
 	d.AwaitMetric(`coatcheck_tenant_connections{tenant="a"}`, 2)
 	d.Dial("a").Ask("server.ping")
 }
 
-// exhaust sends requests until the tenant reaches its rate limit, and returns the error.
-func exhaust(t *testing.T, c *harness.Client) *client.Error {
+// exhaustRateLimit sends requests until one is rate-limited, and returns its error.
+func exhaustRateLimit(t *testing.T, c *harness.Client) *client.Error {
 	t.Helper()
 	for range 10_000 {
 		if _, err := c.Call(t.Context(), "kv.get", harness.P("key", "k")); err != nil {
-			return harness.Refused(t, "one too many", err, client.Refused, "rate")
+			return harness.Refused(t, "request above the limit", err, client.Refused, "rate")
 		}
 	}
-	t.Fatal("10,000 requests were served")
+	t.Fatal("none of 10,000 requests was rate-limited")
 	return nil
 }
 
-// TestTheRateIsBoundedAndWhatEndsSomethingIsNot: the rate limit does not apply to requests that
-// renew or release a lock, or that finish a session.
-func TestTheRateIsBoundedAndWhatEndsSomethingIsNot(t *testing.T) {
-	d := open(t, "", "requests_per_second = 50", "")
+// Requests that renew or release a lock, including the commit of a locked session, are exempt.
+func TestRateLimit_ExemptsRenewalsAndReleases(t *testing.T) {
+	d := startDaemon(t, "", "requests_per_second = 50", "")
 	a, b, redis := d.Dial("a"), d.Dial("b"), d.Redis("a")
 	opened := a.Ask("session.open", "id", "held", "token", "t")
 	a.Ask("lock.acquire", "name", "held", "token", "t", "lease_ms", 60_000)
 	redis.Do("SET", "held", "token")
-	for _, key := range []string{"kept", "given back"} {
+	for _, key := range []string{"renewed", "released"} {
 		a.Ask("kv.set", "key", key, "value", "token", "nx", true, "ttl_ms", 60_000)
 	}
-	e := exhaust(t, a)
+	e := exhaustRateLimit(t, a)
 	wait, _ := harness.Detail(e, "retry_after_ms").(int64)
 	if wait < 1 || wait > 1000 || harness.Detail(e, "setting") != "tenants.a.requests_per_second" ||
 		!strings.Contains(e.Message, fmt.Sprintf("in %d ms", wait)) {
-		t.Errorf("the refusal is %v: %s", e.Details, e.Message)
+		t.Errorf("unexpected error details %v: %s", e.Details, e.Message)
 	}
-	for range 100 { // renewals are never refused
+	for range 100 { // renewals are exempt
 		a.Ask("lock.renew", "name", "held", "token", "t", "lease_ms", 60_000)
-		if renewed := a.Ask("kv.expire_if_eq", "key", "kept", "value", "token", "ttl_ms", 60_000); renewed != true {
-			t.Fatal("a lock that is a value is not renewed")
+		if renewed := a.Ask("kv.expire_if_eq", "key", "renewed", "value", "token", "ttl_ms", 60_000); renewed != true {
+			t.Fatal("SETNX lock was not renewed")
 		}
 	}
-	if released := a.Ask("kv.del_if_eq", "key", "given back", "value", "token"); released != true {
-		t.Error("a lock that is a value is not released")
+	if released := a.Ask("kv.del_if_eq", "key", "released", "value", "token"); released != true {
+		t.Error("SETNX lock was not released")
 	}
-	// Without a lock there is nothing to release.
+	// Requests that do not involve a held lock are limited.
 	a.Fails(client.Refused, "rate", "session.commit", "id", "unlocked", "data", "x", "ttl_ms", 60_000)
-	a.Fails(client.Refused, "rate", "kv.del", "key", "kept")
-	a.Fails(client.Refused, "rate", "kv.expire", "key", "kept", "ttl_ms", 60_000)
+	a.Fails(client.Refused, "rate", "kv.del", "key", "renewed")
+	a.Fails(client.Refused, "rate", "kv.expire", "key", "renewed", "ttl_ms", 60_000)
 	a.Fails(client.Refused, "rate", "session.open", "id", "other", "token", "t")
 	a.Fails(client.Refused, "rate", "server.locks")
-	a.Ask("session.commit", "id", "held", "token", "t", "fence", harness.Field(t, opened, "fence"), "data", "kept", "ttl_ms", 60_000, "release", true)
+	a.Ask("session.commit", "id", "held", "token", "t", "fence", harness.Field(t, opened, "fence"), "data", "committed", "ttl_ms", 60_000, "release", true)
 	a.Ask("session.release", "id", "held", "token", "t")
 	a.Ask("lock.release", "name", "held", "token", "t")
 	d.Dial("a")
 	if reply := redis.Ask("GET", "held"); !strings.HasPrefix(reply, "-THROTTLED more than 50 requests per second (tenants.a.requests_per_second); retry in ") {
-		t.Errorf("over the Redis protocol: %s", reply)
+		t.Errorf("GET = %s, want THROTTLED", reply)
 	}
 	if reply := redis.Ask("DELIFEQ", "held", "token"); reply != ":1" {
-		t.Errorf("the lock of the Redis protocol is kept: %s", reply)
+		t.Errorf("DELIFEQ = %s, want :1", reply)
 	}
-	b.Ask("kv.get", "key", "k") // other tenants are not refused
+	b.Ask("kv.get", "key", "k") // other tenants are unaffected
 	d.Says("request refused: the tenant sends too many")
 	if n := strings.Count(d.Log(), "asks too often"); n > 2 {
-		t.Errorf("the log has %d lines of it", n)
+		t.Errorf("got %d log lines, want at most 2", n)
 	}
 	var o any
-	harness.Eventually(t, harness.Patience, "the time that was told is up", func() (served bool, seen string) {
+	harness.Eventually(t, harness.Patience, "the rate limit admits a request", func() (served bool, state string) {
 		var err error
 		o, err = a.Call(t.Context(), "session.open", harness.P("id", "held"))
 		return err == nil, fmt.Sprint(err)
 	})
-	if string(harness.Field(t, o, "data").([]byte)) != "kept" {
+	if string(harness.Field(t, o, "data").([]byte)) != "committed" {
 		t.Errorf("the commit is lost: %v", o)
 	}
 }
 
-// TestWaitersOfATenantAreBounded: above the limit, kv.wait is refused. Waits for locks count too,
-// but are never refused.
-func TestWaitersOfATenantAreBounded(t *testing.T) {
-	d := open(t, "", "waiters = 2", "")
+// Above the limit, kv.wait is rejected. Lock waits count toward it but are never rejected.
+func TestWaiterLimit_IsPerTenant(t *testing.T) {
+	d := startDaemon(t, "", "waiters = 2", "")
 	for _, tenant := range []string{"a", "b"} {
 		d.Dial(tenant).Ask("session.open", "id", "held", "token", "holder")
 	}
 	d.Dial("a").Ask("session.open", "id", "held-too", "token", "holder")
-	ended := make(chan error, 4)
+	results := make(chan error, 4)
 	wait := func(tenant, method string, params ...any) {
 		c := d.Dial(tenant)
 		go func() {
 			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 			defer cancel()
 			_, err := c.Call(ctx, method, harness.P(params...))
-			ended <- err
+			results <- err
 		}()
 	}
 	wait("a", "session.open", "id", "held", "token", "w", "wait_ms", 60_000)
 	version := harness.Field(t, d.Dial("a").Ask("kv.wait", "key", "k"), "version")
 	wait("a", "kv.wait", "key", "k", "version", version, "timeout_ms", 60_000)
-	waiting := func(tenant string, n float64) {
+	awaitWaiters := func(tenant string, n float64) {
 		d.AwaitMetric(fmt.Sprintf("coatcheck_tenant_waiters{tenant=%q}", tenant), n)
 	}
-	waiting("a", 2)
+	awaitWaiters("a", 2)
 	wait("a", "session.open", "id", "held-too", "token", "w", "wait_ms", 60_000)
-	waiting("a", 3)
+	awaitWaiters("a", 3)
 	d.Dial("a").Fails(client.Refused, "waiters", "kv.wait", "key", "k", "version", version, "timeout_ms", 60_000)
 	wait("b", "session.open", "id", "held", "token", "w", "wait_ms", 60_000)
-	waiting("b", 1)
+	awaitWaiters("b", 1)
 	d.Dial("a").Ask("session.force_release", "id", "held")
 	d.Dial("a").Ask("session.force_release", "id", "held-too")
 	d.Dial("b").Ask("session.force_release", "id", "held")
 	d.Dial("a").Ask("kv.set", "key", "k", "value", "v")
-	for range cap(ended) {
-		if err := <-ended; err != nil {
-			t.Errorf("a wait ended with %v", err)
+	for range cap(results) {
+		if err := <-results; err != nil {
+			t.Errorf("wait failed: %v", err)
 		}
 	}
-	waiting("a", 0)
+	awaitWaiters("a", 0)
 }
 
-// TestSocketFilesOfTenants checks the mode and owner of the socket files.
-func TestSocketFilesOfTenants(t *testing.T) {
+func TestSocket_ModeAndOwner(t *testing.T) {
 	owner := os.Getuid()
 	if owner == 0 {
 		owner = 54321
 	}
-	d := open(t, "", "mode = '0600'", fmt.Sprintf("mode = '0606'\nowner = '%d'", owner))
+	d := startDaemon(t, "", "mode = '0600'", fmt.Sprintf("mode = '0606'\nowner = '%d'", owner))
 	for socket, want := range map[string]os.FileMode{"a": 0o600, "b": 0o606} {
 		info, err := os.Stat(d.Path(socket))
 		if err != nil || info.Mode().Perm() != want {
@@ -202,9 +198,8 @@ func TestSocketFilesOfTenants(t *testing.T) {
 	}
 }
 
-// TestOnlyRootGivesASocketAway: a daemon without root's rights can't change the owner of a socket.
-// It reports this and ends.
-func TestOnlyRootGivesASocketAway(t *testing.T) {
+// An unprivileged daemon cannot change a socket's owner, and must exit with an explanation.
+func TestSocket_SettingOwnerRequiresRoot(t *testing.T) {
 	uid := uint32(os.Getuid())
 	d := harness.NewDaemon(t, "[tenants.a]\nsocket = 'DIR/a'\nowner = '12345'\n")
 	if uid == 0 {
@@ -214,7 +209,7 @@ func TestOnlyRootGivesASocketAway(t *testing.T) {
 	d.Refuses()
 	for _, part := range []string{"tenant a: socket ", "only root can set the owner to 12345", fmt.Sprintf("UID %d", uid)} {
 		if !strings.Contains(d.Log(), part) {
-			t.Errorf("the daemon does not say %q", part)
+			t.Errorf("log does not contain %q", part)
 		}
 	}
 }

@@ -25,7 +25,7 @@ function change_own_lock(Redis $redis, string $owner, Closure $pause, Closure $c
     if (!$results) {
         return false;
     }
-    same('owner of the changed lock', $owner, $results[0]);
+    assert_same('owner of the changed lock', $owner, $results[0]);
     return true;
 }
 
@@ -48,7 +48,7 @@ $acquire = static function () use ($redis, $owner): void {
 
 foreach ([$renew, $release] as $change) {
     $acquire();
-    same('change of an expired lock', false, change_own_lock($redis, $owner, $outliveLock, $change));
+    assert_same('change of an expired lock', false, change_own_lock($redis, $owner, $outliveLock, $change));
 }
 $committed = 0;
 while ($committed < (int) $argv[2]) {

@@ -1,6 +1,6 @@
 <?php
 
-// Counts in one session, so often as the arguments say: save path, session id, times.
+// Increments a session counter through phpredis. Arguments: save path, session ID, iterations.
 
 declare(strict_types=1);
 
@@ -16,13 +16,13 @@ ini_set('redis.session.lock_wait_time', '1000');
 for ($i = 0; $i < (int) $times; $i++) {
     session_id($id);
     if (!session_start()) {
-        fwrite(STDERR, "no session\n");
+        fwrite(STDERR, "session_start() failed\n");
         exit(1);
     }
     $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1;
     $n = $_SESSION['n'];
     if (!session_write_close()) {
-        fwrite(STDERR, "not written\n");
+        fwrite(STDERR, "session_write_close() failed\n");
         exit(1);
     }
 }

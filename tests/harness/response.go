@@ -10,37 +10,40 @@ import (
 	"time"
 )
 
-// Page is the answer of a script in tests/php.
+// Page is the HTTP response of a script in tests/php.
 type Page struct {
-	Err     error // nil if the answer is complete
+	Err     error // transport error, if any
 	Status  int
 	Body    string
 	Cookies []*http.Cookie
 	Took    time.Duration
-	Facts   map[string]any // what the script told by answer()
+	Facts   map[string]any // the JSON object that the script passed to respond()
 }
 
-var browser = &http.Client{Timeout: Patience, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
+var httpClient = &http.Client{Timeout: Patience, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 
-// Get runs a script for a visitor with this session id. The query may have ini[name]=value
-// settings.
+// Get requests a script with the given session ID. Query parameters of the form ini[name]=value
+// override PHP settings.
 func (p *Pool) Get(session, script string, query ...string) *Page {
-	began, page := time.Now(), &Page{Facts: make(map[string]any)}
-	defer func() { page.Took = time.Since(began) }()
+	start := time.Now()
+	page := &Page{Facts: make(map[string]any)}
+	defer func() { page.Took = time.Since(start) }()
 	r, err := http.NewRequest(http.MethodGet, p.Web.URL+"/"+script+"?"+strings.Join(query, "&"),
 		nil)
 	if err != nil {
-		panic(err) // the tests write the addresses
+		panic(err) // a malformed URL is a bug in the test
 	}
 	r.Header.Set("Cookie", "PHPSESSID="+session)
-	response, err := browser.Do(r)
+	response, err := httpClient.Do(r)
 	if err != nil {
 		page.Err = err
 		return page
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	page.Err, page.Status, page.Body = err, response.StatusCode, string(body)
+	page.Err = err
+	page.Status = response.StatusCode
+	page.Body = string(body)
 	page.Cookies = response.Cookies()
 	for line := range strings.Lines(page.Body) {
 		if strings.HasPrefix(line, "{") {
@@ -55,7 +58,7 @@ func (p *Page) String() string {
 		p.Took.Round(time.Millisecond), p.Body)
 }
 
-// Ended reports whether the script ran to its end.
+// Ended reports whether a complete response with status 200 was received.
 func (p *Page) Ended() bool { return p.Err == nil && p.Status == http.StatusOK }
 
 // Warning returns PHP's first warning or error, or "".
@@ -70,7 +73,7 @@ func (p *Page) Warning() string {
 	return ""
 }
 
-// Number returns a numeric fact, or -1.
+// Number returns a numeric field of the response, or -1 if there is none.
 func (p *Page) Number(name string) int {
 	if n, ok := p.Facts[name].(float64); ok {
 		return int(n)
@@ -78,21 +81,21 @@ func (p *Page) Number(name string) int {
 	return -1
 }
 
-// MustBeOK fails the test unless the script ran to its end without a warning.
+// MustBeOK asserts that the script completed without warnings.
 func (p *Page) MustBeOK(t testing.TB) *Page {
 	t.Helper()
 	if !p.Ended() || p.Warning() != "" {
-		t.Fatalf("the page is not in order: %s", p)
+		t.Fatalf("want status 200 without warnings, got %s", p)
 	}
 	return p
 }
 
-// MustWarn fails the test unless PHP's first warning has all these words.
-func (p *Page) MustWarn(t testing.TB, words ...string) *Page {
+// MustWarn asserts that PHP's first warning contains all the given substrings.
+func (p *Page) MustWarn(t testing.TB, parts ...string) *Page {
 	t.Helper()
-	for _, word := range words {
-		if !strings.Contains(p.Warning(), word) {
-			t.Fatalf("no warning says %q: %s", word, p)
+	for _, part := range parts {
+		if !strings.Contains(p.Warning(), part) {
+			t.Fatalf("want a warning containing %q, got %s", part, p)
 		}
 	}
 	return p

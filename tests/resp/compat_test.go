@@ -13,70 +13,70 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// twins are a redis-server and a coatcheck endpoint that get the same commands.
-type twins struct {
-	t           *testing.T
-	redis, ours *client
-	sent        []string // commands since the last reset, for failure messages
-	queued      bool     // the commands go into a MULTI
+// serverPair sends the same commands to redis-server and coatcheck.
+type serverPair struct {
+	t                *testing.T
+	redis, coatcheck *client
+	sent             []string // commands since the last reset, for failure messages
+	inMulti          bool
 }
 
-func newTwins(t *testing.T, version string) *twins {
+func newServerPair(t *testing.T, version string) *serverPair {
 	t.Helper()
-	w := &twins{t: t, redis: dial(t, harness.StartRedis(t)), ours: dial(t, startEndpoint(t).resp)}
-	for _, c := range []*client{w.redis, w.ours} {
+	p := &serverPair{t: t, redis: dial(t, harness.StartRedis(t)), coatcheck: dial(t, startEndpoint(t).resp)}
+	for _, c := range []*client{p.redis, p.coatcheck} {
 		if r := c.Do("HELLO", version); r.Kind == '-' {
 			t.Fatalf("HELLO %s: %v", version, r)
 		}
 	}
-	return w
+	return p
 }
 
-// same sends a command to both and fails the test if the replies differ.
-func (w *twins) same(args ...string) {
-	w.t.Helper()
-	w.sent = append(w.sent, strings.Join(quoted(args), " "))
-	want, got := w.redis.Do(args...), w.ours.Do(args...)
-	if !alike(args, want, got) {
-		w.t.Fatalf("%s\nredis: %v\nours:  %v", strings.Join(w.sent[max(0, len(w.sent)-40):], "\n"), want, got)
+// compare sends a command to both servers and fails the test if the replies differ.
+func (p *serverPair) compare(args ...string) {
+	p.t.Helper()
+	p.sent = append(p.sent, strings.Join(quoteArgs(args), " "))
+	want, got := p.redis.Do(args...), p.coatcheck.Do(args...)
+	if !equivalent(args, want, got) {
+		p.t.Fatalf("%s\nredis:     %v\ncoatcheck: %v", strings.Join(p.sent[max(0, len(p.sent)-40):], "\n"), want, got)
 	}
 }
 
-func quoted(args []string) []string {
-	words := make([]string, len(args))
+func quoteArgs(args []string) []string {
+	result := make([]string, len(args))
 	for i, arg := range args {
-		words[i] = fmt.Sprintf("%.80q", arg)
+		result[i] = fmt.Sprintf("%.80q", arg)
 	}
-	return words
+	return result
 }
 
 // unordered lists the commands whose replies have no fixed order. The value says whether the
 // elements are pairs.
 var unordered = map[string]bool{"keys": false, "hkeys": false, "hvals": false, "hgetall": true}
 
-// clockSlack is the allowed difference between the times of the two servers.
-const clockSlack = 2 * time.Second
+// clockTolerance is the allowed difference between the TTLs that the servers report.
+const clockTolerance = 2 * time.Second
 
-// alike reports whether two replies mean the same to a client.
-func alike(args []string, want, got harness.Reply) bool {
+// equivalent reports whether two replies mean the same to a client.
+func equivalent(args []string, want, got harness.Reply) bool {
 	command := strings.ToLower(args[0])
 	if pairs, ok := unordered[command]; ok {
-		want, got = sorted(want, pairs), sorted(got, pairs)
+		want, got = sortReply(want, pairs), sortReply(got, pairs)
 	}
-	slack := int64(0)
+	tolerance := int64(0)
 	switch command {
 	case "ttl":
-		slack = int64(clockSlack / time.Second)
+		tolerance = int64(clockTolerance / time.Second)
 	case "pttl":
-		slack = clockSlack.Milliseconds()
+		tolerance = clockTolerance.Milliseconds()
 	case "scan":
-		return alikeScan(want, got)
+		return equivalentScan(want, got)
 	}
-	if slack > 0 && want.Kind == ':' && got.Kind == ':' && number(want) > 0 {
-		difference := number(want) - number(got)
-		return difference <= slack && -difference <= slack
+	if tolerance > 0 && want.Kind == ':' && got.Kind == ':' && parseInt(want) > 0 {
+		difference := parseInt(want) - parseInt(got)
+		return difference <= tolerance && -difference <= tolerance
 	}
-	// Redis adds the place of the error in the script.
+	// Redis appends the location of the error in the script.
 	if command == "eval" || command == "evalsha" {
 		before, _, _ := strings.Cut(want.Text, " script: ")
 		want.Text = before
@@ -84,16 +84,16 @@ func alike(args []string, want, got harness.Reply) bool {
 	return want.String() == got.String()
 }
 
-// alikeScan compares the keys of two scan replies in any order.
-func alikeScan(want, got harness.Reply) bool {
+// equivalentScan compares the keys of two scan replies in any order.
+func equivalentScan(want, got harness.Reply) bool {
 	if want.Kind == '-' || got.Kind == '-' {
 		return want.String() == got.String()
 	}
-	return sorted(want.Elements[1], false).String() == sorted(got.Elements[1], false).String()
+	return sortReply(want.Elements[1], false).String() == sortReply(got.Elements[1], false).String()
 }
 
-// sorted returns the reply with sorted elements. It keeps the pairs of a map together.
-func sorted(r harness.Reply, pairs bool) harness.Reply {
+// sortReply sorts the elements of a reply, keeping key-value pairs together if pairs is set.
+func sortReply(r harness.Reply, pairs bool) harness.Reply {
 	step := 1
 	if pairs {
 		step = 2
@@ -104,7 +104,7 @@ func sorted(r harness.Reply, pairs bool) harness.Reply {
 	return r
 }
 
-func number(r harness.Reply) int64 {
+func parseInt(r harness.Reply) int64 {
 	n, err := strconv.ParseInt(r.Text, 10, 64)
 	if err != nil {
 		return -99
@@ -112,9 +112,9 @@ func number(r harness.Reply) int64 {
 	return n
 }
 
-// cases are sequences of commands, one a line. Each begins with empty databases. A line with braces
-// stands for several commands: set k {a|b} is set k a, then set k b. Words in quotes may contain
-// blanks. After each command, the key that it names is compared too: its time, and its content.
+// cases holds command sequences, one command per line, each starting from empty databases. Braces
+// expand as in a shell: "set k {a|b}" runs "set k a" and "set k b". Quoted arguments may contain
+// spaces. After each command, the TTL and value of its key are compared as well.
 var cases = map[string]string{
 	"get and set": `
 		get k
@@ -439,9 +439,9 @@ var cases = map[string]string{
 		exists k`,
 }
 
-// scripts are the scripts of the cases.
+// scripts expands the Lua script placeholders in cases.
 var scripts = strings.NewReplacer(
-	"$DIGEST", "b70c2384248f88e6b75b9f89241a180f856ad852", // of $DEL
+	"$DIGEST", "b70c2384248f88e6b75b9f89241a180f856ad852", // SHA-1 of $DEL
 	"$DEL", `'if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end'`,
 	"$PEXPIRE", `'if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("pexpire",KEYS[1],ARGV[2]) else return 0 end'`,
 	"$EXPIRE", `'if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("expire",KEYS[1],ARGV[2]) else return 0 end'`,
@@ -450,71 +450,72 @@ var scripts = strings.NewReplacer(
 		`return redis.call("expire",KEYS[1],ARGV[2]) end redis.call("persist",KEYS[1]) return 1 else return 0 end'`,
 )
 
-// commands returns the commands for which a line of a case stands.
-func commands(line string) (all [][]string) {
+// expandLine performs brace and script expansion on a line of cases.
+func expandLine(line string) (all [][]string) {
 	before, rest, found := strings.Cut(line, "{")
 	if !found {
-		if args := words(scripts.Replace(line)); len(args) > 0 {
+		if args := splitArgs(scripts.Replace(line)); len(args) > 0 {
 			all = append(all, args)
 		}
 		return all
 	}
 	list, after, _ := strings.Cut(rest, "}")
-	for _, one := range strings.Split(list, "|") {
-		all = append(all, commands(before+one+after)...)
+	for _, alternative := range strings.Split(list, "|") {
+		all = append(all, expandLine(before+alternative+after)...)
 	}
 	return all
 }
 
-// words splits a line of a case into words.
-func words(line string) (args []string) {
+// splitArgs splits a line into arguments, honoring quotes.
+func splitArgs(line string) (args []string) {
 	for line = strings.TrimSpace(line); line != ""; line = strings.TrimSpace(line) {
 		if quote := line[0]; quote == '"' || quote == '\'' {
 			end := strings.IndexByte(line[1:], quote) + 1
-			args, line = append(args, line[1:end]), line[end+1:]
+			args = append(args, line[1:end])
+			line = line[end+1:]
 			continue
 		}
 		word, rest, _ := strings.Cut(line, " ")
-		args, line = append(args, word), rest
+		args = append(args, word)
+		line = rest
 	}
 	return args
 }
 
-// sameKey compares what both have under the key that a command names. Inside MULTI it waits for the
-// end.
-func (w *twins) sameKey(args []string) {
-	w.t.Helper()
+// compareKey compares the TTL and value of a command's key, except inside MULTI.
+func (p *serverPair) compareKey(args []string) {
+	p.t.Helper()
 	switch command := strings.ToLower(args[0]); {
 	case command == "multi":
-		w.queued = true
+		p.inMulti = true
 	case command == "exec", command == "discard", command == "reset":
-		w.queued = false
+		p.inMulti = false
 	case command == "eval" && len(args) > 3:
 		args = args[2:]
 	}
-	if !w.queued && len(args) > 1 && args[1] != "" {
+	if !p.inMulti && len(args) > 1 && args[1] != "" {
 		for _, command := range []string{"PTTL", "GET", "HGETALL"} {
-			w.same(command, args[1])
+			p.compare(command, args[1])
 		}
 	}
 }
 
-func TestEveryCommandAnswersAsRedisDoes(t *testing.T) {
+func TestCommands_MatchRedis(t *testing.T) {
 	for _, version := range []string{"2", "3"} {
-		w := newTwins(t, version)
+		p := newServerPair(t, version)
 		for name, lines := range cases {
 			t.Run("RESP"+version+"/"+name, func(t *testing.T) {
-				w.t, w.redis.T, w.ours.T = t, t, t
-				w.sent = nil
-				w.same("HELLO-is-asked-first")
-				w.redis.Do("HELLO", version)
-				w.ours.Do("HELLO", version)
-				w.same("FLUSHALL")
-				w.same("SCRIPT", "FLUSH")
+				p.t, p.redis.T, p.coatcheck.T = t, t, t
+				p.sent = nil
+				p.compare("UNKNOWN-COMMAND")
+				p.redis.Do("HELLO", version)
+				p.coatcheck.Do("HELLO", version)
+				p.compare("FLUSHALL")
+				p.compare("SCRIPT", "FLUSH")
 				for line := range strings.Lines(lines) {
-					for _, args := range commands(line) {
-						w.same(args...)
-						w.sameKey(args)
+					for _, args := range expandLine(line) {
+						p.compare(args...)
+						p.compareKey(args)
 					}
 				}
 			})
@@ -523,60 +524,60 @@ func TestEveryCommandAnswersAsRedisDoes(t *testing.T) {
 }
 
 var (
-	seed  = flag.Uint64("seed", 0, "of the random sequences; 0: a new one")
-	steps = flag.Int("steps", 6_000, "of the random sequences")
+	seed  = flag.Uint64("seed", 0, "seed for random sequences; 0 picks one at random")
+	steps = flag.Int("steps", 6_000, "number of steps in random sequences")
 )
 
-// TestRandomSequencesAnswerAsRedisDoes runs them in several databases, alone and in transactions.
-func TestRandomSequencesAnswerAsRedisDoes(t *testing.T) {
+// The sequences span several databases and include transactions.
+func TestRandomSequences_MatchRedis(t *testing.T) {
 	if *seed == 0 {
 		*seed = rand.Uint64()
 	}
 	t.Logf("-seed %d", *seed)
 	for _, version := range []string{"2", "3"} {
-		w := newTwins(t, version)
+		p := newServerPair(t, version)
 		g := generator{rand.New(rand.NewPCG(*seed, uint64(len(version)))), new(int)}
 		for range *steps / 2 {
 			switch g.IntN(60) {
 			case 0, 1, 2:
-				w.same("MULTI")
+				p.compare("MULTI")
 				for range g.IntN(5) {
-					w.same(g.exact()...)
+					p.compare(g.deterministicCommand()...)
 				}
-				w.same("EXEC")
+				p.compare("EXEC")
 			case 3:
-				w.same("SELECT", fmt.Sprint(g.IntN(3)))
+				p.compare("SELECT", fmt.Sprint(g.IntN(3)))
 			case 4:
-				w.same(pick(g, []string{"RENAME", "RENAMENX"}), g.key(), g.key())
+				p.compare(pick(g, []string{"RENAME", "RENAMENX"}), g.key(), g.key())
 			case 5:
-				w.same("MSETNX", g.key(), g.value(), g.key(), g.value())
+				p.compare("MSETNX", g.key(), g.value(), g.key(), g.value())
 			case 6:
-				w.same("KEYS", pick(g, []string{"*", "[a-c]", "?", "l*g", "[^a]*"}))
+				p.compare("KEYS", pick(g, []string{"*", "[a-c]", "?", "l*g", "[^a]*"}))
 			case 7:
-				w.same("SCAN", "0", "COUNT", "1000", "MATCH", pick(g, []string{"*", "[a-c]", "?", "lo*"}))
+				p.compare("SCAN", "0", "COUNT", "1000", "MATCH", pick(g, []string{"*", "[a-c]", "?", "lo*"}))
 			case 8:
-				w.same("DBSIZE")
+				p.compare("DBSIZE")
 			case 9:
 				if g.IntN(20) == 0 {
-					w.same(pick(g, []string{"FLUSHDB", "FLUSHALL"}))
+					p.compare(pick(g, []string{"FLUSHDB", "FLUSHALL"}))
 				}
 			default:
-				w.same(g.command()...)
+				p.compare(g.command()...)
 			}
 		}
 		for _, key := range keys {
-			w.sameKey([]string{"", key})
+			p.compareKey([]string{"", key})
 		}
 	}
 }
 
-// generator makes random commands.
+// generator produces random commands.
 type generator struct {
 	*rand.Rand
-	times *int // number of expiry times made so far
+	ttlCount *int // number of TTLs generated so far
 }
 
-// keys has few keys, so that commands affect each other.
+// keys is small, so that commands interact.
 var keys = []string{"a", "b", "c", "d", "h", "n", "long"}
 
 func pick[T any](g generator, list []T) T { return list[g.IntN(len(list))] }
@@ -598,17 +599,17 @@ func (g generator) value() string {
 	return pick(g, []string{"x", "y", "z", "token"})
 }
 
-// seconds returns an expiry time. It is so far in the future that no key expires during the
-// sequence. No two times are equal: for equal ones, the result of GT and LT would depend on the
-// millisecond in which each server reads its clock.
-func (g generator) seconds() string {
-	*g.times++
-	later := func(from int) string { return fmt.Sprint(from + *g.times*10) }
+// ttl returns a TTL argument. Valid ones outlast the sequence and are all distinct: with equal
+// TTLs, GT and LT would depend on when each server reads its clock.
+func (g generator) ttl() string {
+	*g.ttlCount++
+	later := func(from int) string { return fmt.Sprint(from + *g.ttlCount*10) }
 	return pick(g, []string{later(1_000), later(1_000_000), later(2_000_000), "0", "-1", "x"})
 }
 
-// exact makes a command whose reply can be compared unchanged inside the reply of another command.
-func (g generator) exact() []string {
+// deterministicCommand returns a command whose reply needs no normalization, so that it can be
+// compared inside an EXEC reply.
+func (g generator) deterministicCommand() []string {
 	for {
 		command := g.command()
 		_, anyOrder := unordered[strings.ToLower(command[0])]
@@ -641,12 +642,12 @@ var templates = func() (all [][]string) {
 		HGET K F
 		{HGETALL|HKEYS|HVALS} h
 		HINCRBY h F N`) {
-		all = append(all, commands(line)...)
+		all = append(all, expandLine(line)...)
 	}
 	return all
 }()
 
-// command makes one command.
+// command instantiates a random template.
 func (g generator) command() []string {
 	args := slices.Clone(pick(g, templates))
 	for i, arg := range args {
@@ -660,19 +661,19 @@ func (g generator) command() []string {
 		case "N":
 			args[i] = pick(g, []string{"0", "1", "-1", "7", "100", "9223372036854775807", "-9223372036854775808", "a", "1.5", ""})
 		case "T", "T000":
-			args[i] = g.seconds() + arg[1:]
+			args[i] = g.ttl() + arg[1:]
 		}
 	}
 	return args
 }
 
-func TestKeysExpireAsInRedis(t *testing.T) {
-	w := newTwins(t, "2")
-	w.same("SET", "a", "v", "PX", "30")
-	w.same("HSET", "h", "f", "v")
-	w.same("PEXPIRE", "h", "30")
-	w.same("PSETEX", "c", "30", "5")
-	for _, c := range []*client{w.redis, w.ours} {
+func TestExpiry_MatchesRedis(t *testing.T) {
+	p := newServerPair(t, "2")
+	p.compare("SET", "a", "v", "PX", "30")
+	p.compare("HSET", "h", "f", "v")
+	p.compare("PEXPIRE", "h", "30")
+	p.compare("PSETEX", "c", "30", "5")
+	for _, c := range []*client{p.redis, p.coatcheck} {
 		harness.Eventually(t, harness.Patience, "the keys expire", func() (bool, string) {
 			left := c.Ask("EXISTS", "a", "h", "c")
 			return left == ":0", left
@@ -681,6 +682,6 @@ func TestKeysExpireAsInRedis(t *testing.T) {
 	for _, command := range []string{
 		"GET a", "TTL a", "PTTL h", "TYPE h", "HGETALL h", "INCR c", "TTL c", "SET a w XX", "SET a w NX", "DEL h", "KEYS *", "DBSIZE",
 	} {
-		w.same(strings.Fields(command)...)
+		p.compare(strings.Fields(command)...)
 	}
 }

@@ -1,0 +1,139 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+// For network faults, each node runs in its own network namespace, connected by a bridge in a
+// further namespace. An idle process keeps each namespace alive, so none outlives the tests.
+
+// netnsCommand returns the command prefix that enters the node's namespace, if it has one.
+func (n *node) netnsCommand() []string {
+	if n.netns == nil {
+		return nil
+	}
+	return []string{"nsenter", fmt.Sprintf("--net=/proc/%d/ns/net", n.netns.PID()), "--"}
+}
+
+// tryRun runs a command in the node's namespace.
+func (n *node) tryRun(line string) error {
+	command := append(n.netnsCommand(), strings.Fields(line)...)
+	if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", line, err, out)
+	}
+	return nil
+}
+
+func (n *node) run(line string) {
+	n.cluster.t.Helper()
+	harness.Must(n.cluster.t, n.tryRun(line))
+}
+
+// openSocketInNetns calls net.Listen or net.Dial in the node's namespace.
+func openSocketInNetns[T any](n *node, open func(_, _ string) (T, error), address string) (T, error) {
+	var zero T
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	original, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		return zero, err
+	}
+	defer original.Close()
+	target, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", n.netns.PID()))
+	if err != nil {
+		return zero, err
+	}
+	defer target.Close()
+	if err := unix.Setns(int(target.Fd()), unix.CLONE_NEWNET); err != nil {
+		return zero, err
+	}
+	// Restore the thread instead of letting it exit, which would send Pdeathsig to its children.
+	defer unix.Setns(int(original.Fd()), unix.CLONE_NEWNET)
+	return open("tcp", address)
+}
+
+// setUpNetwork creates a namespace for each node and connects it to the bridge.
+func (cl *cluster) setUpNetwork() {
+	cl.t.Helper()
+	if os.Getuid() != 0 {
+		harness.Missing(cl.t, "network namespaces need root")
+	}
+	for _, program := range []string{"ip", "iptables", "nsenter", "unshare"} {
+		harness.Find(cl.t, program)
+	}
+	bridge := &node{cluster: cl, netns: cl.createNetns()}
+	if err := bridge.tryRun("ip link add switch0 type bridge"); err != nil {
+		harness.Missing(cl.t, "network namespaces are unavailable: "+err.Error())
+	}
+	bridge.run("ip link set switch0 up")
+	cl.bridge = bridge
+	for _, n := range cl.nodes {
+		n.netns = cl.createNetns()
+		n.address = fmt.Sprintf("10.77.0.%d", n.index+1)
+		bridge.run(fmt.Sprintf("ip link add port%d type veth peer name eth0 netns %d", n.index,
+			n.netns.PID()))
+		bridge.run(fmt.Sprintf("ip link set port%d master switch0 up", n.index))
+		n.run("ip link set lo up")
+		n.run("ip address add " + n.address + "/24 dev eth0")
+		n.run("ip link set eth0 up")
+	}
+}
+
+// createNetns starts a process that keeps a new network namespace alive.
+func (cl *cluster) createNetns() *harness.Process {
+	cl.t.Helper()
+	p := harness.StartProcess(cl.t, cl.secretFile+".log", exec.Command("unshare", "--net", "--", "sleep",
+		"infinity"))
+	harness.Eventually(cl.t, waitTimeout, "the network namespace exists", func() (bool, string) {
+		if !p.Running() {
+			harness.Missing(cl.t, "network namespaces are unavailable: "+p.Tail())
+		}
+		program, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", p.PID())) // unshare execs sleep
+		return string(program) == "sleep\n", fmt.Sprint(err)
+	})
+	return p
+}
+
+// partition drops packets between nodes and others in the selected directions. A single iptables
+// call covers all peers: otherwise a node could still replicate and acknowledge writes while the
+// partition is incomplete.
+func partition(nodes, others []*node, dropInbound, dropOutbound bool) {
+	var addresses []string
+	for _, n := range others {
+		addresses = append(addresses, n.address)
+	}
+	for _, n := range nodes {
+		if dropInbound {
+			n.run("iptables -w -A INPUT -j DROP -s " + strings.Join(addresses, ","))
+		}
+		if dropOutbound {
+			n.run("iptables -w -A OUTPUT -j DROP -d " + strings.Join(addresses, ","))
+		}
+	}
+}
+
+// throttle limits the node's inbound bandwidth until undo is called.
+func (n *node) throttle(bytesPerSecond int) (undo func()) {
+	bridge, port := n.cluster.bridge, fmt.Sprintf("dev port%d root", n.index)
+	err := bridge.tryRun(fmt.Sprintf("tc qdisc add %s tbf rate %dbps burst 256k latency 200ms", port,
+		bytesPerSecond))
+	if err != nil {
+		harness.Missing(n.cluster.t, "traffic shaping is unavailable: "+err.Error())
+	}
+	return func() { bridge.run("tc qdisc del " + port) }
+}
+
+// heal removes all partitions.
+func (cl *cluster) heal() {
+	for _, n := range cl.nodes {
+		n.run("iptables -w -F")
+	}
+}

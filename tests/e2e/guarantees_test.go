@@ -1,0 +1,147 @@
+package e2e
+
+import (
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+// Guarantee 8 (isolation) is tested in tests/overload.
+
+func TestGuarantee1_MutualExclusion(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, siteConfig{workers: 12})
+	v := s.visitor()
+	overlaps := func(setting string) (n int) {
+		marker := "marker=" + s.Path("files/marker")
+		for _, resp := range v.getConcurrently(100, 20, "detect_overlap.php", marker, setting) {
+			if resp.MustBeOK(t).Facts["exclusive"] == false {
+				n++
+			}
+		}
+		return n
+	}
+	require(t, overlaps("") == 0, "two requests held the session concurrently")
+	require(t, v.readSession(t) == `{"n":100}`, "session after 100 increments = %s", v.readSession(t))
+	require(t, overlaps("ini[coatcheck.session_locking]=0") > 0, "no overlap was detected with locking disabled")
+}
+
+func TestGuarantee2_SafeRelease(t *testing.T) {
+	t.Parallel()
+	c := harness.StartDaemon(t, "").Dial("s")
+	release := func(token string) any {
+		return c.Ask("lock.release", "name", "report", "token", token)
+	}
+	c.Ask("lock.acquire", "name", "report", "token", "late", "lease_ms", 1)
+	c.Ask("lock.acquire", "name", "report", "token", "mine", "wait_ms", 60_000)
+	require(t, release("another") == false, "another token released the lock")
+	require(t, release("late") == false, "an expired token released its successor's lock")
+	c.Fails(client.Refused, "not_holder", "lock.renew", "name", "report", "token", "another",
+		"lease_ms", 1)
+	require(t, release("mine") == true, "the token did not release its lock")
+}
+
+// expireHolderLease returns two paused requests on one session: a, whose lease has expired, and b,
+// which now holds the lock.
+func expireHolderLease(t *testing.T) (s *site, v *visitor, a, b *holder) {
+	t.Helper()
+	s = startSite(t, siteConfig{daemon: "lock.max_hold = '0s'\n"})
+	v = s.visitor()
+	v.get("count.php").MustBeOK(t)
+	a = v.hold("count.php", "ini[coatcheck.lock_lease]=0.5")
+	return s, v, a, v.hold("count.php")
+}
+
+func TestGuarantee3_FencedWrites(t *testing.T) {
+	t.Parallel()
+	s, v, a, b := expireHolderLease(t)
+	a.finish().MustWarn(t, "failed to write", "superseded", "lease", "granted to another")
+	require(t, v.readSession(t, "ini[coatcheck.session_locking]=0") == `{"n":1}`, "A's stale write was stored")
+	c := v.getAsync("count.php")
+	s.awaitStatus("waiters", 1) // A's stale write must not have released B's lock
+	require(t, b.finish().MustBeOK(t).Number("n") == 2, "B did not read the last committed value")
+	require(t, (<-c).MustBeOK(t).Number("n") == 3, "C did not read what B wrote")
+}
+
+// The lock of a killed worker must pass to the next request within 100 ms. To allow for a loaded
+// machine, the limit includes the latency of regular releases, interleaved with the kills.
+func TestGuarantee4_CrashRelease(t *testing.T) {
+	s := startSite(t, siteConfig{})
+	for _, alreadyWaiting := range []bool{false, true} {
+		var afterKill, afterRelease []time.Duration
+		for range 15 {
+			afterKill = append(afterKill, killHolder(t, s, syscall.SIGKILL, alreadyWaiting))
+			afterRelease = append(afterRelease, measureRegularRelease(t, s))
+		}
+		latency := median(afterKill)
+		limit := 100*time.Millisecond + 3*median(afterRelease)
+		t.Logf("already waiting: %t, median latency %s, limit %s", alreadyWaiting, latency, limit)
+		require(t, latency < limit, "median latency exceeds the limit: %v", afterKill)
+		require(t, slices.Max(afterKill) < harness.Soon, "a request waited for lease expiry: %v", afterKill)
+	}
+	latency := killHolder(t, s, syscall.SIGSEGV, true)
+	require(t, latency < harness.Soon, "after a segmentation fault the next request took %s", latency)
+}
+
+// measureRegularRelease returns the time from resuming a lock holder until the next request on the
+// same session completes.
+func measureRegularRelease(t *testing.T, s *site) time.Duration {
+	t.Helper()
+	v := s.visitor()
+	holder := v.hold("count.php")
+	start := time.Now()
+	holder.finish().MustBeOK(t)
+	v.get("count.php").MustBeOK(t)
+	return time.Since(start)
+}
+
+func TestGuarantee5_ExplicitErrors(t *testing.T) {
+	t.Parallel()
+	c := harness.StartDaemon(t, "limits.max_frame = '64KiB'\n").Dial("s")
+	c.Ask("lock.acquire", "name", "taken", "token", "first")
+	c.Ask("kv.set", "key", "word", "value", "no number")
+	require(t, c.Ask("kv.get", "key", "missing") == nil, "a cache miss did not return nil")
+	c.Fails(client.Busy, "wait_timeout", "lock.acquire", "name", "taken", "token", "second")
+	c.Fails(client.Refused, "not_integer", "kv.incr_by", "key", "word")
+	c.Fails(client.Refused, "invalid_id", "session.open", "id", "a/b")
+	c.Fails(client.Protocol, "", "kv.get", "kee", "misspelt")
+	c.Fails(client.TooLarge, "", "kv.set", "key", "large", "value", make([]byte, 64<<10))
+}
+
+func TestGuarantee6_Durability(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, siteConfig{workers: 8, daemon: "data = 'DIR/data'\n"})
+	load := s.startWorkload(10, 2, "count")
+	for range 5 {
+		load.awaitIncrements(20)
+		s.Kill()
+		s.Start()
+	}
+	load.awaitIncrements(20)
+	load.stopAndVerify(t)
+}
+
+func TestGuarantee7_SessionsAndLocksAreNeverEvicted(t *testing.T) {
+	t.Parallel()
+	c := harness.StartDaemon(t, "memory.limit = '2MiB'\n").Dial("s")
+	c.Ask("session.commit", "id", "visitor", "data", "n|i:1;", "ttl_ms", 60_000)
+	c.Ask("lock.acquire", "name", "report", "token", "mine")
+	value := make([]byte, 4<<10)
+	rand.Read(value) // incompressible
+	for i := range 2000 {
+		c.Ask("kv.set", "key", fmt.Sprint(i), "value", value)
+	}
+	evicted, _ := harness.Field(t, c.Ask("server.status"), "evicted").(int64)
+	require(t, evicted > 0, "nothing was evicted")
+	c.Ask("kv.flush")
+	require(t, c.Ask("kv.get", "key", "1999") == nil, "nothing was flushed")
+	require(t, c.Ask("session.exists", "id", "visitor") == true, "the session was evicted")
+	require(t, c.Ask("lock.release", "name", "report", "token", "mine") == true,
+		"the lock was evicted")
+}

@@ -1,0 +1,119 @@
+package e2e
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+// workload is a set of clients that increment counters in sessions.
+type workload struct {
+	s        *site
+	counters []*counter
+	clients  sync.WaitGroup
+
+	mu         sync.Mutex // guards the fields below and those of the counters
+	stopped    bool
+	acked      int      // acknowledged increments
+	superseded int      // writes rejected because the lock had passed to another client
+	killed     int      // requests whose worker was killed
+	failed     []string // any other failed responses
+}
+
+// counter is a visitor whose requests increment a number in the session.
+type counter struct {
+	*visitor
+	counts        []int // acknowledged counter values
+	indeterminate int   // unacknowledged increments, which may or may not have been applied
+}
+
+// startWorkload starts the given number of clients per session. Each request runs chaos.php with an
+// action chosen at random from actions.
+func (s *site) startWorkload(sessions, clients int, actions ...string) *workload {
+	l := &workload{s: s}
+	for range sessions {
+		c := &counter{visitor: s.visitor()}
+		l.counters = append(l.counters, c)
+		for range clients {
+			l.clients.Go(func() {
+				for stopped := false; !stopped; {
+					action := actions[rand.IntN(len(actions))]
+					stopped = l.record(c, action, c.get("chaos.php", "do="+action,
+						fmt.Sprint("hold_ms=", rand.IntN(8)), "stages="+s.Path("files")))
+				}
+			})
+		}
+	}
+	return l
+}
+
+// record classifies a response and reports whether the workload has been stopped.
+func (l *workload) record(c *counter, action string, resp *harness.Page) (stopped bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	acked := false
+	switch {
+	case !resp.Ended():
+		l.killed++
+	case strings.Contains(resp.Warning(), "superseded"):
+		l.superseded++
+		return l.stopped
+	case resp.Warning() != "" || resp.Facts["started"] != true || resp.Facts["closed"] != true:
+		l.failed = append(l.failed, resp.String())
+	default:
+		acked = action == "count"
+	}
+	if acked {
+		c.counts = append(c.counts, resp.Number("n"))
+		l.acked++
+	} else if action == "count" {
+		c.indeterminate++
+	}
+	return l.stopped
+}
+
+// awaitIncrements waits until n more increments are acknowledged.
+func (l *workload) awaitIncrements(n int) {
+	l.s.t.Helper()
+	acked := func() int {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return l.acked
+	}
+	before := acked()
+	harness.Eventually(l.s.t, harness.Patience, "more increments are acknowledged", func() (bool, string) {
+		now := acked()
+		return now >= before+n, fmt.Sprint(now, " increments, started at ", before)
+	})
+}
+
+// stopAndVerify stops the clients and checks that no acknowledged increment was lost or duplicated.
+func (l *workload) stopAndVerify(t *testing.T) {
+	t.Helper()
+	l.mu.Lock()
+	l.stopped = true
+	l.mu.Unlock()
+	l.clients.Wait()
+	indeterminate, stored := 0, 0
+	for _, c := range l.counters {
+		data, _ := c.get("read.php").MustBeOK(t).Facts["data"].(map[string]any)
+		last, _ := data["n"].(float64)
+		n, acknowledged := int(last), len(c.counts)
+		slices.Sort(c.counts)
+		require(t, len(slices.Compact(c.counts)) == acknowledged,
+			"two requests returned the same counter value")
+		require(t, acknowledged == 0 || slices.Max(c.counts) <= n,
+			"stored counter %d is below an acknowledged value", n)
+		require(t, n >= acknowledged && n <= acknowledged+c.indeterminate,
+			"stored counter = %d after %d acknowledged and %d indeterminate increments", n, acknowledged, c.indeterminate)
+		indeterminate += c.indeterminate
+		stored += n
+	}
+	t.Logf("%d increments acknowledged, %d of %d indeterminate ones applied, %d superseded, %d killed",
+		l.acked, stored-l.acked, indeterminate, l.superseded, l.killed)
+}

@@ -1,7 +1,0 @@
-<?php
-
-// A page without a session.
-
-declare(strict_types=1);
-
-answer(['pid' => getmypid()]);

@@ -47,7 +47,7 @@ func startCluster(t testing.TB, cfg config) *cluster {
 	t.Helper()
 	cfg.size = cmp.Or(cfg.size, 3)
 	cl := &cluster{t: t, config: cfg, secretFile: filepath.Join(harness.NewDir(t), "secret")}
-	harness.Must(t, os.WriteFile(cl.secretFile, []byte("a secret of a test, which is long enough\n"),
+	harness.Must(t, os.WriteFile(cl.secretFile, []byte("test-cluster-secret-0123456789abcdef0123\n"),
 		0o600))
 	subnet := clusterCount.Add(1)
 	for i := range cfg.size {
@@ -141,8 +141,8 @@ peer_advertise = '%s'
 	n.Launch()
 }
 
-// stop shuts the daemon down gracefully and asserts that it exits with code 0.
-func (n *node) stop() {
+// mustStop shuts the daemon down gracefully and asserts that it exits with code 0.
+func (n *node) mustStop() {
 	n.cluster.t.Helper()
 	if code, _ := n.Stop(); code != 0 {
 		n.cluster.t.Errorf("%s exited with code %d", n, code)

@@ -48,7 +48,7 @@ func TestPausedNode_KeepsRenewedLocks(t *testing.T) {
 	cl.awaitBalanced(recoveryTimeout, cl.nodes...)
 
 	// Stopping another node moves more groups to the resumed one.
-	cl.nodes[2].stop()
+	cl.nodes[2].mustStop()
 	stolen := 0
 	for _, key := range renewed {
 		if active.callWithRetry("kv.setnx", "key", key, "value", "second") == true {

@@ -115,7 +115,7 @@ func TestNodeFailure_AfterPeerRestart(t *testing.T) {
 	w := cl.startWorkload(cl.newSessions(16, cl.nodes...)...)
 	for i, n := range cl.nodes {
 		next := cl.nodes[(i+1)%3]
-		n.stop()
+		n.mustStop()
 		n.start()
 		n.callWithRetry("server.ping")
 		next.Kill()
@@ -178,7 +178,7 @@ func TestNodeFailure_DuringSnapshotTransfer(t *testing.T) {
 	rejoined, killed, upToDate := cl.nodes[0], cl.nodes[1], cl.nodes[2]
 	// A group has no quorum until its snapshot is installed, so the bound includes the transfer.
 	w := cl.startWorkload(withMaxStall(waitTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
-	rejoined.stop()
+	rejoined.mustStop()
 	// Short mode repeats its writes to force log compaction. Otherwise no snapshot would be needed.
 	numSessions, size, repeats := shortOrLong(8, 768), shortOrLong(2<<20, 512<<10), shortOrLong(4, 1)
 	data := make([]byte, size)
@@ -254,7 +254,7 @@ func TestSlowDisk_DuringPeerRestart(t *testing.T) {
 				var strace *harness.Process
 				w.runFault(fmt.Sprint(slow, " is slow"), func() { strace = slow.delayFsync() })
 				w.runFault(fmt.Sprint(restarted, " restarts"), func() {
-					restarted.stop()
+					restarted.mustStop()
 					restarted.start()
 					restarted.awaitMetricAbove(groupsLedMetric, 0)
 					w.runFor(shortOrLong(0, 15*time.Second))

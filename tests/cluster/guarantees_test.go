@@ -144,7 +144,7 @@ func TestSession_NeedsNoStickyRouting(t *testing.T) {
 			return true
 		})
 		last := request(cl.nodes[0]).MustBeOK(t)
-		if seq := last.Number("n"); seq > requests+1 || seq < requests+1-indeterminate || last.Facts["intact"] != true {
+		if got := last.Number("n"); got > requests+1 || got < requests+1-indeterminate || last.Facts["intact"] != true {
 			t.Errorf("%d bytes: wrong final state after %d requests (%d indeterminate): %s",
 				size, requests, indeterminate, last)
 		}
@@ -160,7 +160,7 @@ func TestJoin_RejectsWrongSecret(t *testing.T) {
 	members[0].Ask("kv.set", "key", "known", "value", "7")
 	intruder.secretFile = intruder.Path("secret")
 	harness.Must(t, os.WriteFile(intruder.secretFile,
-		[]byte("another secret, which is long enough as well\n"), 0o600))
+		[]byte("wrong-cluster-secret-0123456789abcdef0123\n"), 0o600))
 	intruder.start()
 	harness.Eventually(t, waitTimeout, "the join is rejected", func() (bool, string) {
 		intruder.MustRun()

@@ -28,7 +28,8 @@ func (n *node) incrementViaPHP(session string, base time.Duration, op *operation
 		op.read = op.wrote - 1
 	}
 	if !p.Ended() || p.Warning() != "" || p.Facts["started"] != true || p.Facts["closed"] != true {
-		op.outcome, op.detail = classifyWarning(p), p.String()
+		op.outcome = classifyWarning(p)
+		op.detail = p.String()
 	}
 }
 

@@ -83,7 +83,7 @@ func (cl *cluster) startLatencyProbe(nodes ...*node) (stop func() time.Duration)
 
 // monitorSchedulerDelay returns a function that reports the maximum timer delay so far. A
 // hypervisor can pause the entire machine for 100 ms.
-func monitorSchedulerDelay(t *testing.T) (maxLatency func() time.Duration) {
+func monitorSchedulerDelay(t *testing.T) (maxDelay func() time.Duration) {
 	var late atomic.Int64
 	go func() {
 		for t.Context().Err() == nil {
@@ -120,7 +120,7 @@ func TestJoin_DoesNotStallClients(t *testing.T) {
 	cl := startCluster(t, config{})
 	numSessions, n := shortOrLong(10_000, 1_000_000), cl.nodes[2]
 	cl.seedSessions(numSessions)
-	n.stop()
+	n.mustStop()
 	harness.Must(t, os.RemoveAll(n.dataDir()))
 	syscall.Sync() // flush pending I/O, because the nodes share a disk
 	stopProbe := cl.startLatencyProbe(cl.nodesExcept(n)...)
@@ -158,7 +158,7 @@ func TestCorruptJournal_RecoversFromPeers(t *testing.T) {
 	cl := startCluster(t, config{})
 	cl.seedSessions(numSessions)
 	n := cl.nodes[0]
-	n.stop()
+	n.mustStop()
 	segment := filepath.Join(n.dataDir(), "journal-0000000000000001")
 	b, err := os.ReadFile(segment)
 	harness.Must(t, err)

@@ -180,7 +180,7 @@ func replaceBinary(w *workload, n *node, binary string, wipeData bool) {
 	locks := acquireLocks(client)
 	stopProbe := cl.startLatencyProbe(cl.nodesExcept(n)...)
 	w.runFault(fmt.Sprint(n, " changes version"), func() {
-		n.stop() // fails the test unless the exit code is 0
+		n.mustStop() // fails the test unless the exit code is 0
 		w.awaitProgress(n)
 		checkLocksHeld(t, client, locks)
 		if wipeData {

@@ -87,7 +87,8 @@ func (cl *cluster) newSessions(n int, nodes ...*node) []*session {
 // withMaxStall labels sessions and bounds their unavailability during a fault.
 func withMaxStall(maxStall time.Duration, label string, all []*session) []*session {
 	for _, s := range all {
-		s.maxStall, s.label = maxStall, label
+		s.maxStall = maxStall
+		s.label = label
 	}
 	return all
 }
@@ -321,7 +322,8 @@ func (c *workloadClient) runCycle(holdTime time.Duration, op *operation) {
 	if c.conn == nil {
 		conn, err := client.Dial(ctx, c.node.Socket(), "test")
 		if err != nil {
-			op.outcome, op.detail = daemonDown, err.Error()
+			op.outcome = daemonDown
+			op.detail = err.Error()
 			return
 		}
 		c.conn = conn
@@ -337,7 +339,8 @@ func (c *workloadClient) runCycle(holdTime time.Duration, op *operation) {
 	resp, err := c.conn.Call(ctx, acquireMethod, acquire)
 	op.granted = c.workload.now()
 	if err != nil {
-		op.outcome, op.detail = classifyError(err, unknownOpen), err.Error()
+		op.outcome = classifyError(err, unknownOpen)
+		op.detail = err.Error()
 		return
 	}
 	release := harness.P("key", c.session.id, "value", token)
@@ -353,7 +356,8 @@ func (c *workloadClient) runCycle(holdTime time.Duration, op *operation) {
 		op.fence = toInt64(opened["fence"])
 		op.read, err = parseCounter(opened["data"])
 		if err != nil || opened["locked"] != true || op.fence < 0 {
-			op.outcome, op.detail = unexpected, fmt.Sprintf("%v, %v", opened, err)
+			op.outcome = unexpected
+			op.detail = fmt.Sprintf("%v, %v", opened, err)
 			return
 		}
 		op.wrote = op.read + 1
@@ -363,9 +367,11 @@ func (c *workloadClient) runCycle(holdTime time.Duration, op *operation) {
 	c.conn.Idle(ctx, holdTime)
 	op.releasing = c.workload.now()
 	if resp, err = c.conn.Call(ctx, releaseMethod, release); err != nil {
-		op.outcome, op.detail = classifyError(err, unknownCommit), err.Error()
+		op.outcome = classifyError(err, unknownCommit)
+		op.detail = err.Error()
 	} else if done, _ := resp.(map[string]any); !c.session.isSetNXLock && done["stored"] != true {
-		op.outcome, op.detail = unexpected, fmt.Sprint(resp)
+		op.outcome = unexpected
+		op.detail = fmt.Sprint(resp)
 	}
 }
 

@@ -163,7 +163,7 @@ func TestInputBuffer_IsLimitedPerTenant(t *testing.T) {
 			d.AwaitMetric(`coatcheck_tenant_connections{tenant="default"}`, 0)
 			// Closing the connections must have released their quota.
 			d.Dial("s").Ask("kv.set", "key", "k", "value", make([]byte, 15<<20))
-			if n := strings.Count(d.Log(), "connection closed: too many unfinished"); n < 1 || n > 3 {
+			if n := strings.Count(d.Log(), "connection closed: input buffer limit reached"); n < 1 || n > 3 {
 				t.Errorf("got %d log lines, want 1 to 3", n)
 			}
 		})

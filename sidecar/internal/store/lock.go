@@ -151,8 +151,8 @@ func (l *lock) record(one []hold, now int64) record {
 	return record{kind: recHold, space: l.space.name, key: bytesOf(l.key), now: now, shared: l.shared, holds: one}
 }
 
-// settleHold records and updates the lock after a hold was granted or renewed at now. It returns the
-// fencing token.
+// settleHold records and updates the lock after a hold was granted or renewed at now. It returns
+// the fencing token.
 func (sh *shard) settleHold(l *lock, own int, now int64) uint64 {
 	fencingToken := l.list[own].fence
 	sh.note(l.record(l.list[own:own+1], now))

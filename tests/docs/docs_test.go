@@ -72,7 +72,7 @@ func TestEveryLineOfTheLogIsExplained(t *testing.T) {
 			t.Errorf("docs/guides/troubleshooting.md does not explain the log line %q", line)
 		}
 	}
-	_, page, _ = strings.Cut(page, "## What the log of the daemon says")
+	_, page, _ = strings.Cut(page, "## Daemon log messages")
 	for cell := range found(t, "(?m)^\\| (`[^|]+`) \\|", page, 40) {
 		for line := range found(t, "`([^`]+)`", cell, 1) {
 			if !strings.Contains(daemon, `"`+line+`"`) {
@@ -119,8 +119,8 @@ func TestEveryWarningOfPHPIsExplained(t *testing.T) {
 	if count < 40 {
 		t.Errorf("%d sentences were found", count)
 	}
-	_, page, _ = strings.Cut(page, "### The daemon cannot be reached")
-	page, _, _ = strings.Cut(page, "## What the log of the daemon says")
+	_, page, _ = strings.Cut(page, "### Connection errors")
+	page, _, _ = strings.Cut(page, "## Daemon log messages")
 	said := all.String() + source(t, "phpext-shim", ".c") + source(t, "sidecar", ".go")
 	for cell := range found(t, "(?m)^\\| (`[^|]+`)", page, 25) {
 		for text := range found(t, "`([^`]+)`", cell, 1) {

@@ -216,7 +216,7 @@ func TestEveryTestThatTheThreatModelNamesIsThere(t *testing.T) {
 				return err
 			}
 			text, err := os.ReadFile(path)
-			for _, m := range regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)[A-Za-z0-9]+)\(`).FindAllSubmatch(text, -1) {
+			for _, m := range regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)[A-Za-z0-9_]+)\(`).FindAllSubmatch(text, -1) {
 				there[string(m[1])] = true
 			}
 			return err
@@ -225,7 +225,7 @@ func TestEveryTestThatTheThreatModelNamesIsThere(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for name := range found(t, "`((?:Test|Fuzz)[A-Za-z0-9]+|[a-z_]+\\.phpt)`", read(t, "docs/guides/security.md"), 30) {
+	for name := range found(t, "`((?:Test|Fuzz)[A-Za-z0-9_]+|[a-z_]+\\.phpt)`", read(t, "docs/guides/security.md"), 30) {
 		if !there[name] {
 			t.Errorf("docs/guides/security.md names %s, which is not there", name)
 		}
@@ -239,6 +239,8 @@ func TestLinksLeadSomewhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	more, _ := filepath.Glob(root + "docs/*/*.md")
+	packages, _ := filepath.Glob(root + "composer/*/*.md")
+	more = append(more, packages...)
 	top, _ := filepath.Glob(root + "*.md")
 	for _, page := range append(append(pages, more...), top...) {
 		text, err := os.ReadFile(page)

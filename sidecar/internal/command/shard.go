@@ -81,8 +81,8 @@ func OneShard(shard int) (s ShardSet) {
 	return s
 }
 
-// Position returns the position of a key in the order of scans. The cursor of a scan is a position.
-// The keys of a shard are next to each other.
+// Position returns a key's position in scan order. Scan cursors are positions.
+// Each shard covers a contiguous range.
 func Position(key string) uint64 { return xxhash.Sum64String(key) >> 1 }
 
 // ShardOfPosition returns the shard of a position.

@@ -21,7 +21,7 @@ const (
 	IfNoExpiry                     // the key has no expiry
 	IfExpiry                       // the key has an expiry
 	IfLater                        // the new expiry is later than the old one
-	IfSooner                       // the new expiry is sooner; no expiry is the latest of all
+	IfSooner                       // the new expiry is sooner; no expiry counts as infinite
 	IfSoonerExpiry                 // the key has an expiry, and the new one is sooner
 )
 

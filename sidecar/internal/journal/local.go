@@ -9,31 +9,31 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// Keeper stores the changes of a store on disk.
+// Keeper makes the changes of a store durable.
 type Keeper interface {
-	// Ready returns why changes must be refused, or nil.
+	// Ready returns an error if changes cannot currently be persisted.
 	Ready() error
-	// Commit returns when all earlier changes are as safe as the configuration demands.
+	// Commit blocks until all earlier changes have the configured durability.
 	Commit() error
 }
 
-// Local executes every command in a store of its own process.
+// Local is the executor of a standalone node. It applies commands to an in-process store.
 type Local struct {
-	store  *store.Store
-	clock  command.ShardClock // the same for all shards
-	keeper Keeper             // nil: memory only
+	store     *store.Store
+	clock     command.ShardClock // the same for all shards
+	persister Keeper             // may be nil
 }
 
-// NewLocal returns an executor for s. The Keeper k stores the changes of s; nil means memory only.
-func NewLocal(s *store.Store, now clock.Func, k Keeper) *Local {
-	return &Local{store: s, clock: func(int) int64 { return now() }, keeper: k}
+// NewLocal returns an executor for s. If p is nil, changes are not persisted.
+func NewLocal(s *store.Store, now clock.Func, p Keeper) *Local {
+	return &Local{store: s, clock: func(int) int64 { return now() }, persister: p}
 }
 
 // Do implements command.Executor. It returns once the change is persisted. If that fails, the
 // outcome depends on the [command.Durability] of c.
 func (l *Local) Do(_ context.Context, c command.Command) (command.Result, error) {
-	if l.keeper != nil && command.PropertiesOf(c).Mutates {
-		if err := l.keeper.Ready(); err != nil && command.PropertiesOf(c).Durability == command.Required {
+	if l.persister != nil && command.PropertiesOf(c).Mutates {
+		if err := l.persister.Ready(); err != nil && command.PropertiesOf(c).Durability == command.Required {
 			return command.Result{}, fmt.Errorf("%w: %w", command.ErrReadOnly, err)
 		}
 	}
@@ -41,10 +41,10 @@ func (l *Local) Do(_ context.Context, c command.Command) (command.Result, error)
 		c.Head().Now = l.clock(0)
 	}
 	r := l.store.ApplyWithClock(c, l.clock)
-	if l.keeper == nil || !r.Changed {
+	if l.persister == nil || !r.Changed {
 		return r, nil
 	}
-	if err := l.keeper.Commit(); err != nil && command.PropertiesOf(c).Durability != command.BestEffort {
+	if err := l.persister.Commit(); err != nil && command.PropertiesOf(c).Durability != command.BestEffort {
 		return r, fmt.Errorf("%w: %w", command.ErrNotDurable, err)
 	}
 	return r, nil

@@ -24,7 +24,7 @@ func init() {
 	onLock((*shard).renewLock, alsoIfMissing)
 	onLock((*shard).releaseLock, ifFound)
 	onLock((*shard).inspectLock, ifFound)
-	onLock((*shard).forceLock, ifFound)
+	onLock((*shard).forceReleaseLock, ifFound)
 
 	onValue((*shard).get, stringValue, ifFound)
 	onValue((*shard).strlen, stringValue, ifFound)
@@ -42,7 +42,7 @@ func init() {
 	onValue((*shard).hashSet, hashValue, alsoIfMissing)
 	onValue((*shard).hashGet, hashValue, alsoIfMissing)
 	onValue((*shard).hashDel, hashValue, ifFound)
-	onValue((*shard).hashAll, hashValue, ifFound)
+	onValue((*shard).hashGetAll, hashValue, ifFound)
 	onValue((*shard).hashLen, hashValue, ifFound)
 	onValue((*shard).hashIncr, hashValue, alsoIfMissing)
 
@@ -55,12 +55,12 @@ func init() {
 	onStore((*Store).randomKey)
 	onStore((*Store).listLocks)
 	onStore((*Store).listHeldLocks)
-	onStore((*Store).listOldest)
+	onStore((*Store).listOldestLocks)
 	onStore((*Store).listSessions)
 	onStore((*Store).endSessions)
 	onStore((*Store).unlockSession)
-	onStore((*Store).size)
-	onStore((*Store).listSpaces)
+	onStore((*Store).countKeys)
+	onStore((*Store).listKeyspaces)
 	onStore((*Store).stats)
 }
 
@@ -94,17 +94,17 @@ func handlerOf[C command.Command]() *handler {
 
 func onSession[C command.Command](handle func(*shard, *session, C) command.Result, policy missingPolicy) {
 	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
-		x := sh.session(c.Head())
-		if x == nil && policy == ifFound {
+		sess := sh.lookupSession(c.Head())
+		if sess == nil && policy == ifFound {
 			return command.Result{}
 		}
-		return handle(sh, x, c.(C))
+		return handle(sh, sess, c.(C))
 	}
 }
 
 func onLock[C command.Command](handle func(*shard, *lock, C) command.Result, policy missingPolicy) {
 	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
-		l := sh.lock(c.Head())
+		l := sh.lookupLock(c.Head())
 		if l == nil && policy == ifFound {
 			return command.Result{}
 		}
@@ -112,9 +112,11 @@ func onLock[C command.Command](handle func(*shard, *lock, C) command.Result, pol
 	}
 }
 
-func onValue[C command.Command](handle func(*shard, *value, C) command.Result, accepts valueType, policy missingPolicy) {
+func onValue[C command.Command](
+	handle func(*shard, *value, C) command.Result, accepts valueType, policy missingPolicy,
+) {
 	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
-		v := sh.lookup(c.Head())
+		v := sh.lookupValue(c.Head())
 		if v == nil && policy == ifFound {
 			return command.Result{}
 		}

@@ -12,17 +12,18 @@ import (
 
 func TestHandlers_CoverEveryOperation(t *testing.T) {
 	for _, op := range command.Ops() {
-		if h := handlers[op]; (h.singleKey != nil) != op.SingleKey() || (h.multiKey != nil) == op.SingleKey() {
+		if h := handlers[op]; (h.singleKey != nil) != op.SingleKey() ||
+			(h.multiKey != nil) == op.SingleKey() {
 			t.Errorf("%v has no handler that matches its routing", op)
 		}
 	}
 }
 
 func TestGet_DoesNotAllocate(t *testing.T) {
-	d := newDesk(t)
-	d.set("key", "value", 0)
-	get := &command.Get{Header: command.ForKey(d.in, []byte("key"))}
-	if n := testing.AllocsPerRun(100, func() { d.s.Apply(get) }); n != 0 {
+	fx := newFixture(t)
+	fx.set("key", "value", 0)
+	get := &command.Get{Header: command.ForKey(fx.keyspace, []byte("key"))}
+	if n := testing.AllocsPerRun(100, func() { fx.store.Apply(get) }); n != 0 {
 		t.Errorf("got %v allocations", n)
 	}
 }
@@ -42,8 +43,10 @@ func TestApply_OverwritesEarlierResponse(t *testing.T) {
 func FuzzDecodeCommand(f *testing.F) {
 	rnd := rand.New(rand.NewPCG(1, 9))
 	for _, op := range command.Ops() {
-		batch := commandtest.Args{"Commands": []command.Command{anyCommand(rnd, 0), &command.Flush{}}}
-		f.Add(command.AppendRequest(nil, commandtest.Set(randomCommand(rnd, op, start), batch)))
+		batch := commandtest.Args{
+			"Commands": []command.Command{randomSingleKeyCommand(rnd, 0), &command.Flush{}},
+		}
+		f.Add(command.AppendRequest(nil, commandtest.Set(randomCommand(rnd, op, startTime), batch)))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := command.DecodeRequest(b)
@@ -58,7 +61,7 @@ func FuzzDecodeCommand(f *testing.F) {
 		if err != nil || !bytes.Equal(command.AppendRequest(nil, again), encoded) {
 			t.Fatalf("%v: %+v became %+v", err, c, again)
 		}
-		c.Head().Now = start
+		c.Head().Now = startTime
 		newStore().Apply(c)
 	})
 }

@@ -7,11 +7,10 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// stepSize is the largest number of commands that one step of a batch runs, unless the whole batch
-// must be one step.
-const stepSize = 1000
+// maxBatchChunk is the number of commands that a non-atomic batch executes between yields.
+const maxBatchChunk = 1000
 
-// batch executes a batch in one step, or in several if it is large and not atomic.
+// batch executes a batch. A large non-atomic batch is split into chunks.
 func (s *Store) batch(c *command.Batch) command.Result {
 	properties := command.PropertiesOf(c)
 	if properties.ReturnsValue && properties.Mutates {
@@ -19,18 +18,18 @@ func (s *Store) batch(c *command.Batch) command.Result {
 			return command.RefuseSize(command.ResponseTooLarge, n)
 		}
 	}
-	size := stepSize
+	size := maxBatchChunk
 	if properties.Atomic {
 		size = len(c.Commands)
 	}
 	r := command.Result{Applied: true}
 	results := make([]command.Result, len(c.Commands))
 	for from := 0; from < len(c.Commands); from += size {
-		if from > 0 && !pause(&c.Header) {
+		if from > 0 && !yieldCommand(&c.Header) {
 			break
 		}
 		to := min(from+size, len(c.Commands))
-		done, changed := s.runStep(c, c.Commands[from:to], results[from:to])
+		done, changed := s.runBatchChunk(c, c.Commands[from:to], results[from:to])
 		if !done {
 			return command.Result{}
 		}
@@ -73,14 +72,14 @@ func estimateWrite(c command.Command) (data int, memory int64) {
 		data = len(c.Increment)
 	case *command.Incr:
 	case *command.HashSet:
-		data = sizeOf(c.Pairs)
+		data = totalLen(c.Pairs)
 		memory = hashCost(0)
 		for _, p := range c.Pairs {
-			memory += needOf(len(p), 0)
+			memory += maxFieldCost(len(p), 0)
 		}
 	case *command.HashIncr:
 		data = len(c.Field)
-		memory = hashCost(0) + needOf(data, 0)
+		memory = hashCost(0) + maxFieldCost(data, 0)
 	default:
 		return 0, 0
 	}
@@ -110,10 +109,12 @@ func (s *Store) estimateResponseSize(c *command.Batch) (size int64) {
 	return size
 }
 
-// runStep runs commands as one step: it holds all their shards until the last one is done.
-func (s *Store) runStep(c *command.Batch, batch []command.Command, results []command.Result) (done, changed bool) {
-	held, release := lockShards(command.ShardsOf(batch...), s.tenantsOf(batch)...)
-	defer release()
+// runBatchChunk executes commands atomically. done is false if a precondition of the batch fails.
+func (s *Store) runBatchChunk(
+	c *command.Batch, batch []command.Command, results []command.Result,
+) (done, changed bool) {
+	locked, unlock := lockShards(command.ShardsOf(batch...), s.tenantsOf(batch)...)
+	defer unlock()
 	setBatchTimes(c, batch)
 	if c.IfAllAbsent && !s.allAbsent(batch) {
 		return false, false
@@ -121,51 +122,51 @@ func (s *Store) runStep(c *command.Batch, batch []command.Command, results []com
 	if c.Atomic && !s.checkWatches(batch) {
 		return false, false
 	}
-	changed = s.together(held, func() {
+	changed = s.recordAtomically(locked, func() {
 		for i := range batch {
-			results[i] = s.step(batch[i])
+			results[i] = s.runLocked(batch[i])
 		}
 	})
 	return true, changed
 }
 
-// lockShards locks some shards of some tenants. The order is the same for all commands, so two
-// commands can't block each other.
-func lockShards(about command.ShardSet, of ...*tenant) (held []*shard, release func()) {
-	slices.SortFunc(of, func(a, b *tenant) int { return strings.Compare(a.name, b.name) })
-	for _, t := range of {
-		for i := range about.All() {
+// lockShards locks the given shards of each tenant. To prevent deadlocks, shards are always locked
+// in order of tenant name, then shard number.
+func lockShards(shards command.ShardSet, owners ...*tenant) (locked []*shard, unlock func()) {
+	slices.SortFunc(owners, func(a, b *tenant) int { return strings.Compare(a.name, b.name) })
+	for _, t := range owners {
+		for i := range shards.All() {
 			t.shards[i].mu.Lock()
-			held = append(held, &t.shards[i])
+			locked = append(locked, &t.shards[i])
 		}
 	}
-	return held, func() {
-		for _, sh := range held {
+	return locked, func() {
+		for _, sh := range locked {
 			sh.mu.Unlock()
 		}
 	}
 }
 
-func (s *Store) tenantsOf(batch []command.Command) (of []*tenant) {
+func (s *Store) tenantsOf(batch []command.Command) (owners []*tenant) {
 	for i := range batch {
-		if t := s.tenant(batch[i].Head().Keyspace.Tenant); !slices.Contains(of, t) {
-			of = append(of, t)
+		if t := s.tenant(batch[i].Head().Keyspace.Tenant); !slices.Contains(owners, t) {
+			owners = append(owners, t)
 		}
 	}
-	return of
+	return owners
 }
 
 func (s *Store) allAbsent(batch []command.Command) bool {
 	for i := range batch {
-		if s.shard(batch[i].Head()).lookup(batch[i].Head()) != nil {
+		if s.shard(batch[i].Head()).lookupValue(batch[i].Head()) != nil {
 			return false
 		}
 	}
 	return true
 }
 
-// step runs one command of a batch. The caller holds its shards.
-func (s *Store) step(c command.Command) command.Result {
+// runLocked executes one command of a batch. The caller must have locked its shards.
+func (s *Store) runLocked(c command.Command) command.Result {
 	switch op := c.Op(); {
 	case op.SingleKey():
 		return handlers[op].singleKey(s.shard(c.Head()), c)
@@ -179,25 +180,25 @@ func (s *Store) step(c command.Command) command.Result {
 // rename moves the value of Key to NewKey and keeps its expiry.
 func (s *Store) rename(c *command.Rename) command.Result {
 	t := s.tenant(c.Keyspace.Tenant)
-	held, release := lockShards(command.ShardsOf(c), t)
-	defer release()
+	locked, unlock := lockShards(command.ShardsOf(c), t)
+	defer unlock()
 	refreshTime(&c.Header, command.ShardOfKey(c.Key))
 	var r command.Result
-	r.Changed = s.together(held, func() {
+	r.Changed = s.recordAtomically(locked, func() {
 		r = moveValue(c, &t.shards[command.ShardOfKey(c.Key)], &t.shards[command.ShardOfKey(c.NewKey)])
 	})
 	return r
 }
 
-// moveValue moves a value between two shards. The caller holds both.
+// moveValue moves a value between two shards. The caller must have locked both.
 func moveValue(c *command.Rename, from, to *shard) command.Result {
-	v := from.lookup(&c.Header)
+	v := from.lookupValue(&c.Header)
 	if v == nil {
 		return command.Result{}
 	}
 	target := c.Header
 	target.Key = c.NewKey
-	old := to.lookup(&target)
+	old := to.lookupValue(&target)
 	if c.NoOverwrite && old != nil {
 		return command.Result{Found: true}
 	}
@@ -205,18 +206,22 @@ func moveValue(c *command.Rename, from, to *shard) command.Result {
 		return command.Result{Found: true, Applied: true}
 	}
 	if old != nil {
-		to.erase(old, c.Now)
+		to.deleteValue(old, c.Now)
 	}
 	moved, cost := *v, v.cost-valueCost(len(v.key))
-	from.erase(v, c.Now)
-	n := to.link(&target)
+	from.deleteValue(v, c.Now)
+	renamed := to.insertValue(&target)
 	to.watches.invalidate(&target)
-	n.data, n.tail, n.hash, n.plain, n.stamp = moved.data, moved.tail, moved.hash, moved.plain, to.next(c.Now)
-	to.chargeValue(n, cost+valueCost(len(n.key)))
-	to.schedule(n, moved.at)
+	renamed.data = moved.data
+	renamed.tail = moved.tail
+	renamed.hash = moved.hash
+	renamed.uncompressedLen = moved.uncompressedLen
+	renamed.revision = to.nextRevision(c.Now)
+	to.chargeValue(renamed, cost+valueCost(len(renamed.key)))
+	to.setExpiry(renamed, moved.dueAt)
 	if to.store.sink != nil {
-		n.image(to.note, func() {})
+		renamed.snapshot(to.emitRecord, func() {})
 	}
-	c.Response.MovedBytes = n.cost
+	c.Response.MovedBytes = renamed.cost
 	return command.Result{Found: true, Applied: true}
 }

@@ -7,14 +7,14 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/phpsession"
 )
 
-// checkWrite returns why the client may no longer write the session, or NoReason. x may be nil.
-func (sh *shard) checkWrite(x *session, g *command.Guard, now int64) command.Reason {
-	if reason := sh.checkFencingToken(x, g, now); reason != command.NoReason {
+// checkWrite returns why the client may no longer write the session, or NoReason. sess may be nil.
+func (sh *shard) checkWrite(sess *session, g *command.Guard, now int64) command.Reason {
+	if reason := sh.checkFencingToken(sess, g, now); reason != command.NoReason {
 		return reason
 	}
 	// Tombstones expire, and an expired session cannot be ended. A client without a lock must
 	// therefore not recreate the session that it read.
-	if len(g.Token) == 0 && g.Revision != 0 && !x.has(now) {
+	if len(g.Token) == 0 && g.Revision != 0 && !sess.exists(now) {
 		return command.Destroyed
 	}
 	return command.NoReason
@@ -22,88 +22,90 @@ func (sh *shard) checkWrite(x *session, g *command.Guard, now int64) command.Rea
 
 // changedSince reports whether the session differs from the revision that a client read. An
 // empty session is equivalent to a missing one.
-func (x *session) changedSince(revision uint64, now int64) bool {
-	return x.has(now) && x.written != revision && (revision != 0 || len(x.data) > 0)
+func (sess *session) changedSince(revision uint64, now int64) bool {
+	return sess.exists(now) && sess.dataRevision != revision && (revision != 0 || len(sess.data) > 0)
 }
 
 // hasConcurrentWrite reports whether the commit has to apply its ConflictPolicy.
-func (x *session) hasConcurrentWrite(c *command.SessionCommit) bool {
-	if c.Touch || c.OnConflict == command.ConflictOverwrite || !x.changedSince(c.Revision, c.Now) {
+func (sess *session) hasConcurrentWrite(c *command.SessionCommit) bool {
+	if c.Touch || c.OnConflict == command.ConflictOverwrite || !sess.changedSince(c.Revision, c.Now) {
 		return false
 	}
-	isRetry := len(c.Token) > 0 && !x.hold.is(c.Token) && bytes.Equal(x.data, c.Value)
+	isRetry := len(c.Token) > 0 && !sess.holder.hasToken(c.Token) && bytes.Equal(sess.data, c.Value)
 	return !isRetry
 }
 
-func (sh *shard) commitSession(x *session, c *command.SessionCommit) command.Result {
-	if reason := sh.checkWrite(x, &c.Guard, c.Now); reason != command.NoReason {
+func (sh *shard) commitSession(sess *session, c *command.SessionCommit) command.Result {
+	if reason := sh.checkWrite(sess, &c.Guard, c.Now); reason != command.NoReason {
 		return command.Refuse(reason)
 	}
-	if c.Touch && !c.CreateIfMissing && !x.has(c.Now) {
+	if c.Touch && !c.CreateIfMissing && !sess.exists(c.Now) {
 		return command.Result{}
 	}
-	if !x.hasConcurrentWrite(c) {
-		return sh.writeSession(x, c)
+	if !sess.hasConcurrentWrite(c) {
+		return sh.writeSession(sess, c)
 	}
-	holdsLock := x.hold.is(c.Token) && x.hold.live(c.Now)
-	if c.OnConflict == command.ConflictMerge && (c.Mergeable || x.mergeable) {
-		c.Response.Concurrent = &command.ConcurrentWrite{Data: x.data, Revision: x.written, HoldsLock: holdsLock}
+	holdsLock := sess.holder.hasToken(c.Token) && sess.holder.active(c.Now)
+	if c.OnConflict == command.ConflictMerge && (c.Mergeable || sess.mergeable) {
+		c.Response.Concurrent = &command.ConcurrentWrite{
+			Data: sess.data, Revision: sess.dataRevision, HoldsLock: holdsLock,
+		}
 		return command.Result{}
 	}
 	if !holdsLock {
 		return command.Refuse(command.Conflict)
 	}
-	r := sh.writeSession(x, c)
+	r := sh.writeSession(sess, c)
 	c.Response.Outcome = command.CommitOverwrote
 	return r
 }
 
-// writeSession applies a commit that has passed all concurrency checks. x may be nil.
-func (sh *shard) writeSession(x *session, c *command.SessionCommit) command.Result {
-	exists := x.has(c.Now)
+// writeSession applies a commit that has passed all concurrency checks. sess may be nil.
+func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.Result {
+	exists := sess.exists(c.Now)
 	storesData := !c.Touch || !exists
-	if need := x.growth(c, storesData); !c.IgnoreLimits && !sh.fits(need) {
-		return sh.full(need)
+	if need := sess.growth(c, storesData); !c.IgnoreLimits && !sh.fits(need) {
+		return sh.outOfMemory(need)
 	}
-	x = sh.makeSession(x, &c.Header)
+	sess = sh.ensureSession(sess, &c.Header)
 	ttl := c.TTLMillis
 	if !exists {
-		x.removeLabel()
-		x.replaced = nil
+		sess.removeLabel()
+		sess.replaced = nil
 		if c.FirstTTLMillis > 0 {
 			ttl = min(ttl, c.FirstTTLMillis)
 		}
 	}
-	x.expiresAt = later(c.Now, ttl)
+	sess.expiresAt = saturatingAdd(c.Now, ttl)
 	revision := c.Revision
 	if storesData {
-		sh.setData(x, append(make([]byte, 0, len(c.Value)), c.Value...))
-		x.written = sh.next(c.Now)
-		x.mergeable = c.Mergeable
-		revision = x.written
+		sh.setData(sess, append(make([]byte, 0, len(c.Value)), c.Value...))
+		sess.dataRevision = sh.nextRevision(c.Now)
+		sess.mergeable = c.Mergeable
+		revision = sess.dataRevision
 	}
-	if c.Label != nil && string(c.Label) != x.labelText() {
-		x.setLabel(string(c.Label))
-		x.fresh = true
+	if c.Label != nil && string(c.Label) != sess.labelText() {
+		sess.setLabel(string(c.Label))
+		sess.dirty = true
 	}
 	if len(c.Token) > 0 {
-		x.grant = max(x.grant, c.FencingToken)
-		sh.stamp = max(sh.stamp, c.FencingToken) // the fencing token may predate a restart
+		sess.fencingToken = max(sess.fencingToken, c.FencingToken)
+		sh.revision = max(sh.revision, c.FencingToken) // the fencing token may predate a restart
 	}
 	c.Response.Revision = revision
-	if c.Release && x.hold.is(c.Token) {
+	if c.Release && sess.holder.hasToken(c.Token) {
 		c.Response.Released = true
-		sh.setHold(x, hold{})
+		sh.setHolder(sess, lockHolder{})
 	}
-	sh.settle(x, c.Now)
+	sh.saveSession(sess, c.Now)
 	return command.Result{Applied: true}
 }
 
-// growth returns how much more memory the session needs after the commit. x may be nil.
-func (x *session) growth(c *command.SessionCommit, storesData bool) int64 {
+// growth returns how much more memory the session needs after the commit. sess may be nil.
+func (sess *session) growth(c *command.SessionCommit, storesData bool) int64 {
 	var oldLabel, need int64
-	if x != nil {
-		oldLabel = labelCost(len(x.labelText()))
+	if sess != nil {
+		oldLabel = labelCost(len(sess.labelText()))
 	}
 	if c.Label != nil {
 		need = labelCost(len(c.Label)) - oldLabel
@@ -111,10 +113,10 @@ func (x *session) growth(c *command.SessionCommit, storesData bool) int64 {
 	switch {
 	case !storesData:
 		return need
-	case x == nil:
+	case sess == nil:
 		return need + sessionCost(len(c.Key), len(c.Value))
 	}
-	return need + int64(len(c.Value)-cap(x.data))
+	return need + int64(len(c.Value)-cap(sess.data))
 }
 
 // mergeAndCommit completes a commit that found a concurrent write. The merge runs outside the

@@ -6,77 +6,78 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-type perishable interface {
-	when() *deadline
-	expire(sh *shard, now int64) // drops the parts that are over at now, at least one
+// expirable is an element of a deadlineHeap.
+type expirable interface {
+	expiry() *deadline
+	expire(sh *shard, now int64) // must remove at least one expired item
 }
 
-// deadline is an entry's place in its shard's heap. Entries embed it.
+// deadline is embedded in entries to track their expiry time and heap position.
 type deadline struct {
-	at    int64 // ms; 0: never
-	index int   // in the heap, plus one; 0: not in the heap
+	dueAt int64 // Unix ms; 0 means never
+	index int   // 1-based heap index; 0 if not in the heap
 }
 
-func (d *deadline) when() *deadline { return d }
+func (d *deadline) expiry() *deadline { return d }
 
-func (d *deadline) over(now int64) bool { return d.at != 0 && d.at <= now }
+func (d *deadline) expired(now int64) bool { return d.dueAt != 0 && d.dueAt <= now }
 
-// deadlines is a heap with the soonest deadline first. Each entry is in it only once, so its size
-// is limited by the number of entries, however often their deadlines change.
-type deadlines []perishable
+// deadlineHeap is a min-heap of expiry times. Entries are updated in place, so renewals do not grow
+// it.
+type deadlineHeap []expirable
 
-func (h deadlines) Len() int           { return len(h) }
-func (h deadlines) Less(i, j int) bool { return h[i].when().at < h[j].when().at }
+func (h deadlineHeap) Len() int           { return len(h) }
+func (h deadlineHeap) Less(i, j int) bool { return h[i].expiry().dueAt < h[j].expiry().dueAt }
 
-func (h deadlines) Swap(i, j int) {
+func (h deadlineHeap) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].when().index, h[j].when().index = i+1, j+1
+	h[i].expiry().index, h[j].expiry().index = i+1, j+1
 }
 
-func (h *deadlines) Push(x any) {
-	p := x.(perishable)
-	*h = append(*h, p)
-	p.when().index = len(*h)
+func (h *deadlineHeap) Push(element any) {
+	entry := element.(expirable)
+	*h = append(*h, entry)
+	entry.expiry().index = len(*h)
 }
 
-func (h *deadlines) Pop() any {
+func (h *deadlineHeap) Pop() any {
 	last := len(*h) - 1
-	p := (*h)[last]
+	entry := (*h)[last]
 	(*h)[last] = nil
 	*h = (*h)[:last]
-	p.when().index = 0
-	return p
+	entry.expiry().index = 0
+	return entry
 }
 
 // schedule sets the time at which p expires; 0 means never.
-func (h *deadlines) schedule(p perishable, at int64) {
-	d := p.when()
-	was := d.at
-	d.at = at
+func (h *deadlineHeap) schedule(entry expirable, at int64) {
+	d := entry.expiry()
+	previous := d.dueAt
+	d.dueAt = at
 	switch {
 	case at == 0 && d.index != 0:
-		d.at = was
+		d.dueAt = previous
 		heap.Remove(h, d.index-1)
-		d.at = 0
+		d.dueAt = 0
 	case at != 0 && d.index == 0:
-		heap.Push(h, p)
-	case at != was:
+		heap.Push(h, entry)
+	case at != previous:
 		heap.Fix(h, d.index-1)
 	}
 }
 
-// first returns the soonest time, or 0 when there is none.
-func (h deadlines) first() int64 {
+// earliest returns the earliest deadline, or 0 if the heap is empty.
+func (h deadlineHeap) earliest() int64 {
 	if len(h) == 0 {
 		return 0
 	}
-	return h[0].when().at
+	return h[0].expiry().dueAt
 }
 
 // sweep drops at most limit expired entries and returns how many it dropped.
-func (h *deadlines) sweep(sh *shard, now int64, limit int) int {
+func (h *deadlineHeap) sweep(sh *shard, now int64, limit int) int {
 	dropped := 0
-	for dropped < limit && len(*h) > 0 && (*h)[0].when().over(now) {
+	for dropped < limit && len(*h) > 0 && (*h)[0].expiry().expired(now) {
 		(*h)[0].expire(sh, now)
 		dropped++
 	}
@@ -87,14 +88,15 @@ func (h *deadlines) sweep(sh *shard, now int64, limit int) int {
 func (s *Store) sweep(c *command.Sweep) command.Result {
 	for _, t := range s.tenants.Load().all {
 		sh := &t.shards[c.Shard]
-		for left := c.Limit; left > 0; {
-			some := min(left, atOnce)
+		for remaining := c.Limit; remaining > 0; {
+			chunk := min(remaining, yieldInterval)
 			sh.mu.Lock()
-			dropped := sh.due.sweep(sh, c.Now, some)
-			dropped += sh.expiring.sweep(sh, c.Now, some-dropped)
+			dropped := sh.deadlines.sweep(sh, c.Now, chunk)
+			dropped += sh.bucketDeadlines.sweep(sh, c.Now, chunk-dropped)
 			sh.mu.Unlock()
 			c.Response.Count += int64(dropped)
-			if left -= dropped; dropped < some || !pause(&c.Header) {
+			remaining -= dropped
+			if dropped < chunk || !yieldCommand(&c.Header) {
 				break
 			}
 		}

@@ -1,37 +1,32 @@
-// Package store keeps the state of coatcheck in memory: values, sessions, locks and their fences.
+// Package store implements the in-memory state machine for values, sessions and locks.
 //
-// The store is a deterministic state machine with one entry point, [Store.Apply]. Each command
-// brings the time and the random tokens. The store owns no clock and does no I/O. The same
-// commands on one key in the same order give the same results.
+// [Store.Apply] is deterministic: time and randomness are inputs of each command, and the store
+// performs no I/O. Every change is emitted as a record, which [Store.Restore] replays for crash
+// recovery and replication. All timestamps are Unix milliseconds.
 //
-// # Model
+// # Sharding and concurrency
 //
-// A key belongs to a keyspace, which is one bucket of one tenant. Each tenant has 256 shards of its
-// own, so one tenant never waits for the work of another. A hash of the key alone chooses the
-// shard, so a session and its lock share a shard.
+// A key belongs to a keyspace, which is one bucket of one tenant. Each tenant has its own 256
+// shards, so tenants do not contend for shard mutexes. The shard depends only on the key.
 //
-// A command on one key is one critical section under the mutex of its shard. The store holds no
-// mutex while it calls other packages, except for the functions of OnChange, OnCopy, Snapshot and
-// Copy. Only a flush, a rename and a batch hold several shards, and they always lock them in the
-// same order. A command that looks at many entries releases the shard after every few hundred of
-// them (see [command.Header.Yield]).
+// A single-key command is one critical section under its shard's mutex. Flushes, renames and
+// batches lock several shards, always in the same order. Commands that iterate over many entries
+// unlock the shard periodically (see [command.Header.Yield]). Record and snapshot callbacks run
+// with the shard locked and must not call back into the store.
 //
-// # Fences and versions
+// # Revisions
 //
-// The fence of a lock and the version of a value are stamps. Each shard issues stamps: 63-bit
-// numbers that always grow. A stamp is never lower than the command's time in milliseconds shifted
-// left by 16 bits, so stamps keep growing after a restart that lost the state. This is a hybrid
-// logical clock (Kulkarni and others, 2014) with the counter in the low bits.
+// Fencing tokens and value versions come from a strictly increasing 63-bit revision counter per
+// shard. The counter is a hybrid logical clock (Kulkarni et al., 2014): a revision is at least the
+// command's time shifted left by 16 bits, so revisions keep increasing even after a restart that
+// loses all state.
 //
 // # Guarantees
 //
-//   - While a client holds a lock, no other client gets it.
-//   - Release, renewal and commit compare the whole token and act in the same step.
-//   - A session write is refused, and changes nothing, if another client got the lock since, or if
-//     the session was destroyed after it was read. A write is also refused if the store no longer
-//     remembers enough to decide (see shard.forgotten).
+//   - An exclusive lock has at most one holder.
+//   - Release, renewal and commit verify the full lock token and take effect atomically.
+//   - A session write is rejected if another client has since acquired the lock, if the session was
+//     destroyed after it was read, or if the history needed to rule this out has been purged.
 //
-// # Does not guarantee
-//
-//   - That a listing or a scan is a snapshot: it visits one shard after another.
+// Listings and scans visit one shard at a time and are not point-in-time snapshots.
 package store

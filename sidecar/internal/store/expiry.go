@@ -8,55 +8,55 @@ package store
 // noticed the expiry may be a read or may be rejected, and must not be treated as a write.
 func (sh *shard) recordExpiry(r record) {
 	changed := sh.changed
-	sh.note(r)
+	sh.emitRecord(r)
 	sh.changed = changed
 }
 
 // expire removes an expired value. The revision of the removal depends only on the value, not on
 // when the expiry is noticed: it is just below the revisions issued at the moment of expiry.
 func (v *value) expire(sh *shard, _ int64) {
-	r := v.record(recValueGone)
-	r.stamp = max(v.stamp+1, uint64(v.at)<<stampBits-1)
+	r := v.record(recValueDelete)
+	r.revision = max(v.revision+1, uint64(v.dueAt)<<logicalBits-1)
 	sh.recordExpiry(r)
-	sh.markRemoved(v.key, r.stamp)
-	sh.unlink(v)
+	sh.markRemoved(v.key, r.revision)
+	sh.unlinkValue(v)
 }
 
 // markRemoved raises the version that a missing key reports.
 func (sh *shard) markRemoved(key string, revision uint64) {
-	removed := &sh.removed[slot(key)]
+	removed := &sh.removalRevisions[removalSlot(key)]
 	*removed = max(*removed, revision)
 }
 
 // expire removes a session whose data, lock record and tombstone have all expired.
-func (x *session) expire(sh *shard, _ int64) {
-	sh.recordExpiry(x.removalRecord())
-	x.drop(sh)
+func (sess *session) expire(sh *shard, _ int64) {
+	sh.recordExpiry(sess.removalRecord())
+	sess.drop(sh)
 }
 
-func (x *session) removalRecord() record {
+func (sess *session) removalRecord() record {
 	return record{
-		kind: recSessionGone, space: x.space.name, key: bytesOf(x.key),
-		stamp: max(x.grant, x.destroyed),
+		kind: recSessionDelete, keyspace: sess.keyspace.name, key: bytesOf(sess.key),
+		revision: max(sess.fencingToken, sess.destroyRevision),
 	}
 }
 
 // expire removes the holders whose leases have expired, and the lock if none remain.
 func (l *lock) expire(sh *shard, now int64) {
-	sh.recordExpiry(record{kind: recHoldGone, space: l.space.name, key: bytesOf(l.key), now: now})
-	l.prune(now)
-	sh.settleLock(l)
+	sh.recordExpiry(record{kind: recLockRelease, keyspace: l.keyspace.name, key: bytesOf(l.key), now: now})
+	l.removeExpired(now)
+	sh.reconcileLock(l)
 }
 
 // withoutExpired returns a read-only view of the lock for listings that omits expired holders.
 func (l *lock) withoutExpired(now int64) *lock {
-	if !l.over(now) {
+	if !l.expired(now) {
 		return l
 	}
-	view := &lock{space: l.space, key: l.key, shared: l.shared}
-	for i := 0; i < len(l.list) && len(view.list) < maxShown; i++ {
-		if l.list[i].live(now) {
-			view.list = append(view.list, l.list[i])
+	view := &lock{keyspace: l.keyspace, key: l.key, shared: l.shared}
+	for i := 0; i < len(l.holders) && len(view.holders) < maxListedHolders; i++ {
+		if l.holders[i].active(now) {
+			view.holders = append(view.holders, l.holders[i])
 		}
 	}
 	return view

@@ -13,79 +13,79 @@ import (
 
 type field struct {
 	name string
-	data []byte // replaced, never changed in place
+	data []byte // immutable
 }
 
-// fields are the fields of a hash, sorted by name. A clone costs nothing and never changes. So a
-// reader of all fields does not hold the shard while it reads them.
+// fields holds the fields of a hash, sorted by name. Clones are copy-on-write, so a reader can
+// iterate over one without locking the shard.
 type fields = btree.BTreeG[field]
 
-// degree is the degree of the trees: a node has up to 2*degree-1 fields.
-const degree = 16
+// btreeDegree limits a tree node to 2*btreeDegree-1 fields.
+const btreeDegree = 16
 
-// noNodes is a free list that keeps no nodes: the garbage collector frees them.
-var noNodes = btree.NewFreeListG[field](0)
+// emptyFreeList disables node reuse, leaving freed nodes to the garbage collector.
+var emptyFreeList = btree.NewFreeListG[field](0)
 
 func newFields() *fields {
-	return btree.NewWithFreeListG(degree, func(a, b field) bool { return a.name < b.name }, noNodes)
+	return btree.NewWithFreeListG(btreeDegree, func(a, b field) bool { return a.name < b.name }, emptyFreeList)
 }
 
-// named returns a field with this name, to look up others by. It shares b's bytes.
-func named(b []byte) field { return field{name: unsafe.String(unsafe.SliceData(b), len(b))} }
+// fieldKey returns a search key for the field named b. It aliases b.
+func fieldKey(b []byte) field { return field{name: unsafe.String(unsafe.SliceData(b), len(b))} }
 
-// The memory of a hash beside its fields' bytes: a tree whose first node grows by doubling. After a
-// split, nodes are usually half full.
+// Memory overhead of a hash, in bytes. The root node grows by doubling; once it splits, nodes are
+// typically half full.
 const (
-	hashBase  = 112
-	fieldSize = int64(unsafe.Sizeof(field{}))
-	fieldSlot = 88
+	hashOverhead = 112
+	fieldSize    = int64(unsafe.Sizeof(field{}))
+	fieldSlot    = 88
 )
 
-// hashCost returns the memory of a tree with so many fields.
+// hashCost estimates the tree overhead of a hash with the given number of fields.
 func hashCost(fields int) int64 {
-	if fields < 2*degree {
-		return hashBase + fieldSize<<bits.Len(uint(max(0, fields-1)))
+	if fields < 2*btreeDegree {
+		return hashOverhead + fieldSize<<bits.Len(uint(max(0, fields-1)))
 	}
-	return hashBase + int64(fields)*fieldSlot
+	return hashOverhead + int64(fields)*fieldSlot
 }
 
-func costOf(f field) int64 { return small(len(f.name)) + small(cap(f.data)) }
+func fieldCost(f field) int64 { return tinyAllocSize(len(f.name)) + tinyAllocSize(cap(f.data)) }
 
-// small rounds n up as the allocator does for memory without pointers: pieces of less than 16 bytes
-// share a block.
-func small(n int) int64 {
+// tinyAllocSize is like allocSize for pointer-free data, which Go packs more tightly below 16
+// bytes.
+func tinyAllocSize(n int) int64 {
 	if n < 16 {
 		return int64(n+7) &^ 7
 	}
-	return roundUp(n)
+	return allocSize(n)
 }
 
-// needOf returns the most memory that a new field can need: the allocator may round up by an
-// eighth.
-func needOf(field, data int) int64 {
-	return fieldSlot + roundUp(field) + roundUp(data+data/8)
+// maxFieldCost returns an upper bound on the memory of a new field. Allocator size classes add up
+// to 12.5%.
+func maxFieldCost(field, data int) int64 {
+	return fieldSlot + allocSize(field) + allocSize(data+data/8)
 }
 
-// hashSet sets the fields in Pairs: name, value, name, value.
+// hashSet sets fields from alternating names and values.
 func (sh *shard) hashSet(v *value, c *command.HashSet) command.Result {
 	need := int64(0)
 	for i := 0; i < len(c.Pairs); i += 2 {
-		need += needOf(len(c.Pairs[i]), len(c.Pairs[i+1]))
+		need += maxFieldCost(len(c.Pairs[i]), len(c.Pairs[i+1]))
 	}
 	if v == nil {
 		need += valueCost(len(c.Key)) + hashCost(0)
 	}
 	if !sh.fits(need) {
-		return sh.full(need)
+		return sh.outOfMemory(need)
 	}
-	kind := recFields
+	kind := recHashSet
 	if v == nil {
 		kind = recHash
-		v = sh.link(&c.Header)
+		v = sh.insertValue(&c.Header)
 		v.hash = newFields()
 		sh.chargeValue(v, v.baseCost())
 	}
-	v.stamp = sh.next(c.Now)
+	v.revision = sh.nextRevision(c.Now)
 	sh.watches.invalidate(&c.Header)
 	r := command.Result{Found: true, Applied: true}
 	for i := 0; i < len(c.Pairs); i += 2 {
@@ -93,33 +93,33 @@ func (sh *shard) hashSet(v *value, c *command.HashSet) command.Result {
 			c.Response.Count++
 		}
 	}
-	sh.noteFields(v, kind, c.Pairs)
+	sh.emitHashRecord(v, kind, c.Pairs)
 	return r
 }
 
-func (sh *shard) noteFields(v *value, kind recordKind, fields [][]byte) {
+func (sh *shard) emitHashRecord(v *value, kind recordKind, fields [][]byte) {
 	r := v.record(kind)
 	r.fields = fields
-	sh.note(r)
+	sh.emitRecord(r)
 }
 
 func (sh *shard) setField(v *value, f field) bool {
-	cost := v.cost + costOf(f) - hashCost(v.hash.Len())
-	old, had := v.hash.ReplaceOrInsert(f)
-	if had {
-		cost -= costOf(old)
+	cost := v.cost + fieldCost(f) - hashCost(v.hash.Len())
+	old, existed := v.hash.ReplaceOrInsert(f)
+	if existed {
+		cost -= fieldCost(old)
 	}
 	sh.chargeValue(v, cost+hashCost(v.hash.Len()))
-	return !had
+	return !existed
 }
 
 func (sh *shard) removeField(v *value, name []byte) bool {
 	before := hashCost(v.hash.Len())
-	old, had := v.hash.Delete(named(name))
-	if had {
-		sh.chargeValue(v, v.cost-costOf(old)-before+hashCost(v.hash.Len()))
+	old, existed := v.hash.Delete(fieldKey(name))
+	if existed {
+		sh.chargeValue(v, v.cost-fieldCost(old)-before+hashCost(v.hash.Len()))
 	}
-	return had
+	return existed
 }
 
 // hashGet returns the values of the requested fields, and nil for missing fields.
@@ -128,7 +128,7 @@ func (sh *shard) hashGet(v *value, c *command.HashGet) command.Result {
 	c.Response.Values = make([][]byte, len(c.Fields))
 	if v != nil {
 		for i, name := range c.Fields {
-			f, _ := v.hash.Get(named(name))
+			f, _ := v.hash.Get(fieldKey(name))
 			c.Response.Values[i] = f.data
 		}
 	}
@@ -149,20 +149,20 @@ func (sh *shard) hashDel(v *value, c *command.HashDelete) command.Result {
 	}
 	if c.Response.Count > 0 {
 		r.Applied = true
-		v.stamp = sh.next(c.Now)
+		v.revision = sh.nextRevision(c.Now)
 		sh.watches.invalidate(&c.Header)
 	}
 	switch {
 	case v.hash.Len() == 0:
-		sh.erase(v, c.Now)
+		sh.deleteValue(v, c.Now)
 	case r.Applied:
-		sh.noteFields(v, recNoFields, c.Fields)
+		sh.emitHashRecord(v, recHashDelete, c.Fields)
 	}
 	return r
 }
 
-// hashAll returns the names and values of all fields, sorted by name.
-func (sh *shard) hashAll(v *value, c *command.HashGetAll) command.Result {
+// hashGetAll returns the names and values of all fields, sorted by name.
+func (sh *shard) hashGetAll(v *value, c *command.HashGetAll) command.Result {
 	if c.Exceeds(v.cost) {
 		return command.RefuseSize(command.ResponseTooLarge, v.cost)
 	}
@@ -190,7 +190,7 @@ func listFields(r *command.HashGetAllResponse, c *command.Header) {
 	snapshot.Ascend(func(f field) bool {
 		r.Fields = append(r.Fields, f.name)
 		r.Values = append(r.Values, f.data)
-		return len(r.Fields)%atOnce != 0 || pause(c)
+		return len(r.Fields)%yieldInterval != 0 || yieldCommand(c)
 	})
 }
 
@@ -204,18 +204,20 @@ func (sh *shard) hashIncr(v *value, c *command.HashIncr) command.Result {
 	var old field
 	exists := false
 	if v != nil {
-		old, exists = v.hash.Get(named(c.Field))
+		old, exists = v.hash.Get(fieldKey(c.Field))
 	}
-	n, why := addInteger(old.data, exists, c.Delta)
-	if why != command.NoReason {
-		return command.Refuse(why)
+	n, reason := addInteger(old.data, exists, c.Delta)
+	if reason != command.NoReason {
+		return command.Refuse(reason)
 	}
 	c.Response.Number = n
-	return sh.hashSet(v, &command.HashSet{Header: c.Header, Pairs: [][]byte{c.Field, strconv.AppendInt(nil, n, 10)}})
+	return sh.hashSet(v, &command.HashSet{
+		Header: c.Header, Pairs: [][]byte{c.Field, strconv.AppendInt(nil, n, 10)},
+	})
 }
 
-func sizeOf(pieces [][]byte) (n int) {
-	for _, p := range pieces {
+func totalLen(parts [][]byte) (n int) {
+	for _, p := range parts {
 		n += len(p)
 	}
 	return n

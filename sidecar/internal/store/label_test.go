@@ -9,32 +9,36 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
-// soundLabels fails the test unless labels and sessions know each other.
-func (sp *space) soundLabels(t testing.TB) {
+// assertLabelIndex checks that the label index is consistent with the sessions.
+func (ks *keyspace) assertLabelIndex(t testing.TB) {
 	t.Helper()
-	labelled := 0
-	for text, l := range sp.labels {
-		for i, x := range l.sessions {
-			if labelled++; x.label != l || int(x.place) != i || l.text != text || x.data == nil || sp.sessions[x.key] != x {
-				t.Fatalf("label %q has at %d the session %+v", text, i, x)
+	labeled := 0
+	for text, l := range ks.labels {
+		for i, sess := range l.sessions {
+			labeled++
+			if sess.label != l || int(sess.labelIndex) != i || l.text != text || sess.data == nil ||
+				ks.sessions[sess.key] != sess {
+				t.Fatalf("label %q, index %d: inconsistent session %+v", text, i, sess)
 			}
 		}
 	}
-	for _, x := range sp.sessions {
-		if x.label != nil {
-			labelled--
+	for _, sess := range ks.sessions {
+		if sess.label != nil {
+			labeled--
 		}
 	}
-	if labelled != 0 {
-		t.Fatalf("labels have %d sessions too many", labelled)
+	if labeled != 0 {
+		t.Fatalf("label index has %d extra sessions", labeled)
 	}
 }
 
-// labelled returns the handles of the sessions with a label, sorted.
-func (d *desk) labelled(label string) (handles []command.Handle) {
-	for _, s := range commandtest.Run(d.do, &command.ListSessions{SessionFilter: command.SessionFilter{Label: []byte(label)}, Limit: 1000}).Response.Sessions {
+// handlesWithLabel returns the handles of the sessions with a label, sorted.
+func (fx *fixture) handlesWithLabel(label string) (handles []command.Handle) {
+	for _, s := range commandtest.Run(fx.apply, &command.ListSessions{
+		SessionFilter: command.SessionFilter{Label: []byte(label)}, Limit: 1000,
+	}).Response.Sessions {
 		if s.Label != label {
-			d.t.Errorf("session %s has the label %q, want %q", s.Handle, s.Label, label)
+			fx.t.Errorf("session %s has the label %q, want %q", s.Handle, s.Label, label)
 		}
 		handles = append(handles, s.Handle)
 	}
@@ -42,105 +46,120 @@ func (d *desk) labelled(label string) (handles []command.Handle) {
 	return handles
 }
 
-func (d *desk) wantLabelled(label string, ids ...string) {
-	d.t.Helper()
+func (fx *fixture) assertLabeled(label string, ids ...string) {
+	fx.t.Helper()
 	var want []command.Handle
 	for _, id := range ids {
 		want = append(want, command.HandleOf(id))
 	}
 	slices.Sort(want)
-	if got := d.labelled(label); !slices.Equal(got, want) {
-		d.t.Errorf("sessions with the label %q are %v, want %v", label, got, want)
+	if got := fx.handlesWithLabel(label); !slices.Equal(got, want) {
+		fx.t.Errorf("sessions with the label %q are %v, want %v", label, got, want)
 	}
 }
 
-func TestSessionsAreFoundByTheirLabel(t *testing.T) {
-	d := newDesk(t)
+func TestLabel_IndexTracksSessionChanges(t *testing.T) {
+	fx := newFixture(t)
 	put := func(id, data string, label []byte, ttl int64) command.Result {
-		return d.do(&command.SessionCommit{Header: forKey(id), Value: []byte(data), Label: label, TTLMillis: ttl})
+		return fx.apply(&command.SessionCommit{
+			Header: forKey(id), Value: []byte(data), Label: label, TTLMillis: ttl,
+		})
 	}
 	for i := range 5 {
 		put(fmt.Sprint("id", i), "v", []byte("user:42"), 1000*int64(i+1))
 	}
 	put("other", "v", []byte("user:4"), 60_000)
 	put("none", "v", nil, 60_000)
-	d.wantLabelled("user:42", "id0", "id1", "id2", "id3", "id4")
+	fx.assertLabeled("user:42", "id0", "id1", "id2", "id3", "id4")
 
 	put("id0", "w", nil, 60_000) // keeps its label
-	if r := commandtest.Run(d.do, &command.SessionOpen{Header: forKey("id0")}); r.Response.Label != "user:42" {
+	if r := commandtest.Run(fx.apply, &command.SessionOpen{Header: forKey("id0")}); r.Response.Label != "user:42" {
 		t.Errorf("an opened session has the label %q", r.Response.Label)
 	}
 	put("id1", "w", []byte(""), 60_000)
-	d.do(&command.SessionCommit{Header: forKey("id2"), Touch: true, Label: []byte("user:4"), TTLMillis: 60_000})
-	d.do(&command.SessionDestroy{Header: forKey("id3")})
-	d.wantLabelled("user:42", "id0", "id4")
-	d.wantLabelled("user:4", "id2", "other")
+	fx.apply(&command.SessionCommit{
+		Header: forKey("id2"), Touch: true, Label: []byte("user:4"), TTLMillis: 60_000,
+	})
+	fx.apply(&command.SessionDestroy{Header: forKey("id3")})
+	fx.assertLabeled("user:42", "id0", "id4")
+	fx.assertLabeled("user:4", "id2", "other")
 
-	d.now += 6000
-	d.wantLabelled("user:42", "id0")
-	put("id4", "new", nil, 60_000) // id4 expired, so this is another session
-	d.wantLabelled("user:42", "id0")
-	d.sound()
+	fx.now += 6000
+	fx.assertLabeled("user:42", "id0")
+	put("id4", "new", nil, 60_000) // id4 expired, so this creates a new session
+	fx.assertLabeled("user:42", "id0")
+	fx.assertInvariants()
 }
 
-func TestALabelBelongsToItsBucketWhenAsked(t *testing.T) {
-	d := newDesk(t)
+func TestListSessions_FiltersByBucket(t *testing.T) {
+	fx := newFixture(t)
 	for _, bucket := range []string{"a", "b"} {
-		d.in.Bucket = bucket
-		d.do(&command.SessionCommit{Header: forKey("in-" + bucket), Value: []byte("v"), Label: []byte("l"), TTLMillis: 60_000})
+		fx.keyspace.Bucket = bucket
+		fx.apply(&command.SessionCommit{
+			Header:    forKey("in-" + bucket),
+			Value:     []byte("v"),
+			Label:     []byte("l"),
+			TTLMillis: 60_000,
+		})
 	}
-	d.wantLabelled("l", "in-a", "in-b")
-	r := commandtest.Run(d.do, &command.ListSessions{SessionFilter: command.SessionFilter{Label: []byte("l"), OneBucket: true}, Limit: 9})
+	fx.assertLabeled("l", "in-a", "in-b")
+	r := commandtest.Run(fx.apply, &command.ListSessions{
+		SessionFilter: command.SessionFilter{Label: []byte("l"), OneBucket: true}, Limit: 9,
+	})
 	if len(r.Response.Sessions) != 1 || r.Response.Sessions[0].Handle != command.HandleOf("in-b") {
 		t.Errorf("in bucket b: %+v", r.Response.Sessions)
 	}
-	if r := commandtest.Run(d.do, &command.ListSessions{SessionFilter: command.SessionFilter{OneBucket: true}, Limit: 9}); len(r.Response.Sessions) != 1 {
-		t.Errorf("all of bucket b: %+v", r.Response.Sessions)
+	all := commandtest.Run(fx.apply, &command.ListSessions{
+		SessionFilter: command.SessionFilter{OneBucket: true}, Limit: 9,
+	})
+	if len(all.Response.Sessions) != 1 {
+		t.Errorf("all of bucket b: %+v", all.Response.Sessions)
 	}
 }
 
-// TestTheLabelOfAReplacedSessionDoesNotComeBack: a session that expires is replaced without a
-// record of its end, and the new one has no label. That must be so after a restart too.
-func TestTheLabelOfAReplacedSessionDoesNotComeBack(t *testing.T) {
-	d := newDesk(t)
-	log := logOf(d.s)
-	d.do(&command.SessionCommit{Header: forKey("id"), Value: []byte("v"), Label: []byte("l"), TTLMillis: 10})
-	d.now += 20
-	d.do(&command.SessionCommit{Header: forKey("id"), Value: []byte("w"), TTLMillis: 60_000})
-	d.s = New(Limits{})
-	restore(t, d.s, *log...)
-	d.wantLabelled("l")
+// A session that reuses an expired ID must not inherit its label.
+func TestLabel_NotResurrectedByReplay(t *testing.T) {
+	fx := newFixture(t)
+	log := captureRecords(fx.store)
+	fx.apply(&command.SessionCommit{
+		Header: forKey("id"), Value: []byte("v"), Label: []byte("l"), TTLMillis: 10,
+	})
+	fx.now += 20
+	fx.apply(&command.SessionCommit{Header: forKey("id"), Value: []byte("w"), TTLMillis: 60_000})
+	fx.store = New(Limits{})
+	restore(t, fx.store, *log...)
+	fx.assertLabeled("l")
 }
 
-// TestALongLabelIsListedWhileSessionsEnd: sessions that stay are listed, whatever goes meanwhile.
-func TestALongLabelIsListedWhileSessionsEnd(t *testing.T) {
-	d := newDesk(t)
+// Sessions that exist throughout a listing must appear in it.
+func TestListSessions_ToleratesConcurrentDestroys(t *testing.T) {
+	fx := newFixture(t)
 	const n = 300 * command.Shards
 	for i := range n {
-		d.do(&command.SessionCommit{
+		fx.apply(&command.SessionCommit{
 			Header:    forKey(fmt.Append(nil, "id", i)),
 			Value:     []byte("v"),
 			Label:     []byte("l"),
 			TTLMillis: 60_000,
 		})
 	}
-	gone := 0
+	destroyed := 0
 	c := &command.ListSessions{SessionFilter: command.SessionFilter{Label: []byte("l")}, Limit: n}
 	c.Yield = func() bool {
 		for range 100 {
-			d.do(&command.SessionDestroy{Header: forKey(fmt.Append(nil, "id", 2*gone))})
-			gone++
+			fx.apply(&command.SessionDestroy{Header: forKey(fmt.Append(nil, "id", 2*destroyed))})
+			destroyed++
 		}
 		return true
 	}
 	listed := map[command.Handle]bool{}
-	for _, s := range commandtest.Run(d.do, c).Response.Sessions {
+	for _, s := range commandtest.Run(fx.apply, c).Response.Sessions {
 		listed[s.Handle] = true
 	}
 	for i := 1; i < n; i += 2 {
 		if id := fmt.Sprint("id", i); !listed[command.HandleOf(id)] {
-			t.Fatalf("%s is not listed; %d are gone", id, gone)
+			t.Fatalf("%s is missing from the listing after %d concurrent destroys", id, destroyed)
 		}
 	}
-	d.sound()
+	fx.assertInvariants()
 }

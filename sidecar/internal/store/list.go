@@ -8,47 +8,53 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// heldLock is a lock with a holder: a named lock, or the lock of a session.
+// heldLock is a named lock or a session lock that has a holder.
 type heldLock interface {
 	info() command.LockInfo
 	since() int64 // time of the oldest grant
 }
 
 func (l *lock) since() int64 {
-	oldest := l.list[0].since
-	for i := range l.list[:min(len(l.list), maxShown)] {
-		oldest = min(oldest, l.list[i].since)
+	oldest := l.holders[0].acquiredAt
+	for i := range l.holders[:min(len(l.holders), maxListedHolders)] {
+		oldest = min(oldest, l.holders[i].acquiredAt)
 	}
 	return oldest
 }
 
-func (x *session) since() int64 { return x.hold.since }
+func (sess *session) since() int64 { return sess.holder.acquiredAt }
 
-func (x *session) info() command.LockInfo {
-	return command.LockInfo{Keyspace: x.space.name, Name: string(command.HandleOf(x.key)), Session: true, Holds: []command.Hold{x.hold.listed()}}
+func (sess *session) info() command.LockInfo {
+	return command.LockInfo{
+		Keyspace: sess.keyspace.name,
+		Name:     string(command.HandleOf(sess.key)),
+		Session:  true,
+		Holds:    []command.Hold{sess.holder.redactedInfo()},
+	}
 }
 
 // heldLocks calls visit for the shard's held locks that match f. It returns false if visit does, or
 // if the command was canceled.
-func (w *walk) heldLocks(f *lockFilter, visit func(heldLock) bool) bool {
-	for _, sp := range w.spaces {
-		if f.sessions.Handle != "" || f.namedInBucket && sp.name.Bucket != w.c.Keyspace.Bucket {
+func (w *walker) heldLocks(f *lockFilter, visit func(heldLock) bool) bool {
+	for _, ks := range w.keyspaces {
+		if f.sessions.Handle != "" || f.namedInBucket && ks.name.Bucket != w.header.Keyspace.Bucket {
 			continue
 		}
-		for name, l := range sp.locks {
-			l = l.withoutExpired(w.c.Now)
-			matches := strings.HasPrefix(name, f.namePrefix) && (len(w.c.Key) == 0 || name == string(w.c.Key))
-			if len(l.list) > 0 && matches && !visit(l) || !w.next() {
+		for name, l := range ks.locks {
+			l = l.withoutExpired(w.header.Now)
+			matches := strings.HasPrefix(name, f.namePrefix) && (len(w.header.Key) == 0 ||
+				name == string(w.header.Key))
+			if len(l.holders) > 0 && matches && !visit(l) || !w.advance() {
 				return false
 			}
 		}
 	}
-	if f.namedInBucket || f.namePrefix != "" || len(w.c.Key) > 0 { // never applied to IDs
+	if f.namedInBucket || f.namePrefix != "" || len(w.header.Key) > 0 { // never applied to IDs
 		return true
 	}
-	for x := range w.held {
-		selected := x.space.matches(&f.sessions, w.c.Keyspace.Bucket) && x.matches(&f.sessions)
-		if x.hold.live(w.c.Now) && selected && !visit(x) || !w.next() {
+	for sess := range w.lockedSessions {
+		selected := sess.keyspace.matches(&f.sessions, w.header.Keyspace.Bucket) && sess.matches(&f.sessions)
+		if sess.holder.active(w.header.Now) && selected && !visit(sess) || !w.advance() {
 			return false
 		}
 	}
@@ -64,19 +70,23 @@ type lockFilter struct {
 
 // listLocks lists the named locks of a keyspace.
 func (s *Store) listLocks(c *command.ListLocks) command.Result {
-	c.Response.Locks = s.collectLocks(c, &lockFilter{namedInBucket: true, namePrefix: string(c.NamePrefix)}, c.Limit)
+	c.Response.Locks = s.collectLocks(c, &lockFilter{
+		namedInBucket: true, namePrefix: string(c.NamePrefix),
+	}, c.Limit)
 	return command.Result{}
 }
 
 func (s *Store) listHeldLocks(c *command.ListHeldLocks) command.Result {
-	c.Response.Locks = s.collectLocks(c, &lockFilter{namePrefix: string(c.NamePrefix), sessions: c.SessionFilter}, c.Limit)
+	c.Response.Locks = s.collectLocks(c, &lockFilter{
+		namePrefix: string(c.NamePrefix), sessions: c.SessionFilter,
+	}, c.Limit)
 	return command.Result{}
 }
 
 // collectLocks limits holders rather than locks, because one lock can have many.
 func (s *Store) collectLocks(c command.Command, f *lockFilter, maxHolders int) (locks []command.LockInfo) {
 	holders := 0
-	s.each(c, func(w *walk) bool {
+	s.forEachShard(c, func(w *walker) bool {
 		return w.heldLocks(f, func(l heldLock) bool {
 			info := l.info()
 			locks = append(locks, info)
@@ -87,16 +97,16 @@ func (s *Store) collectLocks(c command.Command, f *lockFilter, maxHolders int) (
 	return locks
 }
 
-// listOldest lists the held locks that were granted first, the oldest first.
-func (s *Store) listOldest(c *command.ListOldestLocks) command.Result {
+// listOldestLocks lists the longest-held locks, oldest first.
+func (s *Store) listOldestLocks(c *command.ListOldestLocks) command.Result {
 	r := &c.Response
-	s.each(c, func(w *walk) bool {
+	s.forEachShard(c, func(w *walker) bool {
 		return w.heldLocks(&lockFilter{}, func(l heldLock) bool {
-			at, _ := slices.BinarySearchFunc(r.Locks, l.since(), func(i command.LockInfo, since int64) int {
+			index, _ := slices.BinarySearchFunc(r.Locks, l.since(), func(i command.LockInfo, since int64) int {
 				return cmp.Compare(i.Holds[0].Since, since)
 			})
-			if at < c.Limit {
-				r.Locks = slices.Insert(r.Locks, at, l.info())
+			if index < c.Limit {
+				r.Locks = slices.Insert(r.Locks, index, l.info())
 				r.Locks = r.Locks[:min(len(r.Locks), c.Limit)]
 			}
 			return true
@@ -105,24 +115,25 @@ func (s *Store) listOldest(c *command.ListOldestLocks) command.Result {
 	return command.Result{}
 }
 
-// listSpaces lists the spaces that have values, of one tenant or of all.
-func (s *Store) listSpaces(c *command.ListKeyspaces) command.Result {
+// listKeyspaces lists the keyspaces that contain values, for one tenant or all.
+func (s *Store) listKeyspaces(c *command.ListKeyspaces) command.Result {
 	r := &c.Response
-	at := make(map[command.Keyspace]int) // index in r.Spaces
-	s.each(c, func(w *walk) bool {
+	index := make(map[command.Keyspace]int) // into r.Keyspaces
+	s.forEachShard(c, func(w *walker) bool {
 		for _, b := range w.buckets {
-			i, known := at[b.name]
-			if !known && len(at) < c.Limit {
-				i, known = len(at), true
-				at[b.name] = i
+			i, found := index[b.name]
+			if !found && len(index) < c.Limit {
+				i = len(index)
+				found = true
+				index[b.name] = i
 				r.Keyspaces = append(r.Keyspaces, command.KeyspaceInfo{Keyspace: b.name})
 			}
-			if known {
+			if found {
 				r.Keyspaces[i].Values += len(b.values)
-				r.Keyspaces[i].Expiring += len(b.due)
+				r.Keyspaces[i].Expiring += len(b.deadlines)
 				r.Keyspaces[i].Bytes += b.bytes
 			}
-			if !w.next() {
+			if !w.advance() {
 				return false
 			}
 		}
@@ -134,9 +145,9 @@ func (s *Store) listSpaces(c *command.ListKeyspaces) command.Result {
 	return command.Result{}
 }
 
-func (s *Store) size(c *command.CountKeys) command.Result {
+func (s *Store) countKeys(c *command.CountKeys) command.Result {
 	r := &c.Response
-	s.each(c, func(w *walk) bool {
+	s.forEachShard(c, func(w *walker) bool {
 		if b := w.buckets[c.Keyspace.Bucket]; b != nil {
 			r.Count += int64(len(b.values))
 		}
@@ -156,26 +167,27 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 	}
 	st := &c.Response
 	st.Bytes = u.bytes.Load()
-	st.ValueBytes = u.values.Load()
+	st.ValueBytes = u.valueBytes.Load()
 	st.Limit = limit
 	st.PerTenant = c.Keyspace.Tenant != "" && limit == u.limit
 	st.Evicted = u.evicted.Load()
 	if c.Only != nil { // usage is not counted per shard
-		st.Bytes, st.ValueBytes = 0, 0
+		st.Bytes = 0
+		st.ValueBytes = 0
 	}
-	s.each(c, func(w *walk) bool {
-		st.Values += w.values
-		st.Sessions += w.records
-		st.Locks += w.locks
+	s.forEachShard(c, func(w *walker) bool {
+		st.Values += w.valueCount
+		st.Sessions += w.sessionCount
+		st.Locks += w.lockCount
 		if c.Only != nil {
 			st.Bytes += w.bytes
 			st.ValueBytes += w.valueBytes
 		}
-		for x := range w.held {
-			if x.hold.live(c.Now) {
+		for sess := range w.lockedSessions {
+			if sess.holder.active(c.Now) {
 				st.Locks++
 			}
-			if !w.next() {
+			if !w.advance() {
 				return false
 			}
 		}

@@ -14,49 +14,50 @@ import (
 // without holders has no entry.
 type lock struct {
 	deadline
-	space   *space
-	key     string
-	shared  bool
-	charged int64 // estimated memory, as charged
+	keyspace *keyspace
+	key      string
+	shared   bool
+	charged  int64 // estimated memory, as charged
 
-	// The holds are a heap with the soonest end of a lease first. When there are many, a map finds
-	// them by token, so the cost of a command does not grow with their number.
-	list    []hold
-	byToken map[string]int // index in list by token; nil: there are few holds
-	cost    int64          // memory of the holds, without list and byToken
+	// holders is a min-heap ordered by lease expiry. Beyond maxUnindexedHolders, byToken indexes it
+	// to avoid linear searches.
+	holders     []lockHolder
+	byToken     map[string]int // index into holders; nil for small locks
+	holderBytes int64          // sum of lockHolder.cost
 }
 
 const (
-	// fewHolds is the largest number of holds that are searched one by one.
-	fewHolds = 16
+	// maxUnindexedHolders is the most holders that are searched linearly.
+	maxUnindexedHolders = 16
 	// tokenSlot is the memory of an entry in lock.byToken.
-	tokenSlot = 60
-	holdSize  = int64(unsafe.Sizeof(hold{}))
+	tokenSlot  = 60
+	holderSize = int64(unsafe.Sizeof(lockHolder{}))
 )
 
-func (h *hold) end() int64 {
-	if h.until == 0 {
+func (h *lockHolder) effectiveExpiry() int64 {
+	if h.expiresAt == 0 {
 		return math.MaxInt64
 	}
-	return h.until
+	return h.expiresAt
 }
 
-func (l *lock) Len() int           { return len(l.list) }
-func (l *lock) Less(i, j int) bool { return l.list[i].end() < l.list[j].end() }
+func (l *lock) Len() int { return len(l.holders) }
+func (l *lock) Less(i, j int) bool {
+	return l.holders[i].effectiveExpiry() < l.holders[j].effectiveExpiry()
+}
 
 func (l *lock) Swap(i, j int) {
-	l.list[i], l.list[j] = l.list[j], l.list[i]
+	l.holders[i], l.holders[j] = l.holders[j], l.holders[i]
 	if l.byToken != nil {
-		l.byToken[l.list[i].token], l.byToken[l.list[j].token] = i, j
+		l.byToken[l.holders[i].token], l.byToken[l.holders[j].token] = i, j
 	}
 }
 
-// Push and Pop are required by heap.Interface. add and remove replace them, because they would
-// allocate.
+// Push and Pop only satisfy heap.Interface. Use add and remove, which avoid boxing the holder.
 func (l *lock) Push(any) { panic("store: use add") }
 func (l *lock) Pop() any { panic("store: use remove") }
 
-// find returns the index of the token's hold, or -1.
+// find returns the index of the holder with the given token, or -1.
 func (l *lock) find(token []byte) int {
 	if l.byToken != nil {
 		if i, ok := l.byToken[string(token)]; ok {
@@ -64,21 +65,21 @@ func (l *lock) find(token []byte) int {
 		}
 		return -1
 	}
-	return slices.IndexFunc(l.list, func(h hold) bool { return h.is(token) })
+	return slices.IndexFunc(l.holders, func(h lockHolder) bool { return h.hasToken(token) })
 }
 
-// add adds a hold and returns its index.
-func (l *lock) add(h hold) int {
-	l.list = append(l.list, h)
-	l.cost += h.cost(len(l.key))
-	last := len(l.list) - 1
+// add inserts a holder and returns its index.
+func (l *lock) add(h lockHolder) int {
+	l.holders = append(l.holders, h)
+	l.holderBytes += h.cost(len(l.key))
+	last := len(l.holders) - 1
 	switch {
 	case l.byToken != nil:
 		l.byToken[h.token] = last
-	case last == fewHolds:
-		l.byToken = make(map[string]int, 2*fewHolds)
-		for i := range l.list {
-			l.byToken[l.list[i].token] = i
+	case last == maxUnindexedHolders:
+		l.byToken = make(map[string]int, 2*maxUnindexedHolders)
+		for i := range l.holders {
+			l.byToken[l.holders[i].token] = i
 		}
 	}
 	heap.Fix(l, last)
@@ -86,181 +87,185 @@ func (l *lock) add(h hold) int {
 }
 
 func (l *lock) remove(i int) {
-	last := len(l.list) - 1
+	last := len(l.holders) - 1
 	if i != last {
 		l.Swap(i, last)
 	}
-	l.cost -= l.list[last].cost(len(l.key))
-	delete(l.byToken, l.list[last].token)
-	l.list[last] = hold{}
-	l.list = l.list[:last]
+	l.holderBytes -= l.holders[last].cost(len(l.key))
+	delete(l.byToken, l.holders[last].token)
+	l.holders[last] = lockHolder{}
+	l.holders = l.holders[:last]
 	if i != last {
 		heap.Fix(l, i)
 	}
-	if cap(l.list) > 4*last && last > 0 { // most holds are gone
-		l.list = slices.Clip(slices.Clone(l.list))
+	if cap(l.holders) > 4*last && last > 0 { // release unused capacity
+		l.holders = slices.Clip(slices.Clone(l.holders))
 	}
-	if last <= fewHolds/2 {
+	if last <= maxUnindexedHolders/2 {
 		l.byToken = nil
 	}
 }
 
-// release removes the token's hold and reports whether it had one.
+// release removes the holder with the given token and reports whether it existed.
 func (l *lock) release(token []byte) bool {
-	own := l.find(token)
-	if own >= 0 {
-		l.remove(own)
+	self := l.find(token)
+	if self >= 0 {
+		l.remove(self)
 	}
-	return own >= 0
+	return self >= 0
 }
 
-func (l *lock) prune(now int64) {
-	for len(l.list) > 0 && !l.list[0].live(now) {
+func (l *lock) removeExpired(now int64) {
+	for len(l.holders) > 0 && !l.holders[0].active(now) {
 		l.remove(0)
 	}
 }
 
 func (l *lock) drop(sh *shard) {
-	sh.due.schedule(l, 0)
-	sh.recharge(&l.charged, 0)
-	delete(l.space.locks, l.key)
-	sh.locks--
-	sh.tidy(l.space)
+	sh.deadlines.schedule(l, 0)
+	sh.updateCharge(&l.charged, 0)
+	delete(l.keyspace.locks, l.key)
+	sh.lockCount--
+	sh.dropKeyspaceIfEmpty(l.keyspace)
 }
 
-// settleLock updates the time at which the first lease ends, and the memory of the lock. It drops a
-// lock without holders.
-func (sh *shard) settleLock(l *lock) {
-	if len(l.list) == 0 {
+// reconcileLock updates the deadline and memory accounting of a lock whose holders changed. It
+// removes the lock if none remain.
+func (sh *shard) reconcileLock(l *lock) {
+	if len(l.holders) == 0 {
 		l.drop(sh)
 		return
 	}
-	sh.recharge(&l.charged, lockBase+roundUp(len(l.key))+int64(cap(l.list))*holdSize+int64(len(l.byToken))*tokenSlot+l.cost)
-	sh.due.schedule(l, l.list[0].until)
+	indexBytes := int64(cap(l.holders))*holderSize + int64(len(l.byToken))*tokenSlot
+	sh.updateCharge(&l.charged, lockOverhead+allocSize(len(l.key))+indexBytes+l.holderBytes)
+	sh.deadlines.schedule(l, l.holders[0].expiresAt)
 }
 
-// endLock drops a lock because of a command.
-func (sh *shard) endLock(l *lock) command.Result {
-	sh.note(record{kind: recLockGone, space: l.space.name, key: bytesOf(l.key), stamp: sh.stamp})
+// deleteLock removes a lock with all its holders and emits a record.
+func (sh *shard) deleteLock(l *lock) command.Result {
+	sh.emitRecord(record{
+		kind: recLockDelete, keyspace: l.keyspace.name, key: bytesOf(l.key), revision: sh.revision,
+	})
 	l.drop(sh)
 	return command.Result{Applied: true}
 }
 
-// record returns the record of a hold that was granted or renewed at now.
-func (l *lock) record(one []hold, now int64) record {
-	return record{kind: recHold, space: l.space.name, key: bytesOf(l.key), now: now, shared: l.shared, holds: one}
+// record returns the record of a grant or renewal. holders must have exactly one element.
+func (l *lock) record(holders []lockHolder, now int64) record {
+	return record{
+		kind: recLockGrant, keyspace: l.keyspace.name, key: bytesOf(l.key),
+		now: now, shared: l.shared, holders: holders,
+	}
 }
 
-// settleHold records and updates the lock after a hold was granted or renewed at now. It returns
-// the fencing token.
-func (sh *shard) settleHold(l *lock, own int, now int64) uint64 {
-	fencingToken := l.list[own].fence
-	sh.note(l.record(l.list[own:own+1], now))
-	heap.Fix(l, own)
-	sh.settleLock(l)
+// commitGrant records a grant or renewal, restores the heap order and returns the fencing token.
+func (sh *shard) commitGrant(l *lock, self int, now int64) uint64 {
+	fencingToken := l.holders[self].fencingToken
+	sh.emitRecord(l.record(l.holders[self:self+1], now))
+	heap.Fix(l, self)
+	sh.reconcileLock(l)
 	return fencingToken
 }
 
-// lock returns the lock of the command's name if it is held, else nil.
-func (sh *shard) lock(c *command.Header) *lock {
-	l := sh.knownLock(c)
-	if l != nil && l.over(c.Now) {
+// lookupLock expires stale holders and returns the command's lock, or nil if it is free.
+func (sh *shard) lookupLock(c *command.Header) *lock {
+	l := sh.peekLock(c)
+	if l != nil && l.expired(c.Now) {
 		l.expire(sh, c.Now)
 	}
-	if l == nil || len(l.list) == 0 {
+	if l == nil || len(l.holders) == 0 {
 		return nil
 	}
 	return l
 }
 
-// knownLock returns the lock of the command's name, even if its leases are over, or nil.
-func (sh *shard) knownLock(c *command.Header) *lock {
-	if sp := sh.space(c); sp != nil {
-		return sp.locks[string(c.Key)]
+// peekLock is like lookupLock but ignores expiry.
+func (sh *shard) peekLock(c *command.Header) *lock {
+	if ks := sh.lookupKeyspace(c); ks != nil {
+		return ks.locks[string(c.Key)]
 	}
 	return nil
 }
 
 func (sh *shard) acquireLock(l *lock, c *command.LockAcquire) command.Result {
-	own := -1
+	self := -1
 	if l != nil {
-		own = l.find(c.Token)
+		self = l.find(c.Token)
 	}
-	if c.Queued && own < 0 { // the client must wait in a queue, although the lock may be free
+	if c.Queued && self < 0 { // earlier waiters go first, even if the lock is free
 		if l == nil {
 			return command.Result{Status: command.Busy}
 		}
-		return l.list[0].busy(&c.Response)
+		return l.holders[0].busyResult(&c.Response)
 	}
-	if other := l.inTheWay(own, c); other >= 0 {
-		return l.list[other].busy(&c.Response)
+	if blocker := l.findBlocker(self, c); blocker >= 0 {
+		return l.holders[blocker].busyResult(&c.Response)
 	}
-	reacquired := own >= 0
+	reacquired := self >= 0
 	if !reacquired {
-		h := newHold(&c.Claim, c.Now)
-		need := holdSize + h.cost(len(c.Key))
+		h := newHolder(&c.Claim, c.Now)
+		need := holderSize + h.cost(len(c.Key))
 		if l == nil {
-			need += lockBase + roundUp(len(c.Key))
+			need += lockOverhead + allocSize(len(c.Key))
 		}
 		if !c.IgnoreLimits && !sh.fits(need) {
-			return sh.full(need)
+			return sh.outOfMemory(need)
 		}
-		h.fence = sh.next(c.Now)
-		l = sh.makeLock(l, &c.Header)
-		own = l.add(h)
+		h.fencingToken = sh.nextRevision(c.Now)
+		l = sh.ensureLock(l, &c.Header)
+		self = l.add(h)
 	} else { // a retry, or a conversion between shared and exclusive
-		l.list[own].until = leaseEnd(c.Now, c.Lease.Milliseconds())
-		if l.shared && !c.Shared { // other holders may have got higher fences while it was shared
-			l.list[own].fence = sh.next(c.Now)
+		l.holders[self].expiresAt = leaseDeadline(c.Now, c.Lease.Milliseconds())
+		if l.shared && !c.Shared { // an upgrade must supersede the other shared holders' tokens
+			l.holders[self].fencingToken = sh.nextRevision(c.Now)
 		}
 	}
 	l.shared = c.Shared
-	c.Response.FencingToken = sh.settleHold(l, own, c.Now)
+	c.Response.FencingToken = sh.commitGrant(l, self, c.Now)
 	c.Response.Reacquired = reacquired
 	return command.Result{Applied: true}
 }
 
-// makeLock returns l. If l is nil, it makes a lock without holders for the command's name.
-func (sh *shard) makeLock(l *lock, c *command.Header) *lock {
+// ensureLock returns l, or a new lock without holders if l is nil.
+func (sh *shard) ensureLock(l *lock, c *command.Header) *lock {
 	if l == nil {
-		sp := sh.makeSpace(c)
-		l = &lock{space: sp, key: string(c.Key)}
-		sp.locks[l.key] = l
-		sh.locks++
+		ks := sh.ensureKeyspace(c)
+		l = &lock{keyspace: ks, key: string(c.Key)}
+		ks.locks[l.key] = l
+		sh.lockCount++
 	}
 	return l
 }
 
-// inTheWay returns the index of a hold that blocks the command's token, or -1. If all slots are
-// taken, this is the hold whose lease ends first. own is the index of the token's own hold, or -1.
-// l may be nil.
-func (l *lock) inTheWay(own int, c *command.LockAcquire) int {
+// findBlocker returns the index of a holder that blocks the request, or -1. For a full semaphore,
+// that is the holder whose lease expires first. self is the requester's index, or -1. l may be nil.
+func (l *lock) findBlocker(self int, c *command.LockAcquire) int {
 	switch {
-	case l == nil || own == 0 && len(l.list) == 1:
+	case l == nil || self == 0 && len(l.holders) == 1:
 		return -1
-	case c.Shared && l.shared && (own >= 0 || c.MaxHolders == 0 || len(l.list) < c.MaxHolders):
+	case c.Shared && l.shared && (self >= 0 || c.MaxHolders == 0 || len(l.holders) < c.MaxHolders):
 		return -1
-	case own == 0:
+	case self == 0:
 		return 1
 	}
 	return 0
 }
 
-// renewLock extends the lease of Token's hold. The daemon itself may select the hold by Fence
-// instead, because listings have no tokens. Clients must always send a token.
+// renewLock extends a holder's lease. Clients must identify the holder by Token. The daemon may use
+// FencingToken instead, because listings omit tokens.
 func (sh *shard) renewLock(l *lock, c *command.LockRenew) command.Result {
 	if l == nil {
 		return command.Refuse(command.NotHolder)
 	}
-	own := l.find(c.Token)
+	self := l.find(c.Token)
 	if len(c.Token) == 0 {
-		own = slices.IndexFunc(l.list, func(h hold) bool { return h.fence == c.FencingToken })
+		self = slices.IndexFunc(l.holders, func(h lockHolder) bool { return h.fencingToken == c.FencingToken })
 	}
-	if own < 0 {
+	if self < 0 {
 		return command.Refuse(command.NotHolder)
 	}
-	l.list[own].until = leaseEnd(c.Now, c.Lease.Milliseconds())
-	c.Response.FencingToken = sh.settleHold(l, own, c.Now)
+	l.holders[self].expiresAt = leaseDeadline(c.Now, c.Lease.Milliseconds())
+	c.Response.FencingToken = sh.commitGrant(l, self, c.Now)
 	return command.Result{Applied: true}
 }
 
@@ -268,33 +273,35 @@ func (sh *shard) releaseLock(l *lock, c *command.LockRelease) command.Result {
 	switch {
 	case !l.release(c.Token):
 		return command.Result{}
-	case len(l.list) == 0:
-		return sh.endLock(l)
+	case len(l.holders) == 0:
+		return sh.deleteLock(l)
 	}
-	sh.settleLock(l)
-	sh.note(record{kind: recHoldGone, space: l.space.name, key: c.Key, now: c.Now, data: c.Token})
+	sh.reconcileLock(l)
+	sh.emitRecord(record{
+		kind: recLockRelease, keyspace: l.keyspace.name, key: c.Key, now: c.Now, data: c.Token,
+	})
 	return command.Result{Applied: true}
 }
 
-func (sh *shard) forceLock(l *lock, c *command.LockForceRelease) command.Result {
+func (sh *shard) forceReleaseLock(l *lock, c *command.LockForceRelease) command.Result {
 	if c.FencingToken == 0 {
-		return sh.endLock(l)
+		return sh.deleteLock(l)
 	}
-	i := slices.IndexFunc(l.list, func(h hold) bool { return h.fence == c.FencingToken })
+	i := slices.IndexFunc(l.holders, func(h lockHolder) bool { return h.fencingToken == c.FencingToken })
 	if i < 0 {
 		return command.Result{}
 	}
-	return sh.releaseLock(l, &command.LockRelease{Header: c.Header, Token: []byte(l.list[i].token)})
+	return sh.releaseLock(l, &command.LockRelease{Header: c.Header, Token: []byte(l.holders[i].token)})
 }
 
-// maxShown is the largest number of holders that a listing shows for one lock.
-const maxShown = 1000
+// maxListedHolders limits the holders that a listing returns for one lock.
+const maxListedHolders = 1000
 
-// info describes the lock and at most maxShown of its holders, in the order of their grants.
+// info describes the lock and up to maxListedHolders holders, in acquisition order.
 func (l *lock) info() command.LockInfo {
-	i := command.LockInfo{Keyspace: l.space.name, Name: l.key, Shared: l.shared}
-	for k := range l.list[:min(len(l.list), maxShown)] {
-		i.Holds = append(i.Holds, l.list[k].listed())
+	i := command.LockInfo{Keyspace: l.keyspace.name, Name: l.key, Shared: l.shared}
+	for k := range l.holders[:min(len(l.holders), maxListedHolders)] {
+		i.Holds = append(i.Holds, l.holders[k].redactedInfo())
 	}
 	slices.SortFunc(i.Holds, func(a, b command.Hold) int { return cmp.Compare(a.FencingToken, b.FencingToken) })
 	return i

@@ -12,10 +12,11 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
-// balance returns the memory that the store reports, and the sum over its shards.
-func (d *desk) balance() (told, added int64) {
-	for _, sh := range d.s.everyShard() {
-		added += sh.bytes
+// auditMemory verifies each shard's accounting. It returns the store's reported total and the sum
+// over all shards.
+func (fx *fixture) auditMemory() (reported, summed int64) {
+	for _, sh := range fx.store.allShards() {
+		summed += sh.bytes
 		var values, entries int64
 		for _, b := range sh.buckets {
 			before := values
@@ -24,178 +25,197 @@ func (d *desk) balance() (told, added int64) {
 				values += v.cost
 			}
 			if values-before != b.bytes {
-				d.t.Fatalf("bucket %v: its values cost %d, %d are charged", b.name, values-before, b.bytes)
+				fx.t.Fatalf("bucket %v: computed %d bytes, charged %d", b.name, values-before, b.bytes)
 			}
 		}
-		for _, sp := range sh.spaces {
-			entries += bucketCost(sp.name.Bucket)
-			for _, x := range sp.sessions {
-				entries += x.cost
+		for _, ks := range sh.keyspaces {
+			entries += bucketCost(ks.name.Bucket)
+			for _, sess := range ks.sessions {
+				entries += sess.cost
 			}
-			for _, l := range sp.locks {
+			for _, l := range ks.locks {
 				entries += l.charged
 			}
 		}
 		if values != sh.valueBytes || values+entries != sh.bytes {
-			d.t.Fatalf("shard %d: values cost %d and %d are charged, all costs %d and %d are charged",
+			fx.t.Fatalf("shard %d: values use %d bytes (charged %d), all entries %d (charged %d)",
 				sh.number, values, sh.valueBytes, values+entries, sh.bytes)
 		}
 	}
-	return d.s.total.bytes.Load(), added
+	return fx.store.total.bytes.Load(), summed
 }
 
-// TestASmallCacheSurvivesBesideALargeOne: when tenants share one limit, the largest makes room.
-func TestASmallCacheSurvivesBesideALargeOne(t *testing.T) {
-	for what, limits := range map[string]Limits{
-		"a common limit":                {Total: 1 << 20},
-		"a common limit, by expiry":     {Total: 1 << 20, Eviction: EvictVolatileTTL},
-		"limits of their own, as large": {Tenant: 1 << 20},
+func TestEviction_TargetsLargestTenant(t *testing.T) {
+	for name, limits := range map[string]Limits{
+		"global limit, LRU":          {Total: 1 << 20},
+		"global limit, volatile TTL": {Total: 1 << 20, Eviction: EvictVolatileTTL},
+		"per-tenant limit":           {Tenant: 1 << 20},
 	} {
-		d := newDesk(t)
-		d.s = New(limits)
+		fx := newFixture(t)
+		fx.store = New(limits)
 		put := func(tenant string, n int) command.Stats {
-			d.in.Tenant = tenant
+			fx.keyspace.Tenant = tenant
 			for i := range n {
-				d.now++
-				d.do(&command.Set{
+				fx.now++
+				fx.apply(&command.Set{
 					Header: forKey(fmt.Append(nil, "k", i)),
 					Expiry: command.Expiry{TTLMillis: 1 << 40},
 					Value:  make([]byte, 500),
 				})
 			}
-			return commandtest.Run(d.do, &command.GetStats{}).Response
+			return commandtest.Run(fx.apply, &command.GetStats{}).Response
 		}
 		put("small", 100)
 		large := put("large", 10_000)
 		if small := put("small", 200); small.Values != 200 || small.Evicted != 0 {
-			t.Errorf("%s: %d of 200 are left, %d were evicted", what, small.Values, small.Evicted)
+			t.Errorf("%s: small tenant has %d values and %d evictions, want 200 and 0",
+				name, small.Values, small.Evicted)
 		}
 		if large.Evicted == 0 || large.Values == 0 || large.Bytes > 1<<20 {
-			t.Errorf("%s: of the large one's %d are left in %d bytes, %d were evicted", what, large.Values, large.Bytes, large.Evicted)
+			t.Errorf("%s: large tenant has %d values in %d bytes after %d evictions",
+				name, large.Values, large.Bytes, large.Evicted)
 		}
 	}
 }
 
-func TestStatsCountWhatIsThere(t *testing.T) {
-	d := newDesk(t)
+func TestStats_CountsEntriesPerTenant(t *testing.T) {
+	fx := newFixture(t)
 	var sum int64
 	for n, tenant := range []string{"a", "b", "c"} {
-		d.in.Tenant = tenant
+		fx.keyspace.Tenant = tenant
 		for i := range n {
 			id := fmt.Sprint("id", i)
-			d.set(id, "v", 0)
-			d.commit(id, &command.SessionCommit{Value: []byte("v")})
-			d.open(id, "t", 1000)
-			d.open(id+"without data", "t", 1000)
-			d.acquire(id, "t", 1000, true)
-			d.acquire(id, "u", 100, true)
+			fx.set(id, "v", 0)
+			fx.commit(id, &command.SessionCommit{Value: []byte("v")})
+			fx.open(id, "t", 1000)
+			fx.open(id+"without data", "t", 1000)
+			fx.acquire(id, "t", 1000, true)
+			fx.acquire(id, "u", 100, true)
 		}
-		st := commandtest.Run(d.do, &command.GetStats{}).Response
+		st := commandtest.Run(fx.apply, &command.GetStats{}).Response
 		if st.Values != n || st.Sessions != n || st.Locks != 3*n {
 			t.Errorf("tenant %s: %+v, want %d of each, and %d locks", tenant, st, n, 3*n)
 		}
 		sum += st.Bytes
 	}
-	all := commandtest.Run(d.s.Apply, &command.GetStats{Header: command.Header{Now: d.now}}).Response
+	all := commandtest.Run(fx.store.Apply, &command.GetStats{Header: command.Header{Now: fx.now}}).Response
 	if all.Values != 3 || all.Sessions != 3 || all.Locks != 9 || all.Bytes != sum {
-		t.Errorf("of all: %+v", all)
+		t.Errorf("unexpected totals: %+v", all)
 	}
-	d.now += 1000
-	d.sweep()
-	if n := commandtest.Run(d.s.Apply, &command.GetStats{Header: command.Header{Now: d.now}}).Response.Locks; n != 0 {
-		t.Errorf("%d locks are counted after their leases", n)
+	fx.now += 1000
+	fx.sweep()
+	locks := commandtest.Run(fx.store.Apply, &command.GetStats{
+		Header: command.Header{Now: fx.now},
+	}).Response.Locks
+	if locks != 0 {
+		t.Errorf("counted %d locks after expiry, want 0", locks)
 	}
 }
 
-// TestAFurtherHoldNeedsMemoryToo: each holder of a shared lock is charged for its token and names.
-// Its release gives the memory back.
-func TestAFurtherHoldNeedsMemoryToo(t *testing.T) {
-	d := &desk{t: t, s: New(Limits{Total: 100_000}), now: start, in: command.Keyspace{Tenant: "default"}}
-	hold := func(i int) *command.LockAcquire {
+func TestMemory_ChargesEachSharedHolder(t *testing.T) {
+	fx := &fixture{
+		t:        t,
+		store:    New(Limits{Total: 100_000}),
+		now:      startTime,
+		keyspace: command.Keyspace{Tenant: "default"},
+	}
+	acquire := func(i int) *command.LockAcquire {
 		return &command.LockAcquire{
 			Header: forKey("l"),
-			Claim:  command.Claim{Token: fmt.Appendf(nil, "%0200d", i), Client: &command.ClientInfo{Script: strings.Repeat("s", 1000)}},
+			Claim: command.Claim{
+				Token:  fmt.Appendf(nil, "%0200d", i),
+				Client: &command.ClientInfo{Script: strings.Repeat("s", 1000)},
+			},
 			Shared: true,
 		}
 	}
 	n := 0
 	for ; ; n++ {
-		if r := d.do(hold(n)); r.Status == command.Refused {
-			wantRefused(t, "one hold more", r, command.Full)
+		if r := fx.apply(acquire(n)); r.Status == command.Refused {
+			assertRejected(t, "acquire beyond the limit", r, command.Full)
 			if r.RequiredBytes < 1200 || r.Memory.Limit != 100_000 {
-				t.Errorf("it does not say what is needed and allowed: %+v", r)
+				t.Errorf("rejection has the wrong size or limit: %+v", r)
 			}
 			break
 		}
 		if n > 100 {
-			t.Fatal("every hold is granted")
+			t.Fatal("memory limit was not enforced")
 		}
 	}
 	if n < 60 {
-		t.Errorf("only %d holds fit", n)
+		t.Errorf("%d holders fit, want at least 60", n)
 	}
-	if r := d.do(hold(0)); !r.Applied { // a retry takes nothing
-		t.Errorf("a retry is refused: %+v", r)
+	if r := fx.apply(acquire(0)); !r.Applied { // a retry needs no memory
+		t.Errorf("retry was rejected: %+v", r)
 	}
 	for i := range n {
-		if r := d.do(&command.LockRelease{Header: forKey("l"), Token: hold(i).Token}); !r.Applied {
-			t.Errorf("the release of %d: %+v", i, r)
+		if r := fx.apply(&command.LockRelease{Header: forKey("l"), Token: acquire(i).Token}); !r.Applied {
+			t.Errorf("release of holder %d failed: %+v", i, r)
 		}
-		if told, added := d.balance(); told != added || told > 110_000 {
-			t.Errorf("%d bytes are told, %d add up", told, added)
+		if reported, summed := fx.auditMemory(); reported != summed || reported > 110_000 {
+			t.Errorf("store reports %d bytes, shards sum to %d", reported, summed)
 		}
 	}
-	if told, _ := d.balance(); told != 0 {
-		t.Errorf("%d bytes are left", told)
+	if reported, _ := fx.auditMemory(); reported != 0 {
+		t.Errorf("leaked %d bytes", reported)
 	}
-	d.empty()
+	fx.assertEmpty()
 }
 
-// TestALimitOfATenantsOwn: a tenant's own limit replaces the common limit per tenant, and the
-// refusal says which limit was reached.
-func TestALimitOfATenantsOwn(t *testing.T) {
-	d := &desk{t: t, s: New(Limits{Total: 200_000, Tenant: 50_000, Tenants: map[string]int64{"small": 5_000, "free": 0}}), now: start}
+func TestMemory_TenantLimitOverridesDefault(t *testing.T) {
+	fx := &fixture{
+		t: t,
+		store: New(Limits{
+			Total: 200_000, Tenant: 50_000, Tenants: map[string]int64{"small": 5_000, "free": 0},
+		}),
+		now: startTime,
+	}
 	for tenant, limit := range map[string]int64{"small": 5_000, "free": 200_000, "other": 50_000} {
-		d.in = command.Keyspace{Tenant: tenant}
-		if st := commandtest.Run(d.do, &command.GetStats{}).Response; st.Limit != limit {
-			t.Errorf("tenant %s has %d bytes, want %d", tenant, st.Limit, limit)
+		fx.keyspace = command.Keyspace{Tenant: tenant}
+		if st := commandtest.Run(fx.apply, &command.GetStats{}).Response; st.Limit != limit {
+			t.Errorf("tenant %s: limit = %d, want %d", tenant, st.Limit, limit)
 		}
 	}
-	d.in = command.Keyspace{Tenant: "small"}
+	fx.keyspace = command.Keyspace{Tenant: "small"}
 	for i := range 3 {
 		id := fmt.Sprint("id", i)
-		grant := d.open(id, "t", 1000)
-		d.commit(id, &command.SessionCommit{Guard: command.Guard{Token: []byte("t"), FencingToken: grant.Response.FencingToken}, Value: make([]byte, 1000)})
+		grant := fx.open(id, "t", 1000)
+		fx.commit(id, &command.SessionCommit{
+			Guard: command.Guard{Token: []byte("t"), FencingToken: grant.Response.FencingToken},
+			Value: make([]byte, 1000),
+		})
 	}
-	incompressible := noise(4000)
-	r := d.do(&command.Set{Header: forKey("k"), Value: incompressible})
-	wantRefused(t, "a value beside the sessions", r, command.Full)
+	incompressible := randomBytes(4000)
+	r := fx.apply(&command.Set{Header: forKey("k"), Value: incompressible})
+	assertRejected(t, "set beyond the tenant limit", r, command.Full)
 	if !r.Memory.PerTenant || r.Memory.Limit != 5_000 {
-		t.Errorf("the refusal names the limit of all: %+v", r.Memory)
+		t.Errorf("rejection reports %+v, want the tenant limit", r.Memory)
 	}
-	d.in = command.Keyspace{Tenant: "free"}
-	if r := d.do(&command.Set{Header: forKey("k"), Value: incompressible}); !r.Applied {
-		t.Errorf("another tenant was refused too: %+v", r)
+	fx.keyspace = command.Keyspace{Tenant: "free"}
+	if r := fx.apply(&command.Set{Header: forKey("k"), Value: incompressible}); !r.Applied {
+		t.Errorf("write of another tenant was rejected: %+v", r)
 	}
 }
 
-// fullDesk returns a desk whose memory, of limit bytes, is full of small values.
-func fullDesk(t *testing.T, limit int64) *desk {
+// newFullFixture returns a fixture that is filled to its memory limit with small values.
+func newFullFixture(t *testing.T, limit int64) *fixture {
 	t.Helper()
-	d := newDesk(t)
-	d.s = New(Limits{Total: limit})
-	for i := 0; d.s.total.evicted.Load() == 0; i++ {
-		d.set(fmt.Sprint("small", i), "x", 0)
+	fx := newFixture(t)
+	fx.store = New(Limits{Total: limit})
+	for i := 0; fx.store.total.evicted.Load() == 0; i++ {
+		fx.set(fmt.Sprint("small", i), "x", 0)
 	}
-	return d
+	return fx
 }
 
-func (d *desk) values() int { return commandtest.Run(d.do, &command.GetStats{}).Response.Values }
+func (fx *fixture) valueCount() int {
+	return commandtest.Run(fx.apply, &command.GetStats{}).Response.Values
+}
 
-func TestAFullCacheMakesRoomForEveryKindOfWrite(t *testing.T) {
-	d := fullDesk(t, 1<<20)
+func TestEviction_FreesMemoryForEveryWriteType(t *testing.T) {
+	fx := newFullFixture(t, 1<<20)
 	for i := range 200 {
-		data := noise(1 + i*37)
+		data := randomBytes(1 + i*37)
 		key := func(kind string) []byte { return fmt.Append(nil, kind, i) }
 		for _, c := range []command.Command{
 			&command.Set{Header: forKey(key("s")), Value: data},
@@ -203,26 +223,36 @@ func TestAFullCacheMakesRoomForEveryKindOfWrite(t *testing.T) {
 			&command.Incr{Header: forKey(key("i")), Delta: 1},
 			&command.HashSet{Header: forKey(key("h")), Pairs: [][]byte{[]byte("f"), data, data[:1], data}},
 			&command.HashIncr{Header: forKey(key("j")), Field: []byte("f"), Delta: 1},
-			&command.SessionOpen{Header: forKey(key("o")), Claim: command.Claim{Token: []byte("t"), Lease: time.Second}},
+			&command.SessionOpen{
+				Header: forKey(key("o")),
+				Claim:  command.Claim{Token: []byte("t"), Lease: time.Second},
+			},
 		} {
-			if r := d.do(c); r.Status != command.OK {
-				t.Fatalf("%d bytes, command %d: %v, %d needed, %+v", len(data), c.Op(), r.Reason, r.RequiredBytes, r.Memory)
+			if r := fx.apply(c); r.Status != command.OK {
+				t.Fatalf("%d bytes, %v: %v, %d needed, %+v",
+					len(data), c.Op(), r.Reason, r.RequiredBytes, r.Memory)
 			}
 		}
 	}
 }
 
-// TestAWriteThatCanNeverFitChangesNothing: it evicts nothing either, and neither does a read.
-func TestAWriteThatCanNeverFitChangesNothing(t *testing.T) {
-	d := fullDesk(t, 1<<20)
-	grant := d.open("id", "t", 60_000)
-	d.commit("id", &command.SessionCommit{Guard: command.Guard{Token: []byte("t"), FencingToken: grant.Response.FencingToken}, Value: []byte("old")})
-	d.set("k", "v", 0)
-	huge, before := noise(2<<20), d.values()
+func TestEviction_NotTriggeredByOversizedWritesOrReads(t *testing.T) {
+	fx := newFullFixture(t, 1<<20)
+	grant := fx.open("id", "t", 60_000)
+	fx.commit("id", &command.SessionCommit{
+		Guard: command.Guard{Token: []byte("t"), FencingToken: grant.Response.FencingToken},
+		Value: []byte("old"),
+	})
+	fx.set("k", "v", 0)
+	huge, before := randomBytes(2<<20), fx.valueCount()
 	for _, c := range []command.Command{
 		&command.Set{Header: forKey("k"), Value: huge},
 		&command.Append{Header: forKey("k"), Value: huge, MaxLength: 4 << 20},
-		&command.Batch{Commands: []command.Command{&command.Set{Header: command.ForKey(d.in, []byte("k")), Value: huge}}},
+		&command.Batch{
+			Commands: []command.Command{
+				&command.Set{Header: command.ForKey(fx.keyspace, []byte("k")), Value: huge},
+			},
+		},
 		&command.SessionCommit{
 			Header:    forKey("id"),
 			Guard:     command.Guard{Token: []byte("t"), FencingToken: grant.Response.FencingToken},
@@ -231,22 +261,24 @@ func TestAWriteThatCanNeverFitChangesNothing(t *testing.T) {
 			Release:   true,
 		},
 	} {
-		refusal := d.do(c)
+		result := fx.apply(c)
 		if batch, ok := c.(*command.Batch); ok {
-			refusal = batch.Response.Results[0]
+			result = batch.Response.Results[0]
 		}
 		if commit, ok := c.(*command.SessionCommit); ok && !commit.Response.Released {
 			t.Error("the refused commit did not release its lock")
 		}
-		if refusal.Reason != command.Full || refusal.RequiredBytes < 1<<20 || refusal.Memory.Limit != 1<<20 {
-			t.Errorf("command %d: %+v", c.Op(), refusal)
+		if result.Reason != command.Full || result.RequiredBytes < 1<<20 || result.Memory.Limit != 1<<20 {
+			t.Errorf("%v: %+v", c.Op(), result)
 		}
 	}
-	d.do(&command.Batch{
-		Commands: slices.Repeat([]command.Command{&command.Get{Header: command.ForKey(d.in, []byte("missing"))}}, 5000),
+	fx.apply(&command.Batch{
+		Commands: slices.Repeat([]command.Command{
+			&command.Get{Header: command.ForKey(fx.keyspace, []byte("missing"))},
+		}, 5000),
 	})
-	if after := d.values(); after != before || d.get("k") != "v" || d.peek("id") != "old" {
-		t.Errorf("%d of %d values are left, with %q and %q", after, before, d.get("k"), d.peek("id"))
+	if after := fx.valueCount(); after != before || fx.get("k") != "v" || fx.sessionData("id") != "old" {
+		t.Errorf("%d of %d values are left, with %q and %q", after, before, fx.get("k"), fx.sessionData("id"))
 	}
 }
 
@@ -258,16 +290,18 @@ func heapBytes() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// TestMemoryIsAccountedForAsItIsTaken. The bounds are wide because the race detector takes memory
-// too; without it the estimate is within a tenth.
-func TestMemoryIsAccountedForAsItIsTaken(t *testing.T) {
-	word := func(i int) []byte { return fmt.Append(nil, "name", i) }
+// The 20% tolerance allows for the race detector. Without it, estimates are within 10%.
+func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
+	keyFor := func(i int) []byte { return fmt.Append(nil, "name", i) }
 	lock := func(key []byte, i int) *command.LockAcquire {
 		return &command.LockAcquire{
 			Header: forKey(key),
 			Claim: command.Claim{
-				Token:  fmt.Appendf(nil, "%032d", i),
-				Client: &command.ClientInfo{SAPI: strings.Clone("fpm-fcgi"), Script: fmt.Sprintf("/srv/www/shop/%0100d.php", i)},
+				Token: fmt.Appendf(nil, "%032d", i),
+				Client: &command.ClientInfo{
+					SAPI:   strings.Clone("fpm-fcgi"),
+					Script: fmt.Sprintf("/srv/www/shop/%0100d.php", i),
+				},
 			},
 			Shared: true,
 		}
@@ -275,7 +309,7 @@ func TestMemoryIsAccountedForAsItIsTaken(t *testing.T) {
 	field := func(fields int) func(i int) command.Command {
 		return func(i int) command.Command {
 			return &command.HashSet{
-				Header: forKey(word(i / fields)),
+				Header: forKey(keyFor(i / fields)),
 				Pairs:  [][]byte{fmt.Append(nil, "f", i%fields), []byte("value")},
 			}
 		}
@@ -283,20 +317,22 @@ func TestMemoryIsAccountedForAsItIsTaken(t *testing.T) {
 	inBucket := func(c command.Command, length int) func(i int) command.Command {
 		return func(i int) command.Command {
 			keyspace := command.Keyspace{Tenant: "default", Bucket: fmt.Sprintf("%0*d", length, i)}
-			return commandtest.Set(c, commandtest.Args{"Keyspace": keyspace, "Key": word(i), "Token": "t", "Lease": time.Minute})
+			return commandtest.Set(c, commandtest.Args{
+				"Keyspace": keyspace, "Key": keyFor(i), "Token": "t", "Lease": time.Minute,
+			})
 		}
 	}
-	for what, build := range map[string]func(i int) command.Command{
-		"locks":        func(i int) command.Command { return lock(word(i), i) },
-		"shared locks": func(i int) command.Command { return lock(word(i/1000), i) },
-		"locks of sessions": func(i int) command.Command {
-			c := lock(word(i), i)
+	for name, build := range map[string]func(i int) command.Command{
+		"locks":        func(i int) command.Command { return lock(keyFor(i), i) },
+		"shared locks": func(i int) command.Command { return lock(keyFor(i/1000), i) },
+		"session locks": func(i int) command.Command {
+			c := lock(keyFor(i), i)
 			c.Lease = time.Minute
 			return &command.SessionOpen{Header: c.Header, Claim: c.Claim}
 		},
 		"labels": func(i int) command.Command {
 			return &command.SessionCommit{
-				Header:    forKey(word(i)),
+				Header:    forKey(keyFor(i)),
 				Value:     []byte("v"),
 				Label:     fmt.Append(nil, "customer:", i),
 				TTLMillis: 60_000,
@@ -310,28 +346,31 @@ func TestMemoryIsAccountedForAsItIsTaken(t *testing.T) {
 		"buckets of sessions with long names": inBucket(&command.SessionOpen{}, 1000),
 		"buckets of locks":                    inBucket(&command.LockAcquire{}, 5),
 	} {
-		d := newDesk(t)
+		fx := newFixture(t)
 		before := heapBytes()
 		for i := range 30_000 {
-			d.do(build(i))
+			fx.apply(build(i))
 		}
-		took := heapBytes() - before
-		if told := commandtest.Run(d.do, &command.GetStats{}).Response.Bytes; told < took*80/100 || told > took*120/100 {
-			t.Errorf("%s: %d bytes are accounted for, they take %d", what, told, took)
+		allocated := heapBytes() - before
+		reported := commandtest.Run(fx.apply, &command.GetStats{}).Response.Bytes
+		if reported < allocated*80/100 || reported > allocated*120/100 {
+			t.Errorf("%s: estimated %d bytes, measured %d", name, reported, allocated)
 		}
-		runtime.KeepAlive(d)
+		runtime.KeepAlive(fx)
 	}
 }
 
-func TestMadeUpSessionsLeaveNoTombstones(t *testing.T) {
-	d := newDesk(t)
+func TestDestroy_UnknownSessionLeavesNoTombstone(t *testing.T) {
+	fx := newFixture(t)
 	for i := range 1000 {
 		id := fmt.Append(nil, "id", i)
-		d.do(&command.SessionDestroy{Header: forKey(id)})
-		d.do(&command.SessionOpen{Header: forKey(id), Claim: command.Claim{Token: id, Lease: time.Second}})
-		d.do(&command.SessionDestroy{Header: forKey(id), Token: id})
+		fx.apply(&command.SessionDestroy{Header: forKey(id)})
+		fx.apply(&command.SessionOpen{
+			Header: forKey(id), Claim: command.Claim{Token: id, Lease: time.Second},
+		})
+		fx.apply(&command.SessionDestroy{Header: forKey(id), Token: id})
 	}
-	if n := commandtest.Run(d.do, &command.GetStats{}).Response.Bytes; n != 0 {
-		t.Errorf("%d bytes are taken", n)
+	if n := commandtest.Run(fx.apply, &command.GetStats{}).Response.Bytes; n != 0 {
+		t.Errorf("leaked %d bytes", n)
 	}
 }

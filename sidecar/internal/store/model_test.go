@@ -9,456 +9,494 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
-// The reference model says in simple code what must happen to a session. It forgets nothing. Where
-// the store may have forgotten something, the model accepts both safe answers.
+// This file checks random command sequences against a reference model. The model retains all
+// history. Where the store may have purged it, the model accepts either safe outcome.
 
-// visit is one acquisition of a session: a token and the fence that its client got.
-type visit struct {
-	token string
-	fence uint64
+// acquisition identifies one grant of a session lock.
+type acquisition struct {
+	token        string
+	fencingToken uint64
 }
 
-// modelSession is the complete history of one id.
+// modelSession is the complete history of one session ID.
 type modelSession struct {
-	data      string
-	has       bool
-	expiresAt int64
-	holder    string // token of the last grant that was not released
-	until     int64
-	ended     bool   // ended by a command, so it can't be renewed
-	grant     uint64 // the last grant
-	destroyed uint64 // highest fence before the last destruction; its stamp is higher
-	tombstone int64
-	unsure    uint64 // destructions up to here may have left no tombstone
-	blurred   uint64 // grants and destructions up to here may have been forgotten
-	read      []visit
-	free      []uint64 // fences of clients that took no lock
-	issued    uint64   // highest fence that any client got
+	data             string
+	hasData          bool
+	expiresAt        int64
+	holder           string // token of the last grant that was not released
+	leaseExpiry      int64
+	revoked          bool   // the lease cannot be renewed
+	fencingToken     uint64 // of the latest grant
+	destroyed        uint64 // lower bound on the revision of the last destroy
+	tombstone        int64
+	maybeNoTombstone uint64 // destroys up to this revision may have left no tombstone
+	maybePurged      uint64 // history up to this revision may have been purged
+	acquisitions     []acquisition
+	unlockedReads    []uint64 // fencing tokens issued without a lock
+	issued           uint64   // highest fencing token issued
 }
 
-func (m *modelSession) record(now int64) bool { return m.has && (now < m.expiresAt || m.live(now)) }
-func (m *modelSession) live(now int64) bool   { return m.holder != "" && now < m.until }
+func (m *modelSession) exists(now int64) bool {
+	return m.hasData && (now < m.expiresAt || m.locked(now))
+}
+func (m *modelSession) locked(now int64) bool { return m.holder != "" && now < m.leaseExpiry }
 
-// forgettable reports whether the store may drop everything that it knows about the id.
-func (m *modelSession) forgettable(now int64) bool {
-	return !m.record(now) && (m.holder == "" || m.until+remember <= now) && m.tombstone <= now
+// purgeable reports whether the store may remove the session's entry.
+func (m *modelSession) purgeable(now int64) bool {
+	return !m.exists(now) && (m.holder == "" || m.leaseExpiry+retentionMillis <= now) && m.tombstone <= now
 }
 
-// age records what the store may have forgotten at now.
-func (m *modelSession) age(now int64) {
-	if m.forgettable(now) {
-		m.blurred = max(m.blurred, m.grant, m.destroyed)
+// trackPurge records which history the store may have purged by now.
+func (m *modelSession) trackPurge(now int64) {
+	if m.purgeable(now) {
+		m.maybePurged = max(m.maybePurged, m.fencingToken, m.destroyed)
 	}
 }
 
-// trial is one random sequence.
-type trial struct {
-	*desk
-	rnd    *rand.Rand
-	ids    map[string]*modelSession
-	locks  map[string]map[string]*modelHold
-	fences map[string]uint64 // the highest one of each named lock
-	next   int
+// modelRun is the state of one random command sequence.
+type modelRun struct {
+	*fixture
+	rnd              *rand.Rand
+	sessions         map[string]*modelSession
+	locks            map[string]map[string]*modelHolder
+	maxFencingTokens map[string]uint64 // by lock name
+	tokenCount       int
 }
 
-type modelHold struct {
-	until  int64 // 0: none
-	shared bool
-	fence  uint64
+type modelHolder struct {
+	expiresAt    int64 // 0 means never
+	shared       bool
+	fencingToken uint64
 }
 
-func (x *trial) fail(format string, args ...any) {
-	x.t.Helper()
-	for _, s := range x.log {
-		x.t.Logf("%d: %v %+v -> %+v", s.r.Now-start, s.c.Op(), s.c, s.r)
+func (run *modelRun) fail(format string, args ...any) {
+	run.t.Helper()
+	for _, s := range run.log {
+		run.t.Logf("%d: %v %+v -> %+v", s.result.Now-startTime, s.command.Op(), s.command, s.result)
 	}
-	x.t.Fatalf(format, args...)
+	run.t.Fatalf(format, args...)
 }
 
-func (x *trial) token() string {
-	x.next++
-	return fmt.Sprintf("t%d", x.next)
+func (run *modelRun) newToken() string {
+	run.tokenCount++
+	return fmt.Sprintf("t%d", run.tokenCount)
 }
 
-// some returns one of the visits to an id, usually the last.
-func (x *trial) some(m *modelSession) (visit, bool) {
-	if len(m.read) == 0 {
-		return visit{}, false
+// pickAcquisition returns a random past acquisition, biased toward the latest.
+func (run *modelRun) pickAcquisition(m *modelSession) (acquisition, bool) {
+	if len(m.acquisitions) == 0 {
+		return acquisition{}, false
 	}
-	if x.rnd.IntN(2) == 0 {
-		return m.read[len(m.read)-1], true
+	if run.rnd.IntN(2) == 0 {
+		return m.acquisitions[len(m.acquisitions)-1], true
 	}
-	return m.read[x.rnd.IntN(len(m.read))], true
+	return m.acquisitions[run.rnd.IntN(len(m.acquisitions))], true
 }
 
-func TestSessionsAndLocksAgreeWithTheReference(t *testing.T) {
+func TestSessionsAndLocks_MatchReferenceModel(t *testing.T) {
 	sequences := 1000
 	if testing.Short() {
 		sequences = 200
 	}
-	d := newDesk(t) // shared: each sequence has its own space and leaves nothing behind
+	fx := newFixture(t) // reused: each sequence has its own keyspace and leaves it empty
 	for seed := range uint64(sequences) {
-		d.in, d.log = command.Keyspace{Tenant: "t", Bucket: fmt.Sprint(seed)}, []step{}
-		x := &trial{
-			desk: d, rnd: rand.New(rand.NewPCG(seed, 3)),
-			ids: map[string]*modelSession{}, locks: map[string]map[string]*modelHold{}, fences: map[string]uint64{},
+		fx.keyspace = command.Keyspace{Tenant: "t", Bucket: fmt.Sprint(seed)}
+		fx.log = []loggedCommand{}
+		run := &modelRun{
+			fixture: fx, rnd: rand.New(rand.NewPCG(seed, 3)),
+			sessions: map[string]*modelSession{}, locks: map[string]map[string]*modelHolder{},
+			maxFencingTokens: map[string]uint64{},
 		}
 		for i := range 3 {
-			x.ids[fmt.Sprintf("id%d", i)] = &modelSession{}
-			x.locks[fmt.Sprintf("l%d", i)] = map[string]*modelHold{}
+			run.sessions[fmt.Sprintf("id%d", i)] = &modelSession{}
+			run.locks[fmt.Sprintf("l%d", i)] = map[string]*modelHolder{}
 		}
 		for range 80 {
-			jumps := []int64{0, 0, 0, 1, 7, 100, 999, 1000, 1001, 30_000, remember - 1000, remember, remember + 1}
-			x.now += jumps[x.rnd.IntN(len(jumps))]
-			if x.rnd.IntN(3) == 0 {
-				x.lockStep()
+			jumps := []int64{
+				0,
+				0,
+				0,
+				1,
+				7,
+				100,
+				999,
+				1000,
+				1001,
+				30_000,
+				retentionMillis - 1000,
+				retentionMillis,
+				retentionMillis + 1,
+			}
+			run.now += jumps[run.rnd.IntN(len(jumps))]
+			if run.rnd.IntN(3) == 0 {
+				run.lockStep()
 			} else {
-				x.sessionStep()
+				run.sessionStep()
 			}
 		}
-		x.compareLists()
-		x.sound()
-		x.now += 100 * remember
-		x.sweep()
-		for name, holds := range x.locks {
-			for token, h := range holds {
-				if h.until == 0 {
-					x.unlock(name, token)
+		run.checkListings()
+		run.assertInvariants()
+		run.now += 100 * retentionMillis
+		run.sweep()
+		for name, holders := range run.locks {
+			for token, h := range holders {
+				if h.expiresAt == 0 {
+					run.unlock(name, token)
 				}
 			}
 		}
-		x.empty()
+		run.assertEmpty()
 	}
 }
 
-func (x *trial) sessionStep() {
-	id := fmt.Sprintf("id%d", x.rnd.IntN(3))
-	m := x.ids[id]
-	m.age(x.now)
-	defer func() { m.age(x.now) }()
+func (run *modelRun) sessionStep() {
+	id := fmt.Sprintf("id%d", run.rnd.IntN(3))
+	m := run.sessions[id]
+	m.trackPurge(run.now)
+	defer func() { m.trackPurge(run.now) }()
 	leases := []int64{1, 100, 1000, 30_000}
-	lease := leases[x.rnd.IntN(len(leases))]
-	switch x.rnd.IntN(12) {
+	lease := leases[run.rnd.IntN(len(leases))]
+	switch run.rnd.IntN(12) {
 	case 0, 1:
-		x.openNew(id, m, lease)
+		run.openNew(id, m, lease)
 	case 2:
-		x.openAgain(id, m, lease)
+		run.openAgain(id, m, lease)
 	case 3, 4:
-		x.commitLocked(id, m)
+		run.commitLocked(id, m)
 	case 5:
-		x.releaseSession(id, m)
+		run.releaseSession(id, m)
 	case 6:
-		x.lapseOrForce(id, m)
+		run.revokeOrForce(id, m)
 	case 7:
-		x.renewSession(id, m, lease)
+		run.renewSession(id, m, lease)
 	case 8:
-		x.destroySession(id, m)
+		run.destroySession(id, m)
 	case 9:
-		r := x.open(id, "", 0)
-		x.checkData(id, m, r)
-		m.free = append(m.free, r.Response.FencingToken)
+		r := run.open(id, "", 0)
+		run.checkData(id, m, r)
+		m.unlockedReads = append(m.unlockedReads, r.Response.FencingToken)
 		m.issued = max(m.issued, r.Response.FencingToken)
 	case 10:
-		x.commitFree(id, m)
+		run.commitUnlocked(id, m)
 	case 11:
-		if got := x.do(&command.SessionExists{Header: forKey(id)}).Found; got != m.record(x.now) {
-			x.fail("exists %s: %v", id, got)
+		if got := run.apply(&command.SessionExists{Header: forKey(id)}).Found; got != m.exists(run.now) {
+			run.fail("exists %s: %v", id, got)
 		}
-		if x.rnd.IntN(3) == 0 {
-			x.sweep()
+		if run.rnd.IntN(3) == 0 {
+			run.sweep()
 		}
 	}
 }
 
-func (x *trial) checkData(id string, m *modelSession, r openReply) {
-	x.t.Helper()
-	if r.Found != m.record(x.now) || r.Found && string(r.Response.Value) != m.data {
-		x.fail("%s: the data is %q (%v), want %q (%v)", id, r.Response.Value, r.Found, m.data, m.record(x.now))
+func (run *modelRun) checkData(id string, m *modelSession, r openReply) {
+	run.t.Helper()
+	if r.Found != m.exists(run.now) || r.Found && string(r.Response.Value) != m.data {
+		run.fail("%s: the data is %q (%v), want %q (%v)",
+			id, r.Response.Value, r.Found, m.data, m.exists(run.now))
 	}
 }
 
-// granted records a grant to a new token.
-func (x *trial) granted(id string, m *modelSession, r openReply, token string, lease int64) {
-	x.t.Helper()
+// checkGrant verifies a new grant and adds it to the model.
+func (run *modelRun) checkGrant(id string, m *modelSession, r openReply, token string, lease int64) {
+	run.t.Helper()
 	if !r.Response.Locked {
-		x.fail("open %s as %s: not granted, held by %q until %d", id, token, m.holder, m.until-start)
+		run.fail("open %s as %s: not granted, held by %q until %d",
+			id, token, m.holder, m.leaseExpiry-startTime)
 	}
 	if r.Response.FencingToken <= m.issued {
-		x.fail("open %s as %s: fence %d after %d", id, token, r.Response.FencingToken, m.issued)
+		run.fail("open %s as %s: fencing token %d, want more than %d",
+			id, token, r.Response.FencingToken, m.issued)
 	}
-	m.holder, m.until, m.grant, m.issued = token, x.now+lease, r.Response.FencingToken, r.Response.FencingToken
-	m.ended = false
-	m.read = append(m.read, visit{token, r.Response.FencingToken})
+	m.holder = token
+	m.leaseExpiry = run.now + lease
+	m.fencingToken = r.Response.FencingToken
+	m.issued = r.Response.FencingToken
+	m.revoked = false
+	m.acquisitions = append(m.acquisitions, acquisition{token, r.Response.FencingToken})
 }
 
-func (x *trial) openNew(id string, m *modelSession, lease int64) {
-	token := x.token()
-	r := x.open(id, token, lease)
-	m.has = m.record(x.now)
-	x.checkData(id, m, r)
-	if m.live(x.now) {
-		if r.Status != command.Busy || r.Response.Locked || r.Response.Holder == nil || r.Response.Holder.Token != m.holder {
-			x.fail("open %s as %s: %+v although %s holds it", id, token, r, m.holder)
+func (run *modelRun) openNew(id string, m *modelSession, lease int64) {
+	token := run.newToken()
+	r := run.open(id, token, lease)
+	m.hasData = m.exists(run.now)
+	run.checkData(id, m, r)
+	if m.locked(run.now) {
+		if r.Status != command.Busy || r.Response.Locked || r.Response.Holder == nil ||
+			r.Response.Holder.Token != m.holder {
+			run.fail("open %s as %s: %+v although %s holds it", id, token, r, m.holder)
 		}
 		m.issued = max(m.issued, r.Response.FencingToken)
 		return
 	}
-	x.granted(id, m, r, token, lease)
+	run.checkGrant(id, m, r, token, lease)
 }
 
-func (x *trial) openAgain(id string, m *modelSession, lease int64) {
-	v, ok := x.some(m)
+func (run *modelRun) openAgain(id string, m *modelSession, lease int64) {
+	acq, ok := run.pickAcquisition(m)
 	if !ok {
 		return
 	}
-	r := x.open(id, v.token, lease)
-	m.has = m.record(x.now)
-	x.checkData(id, m, r)
+	r := run.open(id, acq.token, lease)
+	m.hasData = m.exists(run.now)
+	run.checkData(id, m, r)
 	switch {
-	case m.live(x.now) && m.holder != v.token:
+	case m.locked(run.now) && m.holder != acq.token:
 		if r.Status != command.Busy {
-			x.fail("open %s again as %s: %+v although %s holds it", id, v.token, r, m.holder)
+			run.fail("open %s again as %s: %+v although %s holds it", id, acq.token, r, m.holder)
 		}
 		m.issued = max(m.issued, r.Response.FencingToken)
-	case m.holder == v.token && m.destroyed < m.grant && r.Response.FencingToken == m.grant:
-		m.until, m.ended = x.now+lease, false // the same grant
-	case m.holder == v.token && m.destroyed < m.grant && m.blurred < m.grant:
-		x.fail("open %s again as %s: fence %d, want its grant's %d", id, v.token, r.Response.FencingToken, m.grant)
+	case m.holder == acq.token && m.destroyed < m.fencingToken && r.Response.FencingToken == m.fencingToken:
+		// A retry extends the existing grant.
+		m.leaseExpiry = run.now + lease
+		m.revoked = false
+	case m.holder == acq.token && m.destroyed < m.fencingToken && m.maybePurged < m.fencingToken:
+		run.fail("reopen %s as %s: fencing token %d, want %d",
+			id, acq.token, r.Response.FencingToken, m.fencingToken)
 	default:
-		x.granted(id, m, r, v.token, lease)
+		run.checkGrant(id, m, r, acq.token, lease)
 	}
 }
 
-func (x *trial) commitLocked(id string, m *modelSession) {
-	v, ok := x.some(m)
+func (run *modelRun) commitLocked(id string, m *modelSession) {
+	acq, ok := run.pickAcquisition(m)
 	if !ok {
 		return
 	}
 	c := &command.SessionCommit{
-		Guard:     command.Guard{Token: []byte(v.token), FencingToken: v.fence},
-		TTLMillis: 1 + x.rnd.Int64N(2*remember),
-		Release:   x.rnd.IntN(2) == 0,
-		Touch:     x.rnd.IntN(4) == 0,
+		Guard:     command.Guard{Token: []byte(acq.token), FencingToken: acq.fencingToken},
+		TTLMillis: 1 + run.rnd.Int64N(2*retentionMillis),
+		Release:   run.rnd.IntN(2) == 0,
+		Touch:     run.rnd.IntN(4) == 0,
 	}
 	if !c.Touch {
-		c.Value = []byte(x.token())
+		c.Value = []byte(run.newToken())
 	}
-	held := m.holder == v.token && m.live(x.now)
-	r := x.commit(id, c)
-	mustRefuse := m.destroyed > v.fence || m.grant > v.fence
-	mayForget := v.fence <= m.blurred
+	held := m.holder == acq.token && m.locked(run.now)
+	r := run.commit(id, c)
+	mustReject := m.destroyed > acq.fencingToken || m.fencingToken > acq.fencingToken
+	maybePurged := acq.fencingToken <= m.maybePurged
 	switch {
-	case mustRefuse && r.Status != command.Refused:
-		x.fail("a stale write was accepted: destroyed %d, last grant %d", m.destroyed, m.grant)
-	case !mustRefuse && !mayForget && r.Status == command.Refused:
-		x.fail("an innocent write was refused: %v", r.Reason)
-	case r.Status == command.Refused && !mayForget && m.destroyed > v.fence && r.Reason != command.Destroyed,
-		r.Status == command.Refused && !mayForget && m.destroyed <= v.fence && r.Reason != command.Superseded:
-		x.fail("refused because %v", r.Reason)
+	case mustReject && r.Status != command.Refused:
+		run.fail("a stale write was accepted: destroyed %d, last grant %d", m.destroyed, m.fencingToken)
+	case !mustReject && !maybePurged && r.Status == command.Refused:
+		run.fail("valid write was rejected: %v", r.Reason)
+	case r.Status == command.Refused && !maybePurged && m.destroyed > acq.fencingToken && r.Reason != command.Destroyed,
+		r.Status == command.Refused && !maybePurged && m.destroyed <= acq.fencingToken && r.Reason != command.Superseded:
+		run.fail("unexpected rejection reason %v", r.Reason)
 	case r.Status == command.Refused:
 		if r.Response.Released != (c.Release && held) {
-			x.fail("a refused write released: %v", r.Response.Released)
+			run.fail("rejected write: unexpected Released = %v", r.Response.Released)
 		}
-	case c.Touch && !m.record(x.now):
+	case c.Touch && !m.exists(run.now):
 		if r.Applied || r.Response.Released {
-			x.fail("a touch of nothing: %+v", r)
+			run.fail("touch of a missing session had an effect: %+v", r)
 		}
 		return
 	case !r.Applied:
-		x.fail("a write was neither done nor refused")
+		run.fail("write was neither applied nor rejected")
 	default:
 		if !c.Touch {
 			m.data = string(c.Value)
 		}
-		m.has, m.expiresAt = true, x.now+c.TTLMillis
+		m.hasData = true
+		m.expiresAt = run.now + c.TTLMillis
 	}
-	if c.Release && m.holder == v.token {
+	if c.Release && m.holder == acq.token {
 		m.holder = ""
 	}
 }
 
-func (x *trial) commitFree(id string, m *modelSession) {
-	if len(m.free) == 0 {
+func (run *modelRun) commitUnlocked(id string, m *modelSession) {
+	if len(m.unlockedReads) == 0 {
 		return
 	}
-	fence := m.free[x.rnd.IntN(len(m.free))]
+	fencingToken := m.unlockedReads[run.rnd.IntN(len(m.unlockedReads))]
 	c := &command.SessionCommit{
-		Guard:     command.Guard{FencingToken: fence},
-		Value:     []byte(x.token()),
-		TTLMillis: 1 + x.rnd.Int64N(remember),
+		Guard:     command.Guard{FencingToken: fencingToken},
+		Value:     []byte(run.newToken()),
+		TTLMillis: 1 + run.rnd.Int64N(retentionMillis),
 	}
-	r := x.commit(id, c)
+	r := run.commit(id, c)
 	switch {
-	case m.destroyed > fence && m.destroyed > m.unsure && m.tombstone > x.now && r.Status != command.Refused:
-		x.fail("a write from before the destruction was accepted")
-	case m.destroyed <= fence && !r.Applied:
-		x.fail("a write without a lock was refused: %v", r.Reason)
+	case m.destroyed > fencingToken && m.destroyed > m.maybeNoTombstone && m.tombstone > run.now && r.Status != command.Refused:
+		run.fail("write resurrected a destroyed session")
+	case m.destroyed <= fencingToken && !r.Applied:
+		run.fail("a write without a lock was refused: %v", r.Reason)
 	}
 	if r.Applied {
-		m.data, m.has, m.expiresAt = string(c.Value), true, x.now+c.TTLMillis
+		m.data = string(c.Value)
+		m.hasData = true
+		m.expiresAt = run.now + c.TTLMillis
 	}
 }
 
-func (x *trial) releaseSession(id string, m *modelSession) {
-	v, ok := x.some(m)
+func (run *modelRun) releaseSession(id string, m *modelSession) {
+	acq, ok := run.pickAcquisition(m)
 	if !ok {
 		return
 	}
-	r := x.do(&command.SessionRelease{Header: forKey(id), Token: []byte(v.token)})
-	if want := m.holder == v.token && m.live(x.now); r.Applied != want {
-		x.fail("release: %v, want %v", r.Applied, want)
+	r := run.apply(&command.SessionRelease{Header: forKey(id), Token: []byte(acq.token)})
+	if want := m.holder == acq.token && m.locked(run.now); r.Applied != want {
+		run.fail("release: %v, want %v", r.Applied, want)
 	}
-	if m.holder == v.token {
+	if m.holder == acq.token {
 		m.holder = ""
 	}
 }
 
-func (x *trial) lapseOrForce(id string, m *modelSession) {
+func (run *modelRun) revokeOrForce(id string, m *modelSession) {
 	var c command.Command = &command.SessionForceRelease{Header: forKey(id)}
-	want := m.live(x.now)
-	if v, ok := x.some(m); ok && x.rnd.IntN(3) > 0 {
-		c = &command.SessionRevoke{Header: forKey(id), Token: []byte(v.token)}
-		want = want && m.holder == v.token
+	want := m.locked(run.now)
+	if acq, ok := run.pickAcquisition(m); ok && run.rnd.IntN(3) > 0 {
+		c = &command.SessionRevoke{Header: forKey(id), Token: []byte(acq.token)}
+		want = want && m.holder == acq.token
 	}
-	r := x.do(c)
+	r := run.apply(c)
 	if r.Applied != want {
-		x.fail("%v, want %v", r.Applied, want)
+		run.fail("revoke: Applied = %v, want %v", r.Applied, want)
 	}
 	if want {
-		m.until, m.ended = x.now, true
+		m.leaseExpiry = run.now
+		m.revoked = true
 	}
 }
 
-func (x *trial) renewSession(id string, m *modelSession, lease int64) {
-	v, ok := x.some(m)
+func (run *modelRun) renewSession(id string, m *modelSession, lease int64) {
+	acq, ok := run.pickAcquisition(m)
 	if !ok {
 		return
 	}
-	r := x.do(&command.SessionRenew{Header: forKey(id), Token: []byte(v.token), Lease: millis(lease)})
-	forgotten := m.blurred >= m.grant
+	r := run.apply(&command.SessionRenew{Header: forKey(id), Token: []byte(acq.token), Lease: millis(lease)})
+	maybePurged := m.maybePurged >= m.fencingToken
 	switch {
-	case (m.holder != v.token || m.ended) && r.Applied, m.holder == v.token && !m.ended && !r.Applied && !forgotten:
-		x.fail("renewal: %+v", r)
+	case (m.holder != acq.token ||
+		m.revoked) && r.Applied, m.holder == acq.token && !m.revoked && !r.Applied && !maybePurged:
+		run.fail("renewal: %+v", r)
 	case r.Applied:
-		m.has = m.record(x.now)
-		m.until = x.now + lease
+		m.hasData = m.exists(run.now)
+		m.leaseExpiry = run.now + lease
 	}
 }
 
-func (x *trial) destroySession(id string, m *modelSession) {
+func (run *modelRun) destroySession(id string, m *modelSession) {
 	c := &command.SessionDestroy{Header: forKey(id)}
-	if v, ok := x.some(m); ok && x.rnd.IntN(2) == 0 {
-		c.Token = []byte(v.token)
+	if acq, ok := run.pickAcquisition(m); ok && run.rnd.IntN(2) == 0 {
+		c.Token = []byte(acq.token)
 	}
-	held := m.live(x.now) && m.holder == string(c.Token)
-	// The store may have forgotten the lapsed lock or a possible tombstone, and with it the reason
-	// for another one.
-	unsure := !m.record(x.now) && (m.holder != "" && !m.live(x.now) || m.tombstone > x.now && m.destroyed == m.unsure)
-	traceless := !m.record(x.now) && m.tombstone <= x.now && (m.holder == "" || m.holder == string(c.Token))
-	r := commandtest.Run(x.do, c)
-	if r.Found != m.record(x.now) || r.Response.Released != held {
-		x.fail("destroy: %+v", r)
+	held := m.locked(run.now) && m.holder == string(c.Token)
+	// If the store has purged the expired lock or an earlier tombstone, it creates no new
+	// tombstone.
+	maybeNoTombstone := !m.exists(run.now) && (m.holder != "" && !m.locked(run.now) ||
+		m.tombstone > run.now && m.destroyed == m.maybeNoTombstone)
+	noTombstone := !m.exists(run.now) && m.tombstone <= run.now && (m.holder == "" ||
+		m.holder == string(c.Token))
+	r := commandtest.Run(run.apply, c)
+	if r.Found != m.exists(run.now) || r.Response.Released != held {
+		run.fail("destroy: %+v", r)
 	}
-	if traceless { // nothing to destroy, and no client has read anything
+	if noTombstone { // nothing to destroy, and no client has read anything
 		m.holder = ""
-		m.blurred = max(m.blurred, m.grant)
+		m.maybePurged = max(m.maybePurged, m.fencingToken)
 		return
 	}
-	m.has = false
-	m.destroyed, m.tombstone = m.issued+1, x.now+remember
+	m.hasData = false
+	m.destroyed = m.issued + 1
+	m.tombstone = run.now + retentionMillis
 	m.issued++
-	if unsure {
-		m.unsure = m.destroyed
+	if maybeNoTombstone {
+		m.maybeNoTombstone = m.destroyed
 	}
 	if m.holder == string(c.Token) {
 		m.holder = ""
 	}
 }
 
-// lockStep does one step with a named lock. The store forgets nothing about named locks, so the
-// model is exact.
-func (x *trial) lockStep() {
-	name := fmt.Sprintf("l%d", x.rnd.IntN(3))
-	holds := x.locks[name]
-	for token, h := range holds {
-		if h.until != 0 && h.until <= x.now {
-			delete(holds, token)
+// lockStep applies a random named-lock command. Named locks have no history to purge, so the model
+// is exact.
+func (run *modelRun) lockStep() {
+	name := fmt.Sprintf("l%d", run.rnd.IntN(3))
+	holders := run.locks[name]
+	for token, h := range holders {
+		if h.expiresAt != 0 && h.expiresAt <= run.now {
+			delete(holders, token)
 		}
 	}
-	token := fmt.Sprintf("k%d", x.rnd.IntN(4))
-	lease := []int64{0, 1, 1000, 30_000}[x.rnd.IntN(4)]
-	until := leaseEnd(x.now, lease)
-	switch x.rnd.IntN(5) {
+	token := fmt.Sprintf("k%d", run.rnd.IntN(4))
+	lease := []int64{0, 1, 1000, 30_000}[run.rnd.IntN(4)]
+	until := leaseDeadline(run.now, lease)
+	switch run.rnd.IntN(5) {
 	case 0, 1:
-		shared := x.rnd.IntN(2) == 0
+		shared := run.rnd.IntN(2) == 0
 		free := true
-		for other, h := range holds {
-			if other != token && !(shared && h.shared) {
+		for other, h := range holders {
+			if other != token && (!shared || !h.shared) {
 				free = false
 			}
 		}
-		r := x.acquire(name, token, lease, shared)
+		r := run.acquire(name, token, lease, shared)
 		if (r.Status == command.OK) != free {
-			x.fail("acquire: %+v with %d holders", r, len(holds))
+			run.fail("acquire: %+v with %d holders", r, len(holders))
 		}
 		if free {
-			own := holds[token]
-			keeps := own != nil && (shared || !own.shared) // else it is a new grant
-			if keeps && r.Response.FencingToken != own.fence || !keeps && r.Response.FencingToken <= x.fences[name] {
-				x.fail("acquire: fence %d after %d, its own hold is %+v", r.Response.FencingToken, x.fences[name], own)
+			existing := holders[token]
+			keepsToken := existing != nil && (shared || !existing.shared)
+			if keepsToken && r.Response.FencingToken != existing.fencingToken ||
+				!keepsToken && r.Response.FencingToken <= run.maxFencingTokens[name] {
+				run.fail("acquire: fencing token %d, previous maximum %d, existing grant %+v",
+					r.Response.FencingToken, run.maxFencingTokens[name], existing)
 			}
-			x.fences[name] = max(x.fences[name], r.Response.FencingToken)
-			holds[token] = &modelHold{until, shared, r.Response.FencingToken}
-		} else if holds[r.Response.Holder.Token] == nil || r.Response.Holder.Token == token {
-			x.fail("acquire: in the way is %q, who holds nothing", r.Response.Holder.Token)
+			run.maxFencingTokens[name] = max(run.maxFencingTokens[name], r.Response.FencingToken)
+			holders[token] = &modelHolder{until, shared, r.Response.FencingToken}
+		} else if holders[r.Response.Holder.Token] == nil || r.Response.Holder.Token == token {
+			run.fail("acquire: blocked by %q, which is not another holder", r.Response.Holder.Token)
 		}
 	case 2:
-		got := x.unlock(name, token)
-		if got != (holds[token] != nil) {
-			x.fail("release: %v", got)
+		got := run.unlock(name, token)
+		if got != (holders[token] != nil) {
+			run.fail("release: %v", got)
 		}
-		delete(holds, token)
+		delete(holders, token)
 	case 3:
-		r := x.do(&command.LockRenew{Header: forKey(name), Token: []byte(token), Lease: millis(lease)})
-		if r.Applied != (holds[token] != nil) {
-			x.fail("renew: %+v", r)
+		r := run.apply(&command.LockRenew{Header: forKey(name), Token: []byte(token), Lease: millis(lease)})
+		if r.Applied != (holders[token] != nil) {
+			run.fail("renew: %+v", r)
 		}
 		if r.Applied {
-			holds[token].until = until
+			holders[token].expiresAt = until
 		}
 	case 4:
-		if x.rnd.IntN(5) > 0 {
+		if run.rnd.IntN(5) > 0 {
 			return
 		}
-		got := x.do(&command.LockForceRelease{Header: forKey(name)}).Applied
-		if got != (len(holds) > 0) {
-			x.fail("force: %v", got)
+		got := run.apply(&command.LockForceRelease{Header: forKey(name)}).Applied
+		if got != (len(holders) > 0) {
+			run.fail("force: %v", got)
 		}
-		clear(holds)
+		clear(holders)
 	}
 }
 
-// compareLists compares the listings with the held locks.
-func (x *trial) compareLists() {
-	x.t.Helper()
+// checkListings compares the lock listing and statistics with the model.
+func (run *modelRun) checkListings() {
+	run.t.Helper()
 	want := map[string]bool{}
-	for id, m := range x.ids {
-		if m.live(x.now) {
-			want[fmt.Sprintf("session %s %d", command.HandleOf(id), m.grant)] = true
+	for id, m := range run.sessions {
+		if m.locked(run.now) {
+			want[fmt.Sprintf("session %s %d", command.HandleOf(id), m.fencingToken)] = true
 		}
 	}
 	locks := len(want)
-	for name, holds := range x.locks {
+	for name, holders := range run.locks {
 		before := len(want)
-		for _, h := range holds {
-			if h.until == 0 || x.now < h.until {
-				want[fmt.Sprintf("lock %s %d", name, h.fence)] = true
+		for _, h := range holders {
+			if h.expiresAt == 0 || run.now < h.expiresAt {
+				want[fmt.Sprintf("lock %s %d", name, h.fencingToken)] = true
 			}
 		}
 		locks += min(1, len(want)-before)
 	}
 	got := map[string]bool{}
-	for _, l := range commandtest.Run(x.do, &command.ListHeldLocks{Limit: 1000}).Response.Locks {
+	for _, l := range commandtest.Run(run.apply, &command.ListHeldLocks{Limit: 1000}).Response.Locks {
 		kind := "lock "
 		if l.Session {
 			kind = "session "
@@ -468,10 +506,10 @@ func (x *trial) compareLists() {
 		}
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		x.fail("the list shows %v, held are %v", got, want)
+		run.fail("listed locks = %v, want %v", got, want)
 	}
-	x.sweep()
-	if n := commandtest.Run(x.do, &command.GetStats{}).Response.Locks; n != locks {
-		x.fail("the statistics count %d locks, held are %d", n, locks)
+	run.sweep()
+	if n := commandtest.Run(run.apply, &command.GetStats{}).Response.Locks; n != locks {
+		run.fail("Stats.Locks = %d, want %d", n, locks)
 	}
 }

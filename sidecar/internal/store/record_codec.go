@@ -23,19 +23,19 @@ const (
 	tagData      protowire.Number = 6 // optional bytes; absent for a session that has no data
 
 	// The holder of a session lock or a named lock.
-	tagHoldToken    protowire.Number = 7  // bytes
-	tagHoldFence    protowire.Number = 8  // uint64
-	tagHoldSince    protowire.Number = 9  // int64
-	tagHoldUntil    protowire.Number = 10 // int64
-	tagHoldBound    protowire.Number = 11 // bool
-	tagHoldRevoked  protowire.Number = 16 // bool
-	tagClientPID    protowire.Number = 17 // int64
-	tagClientSAPI   protowire.Number = 18 // bytes
-	tagClientScript protowire.Number = 19 // bytes
-	tagClientLiveID protowire.Number = 20 // int64
+	tagHolderToken   protowire.Number = 7  // bytes
+	tagFencingToken  protowire.Number = 8  // uint64
+	tagAcquiredAt    protowire.Number = 9  // int64
+	tagLeaseExpiry   protowire.Number = 10 // int64
+	tagHolderBound   protowire.Number = 11 // bool
+	tagHolderRevoked protowire.Number = 16 // bool
+	tagClientPID     protowire.Number = 17 // int64
+	tagClientSAPI    protowire.Number = 18 // bytes
+	tagClientScript  protowire.Number = 19 // bytes
+	tagClientLiveID  protowire.Number = 20 // int64
 
 	// Sessions.
-	tagLastFence         protowire.Number = 12 // uint64
+	tagLastFencingToken  protowire.Number = 12 // uint64
 	tagDataRevision      protowire.Number = 13 // uint64
 	tagDestroyedRevision protowire.Number = 21 // uint64
 	tagTombstoneUntil    protowire.Number = 22 // int64
@@ -59,7 +59,7 @@ const (
 	tagNestedRecord     protowire.Number = 15 // repeated bytes
 	tagShard            protowire.Number = 33 // uint64
 	tagShardSet         protowire.Number = 34 // packed fixed64; a bitmap
-	tagDroppedFence     protowire.Number = 35 // uint64
+	tagMaxPurgedToken   protowire.Number = 35 // uint64
 	tagRemovalRevisions protowire.Number = 36 // packed uint64
 	tagShardRevision    protowire.Number = 37 // uint64
 )
@@ -67,50 +67,50 @@ const (
 // append appends the encoded record to b. It allocates only to grow b.
 func (r *record) append(b []byte) []byte {
 	b = append(b, byte(r.kind))
-	b = appendStringField(b, tagTenant, r.space.Tenant)
-	b = appendStringField(b, tagBucket, r.space.Bucket)
+	b = appendStringField(b, tagTenant, r.keyspace.Tenant)
+	b = appendStringField(b, tagBucket, r.keyspace.Bucket)
 	if len(r.key) > 0 {
 		b = appendBytesField(b, tagKey, r.key)
 	}
-	b = appendIntField(b, tagRevision, r.stamp)
+	b = appendIntField(b, tagRevision, r.revision)
 	switch r.kind {
-	case recSession:
+	case recSessionMeta:
 		b = appendSessionMetadata(b, r.session)
 	case recSessionData:
 		b = appendSessionMetadata(b, r.session)
 		b = appendSessionData(b, r.session)
-	case recHold:
+	case recLockGrant:
 		b = appendIntField(b, tagTime, r.now)
 		b = appendBoolField(b, tagShared, r.shared)
-		b = appendHold(b, &r.holds[0])
-	case recHoldGone:
+		b = appendHolder(b, &r.holders[0])
+	case recLockRelease:
 		b = appendIntField(b, tagTime, r.now)
 		b = appendBytesField(b, tagReleasedToken, r.data)
 	case recValue:
-		b = appendIntField(b, tagExpiresAt, r.at)
-		b = appendIntField(b, tagUncompressedSize, r.plain)
+		b = appendIntField(b, tagExpiresAt, r.expiresAt)
+		b = appendIntField(b, tagUncompressedSize, r.uncompressedLen)
 		b = appendBytesField(b, tagData, r.data)
 	case recValueMeta:
-		b = appendIntField(b, tagExpiresAt, r.at)
-	case recAppended:
-		b = appendIntField(b, tagBaseRevision, r.from)
-		b = appendIntField(b, tagBaseLength, r.before)
+		b = appendIntField(b, tagExpiresAt, r.expiresAt)
+	case recValueAppend:
+		b = appendIntField(b, tagBaseRevision, r.baseRevision)
+		b = appendIntField(b, tagBaseLength, r.baseLength)
 		b = appendBytesField(b, tagData, r.data)
 	case recHash:
-		b = appendIntField(b, tagExpiresAt, r.at)
+		b = appendIntField(b, tagExpiresAt, r.expiresAt)
 		fallthrough
-	case recFields, recNoFields:
+	case recHashSet, recHashDelete:
 		for _, element := range r.fields {
 			b = appendBytesField(b, tagHashElement, element)
 		}
-	case recFlushIn, recFlushTenant:
-		b = appendFieldHeader(b, tagShardSet, 8*len(r.about))
-		for _, word := range r.about {
+	case recFlushBucket, recFlushTenant:
+		b = appendFieldHeader(b, tagShardSet, 8*len(r.shards))
+		for _, word := range r.shards {
 			b = protowire.AppendFixed64(b, word)
 		}
-	case recClear:
+	case recClearShard:
 		b = appendIntField(b, tagShard, r.shard)
-	case recState:
+	case recShardState:
 		b = appendIntField(b, tagShard, r.shard)
 		b = appendShardState(b, r.state)
 	}
@@ -119,14 +119,14 @@ func (r *record) append(b []byte) []byte {
 
 func appendSessionMetadata(b []byte, s *session) []byte {
 	b = appendIntField(b, tagExpiresAt, s.expiresAt)
-	b = appendIntField(b, tagLastFence, s.grant)
-	b = appendIntField(b, tagDestroyedRevision, s.destroyed)
-	b = appendIntField(b, tagTombstoneUntil, s.tombstone)
+	b = appendIntField(b, tagLastFencingToken, s.fencingToken)
+	b = appendIntField(b, tagDestroyedRevision, s.destroyRevision)
+	b = appendIntField(b, tagTombstoneUntil, s.tombstoneUntil)
 	if s.replaced != nil {
 		b = appendIntField(b, tagGraceUntil, s.replaced.graceEnd)
 		b = appendIntField(b, tagSuccessor, s.replaced.successor)
 	}
-	return appendHold(b, &s.hold)
+	return appendHolder(b, &s.holder)
 }
 
 func appendSessionData(b []byte, s *session) []byte {
@@ -134,36 +134,36 @@ func appendSessionData(b []byte, s *session) []byte {
 		return b
 	}
 	b = appendStringField(b, tagLabel, s.labelText())
-	b = appendIntField(b, tagDataRevision, s.written)
+	b = appendIntField(b, tagDataRevision, s.dataRevision)
 	b = appendBoolField(b, tagMergeable, s.mergeable)
 	return appendBytesField(b, tagData, s.data)
 }
 
-func appendHold(b []byte, h *hold) []byte {
+func appendHolder(b []byte, h *lockHolder) []byte {
 	if h.token == "" {
 		return b
 	}
-	b = appendStringField(b, tagHoldToken, h.token)
-	b = appendIntField(b, tagHoldFence, h.fence)
-	b = appendIntField(b, tagHoldSince, h.since)
-	b = appendIntField(b, tagHoldUntil, h.until)
-	b = appendBoolField(b, tagHoldBound, h.bound)
-	b = appendBoolField(b, tagHoldRevoked, h.ended)
-	b = appendIntField(b, tagClientPID, h.who.PID)
-	b = appendStringField(b, tagClientSAPI, h.who.SAPI)
-	b = appendStringField(b, tagClientScript, h.who.Script)
-	return appendIntField(b, tagClientLiveID, h.who.LivenessID)
+	b = appendStringField(b, tagHolderToken, h.token)
+	b = appendIntField(b, tagFencingToken, h.fencingToken)
+	b = appendIntField(b, tagAcquiredAt, h.acquiredAt)
+	b = appendIntField(b, tagLeaseExpiry, h.expiresAt)
+	b = appendBoolField(b, tagHolderBound, h.bound)
+	b = appendBoolField(b, tagHolderRevoked, h.revoked)
+	b = appendIntField(b, tagClientPID, h.client.PID)
+	b = appendStringField(b, tagClientSAPI, h.client.SAPI)
+	b = appendStringField(b, tagClientScript, h.client.Script)
+	return appendIntField(b, tagClientLiveID, h.client.LivenessID)
 }
 
 func appendShardState(b []byte, sh *shard) []byte {
-	b = appendIntField(b, tagShardRevision, sh.stamp)
-	b = appendIntField(b, tagDroppedFence, sh.forgotten)
+	b = appendIntField(b, tagShardRevision, sh.revision)
+	b = appendIntField(b, tagMaxPurgedToken, sh.maxPurgedToken)
 	size := 0
-	for _, revision := range &sh.removed {
+	for _, revision := range &sh.removalRevisions {
 		size += protowire.SizeVarint(revision)
 	}
 	b = appendFieldHeader(b, tagRemovalRevisions, size)
-	for _, revision := range &sh.removed {
+	for _, revision := range &sh.removalRevisions {
 		b = protowire.AppendVarint(b, revision)
 	}
 	return b
@@ -222,7 +222,9 @@ func (f *fieldScanner) scan() bool {
 	if !f.advance(n) {
 		return false
 	}
-	f.tag, f.value, f.bytes = tag, 0, nil
+	f.tag = tag
+	f.value = 0
+	f.bytes = nil
 	switch wireType {
 	case protowire.VarintType:
 		f.value, n = protowire.ConsumeVarint(f.rest)
@@ -285,8 +287,8 @@ func findBytesField(record []byte, tag protowire.Number) []byte {
 	return nil
 }
 
-// readRecord decodes a record, whose byte slices alias b. Errors wrap ErrRecord.
-func readRecord(b []byte) (r record, err error) {
+// decodeRecord decodes a record, whose byte slices alias b. Errors wrap ErrRecord.
+func decodeRecord(b []byte) (r record, err error) {
 	if len(b) == 0 {
 		return r, fmt.Errorf("%w: empty input", ErrRecord)
 	}
@@ -295,26 +297,26 @@ func readRecord(b []byte) (r record, err error) {
 		return r, fmt.Errorf("%w: unknown kind %d, possibly from a newer version", ErrRecord, r.kind)
 	}
 	switch r.kind {
-	case recSession, recSessionData:
+	case recSessionMeta, recSessionData:
 		r.session = new(session)
-	case recHold:
-		r.holds = make([]hold, 1)
-	case recState:
+	case recLockGrant:
+		r.holders = make([]lockHolder, 1)
+	case recShardState:
 		r.state = new(shard)
 	}
 	f := fieldScanner{rest: b[1:]}
 	for f.scan() {
 		r.decodeField(&f)
 		switch r.kind {
-		case recSession, recSessionData:
+		case recSessionMeta, recSessionData:
 			decodeSessionField(r.session, &f)
-		case recHold:
-			decodeHoldField(&r.holds[0], &f)
-		case recState:
+		case recLockGrant:
+			decodeHolderField(&r.holders[0], &f)
+		case recShardState:
 			decodeShardStateField(r.state, &f)
 		}
 	}
-	if f.err == nil && r.kind == recHold && r.holds[0].token == "" {
+	if f.err == nil && r.kind == recLockGrant && r.holders[0].token == "" {
 		f.fail("lock holder has no token")
 	}
 	return r, f.err
@@ -323,15 +325,15 @@ func readRecord(b []byte) (r record, err error) {
 func (r *record) decodeField(f *fieldScanner) {
 	switch f.tag {
 	case tagTenant:
-		r.space.Tenant = string(f.bytes)
+		r.keyspace.Tenant = string(f.bytes)
 	case tagBucket:
-		r.space.Bucket = string(f.bytes)
+		r.keyspace.Bucket = string(f.bytes)
 	case tagKey:
 		r.key = f.bytes
 	case tagRevision:
-		r.stamp = f.value
+		r.revision = f.value
 	case tagExpiresAt:
-		r.at = int64(f.value)
+		r.expiresAt = int64(f.value)
 	case tagData, tagReleasedToken:
 		r.data = f.bytes
 	case tagTime:
@@ -339,13 +341,13 @@ func (r *record) decodeField(f *fieldScanner) {
 	case tagShared:
 		r.shared = f.value != 0
 	case tagUncompressedSize:
-		r.plain = f.boundedInt(math.MaxInt)
+		r.uncompressedLen = f.boundedInt(math.MaxInt)
 	case tagBaseRevision:
-		r.from = f.value
+		r.baseRevision = f.value
 	case tagBaseLength:
-		r.before = f.boundedInt(math.MaxInt)
+		r.baseLength = f.boundedInt(math.MaxInt)
 	case tagHashElement, tagNestedRecord:
-		if r.kind == recTogether && kindOfRecord(f.bytes) == recTogether {
+		if r.kind == recBatch && kindOfRecord(f.bytes) == recBatch {
 			f.fail("nested batch")
 			return
 		}
@@ -353,12 +355,12 @@ func (r *record) decodeField(f *fieldScanner) {
 	case tagShard:
 		r.shard = f.boundedInt(command.Shards)
 	case tagShardSet:
-		if len(f.bytes) != 8*len(r.about) {
+		if len(f.bytes) != 8*len(r.shards) {
 			f.fail("shard set has the wrong size")
 			return
 		}
-		for i := range r.about {
-			r.about[i] = binary.LittleEndian.Uint64(f.bytes[8*i:])
+		for i := range r.shards {
+			r.shards[i] = binary.LittleEndian.Uint64(f.bytes[8*i:])
 		}
 	}
 }
@@ -372,14 +374,14 @@ func decodeSessionField(s *session, f *fieldScanner) {
 		s.expiresAt = int64(f.value)
 	case tagData:
 		s.data = f.bytes
-	case tagLastFence:
-		s.grant = f.value
+	case tagLastFencingToken:
+		s.fencingToken = f.value
 	case tagDataRevision:
-		s.written = f.value
+		s.dataRevision = f.value
 	case tagDestroyedRevision:
-		s.destroyed = f.value
+		s.destroyRevision = f.value
 	case tagTombstoneUntil:
-		s.tombstone = int64(f.value)
+		s.tombstoneUntil = int64(f.value)
 	case tagMergeable:
 		s.mergeable = f.value != 0
 	case tagLabel:
@@ -389,25 +391,25 @@ func decodeSessionField(s *session, f *fieldScanner) {
 	case tagSuccessor:
 		s.replaced.successor = f.value
 	default:
-		decodeHoldField(&s.hold, f)
+		decodeHolderField(&s.holder, f)
 	}
 }
 
-func decodeHoldField(h *hold, f *fieldScanner) {
+func decodeHolderField(h *lockHolder, f *fieldScanner) {
 	switch f.tag {
-	case tagHoldToken:
+	case tagHolderToken:
 		h.token = string(f.bytes)
 		h.ensureClient()
-	case tagHoldFence:
-		h.fence = f.value
-	case tagHoldSince:
-		h.since = int64(f.value)
-	case tagHoldUntil:
-		h.until = int64(f.value)
-	case tagHoldBound:
+	case tagFencingToken:
+		h.fencingToken = f.value
+	case tagAcquiredAt:
+		h.acquiredAt = int64(f.value)
+	case tagLeaseExpiry:
+		h.expiresAt = int64(f.value)
+	case tagHolderBound:
 		h.bound = f.value != 0
-	case tagHoldRevoked:
-		h.ended = f.value != 0
+	case tagHolderRevoked:
+		h.revoked = f.value != 0
 	case tagClientPID:
 		h.ensureClient().PID = int(f.value)
 	case tagClientSAPI:
@@ -419,28 +421,28 @@ func decodeHoldField(h *hold, f *fieldScanner) {
 	}
 }
 
-func (h *hold) ensureClient() *command.ClientInfo {
-	if h.who == nil {
-		h.who = new(command.ClientInfo)
+func (h *lockHolder) ensureClient() *command.ClientInfo {
+	if h.client == nil {
+		h.client = new(command.ClientInfo)
 	}
-	return h.who
+	return h.client
 }
 
 func decodeShardStateField(sh *shard, f *fieldScanner) {
 	switch f.tag {
 	case tagShardRevision:
-		sh.stamp = f.value
-	case tagDroppedFence:
-		sh.forgotten = f.value
+		sh.revision = f.value
+	case tagMaxPurgedToken:
+		sh.maxPurgedToken = f.value
 	case tagRemovalRevisions:
 		packed := f.bytes
-		for i := range sh.removed {
+		for i := range sh.removalRevisions {
 			revision, n := protowire.ConsumeVarint(packed)
 			if n < 0 {
 				f.fail("truncated removal revisions")
 				return
 			}
-			sh.removed[i] = revision
+			sh.removalRevisions[i] = revision
 			packed = packed[n:]
 		}
 	}
@@ -458,18 +460,18 @@ func kindOfRecord(b []byte) recordKind {
 // different shards can be replayed concurrently; a multi-shard record must be replayed alone.
 func ShardOf(b []byte) int {
 	switch kindOfRecord(b) {
-	case 0, recNoValues:
+	case 0, recDiscardValues:
 		return -1
-	case recTogether:
-		// Copy starts a single-shard snapshot with recClear.
-		if first := findBytesField(b, tagNestedRecord); kindOfRecord(first) == recClear {
+	case recBatch:
+		// A snapshot transfer starts with recClearShard and covers a single shard.
+		if first := findBytesField(b, tagNestedRecord); kindOfRecord(first) == recClearShard {
 			return ShardOf(first)
 		}
 		return -1
-	case recState, recClear:
+	case recShardState, recClearShard:
 		return decodeOneField(b, tagShard).shard
-	case recFlushIn, recFlushTenant:
-		shards := decodeOneField(b, tagShardSet).about
+	case recFlushBucket, recFlushTenant:
+		shards := decodeOneField(b, tagShardSet).shards
 		return shards.Single()
 	}
 	return command.ShardOfKey(findBytesField(b, tagKey))

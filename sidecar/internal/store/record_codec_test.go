@@ -14,42 +14,54 @@ import (
 
 // sampleRecords returns a record of every kind except a batch, with all its fields populated.
 func sampleRecords() map[string]*record {
-	holder := hold{token: "token", fence: 1, since: 2, until: 3, bound: true, ended: true}
+	holder := lockHolder{
+		token: "token", fencingToken: 1, acquiredAt: 2, expiresAt: 3, bound: true, revoked: true,
+	}
 	client := holder.ensureClient()
-	client.PID, client.SAPI, client.Script, client.LivenessID = 4, "cli", "job.php", -5
+	client.PID = 4
+	client.SAPI = "cli"
+	client.Script = "job.php"
+	client.LivenessID = -5
 	s := &session{
-		expiresAt: 6, grant: 7, destroyed: 8, tombstone: 9, hold: holder,
-		data: []byte("data"), written: 10, mergeable: true, label: &label{text: "user:1"},
+		expiresAt: 6, fencingToken: 7, destroyRevision: 8, tombstoneUntil: 9, holder: holder,
+		data: []byte("data"), dataRevision: 10, mergeable: true, label: &label{text: "user:1"},
 		replaced: &replacement{graceEnd: 11, successor: 12},
 	}
-	state := &shard{stamp: 13, forgotten: 14}
-	state.removed[1] = 300
+	state := &shard{revision: 13, maxPurgedToken: 14}
+	state.removalRevisions[1] = 300
 	key, data := []byte("key\xff"), []byte("value")
 	pairs := [][]byte{[]byte("a"), []byte("1"), []byte("b"), {}}
 	records := map[string]*record{
-		"session_metadata": {kind: recSession, key: key, session: s},
+		"session_metadata": {kind: recSessionMeta, key: key, session: s},
 		"session":          {kind: recSessionData, key: key, session: s},
 		"session_empty":    {kind: recSessionData, key: key, session: &session{data: []byte{}}},
 		"session_no_data":  {kind: recSessionData, key: key, session: &session{}},
-		"session_delete":   {kind: recSessionGone, key: key, stamp: 1},
-		"value":            {kind: recValue, key: key, stamp: 1, at: 2, plain: 3, data: data},
-		"value_metadata":   {kind: recValueMeta, key: key, stamp: 1, at: 2},
-		"value_append":     {kind: recAppended, key: key, stamp: 1, from: 2, before: 3, data: data},
-		"value_delete":     {kind: recValueGone, key: key, stamp: 1},
-		"hash":             {kind: recHash, key: key, stamp: 1, at: 2, fields: pairs},
-		"hash_set":         {kind: recFields, key: key, stamp: 1, fields: pairs},
-		"hash_delete":      {kind: recNoFields, key: key, stamp: 1, fields: pairs[:1]},
-		"flush_bucket":     {kind: recFlushIn, stamp: 1, about: command.OneShard(70)},
-		"flush_tenant":     {kind: recFlushTenant, stamp: 1, about: command.OneShard(71)},
-		"lock_grant":       {kind: recHold, key: key, now: 20, shared: true, holds: []hold{holder}},
-		"lock_release":     {kind: recHoldGone, key: key, now: 20, data: []byte("token")},
-		"lock_delete":      {kind: recLockGone, key: key, stamp: 1},
-		"no_values":        {kind: recNoValues},
-		"shard_clear":      {kind: recClear, shard: 5},
-		"shard_state":      {kind: recState, shard: 5, state: state},
+		"session_delete":   {kind: recSessionDelete, key: key, revision: 1},
+		"value": {
+			kind: recValue, key: key, revision: 1, expiresAt: 2, uncompressedLen: 3, data: data,
+		},
+		"value_metadata": {kind: recValueMeta, key: key, revision: 1, expiresAt: 2},
+		"value_append": {
+			kind: recValueAppend, key: key, revision: 1, baseRevision: 2, baseLength: 3, data: data,
+		},
+		"value_delete": {kind: recValueDelete, key: key, revision: 1},
+		"hash":         {kind: recHash, key: key, revision: 1, expiresAt: 2, fields: pairs},
+		"hash_set":     {kind: recHashSet, key: key, revision: 1, fields: pairs},
+		"hash_delete":  {kind: recHashDelete, key: key, revision: 1, fields: pairs[:1]},
+		"flush_bucket": {kind: recFlushBucket, revision: 1, shards: command.OneShard(70)},
+		"flush_tenant": {kind: recFlushTenant, revision: 1, shards: command.OneShard(71)},
+		"lock_grant": {
+			kind: recLockGrant, key: key, now: 20, shared: true, holders: []lockHolder{holder},
+		},
+		"lock_release": {kind: recLockRelease, key: key, now: 20, data: []byte("token")},
+		"lock_delete":  {kind: recLockDelete, key: key, revision: 1},
+		"no_values":    {kind: recDiscardValues},
+		"shard_clear":  {kind: recClearShard, shard: 5},
+		"shard_state":  {kind: recShardState, shard: 5, state: state},
 	}
 	for _, r := range records {
-		r.space.Tenant, r.space.Bucket = "shop", "cache"
+		r.keyspace.Tenant = "shop"
+		r.keyspace.Bucket = "cache"
 	}
 	return records
 }
@@ -64,12 +76,12 @@ func addUnknownFields(record []byte) []byte {
 }
 
 func TestRecordCodec_Golden(t *testing.T) {
-	kinds := map[recordKind]bool{recTogether: true}
+	kinds := map[recordKind]bool{recBatch: true}
 	for name, r := range sampleRecords() {
 		kinds[r.kind] = true
 		golden := check.Golden(t, name, r.append(nil))
 		for _, encoded := range [][]byte{golden, addUnknownFields(golden)} {
-			decoded, err := readRecord(encoded)
+			decoded, err := decodeRecord(encoded)
 			check.Must(t, err)
 			if got := decoded.append(nil); !bytes.Equal(got, golden) {
 				t.Errorf("%s: round trip = %x, want %x", name, got, golden)
@@ -86,9 +98,9 @@ func TestRecordCodec_Golden(t *testing.T) {
 
 func TestRecordCodec_GoldenBatch(t *testing.T) {
 	nested := sampleRecords()["value"].append(nil)
-	golden := check.Golden(t, "batch", appendNestedRecord([]byte{byte(recTogether)}, nested))
+	golden := check.Golden(t, "batch", appendNestedRecord([]byte{byte(recBatch)}, nested))
 	for _, encoded := range [][]byte{golden, addUnknownFields(golden)} {
-		r, err := readRecord(encoded)
+		r, err := decodeRecord(encoded)
 		if err != nil || len(r.fields) != 1 || !bytes.Equal(r.fields[0], nested) || !IsCache(encoded) {
 			t.Errorf("readRecord(%x) = %x, %v; want one value record", encoded, r.fields, err)
 		}
@@ -110,12 +122,12 @@ func TestRecordCodec_RejectsMalformedInput(t *testing.T) {
 		"empty":                {},
 		"unknown kind":         {byte(maxRecordKind) + 1},
 		"truncated":            value[:len(value)-1],
-		"holder without token": {byte(recHold)},
-		"shard out of range":   appendIntField([]byte{byte(recClear)}, tagShard, int(command.Shards)),
-		"short shard set":      appendStringField([]byte{byte(recFlushIn)}, tagShardSet, "x"),
-		"nested batch":         appendNestedRecord([]byte{byte(recTogether)}, []byte{byte(recTogether)}),
+		"holder without token": {byte(recLockGrant)},
+		"shard out of range":   appendIntField([]byte{byte(recClearShard)}, tagShard, int(command.Shards)),
+		"short shard set":      appendStringField([]byte{byte(recFlushBucket)}, tagShardSet, "x"),
+		"nested batch":         appendNestedRecord([]byte{byte(recBatch)}, []byte{byte(recBatch)}),
 	} {
-		if _, err := readRecord(encoded); !errors.Is(err, ErrRecord) {
+		if _, err := decodeRecord(encoded); !errors.Is(err, ErrRecord) {
 			t.Errorf("%s: readRecord() = %v, want ErrRecord", name, err)
 		}
 	}

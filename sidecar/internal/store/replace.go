@@ -22,48 +22,50 @@ type replacement struct {
 
 const replacementCost = int64(unsafe.Sizeof(replacement{}))
 
-// justReplaced reports whether the ID is in its grace period. x may be nil.
-func (x *session) justReplaced(now int64) bool {
-	return x != nil && x.replaced != nil && now < x.replaced.graceEnd
+// justReplaced reports whether the ID is in its grace period. sess may be nil.
+func (sess *session) justReplaced(now int64) bool {
+	return sess != nil && sess.replaced != nil && now < sess.replaced.graceEnd
 }
 
 // endedFor reports whether an open must get an empty, unwritable session. Treating the ID as
 // unknown would make PHP issue a new cookie, which would overwrite the cookie of a concurrent
-// login. x may be nil.
-func (x *session) endedFor(c *command.SessionOpen) bool {
-	if x == nil || x.destroyed == 0 || x.has(c.Now) {
+// login. sess may be nil.
+func (sess *session) endedFor(c *command.SessionOpen) bool {
+	if sess == nil || sess.destroyRevision == 0 || sess.exists(c.Now) {
 		return false
 	}
-	return x.justReplaced(c.Now) || c.WaitingSince != 0 && x.destroyed > c.WaitingSince
+	return sess.justReplaced(c.Now) || c.WaitingSince != 0 && sess.destroyRevision > c.WaitingSince
 }
 
 // replaceSession is the commit point of an ID regeneration. The caller has copied the session at
 // Revision to the ID NewKey, and discards that copy if this command is refused.
-func (sh *shard) replaceSession(x *session, c *command.SessionReplace) command.Result {
+func (sh *shard) replaceSession(sess *session, c *command.SessionReplace) command.Result {
 	successor := xxhash.Sum64(c.NewKey)
-	if x != nil && x.replaced != nil && x.replaced.successor == successor {
+	if sess != nil && sess.replaced != nil && sess.replaced.successor == successor {
 		return command.Result{Applied: true}
 	}
-	if reason := sh.checkWrite(x, &c.Guard, c.Now); reason != command.NoReason {
+	if reason := sh.checkWrite(sess, &c.Guard, c.Now); reason != command.NoReason {
 		return command.Refuse(reason)
 	}
-	if x.changedSince(c.Revision, c.Now) {
+	if sess.changedSince(c.Revision, c.Now) {
 		return command.Refuse(command.Conflict)
 	}
-	x = sh.makeSession(x, &c.Header)
-	x.replaced = &replacement{graceEnd: later(c.Now, replacedGrace.Milliseconds()), successor: successor}
+	sess = sh.ensureSession(sess, &c.Header)
+	sess.replaced = &replacement{
+		graceEnd: saturatingAdd(c.Now, replacedGrace.Milliseconds()), successor: successor,
+	}
 	if !c.KeepData {
-		x.tombstone = max(x.tombstone, x.replaced.graceEnd)
-		if x.has(c.Now) {
-			x.tombstone = later(c.Now, remember)
+		sess.tombstoneUntil = max(sess.tombstoneUntil, sess.replaced.graceEnd)
+		if sess.exists(c.Now) {
+			sess.tombstoneUntil = saturatingAdd(c.Now, retentionMillis)
 		}
-		sh.setData(x, nil)
-		x.destroyed = sh.next(c.Now)
+		sh.setData(sess, nil)
+		sess.destroyRevision = sh.nextRevision(c.Now)
 	}
-	if x.hold.is(c.Token) {
+	if sess.holder.hasToken(c.Token) {
 		c.Response.Released = true
-		sh.setHold(x, hold{})
+		sh.setHolder(sess, lockHolder{})
 	}
-	sh.settle(x, c.Now)
+	sh.saveSession(sess, c.Now)
 	return command.Result{Applied: true}
 }

@@ -6,30 +6,30 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// Restore replays one record of this store. It returns an error that wraps ErrRecord when it is not
-// one; then nothing of it has an effect that could be mistaken for a record's.
+// Restore replays one record. It returns an error wrapping ErrRecord if the record is malformed. In
+// a batch, the records that precede a malformed one remain applied.
 func (s *Store) Restore(b []byte) error {
-	r, err := readRecord(b)
+	r, err := decodeRecord(b)
 	if err != nil {
 		return err
 	}
 	switch r.kind {
-	case recTogether:
-		for _, part := range r.fields {
-			if err := s.Restore(part); err != nil {
+	case recBatch:
+		for _, nested := range r.fields {
+			if err := s.Restore(nested); err != nil {
 				return err
 			}
 		}
-	case recNoValues:
-		s.each(&command.FlushTenant{}, func(w *walk) bool {
-			w.dropValues(w.stamp)
+	case recDiscardValues:
+		s.forEachShard(&command.FlushTenant{}, func(w *walker) bool {
+			w.dropValues(w.revision)
 			return true
 		})
-	case recClear:
+	case recClearShard:
 		s.Clear(r.shard)
-	case recState:
-		s.tenant(r.space.Tenant).shards[r.shard].restoreState(r.state)
-	case recFlushIn, recFlushTenant:
+	case recShardState:
+		s.tenant(r.keyspace.Tenant).shards[r.shard].restoreState(r.state)
+	case recFlushBucket, recFlushTenant:
 		s.restoreFlush(&r)
 	default:
 		s.restoreEntry(&r)
@@ -40,60 +40,61 @@ func (s *Store) Restore(b []byte) error {
 func (sh *shard) restoreState(state *shard) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	sh.stamp, sh.forgotten = max(sh.stamp, state.stamp), max(sh.forgotten, state.forgotten)
-	for i := range sh.removed {
-		sh.removed[i] = max(sh.removed[i], state.removed[i])
+	sh.revision = max(sh.revision, state.revision)
+	sh.maxPurgedToken = max(sh.maxPurgedToken, state.maxPurgedToken)
+	for i := range sh.removalRevisions {
+		sh.removalRevisions[i] = max(sh.removalRevisions[i], state.removalRevisions[i])
 	}
 }
 
-// Clear drops everything in one shard of all tenants, without a record. It keeps the last stamps: a
-// client that knows a stamp must never see it again for something else.
+// Clear empties one shard of every tenant without emitting records. The revision counter is
+// preserved, because revisions must never be reused.
 func (s *Store) Clear(shard int) {
-	held, release := s.lockOfAll(shard)
-	defer release()
-	for _, sh := range held {
-		for _, sp := range sh.spaces {
-			for _, x := range sp.sessions {
-				x.drop(sh)
+	locked, unlock := s.lockShardOfAllTenants(shard)
+	defer unlock()
+	for _, sh := range locked {
+		for _, ks := range sh.keyspaces {
+			for _, sess := range ks.sessions {
+				sess.drop(sh)
 			}
-			for _, l := range sp.locks {
+			for _, l := range ks.locks {
 				l.drop(sh)
 			}
 		}
 		sh.dropValues(0)
 		clear(sh.watches.entries)
-		sh.forgotten = 0
-		clear(sh.removed[:])
+		sh.maxPurgedToken = 0
+		clear(sh.removalRevisions[:])
 	}
 }
 
 func (s *Store) restoreFlush(r *record) {
-	var c command.Command = &command.Flush{Header: command.Header{Keyspace: r.space}}
+	var c command.Command = &command.Flush{Header: command.Header{Keyspace: r.keyspace}}
 	if r.kind == recFlushTenant {
-		c = &command.FlushTenant{Header: command.Header{Keyspace: r.space}}
+		c = &command.FlushTenant{Header: command.Header{Keyspace: r.keyspace}}
 	}
-	held, release := lockShards(r.about, s.tenant(r.space.Tenant))
-	defer release()
-	for _, sh := range held {
-		sh.flush(c, r.stamp)
+	locked, unlock := lockShards(r.shards, s.tenant(r.keyspace.Tenant))
+	defer unlock()
+	for _, sh := range locked {
+		sh.flush(c, r.revision)
 	}
 }
 
 func (s *Store) restoreEntry(r *record) {
-	c := &command.Header{Keyspace: r.space, Key: r.key}
+	c := &command.Header{Keyspace: r.keyspace, Key: r.key}
 	sh := s.shard(c)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	sh.stamp = max(sh.stamp, r.stamp)
+	sh.revision = max(sh.revision, r.revision)
 	switch r.kind {
-	case recSession, recSessionData:
+	case recSessionMeta, recSessionData:
 		sh.restoreSession(r, c)
-	case recSessionGone:
-		if sp := sh.space(c); sp != nil && sp.sessions[string(c.Key)] != nil {
-			sp.sessions[string(c.Key)].drop(sh)
+	case recSessionDelete:
+		if ks := sh.lookupKeyspace(c); ks != nil && ks.sessions[string(c.Key)] != nil {
+			ks.sessions[string(c.Key)].drop(sh)
 		}
-		sh.forgotten = max(sh.forgotten, r.stamp)
-	case recHold, recHoldGone, recLockGone:
+		sh.maxPurgedToken = max(sh.maxPurgedToken, r.revision)
+	case recLockGrant, recLockRelease, recLockDelete:
 		sh.restoreLock(r, c)
 	default:
 		sh.restoreValue(r, c)
@@ -101,96 +102,107 @@ func (s *Store) restoreEntry(r *record) {
 }
 
 func (sh *shard) restoreSession(r *record, c *command.Header) {
-	sp, image := sh.makeSpace(c), r.session
-	x := sp.sessions[string(c.Key)]
-	if x == nil {
-		x = &session{space: sp, key: string(c.Key)}
-		sp.sessions[x.key] = x
+	ks, restored := sh.ensureKeyspace(c), r.session
+	sess := ks.sessions[string(c.Key)]
+	if sess == nil {
+		sess = &session{keyspace: ks, key: string(c.Key)}
+		ks.sessions[sess.key] = sess
 	}
-	if known := max(x.grant, x.destroyed); max(image.grant, image.destroyed) < known {
+	existing := max(sess.fencingToken, sess.destroyRevision)
+	if max(restored.fencingToken, restored.destroyRevision) < existing {
 		// The removal record of the previous entry is missing: see IsTransient.
-		sh.forgotten = max(sh.forgotten, known)
+		sh.maxPurgedToken = max(sh.maxPurgedToken, existing)
 	}
-	x.expiresAt, x.grant, x.destroyed, x.tombstone = image.expiresAt, image.grant, image.destroyed, image.tombstone
-	x.replaced = image.replaced
-	sh.setHold(x, image.hold)
-	if r.kind != recSession {
-		sh.setData(x, slices.Clone(image.data))
-		x.written, x.mergeable = image.written, image.mergeable
-		if image.data != nil {
-			x.setLabel(image.labelText())
+	sess.expiresAt = restored.expiresAt
+	sess.fencingToken = restored.fencingToken
+	sess.destroyRevision = restored.destroyRevision
+	sess.tombstoneUntil = restored.tombstoneUntil
+	sess.replaced = restored.replaced
+	sh.setHolder(sess, restored.holder)
+	if r.kind != recSessionMeta {
+		sh.setData(sess, slices.Clone(restored.data))
+		sess.dataRevision = restored.dataRevision
+		sess.mergeable = restored.mergeable
+		if restored.data != nil {
+			sess.setLabel(restored.labelText())
 		}
-		x.fresh = false // this record has it
+		sess.dirty = false // the data is already recorded
 	}
-	sh.stamp = max(sh.stamp, x.grant, x.destroyed, x.written)
+	sh.revision = max(sh.revision, sess.fencingToken, sess.destroyRevision, sess.dataRevision)
 	// The next sweep drops the entry if it has expired. The time is not known here.
-	sh.due.schedule(x, max(x.end(), 1))
-	sh.recharge(&x.cost, x.costs())
+	sh.deadlines.schedule(sess, max(sess.purgeTime(), 1))
+	sh.updateCharge(&sess.cost, sess.estimateCost())
 }
 
 func (sh *shard) restoreLock(r *record, c *command.Header) {
-	l := sh.knownLock(c)
+	l := sh.peekLock(c)
 	switch {
-	case r.kind == recHold:
-		l = sh.makeLock(l, c)
+	case r.kind == recLockGrant:
+		l = sh.ensureLock(l, c)
 	case l == nil:
 		return
 	}
-	l.prune(r.now)
-	if r.kind == recLockGone || r.kind == recHold && !r.shared {
-		l.list, l.byToken, l.cost = nil, nil, 0 // the holders before it are gone
+	l.removeExpired(r.now)
+	if r.kind == recLockDelete || r.kind == recLockGrant && !r.shared {
+		// The record supersedes all earlier holders.
+		l.holders = nil
+		l.byToken = nil
+		l.holderBytes = 0
 	}
 	l.release(r.data)
-	for _, h := range r.holds {
+	for _, h := range r.holders {
 		l.release([]byte(h.token))
 		l.add(h)
 		l.shared = r.shared
-		sh.stamp = max(sh.stamp, h.fence)
+		sh.revision = max(sh.revision, h.fencingToken)
 	}
-	sh.settleLock(l)
+	sh.reconcileLock(l)
 }
 
 func (sh *shard) restoreValue(r *record, c *command.Header) {
 	sh.watches.invalidate(c)
-	v := sh.value(c)
+	v := sh.peekValue(c)
 	if r.kind == recValue || r.kind == recHash {
 		if v == nil {
-			v = sh.link(c)
+			v = sh.insertValue(c)
 		}
-		v.data, v.plain, v.tail, v.hash = slices.Clone(r.data), r.plain, nil, nil
+		v.data = slices.Clone(r.data)
+		v.uncompressedLen = r.uncompressedLen
+		v.tail = nil
+		v.hash = nil
 		if r.kind == recHash {
 			v.hash = newFields()
 		}
 		sh.chargeValue(v, v.baseCost())
-		sh.schedule(v, r.at)
+		sh.setExpiry(v, r.expiresAt)
 	}
 	if v == nil {
 		return // a later record removed it
 	}
 	switch r.kind {
-	case recValueGone:
-		sh.markRemoved(v.key, r.stamp)
-		sh.unlink(v)
+	case recValueDelete:
+		sh.markRemoved(v.key, r.revision)
+		sh.unlinkValue(v)
 		return
 	case recValueMeta:
-		sh.schedule(v, r.at)
-	case recAppended:
-		if v.hash != nil || v.stamp != r.from || v.length() != r.before {
-			return // the string has the bytes already, or a later record replaced it
+		sh.setExpiry(v, r.expiresAt)
+	case recValueAppend:
+		if v.hash != nil || v.revision != r.baseRevision || v.length() != r.baseLength {
+			return // already applied, or superseded by a later record
 		}
 		v.extend(r.data)
 		sh.chargeValue(v, v.baseCost())
-	case recHash, recFields, recNoFields:
+	case recHash, recHashSet, recHashDelete:
 		if v.hash == nil {
 			return // a later record replaced it
 		}
 		sh.restoreFields(v, r)
 	}
-	v.stamp = r.stamp
+	v.revision = r.revision
 }
 
 func (sh *shard) restoreFields(v *value, r *record) {
-	if r.kind == recNoFields {
+	if r.kind == recHashDelete {
 		for _, name := range r.fields {
 			sh.removeField(v, name)
 		}

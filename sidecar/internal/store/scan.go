@@ -8,38 +8,37 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// scanned limits the work of one scan. The scan stops after the shard in which it has seen
-// scanned*Limit keys.
-const scanned = 10
+// scanWorkFactor bounds one scan call: it stops at the next shard boundary after examining
+// scanWorkFactor*Limit keys.
+const scanWorkFactor = 10
 
-type entry struct {
-	at  uint64
-	key string
+type scanEntry struct {
+	position uint64
+	key      string
 }
 
-// scan returns keys of one space in the order of their positions, from Cursor on. It returns Limit
-// keys or a few more. The position of a key never changes, so a key that exists during the whole
-// scan is returned exactly once.
+// scan returns the next page of about Limit keys, ordered by hash position. Positions are stable,
+// so a key that exists throughout the iteration is returned exactly once.
 func (s *Store) scan(c *command.Scan) command.Result {
 	r := &c.Response
-	from, seen := c.Cursor, 0
+	from, examined := c.Cursor, 0
 	t := s.tenant(c.Keyspace.Tenant)
 	for i := from >> command.PositionShift; i < command.Shards; i++ {
 		if !c.Covers(int(i)) {
 			continue
 		}
-		entries, n := t.shards[i].entries(c, from)
+		entries, n := t.shards[i].scanEntries(c, from)
 		for _, e := range entries {
-			// Keys with the same position must stay together, because the cursor can't separate
-			// them.
-			if len(r.Keys) >= c.Limit && e.at != from {
-				r.Cursor = e.at
+			// The cursor cannot split keys whose positions collide.
+			if len(r.Keys) >= c.Limit && e.position != from {
+				r.Cursor = e.position
 				return command.Result{}
 			}
-			from = e.at
+			from = e.position
 			r.Keys = append(r.Keys, e.key)
 		}
-		if seen += n; seen >= scanned*c.Limit && i+1 < command.Shards {
+		examined += n
+		if examined >= scanWorkFactor*c.Limit && i+1 < command.Shards {
 			r.Cursor = (i + 1) << command.PositionShift
 			return command.Result{}
 		}
@@ -47,33 +46,33 @@ func (s *Store) scan(c *command.Scan) command.Result {
 	return command.Result{}
 }
 
-// entries returns the shard's matching keys from a position on, in order. seen is the number of
-// keys that it looked at.
-func (sh *shard) entries(c *command.Scan, from uint64) (matching []entry, seen int) {
+// scanEntries returns the sorted matching keys at or after position from, and the number of keys
+// examined.
+func (sh *shard) scanEntries(c *command.Scan, from uint64) (matching []scanEntry, examined int) {
 	sh.mu.Lock()
 	refreshTime(&c.Header, sh.number)
-	w := &walk{shard: sh, c: &c.Header}
+	w := &walker{shard: sh, header: &c.Header}
 	if b := sh.buckets[c.Keyspace.Bucket]; b != nil {
 		for key, v := range b.values {
-			seen++
-			if !v.over(c.Now) && strings.HasPrefix(key, string(c.KeyPrefix)) {
-				if at := command.Position(key); at >= from {
-					matching = append(matching, entry{at, key})
+			examined++
+			if !v.expired(c.Now) && strings.HasPrefix(key, string(c.KeyPrefix)) {
+				if position := command.Position(key); position >= from {
+					matching = append(matching, scanEntry{position, key})
 				}
 			}
-			if !w.next() {
+			if !w.advance() {
 				break
 			}
 		}
 	}
 	sh.mu.Unlock()
-	slices.SortFunc(matching, func(a, b entry) int {
-		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.key, b.key))
+	slices.SortFunc(matching, func(a, b scanEntry) int {
+		return cmp.Or(cmp.Compare(a.position, b.position), cmp.Compare(a.key, b.key))
 	})
-	return matching, seen
+	return matching, examined
 }
 
-// randomKey returns a key of the space, if there is one. The command's Seed is the random number.
+// randomKey returns a key chosen by c.Seed, unless the keyspace is empty.
 func (s *Store) randomKey(c *command.RandomKey) command.Result {
 	t := s.tenant(c.Keyspace.Tenant)
 	for i := range uint64(command.Shards) {
@@ -89,24 +88,24 @@ func (s *Store) randomKey(c *command.RandomKey) command.Result {
 	return command.Result{}
 }
 
-// randomKey returns a key of the space in this shard. It drops the expired keys that it finds, so
-// that later calls do not find them again.
+// randomKey picks a key from this shard. It removes the expired keys that it encounters, which
+// amortizes the cost of skipping them.
 func (sh *shard) randomKey(c *command.RandomKey) (string, bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	refreshTime(&c.Header, sh.number)
-	w := &walk{shard: sh, c: &c.Header}
+	w := &walker{shard: sh, header: &c.Header}
 	for {
 		b := sh.buckets[c.Keyspace.Bucket]
 		if b == nil {
 			return "", false
 		}
-		v := b.list[(c.Seed/command.Shards)%uint64(len(b.list))]
-		if !v.over(c.Now) {
+		v := b.valueList[(c.Seed/command.Shards)%uint64(len(b.valueList))]
+		if !v.expired(c.Now) {
 			return v.key, true
 		}
 		v.expire(sh, c.Now)
-		if !w.next() {
+		if !w.advance() {
 			return "", false
 		}
 	}

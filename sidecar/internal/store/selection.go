@@ -11,41 +11,41 @@ import (
 // Invariant: a session ID never leaves the store in a response, and IDs are only compared in full.
 // That is why sessions are ended and unlocked here, instead of by a caller that lists them first.
 
-// matches reports whether f selects the sessions of the space. bucket is that of the command.
-func (sp *space) matches(f *command.SessionFilter, bucket string) bool {
-	if f.OneBucket && sp.name.Bucket != bucket {
+// matches reports whether f selects this keyspace. bucket is the command's bucket.
+func (ks *keyspace) matches(f *command.SessionFilter, bucket string) bool {
+	if f.OneBucket && ks.name.Bucket != bucket {
 		return false
 	}
-	namespace := sp.name.Namespace()
+	namespace := ks.name.Namespace()
 	if f.User != "" && namespace.User != f.User {
 		return false
 	}
 	return f.Prefix == nil || namespace.Prefix == string(f.Prefix)
 }
 
-// matches reports whether x passes the Label, Handle and ExceptID filters.
-func (x *session) matches(f *command.SessionFilter) bool {
-	if f.Label != nil && x.labelText() != string(f.Label) {
+// matches reports whether sess passes the Label, Handle and ExceptID filters.
+func (sess *session) matches(f *command.SessionFilter) bool {
+	if f.Label != nil && sess.labelText() != string(f.Label) {
 		return false
 	}
-	if f.Handle != "" && command.HandleOf(x.key) != f.Handle {
+	if f.Handle != "" && command.HandleOf(sess.key) != f.Handle {
 		return false
 	}
-	return !isSecret(x.key, f.ExceptID)
+	return !constantTimeEqual(sess.key, f.ExceptID)
 }
 
 // candidates returns a superset of the selected sessions, from an index if there is one. The caller
 // may remove sessions, or unlock the shard, between iterations.
-func (sp *space) candidates(id, label []byte) iter.Seq[*session] {
+func (ks *keyspace) candidates(id, label []byte) iter.Seq[*session] {
 	return func(yield func(*session) bool) {
-		switch l := sp.labels[string(label)]; {
+		switch l := ks.labels[string(label)]; {
 		case len(id) > 0:
-			if x := sp.sessions[string(id)]; x != nil {
-				yield(x)
+			if sess := ks.sessions[string(id)]; sess != nil {
+				yield(sess)
 			}
 		case label == nil:
-			for _, x := range sp.sessions {
-				if !yield(x) {
+			for _, sess := range ks.sessions {
+				if !yield(sess) {
 					return
 				}
 			}
@@ -63,20 +63,20 @@ func (sp *space) candidates(id, label []byte) iter.Seq[*session] {
 // selectedSessions returns the live sessions that c selects, each with its locked shard.
 func (s *Store) selectedSessions(c command.Command, f *command.SessionFilter) iter.Seq2[*shard, *session] {
 	return func(yield func(*shard, *session) bool) {
-		s.each(c, func(w *walk) bool {
-			for _, sp := range w.spaces {
-				if !sp.matches(f, w.c.Keyspace.Bucket) {
+		s.forEachShard(c, func(w *walker) bool {
+			for _, ks := range w.keyspaces {
+				if !ks.matches(f, w.header.Keyspace.Bucket) {
 					continue
 				}
-				for x := range sp.candidates(w.c.Key, f.Label) {
-					if x.has(w.c.Now) && x.matches(f) && !yield(w.shard, x) {
+				for sess := range ks.candidates(w.header.Key, f.Label) {
+					if sess.exists(w.header.Now) && sess.matches(f) && !yield(w.shard, sess) {
 						return false
 					}
-					if !w.next() {
+					if !w.advance() {
 						return false
 					}
 				}
-				if !w.next() {
+				if !w.advance() {
 					return false
 				}
 			}
@@ -87,13 +87,13 @@ func (s *Store) selectedSessions(c command.Command, f *command.SessionFilter) it
 
 func (s *Store) listSessions(c *command.ListSessions) command.Result {
 	r := &c.Response
-	for _, x := range s.selectedSessions(c, &c.SessionFilter) {
+	for _, sess := range s.selectedSessions(c, &c.SessionFilter) {
 		if len(r.Sessions) >= c.Limit {
 			break
 		}
 		r.Sessions = append(r.Sessions, command.SessionInfo{
-			Keyspace: x.space.name, Handle: command.HandleOf(x.key), Size: len(x.data),
-			ExpiresAt: x.expiresAt, Locked: x.hold.live(c.Now), Label: x.labelText(),
+			Keyspace: sess.keyspace.name, Handle: command.HandleOf(sess.key), Size: len(sess.data),
+			ExpiresAt: sess.expiresAt, Locked: sess.holder.active(c.Now), Label: sess.labelText(),
 		})
 	}
 	return command.Result{}
@@ -101,8 +101,8 @@ func (s *Store) listSessions(c *command.ListSessions) command.Result {
 
 func (s *Store) endSessions(c *command.EndSessions) command.Result {
 	r := &c.Response
-	for sh, x := range s.selectedSessions(c, &c.SessionFilter) {
-		sh.destroySession(x, &command.SessionDestroy{Header: command.Header{Now: c.Now}})
+	for sh, sess := range s.selectedSessions(c, &c.SessionFilter) {
+		sh.destroySession(sess, &command.SessionDestroy{Header: command.Header{Now: c.Now}})
 		r.Count++
 	}
 	return command.Result{Changed: r.Count > 0}
@@ -111,15 +111,16 @@ func (s *Store) endSessions(c *command.EndSessions) command.Result {
 // unlockSession searches the held locks, because a new session is locked before it has data.
 func (s *Store) unlockSession(c *command.UnlockSession) command.Result {
 	r := &c.Response
-	s.each(c, func(w *walk) bool {
-		for x := range w.held {
-			matchesFence := c.FencingToken == 0 || c.FencingToken == x.hold.fence
-			if matchesFence && x.space.matches(&c.SessionFilter, c.Keyspace.Bucket) && command.HandleOf(x.key) == c.Handle {
-				if w.revokeLease(x, c.Now) {
+	s.forEachShard(c, func(w *walker) bool {
+		for sess := range w.lockedSessions {
+			matchesToken := c.FencingToken == 0 || c.FencingToken == sess.holder.fencingToken
+			if matchesToken && sess.keyspace.matches(&c.SessionFilter, c.Keyspace.Bucket) &&
+				command.HandleOf(sess.key) == c.Handle {
+				if w.revokeLease(sess, c.Now) {
 					r.Count++
 				}
 			}
-			if !w.next() {
+			if !w.advance() {
 				return false
 			}
 		}
@@ -132,20 +133,20 @@ func (s *Store) unlockSession(c *command.UnlockSession) command.Result {
 type ExportedSession struct {
 	ID        string
 	Data      []byte // must not be modified
-	ExpiresAt int64  // ms since 1970
+	ExpiresAt int64  // Unix ms
 }
 
-// ExportSessions returns the sessions of a space that are live at now (ms since 1970). It is for
+// ExportSessions returns the sessions of a keyspace that are live at now (Unix ms). It is for
 // offline tools that have loaded a data directory. It is deliberately not a command, so that no
 // server can reach it through an executor.
-func (s *Store) ExportSessions(space command.Keyspace, now int64) []ExportedSession {
+func (s *Store) ExportSessions(name command.Keyspace, now int64) []ExportedSession {
 	var sessions []ExportedSession
 	c := &command.ListSessions{
-		Header:        command.Header{Now: now, Keyspace: space},
+		Header:        command.Header{Now: now, Keyspace: name},
 		SessionFilter: command.SessionFilter{OneBucket: true},
 	}
-	for _, x := range s.selectedSessions(c, &c.SessionFilter) {
-		sessions = append(sessions, ExportedSession{ID: x.key, Data: x.data, ExpiresAt: x.expiresAt})
+	for _, sess := range s.selectedSessions(c, &c.SessionFilter) {
+		sessions = append(sessions, ExportedSession{ID: sess.key, Data: sess.data, ExpiresAt: sess.expiresAt})
 	}
 	return sessions
 }

@@ -6,328 +6,329 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// remember is how long the store remembers an ended lease and a destroyed session. In this time it
-// can tell whether a late write is still valid. Afterwards it refuses the write, so the value
-// limits only the memory.
-const remember = int64(time.Hour / time.Millisecond)
+// retentionMillis is how long expired leases and tombstones are retained to validate late writes.
+// Later writes are rejected, so the value bounds memory use without affecting safety.
+const retentionMillis = int64(time.Hour / time.Millisecond)
 
-// session is everything that the store knows about one session id: the data, the lock, and what it
-// needs to judge late writes.
+// session holds the data, lock and fencing history of one session ID.
 type session struct {
 	deadline
-	space     *space
-	key       string
-	data      []byte       // nil: the session does not exist
-	expiresAt int64        // of the data
-	hold      hold         // the current or last grant; cleared when its own client releases it
-	grant     uint64       // the fence of the last grant, also after its lock was released
-	written   uint64       // stamp of the last write of the data
-	destroyed uint64       // stamp of the last destruction; 0: none is remembered
-	tombstone int64        // until when the destruction is remembered, ms
-	cost      int64        // estimated memory, as charged
-	label     *label       // nil: none
-	replaced  *replacement // nil: the ID was not regenerated
-	place     uint32       // in label.sessions
-	fresh     bool         // data or label changed since they were last recorded
-	mergeable bool         // see command.SessionCommit.Mergeable
+	keyspace        *keyspace
+	key             string
+	data            []byte       // nil if the session does not exist
+	expiresAt       int64        // expiry of data
+	holder          lockHolder   // current or last holder; cleared on release
+	fencingToken    uint64       // of the latest grant; survives release
+	dataRevision    uint64       // revision of the last write
+	destroyRevision uint64       // revision of the last destroy, or 0
+	tombstoneUntil  int64        // expiry of the tombstone, or 0
+	cost            int64        // estimated memory, as charged
+	label           *label       // nil if unlabeled
+	replaced        *replacement // nil unless the ID was regenerated
+	labelIndex      uint32       // index into label.sessions
+	dirty           bool         // data or label changed since they were last recorded
+	mergeable       bool         // see command.SessionCommit.Mergeable
 }
 
-func (x *session) drop(sh *shard) {
-	sh.due.schedule(x, 0)
-	sh.forgotten = max(sh.forgotten, x.grant, x.destroyed)
-	sh.setData(x, nil)
-	sh.setHold(x, hold{})
-	sh.recharge(&x.cost, 0)
-	delete(x.space.sessions, x.key)
-	sh.tidy(x.space)
+func (sess *session) drop(sh *shard) {
+	sh.deadlines.schedule(sess, 0)
+	sh.maxPurgedToken = max(sh.maxPurgedToken, sess.fencingToken, sess.destroyRevision)
+	sh.setData(sess, nil)
+	sh.setHolder(sess, lockHolder{})
+	sh.updateCharge(&sess.cost, 0)
+	delete(sess.keyspace.sessions, sess.key)
+	sh.dropKeyspaceIfEmpty(sess.keyspace)
 }
 
 // setData replaces the data; nil removes it and the label.
-func (sh *shard) setData(x *session, data []byte) {
-	if x.data != nil {
-		sh.records--
+func (sh *shard) setData(sess *session, data []byte) {
+	if sess.data != nil {
+		sh.sessionCount--
 	}
 	if data != nil {
-		sh.records++
+		sh.sessionCount++
 	} else {
-		x.removeLabel()
+		sess.removeLabel()
 	}
-	x.data, x.fresh = data, true
+	sess.data = data
+	sess.dirty = true
 }
 
-// setHold replaces the session's grant; the zero hold ends it.
-func (sh *shard) setHold(x *session, h hold) {
-	x.hold = h
+// setHolder replaces the session's lock holder. The zero value releases the lock.
+func (sh *shard) setHolder(sess *session, h lockHolder) {
+	sess.holder = h
 	switch {
 	case h.token == "":
-		delete(sh.held, x)
-	case sh.held == nil:
-		sh.held = map[*session]struct{}{x: {}}
+		delete(sh.lockedSessions, sess)
+	case sh.lockedSessions == nil:
+		sh.lockedSessions = map[*session]struct{}{sess: {}}
 	default:
-		sh.held[x] = struct{}{}
+		sh.lockedSessions[sess] = struct{}{}
 	}
 }
 
-// has reports whether the session exists. It does not expire while it is locked, so a session that
-// a request can still write can also be found and ended. x may be nil.
-func (x *session) has(now int64) bool {
-	return x != nil && x.data != nil && (now < x.expiresAt || x.hold.live(now))
+// exists reports whether the session has live data. Data does not expire while it is locked, so a
+// session that a request can still write can also be listed and destroyed. sess may be nil.
+func (sess *session) exists(now int64) bool {
+	return sess != nil && sess.data != nil && (now < sess.expiresAt || sess.holder.active(now))
 }
 
-func sessionCost(id, data int) int64 { return sessBase + roundUp(id) + int64(data) }
+func sessionCost(idLen, dataLen int) int64 {
+	return sessionOverhead + allocSize(idLen) + int64(dataLen)
+}
 
-func (x *session) costs() int64 {
-	cost := sessionCost(len(x.key), cap(x.data)) + x.holdCost() + labelCost(len(x.labelText()))
-	if x.replaced != nil {
+func (sess *session) estimateCost() int64 {
+	cost := sessionCost(len(sess.key), cap(sess.data)) + sess.holderCost() + labelCost(len(sess.labelText()))
+	if sess.replaced != nil {
 		cost += replacementCost
 	}
 	return cost
 }
 
-// holdCost returns the memory of the hold and of its place in shard.held.
-func (x *session) holdCost() int64 {
-	if x.hold.token == "" {
+// holderCost estimates the memory of the lock holder and its slot in shard.lockedSessions.
+func (sess *session) holderCost() int64 {
+	if sess.holder.token == "" {
 		return 0
 	}
-	return heldSlot + x.hold.cost(len(x.key))
+	return lockedSessionSlot + sess.holder.cost(len(sess.key))
 }
 
 // dropExpiredData must precede every grant or renewal, which would otherwise revive expired data.
-// x may be nil.
-func (sh *shard) dropExpiredData(x *session, now int64) {
-	if x != nil && x.data != nil && !x.has(now) {
-		sh.setData(x, nil)
+// sess may be nil.
+func (sh *shard) dropExpiredData(sess *session, now int64) {
+	if sess != nil && sess.data != nil && !sess.exists(now) {
+		sh.setData(sess, nil)
 	}
 }
 
-// settle drops the expired parts of a session, schedules the rest, and records the change.
-func (sh *shard) settle(x *session, now int64) {
-	sh.dropExpiredData(x, now)
-	if x.tombstone <= now {
-		x.tombstone = 0
+// saveSession must follow every change to a session. It discards expired state, updates the
+// deadline and memory accounting, and emits a record.
+func (sh *shard) saveSession(sess *session, now int64) {
+	sh.dropExpiredData(sess, now)
+	if sess.tombstoneUntil <= now {
+		sess.tombstoneUntil = 0
 	}
-	at := x.end()
-	if at <= now {
-		sh.note(x.removalRecord())
-		x.drop(sh)
+	purgeAt := sess.purgeTime()
+	if purgeAt <= now {
+		sh.emitRecord(sess.removalRecord())
+		sess.drop(sh)
 		return
 	}
-	sh.due.schedule(x, at)
-	sh.recharge(&x.cost, x.costs())
-	sh.note(x.record(x.fresh))
-	x.fresh = false
+	sh.deadlines.schedule(sess, purgeAt)
+	sh.updateCharge(&sess.cost, sess.estimateCost())
+	sh.emitRecord(sess.record(sess.dirty))
+	sess.dirty = false
 }
 
-// record returns the session's record, with its data or without.
-func (x *session) record(withData bool) record {
-	r := record{kind: recSession, space: x.space.name, key: bytesOf(x.key), session: x}
+func (sess *session) record(withData bool) record {
+	r := record{kind: recSessionMeta, keyspace: sess.keyspace.name, key: bytesOf(sess.key), session: sess}
 	if withData {
 		r.kind = recSessionData
 	}
 	return r
 }
 
-// end returns the time from which nothing of the session is needed any more.
-func (x *session) end() int64 {
-	var at int64
-	if x.data != nil {
-		at = x.expiresAt
+// purgeTime returns when the data, lock history and tombstone will all have expired.
+func (sess *session) purgeTime() int64 {
+	var purgeAt int64
+	if sess.data != nil {
+		purgeAt = sess.expiresAt
 	}
-	if x.hold.token != "" {
-		at = max(at, later(x.hold.until, remember))
+	if sess.holder.token != "" {
+		purgeAt = max(purgeAt, saturatingAdd(sess.holder.expiresAt, retentionMillis))
 	}
-	return max(at, x.tombstone)
+	return max(purgeAt, sess.tombstoneUntil)
 }
 
-func (sh *shard) session(c *command.Header) *session {
-	sp := sh.space(c)
-	if sp == nil {
+func (sh *shard) lookupSession(c *command.Header) *session {
+	ks := sh.lookupKeyspace(c)
+	if ks == nil {
 		return nil
 	}
-	x := sp.sessions[string(c.Key)]
-	if x != nil && x.over(c.Now) {
-		x.expire(sh, c.Now)
+	sess := ks.sessions[string(c.Key)]
+	if sess != nil && sess.expired(c.Now) {
+		sess.expire(sh, c.Now)
 		return nil
 	}
-	return x
+	return sess
 }
 
-// makeSession returns x. If x is nil, it makes an entry for the command's id.
-func (sh *shard) makeSession(x *session, c *command.Header) *session {
-	if x != nil {
-		return x
+// ensureSession returns sess, or a new empty entry if sess is nil.
+func (sh *shard) ensureSession(sess *session, c *command.Header) *session {
+	if sess != nil {
+		return sess
 	}
-	sp := sh.makeSpace(c)
-	x = &session{space: sp, key: string(c.Key), fresh: true}
-	sp.sessions[x.key] = x
-	return x
+	ks := sh.ensureKeyspace(c)
+	sess = &session{keyspace: ks, key: string(c.Key), dirty: true}
+	ks.sessions[sess.key] = sess
+	return sess
 }
 
 // read adds the session's data to the response and returns r, or refuses if the data is too large.
-// x may be nil.
-func (x *session) read(r command.Result, c *command.SessionOpen) command.Result {
+// sess may be nil.
+func (sess *session) read(r command.Result, c *command.SessionOpen) command.Result {
 	switch {
-	case !x.has(c.Now):
+	case !sess.exists(c.Now):
 		return r
-	case c.Exceeds(int64(len(x.data))):
-		return command.RefuseSize(command.ResponseTooLarge, int64(len(x.data)))
+	case c.Exceeds(int64(len(sess.data))):
+		return command.RefuseSize(command.ResponseTooLarge, int64(len(sess.data)))
 	}
 	r.Found = true
-	c.Response.Value = x.data
-	c.Response.Label = x.labelText()
-	c.Response.Revision = x.written
-	c.Response.Mergeable = x.mergeable
-	c.Response.Replaced = x.justReplaced(c.Now)
+	c.Response.Value = sess.data
+	c.Response.Label = sess.labelText()
+	c.Response.Revision = sess.dataRevision
+	c.Response.Mergeable = sess.mergeable
+	c.Response.Replaced = sess.justReplaced(c.Now)
 	return r
 }
 
-func (sh *shard) openSession(x *session, c *command.SessionOpen) command.Result {
-	if x.endedFor(c) {
-		c.Response.FencingToken = x.destroyed - 1
+func (sh *shard) openSession(sess *session, c *command.SessionOpen) command.Result {
+	if sess.endedFor(c) {
+		c.Response.FencingToken = sess.destroyRevision - 1
 		c.Response.Ended = true
 		return command.Result{}
 	}
 	if len(c.Token) == 0 {
-		// A later destruction of the session gets a higher stamp.
-		c.Response.FencingToken = sh.next(c.Now)
-		return x.read(command.Result{}, c)
+		// A subsequent destroy gets a higher revision and so fences off this reader.
+		c.Response.FencingToken = sh.nextRevision(c.Now)
+		return sess.read(command.Result{}, c)
 	}
-	held := x != nil && x.hold.live(c.Now)
-	mine := x != nil && x.hold.is(c.Token)
-	if !(held && mine) && (held || c.Queued) {
+	held := sess != nil && sess.holder.active(c.Now)
+	isHolder := sess != nil && sess.holder.hasToken(c.Token)
+	if held && !isHolder || !held && c.Queued {
 		r := command.Result{Status: command.Busy}
 		if held {
-			r = x.hold.busy(&c.Response.Grant)
+			r = sess.holder.busyResult(&c.Response.Grant)
 		}
-		c.Response.FencingToken = sh.next(c.Now)
+		c.Response.FencingToken = sh.nextRevision(c.Now)
 		if !c.ReadIfBusy {
 			return r
 		}
-		return x.read(r, c)
+		return sess.read(r, c)
 	}
-	r := x.read(command.Result{}, c)
+	r := sess.read(command.Result{}, c)
 	if r.Status == command.Refused {
 		return r
 	}
-	sh.dropExpiredData(x, c.Now)
-	// A retry gets the same grant, because the client may not have received the first answer.
-	if retry := mine && x.destroyed < x.hold.fence; !retry {
-		h := newHold(&c.Claim, c.Now)
-		if need := sessionCost(len(c.Key), 0) + heldSlot + h.cost(len(c.Key)); x == nil && !c.IgnoreLimits && !sh.fits(need) {
-			return sh.full(need)
+	sh.dropExpiredData(sess, c.Now)
+	// Open is idempotent: the response may have been lost, so a retry gets the same grant.
+	if retry := isHolder && sess.destroyRevision < sess.holder.fencingToken; !retry {
+		h := newHolder(&c.Claim, c.Now)
+		need := sessionCost(len(c.Key), 0) + lockedSessionSlot + h.cost(len(c.Key))
+		if sess == nil && !c.IgnoreLimits && !sh.fits(need) {
+			return sh.outOfMemory(need)
 		}
-		x = sh.makeSession(x, &c.Header)
-		h.fence = sh.next(c.Now)
-		sh.setHold(x, h)
-		x.grant = h.fence
+		sess = sh.ensureSession(sess, &c.Header)
+		h.fencingToken = sh.nextRevision(c.Now)
+		sh.setHolder(sess, h)
+		sess.fencingToken = h.fencingToken
 	}
-	x.hold.until = later(c.Now, c.Lease.Milliseconds()) // never 0: a session's lock always has an end
-	x.hold.ended = false
-	sh.settle(x, c.Now)
+	sess.holder.expiresAt = saturatingAdd(c.Now, c.Lease.Milliseconds()) // never 0
+	sess.holder.revoked = false
+	sh.saveSession(sess, c.Now)
 	c.Response.Locked = true
-	c.Response.FencingToken = x.hold.fence
+	c.Response.FencingToken = sess.holder.fencingToken
 	return r
 }
 
-// checkFencingToken returns why a write must be refused, or NoReason. x may be nil.
-func (sh *shard) checkFencingToken(x *session, g *command.Guard, now int64) command.Reason {
+// checkFencingToken returns why a write must be refused, or NoReason. sess may be nil.
+func (sh *shard) checkFencingToken(sess *session, g *command.Guard, now int64) command.Reason {
 	switch {
-	case g.FencingToken > sh.latest(now):
-		return command.NotHolder // no such fence was issued here; it would be higher than all later grants
-	case x != nil && x.destroyed > g.FencingToken:
+	case g.FencingToken > sh.maxRevision(now):
+		return command.NotHolder // never issued; accepting it would fence off future holders
+	case sess != nil && sess.destroyRevision > g.FencingToken:
 		return command.Destroyed
 	case len(g.Token) == 0:
 		return command.NoReason
-	case (x == nil || x.grant == 0) && g.FencingToken <= sh.forgotten:
-		// The old entry is gone. A write without a lock may have made a new one, which does not
-		// know the earlier grants.
+	case (sess == nil || sess.fencingToken == 0) && g.FencingToken <= sh.maxPurgedToken:
+		// The original entry was purged. An unlocked write may have recreated it, but without its
+		// fencing history.
 		return command.Forgotten
-	case x == nil:
+	case sess == nil:
 		return command.NoReason
-	case x.grant > g.FencingToken:
+	case sess.fencingToken > g.FencingToken:
 		return command.Superseded
-	case x.hold.token != "" && !x.hold.is(g.Token):
+	case sess.holder.token != "" && !sess.holder.hasToken(g.Token):
 		return command.NotHolder
 	}
 	return command.NoReason
 }
 
-// endHold releases the session's lock if token holds it.
-func (sh *shard) endHold(x *session, token []byte, now int64) bool {
-	if !x.hold.is(token) {
+// releaseSessionLock releases the lock if token matches, and reports whether its lease was active.
+func (sh *shard) releaseSessionLock(sess *session, token []byte, now int64) bool {
+	if !sess.holder.hasToken(token) {
 		return false
 	}
-	held := x.hold.live(now)
-	sh.setHold(x, hold{})
-	sh.settle(x, now)
+	held := sess.holder.active(now)
+	sh.setHolder(sess, lockHolder{})
+	sh.saveSession(sess, now)
 	return held
 }
 
-func (sh *shard) releaseSession(x *session, c *command.SessionRelease) command.Result {
-	return command.Result{Applied: sh.endHold(x, c.Token, c.Now)}
+func (sh *shard) releaseSession(sess *session, c *command.SessionRelease) command.Result {
+	return command.Result{Applied: sh.releaseSessionLock(sess, c.Token, c.Now)}
 }
 
-func (sh *shard) revokeSession(x *session, c *command.SessionRevoke) command.Result {
-	if !x.hold.is(c.Token) {
+func (sh *shard) revokeSession(sess *session, c *command.SessionRevoke) command.Result {
+	if !sess.holder.hasToken(c.Token) {
 		return command.Result{}
 	}
-	return command.Result{Applied: sh.revokeLease(x, c.Now)}
+	return command.Result{Applied: sh.revokeLease(sess, c.Now)}
 }
 
-func (sh *shard) forceReleaseSession(x *session, c *command.SessionForceRelease) command.Result {
-	return command.Result{Applied: sh.revokeLease(x, c.Now)}
+func (sh *shard) forceReleaseSession(sess *session, c *command.SessionForceRelease) command.Result {
+	return command.Result{Applied: sh.revokeLease(sess, c.Now)}
 }
 
 // revokeLease ends the session's lease and reports whether it had one. The grant is retained, so
 // its holder may still write until another client acquires the lock.
-func (sh *shard) revokeLease(x *session, now int64) bool {
-	if !x.hold.live(now) {
+func (sh *shard) revokeLease(sess *session, now int64) bool {
+	if !sess.holder.active(now) {
 		return false
 	}
-	x.hold.until = now
-	x.hold.ended = true
-	sh.settle(x, now)
+	sess.holder.expiresAt = now
+	sess.holder.revoked = true
+	sh.saveSession(sess, now)
 	return true
 }
 
-// renewSession extends the lease of the last grant. This also works shortly after the lease ran
-// out, if no other client got the lock. It does not work after an operator ended the lease, or
-// after the client disconnected.
-func (sh *shard) renewSession(x *session, c *command.SessionRenew) command.Result {
-	if x == nil || !x.hold.is(c.Token) || x.hold.ended {
+// renewSession extends the latest holder's lease. An expired lease can be renewed until another
+// client acquires the lock. A lease revoked by an operator or a disconnect cannot.
+func (sh *shard) renewSession(sess *session, c *command.SessionRenew) command.Result {
+	if sess == nil || !sess.holder.hasToken(c.Token) || sess.holder.revoked {
 		return command.Refuse(command.NotHolder)
 	}
-	sh.dropExpiredData(x, c.Now)
-	x.hold.until = later(c.Now, c.Lease.Milliseconds())
-	sh.settle(x, c.Now)
+	sh.dropExpiredData(sess, c.Now)
+	sess.holder.expiresAt = saturatingAdd(c.Now, c.Lease.Milliseconds())
+	sh.saveSession(sess, c.Now)
 	return command.Result{Applied: true}
 }
 
-// destroySession removes the session's data and leaves a tombstone, so that clients that read the
-// session before can't write it again. If the session does not exist and no other client has its
-// lock, no tombstone is needed. So invented session ids cost no memory.
-func (sh *shard) destroySession(x *session, c *command.SessionDestroy) command.Result {
-	r := command.Result{Found: x.has(c.Now)}
-	mine := x.hold.is(c.Token)
-	if !r.Found && x.tombstone == 0 && (x.hold.token == "" || mine) {
-		c.Response.Released = sh.endHold(x, c.Token, c.Now)
+// destroySession deletes the data and leaves a tombstone that stops earlier readers from writing it
+// back. A nonexistent session that no other client has locked gets no tombstone, so forged IDs
+// cannot consume memory.
+func (sh *shard) destroySession(sess *session, c *command.SessionDestroy) command.Result {
+	r := command.Result{Found: sess.exists(c.Now)}
+	isHolder := sess.holder.hasToken(c.Token)
+	if !r.Found && sess.tombstoneUntil == 0 && (sess.holder.token == "" || isHolder) {
+		c.Response.Released = sh.releaseSessionLock(sess, c.Token, c.Now)
 		return r
 	}
 	if r.Found {
-		x.replaced = nil
+		sess.replaced = nil
 	}
-	sh.setData(x, nil)
-	x.destroyed = sh.next(c.Now)
-	x.tombstone = later(c.Now, remember)
-	if mine {
-		c.Response.Released = x.hold.live(c.Now)
-		sh.setHold(x, hold{})
+	sh.setData(sess, nil)
+	sess.destroyRevision = sh.nextRevision(c.Now)
+	sess.tombstoneUntil = saturatingAdd(c.Now, retentionMillis)
+	if isHolder {
+		c.Response.Released = sess.holder.active(c.Now)
+		sh.setHolder(sess, lockHolder{})
 	}
-	sh.settle(x, c.Now)
+	sh.saveSession(sess, c.Now)
 	return r
 }
 
-func (sh *shard) sessionExists(x *session, c *command.SessionExists) command.Result {
-	c.Response.Locked = x.hold.is(c.Token) && x.hold.live(c.Now)
-	return command.Result{Found: x.has(c.Now)}
+func (sh *shard) sessionExists(sess *session, c *command.SessionExists) command.Result {
+	c.Response.Locked = sess.holder.hasToken(c.Token) && sess.holder.active(c.Now)
+	return command.Result{Found: sess.exists(c.Now)}
 }

@@ -3,6 +3,7 @@ package store
 import (
 	"fmt"
 	"math"
+	"slices"
 	"testing"
 	"time"
 
@@ -11,159 +12,178 @@ import (
 )
 
 // open opens a session; an empty token takes no lock.
-func (d *desk) open(id, token string, lease int64) openReply {
-	return commandtest.Run(d.do, &command.SessionOpen{
-		Header:     forKey(id),
-		Claim:      command.Claim{Token: []byte(token), Lease: millis(lease), Client: &command.ClientInfo{PID: 7, Script: token + ".php"}},
+func (fx *fixture) open(id, token string, lease int64) openReply {
+	return commandtest.Run(fx.apply, &command.SessionOpen{
+		Header: forKey(id),
+		Claim: command.Claim{
+			Token:  []byte(token),
+			Lease:  millis(lease),
+			Client: &command.ClientInfo{PID: 7, Script: token + ".php"},
+		},
 		ReadIfBusy: true,
 	})
 }
 
-// commit writes a session as c says.
-func (d *desk) commit(id string, c *command.SessionCommit) commitReply {
+// commit applies c to a session, with a default TTL of one minute.
+func (fx *fixture) commit(id string, c *command.SessionCommit) commitReply {
 	c.Key = []byte(id)
 	if c.TTLMillis == 0 {
 		c.TTLMillis = 60_000
 	}
-	return commandtest.Run(d.do, c)
+	return commandtest.Run(fx.apply, c)
 }
 
-// write commits data under the grant of an open, and releases it.
-func (d *desk) write(id, token string, fence uint64, data string) commitReply {
-	return d.commit(id, &command.SessionCommit{
-		Guard:   command.Guard{Token: []byte(token), FencingToken: fence},
+// write commits data and releases the lock.
+func (fx *fixture) write(id, token string, fencingToken uint64, data string) commitReply {
+	return fx.commit(id, &command.SessionCommit{
+		Guard:   command.Guard{Token: []byte(token), FencingToken: fencingToken},
 		Value:   []byte(data),
 		Release: true,
 	})
 }
 
-// peek returns the session's data, or "<missing>".
-func (d *desk) peek(id string) string {
-	r := d.open(id, "", 0)
+// sessionData returns the session's data, or "<missing>".
+func (fx *fixture) sessionData(id string) string {
+	r := fx.open(id, "", 0)
 	if !r.Found {
 		return missing
 	}
 	return string(r.Response.Value)
 }
 
-func wantRefused(t *testing.T, what string, r command.Result, why ...command.Reason) {
+func assertRejected(t *testing.T, name string, r command.Result, reasons ...command.Reason) {
 	t.Helper()
 	if r.Status != command.Refused {
-		t.Errorf("%s: status %d, want refused (%v)", what, r.Status, why)
+		t.Errorf("%s: status = %d, want rejection with one of %v", name, r.Status, reasons)
 		return
 	}
-	for _, w := range why {
-		if r.Reason == w {
-			return
-		}
-	}
-	t.Errorf("%s: refused because %v, want %v", what, r.Reason, why)
-}
-
-func TestEmptyDataIsARecord(t *testing.T) {
-	d := newDesk(t)
-	d.commit("id", &command.SessionCommit{Value: nil})
-	if r := d.open("id", "", 0); !r.Found || len(r.Response.Value) != 0 {
-		t.Errorf("an empty session is read as %+v", r)
-	}
-	if r := d.do(&command.SessionExists{Header: forKey("id")}); !r.Found {
-		t.Error("an empty session does not exist")
-	}
-	if n := commandtest.Run(d.do, &command.GetStats{}).Response.Sessions; n != 1 {
-		t.Errorf("%d sessions are counted, want 1", n)
+	if !slices.Contains(reasons, r.Reason) {
+		t.Errorf("%s: reason = %v, want one of %v", name, r.Reason, reasons)
 	}
 }
 
-func TestContendedOpenTellsDataHolderAndAFence(t *testing.T) {
-	d := newDesk(t)
-	a := d.open("id", "a", 5000)
-	d.commit("id", &command.SessionCommit{Guard: command.Guard{Token: []byte("a"), FencingToken: a.Response.FencingToken}, Value: []byte("x")})
-	d.now += 100
-	r := d.open("id", "b", 5000)
+func TestSession_ExistsWithEmptyData(t *testing.T) {
+	fx := newFixture(t)
+	fx.commit("id", &command.SessionCommit{Value: nil})
+	if r := fx.open("id", "", 0); !r.Found || len(r.Response.Value) != 0 {
+		t.Errorf("open = %+v, want an empty session", r)
+	}
+	if r := fx.apply(&command.SessionExists{Header: forKey("id")}); !r.Found {
+		t.Error("empty session was not found")
+	}
+	if n := commandtest.Run(fx.apply, &command.GetStats{}).Response.Sessions; n != 1 {
+		t.Errorf("Stats.Sessions = %d, want 1", n)
+	}
+}
+
+func TestOpen_BusyReturnsDataHolderAndFencingToken(t *testing.T) {
+	fx := newFixture(t)
+	a := fx.open("id", "a", 5000)
+	fx.commit("id", &command.SessionCommit{
+		Guard: command.Guard{Token: []byte("a"), FencingToken: a.Response.FencingToken},
+		Value: []byte("x"),
+	})
+	fx.now += 100
+	r := fx.open("id", "b", 5000)
 	if r.Status != command.Busy || r.Response.Locked || string(r.Response.Value) != "x" || !r.Found {
-		t.Errorf("the contended open: %+v", r)
+		t.Errorf("contended open = %+v, want Busy with data", r)
 	}
-	if h := r.Response.Holder; h == nil || h.Token != "a" || h.Client.PID != 7 || h.Client.Script != "a.php" || h.Since != d.now-100 || h.FencingToken != a.Response.FencingToken {
-		t.Errorf("its holder: %+v", r.Response.Holder)
+	if h := r.Response.Holder; h == nil || h.Token != "a" || h.Client.PID != 7 ||
+		h.Client.Script != "a.php" || h.Since != fx.now-100 || h.FencingToken != a.Response.FencingToken {
+		t.Errorf("unexpected holder %+v", r.Response.Holder)
 	}
 	if r.Response.FencingToken <= a.Response.FencingToken {
-		t.Errorf("it may write with fence %d, which is before the holder's %d", r.Response.FencingToken, a.Response.FencingToken)
+		t.Errorf("fencing token = %d, want more than the holder's %d",
+			r.Response.FencingToken, a.Response.FencingToken)
 	}
-	// A waiting client asks often, maybe through another host.
-	r = commandtest.Run(d.do, &command.SessionOpen{Header: forKey("id"), Claim: command.Claim{Token: []byte("c"), Lease: time.Second}})
+	// Waiters poll, possibly from another node, so the data is only sent on request.
+	r = commandtest.Run(fx.apply, &command.SessionOpen{
+		Header: forKey("id"), Claim: command.Claim{Token: []byte("c"), Lease: time.Second},
+	})
 	if r.Status != command.Busy || r.Found || len(r.Response.Value) > 0 || r.Response.Holder == nil {
-		t.Errorf("the contended open of one who does not want the data: %+v", r)
+		t.Errorf("open without ReadIfBusy = %+v, want Busy without data", r)
 	}
 }
 
-// TestAWriteAfterAnHourIsRefused: the store has forgotten whether another client had the lock.
-func TestAWriteAfterAnHourIsRefused(t *testing.T) {
-	d := newDesk(t)
-	a := d.open("id", "a", 1000)
-	d.now += 1000 + remember
-	wantRefused(t, "the write", d.write("id", "a", a.Response.FencingToken, "too late").Result, command.Forgotten)
-	d.empty()
+// Once the entry is purged, the store cannot tell whether the lock was superseded.
+func TestCommit_RejectedAfterRetentionPeriod(t *testing.T) {
+	fx := newFixture(t)
+	a := fx.open("id", "a", 1000)
+	fx.now += 1000 + retentionMillis
+	assertRejected(t, "the write",
+		fx.write("id", "a", a.Response.FencingToken, "too late").Result, command.Forgotten)
+	fx.assertEmpty()
 }
 
-// TestForgettingOneSessionDoesNotHurtAnother: both ids share a shard.
-func TestForgettingOneSessionDoesNotHurtAnother(t *testing.T) {
-	d := newDesk(t)
-	one, other := string(inOneShard()[0]), string(inOneShard()[1])
-	a := d.open(one, "a", 1000)
-	d.now++
-	d.open(other, "b", 1000)
-	// The entry is dropped and raises the highest forgotten fence.
-	d.do(&command.SessionRelease{Header: forKey(other), Token: []byte("b")})
-	if r := d.write(one, "a", a.Response.FencingToken, "mine"); !r.Applied {
-		t.Errorf("the holder is refused: %v", r.Reason)
+func TestCommit_UnaffectedByPurgeInSameShard(t *testing.T) {
+	fx := newFixture(t)
+	one, other := string(sameShardKeys()[0]), string(sameShardKeys()[1])
+	a := fx.open(one, "a", 1000)
+	fx.now++
+	fx.open(other, "b", 1000)
+	// The release purges the entry and raises maxPurgedToken.
+	fx.apply(&command.SessionRelease{Header: forKey(other), Token: []byte("b")})
+	if r := fx.write(one, "a", a.Response.FencingToken, "mine"); !r.Applied {
+		t.Errorf("holder's write was rejected: %v", r.Reason)
 	}
 }
 
-func TestWriterAfterARestartThatLostTheState(t *testing.T) {
-	old := newDesk(t)
+func TestCommit_FencingSurvivesStateLoss(t *testing.T) {
+	old := newFixture(t)
 	a := old.open("id", "a", 1000)
-	d := newDesk(t)
-	d.now += 500
-	if r := d.commit("id", &command.SessionCommit{Guard: command.Guard{Token: []byte("a"), FencingToken: a.Response.FencingToken}, Value: []byte("x")}); !r.Applied {
-		t.Fatalf("nobody else came, and the write is refused: %v", r.Reason)
+	fx := newFixture(t)
+	fx.now += 500
+	r := fx.commit("id", &command.SessionCommit{
+		Guard: command.Guard{Token: []byte("a"), FencingToken: a.Response.FencingToken},
+		Value: []byte("x"),
+	})
+	if !r.Applied {
+		t.Fatalf("uncontended write was rejected: %v", r.Reason)
 	}
-	b := d.open("id", "b", 1000)
+	b := fx.open("id", "b", 1000)
 	if !b.Response.Locked || b.Response.FencingToken <= a.Response.FencingToken {
-		t.Errorf("the next grant: %+v after fence %d", b, a.Response.FencingToken)
+		t.Errorf("next grant = %+v, want a fencing token above %d", b, a.Response.FencingToken)
 	}
-	wantRefused(t, "the one from before", d.write("id", "a", a.Response.FencingToken, "y").Result, command.Superseded)
+	assertRejected(t, "holder from before the restart",
+		fx.write("id", "a", a.Response.FencingToken, "y").Result, command.Superseded)
 }
 
-func TestFenceThatWasNeverIssuedIsRefused(t *testing.T) {
-	d := newDesk(t)
-	for _, fence := range []uint64{uint64(d.now+1) << stampBits, math.MaxInt64, math.MaxUint64} {
-		wantRefused(t, "with a token", d.commit("id", &command.SessionCommit{Guard: command.Guard{Token: []byte("a"), FencingToken: fence}}).Result, command.NotHolder)
-		wantRefused(t, "without one", d.commit("id", &command.SessionCommit{Guard: command.Guard{FencingToken: fence}}).Result, command.NotHolder)
+func TestCommit_RejectsForgedFencingToken(t *testing.T) {
+	fx := newFixture(t)
+	for _, fencingToken := range []uint64{uint64(fx.now+1) << logicalBits, math.MaxInt64, math.MaxUint64} {
+		assertRejected(t, "locked write", fx.commit("id", &command.SessionCommit{
+			Guard: command.Guard{Token: []byte("a"), FencingToken: fencingToken},
+		}).Result, command.NotHolder)
+		assertRejected(t, "unlocked write", fx.commit("id", &command.SessionCommit{
+			Guard: command.Guard{FencingToken: fencingToken},
+		}).Result, command.NotHolder)
 	}
-	if r := d.open("id", "b", 1000); r.Response.FencingToken >= uint64(d.now+1)<<stampBits {
-		t.Error("a made-up fence moved the stamps")
+	if r := fx.open("id", "b", 1000); r.Response.FencingToken >= uint64(fx.now+1)<<logicalBits {
+		t.Error("forged fencing token advanced the revision")
 	}
 }
 
-func TestHugeTimesDoNotWrapAround(t *testing.T) {
-	d := newDesk(t)
-	for i, n := range []int64{math.MaxInt64, math.MaxInt64 - d.now, math.MaxInt64 - d.now + 1, 1 << 62} {
+func TestExpiry_LargeDurationsDoNotOverflow(t *testing.T) {
+	fx := newFixture(t)
+	for i, n := range []int64{math.MaxInt64, math.MaxInt64 - fx.now, math.MaxInt64 - fx.now + 1, 1 << 62} {
 		id := fmt.Sprint("id", i)
-		a := d.open(id, "a", n)
-		d.commit(id, &command.SessionCommit{
+		a := fx.open(id, "a", n)
+		fx.commit(id, &command.SessionCommit{
 			Guard:     command.Guard{Token: []byte("a"), FencingToken: a.Response.FencingToken},
 			Value:     []byte("x"),
 			TTLMillis: n,
 		})
-		d.acquire(id, "a", n, false)
-		d.set(id, "x", n)
-		d.sweep()
-		if d.open(id, "b", 1).Status != command.Busy || d.acquire(id, "b", 1, false).Status != command.Busy {
-			t.Errorf("a lease of %d ms is over at once", n)
+		fx.acquire(id, "a", n, false)
+		fx.set(id, "x", n)
+		fx.sweep()
+		if fx.open(id, "b", 1).Status != command.Busy ||
+			fx.acquire(id, "b", 1, false).Status != command.Busy {
+			t.Errorf("lease of %d ms expired immediately", n)
 		}
-		if session, value, left := d.peek(id), d.get(id), d.ttl(id); session != "x" || value != "x" || left <= 0 {
-			t.Errorf("with a ttl of %d ms, the session is %q, and the value %q has %d ms left", n, session, value, left)
+		if session, value, left := fx.sessionData(id), fx.get(id), fx.ttl(id); session != "x" ||
+			value != "x" || left <= 0 {
+			t.Errorf("TTL of %d ms: session = %q, value = %q, remaining TTL = %d ms", n, session, value, left)
 		}
 	}
-	d.sound()
+	fx.assertInvariants()
 }

@@ -7,109 +7,110 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// Store is the state. It is safe for concurrent use. Use [New] to make one; the zero value is not
-// ready.
+// Store holds the values, sessions and locks of all tenants. It is safe for concurrent use and must
+// be created with [New].
 type Store struct {
-	limits  Limits
-	total   usage
-	tenants atomic.Pointer[tenants]
-	making  sync.Mutex                     // held while a tenant is added
-	sink    func(shard int, record []byte) // gets records of changes; nil: they are not wanted
-	apart   bool                           // a change of several shards gives one record for each
-	evicts  func(shard int) bool           // the shards that may evict values; nil: all
+	limits         Limits
+	total          usage
+	tenants        atomic.Pointer[tenantSet]
+	tenantsMu      sync.Mutex                     // serializes tenant creation
+	sink           func(shard int, record []byte) // receives change records; may be nil
+	recordPerShard bool                           // never emit a record that spans shards
+	canEvict       func(shard int) bool           // nil allows eviction from every shard
 }
 
 // New returns an empty store.
 func New(limits Limits) *Store {
 	s := &Store{limits: limits, total: usage{limit: limits.Total}}
-	s.tenants.Store(&tenants{byName: make(map[string]*tenant)})
+	s.tenants.Store(&tenantSet{byName: make(map[string]*tenant)})
 	return s
 }
 
-// shard is a part of a tenant's keys, with their values, sessions and locks.
+// shard holds the values, sessions and locks of one partition of a tenant's keys.
 type shard struct {
 	store  *Store
 	tenant *tenant
 	number int
 
-	mu       sync.Mutex // guards all that follows
-	buckets  map[string]*bucket
-	list     []*bucket // the same buckets, to take samples from
-	expiring deadlines // buckets, by the first expiry of their values
-	spaces   map[string]*space
-	due      deadlines             // sessions and locks, by the time at which they can be dropped
-	held     map[*session]struct{} // sessions with a hold, even if its lease is over
+	mu              sync.Mutex // guards the fields below
+	buckets         map[string]*bucket
+	bucketList      []*bucket    // for eviction sampling
+	bucketDeadlines deadlineHeap // buckets, by earliest value expiry
+	keyspaces       map[string]*keyspace
+	deadlines       deadlineHeap          // sessions and named locks
+	lockedSessions  map[*session]struct{} // includes expired leases
 
-	values     int // number of values
-	records    int // number of sessions that have data
-	locks      int // number of named locks
-	valueBytes int64
-	bytes      int64 // estimated memory of everything in the shard
+	valueCount   int
+	sessionCount int // only sessions that have data
+	lockCount    int // only named locks
+	valueBytes   int64
+	bytes        int64 // estimated memory of everything in the shard
 
-	stamp uint64 // the last one issued
+	revision uint64 // last revision issued
 
-	// forgotten is the highest fence of a dropped session entry. If an id has no entry, a write
-	// with a lock is refused unless its fence is higher: the store no longer knows whether another
-	// client got the lock since.
-	forgotten uint64
+	// maxPurgedToken is the highest fencing token of any purged session. If a session has no
+	// fencing history, locked writes with a token up to this one are rejected, because they may
+	// have been superseded.
+	maxPurgedToken uint64
 
-	// removed holds, per slot of the key's hash, the stamp of the last removal of a value. It is
-	// the version of missing keys.
-	removed [slots]uint64
+	// removalRevisions holds the revision of the latest value removal in each hash slot. Missing
+	// keys report it as their version.
+	removalRevisions [removalSlots]uint64
 
 	watches watchTable
 
-	random uint64 // state of pick
+	randomState uint64 // see randomIndex
 
-	step    *[]byte // collects the records of a step on several keys; nil: records go to the sink
-	changed bool    // a record was made since this was set to false
+	pendingBatch *[]byte // non-nil during recordAtomically
+	changed      bool    // the current command emitted a record
 
-	_ [64]byte // keeps neighbouring shards out of one cache line
+	_ [64]byte // prevents false sharing between adjacent shards
 }
 
-// space holds the sessions and locks of one Space in one shard.
-type space struct {
+// keyspace holds a shard's sessions and locks for one command.Keyspace. Values are stored
+// separately, in a bucket, so that a flush cannot affect sessions or locks.
+type keyspace struct {
 	name     command.Keyspace
 	sessions map[string]*session
 	locks    map[string]*lock
-	labels   map[string]*label // of sessions; nil while there are none
+	labels   map[string]*label // allocated lazily
 }
 
-// space returns the command's space, or nil if it has no sessions or locks.
-func (sh *shard) space(c *command.Header) *space { return sh.spaces[c.Keyspace.Bucket] }
+// lookupKeyspace returns the command's keyspace, or nil if it has no sessions or locks.
+func (sh *shard) lookupKeyspace(c *command.Header) *keyspace { return sh.keyspaces[c.Keyspace.Bucket] }
 
-// makeSpace returns the command's space. It makes a missing one.
-func (sh *shard) makeSpace(c *command.Header) *space {
-	sp := sh.spaces[c.Keyspace.Bucket]
-	if sp == nil {
-		if sh.spaces == nil {
-			sh.spaces = make(map[string]*space)
+// ensureKeyspace returns the command's keyspace, creating it if necessary.
+func (sh *shard) ensureKeyspace(c *command.Header) *keyspace {
+	ks := sh.keyspaces[c.Keyspace.Bucket]
+	if ks == nil {
+		if sh.keyspaces == nil {
+			sh.keyspaces = make(map[string]*keyspace)
 		}
-		sp = &space{name: c.Keyspace, sessions: make(map[string]*session), locks: make(map[string]*lock)}
-		sh.spaces[c.Keyspace.Bucket] = sp
+		ks = &keyspace{name: c.Keyspace, sessions: make(map[string]*session), locks: make(map[string]*lock)}
+		sh.keyspaces[c.Keyspace.Bucket] = ks
 		sh.charge(bucketCost(c.Keyspace.Bucket))
 	}
-	return sp
+	return ks
 }
 
-// tidy drops an empty space, so that unused bucket names take no memory.
-func (sh *shard) tidy(sp *space) {
-	if len(sp.sessions)+len(sp.locks) == 0 {
-		delete(sh.spaces, sp.name.Bucket)
-		sh.charge(-bucketCost(sp.name.Bucket))
+// dropKeyspaceIfEmpty keeps unused bucket names from leaking memory.
+func (sh *shard) dropKeyspaceIfEmpty(ks *keyspace) {
+	if len(ks.sessions)+len(ks.locks) == 0 {
+		delete(sh.keyspaces, ks.name.Bucket)
+		sh.charge(-bucketCost(ks.name.Bucket))
 	}
 }
 
-// stampBits is how far the time is shifted in a stamp. It allows 65,536 stamps a millisecond before
-// the stamps run ahead of the time. 63 bits last until the year 6429.
-const stampBits = 16
+// logicalBits is the width of a revision's logical counter. It allows 65,536 revisions per
+// millisecond before they run ahead of the clock. Revisions fit in 63 bits until the year 6429.
+const logicalBits = 16
 
-// latest returns the highest stamp that the shard can have issued at now.
-func (sh *shard) latest(now int64) uint64 { return max(sh.stamp, uint64(now)<<stampBits) }
+// maxRevision returns the highest revision that the shard can have issued by now.
+func (sh *shard) maxRevision(now int64) uint64 { return max(sh.revision, uint64(now)<<logicalBits) }
 
-func (sh *shard) next(now int64) uint64 {
-	sh.stamp = max(sh.stamp+1, uint64(now)<<stampBits)
-	return sh.stamp
+func (sh *shard) nextRevision(now int64) uint64 {
+	sh.revision = max(sh.revision+1, uint64(now)<<logicalBits)
+	return sh.revision
 }
 
 // Size returns the estimated memory of all entries in bytes.

@@ -12,22 +12,21 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
-// start is the time at which the tests begin, in milliseconds since 1970.
-const start = int64(1_800_000_000_000)
+// startTime is the initial time of the fake clock, in Unix milliseconds.
+const startTime = int64(1_800_000_000_000)
 
-// desk is a store with a fake time and a space of its own.
-type desk struct {
-	t   testing.TB
-	s   *Store
-	now int64
-	in  command.Keyspace
-	log []step // nil: not kept
+// fixture wraps a store with a fake clock and a default keyspace.
+type fixture struct {
+	t        testing.TB
+	store    *Store
+	now      int64
+	keyspace command.Keyspace
+	log      []loggedCommand // nil disables logging
 }
 
-// step is a command with its result.
-type step struct {
-	c command.Command
-	r command.Result
+type loggedCommand struct {
+	command command.Command
+	result  command.Result
 }
 
 func newStore() *Store { return New(Limits{}) }
@@ -49,32 +48,32 @@ func applyEncoded(apply func(command.Command) command.Result, c command.Command)
 	return command.AppendResponse(nil, c, apply(c))
 }
 
-func newDesk(t testing.TB) *desk {
-	return &desk{t: t, s: newStore(), now: start, in: command.Keyspace{Tenant: "default"}}
+func newFixture(t testing.TB) *fixture {
+	return &fixture{t: t, store: newStore(), now: startTime, keyspace: command.Keyspace{Tenant: "default"}}
 }
 
-// do applies a command at the desk's time and in its space.
-func (d *desk) do(c command.Command) command.Result {
-	c.Head().Now = d.now
+// apply executes c at the fake time, in the default keyspace unless c names one.
+func (fx *fixture) apply(c command.Command) command.Result {
+	c.Head().Now = fx.now
 	if c.Head().Keyspace == (command.Keyspace{}) {
-		c.Head().Keyspace = d.in
+		c.Head().Keyspace = fx.keyspace
 	}
-	r := d.s.Apply(c)
-	if d.log != nil && c.Op() != command.OpSweep {
-		d.log = append(d.log, step{c, r})
+	r := fx.store.Apply(c)
+	if fx.log != nil && c.Op() != command.OpSweep {
+		fx.log = append(fx.log, loggedCommand{c, r})
 	}
 	return r
 }
 
-func (d *desk) sweep() (dropped int64) {
+func (fx *fixture) sweep() (dropped int64) {
 	for shard := range command.Shards {
-		dropped += commandtest.Run(d.do, &command.Sweep{Shard: shard, Limit: math.MaxInt}).Response.Count
+		dropped += commandtest.Run(fx.apply, &command.Sweep{Shard: shard, Limit: math.MaxInt}).Response.Count
 	}
 	return dropped
 }
 
-// everyShard returns the shards of all tenants.
-func (s *Store) everyShard() (all []*shard) {
+// allShards returns the shards of all tenants.
+func (s *Store) allShards() (all []*shard) {
 	for _, t := range s.tenants.Load().all {
 		for i := range t.shards {
 			all = append(all, &t.shards[i])
@@ -83,197 +82,228 @@ func (s *Store) everyShard() (all []*shard) {
 	return all
 }
 
-// empty fails the test unless the store is completely empty.
-func (d *desk) empty() {
-	d.t.Helper()
-	for _, sh := range d.s.everyShard() {
-		if n := len(sh.buckets) + len(sh.list) + len(sh.spaces) + len(sh.held) + len(sh.due) + len(sh.expiring); n > 0 {
-			d.t.Fatalf("shard %d of tenant %s still has %d buckets, %d spaces, %d locks of sessions and %d deadlines",
-				sh.number, sh.tenant.name, len(sh.buckets), len(sh.spaces), len(sh.held), len(sh.due)+len(sh.expiring))
+// assertEmpty checks that no entries, index slots or memory charges remain.
+func (fx *fixture) assertEmpty() {
+	fx.t.Helper()
+	for _, sh := range fx.store.allShards() {
+		n := len(sh.buckets) + len(sh.bucketList) + len(sh.keyspaces) +
+			len(sh.lockedSessions) + len(sh.deadlines) + len(sh.bucketDeadlines)
+		if n > 0 {
+			fx.t.Fatalf("shard %d of tenant %s still has %d buckets, %d keyspaces, %d session locks and %d deadlines",
+				sh.number, sh.tenant.name, len(sh.buckets), len(sh.keyspaces), len(sh.lockedSessions),
+				len(sh.deadlines)+len(sh.bucketDeadlines))
 		}
-		if sh.values != 0 || sh.records != 0 || sh.locks != 0 || sh.bytes != 0 || sh.valueBytes != 0 {
-			d.t.Fatalf("shard %d of tenant %s is empty and counts %+v", sh.number, sh.tenant.name, []any{sh.values, sh.records, sh.locks, sh.bytes, sh.valueBytes})
+		if sh.valueCount != 0 || sh.sessionCount != 0 || sh.lockCount != 0 || sh.bytes != 0 ||
+			sh.valueBytes != 0 {
+			fx.t.Fatalf("empty shard %d of tenant %s has non-zero counters %+v",
+				sh.number, sh.tenant.name, []any{sh.valueCount, sh.sessionCount, sh.lockCount, sh.bytes, sh.valueBytes})
 		}
 	}
 }
 
-// sound fails the test unless every heap is in order and its entries know their places, and the
-// counts are right.
-func (d *desk) sound() {
-	d.t.Helper()
-	check := func(h deadlines, what string) {
+// assertInvariants checks the heaps, indexes and counters of every shard.
+func (fx *fixture) assertInvariants() {
+	fx.t.Helper()
+	check := func(h deadlineHeap, name string) {
 		for i, p := range h {
-			w := p.when()
-			if w.index != i+1 || w.at == 0 {
-				d.t.Fatalf("%s: the entry at %d thinks that it is at %d, due %d", what, i, w.index-1, w.at)
+			due := p.expiry()
+			if due.index != i+1 || due.dueAt == 0 {
+				fx.t.Fatalf("%s: heap entry %d has index %d and deadline %d", name, i, due.index-1, due.dueAt)
 			}
-			if i > 0 && h[(i-1)/2].when().at > w.at {
-				d.t.Fatalf("%s: the entry at %d is due before the one above it", what, i)
+			if i > 0 && h[(i-1)/2].expiry().dueAt > due.dueAt {
+				fx.t.Fatalf("%s: heap entry %d expires before its parent", name, i)
 			}
 		}
 	}
-	for _, sh := range d.s.everyShard() {
-		check(sh.due, fmt.Sprintf("shard %d", sh.number))
-		check(sh.expiring, fmt.Sprintf("the buckets of shard %d", sh.number))
+	for _, sh := range fx.store.allShards() {
+		check(sh.deadlines, fmt.Sprintf("shard %d", sh.number))
+		check(sh.bucketDeadlines, fmt.Sprintf("the buckets of shard %d", sh.number))
 		values, locks := 0, 0
 		for name, b := range sh.buckets {
-			check(b.due, fmt.Sprintf("shard %d, bucket %q", sh.number, name))
+			check(b.deadlines, fmt.Sprintf("shard %d, bucket %q", sh.number, name))
 			values += len(b.values)
-			if len(b.values) == 0 || len(b.values) != len(b.list) || sh.list[b.place] != b || b.at != b.due.first() {
-				d.t.Fatalf("shard %d, bucket %q: %+v", sh.number, name, b)
+			if len(b.values) == 0 || len(b.values) != len(b.valueList) ||
+				sh.bucketList[b.listIndex] != b || b.dueAt != b.deadlines.earliest() {
+				fx.t.Fatalf("shard %d, bucket %q: %+v", sh.number, name, b)
 			}
 		}
-		for name, sp := range sh.spaces {
-			locks += len(sp.locks)
-			if len(sp.sessions)+len(sp.locks) == 0 {
-				d.t.Fatalf("shard %d keeps the empty space %q", sh.number, name)
+		for name, ks := range sh.keyspaces {
+			locks += len(ks.locks)
+			if len(ks.sessions)+len(ks.locks) == 0 {
+				fx.t.Fatalf("shard %d retains empty keyspace %q", sh.number, name)
 			}
-			sp.soundLabels(d.t)
+			ks.assertLabelIndex(fx.t)
 		}
-		if values != sh.values || locks != sh.locks || len(sh.list) != len(sh.buckets) {
-			d.t.Fatalf("shard %d counts %d of %d values, %d of %d locks", sh.number, sh.values, values, sh.locks, locks)
+		if values != sh.valueCount || locks != sh.lockCount || len(sh.bucketList) != len(sh.buckets) {
+			fx.t.Fatalf("shard %d: valueCount = %d, want %d; lockCount = %d, want %d",
+				sh.number, sh.valueCount, values, sh.lockCount, locks)
 		}
 	}
 }
 
-func (d *desk) set(key, value string, ttl int64) {
-	d.t.Helper()
-	if r := d.do(&command.Set{Header: forKey(key), Expiry: command.Expiry{TTLMillis: ttl}, Value: []byte(value)}); !r.Applied {
-		d.t.Fatalf("set %q: not done", key)
+func (fx *fixture) set(key, value string, ttl int64) {
+	fx.t.Helper()
+	r := fx.apply(&command.Set{
+		Header: forKey(key), Expiry: command.Expiry{TTLMillis: ttl}, Value: []byte(value),
+	})
+	if !r.Applied {
+		fx.t.Fatalf("set %q was not applied", key)
 	}
 }
 
 // get returns the key's value, or "<missing>".
-func (d *desk) get(key string) string {
-	r := commandtest.Run(d.do, &command.Get{Header: forKey(key)})
+func (fx *fixture) get(key string) string {
+	r := commandtest.Run(fx.apply, &command.Get{Header: forKey(key)})
 	if !r.Found {
 		return missing
 	}
 	return string(r.Response.Value)
 }
 
-func (d *desk) ttl(key string) int64 {
-	r := commandtest.Run(d.do, &command.TTL{Header: forKey(key)})
+func (fx *fixture) ttl(key string) int64 {
+	r := commandtest.Run(fx.apply, &command.TTL{Header: forKey(key)})
 	if !r.Found {
 		return -2
 	}
 	return r.Response.TTLMillis
 }
 
-// TestResultsDependOnCommandsAlone: two stores that get the same commands give the same results,
-// fences and versions included. The accounts and the heaps are in order all the time.
-func TestResultsDependOnCommandsAlone(t *testing.T) {
+func TestApply_IsDeterministic(t *testing.T) {
 	for seed := range uint64(30) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
-		a, b := newDesk(t), newStore()
+		a, b := newFixture(t), newStore()
 		for step := range 1000 {
 			a.now += rnd.Int64N(3) * rnd.Int64N(20_000)
-			c := someChange(rnd, a.now)
-			if ra, rb := applyEncoded(a.s.Apply, c), applyEncoded(b.Apply, c); !bytes.Equal(ra, rb) {
+			c := randomWorkloadCommand(rnd, a.now)
+			if ra, rb := applyEncoded(a.store.Apply, c), applyEncoded(b.Apply, c); !bytes.Equal(ra, rb) {
 				t.Fatalf("seed %d, step %d: %+v\nfirst store:  %+v\nsecond store: %+v", seed, step, c, ra, rb)
 			}
 			if step%50 == 0 {
-				a.sound()
-				if told, added := a.balance(); told != added {
-					t.Fatalf("seed %d, step %d: %d bytes are told, %d add up", seed, step, told, added)
+				a.assertInvariants()
+				if reported, summed := a.auditMemory(); reported != summed {
+					t.Fatalf("seed %d, step %d: store reports %d bytes, shards sum to %d",
+						seed, step, reported, summed)
 				}
 			}
 		}
 	}
 }
 
-func TestStampsGrowWithTheTimeAndWithoutIt(t *testing.T) {
+func TestRevision_IsStrictlyIncreasing(t *testing.T) {
 	sh := &newStore().tenant("t").shards[0]
-	last, now := uint64(0), start
-	for i := range 200_000 { // more than one millisecond has room for
-		n := sh.next(now - int64(i%2)*5)
+	last, now := uint64(0), startTime
+	for i := range 200_000 { // overflows the logical counter
+		n := sh.nextRevision(now - int64(i%2)*5)
 		if n <= last {
-			t.Fatalf("after stamp %d came %d", last, n)
+			t.Fatalf("revision went from %d to %d", last, n)
 		}
 		last = n
 	}
-	if n := sh.next(now + 1000); n != uint64(now+1000)<<stampBits {
-		t.Errorf("a second later the stamp is %d, want one of that second", n)
+	if n := sh.nextRevision(now + 1000); n != uint64(now+1000)<<logicalBits {
+		t.Errorf("revision %d did not catch up with the clock", n)
 	}
 	const year6429 = int64(140_700_000_000_000)
-	if n := sh.next(year6429); n > math.MaxInt64 {
-		t.Errorf("stamp %d does not fit in 63 bits", n)
+	if n := sh.nextRevision(year6429); n > math.MaxInt64 {
+		t.Errorf("revision %d does not fit in 63 bits", n)
 	}
 }
 
-// TestNamesDoNotMeet: a value, a session and a lock of one name are independent, and so are those
-// of other buckets and tenants.
-func TestNamesDoNotMeet(t *testing.T) {
-	d := newDesk(t)
-	for _, d.in = range []command.Keyspace{{Tenant: "default"}, {Tenant: "default", Bucket: "b"}, {Tenant: "other"}} {
-		if d.get("k") != missing || !d.open("k", "t1", 1000).Response.Locked || d.acquire("k", "t2", 1000, false).Status != command.OK {
-			t.Errorf("space %v meets what another has", d.in)
+func TestKeys_AreIsolatedByTypeAndKeyspace(t *testing.T) {
+	fx := newFixture(t)
+	for _, fx.keyspace = range []command.Keyspace{
+		{Tenant: "default"}, {Tenant: "default", Bucket: "b"}, {Tenant: "other"},
+	} {
+		if fx.get("k") != missing || !fx.open("k", "t1", 1000).Response.Locked ||
+			fx.acquire("k", "t2", 1000, false).Status != command.OK {
+			t.Errorf("keyspace %v sees entries of another keyspace", fx.keyspace)
 		}
-		d.set("k", "value", 0)
+		fx.set("k", "value", 0)
 	}
-	d.do(&command.SessionDestroy{Header: forKey("k")})
-	d.do(&command.LockForceRelease{Header: forKey("k")})
-	if got := d.get("k"); got != "value" {
+	fx.apply(&command.SessionDestroy{Header: forKey("k")})
+	fx.apply(&command.LockForceRelease{Header: forKey("k")})
+	if got := fx.get("k"); got != "value" {
 		t.Errorf("the value is %q", got)
 	}
 }
 
-func TestCommandsLeaveNothingBehind(t *testing.T) {
-	// Names of dropped keys and buckets use no memory: when everything has expired, the store is
-	// empty.
-	d := newDesk(t)
+func TestSweep_ReclaimsAllMemory(t *testing.T) {
+	fx := newFixture(t)
 	for i := range 1000 {
-		in := command.Keyspace{Tenant: "t", Bucket: fmt.Sprint(i % 50)}
+		keyspace := command.Keyspace{Tenant: "t", Bucket: fmt.Sprint(i % 50)}
 		key := fmt.Appendf(nil, "k%d", i)
-		d.do(&command.Set{Header: command.ForKey(in, key), Expiry: command.Expiry{TTLMillis: 1 + int64(i)}, Value: key})
-		d.do(&command.SessionOpen{Header: command.ForKey(in, key), Claim: command.Claim{Token: key, Lease: 5 * time.Millisecond}})
-		d.do(&command.SessionCommit{Header: command.ForKey(in, key), Value: key, TTLMillis: int64(i) + 1})
-		d.do(&command.LockAcquire{Header: command.ForKey(in, key), Claim: command.Claim{Token: key, Lease: 7 * time.Millisecond}})
-		// it does not exist, so nothing is left behind
-		d.do(&command.SessionDestroy{Header: command.ForKey(in, append(key, 'd'))})
+		fx.apply(&command.Set{
+			Header: command.ForKey(keyspace, key),
+			Expiry: command.Expiry{TTLMillis: 1 + int64(i)},
+			Value:  key,
+		})
+		fx.apply(&command.SessionOpen{
+			Header: command.ForKey(keyspace, key),
+			Claim:  command.Claim{Token: key, Lease: 5 * time.Millisecond},
+		})
+		fx.apply(&command.SessionCommit{
+			Header: command.ForKey(keyspace, key), Value: key, TTLMillis: int64(i) + 1,
+		})
+		fx.apply(&command.LockAcquire{
+			Header: command.ForKey(keyspace, key),
+			Claim:  command.Claim{Token: key, Lease: 7 * time.Millisecond},
+		})
+		// Destroying an unknown session must not create an entry.
+		fx.apply(&command.SessionDestroy{Header: command.ForKey(keyspace, append(key, 'd'))})
 	}
-	d.sound()
-	d.now += remember + 10_000
-	if n := d.sweep(); n != 3000 {
+	fx.assertInvariants()
+	fx.now += retentionMillis + 10_000
+	if n := fx.sweep(); n != 3000 {
 		t.Errorf("the sweep dropped %d entries, want 3000", n)
 	}
-	d.empty()
+	fx.assertEmpty()
 }
 
-func TestTheStoreKeepsNoSliceOfACommand(t *testing.T) {
-	d := newDesk(t)
+func TestApply_CopiesRequestBuffers(t *testing.T) {
+	fx := newFixture(t)
 	key, token, value := []byte("key"), []byte("token"), []byte("value")
-	spoil := func() {
+	overwriteInputs := func() {
 		for _, b := range [][]byte{key, token, value} {
 			copy(b, "XXXXXXXX")
 		}
 	}
-	renewInputs := func() { copy(key, "key"); copy(token, "token"); copy(value, "value") }
+	restoreInputs := func() {
+		copy(key, "key")
+		copy(token, "token")
+		copy(value, "value")
+	}
 
-	d.do(&command.Set{Header: forKey(key), Value: value})
-	d.do(&command.SessionOpen{Header: forKey(key), Claim: command.Claim{Token: token, Lease: time.Second}})
-	d.do(&command.SessionCommit{Header: forKey(key), Value: value, TTLMillis: 1000})
-	d.do(&command.LockAcquire{Header: forKey(key), Claim: command.Claim{Token: token, Lease: time.Second}})
-	spoil()
-	if got := d.get("key"); got != "value" {
-		t.Errorf("the value became %q", got)
+	fx.apply(&command.Set{Header: forKey(key), Value: value})
+	fx.apply(&command.SessionOpen{
+		Header: forKey(key), Claim: command.Claim{Token: token, Lease: time.Second},
+	})
+	fx.apply(&command.SessionCommit{Header: forKey(key), Value: value, TTLMillis: 1000})
+	fx.apply(&command.LockAcquire{
+		Header: forKey(key), Claim: command.Claim{Token: token, Lease: time.Second},
+	})
+	overwriteInputs()
+	if got := fx.get("key"); got != "value" {
+		t.Errorf("value aliases the request buffer: %q", got)
 	}
-	renewInputs()
-	if r := commandtest.Run(d.do, &command.SessionOpen{Header: forKey(key), Claim: command.Claim{Token: token, Lease: time.Second}}); !r.Response.Locked || string(r.Response.Value) != "value" {
-		t.Errorf("the session became %+v", r)
+	restoreInputs()
+	r := commandtest.Run(fx.apply, &command.SessionOpen{
+		Header: forKey(key), Claim: command.Claim{Token: token, Lease: time.Second},
+	})
+	if !r.Response.Locked || string(r.Response.Value) != "value" {
+		t.Errorf("session aliases the request buffer: %+v", r)
 	}
-	if r := d.do(&command.LockRelease{Header: forKey(key), Token: token}); !r.Applied {
-		t.Error("the lock forgot its token")
+	if r := fx.apply(&command.LockRelease{Header: forKey(key), Token: token}); !r.Applied {
+		t.Error("lock token aliases the request buffer")
 	}
 }
 
-func TestReasonsHaveTheNamesOfTheProtocol(t *testing.T) {
-	for why, want := range map[command.Reason]string{
+func TestReason_StringMatchesProtocol(t *testing.T) {
+	for reason, want := range map[command.Reason]string{
 		command.Superseded: "superseded", command.Destroyed: "destroyed", command.Forgotten: "token_expired",
-		command.NotHolder: "not_holder", command.NotInteger: "not_integer", command.Overflow: "overflow", command.TooLong: "too_long",
+		command.NotHolder: "not_holder", command.NotInteger: "not_integer",
+		command.Overflow: "overflow", command.TooLong: "too_long",
 	} {
-		if got := why.String(); got != want {
-			t.Errorf("reason %d is called %q, want %q", why, got, want)
+		if got := reason.String(); got != want {
+			t.Errorf("Reason(%d).String() = %q, want %q", reason, got, want)
 		}
 	}
 }

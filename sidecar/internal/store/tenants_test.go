@@ -8,72 +8,73 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// TestATenantLearnsNothingOfOthers: versions, fences and refusals do not depend on what another
-// tenant does with the same names, in the same shards, at the same time.
-func TestATenantLearnsNothingOfOthers(t *testing.T) {
-	told := func(busy bool) (told []string) {
-		d := newDesk(t)
-		key := inOneShard()[0]
-		note := func(what string, c command.Command) {
+// Versions, fencing tokens and rejections must not reveal another tenant's use of the same keys.
+func TestTenants_ResponsesDoNotLeakActivity(t *testing.T) {
+	run := func(busy bool) (responses []string) {
+		fx := newFixture(t)
+		key := sameShardKeys()[0]
+		observe := func(name string, c command.Command) {
 			c.Head().Key = key
-			told = append(told, fmt.Sprintf("%s: %x", what, applyEncoded(d.do, c)))
+			responses = append(responses, fmt.Sprintf("%s: %x", name, applyEncoded(fx.apply, c)))
 		}
-		others := func() {
+		runOtherTenant := func() {
 			if !busy {
 				return
 			}
-			d.in.Tenant = "other"
-			defer func() { d.in.Tenant = "default" }()
-			for _, name := range inOneShard()[:100] {
+			fx.keyspace.Tenant = "other"
+			defer func() { fx.keyspace.Tenant = "default" }()
+			for _, name := range sameShardKeys()[:100] {
 				for _, c := range []command.Command{
 					&command.Set{Value: []byte("v")},
 					&command.Delete{},
 					&command.SessionOpen{Claim: command.Claim{Token: []byte("t"), Lease: time.Second}},
-					// there was no record: it is forgotten
+					// The session has no data, so the release purges it.
 					&command.SessionRelease{Token: []byte("t")},
 					&command.Set{Expiry: command.Expiry{TTLMillis: 1}, Value: []byte("v")},
 				} {
 					c.Head().Key = name
-					d.do(c)
+					fx.apply(c)
 				}
 			}
-			d.do(&command.Flush{})
+			fx.apply(&command.Flush{})
 		}
-		others()
-		note("version of a missing key", &command.GetVersion{})
+		runOtherTenant()
+		observe("version of a missing key", &command.GetVersion{})
 		open := &command.SessionOpen{}
-		note("fence of a reader", open)
-		fence := open.Response.FencingToken
-		d.now++
-		others()
-		note("write of a forgotten session", &command.SessionCommit{Guard: command.Guard{Token: []byte("t"), FencingToken: fence}, TTLMillis: 1000})
-		note("set", &command.Set{Value: []byte("v")})
-		note("version", &command.GetVersion{})
-		note("removal", &command.Delete{})
-		others()
-		note("version of a removed key", &command.GetVersion{})
-		note("statistics", &command.GetStats{})
-		note("a random key", &command.RandomKey{Seed: 99})
-		return told
+		observe("unlocked open", open)
+		fencingToken := open.Response.FencingToken
+		fx.now++
+		runOtherTenant()
+		observe("write to a purged session", &command.SessionCommit{
+			Guard: command.Guard{Token: []byte("t"), FencingToken: fencingToken}, TTLMillis: 1000,
+		})
+		observe("set", &command.Set{Value: []byte("v")})
+		observe("version", &command.GetVersion{})
+		observe("removal", &command.Delete{})
+		runOtherTenant()
+		observe("version of a removed key", &command.GetVersion{})
+		observe("statistics", &command.GetStats{})
+		observe("a random key", &command.RandomKey{Seed: 99})
+		return responses
 	}
-	quiet, busy := told(false), told(true)
+	quiet, busy := run(false), run(true)
 	for i := range quiet {
 		if quiet[i] != busy[i] {
-			t.Errorf("beside another tenant\n%s\nalone\n%s", busy[i], quiet[i])
+			t.Errorf("with another active tenant:\n%s\nwant:\n%s", busy[i], quiet[i])
 		}
 	}
 }
 
-// TestNobodyWaitsForAnotherTenantsShard.
-func TestNobodyWaitsForAnotherTenantsShard(t *testing.T) {
-	d := newDesk(t)
+// This test deadlocks if a command locks another tenant's shard.
+func TestTenants_DoNotShareMutexes(t *testing.T) {
+	fx := newFixture(t)
 	for i := range command.Shards {
-		sh := &d.s.tenant("other").shards[i]
+		sh := &fx.store.tenant("other").shards[i]
 		sh.mu.Lock()
 		defer sh.mu.Unlock()
 	}
-	d.set("k", "v", 0)
-	d.open("id", "t", 1000)
-	d.do(&command.Flush{})
-	d.do(&command.GetStats{})
+	fx.set("k", "v", 0)
+	fx.open("id", "t", 1000)
+	fx.apply(&command.Flush{})
+	fx.apply(&command.GetStats{})
 }

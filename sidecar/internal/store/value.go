@@ -13,84 +13,82 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// bucket holds the values of one Space in one shard. A flush replaces the whole bucket.
+// bucket holds a shard's values for one keyspace. A flush drops the bucket in one operation.
 type bucket struct {
-	deadline // first expiry of its values
-	name     command.Keyspace
-	values   map[string]*value
-	list     []*value  // the same values without order, to take samples from
-	due      deadlines // values with an expiry
-	bytes    int64     // estimated memory of the values
-	place    int       // index in shard.list
+	deadline  // earliest expiry among the values
+	name      command.Keyspace
+	values    map[string]*value
+	valueList []*value     // unordered, for random sampling
+	deadlines deadlineHeap // values with an expiry
+	bytes     int64        // estimated memory of the values
+	listIndex int          // index into shard.bucketList
 }
 
 // expire drops one expired value.
-func (b *bucket) expire(sh *shard, now int64) { b.due[0].expire(sh, now) }
+func (b *bucket) expire(sh *shard, now int64) { b.deadlines[0].expire(sh, now) }
 
-// makeBucket returns the command's bucket. It makes a missing one.
-func (sh *shard) makeBucket(c *command.Header) *bucket {
+// ensureBucket returns the command's bucket, creating it if necessary.
+func (sh *shard) ensureBucket(c *command.Header) *bucket {
 	b := sh.buckets[c.Keyspace.Bucket]
 	if b == nil {
 		if sh.buckets == nil {
 			sh.buckets = make(map[string]*bucket)
 		}
 		b = &bucket{
-			name: c.Keyspace, values: make(map[string]*value), place: len(sh.list),
+			name: c.Keyspace, values: make(map[string]*value), listIndex: len(sh.bucketList),
 			bytes: bucketCost(c.Keyspace.Bucket),
 		}
 		sh.chargeValues(b.bytes)
 		sh.buckets[c.Keyspace.Bucket] = b
-		sh.list = append(sh.list, b)
+		sh.bucketList = append(sh.bucketList, b)
 	}
 	return b
 }
 
-// dropBucket drops a bucket with all its values.
 func (sh *shard) dropBucket(b *bucket) {
 	sh.chargeValues(-b.bytes)
-	sh.expiring.schedule(b, 0)
+	sh.bucketDeadlines.schedule(b, 0)
 	delete(sh.buckets, b.name.Bucket)
-	sh.list = takeOut(sh.list, b.place)
-	if b.place < len(sh.list) {
-		sh.list[b.place].place = b.place
+	sh.bucketList = swapRemove(sh.bucketList, b.listIndex)
+	if b.listIndex < len(sh.bucketList) {
+		sh.bucketList[b.listIndex].listIndex = b.listIndex
 	}
 }
 
-// schedule sets when a value expires; 0 means never.
-func (sh *shard) schedule(v *value, at int64) {
+// setExpiry sets when a value expires; 0 means never.
+func (sh *shard) setExpiry(v *value, at int64) {
 	b := v.bucket
-	b.due.schedule(v, at)
-	if first := b.due.first(); first != b.at {
-		sh.expiring.schedule(b, first)
+	b.deadlines.schedule(v, at)
+	if first := b.deadlines.earliest(); first != b.dueAt {
+		sh.bucketDeadlines.schedule(b, first)
 	}
 }
 
-// value is one value of a bucket: a string or a hash. The bytes of a string are never changed in
-// place, so readers can use them without a lock.
+// value is a string or a hash. String bytes are never modified in place, so readers can use them
+// after the shard is unlocked.
 type value struct {
 	deadline
-	bucket *bucket
-	key    string
-	data   []byte  // of a string, without the tail
-	tail   *[]byte // appended to a string since it was set; nil: nothing
-	hash   *fields // nil for a string
-	stamp  uint64  // version of the value
-	cost   int64   // estimated memory, as charged
-	plain  int     // length of data before compression; 0: not compressed
-	place  int32   // index in bucket.list
-	used   uint32  // time of the last lookup, in seconds since 1970
+	bucket          *bucket
+	key             string
+	data            []byte  // string contents, excluding tail
+	tail            *[]byte // bytes appended since the last set, or nil
+	hash            *fields // nil for a string
+	revision        uint64  // reported to clients as the version
+	cost            int64   // estimated memory, as charged
+	uncompressedLen int     // 0 if data is not compressed
+	listIndex       int32   // index into bucket.valueList
+	lastAccess      uint32  // Unix seconds
 }
 
-// length returns the length of a string.
+// length returns the uncompressed length of a string.
 func (v *value) length() int {
-	if v.plain > 0 {
-		return v.plain + len(v.appended())
+	if v.uncompressedLen > 0 {
+		return v.uncompressedLen + len(v.tailBytes())
 	}
-	return len(v.data) + len(v.appended())
+	return len(v.data) + len(v.tailBytes())
 }
 
-// appended returns the tail of a string.
-func (v *value) appended() []byte {
+func (v *value) tailBytes() []byte {
 	if v.tail == nil {
 		return nil
 	}
@@ -102,125 +100,134 @@ func (v *value) baseCost() int64 {
 	if v.hash != nil {
 		return valueCost(len(v.key)) + hashCost(0)
 	}
-	return valueCost(len(v.key)) + int64(cap(v.data)+cap(v.appended()))
+	return valueCost(len(v.key)) + int64(cap(v.data)+cap(v.tailBytes()))
 }
 
-// erase removes a value because of a command.
-func (sh *shard) erase(v *value, now int64) {
-	gone := sh.next(now)
-	sh.removed[slot(v.key)] = gone
-	r := v.record(recValueGone)
-	r.stamp = gone
-	sh.note(r)
-	sh.unlink(v)
+// deleteValue removes a value at a new revision and emits a record.
+func (sh *shard) deleteValue(v *value, now int64) {
+	revision := sh.nextRevision(now)
+	sh.removalRevisions[removalSlot(v.key)] = revision
+	r := v.record(recValueDelete)
+	r.revision = revision
+	sh.emitRecord(r)
+	sh.unlinkValue(v)
 }
 
-func (sh *shard) unlink(v *value) {
+func (sh *shard) unlinkValue(v *value) {
 	b := v.bucket
-	sh.schedule(v, 0)
+	sh.setExpiry(v, 0)
 	delete(b.values, v.key)
-	b.list = takeOut(b.list, int(v.place))
-	if int(v.place) < len(b.list) {
-		b.list[v.place].place = v.place
+	b.valueList = swapRemove(b.valueList, int(v.listIndex))
+	if int(v.listIndex) < len(b.valueList) {
+		b.valueList[v.listIndex].listIndex = v.listIndex
 	}
-	sh.values--
+	sh.valueCount--
 	sh.chargeValue(v, 0)
 	if len(b.values) == 0 {
 		sh.dropBucket(b)
 	}
 }
 
-// takeOut removes list[i] and puts the last entry in its place.
-func takeOut[T any](list []*T, i int) []*T {
+// swapRemove removes list[i] by moving the last element into its position.
+func swapRemove[T any](list []*T, i int) []*T {
 	last := len(list) - 1
 	list[i], list[last] = list[last], nil
 	return list[:last]
 }
 
-// slots is the length of shard.removed.
-const slots = 16
+const removalSlots = 16
 
-// slot returns the index of the key's removal stamp in shard.removed.
-func slot(key string) uint64 { return xxhash.Sum64String(key) % slots }
+// removalSlot returns the key's index into shard.removalRevisions.
+func removalSlot(key string) uint64 { return xxhash.Sum64String(key) % removalSlots }
 
-// value returns the value of the command's key, even if it has expired, or nil if it is missing.
-func (sh *shard) value(c *command.Header) *value {
+// peekValue is like lookupValue but ignores expiry and does not count as an access.
+func (sh *shard) peekValue(c *command.Header) *value {
 	if b := sh.buckets[c.Keyspace.Bucket]; b != nil {
 		return b.values[string(c.Key)]
 	}
 	return nil
 }
 
-// lookup returns the value of the command's key, or nil if it is missing or expired.
-func (sh *shard) lookup(c *command.Header) *value {
-	v := sh.value(c)
+// lookupValue returns the value of the command's key, or nil if it is missing or expired.
+func (sh *shard) lookupValue(c *command.Header) *value {
+	v := sh.peekValue(c)
 	if v == nil {
 		return nil
 	}
-	if v.over(c.Now) {
+	if v.expired(c.Now) {
 		v.expire(sh, c.Now)
 		return nil
 	}
-	v.used = uint32(c.Now / 1000)
+	v.lastAccess = uint32(c.Now / 1000)
 	return v
 }
 
-// put stores a string and returns r. The value owns data from then on. If memory does not suffice,
-// put changes nothing.
-func (sh *shard) put(v *value, c *command.Header, data []byte, plain int, expiresAt int64, r command.Result) command.Result {
+// putString stores a string, taking ownership of data, and returns r. If a memory limit would be
+// exceeded, it changes nothing and returns a rejection instead.
+func (sh *shard) putString(
+	v *value, c *command.Header, data []byte, uncompressedLen int, expiresAt int64, r command.Result,
+) command.Result {
 	cost := valueCost(len(c.Key)) + int64(cap(data))
 	need := cost
 	if v != nil {
 		need -= v.cost
 	}
 	if !sh.fits(need) {
-		return sh.full(need)
+		return sh.outOfMemory(need)
 	}
 	if v == nil {
-		v = sh.link(c)
+		v = sh.insertValue(c)
 	}
-	v.data, v.plain, v.tail, v.hash = data, plain, nil, nil
-	v.stamp = sh.next(c.Now)
+	v.data = data
+	v.uncompressedLen = uncompressedLen
+	v.tail = nil
+	v.hash = nil
+	v.revision = sh.nextRevision(c.Now)
 	sh.chargeValue(v, cost)
-	sh.schedule(v, expiresAt)
+	sh.setExpiry(v, expiresAt)
 	sh.watches.invalidate(c)
-	sh.noteOrErase(v, c, recValue)
+	sh.saveValue(v, c, recValue)
 	return r
 }
 
-// link makes an empty value for the command's key.
-func (sh *shard) link(c *command.Header) *value {
-	b := sh.makeBucket(c)
-	v := &value{bucket: b, key: string(c.Key), place: int32(len(b.list)), used: uint32(c.Now / 1000)}
+// insertValue creates an empty value for the command's key.
+func (sh *shard) insertValue(c *command.Header) *value {
+	b := sh.ensureBucket(c)
+	v := &value{
+		bucket:     b,
+		key:        string(c.Key),
+		listIndex:  int32(len(b.valueList)),
+		lastAccess: uint32(c.Now / 1000),
+	}
 	b.values[v.key] = v
-	b.list = append(b.list, v)
-	sh.values++
+	b.valueList = append(b.valueList, v)
+	sh.valueCount++
 	return v
 }
 
-// deadlineOf returns e in Unix milliseconds; 0: never.
+// deadlineOf returns e in Unix milliseconds, or 0 for no expiry.
 func deadlineOf(e command.Expiry, now int64) int64 {
 	if e.At == 0 && e.TTLMillis > 0 {
-		return later(now, e.TTLMillis)
+		return saturatingAdd(now, e.TTLMillis)
 	}
 	return e.At
 }
 
-// read puts a string into a response, or refuses if it is too large. v may be nil.
-func read(c *command.Header, v *value, response *command.ValueResponse) command.Result {
+// readString puts a string into a response, or refuses if it is too large. v may be nil.
+func readString(c *command.Header, v *value, response *command.ValueResponse) command.Result {
 	if v == nil {
 		return command.Result{}
 	}
 	if size := int64(v.length()); c.Exceeds(size) {
 		return command.RefuseSize(command.ResponseTooLarge, size)
 	}
-	*response = v.stored()
+	*response = v.rawResponse()
 	return command.Result{Found: true}
 }
 
-// stored returns a string without copying or decompressing it.
-func (v *value) stored() command.ValueResponse {
-	return command.ValueResponse{Value: v.data, UncompressedLen: v.plain, Tail: v.appended()}
+// rawResponse returns a string without copying or decompressing it.
+func (v *value) rawResponse() command.ValueResponse {
+	return command.ValueResponse{Value: v.data, UncompressedLen: v.uncompressedLen, Tail: v.tailBytes()}
 }
 
 // deadlineOr returns the value's expiry time, or fallback if v is nil.
@@ -228,11 +235,11 @@ func (v *value) deadlineOr(fallback int64) int64 {
 	if v == nil {
 		return fallback
 	}
-	return v.at
+	return v.dueAt
 }
 
-// meets reports whether v meets a condition. v may be nil.
-func (v *value) meets(condition command.Condition, expected []byte) bool {
+// satisfies evaluates the condition of a conditional write. v may be nil.
+func (v *value) satisfies(condition command.Condition, expected []byte) bool {
 	switch condition {
 	case command.IfAbsent:
 		return v == nil
@@ -246,29 +253,31 @@ func (v *value) meets(condition command.Condition, expected []byte) bool {
 	return true
 }
 
-// longestToken is the length up to which a value may be the token of a lock. Such values are
-// compared in constant time.
-const longestToken = 255
+// maxTokenLen is the length up to which values are compared in constant time, because clients may
+// use them as lock tokens.
+const maxTokenLen = 255
 
 // equals compares the uncompressed bytes of a value.
-func (v *value) equals(match []byte) bool {
+func (v *value) equals(expected []byte) bool {
 	switch {
-	case v.hash != nil || v.length() != len(match):
+	case v.hash != nil || v.length() != len(expected):
 		return false
-	case len(match) <= longestToken:
-		return subtle.ConstantTimeCompare(v.text(), match) == 1
+	case len(expected) <= maxTokenLen:
+		return subtle.ConstantTimeCompare(v.contents(), expected) == 1
 	}
-	return bytes.Equal(v.text(), match)
+	return bytes.Equal(v.contents(), expected)
 }
 
-// text returns the uncompressed bytes of a string.
-func (v *value) text() []byte {
-	r := v.stored()
+// contents returns the uncompressed bytes of a string.
+func (v *value) contents() []byte {
+	r := v.rawResponse()
 	r.Flatten()
 	return r.Value
 }
 
-func (sh *shard) get(v *value, c *command.Get) command.Result { return read(&c.Header, v, &c.Response) }
+func (sh *shard) get(v *value, c *command.Get) command.Result {
+	return readString(&c.Header, v, &c.Response)
+}
 
 func (sh *shard) strlen(v *value, c *command.Strlen) command.Result {
 	c.Response.Length = int64(v.length())
@@ -282,29 +291,31 @@ func (sh *shard) set(v *value, c *command.Set) command.Result {
 	}
 	r := command.Result{Found: v != nil}
 	if c.ReturnOld {
-		r = read(&c.Header, v, &c.Response)
+		r = readString(&c.Header, v, &c.Response)
 	}
-	if r.Status == command.Refused || !v.meets(c.If, c.Expected) {
+	if r.Status == command.Refused || !v.satisfies(c.If, c.Expected) {
 		return r
 	}
-	data, plain := c.Compressed, len(c.Value)
+	data, uncompressedLen := c.Compressed, len(c.Value)
 	if data == nil {
-		data, plain = slices.Clone(c.Value), 0
+		data = slices.Clone(c.Value)
+		uncompressedLen = 0
 	}
 	r.Applied = true
 	expiresAt := deadlineOf(c.Expiry, c.Now)
 	if c.KeepTTL {
 		expiresAt = v.deadlineOr(expiresAt)
 	}
-	return sh.put(v, &c.Header, data, plain, expiresAt, r)
+	return sh.putString(v, &c.Header, data, uncompressedLen, expiresAt, r)
 }
 
-// noteOrErase records a change of a value. It removes the value if the command's At is in the past.
-func (sh *shard) noteOrErase(v *value, c *command.Header, kind recordKind) {
-	if v.over(c.Now) {
-		sh.erase(v, c.Now)
+// saveValue emits a record for a changed value, or deletes the value if its new deadline has
+// passed.
+func (sh *shard) saveValue(v *value, c *command.Header, kind recordKind) {
+	if v.expired(c.Now) {
+		sh.deleteValue(v, c.Now)
 	} else {
-		sh.note(v.record(kind))
+		sh.emitRecord(v.record(kind))
 	}
 }
 
@@ -312,17 +323,17 @@ func (sh *shard) del(v *value, c *command.Delete) command.Result {
 	if c.If >= command.IfEqual && v.hash != nil {
 		return command.Refuse(command.WrongType)
 	}
-	if !v.meets(c.If, c.Expected) {
+	if !v.satisfies(c.If, c.Expected) {
 		return command.Result{Found: true}
 	}
-	sh.erase(v, c.Now)
+	sh.deleteValue(v, c.Now)
 	return command.Result{Found: true, Applied: true}
 }
 
 func (sh *shard) getDel(v *value, c *command.GetDelete) command.Result {
-	r := read(&c.Header, v, &c.Response)
+	r := readString(&c.Header, v, &c.Response)
 	if r.Found {
-		sh.erase(v, c.Now)
+		sh.deleteValue(v, c.Now)
 	}
 	return r
 }
@@ -332,22 +343,22 @@ func (sh *shard) expire(v *value, c *command.Expire) command.Result {
 	if c.ReturnValue && v.hash != nil {
 		return command.Refuse(command.WrongType)
 	}
-	if !v.meets(c.If, c.Expected) || !allowsExpiry(c.When, v.at, deadlineOf(c.Expiry, c.Now)) {
+	if !v.satisfies(c.If, c.Expected) || !allowsExpiry(c.When, v.dueAt, deadlineOf(c.Expiry, c.Now)) {
 		return command.Result{}
 	}
 	r := command.Result{Found: true}
 	if c.ReturnValue {
-		r = read(&c.Header, v, &c.Response)
+		r = readString(&c.Header, v, &c.Response)
 	}
 	if r.Status == command.Refused {
 		return r
 	}
-	r.Applied = v.at != 0 || c.TTLMillis > 0 || c.At > 0
+	r.Applied = v.dueAt != 0 || c.TTLMillis > 0 || c.At > 0
 	if r.Applied {
 		sh.watches.invalidate(&c.Header)
 	}
-	sh.schedule(v, deadlineOf(c.Expiry, c.Now))
-	sh.noteOrErase(v, &c.Header, recValueMeta)
+	sh.setExpiry(v, deadlineOf(c.Expiry, c.Now))
+	sh.saveValue(v, &c.Header, recValueMeta)
 	return r
 }
 
@@ -358,7 +369,7 @@ func allowsExpiry(condition command.ExpiryCondition, old, at int64) bool {
 		return old == 0
 	case command.IfExpiry:
 		return old != 0
-	case command.IfLater: // no expiry counts as the latest of all
+	case command.IfLater: // no expiry counts as an infinite TTL
 		return old != 0 && at > old
 	case command.IfSooner:
 		return old == 0 || at < old
@@ -368,28 +379,28 @@ func allowsExpiry(condition command.ExpiryCondition, old, at int64) bool {
 	return true
 }
 
-// left returns the milliseconds until v expires, or -1 if it never expires.
-func (v *value) left(now int64) int64 {
-	if v.at == 0 {
+// ttlMillis returns the milliseconds until v expires, or -1 if it never expires.
+func (v *value) ttlMillis(now int64) int64 {
+	if v.dueAt == 0 {
 		return -1
 	}
-	return v.at - now
+	return v.dueAt - now
 }
 
 func (sh *shard) ttl(v *value, c *command.TTL) command.Result {
-	c.Response.TTLMillis = v.left(c.Now)
+	c.Response.TTLMillis = v.ttlMillis(c.Now)
 	c.Response.IsHash = v.hash != nil
 	return command.Result{Found: true}
 }
 
-// maxDigits is the length of the longest 64-bit integer.
-const maxDigits = 20
+// maxIntLen is the length of the longest decimal int64, including its sign.
+const maxIntLen = 20
 
-// ParseInt reads a decimal 64-bit integer as Redis does. It accepts a minus sign, but no plus sign,
-// no leading zeros and no spaces.
+// ParseInt parses a decimal int64 with the strict syntax of Redis: an optional minus sign, and no
+// plus sign, leading zeros or whitespace. It reports whether b is valid.
 func ParseInt(b []byte) (int64, bool) {
 	digits, negative := bytes.CutPrefix(b, []byte{'-'})
-	if len(digits) == 0 || len(digits) >= maxDigits || digits[0] == '0' && (len(digits) > 1 || negative) {
+	if len(digits) == 0 || len(digits) >= maxIntLen || digits[0] == '0' && (len(digits) > 1 || negative) {
 		return 0, false
 	}
 	var n uint64
@@ -405,7 +416,7 @@ func ParseInt(b []byte) (int64, bool) {
 	return int64(n), n <= math.MaxInt64
 }
 
-// addInteger returns delta plus the number in old, which is 0 if nothing exists.
+// addInteger parses old and adds delta. A missing value counts as 0.
 func addInteger(old []byte, exists bool, delta int64) (int64, command.Reason) {
 	n, ok := int64(0), true
 	if exists {
@@ -426,28 +437,30 @@ func (sh *shard) incr(v *value, c *command.Incr) command.Result {
 	switch {
 	case v == nil && c.MustExist:
 		return command.Result{}
-	case v != nil && v.length() <= maxDigits:
-		old = v.text()
+	case v != nil && v.length() <= maxIntLen:
+		old = v.contents()
 	}
-	n, why := addInteger(old, v != nil, c.Delta)
-	if why != command.NoReason {
-		return command.Refuse(why)
+	n, reason := addInteger(old, v != nil, c.Delta)
+	if reason != command.NoReason {
+		return command.Refuse(reason)
 	}
 	if c.Floor != nil {
 		n = max(n, *c.Floor)
 	}
 	c.Response.Number = n
-	return sh.put(v, &c.Header, strconv.AppendInt(nil, n, 10), 0, v.deadlineOr(deadlineOf(c.Expiry, c.Now)), command.Result{Found: true})
+	expiresAt := v.deadlineOr(deadlineOf(c.Expiry, c.Now))
+	digits := strconv.AppendInt(nil, n, 10)
+	return sh.putString(v, &c.Header, digits, 0, expiresAt, command.Result{Found: true})
 }
 
 func (sh *shard) incrFloat(v *value, c *command.IncrFloat) command.Result {
 	n, ok := parseFloat(c.Increment)
 	if ok && v != nil {
-		if v.length() > maxFloat {
+		if v.length() > maxFloatLen {
 			return command.Refuse(command.NotFloat)
 		}
 		var old *big.Float
-		if old, ok = parseFloat(v.text()); ok {
+		if old, ok = parseFloat(v.contents()); ok {
 			n.Add(n, old)
 		}
 	}
@@ -459,27 +472,26 @@ func (sh *shard) incrFloat(v *value, c *command.IncrFloat) command.Result {
 	}
 	digits := formatFloat(n)
 	c.Response.Value = digits
-	return sh.put(v, &c.Header, digits, 0, v.deadlineOr(0), command.Result{Found: true})
+	return sh.putString(v, &c.Header, digits, 0, v.deadlineOr(0), command.Result{Found: true})
 }
 
-// Redis on x86 adds with extended precision. The same mantissa and the same highest exponent give
-// the same sums.
+// These parameters match the x86 long double that Redis uses, so that results are identical.
 const (
 	floatBits   = 64
 	maxExponent = 1 << 14
-	maxFloat    = 5 << 10 // longest number as text, in bytes
+	maxFloatLen = 5 << 10 // bytes
 )
 
-// parseFloat reads a decimal number, with an exponent or without.
+// parseFloat parses a decimal number with an optional exponent.
 func parseFloat(b []byte) (*big.Float, bool) {
-	if len(b) == 0 || len(b) > maxFloat || len(bytes.Trim(b, "+-.0123456789eE")) > 0 {
+	if len(b) == 0 || len(b) > maxFloatLen || len(bytes.Trim(b, "+-.0123456789eE")) > 0 {
 		return nil, false
 	}
 	n, _, err := big.ParseFloat(string(b), 10, floatBits, big.ToNearestEven)
 	return n, err == nil && n.MantExp(nil) <= maxExponent && n.MantExp(nil) > -maxExponent
 }
 
-// formatFloat writes a number with at most 17 decimals and without an exponent.
+// formatFloat formats n in fixed-point notation with at most 17 decimal places.
 func formatFloat(n *big.Float) []byte {
 	digits := n.Append(nil, 'f', 17)
 	digits = bytes.TrimSuffix(bytes.TrimRight(digits, "0"), []byte{'.'})
@@ -490,64 +502,66 @@ func formatFloat(n *big.Float) []byte {
 }
 
 func (sh *shard) append(v *value, c *command.Append) command.Result {
-	before := 0
+	oldLength := 0
 	if v != nil {
-		before = v.length()
+		oldLength = v.length()
 	}
-	length := int64(before + len(c.Value))
+	length := int64(oldLength + len(c.Value))
 	c.Response.Length = length
 	switch {
 	case length > int64(c.MaxLength):
 		return command.RefuseSize(command.TooLong, length)
 	case v == nil:
-		return sh.put(nil, &c.Header, slices.Clone(c.Value), 0, 0, command.Result{})
+		return sh.putString(nil, &c.Header, slices.Clone(c.Value), 0, 0, command.Result{})
 	case len(c.Value) == 0:
 		sh.watches.invalidate(&c.Header) // Redis counts this as a write
 		return command.Result{}
 	}
 	if need := v.growth(len(c.Value)); !sh.fits(int64(need)) {
-		return sh.full(int64(need))
+		return sh.outOfMemory(int64(need))
 	}
-	from := v.stamp
+	baseRevision := v.revision
 	v.extend(c.Value)
 	sh.watches.invalidate(&c.Header)
-	v.stamp = sh.next(c.Now)
+	v.revision = sh.nextRevision(c.Now)
 	sh.chargeValue(v, v.baseCost())
-	change := v.record(recAppended)
-	change.before, change.from, change.data = before, from, c.Value
-	sh.note(change)
+	change := v.record(recValueAppend)
+	change.baseLength = oldLength
+	change.baseRevision = baseRevision
+	change.data = c.Value
+	sh.emitRecord(change)
 	return command.Result{}
 }
 
 const (
-	// shortText is the length up to which an append copies the whole string. A short string is then
-	// in one piece and fast to read.
-	shortText = 1 << 10
-	// maxRoom is the most room that a tail gets for later appends while it is short.
-	maxRoom = 256 << 10
+	// maxContiguousLen is the length up to which an append copies the string instead of adding a
+	// tail, which keeps short strings fast to read.
+	maxContiguousLen = 1 << 10
+	// maxTailHeadroom caps the spare capacity that a short tail gets on a long string.
+	maxTailHeadroom = 256 << 10
 )
 
-// isShort reports whether an append of n bytes copies the string.
-func (v *value) isShort(n int) bool {
-	return v.tail == nil && v.plain == 0 && len(v.data)+n <= shortText
+// staysContiguous reports whether an append of n bytes copies the string.
+func (v *value) staysContiguous(n int) bool {
+	return v.tail == nil && v.uncompressedLen == 0 && len(v.data)+n <= maxContiguousLen
 }
 
-// growth returns how much memory an append of n bytes needs. A tail that must grow gets room for
-// later appends, so that the cost of an append does not depend on the length of the string.
+// growth returns the additional memory needed to append n bytes. The tail grows geometrically, so
+// the amortized cost of an append is independent of the string's length.
 func (v *value) growth(n int) int {
-	t := v.appended()
+	t := v.tailBytes()
 	switch {
-	case v.isShort(n):
+	case v.staysContiguous(n):
 		return n
 	case len(t)+n <= cap(t):
 		return 0
 	}
-	return len(t) + n + max(len(t)/4, min(v.length()/8, maxRoom)) - cap(t)
+	return len(t) + n + max(len(t)/4, min(v.length()/8, maxTailHeadroom)) - cap(t)
 }
 
-// extend appends b to a string. It never changes bytes that readers have: it adds behind them.
+// extend appends b to a string without modifying bytes that readers may still reference.
 func (v *value) extend(b []byte) {
-	if v.isShort(len(b)) {
+	if v.staysContiguous(len(b)) {
 		v.data = slices.Concat(v.data, b)
 		return
 	}
@@ -562,64 +576,67 @@ func (v *value) extend(b []byte) {
 
 func (sh *shard) version(v *value, c *command.GetVersion) command.Result {
 	if v == nil {
-		c.Response.Version = max(1, sh.removed[slot(string(c.Key))])
+		c.Response.Version = max(1, sh.removalRevisions[removalSlot(string(c.Key))])
 		c.Response.TTLMillis = -1
 		return command.Result{}
 	}
 	r := command.Result{Found: true}
-	if v.stamp != c.KnownVersion {
-		r = read(&c.Header, v, &c.Response.ValueResponse)
+	if v.revision != c.KnownVersion {
+		r = readString(&c.Header, v, &c.Response.ValueResponse)
 	}
 	if r.Status == command.OK {
-		c.Response.Version = v.stamp
-		c.Response.TTLMillis = v.left(c.Now)
+		c.Response.Version = v.revision
+		c.Response.TTLMillis = v.ttlMillis(c.Now)
 	}
 	return r
 }
 
-// piece is about how many bytes of a large value go into one record.
-const piece = 1 << 20
+// recordChunkSize is the approximate payload size at which a value is split into several records.
+const recordChunkSize = 1 << 20
 
-// record returns a record of the value, without the tail of a string and the fields of a hash.
+// record returns a record for v that omits its tail and hash fields.
 func (v *value) record(kind recordKind) record {
 	return record{
-		kind: kind, space: v.bucket.name, key: bytesOf(v.key), at: v.at, stamp: v.stamp, plain: v.plain, data: v.data,
+		kind: kind, keyspace: v.bucket.name, key: bytesOf(v.key), expiresAt: v.dueAt,
+		revision: v.revision, uncompressedLen: v.uncompressedLen, data: v.data,
 	}
 }
 
-// image calls put with the records that make up the value. A large hash, or a string with a tail,
-// has several. Between the records of a hash it calls next, which may release the shard.
-func (v *value) image(put func(record), next func()) {
+// snapshot emits the records that recreate v. A large hash or a string with a tail needs several.
+// afterChunk is called between the records of a hash and may unlock the shard temporarily.
+func (v *value) snapshot(emit func(record), afterChunk func()) {
 	if v.hash == nil {
-		put(v.record(recValue))
-		r := v.record(recAppended)
-		r.from, r.before = v.stamp, v.length()-len(v.appended())
-		for r.data = range slices.Chunk(v.appended(), piece) {
-			put(r)
-			r.before += len(r.data)
+		emit(v.record(recValue))
+		r := v.record(recValueAppend)
+		r.baseRevision = v.revision
+		r.baseLength = v.length() - len(v.tailBytes())
+		for r.data = range slices.Chunk(v.tailBytes(), recordChunkSize) {
+			emit(r)
+			r.baseLength += len(r.data)
 		}
 		return
 	}
 	r, size := v.record(recHash), 0
 	v.hash.Clone().Ascend(func(f field) bool {
-		if size >= piece {
-			put(r)
-			next()
-			r.kind, r.fields, size = recFields, r.fields[:0], 0
+		if size >= recordChunkSize {
+			emit(r)
+			afterChunk()
+			r.kind = recHashSet
+			r.fields = r.fields[:0]
+			size = 0
 		}
 		r.fields = append(r.fields, bytesOf(f.name), f.data)
 		size += len(f.name) + len(f.data)
 		return true
 	})
-	put(r)
+	emit(r)
 }
 
 func (s *Store) flushKeyspace(c *command.Flush) command.Result { return s.flush(c) }
 
 func (s *Store) flushTenant(c *command.FlushTenant) command.Result { return s.flush(c) }
 
-// flush drops every value of a space or of a tenant. It holds all affected shards of the tenant at
-// once, so that no client sees a half-flushed bucket.
+// flush atomically removes all values of a keyspace or tenant.
 func (s *Store) flush(c command.Command) command.Result {
 	t := s.tenant(c.Head().Keyspace.Tenant)
 	for i := range command.ShardsOf(c).All() {
@@ -630,57 +647,58 @@ func (s *Store) flush(c command.Command) command.Result {
 	return command.Result{Applied: true, Changed: true}
 }
 
-// flush flushes the shards. The caller holds them. All shards use one stamp, which is higher than
-// all of theirs.
+// flush applies a flush to all affected shards at one common revision. The caller must have locked
+// them.
 func (t *tenant) flush(c command.Command) {
-	about := command.ShardsOf(c)
-	var gone uint64
-	for i := range about.All() {
-		gone = max(gone, t.shards[i].next(c.Head().Now))
+	shards := command.ShardsOf(c)
+	var revision uint64
+	for i := range shards.All() {
+		revision = max(revision, t.shards[i].nextRevision(c.Head().Now))
 	}
-	for i := range about.All() {
-		t.shards[i].flush(c, gone)
+	for i := range shards.All() {
+		t.shards[i].flush(c, revision)
 	}
-	r := record{kind: recFlushIn, space: c.Head().Keyspace, stamp: gone, about: about}
+	r := record{kind: recFlushBucket, keyspace: c.Head().Keyspace, revision: revision, shards: shards}
 	if c.Op() == command.OpFlushTenant {
 		r.kind = recFlushTenant
 	}
-	for i := range about.All() {
+	for i := range shards.All() {
 		sh := &t.shards[i]
-		if !sh.store.apart {
-			sh.note(r)
+		if !sh.store.recordPerShard {
+			sh.emitRecord(r)
 			break
 		}
-		r.about = command.OneShard(i)
-		sh.note(r)
+		r.shards = command.OneShard(i)
+		sh.emitRecord(r)
 	}
 }
 
-// flush drops the values of the command's space, or of its tenant, in this shard. gone is the stamp
-// of the flush.
-func (sh *shard) flush(c command.Command, gone uint64) {
-	sh.stamp = max(sh.stamp, gone)
+// flush removes this shard's values of the command's keyspace or tenant.
+func (sh *shard) flush(c command.Command, revision uint64) {
+	sh.revision = max(sh.revision, revision)
 	if c.Op() == command.OpFlushTenant {
-		sh.dropValues(gone)
+		sh.dropValues(revision)
 	} else if b := sh.buckets[c.Head().Keyspace.Bucket]; b != nil {
-		sh.lose(len(b.values), gone)
+		sh.markFlushed(len(b.values), revision)
 		sh.dropBucket(b)
 	}
 }
 
 // dropValues drops every value of the tenant in this shard.
-func (sh *shard) dropValues(gone uint64) {
-	if sh.values > 0 {
+func (sh *shard) dropValues(revision uint64) {
+	if sh.valueCount > 0 {
 		sh.chargeValues(-sh.valueBytes)
-		sh.lose(sh.values, gone)
-		sh.buckets, sh.list, sh.expiring = nil, nil, nil
+		sh.markFlushed(sh.valueCount, revision)
+		sh.buckets = nil
+		sh.bucketList = nil
+		sh.bucketDeadlines = nil
 	}
 }
 
-// lose updates the counters after n values were dropped at once.
-func (sh *shard) lose(n int, gone uint64) {
-	sh.values -= n
-	for k := range sh.removed {
-		sh.removed[k] = gone
+// markFlushed accounts for the bulk removal of n values.
+func (sh *shard) markFlushed(n int, revision uint64) {
+	sh.valueCount -= n
+	for k := range sh.removalRevisions {
+		sh.removalRevisions[k] = revision
 	}
 }

@@ -12,8 +12,8 @@ import (
 
 const missing = "<missing>"
 
-// told says in short what a result has.
-func told(c command.Command, r command.Result) string {
+// summarize formats an outcome as "status value number", or as the rejection reason.
+func summarize(c command.Command, r command.Result) string {
 	var number int64
 	switch c := c.(type) {
 	case *command.TTL:
@@ -29,94 +29,154 @@ func told(c command.Command, r command.Result) string {
 	case r.Status == command.Refused:
 		return r.Reason.String()
 	case r.Applied:
-		return "done " + text
+		return "applied " + text
 	case r.Found:
 		return "found " + text
 	default:
-		return "no " + text
+		return "none " + text
 	}
 }
 
-// TestValues runs one command on a key in each row. An expired value is the same as none.
-func TestValues(t *testing.T) {
-	long, zero, seven := strings.Repeat("token ", 10_000), int64(0), int64(-7)
+// Cases that start with a missing key are repeated with an expired one.
+func TestValueCommands(t *testing.T) {
+	long, zero, minusSeven := strings.Repeat("token ", 10_000), int64(0), int64(-7)
 	for _, c := range []struct {
-		before string // it expires in 5,000 ms
+		before string // initial value, with a TTL of 5,000 ms
 		c      command.Command
 		want   string
 		after  string
 		ttl    int64
 	}{
-		{missing, &command.Set{Expiry: command.Expiry{TTLMillis: 100}, Value: []byte("v")}, "done  0", "v", 100},
-		{missing, &command.Set{Expiry: command.Expiry{TTLMillis: -5}, Value: []byte("v")}, "done  0", "v", -1},
-		{"old", &command.Set{Value: []byte("v"), ReturnOld: true}, "done old 0", "v", -1},
-		{"old", &command.Set{Value: []byte("v"), KeepTTL: true}, "done  0", "v", 5000},
-		{missing, &command.Set{Value: []byte("v"), KeepTTL: true}, "done  0", "v", -1},
-		{missing, &command.Set{Value: []byte("v"), If: command.IfAbsent}, "done  0", "v", -1},
+		{
+			missing,
+			&command.Set{Expiry: command.Expiry{TTLMillis: 100}, Value: []byte("v")},
+			"applied  0",
+			"v",
+			100,
+		},
+		{
+			missing,
+			&command.Set{Expiry: command.Expiry{TTLMillis: -5}, Value: []byte("v")},
+			"applied  0",
+			"v",
+			-1,
+		},
+		{"old", &command.Set{Value: []byte("v"), ReturnOld: true}, "applied old 0", "v", -1},
+		{"old", &command.Set{Value: []byte("v"), KeepTTL: true}, "applied  0", "v", 5000},
+		{missing, &command.Set{Value: []byte("v"), KeepTTL: true}, "applied  0", "v", -1},
+		{missing, &command.Set{Value: []byte("v"), If: command.IfAbsent}, "applied  0", "v", -1},
 		{"old", &command.Set{Value: []byte("v"), If: command.IfAbsent}, "found  0", "old", 5000},
-		{missing, &command.Set{Value: []byte("v"), If: command.IfPresent}, "no  0", missing, -2},
-		{"old", &command.Set{Expiry: command.Expiry{TTLMillis: 7}, Value: []byte("v"), If: command.IfPresent}, "done  0", "v", 7},
-		{"old", &command.Set{Value: []byte("v"), If: command.IfEqual, Expected: []byte("old")}, "done  0", "v", -1},
-		{"old", &command.Set{Value: []byte("v"), If: command.IfEqual, Expected: []byte("olD")}, "found  0", "old", 5000},
-		{missing, &command.Set{Value: []byte("v"), If: command.IfEqual}, "no  0", missing, -2},
-		{"old", &command.Set{}, "done  0", "", -1},
+		{missing, &command.Set{Value: []byte("v"), If: command.IfPresent}, "none  0", missing, -2},
+		{
+			"old",
+			&command.Set{Expiry: command.Expiry{TTLMillis: 7}, Value: []byte("v"), If: command.IfPresent},
+			"applied  0",
+			"v",
+			7,
+		},
+		{
+			"old",
+			&command.Set{Value: []byte("v"), If: command.IfEqual, Expected: []byte("old")},
+			"applied  0",
+			"v",
+			-1,
+		},
+		{
+			"old",
+			&command.Set{Value: []byte("v"), If: command.IfEqual, Expected: []byte("olD")},
+			"found  0",
+			"old",
+			5000,
+		},
+		{missing, &command.Set{Value: []byte("v"), If: command.IfEqual}, "none  0", missing, -2},
+		{"old", &command.Set{}, "applied  0", "", -1},
 
-		{missing, &command.Delete{}, "no  0", missing, -2},
+		{missing, &command.Delete{}, "none  0", missing, -2},
 		{"old", &command.Delete{If: command.IfEqual, Expected: []byte("ol")}, "found  0", "old", 5000},
-		{"old", &command.Delete{If: command.IfEqual, Expected: []byte("old")}, "done  0", missing, -2},
-		{"", &command.Delete{If: command.IfEqual}, "done  0", missing, -2},
-		{long, &command.Delete{If: command.IfEqual, Expected: []byte(long[1:] + "t")}, "found  0", long, 5000},
-		{long, &command.Delete{If: command.IfEqual, Expected: []byte(long)}, "done  0", missing, -2},
+		{"old", &command.Delete{If: command.IfEqual, Expected: []byte("old")}, "applied  0", missing, -2},
+		{"", &command.Delete{If: command.IfEqual}, "applied  0", missing, -2},
+		{
+			long,
+			&command.Delete{If: command.IfEqual, Expected: []byte(long[1:] + "t")},
+			"found  0",
+			long,
+			5000,
+		},
+		{long, &command.Delete{If: command.IfEqual, Expected: []byte(long)}, "applied  0", missing, -2},
 		{"old", &command.GetDelete{}, "found old 0", missing, -2},
-		{missing, &command.GetDelete{}, "no  0", missing, -2},
+		{missing, &command.GetDelete{}, "none  0", missing, -2},
 
-		{missing, &command.Expire{Expiry: command.Expiry{TTLMillis: 100}}, "no  0", missing, -2},
-		{"old", &command.Expire{Expiry: command.Expiry{TTLMillis: 100}}, "done  0", "old", 100},
-		{"old", &command.Expire{}, "done  0", "old", -1},
-		{"old", &command.Expire{Expiry: command.Expiry{TTLMillis: 7}, If: command.IfEqual, Expected: []byte("w")}, "no  0", "old", 5000},
-		{"old", &command.Expire{Expiry: command.Expiry{TTLMillis: 7}, If: command.IfEqual, Expected: []byte("old"), ReturnValue: true}, "done old 0", "old", 7},
+		{missing, &command.Expire{Expiry: command.Expiry{TTLMillis: 100}}, "none  0", missing, -2},
+		{"old", &command.Expire{Expiry: command.Expiry{TTLMillis: 100}}, "applied  0", "old", 100},
+		{"old", &command.Expire{}, "applied  0", "old", -1},
+		{
+			"old",
+			&command.Expire{Expiry: command.Expiry{TTLMillis: 7}, If: command.IfEqual, Expected: []byte("w")},
+			"none  0",
+			"old",
+			5000,
+		},
+		{
+			"old",
+			&command.Expire{
+				Expiry:      command.Expiry{TTLMillis: 7},
+				If:          command.IfEqual,
+				Expected:    []byte("old"),
+				ReturnValue: true,
+			},
+			"applied old 0",
+			"old",
+			7,
+		},
 		{"old", &command.TTL{}, "found  5000", "old", 5000},
 		{"old", &command.GetVersion{}, "found old 5000", "old", 5000},
-		{missing, &command.GetVersion{}, "no  -1", missing, -2},
+		{missing, &command.GetVersion{}, "none  -1", missing, -2},
 
 		{missing, &command.Incr{Expiry: command.Expiry{TTLMillis: 100}, Delta: 5}, "found  5", "5", 100},
 		{"7", &command.Incr{Expiry: command.Expiry{TTLMillis: 100}, Delta: -9}, "found  -2", "-2", 5000},
-		{missing, &command.Incr{Delta: 1, MustExist: true}, "no  0", missing, -2},
-		{"9223372036854775806", &command.Incr{Delta: 1}, "found  9223372036854775807", "9223372036854775807", 5000},
+		{missing, &command.Incr{Delta: 1, MustExist: true}, "none  0", missing, -2},
+		{
+			"9223372036854775806",
+			&command.Incr{Delta: 1},
+			"found  9223372036854775807",
+			"9223372036854775807",
+			5000,
+		},
 		{"9223372036854775807", &command.Incr{Delta: 1}, "overflow", "9223372036854775807", 5000},
 		{"-9223372036854775808", &command.Incr{Delta: -1}, "overflow", "-9223372036854775808", 5000},
 		{"-1", &command.Incr{Delta: math.MinInt64}, "overflow", "-1", 5000},
 		{"-9223372036854775808", &command.Incr{Delta: math.MaxInt64}, "found  -1", "-1", 5000},
 		{"3", &command.Incr{Delta: -5, Floor: &zero}, "found  0", "0", 5000},
 		{"9", &command.Incr{Delta: -5, Floor: &zero}, "found  4", "4", 5000},
-		{missing, &command.Incr{Delta: -50, Floor: &seven}, "found  -7", "-7", -1},
+		{missing, &command.Incr{Delta: -50, Floor: &minusSeven}, "found  -7", "-7", -1},
 		{"", &command.Incr{Delta: 1}, "not_integer", "", 5000},
 		{"12 ", &command.Incr{Delta: 1}, "not_integer", "12 ", 5000},
 		{long, &command.Incr{Delta: 1}, "not_integer", long, 5000},
 
-		{missing, &command.Append{Value: []byte("ab"), MaxLength: 2}, "no  2", "ab", -1},
+		{missing, &command.Append{Value: []byte("ab"), MaxLength: 2}, "none  2", "ab", -1},
 		{missing, &command.Append{Value: []byte("abc"), MaxLength: 2}, "too_long", missing, -2},
-		{"ab", &command.Append{Value: []byte("cde"), MaxLength: 5}, "no  5", "abcde", 5000},
+		{"ab", &command.Append{Value: []byte("cde"), MaxLength: 5}, "none  5", "abcde", 5000},
 		{"ab", &command.Append{Value: []byte("cdef"), MaxLength: 5}, "too_long", "ab", 5000},
 	} {
-		d := newDesk(t)
+		fx := newFixture(t)
 		c.c.Head().Key = []byte("k")
 		check := func() {
 			t.Helper()
-			if got, after, ttl := told(c.c, d.do(c.c)), d.get("k"), d.ttl("k"); got != c.want || after != c.after || ttl != c.ttl {
-				t.Errorf("command %d with %+.30q: %s, want %s; then the value is %.30q with a ttl of %d, want %.30q, %d",
+			got, after, ttl := summarize(c.c, fx.apply(c.c)), fx.get("k"), fx.ttl("k")
+			if got != c.want || after != c.after || ttl != c.ttl {
+				t.Errorf("%v on %+.30q: got %s, want %s; value and TTL = %.30q, %d, want %.30q, %d",
 					c.c.Op(), c.before, got, c.want, after, ttl, c.after, c.ttl)
 			}
-			d.sound()
+			fx.assertInvariants()
 		}
 		if c.before != missing {
-			d.set("k", c.before, 5000)
+			fx.set("k", c.before, 5000)
 			check()
 			continue
 		}
 		check()
-		d.set("k", "expired", 10)
-		d.now += 10
+		fx.set("k", "expired", 10)
+		fx.now += 10
 		check()
 	}
 }
@@ -130,118 +190,128 @@ func TestParseInt(t *testing.T) {
 		}
 	}
 	for _, text := range []string{
-		"", "-", "+1", "01", "-0", "-01", " 1", "1 ", "1.0", "x", "9223372036854775808", "-9223372036854775809", "99999999999999999999", "--1",
+		"", "-", "+1", "01", "-0", "-01", " 1", "1 ", "1.0", "x", "9223372036854775808",
+		"-9223372036854775809", "99999999999999999999", "--1",
 	} {
 		if got, ok := ParseInt([]byte(text)); ok {
-			t.Errorf("%q was read as %d", text, got)
+			t.Errorf("ParseInt(%q) = %d, want failure", text, got)
 		}
 	}
 }
 
-func (d *desk) version(key string) uint64 {
-	return commandtest.Run(d.do, &command.GetVersion{Header: forKey(key)}).Response.Version
+func (fx *fixture) version(key string) uint64 {
+	return commandtest.Run(fx.apply, &command.GetVersion{Header: forKey(key)}).Response.Version
 }
 
-func TestVersionsGrow(t *testing.T) {
-	d := newDesk(t)
-	last := d.version("k")
+func TestVersion_IncreasesOnlyWhenValueChanges(t *testing.T) {
+	fx := newFixture(t)
+	last := fx.version("k")
 	if last == 0 {
-		t.Error("the version of a missing key is 0, which asks for any")
+		t.Error("missing key has the reserved version 0")
 	}
-	grows := func(what string, change func()) {
+	assertIncreases := func(name string, change func()) {
 		t.Helper()
 		change()
-		now := d.version("k")
+		now := fx.version("k")
 		if now <= last {
-			t.Errorf("%s: version %d after %d", what, now, last)
+			t.Errorf("%s: version %d after %d", name, now, last)
 		}
 		last = now
 	}
-	grows("a write", func() { d.set("k", "v", 0) })
-	grows("the same write", func() { d.set("k", "v", 0) })
-	grows("an increment", func() { d.set("k", "1", 0); d.do(&command.Incr{Header: forKey("k"), Delta: 1}) })
-	grows("an append", func() { d.do(&command.Append{Header: forKey("k"), Value: []byte("x"), MaxLength: 10}) })
-	grows("a deletion", func() { d.do(&command.Delete{Header: forKey("k")}) })
-	grows("a write after it", func() { d.set("k", "v", 10) })
-	grows("an expiry", func() { d.now += 10 })
-	grows("a write in the moment of the expiry", func() { d.set("k", "v", 5) })
-	grows("an expiry that is noticed late", func() { d.now += 60_000; d.sweep() })
-	grows("a write", func() { d.set("k", "v", 0) })
-	grows("a getdel", func() { d.do(&command.GetDelete{Header: forKey("k")}) })
-	grows("a write", func() { d.set("k", "v", 0) })
-	grows("a flush", func() { d.do(&command.Flush{}) })
+	assertIncreases("a write", func() { fx.set("k", "v", 0) })
+	assertIncreases("the same write", func() { fx.set("k", "v", 0) })
+	assertIncreases("an increment", func() {
+		fx.set("k", "1", 0)
+		fx.apply(&command.Incr{
+			Header: forKey("k"), Delta: 1,
+		})
+	})
+	assertIncreases("an append", func() {
+		fx.apply(&command.Append{
+			Header: forKey("k"), Value: []byte("x"), MaxLength: 10,
+		})
+	})
+	assertIncreases("a deletion", func() { fx.apply(&command.Delete{Header: forKey("k")}) })
+	assertIncreases("a write after deletion", func() { fx.set("k", "v", 10) })
+	assertIncreases("an expiry", func() { fx.now += 10 })
+	assertIncreases("a write at the instant of expiry", func() { fx.set("k", "v", 5) })
+	assertIncreases("a delayed sweep", func() { fx.now += 60_000; fx.sweep() })
+	assertIncreases("a write", func() { fx.set("k", "v", 0) })
+	assertIncreases("a getdel", func() { fx.apply(&command.GetDelete{Header: forKey("k")}) })
+	assertIncreases("a write", func() { fx.set("k", "v", 0) })
+	assertIncreases("a flush", func() { fx.apply(&command.Flush{}) })
 
-	d.set("k", "v", 1000)
-	last = d.version("k")
-	for what, c := range map[string]command.Command{
-		"a change of the expiry":  &command.Expire{Expiry: command.Expiry{TTLMillis: 5000}},
-		"a read":                  &command.Get{},
-		"a set that did not":      &command.Set{If: command.IfAbsent},
-		"a deletion that did not": &command.Delete{If: command.IfEqual, Expected: []byte("w")},
-		"a refused increment":     &command.Incr{Delta: 1},
-		"persist":                 &command.Expire{},
+	fx.set("k", "v", 1000)
+	last = fx.version("k")
+	for name, c := range map[string]command.Command{
+		"a TTL change":                &command.Expire{Expiry: command.Expiry{TTLMillis: 5000}},
+		"a read":                      &command.Get{},
+		"a failed conditional set":    &command.Set{If: command.IfAbsent},
+		"a failed conditional delete": &command.Delete{If: command.IfEqual, Expected: []byte("w")},
+		"a refused increment":         &command.Incr{Delta: 1},
+		"persist":                     &command.Expire{},
 	} {
 		c.Head().Key = []byte("k")
-		d.do(c)
-		if now := d.version("k"); now != last {
-			t.Errorf("%s changed the version", what)
+		fx.apply(c)
+		if now := fx.version("k"); now != last {
+			t.Errorf("%s changed the version", name)
 		}
 	}
 }
 
-func TestVersionDoesNotDependOnWhenAnExpiryIsNoticed(t *testing.T) {
-	a, b := newDesk(t), newDesk(t)
-	for _, d := range []*desk{a, b} {
-		d.set("k", "v", 10)
-		d.now += 10
+func TestVersion_IsIndependentOfSweepTime(t *testing.T) {
+	a, b := newFixture(t), newFixture(t)
+	for _, fx := range []*fixture{a, b} {
+		fx.set("k", "v", 10)
+		fx.now += 10
 	}
 	a.sweep()
 	b.now += 500
 	b.sweep()
-	if x, y := a.version("k"), b.version("k"); x != y {
-		t.Errorf("noticed at once it is %d, noticed late %d", x, y)
+	if immediate, delayed := a.version("k"), b.version("k"); immediate != delayed {
+		t.Errorf("version = %d after an immediate sweep, %d after a delayed one", immediate, delayed)
 	}
 }
 
-// scanAll scans a bucket in steps of limit and counts how often it gets each key. It calls between
-// after each step.
-func (d *desk) scanAll(prefix string, limit int, between func()) map[string]int {
-	d.t.Helper()
+// scanAll runs a complete scan and counts the occurrences of each key. It calls betweenPages after
+// every page but the last.
+func (fx *fixture) scanAll(prefix string, limit int, betweenPages func()) map[string]int {
+	fx.t.Helper()
 	seen := map[string]int{}
 	var cursor uint64
-	for steps := 0; ; steps++ {
-		r := commandtest.Run(d.do, &command.Scan{KeyPrefix: []byte(prefix), Cursor: cursor, Limit: limit})
+	for pages := 0; ; pages++ {
+		r := commandtest.Run(fx.apply, &command.Scan{KeyPrefix: []byte(prefix), Cursor: cursor, Limit: limit})
 		for _, key := range r.Response.Keys {
 			seen[key]++
 		}
 		if cursor = r.Response.Cursor; cursor == 0 {
 			return seen
 		}
-		if steps > 100_000 {
-			d.t.Fatal("the scan does not end")
+		if pages > 100_000 {
+			fx.t.Fatal("scan did not terminate")
 		}
-		between()
+		betweenPages()
 	}
 }
 
-func TestScanReturnsWhatIsThereThroughoutExactlyOnce(t *testing.T) {
+func TestScan_ReturnsStableKeysExactlyOnce(t *testing.T) {
 	for _, limit := range []int{1, 7, 100, 1000} {
-		d := newDesk(t)
+		fx := newFixture(t)
 		for i := range 3000 {
-			d.set(fmt.Sprintf("stay%d", i), "v", 0)
-			d.set(fmt.Sprintf("go%d", i), "v", 0)
+			fx.set(fmt.Sprintf("stable%d", i), "v", 0)
+			fx.set(fmt.Sprintf("deleted%d", i), "v", 0)
 		}
 		next := 0
-		seen := d.scanAll("", limit, func() { // others come and go meanwhile
+		seen := fx.scanAll("", limit, func() { // concurrent inserts and deletes
 			for range min(20, 3000-next) {
-				d.do(&command.Delete{Header: forKey(fmt.Appendf(nil, "go%d", next))})
-				d.set(fmt.Sprintf("come%d", next), "v", 0)
+				fx.apply(&command.Delete{Header: forKey(fmt.Appendf(nil, "deleted%d", next))})
+				fx.set(fmt.Sprintf("inserted%d", next), "v", 0)
 				next++
 			}
 		})
 		for i := range 3000 {
-			if n := seen[fmt.Sprintf("stay%d", i)]; n != 1 {
-				t.Fatalf("limit %d: stay%d was returned %d times", limit, i, n)
+			if n := seen[fmt.Sprintf("stable%d", i)]; n != 1 {
+				t.Fatalf("limit %d: stable%d was returned %d times", limit, i, n)
 			}
 		}
 		for key, n := range seen {
@@ -252,35 +322,37 @@ func TestScanReturnsWhatIsThereThroughoutExactlyOnce(t *testing.T) {
 	}
 }
 
-func TestScanOfAPrefix(t *testing.T) {
-	d := newDesk(t)
+func TestScan_FiltersByPrefix(t *testing.T) {
+	fx := newFixture(t)
 	for i := range 2000 {
-		d.set(fmt.Sprintf("a:%d", i), "v", 0)
-		d.set(fmt.Sprintf("b:%d", i), "v", 0)
+		fx.set(fmt.Sprintf("a:%d", i), "v", 0)
+		fx.set(fmt.Sprintf("b:%d", i), "v", 0)
 	}
-	d.set("a:", "v", 0)
-	d.set("a:gone", "v", 5)
-	d.now += 5
-	seen := d.scanAll("a:", 50, func() {})
+	fx.set("a:", "v", 0)
+	fx.set("a:gone", "v", 5)
+	fx.now += 5
+	seen := fx.scanAll("a:", 50, func() {})
 	if len(seen) != 2001 {
-		t.Errorf("%d keys begin with a:, want 2001", len(seen))
+		t.Errorf("scan returned %d keys, want 2001", len(seen))
 	}
 }
 
-func TestScanStepIsBounded(t *testing.T) {
-	d := newDesk(t)
+func TestScan_BoundsWorkPerPage(t *testing.T) {
+	fx := newFixture(t)
 	for i := range 20_000 {
-		d.set(fmt.Sprint(i), "v", 0)
+		fx.set(fmt.Sprint(i), "v", 0)
 	}
-	r := commandtest.Run(d.do, &command.Scan{Limit: 10})
+	r := commandtest.Run(fx.apply, &command.Scan{Limit: 10})
 	if len(r.Response.Keys) != 10 || r.Response.Cursor == 0 {
-		t.Errorf("a step for 10 of 20,000 keys returned %d, cursor %d", len(r.Response.Keys), r.Response.Cursor)
+		t.Errorf("got %d keys and cursor %d, want 10 keys and a non-zero cursor",
+			len(r.Response.Keys), r.Response.Cursor)
 	}
 	if r.Response.Cursor > math.MaxInt64 {
 		t.Errorf("cursor %d does not fit in PHP's integer", r.Response.Cursor)
 	}
-	// A search for a rare prefix must not visit the whole bucket in one step.
-	if r := commandtest.Run(d.do, &command.Scan{KeyPrefix: []byte("needle"), Limit: 10}); r.Response.Cursor == 0 {
-		t.Error("a step that found nothing looked at all 20,000 keys")
+	// A scan for a rare prefix must not visit the whole bucket in one call.
+	rare := commandtest.Run(fx.apply, &command.Scan{KeyPrefix: []byte("needle"), Limit: 10})
+	if rare.Response.Cursor == 0 {
+		t.Error("a single call examined all 20,000 keys")
 	}
 }

@@ -6,28 +6,27 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// atOnce is how many entries a command looks at before it releases the shard. This takes some
-// microseconds.
-const atOnce = 256
+// yieldInterval is the number of entries that a command visits before it unlocks the shard, which
+// bounds the critical section to microseconds.
+const yieldInterval = 256
 
-// walk is a command that looks at many entries. It regularly lets other commands use the shard and
-// the processor, so that a long listing does not delay them.
-type walk struct {
-	*shard // its mutex is held
-	c      *command.Header
-	seen   int // entries since the last pause
+// walker iterates over shard entries and yields periodically, so that a long listing does not
+// starve other commands.
+type walker struct {
+	*shard  // locked
+	header  *command.Header
+	visited int // entries since the last yield
 }
 
-// each calls visit for each shard that the command covers, until visit returns false. It holds the
-// shard's mutex during the call.
-func (s *Store) each(c command.Command, visit func(*walk) bool) {
-	w := &walk{c: c.Head()}
-	for _, t := range s.of(c.Head()) {
+// forEachShard locks and visits each shard that the command covers, until visit returns false.
+func (s *Store) forEachShard(c command.Command, visit func(*walker) bool) {
+	w := &walker{header: c.Head()}
+	for _, t := range s.selectTenants(c.Head()) {
 		for i := range command.ShardsOf(c).All() {
 			w.shard = &t.shards[i]
 			w.mu.Lock()
 			refreshTime(c.Head(), i)
-			more := visit(w) && w.next()
+			more := visit(w) && w.advance()
 			w.mu.Unlock()
 			if !more {
 				return
@@ -36,22 +35,23 @@ func (s *Store) each(c command.Command, visit func(*walk) bool) {
 	}
 }
 
-// next counts an entry and reports whether to go on. After atOnce entries it releases the shard for
-// a moment. A range over a map may continue after that, but everything else that the caller has
-// read from the shard may be outdated.
-func (w *walk) next() bool {
-	if w.seen++; w.seen < atOnce {
+// advance counts a visited entry and reports whether to continue. Every yieldInterval entries it
+// briefly unlocks the shard. Map iteration remains valid, but anything else that the caller read
+// from the shard may be stale.
+func (w *walker) advance() bool {
+	w.visited++
+	if w.visited < yieldInterval {
 		return true
 	}
-	w.seen = 0
+	w.visited = 0
 	w.mu.Unlock()
 	defer w.mu.Lock()
-	return pause(w.c)
+	return yieldCommand(w.header)
 }
 
-// pause lets other goroutines run and reports whether the command is still wanted. The caller must
-// hold no shard.
-func pause(c *command.Header) bool {
+// yieldCommand lets other goroutines run. It returns false if the command was canceled. The caller
+// must not hold a shard mutex.
+func yieldCommand(c *command.Header) bool {
 	if c.Yield != nil {
 		return c.Yield()
 	}

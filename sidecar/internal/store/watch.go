@@ -107,7 +107,7 @@ func (s *Store) checkWatches(batch []command.Command) bool {
 		if !ok {
 			continue
 		}
-		s.step(check)
+		s.runLocked(check)
 		if !check.Response.Unmodified {
 			return false
 		}

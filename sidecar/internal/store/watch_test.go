@@ -10,9 +10,13 @@ import (
 
 // startWatch watches a key and returns a function that reports whether it is still unmodified.
 func startWatch(s *Store, key []byte) func() bool {
-	token := commandtest.Run(s.Apply, &command.Watch{Header: command.Header{Now: 1, Key: key}}).Response.WatchToken
+	token := commandtest.Run(s.Apply, &command.Watch{
+		Header: command.Header{Now: 1, Key: key},
+	}).Response.WatchToken
 	return func() bool {
-		return commandtest.Run(s.Apply, &command.CheckWatch{Header: command.Header{Now: 1, Key: key}, WatchToken: token}).Response.Unmodified
+		return commandtest.Run(s.Apply, &command.CheckWatch{
+			Header: command.Header{Now: 1, Key: key}, WatchToken: token,
+		}).Response.Unmodified
 	}
 }
 
@@ -24,7 +28,7 @@ func TestWatch_InvalidatedWithoutClientWrite(t *testing.T) {
 			return nil
 		},
 		"record from another leader": func(s *Store) error {
-			r := record{kind: recValueMeta, key: key, at: 1000}
+			r := record{kind: recValueMeta, key: key, expiresAt: 1000}
 			return s.Restore(r.append(nil))
 		},
 	} {

@@ -1,0 +1,84 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// Snapshot calls emit with the records of one shard. The snapshot is fuzzy, because the shard is
+// unlocked periodically: to restore a consistent state, replay it followed by every record emitted
+// since Snapshot was called. emit runs with the shard locked and must not retain the record.
+func (s *Store) Snapshot(shard int, emit func(record []byte)) {
+	w := &walker{header: &command.Header{}}
+	for _, t := range s.tenants.Load().all {
+		w.shard = &t.shards[shard]
+		w.mu.Lock()
+		w.snapshot(emit, func(size int) { // every 4 KiB counts as one more entry
+			w.visited += size >> 12
+			w.advance()
+		})
+		w.mu.Unlock()
+	}
+}
+
+// Copy appends a point-in-time snapshot of a shard to b, for transfer to a replica. It is encoded
+// as a single record, so a crash cannot leave it partially installed. It includes exactly the
+// changes that have already been passed to the sink.
+func (s *Store) Copy(b []byte, shard int) []byte {
+	s.tenantsMu.Lock() // a tenant created concurrently would be missed
+	defer s.tenantsMu.Unlock()
+	locked, unlock := s.lockShardOfAllTenants(shard)
+	defer unlock()
+	empty := record{kind: recClearShard, shard: shard}
+	b = appendNestedRecord(append(b, byte(recBatch)), empty.append(nil))
+	for _, sh := range locked {
+		b = slices.Grow(b, int(sh.bytes))
+		sh.snapshot(func(record []byte) { b = appendNestedRecord(b, record) }, func(int) {})
+	}
+	return b
+}
+
+func (s *Store) lockShardOfAllTenants(number int) (locked []*shard, unlock func()) {
+	return lockShards(command.OneShard(number), slices.Clone(s.tenants.Load().all)...)
+}
+
+// snapshot emits the shard's records and calls afterEntry with the encoded size of each entry. The
+// revision counters are emitted last, because concurrent removals can advance them.
+func (sh *shard) snapshot(emit func(record []byte), afterEntry func(size int)) {
+	var b []byte
+	size := 0
+	encode := func(r record) {
+		b = r.append(b[:0])
+		size += len(b)
+		emit(b)
+	}
+	finishEntry := func() {
+		afterEntry(size)
+		size = 0
+	}
+	for _, ks := range sh.keyspaces {
+		for _, sess := range ks.sessions {
+			encode(sess.record(true))
+			finishEntry()
+		}
+		for _, l := range ks.locks {
+			for i := range l.holders {
+				encode(l.record(l.holders[i:i+1], 0))
+			}
+			finishEntry()
+		}
+	}
+	for _, bucket := range sh.buckets {
+		for _, v := range bucket.values {
+			v.snapshot(encode, finishEntry)
+			finishEntry()
+		}
+	}
+	encode(record{
+		kind:     recShardState,
+		keyspace: command.Keyspace{Tenant: sh.tenant.name},
+		shard:    sh.number,
+		state:    sh,
+	})
+}

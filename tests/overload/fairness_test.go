@@ -108,11 +108,18 @@ func randomBytes(n int) []byte {
 func measureMedianCycle(t *testing.T, d *harness.Daemon, c *harness.Client) time.Duration {
 	t.Helper()
 	const minSamples = 25
-	var latencies []time.Duration
+	var latencies, wallTimes []time.Duration
 	for start := time.Now(); len(latencies) < minSamples || time.Since(start) < 300*time.Millisecond; {
 		cpuBefore := readCPUTime(t, d.PID())
 		elapsed := timeSessionCycle(c, len(latencies))
 		latencies = append(latencies, min(elapsed, readCPUTime(t, d.PID())-cpuBefore))
+		wallTimes = append(wallTimes, elapsed)
+	}
+	// The cap would hide a stall that uses no CPU.
+	const maxWallTime = 250 * time.Millisecond
+	slices.Sort(wallTimes)
+	if median := wallTimes[len(wallTimes)/2]; median > maxWallTime {
+		t.Errorf("median wall time of a session cycle = %v, want at most %v", median, maxWallTime)
 	}
 	slices.Sort(latencies)
 	return latencies[len(latencies)/2]

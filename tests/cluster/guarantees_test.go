@@ -165,7 +165,7 @@ func TestJoin_RejectsWrongSecret(t *testing.T) {
 	harness.Eventually(t, waitTimeout, "the join is rejected", func() (bool, string) {
 		intruder.MustRun()
 		_, err := intruder.Call("server.ping")
-		return err == nil && strings.Contains(intruder.Log(), "a host cannot be joined"),
+		return err == nil && strings.Contains(intruder.Log(), "failed to join node"),
 			intruder.Tail()
 	})
 	c := intruder.Dial("s")

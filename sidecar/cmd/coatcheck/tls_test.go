@@ -45,7 +45,7 @@ func TestTLS_GeneratesUsableCertificates(t *testing.T) {
 func TestTLS_Errors(t *testing.T) {
 	dir := t.TempDir()
 	node := []string{"tls", "node", dir, "--name", "web1", "--cluster", "shop"}
-	if code, _, errOut := runCLI(node...); code != exitFailed || !strings.Contains(errOut, "read the authority") {
+	if code, _, errOut := runCLI(node...); code != exitFailed || !strings.Contains(errOut, "load CA") {
 		t.Errorf("missing CA: exit code %d: %s", code, errOut)
 	}
 	for _, args := range [][]string{{"tls", "ca", dir}, node} {

@@ -12,120 +12,123 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
-// asyncConn is a connection whose Write never waits. If the kernel does not take all bytes at once,
-// a goroutine writes the rest. It closes the connection when the peer accepts no data for too long.
+// asyncConn is a net.Conn whose Write never blocks. Bytes that do not fit in the socket buffer are
+// queued and flushed by a background goroutine, which closes the connection if the peer stops
+// reading for peerTimeout.
 //
-// It makes the system calls itself, because they never block. Package net tells the scheduler
-// before each call that the call may block, and that costs a fifth of the processor time.
+// It uses raw system calls on the non-blocking socket. Package net notifies the scheduler around
+// every call, which accounts for a fifth of the CPU time.
 type asyncConn struct {
 	net.Conn
-	raw syscall.RawConn // nil: package net does everything
+	raw syscall.RawConn // if nil, all I/O goes through Conn
 
-	in       []byte // where Read wants bytes
-	read     int    // how many it got
+	readBuf  []byte // destination of the current Read
+	readN    int    // bytes read into readBuf
 	readErr  error
-	heard    atomic.Bool // bytes have arrived since the flag was cleared
+	received atomic.Bool // set by Read, cleared by the keepalive loop
 	tryRead  func(fd uintptr) bool
-	out      []byte // what Write has to write; guarded by mu
+	writeBuf []byte // unwritten part of the current Write; guarded by mu
 	tryWrite func(fd uintptr) bool
 
-	mu      sync.Mutex
-	rest    []byte // bytes that the kernel has not taken; guarded by mu
-	writing bool   // the goroutine is running; guarded by mu
-	err     error  // why the connection accepts no more data; guarded by mu
+	mu       sync.Mutex
+	backlog  []byte // bytes queued for flushBacklog; guarded by mu
+	flushing bool   // flushBacklog is running; guarded by mu
+	err      error  // first write error; guarded by mu
 }
 
 func newAsyncConn(nc net.Conn) *asyncConn {
-	o := &asyncConn{Conn: nc}
+	c := &asyncConn{Conn: nc}
 	if s, ok := nc.(syscall.Conn); ok {
-		o.raw, _ = s.SyscallConn() // without it, all is only slower
+		c.raw, _ = s.SyscallConn() // on error, fall back to the slower net.Conn methods
 	}
-	o.tryRead, o.tryWrite = o.readNow, o.writeNow // method values, made once
-	return o
+	c.tryRead = c.readNonblocking
+	c.tryWrite = c.writeNonblocking // bound once to avoid allocations
+	return c
 }
 
-// Read is part of net.Conn. Only one goroutine may read.
-func (o *asyncConn) Read(b []byte) (int, error) {
-	defer o.heard.Store(true)
-	if o.raw == nil || len(b) == 0 {
-		return o.Conn.Read(b)
+// Read implements net.Conn. It is not safe for concurrent use.
+func (c *asyncConn) Read(b []byte) (int, error) {
+	defer c.received.Store(true)
+	if c.raw == nil || len(b) == 0 {
+		return c.Conn.Read(b)
 	}
-	o.in = b
-	err := o.raw.Read(o.tryRead)
-	o.in = nil
+	c.readBuf = b
+	err := c.raw.Read(c.tryRead)
+	c.readBuf = nil
 	if err != nil {
 		return 0, err
 	}
-	return o.read, o.readErr
+	return c.readN, c.readErr
 }
 
-// readNow reads available bytes. It returns false when there are none.
-func (o *asyncConn) readNow(fd uintptr) bool {
-	o.read, o.readErr = server.ReadNonblocking(fd, o.in)
-	return !errors.Is(o.readErr, server.ErrWouldBlock)
+// readNonblocking is the RawConn.Read callback. It returns false if the read would block.
+func (c *asyncConn) readNonblocking(fd uintptr) bool {
+	c.readN, c.readErr = server.ReadNonblocking(fd, c.readBuf)
+	return !errors.Is(c.readErr, server.ErrWouldBlock)
 }
 
-// writeNow writes what the kernel takes. The goroutine writes the rest, and gets the error if there
-// is one.
-func (o *asyncConn) writeNow(fd uintptr) bool {
-	n, _, errno := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&o.out[0])), uintptr(len(o.out)))
+// writeNonblocking is the RawConn.Write callback. It ignores errors because the unwritten bytes go
+// to flushBacklog, which reports any error that persists.
+func (c *asyncConn) writeNonblocking(fd uintptr) bool {
+	n, _, errno := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&c.writeBuf[0])), uintptr(len(c.writeBuf)))
 	if errno == 0 {
-		o.out = o.out[n:]
+		c.writeBuf = c.writeBuf[n:]
 	}
 	return true
 }
 
-// Write is part of net.Conn.
-func (o *asyncConn) Write(b []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.err != nil {
-		return 0, o.err
+// Write implements net.Conn.
+func (c *asyncConn) Write(b []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.err != nil {
+		return 0, c.err
 	}
-	o.out = b
-	if o.raw != nil && !o.writing && len(b) > 0 {
-		if err := o.raw.Write(o.tryWrite); err != nil {
+	c.writeBuf = b
+	if c.raw != nil && !c.flushing && len(b) > 0 {
+		if err := c.raw.Write(c.tryWrite); err != nil {
 			return 0, err
 		}
 	}
-	if len(o.out) > 0 {
-		o.rest = append(o.rest, o.out...)
-		if !o.writing {
-			o.writing = true
-			go o.write()
+	if len(c.writeBuf) > 0 {
+		c.backlog = append(c.backlog, c.writeBuf...)
+		if !c.flushing {
+			c.flushing = true
+			go c.flushBacklog()
 		}
 	}
-	o.out = nil
+	c.writeBuf = nil
 	return len(b), nil
 }
 
-// write writes the rest.
-func (o *asyncConn) write() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for len(o.rest) > 0 && o.err == nil {
-		b := o.rest
-		o.rest = nil
-		o.mu.Unlock()
+// flushBacklog writes queued bytes until the backlog is empty or a write fails.
+func (c *asyncConn) flushBacklog() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for len(c.backlog) > 0 && c.err == nil {
+		b := c.backlog
+		c.backlog = nil
+		c.mu.Unlock()
 		var err error
-		for len(b) > 0 && err == nil { // each part has a deadline, because all of b can take long
-			part := b[:min(len(b), bufferSize)]
-			_ = o.SetWriteDeadline(time.Now().Add(silence)) // it fails when the write does
-			_, err = o.Conn.Write(part)
-			b = b[len(part):]
+		for len(b) > 0 && err == nil { // per-chunk deadlines tolerate slow but steady peers
+			chunk := b[:min(len(b), bufferSize)]
+			_ = c.SetWriteDeadline(time.Now().Add(peerTimeout)) // if this fails, so does Write
+			_, err = c.Conn.Write(chunk)
+			b = b[len(chunk):]
 		}
-		o.mu.Lock()
-		if o.err = err; err != nil {
-			o.Close()
+		c.mu.Lock()
+		c.err = err
+		if err != nil {
+			c.Close()
 		}
 	}
-	_ = o.SetWriteDeadline(time.Time{}) // it would end the next Write, however late
-	o.writing = false
+	_ = c.SetWriteDeadline(time.Time{}) // a stale deadline would fail the next Write
+	c.flushing = false
 }
 
-// waiting returns the number of bytes that the kernel has not taken.
-func (o *asyncConn) waiting() int {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return len(o.rest)
+// backlogSize returns the number of queued bytes, excluding those being flushed.
+func (c *asyncConn) backlogSize() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.backlog)
 }

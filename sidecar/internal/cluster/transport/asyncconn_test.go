@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// deadlineConn reports each deadline for writes.
+// deadlineConn records calls to SetWriteDeadline.
 type deadlineConn struct {
 	net.Conn
 	deadlines chan time.Time
@@ -18,27 +18,25 @@ func (c deadlineConn) SetWriteDeadline(at time.Time) error {
 	return c.Conn.SetWriteDeadline(at)
 }
 
-// TestALargeWriteLeavesNoDeadline writes what the kernel does not take at once. Each part of it has
-// a deadline, and none is left afterwards.
-func TestALargeWriteLeavesNoDeadline(t *testing.T) {
-	const parts = 10
-	near, far := net.Pipe()
-	defer near.Close()
-	defer far.Close()
-	c := deadlineConn{near, make(chan time.Time, 2*parts)}
-	b := make([]byte, parts*bufferSize)
+func TestAsyncConn_ClearsDeadlineAfterChunkedWrite(t *testing.T) {
+	const chunks = 10
+	local, remote := net.Pipe()
+	defer local.Close()
+	defer remote.Close()
+	c := deadlineConn{local, make(chan time.Time, 2*chunks)}
+	b := make([]byte, chunks*bufferSize)
 	if _, err := newAsyncConn(c).Write(b); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := io.ReadFull(far, b); err != nil {
+	if _, err := io.ReadFull(remote, b); err != nil {
 		t.Fatal(err)
 	}
-	for range parts {
+	for range chunks {
 		if (<-c.deadlines).IsZero() {
-			t.Fatal("a part of the write has no deadline")
+			t.Fatal("chunk written without a deadline")
 		}
 	}
 	if at := <-c.deadlines; !at.IsZero() {
-		t.Errorf("after the write, the deadline %v is left", at)
+		t.Errorf("deadline after write = %v, want none", at)
 	}
 }

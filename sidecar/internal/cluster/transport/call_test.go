@@ -11,28 +11,28 @@ import (
 	"testing"
 )
 
-// pair returns two hosts and the first one's end of their connection.
-func pair(t *testing.T, change ...func(*Config)) (from, to *Cluster, co *conn) {
+// startPair starts a two-node cluster and returns both nodes and the first node's connection.
+func startPair(t *testing.T, configure ...func(*Config)) (from, to *Cluster, co *conn) {
 	t.Helper()
-	all := gather(t, 2, change...)
-	return all[0], all[1], all[0].own(t, all[1])
+	nodes := startCluster(t, 2, configure...)
+	return nodes[0], nodes[1], nodes[0].awaitConn(t, nodes[1])
 }
 
-// own waits for the connection of a host to another.
-func (c *Cluster) own(t *testing.T, to *Cluster) (co *conn) {
+// awaitConn waits for an open connection to a peer and returns it.
+func (c *Cluster) awaitConn(t *testing.T, to *Cluster) (co *conn) {
 	t.Helper()
-	until(t, "they are connected", func() bool {
+	eventually(t, "peer connection", func() bool {
 		co = c.connTo(to.Self().ID)
 		return co != nil && co.ctx.Err() == nil
 	}, func() string { return fmt.Sprint(c.Hosts()) })
 	return co
 }
 
-func TestALostConnectionAnswersAllCalls(t *testing.T) {
-	from, to, co := pair(t)
+func TestCall_FailsOnConnectionLoss(t *testing.T) {
+	from, to, co := startPair(t)
 	entered := make(chan struct{})
 	served := make(chan error, 1)
-	to.Handle(serving(func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
+	to.Handle(requestFunc(func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
 		close(entered)
 		<-ctx.Done()
 		served <- ctx.Err()
@@ -40,33 +40,32 @@ func TestALostConnectionAnswersAllCalls(t *testing.T) {
 	}))
 	failed := make(chan error)
 	go func() {
-		_, err := co.ask(t.Context(), nil)
+		_, err := co.roundTrip(t.Context(), nil)
 		failed <- err
 	}()
 	<-entered
-	co.end(errors.New("cut by the test"))
-	if err := <-failed; !errors.Is(err, ErrNoAnswer) || errors.Is(err, ErrFailed) || !strings.Contains(err.Error(), "cut by the test") {
-		t.Errorf("got %v", err)
+	co.cancel(errors.New("closed by test"))
+	if err := <-failed; !errors.Is(err, ErrNoResponse) || errors.Is(err, ErrRemote) || !strings.Contains(err.Error(), "closed by test") {
+		t.Errorf("unexpected result: err = %v", err)
 	}
 	if err := <-served; !errors.Is(err, context.Canceled) {
-		t.Errorf("the Handler's context: %v", err)
+		t.Errorf("handler context error = %v, want context.Canceled", err)
 	}
-	meshed(t, from, to) // again
+	awaitFullMesh(t, from, to) // the nodes reconnect
 }
 
-// TestDrainLeavesNoQuestionOpen: a host that stops answers what it was asked, and refuses the rest.
-func TestDrainLeavesNoQuestionOpen(t *testing.T) {
-	_, to, co := pair(t)
-	entered, leave := make(chan struct{}), make(chan struct{})
-	to.Handle(serving(func(context.Context, uint64, []byte) ([]byte, error) {
+func TestDrain_CompletesInFlightAndRejectsNewRequests(t *testing.T) {
+	_, to, co := startPair(t)
+	entered, unblock := make(chan struct{}), make(chan struct{})
+	to.Handle(requestFunc(func(context.Context, uint64, []byte) ([]byte, error) {
 		close(entered)
-		<-leave
+		<-unblock
 		return []byte("served"), nil
 	}))
-	answer := make(chan string)
+	response := make(chan string)
 	go func() {
-		b, err := co.ask(t.Context(), nil)
-		answer <- fmt.Sprint(string(b), err)
+		b, err := co.roundTrip(t.Context(), nil)
+		response <- fmt.Sprint(string(b), err)
 	}()
 	<-entered
 	drained := make(chan struct{})
@@ -74,133 +73,131 @@ func TestDrainLeavesNoQuestionOpen(t *testing.T) {
 		to.Drain(t.Context())
 		close(drained)
 	}()
-	until(t, "new questions are refused", to.draining.Load, func() string { return "they are not" })
-	if _, err := co.ask(t.Context(), nil); !errors.Is(err, ErrNotSent) {
-		t.Errorf("a question to a host that stops: %v", err)
+	eventually(t, "drain to start", to.draining.Load, func() string { return "not draining" })
+	if _, err := co.roundTrip(t.Context(), nil); !errors.Is(err, ErrNotSent) {
+		t.Errorf("request to draining node: got %v, want ErrNotSent", err)
 	}
 	select {
 	case <-drained:
-		t.Error("Drain does not wait for an answer")
+		t.Error("Drain returned with a request in flight")
 	default:
 	}
-	close(leave)
-	if got := <-answer; got != "served<nil>" {
-		t.Errorf("an open question: %s", got)
+	close(unblock)
+	if got := <-response; got != "served<nil>" {
+		t.Errorf("in-flight request = %s, want success", got)
 	}
 	<-drained
 }
 
-func TestWhatCannotBeWrittenIsNotSent(t *testing.T) {
-	_, client, _ := pipe(t) // the other side does not read
+func TestCall_NotSentWhenQueueFullOrClosed(t *testing.T) {
+	_, client, _ := newPipe(t) // the server never reads
 	client.limit = minFrame
-	ended, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	full := make([]byte, client.limit)
 	for n := 0; ; n++ {
-		_, err := client.ask(ended, full)
-		if errors.Is(err, ErrNotSent) && errors.Is(err, errCrowded) {
+		_, err := client.roundTrip(canceled, full)
+		if errors.Is(err, ErrNotSent) && errors.Is(err, errQueueFull) {
 			break
 		}
-		if !errors.Is(err, ErrNoAnswer) || n > 10 {
-			t.Fatalf("question %d: %v", n, err)
+		if !errors.Is(err, ErrNoResponse) || n > 10 {
+			t.Fatalf("request %d: %v", n, err)
 		}
 	}
-	client.end(errors.New("cut by the test"))
-	if _, err := client.ask(t.Context(), nil); !errors.Is(err, ErrNotSent) {
-		t.Errorf("after the loss: %v", err)
+	client.cancel(errors.New("closed by test"))
+	if _, err := client.roundTrip(t.Context(), nil); !errors.Is(err, ErrNotSent) {
+		t.Errorf("request after close: got %v, want ErrNotSent", err)
 	}
-	if n := len(client.calls.open); n > 0 {
-		t.Errorf("%d questions stay open", n)
+	if n := len(client.calls.pending); n > 0 {
+		t.Errorf("leaked %d pending calls", n)
 	}
 }
 
-// TestMessagesComeInTheirOrder: this holds for the messages of any sender on one connection.
-func TestMessagesComeInTheirOrder(t *testing.T) {
-	from, to, _ := pair(t)
+func TestSend_PreservesOrder(t *testing.T) {
+	from, to, _ := startPair(t)
 	got := make(chan uint64, 1000)
-	to.Handle(listening(func(body []byte) { got <- binary.BigEndian.Uint64(body) }))
+	to.Handle(messageFunc(func(body []byte) { got <- binary.BigEndian.Uint64(body) }))
 	for n := range uint64(1000) {
 		from.Send(to.Self().ID, binary.BigEndian.AppendUint64(nil, n))
 	}
 	for n := range uint64(1000) {
 		if g := <-got; g != n {
-			t.Fatalf("message %d came in place %d", g, n)
+			t.Fatalf("got message %d, want %d", g, n)
 		}
 	}
 }
 
-// listening is a Handler that receives messages.
-type listening func(body []byte)
+// messageFunc adapts a function to a Handler for one-way messages.
+type messageFunc func(body []byte)
 
-func (listening) Serve(context.Context, uint64, []byte, func([]byte, error)) {}
-func (f listening) Receive(_ uint64, body []byte)                            { f(body) }
+func (messageFunc) Serve(context.Context, uint64, []byte, func([]byte, error)) {}
+func (f messageFunc) Receive(_ uint64, body []byte)                            { f(body) }
 
-// TestOnlySoManyQuestionsAreServed: questions are served beside each other, up to a limit.
-func TestOnlySoManyQuestionsAreServed(t *testing.T) {
+func TestServe_LimitsConcurrentRequests(t *testing.T) {
 	const n = 3
-	from, to, co := pair(t)
+	from, to, co := startPair(t)
 	to.mu.Lock()
-	to.conns[from.Self().ID].serving.Store(mostServing - n) // others
+	to.conns[from.Self().ID].inFlight.Store(maxInFlight - n) // leave n free slots
 	to.mu.Unlock()
-	entered, leave := make(chan struct{}), make(chan struct{})
-	to.Handle(serving(func(context.Context, uint64, []byte) ([]byte, error) {
+	entered, unblock := make(chan struct{}), make(chan struct{})
+	to.Handle(requestFunc(func(context.Context, uint64, []byte) ([]byte, error) {
 		entered <- struct{}{}
-		<-leave
+		<-unblock
 		return nil, nil
 	}))
-	ask := func() error {
-		_, err := co.ask(t.Context(), nil)
+	roundTrip := func() error {
+		_, err := co.roundTrip(t.Context(), nil)
 		return err
 	}
-	var open sync.WaitGroup
+	var pending sync.WaitGroup
 	for range n {
-		open.Go(func() {
-			if err := ask(); err != nil {
+		pending.Go(func() {
+			if err := roundTrip(); err != nil {
 				t.Error(err)
 			}
 		})
 		<-entered
 	}
-	if err := ask(); !errors.Is(err, ErrNotSent) || !strings.Contains(err.Error(), "questions of this peer") {
-		t.Errorf("got %v", err)
+	if err := roundTrip(); !errors.Is(err, ErrNotSent) || !strings.Contains(err.Error(), "too many concurrent requests") {
+		t.Errorf("unexpected result: err = %v", err)
 	}
-	close(leave)
-	open.Wait()
-	to.Handle(serving(echo))
-	if err := ask(); err != nil {
-		t.Errorf("when there is room again: %v", err)
+	close(unblock)
+	pending.Wait()
+	to.Handle(requestFunc(echo))
+	if err := roundTrip(); err != nil {
+		t.Errorf("request below the limit: %v", err)
 	}
 }
 
-func TestTooLargeAndFailedAreToldApart(t *testing.T) {
-	from, to, _ := pair(t, func(c *Config) {
+func TestCall_DistinguishesSizeAndRemoteErrors(t *testing.T) {
+	from, to, _ := startPair(t, func(c *Config) {
 		if c.Name == "web2" {
-			c.MaxFrame = minFrame // the smaller one counts
+			c.MaxFrame = minFrame // the lower limit applies
 		}
 	})
 	id := to.Self().ID
-	to.Handle(serving(func(_ context.Context, _ uint64, body []byte) ([]byte, error) {
+	to.Handle(requestFunc(func(_ context.Context, _ uint64, body []byte) ([]byte, error) {
 		switch string(body) {
 		case "fail":
-			return nil, fmt.Errorf("no luck: %s", strings.Repeat("x", 2*maxReason))
+			return nil, fmt.Errorf("injected error: %s", strings.Repeat("x", 2*maxErrorSize))
 		case "large":
 			return make([]byte, minFrame+1), nil
 		}
 		return body, nil
 	}))
-	whole := bytes.Repeat([]byte("x"), minFrame)
-	if b, err := from.Call(t.Context(), id, whole); err != nil || !bytes.Equal(b, whole) {
-		t.Errorf("as large as may be: %d bytes, %v", len(b), err)
+	maxBody := bytes.Repeat([]byte("x"), minFrame)
+	if b, err := from.Call(t.Context(), id, maxBody); err != nil || !bytes.Equal(b, maxBody) {
+		t.Errorf("request at the size limit: %d bytes, %v", len(b), err)
 	}
-	if _, err := from.Call(t.Context(), id, append(whole, 'x')); !errors.Is(err, ErrNotSent) || !errors.Is(err, ErrTooLarge) {
-		t.Errorf("a byte more: %v", err)
+	if _, err := from.Call(t.Context(), id, append(maxBody, 'x')); !errors.Is(err, ErrNotSent) || !errors.Is(err, ErrTooLarge) {
+		t.Errorf("oversized request: got %v, want ErrNotSent and ErrTooLarge", err)
 	}
 	for _, body := range []string{"fail", "large"} {
-		if _, err := from.Call(t.Context(), id, []byte(body)); !errors.Is(err, ErrNoAnswer) || !errors.Is(err, ErrFailed) || len(err.Error()) > 2*maxReason {
+		if _, err := from.Call(t.Context(), id, []byte(body)); !errors.Is(err, ErrNoResponse) || !errors.Is(err, ErrRemote) || len(err.Error()) > 2*maxErrorSize {
 			t.Errorf("%s: %v", body, err)
 		}
 	}
 	if b, err := from.Call(t.Context(), id, []byte("fine")); err != nil || string(b) != "fine" {
-		t.Errorf("the connection goes on: %q, %v", b, err)
+		t.Errorf("request after errors: %q, %v", b, err)
 	}
 }

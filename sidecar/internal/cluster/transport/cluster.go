@@ -17,65 +17,65 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
-// warnExpiry is how long before the end of its certificate a host logs warnings.
-const warnExpiry = 30 * 24 * time.Hour
+// certExpiryWarning is how long before its certificate expires a node starts logging warnings.
+const certExpiryWarning = 30 * 24 * time.Hour
 
 var (
-	// ErrNotSent is returned by Call when the peer did not serve the question and never will: there
-	// is no connection, the queue is full, or the peer refused it.
-	ErrNotSent = errors.New("nothing was sent to the peer")
+	// ErrNotSent is returned by Call when the request was not and never will be executed: there is
+	// no connection, the send queue is full, or the peer rejected it. It is always safe to retry.
+	ErrNotSent = errors.New("request not executed")
 
-	// ErrNoAnswer is returned by Call when the peer may have served the question: the connection
-	// was lost, or the context ended, after the question was written.
-	ErrNoAnswer = errors.New("the peer did not answer")
+	// ErrNoResponse is returned by Call when the outcome is unknown: after the request was sent,
+	// the connection was lost, the request timed out or the context was canceled.
+	ErrNoResponse = errors.New("no response from peer")
 
-	// ErrFailed is returned by Call, together with ErrNoAnswer, when the peer's Handler returned an
-	// error.
-	ErrFailed = errors.New("the peer failed")
+	// ErrRemote is returned by Call, together with ErrNoResponse, when the peer's Handler fails.
+	ErrRemote = errors.New("remote error")
 
-	// ErrTooLarge is returned by Call, together with ErrNotSent, when the question is larger than
-	// the frame limit.
-	ErrTooLarge = errors.New("larger than a frame may be")
+	// ErrTooLarge is returned by Call, together with ErrNotSent, when the request exceeds the
+	// maximum frame size.
+	ErrTooLarge = errors.New("frame too large")
 )
 
-// Handler handles the questions and messages of peers.
+// Handler processes requests and one-way messages from peers. Its methods run on the connection's
+// read loop, so they must not block.
 type Handler interface {
-	// Serve answers a question of a peer, which it owns. It must call reply once, which may be
-	// after it has returned. The context ends when the peer's connection ends.
-	Serve(ctx context.Context, from uint64, question []byte, reply func(answer []byte, err error))
+	// Serve handles a request and takes ownership of it. It must call reply exactly once, and may
+	// do so after returning. ctx is canceled when the connection closes.
+	Serve(ctx context.Context, from uint64, request []byte, reply func(response []byte, err error))
 
-	// Receive handles a message of a peer and owns body. The messages on one connection come in the
-	// order in which they were sent. Nothing else is read from it before Serve or Receive returns.
+	// Receive handles a one-way message and takes ownership of body. Messages on the same
+	// connection are delivered in order.
 	Receive(from uint64, body []byte)
 }
 
-// Cluster connects this host to the other hosts of a cluster.
+// Cluster manages the local node's connections to its peers. It is safe for concurrent use.
 type Cluster struct {
-	cfg      Config
-	limited  *slog.Logger // for lines that other hosts can cause
-	self     Address      // does not change after Start
-	trust    atomic.Pointer[trust]
-	handler  atomic.Pointer[Handler]
-	asked    atomic.Uint64 // number of questions of all peers
-	open     atomic.Int64  // number of these that are being served
-	draining atomic.Bool   // new ones are refused
-	listener net.Listener  // for peers
-	ring     *memberlist.Keyring
-	list     *memberlist.Memberlist
+	cfg              Config
+	limitedLog       *slog.Logger // rate-limited, for events that remote hosts can trigger
+	self             Address      // immutable after Start
+	credentials      atomic.Pointer[credentials]
+	handler          atomic.Pointer[Handler]
+	requestsReceived atomic.Uint64 // total, from all peers
+	inFlight         atomic.Int64  // requests being served
+	draining         atomic.Bool   // new requests are rejected
+	listener         net.Listener  // accepts peer connections
+	keyring          *memberlist.Keyring
+	memberlist       *memberlist.Memberlist
 
-	stop      context.CancelFunc
-	running   sync.WaitGroup
-	reloading sync.Mutex
+	stop     context.CancelFunc
+	running  sync.WaitGroup
+	reloadMu sync.Mutex
 
 	mu     sync.Mutex
-	book   map[uint64]Address // the other hosts that were connected; guarded by mu
-	alive  map[uint64]Address // the other hosts that gossip reports as alive; guarded by mu
+	book   map[uint64]Address // peers that have authenticated at least once; guarded by mu
+	alive  map[uint64]Address // peers that gossip reports as alive; guarded by mu
 	conns  map[uint64]*conn   // guarded by mu
-	dialed map[uint64]bool    // a goroutine makes or holds the connection; guarded by mu
+	dialed map[uint64]bool    // peers with a running dial goroutine; guarded by mu
 }
 
-// Start joins the cluster in the background. Hosts reports the hosts that it finds. If Start
-// returns an error, it has released everything.
+// Start opens the gossip and peer listeners and joins the cluster in the background. On error it
+// releases all resources.
 func Start(cfg Config) (*Cluster, error) {
 	c := newCluster(cfg)
 	ctx, stop := context.WithCancel(context.Background())
@@ -90,18 +90,17 @@ func Start(cfg Config) (*Cluster, error) {
 func newCluster(cfg Config) *Cluster {
 	cfg.MaxFrame = min(max(cfg.MaxFrame, minFrame), maxFrame)
 	return &Cluster{
-		cfg: cfg, limited: server.RateLimitLog(cfg.Log),
+		cfg: cfg, limitedLog: server.RateLimitLog(cfg.Log),
 		alive: make(map[uint64]Address), conns: make(map[uint64]*conn), dialed: make(map[uint64]bool),
 	}
 }
 
-// start opens the ports and starts the goroutines.
 func (c *Cluster) start(ctx context.Context) error {
-	t, err := c.cfg.readTrust()
+	creds, err := c.cfg.loadCredentials()
 	if err != nil {
 		return err
 	}
-	c.trust.Store(t)
+	c.credentials.Store(creds)
 	for _, seed := range c.cfg.Join {
 		if _, _, err := net.SplitHostPort(seed); err != nil {
 			return fmt.Errorf("join %q: must be host:port", seed)
@@ -111,49 +110,49 @@ func (c *Cluster) start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("bind %q: must be ip:port", c.cfg.Bind)
 	}
-	advertise, err := advertised(c.cfg.Advertise, int(bind.Port()))
+	advertise, err := resolveAdvertiseAddr(c.cfg.Advertise, int(bind.Port()))
 	if err != nil {
 		return err
 	}
-	id, err := disk(c.cfg.Dir).loadNode()
+	id, err := stateDir(c.cfg.Dir).loadNodeID()
 	if err != nil {
 		return err
 	}
-	if c.book, err = disk(c.cfg.Dir).loadBook(c.cfg.ID); err != nil {
+	if c.book, err = stateDir(c.cfg.Dir).loadBook(c.cfg.ID); err != nil {
 		return err
 	}
-	delete(c.book, id) // older files list this host too
+	delete(c.book, id) // older files include the local node
 	if c.listener, err = net.Listen("tcp", c.cfg.PeerBind); err != nil {
 		return fmt.Errorf("listen for peers: %w", err)
 	}
 	peerAdvertise := cmp.Or(c.cfg.PeerAdvertise, net.JoinHostPort(advertise.Addr().String(), "0"))
-	addr, err := advertised(peerAdvertise, c.listener.Addr().(*net.TCPAddr).Port)
+	addr, err := resolveAdvertiseAddr(peerAdvertise, c.listener.Addr().(*net.TCPAddr).Port)
 	if err != nil {
 		return err
 	}
-	c.self = Address{id, fmt.Sprintf("%016x", id), t.node, addr.String(), advertise.String()}
+	c.self = Address{id, fmt.Sprintf("%016x", id), creds.node, addr.String(), advertise.String()}
 	if err := c.startGossip(bind, advertise); err != nil {
 		return err
 	}
-	c.cfg.Log.Info("cluster", "id", c.cfg.ID, "node", c.self.Node, "name", c.self.Name,
-		"gossip", c.self.Gossip, "peers", c.self.Addr, "secrets", c.Secrets(),
-		"certificates_from_files", t.files)
-	c.running.Go(func() { c.accept(ctx) })
-	c.running.Go(func() { every(ctx, dialEvery, func() { c.connect(ctx) }) })
-	c.running.Go(func() { every(ctx, rejoinEvery, func() { c.rejoin(ctx) }) })
-	c.running.Go(func() { every(ctx, time.Minute, c.warnOfExpiry) })
+	c.cfg.Log.Info("cluster transport started", "cluster", c.cfg.ID, "node", c.self.Node, "name", c.self.Name,
+		"gossip", c.self.Gossip, "address", c.self.Addr, "secrets", c.Secrets(),
+		"certificates_from_files", creds.fromFiles)
+	c.running.Go(func() { c.acceptLoop(ctx) })
+	c.running.Go(func() { runPeriodically(ctx, dialInterval, func() { c.dialPeers(ctx) }) })
+	c.running.Go(func() { runPeriodically(ctx, rejoinInterval, func() { c.rejoin(ctx) }) })
+	c.running.Go(func() { runPeriodically(ctx, time.Minute, c.warnIfCertExpiring) })
 	c.running.Go(func() {
 		var saved map[uint64]Address
-		every(ctx, dialEvery, func() { saved = c.save(saved) })
-		c.save(saved)
+		runPeriodically(ctx, dialInterval, func() { saved = c.saveBook(saved) })
+		c.saveBook(saved)
 	})
 	return nil
 }
 
-// every calls do now and after each interval, until ctx ends.
-func every(ctx context.Context, interval time.Duration, do func()) {
+// runPeriodically calls fn immediately and then after each interval, until ctx is done.
+func runPeriodically(ctx context.Context, interval time.Duration, fn func()) {
 	for ctx.Err() == nil {
-		do()
+		fn()
 		select {
 		case <-ctx.Done():
 		case <-time.After(interval):
@@ -161,78 +160,81 @@ func every(ctx context.Context, interval time.Duration, do func()) {
 	}
 }
 
-// quiet is how long no question must arrive until Drain considers that the peers ask other hosts.
-const quiet = 100 * time.Millisecond
+// drainQuietPeriod is how long Drain must see no new request before it assumes that peers have
+// rerouted their traffic.
+const drainQuietPeriod = 100 * time.Millisecond
 
-// Drain refuses new questions, and returns when the others are answered and no more arrive. So no
-// peer waits for an answer when Close follows. It gives up when ctx ends.
+// Drain rejects new requests and waits until in-flight requests have completed and no more arrive,
+// or until ctx is done. Call it before Close so that no peer is left waiting for a response.
 func (c *Cluster) Drain(ctx context.Context) {
 	c.draining.Store(true)
-	look := time.NewTicker(quiet)
-	defer look.Stop()
-	for was, now := uint64(0), c.asked.Load()+1; now != was || c.open.Load() > 0; {
+	ticker := time.NewTicker(drainQuietPeriod)
+	defer ticker.Stop()
+	for previous, current := uint64(0), c.requestsReceived.Load()+1; current != previous || c.inFlight.Load() > 0; {
 		select {
-		case <-look.C:
-			was, now = now, c.asked.Load()
+		case <-ticker.C:
+			previous, current = current, c.requestsReceived.Load()
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// Close stops everything without telling the peers, as a crash does. It waits for running handlers,
-// so they must not call it.
+// Close shuts down the transport without notifying peers, so to them it looks like a crash. It
+// waits for running handlers and must not be called from one.
 func (c *Cluster) Close() error {
 	c.stop()
 	if c.listener != nil {
 		c.listener.Close()
 	}
-	if c.list != nil {
-		_ = c.list.Shutdown() // its only error is nil
+	if c.memberlist != nil {
+		_ = c.memberlist.Shutdown() // always returns nil
 	}
 	c.running.Wait()
 	return nil
 }
 
-// Handle sets the handler for peers. Questions are refused until it is set.
+// Handle registers the handler. Until then, requests are rejected and messages are dropped.
 func (c *Cluster) Handle(h Handler) { c.handler.Store(&h) }
 
-// connTo returns the connection to a host, or nil.
+// connTo returns the connection to a node, or nil if there is none.
 func (c *Cluster) connTo(id uint64) *conn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.conns[id]
 }
 
-// Call asks a peer a question and returns the answer. body must not change during the call. Call
-// returns ErrNotSent if the peer did not serve the question and never will. Without a connection it
-// does so at once. It returns ErrNoAnswer if the peer may have served the question, together with
-// ErrFailed if the Handler returned an error.
+// Call sends a request to a peer and waits for the response. The caller must not modify body until
+// Call returns.
+//
+// It returns ErrNotSent if the request was not executed, and does so immediately if there is no
+// connection. It returns ErrNoResponse if the request may have been executed; the error also wraps
+// ErrRemote if the peer's Handler failed.
 func (c *Cluster) Call(ctx context.Context, id uint64, body []byte) ([]byte, error) {
 	co := c.connTo(id)
 	if co == nil {
 		return nil, fmt.Errorf("%w: no connection to node %016x", ErrNotSent, id)
 	}
-	return co.ask(ctx, body)
+	return co.roundTrip(ctx, body)
 }
 
-// mostMessages is how many bytes may wait for a peer before new messages to it are dropped.
-const mostMessages = 16 << 20
+// maxMessageBacklog is the send queue size, in bytes, above which one-way messages are dropped.
+const maxMessageBacklog = 16 << 20
 
-// Send sends a peer a message, which has no answer. It never waits: it drops the message if there
-// is no connection or if too many bytes wait to be written. It copies body.
+// Send sends a copy of body as a best-effort, one-way message. It never blocks: the message is
+// dropped if there is no connection or the send queue is full.
 func (c *Cluster) Send(id uint64, body []byte) {
 	if co := c.connTo(id); co != nil {
-		_ = co.put(frame{kind: message, body: body}, mostMessages)
+		_ = co.send(frame{kind: kindMessage, body: body}, maxMessageBacklog)
 	}
 }
 
-// Join connects to the hosts at a gossip address, host:port. One call is enough, because the hosts
-// that it finds are kept in the address book.
+// Join joins the cluster through a gossip address (host:port). It need not be repeated after a
+// restart because the discovered peers are persisted in the address book.
 func (c *Cluster) Join(ctx context.Context, address string) error {
-	addrs, err := lookup(ctx, address)
+	addrs, err := resolveAddrs(ctx, address)
 	if err == nil {
-		_, err = c.list.Join(addrs)
+		_, err = c.memberlist.Join(addrs)
 	}
 	if err != nil {
 		return fmt.Errorf("join %s: %w", address, err)
@@ -240,52 +242,50 @@ func (c *Cluster) Join(ctx context.Context, address string) error {
 	return nil
 }
 
-// Reload reads the secrets and certificates again and uses them from now on. It closes connections
-// to peers that are no longer trusted. If it returns an error, nothing has changed.
+// Reload reloads the secrets and certificates and disconnects peers that are no longer trusted,
+// which fails their in-flight calls with ErrNoResponse. On error the previous credentials remain in
+// effect.
 //
-// To change a secret while the cluster runs, do these steps on all hosts before the next one:
+// To rotate a secret without downtime, complete each step on all nodes before starting the next:
 //
-//   - Add the new secret after the old one in the file, and reload.
-//   - Move the new secret before the old one, and reload.
-//   - Remove the old secret, and reload.
-//
-// Calls that are running when a connection is replaced get no answer.
+//  1. Append the new secret to the file and reload.
+//  2. Move the new secret to the first line and reload.
+//  3. Remove the old secret and reload.
 func (c *Cluster) Reload() error {
-	c.reloading.Lock()
-	defer c.reloading.Unlock()
-	t, err := c.cfg.readTrust()
+	c.reloadMu.Lock()
+	defer c.reloadMu.Unlock()
+	creds, err := c.cfg.loadCredentials()
 	if err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
-	if name := c.trust.Load().node; t.node != name {
-		return fmt.Errorf("cluster: the certificate is for node %q now, and this host is named %q: that needs a restart", t.node, name)
+	if name := c.credentials.Load().node; creds.node != name {
+		return fmt.Errorf("cluster: new certificate is for node %q, but this node is %q; renaming a node requires a restart", creds.node, name)
 	}
-	if err := c.setKeys(t.secrets); err != nil {
+	if err := c.setGossipKeys(creds.secrets); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
-	c.trust.Store(t)
+	c.credentials.Store(creds)
 	c.mu.Lock()
 	for _, co := range c.conns {
-		co.review(t)
+		co.reauthenticate(creds)
 	}
 	c.mu.Unlock()
-	c.cfg.Log.Info("secrets and certificates are read again", "secrets", c.Secrets())
-	c.warnOfExpiry()
+	c.cfg.Log.Info("reloaded secrets and certificates", "secrets", c.Secrets())
+	c.warnIfCertExpiring()
 	return nil
 }
 
-// Secrets returns the fingerprints of the secrets. The first secret is the one in use. Hosts with
-// equal fingerprints have equal secrets.
+// Secrets returns the fingerprints of the configured secrets, primary first. They let operators
+// compare secrets across nodes without revealing them.
 func (c *Cluster) Secrets() (fingerprints []string) {
-	for _, s := range c.trust.Load().secrets {
-		fingerprints = append(fingerprints, s.print)
+	for _, s := range c.credentials.Load().secrets {
+		fingerprints = append(fingerprints, s.fingerprint)
 	}
 	return fingerprints
 }
 
-// warnOfExpiry logs a warning if this host's certificate expires soon.
-func (c *Cluster) warnOfExpiry() {
-	if t := c.trust.Load(); t.files && time.Until(t.cert.Leaf.NotAfter) < warnExpiry {
-		c.cfg.Log.Warn("this host's certificate ends soon; the peers will refuse it then", "ends", t.cert.Leaf.NotAfter, "file", c.cfg.TLSCert)
+func (c *Cluster) warnIfCertExpiring() {
+	if creds := c.credentials.Load(); creds.fromFiles && time.Until(creds.cert.Leaf.NotAfter) < certExpiryWarning {
+		c.cfg.Log.Warn("TLS certificate expires soon; renew it or peers will reject this node", "expires", creds.cert.Leaf.NotAfter, "file", c.cfg.TLSCert)
 	}
 }

@@ -19,80 +19,83 @@ import (
 
 const testSecret = "correct horse battery staple"
 
-// patience is the time limit for a condition to become true.
-const patience = time.Minute
+// testTimeout is generous so that tests pass on a heavily loaded machine.
+const testTimeout = time.Minute
 
-// until waits until a condition is true. see describes the last state for the failure message.
-func until(t testing.TB, what string, condition func() bool, see func() string) {
+// eventually polls condition until it holds. describe supplies the state to report on timeout.
+func eventually(t testing.TB, description string, condition func() bool, describe func() string) {
 	t.Helper()
-	deadline := time.NewTimer(patience)
+	deadline := time.NewTimer(testTimeout)
 	defer deadline.Stop()
-	look := time.NewTicker(2 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(2 * time.Millisecond)
+	defer ticker.Stop()
 	for !condition() {
 		select {
 		case <-deadline.C:
-			t.Fatalf("%s: not within %s; last seen: %s", what, patience, see())
-		case <-look.C:
+			t.Fatalf("waiting for %s: timed out after %s; last state: %s", description, testTimeout, describe())
+		case <-ticker.C:
 		}
 	}
 }
 
-// brisk makes gossip travel fast. The time to notice a dead host is that of a LAN, because the
-// machine may be busy.
-func brisk(c *memberlist.Config) {
-	c.GossipInterval, c.PushPullInterval = 20*time.Millisecond, 2*time.Second
+// fastGossip speeds up dissemination. It keeps the default failure detection timing to avoid false
+// positives under load.
+func fastGossip(c *memberlist.Config) {
+	c.GossipInterval = 20 * time.Millisecond
+	c.PushPullInterval = 2 * time.Second
 }
 
-// hasty makes gossip notice a dead host within seconds.
-func hasty(c *Config) {
-	c.tune = func(c *memberlist.Config) {
-		brisk(c)
-		c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = 400*time.Millisecond, 300*time.Millisecond, 1
+// fastFailureDetection makes gossip detect a dead node within seconds.
+func fastFailureDetection(c *Config) {
+	c.tuneGossip = func(c *memberlist.Config) {
+		fastGossip(c)
+		c.ProbeInterval = 400 * time.Millisecond
+		c.ProbeTimeout = 300 * time.Millisecond
+		c.SuspicionMult = 1
 	}
 }
 
-// logbook records log lines.
-type logbook struct {
+// logBuffer captures log lines. It is safe for concurrent use.
+type logBuffer struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (l *logbook) Write(b []byte) (int, error) {
+func (l *logBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lines = append(l.lines, string(b))
 	return len(b), nil
 }
 
-func (l *logbook) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Join(l.lines, "")
 }
 
-func (l *logbook) has(parts ...string) bool {
+func (l *logBuffer) hasLine(substrings ...string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.lines, func(line string) bool {
-		return !slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(line, p) })
+		return !slices.ContainsFunc(substrings, func(p string) bool { return !strings.Contains(line, p) })
 	})
 }
 
-// testConfig returns the configuration of the nth host, 127.0.0.n.
-func testConfig(t testing.TB, n int) (Config, *logbook) {
-	book := &logbook{}
+// testConfig returns the configuration and captured log for a node on 127.0.0.n.
+func testConfig(t testing.TB, n int) (Config, *logBuffer) {
+	logs := &logBuffer{}
 	ip := fmt.Sprintf("127.0.0.%d:0", n)
 	return Config{
 		ID: "test", Name: fmt.Sprintf("web%d", n), Bind: ip, Advertise: ip, PeerBind: ip,
 		SecretFile: secretFile(t, testSecret), MaxFrame: 32 << 20,
-		Log:  slog.New(slog.NewTextHandler(book, &slog.HandlerOptions{Level: slog.LevelDebug})),
-		tune: brisk,
-	}, book
+		Log:        slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		tuneGossip: fastGossip,
+	}, logs
 }
 
-// begin starts a host that stops when the test ends.
-func begin(t testing.TB, cfg Config) *Cluster {
+// startNode starts a node and closes it during test cleanup.
+func startNode(t testing.TB, cfg Config) *Cluster {
 	t.Helper()
 	c, err := Start(cfg)
 	if err != nil {
@@ -102,30 +105,30 @@ func begin(t testing.TB, cfg Config) *Cluster {
 	return c
 }
 
-// gather starts n hosts of one cluster and waits until all are connected.
-func gather(t *testing.T, n int, change ...func(*Config)) []*Cluster {
+// startCluster starts n nodes and waits until they are fully connected.
+func startCluster(t *testing.T, n int, configure ...func(*Config)) []*Cluster {
 	t.Helper()
-	var all []*Cluster
+	var nodes []*Cluster
 	for i := range n {
 		cfg, _ := testConfig(t, i+1)
 		if i > 0 {
-			cfg.Join = []string{all[0].self.Gossip}
+			cfg.Join = []string{nodes[0].self.Gossip}
 		}
-		for _, f := range change {
+		for _, f := range configure {
 			f(&cfg)
 		}
-		all = append(all, begin(t, cfg))
+		nodes = append(nodes, startNode(t, cfg))
 	}
-	meshed(t, all...)
-	return all
+	awaitFullMesh(t, nodes...)
+	return nodes
 }
 
-// meshed waits until all hosts are connected.
-func meshed(t *testing.T, all ...*Cluster) {
+// awaitFullMesh waits until every node is connected to every other node.
+func awaitFullMesh(t *testing.T, nodes ...*Cluster) {
 	t.Helper()
-	for _, c := range all {
-		until(t, c.Self().Name+" has all others", func() bool {
-			for _, o := range all {
+	for _, c := range nodes {
+		eventually(t, c.Self().Name+" to connect to all peers", func() bool {
+			for _, o := range nodes {
 				if o == c {
 					continue
 				}
@@ -147,60 +150,60 @@ func secretFile(t testing.TB, text string) string {
 	return path
 }
 
-// withID gives a host a data directory with a node id, which decides whether it dials.
-func withID(t *testing.T, cfg *Config, id uint64) {
+// setNodeID creates a data directory with a fixed node ID, to control which node dials.
+func setNodeID(t *testing.T, cfg *Config, id uint64) {
 	t.Helper()
 	cfg.Dir = t.TempDir()
-	if err := disk(cfg.Dir).write(nodeFile, fmt.Appendf(nil, "%016x\n", id)); err != nil {
+	if err := stateDir(cfg.Dir).write(nodeFile, fmt.Appendf(nil, "%016x\n", id)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// memberOf returns a member as c sees it.
-func memberOf(c *Cluster, id uint64) (Host, bool) {
-	all := c.Hosts()
-	i := slices.IndexFunc(all, func(m Host) bool { return m.ID == id })
+// findMember returns c's view of a node.
+func findMember(c *Cluster, id uint64) (Host, bool) {
+	nodes := c.Hosts()
+	i := slices.IndexFunc(nodes, func(m Host) bool { return m.ID == id })
 	if i < 0 {
 		return Host{}, false
 	}
-	return all[i], true
+	return nodes[i], true
 }
 
-// serving is a Handler that answers questions.
-type serving func(ctx context.Context, from uint64, body []byte) ([]byte, error)
+// requestFunc adapts a function to a Handler that serves each request in its own goroutine.
+type requestFunc func(ctx context.Context, from uint64, body []byte) ([]byte, error)
 
-func (f serving) Serve(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
+func (f requestFunc) Serve(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
 	go func() { reply(f(ctx, from, body)) }()
 }
 
-func (serving) Receive(uint64, []byte) {}
+func (requestFunc) Receive(uint64, []byte) {}
 
 func echo(_ context.Context, _ uint64, body []byte) ([]byte, error) { return body, nil }
 
-func TestThreeHostsFindEachOtherAndAnswer(t *testing.T) {
-	dir := authority(t)
-	for what, change := range map[string]func(*Config){
+func TestCluster_DiscoveryAndCalls(t *testing.T) {
+	dir := newTestCA(t)
+	for description, configure := range map[string]func(*Config){
 		"with a secret":     func(*Config) {},
-		"with certificates": func(c *Config) { certify(t, c, dir, c.ID) },
+		"with certificates": func(c *Config) { configureCert(t, c, dir, c.ID) },
 	} {
-		t.Run(what, func(t *testing.T) {
-			all := gather(t, 3, change)
-			for _, c := range all {
-				c.Handle(serving(func(_ context.Context, from uint64, body []byte) ([]byte, error) {
+		t.Run(description, func(t *testing.T) {
+			nodes := startCluster(t, 3, configure)
+			for _, c := range nodes {
+				c.Handle(requestFunc(func(_ context.Context, from uint64, body []byte) ([]byte, error) {
 					return fmt.Appendf(nil, "%016x to %s: %s", from, c.Self().Name, body), nil
 				}))
 			}
-			for _, from := range all {
+			for _, from := range nodes {
 				members := from.Hosts()
 				if len(members) != 3 || !slices.IsSortedFunc(members, func(a, b Host) int { return cmp.Compare(a.ID, b.ID) }) {
-					t.Errorf("the members are %v", members)
+					t.Errorf("unexpected members: %v", members)
 				}
-				for _, to := range all {
+				for _, to := range nodes {
 					if from == to {
 						continue
 					}
-					got, err := from.Call(t.Context(), to.Self().ID, []byte("well?"))
-					if want := from.Self().Node + " to " + to.Self().Name + ": well?"; err != nil || string(got) != want {
+					got, err := from.Call(t.Context(), to.Self().ID, []byte("ping"))
+					if want := from.Self().Node + " to " + to.Self().Name + ": ping"; err != nil || string(got) != want {
 						t.Errorf("got %q, %v; want %q", got, err, want)
 					}
 				}
@@ -209,12 +212,12 @@ func TestThreeHostsFindEachOtherAndAnswer(t *testing.T) {
 	}
 }
 
-func TestQuestionsBeforeHandleAreNotSent(t *testing.T) {
-	all := gather(t, 2)
-	if _, err := all[0].Call(t.Context(), all[1].Self().ID, nil); !errors.Is(err, ErrNotSent) {
-		t.Errorf("got %v", err)
+func TestCall_NotSentWithoutHandlerOrConnection(t *testing.T) {
+	nodes := startCluster(t, 2)
+	if _, err := nodes[0].Call(t.Context(), nodes[1].Self().ID, nil); !errors.Is(err, ErrNotSent) {
+		t.Errorf("unexpected result: err = %v", err)
 	}
-	if _, err := all[0].Call(t.Context(), uint64(256), nil); !errors.Is(err, ErrNotSent) || !strings.Contains(err.Error(), "no connection") {
-		t.Errorf("a stranger: %v", err)
+	if _, err := nodes[0].Call(t.Context(), uint64(256), nil); !errors.Is(err, ErrNotSent) || !strings.Contains(err.Error(), "no connection") {
+		t.Errorf("call to unknown node: got %v, want ErrNotSent", err)
 	}
 }

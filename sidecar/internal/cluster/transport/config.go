@@ -12,57 +12,57 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Config is the configuration of a Cluster. Package config checks the names, and that the required
-// settings are given.
+// Config configures a Cluster. Names and required fields are validated by package config.
 type Config struct {
-	ID   string // id of the cluster (see NameRule); hosts of other clusters are refused
-	Name string // of this host, for people; default: the certificate's, else the host name
-	Dir  string // existing directory for node id and address book; empty: none is kept
+	ID   string // cluster ID (see NameRule); nodes with a different ID are rejected
+	Name string // node name; defaults to the name in the certificate, then the hostname
+	Dir  string // existing directory for the node ID and address book; empty disables persistence
 
-	// Bind is the ip:port for gossip, TCP and UDP. Advertise is the host:port at which other hosts
-	// reach it. It is never guessed. A name is looked up once. Port 0 means the port of Bind.
+	// Bind is the ip:port to listen on for gossip (TCP and UDP). Advertise is the host:port
+	// announced to peers. It is required and is resolved once at startup; port 0 means the port of
+	// Bind.
 	Bind, Advertise string
 
-	// PeerBind is the ip:port for peer connections, TCP. PeerAdvertise is the host:port at which
-	// other hosts reach it. Empty means the host of Advertise with the port of PeerBind.
+	// PeerBind is the ip:port to listen on for peer connections (TCP). PeerAdvertise is the
+	// host:port announced to peers. It defaults to the host of Advertise and the port of PeerBind.
 	PeerBind, PeerAdvertise string
 
-	Join []string // gossip host:port of some hosts; looked up each time
+	Join []string // gossip addresses (host:port) of seed nodes, resolved on every attempt
 
-	// SecretFile has one secret a line, of 16 bytes or more. The first one is used and all are
-	// accepted, so an operator can change the secret one host at a time. Only its owner may have
-	// access to the file.
+	// SecretFile contains one secret per line, each at least 16 bytes long. The first is the
+	// primary and all are accepted, which allows rolling rotation. The file must be accessible only
+	// by its owner.
 	SecretFile string
 
-	TLSCert, TLSKey, TLSCA string // PEM files, all or none; none: made from the secret
+	TLSCert, TLSKey, TLSCA string // PEM files; set all three, or none to derive them from the secret
 
-	// MaxFrame is the size of the largest question or answer in bytes. Between two hosts
-	// the smaller limit counts.
+	// MaxFrame is the maximum request or response size in bytes. A connection uses the lower of its
+	// two nodes' limits.
 	MaxFrame int
 
 	Log *slog.Logger
 
-	tune func(*memberlist.Config) // makes gossip faster in tests; nil: no change
+	tuneGossip func(*memberlist.Config) // optional test hook for gossip timing
 }
 
 const (
-	minSecret = 16      // bytes: 128 bits when each bit is random
-	minFrame  = 1 << 20 // bytes
-	maxFrame  = 1 << 30 // bytes: the length field has 32 bits, and an int may have only 32
+	minSecretSize = 16      // bytes; 128 bits of entropy if fully random
+	minFrame      = 1 << 20 // bytes
+	maxFrame      = 1 << 30 // bytes; must fit in the length field and in a 32-bit int
 )
 
 // NameRule describes the names that ValidName accepts.
 const NameRule = "1 to 64 of a-z A-Z 0-9 . _ -"
 
-// ValidName reports whether a cluster or a node can have this name. The name is used in
-// certificates, metrics and logs.
+// ValidName reports whether name is a valid cluster ID or node name. The character set is
+// restricted because names appear in certificates, metrics and logs.
 func ValidName(name string) bool {
 	return name != "" && len(name) <= 64 &&
 		strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-") == ""
 }
 
-// hostName returns the first part of the host's name, or "node" if that is not a valid name.
-func hostName() string {
+// defaultNodeName returns the short hostname, or "node" if that is not a valid name.
+func defaultNodeName() string {
 	name, _ := os.Hostname()
 	name, _, _ = strings.Cut(name, ".")
 	if !ValidName(name) {
@@ -71,8 +71,8 @@ func hostName() string {
 	return name
 }
 
-// advertised returns the ip:port of a host:port that other hosts are told.
-func advertised(addr string, boundPort int) (netip.AddrPort, error) {
+// resolveAdvertiseAddr resolves a host:port to announce to peers, replacing port 0 with boundPort.
+func resolveAdvertiseAddr(addr string, boundPort int) (netip.AddrPort, error) {
 	t, err := net.ResolveTCPAddr("tcp", addr)
 	if err != nil {
 		return netip.AddrPort{}, fmt.Errorf("advertise %q: %w", addr, err)
@@ -80,7 +80,7 @@ func advertised(addr string, boundPort int) (netip.AddrPort, error) {
 	ip, _ := netip.AddrFromSlice(t.IP)
 	ip = ip.Unmap()
 	if !ip.IsValid() || ip.IsUnspecified() {
-		return netip.AddrPort{}, fmt.Errorf("advertise %q: the other hosts cannot reach that, give this host's address", addr)
+		return netip.AddrPort{}, fmt.Errorf("advertise %q: address is not routable; specify one that peers can reach", addr)
 	}
 	return netip.AddrPortFrom(ip, uint16(cmp.Or(t.Port, boundPort))), nil
 }

@@ -15,107 +15,107 @@ import (
 )
 
 const (
-	bufferSize  = 64 << 10
-	silentTicks = 10      // pings in silence. A pause of this host counts as one missed ping
-	mostServing = 1024    // questions served at a time on a connection; more are refused
-	maxReason   = 1 << 10 // bytes of an error's text that are sent to the peer
+	bufferSize     = 64 << 10
+	maxMissedPings = 10      // pings per peerTimeout; a local stall counts as only one miss
+	maxInFlight    = 1024    // concurrent requests per connection; excess requests are rejected
+	maxErrorSize   = 1 << 10 // error messages sent to the peer are truncated to this many bytes
 
-	// silence is how long a peer may send or accept no data until its connection is closed.
-	silence = 5 * time.Second
+	// peerTimeout is how long a peer may go without sending or reading before it is disconnected.
+	peerTimeout = 5 * time.Second
 
-	// answerLimit is how long a peer may take to answer a question. It may be exceeded by a tick.
-	answerLimit = 2 * time.Second
+	// requestTimeout bounds the wait for a response. It is checked once per ping interval.
+	requestTimeout = 2 * time.Second
 )
 
-// conn is a connection to a peer. Both hosts may ask and answer on it. One goroutine may read. Any
-// goroutine may write.
+// conn is a multiplexed connection on which both nodes can send requests. It supports one reader
+// and any number of concurrent writers.
 type conn struct {
-	tls   *tls.Conn
-	in    *bufio.Reader
-	out   *asyncConn
-	limit int      // largest body that is read, in bytes
-	trust *trust   // by which the peer was accepted
-	peer  greeting // of the other host
+	tls         *tls.Conn
+	in          *bufio.Reader
+	out         *asyncConn
+	limit       int          // maximum size of an incoming body, in bytes
+	credentials *credentials // used to authenticate the peer
+	peer        greeting     // received from the peer
 
-	ctx context.Context         // ends with the connection
-	end context.CancelCauseFunc // closes the connection. Only the first reason is kept
+	ctx    context.Context         // canceled when the connection closes
+	cancel context.CancelCauseFunc // closes the connection; the first cause wins
 
-	serving atomic.Int32 // number of the peer's questions that are being served
+	inFlight atomic.Int32 // incoming requests being served
 
 	calls struct {
 		sync.Mutex
-		last uint64          // number of the newest question
-		open map[uint64]call // open questions by number
+		lastID  uint64                 // most recently assigned request ID
+		pending map[uint64]pendingCall // keyed by request ID
 	}
 
 	mu      sync.Mutex
-	frames  []byte // frames to write; guarded by mu
-	spare   []byte // the next buffer for frames; guarded by mu
-	writing bool   // a goroutine writes frames until none are left; guarded by mu
+	frames  []byte // encoded frames awaiting a write; guarded by mu
+	spare   []byte // swapped with frames during a write; guarded by mu
+	writing bool   // some goroutine is responsible for flushing frames; guarded by mu
 
-	collects bool // that goroutine reads, and writes later: see collect; guarded by mu
+	corked bool // that goroutine is the read loop (see cork); guarded by mu
 }
 
-// call is a question that waits for its answer.
-type call struct {
-	answer chan reply // holds one
-	until  time.Time
+// pendingCall is an outgoing request that is awaiting its response.
+type pendingCall struct {
+	result   chan callResult // buffered, so delivery never blocks
+	deadline time.Time
 }
 
-type reply struct {
+type callResult struct {
 	body []byte
 	err  error
 }
 
-// secure does the TLS handshake on a new connection, and starts the deadline for the greetings.
-// side is tls.Client or tls.Server. It returns the name in the peer's certificate too. The
-// connection ends with ctx.
-func (c *Cluster) secure(ctx context.Context, nc net.Conn, side func(net.Conn, *tls.Config) *tls.Conn) (co *conn, node string, err error) {
-	co = &conn{out: newAsyncConn(nc), limit: c.cfg.MaxFrame, trust: c.trust.Load()}
-	co.tls = side(co.out, co.trust.tls())
+// handshakeTLS authenticates nc and returns the node name from the peer's certificate. side is
+// tls.Client or tls.Server. The deadline that it sets also covers the greeting exchange.
+//
+// The returned conn is non-nil even on error, and closes when ctx is done.
+func (c *Cluster) handshakeTLS(ctx context.Context, nc net.Conn, side func(net.Conn, *tls.Config) *tls.Conn) (co *conn, node string, err error) {
+	co = &conn{out: newAsyncConn(nc), limit: c.cfg.MaxFrame, credentials: c.credentials.Load()}
+	co.tls = side(co.out, co.credentials.tlsConfig())
 	co.in = bufio.NewReaderSize(co.tls, bufferSize)
-	co.calls.open = make(map[uint64]call)
-	co.ctx, co.end = context.WithCancelCause(ctx)
-	context.AfterFunc(co.ctx, func() { nc.Close() }) // without TLS's close message: it could block
+	co.calls.pending = make(map[uint64]pendingCall)
+	co.ctx, co.cancel = context.WithCancelCause(ctx)
+	context.AfterFunc(co.ctx, func() { nc.Close() }) // skip close_notify, which could block
 	nc.SetDeadline(time.Now().Add(dialTimeout))
 	if err := co.tls.HandshakeContext(co.ctx); err != nil {
-		return co, "", fmt.Errorf("handshake as %s: %w", protocol, err)
+		return co, "", fmt.Errorf("TLS handshake (%s): %w", protocol, err)
 	}
-	node, err = co.trust.proof(co.tls.ConnectionState())
+	node, err = co.credentials.authenticate(co.tls.ConnectionState())
 	return co, node, err
 }
 
-// review ends the connection if the peer would be refused by the new secrets and certificates.
-func (co *conn) review(now *trust) {
-	if co.trust == now {
+// reauthenticate closes the connection if the current credentials no longer trust the peer.
+func (co *conn) reauthenticate(current *credentials) {
+	if co.credentials == current {
 		return
 	}
-	if _, err := now.proof(co.tls.ConnectionState()); err != nil {
-		co.end(fmt.Errorf("it is not trusted any more: %w", err))
+	if _, err := current.authenticate(co.tls.ConnectionState()); err != nil {
+		co.cancel(fmt.Errorf("peer is no longer trusted: %w", err))
 	}
 }
 
-// most returns how many bytes may wait for the peer.
-func (co *conn) most() int { return 4 * co.limit }
+// maxBacklog returns the send queue limit in bytes.
+func (co *conn) maxBacklog() int { return 4 * co.limit }
 
-// errCrowded is returned for a frame that is not written because too many bytes wait for the peer.
-var errCrowded = errors.New("the peer reads too slowly")
+// errQueueFull is returned when a frame is dropped because the send queue exceeds its limit.
+var errQueueFull = errors.New("send queue is full")
 
-// put writes a frame. If another goroutine is writing, that one writes the frame too. put does not
-// wait for the peer. If more than most bytes wait already, it returns errCrowded and writes
-// nothing.
-func (co *conn) put(f frame, most int) error {
+// send queues a frame and flushes the queue unless another goroutine is doing so. It never blocks
+// on the peer. It returns errQueueFull if more than maxBacklog bytes are already queued.
+func (co *conn) send(f frame, maxBacklog int) error {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	switch {
 	case co.ctx.Err() != nil:
 		return context.Cause(co.ctx)
-	case len(co.frames)+co.out.waiting() > most:
-		return errCrowded
+	case len(co.frames)+co.out.backlogSize() > maxBacklog:
+		return errQueueFull
 	}
 	co.frames = appendFrame(co.frames, f)
-	if f.kind != message && !co.writing {
-		// Goroutines that are ready to run may have frames too. One write then serves all.
+	if f.kind != kindMessage && !co.writing {
+		// Yield so that other runnable goroutines can add their frames to the same write.
 		co.mu.Unlock()
 		runtime.Gosched()
 		co.mu.Lock()
@@ -124,8 +124,8 @@ func (co *conn) put(f frame, most int) error {
 	return nil
 }
 
-// flush writes the frames that wait, unless another goroutine will do it. The caller holds mu,
-// which flush releases while it writes.
+// flush writes the queued frames unless another goroutine is responsible for them. The caller must
+// hold co.mu, which is released during each write.
 func (co *conn) flush() {
 	if co.writing {
 		return
@@ -137,122 +137,126 @@ func (co *conn) flush() {
 		co.mu.Unlock()
 		_, err := co.tls.Write(b)
 		co.mu.Lock()
-		if co.spare = nil; cap(b) <= 4*bufferSize {
+		co.spare = nil
+		if cap(b) <= 4*bufferSize {
 			co.spare = b
 		}
 		if err != nil {
-			co.end(err)
+			co.cancel(err)
 		}
 	}
 	co.writing = false
 }
 
-// collect makes frames wait until release. So one write has all that the peer's frames cause.
-func (co *conn) collect() {
+// cork defers flushing until uncork, so that the responses to a batch of requests share one write.
+func (co *conn) cork() {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	if !co.writing {
-		co.writing, co.collects = true, true
+		co.writing = true
+		co.corked = true
 	}
 }
 
-func (co *conn) release() {
+func (co *conn) uncork() {
 	co.mu.Lock()
 	defer co.mu.Unlock()
-	if co.collects {
-		co.writing, co.collects = false, false
+	if co.corked {
+		co.writing = false
+		co.corked = false
 		co.flush()
 	}
 }
 
-// ask asks the peer a question and waits for the answer: see Cluster.Call.
-func (co *conn) ask(ctx context.Context, body []byte) ([]byte, error) {
-	if most := min(co.limit, co.peer.MaxFrame); len(body) > most {
-		return nil, fmt.Errorf("%w: %w: a question of %d bytes, the limit is %d", ErrNotSent, ErrTooLarge, len(body), most)
+// roundTrip sends a request and waits for its response. See Cluster.Call for the errors.
+func (co *conn) roundTrip(ctx context.Context, body []byte) ([]byte, error) {
+	if limit := min(co.limit, co.peer.MaxFrame); len(body) > limit {
+		return nil, fmt.Errorf("%w: %w: request is %d bytes, limit is %d", ErrNotSent, ErrTooLarge, len(body), limit)
 	}
-	q := call{make(chan reply, 1), time.Now().Add(answerLimit)}
+	call := pendingCall{make(chan callResult, 1), time.Now().Add(requestTimeout)}
 	co.calls.Lock()
-	co.calls.last++
-	number := co.calls.last
-	co.calls.open[number] = q
+	co.calls.lastID++
+	requestID := co.calls.lastID
+	co.calls.pending[requestID] = call
 	co.calls.Unlock()
-	if err := co.put(frame{question, number, body}, co.most()); err != nil {
-		co.take(number)
+	if err := co.send(frame{kindRequest, requestID, body}, co.maxBacklog()); err != nil {
+		co.removeCall(requestID)
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
-	var why error
+	var cause error
 	select {
-	case r := <-q.answer:
+	case r := <-call.result:
 		return r.body, r.err
 	case <-ctx.Done():
-		why = context.Cause(ctx)
+		cause = context.Cause(ctx)
 	case <-co.ctx.Done():
-		why = fmt.Errorf("the connection to node %s is lost: %w", co.peer.Node, context.Cause(co.ctx))
+		cause = fmt.Errorf("lost connection to node %s: %w", co.peer.Node, context.Cause(co.ctx))
 	}
-	co.take(number)
-	return nil, fmt.Errorf("%w: %w", ErrNoAnswer, why)
+	co.removeCall(requestID)
+	return nil, fmt.Errorf("%w: %w", ErrNoResponse, cause)
 }
 
-// take removes an open question.
-func (co *conn) take(number uint64) (q call, ok bool) {
+// removeCall unregisters a pending call and returns it.
+func (co *conn) removeCall(requestID uint64) (call pendingCall, ok bool) {
 	co.calls.Lock()
 	defer co.calls.Unlock()
-	q, ok = co.calls.open[number]
-	delete(co.calls.open, number)
-	return q, ok
+	call, ok = co.calls.pending[requestID]
+	delete(co.calls.pending, requestID)
+	return call, ok
 }
 
-// answered passes an answer to the goroutine that waits for it.
-func (co *conn) answered(f frame) {
-	r := reply{body: f.body}
+// deliverResponse completes the pending call that f responds to.
+func (co *conn) deliverResponse(f frame) {
+	r := callResult{body: f.body}
 	switch f.kind {
-	case refusal:
-		r = reply{err: fmt.Errorf("%w: node %s refused: %s", ErrNotSent, co.peer.Node, f.body)}
-	case failure:
-		r = reply{err: fmt.Errorf("%w: %w: node %s: %s", ErrNoAnswer, ErrFailed, co.peer.Node, f.body)}
+	case kindRequestRejected:
+		r = callResult{err: fmt.Errorf("%w: node %s rejected the request: %s", ErrNotSent, co.peer.Node, f.body)}
+	case kindError:
+		r = callResult{err: fmt.Errorf("%w: %w: node %s: %s", ErrNoResponse, ErrRemote, co.peer.Node, f.body)}
 	}
-	if q, ok := co.take(f.number); ok { // otherwise the caller has gone
-		q.answer <- r
+	if call, ok := co.removeCall(f.requestID); ok { // not found if the call timed out or was canceled
+		call.result <- r
 	}
 }
 
-// expire ends the questions whose time is up. Each having a timer would cost more.
-func (co *conn) expire() {
+// expireCalls fails calls that are past their deadline. A periodic scan is cheaper than one timer
+// per call.
+func (co *conn) expireCalls() {
 	now := time.Now()
 	co.calls.Lock()
 	defer co.calls.Unlock()
-	for number, q := range co.calls.open {
-		if now.After(q.until) {
-			delete(co.calls.open, number)
-			q.answer <- reply{err: fmt.Errorf("%w: node %s is too slow", ErrNoAnswer, co.peer.Node)}
+	for requestID, call := range co.calls.pending {
+		if now.After(call.deadline) {
+			delete(co.calls.pending, requestID)
+			call.result <- callResult{err: fmt.Errorf("%w: request to node %s timed out", ErrNoResponse, co.peer.Node)}
 		}
 	}
 }
 
-// serve handles the peer's frames until the connection ends. It returns the reason of the end when
-// no question is being served any more.
+// serve runs the read loop until the connection closes, waits for in-flight requests, and returns
+// the cause of the close.
 func (co *conn) serve(c *Cluster) error {
 	var running sync.WaitGroup
-	running.Go(co.watch)
-	for co.ctx.Err() == nil { // frames that are left in the buffer are dropped
+	running.Go(co.keepalive)
+	for co.ctx.Err() == nil { // buffered frames are discarded after a close
 		f, err := readFrame(co.in, co.limit)
 		if err == nil {
-			co.collect()
-			err = co.handle(c, f, &running)
+			co.cork()
+			err = co.handleFrame(c, f, &running)
 		}
 		if err != nil {
-			co.end(err)
+			co.cancel(err)
 		}
 		if !co.hasFrame() {
-			co.release()
+			co.uncork()
 		}
 	}
 	running.Wait()
 	return context.Cause(co.ctx)
 }
 
-// hasFrame reports whether the next frame has arrived completely. The rest of a large one can take
-// long, and what this host has to say must not wait for it.
+// hasFrame reports whether a complete frame is buffered. If not, the read loop must uncork, or
+// outgoing frames would be delayed while the rest of a large frame arrives.
 func (co *conn) hasFrame() bool {
 	if co.in.Buffered() < lengthSize {
 		return false
@@ -261,78 +265,78 @@ func (co *conn) hasFrame() bool {
 	return int64(co.in.Buffered()-lengthSize) >= int64(binary.BigEndian.Uint32(length))
 }
 
-// handle handles a frame of the peer. It counts the questions that are being served in running.
-func (co *conn) handle(c *Cluster, f frame, running *sync.WaitGroup) error {
+// handleFrame dispatches an incoming frame. running tracks the requests passed to the Handler.
+func (co *conn) handleFrame(c *Cluster, f frame, running *sync.WaitGroup) error {
 	h := c.handler.Load()
 	switch f.kind {
-	case message:
+	case kindMessage:
 		if h != nil {
 			(*h).Receive(co.peer.ID, f.body)
 		}
-	case question:
-		c.asked.Add(1)
+	case kindRequest:
+		c.requestsReceived.Add(1)
 		switch {
 		case h == nil || c.draining.Load():
-			co.reply(frame{refusal, f.number, []byte("this host is starting or stopping")})
-		case co.serving.Add(1) > mostServing:
-			co.serving.Add(-1)
-			co.reply(frame{refusal, f.number, fmt.Appendf(nil, "%d questions of this peer are being served", mostServing)})
+			co.reply(frame{kindRequestRejected, f.requestID, []byte("node is starting or shutting down")})
+		case co.inFlight.Add(1) > maxInFlight:
+			co.inFlight.Add(-1)
+			co.reply(frame{kindRequestRejected, f.requestID, fmt.Appendf(nil, "too many concurrent requests (limit %d)", maxInFlight)})
 		default:
 			running.Add(1)
-			c.open.Add(1)
+			c.inFlight.Add(1)
 			(*h).Serve(co.ctx, co.peer.ID, f.body, func(body []byte, err error) {
 				defer running.Done()
-				defer c.open.Add(-1)
-				co.serving.Add(-1)
-				co.reply(co.answer(f.number, body, err))
+				defer c.inFlight.Add(-1)
+				co.inFlight.Add(-1)
+				co.reply(co.responseFrame(f.requestID, body, err))
 			})
 		}
-	case answer, refusal, failure:
-		co.answered(f)
-	case ping:
+	case kindResponse, kindRequestRejected, kindError:
+		co.deliverResponse(f)
+	case kindPing:
 	default:
-		return fmt.Errorf("%w: kind %d after the greetings", errFrame, f.kind)
+		return fmt.Errorf("%w: unexpected kind %d after the handshake", errInvalidFrame, f.kind)
 	}
 	return nil
 }
 
-// answer returns the frame with the Handler's answer.
-func (co *conn) answer(number uint64, body []byte, err error) frame {
+// responseFrame converts a Handler's result to a response or error frame.
+func (co *conn) responseFrame(requestID uint64, body []byte, err error) frame {
 	if err == nil && len(body) > min(co.limit, co.peer.MaxFrame) {
-		err = fmt.Errorf("an answer of %d bytes: %w", len(body), ErrTooLarge)
+		err = fmt.Errorf("response is %d bytes: %w", len(body), ErrTooLarge)
 	}
 	if err != nil {
 		text := err.Error()
-		return frame{failure, number, []byte(text[:min(len(text), maxReason)])}
+		return frame{kindError, requestID, []byte(text[:min(len(text), maxErrorSize)])}
 	}
-	return frame{answer, number, body}
+	return frame{kindResponse, requestID, body}
 }
 
-// reply writes an answer. It closes the connection if the peer does not read its answers.
+// reply sends a response. If the send queue is full it closes the connection rather than drop it.
 func (co *conn) reply(f frame) {
-	if err := co.put(f, co.most()); err != nil {
-		co.end(err)
+	if err := co.send(f, co.maxBacklog()); err != nil {
+		co.cancel(err)
 	}
 }
 
-// errSilent ends a connection on which no data arrives.
-var errSilent = errors.New("the peer sends no data")
+// errPeerTimeout is the cause of the close when nothing is received for peerTimeout.
+var errPeerTimeout = errors.New("keepalive timed out")
 
-// watch sends pings, and ends the connection when no data arrives for too long.
-func (co *conn) watch() {
-	tick := time.NewTicker(silence / silentTicks)
-	defer tick.Stop()
-	for missed := 0; missed < silentTicks; missed++ {
-		_ = co.put(frame{kind: ping}, co.most()) // if this fails, other data waits
+// keepalive sends pings, expires pending calls, and closes the connection to an unresponsive peer.
+func (co *conn) keepalive() {
+	ticker := time.NewTicker(peerTimeout / maxMissedPings)
+	defer ticker.Stop()
+	for missed := 0; missed < maxMissedPings; missed++ {
+		_ = co.send(frame{kind: kindPing}, co.maxBacklog()) // a full queue makes the ping redundant
 		select {
 		case <-co.ctx.Done():
 			return
-		case <-tick.C:
+		case <-ticker.C:
 		}
-		if co.out.heard.Swap(false) {
+		if co.out.received.Swap(false) {
 			missed = -1
 		}
-		co.expire()
+		co.expireCalls()
 	}
-	co.end(errSilent)
+	co.cancel(errPeerTimeout)
 }

@@ -10,107 +10,108 @@ import (
 	"time"
 )
 
-// pipe returns a host, and both ends of an in-memory connection to itself after the TLS handshake.
-func pipe(t testing.TB) (c *Cluster, client, server *conn) {
+// newPipe returns an unstarted node and both ends of an authenticated in-memory connection.
+func newPipe(t testing.TB) (c *Cluster, client, server *conn) {
 	t.Helper()
 	cfg, _ := testConfig(t, 1)
 	c = newCluster(cfg)
-	trust, err := cfg.readTrust()
+	credentials, err := cfg.loadCredentials()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.trust.Store(trust)
+	c.credentials.Store(credentials)
 	a, b := net.Pipe()
 	t.Cleanup(func() { a.Close(); b.Close() })
 	done := make(chan error, 1)
 	go func() {
 		var err error
-		server, _, err = c.secure(t.Context(), b, tls.Server)
+		server, _, err = c.handshakeTLS(t.Context(), b, tls.Server)
 		done <- err
 	}()
-	client, _, err = c.secure(t.Context(), a, tls.Client)
+	client, _, err = c.handshakeTLS(t.Context(), a, tls.Client)
 	if err := errors.Join(err, <-done); err != nil {
 		t.Fatal(err)
 	}
 	for _, co := range []*conn{client, server} {
-		co.peer.ID, co.peer.MaxFrame = 256, cfg.MaxFrame
-		co.out.heard.Store(false)
+		co.peer.ID = 256
+		co.peer.MaxFrame = cfg.MaxFrame
+		co.out.received.Store(false)
 		co.out.SetDeadline(time.Time{})
 	}
 	return c, client, server
 }
 
-func TestPingsKeepAConnectionThatNobodyUses(t *testing.T) {
+func TestKeepalive_KeepsIdleConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, client, server := pipe(t)
+		c, client, server := newPipe(t)
 		go client.serve(c)
 		go server.serve(c)
 		time.Sleep(time.Hour)
 		if client.ctx.Err() != nil || server.ctx.Err() != nil {
-			t.Errorf("it ended: %v", context.Cause(client.ctx))
+			t.Errorf("idle connection closed: %v", context.Cause(client.ctx))
 		}
-		client.end(errors.New("the test is over"))
+		client.cancel(errors.New("test finished"))
 		synctest.Wait()
 	})
 }
 
-func TestAPeerThatSaysNothingIsGivenUpInTime(t *testing.T) {
+func TestKeepalive_TimesOutUnresponsivePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, client, server := pipe(t)
-		go drain(server) // it reads, and answers nothing
+		c, client, server := newPipe(t)
+		go discardInput(server) // the peer reads but never writes
 		start := time.Now()
 		err := client.serve(c)
-		if took := time.Since(start); took != silence || !errors.Is(err, errSilent) {
-			t.Errorf("after %s: %v; want it after %s", took, err, silence)
+		if took := time.Since(start); took != peerTimeout || !errors.Is(err, errPeerTimeout) {
+			t.Errorf("closed after %s with %v, want a timeout after %s", took, err, peerTimeout)
 		}
 	})
 }
 
-func TestAPeerThatTakesNothingIsGivenUpInTime(t *testing.T) {
+func TestConn_WriteTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, client, _ := pipe(t)
-		client.out.heard.Store(true) // the silence counts a little later
+		c, client, _ := newPipe(t)
+		client.out.received.Store(true) // let the write timeout fire before the keepalive timeout
 		failed := make(chan error, 1)
 		go func() {
-			_, err := client.ask(t.Context(), nil)
+			_, err := client.roundTrip(t.Context(), nil)
 			failed <- err
 		}()
 		start := time.Now()
 		err := client.serve(c)
-		if took := time.Since(start); took != silence || err == nil {
-			t.Errorf("after %s: %v; want it after %s", took, err, silence)
+		if took := time.Since(start); took != peerTimeout || err == nil {
+			t.Errorf("closed after %s with %v, want a timeout after %s", took, err, peerTimeout)
 		}
-		if err := <-failed; !errors.Is(err, ErrNoAnswer) {
-			t.Errorf("the question: %v", err)
+		if err := <-failed; !errors.Is(err, ErrNoResponse) {
+			t.Errorf("pending call: got %v, want ErrNoResponse", err)
 		}
 	})
 }
 
-func TestAnswersDoNotWaitForTheRestOfALargeFrame(t *testing.T) {
+func TestServe_PartialFrameDoesNotDelayResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, client, server := pipe(t)
+		c, client, server := newPipe(t)
 		go server.serve(c)
-		large := appendFrame(nil, frame{kind: message, body: make([]byte, 1000)})
-		go client.tls.Write(append(appendFrame(nil, frame{kind: question}), large[:100]...))
-		answered := make(chan kind, 1)
+		large := appendFrame(nil, frame{kind: kindMessage, body: make([]byte, 1000)})
+		go client.tls.Write(append(appendFrame(nil, frame{kind: kindRequest}), large[:100]...))
+		responses := make(chan kind, 1)
 		go func() {
 			f, _ := readFrame(client.in, client.limit)
-			if f.kind == ping {
+			if f.kind == kindPing {
 				f, _ = readFrame(client.in, client.limit)
 			}
-			answered <- f.kind
+			responses <- f.kind
 		}()
 		synctest.Wait()
 		select {
-		case k := <-answered:
-			if k != refusal {
-				t.Errorf("the answer is of kind %d, want a refusal", k)
+		case k := <-responses:
+			if k != kindRequestRejected {
+				t.Errorf("response kind = %d, want kindRequestRejected", k)
 			}
 		default:
-			t.Error("there is no answer before the rest of the next frame has come")
+			t.Error("response was delayed by a partially received frame")
 		}
-		client.end(errors.New("the test is over"))
-		server.end(errors.New("the test is over"))
+		client.cancel(errors.New("test finished"))
+		server.cancel(errors.New("test finished"))
 		synctest.Wait()
 	})
 }

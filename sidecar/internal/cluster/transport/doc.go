@@ -1,51 +1,51 @@
-// Package transport finds the hosts of a cluster and carries bytes between them. It does not interpret
-// the bytes, and does not decide which hosts are members: package cluster does.
+// Package transport provides node discovery and authenticated messaging within a cluster. Payloads
+// are opaque, and membership decisions are left to package cluster.
 //
 // # Model
 //
-// Gossip (memberlist) finds hosts and reports which ones are alive. It carries nothing else. A host
-// enters the address book when it has proved over a peer connection that it belongs to the cluster.
-// Each host keeps its own book in its data directory, and finds the others by it after a restart.
+// Gossip (memberlist) is used only for discovery and failure detection. A node is added to the
+// address book once it has authenticated over a peer connection. Each node persists its address
+// book in its data directory and uses it to reconnect after a restart.
 //
-// Two hosts have one TCP connection, which the host with the lower id makes. Questions are
-// numbered, so many can be open at a time. A message is like a question without an answer.
+// Each pair of nodes shares one TCP connection, dialed by the node with the lower ID. It carries
+// one-way messages and concurrent requests, which are matched to responses by request ID.
 //
-//	dial, TLS 1.3 with certificates on both sides     proves that the peer belongs to the cluster
-//	hello (its address, the wanted id)           >    the peer names itself
-//	                                             <    welcome (the same), or a refusal
-//	question 1, question 2, message              >
-//	                                             <    answer 2, answer 1
+//	dialer                                  listener
+//	mutual TLS 1.3 handshake           <->
+//	hello (address, expected node ID)   ->
+//	                                   <-   welcome or rejection
+//	request 1, request 2, message       ->
+//	                                   <-   response 2, response 1
 //
 // # Authentication
 //
-// With a secret alone, all hosts derive the same certificate authority from it, and each host makes
-// its own certificate at each start. With certificate files, the certificate must come from the
-// authority in tls_ca and name the cluster. The key that encrypts gossip is derived from the secret
-// in both cases, so a secret is always needed.
+// By default, all nodes derive the same CA from the shared secret, and each issues itself a
+// certificate at startup. If certificate files are configured, a certificate must be signed by the
+// CA in tls_ca and name the cluster. The secret is required in both modes because the gossip
+// encryption key is derived from it.
 //
-// The node id is not in the certificate. A peer sends it in its hello, over the connection that its
-// certificate has authenticated. So node ids do not protect members from each other: a host that
-// has the secret, or a certificate of the cluster, is fully trusted.
+// Node IDs are exchanged after the TLS handshake and are not bound to certificates. Any node that
+// can authenticate is therefore fully trusted and could impersonate another.
 //
 // # Guarantees
 //
-//   - A host with another secret, cluster id, certificate authority or protocol version can't join,
-//     ask or answer. Frames that were recorded, changed, reflected or forwarded to another host are
-//     refused.
-//   - Call returns ErrNotSent only if the peer did not serve the question and never will.
-//   - The messages on one connection are received one after another, in the order in which they
-//     were sent. When a connection is lost, some messages may be lost with it.
-//   - Memory is not allocated from a length field alone. Queues, frames and the number of questions
-//     served at a time are bounded.
+//   - A node with a different secret, cluster ID, CA or protocol version cannot join or exchange
+//     requests. Replayed, modified, reflected and redirected frames are rejected.
+//   - Call returns ErrNotSent only if the request was not and never will be executed.
+//   - Messages on one connection are delivered sequentially and in order. They may be lost when the
+//     connection fails.
+//   - Send queues, frame sizes and concurrent requests are bounded. A forged length field cannot
+//     force a large allocation.
 //
-// # Does not guarantee
+// # Limitations
 //
-//   - That Alive is correct: gossip needs 5 to 50 seconds to notice a dead host. An attacker who
-//     can send packets to the gossip port can replay old ones, which memberlist corrects within
-//     seconds. Gossip decides only Alive and the address to connect to.
-//   - That a secret which people can remember is safe: any client that connects sees the
-//     certificate, and can test guesses against it offline. `coatcheck cluster secret` makes a
-//     secret that can't be guessed.
+//   - Alive can be stale: gossip takes 5 to 50 seconds to detect a failure. An attacker with access
+//     to the gossip port can replay packets, which memberlist refutes within seconds. Gossip
+//     affects only Alive and which address is dialed.
+//   - A weak secret is open to offline dictionary attacks because any client can obtain the derived
+//     certificate. Use `coatcheck cluster secret` to generate a strong one.
 //
-// The package holds no lock while it calls a Handler or memberlist.
+// # Concurrency
+//
+// No lock is held during calls to a Handler or to memberlist.
 package transport

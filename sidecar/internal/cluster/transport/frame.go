@@ -7,62 +7,63 @@ import (
 	"io"
 )
 
-// kind is the kind of a frame.
+// kind is the frame type. Its values are part of the wire protocol.
 type kind byte
 
 const (
-	hello    kind = iota + 1 // greeting of the host that connects; JSON
-	welcome                  // greeting of the host that accepts; JSON
-	rejected                 // the host is refused; the body is the reason
-	question
-	answer
-	refusal // the question was not served; the body is the reason
-	failure // the Handler returned an error; the body is its text
-	ping    // shows that the sender runs, also while its Handler sends nothing
-	message // has no answer
-	kinds
+	kindHello             kind = iota + 1 // the dialer's greeting, as JSON
+	kindWelcome                           // the listener's greeting, as JSON
+	kindHandshakeRejected                 // the body is the reason
+	kindRequest
+	kindResponse
+	kindRequestRejected // the request was not executed; the body is the reason
+	kindError           // the Handler failed; the body is the error message
+	kindPing            // keepalive
+	kindMessage         // one-way message
+	kindEnd             // first invalid value
 )
 
-// A frame on the wire: the length of the rest as 4 bytes, big endian; the kind; the number of the
-// question as 8 bytes; the body.
+// Frame layout, with big-endian integers:
+//
+//	length (4 bytes) | kind (1 byte) | request ID (8 bytes) | body
 const (
-	lengthSize = 4
-	headSize   = 1 + 8 // kind and number, which the length includes
-	firstRead  = 128 << 10
+	lengthSize        = 4
+	headerSize        = 1 + 8 // kind and request ID; length counts these and the body
+	initialBodyBuffer = 128 << 10
 )
 
 type frame struct {
-	kind   kind
-	number uint64
-	body   []byte
+	kind      kind
+	requestID uint64
+	body      []byte
 }
 
-// errFrame is returned when bytes are not a frame of this protocol.
-var errFrame = errors.New("no frame of a peer")
+// errInvalidFrame is returned for a malformed, oversized or unexpected frame.
+var errInvalidFrame = errors.New("invalid peer frame")
 
-// readFrame reads a frame whose body has at most limit bytes. The buffer grows as the body arrives,
-// so a large length alone allocates nothing.
+// readFrame reads one frame with a body of at most limit bytes.
 func readFrame(r io.Reader, limit int) (frame, error) {
-	var head [lengthSize + headSize]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
+	var header [lengthSize + headerSize]byte
+	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return frame{}, err
 	}
-	size := int64(binary.BigEndian.Uint32(head[:])) - headSize
-	f := frame{kind: kind(head[lengthSize]), number: binary.BigEndian.Uint64(head[lengthSize+1:])}
+	size := int64(binary.BigEndian.Uint32(header[:])) - headerSize
+	f := frame{kind: kind(header[lengthSize]), requestID: binary.BigEndian.Uint64(header[lengthSize+1:])}
 	switch {
-	case size < 0 || f.kind == 0 || f.kind >= kinds:
-		return frame{}, errFrame
+	case size < 0 || f.kind == 0 || f.kind >= kindEnd:
+		return frame{}, errInvalidFrame
 	case size > int64(limit):
-		return frame{}, fmt.Errorf("%w: a body of %d bytes, the limit is %d", errFrame, size, limit)
+		return frame{}, fmt.Errorf("%w: body is %d bytes, limit is %d", errInvalidFrame, size, limit)
 	}
 	var err error
 	f.body, err = readBody(r, int(size))
 	return f, err
 }
 
-// readBody reads size bytes.
+// readBody reads exactly size bytes. The buffer grows as data arrives, so a forged length cannot
+// force a large allocation.
 func readBody(r io.Reader, size int) ([]byte, error) {
-	body := make([]byte, 0, min(size, firstRead))
+	body := make([]byte, 0, min(size, initialBodyBuffer))
 	for len(body) < size {
 		if len(body) == cap(body) {
 			grown := make([]byte, len(body), min(size, 4*cap(body)))
@@ -81,9 +82,9 @@ func readBody(r io.Reader, size int) ([]byte, error) {
 	return body, nil
 }
 
-// appendFrame appends a frame to b.
+// appendFrame appends the wire encoding of f to b.
 func appendFrame(b []byte, f frame) []byte {
-	b = binary.BigEndian.AppendUint32(b, uint32(headSize+len(f.body)))
-	b = binary.BigEndian.AppendUint64(append(b, byte(f.kind)), f.number)
+	b = binary.BigEndian.AppendUint32(b, uint32(headerSize+len(f.body)))
+	b = binary.BigEndian.AppendUint64(append(b, byte(f.kind)), f.requestID)
 	return append(b, f.body...)
 }

@@ -10,71 +10,71 @@ import (
 	"testing/iotest"
 )
 
-func encoded(t testing.TB, f frame) []byte {
+func encodeFrame(t testing.TB, f frame) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	if err := write(&b, f); err != nil {
+	if err := writeFrame(&b, f); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()
 }
 
-func TestFramesComeBack(t *testing.T) {
-	for _, size := range []int{0, 1, firstRead - 1, firstRead, firstRead + 1, 100_000} {
-		f := frame{message, 1<<63 + 7, bytes.Repeat([]byte("x"), size)}
-		got, err := readFrame(iotest.OneByteReader(bytes.NewReader(encoded(t, f))), size)
-		if err != nil || got.kind != f.kind || got.number != f.number || !bytes.Equal(got.body, f.body) {
-			t.Errorf("a body of %d bytes: got %d bytes, kind %d, number %d, %v", size, len(got.body), got.kind, got.number, err)
+func TestFrame_RoundTrip(t *testing.T) {
+	for _, size := range []int{0, 1, initialBodyBuffer - 1, initialBodyBuffer, initialBodyBuffer + 1, 100_000} {
+		f := frame{kindMessage, 1<<63 + 7, bytes.Repeat([]byte("x"), size)}
+		got, err := readFrame(iotest.OneByteReader(bytes.NewReader(encodeFrame(t, f))), size)
+		if err != nil || got.kind != f.kind || got.requestID != f.requestID || !bytes.Equal(got.body, f.body) {
+			t.Errorf("%d-byte body: got %d bytes, kind %d, request ID %d, %v", size, len(got.body), got.kind, got.requestID, err)
 		}
 	}
 }
 
-func TestWhatIsNoFrameIsRefused(t *testing.T) {
-	good := encoded(t, frame{question, 1, []byte("abc")})
-	change := func(at int, to byte) []byte {
-		b := bytes.Clone(good)
+func TestReadFrame_RejectsInvalidInput(t *testing.T) {
+	valid := encodeFrame(t, frame{kindRequest, 1, []byte("abc")})
+	withByte := func(at int, to byte) []byte {
+		b := bytes.Clone(valid)
 		b[at] = to
 		return b
 	}
-	for what, c := range map[string]struct {
+	for name, c := range map[string]struct {
 		b    []byte
 		want error
 	}{
-		"nothing":                    {nil, io.EOF},
-		"half a head":                {good[:7], io.ErrUnexpectedEOF},
-		"half a body":                {good[:len(good)-1], io.ErrUnexpectedEOF},
-		"a head without a body":      {good[:lengthSize+headSize], io.ErrUnexpectedEOF},
-		"kind 0":                     {change(lengthSize, 0), errFrame},
-		"a kind too high":            {change(lengthSize, byte(kinds)), errFrame},
-		"a length below a head's":    {change(3, headSize-1), errFrame},
-		"a length above the limit":   {change(3, headSize+11), errFrame},
-		"a length of four gigabytes": {change(0, 0xff), errFrame},
+		"empty input":              {nil, io.EOF},
+		"truncated header":         {valid[:7], io.ErrUnexpectedEOF},
+		"truncated body":           {valid[:len(valid)-1], io.ErrUnexpectedEOF},
+		"missing body":             {valid[:lengthSize+headerSize], io.ErrUnexpectedEOF},
+		"kind 0":                   {withByte(lengthSize, 0), errInvalidFrame},
+		"unknown kind":             {withByte(lengthSize, byte(kindEnd)), errInvalidFrame},
+		"length below header size": {withByte(3, headerSize-1), errInvalidFrame},
+		"length above limit":       {withByte(3, headerSize+11), errInvalidFrame},
+		"4 GiB length":             {withByte(0, 0xff), errInvalidFrame},
 	} {
 		if _, err := readFrame(bytes.NewReader(c.b), 10); !errors.Is(err, c.want) {
-			t.Errorf("%s: got %v, want %v", what, err, c.want)
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}
 }
 
-func TestALengthAloneCostsNothing(t *testing.T) {
+func TestReadFrame_BoundsAllocationForForgedLength(t *testing.T) {
 	const claimed = 1 << 30
-	head := make([]byte, lengthSize+headSize+10)
-	binary.BigEndian.PutUint32(head, claimed)
-	head[lengthSize] = byte(question)
+	header := make([]byte, lengthSize+headerSize+10)
+	binary.BigEndian.PutUint32(header, claimed)
+	header[lengthSize] = byte(kindRequest)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if _, err := readFrame(bytes.NewReader(head), claimed); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("got %v", err)
+	if _, err := readFrame(bytes.NewReader(header), claimed); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("unexpected result: err = %v", err)
 	}
 	runtime.ReadMemStats(&after)
 	if grown := after.TotalAlloc - before.TotalAlloc; grown > 1<<20 {
-		t.Errorf("ten bytes of a gigabyte made %d bytes be allocated", grown)
+		t.Errorf("allocated %d bytes for the first 10 bytes of a 1 GiB frame", grown)
 	}
 }
 
 func FuzzFrame(f *testing.F) {
-	f.Add(encoded(f, frame{question, 1, []byte("abc")}))
-	f.Add(append(encoded(f, frame{kind: ping}), encoded(f, frame{answer, 2, nil})...))
+	f.Add(encodeFrame(f, frame{kindRequest, 1, []byte("abc")}))
+	f.Add(append(encodeFrame(f, frame{kind: kindPing}), encodeFrame(f, frame{kindResponse, 2, nil})...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
 		for {
@@ -83,27 +83,27 @@ func FuzzFrame(f *testing.F) {
 			if err != nil {
 				return
 			}
-			if again := encoded(t, got); !bytes.Equal(again, b[start:len(b)-r.Len()]) {
-				t.Fatalf("%x was read as %+v, which is written as %x", b[start:], got, again)
+			if reencoded := encodeFrame(t, got); !bytes.Equal(reencoded, b[start:len(b)-r.Len()]) {
+				t.Fatalf("%x decoded to %+v, which encodes to %x", b[start:], got, reencoded)
 			}
 		}
 	})
 }
 
 func FuzzGreeting(f *testing.F) {
-	f.Add(encode(greeting{Address{256, "0000000000000100", "a", "1.2.3.4:5", "[::1]:5"}, 512, minFrame}))
+	f.Add(mustMarshal(greeting{Address{256, "0000000000000100", "a", "1.2.3.4:5", "[::1]:5"}, 512, minFrame}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		g, err := decodeGreeting(b, "a")
 		if err != nil {
 			return
 		}
-		if _, err := decodeGreeting(encode(g), "a"); err != nil {
-			t.Fatalf("%s is taken, and not what it means: %v", b, err)
+		if _, err := decodeGreeting(mustMarshal(g), "a"); err != nil {
+			t.Fatalf("%s was accepted but does not round-trip: %v", b, err)
 		}
 	})
 }
 
-func write(w io.Writer, f frame) error {
+func writeFrame(w io.Writer, f frame) error {
 	_, err := w.Write(appendFrame(nil, f))
 	return err
 }

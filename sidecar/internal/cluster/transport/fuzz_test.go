@@ -9,34 +9,34 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// FuzzPeer lets an authenticated peer send any bytes, as the client and as the server of a
-// connection.
+// FuzzPeer feeds arbitrary bytes from an authenticated peer to both ends of a connection.
 func FuzzPeer(f *testing.F) {
-	f.Add(append(encoded(f, frame{question, 1, []byte("abc")}), encoded(f, frame{message, 2, nil})...))
-	f.Add(encoded(f, frame{kind: ping}))
-	f.Add(append(encoded(f, frame{answer, 1, []byte("abc")}), encoded(f, frame{failure, 1, []byte("why")})...))
-	f.Add([]byte{0, 0, 0, 9, byte(refusal), 0, 0, 0, 0, 0, 0, 0, 1})
+	f.Add(append(encodeFrame(f, frame{kindRequest, 1, []byte("abc")}), encodeFrame(f, frame{kindMessage, 2, nil})...))
+	f.Add(encodeFrame(f, frame{kind: kindPing}))
+	f.Add(append(encodeFrame(f, frame{kindResponse, 1, []byte("abc")}), encodeFrame(f, frame{kindError, 1, []byte("reason")})...))
+	f.Add([]byte{0, 0, 0, 9, byte(kindRequestRejected), 0, 0, 0, 0, 0, 0, 0, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		for _, accepts := range []bool{true, false} {
-			c, one, other := pipe(t)
-			if accepts {
-				one, other = other, one
+		for _, asServer := range []bool{true, false} {
+			c, receiver, sender := newPipe(t)
+			if asServer {
+				receiver = sender
+				sender = receiver
 			}
-			c.Handle(serving(echo))
-			go one.ask(t.Context(), nil)
+			c.Handle(requestFunc(echo))
+			go receiver.roundTrip(t.Context(), nil)
 			done := make(chan struct{})
-			go func() { defer close(done); one.serve(c) }()
-			go drain(other)
-			other.out.SetWriteDeadline(time.Now().Add(patience))
-			_, _ = other.tls.Write(b) // the other side may have ended it
-			other.end(errors.New("the test is over"))
+			go func() { defer close(done); receiver.serve(c) }()
+			go discardInput(sender)
+			sender.out.SetWriteDeadline(time.Now().Add(testTimeout))
+			_, _ = sender.tls.Write(b) // the receiver may already have closed the connection
+			sender.cancel(errors.New("test finished"))
 			<-done
 		}
 	})
 }
 
-// drain reads and drops what a peer writes.
-func drain(co *conn) {
+// discardInput reads from co until it closes.
+func discardInput(co *conn) {
 	for {
 		if _, err := co.in.Discard(1); err != nil {
 			return
@@ -49,13 +49,13 @@ func FuzzMeta(f *testing.F) {
 	f.Add("x", []byte(`{`))
 	cfg, _ := testConfig(f, 1)
 	f.Fuzz(func(t *testing.T, id string, b []byte) {
-		g := gossip{newCluster(cfg)}
+		g := gossipDelegate{newCluster(cfg)}
 		n := &memberlist.Node{Name: id, Addr: net.IPv4(10, 0, 0, 1), Port: 7946, Meta: b, State: memberlist.StateAlive}
-		refused := g.NotifyAlive(n)
+		aliveErr := g.NotifyAlive(n)
 		g.NotifyJoin(n)
 		for _, r := range g.alive {
-			if r.parse() != nil || refused != nil {
-				t.Fatalf("node %q is taken for %+v, and refused with: %v", id, r, refused)
+			if r.parse() != nil || aliveErr != nil {
+				t.Fatalf("invalid node %q was recorded as %+v; NotifyAlive error: %v", id, r, aliveErr)
 			}
 		}
 	})

@@ -18,7 +18,7 @@ func addUnknownKey(object []byte) []byte { return append([]byte(`{"new":[1],`), 
 
 func TestHandshake_Golden(t *testing.T) {
 	want := greeting{Address: goldenAddress, To: 0x200, MaxFrame: 8 << 20}
-	golden := check.Golden(t, "hello", appendFrame(nil, frame{kind: hello, body: encode(want)}))
+	golden := check.Golden(t, "hello", appendFrame(nil, frame{kind: kindHello, body: mustMarshal(want)}))
 	f, err := readFrame(bytes.NewReader(golden), len(golden))
 	check.Must(t, err)
 	for _, body := range [][]byte{f.body, addUnknownKey(f.body)} {
@@ -29,12 +29,12 @@ func TestHandshake_Golden(t *testing.T) {
 }
 
 func TestGossipMetadata_Golden(t *testing.T) {
-	g := gossip{&Cluster{self: goldenAddress}}
+	g := gossipDelegate{&Cluster{self: goldenAddress}}
 	golden := check.Golden(t, "gossip_metadata", g.NodeMeta(memberlist.MetaMaxSize))
 	for _, metadata := range [][]byte{golden, addUnknownKey(golden)} {
 		node := &memberlist.Node{Name: goldenAddress.Node, Addr: net.IPv4(10, 0, 0, 1), Port: 7946, Meta: metadata}
-		if got, err := g.read(node); err != nil || got != goldenAddress {
-			t.Errorf("read(%s) = %+v, %v; want %+v", metadata, got, err, goldenAddress)
+		if got, err := g.parseNode(node); err != nil || got != goldenAddress {
+			t.Errorf("parseNode(%s) = %+v, %v; want %+v", metadata, got, err, goldenAddress)
 		}
 	}
 }

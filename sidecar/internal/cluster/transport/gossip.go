@@ -18,58 +18,66 @@ import (
 )
 
 const (
-	gossipTimeout = 5 * time.Second // for a TCP stream
-	lookupTimeout = 3 * time.Second
-	reclaimAfter  = time.Second // after a node died, before its id may have another address
-	rejoinEvery   = 10 * time.Second
+	gossipTimeout  = 5 * time.Second // for memberlist's TCP streams
+	lookupTimeout  = 3 * time.Second
+	reclaimAfter   = time.Second // delay before a dead node's ID may move to a new address
+	rejoinInterval = 10 * time.Second
 
-	// maxAlive limits the addresses to which a host that only knows the secret can make this host
-	// connect.
+	// maxAlive caps the number of addresses that an attacker who has the gossip secret but no
+	// certificate can make this node dial.
 	maxAlive = 4096
 )
 
-// meta is the information about a node that gossip carries.
-type meta struct {
+// nodeMetadata is the per-node payload that gossip distributes.
+type nodeMetadata struct {
 	Protocol string `json:"p"`
 	Name     string `json:"n"`
 	Addr     string `json:"a"`
 }
 
-// gossip receives the callbacks of memberlist. memberlist holds its locks meanwhile, and must not
-// be called from there.
-type gossip struct{ *Cluster }
+// gossipDelegate implements memberlist's callbacks. They run with memberlist's locks held and must
+// not call back into it.
+type gossipDelegate struct{ *Cluster }
 
-// startGossip starts memberlist. It joins no other host yet.
+// startGossip starts memberlist without joining any node.
 func (c *Cluster) startGossip(bind, advertise netip.AddrPort) (err error) {
-	secrets := c.trust.Load().secrets
-	if c.ring, err = memberlist.NewKeyring(nil, secrets[0].gossipKey); err != nil {
-		return fmt.Errorf("keys of gossip: %w", err)
+	secrets := c.credentials.Load().secrets
+	if c.keyring, err = memberlist.NewKeyring(nil, secrets[0].gossipKey); err != nil {
+		return fmt.Errorf("configure gossip keyring: %w", err)
 	}
-	if err := c.setKeys(secrets); err != nil {
+	if err := c.setGossipKeys(secrets); err != nil {
 		return err
 	}
 	conf := memberlist.DefaultLANConfig()
-	conf.Name, conf.Label, conf.Keyring = c.self.Node, c.cfg.ID, c.ring
-	conf.BindAddr, conf.BindPort = bind.Addr().String(), int(bind.Port())
-	conf.AdvertiseAddr, conf.AdvertisePort = advertise.Addr().String(), int(advertise.Port())
-	conf.Logger, conf.TCPTimeout = log.New(memberlistLog{c.limited}, "", 0), gossipTimeout
-	conf.DeadNodeReclaimTime, conf.EnableCompression = reclaimAfter, false // packets are small
-	conf.Delegate, conf.Events, conf.Alive = gossip{c}, gossip{c}, gossip{c}
-	if c.cfg.tune != nil {
-		c.cfg.tune(conf)
+	conf.Name = c.self.Node
+	conf.Label = c.cfg.ID
+	conf.Keyring = c.keyring
+	conf.BindAddr = bind.Addr().String()
+	conf.BindPort = int(bind.Port())
+	conf.AdvertiseAddr = advertise.Addr().String()
+	conf.AdvertisePort = int(advertise.Port())
+	conf.Logger = log.New(memberlistLog{c.limitedLog}, "", 0)
+	conf.TCPTimeout = gossipTimeout
+	conf.DeadNodeReclaimTime = reclaimAfter
+	conf.EnableCompression = false // packets are small
+	conf.Delegate = gossipDelegate{c}
+	conf.Events = gossipDelegate{c}
+	conf.Alive = gossipDelegate{c}
+	if c.cfg.tuneGossip != nil {
+		c.cfg.tuneGossip(conf)
 	}
-	if c.list, err = memberlist.Create(conf); err != nil {
+	if c.memberlist, err = memberlist.Create(conf); err != nil {
 		return fmt.Errorf("start gossip on %s: %w", bind, err)
 	}
-	address := c.list.LocalNode().Address() // the port may be new
+	address := c.memberlist.LocalNode().Address() // has the actual port if port 0 was configured
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.self.Gossip = address
 	return nil
 }
 
-// memberlistLog writes memberlist's warnings and errors to the log. The other lines help only its
-// authors. Its errors are warnings here, because often a host is just down.
+// memberlistLog adapts memberlist's log to slog. It discards debug and info lines and lowers the
+// rest by one level, because they usually mean only that a peer is down.
 type memberlistLog struct{ *slog.Logger }
 
 func (l memberlistLog) Write(line []byte) (int, error) {
@@ -77,53 +85,52 @@ func (l memberlistLog) Write(line []byte) (int, error) {
 	text = bytes.TrimPrefix(text, []byte("memberlist: "))
 	switch string(level) {
 	case "[WARN]":
-		l.Info("gossip", "said", string(text))
+		l.Info("gossip event", "detail", string(text))
 	case "[ERR]", "[ERROR]":
-		l.Warn("gossip", "said", string(text))
+		l.Warn("gossip event", "detail", string(text))
 	}
 	return len(line), nil
 }
 
-// setKeys makes the first secret's key encrypt. The keys of all given secrets decrypt, and all
-// other keys are removed.
-func (c *Cluster) setKeys(secrets []secret) error {
+// setGossipKeys replaces the keyring's keys. The first secret encrypts; all of them decrypt.
+func (c *Cluster) setGossipKeys(secrets []secret) error {
 	var errs []error
 	for _, s := range secrets {
-		errs = append(errs, c.ring.AddKey(s.gossipKey))
+		errs = append(errs, c.keyring.AddKey(s.gossipKey))
 	}
-	errs = append(errs, c.ring.UseKey(secrets[0].gossipKey))
-	for _, key := range c.ring.GetKeys() {
+	errs = append(errs, c.keyring.UseKey(secrets[0].gossipKey))
+	for _, key := range c.keyring.GetKeys() {
 		if !slices.ContainsFunc(secrets, func(s secret) bool { return slices.Equal(s.gossipKey, key) }) {
-			errs = append(errs, c.ring.RemoveKey(key))
+			errs = append(errs, c.keyring.RemoveKey(key))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("keys of gossip: %w", err)
+		return fmt.Errorf("configure gossip keyring: %w", err)
 	}
 	return nil
 }
 
-// read returns what a node says about itself, or why it is ignored.
-func (g gossip) read(n *memberlist.Node) (Address, error) {
-	var m meta
+// parseNode validates a node's gossip metadata and returns its address.
+func (g gossipDelegate) parseNode(n *memberlist.Node) (Address, error) {
+	var m nodeMetadata
 	if err := json.Unmarshal(n.Meta, &m); err != nil {
-		return Address{}, errors.New("its description cannot be read")
+		return Address{}, errors.New("malformed node metadata")
 	}
 	if m.Protocol != protocol {
-		return Address{}, fmt.Errorf("it speaks %.40q, and this host speaks %s", m.Protocol, protocol)
+		return Address{}, fmt.Errorf("incompatible protocol version %.40q, expected %s", m.Protocol, protocol)
 	}
 	a := Address{Node: n.Name, Name: m.Name, Addr: m.Addr, Gossip: n.Address()}
 	err := a.parse()
 	return a, err
 }
 
-// NotifyJoin is part of memberlist.EventDelegate.
-func (g gossip) NotifyJoin(n *memberlist.Node) {
-	a, err := g.read(n) // NotifyAlive has logged the error
+// NotifyJoin implements memberlist.EventDelegate.
+func (g gossipDelegate) NotifyJoin(n *memberlist.Node) {
+	a, err := g.parseNode(n) // NotifyAlive already logged any error
 	if err != nil || a.ID == g.self.ID {
 		return
 	}
-	g.cfg.Log.Info("a host is alive", "node", a.Node, "name", a.Name, "peers", a.Addr)
+	g.cfg.Log.Info("gossip reports node up", "node", a.Node, "name", a.Name, "address", a.Addr)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.alive) < maxAlive {
@@ -131,55 +138,57 @@ func (g gossip) NotifyJoin(n *memberlist.Node) {
 	}
 }
 
-// NotifyUpdate is part of memberlist.EventDelegate.
-func (g gossip) NotifyUpdate(n *memberlist.Node) { g.NotifyJoin(n) }
+// NotifyUpdate implements memberlist.EventDelegate.
+func (g gossipDelegate) NotifyUpdate(n *memberlist.Node) { g.NotifyJoin(n) }
 
-// NotifyLeave is part of memberlist.EventDelegate.
-func (g gossip) NotifyLeave(n *memberlist.Node) {
-	g.cfg.Log.Warn("a host is not alive", "node", n.Name)
+// NotifyLeave implements memberlist.EventDelegate.
+func (g gossipDelegate) NotifyLeave(n *memberlist.Node) {
+	g.cfg.Log.Warn("gossip reports node down", "node", n.Name)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	maps.DeleteFunc(g.alive, func(_ uint64, a Address) bool { return a.Node == n.Name })
 }
 
-// NotifyAlive is part of memberlist.AliveDelegate. Its error makes memberlist ignore nodes that do
-// not belong to the cluster.
-func (g gossip) NotifyAlive(n *memberlist.Node) error {
-	a, err := g.read(n)
+// NotifyAlive implements memberlist.AliveDelegate. It returns an error, which makes memberlist
+// ignore the node, if the metadata is invalid or the node ID is a duplicate.
+func (g gossipDelegate) NotifyAlive(n *memberlist.Node) error {
+	a, err := g.parseNode(n)
 	if err == nil {
 		g.mu.Lock()
-		err = g.checkCopy(a)
+		err = g.checkDuplicateID(a)
 		g.mu.Unlock()
 	}
 	if err != nil {
-		g.limited.Error("a host is kept out of the cluster", "node", n.Name, "gossip", n.Address(), "reason", err)
+		g.limitedLog.Error("rejected gossip from node", "node", n.Name, "gossip", n.Address(), "reason", err)
 	}
 	return err
 }
 
-// NodeMeta is part of memberlist.Delegate.
-func (g gossip) NodeMeta(int) []byte { return encode(meta{protocol, g.self.Name, g.self.Addr}) }
+// NodeMeta implements memberlist.Delegate.
+func (g gossipDelegate) NodeMeta(int) []byte {
+	return mustMarshal(nodeMetadata{protocol, g.self.Name, g.self.Addr})
+}
 
-// NotifyMsg is part of memberlist.Delegate. Gossip carries no messages of this program.
-func (gossip) NotifyMsg([]byte) {}
+// NotifyMsg implements memberlist.Delegate. Gossip carries no application messages.
+func (gossipDelegate) NotifyMsg([]byte) {}
 
-// GetBroadcasts is part of memberlist.Delegate.
-func (gossip) GetBroadcasts(int, int) [][]byte { return nil }
+// GetBroadcasts implements memberlist.Delegate.
+func (gossipDelegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState is part of memberlist.Delegate.
-func (gossip) LocalState(bool) []byte { return nil }
+// LocalState implements memberlist.Delegate.
+func (gossipDelegate) LocalState(bool) []byte { return nil }
 
-// MergeRemoteState is part of memberlist.Delegate.
-func (gossip) MergeRemoteState([]byte, bool) {}
+// MergeRemoteState implements memberlist.Delegate.
+func (gossipDelegate) MergeRemoteState([]byte, bool) {}
 
-// rejoin tries to join the seeds and the dead hosts. Without it, two halves of a cluster that were
-// separated for long would not find each other, because memberlist forgets dead hosts.
+// rejoin contacts the seeds and all disconnected peers. memberlist eventually drops dead nodes, so
+// a long partition would otherwise never heal.
 func (c *Cluster) rejoin(ctx context.Context) {
 	targets := make(map[string]bool)
 	for _, seed := range c.cfg.Join {
-		addrs, err := lookup(ctx, seed)
+		addrs, err := resolveAddrs(ctx, seed)
 		if err != nil && ctx.Err() == nil {
-			c.cfg.Log.Warn("a host to join cannot be looked up", "join", seed, "error", err)
+			c.cfg.Log.Warn("failed to resolve seed address", "join", seed, "error", err)
 		}
 		for _, addr := range addrs {
 			targets[addr] = true
@@ -191,23 +200,23 @@ func (c *Cluster) rejoin(ctx context.Context) {
 		targets[a.Gossip] = true
 	}
 	for id, a := range c.alive {
-		// A host with a lower id connects only when it has heard of this host.
+		// A live peer with a lower ID cannot dial this node until it has discovered it.
 		targets[a.Gossip] = c.conns[id] == nil
 	}
 	for addr, wanted := range targets {
 		if !wanted || addr == c.self.Gossip {
 			continue
 		}
-		go func() { // it may wait for longer than Close
-			if _, err := c.list.Join([]string{addr}); err != nil && ctx.Err() == nil {
-				c.cfg.Log.Info("a host cannot be joined", "address", addr, "error", err)
+		go func() { // untracked: Join cannot be canceled and must not delay Close
+			if _, err := c.memberlist.Join([]string{addr}); err != nil && ctx.Err() == nil {
+				c.cfg.Log.Info("failed to join node", "address", addr, "error", err)
 			}
 		}()
 	}
 }
 
-// lookup returns the ip:port addresses of a host:port.
-func lookup(ctx context.Context, hostport string) (all []string, err error) {
+// resolveAddrs resolves a host:port to all of its ip:port addresses.
+func resolveAddrs(ctx context.Context, hostport string) (addrs []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	host, port, err := net.SplitHostPort(hostport)
@@ -216,7 +225,7 @@ func lookup(ctx context.Context, hostport string) (all []string, err error) {
 	}
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	for _, ip := range ips {
-		all = append(all, net.JoinHostPort(ip.Unmap().String(), port))
+		addrs = append(addrs, net.JoinHostPort(ip.Unmap().String(), port))
 	}
-	return all, err
+	return addrs, err
 }

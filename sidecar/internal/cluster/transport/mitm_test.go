@@ -14,138 +14,138 @@ import (
 	"time"
 )
 
-// between is an attacker between a host and another host's peer port.
-type between struct {
-	ln     net.Listener
-	target atomic.Pointer[string]
-	frozen atomic.Bool // accepts bytes and forwards none
-	flip   atomic.Bool // changes the next bytes that it forwards
+// mitmProxy is a man-in-the-middle attacker in front of a node's peer port.
+type mitmProxy struct {
+	ln          net.Listener
+	target      atomic.Pointer[string]
+	blackhole   atomic.Bool // discard all traffic
+	corruptNext atomic.Bool // flip one bit in the next chunk
 
 	mu       sync.Mutex
-	recorded []byte     // what it passed on to the target
+	recorded []byte     // bytes forwarded to the target; guarded by mu
 	conns    []net.Conn // guarded by mu
 }
 
-func stepBetween(t *testing.T) *between {
+func newMITMProxy(t *testing.T) *mitmProxy {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &between{ln: ln}
+	proxy := &mitmProxy{ln: ln}
 	t.Cleanup(func() {
 		ln.Close()
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		for _, nc := range b.conns {
+		proxy.mu.Lock()
+		defer proxy.mu.Unlock()
+		for _, nc := range proxy.conns {
 			nc.Close()
 		}
 	})
-	return b
+	return proxy
 }
 
-// stand starts to forward to a host.
-func (b *between) stand(target string) {
-	b.target.Store(&target)
+// forwardTo starts proxying connections to target.
+func (proxy *mitmProxy) forwardTo(target string) {
+	proxy.target.Store(&target)
 	go func() {
 		for {
-			nc, err := b.ln.Accept()
+			nc, err := proxy.ln.Accept()
 			if err != nil {
 				return
 			}
-			out, err := net.Dial("tcp", *b.target.Load())
+			out, err := net.Dial("tcp", *proxy.target.Load())
 			if err != nil {
 				nc.Close()
 				continue
 			}
-			b.mu.Lock()
-			b.conns = append(b.conns, nc, out)
-			b.mu.Unlock()
-			go b.relay(out, nc, true)
-			go b.relay(nc, out, false)
+			proxy.mu.Lock()
+			proxy.conns = append(proxy.conns, nc, out)
+			proxy.mu.Unlock()
+			go proxy.relay(out, nc, true)
+			go proxy.relay(nc, out, false)
 		}
 	}()
 }
 
-func (b *between) relay(to, from net.Conn, record bool) {
+func (proxy *mitmProxy) relay(to, from net.Conn, record bool) {
 	defer to.Close()
 	defer from.Close()
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := from.Read(buf)
-		if err == nil && b.frozen.Load() {
+		if err == nil && proxy.blackhole.Load() {
 			continue
 		}
-		part := buf[:n]
-		if n > 0 && b.flip.CompareAndSwap(true, false) {
-			part[n-1] ^= 1
+		chunk := buf[:n]
+		if n > 0 && proxy.corruptNext.CompareAndSwap(true, false) {
+			chunk[n-1] ^= 1
 		}
 		if record {
-			b.mu.Lock()
-			b.recorded = append(b.recorded, part...)
-			b.mu.Unlock()
+			proxy.mu.Lock()
+			proxy.recorded = append(proxy.recorded, chunk...)
+			proxy.mu.Unlock()
 		}
-		if _, werr := to.Write(part); err != nil || werr != nil {
+		if _, werr := to.Write(chunk); err != nil || werr != nil {
 			return
 		}
 	}
 }
 
-// behind starts two hosts. The connection to the second one goes through b.
-func behind(t *testing.T, b *between) (from, to *Cluster) {
+// startProxiedPair starts two nodes whose connection passes through proxy.
+func startProxiedPair(t *testing.T, proxy *mitmProxy) (from, to *Cluster) {
 	t.Helper()
 	cfg2, _ := testConfig(t, 2)
-	cfg2.PeerAdvertise = b.ln.Addr().String()
+	cfg2.PeerAdvertise = proxy.ln.Addr().String()
 	cfg1, _ := testConfig(t, 1)
-	withID(t, &cfg1, 0x100)
-	withID(t, &cfg2, 0x200)
-	to = begin(t, cfg2)
-	b.stand(to.listener.Addr().String())
+	setNodeID(t, &cfg1, 0x100)
+	setNodeID(t, &cfg2, 0x200)
+	to = startNode(t, cfg2)
+	proxy.forwardTo(to.listener.Addr().String())
 	cfg1.Join = []string{to.self.Gossip}
-	from = begin(t, cfg1)
-	meshed(t, from, to)
+	from = startNode(t, cfg1)
+	awaitFullMesh(t, from, to)
 	return from, to
 }
 
-func TestRecordedBytesAreRefused(t *testing.T) {
-	b := stepBetween(t)
-	from, to := behind(t, b)
+func TestMITM_ReplayIsRejected(t *testing.T) {
+	proxy := newMITMProxy(t)
+	from, to := startProxiedPair(t, proxy)
 	var served atomic.Int32
-	to.Handle(serving(func(context.Context, uint64, []byte) ([]byte, error) {
+	to.Handle(requestFunc(func(context.Context, uint64, []byte) ([]byte, error) {
 		served.Add(1)
 		return nil, nil
 	}))
-	if _, err := from.own(t, to).ask(t.Context(), []byte("once only")); err != nil {
+	if _, err := from.awaitConn(t, to).roundTrip(t.Context(), []byte("once only")); err != nil {
 		t.Fatal(err)
 	}
-	b.mu.Lock()
-	recorded := bytes.Clone(b.recorded)
-	b.mu.Unlock()
-	nc, err := net.Dial("tcp", *b.target.Load())
+	proxy.mu.Lock()
+	recorded := bytes.Clone(proxy.recorded)
+	proxy.mu.Unlock()
+	nc, err := net.Dial("tcp", *proxy.target.Load())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	nc.SetDeadline(time.Now().Add(patience))
+	nc.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := nc.Write(recorded); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.ReadAll(nc); err != nil && isTimeout(err) {
-		t.Error("the connection is kept open")
+		t.Error("connection was not closed")
 	}
 	if n := served.Load(); n != 1 {
-		t.Errorf("the question was served %d times", n)
+		t.Errorf("request was served %d times, want 1", n)
 	}
-	if n := to.connections(); n != 1 {
-		t.Errorf("there are %d connections", n)
+	if n := to.connCount(); n != 1 {
+		t.Errorf("got %d connections, want 1", n)
 	}
-	if _, err := from.own(t, to).ask(t.Context(), nil); err != nil {
-		t.Errorf("the true connection: %v", err)
+	if _, err := from.awaitConn(t, to).roundTrip(t.Context(), nil); err != nil {
+		t.Errorf("request on the original connection: %v", err)
 	}
 }
 
-// connections returns how many peers are connected to this host.
-func (c *Cluster) connections() int {
+// connCount returns the number of connected peers.
+func (c *Cluster) connCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.conns)
@@ -156,45 +156,45 @@ func isTimeout(err error) bool {
 	return errors.As(err, &n) && n.Timeout()
 }
 
-func TestChangedBytesEndTheConnection(t *testing.T) {
-	b := stepBetween(t)
-	from, to := behind(t, b)
-	to.Handle(serving(echo))
+func TestMITM_TamperingClosesConnection(t *testing.T) {
+	proxy := newMITMProxy(t)
+	from, to := startProxiedPair(t, proxy)
+	to.Handle(requestFunc(echo))
 	for range 10 {
-		co := from.own(t, to)
-		b.flip.Store(true)
-		got, err := co.ask(t.Context(), []byte("whole"))
-		if err == nil && string(got) != "whole" {
+		co := from.awaitConn(t, to)
+		proxy.corruptNext.Store(true)
+		got, err := co.roundTrip(t.Context(), []byte("intact"))
+		if err == nil && string(got) != "intact" {
 			t.Fatalf("got %q", got)
 		}
-		until(t, "the connection ends", func() bool { return co.ctx.Err() != nil }, func() string { return "it goes on" })
+		eventually(t, "the connection to close", func() bool { return co.ctx.Err() != nil }, func() string { return "still open" })
 	}
 }
 
-func TestConnectionsThatAreLedElsewhereAreRefused(t *testing.T) {
+func TestMITM_RedirectIsRejected(t *testing.T) {
 	third, _ := testConfig(t, 3)
-	other := begin(t, third)
-	for what, c := range map[string]struct {
+	other := startNode(t, third)
+	for name, c := range map[string]struct {
 		target func(from *Cluster) string
 		reason string
 	}{
-		"back to the asker":              {func(from *Cluster) string { return from.listener.Addr().String() }, "answers there"},
-		"to another host of the cluster": {func(*Cluster) string { return other.listener.Addr().String() }, "answers there"},
+		"reflected to the dialer":    {func(from *Cluster) string { return from.listener.Addr().String() }, "node ID mismatch"},
+		"redirected to another node": {func(*Cluster) string { return other.listener.Addr().String() }, "node ID mismatch"},
 	} {
-		t.Run(what, func(t *testing.T) {
-			b := stepBetween(t)
-			from, to := behind(t, b)
+		t.Run(name, func(t *testing.T) {
+			proxy := newMITMProxy(t)
+			from, to := startProxiedPair(t, proxy)
 			for _, c := range []*Cluster{from, other} {
-				c.Handle(serving(func(context.Context, uint64, []byte) ([]byte, error) {
-					t.Error("a question for another is served")
+				c.Handle(requestFunc(func(context.Context, uint64, []byte) ([]byte, error) {
+					t.Error("served a request addressed to another node")
 					return nil, nil
 				}))
 			}
 			elsewhere := c.target(from)
-			b.target.Store(&elsewhere)
-			from.own(t, to).end(errors.New("cut by the test"))
+			proxy.target.Store(&elsewhere)
+			from.awaitConn(t, to).cancel(errors.New("closed by test"))
 			var err error
-			until(t, "the asker finds out", func() bool {
+			eventually(t, "the dialer to detect the redirect", func() bool {
 				_, err = from.dial(t.Context(), to.self)
 				return err != nil && strings.Contains(err.Error(), c.reason)
 			}, func() string { return fmt.Sprint(err) })
@@ -202,19 +202,19 @@ func TestConnectionsThatAreLedElsewhereAreRefused(t *testing.T) {
 	}
 }
 
-func TestASilentConnectionIsGivenUp(t *testing.T) {
+func TestMITM_BlackholedConnectionTimesOut(t *testing.T) {
 	t.Parallel()
-	b := stepBetween(t)
-	from, to := behind(t, b)
-	to.Handle(serving(echo))
-	co := from.own(t, to)
-	b.frozen.Store(true)
-	if _, err := co.ask(t.Context(), nil); !errors.Is(err, ErrNoAnswer) {
-		t.Errorf("got %v", err)
+	proxy := newMITMProxy(t)
+	from, to := startProxiedPair(t, proxy)
+	to.Handle(requestFunc(echo))
+	co := from.awaitConn(t, to)
+	proxy.blackhole.Store(true)
+	if _, err := co.roundTrip(t.Context(), nil); !errors.Is(err, ErrNoResponse) {
+		t.Errorf("unexpected result: err = %v", err)
 	}
-	until(t, "both sides give it up", func() bool { return from.connections()+to.connections() == 0 }, func() string { return "a connection" })
-	b.frozen.Store(false)
-	if _, err := from.own(t, to).ask(t.Context(), nil); err != nil {
-		t.Errorf("they do not speak again: %v", err)
+	eventually(t, "both nodes to disconnect", func() bool { return from.connCount()+to.connCount() == 0 }, func() string { return "still connected" })
+	proxy.blackhole.Store(false)
+	if _, err := from.awaitConn(t, to).roundTrip(t.Context(), nil); err != nil {
+		t.Errorf("request after reconnecting: %v", err)
 	}
 }

@@ -15,47 +15,49 @@ import (
 	"strings"
 )
 
-// ErrSecret is returned when no usable secret is configured.
-var ErrSecret = errors.New("a secret is needed")
+// ErrSecret is returned when the cluster secret is missing or too short.
+var ErrSecret = errors.New("a valid secret is required")
 
-// NewSecret makes a secret that cannot be guessed.
+// NewSecret returns a random 256-bit secret, encoded as URL-safe base64.
 func NewSecret() string {
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // never fails
 	return base64.RawURLEncoding.EncodeToString(b[:])
 }
 
-// secret holds the keys that are derived from a cluster's secret. It prints as its fingerprint.
+// secret holds the keys derived from a cluster secret. String returns only the fingerprint, so
+// formatting a secret does not leak them.
 type secret struct {
-	gossipKey []byte
-	authority ed25519.PrivateKey
-	print     string
+	gossipKey   []byte
+	caKey       ed25519.PrivateKey
+	fingerprint string
 }
 
-func (s secret) String() string { return s.print }
+func (s secret) String() string { return s.fingerprint }
 
-// derive derives the keys from a secret. Each cluster gets different keys.
-func derive(text, cluster string) (secret, error) {
-	if len(text) < minSecret {
-		return secret{}, fmt.Errorf("%w: one of %d bytes is too short, it must have %d or more; make one with: coatcheck cluster secret", ErrSecret, len(text), minSecret)
+// deriveKeys expands a secret with HKDF, salted with the cluster ID. The purpose labels are part of
+// the protocol: changing one changes the key.
+func deriveKeys(text, cluster string) (secret, error) {
+	if len(text) < minSecretSize {
+		return secret{}, fmt.Errorf("%w: secret is too short (%d bytes, minimum %d); generate one with: coatcheck cluster secret", ErrSecret, len(text), minSecretSize)
 	}
 	key := func(purpose string, size int) []byte {
 		b, err := hkdf.Key(sha256.New, []byte(text), []byte(cluster), "coatcheck cluster, "+purpose, size)
 		if err != nil {
-			panic("cluster: derive a key: " + err.Error()) // only for impossible sizes
+			panic("cluster: derive key: " + err.Error()) // only if size is invalid
 		}
 		return b
 	}
 	return secret{
-		gossipKey: key("key of gossip", 32),
-		authority: ed25519.NewKeyFromSeed(key("seed of the authority", ed25519.SeedSize)),
-		print:     hex.EncodeToString(key("fingerprint", 4)),
+		gossipKey:   key("key of gossip", 32),
+		caKey:       ed25519.NewKeyFromSeed(key("seed of the authority", ed25519.SeedSize)),
+		fingerprint: hex.EncodeToString(key("fingerprint", 4)),
 	}, nil
 }
 
-// readSecrets derives the keys of the secrets in the file. It skips duplicates.
-func (cfg *Config) readSecrets() (all []secret, err error) {
-	b, err := readPrivate(cfg.SecretFile)
+// readSecrets loads the secret file, skipping blank lines, comments and duplicates.
+func (cfg *Config) readSecrets() (secrets []secret, err error) {
+	b, err := readPrivateFile(cfg.SecretFile)
 	if err != nil {
 		return nil, fmt.Errorf("secret file: %w", err)
 	}
@@ -66,26 +68,26 @@ func (cfg *Config) readSecrets() (all []secret, err error) {
 			continue
 		}
 		texts = append(texts, text)
-		s, err := derive(text, cfg.ID)
+		s, err := deriveKeys(text, cfg.ID)
 		if err != nil {
-			return nil, fmt.Errorf("secrets %s: %w", cfg.SecretFile, err)
+			return nil, fmt.Errorf("secret file %s: %w", cfg.SecretFile, err)
 		}
-		all = append(all, s)
+		secrets = append(secrets, s)
 	}
-	if len(all) == 0 {
-		return nil, fmt.Errorf("secrets %s: %w: none is given; make one with: coatcheck cluster secret", cfg.SecretFile, ErrSecret)
+	if len(secrets) == 0 {
+		return nil, fmt.Errorf("secret file %s: %w: the file contains none; generate one with: coatcheck cluster secret", cfg.SecretFile, ErrSecret)
 	}
-	return all, nil
+	return secrets, nil
 }
 
-// readPrivate reads a file. It returns an error if other users have access to it.
-func readPrivate(path string) ([]byte, error) {
+// readPrivateFile reads a file, and fails if it has any group or world permissions.
+func readPrivateFile(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err
 	}
 	if info.Mode()&0o077 != 0 {
-		return nil, fmt.Errorf("%s: other users may have read it (mode %04o): chmod 600 it, and replace the secret", path, info.Mode()&fs.ModePerm)
+		return nil, fmt.Errorf("%s is accessible by other users (mode %04o): run chmod 600 on it and rotate the secret", path, info.Mode()&fs.ModePerm)
 	}
 	return os.ReadFile(path)
 }

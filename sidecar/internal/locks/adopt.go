@@ -8,15 +8,15 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// AdoptLocks renews the bound named locks that this host's clients acquired before the daemon
+// AdoptLocks renews the bound named locks that this node's clients acquired before the daemon
 // restarted, for as long as Config.Needed reports that they need them. A process that is busy under
 // a lock sends no requests, so it cannot be expected to reconnect within its lease.
 //
-// AdoptLocks returns when all those locks have ended, or when ctx is done.
+// AdoptLocks returns when none of those locks needs renewal, or when ctx is done.
 func (l *Locker) AdoptLocks(ctx context.Context) {
 	var adopted sync.WaitGroup
 	defer adopted.Wait()
-	for _, lock := range l.listHeld(ctx) {
+	for _, lock := range l.listHeldLocks(ctx) {
 		for _, hold := range lock.Holds {
 			if !lock.Session && hold.Bound {
 				adopted.Go(func() { l.renewAdopted(ctx, &lock, &hold) })
@@ -25,16 +25,16 @@ func (l *Locker) AdoptLocks(ctx context.Context) {
 	}
 }
 
-// listHeld retries until ctx is done, because a cluster may not have a quorum yet.
-func (l *Locker) listHeld(ctx context.Context) []command.LockInfo {
+// listHeldLocks retries until ctx is done, because a cluster may not have a quorum yet.
+func (l *Locker) listHeldLocks(ctx context.Context) []command.LockInfo {
 	for {
 		list := &command.ListHeldLocks{Limit: math.MaxInt32}
-		_, err := l.do(ctx, list)
+		_, err := l.executeAndNotify(ctx, list)
 		if err == nil {
 			return list.Response.Locks
 		}
 		l.cfg.Log.Debug("failed to list the locks from before the restart, retrying", "error", err)
-		if err := l.pause(ctx, renewalPause, nil); err != nil {
+		if err := l.sleep(ctx, renewRetryInterval, nil); err != nil {
 			return nil
 		}
 	}
@@ -53,15 +53,15 @@ func (l *Locker) renewAdopted(ctx context.Context, lock *command.LockInfo, hold 
 			Lease:        l.cfg.Lease,
 		}
 		interval := l.cfg.Lease / 3
-		r, err := l.do(ctx, renew)
+		r, err := l.executeAndNotify(ctx, renew)
 		if err != nil {
-			l.notRenewed(nameOf(renew), err)
-			interval = min(interval, renewalPause)
+			l.logRenewalFailure(lockIDOf(renew), err)
+			interval = min(interval, renewRetryInterval)
 		}
 		if r.Status == command.Refused {
 			return
 		}
-		if err := l.pause(ctx, interval, nil); err != nil {
+		if err := l.sleep(ctx, interval, nil); err != nil {
 			return
 		}
 	}

@@ -42,7 +42,7 @@ func (r RequestRange) Contains(id uint32) bool {
 // waiting for their responses. Locks that a token held before those requests are not affected. The
 // requests must have finished.
 func (c *Client) Cancel(requests RequestRange) {
-	canceled := func(h *held) bool { return requests.Contains(h.request.ID) }
+	canceled := func(h *heldLock) bool { return requests.Contains(h.request.ID) }
 	c.releaseAll(c.removeHeld(canceled))
 
 	c.mu.Lock()
@@ -59,7 +59,7 @@ func (c *Client) Cancel(requests RequestRange) {
 // EndWorkerRequest is EndRequest for a process that goes on to serve further requests or jobs. It
 // retains worker-scoped locks.
 func (c *Client) EndWorkerRequest() {
-	c.releaseAll(c.removeHeld(func(h *held) bool { return !h.request.WorkerScoped }))
+	c.releaseAll(c.removeHeld(func(h *heldLock) bool { return !h.request.WorkerScoped }))
 }
 
 // HoldsLocks reports whether closing the client would release a lock.
@@ -69,10 +69,10 @@ func (c *Client) HoldsLocks() bool {
 	return len(c.held) > 0
 }
 
-func (c *Client) removeHeld(matches func(*held) bool) map[heldName]*held {
+func (c *Client) removeHeld(matches func(*heldLock) bool) map[holdID]*heldLock {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	removed := make(map[heldName]*held)
+	removed := make(map[holdID]*heldLock)
 	for name, h := range c.held {
 		if matches(h) {
 			removed[name] = h
@@ -92,11 +92,11 @@ const (
 // acquireDetached tries once to acquire a lock that is not bound to the client.
 func (c *Client) acquireDetached(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
 	// Interrupting the command would leave its outcome unknown, and the lock may have no expiry.
-	r, err := c.l.acquire(context.WithoutCancel(ctx), cmd)
+	r, err := c.locker.acquire(context.WithoutCancel(ctx), cmd)
 	if err != nil || r.Status != command.OK || cmd.LockGrant().Reacquired {
 		return r, err
 	}
-	h := newHeld(ctx, cmd)
+	h := newHeldLock(ctx, cmd)
 	if ctx.Err() != nil {
 		c.releaseDetached(h)
 		return command.Result{}, ErrClosed
@@ -114,8 +114,8 @@ func (c *Client) acquireDetached(ctx context.Context, cmd command.Acquirer) (com
 }
 
 // releaseDetached does not retry: by then the token's owner may have acquired the lock again.
-func (c *Client) releaseDetached(h *held) {
-	if err := c.l.lapse(h, firstRelease); err != nil {
-		c.l.leftover.Warn("failed to release the lock of a canceled request", append(h.attrs(), "error", err)...)
+func (c *Client) releaseDetached(h *heldLock) {
+	if err := c.locker.revokeLock(h, releaseTimeout); err != nil {
+		c.locker.limitedLog.Warn("failed to release the lock of a canceled request", append(h.logAttrs(), "error", err)...)
 	}
 }

@@ -11,10 +11,10 @@ import (
 
 func TestNamedLock_OutlastsMaxHold(t *testing.T) {
 	for _, maxHold := range []time.Duration{0, time.Minute} {
-		inside(t, func(c *Config) { c.MaxHold = maxHold }, func(h *fixture, c *Client) {
-			h.take(c, lock("a", true))
+		runWithFixture(t, func(c *Config) { c.MaxHold = maxHold }, func(f *fixture, c *Client) {
+			f.mustAcquire(c, lock("a", true))
 			time.Sleep(time.Hour)
-			if h.isFree(lock("", true)) {
+			if f.isFree(lock("", true)) {
 				t.Errorf("max_hold %v: a live client lost its lock", maxHold)
 			}
 		})
@@ -22,17 +22,17 @@ func TestNamedLock_OutlastsMaxHold(t *testing.T) {
 }
 
 func TestNamedLock_ExpiresAfterFailedRelease(t *testing.T) {
-	inside(t, nil, func(h *fixture, c *Client) {
-		h.take(c, lock("a", true))
-		h.decide(func(context.Context, command.Command) (*answer, bool) {
-			return &answer{err: command.ErrUnavailable}, true
+	runWithFixture(t, nil, func(f *fixture, c *Client) {
+		f.mustAcquire(c, lock("a", true))
+		f.intercept(func(context.Context, command.Command) (*stubResponse, bool) {
+			return &stubResponse{err: command.ErrUnavailable}, true
 		})
-		if _, err := c.Do(h.ctx, release(lock("a", true))); err == nil {
+		if _, err := c.Do(f.ctx, release(lock("a", true))); err == nil {
 			t.Fatal("the release succeeded")
 		}
-		h.decide(nil)
+		f.intercept(nil)
 		time.Sleep(time.Minute)
-		if !h.isFree(lock("", true)) {
+		if !f.isFree(lock("", true)) {
 			t.Error("the lock is still renewed")
 		}
 	})
@@ -42,18 +42,18 @@ func TestNamedLock_ExpiresAfterFailedRelease(t *testing.T) {
 func TestWait_CanceledDuringGrant(t *testing.T) {
 	for _, bound := range []bool{true, false} {
 		for _, heldBefore := range []bool{true, false} {
-			inside(t, nil, func(h *fixture, c *Client) {
+			runWithFixture(t, nil, func(f *fixture, c *Client) {
 				if heldBefore {
-					h.take(c, lock("a", bound))
+					f.mustAcquire(c, lock("a", bound))
 				}
-				ctx, cancel := context.WithCancel(h.ctx)
+				ctx, cancel := context.WithCancel(f.ctx)
 				defer cancel()
-				h.decide(func(context.Context, command.Command) (*answer, bool) {
+				f.intercept(func(context.Context, command.Command) (*stubResponse, bool) {
 					cancel()
 					return nil, false
 				})
 				_, err := c.Wait(ctx, lock("a", bound), time.Minute)
-				if held := !h.isFree(lock("", bound)); held != heldBefore {
+				if held := !f.isFree(lock("", bound)); held != heldBefore {
 					t.Errorf("bound %v, held before %v: held %v, error %v", bound, heldBefore, held, err)
 				}
 			})
@@ -64,20 +64,20 @@ func TestWait_CanceledDuringGrant(t *testing.T) {
 func TestAdoptLocks_RenewsWhileNeeded(t *testing.T) {
 	var exited atomic.Bool
 	needed := func(string, *command.Hold) (bool, bool) { return !exited.Load(), true }
-	inside(t, func(c *Config) { c.Needed = needed }, func(h *fixture, _ *Client) {
+	runWithFixture(t, func(c *Config) { c.Needed = needed }, func(f *fixture, _ *Client) {
 		beforeRestart := lock("a", true)
 		beforeRestart.Lease = 30 * time.Second
-		if _, err := h.local.Do(h.ctx, beforeRestart); err != nil {
+		if _, err := f.local.Do(f.ctx, beforeRestart); err != nil {
 			t.Fatal(err)
 		}
-		go h.l.AdoptLocks(h.ctx)
+		go f.locker.AdoptLocks(f.ctx)
 		time.Sleep(time.Hour)
-		if h.isFree(lock("", true)) {
+		if f.isFree(lock("", true)) {
 			t.Error("a live client lost its lock")
 		}
 		exited.Store(true)
 		time.Sleep(time.Minute)
-		if !h.isFree(lock("", true)) {
+		if !f.isFree(lock("", true)) {
 			t.Error("the lock outlived its client")
 		}
 	})

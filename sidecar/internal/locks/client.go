@@ -11,77 +11,77 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// Time limits for releasing the lock of a client that has gone or did not release it. The first try
-// is short, because a request may wait for it. If the result is unknown, more tries follow after a
-// pause.
+// Timeouts for releasing an abandoned lock. The first attempt is short because a request may be
+// blocked on it. Retries run in the background.
 const (
-	firstRelease = time.Second
-	laterRelease = 5 * time.Second
-	releasePause = 500 * time.Millisecond
+	releaseTimeout       = time.Second
+	releaseRetryTimeout  = 5 * time.Second
+	releaseRetryInterval = 500 * time.Millisecond
 )
 
-// Client is one connection and its bound locks. It is safe for concurrent use.
+// Client tracks and renews the locks that are bound to one connection. It is safe for concurrent
+// use.
 type Client struct {
-	l *Locker
+	locker *Locker
 
-	looks chan struct{} // has an element unless a watch reads its key and uses the result
+	watchPermit chan struct{} // binary semaphore; limits the client to one watch result at a time
 
 	mu   sync.Mutex
-	held map[heldName]*held // nil: the client has closed; guarded by mu
+	held map[holdID]*heldLock // nil after Close; guarded by mu
 
-	detached []*held // the latest grants of unbound locks, for Cancel; guarded by mu
+	detached []*heldLock // the latest grants of unbound locks, for Cancel; guarded by mu
 
-	// One timer renews all locks of the client. It is not set again for each lock, because that
-	// would cost more than taking the lock.
-	timer *time.Timer // guarded by mu
-	armed time.Time   // when timer fires; zero: it is not set; guarded by mu
+	// All locks of a client share one renewal timer, because resetting a timer would cost more than
+	// the acquisition itself.
+	timer         *time.Timer // guarded by mu
+	timerDeadline time.Time   // zero if timer is not armed; guarded by mu
 }
 
-// heldName identifies a lock and the token that holds it.
-type heldName struct {
-	name
+// holdID identifies a lock and the token that holds it.
+type holdID struct {
+	lockID
 	token string
 }
 
-type held struct {
-	heldName
-	client *command.ClientInfo // nil: unknown
-	since  time.Time
-	lease  time.Duration
+type heldLock struct {
+	holdID
+	client     *command.ClientInfo // nil if unknown
+	acquiredAt time.Time
+	lease      time.Duration
 	// request is the request that acquired the lock. Its ID is 0 if Cancel must not release it.
 	request Request
-	// granted is false if the host that decides did not answer: the lock may have been granted.
-	// Such a lock is not renewed, but it is released with the others.
-	granted bool
-	due     time.Time   // when to renew the lock next; guarded by Client.mu
-	asks    bool        // a renewal is running; guarded by Client.mu
-	swept   atomic.Bool // the client or its request has ended, and the lock is being released
+	// granted is false if the outcome of the acquisition or of its release is unknown. Such a lock
+	// is not renewed, but is still released when the request finishes.
+	granted   bool
+	renewAt   time.Time   // guarded by Client.mu
+	renewing  bool        // guarded by Client.mu
+	abandoned atomic.Bool // set before the lock is released on the client's behalf
 }
 
-// Do runs a command without waiting. SessionOpen and LockAcquire also return Busy when other
-// clients wait for the lock, unless the command's token already holds it.
+// Do executes a command without waiting for a lock. To preserve FIFO order, SessionOpen and
+// LockAcquire return Busy whenever the lock has waiters, unless their token already holds it.
 func (c *Client) Do(ctx context.Context, cmd command.Command) (command.Result, error) {
 	switch cmd := cmd.(type) {
 	case *command.LockAcquire:
-		cmd.Queued = c.l.queued(cmd)
-		return c.attempt(ctx, cmd)
+		cmd.Queued = c.locker.hasWaiters(cmd)
+		return c.tryAcquire(ctx, cmd)
 	case *command.SessionOpen:
 		if len(cmd.Token) > 0 {
-			cmd.Queued = c.l.queued(cmd)
-			return c.attempt(ctx, cmd)
+			cmd.Queued = c.locker.hasWaiters(cmd)
+			return c.tryAcquire(ctx, cmd)
 		}
 	case *command.LockRenew:
-		if cmd.Bound || c.find(heldNameOf(cmd, cmd.Token)) != nil {
+		if cmd.Bound || c.findGranted(holdIDOf(cmd, cmd.Token)) != nil {
 			return c.renewBound(ctx, cmd)
 		}
 	}
-	r, err := c.l.do(ctx, cmd)
-	if made(err) {
+	r, err := c.locker.executeAndNotify(ctx, cmd)
+	if wasExecuted(err) {
 		if token := relinquishedToken(cmd, r); len(token) > 0 {
-			c.forget(heldNameOf(cmd, token))
+			c.untrackLock(holdIDOf(cmd, token))
 		}
 	} else if release, ok := cmd.(*command.LockRelease); ok {
-		c.stopRenewing(heldNameOf(cmd, release.Token))
+		c.stopRenewing(holdIDOf(cmd, release.Token))
 	}
 	return r, err
 }
@@ -110,11 +110,11 @@ func relinquishedToken(cmd command.Command, r command.Result) []byte {
 // renewBound renews a named lock and binds it to the client, which may have acquired it over an
 // earlier connection.
 func (c *Client) renewBound(ctx context.Context, cmd *command.LockRenew) (command.Result, error) {
-	cmd.Lease = c.l.boundLease(cmd, cmd.Lease)
-	r, err := c.l.do(ctx, cmd)
+	cmd.Lease = c.locker.boundLease(cmd, cmd.Lease)
+	r, err := c.locker.executeAndNotify(ctx, cmd)
 	if err == nil && r.Status == command.OK {
-		c.keep(ctx, &held{
-			heldName: heldNameOf(cmd, cmd.Token), client: cmd.Client, since: time.Now(), lease: cmd.Lease,
+		c.trackLock(ctx, &heldLock{
+			holdID: holdIDOf(cmd, cmd.Token), client: cmd.Client, acquiredAt: time.Now(), lease: cmd.Lease,
 			request: Request{WorkerScoped: requestOf(ctx).WorkerScoped}, granted: true,
 		})
 	}
@@ -123,33 +123,33 @@ func (c *Client) renewBound(ctx context.Context, cmd *command.LockRenew) (comman
 
 // stopRenewing lets a lock expire after its release has failed. Otherwise a long-running process
 // would hold it indefinitely.
-func (c *Client) stopRenewing(n heldName) {
+func (c *Client) stopRenewing(id holdID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if h := c.held[n]; h != nil {
-		c.l.ended(h)
-		c.held[n] = &held{heldName: n, client: h.client, lease: h.lease, since: h.since}
+	if h := c.held[id]; h != nil {
+		c.locker.recordHoldEnd(h)
+		c.held[id] = &heldLock{holdID: id, client: h.client, lease: h.lease, acquiredAt: h.acquiredAt}
 	}
 }
 
-func (c *Client) find(n heldName) *held {
+func (c *Client) findGranted(id holdID) *heldLock {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if h := c.held[n]; h != nil && h.granted {
+	if h := c.held[id]; h != nil && h.granted {
 		return h
 	}
 	return nil
 }
 
-func (c *Client) attempt(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
+func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
 	claim := cmd.LockClaim()
 	open, isSession := cmd.(*command.SessionOpen)
 	if !isSession && !claim.Bound {
 		return c.acquireDetached(ctx, cmd)
 	}
 	claim.Bound = true
-	claim.Lease = c.l.boundLease(cmd, claim.Lease)
-	r, err := c.l.acquire(ctx, cmd)
+	claim.Lease = c.locker.boundLease(cmd, claim.Lease)
+	r, err := c.locker.acquire(ctx, cmd)
 	if isSession && r.Status == command.Busy && open.WaitingSince == 0 {
 		open.WaitingSince = open.Response.FencingToken
 	}
@@ -158,15 +158,15 @@ func (c *Client) attempt(ctx context.Context, cmd command.Acquirer) (command.Res
 	if !granted && !errors.Is(err, command.ErrOutcomeUnknown) {
 		return r, err
 	}
-	h := newHeld(ctx, cmd)
+	h := newHeldLock(ctx, cmd)
 	h.granted = granted
-	if made(err) && cmd.LockGrant().Reacquired {
+	if wasExecuted(err) && cmd.LockGrant().Reacquired {
 		h.request.ID = 0
 	}
-	if c.keep(ctx, h) {
+	if c.trackLock(ctx, h) {
 		return r, err
 	}
-	c.lapse(h)
+	c.releaseAbandoned(h)
 	if granted {
 		return command.Result{}, ErrClosed
 	}
@@ -176,20 +176,20 @@ func (c *Client) attempt(ctx context.Context, cmd command.Acquirer) (command.Res
 // acquire tries once to acquire a lock. It first releases holders that exited while the daemon was
 // down.
 func (l *Locker) acquire(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
-	r, err := l.do(ctx, cmd)
-	for err == nil && r.Status == command.Busy && l.settleEarlier(ctx, nameOf(cmd), cmd.LockGrant().Holder, r.Now) {
-		r, err = l.do(ctx, cmd)
+	r, err := l.executeAndNotify(ctx, cmd)
+	for err == nil && r.Status == command.Busy && l.reconcileRecoveredHolder(ctx, lockIDOf(cmd), cmd.LockGrant().Holder, r.Now) {
+		r, err = l.executeAndNotify(ctx, cmd)
 	}
 	return r, err
 }
 
-// renewalPause is the longest pause before the next try after a failed renewal.
-const renewalPause = time.Second
+// renewRetryInterval is the maximum delay before a failed renewal is retried.
+const renewRetryInterval = time.Second
 
 const minLease = 100 * time.Millisecond
 
-// maxHold returns for how long a lock is renewed. Only session locks are limited, so that
-// a stuck request cannot lock a visitor out.
+// maxHold returns how long a lock may be renewed. Only session locks are limited, so that a stuck
+// request cannot lock a user out.
 func (l *Locker) maxHold(isSession bool) time.Duration {
 	if isSession {
 		return l.cfg.MaxHold
@@ -210,338 +210,338 @@ func (l *Locker) boundLease(cmd command.Command, lease time.Duration) time.Durat
 	return lease
 }
 
-func newHeld(ctx context.Context, cmd command.Acquirer) *held {
+func newHeldLock(ctx context.Context, cmd command.Acquirer) *heldLock {
 	claim := cmd.LockClaim()
-	return &held{
-		heldName: heldNameOf(cmd, claim.Token), client: claim.Client, since: time.Now(),
+	return &heldLock{
+		holdID: holdIDOf(cmd, claim.Token), client: claim.Client, acquiredAt: time.Now(),
 		lease: claim.Lease, request: requestOf(ctx),
 	}
 }
 
-func heldNameOf(cmd command.Command, token []byte) heldName {
-	return heldName{name: nameOf(cmd), token: string(token)}
+func holdIDOf(cmd command.Command, token []byte) holdID {
+	return holdID{lockID: lockIDOf(cmd), token: string(token)}
 }
 
-func (n heldName) renewCommand(lease time.Duration) command.Command {
-	header := command.ForKey(n.space, []byte(n.key))
-	if n.session {
-		return &command.SessionRenew{Header: header, Token: []byte(n.token), Lease: lease}
+func (id holdID) renewCommand(lease time.Duration) command.Command {
+	header := command.ForKey(id.keyspace, []byte(id.key))
+	if id.session {
+		return &command.SessionRenew{Header: header, Token: []byte(id.token), Lease: lease}
 	}
-	return &command.LockRenew{Header: header, Token: []byte(n.token), Lease: lease}
+	return &command.LockRenew{Header: header, Token: []byte(id.token), Lease: lease}
 }
 
 // revokeCommand returns the command that frees the lock on behalf of its holder.
-func (n heldName) revokeCommand() command.Command {
-	header := command.ForKey(n.space, []byte(n.key))
-	if n.session {
-		return &command.SessionRevoke{Header: header, Token: []byte(n.token)}
+func (id holdID) revokeCommand() command.Command {
+	header := command.ForKey(id.keyspace, []byte(id.key))
+	if id.session {
+		return &command.SessionRevoke{Header: header, Token: []byte(id.token)}
 	}
-	return &command.LockRelease{Header: header, Token: []byte(n.token)}
+	return &command.LockRelease{Header: header, Token: []byte(id.token)}
 }
 
-// forLog identifies the lock in logs.
-func (n name) forLog() string {
-	if n.session {
-		return string(command.HandleOf(n.key))
+// logValue identifies the lock in logs.
+func (id lockID) logValue() string {
+	if id.session {
+		return string(command.HandleOf(id.key))
 	}
-	return Short(n.key)
+	return Short(id.key)
 }
 
-// keep remembers a bound lock, and starts to renew it if it was granted. It returns false if the
-// client has closed, or if ctx, the context of the request, has ended and the lock is new.
-func (c *Client) keep(ctx context.Context, h *held) bool {
-	now := h.since
+// trackLock binds h to the client and, if it was granted, schedules its renewal. It returns false
+// if the client is closed, or if ctx is done and the lock is not already tracked. The caller must
+// then release the lock.
+func (c *Client) trackLock(ctx context.Context, h *heldLock) bool {
+	now := h.acquiredAt
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	old := c.held[h.heldName]
+	old := c.held[h.holdID]
 	if c.held == nil || ctx.Err() != nil && old == nil {
 		return false
 	}
 	switch {
 	case old == nil || !old.granted:
 		if h.granted {
-			c.l.held.Add(1)
+			c.locker.held.Add(1)
 		}
-	case h.granted: // the client repeated the request for the lock
-		h.since = old.since
+	case h.granted: // reacquired with the same token
+		h.acquiredAt = old.acquiredAt
 		h.request = old.request
 	default:
 		return true
 	}
-	c.held[h.heldName] = h
-	h.due = now.Add(h.lease / 3)
-	if h.granted && c.l.maxHold(h.session) > 0 && (c.armed.IsZero() || h.due.Before(c.armed)) {
-		c.arm(h.due)
+	c.held[h.holdID] = h
+	h.renewAt = now.Add(h.lease / 3)
+	if h.granted && c.locker.maxHold(h.session) > 0 && (c.timerDeadline.IsZero() || h.renewAt.Before(c.timerDeadline)) {
+		c.armTimer(h.renewAt)
 	}
 	return true
 }
 
-// arm sets the timer. The caller holds c.mu.
-func (c *Client) arm(at time.Time) {
-	c.armed = at
+// armTimer schedules renewDueLocks. c.mu must be held.
+func (c *Client) armTimer(at time.Time) {
+	c.timerDeadline = at
 	if c.timer == nil {
-		c.timer = time.AfterFunc(time.Until(at), c.renewDue)
+		c.timer = time.AfterFunc(time.Until(at), c.renewDueLocks)
 	} else {
 		c.timer.Reset(time.Until(at))
 	}
 }
 
-// renewDue renews the locks that are due, and sets the timer for the others. Each lock is renewed
-// separately, because different hosts may own them. While this runs, c.armed is in the past. So
-// keep does not set the timer, and leaves that to renewDue.
-func (c *Client) renewDue() {
+// renewDueLocks is the timer callback. Locks are renewed concurrently because they may have
+// different leaders. Between the timer firing and scheduleRenewal, c.timerDeadline is in the past,
+// which prevents trackLock from rearming the timer.
+func (c *Client) renewDueLocks() {
 	now := time.Now()
-	var due []*held
+	var due []*heldLock
 	c.mu.Lock()
 	for _, h := range c.held {
-		if h.granted && !h.asks && !h.due.After(now) {
-			h.asks = true
+		if h.granted && !h.renewing && !h.renewAt.After(now) {
+			h.renewing = true
 			due = append(due, h)
 		}
 	}
-	c.rearm()
+	c.scheduleRenewal()
 	c.mu.Unlock()
 	for _, h := range due {
 		if len(due) == 1 {
-			c.renewOne(h) // in the timer's goroutine
+			c.renewAndReschedule(h) // avoids a goroutine in the common case
 		} else {
-			go c.renewOne(h)
+			go c.renewAndReschedule(h)
 		}
 	}
 }
 
-// renewOne renews a lock for which asks is set.
-func (c *Client) renewOne(h *held) {
-	c.renew(h)
+// renewAndReschedule renews h and clears h.renewing, which the caller has set.
+func (c *Client) renewAndReschedule(h *heldLock) {
+	c.renewLease(h)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	h.asks = false
-	c.rearm()
+	h.renewing = false
+	c.scheduleRenewal()
 }
 
-// rearm sets the timer for the next lock that is due. It skips locks that are being renewed,
-// because renewOne calls rearm again. The caller holds c.mu.
-func (c *Client) rearm() {
+// scheduleRenewal arms the timer for the earliest pending renewal. In-flight renewals are skipped
+// because they reschedule on completion. c.mu must be held.
+func (c *Client) scheduleRenewal() {
 	var next time.Time
 	for _, h := range c.held {
-		if h.granted && !h.asks && (next.IsZero() || h.due.Before(next)) {
-			next = h.due
+		if h.granted && !h.renewing && (next.IsZero() || h.renewAt.Before(next)) {
+			next = h.renewAt
 		}
 	}
-	if c.armed = next; !next.IsZero() {
-		c.arm(next)
+	c.timerDeadline = next
+	if !next.IsZero() {
+		c.armTimer(next)
 	}
 }
 
-func (c *Client) forget(n heldName) {
+func (c *Client) untrackLock(id holdID) {
 	c.mu.Lock()
-	h := c.held[n]
-	delete(c.held, n)
+	h := c.held[id]
+	delete(c.held, id)
 	c.mu.Unlock()
 	if h != nil {
-		c.l.ended(h)
+		c.locker.recordHoldEnd(h)
 	}
 }
 
-// renew extends a lease. It does nothing if the lock is no longer renewed, and it gives the lock up
-// when the longest hold is reached.
-func (c *Client) renew(h *held) {
+// renewLease extends the lease of a tracked lock. It untracks the lock if it has been lost or has
+// reached its maximum hold time.
+func (c *Client) renewLease(h *heldLock) {
 	if !c.isTracked(h) {
 		return
 	}
-	left := c.l.maxHold(h.session) - time.Since(h.since)
-	if left <= 0 {
-		c.l.lost(h, "it reached lock.max_hold")
-		c.forget(h.heldName)
+	remaining := c.locker.maxHold(h.session) - time.Since(h.acquiredAt)
+	if remaining <= 0 {
+		c.locker.reportLostLock(h, "lock.max_hold exceeded")
+		c.untrackLock(h.holdID)
 		return
 	}
-	cmd := h.renewCommand(max(time.Millisecond, min(h.lease, left)))
+	cmd := h.renewCommand(max(time.Millisecond, min(h.lease, remaining)))
 	ctx, cancel := context.WithTimeout(context.Background(), h.lease/3)
 	defer cancel()
-	r, err := c.l.do(ctx, cmd)
-	next := min(h.lease, left) / 3
+	r, err := c.locker.executeAndNotify(ctx, cmd)
+	next := min(h.lease, remaining) / 3
 	if err != nil {
-		c.l.notRenewed(h.name, err)
-		next = min(next, renewalPause)
+		c.locker.logRenewalFailure(h.lockID, err)
+		next = min(next, renewRetryInterval)
 	}
 	if r.Status == command.Refused {
 		if c.isTracked(h) { // otherwise it was released during the renewal
-			c.l.lost(h, "its lease had ended")
-			c.forget(h.heldName)
+			c.locker.reportLostLock(h, "lease expired or revoked")
+			c.untrackLock(h.holdID)
 		}
 		return
 	}
-	// The client has ended. The renewal may have arrived after the release, and taken the session's
-	// lock again.
-	if h.swept.Load() {
-		c.lapse(h)
+	// If the renewal raced with the release, it may have reacquired the session lock.
+	if h.abandoned.Load() {
+		c.releaseAbandoned(h)
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	h.due = time.Now().Add(max(time.Millisecond, next))
+	h.renewAt = time.Now().Add(max(time.Millisecond, next))
 }
 
-func (l *Locker) notRenewed(n name, err error) {
+func (l *Locker) logRenewalFailure(id lockID, err error) {
 	l.cfg.Log.Warn("could not renew a lock, trying again",
-		"lock", n.forLog(), "error", err)
+		"lock", id.logValue(), "error", err)
 }
 
 // isTracked reports whether h is still renewed.
-func (c *Client) isTracked(h *held) bool {
+func (c *Client) isTracked(h *heldLock) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.held[h.heldName] == h
+	return c.held[h.holdID] == h
 }
 
-func (l *Locker) ended(h *held) {
+func (l *Locker) recordHoldEnd(h *heldLock) {
 	if h.granted {
 		l.held.Add(-1)
-		l.cfg.Metrics.Hold.Observe(time.Since(h.since).Seconds())
+		l.cfg.Metrics.Hold.Observe(time.Since(h.acquiredAt).Seconds())
 	}
 }
 
-func (l *Locker) lost(h *held, why string) {
+func (l *Locker) reportLostLock(h *heldLock, reason string) {
 	l.cfg.Metrics.Lost.Inc()
-	l.cfg.Log.Warn("a lock is not renewed any more", append(h.attrs(), "why", why)...)
+	l.cfg.Log.Warn("a lock is not renewed any more", append(h.logAttrs(), "reason", reason)...)
 }
 
-func (h *held) attrs() []any {
+func (h *heldLock) logAttrs() []any {
 	attrs := []any{
-		"lock", h.forLog(), "tenant", h.space.Tenant,
-		"held", time.Since(h.since).Round(time.Millisecond).String(),
+		"lock", h.logValue(), "tenant", h.keyspace.Tenant,
+		"held", time.Since(h.acquiredAt).Round(time.Millisecond).String(),
 	}
-	if w := h.client; w != nil {
-		attrs = append(attrs, "pid", w.PID, "script", w.Script)
+	if h.client != nil {
+		attrs = append(attrs, "pid", h.client.PID, "script", h.client.Script)
 	}
 	return attrs
 }
 
 // Short truncates a client-chosen name for logs. Never pass it a session ID: use command.HandleOf.
 func Short(s string) string {
-	const shown = 6
-	if len(s) <= shown {
+	const maxLen = 6
+	if len(s) <= maxLen {
 		return s
 	}
-	return s[:shown] + "…"
+	return s[:maxLen] + "…"
 }
 
-// EndRequest releases the bound locks that the client's request did not release. The caller first
-// cancels the contexts of the request's waits. So a lock that is granted at that moment is released
-// too.
-func (c *Client) EndRequest() { c.releaseAll(c.replaceHeld(make(map[heldName]*held))) }
+// EndRequest releases all bound locks of the client. The caller must first cancel the contexts of
+// pending waits, so that a concurrent grant is released as well.
+func (c *Client) EndRequest() {
+	c.releaseAll(c.replaceHeld(make(map[holdID]*heldLock)))
+}
 
-// Close is like EndRequest, and no lock is granted afterwards. If the daemon is stopping, the locks
-// stay until their leases end.
+// Close releases all bound locks of the client and prevents it from acquiring more. After
+// Locker.Stop, the locks are retained until their leases expire.
 func (c *Client) Close() {
-	left := c.replaceHeld(nil)
-	if !c.l.isStopping() {
-		c.releaseAll(left)
+	remaining := c.replaceHeld(nil)
+	if !c.locker.isStopping() {
+		c.releaseAll(remaining)
 		return
 	}
-	for _, h := range left {
-		c.l.ended(h)
+	for _, h := range remaining {
+		c.locker.recordHoldEnd(h)
 	}
 }
 
-func (c *Client) replaceHeld(by map[heldName]*held) (left map[heldName]*held) {
+func (c *Client) replaceHeld(replacement map[holdID]*heldLock) map[holdID]*heldLock {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	left, c.held = c.held, by
-	return left
+	previous := c.held
+	c.held = replacement
+	return previous
 }
 
-// releaseAll releases locks in parallel, so that an owner that does not answer does not delay the
-// others.
-func (c *Client) releaseAll(left map[heldName]*held) {
-	var released sync.WaitGroup
-	for _, h := range left {
-		h.swept.Store(true)
-		c.l.ended(h)
-		if len(left) == 1 {
-			c.lapse(h)
+// releaseAll releases locks concurrently, so that one unresponsive leader does not delay the rest.
+func (c *Client) releaseAll(remaining map[holdID]*heldLock) {
+	var wg sync.WaitGroup
+	for _, h := range remaining {
+		h.abandoned.Store(true)
+		c.locker.recordHoldEnd(h)
+		if len(remaining) == 1 {
+			c.releaseAbandoned(h)
 		} else {
-			released.Go(func() { c.lapse(h) })
+			wg.Go(func() { c.releaseAbandoned(h) })
 		}
 	}
-	released.Wait()
+	wg.Wait()
 }
 
-// lapse releases a lock for a client that has gone. If the release may not have arrived, it tries
-// again in the background until the lease has certainly ended.
-func (c *Client) lapse(h *held) {
-	err := c.l.lapse(h, firstRelease)
+// releaseAbandoned releases a lock on behalf of its holder. Transient failures are retried in the
+// background for the duration of the lease.
+func (c *Client) releaseAbandoned(h *heldLock) {
+	err := c.locker.revokeLock(h, releaseTimeout)
 	if err == nil {
 		return
 	}
-	again := errors.Is(err, command.ErrOutcomeUnknown) || errors.Is(err, command.ErrUnavailable) || errors.Is(err, command.ErrReadOnly)
-	c.l.cfg.Log.Warn("could not release the lock of a client that has disconnected; it is free when its lease ends",
-		"lock", h.forLog(), "trying_again", again, "error", err)
-	if again {
-		go c.l.lapseLater(h, time.Now().Add(h.lease))
+	retryable := errors.Is(err, command.ErrOutcomeUnknown) || errors.Is(err, command.ErrUnavailable) || errors.Is(err, command.ErrReadOnly)
+	c.locker.cfg.Log.Warn("could not release the lock of a client that has disconnected; it is free when its lease ends",
+		"lock", h.logValue(), "retrying", retryable, "error", err)
+	if retryable {
+		go c.locker.retryRevoke(h, time.Now().Add(h.lease))
 	}
 }
 
-// lapseLater repeats the release until it succeeds, the lease must have ended, or the daemon stops.
-func (l *Locker) lapseLater(h *held, until time.Time) {
-	pause := time.NewTicker(releasePause)
-	defer pause.Stop()
-	for time.Now().Before(until) {
+// retryRevoke retries until the release succeeds, the deadline passes or the locker stops.
+func (l *Locker) retryRevoke(h *heldLock, deadline time.Time) {
+	ticker := time.NewTicker(releaseRetryInterval)
+	defer ticker.Stop()
+	for time.Now().Before(deadline) {
 		select {
-		case <-pause.C:
+		case <-ticker.C:
 		case <-l.stopping:
 			return
 		}
-		if l.lapse(h, laterRelease) == nil {
+		if l.revokeLock(h, releaseRetryTimeout) == nil {
 			return
 		}
 	}
 }
 
-// settleEarlier handles a holder that got the lock from a daemon that has ended since. No
-// connection here shows that it is alive. If the client no longer needs the lock, settleEarlier
-// releases it and returns true. Otherwise the client keeps the lock, as if the daemon had not
-// restarted.
-func (l *Locker) settleEarlier(ctx context.Context, n name, holder *command.Hold, now int64) bool {
+// reconcileRecoveredHolder handles a holder from before a daemon restart, which has no connection
+// to prove that it is alive. It renews the lock if the holder still needs it and releases it
+// otherwise. It reports whether the lock was released.
+func (l *Locker) reconcileRecoveredHolder(ctx context.Context, id lockID, holder *command.Hold, now int64) bool {
 	if holder == nil || !holder.Bound || l.cfg.Needed == nil {
 		return false
 	}
-	needed, known := l.cfg.Needed(n.space.Tenant, holder)
+	needed, known := l.cfg.Needed(id.keyspace.Tenant, holder)
 	if !known {
 		return false
 	}
-	grant := heldName{n, holder.Token}
+	grant := holdID{id, holder.Token}
 	if needed {
-		// The lease is extended when another client wants the lock, until the longest hold. Until
-		// then it does not matter whether the lease has ended.
-		lease := min(l.cfg.Lease, l.maxHold(n.session)-Milliseconds(max(0, now-holder.Since)))
+		// Renew lazily, up to the maximum hold time: expiry only matters under contention.
+		lease := min(l.cfg.Lease, l.maxHold(id.session)-Milliseconds(max(0, now-holder.Since)))
 		if lease >= time.Millisecond && holder.Until-now <= lease.Milliseconds()/2 {
-			if _, err := l.do(ctx, grant.renewCommand(lease)); err != nil {
-				l.notRenewed(n, err)
+			if _, err := l.executeAndNotify(ctx, grant.renewCommand(lease)); err != nil {
+				l.logRenewalFailure(id, err)
 			}
 		}
 		return false
 	}
-	r, err := l.do(ctx, grant.revokeCommand())
-	if !made(err) || !r.Applied {
+	r, err := l.executeAndNotify(ctx, grant.revokeCommand())
+	if !wasExecuted(err) || !r.Applied {
 		return false
 	}
-	l.cfg.Metrics.Swept.Inc()
+	l.cfg.Metrics.Abandoned.Inc()
 	l.cfg.Log.Info("lock released: its client ended while no daemon was running",
-		"lock", n.forLog(), "tenant", n.space.Tenant, "pid", holder.Client.PID, "script", holder.Client.Script)
+		"lock", id.logValue(), "tenant", id.keyspace.Tenant, "pid", holder.Client.PID, "script", holder.Client.Script)
 	return true
 }
 
-func (l *Locker) lapse(h *held, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+func (l *Locker) revokeLock(h *heldLock, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	r, err := l.do(ctx, h.revokeCommand())
-	if !made(err) {
+	r, err := l.executeAndNotify(ctx, h.revokeCommand())
+	if !wasExecuted(err) {
 		return err
 	}
 	if r.Applied {
-		l.cfg.Metrics.Swept.Inc()
-		l.leftover.Info("lock released: its client ended without releasing it", h.attrs()...)
+		l.cfg.Metrics.Abandoned.Inc()
+		l.limitedLog.Info("lock released: its client ended without releasing it", h.logAttrs()...)
 	}
 	return nil
 }

@@ -1,33 +1,30 @@
-// Package locks waits for locks, wakes waiters, renews leases, and releases the locks of clients
-// that have gone. The store decides which client gets a lock.
+// Package locks adds blocking acquisition, lease renewal, automatic release and key watches to the
+// store's non-blocking commands. The store alone grants locks.
 //
 // # Model
 //
-// A [Client] is one connection of a process. Bound locks belong to the client that took them. They
-// are renewed after a third of their lease: named locks indefinitely, session locks for
-// lock.max_hold. They are released when the client closes, when its PHP request ends, or when it
-// cancels the request that acquired them.
+// A [Client] represents one connection. A bound lock belongs to the client that acquired it, and is
+// renewed every third of its lease: indefinitely for a named lock, and up to lock.max_hold for a
+// session lock. It is released when the client closes, finishes its PHP request, or cancels the
+// request that acquired it. A detached lock is independent of the connection.
 //
-// The waiters of a lock form a first-in, first-out queue. Only the first waiter asks the executor.
-// It asks at once when the lock is released on this host. Otherwise it asks after 10 ms, and then
-// at intervals that double up to 100 ms. So a waiter also gets a lock that was released on another
-// host, or whose wake-up was lost.
+// The waiters of a lock form a FIFO queue, of which only the head polls the executor. It retries
+// immediately when notified of a release, and otherwise with exponential backoff from 10 to 100 ms,
+// so a lost notification only adds latency.
 //
 // # Guarantees
 //
-//   - A waiter whose client has gone is removed from the queue. If it gets the lock at that
-//     moment, the lock is released.
-//   - On this host, no client gets a lock before the clients that already wait for it. There is
-//     one exception: a waiter whose time is up asks once more before it gives up.
-//   - The length of a queue is not limited. No waiter is refused because the queue is long.
+//   - A waiter is dequeued when its client disconnects. A grant that races with this is released.
+//   - Each node grants a lock in FIFO order, except that a waiter makes one final attempt when it
+//     times out, regardless of its position.
+//   - A waiter is never rejected because of the length of the queue.
 //
 // # Does not guarantee
 //
-//   - An order between waiters on different hosts.
-//   - That a session lock lasts longer than lock.max_hold.
+//   - Fairness between waiters on different nodes.
+//   - That a session lock is held beyond lock.max_hold.
 //
-// # Locks of this package
+// # Concurrency
 //
-// Locker.mu and Client.mu are never held at the same time. Neither is held during a call to the
-// executor.
+// Locker.mu and Client.mu are never held together, or across a call to the executor.
 package locks

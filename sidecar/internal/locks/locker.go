@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	// ErrStopping is returned when the daemon stops during a wait.
+	// ErrStopping is returned when a wait is interrupted by daemon shutdown.
 	ErrStopping = errors.New("the daemon is shutting down")
 	// ErrClosed is returned when the client closes during a wait.
 	ErrClosed = errors.New("the client has disconnected")
@@ -23,66 +23,68 @@ var (
 // Config configures a Locker.
 type Config struct {
 	Lease   time.Duration // default lease of bound locks
-	MaxHold time.Duration // how long a session lock is renewed; 0: never renewed
-	// LookAgain is how often a watch checks for changes that were made on other hosts. 0 means that
-	// all changes are made on this host.
+	MaxHold time.Duration // how long a session lock is renewed; 0 disables renewal
+	// LookAgain is the interval at which watches poll for changes made through other nodes. Zero
+	// disables polling.
 	LookAgain time.Duration
-	// Needed reports whether a client still needs a bound lock that it took from an earlier daemon.
-	// known is false if that can't be determined. A nil Needed means that it never can.
+	// Needed reports whether a client still needs a bound lock that it acquired before the daemon
+	// restarted. known is false if its liveness is unknown, which is always assumed if Needed is
+	// nil.
 	Needed  func(tenant string, h *command.Hold) (needed, known bool)
 	Log     *slog.Logger
 	Metrics *Metrics
 }
 
-// Locker has the queues of this host. It is safe for concurrent use.
+// Locker manages the wait queues and watches of one node. It is safe for concurrent use.
 type Locker struct {
-	arb command.Executor
-	cfg Config
+	executor command.Executor
+	cfg      Config
 
-	stopping chan struct{} // closed by Stop
-	stop     sync.Once
-	leftover *slog.Logger // for unreleased locks, which a client can cause as often as it likes
+	stopping   chan struct{} // closed by Stop
+	stopOnce   sync.Once
+	limitedLog *slog.Logger // rate-limited, for events that clients can trigger at will
 
 	held     atomic.Int64 // number of bound locks of all clients
 	waiting  atomic.Int64 // number of waiters in all queues
 	watching atomic.Int64 // number of running watches
 
-	mu      sync.Mutex
-	queues  map[name]*list.List // of *waiter, in order of arrival; never empty; guarded by mu
-	listed  map[name]*list.List // the same queues, by name.listed; guarded by mu
-	watches map[name]*watched   // guarded by mu
+	mu               sync.Mutex
+	queues           map[lockID]*list.List  // non-empty FIFO queues of *waiter; guarded by mu
+	queuesByListedID map[lockID]*list.List  // queues, keyed by lockID.listedID; guarded by mu
+	watches          map[lockID]*watchEntry // guarded by mu
 }
 
-type name struct {
-	space   command.Keyspace
-	session bool
-	key     string
+// lockID identifies a named lock, a session lock or a watched key.
+type lockID struct {
+	keyspace command.Keyspace
+	session  bool
+	key      string
 }
 
-// listed returns the name as it appears in the store's listings: a session has its handle.
-func (n name) listed() name {
-	if n.session {
-		n.key = string(command.HandleOf(n.key))
+// listedID returns the ID as the store lists it, with a session ID replaced by its handle.
+func (id lockID) listedID() lockID {
+	if id.session {
+		id.key = string(command.HandleOf(id.key))
 	}
-	return n
+	return id
 }
 
-// New returns a Locker that uses arb to decide.
-func New(arb command.Executor, cfg Config) *Locker {
+// New returns a Locker that sends its commands to executor.
+func New(executor command.Executor, cfg Config) *Locker {
 	return &Locker{
-		arb:      arb,
-		cfg:      cfg,
-		leftover: server.RateLimitLog(cfg.Log),
-		stopping: make(chan struct{}),
-		queues:   make(map[name]*list.List),
-		listed:   make(map[name]*list.List),
-		watches:  make(map[name]*watched),
+		executor:         executor,
+		cfg:              cfg,
+		limitedLog:       server.RateLimitLog(cfg.Log),
+		stopping:         make(chan struct{}),
+		queues:           make(map[lockID]*list.List),
+		queuesByListedID: make(map[lockID]*list.List),
+		watches:          make(map[lockID]*watchEntry),
 	}
 }
 
-// Stop ends all waits, because the daemon stops. After Stop, a client that closes keeps its locks
-// until their leases end, because it continues with the next daemon.
-func (l *Locker) Stop() { l.stop.Do(func() { close(l.stopping) }) }
+// Stop fails all waits and watches with ErrStopping. Clients that close afterwards retain their
+// locks until the leases expire, so that they can resume after a restart. Stop is idempotent.
+func (l *Locker) Stop() { l.stopOnce.Do(func() { close(l.stopping) }) }
 
 func (l *Locker) isStopping() bool {
 	select {
@@ -96,14 +98,14 @@ func (l *Locker) isStopping() bool {
 // Waiting returns the number of waiters for all locks.
 func (l *Locker) Waiting() int { return int(l.waiting.Load()) }
 
-// Held returns the number of bound locks that the clients of this host hold.
+// Held returns the number of bound locks held by this node's clients.
 func (l *Locker) Held() int { return int(l.held.Load()) }
 
 // Waiters returns the number of waiters for one lock.
 func (l *Locker) Waiters(c command.Command) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if q := l.queues[nameOf(c)]; q != nil {
+	if q := l.queues[lockIDOf(c)]; q != nil {
 		return q.Len()
 	}
 	return 0
@@ -111,79 +113,79 @@ func (l *Locker) Waiters(c command.Command) int {
 
 // NewClient returns a new client. The caller must close it.
 func (l *Locker) NewClient() *Client {
-	c := &Client{l: l, held: make(map[heldName]*held), looks: make(chan struct{}, 1)}
-	c.looked()
+	c := &Client{locker: l, held: make(map[holdID]*heldLock), watchPermit: make(chan struct{}, 1)}
+	c.releaseWatchPermit()
 	return c
 }
 
-// Wake reports that a lock was released or a key was changed on another host. session says that the
-// lock is a session's. An empty key means all keys of the space. Waiters and watches then check for
-// themselves, so an unnecessary call does no harm.
-func (l *Locker) Wake(space command.Keyspace, session bool, key string) {
+// Wake notifies waiters and watches that a lock was released or a key changed on another node. If
+// session is set, key is a session ID. An empty key notifies every watch in the keyspace. Spurious
+// calls are harmless.
+func (l *Locker) Wake(keyspace command.Keyspace, session bool, key string) {
 	if key == "" {
-		l.flushed(func(s command.Keyspace) bool { return s == space })
+		l.notifyKeyspaceWatchers(func(s command.Keyspace) bool { return s == keyspace })
 		return
 	}
-	n := name{space: space, session: session, key: key}
-	l.wake(n)
-	l.changed(n)
+	id := lockID{keyspace: keyspace, session: session, key: key}
+	l.wakeHead(id)
+	l.notifyWatchers(id)
 }
 
-func nameOf(c command.Command) name {
-	return name{space: c.Head().Keyspace, session: c.Op().Properties().Target == command.Sessions, key: string(c.Head().Key)}
+func lockIDOf(c command.Command) lockID {
+	return lockID{keyspace: c.Head().Keyspace, session: c.Op().Properties().Target == command.Sessions, key: string(c.Head().Key)}
 }
 
-func (l *Locker) do(ctx context.Context, c command.Command) (command.Result, error) {
-	r, err := l.decide(ctx, c)
-	if made(err) {
-		l.tell(c, r)
+func (l *Locker) executeAndNotify(ctx context.Context, c command.Command) (command.Result, error) {
+	r, err := l.execute(ctx, c)
+	if wasExecuted(err) {
+		l.notifyWaiters(c, r)
 	}
 	return r, err
 }
 
-// made reports whether a command was carried out. With ErrNotKept it was, but the change may be
-// lost when this daemon ends.
-func made(err error) bool { return err == nil || errors.Is(err, command.ErrNotDurable) }
+// wasExecuted reports whether a command that returned err was definitely executed. This includes
+// ErrNotDurable: the change is applied but may not survive a restart.
+func wasExecuted(err error) bool { return err == nil || errors.Is(err, command.ErrNotDurable) }
 
-// tell wakes the waiters and watches that a command affects.
-func (l *Locker) tell(c command.Command, r command.Result) {
-	if l.waiting.Load() > 0 && command.Unblocks(c, r) { // nameOf allocates, so it runs only if needed
-		l.wake(nameOf(c))
+// notifyWaiters wakes the waiters and watches that a command affects.
+func (l *Locker) notifyWaiters(c command.Command, r command.Result) {
+	if l.waiting.Load() > 0 && command.Unblocks(c, r) { // checked first because lockIDOf allocates
+		l.wakeHead(lockIDOf(c))
 	}
 	if l.watching.Load() > 0 && c.Op().Properties().ChangesVersion {
-		l.changed(nameOf(c))
+		l.notifyWatchers(lockIDOf(c))
 	}
 	switch c := c.(type) {
 	case *command.Rename:
-		l.changed(name{space: c.Keyspace, key: string(c.NewKey)})
+		l.notifyWatchers(lockID{keyspace: c.Keyspace, key: string(c.NewKey)})
 	case *command.Batch:
 		for i, result := range c.Response.Results {
-			l.tell(c.Commands[i], result)
+			l.notifyWaiters(c.Commands[i], result)
 		}
 	case *command.Flush:
-		l.flushed(func(k command.Keyspace) bool { return k == c.Keyspace })
+		l.notifyKeyspaceWatchers(func(k command.Keyspace) bool { return k == c.Keyspace })
 	case *command.FlushTenant:
-		l.flushed(func(k command.Keyspace) bool { return k.Tenant == c.Keyspace.Tenant })
+		l.notifyKeyspaceWatchers(func(k command.Keyspace) bool { return k.Tenant == c.Keyspace.Tenant })
 	}
 }
 
-// Reserver provides the memory for large results. Reserve may wait for memory. It returns an error
-// if there is none.
+// Reserver accounts for the memory of large responses. Reserve may block, and returns an error if
+// the memory does not become available.
 type Reserver interface{ Reserve(bytes int64) error }
 
 type reserverKey struct{}
 
-// WithReserver returns a context for commands that take the memory for their results from r.
-// Results that fit in MaxResponseBytes need no memory from r.
+// WithReserver returns a context whose commands reserve memory from r when their response exceeds
+// MaxResponseBytes.
 func WithReserver(ctx context.Context, r Reserver) context.Context {
 	return context.WithValue(ctx, reserverKey{}, r)
 }
 
-// decide runs a command. If the result is larger than MaxResponseBytes, it reserves memory for the
-// result and runs the command again.
-func (l *Locker) decide(ctx context.Context, c command.Command) (command.Result, error) {
+// execute runs a command. If the response exceeds MaxResponseBytes, it reserves the required memory
+// and retries.
+func (l *Locker) execute(ctx context.Context, c command.Command) (command.Result, error) {
 	for {
-		r, err := l.arb.Do(ctx, c)
+		r, err := l.executor.Do(ctx, c)
 		if err != nil || r.Reason != command.ResponseTooLarge {
 			return r, err
 		}

@@ -11,45 +11,45 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// Metrics has the metrics of a Locker.
+// Metrics holds the Prometheus collectors of a Locker.
 type Metrics struct {
-	Waits *prometheus.HistogramVec // by outcome
-	Hold  prometheus.Histogram
-	Swept prometheus.Counter
-	Lost  prometheus.Counter
+	Waits     *prometheus.HistogramVec // by outcome
+	Hold      prometheus.Histogram
+	Abandoned prometheus.Counter
+	Lost      prometheus.Counter
 }
 
 // NewMetrics creates the metrics and registers them with r.
 func NewMetrics(r prometheus.Registerer) *Metrics {
-	seconds := []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 600}
+	buckets := []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 600}
 	m := &Metrics{
 		Waits: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "coatcheck_lock_wait_seconds", Buckets: seconds,
+			Name: "coatcheck_lock_wait_seconds", Buckets: buckets,
 			Help: "Time spent waiting for contended locks, by outcome (granted, busy, dropped, failed).",
 		}, []string{"outcome"}),
 		Hold: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "coatcheck_lock_hold_seconds", Buckets: seconds,
+			Name: "coatcheck_lock_hold_seconds", Buckets: buckets,
 			Help: "Time that connection-bound locks were held.",
 		}),
-		Swept: prometheus.NewCounter(prometheus.CounterOpts{
+		Abandoned: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "coatcheck_locks_abandoned_total", Help: "Locks released automatically because their request finished or their client disconnected.",
 		}),
 		Lost: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "coatcheck_locks_lost_total", Help: "Connection-bound locks that expired while their client was still connected.",
 		}),
 	}
-	r.MustRegister(m.Waits, m.Hold, m.Swept, m.Lost)
+	r.MustRegister(m.Waits, m.Hold, m.Abandoned, m.Lost)
 	return m
 }
 
-// Times sums up many durations.
+// Times is the sum and count of observed durations.
 type Times struct {
 	Seconds float64
 	Number  uint64
 }
 
-// AverageSince returns the average of the durations after earlier, in milliseconds; 0 if there were
-// none.
+// AverageSince returns the mean, in milliseconds, of the durations observed since the snapshot
+// earlier, or 0 if there are none.
 func (t Times) AverageSince(earlier Times) float64 {
 	if t.Number == earlier.Number {
 		return 0
@@ -57,12 +57,12 @@ func (t Times) AverageSince(earlier Times) float64 {
 	return 1000 * (t.Seconds - earlier.Seconds) / float64(t.Number-earlier.Number)
 }
 
-// outcomes are the values of the label of Waits.
-var outcomes = []string{"granted", "busy", "dropped", "failed"}
+// waitOutcomes lists the values of the outcome label of Metrics.Waits.
+var waitOutcomes = []string{"granted", "busy", "dropped", "failed"}
 
-// Totals returns how long clients have waited for busy locks, and held bound locks.
+// Totals returns the cumulative wait time for contended locks and hold time of bound locks.
 func (m *Metrics) Totals() (waits, holds Times) {
-	for _, outcome := range outcomes {
+	for _, outcome := range waitOutcomes {
 		waits.add(m.Waits.WithLabelValues(outcome).(prometheus.Metric))
 	}
 	holds.add(m.Hold)
@@ -77,8 +77,7 @@ func (t *Times) add(histogram prometheus.Metric) {
 	}
 }
 
-// waited records the duration and the outcome of one wait.
-func (m *Metrics) waited(d time.Duration, r command.Result, err error) {
+func (m *Metrics) observeWait(d time.Duration, r command.Result, err error) {
 	outcome := "granted"
 	switch {
 	case errors.Is(err, ErrClosed), errors.Is(err, ErrStopping), errors.Is(err, context.Canceled):

@@ -10,52 +10,52 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// The shortest and the longest pause between two tries of a queue's first waiter.
+// Bounds of the exponential backoff with which the head of a queue polls the executor.
 const (
 	minBackoff = 10 * time.Millisecond
 	maxBackoff = 100 * time.Millisecond
 )
 
-// waiter is one wait for a lock. Its channel holds one wake-up, which is sent when the lock is
-// released or when the waiter becomes the first in the queue.
+// waiter is an entry in a lock's queue. It is signaled when it becomes the head, and from then on
+// whenever the lock is released.
 type waiter struct {
-	wake  chan struct{}
-	place *list.Element       // in its queue
-	who   *command.ClientInfo // nil: unknown
-	since time.Time
+	wake       chan struct{}
+	element    *list.Element
+	client     *command.ClientInfo // nil if unknown
+	enqueuedAt time.Time
 }
 
 func (w *waiter) signal() {
 	select {
 	case w.wake <- struct{}{}:
-	default: // a wake-up is already there
+	default: // a signal is already pending
 	}
 }
 
 // head returns the first waiter of a queue. The queue must not be empty.
 func head(queue *list.List) *waiter { return queue.Front().Value.(*waiter) }
 
-func (l *Locker) queued(c command.Command) bool {
+func (l *Locker) hasWaiters(c command.Command) bool {
 	if l.waiting.Load() == 0 {
 		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.queues[nameOf(c)] != nil
+	return l.queues[lockIDOf(c)] != nil
 }
 
-// enqueue adds a waiter at the end of the queue, and wakes it if it is the first.
-func (l *Locker) enqueue(n name, who *command.ClientInfo) *waiter {
-	w := &waiter{wake: make(chan struct{}, 1), who: who, since: time.Now()}
+// enqueue appends a waiter, and signals it if the queue was empty.
+func (l *Locker) enqueue(id lockID, client *command.ClientInfo) *waiter {
+	w := &waiter{wake: make(chan struct{}, 1), client: client, enqueuedAt: time.Now()}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	queue := l.queues[n]
+	queue := l.queues[id]
 	if queue == nil {
 		queue = list.New()
-		l.queues[n] = queue
-		l.listed[n.listed()] = queue
+		l.queues[id] = queue
+		l.queuesByListedID[id.listedID()] = queue
 	}
-	w.place = queue.PushBack(w)
+	w.element = queue.PushBack(w)
 	l.waiting.Add(1)
 	if queue.Len() == 1 {
 		w.signal()
@@ -63,17 +63,17 @@ func (l *Locker) enqueue(n name, who *command.ClientInfo) *waiter {
 	return w
 }
 
-// dequeue removes a waiter. If it was the first, the next one is woken.
-func (l *Locker) dequeue(n name, w *waiter) {
+// dequeue removes a waiter. If it was the head, its successor is signaled.
+func (l *Locker) dequeue(id lockID, w *waiter) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	queue := l.queues[n]
+	queue := l.queues[id]
 	wasHead := head(queue) == w
-	queue.Remove(w.place)
+	queue.Remove(w.element)
 	l.waiting.Add(-1)
 	if queue.Len() == 0 {
-		delete(l.queues, n)
-		delete(l.listed, n.listed())
+		delete(l.queues, id)
+		delete(l.queuesByListedID, id.listedID())
 	} else if wasHead {
 		head(queue).signal()
 	}
@@ -85,120 +85,122 @@ type Waiter struct {
 	Waited time.Duration
 }
 
-// Queue returns the first waiters of a held lock, at most limit, and the number of all waiters on
-// this host.
-func (l *Locker) Queue(held *command.LockInfo, limit int) (first []Waiter, all int) {
+// Queue returns up to limit of this node's waiters for a lock in FIFO order, and their total count.
+func (l *Locker) Queue(held *command.LockInfo, limit int) (waiters []Waiter, total int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	queue := l.listed[name{space: held.Keyspace, session: held.Session, key: held.Name}]
+	queue := l.queuesByListedID[lockID{keyspace: held.Keyspace, session: held.Session, key: held.Name}]
 	if queue == nil {
 		return nil, 0
 	}
-	for e := queue.Front(); e != nil && len(first) < limit; e = e.Next() {
+	for e := queue.Front(); e != nil && len(waiters) < limit; e = e.Next() {
 		w := e.Value.(*waiter)
-		row := Waiter{Waited: time.Since(w.since)}
-		if w.who != nil {
-			row.Who = *w.who
+		row := Waiter{Waited: time.Since(w.enqueuedAt)}
+		if w.client != nil {
+			row.Who = *w.client
 		}
-		first = append(first, row)
+		waiters = append(waiters, row)
 	}
-	return first, queue.Len()
+	return waiters, queue.Len()
 }
 
-// Contended returns the names of the locks with the most waiters on this host, at most limit.
-func (l *Locker) Contended(limit int) (first []command.LockInfo) {
+// Contended identifies up to limit locks with waiters on this node, longest queue first.
+func (l *Locker) Contended(limit int) (contended []command.LockInfo) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var names []name
-	for n, queue := range l.queues {
-		at, _ := slices.BinarySearchFunc(names, queue.Len(), func(n name, length int) int { return length - l.queues[n].Len() })
-		names = slices.Insert(names, at, n)
-		names = names[:min(len(names), limit)]
+	var ids []lockID
+	for id, queue := range l.queues {
+		pos, _ := slices.BinarySearchFunc(ids, queue.Len(), func(id lockID, length int) int { return length - l.queues[id].Len() })
+		ids = slices.Insert(ids, pos, id)
+		ids = ids[:min(len(ids), limit)]
 	}
-	for _, n := range names {
-		first = append(first, command.LockInfo{Keyspace: n.space, Name: n.listed().key, Session: n.session})
+	for _, id := range ids {
+		contended = append(contended, command.LockInfo{Keyspace: id.keyspace, Name: id.listedID().key, Session: id.session})
 	}
-	return first
+	return contended
 }
 
-func (l *Locker) isHead(n name, w *waiter) bool {
+func (l *Locker) isHead(id lockID, w *waiter) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return head(l.queues[n]) == w
+	return head(l.queues[id]) == w
 }
 
-func (l *Locker) wake(n name) {
+func (l *Locker) wakeHead(id lockID) {
 	if l.waiting.Load() == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if queue := l.queues[n]; queue != nil {
+	if queue := l.queues[id]; queue != nil {
 		head(queue).signal()
 	}
 }
 
-// Wait takes the lock of a SessionOpen or LockAcquire, and waits up to wait for it. The number
-// of waiters is not limited. It returns a Busy result if the lock is still held at the end.
-// Otherwise it returns ErrStopping, ErrClosed, or the error of the executor or of ctx. It also
-// continues to wait while the executor can't decide (command.ErrUnavailable).
-func (c *Client) Wait(ctx context.Context, cmd command.Acquirer, wait time.Duration) (command.Result, error) {
-	began := time.Now()
-	r, err := c.wait(ctx, cmd, began.Add(wait))
-	c.l.cfg.Metrics.waited(time.Since(began), r, err)
+// Wait blocks until cmd acquires its lock or timeout elapses, in which case the result is Busy.
+// command.ErrUnavailable is retried until the timeout.
+//
+// It returns ErrStopping after Locker.Stop, ErrClosed if the client can no longer accept the lock,
+// or the error of ctx or the executor.
+func (c *Client) Wait(ctx context.Context, cmd command.Acquirer, timeout time.Duration) (command.Result, error) {
+	start := time.Now()
+	r, err := c.waitInQueue(ctx, cmd, start.Add(timeout))
+	c.locker.cfg.Metrics.observeWait(time.Since(start), r, err)
 	return r, err
 }
 
-func (c *Client) wait(ctx context.Context, cmd command.Acquirer, end time.Time) (command.Result, error) {
-	l, n := c.l, nameOf(cmd)
-	w := l.enqueue(n, cmd.LockClaim().Client)
-	defer l.dequeue(n, w)
-	cmd.LockClaim().Queued = false // an earlier try may have set it, and the waiter itself is in the queue now
+func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, deadline time.Time) (command.Result, error) {
+	l := c.locker
+	id := lockIDOf(cmd)
+	w := l.enqueue(id, cmd.LockClaim().Client)
+	defer l.dequeue(id, w)
+	cmd.LockClaim().Queued = false // may have been set by Do; a waiter must not yield to itself
 
-	// A client that continues without the lock needs the data, but only in the last answer. Earlier
-	// answers would send it for nothing, perhaps from another host.
+	// Only the final attempt requests the data of a busy session. Otherwise every poll would
+	// transfer it, possibly across the network.
 	open, isSession := cmd.(*command.SessionOpen)
 	readIfBusy := isSession && open.ReadIfBusy
 	if readIfBusy {
 		open.ReadIfBusy = false
 	}
-	pause := time.Until(end)
+	delay := time.Until(deadline)
 	for backoff := minBackoff; ; {
-		if err := l.pause(ctx, max(0, pause), w.wake); err != nil {
+		if err := l.sleep(ctx, max(0, delay), w.wake); err != nil {
 			return command.Result{}, err
 		}
-		if pause = time.Until(end); pause <= 0 {
+		delay = time.Until(deadline)
+		if delay <= 0 {
 			if readIfBusy {
 				open.ReadIfBusy = true
 			}
-			return c.attempt(ctx, cmd)
+			return c.tryAcquire(ctx, cmd)
 		}
-		if !l.isHead(n, w) {
-			continue // it gets a wake-up when it becomes the first
+		if !l.isHead(id, w) {
+			continue // dequeue signals the new head
 		}
-		r, err := c.attempt(ctx, cmd)
+		r, err := c.tryAcquire(ctx, cmd)
 		switch {
 		case errors.Is(err, command.ErrUnavailable):
-			pause = min(pause, backoff)
+			delay = min(delay, backoff)
 		case err != nil || r.Status != command.Busy:
 			return r, err
 		default:
-			pause = min(pause, backoff, leaseLeft(r.Now, cmd.LockGrant().Holder))
+			delay = min(delay, backoff, remainingLease(r.Now, cmd.LockGrant().Holder))
 		}
 		backoff = min(2*backoff, maxBackoff)
 	}
 }
 
-// leaseLeft returns how long the holder's lease still lasts. When it ends, the lock is free.
-func leaseLeft(now int64, h *command.Hold) time.Duration {
+// remainingLease returns the time until the holder's lease expires, or maxBackoff if it never does.
+func remainingLease(now int64, h *command.Hold) time.Duration {
 	if h.Until == 0 {
 		return maxBackoff
 	}
 	return Milliseconds(max(1, h.Until-now))
 }
 
-// Milliseconds converts n to a Duration. If n is too large, it returns the longest possible one.
-func Milliseconds(n int64) time.Duration {
-	const most = int64(1<<63-1) / int64(time.Millisecond)
-	return time.Duration(min(n, most)) * time.Millisecond
+// Milliseconds converts ms to a Duration, saturating on overflow.
+func Milliseconds(ms int64) time.Duration {
+	const maxMillis = int64(1<<63-1) / int64(time.Millisecond)
+	return time.Duration(min(ms, maxMillis)) * time.Millisecond
 }

@@ -8,39 +8,39 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// watched is a key or a session's lock with at least one watch. When the key changes or the lock is
-// released, the channel is closed.
-type watched struct {
+// watchEntry is shared by all watches of a key. On the next change, its channel is closed and the
+// entry is removed.
+type watchEntry struct {
 	watchers int
 	change   chan struct{}
 }
 
-// Watch waits until the version of a key differs from version, and leaves the key's new state in
-// cmd.Response. When timeout ends first, done and err are nil. Watch returns ErrClosed,
-// ErrStopping, or the error of the executor or of ctx.
+// Watch blocks until the key's version differs from version, and stores the new state in
+// cmd.Response. On timeout, both done and err are nil. It returns ErrStopping after Locker.Stop, or
+// the error of ctx or the executor.
 //
-// The caller calls done when it no longer needs the result. Until then, the client's other watches
-// do not read their keys. One change can end many watches, and their results can be large.
+// The caller must call a non-nil done once it has consumed the response. Until then the client's
+// other watches cannot read, which bounds memory when one change triggers many large responses.
 func (c *Client) Watch(ctx context.Context, cmd *command.GetVersion, version uint64, timeout time.Duration) (r command.Result, done func(), err error) {
-	n := nameOf(cmd)
-	within, cancel := context.WithTimeoutCause(ctx, timeout, errTimeUp)
+	id := lockIDOf(cmd)
+	waitCtx, cancel := context.WithTimeoutCause(ctx, timeout, errWatchTimeout)
 	defer cancel()
 	for {
-		change := c.l.watch(n) // before the key is read, so that no change is missed
-		if err = c.l.pause(within, -1, c.looks); err == nil {
-			r, err = c.l.decide(ctx, cmd)
+		change := c.locker.subscribe(id) // before the key is read, so that no change is missed
+		if err = c.locker.sleep(waitCtx, -1, c.watchPermit); err == nil {
+			r, err = c.locker.execute(ctx, cmd)
 			if err == nil && cmd.Response.Version != version {
-				c.l.unwatch(n, change)
-				return r, c.looked, nil
+				c.locker.unsubscribe(id, change)
+				return r, c.releaseWatchPermit, nil
 			}
-			c.looked()
+			c.releaseWatchPermit()
 		}
 		if err == nil {
-			err = c.l.pause(within, c.l.lookAgain(cmd.Response.TTLMillis), change)
+			err = c.locker.sleep(waitCtx, c.locker.nextPollDelay(cmd.Response.TTLMillis), change)
 		}
-		c.l.unwatch(n, change)
+		c.locker.unsubscribe(id, change)
 		switch {
-		case errors.Is(err, errTimeUp):
+		case errors.Is(err, errWatchTimeout):
 			return command.Result{}, nil, nil
 		case err != nil:
 			return command.Result{}, nil, err
@@ -48,40 +48,40 @@ func (c *Client) Watch(ctx context.Context, cmd *command.GetVersion, version uin
 	}
 }
 
-// looked lets the client's next watch read its key.
-func (c *Client) looked() { c.looks <- struct{}{} }
+// releaseWatchPermit lets the client's next watch read its key.
+func (c *Client) releaseWatchPermit() { c.watchPermit <- struct{}{} }
 
-var errTimeUp = errors.New("time is up")
+var errWatchTimeout = errors.New("watch timed out")
 
-// lookAgain returns after what time to read a key again that has not changed: when its value
-// expires in left milliseconds (-1: never), or after Config.LookAgain. A negative time means never.
-func (l *Locker) lookAgain(left int64) time.Duration {
-	look := l.cfg.LookAgain
+// nextPollDelay returns how long a watch may sleep without a notification: until the value expires
+// or the poll interval elapses. A negative ttlMillis or result means forever.
+func (l *Locker) nextPollDelay(ttlMillis int64) time.Duration {
+	interval := l.cfg.LookAgain
 	switch {
-	case left >= 0 && (look == 0 || Milliseconds(left) < look):
-		return max(1, Milliseconds(left))
-	case look == 0:
+	case ttlMillis >= 0 && (interval == 0 || Milliseconds(ttlMillis) < interval):
+		return max(1, Milliseconds(ttlMillis))
+	case interval == 0:
 		return -1
 	}
-	return look
+	return interval
 }
 
-// pause waits for d or for wake. A negative d means no limit. It returns ErrStopping, or why ctx
-// has ended.
-func (l *Locker) pause(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
-	var over <-chan time.Time
+// sleep blocks until d elapses or wake is signaled. A negative d disables the timeout. If
+// interrupted, it returns ErrStopping or the cause of ctx.
+func (l *Locker) sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
+	var expired <-chan time.Time
 	if d >= 0 {
 		t := time.NewTimer(d)
 		defer t.Stop()
-		over = t.C
+		expired = t.C
 	}
 	select {
 	case <-wake:
-	case <-over:
+	case <-expired:
 	case <-l.stopping:
 		return ErrStopping
 	case <-ctx.Done():
-		if l.isStopping() { // the client is told, although the daemon closes its connection
+		if l.isStopping() { // shutdown also cancels ctx, but the client needs a retryable error
 			return ErrStopping
 		}
 		return context.Cause(ctx)
@@ -89,55 +89,56 @@ func (l *Locker) pause(ctx context.Context, d time.Duration, wake <-chan struct{
 	return nil
 }
 
-// watch returns a channel that is closed when the key changes. The caller must call unwatch.
-func (l *Locker) watch(n name) <-chan struct{} {
+// subscribe returns a channel that is closed when the key changes. The caller must unsubscribe.
+func (l *Locker) subscribe(id lockID) <-chan struct{} {
 	l.watching.Add(1)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	w := l.watches[n]
+	w := l.watches[id]
 	if w == nil {
-		w = &watched{change: make(chan struct{})}
-		l.watches[n] = w
+		w = &watchEntry{change: make(chan struct{})}
+		l.watches[id] = w
 	}
 	w.watchers++
 	return w.change
 }
 
-func (l *Locker) unwatch(n name, change <-chan struct{}) {
+func (l *Locker) unsubscribe(id lockID, change <-chan struct{}) {
 	l.watching.Add(-1)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	w := l.watches[n]
+	w := l.watches[id]
 	if w == nil || w.change != change {
-		return // the key has changed, and changed has removed the entry
+		return // a notification has already removed the entry
 	}
-	if w.watchers--; w.watchers == 0 {
-		delete(l.watches, n)
+	w.watchers--
+	if w.watchers == 0 {
+		delete(l.watches, id)
 	}
 }
 
-func (l *Locker) changed(n name) {
+func (l *Locker) notifyWatchers(id lockID) {
 	if l.watching.Load() == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if w := l.watches[n]; w != nil {
+	if w := l.watches[id]; w != nil {
 		close(w.change)
-		delete(l.watches, n)
+		delete(l.watches, id)
 	}
 }
 
-func (l *Locker) flushed(is func(command.Keyspace) bool) {
+func (l *Locker) notifyKeyspaceWatchers(matches func(command.Keyspace) bool) {
 	if l.watching.Load() == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for n, w := range l.watches {
-		if is(n.space) {
+	for id, w := range l.watches {
+		if matches(id.keyspace) {
 			close(w.change)
-			delete(l.watches, n)
+			delete(l.watches, id)
 		}
 	}
 }

@@ -15,20 +15,20 @@ func (r *rawConn) call(id uint32, method string, params ...any) any {
 }
 
 func TestCancel_EndsOnlyItsOwnWait(t *testing.T) {
-	h := open(t, nil)
-	holder := h.visit()
-	holder.ask("lock.acquire", "name", "l", "token", "holder")
-	r := h.greeted()
+	srv := startServer(t, nil)
+	holder := srv.connect()
+	holder.mustCall("lock.acquire", "name", "l", "token", "holder")
+	r := srv.dialWithHello()
 	r.send(wire.AppendRequest(nil, 2, "lock.acquire", p("name", "l", "token", "a", "wait_ms", 600_000)))
 	r.send(wire.AppendRequest(nil, 3, "lock.acquire", p("name", "l", "token", "b", "wait_ms", 600_000)))
 	r.call(4, "server.cancel", "request_id", 2)
-	holder.ask("lock.release", "name", "l", "token", "holder")
+	holder.mustCall("lock.release", "name", "l", "token", "holder")
 	r.expect(3)
 }
 
 func TestCancel_ReleasesOnlyNewGrants(t *testing.T) {
 	for _, bound := range []bool{true, false} {
-		r := open(t, nil).greeted()
+		r := startServer(t, nil).dialWithHello()
 		r.call(2, "lock.acquire", "name", "old", "token", "t", "bound", bound)
 		r.call(3, "session.open", "id", "old", "token", "t")
 		r.call(4, "lock.acquire", "name", "old", "token", "t", "bound", bound)
@@ -48,15 +48,15 @@ func TestCancel_ReleasesOnlyNewGrants(t *testing.T) {
 }
 
 func TestEndRequest_WorkerScope(t *testing.T) {
-	v := open(t, nil).visit()
-	v.ask("lock.acquire", "name", "job", "token", "t", "bound", true)
-	v.ask("lock.acquire", "name", "loop", "token", "t", "bound", true, "worker", true)
-	v.ask("server.end_request", "worker", true)
-	if v.ask("lock.info", "name", "job") != nil || v.ask("lock.info", "name", "loop") == nil {
-		t.Errorf("held after a job: %v", v.ask("lock.list"))
+	cli := startServer(t, nil).connect()
+	cli.mustCall("lock.acquire", "name", "job", "token", "t", "bound", true)
+	cli.mustCall("lock.acquire", "name", "loop", "token", "t", "bound", true, "worker", true)
+	cli.mustCall("server.end_request", "worker", true)
+	if cli.mustCall("lock.info", "name", "job") != nil || cli.mustCall("lock.info", "name", "loop") == nil {
+		t.Errorf("held after a job: %v", cli.mustCall("lock.list"))
 	}
-	v.ask("server.end_request")
-	if v.ask("lock.info", "name", "loop") != nil {
+	cli.mustCall("server.end_request")
+	if cli.mustCall("lock.info", "name", "loop") != nil {
 		t.Error("a worker-scoped lock outlived the PHP request")
 	}
 }
@@ -64,23 +64,23 @@ func TestEndRequest_WorkerScope(t *testing.T) {
 // After a timeout, a client neither reads the late response nor completes its request until it
 // next uses the connection.
 func TestLockHolder_ExemptFromIOTimeouts(t *testing.T) {
-	h := open(t, nil).another(func(s *Server) {
+	srv := startServer(t, nil).startSibling(func(s *Server) {
 		s.net.WriteTimeout = 10 * time.Millisecond
 		s.cfg.Timeout = time.Second
 		s.Ready()
 	})
-	reader := h.greeted()
+	reader := srv.dialWithHello()
 	reader.call(2, "lock.acquire", "name", "r", "token", "t", "bound", true)
 	reader.call(3, "kv.set", "key", "k", "value", make([]byte, 900_000))
 	reader.send(wire.AppendRequest(nil, 4, "kv.get", p("key", "k")))
-	writer := h.greeted()
+	writer := srv.dialWithHello()
 	writer.call(2, "lock.acquire", "name", "w", "token", "t", "bound", true)
 	ping := wire.AppendRequest(nil, 3, "server.ping", nil)
 	writer.send(ping[:5])
 
-	lockless := h.greeted()
+	lockless := srv.dialWithHello()
 	lockless.send(ping[:5])
-	_, result, err := lockless.next()
+	_, result, err := lockless.readResponse()
 	wantError(t, "an incomplete request without locks", result, err, wire.Protocol)
 
 	reader.expect(4)

@@ -8,29 +8,27 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// Cluster lets an operator see and change the cluster. If a method returns a *wire.Error, the
-// client gets it unchanged.
+// Cluster is the membership API exposed to operators. A returned *wire.Error is passed to the
+// client unchanged.
 type Cluster interface {
-	// Members returns what this host knows about the members.
+	// Members returns this node's view of the membership.
 	Members(ctx context.Context) (wire.Pairs, error)
-	// Join contacts the host with this gossip address, and undoes Leave. With an empty address it
-	// only undoes Leave.
+	// Join reverts Leave and, unless address is empty, contacts the node at that gossip address.
 	Join(ctx context.Context, address string) error
-	// Leave hands everything that this host owns to other hosts.
+	// Leave drains this node by moving its replicas to other nodes.
 	Leave(ctx context.Context) error
-	// Forget removes a member that will not come back. With force it works even if this host can't
-	// reach a majority.
+	// Forget permanently removes a failed member. With force, no quorum is required.
 	Forget(id string, force bool) error
-	// Reload reads the secrets and certificates again. It returns the fingerprints of the secrets.
+	// Reload reloads the secrets and certificates, and returns the fingerprints of the secrets.
 	Reload() ([]string, error)
 }
 
-// clusterMembers answers every client that may open the socket, as lock.list does.
+// clusterMembers is read-only and, like lock.list, requires no operator privileges.
 func clusterMembers(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
 	if c.s.cfg.Cluster == nil {
-		return alone()
+		return noClusterError()
 	}
-	return c.answerLater(&wait{run: func(ctx context.Context, w *wire.Writer) error {
+	return c.deferResponse(&wait{run: func(ctx context.Context, w *wire.Writer) error {
 		members, err := c.s.cfg.Cluster.Members(ctx)
 		w.Pairs(members)
 		return err
@@ -39,23 +37,24 @@ func clusterMembers(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
 
 func clusterJoin(c *conn, req wire.ClusterJoinRequest, _ *wire.Writer) error {
 	address := string(req.Address)
-	return c.operate("join", func(ctx context.Context) error { return c.s.cfg.Cluster.Join(ctx, address) })
+	return c.changeMembership("join", func(ctx context.Context) error { return c.s.cfg.Cluster.Join(ctx, address) })
 }
 
 func clusterLeave(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
-	return c.operate("leave", func(ctx context.Context) error { return c.s.cfg.Cluster.Leave(ctx) })
+	return c.changeMembership("leave", func(ctx context.Context) error { return c.s.cfg.Cluster.Leave(ctx) })
 }
 
 func clusterForget(c *conn, req wire.ClusterForgetRequest, _ *wire.Writer) error {
-	id, force := string(req.NodeID), req.Force
-	return c.operate("forget", func(context.Context) error { return c.s.cfg.Cluster.Forget(id, force) })
+	id := string(req.NodeID)
+	force := req.Force
+	return c.changeMembership("forget", func(context.Context) error { return c.s.cfg.Cluster.Forget(id, force) })
 }
 
 func clusterReload(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
-	if err := c.mayOperate(); err != nil {
+	if err := c.authorizeClusterChange(); err != nil {
 		return err
 	}
-	return c.answerLater(&wait{run: func(_ context.Context, w *wire.Writer) error {
+	return c.deferResponse(&wait{run: func(_ context.Context, w *wire.Writer) error {
 		secrets, err := c.s.cfg.Cluster.Reload()
 		list := make([][]byte, len(secrets))
 		for i, s := range secrets {
@@ -66,40 +65,40 @@ func clusterReload(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
 	}})
 }
 
-// operate runs an operator's change in the background, and answers true when it is done.
-func (c *conn) operate(what string, do func(context.Context) error) error {
-	if err := c.mayOperate(); err != nil {
+// changeMembership authorizes the client, runs apply in the background and responds with true.
+func (c *conn) changeMembership(operation string, apply func(context.Context) error) error {
+	if err := c.authorizeClusterChange(); err != nil {
 		return err
 	}
-	log := c.s.cfg.Log.With("what", what, "pid", c.who.PID, "uid", c.peer.uid)
-	return c.answerLater(&wait{run: func(ctx context.Context, w *wire.Writer) error {
+	log := c.s.cfg.Log.With("operation", operation, "pid", c.clientInfo.PID, "uid", c.peer.uid)
+	return c.deferResponse(&wait{run: func(ctx context.Context, w *wire.Writer) error {
 		log.Info("an operator changes the cluster")
 		w.Bool(true)
-		return do(ctx)
+		return apply(ctx)
 	}})
 }
 
-// mayOperate returns an error if the client may not change the cluster. The permissions of the
-// socket are not enough, because PHP may open it too, and a change affects all tenants and hosts.
-func (c *conn) mayOperate() error {
+// authorizeClusterChange requires a cluster and an operator. Socket permissions are insufficient:
+// PHP can connect too, and a change affects every tenant and node.
+func (c *conn) authorizeClusterChange() error {
 	if c.s.cfg.Cluster == nil {
-		return alone()
+		return noClusterError()
 	}
-	return c.mustOperate("change the cluster")
+	return c.requireOperator("change the cluster")
 }
 
 func (c *conn) isOperator() bool { return c.peer.uid == 0 || c.peer.uid == os.Geteuid() }
 
-func (c *conn) mustOperate(to string) error {
+func (c *conn) requireOperator(action string) error {
 	if c.isOperator() {
 		return nil
 	}
-	own := os.Geteuid()
-	return failure(wire.Refused, "not_operator",
-		fmt.Sprintf("only root and the daemon's own user, number %d, may %s; this is user number %d", own, to, c.peer.uid),
+	daemonUID := os.Geteuid()
+	return newError(wire.Refused, "not_operator",
+		fmt.Sprintf("only root and the daemon's own user (UID %d) may %s; the client has UID %d", daemonUID, action, c.peer.uid),
 		"uid", c.peer.uid)
 }
 
-func alone() error {
-	return failure(wire.Refused, "no_cluster", "this daemon is alone: cluster.bind is not set")
+func noClusterError() error {
+	return newError(wire.Refused, "no_cluster", "clustering is disabled: cluster.bind is not set")
 }

@@ -21,7 +21,7 @@ func sessionCommit(c *conn, req wire.SessionCommitRequest, w *wire.Writer) error
 	if err != nil {
 		return err
 	}
-	r, err := c.do(cmd)
+	r, err := c.execute(cmd)
 	switch {
 	case err != nil:
 		return err
@@ -29,7 +29,7 @@ func sessionCommit(c *conn, req wire.SessionCommitRequest, w *wire.Writer) error
 		return wire.TooLargeError("the merged session", int(r.RequiredBytes), cmd.Merge.MaxBytes)
 	case r.Status == command.Refused:
 		c.reportRejectedCommit(cmd, r.Reason)
-		return refusal(&r)
+		return rejectionError(&r)
 	}
 	c.reportConcurrentCommit(cmd)
 	w.Map(3)
@@ -46,11 +46,11 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 	case err != nil:
 		return nil, err
 	case !req.Touch && req.Data == nil:
-		return nil, c.misused("data or touch is required")
+		return nil, c.invalidRequest("data or touch is required")
 	case req.TTLMillis < 1:
-		return nil, c.misused("ttl_ms is %d; it must be at least 1", req.TTLMillis)
+		return nil, c.invalidRequest("ttl_ms is %d; it must be at least 1", req.TTLMillis)
 	case !isPolicy:
-		return nil, c.misused("on_conflict is %q; it must be overwrite, reject or merge", req.OnConflict)
+		return nil, c.invalidRequest("on_conflict is %q; it must be overwrite, reject or merge", req.OnConflict)
 	}
 	cmd := &c.reused.commit
 	*cmd = command.SessionCommit{
@@ -80,8 +80,8 @@ func (c *conn) reportRejectedCommit(cmd *command.SessionCommit, reason command.R
 	if cmd.Touch && cmd.Label == nil && reason != command.Full {
 		return
 	}
-	c.s.cfg.Metrics.refusals.WithLabelValues(reason.String()).Inc()
-	c.s.net.Log.Warn("session write refused", c.commitAttrs(cmd, "fence", cmd.FencingToken, "why", reason.String())...)
+	c.s.cfg.Metrics.rejectedWrites.WithLabelValues(reason.String()).Inc()
+	c.s.net.Log.Warn("session write refused", c.commitAttrs(cmd, "fencing_token", cmd.FencingToken, "reason", reason.String())...)
 }
 
 // reportConcurrentCommit logs and counts the concurrent changes that a commit merged or discarded.
@@ -102,6 +102,6 @@ func (c *conn) reportConcurrentCommit(cmd *command.SessionCommit) {
 }
 
 func (c *conn) commitAttrs(cmd *command.SessionCommit, more ...any) []any {
-	attrs := []any{"session", command.HandleOf(cmd.Key), "tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "script", c.who.Script}
+	attrs := []any{"session", command.HandleOf(cmd.Key), "tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "script", c.clientInfo.Script}
 	return append(attrs, more...)
 }

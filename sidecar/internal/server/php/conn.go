@@ -20,35 +20,34 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// keptName is the longest bucket name that a connection caches, in bytes.
-const keptName = 64
+// maxCachedBucketLen is the longest bucket name that a connection caches, in bytes.
+const maxCachedBucketLen = 64
 
-// conn is the client of one connection, and its current request. It is the connection's
-// server.Protocol.
+// conn holds the state of a connection and its current request. It implements server.Protocol.
 type conn struct {
 	*server.Conn
-	s       *Server
-	client  *locks.Client
-	peer    peer
-	who     *command.ClientInfo // its locks point to it too: replaced, never changed
-	opened  time.Time
-	greeted bool
-	waits   waits
+	s             *Server
+	client        *locks.Client
+	peer          peer
+	clientInfo    *command.ClientInfo // copy-on-write, because held locks share it
+	acceptedAt    time.Time
+	handshakeDone bool
+	waits         waitSet
 
-	sessions   sessionAccess // set by hello
-	heldBucket string        // the namespace that this client holds for an import, if any
+	sessions     sessionAccess // set by hello
+	importBucket string        // the namespace that this client holds for an import, if any
 
 	lockRequest   locks.Request // describes the current request to client, through ctx
 	stopPeerWatch func()        // nil until watchPeerExit is called
 
-	req    wire.Request
-	w      *wire.Writer // writes to Out
-	later  bool         // the current request is answered when its wait ends
-	reused reusedCommands
-	bucket string          // the last bucket's name, cached to save allocations
-	memory reserver        // for the answers in Out
-	ctx    context.Context // for commands; they reserve memory in memory
-	yield  func() bool     // c.proceed, stored to save allocations
+	req              wire.Request
+	w                *wire.Writer // writes to Out
+	responseDeferred bool         // a wait will respond to the current request
+	reused           reusedCommands
+	bucket           string          // the last bucket's name, cached to save allocations
+	memory           reserver        // for the responses in Out
+	ctx              context.Context // carries memory and lockRequest to the locker
+	yield            func() bool     // c.yieldAndContinue, bound once to avoid allocations
 }
 
 // reusedCommands holds the most frequent commands, so that executing them does not allocate.
@@ -59,11 +58,11 @@ type reusedCommands struct {
 	commit command.SessionCommit
 }
 
-// peer is the client's process and user, as the kernel reports them.
+// peer holds the client's credentials from SO_PEERCRED.
 type peer struct{ pid, uid int }
 
 func newConn(s *Server, nc net.Conn) (*conn, error) {
-	c := &conn{s: s, opened: time.Now()}
+	c := &conn{s: s, acceptedAt: time.Now()}
 	var err error
 	if c.Conn, err = s.net.NewConn(nc, c); err != nil {
 		return nil, err
@@ -72,72 +71,74 @@ func newConn(s *Server, nc net.Conn) (*conn, error) {
 	return c, nil
 }
 
-// unknownUID is not a valid user number. It is used when the kernel does not report one.
+// unknownUID marks a peer whose credentials are unavailable. Such a peer fails the handshake.
 const unknownUID = -1
 
 func peerOf(raw syscall.RawConn) peer {
-	p := peer{uid: unknownUID}
-	raw.Control(func(fd uintptr) {
-		if cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-			p = peer{pid: int(cred.Pid), uid: int(cred.Uid)}
-		}
+	var cred *unix.Ucred
+	var credErr error
+	err := raw.Control(func(fd uintptr) {
+		cred, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
 	})
-	return p
+	if err != nil || credErr != nil {
+		return peer{uid: unknownUID}
+	}
+	return peer{pid: int(cred.Pid), uid: int(cred.Uid)}
 }
 
 func (c *conn) serve() {
-	c.begin()
+	c.initState()
 	c.Run()
-	c.endHold()
-	c.waits.cancel()
+	c.releaseImportHold()
+	c.waits.cancelAll()
 	c.client.Close()
 	c.waits.running.Wait()
 	if c.stopPeerWatch != nil {
 		c.stopPeerWatch()
 	}
 	c.Close()
-	c.giveBack()
+	c.releaseConnectionQuotas()
 }
 
-// begin prepares an admitted connection for its first request.
-func (c *conn) begin() {
+// initState prepares an admitted connection for its first request.
+func (c *conn) initState() {
 	c.client = c.s.locker.NewClient()
-	c.who = &command.ClientInfo{PID: c.peer.pid}
-	c.waits = waits{c: c}
+	c.clientInfo = &command.ClientInfo{PID: c.peer.pid}
+	c.waits = waitSet{c: c}
 	c.w = wire.NewWriter(&c.Out)
-	c.yield = c.proceed
+	c.yield = c.yieldAndContinue
 	c.memory = reserver{c: c, reserved: &c.Memory, slot: c.Slot}
 	c.ctx = locks.WithReserver(context.Background(), &c.memory)
 	c.ctx = locks.WithRequest(c.ctx, &c.lockRequest)
 	c.TolerateSlowReader(c.client.HoldsLocks)
 }
 
-// LogAttrs is part of server.Protocol.
+// LogAttrs implements server.Protocol.
 func (c *conn) LogAttrs() []any { return []any{"pid", c.peer.pid, "uid", c.peer.uid} }
 
-// ReadDeadline gives the client limits.message_timeout for hello and for each unfinished message. A lock
-// holder is exempt: if it times out while sending, it completes the message with its next request.
+// ReadDeadline applies limits.message_timeout to the handshake and to partial frames. Lock holders
+// are exempt: a client that times out while sending completes the frame with its next request.
 func (c *conn) ReadDeadline(int) time.Time {
 	switch {
-	case !c.greeted:
-		return c.opened.Add(c.s.cfg.Timeout)
+	case !c.handshakeDone:
+		return c.acceptedAt.Add(c.s.cfg.Timeout)
 	case !c.PartialSince.IsZero() && !c.client.HoldsLocks():
 		return c.PartialSince.Add(c.s.cfg.Timeout)
 	}
 	return time.Time{}
 }
 
-// AppendCloseReason sends an error that belongs to no request.
+// AppendCloseReason writes a connection-level error, which has request ID 0.
 func (c *conn) AppendCloseReason(err error) {
-	e := asError(err)
+	e := toWireError(err)
 	switch {
 	case errors.Is(err, server.ErrInputBufferFull):
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		what := "a message that was begun"
-		if !c.greeted {
-			what = "hello"
+		expected := "the rest of the request"
+		if !c.handshakeDone {
+			expected = "hello"
 		}
-		e = &wire.Error{Code: wire.Protocol, Message: fmt.Sprintf("%s did not arrive whole within %v", what, c.s.cfg.Timeout)}
+		e = &wire.Error{Code: wire.Protocol, Message: fmt.Sprintf("timed out after %v waiting for %s", c.s.cfg.Timeout, expected)}
 		fallthrough
 	default:
 		c.s.cfg.Metrics.malformed.Inc()
@@ -146,13 +147,13 @@ func (c *conn) AppendCloseReason(err error) {
 	c.w.Error(0, e)
 }
 
-// Serve runs all requests that have arrived completely.
+// Serve executes every complete frame in the input and returns the number of bytes consumed.
 func (c *conn) Serve(in []byte) (used int, err error) {
 	for rest := in; ; c.Slot.FinishRequest() {
 		var frame []byte
 		frame, rest, err = wire.NextFrame(rest, c.s.cfg.MaxFrame)
 		if errors.Is(err, wire.ErrIncomplete) {
-			c.forget()
+			c.resetRequest()
 			return len(in) - len(rest), nil
 		}
 		if err == nil {
@@ -167,17 +168,17 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 	}
 }
 
-// forget drops the references to the last request. They would keep a buffer in memory that the
-// connection has given back.
-func (c *conn) forget() {
+// resetRequest drops all references to the last request, which would otherwise pin an input buffer
+// that the connection has released.
+func (c *conn) resetRequest() {
 	c.req.Reset()
 	c.reused = reusedCommands{}
-	if len(c.bucket) > keptName {
+	if len(c.bucket) > maxCachedBucketLen {
 		c.bucket = ""
 	}
 }
 
-// serveFrame runs one request. It returns an error when the connection must end.
+// serveFrame executes one request. A returned error is fatal to the connection.
 func (c *conn) serveFrame(frame []byte) error {
 	err := c.req.Decode(frame)
 	if errors.Is(err, wire.ErrMalformed) {
@@ -186,9 +187,9 @@ func (c *conn) serveFrame(frame []byte) error {
 	r := &c.req
 	start := len(c.Out)
 	c.w.BeginResponse(r.ID)
-	c.later = false
+	c.responseDeferred = false
 	if err == nil {
-		err = c.call(r)
+		err = c.dispatch(r)
 	}
 	switch {
 	case errors.Is(err, errHelloRequired):
@@ -196,59 +197,57 @@ func (c *conn) serveFrame(frame []byte) error {
 		return err
 	case err != nil:
 		c.Out = c.Out[:start]
-		c.w.Error(r.ID, asError(err))
-	case !c.later:
+		c.w.Error(r.ID, toWireError(err))
+	case !c.responseDeferred:
 		c.w.EndFrame(start)
 	}
-	if c.later || r.Notification {
+	if c.responseDeferred || r.Notification {
 		c.Out = c.Out[:start]
 	}
-	if !c.later {
-		c.s.cfg.Metrics.count(r.Method, err)
+	if !c.responseDeferred {
+		c.s.cfg.Metrics.countRequest(r.Method, err)
 	}
 	return nil
 }
 
-// call runs the request's handler, which writes the result to Out.
-func (c *conn) call(r *wire.Request) error {
+// dispatch runs the request's handler, which writes the result to Out.
+func (c *conn) dispatch(r *wire.Request) error {
 	c.lockRequest = locks.Request{ID: r.ID}
 	before := len(c.Out)
 	err := handlers[r.Method].serve(c)
-	if size, limit := len(c.Out)-before, c.s.cfg.MaxFrame+answerSlack; err == nil && size > limit {
-		return wire.TooLargeError("the answer", size, limit)
+	if size, limit := len(c.Out)-before, c.s.cfg.MaxFrame+responseOverhead; err == nil && size > limit {
+		return wire.TooLargeError("the response", size, limit)
 	}
 	return err
 }
 
-// keyCost is the memory for one key in a request's list, without the key's bytes. Short keys take
-// more memory here than in the frame.
+// keyCost is the overhead of each decoded key in bytes. For short keys it exceeds the encoded size.
 const keyCost = int64(unsafe.Sizeof([]byte{}))
 
-// answerSlack is how much longer than the frame limit an answer may be. A session that fits in a
-// commit must also fit in the answer to session.open, which has more fields.
-const answerSlack = 8 << 10
+// responseOverhead is how many bytes a response may exceed the frame limit by. Any session that
+// fits in a commit must also fit in the session.open response, which has more fields.
+const responseOverhead = 8 << 10
 
-// reserver reserves the memory for answers that are sent together. It is the locks.Reserver of
-// their commands.
+// reserver charges a batch of responses to the output buffer quota. It implements locks.Reserver.
 type reserver struct {
 	c        *conn
 	reserved *tenant.Reservation
-	slot     *tenant.Slot // nil: the answer is built in a goroutine of its own, which has no turn
+	slot     *tenant.Slot // nil for deferred responses, which run outside the scheduler
 }
 
-// Reserve reserves memory for n more bytes of an answer. Its errors can be sent to the client.
+// Reserve reserves n additional bytes. Its errors are suitable for the client.
 func (r *reserver) Reserve(n int64) error {
-	if limit := r.c.s.cfg.MaxFrame + answerSlack; n > int64(limit) {
-		return wire.TooLargeError("the answer", int(n), limit)
+	if limit := r.c.s.cfg.MaxFrame + responseOverhead; n > int64(limit) {
+		return wire.TooLargeError("the response", int(n), limit)
 	}
-	return r.check(n, r.reserved.Reserve(n, r.slot))
+	return r.reportFailure(n, r.reserved.Reserve(n, r.slot))
 }
 
-// take makes sure that n bytes are reserved for the answer and the data that it is built from.
-func (r *reserver) take(n int64) error { return r.check(n, r.reserved.Ensure(n, r.slot)) }
+// ensure grows the reservation to at least n bytes, for a response and its intermediate data.
+func (r *reserver) ensure(n int64) error { return r.reportFailure(n, r.reserved.Ensure(n, r.slot)) }
 
-// check counts and logs a refused reservation.
-func (r *reserver) check(n int64, err error) error {
+// reportFailure logs and counts err, if any, and returns it.
+func (r *reserver) reportFailure(n int64, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -265,42 +264,42 @@ func (c *conn) header(bucket, key []byte) command.Header {
 	return command.Header{Keyspace: keyspace, Key: key, MaxResponseBytes: tenant.UnreservedBytes}
 }
 
-// proceed is called from time to time by long requests. It lets other connections run. It returns
-// false when the answer is no longer needed. While the server closes, it does not ask whether the
-// client has gone: the answer would always be yes.
-func (c *conn) proceed() bool {
+// yieldAndContinue lets other connections run during a long request, and reports whether the
+// response is still needed. PeerClosed is ignored while draining, when it is always true.
+func (c *conn) yieldAndContinue() bool {
 	c.Slot.Yield()
 	return c.s.net.Context.Err() == nil && (c.Draining() || !c.PeerClosed())
 }
 
-func (c *conn) do(cmd command.Command) (command.Result, error) {
+func (c *conn) execute(cmd command.Command) (command.Result, error) {
 	cmd.Head().Yield = c.yield
 	return c.client.Do(c.ctx, cmd)
 }
 
-// ask is like do, and returns an error if the store refuses the command.
-func (c *conn) ask(cmd command.Command) (command.Result, error) {
-	r, err := c.do(cmd)
+// executeChecked is like execute, but converts a rejection by the store into an error.
+func (c *conn) executeChecked(cmd command.Command) (command.Result, error) {
+	r, err := c.execute(cmd)
 	if err == nil && r.Status == command.Refused {
-		err = refusal(&r)
+		err = rejectionError(&r)
 	}
 	return r, err
 }
 
-// requester returns the client's identity, with the script that runs now.
-func (c *conn) requester(script []byte) *command.ClientInfo {
-	const shown = 1 << 10
-	if script = script[:min(len(script), shown)]; string(script) != c.who.Script {
-		who := *c.who
-		who.Script = string(script)
-		c.who = &who
+// clientInfoFor records script as the client's current script and returns the updated identity.
+func (c *conn) clientInfoFor(script []byte) *command.ClientInfo {
+	const maxScriptLen = 1 << 10
+	script = script[:min(len(script), maxScriptLen)]
+	if string(script) != c.clientInfo.Script {
+		info := *c.clientInfo
+		info.Script = string(script)
+		c.clientInfo = &info
 	}
-	return c.who
+	return c.clientInfo
 }
 
-// own copies a command, so that it stays valid after its frame is gone and the connection's turn
-// has ended.
-func own[C command.Command](cmd C) C {
+// detachCommand returns a copy of cmd that references neither the input buffer nor the connection's
+// scheduler slot, for use by a deferred response.
+func detachCommand[C command.Command](cmd C) C {
 	clone := command.Clone(cmd)
 	command.ResetResponse(clone)
 	h := clone.Head()

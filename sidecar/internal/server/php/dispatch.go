@@ -8,12 +8,12 @@ import (
 )
 
 var handlers = []handler{
-	wire.Hello:            newHandler(greet, admitAlways),
-	wire.ServerPing:       newHandler(ping, admitDuringStartup),
-	wire.ServerStatus:     newHandler(status, admitDuringStartup),
+	wire.Hello:            newHandler(handleHello, admitAlways),
+	wire.ServerPing:       newHandler(serverPing, admitDuringStartup),
+	wire.ServerStatus:     newHandler(serverStatus, admitDuringStartup),
 	wire.ServerLocks:      newHandler(serverLocks, admitRateLimited),
 	wire.ServerSessions:   newHandler(serverSessions, admitRateLimited),
-	wire.ServerOverview:   newHandler(overview, admitRateLimited),
+	wire.ServerOverview:   newHandler(serverOverview, admitRateLimited),
 	wire.ServerCancel:     newHandler(cancelRequests, admitAlways),
 	wire.ServerEndRequest: newHandler(endRequest, admitAlways),
 
@@ -45,7 +45,7 @@ var handlers = []handler{
 	wire.KVMGet:       newHandler(kvMGet, admitRateLimited),
 	wire.KVSet:        newHandler(kvSet, admitRateLimited),
 	wire.KVSetNX:      newHandler(kvSetNX, admitRateLimited),
-	wire.KVDel:        newHandler(count(command.OpDelete), admitRateLimited),
+	wire.KVDel:        newHandler(countKeys(command.OpDelete), admitRateLimited),
 	wire.KVDelIfEq:    newHandler(kvDelIfEq, admitRateExempt), // releases a lock stored as a value
 	wire.KVExpire:     newHandler(kvExpire, admitRateLimited),
 	wire.KVExpireIfEq: newHandler(kvExpireIfEq, admitRateExempt), // renews a lock stored as a value
@@ -54,7 +54,7 @@ var handlers = []handler{
 	wire.KVIncrBy:     newHandler(kvIncrBy, admitRateLimited),
 	wire.KVAppend:     newHandler(kvAppend, admitRateLimited),
 	wire.KVGetDel:     newHandler(kvGetDel, admitRateLimited),
-	wire.KVExists:     newHandler(count(command.OpTTL), admitRateLimited),
+	wire.KVExists:     newHandler(countKeys(command.OpTTL), admitRateLimited),
 	wire.KVStrlen:     newHandler(kvStrlen, admitRateLimited),
 	wire.KVScan:       newHandler(kvScan, admitRateLimited),
 	wire.KVFlush:      newHandler(kvFlush, admitRateLimited),
@@ -77,13 +77,13 @@ func newHandler[R any](execute func(*conn, R, *wire.Writer) error, admit func(*c
 		if err != nil {
 			return err
 		}
-		if !c.greeted && c.req.Method != wire.Hello {
+		if !c.handshakeDone && c.req.Method != wire.Hello {
 			return errHelloRequired
 		}
 		if err := admit(c, req); err != nil {
 			return err
 		}
-		if err := c.memory.take(int64(c.req.KeyCount()) * keyCost); err != nil {
+		if err := c.memory.ensure(int64(c.req.KeyCount()) * keyCost); err != nil {
 			return err
 		}
 		return execute(c, req, c.w)
@@ -106,8 +106,8 @@ func admitAlways[R any](c *conn, _ R) error { return c.chargeRate(true) }
 
 // admitSessionRead also rejects the request while an import blocks the session's namespace.
 func admitSessionRead(c *conn, session wire.SessionRef) error {
-	if c.s.holds(c, session.Prefix) {
-		return errHeld
+	if c.s.blockedByImport(c, session.Prefix) {
+		return errImportInProgress
 	}
 	return admitRateLimited(c, session)
 }
@@ -136,7 +136,7 @@ func (c *conn) admitWhenReady(rateExempt bool) error {
 // chargeRate counts a request against the tenant's rate limit. An exempt request is never rejected.
 func (c *conn) chargeRate(exempt bool) error {
 	if err := c.s.cfg.Tenant.AdmitRequest(exempt); err != nil {
-		return c.tooFast(err)
+		return c.rejectRateLimited(err)
 	}
 	return nil
 }

@@ -1,18 +1,17 @@
-// Package php serves the client protocol (docs/reference/protocol.md) on a Unix socket. It accepts
-// connections, asks the kernel for the client's process and user, turns requests into store
-// commands, and writes the answers. It makes no decisions about keys or locks, and its only state
-// is that of its connections.
+// Package php serves the client protocol (docs/reference/protocol.md) on a Unix socket. It
+// identifies clients by their peer credentials, translates requests into store commands, and
+// encodes the responses. Key and lock semantics are left to the store.
 //
 // # Concurrency
 //
-// One goroutine per connection reads requests, runs them and writes the answers. Only a request
-// that has to wait (for a busy lock, or in kv.wait) gets its own goroutine. So the connection's
-// goroutine continues to read, and notices at once when the client disconnects.
+// One goroutine per connection reads, executes and responds to requests. A blocking request, such
+// as kv.wait or the acquisition of a busy lock, moves to its own goroutine. The connection
+// therefore keeps reading and detects a disconnect immediately.
 //
 // # Guarantees
 //
-//   - The socket determines the tenant. A client can't choose another one.
-//   - A connection's buffer grows only when data has arrived, and holds one frame at most.
-//   - Answers to requests that arrived together are sent in one write, unless they are large.
-//   - When a connection ends, its waits are cancelled and its bound locks are released.
+//   - The socket determines the tenant; a client cannot select another.
+//   - The input buffer grows with the bytes received, not the announced length, up to one frame.
+//   - Responses to pipelined requests are batched into one write, unless they are large.
+//   - Closing a connection cancels its waits and releases its bound locks.
 package php

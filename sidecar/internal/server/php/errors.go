@@ -12,23 +12,22 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// failure returns an error for the client. Its details are the reason, and keys and values in turn.
-func failure(code wire.Code, reason, message string, details ...any) *wire.Error {
+// newError builds a protocol error. details are alternating keys and values.
+func newError(code wire.Code, reason, message string, details ...any) *wire.Error {
 	return &wire.Error{Code: code, Message: message, Details: append(wire.Fields("reason", reason), wire.Fields(details...)...)}
 }
 
-// failures has the code and the reason for each error of other packages. The first row that fits
-// counts.
-var failures = []struct {
+// errorMappings translates sentinel errors to protocol errors. The first match wins.
+var errorMappings = []struct {
 	err    error
 	code   wire.Code
-	reason string // empty: none
+	reason string // optional
 }{
 	{wire.ErrMalformed, wire.Protocol, ""},
-	{locks.ErrStopping, wire.Unavailable, "stopping"}, // the client should ask the next daemon
+	{locks.ErrStopping, wire.Unavailable, "stopping"}, // clients retry after the restart
 	{locks.ErrClosed, wire.Unavailable, "stopping"},
 	{ErrStarting, wire.Unavailable, "starting"},
-	{errHeld, wire.Unavailable, "starting"},
+	{errImportInProgress, wire.Unavailable, "starting"},
 	{server.ErrInputBufferFull, wire.Unavailable, tenant.ReasonInputBuffer.String()},
 	{tenant.ErrNoMemory, wire.Unavailable, tenant.ReasonOutputBuffer.String()},
 	{command.ErrReadOnly, wire.Unavailable, "journal_unwritable"},
@@ -39,31 +38,31 @@ var failures = []struct {
 	{command.ErrOutcomeUnknown, wire.Unreachable, ""},
 }
 
-func asError(err error) *wire.Error {
+func toWireError(err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
 	}
-	for _, f := range failures {
-		if !errors.Is(err, f.err) {
+	for _, mapping := range errorMappings {
+		if !errors.Is(err, mapping.err) {
 			continue
 		}
-		if f.reason == "" {
-			return &wire.Error{Code: f.code, Message: err.Error()}
+		if mapping.reason == "" {
+			return &wire.Error{Code: mapping.code, Message: err.Error()}
 		}
-		return failure(f.code, f.reason, err.Error())
+		return newError(mapping.code, mapping.reason, err.Error())
 	}
 	return &wire.Error{Code: wire.Internal, Message: err.Error()}
 }
 
-func (c *conn) misused(format string, args ...any) *wire.Error {
+func (c *conn) invalidRequest(format string, args ...any) *wire.Error {
 	return &wire.Error{Code: wire.Protocol, Message: c.req.Method.String() + ": " + fmt.Sprintf(format, args...)}
 }
 
-// refusals has the message for each reason why the store refuses a command.
-var refusals = map[command.Reason]string{
-	command.Superseded: "the lock was granted to another request since",
+// rejectionMessages describes each reason for which the store rejects a command.
+var rejectionMessages = map[command.Reason]string{
+	command.Superseded: "the lock has since been granted to another request",
 	command.Destroyed:  "the session was destroyed after it was read",
-	command.Forgotten:  "the lock ended so long ago that the daemon cannot know whether another request got it",
+	command.Forgotten:  "the fencing token is too old to be validated",
 	command.NotHolder:  "this token does not hold the lock",
 	command.Conflict:   "another request changed the session after it was read",
 	command.NotInteger: "the value is not a 64-bit integer",
@@ -75,56 +74,57 @@ var refusals = map[command.Reason]string{
 	command.Full:       "memory is full and nothing more can be evicted",
 }
 
-func refusal(r *command.Result) *wire.Error {
+func rejectionError(r *command.Result) *wire.Error {
 	if r.Reason != command.Full {
-		return failure(wire.Refused, r.Reason.String(), refusals[r.Reason])
+		return newError(wire.Refused, r.Reason.String(), rejectionMessages[r.Reason])
 	}
 	setting := "memory.limit"
 	if r.Memory.PerTenant {
 		setting = "the tenant's memory_limit, or memory.tenant_limit"
 	}
-	return failure(wire.Refused, r.Reason.String(),
-		fmt.Sprintf("%s: %d bytes are needed, %d of %d are in use (%s)", refusals[r.Reason], r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting),
+	return newError(wire.Refused, r.Reason.String(),
+		fmt.Sprintf("%s: %d bytes required, %d of %d in use (%s)", rejectionMessages[r.Reason], r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting),
 		"needed", r.RequiredBytes, "used", r.Memory.Bytes, "limit", r.Memory.Limit)
 }
 
-// overLimit returns the error for something above a limit, with the setting that has the limit.
-func overLimit(code wire.Code, why tenant.Reason, message string, limit int64, setting string) *wire.Error {
-	return failure(code, why.String(), message, "limit", limit, "setting", setting)
+// limitError builds an error that reports an exceeded limit and the setting that controls it.
+func limitError(code wire.Code, reason tenant.Reason, message string, limit int64, setting string) *wire.Error {
+	return newError(code, reason.String(), message, "limit", limit, "setting", setting)
 }
 
-func (c *conn) tooFast(err error) error {
+func (c *conn) rejectRateLimited(err error) error {
 	e, ok := errors.AsType[*tenant.RateLimitError](err)
 	if !ok {
 		return err
 	}
 	c.Warn("request refused: the tenant sends too many", "tenant", c.s.cfg.Tenant.Name, "limit", e.Limit)
-	refused := overLimit(wire.Refused, tenant.ReasonRate, e.Error(), int64(e.Limit), e.Setting)
-	refused.Details = append(refused.Details, wire.Fields("retry_after_ms", e.RetryAfterMillis())...)
-	return refused
+	rejection := limitError(wire.Refused, tenant.ReasonRate, e.Error(), int64(e.Limit), e.Setting)
+	rejection.Details = append(rejection.Details, wire.Fields("retry_after_ms", e.RetryAfterMillis())...)
+	return rejection
 }
 
-func (c *conn) tooManyWait() *wire.Error {
+func (c *conn) rejectWaiter() *wire.Error {
 	t := c.s.cfg.Tenant
-	limit, setting := t.Waiters.Limit(), t.Setting("waiters")
+	limit := t.Waiters.Limit()
+	setting := t.Setting("waiters")
 	c.ReportRejection(t, tenant.ReasonWaiters, "wait refused: too many requests of the tenant wait", "limit", limit)
-	return overLimit(wire.Refused, tenant.ReasonWaiters,
-		fmt.Sprintf("%d requests of tenant %s wait already, which is the limit (%s)", limit, t.Name, setting), limit, setting)
+	return limitError(wire.Refused, tenant.ReasonWaiters,
+		fmt.Sprintf("tenant %s has reached its limit of %d waiting requests (%s)", t.Name, limit, setting), limit, setting)
 }
 
-func busy(o *outcome) *wire.Error {
-	holder := o.cmd.LockGrant().Holder
-	message := "another holds the lock"
+func busyError(res *acquireResult) *wire.Error {
+	holder := res.cmd.LockGrant().Holder
+	message := "the lock is held by another client"
 	if holder == nil { // released, and not yet granted to the next waiter
 		message = "the lock is about to be granted to the first waiting request"
 	}
-	if o.waited > 0 {
-		message += fmt.Sprintf(", after %v of waiting", o.waited.Round(time.Millisecond))
+	if res.waited > 0 {
+		message += fmt.Sprintf(" (waited %v)", res.waited.Round(time.Millisecond))
 	}
-	e := failure(wire.Busy, "wait_timeout", message,
-		"waited_ms", o.waited.Milliseconds(), "waiters", o.waiters)
+	e := newError(wire.Busy, "wait_timeout", message,
+		"waited_ms", res.waited.Milliseconds(), "waiters", res.waiters)
 	if holder != nil {
-		e.Details = append(e.Details, wire.Fields("holder", locks.Holder(holder, o.Now))...)
+		e.Details = append(e.Details, wire.Fields("holder", locks.Holder(holder, res.Now))...)
 	}
 	return e
 }

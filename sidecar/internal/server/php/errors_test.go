@@ -12,79 +12,78 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// disk is a keeper that can be full. It notices that when it writes, and is not ready afterwards.
-type disk struct{ full, noticed atomic.Bool }
+// fakeDisk simulates a journal on a full disk. Ready fails only after a Commit has failed.
+type fakeDisk struct{ full, writeFailed atomic.Bool }
 
 var errFull = errors.New("no space left on device")
 
-func (d *disk) Ready() error {
-	if d.noticed.Load() {
+func (d *fakeDisk) Ready() error {
+	if d.writeFailed.Load() {
 		return errFull
 	}
 	return nil
 }
 
-func (d *disk) Commit() error {
-	d.noticed.Store(d.full.Load())
+func (d *fakeDisk) Commit() error {
+	d.writeFailed.Store(d.full.Load())
 	return d.Ready()
 }
 
-// becomes makes the disk full or not. It has to notice that anew.
-func (d *disk) becomes(full bool) {
+// setFull sets whether commits fail, and clears any previous failure.
+func (d *fakeDisk) setFull(full bool) {
 	d.full.Store(full)
-	d.noticed.Store(false)
+	d.writeFailed.Store(false)
 }
 
-// TestPromise5AChangeThatIsNotKeptIsNotRefused: A change that was made but not written has an
-// unknown outcome. A change that was not made is refused.
-func TestPromise5AChangeThatIsNotKeptIsNotRefused(t *testing.T) {
-	d := &disk{}
+// A write that was applied but not persisted has an unknown outcome. Later writes are rejected
+// without being applied.
+func TestPromise5_UnpersistedWriteHasUnknownOutcome(t *testing.T) {
+	d := &fakeDisk{}
 	s := store.New(store.Limits{})
 	s.OnChange(func([]byte) {})
-	h := openOver(t, journal.NewLocal(s, now, d), nil)
-	v := h.visit()
-	d.becomes(true)
-	v.fails(wire.Unreachable, "not_persisted", "kv.incr_by", "key", "n", "delta", 1)
-	v.fails(wire.Unavailable, "journal_unwritable", "kv.incr_by", "key", "n", "delta", 1)
-	if n := v.ask("kv.get", "key", "n"); string(n.([]byte)) != "1" {
-		t.Errorf("n is %s", n)
+	srv := startServerWith(t, journal.NewLocal(s, now, d), nil)
+	cli := srv.connect()
+	d.setFull(true)
+	cli.mustFail(wire.Unreachable, "not_persisted", "kv.incr_by", "key", "n", "delta", 1)
+	cli.mustFail(wire.Unavailable, "journal_unwritable", "kv.incr_by", "key", "n", "delta", 1)
+	if n := cli.mustCall("kv.get", "key", "n"); string(n.([]byte)) != "1" {
+		t.Errorf("n = %s, want 1", n)
 	}
-	d.becomes(true)
-	v.fails(wire.Unreachable, "not_persisted", "lock.acquire", "name", "l", "token", "t", "bound", true)
-	v.Close() // this releases the lock, although the release can't be written
-	d.becomes(false)
-	h.visit().ask("lock.acquire", "name", "l", "token", "u", "wait_ms", 20_000)
+	d.setFull(true)
+	cli.mustFail(wire.Unreachable, "not_persisted", "lock.acquire", "name", "l", "token", "t", "bound", true)
+	cli.Close() // releases the lock even though the journal is unwritable
+	d.setFull(false)
+	srv.connect().mustCall("lock.acquire", "name", "l", "token", "u", "wait_ms", 20_000)
 }
 
-// hesitant is an executor that does not decide the next commands.
-type hesitant struct {
+// unavailableExecutor fails the next failuresLeft commands with ErrUnavailable.
+type unavailableExecutor struct {
 	command.Executor
-	undecided atomic.Int32
+	failuresLeft atomic.Int32
 }
 
-func (h *hesitant) Do(ctx context.Context, c command.Command) (command.Result, error) {
-	if h.undecided.Add(-1) >= 0 {
+func (e *unavailableExecutor) Do(ctx context.Context, c command.Command) (command.Result, error) {
+	if e.failuresLeft.Add(-1) >= 0 {
 		return command.Result{}, command.ErrUnavailable
 	}
-	return h.Executor.Do(ctx, c)
+	return e.Executor.Do(ctx, c)
 }
 
-// TestALockWhoseOwnerIsChangingIsWaitedFor: This applies if the client wants to wait and asks for a
-// lock.
-func TestALockWhoseOwnerIsChangingIsWaitedFor(t *testing.T) {
-	a := &hesitant{Executor: journal.NewLocal(store.New(store.Limits{}), now, nil)}
-	h := openOver(t, a, nil)
-	v := h.visit()
-	a.undecided.Store(3)
-	v.ask("session.open", "id", "sid", "token", "t", "lease_ms", 30_000, "wait_ms", 20_000)
-	if n := h.l.Held(); n != 1 {
-		t.Errorf("%d locks are held", n)
+// Only requests that acquire a lock and set wait_ms are retried.
+func TestAcquire_WaitsThroughLeaderElection(t *testing.T) {
+	executor := &unavailableExecutor{Executor: journal.NewLocal(store.New(store.Limits{}), now, nil)}
+	srv := startServerWith(t, executor, nil)
+	cli := srv.connect()
+	executor.failuresLeft.Store(3)
+	cli.mustCall("session.open", "id", "sid", "token", "t", "lease_ms", 30_000, "wait_ms", 20_000)
+	if n := srv.locker.Held(); n != 1 {
+		t.Errorf("Held = %d, want 1", n)
 	}
-	a.undecided.Store(1)
-	v.fails(wire.Unavailable, "", "session.open", "id", "sid", "wait_ms", 20_000) // this only reads
-	a.undecided.Store(1)
-	v.fails(wire.Unavailable, "", "lock.acquire", "name", "l", "token", "t")
-	if n := h.l.Held(); n != 1 {
-		t.Errorf("then, %d locks are held", n)
+	executor.failuresLeft.Store(1)
+	cli.mustFail(wire.Unavailable, "", "session.open", "id", "sid", "wait_ms", 20_000) // no token, so no lock
+	executor.failuresLeft.Store(1)
+	cli.mustFail(wire.Unavailable, "", "lock.acquire", "name", "l", "token", "t")
+	if n := srv.locker.Held(); n != 1 {
+		t.Errorf("Held = %d after the failed requests, want 1", n)
 	}
 }

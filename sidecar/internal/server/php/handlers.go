@@ -10,35 +10,35 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-func greet(c *conn, req wire.HelloRequest, w *wire.Writer) error {
+func handleHello(c *conn, req wire.HelloRequest, w *wire.Writer) error {
 	if req.Version != wire.Version {
-		return c.misused("this daemon speaks version %d of the protocol, not %d; update the older side", wire.Version, req.Version)
+		return c.invalidRequest("unsupported protocol version %d (the daemon supports version %d); upgrade the older side", req.Version, wire.Version)
 	}
 	if err := c.authorizeSessions(string(req.User)); err != nil {
 		return err
 	}
-	who := command.ClientInfo{PID: c.peer.pid, SAPI: string(req.SAPI)}
-	if who.PID == 0 { // the client is in another PID namespace
-		who.PID = int(req.PID)
+	info := command.ClientInfo{PID: c.peer.pid, SAPI: string(req.SAPI)}
+	if info.PID == 0 { // the client is in another PID namespace
+		info.PID = int(req.PID)
 	}
-	answer := wire.Fields("version", wire.Version, "server", c.s.cfg.Version, "max_frame", c.s.cfg.MaxFrame)
+	response := wire.Fields("version", wire.Version, "server", c.s.cfg.Version, "max_frame", c.s.cfg.MaxFrame)
 	if req.LivenessID.Present && c.s.cfg.Presence != nil {
-		file, number, err := c.s.cfg.Presence.Register(req.LivenessID.Value)
+		file, livenessID, err := c.s.cfg.Presence.Register(req.LivenessID.Value)
 		if err == nil {
 			c.AttachFile(file)
-		} else { // the client is served without it
+		} else { // not fatal: the client's locks fall back to lease expiry
 			c.Warn("a client's locks would outlast its requests after an outage", "error", err)
 		}
-		who.LivenessID = number
-		answer = append(answer, wire.Pair{Key: "presence", Value: who.LivenessID})
+		info.LivenessID = livenessID
+		response = append(response, wire.Pair{Key: "presence", Value: info.LivenessID})
 	}
-	c.who = &who
-	c.greeted = true
-	w.Pairs(answer)
+	c.clientInfo = &info
+	c.handshakeDone = true
+	w.Pairs(response)
 	return nil
 }
 
-func ping(c *conn, _ wire.EmptyRequest, w *wire.Writer) error {
+func serverPing(_ *conn, _ wire.EmptyRequest, w *wire.Writer) error {
 	w.Bool(true)
 	return nil
 }
@@ -53,7 +53,7 @@ func cancelRequests(c *conn, req wire.CancelRequest, w *wire.Writer) error {
 }
 
 func endRequest(c *conn, req wire.EndRequest, w *wire.Writer) error {
-	c.waits.cancel()
+	c.waits.cancelAll()
 	if req.Worker {
 		c.client.EndWorkerRequest()
 	} else {
@@ -63,66 +63,66 @@ func endRequest(c *conn, req wire.EndRequest, w *wire.Writer) error {
 	return nil
 }
 
-// status answers server.status. It waits only when it asks the php-fpm pool.
-func status(c *conn, _ wire.EmptyRequest, w *wire.Writer) error {
+// serverStatus defers its response only if it has to query php-fpm.
+func serverStatus(c *conn, _ wire.EmptyRequest, w *wire.Writer) error {
 	status, err := c.s.cfg.Status()
 	if err != nil || c.s.cfg.Pool == nil {
 		w.Pairs(status)
 		return err
 	}
-	return c.answerLater(&wait{run: func(ctx context.Context, w *wire.Writer) error {
+	return c.deferResponse(&wait{run: func(ctx context.Context, w *wire.Writer) error {
 		w.Pairs(append(status, c.s.cfg.Pool(ctx)...))
 		return nil
 	}})
 }
 
-type outcome struct {
+// acquireResult is the outcome of a lock acquisition, including any wait.
+type acquireResult struct {
 	command.Result
-	cmd     command.Acquirer // has the response
+	cmd     command.Acquirer // carries the typed response
 	waited  time.Duration
 	waiters int // number of other waiters, if the lock is Busy
 }
 
-// contended tries to take a lock. It answers at once if it gets the lock or if waitMS is 0.
-// Otherwise the answer is sent when the wait is over.
-func (c *conn) contended(cmd command.Acquirer, waitMS int64, w *wire.Writer, answer func(outcome, *wire.Writer) error) error {
-	o := outcome{cmd: cmd}
+// acquireOrWait tries to acquire a lock and passes the result to respond. If the lock is
+// unavailable and waitMillis is positive, it queues the request and defers the response.
+func (c *conn) acquireOrWait(cmd command.Acquirer, waitMillis int64, w *wire.Writer, respond func(acquireResult, *wire.Writer) error) error {
+	res := acquireResult{cmd: cmd}
 	var err error
-	o.Result, err = c.do(cmd)
+	res.Result, err = c.execute(cmd)
 	if cmd.LockClaim().Bound {
 		c.watchPeerExit()
 	}
-	// The lock's owner in the cluster is changing.
-	undecided := errors.Is(err, command.ErrUnavailable) && len(cmd.LockClaim().Token) > 0
-	if waitMS > 0 && (undecided || err == nil && o.Status == command.Busy) {
-		return c.answerLater(c.wait(own(cmd), locks.Milliseconds(waitMS), answer))
+	// A leader election is waited out like a busy lock.
+	leaderless := errors.Is(err, command.ErrUnavailable) && len(cmd.LockClaim().Token) > 0
+	if waitMillis > 0 && (leaderless || err == nil && res.Status == command.Busy) {
+		return c.deferResponse(c.newLockWait(detachCommand(cmd), locks.Milliseconds(waitMillis), respond))
 	}
-	return c.conclude(&o, err, w, answer)
+	return c.finishAcquire(&res, err, w, respond)
 }
 
-func (c *conn) conclude(o *outcome, err error, w *wire.Writer, answer func(outcome, *wire.Writer) error) error {
+func (c *conn) finishAcquire(res *acquireResult, err error, w *wire.Writer, respond func(acquireResult, *wire.Writer) error) error {
 	switch {
 	case err != nil:
 		return err
-	case o.Status == command.Refused:
-		return refusal(&o.Result)
-	case o.Status == command.Busy:
-		o.waiters = c.s.locker.Waiters(o.cmd)
+	case res.Status == command.Refused:
+		return rejectionError(&res.Result)
+	case res.Status == command.Busy:
+		res.waiters = c.s.locker.Waiters(res.cmd)
 	}
-	return answer(*o, w)
+	return respond(*res, w)
 }
 
-// wait returns the wait for a busy lock. It counts against the tenant's waiters, but is never
-// refused for their number. A refused client would continue without the lock, and an update would
-// be lost.
-func (c *conn) wait(cmd command.Acquirer, patience time.Duration, answer func(outcome, *wire.Writer) error) *wait {
-	later := &wait{quota: &c.s.cfg.Tenant.Waiters, kept: keeps(cmd.Head().Key, cmd.LockClaim().Token), acquiresLock: true}
-	later.quota.ForceAcquire(1)
+// newLockWait builds the wait for a busy lock. It counts toward the tenant's waiter quota but may
+// exceed it, because a rejected client could proceed without the lock and lose an update.
+func (c *conn) newLockWait(cmd command.Acquirer, timeout time.Duration, respond func(acquireResult, *wire.Writer) error) *wait {
+	pending := &wait{quota: &c.s.cfg.Tenant.Waiters, retainedBytes: retainedSize(cmd.Head().Key, cmd.LockClaim().Token), acquiresLock: true}
+	pending.quota.ForceAcquire(1)
 	request := c.lockRequest
-	later.run = func(ctx context.Context, w *wire.Writer) error {
-		began := time.Now()
-		r, err := c.client.Wait(locks.WithRequest(ctx, &request), cmd, patience)
-		return c.conclude(&outcome{Result: r, cmd: cmd, waited: time.Since(began)}, err, w, answer)
+	pending.run = func(ctx context.Context, w *wire.Writer) error {
+		start := time.Now()
+		r, err := c.client.Wait(locks.WithRequest(ctx, &request), cmd, timeout)
+		return c.finishAcquire(&acquireResult{Result: r, cmd: cmd, waited: time.Since(start)}, err, w, respond)
 	}
-	return later
+	return pending
 }

@@ -35,27 +35,27 @@ func TestIdleConnection_DoesNotRetainLastRequest(t *testing.T) {
 		"ping after set":      {request("kv.set", "key", "k", "value", value), request("server.ping")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := open(t, func(c *Config, _ *locks.Config) { c.MaxFrame = wire.DefaultMaxFrame })
+			srv := startServer(t, func(c *Config, _ *locks.Config) { c.MaxFrame = wire.DefaultMaxFrame })
 			roundTrip := func(conn *rawConn) {
 				conn.send(slices.Concat(requests...))
 				for range requests {
-					if id, _, err := conn.next(); id != 2 {
+					if id, _, err := conn.readResponse(); id != 2 {
 						t.Fatalf("got response %d, want 2; error: %v", id, err)
 					}
 				}
 			}
 			// The baseline must include the stored value and the store's compressors, which are
 			// allocated lazily, up to one per processor.
-			warmup := h.greeted()
+			warmup := srv.dialWithHello()
 			for range runtime.GOMAXPROCS(0) {
 				roundTrip(warmup)
 			}
-			baseline := heap()
+			baseline := heapBytes()
 			for range connections {
-				roundTrip(h.greeted())
+				roundTrip(srv.dialWithHello())
 			}
 			check.Until(t, "idle connections have released their requests", func() bool {
-				return heap()-baseline < maxGrowth
+				return heapBytes()-baseline < maxGrowth
 			})
 		})
 	}

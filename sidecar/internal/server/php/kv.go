@@ -35,26 +35,26 @@ func ifExpected(expected []byte) command.Condition {
 func kvGet(c *conn, req wire.KeyRef, w *wire.Writer) error {
 	cmd := &c.reused.get
 	*cmd = command.Get{Header: c.header(req.Bucket, req.Key)}
-	r, err := c.ask(cmd)
+	r, err := c.executeChecked(cmd)
 	writeFound(w, r.Found, &cmd.Response)
 	return err
 }
 
 func kvGetDel(c *conn, req wire.KeyRef, w *wire.Writer) error {
 	cmd := &command.GetDelete{Header: c.header(req.Bucket, req.Key)}
-	r, err := c.ask(cmd)
+	r, err := c.executeChecked(cmd)
 	writeFound(w, r.Found, &cmd.Response)
 	return err
 }
 
-// keysAtOnce is after how many keys of one request other connections may run.
-const keysAtOnce = 32
+// keysPerYield is how many keys a multi-key request processes before yielding to other connections.
+const keysPerYield = 32
 
-func (c *conn) oneOf(i int, cmd command.Command) (command.Result, error) {
-	if i%keysAtOnce == keysAtOnce-1 && !c.proceed() {
+func (c *conn) executeNthKey(i int, cmd command.Command) (command.Result, error) {
+	if i%keysPerYield == keysPerYield-1 && !c.yieldAndContinue() {
 		return command.Result{}, locks.ErrClosed
 	}
-	return c.ask(cmd)
+	return c.executeChecked(cmd)
 }
 
 func kvMGet(c *conn, req wire.MGetRequest, w *wire.Writer) error {
@@ -64,12 +64,12 @@ func kvMGet(c *conn, req wire.MGetRequest, w *wire.Writer) error {
 		cmd := &c.reused.get
 		*cmd = command.Get{Header: c.header(req.Bucket, key)}
 		cmd.MaxResponseBytes = max(1, c.Memory.Capacity()-int64(len(*w.Out)-before))
-		r, err := c.oneOf(i, cmd)
+		r, err := c.executeNthKey(i, cmd)
 		if err != nil {
 			return err
 		}
 		if size := len(*w.Out) - before + cmd.Response.Len(); size > c.s.cfg.MaxFrame {
-			return wire.TooLargeError("the answer", size, c.s.cfg.MaxFrame)
+			return wire.TooLargeError("the response", size, c.s.cfg.MaxFrame)
 		}
 		writeFound(w, r.Found, &cmd.Response)
 	}
@@ -89,15 +89,15 @@ func kvSet(c *conn, req wire.SetRequest, w *wire.Writer) error {
 	}
 	switch {
 	case req.NX && req.XX, (req.NX || req.XX) && req.IfEq != nil:
-		return c.misused("give at most one of nx, xx and ifeq")
+		return c.invalidRequest("nx, xx and ifeq are mutually exclusive")
 	case req.KeepTTL && req.TTLMillis > 0:
-		return c.misused("give at most one of ttl_ms and keepttl")
+		return c.invalidRequest("ttl_ms and keepttl are mutually exclusive")
 	case req.NX:
 		cmd.If = command.IfAbsent
 	case req.XX:
 		cmd.If = command.IfPresent
 	}
-	r, err := c.ask(cmd)
+	r, err := c.executeChecked(cmd)
 	if !req.Get {
 		w.Bool(r.Applied)
 		return err
@@ -112,21 +112,22 @@ func kvSetNX(c *conn, req wire.SetNXRequest, w *wire.Writer) error {
 	return kvSet(c, wire.SetRequest{KeyRef: req.KeyRef, Value: req.Value, TTLMillis: req.TTLMillis, NX: true}, w)
 }
 
-// count returns the handler of a method that runs a command for each key of the request, and
-// answers how many keys were found or changed.
-func count(op command.Op) func(*conn, wire.KeysRequest, *wire.Writer) error {
+// countKeys returns a handler that executes op on each key and responds with the number of keys
+// found or changed.
+func countKeys(op command.Op) func(*conn, wire.KeysRequest, *wire.Writer) error {
 	return func(c *conn, req wire.KeysRequest, w *wire.Writer) error {
-		keys, n := req.Keys, 0
+		keys := req.Keys
 		if req.Key != nil {
 			keys = append(keys, req.Key)
 		}
 		if len(keys) == 0 {
-			return c.misused("a key is needed")
+			return c.invalidRequest("at least one key is required")
 		}
+		n := 0
 		cmd := op.New()
 		for i, key := range keys {
 			*cmd.Head() = c.header(req.Bucket, key)
-			r, err := c.oneOf(i, cmd)
+			r, err := c.executeNthKey(i, cmd)
 			if err != nil {
 				return err
 			}
@@ -141,7 +142,7 @@ func count(op command.Op) func(*conn, wire.KeysRequest, *wire.Writer) error {
 
 // respondChanged executes cmd and responds with whether it changed anything.
 func (c *conn) respondChanged(cmd command.Command, w *wire.Writer) error {
-	r, err := c.ask(cmd)
+	r, err := c.executeChecked(cmd)
 	w.Bool(r.Applied)
 	return err
 }
@@ -176,7 +177,7 @@ func kvPersist(c *conn, req wire.KeyRef, w *wire.Writer) error {
 
 func kvTTL(c *conn, req wire.KeyRef, w *wire.Writer) error {
 	cmd := &command.TTL{Header: c.header(req.Bucket, req.Key)}
-	r, err := c.ask(cmd)
+	r, err := c.executeChecked(cmd)
 	if !r.Found {
 		w.Int(-2)
 		return err
@@ -192,13 +193,14 @@ func kvIncrBy(c *conn, req wire.IncrByRequest, w *wire.Writer) error {
 	case "fail":
 		cmd.MustExist = true
 	default:
-		return c.misused("missing is %q; it can be create or fail", req.IfMissing)
+		return c.invalidRequest("missing is %q; it must be create or fail", req.IfMissing)
 	}
-	cmd.Delta, cmd.TTLMillis = req.Delta.Or(1), req.TTLMillis
+	cmd.Delta = req.Delta.Or(1)
+	cmd.TTLMillis = req.TTLMillis
 	if req.Floor.Present {
 		cmd.Floor = new(req.Floor.Value)
 	}
-	r, err := c.ask(cmd)
+	r, err := c.executeChecked(cmd)
 	if !r.Found {
 		w.Nil()
 		return err
@@ -209,8 +211,9 @@ func kvIncrBy(c *conn, req wire.IncrByRequest, w *wire.Writer) error {
 
 func kvAppend(c *conn, req wire.AppendValueRequest, w *wire.Writer) error {
 	cmd := &command.Append{Header: c.header(req.Bucket, req.Key)}
-	cmd.Value, cmd.MaxLength = req.Value, c.s.cfg.MaxFrame
-	r, err := c.ask(cmd)
+	cmd.Value = req.Value
+	cmd.MaxLength = c.s.cfg.MaxFrame
+	r, err := c.executeChecked(cmd)
 	if r.Reason == command.TooLong {
 		err = wire.TooLargeError("the value", int(r.RequiredBytes), cmd.MaxLength)
 	}
@@ -220,15 +223,15 @@ func kvAppend(c *conn, req wire.AppendValueRequest, w *wire.Writer) error {
 
 func kvStrlen(c *conn, req wire.KeyRef, w *wire.Writer) error {
 	cmd := &command.Strlen{Header: c.header(req.Bucket, req.Key)}
-	_, err := c.ask(cmd)
+	_, err := c.executeChecked(cmd)
 	w.Int(cmd.Response.Length)
 	return err
 }
 
-// The number of keys in one answer to a scan: the default and the maximum.
+// Page sizes of kv.scan, in keys.
 const (
-	scanCount    = 1_000
-	maxScanCount = 10_000
+	defaultScanCount = 1_000
+	maxScanCount     = 10_000
 )
 
 func kvScan(c *conn, req wire.ScanRequest, w *wire.Writer) error {
@@ -236,9 +239,9 @@ func kvScan(c *conn, req wire.ScanRequest, w *wire.Writer) error {
 		Header:    c.header(req.Bucket, nil),
 		KeyPrefix: req.StartsWith,
 		Cursor:    uint64(req.Cursor),
-		Limit:     limited(req.Count, scanCount, maxScanCount),
+		Limit:     clampLimit(req.Count, defaultScanCount, maxScanCount),
 	}
-	_, err := c.ask(cmd)
+	_, err := c.executeChecked(cmd)
 	if err != nil {
 		return err
 	}
@@ -246,7 +249,7 @@ func kvScan(c *conn, req wire.ScanRequest, w *wire.Writer) error {
 	for _, key := range cmd.Response.Keys {
 		size += len(key)
 	}
-	if err := c.memory.take(int64(size)); err != nil {
+	if err := c.memory.ensure(int64(size)); err != nil {
 		return err
 	}
 	w.List(2)
@@ -260,10 +263,10 @@ func kvScan(c *conn, req wire.ScanRequest, w *wire.Writer) error {
 }
 
 func kvWait(c *conn, req wire.WaitRequest, w *wire.Writer) error {
-	known := uint64(req.Version)
+	knownVersion := uint64(req.Version)
 	timeout := locks.Milliseconds(req.TimeoutMillis)
-	cmd := own(&command.GetVersion{Header: c.header(req.Bucket, req.Key), KnownVersion: known})
-	answer := func(w *wire.Writer, r *command.Result, changed bool) {
+	cmd := detachCommand(&command.GetVersion{Header: c.header(req.Bucket, req.Key), KnownVersion: knownVersion})
+	respond := func(w *wire.Writer, r *command.Result, changed bool) {
 		if !changed {
 			w.Nil()
 			return
@@ -272,23 +275,23 @@ func kvWait(c *conn, req wire.WaitRequest, w *wire.Writer) error {
 		writeFound(w.Field("value"), r.Found, &cmd.Response.ValueResponse)
 		w.Field("version").Uint(cmd.Response.Version)
 	}
-	r, err := c.do(cmd)
-	if err != nil || cmd.Response.Version != known || timeout == 0 {
-		answer(w, &r, cmd.Response.Version != known)
+	r, err := c.execute(cmd)
+	if err != nil || cmd.Response.Version != knownVersion || timeout == 0 {
+		respond(w, &r, cmd.Response.Version != knownVersion)
 		return err
 	}
 	waiters := &c.s.cfg.Tenant.Waiters
 	if !waiters.TryAcquire(1) {
-		return c.tooManyWait()
+		return c.rejectWaiter()
 	}
-	later := &wait{quota: waiters, kept: keeps(cmd.Key, nil)}
-	later.run = func(ctx context.Context, w *wire.Writer) error {
-		r, done, err := c.client.Watch(ctx, cmd, known, timeout)
-		later.after = done
+	pending := &wait{quota: waiters, retainedBytes: retainedSize(cmd.Key, nil)}
+	pending.run = func(ctx context.Context, w *wire.Writer) error {
+		r, done, err := c.client.Watch(ctx, cmd, knownVersion, timeout)
+		pending.afterSend = done
 		if err == nil {
-			answer(w, &r, done != nil)
+			respond(w, &r, done != nil)
 		}
 		return err
 	}
-	return c.answerLater(later)
+	return c.deferResponse(pending)
 }

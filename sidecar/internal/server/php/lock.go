@@ -12,18 +12,18 @@ func lockAcquire(c *conn, req wire.LockAcquireRequest, w *wire.Writer) error {
 		Header: c.header(req.Bucket, req.Name),
 		Claim: command.Claim{
 			Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis),
-			Bound: req.Bound, Client: c.requester(req.Script),
+			Bound: req.Bound, Client: c.clientInfoFor(req.Script),
 		},
 		Shared:     req.Shared || req.Slots > 0,
 		MaxHolders: int(req.Slots),
 	}
-	return c.contended(cmd, req.WaitMillis, w, func(o outcome, w *wire.Writer) error {
-		if o.Status == command.Busy {
-			return busy(&o)
+	return c.acquireOrWait(cmd, req.WaitMillis, w, func(res acquireResult, w *wire.Writer) error {
+		if res.Status == command.Busy {
+			return busyError(&res)
 		}
 		w.Map(2)
-		w.Field("fence").Uint(o.cmd.LockGrant().FencingToken)
-		w.Field("waited_ms").Int(o.waited.Milliseconds())
+		w.Field("fence").Uint(res.cmd.LockGrant().FencingToken)
+		w.Field("waited_ms").Int(res.waited.Milliseconds())
 		return nil
 	})
 }
@@ -32,12 +32,12 @@ func lockRenew(c *conn, req wire.LockRenewRequest, w *wire.Writer) error {
 	c.lockRequest.WorkerScoped = req.Worker
 	cmd := &command.LockRenew{
 		Header: c.header(req.Bucket, req.Name), Token: req.Token,
-		Lease: locks.Milliseconds(req.LeaseMillis), Bound: req.Bound, Client: c.who,
+		Lease: locks.Milliseconds(req.LeaseMillis), Bound: req.Bound, Client: c.clientInfo,
 	}
 	if cmd.Bound {
 		c.watchPeerExit()
 	}
-	_, err := c.ask(cmd)
+	_, err := c.executeChecked(cmd)
 	w.Map(1)
 	w.Field("fence").Uint(cmd.Response.FencingToken)
 	return err
@@ -54,17 +54,17 @@ func sessionIsLocked(c *conn, req wire.SessionLockRequest, w *wire.Writer) error
 		return err
 	}
 	cmd := &command.SessionExists{Header: header, Token: req.Token}
-	_, err = c.ask(cmd)
+	_, err = c.executeChecked(cmd)
 	w.Bool(cmd.Response.Locked)
 	return err
 }
 
 func lockForceRelease(c *conn, req wire.LockRef, w *wire.Writer) error {
-	r, err := c.ask(&command.LockForceRelease{Header: c.header(req.Bucket, req.Name)})
+	r, err := c.executeChecked(&command.LockForceRelease{Header: c.header(req.Bucket, req.Name)})
 	if err == nil && r.Applied {
 		// Not a warning: frameworks do this routinely, such as Laravel after a unique job.
 		c.s.net.Log.Info("lock released by force", "lock", locks.Short(string(req.Name)),
-			"tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
+			"tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "uid", c.peer.uid)
 	}
 	w.Bool(r.Applied)
 	return err
@@ -72,35 +72,35 @@ func lockForceRelease(c *conn, req wire.LockRef, w *wire.Writer) error {
 
 func lockInfo(c *conn, req wire.LockInfoRequest, w *wire.Writer) error {
 	cmd := &command.LockInspect{Header: c.header(req.Bucket, req.Name), Token: req.Token}
-	r, err := c.ask(cmd)
+	r, err := c.executeChecked(cmd)
 	if err != nil || !r.Found {
 		w.Nil()
 		return err
 	}
-	if err := c.memory.take(int64(len(cmd.Response.Lock.Holds)) * rowCost); err != nil {
+	if err := c.memory.ensure(int64(len(cmd.Response.Lock.Holds)) * rowCost); err != nil {
 		return err
 	}
 	w.Pairs(wire.Fields(
 		"shared", cmd.Response.Lock.Shared, "owned", cmd.Response.Owned, "waiters", c.s.locker.Waiters(cmd),
-		"holders", holders(cmd.Response.Lock, r.Now),
+		"holders", describeHolders(cmd.Response.Lock, r.Now),
 	))
 	return nil
 }
 
 func lockList(c *conn, req wire.LockListRequest, w *wire.Writer) error {
-	cmd := &command.ListLocks{Header: c.header(req.Bucket, nil), NamePrefix: req.StartsWith, Limit: limited(req.Limit, listed, maxListed)}
+	cmd := &command.ListLocks{Header: c.header(req.Bucket, nil), NamePrefix: req.StartsWith, Limit: clampLimit(req.Limit, defaultListLimit, maxListLimit)}
 	r, err := c.listLocks(cmd, cmd.Limit)
 	if err != nil {
 		return err
 	}
 	w.List(len(cmd.Response.Locks))
 	for _, l := range cmd.Response.Locks {
-		w.Pairs(wire.Fields("name", l.Name, "shared", l.Shared, "holders", holders(l, r.Now)))
+		w.Pairs(wire.Fields("name", l.Name, "shared", l.Shared, "holders", describeHolders(l, r.Now)))
 	}
 	return nil
 }
 
-func holders(l command.LockInfo, now int64) []wire.Pairs {
+func describeHolders(l command.LockInfo, now int64) []wire.Pairs {
 	list := make([]wire.Pairs, 0, len(l.Holds))
 	for i := range l.Holds {
 		list = append(list, locks.Holder(&l.Holds[i], now))

@@ -7,7 +7,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-func TestEveryMethodHasAHandler(t *testing.T) {
+func TestHandlers_CoverEveryMethod(t *testing.T) {
 	for _, m := range wire.Methods() {
 		if got := handlers[m].requestType; got != m.RequestType() {
 			t.Errorf("the handler of %s takes %v, want %v", m, got, m.RequestType())
@@ -15,8 +15,8 @@ func TestEveryMethodHasAHandler(t *testing.T) {
 	}
 }
 
-func TestValues(t *testing.T) {
-	v := open(t, nil).visit()
+func TestKV_Methods(t *testing.T) {
+	cli := startServer(t, nil).connect()
 	for i, c := range []struct {
 		method string
 		params []any
@@ -72,18 +72,18 @@ func TestValues(t *testing.T) {
 		{"kv.get", []any{"key", "k", "bucket", "b"}, "<nil>"},
 		{"kv.get", []any{"key", "k"}, "here"},
 	} {
-		if got := show(v.ask(c.method, c.params...)); got != c.want {
+		if got := formatResult(cli.mustCall(c.method, c.params...)); got != c.want {
 			t.Errorf("%d: %s %v is %s, want %s", i, c.method, c.params, got, c.want)
 		}
 	}
-	v.ask("kv.set", "key", "t", "value", "x", "ttl_ms", 60_000)
-	if left := v.ask("kv.ttl", "key", "t").(int64); left <= 0 || left > 60_000 {
-		t.Errorf("kv.ttl is %d", left)
+	cli.mustCall("kv.set", "key", "t", "value", "x", "ttl_ms", 60_000)
+	if ttl := cli.mustCall("kv.ttl", "key", "t").(int64); ttl <= 0 || ttl > 60_000 {
+		t.Errorf("kv.ttl is %d", ttl)
 	}
 }
 
-func TestMisuseIsAProtocolErrorAndTheConnectionStays(t *testing.T) {
-	v := open(t, nil).visit()
+func TestInvalidRequest_KeepsConnectionOpen(t *testing.T) {
+	cli := startServer(t, nil).connect()
 	for _, c := range []struct {
 		method string
 		params []any
@@ -104,144 +104,146 @@ func TestMisuseIsAProtocolErrorAndTheConnectionStays(t *testing.T) {
 		{"hello", []any{"version", 2}},
 		{"hello", nil},
 	} {
-		v.fails(wire.Protocol, "", c.method, c.params...)
+		cli.mustFail(wire.Protocol, "", c.method, c.params...)
 	}
-	if v.ask("server.ping") != true {
-		t.Error("the connection did not stay")
+	if cli.mustCall("server.ping") != true {
+		t.Error("ping failed after the invalid requests")
 	}
 }
 
-func TestRefusedValues(t *testing.T) {
-	v := open(t, nil).visit()
-	v.ask("kv.set", "key", "word", "value", "abc")
-	v.ask("kv.set", "key", "big", "value", "9223372036854775807")
-	v.fails(wire.Refused, "not_integer", "kv.incr_by", "key", "word")
-	v.fails(wire.Refused, "overflow", "kv.incr_by", "key", "big")
-	v.ask("kv.set", "key", "long", "value", make([]byte, 1<<20-100))
-	e := v.fails(wire.TooLarge, "", "kv.append", "key", "long", "value", make([]byte, 101))
-	if e != nil && (show(detail(e, "size")) != "1048577" || show(detail(e, "limit")) != "1048576") {
-		t.Errorf("its details are %v", e.Details)
+func TestKV_Rejections(t *testing.T) {
+	cli := startServer(t, nil).connect()
+	cli.mustCall("kv.set", "key", "word", "value", "abc")
+	cli.mustCall("kv.set", "key", "big", "value", "9223372036854775807")
+	cli.mustFail(wire.Refused, "not_integer", "kv.incr_by", "key", "word")
+	cli.mustFail(wire.Refused, "overflow", "kv.incr_by", "key", "big")
+	cli.mustCall("kv.set", "key", "long", "value", make([]byte, 1<<20-100))
+	e := cli.mustFail(wire.TooLarge, "", "kv.append", "key", "long", "value", make([]byte, 101))
+	if e != nil && (formatResult(detail(e, "size")) != "1048577" || formatResult(detail(e, "limit")) != "1048576") {
+		t.Errorf("unexpected error details: %v", e.Details)
 	}
-	v.ask("kv.set", "key", "long2", "value", make([]byte, 1<<20-100))
-	v.fails(wire.TooLarge, "", "kv.mget", "keys", [][]byte{[]byte("long"), []byte("long2")})
+	cli.mustCall("kv.set", "key", "long2", "value", make([]byte, 1<<20-100))
+	cli.mustFail(wire.TooLarge, "", "kv.mget", "keys", [][]byte{[]byte("long"), []byte("long2")})
 }
 
-func TestSessions(t *testing.T) {
-	v := open(t, nil).visit()
-	o := v.ask("session.open", "id", "abc", "token", "t1", "script", "/a.php")
-	if show(field(t, o, "data")) != "" || field(t, o, "found") != false || field(t, o, "locked") != true {
+func TestSession_Lifecycle(t *testing.T) {
+	cli := startServer(t, nil).connect()
+	o := cli.mustCall("session.open", "id", "abc", "token", "t1", "script", "/a.php")
+	if formatResult(field(t, o, "data")) != "" || field(t, o, "found") != false || field(t, o, "locked") != true {
 		t.Fatalf("the first open: %v", o)
 	}
 	fence := field(t, o, "fence")
-	if v.ask("session.exists", "id", "abc") != false {
-		t.Error("it exists before it was written")
+	if cli.mustCall("session.exists", "id", "abc") != false {
+		t.Error("the session exists before its first commit")
 	}
-	c := v.ask("session.commit", "id", "abc", "token", "t1", "fence", fence, "touch", true, "ttl_ms", 60_000, "release", true)
+	c := cli.mustCall("session.commit", "id", "abc", "token", "t1", "fence", fence, "touch", true, "ttl_ms", 60_000, "release", true)
 	if field(t, c, "stored") != false || field(t, c, "released") != false {
-		t.Errorf("a touch of nothing: %v", c)
+		t.Errorf("touch of a missing session: %v", c)
 	}
-	c = v.ask("session.commit", "id", "abc", "token", "t1", "fence", fence, "data", "a\x00b", "ttl_ms", 60_000, "release", true)
+	c = cli.mustCall("session.commit", "id", "abc", "token", "t1", "fence", fence, "data", "a\x00b", "ttl_ms", 60_000, "release", true)
 	if field(t, c, "stored") != true || field(t, c, "released") != true {
 		t.Errorf("the commit: %v", c)
 	}
-	if v.ask("session.exists", "id", "abc") != true || v.ask("session.exists", "id", "abc", "prefix", "p") != false {
-		t.Error("exists")
+	if cli.mustCall("session.exists", "id", "abc") != true || cli.mustCall("session.exists", "id", "abc", "prefix", "p") != false {
+		t.Error("the session must exist under its own prefix only")
 	}
-	r := v.ask("session.open", "id", "abc")
-	if show(field(t, r, "data")) != "a\x00b" || field(t, r, "found") != true || field(t, r, "locked") != false {
+	r := cli.mustCall("session.open", "id", "abc")
+	if formatResult(field(t, r, "data")) != "a\x00b" || field(t, r, "found") != true || field(t, r, "locked") != false {
 		t.Errorf("an open without a lock: %v", r)
 	}
-	v.ask("session.open", "id", "abc", "token", "t2", "lease_ms", 60_000)
-	v.fails(wire.Refused, "superseded", "session.commit", "id", "abc", "token", "t1", "fence", fence, "data", "x", "ttl_ms", 5)
-	if v.ask("session.release", "id", "abc", "token", "t1") != false || v.ask("session.release", "id", "abc", "token", "t2") != true {
-		t.Error("release")
+	cli.mustCall("session.open", "id", "abc", "token", "t2", "lease_ms", 60_000)
+	cli.mustFail(wire.Refused, "superseded", "session.commit", "id", "abc", "token", "t1", "fence", fence, "data", "x", "ttl_ms", 5)
+	if cli.mustCall("session.release", "id", "abc", "token", "t1") != false || cli.mustCall("session.release", "id", "abc", "token", "t2") != true {
+		t.Error("session.release must succeed for the holder only")
 	}
-	if v.ask("session.destroy", "id", "abc") != true || v.ask("session.destroy", "id", "abc") != false {
-		t.Error("destroy")
+	if cli.mustCall("session.destroy", "id", "abc") != true || cli.mustCall("session.destroy", "id", "abc") != false {
+		t.Error("session.destroy must succeed exactly once")
 	}
-	v.fails(wire.Refused, "destroyed", "session.commit", "id", "abc", "fence", field(t, r, "fence"), "data", "x", "ttl_ms", 5)
-	n := v.ask("session.open", "id", "abc", "token", "t3")
+	cli.mustFail(wire.Refused, "destroyed", "session.commit", "id", "abc", "fence", field(t, r, "fence"), "data", "x", "ttl_ms", 5)
+	n := cli.mustCall("session.open", "id", "abc", "token", "t3")
 	if field(t, n, "found") != false || field(t, n, "locked") != true {
-		t.Errorf("a new life: %v", n)
+		t.Errorf("open after destroy: %v", n)
 	}
 }
 
-func TestHolderHasThePIDThatTheKernelTells(t *testing.T) {
-	h := open(t, nil)
-	r := h.raw()
-	r.send(wire.AppendRequest(nil, 1, "hello", p("version", 1, "client", "liar/1", "pid", 1, "sapi", "fpm-fcgi")),
+func TestLockHolder_PIDComesFromPeerCredentials(t *testing.T) {
+	srv := startServer(t, nil)
+	r := srv.dialRaw()
+	r.send(wire.AppendRequest(nil, 1, "hello", p("version", 1, "client", "spoofer/1", "pid", 1, "sapi", "fpm-fcgi")),
 		wire.AppendRequest(nil, 2, "lock.acquire", p("name", "l", "token", "t")))
-	r.next()
-	r.next()
-	info := h.visit().ask("lock.info", "name", "l")
+	r.readResponse()
+	r.readResponse()
+	info := srv.connect().mustCall("lock.info", "name", "l")
 	holders := field(t, info, "holders").([]any)
 	if pid := field(t, holders[0], "pid"); pid != int64(os.Getpid()) || field(t, holders[0], "sapi") != "fpm-fcgi" {
 		t.Errorf("the holder is %v, want pid %d", holders[0], os.Getpid())
 	}
 }
 
-func TestLocks(t *testing.T) {
-	h := open(t, nil)
-	a, b := h.visit(), h.visit()
-	fence := field(t, a.ask("lock.acquire", "name", "l", "token", "ta", "lease_ms", 60_000), "fence")
-	e := b.fails(wire.Busy, "wait_timeout", "lock.acquire", "name", "l", "token", "tb")
+func TestLock_Lifecycle(t *testing.T) {
+	srv := startServer(t, nil)
+	a := srv.connect()
+	b := srv.connect()
+	fence := field(t, a.mustCall("lock.acquire", "name", "l", "token", "ta", "lease_ms", 60_000), "fence")
+	e := b.mustFail(wire.Busy, "wait_timeout", "lock.acquire", "name", "l", "token", "tb")
 	if e != nil && detail(e, "holder") == nil {
-		t.Error("busy does not name the holder")
+		t.Error("the busy error has no holder")
 	}
-	if again := field(t, a.ask("lock.acquire", "name", "l", "token", "ta"), "fence"); again != fence {
-		t.Errorf("the same token again has fence %v, not %v", again, fence)
+	if reacquired := field(t, a.mustCall("lock.acquire", "name", "l", "token", "ta"), "fence"); reacquired != fence {
+		t.Errorf("fencing token after reacquiring = %v, want %v", reacquired, fence)
 	}
-	if r := field(t, a.ask("lock.renew", "name", "l", "token", "ta", "lease_ms", 9), "fence"); r != fence {
-		t.Errorf("a renewal has fence %v, not %v", r, fence)
+	if r := field(t, a.mustCall("lock.renew", "name", "l", "token", "ta", "lease_ms", 9), "fence"); r != fence {
+		t.Errorf("fencing token after renewal = %v, want %v", r, fence)
 	}
-	a.ask("lock.renew", "name", "l", "token", "ta")
-	b.fails(wire.Refused, "not_holder", "lock.renew", "name", "l", "token", "tb")
-	info := b.ask("lock.info", "name", "l", "token", "ta")
+	a.mustCall("lock.renew", "name", "l", "token", "ta")
+	b.mustFail(wire.Refused, "not_holder", "lock.renew", "name", "l", "token", "tb")
+	info := b.mustCall("lock.info", "name", "l", "token", "ta")
 	if field(t, info, "owned") != true || field(t, info, "shared") != false || len(field(t, info, "holders").([]any)) != 1 {
 		t.Errorf("lock.info: %v", info)
 	}
-	if list := b.ask("lock.list").([]any); len(list) != 1 || show(field(t, list[0], "name")) != "l" {
+	if list := b.mustCall("lock.list").([]any); len(list) != 1 || formatResult(field(t, list[0], "name")) != "l" {
 		t.Errorf("lock.list: %v", list)
 	}
-	if list := b.ask("lock.list", "starts_with", "x").([]any); len(list) != 0 {
-		t.Errorf("lock.list of another beginning: %v", list)
+	if list := b.mustCall("lock.list", "starts_with", "x").([]any); len(list) != 0 {
+		t.Errorf("lock.list with a non-matching prefix = %v, want no locks", list)
 	}
-	if b.ask("lock.release", "name", "l", "token", "tb") != false || b.ask("lock.release", "name", "l", "token", "ta") != true {
-		t.Error("release: by its token alone, from anywhere")
+	if b.mustCall("lock.release", "name", "l", "token", "tb") != false || b.mustCall("lock.release", "name", "l", "token", "ta") != true {
+		t.Error("lock.release must depend on the token, not the connection")
 	}
-	if b.ask("lock.info", "name", "l") != nil {
-		t.Error("lock.info of a free lock")
+	if b.mustCall("lock.info", "name", "l") != nil {
+		t.Error("lock.info of a free lock is not nil")
 	}
-	a.ask("lock.acquire", "name", "l", "token", "s1", "shared", true)
-	b.ask("lock.acquire", "name", "l", "token", "s2", "shared", true)
-	if b.ask("lock.force_release", "name", "l") != true || b.ask("lock.force_release", "name", "l") != false {
-		t.Error("force_release")
+	a.mustCall("lock.acquire", "name", "l", "token", "s1", "shared", true)
+	b.mustCall("lock.acquire", "name", "l", "token", "s2", "shared", true)
+	if b.mustCall("lock.force_release", "name", "l") != true || b.mustCall("lock.force_release", "name", "l") != false {
+		t.Error("lock.force_release must succeed exactly once")
 	}
-	a.ask("lock.acquire", "name", "l", "bucket", "other", "token", "x")
-	b.ask("lock.acquire", "name", "l", "token", "y")
+	a.mustCall("lock.acquire", "name", "l", "bucket", "other", "token", "x")
+	b.mustCall("lock.acquire", "name", "l", "token", "y")
 }
 
 func TestKVWait(t *testing.T) {
-	h := open(t, nil)
-	a, b := h.visit(), h.visit()
-	w := a.ask("kv.wait", "key", "k", "version", 0, "timeout_ms", 60_000)
+	srv := startServer(t, nil)
+	a := srv.connect()
+	b := srv.connect()
+	w := a.mustCall("kv.wait", "key", "k", "version", 0, "timeout_ms", 60_000)
 	if field(t, w, "value") != nil {
-		t.Fatalf("of a missing key: %v", w)
+		t.Fatalf("kv.wait on a missing key = %v, want a nil value", w)
 	}
 	version := field(t, w, "version")
-	if got := a.ask("kv.wait", "key", "k", "version", version, "timeout_ms", 5); got != nil {
-		t.Errorf("when nothing happened: %v", got)
+	if got := a.mustCall("kv.wait", "key", "k", "version", version, "timeout_ms", 5); got != nil {
+		t.Errorf("kv.wait on an unchanged key = %v, want nil", got)
 	}
-	if got := a.ask("kv.wait", "key", "k", "version", version); got != nil {
-		t.Errorf("when nothing happened, without a wait: %v", got)
+	if got := a.mustCall("kv.wait", "key", "k", "version", version); got != nil {
+		t.Errorf("non-blocking kv.wait on an unchanged key = %v, want nil", got)
 	}
-	r := h.greeted()
+	r := srv.dialWithHello()
 	r.send(wire.AppendRequest(nil, 2, "kv.wait", p("key", "k", "version", version, "timeout_ms", 60_000)))
 	r.send(wire.AppendRequest(nil, 3, "server.ping", nil))
 	r.expect(3)
-	b.ask("kv.set", "key", "k", "value", "v")
-	id, got, err := r.next()
-	if err != nil || id != 2 || show(field(t, got, "value")) != "v" {
+	b.mustCall("kv.set", "key", "k", "value", "v")
+	id, got, err := r.readResponse()
+	if err != nil || id != 2 || formatResult(field(t, got, "value")) != "v" {
 		t.Errorf("after a write: %d, %v, %v", id, got, err)
 	}
 }

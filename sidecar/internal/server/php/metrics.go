@@ -6,15 +6,15 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// Metrics counts the requests and refusals of all client-protocol servers of a daemon.
+// Metrics holds the Prometheus collectors shared by all Servers of a daemon.
 type Metrics struct {
-	requests          []map[wire.Code]prometheus.Counter // by method and error code; the empty code is "ok"
-	refusals          *prometheus.CounterVec
-	merges            prometheus.Counter
-	sessionOverwrites prometheus.Counter
-	keyOverwrites     prometheus.Counter
-	malformed         prometheus.Counter
-	turnedAway        prometheus.Counter
+	requests            []map[wire.Code]prometheus.Counter // by method and error code; the empty code is "ok"
+	rejectedWrites      *prometheus.CounterVec
+	merges              prometheus.Counter
+	sessionOverwrites   prometheus.Counter
+	keyOverwrites       prometheus.Counter
+	malformed           prometheus.Counter
+	rejectedConnections prometheus.Counter
 }
 
 // NewMetrics creates the metrics and registers them with r.
@@ -24,13 +24,13 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	}, []string{"method", "outcome"})
 	m := &Metrics{
 		requests: make([]map[wire.Code]prometheus.Counter, len(handlers)),
-		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{
+		rejectedWrites: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "coatcheck_session_writes_rejected_total", Help: "Rejected session writes, by reason.",
 		}, []string{"reason"}),
 		malformed: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "coatcheck_connections_malformed_total", Help: "Client connections closed because of a protocol violation.",
 		}),
-		turnedAway: prometheus.NewCounter(prometheus.CounterOpts{
+		rejectedConnections: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "coatcheck_connections_rejected_total", Help: "Connections rejected because limits.connections was reached.",
 		}),
 	}
@@ -42,7 +42,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	}, []string{"scope"})
 	m.sessionOverwrites = overwrites.WithLabelValues("session")
 	m.keyOverwrites = overwrites.WithLabelValues("merge_key")
-	r.MustRegister(m.merges, overwrites, requests, m.refusals, m.malformed, m.turnedAway)
+	r.MustRegister(m.merges, overwrites, requests, m.rejectedWrites, m.malformed, m.rejectedConnections)
 	for method := range m.requests {
 		byCode := map[wire.Code]prometheus.Counter{"": requests.WithLabelValues(wire.Method(method).String(), "ok")}
 		for _, code := range wire.Codes {
@@ -53,10 +53,10 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	return m
 }
 
-func (m *Metrics) count(method wire.Method, err error) {
+func (m *Metrics) countRequest(method wire.Method, err error) {
 	if err == nil {
 		m.requests[method][""].Inc()
 		return
 	}
-	m.requests[method][asError(err).Code].Inc()
+	m.requests[method][toWireError(err).Code].Inc()
 }

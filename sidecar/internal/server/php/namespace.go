@@ -23,10 +23,10 @@ type sessionAccess struct {
 // may name another user in actAs; one that does not can list and end the sessions of every user.
 func (c *conn) authorizeSessions(actAs string) error {
 	if c.peer.uid == unknownUID {
-		return failure(wire.Refused, "uid", "the kernel did not report the client's user")
+		return newError(wire.Refused, "uid", "the kernel did not report the client's user")
 	}
 	if strings.Contains(actAs, ":") {
-		return c.misused("user %q contains a colon", actAs)
+		return c.invalidRequest("user %q contains a colon", actAs)
 	}
 	aliases := c.s.cfg.UserAliases
 	owner, err := resolveSessionUser(strconv.Itoa(c.peer.uid), aliases)
@@ -39,7 +39,7 @@ func (c *conn) authorizeSessions(actAs string) error {
 			return err
 		}
 		if requested != owner {
-			if err := c.mustOperate("access the sessions of user " + requested); err != nil {
+			if err := c.requireOperator("access the sessions of user " + requested); err != nil {
 				return err
 			}
 		}
@@ -54,7 +54,7 @@ func (c *conn) authorizeSessions(actAs string) error {
 
 // resolveSessionUser returns the name under which the sessions of an account, given by name or
 // UID, are stored. Names are preferred because UIDs often differ between the hosts of a cluster.
-// An account that this host does not know keeps the form in which it was given.
+// An account that does not exist on this host is used verbatim.
 func resolveSessionUser(account string, aliases map[string]string) (string, error) {
 	lookup := user.Lookup
 	if _, err := strconv.ParseUint(account, 10, 32); err == nil {

@@ -46,9 +46,9 @@ func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest, _ *wire.Write
 	case err != nil:
 		return err
 	case !wire.IsSessionID(req.NewID) || bytes.Equal(req.NewID, req.ID):
-		return failure(wire.Refused, "invalid_id", "new_id must be a valid session ID that differs from id")
+		return newError(wire.Refused, "invalid_id", "new_id must be a valid session ID that differs from id")
 	case req.TTLMillis < 1:
-		return c.misused("ttl_ms is %d; it must be at least 1", req.TTLMillis)
+		return c.invalidRequest("ttl_ms is %d; it must be at least 1", req.TTLMillis)
 	}
 	source.Key = slices.Clone(req.ID)
 	target := source
@@ -59,7 +59,7 @@ func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest, _ *wire.Write
 		read: &command.SessionOpen{Header: source},
 		open: &command.SessionOpen{
 			Header: target,
-			Claim:  command.Claim{Token: token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.who},
+			Claim:  command.Claim{Token: token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfo},
 		},
 		write: &command.SessionCommit{Header: target, Guard: command.Guard{Token: token}, TTLMillis: req.TTLMillis},
 		replace: &command.SessionReplace{
@@ -71,7 +71,7 @@ func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest, _ *wire.Write
 		clientRevision: uint64(req.Revision),
 		startsEmpty:    req.Empty,
 	}
-	return c.answerLater(&wait{run: g.run, kept: 2 * keeps(source.Key, token)})
+	return c.deferResponse(&wait{run: g.run, retainedBytes: 2 * retainedSize(source.Key, token)})
 }
 
 func (g *regeneration) run(ctx context.Context, w *wire.Writer) error {
@@ -80,7 +80,7 @@ func (g *regeneration) run(ctx context.Context, w *wire.Writer) error {
 		return err
 	}
 	if g.open.Response.Ended {
-		return refusal(&command.Result{Reason: command.Destroyed})
+		return rejectionError(&command.Result{Reason: command.Destroyed})
 	}
 	g.write.FencingToken = g.open.Response.FencingToken
 	revision, err := g.copyAndReplace(ctx, g.open.Response.Revision)
@@ -109,7 +109,7 @@ func (g *regeneration) copyAndReplace(ctx context.Context, revision uint64) (uin
 			return 0, err
 		}
 		if !source.Found && revision == 0 && g.clientRevision != 0 {
-			return 0, refusal(&command.Result{Reason: command.Destroyed})
+			return 0, rejectionError(&command.Result{Reason: command.Destroyed})
 		}
 		g.replace.Revision = g.clientRevision
 		if source.Found {
@@ -149,7 +149,7 @@ func (g *regeneration) discardCopy(ctx context.Context) {
 	}
 }
 
-// execute runs one step, using the memory reserve if necessary. A refusal is returned as an error.
+// execute runs one step, using the memory reserve if necessary. A rejection becomes an error.
 func (g *regeneration) execute(ctx context.Context, cmd command.Command) (command.Result, error) {
 	r, err := g.conn.client.Do(ctx, cmd)
 	if err == nil && r.Reason == command.Full && r.Memory.Bytes <= r.Memory.Limit+r.Memory.Limit/memoryReserveDivisor {
@@ -165,9 +165,9 @@ func (g *regeneration) execute(ctx context.Context, cmd command.Command) (comman
 	case err != nil:
 		return r, err
 	case r.Status == command.Busy:
-		return r, busy(&outcome{Result: r, cmd: g.open}) // no other step acquires a lock
+		return r, busyError(&acquireResult{Result: r, cmd: g.open}) // no other step acquires a lock
 	case r.Status == command.Refused:
-		return r, refusal(&r)
+		return r, rejectionError(&r)
 	}
 	return r, nil
 }
@@ -179,27 +179,27 @@ func (g *regeneration) execute(ctx context.Context, cmd command.Command) (comman
 // written the copy. Each session.end then either starts later and finds the copy, or has already
 // destroyed the original, which fails the replacement.
 func (c *conn) endBarrier() command.Header {
-	space := command.Keyspace{Tenant: c.s.cfg.Tenant.Name, Bucket: "coatcheck:internal"}
-	return command.ForKey(space, []byte("session.end"))
+	keyspace := command.Keyspace{Tenant: c.s.cfg.Tenant.Name, Bucket: "coatcheck:internal"}
+	return command.ForKey(keyspace, []byte("session.end"))
 }
 
 // withEndBarrier calls endSessions while holding the barrier.
 func (c *conn) withEndBarrier(endSessions func() error) error {
 	cmd := &command.LockAcquire{
 		Header: c.endBarrier(),
-		Claim:  command.Claim{Token: []byte(rand.Text()), Lease: barrierLease, Client: c.who, Bound: true, IgnoreLimits: true},
+		Claim:  command.Claim{Token: []byte(rand.Text()), Lease: barrierLease, Client: c.clientInfo, Bound: true, IgnoreLimits: true},
 		Shared: true,
 	}
-	if _, err := c.ask(cmd); err != nil {
+	if _, err := c.executeChecked(cmd); err != nil {
 		return err
 	}
 	endErr := endSessions()
-	released, err := c.ask(&command.LockRelease{Header: c.endBarrier(), Token: cmd.Token})
+	released, err := c.executeChecked(&command.LockRelease{Header: c.endBarrier(), Token: cmd.Token})
 	switch {
 	case endErr != nil:
 		return endErr
 	case err == nil && !released.Applied:
-		return failure(wire.Unreachable, "interrupted", "a session that changed its ID may have been missed; retry")
+		return newError(wire.Unreachable, "interrupted", "a session that changed its ID may have been missed; retry")
 	}
 	return err
 }
@@ -214,18 +214,18 @@ func (c *conn) awaitEndBarrier(ctx context.Context) error {
 		if err != nil || !r.Found {
 			return err
 		}
-		var fences []uint64
+		var fencingTokens []uint64
 		for _, hold := range inspect.Response.Lock.Holds {
-			fences = append(fences, hold.FencingToken)
+			fencingTokens = append(fencingTokens, hold.FencingToken)
 		}
 		if newest == 0 {
-			newest = slices.Max(fences)
+			newest = slices.Max(fencingTokens)
 		}
-		if slices.Min(fences) > newest {
+		if slices.Min(fencingTokens) > newest {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return failure(wire.Unavailable, "ending_sessions", "timed out waiting for a running session.end; retry")
+			return newError(wire.Unavailable, "ending_sessions", "timed out waiting for a running session.end; retry")
 		}
 		select {
 		case <-time.After(barrierPollInterval):

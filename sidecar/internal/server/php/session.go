@@ -10,7 +10,7 @@ import (
 
 func (c *conn) sessionHeader(session wire.SessionRef) (command.Header, error) {
 	if !wire.IsSessionID(session.ID) {
-		return command.Header{}, failure(wire.Refused, "invalid_id", "the session id must be 1 to 256 of the characters A-Z a-z 0-9 , -")
+		return command.Header{}, newError(wire.Refused, "invalid_id", "the session ID must consist of 1 to 256 characters from [A-Za-z0-9,-]")
 	}
 	header := c.header(nil, session.ID)
 	header.Keyspace.Bucket = c.sessionBucket(session.Prefix)
@@ -22,31 +22,32 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest, w *wire.Writer) error {
 	if err != nil {
 		return err
 	}
-	goOn := string(req.Policy) == "unlocked" || string(req.Policy) == "readonly"
-	if !goOn && len(req.Policy) > 0 && string(req.Policy) != "fail" {
-		return c.misused("policy is %q; it can be fail, unlocked or readonly", req.Policy)
+	readIfBusy := string(req.Policy) == "unlocked" || string(req.Policy) == "readonly"
+	if !readIfBusy && len(req.Policy) > 0 && string(req.Policy) != "fail" {
+		return c.invalidRequest("policy is %q; it must be fail, unlocked or readonly", req.Policy)
 	}
 	cmd := &c.reused.open
 	*cmd = command.SessionOpen{
 		Header:     header,
-		Claim:      command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.requester(req.Script)},
-		ReadIfBusy: goOn,
+		Claim:      command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Script)},
+		ReadIfBusy: readIfBusy,
 	}
-	who, id := cmd.Client, string(req.ID)
-	return c.contended(cmd, req.WaitMillis, w, func(o outcome, w *wire.Writer) error {
-		if o.Status == command.Busy {
-			c.logBusy(id, who, o)
-			if !goOn {
-				return busy(&o)
+	client := cmd.Client
+	id := string(req.ID)
+	return c.acquireOrWait(cmd, req.WaitMillis, w, func(res acquireResult, w *wire.Writer) error {
+		if res.Status == command.Busy {
+			c.logBusy(id, client, res)
+			if !readIfBusy {
+				return busyError(&res)
 			}
 		}
-		writeOpened(w, &o)
+		writeOpenResponse(w, &res)
 		return nil
 	})
 }
 
-func writeOpened(w *wire.Writer, o *outcome) {
-	opened := command.ResponseOf[command.SessionOpenResponse](o.cmd)
+func writeOpenResponse(w *wire.Writer, res *acquireResult) {
+	opened := command.ResponseOf[command.SessionOpenResponse](res.cmd)
 	fields := 6
 	for _, present := range [...]bool{opened.Holder != nil, opened.Label != "", opened.Ended, opened.Replaced} {
 		if present {
@@ -55,10 +56,10 @@ func writeOpened(w *wire.Writer, o *outcome) {
 	}
 	w.Map(fields)
 	writeValue(w.Field("data"), &command.ValueResponse{Value: opened.Value})
-	w.Field("found").Bool(o.Found)
+	w.Field("found").Bool(res.Found)
 	w.Field("fence").Uint(opened.FencingToken)
 	w.Field("locked").Bool(opened.Locked)
-	w.Field("waited_ms").Int(o.waited.Milliseconds())
+	w.Field("waited_ms").Int(res.waited.Milliseconds())
 	w.Field("revision").Uint(opened.Revision)
 	if opened.Ended {
 		w.Field("ended").Bool(true)
@@ -70,18 +71,17 @@ func writeOpened(w *wire.Writer, o *outcome) {
 		w.Field("label").Text(opened.Label)
 	}
 	if opened.Holder != nil {
-		w.Field("holder").Pairs(locks.Holder(opened.Holder, o.Now))
+		w.Field("holder").Pairs(locks.Holder(opened.Holder, res.Now))
 	}
 }
 
-// logBusy logs which client did not get a session's lock, which client holds it, and how long the
-// first one waited.
-func (c *conn) logBusy(id string, who *command.ClientInfo, o outcome) {
+// logBusy logs a failed session lock acquisition, identifying both the waiter and the holder.
+func (c *conn) logBusy(id string, client *command.ClientInfo, res acquireResult) {
 	attrs := []any{
-		"session", command.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", who.PID, "script", who.Script,
-		"waited", o.waited.Round(time.Millisecond).String(), "waiters", o.waiters,
+		"session", command.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", client.PID, "script", client.Script,
+		"waited", res.waited.Round(time.Millisecond).String(), "waiters", res.waiters,
 	}
-	if holder := o.cmd.LockGrant().Holder; holder != nil {
+	if holder := res.cmd.LockGrant().Holder; holder != nil {
 		attrs = append(attrs, "holder_pid", holder.Client.PID, "holder_script", holder.Client.Script)
 	}
 	c.s.net.Log.Warn("session lock not granted", attrs...)
@@ -106,7 +106,7 @@ func (c *conn) runSessionOp(cmd command.Command, session wire.SessionRef, w *wir
 		return err
 	}
 	*cmd.Head() = header
-	r, err := c.ask(cmd)
+	r, err := c.executeChecked(cmd)
 	w.Bool(r.Applied || r.Found)
 	return err
 }

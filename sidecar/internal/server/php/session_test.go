@@ -11,132 +11,135 @@ import (
 )
 
 // login stores a session with a label.
-func (v *visitor) login(prefix, id, label string) {
-	v.t.Helper()
-	v.ask("session.commit", "id", id, "prefix", prefix, "data", "x", "ttl_ms", 60_000, "label", label)
+func (cli *testClient) login(prefix, id, label string) {
+	cli.t.Helper()
+	cli.mustCall("session.commit", "id", id, "prefix", prefix, "data", "x", "ttl_ms", 60_000, "label", label)
 }
 
 func handleOf(id string) string { return string(command.HandleOf(id)) }
 
 // handles returns the handles of a list of sessions.
-func (v *visitor) handles(params ...any) map[string]bool {
-	v.t.Helper()
+func (cli *testClient) handles(params ...any) map[string]bool {
+	cli.t.Helper()
 	handles := map[string]bool{}
-	for _, row := range v.ask("server.sessions", params...).([]any) {
+	for _, row := range cli.mustCall("server.sessions", params...).([]any) {
 		handles[row.(map[string]any)["handle"].(string)] = true
 	}
 	return handles
 }
 
-func TestAUserIsLoggedOutEverywhere(t *testing.T) {
-	v := open(t, nil).visit()
-	v.login("", "aaaaaa-phone", "user:42")
-	v.login("", "bbbbbb-laptop", "user:42")
-	v.login("shop", "cccccc-shop", "user:42")
-	v.login("", "dddddd-other", "user:4")
-	if got := v.handles("label", "user:42"); len(got) != 3 || !got[handleOf("aaaaaa-phone")] {
+func TestSessionEnd_ByLabel(t *testing.T) {
+	cli := startServer(t, nil).connect()
+	cli.login("", "aaaaaa-phone", "user:42")
+	cli.login("", "bbbbbb-laptop", "user:42")
+	cli.login("shop", "cccccc-shop", "user:42")
+	cli.login("", "dddddd-other", "user:4")
+	if got := cli.handles("label", "user:42"); len(got) != 3 || !got[handleOf("aaaaaa-phone")] {
 		t.Errorf("user 42 has the sessions %v", got)
 	}
-	o := v.ask("session.open", "id", "aaaaaa-phone", "token", "t").(map[string]any)
+	o := cli.mustCall("session.open", "id", "aaaaaa-phone", "token", "t").(map[string]any)
 	if o["label"] != "user:42" {
 		t.Errorf("an opened session has the label %v", o["label"])
 	}
-	if n := v.ask("session.end", "label", "user:42", "prefix", "shop"); show(n) != "1" {
+	if n := cli.mustCall("session.end", "label", "user:42", "prefix", "shop"); formatResult(n) != "1" {
 		t.Errorf("%v sessions of the shop were ended", n)
 	}
-	if n := v.ask("session.end", "label", "user:42", "except", "bbbbbb-laptop"); show(n) != "1" {
+	if n := cli.mustCall("session.end", "label", "user:42", "except", "bbbbbb-laptop"); formatResult(n) != "1" {
 		t.Errorf("%v other sessions were ended", n)
 	}
-	v.fails(wire.Refused, "destroyed", "session.commit", "id", "aaaaaa-phone", "token", "t", "fence", o["fence"], "data", "late", "ttl_ms", 60_000)
-	if got := v.handles(); len(got) != 2 || !got[handleOf("bbbbbb-laptop")] || !got[handleOf("dddddd-other")] {
-		t.Errorf("left are %v", got)
+	cli.mustFail(wire.Refused, "destroyed", "session.commit", "id", "aaaaaa-phone", "token", "t", "fence", o["fence"], "data", "late", "ttl_ms", 60_000)
+	if got := cli.handles(); len(got) != 2 || !got[handleOf("bbbbbb-laptop")] || !got[handleOf("dddddd-other")] {
+		t.Errorf("unexpected remaining sessions: %v", got)
 	}
 }
 
-func TestOneOrAllSessionsAreEnded(t *testing.T) {
-	v := open(t, nil).visit()
+func TestSessionEnd_ByHandleIDOrAll(t *testing.T) {
+	cli := startServer(t, nil).connect()
 	const n = 1500
 	for i := range n {
-		v.login("", fmt.Sprintf("%06d-long-id", i), "")
+		cli.login("", fmt.Sprintf("%06d-long-id", i), "")
 	}
-	v.login("shop", "abcdef-long-id", "")
-	if got := v.ask("session.end", "handle", handleOf("000001-long-id")); show(got) != "1" {
+	cli.login("shop", "abcdef-long-id", "")
+	if got := cli.mustCall("session.end", "handle", handleOf("000001-long-id")); formatResult(got) != "1" {
 		t.Errorf("a handle ended %v sessions", got)
 	}
 	for id, want := range map[string]string{"000004": "0", "000002-long-id": "1", "000003-long": "0", "nobody": "0"} {
-		if got := show(v.ask("session.end", "id", id)); got != want {
+		if got := formatResult(cli.mustCall("session.end", "id", id)); got != want {
 			t.Errorf("%s ended %s sessions, want %s", id, got, want)
 		}
 	}
-	if got := v.ask("session.end", "all", true, "prefix", ""); show(got) != fmt.Sprint(n-2) {
+	if got := cli.mustCall("session.end", "all", true, "prefix", ""); formatResult(got) != fmt.Sprint(n-2) {
 		t.Errorf("%v sessions of %d were ended", got, n-2)
 	}
-	if got := v.ask("session.end", "all", true); show(got) != "1" || len(v.handles()) != 0 {
-		t.Errorf("%v sessions were ended, %v are left", got, v.handles())
+	if got := cli.mustCall("session.end", "all", true); formatResult(got) != "1" || len(cli.handles()) != 0 {
+		t.Errorf("%v sessions were ended, %v are left", got, cli.handles())
 	}
 }
 
-// TestAMissingValueEndsNothing: null is what a script sends when it does not know the user.
-func TestAMissingValueEndsNothing(t *testing.T) {
-	v := open(t, nil).visit()
-	v.login("", "abc", "user:42")
+// A script that fails to identify the user sends null, which must not match every session.
+func TestSessionEnd_RejectsEmptyFilter(t *testing.T) {
+	cli := startServer(t, nil).connect()
+	cli.login("", "abc", "user:42")
 	for _, params := range [][]any{nil, {"label", nil}, {"label", ""}, {"id", ""}, {"prefix", ""}, {"all", false}, {"handle", ""}, {"handle", handleOf("abc"), "label", ""}, {"all", true, "label", "user:42"}} {
-		v.fails(wire.Protocol, "", "session.end", params...)
+		cli.mustFail(wire.Protocol, "", "session.end", params...)
 	}
-	if len(v.handles()) != 1 {
+	if len(cli.handles()) != 1 {
 		t.Error("the session was ended")
 	}
 }
 
-// TestAnImportKeepsOthersWaitingForSessions: they are told to ask again until the importing client
-// disconnects. A request that has its session already can end.
-func TestAnImportKeepsOthersWaitingForSessions(t *testing.T) {
-	h := open(t, nil)
-	page, importer, other := h.visit(), h.visit(), h.visit()
-	fence := field(t, page.ask("session.open", "id", "early", "token", "t"), "fence")
-	if n := importer.ask("session.hold"); n != int64(0) {
-		t.Errorf("%v requests wait", n)
+// Other clients get a retryable error until the importer disconnects. Sessions that are already
+// open can still be committed.
+func TestSessionHold_BlocksOtherClients(t *testing.T) {
+	srv := startServer(t, nil)
+	inFlight := srv.connect()
+	importer := srv.connect()
+	other := srv.connect()
+	fence := field(t, inFlight.mustCall("session.open", "id", "early", "token", "t"), "fence")
+	if n := importer.mustCall("session.hold"); n != int64(0) {
+		t.Errorf("unexpected count of deferred requests: %v", n)
 	}
-	other.fails("unavailable", "starting", "session.open", "id", "abc", "token", "t")
-	other.fails("unavailable", "starting", "session.exists", "id", "abc")
-	other.fails("refused", "busy", "session.hold")
-	page.ask("session.commit", "id", "early", "token", "t", "fence", fence, "data", "x", "ttl_ms", 1000, "release", true)
-	importer.ask("session.open", "id", "abc", "token", "t")
-	other.ask("session.exists", "id", "abc", "prefix", "another site")
-	if n := importer.ask("session.hold"); n != int64(2) {
-		t.Errorf("%v requests wait", n)
+	other.mustFail("unavailable", "starting", "session.open", "id", "abc", "token", "t")
+	other.mustFail("unavailable", "starting", "session.exists", "id", "abc")
+	other.mustFail("refused", "busy", "session.hold")
+	inFlight.mustCall("session.commit", "id", "early", "token", "t", "fence", fence, "data", "x", "ttl_ms", 1000, "release", true)
+	importer.mustCall("session.open", "id", "abc", "token", "t")
+	other.mustCall("session.exists", "id", "abc", "prefix", "another site")
+	if n := importer.mustCall("session.hold"); n != int64(2) {
+		t.Errorf("unexpected count of deferred requests: %v", n)
 	}
 	importer.Close()
-	check.Until(t, "the hold ends", func() bool {
+	check.Until(t, "the hold is released", func() bool {
 		held := false
-		for range h.s.held.Range {
+		for range srv.s.importHolds.Range {
 			held = true
 		}
 		return !held
 	})
-	other.ask("session.exists", "id", "abc")
+	other.mustCall("session.exists", "id", "abc")
 }
 
-func TestSessionMerge(t *testing.T) {
-	h := open(t, nil)
-	v := h.visit()
-	first, second := v.ask("session.open", "id", "abc"), v.ask("session.open", "id", "abc")
+func TestSessionCommit_Merge(t *testing.T) {
+	srv := startServer(t, nil)
+	cli := srv.connect()
+	first := cli.mustCall("session.open", "id", "abc")
+	second := cli.mustCall("session.open", "id", "abc")
 	commit := func(open any, more ...any) any {
-		return v.ask("session.commit", append([]any{"id", "abc", "fence", field(t, open, "fence"), "ttl_ms", 60_000, "on_conflict", "merge"}, more...)...)
+		return cli.mustCall("session.commit", append([]any{"id", "abc", "fence", field(t, open, "fence"), "ttl_ms", 60_000, "on_conflict", "merge"}, more...)...)
 	}
-	expect := func(what string, answer any, stored bool) {
+	expect := func(name string, response any, stored bool) {
 		t.Helper()
-		if m := answer.(map[string]any); m["stored"] != stored {
-			t.Errorf("%s: %v", what, m)
+		if m := response.(map[string]any); m["stored"] != stored {
+			t.Errorf("%s: %v", name, m)
 		}
 	}
 	expect("the first commit", commit(first, "data", "n|i:1;a|i:1;"), true)
-	expect("the second without its base", commit(second, "data", "n|i:2;b|i:1;"), false)
-	expect("the second", commit(second, "data", "n|i:2;b|i:1;", "base", "", "format", "php", "merge_keys", "n,b"), true)
-	if data := field(t, v.ask("session.open", "id", "abc"), "data"); string(data.([]byte)) != "n|i:2;a|i:1;b|i:1;" {
-		t.Errorf("the session is %s", data)
+	expect("concurrent commit without a merge base", commit(second, "data", "n|i:2;b|i:1;"), false)
+	expect("concurrent commit with a merge base", commit(second, "data", "n|i:2;b|i:1;", "base", "", "format", "php", "merge_keys", "n,b"), true)
+	if data := field(t, cli.mustCall("session.open", "id", "abc"), "data"); string(data.([]byte)) != "n|i:2;a|i:1;b|i:1;" {
+		t.Errorf("merged session = %s", data)
 	}
-	if log := h.log.String(); !strings.Contains(log, "keys=[n]") || strings.Contains(log, "i:2") {
+	if log := srv.log.String(); !strings.Contains(log, "keys=[n]") || strings.Contains(log, "i:2") {
 		t.Errorf("the log must name the key that both changed, without its value:\n%s", log)
 	}
 }

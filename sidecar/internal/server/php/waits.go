@@ -13,33 +13,33 @@ import (
 )
 
 const (
-	// maxWaits is how many requests of one connection may wait at the same time.
+	// maxWaits limits the concurrent waits of one connection.
 	maxWaits = 128
-	// waitCost is an estimate of the memory for a wait's goroutine and timers.
+	// waitCost estimates the bytes used by a wait's goroutine and timers.
 	waitCost = 8 << 10
 )
 
-// waits are the requests of one connection that wait. Each has a goroutine, so the connection's own
-// goroutine continues to read.
-type waits struct {
-	c       *conn
-	running sync.WaitGroup
-	slots   chan struct{}      // limits the number of waits; nil: there were none
-	request context.Context    // for the waits of this PHP request; nil: there were none
-	drop    context.CancelFunc // cancels request
+// waitSet tracks the blocked requests of a connection. Each runs in its own goroutine so that the
+// connection can keep reading.
+type waitSet struct {
+	c         *conn
+	running   sync.WaitGroup
+	slots     chan struct{}   // semaphore of size maxWaits; allocated lazily
+	ctx       context.Context // scoped to the current PHP request; created lazily
+	cancelCtx context.CancelFunc
 
 	mu     sync.Mutex
 	active []*wait // guarded by mu
 }
 
-// wait is a request that waits. Its run function waits and writes the result. The request's frame
-// is gone by then, so run must not use it.
+// wait is a request with a deferred response. run blocks and then writes the result. It must not
+// reference the request frame, whose buffer is reused.
 type wait struct {
-	run   func(context.Context, *wire.Writer) error
-	quota *tenant.Quota // the wait counts as 1 in this quota until it ends; nil: none
-	kept  int64         // bytes of the request that the wait keeps; they count as unfinished
+	run           func(context.Context, *wire.Writer) error
+	quota         *tenant.Quota // optional; one unit is released when the wait finishes
+	retainedBytes int64         // charged to the input buffer quota
 
-	after func() // set by run: called after the answer is sent; nil: nothing to do
+	afterSend func() // optional; may be set by run
 
 	acquiresLock bool
 	id           uint32
@@ -47,68 +47,70 @@ type wait struct {
 	finished     chan struct{} // closed when run has returned
 }
 
-// keeps returns how many bytes of its request a wait keeps. The key and the token are stored twice:
-// in the command, and in the name that it waits for.
-func keeps(key, token []byte) int64 { return 2 * int64(len(key)+len(token)) }
+// retainedSize returns the request bytes that a wait retains. The key and token count twice because
+// both the command and the locker store them.
+func retainedSize(key, token []byte) int64 { return 2 * int64(len(key)+len(token)) }
 
-// over gives back the quotas that the wait has used.
-func (w *wait) over(t *tenant.Tenant) {
+func (w *wait) releaseQuotas(t *tenant.Tenant) {
 	if w.quota != nil {
 		w.quota.Release(1)
 	}
-	t.InputBuffer.Release(w.kept)
+	t.InputBuffer.Release(w.retainedBytes)
 }
 
-// answerLater answers the current request when w has waited. What its handler writes is not sent.
-func (c *conn) answerLater(w *wait) error {
+// deferResponse hands the current request over to w. Anything the handler has written is discarded.
+func (c *conn) deferResponse(w *wait) error {
 	if err := c.waits.reserve(w); err != nil {
 		return err
 	}
-	c.later = true
+	c.responseDeferred = true
 	c.waits.start(&c.req, w)
 	return nil
 }
 
-// start runs the wait in a goroutine of its own, which then sends the answer.
-func (ws *waits) start(r *wire.Request, w *wait) {
+// start runs w in a new goroutine and sends its response.
+func (ws *waitSet) start(r *wire.Request, w *wait) {
 	c := ws.c
-	if ws.request == nil {
-		ws.request, ws.drop = context.WithCancel(c.s.net.Context)
+	if ws.ctx == nil {
+		ws.ctx, ws.cancelCtx = context.WithCancel(c.s.net.Context)
 	}
-	id, method, unanswered := r.ID, r.Method, r.Notification
+	// The next request overwrites r.
+	id := r.ID
+	method := r.Method
+	isNotification := r.Notification
 	ctx := ws.register(w, id)
 	ws.running.Go(func() {
 		defer func() { <-ws.slots }()
 		reserved := c.s.cfg.Tenant.NewReservation(c.s.net.MemoryTimeout)
 		defer reserved.Release()
 		var out []byte
-		answer := wire.NewWriter(&out)
-		answer.BeginResponse(id)
-		err := w.run(locks.WithReserver(ctx, &reserver{c: c, reserved: &reserved}), answer)
-		w.over(c.s.cfg.Tenant)
+		response := wire.NewWriter(&out)
+		response.BeginResponse(id)
+		err := w.run(locks.WithReserver(ctx, &reserver{c: c, reserved: &reserved}), response)
+		w.releaseQuotas(c.s.cfg.Tenant)
 		ws.unregister(w)
-		if w.after != nil {
-			defer w.after()
+		if w.afterSend != nil {
+			defer w.afterSend()
 		}
 		switch {
 		case errors.Is(err, locks.ErrClosed), errors.Is(err, context.Canceled):
 			return // the client has disconnected or canceled the request
 		case err != nil:
 			out = nil
-			answer.Error(id, asError(err))
+			response.Error(id, toWireError(err))
 		default:
-			answer.EndFrame(0)
+			response.EndFrame(0)
 		}
-		c.s.cfg.Metrics.count(method, err)
-		if !unanswered {
+		c.s.cfg.Metrics.countRequest(method, err)
+		if !isNotification {
 			c.Send(out, reserved.ShrinkTo(len(out)))
 		}
 	})
 }
 
 // register makes w cancelable by its request ID, and returns its context.
-func (ws *waits) register(w *wait, id uint32) context.Context {
-	ctx, cancel := context.WithCancel(ws.request)
+func (ws *waitSet) register(w *wait, id uint32) context.Context {
+	ctx, cancel := context.WithCancel(ws.ctx)
 	w.id = id
 	w.cancel = cancel
 	w.finished = make(chan struct{})
@@ -118,7 +120,7 @@ func (ws *waits) register(w *wait, id uint32) context.Context {
 	return ctx
 }
 
-func (ws *waits) unregister(w *wait) {
+func (ws *waitSet) unregister(w *wait) {
 	w.cancel()
 	close(w.finished)
 	ws.mu.Lock()
@@ -129,7 +131,7 @@ func (ws *waits) unregister(w *wait) {
 // cancelRange cancels the waits of the given requests. It returns only when those for locks have
 // finished: a canceled wait releases a late grant, which must happen before the client can retry
 // with the same token.
-func (ws *waits) cancelRange(requests locks.RequestRange) {
+func (ws *waitSet) cancelRange(requests locks.RequestRange) {
 	ws.mu.Lock()
 	canceled := slices.DeleteFunc(slices.Clone(ws.active), func(w *wait) bool { return !requests.Contains(w.id) })
 	ws.mu.Unlock()
@@ -145,20 +147,20 @@ func (ws *waits) cancelRange(requests locks.RequestRange) {
 	}
 }
 
-// reserve reserves memory and a slot for a wait, or returns an error. The first wait of a
-// connection does not pay waitCost, because limits.connections already limits these waits. PHP
-// clients never have more than one.
-func (ws *waits) reserve(w *wait) error {
+// reserve acquires memory and a slot for w. On failure it releases w's quotas. A connection's first
+// wait is exempt from waitCost because limits.connections already bounds those. PHP clients never
+// have more than one.
+func (ws *waitSet) reserve(w *wait) error {
 	t := ws.c.s.cfg.Tenant
 	if ws.slots == nil {
 		ws.slots = make(chan struct{}, maxWaits)
 	}
 	if len(ws.slots) > 0 {
-		w.kept += waitCost
+		w.retainedBytes += waitCost
 	}
-	if !t.InputBuffer.TryAcquire(w.kept) {
-		w.kept = 0
-		w.over(t)
+	if !t.InputBuffer.TryAcquire(w.retainedBytes) {
+		w.retainedBytes = 0
+		w.releaseQuotas(t)
 		ws.c.ReportRejection(t, tenant.ReasonInputBuffer, "wait refused: too many unfinished messages", "limit", t.InputBuffer.Limit())
 		return server.ErrInputBufferFull
 	}
@@ -166,15 +168,15 @@ func (ws *waits) reserve(w *wait) error {
 	case ws.slots <- struct{}{}:
 		return nil
 	default:
-		w.over(t)
-		return &wire.Error{Code: wire.Unavailable, Message: "too many requests of this connection wait already"}
+		w.releaseQuotas(t)
+		return &wire.Error{Code: wire.Unavailable, Message: "too many waiting requests on this connection"}
 	}
 }
 
-// cancel ends the waits of the PHP request that has ended. They get no answer.
-func (ws *waits) cancel() {
-	if ws.request != nil {
-		ws.drop()
-		ws.request = nil
+// cancelAll cancels the waits of the current PHP request. No responses are sent for them.
+func (ws *waitSet) cancelAll() {
+	if ws.ctx != nil {
+		ws.cancelCtx()
+		ws.ctx = nil
 	}
 }

@@ -19,27 +19,25 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// These tests record the calls of several concurrent clients, with the times of call and return.
-// porcupine then looks for an order of single steps that explains every answer.
+// These tests record concurrent histories and check them for linearizability with Porcupine.
 
-// call is a call on a lock or on a value that may expire.
+// call is the input of an operation on a lock or a value.
 type call struct {
 	op, key, token string // acquire, release; set, setnx, get, del_if_eq
-	ttl, called    int64  // of values: how long they live, and the time of the call
+	ttl, called    int64  // values only: TTL and invocation time, in milliseconds
 }
 
-// reply is the answer.
+// reply is the output of an operation.
 type reply struct {
-	ok       bool
-	value    string
-	fence    uint64
-	returned int64 // the time when it arrived
+	ok           bool
+	value        string
+	fencingToken uint64
+	returned     int64 // completion time in milliseconds
 }
 
-// lockState is the state of a lock after a step.
 type lockState struct {
-	holder string
-	fence  uint64 // of the last grant
+	holder       string
+	fencingToken uint64 // of the last grant
 }
 
 var lockModel = porcupine.Model{
@@ -47,45 +45,44 @@ var lockModel = porcupine.Model{
 	Step: func(state, in, out any) (bool, any) {
 		s, c, r := state.(lockState), in.(call), out.(reply)
 		if c.op == "acquire" {
-			return s.holder == "" && r.fence > s.fence, lockState{c.token, r.fence}
+			return s.holder == "" && r.fencingToken > s.fencingToken, lockState{c.token, r.fencingToken}
 		}
 		if !r.ok {
 			return s.holder != c.token, s
 		}
-		return s.holder == c.token, lockState{fence: s.fence}
+		return s.holder == c.token, lockState{fencingToken: s.fencingToken}
 	},
 }
 
-// mortal is a value ("" means missing), and the earliest and latest time at which it can expire.
-type mortal struct {
+// valueState is a value, empty if missing, and the bounds of its expiry time.
+type valueState struct {
 	value            string
 	earliest, latest int64
 }
 
-// valueModel accepts that a value is missing after the earliest time, and requires it after the
-// latest time.
+// valueModel allows a value to expire at any time within its bounds.
 var valueModel = porcupine.Model{
-	Init: func() any { return mortal{} },
+	Init: func() any { return valueState{} },
 	Step: func(state, in, out any) (bool, any) {
-		s, c, r := state.(mortal), in.(call), out.(reply)
-		alive := s.value != "" && c.called < s.latest
-		gone := s.value == "" || r.returned >= s.earliest
-		written := mortal{c.token, c.called + c.ttl, r.returned + c.ttl}
+		s, c, r := state.(valueState), in.(call), out.(reply)
+		mayExist := s.value != "" && c.called < s.latest
+		mayBeMissing := s.value == "" || r.returned >= s.earliest
+		written := valueState{c.token, c.called + c.ttl, r.returned + c.ttl}
 		switch {
 		case c.op == "set":
 			return r.ok, written
 		case c.op == "setnx" && r.ok:
-			return gone, written
+			return mayBeMissing, written
 		case c.op == "setnx":
-			return alive, s
+			return mayExist, s
 		case c.op == "get" && r.value == "":
-			return gone, mortal{}
+			return mayBeMissing, valueState{}
 		case c.op == "get":
-			return alive && r.value == s.value, s
+			return mayExist && r.value == s.value, s
 		case r.ok: // del_if_eq
-			return alive && s.value == c.token, mortal{}
+			return mayExist && s.value == c.token, valueState{}
 		}
-		return gone || s.value != c.token, s
+		return mayBeMissing || s.value != c.token, s
 	},
 	Partition: func(history []porcupine.Operation) (parts [][]porcupine.Operation) {
 		byKey := map[string][]porcupine.Operation{}
@@ -99,8 +96,7 @@ var valueModel = porcupine.Model{
 	},
 }
 
-// lockerAt returns a locker with this clock.
-func lockerAt(clock func() int64) *Locker {
+func newLockerWithClock(clock func() int64) *Locker {
 	return New(journal.NewLocal(store.New(store.Limits{}), clock, nil), Config{
 		Lease: 30 * time.Second, MaxHold: time.Minute,
 		Log: slog.New(slog.DiscardHandler), Metrics: NewMetrics(prometheus.NewRegistry()),
@@ -109,48 +105,48 @@ func lockerAt(clock func() int64) *Locker {
 
 func realTime() int64 { return time.Now().UnixMilli() }
 
-// record runs work for six clients at the same time. It returns the calls of all clients.
-func record(l *Locker, calls int, work func(c *Client, rnd *rand.Rand, i int) (call, func() reply)) (history []porcupine.Operation) {
-	began := time.Now()
+// recordHistory runs the operations that work generates on six concurrent clients.
+func recordHistory(l *Locker, calls int, work func(c *Client, rnd *rand.Rand, i int) (call, func() reply)) (history []porcupine.Operation) {
+	start := time.Now()
 	var mu sync.Mutex
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for id := range 6 {
-		all.Go(func() {
+		wg.Go(func() {
 			c := l.NewClient()
 			defer c.Close()
 			rnd := rand.New(rand.NewPCG(uint64(id), 9))
 			for i := range calls {
 				in, do := work(c, rnd, i)
-				from := time.Since(began)
+				from := time.Since(start)
 				out := do()
-				to := time.Since(began)
+				to := time.Since(start)
 				mu.Lock()
 				history = append(history, porcupine.Operation{ClientId: id, Input: in, Call: int64(from), Output: out, Return: int64(to)})
 				mu.Unlock()
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	return history
 }
 
 func checkHistory(t *testing.T, model porcupine.Model, history []porcupine.Operation) {
 	t.Helper()
 	if result := porcupine.CheckOperationsTimeout(model, history, 30*time.Second); result != porcupine.Ok {
-		t.Errorf("%s: no order of single steps was found that explains the answers to %d calls", result, len(history))
+		t.Errorf("linearizability check returned %s for %d operations", result, len(history))
 	}
 }
 
-func TestLocksAreLinearizable(t *testing.T) {
-	for _, kind := range both {
+func TestLocks_Linearizable(t *testing.T) {
+	for _, kind := range boundLockKinds {
 		var tokens sync.Map // the token that each client holds
 		const last = 59
 		work := func(c *Client, rnd *rand.Rand, i int) (call, func() reply) {
 			token, holds := tokens.LoadAndDelete(c)
-			// The last call is not an acquisition. Otherwise the client's end would release the
-			// lock without a record.
+			// Never finish with an acquisition: Close would release it outside the history.
 			if !holds && i == last {
-				token, holds = "nobody's", true
+				token = "unused"
+				holds = true
 			}
 			if holds {
 				return call{op: "release", token: token.(string)}, func() reply {
@@ -168,32 +164,32 @@ func TestLocksAreLinearizable(t *testing.T) {
 				if ok {
 					tokens.Store(c, string(cmd.LockClaim().Token))
 				}
-				return reply{ok: ok, fence: cmd.LockGrant().FencingToken}
+				return reply{ok: ok, fencingToken: cmd.LockGrant().FencingToken}
 			}
 		}
-		history := record(lockerAt(realTime), last+1, work)
-		// A client that finds a queue gets Busy, even if the lock is free at that moment. This
-		// answer says nothing about the lock, so it is left out.
-		kept, granted := history[:0], 0
+		history := recordHistory(newLockerWithClock(realTime), last+1, work)
+		// Drop failed acquisitions. A free lock with waiters also reports Busy, so they reveal
+		// nothing about its state.
+		filtered := history[:0]
+		granted := 0
 		for _, o := range history {
 			switch released := o.Input.(call).op == "release"; {
 			case released:
-				kept = append(kept, o)
+				filtered = append(filtered, o)
 			case o.Output.(reply).ok:
-				kept = append(kept, o)
+				filtered = append(filtered, o)
 				granted++
 			}
 		}
 		if granted < 30 {
-			t.Errorf("only %d grants in the history: it proves little", granted)
+			t.Errorf("the history has %d grants, want at least 30", granted)
 		}
-		checkHistory(t, lockModel, kept)
+		checkHistory(t, lockModel, filtered)
 	}
 }
 
-// try makes one call on a value.
-func try(t *testing.T, c *Client, in call) reply {
-	header := command.ForKey(space, []byte(in.key))
+func executeValueCall(t *testing.T, c *Client, in call) reply {
+	header := command.ForKey(testKeyspace, []byte(in.key))
 	set := &command.Set{Header: header, Expiry: command.Expiry{TTLMillis: in.ttl}, Value: []byte(in.token)}
 	var cmd command.Command = set
 	switch in.op {
@@ -211,17 +207,17 @@ func try(t *testing.T, c *Client, in call) reply {
 	return reply{ok: r.Applied, value: commandtest.Value(cmd)}
 }
 
-func TestValuesAreLinearizableAcrossExpiry(t *testing.T) {
+func TestValues_LinearizableAcrossExpiry(t *testing.T) {
 	var clock atomic.Int64
 	clock.Store(realTime())
 	ops := []string{"set", "setnx", "setnx", "get", "get", "del_if_eq"}
-	history := record(lockerAt(clock.Load), 150, func(c *Client, rnd *rand.Rand, _ int) (call, func() reply) {
+	history := recordHistory(newLockerWithClock(clock.Load), 150, func(c *Client, rnd *rand.Rand, _ int) (call, func() reply) {
 		if rnd.IntN(4) == 0 {
 			clock.Add(1)
 		}
 		in := call{ops[rnd.IntN(len(ops))], fmt.Sprint("k", rnd.IntN(3)), strconv.Itoa(1 + rnd.IntN(3)), 1 + rnd.Int64N(20), clock.Load()}
 		return in, func() reply {
-			out := try(t, c, in)
+			out := executeValueCall(t, c, in)
 			out.returned = clock.Load()
 			return out
 		}
@@ -235,28 +231,28 @@ func TestValuesAreLinearizableAcrossExpiry(t *testing.T) {
 		}
 	}
 	if porcupine.CheckOperations(valueModel, history) {
-		t.Error("the model explains a value that was never written")
+		t.Error("the model accepted a value that was never written")
 	}
 }
 
-func TestOneWinnerForEachOfAThousandKeys(t *testing.T) {
-	l := lockerAt(realTime)
+func TestSetNX_OneWinnerPerKey(t *testing.T) {
+	l := newLockerWithClock(realTime)
 	const keys, clients = 1000, 100
 	var wins [keys]atomic.Int64
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for id := range clients {
-		all.Go(func() {
+		wg.Go(func() {
 			c := l.NewClient()
 			defer c.Close()
 			for i := range keys {
 				key := (i + id*37) % keys
-				if try(t, c, call{op: "setnx", key: fmt.Sprint(key), token: fmt.Sprint(id)}).ok {
+				if executeValueCall(t, c, call{op: "setnx", key: fmt.Sprint(key), token: fmt.Sprint(id)}).ok {
 					wins[key].Add(1)
 				}
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	for key := range wins {
 		if n := wins[key].Load(); n != 1 {
 			t.Errorf("key %d has %d winners", key, n)
@@ -264,16 +260,16 @@ func TestOneWinnerForEachOfAThousandKeys(t *testing.T) {
 	}
 }
 
-func TestTheLockModelRefusesWrongHistories(t *testing.T) {
-	op := func(in, token string, at int64, fence uint64) porcupine.Operation {
-		return porcupine.Operation{Input: call{op: in, token: token}, Call: at, Output: reply{ok: true, fence: fence}, Return: at + 1}
+func TestLockModel_RejectsInvalidHistories(t *testing.T) {
+	op := func(in, token string, at int64, fencingToken uint64) porcupine.Operation {
+		return porcupine.Operation{Input: call{op: in, token: token}, Call: at, Output: reply{ok: true, fencingToken: fencingToken}, Return: at + 1}
 	}
-	for what, history := range map[string][]porcupine.Operation{
-		"two holders":            {op("acquire", "a", 0, 1), op("acquire", "b", 2, 2), op("release", "a", 4, 0)},
-		"a fence that goes back": {op("acquire", "a", 0, 2), op("release", "a", 2, 0), op("acquire", "b", 4, 1)},
+	for name, history := range map[string][]porcupine.Operation{
+		"two holders":              {op("acquire", "a", 0, 1), op("acquire", "b", 2, 2), op("release", "a", 4, 0)},
+		"decreasing fencing token": {op("acquire", "a", 0, 2), op("release", "a", 2, 0), op("acquire", "b", 4, 1)},
 	} {
 		if porcupine.CheckOperations(lockModel, history) {
-			t.Errorf("%s: accepted, so the model proves nothing", what)
+			t.Errorf("%s: the model accepted an invalid history", name)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// Holder describes the holder of a lock to clients. now is the time in milliseconds.
+// Holder describes the holder of a lock to clients. now is the Unix time in milliseconds.
 func Holder(h *command.Hold, now int64) wire.Pairs {
 	return wire.Fields(
 		"pid", h.Client.PID, "sapi", h.Client.SAPI, "script", h.Client.Script, "held_ms", max(0, now-h.Since),
@@ -23,7 +23,7 @@ func Lock(l command.LockInfo, now int64) wire.Pairs {
 	}
 	holders := make([]wire.Pairs, 0, len(l.Holds))
 	for i := range l.Holds {
-		holders = append(holders, hold(&l.Holds[i], now))
+		holders = append(holders, describeHold(&l.Holds[i], now))
 	}
 	row := wire.Fields(
 		"kind", kind, "name", l.Name, "tenant", l.Keyspace.Tenant, "bucket", namespace.Prefix, "shared", l.Shared,
@@ -35,8 +35,8 @@ func Lock(l command.LockInfo, now int64) wire.Pairs {
 	return row
 }
 
-// hold returns a holder's row for operators. A lease without an end has no lease_left_ms.
-func hold(h *command.Hold, now int64) wire.Pairs {
+// describeHold extends Holder for operators. lease_left_ms is omitted if the lease never expires.
+func describeHold(h *command.Hold, now int64) wire.Pairs {
 	row := append(Holder(h, now), wire.Pair{Key: "bound", Value: h.Bound})
 	if h.Until != 0 {
 		row = append(row, wire.Pair{Key: "lease_left_ms", Value: h.Until - now})

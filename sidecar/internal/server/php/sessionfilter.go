@@ -13,9 +13,9 @@ import (
 func (c *conn) sessionFilter(req wire.SessionFilter) (command.SessionFilter, error) {
 	switch {
 	case req.ID != nil && len(req.ID) == 0:
-		return command.SessionFilter{}, c.misused("id must not be empty")
+		return command.SessionFilter{}, c.invalidRequest("id must not be empty")
 	case req.Label != nil && len(req.Label) == 0:
-		return command.SessionFilter{}, c.misused("label must not be empty")
+		return command.SessionFilter{}, c.invalidRequest("label must not be empty")
 	}
 	filter := command.SessionFilter{User: c.sessions.listedUser, Prefix: req.Prefix, Handle: command.Handle(req.Handle), Label: req.Label}
 	if req.OwnUser {
@@ -29,8 +29,8 @@ func serverSessions(c *conn, req wire.ServerSessionsRequest, w *wire.Writer) err
 	if err != nil {
 		return err
 	}
-	cmd := &command.ListSessions{Header: c.header(nil, req.ID), SessionFilter: filter, Limit: limited(req.Limit, listed, maxListed)}
-	r, err := c.list(cmd, cmd.Limit)
+	cmd := &command.ListSessions{Header: c.header(nil, req.ID), SessionFilter: filter, Limit: clampLimit(req.Limit, defaultListLimit, maxListLimit)}
+	r, err := c.executeListing(cmd, cmd.Limit)
 	w.List(len(cmd.Response.Sessions))
 	for _, s := range cmd.Response.Sessions {
 		w.Pairs(locks.Session(s, r.Now))
@@ -41,7 +41,7 @@ func serverSessions(c *conn, req wire.ServerSessionsRequest, w *wire.Writer) err
 // sessionEnd destroys the selected sessions. Running requests can no longer save them.
 func sessionEnd(c *conn, req wire.SessionEndRequest, w *wire.Writer) error {
 	if filtered := req.ID != nil || req.Handle != nil || req.Label != nil; filtered == req.All {
-		return c.misused("pass either all, or at least one of id, handle and label")
+		return c.invalidRequest("pass either all, or at least one of id, handle and label")
 	}
 	filter, err := c.sessionFilter(req.SessionFilter)
 	if err != nil {
@@ -54,13 +54,13 @@ func sessionEnd(c *conn, req wire.SessionEndRequest, w *wire.Writer) error {
 		if req.All {
 			ended, err = c.endShardByShard(cmd)
 		} else {
-			_, err = c.do(cmd)
+			_, err = c.execute(cmd)
 			ended = cmd.Response.Count
 		}
 		return err
 	})
 	if ended > 0 {
-		c.s.net.Log.Info("sessions ended", "number", ended, "tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
+		c.s.net.Log.Info("sessions ended", "count", ended, "tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "uid", c.peer.uid)
 	}
 	w.Int(ended)
 	return err
@@ -71,7 +71,7 @@ func (c *conn) endShardByShard(cmd *command.EndSessions) (ended int64, err error
 	for shard := range command.Shards {
 		cmd.Only = new(command.OneShard(shard))
 		command.ResetResponse(cmd) // a failed command may not overwrite the previous count
-		_, err := c.do(cmd)
+		_, err := c.execute(cmd)
 		ended += cmd.Response.Count
 		if err != nil {
 			return ended, err
@@ -82,12 +82,12 @@ func (c *conn) endShardByShard(cmd *command.EndSessions) (ended int64, err error
 
 func sessionForceRelease(c *conn, req wire.SessionForceReleaseRequest, w *wire.Writer) error {
 	if (req.ID == nil) == (req.Handle == nil) {
-		return c.misused("pass either id or handle")
+		return c.invalidRequest("pass either id or handle")
 	}
 	released, err := c.forceReleaseSession(req)
 	if released {
 		c.s.net.Log.Warn("lock released by force", "lock", cmp.Or(command.Handle(req.Handle), command.HandleOf(req.ID)),
-			"tenant", c.s.cfg.Tenant.Name, "pid", c.who.PID, "uid", c.peer.uid)
+			"tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "uid", c.peer.uid)
 	}
 	w.Bool(released)
 	return err
@@ -99,7 +99,7 @@ func (c *conn) forceReleaseSession(req wire.SessionForceReleaseRequest) (release
 		if err != nil {
 			return false, err
 		}
-		r, err := c.do(&command.SessionForceRelease{Header: header})
+		r, err := c.execute(&command.SessionForceRelease{Header: header})
 		return r.Applied, err
 	}
 	filter, err := c.sessionFilter(wire.SessionFilter{SessionRef: req.SessionRef, Handle: req.Handle})
@@ -107,6 +107,6 @@ func (c *conn) forceReleaseSession(req wire.SessionForceReleaseRequest) (release
 		return false, err
 	}
 	cmd := &command.UnlockSession{Header: c.header(nil, nil), SessionFilter: filter}
-	_, err = c.do(cmd)
+	_, err = c.execute(cmd)
 	return cmd.Response.Count > 0, err
 }

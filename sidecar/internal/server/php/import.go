@@ -1,0 +1,55 @@
+package php
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// importHold blocks the sessions of one namespace during the final pass of an import, until the
+// importer disconnects. Other clients receive the same retryable error as during startup.
+type importHold struct {
+	importer *conn
+	deferred atomic.Int64 // number of requests rejected so far
+}
+
+var errImportInProgress = errors.New("sessions are being imported")
+
+// blockedByImport reports whether c must wait for an import before it uses sessions with this prefix.
+func (s *Server) blockedByImport(c *conn, prefix []byte) bool {
+	entry, ok := s.importHolds.Load(c.sessionBucket(prefix))
+	if !ok {
+		return false
+	}
+	h := entry.(*importHold)
+	if h.importer == c {
+		return false
+	}
+	h.deferred.Add(1)
+	return true
+}
+
+// sessionHold starts or continues a hold, and returns how many requests it has deferred. A
+// connection holds at most one namespace.
+func sessionHold(c *conn, req wire.SessionHoldRequest, w *wire.Writer) error {
+	bucket := c.sessionBucket(req.Prefix)
+	if bucket != c.importBucket {
+		c.releaseImportHold()
+	}
+	entry, _ := c.s.importHolds.LoadOrStore(bucket, &importHold{importer: c})
+	h := entry.(*importHold)
+	if h.importer != c {
+		return newError(wire.Refused, "busy", "another session import is running")
+	}
+	c.importBucket = bucket
+	w.Int(h.deferred.Load())
+	return nil
+}
+
+func (c *conn) releaseImportHold() {
+	if c.importBucket != "" {
+		c.s.importHolds.Delete(c.importBucket)
+		c.importBucket = ""
+	}
+}

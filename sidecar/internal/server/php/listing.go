@@ -1,0 +1,80 @@
+package php
+
+import (
+	"context"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// Row limits of lock and session listings.
+const (
+	defaultListLimit = 1_000
+	maxListLimit     = 10_000
+)
+
+// rowCost estimates the bytes that one row of a listing occupies until it is sent.
+const rowCost = 2 << 10
+
+// clampLimit returns requested capped at maxLimit, or defaultLimit if requested is 0.
+func clampLimit(requested int64, defaultLimit, maxLimit int) int {
+	if requested == 0 {
+		return defaultLimit
+	}
+	return int(min(requested, int64(maxLimit)))
+}
+
+// executeListing reserves memory for limit rows and executes a listing.
+func (c *conn) executeListing(cmd command.Command, limit int) (command.Result, error) {
+	if err := c.memory.ensure(int64(limit) * rowCost); err != nil {
+		return command.Result{}, err
+	}
+	return c.execute(cmd)
+}
+
+// listLocks is like executeListing, but also accounts for the holders of the last lock, which may
+// exceed limit.
+func (c *conn) listLocks(cmd command.Returning[command.LocksResponse], limit int) (command.Result, error) {
+	r, err := c.executeListing(cmd, limit)
+	if err != nil {
+		return r, err
+	}
+	rows := 0
+	for _, lock := range cmd.TypedResponse().Locks {
+		rows += len(lock.Holds)
+	}
+	return r, c.memory.ensure(int64(rows) * rowCost)
+}
+
+func serverLocks(c *conn, req wire.ServerLocksRequest, w *wire.Writer) error {
+	cmd := &command.ListHeldLocks{
+		Header:        c.header(nil, nil),
+		SessionFilter: command.SessionFilter{User: c.sessions.listedUser},
+		Limit:         clampLimit(req.Limit, defaultListLimit, maxListLimit),
+	}
+	r, err := c.listLocks(cmd, cmd.Limit)
+	if err != nil {
+		return err
+	}
+	w.List(len(cmd.Response.Locks))
+	for _, l := range cmd.Response.Locks {
+		_, waiters := c.s.locker.Queue(&l, 0)
+		row := append(locks.Lock(l, r.Now), wire.Pair{Key: "waiters", Value: waiters})
+		w.Pairs(row)
+	}
+	return nil
+}
+
+// serverOverview responds with the status page data. It covers all tenants, so it is restricted to
+// operators.
+func serverOverview(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
+	if err := c.requireOperator("view all tenants"); err != nil {
+		return err
+	}
+	return c.deferResponse(&wait{run: func(ctx context.Context, w *wire.Writer) error {
+		text, err := c.s.cfg.Overview(ctx)
+		w.Text(string(text))
+		return err
+	}})
+}

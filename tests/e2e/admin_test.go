@@ -47,8 +47,8 @@ func TestLockFailures_AreReportedWithoutSecrets(t *testing.T) {
 		message, detail string
 		pid             int
 	}{
-		{"session write refused", "superseded", a.pid},
-		{"session lock not granted", fmt.Sprint(b.pid), busy.Number("pid")},
+		{"session write rejected", "superseded", a.pid},
+		{"failed to acquire session lock", fmt.Sprint(b.pid), busy.Number("pid")},
 	} {
 		lines := regexp.MustCompile(`(?m)^.*"`+tc.message+`".*$`).FindAllString(s.Log(), -1)
 		require(t, len(lines) == 1, "got %d log lines with %q, want 1:\n%s", len(lines), tc.message, s.Log())

@@ -22,7 +22,7 @@ func TestConnectionLimit_RejectsWithReason(t *testing.T) {
 	const rejected = 300
 	connect(t, d, "s", rejected, func(nc net.Conn) error {
 		defer nc.Close()
-		if err := handshake(nc); !strings.Contains(fmt.Sprint(err), "unavailable: 10 connections on this daemon are open, which is the limit (limits.connections)") {
+		if err := handshake(nc); !strings.Contains(fmt.Sprint(err), "unavailable: the daemon has reached its limit of 10 connections (limits.connections)") {
 			return fmt.Errorf("unexpected error above the limit: %w", err)
 		}
 		return nil
@@ -38,7 +38,7 @@ func TestConnectionLimit_RejectsWithReason(t *testing.T) {
 		}
 		return nil
 	})
-	if n := strings.Count(d.Log(), "connection refused: too many"); n < 2 || n > 6 {
+	if n := strings.Count(d.Log(), "connection rejected: connection limit reached"); n < 2 || n > 6 {
 		t.Errorf("%d rejections produced %d log lines, want 2 to 6", 2*rejected, n)
 	}
 	if n := d.Metric("coatcheck_connections_rejected_total"); n != rejected {
@@ -111,8 +111,8 @@ func TestMessageTimeout_DisconnectsSlowClients(t *testing.T) {
 		nc   net.Conn
 		want string
 	}{
-		"silent": {silent[0], "hello did not arrive whole within 2s"},
-		"slow":   {slow[0], "a message that was begun did not arrive whole within 2s"},
+		"silent": {silent[0], "timed out after 2s waiting for hello"},
+		"slow":   {slow[0], "timed out after 2s waiting for the rest of the request"},
 	} {
 		var e *client.Error
 		if err := readResponses(c.nc, 1); !errors.As(err, &e) || e.Code != client.Protocol || e.Message != c.want {
@@ -207,7 +207,7 @@ func TestOutputBuffer_IsLimitedPerTenant(t *testing.T) {
 			if v := d.Dial("s").Ask("kv.get", "key", "k"); len(v.([]byte)) != size {
 				t.Errorf("read only %d bytes after the stalled clients disconnected", len(v.([]byte)))
 			}
-			logLines := strings.Count(d.Log(), "answer refused: other answers use the memory")
+			logLines := strings.Count(d.Log(), "request rejected: output buffer limit reached")
 			logLines += strings.Count(d.Log(), "connection closed: write timed out")
 			if logLines < 1 || logLines > 3 {
 				t.Errorf("got %d log lines, want 1 to 3", logLines)

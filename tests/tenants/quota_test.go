@@ -25,8 +25,8 @@ func TestAllowedUIDs_RejectsOtherUsers(t *testing.T) {
 		}
 	}
 	d.Dial("b").Ask("server.ping")
-	d.Says("connection refused: the user is not allowed")
-	if n := strings.Count(d.Log(), "the user is not allowed"); n > 3 {
+	d.Says("connection rejected: UID not allowed")
+	if n := strings.Count(d.Log(), "UID not allowed"); n > 3 {
 		t.Errorf("20 rejections produced %d log lines, want at most 3", n)
 	}
 	if n := d.Metric(`coatcheck_tenant_rejections_total{reason="uid",tenant="a"}`); n != 20 {
@@ -35,7 +35,7 @@ func TestAllowedUIDs_RejectsOtherUsers(t *testing.T) {
 	if uid != 0 {
 		t.Skip("switching users requires root")
 	}
-	for socket, want := range map[string]string{"a": "pong", "b": "the user with number 54321 may not use this socket (tenants.b.allowed_uids)"} {
+	for socket, want := range map[string]string{"a": "pong", "b": "UID 54321 is not allowed to use this socket (tenants.b.allowed_uids)"} {
 		harness.Must(t, errors.Join(os.Chmod(d.Path(socket), 0o666), os.Chmod(d.Dir, 0o755)))
 		cmd := exec.Command(harness.Program, "ping", "--socket", d.Path(socket))
 		cmd.Env = harness.Environment()
@@ -54,7 +54,7 @@ func TestConnectionLimit_IsPerTenant(t *testing.T) {
 	d.Redis("a").Do("PING")
 	_, err := d.TryDial("a")
 	e := harness.Refused(t, "fourth connection", err, client.Unavailable, "connections")
-	if want := "3 connections of tenant a are open, which is the limit (tenants.a.connections)"; e.Message != want {
+	if want := "tenant a has reached its limit of 3 connections (tenants.a.connections)"; e.Message != want {
 		t.Errorf("message = %q, want %q", e.Message, want)
 	}
 	if reply := d.Redis("").Ask("AUTH", "a", "a"); reply != "-ERR max number of clients reached of tenant a: 3 (tenants.a.connections)" {
@@ -62,7 +62,7 @@ func TestConnectionLimit_IsPerTenant(t *testing.T) {
 	}
 	d.Dial("b").Ask("server.ping")
 	d.Redis("b").Do("PING")
-	d.Says("connection refused: the tenant has too many")
+	d.Says("connection rejected: tenant connection limit reached")
 	if n := d.Metric(`coatcheck_tenant_rejections_total{reason="connections",tenant="a"}`); n != 2 {
 		t.Errorf("rejection count = %v, want 2", n)
 	}
@@ -125,7 +125,7 @@ func TestRateLimit_ExemptsRenewalsAndReleases(t *testing.T) {
 		t.Errorf("DELIFEQ = %s, want :1", reply)
 	}
 	b.Ask("kv.get", "key", "k") // other tenants are unaffected
-	d.Says("request refused: the tenant sends too many")
+	d.Says("request rejected: tenant rate limit exceeded")
 	if n := strings.Count(d.Log(), "asks too often"); n > 2 {
 		t.Errorf("got %d log lines, want at most 2", n)
 	}

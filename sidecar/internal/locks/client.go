@@ -384,7 +384,7 @@ func (c *Client) renewLease(h *heldLock) {
 }
 
 func (l *Locker) logRenewalFailure(id lockID, err error) {
-	l.cfg.Log.Warn("could not renew a lock, trying again",
+	l.cfg.Log.Warn("failed to renew lock, retrying",
 		"lock", id.logValue(), "error", err)
 }
 
@@ -404,7 +404,7 @@ func (l *Locker) recordHoldEnd(h *heldLock) {
 
 func (l *Locker) reportLostLock(h *heldLock, reason string) {
 	l.cfg.Metrics.Lost.Inc()
-	l.cfg.Log.Warn("a lock is not renewed any more", append(h.logAttrs(), "reason", reason)...)
+	l.cfg.Log.Warn("lock lost", append(h.logAttrs(), "reason", reason)...)
 }
 
 func (h *heldLock) logAttrs() []any {
@@ -477,7 +477,7 @@ func (c *Client) releaseAbandoned(h *heldLock) {
 		return
 	}
 	retryable := errors.Is(err, command.ErrOutcomeUnknown) || errors.Is(err, command.ErrUnavailable) || errors.Is(err, command.ErrReadOnly)
-	c.locker.cfg.Log.Warn("could not release the lock of a client that has disconnected; it is free when its lease ends",
+	c.locker.cfg.Log.Warn("failed to release abandoned lock; it will expire",
 		"lock", h.logValue(), "retrying", retryable, "error", err)
 	if retryable {
 		go c.locker.retryRevoke(h, time.Now().Add(h.lease))
@@ -527,7 +527,7 @@ func (l *Locker) reconcileRecoveredHolder(ctx context.Context, id lockID, holder
 		return false
 	}
 	l.cfg.Metrics.Abandoned.Inc()
-	l.cfg.Log.Info("lock released: its client ended while no daemon was running",
+	l.cfg.Log.Info("released lock abandoned during daemon downtime",
 		"lock", id.logValue(), "tenant", id.keyspace.Tenant, "pid", holder.Client.PID, "script", holder.Client.Script)
 	return true
 }
@@ -541,7 +541,7 @@ func (l *Locker) revokeLock(h *heldLock, timeout time.Duration) error {
 	}
 	if r.Applied {
 		l.cfg.Metrics.Abandoned.Inc()
-		l.limitedLog.Info("lock released: its client ended without releasing it", h.logAttrs()...)
+		l.limitedLog.Info("released abandoned lock", h.logAttrs()...)
 	}
 	return nil
 }

@@ -277,7 +277,7 @@ func TestWait_ReadsBusySessionOnlyOnFinalAttempt(t *testing.T) {
 // Each waiter increments a counter under the lock. One in ten cancels while queued.
 func TestWait_LongQueueServesAllWaiters(t *testing.T) {
 	const waiters = 2_000 // more are too slow with the race detector
-	runWithFixture(t, nil, func(f *fixture, c *Client) {
+	runWithFixture(t, nil, func(f *fixture, _ *Client) {
 		holder := f.newClient()
 		f.mustAcquire(holder, session("holder"))
 		counter := 0 // guarded by the session's lock
@@ -480,7 +480,7 @@ func TestRenew_StopsAtMaxHold(t *testing.T) {
 			if n := check.Metric(f.t, f.reg, "coatcheck_locks_lost_total"); n != 1 || f.locker.Held() != 1 {
 				t.Errorf("lost = %v, held = %d; want 1, 1", n, f.locker.Held())
 			}
-			if log := f.log.String(); !strings.Contains(log, "a lock is not renewed any more") || !strings.Contains(log, "script=a.php") || !strings.Contains(log, "pid=7") {
+			if log := f.log.String(); !strings.Contains(log, "lock lost") || !strings.Contains(log, "script=a.php") || !strings.Contains(log, "pid=7") {
 				t.Errorf("the log does not identify the holder of the lost lock: %s", log)
 			}
 		})
@@ -734,16 +734,16 @@ func TestRenew_RetriesAfterLeaderOutage(t *testing.T) {
 		if f.isFree(session("")) {
 			t.Error("the lock expired, want the renewal to be retried")
 		}
-		if log := f.log.String(); !strings.Contains(log, "could not renew a lock, trying again") {
+		if log := f.log.String(); !strings.Contains(log, "failed to renew lock, retrying") {
 			t.Errorf("the failed renewal was not logged: %s", log)
 		}
 	})
 }
 
-func TestShort_Truncates(t *testing.T) {
+func TestTruncateForLog(t *testing.T) {
 	for in, want := range map[string]string{"": "", "abc": "abc", "abcdef": "abcdef", "abcdefg": "abcdef…"} {
 		if got := Short(in); got != want {
-			t.Errorf("Short(%q) = %q, want %q", in, got, want)
+			t.Errorf("truncated %q to %q, want %q", in, got, want)
 		}
 	}
 }

@@ -175,7 +175,7 @@ func TestRateLimitLog_SuppressesPerMessageAndTenant(t *testing.T) {
 				log.Warn("closed")
 			}
 		}
-		for _, wantSuffix := range []string{"unlogged=0\n", "unlogged=99\n"} {
+		for _, wantSuffix := range []string{"suppressed=0\n", "suppressed=99\n"} {
 			b.Reset()
 			write()
 			output := b.String()

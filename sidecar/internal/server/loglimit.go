@@ -71,6 +71,6 @@ func (h *rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	if !ok {
 		return nil
 	}
-	r.AddAttrs(slog.Int64("unlogged", suppressed))
+	r.AddAttrs(slog.Int64("suppressed", suppressed))
 	return h.Handler.Handle(ctx, r)
 }

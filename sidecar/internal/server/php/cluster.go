@@ -72,7 +72,7 @@ func (c *conn) changeMembership(operation string, apply func(context.Context) er
 	}
 	log := c.s.cfg.Log.With("operation", operation, "pid", c.clientInfo.PID, "uid", c.peer.uid)
 	return c.deferResponse(&wait{run: func(ctx context.Context, w *wire.Writer) error {
-		log.Info("an operator changes the cluster")
+		log.Info("membership change requested")
 		w.Bool(true)
 		return apply(ctx)
 	}})

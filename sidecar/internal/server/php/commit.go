@@ -81,7 +81,7 @@ func (c *conn) reportRejectedCommit(cmd *command.SessionCommit, reason command.R
 		return
 	}
 	c.s.cfg.Metrics.rejectedWrites.WithLabelValues(reason.String()).Inc()
-	c.s.net.Log.Warn("session write refused", c.commitAttrs(cmd, "fencing_token", cmd.FencingToken, "reason", reason.String())...)
+	c.s.net.Log.Warn("session write rejected", c.commitAttrs(cmd, "fencing_token", cmd.FencingToken, "reason", reason.String())...)
 }
 
 // reportConcurrentCommit logs and counts the concurrent changes that a commit merged or discarded.

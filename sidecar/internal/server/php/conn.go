@@ -142,7 +142,7 @@ func (c *conn) AppendCloseReason(err error) {
 		fallthrough
 	default:
 		c.s.cfg.Metrics.malformed.Inc()
-		c.Warn("connection closed: not the client protocol", "error", e)
+		c.Warn("connection closed: protocol error", "error", e)
 	}
 	c.w.Error(0, e)
 }
@@ -251,7 +251,7 @@ func (r *reserver) reportFailure(n int64, err error) error {
 	if err == nil {
 		return nil
 	}
-	r.c.ReportRejection(r.c.s.cfg.Tenant, tenant.ReasonOutputBuffer, "answer refused: other answers use the memory",
+	r.c.ReportRejection(r.c.s.cfg.Tenant, tenant.ReasonOutputBuffer, "request rejected: output buffer limit reached",
 		"size", n, "limit", r.c.s.cfg.Tenant.OutputBuffer.Limit())
 	return err
 }

@@ -97,7 +97,7 @@ func (c *conn) rejectRateLimited(err error) error {
 	if !ok {
 		return err
 	}
-	c.Warn("request refused: the tenant sends too many", "tenant", c.s.cfg.Tenant.Name, "limit", e.Limit)
+	c.Warn("request rejected: tenant rate limit exceeded", "tenant", c.s.cfg.Tenant.Name, "limit", e.Limit)
 	rejection := limitError(wire.Refused, tenant.ReasonRate, e.Error(), int64(e.Limit), e.Setting)
 	rejection.Details = append(rejection.Details, wire.Fields("retry_after_ms", e.RetryAfterMillis())...)
 	return rejection
@@ -107,7 +107,7 @@ func (c *conn) rejectWaiter() *wire.Error {
 	t := c.s.cfg.Tenant
 	limit := t.Waiters.Limit()
 	setting := t.Setting("waiters")
-	c.ReportRejection(t, tenant.ReasonWaiters, "wait refused: too many requests of the tenant wait", "limit", limit)
+	c.ReportRejection(t, tenant.ReasonWaiters, "request rejected: waiter limit reached", "limit", limit)
 	return limitError(wire.Refused, tenant.ReasonWaiters,
 		fmt.Sprintf("tenant %s has reached its limit of %d waiting requests (%s)", t.Name, limit, setting), limit, setting)
 }

@@ -27,7 +27,7 @@ func handleHello(c *conn, req wire.HelloRequest, w *wire.Writer) error {
 		if err == nil {
 			c.AttachFile(file)
 		} else { // not fatal: the client's locks fall back to lease expiry
-			c.Warn("a client's locks would outlast its requests after an outage", "error", err)
+			c.Warn("failed to register client for liveness tracking", "error", err)
 		}
 		info.LivenessID = livenessID
 		response = append(response, wire.Pair{Key: "presence", Value: info.LivenessID})

@@ -16,7 +16,7 @@ type importHold struct {
 
 var errImportInProgress = errors.New("sessions are being imported")
 
-// blockedByImport reports whether c must wait for an import before it uses sessions with this prefix.
+// blockedByImport reports whether another connection is importing sessions with this prefix.
 func (s *Server) blockedByImport(c *conn, prefix []byte) bool {
 	entry, ok := s.importHolds.Load(c.sessionBucket(prefix))
 	if !ok {

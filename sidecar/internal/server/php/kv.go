@@ -228,18 +228,12 @@ func kvStrlen(c *conn, req wire.KeyRef, w *wire.Writer) error {
 	return err
 }
 
-// Page sizes of kv.scan, in keys.
-const (
-	defaultScanCount = 1_000
-	maxScanCount     = 10_000
-)
-
 func kvScan(c *conn, req wire.ScanRequest, w *wire.Writer) error {
 	cmd := &command.Scan{
 		Header:    c.header(req.Bucket, nil),
 		KeyPrefix: req.StartsWith,
 		Cursor:    uint64(req.Cursor),
-		Limit:     clampLimit(req.Count, defaultScanCount, maxScanCount),
+		Limit:     clampLimit(req.Count),
 	}
 	_, err := c.executeChecked(cmd)
 	if err != nil {

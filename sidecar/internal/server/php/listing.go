@@ -8,7 +8,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// Row limits of lock and session listings.
+// Row limits of lock listings, session listings and kv.scan pages.
 const (
 	defaultListLimit = 1_000
 	maxListLimit     = 10_000
@@ -17,12 +17,12 @@ const (
 // rowCost estimates the bytes that one row of a listing occupies until it is sent.
 const rowCost = 2 << 10
 
-// clampLimit returns requested capped at maxLimit, or defaultLimit if requested is 0.
-func clampLimit(requested int64, defaultLimit, maxLimit int) int {
+// clampLimit returns requested capped at maxListLimit, or defaultListLimit if requested is 0.
+func clampLimit(requested int64) int {
 	if requested == 0 {
-		return defaultLimit
+		return defaultListLimit
 	}
-	return int(min(requested, int64(maxLimit)))
+	return int(min(requested, maxListLimit))
 }
 
 // executeListing reserves memory for limit rows and executes a listing.
@@ -51,7 +51,7 @@ func serverLocks(c *conn, req wire.ServerLocksRequest, w *wire.Writer) error {
 	cmd := &command.ListHeldLocks{
 		Header:        c.header(nil, nil),
 		SessionFilter: command.SessionFilter{User: c.sessions.listedUser},
-		Limit:         clampLimit(req.Limit, defaultListLimit, maxListLimit),
+		Limit:         clampLimit(req.Limit),
 	}
 	r, err := c.listLocks(cmd, cmd.Limit)
 	if err != nil {

@@ -88,7 +88,7 @@ func lockInfo(c *conn, req wire.LockInfoRequest, w *wire.Writer) error {
 }
 
 func lockList(c *conn, req wire.LockListRequest, w *wire.Writer) error {
-	cmd := &command.ListLocks{Header: c.header(req.Bucket, nil), NamePrefix: req.StartsWith, Limit: clampLimit(req.Limit, defaultListLimit, maxListLimit)}
+	cmd := &command.ListLocks{Header: c.header(req.Bucket, nil), NamePrefix: req.StartsWith, Limit: clampLimit(req.Limit)}
 	r, err := c.listLocks(cmd, cmd.Limit)
 	if err != nil {
 		return err

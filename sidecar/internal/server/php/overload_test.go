@@ -110,7 +110,7 @@ func TestLog_RateLimitsClientEvents(t *testing.T) {
 		cli.mustCall("server.end_request")
 	}
 	for _, line := range []string{
-		"session lock not granted", "session write refused", "lock released by force", "lock released: its client ended without releasing it",
+		"failed to acquire session lock", "session write rejected", "lock released by force", "released abandoned lock",
 	} {
 		// Each message is logged at most once every ten seconds.
 		if got := strings.Count(srv.log.String(), line); got < 1 || got > 3 {

@@ -11,6 +11,6 @@ func (c *conn) watchPeerExit() {
 	}
 	var err error
 	if c.stopPeerWatch, err = server.WatchPeerExit(c.RawConn()); err != nil {
-		c.Warn("cannot watch the client process: its child processes can keep its locks alive", "error", err)
+		c.Warn("failed to watch client process; its children may keep its locks alive", "error", err)
 	}
 }

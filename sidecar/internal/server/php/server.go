@@ -119,11 +119,11 @@ func (c *conn) admit() *wire.Error {
 		return c.denyUser()
 	case !s.cfg.Connections.TryAcquire(1):
 		s.cfg.Metrics.rejectedConnections.Inc()
-		c.Warn("connection refused: too many", "limit", s.cfg.Connections.Limit())
+		c.Warn("connection rejected: connection limit reached", "limit", s.cfg.Connections.Limit())
 		return connectionLimitError("limits.connections", "the daemon", s.cfg.Connections.Limit())
 	case !c.JoinTenant(t):
 		s.cfg.Connections.Release(1)
-		c.ReportRejection(c.s.cfg.Tenant, tenant.ReasonConnections, "connection refused: the tenant has too many", "limit", t.Connections.Limit())
+		c.ReportRejection(c.s.cfg.Tenant, tenant.ReasonConnections, "connection rejected: tenant connection limit reached", "limit", t.Connections.Limit())
 		return connectionLimitError(t.Setting("connections"), "tenant "+t.Name, t.Connections.Limit())
 	}
 	return nil
@@ -137,7 +137,7 @@ func (c *conn) releaseConnectionQuotas() {
 func (c *conn) denyUser() *wire.Error {
 	setting := c.s.cfg.Tenant.Setting("allowed_uids")
 	uid := c.peer.uid
-	c.ReportRejection(c.s.cfg.Tenant, tenant.ReasonUID, "connection refused: the user is not allowed", "setting", setting)
+	c.ReportRejection(c.s.cfg.Tenant, tenant.ReasonUID, "connection rejected: UID not allowed", "setting", setting)
 	return newError(wire.Refused, tenant.ReasonUID.String(), fmt.Sprintf("UID %d is not allowed to use this socket (%s)", uid, setting),
 		"uid", uid, "setting", setting)
 }

@@ -84,7 +84,7 @@ func (c *conn) logBusy(id string, client *command.ClientInfo, res acquireResult)
 	if holder := res.cmd.LockGrant().Holder; holder != nil {
 		attrs = append(attrs, "holder_pid", holder.Client.PID, "holder_script", holder.Client.Script)
 	}
-	c.s.net.Log.Warn("session lock not granted", attrs...)
+	c.s.net.Log.Warn("failed to acquire session lock", attrs...)
 }
 
 func sessionRelease(c *conn, req wire.SessionLockRequest, w *wire.Writer) error {

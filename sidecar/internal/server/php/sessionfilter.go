@@ -29,7 +29,7 @@ func serverSessions(c *conn, req wire.ServerSessionsRequest, w *wire.Writer) err
 	if err != nil {
 		return err
 	}
-	cmd := &command.ListSessions{Header: c.header(nil, req.ID), SessionFilter: filter, Limit: clampLimit(req.Limit, defaultListLimit, maxListLimit)}
+	cmd := &command.ListSessions{Header: c.header(nil, req.ID), SessionFilter: filter, Limit: clampLimit(req.Limit)}
 	r, err := c.executeListing(cmd, cmd.Limit)
 	w.List(len(cmd.Response.Sessions))
 	for _, s := range cmd.Response.Sessions {

@@ -103,7 +103,8 @@ func (ws *waitSet) start(r *wire.Request, w *wait) {
 		}
 		c.s.cfg.Metrics.countRequest(method, err)
 		if !isNotification {
-			c.Send(out, reserved.ShrinkTo(len(out)))
+			// On failure Send closes the connection, and the read loop cleans up.
+			_ = c.Send(out, reserved.ShrinkTo(len(out)))
 		}
 	})
 }
@@ -161,7 +162,7 @@ func (ws *waitSet) reserve(w *wait) error {
 	if !t.InputBuffer.TryAcquire(w.retainedBytes) {
 		w.retainedBytes = 0
 		w.releaseQuotas(t)
-		ws.c.ReportRejection(t, tenant.ReasonInputBuffer, "wait refused: too many unfinished messages", "limit", t.InputBuffer.Limit())
+		ws.c.ReportRejection(t, tenant.ReasonInputBuffer, "request rejected: input buffer limit reached", "limit", t.InputBuffer.Limit())
 		return server.ErrInputBufferFull
 	}
 	select {

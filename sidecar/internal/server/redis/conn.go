@@ -82,7 +82,7 @@ func newConn(s *Server, nc net.Conn) (*conn, error) {
 func (c *conn) setUser(user, name string) failure {
 	if t := c.s.cfg.Tenants.MustGet(name); t != c.Tenant {
 		if !c.JoinTenant(t) {
-			c.ReportRejection(t, tenant.ReasonConnections, "connection refused: the tenant has too many", "limit", t.Connections.Limit())
+			c.ReportRejection(t, tenant.ReasonConnections, "connection rejected: tenant connection limit reached", "limit", t.Connections.Limit())
 			return failure(fmt.Sprintf("%s of tenant %s: %d (%s)", errMaxClients, t.Name, t.Connections.Limit(), t.Setting("connections")))
 		}
 		if !c.s.unauthenticated.leave(c) {
@@ -310,7 +310,7 @@ func (c *conn) admit(cmd *commandSpec, args [][]byte) failure {
 		return ""
 	}
 	if err := c.Tenant.AdmitRequest(cmd.endsSomething(c, args)); err != nil {
-		c.Warn("request refused: the tenant sends too many", "tenant", c.Tenant.Name)
+		c.Warn("request rejected: tenant rate limit exceeded", "tenant", c.Tenant.Name)
 		return failure("THROTTLED " + err.Error())
 	}
 	return ""

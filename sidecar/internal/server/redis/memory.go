@@ -33,7 +33,7 @@ func (c *conn) take(n int64) failure {
 }
 
 func (c *conn) noMemory(n int64) failure {
-	c.ReportRejection(c.Tenant, tenant.ReasonOutputBuffer, "answer refused: other answers use the memory", "size", n, "limit", c.Tenant.OutputBuffer.Limit())
+	c.ReportRejection(c.Tenant, tenant.ReasonOutputBuffer, "request rejected: output buffer limit reached", "size", n, "limit", c.Tenant.OutputBuffer.Limit())
 	return errNoMemory
 }
 

@@ -91,7 +91,7 @@ func (s *Server) admit(c *conn) failure {
 	known := s.login.open()
 	if known && !s.cfg.Connections.TryAcquire(1) || !known && !s.admitUnauthenticated(c) {
 		s.cfg.Metrics.turnedAway.Inc()
-		c.Warn("connection refused: too many", "limit", s.cfg.Connections.Limit())
+		c.Warn("connection rejected: connection limit reached", "limit", s.cfg.Connections.Limit())
 		return errMaxClients
 	}
 	if !known {

@@ -74,9 +74,9 @@ func (c *conn) reportUnsupported(kind, name string) {
 		return
 	}
 	limit := c.s.cfg.Metrics.unsupported.countRequest(feature{kind, name})
-	if unlogged, ok := limit.Allow(time.Now()); ok {
+	if suppressed, ok := limit.Allow(time.Now()); ok {
 		c.s.cfg.Log.Warn("unsupported Redis request", "kind", kind, "name", name,
-			"tenant", c.space.Tenant, "client", c.RemoteAddr().String(), "unlogged", unlogged)
+			"tenant", c.space.Tenant, "client", c.RemoteAddr().String(), "suppressed", suppressed)
 	}
 }
 

@@ -119,7 +119,7 @@ func TestMessageTimeout_DisconnectsSlowClients(t *testing.T) {
 			t.Errorf("%s client: unexpected error %v", name, err)
 		}
 	}
-	if reply, _ := io.ReadAll(redis[0]); !strings.Contains(string(reply), "has not arrived whole") {
+	if reply, _ := io.ReadAll(redis[0]); !strings.Contains(string(reply), "waiting for the rest of the command") {
 		t.Errorf("RESP client: unexpected reply %q", reply)
 	}
 	if n := strings.Count(d.Log(), "connection closed"); n > 6 {

@@ -52,7 +52,7 @@ func TestCrossProtocolHTTPRequest_IsRejected(t *testing.T) {
 func TestLimits_ReplySize(t *testing.T) {
 	e := startEndpoint(t, "redis.max_reply = '64KiB'")
 	c := dial(t, e.resp)
-	tooLarge := "-ERR the reply would be larger than redis.max_reply allows; ask for less at a time"
+	tooLarge := "-ERR reply exceeds redis.max_reply; request less data per command"
 	for i := range 200 {
 		c.Do("SET", fmt.Sprintf("key:%d:%s", i, strings.Repeat("k", 400)), "v")
 		c.Do("HSET", "h", fmt.Sprint(i), strings.Repeat(fmt.Sprint(i, " "), 200))

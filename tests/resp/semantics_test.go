@@ -74,7 +74,7 @@ func TestDelEx(t *testing.T) {
 		delex k IFNE w → :1
 		delex k ifeq → -ERR wrong number of arguments for 'delex' command
 		delex k foo v → -ERR syntax error
-		delex k ifdeq 0123456789abcdef → -ERR IFDEQ and IFDNE are not served: use IFEQ or IFNE`)
+		delex k ifdeq 0123456789abcdef → -ERR IFDEQ and IFDNE are not supported: use IFEQ or IFNE`)
 }
 
 // TestSetIfEq tests SET with IFEQ as Valkey 8.1 and Redis 8.4 document it.
@@ -106,7 +106,7 @@ func TestSetIfEq(t *testing.T) {
 
 func TestInvalidKeyLength_IsRejected(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)
-	invalidKey := "-ERR a key must have 1 to 65535 bytes"
+	invalidKey := "-ERR key length must be between 1 and 65535 bytes"
 	c.expect(`
 		set "" v → ` + invalidKey + `
 		get "" → ` + invalidKey + `
@@ -133,7 +133,7 @@ func TestUnsupportedScript_IsRejected(t *testing.T) {
 		{"SCRIPT", "LOAD", "return 1"},
 	} {
 		got := c.Do(command...).String()
-		for _, word := range []string{"-ERR this script is not served", "DELIFEQ", "coatcheck/symfony"} {
+		for _, word := range []string{"-ERR this script is not supported", "DELIFEQ", "coatcheck/symfony"} {
 			if !strings.Contains(got, word) {
 				t.Errorf("%v: %s lacks %q", command, got, word)
 			}

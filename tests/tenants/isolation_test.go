@@ -200,7 +200,7 @@ func TestSharedMemoryLimit_EvictsFromLargestTenant(t *testing.T) {
 	if s := b.Ask("server.status"); harness.Field(t, s, "values") != int64(20) {
 		t.Errorf("tenant b's values were evicted: %v", s)
 	}
-	d.Says("a tenant without a memory limit can fill the memory of all")
+	d.Says("tenant without a memory limit can exhaust memory.limit")
 }
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }

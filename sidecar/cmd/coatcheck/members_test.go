@@ -79,8 +79,8 @@ func TestMembers(t *testing.T) {
 
 func TestCluster_InvalidMembershipChanges(t *testing.T) {
 	node := startSingleNode(t)
-	assertFails(t, exitRefused, "no other host", "cluster", "leave", "--socket", node.socket)
-	assertFails(t, exitRefused, "no member has this id", "cluster", "forget", "0123456789abcdef", "--socket", node.socket)
+	assertFails(t, exitRefused, "no other node", "cluster", "leave", "--socket", node.socket)
+	assertFails(t, exitRefused, "unknown member ID", "cluster", "forget", "0123456789abcdef", "--socket", node.socket)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -126,7 +126,7 @@ func TestServe_Lifecycle(t *testing.T) {
 	}
 	assertFails(t, exitFailed, "in use", "serve", "--socket", socket)
 	signalSelf(t, syscall.SIGHUP)
-	eventually(t, "SIGHUP is logged", func() bool { return strings.Contains(log.String(), "nothing was read again") })
+	eventually(t, "SIGHUP is logged", func() bool { return strings.Contains(log.String(), "nothing to reload") })
 	signalSelf(t, syscall.SIGTERM)
 	select {
 	case code := <-exited:

@@ -1,6 +1,6 @@
-// Package app builds the daemon from its parts. Start runs a list of steps. Each step can register
-// an undo function, and Stop runs these functions in reverse order. Several apps can run in one
-// process.
+// Package app assembles the daemon from its components and manages their lifecycle. Each startup
+// step may register a stop hook, and Stop runs the hooks in reverse order. Multiple apps can run in
+// one process.
 package app
 
 import (
@@ -41,52 +41,70 @@ type App struct {
 	log     *slog.Logger
 	started time.Time
 
-	registry  *prometheus.Registry
-	clock     *clock.Boot
-	local     *journal.Local   // executes commands on the store of this host
-	hosts     *hosts           // nil without a cluster
-	executor  command.Executor // local, or that of the cluster
-	locker    *locks.Locker
-	lockTimes *locks.Metrics
-	history   history
-	journal   *journal.Journal          // nil without a data directory
-	clients   map[string]*liveness.File // by tenant; empty without a data directory
-	tenants   *tenant.Set
-	users     redis.Users // of the Redis protocol
-	sockets   []*php.Server
-	pool      *fastcgi.Pool // nil without an fpm address
-	gate      *gate.Gate    // nil without a gate address
+	registry      *prometheus.Registry
+	clock         *clock.Boot
+	local         *journal.Local   // executes commands on this node's store
+	node          *clusterNode     // nil in standalone mode
+	executor      command.Executor // the cluster's executor, or local in standalone mode
+	locker        *locks.Locker
+	lockMetrics   *locks.Metrics
+	history       history
+	journal       *journal.Journal          // nil without a data directory
+	livenessFiles map[string]*liveness.File // by tenant; empty without a data directory
+	tenants       *tenant.Set
+	users         redis.Users
+	sockets       []*php.Server
+	pool          *fastcgi.Pool // nil without an fpm address
+	gate          *gate.Gate    // nil without a gate address
 
-	inherited inherited // from systemd, and not used yet
-	reserve   []byte    // see reserveGarbage
+	inherited inheritedListeners // not yet claimed by a server
+	ballast   []byte             // see allocateBallast
 
-	loaded   atomic.Bool // the journal was replayed
-	serving  atomic.Bool // Start is done: all addresses accept connections
-	stopping atomic.Bool
-	failed   chan error
-	undos    []undo
+	loaded    atomic.Bool // the journal was replayed
+	serving   atomic.Bool // Start has completed
+	stopping  atomic.Bool
+	failed    chan error
+	stopHooks []stopHook
 }
 
-// undo reverses one step of Start.
-type undo struct {
+// stopHook reverses one step of Start.
+type stopHook struct {
 	name string
 	run  func() error
 }
 
-// Start starts a daemon. The caller must call Stop. If a step fails, Start undoes the earlier steps
-// and returns the error.
+// Start starts a daemon, which the caller must Stop. If a step fails, Start rolls back the earlier
+// steps and returns the error.
 func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 	a := &App{
-		cfg: cfg, version: version, log: log, started: time.Now(),
-		registry: prometheus.NewRegistry(), failed: make(chan error, 4), clients: make(map[string]*liveness.File),
+		cfg:           cfg,
+		version:       version,
+		log:           log,
+		started:       time.Now(),
+		registry:      prometheus.NewRegistry(),
+		failed:        make(chan error, 4),
+		livenessFiles: make(map[string]*liveness.File),
 	}
 	a.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collector(a.collect))
 	if !cfg.FPM.IsZero() {
 		a.pool = &fastcgi.Pool{Address: cfg.FPM.String(), StatusAddress: cfg.FPMStatus.String()}
 	}
 	steps := []func() error{
-		a.reserveGarbage, a.inherit, a.startStore, a.startTenants, a.makeGate, a.openSockets, a.startHousekeeping, a.startAdmin, a.serveSockets,
-		a.loadJournal, a.startRESP, a.startGate, a.disinherit, a.joinGroups, a.tellReady,
+		a.allocateBallast,
+		a.inheritListeners,
+		a.startStore,
+		a.startTenants,
+		a.createGate,
+		a.openSockets,
+		a.startHousekeeping,
+		a.startAdmin,
+		a.serveSockets,
+		a.loadJournal,
+		a.startRESP,
+		a.startGate,
+		a.rejectUnusedListeners,
+		a.startClusterEngine,
+		a.notifyWhenReady,
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -98,66 +116,67 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 	return a, nil
 }
 
-// serves logs that the daemon is ready and sends state to systemd.
-func (a *App) serves(state string) {
+// announceReady logs that the daemon is ready and sends state to systemd.
+func (a *App) announceReady(state string) {
 	a.log.Info("ready", "version", a.version, "socket", a.cfg.Socket, "resp", a.cfg.RESP.String(), "admin", a.cfg.Admin.String(), "gate", a.cfg.Gate.Address.String())
 	a.notify(state)
 }
 
-// Failed returns a channel that delivers an error when a part of the daemon fails. The caller
-// should then call Stop.
+// Failed returns a channel that receives fatal component errors. The caller should then call Stop.
 func (a *App) Failed() <-chan error { return a.failed }
 
-// Stop stops the daemon. The clients' sockets close near the end and at the same time, so that
-// clients hardly notice a restart.
+// Stop shuts the daemon down and is idempotent. Client sockets close late and concurrently to
+// minimize downtime during a restart.
 func (a *App) Stop() {
 	a.stopping.Store(true)
 	a.notify(daemon.SdNotifyStopping)
-	for _, u := range slices.Backward(a.undos) {
+	for _, u := range slices.Backward(a.stopHooks) {
 		if err := u.run(); err != nil {
-			a.log.Error("could not stop cleanly", "part", u.name, "error", err)
+			a.log.Error("failed to stop component", "component", u.name, "error", err)
 		}
 	}
-	a.undos = nil
+	a.stopHooks = nil
 }
 
-func (a *App) onStop(name string, run func() error) { a.undos = append(a.undos, undo{name, run}) }
+func (a *App) onStop(name string, run func() error) {
+	a.stopHooks = append(a.stopHooks, stopHook{name, run})
+}
 
-// run runs a part of the daemon in a new goroutine. An error from the part goes to Failed.
-func (a *App) run(name string, part func() error) {
+// runComponent runs a component in its own goroutine and reports its error through Failed.
+func (a *App) runComponent(name string, component func() error) {
 	go func() {
-		if err := part(); err != nil {
+		if err := component(); err != nil {
 			a.failed <- fmt.Errorf("%s: %w", name, err)
 		}
 	}()
 }
 
-// background runs part in a goroutine. The result ends it, and waits for that.
-func background(part func(context.Context)) (stop func()) {
+// startBackground runs a component in its own goroutine. stop cancels it and waits for it to exit.
+func startBackground(component func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { part(ctx) })
+	running.Go(func() { component(ctx) })
 	return func() {
 		cancel()
 		running.Wait()
 	}
 }
 
-// stats returns the counts of all tenants' entries on this host, copies included.
-func (a *App) stats() command.Stats { return a.statsOf("") }
+// stats returns this node's store statistics for all tenants, including follower replicas.
+func (a *App) stats() command.Stats { return a.tenantStats("") }
 
-// statsOf returns the counts of one tenant's entries. The empty name means all tenants.
-func (a *App) statsOf(tenant string) command.Stats {
+// tenantStats is like stats for one tenant. An empty name selects all tenants.
+func (a *App) tenantStats(tenant string) command.Stats {
 	stats := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}}
 	_, err := a.local.Do(context.Background(), stats)
 	if err != nil {
-		a.log.Warn("could not count the stored entries", "error", err)
+		a.log.Warn("failed to read store statistics", "error", err)
 	}
 	return stats.Response
 }
 
-// evictions are the values of memory.eviction.
-var evictions = map[string]store.Eviction{
+// evictionPolicies maps the values of memory.eviction.
+var evictionPolicies = map[string]store.Eviction{
 	"lru": store.EvictLRU, "volatile-ttl": store.EvictVolatileTTL, "noeviction": store.EvictNone,
 }
 
@@ -165,51 +184,52 @@ var evictions = map[string]store.Eviction{
 func (a *App) startStore() error {
 	state := store.New(store.Limits{
 		Total: int64(a.cfg.Memory.Limit), Tenant: int64(a.cfg.Memory.TenantLimit), Tenants: a.memoryLimits(),
-		Eviction: evictions[a.cfg.Memory.Eviction],
+		Eviction: evictionPolicies[a.cfg.Memory.Eviction],
 	})
 	a.clock = clock.NewBoot(time.Now())
 	// Registered first so that it closes last: the sockets and the cluster write to the journal.
 	a.onStop("journal", a.closeJournal)
 	if !a.cfg.Cluster.Bind.IsZero() {
-		if err := a.joinPeers(state); err != nil {
+		if err := a.connectPeers(state); err != nil {
 			return err
 		}
-		a.onStop("cluster", a.leavePeers)
+		a.onStop("cluster", a.disconnectPeers)
 	}
-	var keeper journal.Keeper
+	var persister journal.Keeper
 	if a.cfg.Data != "" {
-		if err := a.makeJournal(state); err != nil {
+		if err := a.createJournal(state); err != nil {
 			return err
 		}
-		keeper = a.journal
+		persister = a.journal
 	}
-	a.local = journal.NewLocal(state, a.clock.Now, keeper)
+	a.local = journal.NewLocal(state, a.clock.Now, persister)
 	a.executor = a.local
-	a.lockTimes = locks.NewMetrics(a.registry)
-	waits := locks.Config{
-		Lease: a.cfg.Lock.Lease, MaxHold: a.cfg.Lock.MaxHold, Needed: a.needed,
-		Log: a.log, Metrics: a.lockTimes,
+	a.lockMetrics = locks.NewMetrics(a.registry)
+	lockConfig := locks.Config{
+		Lease: a.cfg.Lock.Lease, MaxHold: a.cfg.Lock.MaxHold, Needed: a.isHolderAlive,
+		Log: a.log, Metrics: a.lockMetrics,
 	}
-	if a.hosts != nil {
-		a.executor = a.hosts.executor
-		waits.LookAgain = lookAgain
+	if a.node != nil {
+		a.executor = a.node.executor
+		lockConfig.LookAgain = waiterPollInterval
 	}
-	a.locker = locks.New(replayGuard{a.executor, &a.loaded}, waits)
+	a.locker = locks.New(replayGuard{a.executor, &a.loaded}, lockConfig)
 	return nil
 }
 
-// needed reports whether a lock that an earlier daemon granted is still needed, if that is known.
-func (a *App) needed(tenant string, h *command.Hold) (needed, known bool) {
-	f := a.clients[tenant]
+// isHolderAlive reports whether the holder of a lock granted before a restart is still alive. known
+// is false if that cannot be determined.
+func (a *App) isHolderAlive(tenant string, h *command.Hold) (alive, known bool) {
+	f := a.livenessFiles[tenant]
 	if f == nil {
 		return false, false
 	}
 	return f.IsAlive(h.Client.LivenessID)
 }
 
-// openPresence opens the file by which the clients of a tenant show that they still need their
-// locks. Without a data directory no lock outlives the daemon.
-func (a *App) openPresence(tenant string) (*liveness.File, error) {
+// openLivenessFile opens the file that tracks a tenant's lock holders across restarts. It returns
+// nil without a data directory, because locks then do not survive a restart.
+func (a *App) openLivenessFile(tenant string) (*liveness.File, error) {
 	if a.cfg.Data == "" {
 		return nil, nil
 	}
@@ -217,16 +237,16 @@ func (a *App) openPresence(tenant string) (*liveness.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
-	a.clients[tenant] = f
-	a.onStop("presence", f.Close)
+	a.livenessFiles[tenant] = f
+	a.onStop("liveness file", f.Close)
 	return f, nil
 }
 
-// fsyncs are the values of journal.fsync.
-var fsyncs = map[string]journal.Fsync{"everysec": journal.EverySec, "always": journal.Always, "no": journal.Never}
+// fsyncPolicies maps the values of journal.fsync.
+var fsyncPolicies = map[string]journal.Fsync{"everysec": journal.EverySec, "always": journal.Always, "no": journal.Never}
 
-// makeJournal creates the data directory and the journal for state. It does not open the journal.
-func (a *App) makeJournal(state *store.Store) error {
+// createJournal creates the data directory and the journal for state. It does not open the journal.
+func (a *App) createJournal(state *store.Store) error {
 	if err := journal.MakeDir(a.cfg.Data); err != nil {
 		return fmt.Errorf("data directory %s: %w", a.cfg.Data, err)
 	}
@@ -238,45 +258,45 @@ func (a *App) makeJournal(state *store.Store) error {
 		}
 	}
 	cfg := journal.Config{
-		Dir: a.cfg.Data, Fsync: fsyncs[a.cfg.Journal.Fsync], PersistValues: a.cfg.Journal.Values, Keys: keys,
+		Dir: a.cfg.Data, Fsync: fsyncPolicies[a.cfg.Journal.Fsync], PersistValues: a.cfg.Journal.Values, Keys: keys,
 		SnapshotThreshold: int64(a.cfg.Journal.SnapshotAfter), Log: a.log, Metrics: journal.NewMetrics(a.registry),
 	}
-	if a.hosts != nil {
+	if a.node != nil {
 		if !cfg.PersistValues {
-			return errors.New("journal.values is false, but the log of a cluster always has the values: remove the setting")
+			return errors.New("journal.values = false is not supported in a cluster: remove the setting")
 		}
-		cfg.Cluster = a.hosts.engine
+		cfg.Cluster = a.node.engine
 	}
 	a.journal = journal.New(cfg, state)
 	return nil
 }
 
-// closeJournal closes the journal. In a cluster it also records that all data is on the disk.
+// closeJournal closes the journal and, in a cluster, records the clean shutdown.
 func (a *App) closeJournal() error {
 	if a.journal == nil {
 		return nil
 	}
 	err := a.journal.Close()
-	if err == nil && a.hosts != nil && a.loaded.Load() {
-		return a.hosts.marker.markStopped()
+	if err == nil && a.node != nil && a.loaded.Load() {
+		return a.node.marker.markStopped()
 	}
 	return err
 }
 
-// loadJournal loads the stored data. Until it is done, requests get the error "starting".
+// loadJournal replays the journal. Until it returns, requests fail with php.ErrStarting.
 func (a *App) loadJournal() error {
 	if a.journal != nil {
 		if err := a.journal.Open(); err != nil {
 			return fmt.Errorf("data directory %s: %w", a.cfg.Data, err)
 		}
 	}
-	a.boundGarbage()
+	a.setGCPercent()
 	a.loaded.Store(true)
 	for _, s := range a.sockets {
 		s.Ready()
 	}
 	if a.cfg.Data != "" {
-		stop := background(a.locker.AdoptLocks)
+		stop := startBackground(a.locker.AdoptLocks)
 		a.onStop("adopted locks", func() error {
 			stop()
 			return nil
@@ -285,10 +305,10 @@ func (a *App) loadJournal() error {
 	return nil
 }
 
-// startHousekeeping starts the regular maintenance. It runs until the sockets are closed, because
-// committed changes must still reach the disk.
+// startHousekeeping starts periodic maintenance. It stops just before the sockets close, so that
+// writes committed during shutdown are still synced.
 func (a *App) startHousekeeping() error {
-	stop := background(a.housekeep)
+	stop := startBackground(a.runHousekeeping)
 	a.onStop("housekeeping", func() error {
 		stop()
 		if a.journal == nil {
@@ -299,18 +319,16 @@ func (a *App) startHousekeeping() error {
 	return nil
 }
 
-// The interval of the maintenance, and how many expired entries it removes from each shard at a
-// time. That is 256,000 for all shards.
 const (
 	housekeepingInterval = 500 * time.Millisecond
-	sweepLimit           = 1_000
+	sweepLimit           = 1_000 // expired entries removed per shard and interval
 )
 
-// housekeep runs the regular maintenance until ctx ends.
-func (a *App) housekeep(ctx context.Context) {
+// runHousekeeping performs periodic maintenance until ctx is canceled.
+func (a *App) runHousekeeping(ctx context.Context) {
 	tick := time.NewTicker(housekeepingInterval)
 	defer tick.Stop()
-	feed := a.watchdog()
+	pingWatchdog := a.watchdog()
 	for {
 		select {
 		case <-ctx.Done():
@@ -321,23 +339,23 @@ func (a *App) housekeep(ctx context.Context) {
 				s.TouchSocket()
 			}
 			if !a.loaded.Load() {
-				feed()
+				pingWatchdog()
 				continue
 			}
 			if a.journal != nil {
 				a.journal.Tick()
 			}
 			if _, err := command.SweepAll(ctx, a.executor, sweepLimit); err != nil {
-				a.log.Warn("could not remove expired entries, trying again", "error", err)
+				a.log.Warn("failed to remove expired entries; will retry", "error", err)
 			}
-			a.sample(time.Now())
-			feed() // not reached if a step above hangs
+			a.recordSample(time.Now())
+			pingWatchdog() // last, so that a hang above trips the watchdog
 		}
 	}
 }
 
-// openSockets creates the sockets of all tenants. They close at the same time, because they share
-// the locks.
+// openSockets listens on every tenant's socket. The servers share one locker, so they are closed
+// concurrently.
 func (a *App) openSockets() error {
 	a.onStop("sockets", func() error {
 		var closed sync.WaitGroup
@@ -347,19 +365,19 @@ func (a *App) openSockets() error {
 		closed.Wait()
 		return nil
 	})
-	all := tenant.NewQuota(int64(a.cfg.Limits.Connections))
+	connQuota := tenant.NewQuota(int64(a.cfg.Limits.Connections))
 	metrics := php.NewMetrics(a.registry)
-	open := func(name, path string, file server.SocketPermissions) error {
-		clients, err := a.openPresence(name)
+	open := func(name, path string, perms server.SocketPermissions) error {
+		livenessFile, err := a.openLivenessFile(name)
 		if err != nil {
 			return err
 		}
 		s, err := php.Listen(php.Config{
-			Path: path, File: file, Listener: a.inherited.take(path), Tenant: a.tenants.MustGet(name), Connections: all,
+			Path: path, File: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
 			UserAliases: a.cfg.Session.UserAliases,
 			MaxFrame:    int(a.cfg.Limits.MaxFrame), Timeout: a.cfg.Limits.MessageTimeout, FirstLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
-			Status: func() (wire.Pairs, error) { return a.status(name) }, Pool: a.poolOf(name),
-			Cluster: a.operable(), Presence: clients, Overview: a.overviewJSON,
+			Status: func() (wire.Pairs, error) { return a.tenantStatus(name) }, Pool: a.poolStatusFunc(name),
+			Cluster: a.clusterAdmin(), Presence: livenessFile, Overview: a.overviewJSON,
 		}, a.locker)
 		if err != nil {
 			return err
@@ -367,7 +385,7 @@ func (a *App) openSockets() error {
 		a.sockets = append(a.sockets, s)
 		return nil
 	}
-	if err := open(config.DefaultTenant, a.cfg.Socket, a.socketFile()); err != nil {
+	if err := open(config.DefaultTenant, a.cfg.Socket, a.socketPermissions()); err != nil {
 		return err
 	}
 	for _, t := range a.cfg.Tenants {
@@ -383,12 +401,12 @@ func (a *App) openSockets() error {
 
 func (a *App) serveSockets() error {
 	for _, s := range a.sockets {
-		a.run("socket", s.Serve)
+		a.runComponent("socket", s.Serve)
 	}
 	return nil
 }
 
-// connections returns how many connections all sockets have.
+// connections returns the number of open connections across all tenant sockets.
 func (a *App) connections() (n int) {
 	for _, s := range a.sockets {
 		n += s.Connections()
@@ -396,7 +414,7 @@ func (a *App) connections() (n int) {
 	return n
 }
 
-// ready returns nil while the daemon serves.
+// ready returns nil if the daemon can serve requests, and the reason otherwise.
 func (a *App) ready() error {
 	switch {
 	case a.stopping.Load():
@@ -408,34 +426,34 @@ func (a *App) ready() error {
 	if a.journal != nil {
 		err = a.journal.Ready()
 	}
-	if err == nil && a.hosts != nil {
-		err = a.hosts.engine.Ready()
+	if err == nil && a.node != nil {
+		err = a.node.engine.Ready()
 	}
 	if err == nil {
-		err = a.roomFor("")
+		err = a.checkSessionCapacity("")
 	}
 	return err
 }
 
 // errMemoryFull is returned when new sessions are refused because of memory.limit.
-var errMemoryFull = errors.New("memory is full, and new sessions are refused (memory.limit)")
+var errMemoryFull = errors.New("memory limit reached; new sessions are refused (memory.limit)")
 
-// sessionSize is about how much memory a new session needs.
-const sessionSize = 4 << 10
+// typicalSessionBytes is the headroom that the readiness check requires.
+const typicalSessionBytes = 4 << 10
 
-// roomFor returns an error if a tenant, or all of them, have no memory for a new session, even if
-// the daemon evicts values.
-func (a *App) roomFor(tenant string) error {
-	s := a.statsOf(tenant)
+// checkSessionCapacity returns an error if a new session would not fit even after eviction. An
+// empty tenant checks the global limit.
+func (a *App) checkSessionCapacity(tenant string) error {
+	s := a.tenantStats(tenant)
 	used := s.Bytes
 	if a.cfg.Memory.Eviction != "noeviction" {
 		used -= s.ValueBytes
 	}
 	switch {
-	case s.Limit == 0 || used+sessionSize <= s.Limit:
+	case s.Limit == 0 || used+typicalSessionBytes <= s.Limit:
 		return nil
 	case s.PerTenant:
-		return errors.New("its memory is full, and its new sessions are refused (memory_limit)")
+		return errors.New("tenant memory limit reached; new sessions are refused (memory_limit)")
 	}
 	return errMemoryFull
 }

@@ -22,22 +22,22 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// limit is how long a test waits for what must happen, on a busy machine.
-const limit = 60 * time.Second
+// waitTimeout is generous so that tests pass on a heavily loaded machine.
+const waitTimeout = 60 * time.Second
 
-var silent = slog.New(slog.DiscardHandler)
+var discardLogger = slog.New(slog.DiscardHandler)
 
-// settings returns the settings of an app with its sockets and data in dir.
-func settings(dir string) config.Config {
+// testConfig returns the default configuration with its sockets in dir.
+func testConfig(dir string) config.Config {
 	cfg := config.Default()
 	cfg.Socket = filepath.Join(dir, "s")
 	cfg.Admin = config.Addr{Network: "unix", Address: filepath.Join(dir, "admin")}
 	return cfg
 }
 
-func start(t *testing.T, cfg config.Config) *App {
+func startApp(t *testing.T, cfg config.Config) *App {
 	t.Helper()
-	a, err := Start(cfg, "test", silent)
+	a, err := Start(cfg, "test", discardLogger)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func dial(t *testing.T, cfg config.Config) *client.Client {
 	return c
 }
 
-// pairs makes parameters from names and values in turn.
+// pairs builds request parameters from alternating names and values.
 func pairs(params []any) (p wire.Pairs) {
 	for i := 0; i < len(params); i += 2 {
 		p = append(p, wire.Pair{Key: params[i].(string), Value: params[i+1]})
@@ -63,14 +63,14 @@ func pairs(params []any) (p wire.Pairs) {
 	return p
 }
 
-// ask repeats a request while nothing was done: on a busy machine the hosts of a cluster can miss
-// each other for seconds.
-func ask(t *testing.T, c *client.Client, method string, params ...any) any {
+// mustCall sends a request and fails the test on error. It retries wire.Unavailable, which
+// guarantees no effect, because nodes on a loaded machine can lose contact for seconds.
+func mustCall(t *testing.T, c *client.Client, method string, params ...any) any {
 	t.Helper()
 	var e *wire.Error
-	began := time.Now()
+	start := time.Now()
 	result, err := c.Call(t.Context(), method, pairs(params))
-	for errors.As(err, &e) && e.Code == wire.Unavailable && time.Since(began) < limit {
+	for errors.As(err, &e) && e.Code == wire.Unavailable && time.Since(start) < waitTimeout {
 		result, err = c.Call(t.Context(), method, pairs(params))
 	}
 	if err != nil {
@@ -79,16 +79,16 @@ func ask(t *testing.T, c *client.Client, method string, params ...any) any {
 	return result
 }
 
-// page gets an admin page.
-func page(t *testing.T, cfg config.Config, path string) (int, string) {
+// adminGet returns the status code and body of an admin endpoint.
+func adminGet(t *testing.T, cfg config.Config, path string) (int, string) {
 	t.Helper()
-	web := &http.Client{Transport: &http.Transport{
+	httpClient := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", cfg.Admin.Address)
 		},
 	}}
-	r, err := web.Get("http://admin" + path)
+	r, err := httpClient.Get("http://admin" + path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,216 +100,219 @@ func page(t *testing.T, cfg config.Config, path string) (int, string) {
 	return r.StatusCode, string(body)
 }
 
-// gone fails the test if a daemon listens at a path.
-func gone(t *testing.T, path string) {
+func assertNotListening(t *testing.T, path string) {
 	t.Helper()
 	if nc, err := net.Dial("unix", path); err == nil {
 		nc.Close()
-		t.Errorf("a daemon listens at %s", path)
+		t.Errorf("%s is still accepting connections", path)
 	}
 }
 
-func until(t *testing.T, what string, condition func() bool) {
+func waitFor(t *testing.T, description string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(limit); !condition(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); !condition(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v in vain: %s", limit, what)
+			t.Fatalf("timed out after %v waiting until %s", waitTimeout, description)
 		}
 	}
 }
 
-func TestThreeAppsInOneProcess(t *testing.T) {
+func TestStart_MultipleAppsAreIsolated(t *testing.T) {
 	var apps []*App
 	var cfgs []config.Config
 	for i := range 3 {
-		cfg := settings(t.TempDir())
+		cfg := testConfig(t.TempDir())
 		if i == 2 {
 			cfg.Data = filepath.Join(filepath.Dir(cfg.Socket), "data")
 		}
 		cfgs = append(cfgs, cfg)
-		apps = append(apps, start(t, cfg))
-		ask(t, dial(t, cfg), "kv.set", "key", "who", "value", fmt.Sprint(i))
+		apps = append(apps, startApp(t, cfg))
+		mustCall(t, dial(t, cfg), "kv.set", "key", "who", "value", fmt.Sprint(i))
 	}
 	for i, cfg := range cfgs {
-		if got := ask(t, dial(t, cfg), "kv.get", "key", "who"); string(got.([]byte)) != fmt.Sprint(i) {
-			t.Errorf("app %d has the value of %s", i, got)
+		if got := mustCall(t, dial(t, cfg), "kv.get", "key", "who"); string(got.([]byte)) != fmt.Sprint(i) {
+			t.Errorf("app %d returned the value written to app %s", i, got)
 		}
-		if code, body := page(t, cfg, "/readyz"); code != 200 {
+		if code, body := adminGet(t, cfg, "/readyz"); code != 200 {
 			t.Errorf("app %d is not ready: %s", i, body)
 		}
-		_, status := page(t, cfg, "/v1/status")
+		_, status := adminGet(t, cfg, "/v1/status")
 		var s map[string]any
 		if err := json.Unmarshal([]byte(status), &s); err != nil || s["values"] != 1.0 || s["version"] != "test" {
 			t.Errorf("app %d: %s", i, status)
 		}
 	}
 	apps[1].Stop()
-	gone(t, cfgs[1].Socket)
-	gone(t, cfgs[1].Admin.Address)
+	assertNotListening(t, cfgs[1].Socket)
+	assertNotListening(t, cfgs[1].Admin.Address)
 	for _, i := range []int{0, 2} {
-		ask(t, dial(t, cfgs[i]), "server.ping")
+		mustCall(t, dial(t, cfgs[i]), "server.ping")
 	}
-	start(t, cfgs[1])
-	if got := ask(t, dial(t, cfgs[1]), "kv.get", "key", "who"); got != nil {
-		t.Errorf("an app without data remembers %s", got)
+	startApp(t, cfgs[1])
+	if got := mustCall(t, dial(t, cfgs[1]), "kv.get", "key", "who"); got != nil {
+		t.Errorf("value = %s after an in-memory restart, want nil", got)
 	}
 }
 
-func TestAFailedStartIsTakenBack(t *testing.T) {
+func TestStart_RollsBackOnFailure(t *testing.T) {
 	occupied, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer occupied.Close()
-	taken := config.Addr{Network: "tcp", Address: occupied.Addr().String()}
-	for what, c := range map[string]struct {
-		spoil func(t *testing.T, cfg *config.Config)
-		says  string
+	usedAddr := config.Addr{Network: "tcp", Address: occupied.Addr().String()}
+	for name, c := range map[string]struct {
+		misconfigure func(t *testing.T, cfg *config.Config)
+		want         string
 	}{
-		"the socket's directory is missing": {func(_ *testing.T, c *config.Config) { c.Socket = filepath.Join(c.Socket, "no", "dir") }, "parent directory does not exist; create it"},
-		"the admin address is taken":        {func(_ *testing.T, c *config.Config) { c.Admin = taken }, "listen for admin"},
-		"a file is where admin should be": {func(t *testing.T, c *config.Config) {
+		"missing socket directory": {func(_ *testing.T, c *config.Config) { c.Socket = filepath.Join(c.Socket, "no", "dir") }, "parent directory does not exist; create it"},
+		"admin address in use":     {func(_ *testing.T, c *config.Config) { c.Admin = usedAddr }, "listen for admin"},
+		"admin path is a file": {func(t *testing.T, c *config.Config) {
 			if err := os.WriteFile(c.Admin.Address, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}, "is not a socket"},
-		"the data directory is a file": {func(t *testing.T, c *config.Config) {
+		"data directory is a file": {func(t *testing.T, c *config.Config) {
 			c.Data = filepath.Join(filepath.Dir(c.Socket), "data")
 			if err := os.WriteFile(c.Data, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}, "data"},
-		"the Redis address is taken": {func(_ *testing.T, c *config.Config) { c.RESP = taken }, "listen for resp"},
-		"the gate address is taken":  {func(_ *testing.T, c *config.Config) { c.Gate.Address = taken }, "listen for gate"},
+		"Redis address in use": {func(_ *testing.T, c *config.Config) { c.RESP = usedAddr }, "listen for resp"},
+		"gate address in use":  {func(_ *testing.T, c *config.Config) { c.Gate.Address = usedAddr }, "listen for gate"},
 	} {
-		t.Run(what, func(t *testing.T) {
-			good := settings(t.TempDir())
-			cfg := good
-			c.spoil(t, &cfg)
-			a, err := Start(cfg, "test", silent)
+		t.Run(name, func(t *testing.T) {
+			validCfg := testConfig(t.TempDir())
+			cfg := validCfg
+			c.misconfigure(t, &cfg)
+			a, err := Start(cfg, "test", discardLogger)
 			if err == nil {
 				a.Stop()
-				t.Fatal("it started")
+				t.Fatal("Start succeeded, want an error")
 			}
-			if !strings.Contains(err.Error(), c.says) {
-				t.Errorf("%q does not say %q", err, c.says)
+			if !strings.Contains(err.Error(), c.want) {
+				t.Errorf("error = %q, want it to contain %q", err, c.want)
 			}
-			gone(t, good.Socket)
-			if cfg.Admin == good.Admin && what != "a file is where admin should be" {
-				gone(t, good.Admin.Address)
+			assertNotListening(t, validCfg.Socket)
+			if cfg.Admin == validCfg.Admin && name != "admin path is a file" {
+				assertNotListening(t, validCfg.Admin.Address)
 			}
-			os.Remove(good.Admin.Address)
-			start(t, good) // nothing of the failed start is in the way
-			ask(t, dial(t, good), "server.ping")
+			os.Remove(validCfg.Admin.Address)
+			startApp(t, validCfg) // fails if the first attempt leaked a resource
+			mustCall(t, dial(t, validCfg), "server.ping")
 		})
 	}
 }
 
-func TestStopTwice(t *testing.T) {
-	cfg := settings(t.TempDir())
-	a := start(t, cfg)
+func TestStop_IsIdempotent(t *testing.T) {
+	cfg := testConfig(t.TempDir())
+	a := startApp(t, cfg)
 	a.Stop()
-	other := start(t, cfg) // on the same paths
+	other := startApp(t, cfg) // on the same paths
 	a.Stop()
-	ask(t, dial(t, cfg), "server.ping")
+	mustCall(t, dial(t, cfg), "server.ping")
 	other.Stop()
 }
 
-func TestPartsStopInTheRightOrder(t *testing.T) {
-	cfg := settings(t.TempDir())
+func TestStop_ComponentOrder(t *testing.T) {
+	cfg := testConfig(t.TempDir())
 	cfg.Data = filepath.Join(filepath.Dir(cfg.Socket), "data")
 	cfg.RESP = config.Addr{Network: "unix", Address: filepath.Join(filepath.Dir(cfg.Socket), "resp")}
-	a := start(t, cfg)
-	stopsInOrder(t, a, []order{
-		{"admin", "sockets", "what takes time comes first: sessions are served meanwhile"},
-		{"admin", "housekeeping", "what is committed meanwhile is made durable each second too"},
-		{"sockets", "journal", "what is committed last is kept"},
-		{"housekeeping", "journal", "nobody ticks a closed journal"},
-		{"resp", "journal", "what is written last is kept"},
+	a := startApp(t, cfg)
+	assertStopOrder(t, a, []stopOrder{
+		{"admin", "sockets", "sessions are served while HTTP requests drain"},
+		{"admin", "housekeeping", "writes committed during the drain must be synced"},
+		{"sockets", "journal", "final commits must be journaled"},
+		{"housekeeping", "journal", "a closed journal must not be ticked"},
+		{"resp", "journal", "final writes must be journaled"},
 	})
 }
 
-// order says that one part of the daemon stops before another.
-type order struct{ first, then, why string }
+// stopOrder requires one component to stop before another.
+type stopOrder struct{ first, then, reason string }
 
-func stopsInOrder(t *testing.T, a *App, all []order) {
+func assertStopOrder(t *testing.T, a *App, all []stopOrder) {
 	t.Helper()
-	var parts []string
-	for _, u := range slices.Backward(a.undos) {
-		parts = append(parts, u.name)
+	var components []string
+	for _, u := range slices.Backward(a.stopHooks) {
+		components = append(components, u.name)
 	}
 	for _, o := range all {
-		i, j := slices.Index(parts, o.first), slices.Index(parts, o.then)
+		i, j := slices.Index(components, o.first), slices.Index(components, o.then)
 		if i < 0 || j < 0 || i > j {
-			t.Errorf("parts stop in the order %v; %s must stop before %s: %s", parts, o.first, o.then, o.why)
+			t.Errorf("stop order = %v; %s must precede %s: %s", components, o.first, o.then, o.reason)
 		}
 	}
 }
 
-// TestAHolderGoesOnWithTheNextDaemon: a stop does not wait for the holder of a lock. With a data
-// directory, no other client gets the lock during the restart.
-func TestAHolderGoesOnWithTheNextDaemon(t *testing.T) {
+// Stop does not wait for lock holders. With a data directory, the lock stays exclusive across the
+// restart.
+func TestRestart_LockHolderCanCommit(t *testing.T) {
 	for _, data := range []string{"", "data"} {
-		cfg := settings(t.TempDir())
+		cfg := testConfig(t.TempDir())
 		if data != "" {
 			cfg.Data = filepath.Join(filepath.Dir(cfg.Socket), data)
 		}
-		a := start(t, cfg)
-		o := ask(t, dial(t, cfg), "session.open", "id", "abc", "token", "t")
+		a := startApp(t, cfg)
+		o := mustCall(t, dial(t, cfg), "session.open", "id", "abc", "token", "t")
 		a.Stop()
-		start(t, cfg)
+		startApp(t, cfg)
 		c := dial(t, cfg)
 		if data != "" {
 			_, err := c.Call(t.Context(), "session.open", wire.Pairs{{Key: "id", Value: "abc"}, {Key: "token", Value: "u"}})
 			if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.Busy {
-				t.Errorf("another client asks for the session: %v", err)
+				t.Errorf("competing session.open = %v, want Busy", err)
 			}
 		}
-		r := ask(t, c, "session.commit", "id", "abc", "token", "t", "fence", o.(map[string]any)["fence"], "data", "x", "ttl_ms", 9999, "release", true)
+		r := mustCall(t, c, "session.commit", "id", "abc", "token", "t", "fence", o.(map[string]any)["fence"], "data", "x", "ttl_ms", 9999, "release", true)
 		if r.(map[string]any)["stored"] != true {
-			t.Errorf("the holder's commit, with data directory %q: %v", data, r)
+			t.Errorf("data directory %q: commit = %v, want it stored", data, r)
 		}
 	}
 }
 
-func TestPromise6AcknowledgedMeansKept(t *testing.T) {
-	cfg := settings(t.TempDir())
+func TestGuarantee6_AcknowledgedWritesSurviveRestart(t *testing.T) {
+	cfg := testConfig(t.TempDir())
 	cfg.Data = filepath.Join(filepath.Dir(cfg.Socket), "data")
-	a := start(t, cfg)
+	a := startApp(t, cfg)
 	c := dial(t, cfg)
-	ask(t, c, "session.commit", "id", "abc", "data", "kept", "ttl_ms", 60_000)
-	held := ask(t, c, "lock.acquire", "name", "l", "token", "t")
+	mustCall(t, c, "session.commit", "id", "abc", "data", "kept", "ttl_ms", 60_000)
+	held := mustCall(t, c, "lock.acquire", "name", "l", "token", "t")
 	a.Stop()
-	start(t, cfg)
+	startApp(t, cfg)
 	c = dial(t, cfg)
-	if o := ask(t, c, "session.open", "id", "abc").(map[string]any); fmt.Sprintf("%s", o["data"]) != "kept" {
-		t.Errorf("the session after a restart: %v", o)
+	if o := mustCall(t, c, "session.open", "id", "abc").(map[string]any); fmt.Sprintf("%s", o["data"]) != "kept" {
+		t.Errorf("session after restart = %v, want its data preserved", o)
 	}
-	if again := ask(t, c, "lock.acquire", "name", "l", "token", "t"); fmt.Sprint(again.(map[string]any)["fence"]) != fmt.Sprint(held.(map[string]any)["fence"]) {
-		t.Errorf("the lock after a restart: %v, before it %v", again, held)
+	if again := mustCall(t, c, "lock.acquire", "name", "l", "token", "t"); fmt.Sprint(again.(map[string]any)["fence"]) != fmt.Sprint(held.(map[string]any)["fence"]) {
+		t.Errorf("lock after restart = %v, want the fencing token of %v", again, held)
 	}
 }
 
-func TestTheHouseIsKept(t *testing.T) {
-	cfg := settings(t.TempDir())
-	a := start(t, cfg)
+func TestHousekeeping_RemovesExpiredValues(t *testing.T) {
+	cfg := testConfig(t.TempDir())
+	a := startApp(t, cfg)
 	c := dial(t, cfg)
 	for i := range 500 {
-		ask(t, c, "kv.set", "key", fmt.Sprint(i), "value", "v", "ttl_ms", 1)
+		mustCall(t, c, "kv.set", "key", fmt.Sprint(i), "value", "v", "ttl_ms", 1)
 	}
-	until(t, "what has expired is dropped", func() bool { return a.stats().Values == 0 })
+	waitFor(t, "expired values are removed", func() bool { return a.stats().Values == 0 })
 }
 
-// TestTheAdminPagesAreForOperators: only root and the daemon's user can open their socket. With a
-// loopback address and several tenants the daemon logs a warning.
-func TestTheAdminPagesAreForOperators(t *testing.T) {
-	const warning = "every user of this machine can read the admin pages"
-	for what, c := range map[string]struct {
-		unix, tenants, warns bool
-	}{"a Unix socket": {true, true, false}, "TCP for one tenant": {false, false, false}, "TCP for several": {false, true, true}} {
-		t.Run(what, func(t *testing.T) {
+// The admin socket is private to the daemon's user. Unauthenticated TCP exposes all tenants to
+// every local user, which warrants a warning if there is more than one tenant.
+func TestAdmin_RestrictsSocketAndWarnsOnTCP(t *testing.T) {
+	const warning = "admin endpoint exposes all tenants to every local user"
+	for name, c := range map[string]struct {
+		unix, tenants, wantWarning bool
+	}{
+		"Unix socket":       {unix: true, tenants: true},
+		"single-tenant TCP": {},
+		"multi-tenant TCP":  {tenants: true, wantWarning: true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			cfg := settings(dir)
+			cfg := testConfig(dir)
 			if !c.unix {
 				cfg.Admin = config.Addr{Network: "tcp", Address: "127.0.0.1:0"}
 			}
@@ -324,15 +327,15 @@ func TestTheAdminPagesAreForOperators(t *testing.T) {
 			defer a.Stop()
 			if c.unix {
 				if info, err := os.Stat(cfg.Admin.Address); err != nil || info.Mode().Perm() != 0o600 {
-					t.Errorf("the socket's mode is %v, %v", info.Mode(), err)
+					t.Errorf("socket mode = %v, %v; want 0600", info.Mode(), err)
 				}
 			}
 			a.Stop()
-			if got := strings.Contains(log.String(), warning); got != c.warns {
-				t.Errorf("it warns: %v, want %v: %s", got, c.warns, &log)
+			if got := strings.Contains(log.String(), warning); got != c.wantWarning {
+				t.Errorf("warning logged = %v, want %v: %s", got, c.wantWarning, &log)
 			}
 			if c.unix {
-				gone(t, cfg.Admin.Address)
+				assertNotListening(t, cfg.Admin.Address)
 			}
 		})
 	}

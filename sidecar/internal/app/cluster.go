@@ -21,68 +21,67 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// hosts connects this daemon with the other hosts of its cluster.
-type hosts struct {
-	id       string // of the cluster
+// clusterNode holds the components that make this daemon a cluster member.
+type clusterNode struct {
+	id       string // cluster ID
 	peers    *transport.Cluster
 	engine   *cluster.Engine
 	executor *cluster.Executor
 	marker   *shutdownMarker // nil without a data directory
 
-	stopTicks func() // nil: there are none
+	stopTicker func() // nil until the engine has started
 
-	moving chan struct{} // holds one join or leave of an operator
-	away   atomic.Bool   // an operator told this host to leave
+	membershipChange chan struct{} // semaphore that allows one Join or Leave at a time
+	leaving          atomic.Bool   // set by Leave
 
-	mu     sync.Mutex
-	ending bool // the daemon stops, so the host does not come back; guarded by mu
+	mu       sync.Mutex
+	stopping bool // prevents rejoining during shutdown; guarded by mu
 }
 
-// clusterDir is the directory of the cluster's own files in the data directory.
+// clusterDir is the subdirectory of the data directory that holds cluster state.
 const clusterDir = "cluster"
 
-// lookAgain is how often a waiting request checks its key again without a message about a change. A
-// message from another host may be lost.
-const lookAgain = time.Second
+// waiterPollInterval is how often a blocked request rechecks its key, in case a wakeup from another
+// node was lost.
+const waiterPollInterval = time.Second
 
-// answerMemoryTimeout is how long an answer to a client of another host waits for memory. The other
-// host waits for the answer for 2 s.
-const answerMemoryTimeout = time.Second
+// responseMemoryTimeout bounds the wait for memory when responding to a forwarded request. It must
+// be shorter than the forwarding node's 2 s request timeout.
+const responseMemoryTimeout = time.Second
 
-// systemdPatience is how much more start time the daemon asks systemd for, again and again, while
-// it waits for the other hosts.
-const systemdPatience = 30 * time.Second
+// startTimeoutExtension is requested from systemd repeatedly while waiting for the cluster.
+const startTimeoutExtension = 30 * time.Second
 
-// joinPeers connects this daemon to the other hosts of its cluster. It votes and answers requests
-// only after joinGroups.
-func (a *App) joinPeers(state *store.Store) error {
+// connectPeers starts the cluster transport and creates the engine. The node neither votes nor
+// serves requests until startClusterEngine.
+func (a *App) connectPeers(state *store.Store) error {
 	cfg := a.cfg.Cluster
 	dir := ""
-	h := &hosts{id: cfg.ClusterID, moving: make(chan struct{}, 1)}
-	var doubtful bool
+	n := &clusterNode{id: cfg.ClusterID, membershipChange: make(chan struct{}, 1)}
+	var unclean bool
 	if a.cfg.Data != "" {
 		if err := journal.MakeDir(a.cfg.Data); err != nil {
 			return fmt.Errorf("data directory: %w", err)
 		}
 		dir = filepath.Join(a.cfg.Data, clusterDir)
 		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("make the cluster's directory: %w", err)
+			return fmt.Errorf("create cluster directory: %w", err)
 		}
-		h.marker = &shutdownMarker{path: filepath.Join(dir, "run"), bootID: machine()}
+		n.marker = &shutdownMarker{path: filepath.Join(dir, "run"), bootID: readBootID()}
 		if a.cfg.Journal.Fsync != "always" {
 			var err error
-			if doubtful, err = h.marker.markStarted(); err != nil {
+			if unclean, err = n.marker.markStarted(); err != nil {
 				return err
 			}
 		}
 	}
 	var err error
-	h.peers, err = transport.Start(transport.Config{
+	n.peers, err = transport.Start(transport.Config{
 		ID: cfg.ClusterID, Name: cfg.Name, Dir: dir,
 		Bind: cfg.Bind.Address, Advertise: cfg.Advertise.Address,
 		PeerBind: cfg.PeerBind.Address, PeerAdvertise: cfg.PeerAdvertise.Address, Join: cfg.Join,
 		SecretFile: cfg.SecretFile, TLSCert: cfg.TLSCert, TLSKey: cfg.TLSKey, TLSCA: cfg.TLSCA,
-		MaxFrame: a.peerFrame(), Log: a.log,
+		MaxFrame: a.maxPeerFrame(), Log: a.log,
 	})
 	if err != nil {
 		return err
@@ -91,89 +90,88 @@ func (a *App) joinPeers(state *store.Store) error {
 	if a.cfg.Data != "" {
 		disk = clusterDisk{a}
 	}
-	h.engine = cluster.New(cluster.Config{
+	n.engine = cluster.New(cluster.Config{
 		After: func(d time.Duration, f func()) { time.AfterFunc(d, f) },
-		ID:    h.peers.Self().ID, Store: state, Disk: disk, Clock: a.clock.Now, Expect: cfg.BootstrapExpect,
-		Doubtful: doubtful, Send: h.peers.Send, Hosts: h.book, Drop: h.peers.Drop,
+		ID:    n.peers.Self().ID, Store: state, Disk: disk, Clock: a.clock.Now, Expect: cfg.BootstrapExpect,
+		Doubtful: unclean, Send: n.peers.Send, Hosts: n.addressBook, Drop: n.peers.Drop,
 		Log: a.log, Metrics: cluster.NewMetrics(a.registry),
 	})
-	h.executor = cluster.NewExecutor(cluster.Routing{
-		Engine: h.engine, Call: h.peers.Call, Reservation: a.answersTo,
+	n.executor = cluster.NewExecutor(cluster.Routing{
+		Engine: n.engine, Call: n.peers.Call, Reservation: a.newResponseReservation,
 		Wake: func(space command.Keyspace, session bool, key string) { a.locker.Wake(space, session, key) },
 	})
-	a.hosts = h
+	a.node = n
 	return nil
 }
 
-// book returns the address book for the engine.
-func (h *hosts) book() (all []cluster.Host) {
-	for _, x := range h.peers.Hosts() {
-		all = append(all, cluster.Host{ID: x.ID, Connected: x.Connected, Replaced: x.Replaced})
+// addressBook returns the peers known to the transport.
+func (n *clusterNode) addressBook() (all []cluster.Host) {
+	for _, peer := range n.peers.Hosts() {
+		all = append(all, cluster.Host{ID: peer.ID, Connected: peer.Connected, Replaced: peer.Replaced})
 	}
 	return all
 }
 
-// answersTo returns a reservation for an answer to a client of a tenant on another host. A tenant
-// that this host does not know shares the memory of the default one.
-func (a *App) answersTo(name string) tenant.Reservation {
+// newResponseReservation returns the memory reservation for responding to a forwarded request.
+// Tenants that are not configured on this node are charged to the default tenant.
+func (a *App) newResponseReservation(name string) tenant.Reservation {
 	t := a.tenants.MustGet(config.DefaultTenant)
-	for _, own := range a.tenants.All() {
-		if own.Name == name {
-			t = own
+	for _, candidate := range a.tenants.All() {
+		if candidate.Name == name {
+			t = candidate
 		}
 	}
-	return t.NewReservation(answerMemoryTimeout)
+	return t.NewReservation(responseMemoryTimeout)
 }
 
-// Serve is part of transport.Handler.
-func (h *hosts) Serve(ctx context.Context, from uint64, question []byte, reply func([]byte, error)) {
-	h.executor.Serve(ctx, from, question, reply)
+// Serve implements transport.Handler.
+func (n *clusterNode) Serve(ctx context.Context, from uint64, request []byte, reply func([]byte, error)) {
+	n.executor.Serve(ctx, from, request, reply)
 }
 
-// Receive is part of transport.Handler.
-func (h *hosts) Receive(from uint64, packet []byte) { h.engine.Receive(from, packet) }
+// Receive implements transport.Handler.
+func (n *clusterNode) Receive(from uint64, packet []byte) { n.engine.Receive(from, packet) }
 
 // clusterDisk stores the records of the cluster engine in the journal.
 type clusterDisk struct{ a *App }
 
-// Take is part of cluster.Disk.
+// Take implements cluster.Disk.
 func (d clusterDisk) Take(record []byte) { d.a.journal.Append(record) }
 
-// Flush is part of cluster.Disk.
+// Flush implements cluster.Disk.
 func (d clusterDisk) Flush(then func()) bool { return d.a.journal.Flush(then) }
 
-// peerFrame returns the size of the largest message between hosts: the largest message of any
-// client, plus the fields that hosts add.
-func (a *App) peerFrame() int {
-	const besides = 4 << 20
-	return int(max(a.cfg.Limits.MaxFrame, a.cfg.Redis.MaxCommand, a.cfg.Redis.MaxReply)) + besides
+// maxPeerFrame returns the frame size limit between nodes: the largest client message plus room for
+// the forwarding envelope.
+func (a *App) maxPeerFrame() int {
+	const envelopeBytes = 4 << 20
+	return int(max(a.cfg.Limits.MaxFrame, a.cfg.Redis.MaxCommand, a.cfg.Redis.MaxReply)) + envelopeBytes
 }
 
-// joinGroups starts the cluster engine after the stored data is loaded. It is one of the last steps
-// of Start, so it is one of the first that Stop undoes: the other hosts take over while this host
-// still serves its clients.
-func (a *App) joinGroups() error {
-	h := a.hosts
-	if h == nil {
+// startClusterEngine must run after journal replay. It comes late in Start so that Stop transfers
+// leadership while this node is still serving clients.
+func (a *App) startClusterEngine() error {
+	n := a.node
+	if n == nil {
 		return nil
 	}
-	h.engine.Start()
-	h.peers.Handle(h)
-	h.stopTicks = background(a.beat)
-	a.onStop("leads", func() error {
+	n.engine.Start()
+	n.peers.Handle(n)
+	n.stopTicker = startBackground(a.runTicker)
+	a.onStop("leadership", func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
-		h.mu.Lock()
-		h.ending = true
-		h.mu.Unlock()
-		return h.engine.Retire(ctx)
+		n.mu.Lock()
+		n.stopping = true
+		n.mu.Unlock()
+		return n.engine.Retire(ctx)
 	})
 	return nil
 }
 
-// beat calls the engine's Tick regularly until ctx ends.
-func (a *App) beat(ctx context.Context) {
-	h := a.hosts
+// runTicker drives the engine until ctx is canceled.
+func (a *App) runTicker(ctx context.Context) {
+	n := a.node
 	tick := time.NewTicker(cluster.Tick)
 	defer tick.Stop()
 	for {
@@ -181,9 +179,9 @@ func (a *App) beat(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			h.engine.Tick()
-			if h.marker != nil && h.marker.isUnclean() && !h.engine.Doubtful() {
-				if err := h.marker.markRecovered(); err != nil {
+			n.engine.Tick()
+			if n.marker != nil && n.marker.isUnclean() && !n.engine.Doubtful() {
+				if err := n.marker.markRecovered(); err != nil {
 					a.log.Warn("failed to record recovery from an unclean shutdown", "error", err)
 				}
 			}
@@ -191,65 +189,65 @@ func (a *App) beat(ctx context.Context) {
 	}
 }
 
-// tellReady tells systemd when the daemon is ready. Without a cluster it is ready now. In a cluster
-// it is ready when it can reach the leader of each group and its own copies are complete. Start
-// does not wait for this, because the other hosts may not have started yet.
-func (a *App) tellReady() error {
-	if a.hosts == nil {
-		a.serves(daemon.SdNotifyReady)
+// notifyWhenReady signals readiness to systemd. A standalone daemon is ready immediately; a cluster
+// node is ready once it can reach every group's leader and its replicas have caught up. Start must
+// not block on that, because the other nodes may not be running yet.
+func (a *App) notifyWhenReady() error {
+	if a.node == nil {
+		a.announceReady(daemon.SdNotifyReady)
 		return nil
 	}
-	stop := background(func(ctx context.Context) {
-		if a.awaitPlace(ctx) == nil {
-			a.serves(daemon.SdNotifyReady + "\nSTATUS=serves")
+	stop := startBackground(func(ctx context.Context) {
+		if a.awaitClusterReady(ctx) == nil {
+			a.announceReady(daemon.SdNotifyReady + "\nSTATUS=serving")
 		}
 	})
-	a.onStop("waiting for the other hosts", func() error {
+	a.onStop("readiness notifier", func() error {
 		stop()
 		return nil
 	})
 	return nil
 }
 
-// awaitPlace returns nil when this host is ready in the cluster. While it waits for the other
-// hosts, it asks systemd for more start time.
-func (a *App) awaitPlace(ctx context.Context) error {
-	look := time.NewTicker(cluster.Tick)
-	defer look.Stop()
+// awaitClusterReady blocks until the node is ready or ctx is canceled, extending systemd's start
+// timeout meanwhile.
+func (a *App) awaitClusterReady(ctx context.Context) error {
+	ticker := time.NewTicker(cluster.Tick)
+	defer ticker.Stop()
 	for ticks := 0; ; ticks++ {
-		err := a.hosts.engine.Ready()
+		err := a.node.engine.Ready()
 		if err == nil {
 			return nil
 		}
 		if ticks%10 == 1 {
-			a.notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=waiting for the other hosts: %v",
-				systemdPatience.Microseconds(), err))
+			a.notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=waiting for the cluster: %v",
+				startTimeoutExtension.Microseconds(), err))
 		}
 		if ticks == 10 {
-			a.log.Info("waiting for the other hosts", "error", err)
+			a.log.Info("waiting for the cluster", "error", err)
 		}
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// leavePeers closes the connections to the other hosts. This host stays a member if it has copies.
-func (a *App) leavePeers() error {
-	h := a.hosts
+// disconnectPeers drains and closes the transport. A node that holds replicas remains a member.
+func (a *App) disconnectPeers() error {
+	n := a.node
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
-	h.peers.Drain(ctx)
-	if h.stopTicks != nil {
-		h.stopTicks()
+	n.peers.Drain(ctx)
+	if n.stopTicker != nil {
+		n.stopTicker()
 	}
-	return h.peers.Close()
+	return n.peers.Close()
 }
 
-// machine returns the kernel's boot id, or "" if it cannot be read.
-func machine() string {
+// readBootID returns the kernel's boot ID, or "" if it is unavailable.
+func readBootID() string {
 	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return ""

@@ -4,8 +4,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/gate"
 )
 
-// makeGate creates the gate before the metrics, which refer to it.
-func (a *App) makeGate() error {
+// createGate must run before the admin server starts, because the metrics collector reads a.gate.
+func (a *App) createGate() error {
 	if a.cfg.Gate.Address.IsZero() {
 		return nil
 	}
@@ -19,12 +19,11 @@ func (a *App) makeGate() error {
 	return nil
 }
 
-// startGate serves the gate.
 func (a *App) startGate() error {
 	if a.gate == nil {
 		return nil
 	}
-	err := a.serveHTTP("gate", a.cfg.Gate.Address, a.socketFile(), a.gate, gate.MaxConnections)
+	err := a.serveHTTP("gate", a.cfg.Gate.Address, a.socketPermissions(), a.gate, gate.MaxConnections)
 	if err != nil {
 		return err
 	}

@@ -9,35 +9,34 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 )
 
-// How much garbage the heap may have before a collection: a percentage of the live memory, plus a
-// fixed amount, so that a small daemon does not collect all the time.
+// The heap may grow by gcPercent of live memory plus gcHeadroomBytes between collections. The fixed
+// headroom keeps a small daemon from collecting constantly.
 const (
-	garbageShare = 30       // percent
-	garbage      = 64 << 20 // bytes
+	gcPercent       = 30
+	gcHeadroomBytes = 64 << 20
 )
 
-// reserveGarbage allows the fixed amount of garbage. Go has no setting for it. So the function
-// allocates a block of which garbageShare percent are the fixed amount. The block counts as live
-// memory, but it is never touched and uses no physical memory (docs/decisions, 0012). If GOGC or
-// GOMEMLIMIT is set, it does nothing.
-func (a *App) reserveGarbage() error {
+// allocateBallast provides the fixed headroom, for which Go has no setting. The ballast counts as
+// live heap but is never touched, so it uses no physical memory. Setting GOGC or GOMEMLIMIT
+// disables it. See docs/decisions/heap-ballast.md.
+func (a *App) allocateBallast() error {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return nil
 	}
-	a.reserve = make([]byte, garbage/garbageShare*100)
-	journal.UseHugePages(garbage) // the garbage will fill them
-	return unix.Madvise(a.reserve, unix.MADV_DONTNEED)
+	a.ballast = make([]byte, gcHeadroomBytes/gcPercent*100)
+	journal.UseHugePages(gcHeadroomBytes) // the heap will grow into this range anyway
+	return unix.Madvise(a.ballast, unix.MADV_DONTNEED)
 }
 
-// boundGarbage sets the percentage. It is called after the journal is loaded: loading leaves little
-// garbage, and more collections would slow it down.
-func (a *App) boundGarbage() {
-	if a.reserve == nil {
+// setGCPercent must run after journal replay, which produces little garbage and would only be
+// slowed by more frequent collections.
+func (a *App) setGCPercent() {
+	if a.ballast == nil {
 		return
 	}
-	before := debug.SetGCPercent(garbageShare)
+	previous := debug.SetGCPercent(gcPercent)
 	a.onStop("garbage collector", func() error {
-		debug.SetGCPercent(before)
+		debug.SetGCPercent(previous)
 		return nil
 	})
 }

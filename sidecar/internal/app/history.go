@@ -8,16 +8,17 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 )
 
-// history has the samples of the last hour for the status page. The zero history is empty.
+// history holds the last hour of samples for the status page. The zero value is ready to use.
 type history struct {
 	mu   sync.Mutex
-	ring []admin.Sample // guarded by mu; the oldest first
+	ring []admin.Sample // oldest first; guarded by mu
 
-	last   time.Time // these belong to the maintenance
-	before totals
+	// Accessed only by the housekeeping goroutine.
+	last     time.Time
+	previous totals
 }
 
-// totals are counters since the start of the daemon.
+// totals holds cumulative counters since startup.
 type totals struct {
 	requests     int64
 	waits, holds locks.Times
@@ -30,14 +31,16 @@ func (h *history) samples() []admin.Sample {
 	return append([]admin.Sample{}, h.ring...)
 }
 
-// add makes a sample from the counters. The first call only remembers them.
+// add records the change since the previous call. The first call only sets the baseline.
 func (h *history) add(now time.Time, sessions int, t totals) {
 	s := admin.Sample{
-		Sessions: sessions, Requests: float64(t.requests-h.before.requests) / now.Sub(h.last).Seconds(),
-		WaitedMS: t.waits.AverageSince(h.before.waits), HeldMS: t.holds.AverageSince(h.before.holds),
+		Sessions: sessions, Requests: float64(t.requests-h.previous.requests) / now.Sub(h.last).Seconds(),
+		WaitedMS: t.waits.AverageSince(h.previous.waits), HeldMS: t.holds.AverageSince(h.previous.holds),
 	}
 	first := h.last.IsZero()
-	if h.last, h.before = now, t; first {
+	h.last = now
+	h.previous = t
+	if first {
 		return
 	}
 	h.mu.Lock()
@@ -48,8 +51,8 @@ func (h *history) add(now time.Time, sessions int, t totals) {
 	h.ring = append(h.ring, s)
 }
 
-// sample adds a sample to the history when it is time for one.
-func (a *App) sample(now time.Time) {
+// recordSample adds at most one sample per admin.HistoryInterval.
+func (a *App) recordSample(now time.Time) {
 	if now.Sub(a.history.last) < admin.HistoryInterval {
 		return
 	}
@@ -57,6 +60,6 @@ func (a *App) sample(now time.Time) {
 	for _, x := range a.tenants.All() {
 		t.requests += x.Requests()
 	}
-	t.waits, t.holds = a.lockTimes.Totals()
+	t.waits, t.holds = a.lockMetrics.Totals()
 	a.history.add(now, a.stats().Sessions, t)
 }

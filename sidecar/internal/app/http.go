@@ -28,23 +28,23 @@ func (a *App) startAdmin() error {
 		return fmt.Errorf("admin_token_file: %w", err)
 	}
 	if a.cfg.Admin.Network == "tcp" && token == "" && len(a.tenants.All()) > 1 {
-		a.log.Warn("every user of this machine can read the admin pages, which show all tenants; make admin a Unix socket",
+		a.log.Warn("admin endpoint exposes all tenants to every local user; bind admin to a Unix socket",
 			"admin", a.cfg.Admin.String())
 	}
-	pages := admin.New(admin.Config{
-		Executor: a.locker.NewClient(), Metrics: a.registry, Ready: a.ready, Status: a.statusOfAll, Members: a.members(),
+	handler := admin.New(admin.Config{
+		Executor: a.locker.NewClient(), Metrics: a.registry, Ready: a.ready, Status: a.adminStatus, Members: a.membersFunc(),
 		Overview: a.overview, Token: token, SingleTenant: len(a.tenants.All()) == 1, Log: a.log,
 	})
-	return a.serveHTTP("admin", a.cfg.Admin, server.SocketPermissions{Mode: operatorsOnly}, pages, maxConnections)
+	return a.serveHTTP("admin", a.cfg.Admin, server.SocketPermissions{Mode: adminSocketMode}, handler, maxAdminConnections)
 }
 
-// startRESP serves the Redis protocol. It runs after loadJournal, so no client sees a store that is
-// only partly loaded.
+// startRESP starts the Redis endpoint. It must follow loadJournal, so that clients never see a
+// partially loaded store.
 func (a *App) startRESP() error {
 	if a.cfg.RESP.IsZero() {
 		return nil
 	}
-	listener, err := a.listen("resp", a.cfg.RESP, a.socketFile())
+	listener, err := a.listen("resp", a.cfg.RESP, a.socketPermissions())
 	if err != nil {
 		return err
 	}
@@ -55,11 +55,11 @@ func (a *App) startRESP() error {
 		OutputBuffer: int(a.cfg.Redis.MaxReply), IdleTimeout: a.cfg.Redis.IdleTimeout, Timeout: a.cfg.Limits.MessageTimeout,
 		Version: a.version, Log: a.log, Metrics: redis.NewMetrics(a.registry),
 	}, listener, a.locker)
-	a.registry.MustRegister(collector(func(send func(name, help string, value int64, labels ...string)) {
-		send("coatcheck_resp_connections", "Open Redis protocol connections.", int64(server.Connections()))
-		send("coatcheck_resp_connections_limit", "Maximum number of Redis protocol connections (redis.connections).", int64(a.cfg.Redis.Connections))
+	a.registry.MustRegister(collector(func(emit emitFunc) {
+		emit("coatcheck_resp_connections", "Open Redis protocol connections.", int64(server.Connections()))
+		emit("coatcheck_resp_connections_limit", "Maximum number of Redis protocol connections (redis.connections).", int64(a.cfg.Redis.Connections))
 	}))
-	a.run("resp", server.Serve)
+	a.runComponent("resp", server.Serve)
 	a.onStop("resp", func() error {
 		server.Close()
 		return nil
@@ -67,22 +67,21 @@ func (a *App) startRESP() error {
 	return nil
 }
 
-// maxConnections is the usual number of connections of an HTTP server.
-const maxConnections = 1_000
+const maxAdminConnections = 1_000
 
-// stopTimeout is how long Stop waits for running HTTP requests to end, and for other hosts to take
-// over.
+// stopTimeout bounds each draining step of Stop, such as HTTP shutdown and leadership transfer.
 const stopTimeout = 5 * time.Second
 
-// serveHTTP serves an address until Stop. file is for a Unix socket.
-func (a *App) serveHTTP(name string, address config.Addr, file server.SocketPermissions, h http.Handler, connections int32) error {
-	listener, err := a.listen(name, address, file)
+// serveHTTP serves h on address until Stop. perms applies only to Unix sockets.
+func (a *App) serveHTTP(name string, address config.Addr, perms server.SocketPermissions, h http.Handler, connections int32) error {
+	listener, err := a.listen(name, address, perms)
 	if err != nil {
 		return err
 	}
-	server, ended := httpServer(h, connections, a.log), make(chan struct{})
-	a.run(name, func() error {
-		defer close(ended)
+	server := newHTTPServer(h, connections, a.log)
+	done := make(chan struct{})
+	a.runComponent(name, func() error {
+		defer close(done)
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			return err
 		}
@@ -95,15 +94,15 @@ func (a *App) serveHTTP(name string, address config.Addr, file server.SocketPerm
 		if err != nil {
 			err = server.Close()
 		}
-		<-ended // it may not have had the listener before
+		<-done // if Shutdown won the race with Serve, Serve closes the listener
 		return err
 	})
 	return nil
 }
 
-// httpServer returns an HTTP server for h with limits on connections, idle time and header size, so
-// that slow clients cannot block it. Connections above the limit are closed at once.
-func httpServer(h http.Handler, connections int32, log *slog.Logger) *http.Server {
+// newHTTPServer returns a server that limits connections, idle time and header size to resist slow
+// clients. Excess connections are closed immediately.
+func newHTTPServer(h http.Handler, connections int32, log *slog.Logger) *http.Server {
 	var open atomic.Int32
 	return &http.Server{
 		Handler:     h,
@@ -125,8 +124,8 @@ func httpServer(h http.Handler, connections int32, log *slog.Logger) *http.Serve
 	}
 }
 
-// operatorsOnly is the mode of the admin pages' socket: they show all tenants.
-const operatorsOnly = 0o600
+// adminSocketMode is owner-only because the admin endpoint exposes all tenants.
+const adminSocketMode = 0o600
 
 // fileListener is a listener on a Unix socket. Close also removes the socket's file.
 type fileListener struct {
@@ -134,33 +133,33 @@ type fileListener struct {
 	path string
 }
 
-// Close removes the file before it closes the listener. In the other order, another daemon could
-// create its socket in between, and Close would remove that one.
+// Close unlinks the socket before closing it. In the reverse order it could unlink a socket that
+// another daemon created in between.
 func (l fileListener) Close() error {
 	os.Remove(l.path)
 	return l.Listener.Close()
 }
 
-// socketFile returns the mode and group of the sockets that clients use.
-func (a *App) socketFile() server.SocketPermissions {
+// socketPermissions returns the mode and group of the sockets that clients use.
+func (a *App) socketPermissions() server.SocketPermissions {
 	return server.SocketPermissions{Mode: a.cfg.SocketMode, Group: a.cfg.SocketGroup}
 }
 
-// listen listens at the address of a setting, unless systemd passed that socket. file is for a Unix
-// socket.
-func (a *App) listen(name string, address config.Addr, file server.SocketPermissions) (l net.Listener, err error) {
-	if l = a.inherited.take(address.Address); l != nil {
+// listen returns the listener for the named setting, preferring one inherited from systemd. perms
+// applies only to Unix sockets.
+func (a *App) listen(name string, address config.Addr, perms server.SocketPermissions) (l net.Listener, err error) {
+	if l = a.inherited.claim(address.Address); l != nil {
 		return l, nil
 	}
 	if address.Network == "unix" {
-		if l, err = server.ListenUnix(address.Address, file); err == nil {
+		if l, err = server.ListenUnix(address.Address, perms); err == nil {
 			return fileListener{l, address.Address}, nil
 		}
 	} else {
 		l, err = net.Listen(address.Network, address.Address)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("listen for %s (the setting %s): %w", name, name, err)
+		return nil, fmt.Errorf("listen for %s (check the %s setting): %w", name, name, err)
 	}
 	return l, nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func TestHTTPServer_LimitsSlowClients(t *testing.T) {
-	s := httpServer(http.NotFoundHandler(), maxConnections, slog.New(slog.DiscardHandler))
+	s := newHTTPServer(http.NotFoundHandler(), maxAdminConnections, slog.New(slog.DiscardHandler))
 	if s.ReadHeaderTimeout <= 0 || s.IdleTimeout <= 0 || s.MaxHeaderBytes <= 0 {
 		t.Errorf("ReadHeaderTimeout = %v, IdleTimeout = %v, MaxHeaderBytes = %d; want all positive",
 			s.ReadHeaderTimeout, s.IdleTimeout, s.MaxHeaderBytes)
@@ -21,8 +21,8 @@ func TestHTTPServer_LimitsSlowClients(t *testing.T) {
 
 func TestAdmin_DisconnectsAfterHeaderTimeout(t *testing.T) {
 	t.Parallel()
-	cfg := settings(t.TempDir())
-	start(t, cfg)
+	cfg := testConfig(t.TempDir())
+	startApp(t, cfg)
 	conn, err := net.Dial(cfg.Admin.Network, cfg.Admin.Address)
 	check.Must(t, err)
 	defer conn.Close()

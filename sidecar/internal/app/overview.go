@@ -17,25 +17,24 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// overview returns what the status page shows. Counts and locks are those of this host, copies of
-// other hosts' data included.
+// overview gathers the data for the status page. Counts and locks cover all replicas on this node.
 func (a *App) overview(ctx context.Context) (admin.Overview, error) {
-	all := &command.GetStats{}
-	if _, err := a.local.Do(ctx, all); err != nil {
+	stats := &command.GetStats{}
+	if _, err := a.local.Do(ctx, stats); err != nil {
 		return admin.Overview{}, err
 	}
-	host, _ := os.Hostname()
+	host, _ := os.Hostname() // only used for display, so empty is acceptable
 	o := admin.Overview{
 		Host: host, Version: a.version, UptimeMS: time.Since(a.started).Milliseconds(),
-		Sessions: all.Response.Sessions, LocksHeld: all.Response.Locks, Waiting: a.locker.Waiting(),
-		Memory: all.Response.Bytes, MemoryLimit: all.Response.Limit,
-		Problems: []string{}, Locks: []admin.Lock{}, Members: a.hostRows(), History: a.history.samples(), Pool: a.workers(ctx),
+		Sessions: stats.Response.Sessions, LocksHeld: stats.Response.Locks, Waiting: a.locker.Waiting(),
+		Memory: stats.Response.Bytes, MemoryLimit: stats.Response.Limit,
+		Problems: []string{}, Locks: []admin.Lock{}, Members: a.memberRows(), History: a.history.samples(), Pool: a.fetchPoolStatus(ctx),
 	}
 	if err := a.addLocks(ctx, &o); err != nil {
 		return o, err
 	}
 	for _, t := range a.tenants.All() {
-		row, err := a.memoryOf(ctx, t)
+		row, err := a.tenantMemory(ctx, t)
 		if err != nil {
 			return o, err
 		}
@@ -54,12 +53,12 @@ func (a *App) overviewJSON(ctx context.Context) ([]byte, error) {
 	return json.Marshal(&o)
 }
 
-// addLocks adds the locks for which most requests wait, and those that are held longest.
+// addLocks adds the most contended and the longest-held locks.
 func (a *App) addLocks(ctx context.Context, o *admin.Overview) error {
-	add := func(cmd command.Returning[command.LocksResponse], wanted func(l *command.LockInfo, waiting int) bool) error {
+	add := func(cmd command.Returning[command.LocksResponse], include func(l *command.LockInfo, waiting int) bool) error {
 		r, err := a.local.Do(ctx, cmd)
 		for _, l := range cmd.TypedResponse().Locks {
-			if waiters, n := a.locker.Queue(&l, admin.MaxWaiters); wanted(&l, n) {
+			if waiters, n := a.locker.Queue(&l, admin.MaxWaiters); include(&l, n) {
 				o.AddLock(l, waiters, n, r.Now)
 			}
 		}
@@ -76,11 +75,11 @@ func (a *App) addLocks(ctx context.Context, o *admin.Overview) error {
 	return err
 }
 
-// maxBuckets is how many buckets of a tenant an overview names.
+// maxBuckets is the number of buckets listed per tenant. The rest are aggregated.
 const maxBuckets = 8
 
-// memoryOf returns the memory that a tenant uses, its largest buckets first.
-func (a *App) memoryOf(ctx context.Context, t *tenant.Tenant) (admin.Tenant, error) {
+// tenantMemory returns a tenant's memory usage, largest buckets first.
+func (a *App) tenantMemory(ctx context.Context, t *tenant.Tenant) (admin.Tenant, error) {
 	space := command.Keyspace{Tenant: t.Name}
 	stats := &command.GetStats{Header: command.Header{Keyspace: space}}
 	if _, err := a.local.Do(ctx, stats); err != nil {
@@ -95,54 +94,54 @@ func (a *App) memoryOf(ctx context.Context, t *tenant.Tenant) (admin.Tenant, err
 		{Name: "Sessions and locks", Entries: s.Sessions + s.Locks, Bytes: s.Bytes - s.ValueBytes},
 	}}
 	slices.SortFunc(buckets.Response.Keyspaces, func(a, b command.KeyspaceInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
-	rest := admin.Usage{Name: "Other buckets"}
+	others := admin.Usage{Name: "Other buckets"}
 	for i, b := range buckets.Response.Keyspaces {
 		switch {
 		case i >= maxBuckets:
-			rest.Entries += b.Values
-			rest.Bytes += b.Bytes
+			others.Entries += b.Values
+			others.Bytes += b.Bytes
 		case b.Keyspace.Bucket == "":
 			row.Usage = append(row.Usage, admin.Usage{Name: "Values", Entries: b.Values, Bytes: b.Bytes})
 		default:
 			row.Usage = append(row.Usage, admin.Usage{Name: "Bucket " + b.Keyspace.Bucket, Entries: b.Values, Bytes: b.Bytes})
 		}
 	}
-	if rest.Entries > 0 {
-		row.Usage = append(row.Usage, rest)
+	if others.Entries > 0 {
+		row.Usage = append(row.Usage, others)
 	}
 	return row, nil
 }
 
-// hostRows returns the members of the cluster; none without a cluster.
-func (a *App) hostRows() []admin.Member {
+// memberRows returns the cluster members, or an empty slice in standalone mode.
+func (a *App) memberRows() []admin.Member {
 	rows := []admin.Member{}
-	if a.hosts == nil {
+	if a.node == nil {
 		return rows
 	}
-	self := a.hosts.peers.Self().ID
-	a.hosts.each(func(m transport.Host, x cluster.HostStatus) {
-		rows = append(rows, admin.Member{Name: m.Name, Address: m.Addr, Self: m.ID == self, Alive: m.Alive, LeaderGroups: x.Leads, LaggingGroups: x.Behind})
+	self := a.node.peers.Self().ID
+	a.node.forEachMember(func(m transport.Host, status cluster.HostStatus) {
+		rows = append(rows, admin.Member{Name: m.Name, Address: m.Addr, Self: m.ID == self, Alive: m.Alive, LeaderGroups: status.Leads, LaggingGroups: status.Behind})
 	})
 	return rows
 }
 
-// addProblems says in sentences what an operator should look at.
+// addProblems describes the conditions that need an operator's attention.
 func (a *App) addProblems(o *admin.Overview) {
 	add := func(format string, args ...any) { o.Problems = append(o.Problems, fmt.Sprintf(format, args...)) }
 	if err := a.ready(); err != nil {
 		add("This daemon is not ready: %v.", err)
 	}
 	for _, t := range o.Tenants {
-		if err := a.roomFor(t.Name); err != nil && !errors.Is(err, errMemoryFull) {
+		if err := a.checkSessionCapacity(t.Name); err != nil && !errors.Is(err, errMemoryFull) {
 			add("Tenant %s: %v.", t.Name, err)
 		}
 	}
 	if o.Pool != nil && o.Pool.Queue > 0 {
 		add("%s requests are queued for a php-fpm worker, and %s are waiting for a lock.", admin.FormatCount(o.Pool.Queue), admin.FormatCount(o.Waiting))
 	}
-	for _, h := range o.Members {
-		if !h.Alive {
-			add("Node %s is down.", h.Name)
+	for _, m := range o.Members {
+		if !m.Alive {
+			add("Node %s is down.", m.Name)
 		}
 	}
 }

@@ -13,26 +13,26 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// overviewOf asks for the data of the status page, as `coatcheck top` does.
-func overviewOf(t *testing.T, a *App) (o admin.Overview) {
+// fetchOverview requests the status page data, as `coatcheck top` does.
+func fetchOverview(t *testing.T, a *App) (o admin.Overview) {
 	t.Helper()
-	text := ask(t, dial(t, a.cfg), "server.overview")
+	text := mustCall(t, dial(t, a.cfg), "server.overview")
 	if err := json.Unmarshal([]byte(text.(string)), &o); err != nil {
 		t.Fatalf("%v: %s", err, text)
 	}
 	return o
 }
 
-func TestTheOverviewShowsWhoHoldsAndWhoWaits(t *testing.T) {
-	cfg := settings(t.TempDir())
-	a := start(t, cfg)
+func TestOverview_ListsHoldersAndWaiters(t *testing.T) {
+	cfg := testConfig(t.TempDir())
+	a := startApp(t, cfg)
 	holder, waiter := dial(t, cfg), dial(t, cfg)
-	for i := range 2 * admin.MaxLocks { // older ones, for which nobody waits
-		ask(t, holder, "lock.acquire", "name", fmt.Sprint("old", i), "token", "t")
+	for i := range 2 * admin.MaxLocks { // older, uncontended locks
+		mustCall(t, holder, "lock.acquire", "name", fmt.Sprint("old", i), "token", "t")
 	}
-	ask(t, holder, "kv.set", "key", "k", "value", "v", "bucket", "pages")
-	ask(t, holder, "session.commit", "id", "abcdefSECRET", "data", "x", "ttl_ms", 60_000)
-	ask(t, holder, "session.open", "id", "abcdefSECRET", "token", "t", "script", "/srv/cart.php")
+	mustCall(t, holder, "kv.set", "key", "k", "value", "v", "bucket", "pages")
+	mustCall(t, holder, "session.commit", "id", "abcdefSECRET", "data", "x", "ttl_ms", 60_000)
+	mustCall(t, holder, "session.open", "id", "abcdefSECRET", "token", "t", "script", "/srv/cart.php")
 	done := make(chan error)
 	go func() {
 		_, err := waiter.Call(t.Context(), "session.open", wire.Pairs{
@@ -40,40 +40,40 @@ func TestTheOverviewShowsWhoHoldsAndWhoWaits(t *testing.T) {
 		})
 		done <- err
 	}()
-	until(t, "the second client waits", func() bool { return a.locker.Waiting() == 1 })
-	o := overviewOf(t, a)
+	waitFor(t, "the second client waits", func() bool { return a.locker.Waiting() == 1 })
+	o := fetchOverview(t, a)
 	if len(o.Locks) != admin.MaxLocks || o.LocksHeld != 2*admin.MaxLocks+1 || o.Locks[0].Name != string(command.HandleOf("abcdefSECRET")) || o.Locks[0].Holder.Script != "/srv/cart.php" || o.Locks[0].Waiting != 1 ||
 		len(o.Locks[0].Waiters) != 1 || o.Locks[0].Waiters[0].Script != "/srv/pay.php" || o.Waiting != 1 || o.Sessions != 1 {
-		t.Errorf("%+v", o)
+		t.Errorf("overview = %+v, want the contended session first, with its holder and waiter", o)
 	}
-	uses := map[string]admin.Usage{}
+	usage := map[string]admin.Usage{}
 	for _, u := range o.Tenants[0].Usage {
-		uses[u.Name] = u
+		usage[u.Name] = u
 	}
-	if uses["Bucket pages"].Entries != 1 || uses["Bucket pages"].Bytes == 0 || uses["Sessions and locks"].Bytes == 0 || len(o.Problems) != 0 {
+	if usage["Bucket pages"].Entries != 1 || usage["Bucket pages"].Bytes == 0 || usage["Sessions and locks"].Bytes == 0 || len(o.Problems) != 0 {
 		t.Errorf("memory %+v, problems %v", o.Tenants, o.Problems)
 	}
-	code, body := page(t, cfg, "/")
+	code, body := adminGet(t, cfg, "/")
 	if code != 200 || !strings.Contains(body, "/pay") || strings.Contains(body, "SECRET") {
-		t.Errorf("the page: %d %s", code, body)
+		t.Errorf("GET / = %d %s, want the waiter listed and the session ID redacted", code, body)
 	}
-	ask(t, holder, "session.release", "id", "abcdefSECRET", "token", "t")
+	mustCall(t, holder, "session.release", "id", "abcdefSECRET", "token", "t")
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
 }
 
-func TestReadinessSaysThatMemoryIsFullOfSessions(t *testing.T) {
-	cfg := settings(t.TempDir())
+func TestReady_FailsWhenSessionsExhaustMemory(t *testing.T) {
+	cfg := testConfig(t.TempDir())
 	cfg.Memory.Limit = 1 << 20
-	a := start(t, cfg)
+	a := startApp(t, cfg)
 	c := dial(t, cfg)
 	value := strings.Repeat("x", 10_000)
-	for i := range 200 { // a full cache is no problem
-		ask(t, c, "kv.set", "key", fmt.Sprint("k", i), "value", fmt.Sprint(i, value))
+	for i := range 200 { // evictable values must not affect readiness
+		mustCall(t, c, "kv.set", "key", fmt.Sprint("k", i), "value", fmt.Sprint(i, value))
 	}
 	if err := a.ready(); err != nil {
-		t.Errorf("with a full cache: %v", err)
+		t.Errorf("ready() with a full cache = %v, want nil", err)
 	}
 	var refused error
 	for i := 0; refused == nil && i < 200; i++ {
@@ -81,25 +81,25 @@ func TestReadinessSaysThatMemoryIsFullOfSessions(t *testing.T) {
 			{Key: "id", Value: fmt.Sprint("id", i)}, {Key: "data", Value: value}, {Key: "ttl_ms", Value: 60_000},
 		})
 	}
-	for i := 0; a.ready() == nil && i < 1000; i++ { // small ones still fit
+	for i := 0; a.ready() == nil && i < 1000; i++ { // fill the remaining space
 		c.Call(t.Context(), "session.commit", wire.Pairs{
 			{Key: "id", Value: fmt.Sprint("small", i)}, {Key: "data", Value: "x"}, {Key: "ttl_ms", Value: 60_000},
 		})
 	}
-	if code, body := page(t, cfg, "/readyz"); refused == nil || code != 503 || !strings.Contains(body, "new sessions are refused (memory.limit)") {
-		t.Errorf("%d %s, %v", code, body, refused)
+	if code, body := adminGet(t, cfg, "/readyz"); refused == nil || code != 503 || !strings.Contains(body, "new sessions are refused (memory.limit)") {
+		t.Errorf("/readyz = %d %s, commit error = %v; want both to report the memory limit", code, body, refused)
 	}
-	if o := overviewOf(t, a); len(o.Problems) != 1 {
-		t.Errorf("the overview says %q", o.Problems)
+	if o := fetchOverview(t, a); len(o.Problems) != 1 {
+		t.Errorf("problems = %q, want exactly one", o.Problems)
 	}
 }
 
-func TestTheHistoryHasRatesAndAverages(t *testing.T) {
+func TestHistory_ComputesRatesAndAverages(t *testing.T) {
 	var h history
 	now := time.Now()
 	h.add(now, 5, totals{requests: 1000})
 	if len(h.samples()) != 0 {
-		t.Error("the first sample has no interval")
+		t.Error("the first add recorded a sample, want only a baseline")
 	}
 	for i := range admin.HistorySize + 10 {
 		now = now.Add(admin.HistoryInterval)
@@ -108,6 +108,6 @@ func TestTheHistoryHasRatesAndAverages(t *testing.T) {
 	all := h.samples()
 	last := all[len(all)-1]
 	if len(all) != admin.HistorySize || last != (admin.Sample{Sessions: admin.HistorySize + 9, Requests: 10, WaitedMS: 250}) {
-		t.Errorf("%d samples, the last is %+v", len(all), last)
+		t.Errorf("got %d samples ending with %+v", len(all), last)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // The admin server starts before the replay, and sends its commands through the locker.
 func TestReplay_RejectsCommandsUntilComplete(t *testing.T) {
-	a := start(t, settings(t.TempDir()))
+	a := startApp(t, testConfig(t.TempDir()))
 	client := a.locker.NewClient()
 	for replayed, want := range map[bool]error{false: php.ErrStarting, true: nil} {
 		a.loaded.Store(replayed)

@@ -10,48 +10,48 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// statusTimeout is how long the php-fpm pool may take to answer a status request.
+// statusTimeout bounds a php-fpm status request.
 const statusTimeout = time.Second
 
-// status returns the status that a tenant may see.
-func (a *App) status(name string) (wire.Pairs, error) {
+// tenantStatus returns the status fields visible to a tenant.
+func (a *App) tenantStatus(name string) (wire.Pairs, error) {
 	t := a.tenants.MustGet(name)
-	counts, err := a.count(context.Background(), name, int(t.Connections.Used()), int(t.Waiters.Used()))
+	counts, err := a.usageFields(context.Background(), name, int(t.Connections.Used()), int(t.Waiters.Used()))
 	if err != nil {
 		return nil, err
 	}
-	status := append(a.identity(), counts...)
+	status := append(a.identityFields(), counts...)
 	if name == config.DefaultTenant {
-		status = append(status, a.clusterIfAny()...)
+		status = append(status, a.clusterFields()...)
 	}
 	return status, nil
 }
 
-// poolOf returns the function that reports the status of a tenant's php-fpm pool, or nil. Only the
-// tenant "default" has a pool.
-func (a *App) poolOf(name string) func(context.Context) wire.Pairs {
+// poolStatusFunc returns the callback for a tenant's php-fpm pool status, or nil. Only the default
+// tenant has a pool.
+func (a *App) poolStatusFunc(name string) func(context.Context) wire.Pairs {
 	if a.pool == nil || name != config.DefaultTenant {
 		return nil
 	}
-	return a.poolIfAny
+	return a.poolFields
 }
 
-// statusOfAll returns the status for operators. If there are several tenants, it includes the
-// counts of each.
-func (a *App) statusOfAll(ctx context.Context) (wire.Pairs, error) {
-	counts, err := a.count(ctx, "", a.connections(), a.locker.Waiting())
+// adminStatus returns the daemon-wide status, with a breakdown if there are multiple tenants.
+func (a *App) adminStatus(ctx context.Context) (wire.Pairs, error) {
+	counts, err := a.usageFields(ctx, "", a.connections(), a.locker.Waiting())
 	if err != nil {
 		return nil, err
 	}
-	status := append(a.identity(), counts...)
-	status = append(append(status, a.poolIfAny(ctx)...), a.clusterIfAny()...)
+	status := append(a.identityFields(), counts...)
+	status = append(status, a.poolFields(ctx)...)
+	status = append(status, a.clusterFields()...)
 	all := a.tenants.All()
 	if len(all) < 2 {
 		return status, nil
 	}
 	rows := make([]wire.Pairs, 0, len(all))
 	for _, t := range all {
-		counts, err := a.count(ctx, t.Name, int(t.Connections.Used()), int(t.Waiters.Used()))
+		counts, err := a.usageFields(ctx, t.Name, int(t.Connections.Used()), int(t.Waiters.Used()))
 		if err != nil {
 			return nil, err
 		}
@@ -60,27 +60,27 @@ func (a *App) statusOfAll(ctx context.Context) (wire.Pairs, error) {
 	return append(status, wire.Pair{Key: "tenants", Value: rows}), nil
 }
 
-func (a *App) identity() wire.Pairs {
+func (a *App) identityFields() wire.Pairs {
 	identity := wire.Pairs{
 		{Key: "version", Value: a.version},
 		{Key: "uptime_ms", Value: time.Since(a.started).Milliseconds()},
 	}
-	if a.hosts != nil {
+	if a.node != nil {
 		identity = append(identity, wire.Pair{Key: "scope", Value: "local replicas"})
 	}
 	return identity
 }
 
-func (a *App) clusterIfAny() wire.Pairs {
-	if a.hosts == nil {
+func (a *App) clusterFields() wire.Pairs {
+	if a.node == nil {
 		return nil
 	}
-	return wire.Pairs{{Key: "cluster", Value: a.hosts.summary()}}
+	return wire.Pairs{{Key: "cluster", Value: a.node.summary()}}
 }
 
-// count returns the counts of a tenant's entries on this host, copies included. The empty name
-// means all tenants.
-func (a *App) count(ctx context.Context, tenant string, connections, waiters int) (wire.Pairs, error) {
+// usageFields returns a tenant's usage across this node's replicas. An empty name selects all
+// tenants.
+func (a *App) usageFields(ctx context.Context, tenant string, connections, waiters int) (wire.Pairs, error) {
 	stats := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}}
 	_, err := a.local.Do(ctx, stats)
 	return wire.Pairs{
@@ -95,9 +95,9 @@ func (a *App) count(ctx context.Context, tenant string, connections, waiters int
 	}, err
 }
 
-// poolIfAny returns the status of the php-fpm pool. If the pool does not answer, it has the error.
-func (a *App) poolIfAny(ctx context.Context) wire.Pairs {
-	p := a.workers(ctx)
+// poolFields returns the php-fpm pool's status, or the error from querying it.
+func (a *App) poolFields(ctx context.Context) wire.Pairs {
+	p := a.fetchPoolStatus(ctx)
 	if p == nil {
 		return nil
 	}
@@ -108,8 +108,8 @@ func (a *App) poolIfAny(ctx context.Context) wire.Pairs {
 	return wire.Pairs{{Key: "pool", Value: status}}
 }
 
-// workers returns the state of the php-fpm pool, or nil if the daemon knows none.
-func (a *App) workers(ctx context.Context) *admin.Pool {
+// fetchPoolStatus queries the php-fpm pool. It returns nil if none is configured.
+func (a *App) fetchPoolStatus(ctx context.Context) *admin.Pool {
 	if a.pool == nil {
 		return nil
 	}

@@ -21,8 +21,7 @@ func (a *App) memoryLimits() map[string]int64 {
 	return limits
 }
 
-// startTenants creates the tenants: "default", the tenants in the configuration, and the tenants
-// that appear only in the file of Redis users.
+// startTenants creates the default tenant and those named in the configuration or Redis users file.
 func (a *App) startTenants() (err error) {
 	if path := a.cfg.Redis.Users; path != "" && !a.cfg.RESP.IsZero() {
 		if a.users, err = redis.ReadUsers(path); err != nil {
@@ -38,69 +37,70 @@ func (a *App) startTenants() (err error) {
 	}
 	limits := make(map[string]tenant.Limits)
 	for name := range names {
-		limits[name] = a.limitsOf(a.cfg.Tenant(name))
+		limits[name] = a.tenantLimits(a.cfg.Tenant(name))
 	}
-	a.tenants = tenant.NewSet(limits, a.scheduler(len(names)))
-	a.warnOfMemory(names)
-	a.warnOfFiles()
+	a.tenants = tenant.NewSet(limits, a.newScheduler(len(names)))
+	a.warnIfMemoryOvercommitted(names)
+	a.warnIfFileLimitTooLow()
 	return nil
 }
 
-func (a *App) limitsOf(t config.Tenant) tenant.Limits {
+func (a *App) tenantLimits(t config.Tenant) tenant.Limits {
 	return tenant.Limits{
 		UIDs: t.AllowedUIDs, Connections: t.Connections, Rate: t.RequestsPerSecond, Waiters: t.Waiters,
 		InputBuffer: int64(a.cfg.Limits.InputBuffer), OutputBuffer: int64(a.cfg.Limits.OutputBuffer),
 	}
 }
 
-// scheduler returns the scheduler that shares the processor time between tenants. It returns nil if
-// there is only one tenant. It also returns nil if each change waits for the disk or for another
-// host: then the wait takes most of the time, and waiting requests should share it.
-func (a *App) scheduler(tenants int) *tenant.Scheduler {
-	if tenants < 2 || a.hosts != nil || a.cfg.Data != "" && a.cfg.Journal.Fsync == "always" {
+// newScheduler returns the scheduler that divides CPU time fairly among tenants. It returns nil for
+// a single tenant, and when writes block on fsync or replication, where limiting concurrency would
+// defeat batching.
+func (a *App) newScheduler(tenants int) *tenant.Scheduler {
+	if tenants < 2 || a.node != nil || a.cfg.Data != "" && a.cfg.Journal.Fsync == "always" {
 		return nil
 	}
 	return tenant.NewScheduler(runtime.GOMAXPROCS(0))
 }
 
-// warnOfMemory logs a warning if the sessions of one tenant could fill the memory of all.
-func (a *App) warnOfMemory(names map[string]bool) {
-	all := int64(a.cfg.Memory.Limit)
-	if len(names) < 2 || all == 0 {
+// warnIfMemoryOvercommitted warns if one tenant's sessions could starve the others of memory.
+func (a *App) warnIfMemoryOvercommitted(names map[string]bool) {
+	totalLimit := int64(a.cfg.Memory.Limit)
+	if len(names) < 2 || totalLimit == 0 {
 		return
 	}
-	own, sum := a.memoryLimits(), int64(0)
+	tenantLimits := a.memoryLimits()
+	var sum int64
 	for name := range names {
-		limit, ok := own[name]
+		limit, ok := tenantLimits[name]
 		if !ok {
 			limit = int64(a.cfg.Memory.TenantLimit)
 		}
 		if limit == 0 {
-			a.log.Warn("the sessions of a tenant without a memory limit can fill the memory of all tenants; set its memory_limit, or memory.tenant_limit",
-				"tenant", name, "memory.limit", all)
+			a.log.Warn("tenant without a memory limit can exhaust memory.limit; set its memory_limit or memory.tenant_limit",
+				"tenant", name, "memory.limit", totalLimit)
 			return
 		}
 		sum += limit
 	}
-	if sum > all {
-		a.log.Warn("the memory limits of the tenants together exceed memory.limit: one tenant's sessions can leave others less than their limit",
-			"sum", sum, "memory.limit", all)
+	if sum > totalLimit {
+		a.log.Warn("sum of tenant memory limits exceeds memory.limit; tenants may not get their full quota",
+			"sum", sum, "memory.limit", totalLimit)
 	}
 }
 
-// spareFiles is how many files the daemon has open beside connections, at most.
-const spareFiles = 64
+// reservedFileDescriptors is an upper bound on descriptors used for anything but connections.
+const reservedFileDescriptors = 64
 
-// warnOfFiles logs a warning if the connection limits are higher than the limit of open files. Go's
-// runtime has already raised the soft limit to the hard limit.
-func (a *App) warnOfFiles() {
-	need := a.cfg.Limits.Connections + spareFiles
+// warnIfFileLimitTooLow compares the connection limits with RLIMIT_NOFILE. The Go runtime has
+// already raised the soft limit to the hard limit.
+func (a *App) warnIfFileLimitTooLow() {
+	required := a.cfg.Limits.Connections + reservedFileDescriptors
 	if !a.cfg.RESP.IsZero() {
-		need += a.cfg.Redis.Connections
+		required += a.cfg.Redis.Connections
 	}
 	var limit unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err == nil && limit.Cur < uint64(need) {
-		a.log.Warn("more connections are allowed than files can be open; raise LimitNOFILE, or lower limits.connections or redis.connections",
-			"files", limit.Cur, "needed", need)
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err == nil && limit.Cur < uint64(required) {
+		a.log.Warn("connection limits exceed the open file limit; raise LimitNOFILE, or lower limits.connections or redis.connections",
+			"files", limit.Cur, "needed", required)
 	}
 }

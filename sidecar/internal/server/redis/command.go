@@ -6,81 +6,77 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// trait is a property of a command.
-type trait uint8
+// commandFlag is a bit set of command properties.
+type commandFlag uint8
 
 const (
-	beforeAuth      trait = 1 << iota // may be sent before AUTH
-	duringMulti                       // runs at once inside MULTI, is not queued
-	notInMulti                        // not allowed inside MULTI
-	looksAtRefusals                   // its reply function handles refused results
-	writes                            // changes values
-	quick                             // takes constant time
-	// releases something; the rate limit counts it, but never refuses it
-	ends
+	flagNoAuth        commandFlag = 1 << iota // allowed before authentication
+	flagNoQueue                               // executes immediately inside MULTI
+	flagNoMulti                               // not allowed inside MULTI
+	flagHandlesErrors                         // reply also receives rejected results
+	flagWrite                                 // mutates the store
+	flagFast                                  // runs in constant time
+	flagRateExempt                            // counts against the rate limit but is never throttled
 )
 
 // commandSpec is an entry of the command table. It has either plan and reply, or run.
 type commandSpec struct {
-	name   string
-	arity  int // number of arguments with the name, as in Redis; negative: the minimum
-	traits trait
-	keys   keyRange
+	name  string
+	arity int // argument count including the name; -n means at least n
+	flags commandFlag
+	keys  keyRange
 
-	// ends reports whether a call has the trait ends. It is set if that depends on the arguments.
-	ends func(*conn, [][]byte) bool
+	// isRateExempt, if set, determines flagRateExempt from the arguments.
+	isRateExempt func(*conn, [][]byte) bool
 
 	// plan adds the call's store commands to the connection's plan.
-	plan func(*conn, *call) failure
-	// reply writes the answer when all results are there. If one was refused, reply only runs for
-	// commands with the trait looksAtRefusals.
+	plan func(*conn, *call) errorReply
+	// reply encodes the results. If the store rejected a command, reply is called only with
+	// flagHandlesErrors.
 	reply func(*conn, *call)
-	// run runs the whole command and answers it. A failure replaces the answer.
-	run func(*conn, [][]byte) failure
-	// many runs a command with more than manyKeys keys in several steps instead of one atomic step.
-	// Nil means that the command always runs in one step.
-	many func(*conn, [][]byte) failure
+	// run executes the command and writes its reply. A returned error replaces that reply.
+	run func(*conn, [][]byte) errorReply
+	// runChunked, if set, handles calls that exceed maxAtomicKeys. It is not atomic.
+	runChunked func(*conn, [][]byte) errorReply
 
-	served prometheus.Counter // counts the answers without an error
+	successes prometheus.Counter
 }
 
-// keyRange tells clients which arguments are keys: the first, the last (negative: from the end) and
-// the step.
+// keyRange locates a command's key arguments. A negative last counts from the end.
 type keyRange struct{ first, last, step int }
 
-func (cmd *commandSpec) has(t trait) bool { return cmd.traits&t != 0 }
+func (cmd *commandSpec) has(flag commandFlag) bool { return cmd.flags&flag != 0 }
 
-// takes reports whether the command accepts n arguments, with its name.
-func (cmd *commandSpec) takes(n int) bool {
+// acceptsArgCount checks n, which includes the command name, against the arity.
+func (cmd *commandSpec) acceptsArgCount(n int) bool {
 	if cmd.arity < 0 {
 		return n >= -cmd.arity
 	}
 	return n == cmd.arity
 }
 
-// endsSomething reports whether a call has the trait ends.
-func (cmd *commandSpec) endsSomething(c *conn, args [][]byte) bool {
-	return cmd.has(ends) || cmd.ends != nil && cmd.ends(c, args)
+func (cmd *commandSpec) bypassesRateLimit(c *conn, args [][]byte) bool {
+	return cmd.has(flagRateExempt) || cmd.isRateExempt != nil && cmd.isRateExempt(c, args)
 }
 
-// call is one use of a planned command.
+// call is one invocation of a planned command.
 type call struct {
-	cmd       *commandSpec
-	args      [][]byte
-	cmds      []command.Command
-	rs        []command.Result // results of cmds; nil if allAbsent is set and a key exists
-	reply     func(*conn, *call)
-	failed    failure
-	allAbsent bool // run the commands only if all keys are missing
+	cmd         *commandSpec
+	args        [][]byte
+	cmds        []command.Command
+	results     []command.Result // results of cmds; nil if ifAllAbsent is set and a key exists
+	reply       func(*conn, *call)
+	failed      errorReply
+	ifAllAbsent bool // run the commands only if all keys are missing
 }
 
-// longestName limits the length of command names, in bytes. A longer name is never found.
-const longestName = 16
+// maxCommandNameLen sizes the stack buffer for command lookups. Every name in the table must fit.
+const maxCommandNameLen = 16
 
-// find returns the command with this name, or nil. Upper and lower case are equal.
+// find looks up a command case-insensitively. It returns nil for an unknown name.
 func (s *Server) find(name []byte) *commandSpec {
-	var lower [longestName]byte
-	if len(name) > longestName {
+	var lower [maxCommandNameLen]byte
+	if len(name) > maxCommandNameLen {
 		return nil
 	}
 	for i, b := range name {
@@ -96,8 +92,8 @@ func toLower(b byte) byte {
 	return b
 }
 
-// is compares an argument with words in lower case. Upper and lower case are equal.
-func is(arg []byte, words ...string) bool {
+// isKeyword reports whether arg equals one of the lowercase words, ignoring ASCII case.
+func isKeyword(arg []byte, words ...string) bool {
 	for _, word := range words {
 		same := len(arg) == len(word)
 		for i := 0; same && i < len(arg); i++ {
@@ -110,31 +106,31 @@ func is(arg []byte, words ...string) bool {
 	return false
 }
 
-// maxKey is the longest key, in bytes. Clients of the Unix socket have the same limit.
-const maxKey = 1<<16 - 1
+// maxKeyLen is the maximum key length in bytes. It matches the limit of the native protocol.
+const maxKeyLen = 1<<16 - 1
 
-// planCall adds a call to the plan.
-func (c *conn) planCall(q *call) failure {
+// planCall appends a call's store commands to the plan and validates their keys.
+func (c *conn) planCall(req *call) errorReply {
 	from := len(c.plan)
-	if f := q.cmd.plan(c, q); f != "" {
-		return f
+	if errReply := req.cmd.plan(c, req); errReply != "" {
+		return errReply
 	}
 	for _, cmd := range c.plan[from:] {
-		if !cmd.Op().Properties().Flushes && !isKey(cmd.Head().Key) {
+		if !cmd.Op().Properties().Flushes && !isValidKey(cmd.Head().Key) {
 			return errKeyLength
 		}
 	}
 	return ""
 }
 
-func isKey(key []byte) bool { return len(key) > 0 && len(key) <= maxKey }
+func isValidKey(key []byte) bool { return len(key) > 0 && len(key) <= maxKeyLen }
 
 // add appends a store command on key to the plan, and returns it.
 func add[C command.Command](c *conn, cmd C, key []byte) C {
-	if len(c.plan)%elementsAtOnce == elementsAtOnce-1 {
-		c.proceed()
+	if len(c.plan)%elementsPerYield == elementsPerYield-1 {
+		_ = c.yieldOrAbort() // planning is bounded; an abort closes the connection afterwards
 	}
-	*cmd.Head() = command.ForKey(c.space, key)
+	*cmd.Head() = command.ForKey(c.keyspace, key)
 	c.plan = append(c.plan, cmd)
 	return cmd
 }
@@ -167,8 +163,8 @@ func (c *conn) newCommand(op command.Op) command.Command {
 	return op.New()
 }
 
-func planGet(c *conn, q *call) failure {
-	c.addOp(command.OpGet, q.args[1])
+func planGet(c *conn, req *call) errorReply {
+	c.addOp(command.OpGet, req.args[1])
 	return ""
 }
 
@@ -178,49 +174,49 @@ func (c *conn) addSet(key, value []byte) *command.Set {
 	return cmd
 }
 
-// plain returns a plan with one store command without options.
-func plain(op command.Op) func(*conn, *call) failure {
-	return func(c *conn, q *call) failure {
-		c.addOp(op, q.args[1])
+// planOp returns a planner for a single store command that needs only a key.
+func planOp(op command.Op) func(*conn, *call) errorReply {
+	return func(c *conn, req *call) errorReply {
+		c.addOp(op, req.args[1])
 		return ""
 	}
 }
 
-// with returns a plan with one store command, which is built from the client's arguments.
-func with(build func(args [][]byte) command.Command) func(*conn, *call) failure {
-	return func(c *conn, q *call) failure {
-		add(c, build(q.args), q.args[1])
+// planWith returns a planner for the single store command that build creates.
+func planWith(build func(args [][]byte) command.Command) func(*conn, *call) errorReply {
+	return func(c *conn, req *call) errorReply {
+		add(c, build(req.args), req.args[1])
 		return ""
 	}
 }
 
-// forEachKey returns a plan with the same store command for each key.
-func forEachKey(op command.Op) func(*conn, *call) failure {
-	return func(c *conn, q *call) failure {
-		for _, key := range q.args[1:] {
+// planEachKey returns a planner that applies op to every key argument.
+func planEachKey(op command.Op) func(*conn, *call) errorReply {
+	return func(c *conn, req *call) errorReply {
+		for _, key := range req.args[1:] {
 			c.addOp(op, key)
 		}
 		return ""
 	}
 }
 
-// Replies that several commands share. They use the first result, unless stated otherwise.
+// Shared reply encoders.
 
-func replyOK(c *conn, _ *call)     { c.w.ok() }
-func replyDone(c *conn, q *call)   { c.w.flag(q.rs[0].Applied) }
-func replyValue(c *conn, q *call)  { c.w.value(q.cmds[0], q.rs[0]) }
-func replyCount(c *conn, q *call)  { c.w.int(response[command.CountResponse](q).Count) }
-func replyLength(c *conn, q *call) { c.w.int(response[command.LengthResponse](q).Length) }
-func replyNumber(c *conn, q *call) { c.w.int(response[command.NumberResponse](q).Number) }
+func replyOK(c *conn, _ *call)        { c.w.ok() }
+func replyApplied(c *conn, req *call) { c.w.boolInt(req.results[0].Applied) }
+func replyValue(c *conn, req *call)   { c.w.value(req.cmds[0], req.results[0]) }
+func replyCount(c *conn, req *call)   { c.w.int(response[command.CountResponse](req).Count) }
+func replyLength(c *conn, req *call)  { c.w.int(response[command.LengthResponse](req).Length) }
+func replyNumber(c *conn, req *call)  { c.w.int(response[command.NumberResponse](req).Number) }
 
 // response returns the response to the call's first store command.
-func response[R any](q *call) *R { return command.ResponseOf[R](q.cmds[0]) }
+func response[R any](req *call) *R { return command.ResponseOf[R](req.cmds[0]) }
 
-// replyHowMany answers the number of results that found a value.
-func replyHowMany(c *conn, q *call) {
+// replyFoundCount replies with the number of keys that existed.
+func replyFoundCount(c *conn, req *call) {
 	n := int64(0)
-	for i := range q.rs {
-		if q.rs[i].Found {
+	for i := range req.results {
+		if req.results[i].Found {
 			n++
 		}
 	}

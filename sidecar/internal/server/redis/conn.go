@@ -18,33 +18,32 @@ import (
 )
 
 const (
-	// keptPlan is the largest plan, in store commands, whose memory is kept between commands.
-	keptPlan = 16
-	// slowest gives large commands more time to arrive: 1 s for each slowest bytes.
-	slowest = 1 << 20
+	// maxRetainedPlan is the largest plan capacity that a connection retains for reuse.
+	maxRetainedPlan = 16
+	// minBytesPerSecond is the transfer rate used to extend the read deadline of large commands.
+	minBytesPerSecond = 1 << 20
 )
 
-// conn is the client of one connection, and its current command. It is the connection's
-// server.Protocol.
+// conn holds the state of one client connection. It implements server.Protocol.
 type conn struct {
 	*server.Conn
-	s      *Server
-	client *locks.Client
-	id     int64
-	name   string // set by CLIENT SETNAME or HELLO
-	user   string // the authenticated user
-	authed bool
-	space  command.Keyspace
-	db     int
-	authBy time.Time   // deadline for authenticating; zero: not needed
-	wrong  int         // number of wrong passwords that the client has sent
-	yield  func() bool // calls proceed, during long store commands
+	s             *Server
+	client        *locks.Client
+	id            int64
+	name          string // set by CLIENT SETNAME or HELLO
+	user          string // the authenticated user
+	authenticated bool
+	keyspace      command.Keyspace
+	db            int
+	authDeadline  time.Time // zero if authentication is disabled
+	authFailures  int
+	yield         func() bool // wraps yieldOrAbort; cached to avoid an allocation per command
 
 	in       reader
 	w        writer
-	ctx      context.Context // for store commands; they reserve memory in the connection
-	start    int             // index in Out where the current command's answer starts
-	elements int             // number of answer elements written, for overflows
+	ctx      context.Context // carries the connection as the locks.Reserver
+	start    int             // offset of the current reply in Out
+	elements int             // reply elements written; paces yielding
 	quit     bool
 
 	call   call // the current command, outside of MULTI
@@ -55,99 +54,98 @@ type conn struct {
 
 	watches watchSet
 
-	place *list.Element // in unauthenticated.line; nil: not in it; guarded by unauthenticated.mu
-	// dropped is set when the unauthenticated connection was closed to make room for another. It no
-	// longer counts against the connection limit. Guarded by unauthenticated.mu.
-	dropped bool
+	// The fields below are guarded by unauthenticatedConns.mu.
+	unauthenticatedEntry *list.Element // nil unless the connection is in that list
+	evicted              bool          // closed to admit another connection; quota already released
 }
 
 func newConn(s *Server, nc net.Conn) (*conn, error) {
-	c := &conn{s: s, client: s.locker.NewClient(), id: s.lastID.Add(1), user: defaultUser, authed: s.login.open()}
+	c := &conn{s: s, client: s.locker.NewClient(), id: s.lastID.Add(1), user: defaultUser, authenticated: s.auth.disabled()}
 	var err error
 	if c.Conn, err = s.net.NewConn(nc, c); err != nil {
 		return nil, err
 	}
 	c.w.Conn = c.Conn
-	c.in = newReader(unknownLimits)
-	c.yield = func() bool { return c.proceed() == "" }
+	c.in = newReader(unauthenticatedLimits)
+	c.yield = func() bool { return c.yieldOrAbort() == "" }
 	c.ctx = locks.WithReserver(context.Background(), c)
-	if !c.authed {
-		c.authBy = time.Now().Add(s.cfg.Timeout)
+	if !c.authenticated {
+		c.authDeadline = time.Now().Add(s.cfg.Timeout)
 	}
 	return c, nil
 }
 
-// setUser sets the connection's user and tenant. It returns a failure if the tenant has no free
-// connection. A client that authenticates again loses its earlier user.
-func (c *conn) setUser(user, name string) failure {
+// setUser replaces the connection's user and tenant. It fails if the tenant has reached its
+// connection limit.
+func (c *conn) setUser(user, name string) errorReply {
 	if t := c.s.cfg.Tenants.MustGet(name); t != c.Tenant {
 		if !c.JoinTenant(t) {
 			c.ReportRejection(t, tenant.ReasonConnections, "connection rejected: tenant connection limit reached", "limit", t.Connections.Limit())
-			return failure(fmt.Sprintf("%s of tenant %s: %d (%s)", errMaxClients, t.Name, t.Connections.Limit(), t.Setting("connections")))
+			return errorReply(fmt.Sprintf("%s of tenant %s: %d (%s)", errMaxClients, t.Name, t.Connections.Limit(), t.Setting("connections")))
 		}
-		if !c.s.unauthenticated.leave(c) {
+		if !c.s.unauthenticated.remove(c) {
 			c.quit = true
-			return errGone
+			return errDisconnected
 		}
 	}
-	if name != c.space.Tenant && len(c.watches.tokens) > 0 {
+	if name != c.keyspace.Tenant && len(c.watches.tokens) > 0 {
 		c.watches.fail(errWatchedTenant)
 	}
-	c.authed, c.user = true, user
-	c.space.Tenant = name
+	c.authenticated = true
+	c.user = user
+	c.keyspace.Tenant = name
 	c.in.limits = readLimits{args: c.s.cfg.MaxArguments, size: c.s.cfg.MaxCommand}
 	return ""
 }
 
 func (c *conn) serve() {
-	defer c.giveBack()
+	defer c.releaseQuotas()
 	defer c.Close()
 	defer c.client.Close()
 	c.Run()
 }
 
-// giveBack gives back what the connection has used of all quotas.
-func (c *conn) giveBack() {
+func (c *conn) releaseQuotas() {
 	c.LeaveTenant()
-	if c.s.unauthenticated.leave(c) {
+	if c.s.unauthenticated.remove(c) {
 		c.s.cfg.Connections.Release(1)
 	}
 }
 
-// LogAttrs is part of server.Protocol.
+// LogAttrs implements server.Protocol.
 func (c *conn) LogAttrs() []any { return []any{"client", c.RemoteAddr().String()} }
 
-// Serve answers all commands that have arrived completely.
+// Serve executes every complete command in the input and returns the number of bytes consumed.
 func (c *conn) Serve(in []byte) (used int, err error) {
 	c.in.buf = in
 	err = c.serveCommands()
-	c.forget()
-	used = c.in.used()
+	c.releaseCommands()
+	used = c.in.consume()
 	if err == nil {
-		err = c.SetRetainedInput(c.unfinished())
+		err = c.SetRetainedInput(c.retainedInputBytes())
 	}
-	if err == nil && c.authOverdue() { // the client sends other commands all the time
+	if err == nil && c.authOverdue() { // a client that never stops sending avoids read timeouts
 		err = os.ErrDeadlineExceeded
 	}
 	return used, err
 }
 
-// serveCommands returns io.EOF after the client's last command.
+// serveCommands returns nil when it needs more input, and io.EOF when the connection must close.
 func (c *conn) serveCommands() error {
 	for !c.quit {
 		args, err := c.in.next()
 		if errors.Is(err, errIncomplete) {
 			return nil
 		}
-		if err == nil && len(args) > keptArguments {
-			err = c.SetRetainedInput(c.unfinished())
+		if err == nil && len(args) > maxRetainedArgs {
+			err = c.SetRetainedInput(c.retainedInputBytes())
 		}
 		if err != nil {
 			return err
 		}
 		c.serveCommand(args)
 		if len(c.Out) >= server.FlushSize {
-			c.forget()
+			c.releaseCommands()
 			if err := c.FlushAndYield(); err != nil {
 				return err
 			}
@@ -157,186 +155,187 @@ func (c *conn) serveCommands() error {
 	return io.EOF
 }
 
-// unfinished returns the memory for unfinished commands outside of the read buffer, in bytes.
-func (c *conn) unfinished() int { return c.in.extra() + c.multi.size() + c.watches.bytes }
+// retainedInputBytes returns the memory that pending commands hold outside the read buffer.
+func (c *conn) retainedInputBytes() int {
+	return c.in.overheadBytes() + c.multi.size() + c.watches.bytes
+}
 
-// forget drops the references to finished commands and their results. A reference would keep a
-// buffer in memory that the connection has given back, and that no longer counts against a quota.
-func (c *conn) forget() {
+// releaseCommands clears references to completed commands and their results. They would otherwise
+// pin buffers that no longer count against any quota.
+func (c *conn) releaseCommands() {
 	c.call, c.single[0] = call{}, command.Result{}
 	c.reused = reusedCommands{}
 	clear(c.plan[:cap(c.plan)]) // also the plans of earlier commands in the pipeline
 	c.plan = c.plan[:0]
-	c.in.forget()
+	c.in.releaseArgs()
 }
 
-// ReadDeadline returns the earliest deadline: for an idle client, for a command to arrive completely, and
-// for authenticating.
-func (c *conn) ReadDeadline(arrived int) time.Time {
-	var by time.Time
+// ReadDeadline returns the earliest of the idle, partial-command and authentication deadlines.
+func (c *conn) ReadDeadline(receivedBytes int) time.Time {
+	var deadline time.Time
 	if limit := c.s.cfg.IdleTimeout; limit > 0 {
-		// Rounded, because a new deadline takes longer than reading the clock.
-		by = c.s.started.Add((time.Since(c.s.started) + limit).Truncate(limit / 16))
+		// Truncate so that the deadline rarely changes: resetting it is comparatively expensive.
+		deadline = c.s.started.Add((time.Since(c.s.started) + limit).Truncate(limit / 16))
 	}
 	if !c.PartialSince.IsZero() {
-		whole := c.PartialSince.Add(c.s.cfg.Timeout + time.Duration(arrived/slowest)*time.Second)
-		if by.IsZero() || whole.Before(by) {
-			by = whole
+		commandDeadline := c.PartialSince.Add(c.s.cfg.Timeout + time.Duration(receivedBytes/minBytesPerSecond)*time.Second)
+		if deadline.IsZero() || commandDeadline.Before(deadline) {
+			deadline = commandDeadline
 		}
 	}
-	if c.mustAuthenticate() && (by.IsZero() || c.authBy.Before(by)) {
-		by = c.authBy
+	if c.mustAuthenticate() && (deadline.IsZero() || c.authDeadline.Before(deadline)) {
+		deadline = c.authDeadline
 	}
-	return by
+	return deadline
 }
 
-// mustAuthenticate reports whether the client must authenticate and never has.
-func (c *conn) mustAuthenticate() bool { return c.Tenant == nil && !c.authBy.IsZero() }
+// mustAuthenticate reports whether the client's initial authentication is still outstanding.
+func (c *conn) mustAuthenticate() bool { return c.Tenant == nil && !c.authDeadline.IsZero() }
 
-// authOverdue reports whether the deadline for authenticating has passed.
-func (c *conn) authOverdue() bool { return c.mustAuthenticate() && !time.Now().Before(c.authBy) }
+func (c *conn) authOverdue() bool { return c.mustAuthenticate() && !time.Now().Before(c.authDeadline) }
 
-// AppendCloseReason writes the reason why the connection ends. An idle client gets none.
+// AppendCloseReason writes a final error reply. Idle timeouts close the connection without one.
 func (c *conn) AppendCloseReason(err error) {
-	late := errors.Is(err, os.ErrDeadlineExceeded)
+	timedOut := errors.Is(err, os.ErrDeadlineExceeded)
 	switch {
 	case errors.Is(err, server.ErrInputBufferFull):
-	case late && c.authOverdue():
-		c.Warn("connection closed: it did not authenticate in time")
+	case timedOut && c.authOverdue():
+		c.Warn("connection closed: authentication timed out")
 		err = fmt.Errorf("no AUTH within %v (limits.message_timeout)", c.s.cfg.Timeout)
-	case late && c.PartialSince.IsZero():
+	case timedOut && c.PartialSince.IsZero():
 		return
-	case late:
-		err = fmt.Errorf("a command that was begun %v ago has not arrived whole", time.Since(c.PartialSince).Round(time.Second))
+	case timedOut:
+		err = fmt.Errorf("timed out after %v waiting for the rest of the command", time.Since(c.PartialSince).Round(time.Second))
 		fallthrough
 	default:
 		c.s.cfg.Metrics.malformed.Inc()
-		c.Warn("connection closed: not the Redis protocol", "error", err)
+		c.Warn("connection closed: protocol error", "error", err)
 	}
-	c.w.fail(failure("ERR " + err.Error()))
+	c.w.fail(errorReply("ERR " + err.Error()))
 }
 
 func (c *conn) serveCommand(args [][]byte) {
 	c.start, c.w.class = len(c.Out), ""
 	cmd := c.execute(args)
-	if c.overflows() {
+	if c.shouldAbortReply() {
 		c.Out = c.Out[:c.start]
 		c.w.fail(errLargeReply)
 	}
 	c.s.cfg.Metrics.count(cmd, c.w.class)
-	if cap(c.plan) > keptPlan {
+	if cap(c.plan) > maxRetainedPlan {
 		c.plan = nil
 	}
 }
 
-// overflows reports whether the answer is too large or no longer needed. It is called for each
-// element of a long answer, and lets other connections run from time to time.
-func (c *conn) overflows() bool {
-	if c.elements++; c.elements%elementsAtOnce == 0 && c.proceed() != "" {
+// shouldAbortReply reports whether the reply exceeds its size limit or the command was aborted.
+// Call it after each element of an aggregate reply; it also yields periodically.
+func (c *conn) shouldAbortReply() bool {
+	c.elements++
+	if c.elements%elementsPerYield == 0 && c.yieldOrAbort() != "" {
 		return true
 	}
 	return len(c.Out)-c.start > c.s.cfg.OutputBuffer
 }
 
-// elementsAtOnce is after how many elements of an answer, or planned store commands, other
-// connections may run.
-const elementsAtOnce = 256
+// elementsPerYield is the number of reply elements or plan entries produced between yields.
+const elementsPerYield = 256
 
 // execute finds and runs a command. It returns nil if the command does not exist.
 func (c *conn) execute(args [][]byte) *commandSpec {
 	cmd := c.s.find(args[0])
-	if cmd == nil && is(args[0], "post", "host:") {
-		// A web page may have made a browser send an HTTP request here. Its body could contain
-		// commands.
-		c.Warn("connection closed: it speaks HTTP")
+	if cmd == nil && isKeyword(args[0], "post", "host:") {
+		// Block cross-protocol scripting: a malicious site can make a browser send an HTTP request
+		// whose body contains inline commands.
+		c.Warn("connection closed: HTTP request on the Redis endpoint")
 		c.quit = true
 	}
-	if f := c.admit(cmd, args); f != "" {
+	if errReply := c.admit(cmd, args); errReply != "" {
 		if cmd != nil && cmd.name == "watch" && len(args) > 1 {
-			c.watches.fail(f)
+			c.watches.fail(errReply)
 		}
-		c.reject(cmd, f)
+		c.reject(cmd, errReply)
 		return cmd
 	}
-	f := failure("")
+	errReply := errorReply("")
 	switch {
-	case c.multi != nil && !cmd.has(duringMulti):
-		f = c.queue(cmd, args)
+	case c.multi != nil && !cmd.has(flagNoQueue):
+		errReply = c.queue(cmd, args)
 	case cmd.run != nil:
-		f = cmd.run(c, args)
-	case cmd.many != nil && len(args) > manyKeys:
-		f = cmd.many(c, args)
+		errReply = cmd.run(c, args)
+	case cmd.runChunked != nil && len(args) > maxAtomicKeys:
+		errReply = cmd.runChunked(c, args)
 	default:
-		q := &c.call
-		*q = call{cmd: cmd, args: args, reply: cmd.reply}
-		if q.failed = c.makePlan(cmd.steps(len(args))); q.failed == "" {
-			q.failed = c.planCall(q)
+		req := &c.call
+		*req = call{cmd: cmd, args: args, reply: cmd.reply}
+		req.failed = c.resetPlan(cmd.planSize(len(args)))
+		if req.failed == "" {
+			req.failed = c.planCall(req)
 		}
-		if q.failed == "" {
-			q.cmds = c.plan
-			q.rs, q.failed = c.decide(q)
+		if req.failed == "" {
+			req.cmds = c.plan
+			req.results, req.failed = c.executeCall(req)
 		}
-		c.answer(q)
+		c.writeReply(req)
 	}
-	if f != "" {
+	if errReply != "" {
 		c.Out = c.Out[:c.start]
-		c.w.fail(f)
+		c.w.fail(errReply)
 	}
 	return cmd
 }
 
-// reject answers a command that can't run. Inside MULTI, the later EXEC then fails. If the command
-// is EXEC itself, the transaction ends.
-func (c *conn) reject(cmd *commandSpec, f failure) {
-	c.multi.spoil()
+// reject replies to a command that failed admission and aborts any open transaction. A rejected
+// EXEC also leaves MULTI.
+func (c *conn) reject(cmd *commandSpec, errReply errorReply) {
+	c.multi.markAborted()
 	if cmd != nil && cmd.name == "exec" {
 		c.endTransaction()
-		f = execAborted(f)
+		errReply = execAborted(errReply)
 	}
-	c.w.fail(f)
+	c.w.fail(errReply)
 }
 
-// admit returns a failure if the command can't run.
-func (c *conn) admit(cmd *commandSpec, args [][]byte) failure {
+// admit checks the command's existence and arity, authentication, and the rate limit.
+func (c *conn) admit(cmd *commandSpec, args [][]byte) errorReply {
 	switch {
 	case cmd == nil:
 		c.reportUnsupportedCommand(printable(args[0]))
 		return unknownCommand(args)
-	case !cmd.takes(len(args)):
+	case !cmd.acceptsArgCount(len(args)):
 		return wrongArity(cmd.name)
-	case !c.authed && !cmd.has(beforeAuth):
+	case !c.authenticated && !cmd.has(flagNoAuth):
 		return errNoAuth
 	case c.Tenant == nil:
 		return ""
 	}
-	if err := c.Tenant.AdmitRequest(cmd.endsSomething(c, args)); err != nil {
+	if err := c.Tenant.AdmitRequest(cmd.bypassesRateLimit(c, args)); err != nil {
 		c.Warn("request rejected: tenant rate limit exceeded", "tenant", c.Tenant.Name)
-		return failure("THROTTLED " + err.Error())
+		return errorReply("THROTTLED " + err.Error())
 	}
 	return ""
 }
 
-// decide runs the store commands of one call as one atomic step.
-func (c *conn) decide(q *call) ([]command.Result, failure) {
+// executeCall executes a call's store commands atomically.
+func (c *conn) executeCall(req *call) ([]command.Result, errorReply) {
 	switch {
-	case len(q.cmds) == 0:
+	case len(req.cmds) == 0:
 		return nil, ""
-	case len(q.cmds) > 1 || q.allAbsent:
-		return c.decideAll(&command.Batch{Commands: q.cmds, IfAllAbsent: q.allAbsent})
+	case len(req.cmds) > 1 || req.ifAllAbsent:
+		return c.executeBatch(&command.Batch{Commands: req.cmds, IfAllAbsent: req.ifAllAbsent})
 	}
-	var f failure
-	c.single[0], f = c.do(q.cmds[0])
-	return c.single[:], f
+	var errReply errorReply
+	c.single[0], errReply = c.do(req.cmds[0])
+	return c.single[:], errReply
 }
 
-// do runs a store command. It makes room for a large result in the answer's buffer.
-func (c *conn) do(cmd command.Command) (command.Result, failure) {
+// do executes a store command and grows the output buffer to fit a large result.
+func (c *conn) do(cmd command.Command) (command.Result, errorReply) {
 	header := cmd.Head()
 	header.MaxResponseBytes = tenant.UnreservedBytes
 	header.Yield = c.yield
 	r, err := c.client.Do(c.ctx, cmd)
 	if err != nil {
-		return r, undecided(err)
+		return r, executorError(err)
 	}
 	if n := command.ResponseSize(cmd, r); n > tenant.UnreservedBytes {
 		c.Out = slices.Grow(c.Out, int(n))
@@ -344,36 +343,36 @@ func (c *conn) do(cmd command.Command) (command.Result, failure) {
 	return r, ""
 }
 
-// one runs a store command outside of a plan. Its refusal is a failure too.
-func (c *conn) one(cmd command.Command) (command.Result, failure) {
-	r, f := c.do(cmd)
-	if f == "" && r.Status != command.OK {
-		f = refusal(&r)
+// doChecked is like do, but also converts a rejected result to an error.
+func (c *conn) doChecked(cmd command.Command) (command.Result, errorReply) {
+	r, errReply := c.do(cmd)
+	if errReply == "" && r.Status != command.OK {
+		errReply = resultError(&r)
 	}
-	return r, f
+	return r, errReply
 }
 
-// decideAll runs a batch of store commands as one atomic step. It returns no results if the batch
-// did not run because a key existed or a watched key was modified.
-func (c *conn) decideAll(batch *command.Batch) ([]command.Result, failure) {
-	batch.Keyspace = c.space
-	_, f := c.do(batch)
-	return batch.Response.Results, f
+// executeBatch executes a batch atomically. It returns no results if a precondition failed: a key
+// existed despite IfAllAbsent, or a watched key was modified.
+func (c *conn) executeBatch(batch *command.Batch) ([]command.Result, errorReply) {
+	batch.Keyspace = c.keyspace
+	_, errReply := c.do(batch)
+	return batch.Response.Results, errReply
 }
 
-// answer writes the reply of a call that has its results.
-func (c *conn) answer(q *call) {
-	if q.failed == "" && !q.cmd.has(looksAtRefusals) {
-		for i := range q.rs {
-			if q.rs[i].Status != command.OK {
-				q.failed = refusal(&q.rs[i])
+// writeReply writes the results of a completed call, or its first error.
+func (c *conn) writeReply(req *call) {
+	if req.failed == "" && !req.cmd.has(flagHandlesErrors) {
+		for i := range req.results {
+			if req.results[i].Status != command.OK {
+				req.failed = resultError(&req.results[i])
 				break
 			}
 		}
 	}
-	if q.failed != "" {
-		c.w.fail(q.failed)
+	if req.failed != "" {
+		c.w.fail(req.failed)
 		return
 	}
-	q.reply(c, q)
+	req.reply(c, req)
 }

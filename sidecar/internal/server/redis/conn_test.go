@@ -11,17 +11,15 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
-// standingConn is the server's end of a connection whose client sends nothing. The test serves the
-// connection itself.
-type standingConn struct {
+// testConn is a server-side connection that a test drives directly, bypassing the socket.
+type testConn struct {
 	*conn
-	rest []byte // unfinished commands
+	rest []byte // unconsumed input
 }
 
-func standing(t testing.TB) *standingConn { return standingOn(t, inMemory()) }
+func newTestConn(t testing.TB) *testConn { return newTestConnWithExecutor(t, newMemoryExecutor()) }
 
-// standingOn is like standing, with another executor.
-func standingOn(t testing.TB, a command.Executor) *standingConn {
+func newTestConnWithExecutor(t testing.TB, a command.Executor) *testConn {
 	t.Helper()
 	s, listener := newServer(t, a)
 	dial(t, listener.Addr().String())
@@ -37,11 +35,11 @@ func standingOn(t testing.TB, a command.Executor) *standingConn {
 	if f := s.admit(c); f != "" {
 		t.Fatal(f)
 	}
-	return &standingConn{conn: c}
+	return &testConn{conn: c}
 }
 
-// feed serves bytes as if they had arrived, and returns the answers.
-func (c *standingConn) feed(in string) string {
+// feed passes input to the connection and returns the replies.
+func (c *testConn) feed(in string) string {
 	c.rest = append(c.rest, in...)
 	c.Out = c.Out[:0]
 	used, _ := c.Serve(c.rest)
@@ -49,9 +47,8 @@ func (c *standingConn) feed(in string) string {
 	return string(c.Out)
 }
 
-// TestReadingAllocatesNothing: A GET allocates no memory, except for the answer that feed copies.
-func TestReadingAllocatesNothing(t *testing.T) {
-	c := standing(t)
+func TestServe_ReadsDoNotAllocate(t *testing.T) {
+	c := newTestConn(t)
 	c.feed("SET k v\r\n")
 	for command, want := range map[string]string{
 		"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n":    "$1\r\nv\r\n",
@@ -69,17 +66,15 @@ func TestReadingAllocatesNothing(t *testing.T) {
 	}
 }
 
-// failing is an executor that decides nothing.
-type failing struct{ err error }
+// failingExecutor fails every command with err.
+type failingExecutor struct{ err error }
 
-func (f failing) Do(context.Context, command.Command) (command.Result, error) {
+func (f failingExecutor) Do(context.Context, command.Command) (command.Result, error) {
 	return command.Result{}, f.err
 }
 
-// TestNothingIsGuessedWhenNothingIsDecided: If the owner does not answer, every command returns
-// CLUSTERDOWN. If it decided nothing, every command returns TRYAGAIN. Neither may look like a
-// missing key.
-func TestNothingIsGuessedWhenNothingIsDecided(t *testing.T) {
+// Each executor error has its own prefix, and none may be reported as a missing key.
+func TestServe_ReportsExecutorErrors(t *testing.T) {
 	for err, class := range map[error]string{
 		fmt.Errorf("node b: %w", command.ErrOutcomeUnknown): "-CLUSTERDOWN ",
 		fmt.Errorf("node b: %w", command.ErrUnavailable):    "-TRYAGAIN ",
@@ -88,7 +83,7 @@ func TestNothingIsGuessedWhenNothingIsDecided(t *testing.T) {
 		fmt.Errorf("disk: %w", command.ErrNotDurable):       "-CLUSTERDOWN ",
 		errors.New("something else"):                        "-ERR ",
 	} {
-		c := standingOn(t, failing{err})
+		c := newTestConnWithExecutor(t, failingExecutor{err})
 		for _, command := range []string{
 			"GET k", "SET k v", "DEL a b", "MGET a b", "MSETNX a 1 b 2", "KEYS *", "SCAN 0", "DBSIZE", "RANDOMKEY", "FLUSHALL", "INFO",
 		} {
@@ -103,7 +98,7 @@ func TestNothingIsGuessedWhenNothingIsDecided(t *testing.T) {
 }
 
 func BenchmarkGet(b *testing.B) {
-	c := standing(b)
+	c := newTestConn(b)
 	c.feed("SET k v\r\n")
 	b.ReportAllocs()
 	for b.Loop() {
@@ -112,14 +107,14 @@ func BenchmarkGet(b *testing.B) {
 }
 
 func BenchmarkSet(b *testing.B) {
-	c := standing(b)
+	c := newTestConn(b)
 	b.ReportAllocs()
 	for b.Loop() {
 		c.feed("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nvalue\r\n")
 	}
 }
 
-// FuzzCommands: No input may cause a panic, or let a command do something that is not allowed.
+// FuzzCommands checks that no input panics, switches tenants or exceeds the reply limit.
 func FuzzCommands(f *testing.F) {
 	for _, seed := range []string{
 		"SET k v EX 10 NX GET\r\n", "MULTI\r\nSET k v\r\nEXEC\r\n", "HSET h f v\r\nHGETALL h\r\n", "SCAN 0 MATCH a* COUNT 5\r\n",
@@ -129,17 +124,17 @@ func FuzzCommands(f *testing.F) {
 	} {
 		f.Add(seed)
 	}
-	c := standing(f)
+	c := newTestConn(f)
 	f.Fuzz(func(t *testing.T, in string) {
 		c.rest, c.in = nil, newReader(readLimits{args: c.s.cfg.MaxArguments, size: c.s.cfg.MaxCommand})
 		c.multi, c.quit, c.w.resp3 = nil, false, false
 		c.setUser(defaultUser, "test")
 		c.feed(in)
-		if c.space.Tenant != "test" {
-			t.Errorf("%q changed the tenant to %q", in, c.space.Tenant)
+		if c.keyspace.Tenant != "test" {
+			t.Errorf("%q changed the tenant to %q", in, c.keyspace.Tenant)
 		}
 		if len(c.Out) > c.s.cfg.OutputBuffer+server.FlushSize {
-			t.Errorf("%q was answered with %d bytes", in, len(c.Out))
+			t.Errorf("%q: reply of %d bytes exceeds the limit", in, len(c.Out))
 		}
 	})
 }

@@ -1,36 +1,32 @@
-// Package redis serves the Redis protocol, RESP2 and RESP3, on a listener. It accepts
-// connections, authenticates clients, turns commands into store commands, and answers as Redis
-// does. docs/reference/redis.md lists the commands and the differences from Redis. The package's only state
-// is that of its connections, the passwords that it has checked, and the known scripts.
+// Package redis implements a Redis-compatible endpoint (RESP2 and RESP3) that translates Redis
+// commands into store commands. See docs/reference/redis.md for the supported commands and the
+// differences from Redis. The package holds only connection state and the credential and script
+// caches.
 //
 // # Model
 //
-// Some commands are planned: plan lists the store commands that are needed, and reply writes the
-// answer from their results. Other commands (HELLO, SCAN, INFO) run at once. Planned commands make
-// MULTI simple: the plans of all queued commands form one batch, and then each command writes its
-// own reply.
+// Most commands have two phases: plan appends store commands to the connection's plan, and reply
+// encodes their results. EXEC concatenates the plans of all queued commands into one atomic batch.
+// Other commands, such as HELLO, SCAN and INFO, execute directly and cannot be queued.
 //
-// Scripts are not interpreted. Each known script stands for one atomic store command, and is
-// planned like a command. The spacing in a script does not matter.
+// There is no Lua interpreter. Well-known scripts are recognized after normalization, and each maps
+// to one atomic store command.
 //
-// A database is a bucket whose name is the database's number. Database 0 is the bucket with the
-// empty name. Clients of the Unix socket use that bucket too, unless they name another one.
+// Database n maps to the bucket named n. Database 0 maps to the unnamed bucket, which is also the
+// default for clients of the native protocol.
 //
 // # Concurrency
 //
-// One goroutine per connection reads commands, runs them and writes the answers.
+// One goroutine per connection reads commands, executes them and writes the replies.
 //
 // # Guarantees
 //
-//   - The tenant is that of the authenticated user. If no users are configured, it is the
-//     tenant of the endpoint.
-//   - Clients can't reach sessions and locks.
-//   - A connection's buffers grow only when data has arrived. The size of a command, the size
-//     of a reply, and the memory for the unfinished commands of all connections of a tenant are
-//     limited. A client that does not read its answers is disconnected.
-//   - Clients that have not authenticated can't use up the connections of others, neither by
-//     being idle nor by opening many connections. If they try out passwords, this delays only
-//     passwords that the daemon has not checked since its start.
-//   - A long command stops when its client has gone or the server closes.
-//   - Answers to commands that arrived together are sent in one write, unless they are large.
+//   - A connection belongs to its user's tenant, or to Config.Tenant if authentication is disabled.
+//   - Native sessions and locks are not accessible through this endpoint.
+//   - Buffers grow with received data, never with declared lengths. Command size, reply size and
+//     each tenant's buffered input are bounded. Clients that stop reading are disconnected.
+//   - Unauthenticated clients cannot exhaust the connection limit. A brute-force attack delays only
+//     credentials that are not cached yet.
+//   - Long-running commands abort when the client disconnects or the server closes.
+//   - Replies to pipelined commands are coalesced into one write, up to server.FlushSize.
 package redis

@@ -8,52 +8,52 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// failure is an error message in the Redis format: an upper-case class, a space, and a sentence.
-// The empty failure means success.
-type failure string
+// errorReply is a RESP error: an uppercase prefix, a space and a message. The zero value means
+// success.
+type errorReply string
 
-// Error lets a failure be returned as an error.
-func (f failure) Error() string { return string(f) }
+// Error implements error.
+func (e errorReply) Error() string { return string(e) }
 
-// class returns the first word, which clients use to tell errors apart.
-func (f failure) class() string {
-	class, _, _ := strings.Cut(string(f), " ")
+// class returns the error prefix, such as ERR or WRONGTYPE.
+func (e errorReply) class() string {
+	class, _, _ := strings.Cut(string(e), " ")
 	return class
 }
 
-// Error messages of Redis, in the same words, because some clients compare them.
+// These errors must match Redis byte for byte, because some clients compare the text.
 const (
-	errSyntax      failure = "ERR syntax error"
-	errNotInteger  failure = "ERR value is not an integer or out of range"
-	errNotFloat    failure = "ERR value is not a valid float"
-	errNoKey       failure = "ERR no such key"
-	errWrongType   failure = "WRONGTYPE Operation against a key holding the wrong kind of value"
-	errIndex       failure = "ERR DB index is out of range"
-	errNoAuth      failure = "NOAUTH Authentication required."
-	errWrongPass   failure = "WRONGPASS invalid username-password pair or user is disabled."
-	errNoScript    failure = "NOSCRIPT No matching script. Please use EVAL."
-	errExecAbort   failure = "EXECABORT Transaction discarded because of previous errors."
-	errCursor      failure = "ERR invalid cursor"
-	errFull        failure = "OOM command not allowed when used memory > 'maxmemory'."
-	errLongString  failure = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
-	errScriptArg   failure = "ERR Lua redis lib command arguments must be strings or integers"
-	errNX          failure = "ERR NX and XX, GT or LT options at the same time are not compatible"
-	errGTLT        failure = "ERR GT and LT options at the same time are not compatible"
-	errBadProto    failure = "NOPROTO unsupported protocol version"
-	errMaxClients  failure = "ERR max number of clients reached"
-	errNotIntProto failure = "ERR Protocol version is not an integer or out of range"
+	errSyntax      errorReply = "ERR syntax error"
+	errNotInteger  errorReply = "ERR value is not an integer or out of range"
+	errNotFloat    errorReply = "ERR value is not a valid float"
+	errNoKey       errorReply = "ERR no such key"
+	errWrongType   errorReply = "WRONGTYPE Operation against a key holding the wrong kind of value"
+	errIndex       errorReply = "ERR DB index is out of range"
+	errNoAuth      errorReply = "NOAUTH Authentication required."
+	errWrongPass   errorReply = "WRONGPASS invalid username-password pair or user is disabled."
+	errNoScript    errorReply = "NOSCRIPT No matching script. Please use EVAL."
+	errExecAbort   errorReply = "EXECABORT Transaction discarded because of previous errors."
+	errCursor      errorReply = "ERR invalid cursor"
+	errFull        errorReply = "OOM command not allowed when used memory > 'maxmemory'."
+	errLongString  errorReply = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
+	errScriptArg   errorReply = "ERR Lua redis lib command arguments must be strings or integers"
+	errNX          errorReply = "ERR NX and XX, GT or LT options at the same time are not compatible"
+	errGTLT        errorReply = "ERR GT and LT options at the same time are not compatible"
+	errBadProto    errorReply = "NOPROTO unsupported protocol version"
+	errMaxClients  errorReply = "ERR max number of clients reached"
+	errNotIntProto errorReply = "ERR Protocol version is not an integer or out of range"
 )
 
-// Error messages that Redis does not have.
+// These errors are specific to coatcheck.
 const (
-	errKeyLength  failure = "ERR a key must have 1 to 65535 bytes"
-	errLargeReply failure = "ERR the reply would be larger than redis.max_reply allows; ask for less at a time"
-	errNotInMulti failure = "ERR Command not allowed inside a transaction"
-	errDigest     failure = "ERR IFDEQ and IFDNE are not served: use IFEQ or IFNE"
+	errKeyLength  errorReply = "ERR key length must be between 1 and 65535 bytes"
+	errLargeReply errorReply = "ERR reply exceeds redis.max_reply; request less data per command"
+	errNotInMulti errorReply = "ERR Command not allowed inside a transaction"
+	errDigest     errorReply = "ERR IFDEQ and IFDNE are not supported: use IFEQ or IFNE"
 )
 
-// refusals has the message for each reason why the store refuses a command.
-var refusals = map[command.Reason]failure{
+// reasonErrors maps the store's rejection reasons to Redis errors.
+var reasonErrors = map[command.Reason]errorReply{
 	command.NotInteger: errNotInteger,
 	command.Overflow:   "ERR increment or decrement would overflow",
 	command.TooLong:    errLongString,
@@ -62,82 +62,81 @@ var refusals = map[command.Reason]failure{
 	command.NotFinite:  "ERR increment would produce NaN or Infinity",
 }
 
-// refusal returns the failure for a refused result.
-func refusal(r *command.Result) failure {
+// resultError converts a rejected result to a Redis error.
+func resultError(r *command.Result) errorReply {
 	if r.Reason == command.Full {
 		setting := "memory.limit"
 		if r.Memory.PerTenant {
 			setting = "the tenant's memory_limit, or memory.tenant_limit"
 		}
-		return failure(fmt.Sprintf("%s %d bytes are needed, %d of %d are in use (%s)",
+		return errorReply(fmt.Sprintf("%s %d bytes are needed, %d of %d are in use (%s)",
 			errFull, r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting))
 	}
-	if f, ok := refusals[r.Reason]; ok {
-		return f
+	if e, ok := reasonErrors[r.Reason]; ok {
+		return e
 	}
-	return failure("ERR refused: " + r.Reason.String())
+	return errorReply("ERR command rejected: " + r.Reason.String())
 }
 
-// undecided returns the failure for a command without a result. Programs can tell the cases apart
-// by the first word. After CLUSTERDOWN the command may have run, so a client must not simply repeat
-// it. After all others, nothing has changed.
-func undecided(err error) failure {
-	var f failure
+// executorError converts an executor error to a Redis error. CLUSTERDOWN means that the outcome is
+// unknown, so only idempotent commands are safe to retry. Every other prefix means that the command
+// had no effect.
+func executorError(err error) errorReply {
+	var e errorReply
 	switch {
-	case errors.As(err, &f):
-		return f
+	case errors.As(err, &e):
+		return e
 	case errors.Is(err, command.ErrOutcomeUnknown):
-		return failure("CLUSTERDOWN " + err.Error())
+		return errorReply("CLUSTERDOWN " + err.Error())
 	case errors.Is(err, command.ErrUnavailable):
-		return failure("TRYAGAIN " + err.Error())
+		return errorReply("TRYAGAIN " + err.Error())
 	case errors.Is(err, command.ErrCrossGroup):
-		return failure("CROSSSLOT " + err.Error())
+		return errorReply("CROSSSLOT " + err.Error())
 	case errors.Is(err, command.ErrReadOnly):
-		return failure("MISCONF " + err.Error())
+		return errorReply("MISCONF " + err.Error())
 	}
-	return failure("ERR " + err.Error())
+	return errorReply("ERR " + err.Error())
 }
 
-// execAborted returns the failure for a transaction that was discarded without running.
-func execAborted(cause failure) failure {
+// execAborted returns the error for a transaction that was discarded before execution.
+func execAborted(cause errorReply) errorReply {
 	reason := strings.TrimPrefix(string(cause), "ERR ")
-	return failure("EXECABORT Transaction discarded because of: " + reason)
+	return errorReply("EXECABORT Transaction discarded because of: " + reason)
 }
 
-func wrongArity(name string) failure {
-	return failure("ERR wrong number of arguments for '" + name + "' command")
+func wrongArity(name string) errorReply {
+	return errorReply("ERR wrong number of arguments for '" + name + "' command")
 }
 
-func invalidExpiry(name string) failure {
-	return failure("ERR invalid expire time in '" + name + "' command")
+func invalidExpiry(name string) errorReply {
+	return errorReply("ERR invalid expire time in '" + name + "' command")
 }
 
-// shown is how many bytes of a client's input an error message repeats.
-const shown = 128
+// maxEchoBytes limits how much client input an error message quotes.
+const maxEchoBytes = 128
 
-// printable shortens a client's input for an error message.
+// printable truncates client input and replaces control characters, for use in an error message.
 func printable(b []byte) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' {
 			return ' '
 		}
 		return r
-	}, string(b[:min(len(b), shown)]))
+	}, string(b[:min(len(b), maxEchoBytes)]))
 }
 
-// unknownCommand returns the failure for an unknown command. Like Redis, it names the command and
-// the first bytes of its arguments.
-func unknownCommand(args [][]byte) failure {
-	var beginning strings.Builder
+// unknownCommand formats the error as Redis does, quoting the name and the leading arguments.
+func unknownCommand(args [][]byte) errorReply {
+	var argsPrefix strings.Builder
 	for _, arg := range args[1:] {
-		if beginning.Len() >= shown {
+		if argsPrefix.Len() >= maxEchoBytes {
 			break
 		}
-		fmt.Fprintf(&beginning, "'%s' ", printable(arg))
+		fmt.Fprintf(&argsPrefix, "'%s' ", printable(arg))
 	}
-	return failure(fmt.Sprintf("ERR unknown command '%s', with args beginning with: %s", printable(args[0]), beginning.String()))
+	return errorReply(fmt.Sprintf("ERR unknown command '%s', with args beginning with: %s", printable(args[0]), argsPrefix.String()))
 }
 
-func unknownSubcommand(container string, sub []byte) failure {
-	return failure(fmt.Sprintf("ERR unknown subcommand '%s'. Try %s HELP.", printable(sub), strings.ToUpper(container)))
+func unknownSubcommand(container string, sub []byte) errorReply {
+	return errorReply(fmt.Sprintf("ERR unknown subcommand '%s'. Try %s HELP.", printable(sub), strings.ToUpper(container)))
 }

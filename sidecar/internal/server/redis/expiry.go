@@ -9,16 +9,16 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// unit says how to read a number as a time.
+// unit describes how to interpret an expiry argument.
 type unit struct {
 	seconds  bool // in seconds, otherwise in milliseconds
-	absolute bool // since 1970, otherwise from now
+	absolute bool // Unix time rather than a TTL
 }
 
-// unitOf returns the unit of a command or option: those in milliseconds begin with p, such as PX
-// and PEXPIRE, and those with an absolute time end with AT.
+// unitOf derives the unit from a Redis command or option name: a P prefix means milliseconds (PX,
+// PEXPIRE) and an AT suffix means Unix time.
 func unitOf(word []byte) unit {
-	return unit{seconds: toLower(word[0]) != 'p', absolute: is(word[len(word)-2:], "at")}
+	return unit{seconds: toLower(word[0]) != 'p', absolute: isKeyword(word[len(word)-2:], "at")}
 }
 
 // milliseconds converts n to milliseconds. It returns false if the result does not fit in 64 bits.
@@ -32,22 +32,22 @@ func (u unit) milliseconds(n int64) (int64, bool) {
 	return n, u.absolute || n <= math.MaxInt64-time.Now().UnixMilli()
 }
 
-// past is a time that has passed on every clock. An expiry at this time removes the value.
-const past = 1
+// expiredTimestamp is a Unix time in milliseconds that is in the past on every node.
+const expiredTimestamp = 1
 
-// expire sets a store command's expiry to the client's number. A number of 0 or less is an error,
-// unless the value may expire at once.
-func expire(expiry *command.Expiry, u unit, number []byte, name string, atOnce bool) failure {
+// parseExpiry parses number into expiry. A non-positive number expires the key immediately if
+// allowNonPositive is set, and is an error otherwise. name is the command to cite in errors.
+func parseExpiry(expiry *command.Expiry, u unit, number []byte, name string, allowNonPositive bool) errorReply {
 	n, ok := store.ParseInt(number)
 	if !ok {
 		return errNotInteger
 	}
 	n, ok = u.milliseconds(n)
 	switch {
-	case !ok || n <= 0 && !atOnce:
+	case !ok || n <= 0 && !allowNonPositive:
 		return invalidExpiry(name)
 	case n <= 0:
-		expiry.At = past
+		expiry.At = expiredTimestamp
 	case u.absolute:
 		expiry.At = n
 	default:
@@ -56,28 +56,28 @@ func expire(expiry *command.Expiry, u unit, number []byte, name string, atOnce b
 	return ""
 }
 
-// planExpire plans EXPIRE and similar commands: key, time, conditions.
-func planExpire(c *conn, q *call) failure {
-	condition, f := expiryCondition(q.args[3:])
-	if f != "" {
-		return f
+// planExpire plans EXPIRE key time [NX | XX | GT | LT] and its variants.
+func planExpire(c *conn, req *call) errorReply {
+	condition, errReply := parseExpiryCondition(req.args[3:])
+	if errReply != "" {
+		return errReply
 	}
-	cmd := add(c, &command.Expire{}, q.args[1])
+	cmd := add(c, &command.Expire{}, req.args[1])
 	cmd.When = condition
-	return expire(&cmd.Expiry, unitOf(q.args[0]), q.args[2], q.cmd.name, true)
+	return parseExpiry(&cmd.Expiry, unitOf(req.args[0]), req.args[2], req.cmd.name, true)
 }
 
-func expiryCondition(options [][]byte) (command.ExpiryCondition, failure) {
+func parseExpiryCondition(options [][]byte) (command.ExpiryCondition, errorReply) {
 	const nx, xx, gt, lt = 1, 2, 4, 8
-	given := 0
+	mask := 0
 	for _, o := range options {
-		at := slices.IndexFunc([]string{"nx", "xx", "gt", "lt"}, func(word string) bool { return is(o, word) })
+		at := slices.IndexFunc([]string{"nx", "xx", "gt", "lt"}, func(word string) bool { return isKeyword(o, word) })
 		if at < 0 {
-			return 0, failure("ERR Unsupported option " + printable(o))
+			return 0, errorReply("ERR Unsupported option " + printable(o))
 		}
-		given |= 1 << at
+		mask |= 1 << at
 	}
-	switch given {
+	switch mask {
 	case 0:
 		return command.AnyExpiry, ""
 	case nx:
@@ -91,18 +91,18 @@ func expiryCondition(options [][]byte) (command.ExpiryCondition, failure) {
 	case lt | xx:
 		return command.IfSoonerExpiry, ""
 	}
-	if given&nx != 0 {
+	if mask&nx != 0 {
 		return 0, errNX
 	}
 	return 0, errGTLT
 }
 
-// replyTTL returns the reply of TTL and PTTL: the time to the expiry in this unit, rounded.
+// replyTTL returns the encoder for TTL or PTTL, which rounds to the nearest unit.
 func replyTTL(unit time.Duration) func(*conn, *call) {
 	ms := unit.Milliseconds()
-	return func(c *conn, q *call) {
-		switch r := response[command.TTLResponse](q); {
-		case !q.rs[0].Found:
+	return func(c *conn, req *call) {
+		switch r := response[command.TTLResponse](req); {
+		case !req.results[0].Found:
 			c.w.int(-2)
 		case r.TTLMillis < 0:
 			c.w.int(-1)

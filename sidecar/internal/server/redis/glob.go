@@ -13,8 +13,7 @@ func literalPrefix(pattern []byte) []byte {
 	return pattern
 }
 
-// maxPattern is the longest pattern, in bytes. The time to match a key grows with the length of
-// both.
+// maxPattern is the maximum pattern length in bytes. Matching costs O(len(pattern) * len(key)).
 const maxPattern = 1 << 10
 
 // glob is a pattern with *, ?, [abc] and [^a-z]. A backslash makes the next character literal. The
@@ -24,17 +23,17 @@ const maxPattern = 1 << 10
 // when the bytes so far match the first i elements. So each byte of a key takes one step per 64
 // elements, for any number of stars.
 type glob struct {
-	words    int      // number of 64-bit words per state
-	elements int      // number of elements
-	takes    []uint64 // words for each byte: bit i is set if element i (from 0) matches the byte
-	stars    []uint64 // bit i is set if a star follows the first i elements
-	state    []uint64
+	words     int      // number of 64-bit words per state
+	elements  int      // number of elements
+	byteMasks []uint64 // per byte value: bit i is set if element i matches it
+	stars     []uint64 // bit i is set if a star follows the first i elements
+	state     []uint64
 }
 
 func newGlob(pattern []byte) *glob {
 	words := len(pattern)/64 + 1
 	buf := make([]uint64, (256+2)*words)
-	g := &glob{words: words, takes: buf[:256*words], stars: buf[256*words : 257*words], state: buf[257*words:]}
+	g := &glob{words: words, byteMasks: buf[:256*words], stars: buf[256*words : 257*words], state: buf[257*words:]}
 	for len(pattern) > 0 {
 		word, bit := g.elements/64, uint64(1)<<(g.elements%64)
 		if pattern[0] == '*' {
@@ -42,10 +41,10 @@ func newGlob(pattern []byte) *glob {
 			pattern = pattern[1:]
 			continue
 		}
-		set, width := element(pattern)
+		set, width := parseElement(pattern)
 		for b, in := range set {
 			if in {
-				g.takes[b*words+word] |= bit
+				g.byteMasks[b*words+word] |= bit
 			}
 		}
 		g.elements++
@@ -57,26 +56,26 @@ func newGlob(pattern []byte) *glob {
 func (g *glob) match(key string) bool {
 	clear(g.state)
 	g.state[0] = 1
-	word, all := g.elements/64, uint64(1)<<(g.elements%64)
+	word, acceptBit := g.elements/64, uint64(1)<<(g.elements%64)
 	for i := range len(key) {
-		if g.state[word]&g.stars[word]&all != 0 {
+		if g.state[word]&g.stars[word]&acceptBit != 0 {
 			return true // the star matches the rest
 		}
 		if !g.step(key[i]) {
 			return false
 		}
 	}
-	return g.state[word]&all != 0
+	return g.state[word]&acceptBit != 0
 }
 
-// step processes one byte. It returns false if the key can't match any more.
+// step consumes one byte and reports whether a match is still possible.
 func (g *glob) step(b byte) bool {
-	takes := g.takes[int(b)*g.words:]
+	byteMasks := g.byteMasks[int(b)*g.words:]
 	var carry, alive uint64
 	for w, s := range g.state {
-		taken := s & takes[w]
-		g.state[w] = taken<<1 | carry | s&g.stars[w]
-		carry = taken >> 63
+		matched := s & byteMasks[w]
+		g.state[w] = matched<<1 | carry | s&g.stars[w]
+		carry = matched >> 63
 		alive |= g.state[w]
 	}
 	return alive != 0
@@ -84,9 +83,8 @@ func (g *glob) step(b byte) bool {
 
 type byteSet [256]bool
 
-// element returns the bytes that the first element of a pattern matches, and the element's length
-// in the pattern.
-func element(pattern []byte) (set byteSet, width int) {
+// parseElement returns the bytes that the first pattern element matches, and its encoded width.
+func parseElement(pattern []byte) (set byteSet, width int) {
 	switch {
 	case pattern[0] == '?':
 		for b := range set {
@@ -94,7 +92,7 @@ func element(pattern []byte) (set byteSet, width int) {
 		}
 		return set, 1
 	case pattern[0] == '[':
-		return class(pattern)
+		return parseClass(pattern)
 	case pattern[0] == '\\' && len(pattern) > 1:
 		set[pattern[1]] = true
 		return set, 2
@@ -103,9 +101,9 @@ func element(pattern []byte) (set byteSet, width int) {
 	return set, 1
 }
 
-// class is like element, for a class in brackets. As in Redis, a class without a closing bracket
-// ends with the pattern.
-func class(pattern []byte) (set byteSet, width int) {
+// parseClass parses a bracketed character class. As in Redis, an unterminated class extends to the
+// end of the pattern.
+func parseClass(pattern []byte) (set byteSet, width int) {
 	i := 1
 	negated := i < len(pattern) && pattern[i] == '^'
 	if negated {

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// tests/resp compares the patterns with those of Redis.
+// Compatibility with Redis patterns is covered by tests/resp.
 
-// backtrack defines match in the simplest way: it tries every length for every star.
+// backtrack is a naive, exponential-time reference implementation of glob.match.
 func backtrack(pattern []byte, key string) bool {
 	switch {
 	case len(pattern) == 0:
@@ -19,22 +19,22 @@ func backtrack(pattern []byte, key string) bool {
 	case key == "":
 		return false
 	}
-	set, width := element(pattern)
+	set, width := parseElement(pattern)
 	return set[key[0]] && backtrack(pattern[width:], key[1:])
 }
 
-func TestMatchFindsWhatItsDefinitionFinds(t *testing.T) {
+func TestGlob_MatchesReferenceImplementation(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 4))
-	some := func(of string, n int) (b []byte) {
+	randomBytes := func(alphabet string, n int) (b []byte) {
 		for range n {
-			b = append(b, of[rnd.IntN(len(of))])
+			b = append(b, alphabet[rnd.IntN(len(alphabet))])
 		}
 		return b
 	}
 	matches := 0
 	for range 50_000 {
-		pattern, key := some("aab*?[]^-\\", rnd.IntN(9)), string(some("ab", rnd.IntN(8)))
-		if rnd.IntN(10) == 0 { // more than one word
+		pattern, key := randomBytes("aab*?[]^-\\", rnd.IntN(9)), string(randomBytes("ab", rnd.IntN(8)))
+		if rnd.IntN(10) == 0 { // cross a 64-bit word boundary
 			pattern, key = append(bytes.Repeat([]byte("a"), 62), pattern...), strings.Repeat("a", 62)+key
 		}
 		want := backtrack(pattern, key)
@@ -46,23 +46,22 @@ func TestMatchFindsWhatItsDefinitionFinds(t *testing.T) {
 		}
 	}
 	if matches < 1_000 {
-		t.Errorf("only %d match", matches)
+		t.Errorf("only %d cases matched, want at least 1000", matches)
 	}
 }
 
-// TestAPatternTakesOneStepForEachByte: The time does not depend on the number of stars. backtrack
-// would not finish here.
-func TestAPatternTakesOneStepForEachByte(t *testing.T) {
+// A backtracking matcher would effectively never finish on this pattern.
+func TestGlob_RunsInLinearTime(t *testing.T) {
 	g := newGlob([]byte(strings.Repeat("*a", maxPattern/2-1) + "*b"))
-	if g.match(strings.Repeat("a", maxKey)) || !g.match(strings.Repeat("a", maxKey-1)+"b") {
-		t.Error("it matches what it should not, or not what it should")
+	if g.match(strings.Repeat("a", maxKeyLen)) || !g.match(strings.Repeat("a", maxKeyLen-1)+"b") {
+		t.Error("want the pattern to match only the key that ends in b")
 	}
 }
 
 func TestLiteralPrefix(t *testing.T) {
 	for pattern, want := range map[string]string{"": "", "*": "", "user:*": "user:", "a?": "a", "a[b]": "a", `a\*`: "a", "whole": "whole"} {
 		if got := string(literalPrefix([]byte(pattern))); got != want {
-			t.Errorf("of %q: %q, want %q", pattern, got, want)
+			t.Errorf("literalPrefix(%q) = %q, want %q", pattern, got, want)
 		}
 	}
 }

@@ -6,11 +6,11 @@ import (
 )
 
 // planHSet plans HSET and HMSET: a key, then pairs of field and value.
-func planHSet(c *conn, q *call) failure {
-	if len(q.args)%2 != 0 {
-		return wrongArity(q.cmd.name)
+func planHSet(c *conn, req *call) errorReply {
+	if len(req.args)%2 != 0 {
+		return wrongArity(req.cmd.name)
 	}
-	add(c, &command.HashSet{Pairs: q.args[2:]}, q.args[1])
+	add(c, &command.HashSet{Pairs: req.args[2:]}, req.args[1])
 	return ""
 }
 
@@ -18,52 +18,60 @@ func getFields(args [][]byte) command.Command { return &command.HashGet{Fields: 
 
 func deleteFields(args [][]byte) command.Command { return &command.HashDelete{Fields: args[2:]} }
 
-func planHIncrBy(c *conn, q *call) failure {
-	delta, ok := store.ParseInt(q.args[3])
+func planHIncrBy(c *conn, req *call) errorReply {
+	delta, ok := store.ParseInt(req.args[3])
 	if !ok {
 		return errNotInteger
 	}
-	add(c, &command.HashIncr{Field: q.args[2], Delta: delta}, q.args[1])
+	add(c, &command.HashIncr{Field: req.args[2], Delta: delta}, req.args[1])
 	return ""
 }
 
-func replyHIncrBy(c *conn, q *call) {
-	r := &q.rs[0]
+func replyHIncrBy(c *conn, req *call) {
+	r := &req.results[0]
 	switch {
 	case r.Reason == command.NotInteger:
 		c.w.fail("ERR hash value is not an integer")
 	case r.Status != command.OK:
-		c.w.fail(refusal(r))
+		c.w.fail(resultError(r))
 	default:
-		replyNumber(c, q)
+		replyNumber(c, req)
 	}
 }
 
-func replyHGet(c *conn, q *call) { c.w.bulkOrNull(response[command.HashGetResponse](q).Values[0]) }
+func replyHGet(c *conn, req *call) { c.w.bulkOrNull(response[command.HashGetResponse](req).Values[0]) }
 
-func replyHExists(c *conn, q *call) { c.w.flag(response[command.HashGetResponse](q).Values[0] != nil) }
+func replyHExists(c *conn, req *call) {
+	c.w.boolInt(response[command.HashGetResponse](req).Values[0] != nil)
+}
 
-func replyHKeys(c *conn, q *call) { c.replyKeys(response[command.HashGetAllResponse](q).Fields) }
+func replyHKeys(c *conn, req *call) { c.replyKeys(response[command.HashGetAllResponse](req).Fields) }
 
-func replyHVals(c *conn, q *call) { c.replyFieldValues(response[command.HashGetAllResponse](q).Values) }
+func replyHVals(c *conn, req *call) {
+	c.replyFieldValues(response[command.HashGetAllResponse](req).Values)
+}
 
-func replyHMGet(c *conn, q *call) { c.replyFieldValues(response[command.HashGetResponse](q).Values) }
+func replyHMGet(c *conn, req *call) {
+	c.replyFieldValues(response[command.HashGetResponse](req).Values)
+}
 
 func (c *conn) replyFieldValues(values [][]byte) {
 	c.w.array(len(values))
 	for _, value := range values {
-		if c.w.bulkOrNull(value); c.overflows() {
+		c.w.bulkOrNull(value)
+		if c.shouldAbortReply() {
 			return
 		}
 	}
 }
 
-func replyHGetAll(c *conn, q *call) {
-	r := response[command.HashGetAllResponse](q)
-	c.w.mapping(len(r.Fields))
+func replyHGetAll(c *conn, req *call) {
+	r := response[command.HashGetAllResponse](req)
+	c.w.mapHeader(len(r.Fields))
 	for i, field := range r.Fields {
-		c.w.bulkText(field)
-		if c.w.bulk(r.Values[i]); c.overflows() {
+		c.w.bulkString(field)
+		c.w.bulk(r.Values[i])
+		if c.shouldAbortReply() {
 			return
 		}
 	}

@@ -16,16 +16,16 @@ import (
 // redisVersion is the version of Redis whose commands and messages this package follows.
 const redisVersion = "7.0.15"
 
-func runInfo(c *conn, args [][]byte) failure {
-	stats, f := c.stats()
-	if f != "" {
-		return f
+func runInfo(c *conn, args [][]byte) errorReply {
+	stats, errReply := c.stats()
+	if errReply != "" {
+		return errReply
 	}
 	uptime := int64(time.Since(c.s.started).Seconds())
 	var b strings.Builder
 	for _, section := range []struct {
 		name  string
-		lines []any // names and values in turn
+		lines []any // alternating names and values
 	}{
 		{"Server", []any{
 			"redis_version", redisVersion, "redis_mode", "standalone", "coatcheck_version", c.s.cfg.Version,
@@ -37,12 +37,12 @@ func runInfo(c *conn, args [][]byte) failure {
 		{"Replication", []any{"role", "master", "connected_slaves", 0}},
 		{"Keyspace", nil},
 	} {
-		if !wanted(args[1:], strings.ToLower(section.name)) {
+		if !includesSection(args[1:], strings.ToLower(section.name)) {
 			continue
 		}
 		if section.name == "Keyspace" {
-			if section.lines, f = c.keyspace(); f != "" {
-				return f
+			if section.lines, errReply = c.keyspaceInfo(); errReply != "" {
+				return errReply
 			}
 		}
 		if b.Len() > 0 {
@@ -53,55 +53,55 @@ func runInfo(c *conn, args [][]byte) failure {
 			fmt.Fprintf(&b, "%v:%v\r\n", line...)
 		}
 	}
-	c.w.text(b.String())
+	c.w.verbatim(b.String())
 	return ""
 }
 
-func wanted(names [][]byte, section string) bool {
+func includesSection(names [][]byte, section string) bool {
 	return len(names) == 0 || slices.ContainsFunc(names, func(name []byte) bool {
-		return is(name, section, "default", "all", "everything")
+		return isKeyword(name, section, "default", "all", "everything")
 	})
 }
 
 // maxClients returns the connection limit that applies to the tenant.
 func (c *conn) maxClients() int64 {
-	if own := c.Tenant.Connections.Limit(); own > 0 {
-		return min(own, c.s.cfg.Connections.Limit())
+	if tenantLimit := c.Tenant.Connections.Limit(); tenantLimit > 0 {
+		return min(tenantLimit, c.s.cfg.Connections.Limit())
 	}
 	return c.s.cfg.Connections.Limit()
 }
 
-func (c *conn) stats() (command.Stats, failure) {
+func (c *conn) stats() (command.Stats, errorReply) {
 	cmd := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: c.Tenant.Name}}}
-	_, f := c.do(cmd)
-	return cmd.Response, f
+	_, errReply := c.do(cmd)
+	return cmd.Response, errReply
 }
 
-// maxSpaces is how many buckets INFO reads.
+// maxSpaces limits the number of buckets that INFO inspects.
 const maxSpaces = 10_000
 
-// keyspace returns the number of values in each of the tenant's databases.
-func (c *conn) keyspace() (lines []any, f failure) {
+// keyspaceInfo returns the number of values in each of the tenant's databases.
+func (c *conn) keyspaceInfo() (lines []any, errReply errorReply) {
 	cmd := &command.ListKeyspaces{Header: command.Header{Keyspace: command.Keyspace{Tenant: c.Tenant.Name}}, Limit: maxSpaces}
-	_, f = c.do(cmd)
+	_, errReply = c.do(cmd)
 	for _, s := range cmd.Response.Keyspaces {
 		name := cmp.Or(s.Keyspace.Bucket, "0")
 		if _, numbered := store.ParseInt([]byte(name)); numbered && s.Values > 0 {
 			lines = append(lines, "db"+name, fmt.Sprintf("keys=%d,expires=%d,avg_ttl=0", s.Values, s.Expiring))
 		}
 	}
-	return lines, f
+	return lines, errReply
 }
 
-func runConfigSet(c *conn, _ [][]byte) failure {
+func runConfigSet(c *conn, _ [][]byte) errorReply {
 	c.reportUnsupported(kindCommand, "config|set")
-	return "ERR CONFIG SET is not served: settings are in the daemon's configuration file"
+	return "ERR CONFIG SET is not supported: edit the daemon's configuration file instead"
 }
 
-func runConfigGet(c *conn, args [][]byte) failure {
-	stats, f := c.stats()
-	if f != "" {
-		return f
+func runConfigGet(c *conn, args [][]byte) errorReply {
+	stats, errReply := c.stats()
+	if errReply != "" {
+		return errReply
 	}
 	settings := [][2]string{
 		{"appendonly", "no"},
@@ -112,23 +112,23 @@ func runConfigGet(c *conn, args [][]byte) failure {
 		{"save", ""},
 		{"timeout", fmt.Sprint(int64(c.s.cfg.IdleTimeout.Seconds()))},
 	}
-	asked := make(map[string]bool)
+	matched := make(map[string]bool)
 	for _, pattern := range args[2:] {
-		g, f := globOf(bytes.ToLower(pattern))
-		if f == "" {
-			f = c.proceed() // there can be many long patterns
+		g, errReply := compileGlob(bytes.ToLower(pattern))
+		if errReply == "" {
+			errReply = c.yieldOrAbort() // there can be many long patterns
 		}
-		if f != "" {
-			return f
+		if errReply != "" {
+			return errReply
 		}
 		for _, s := range settings {
-			asked[s[0]] = asked[s[0]] || g.match(s[0])
+			matched[s[0]] = matched[s[0]] || g.match(s[0])
 		}
 	}
-	found := slices.DeleteFunc(settings, func(s [2]string) bool { return !asked[s[0]] })
-	c.w.mapping(len(found))
+	found := slices.DeleteFunc(settings, func(s [2]string) bool { return !matched[s[0]] })
+	c.w.mapHeader(len(found))
 	for _, s := range found {
-		c.w.texts(s[:]...)
+		c.w.bulkStrings(s[:]...)
 	}
 	return ""
 }

@@ -10,7 +10,9 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-func replyType(c *conn, q *call) { c.w.simple(typeOf(q.rs[0].Found, response[command.TTLResponse](q))) }
+func replyType(c *conn, req *call) {
+	c.w.simple(typeOf(req.results[0].Found, response[command.TTLResponse](req)))
+}
 
 // typeOf returns the Redis name of the type that OpTTL found.
 func typeOf(found bool, r *command.TTLResponse) string {
@@ -23,30 +25,29 @@ func typeOf(found bool, r *command.TTLResponse) string {
 	return "string"
 }
 
-// manyKeys is the largest number of keys that a command outside of MULTI handles in one atomic
-// step.
-const manyKeys = 1000
+// maxAtomicKeys is the chunk size for large multi-key commands outside MULTI. Each chunk is atomic.
+const maxAtomicKeys = 1000
 
-// inSteps runs the same store command for many keys, in several steps. It calls visit with each
-// result. It stops when visit returns false.
-func (c *conn) inSteps(op command.Op, keys [][]byte, visit func(command.Command, command.Result) bool) failure {
-	if slices.ContainsFunc(keys, func(key []byte) bool { return !isKey(key) }) {
+// executeChunked applies op to keys in chunks and passes each result to visit, until visit returns
+// false.
+func (c *conn) executeChunked(op command.Op, keys [][]byte, visit func(command.Command, command.Result) bool) errorReply {
+	if slices.ContainsFunc(keys, func(key []byte) bool { return !isValidKey(key) }) {
 		return errKeyLength
 	}
-	if f := c.makePlan(manyKeys); f != "" {
-		return f
+	if errReply := c.resetPlan(maxAtomicKeys); errReply != "" {
+		return errReply
 	}
-	for some := range slices.Chunk(keys, manyKeys) {
+	for chunk := range slices.Chunk(keys, maxAtomicKeys) {
 		c.plan = c.plan[:0]
-		for _, key := range some {
+		for _, key := range chunk {
 			c.addOp(op, key)
 		}
-		rs, f := c.decideAll(&command.Batch{Commands: c.plan})
-		if f != "" {
-			return f
+		results, errReply := c.executeBatch(&command.Batch{Commands: c.plan})
+		if errReply != "" {
+			return errReply
 		}
-		for i := range rs {
-			if !visit(c.plan[i], rs[i]) {
+		for i := range results {
+			if !visit(c.plan[i], results[i]) {
 				return ""
 			}
 		}
@@ -54,94 +55,93 @@ func (c *conn) inSteps(op command.Op, keys [][]byte, visit func(command.Command,
 	return ""
 }
 
-// countMany returns a function that answers for how many of many keys something was found.
-func countMany(op command.Op) func(*conn, [][]byte) failure {
-	return func(c *conn, args [][]byte) failure {
+// countChunked returns a handler that applies op in chunks and replies with the number of keys
+// found.
+func countChunked(op command.Op) func(*conn, [][]byte) errorReply {
+	return func(c *conn, args [][]byte) errorReply {
 		n := int64(0)
-		f := c.inSteps(op, args[1:], func(_ command.Command, r command.Result) bool {
+		errReply := c.executeChunked(op, args[1:], func(_ command.Command, r command.Result) bool {
 			if r.Found {
 				n++
 			}
 			return true
 		})
 		c.w.int(n)
-		return f
+		return errReply
 	}
 }
 
-// runRename returns the function for RENAME, or for RENAMENX if condition is set. A rename writes
-// the whole value to the disk.
-func runRename(condition command.Condition) func(*conn, [][]byte) failure {
-	return func(c *conn, args [][]byte) (f failure) {
-		if !isKey(args[1]) || !isKey(args[2]) {
+// runRename returns the handler for RENAME, or for RENAMENX with command.IfAbsent. Renames are
+// throttled because they rewrite the entire value to the journal.
+func runRename(condition command.Condition) func(*conn, [][]byte) errorReply {
+	return func(c *conn, args [][]byte) (errReply errorReply) {
+		if !isValidKey(args[1]) || !isValidKey(args[2]) {
 			return errKeyLength
 		}
 		var r command.Result
-		c.Slot.Release() // Rewrite may wait for other connections
+		c.Slot.Release() // ThrottleRewrite may block
 		c.Tenant.ThrottleRewrite(func() int64 {
 			c.Slot.Acquire()
 			defer c.Slot.Release()
-			cmd := &command.Rename{Header: command.ForKey(c.space, args[1]), NewKey: args[2], NoOverwrite: condition == command.IfAbsent}
-			r, f = c.one(cmd)
+			cmd := &command.Rename{Header: command.ForKey(c.keyspace, args[1]), NewKey: args[2], NoOverwrite: condition == command.IfAbsent}
+			r, errReply = c.doChecked(cmd)
 			return cmd.Response.MovedBytes
 		})
 		c.Slot.Acquire()
-		if f == "" {
-			f = c.proceed()
+		if errReply == "" {
+			errReply = c.yieldOrAbort()
 		}
 		switch {
-		case f != "":
+		case errReply != "":
 		case !r.Found:
-			f = errNoKey
+			errReply = errNoKey
 		case condition == command.Always:
 			c.w.ok()
 		default:
-			c.w.flag(r.Applied)
+			c.w.boolInt(r.Applied)
 		}
-		return f
+		return errReply
 	}
 }
 
 // planFlush returns the plan of FLUSHDB or FLUSHALL. The options ASYNC and SYNC have no effect,
 // because a flush is always fast.
-func planFlush(op command.Op) func(*conn, *call) failure {
-	return func(c *conn, q *call) failure {
+func planFlush(op command.Op) func(*conn, *call) errorReply {
+	return func(c *conn, req *call) errorReply {
 		c.addOp(op, nil)
-		if len(q.args) > 2 || len(q.args) == 2 && !is(q.args[1], "async", "sync") {
+		if len(req.args) > 2 || len(req.args) == 2 && !isKeyword(req.args[1], "async", "sync") {
 			return errSyntax
 		}
 		return ""
 	}
 }
 
-func runDBSize(c *conn, _ [][]byte) failure {
-	cmd := &command.CountKeys{Header: command.Header{Keyspace: c.space}}
-	_, f := c.one(cmd)
+func runDBSize(c *conn, _ [][]byte) errorReply {
+	cmd := &command.CountKeys{Header: command.Header{Keyspace: c.keyspace}}
+	_, errReply := c.doChecked(cmd)
 	c.w.int(cmd.Response.Count)
-	return f
+	return errReply
 }
 
-func runRandomKey(c *conn, _ [][]byte) failure {
-	cmd := &command.RandomKey{Header: command.Header{Keyspace: c.space}, Seed: rand.Uint64()}
-	r, f := c.one(cmd)
+func runRandomKey(c *conn, _ [][]byte) errorReply {
+	cmd := &command.RandomKey{Header: command.Header{Keyspace: c.keyspace}, Seed: rand.Uint64()}
+	r, errReply := c.doChecked(cmd)
 	if r.Found {
-		c.w.bulkText(cmd.Response.Key)
+		c.w.bulkString(cmd.Response.Key)
 	} else {
 		c.w.null()
 	}
-	return f
+	return errReply
 }
 
-// The number of keys that a scan reads at a time: the default and the maximum.
+// Bounds on the number of keys read per scan iteration.
 const (
-	scanCount    = 10
-	maxScanCount = 10_000
-	// leastScanCount is the smallest number of keys that one step of SCAN reads.
-	leastScanCount = 500
+	defaultScanCount = 10
+	maxScanCount     = 10_000
+	minScanCount     = 500
 )
 
-// globOf returns the client's pattern, or a failure if it is too long.
-func globOf(pattern []byte) (*glob, failure) {
+func compileGlob(pattern []byte) (*glob, errorReply) {
 	if len(pattern) > maxPattern {
 		return nil, errLongPattern
 	}
@@ -149,61 +149,64 @@ func globOf(pattern []byte) (*glob, failure) {
 }
 
 const (
-	// stepsAtOnce is after how many matching steps other connections may run. It takes about 10 µs.
-	stepsAtOnce = 1 << 14
-	// keyCost is the memory for one key in the list and in the reply, without the key's bytes.
-	keyCost = 48
+	// globStepsPerYield corresponds to about 10 µs of matching.
+	globStepsPerYield = 1 << 14
+	// keyOverhead is the per-key cost in bytes of the result slice and the reply framing.
+	keyOverhead = 48
 )
 
-// matching returns the keys that match, in the same slice, and the memory that they take. It
-// returns a failure if the answer is no longer needed.
-func (c *conn) matching(g *glob, keys []string) (some []string, size int, f failure) {
-	some, steps := keys[:0], 0
+// filterByPattern filters keys in place and returns the matches with their memory cost in bytes. It
+// fails only if the command is aborted.
+func (c *conn) filterByPattern(g *glob, keys []string) (matches []string, size int, errReply errorReply) {
+	matches, steps := keys[:0], 0
 	for _, key := range keys {
-		if steps += (len(key) + 1) * g.words; steps > stepsAtOnce {
+		steps += (len(key) + 1) * g.words
+		if steps > globStepsPerYield {
 			steps = 0
-			if f := c.proceed(); f != "" {
-				return nil, 0, f
+			if errReply := c.yieldOrAbort(); errReply != "" {
+				return nil, 0, errReply
 			}
 		}
 		if g.match(key) {
-			some = append(some, key)
-			size += len(key) + keyCost
+			matches = append(matches, key)
+			size += len(key) + keyOverhead
 		}
 	}
-	return some, size, ""
+	return matches, size, ""
 }
 
-// scanOf returns a scan of the keys that can match the pattern.
-func (c *conn) scanOf(pattern []byte, count int) *command.Scan {
-	return &command.Scan{Header: command.Header{Keyspace: c.space}, KeyPrefix: literalPrefix(pattern), Limit: count}
+// newScan returns a scan of the keys that can match the pattern.
+func (c *conn) newScan(pattern []byte, count int) *command.Scan {
+	return &command.Scan{Header: command.Header{Keyspace: c.keyspace}, KeyPrefix: literalPrefix(pattern), Limit: count}
 }
 
-func runKeys(c *conn, args [][]byte) failure {
-	g, f := globOf(args[1])
-	if f != "" {
-		return f
+func runKeys(c *conn, args [][]byte) errorReply {
+	g, errReply := compileGlob(args[1])
+	if errReply != "" {
+		return errReply
 	}
-	cmd := c.scanOf(args[1], maxScanCount)
+	cmd := c.newScan(args[1], maxScanCount)
 	var keys []string
 	for size := 0; ; {
-		_, f = c.one(cmd)
-		if f != "" {
-			return f
+		_, errReply = c.doChecked(cmd)
+		if errReply != "" {
+			return errReply
 		}
-		some, more, f := c.matching(g, cmd.Response.Keys)
-		keys, size = append(keys, some...), size+more
-		if f == "" && size-keyCost*len(keys) > c.s.cfg.OutputBuffer {
-			f = errLargeReply
+		matches, matchBytes, errReply := c.filterByPattern(g, cmd.Response.Keys)
+		keys = append(keys, matches...)
+		size += matchBytes
+		if errReply == "" && size-keyOverhead*len(keys) > c.s.cfg.OutputBuffer {
+			errReply = errLargeReply
 		}
-		if f == "" {
-			f = c.take(int64(size))
+		if errReply == "" {
+			errReply = c.ensureMemory(int64(size))
 		}
-		if cmd.Cursor = cmd.Response.Cursor; f == "" && cmd.Cursor > 0 {
-			f = c.proceed()
+		cmd.Cursor = cmd.Response.Cursor
+		if errReply == "" && cmd.Cursor > 0 {
+			errReply = c.yieldOrAbort()
 		}
-		if f != "" {
-			return f
+		if errReply != "" {
+			return errReply
 		}
 		if cmd.Cursor == 0 {
 			c.replyKeys(keys)
@@ -215,63 +218,64 @@ func runKeys(c *conn, args [][]byte) failure {
 func (c *conn) replyKeys(keys []string) {
 	c.w.array(len(keys))
 	for _, key := range keys {
-		if c.w.bulkText(key); c.overflows() {
+		c.w.bulkString(key)
+		if c.shouldAbortReply() {
 			return
 		}
 	}
 }
 
-// runScan answers SCAN cursor with the options MATCH pattern, COUNT n and TYPE name.
-func runScan(c *conn, args [][]byte) failure {
+// runScan handles SCAN cursor [MATCH pattern] [COUNT n] [TYPE name].
+func runScan(c *conn, args [][]byte) errorReply {
 	cursor, err := strconv.ParseUint(string(args[1]), 10, 64)
 	if err != nil {
 		return errCursor
 	}
-	o, f := scanOptions(args[2:])
-	if f != "" {
-		return f
+	o, errReply := parseScanOptions(args[2:])
+	if errReply != "" {
+		return errReply
 	}
-	g, f := globOf(o.pattern)
-	if f != "" {
-		return f
+	g, errReply := compileGlob(o.pattern)
+	if errReply != "" {
+		return errReply
 	}
-	// Each step of a scan reads a whole shard, so small steps would read the same keys many times.
-	// Redis may return more than COUNT keys too.
-	cmd := c.scanOf(o.pattern, max(o.count, leastScanCount))
+	// Each iteration reads an entire shard, so a small COUNT would rescan the same keys many times.
+	// COUNT is only a hint in Redis too.
+	cmd := c.newScan(o.pattern, max(o.count, minScanCount))
 	cmd.Cursor = cursor
-	_, f = c.one(cmd)
-	if f != "" {
-		return f
+	_, errReply = c.doChecked(cmd)
+	if errReply != "" {
+		return errReply
 	}
-	keys, size, f := c.matching(g, cmd.Response.Keys)
-	if f == "" && o.kind != nil {
-		keys, f = c.ofType(keys, o.kind)
+	keys, size, errReply := c.filterByPattern(g, cmd.Response.Keys)
+	if errReply == "" && o.typeName != nil {
+		keys, errReply = c.filterByType(keys, o.typeName)
 	}
-	if f == "" {
-		f = c.take(int64(size))
+	if errReply == "" {
+		errReply = c.ensureMemory(int64(size))
 	}
 	c.w.array(2)
-	c.w.bulkText(strconv.FormatUint(cmd.Response.Cursor, 10))
+	c.w.bulkString(strconv.FormatUint(cmd.Response.Cursor, 10))
 	c.replyKeys(keys)
-	return f
+	return errReply
 }
 
-type scanOption struct {
-	pattern []byte
-	count   int
-	kind    []byte // nil: any type
+type scanOptions struct {
+	pattern  []byte
+	count    int
+	typeName []byte // nil: any type
 }
 
-func scanOptions(args [][]byte) (o scanOption, f failure) {
-	o.pattern, o.count = []byte{'*'}, scanCount
+func parseScanOptions(args [][]byte) (o scanOptions, errReply errorReply) {
+	o = scanOptions{pattern: []byte{'*'}, count: defaultScanCount}
 	for ; len(args) > 0; args = args[2:] {
 		if len(args) == 1 {
 			return o, errSyntax
 		}
 		switch value := args[1]; {
-		case is(args[0], "match"):
+		case isKeyword(args[0], "match"):
 			o.pattern = value
-		case is(args[0], "count"):
+		case isKeyword(args[0], "count"):
 			n, ok := store.ParseInt(value)
 			switch {
 			case !ok:
@@ -280,8 +284,8 @@ func scanOptions(args [][]byte) (o scanOption, f failure) {
 				return o, errSyntax
 			}
 			o.count = int(min(n, maxScanCount))
-		case is(args[0], "type"):
-			o.kind = value
+		case isKeyword(args[0], "type"):
+			o.typeName = value
 		default:
 			return o, errSyntax
 		}
@@ -289,26 +293,26 @@ func scanOptions(args [][]byte) (o scanOption, f failure) {
 	return o, ""
 }
 
-// keysAtOnce is after how many key lookups other connections may run.
-const keysAtOnce = 32
+// lookupsPerYield is the number of type lookups between yields.
+const lookupsPerYield = 32
 
-// ofType returns the keys whose values have this type.
-func (c *conn) ofType(keys []string, kind []byte) (some []string, f failure) {
+// filterByType returns the keys whose values have this type.
+func (c *conn) filterByType(keys []string, typeName []byte) (matches []string, errReply errorReply) {
 	for i, key := range keys {
-		if i%keysAtOnce == keysAtOnce-1 {
-			f = c.proceed()
+		if i%lookupsPerYield == lookupsPerYield-1 {
+			errReply = c.yieldOrAbort()
 		}
-		cmd := &command.TTL{Header: command.ForKey(c.space, []byte(key))}
+		cmd := &command.TTL{Header: command.ForKey(c.keyspace, []byte(key))}
 		var r command.Result
-		if f == "" {
-			r, f = c.one(cmd)
+		if errReply == "" {
+			r, errReply = c.doChecked(cmd)
 		}
-		if f != "" {
-			return nil, f
+		if errReply != "" {
+			return nil, errReply
 		}
-		if bytes.EqualFold([]byte(typeOf(r.Found, &cmd.Response)), kind) {
-			some = append(some, key)
+		if bytes.EqualFold([]byte(typeOf(r.Found, &cmd.Response)), typeName) {
+			matches = append(matches, key)
 		}
 	}
-	return some, ""
+	return matches, ""
 }

@@ -6,20 +6,19 @@ import (
 	"strings"
 )
 
-// maxScript is the longest script that is compared, in bytes. All known scripts are much shorter.
+// maxScript is the maximum size in bytes of a script to normalize. Known scripts are far shorter.
 const maxScript = 4 << 10
 
 // wordBytes are the bytes of names and numbers in Lua.
 const wordBytes = "_0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
-// normalLua returns a script's normal form. It consists of the script's tokens with one space
-// between them. Comments and semicolons are left out, strings are in double quotes, and command
-// names (the first argument of redis.call) are in lower case. Two scripts with the same normal form
-// do the same.
+// normalizeLua returns the canonical form of a script: tokens separated by single spaces, without
+// comments or semicolons, with double-quoted strings and lowercase redis.call command names.
+// Scripts with the same canonical form are equivalent.
 //
 // It returns false for syntax that no known script uses: long strings and comments, escapes, and
 // spaces or quotes inside strings.
-func normalLua(text []byte) (normal string, ok bool) {
+func normalizeLua(text []byte) (normalized string, ok bool) {
 	if len(text) > maxScript {
 		return "", false
 	}
@@ -40,18 +39,19 @@ func normalLua(text []byte) (normal string, ok bool) {
 		if token[0] == '"' && slices.Equal(tokens[max(0, len(tokens)-4):], []string{"redis", ".", "call", "("}) {
 			token = strings.ToLower(token)
 		}
-		tokens, text = append(tokens, token), text[length:]
+		tokens = append(tokens, token)
+		text = text[length:]
 	}
 }
 
-// nextToken returns the token at the beginning of text, and its length there. The length is 0 if no
-// known script has such a token.
+// nextToken returns the first token of text and the bytes consumed, or 0 for unsupported syntax.
 func nextToken(text []byte) (token string, length int) {
 	word := func(text []byte) string { return string(text[:len(text)-len(bytes.TrimLeft(text, wordBytes))]) }
 	switch b := text[0]; {
 	case b == '"' || b == '\'':
 		token = word(text[1:])
-		if length = len(token) + 2; length > len(text) || text[length-1] != b {
+		length = len(token) + 2
+		if length > len(text) || text[length-1] != b {
 			return "", 0
 		}
 		return `"` + token + `"`, length

@@ -2,8 +2,8 @@ package redis
 
 import "testing"
 
-// The scripts in the form in which their libraries send them.
-var scriptsInUse = map[string]string{
+// libraryScripts holds scripts as client libraries send them.
+var libraryScripts = map[string]string{
 	"phpredis' session handler": `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`,
 	"Laravel's release": `if redis.call("get",KEYS[1]) == ARGV[1] then
     return redis.call("del",KEYS[1])
@@ -27,20 +27,18 @@ end`,
 if redis.call("get", KEYS[1]) == ARGV[1] then -- it is
 	return redis.call("del", KEYS[1])
 else return 0 end -- done`,
-	"turned round": `if ARGV[1] == redis.call("get",KEYS[1]) then return redis.call("unlink",KEYS[1]) end return 0`,
+	"swapped operands": `if ARGV[1] == redis.call("get",KEYS[1]) then return redis.call("unlink",KEYS[1]) end return 0`,
 }
 
-func TestScriptsInUseAreKnown(t *testing.T) {
-	for name, text := range scriptsInUse {
-		if normal, ok := normalLua([]byte(text)); !ok || knownScripts[normal] == nil {
-			t.Errorf("%s: not known as %q", name, normal)
+func TestScripts_RecognizesLibraryScripts(t *testing.T) {
+	for name, text := range libraryScripts {
+		if normalized, ok := normalizeLua([]byte(text)); !ok || knownScripts[normalized] == nil {
+			t.Errorf("%s: not recognized; normalized to %q", name, normalized)
 		}
 	}
 }
 
-// TestScriptsThatOnlyLookLikeThem: A script that differs in more than its spacing is not a known
-// script.
-func TestScriptsThatOnlyLookLikeThem(t *testing.T) {
+func TestScripts_RejectsNearMatches(t *testing.T) {
 	for _, text := range []string{
 		"",
 		`return 1`,
@@ -60,24 +58,24 @@ func TestScriptsThatOnlyLookLikeThem(t *testing.T) {
 		`return redis.call('exists',KEYS[1])<2 and redis.call('setex',KEYS[1],ARGV[2],ARGV[1])`,
 		`r e turn redis.call('exists',KEYS[1])<1 and redis.call('setex',KEYS[1],ARGV[2],ARGV[1])`,
 	} {
-		if normal, ok := normalLua([]byte(text)); ok && knownScripts[normal] != nil {
-			t.Errorf("taken for a known script: %s", text)
+		if normalized, ok := normalizeLua([]byte(text)); ok && knownScripts[normalized] != nil {
+			t.Errorf("incorrectly recognized: %s", text)
 		}
 	}
 }
 
-func FuzzNormalLua(f *testing.F) {
-	for _, text := range scriptsInUse {
+func FuzzNormalizeLua(f *testing.F) {
+	for _, text := range libraryScripts {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		normal, ok := normalLua(text)
+		normalized, ok := normalizeLua(text)
 		// Spaces between the tokens may make the normal form longer than the script.
-		if !ok || len(normal) > maxScript {
+		if !ok || len(normalized) > maxScript {
 			return
 		}
-		if again, ok := normalLua([]byte(normal)); !ok || again != normal {
-			t.Errorf("the normal form of %q is %q, and of that %q (%v)", text, normal, again, ok)
+		if again, ok := normalizeLua([]byte(normalized)); !ok || again != normalized {
+			t.Errorf("normalizeLua is not idempotent: %q -> %q -> %q (ok = %v)", text, normalized, again, ok)
 		}
 	})
 }

@@ -6,12 +6,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics has the metrics of the Redis endpoint.
+// Metrics holds the Prometheus collectors of the Redis endpoint.
 type Metrics struct {
-	commands   *prometheus.CounterVec        // by name and outcome
-	served     map[string]prometheus.Counter // the counters with outcome ok, by name
-	malformed  prometheus.Counter
-	turnedAway prometheus.Counter
+	commands  *prometheus.CounterVec        // by name and outcome
+	successes map[string]prometheus.Counter // the counters with outcome ok, by name
+	malformed prometheus.Counter
+	rejected  prometheus.Counter
 
 	unsupported *unsupportedTracker
 }
@@ -22,29 +22,29 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		Name: "coatcheck_resp_commands_total", Help: "Redis commands, by name and outcome (ok or the error prefix).",
 	}, []string{"command", "outcome"})
 	m := &Metrics{
-		commands: commands,
-		served:   make(map[string]prometheus.Counter),
+		commands:  commands,
+		successes: make(map[string]prometheus.Counter),
 		malformed: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "coatcheck_resp_connections_malformed_total", Help: "Redis connections closed because of a malformed or oversized command.",
 		}),
-		turnedAway: prometheus.NewCounter(prometheus.CounterOpts{
+		rejected: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "coatcheck_resp_connections_rejected_total", Help: "Connections rejected because redis.connections was reached.",
 		}),
 		unsupported: newUnsupportedTracker(r),
 	}
 	for name := range newTable() {
-		m.served[name] = commands.WithLabelValues(name, "ok")
+		m.successes[name] = commands.WithLabelValues(name, "ok")
 	}
-	r.MustRegister(commands, m.malformed, m.turnedAway)
+	r.MustRegister(commands, m.malformed, m.rejected)
 	return m
 }
 
-// count counts one answered command. cmd is nil if the command does not exist. class is the first
-// word of the error, or empty.
+// count records a completed command. cmd is nil for an unknown command, and class is the error
+// prefix, or empty on success.
 func (m *Metrics) count(cmd *commandSpec, class string) {
 	switch {
 	case class == "":
-		cmd.served.Inc()
+		cmd.successes.Inc()
 	case cmd == nil:
 		m.commands.WithLabelValues("unknown", strings.ToLower(class)).Inc()
 	default:

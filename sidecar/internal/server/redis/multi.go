@@ -7,17 +7,18 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// transaction has the commands that a client has queued after MULTI. It is nil outside of MULTI.
+// transaction holds the commands queued since MULTI. Its methods accept a nil receiver, which means
+// that no transaction is open.
 type transaction struct {
 	calls   []call
 	bytes   int  // size of the arguments
-	spoiled bool // a command could not be queued
+	aborted bool // a command could not be queued
 }
 
-// spoil makes the later EXEC fail.
-func (t *transaction) spoil() {
+// markAborted makes EXEC fail with EXECABORT.
+func (t *transaction) markAborted() {
 	if t != nil {
-		t.spoiled = true
+		t.aborted = true
 	}
 }
 
@@ -37,35 +38,35 @@ func (t *transaction) queued() int {
 	return len(t.calls)
 }
 
-// argumentCost is the memory for a queued argument, without its bytes.
-const argumentCost = 32
+// argumentOverhead is the bookkeeping cost of a queued argument, in bytes.
+const argumentOverhead = 32
 
-func (c *conn) queue(cmd *commandSpec, args [][]byte) failure {
+func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	t := c.multi
 	size := 0
 	for _, arg := range args {
-		size += len(arg) + argumentCost
+		size += len(arg) + argumentOverhead
 	}
 	switch {
-	case cmd.has(notInMulti):
-		t.spoil()
+	case cmd.has(flagNoMulti):
+		t.markAborted()
 		c.reportUnsupported(kindTransaction, cmd.name)
 		return errNotInMulti
 	case t.bytes+size > c.in.limits.size || len(t.calls) >= c.in.limits.args:
-		t.spoil()
+		t.markAborted()
 		return "ERR the transaction is too large (redis.max_command, redis.max_arguments)"
 	}
-	own := make([][]byte, len(args))
+	cloned := make([][]byte, len(args))
 	for i, arg := range args {
-		own[i] = bytes.Clone(arg)
+		cloned[i] = bytes.Clone(arg)
 	}
 	t.bytes += size
-	t.calls = append(t.calls, call{cmd: cmd, args: own, reply: cmd.reply})
+	t.calls = append(t.calls, call{cmd: cmd, args: cloned, reply: cmd.reply})
 	c.w.simple("QUEUED")
 	return ""
 }
 
-func runMulti(c *conn, _ [][]byte) failure {
+func runMulti(c *conn, _ [][]byte) errorReply {
 	if c.multi != nil {
 		return "ERR MULTI calls can not be nested"
 	}
@@ -74,7 +75,7 @@ func runMulti(c *conn, _ [][]byte) failure {
 	return ""
 }
 
-func runDiscard(c *conn, _ [][]byte) failure {
+func runDiscard(c *conn, _ [][]byte) errorReply {
 	if c.multi == nil {
 		return "ERR DISCARD without MULTI"
 	}
@@ -89,9 +90,9 @@ func (c *conn) endTransaction() {
 	c.watches = watchSet{}
 }
 
-// runExec atomically checks the watched keys and runs all queued commands. If a command is invalid
-// or the store refuses it, the others run anyway.
-func runExec(c *conn, _ [][]byte) failure {
+// runExec atomically checks the watched keys and executes the queued commands. As in Redis, an
+// error in one command does not prevent the others from executing.
+func runExec(c *conn, _ [][]byte) errorReply {
 	t := c.multi
 	if t == nil {
 		return "ERR EXEC without MULTI"
@@ -99,30 +100,30 @@ func runExec(c *conn, _ [][]byte) failure {
 	watches := c.watches
 	c.endTransaction()
 	switch {
-	case t.spoiled:
+	case t.aborted:
 		return errExecAbort
 	case watches.failed != "":
 		return execAborted(watches.failed)
 	}
-	steps := len(watches.tokens)
+	planSize := len(watches.tokens)
 	for i := range t.calls {
-		steps += t.calls[i].cmd.steps(len(t.calls[i].args))
+		planSize += t.calls[i].cmd.planSize(len(t.calls[i].args))
 	}
-	if f := c.makePlan(steps); f != "" {
-		return f
+	if errReply := c.resetPlan(planSize); errReply != "" {
+		return errReply
 	}
 	db := c.db
 	ends := c.planAll(t.calls)
 	c.planWatchChecks(watches)
-	var rs []command.Result
+	var results []command.Result
 	if len(c.plan) > 0 {
-		var f failure
-		rs, f = c.decideAll(&command.Batch{Commands: c.plan, Atomic: true})
-		if f != "" {
+		var errReply errorReply
+		results, errReply = c.executeBatch(&command.Batch{Commands: c.plan, Atomic: true})
+		if errReply != "" {
 			c.selectDB(db) // planning has applied any queued SELECT
-			return f
+			return errReply
 		}
-		if len(rs) == 0 { // a watched key was modified
+		if len(results) == 0 { // a watched key was modified
 			c.selectDB(db)
 			c.w.nullArray()
 			return ""
@@ -131,10 +132,12 @@ func runExec(c *conn, _ [][]byte) failure {
 	c.w.array(len(t.calls))
 	from := 0
 	for i := range t.calls {
-		q := &t.calls[i]
-		q.cmds, q.rs = c.plan[from:ends[i]], rs[from:ends[i]]
+		req := &t.calls[i]
+		req.cmds = c.plan[from:ends[i]]
+		req.results = results[from:ends[i]]
 		from = ends[i]
-		if c.answer(q); c.overflows() {
+		c.writeReply(req)
+		if c.shouldAbortReply() {
 			break
 		}
 	}
@@ -145,9 +148,10 @@ func runExec(c *conn, _ [][]byte) failure {
 func (c *conn) planAll(calls []call) (ends []int) {
 	c.plan = c.plan[:0]
 	for i := range calls {
-		q := &calls[i]
+		req := &calls[i]
 		from := len(c.plan)
-		if q.failed = c.planCall(q); q.failed != "" {
+		req.failed = c.planCall(req)
+		if req.failed != "" {
 			c.plan = c.plan[:from]
 		}
 		ends = append(ends, len(c.plan))

@@ -10,15 +10,15 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// errIncomplete is returned when the end of the command has not arrived yet.
-var errIncomplete = errors.New("the command is not complete")
+// errIncomplete is returned when the parser needs more input.
+var errIncomplete = errors.New("incomplete command")
 
-// protocolError is an error in the client's data, in the words of Redis.
+// protocolError describes malformed input, using the same wording as Redis.
 type protocolError string
 
 func (e protocolError) Error() string { return "Protocol error: " + string(e) }
 
-// maxLine is the longest line, in bytes. A line is a header or an inline command.
+// maxLine is the maximum length of a header or inline command, in bytes.
 const maxLine = 64 << 10
 
 type readLimits struct {
@@ -26,121 +26,121 @@ type readLimits struct {
 	size int // bytes per command, with headers
 }
 
-// unknownLimits are the limits before authentication. Redis has the same ones.
-var unknownLimits = readLimits{args: 10, size: 16 << 10}
+// unauthenticatedLimits match the limits that Redis applies before AUTH.
+var unauthenticatedLimits = readLimits{args: 10, size: 16 << 10}
 
-// reader splits the received bytes into commands. It remembers its position, so it does not parse a
-// command again when more bytes arrive. It allocates memory only for arguments that have arrived.
+// reader is an incremental RESP command parser. It resumes where it stopped when more input
+// arrives, and allocates only for arguments that it has received.
 type reader struct {
-	limits readLimits
-	buf    []byte // received bytes; the current command begins at start
-	start  int
-	pos    int      // end of the parsed part
-	wanted int      // number of arguments that have not been parsed
-	bulk   int      // length of the current argument; -1: its header comes next
-	ends   []span   // parsed arguments, relative to start
-	args   [][]byte // built from ends when the command is complete
+	limits        readLimits
+	buf           []byte // received bytes; the current command begins at start
+	start         int
+	pos           int      // end of the parsed part
+	remainingArgs int      // number of arguments that have not been parsed
+	bulkLen       int      // length of the current argument; -1: its header comes next
+	spans         []span   // parsed arguments, relative to start
+	args          [][]byte // built from spans once the command is complete
 }
 
 type span struct{ from, to int }
 
-func newReader(limits readLimits) reader { return reader{limits: limits, bulk: -1} }
+func newReader(limits readLimits) reader { return reader{limits: limits, bulkLen: -1} }
 
 // next returns the arguments of the next command, at least one. They are valid until more data is
 // read into the buffer.
 func (r *reader) next() ([][]byte, error) {
 	for {
 		if r.pos == r.start {
-			if err := r.begin(); err != nil {
+			if err := r.beginCommand(); err != nil {
 				return nil, err
 			}
 		}
-		for r.wanted > 0 {
-			if err := r.argument(); err != nil {
+		for r.remainingArgs > 0 {
+			if err := r.readArgument(); err != nil {
 				return nil, err
 			}
 		}
-		if len(r.ends) > 0 {
-			return r.finish(), nil
+		if len(r.spans) > 0 {
+			return r.finishCommand(), nil
 		}
 		r.start = r.pos // an empty command
 	}
 }
 
-// begin reads the number of arguments. A line without that number is an inline command.
-func (r *reader) begin() error {
+// beginCommand parses an array header or an entire inline command.
+func (r *reader) beginCommand() error {
 	if r.start == len(r.buf) {
 		return errIncomplete
 	}
 	if r.buf[r.start] != '*' {
-		return r.inline()
+		return r.readInline()
 	}
-	n, err := r.header("multibulk length", "too big mbulk count string")
+	n, err := r.readLength("multibulk length", "too big mbulk count string")
 	if err != nil {
 		return err
 	}
 	if n > r.limits.args {
-		return r.tooMany("multibulk length")
+		return r.limitError("multibulk length")
 	}
-	r.wanted = max(n, 0)
+	r.remainingArgs = max(n, 0)
 	return nil
 }
 
-// tooMany returns the error for a number above its limit. Redis uses different words before and
-// after AUTH.
-func (r *reader) tooMany(what string) error {
-	if r.limits == unknownLimits {
-		return protocolError("unauthenticated " + what)
+// limitError reports an oversized length field. Redis words this differently before AUTH.
+func (r *reader) limitError(field string) error {
+	if r.limits == unauthenticatedLimits {
+		return protocolError("unauthenticated " + field)
 	}
-	return protocolError("invalid " + what)
+	return protocolError("invalid " + field)
 }
 
-// argument reads one argument with its header.
-func (r *reader) argument() error {
-	if r.bulk < 0 {
+// readArgument reads one argument with its header.
+func (r *reader) readArgument() error {
+	if r.bulkLen < 0 {
 		if r.pos == len(r.buf) {
 			return errIncomplete
 		}
 		if c := r.buf[r.pos]; c != '$' {
 			return protocolError(fmt.Sprintf("expected '$', got '%c'", c))
 		}
-		n, err := r.header("bulk length", "too big bulk count string")
+		n, err := r.readLength("bulk length", "too big bulk count string")
 		if err != nil {
 			return err
 		}
 		if n < 0 || n > r.limits.size {
-			return r.tooMany("bulk length")
+			return r.limitError("bulk length")
 		}
-		r.bulk = n
+		r.bulkLen = n
 	}
-	if r.pos-r.start+r.bulk > r.limits.size {
+	if r.pos-r.start+r.bulkLen > r.limits.size {
 		return protocolError("the command is too large")
 	}
-	end := r.pos + r.bulk + 2
+	end := r.pos + r.bulkLen + 2
 	if end > len(r.buf) {
 		return errIncomplete
 	}
-	r.ends = append(r.ends, span{r.pos - r.start, r.pos - r.start + r.bulk})
-	r.pos, r.bulk = end, -1
-	r.wanted--
+	r.spans = append(r.spans, span{r.pos - r.start, r.pos - r.start + r.bulkLen})
+	r.pos = end
+	r.bulkLen = -1
+	r.remainingArgs--
 	return nil
 }
 
-// header reads the number in the line at pos, after the first byte.
-func (r *reader) header(what, tooLong string) (int, error) {
-	line, err := r.line(tooLong)
+// readLength consumes a header line and returns the length that follows its type byte.
+func (r *reader) readLength(field, tooLong string) (int, error) {
+	line, err := r.peekLine(tooLong)
 	if err != nil {
 		return 0, err
 	}
 	n, ok := store.ParseInt(bytes.TrimSuffix(line[1:], []byte{'\r'}))
 	if !ok || n > 1<<31-1 {
-		return 0, protocolError("invalid " + what)
+		return 0, protocolError("invalid " + field)
 	}
 	r.pos += len(line) + 1
 	return int(max(n, -1)), nil
 }
 
-func (r *reader) line(tooLong string) ([]byte, error) {
+func (r *reader) peekLine(tooLong string) ([]byte, error) {
 	rest := r.buf[r.pos:]
 	end := bytes.IndexByte(rest[:min(len(rest), maxLine)], '\n')
 	switch {
@@ -152,24 +152,24 @@ func (r *reader) line(tooLong string) ([]byte, error) {
 	return nil, errIncomplete
 }
 
-func (r *reader) finish() [][]byte {
+func (r *reader) finishCommand() [][]byte {
 	r.args = r.args[:0]
-	for _, s := range r.ends {
+	for _, s := range r.spans {
 		r.args = append(r.args, r.buf[r.start+s.from:r.start+s.to:r.start+s.to])
 	}
-	r.ends = r.ends[:0]
+	r.spans = r.spans[:0]
 	r.start = r.pos
 	return r.args
 }
 
-// inline reads an inline command: a line of words, as a person types it.
-func (r *reader) inline() error {
-	line, err := r.line("too big inline request")
+// readInline parses an inline command: one line of space-separated arguments.
+func (r *reader) readInline() error {
+	line, err := r.peekLine("too big inline request")
 	if err != nil {
 		return err
 	}
 	if len(line) > r.limits.size {
-		return r.tooMany("bulk length")
+		return r.limitError("bulk length")
 	}
 	from := r.pos - r.start
 	r.pos += len(line) + 1
@@ -178,9 +178,9 @@ func (r *reader) inline() error {
 		return protocolError("unbalanced quotes in request")
 	}
 	if len(words) > r.limits.args {
-		return r.tooMany("multibulk length")
+		return r.limitError("multibulk length")
 	}
-	r.ends = append(r.ends, words...)
+	r.spans = append(r.spans, words...)
 	return nil
 }
 
@@ -206,7 +206,7 @@ func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' || c == 0 
 // unquote removes the quotes from the first word of b, in place. It returns the length of the
 // result and the number of bytes read.
 func unquote(b []byte) (length, used int, ok bool) {
-	quote := byte(0) // that is open
+	quote := byte(0) // the open quote character, if any
 	for used < len(b) {
 		c, n := b[used], 1
 		switch {
@@ -223,7 +223,8 @@ func unquote(b []byte) (length, used int, ok bool) {
 			c, n = unescape(b[used:], quote)
 		}
 		b[length] = c
-		length, used = length+1, used+n
+		length++
+		used += n
 	}
 	return length, used, quote == 0
 }
@@ -253,32 +254,33 @@ func unescape(b []byte, quote byte) (c byte, used int) {
 	return b[1], 2
 }
 
-// used returns how many bytes of buf belong to commands that next has returned, and forgets buf.
-// The caller sets buf again when more bytes have arrived: to the other bytes, and those.
-func (r *reader) used() int {
+// consume detaches buf and returns the number of bytes occupied by completed commands. To resume,
+// the caller sets buf to the unconsumed remainder followed by the new input.
+func (r *reader) consume() int {
 	n := r.start
 	r.pos -= n
-	r.start, r.buf = 0, nil
+	r.start = 0
+	r.buf = nil
 	return n
 }
 
-// keptArguments is the largest number of arguments whose memory is kept between commands.
-const keptArguments = 256
+// maxRetainedArgs is the largest argument capacity that a reader retains for reuse.
+const maxRetainedArgs = 256
 
-// forget drops the references to the arguments that next returned.
-func (r *reader) forget() {
-	if cap(r.args) > keptArguments {
+// releaseArgs drops the references to the arguments that next returned.
+func (r *reader) releaseArgs() {
+	if cap(r.args) > maxRetainedArgs {
 		r.args = nil
 	}
 	clear(r.args[:cap(r.args)])
-	if len(r.ends) == 0 && cap(r.ends) > keptArguments {
-		r.ends = nil
+	if len(r.spans) == 0 && cap(r.spans) > maxRetainedArgs {
+		r.spans = nil
 	}
 }
 
-// extra returns the memory for the arguments outside of the buffer, in bytes. The part that a
-// connection always keeps does not count. Short arguments use more memory here than in the buffer.
-func (r *reader) extra() int {
+// overheadBytes returns the size of the argument index beyond maxRetainedArgs entries. For short
+// arguments it exceeds the size of the input itself.
+func (r *reader) overheadBytes() int {
 	const span, arg = int(unsafe.Sizeof(span{})), int(unsafe.Sizeof([]byte{}))
-	return max(0, cap(r.ends)-keptArguments)*span + max(0, cap(r.args)-keptArguments)*arg
+	return max(0, cap(r.spans)-maxRetainedArgs)*span + max(0, cap(r.args)-maxRetainedArgs)*arg
 }

@@ -12,18 +12,17 @@ import (
 
 var testLimits = readLimits{args: 100, size: 64 << 10}
 
-// readAll feeds the bytes in pieces, which cut determines. It returns the commands and the error at
-// the end.
-func readAll(in []byte, limits readLimits, cut func(left int) int) (commands [][]string, err error) {
+// readAll parses the input in chunks and returns the commands and the final error.
+func readAll(in []byte, limits readLimits, chunkSize func(remaining int) int) (commands [][]string, err error) {
 	r := newReader(limits)
-	var arrived []byte
+	var received []byte
 	for {
 		args, err := r.next()
 		switch {
 		case errors.Is(err, errIncomplete) && len(in) > 0:
-			n := cut(len(in))
-			arrived = append(arrived[r.used():], in[:n]...)
-			r.buf, in = arrived, in[n:]
+			n := chunkSize(len(in))
+			received = append(received[r.consume():], in[:n]...)
+			r.buf, in = received, in[n:]
 		case err != nil:
 			return commands, err
 		default:
@@ -36,64 +35,63 @@ func readAll(in []byte, limits readLimits, cut func(left int) int) (commands [][
 	}
 }
 
-func whole(left int) int { return left }
+func singleChunk(remaining int) int { return remaining }
 
 func TestReader(t *testing.T) {
 	for _, c := range []struct {
-		what, in string
+		name, in string
 		want     [][]string
-		err      string // empty: more data could follow
+		err      string // empty means errIncomplete
 	}{
-		{"a command", "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", [][]string{{"GET", "k"}}, ""},
+		{"single command", "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", [][]string{{"GET", "k"}}, ""},
 		{"two", "*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nPING\r\n", [][]string{{"PING"}, {"PING"}}, ""},
 		{"an empty argument", "*2\r\n$1\r\na\r\n$0\r\n\r\n", [][]string{{"a", ""}}, ""},
-		{"bytes of every kind", "*1\r\n$6\r\n\x00\r\n$*\xff\r\n", [][]string{{"\x00\r\n$*\xff"}}, ""},
+		{"binary data", "*1\r\n$6\r\n\x00\r\n$*\xff\r\n", [][]string{{"\x00\r\n$*\xff"}}, ""},
 		{"empty commands", "*0\r\n*-1\r\n\r\n\n   \r\n*1\r\n$1\r\nx\r\n", [][]string{{"x"}}, ""},
 		{"words", "SET k v\r\nget  k \n", [][]string{{"SET", "k", "v"}, {"get", "k"}}, ""},
 		{"quoted words", `a "b c" 'd e' "\x41\n\t\\\"" 'it\'s' ""` + "\n", [][]string{{"a", "b c", "d e", "A\n\t\\\"", "it's", ""}}, ""},
-		{"a quote that does not end", "a \"b\n", nil, "unbalanced quotes"},
-		{"a quote that does not end the word", "a \"b\"c\n", nil, "unbalanced quotes"},
-		{"half a command", "*2\r\n$3\r\nGET\r\n$1\r\n", nil, ""},
-		{"no number", "*x\r\n", nil, "invalid multibulk length"},
-		{"no length", "*1\r\n$x\r\n", nil, "invalid bulk length"},
+		{"unterminated quote", "a \"b\n", nil, "unbalanced quotes"},
+		{"text after closing quote", "a \"b\"c\n", nil, "unbalanced quotes"},
+		{"partial command", "*2\r\n$3\r\nGET\r\n$1\r\n", nil, ""},
+		{"non-numeric count", "*x\r\n", nil, "invalid multibulk length"},
+		{"non-numeric length", "*1\r\n$x\r\n", nil, "invalid bulk length"},
 		{"a negative length", "*1\r\n$-1\r\n", nil, "invalid bulk length"},
-		{"no argument", "*1\r\nGET\r\n", nil, "expected '$', got 'G'"},
+		{"missing bulk header", "*1\r\nGET\r\n", nil, "expected '$', got 'G'"},
 		{"too many arguments", "*101\r\n", nil, "invalid multibulk length"},
-		{"more arguments than can be counted", "*9223372036854775807\r\n", nil, "invalid multibulk length"},
-		{"more than that", "*99999999999999999999\r\n", nil, "invalid multibulk length"},
+		{"count overflows int32", "*9223372036854775807\r\n", nil, "invalid multibulk length"},
+		{"count overflows int64", "*99999999999999999999\r\n", nil, "invalid multibulk length"},
 		{"a long argument", "*1\r\n$65537\r\n", nil, "invalid bulk length"},
 		{"a long command", "*2\r\n$40000\r\n" + strings.Repeat("x", 40000) + "\r\n$40000\r\n", nil, "too large"},
 		{"a long header", "*" + strings.Repeat("1", maxLine), nil, "too big mbulk count"},
 		{"a long length", "*1\r\n$" + strings.Repeat("1", maxLine), nil, "too big bulk count"},
 		{"a long line", strings.Repeat("x", maxLine), nil, "too big inline request"},
 	} {
-		t.Run(c.what, func(t *testing.T) {
-			for _, cut := range []func(int) int{whole, func(int) int { return 1 }, func(left int) int { return min(left, 7) }} {
-				got, err := readAll([]byte(c.in), testLimits, cut)
+		t.Run(c.name, func(t *testing.T) {
+			for _, chunkSize := range []func(int) int{singleChunk, func(int) int { return 1 }, func(remaining int) int { return min(remaining, 7) }} {
+				got, err := readAll([]byte(c.in), testLimits, chunkSize)
 				if !reflect.DeepEqual(got, c.want) {
 					t.Errorf("got %q, want %q", got, c.want)
 				}
 				if c.err == "" && !errors.Is(err, errIncomplete) || !strings.Contains(err.Error(), c.err) {
-					t.Errorf("it ended with %v, want %q", err, c.err)
+					t.Errorf("error = %v, want %q", err, c.err)
 				}
 			}
 		})
 	}
 }
 
-func TestReaderOfAnUnknownClientTakesLittle(t *testing.T) {
+func TestReader_EnforcesUnauthenticatedLimits(t *testing.T) {
 	for in, want := range map[string]string{
 		"*11\r\n":          "unauthenticated multibulk length",
 		"*1\r\n$16385\r\n": "unauthenticated bulk length",
 	} {
-		if _, err := readAll([]byte(in), unknownLimits, whole); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := readAll([]byte(in), unauthenticatedLimits, singleChunk); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", in, err, want)
 		}
 	}
 }
 
-// TestReaderDoesNotTrustLengths: A large length or count alone uses neither memory nor time.
-func TestReaderDoesNotTrustLengths(t *testing.T) {
+func TestReader_DoesNotPreallocateDeclaredLengths(t *testing.T) {
 	limits := readLimits{args: 1 << 30, size: 1 << 30}
 	for _, in := range []string{"*1000000000\r\n", "*1\r\n$1000000000\r\n", "*1000000000\r\n$1000000000\r\nx"} {
 		r := newReader(limits)
@@ -104,33 +102,31 @@ func TestReaderDoesNotTrustLengths(t *testing.T) {
 				t.Fatalf("%q: %v", in, err)
 			}
 		}
-		if cap(r.buf) != before || cap(r.ends) > 1 {
-			t.Errorf("%q took %d bytes and %d arguments", in, cap(r.buf), cap(r.ends))
+		if cap(r.buf) != before || cap(r.spans) > 1 {
+			t.Errorf("%q: capacity grew to %d bytes and %d arguments", in, cap(r.buf), cap(r.spans))
 		}
 	}
 }
 
-// TestReaderLooksAtEachByteOnce: A large command that arrives in many pieces is not parsed again
-// for each piece.
-func TestReaderLooksAtEachByteOnce(t *testing.T) {
+func TestReader_ParsesIncrementally(t *testing.T) {
 	const args = 10_000
 	in := []byte(fmt.Sprintf("*%d\r\n%s", args, strings.Repeat("$1\r\nx\r\n", args)))
 	r := newReader(readLimits{args: args, size: len(in)})
 	for i := range in {
 		r.buf = in[:i+1]
-		before := len(r.ends)
+		before := len(r.spans)
 		got, err := r.next()
 		if err == nil {
 			if i != len(in)-1 || len(got) != args {
-				t.Fatalf("ended at byte %d with %d arguments", i, len(got))
+				t.Fatalf("completed at byte %d with %d arguments", i, len(got))
 			}
 			return
 		}
-		if len(r.ends) < before || len(r.ends) > before+1 {
-			t.Fatalf("at byte %d there are %d arguments after %d", i, len(r.ends), before)
+		if len(r.spans) < before || len(r.spans) > before+1 {
+			t.Fatalf("byte %d: %d parsed arguments, previously %d", i, len(r.spans), before)
 		}
 	}
-	t.Fatal("it did not end")
+	t.Fatal("command never completed")
 }
 
 func FuzzReader(f *testing.F) {
@@ -139,28 +135,28 @@ func FuzzReader(f *testing.F) {
 	} {
 		f.Add([]byte(seed), uint8(3))
 	}
-	f.Fuzz(func(t *testing.T, in []byte, piece uint8) {
-		checkReader(t, in, int(piece)+1)
+	f.Fuzz(func(t *testing.T, in []byte, chunkSize uint8) {
+		checkReader(t, in, int(chunkSize)+1)
 	})
 }
 
-// checkReader reads bytes at once and in pieces. The result must be the same and within the limits.
-func checkReader(t *testing.T, in []byte, piece int) {
+// checkReader verifies that parsing respects the limits and is independent of chunk boundaries.
+func checkReader(t *testing.T, in []byte, chunkSize int) {
 	limits := readLimits{args: 20, size: 1 << 10}
-	atOnce, errAtOnce := readAll(bytes.Clone(in), limits, whole)
-	inPieces, errInPieces := readAll(bytes.Clone(in), limits, func(left int) int { return min(left, piece) })
-	if !reflect.DeepEqual(atOnce, inPieces) || errAtOnce.Error() != errInPieces.Error() {
-		t.Fatalf("%q: at once %q (%v), in pieces of %d %q (%v)", in, atOnce, errAtOnce, piece, inPieces, errInPieces)
+	unchunked, errUnchunked := readAll(bytes.Clone(in), limits, singleChunk)
+	chunked, errChunked := readAll(bytes.Clone(in), limits, func(remaining int) int { return min(remaining, chunkSize) })
+	if !reflect.DeepEqual(unchunked, chunked) || errUnchunked.Error() != errChunked.Error() {
+		t.Fatalf("%q: unchunked = %q (%v), in %d-byte chunks = %q (%v)", in, unchunked, errUnchunked, chunkSize, chunked, errChunked)
 	}
-	for _, command := range atOnce {
+	for _, command := range unchunked {
 		if len(command) == 0 || len(command) > limits.args || len(strings.Join(command, "")) > limits.size {
-			t.Fatalf("%q: the command %q is beyond the limits", in, command)
+			t.Fatalf("%q: command %q exceeds the limits", in, command)
 		}
 	}
 }
 
-// TestReaderOfRandomBytes: most begin like the protocol.
-func TestReaderOfRandomBytes(t *testing.T) {
+// Inputs are assembled from protocol fragments so that they get past the first header.
+func TestReader_RandomInput(t *testing.T) {
 	n, seed := 200_000, rand.Uint64()
 	if testing.Short() {
 		n = 50_000

@@ -9,23 +9,23 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
-// writer writes replies in the client's version of the protocol.
+// writer encodes replies in the negotiated RESP version.
 type writer struct {
 	*server.Conn // the replies go to Out
 	resp3        bool
-	class        string // first word of the last error
+	class        string // prefix of the last error
 }
 
-func (w *writer) ok()               { w.Out = redcon.AppendOK(w.Out) }
-func (w *writer) simple(s string)   { w.Out = redcon.AppendString(w.Out, s) }
-func (w *writer) int(n int64)       { w.Out = redcon.AppendInt(w.Out, n) }
-func (w *writer) bulk(b []byte)     { w.Out = redcon.AppendBulk(w.Out, b) }
-func (w *writer) bulkText(s string) { w.Out = redcon.AppendBulkString(w.Out, s) }
-func (w *writer) array(n int)       { w.Out = redcon.AppendArray(w.Out, n) }
+func (w *writer) ok()                 { w.Out = redcon.AppendOK(w.Out) }
+func (w *writer) simple(s string)     { w.Out = redcon.AppendString(w.Out, s) }
+func (w *writer) int(n int64)         { w.Out = redcon.AppendInt(w.Out, n) }
+func (w *writer) bulk(b []byte)       { w.Out = redcon.AppendBulk(w.Out, b) }
+func (w *writer) bulkString(s string) { w.Out = redcon.AppendBulkString(w.Out, s) }
+func (w *writer) array(n int)         { w.Out = redcon.AppendArray(w.Out, n) }
 
-func (w *writer) texts(all ...string) {
+func (w *writer) bulkStrings(all ...string) {
 	for _, s := range all {
-		w.bulkText(s)
+		w.bulkString(s)
 	}
 }
 
@@ -49,7 +49,7 @@ func (w *writer) value(cmd command.Command, r command.Result) {
 	w.Out = append(value.Append(w.Out), "\r\n"...)
 }
 
-func (w *writer) flag(b bool) {
+func (w *writer) boolInt(b bool) {
 	if b {
 		w.int(1)
 		return
@@ -73,8 +73,8 @@ func (w *writer) null() {
 	w.Out = append(w.Out, "$-1\r\n"...)
 }
 
-// mapping begins a map of n pairs. In RESP2 this is an array with 2n elements.
-func (w *writer) mapping(n int) {
+// mapHeader begins a map of n pairs. In RESP2 this is an array with 2n elements.
+func (w *writer) mapHeader(n int) {
 	if !w.resp3 {
 		w.array(2 * n)
 		return
@@ -96,17 +96,19 @@ func (w *writer) header(kind byte, n int) {
 	w.Out = append(w.Out, "\r\n"...)
 }
 
-// text writes text for people. In RESP2 this is a normal string.
-func (w *writer) text(s string) {
+// verbatim writes a RESP3 verbatim string, or a bulk string in RESP2.
+func (w *writer) verbatim(s string) {
 	if !w.resp3 {
-		w.bulkText(s)
+		w.bulkString(s)
 		return
 	}
 	w.header('=', len("txt:")+len(s))
-	w.Out = append(append(append(w.Out, "txt:"...), s...), "\r\n"...)
+	w.Out = append(w.Out, "txt:"...)
+	w.Out = append(w.Out, s...)
+	w.Out = append(w.Out, "\r\n"...)
 }
 
-func (w *writer) fail(f failure) {
-	w.Out = redcon.AppendError(w.Out, string(f))
-	w.class = f.class()
+func (w *writer) fail(errReply errorReply) {
+	w.Out = redcon.AppendError(w.Out, string(errReply))
+	w.class = errReply.class()
 }

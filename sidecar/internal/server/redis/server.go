@@ -17,20 +17,20 @@ type Config struct {
 	Address      string        // for logs
 	Tenants      *tenant.Set   // the tenants of the users
 	Tenant       string        // the tenant of all clients if there are no users
-	Users        Users         // users that may authenticate; empty: no login needed
+	Users        Users         // empty disables authentication
 	Connections  *tenant.Quota // shared by all tenants (redis.connections)
 	MaxArguments int           // limit for one command
 	MaxCommand   int           // limit for one command, in bytes; it also limits values
 	OutputBuffer int           // limit for one reply, in bytes
 	IdleTimeout  time.Duration
-	Timeout      time.Duration // for a command to arrive completely, plus 1 s for each MiB
-	Version      string        // of the daemon
+	Timeout      time.Duration // for receiving a command; extended by 1 s per MiB
+	Version      string        // daemon version, reported by INFO
 	Log          *slog.Logger
 	Metrics      *Metrics
 }
 
-// memoryTimeout is how long a reply may wait for memory. It is longer than a client may take to
-// read its answers, so by then the clients that do not read have been disconnected.
+// memoryTimeout bounds the wait for reply memory. It exceeds the write timeout, so stalled clients
+// are disconnected and their memory is freed first.
 const memoryTimeout = 12 * time.Second
 
 // Server serves one listener and its connections.
@@ -39,27 +39,34 @@ type Server struct {
 	locker *locks.Locker
 	net    *server.Server
 	table  map[string]*commandSpec
-	// subcommands have names such as client|id
+	// subcommands is keyed by names such as "client|id".
 	subcommands map[string]*commandSpec
-	scripts     *scripts
-	login       *login
+	scripts     *scriptCache
+	auth        *authenticator
 	started     time.Time
 	lastID      atomic.Int64
-	stop        context.CancelFunc // ends the checks of passwords
+	stop        context.CancelFunc // cancels pending password checks
 
-	unauthenticated *unauthenticated
+	unauthenticated *unauthenticatedConns
 }
 
 // New returns a server for the listener. Close closes the listener.
 func New(cfg Config, listener net.Listener, l *locks.Locker) *Server {
 	running, stop := context.WithCancel(context.Background())
 	s := &Server{
-		cfg: cfg, locker: l, net: server.New(listener, cfg.Log.With("resp", cfg.Address), memoryTimeout),
-		table: newTable(), subcommands: byName(subcommands()), scripts: newScripts(), login: newLogin(cfg.Users, running.Done()), started: time.Now(), stop: stop,
-		unauthenticated: newUnauthenticated(cfg.Connections.Limit()),
+		cfg:             cfg,
+		locker:          l,
+		net:             server.New(listener, cfg.Log.With("resp", cfg.Address), memoryTimeout),
+		table:           newTable(),
+		subcommands:     byName(subcommands()),
+		scripts:         newScriptCache(),
+		auth:            newAuthenticator(cfg.Users, running.Done()),
+		started:         time.Now(),
+		stop:            stop,
+		unauthenticated: newUnauthenticatedConns(cfg.Connections.Limit()),
 	}
 	for name, cmd := range s.table {
-		cmd.served = cfg.Metrics.served[name]
+		cmd.successes = cfg.Metrics.successes[name]
 	}
 	return s
 }
@@ -67,48 +74,48 @@ func New(cfg Config, listener net.Listener, l *locks.Locker) *Server {
 // Serve accepts connections until Close is called.
 func (s *Server) Serve() error { return s.net.Serve(s.accept) }
 
-// accept begins to serve a connection, or refuses it when a limit is reached.
+// accept starts serving a connection, or rejects it if a limit is reached.
 func (s *Server) accept(nc net.Conn) {
 	c, err := newConn(s, nc)
 	if err != nil {
-		s.net.Log.Warn("connection refused", "error", err)
+		s.net.Log.Warn("connection rejected", "error", err)
 		nc.Close()
 		return
 	}
-	if f := s.admit(c); f != "" {
-		c.w.fail(f)
+	if errReply := s.admit(c); errReply != "" {
+		c.w.fail(errReply)
 		c.Reject()
 		return
 	}
 	if !s.net.Go(c.Conn, c.serve) {
-		c.giveBack()
+		c.releaseQuotas()
 		c.Close()
 	}
 }
 
-// admit counts the connection against the limits. It returns a failure if a limit is reached.
-func (s *Server) admit(c *conn) failure {
-	known := s.login.open()
-	if known && !s.cfg.Connections.TryAcquire(1) || !known && !s.admitUnauthenticated(c) {
-		s.cfg.Metrics.turnedAway.Inc()
+// admit acquires the connection's quotas.
+func (s *Server) admit(c *conn) errorReply {
+	anonymous := s.auth.disabled()
+	if anonymous && !s.cfg.Connections.TryAcquire(1) || !anonymous && !s.admitUnauthenticated(c) {
+		s.cfg.Metrics.rejected.Inc()
 		c.Warn("connection rejected: connection limit reached", "limit", s.cfg.Connections.Limit())
 		return errMaxClients
 	}
-	if !known {
+	if !anonymous {
 		return ""
 	}
-	f := c.setUser(defaultUser, s.cfg.Tenant)
-	if f != "" {
+	errReply := c.setUser(defaultUser, s.cfg.Tenant)
+	if errReply != "" {
 		s.cfg.Connections.Release(1)
 	}
-	return f
+	return errReply
 }
 
 // Connections returns the number of open connections.
 func (s *Server) Connections() int { return s.net.Connections() }
 
-// Close stops accepting connections. Each open connection answers the commands that it has read,
-// and is then closed.
+// Close stops accepting connections and closes each open one after replying to the commands already
+// read.
 func (s *Server) Close() {
 	s.stop()
 	s.net.Close()

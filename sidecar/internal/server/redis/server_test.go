@@ -23,20 +23,20 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// serve starts a server and returns it with its address.
-func serve(t *testing.T, change ...func(*Config)) (*Server, string) {
+// startServer starts a server and returns it with its address.
+func startServer(t *testing.T, options ...func(*Config)) (*Server, string) {
 	t.Helper()
-	s, listener := newServer(t, inMemory(), change...)
+	s, listener := newServer(t, newMemoryExecutor(), options...)
 	go s.Serve()
 	return s, listener.Addr().String()
 }
 
-func inMemory() command.Executor {
+func newMemoryExecutor() command.Executor {
 	return journal.NewLocal(store.New(store.Limits{}), func() int64 { return 1_000_000 }, nil)
 }
 
 // newServer returns a server that does not accept connections yet.
-func newServer(t testing.TB, a command.Executor, change ...func(*Config)) (*Server, net.Listener) {
+func newServer(t testing.TB, a command.Executor, options ...func(*Config)) (*Server, net.Listener) {
 	t.Helper()
 	listener, err := net.Listen("unix", filepath.Join(t.TempDir(), "resp.sock"))
 	if err != nil {
@@ -50,14 +50,13 @@ func newServer(t testing.TB, a command.Executor, change ...func(*Config)) (*Serv
 		MaxArguments: 100, MaxCommand: 1 << 20, OutputBuffer: 1 << 20, Timeout: time.Minute,
 		Log: slog.New(slog.DiscardHandler), Metrics: NewMetrics(registry),
 	}
-	for _, f := range change {
+	for _, f := range options {
 		f(&cfg)
 	}
 	return New(cfg, listener, l), listener
 }
 
-// closes fails the test unless the server closes in time.
-func closes(t *testing.T, s *Server) {
+func mustClose(t *testing.T, s *Server) {
 	t.Helper()
 	closed := make(chan struct{})
 	go func() {
@@ -67,24 +66,23 @@ func closes(t *testing.T, s *Server) {
 	select {
 	case <-closed:
 	case <-time.After(10 * time.Second):
-		t.Fatal("the server still serves a client")
+		t.Fatal("timed out waiting for Close")
 	}
 }
 
-// within fails the test unless done returns true in time.
-func within(t *testing.T, limit time.Duration, what string, done func() bool) {
+// waitFor polls done and fails the test with message on timeout.
+func waitFor(t *testing.T, limit time.Duration, message string, done func() bool) {
 	t.Helper()
-	for began := time.Now(); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > limit {
-			t.Fatal(what)
+	for start := time.Now(); !done(); time.Sleep(5 * time.Millisecond) {
+		if time.Since(start) > limit {
+			t.Fatal(message)
 		}
 	}
 }
 
-// TestAnEndThatComesWithTheLastBytesIsSeen: The poller reports the data and the end of the
-// connection together, and only once.
-func TestAnEndThatComesWithTheLastBytesIsSeen(t *testing.T) {
-	s, path := serve(t)
+// The edge-triggered poller reports the final bytes and EOF as a single event.
+func TestServe_DetectsEOFAfterFinalBytes(t *testing.T) {
+	s, path := startServer(t)
 	defer s.Close()
 	for _, last := range []string{"\r\n", "PING\r\n", "*1\r\n$4\r\nPI", "SET k v\r\n"} {
 		for range 100 {
@@ -93,38 +91,36 @@ func TestAnEndThatComesWithTheLastBytesIsSeen(t *testing.T) {
 			c.Close()
 		}
 	}
-	within(t, 10*time.Second, "connections whose clients have gone are still open", func() bool { return s.Connections() == 0 })
+	waitFor(t, 10*time.Second, "connections remain open after their clients disconnected", func() bool { return s.Connections() == 0 })
 }
 
-// TestCloseEndsThoughAClientKeepsSending: The server answers the data that it has read, and reads
-// no more.
-func TestCloseEndsThoughAClientKeepsSending(t *testing.T) {
-	s, path := serve(t)
+func TestClose_DisconnectsStreamingClient(t *testing.T) {
+	s, path := startServer(t)
 	c := dial(t, path)
 	sent := make(chan error, 1)
 	go func() {
-		_, err := io.Copy(c, repeated("SET key value\r\n"))
+		_, err := io.Copy(c, repeatReader("SET key value\r\n"))
 		sent <- err
 	}()
 	c.expect("+OK")
 	go io.Copy(io.Discard, c.r)
-	closes(t, s)
+	mustClose(t, s)
 	if err := <-sent; err == nil || errors.Is(err, net.ErrClosed) {
-		t.Errorf("the client ended by itself: %v", err)
+		t.Errorf("write error = %v, want a disconnect by the server", err)
 	}
 }
 
-// repeated is an endless text.
-type repeated string
+// repeatReader yields its string indefinitely.
+type repeatReader string
 
-func (r repeated) Read(b []byte) (n int, err error) {
+func (r repeatReader) Read(b []byte) (n int, err error) {
 	for n+len(r) <= len(b) {
 		n += copy(b[n:], r)
 	}
 	return n, nil
 }
 
-// client is the client's end of a connection.
+// client is a minimal RESP client.
 type client struct {
 	net.Conn
 	t testing.TB
@@ -159,29 +155,27 @@ func encode(words ...string) string {
 	return b.String()
 }
 
-// expect reads a line that must begin with this text.
-func (c *client) expect(beginning string) {
+// expect reads one line and fails the test unless it starts with prefix.
+func (c *client) expect(prefix string) {
 	c.t.Helper()
-	if line, err := c.r.ReadString('\n'); err != nil || !strings.HasPrefix(line, beginning) {
-		c.t.Fatalf("answered %q, %v; want %s", line, err, beginning)
+	if line, err := c.r.ReadString('\n'); err != nil || !strings.HasPrefix(line, prefix) {
+		c.t.Fatalf("reply = %q, %v; want prefix %s", line, err, prefix)
 	}
 }
 
-// ends fails the test unless the server closes the connection. It returns the data that arrived
-// before.
-func (c *client) ends() string {
+// readUntilClosed returns the remaining data and fails the test unless the server disconnects.
+func (c *client) readUntilClosed() string {
 	c.t.Helper()
-	said, err := io.ReadAll(c.r)
+	got, err := io.ReadAll(c.r)
 	if err != nil && !errors.Is(err, syscall.ECONNRESET) {
-		c.t.Fatalf("it was not ended: %v, after %q", err, said)
+		c.t.Fatalf("connection was not closed: %v; received %q", err, got)
 	}
-	return string(said)
+	return string(got)
 }
 
-// TestAnIdleClientKeepsNothingOfItsLastCommand: Together, the buffers of many idle clients would
-// exceed the limit.
-func TestAnIdleClientKeepsNothingOfItsLastCommand(t *testing.T) {
-	s, path := serve(t)
+// Buffers pinned by idle connections would bypass the input buffer limit.
+func TestServe_IdleConnectionsReleaseBuffers(t *testing.T) {
+	s, path := startServer(t)
 	defer s.Close()
 	inUse := func() int64 {
 		runtime.GC()
@@ -206,9 +200,9 @@ func TestAnIdleClientKeepsNothingOfItsLastCommand(t *testing.T) {
 		c.expect("+OK")
 	}
 	var grown int64
-	within(t, 10*time.Second, "idle clients keep what they sent", func() bool {
+	waitFor(t, 10*time.Second, "idle connections retain their input buffers", func() bool {
 		grown = inUse() - before
 		return grown < clients*size/4
 	})
-	t.Logf("%d clients keep %d bytes", clients, grown)
+	t.Logf("%d connections retain %d bytes", clients, grown)
 }

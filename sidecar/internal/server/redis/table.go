@@ -33,110 +33,109 @@ func byName(lists ...[]commandSpec) map[string]*commandSpec {
 
 func stringCommands() []commandSpec {
 	return []commandSpec{
-		{name: "get", arity: 2, traits: quick, keys: oneKey, plan: planGet, reply: replyValue},
-		{name: "set", arity: -3, traits: writes, keys: oneKey, plan: planSet, reply: replySet},
-		{name: "setex", arity: 4, traits: writes, keys: oneKey, plan: planSetEx, reply: replyOK},
-		{name: "psetex", arity: 4, traits: writes, keys: oneKey, plan: planSetEx, reply: replyOK},
-		{name: "setnx", arity: 3, traits: writes | quick, keys: oneKey, plan: with(setIfAbsent), reply: replyDone},
-		{name: "getset", arity: 3, traits: writes | quick, keys: oneKey, plan: with(setAndGet), reply: replyValue},
-		{name: "getdel", arity: 2, traits: writes | quick, keys: oneKey, plan: plain(command.OpGetDelete), reply: replyValue},
-		{name: "getex", arity: -2, traits: writes | quick, keys: oneKey, plan: planGetEx, reply: replyValue},
-		{name: "mget", arity: -2, traits: looksAtRefusals, keys: allKeys, plan: forEachKey(command.OpGet), reply: replyMGet, many: runMGet},
-		{name: "mset", arity: -3, traits: writes, keys: keyPairs, plan: planMSet, reply: replyOK},
-		{name: "msetnx", arity: -3, traits: writes | notInMulti, keys: keyPairs, plan: planMSetNX, reply: replyMSetNX},
-		{name: "incr", arity: 2, traits: writes | quick, keys: oneKey, plan: with(increment), reply: replyNumber},
-		{name: "decr", arity: 2, traits: writes | quick, keys: oneKey, plan: with(decrement), reply: replyNumber},
-		{name: "incrby", arity: 3, traits: writes | quick, keys: oneKey, plan: planAdd(1), reply: replyNumber},
-		{name: "decrby", arity: 3, traits: writes | quick, keys: oneKey, plan: planAdd(-1), reply: replyNumber},
-		{name: "incrbyfloat", arity: 3, traits: writes | quick, keys: oneKey, plan: with(incrementFloat), reply: replyValue},
-		{name: "append", arity: 3, traits: writes | quick, keys: oneKey, plan: planAppend, reply: replyLength},
-		{name: "strlen", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpStrlen), reply: replyLength},
-		{name: "delifeq", arity: 3, traits: writes | quick | ends, keys: oneKey, plan: with(deleteIfEqual), reply: replyDone},
-		{name: "delex", arity: -2, traits: writes | quick | ends, keys: oneKey, plan: planDelEx, reply: replyDone},
+		{name: "get", arity: 2, flags: flagFast, keys: oneKey, plan: planGet, reply: replyValue},
+		{name: "set", arity: -3, flags: flagWrite, keys: oneKey, plan: planSet, reply: replySet},
+		{name: "setex", arity: 4, flags: flagWrite, keys: oneKey, plan: planSetEx, reply: replyOK},
+		{name: "psetex", arity: 4, flags: flagWrite, keys: oneKey, plan: planSetEx, reply: replyOK},
+		{name: "setnx", arity: 3, flags: flagWrite | flagFast, keys: oneKey, plan: planWith(setIfAbsent), reply: replyApplied},
+		{name: "getset", arity: 3, flags: flagWrite | flagFast, keys: oneKey, plan: planWith(setAndGet), reply: replyValue},
+		{name: "getdel", arity: 2, flags: flagWrite | flagFast, keys: oneKey, plan: planOp(command.OpGetDelete), reply: replyValue},
+		{name: "getex", arity: -2, flags: flagWrite | flagFast, keys: oneKey, plan: planGetEx, reply: replyValue},
+		{name: "mget", arity: -2, flags: flagHandlesErrors, keys: allKeys, plan: planEachKey(command.OpGet), reply: replyMGet, runChunked: runMGet},
+		{name: "mset", arity: -3, flags: flagWrite, keys: keyPairs, plan: planMSet, reply: replyOK},
+		{name: "msetnx", arity: -3, flags: flagWrite | flagNoMulti, keys: keyPairs, plan: planMSetNX, reply: replyMSetNX},
+		{name: "incr", arity: 2, flags: flagWrite | flagFast, keys: oneKey, plan: planWith(increment), reply: replyNumber},
+		{name: "decr", arity: 2, flags: flagWrite | flagFast, keys: oneKey, plan: planWith(decrement), reply: replyNumber},
+		{name: "incrby", arity: 3, flags: flagWrite | flagFast, keys: oneKey, plan: planIncrBy(1), reply: replyNumber},
+		{name: "decrby", arity: 3, flags: flagWrite | flagFast, keys: oneKey, plan: planIncrBy(-1), reply: replyNumber},
+		{name: "incrbyfloat", arity: 3, flags: flagWrite | flagFast, keys: oneKey, plan: planWith(incrementFloat), reply: replyValue},
+		{name: "append", arity: 3, flags: flagWrite | flagFast, keys: oneKey, plan: planAppend, reply: replyLength},
+		{name: "strlen", arity: 2, flags: flagFast, keys: oneKey, plan: planOp(command.OpStrlen), reply: replyLength},
+		{name: "delifeq", arity: 3, flags: flagWrite | flagFast | flagRateExempt, keys: oneKey, plan: planWith(deleteIfEqual), reply: replyApplied},
+		{name: "delex", arity: -2, flags: flagWrite | flagFast | flagRateExempt, keys: oneKey, plan: planDelEx, reply: replyApplied},
 	}
 }
 
 func keyCommands() []commandSpec {
 	return []commandSpec{
-		{name: "del", arity: -2, traits: writes, keys: allKeys, plan: forEachKey(command.OpDelete), reply: replyHowMany, many: countMany(command.OpDelete)},
-		{name: "unlink", arity: -2, traits: writes | quick, keys: allKeys, plan: forEachKey(command.OpDelete), reply: replyHowMany, many: countMany(command.OpDelete)},
-		{name: "exists", arity: -2, traits: quick, keys: allKeys, plan: forEachKey(command.OpTTL), reply: replyHowMany, many: countMany(command.OpTTL)},
-		{name: "touch", arity: -2, traits: quick, keys: allKeys, plan: forEachKey(command.OpTTL), reply: replyHowMany, many: countMany(command.OpTTL)},
-		{name: "expire", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
-		{name: "pexpire", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
-		{name: "expireat", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
-		{name: "pexpireat", arity: -3, traits: writes | quick, keys: oneKey, plan: planExpire, reply: replyDone},
-		{name: "persist", arity: 2, traits: writes | quick, keys: oneKey, plan: plain(command.OpExpire), reply: replyDone},
-		{name: "ttl", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpTTL), reply: replyTTL(time.Second)},
-		{name: "pttl", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpTTL), reply: replyTTL(time.Millisecond)},
-		{name: "type", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpTTL), reply: replyType},
-		{name: "rename", arity: 3, traits: writes | notInMulti, keys: twoKeys, run: runRename(command.Always)},
-		{name: "renamenx", arity: 3, traits: writes | notInMulti, keys: twoKeys, run: runRename(command.IfAbsent)},
-		{name: "flushdb", arity: -1, traits: writes, keys: noKeys, plan: planFlush(command.OpFlush), reply: replyOK},
-		{name: "flushall", arity: -1, traits: writes, keys: noKeys, plan: planFlush(command.OpFlushTenant), reply: replyOK},
-		{name: "dbsize", arity: 1, traits: notInMulti, keys: noKeys, run: runDBSize},
-		{name: "randomkey", arity: 1, traits: notInMulti, keys: noKeys, run: runRandomKey},
-		{name: "keys", arity: 2, traits: notInMulti, keys: noKeys, run: runKeys},
-		{name: "scan", arity: -2, traits: notInMulti, keys: noKeys, run: runScan},
+		{name: "del", arity: -2, flags: flagWrite, keys: allKeys, plan: planEachKey(command.OpDelete), reply: replyFoundCount, runChunked: countChunked(command.OpDelete)},
+		{name: "unlink", arity: -2, flags: flagWrite | flagFast, keys: allKeys, plan: planEachKey(command.OpDelete), reply: replyFoundCount, runChunked: countChunked(command.OpDelete)},
+		{name: "exists", arity: -2, flags: flagFast, keys: allKeys, plan: planEachKey(command.OpTTL), reply: replyFoundCount, runChunked: countChunked(command.OpTTL)},
+		{name: "touch", arity: -2, flags: flagFast, keys: allKeys, plan: planEachKey(command.OpTTL), reply: replyFoundCount, runChunked: countChunked(command.OpTTL)},
+		{name: "expire", arity: -3, flags: flagWrite | flagFast, keys: oneKey, plan: planExpire, reply: replyApplied},
+		{name: "pexpire", arity: -3, flags: flagWrite | flagFast, keys: oneKey, plan: planExpire, reply: replyApplied},
+		{name: "expireat", arity: -3, flags: flagWrite | flagFast, keys: oneKey, plan: planExpire, reply: replyApplied},
+		{name: "pexpireat", arity: -3, flags: flagWrite | flagFast, keys: oneKey, plan: planExpire, reply: replyApplied},
+		{name: "persist", arity: 2, flags: flagWrite | flagFast, keys: oneKey, plan: planOp(command.OpExpire), reply: replyApplied},
+		{name: "ttl", arity: 2, flags: flagFast, keys: oneKey, plan: planOp(command.OpTTL), reply: replyTTL(time.Second)},
+		{name: "pttl", arity: 2, flags: flagFast, keys: oneKey, plan: planOp(command.OpTTL), reply: replyTTL(time.Millisecond)},
+		{name: "type", arity: 2, flags: flagFast, keys: oneKey, plan: planOp(command.OpTTL), reply: replyType},
+		{name: "rename", arity: 3, flags: flagWrite | flagNoMulti, keys: twoKeys, run: runRename(command.Always)},
+		{name: "renamenx", arity: 3, flags: flagWrite | flagNoMulti, keys: twoKeys, run: runRename(command.IfAbsent)},
+		{name: "flushdb", arity: -1, flags: flagWrite, keys: noKeys, plan: planFlush(command.OpFlush), reply: replyOK},
+		{name: "flushall", arity: -1, flags: flagWrite, keys: noKeys, plan: planFlush(command.OpFlushTenant), reply: replyOK},
+		{name: "dbsize", arity: 1, flags: flagNoMulti, keys: noKeys, run: runDBSize},
+		{name: "randomkey", arity: 1, flags: flagNoMulti, keys: noKeys, run: runRandomKey},
+		{name: "keys", arity: 2, flags: flagNoMulti, keys: noKeys, run: runKeys},
+		{name: "scan", arity: -2, flags: flagNoMulti, keys: noKeys, run: runScan},
 	}
 }
 
 func hashCommands() []commandSpec {
 	return []commandSpec{
-		{name: "hset", arity: -4, traits: writes | quick, keys: oneKey, plan: planHSet, reply: replyCount},
-		{name: "hmset", arity: -4, traits: writes | quick, keys: oneKey, plan: planHSet, reply: replyOK},
-		{name: "hget", arity: 3, traits: quick, keys: oneKey, plan: with(getFields), reply: replyHGet},
-		{name: "hmget", arity: -3, traits: quick, keys: oneKey, plan: with(getFields), reply: replyHMGet},
-		{name: "hexists", arity: 3, traits: quick, keys: oneKey, plan: with(getFields), reply: replyHExists},
-		{name: "hdel", arity: -3, traits: writes | quick, keys: oneKey, plan: with(deleteFields), reply: replyCount},
-		{name: "hgetall", arity: 2, keys: oneKey, plan: plain(command.OpHashGetAll), reply: replyHGetAll},
-		{name: "hkeys", arity: 2, keys: oneKey, plan: plain(command.OpHashGetAll), reply: replyHKeys},
-		{name: "hvals", arity: 2, keys: oneKey, plan: plain(command.OpHashGetAll), reply: replyHVals},
-		{name: "hlen", arity: 2, traits: quick, keys: oneKey, plan: plain(command.OpHashLen), reply: replyCount},
-		{name: "hincrby", arity: 4, traits: writes | quick | looksAtRefusals, keys: oneKey, plan: planHIncrBy, reply: replyHIncrBy},
+		{name: "hset", arity: -4, flags: flagWrite | flagFast, keys: oneKey, plan: planHSet, reply: replyCount},
+		{name: "hmset", arity: -4, flags: flagWrite | flagFast, keys: oneKey, plan: planHSet, reply: replyOK},
+		{name: "hget", arity: 3, flags: flagFast, keys: oneKey, plan: planWith(getFields), reply: replyHGet},
+		{name: "hmget", arity: -3, flags: flagFast, keys: oneKey, plan: planWith(getFields), reply: replyHMGet},
+		{name: "hexists", arity: 3, flags: flagFast, keys: oneKey, plan: planWith(getFields), reply: replyHExists},
+		{name: "hdel", arity: -3, flags: flagWrite | flagFast, keys: oneKey, plan: planWith(deleteFields), reply: replyCount},
+		{name: "hgetall", arity: 2, keys: oneKey, plan: planOp(command.OpHashGetAll), reply: replyHGetAll},
+		{name: "hkeys", arity: 2, keys: oneKey, plan: planOp(command.OpHashGetAll), reply: replyHKeys},
+		{name: "hvals", arity: 2, keys: oneKey, plan: planOp(command.OpHashGetAll), reply: replyHVals},
+		{name: "hlen", arity: 2, flags: flagFast, keys: oneKey, plan: planOp(command.OpHashLen), reply: replyCount},
+		{name: "hincrby", arity: 4, flags: flagWrite | flagFast | flagHandlesErrors, keys: oneKey, plan: planHIncrBy, reply: replyHIncrBy},
 	}
 }
 
 func connectionCommands() []commandSpec {
 	return []commandSpec{
-		{name: "ping", arity: -1, traits: quick, plan: planPing, reply: replyPing},
-		{name: "echo", arity: 2, traits: quick, plan: planNothing, reply: replyEcho},
-		{name: "select", arity: 2, traits: quick, plan: planSelect, reply: replyOK},
-		{name: "auth", arity: -2, traits: quick | beforeAuth | notInMulti | ends, run: runAuth},
-		{name: "hello", arity: -1, traits: quick | beforeAuth | notInMulti | ends, run: runHello},
-		{name: "quit", arity: -1, traits: quick | beforeAuth | duringMulti | ends, run: runQuit},
-		{name: "reset", arity: 1, traits: quick | beforeAuth | duringMulti | ends, run: runReset},
-		{name: "client", arity: -2, traits: notInMulti, run: runSubcommand},
-		{name: "info", arity: -1, traits: notInMulti, run: runInfo},
-		{name: "command", arity: -1, traits: notInMulti, run: runCommand},
-		{name: "eval", arity: -3, traits: writes, ends: evalEnds, plan: planEval},
-		{name: "evalsha", arity: -3, traits: writes, ends: evalEnds, plan: planEval},
-		{name: "script", arity: -2, traits: notInMulti, run: runSubcommand},
-		{name: "config", arity: -2, traits: notInMulti, run: runSubcommand},
+		{name: "ping", arity: -1, flags: flagFast, plan: planPing, reply: replyPing},
+		{name: "echo", arity: 2, flags: flagFast, plan: planNothing, reply: replyEcho},
+		{name: "select", arity: 2, flags: flagFast, plan: planSelect, reply: replyOK},
+		{name: "auth", arity: -2, flags: flagFast | flagNoAuth | flagNoMulti | flagRateExempt, run: runAuth},
+		{name: "hello", arity: -1, flags: flagFast | flagNoAuth | flagNoMulti | flagRateExempt, run: runHello},
+		{name: "quit", arity: -1, flags: flagFast | flagNoAuth | flagNoQueue | flagRateExempt, run: runQuit},
+		{name: "reset", arity: 1, flags: flagFast | flagNoAuth | flagNoQueue | flagRateExempt, run: runReset},
+		{name: "client", arity: -2, flags: flagNoMulti, run: runSubcommand},
+		{name: "info", arity: -1, flags: flagNoMulti, run: runInfo},
+		{name: "command", arity: -1, flags: flagNoMulti, run: runCommand},
+		{name: "eval", arity: -3, flags: flagWrite, isRateExempt: isEvalRateExempt, plan: planEval},
+		{name: "evalsha", arity: -3, flags: flagWrite, isRateExempt: isEvalRateExempt, plan: planEval},
+		{name: "script", arity: -2, flags: flagNoMulti, run: runSubcommand},
+		{name: "config", arity: -2, flags: flagNoMulti, run: runSubcommand},
 		// If MULTI were throttled, the commands pipelined after it would run unguarded.
-		{name: "multi", arity: 1, traits: quick | duringMulti | ends, run: runMulti},
-		{name: "exec", arity: 1, traits: duringMulti | ends, run: runExec},
-		{name: "discard", arity: 1, traits: quick | duringMulti | ends, run: runDiscard},
-		{name: "watch", arity: -2, traits: quick | duringMulti, keys: allKeys, run: runWatch},
-		{name: "unwatch", arity: 1, traits: quick | ends, plan: planUnwatch, reply: replyOK},
+		{name: "multi", arity: 1, flags: flagFast | flagNoQueue | flagRateExempt, run: runMulti},
+		{name: "exec", arity: 1, flags: flagNoQueue | flagRateExempt, run: runExec},
+		{name: "discard", arity: 1, flags: flagFast | flagNoQueue | flagRateExempt, run: runDiscard},
+		{name: "watch", arity: -2, flags: flagFast | flagNoQueue, keys: allKeys, run: runWatch},
+		{name: "unwatch", arity: 1, flags: flagFast | flagRateExempt, plan: planUnwatch, reply: replyOK},
 	}
 }
 
-// subcommands returns the commands whose name has two words.
 func subcommands() []commandSpec {
 	return []commandSpec{
 		{name: "client|getname", arity: 2, run: runGetName},
-		{name: "client|id", arity: 2, run: func(c *conn, _ [][]byte) failure { c.w.int(c.id); return "" }},
-		{name: "client|info", arity: 2, run: func(c *conn, _ [][]byte) failure { c.w.text(c.info()); return "" }},
+		{name: "client|id", arity: 2, run: func(c *conn, _ [][]byte) errorReply { c.w.int(c.id); return "" }},
+		{name: "client|info", arity: 2, run: func(c *conn, _ [][]byte) errorReply { c.w.verbatim(c.info()); return "" }},
 		{name: "client|no-evict", arity: 3, run: runOK},
 		{name: "client|no-touch", arity: 3, run: runOK},
 		{name: "client|setinfo", arity: 4, run: runOK},
 		{name: "client|setname", arity: 3, run: runSetName},
-		{name: "command|count", arity: 2, run: func(c *conn, _ [][]byte) failure { c.w.int(int64(len(c.s.table))); return "" }},
-		// there are no docs; clients accept that
-		{name: "command|docs", arity: -2, run: func(c *conn, _ [][]byte) failure { c.w.mapping(0); return "" }},
+		{name: "command|count", arity: 2, run: func(c *conn, _ [][]byte) errorReply { c.w.int(int64(len(c.s.table))); return "" }},
+		// Clients tolerate an empty COMMAND DOCS reply.
+		{name: "command|docs", arity: -2, run: func(c *conn, _ [][]byte) errorReply { c.w.mapHeader(0); return "" }},
 		{name: "command|info", arity: -2, run: runCommandInfo},
-		{name: "command|list", arity: 2, run: func(c *conn, _ [][]byte) failure { c.replyKeys(c.s.names()); return "" }},
+		{name: "command|list", arity: 2, run: func(c *conn, _ [][]byte) errorReply { c.replyKeys(c.s.names()); return "" }},
 		{name: "config|get", arity: -3, run: runConfigGet},
 		{name: "config|resetstat", arity: 2, run: runOK},
 		{name: "config|set", arity: -2, run: runConfigSet},
@@ -146,21 +145,21 @@ func subcommands() []commandSpec {
 	}
 }
 
-// runSubcommand runs the subcommand that the second word names.
-func runSubcommand(c *conn, args [][]byte) failure {
+// runSubcommand dispatches on the first argument of a container command such as CLIENT.
+func runSubcommand(c *conn, args [][]byte) errorReply {
 	container := strings.ToLower(string(args[0]))
 	cmd := c.s.subcommands[container+"|"+strings.ToLower(printable(args[1]))]
 	switch {
 	case cmd == nil:
 		c.reportUnsupportedCommand(container + "|" + printable(args[1]))
 		return unknownSubcommand(container, args[1])
-	case !cmd.takes(len(args)):
+	case !cmd.acceptsArgCount(len(args)):
 		return wrongArity(cmd.name)
 	}
 	return cmd.run(c, args)
 }
 
-func runCommand(c *conn, args [][]byte) failure {
+func runCommand(c *conn, args [][]byte) errorReply {
 	if len(args) > 1 {
 		return runSubcommand(c, args)
 	}
@@ -170,7 +169,7 @@ func runCommand(c *conn, args [][]byte) failure {
 func (s *Server) names() []string { return slices.Sorted(maps.Keys(s.table)) }
 
 // runCommandInfo describes the named commands, or all. An unknown command is null.
-func runCommandInfo(c *conn, args [][]byte) failure {
+func runCommandInfo(c *conn, args [][]byte) errorReply {
 	names := c.s.names()
 	if len(args) > 2 {
 		names = names[:0]
@@ -192,9 +191,9 @@ func runCommandInfo(c *conn, args [][]byte) failure {
 // replyCommand describes a command with the ten elements of Redis 7. The last four are empty.
 func (c *conn) replyCommand(cmd *commandSpec) {
 	c.w.array(10)
-	c.w.bulkText(cmd.name)
+	c.w.bulkString(cmd.name)
 	c.w.int(int64(cmd.arity))
-	flags := cmd.flags()
+	flags := cmd.flagNames()
 	c.w.set(len(flags))
 	for _, flag := range flags {
 		c.w.simple(flag)
@@ -208,21 +207,21 @@ func (c *conn) replyCommand(cmd *commandSpec) {
 	c.w.array(0) // subcommands
 }
 
-// flags returns the command's traits with the names of Redis.
-func (cmd *commandSpec) flags() []string {
+// flagNames returns the flags as COMMAND INFO reports them.
+func (cmd *commandSpec) flagNames() []string {
 	var flags []string
 	switch {
-	case cmd.has(writes):
+	case cmd.has(flagWrite):
 		flags = append(flags, "write")
 	case cmd.keys != noKeys:
 		flags = append(flags, "readonly")
 	}
 	for _, f := range []struct {
-		trait trait
-		word  string
-	}{{quick, "fast"}, {beforeAuth, "no_auth"}, {notInMulti, "no_multi"}} {
-		if cmd.has(f.trait) {
-			flags = append(flags, f.word)
+		flag commandFlag
+		name string
+	}{{flagFast, "fast"}, {flagNoAuth, "no_auth"}, {flagNoMulti, "no_multi"}} {
+		if cmd.has(f.flag) {
+			flags = append(flags, f.name)
 		}
 	}
 	return flags

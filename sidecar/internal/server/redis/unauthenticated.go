@@ -6,65 +6,68 @@ import (
 	"sync"
 )
 
-// unauthenticated has the connections that have not authenticated yet, if authentication is needed.
-// They may use half of the connection limit. When they reach it, the oldest one is closed for the
-// next connection. So a client that opens many idle connections does not lock out others. It is
-// safe for concurrent use.
-type unauthenticated struct {
+// unauthenticatedConns tracks connections that have yet to authenticate. They may occupy half of
+// the connection limit; beyond that the oldest is evicted, so a flood of idle connections cannot
+// lock out legitimate clients. It is safe for concurrent use.
+type unauthenticatedConns struct {
 	mu    sync.Mutex
 	limit int
-	line  list.List // of *conn, in order of arrival; guarded by mu
+	conns list.List // FIFO of *conn; guarded by mu
 }
 
-// newUnauthenticated returns the list for an endpoint with this connection limit. 0 means no limit.
-func newUnauthenticated(connections int64) *unauthenticated {
+// newUnauthenticatedConns derives its limit from the connection limit, where 0 means unlimited.
+func newUnauthenticatedConns(connections int64) *unauthenticatedConns {
 	if connections == 0 {
-		return &unauthenticated{limit: math.MaxInt}
+		return &unauthenticatedConns{limit: math.MaxInt}
 	}
-	return &unauthenticated{limit: int(max(1, connections/2))}
+	return &unauthenticatedConns{limit: int(max(1, connections/2))}
 }
 
-// leave removes a connection from the list, if it is there. It returns false if the connection was
-// closed to make room. Such a connection no longer counts against the connection limit.
-func (s *unauthenticated) leave(c *conn) bool {
+// remove stops tracking c. It returns false if c was evicted, in which case its quota has already
+// been released.
+func (s *unauthenticatedConns) remove(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.place != nil {
-		s.line.Remove(c.place)
-		c.place = nil
+	if c.unauthenticatedEntry != nil {
+		s.conns.Remove(c.unauthenticatedEntry)
+		c.unauthenticatedEntry = nil
 	}
-	return !c.dropped
+	return !c.evicted
 }
 
-// admitUnauthenticated counts an unauthenticated connection against the connection limit. If the
-// limit is reached, it closes the oldest unauthenticated connection. It returns false if all
-// connections have authenticated.
+// admitUnauthenticated acquires connection quota for c, evicting the oldest unauthenticated
+// connection if necessary. It returns false if authenticated connections hold the entire quota.
 func (s *Server) admitUnauthenticated(c *conn) bool {
 	l := s.unauthenticated
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.line.Len() >= l.limit {
-		s.dropOldest()
+	if l.conns.Len() >= l.limit {
+		s.evictOldestUnauthenticated()
 	}
-	if !s.cfg.Connections.TryAcquire(1) && !(s.dropOldest() && s.cfg.Connections.TryAcquire(1)) {
+	admitted := s.cfg.Connections.TryAcquire(1)
+	if !admitted && s.evictOldestUnauthenticated() {
+		admitted = s.cfg.Connections.TryAcquire(1)
+	}
+	if !admitted {
 		return false
 	}
-	c.place = l.line.PushBack(c)
+	c.unauthenticatedEntry = l.conns.PushBack(c)
 	return true
 }
 
-// dropOldest closes the oldest unauthenticated connection. It returns false if there is none. The
-// caller holds unauthenticated.mu.
-func (s *Server) dropOldest() bool {
-	oldest := s.unauthenticated.line.Front()
+// evictOldestUnauthenticated reports whether there was a connection to evict. The caller must hold
+// s.unauthenticated.mu.
+func (s *Server) evictOldestUnauthenticated() bool {
+	oldest := s.unauthenticated.conns.Front()
 	if oldest == nil {
 		return false
 	}
-	c := s.unauthenticated.line.Remove(oldest).(*conn)
-	c.place, c.dropped = nil, true
+	c := s.unauthenticated.conns.Remove(oldest).(*conn)
+	c.unauthenticatedEntry = nil
+	c.evicted = true
 	s.cfg.Connections.Release(1)
 	c.Close()
-	s.cfg.Metrics.turnedAway.Inc()
-	c.Warn("connection closed: it did not authenticate and others need its place", "limit", s.unauthenticated.limit)
+	s.cfg.Metrics.rejected.Inc()
+	c.Warn("unauthenticated connection evicted to admit a new one", "limit", s.unauthenticated.limit)
 	return true
 }

@@ -15,16 +15,14 @@ import (
 // withUsers configures the users shop and blog. Their passwords are their names.
 func withUsers(t *testing.T) func(*Config) {
 	return func(c *Config) {
-		c.Users = Users{"shop": {"test", []byte(hashOf(t, "shop"))}, "blog": {"test", []byte(hashOf(t, "blog"))}}
+		c.Users = Users{"shop": {"test", []byte(mustHash(t, "shop"))}, "blog": {"test", []byte(mustHash(t, "blog"))}}
 	}
 }
 
-// TestSilentStrangersKeepNobodyOut: Idle unauthenticated connections block no other client, and do
-// not close authenticated connections.
-func TestSilentStrangersKeepNobodyOut(t *testing.T) {
-	s, path := serve(t, withUsers(t), func(c *Config) { c.Connections = tenant.NewQuota(10) })
+func TestAdmit_EvictsIdleUnauthenticatedConnections(t *testing.T) {
+	s, path := startServer(t, withUsers(t), func(c *Config) { c.Connections = tenant.NewQuota(10) })
 	defer s.Close()
-	var known []*client
+	var authenticated []*client
 	for range 8 {
 		for range 12 {
 			dial(t, path)
@@ -32,32 +30,31 @@ func TestSilentStrangersKeepNobodyOut(t *testing.T) {
 		c := dial(t, path)
 		c.send("AUTH", "shop", "shop")
 		c.expect("+OK")
-		known = append(known, c)
+		authenticated = append(authenticated, c)
 	}
-	for _, c := range known {
+	for _, c := range authenticated {
 		c.send("PING")
 		c.expect("+PONG")
 	}
-	within(t, 10*time.Second, "unauthenticated who made room are still open", func() bool { return s.Connections() <= 10 })
+	waitFor(t, 10*time.Second, "evicted connections are still open", func() bool { return s.Connections() <= 10 })
 	for range 2 { // authenticated connections may use the whole limit
 		c := dial(t, path)
 		c.send("AUTH", "blog", "blog")
 		c.expect("+OK")
 	}
 	dial(t, path).expect(string("-" + errMaxClients))
-	for _, c := range known {
+	for _, c := range authenticated {
 		c.Close()
 	}
-	within(t, 10*time.Second, "places are not given back", func() bool { return s.cfg.Connections.Used() == 2 })
+	waitFor(t, 10*time.Second, "connection quota was not released", func() bool { return s.cfg.Connections.Used() == 2 })
 }
 
-// TestACheckOfAPasswordKeepsNobodyOut: a connection can be closed for another one while its client
-// waits for the answer to AUTH. That can take 30 s.
-func TestACheckOfAPasswordKeepsNobodyOut(t *testing.T) {
+// AUTH can block for maxFailureDelay, so the connection must remain evictable meanwhile.
+func TestAdmit_EvictsConnectionDuringAuth(t *testing.T) {
 	checking, checked := make(chan struct{}), make(chan struct{})
-	s, listener := newServer(t, inMemory(), withUsers(t), func(c *Config) { c.Connections = tenant.NewQuota(2) })
+	s, listener := newServer(t, newMemoryExecutor(), withUsers(t), func(c *Config) { c.Connections = tenant.NewQuota(2) })
 	path := listener.Addr().String()
-	s.login.compare = func(_, _ []byte) error {
+	s.auth.compare = func(_, _ []byte) error {
 		close(checking)
 		<-checked
 		return nil
@@ -72,61 +69,59 @@ func TestACheckOfAPasswordKeepsNobodyOut(t *testing.T) {
 	s.Close()
 }
 
-// TestAStrangerHasToAuthenticateInTime: The deadline also applies to clients that send other
-// commands. After authentication, a client may be idle.
-func TestAStrangerHasToAuthenticateInTime(t *testing.T) {
-	s, path := serve(t, withUsers(t), func(c *Config) { c.Timeout = 300 * time.Millisecond })
+// The deadline applies to idle and active clients alike, but only until they authenticate.
+func TestAuth_EnforcesDeadline(t *testing.T) {
+	s, path := startServer(t, withUsers(t), func(c *Config) { c.Timeout = 300 * time.Millisecond })
 	defer s.Close()
-	known := dial(t, path)
-	known.send("AUTH", "shop", "shop")
-	known.expect("+OK")
-	const why = "-ERR no AUTH within 300ms (limits.message_timeout)\r\n"
-	if said := dial(t, path).ends(); said != why {
-		t.Errorf("who said nothing was told %q", said)
+	authenticated := dial(t, path)
+	authenticated.send("AUTH", "shop", "shop")
+	authenticated.expect("+OK")
+	const want = "-ERR no AUTH within 300ms (limits.message_timeout)\r\n"
+	if got := dial(t, path).readUntilClosed(); got != want {
+		t.Errorf("idle client received %q, want the timeout error", got)
 	}
-	talker := dial(t, path)
+	active := dial(t, path)
 	go func() {
 		for {
-			if _, err := io.WriteString(talker, "PING\r\n"); err != nil {
+			if _, err := io.WriteString(active, "PING\r\n"); err != nil {
 				return
 			}
 		}
 	}()
-	said := talker.ends()
-	// A connection reset may cut off the end.
-	if said = strings.ReplaceAll(said, "-"+string(errNoAuth)+"\r\n", ""); !strings.HasPrefix(why, said) {
-		t.Errorf("who spoke all the time was told %q", said)
+	got := active.readUntilClosed()
+	// A connection reset may truncate the final reply.
+	if got = strings.ReplaceAll(got, "-"+string(errNoAuth)+"\r\n", ""); !strings.HasPrefix(want, got) {
+		t.Errorf("active client received %q, want the timeout error", got)
 	}
-	known.send("PING")
-	known.expect("+PONG")
+	authenticated.send("PING")
+	authenticated.expect("+PONG")
 }
 
-// written is a log that several goroutines may use.
-type written struct {
+// syncBuffer is a log destination that is safe for concurrent use.
+type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (w *written) Write(p []byte) (int, error) {
+func (w *syncBuffer) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.b.Write(p)
 }
 
-func (w *written) count(what string) int {
+func (w *syncBuffer) count(substring string) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return strings.Count(w.b.String(), what)
+	return strings.Count(w.b.String(), substring)
 }
 
-// TestWrongPasswordsEndAConnection: This also holds when many passwords are sent at once. The log
-// lines are rate-limited.
-func TestWrongPasswordsEndAConnection(t *testing.T) {
-	log := &written{}
-	s, path := serve(t, withUsers(t), func(c *Config) { c.Log = slog.New(slog.NewTextHandler(log, nil)) })
+// Pipelining must not bypass the limit, and the resulting warnings must be rate-limited.
+func TestAuth_DisconnectsAfterRepeatedFailures(t *testing.T) {
+	log := &syncBuffer{}
+	s, path := startServer(t, withUsers(t), func(c *Config) { c.Log = slog.New(slog.NewTextHandler(log, nil)) })
 	defer s.Close()
 	c := dial(t, path)
-	for i := range maxWrong - 1 {
+	for i := range maxAuthFailures - 1 {
 		c.send("HELLO", "2", "AUTH", "shop", string(rune('0'+i)))
 		c.expect(string("-" + errWrongPass))
 	}
@@ -134,15 +129,18 @@ func TestWrongPasswordsEndAConnection(t *testing.T) {
 	c.expect("+OK")
 	for range 3 {
 		c = dial(t, path)
-		c.send("AUTH", "shop", strings.Repeat("x", maxPassword+1)) // refused without a check
+		c.send("AUTH", "shop", strings.Repeat("x", maxPassword+1)) // rejected before bcrypt
 		io.WriteString(c, strings.Repeat(encode("AUTH", "shop", "wrong"), 50))
-		if said := c.ends(); strings.Count(said, "\r\n") != maxWrong || strings.Count(said, string(errWrongPass)) != maxWrong {
-			t.Errorf("told %q", said)
+		if got := c.readUntilClosed(); strings.Count(got, "\r\n") != maxAuthFailures || strings.Count(got, string(errWrongPass)) != maxAuthFailures {
+			t.Errorf("replies = %q, want %d WRONGPASS errors", got, maxAuthFailures)
 		}
 		io.WriteString(dial(t, path), "POST / HTTP/1.1\r\n")
 	}
-	within(t, 10*time.Second, "it is not logged", func() bool { return log.count("it speaks HTTP") > 0 && log.count("password refused") > 0 })
-	if n, m := log.count("password refused"), log.count("it speaks HTTP"); n != 1 || m != 1 {
-		t.Errorf("logged %d and %d times", n, m)
+	const authWarning, httpWarning = "authentication failed", "HTTP request on the Redis endpoint"
+	waitFor(t, 10*time.Second, "warnings were not logged", func() bool {
+		return log.count(httpWarning) > 0 && log.count(authWarning) > 0
+	})
+	if n, m := log.count(authWarning), log.count(httpWarning); n != 1 || m != 1 {
+		t.Errorf("logged %d authentication and %d HTTP warnings, want one of each", n, m)
 	}
 }

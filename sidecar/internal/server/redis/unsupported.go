@@ -68,15 +68,15 @@ func (t *unsupportedTracker) countRequest(f feature) *server.LogLimiter {
 	return t.limits[f]
 }
 
-// reportUnsupported tells the operator about an error that the application may be ignoring.
+// reportUnsupported logs and counts an error that the application may be ignoring.
 func (c *conn) reportUnsupported(kind, name string) {
-	if !c.authed {
+	if !c.authenticated {
 		return
 	}
 	limit := c.s.cfg.Metrics.unsupported.countRequest(feature{kind, name})
 	if suppressed, ok := limit.Allow(time.Now()); ok {
 		c.s.cfg.Log.Warn("unsupported Redis request", "kind", kind, "name", name,
-			"tenant", c.space.Tenant, "client", c.RemoteAddr().String(), "suppressed", suppressed)
+			"tenant", c.keyspace.Tenant, "client", c.RemoteAddr().String(), "suppressed", suppressed)
 	}
 }
 

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -13,7 +14,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// defaultUser is the user of an AUTH that has only a password.
+// defaultUser is implied when AUTH omits the username.
 const defaultUser = "default"
 
 // User is a user of the Redis endpoint.
@@ -22,15 +23,15 @@ type User struct {
 	Hash   []byte // bcrypt
 }
 
-// Users has the users by name.
+// Users maps usernames to users.
 type Users map[string]User
 
-// ReadUsers reads a file with lines of the form user:tenant:hash. The hash is from bcrypt. Empty
-// lines and lines that begin with # are skipped.
+// ReadUsers parses a file of user:tenant:bcrypt-hash lines, skipping blank lines and # comments. It
+// returns an error if the file is malformed, defines no users or has unsafe permissions.
 func ReadUsers(path string) (Users, error) {
 	users := make(Users)
 	if err := users.read(path); err != nil {
-		return nil, fmt.Errorf("read the Redis endpoint's users: %w", err)
+		return nil, fmt.Errorf("read Redis users: %w", err)
 	}
 	return users, nil
 }
@@ -45,7 +46,7 @@ func (u Users) read(path string) error {
 	if err != nil {
 		return err
 	}
-	if err := trusted(path, info); err != nil {
+	if err := checkPermissions(path, info); err != nil {
 		return err
 	}
 	lines := bufio.NewScanner(f)
@@ -62,61 +63,59 @@ func (u Users) read(path string) error {
 	case err != nil:
 		return fmt.Errorf("%s: %w", path, err)
 	case len(u) == 0:
-		return fmt.Errorf("%s contains no user, so nobody could use the endpoint", path)
+		return fmt.Errorf("%s contains no users; add at least one", path)
 	}
 	return nil
 }
 
-// Permissions that a password file must not have: everybody may read it, or the group or everybody
-// may write it.
+// Permission bits that are unsafe on a password file.
 const (
 	worldReadable fs.FileMode = 0o004
 	othersWrite   fs.FileMode = 0o022
 )
 
-// trusted returns an error if other users could read the hashes, or could add a user for any
-// tenant.
-func trusted(path string, info fs.FileInfo) error {
+// checkPermissions rejects a file that lets other accounts read the hashes or grant themselves
+// access to a tenant.
+func checkPermissions(path string, info fs.FileInfo) error {
 	file, ok := info.Sys().(*syscall.Stat_t)
-	switch own := os.Geteuid(); {
+	switch euid := os.Geteuid(); {
 	case info.Mode()&worldReadable != 0:
-		return fmt.Errorf("all users can read %s: chmod o-r it", path)
+		return fmt.Errorf("%s is world-readable: run chmod o-r on it", path)
 	case info.Mode()&othersWrite != 0:
-		return fmt.Errorf("other users can write %s (mode %04o), and so add themselves to any tenant: chmod go-w it",
+		return fmt.Errorf("%s is writable by other users (mode %04o), who could access any tenant: run chmod go-w on it",
 			path, info.Mode().Perm())
-	case ok && file.Uid != 0 && int(file.Uid) != own:
+	case ok && file.Uid != 0 && int(file.Uid) != euid:
 		return fmt.Errorf("%s belongs to user %d, who could add users to any tenant: chown it to root or to the daemon's user (%d)",
-			path, file.Uid, own)
+			path, file.Uid, euid)
 	}
 	return nil
 }
 
-// add adds the user of one line. Errors do not repeat the line, because it contains a hash.
+// add parses one line. Errors never quote the line, because it contains a hash.
 func (u Users) add(line string) error {
 	fields := strings.SplitN(line, ":", 3)
 	if len(fields) != 3 || fields[0] == "" || fields[1] == "" {
-		return fmt.Errorf("a line is user:tenant:hash")
+		return errors.New("expected user:tenant:hash")
 	}
 	if !tenant.ValidName(fields[1]) {
-		return fmt.Errorf("the tenant of user %s cannot have this name; a tenant's name is %s", fields[0], tenant.NameRule)
+		return fmt.Errorf("invalid tenant name for user %s: must be %s", fields[0], tenant.NameRule)
 	}
-	if _, twice := u[fields[0]]; twice {
-		return fmt.Errorf("the user %s is in it twice", fields[0])
+	if _, duplicate := u[fields[0]]; duplicate {
+		return fmt.Errorf("duplicate user %s", fields[0])
 	}
 	if _, err := bcrypt.Cost([]byte(fields[2])); err != nil {
-		return fmt.Errorf("the hash of user %s is not bcrypt's", fields[0])
+		return fmt.Errorf("invalid bcrypt hash for user %s", fields[0])
 	}
 	u[fields[0]] = User{Tenant: fields[1], Hash: []byte(fields[2])}
 	return nil
 }
 
-// hashCost is the bcrypt cost of new hashes. One check takes about 15 ms. After a restart all
-// passwords must be checked again, and a correct one has to wait for the guesses that are checked
-// at that moment. This cost is still higher than that of most databases: SCRAM in PostgreSQL takes
-// a few milliseconds.
+// hashCost is the bcrypt cost of new hashes, about 15 ms per check. It is moderate because a
+// restart empties the credential cache and valid logins then queue behind any attacker's attempts.
+// For comparison, PostgreSQL's SCRAM takes a few milliseconds.
 const hashCost = 8
 
-// HashPassword returns the hash of a password for the users' file.
+// HashPassword returns a bcrypt hash for the users file. It rejects passwords over 72 bytes.
 func HashPassword(password []byte) (string, error) {
 	hash, err := bcrypt.GenerateFromPassword(password, hashCost)
 	if err != nil {

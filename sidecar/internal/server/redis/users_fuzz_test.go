@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// FuzzReadUsers: For any file content, ReadUsers returns valid users or an error. The error never
-// contains a hash.
+// FuzzReadUsers checks that ReadUsers returns either valid users or an error that leaks no hash.
 func FuzzReadUsers(f *testing.F) {
 	const hash = "$2a$04$abcdefghijklmnopqrstuuFHKkQ2K9zTbfPVVMbM4pcVH3NnAzOOu"
 	f.Add("# shop\n\nalice:shop:" + hash + "\n bob:blog:" + hash)
@@ -27,13 +26,13 @@ func FuzzReadUsers(f *testing.F) {
 		}
 		for name, u := range users {
 			if name == "" || u.Tenant == "" || len(u.Hash) < 59 {
-				t.Fatalf("user %q is of tenant %q with a hash of %d bytes", name, u.Tenant, len(u.Hash))
+				t.Fatalf("invalid user %q: tenant %q, %d-byte hash", name, u.Tenant, len(u.Hash))
 			}
 		}
 		for line := range strings.Lines(content) {
 			_, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
-			const told = 16
-			if _, hash, _ = strings.Cut(hash, ":"); err != nil && len(hash) >= told && strings.Contains(err.Error(), hash[:told]) {
+			const prefixLen = 16
+			if _, hash, _ = strings.Cut(hash, ":"); err != nil && len(hash) >= prefixLen && strings.Contains(err.Error(), hash[:prefixLen]) {
 				t.Fatalf("the error quotes a hash: %v", err)
 			}
 		}

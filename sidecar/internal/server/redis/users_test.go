@@ -12,7 +12,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-func hashOf(t *testing.T, password string) string {
+func mustHash(t *testing.T, password string) string {
 	t.Helper()
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
 	if err != nil {
@@ -21,7 +21,7 @@ func hashOf(t *testing.T, password string) string {
 	return string(hash)
 }
 
-func usersFile(t *testing.T, text string, mode fs.FileMode) string {
+func writeUsersFile(t *testing.T, text string, mode fs.FileMode) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "users")
 	if err := os.WriteFile(path, []byte(text), mode); err != nil {
@@ -34,8 +34,8 @@ func usersFile(t *testing.T, text string, mode fs.FileMode) string {
 }
 
 func TestReadUsers(t *testing.T) {
-	hash := hashOf(t, "secret")
-	users, err := ReadUsers(usersFile(t, "# who\n\nshop:tenant1:"+hash+"\n default:tenant2:"+hash+"\n", 0o640))
+	hash := mustHash(t, "secret")
+	users, err := ReadUsers(writeUsersFile(t, "# who\n\nshop:tenant1:"+hash+"\n default:tenant2:"+hash+"\n", 0o640))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,53 +44,53 @@ func TestReadUsers(t *testing.T) {
 	}
 }
 
-func TestReadUsersRefuses(t *testing.T) {
-	hash := hashOf(t, "secret")
-	for what, c := range map[string]struct {
+func TestReadUsers_RejectsInvalidFiles(t *testing.T) {
+	hash := mustHash(t, "secret")
+	for name, c := range map[string]struct {
 		text string
 		mode fs.FileMode
-		why  string
+		want string
 	}{
-		"a file that everybody may read":  {"a:b:" + hash, 0o644, "chmod o-r"},
-		"a file that its group may write": {"a:b:" + hash, 0o660, "(mode 0660), and so add themselves to any tenant: chmod go-w"},
-		"a file that all may write":       {"a:b:" + hash, 0o602, "chmod go-w"},
-		"a line of another form":          {"a:" + hash, 0o600, "line 1: a line is user:tenant:hash"},
-		"a password in the clear":         {"# \na:b:secret", 0o600, "line 2: the hash of user a is not bcrypt's"},
-		"a user twice":                    {"a:b:" + hash + "\na:c:" + hash, 0o600, "line 2: the user a is in it twice"},
-		"nobody":                          {"# nobody\n", 0o600, "contains no user"},
+		"world-readable":     {"a:b:" + hash, 0o644, "chmod o-r"},
+		"group-writable":     {"a:b:" + hash, 0o660, "(mode 0660), who could access any tenant: run chmod go-w"},
+		"world-writable":     {"a:b:" + hash, 0o602, "chmod go-w"},
+		"malformed line":     {"a:" + hash, 0o600, "line 1: expected user:tenant:hash"},
+		"plaintext password": {"# \na:b:secret", 0o600, "line 2: invalid bcrypt hash for user a"},
+		"duplicate user":     {"a:b:" + hash + "\na:c:" + hash, 0o600, "line 2: duplicate user a"},
+		"no users":           {"# empty\n", 0o600, "contains no users"},
 	} {
-		_, err := ReadUsers(usersFile(t, c.text, c.mode))
+		_, err := ReadUsers(writeUsersFile(t, c.text, c.mode))
 		switch {
-		case err == nil || !strings.Contains(err.Error(), c.why):
-			t.Errorf("%s: %v, want %q", what, err, c.why)
+		case err == nil || !strings.Contains(err.Error(), c.want):
+			t.Errorf("%s: %v, want %q", name, err, c.want)
 		case strings.Contains(err.Error(), hash) || strings.Contains(err.Error(), "secret"):
-			t.Errorf("%s: the error repeats what is secret: %v", what, err)
+			t.Errorf("%s: error leaks a secret: %v", name, err)
 		}
 	}
 	if _, err := ReadUsers("/no/such/file"); err == nil {
-		t.Error("a file that is not there was read")
+		t.Error("ReadUsers succeeded on a missing file")
 	}
 }
 
-// owned is the file information of a file with this owner.
-type owned struct {
+// ownedFileInfo fakes a file owned by uid.
+type ownedFileInfo struct {
 	fs.FileInfo
 	uid uint32
 }
 
-func (owned) Mode() fs.FileMode { return 0o600 }
-func (o owned) Sys() any        { return &syscall.Stat_t{Uid: o.uid} }
+func (ownedFileInfo) Mode() fs.FileMode { return 0o600 }
+func (o ownedFileInfo) Sys() any        { return &syscall.Stat_t{Uid: o.uid} }
 
-// TestAFileOfUsersBelongsToRootOrTheDaemon: The owner of the file could add a user for any tenant.
-func TestAFileOfUsersBelongsToRootOrTheDaemon(t *testing.T) {
-	own := uint32(os.Geteuid())
-	for uid, allowed := range map[uint32]bool{0: true, own: true, own + 4711: false} {
-		err := trusted("/etc/users", owned{uid: uid})
+// The file's owner could add a user to any tenant.
+func TestCheckPermissions_RequiresTrustedOwner(t *testing.T) {
+	euid := uint32(os.Geteuid())
+	for uid, allowed := range map[uint32]bool{0: true, euid: true, euid + 4711: false} {
+		err := checkPermissions("/etc/users", ownedFileInfo{uid: uid})
 		if (err == nil) != allowed {
-			t.Errorf("that of user %d: %v", uid, err)
+			t.Errorf("owner %d: error = %v, want allowed = %t", uid, err, allowed)
 		}
 		if err != nil && !strings.Contains(err.Error(), fmt.Sprintf("/etc/users belongs to user %d", uid)) {
-			t.Errorf("the error does not say what is wrong: %v", err)
+			t.Errorf("error does not name the file and its owner: %v", err)
 		}
 	}
 }
@@ -101,9 +101,9 @@ func TestHashPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 	if bcrypt.CompareHashAndPassword([]byte(hash), []byte("secret")) != nil {
-		t.Error("the hash is not the password's")
+		t.Error("hash does not match the password")
 	}
 	if _, err := HashPassword([]byte(strings.Repeat("x", maxPassword+1))); err == nil {
-		t.Error("a password that bcrypt would cut off was hashed")
+		t.Error("HashPassword accepted a password that bcrypt would truncate")
 	}
 }

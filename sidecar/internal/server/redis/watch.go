@@ -9,17 +9,17 @@ import (
 const (
 	// maxWatchedKeys is the limit for one connection.
 	maxWatchedKeys = 4096
-	// watchCost is the memory for a watched key, without its bytes.
-	watchCost = 128
+	// watchOverhead is the bookkeeping cost of a watched key, in bytes.
+	watchOverhead = 128
 
-	errTooManyWatches failure = "ERR too many watched keys: the limit is 4096 keys and " +
+	errTooManyWatches errorReply = "ERR too many watched keys: the limit is 4096 keys and " +
 		"redis.max_command bytes per connection; use UNWATCH"
-	errWatchedTenant failure = "ERR the connection switched tenants after WATCH"
+	errWatchedTenant errorReply = "ERR the connection switched tenants after WATCH"
 )
 
 type watchedKey struct {
-	space command.Keyspace
-	key   string
+	keyspace command.Keyspace
+	key      string
 }
 
 // watchSet holds the keys that guard a connection's next transaction. The zero value is empty.
@@ -28,59 +28,59 @@ type watchSet struct {
 	bytes  int
 	// failed is why a key could not be watched. Clients commonly ignore the response to WATCH, so
 	// EXEC must fail too rather than run unguarded.
-	failed failure
+	failed errorReply
 }
 
 // fail makes the next EXEC abort, and releases the keys.
-func (w *watchSet) fail(f failure) { *w = watchSet{failed: f} }
+func (w *watchSet) fail(errReply errorReply) { *w = watchSet{failed: errReply} }
 
-func runWatch(c *conn, args [][]byte) failure {
+func runWatch(c *conn, args [][]byte) errorReply {
 	if c.multi != nil {
 		return "ERR WATCH inside MULTI is not allowed"
 	}
-	if f := c.watchKeys(args[1:]); f != "" {
-		c.watches.fail(f)
-		return f
+	if errReply := c.watchKeys(args[1:]); errReply != "" {
+		c.watches.fail(errReply)
+		return errReply
 	}
 	c.w.ok()
 	return ""
 }
 
 // watchKeys adds keys to the watch set. After a failure the caller must fail the set.
-func (c *conn) watchKeys(keys [][]byte) failure {
+func (c *conn) watchKeys(keys [][]byte) errorReply {
 	w := &c.watches
 	if w.tokens == nil {
 		w.tokens = make(map[watchedKey]uint64)
 	}
-	if f := c.makePlan(min(len(keys), maxWatchedKeys)); f != "" {
-		return f
+	if errReply := c.resetPlan(min(len(keys), maxWatchedKeys)); errReply != "" {
+		return errReply
 	}
 	for _, key := range keys {
-		if !isKey(key) {
+		if !isValidKey(key) {
 			return errKeyLength
 		}
-		watched := watchedKey{c.space, string(key)}
+		watched := watchedKey{c.keyspace, string(key)}
 		if _, ok := w.tokens[watched]; ok {
 			continue // a new token would hide changes since the first WATCH
 		}
 		w.tokens[watched] = 0
-		w.bytes += len(key) + watchCost
+		w.bytes += len(key) + watchOverhead
 		if len(w.tokens) > maxWatchedKeys || w.bytes > c.in.limits.size {
 			return errTooManyWatches
 		}
 		add(c, &command.Watch{}, key).Nonce = rand.Uint64()
 	}
-	results, f := c.decide(&call{cmds: c.plan})
-	if f != "" {
-		return f
+	results, errReply := c.executeCall(&call{cmds: c.plan})
+	if errReply != "" {
+		return errReply
 	}
 	for i := range results {
-		w.tokens[watchedKey{c.space, string(c.plan[i].Head().Key)}] = command.ResponseOf[command.WatchResponse](c.plan[i]).WatchToken
+		w.tokens[watchedKey{c.keyspace, string(c.plan[i].Head().Key)}] = command.ResponseOf[command.WatchResponse](c.plan[i]).WatchToken
 	}
 	return ""
 }
 
-func planUnwatch(c *conn, _ *call) failure {
+func planUnwatch(c *conn, _ *call) errorReply {
 	c.watches = watchSet{}
 	return ""
 }
@@ -89,7 +89,7 @@ func planUnwatch(c *conn, _ *call) failure {
 func (c *conn) planWatchChecks(w watchSet) {
 	for watched, token := range w.tokens {
 		cmd := add(c, &command.CheckWatch{}, []byte(watched.key))
-		cmd.Keyspace = watched.space
+		cmd.Keyspace = watched.keyspace
 		cmd.WatchToken = token
 	}
 }

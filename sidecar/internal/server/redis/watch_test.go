@@ -20,7 +20,7 @@ func (e watchOutage) Do(ctx context.Context, c command.Command) (command.Result,
 }
 
 func TestWatch_OutageAbortsTransaction(t *testing.T) {
-	s, listener := newServer(t, watchOutage{inMemory()})
+	s, listener := newServer(t, watchOutage{newMemoryExecutor()})
 	go s.Serve()
 	defer s.Close()
 	c := dial(t, listener.Addr().String())
@@ -38,7 +38,7 @@ func TestWatch_OutageAbortsTransaction(t *testing.T) {
 }
 
 func TestWatch_ThrottlingAbortsTransaction(t *testing.T) {
-	c := standing(t)
+	c := newTestConn(t)
 	c.s.cfg.Tenants = tenant.NewSet(map[string]tenant.Limits{"slow": {Rate: 1}}, nil)
 	c.setUser(defaultUser, "slow")
 	got := c.feed(strings.Repeat("WATCH k\r\n", 10) + "MULTI\r\nEXEC\r\n")
@@ -48,7 +48,7 @@ func TestWatch_ThrottlingAbortsTransaction(t *testing.T) {
 }
 
 func TestWatch_TenantSwitchAbortsTransaction(t *testing.T) {
-	c := standing(t)
+	c := newTestConn(t)
 	c.s.cfg.Tenants = tenant.NewSet(map[string]tenant.Limits{"other": {}}, nil)
 	c.feed("WATCH k\r\n")
 	c.setUser(defaultUser, "other")
@@ -58,7 +58,7 @@ func TestWatch_TenantSwitchAbortsTransaction(t *testing.T) {
 }
 
 func TestWatch_KeysCountAgainstTenantQuota(t *testing.T) {
-	s, path := serve(t, func(c *Config) {
+	s, path := startServer(t, func(c *Config) {
 		c.Tenants = tenant.NewSet(map[string]tenant.Limits{"test": {InputBuffer: 2000}}, nil)
 	})
 	defer s.Close()
@@ -70,7 +70,7 @@ func TestWatch_KeysCountAgainstTenantQuota(t *testing.T) {
 		c.expect("+OK")
 	}
 	c.send("WATCH", strings.Repeat("c", 1000))
-	if got := c.ends(); !strings.Contains(got, "limits.input_buffer") {
+	if got := c.readUntilClosed(); !strings.Contains(got, "limits.input_buffer") {
 		t.Errorf("last replies = %q, want the quota error", got)
 	}
 }

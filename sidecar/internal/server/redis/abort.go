@@ -1,0 +1,28 @@
+package redis
+
+// Errors that abort or prevent a long-running command.
+const (
+	errStopping     errorReply = "ERR command aborted: the daemon is stopping"
+	errDisconnected errorReply = "ERR command aborted: the client disconnected"
+	errLongPattern  errorReply = "ERR pattern exceeds 1024 bytes"
+)
+
+// yieldOrAbort lets other connections run; long-running commands must call it periodically. If the
+// command should abort, it marks the connection for closing and returns the reason.
+func (c *conn) yieldOrAbort() errorReply {
+	c.Slot.Yield()
+	errReply := c.checkAborted()
+	c.quit = c.quit || errReply != ""
+	return errReply
+}
+
+// checkAborted returns an error if the server is draining or the client has disconnected.
+func (c *conn) checkAborted() errorReply {
+	switch {
+	case c.Draining():
+		return errStopping
+	case c.PeerClosed():
+		return errDisconnected
+	}
+	return ""
+}

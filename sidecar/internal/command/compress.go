@@ -53,10 +53,11 @@ func decompress(b, compressed []byte) []byte {
 // read with Len and Append. That lets a server decompress it directly into its output buffer.
 type ValueResponse struct {
 	Value []byte `cbor:"1,keyasint,omitzero"`
-	// UncompressedLen is 0 unless Value is compressed.
-	UncompressedLen int `cbor:"-"`
+	// UncompressedLen is 0 unless Value is compressed. Values also travel compressed between nodes,
+	// so only the node that serves the client needs memory for the whole string.
+	UncompressedLen int `cbor:"2,keyasint,omitzero"`
 	// Tail follows Value and is never compressed.
-	Tail []byte `cbor:"-"`
+	Tail []byte `cbor:"3,keyasint,omitzero"`
 }
 
 // ValueOf returns the string in c's response, or nil if the operation returns none.

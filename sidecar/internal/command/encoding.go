@@ -61,9 +61,6 @@ func AppendResponse(b []byte, c Command, r Result) []byte {
 }
 
 func encodeResponse(buf *bytes.Buffer, c Command) {
-	if value := ValueOf(c); value != nil {
-		value.Flatten()
-	}
 	var response any
 	if r, ok := c.(responder); ok {
 		response = r.response()

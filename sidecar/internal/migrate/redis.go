@@ -3,6 +3,7 @@ package migrate
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -67,23 +68,34 @@ func (r *redisStore) readSessions(ctx context.Context, ids []string) ([]Session,
 		}
 		return nil
 	})
-	var reply redis.Error // per-key error: missing or not a string
-	if err != nil && !errors.As(err, &reply) {
-		return nil, err
+	// Pipelined returns only the first error, so each reply is checked again below.
+	if err != nil && !isNoSession(err) {
+		return nil, fmt.Errorf("read sessions: %w", err)
 	}
 	var found []Session
 	for i, id := range ids {
 		b, err := data[i].Bytes()
-		if err != nil {
+		if isNoSession(err) {
 			continue
 		}
-		ttl := ttls[i].Val()
+		if err != nil {
+			return nil, fmt.Errorf("read session: %w", err)
+		}
+		ttl, err := ttls[i].Result()
+		if err != nil {
+			return nil, fmt.Errorf("read session TTL: %w", err)
+		}
 		if ttl < 0 {
 			ttl = r.lifetime // the key has no TTL
 		}
 		found = append(found, Session{id, b, start.Add(ttl)})
 	}
 	return found, nil
+}
+
+// isNoSession reports whether a GET error means that the key is missing or is not a string.
+func isNoSession(err error) bool {
+	return errors.Is(err, redis.Nil) || redis.HasErrorPrefix(err, "WRONGTYPE")
 }
 
 func (r *redisStore) Get(ctx context.Context, id string) (*Session, error) {

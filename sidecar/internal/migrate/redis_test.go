@@ -1,0 +1,35 @@
+package migrate
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+func TestReadSessions_DistinguishesErrorsFromMissingKeys(t *testing.T) {
+	ctx := t.Context()
+	client := redis.NewClient(&redis.Options{Network: "unix", Addr: harness.StartRedis(t)})
+	defer client.Close()
+	store := &redisStore{client: client, lifetime: time.Hour}
+	check.Must(t, client.Set(ctx, "session", "data", time.Hour).Err())
+	check.Must(t, client.LPush(ctx, "list", "item").Err())
+	ids := []string{"missing", "list", "session"}
+
+	found, err := store.readSessions(ctx, ids)
+	if err != nil || len(found) != 1 || found[0].ID != "session" {
+		t.Fatalf("readSessions() = %v, %v; want only the session", found, err)
+	}
+
+	for _, rules := range [][]any{{"-get"}, {"-pttl"}, {"resetkeys", "~missing", "~list"}} {
+		setUser := append([]any{"ACL", "SETUSER", "default", "+@all"}, rules...)
+		check.Must(t, client.Do(ctx, setUser...).Err())
+		if _, err := store.readSessions(ctx, ids); err == nil || !strings.Contains(err.Error(), "NOPERM") {
+			t.Errorf("ACL %v: got %v, want NOPERM", rules, err)
+		}
+	}
+}

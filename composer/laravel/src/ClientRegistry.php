@@ -23,6 +23,7 @@ final class ClientRegistry
     {
     }
 
+    /** @throws \Coatcheck\InvalidArgumentException if the DSN or a client option is invalid */
     public function get(?string $dsn = null): ClientInterface
     {
         $dsn ??= $this->defaultDsn;

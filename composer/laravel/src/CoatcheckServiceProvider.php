@@ -90,6 +90,8 @@ final class CoatcheckServiceProvider extends ServiceProvider
      * @internal
      *
      * @param array<string, mixed> $settings the store's entry in config/cache.php
+     *
+     * @throws \Coatcheck\InvalidArgumentException if the DSN or a client option is invalid
      */
     public static function createRepository(mixed $app, array $settings): CoatcheckRepository
     {

@@ -18,16 +18,19 @@ use Illuminate\Console\Scheduling\Event;
  */
 final class EventMutex extends CacheEventMutex
 {
+    /** @throws \Coatcheck\Exception if the request fails */
     public function create(Event $event)
     {
         return $this->lock($event)?->acquire() ?? parent::create($event);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function exists(Event $event)
     {
         return $this->lock($event)?->isLocked() ?? parent::exists($event);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function forget(Event $event)
     {
         $lock = $this->lock($event);

@@ -21,7 +21,11 @@ use Symfony\Component\Lock\Store\StoreFactory;
  */
 final class DsnServiceFactory
 {
-    /** Wraps StoreFactory::createStore(). */
+    /**
+     * Wraps StoreFactory::createStore().
+     *
+     * @throws \InvalidArgumentException if the DSN or an option is invalid
+     */
     public static function createLockStore(
         float $initialTtl,
         ?float $maxWait,
@@ -37,6 +41,8 @@ final class DsnServiceFactory
      * Wraps SessionHandlerFactory::createHandler().
      *
      * @param array<string, mixed> $options options for CoatcheckSessionHandler
+     *
+     * @throws \InvalidArgumentException if the DSN or an option is invalid
      */
     public static function createSessionHandler(
         array $options,

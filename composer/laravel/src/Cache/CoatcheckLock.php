@@ -132,12 +132,17 @@ final class CoatcheckLock extends Lock
         return $this->client->lockInfo($this->name, '', $this->bucket) !== null;
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function isOwnedByCurrentProcess()
     {
         return $this->isOwnedBy($this->owner);
     }
 
-    /** @param string|null $owner null to check whether the lock is free */
+    /**
+     * @param string|null $owner null to check whether the lock is free
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     public function isOwnedBy($owner)
     {
         return $owner === null ? !$this->isLocked() : is_string($owner) && $owner !== '' && $this->isHeldBy($owner);

@@ -98,13 +98,17 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      *
      * @throws RefusedException when the value is not an integer, or the result does not fit in 64
      *     bits (reason not_integer, overflow)
+     * @throws \InvalidArgumentException if the amount is not an integer
      */
     public function increment($key, $value = 1)
     {
         return $this->incrementOrCreate((string) $key, Arguments::toInteger($value), null);
     }
 
-    /** @throws CoatcheckException if the request fails */
+    /**
+     * @throws CoatcheckException if the request fails
+     * @throws \InvalidArgumentException if the amount is not an integer
+     */
     public function decrement($key, $value = 1)
     {
         return $this->incrementOrCreate((string) $key, -Arguments::toInteger($value), null);
@@ -247,7 +251,11 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         return "laravel-tags:$this->prefix";
     }
 
-    /** @internal */
+    /**
+     * @internal
+     *
+     * @throws \Exception if the value cannot be serialized
+     */
     public function serialize(mixed $value): string
     {
         return $this->serializer->serialize($value);

@@ -34,6 +34,8 @@ final class CoatcheckTagSet extends TagSet
      * Returns the tag IDs in order, creating any that are missing.
      *
      * @return list<string>
+     *
+     * @throws \Coatcheck\Exception if the request fails
      */
     public function ids(): array
     {
@@ -90,11 +92,13 @@ final class CoatcheckTagSet extends TagSet
         return rtrim($stored, self::PERMANENT);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function itemKey(string $key): string
     {
         return TagIndex::itemKey($this->ids(), $key);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function tagId($name)
     {
         return $this->createIds([$name])[$name];
@@ -105,17 +109,20 @@ final class CoatcheckTagSet extends TagSet
         return "tag:$name";
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function reset()
     {
         $this->flush();
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function resetTag($name)
     {
         $this->flushTag($name);
         return $this->tagId($name);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function flushTag($name)
     {
         $tags = $this->values->client()->bucket($this->values->tagsBucket());

@@ -18,17 +18,23 @@ final class CoatcheckTaggedCache extends TaggedCache
         parent::__construct($store, $tagSet);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function many(array $keys)
     {
         return Repository::many($keys);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function putMany(array $values, $ttl = null)
     {
         return Repository::putMany($values, $ttl);
     }
 
-    /** Returns the current key of an item in the store. */
+    /**
+     * Returns the current key of an item in the store.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     public function taggedItemKey($key)
     {
         return $this->tagSet->itemKey((string) $key);

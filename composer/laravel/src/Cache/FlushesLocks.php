@@ -12,7 +12,11 @@ if (interface_exists(CanFlushLocks::class)) {
 } else {
     interface FlushesLocks
     {
-        /** Releases all locks of the store. */
+        /**
+         * Releases all locks of the store.
+         *
+         * @throws \Coatcheck\Exception if the request fails
+         */
         public function flushLocks(): bool;
 
         /** Checks whether locks can be flushed independently of cached values. */

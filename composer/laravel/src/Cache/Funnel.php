@@ -18,7 +18,11 @@ final class Funnel extends ConcurrencyLimiterBuilder
 {
     use LimiterTrait;
 
-    /** @throws \Coatcheck\Exception if the request fails */
+    /**
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \Illuminate\Contracts\Redis\LimiterTimeoutException on timeout, if $failure is null
+     * @throws \Illuminate\Cache\Limiters\LimiterTimeoutException instead, if Laravel defines it
+     */
     public function then(callable $callback, ?callable $failure = null)
     {
         $client = $this->connection->client();

@@ -22,11 +22,13 @@ final class TaggedStore implements Store, LockProvider
     {
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function get($key)
     {
         return $this->store->get($this->tags->itemKey((string) $key));
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function many(array $keys)
     {
         $ids = $this->tags->ids();
@@ -37,47 +39,65 @@ final class TaggedStore implements Store, LockProvider
         return array_combine($originalKeys, $this->store->many(array_keys($originalKeys)));
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function put($key, $value, $seconds)
     {
         return $this->writeItems([$key => $value], Arguments::toTtlSeconds($seconds));
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function putMany(array $values, $seconds)
     {
         return $this->writeItems($values, Arguments::toTtlSeconds($seconds));
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function forever($key, $value)
     {
         return $this->writeItems([$key => $value], null);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function add($key, $value, $seconds)
     {
         return $this->updateItem($key, fn (string $itemKey) => $this->store->add($itemKey, $value, $seconds));
     }
 
+    /**
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \InvalidArgumentException if the amount is not an integer
+     */
     public function increment($key, $value = 1)
     {
         return $this->updateItem($key, fn (string $itemKey) => $this->store->increment($itemKey, $value));
     }
 
+    /**
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \InvalidArgumentException if the amount is not an integer
+     */
     public function decrement($key, $value = 1)
     {
         return $this->updateItem($key, fn (string $itemKey) => $this->store->decrement($itemKey, $value));
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function touch($key, $seconds)
     {
         return $this->updateItem($key, fn (string $itemKey) => $this->store->touch($itemKey, $seconds));
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function forget($key)
     {
         return $this->remove([$this->tags->itemKey((string) $key)]) > 0;
     }
 
-    /** Removes the values that have at least one of the tags. */
+    /**
+     * Removes the values that have at least one of the tags.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
     public function flush()
     {
         $this->tags->flush();

@@ -16,6 +16,11 @@ final class Throttle extends DurationLimiterBuilder
 {
     use LimiterTrait;
 
+    /**
+     * @throws \Coatcheck\Exception if the request fails
+     * @throws \Illuminate\Contracts\Redis\LimiterTimeoutException on timeout, if $failure is null
+     * @throws \Illuminate\Cache\Limiters\LimiterTimeoutException instead, if Laravel defines it
+     */
     public function then(callable $callback, ?callable $failure = null)
     {
         $key = "throttle:$this->name";

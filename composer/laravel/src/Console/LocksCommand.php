@@ -21,6 +21,7 @@ final class LocksCommand extends Command
 
     protected $description = 'List held locks, including session locks';
 
+    /** @throws \Coatcheck\InvalidArgumentException if the DSN or a client option is invalid */
     public function handle(ClientRegistry $clients): int
     {
         try {

@@ -19,6 +19,7 @@ final class StatusCommand extends Command
 
     protected $description = 'Show the status of the coatcheck daemon and the active drivers';
 
+    /** @throws \Coatcheck\InvalidArgumentException if the DSN or a client option is invalid */
     public function handle(ClientRegistry $clients): int
     {
         try {

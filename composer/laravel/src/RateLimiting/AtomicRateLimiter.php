@@ -32,6 +32,7 @@ final class AtomicRateLimiter extends RateLimiter
         return $atomic;
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function hit($key, $decaySeconds = 60)
     {
         return $this->increment($key, $decaySeconds);
@@ -40,6 +41,8 @@ final class AtomicRateLimiter extends RateLimiter
     /**
      * @param int $decaySeconds the TTL, if this call creates the counter
      * @return int the number of hits so far
+     *
+     * @throws \Coatcheck\Exception if the request fails
      */
     public function increment($key, $decaySeconds = 60, $amount = 1)
     {

@@ -25,6 +25,8 @@ final class CoatcheckAdapter extends AbstractAdapter implements PruneableInterfa
     /**
      * @param int $defaultLifetime in seconds, for items without a lifetime; 0 for no expiry
      * @param string $bucket the prefix of this adapter's bucket names
+     *
+     * @throws \Psr\Cache\InvalidArgumentException if the namespace contains reserved characters
      */
     public function __construct(
         ClientInterface $client,

@@ -41,6 +41,8 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
      * @param int $defaultLifetime in seconds, for items without a lifetime; 0 for $maxLifetime
      * @param string $bucket the prefix of this adapter's bucket names
      * @param int $maxLifetime in seconds
+     *
+     * @throws \Psr\Cache\InvalidArgumentException if the namespace contains reserved characters
      */
     public function __construct(
         ClientInterface $client,

@@ -27,7 +27,11 @@ final class StampedeProtection
     {
     }
 
-    /** Has the same signature as Symfony\Component\Cache\LockRegistry::compute(). */
+    /**
+     * Has the same signature as Symfony\Component\Cache\LockRegistry::compute().
+     *
+     * @throws \Throwable if the callback throws
+     */
     public function __invoke(
         callable $callback,
         ItemInterface $item,

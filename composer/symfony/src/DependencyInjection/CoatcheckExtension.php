@@ -42,6 +42,7 @@ use Symfony\Component\Semaphore\PersistingStoreInterface as SemaphoreStoreInterf
  */
 final class CoatcheckExtension extends Extension
 {
+    /** @throws \Symfony\Component\Config\Definition\Exception\InvalidConfigurationException */
     public function load(array $configs, ContainerBuilder $container): void
     {
         $config = $this->processConfiguration(new Configuration(), $configs);

@@ -10,6 +10,7 @@ use Coatcheck\Client\Token;
 use Coatcheck\RefusedException;
 use Symfony\Component\Semaphore\Exception\SemaphoreAcquiringException;
 use Symfony\Component\Semaphore\Exception\SemaphoreExpiredException;
+use Symfony\Component\Semaphore\Exception\SemaphoreReleasingException;
 use Symfony\Component\Semaphore\Key;
 use Symfony\Component\Semaphore\PersistingStoreInterface;
 
@@ -25,7 +26,10 @@ final class SemaphoreStore implements PersistingStoreInterface
     {
     }
 
-    /** @throws SemaphoreAcquiringException when there are not enough free slots */
+    /**
+     * @throws SemaphoreAcquiringException when there are not enough free slots
+     * @throws \Coatcheck\Exception if the request fails
+     */
     public function save(Key $key, float $ttlInSecond): void
     {
         if (!$key->hasState(self::class)) {
@@ -37,29 +41,48 @@ final class SemaphoreStore implements PersistingStoreInterface
         ]);
         foreach ($responses as $response) {
             if ($response instanceof \Throwable) {
-                $this->delete($key);
-                throw $response instanceof BusyException
+                $failure = $response instanceof BusyException
                     ? new SemaphoreAcquiringException($key, $response->getMessage())
                     : $response;
+                try {
+                    $this->delete($key);
+                } finally {
+                    throw $failure; // PHP chains a rollback error as the previous exception
+                }
             }
         }
     }
 
+    /**
+     * Releases all slots. On failure the key retains its token, so the call can be retried.
+     *
+     * @throws SemaphoreReleasingException if a slot cannot be released
+     * @throws \Coatcheck\Exception if the request fails
+     */
     public function delete(Key $key): void
     {
-        if ($key->hasState(self::class)) {
-            $this->forEachSlot($key, 'lock.release', []);
+        if (!$key->hasState(self::class)) {
+            return;
+        }
+        foreach ($this->forEachSlot($key, 'lock.release', []) as $response) {
+            if ($response instanceof \Throwable) {
+                throw new SemaphoreReleasingException($key, $response->getMessage());
+            }
         }
         $key->removeState(self::class);
     }
 
+    /** @throws \Coatcheck\Exception if the request fails */
     public function exists(Key $key): bool
     {
         return $key->hasState(self::class)
             && ($this->client->lockInfo((string) $key, "{$key->getState(self::class)}:1", $this->bucket)['owned'] ?? false);
     }
 
-    /** @throws SemaphoreExpiredException when the key has lost a slot */
+    /**
+     * @throws SemaphoreExpiredException when the key has lost a slot
+     * @throws \Coatcheck\Exception if the request fails
+     */
     public function putOffExpiration(Key $key, float $ttlInSecond): void
     {
         if (!$key->hasState(self::class)) {

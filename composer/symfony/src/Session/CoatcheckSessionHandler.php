@@ -46,6 +46,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     /**
      * @param array<string, mixed> $options see SessionOptions. Without a prefix, the namespace is
      *     the non-default directory in PHP's session.save_path, or else the option save_path.
+     *
+     * @throws \Coatcheck\InvalidArgumentException if an option is invalid
      */
     public function __construct(
         private readonly ClientInterface $client,
@@ -58,6 +60,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         $this->selectNamespace((string) ini_get('session.save_path'));
     }
 
+    /** @throws \Coatcheck\InvalidArgumentException if an option is invalid */
     public function open($savePath, $sessionName): bool
     {
         $this->selectNamespace($savePath);

@@ -4,10 +4,14 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Tests\Lock;
 
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
+use Coatcheck\Tests\Packages\Thrown;
+use Coatcheck\UnavailableException;
 use PHPUnit\Framework\TestCase;
 use Symfony\Component\Semaphore\Exception\SemaphoreExpiredException;
+use Symfony\Component\Semaphore\Exception\SemaphoreReleasingException;
 use Symfony\Component\Semaphore\Key;
 use Symfony\Component\Semaphore\SemaphoreFactory;
 
@@ -50,5 +54,31 @@ final class SemaphoreStoreTest extends TestCase
         self::assertFalse($store->exists($key));
         $this->expectException(SemaphoreExpiredException::class);
         $store->putOffExpiration($key, 60);
+    }
+
+    public function testFailedReleaseIsReportedAndCanBeRetried(): void
+    {
+        $store = new SemaphoreStore(self::client());
+        $key = new Key(self::uniqueName(), 2, 2);
+        $store->save($key, 60);
+        $failing = $this->createStub(ClientInterface::class);
+        $failing->method('pipeline')->willReturn([true, new UnavailableException('no quorum')]);
+
+        $error = Thrown::by(static fn () => (new SemaphoreStore($failing))->delete($key), SemaphoreReleasingException::class);
+
+        self::assertStringContainsString('no quorum', $error->getMessage());
+        $store->delete($key);
+        self::assertTrue((new SemaphoreFactory($store))->createSemaphore((string) $key, 2, 2)->acquire());
+    }
+
+    public function testFailedRollbackDoesNotMaskAcquireError(): void
+    {
+        $failing = $this->createStub(ClientInterface::class);
+        $failing->method('pipeline')->willReturn([new UnavailableException('no quorum')]);
+        $store = new SemaphoreStore($failing);
+
+        $error = Thrown::by(static fn () => $store->save(new Key('name', 1), 60), UnavailableException::class);
+
+        self::assertInstanceOf(SemaphoreReleasingException::class, $error->getPrevious());
     }
 }

@@ -1,0 +1,45 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Laravel\Tests;
+
+use Coatcheck\Tests\Packages\Docblocks;
+use PHPUnit\Framework\TestCase;
+
+final class ThrowsTagsTest extends TestCase
+{
+    /** Public methods that do not throw. All others must document their exceptions. */
+    private const NON_THROWING = [
+        'Arguments' => ['toTtlSeconds', 'toLeaseSeconds'],
+        'AtomicRateLimiter' => ['__construct', 'replaceDefault'],
+        'ClientRegistry' => ['__construct'],
+        'CoatcheckLock' => ['__construct', 'redactName'],
+        'CoatcheckRepository' => ['funnel', 'throttle'],
+        'CoatcheckServiceProvider' => ['register', 'boot'],
+        'CoatcheckSessionHandler' => [
+            '__construct', 'open', 'close', 'lastError', 'removeStaleCookies', 'gc', 'setExists',
+            'endRequest', '__destruct',
+        ],
+        'CoatcheckStore' => [
+            '__construct', 'tags', 'lock', 'restoreLock', 'hasSeparateLockStore', 'getPrefix',
+            'setPrefix', 'client', 'valuesBucket', 'tagsBucket',
+        ],
+        'CoatcheckTagSet' => [
+            '__construct', 'parseIds', 'buildLookupCalls', 'buildExtendCalls', 'parseId', 'tagKey',
+        ],
+        'CoatcheckTaggedCache' => ['__construct'],
+        'CurrentRequest' => ['__construct', 'isReadOnly', 'usesMergeMode', 'describe'],
+        'FlushesLocks' => ['hasSeparateLockStore'],
+        'LimiterTrait' => ['sleep'],
+        'Payload' => ['__construct', 'format', 'equals', 'equalsExceptBookkeeping'],
+        'TagIndex' => ['bucket', 'itemKey', 'extractIds', 'buildDeleteCalls', 'buildInsertCalls'],
+        'TaggedStore' => ['__construct', 'tags', 'lock', 'restoreLock', 'getPrefix'],
+        'WorkerHooks' => ['register'],
+    ];
+
+    public function testPublicMethodsDocumentExceptions(): void
+    {
+        self::assertEquals(self::NON_THROWING, Docblocks::findMethodsWithoutThrows(dirname(__DIR__) . '/src'));
+    }
+}

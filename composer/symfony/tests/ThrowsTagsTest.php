@@ -1,0 +1,34 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Symfony\Tests;
+
+use Coatcheck\Tests\Packages\Docblocks;
+use PHPUnit\Framework\TestCase;
+
+final class ThrowsTagsTest extends TestCase
+{
+    /** Public methods that do not throw. All others must document their exceptions. */
+    private const NON_THROWING = [
+        'BoundCoatcheckStore' => ['__construct'],
+        'CoatcheckAdapterTrait' => ['prune'],
+        'CoatcheckBundle' => ['boot', 'build'],
+        'CoatcheckSessionHandler' => ['lastError', 'close', 'gc'],
+        'Configuration' => ['getConfigTreeBuilder'],
+        'FrameworkPass' => ['process'],
+        'GateListener' => ['getSubscribedEvents', 'claimTicket', 'releaseTicket'],
+        'LocksCommand' => ['__construct'],
+        'RequestResetter' => ['reset'],
+        'SemaphoreStore' => ['__construct'],
+        'StaleCookieListener' => ['getSubscribedEvents', 'removeSessionCookie'],
+        'StampedeProtection' => ['__construct'],
+        'StatusCommand' => ['__construct'],
+        'TagAwarePoolsPass' => ['process'],
+    ];
+
+    public function testPublicMethodsDocumentExceptions(): void
+    {
+        self::assertEquals(self::NON_THROWING, Docblocks::findMethodsWithoutThrows(dirname(__DIR__) . '/src'));
+    }
+}

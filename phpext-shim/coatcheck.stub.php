@@ -126,12 +126,12 @@ namespace {
 
     /**
      * Stores a value. Returns false if a condition fails: $nx requires a missing key, $xx an
-     * existing key, and $ifeq that current value. $keepttl preserves the TTL.
+     * existing key, and $ifEqual that current value. $keepTtl preserves the TTL.
      *
      * @throws \Coatcheck\Exception if the request fails
      * @throws \ValueError if $ttlSeconds is not positive
      */
-    function coatcheck_kv_set(string $key, string $value, ?float $ttlSeconds = null, bool $nx = false, bool $xx = false, ?string $ifeq = null, bool $keepttl = false, string $bucket = ""): bool {}
+    function coatcheck_kv_set(string $key, string $value, ?float $ttlSeconds = null, bool $nx = false, bool $xx = false, ?string $ifEqual = null, bool $keepTtl = false, string $bucket = ""): bool {}
 
     /**
      * Stores a value unless the key exists. Returns whether it was stored.
@@ -154,7 +154,7 @@ namespace {
      *
      * @throws \Coatcheck\Exception if the request fails
      */
-    function coatcheck_kv_del(string|array $key, string $bucket = ""): int {}
+    function coatcheck_kv_del(string|array $keys, string $bucket = ""): int {}
 
     /**
      * Deletes the key if it holds $value. Returns whether it was deleted.
@@ -171,11 +171,11 @@ namespace {
     function coatcheck_kv_getdel(string $key, string $bucket = ""): ?string {}
 
     /**
-     * Returns whether the key exists.
+     * Returns how many of the keys exist.
      *
      * @throws \Coatcheck\Exception if the request fails
      */
-    function coatcheck_kv_exists(string $key, string $bucket = ""): bool {}
+    function coatcheck_kv_exists(string|array $keys, string $bucket = ""): int {}
 
     /**
      * Adds $by and returns the new value. A missing key starts at 0 and gets $ttlSeconds; an
@@ -200,7 +200,7 @@ namespace {
      * @throws \Coatcheck\Exception if the request fails
      * @throws \ValueError if $ttlSeconds is not positive
      */
-    function coatcheck_kv_incr_by(string $key, int $delta, ?float $ttlSeconds = null, ?int $floor = null, string $bucket = ""): int {}
+    function coatcheck_kv_incr_by(string $key, int $by, ?float $ttlSeconds = null, ?int $floor = null, string $bucket = ""): int {}
 
     /**
      * Like coatcheck_kv_incr_by(), but returns null instead of creating a missing key.
@@ -257,13 +257,14 @@ namespace {
 
     /**
      * Blocks until the key changes after $lastVersion; 0 returns immediately. Returns its value and
-     * version, or false on timeout.
+     * version, or null on timeout.
      *
-     * @phpstan-return array{value: ?string, version: int}|false
+     * @phpstan-return array{value: ?string, version: int}|null
      *
+     * @throws \ValueError if $lastVersion is negative or $timeoutSeconds is out of range
      * @throws \Coatcheck\Exception if the request fails
      */
-    function coatcheck_kv_wait(string $key, int $lastVersion, int $timeoutMs, string $bucket = ""): array|false {}
+    function coatcheck_kv_wait(string $key, int $lastVersion, float $timeoutSeconds, string $bucket = ""): ?array {}
 }
 
 namespace Coatcheck {

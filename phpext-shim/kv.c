@@ -89,6 +89,30 @@ static zend_result coat_kv_stringify_keys(HashTable *keys, zval *list)
 	return SUCCESS;
 }
 
+/* Sends a request that returns a number of keys. Exactly one of `key` and `keys` is non-NULL. */
+static void coat_kv_send_for_count(
+	const char *method, const zend_string *key, HashTable *keys, const zend_string *bucket, zval *return_value)
+{
+	zval key_list;
+	coat_kv_request request;
+
+	if (key) {
+		coat_kv_begin(&request, method, key, bucket);
+		coat_kv_send(&request, return_value);
+		return;
+	}
+	if (zend_hash_num_elements(keys) == 0) {
+		RETURN_LONG(0);
+	}
+	if (coat_kv_stringify_keys(keys, &key_list) == FAILURE) {
+		RETURN_THROWS();
+	}
+	coat_kv_begin(&request, method, NULL, bucket);
+	coat_put_value(request.params, "keys", &key_list);
+	zval_ptr_dtor(&key_list);
+	coat_kv_send(&request, return_value);
+}
+
 /* Like array_combine(). */
 static void coat_kv_combine(HashTable *keys, const HashTable *values, zval *result)
 {
@@ -251,9 +275,7 @@ PHP_FUNCTION(coatcheck_kv_del)
 {
 	zend_string *key;
 	HashTable *keys;
-	zval key_list;
 	zend_string *bucket = NULL;
-	coat_kv_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 2)
 		Z_PARAM_ARRAY_HT_OR_STR(keys, key)
@@ -261,21 +283,7 @@ PHP_FUNCTION(coatcheck_kv_del)
 		COAT_PARAM_STRICT_STR(bucket)
 	ZEND_PARSE_PARAMETERS_END();
 
-	if (key) {
-		coat_kv_begin(&request, "kv.del", key, bucket);
-		coat_kv_send(&request, return_value);
-		return;
-	}
-	if (zend_hash_num_elements(keys) == 0) {
-		RETURN_LONG(0);
-	}
-	if (coat_kv_stringify_keys(keys, &key_list) == FAILURE) {
-		RETURN_THROWS();
-	}
-	coat_kv_begin(&request, "kv.del", NULL, bucket);
-	coat_put_value(request.params, "keys", &key_list);
-	zval_ptr_dtor(&key_list);
-	coat_kv_send(&request, return_value);
+	coat_kv_send_for_count("kv.del", key, keys, bucket, return_value);
 }
 
 PHP_FUNCTION(coatcheck_kv_del_if_eq)
@@ -316,18 +324,16 @@ PHP_FUNCTION(coatcheck_kv_getdel)
 PHP_FUNCTION(coatcheck_kv_exists)
 {
 	zend_string *key;
+	HashTable *keys;
 	zend_string *bucket = NULL;
-	coat_kv_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 2)
-		Z_PARAM_STR(key)
+		Z_PARAM_ARRAY_HT_OR_STR(keys, key)
 		Z_PARAM_OPTIONAL
 		COAT_PARAM_STRICT_STR(bucket)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.exists", key, bucket);
-	coat_kv_send(&request, return_value);
-	convert_to_boolean(return_value);
+	coat_kv_send_for_count("kv.exists", key, keys, bucket, return_value);
 }
 
 PHP_FUNCTION(coatcheck_kv_incr)
@@ -564,24 +570,25 @@ PHP_FUNCTION(coatcheck_kv_wait)
 {
 	zend_string *key;
 	zend_long last_version;
-	zend_long timeout_ms;
+	double timeout_s;
 	zend_string *bucket = NULL;
 	coat_kv_request request;
 
 	ZEND_PARSE_PARAMETERS_START(3, 4)
 		Z_PARAM_STR(key)
 		Z_PARAM_LONG(last_version)
-		Z_PARAM_LONG(timeout_ms)
+		Z_PARAM_DOUBLE(timeout_s)
 		Z_PARAM_OPTIONAL
 		COAT_PARAM_STRICT_STR(bucket)
 	ZEND_PARSE_PARAMETERS_END();
 
+	if (isnan(timeout_s) || timeout_s < 0 || timeout_s * 1000 > COAT_MAX_WAIT_MS) {
+		zend_argument_value_error(3, "must be between 0 and %d", COAT_MAX_WAIT_MS / 1000);
+		RETURN_THROWS();
+	}
 	coat_kv_begin(&request, "kv.wait", key, bucket);
-	if (coat_kv_put_wait(&request, last_version, timeout_ms) == FAILURE) {
+	if (coat_kv_put_wait(&request, last_version, (zend_long)ceil(timeout_s * 1000)) == FAILURE) {
 		RETURN_THROWS();
 	}
 	coat_kv_send(&request, return_value);
-	if (Z_TYPE_P(return_value) == IS_NULL) {
-		RETURN_FALSE;
-	}
 }

@@ -141,7 +141,7 @@ static bool coat_parse_option(coat_settings *settings, const char *pair, size_t 
 		return true;
 	}
 	if (*expected) {
-		snprintf(error, size, "option %s has an invalid value \"%.60s\"", name, value);
+		snprintf(error, size, "option %s has an invalid value \"%.60s\"; expected %s", name, value, expected);
 	} else {
 		snprintf(error, size,
 			"unknown option %s; valid options are lock_wait, lock_lease, lock_failure, session_locking, prefix, "

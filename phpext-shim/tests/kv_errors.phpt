@@ -43,7 +43,7 @@ ValueError coatcheck_kv_set(): Argument #3 ($ttlSeconds) must be greater than 0 
 ValueError coatcheck_kv_setnx(): Argument #3 ($ttlSeconds) must be greater than 0 and at most 1000000000000
 ValueError coatcheck_kv_expire(): Argument #2 ($ttlSeconds) must be greater than 0 and at most 1000000000000
 ValueError coatcheck_kv_wait(): Argument #2 ($lastVersion) must be greater than or equal to 0
-ValueError coatcheck_kv_wait(): Argument #3 ($timeoutMs) must be between 0 and 86400000
+ValueError coatcheck_kv_wait(): Argument #3 ($timeoutSeconds) must be between 0 and 86400
 ValueError coatcheck_kv_scan(): Argument #3 ($count) must be greater than or equal to 1
 TypeError coatcheck_kv_get(): Argument #2 ($bucket) must be of type string, int given
 TypeError coatcheck_kv_flush_all(): Argument #1 ($bucket) must be of type string, %s given

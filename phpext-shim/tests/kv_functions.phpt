@@ -10,10 +10,10 @@ function print_json(mixed ...$values): void
 }
 print_json(coatcheck_kv_get('k'), coatcheck_kv_set('k', 'v'), coatcheck_kv_get('k'));
 print_json(coatcheck_kv_set('k', 'w', nx: true), coatcheck_kv_set('k', 'w', xx: true), coatcheck_kv_set('none', 'w', xx: true));
-print_json(coatcheck_kv_set('k', 'x', ifeq: 'v'), coatcheck_kv_set('k', 'x', ifeq: 'w'), coatcheck_kv_getset('k', 'y'), coatcheck_kv_get('k'), coatcheck_kv_getset('fresh', 'y'));
+print_json(coatcheck_kv_set('k', 'x', ifEqual: 'v'), coatcheck_kv_set('k', 'x', ifEqual: 'w'), coatcheck_kv_getset('k', 'y'), coatcheck_kv_get('k'), coatcheck_kv_getset('fresh', 'y'));
 print_json(coatcheck_kv_ttl('k'), coatcheck_kv_pttl('none'), coatcheck_kv_expire('k', 60.5), coatcheck_kv_ttl('k') > 30, coatcheck_kv_expire('none', 1));
-print_json(coatcheck_kv_set('k', 'z', keepttl: true), coatcheck_kv_pttl('k') > 1000, coatcheck_kv_set('k', 'z'), coatcheck_kv_ttl('k'));
-print_json(coatcheck_kv_setnx('k', 'a'), coatcheck_kv_setnx('new', 'a', 60.5), coatcheck_kv_pttl('new') > 0, coatcheck_kv_exists('new'), coatcheck_kv_exists('none'));
+print_json(coatcheck_kv_set('k', 'z', keepTtl: true), coatcheck_kv_pttl('k') > 1000, coatcheck_kv_set('k', 'z'), coatcheck_kv_ttl('k'));
+print_json(coatcheck_kv_setnx('k', 'a'), coatcheck_kv_setnx('new', 'a', 60.5), coatcheck_kv_pttl('new') > 0, coatcheck_kv_exists('new'), coatcheck_kv_exists('none'), coatcheck_kv_exists(['k', 'new', 'none']), coatcheck_kv_exists([]));
 print_json(coatcheck_kv_expire_if_eq('k', 'not z', 9), coatcheck_kv_expire_if_eq('k', 'z', 900), coatcheck_kv_ttl('k') > 800);
 print_json(coatcheck_kv_del_if_eq('k', 'not z'), coatcheck_kv_del_if_eq('k', 'z'), coatcheck_kv_get('k'));
 print_json(coatcheck_kv_incr('n'), coatcheck_kv_incr_by('n', 41), coatcheck_kv_decr('n'), coatcheck_kv_incr_existing('none'));
@@ -34,10 +34,10 @@ do {
     $found = [...$found, ...$keys];
 } while ($cursor !== 0);
 print_json(count(array_unique($found)), coatcheck_kv_flush_all('views'), coatcheck_kv_get('b', 'views'), coatcheck_kv_get('s1'), coatcheck_kv_flush_all(), coatcheck_kv_get('s1'));
-$seen = coatcheck_kv_wait('watched', 0, 1000);
-print_json($seen['value'], coatcheck_kv_wait('watched', $seen['version'], 20));
+$seen = coatcheck_kv_wait('watched', 0, 1);
+print_json($seen['value'], coatcheck_kv_wait('watched', $seen['version'], timeoutSeconds: 0.02));
 coatcheck_kv_set('watched', 'now');
-$next = coatcheck_kv_wait('watched', $seen['version'], 1000);
+$next = coatcheck_kv_wait('watched', $seen['version'], 1);
 print_json($next['value'], $next['version'] > $seen['version']);
 ?>
 --EXPECT--
@@ -46,7 +46,7 @@ false true false
 false true "x" "y" null
 -1 -2 true true false
 true true true -1
-false true true true false
+false true true 1 0 2 0
 false true true
 false true null
 1 42 41 null
@@ -57,5 +57,5 @@ true {"5":"five","none":null,"n":"0"} [] {"5":"five"}
 true true true true
 true null "elsewhere" {"b":"elsewhere"}
 25 true null "" true null
-null false
+null null
 "now" true

@@ -52,7 +52,7 @@ shop&co locked, released
 - unlocked
 - locked, released
 
-Warning: session_start(): coatcheck: session.save_path: option lock_wait has an invalid value "soon" in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: option lock_wait has an invalid value "soon"; expected 0 to 86400 seconds in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
@@ -67,17 +67,17 @@ Warning: session_start(): coatcheck: session.save_path: option lock_wait require
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: option session_locking has an invalid value "maybe" in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: option session_locking has an invalid value "maybe"; expected On, writers, merge or Off in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: option lock_failure has an invalid value "" in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: option lock_failure has an invalid value ""; expected unlocked, fail or readonly in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: option prefix has an invalid value "xxx%sx" in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: option prefix has an invalid value "xxx%sx"; expected at most 255 bytes in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)

@@ -44,22 +44,29 @@ final class Lock implements LockInterface
     private bool $inRun = false;
 
     /**
+     * The mixed parameters are checked explicitly. Otherwise, for a caller without strict_types,
+     * PHP would coerce the misplaced TTL in `new Lock('job', 30)` and create a shared lock.
+     *
      * @param bool $shared allow other shared holders, as in a read lock
      * @param int $slots if positive, the lock is a semaphore with at most this many holders
      * @param string $bucket the keyspace of the name
      * @param bool $workerScoped retain the lock across a long-running worker's requests or jobs
      * @param string|null $socket the daemon's socket; by default coatcheck.socket in php.ini
      *
+     * @throws \TypeError if an argument does not have its documented type
      * @throws \ValueError if $name is empty, $slots is negative or $socket is invalid
      */
     public function __construct(
         private readonly string $name,
-        private readonly bool $shared = false,
+        private readonly mixed $shared = false,
         private readonly int $slots = 0,
-        private readonly string $bucket = '',
-        private readonly bool $workerScoped = false,
+        private readonly mixed $bucket = '',
+        private readonly mixed $workerScoped = false,
         ?string $socket = null,
     ) {
+        self::checkArgumentType(2, 'shared', 'bool', $shared);
+        self::checkArgumentType(4, 'bucket', 'string', $bucket);
+        self::checkArgumentType(5, 'workerScoped', 'bool', $workerScoped);
         if ($name === '') {
             throw new \ValueError('$name must not be empty');
         }
@@ -168,6 +175,16 @@ final class Lock implements LockInterface
 
     private function __clone()
     {
+    }
+
+    private static function checkArgumentType(int $position, string $name, string $expected, mixed $value): void
+    {
+        $actual = get_debug_type($value);
+        if ($actual !== $expected) {
+            throw new \TypeError(
+                self::class . "::__construct(): Argument #$position (\$$name) must be of type $expected, $actual given",
+            );
+        }
     }
 
     private function requestLock(float $waitSeconds, bool $inRun): int

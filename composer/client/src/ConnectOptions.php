@@ -44,7 +44,7 @@ final class ConnectOptions
         $unknown = array_diff_key($options, self::DEFAULTS);
         if ($unknown !== []) {
             throw new InvalidArgumentException(sprintf(
-                'unknown option %s; valid options: %s',
+                'unknown option %s; valid options are %s',
                 implode(', ', array_keys($unknown)),
                 implode(', ', array_keys(self::DEFAULTS)),
             ));

@@ -14,12 +14,13 @@ use Coatcheck\LockInterface;
  */
 trait LockCommands
 {
+    /** The mixed parameters reach Lock uncoerced, so that it can reject a misplaced TTL. */
     public function lock(
         string $name,
-        bool $shared = false,
+        mixed $shared = false,
         int $slots = 0,
-        string $bucket = '',
-        bool $workerScoped = false,
+        mixed $bucket = '',
+        mixed $workerScoped = false,
     ): LockInterface {
         $lock = new Lock($name, $shared, $slots, $bucket, $workerScoped, $this->transport->socket());
         if (!extension_loaded('coatcheck')) {

@@ -74,7 +74,7 @@ final class SessionOptions
         $this->waitSeconds = self::parseSeconds('lock_wait', $options['lock_wait'], 0);
         $this->lockFailure = is_string($options['lock_failure']) ? strtolower($options['lock_failure']) : '';
         if (!in_array($this->lockFailure, ['unlocked', 'readonly', 'fail'], true)) {
-            throw self::createInvalidValueError('lock_failure', $options['lock_failure'], 'unlocked, readonly or fail');
+            throw self::createInvalidValueError('lock_failure', $options['lock_failure'], 'unlocked, fail or readonly');
         }
     }
 
@@ -115,7 +115,8 @@ final class SessionOptions
         $paths = array_merge(...array_map(static fn (mixed $list) => (array) $list, $lists));
         $joined = implode(',', array_filter($paths, is_string(...)));
         if (array_filter($paths, is_string(...)) !== $paths || strlen($joined) > self::MAX_MERGE_KEYS_BYTES) {
-            throw self::createInvalidValueError('merge_keys', $joined, 'key paths, at most ' . self::MAX_MERGE_KEYS_BYTES . ' bytes');
+            $expected = 'comma-separated key paths, at most ' . self::MAX_MERGE_KEYS_BYTES . ' bytes';
+            throw self::createInvalidValueError('merge_keys', $joined, $expected);
         }
         return $joined;
     }
@@ -124,14 +125,14 @@ final class SessionOptions
     {
         return is_numeric($value) && $value >= $min && $value <= $max
             ? (float) $value
-            : throw self::createInvalidValueError($name, $value, "seconds, $min to $max");
+            : throw self::createInvalidValueError($name, $value, "$min to $max seconds");
     }
 
     /** @internal */
     public static function createInvalidValueError(string $name, mixed $value, string $allowed): InvalidArgumentException
     {
         $shown = is_scalar($value) ? substr((string) $value, 0, 60) : get_debug_type($value);
-        return new InvalidArgumentException("invalid value \"$shown\" for option $name; expected $allowed");
+        return new InvalidArgumentException("option $name has an invalid value \"$shown\"; expected $allowed");
     }
 
     /**
@@ -141,6 +142,6 @@ final class SessionOptions
      */
     public static function createUnknownOptionError(int|string $name, array $known): InvalidArgumentException
     {
-        return new InvalidArgumentException("unknown option $name; valid options: " . implode(', ', $known));
+        return new InvalidArgumentException("unknown option $name; valid options are " . implode(', ', $known));
     }
 }

@@ -11,6 +11,7 @@ use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Client\SimpleCache;
 use Coatcheck\Lock;
 use Coatcheck\LockInterface;
+use PHPUnit\Framework\Attributes\Group;
 use PHPUnit\Framework\TestCase;
 
 final class InterfacesTest extends TestCase
@@ -39,5 +40,31 @@ final class InterfacesTest extends TestCase
         self::assertSame(42, (new SimpleCache($client))->get('key'));
         self::assertInstanceOf(LockInterface::class, $client->lock('name'));
         self::assertInstanceOf(KeyValueInterface::class, $client->bucket('name'));
+    }
+
+    /** @group extension */
+    #[Group('extension')]
+    public function testExtensionFunctionsMatchKeyValueInterface(): void
+    {
+        $methodNames = [
+            'del_if_eq' => 'delIfEqual', 'expire_if_eq' => 'expireIfEqual', 'flush_all' => 'flush',
+            'incr_by' => 'incr', 'incr_existing' => 'incr',
+        ];
+        $describe = static fn (\ReflectionParameter $parameter) => "{$parameter->getType()} $parameter->name";
+        foreach (preg_filter('/^coatcheck_kv_/', '', get_extension_funcs('coatcheck')) as $name) {
+            $function = new \ReflectionFunction("coatcheck_kv_$name");
+            $method = new \ReflectionMethod(KeyValueInterface::class, $methodNames[$name] ?? $name);
+            $extensionOnly = array_diff(
+                array_map($describe, $function->getParameters()),
+                array_map($describe, $method->getParameters()),
+            );
+            self::assertSame(['string bucket'], array_values($extensionOnly), $name);
+            // incr() and decr() are nullable only because of their $create parameter.
+            self::assertContains(
+                (string) $method->getReturnType(),
+                [(string) $function->getReturnType(), "?{$function->getReturnType()}"],
+                $name,
+            );
+        }
     }
 }

@@ -34,11 +34,21 @@ final class LockTest extends TestCase
     {
         $code = <<<'PHP'
             echo (new Coatcheck\Lock('report'))->run(fn () => "done\n", waitSeconds: 5);
+            // The polyfill declares these as mixed and checks their types at run time.
+            $checked = ['shared' => 'bool', 'bucket' => 'string', 'workerScoped' => 'bool'];
+            foreach (array_keys($checked) as $name) {
+                try {
+                    new Coatcheck\Lock('report', ...[$name => 30]);
+                } catch (TypeError $e) {
+                    echo $e->getMessage(), "\n";
+                }
+            }
             foreach ([Coatcheck\Lock::class, Coatcheck\LockInterface::class, Coatcheck\Exception::class] as $class) {
                 foreach (preg_grep('/^(?!__)|__construct/', get_class_methods($class)) as $name) {
                     $method = new ReflectionMethod($class, $name);
                     $parameters = array_map(
-                        fn ($p) => "{$p->getType()} $p->name " . ($p->isOptional() ? var_export($p->getDefaultValue(), true) : ''),
+                        fn ($p) => ($checked[$p->name] ?? $p->getType()) . " $p->name "
+                            . ($p->isOptional() ? var_export($p->getDefaultValue(), true) : ''),
                         $method->getParameters(),
                     );
                     $api[] = "$class::$name(" . implode(', ', $parameters) . "): {$method->getReturnType()}";
@@ -57,8 +67,16 @@ final class LockTest extends TestCase
         $autoloader = var_export(dirname(__DIR__, 3) . '/tests/packages/bootstrap.php', true);
         $native = $run('-d', 'extension=' . getenv('COATCHECK_TEST_EXTENSION'), '-r', $code);
         self::assertStringStartsWith("done\n", $native);
-        self::assertStringContainsString('Lock::__construct', $native);
+        self::assertStringContainsString('Lock::__construct(string name', $native);
+        self::assertSame(3, substr_count($native, 'int given'));
         self::assertSame($native, $run('-r', "require $autoloader; $code"));
+    }
+
+    public function testClientDoesNotCoerceTtlToSharedFlag(): void
+    {
+        $this->expectException(\TypeError::class);
+        // Calls made by internal functions ignore strict_types.
+        array_map($this->observer->lock(...), [$this->name], [30]);
     }
 
     public function testMutualExclusionAndFencingTokens(): void

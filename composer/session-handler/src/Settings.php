@@ -95,7 +95,7 @@ final class Settings
         foreach (array_filter(explode('&', $query), 'strlen') as $pair) {
             [$name, $value] = explode('=', $pair, 2) + [1 => null];
             if ($value === null) {
-                throw new InvalidArgumentException("the option $name needs a value as in name=value");
+                throw new InvalidArgumentException("option $name requires a value (name=value)");
             }
             $overrides[$name] = rawurldecode($value);
         }
@@ -123,6 +123,6 @@ final class Settings
     private static function parseMilliseconds(string $name, mixed $value): int
     {
         return filter_var($value, FILTER_VALIDATE_INT, ['options' => ['min_range' => 1, 'max_range' => self::MAX_MS]])
-            ?: throw SessionOptions::createInvalidValueError($name, $value, 'whole milliseconds, 1 to ' . self::MAX_MS);
+            ?: throw SessionOptions::createInvalidValueError($name, $value, 'an integer from 1 to ' . self::MAX_MS);
     }
 }

@@ -171,7 +171,7 @@ final class LifecycleTest extends SessionTestCase
         self::assertSame('set|s:1:"v";', $this->readStoredData('configured', 'a shop'));
         $bad = "unix://{$this->daemon->socket}?lock_wiat=5";
         self::assertStringContainsString(
-            'coatcheck: session.save_path: unknown option lock_wiat; valid options: lock_wait,',
+            'coatcheck: session.save_path: unknown option lock_wiat; valid options are lock_wait,',
             $this->request('start', 'configured', [], [], ['session.save_path' => $bad])->body(),
         );
         $directory = ['session.save_path' => '/tmp'];

@@ -82,6 +82,24 @@ final class SettingsTest extends TestCase
             static fn () => Settings::withSavePath($given, 'unix:///b.sock?prefix'),
             InvalidArgumentException::class,
         );
-        self::assertStringContainsString('the option prefix needs a value', $rejection->getMessage());
+        self::assertStringContainsString('option prefix requires a value', $rejection->getMessage());
+    }
+
+    public function testSavePathErrorsMatchExtension(): void
+    {
+        $queries = [
+            'prefix', 'unknown=1', 'socket=/a', 'lock_wait=soon', 'lock_lease=0', 'lock_failure=panic',
+            'session_locking=maybe', 'timeout_ms=0.5', 'connect_timeout_ms=0',
+            'prefix=' . str_repeat('p', 256), 'merge_keys=' . str_repeat('k', 1025),
+        ];
+        foreach ($queries as $query) {
+            $path = "unix:///b.sock?$query";
+            $native = shell_exec(implode(' ', array_map(escapeshellarg(...), [
+                PHP_BINARY, '-n', '-d', 'extension=' . getenv('COATCHECK_TEST_EXTENSION'),
+                '-d', 'session.save_handler=coatcheck', '-r', 'session_save_path($argv[1]); session_start();', $path,
+            ])));
+            $rejection = Thrown::by(static fn () => Settings::withSavePath([], $path), InvalidArgumentException::class);
+            self::assertStringContainsString("session.save_path: {$rejection->getMessage()} in ", $native);
+        }
     }
 }

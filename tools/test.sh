@@ -28,7 +28,7 @@ readonly VALGRIND_TESTS=(
 
 # The cluster simulation is single-threaded and ten times slower under the race detector, so only
 # the package's concurrent tests run with -race.
-readonly CLUSTER_RACE_TESTS='TestAnAnswerForAnotherHost|FuzzServe'
+readonly CLUSTER_RACE_TESTS='TestServe_ReservesResponseMemory|FuzzServe'
 
 describe_suite() {
     case $1 in

@@ -2,46 +2,51 @@ package cluster
 
 import "sync/atomic"
 
-// groupClock is the time of a group. It follows the leader's clock. A new leader continues with the
-// time of the old one, even if its own clock differs, so that leases last as long as promised.
+// groupClock is the clock by which a group's TTLs and lock leases expire. It tracks the leader. A
+// new leader continues from its predecessor's time, so clock skew between nodes does not shorten a
+// lease. All values are in milliseconds.
 type groupClock struct {
-	offset atomic.Int64 // added to this host's clock, ms
-	floor  atomic.Int64 // latest time seen, ms
-	leader uint64       // replica whose time is followed; guarded by Engine.mu
-	kept   int64        // the offset on the disk, ms; guarded by Engine.mu
+	offset          atomic.Int64 // group time minus local time
+	floor           atomic.Int64 // highest group time observed
+	leader          uint64       // replica being tracked; guarded by Engine.mu
+	persistedOffset int64        // guarded by Engine.mu
 }
 
-// keepClock writes the offset to the disk when it has changed noticeably. After a restart, this
-// host may lead before it hears the time of another one.
-func (g *group) keepClock() {
-	const noise = 20 // ms
-	if c, offset := &g.clock, g.clock.offset.Load(); max(offset-c.kept, c.kept-offset) > noise {
-		c.kept = offset
-		g.e.take(encodeClock(g.n, offset))
+// persistClockOffset writes the offset to the WAL if it has drifted. After a restart, this node may
+// become leader before it receives another node's time.
+func (g *group) persistClockOffset() {
+	const tolerance = 20 // ms
+	c := &g.clock
+	offset := c.offset.Load()
+	if max(offset-c.persistedOffset, c.persistedOffset-offset) > tolerance {
+		c.persistedOffset = offset
+		g.engine.appendToWAL(encodeClock(g.index, offset))
 	}
 }
 
-// now returns the group's time, which never goes back.
-func (c *groupClock) now(clock int64) int64 { return max(clock+c.offset.Load(), c.floor.Load()) }
+// now converts a local time to group time, which is monotonic.
+func (c *groupClock) now(localTime int64) int64 {
+	return max(localTime+c.offset.Load(), c.floor.Load())
+}
 
-// follow sets the time from a leader's message. time is the leader's time when it sent the message.
-func (c *groupClock) follow(leader uint64, time, clock int64) {
-	c.floor.Store(max(c.floor.Load(), time))
-	offset := time - clock
-	if leader == c.leader { // the fastest of its messages gives the best time
+// syncToLeader adjusts the clock to the group time at which the leader sent a heartbeat.
+func (c *groupClock) syncToLeader(leader uint64, leaderTime, localTime int64) {
+	c.floor.Store(max(c.floor.Load(), leaderTime))
+	offset := leaderTime - localTime
+	if leader == c.leader { // the lowest-latency heartbeat gives the best estimate
 		offset = max(offset, c.offset.Load()-1)
 	}
 	c.leader = leader
 	c.offset.Store(offset)
 }
 
-// slew moves a leader's group time towards its own clock, by one millisecond a second.
-func (c *groupClock) slew(clock int64) {
+// slew moves the group time 1 ms toward the local clock. Leaders call it about once a second.
+func (c *groupClock) slew(localTime int64) {
 	offset := c.offset.Load()
 	if offset == 0 {
 		return
 	}
-	c.floor.Store(c.now(clock))
+	c.floor.Store(c.now(localTime))
 	if offset > 0 {
 		c.offset.Store(offset - 1)
 	} else {

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// errMessage is returned when a peer message or a WAL record cannot be decoded.
-var errMessage = errors.New("malformed cluster message")
+// errMalformed is returned when a peer message or a WAL record cannot be decoded.
+var errMalformed = errors.New("malformed cluster message")
 
 // Strings are encoded as byte strings because keys need not be valid UTF-8. Array lengths are
 // bounded by the transport's frame size.
@@ -48,7 +48,7 @@ func decodeMessage(b []byte, message any) (rest []byte, err error) {
 		err = v.validate()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errMessage, err)
+		return nil, fmt.Errorf("%w: %w", errMalformed, err)
 	}
 	return rest, nil
 }
@@ -118,7 +118,7 @@ func forEachEntryRecord(payload []byte, visit func(record []byte)) error {
 	for len(payload) > 0 {
 		tag, wireType, size := protowire.ConsumeField(payload)
 		if size < 0 {
-			return fmt.Errorf("%w: entry payload: %w", errMessage, protowire.ParseError(size))
+			return fmt.Errorf("%w: entry payload: %w", errMalformed, protowire.ParseError(size))
 		}
 		if tag == tagEntryRecord && wireType == protowire.BytesType {
 			_, _, tagSize := protowire.ConsumeTag(payload)
@@ -134,9 +134,9 @@ func forEachEntryRecord(payload []byte, visit func(record []byte)) error {
 type envelope struct {
 	*pb.Message
 
-	// sent is the leader's clock when it sent a heartbeat, in ms; the response echoes it. In
+	// sentAt is the leader's clock when it sent a heartbeat, in ms; the response echoes it. In
 	// election and leadership transfer messages it is the group's time.
-	sent int64
+	sentAt int64
 	// offset is the group's time minus the leader's clock, in ms.
 	offset int64
 }
@@ -150,7 +150,7 @@ func newRaftMessage(m envelope) *raftMessage {
 		Type: m.GetType(), To: m.GetTo(), From: m.GetFrom(),
 		Term: m.GetTerm(), LogTerm: m.GetLogTerm(), Index: m.GetIndex(), Commit: m.GetCommit(),
 		Reject: m.GetReject(), RejectHint: m.GetRejectHint(), Context: m.GetContext(),
-		Entries: entries, SentAt: m.sent, ClockOffset: m.offset,
+		Entries: entries, SentAt: m.sentAt, ClockOffset: m.offset,
 	}
 }
 
@@ -163,7 +163,7 @@ func (m *raftMessage) toEnvelope() envelope {
 	for _, e := range m.Entries {
 		message.Entries = append(message.Entries, e.toRaft())
 	}
-	return envelope{Message: message, sent: m.SentAt, offset: m.ClockOffset}
+	return envelope{Message: message, sentAt: m.SentAt, offset: m.ClockOffset}
 }
 
 func newLogEntry(e *pb.Entry) logEntry {
@@ -195,16 +195,16 @@ func newLogPosition(p position) logPosition { return logPosition{Index: p.index,
 
 func (p logPosition) toPosition() position { return position{p.Index, p.Term} }
 
-// base is the point up to which a log is compacted. Earlier changes exist only in the store.
-type base struct {
+// logBase is the point up to which a log is compacted. Earlier changes exist only in the store.
+type logBase struct {
 	position
 	conf *pb.ConfState
 }
 
-func newSnapshotMetadata(b base, ahead position) snapshotMetadata {
+func newSnapshotMetadata(b logBase, ahead position) snapshotMetadata {
 	return snapshotMetadata{
 		Base: newLogPosition(b.position), Config: newGroupConfig(b.conf), Ahead: newLogPosition(ahead),
 	}
 }
 
-func (m *snapshotMetadata) toBase() base { return base{m.Base.toPosition(), m.Config.toRaft()} }
+func (m *snapshotMetadata) toBase() logBase { return logBase{m.Base.toPosition(), m.Config.toRaft()} }

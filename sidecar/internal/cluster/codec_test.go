@@ -22,12 +22,14 @@ func sampleMessages() map[string]any {
 	}
 	metadata := snapshotMetadata{Base: pos, Config: config, Ahead: logPosition{Index: 3, Term: 4}}
 	return map[string]any{
-		"packet_header": &packetHeader{Condition: isFormed | isCopying, ClusterUUID: 1 << 63},
+		"packet_header": &packetHeader{Flags: flagBootstrapped | flagReceivingSnapshot, ClusterUUID: 1 << 63},
 		"raft": &item{Group: 31, Raft: &raftMessage{
 			Type: pb.MsgApp, To: 1, From: 2, Term: 4, LogTerm: 5, Index: 6, Commit: 7, Reject: true,
 			RejectHint: 8, Context: []byte("ctx"), Entries: []logEntry{entry}, SentAt: 9, ClockOffset: -10,
 		}},
-		"leadership":      &item{Leadership: &leadershipNotice{Term: 9, ReplicaStatus: partWhole, Config: config}},
+		"leadership": &item{
+			Leadership: &leadershipNotice{Term: 9, ReplicaStatus: replicaCaughtUp, Config: config},
+		},
 		"route":           &item{Route: &routeHint{Leader: 1, Term: 2}},
 		"invite":          &item{Invite: &replicaInvite{Term: 1, LastReplicaID: 2}},
 		"accept":          &item{Accept: &replicaAccept{ReplicaID: 1}},
@@ -86,14 +88,14 @@ func TestMessageCodec_Golden(t *testing.T) {
 }
 
 func TestMessageCodec_GoldenWAL(t *testing.T) {
-	replica := replay{
-		id:      0x101,
-		base:    base{position{1, 2}, &pb.ConfState{Voters: []uint64{0x101}}},
-		hard:    &pb.HardState{Term: new(uint64(3))},
-		entries: []*pb.Entry{{Index: new(uint64(2)), Data: []byte("data")}},
+	replica := persistedReplica{
+		id:        0x101,
+		base:      logBase{position{1, 2}, &pb.ConfState{Voters: []uint64{0x101}}},
+		hardState: &pb.HardState{Term: new(uint64(3))},
+		entries:   []*pb.Entry{{Index: new(uint64(2)), Data: []byte("data")}},
 	}
-	wal := slices.Concat(encodeOrigin(4), encodeClock(1, -5), encodeAhead(1, replica.id, dropped))
-	replica.emit(1, spoiled, func(record []byte) { wal = append(wal, record...) })
+	wal := slices.Concat(encodeClusterUUID(4), encodeClock(1, -5), encodeAhead(1, replica.id, positionRemoved))
+	replica.emitRecords(1, positionDiverged, func(record []byte) { wal = append(wal, record...) })
 	check.Golden(t, "wal", wal)
 }
 
@@ -106,7 +108,7 @@ func TestMessageCodec_GoldenEntryPayload(t *testing.T) {
 	if want := []string{"record", "record"}; !slices.Equal(records, want) {
 		t.Errorf("records = %q, want %q", records, want)
 	}
-	if err := forEachEntryRecord(golden[:len(golden)-1], collect); !errors.Is(err, errMessage) {
+	if err := forEachEntryRecord(golden[:len(golden)-1], collect); !errors.Is(err, errMalformed) {
 		t.Errorf("truncated payload: error = %v, want errMessage", err)
 	}
 }
@@ -119,15 +121,16 @@ func TestMessageCodec_RejectsInvalidFields(t *testing.T) {
 		&walRecord{Group: Groups},
 		&walRecord{Entry: logEntry{Type: -1}},
 	} {
-		if _, err := decodeMessage(appendMessage(nil, message), message); !errors.Is(err, errMessage) {
+		if _, err := decodeMessage(appendMessage(nil, message), message); !errors.Is(err, errMalformed) {
 			t.Errorf("decodeMessage(%+v) = %v, want errMessage", message, err)
 		}
 	}
 }
 
 func TestReceive_SkipsUnknownItems(t *testing.T) {
-	w := newWorld(t, 1, 3)
-	engine, sender := w.hosts[0].engine, w.hosts[1].id
+	sim := newSimulation(t, 1, 3)
+	engine := sim.nodes[0].engine
+	sender := sim.nodes[1].id
 	packet := appendMessage(nil, &packetHeader{})
 	packet = appendMessage(packet, map[int]string{1000: "new item type"})
 	packet = appendMessage(packet, &item{Group: 3, Route: &routeHint{Leader: sender, Term: 99}})

@@ -1,57 +1,53 @@
-// Package cluster decides commands when several hosts form one store.
+// Package cluster replicates the store across nodes with Raft.
 //
 // # Model
 //
-// The store's 256 shards are divided into [Groups] groups. Each group is a replicated log, kept by
-// etcd's raft core (go.etcd.io/raft/v3) on up to three hosts, the voters. One of them is the leader
-// of the group. The leader applies a command to its own store at once. The records that the store
-// makes of the change are the entries of the log. The client gets its answer when a majority of the
-// voters has the last record that the answer depends on. Followers restore the records. They run no
-// commands.
+// The store's 256 shards are divided among [Groups] Raft groups (go.etcd.io/raft/v3), each with up
+// to three voters. The log replicates effects rather than commands: the leader executes a command
+// against its store immediately and proposes the resulting records. The response is withheld until
+// every record that it depends on is committed. Followers only replay records.
 //
-//	Executor   finds the leader for a command's keys and asks it, here or on another host
-//	Engine    this host's replicas: one event loop, one log on disk, one connection per peer
-//	group     one replica: raft's state, records that are not proposed yet, and waiting answers
+//	Executor  routes a command to the leader of its keys, local or remote
+//	Engine    runs this node's replicas, which share an event loop, a WAL and peer connections
+//	group     holds one replica's Raft state, unproposed records and waiting responses
 //
-// An Engine reads no clock and draws no random numbers: time, network and disk are passed in. It
-// has no event loop goroutine either. The goroutine that brings an event also handles it, unless
-// another goroutine is handling events already. Then that one takes the new event too.
+// Time, network and disk are injected, so that tests can simulate a cluster deterministically. The
+// event loop has no dedicated goroutine: whichever goroutine posts an event runs the loop, unless
+// it is already running.
 //
 // # Expiry
 //
 // Replicas change only through the log. Only a leader expires or evicts entries, and it logs each
-// removal. A follower keeps an entry until that record arrives, whatever its own clock says.
+// removal. A follower retains an entry until that record arrives, regardless of its own clock.
 //
-// # Leases
+// # Leader leases
 //
-// While its lease lasts, a leader answers reads without asking the other voters. The lease begins
-// when the leader sends a heartbeat that a majority then answers. It lasts an election timeout less
-// two ticks. No other leader can be elected in that time. A leader that has tried to hand over its
-// group has no lease.
+// A leader that holds a lease serves reads without contacting a quorum. The lease starts at the
+// send time of a heartbeat that a quorum acknowledges, and is two ticks shorter than the election
+// timeout, so no other leader can be elected during it. A leadership transfer revokes the lease.
 //
-// # Spoiled replicas
+// # Diverged replicas
 //
-// A leader that loses its group may have applied changes that are in no log. Its replica is then
-// spoiled. It acknowledges no entries and does not stand for election until it has copied the
-// group's shards from the new leader. If no other replica can lead, the spoiled one stands for
-// election after a while, sends its log to another voter, and hands over the lead. Only if that
-// fails, it writes its whole shards to the log. Changes with an unknown outcome then count as done.
+// Because a leader executes before it commits, it may step down with writes that are in no log.
+// Its replica has then diverged. It withholds acknowledgments and does not campaign until it has
+// installed a snapshot from the new leader. If no other replica can win an election, it campaigns
+// after a delay, replicates its log to another voter and transfers leadership. As a last resort it
+// proposes the full contents of its shards, which commits the writes whose outcome was unknown.
 //
-// If the log of a replica is lost or damaged, or its raft core panics, the host joins the group
-// again with a new replica id.
+// If a replica's log is lost or corrupt, or Raft panics, the node rejoins the group under a new
+// replica ID.
 //
 // # Guarantees
 //
-//   - Acknowledged changes are kept as long as a majority of the group's voters keeps its data.
-//   - One leader at a time decides commands. An answer never shows a change that can still be lost.
-//   - An error that wraps command.ErrUnavailable means that nothing was done.
+//   - Acknowledged writes are durable as long as a quorum of the group's voters retains its data.
+//   - A group has one active leader at a time, and reads never return uncommitted writes.
+//   - An error that wraps command.ErrUnavailable means that the command had no effect.
 //
 // # Does not guarantee
 //
-//   - That a plain write of a cache value survives the failure of its leader: the client does not
-//     wait for a majority.
+//   - Unconditional cache writes are replicated asynchronously and may be lost if the leader fails.
 //
 // # Lock order
 //
-// Engine.mu, then a shard of the store, then the mutex of group.pending.
+// Engine.mu, then a store shard, then proposalBuffer.mu.
 package cluster

@@ -18,242 +18,243 @@ import (
 )
 
 const (
-	// Groups is the number of groups. At most so many hosts can share the work.
+	// Groups is the number of Raft groups, and thus the maximum number of leader nodes.
 	Groups         = 32
 	shardsPerGroup = command.Shards / Groups
 
 	// Tick is the interval at which Engine.Tick must be called.
 	Tick = 100 * time.Millisecond
 
-	electionTicks = 10 // a follower stands for election after 10 to 20 ticks without a leader
-	leaseMargin   = 2  // ticks by which a lease is shorter than the followers' election timeout
-	chores        = 10 // ticks between two checks of the placement of replicas and leaders
+	electionTicks    = 10 // Raft randomizes the timeout to between 1x and 2x this value
+	leaseMarginTicks = 2  // election timeout minus lease duration
+	maintenanceTicks = 10 // interval between replica and leader placement checks
 
-	keptLog    = 4 << 20 // bytes of applied entries that each replica keeps for followers
-	packetSize = 1 << 20 // bytes after which a packet is sent and a new one begun
+	maxRetainedLogBytes = 4 << 20 // applied entries retained per replica for lagging followers
+	maxPacketBytes      = 1 << 20 // soft limit: the last item may exceed it
 
-	// A packet that no answer waits for is sent when it has lazySize bytes, or after lazyTime. So a
-	// voter that hangs delays an answer by lazyTime.
-	lazySize = 64 << 10
-	lazyTime = 20 * time.Millisecond
+	// Items that no response depends on are batched up to batchBytes or batchDelay. A stalled eager
+	// follower therefore adds batchDelay to the commit latency.
+	batchBytes = 64 << 10
+	batchDelay = 20 * time.Millisecond
 
-	// mostUnanswered is how many packets with new entries a host may have to answer. New changes
-	// then wait for its next answer, and share one entry and one packet.
-	mostUnanswered = 2
+	// maxInflightPackets limits a peer's unacknowledged packets of new entries. Further writes are
+	// coalesced into one entry until the peer responds.
+	maxInflightPackets = 2
 )
 
 // Config is the configuration of an Engine.
 type Config struct {
-	ID     uint64 // of this host; the last byte is ignored
+	ID     uint64 // node ID; the low byte is ignored
 	Store  *store.Store
-	Disk   Disk       // nil: memory only
+	Disk   Disk       // nil disables persistence
 	Clock  clock.Func // ms
-	Expect int        // number of hosts that must have met before they form a cluster
+	Expect int        // number of nodes required to bootstrap a cluster
 
-	// Doubtful says that the disk may lack the last acknowledged changes, because the machine lost
-	// its power.
+	// Doubtful indicates that acknowledged entries may be missing from the WAL, as after a power
+	// failure.
 	Doubtful bool
 
-	// Send sends a packet to a host. It must not block, and must copy what it keeps. It may lose
-	// the packet.
+	// Send delivers a packet on a best-effort basis. It must not block or retain the slice.
 	Send func(to uint64, packet []byte)
-	// After calls f after a time, in any goroutine.
+	// After calls f after d, on any goroutine.
 	After func(d time.Duration, f func())
-	// Hosts returns the address book. Drop removes a host that is no member from it; it may be nil.
+	// Hosts returns the address book.
 	Hosts func() []Host
-	Drop  func(id uint64)
+	// Drop, if not nil, removes a non-member from the address book.
+	Drop func(id uint64)
 
 	Log     *slog.Logger
-	Metrics *Metrics // nil: none
+	Metrics *Metrics // optional
 
-	faults faults
+	failpoints failpoints
 }
 
-// faults are errors that tests switch on, to prove that they notice them.
-type faults struct {
-	noWait    bool  // answers do not wait for a majority
-	noRepair  bool  // a deposed leader keeps changes that were never committed
-	longLease int64 // ms by which leases are longer than allowed
+// failpoints let tests inject bugs, to verify that the simulation detects them.
+type failpoints struct {
+	skipQuorumWait   bool  // respond before the commit
+	ignoreDivergence bool  // keep uncommitted writes after stepping down
+	extraLeaseMillis int64 // extend leases beyond the safe duration
 
-	// These are no errors, but make rare events frequent.
-	shortLog bool   // replicas keep no applied entries, so a follower that is behind needs a copy
-	stall    func() // is called before and after the store applies a command
+	// The following are safe; they only make rare paths common.
+	compactEagerly bool   // force lagging followers to install a snapshot
+	stall          func() // called before and after the store applies a command
 }
 
-// Engine runs this host's replicas of all groups. It is safe for concurrent use.
+// Engine runs this node's replicas of all groups. It is safe for concurrent use.
 type Engine struct {
-	cfg     Config
-	m       *Metrics
-	marked  atomic.Uint64 // groups whose store changed since the last round, one bit each
-	changed atomic.Pointer[chan struct{}]
-	routes  [Groups]atomic.Pointer[route]
-	silent  atomic.Pointer[silence]
+	cfg          Config
+	metrics      *Metrics
+	dirtyGroups  atomic.Uint64 // bitmap of the groups with new records
+	leaderChange atomic.Pointer[chan struct{}]
+	routes       [Groups]atomic.Pointer[route]
+	reachability atomic.Pointer[reachability]
 
 	shardClock command.ShardClock // the clock of each shard's group
 
 	inbox struct {
 		sync.Mutex
-		events  []func() // nil: only a round
-		working bool     // a goroutine is handling events, and checks for new ones before it stops
+		events  []func() // a nil event only triggers processGroups
+		running bool     // a goroutine is running the event loop
 	}
 
-	mu       sync.Mutex // guards all that follows, and the groups where they say so
-	groups   [Groups]group
-	kept     [Groups]replay // what Restore has read; used until Start
-	ticks    int
-	met      int // the tick in which the list of members last changed
-	peers    []*peer
-	after    []delivery // messages that wait until the disk has the records taken so far
-	flushing bool       // the disk is flushing
-	flushed  []delivery // messages that wait for the end of the running flush
-	lazy     bool       // endLazy will be called
-	holding  bool       // no packet is sent until the disk has the records taken so far
-	unsafe   bool       // records were taken since the last flush began
-	slow     int        // ticks since the running flush began
-	unfit    int        // tick until which the disk counts as slow
-	copying  int        // tick until which this host counts as copying
-	again    []*group   // groups to handle in the next round
-	scratch  []byte     // a buffer for one record of the disk
-	retired  bool       // this host should lead no group
-	wasReady bool       // see Ready
-	leaving  bool       // this host should have no replicas
-	said     condition  // this host's condition, as sent to other hosts
-	hosts    []Host     // the members as of the last tick, sorted by ID
-	packet   []byte     // reusable buffer for the packet being sent
+	mu                 sync.Mutex // guards the fields below
+	groups             [Groups]group
+	persisted          [Groups]persistedReplica // filled by Restore, consumed by Start
+	ticks              int
+	membersChangedTick int
+	peers              []*peer
+	awaitingNextFlush  []deferredMessage // depend on records that are not being flushed yet
+	flushing           bool
+	awaitingFlush      []deferredMessage // depend on the flush in progress
+	batchTimerSet      bool
+	sendsBlocked       bool      // hold all packets until the WAL is flushed
+	walDirty           bool      // records were appended since the last flush started
+	flushTicks         int       // duration of the flush in progress
+	degradedUntilTick  int       // set when a flush is slow
+	receivingUntilTick int       // see flagReceivingSnapshot
+	runQueue           []*group  // see scheduleGroup
+	scratch            []byte    // reusable buffer for a WAL record
+	draining           bool      // shedding leadership
+	wasReady           bool      // see Ready
+	leaving            bool      // shedding replicas
+	advertisedFlags    nodeFlags // sent in every packet header
+	members            []Host    // as of the last tick, sorted by ID
+	packet             []byte    // reusable buffer for the packet being sent
 
-	origin    uint64 // tells this cluster from others; 0: unknown
-	forgotten []Host // forgotten hosts that still have replicas
-	plan      plan
-	confs     [Groups]*pb.ConfState // as the leaders have told them
-	yielded   [Groups]int           // last tick with a reason against a takeover: see claim
+	clusterUUID         uint64 // 0 if unknown
+	forgotten           []Host // forgotten nodes that still have replicas
+	plan                placementPlan
+	confs               [Groups]*pb.ConfState // as announced by the leaders
+	recoveryBlockedTick [Groups]int           // last tick that ruled out a forced recovery
 }
 
-// route is the host that leads a group, and its term.
-type route struct{ host, term uint64 }
+// route is the last known leader node of a group.
+type route struct{ leader, term uint64 }
 
-// silence lists the other members: hosts has those that were not heard from lately, and others the
-// rest.
-type silence struct{ hosts, others []uint64 }
+// reachability divides the other members by whether they were in contact recently.
+type reachability struct{ unreachable, reachable []uint64 }
 
-// peer is the state of another host.
+// peer is this node's view of another node.
 type peer struct {
-	id    uint64
-	is    condition
-	heard int64 // time of its last packet, ms
-	seen  int   // tick of its last packet, or in which this host first knew of it
-	gone  forgetting
+	id              uint64
+	flags           nodeFlags
+	lastContact     int64 // ms
+	lastContactTick int   // initially the tick in which the peer was discovered
+	removal         removal
 
-	foreign bool // see isForeign
+	clusterMismatch bool // see detectClusterMismatch
 
-	out    []byte // encoded items of the next packet
-	urgent bool   // an answer waits for what is in out
-	asks   bool   // out has entries that the host answers at once
+	outbox     []byte // encoded items of the next packet
+	urgent     bool   // send without waiting for a full batch
+	expectsAck bool   // outbox contains eagerly replicated entries
 
-	late       int    // tick until which it counts as late: see choosePrompt
-	unanswered int    // packets with such entries since the last endLazy that have no answer yet
-	deferred   uint64 // groups whose changes wait for an answer, one bit each
+	slowUntilTick   int    // see updatePreferredFollower
+	inflight        int    // unacknowledged packets since the last batch timeout
+	throttledGroups uint64 // bitmap of the groups waiting for an acknowledgment
 }
 
-// answered releases changes that waited for an answer of the host.
-func (e *Engine) answered(p *peer, packets int) {
-	p.unanswered = max(0, p.unanswered-packets)
-	if p.deferred != 0 {
-		e.marked.Or(p.deferred)
-		p.deferred = 0
+// ackPackets reduces the peer's in-flight count and resumes the groups throttled on it.
+func (e *Engine) ackPackets(p *peer, packets int) {
+	p.inflight = max(0, p.inflight-packets)
+	if p.throttledGroups != 0 {
+		e.dirtyGroups.Or(p.throttledGroups)
+		p.throttledGroups = 0
 	}
 }
 
 // New returns an Engine. Call Restore, if needed, before Start.
 func New(cfg Config) *Engine {
-	cfg.ID = hostOf(cfg.ID)
+	cfg.ID = nodeOf(cfg.ID)
 	cfg.Expect = max(1, cfg.Expect)
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	cfg.Metrics = cmp.Or(cfg.Metrics, NewMetrics(prometheus.NewRegistry()))
-	e := &Engine{cfg: cfg, m: cfg.Metrics, hosts: []Host{{ID: cfg.ID}}}
+	e := &Engine{cfg: cfg, metrics: cfg.Metrics, members: []Host{{ID: cfg.ID}}}
 	e.shardClock = func(shard int) int64 { return e.groups[groupOf(shard)].clock.now(e.cfg.Clock()) }
-	e.changed.Store(new(make(chan struct{})))
-	e.silent.Store(&silence{})
+	e.leaderChange.Store(new(make(chan struct{})))
+	e.reachability.Store(&reachability{})
 	for n := range e.groups {
-		e.groups[n].e, e.groups[n].n = e, n
+		e.groups[n].engine = e
+		e.groups[n].index = n
 		e.routes[n].Store(&route{})
 	}
-	cfg.Store.OnCopy(e.record, e.mayEvict)
+	cfg.Store.OnCopy(e.bufferRecord, e.mayEvict)
 	return e
 }
 
-// Start starts the replicas that Restore has read.
+// Start starts the replicas recovered by Restore.
 func (e *Engine) Start() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for n := range e.kept {
-		g, x := &e.groups[n], &e.kept[n]
-		g.id = x.id
-		g.guard(func() { g.reopen(x) })
-		e.kept[n] = replay{}
+	for n := range e.persisted {
+		g := &e.groups[n]
+		x := &e.persisted[n]
+		g.replicaID = x.id
+		g.runIsolated(func() { g.restoreReplica(x) })
+		e.persisted[n] = persistedReplica{}
 	}
-	e.said = e.condition()
+	e.advertisedFlags = e.currentFlags()
 }
 
-// groupOf returns the group of a shard.
 func groupOf(shard int) int { return shard / shardsPerGroup }
 
-// hostOf returns the host of a replica. The last byte of a replica's id counts the replicas that
-// the host has had.
-func hostOf(id uint64) uint64 { return id &^ 0xff }
+// nodeOf returns the node that hosts a replica. A replica ID is the node ID with a generation
+// counter in the low byte.
+func nodeOf(id uint64) uint64 { return id &^ 0xff }
 
-// hostName returns a host's id in the form that operators see.
-func hostName(id uint64) string { return fmt.Sprintf("%016x", id) }
+// formatNodeID formats a node ID for logs and errors.
+func formatNodeID(id uint64) string { return fmt.Sprintf("%016x", id) }
 
-// record receives the store's records. It keeps them until the leader proposes them. The store
-// holds the shard during the call.
-func (e *Engine) record(shard int, record []byte) {
+// bufferRecord queues a store record for proposal. The store calls it with the shard locked.
+func (e *Engine) bufferRecord(shard int, record []byte) {
 	g := &e.groups[groupOf(shard)]
 	g.pending.add(shard%shardsPerGroup, record)
-	if bit := uint64(1) << g.n; e.marked.Load()&bit == 0 {
-		e.marked.Or(bit)
+	if bit := uint64(1) << g.index; e.dirtyGroups.Load()&bit == 0 {
+		e.dirtyGroups.Or(bit)
 	}
 }
 
-// Tick must be called every [Tick].
+// Tick advances the Engine's logical clock. Call it once per [Tick].
 func (e *Engine) Tick() { e.post(e.tick) }
 
-// Receive handles a packet and owns it.
+// Receive handles a packet from another node. It takes ownership of the slice.
 func (e *Engine) Receive(from uint64, packet []byte) {
 	e.post(func() {
-		if err := e.receive(hostOf(from), packet); err != nil {
-			e.cfg.Log.Warn("dropped malformed packet", "node", hostName(hostOf(from)), "error", err)
+		if err := e.handlePacket(nodeOf(from), packet); err != nil {
+			e.cfg.Log.Warn("dropped malformed packet", "node", formatNodeID(nodeOf(from)), "error", err)
 		}
 	})
 }
 
-// mostRounds is how many rounds of events a caller handles before a new goroutine takes over.
-const mostRounds = 4
+// maxInlineRounds bounds how long a caller of post runs the event loop before handing it to a new
+// goroutine.
+const maxInlineRounds = 4
 
-// post runs f with mu held, and then handles the marked groups. If another goroutine is handling
-// events, that one does it, and f may run after post has returned.
+// post runs f on the event loop with mu held. If the loop is idle, the caller runs it; otherwise f
+// may run after post returns.
 func (e *Engine) post(f func()) {
 	e.inbox.Lock()
 	e.inbox.events = append(e.inbox.events, f)
-	working := e.inbox.working
-	e.inbox.working = true
+	running := e.inbox.running
+	e.inbox.running = true
 	e.inbox.Unlock()
-	if !working {
-		e.work(mostRounds)
+	if !running {
+		e.runEventLoop(maxInlineRounds)
 	}
 }
 
-// work handles events until there are none.
-func (e *Engine) work(rounds int) {
+// runEventLoop drains the inbox, moving to a new goroutine after the given number of rounds. A
+// negative number means no limit.
+func (e *Engine) runEventLoop(rounds int) {
 	var spare []func()
 	for ; ; rounds-- {
 		if rounds == 0 {
-			go e.work(-1)
+			go e.runEventLoop(-1)
 			return
 		}
 		e.inbox.Lock()
 		events := e.inbox.events
 		e.inbox.events = spare[:0]
-		e.inbox.working = len(events) > 0
+		e.inbox.running = len(events) > 0
 		e.inbox.Unlock()
 		if len(events) == 0 {
 			return
@@ -264,86 +265,88 @@ func (e *Engine) work(rounds int) {
 				f()
 			}
 		}
-		e.round()
+		e.processGroups()
 		e.mu.Unlock()
 		clear(events)
 		spare = events
 	}
 }
 
-// touch marks a group to be handled in this round.
-func (e *Engine) touch(g *group) {
-	if !g.touched {
-		g.touched = true
-		e.again = append(e.again, g)
+// scheduleGroup queues g for processGroups.
+func (e *Engine) scheduleGroup(g *group) {
+	if !g.scheduled {
+		g.scheduled = true
+		e.runQueue = append(e.runQueue, g)
 	}
 }
 
-// round handles the marked groups until none is left. The caller holds mu.
-func (e *Engine) round() {
+// processGroups advances dirty and scheduled groups until none remain. The caller must hold mu.
+func (e *Engine) processGroups() {
 	for {
-		for marked := e.marked.Swap(0); marked != 0; marked &= marked - 1 {
-			e.touch(&e.groups[bits.TrailingZeros64(marked)])
+		for dirty := e.dirtyGroups.Swap(0); dirty != 0; dirty &= dirty - 1 {
+			e.scheduleGroup(&e.groups[bits.TrailingZeros64(dirty)])
 		}
-		touched := e.again
-		if len(touched) == 0 {
+		queue := e.runQueue
+		if len(queue) == 0 {
 			return
 		}
-		e.again = nil
-		for _, g := range touched {
-			g.touched = false
-			g.guard(g.advance)
+		e.runQueue = nil
+		for _, g := range queue {
+			g.scheduled = false
+			g.runIsolated(g.advance)
 		}
-		e.sendAll()
-		e.persist()
-		e.sendAll()
+		e.sendDuePackets()
+		e.flushWAL()
+		e.sendDuePackets()
 	}
 }
 
-// delivery is a message that waits until the disk has the records taken before it.
-type delivery struct {
-	g  *group
-	id uint64 // of the replica
-	m  envelope
+// deferredMessage is a Raft message that must not be delivered until the preceding WAL records are
+// flushed.
+type deferredMessage struct {
+	group     *group
+	replicaID uint64
+	message   envelope
 }
 
-// persist flushes the taken records to the disk, and then delivers the waiting messages.
-func (e *Engine) persist() {
-	if e.flushing || len(e.after) == 0 && !e.holding {
+// flushWAL starts a flush if messages are waiting for one, and delivers them when it completes.
+func (e *Engine) flushWAL() {
+	if e.flushing || len(e.awaitingNextFlush) == 0 && !e.sendsBlocked {
 		return
 	}
-	e.flushed, e.after = e.after, nil
-	if e.unsafe && e.cfg.Disk != nil {
-		e.unsafe, e.slow = false, 0
-		e.flushing = !e.cfg.Disk.Flush(func() { e.post(e.endFlush) })
+	e.awaitingFlush = e.awaitingNextFlush
+	e.awaitingNextFlush = nil
+	if e.walDirty && e.cfg.Disk != nil {
+		e.walDirty = false
+		e.flushTicks = 0
+		e.flushing = !e.cfg.Disk.Flush(func() { e.post(e.handleFlushDone) })
 	}
 	if !e.flushing {
-		e.deliver()
+		e.deliverFlushed()
 	}
 }
 
-func (e *Engine) endFlush() {
+func (e *Engine) handleFlushDone() {
 	e.flushing = false
-	e.deliver()
-	e.persist()
+	e.deliverFlushed()
+	e.flushWAL()
 }
 
-// deliver delivers the messages that waited for a flush.
-func (e *Engine) deliver() {
-	e.holding = e.holding && e.unsafe // only if records were taken since the flush began
-	for _, d := range e.flushed {
-		if d.g.node != nil && d.g.id == d.id {
-			d.g.guard(func() { d.g.deliver(d.m) })
+// deliverFlushed delivers the messages released by a flush, unless their replica has been closed.
+func (e *Engine) deliverFlushed() {
+	e.sendsBlocked = e.sendsBlocked && e.walDirty // newer records need another flush
+	for _, d := range e.awaitingFlush {
+		if d.group.raft != nil && d.group.replicaID == d.replicaID {
+			d.group.runIsolated(func() { d.group.deliverMessage(d.message) })
 		}
 	}
-	e.flushed = nil
+	e.awaitingFlush = nil
 }
 
-// fit reports whether this host should lead groups.
-func (e *Engine) fit() bool { return !e.retired && e.ticks >= e.unfit }
+// isEligibleToLead reports whether this node is neither draining nor degraded by a slow disk.
+func (e *Engine) isEligibleToLead() bool { return !e.draining && e.ticks >= e.degradedUntilTick }
 
-// all returns all groups.
-func (e *Engine) all() []*group {
+func (e *Engine) allGroups() []*group {
 	all := make([]*group, Groups)
 	for n := range all {
 		all[n] = &e.groups[n]
@@ -351,194 +354,198 @@ func (e *Engine) all() []*group {
 	return all
 }
 
-// count returns the number of groups for which is returns true.
-func (e *Engine) count(is func(g *group) bool) (n int) {
+func (e *Engine) countGroups(match func(g *group) bool) (n int) {
 	for i := range e.groups {
-		if is(&e.groups[i]) {
+		if match(&e.groups[i]) {
 			n++
 		}
 	}
 	return n
 }
 
-// formed reports whether this host is, or was, part of a cluster.
-func (e *Engine) formed() bool { return e.count(func(g *group) bool { return g.id != 0 }) > 0 }
-
-// condition returns the condition of this host, which is sent to other hosts.
-func (e *Engine) condition() (is condition) {
-	set := func(bit condition, when bool) {
-		if when {
-			is |= bit
-		}
-	}
-	set(isFormed, e.formed())
-	set(isUnfit, !e.fit())
-	set(isCopying, e.ticks < e.copying)
-	set(isLeaving, e.leaving)
-	set(hasEntries, e.cfg.Store.Size() > 0)
-	set(isForced, e.forced())
-	return is
+// isBootstrapped reports whether this node has ever had a replica.
+func (e *Engine) isBootstrapped() bool {
+	return e.countGroups(func(g *group) bool { return g.replicaID != 0 }) > 0
 }
 
-// peer returns the state of a host. It makes a missing one.
+func (e *Engine) currentFlags() (flags nodeFlags) {
+	set := func(flag nodeFlags, enabled bool) {
+		if enabled {
+			flags |= flag
+		}
+	}
+	set(flagBootstrapped, e.isBootstrapped())
+	set(flagIneligible, !e.isEligibleToLead())
+	set(flagReceivingSnapshot, e.ticks < e.receivingUntilTick)
+	set(flagLeaving, e.leaving)
+	set(flagHasData, e.cfg.Store.Size() > 0)
+	set(flagForcedRecovery, e.isRecoveryForced())
+	return flags
+}
+
+// peer returns the state of a node, creating it if necessary.
 func (e *Engine) peer(id uint64) *peer {
 	for _, p := range e.peers {
 		if p.id == id {
 			return p
 		}
 	}
-	p := &peer{id: id, seen: e.ticks}
+	p := &peer{id: id, lastContactTick: e.ticks}
 	e.peers = append(e.peers, p)
 	return p
 }
 
-// alive reports whether a host was heard from in the last three ticks.
-func (e *Engine) alive(id uint64) bool { return e.heardWithin(id, 3) }
+func (e *Engine) isAlive(id uint64) bool { return e.hadContactWithin(id, 3) }
 
-// canLead reports whether a leader may still lead. A follower waits as long before it stands for
-// election. So this host stays ready when a leader is late, and often also when it has died.
-func (e *Engine) canLead(id uint64) bool { return e.heardWithin(id, 2*electionTicks) }
+// isLeaderReachable tolerates as much silence as the longest election timeout, so that readiness
+// does not flap when a leader is slow or is replaced quickly.
+func (e *Engine) isLeaderReachable(id uint64) bool { return e.hadContactWithin(id, 2*electionTicks) }
 
-// heardWithin reports whether a host was heard from in the last ticks.
-func (e *Engine) heardWithin(id uint64, ticks int64) bool {
-	return id == e.cfg.ID || e.cfg.Clock()-e.peer(id).heard < ticks*Tick.Milliseconds()
+func (e *Engine) hadContactWithin(id uint64, ticks int64) bool {
+	return id == e.cfg.ID || e.cfg.Clock()-e.peer(id).lastContact < ticks*Tick.Milliseconds()
 }
 
 // enqueue adds an item to the next packet for a node. It does not retain m.
 func (e *Engine) enqueue(to uint64, m *item) {
 	p := e.peer(to)
-	if len(p.out) > packetSize && !e.holding {
-		e.send(p)
+	if len(p.outbox) > maxPacketBytes && !e.sendsBlocked {
+		e.sendPacket(p)
 	}
-	e.greet(p)
-	p.out = appendMessage(p.out, m)
+	e.schedulePacket(p)
+	p.outbox = appendMessage(p.outbox, m)
 }
 
-// greet schedules a packet for a node, even if there are no items to send.
-func (e *Engine) greet(p *peer) { p.urgent = true }
+// schedulePacket makes a packet due for p, even if there are no items to send.
+func (e *Engine) schedulePacket(p *peer) { p.urgent = true }
 
-func (e *Engine) send(p *peer) {
-	if p.asks {
-		p.unanswered++
+func (e *Engine) sendPacket(p *peer) {
+	if p.expectsAck {
+		p.inflight++
 	}
-	e.packet = appendMessage(e.packet[:0], &packetHeader{Condition: e.said, ClusterUUID: e.origin})
-	e.packet = append(e.packet, p.out...)
+	e.packet = appendMessage(e.packet[:0], &packetHeader{Flags: e.advertisedFlags, ClusterUUID: e.clusterUUID})
+	e.packet = append(e.packet, p.outbox...)
 	e.cfg.Send(p.id, e.packet)
-	p.urgent, p.asks = false, false
-	if p.out = p.out[:0]; cap(p.out) > 4*lazySize {
-		p.out = nil
+	p.urgent = false
+	p.expectsAck = false
+	p.outbox = p.outbox[:0]
+	if cap(p.outbox) > 4*batchBytes {
+		p.outbox = nil
 		e.packet = nil
 	}
 }
 
-func (e *Engine) sendAll() {
+func (e *Engine) sendDuePackets() {
 	for _, p := range e.peers {
-		if !e.holding && (p.urgent || len(p.out) > lazySize) {
-			e.send(p)
+		if !e.sendsBlocked && (p.urgent || len(p.outbox) > batchBytes) {
+			e.sendPacket(p)
 		}
-		if !e.lazy && (len(p.out) > 0 && !e.holding || p.deferred != 0) {
-			e.lazy = true
-			e.cfg.After(lazyTime, func() { e.post(e.endLazy) })
+		if !e.batchTimerSet && (len(p.outbox) > 0 && !e.sendsBlocked || p.throttledGroups != 0) {
+			e.batchTimerSet = true
+			e.cfg.After(batchDelay, func() { e.post(e.handleBatchTimeout) })
 		}
 	}
 }
 
-// endLazy sends all that waits for a fuller packet, or for an answer.
-func (e *Engine) endLazy() {
-	e.lazy = false
+// handleBatchTimeout sends partial batches and resumes throttled groups.
+func (e *Engine) handleBatchTimeout() {
+	e.batchTimerSet = false
 	for _, p := range e.peers {
-		e.answered(p, p.unanswered)
-		p.urgent = p.urgent || len(p.out) > 0
+		e.ackPackets(p, p.inflight)
+		p.urgent = p.urgent || len(p.outbox) > 0
 	}
-	e.sendAll()
+	e.sendDuePackets()
 }
 
-// receive handles a packet.
-func (e *Engine) receive(from uint64, packet []byte) error {
+func (e *Engine) handlePacket(from uint64, packet []byte) error {
 	var header packetHeader
 	items, err := decodeMessage(packet, &header)
 	if err != nil {
 		return err
 	}
 	p := e.peer(from)
-	if e.isForeign(p, header.Condition, header.ClusterUUID) {
+	if e.detectClusterMismatch(p, header.Flags, header.ClusterUUID) {
 		return nil
 	}
-	p.is, p.heard = header.Condition, e.cfg.Clock()
-	p.seen, p.gone = e.ticks, forgetting{}
-	e.answered(p, 1)
+	p.flags = header.Flags
+	p.lastContact = e.cfg.Clock()
+	p.lastContactTick = e.ticks
+	p.removal = removal{}
+	e.ackPackets(p, 1)
 	for len(items) > 0 {
 		var m item
 		if items, err = decodeMessage(items, &m); err != nil {
 			return err
 		}
 		g := &e.groups[m.Group]
-		g.guard(func() { g.receive(from, &m) })
+		g.runIsolated(func() { g.handleItem(from, &m) })
 	}
 	return nil
 }
 
-// tick does the work of every Tick.
 func (e *Engine) tick() {
 	e.ticks++
-	e.meet()
-	e.said = e.condition()
-	e.tellForgotten()
-	e.claim()
+	e.refreshMembers()
+	e.advertisedFlags = e.currentFlags()
+	e.broadcastRemovals()
+	e.tickForcedRecovery()
 	if e.flushing {
-		if e.slow++; e.slow >= electionTicks/2 {
-			e.unfit = e.ticks + lateTicks
+		e.flushTicks++
+		if e.flushTicks >= electionTicks/2 {
+			e.degradedUntilTick = e.ticks + slowPenaltyTicks
 		}
 	}
-	for _, g := range e.all() {
-		g.settle()
-		// A timer for each wait would cost more.
-		g.waiting.fail(errSilent, func(x wait) bool { return e.cfg.Clock()-x.since > patience.Milliseconds() })
-		if g.node != nil {
-			g.guard(g.tick)
+	for _, g := range e.allGroups() {
+		g.resolveReceipts()
+		// Scanning once per tick is cheaper than a timer per waiter.
+		g.waiters.fail(errQuorumTimeout, func(w waiter) bool {
+			return e.cfg.Clock()-w.startedAt > requestTimeout.Milliseconds()
+		})
+		if g.raft != nil {
+			g.runIsolated(g.tick)
 		}
 	}
-	e.askToEvict()
-	e.form()
-	now := &silence{}
-	for _, h := range e.hosts {
-		if h.ID == e.cfg.ID {
+	e.requestEvictions()
+	e.maybeBootstrap()
+	view := &reachability{}
+	for _, member := range e.members {
+		if member.ID == e.cfg.ID {
 			continue
 		}
-		if e.alive(h.ID) {
-			now.others = append(now.others, h.ID)
+		if e.isAlive(member.ID) {
+			view.reachable = append(view.reachable, member.ID)
 		} else {
-			now.hosts = append(now.hosts, h.ID)
+			view.unreachable = append(view.unreachable, member.ID)
 		}
-		if h.Connected {
-			e.greet(e.peer(h.ID)) // hosts without a replica also need this host's condition
-			e.tellRoutes(h.ID)
+		if member.Connected {
+			e.schedulePacket(e.peer(member.ID)) // nodes without replicas need the flags too
+			e.sendRouteHints(member.ID)
 		}
 	}
-	e.silent.Store(now)
-	e.sendAll()
+	e.reachability.Store(view)
+	e.sendDuePackets()
 }
 
-// tellRoutes tells a host at times which hosts lead the groups: it may be cut off from some.
-func (e *Engine) tellRoutes(host uint64) {
-	if e.ticks%chores != 0 {
+// sendRouteHints periodically sends the known leaders to a node, which may be partitioned from
+// them.
+func (e *Engine) sendRouteHints(node uint64) {
+	if e.ticks%maintenanceTicks != 0 {
 		return
 	}
 	for n := range e.routes {
-		if r := e.routes[n].Load(); r.host != 0 && r.host != e.cfg.ID && r.host != host {
-			e.enqueue(host, &item{Group: n, Route: &routeHint{Leader: r.host, Term: r.term}})
+		if r := e.routes[n].Load(); r.leader != 0 && r.leader != e.cfg.ID && r.leader != node {
+			e.enqueue(node, &item{Group: n, Route: &routeHint{Leader: r.leader, Term: r.term}})
 		}
 	}
 }
 
-// learn records which host leads a group.
-func (e *Engine) learn(n int, host, term uint64) {
-	if was := e.routes[n].Load(); term < was.term || term == was.term && host == was.host {
+// updateRoute records the leader of a group, ignoring stale terms.
+func (e *Engine) updateRoute(n int, node, term uint64) {
+	if prev := e.routes[n].Load(); term < prev.term || term == prev.term && node == prev.leader {
 		return
 	}
-	e.routes[n].Store(&route{host, term})
-	e.wake()
+	e.routes[n].Store(&route{node, term})
+	e.notifyLeaderChange()
 }
 
-// wake wakes the commands that wait for another leader.
-func (e *Engine) wake() { close(*e.changed.Swap(new(make(chan struct{})))) }
+// notifyLeaderChange wakes the requests that are waiting to retry.
+func (e *Engine) notifyLeaderChange() { close(*e.leaderChange.Swap(new(make(chan struct{})))) }

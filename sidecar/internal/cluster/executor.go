@@ -10,100 +10,99 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// The kinds of questions between hosts. The kind is the first byte of a question.
+// Request kinds, sent as the first byte of a request between nodes.
 const (
-	questionCommand byte = iota + 1
-	questionWake
-	questionPass // a relayHeader, then a questionCommand
+	requestCommand byte = iota + 1
+	requestWake
+	requestRelay // a relayHeader, then a requestCommand
 )
 
 // Routing is the configuration of an Executor.
 type Routing struct {
 	Engine *Engine
 
-	// Call asks another host a question. An error that wraps peers.ErrNotSent means that the
-	// question was not served and never will be.
-	Call func(ctx context.Context, to uint64, question []byte) ([]byte, error)
+	// Call sends a request to another node and returns the response. An error that wraps
+	// transport.ErrNotSent guarantees that the request is never executed.
+	Call func(ctx context.Context, to uint64, request []byte) ([]byte, error)
 
-	// Wake is called when another host's command released or changed a lock or key that clients may
-	// wait for here. An empty key means all keys of the space. Wake must not block.
+	// Wake notifies local waiters that a command from another node released a lock or changed a
+	// key. An empty key stands for the whole keyspace. It must not block.
 	Wake func(space command.Keyspace, session bool, key string)
 
-	// Reservation returns an empty reservation of memory for an answer to a client of a tenant.
+	// Reservation returns an empty reservation against the tenant's output buffer limit.
 	Reservation func(tenant string) tenant.Reservation
 }
 
-// Executor sends each command to the leader of its key's group, on this or another host.
+// Executor routes each command to the leader of its key's group.
 //
 // # Guarantees
 //
-// A leader never forwards a command. If a host refuses a command, the Executor asks the current
-// leader again, for a while. It never decides a command here just because the leader does not
-// answer. If a command was sent and not answered, it is sent again only if its token makes this
-// harmless. Its outcome is unknown unless a later answer settles it.
+// A node that receives a forwarded command executes or rejects it. Rejected commands are retried
+// against the current leader until the request times out; there is no fallback to local execution.
+// A command whose response was lost is retried only if it is idempotent, and its outcome is
+// reported as unknown unless the retry is conclusive.
 //
 // # Does not guarantee
 //
-// That a command on keys of several groups is one step, or that a list shows one moment. A command
-// that must be one step is refused with [command.ErrCrossGroup] if its keys are in several
-// groups.
+// Commands that span groups are not atomic, and listings are not point-in-time snapshots. An atomic
+// command that spans groups fails with [command.ErrCrossGroup].
 type Executor struct {
 	Routing
-	engine *Engine
-	self   uint64
-	m      *Metrics
-	waking waking
-	passed atomic.Uint64 // number of questions sent through another host
+	engine     *Engine
+	self       uint64
+	metrics    *Metrics
+	wakeups    wakeRegistry
+	relayCount atomic.Uint64 // round-robin counter for choosing a relay
 }
 
 var _ command.Executor = (*Executor)(nil)
 
 // NewExecutor returns an Executor for an Engine.
 func NewExecutor(r Routing) *Executor {
-	return &Executor{Routing: r, engine: r.Engine, self: r.Engine.cfg.ID, m: r.Engine.m}
+	return &Executor{Routing: r, engine: r.Engine, self: r.Engine.cfg.ID, metrics: r.Engine.metrics}
 }
 
-// Serve answers a question of another host. It does not block, and calls reply once.
-func (a *Executor) Serve(ctx context.Context, from uint64, question []byte, reply func(answer []byte, err error)) {
-	if len(question) == 0 {
-		reply(nil, errMessage)
+// Serve handles a request from another node. It does not block, and calls reply exactly once.
+func (ex *Executor) Serve(ctx context.Context, from uint64, request []byte, reply func(response []byte, err error)) {
+	if len(request) == 0 {
+		reply(nil, errMalformed)
 		return
 	}
-	switch kind, body := question[0], question[1:]; kind {
-	case questionCommand:
-		a.serveCommand(ctx, from, body, reply)
-	case questionPass:
-		go func() { reply(a.pass(ctx, body)) }()
-	case questionWake:
-		reply(nil, a.serveWake(body))
+	switch kind, body := request[0], request[1:]; kind {
+	case requestCommand:
+		ex.serveCommand(ctx, from, body, reply)
+	case requestRelay:
+		go func() { reply(ex.relayRequest(ctx, body)) }()
+	case requestWake:
+		reply(nil, ex.serveWake(body))
 	default:
-		reply(nil, fmt.Errorf("%w: a question of kind %d", errMessage, kind))
+		reply(nil, fmt.Errorf("%w: unknown request kind %d", errMalformed, kind))
 	}
 }
 
 // Do implements command.Executor. It routes the command according to the operation table.
-func (a *Executor) Do(ctx context.Context, c command.Command) (command.Result, error) {
+func (ex *Executor) Do(ctx context.Context, c command.Command) (command.Result, error) {
 	properties := command.PropertiesOf(c)
 	switch c := c.(type) {
 	case *command.Sweep:
-		return a.engine.sweep(c)
+		return ex.engine.sweep(c)
 	case *command.Scan:
-		return a.scan(ctx, c)
+		return ex.scan(ctx, c)
 	case *command.Batch:
 		if !properties.Atomic {
-			return a.batch(ctx, c)
+			return ex.executeBatch(ctx, c)
 		}
 	}
 	switch properties.Routing {
 	case command.Broadcast:
-		return a.gather(ctx, c, command.ShardsOf(c))
+		return ex.gather(ctx, c, command.ShardsOf(c))
 	case command.Local:
 		return command.Result{}, fmt.Errorf("%v must be executed in the local store", c.Op())
 	}
-	if properties.Atomic && len(a.engine.groupsOf(c, nil)) > 1 {
+	if properties.Atomic && len(ex.engine.groupsOf(c, nil)) > 1 {
 		return command.Result{}, command.ErrCrossGroup
 	}
-	return a.askLeader(ctx, c)
+	return ex.executeWithRetry(ctx, c)
 }
 
 // sweep removes expired entries from one shard if this node is its leader and holds the lease.
@@ -112,12 +111,13 @@ func (a *Executor) Do(ctx context.Context, c command.Command) (command.Result, e
 func (e *Engine) sweep(c *command.Sweep) (command.Result, error) {
 	command.ResetResponse(c)
 	g := &e.groups[groupOf(c.Shard)]
-	r, _, err := e.decide(c, g.asker.Load()) // does not change which follower is served first
+	// Reusing the last requester preserves the choice of eager follower.
+	r, _, err := e.executeCommand(c, g.lastRequester.Load())
 	if errors.Is(err, command.ErrUnavailable) {
 		return command.Result{}, nil
 	}
 	return r, err
 }
 
-// leaderChanged returns a channel that is closed when a group gets another leader.
-func (e *Engine) leaderChanged() <-chan struct{} { return *e.changed.Load() }
+// leaderChanged returns a channel that is closed at the next leader change in any group.
+func (e *Engine) leaderChanged() <-chan struct{} { return *e.leaderChange.Load() }

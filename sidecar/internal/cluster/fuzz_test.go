@@ -10,15 +10,18 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// FuzzReceive: no packet of a peer makes a host panic, whatever the host has taken in before.
+// FuzzReceive checks that no sequence of packets makes a node panic.
 func FuzzReceive(f *testing.F) {
-	w := newWorld(f, 1, 3)
-	w.settle()
-	for _, h := range w.hosts {
-		h.ask(&command.Set{Header: command.Header{Key: []byte("k")}, Value: []byte("v"), If: command.IfAbsent},
+	sim := newSimulation(f, 1, 3)
+	sim.awaitConvergence()
+	for _, node := range sim.nodes {
+		node.sendRequest(&command.Set{
+			Header: command.Header{Key: []byte("k")}, Value: []byte("v"), If: command.IfAbsent,
+		},
 			func(command.Result, error) {})
 	}
-	to, from := w.hosts[0], w.hosts[1]
+	to := sim.nodes[0]
+	from := sim.nodes[1]
 	seeds := 0
 	to.engine.cfg.Send = func(_ uint64, packet []byte) {
 		if seeds < 50 {
@@ -26,21 +29,21 @@ func FuzzReceive(f *testing.F) {
 			seeds++
 		}
 	}
-	w.pass(500)
+	sim.advance(500)
 	f.Fuzz(func(_ *testing.T, packet []byte) { to.engine.Receive(from.id, packet) })
 }
 
-// FuzzServe: no question of a peer makes a host panic.
+// FuzzServe checks that no request makes a node panic.
 func FuzzServe(f *testing.F) {
-	w := newWorld(f, 1, 3)
-	w.settle()
-	a := NewExecutor(Routing{
-		Engine: w.hosts[0].engine, Wake: func(command.Keyspace, bool, string) {},
+	sim := newSimulation(f, 1, 3)
+	sim.awaitConvergence()
+	ex := NewExecutor(Routing{
+		Engine: sim.nodes[0].engine, Wake: func(command.Keyspace, bool, string) {},
 		Call:        func(context.Context, uint64, []byte) ([]byte, error) { return nil, command.ErrUnavailable },
 		Reservation: func(string) tenant.Reservation { return tenant.Reservation{} },
 	})
-	over, end := context.WithCancel(context.Background())
-	end()
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
 	for _, c := range []command.Command{
 		&command.Set{Header: command.Header{Key: []byte("k")}, Value: []byte("v")},
 		&command.SessionOpen{
@@ -51,13 +54,13 @@ func FuzzServe(f *testing.F) {
 		&command.Scan{Limit: 10},
 	} {
 		body := command.AppendRequest(nil, c)
-		f.Add(append([]byte{questionCommand}, body...))
-		f.Add(slices.Concat(appendMessage([]byte{questionPass}, &relayHeader{Leader: 1}), []byte{questionCommand}, body))
+		f.Add(append([]byte{requestCommand}, body...))
+		f.Add(slices.Concat(appendMessage([]byte{requestRelay}, &relayHeader{Leader: 1}), []byte{requestCommand}, body))
 	}
-	f.Add(appendNames([]byte{questionWake}, []name{{key: "k"}}))
-	f.Fuzz(func(_ *testing.T, question []byte) {
-		answered := make(chan struct{})
-		a.Serve(over, w.hosts[1].id, question, func([]byte, error) { close(answered) })
-		<-answered
+	f.Add(appendWakeRequest([]byte{requestWake}, []waitKey{{key: "k"}}))
+	f.Fuzz(func(_ *testing.T, request []byte) {
+		done := make(chan struct{})
+		ex.Serve(ctx, sim.nodes[1].id, request, func([]byte, error) { close(done) })
+		<-done
 	})
 }

@@ -16,452 +16,481 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Special values of group.ahead.
+// Sentinel values of group.ahead.
 var (
-	spoiled = position{math.MaxUint64, 0} // the store has changes that are in no log
-	dropped = position{math.MaxUint64, 1} // the replica was removed, and its shards cleared
+	positionDiverged = position{math.MaxUint64, 0} // the store has writes that are in no log
+	positionRemoved  = position{math.MaxUint64, 1} // the replica was removed and its shards cleared
 )
 
-// group is what this host knows of a group. node is nil when this host has no replica of it.
+// group is this node's state for one Raft group, including the local replica if there is one.
 type group struct {
-	e *Engine
-	n int
+	engine *Engine
+	index  int
 
-	lead    atomic.Pointer[lead] // nil: this host does not decide commands of the group
-	inside  atomic.Int32         // number of commands that are being decided
-	asker   atomic.Uint64        // host whose client sent the last command
-	clock   groupClock
-	pending pending
-	waiting waiting
+	leadership     atomic.Pointer[leadership] // nil unless this node is the active leader
+	activeCommands atomic.Int32               // see beginCommand
+	lastRequester  atomic.Uint64              // node that submitted the latest command
+	clock          groupClock
+	pending        proposalBuffer
+	waiters        waitList
 
-	// Guarded by Engine.mu.
+	// The remaining fields are guarded by Engine.mu. Times are in ms on the local clock.
 
-	node    *raft.RawNode // nil: there is no replica
-	id      uint64        // of the replica; 0: there was none. See hostOf
-	log     *storage
-	touched bool
-	state   raft.StateType
-	term    uint64
-	leader  uint64 // the replica that leads, as raft reports it
-	turned  int64  // when the leader or this replica's role last changed, ms
-	decides uint64 // the newest term whose leader has said that it decides commands
-	// first is the first entry of this host's term as leader; 0: it is not in the log yet.
-	first uint64
-	// proposed has the last record of each proposal whose place in the log is not known yet.
-	proposed []uint64
-	marks    []mark // the last record of each proposal whose place is known
-	// own is the last entry that was decided here. The store has all such entries already.
-	own    position
-	ahead  position // the store may have changes up to here that are not applied from the log
-	inCopy uint64   // last entry whose changes the store has from a copy
-	whole  bool     // the leader says that this replica is complete
-	// doubted says that this replica was doubtful, so others should lead if they can.
-	doubted      bool
-	doubtful     bool     // the disk may lack entries that this replica has acknowledged
-	since        int64    // when it began to leave the lead to others, ms
-	probing      bool     // heartbeats were answered in this round
-	echo         int64    // time of the last heartbeat, by the leader's clock
-	reconfigured int      // tick of the last change of the configuration
-	begun        int      // tick in which this host began to lead
-	restored     bool     // the replica is from before the last start of this host
-	replicas     []remote // the other replicas, as the leader sees them
-	prompt       uint64   // the voter that gets new entries at once, if the client is on this host
-	target       uint64   // the voter that gets the newest entries at once: see isPrompt
-	stable       uint64   // last entry that this host, as the leader, has on its disk
-	acked        position // last entry that this replica has acknowledged to a leader
-	held         []held   // answers that wait for acked
-	due          uint64   // the last entry of the log at the last Tick
-	moving       moving
-	pull         *pull            // copy from the leader; nil: none is running
-	old          bool             // the log is too old to continue from
-	copies       map[uint64]given // copies that other hosts make from this one
+	raft             *raft.RawNode // nil if no replica is running
+	replicaID        uint64        // 0 if there never was a replica; see nodeOf
+	log              *storage
+	scheduled        bool // in Engine.runQueue
+	state            raft.StateType
+	term             uint64
+	leader           uint64 // replica ID, according to Raft
+	stateChangedAt   int64  // last change of leader or role
+	activeLeaderTerm uint64 // highest term seen in a leadershipNotice
+	confChangedTick  int
+
+	// How the store relates to the log.
+	ahead          position   // the store may contain writes up to here, beyond log.applied
+	lastLocalEntry position   // last entry executed here as leader, so already in the store
+	snapshotIndex  uint64     // last entry covered by the installed snapshot
+	proposed       []uint64   // last sequence number of each proposal without a log index yet
+	uncommitted    []proposal // proposals that have a log index
+
+	// Recovery.
+	restored       bool  // the replica was recovered from the WAL
+	unclean        bool  // the WAL may be missing acknowledged entries
+	resumedUnclean bool  // rejoined while unclean, so it delays its campaigns
+	passiveSince   int64 // start of the wait for another replica to lead
+
+	// Leader state.
+	termStartIndex    uint64 // first entry of the term; 0 until it is appended
+	stableIndex       uint64 // last entry flushed to the WAL
+	prevTickIndex     uint64 // last log index at the previous tick
+	activatedTick     int    // see maybeActivateLeader
+	probing           bool   // a heartbeat response arrived in this round
+	eagerFollower     uint64 // see replicatesEagerlyTo
+	preferredFollower uint64 // default for eagerFollower
+	followers         []follower
+	transfer          leaderTransfer
+	outgoing          map[uint64]outgoingSnapshot // by receiving node
+
+	// Follower state.
+	caughtUp        bool              // as reported by the leader
+	heartbeatSentAt int64             // latest heartbeat's timestamp, on the leader's clock
+	acked           position          // last entry acknowledged to a leader
+	receiptWaiters  []receiptWaiter   // responses waiting for acked to advance
+	needsSnapshot   bool              // the leader has compacted the missing entries
+	incoming        *incomingSnapshot // nil unless a snapshot is being received
 }
 
-// lead is a period in which this host decides the commands of a group.
-type lead struct {
-	term   uint64
-	until  atomic.Int64 // end of the lease, ms
-	closed atomic.Bool  // no more commands are accepted
-	moved  atomic.Bool  // another replica was asked to take over, so there is no lease
+// leadership is a period during which this node executes a group's commands.
+type leadership struct {
+	term         uint64
+	leaseExpiry  atomic.Int64 // ms
+	closed       atomic.Bool  // new commands are rejected
+	leaseRevoked atomic.Bool  // a leadership transfer was requested
 }
 
-// mark is the number of the last record in a log entry.
-type mark struct{ index, last uint64 }
+// proposal maps a log index to the sequence number of the entry's last record.
+type proposal struct{ index, lastSeq uint64 }
 
-// remote is a replica on another host, as the leader sees it.
-type remote struct {
-	id    uint64
-	heard int64 // time of its last message, ms
-	asked int64 // time of the last heartbeat that it answered in this term, ms
+// follower is the leader's view of another replica.
+type follower struct {
+	id             uint64
+	lastContact    int64 // ms
+	ackedHeartbeat int64 // send time of the last heartbeat acknowledged in this term, ms
 }
 
-// open starts a replica.
-func (g *group) open(id uint64, log *storage, ahead position) {
-	g.close()
-	g.id, g.log, g.ahead, g.copies = id, log, ahead, make(map[uint64]given)
-	g.since = g.e.cfg.Clock()
-	g.own, g.first, g.state, g.term, g.leader = position{}, 0, raft.StateFollower, log.hard.GetTerm(), 0
+// openReplica starts a replica, closing the current one if there is one.
+func (g *group) openReplica(id uint64, log *storage, ahead position) {
+	g.closeReplica()
+	g.replicaID = id
+	g.log = log
+	g.ahead = ahead
+	g.outgoing = make(map[uint64]outgoingSnapshot)
+	g.passiveSince = g.engine.cfg.Clock()
+	g.lastLocalEntry = position{}
+	g.termStartIndex = 0
+	g.state = raft.StateFollower
+	g.term = log.hardState.GetTerm()
+	g.leader = 0
 	g.acked = position{}
 	node, err := raft.NewRawNode(&raft.Config{
 		ID: id, ElectionTick: electionTicks, HeartbeatTick: 1, Storage: log, Applied: log.applied,
-		AsyncStorageWrites: true, MaxSizePerMsg: packetSize, MaxInflightMsgs: 256,
+		AsyncStorageWrites: true, MaxSizePerMsg: maxPacketBytes, MaxInflightMsgs: 256,
 		MaxCommittedSizePerReady: 16 << 20, CheckQuorum: true, PreVote: true,
-		DisableProposalForwarding: true, StepDownOnRemoval: true, Logger: g.e.coreLogger(g.n),
+		DisableProposalForwarding: true, StepDownOnRemoval: true, Logger: g.engine.newRaftLogger(g.index),
 	})
 	if err != nil {
-		panic("cluster: open a replica: " + err.Error()) // only for a wrong configuration
+		panic("cluster: invalid Raft configuration: " + err.Error())
 	}
-	g.node, g.doubtful, g.doubted, g.whole, g.old, g.restored = node, false, false, false, false, false
+	g.raft = node
+	g.unclean = false
+	g.resumedUnclean = false
+	g.caughtUp = false
+	g.needsSnapshot = false
+	g.restored = false
 }
 
-// coreLogger returns a logger for the raft core of a group. It drops most lines, because they help
-// only the core's authors. The Engine logs what operators need.
-func (e *Engine) coreLogger(group int) raft.Logger {
-	return &raft.DefaultLogger{Logger: log.New(writer(func(line string) {
-		if text, is := strings.CutPrefix(line, "ERROR: "); is {
-			e.cfg.Log.Warn("the raft core reports an error", "group", group, "error", strings.TrimSpace(text))
+// newRaftLogger returns a logger that forwards only errors. The library's other output is of no use
+// to operators.
+func (e *Engine) newRaftLogger(group int) raft.Logger {
+	return &raft.DefaultLogger{Logger: log.New(lineWriter(func(line string) {
+		if text, ok := strings.CutPrefix(line, "ERROR: "); ok {
+			e.cfg.Log.Warn("Raft library error", "group", group, "error", strings.TrimSpace(text))
 		}
 	}), "", 0)}
 }
 
-type writer func(string)
+type lineWriter func(string)
 
-func (w writer) Write(b []byte) (int, error) {
+func (w lineWriter) Write(b []byte) (int, error) {
 	w(string(b))
 	return len(b), nil
 }
 
-// keep writes the replica to disk, without the entries that it has applied. So the disk must have a
-// copy of the store with their changes.
-func (g *group) keep() {
-	x := g.image()
-	x.emit(g.n, g.ahead, g.e.take)
+// persistReplica writes the replica to the WAL. It omits applied entries, so the disk must already
+// hold a store snapshot that covers them.
+func (g *group) persistReplica() {
+	replica := g.captureReplica()
+	replica.emitRecords(g.index, g.ahead, g.engine.appendToWAL)
 }
 
-// close stops the replica. Its id is not used again.
-func (g *group) close() {
-	if g.node == nil {
+// closeReplica stops the replica. Its ID is not reused.
+func (g *group) closeReplica() {
+	if g.raft == nil {
 		return
 	}
-	g.depose()
-	g.disown()
-	g.node, g.pull, g.replicas, g.whole = nil, nil, nil, false
+	g.stepDown()
+	g.invalidateStore()
+	g.raft = nil
+	g.incoming = nil
+	g.followers = nil
+	g.caughtUp = false
 }
 
-// drop stops the replica for good, and frees its memory.
-func (g *group) drop() {
-	g.close()
-	g.ahead = dropped
-	g.e.take(encodeAhead(g.n, g.id, dropped))
+// removeReplica stops the replica permanently and clears its shards.
+func (g *group) removeReplica() {
+	g.closeReplica()
+	g.ahead = positionRemoved
+	g.engine.appendToWAL(encodeAhead(g.index, g.replicaID, positionRemoved))
 	for shard := range shardsPerGroup {
-		g.e.cfg.Store.Clear(g.n*shardsPerGroup + shard)
+		g.engine.cfg.Store.Clear(g.index*shardsPerGroup + shard)
 	}
 }
 
-// guard runs f. The raft core panics when one of its assumptions is broken. Such a panic stops only
-// this replica. The leader then notices that the replica is silent and invites this host to make a
+// runIsolated runs f and confines a panic, which is how Raft reports a violated invariant, to this
+// replica. The replica is closed; the leader finds it unresponsive and invites the node to create a
 // new one.
-func (g *group) guard(f func()) {
+func (g *group) runIsolated(f func()) {
 	defer func() {
 		if r := recover(); r != nil {
-			g.e.cfg.Log.Error("a replica is broken and will be copied from another host",
-				"group", g.n, "error", fmt.Sprint(r), "stack", string(debug.Stack()))
-			g.e.m.broken.Inc()
-			g.close()
+			g.engine.cfg.Log.Error("replica failed and will be rebuilt from a snapshot",
+				"group", g.index, "error", fmt.Sprint(r), "stack", string(debug.Stack()))
+			g.engine.metrics.replicaFailures.Inc()
+			g.closeReplica()
 		}
 	}()
 	f()
 }
 
-// tick does the work of every Tick.
 func (g *group) tick() {
-	if g.doubtful {
-		g.resolve()
+	if g.unclean {
+		g.maybeResumeUnclean()
 		return
 	}
-	g.node.Tick()
-	g.fetch()
-	// After a change, the next step of it may be due soon.
-	turn := g.e.ticks%chores == g.n%chores || g.e.ticks-max(g.begun, g.reconfigured) < chores
+	g.raft.Tick()
+	g.tickIncomingSnapshot()
+	// Maintenance is staggered across groups, but runs on every tick after an election or a
+	// configuration change, when follow-up work is likely.
+	maintenanceDue := g.engine.ticks%maintenanceTicks == g.index%maintenanceTicks ||
+		g.engine.ticks-max(g.activatedTick, g.confChangedTick) < maintenanceTicks
 	if g.state == raft.StateLeader {
-		g.begin()
-		g.confirm()
-		g.choosePrompt()
-		if turn { // the regular work that is not needed at each tick
-			g.clock.slew(g.e.cfg.Clock())
-			g.remind()
-			g.place()
-			g.tell(false)
+		g.maybeActivateLeader()
+		g.renewLease()
+		g.updatePreferredFollower()
+		if maintenanceDue {
+			g.clock.slew(g.engine.cfg.Clock())
+			g.expireSnapshotSends()
+			g.reconcileReplicas()
+			g.broadcastLeadership(false)
 		}
-		if turn || !g.e.fit() {
-			g.move()
+		if maintenanceDue || !g.engine.isEligibleToLead() {
+			g.maybeTransferLeadership()
 		}
 	}
-	if turn && len(g.copies) == 0 { // a host that copies the group needs the next entries
-		// If the log is longer than the data, a copy costs a follower less.
-		keep := min(keptLog, lazySize+g.e.cfg.Store.Size()/Groups)
-		if g.e.cfg.faults.shortLog {
-			keep = 0
+	if maintenanceDue && len(g.outgoing) == 0 { // snapshot receivers need the entries that follow
+		// A snapshot is cheaper to send than a log that is larger than the data.
+		retainBytes := min(maxRetainedLogBytes, batchBytes+g.engine.cfg.Store.Size()/Groups)
+		if g.engine.cfg.failpoints.compactEagerly {
+			retainBytes = 0
 		}
-		g.log.compact(int(keep))
+		g.log.compact(int(retainBytes))
 	}
-	g.e.touch(g)
+	g.engine.scheduleGroup(g)
 }
 
-// How long a group must have no leader before a doubtful replica continues with what it has, in ms.
-// If the others could elect a leader without it, they would do so, and this host would get a new
-// replica.
+// How long a group must be leaderless before an unclean replica rejoins with the log it has. If the
+// other voters can elect a leader, they do so within this time and the replica is replaced.
 const (
-	doubtTime      = 10_000 // when the hosts of all voters are alive
-	doubtTimeAlone = 60_000 // when some are not
+	uncleanWaitMillis    = 10_000 // if all voters' nodes are alive
+	uncleanMaxWaitMillis = 60_000 // otherwise
 )
 
-// resolve ends the doubt if no other replica can lead.
-func (g *group) resolve() {
-	e := g.e
+// maybeResumeUnclean lets an unclean replica rejoin once the group has failed to elect a leader
+// without it.
+func (g *group) maybeResumeUnclean() {
+	e := g.engine
 	now := e.cfg.Clock()
-	all := !slices.ContainsFunc(g.log.conf.GetVoters(), func(id uint64) bool { return !e.alive(hostOf(id)) })
-	if now-g.since < doubtTimeAlone && (!all || now-g.since < doubtTime) {
+	allAlive := !slices.ContainsFunc(g.log.conf.GetVoters(), func(id uint64) bool { return !e.isAlive(nodeOf(id)) })
+	if now-g.passiveSince < uncleanMaxWaitMillis && (!allAlive || now-g.passiveSince < uncleanWaitMillis) {
 		return
 	}
-	g.doubtful, g.doubted, g.since = false, true, now
-	e.m.doubted.Inc()
-	e.cfg.Log.Warn("too many hosts lost their power at once: changes of the last second may be lost", "group", g.n)
+	g.unclean = false
+	g.resumedUnclean = true
+	g.passiveSince = now
+	e.metrics.uncleanRecoveries.Inc()
+	e.cfg.Log.Warn("resuming after unclean shutdown of a quorum; the last second of writes may be lost",
+		"group", g.index)
 }
 
-// advance proposes new records and does the work that the raft core has ready.
+// advance proposes buffered records and processes Raft's output.
 func (g *group) advance() {
-	if g.node == nil {
+	if g.raft == nil {
 		return
 	}
-	if !g.defers() {
-		g.propose()
+	if !g.throttleProposals() {
+		g.proposePending()
 	}
-	if l := g.lead.Load(); l != nil && g.moving.to != 0 {
-		g.handOver(l)
+	if l := g.leadership.Load(); l != nil && g.transfer.target != 0 {
+		g.advanceTransfer(l)
 	}
-	g.ready()
+	g.handleReady()
 	g.probing = false
 }
 
-// logAll puts all changes of the store into the log now. It returns the position up to which a copy
-// of the store may be ahead of the applied entries, or spoiled if changes are in no log.
-func (g *group) logAll() position {
-	if g.node == nil {
-		return spoiled
+// flushProposals appends all buffered records to the log, bypassing throttling. It returns g.ahead,
+// or positionDiverged if some writes could not be logged.
+func (g *group) flushProposals() position {
+	if g.raft == nil {
+		return positionDiverged
 	}
-	g.ready() // it may depose this host
-	if !g.propose() {
-		return spoiled
+	g.handleReady() // may step down
+	if !g.proposePending() {
+		return positionDiverged
 	}
-	g.ready()
+	g.handleReady()
 	return g.ahead
 }
 
-// ready handles the output of the raft core.
-func (g *group) ready() {
-	if !g.node.HasReady() {
+// handleReady processes one raft.Ready.
+func (g *group) handleReady() {
+	if !g.raft.HasReady() {
 		return
 	}
-	g.e.touch(g) // there may be more output afterwards
-	ready := g.node.Ready()
+	g.engine.scheduleGroup(g) // processing it may produce another
+	ready := g.raft.Ready()
 	if s := ready.SoftState; s != nil {
-		g.turn(s, ready.HardState)
+		g.handleStateChange(s, ready.HardState)
 	}
 	for _, m := range ready.Messages {
 		switch m.GetTo() {
 		case raft.LocalAppendThread:
-			g.store(m)
+			g.handleStorageAppend(m)
 		case raft.LocalApplyThread:
-			if g.pull != nil {
-				g.pull.held = append(g.pull.held, m)
+			if g.incoming != nil {
+				g.incoming.deferredApplies = append(g.incoming.deferredApplies, m)
 			} else {
-				g.apply(m)
+				g.applyEntries(m)
 			}
 		default:
-			g.send(envelope{Message: m})
+			g.sendMessage(envelope{Message: m})
 		}
 	}
 }
 
-// turn handles a change of the leader or of this replica's role.
-func (g *group) turn(s *raft.SoftState, hard *pb.HardState) {
+// handleStateChange reacts to a new leader or a new role.
+func (g *group) handleStateChange(s *raft.SoftState, hard *pb.HardState) {
 	if g.state == raft.StateLeader {
-		g.depose()
+		g.stepDown()
 	}
-	g.state, g.turned = s.RaftState, g.e.cfg.Clock()
+	g.state = s.RaftState
+	g.stateChangedAt = g.engine.cfg.Clock()
 	if hard != nil {
 		g.term = hard.GetTerm()
 	}
 	if s.Lead != g.leader {
 		g.leader = s.Lead
 		if s.Lead != raft.None {
-			g.e.learn(g.n, hostOf(s.Lead), g.term)
+			g.engine.updateRoute(g.index, nodeOf(s.Lead), g.term)
 		}
 	}
 	if g.state == raft.StateLeader {
-		g.first, g.replicas, g.moving, g.stable = 0, nil, moving{}, 0
-		g.e.m.elected.Inc()
+		g.termStartIndex = 0
+		g.followers = nil
+		g.transfer = leaderTransfer{}
+		g.stableIndex = 0
+		g.engine.metrics.elections.Inc()
 	}
 }
 
-// depose ends this host's lead of the group.
-func (g *group) depose() {
-	if g.lead.Swap(nil) != nil {
-		g.whole = !g.spoiled()
-		g.e.wake()
+// stepDown stops executing commands and fails the reads that are waiting for heartbeats. Writes
+// keep waiting, because the next leader may commit them.
+func (g *group) stepDown() {
+	if g.leadership.Swap(nil) != nil {
+		g.caughtUp = !g.isDiverged()
+		g.engine.notifyLeaderChange()
 	}
-	clear(g.copies)
-	g.waiting.fail(errDeposed, func(x wait) bool { return x.asked != 0 })
+	clear(g.outgoing)
+	g.waiters.fail(errLeadershipLost, func(w waiter) bool { return w.minAckTime != 0 })
 }
 
-// defers chooses the voter that gets new records at once, and reports whether they must wait for an
-// answer of that voter.
-func (g *group) defers() bool {
-	// The host whose client waits gets the entry at once: see receipt.
-	g.target = g.prompt
-	if asker := g.asker.Load(); g.e.isQuick(asker) {
-		g.target = cmp.Or(on(asker, g.log.conf.GetVoters()), g.prompt)
+// throttleProposals selects the eager follower and reports whether its in-flight window is full. If
+// so, ackPackets reschedules the group.
+func (g *group) throttleProposals() bool {
+	// Prefer the requester, which can then use a receipt.
+	g.eagerFollower = g.preferredFollower
+	if requester := g.lastRequester.Load(); g.engine.isFastPeer(requester) {
+		g.eagerFollower = cmp.Or(replicaOnNode(requester, g.log.conf.GetVoters()), g.preferredFollower)
 	}
-	if g.target == 0 || g.moving.to != 0 || g.lead.Load() == nil {
+	if g.eagerFollower == 0 || g.transfer.target != 0 || g.leadership.Load() == nil {
 		return false
 	}
-	p := g.e.peer(hostOf(g.target))
-	if p.unanswered < mostUnanswered {
+	p := g.engine.peer(nodeOf(g.eagerFollower))
+	if p.inflight < maxInflightPackets {
 		return false
 	}
-	p.deferred |= 1 << g.n
+	p.throttledGroups |= 1 << g.index
 	return true
 }
 
-// propose passes the records of decided commands to the raft core, and reports whether the core has
-// taken all.
-func (g *group) propose() bool {
-	chunks := g.pending.take()
-	if len(chunks) == 0 {
+// proposePending proposes the buffered records and reports whether Raft accepted all of them.
+func (g *group) proposePending() bool {
+	batches := g.pending.drain()
+	if len(batches) == 0 {
 		return true
 	}
-	if g.lead.Load() == nil {
-		g.spoil("it lost the lead while it decided commands")
+	if g.leadership.Load() == nil {
+		g.markDiverged("leadership lost while executing commands")
 		return false
 	}
-	for i, c := range chunks {
-		if err := g.node.Propose(c.data); err != nil {
-			g.pending.putBack(chunks[i:]) // the core drops proposals while it transfers the lead
-			g.e.m.dropped.Inc()
+	for i, batch := range batches {
+		if err := g.raft.Propose(batch.data); err != nil {
+			g.pending.requeue(batches[i:]) // Raft drops proposals during a leadership transfer
+			g.engine.metrics.proposalRetries.Inc()
 			return false
 		}
-		g.proposed = append(g.proposed, c.last)
-		g.pending.reuse(c.data) // the core has copied it
+		g.proposed = append(g.proposed, batch.lastSeq)
+		g.pending.recycle(batch.data) // Raft has copied it
 	}
 	return true
 }
 
-// store stores what the raft core wants to be on disk.
-func (g *group) store(m *pb.Message) {
+// handleStorageAppend writes a MsgStorageAppend to the log and the WAL, and defers its responses
+// until the next flush.
+func (g *group) handleStorageAppend(m *pb.Message) {
 	if s := m.GetSnapshot(); !raft.IsEmptySnap(s) {
-		at := s.GetMetadata()
-		g.log.reset(base{position{at.GetIndex(), at.GetTerm()}, at.GetConfState()})
-		x := replay{id: g.id, base: g.log.base()}
-		g.e.take(x.start(g.n, g.ahead))
+		metadata := s.GetMetadata()
+		g.log.reset(logBase{position{metadata.GetIndex(), metadata.GetTerm()}, metadata.GetConfState()})
+		replica := persistedReplica{id: g.replicaID, base: g.log.base()}
+		g.engine.appendToWAL(replica.encodeBase(g.index, g.ahead))
 	}
 	if m.Vote != nil {
 		g.term = m.GetTerm()
 	}
 	if len(m.GetEntries()) > 0 {
-		g.extend(m.GetEntries())
+		g.appendEntries(m.GetEntries())
 	}
-	if m.Vote != nil { // the core sets term, vote and commit together
-		was := g.log.hard
-		g.log.hard = &pb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}
-		reconfigures := g.log.reconfigures(was.GetCommit(), m.GetCommit())
-		if was.GetTerm() != m.GetTerm() || was.GetVote() != m.GetVote() || reconfigures {
-			g.e.take(encodeState(g.n, g.log.hard))
+	if m.Vote != nil { // Raft sets term, vote and commit together
+		prev := g.log.hardState
+		g.log.hardState = &pb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}
+		confChanged := g.log.hasConfChange(prev.GetCommit(), m.GetCommit())
+		if prev.GetTerm() != m.GetTerm() || prev.GetVote() != m.GetVote() || confChanged {
+			g.engine.appendToWAL(encodeHardState(g.index, g.log.hardState))
 		}
-		// If a host forgot a change of the voters, it could win an election with the votes of
-		// removed voters, or with its own vote alone. So no packet is sent before the change is on
-		// the disk.
-		g.e.holding = g.e.holding || reconfigures
-		g.commit(m.GetCommit())
+		// A committed configuration change must be durable before any packet is sent. A node that
+		// lost it in a crash could win an election with the votes of removed voters, or with its
+		// own vote alone.
+		g.engine.sendsBlocked = g.engine.sendsBlocked || confChanged
+		g.handleCommit(m.GetCommit())
 	}
-	for _, then := range m.GetResponses() {
-		g.e.after = append(g.e.after, delivery{g, g.id, envelope{Message: then}})
+	for _, response := range m.GetResponses() {
+		g.engine.awaitingNextFlush = append(g.engine.awaitingNextFlush,
+			deferredMessage{g, g.replicaID, envelope{Message: response}})
 	}
 }
 
-// extend adds entries to the log. They replace entries with the same or later indexes.
-func (g *group) extend(entries []*pb.Entry) {
-	g.keepClock()
+// appendEntries adds entries to the log and the WAL, overwriting any conflicting suffix.
+func (g *group) appendEntries(entries []*pb.Entry) {
+	g.persistClockOffset()
 	g.log.append(entries)
 	for _, e := range entries {
-		if !g.spoiled() && e.GetIndex() <= g.ahead.index && e.GetTerm() > g.ahead.term {
-			g.spoil("its last changes are in no log")
+		if !g.isDiverged() && e.GetIndex() <= g.ahead.index && e.GetTerm() > g.ahead.term {
+			g.markDiverged("uncommitted entries overwritten by a new leader")
 		}
-		if g.e.cfg.Disk != nil {
-			g.e.scratch = appendWALEntry(g.e.scratch[:0], g.n, e)
-			g.e.take(g.e.scratch)
+		if g.engine.cfg.Disk != nil {
+			g.engine.scratch = appendWALEntry(g.engine.scratch[:0], g.index, e)
+			g.engine.appendToWAL(g.engine.scratch)
 		}
 		if g.state != raft.StateLeader || e.GetTerm() != g.term {
 			continue
 		}
-		if g.first == 0 {
-			g.first = e.GetIndex()
+		if g.termStartIndex == 0 {
+			g.termStartIndex = e.GetIndex()
 		}
 		if e.GetType() == pb.EntryNormal && len(e.GetData()) > 0 && len(g.proposed) > 0 {
-			g.marks = append(g.marks, mark{e.GetIndex(), g.proposed[0]})
+			g.uncommitted = append(g.uncommitted, proposal{e.GetIndex(), g.proposed[0]})
 			g.proposed = g.proposed[1:]
-			g.own = position{e.GetIndex(), e.GetTerm()}
-			g.ahead = g.own
+			g.lastLocalEntry = position{e.GetIndex(), e.GetTerm()}
+			g.ahead = g.lastLocalEntry
 		}
 	}
 }
 
-// commit releases the answers that wait for entries up to index, which a majority now has.
-func (g *group) commit(index uint64) {
-	g.settle()
+// handleCommit releases the responses that depend on entries up to index.
+func (g *group) handleCommit(index uint64) {
+	g.resolveReceipts()
 	last := uint64(0)
-	for len(g.marks) > 0 && g.marks[0].index <= index {
-		last = g.marks[0].last
-		g.marks = g.marks[1:]
+	for len(g.uncommitted) > 0 && g.uncommitted[0].index <= index {
+		last = g.uncommitted[0].lastSeq
+		g.uncommitted = g.uncommitted[1:]
 	}
 	if last > 0 {
-		g.waiting.release(last, g.heard())
+		g.waiters.release(last, g.quorumAckTime())
 	}
 }
 
-// apply applies committed entries to the store and answers the core.
-func (g *group) apply(m *pb.Message) {
+// applyEntries applies the committed entries of a MsgStorageApply to the store.
+func (g *group) applyEntries(m *pb.Message) {
 	for _, e := range m.GetEntries() {
 		switch {
 		case e.GetType() != pb.EntryNormal:
-			g.reconfigure(e)
+			g.applyConfChange(e)
 		case len(e.GetData()) == 0:
-		case e.GetIndex() <= g.inCopy:
-			// It could undo later changes, whose entries this replica never gets.
-		case e.GetTerm() == g.own.term && e.GetIndex() <= g.own.index:
-			// It was decided here, so the store has it.
+		case e.GetIndex() <= g.snapshotIndex:
+			// Covered by the snapshot. Replaying it could undo newer writes whose entries this
+			// replica will never receive.
+		case e.GetTerm() == g.lastLocalEntry.term && e.GetIndex() <= g.lastLocalEntry.index:
+			// Already applied when this node executed the command.
 		default:
-			if err := forEachEntryRecord(e.GetData(), g.restore); err != nil {
-				panic(err) // guard stops the replica
+			if err := forEachEntryRecord(e.GetData(), g.applyRecord); err != nil {
+				panic(err) // recovered by runIsolated
 			}
 		}
 		g.log.applied = e.GetIndex()
 	}
-	for _, then := range m.GetResponses() {
-		_ = g.node.Step(then) // the core's answer to itself
+	for _, response := range m.GetResponses() {
+		_ = g.raft.Step(response) // local storage responses are never rejected
 	}
-	g.begin()
+	g.maybeActivateLeader()
 }
 
-// restore replays a record of the store. It panics if it can't read the record: see guard.
-func (g *group) restore(record []byte) {
-	if err := g.e.cfg.Store.Restore(record); err != nil {
+// applyRecord replays a store record. It panics on a malformed one; see runIsolated.
+func (g *group) applyRecord(record []byte) {
+	if err := g.engine.cfg.Store.Restore(record); err != nil {
 		panic(err)
 	}
 }
 
-// reconfigure applies an entry that changes which hosts have replicas.
-func (g *group) reconfigure(e *pb.Entry) {
+func (g *group) applyConfChange(e *pb.Entry) {
 	var change pb.ConfChangeI = &pb.ConfChangeV2{}
 	if e.GetType() == pb.EntryConfChange {
 		change = &pb.ConfChange{}
@@ -469,267 +498,280 @@ func (g *group) reconfigure(e *pb.Entry) {
 	if err := proto.Unmarshal(e.GetData(), change.(proto.Message)); err != nil {
 		panic(err)
 	}
-	g.log.conf = g.node.ApplyConfChange(change)
-	g.reconfigured = g.e.ticks
+	g.log.conf = g.raft.ApplyConfChange(change)
+	g.confChangedTick = g.engine.ticks
 }
 
-// begin makes a new leader decide commands, when all entries that were committed before are in the
-// store. A spoiled leader first offers the lead to a voter that has these entries too.
-func (g *group) begin() {
-	if g.state != raft.StateLeader || g.first == 0 || g.log.applied < g.first || g.lead.Load() != nil {
+// maybeActivateLeader lets an elected leader execute commands once it has applied all entries of
+// earlier terms. A diverged leader first tries to transfer leadership to a caught-up voter.
+func (g *group) maybeActivateLeader() {
+	if g.state != raft.StateLeader || g.termStartIndex == 0 || g.log.applied < g.termStartIndex ||
+		g.leadership.Load() != nil {
 		return
 	}
-	g.propose() // records from an earlier lead spoil the replica
-	switch now := g.e.cfg.Clock(); {
-	case !g.spoiled():
-		g.waiting.release(g.pending.count.Load(), 0)
-	case g.moving.since == 0:
-		g.moving.since = now
+	g.proposePending() // records left over from an earlier term mark the replica diverged
+	switch now := g.engine.cfg.Clock(); {
+	case !g.isDiverged():
+		g.waiters.release(g.pending.lastSeq.Load(), 0)
+	case g.transfer.startedAt == 0:
+		g.transfer.startedAt = now
 		for _, id := range g.log.conf.GetVoters() {
-			if id != g.id && g.progress(id).Match >= g.first {
-				g.node.TransferLeader(id)
+			if id != g.replicaID && g.progress(id).Match >= g.termStartIndex {
+				g.raft.TransferLeader(id)
 				break
 			}
 		}
 		return
-	case now-g.moving.since <= moveTime+transferTime:
+	case now-g.transfer.startedAt <= transferTimeoutMillis+transferMessageTTLMillis:
 		return
 	default:
-		// No other replica could lead. So this store becomes the state of the group, for all hosts.
+		// The transfer failed. Make this store authoritative by replicating all its shards.
 		g.ahead = position{}
 		for shard := range shardsPerGroup {
-			g.pending.add(shard, g.e.cfg.Store.Copy(nil, g.n*shardsPerGroup+shard))
+			g.pending.add(shard, g.engine.cfg.Store.Copy(nil, g.index*shardsPerGroup+shard))
 		}
 	}
-	g.lead.Store(&lead{term: g.term})
-	g.begun = g.e.ticks
-	g.confirm()
-	g.tell(true)
-	g.place()
-	g.e.wake()
-	g.e.touch(g)
+	g.leadership.Store(&leadership{term: g.term})
+	g.activatedTick = g.engine.ticks
+	g.renewLease()
+	g.broadcastLeadership(true)
+	g.reconcileReplicas()
+	g.engine.notifyLeaderChange()
+	g.engine.scheduleGroup(g)
 }
 
-// spoiled reports whether the store may have changes that are in no log.
-func (g *group) spoiled() bool { return g.ahead == spoiled }
+// isDiverged reports whether the store may contain writes that are in no log. A diverged replica
+// serves no requests.
+func (g *group) isDiverged() bool { return g.ahead == positionDiverged }
 
-// spoil marks the store as having changes that are in no log. A running copy starts again, because
-// such a change may be in a shard that it has replaced already.
-func (g *group) spoil(why string) {
-	if g.e.cfg.faults.noRepair {
-		g.pending.take()
+// markDiverged invalidates the store. It also aborts an incoming snapshot, because the unlogged
+// write may have hit a shard that was already installed.
+func (g *group) markDiverged(reason string) {
+	if g.engine.cfg.failpoints.ignoreDivergence {
+		g.pending.drain()
 		return
 	}
-	if !g.spoiled() {
-		g.e.cfg.Log.Info("a replica is copied again from its leader", "group", g.n, "because", why)
-		g.e.m.spoiled.Inc()
+	if !g.isDiverged() {
+		g.engine.cfg.Log.Info("replica diverged and will be resynchronized from the leader",
+			"group", g.index, "reason", reason)
+		g.engine.metrics.divergences.Inc()
 	}
-	g.disown()
-	g.endPull()
+	g.invalidateStore()
+	g.closeIncomingSnapshot()
 }
 
-// disown spoils the replica, and forgets which entries were decided here. Waiting commands end with
-// an unknown outcome.
-func (g *group) disown() {
-	if !g.spoiled() {
-		g.since = g.e.cfg.Clock()
+// invalidateStore marks the store as inconsistent with the log, discards the proposal tracking and
+// fails all waiting commands.
+func (g *group) invalidateStore() {
+	if !g.isDiverged() {
+		g.passiveSince = g.engine.cfg.Clock()
 	}
-	g.ahead, g.own, g.inCopy, g.proposed, g.marks = spoiled, position{}, 0, nil, nil
-	g.waiting.fail(errDeposed, func(wait) bool { return true })
+	g.ahead = positionDiverged
+	g.lastLocalEntry = position{}
+	g.snapshotIndex = 0
+	g.proposed = nil
+	g.uncommitted = nil
+	g.waiters.fail(errLeadershipLost, func(waiter) bool { return true })
 }
 
-// deliver delivers a message that has waited for the disk.
-func (g *group) deliver(m envelope) {
-	if m.GetTo() == g.id {
+// deliverMessage delivers a deferredMessage to the local or a remote replica.
+func (g *group) deliverMessage(m envelope) {
+	if m.GetTo() == g.replicaID {
 		if m.GetType() == pb.MsgStorageAppendResp {
-			g.stable = max(g.stable, m.GetIndex())
+			g.stableIndex = max(g.stableIndex, m.GetIndex())
 		}
-		_ = g.node.Step(m.Message) // the core's answer to itself
-		g.e.touch(g)
+		_ = g.raft.Step(m.Message) // local storage responses are never rejected
+		g.engine.scheduleGroup(g)
 		return
 	}
-	g.send(m)
+	g.sendMessage(m)
 }
 
-// electionDelay is how long a spoiled or doubted replica leaves the lead to others, in ms.
-const electionDelay = 5_000
+// campaignDelayMillis is how long a diverged or unclean replica suppresses its vote requests, so
+// that a healthy replica wins if it can.
+const campaignDelayMillis = 5_000
 
-// beginTime is how long a new leader may need until it decides commands, in ms. If it takes longer,
-// the leader lacks a majority without this spoiled replica. It can't be copied before it has one.
-const beginTime = 2_000
+// activationTimeoutMillis is how long a diverged replica withholds acknowledgments from a leader
+// that is not active yet. After that, the leader evidently needs it for a quorum, and cannot supply
+// a snapshot until it has one.
+const activationTimeoutMillis = 2_000
 
-// send sends a message of the raft core. It drops some that must not or need not be sent.
-func (g *group) send(m envelope) {
-	now := g.e.cfg.Clock()
-	to := g.e.peer(hostOf(m.GetTo()))
-	urgent, asks := true, false
+// sendMessage timestamps and enqueues a Raft message, unless it is redundant or must be suppressed.
+func (g *group) sendMessage(m envelope) {
+	now := g.engine.cfg.Clock()
+	to := g.engine.peer(nodeOf(m.GetTo()))
+	urgent := true
+	expectsAck := false
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
-		m.sent, m.offset = now, g.clock.offset.Load()
+		m.sentAt = now
+		m.offset = g.clock.offset.Load()
 	case pb.MsgHeartbeatResp:
-		m.sent = g.echo
+		m.sentAt = g.heartbeatSentAt
 	case pb.MsgTimeoutNow:
-		m.sent = g.clock.now(now)
+		m.sentAt = g.clock.now(now)
 	case pb.MsgApp:
 		if len(m.GetEntries()) == 0 && !g.probing && g.progress(m.GetTo()).State == tracker.StateReplicate {
-			return // it has only the commit index, which the next heartbeat has too
+			return // the next heartbeat carries the commit index
 		}
-		urgent = to.urgent || g.isPrompt(m.GetTo())
-		asks = m.GetTo() == g.target && len(m.GetEntries()) > 0
+		urgent = to.urgent || g.replicatesEagerlyTo(m.GetTo())
+		expectsAck = m.GetTo() == g.eagerFollower && len(m.GetEntries()) > 0
 	case pb.MsgAppResp:
-		if g.spoiled() && !m.GetReject() && (g.decides == g.term || now-g.turned < beginTime) {
-			return // replicas that could lead should be the majority
+		if g.isDiverged() && !m.GetReject() &&
+			(g.activeLeaderTerm == g.term || now-g.stateChangedAt < activationTimeoutMillis) {
+			return // the quorum should consist of replicas that are able to lead
 		}
-		if at := (position{m.GetIndex(), m.GetTerm()}); !m.GetReject() && (at.term > g.acked.term || at.index > g.acked.index) {
+		at := position{m.GetIndex(), m.GetTerm()}
+		if !m.GetReject() && (at.term > g.acked.term || at.index > g.acked.index) {
 			g.acked = at
-			g.settle()
+			g.resolveReceipts()
 		}
 	case pb.MsgPreVote, pb.MsgVote:
-		m.sent = g.clock.now(now)
-		if (g.spoiled() || g.doubted) && now-g.since < electionDelay {
+		m.sentAt = g.clock.now(now)
+		if (g.isDiverged() || g.resumedUnclean) && now-g.passiveSince < campaignDelayMillis {
 			return
 		}
 	}
-	g.e.enqueue(to.id, &item{Group: g.n, Raft: newRaftMessage(m)})
+	g.engine.enqueue(to.id, &item{Group: g.index, Raft: newRaftMessage(m)})
 	to.urgent = urgent
-	to.asks = to.asks || asks
+	to.expectsAck = to.expectsAck || expectsAck
 }
 
-// isPrompt reports whether a replica must get new entries at once. Of three voters, the leader and
-// one other are a majority, so the third may get them a little later, together with others. That
-// saves packets and writes on all hosts.
-func (g *group) isPrompt(id uint64) bool {
+// replicatesEagerlyTo reports whether new entries are sent to a replica immediately. With three
+// voters, the leader and one follower form a quorum, so entries for the other follower are batched
+// to save packets and WAL writes.
+func (g *group) replicatesEagerlyTo(id uint64) bool {
 	c := g.log.conf
-	return id == g.target || g.target == 0 || g.moving.to != 0 || len(c.GetVoters()) != 3 ||
+	return id == g.eagerFollower || g.eagerFollower == 0 || g.transfer.target != 0 || len(c.GetVoters()) != 3 ||
 		len(c.GetVotersOutgoing()) > 0 || !slices.Contains(c.GetVoters(), id)
 }
 
-// lateTicks is how long a host that acknowledged too late is the prompt voter of no group, if there
-// is another.
-const lateTicks = 100
+// slowPenaltyTicks is how long a node counts as slow after a late acknowledgment or a slow flush.
+const slowPenaltyTicks = 100
 
-// choosePrompt keeps the prompt voter as long as it acknowledges within a Tick. Otherwise the voter
-// with the longest log replaces it. All leaders of a host begin with the same one.
-func (g *group) choosePrompt() {
-	e := g.e
-	late := func(id uint64) int { // 1: it is
-		if !e.isQuick(hostOf(id)) {
+// updatePreferredFollower keeps the preferred follower while it acknowledges entries within a tick,
+// and otherwise picks the fast voter with the longest log. Ties break the same way in all of a
+// node's groups, so that they share packets.
+func (g *group) updatePreferredFollower() {
+	e := g.engine
+	slowRank := func(id uint64) int { // sorts slow voters last
+		if !e.isFastPeer(nodeOf(id)) {
 			return 1
 		}
 		return 0
 	}
 	voters := slices.DeleteFunc(slices.Clone(g.log.conf.GetVoters()), func(id uint64) bool {
-		return id == g.id || !e.alive(hostOf(id))
+		return id == g.replicaID || !e.isAlive(nodeOf(id))
 	})
-	is := slices.Contains(voters, g.prompt)
-	if is && g.progress(g.prompt).Match < g.due {
-		e.peer(hostOf(g.prompt)).late = e.ticks + lateTicks
+	isCandidate := slices.Contains(voters, g.preferredFollower)
+	if isCandidate && g.progress(g.preferredFollower).Match < g.prevTickIndex {
+		e.peer(nodeOf(g.preferredFollower)).slowUntilTick = e.ticks + slowPenaltyTicks
 	}
-	g.due = g.log.end().index
+	g.prevTickIndex = g.log.lastPosition().index
 	switch {
-	case is && late(g.prompt) == 0:
+	case isCandidate && slowRank(g.preferredFollower) == 0:
 	case len(voters) == 0:
-		g.prompt = 0
+		g.preferredFollower = 0
 	default:
-		g.prompt = slices.MinFunc(voters, func(a, b uint64) int {
-			return cmp.Or(late(a)-late(b), cmp.Compare(g.progress(b).Match, g.progress(a).Match),
-				cmp.Compare(a-g.id, b-g.id))
+		g.preferredFollower = slices.MinFunc(voters, func(a, b uint64) int {
+			return cmp.Or(slowRank(a)-slowRank(b), cmp.Compare(g.progress(b).Match, g.progress(a).Match),
+				cmp.Compare(a-g.replicaID, b-g.replicaID))
 		})
 	}
 }
 
-// progress returns how much of the log another replica has. Only the leader knows.
-func (g *group) progress(id uint64) (of tracker.Progress) {
-	g.node.WithProgress(func(x uint64, _ raft.ProgressType, p tracker.Progress) {
+// progress returns a replica's replication progress. It is meaningful only on the leader.
+func (g *group) progress(id uint64) (progress tracker.Progress) {
+	g.raft.WithProgress(func(x uint64, _ raft.ProgressType, p tracker.Progress) {
 		if x == id {
-			of = p
+			progress = p
 		}
 	})
-	return of
+	return progress
 }
 
-// receive handles an item of a packet.
-func (g *group) receive(from uint64, m *item) {
+func (g *group) handleItem(from uint64, m *item) {
 	switch {
 	case m.Raft != nil:
 		g.step(from, m.Raft.toEnvelope())
 	case m.Leadership != nil:
-		g.told(from, m.Leadership.Term, m.Leadership.ReplicaStatus, m.Leadership.Config.toRaft())
+		g.handleLeadershipNotice(from, m.Leadership.Term, m.Leadership.ReplicaStatus, m.Leadership.Config.toRaft())
 	case m.Removal != nil:
-		g.e.toldForgotten(m.Removal.Node, m.Removal.Force)
+		g.engine.handleRemovalNotice(m.Removal.Node, m.Removal.Force)
 	case m.Claim != nil:
-		g.claimed(from, m.Claim.toPosition())
+		g.handleRecoveryClaim(from, m.Claim.toPosition())
 	case m.Route != nil:
-		g.e.learn(g.n, m.Route.Leader, m.Route.Term)
+		g.engine.updateRoute(g.index, m.Route.Leader, m.Route.Term)
 	case m.Invite != nil:
-		g.invited(from, m.Invite.Term, m.Invite.LastReplicaID)
+		g.handleInvite(from, m.Invite.Term, m.Invite.LastReplicaID)
 	case m.Accept != nil:
-		if hostOf(m.Accept.ReplicaID) == from {
-			g.accepted(m.Accept.ReplicaID)
+		if nodeOf(m.Accept.ReplicaID) == from {
+			g.handleAccept(m.Accept.ReplicaID)
 		}
 	case m.Evict != nil:
-		g.evict(m.Evict.Tenant, m.Evict.Bytes)
+		g.evictValues(m.Evict.Tenant, m.Evict.Bytes)
 	case m.SnapshotRequest != nil:
-		g.give(from, m.SnapshotRequest)
+		g.handleSnapshotRequest(from, m.SnapshotRequest)
 	case m.SnapshotChunk != nil:
-		g.got(from, m.SnapshotChunk)
+		g.handleSnapshotChunk(from, m.SnapshotChunk)
 	case m.Bootstrap != nil:
-		g.start(m.Bootstrap.toRaft())
+		g.bootstrapReplica(m.Bootstrap.toRaft())
 	}
 }
 
-// step passes a message of another replica to the raft core.
+// step filters a message from another replica and passes it to Raft.
 func (g *group) step(from uint64, m envelope) {
-	if g.node == nil || m.GetTo() != g.id || hostOf(m.GetFrom()) != from || g.doubtful {
+	if g.raft == nil || m.GetTo() != g.replicaID || nodeOf(m.GetFrom()) != from || g.unclean {
 		return
 	}
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
 		if m.GetTerm() >= g.term {
-			g.echo = m.sent
-			g.clock.follow(m.GetFrom(), m.sent+m.offset, g.e.cfg.Clock())
+			g.heartbeatSentAt = m.sentAt
+			g.clock.syncToLeader(m.GetFrom(), m.sentAt+m.offset, g.engine.cfg.Clock())
 		}
 	case pb.MsgHeartbeatResp:
-		g.answered(&m)
-		// The core now asks a follower that is behind whether it missed something.
+		g.handleHeartbeatResponse(&m)
+		// Raft probes a lagging follower with an empty append, which must not be suppressed.
 		g.probing = true
 	case pb.MsgApp:
-		if m.GetTerm() >= g.term && g.log.contradicts(m.Message) {
-			panic("the leader has lost committed entries, as after a loss of power")
+		if m.GetTerm() >= g.term && g.log.conflictsWithCommitted(m.Message) {
+			panic("leader has lost committed entries, possibly in a power failure")
 		}
 	case pb.MsgAppResp:
-		g.remote(m.GetFrom()).heard = g.e.cfg.Clock()
+		g.follower(m.GetFrom()).lastContact = g.engine.cfg.Clock()
 	case pb.MsgVote, pb.MsgPreVote:
-		if g.restored && g.e.ticks <= electionTicks+1 || len(m.Context) > 0 && g.isLate(&m) {
-			// Before its restart, this host may have promised a leader not to vote.
+		if g.restored && g.engine.ticks <= electionTicks+1 || len(m.Context) > 0 && g.isTransferExpired(&m) {
+			// A vote could violate a leader lease: one granted before this node restarted, or one
+			// that resumed after a transfer expired.
 			return
 		}
 	case pb.MsgTimeoutNow:
-		if g.isLate(&m) || g.spoiled() {
+		if g.isTransferExpired(&m) || g.isDiverged() {
 			return
 		}
-	case pb.MsgSnap: // the leader no longer has the entries that this replica needs
-		g.old = true
-		g.fetch()
+	case pb.MsgSnap: // carries no data; the replica pulls the snapshot
+		g.needsSnapshot = true
+		g.tickIncomingSnapshot()
 		return
 	case pb.MsgProp, pb.MsgReadIndex, pb.MsgReadIndexResp, pb.MsgTransferLeader, pb.MsgForgetLeader:
-		return // no host sends these
+		return // never sent between nodes
 	}
-	_ = g.node.Step(m.Message) // it refuses messages of removed replicas
-	g.e.touch(g)
+	_ = g.raft.Step(m.Message) // fails for messages from removed replicas, which are ignored
+	g.engine.scheduleGroup(g)
 }
 
-// isLate reports whether a message about a change of the leader is too old.
-func (g *group) isLate(m *envelope) bool {
-	return g.clock.now(g.e.cfg.Clock())-m.sent > transferTime
+// isTransferExpired reports whether a leadership transfer message is too old to act on.
+func (g *group) isTransferExpired(m *envelope) bool {
+	return g.clock.now(g.engine.cfg.Clock())-m.sentAt > transferMessageTTLMillis
 }
 
-// remote returns the state of another replica. It makes a missing one.
-func (g *group) remote(id uint64) *remote {
-	i := slices.IndexFunc(g.replicas, func(r remote) bool { return r.id == id })
+// follower returns the state of another replica, creating it if necessary.
+func (g *group) follower(id uint64) *follower {
+	i := slices.IndexFunc(g.followers, func(r follower) bool { return r.id == id })
 	if i < 0 {
-		i = len(g.replicas)
-		g.replicas = append(g.replicas, remote{id: id})
+		i = len(g.followers)
+		g.followers = append(g.followers, follower{id: id})
 	}
-	return &g.replicas[i]
+	return &g.followers[i]
 }

@@ -9,20 +9,20 @@ import pb "go.etcd.io/raft/v3/raftpb"
 // packetHeader starts a packet, a one-way message that may be lost. Any number of items follow it
 // as a CBOR sequence.
 type packetHeader struct {
-	Condition   condition `cbor:"1,keyasint,omitempty"`
+	Flags       nodeFlags `cbor:"1,keyasint,omitempty"`
 	ClusterUUID uint64    `cbor:"2,keyasint,omitempty"`
 }
 
-// condition is a set of flags that describe the sender of a packet.
-type condition uint64
+// nodeFlags describes the sender of a packet.
+type nodeFlags uint64
 
 const (
-	isFormed   condition = 1 << iota // has or had replicas
-	isUnfit                          // should not lead: shutting down, or its disk is slow
-	isLeaving                        // is being drained of replicas
-	hasEntries                       // has data, so it should bootstrap the cluster
-	isForced                         // takes part in a forced recovery: see claim
-	isCopying                        // is receiving snapshots, so it responds slowly
+	flagBootstrapped      nodeFlags = 1 << iota // has or had replicas
+	flagIneligible                              // should not lead: draining or degraded
+	flagLeaving                                 // is being drained of replicas
+	flagHasData                                 // has data, so it should bootstrap the cluster
+	flagForcedRecovery                          // takes part in a forced recovery
+	flagReceivingSnapshot                       // is receiving snapshots, so it responds slowly
 )
 
 // item is a message about one Raft group. Exactly one pointer is set. An item of a type that was

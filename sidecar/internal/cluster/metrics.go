@@ -4,16 +4,16 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // Metrics are the metrics of an Engine and its Executor.
 type Metrics struct {
-	elected, dropped, spoiled, copied, broken, doubted prometheus.Counter
+	elections, proposalRetries, divergences, snapshotsInstalled, replicaFailures, uncleanRecoveries prometheus.Counter
 
-	decided, notDecided, unknown prometheus.Counter // questions to other hosts, by outcome
-	again                        prometheus.Counter
-	wakesSent, wakesDropped      prometheus.Counter
+	executed, notExecuted, unknown prometheus.Counter // forwarded requests, by outcome
+	requestRetries                 prometheus.Counter
+	wakesSent, wakesDropped        prometheus.Counter
 
-	commit prometheus.Histogram
+	commitLatency prometheus.Histogram
 }
 
-// NewMetrics makes the metrics and registers them with r.
+// NewMetrics creates the metrics and registers them with r.
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
@@ -25,29 +25,32 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		r.MustRegister(c)
 		return func(outcome string) prometheus.Counter { return c.WithLabelValues(outcome) }
 	}
-	asked := outcomes("coatcheck_cluster_forwarded_requests_total", "Requests forwarded to a leader, by outcome (executed, not_executed, unknown).")
-	wakes := outcomes("coatcheck_cluster_wakeups_total", "Wakeup notifications for waiters on other nodes, by outcome (sent, dropped).")
+	forwarded := outcomes("coatcheck_cluster_forwarded_requests_total",
+		"Requests forwarded to a leader, by outcome (executed, not_executed, unknown).")
+	wakes := outcomes("coatcheck_cluster_wakeups_total",
+		"Wakeup notifications for waiters on other nodes, by outcome (sent, dropped).")
 	m := &Metrics{
-		elected: counter("coatcheck_cluster_elections_total", "Leader elections won by this node."),
-		dropped: counter("coatcheck_cluster_proposal_retries_total",
+		elections: counter("coatcheck_cluster_elections_total", "Leader elections won by this node."),
+		proposalRetries: counter("coatcheck_cluster_proposal_retries_total",
 			"Raft proposals retried because of a leadership change."),
-		spoiled: counter("coatcheck_cluster_replicas_diverged_total",
+		divergences: counter("coatcheck_cluster_replicas_diverged_total",
 			"Replicas rebuilt from a snapshot because they had applied uncommitted writes."),
-		copied: counter("coatcheck_cluster_snapshots_installed_total", "Replica snapshots received and installed by this node."),
-		broken: counter("coatcheck_cluster_replica_failures_total",
+		snapshotsInstalled: counter("coatcheck_cluster_snapshots_installed_total",
+			"Replica snapshots received and installed by this node."),
+		replicaFailures: counter("coatcheck_cluster_replica_failures_total",
 			"Replicas stopped because of an error."),
-		doubted: counter("coatcheck_cluster_unclean_recoveries_total",
+		uncleanRecoveries: counter("coatcheck_cluster_unclean_recoveries_total",
 			"Replicas that resumed after a quorum shut down uncleanly and may have lost the last second of writes."),
-		decided: asked("executed"), notDecided: asked("not_executed"), unknown: asked("unknown"),
-		again: counter("coatcheck_cluster_request_retries_total",
+		executed: forwarded("executed"), notExecuted: forwarded("not_executed"), unknown: forwarded("unknown"),
+		requestRetries: counter("coatcheck_cluster_request_retries_total",
 			"Requests retried because they had not been executed or were idempotent."),
 		wakesSent: wakes("sent"), wakesDropped: wakes("dropped"),
-		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
+		commitLatency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "coatcheck_cluster_commit_seconds",
 			Help:    "Time that responses waited for a quorum commit.",
-			Buckets: prometheus.ExponentialBuckets(0.0001, 3, 11), // to 6 s
+			Buckets: prometheus.ExponentialBuckets(0.0001, 3, 11), // up to 6 s
 		}),
 	}
-	r.MustRegister(m.commit)
+	r.MustRegister(m.commitLatency)
 	return m
 }

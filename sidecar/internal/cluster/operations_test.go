@@ -63,7 +63,7 @@ const opMemoryLimit = 16 << 10
 // opWorkload sends random operations to a few keys of one group. It does not predict responses:
 // replicaChecker verifies that all replicas agree on their effects.
 type opWorkload struct {
-	w      *world
+	sim    *simulation
 	random *rand.Rand
 	group  int
 	keys   [][]byte
@@ -78,23 +78,23 @@ type grantKey struct {
 }
 
 type grant struct {
-	token    []byte
-	fence    uint64
-	revision uint64
+	token        []byte
+	fencingToken uint64
+	revision     uint64
 }
 
 func grantKeyOf(op command.Op, key []byte) grantKey {
 	return grantKey{string(key), op.Properties().Target == command.Locks}
 }
 
-func newOpWorkload(w *world) *opWorkload {
+func newOpWorkload(sim *simulation) *opWorkload {
 	o := &opWorkload{
-		w: w, random: w.random, group: w.random.IntN(Groups),
+		sim: sim, random: sim.random, group: sim.random.IntN(Groups),
 		grants: make(map[grantKey]grant), watches: make(map[string]uint64),
 	}
 	// With one key per shard, eviction does not depend on map order, and seeds are reproducible.
 	var used command.ShardSet
-	for _, key := range keysOf(o.group, 30) {
+	for _, key := range keysInGroup(o.group, 30) {
 		if shard := command.ShardOfKey(key); !used.Has(shard) && len(o.keys) < 3 {
 			used.Add(shard)
 			o.keys = append(o.keys, key)
@@ -112,7 +112,7 @@ func (o *opWorkload) buildCommand(op command.Op, key []byte) command.Command {
 	field := fmt.Append(nil, "field", o.random.IntN(2))
 	return commandtest.New(op, commandtest.Args{
 		"Keyspace": opSpace, "Key": key, "Shard": command.ShardOfKey(key),
-		"Token": latest.token, "FencingToken": latest.fence, "Revision": latest.revision,
+		"Token": latest.token, "FencingToken": latest.fencingToken, "Revision": latest.revision,
 		"Value": value, "Increment": value, "Delta": 1, "Limit": 1 << 20, "MaxLength": 1 << 20,
 		"Field": field, "Fields": [][]byte{field}, "Pairs": [][]byte{field, value},
 		"TTLMillis": lifetime, "Lease": time.Duration(lifetime) * time.Millisecond, "Shared": o.random.IntN(3) > 0,
@@ -132,7 +132,7 @@ func (o *opWorkload) sendRandomOperation() {
 	}
 	c := o.buildCommand(ops[o.random.IntN(len(ops))], o.pickKey())
 	o.adjustCommand(c)
-	o.w.any().ask(c, func(r command.Result, err error) {
+	o.sim.randomNode().sendRequest(c, func(r command.Result, err error) {
 		if err == nil && r.Status == command.OK {
 			o.recordResponse(c, &r)
 		}
@@ -145,33 +145,33 @@ func (o *opWorkload) recordResponse(c command.Command, r *command.Result) {
 	case *command.SessionOpen:
 		o.grants[grantKeyOf(c.Op(), c.Key)] = grant{c.Token, c.Response.FencingToken, c.Response.Revision}
 	case *command.LockAcquire:
-		o.grants[grantKeyOf(c.Op(), c.Key)] = grant{token: c.Token, fence: c.Response.FencingToken}
+		o.grants[grantKeyOf(c.Op(), c.Key)] = grant{token: c.Token, fencingToken: c.Response.FencingToken}
 	case *command.Watch:
 		o.watches[string(c.Key)] = c.Response.WatchToken
 	case *command.Sweep:
 		effective = c.Response.Count > 0
 	}
 	if effective {
-		o.w.effective[c.Op()]++
+		o.sim.effective[c.Op()]++
 	}
 }
 
 func TestSimulation_CoversEveryOperation(t *testing.T) {
-	w := newWorld(t, 1, 3)
-	w.settle()
-	violations := w.startExpiryWorkloads(new(false))
-	w.pass(120_000) // long enough for the rarest operation to take effect several times
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	violations := sim.startExpiryWorkloads(new(false))
+	sim.advance(120_000) // long enough for the rarest operation to take effect several times
 	if found := violations(); len(found) > 0 {
 		t.Errorf("%.2000s", found[0])
 	}
-	t.Log("effective requests by operation:", w.effective)
+	t.Log("effective requests by operation:", sim.effective)
 	for _, op := range command.Ops() {
-		if w.effective[op] == 0 {
+		if sim.effective[op] == 0 {
 			t.Errorf("%v never took effect: set its arguments in adjustCommand", op)
 		}
 	}
 	for _, event := range []string{eventEviction, eventRenewal, eventComparison} {
-		if w.struck[event] == 0 {
+		if sim.eventCounts[event] == 0 {
 			t.Errorf("the simulation had no %s", event)
 		}
 	}

@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// receipt is an entry of a group's log that an answer to another host depends on. The leader has it
-// on its disk. If the asking host is one of the two other voters, a majority has the entry as soon
-// as that host has it too. So the host need not wait until the leader knows that: the answer takes
-// one round trip instead of two.
+// receipt identifies the log entry that a forwarded command's response depends on, and certifies
+// that the leader has flushed it. If the requester is another of three voters, the entry is on a
+// quorum as soon as the requester has flushed it too. The requester can then respond without
+// waiting for the leader's commit, in one round trip instead of two.
 type receipt struct {
 	group int
 	position
@@ -16,84 +16,86 @@ type receipt struct {
 
 // encode returns the prefix of a response that depends on the receipt.
 func (r receipt) encode() []byte {
-	return appendMessage([]byte{answerReceipt}, &receiptHeader{Group: r.group, Entry: newLogPosition(r.position)})
+	return appendMessage([]byte{responseReceipt}, &receiptHeader{Group: r.group, Entry: newLogPosition(r.position)})
 }
 
-// isQuick reports whether a host is another one that acknowledges entries without delay.
-func (e *Engine) isQuick(host uint64) bool {
-	p := e.peer(host)
-	return host != e.cfg.ID && p.is&(isUnfit|isCopying) == 0 && e.ticks >= p.late
+// isFastPeer reports whether node is a peer that is expected to acknowledge entries promptly.
+func (e *Engine) isFastPeer(node uint64) bool {
+	p := e.peer(node)
+	return node != e.cfg.ID && p.flags&(flagIneligible|flagReceivingSnapshot) == 0 && e.ticks >= p.slowUntilTick
 }
 
-// receipt returns the entry that a ticket waits for, if the asking host can use it.
-func (e *Engine) receipt(asker uint64, t *ticket) (at receipt, ok bool) {
-	g := t.group
+// issueReceipt returns a receipt for the entry that the future waits for, if the requester can use
+// one.
+func (e *Engine) issueReceipt(requester uint64, future *commitFuture) (r receipt, ok bool) {
+	g := future.group
 	if g == nil {
-		return at, false
+		return r, false
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	i := slices.IndexFunc(g.marks, func(m mark) bool { return m.last >= t.last })
-	if i < 0 || g.marks[i].index > g.stable || g.lead.Load() == nil || t.result() != nil || !e.isQuick(asker) {
-		return at, false
+	i := slices.IndexFunc(g.uncommitted, func(m proposal) bool { return m.lastSeq >= future.seq })
+	if i < 0 || g.uncommitted[i].index > g.stableIndex || g.leadership.Load() == nil || future.result() != nil ||
+		!e.isFastPeer(requester) {
+		return r, false
 	}
 	c := g.log.conf
-	ok = len(c.GetVoters()) == 3 && len(c.GetVotersOutgoing()) == 0 && on(asker, c.GetVoters()) != 0
-	return receipt{g.n, position{g.marks[i].index, g.term}}, ok
+	ok = len(c.GetVoters()) == 3 && len(c.GetVotersOutgoing()) == 0 && replicaOnNode(requester, c.GetVoters()) != 0
+	return receipt{g.index, position{g.uncommitted[i].index, g.term}}, ok
 }
 
-// held is a ticket that ends when this replica has an entry.
-type held struct {
-	at    position
-	t     *ticket
-	until int // tick
+// receiptWaiter waits for the local replica to store a receipt's entry.
+type receiptWaiter struct {
+	entry        position
+	future       *commitFuture
+	deadlineTick int
 }
 
-// holdTicks is how long a host waits for an entry that it has a receipt for.
-const holdTicks = 20
+const receiptTimeoutTicks = 20
 
-// hold returns a ticket that ends when this host has the entry of a receipt.
-func (e *Engine) hold(at receipt) *ticket {
-	t := &ticket{done: make(chan struct{})}
-	t.left.Store(1)
+// watchReceipt returns a future that completes when the local replica has stored the entry.
+func (e *Engine) watchReceipt(r receipt) *commitFuture {
+	future := &commitFuture{done: make(chan struct{})}
+	future.remaining.Store(1)
 	e.post(func() {
-		g := &e.groups[at.group]
-		g.held = append(g.held, held{at.position, t, e.ticks + holdTicks})
-		g.settle()
+		g := &e.groups[r.group]
+		g.receiptWaiters = append(g.receiptWaiters, receiptWaiter{r.position, future, e.ticks + receiptTimeoutTicks})
+		g.resolveReceipts()
 	})
-	return t
+	return future
 }
 
-// redeem waits until an answer with a receipt is valid. It returns the answer without the receipt.
-func (e *Engine) redeem(ctx context.Context, answer []byte) ([]byte, error) {
-	kind, body := splitKind(answer)
-	if kind != answerReceipt {
-		return answer, nil
+// awaitReceipt strips the receipt, if any, from a response and blocks until the response is valid.
+func (e *Engine) awaitReceipt(ctx context.Context, encoded []byte) ([]byte, error) {
+	kind, body := splitKind(encoded)
+	if kind != responseReceipt {
+		return encoded, nil
 	}
 	var header receiptHeader
 	response, err := decodeMessage(body, &header)
 	if err != nil {
 		return nil, err
 	}
-	t := e.hold(receipt{header.Group, header.Entry.toPosition()})
+	future := e.watchReceipt(receipt{header.Group, header.Entry.toPosition()})
 	select {
-	case <-t.done:
-		return response, t.result()
+	case <-future.done:
+		return response, future.result()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-// settle ends the tickets for entries that this replica has acknowledged to their leader, or that
-// are committed. The second matters when another host leads before the answer arrives.
-func (g *group) settle() {
-	g.held = slices.DeleteFunc(g.held, func(h held) bool {
-		committed := g.node != nil && h.at.index <= g.log.hard.GetCommit()
+// resolveReceipts completes the waiters whose entry has been acknowledged to its leader or
+// committed. The latter covers a leader change before the response arrived.
+func (g *group) resolveReceipts() {
+	g.receiptWaiters = slices.DeleteFunc(g.receiptWaiters, func(w receiptWaiter) bool {
+		committed := g.raft != nil && w.entry.index <= g.log.hardState.GetCommit()
 		switch {
-		case h.at.term == g.acked.term && h.at.index <= g.acked.index, committed && g.log.at(h.at.index) == h.at:
-			h.t.end(nil)
-		case committed, g.e.ticks > h.until: // another entry has replaced it, or nothing is known
-			h.t.end(errDeposed)
+		case w.entry.term == g.acked.term && w.entry.index <= g.acked.index,
+			committed && g.log.positionAt(w.entry.index) == w.entry:
+			w.future.complete(nil)
+		case committed, g.engine.ticks > w.deadlineTick: // overwritten or timed out
+			w.future.complete(errLeadershipLost)
 		default:
 			return false
 		}

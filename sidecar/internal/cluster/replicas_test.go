@@ -18,9 +18,9 @@ var countersRecordKind = func() (kind byte) {
 }()
 
 // dumpGroup returns the sorted records of all entries that the node has in a group, expired or not.
-func (h *simHost) dumpGroup(group int) (records []string) {
+func (node *simNode) dumpGroup(group int) (records []string) {
 	for shard := range shardsPerGroup {
-		h.store.Snapshot(group*shardsPerGroup+shard, func(record []byte) {
+		node.store.Snapshot(group*shardsPerGroup+shard, func(record []byte) {
 			if record[0] != countersRecordKind {
 				records = append(records, string(record))
 			}
@@ -51,13 +51,13 @@ func (d replicaDump) subtract(other replicaDump) []string {
 	})
 }
 
-// compare returns the first difference between the replicas of a settled cluster, or "".
-func (w *world) compare() string {
+// diffReplicas returns the first difference between the replicas of a converged cluster, or "".
+func (sim *simulation) diffReplicas() string {
 	for group := range Groups {
 		var dumps []replicaDump
-		for _, h := range w.hosts {
-			if h.engine != nil && h.engine.groups[group].hasPart() {
-				dumps = append(dumps, replicaDump{h.index, h.dumpGroup(group)})
+		for _, node := range sim.nodes {
+			if node.engine != nil && node.engine.groups[group].isConfigured() {
+				dumps = append(dumps, replicaDump{node.index, node.dumpGroup(group)})
 			}
 		}
 		for _, dump := range dumps {
@@ -83,17 +83,17 @@ type groupIndex struct {
 
 const violationDiverged = "replicas diverged"
 
-func (c *replicaChecker) checkReplica(h *simHost, group int) {
-	if !h.isAtAppliedIndex(group) {
+func (c *replicaChecker) checkReplica(node *simNode, group int) {
+	if !node.isAtAppliedIndex(group) {
 		return
 	}
-	at := groupIndex{group, h.engine.groups[group].log.applied}
-	dump := replicaDump{h.index, h.dumpGroup(group)}
+	at := groupIndex{group, node.engine.groups[group].log.applied}
+	dump := replicaDump{node.index, node.dumpGroup(group)}
 	if earlier, ok := c.seen[at]; ok {
-		h.w.struck[eventComparison]++
+		node.sim.eventCounts[eventComparison]++
 		if diff := earlier.diff(dump); diff != "" {
 			c.violations = append(c.violations,
-				fmt.Sprintf("%d: %s at %+v: %s", h.w.now, violationDiverged, at, diff))
+				fmt.Sprintf("%d: %s at %+v: %s", node.sim.now, violationDiverged, at, diff))
 		}
 		return
 	}
@@ -102,13 +102,13 @@ func (c *replicaChecker) checkReplica(h *simHost, group int) {
 
 // isAtAppliedIndex reports whether the store should reflect exactly the applied log. It is ahead on
 // a leader with uncommitted writes, and after loading a snapshot that was taken during writes.
-func (h *simHost) isAtAppliedIndex(group int) bool {
-	if h.engine == nil {
+func (node *simNode) isAtAppliedIndex(group int) bool {
+	if node.engine == nil {
 		return false
 	}
-	g := &h.engine.groups[group]
-	if !g.hasPart() || g.doubtful || g.pending.any() || len(g.proposed) > 0 {
+	g := &node.engine.groups[group]
+	if !g.isConfigured() || g.unclean || g.pending.hasRecords() || len(g.proposed) > 0 {
 		return false
 	}
-	return g.log.applied >= max(g.ahead.index, g.inCopy, h.logEndAtStart[group])
+	return g.log.applied >= max(g.ahead.index, g.snapshotIndex, node.logEndAtStart[group])
 }

@@ -13,104 +13,108 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// askLeader asks the current leader of the command's group until it answers or the time is up.
-func (a *Executor) askLeader(ctx context.Context, c command.Command) (command.Result, error) {
+// executeWithRetry sends c to the current leader of its group, retrying until requestTimeout where
+// that is safe.
+func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (command.Result, error) {
 	key := c.Head().Key
 	if batch, ok := c.(*command.Batch); ok {
 		key = batch.Commands[0].Head().Key
 	}
-	leader := &a.engine.routes[groupOf(command.ShardOfKey(key))]
-	began, pause := time.Now(), time.Duration(0)
-	var unknown error // of a try that may have been served
+	leader := &ex.engine.routes[groupOf(command.ShardOfKey(key))]
+	start := time.Now()
+	backoff := time.Duration(0)
+	var unknownErr error // set once an attempt may have taken effect
 	for {
-		// This comes before the leader is looked up, so that no change is missed.
-		changed := a.engine.leaderChanged()
-		r, err := a.try(ctx, leader.Load().host, c)
+		// Subscribe before reading the route, so that no leader change is missed.
+		changed := ex.engine.leaderChanged()
+		r, err := ex.dispatchCommand(ctx, leader.Load().leader, c)
 		switch {
-		case err == nil && (unknown == nil || command.Conclusive(c, r)):
+		case err == nil && (unknownErr == nil || command.Conclusive(c, r)):
 			return r, nil
 		case err == nil:
-			return command.Result{}, unknown
+			return command.Result{}, unknownErr
 		case errors.Is(err, command.ErrOutcomeUnknown):
-			if unknown = err; !command.PropertiesOf(c).Idempotent {
+			unknownErr = err
+			if !command.PropertiesOf(c).Idempotent {
 				return command.Result{}, err
 			}
 		case !errors.Is(err, command.ErrUnavailable):
-			return command.Result{}, cmp.Or(unknown, err)
+			return command.Result{}, cmp.Or(unknownErr, err)
 		}
-		if pause == 0 { // most commands need only one try, and no timer
+		if backoff == 0 { // create the timer lazily: most commands succeed on the first attempt
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithDeadline(ctx, began.Add(patience))
+			ctx, cancel = context.WithDeadline(ctx, start.Add(requestTimeout))
 			defer cancel()
-			pause = firstPause
+			backoff = minRetryBackoff
 		}
-		if !waitForLeader(ctx, &pause, changed) {
-			return command.Result{}, cmp.Or(unknown, err)
+		if !waitForLeader(ctx, &backoff, changed) {
+			return command.Result{}, cmp.Or(unknownErr, err)
 		}
-		a.m.again.Inc()
+		ex.metrics.requestRetries.Inc()
 	}
 }
 
 const (
-	patience = 4 * time.Second // for a command, with all tries; PHP waits for 5 s
+	requestTimeout = 4 * time.Second // includes retries; below the PHP client's 5 s timeout
 
-	// The pauses between two tries, if no leader changes in between.
-	firstPause   = 10 * time.Millisecond
-	longestPause = 160 * time.Millisecond
+	// A leader change cuts the backoff short.
+	minRetryBackoff = 10 * time.Millisecond
+	maxRetryBackoff = 160 * time.Millisecond
 )
 
-// waitForLeader waits until a command should be tried again: a leader has changed, or the pause is
-// over. It returns false if ctx has ended.
-func waitForLeader(ctx context.Context, pause *time.Duration, changed <-chan struct{}) bool {
+// waitForLeader waits for a leader change or for the backoff, which it then doubles. It returns
+// false if ctx is done.
+func waitForLeader(ctx context.Context, backoff *time.Duration, changed <-chan struct{}) bool {
 	select {
 	case <-changed:
-	case <-time.After(*pause):
+	case <-time.After(*backoff):
 	case <-ctx.Done():
 	}
-	*pause = min(2**pause, longestPause)
+	*backoff = min(2**backoff, maxRetryBackoff)
 	return ctx.Err() == nil
 }
 
-// try asks a host once. It returns an error that wraps command.ErrUnavailable if nothing was done,
-// and one that wraps command.ErrOutcomeUnknown if the outcome is unknown.
-func (a *Executor) try(ctx context.Context, leader uint64, c command.Command) (command.Result, error) {
+// dispatchCommand makes one attempt to execute c on the leader. The error wraps
+// command.ErrUnavailable if c had no effect and can be retried, and command.ErrOutcomeUnknown if it
+// may have taken effect.
+func (ex *Executor) dispatchCommand(ctx context.Context, leader uint64, c command.Command) (command.Result, error) {
 	switch leader {
 	case 0:
-		return command.Result{}, fmt.Errorf("no host leads the key's group: %w", command.ErrUnavailable)
-	case a.self:
-		return a.decide(ctx, leader, c)
+		return command.Result{}, fmt.Errorf("the key's group has no leader: %w", command.ErrUnavailable)
+	case ex.self:
+		return ex.executeLocally(ctx, leader, c)
 	}
-	r, err := a.ask(ctx, leader, c)
+	r, err := ex.forwardCommand(ctx, leader, c)
 	switch {
 	case err == nil:
-		a.m.decided.Inc()
+		ex.metrics.executed.Inc()
 		return r, nil
-	case errors.Is(err, command.ErrUnavailable), errors.Is(err, command.ErrReadOnly), errors.Is(err, command.ErrIncompatible):
-		a.m.notDecided.Inc()
+	case errors.Is(err, command.ErrUnavailable), errors.Is(err, command.ErrReadOnly),
+		errors.Is(err, command.ErrIncompatible):
+		ex.metrics.notExecuted.Inc()
 	default:
-		a.m.unknown.Inc()
+		ex.metrics.unknown.Inc()
 	}
-	return r, fmt.Errorf("host %s: %w", hostName(leader), err)
+	return r, fmt.Errorf("node %s: %w", formatNodeID(leader), err)
 }
 
-// decide decides a command on this host for asker. It wakes clients on other hosts that wait for
-// what the command changed.
-func (a *Executor) decide(ctx context.Context, asker uint64, c command.Command) (command.Result, error) {
-	r, t, err := a.engine.decide(c, asker)
+// executeLocally executes c on this node, waits for the commit and wakes the affected waiters.
+func (ex *Executor) executeLocally(ctx context.Context, requester uint64, c command.Command) (command.Result, error) {
+	r, future, err := ex.engine.executeCommand(c, requester)
 	if err == nil {
-		err = a.engine.confirm(ctx, c, r, t)
+		err = ex.engine.waitForCommit(ctx, c, r, future)
 	}
-	a.noteDecided(asker, c, r, err)
+	ex.updateWaiters(requester, c, r, err)
 	return r, err
 }
 
-// ask asks another host to decide a command.
-func (a *Executor) ask(ctx context.Context, leader uint64, c command.Command) (command.Result, error) {
-	body := command.AppendRequest(append(make([]byte, 0, 256), questionCommand), c)
-	to, body := a.way(leader, body)
-	answer, err := a.Call(ctx, to, body)
+// forwardCommand executes c on a remote leader.
+func (ex *Executor) forwardCommand(ctx context.Context, leader uint64, c command.Command) (command.Result, error) {
+	body := command.AppendRequest(append(make([]byte, 0, 256), requestCommand), c)
+	to, body := ex.chooseNextHop(leader, body)
+	response, err := ex.Call(ctx, to, body)
 	if err == nil {
-		answer, err = a.engine.redeem(ctx, answer)
+		response, err = ex.engine.awaitReceipt(ctx, response)
 	}
 	switch {
 	case errors.Is(err, transport.ErrTooLarge): // a retry would fail too
@@ -120,104 +124,106 @@ func (a *Executor) ask(ctx context.Context, leader uint64, c command.Command) (c
 	case err != nil:
 		return command.Result{}, fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
 	}
-	return readAnswer(answer, c)
+	return decodeResponse(response, c)
 }
 
-// way returns where to send a question for a leader: directly, or through another host if the
-// connection to the leader is cut.
-func (a *Executor) way(leader uint64, question []byte) (uint64, []byte) {
-	now := a.engine.silent.Load()
-	if len(now.others) == 0 || !slices.Contains(now.hosts, leader) {
-		return leader, question
+// chooseNextHop returns the destination and payload of a request for the leader. If the leader is
+// unreachable, the request is wrapped for a relay.
+func (ex *Executor) chooseNextHop(leader uint64, request []byte) (uint64, []byte) {
+	view := ex.engine.reachability.Load()
+	if len(view.reachable) == 0 || !slices.Contains(view.unreachable, leader) {
+		return leader, request
 	}
-	n := a.passed.Add(1) // take turns, because one of them may be cut off from the leader too
-	head := appendMessage([]byte{questionPass}, &relayHeader{Leader: leader})
-	return now.others[n%uint64(len(now.others))], append(head, question...)
+	n := ex.relayCount.Add(1) // rotate, because a relay may be partitioned from the leader too
+	head := appendMessage([]byte{requestRelay}, &relayHeader{Leader: leader})
+	return view.reachable[n%uint64(len(view.reachable))], append(head, request...)
 }
 
-// pass forwards a command to a leader that the asking host can't reach.
-func (a *Executor) pass(ctx context.Context, body []byte) ([]byte, error) {
+// relayRequest forwards a command to a leader that the requester cannot reach.
+func (ex *Executor) relayRequest(ctx context.Context, body []byte) ([]byte, error) {
 	var header relayHeader
 	request, err := decodeMessage(body, &header)
 	if err != nil {
 		return nil, err
 	}
-	if kind, _ := splitKind(request); kind != questionCommand {
-		return nil, fmt.Errorf("%w: cannot relay a request of kind %d", errMessage, kind)
+	if kind, _ := splitKind(request); kind != requestCommand {
+		return nil, fmt.Errorf("%w: cannot relay a request of kind %d", errMalformed, kind)
 	}
 	to := header.Leader
-	if slices.Contains(a.engine.silent.Load().hosts, to) {
-		return encodeError(answerNotDecided, "the host that forwards commands cannot reach the leader either"), nil
+	if slices.Contains(ex.engine.reachability.Load().unreachable, to) {
+		return encodeError(responseNotExecuted, "leader is also unreachable from the relay node"), nil
 	}
-	answer, err := a.Call(ctx, to, request)
+	response, err := ex.Call(ctx, to, request)
 	if errors.Is(err, transport.ErrNotSent) {
-		return encodeError(answerNotDecided, err.Error()), nil
+		return encodeError(responseNotExecuted, err.Error()), nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return a.engine.redeem(ctx, answer)
+	return ex.engine.awaitReceipt(ctx, response)
 }
 
-// The first byte of an answer to a command.
+// Response kinds, sent as the first byte of the response to a command.
 const (
-	answerDecided      byte = iota + 1 // the result
-	answerNotDecided                   // an errorResponse; nothing was done
-	answerUnknown                      // an errorResponse; it may have been done
-	answerSeveral                      // the keys are in several groups; nothing was done
-	answerReceipt                      // a receiptHeader, then the response
-	answerIncompatible                 // the leader does not support the command; nothing was executed
+	responseExecuted       byte = iota + 1 // followed by the result
+	responseNotExecuted                    // followed by an errorResponse
+	responseOutcomeUnknown                 // followed by an errorResponse
+	responseCrossGroup                     // not executed: the keys span groups
+	responseReceipt                        // followed by a receiptHeader and a response
+	responseIncompatible                   // not executed: unsupported by the leader
 )
 
-// serveCommand decides a command for a host that considers this one the leader.
-func (a *Executor) serveCommand(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
+// serveCommand executes a forwarded command. Anything that may block runs on a new goroutine.
+func (ex *Executor) serveCommand(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
 	c, err := command.DecodeRequest(body)
 	if errors.Is(err, command.ErrIncompatible) {
-		reply(answerTo(nil, command.Result{}, err), nil)
+		reply(encodeResponse(nil, command.Result{}, err), nil)
 		return
 	}
 	if err == nil && c.Op().Properties().Routing == command.Local {
-		err = fmt.Errorf("%w: %v is never forwarded", errMessage, c.Op())
+		err = fmt.Errorf("%w: %v is never forwarded", errMalformed, c.Op())
 	}
 	if err != nil {
 		reply(nil, err)
 		return
 	}
-	most := c.Head().MaxResponseBytes
-	c.Head().MaxResponseBytes = min(most, tenant.UnreservedBytes)
+	maxBytes := c.Head().MaxResponseBytes
+	c.Head().MaxResponseBytes = min(maxBytes, tenant.UnreservedBytes)
 	if !c.Op().SingleKey() {
-		go a.serveSlowly(ctx, from, c, most, reply)
+		go ex.serveWithReservation(ctx, from, c, maxBytes, reply)
 		return
 	}
-	r, t, err := a.engine.decide(c, from)
+	r, future, err := ex.engine.executeCommand(c, from)
 	if err == nil && r.Reason == command.ResponseTooLarge {
-		go a.serveSlowly(ctx, from, c, most, reply)
+		go ex.serveWithReservation(ctx, from, c, maxBytes, reply)
 		return
 	}
 	finish := func(head []byte, err error) {
-		a.noteDecided(from, c, r, err)
-		reply(append(head, answerTo(c, r, err)...), nil)
+		ex.updateWaiters(from, c, r, err)
+		reply(append(head, encodeResponse(c, r, err)...), nil)
 	}
-	if err != nil || t == nil {
+	if err != nil || future == nil {
 		finish(nil, err)
-	} else if at, ok := a.engine.receipt(from, t); ok {
-		finish(at.encode(), nil)
+	} else if rcpt, ok := ex.engine.issueReceipt(from, future); ok {
+		finish(rcpt.encode(), nil)
 	} else {
-		go func() { finish(nil, a.engine.confirm(ctx, c, r, t)) }()
+		go func() { finish(nil, ex.engine.waitForCommit(ctx, c, r, future)) }()
 	}
 }
 
-// serveSlowly decides a command that may take long, or whose result may be large. The asking host
-// has reserved most bytes for the result. This host builds the answer too, so it reserves the
-// memory as for its own clients: see locks.Reserver.
-func (a *Executor) serveSlowly(ctx context.Context, from uint64, c command.Command, most int64, reply func([]byte, error)) {
+// serveWithReservation executes a command that may be slow or have a large response. The requester
+// has reserved maxBytes for it. The leader buffers the response too, so it charges the tenant as it
+// would for a local client.
+func (ex *Executor) serveWithReservation(
+	ctx context.Context, from uint64, c command.Command, maxBytes int64, reply func([]byte, error),
+) {
 	var memory tenant.Reservation
 	defer func() { memory.Release() }()
 	for {
-		r, err := a.decide(ctx, from, c)
-		if err == nil && r.Reason == command.ResponseTooLarge && r.RequiredBytes <= most {
+		r, err := ex.executeLocally(ctx, from, c)
+		if err == nil && r.Reason == command.ResponseTooLarge && r.RequiredBytes <= maxBytes {
 			if memory.Capacity() == tenant.UnreservedBytes {
-				memory = a.Reservation(c.Head().Keyspace.Tenant)
+				memory = ex.Reservation(c.Head().Keyspace.Tenant)
 			}
 			if err = memory.Ensure(r.RequiredBytes, nil); err == nil {
 				c.Head().MaxResponseBytes = r.RequiredBytes
@@ -225,41 +231,41 @@ func (a *Executor) serveSlowly(ctx context.Context, from uint64, c command.Comma
 			}
 			err = fmt.Errorf("%w: %w", command.ErrUnavailable, err)
 		}
-		reply(answerTo(c, r, err), nil)
+		reply(encodeResponse(c, r, err), nil)
 		return
 	}
 }
 
-// answerTo returns the answer with the outcome of a command.
-func answerTo(c command.Command, r command.Result, err error) []byte {
-	kind := answerUnknown
+func encodeResponse(c command.Command, r command.Result, err error) []byte {
+	kind := responseOutcomeUnknown
 	switch {
 	case err == nil:
-		return command.AppendResponse([]byte{answerDecided}, c, r)
+		return command.AppendResponse([]byte{responseExecuted}, c, r)
 	case errors.Is(err, command.ErrUnavailable):
-		kind = answerNotDecided
+		kind = responseNotExecuted
 	case errors.Is(err, command.ErrCrossGroup):
-		kind = answerSeveral
+		kind = responseCrossGroup
 	case errors.Is(err, command.ErrIncompatible):
-		kind = answerIncompatible
+		kind = responseIncompatible
 	}
 	return encodeError(kind, err.Error())
 }
 
-// readAnswer reads the answer of serveCommand.
-func readAnswer(b []byte, c command.Command) (res command.Result, err error) {
+// decodeResponse is the inverse of encodeResponse. It stores the typed response in c.
+func decodeResponse(b []byte, c command.Command) (res command.Result, err error) {
 	kind, body := splitKind(b)
 	switch kind {
-	case answerDecided:
+	case responseExecuted:
 		if res, err = command.DecodeResponse(body, c); err != nil {
 			err = fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
 		}
 		return res, err
-	case answerNotDecided:
+	case responseNotExecuted:
 		return res, fmt.Errorf("%w: %s", command.ErrUnavailable, decodeError(body))
-	case answerIncompatible:
-		return res, fmt.Errorf("%w: the leader does not support this %v request; upgrade it", command.ErrIncompatible, c.Op())
-	case answerSeveral:
+	case responseIncompatible:
+		return res, fmt.Errorf("%w: the leader does not support this %v request; upgrade it",
+			command.ErrIncompatible, c.Op())
+	case responseCrossGroup:
 		return res, command.ErrCrossGroup
 	}
 	return res, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, decodeError(body))

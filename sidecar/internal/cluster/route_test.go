@@ -13,65 +13,79 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// TestAnAnswerForAnotherHostReservesItsMemory: a leader builds a large answer for a client of
-// another host only when the client's tenant has the memory. Otherwise it does nothing.
-func TestAnAnswerForAnotherHostReservesItsMemory(t *testing.T) {
-	w := newWorld(t, 1, 1)
-	w.settle()
-	h, value := w.hosts[0], bytes.Repeat([]byte("v"), 1<<20)
-	h.ask(&command.Set{Header: command.ForKey(simSpace, []byte("k")), Value: value}, func(command.Result, error) {})
-	w.pass(100)
+// A leader charges a large response to the tenant's output buffer limit. If the limit is reached,
+// it does not execute the command.
+func TestServe_ReservesResponseMemory(t *testing.T) {
+	sim := newSimulation(t, 1, 1)
+	sim.awaitConvergence()
+	node := sim.nodes[0]
+	value := bytes.Repeat([]byte("v"), 1<<20)
+	node.sendRequest(&command.Set{
+		Header: command.ForKey(simSpace, []byte("k")), Value: value,
+	}, func(command.Result, error) {})
+	sim.advance(100)
 	tenants := tenant.NewSet(map[string]tenant.Limits{simSpace.Tenant: {OutputBuffer: 4 << 20}}, nil)
 	memory := &tenants.MustGet(simSpace.Tenant).OutputBuffer
-	a := NewExecutor(Routing{
-		Engine: h.engine, Wake: func(command.Keyspace, bool, string) {},
+	ex := NewExecutor(Routing{
+		Engine: node.engine, Wake: func(command.Keyspace, bool, string) {},
 		Reservation: func(name string) tenant.Reservation { return tenants.MustGet(name).NewReservation(0) },
 	})
-	ask := func(op command.Op) (r commandtest.Reply[command.ValueResponse], reserved int64, err error) {
-		c := commandtest.New(op, commandtest.Args{"Keyspace": simSpace, "Key": []byte("k"), "MaxResponseBytes": 2 << 20})
-		answered := make(chan struct{})
-		a.Serve(context.Background(), 1<<8, command.AppendRequest([]byte{questionCommand}, c), func(answer []byte, _ error) {
-			reserved = memory.Used()
-			r.Result, err = readAnswer(answer, c)
-			r.Response = *command.ValueOf(c)
-			close(answered)
+	serve := func(op command.Op) (r commandtest.Reply[command.ValueResponse], reserved int64, err error) {
+		c := commandtest.New(op, commandtest.Args{
+			"Keyspace": simSpace, "Key": []byte("k"), "MaxResponseBytes": 2 << 20,
 		})
-		<-answered
+		done := make(chan struct{})
+		ex.Serve(context.Background(), 1<<8, command.AppendRequest([]byte{requestCommand}, c),
+			func(response []byte, _ error) {
+				reserved = memory.Used()
+				r.Result, err = decodeResponse(response, c)
+				r.Response = *command.ValueOf(c)
+				close(done)
+			})
+		<-done
 		return r, reserved, err
 	}
-	if r, reserved, err := ask(command.OpGet); err != nil || !bytes.Equal(r.Response.Value, value) || reserved < 1<<20-tenant.UnreservedBytes {
+	if r, reserved, err := serve(command.OpGet); err != nil || !bytes.Equal(r.Response.Value, value) ||
+		reserved < 1<<20-tenant.UnreservedBytes {
 		t.Errorf("%d bytes, %v, with %d bytes reserved", len(r.Response.Value), err, reserved)
 	}
-	memory.TryAcquire(3 << 20) // for other answers
-	if _, _, err := ask(command.OpGetDelete); !errors.Is(err, command.ErrUnavailable) {
-		t.Errorf("without memory: %v", err)
+	memory.TryAcquire(3 << 20) // simulates other responses
+	if _, _, err := serve(command.OpGetDelete); !errors.Is(err, command.ErrUnavailable) {
+		t.Errorf("with a full output buffer: error = %v, want ErrUnavailable", err)
 	}
 	memory.Release(3 << 20)
-	if r, _, err := ask(command.OpGet); err != nil || !r.Found {
-		t.Errorf("after a refusal: %+v, %v", r.Found, err)
+	if r, _, err := serve(command.OpGet); err != nil || !r.Found {
+		t.Errorf("after the rejected delete: found = %v, error = %v", r.Found, err)
 	}
 }
 
-// TestACommitThatIsSentAgainIsNoGuess: the leader stores a commit, and its answer is lost. The next
-// try succeeds. If another client has written in between, the outcome stays unknown.
-func TestACommitThatIsSentAgainIsNoGuess(t *testing.T) {
+// The leader applies a session commit but the response is lost. The retry succeeds, unless another
+// client has written in between, in which case the outcome remains unknown.
+func TestForward_RetriedCommitReportsOutcome(t *testing.T) {
 	for _, want := range []error{nil, command.ErrOutcomeUnknown} {
-		leader, id, lost := store.New(store.Limits{}), []byte("id"), false
-		opened := commandtest.Run(leader.Apply, &command.SessionOpen{Header: command.Header{Key: id}, Claim: command.Claim{Token: id, Lease: time.Second}})
-		e := newWorld(t, 1, 1).hosts[0].engine
-		e.learn(groupOf(command.ShardOfKey(id)), 1<<8, 1)
-		a := NewExecutor(Routing{Engine: e, Call: func(_ context.Context, _ uint64, question []byte) ([]byte, error) {
-			c, _ := command.DecodeRequest(question[1:])
+		leader := store.New(store.Limits{})
+		id := []byte("id")
+		lost := false
+		opened := commandtest.Run(leader.Apply, &command.SessionOpen{
+			Header: command.Header{Key: id}, Claim: command.Claim{Token: id, Lease: time.Second},
+		})
+		e := newSimulation(t, 1, 1).nodes[0].engine
+		e.updateRoute(groupOf(command.ShardOfKey(id)), 1<<8, 1)
+		ex := NewExecutor(Routing{Engine: e, Call: func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+			c, _ := command.DecodeRequest(request[1:])
 			r := leader.Apply(c)
 			if lost {
-				return answerTo(c, r, nil), nil
+				return encodeResponse(c, r, nil), nil
 			}
-			if lost = true; want != nil {
-				leader.Apply(&command.SessionCommit{Header: command.Header{Key: id}, Value: []byte("other"), TTLMillis: 1000})
+			lost = true
+			if want != nil {
+				leader.Apply(&command.SessionCommit{
+					Header: command.Header{Key: id}, Value: []byte("other"), TTLMillis: 1000,
+				})
 			}
-			return nil, errSilent
+			return nil, errQuorumTimeout
 		}})
-		r, err := a.Do(t.Context(), &command.SessionCommit{
+		r, err := ex.Do(t.Context(), &command.SessionCommit{
 			Header:     command.Header{Key: id},
 			Guard:      command.Guard{Token: id, FencingToken: opened.Response.FencingToken},
 			Value:      []byte("own"),
@@ -80,24 +94,27 @@ func TestACommitThatIsSentAgainIsNoGuess(t *testing.T) {
 			OnConflict: command.ConflictReject,
 		})
 		if !errors.Is(err, want) || r.Applied != (want == nil) {
-			t.Errorf("stored: %v, error: %v; expected the error %v", r.Applied, err, want)
+			t.Errorf("applied = %v, error = %v; want error %v", r.Applied, err, want)
 		}
 	}
 }
 
 func TestForward_UnknownOperationIsNotExecuted(t *testing.T) {
-	e := newWorld(t, 1, 1).hosts[0].engine
+	e := newSimulation(t, 1, 1).nodes[0].engine
 	set := &command.Set{Header: command.ForKey(simSpace, []byte("k"))}
-	e.learn(groupOf(command.ShardOfKey(set.Key)), 1<<8, 1)
+	e.updateRoute(groupOf(command.ShardOfKey(set.Key)), 1<<8, 1)
 	leader := NewExecutor(Routing{Engine: e})
 	calls := 0
-	a := NewExecutor(Routing{Engine: e, Call: func(ctx context.Context, _ uint64, request []byte) (response []byte, err error) {
-		calls++
-		request[1] = 0 // an unassigned operation code
-		leader.Serve(ctx, 1, request, func(b []byte, serveErr error) { response, err = b, serveErr })
-		return response, err
-	}})
-	if _, err := a.Do(t.Context(), set); !errors.Is(err, command.ErrIncompatible) || calls != 1 {
+	ex := NewExecutor(Routing{
+		Engine: e,
+		Call: func(ctx context.Context, _ uint64, request []byte) (response []byte, err error) {
+			calls++
+			request[1] = 0 // an unassigned operation code
+			leader.Serve(ctx, 1, request, func(b []byte, serveErr error) { response, err = b, serveErr })
+			return response, err
+		},
+	})
+	if _, err := ex.Do(t.Context(), set); !errors.Is(err, command.ErrIncompatible) || calls != 1 {
 		t.Errorf("got %v after %d calls", err, calls)
 	}
 }

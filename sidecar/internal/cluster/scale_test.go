@@ -10,10 +10,10 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-var scaleAll = flag.Bool("scale", false, "simulate up to 100 hosts")
+var scaleAll = flag.Bool("scale", false, "simulate up to 100 nodes")
 
-// TestScale measures the figures of docs/internals/scale.md. Leaders and copies must spread evenly, and more
-// hosts must mean less work for the busiest one.
+// TestScale produces the figures in docs/internals/scale.md. Leaders and replicas must be balanced,
+// and adding nodes must reduce the load on the busiest one.
 func TestScale(t *testing.T) {
 	sizes := []int{3, 10}
 	if *scaleAll {
@@ -22,31 +22,34 @@ func TestScale(t *testing.T) {
 	busiestOfThree := 0
 	for _, n := range sizes {
 		empty := heapSize()
-		w := newWorld(t, 1, n)
-		w.settle()
-		w.pass(5000)
-		packets, bytes := w.packets, w.bytes
-		w.pass(5000)
-		t.Logf("%d hosts, each when idle: %d packets and %d KiB a second, %d KiB of memory",
-			n, (w.packets-packets)/5/n, (w.bytes-bytes)/5/n>>10, (heapSize()-empty)/n>>10)
+		sim := newSimulation(t, 1, n)
+		sim.awaitConvergence()
+		sim.advance(5000)
+		packets := sim.packets
+		bytes := sim.bytes
+		sim.advance(5000)
+		t.Logf("%d nodes, idle cost per node: %d packets/s, %d KiB/s, %d KiB of memory",
+			n, (sim.packets-packets)/5/n, (sim.bytes-bytes)/5/n>>10, (heapSize()-empty)/n>>10)
 
-		leads, copies := w.leads(), w.copies()
-		t.Logf("  a host leads %d to %d groups, and has %d to %d copies",
-			slices.Min(leads), slices.Max(leads), slices.Min(copies), slices.Max(copies))
-		if slices.Max(leads)-slices.Min(leads) > 1 || slices.Max(copies)-slices.Min(copies) > 2 {
-			t.Errorf("leaders %v, copies %v", leads, copies)
+		leaders := sim.leaderCounts()
+		replicas := sim.replicaCounts()
+		t.Logf("  per node: %d to %d leaders, %d to %d replicas",
+			slices.Min(leaders), slices.Max(leaders), slices.Min(replicas), slices.Max(replicas))
+		if slices.Max(leaders)-slices.Min(leaders) > 1 || slices.Max(replicas)-slices.Min(replicas) > 2 {
+			t.Errorf("unbalanced placement: leaders %v, replicas %v", leaders, replicas)
 		}
 
-		busiest := w.busiest()
+		busiest := sim.measurePeakTraffic()
 		busiestOfThree = max(busiestOfThree, busiest)
 		growth := float64(busiestOfThree) / float64(busiest)
-		t.Logf("  until the busiest host has the same traffic: %.1f times the writes of three hosts", growth)
+		t.Logf("  write capacity at equal peak traffic: %.1f times that of three nodes", growth)
 		if n > 3 && growth < 2 {
-			t.Error("the hosts do not share the work")
+			t.Error("write capacity is less than twice that of three nodes")
 		}
 
-		lost := slices.Index(leads, slices.Max(leads))
-		t.Logf("  a host with %d copies is lost: %d copies are made", copies[lost], w.lose(w.hosts[lost]))
+		lost := slices.Index(leaders, slices.Max(leaders))
+		t.Logf("  removing a node with %d replicas created %d replicas",
+			replicas[lost], sim.removeNode(sim.nodes[lost]))
 	}
 }
 
@@ -57,53 +60,54 @@ func heapSize() int {
 	return int(m.HeapAlloc)
 }
 
-// busiest lets clients of all hosts write. It returns the most bytes that a host sent and received.
-func (w *world) busiest() (bytes int) {
-	for _, h := range w.hosts {
-		h.traffic = 0
+// measurePeakTraffic writes through all nodes and returns the bytes sent and received by the
+// busiest.
+func (sim *simulation) measurePeakTraffic() (bytes int) {
+	for _, node := range sim.nodes {
+		node.traffic = 0
 	}
-	left := 6000
-	for n := range left {
-		w.hosts[n%len(w.hosts)].ask(setnx(fmt.Append(nil, n), 4<<10), func(r command.Result, _ error) {
+	remaining := 6000
+	for n := range remaining {
+		sim.nodes[n%len(sim.nodes)].sendRequest(setnx(fmt.Append(nil, n), 4<<10), func(r command.Result, _ error) {
 			if r.Applied {
-				left--
+				remaining--
 			}
 		})
-		w.pass(int64(n % 10 / 9))
+		sim.advance(int64(n % 10 / 9))
 	}
-	if w.pass(200); left > 0 {
-		w.t.Errorf("%d writes failed", left)
+	sim.advance(200)
+	if remaining > 0 {
+		sim.t.Errorf("%d writes failed", remaining)
 	}
-	for _, h := range w.hosts {
-		bytes = max(bytes, h.traffic)
+	for _, node := range sim.nodes {
+		bytes = max(bytes, node.traffic)
 	}
 	return bytes
 }
 
-// lose kills and forgets a host. It returns how many new replicas the other hosts get.
-func (w *world) lose(lost *simHost) (made int) {
+// removeNode kills and forgets a node. It returns the number of replicas created as a result.
+func (sim *simulation) removeNode(lost *simNode) (created int) {
 	var before [Groups][]uint64
 	for n := range before {
 		before[n] = replicasOf(lost.engine.confs[n])
 	}
 	lost.kill()
-	lost.gone = true
-	w.pass(20_000)
-	w.settle()
+	lost.removed = true
+	sim.advance(20_000)
+	sim.awaitConvergence()
 	for n := range before {
-		for _, id := range replicasOf(w.any().engine.confs[n]) {
+		for _, id := range replicasOf(sim.randomNode().engine.confs[n]) {
 			if !slices.Contains(before[n], id) {
-				made++
+				created++
 			}
 		}
 	}
-	return made
+	return created
 }
 
-// copies returns how many replicas each host has.
-func (w *world) copies() (all []int) {
-	for _, h := range w.hosts {
-		all = append(all, h.engine.count((*group).hasPart))
+func (sim *simulation) replicaCounts() (all []int) {
+	for _, node := range sim.nodes {
+		all = append(all, node.engine.countGroups((*group).isConfigured))
 	}
 	return all
 }

@@ -7,45 +7,47 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// storage is the part of a replica's log in memory, for raft and for followers that are behind. Its
-// snapshots have no data: the follower copies the shards from the leader.
+// storage is a replica's in-memory Raft log. Its snapshots carry only metadata; followers pull the
+// shards separately.
 type storage struct {
 	*raft.MemoryStorage
-	hard    *pb.HardState
-	conf    *pb.ConfState // as of applied
-	applied uint64
-	bytes   int      // of the entries' data
-	changes []uint64 // indexes of entries that change which hosts have replicas
+	hardState   *pb.HardState
+	conf        *pb.ConfState // as of applied
+	applied     uint64
+	bytes       int      // total payload size
+	confChanges []uint64 // indexes of configuration change entries
 }
 
-func newStorage(b base) *storage {
-	s := &storage{MemoryStorage: raft.NewMemoryStorage(), conf: b.conf, hard: &pb.HardState{}}
+func newStorage(b logBase) *storage {
+	s := &storage{MemoryStorage: raft.NewMemoryStorage(), conf: b.conf, hardState: &pb.HardState{}}
 	if b.index > 0 {
 		s.reset(b)
 	}
 	return s
 }
 
-// reset starts the log again at b.
-func (s *storage) reset(b base) {
+// reset discards the log and restarts it at b.
+func (s *storage) reset(b logBase) {
 	s.MemoryStorage = raft.NewMemoryStorage()
-	// The only error is for a snapshot that is older than the one before.
+	// ApplySnapshot cannot fail on an empty storage.
 	_ = s.ApplySnapshot(b.snapshot())
-	s.conf, s.applied, s.bytes = b.conf, b.index, 0
+	s.conf = b.conf
+	s.applied = b.index
+	s.bytes = 0
 }
 
-func (x base) snapshot() *pb.Snapshot {
+func (b logBase) snapshot() *pb.Snapshot {
 	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{
-		Index: new(x.index), Term: new(x.term), ConfState: x.conf,
+		Index: new(b.index), Term: new(b.term), ConfState: b.conf,
 	}}
 }
 
-// InitialState is part of raft.Storage.
+// InitialState implements raft.Storage.
 func (s *storage) InitialState() (*pb.HardState, *pb.ConfState, error) {
-	return s.hard, pb.EnsureConfState(s.conf), nil
+	return s.hardState, pb.EnsureConfState(s.conf), nil
 }
 
-// Snapshot is part of raft.Storage.
+// Snapshot implements raft.Storage.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	if s.applied == 0 {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
@@ -53,83 +55,81 @@ func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	return s.base().snapshot(), nil
 }
 
-// at returns the position of the entry with an index, which must be in the log.
-func (s *storage) at(index uint64) position {
+// positionAt returns the position of an entry. Its term is 0 if the entry is not in the log.
+func (s *storage) positionAt(index uint64) position {
 	term, _ := s.Term(index)
 	return position{index, term}
 }
 
-// end returns the position of the last entry.
-func (s *storage) end() position {
+func (s *storage) lastPosition() position {
 	last, _ := s.LastIndex()
-	return s.at(last)
+	return s.positionAt(last)
 }
 
-// base returns the beginning of the log as if all applied entries were removed.
-func (s *storage) base() base {
-	return base{s.at(s.applied), s.conf} // compact keeps the last applied entry
+// base returns the base that the log would have if all applied entries were compacted.
+func (s *storage) base() logBase {
+	return logBase{s.positionAt(s.applied), s.conf} // compaction retains this entry's term
 }
 
-// append adds entries. They replace entries with the same or later indexes.
+// append adds entries, overwriting any conflicting suffix.
 func (s *storage) append(entries []*pb.Entry) {
-	_ = s.Append(entries) // it never fails
+	_ = s.Append(entries) // always returns nil
 	for _, e := range entries {
 		s.bytes += len(e.GetData())
 		if e.GetType() != pb.EntryNormal {
-			s.changes = append(s.changes, e.GetIndex())
+			s.confChanges = append(s.confChanges, e.GetIndex())
 		}
 	}
 }
 
-// compact drops applied entries if the log has more than keep bytes, until half of that is left.
-func (s *storage) compact(keep int) {
+// compact discards applied entries once the log exceeds maxBytes, down to half that size.
+func (s *storage) compact(maxBytes int) {
 	first, _ := s.FirstIndex()
-	if s.bytes <= keep || s.applied < first {
+	if s.bytes <= maxBytes || s.applied < first {
 		return
 	}
-	all := s.after(first - 1)
-	s.bytes = 0 // replaced entries were counted too
-	for _, e := range all {
+	entries := s.entriesAfter(first - 1)
+	s.bytes = 0 // recount: the total includes overwritten entries
+	for _, e := range entries {
 		s.bytes += len(e.GetData())
 	}
 	last := first - 1
-	for _, e := range all {
-		if s.bytes <= keep/2 || e.GetIndex() > s.applied {
+	for _, e := range entries {
+		if s.bytes <= maxBytes/2 || e.GetIndex() > s.applied {
 			break
 		}
 		s.bytes -= len(e.GetData())
 		last = e.GetIndex()
 	}
 	if last >= first {
-		_ = s.Compact(last) // it never fails for an entry that is there
-		s.changes = slices.DeleteFunc(s.changes, func(at uint64) bool { return at <= last })
+		_ = s.Compact(last) // cannot fail for an index in the log
+		s.confChanges = slices.DeleteFunc(s.confChanges, func(index uint64) bool { return index <= last })
 	}
 }
 
-// contradicts reports whether a leader has newer entries in place of committed ones. The core does
-// not compare committed entries.
-func (s *storage) contradicts(m *pb.Message) bool {
-	commit := s.hard.GetCommit()
+// conflictsWithCommitted reports whether a MsgApp shows that the leader has different entries at
+// committed indexes. Raft itself does not check this.
+func (s *storage) conflictsWithCommitted(m *pb.Message) bool {
+	commit := s.hardState.GetCommit()
 	if m.GetIndex() > commit {
 		return false
 	}
-	term := s.at(commit).term
+	term := s.positionAt(commit).term
 	return m.GetLogTerm() > term || slices.ContainsFunc(m.GetEntries(), func(e *pb.Entry) bool {
 		return e.GetIndex() <= commit && e.GetTerm() > term
 	})
 }
 
-// reconfigures reports whether an entry after from and up to to changes which hosts have replicas.
-func (s *storage) reconfigures(from, to uint64) bool {
-	return slices.ContainsFunc(s.changes, func(at uint64) bool { return from < at && at <= to })
+// hasConfChange reports whether there is a configuration change in the index range (from, to].
+func (s *storage) hasConfChange(from, to uint64) bool {
+	return slices.ContainsFunc(s.confChanges, func(index uint64) bool { return from < index && index <= to })
 }
 
-// after returns the entries after an index.
-func (s *storage) after(index uint64) []*pb.Entry {
+func (s *storage) entriesAfter(index uint64) []*pb.Entry {
 	last, _ := s.LastIndex()
 	if last <= index {
 		return nil
 	}
-	all, _ := s.Entries(index+1, last+1, 1<<62)
-	return all
+	entries, _ := s.Entries(index+1, last+1, 1<<62)
+	return entries
 }

@@ -10,166 +10,167 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// name identifies a lock or key that a client waits for.
-type name struct {
+// waitKey identifies a lock or key that a client waits for.
+type waitKey struct {
 	space   command.Keyspace
 	session bool
 	key     string
 }
 
-func nameOf(c command.Command) name {
-	return name{space: c.Head().Keyspace, session: c.Op().Properties().Target == command.Sessions, key: string(c.Head().Key)}
+func waitKeyOf(c command.Command) waitKey {
+	return waitKey{
+		space: c.Head().Keyspace, session: c.Op().Properties().Target == command.Sessions, key: string(c.Head().Key),
+	}
 }
 
-// waking remembers which hosts wait for locks and keys that this host leads. Waiting clients also
-// look for themselves from time to time. So it may forget a host: a lost wake-up delays a client by
-// one back-off.
-type waking struct {
-	under atomic.Int32 // number of notices that are being sent
-	any   atomic.Bool  // waits may have names
+// wakeRegistry tracks which nodes have waiters for the locks and keys that this node leads. It is
+// best effort: waiters also poll, so a lost wakeup costs one backoff interval.
+type wakeRegistry struct {
+	inflight       atomic.Int32 // wakeups being sent
+	hasSubscribers atomic.Bool  // lets the common case skip mu
 
 	mu sync.Mutex
-	// waits has the hosts that wait for each name. The first map is of the current period, the
-	// other one of the period before. Guarded by mu.
-	waits [2]map[name][]uint64
-	since int64 // start of the current period, ms; guarded by mu
+	// subscribers holds the waiting nodes by key, for the current and the previous period. Guarded
+	// by mu.
+	subscribers [2]map[waitKey][]uint64
+	periodStart int64 // ms; guarded by mu
 }
 
 const (
-	// period is how long a host is told, at least, after it asked. A client that still waits asks
-	// again long before that.
-	period = 3 * time.Second
-	// mostNames limits the names of a period.
-	mostNames = 16 << 10
-	// mostNotices limits the notices that are being sent.
-	mostNotices = 256
+	// subscriptionPeriod is the minimum lifetime of a subscription. Waiters renew it by polling at
+	// a much shorter interval.
+	subscriptionPeriod = 3 * time.Second
+	// maxSubscribedKeys limits the keys tracked per period.
+	maxSubscribedKeys = 16 << 10
+	// maxInflightWakeups limits concurrent wake requests. Excess wakeups are dropped.
+	maxInflightWakeups = 256
 )
 
-// noteDecided handles a command that was decided here for a host. If the command found a lock busy
-// or asked for a version, the host may wait for it from now on. If the command released or changed
-// something, waiting clients are woken.
-func (a *Executor) noteDecided(asker uint64, c command.Command, r command.Result, err error) {
-	w, remote := &a.waking, asker != a.self
+// updateWaiters runs after a command was executed on this node. It subscribes a remote requester
+// that found a lock busy or read a version, and wakes the waiters for whatever the command released
+// or changed.
+func (ex *Executor) updateWaiters(requester uint64, c command.Command, r command.Result, err error) {
+	w := &ex.wakeups
+	remote := requester != ex.self
 	switch {
 	case err != nil:
 		return
 	case remote && (r.Status == command.Busy || c.Op() == command.OpGetVersion):
-		w.remember(nameOf(c), asker, a.engine.cfg.Clock())
+		w.subscribe(waitKeyOf(c), requester, ex.engine.cfg.Clock())
 		return
-	case !remote && !w.any.Load():
+	case !remote && !w.hasSubscribers.Load():
 		return
 	}
-	names := changed(nil, c, r)
+	keys := appendChangedKeys(nil, c, r)
 	if remote {
-		a.wakeHere(names)
+		ex.wakeLocalWaiters(keys)
 	}
-	if len(names) > 0 && w.any.Load() {
-		a.notify(w.take(names), asker)
+	if len(keys) > 0 && w.hasSubscribers.Load() {
+		ex.sendWakeups(w.popSubscribers(keys), requester)
 	}
 }
 
-// changed appends the names that a command released or changed.
-func changed(names []name, c command.Command, r command.Result) []name {
+// appendChangedKeys appends the locks that c released and the keys that it changed.
+func appendChangedKeys(keys []waitKey, c command.Command, r command.Result) []waitKey {
 	if command.Unblocks(c, r) || c.Op().Properties().ChangesVersion {
-		names = append(names, nameOf(c))
+		keys = append(keys, waitKeyOf(c))
 	}
 	switch c := c.(type) {
 	case *command.Flush:
-		names = append(names, name{space: c.Keyspace})
+		keys = append(keys, waitKey{space: c.Keyspace})
 	case *command.Rename:
-		names = append(names, name{space: c.Keyspace, key: string(c.NewKey)})
+		keys = append(keys, waitKey{space: c.Keyspace, key: string(c.NewKey)})
 	case *command.Batch:
 		for i, result := range c.Response.Results {
-			names = changed(names, c.Commands[i], result)
+			keys = appendChangedKeys(keys, c.Commands[i], result)
 		}
 	}
-	return names
+	return keys
 }
 
-// wakeHere wakes the waiting clients of this host.
-func (a *Executor) wakeHere(names []name) {
-	for _, n := range names {
-		a.Wake(n.space, n.session, n.key)
+func (ex *Executor) wakeLocalWaiters(keys []waitKey) {
+	for _, key := range keys {
+		ex.Wake(key.space, key.session, key.key)
 	}
 }
 
-// remember records that a host waits for a name.
-func (w *waking) remember(n name, host uint64, now int64) {
+func (w *wakeRegistry) subscribe(key waitKey, node uint64, now int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if now-w.since > period.Milliseconds() {
-		w.waits, w.since = [2]map[name][]uint64{make(map[name][]uint64), w.waits[0]}, now
+	if now-w.periodStart > subscriptionPeriod.Milliseconds() {
+		w.subscribers = [2]map[waitKey][]uint64{make(map[waitKey][]uint64), w.subscribers[0]}
+		w.periodStart = now
 	}
-	if hosts := w.waits[0][n]; !slices.Contains(hosts, host) && len(w.waits[0]) < mostNames {
-		w.waits[0][n] = append(hosts, host)
-		w.any.Store(true)
+	if nodes := w.subscribers[0][key]; !slices.Contains(nodes, node) && len(w.subscribers[0]) < maxSubscribedKeys {
+		w.subscribers[0][key] = append(nodes, node)
+		w.hasSubscribers.Store(true)
 	}
 }
 
-// take removes the hosts that wait for names. It returns the names to tell to each host.
-func (w *waking) take(names []name) map[uint64][]name {
-	told := make(map[uint64][]name)
+// popSubscribers removes the subscriptions to the given keys and returns them by node.
+func (w *wakeRegistry) popSubscribers(keys []waitKey) map[uint64][]waitKey {
+	byNode := make(map[uint64][]waitKey)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, waits := range w.waits {
-		tell := func(n name) {
-			for _, host := range waits[n] {
-				told[host] = append(told[host], n)
+	for _, subscribers := range w.subscribers {
+		collect := func(key waitKey) {
+			for _, node := range subscribers[key] {
+				byNode[node] = append(byNode[node], key)
 			}
-			delete(waits, n)
+			delete(subscribers, key)
 		}
-		for _, n := range names {
-			if n.key != "" {
-				tell(n)
+		for _, key := range keys {
+			if key.key != "" {
+				collect(key)
 				continue
 			}
-			for waited := range waits {
-				if waited.space == n.space && !waited.session {
-					tell(waited)
+			for subscribed := range subscribers {
+				if subscribed.space == key.space && !subscribed.session {
+					collect(subscribed)
 				}
 			}
 		}
 	}
-	w.any.Store(len(w.waits[0])+len(w.waits[1]) > 0)
-	return told
+	w.hasSubscribers.Store(len(w.subscribers[0])+len(w.subscribers[1]) > 0)
+	return byNode
 }
 
-// notify tells the hosts, except the one that asked for the change. It does not wait, and ignores
-// the answers.
-func (a *Executor) notify(told map[uint64][]name, asker uint64) {
-	for host, names := range told {
-		if host == asker {
+// sendWakeups asynchronously notifies the subscribers other than the requester. Errors are ignored
+// because waiters also poll.
+func (ex *Executor) sendWakeups(byNode map[uint64][]waitKey, requester uint64) {
+	for node, keys := range byNode {
+		if node == requester {
 			continue
 		}
-		if a.waking.under.Add(1) > mostNotices {
-			a.waking.under.Add(-1)
-			a.m.wakesDropped.Inc()
+		if ex.wakeups.inflight.Add(1) > maxInflightWakeups {
+			ex.wakeups.inflight.Add(-1)
+			ex.metrics.wakesDropped.Inc()
 			continue
 		}
-		a.m.wakesSent.Inc()
+		ex.metrics.wakesSent.Inc()
 		go func() {
-			defer a.waking.under.Add(-1)
-			_, _ = a.Call(context.Background(), host, appendNames([]byte{questionWake}, names))
+			defer ex.wakeups.inflight.Add(-1)
+			_, _ = ex.Call(context.Background(), node, appendWakeRequest([]byte{requestWake}, keys))
 		}()
 	}
 }
 
-func appendNames(b []byte, names []name) []byte {
-	keys := make([]wakeKey, len(names))
-	for i, n := range names {
-		keys[i] = wakeKey{Tenant: n.space.Tenant, Bucket: n.space.Bucket, Key: n.key, Session: n.session}
+func appendWakeRequest(b []byte, keys []waitKey) []byte {
+	encoded := make([]wakeKey, len(keys))
+	for i, key := range keys {
+		encoded[i] = wakeKey{Tenant: key.space.Tenant, Bucket: key.space.Bucket, Key: key.key, Session: key.session}
 	}
-	return appendMessage(b, &wakeRequest{Keys: keys})
+	return appendMessage(b, &wakeRequest{Keys: encoded})
 }
 
-// serveWake wakes the clients that wait here for names that another host has released or changed.
-func (a *Executor) serveWake(body []byte) error {
+// serveWake wakes the local waiters for the keys in a wakeRequest.
+func (ex *Executor) serveWake(body []byte) error {
 	var req wakeRequest
 	if _, err := decodeMessage(body, &req); err != nil {
 		return err
 	}
 	for _, k := range req.Keys {
-		a.Wake(command.Keyspace{Tenant: k.Tenant, Bucket: k.Bucket}, k.Session, k.Key)
+		ex.Wake(command.Keyspace{Tenant: k.Tenant, Bucket: k.Bucket}, k.Session, k.Key)
 	}
 	return nil
 }

@@ -1,0 +1,205 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// subrequest is one leader's share of a command that spans groups.
+type subrequest struct {
+	leader       uint64
+	shards       command.ShardSet
+	cmd          command.Command
+	batchIndexes []int // positions of its commands in the original batch
+	result       command.Result
+	err          error
+}
+
+// splitByLeader returns one subrequest for each leader of the given shards.
+func (e *Engine) splitByLeader(c command.Command, shards command.ShardSet) []*subrequest {
+	byLeader := make(map[uint64]*subrequest)
+	leader := func(shard int) uint64 { return e.routes[groupOf(shard)].Load().leader }
+	for shard := range shards.All() {
+		sub := byLeader[leader(shard)]
+		if sub == nil {
+			sub = &subrequest{leader: leader(shard), cmd: command.Clone(c)}
+			sub.cmd.Head().Yield = nil // subrequests run concurrently
+			byLeader[sub.leader] = sub
+		}
+		sub.shards.Add(shard)
+	}
+	// Sorting makes the merged result deterministic.
+	subrequests := slices.SortedFunc(maps.Values(byLeader), func(a, b *subrequest) int {
+		return cmp.Compare(a.leader, b.leader)
+	})
+	for _, sub := range subrequests {
+		if batch, ok := sub.cmd.(*command.Batch); ok {
+			sub.narrowBatch(batch)
+		} else {
+			sub.cmd.Head().Only = &sub.shards
+		}
+	}
+	return subrequests
+}
+
+// narrowBatch reduces the subrequest's clone of a batch to the commands in its shards. They are
+// shared with the original batch, which thereby receives their responses.
+func (sub *subrequest) narrowBatch(batch *command.Batch) {
+	all := batch.Commands
+	batch.Commands = nil
+	for i, c := range all {
+		if sub.shards.Has(command.ShardOfKey(c.Head().Key)) {
+			batch.Commands = append(batch.Commands, c)
+			sub.batchIndexes = append(sub.batchIndexes, i)
+		}
+	}
+}
+
+// scatter executes c concurrently on the leaders of the given shards, retrying subrequests where
+// that is safe. Its error names the nodes that failed. It wraps command.ErrOutcomeUnknown if a
+// subrequest's outcome is unknown or a non-idempotent command was partially executed, and
+// command.ErrUnavailable otherwise.
+func (ex *Executor) scatter(ctx context.Context, c command.Command, shards command.ShardSet) ([]*subrequest, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	backoff := minRetryBackoff
+	var done []*subrequest
+	var failed []error
+	for {
+		changed := ex.engine.leaderChanged()
+		var retryable []error
+		for _, attempt := range ex.dispatchAll(ctx, ex.engine.splitByLeader(c, shards)) {
+			switch {
+			case attempt.err == nil:
+				done = append(done, attempt)
+			case errors.Is(attempt.err, command.ErrUnavailable),
+				errors.Is(attempt.err, command.ErrOutcomeUnknown) && command.PropertiesOf(attempt.cmd).Idempotent:
+				retryable = append(retryable, attempt.err)
+				continue
+			default:
+				failed = append(failed, attempt.err)
+			}
+			shards.Remove(attempt.shards)
+		}
+		if len(retryable) > 0 && waitForLeader(ctx, &backoff, changed) {
+			ex.metrics.requestRetries.Inc()
+			continue
+		}
+		// Only the text is kept below, so that the result matches exactly one sentinel error.
+		err := errors.Join(append(failed, retryable...)...)
+		switch {
+		case err == nil:
+			return done, nil
+		case errors.Is(err, command.ErrOutcomeUnknown):
+			return nil, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, err.Error())
+		case len(done) > 0 && !command.PropertiesOf(c).Idempotent:
+			return nil, fmt.Errorf("%w: command was partially executed: %s", command.ErrOutcomeUnknown, err.Error())
+		}
+		return nil, fmt.Errorf("%w: %s", command.ErrUnavailable, err.Error())
+	}
+}
+
+// dispatchAll attempts each subrequest once, concurrently, and waits for all of them.
+func (ex *Executor) dispatchAll(ctx context.Context, subrequests []*subrequest) []*subrequest {
+	var wg sync.WaitGroup
+	for i, sub := range subrequests {
+		dispatch := func() { sub.result, sub.err = ex.dispatchCommand(ctx, sub.leader, sub.cmd) }
+		if i == len(subrequests)-1 { // saves a goroutine
+			dispatch()
+		} else {
+			wg.Go(dispatch)
+		}
+	}
+	wg.Wait()
+	return subrequests
+}
+
+// executeBatch executes a non-atomic batch as one sub-batch per leader.
+func (ex *Executor) executeBatch(ctx context.Context, c *command.Batch) (command.Result, error) {
+	command.ResetResponse(c)
+	if slices.ContainsFunc(c.Commands, func(b command.Command) bool { return b.Op().Properties().Flushes }) {
+		return ex.executeSequentially(ctx, c)
+	}
+	subrequests, err := ex.scatter(ctx, c, command.ShardsOf(c))
+	if err != nil {
+		return command.Result{}, err
+	}
+	size := int64(0)
+	r := command.Result{Applied: true}
+	results := make([]command.Result, len(c.Commands))
+	for _, sub := range subrequests {
+		size += command.ResponseSize(sub.cmd, sub.result)
+		r.Changed = r.Changed || sub.result.Changed
+		r.Now = max(r.Now, sub.result.Now)
+		for k, result := range command.ResponseOf[command.BatchResponse](sub.cmd).Results {
+			results[sub.batchIndexes[k]] = result
+		}
+	}
+	// Only reads contribute to the size, so nothing has been modified.
+	if c.Exceeds(size) {
+		return command.RefuseSize(command.ResponseTooLarge, size), nil
+	}
+	c.Response.Results = results
+	return r, nil
+}
+
+// executeSequentially executes a batch one command at a time. A flush requires this because it
+// involves every leader.
+func (ex *Executor) executeSequentially(ctx context.Context, c *command.Batch) (command.Result, error) {
+	r := command.Result{Applied: true}
+	results := make([]command.Result, len(c.Commands))
+	for i := range c.Commands {
+		var err error
+		results[i], err = ex.Do(ctx, c.Commands[i])
+		if i > 0 && (errors.Is(err, command.ErrUnavailable) || errors.Is(err, command.ErrReadOnly)) {
+			err = fmt.Errorf("%w: earlier commands in the batch were executed: %s",
+				command.ErrOutcomeUnknown, err.Error())
+		}
+		if err != nil {
+			return command.Result{}, err
+		}
+		r.Changed = r.Changed || results[i].Changed
+		r.Now = results[i].Now
+	}
+	c.Response.Results = results
+	return r, nil
+}
+
+// gather runs a command on the leaders of the given shards and merges their responses.
+func (ex *Executor) gather(ctx context.Context, c command.Command, shards command.ShardSet) (command.Result, error) {
+	subrequests, err := ex.scatter(ctx, c, shards)
+	if err != nil {
+		return command.Result{}, err
+	}
+	var r command.Result
+	executed := make([]command.Command, len(subrequests))
+	for i, sub := range subrequests {
+		executed[i] = sub.cmd
+		r.Now = max(r.Now, sub.result.Now)
+		r.Found = r.Found || sub.result.Found
+		r.Applied = r.Applied || sub.result.Applied
+		r.Changed = r.Changed || sub.result.Changed
+	}
+	command.Merge(c, executed)
+	return r, nil
+}
+
+// scan divides the limit among the leaders of the shards that the cursor has not passed.
+func (ex *Executor) scan(ctx context.Context, c *command.Scan) (command.Result, error) {
+	var remaining command.ShardSet
+	for shard := command.ShardOfPosition(c.Cursor); shard < command.Shards; shard++ {
+		remaining.Add(shard)
+	}
+	perLeader := command.Clone(c)
+	perLeader.Limit = c.Limit/max(1, len(ex.engine.splitByLeader(c, remaining))) + 1
+	r, err := ex.gather(ctx, perLeader, remaining)
+	c.Response = perLeader.Response
+	return r, err
+}

@@ -126,7 +126,7 @@ func TestRateLimit_ExemptsRenewalsAndReleases(t *testing.T) {
 	}
 	b.Ask("kv.get", "key", "k") // other tenants are unaffected
 	d.Says("request rejected: tenant rate limit exceeded")
-	if n := strings.Count(d.Log(), "asks too often"); n > 2 {
+	if n := strings.Count(d.Log(), "request rejected: tenant rate limit exceeded"); n > 2 {
 		t.Errorf("got %d log lines, want at most 2", n)
 	}
 	var o any

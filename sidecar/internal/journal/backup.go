@@ -141,7 +141,7 @@ func Restore(dir string, r io.Reader, keys *Keys) (report Report, err error) {
 		return report, err
 	}
 	defer d.Close()
-	defer d.RemoveAll(unpackingDir)
+	defer func() { err = errors.Join(err, d.RemoveAll(unpackingDir)) }()
 	if err := d.RemoveAll(supersededDir); err != nil {
 		return report, err
 	}
@@ -239,7 +239,7 @@ func (d directory) writeFile(name string, r io.Reader) error {
 // directory lock.
 func (d directory) installStagedBackup() (installed bool, err error) {
 	if _, err := d.Lstat(stagedDir); err == nil {
-		if err := d.forEachJournalFile(".", func(name string) error { return d.Remove(name) }); err != nil {
+		if err := d.forEachJournalFile(".", d.Remove); err != nil {
 			return false, err
 		}
 		if err := d.sync(); err != nil {

@@ -434,7 +434,7 @@ func TestAcquire_ReleasesGrantRacingWithDisconnect(t *testing.T) {
 	}
 }
 
-func TestPromise4_RenewsOnlyBoundLocks(t *testing.T) {
+func TestGuarantee4_RenewsOnlyBoundLocks(t *testing.T) {
 	runWithFixture(t, nil, func(f *fixture, c *Client) {
 		f.mustAcquire(c, session("a"))
 		f.mustAcquire(c, lock("bound", true))

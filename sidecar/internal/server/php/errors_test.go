@@ -37,7 +37,7 @@ func (d *fakeDisk) setFull(full bool) {
 
 // A write that was applied but not persisted has an unknown outcome. Later writes are rejected
 // without being applied.
-func TestPromise5_UnpersistedWriteHasUnknownOutcome(t *testing.T) {
+func TestGuarantee5_UnpersistedWriteHasUnknownOutcome(t *testing.T) {
 	d := &fakeDisk{}
 	s := store.New(store.Limits{})
 	s.OnChange(func([]byte) {})

@@ -93,7 +93,9 @@ func (r *replayPool) submit(record []byte, offset int64) error {
 	}
 	shard := store.ShardOf(record)
 	if shard < 0 { // a multi-shard record is a barrier
-		r.wait()
+		if failed := r.wait(); failed != nil {
+			return failed
+		}
 		return r.apply(record)
 	}
 	i := shard % len(r.queues)

@@ -80,7 +80,7 @@ func TestSession_WaiterDoesNotUndoLogin(t *testing.T) {
 
 		b := s.newBrowser()
 		finishLogin := b.beginLogin("")
-		s.Ask("session.end", "all", true)
+		s.MustCall("session.end", "all", true)
 		t.Log("login after all sessions were revoked:", finishLogin())
 		b.expectBody("/count", "1")
 	})
@@ -135,8 +135,8 @@ func (b *browser) beginLogin(query string) (finish func() error) {
 }
 
 func (s *site) awaitStatus(field string, want int64) {
-	harness.Eventually(s.t, harness.Patience, field, func() (bool, string) {
-		status := s.Ask("server.status")
+	harness.Eventually(s.t, harness.Timeout, field, func() (bool, string) {
+		status := s.MustCall("server.status")
 		return harness.Field(s.t, status, field) == want, fmt.Sprint(status)
 	})
 }
@@ -186,7 +186,7 @@ func TestSession_UnlockedWhenWorkerIsKilled(t *testing.T) {
 			holderErr <- err
 		}()
 		var pid int
-		harness.Eventually(t, harness.Patience, "a worker holds the session", func() (bool, string) {
+		harness.Eventually(t, harness.Timeout, "a worker holds the session", func() (bool, string) {
 			content, err := os.ReadFile(filepath.Join(s.app, "var/holder.pid"))
 			line, complete := strings.CutSuffix(string(content), "\n")
 			if err == nil && complete {
@@ -240,7 +240,7 @@ func TestLock_ReleasedByAnotherProcess(t *testing.T) {
 		for _, worker := range s.pool.Children(t) {
 			harness.Must(t, syscall.Kill(worker, syscall.SIGKILL)) // includes the lock holder
 		}
-		harness.Eventually(t, harness.Patience, "php-fpm has new workers", func() (bool, string) {
+		harness.Eventually(t, harness.Timeout, "php-fpm has new workers", func() (bool, string) {
 			body, err := b.get("/lock")
 			return err == nil && body == "busy", fmt.Sprint(body, err)
 		})

@@ -11,7 +11,7 @@ func TestGate_FrameworksReleaseTickets(t *testing.T) {
 	forEachFramework(t, siteConfig{workers: 1}, func(t *testing.T, s *site) {
 		s.Settings += harness.GateSetting + "gate.claim_timeout = '1h'\n"
 		s.Restart()
-		s.Says("gate=unix:")
+		s.AwaitLog("gate=unix:")
 		client := harness.StartNginx(t, harness.WebConfig{
 			Daemon:  s.Daemon,
 			Docroot: s.app + "/public",

@@ -53,14 +53,14 @@ type site struct {
 // writable.
 func startSite(t *testing.T, cfg siteConfig) *site {
 	t.Helper()
-	harness.NeedPHP(t)
+	harness.RequirePHP(t)
 	harness.Must(t, copyPackages())
-	s := &site{Daemon: harness.StartDaemon(t, "data = 'DIR/data'\n"+harness.ForWorkers()), t: t, config: cfg}
+	s := &site{Daemon: harness.StartDaemon(t, "data = 'DIR/data'\n"+harness.SocketGroupSetting()), t: t, config: cfg}
 	// The path is three levels deep, as in the checkout.
 	s.app = filepath.Join(harness.Dir, "tests", filepath.Base(s.Dir), cfg.app)
 	harness.Must(t, os.CopyFS(s.app, os.DirFS(filepath.Join(harness.Root, "tests/apps", cfg.app))))
 	t.Cleanup(func() { os.RemoveAll(filepath.Dir(s.app)) })
-	harness.GiveToWorkers(t, filepath.Join(s.app, "var"))
+	harness.MkdirForWorkers(t, filepath.Join(s.app, "var"))
 	ini := []string{"error_reporting=E_ALL", "display_errors=Off", "log_errors=On", "memory_limit=256M"}
 	if cfg.extension {
 		ini = append(ini, "extension="+harness.Extension, "coatcheck.socket="+s.Socket())
@@ -69,7 +69,7 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 	for name, value := range cfg.env {
 		conf = append(conf, fmt.Sprintf("env[%s]=%q", name, value))
 	}
-	s.pool = harness.StartPool(t, s.Dir, harness.PHP{
+	s.pool = harness.StartPool(t, s.Dir, harness.PoolConfig{
 		Workers: cfg.workers, Ini: append(ini, cfg.ini...), Conf: conf, Extensions: true,
 		Docroot: filepath.Join(s.app, "public"), Fallback: "/index.php",
 	})

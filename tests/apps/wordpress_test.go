@@ -31,7 +31,7 @@ const (
 // TestWordPress installs WordPress once. Each test gets a copy of the files and of the database.
 func TestWordPress(t *testing.T) {
 	t.Parallel()
-	harness.NeedPHP(t)
+	harness.RequirePHP(t)
 	fixture := newWordPressFixture(t)
 	fixture.startSite(t, templateDatabase, false).install()
 	for name, test := range map[string]func(t *testing.T){
@@ -136,7 +136,7 @@ func newWordPressFixture(t *testing.T) wordpressFixture {
 		"the mysqli extension (package php-mysql)": exec.Command("php", "-r", "exit(extension_loaded('mysqli') ? 0 : 1);").Run() != nil,
 	} {
 		if missing {
-			harness.Missing(t, dependency+" is not installed: run tools/install.sh test")
+			harness.SkipUnlessCI(t, dependency+" is not installed: run tools/install.sh test")
 		}
 	}
 	s := wordpressFixture{socket: harness.StartMariaDB(t), files: filepath.Join(harness.NewDir(t), "files")}
@@ -203,8 +203,8 @@ func (s wordpressFixture) startSite(t *testing.T, name string, extension bool) *
 	public := filepath.Join(w.app, "public")
 	w.content = filepath.Join(public, "wp-content")
 	cp(t, "-rl", s.files+"/.", public)
-	harness.GiveToWorkers(t, w.content)
-	harness.GiveToWorkers(t, public)
+	harness.MkdirForWorkers(t, w.content)
+	harness.MkdirForWorkers(t, public)
 	w.runPHP("-r", copyDatabase)
 	return w
 }
@@ -469,7 +469,7 @@ func (w *wordpress) checkAddHasOneWinner() {
 func (w *wordpress) awaitPersistentCache() {
 	w.t.Helper()
 	value := rand.Text()
-	harness.Eventually(w.t, harness.Patience, "the cache is persistent again", func() (bool, string) {
+	harness.Eventually(w.t, harness.Timeout, "the cache is persistent again", func() (bool, string) {
 		w.getPage("/?probe=set&name=persistent&value=" + value)
 		got := w.getPage("/?probe=get&name=persistent")
 		return got == "'"+value+"'", got

@@ -136,10 +136,10 @@ func startEnvironment(t *testing.T) *environment {
 resp = 'unix:DIR/resp'
 log_level = 'warn'
 `)
-	memcached := exec.Command(harness.Find(t, "memcached"), "-s", e.memcached, "-a", "0777")
+	memcached := exec.Command(harness.RequireProgram(t, "memcached"), "-s", e.memcached, "-a", "0777")
 	memcached.Args = append(memcached.Args, "-m", "256", "-u", "root")
 	harness.StartProcess(t, e.memcached+".log", memcached)
-	harness.Eventually(t, harness.Patience, "memcached accepts connections", func() (bool, string) {
+	harness.Eventually(t, harness.Timeout, "memcached accepts connections", func() (bool, string) {
 		conn, err := net.Dial("unix", e.memcached)
 		return err == nil && conn.Close() == nil, fmt.Sprint(err)
 	})
@@ -149,8 +149,8 @@ log_level = 'warn'
 		"MEMCACHED", e.memcached, "EXTENSION", harness.Extension)
 	for _, b := range backends {
 		b.dir = harness.NewDir(t)
-		harness.GiveToWorkers(t, b.dir+"/files")
-		harness.StartPool(t, b.dir, harness.PHP{
+		harness.MkdirForWorkers(t, b.dir+"/files")
+		harness.StartPool(t, b.dir, harness.PoolConfig{
 			Workers: workers, Docroot: e.docroot, Ini: []string{placeholders.Replace(commonIni + b.ini)},
 		})
 		e.backends = append(e.backends, b)

@@ -17,10 +17,10 @@ import (
 
 // runGateSuite compares the nginx configuration of docs/guides/gate.md with and without the gate.
 func runGateSuite(t *testing.T) {
-	d := harness.StartDaemon(t, journalSetting+harness.ForWorkers()+harness.GateSetting)
+	d := harness.StartDaemon(t, journalSetting+harness.SocketGroupSetting()+harness.GateSetting)
 	harness.Must(t, os.CopyFS(d.Path("www"), os.DirFS("www")))
 	harness.Must(t, os.Link(d.Path("www/session.php"), d.Path("www/index.php")))
-	harness.StartPool(t, d.Dir, harness.PHP{Workers: workers, Ini: d.SessionIni()})
+	harness.StartPool(t, d.Dir, harness.PoolConfig{Workers: workers, Ini: d.SessionIni()})
 	startNginx := func(edits ...string) browser {
 		cfg := harness.WebConfig{Daemon: d, Docroot: d.Path("www"), Edits: edits}
 		return browser{harness.StartNginx(t, cfg).NewClient()}

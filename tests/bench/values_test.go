@@ -69,7 +69,7 @@ func runRedisBenchmark(socket, operation string, requests, pipeline int) (sample
 // after overwriting every session, which creates garbage.
 func (e *environment) runMemorySuite() {
 	resident := map[string]func() int64{
-		coatcheck: e.daemon.Resident,
+		coatcheck: e.daemon.RSS,
 		"phpredis": func() int64 {
 			_, rss, _ := strings.Cut(harness.DialRedis(e.t, e.redis).Do("INFO", "memory").Text,
 				"used_memory_rss:")

@@ -28,13 +28,13 @@ type tab struct {
 func openTab(t testing.TB, url string) *tab {
 	t.Helper()
 	options := append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.ExecPath(harness.Find(t, "chromium", "google-chrome")),
+		chromedp.ExecPath(harness.RequireProgram(t, "chromium", "google-chrome")),
 		chromedp.UserDataDir(harness.NewDir(t)),
-		chromedp.WSURLReadTimeout(harness.Patience),
+		chromedp.WSURLReadTimeout(harness.Timeout),
 		chromedp.NoSandbox,
 		chromedp.DisableGPU,
 	)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*harness.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*harness.Timeout)
 	t.Cleanup(cancel)
 	ctx, stopBrowser := chromedp.NewExecAllocator(ctx, options...)
 	t.Cleanup(stopBrowser)
@@ -73,7 +73,7 @@ func (p *tab) evaluate(expression string) string {
 
 func (p *tab) waitForText(text string) {
 	p.t.Helper()
-	harness.Eventually(p.t, harness.Patience, fmt.Sprintf("the page contains %q", text), func() (bool, string) {
+	harness.Eventually(p.t, harness.Timeout, fmt.Sprintf("the page contains %q", text), func() (bool, string) {
 		content := p.evaluate("document.body?.innerText")
 		return strings.Contains(content, text), content
 	})

@@ -34,14 +34,14 @@ func TestStatusPage_ShowsAndReleasesLock(t *testing.T) {
 	d := harness.StartDaemon(t, "")
 	p := openTab(t, startAdminProxy(t, d))
 	p.waitForText("No locks are held.")
-	d.Dial("s").Ask("lock.acquire", "name", "nightly-report", "token", "t", "script", "/srv/index.php /report")
+	d.Dial("s").MustCall("lock.acquire", "name", "nightly-report", "token", "t", "script", "/srv/index.php /report")
 	p.waitForText("nightly-report") // without a reload
 	p.waitForText("/report")
 	p.evaluate("document.querySelector('a.action').focus()")
 	const age = "document.querySelector('#locks td.n').innerText"
 	focused := p.evaluate("document.activeElement.id")
 	initialAge := p.evaluate(age)
-	harness.Eventually(t, harness.Patience, "the page refreshes", func() (bool, string) {
+	harness.Eventually(t, harness.Timeout, "the page refreshes", func() (bool, string) {
 		return p.evaluate(age) != initialAge, initialAge
 	})
 	if now := p.evaluate("document.activeElement.id"); focused == "" || now != focused {
@@ -85,7 +85,7 @@ const findLowContrastText = `(() => {
 
 func TestStatusPage_ContrastInBothColorSchemes(t *testing.T) {
 	d := harness.StartDaemon(t, "memory.limit = '1MiB'\n")
-	d.Dial("s").Ask("lock.acquire", "name", "nightly-report", "token", "t", "script", "/srv/index.php /report")
+	d.Dial("s").MustCall("lock.acquire", "name", "nightly-report", "token", "t", "script", "/srv/index.php /report")
 	p := openTab(t, startAdminProxy(t, d))
 	backgrounds := map[string]bool{}
 	for _, scheme := range []string{"light", "dark"} {

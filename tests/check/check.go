@@ -20,15 +20,15 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Patience bounds every wait in a test. It is generous enough for a heavily loaded machine.
-const Patience = 20 * time.Second
+// Timeout bounds every wait in a test. It is generous enough for a heavily loaded machine.
+const Timeout = 20 * time.Second
 
-// Until polls condition until it returns true, and fails the test on timeout.
-func Until(t testing.TB, what string, condition func() bool) {
+// Eventually polls condition until it returns true, and fails the test on timeout.
+func Eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(Patience); !condition(); time.Sleep(200 * time.Microsecond) {
+	for deadline := time.Now().Add(Timeout); !condition(); time.Sleep(200 * time.Microsecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("timed out after %v waiting until %s", Patience, what)
+			t.Fatalf("timed out after %v waiting until %s", Timeout, what)
 		}
 	}
 }

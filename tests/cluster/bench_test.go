@@ -43,7 +43,7 @@ func startReplicatedRedis(b *testing.B) (r *harness.Redis, socket string) {
 			"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--save", "",
 			"--appendonly", "no", "--dir", dir, "--dbfilename", name, "--repl-diskless-sync-delay", "0",
 		}, args...)
-		harness.StartProcess(b, filepath.Join(dir, name+".log"), exec.Command(harness.Find(b, "redis-server"), args...))
+		harness.StartProcess(b, filepath.Join(dir, name+".log"), exec.Command(harness.RequireProgram(b, "redis-server"), args...))
 		return port
 	}
 	port := start("main", "--unixsocket", socket)
@@ -54,7 +54,7 @@ func startReplicatedRedis(b *testing.B) (r *harness.Redis, socket string) {
 	})
 	r = harness.DialRedis(b, socket)
 	harness.Eventually(b, waitTimeout, "the replica is connected", func() (bool, string) {
-		reply := r.Ask("WAIT", "1", "100")
+		reply := r.DoString("WAIT", "1", "100")
 		return reply == ":1", reply
 	})
 	return r, socket
@@ -95,7 +95,7 @@ type worker struct {
 
 func startWorker(b *testing.B) worker {
 	b.Helper()
-	php := exec.Command(harness.Find(b, "php8.2", "php"), "-n", "-dextension=igbinary", "-dextension=redis",
+	php := exec.Command(harness.RequireProgram(b, "php8.2", "php"), "-n", "-dextension=igbinary", "-dextension=redis",
 		"-dextension="+harness.Extension, "-dsession.use_cookies=0", "-dsession.cache_limiter=",
 		"-dsession.gc_probability=0", "-dredis.session.locking_enabled=1", "-dredis.session.lock_expire=30",
 		"-dredis.pconnect.pooling_enabled=0", "-ddisplay_errors=stderr",
@@ -139,7 +139,7 @@ func BenchmarkVersusRedis(b *testing.B) {
 	const duration = 200 * time.Millisecond
 	redis, socket := startReplicatedRedis(b)
 	targets := []benchTarget{{"phpredis, WAIT 1", "redis", socket, generateSessionIDs(nil), "", 0}}
-	for _, program := range append([]string{harness.Program}, strings.Fields(os.Getenv("BENCH_OLD"))...) {
+	for _, program := range append([]string{harness.Binary}, strings.Fields(os.Getenv("BENCH_OLD"))...) {
 		targets = append(targets, startTargets(b, program)...)
 	}
 	var workers []worker
@@ -154,7 +154,7 @@ func BenchmarkVersusRedis(b *testing.B) {
 					latencies[i] = append(latencies[i], t.run(b, workers, duration)...)
 				}
 			}
-			if n := strings.Count(redis.Ask("CLIENT", "LIST", "TYPE", "normal"), " fd="); n != clients+1 {
+			if n := strings.Count(redis.DoString("CLIENT", "LIST", "TYPE", "normal"), " fd="); n != clients+1 {
 				b.Errorf("Redis has %d connections: WAIT does not share the session handler's connection", n)
 			}
 			fmt.Printf("%2d clients %36s %9s %9s %6s\n", clients, "cycles/s", "p50 us", "p99 us", "ratio")

@@ -9,20 +9,20 @@ func TestCancel_ReleasesOnlyNewGrants(t *testing.T) {
 	for _, n := range startCluster(t, config{size: 3}).nodes {
 		n.callWithRetry("lock.acquire", "name", "old", "token", "t")
 		c := n.Dial("s")
-		c.Ask("lock.acquire", "name", "old", "token", "t")
-		c.Ask("lock.acquire", "name", "new", "token", "t")
-		c.Ask("session.open", "id", "new", "token", "t")
-		sessionIsLocked := func() bool { return c.Ask("session.is_locked", "id", "new", "token", "t") == true }
+		c.MustCall("lock.acquire", "name", "old", "token", "t")
+		c.MustCall("lock.acquire", "name", "new", "token", "t")
+		c.MustCall("session.open", "id", "new", "token", "t")
+		sessionIsLocked := func() bool { return c.MustCall("session.is_locked", "id", "new", "token", "t") == true }
 		if !sessionIsLocked() {
 			t.Error("the session is not reported as locked")
 		}
 
-		c.Ask("server.cancel", "request_id", 1, "count", 100)
+		c.MustCall("server.cancel", "request_id", 1, "count", 100)
 
-		if c.Ask("lock.info", "name", "old") == nil {
+		if c.MustCall("lock.info", "name", "old") == nil {
 			t.Error("a lock from before the canceled requests was released")
 		}
-		if c.Ask("lock.info", "name", "new") != nil || sessionIsLocked() {
+		if c.MustCall("lock.info", "name", "new") != nil || sessionIsLocked() {
 			t.Error("a canceled grant is still held")
 		}
 	}

@@ -105,8 +105,8 @@ func (n *node) peerAddress() string { return n.address + ":7947" }
 func (n *node) start() {
 	cl := n.cluster
 	cl.t.Helper()
-	n.Within = n.netnsCommand()
-	n.Program = cmp.Or(n.Program, cl.config.program)
+	n.Wrapper = n.netnsCommand()
+	n.Binary = cmp.Or(n.Binary, cl.config.program)
 	n.Settings = "socket_mode = '0666'\ndata = 'DIR/data'\nresp = 'unix:DIR/resp'\n"
 	if cl.config.php { // the tests inspect the sessions of the pools
 		n.Settings += "[session]\nuser_aliases = ['*=test']\n"
@@ -164,7 +164,7 @@ func (n *node) callWithRetry(method string, params ...any) (resp any) {
 func (n *node) awaitMetricAbove(metric string, value float64) {
 	n.cluster.t.Helper()
 	harness.Eventually(n.cluster.t, waitTimeout, fmt.Sprint(metric, " > ", value), func() (bool, string) {
-		n.MustRun()
+		n.MustBeRunning()
 		got := n.TryMetrics()[metric]
 		return got > value, fmt.Sprint(got)
 	})
@@ -185,7 +185,7 @@ func (cl *cluster) awaitBalanced(timeout time.Duration, nodes ...*node) {
 		var states []string
 		balanced, totalLed := true, 0.0
 		for _, n := range nodes {
-			n.MustRun()
+			n.MustBeRunning()
 			m := n.TryMetrics()
 			if m == nil {
 				return false, n.Tail()
@@ -220,7 +220,7 @@ func (cl *cluster) leaderOf(id string) (leader *node) {
 				continue
 			}
 			before := countForwarded(leader)
-			leader.Ask("session.exists", "id", id)
+			leader.MustCall("session.exists", "id", id)
 			if countForwarded(leader) == before {
 				return true, ""
 			}

@@ -221,7 +221,7 @@ func TestDiskFull_FailsOverAndRecovers(t *testing.T) {
 			return
 		}
 		if err := syscall.Mount("tmpfs", n.dataDir(), "tmpfs", 0, "size=24m"); err != nil {
-			harness.Missing(t, fmt.Sprint("cannot mount a tmpfs: ", err))
+			harness.SkipUnlessCI(t, fmt.Sprint("cannot mount a tmpfs: ", err))
 		}
 		t.Cleanup(func() { syscall.Unmount(n.dataDir(), syscall.MNT_DETACH) })
 	}})
@@ -271,13 +271,13 @@ func TestSlowDisk_DuringPeerRestart(t *testing.T) {
 func (n *node) delayFsync() *harness.Process {
 	t := n.cluster.t
 	t.Helper()
-	p := harness.StartProcess(t, n.Path("strace.log"), exec.Command(harness.Find(t, "strace"),
+	p := harness.StartProcess(t, n.Path("strace.log"), exec.Command(harness.RequireProgram(t, "strace"),
 		"-f", "-p", fmt.Sprint(n.PID()), "-e", "signal=none", "-e", "trace=fsync,fdatasync",
 		"-e", "inject=fsync,fdatasync:delay_enter=3s"))
 	harness.Eventually(t, waitTimeout, "an fsync is delayed", func() (bool, string) {
-		n.MustRun()
+		n.MustBeRunning()
 		if !p.Running() {
-			harness.Missing(t, "strace cannot attach to the daemon: "+p.Tail())
+			harness.SkipUnlessCI(t, "strace cannot attach to the daemon: "+p.Tail())
 		}
 		return strings.Contains(p.Log(), "(DELAYED)"), p.Tail()
 	})

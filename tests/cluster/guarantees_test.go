@@ -85,7 +85,7 @@ func (k lockKind) countGrants(nodes []*node, names ...string) int {
 func (k lockKind) staleReleases(cl *cluster) (accepted int) {
 	name := randomHex()
 	succeeds := func(n *node, method, token string) bool {
-		return n.Ask(method, k.key, name, k.token, token) != false
+		return n.MustCall(method, k.key, name, k.token, token) != false
 	}
 	succeeds(cl.nodes[0], k.acquire, "first")
 	succeeds(cl.nodes[1], k.release, "first")
@@ -117,7 +117,7 @@ func TestSession_NeedsNoStickyRouting(t *testing.T) {
 		2 << 20: shortOrLong(10, 1000),
 	} {
 		id, before := randomHex(), elections()
-		request := func(n *node) *harness.Page {
+		request := func(n *node) *harness.Response {
 			return n.pool.Get(id, "cluster_count.php", "ini[coatcheck.lock_wait]=60",
 				"ini[coatcheck.lock_lease]=30", fmt.Sprint("size=", size))
 		}
@@ -128,7 +128,7 @@ func TestSession_NeedsNoStickyRouting(t *testing.T) {
 			clients.Go(func() {
 				for seq := sent.Add(1); seq <= int64(requests); seq = sent.Add(1) {
 					p := request(cl.nodes[rand.IntN(3)])
-					if !p.Ended() || p.Warning() != "" || p.Facts["intact"] != true {
+					if !p.Completed() || p.Warning() != "" || p.Fields["intact"] != true {
 						failed.Store(seq, p)
 					}
 				}
@@ -138,13 +138,13 @@ func TestSession_NeedsNoStickyRouting(t *testing.T) {
 		indeterminate, stable := 0, elections() == before
 		failed.Range(func(_, p any) bool {
 			indeterminate++
-			if stable || p.(*harness.Page).Facts["intact"] != true {
+			if stable || p.(*harness.Response).Fields["intact"] != true {
 				t.Errorf("%d bytes: %s", size, p)
 			}
 			return true
 		})
 		last := request(cl.nodes[0]).MustBeOK(t)
-		if got := last.Number("n"); got > requests+1 || got < requests+1-indeterminate || last.Facts["intact"] != true {
+		if got := last.Number("n"); got > requests+1 || got < requests+1-indeterminate || last.Fields["intact"] != true {
 			t.Errorf("%d bytes: wrong final state after %d requests (%d indeterminate): %s",
 				size, requests, indeterminate, last)
 		}
@@ -157,26 +157,26 @@ func TestJoin_RejectsWrongSecret(t *testing.T) {
 	t.Parallel()
 	cl := startCluster(t, config{unstarted: 1})
 	members, intruder := cl.nodes[:2], cl.nodes[2]
-	members[0].Ask("kv.set", "key", "known", "value", "7")
+	members[0].MustCall("kv.set", "key", "known", "value", "7")
 	intruder.secretFile = intruder.Path("secret")
 	harness.Must(t, os.WriteFile(intruder.secretFile,
 		[]byte("wrong-cluster-secret-0123456789abcdef0123\n"), 0o600))
 	intruder.start()
 	harness.Eventually(t, waitTimeout, "the join is rejected", func() (bool, string) {
-		intruder.MustRun()
+		intruder.MustBeRunning()
 		_, err := intruder.Call("server.ping")
 		return err == nil && strings.Contains(intruder.Log(), "failed to join node"),
 			intruder.Tail()
 	})
 	c := intruder.Dial("s")
 	for _, method := range []string{"kv.get", "kv.getdel"} {
-		resp, err := c.Call(t.Context(), method, harness.P("key", "known"))
+		resp, err := c.Call(t.Context(), method, harness.Params("key", "known"))
 		if err == nil || classifyError(err, unexpected) != unavailable {
 			t.Errorf("%s on the rejected node = %v, %v; want unavailable", method, resp, err)
 		}
 	}
 	for _, n := range members {
-		if n.Metric("coatcheck_cluster_members") != 2 || n.Ask("kv.get", "key", "known") == nil {
+		if n.Metric("coatcheck_cluster_members") != 2 || n.MustCall("kv.get", "key", "known") == nil {
 			t.Errorf("%s has %v members, or lost a value", n, n.Metric("coatcheck_cluster_members"))
 		}
 	}

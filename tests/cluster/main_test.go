@@ -25,7 +25,7 @@ var (
 	seed     = uint64(time.Now().UnixNano())
 )
 
-const waitTimeout = harness.Patience
+const waitTimeout = harness.Timeout
 
 func TestMain(m *testing.M) {
 	if value := os.Getenv("CLUSTER_SEED"); value != "" {

@@ -64,14 +64,14 @@ func openSocketInNetns[T any](n *node, open func(_, _ string) (T, error), addres
 func (cl *cluster) setUpNetwork() {
 	cl.t.Helper()
 	if os.Getuid() != 0 {
-		harness.Missing(cl.t, "network namespaces need root")
+		harness.SkipUnlessCI(cl.t, "network namespaces need root")
 	}
 	for _, program := range []string{"ip", "iptables", "nsenter", "unshare"} {
-		harness.Find(cl.t, program)
+		harness.RequireProgram(cl.t, program)
 	}
 	bridge := &node{cluster: cl, netns: cl.createNetns()}
 	if err := bridge.tryRun("ip link add switch0 type bridge"); err != nil {
-		harness.Missing(cl.t, "network namespaces are unavailable: "+err.Error())
+		harness.SkipUnlessCI(cl.t, "network namespaces are unavailable: "+err.Error())
 	}
 	bridge.run("ip link set switch0 up")
 	cl.bridge = bridge
@@ -94,7 +94,7 @@ func (cl *cluster) createNetns() *harness.Process {
 		"infinity"))
 	harness.Eventually(cl.t, waitTimeout, "the network namespace exists", func() (bool, string) {
 		if !p.Running() {
-			harness.Missing(cl.t, "network namespaces are unavailable: "+p.Tail())
+			harness.SkipUnlessCI(cl.t, "network namespaces are unavailable: "+p.Tail())
 		}
 		program, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", p.PID())) // unshare execs sleep
 		return string(program) == "sleep\n", fmt.Sprint(err)
@@ -126,7 +126,7 @@ func (n *node) throttle(bytesPerSecond int) (undo func()) {
 	err := bridge.tryRun(fmt.Sprintf("tc qdisc add %s tbf rate %dbps burst 256k latency 200ms", port,
 		bytesPerSecond))
 	if err != nil {
-		harness.Missing(n.cluster.t, "traffic shaping is unavailable: "+err.Error())
+		harness.SkipUnlessCI(n.cluster.t, "traffic shaping is unavailable: "+err.Error())
 	}
 	return func() { bridge.run("tc qdisc del " + port) }
 }

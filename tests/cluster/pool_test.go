@@ -11,7 +11,7 @@ import (
 // startPool starts a php-fpm pool that uses the node's daemon.
 func (n *node) startPool() {
 	n.cluster.t.Helper()
-	n.pool = harness.StartPool(n.cluster.t, n.Dir, harness.PHP{Workers: 3, Ini: append(n.SessionIni(),
+	n.pool = harness.StartPool(n.cluster.t, n.Dir, harness.PoolConfig{Workers: 3, Ini: append(n.SessionIni(),
 		"coatcheck.lock_failure=fail", fmt.Sprint("coatcheck.lock_lease=", lease.Seconds()),
 		"coatcheck.lock_wait=5")})
 }
@@ -20,14 +20,14 @@ func (n *node) startPool() {
 // PHP does not expose the fencing token, but grant times provide the same ordering.
 func (n *node) incrementViaPHP(session string, base time.Duration, op *operation) {
 	p := n.pool.Get(session, "cluster_count.php")
-	if p.Facts["started"] == true {
+	if p.Fields["started"] == true {
 		op.granted = time.Duration(p.Number("granted_ns")) - base
 		op.releasing = time.Duration(p.Number("releasing_ns")) - base
 		op.fence = int64(op.granted)
 		op.wrote = p.Number("n")
 		op.read = op.wrote - 1
 	}
-	if !p.Ended() || p.Warning() != "" || p.Facts["started"] != true || p.Facts["closed"] != true {
+	if !p.Completed() || p.Warning() != "" || p.Fields["started"] != true || p.Fields["closed"] != true {
 		op.outcome = classifyWarning(p)
 		op.detail = p.String()
 	}
@@ -35,11 +35,11 @@ func (n *node) incrementViaPHP(session string, base time.Duration, op *operation
 
 // classifyWarning maps a PHP warning to an outcome. A write is indeterminate only if the warning
 // says so, which lets the checker catch writes that were reported as failed but applied.
-func classifyWarning(p *harness.Page) outcome {
+func classifyWarning(p *harness.Response) outcome {
 	w := p.Warning()
 	has := func(words string) bool { return strings.Contains(w, words) }
 	switch {
-	case !p.Ended() || w == "" || len(p.Facts) == 0:
+	case !p.Completed() || w == "" || len(p.Fields) == 0:
 		return unexpected
 	case has("outcome unknown after attempting to write"):
 		return unknownCommit

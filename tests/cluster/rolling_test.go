@@ -31,7 +31,7 @@ func (cl *cluster) seedSessions(total int) {
 		c := cl.nodes[k%len(cl.nodes)].Dial("s")
 		wg.Go(func() {
 			for i := k; i < total; i += clients {
-				commit := harness.P("id", fmt.Sprint("filler", i), "data", data, "ttl_ms",
+				commit := harness.Params("id", fmt.Sprint("filler", i), "data", data, "ttl_ms",
 					3_600_000)
 				_, err := c.Call(cl.t.Context(), "session.commit", commit)
 				for start := time.Now(); err != nil && time.Since(start) < waitTimeout; {
@@ -63,7 +63,7 @@ func (cl *cluster) startLatencyProbe(nodes ...*node) (stop func() time.Duration)
 		clients.Go(func() {
 			for seq := 0; ctx.Err() == nil; seq++ {
 				start := time.Now()
-				_, err := c.Call(cl.t.Context(), "session.commit", harness.P("id",
+				_, err := c.Call(cl.t.Context(), "session.commit", harness.Params("id",
 					fmt.Sprint("probe", seq%(4*numGroups)), "data", "x", "ttl_ms", 3_600_000))
 				if err != nil {
 					cl.t.Errorf("a write on %s: %v", n, err)
@@ -107,8 +107,8 @@ func parallelUnlessLong(t *testing.T) {
 func (n *node) awaitReady() {
 	n.cluster.t.Helper()
 	harness.Eventually(n.cluster.t, shortOrLong(waitTimeout, 5*time.Minute), "/readyz is 200", func() (bool, string) {
-		n.MustRun()
-		status, body := n.TryPage("/readyz")
+		n.MustBeRunning()
+		status, body := n.TryAdminGet("/readyz")
 		return status == http.StatusOK, body
 	})
 }
@@ -145,7 +145,7 @@ func TestJoin_DoesNotStallClients(t *testing.T) {
 func (n *node) checkSessionCount(numSessions int) {
 	t := n.cluster.t
 	t.Helper()
-	if got := toInt64(harness.Field(t, n.Ask("server.status"), "sessions")); got < int64(numSessions) {
+	if got := toInt64(harness.Field(t, n.MustCall("server.status"), "sessions")); got < int64(numSessions) {
 		t.Errorf("%s has %d sessions, want at least %d", n, got, numSessions)
 	}
 }
@@ -200,7 +200,7 @@ func acquireLocks(c *harness.Client) (names []string) {
 		if i%2 == 0 {
 			lock = append(lock, "bound", true, "lease_ms", 30_000)
 		}
-		c.Ask("lock.acquire", lock...)
+		c.MustCall("lock.acquire", lock...)
 	}
 	return names
 }
@@ -209,6 +209,6 @@ func acquireLocks(c *harness.Client) (names []string) {
 func checkLocksHeld(t testing.TB, c *harness.Client, names []string) {
 	t.Helper()
 	for _, name := range names {
-		c.Fails(client.Busy, "wait_timeout", "lock.acquire", "name", name, "token", "another's")
+		c.MustFail(client.Busy, "wait_timeout", "lock.acquire", "name", name, "token", "another's")
 	}
 }

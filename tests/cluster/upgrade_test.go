@@ -135,7 +135,7 @@ func TestRollingUpgrade_AndRollback(t *testing.T) {
 	parallelUnlessLong(t)
 	next := buildNextVersion(t)
 	cl := startCluster(t, config{netns: true, php: true})
-	current := cl.nodes[0].Program
+	current := cl.nodes[0].Binary
 	sessions := shortOrLong(10_000, 384<<10)
 	cl.seedSessions(sessions)
 	// A client of the restarting node may hold a session lock until its lease expires.
@@ -186,7 +186,7 @@ func replaceBinary(w *workload, n *node, binary string, wipeData bool) {
 		if wipeData {
 			harness.Must(t, os.RemoveAll(n.dataDir()))
 		}
-		n.Program = binary
+		n.Binary = binary
 		n.start()
 		n.awaitReady()
 	})
@@ -200,7 +200,7 @@ func replaceBinary(w *workload, n *node, binary string, wipeData bool) {
 	}
 	checkLocksHeld(t, client, locks)
 	for _, name := range locks {
-		if client.Ask("lock.release", "name", name, "token", "mine") != true {
+		if client.MustCall("lock.release", "name", name, "token", "mine") != true {
 			t.Errorf("the holder could not release lock %s", name)
 		}
 	}

@@ -34,23 +34,23 @@ func TestRedisWatch(t *testing.T) {
 			other := harness.DialRedis(t, cl.nodes[(i+1)%len(cl.nodes)].Path("resp"))
 			for _, modification := range []string{"SET k 1", "EXPIRE k 1000", "DEL k", "FLUSHDB"} {
 				awaitWatchedCommit(t, c, "k", "1")
-				wantReply(t, c.Ask("WATCH", "k"), "+OK")
+				wantReply(t, c.DoString("WATCH", "k"), "+OK")
 				other.Do(strings.Fields(modification)...)
 				wantReply(t, c.Transact("SET", "k", "2"), "*null")
 			}
-			wantReply(t, c.Ask("WATCH", "k"), "+OK")
-			wantReply(t, other.Ask("HSET", "k", "f", "1"), ":1")
-			wantReply(t, other.Ask("DEL", "k"), ":1")
+			wantReply(t, c.DoString("WATCH", "k"), "+OK")
+			wantReply(t, other.DoString("HSET", "k", "f", "1"), ":1")
+			wantReply(t, other.DoString("DEL", "k"), ":1")
 			wantReply(t, c.Transact("SET", "k", "2"), "*null")
-			wantReply(t, c.Ask("EXISTS", "k"), ":0")
+			wantReply(t, c.DoString("EXISTS", "k"), ":0")
 		}
 	})
 
 	t.Run("keys of several groups", func(t *testing.T) {
 		c := harness.DialRedis(t, cl.nodes[0].Path("resp"))
-		wantReply(t, c.Ask("WATCH", "a", "b", "c", "d"), "+OK")
+		wantReply(t, c.DoString("WATCH", "a", "b", "c", "d"), "+OK")
 		wantReply(t, c.Transact("SET", "a", "1"), "-CROSSSLOT")
-		wantReply(t, c.Ask("EXISTS", "a"), ":0")
+		wantReply(t, c.DoString("EXISTS", "a"), ":0")
 	})
 
 	t.Run("Drupal lock", func(t *testing.T) {
@@ -68,16 +68,16 @@ func TestRedisWatch(t *testing.T) {
 		for i := range 2 * numGroups {
 			key := fmt.Sprint("failover", i)
 			watchers[key] = harness.DialRedis(t, cl.nodes[0].Path("resp"))
-			wantReply(t, watchers[key].Ask("WATCH", key), "+OK")
-			wantReply(t, other.Ask("SETNX", key, "1"), ":1")
-			wantReply(t, other.Ask("DEL", key), ":1")
+			wantReply(t, watchers[key].DoString("WATCH", key), "+OK")
+			wantReply(t, other.DoString("SETNX", key, "1"), ":1")
+			wantReply(t, other.DoString("DEL", key), ":1")
 		}
 		cl.nodes[2].Kill()
 		cl.awaitBalanced(waitTimeout, cl.nodes[:2]...)
 		for key, c := range watchers {
-			wantReply(t, other.Ask("WATCH", key), "+OK") // must not revive the older watch
+			wantReply(t, other.DoString("WATCH", key), "+OK") // must not revive the older watch
 			wantReply(t, c.Transact("SET", key, "stale"), "*null")
-			wantReply(t, c.Ask("EXISTS", key), ":0")
+			wantReply(t, c.DoString("EXISTS", key), ":0")
 			awaitWatchedCommit(t, c, key, "1")
 		}
 	})

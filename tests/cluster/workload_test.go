@@ -329,11 +329,11 @@ func (c *workloadClient) runCycle(holdTime time.Duration, op *operation) {
 		c.conn = conn
 	}
 	token, acquireMethod, releaseMethod := randomHex(), "session.open", "session.commit"
-	acquire := harness.P("id", c.session.id, "token", token, "lease_ms", lease.Milliseconds(),
+	acquire := harness.Params("id", c.session.id, "token", token, "lease_ms", lease.Milliseconds(),
 		"wait_ms", 5000)
 	if c.session.isSetNXLock {
 		acquireMethod, releaseMethod = "kv.setnx", "kv.del_if_eq"
-		acquire = harness.P("key", c.session.id, "value", token, "ttl_ms", lease.Milliseconds())
+		acquire = harness.Params("key", c.session.id, "value", token, "ttl_ms", lease.Milliseconds())
 	}
 	op.invoked = c.workload.now()
 	resp, err := c.conn.Call(ctx, acquireMethod, acquire)
@@ -343,7 +343,7 @@ func (c *workloadClient) runCycle(holdTime time.Duration, op *operation) {
 		op.detail = err.Error()
 		return
 	}
-	release := harness.P("key", c.session.id, "value", token)
+	release := harness.Params("key", c.session.id, "value", token)
 	if c.session.isSetNXLock {
 		if resp != true {
 			op.outcome = busy
@@ -361,7 +361,7 @@ func (c *workloadClient) runCycle(holdTime time.Duration, op *operation) {
 			return
 		}
 		op.wrote = op.read + 1
-		release = harness.P("id", c.session.id, "token", token, "fence", op.fence,
+		release = harness.Params("id", c.session.id, "token", token, "fence", op.fence,
 			"data", []byte(strconv.Itoa(op.wrote)), "ttl_ms", 3_600_000, "release", true)
 	}
 	c.conn.Idle(ctx, holdTime)

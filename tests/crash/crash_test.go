@@ -48,8 +48,8 @@ func (d *daemon) probe() error {
 // await polls condition until it returns nil. It fails the test if the daemon exits.
 func (d *daemon) await(condition func() error) {
 	d.t.Helper()
-	harness.Eventually(d.t, harness.Patience, "the probe succeeds", func() (bool, string) {
-		d.MustRun()
+	harness.Eventually(d.t, harness.Timeout, "the probe succeeds", func() (bool, string) {
+		d.MustBeRunning()
 		err := condition()
 		return err == nil, fmt.Sprint(err)
 	})
@@ -159,7 +159,7 @@ func (w *workload) runUntilKill(d *daemon, steps int64) {
 			}
 		})
 	}
-	harness.Eventually(w.t, harness.Patience, fmt.Sprint(steps, " steps are acknowledged"), func() (bool, string) {
+	harness.Eventually(w.t, harness.Timeout, fmt.Sprint(steps, " steps are acknowledged"), func() (bool, string) {
 		return acks.Load() >= steps || w.t.Failed(), fmt.Sprint(acks.Load())
 	})
 	d.Kill()
@@ -182,7 +182,7 @@ type conn struct {
 
 // call returns the result of a request, or the code of its error.
 func (c *conn) call(method string, params ...any) (any, client.Code) {
-	result, err := c.Call(c.t.Context(), method, harness.P(params...))
+	result, err := c.Call(c.t.Context(), method, harness.Params(params...))
 	var e *client.Error
 	if errors.As(err, &e) {
 		return nil, e.Code

@@ -64,9 +64,9 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	t.Parallel()
 	disk := mountSmallDisk(t)
 	harness.Must(t, os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, 1<<20), 0o600))
-	d := newDaemon(t, filepath.Join(disk, "data"), harness.ForWorkers())
+	d := newDaemon(t, filepath.Join(disk, "data"), harness.SocketGroupSetting())
 	d.Start()
-	pool := harness.StartPool(t, d.Dir, harness.PHP{Ini: d.SessionIni()})
+	pool := harness.StartPool(t, d.Dir, harness.PoolConfig{Ini: d.SessionIni()})
 	for _, id := range []string{"stays", "leaves"} {
 		pool.Get(id, "count.php").MustBeOK(t)
 	}
@@ -76,7 +76,7 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	rand.Read(value) // incompressible
 	put := func(n int) (e *client.Error) {
 		t.Helper()
-		_, err := c.Call(t.Context(), "kv.set", harness.P("key", fmt.Sprint(n), "value", value))
+		_, err := c.Call(t.Context(), "kv.set", harness.Params("key", fmt.Sprint(n), "value", value))
 		if err != nil && !errors.As(err, &e) {
 			t.Fatal(err)
 		}
@@ -93,22 +93,22 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	if next := put(n + 1); next == nil || next.Code != client.Unavailable {
 		t.Errorf("subsequent write: error = %v, want unavailable", next)
 	}
-	if c.Ask("kv.get", "key", fmt.Sprint(n+1)) != nil {
+	if c.MustCall("kv.get", "key", fmt.Sprint(n+1)) != nil {
 		t.Error("a rejected write was applied")
 	}
-	status, body := d.TryPage("/readyz")
+	status, body := d.TryAdminGet("/readyz")
 	if status != http.StatusServiceUnavailable {
 		t.Errorf("/readyz status = %d, want 503", status)
 	}
 	assertContains(t, body, "no space left on device")
-	d.Says("journal write failed; rejecting writes until it recovers")
+	d.AwaitLog("journal write failed; rejecting writes until it recovers")
 
 	checkReadable := func() {
 		t.Helper()
 		for _, mode := range []string{"0", "1"} {
 			for _, script := range []string{"read.php", "untouched.php"} {
 				resp := pool.Get("stays", script, "ini[session.use_strict_mode]="+mode).MustBeOK(t)
-				if data, _ := resp.Facts["data"].(map[string]any); data["n"] != 1.0 {
+				if data, _ := resp.Fields["data"].(map[string]any); data["n"] != 1.0 {
 					t.Errorf("%s read the wrong session data: %s", script, resp)
 				}
 			}
@@ -132,7 +132,7 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	for _, name := range []string{"ballast", "filler1", "filler2"} {
 		harness.Must(t, os.Remove(filepath.Join(disk, name)))
 	}
-	d.Says("journal is writable again")
+	d.AwaitLog("journal is writable again")
 	for n := range 2 {
 		if resp := pool.Get("stays", "count.php").MustBeOK(t); resp.Number("n") != n+2 {
 			t.Errorf("counter = %d, want %d", resp.Number("n"), n+2)
@@ -144,7 +144,7 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 		t.Errorf("the logout had no effect: %s", resp)
 	}
 	for i := range n {
-		if got := d.Ask("kv.get", "key", fmt.Sprint(i)); toString(got) != string(value) {
+		if got := d.MustCall("kv.get", "key", fmt.Sprint(i)); toString(got) != string(value) {
 			t.Errorf("value %d of %d was not recovered", i, n)
 		}
 	}
@@ -203,7 +203,7 @@ func TestDataDir_RejectsUnusableDirectory(t *testing.T) {
 			if tc.user != 0 {
 				harness.Must(t, os.Chown(d.Dir, nobody, nobody))
 			}
-			assertContains(t, d.Refuses(), append(tc.want, strings.TrimSuffix(dir, "/data"))...)
+			assertContains(t, d.MustFailToStart(), append(tc.want, strings.TrimSuffix(dir, "/data"))...)
 		})
 	}
 }
@@ -237,7 +237,7 @@ func TestCorruptJournal_SuggestsRepairCommand(t *testing.T) {
 	}
 	d.Start()
 	for i := range 3 {
-		d.Ask("kv.set", "key", fmt.Sprint(i), "value", "v")
+		d.MustCall("kv.set", "key", fmt.Sprint(i), "value", "v")
 	}
 	d.Kill()
 	segment := filepath.Join(d.data, "journal-0000000000000001")
@@ -245,8 +245,8 @@ func TestCorruptJournal_SuggestsRepairCommand(t *testing.T) {
 	harness.Must(t, err)
 	b[60] ^= 1 // in the first record
 	harness.Must(t, os.WriteFile(segment, b, 0o600))
-	assertContains(t, d.EndsWith(exitUnreadableData), segment, "offset ", "corrupt", "coatcheck journal repair "+d.data)
-	out, err := exec.Command(harness.Program, "journal", "repair", d.data).CombinedOutput()
+	assertContains(t, d.MustExitWith(exitUnreadableData), segment, "offset ", "corrupt", "coatcheck journal repair "+d.data)
+	out, err := exec.Command(harness.Binary, "journal", "repair", d.data).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -30,8 +30,8 @@ func BenchmarkRestart(b *testing.B) {
 		starting += d.restart(int64(sessions))
 		b.StopTimer()
 		d.Kill()
-		user += d.Ended().UserTime()
-		system += d.Ended().SystemTime()
+		user += d.ExitState().UserTime()
+		system += d.ExitState().SystemTime()
 		b.StartTimer()
 	}
 	b.ReportMetric(float64(starting)/float64(b.N), "starting/op")
@@ -61,7 +61,7 @@ func (d *daemon) restart(sessions int64) (starting int) {
 		}
 		return err
 	})
-	if n := toInt64(harness.Field(d.t, d.Ask("server.status"), "sessions")); n != sessions {
+	if n := toInt64(harness.Field(d.t, d.MustCall("server.status"), "sessions")); n != sessions {
 		d.t.Fatalf("recovered %d sessions, want %d", n, sessions)
 	}
 	return starting
@@ -76,7 +76,7 @@ func (d *daemon) seedSessions(count int) {
 	defer conn.Close()
 	responses := bufio.NewReader(conn)
 	pipeline := func(requests []byte, n int) {
-		harness.Must(d.t, conn.SetDeadline(time.Now().Add(harness.Patience)))
+		harness.Must(d.t, conn.SetDeadline(time.Now().Add(harness.Timeout)))
 		_, err := conn.Write(requests)
 		harness.Must(d.t, err)
 		for range n {

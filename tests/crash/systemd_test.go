@@ -24,7 +24,7 @@ import (
 func TestSocketActivation_RestartRefusesNoConnections(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "", "")
-	d.Listen()
+	d.EnableSocketActivation()
 	d.Start()
 	var stop atomic.Bool
 	var connects atomic.Int64
@@ -42,7 +42,7 @@ func TestSocketActivation_RestartRefusesNoConnections(t *testing.T) {
 					}
 					continue
 				}
-				increment := harness.P("key", fmt.Sprint(i))
+				increment := harness.Params("key", fmt.Sprint(i))
 				if _, err := c.Call(t.Context(), "kv.incr_by", increment); err == nil {
 					acknowledged[i]++
 				}
@@ -52,7 +52,7 @@ func TestSocketActivation_RestartRefusesNoConnections(t *testing.T) {
 	}
 	for range 5 {
 		before := connects.Load()
-		harness.Eventually(t, harness.Patience, "50 more connections are attempted", func() (bool, string) {
+		harness.Eventually(t, harness.Timeout, "50 more connections are attempted", func() (bool, string) {
 			n := connects.Load() - before
 			return n >= 50, fmt.Sprint(n)
 		})
@@ -63,7 +63,7 @@ func TestSocketActivation_RestartRefusesNoConnections(t *testing.T) {
 	t.Logf("%d connections over 5 restarts", connects.Load())
 	for i, n := range acknowledged {
 		var found int64
-		fmt.Sscan(toString(d.Ask("kv.get", "key", fmt.Sprint(i))), &found)
+		fmt.Sscan(toString(d.MustCall("kv.get", "key", fmt.Sprint(i))), &found)
 		if n == 0 || found < n {
 			t.Errorf("%d increments were acknowledged, the counter is %d", n, found)
 		}
@@ -73,7 +73,7 @@ func TestSocketActivation_RestartRefusesNoConnections(t *testing.T) {
 		t.Errorf("socket file was removed: %v", err)
 	}
 	d.Env = []string{"COATCHECK_SOCKET=DIR/other"}
-	assertContains(t, d.Refuses(), d.Socket(), "but no setting has this address", "ListenStream=")
+	assertContains(t, d.MustFailToStart(), d.Socket(), "but no setting has this address", "ListenStream=")
 }
 
 // READY=1 must not be sent before the daemon serves requests.
@@ -90,7 +90,7 @@ func TestSystemd_NotifiesReadinessAndWatchdog(t *testing.T) {
 	d.Launch()
 	await := func(want string) {
 		t.Helper()
-		notifications.SetReadDeadline(time.Now().Add(harness.Patience))
+		notifications.SetReadDeadline(time.Now().Add(harness.Timeout))
 		for got := ""; got != want; {
 			b := make([]byte, 1000)
 			n, err := notifications.Read(b)
@@ -119,7 +119,7 @@ func TestSystemd_UnitsAreValidAndHardened(t *testing.T) {
 		unit, err := os.ReadFile(filepath.Join("../../tools/systemd", name))
 		harness.Must(t, err)
 		// systemd-analyze requires the binary to exist.
-		unit = bytes.ReplaceAll(unit, []byte("/usr/bin/coatcheck"), []byte(harness.Program))
+		unit = bytes.ReplaceAll(unit, []byte("/usr/bin/coatcheck"), []byte(harness.Binary))
 		harness.Must(t, os.WriteFile(filepath.Join(dir, name), unit, 0o644))
 	}
 	for _, line := range []string{

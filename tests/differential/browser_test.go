@@ -111,7 +111,7 @@ func (b *browser) request(name string) *request {
 	}
 	go func() { r.responses <- b.fetch(address.String()) }()
 
-	harness.Must(b.t, b.control.SetDeadline(time.Now().Add(harness.Patience)))
+	harness.Must(b.t, b.control.SetDeadline(time.Now().Add(harness.Timeout)))
 	r.conn, err = b.control.Accept()
 	harness.Must(b.t, err)
 	b.requests[name] = r
@@ -202,7 +202,7 @@ func receive[T any](t *testing.T, from chan T) (value T) {
 			return value
 		}
 		t.Fatal("the request ended unexpectedly")
-	case <-time.After(harness.Patience):
+	case <-time.After(harness.Timeout):
 		t.Fatal("timed out waiting for the request")
 	}
 	return value
@@ -243,7 +243,7 @@ func (b *browser) awaitResponse(r *request) (outcome, warnings string) {
 // awaitBlockedOrDone waits until the request's operation has completed, or the kernel or the daemon
 // has queued it for a lock.
 func (b *browser) awaitBlockedOrDone(r *request) (blocked bool) {
-	harness.Eventually(b.t, harness.Patience, "the request proceeds or blocks", func() (bool, string) {
+	harness.Eventually(b.t, harness.Timeout, "the request proceeds or blocks", func() (bool, string) {
 		if len(r.states) > 0 {
 			return true, ""
 		}
@@ -261,7 +261,7 @@ func (b *browser) awaitBlockedOrDone(r *request) (blocked bool) {
 
 // countExtraWaiters returns the number of waiters on a node, less those known to be blocked.
 func (b *browser) countExtraWaiters(node int) int64 {
-	count := harness.Field(b.t, b.site.nodes[node].Ask("server.status"), "waiters").(int64)
+	count := harness.Field(b.t, b.site.nodes[node].MustCall("server.status"), "waiters").(int64)
 	for _, r := range b.requests {
 		if r.blocked && r.node == node {
 			count--
@@ -282,7 +282,7 @@ func (b *browser) checkWaiters() {
 // awaitWaiterCount waits until the node no longer counts requests that have resumed, which could
 // be mistaken for the next waiter.
 func (b *browser) awaitWaiterCount(node int) {
-	harness.Eventually(b.t, harness.Patience, "only blocked requests wait", func() (bool, string) {
+	harness.Eventually(b.t, harness.Timeout, "only blocked requests wait", func() (bool, string) {
 		extra := b.countExtraWaiters(node)
 		return extra == 0, fmt.Sprint(extra)
 	})

@@ -207,7 +207,7 @@ func runEverywhere(t *testing.T, sites []*deployment, script string) {
 }
 
 // startSite starts a single-node deployment with its own settings, and returns a browser for it.
-func startSite(t *testing.T, h handler, settings string, pools ...harness.PHP) *browser {
+func startSite(t *testing.T, h handler, settings string, pools ...harness.PoolConfig) *browser {
 	site := &deployment{name: string(h)}
 	var daemon *harness.Daemon
 	if h != files {
@@ -223,7 +223,7 @@ func startSite(t *testing.T, h handler, settings string, pools ...harness.PHP) *
 }
 
 func testWaiterOrder(t *testing.T, h handler) {
-	b := startSite(t, h, "", harness.PHP{})
+	b := startSite(t, h, "", harness.PoolConfig{})
 	b.runScript(login + `
 		a start
 		b start & | blocked
@@ -251,7 +251,7 @@ const waitsIndefinitely = login + `
 	b resume  | true active id1 {user=eve}`
 
 func testLockWait(t *testing.T, h handler) {
-	b := startSite(t, h, "", harness.PHP{Ini: []string{"coatcheck.lock_wait=0.02"}})
+	b := startSite(t, h, "", harness.PoolConfig{Ini: []string{"coatcheck.lock_wait=0.02"}})
 	if h == files {
 		b.runScript(waitsIndefinitely)
 		return
@@ -271,7 +271,7 @@ func testLockWait(t *testing.T, h handler) {
 }
 
 func testMaxHold(t *testing.T, h handler) {
-	b := startSite(t, h, "[lock]\nlease = '100ms'\nmax_hold = '1s'", harness.PHP{})
+	b := startSite(t, h, "[lock]\nlease = '100ms'\nmax_hold = '1s'", harness.PoolConfig{})
 	if h == files {
 		b.runScript(waitsIndefinitely)
 		return
@@ -286,10 +286,10 @@ func testMaxHold(t *testing.T, h handler) {
 }
 
 func testExpiry(t *testing.T, h handler) {
-	b := startSite(t, h, "", harness.PHP{Ini: []string{"session.gc_maxlifetime=1"}})
+	b := startSite(t, h, "", harness.PoolConfig{Ini: []string{"session.gc_maxlifetime=1"}})
 	b.runScript(login)
 	expiry := time.Now().Add(time.Second)
-	harness.Eventually(t, harness.Patience, "the lifetime has passed", func() (bool, string) {
+	harness.Eventually(t, harness.Timeout, "the lifetime has passed", func() (bool, string) {
 		return time.Now().Unix() > expiry.Unix(), "" // files compares whole seconds
 	})
 	b.runScript(`

@@ -190,7 +190,7 @@ func uintFromEnv(t *testing.T, name string, fallback uint64) uint64 {
 
 // startDeployments starts the files handler, and each coatcheck handler on one node and on three.
 func startDeployments(t *testing.T) (reference *deployment, candidates []*deployment) {
-	php := harness.PHP{Workers: 4, Ini: []string{"session.save_path=" + newSharedDir(t)}}
+	php := harness.PoolConfig{Workers: 4, Ini: []string{"session.save_path=" + newSharedDir(t)}}
 	reference = &deployment{name: "files", pools: []*harness.Pool{startPool(t, files, nil, php)}}
 	standalone := []*harness.Daemon{harness.StartDaemon(t, daemonSettings)}
 	for _, nodes := range [][]*harness.Daemon{standalone, startCluster(t, "", "", "")} {

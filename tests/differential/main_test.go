@@ -42,7 +42,7 @@ var copySources = sync.OnceValue(func() error {
 func docroot() string { return filepath.Join(harness.Dir, "tests/differential/www") }
 
 // startPool starts php-fpm with a session handler. The files handler ignores the daemon.
-func startPool(t *testing.T, h handler, daemon *harness.Daemon, php harness.PHP) *harness.Pool {
+func startPool(t *testing.T, h handler, daemon *harness.Daemon, php harness.PoolConfig) *harness.Pool {
 	t.Helper()
 	harness.Must(t, copySources())
 	ini := []string{
@@ -88,14 +88,14 @@ advertise = '%[4]s.%[1]d:7946'
 peer_bind = '%[4]s.%[1]d:7947'
 `, i+1, len(settings), secret, subnet))
 		node.Launch()
-		t.Cleanup(node.Kill)          // a graceful stop would wait for a leadership transfer
-		node.Says("journal replayed") // a node that joins any earlier backs off for 10 s
+		t.Cleanup(node.Kill)              // a graceful stop would wait for a leadership transfer
+		node.AwaitLog("journal replayed") // a node that joins any earlier backs off for 10 s
 		nodes = append(nodes, node)
 	}
 	for _, node := range nodes {
-		harness.Eventually(t, harness.Patience, "the node is ready", func() (bool, string) {
-			node.MustRun()
-			status, body := node.TryPage("/readyz")
+		harness.Eventually(t, harness.Timeout, "the node is ready", func() (bool, string) {
+			node.MustBeRunning()
+			status, body := node.TryAdminGet("/readyz")
 			return status == 200 && node.TryMetrics()["coatcheck_cluster_groups_led"] > 0, body
 		})
 	}

@@ -36,7 +36,7 @@ type cli struct {
 // expect checks the command's exit code, and that its output contains want.
 func (c cli) expect(code int, want string, args ...string) string {
 	c.t.Helper()
-	cmd := exec.Command(harness.Program, args...)
+	cmd := exec.Command(harness.Binary, args...)
 	cmd.Dir = c.cwd
 	cmd.Env = append(harness.Environment(),
 		"COATCHECK_SOCKET="+c.daemon.Socket(), "COATCHECK_DATA="+c.daemon.Path("data"))
@@ -61,8 +61,8 @@ func requireRoot(t *testing.T) {
 	}
 }
 
-func runAs(name string) harness.PHP {
-	return harness.PHP{Workers: 1, Conf: []string{"user=" + name}}
+func runAs(name string) harness.PoolConfig {
+	return harness.PoolConfig{Workers: 1, Conf: []string{"user=" + name}}
 }
 
 func TestSavePath_SelectsSameNamespaceEverywhere(t *testing.T) {
@@ -94,7 +94,7 @@ func TestSavePath_SelectsSameNamespaceEverywhere(t *testing.T) {
 	daemon := harness.StartDaemon(t, daemonSettings)
 	operator := cli{t: t, daemon: daemon, cwd: root}
 	for _, prefix := range []string{"", "shop"} {
-		php := harness.PHP{Workers: 1, Ini: []string{"coatcheck.prefix=" + prefix}}
+		php := harness.PoolConfig{Workers: 1, Ini: []string{"coatcheck.prefix=" + prefix}}
 		native := startPool(t, extension, daemon, php)
 		userland := startPool(t, composer, daemon, php)
 		for _, spellings := range namespaces {
@@ -118,14 +118,14 @@ func TestSavePath_SelectsSameNamespaceEverywhere(t *testing.T) {
 func TestSavePath_PoolSettings(t *testing.T) {
 	t.Parallel()
 	daemon := harness.StartDaemon(t, daemonSettings)
-	reference := startPool(t, extension, daemon, harness.PHP{Workers: 1})
+	reference := startPool(t, extension, daemon, harness.PoolConfig{Workers: 1})
 	for _, h := range []handler{extension, composer} {
 		for i, ini := range [][]string{
 			{"session.save_path=", "sys_temp_dir=/srv/site"},
 			{`session.save_path="2;0600;/srv/site/"`, "open_basedir=" + harness.Dir},
 		} {
 			id := fmt.Sprint(h, i)
-			expectCount(t, startPool(t, h, daemon, harness.PHP{Workers: 1, Ini: ini}), id, 1)
+			expectCount(t, startPool(t, h, daemon, harness.PoolConfig{Workers: 1, Ini: ini}), id, 1)
 			expectCount(t, reference, id, 2, savePath("/srv/site"))
 			expectCount(t, reference, id, 3, savePath("unix://?prefix=/srv/site"))
 		}
@@ -232,10 +232,10 @@ func TestImport_HoldsOnlyItsNamespace(t *testing.T) {
 	daemon := harness.StartDaemon(t, daemonSettings)
 	conn := daemon.Dial("s")
 	for _, prefix := range []string{"/srv/a", "/srv/b"} {
-		conn.Ask("session.exists", "id", "id", "prefix", prefix)
-		daemon.Dial("s").Ask("session.hold", "prefix", prefix)
-		conn.Fails(client.Unavailable, "starting", "session.exists", "id", "id", "prefix", prefix)
+		conn.MustCall("session.exists", "id", "id", "prefix", prefix)
+		daemon.Dial("s").MustCall("session.hold", "prefix", prefix)
+		conn.MustFail(client.Unavailable, "starting", "session.exists", "id", "id", "prefix", prefix)
 	}
-	conn.Ask("hello", "version", client.ProtocolVersion, "user", "someone-else")
-	conn.Ask("session.exists", "id", "id", "prefix", "/srv/a")
+	conn.MustCall("hello", "version", client.ProtocolVersion, "user", "someone-else")
+	conn.MustCall("session.exists", "id", "id", "prefix", "/srv/a")
 }

@@ -18,12 +18,12 @@ func TestLockFailures_AreReportedWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	s, v, a, b := expireHolderLease(t)
 	token := rand.Text()
-	s.Ask("lock.acquire", "name", "report", "token", token)
+	s.MustCall("lock.acquire", "name", "report", "token", token)
 	busy := v.get("count.php", "ini[coatcheck.lock_wait]=0.1",
 		"ini[coatcheck.lock_failure]=fail").MustWarn(t, harness.SessionHandle(v.id))
 	output := busy.Warning()
 	for _, page := range []string{"/v1/locks", "/v1/sessions", "/v1/status", "/metrics"} {
-		output += s.Page(page)
+		output += s.AdminGet(page)
 	}
 	output += a.finish().MustWarn(t, "superseded").Warning()
 	b.finish().MustBeOK(t)
@@ -75,7 +75,7 @@ func TestStatus_ReportsBusyAndIdleWorkers(t *testing.T) {
 		daemon:  "fpm = 'unix:DIR/fpm.sock'\nfpm_status = 'unix:DIR/fpm-status.sock'\n",
 	})
 	held := s.visitor().hold("count.php")
-	out, err := exec.Command(harness.Program, "status", "--socket", s.Socket()).CombinedOutput()
+	out, err := exec.Command(harness.Binary, "status", "--socket", s.Socket()).CombinedOutput()
 	require(t, err == nil, "coatcheck status: %v: %s", err, out)
 	require(t, regexp.MustCompile(`busy\W+1\b`).Match(out) &&
 		regexp.MustCompile(`idle\W+2\b`).Match(out), "want 1 busy and 2 idle workers, got:\n%s", out)

@@ -63,7 +63,7 @@ func TestChaos_KilledAndPausedWorkers(t *testing.T) {
 		c.injectFault(fault.stage, fault.pause)
 		load.awaitIncrements(1 + rand.IntN(5))
 	}
-	harness.Eventually(t, harness.Patience, "a stale write is rejected", func() (bool, string) {
+	harness.Eventually(t, harness.Timeout, "a stale write is rejected", func() (bool, string) {
 		load.mu.Lock()
 		defer load.mu.Unlock()
 		if load.superseded == 0 {

@@ -34,7 +34,7 @@ func forEachHandler(t *testing.T, cfg siteConfig, test func(*testing.T, scripted
 	})
 }
 
-func (s scriptedSite) run(v *visitor, steps string, query ...string) *harness.Page {
+func (s scriptedSite) run(v *visitor, steps string, query ...string) *harness.Response {
 	return v.get("steps.php", append(query, s.handler, "do="+steps)...)
 }
 
@@ -51,8 +51,8 @@ func (s scriptedSite) login() *visitor {
 }
 
 // successor returns the visitor with the session ID that the request ended with.
-func (s scriptedSite) successor(page *harness.Page) *visitor {
-	return &visitor{s.site, fmt.Sprint(page.Facts["id"])}
+func (s scriptedSite) successor(page *harness.Response) *visitor {
+	return &visitor{s.site, fmt.Sprint(page.Fields["id"])}
 }
 
 func (s scriptedSite) assertStored(v *visitor, want string) {
@@ -81,7 +81,7 @@ func TestReplacedID_IsEmptyAndUnwritable(t *testing.T) {
 			v := s.login()
 			next := s.successor(s.run(v, "move"))
 			page := s.run(v, "set:a:1", mode)
-			require(t, len(page.Cookies) == 0 && page.Facts["error"] == "destroyed", "%s: %s", mode, page)
+			require(t, len(page.Cookies) == 0 && page.Fields["error"] == "destroyed", "%s: %s", mode, page)
 			s.assertStored(v, "[]")
 			s.assertStored(next, `{"user":"eve"}`)
 		}
@@ -107,7 +107,7 @@ func TestLabel_IsWrittenAtomicallyWithData(t *testing.T) {
 		owner := s.start(v, "pause,set:a:1")
 		s.run(v, "unset:user,label:", noLockWait).MustWarn(t, "waiting for session")
 		owner.finish().MustBeOK(t)
-		require(t, s.Ask("session.end", "label", "eve") == int64(1), "the holder restored the data without the label")
+		require(t, s.MustCall("session.end", "label", "eve") == int64(1), "the holder restored the data without the label")
 
 		v = s.login()
 		relabel := s.start(v, "pause,label:eve2", mergeMode, mergeKeys)
@@ -115,7 +115,7 @@ func TestLabel_IsWrittenAtomicallyWithData(t *testing.T) {
 		s.run(v, "set:user:alice,label:alice", mergeMode, mergeKeys).MustBeOK(t)
 		relabel.finish().MustWarn(t, "conflict")
 		ping.finish().MustBeOK(t)
-		require(t, s.Ask("session.end", "label", "alice") == int64(1), "a stale request changed the label")
+		require(t, s.MustCall("session.end", "label", "alice") == int64(1), "a stale request changed the label")
 	})
 }
 
@@ -124,7 +124,7 @@ func TestRegenerate_DoesNotSurviveLogoutEverywhere(t *testing.T) {
 		for _, mode := range []string{"", mergeMode} {
 			for _, steps := range []string{"pause,move", "pause,copy", "move,pause", "copy,move,pause"} {
 				request := s.start(s.login(), steps+",set:a:1", mode)
-				s.Ask("session.end", "label", "eve")
+				s.MustCall("session.end", "label", "eve")
 				page := request.finish().MustWarn(t, "destroyed")
 				s.assertStored(s.successor(page), "[]")
 				s.awaitStatus("locks", 0)
@@ -172,9 +172,9 @@ func TestLockTimeout_StoresExactlyOneWrite(t *testing.T) {
 		late := s.start(v, "pause,set:seen:2", noLockWait, mergeKeys)
 		owner.finish().MustBeOK(t)
 		page := late.finish()
-		require(t, page.Facts["error"] == "conflict" && page.Number("read") == 3, "%s", page)
+		require(t, page.Fields["error"] == "conflict" && page.Number("read") == 3, "%s", page)
 		s.assertStored(v, `{"user":"alice"}`)
-		s.Says("lock holder overwrote a concurrent session write")
+		s.AwaitLog("lock holder overwrote a concurrent session write")
 	})
 }
 
@@ -186,7 +186,7 @@ func TestMerge_OnlyDeclaredKeys(t *testing.T) {
 		owner := s.start(v, "pause,set:user:bob", mergeKeys)
 		s.run(v, "set:user:alice", mergeMode, mergeKeys).MustBeOK(t)
 		page := verify.finish().MustWarn(t, "conflict")
-		require(t, page.Facts["error"] == "conflict", "%s", page)
+		require(t, page.Fields["error"] == "conflict", "%s", page)
 		ping.finish().MustBeOK(t)
 		s.assertStored(v, `{"seen":"1","user":"alice"}`)
 		owner.finish().MustBeOK(t)

@@ -21,7 +21,7 @@ func TestGuarantee1_MutualExclusion(t *testing.T) {
 	overlaps := func(setting string) (n int) {
 		marker := "marker=" + s.Path("files/marker")
 		for _, resp := range v.getConcurrently(100, 20, "detect_overlap.php", marker, setting) {
-			if resp.MustBeOK(t).Facts["exclusive"] == false {
+			if resp.MustBeOK(t).Fields["exclusive"] == false {
 				n++
 			}
 		}
@@ -36,13 +36,13 @@ func TestGuarantee2_SafeRelease(t *testing.T) {
 	t.Parallel()
 	c := harness.StartDaemon(t, "").Dial("s")
 	release := func(token string) any {
-		return c.Ask("lock.release", "name", "report", "token", token)
+		return c.MustCall("lock.release", "name", "report", "token", token)
 	}
-	c.Ask("lock.acquire", "name", "report", "token", "late", "lease_ms", 1)
-	c.Ask("lock.acquire", "name", "report", "token", "mine", "wait_ms", 60_000)
+	c.MustCall("lock.acquire", "name", "report", "token", "late", "lease_ms", 1)
+	c.MustCall("lock.acquire", "name", "report", "token", "mine", "wait_ms", 60_000)
 	require(t, release("another") == false, "another token released the lock")
 	require(t, release("late") == false, "an expired token released its successor's lock")
-	c.Fails(client.Refused, "not_holder", "lock.renew", "name", "report", "token", "another",
+	c.MustFail(client.Refused, "not_holder", "lock.renew", "name", "report", "token", "another",
 		"lease_ms", 1)
 	require(t, release("mine") == true, "the token did not release its lock")
 }
@@ -83,10 +83,10 @@ func TestGuarantee4_CrashRelease(t *testing.T) {
 		limit := 100*time.Millisecond + 3*median(afterRelease)
 		t.Logf("already waiting: %t, median latency %s, limit %s", alreadyWaiting, latency, limit)
 		require(t, latency < limit, "median latency exceeds the limit: %v", afterKill)
-		require(t, slices.Max(afterKill) < harness.Soon, "a request waited for lease expiry: %v", afterKill)
+		require(t, slices.Max(afterKill) < harness.HalfLease, "a request waited for lease expiry: %v", afterKill)
 	}
 	latency := killHolder(t, s, syscall.SIGSEGV, true)
-	require(t, latency < harness.Soon, "after a segmentation fault the next request took %s", latency)
+	require(t, latency < harness.HalfLease, "after a segmentation fault the next request took %s", latency)
 }
 
 // measureRegularRelease returns the time from resuming a lock holder until the next request on the
@@ -104,14 +104,14 @@ func measureRegularRelease(t *testing.T, s *site) time.Duration {
 func TestGuarantee5_ExplicitErrors(t *testing.T) {
 	t.Parallel()
 	c := harness.StartDaemon(t, "limits.max_frame = '64KiB'\n").Dial("s")
-	c.Ask("lock.acquire", "name", "taken", "token", "first")
-	c.Ask("kv.set", "key", "word", "value", "no number")
-	require(t, c.Ask("kv.get", "key", "missing") == nil, "a cache miss did not return nil")
-	c.Fails(client.Busy, "wait_timeout", "lock.acquire", "name", "taken", "token", "second")
-	c.Fails(client.Refused, "not_integer", "kv.incr_by", "key", "word")
-	c.Fails(client.Refused, "invalid_id", "session.open", "id", "a/b")
-	c.Fails(client.Protocol, "", "kv.get", "kee", "misspelt")
-	c.Fails(client.TooLarge, "", "kv.set", "key", "large", "value", make([]byte, 64<<10))
+	c.MustCall("lock.acquire", "name", "taken", "token", "first")
+	c.MustCall("kv.set", "key", "word", "value", "no number")
+	require(t, c.MustCall("kv.get", "key", "missing") == nil, "a cache miss did not return nil")
+	c.MustFail(client.Busy, "wait_timeout", "lock.acquire", "name", "taken", "token", "second")
+	c.MustFail(client.Refused, "not_integer", "kv.incr_by", "key", "word")
+	c.MustFail(client.Refused, "invalid_id", "session.open", "id", "a/b")
+	c.MustFail(client.Protocol, "", "kv.get", "kee", "misspelt")
+	c.MustFail(client.TooLarge, "", "kv.set", "key", "large", "value", make([]byte, 64<<10))
 }
 
 func TestGuarantee6_Durability(t *testing.T) {
@@ -130,18 +130,18 @@ func TestGuarantee6_Durability(t *testing.T) {
 func TestGuarantee7_SessionsAndLocksAreNeverEvicted(t *testing.T) {
 	t.Parallel()
 	c := harness.StartDaemon(t, "memory.limit = '2MiB'\n").Dial("s")
-	c.Ask("session.commit", "id", "visitor", "data", "n|i:1;", "ttl_ms", 60_000)
-	c.Ask("lock.acquire", "name", "report", "token", "mine")
+	c.MustCall("session.commit", "id", "visitor", "data", "n|i:1;", "ttl_ms", 60_000)
+	c.MustCall("lock.acquire", "name", "report", "token", "mine")
 	value := make([]byte, 4<<10)
 	rand.Read(value) // incompressible
 	for i := range 2000 {
-		c.Ask("kv.set", "key", fmt.Sprint(i), "value", value)
+		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", value)
 	}
-	evicted, _ := harness.Field(t, c.Ask("server.status"), "evicted").(int64)
+	evicted, _ := harness.Field(t, c.MustCall("server.status"), "evicted").(int64)
 	require(t, evicted > 0, "nothing was evicted")
-	c.Ask("kv.flush")
-	require(t, c.Ask("kv.get", "key", "1999") == nil, "nothing was flushed")
-	require(t, c.Ask("session.exists", "id", "visitor") == true, "the session was evicted")
-	require(t, c.Ask("lock.release", "name", "report", "token", "mine") == true,
+	c.MustCall("kv.flush")
+	require(t, c.MustCall("kv.get", "key", "1999") == nil, "nothing was flushed")
+	require(t, c.MustCall("session.exists", "id", "visitor") == true, "the session was evicted")
+	require(t, c.MustCall("lock.release", "name", "report", "token", "mine") == true,
 		"the lock was evicted")
 }

@@ -22,7 +22,7 @@ func TestRestart_LosesNoRequestsOrUpdates(t *testing.T) {
 			slow := s.visitor()
 			for range restarts {
 				first := slow.hold("call_in_session.php")
-				var queue []<-chan *harness.Page
+				var queue []<-chan *harness.Response
 				for range waiters {
 					queue = append(queue, slow.getAsync("count.php"))
 				}

@@ -22,7 +22,7 @@ func TestSessionLock_SerializesRequestsInFIFOOrder(t *testing.T) {
 			s := startSite(t, siteConfig{workers: tc.workers})
 			v := s.visitor()
 			first := v.hold("count.php")
-			var queue []<-chan *harness.Page
+			var queue []<-chan *harness.Response
 			for i := range tc.requests - 1 {
 				queue = append(queue, v.getAsync("count.php", tc.holdParam))
 				if i < tc.workers-1 {
@@ -51,7 +51,7 @@ func TestSessionLock_ContentionDoesNotSlowOtherSessions(t *testing.T) {
 	measure := func() time.Duration {
 		var latencies []time.Duration
 		for range 40 {
-			latencies = append(latencies, other.get("count.php").MustBeOK(t).Took)
+			latencies = append(latencies, other.get("count.php").MustBeOK(t).Latency)
 		}
 		return median(latencies)
 	}
@@ -89,7 +89,7 @@ func TestMerge_RunsConcurrentlyWithoutLostUpdates(t *testing.T) {
 	elapsed := time.Since(start)
 	t.Logf("%d requests of %v each completed in %v", requests, hold, elapsed)
 	require(t, elapsed < requests*hold, "requests were serialized: they took %v", elapsed)
-	session, _ := v.get("read.php").MustBeOK(t).Facts["data"].(map[string]any)
+	session, _ := v.get("read.php").MustBeOK(t).Fields["data"].(map[string]any)
 	keys, _ := session["keys"].(map[string]any)
 	require(t, session["n"] == 1.0 && len(keys) == requests, "session has %d keys, want %d", len(keys), requests)
 	s.awaitStatus("locks", 0)
@@ -117,7 +117,7 @@ func TestSession_16MiBRoundTrip(t *testing.T) {
 	v := s.visitor()
 	for n := range 2 { // the second request checks what the first one stored
 		resp := v.get("cluster_count.php", fmt.Sprint("size=", 16<<20)).MustBeOK(t)
-		require(t, resp.Number("n") == n+1 && resp.Facts["intact"] == true, "request %d: %s", n+1, resp)
+		require(t, resp.Number("n") == n+1 && resp.Fields["intact"] == true, "request %d: %s", n+1, resp)
 	}
 }
 
@@ -166,7 +166,7 @@ func killHolder(t *testing.T, s *site, sig syscall.Signal, alreadyWaiting bool) 
 	v := s.visitor()
 	v.get("count.php").MustBeOK(t)
 	killed := v.hold("count.php")
-	var next <-chan *harness.Page
+	var next <-chan *harness.Response
 	if alreadyWaiting {
 		next = v.getAsync("count.php")
 		s.awaitStatus("waiters", 1)
@@ -179,7 +179,7 @@ func killHolder(t *testing.T, s *site, sig syscall.Signal, alreadyWaiting bool) 
 	resp := (<-next).MustBeOK(t)
 	elapsed := time.Since(start)
 	require(t, resp.Number("n") == 2, "the killed request's change was stored: %s", resp)
-	require(t, !(<-killed.response).Ended(), "the holder was not killed")
+	require(t, !(<-killed.response).Completed(), "the holder was not killed")
 	return elapsed
 }
 
@@ -206,8 +206,8 @@ func TestRequestTerminateTimeout_ReleasesLockWithoutWriting(t *testing.T) {
 func TestSessionOpen_ZeroLeaseUsesDefault(t *testing.T) {
 	t.Parallel()
 	c := harness.StartDaemon(t, "lock.lease = '5m'\n").Dial("s")
-	c.Ask("session.open", "id", "visitor", "token", "t", "lease_ms", 0)
-	lock := c.Ask("server.locks").([]any)[0]
+	c.MustCall("session.open", "id", "visitor", "token", "t", "lease_ms", 0)
+	lock := c.MustCall("server.locks").([]any)[0]
 	holder := harness.Field(t, lock, "holders").([]any)[0]
 	remainingMs, _ := harness.Field(t, holder, "lease_left_ms").(int64)
 	remaining := time.Duration(remainingMs) * time.Millisecond

@@ -53,19 +53,19 @@ type site struct {
 // startSite starts a site and stops it during test cleanup.
 func startSite(t *testing.T, cfg siteConfig) *site {
 	t.Helper()
-	harness.NeedPHP(t)
+	harness.RequirePHP(t)
 	s := &site{
-		Daemon: harness.NewDaemon(t, "log_format = 'json'\n"+harness.ForWorkers()+cfg.daemon),
+		Daemon: harness.NewDaemon(t, "log_format = 'json'\n"+harness.SocketGroupSetting()+cfg.daemon),
 		t:      t,
 	}
 	s.Env = cfg.env
-	harness.GiveToWorkers(t, s.Path("files"))
+	harness.MkdirForWorkers(t, s.Path("files"))
 	if cfg.socketActivated {
-		s.Listen()
+		s.EnableSocketActivation()
 	}
 	s.Start()
 	ini := append(s.SessionIni(), "session.serialize_handler=php_serialize")
-	s.pool = harness.StartPool(t, s.Dir, harness.PHP{
+	s.pool = harness.StartPool(t, s.Dir, harness.PoolConfig{
 		Workers: cfg.workers, Ini: append(ini, cfg.ini...),
 		Conf: cfg.pool,
 	})
@@ -76,9 +76,9 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 func (s *site) awaitStatus(field string, value int64) {
 	s.t.Helper()
 	what := fmt.Sprint(field, " is ", value)
-	harness.Eventually(s.t, harness.Patience, what, func() (bool, string) {
-		status := s.Ask("server.status")
-		return harness.Field(s.t, status, field) == value, fmt.Sprint(status, s.Page("/v1/locks"))
+	harness.Eventually(s.t, harness.Timeout, what, func() (bool, string) {
+		status := s.MustCall("server.status")
+		return harness.Field(s.t, status, field) == value, fmt.Sprint(status, s.AdminGet("/v1/locks"))
 	})
 }
 
@@ -91,20 +91,20 @@ type visitor struct {
 // visitor returns a visitor with a random session ID.
 func (s *site) visitor() *visitor { return &visitor{s, rand.Text()} }
 
-func (v *visitor) get(script string, query ...string) *harness.Page {
+func (v *visitor) get(script string, query ...string) *harness.Response {
 	return v.s.pool.Get(v.id, script, query...)
 }
 
 // getAsync sends a request in the background.
-func (v *visitor) getAsync(script string, query ...string) <-chan *harness.Page {
-	response := make(chan *harness.Page, 1)
+func (v *visitor) getAsync(script string, query ...string) <-chan *harness.Response {
+	response := make(chan *harness.Response, 1)
 	go func() { response <- v.get(script, query...) }()
 	return response
 }
 
 // getConcurrently sends n requests with bounded concurrency and returns their responses.
-func (v *visitor) getConcurrently(n, concurrency int, script string, query ...string) []*harness.Page {
-	responses := make([]*harness.Page, n)
+func (v *visitor) getConcurrently(n, concurrency int, script string, query ...string) []*harness.Response {
+	responses := make([]*harness.Response, n)
 	slots := make(chan struct{}, concurrency)
 	var wg sync.WaitGroup
 	for i := range n {
@@ -122,7 +122,7 @@ func (v *visitor) getConcurrently(n, concurrency int, script string, query ...st
 type holder struct {
 	s          *site
 	pid        int // worker PID
-	response   <-chan *harness.Page
+	response   <-chan *harness.Response
 	resumeFile string // the script resumes once this file exists
 }
 
@@ -133,7 +133,7 @@ func (v *visitor) hold(script string, query ...string) *holder {
 	file := v.s.Path(fmt.Sprint("files/held-", v.s.held.Add(1)))
 	r := &holder{s: v.s, resumeFile: file + ".until"}
 	r.response = v.getAsync(script, append(query, "pid_file="+file, "resume_file="+r.resumeFile)...)
-	harness.Eventually(t, harness.Patience, "the request holds its session", func() (bool, string) {
+	harness.Eventually(t, harness.Timeout, "the request holds its session", func() (bool, string) {
 		content, err := os.ReadFile(file)
 		line, complete := strings.CutSuffix(string(content), "\n")
 		if err == nil && complete {
@@ -145,7 +145,7 @@ func (v *visitor) hold(script string, query ...string) *holder {
 }
 
 // finish resumes the request and returns its response.
-func (r *holder) finish() *harness.Page {
+func (r *holder) finish() *harness.Response {
 	r.s.t.Helper()
 	harness.Must(r.s.t, os.WriteFile(r.resumeFile, nil, 0o644))
 	return <-r.response
@@ -155,7 +155,7 @@ func (r *holder) finish() *harness.Page {
 func (r *holder) kill(sig syscall.Signal) {
 	r.s.t.Helper()
 	if sig == syscall.SIGSEGV {
-		r.s.pool.Crashes.Add(1)
+		r.s.pool.ExpectedCrashes.Add(1)
 	}
 	harness.Must(r.s.t, syscall.Kill(r.pid, sig))
 }
@@ -163,7 +163,7 @@ func (r *holder) kill(sig syscall.Signal) {
 // readSession returns the stored session as JSON, using a read_and_close request.
 func (v *visitor) readSession(t *testing.T, query ...string) string {
 	t.Helper()
-	data, err := json.Marshal(v.get("read.php", query...).MustBeOK(t).Facts["data"])
+	data, err := json.Marshal(v.get("read.php", query...).MustBeOK(t).Fields["data"])
 	harness.Must(t, err)
 	return string(data)
 }

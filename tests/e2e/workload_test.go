@@ -53,17 +53,17 @@ func (s *site) startWorkload(sessions, clients int, actions ...string) *workload
 }
 
 // record classifies a response and reports whether the workload has been stopped.
-func (l *workload) record(c *counter, action string, resp *harness.Page) (stopped bool) {
+func (l *workload) record(c *counter, action string, resp *harness.Response) (stopped bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	acked := false
 	switch {
-	case !resp.Ended():
+	case !resp.Completed():
 		l.killed++
 	case strings.Contains(resp.Warning(), "superseded"):
 		l.superseded++
 		return l.stopped
-	case resp.Warning() != "" || resp.Facts["started"] != true || resp.Facts["closed"] != true:
+	case resp.Warning() != "" || resp.Fields["started"] != true || resp.Fields["closed"] != true:
 		l.failed = append(l.failed, resp.String())
 	default:
 		acked = action == "count"
@@ -86,7 +86,7 @@ func (l *workload) awaitIncrements(n int) {
 		return l.acked
 	}
 	before := acked()
-	harness.Eventually(l.s.t, harness.Patience, "more increments are acknowledged", func() (bool, string) {
+	harness.Eventually(l.s.t, harness.Timeout, "more increments are acknowledged", func() (bool, string) {
 		now := acked()
 		return now >= before+n, fmt.Sprint(now, " increments, started at ", before)
 	})
@@ -101,7 +101,7 @@ func (l *workload) stopAndVerify(t *testing.T) {
 	l.clients.Wait()
 	indeterminate, stored := 0, 0
 	for _, c := range l.counters {
-		data, _ := c.get("read.php").MustBeOK(t).Facts["data"].(map[string]any)
+		data, _ := c.get("read.php").MustBeOK(t).Fields["data"].(map[string]any)
 		last, _ := data["n"].(float64)
 		n, acknowledged := int(last), len(c.counts)
 		slices.Sort(c.counts)

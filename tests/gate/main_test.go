@@ -63,15 +63,15 @@ type site struct {
 
 func startSite(t *testing.T, o options) *site {
 	t.Helper()
-	harness.NeedPHP(t)
+	harness.RequirePHP(t)
 	harness.Must(t, copyPackages())
-	d := harness.NewDaemon(t, harness.ForWorkers()+harness.GateSetting+
+	d := harness.NewDaemon(t, harness.SocketGroupSetting()+harness.GateSetting+
 		"gate.claim_timeout = '1h'\ndata = 'DIR/data'\n")
 	d.Env = o.env
 	harness.Must(t, os.CopyFS(d.Path("www"), os.DirFS(harness.Root+"/tests/gate/www")))
 	d.Start()
-	d.Says("msg=ready")
-	harness.GiveToWorkers(t, d.Path("var"))
+	d.AwaitLog("msg=ready")
+	harness.MkdirForWorkers(t, d.Path("var"))
 
 	ini := d.SessionIni()
 	autoloader := "/tests/packages/bootstrap.php"
@@ -82,7 +82,7 @@ func startSite(t *testing.T, o options) *site {
 		autoloader = "/composer/wordpress/autoload.php"
 	}
 	s := &site{Daemon: d, t: t}
-	harness.StartPool(t, d.Dir, harness.PHP{
+	harness.StartPool(t, d.Dir, harness.PoolConfig{
 		Workers: workers,
 		Ini:     append(ini, "post_max_size=64M", "error_log=DIR/var/php.log"),
 		Conf:    []string{"env[AUTOLOADER]=" + harness.Dir + autoloader, "env[TEST_ROOT]=DIR"},
@@ -196,7 +196,7 @@ func (s *site) block(session, query string) *blockedRequest {
 	pidFile := s.Path("var/" + rand.Text())
 	b := &blockedRequest{resumeFile: pidFile + ".resume"}
 	b.request = s.get(fmt.Sprintf("/?pid_file=%s&resume_file=%s&%s", pidFile, b.resumeFile, query), session)
-	harness.Eventually(s.t, harness.Patience, "the request is in PHP", func() (bool, string) {
+	harness.Eventually(s.t, harness.Timeout, "the request is in PHP", func() (bool, string) {
 		text, err := os.ReadFile(pidFile)
 		if err == nil {
 			b.pid, err = strconv.Atoi(strings.TrimSpace(string(text)))

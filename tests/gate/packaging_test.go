@@ -22,11 +22,11 @@ func TestPackagedSettings_GrantWebUserSocketAccess(t *testing.T) {
 		"COATCHECK_RESP=unix:DIR/resp.sock",
 	}
 	// As in coatcheck.service: a user outside the group www-data, with only CAP_CHOWN.
-	d.Within = strings.Fields("setpriv --reuid=64001 --regid=64001 --clear-groups " +
+	d.Wrapper = strings.Fields("setpriv --reuid=64001 --regid=64001 --clear-groups " +
 		"--pdeathsig=keep --inh-caps=+chown --ambient-caps=+chown")
 	harness.Must(t, os.Chown(d.Dir, 64001, 64001))
 	d.Start()
-	d.Says("msg=ready")
+	d.AwaitLog("msg=ready")
 
 	const probe = `$s = @stream_socket_client("unix://$argv[1]", $code, $error) or exit($error);
 		fwrite($s, $argv[2]);
@@ -38,7 +38,7 @@ func TestPackagedSettings_GrantWebUserSocketAccess(t *testing.T) {
 		{"64002", "resp.sock", "", "Permission denied"},
 	} {
 		out, err := exec.Command("setpriv", "--reuid="+c.user, "--regid="+c.user, "--clear-groups",
-			harness.Find(t, "php"), "-n", "-r", probe, d.Path(c.socket), c.request).CombinedOutput()
+			harness.RequireProgram(t, "php"), "-n", "-r", probe, d.Path(c.socket), c.request).CombinedOutput()
 		if err != nil || !strings.Contains(string(out), c.want) {
 			t.Errorf("%s as %s: got %q, %v; want %q", c.socket, c.user, out, err, c.want)
 		}

@@ -29,7 +29,7 @@ func (d *Daemon) Dial(socket string) *Client {
 
 // TryDial is like Dial, but returns the error. The caller must close the connection.
 func (d *Daemon) TryDial(socket string) (*Client, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	c, err := client.Dial(ctx, d.Path(socket), "test")
 	if err != nil {
@@ -45,13 +45,13 @@ func (d *Daemon) Call(method string, params ...any) (any, error) {
 		return nil, err
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
-	return c.Call(ctx, method, P(params...))
+	return c.Call(ctx, method, Params(params...))
 }
 
-// Ask is like Call, but fails the test on error.
-func (d *Daemon) Ask(method string, params ...any) any {
+// MustCall is like Call, but fails the test on error.
+func (d *Daemon) MustCall(method string, params ...any) any {
 	d.t.Helper()
 	result, err := d.Call(method, params...)
 	if err != nil {
@@ -60,29 +60,29 @@ func (d *Daemon) Ask(method string, params ...any) any {
 	return result
 }
 
-// P builds request parameters from alternating names and values.
-var P = client.NewParams
+// Params builds request parameters from alternating names and values.
+var Params = client.NewParams
 
-// Ask sends a request and returns its result. It fails the test on error.
-func (c *Client) Ask(method string, params ...any) any {
+// MustCall sends a request and returns its result. It fails the test on error.
+func (c *Client) MustCall(method string, params ...any) any {
 	c.t.Helper()
-	result, err := c.Call(c.t.Context(), method, P(params...))
+	result, err := c.Call(c.t.Context(), method, Params(params...))
 	if err != nil {
 		c.t.Fatalf("%s %v: %v", method, params, err)
 	}
 	return result
 }
 
-// Fails sends a request and asserts that it fails with the given code and reason. An empty reason
+// MustFail sends a request and asserts that it fails with the given code and reason. An empty reason
 // matches an error that has none.
-func (c *Client) Fails(code client.Code, reason, method string, params ...any) *client.Error {
+func (c *Client) MustFail(code client.Code, reason, method string, params ...any) *client.Error {
 	c.t.Helper()
-	result, err := c.Call(c.t.Context(), method, P(params...))
-	return Refused(c.t, fmt.Sprintf("%s %v: %v", method, params, result), err, code, reason)
+	result, err := c.Call(c.t.Context(), method, Params(params...))
+	return RequireError(c.t, fmt.Sprintf("%s %v: %v", method, params, result), err, code, reason)
 }
 
-// Refused asserts that err is a daemon error with the given code and reason, and returns it.
-func Refused(t testing.TB, what string, err error, code client.Code, reason string) *client.Error {
+// RequireError asserts that err is a daemon error with the given code and reason, and returns it.
+func RequireError(t testing.TB, what string, err error, code client.Code, reason string) *client.Error {
 	t.Helper()
 	var e *client.Error
 	if errors.As(err, &e) && e.Code == code {

@@ -25,10 +25,10 @@ type Daemon struct {
 	*Process // nil before the first start
 
 	Dir      string
-	Program  string   // path of an alternative binary; empty means the current build
+	Binary   string   // path of an alternative binary; empty means the current build
 	Settings string   // configuration file contents; DIR expands to Dir
 	Env      []string // extra environment variables; DIR expands to Dir
-	Within   []string // optional command prefix, such as nsenter
+	Wrapper  []string // optional command prefix, such as nsenter
 	User     uint32   // UID to run as; zero means the current user
 
 	t               testing.TB
@@ -67,8 +67,8 @@ func StartDaemon(t testing.TB, settings string) *Daemon {
 	return d
 }
 
-// ForWorkers returns the configuration line that grants php-fpm workers access to the socket.
-func ForWorkers() string {
+// SocketGroupSetting returns the configuration line that grants php-fpm workers access to the socket.
+func SocketGroupSetting() string {
 	if Worker == nil {
 		return ""
 	}
@@ -81,7 +81,7 @@ func (d *Daemon) Launch() {
 	expandDir := func(text string) string { return strings.ReplaceAll(text, "DIR", d.Dir) }
 	file := d.Path("coatcheck.toml")
 	Must(d.t, os.WriteFile(file, []byte(expandDir("socket = 'DIR/s'\nadmin = 'unix:DIR/admin'\n"+d.Settings)), 0o644))
-	command := append(append([]string{}, d.Within...), cmp.Or(d.Program, Program), "serve", "--config", file)
+	command := append(append([]string{}, d.Wrapper...), cmp.Or(d.Binary, Binary), "serve", "--config", file)
 	if d.inheritedSocket != nil {
 		command = append([]string{"sh", "-c", `LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@"`}, command...)
 	}
@@ -105,9 +105,9 @@ func (d *Daemon) Launch() {
 func (d *Daemon) Start() {
 	d.t.Helper()
 	d.Launch()
-	Eventually(d.t, Patience, "the daemon is ready", func() (bool, string) {
-		d.MustRun()
-		status, body := d.TryPage("/readyz")
+	Eventually(d.t, Timeout, "the daemon is ready", func() (bool, string) {
+		d.MustBeRunning()
+		status, body := d.TryAdminGet("/readyz")
 		return status == http.StatusOK, body
 	})
 }
@@ -121,23 +121,23 @@ func (d *Daemon) Restart() {
 	d.Start()
 }
 
-// MustRun fails the test if the daemon has exited.
-func (d *Daemon) MustRun() {
+// MustBeRunning fails the test if the daemon has exited.
+func (d *Daemon) MustBeRunning() {
 	d.t.Helper()
 	if !d.Running() {
 		d.t.Fatalf("daemon exited unexpectedly: %s", d.Tail())
 	}
 }
 
-// Refuses starts the daemon, asserts that it exits with code 1, and returns its error message.
-func (d *Daemon) Refuses() string {
+// MustFailToStart starts the daemon, asserts that it exits with code 1, and returns its error message.
+func (d *Daemon) MustFailToStart() string {
 	d.t.Helper()
-	return d.EndsWith(1)
+	return d.MustExitWith(1)
 }
 
-// EndsWith starts the daemon, asserts that it exits with the given code, and returns its error
+// MustExitWith starts the daemon, asserts that it exits with the given code, and returns its error
 // message.
-func (d *Daemon) EndsWith(want int) string {
+func (d *Daemon) MustExitWith(want int) string {
 	d.t.Helper()
 	d.Launch()
 	code, _ := d.Wait()
@@ -149,9 +149,9 @@ func (d *Daemon) EndsWith(want int) string {
 	return last
 }
 
-// Listen creates the client socket and passes it to the daemon at every start, like a systemd
+// EnableSocketActivation creates the client socket and passes it to the daemon at every start, like a systemd
 // socket unit.
-func (d *Daemon) Listen() {
+func (d *Daemon) EnableSocketActivation() {
 	d.t.Helper()
 	l, err := net.Listen("unix", d.Socket())
 	Must(d.t, err)
@@ -168,18 +168,18 @@ func (d *Daemon) Path(name string) string { return filepath.Join(d.Dir, name) }
 // Socket returns the path of the daemon's socket.
 func (d *Daemon) Socket() string { return d.Path("s") }
 
-// Says waits until the daemon's log contains text.
-func (d *Daemon) Says(text string) {
+// AwaitLog waits until the daemon's log contains text.
+func (d *Daemon) AwaitLog(text string) {
 	d.t.Helper()
-	Eventually(d.t, Patience, fmt.Sprintf("the log contains %q", text), func() (bool, string) {
+	Eventually(d.t, Timeout, fmt.Sprintf("the log contains %q", text), func() (bool, string) {
 		return strings.Contains(d.Log(), text), d.Tail()
 	})
 }
 
-// TryPage sends a GET request to the admin endpoint. On a transport error, status is 0 and body is
+// TryAdminGet sends a GET request to the admin endpoint. On a transport error, status is 0 and body is
 // the error message.
-func (d *Daemon) TryPage(path string) (status int, body string) {
-	httpClient := &http.Client{Timeout: Patience, Transport: &http.Transport{
+func (d *Daemon) TryAdminGet(path string) (status int, body string) {
+	httpClient := &http.Client{Timeout: Timeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", d.Path("admin"))
@@ -197,10 +197,10 @@ func (d *Daemon) TryPage(path string) (status int, body string) {
 	return r.StatusCode, string(content)
 }
 
-// Page returns the body of an admin response. It fails the test unless the status is 200.
-func (d *Daemon) Page(path string) string {
+// AdminGet returns the body of an admin response. It fails the test unless the status is 200.
+func (d *Daemon) AdminGet(path string) string {
 	d.t.Helper()
-	status, body := d.TryPage(path)
+	status, body := d.TryAdminGet(path)
 	if status != http.StatusOK {
 		d.t.Fatalf("%s: %d %s", path, status, body)
 	}
@@ -210,7 +210,7 @@ func (d *Daemon) Page(path string) string {
 // TryMetrics scrapes /metrics and returns the samples, keyed by name and labels. It returns nil if
 // the scrape fails.
 func (d *Daemon) TryMetrics() (metrics map[string]float64) {
-	status, body := d.TryPage("/metrics")
+	status, body := d.TryAdminGet("/metrics")
 	if status != http.StatusOK {
 		return nil
 	}
@@ -240,17 +240,17 @@ func (d *Daemon) Metric(name string) float64 {
 // AwaitMetric waits until a metric equals value.
 func (d *Daemon) AwaitMetric(name string, value float64) {
 	d.t.Helper()
-	Eventually(d.t, Patience, fmt.Sprintf("%s is %v", name, value), func() (bool, string) {
+	Eventually(d.t, Timeout, fmt.Sprintf("%s is %v", name, value), func() (bool, string) {
 		n := d.Metric(name)
 		return n == value, fmt.Sprint(n)
 	})
 }
 
-// Resident returns the daemon's resident memory in bytes.
-func (d *Daemon) Resident() int64 { return d.readMemoryStat("VmRSS") }
+// RSS returns the daemon's resident memory in bytes.
+func (d *Daemon) RSS() int64 { return d.readMemoryStat("VmRSS") }
 
-// Peak returns the daemon's peak resident memory in bytes.
-func (d *Daemon) Peak() int64 { return d.readMemoryStat("VmHWM") }
+// PeakRSS returns the daemon's peak resident memory in bytes.
+func (d *Daemon) PeakRSS() int64 { return d.readMemoryStat("VmHWM") }
 
 func (d *Daemon) readMemoryStat(field string) int64 {
 	d.t.Helper()

@@ -35,7 +35,7 @@ import (
 var (
 	Root      string     // repository root
 	Dir       string     // world-readable parent of all temporary files
-	Program   string     // path of the coatcheck binary
+	Binary    string     // path of the coatcheck binary
 	Extension string     // path of a copy of the PHP extension; empty if it is not built
 	Scripts   string     // a copy of tests/php
 	Worker    *user.User // user of php-fpm workers; nil means the current user
@@ -67,7 +67,7 @@ func setUp() (err error) {
 			}
 		}
 	}
-	Program, Scripts = filepath.Join(Dir, "coatcheck"), filepath.Join(Dir, "php")
+	Binary, Scripts = filepath.Join(Dir, "coatcheck"), filepath.Join(Dir, "php")
 	return errors.Join(
 		os.Chmod(Dir, 0o755), os.CopyFS(Scripts, os.DirFS(filepath.Join(Root, "tests/php"))), copyExtension(), buildDaemon(),
 	)
@@ -85,7 +85,7 @@ func copyExtension() error {
 
 // buildDaemon uses the compiler flags of `make build` in order to share its build cache.
 func buildDaemon() error {
-	args, cgo := []string{"build", "-trimpath", "-ldflags=-s", "-o", Program}, "CGO_ENABLED=0"
+	args, cgo := []string{"build", "-trimpath", "-ldflags=-s", "-o", Binary}, "CGO_ENABLED=0"
 	if os.Getenv("COATCHECK_TEST_RACE") != "" {
 		args = append(args, "-race")
 		cgo = "CGO_ENABLED=1"
@@ -99,8 +99,8 @@ func buildDaemon() error {
 	return nil
 }
 
-// Missing skips a test whose prerequisite is unavailable. In CI it fails the test instead.
-func Missing(t testing.TB, reason string) {
+// SkipUnlessCI skips a test whose prerequisite is unavailable. In CI it fails the test instead.
+func SkipUnlessCI(t testing.TB, reason string) {
 	t.Helper()
 	if os.Getenv("CI") != "" {
 		t.Fatal(reason)
@@ -108,9 +108,9 @@ func Missing(t testing.TB, reason string) {
 	t.Skip(reason)
 }
 
-// Find returns the path of the first installed program in names. If there is none, it skips the
+// RequireProgram returns the path of the first installed program in names. If there is none, it skips the
 // test, or fails it in CI.
-func Find(t testing.TB, names ...string) string {
+func RequireProgram(t testing.TB, names ...string) string {
 	t.Helper()
 	for _, name := range names {
 		for _, dir := range []string{"", "/usr/sbin/", "/usr/local/sbin/"} {
@@ -119,7 +119,7 @@ func Find(t testing.TB, names ...string) string {
 			}
 		}
 	}
-	Missing(t, names[0]+" is not installed: run tools/install.sh test")
+	SkipUnlessCI(t, names[0]+" is not installed: run tools/install.sh test")
 	return ""
 }
 
@@ -134,8 +134,8 @@ func NewDir(t testing.TB) string {
 	return dir
 }
 
-// GiveToWorkers creates dir if necessary and makes it writable by php-fpm workers.
-func GiveToWorkers(t testing.TB, dir string) {
+// MkdirForWorkers creates dir if necessary and makes it writable by php-fpm workers.
+func MkdirForWorkers(t testing.TB, dir string) {
 	t.Helper()
 	Must(t, os.MkdirAll(dir, 0o755))
 	if Worker != nil {

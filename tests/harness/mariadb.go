@@ -11,9 +11,9 @@ import (
 // socket. The user root has no password.
 func StartMariaDB(t testing.TB) string {
 	t.Helper()
-	install, server := Find(t, "mariadb-install-db"), Find(t, "mariadbd")
+	install, server := RequireProgram(t, "mariadb-install-db"), RequireProgram(t, "mariadbd")
 	dir := NewDir(t)
-	GiveToWorkers(t, dir)
+	MkdirForWorkers(t, dir)
 	command := func(program string, args ...string) *exec.Cmd {
 		// A starting server deletes the temporary tables in its tmpdir, so it must not be shared.
 		common := []string{"--no-defaults", "--datadir=" + filepath.Join(dir, "db"), "--tmpdir=" + dir, "--innodb-log-file-size=8M"}
@@ -37,7 +37,7 @@ func StartMariaDB(t testing.TB) string {
 // AwaitSocket waits until the process accepts connections on a Unix socket.
 func (p *Process) AwaitSocket(t testing.TB, socket string) {
 	t.Helper()
-	Eventually(t, Patience, socket+" accepts connections", func() (bool, string) {
+	Eventually(t, Timeout, socket+" accepts connections", func() (bool, string) {
 		if !p.Running() {
 			t.Fatalf("%s exited before it listened on %s", p.cmd.Path, socket)
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 
-// PHP configures a php-fpm pool. In Ini and Conf, DIR expands to the pool's directory.
-type PHP struct {
+// PoolConfig configures a php-fpm pool. In Ini and Conf, DIR expands to the pool's directory.
+type PoolConfig struct {
 	Workers    int      // defaults to 4
 	Ini        []string // lines of php.ini
 	Conf       []string // lines of the pool's configuration
@@ -28,17 +28,17 @@ type PHP struct {
 // Pool is a php-fpm pool behind an HTTP server. An unexpected worker crash fails the test.
 type Pool struct {
 	*Process
-	Web     *httptest.Server
-	Crashes atomic.Int32 // number of crashes that the test causes deliberately
+	Web             *httptest.Server
+	ExpectedCrashes atomic.Int32 // number of crashes that the test causes deliberately
 }
 
-// NeedPHP skips the test if php-fpm or the extension is missing.
-func NeedPHP(t testing.TB) {
+// RequirePHP skips the test if php-fpm or the extension is missing.
+func RequirePHP(t testing.TB) {
 	t.Helper()
-	Find(t, "php8.2", "php")
-	Find(t, "php-fpm8.2", "php-fpm")
+	RequireProgram(t, "php8.2", "php")
+	RequireProgram(t, "php-fpm8.2", "php-fpm")
 	if Extension == "" {
-		Missing(t, "the extension is not built: run make ext")
+		SkipUnlessCI(t, "the extension is not built: run make ext")
 	}
 }
 
@@ -55,9 +55,9 @@ func (d *Daemon) SessionIni() []string {
 
 // StartPool starts php-fpm on DIR/fpm.sock and waits until it is ready. Call it after starting the
 // daemon: cleanup runs in reverse order, so exiting workers can still write their sessions.
-func StartPool(t testing.TB, dir string, p PHP) *Pool {
+func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {
 	t.Helper()
-	NeedPHP(t)
+	RequirePHP(t)
 	if p.Workers == 0 {
 		p.Workers = 4
 	}
@@ -77,7 +77,7 @@ func StartPool(t testing.TB, dir string, p PHP) *Pool {
 		text := strings.ReplaceAll(strings.Join(lines, "\n")+"\n", "DIR", dir)
 		Must(t, os.WriteFile(file, []byte(text), 0o644))
 	}
-	cmd := exec.Command(Find(t, "php-fpm8.2", "php-fpm"), "-F", "-y", conf, "-c", ini)
+	cmd := exec.Command(RequireProgram(t, "php-fpm8.2", "php-fpm"), "-F", "-y", conf, "-c", ini)
 	cmd.Env = Environment()
 	if !p.Extensions {
 		cmd.Env = append(cmd.Env, "PHP_INI_SCAN_DIR=")
@@ -87,7 +87,7 @@ func StartPool(t testing.TB, dir string, p PHP) *Pool {
 	pool.Process = StartProcess(t, log, cmd)
 	address := "unix:" + filepath.Join(dir, "fpm.sock")
 	handler := pool.startHTTPServer(t, demoserver.Config{FPMAddress: address, Docroot: p.Docroot, Fallback: p.Fallback})
-	Eventually(t, Patience, "php-fpm responds to a ping", func() (bool, string) {
+	Eventually(t, Timeout, "php-fpm responds to a ping", func() (bool, string) {
 		err := handler.Ping(context.Background())
 		return err == nil, fmt.Sprint(err, "\n", pool.Tail())
 	})
@@ -97,8 +97,8 @@ func StartPool(t testing.TB, dir string, p PHP) *Pool {
 func (p *Pool) checkCrashes(t testing.TB) {
 	t.Helper()
 	for _, signal := range []string{"SIGSEGV", "SIGABRT", "SIGBUS"} {
-		if n := strings.Count(p.Log(), signal); n > int(p.Crashes.Load()) {
-			t.Errorf("%d workers died of %s, want at most %d:\n%s", n, signal, p.Crashes.Load(), p.Tail())
+		if n := strings.Count(p.Log(), signal); n > int(p.ExpectedCrashes.Load()) {
+			t.Errorf("%d workers died of %s, want at most %d:\n%s", n, signal, p.ExpectedCrashes.Load(), p.Tail())
 		}
 	}
 }

@@ -17,10 +17,10 @@ import (
 
 // Timeouts are generous because a loaded machine can stall any process for seconds.
 const (
-	// Patience bounds the wait for anything that must happen eventually.
-	Patience = 60 * time.Second
-	// Soon bounds operations that must not wait for lease expiry. It is half the default lease.
-	Soon = 15 * time.Second
+	// Timeout bounds the wait for anything that must happen eventually.
+	Timeout = 60 * time.Second
+	// HalfLease bounds operations that must not wait for lease expiry. It is half the default lease.
+	HalfLease = 15 * time.Second
 )
 
 // Eventually polls condition until it succeeds. On timeout it fails the test and reports the last
@@ -102,8 +102,8 @@ func (p *Process) Running() bool {
 	}
 }
 
-// Ended returns the exit status and resource usage. The process must have exited.
-func (p *Process) Ended() *os.ProcessState { return p.cmd.ProcessState }
+// ExitState returns the exit status and resource usage. The process must have exited.
+func (p *Process) ExitState() *os.ProcessState { return p.cmd.ProcessState }
 
 // Signal sends a signal. It is a no-op if the process has exited.
 func (p *Process) Signal(s syscall.Signal) {
@@ -117,7 +117,7 @@ func (p *Process) Wait() (code int, exited bool) {
 	select {
 	case <-p.exited:
 		return p.cmd.ProcessState.ExitCode(), true
-	case <-time.After(Patience):
+	case <-time.After(Timeout):
 		p.Kill()
 		return -1, false
 	}
@@ -140,7 +140,7 @@ func (p *Process) Kill() {
 func (p *Process) Pause(t testing.TB) {
 	t.Helper()
 	p.Signal(syscall.SIGSTOP)
-	Eventually(t, Patience, "the process has stopped", func() (bool, string) {
+	Eventually(t, Timeout, "the process has stopped", func() (bool, string) {
 		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", p.PID()))
 		if err != nil || len(threads) == 0 {
 			t.Fatalf("process %d has no threads: %v", p.PID(), err)

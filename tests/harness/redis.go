@@ -20,9 +20,9 @@ func StartRedis(t testing.TB) string {
 	t.Helper()
 	dir := NewDir(t)
 	socket := filepath.Join(dir, "redis.sock")
-	p := StartProcess(t, filepath.Join(dir, "redis.log"), exec.Command(Find(t, "redis-server"), "--port", "0",
+	p := StartProcess(t, filepath.Join(dir, "redis.log"), exec.Command(RequireProgram(t, "redis-server"), "--port", "0",
 		"--unixsocket", socket, "--save", "", "--appendonly", "no", "--dir", dir, "--databases", "65536"))
-	Eventually(t, Patience, "redis-server accepts connections", func() (bool, string) {
+	Eventually(t, Timeout, "redis-server accepts connections", func() (bool, string) {
 		c, err := net.Dial("unix", socket)
 		if err != nil {
 			return false, p.Tail()
@@ -54,7 +54,7 @@ func (d *Daemon) Redis(user string) *Redis {
 	d.t.Helper()
 	c := DialRedis(d.t, d.Path("resp"))
 	if user != "" {
-		if reply := c.Ask("AUTH", user, user); reply != "+OK" {
+		if reply := c.DoString("AUTH", user, user); reply != "+OK" {
 			d.t.Fatalf("AUTH %s: %s", user, reply)
 		}
 	}
@@ -74,7 +74,7 @@ func Command(args ...string) string {
 // Send writes raw bytes to the connection.
 func (c *Redis) Send(bytes string) {
 	c.T.Helper()
-	c.SetDeadline(time.Now().Add(Patience))
+	c.SetDeadline(time.Now().Add(Timeout))
 	if _, err := io.WriteString(c, bytes); err != nil {
 		c.T.Fatalf("send: %v", err)
 	}
@@ -87,16 +87,16 @@ func (c *Redis) Do(args ...string) Reply {
 	return c.Reply()
 }
 
-// Ask sends a command and returns its reply as text.
-func (c *Redis) Ask(args ...string) string {
+// DoString sends a command and returns its reply as text.
+func (c *Redis) DoString(args ...string) string {
 	c.T.Helper()
 	return c.Do(args...).String()
 }
 
-// Rest reads until the server closes the connection.
-func (c *Redis) Rest() string {
+// ReadUntilClosed reads until the server closes the connection.
+func (c *Redis) ReadUntilClosed() string {
 	c.T.Helper()
-	c.SetReadDeadline(time.Now().Add(Patience))
+	c.SetReadDeadline(time.Now().Add(Timeout))
 	data, err := io.ReadAll(c.r)
 	if err != nil && !errors.Is(err, syscall.ECONNRESET) {
 		c.T.Fatalf("connection was not closed: %v, after reading %.200q", err, data)

@@ -10,24 +10,24 @@ import (
 	"time"
 )
 
-// Page is the HTTP response of a script in tests/php.
-type Page struct {
+// Response is the HTTP response of a script in tests/php.
+type Response struct {
 	Err     error // transport error, if any
 	Status  int
 	Body    string
 	Cookies []*http.Cookie
-	Took    time.Duration
-	Facts   map[string]any // the JSON object that the script passed to respond()
+	Latency time.Duration
+	Fields  map[string]any // the JSON object that the script passed to respond()
 }
 
-var httpClient = &http.Client{Timeout: Patience, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
+var httpClient = &http.Client{Timeout: Timeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 
 // Get requests a script with the given session ID. Query parameters of the form ini[name]=value
 // override PHP settings.
-func (p *Pool) Get(session, script string, query ...string) *Page {
+func (p *Pool) Get(session, script string, query ...string) *Response {
 	start := time.Now()
-	page := &Page{Facts: make(map[string]any)}
-	defer func() { page.Took = time.Since(start) }()
+	page := &Response{Fields: make(map[string]any)}
+	defer func() { page.Latency = time.Since(start) }()
 	r, err := http.NewRequest(http.MethodGet, p.Web.URL+"/"+script+"?"+strings.Join(query, "&"),
 		nil)
 	if err != nil {
@@ -47,22 +47,22 @@ func (p *Pool) Get(session, script string, query ...string) *Page {
 	page.Cookies = response.Cookies()
 	for line := range strings.Lines(page.Body) {
 		if strings.HasPrefix(line, "{") {
-			json.Unmarshal([]byte(line), &page.Facts)
+			json.Unmarshal([]byte(line), &page.Fields)
 		}
 	}
 	return page
 }
 
-func (p *Page) String() string {
+func (p *Response) String() string {
 	return fmt.Sprintf("status %d, error %v, after %s:\n%.2000s", p.Status, p.Err,
-		p.Took.Round(time.Millisecond), p.Body)
+		p.Latency.Round(time.Millisecond), p.Body)
 }
 
-// Ended reports whether a complete response with status 200 was received.
-func (p *Page) Ended() bool { return p.Err == nil && p.Status == http.StatusOK }
+// Completed reports whether a complete response with status 200 was received.
+func (p *Response) Completed() bool { return p.Err == nil && p.Status == http.StatusOK }
 
 // Warning returns PHP's first warning or error, or "".
-func (p *Page) Warning() string {
+func (p *Response) Warning() string {
 	for line := range strings.Lines(p.Body) {
 		for _, kind := range []string{"Warning", "Notice", "Deprecated", "Fatal error", "PHP "} {
 			if strings.HasPrefix(line, kind) {
@@ -74,24 +74,24 @@ func (p *Page) Warning() string {
 }
 
 // Number returns a numeric field of the response, or -1 if there is none.
-func (p *Page) Number(name string) int {
-	if n, ok := p.Facts[name].(float64); ok {
+func (p *Response) Number(name string) int {
+	if n, ok := p.Fields[name].(float64); ok {
 		return int(n)
 	}
 	return -1
 }
 
 // MustBeOK asserts that the script completed without warnings.
-func (p *Page) MustBeOK(t testing.TB) *Page {
+func (p *Response) MustBeOK(t testing.TB) *Response {
 	t.Helper()
-	if !p.Ended() || p.Warning() != "" {
+	if !p.Completed() || p.Warning() != "" {
 		t.Fatalf("want status 200 without warnings, got %s", p)
 	}
 	return p
 }
 
 // MustWarn asserts that PHP's first warning contains all the given substrings.
-func (p *Page) MustWarn(t testing.TB, parts ...string) *Page {
+func (p *Response) MustWarn(t testing.TB, parts ...string) *Response {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(p.Warning(), part) {

@@ -12,9 +12,9 @@ import (
 // Drupal does. It fails the test if a client renews or releases a lock that is not its own.
 func CheckDrupalLock(t testing.TB, sockets ...string) {
 	t.Helper()
-	php := Find(t, "php")
+	php := RequireProgram(t, "php")
 	script := filepath.Join(Root, "tests/resp/php/drupal_lock.php")
-	ctx, cancel := context.WithTimeout(t.Context(), 3*Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*Timeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i := range 6 {
@@ -31,8 +31,8 @@ func CheckDrupalLock(t testing.TB, sockets ...string) {
 // Transact runs one command between MULTI and EXEC, and returns the reply to EXEC as text.
 func (c *Redis) Transact(args ...string) string {
 	c.T.Helper()
-	if got := c.Ask("MULTI") + c.Ask(args...); got != "+OK+QUEUED" {
+	if got := c.DoString("MULTI") + c.DoString(args...); got != "+OK+QUEUED" {
 		c.T.Fatalf("queue %v: %s", args, got)
 	}
-	return c.Ask("EXEC")
+	return c.DoString("EXEC")
 }

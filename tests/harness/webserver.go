@@ -46,7 +46,7 @@ http {
 	conf += cfg.render(t, "nginx",
 		"listen 80;", "listen unix:@WEB@/h2.sock http2; listen unix:@WEB@/web.sock;",
 		"include fastcgi_params;", "include /etc/nginx/fastcgi_params;") + "}\n"
-	cmd := exec.Command(Find(t, "nginx"), "-c", dir+"/conf", "-e", "stderr")
+	cmd := exec.Command(RequireProgram(t, "nginx"), "-c", dir+"/conf", "-e", "stderr")
 	return startWebServer(t, dir, conf, cmd, "web.sock", "h2.sock")
 }
 
@@ -59,7 +59,7 @@ func StartCaddy(t testing.TB, cfg WebConfig) *WebServer {
 		"http://127.0.0.1:8130 {", "http:// {",
 		"127.0.0.1:8130", "unix/@WEB@/pass.sock",
 		"bind 127.0.0.1", "bind unix/@WEB@/pass.sock")
-	cmd := exec.Command(Find(t, "caddy"), "run", "--adapter", "caddyfile", "--config", dir+"/conf")
+	cmd := exec.Command(RequireProgram(t, "caddy"), "run", "--adapter", "caddyfile", "--config", dir+"/conf")
 	cmd.Env = append(Environment(), "HOME="+dir, "XDG_DATA_HOME="+dir, "XDG_CONFIG_HOME="+dir)
 	return startWebServer(t, dir, conf, cmd, "web.sock", "pass.sock")
 }
@@ -94,7 +94,7 @@ func startWebServer(t testing.TB, dir, conf string, cmd *exec.Cmd, sockets ...st
 		}
 	})
 	for _, socket := range sockets {
-		Eventually(t, Patience, "the web server listens", func() (bool, string) {
+		Eventually(t, Timeout, "the web server listens", func() (bool, string) {
 			if !w.Running() {
 				t.Fatal("the web server exited")
 			}
@@ -116,7 +116,7 @@ func (w *WebServer) NewHTTP2Client() *http.Client {
 }
 
 func (w *WebServer) newClient(socket string, protocols *http.Protocols) *http.Client {
-	return &http.Client{Timeout: Patience, Transport: &http.Transport{
+	return &http.Client{Timeout: Timeout, Transport: &http.Transport{
 		Protocols:           protocols,
 		MaxIdleConnsPerHost: 64,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {

@@ -77,7 +77,7 @@ func (s *site) incrementUntil(t *testing.T, id string, from int, stop chan struc
 // startCLI starts a coatcheck command, with its output in the process log.
 func startCLI(t *testing.T, d *harness.Daemon, args ...string) *harness.Process {
 	t.Helper()
-	cmd := exec.Command(harness.Program, append(args, "--user", harness.WorkerName(t))...)
+	cmd := exec.Command(harness.Binary, append(args, "--user", harness.WorkerName(t))...)
 	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+d.Socket(), "COATCHECK_DATA="+d.Path("data"))
 	return harness.StartProcess(t, filepath.Join(harness.NewDir(t), "log"), cmd)
 }
@@ -105,9 +105,9 @@ func startRedis(t *testing.T) (*redis.Client, string) {
 // startDaemon starts a daemon and a php-fpm pool that uses it for sessions.
 func startDaemon(t *testing.T) (d *harness.Daemon, url string) {
 	t.Helper()
-	d = harness.StartDaemon(t, "data = 'DIR/data'\n"+harness.ForWorkers())
+	d = harness.StartDaemon(t, "data = 'DIR/data'\n"+harness.SocketGroupSetting())
 	ini := append(d.SessionIni(), "session.use_strict_mode=1")
-	return d, harness.StartPool(t, harness.NewDir(t), harness.PHP{Ini: ini, Workers: 8}).Web.URL
+	return d, harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Ini: ini, Workers: 8}).Web.URL
 }
 
 // A live migration from phpredis must preserve updates, logouts and TTLs, as must the export back.
@@ -124,7 +124,7 @@ func TestImportExport_LiveRedisMigration(t *testing.T) {
 	})
 	harness.Must(t, err)
 	d, url := startDaemon(t)
-	phpredis := harness.StartPool(t, harness.NewDir(t), harness.PHP{Extensions: true, Workers: 8, Ini: []string{
+	phpredis := harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Extensions: true, Workers: 8, Ini: []string{
 		"session.save_handler=redis", `session.save_path="` + address + `"`, "redis.session.locking_enabled=1",
 		"session.use_strict_mode=1", "session.gc_maxlifetime=3600", "auto_prepend_file=" + harness.Scripts + "/prepend.php",
 	}})
@@ -142,8 +142,8 @@ func TestImportExport_LiveRedisMigration(t *testing.T) {
 	requireSuccess(t, startCLI(t, d, "import", "--dry-run", address), fmt.Sprintf("%d to copy", sessions))
 	importer := startCLI(t, d, "import", address)
 	for stored := int64(-1); !strings.Contains(importer.Log(), "reload php-fpm"); {
-		harness.Eventually(t, harness.Patience, "import progress", func() (bool, string) {
-			n := harness.Field(t, d.Ask("server.status"), "sessions").(int64)
+		harness.Eventually(t, harness.Timeout, "import progress", func() (bool, string) {
+			n := harness.Field(t, d.MustCall("server.status"), "sessions").(int64)
 			progressed := n > stored || strings.Contains(importer.Log(), "reload php-fpm")
 			stored = max(n, stored)
 			return progressed, importer.Log()
@@ -155,7 +155,7 @@ func TestImportExport_LiveRedisMigration(t *testing.T) {
 	requireSuccess(t, importer, "1 removed")
 	for i, want := range map[int]int{100: 0, sessions: 8, sessions - 1: sessions} {
 		if want == 0 {
-			if len(d.Ask("server.sessions", "id", sessionID(i)).([]any)) != 0 {
+			if len(d.MustCall("server.sessions", "id", sessionID(i)).([]any)) != 0 {
 				t.Error("a deleted session was resurrected")
 			}
 		} else if n, err := s.increment(sessionID(i)); n != want {
@@ -164,10 +164,10 @@ func TestImportExport_LiveRedisMigration(t *testing.T) {
 	}
 	close(stop)
 	wg.Wait()
-	if n := harness.Field(t, d.Ask("server.status"), "sessions"); n != int64(sessions) {
+	if n := harness.Field(t, d.MustCall("server.status"), "sessions"); n != int64(sessions) {
 		t.Errorf("%v sessions", n)
 	}
-	list := d.Ask("server.sessions", "id", sessionID(500)).([]any)
+	list := d.MustCall("server.sessions", "id", sessionID(500)).([]any)
 	if ttl := harness.Field(t, list[0], "ttl_ms").(int64); ttl < 1800_000 || ttl > 3600_000 {
 		t.Errorf("imported TTL = %d ms, want 30 to 60 minutes", ttl)
 	}
@@ -200,8 +200,8 @@ func TestImport_PreservesNewerSessions(t *testing.T) {
 func TestImportExport_FilesAndMemcached(t *testing.T) {
 	port := fmt.Sprint(20_000 + os.Getpid()%10_000)
 	dir := harness.NewDir(t)
-	harness.GiveToWorkers(t, dir)
-	cache := exec.Command(harness.Find(t, "memcached"), "-l", "127.0.0.1", "-p", port, "-u", "nobody")
+	harness.MkdirForWorkers(t, dir)
+	cache := exec.Command(harness.RequireProgram(t, "memcached"), "-l", "127.0.0.1", "-p", port, "-u", "nobody")
 	harness.StartProcess(t, filepath.Join(harness.NewDir(t), "log"), cache)
 	d, url := startDaemon(t)
 	// Like PHP, the import must ignore files owned by another user.
@@ -213,13 +213,13 @@ func TestImportExport_FilesAndMemcached(t *testing.T) {
 		{"memcached", "127.0.0.1:" + port, "memcached://127.0.0.1:" + port},
 	} {
 		t.Run(source.handler, func(t *testing.T) {
-			pool := harness.StartPool(t, harness.NewDir(t), harness.PHP{Extensions: true, Ini: []string{
+			pool := harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Extensions: true, Ini: []string{
 				"session.save_handler=" + source.handler, `session.save_path="` + source.path + `"`,
 				"auto_prepend_file=" + harness.Scripts + "/prepend.php",
 			}})
 			before, after := &site{url: pool.Web.URL}, &site{url: url}
 			id := "from" + source.handler + sessionID(1)
-			harness.Eventually(t, harness.Patience, "the old handler works", func() (bool, string) {
+			harness.Eventually(t, harness.Timeout, "the old handler works", func() (bool, string) {
 				n, err := before.increment(id)
 				return n == 2, fmt.Sprint(n, err)
 			})

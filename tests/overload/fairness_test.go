@@ -236,19 +236,19 @@ func TestAppend_InTransactionDoesNotCopyValues(t *testing.T) {
 	c := d.Redis("")
 	c.Do("SET", "large", string(randomBytes(15<<20)))
 	c.Do("SET", "zeros", string(make([]byte, 15<<20)))
-	written, resident := d.Metric("coatcheck_journal_written_bytes_total"), d.Resident()
+	written, resident := d.Metric("coatcheck_journal_written_bytes_total"), d.RSS()
 	c.Do("MULTI")
 	for range 150 {
 		c.Do("APPEND", "large", "x")
 		c.Do("APPEND", "zeros", "x")
 	}
-	if reply := c.Ask("EXEC"); !strings.HasSuffix(reply, fmt.Sprint(15<<20+150, "]")) {
+	if reply := c.DoString("EXEC"); !strings.HasSuffix(reply, fmt.Sprint(15<<20+150, "]")) {
 		t.Fatalf("unexpected end of EXEC reply: %.99s", reply[max(0, len(reply)-99):])
 	}
 	if growth := d.Metric("coatcheck_journal_written_bytes_total") - written; growth > 100_000 {
 		t.Errorf("journal grew by %v bytes", growth)
 	}
-	if growth := d.Resident() - resident; growth > 64<<20 {
+	if growth := d.RSS() - resident; growth > 64<<20 {
 		t.Errorf("RSS grew by %d MiB", growth>>20)
 	}
 }

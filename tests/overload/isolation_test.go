@@ -338,8 +338,8 @@ func timeSessionCycle(c *harness.Client, iteration int) time.Duration {
 	id := fmt.Sprint("visitor", iteration%100)
 	data := make([]byte, 4<<10)
 	start := time.Now()
-	o := c.Ask("session.open", "id", id, "token", "t", "wait_ms", 1000)
-	c.Ask("session.commit", "id", id, "token", "t", "release", true,
+	o := c.MustCall("session.open", "id", id, "token", "t", "wait_ms", 1000)
+	c.MustCall("session.commit", "id", id, "token", "t", "release", true,
 		"fence", o.(map[string]any)["fence"], "data", data, "ttl_ms", 60_000)
 	return time.Since(start)
 }

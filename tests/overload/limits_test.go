@@ -18,7 +18,7 @@ import (
 func TestConnectionLimit_RejectsWithReason(t *testing.T) {
 	d := harness.StartDaemon(t, "limits.connections = 10\nredis.connections = 10\nresp = 'unix:DIR/resp'\n[tenants.other]\nsocket = 'DIR/other'\n")
 	first := connect(t, d, "s", 9, handshake)
-	d.Dial("other").Ask("server.ping") // the limit is shared by all tenants
+	d.Dial("other").MustCall("server.ping") // the limit is shared by all tenants
 	const rejected = 300
 	connect(t, d, "s", rejected, func(nc net.Conn) error {
 		defer nc.Close()
@@ -46,7 +46,7 @@ func TestConnectionLimit_RejectsWithReason(t *testing.T) {
 	}
 	first[0].Close()
 	d.AwaitMetric("coatcheck_connections", 9)
-	d.Dial("s").Ask("server.ping")
+	d.Dial("s").MustCall("server.ping")
 }
 
 // maxBytesPerIdleConn leaves headroom over the measured 16 KiB, of which 6 KiB is goroutine stack
@@ -57,8 +57,8 @@ const maxBytesPerIdleConn = 24 << 10
 func TestIdleConnections_UseBoundedMemory(t *testing.T) {
 	const n = 9_900 // the daemon's limit is 10,000
 	d := harness.StartDaemon(t, "")
-	d.Dial("s").Ask("kv.set", "key", "k", "value", make([]byte, 32<<10))
-	before := d.Resident()
+	d.Dial("s").MustCall("kv.set", "key", "k", "value", make([]byte, 32<<10))
+	before := d.RSS()
 	connect(t, d, "s", n, func(nc net.Conn) error {
 		if err := handshake(nc); err != nil {
 			return err
@@ -74,12 +74,12 @@ func TestIdleConnections_UseBoundedMemory(t *testing.T) {
 		}
 		return readResponses(nc, 1)
 	})
-	perConn := (d.Resident() - before) / n
+	perConn := (d.RSS() - before) / n
 	t.Logf("%d bytes for each of %d idle connections", perConn, n)
 	if perConn > maxBytesPerIdleConn {
 		t.Errorf("an idle connection uses %d bytes, want at most %d", perConn, maxBytesPerIdleConn)
 	}
-	d.Dial("s").Ask("kv.get", "key", "k")
+	d.Dial("s").MustCall("kv.get", "key", "k")
 }
 
 // A slowloris attack: 1,000 clients send nothing, or trickle a message one byte at a time.
@@ -99,7 +99,7 @@ func TestMessageTimeout_DisconnectsSlowClients(t *testing.T) {
 		for _, nc := range redis {
 			nc.Write([]byte{command[i]})
 		}
-		if time.Since(start) > harness.Patience {
+		if time.Since(start) > harness.Timeout {
 			t.Fatalf("after %v, %v clients are still connected", time.Since(start), d.Metric("coatcheck_connections"))
 		}
 		<-tick.C
@@ -143,26 +143,26 @@ func TestInputBuffer_IsLimitedPerTenant(t *testing.T) {
 	for socket, header := range map[string]string{"s": string(hello()) + string(partialFrame(16<<20)), "resp": "*2\r\n$4\r\nECHO\r\n$16000000\r\n"} {
 		t.Run(socket, func(t *testing.T) {
 			d := harness.StartDaemon(t, "limits.input_buffer = '32MiB'\nresp = 'unix:DIR/resp'\n[tenants.b]\nsocket = 'DIR/b'\n")
-			before := d.Resident()
+			before := d.RSS()
 			conns := connect(t, d, socket, 500, func(nc net.Conn) error {
 				io.WriteString(nc, header)
 				nc.Write(chunk) // an error means that the daemon closed the connection
 				return nil
 			})
-			harness.Eventually(t, harness.Patience, "clients above the limit are disconnected", func() (bool, string) {
+			harness.Eventually(t, harness.Timeout, "clients above the limit are disconnected", func() (bool, string) {
 				rejected := d.Metric(`coatcheck_tenant_rejections_total{reason="input_buffer",tenant="default"}`)
 				return rejected >= 450, fmt.Sprint(rejected)
 			})
-			if growth := d.Resident() - before; growth > limit+gcHeadroom {
+			if growth := d.RSS() - before; growth > limit+gcHeadroom {
 				t.Errorf("RSS grew by %d bytes for %d bytes of input", growth, 500*len(chunk))
 			}
-			d.Dial("b").Ask("kv.set", "key", "k", "value", make([]byte, 15<<20))
+			d.Dial("b").MustCall("kv.set", "key", "k", "value", make([]byte, 15<<20))
 			for _, nc := range conns {
 				nc.Close()
 			}
 			d.AwaitMetric(`coatcheck_tenant_connections{tenant="default"}`, 0)
 			// Closing the connections must have released their quota.
-			d.Dial("s").Ask("kv.set", "key", "k", "value", make([]byte, 15<<20))
+			d.Dial("s").MustCall("kv.set", "key", "k", "value", make([]byte, 15<<20))
 			if n := strings.Count(d.Log(), "connection closed: input buffer limit reached"); n < 1 || n > 3 {
 				t.Errorf("got %d log lines, want 1 to 3", n)
 			}
@@ -181,30 +181,30 @@ func TestOutputBuffer_IsLimitedPerTenant(t *testing.T) {
 			d := harness.StartDaemon(t, "limits.output_buffer = '32MiB'\nredis.max_reply = '8MiB'\nresp = 'unix:DIR/resp'\n[tenants.b]\nsocket = 'DIR/b'\n")
 			for _, socket := range []string{"s", "b"} {
 				c := d.Dial(socket)
-				c.Ask("kv.set", "key", "k", "value", randomBytes(size))
+				c.MustCall("kv.set", "key", "k", "value", randomBytes(size))
 				c.Close()
 			}
-			before := d.Resident()
+			before := d.RSS()
 			const n = 200
 			conns := connect(t, d, socket, n, func(nc net.Conn) error {
 				_, err := io.WriteString(nc, payload)
 				return err
 			})
-			harness.Eventually(t, harness.Patience, "responses above the limit are rejected", func() (bool, string) {
+			harness.Eventually(t, harness.Timeout, "responses above the limit are rejected", func() (bool, string) {
 				rejected := d.Metric(`coatcheck_tenant_rejections_total{reason="output_buffer",tenant="default"}`)
 				return rejected >= n-limit/size, fmt.Sprint(rejected)
 			})
-			if growth := d.Resident() - before; growth > limit+gcHeadroom {
+			if growth := d.RSS() - before; growth > limit+gcHeadroom {
 				t.Errorf("RSS grew by %d bytes for %d bytes of responses", growth, n*size)
 			}
-			if v := d.Dial("b").Ask("kv.get", "key", "k"); len(v.([]byte)) != size {
+			if v := d.Dial("b").MustCall("kv.get", "key", "k"); len(v.([]byte)) != size {
 				t.Errorf("another tenant read only %d bytes", len(v.([]byte)))
 			}
 			for _, nc := range conns {
 				nc.Close()
 			}
 			d.AwaitMetric(`coatcheck_tenant_connections{tenant="default"}`, 0)
-			if v := d.Dial("s").Ask("kv.get", "key", "k"); len(v.([]byte)) != size {
+			if v := d.Dial("s").MustCall("kv.get", "key", "k"); len(v.([]byte)) != size {
 				t.Errorf("read only %d bytes after the stalled clients disconnected", len(v.([]byte)))
 			}
 			logLines := strings.Count(d.Log(), "request rejected: output buffer limit reached")
@@ -221,7 +221,7 @@ func TestWait_UnreadResponsesUseBoundedMemory(t *testing.T) {
 	const clients, waits, size = 4, 128, 15 << 20
 	d := harness.StartDaemon(t, "")
 	writer := d.Dial("s")
-	version := harness.Field(t, writer.Ask("kv.wait", "key", "k"), "version")
+	version := harness.Field(t, writer.MustCall("kv.wait", "key", "k"), "version")
 	var requests []byte
 	for range waits {
 		requests = append(requests, request("kv.wait", "key", "k", "version", version, "timeout_ms", 60_000)...)
@@ -234,13 +234,13 @@ func TestWait_UnreadResponsesUseBoundedMemory(t *testing.T) {
 		return err
 	})
 	d.AwaitMetric(`coatcheck_tenant_waiters{tenant="default"}`, clients*waits)
-	before := d.Resident()
-	writer.Ask("kv.set", "key", "k", "value", make([]byte, size))
+	before := d.RSS()
+	writer.MustCall("kv.set", "key", "k", "value", make([]byte, size))
 	d.AwaitMetric(`coatcheck_tenant_waiters{tenant="default"}`, clients*(waits-1))
 	// Allow for the value, the request that set it, and one response per client in a growing
 	// buffer.
-	if growth := d.Resident() - before; growth > (4+3*clients)*size {
+	if growth := d.RSS() - before; growth > (4+3*clients)*size {
 		t.Errorf("%d unread responses use %d MiB", clients*waits, growth>>20)
 	}
-	writer.Ask("server.ping")
+	writer.MustCall("server.ping")
 }

@@ -27,12 +27,12 @@ func TestMain(m *testing.M) {
 
 // hello returns the first frame of every connection.
 func hello() []byte {
-	return client.AppendRequest(nil, 1, "hello", harness.P("version", client.ProtocolVersion, "client", "overload/1"))
+	return client.AppendRequest(nil, 1, "hello", harness.Params("version", client.ProtocolVersion, "client", "overload/1"))
 }
 
 // request returns the frame of a request.
 func request(method string, params ...any) []byte {
-	return client.AppendRequest(nil, 2, method, harness.P(params...))
+	return client.AppendRequest(nil, 2, method, harness.Params(params...))
 }
 
 // connect opens n connections to the named socket and calls setUp on each, concurrently.
@@ -51,7 +51,7 @@ func connect(t *testing.T, d *harness.Daemon, socket string, n int, setUp func(n
 					return
 				}
 				conns[i] = nc
-				nc.SetDeadline(time.Now().Add(harness.Patience))
+				nc.SetDeadline(time.Now().Add(harness.Timeout))
 				errs[worker] = setUp(nc)
 			}
 		})

@@ -28,8 +28,8 @@ func startLowMemoryDaemon(t *testing.T, extraSettings string) *harness.Daemon {
 	d := harness.StartDaemon(t, lowMemorySettings+extraSettings)
 	d.LimitMemory(maxRSS + maxRSS/2)
 	t.Cleanup(func() {
-		t.Logf("peak RSS: %d MiB", d.Peak()>>20)
-		if peak := d.Peak(); peak > maxRSS {
+		t.Logf("peak RSS: %d MiB", d.PeakRSS()>>20)
+		if peak := d.PeakRSS(); peak > maxRSS {
 			t.Errorf("peak RSS = %d MiB, want at most %d", peak>>20, maxRSS>>20)
 		}
 	})
@@ -99,15 +99,15 @@ func TestMemory_LargeResponsesApplyBackpressure(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := startLowMemoryDaemon(t, "")
 			w := d.Dial("s")
-			w.Ask("kv.set", "key", "z", "value", make([]byte, size))
-			fence := harness.Field(t, w.Ask("session.open", "id", "z", "token", "t"), "fence")
-			w.Ask("session.commit", "id", "z", "token", "t", "fence", fence, "data", make([]byte, size), "ttl_ms", 600_000, "release", true)
+			w.MustCall("kv.set", "key", "z", "value", make([]byte, size))
+			fence := harness.Field(t, w.MustCall("session.open", "id", "z", "token", "t"), "fence")
+			w.MustCall("session.commit", "id", "z", "token", "t", "fence", fence, "data", make([]byte, size), "ttl_ms", 600_000, "release", true)
 
 			var readers sync.WaitGroup
 			var mu sync.Mutex
 			served, rejected := 0, 0
 			connect(t, d, tc.socket, tc.n, func(nc net.Conn) error {
-				nc.SetDeadline(time.Now().Add(2 * harness.Patience))
+				nc.SetDeadline(time.Now().Add(2 * harness.Timeout))
 				readers.Go(func() {
 					n, err := tc.read(bufio.NewReaderSize(nc, 1<<20))
 					mu.Lock()
@@ -161,7 +161,7 @@ func TestMemory_BoundedForCommandsWithManyKeys(t *testing.T) {
 			var readers sync.WaitGroup
 			var served atomic.Int32
 			connect(t, d, "resp", n, func(nc net.Conn) error {
-				nc.SetDeadline(time.Now().Add(2 * harness.Patience))
+				nc.SetDeadline(time.Now().Add(2 * harness.Timeout))
 				readers.Go(func() {
 					got := make([]byte, len(tc.want))
 					k, _ := io.ReadFull(nc, got)
@@ -198,11 +198,11 @@ func TestMemory_BoundedForStalledAdminClients(t *testing.T) {
 		_, err := io.WriteString(nc, "GET /v1/sessions?limit=100000 HTTP/1.1\r\nHost: admin\r\n\r\n")
 		return err
 	})
-	d.Page("/healthz")
+	d.AdminGet("/healthz")
 	if n := d.Metric("coatcheck_sessions"); n != sessions {
 		t.Errorf("session count = %v, want %d", n, sessions)
 	}
-	harness.Eventually(t, harness.Patience, "the list can be read again", func() (bool, string) {
+	harness.Eventually(t, harness.Timeout, "the list can be read again", func() (bool, string) {
 		nc, err := net.Dial("unix", d.Path("admin"))
 		harness.Must(t, err)
 		defer nc.Close()

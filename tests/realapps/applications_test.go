@@ -115,7 +115,7 @@ func installPostfixAdmin(t *testing.T, db database) string {
 		harness.Must(t, os.Remove(filepath.Join(dir, link)))
 	}
 	run(t, "cp", "/etc/postfixadmin/config.inc.php", dir)
-	harness.GiveToWorkers(t, filepath.Join(dir, "templates_c"))
+	harness.MkdirForWorkers(t, filepath.Join(dir, "templates_c"))
 	for name, code := range map[string]string{
 		"dbconfig.inc.php": fmt.Sprintf(
 			"$dbtype = 'mysqli'; $dbserver = 'localhost'; $dbuser = 'tester'; $dbpass = '%s'; $dbname = '%s';", password, schema),

@@ -35,7 +35,7 @@ func newBrowser(t *testing.T, socket string, cookies ...*http.Cookie) *browser {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &browser{t: t, client: &http.Client{Jar: jar, Transport: transport, Timeout: harness.Patience}}
+	return &browser{t: t, client: &http.Client{Jar: jar, Transport: transport, Timeout: harness.Timeout}}
 }
 
 func (b *browser) get(path string, otherStatuses ...int) string {

@@ -71,11 +71,11 @@ func runLoginScenario(t *testing.T, app *application, site string) string {
 // checkDaemon verifies that the site really used the daemon and the gate, which fails open.
 func checkDaemon(t *testing.T, daemon *harness.Daemon, m mode, id string) {
 	t.Helper()
-	if stored := strings.Contains(daemon.Page("/v1/sessions"), harness.SessionHandle(id)); stored != (m != withFiles) {
+	if stored := strings.Contains(daemon.AdminGet("/v1/sessions"), harness.SessionHandle(id)); stored != (m != withFiles) {
 		t.Errorf("session stored in the daemon = %t, want %t", stored, !stored)
 	}
-	harness.Eventually(t, harness.Soon, "all locks are released", func() (bool, string) {
-		locks := daemon.Page("/v1/locks")
+	harness.Eventually(t, harness.HalfLease, "all locks are released", func() (bool, string) {
+		locks := daemon.AdminGet("/v1/locks")
 		return locks == "[]\n", locks
 	})
 	// Some applications suppress PHP's warnings.

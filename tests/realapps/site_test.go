@@ -30,7 +30,7 @@ var modes = []mode{withFiles, withoutGate, withGate}
 
 func startDaemon(t *testing.T) *harness.Daemon {
 	t.Helper()
-	return harness.StartDaemon(t, harness.ForWorkers()+"data = 'DIR/data'\ngate.address = 'unix:DIR/gate.sock'\n")
+	return harness.StartDaemon(t, harness.SocketGroupSetting()+"data = 'DIR/data'\ngate.address = 'unix:DIR/gate.sock'\n")
 }
 
 // startSite serves docroot with its own nginx, php-fpm pool and session.save_path. It returns the
@@ -38,8 +38,8 @@ func startDaemon(t *testing.T) *harness.Daemon {
 func startSite(t *testing.T, daemon *harness.Daemon, db database, app *application, docroot string, m mode) string {
 	t.Helper()
 	dir := harness.NewDir(t)
-	harness.GiveToWorkers(t, filepath.Join(dir, "sessions"))
-	harness.GiveToWorkers(t, filepath.Join(dir, "tmp"))
+	harness.MkdirForWorkers(t, filepath.Join(dir, "sessions"))
+	harness.MkdirForWorkers(t, filepath.Join(dir, "tmp"))
 	errorLog := filepath.Join(dir, "tmp", "php.log")
 	ini := []string{
 		"session.save_path=DIR/sessions", "sys_temp_dir=DIR/tmp", "mysqli.default_socket=" + db.socket,
@@ -49,7 +49,7 @@ func startSite(t *testing.T, daemon *harness.Daemon, db database, app *applicati
 		ini = append(ini, "extension="+harness.Extension, "session.save_handler=coatcheck", "coatcheck.socket="+daemon.Socket())
 	}
 	t.Cleanup(func() { checkErrorLog(t, errorLog) })
-	harness.StartPool(t, dir, harness.PHP{Workers: workers, Ini: ini, Docroot: docroot, Extensions: true})
+	harness.StartPool(t, dir, harness.PoolConfig{Workers: workers, Ini: ini, Docroot: docroot, Extensions: true})
 
 	socket := filepath.Join(dir, "web.sock")
 	server := readDocumentedServer(t, map[string]string{
@@ -65,7 +65,7 @@ func startSite(t *testing.T, daemon *harness.Daemon, db database, app *applicati
 	}
 	config := filepath.Join(dir, "nginx.conf")
 	harness.Must(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, server), 0o644))
-	nginx := exec.Command(harness.Find(t, "nginx"), "-p", dir, "-c", config, "-e", "stderr")
+	nginx := exec.Command(harness.RequireProgram(t, "nginx"), "-p", dir, "-c", config, "-e", "stderr")
 	harness.StartProcess(t, filepath.Join(dir, "nginx.log"), nginx).AwaitSocket(t, socket)
 	return socket
 }

@@ -674,8 +674,8 @@ func TestExpiry_MatchesRedis(t *testing.T) {
 	p.compare("PEXPIRE", "h", "30")
 	p.compare("PSETEX", "c", "30", "5")
 	for _, c := range []*client{p.redis, p.coatcheck} {
-		harness.Eventually(t, harness.Patience, "the keys expire", func() (bool, string) {
-			left := c.Ask("EXISTS", "a", "h", "c")
+		harness.Eventually(t, harness.Timeout, "the keys expire", func() (bool, string) {
+			left := c.DoString("EXISTS", "a", "h", "c")
 			return left == ":0", left
 		})
 	}

@@ -24,7 +24,7 @@ func TestLimits_CommandSize(t *testing.T) {
 	} {
 		c := dial(t, e.resp)
 		c.Send(sent)
-		if got := c.Rest(); got != want {
+		if got := c.ReadUntilClosed(); got != want {
 			t.Errorf("%.60q: %q", sent, got)
 		}
 	}
@@ -44,7 +44,7 @@ func TestCrossProtocolHTTPRequest_IsRejected(t *testing.T) {
 	for _, method := range []string{"POST", "GET"} {
 		c := dial(t, e.resp)
 		c.Send(method + " / HTTP/1.1\r\nHost: localhost\r\n\r\nSET k v\r\n")
-		c.Rest()
+		c.ReadUntilClosed()
 	}
 	dial(t, e.resp).expect("exists k → :0")
 }
@@ -74,7 +74,7 @@ func TestLimits_IdleTimeout(t *testing.T) {
 	e := startEndpoint(t, "redis.idle_timeout = '100ms'")
 	c := dial(t, e.resp)
 	c.expect("ping → +PONG")
-	if got := c.Rest(); got != "" {
+	if got := c.ReadUntilClosed(); got != "" {
 		t.Errorf("received %q before the disconnect, want nothing", got)
 	}
 }
@@ -98,7 +98,7 @@ func TestShutdown_ClosesConnectionsAndRemovesSocket(t *testing.T) {
 	c := dial(t, e.resp)
 	c.expect("set k v → +OK")
 	e.Stop()
-	c.Rest()
+	c.ReadUntilClosed()
 	if _, err := os.Stat(e.resp); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("socket file was not removed: %v", err)
 	}
@@ -112,7 +112,7 @@ func TestPipeline_BatchesReplies(t *testing.T) {
 			t.Fatalf("unexpected reply %d: %s", i, got)
 		}
 	}
-	c.SetReadDeadline(time.Now().Add(harness.Patience))
+	c.SetReadDeadline(time.Now().Add(harness.Timeout))
 	c.Send(strings.Repeat(harness.Command("PING"), 50))
 	replies := make([]byte, 50*len("+PONG\r\n")+1)
 	if n, err := c.Read(replies); err != nil || n != len(replies)-1 {

@@ -150,14 +150,14 @@ func TestUnsupportedScript_IsRejected(t *testing.T) {
 func TestDatabases_MapToBuckets(t *testing.T) {
 	e := startEndpoint(t)
 	c := dial(t, e.resp)
-	e.Ask("kv.set", "key", "k", "value", "default")
-	e.Ask("kv.set", "key", "k", "value", "bucket 3", "bucket", "3")
+	e.MustCall("kv.set", "key", "k", "value", "default")
+	e.MustCall("kv.set", "key", "k", "value", "bucket 3", "bucket", "3")
 	c.expect(`
 		get k → "default"
 		select 3 → +OK
 		get k → "bucket 3"
 		set k "from redis" → +OK`)
-	got := e.Ask("kv.get", "key", "k", "bucket", "3")
+	got := e.MustCall("kv.get", "key", "k", "bucket", "3")
 	if b, _ := got.([]byte); string(b) != "from redis" {
 		t.Errorf("kv.get = %q, want the value written over RESP", got)
 	}
@@ -166,8 +166,8 @@ func TestDatabases_MapToBuckets(t *testing.T) {
 func TestSessionsAndLocks_AreInaccessible(t *testing.T) {
 	e := startEndpoint(t)
 	c := dial(t, e.resp)
-	e.Ask("session.commit", "id", "abc", "data", "secret", "ttl_ms", 100_000)
-	e.Ask("lock.acquire", "name", "job", "token", "token")
+	e.MustCall("session.commit", "id", "abc", "data", "secret", "ttl_ms", 100_000)
+	e.MustCall("lock.acquire", "name", "job", "token", "token")
 	c.expect(`
 		get abc → $null
 		get job → $null
@@ -178,10 +178,10 @@ func TestSessionsAndLocks_AreInaccessible(t *testing.T) {
 		del abc job → :0
 		flushdb → +OK
 		flushall → +OK`)
-	if exists := e.Ask("session.exists", "id", "abc"); exists != true {
+	if exists := e.MustCall("session.exists", "id", "abc"); exists != true {
 		t.Error("the session was deleted")
 	}
-	if released := e.Ask("lock.release", "name", "job", "token", "token"); released != true {
+	if released := e.MustCall("lock.release", "name", "job", "token", "token"); released != true {
 		t.Error("the lock was deleted")
 	}
 }

@@ -82,14 +82,14 @@ func TestWatch_RandomSequencesMatchRedis(t *testing.T) {
 func TestWatch_ExpiryAbortsTransaction(t *testing.T) {
 	for _, socket := range []string{harness.StartRedis(t), startEndpoint(t).resp} {
 		c := dial(t, socket)
-		harness.Eventually(t, harness.Patience, "a live key is watched", func() (bool, string) {
+		harness.Eventually(t, harness.Timeout, "a live key is watched", func() (bool, string) {
 			c.expect("unwatch → +OK\n set k 1 px 50 → +OK\n watch k → +OK")
-			return c.Ask("EXISTS", "k") == ":1", ""
+			return c.DoString("EXISTS", "k") == ":1", ""
 		})
 		// Polling another key leaves the expiry of k for EXEC to discover.
 		c.expect("set timer 1 px 50 → +OK")
-		harness.Eventually(t, harness.Patience, "the key expires", func() (bool, string) {
-			return c.Ask("EXISTS", "timer") == ":0", ""
+		harness.Eventually(t, harness.Timeout, "the key expires", func() (bool, string) {
+			return c.DoString("EXISTS", "timer") == ":0", ""
 		})
 		c.expect(`
 			multi → +OK
@@ -111,7 +111,7 @@ func TestWatch_FailureAbortsTransaction(t *testing.T) {
 		"too many bytes": {17, func(i int) string { return fmt.Sprintf("%60000d", i) }},
 	} {
 		for i := range test.accepted + 1 {
-			if got := c.Ask("WATCH", test.key(i)); (got == "+OK") != (i < test.accepted) {
+			if got := c.DoString("WATCH", test.key(i)); (got == "+OK") != (i < test.accepted) {
 				t.Fatalf("%s: WATCH %d = %s", name, i, got)
 			}
 		}

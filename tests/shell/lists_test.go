@@ -52,9 +52,9 @@ func (sh *shell) openSession(id, prefix string, commit bool) {
 	sh.t.Helper()
 	c := sh.Dial("s")
 	params := []any{"id", id, "prefix", prefix, "token", "t-" + id}
-	opened := c.Ask("session.open", append(params, "script", "/srv/www/cart.php")...)
+	opened := c.MustCall("session.open", append(params, "script", "/srv/www/cart.php")...)
 	if commit {
-		c.Ask("session.commit", append(params, "fence", harness.Field(sh.t, opened, "fence"),
+		c.MustCall("session.commit", append(params, "fence", harness.Field(sh.t, opened, "fence"),
 			"data", "cart|i:1;", "ttl_ms", 1_430_000, "release", true)...)
 	}
 }
@@ -133,7 +133,7 @@ func TestLocks_ForceRelease(t *testing.T) {
 	sh := newShell(t)
 	sh.expect(3, "false\n", "locks", "release", "l", "--force")
 	// Acquire a lock that is not bound to a connection.
-	sh.Ask("lock.acquire", "name", "l", "token", "t")
+	sh.MustCall("lock.acquire", "name", "l", "token", "t")
 	sh.expect(2, "", "locks", "release", "l")
 	sh.expect(75, "", "lock", "run", "l", "--", "true")
 	sh.expect(0, `{"released":true}`+"\n", "locks", "release", "l", "--force", "--json")
@@ -265,7 +265,7 @@ func TestCompletion(t *testing.T) {
 			t.Errorf("completion %s: %s", shell, r)
 		}
 	}
-	r := sh.bash(fmt.Sprintf("source <(%s completion bash) && complete -p coatcheck", harness.Program))
+	r := sh.bash(fmt.Sprintf("source <(%s completion bash) && complete -p coatcheck", harness.Binary))
 	if !strings.Contains(r.out, "__start_coatcheck") {
 		t.Errorf("bash did not load the completion script: %s", r)
 	}

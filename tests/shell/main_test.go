@@ -86,7 +86,7 @@ type result struct {
 func (r result) String() string { return fmt.Sprintf("exit %d, out %q, err %q", r.code, r.out, r.err) }
 
 func (sh *shell) command(args ...string) *exec.Cmd {
-	cmd := exec.Command(harness.Program, args...)
+	cmd := exec.Command(harness.Binary, args...)
 	cmd.Env, cmd.Dir = sh.env(), sh.Dir
 	return cmd
 }
@@ -144,7 +144,7 @@ func (sh *shell) check(r result, code int, out string, name any) {
 }
 
 // waitTimeout bounds every wait in this package.
-const waitTimeout = harness.Patience
+const waitTimeout = harness.Timeout
 
 func eventually(t *testing.T, name string, condition func() (holds bool, seen string)) {
 	t.Helper()

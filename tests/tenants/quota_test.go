@@ -19,13 +19,13 @@ func TestAllowedUIDs_RejectsOtherUsers(t *testing.T) {
 	d := startDaemon(t, "", fmt.Sprintf("allowed_uids = [%d, 54321]", uid+1), fmt.Sprintf("allowed_uids = [%d]\nmode = '0666'", uid))
 	for range 20 {
 		_, err := d.TryDial("a")
-		e := harness.Refused(t, "disallowed UID", err, client.Refused, "uid")
+		e := harness.RequireError(t, "disallowed UID", err, client.Refused, "uid")
 		if harness.Detail(e, "uid") != int64(uid) || harness.Detail(e, "setting") != "tenants.a.allowed_uids" || !strings.Contains(e.Message, fmt.Sprint(uid)) {
 			t.Fatalf("unexpected error details %v: %s", e.Details, e.Message)
 		}
 	}
-	d.Dial("b").Ask("server.ping")
-	d.Says("connection rejected: UID not allowed")
+	d.Dial("b").MustCall("server.ping")
+	d.AwaitLog("connection rejected: UID not allowed")
 	if n := strings.Count(d.Log(), "UID not allowed"); n > 3 {
 		t.Errorf("20 rejections produced %d log lines, want at most 3", n)
 	}
@@ -37,7 +37,7 @@ func TestAllowedUIDs_RejectsOtherUsers(t *testing.T) {
 	}
 	for socket, want := range map[string]string{"a": "pong", "b": "UID 54321 is not allowed to use this socket (tenants.b.allowed_uids)"} {
 		harness.Must(t, errors.Join(os.Chmod(d.Path(socket), 0o666), os.Chmod(d.Dir, 0o755)))
-		cmd := exec.Command(harness.Program, "ping", "--socket", d.Path(socket))
+		cmd := exec.Command(harness.Binary, "ping", "--socket", d.Path(socket))
 		cmd.Env = harness.Environment()
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 54321, Gid: 54321}}
 		if out, _ := cmd.CombinedOutput(); !strings.Contains(string(out), want) {
@@ -50,33 +50,33 @@ func TestAllowedUIDs_RejectsOtherUsers(t *testing.T) {
 func TestConnectionLimit_IsPerTenant(t *testing.T) {
 	d := startDaemon(t, "", "connections = 3", "")
 	first := d.Dial("a")
-	d.Dial("a").Ask("server.ping")
+	d.Dial("a").MustCall("server.ping")
 	d.Redis("a").Do("PING")
 	_, err := d.TryDial("a")
-	e := harness.Refused(t, "fourth connection", err, client.Unavailable, "connections")
+	e := harness.RequireError(t, "fourth connection", err, client.Unavailable, "connections")
 	if want := "tenant a has reached its limit of 3 connections (tenants.a.connections)"; e.Message != want {
 		t.Errorf("message = %q, want %q", e.Message, want)
 	}
-	if reply := d.Redis("").Ask("AUTH", "a", "a"); reply != "-ERR max number of clients reached of tenant a: 3 (tenants.a.connections)" {
+	if reply := d.Redis("").DoString("AUTH", "a", "a"); reply != "-ERR max number of clients reached of tenant a: 3 (tenants.a.connections)" {
 		t.Errorf("AUTH above the limit = %q", reply)
 	}
-	d.Dial("b").Ask("server.ping")
+	d.Dial("b").MustCall("server.ping")
 	d.Redis("b").Do("PING")
-	d.Says("connection rejected: tenant connection limit reached")
+	d.AwaitLog("connection rejected: tenant connection limit reached")
 	if n := d.Metric(`coatcheck_tenant_rejections_total{reason="connections",tenant="a"}`); n != 2 {
 		t.Errorf("rejection count = %v, want 2", n)
 	}
 	first.Close()
 	d.AwaitMetric(`coatcheck_tenant_connections{tenant="a"}`, 2)
-	d.Dial("a").Ask("server.ping")
+	d.Dial("a").MustCall("server.ping")
 }
 
 // exhaustRateLimit sends requests until one is rate-limited, and returns its error.
 func exhaustRateLimit(t *testing.T, c *harness.Client) *client.Error {
 	t.Helper()
 	for range 10_000 {
-		if _, err := c.Call(t.Context(), "kv.get", harness.P("key", "k")); err != nil {
-			return harness.Refused(t, "request above the limit", err, client.Refused, "rate")
+		if _, err := c.Call(t.Context(), "kv.get", harness.Params("key", "k")); err != nil {
+			return harness.RequireError(t, "request above the limit", err, client.Refused, "rate")
 		}
 	}
 	t.Fatal("none of 10,000 requests was rate-limited")
@@ -87,11 +87,11 @@ func exhaustRateLimit(t *testing.T, c *harness.Client) *client.Error {
 func TestRateLimit_ExemptsRenewalsAndReleases(t *testing.T) {
 	d := startDaemon(t, "", "requests_per_second = 50", "")
 	a, b, redis := d.Dial("a"), d.Dial("b"), d.Redis("a")
-	opened := a.Ask("session.open", "id", "held", "token", "t")
-	a.Ask("lock.acquire", "name", "held", "token", "t", "lease_ms", 60_000)
+	opened := a.MustCall("session.open", "id", "held", "token", "t")
+	a.MustCall("lock.acquire", "name", "held", "token", "t", "lease_ms", 60_000)
 	redis.Do("SET", "held", "token")
 	for _, key := range []string{"renewed", "released"} {
-		a.Ask("kv.set", "key", key, "value", "token", "nx", true, "ttl_ms", 60_000)
+		a.MustCall("kv.set", "key", key, "value", "token", "nx", true, "ttl_ms", 60_000)
 	}
 	e := exhaustRateLimit(t, a)
 	wait, _ := harness.Detail(e, "retry_after_ms").(int64)
@@ -100,39 +100,39 @@ func TestRateLimit_ExemptsRenewalsAndReleases(t *testing.T) {
 		t.Errorf("unexpected error details %v: %s", e.Details, e.Message)
 	}
 	for range 100 { // renewals are exempt
-		a.Ask("lock.renew", "name", "held", "token", "t", "lease_ms", 60_000)
-		if renewed := a.Ask("kv.expire_if_eq", "key", "renewed", "value", "token", "ttl_ms", 60_000); renewed != true {
+		a.MustCall("lock.renew", "name", "held", "token", "t", "lease_ms", 60_000)
+		if renewed := a.MustCall("kv.expire_if_eq", "key", "renewed", "value", "token", "ttl_ms", 60_000); renewed != true {
 			t.Fatal("SETNX lock was not renewed")
 		}
 	}
-	if released := a.Ask("kv.del_if_eq", "key", "released", "value", "token"); released != true {
+	if released := a.MustCall("kv.del_if_eq", "key", "released", "value", "token"); released != true {
 		t.Error("SETNX lock was not released")
 	}
 	// Requests that do not involve a held lock are limited.
-	a.Fails(client.Refused, "rate", "session.commit", "id", "unlocked", "data", "x", "ttl_ms", 60_000)
-	a.Fails(client.Refused, "rate", "kv.del", "key", "renewed")
-	a.Fails(client.Refused, "rate", "kv.expire", "key", "renewed", "ttl_ms", 60_000)
-	a.Fails(client.Refused, "rate", "session.open", "id", "other", "token", "t")
-	a.Fails(client.Refused, "rate", "server.locks")
-	a.Ask("session.commit", "id", "held", "token", "t", "fence", harness.Field(t, opened, "fence"), "data", "committed", "ttl_ms", 60_000, "release", true)
-	a.Ask("session.release", "id", "held", "token", "t")
-	a.Ask("lock.release", "name", "held", "token", "t")
+	a.MustFail(client.Refused, "rate", "session.commit", "id", "unlocked", "data", "x", "ttl_ms", 60_000)
+	a.MustFail(client.Refused, "rate", "kv.del", "key", "renewed")
+	a.MustFail(client.Refused, "rate", "kv.expire", "key", "renewed", "ttl_ms", 60_000)
+	a.MustFail(client.Refused, "rate", "session.open", "id", "other", "token", "t")
+	a.MustFail(client.Refused, "rate", "server.locks")
+	a.MustCall("session.commit", "id", "held", "token", "t", "fence", harness.Field(t, opened, "fence"), "data", "committed", "ttl_ms", 60_000, "release", true)
+	a.MustCall("session.release", "id", "held", "token", "t")
+	a.MustCall("lock.release", "name", "held", "token", "t")
 	d.Dial("a")
-	if reply := redis.Ask("GET", "held"); !strings.HasPrefix(reply, "-THROTTLED more than 50 requests per second (tenants.a.requests_per_second); retry in ") {
+	if reply := redis.DoString("GET", "held"); !strings.HasPrefix(reply, "-THROTTLED more than 50 requests per second (tenants.a.requests_per_second); retry in ") {
 		t.Errorf("GET = %s, want THROTTLED", reply)
 	}
-	if reply := redis.Ask("DELIFEQ", "held", "token"); reply != ":1" {
+	if reply := redis.DoString("DELIFEQ", "held", "token"); reply != ":1" {
 		t.Errorf("DELIFEQ = %s, want :1", reply)
 	}
-	b.Ask("kv.get", "key", "k") // other tenants are unaffected
-	d.Says("request rejected: tenant rate limit exceeded")
+	b.MustCall("kv.get", "key", "k") // other tenants are unaffected
+	d.AwaitLog("request rejected: tenant rate limit exceeded")
 	if n := strings.Count(d.Log(), "request rejected: tenant rate limit exceeded"); n > 2 {
 		t.Errorf("got %d log lines, want at most 2", n)
 	}
 	var o any
-	harness.Eventually(t, harness.Patience, "the rate limit admits a request", func() (served bool, state string) {
+	harness.Eventually(t, harness.Timeout, "the rate limit admits a request", func() (served bool, state string) {
 		var err error
-		o, err = a.Call(t.Context(), "session.open", harness.P("id", "held"))
+		o, err = a.Call(t.Context(), "session.open", harness.Params("id", "held"))
 		return err == nil, fmt.Sprint(err)
 	})
 	if string(harness.Field(t, o, "data").([]byte)) != "committed" {
@@ -144,21 +144,21 @@ func TestRateLimit_ExemptsRenewalsAndReleases(t *testing.T) {
 func TestWaiterLimit_IsPerTenant(t *testing.T) {
 	d := startDaemon(t, "", "waiters = 2", "")
 	for _, tenant := range []string{"a", "b"} {
-		d.Dial(tenant).Ask("session.open", "id", "held", "token", "holder")
+		d.Dial(tenant).MustCall("session.open", "id", "held", "token", "holder")
 	}
-	d.Dial("a").Ask("session.open", "id", "held-too", "token", "holder")
+	d.Dial("a").MustCall("session.open", "id", "held-too", "token", "holder")
 	results := make(chan error, 4)
 	wait := func(tenant, method string, params ...any) {
 		c := d.Dial(tenant)
 		go func() {
-			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+			ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 			defer cancel()
-			_, err := c.Call(ctx, method, harness.P(params...))
+			_, err := c.Call(ctx, method, harness.Params(params...))
 			results <- err
 		}()
 	}
 	wait("a", "session.open", "id", "held", "token", "w", "wait_ms", 60_000)
-	version := harness.Field(t, d.Dial("a").Ask("kv.wait", "key", "k"), "version")
+	version := harness.Field(t, d.Dial("a").MustCall("kv.wait", "key", "k"), "version")
 	wait("a", "kv.wait", "key", "k", "version", version, "timeout_ms", 60_000)
 	awaitWaiters := func(tenant string, n float64) {
 		d.AwaitMetric(fmt.Sprintf("coatcheck_tenant_waiters{tenant=%q}", tenant), n)
@@ -166,13 +166,13 @@ func TestWaiterLimit_IsPerTenant(t *testing.T) {
 	awaitWaiters("a", 2)
 	wait("a", "session.open", "id", "held-too", "token", "w", "wait_ms", 60_000)
 	awaitWaiters("a", 3)
-	d.Dial("a").Fails(client.Refused, "waiters", "kv.wait", "key", "k", "version", version, "timeout_ms", 60_000)
+	d.Dial("a").MustFail(client.Refused, "waiters", "kv.wait", "key", "k", "version", version, "timeout_ms", 60_000)
 	wait("b", "session.open", "id", "held", "token", "w", "wait_ms", 60_000)
 	awaitWaiters("b", 1)
-	d.Dial("a").Ask("session.force_release", "id", "held")
-	d.Dial("a").Ask("session.force_release", "id", "held-too")
-	d.Dial("b").Ask("session.force_release", "id", "held")
-	d.Dial("a").Ask("kv.set", "key", "k", "value", "v")
+	d.Dial("a").MustCall("session.force_release", "id", "held")
+	d.Dial("a").MustCall("session.force_release", "id", "held-too")
+	d.Dial("b").MustCall("session.force_release", "id", "held")
+	d.Dial("a").MustCall("kv.set", "key", "k", "value", "v")
 	for range cap(results) {
 		if err := <-results; err != nil {
 			t.Errorf("wait failed: %v", err)
@@ -206,7 +206,7 @@ func TestSocket_SettingOwnerRequiresRoot(t *testing.T) {
 		uid, d.User = 54321, 54321
 		harness.Must(t, os.Chown(d.Dir, int(uid), int(uid)))
 	}
-	d.Refuses()
+	d.MustFailToStart()
 	for _, part := range []string{"tenant a: socket ", "only root can set the owner to 12345", fmt.Sprintf("UID %d", uid)} {
 		if !strings.Contains(d.Log(), part) {
 			t.Errorf("log does not contain %q", part)

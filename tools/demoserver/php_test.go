@@ -47,7 +47,7 @@ func startRealFPM(t *testing.T) string {
 	handler, err := Open(Config{FPMAddress: address, Docroot: dir})
 	check.Must(t, err)
 	defer handler.Close()
-	check.Until(t, "php-fpm responds", func() bool { return handler.Ping(t.Context()) == nil })
+	check.Eventually(t, "php-fpm responds", func() bool { return handler.Ping(t.Context()) == nil })
 	return address
 }
 

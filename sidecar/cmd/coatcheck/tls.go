@@ -41,7 +41,7 @@ anyone who has it can issue node certificates.`,
 		Example: "  coatcheck tls ca /root/coatcheck-ca",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := transport.MakeAuthority(args[0], time.Now(), daysToDuration(days)); err != nil {
+			if err := transport.CreateCA(args[0], time.Now(), daysToDuration(days)); err != nil {
 				return wrapFailure(err)
 			}
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), filepath.Join(args[0], "ca.pem"))
@@ -66,7 +66,7 @@ is valid only for the given cluster ID.`,
 		Example: "  coatcheck tls node /root/coatcheck-ca --name web1 --cluster shop",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := transport.MakeNode(args[0], name, id, time.Now(), daysToDuration(days)); err != nil {
+			if err := transport.IssueNodeCertificate(args[0], name, id, time.Now(), daysToDuration(days)); err != nil {
 				return wrapFailure(err)
 			}
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), filepath.Join(args[0], name+".pem"))

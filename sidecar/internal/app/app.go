@@ -195,7 +195,7 @@ func (a *App) startStore() error {
 		}
 		a.onStop("cluster", a.disconnectPeers)
 	}
-	var persister journal.Keeper
+	var persister journal.Persister
 	if a.cfg.Data != "" {
 		if err := a.createJournal(state); err != nil {
 			return err
@@ -211,7 +211,7 @@ func (a *App) startStore() error {
 	}
 	if a.node != nil {
 		a.executor = a.node.executor
-		lockConfig.LookAgain = waiterPollInterval
+		lockConfig.PollInterval = waiterPollInterval
 	}
 	a.locker = locks.New(replayGuard{a.executor, &a.loaded}, lockConfig)
 	return nil
@@ -219,7 +219,7 @@ func (a *App) startStore() error {
 
 // isHolderAlive reports whether the holder of a lock granted before a restart is still alive. known
 // is false if that cannot be determined.
-func (a *App) isHolderAlive(tenant string, h *command.Hold) (alive, known bool) {
+func (a *App) isHolderAlive(tenant string, h *command.Holder) (alive, known bool) {
 	f := a.livenessFiles[tenant]
 	if f == nil {
 		return false, false
@@ -373,11 +373,11 @@ func (a *App) openSockets() error {
 			return err
 		}
 		s, err := php.Listen(php.Config{
-			Path: path, File: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
+			Path: path, Permissions: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
 			UserAliases: a.cfg.Session.UserAliases,
-			MaxFrame:    int(a.cfg.Limits.MaxFrame), Timeout: a.cfg.Limits.MessageTimeout, FirstLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
+			MaxFrame:    int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, InitialLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.tenantStatus(name) }, Pool: a.poolStatusFunc(name),
-			Cluster: a.clusterAdmin(), Presence: livenessFile, Overview: a.overviewJSON,
+			Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
 		}, a.locker)
 		if err != nil {
 			return err

@@ -92,8 +92,8 @@ func (a *App) connectPeers(state *store.Store) error {
 	}
 	n.engine = cluster.New(cluster.Config{
 		After: func(d time.Duration, f func()) { time.AfterFunc(d, f) },
-		ID:    n.peers.Self().ID, Store: state, Disk: disk, Clock: a.clock.Now, Expect: cfg.BootstrapExpect,
-		Doubtful: unclean, Send: n.peers.Send, Hosts: n.addressBook, Drop: n.peers.Drop,
+		ID:    n.peers.Self().ID, Store: state, Disk: disk, Clock: a.clock.Now, BootstrapExpect: cfg.BootstrapExpect,
+		UncleanShutdown: unclean, Send: n.peers.Send, Nodes: n.addressBook, DropNode: n.peers.Drop,
 		Log: a.log, Metrics: cluster.NewMetrics(a.registry),
 	})
 	n.executor = cluster.NewExecutor(cluster.Routing{
@@ -105,9 +105,9 @@ func (a *App) connectPeers(state *store.Store) error {
 }
 
 // addressBook returns the peers known to the transport.
-func (n *clusterNode) addressBook() (all []cluster.Host) {
+func (n *clusterNode) addressBook() (all []cluster.Node) {
 	for _, peer := range n.peers.Hosts() {
-		all = append(all, cluster.Host{ID: peer.ID, Connected: peer.Connected, Replaced: peer.Replaced})
+		all = append(all, cluster.Node{ID: peer.ID, Connected: peer.Connected, Replaced: peer.Replaced})
 	}
 	return all
 }
@@ -135,8 +135,8 @@ func (n *clusterNode) Receive(from uint64, packet []byte) { n.engine.Receive(fro
 // clusterDisk stores the records of the cluster engine in the journal.
 type clusterDisk struct{ a *App }
 
-// Take implements cluster.Disk.
-func (d clusterDisk) Take(record []byte) { d.a.journal.Append(record) }
+// Append implements cluster.Disk.
+func (d clusterDisk) Append(record []byte) { d.a.journal.Append(record) }
 
 // Flush implements cluster.Disk.
 func (d clusterDisk) Flush(then func()) bool { return d.a.journal.Flush(then) }
@@ -164,7 +164,7 @@ func (a *App) startClusterEngine() error {
 		n.mu.Lock()
 		n.stopping = true
 		n.mu.Unlock()
-		return n.engine.Retire(ctx)
+		return n.engine.Drain(ctx)
 	})
 	return nil
 }
@@ -180,7 +180,7 @@ func (a *App) runTicker(ctx context.Context) {
 			return
 		case <-tick.C:
 			n.engine.Tick()
-			if n.marker != nil && n.marker.isUnclean() && !n.engine.Doubtful() {
+			if n.marker != nil && n.marker.isUnclean() && !n.engine.HasUncleanReplicas() {
 				if err := n.marker.markRecovered(); err != nil {
 					a.log.Warn("failed to record recovery from an unclean shutdown", "error", err)
 				}

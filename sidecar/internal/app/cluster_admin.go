@@ -45,12 +45,12 @@ func (a *App) Reload() {
 }
 
 // forEachMember calls fn with the transport's and the engine's view of each member.
-func (n *clusterNode) forEachMember(fn func(m transport.Host, status cluster.HostStatus)) {
+func (n *clusterNode) forEachMember(fn func(m transport.Host, status cluster.NodeStatus)) {
 	peersByID := make(map[uint64]transport.Host)
 	for _, m := range n.peers.Hosts() {
 		peersByID[m.ID] = m
 	}
-	for _, status := range n.engine.Status().Hosts {
+	for _, status := range n.engine.Status().Nodes {
 		m, known := peersByID[status.ID]
 		if !known { // never connected to this node
 			m.ID = status.ID
@@ -64,21 +64,21 @@ func (n *clusterNode) forEachMember(fn func(m transport.Host, status cluster.Hos
 // Members implements php.Cluster.
 func (n *clusterNode) Members(context.Context) (wire.Pairs, error) {
 	var rows []wire.Pairs
-	n.forEachMember(func(m transport.Host, status cluster.HostStatus) {
+	n.forEachMember(func(m transport.Host, status cluster.NodeStatus) {
 		var lastContact any // nil if there has been no contact
-		if status.Heard >= 0 {
-			lastContact = status.Heard.Milliseconds()
+		if status.SinceContact >= 0 {
+			lastContact = status.SinceContact.Milliseconds()
 		}
 		rows = append(rows, wire.Pairs{
 			{Key: "id", Value: m.Node},
 			{Key: "name", Value: m.Name},
 			{Key: "address", Value: m.Addr},
 			{Key: "alive", Value: m.Alive},
-			{Key: "eligible", Value: !status.Unfit},
+			{Key: "eligible", Value: !status.Ineligible},
 			{Key: "last_contact_ms", Value: lastContact},
-			{Key: "leader_groups", Value: status.Leads},
-			{Key: "voter_groups", Value: status.Votes},
-			{Key: "lagging_groups", Value: status.Behind},
+			{Key: "leader_groups", Value: status.Leaders},
+			{Key: "voter_groups", Value: status.Voters},
+			{Key: "lagging_groups", Value: status.Lagging},
 		})
 	})
 	return append(wire.Pairs{
@@ -104,9 +104,9 @@ func (n *clusterNode) readiness() wire.Pairs {
 }
 
 // countMembers returns the total and live member counts, and the local node's status.
-func (n *clusterNode) countMembers() (members, alive int, local cluster.HostStatus) {
+func (n *clusterNode) countMembers() (members, alive int, local cluster.NodeStatus) {
 	self := n.peers.Self().ID
-	n.forEachMember(func(m transport.Host, status cluster.HostStatus) {
+	n.forEachMember(func(m transport.Host, status cluster.NodeStatus) {
 		members++
 		if m.Alive {
 			alive++
@@ -128,7 +128,7 @@ func (n *clusterNode) summary() wire.Pairs {
 		{Key: "name", Value: self.Name},
 		{Key: "members", Value: members},
 		{Key: "alive", Value: alive},
-		{Key: "leader_groups", Value: local.Leads},
+		{Key: "leader_groups", Value: local.Leaders},
 	}, n.readiness()...)
 }
 
@@ -141,8 +141,8 @@ func (n *clusterNode) collect(emit emitFunc) {
 	}
 	emit("coatcheck_cluster_members", "Nodes that hold replicas or are connected.", int64(members))
 	emit("coatcheck_cluster_members_alive", "Members that gossip reports as alive, including this node.", int64(alive))
-	emit("coatcheck_cluster_groups_led", "Raft groups led by this node.", int64(local.Leads))
-	emit("coatcheck_cluster_replicas_lagging", "Replicas on this node that have not caught up with their leader.", int64(local.Behind))
+	emit("coatcheck_cluster_groups_led", "Raft groups led by this node.", int64(local.Leaders))
+	emit("coatcheck_cluster_replicas_lagging", "Replicas on this node that have not caught up with their leader.", int64(local.Lagging))
 	emit("coatcheck_cluster_groups_leaderless", "Raft groups with no leader reachable from this node.", int64(n.engine.Status().Leaderless))
 	emit("coatcheck_cluster_ready", "Whether this node is a ready cluster member (1) or not (0).", ready)
 }
@@ -197,8 +197,8 @@ func (n *clusterNode) Leave(ctx context.Context) error {
 // hasEligiblePeer reports whether an eligible, responsive node can take over this node's replicas.
 func (n *clusterNode) hasEligiblePeer() bool {
 	self := n.peers.Self().ID
-	for _, status := range n.engine.Status().Hosts {
-		if status.ID != self && !status.Unfit && status.Heard >= 0 && status.Heard < time.Second {
+	for _, status := range n.engine.Status().Nodes {
+		if status.ID != self && !status.Ineligible && status.SinceContact >= 0 && status.SinceContact < time.Second {
 			return true
 		}
 	}
@@ -210,7 +210,7 @@ func (n *clusterNode) cancelLeave() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !n.stopping {
-		n.engine.Return()
+		n.engine.Resume()
 		n.leaving.Store(false)
 	}
 }
@@ -223,7 +223,7 @@ func (n *clusterNode) Forget(id string, force bool) error {
 			"a lock could have two holders; use --force only if they are permanently stopped", leaderless, cluster.Groups))
 	}
 	var member transport.Host
-	n.forEachMember(func(m transport.Host, _ cluster.HostStatus) {
+	n.forEachMember(func(m transport.Host, _ cluster.NodeStatus) {
 		if m.Node == id {
 			member = m
 		}
@@ -243,5 +243,5 @@ func (n *clusterNode) Reload() ([]string, error) {
 	if err := n.peers.Reload(); err != nil {
 		return nil, refusedError("invalid_config", err.Error())
 	}
-	return n.peers.Secrets(), nil
+	return n.peers.SecretFingerprints(), nil
 }

@@ -87,8 +87,8 @@ func (tc *testCluster) awaitLeaders(n int) {
 				continue
 			}
 			leaders := 0
-			for _, h := range a.node.engine.Status().Hosts {
-				if h.Leads > 0 {
+			for _, h := range a.node.engine.Status().Nodes {
+				if h.Leaders > 0 {
 					leaders++
 				}
 			}

@@ -21,7 +21,7 @@ type history struct {
 // totals holds cumulative counters since startup.
 type totals struct {
 	requests     int64
-	waits, holds locks.Times
+	waits, holds locks.DurationTotals
 }
 
 // samples returns a copy of the samples.

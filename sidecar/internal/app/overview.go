@@ -119,8 +119,8 @@ func (a *App) memberRows() []admin.Member {
 		return rows
 	}
 	self := a.node.peers.Self().ID
-	a.node.forEachMember(func(m transport.Host, status cluster.HostStatus) {
-		rows = append(rows, admin.Member{Name: m.Name, Address: m.Addr, Self: m.ID == self, Alive: m.Alive, LeaderGroups: status.Leads, LaggingGroups: status.Behind})
+	a.node.forEachMember(func(m transport.Host, status cluster.NodeStatus) {
+		rows = append(rows, admin.Member{Name: m.Name, Address: m.Addr, Self: m.ID == self, Alive: m.Alive, LeaderGroups: status.Leaders, LaggingGroups: status.Lagging})
 	})
 	return rows
 }

@@ -103,7 +103,7 @@ func TestHistory_ComputesRatesAndAverages(t *testing.T) {
 	}
 	for i := range admin.HistorySize + 10 {
 		now = now.Add(admin.HistoryInterval)
-		h.add(now, i, totals{requests: 1000 + int64(i+1)*150, waits: locks.Times{Seconds: float64(i+1) * .5, Number: uint64(i+1) * 2}})
+		h.add(now, i, totals{requests: 1000 + int64(i+1)*150, waits: locks.DurationTotals{Seconds: float64(i+1) * .5, Count: uint64(i+1) * 2}})
 	}
 	all := h.samples()
 	last := all[len(all)-1]

@@ -10,9 +10,9 @@ import (
 
 const drainPollInterval = 20 * time.Millisecond
 
-// Retire transfers leadership of all groups to other nodes in preparation for a shutdown. The node
+// Drain transfers leadership of all groups to other nodes in preparation for a shutdown. The node
 // keeps its replicas. It returns an error if the node still leads a group when ctx is done.
-func (e *Engine) Retire(ctx context.Context) error {
+func (e *Engine) Drain(ctx context.Context) error {
 	e.post(func() { e.draining = true })
 	return e.pollUntilSuccess(ctx, func() error {
 		if leading := e.countGroups(func(g *group) bool { return g.leadership.Load() != nil }); leading > 0 {
@@ -40,8 +40,8 @@ func (e *Engine) checkNoReplicas() error {
 	return nil
 }
 
-// Return makes a draining or leaving node eligible for leadership and replicas again.
-func (e *Engine) Return() {
+// Resume makes a draining or leaving node eligible for leadership and replicas again.
+func (e *Engine) Resume() {
 	e.post(func() {
 		e.draining = false
 		e.leaving = false
@@ -109,35 +109,35 @@ func (e *Engine) Ready() error {
 // single node or has a replica on a forgotten one.
 func (g *group) lacksVoters() bool {
 	return g.leadership.Load() != nil && len(g.log.conf.GetVoters()) < len(g.desiredPlacement().voters) ||
-		slices.ContainsFunc(g.engine.forgotten, func(member Host) bool {
+		slices.ContainsFunc(g.engine.forgotten, func(member Node) bool {
 			return replicaOnNode(member.ID, replicasOf(g.engine.confs[g.index])) != 0
 		})
 }
 
-// Doubtful reports whether any replica has yet to recover from an unclean shutdown.
-func (e *Engine) Doubtful() bool {
+// HasUncleanReplicas reports whether any replica has yet to recover from an unclean shutdown.
+func (e *Engine) HasUncleanReplicas() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.countGroups(func(g *group) bool { return g.unclean }) > 0
 }
 
-// HostStatus is this node's view of a member.
-type HostStatus struct {
-	ID    uint64
-	Leads int // number of groups that it leads
-	// Votes is the number of groups in which it votes, among those replicated on this node.
-	Votes int
-	// Behind is the number of its replicas that are not caught up. For other members, only groups
+// NodeStatus is this node's view of a member.
+type NodeStatus struct {
+	ID      uint64
+	Leaders int // number of groups that it leads
+	// Voters is the number of groups in which it votes, among those replicated on this node.
+	Voters int
+	// Lagging is the number of its replicas that are not caught up. For other members, only groups
 	// led by this node are counted.
-	Behind int
-	Heard  time.Duration // time since its last packet; negative if there was none
-	Unfit  bool          // draining or degraded by a slow disk, so it should not lead
+	Lagging      int
+	SinceContact time.Duration // time since its last packet; negative if there was none
+	Ineligible   bool          // draining or degraded by a slow disk, so it should not lead
 }
 
 // Status is this node's view of the cluster.
 type Status struct {
 	Leaderless int // groups without a reachable leader
-	Hosts      []HostStatus
+	Nodes      []NodeStatus
 }
 
 // Status returns this node's current view of the cluster.
@@ -152,25 +152,25 @@ func (e *Engine) Status() Status {
 		}
 	}
 	for _, member := range slices.Concat(e.members, e.forgotten) {
-		status := HostStatus{ID: member.ID, Heard: -1, Unfit: !e.isEligibleToLead()}
+		status := NodeStatus{ID: member.ID, SinceContact: -1, Ineligible: !e.isEligibleToLead()}
 		if member.ID == e.cfg.ID {
-			status.Heard = 0
+			status.SinceContact = 0
 		} else if p := e.peer(member.ID); p.lastContact > 0 {
-			status.Heard = time.Duration(now-p.lastContact) * time.Millisecond
-			status.Unfit = p.flags&flagIneligible != 0
+			status.SinceContact = time.Duration(now-p.lastContact) * time.Millisecond
+			status.Ineligible = p.flags&flagIneligible != 0
 		}
 		for n := range e.groups {
 			e.groups[n].addToStatus(member.ID, &status)
 		}
-		s.Hosts = append(s.Hosts, status)
+		s.Nodes = append(s.Nodes, status)
 	}
 	return s
 }
 
 // addToStatus counts the node's role in this group toward its status.
-func (g *group) addToStatus(node uint64, status *HostStatus) {
+func (g *group) addToStatus(node uint64, status *NodeStatus) {
 	if g.engine.routes[g.index].Load().leader == node {
-		status.Leads++
+		status.Leaders++
 	}
 	if g.raft == nil {
 		return
@@ -181,9 +181,9 @@ func (g *group) addToStatus(node uint64, status *HostStatus) {
 		return
 	}
 	if replicaOnNode(node, g.log.conf.GetVoters()) != 0 {
-		status.Votes++
+		status.Voters++
 	}
 	if leading && id != g.replicaID && !g.isCaughtUp(id) || !leading && id == g.replicaID && !g.caughtUp {
-		status.Behind++
+		status.Lagging++
 	}
 }

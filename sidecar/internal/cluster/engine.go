@@ -44,24 +44,24 @@ const (
 
 // Config is the configuration of an Engine.
 type Config struct {
-	ID     uint64 // node ID; the low byte is ignored
-	Store  *store.Store
-	Disk   Disk       // nil disables persistence
-	Clock  clock.Func // ms
-	Expect int        // number of nodes required to bootstrap a cluster
+	ID              uint64 // node ID; the low byte is ignored
+	Store           *store.Store
+	Disk            Disk       // nil disables persistence
+	Clock           clock.Func // ms
+	BootstrapExpect int        // number of nodes required to bootstrap a cluster
 
-	// Doubtful indicates that acknowledged entries may be missing from the WAL, as after a power
+	// UncleanShutdown indicates that acknowledged entries may be missing from the WAL, as after a power
 	// failure.
-	Doubtful bool
+	UncleanShutdown bool
 
 	// Send delivers a packet on a best-effort basis. It must not block or retain the slice.
 	Send func(to uint64, packet []byte)
 	// After calls f after d, on any goroutine.
 	After func(d time.Duration, f func())
-	// Hosts returns the address book.
-	Hosts func() []Host
+	// Nodes returns the address book.
+	Nodes func() []Node
 	// Drop, if not nil, removes a non-member from the address book.
-	Drop func(id uint64)
+	DropNode func(id uint64)
 
 	Log     *slog.Logger
 	Metrics *Metrics // optional
@@ -118,11 +118,11 @@ type Engine struct {
 	wasReady           bool      // see Ready
 	leaving            bool      // shedding replicas
 	advertisedFlags    nodeFlags // sent in every packet header
-	members            []Host    // as of the last tick, sorted by ID
+	members            []Node    // as of the last tick, sorted by ID
 	packet             []byte    // reusable buffer for the packet being sent
 
 	clusterUUID         uint64 // 0 if unknown
-	forgotten           []Host // forgotten nodes that still have replicas
+	forgotten           []Node // forgotten nodes that still have replicas
 	plan                placementPlan
 	confs               [Groups]*pb.ConfState // as announced by the leaders
 	recoveryBlockedTick [Groups]int           // last tick that ruled out a forced recovery
@@ -165,10 +165,10 @@ func (e *Engine) ackPackets(p *peer, packets int) {
 // New returns an Engine. Call Restore, if needed, before Start.
 func New(cfg Config) *Engine {
 	cfg.ID = nodeOf(cfg.ID)
-	cfg.Expect = max(1, cfg.Expect)
+	cfg.BootstrapExpect = max(1, cfg.BootstrapExpect)
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	cfg.Metrics = cmp.Or(cfg.Metrics, NewMetrics(prometheus.NewRegistry()))
-	e := &Engine{cfg: cfg, metrics: cfg.Metrics, members: []Host{{ID: cfg.ID}}}
+	e := &Engine{cfg: cfg, metrics: cfg.Metrics, members: []Node{{ID: cfg.ID}}}
 	e.shardClock = func(shard int) int64 { return e.groups[groupOf(shard)].clock.now(e.cfg.Clock()) }
 	e.leaderChange.Store(new(make(chan struct{})))
 	e.reachability.Store(&reachability{})
@@ -177,7 +177,7 @@ func New(cfg Config) *Engine {
 		e.groups[n].index = n
 		e.routes[n].Store(&route{})
 	}
-	cfg.Store.OnCopy(e.bufferRecord, e.mayEvict)
+	cfg.Store.OnShardChange(e.bufferRecord, e.mayEvict)
 	return e
 }
 

@@ -200,8 +200,8 @@ func (l *renewalWorkload) create(kind renewable) {
 // knows that it is a follower.
 func (node *simNode) sweepWithoutLog() {
 	e := node.engine
-	node.store.OnCopy(nil, e.mayEvict)
-	defer node.store.OnCopy(e.bufferRecord, e.mayEvict)
+	node.store.OnShardChange(nil, e.mayEvict)
+	defer node.store.OnShardChange(e.bufferRecord, e.mayEvict)
 	for shard := range command.Shards {
 		g := &e.groups[groupOf(shard)]
 		now := g.clock.now(node.clock())
@@ -291,7 +291,7 @@ func TestExpiry_DataWithoutReplicaIsCleared(t *testing.T) {
 	standalone := store.New(store.Limits{})
 	node := sim.addNode(len(sim.nodes))
 	node.kill()
-	standalone.OnChange(node.disk.Take)
+	standalone.OnChange(node.disk.Append)
 	for group := range Groups {
 		standalone.Apply(setnx(keysInGroup(group, 1)[0], 1))
 	}

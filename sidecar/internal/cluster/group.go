@@ -528,7 +528,7 @@ func (g *group) maybeActivateLeader() {
 		// The transfer failed. Make this store authoritative by replicating all its shards.
 		g.ahead = position{}
 		for shard := range shardsPerGroup {
-			g.pending.add(shard, g.engine.cfg.Store.Copy(nil, g.index*shardsPerGroup+shard))
+			g.pending.add(shard, g.engine.cfg.Store.AppendSnapshot(nil, g.index*shardsPerGroup+shard))
 		}
 	}
 	g.leadership.Store(&leadership{term: g.term})

@@ -12,8 +12,8 @@ import (
 // it has been forgotten. Leaders remove the replicas of forgotten nodes. Only the resulting
 // configuration changes are persisted.
 
-// Host is an entry in the address book.
-type Host struct {
+// Node is an entry in the address book.
+type Node struct {
 	ID        uint64 // the low byte is 0
 	Connected bool   // the transport has a connection to it
 	Replaced  bool   // another node has taken its address, so it is forgotten automatically
@@ -116,19 +116,19 @@ func (e *Engine) configuredNodes() (nodes map[uint64]bool, complete bool) {
 // refreshMembers recomputes the members, the forgotten nodes and the placement plan.
 func (e *Engine) refreshMembers() {
 	configured, complete := e.configuredNodes()
-	known := make(map[uint64]Host)
+	known := make(map[uint64]Node)
 	for id := range configured {
-		known[id] = Host{ID: id}
+		known[id] = Node{ID: id}
 	}
-	for _, member := range e.cfg.Hosts() {
+	for _, member := range e.cfg.Nodes() {
 		if e.peer(member.ID).clusterMismatch {
 			continue
 		}
 		if member.Connected || configured[member.ID] || !complete {
 			// An unknown configuration could include any node.
 			known[member.ID] = member
-		} else if e.cfg.Drop != nil {
-			e.cfg.Drop(member.ID)
+		} else if e.cfg.DropNode != nil {
+			e.cfg.DropNode(member.ID)
 		}
 	}
 	var staying []uint64
@@ -157,7 +157,7 @@ func (e *Engine) refreshMembers() {
 	if !slices.Equal(e.plan.members, staying) {
 		e.plan = newPlacementPlan(staying)
 	}
-	if !slices.EqualFunc(prev, e.members, func(a, b Host) bool { return a.ID == b.ID }) {
+	if !slices.EqualFunc(prev, e.members, func(a, b Node) bool { return a.ID == b.ID }) {
 		e.membersChangedTick = e.ticks
 	}
 }
@@ -191,7 +191,7 @@ func (e *Engine) isRecoveryForced() bool {
 // waits while any member is unreachable, because that member might recover it too.
 func (e *Engine) tickForcedRecovery() {
 	forced := e.isRecoveryForced()
-	agreed := forced && !slices.ContainsFunc(e.members, func(member Host) bool {
+	agreed := forced && !slices.ContainsFunc(e.members, func(member Node) bool {
 		return member.ID != e.cfg.ID && (!e.isAlive(member.ID) || e.peer(member.ID).flags&flagForcedRecovery == 0)
 	})
 	for n, g := range e.allGroups() {
@@ -271,7 +271,7 @@ func (g *group) forceRecovery() {
 		g.engine.appendToWAL(encodeAhead(g.index, g.replicaID, positionDiverged))
 	}
 	for shard := range shardsPerGroup {
-		g.engine.appendToWAL(g.engine.cfg.Store.Copy(nil, g.index*shardsPerGroup+shard))
+		g.engine.appendToWAL(g.engine.cfg.Store.AppendSnapshot(nil, g.index*shardsPerGroup+shard))
 	}
 	g.openReplica(id, log, g.ahead)
 	g.persistReplica()

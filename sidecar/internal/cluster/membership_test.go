@@ -60,8 +60,8 @@ func (node *simNode) requireKeyCounts(prefix string, created, existing int) {
 func (sim *simulation) requireMemberCount(n int) {
 	sim.t.Helper()
 	for _, node := range sim.nodes {
-		if node.engine != nil && len(node.engine.Status().Hosts) != n {
-			sim.t.Fatalf("node %d lists %+v, want %d members", node.index, node.engine.Status().Hosts, n)
+		if node.engine != nil && len(node.engine.Status().Nodes) != n {
+			sim.t.Fatalf("node %d lists %+v, want %d members", node.index, node.engine.Status().Nodes, n)
 		}
 	}
 }
@@ -240,7 +240,7 @@ func TestTwoNodes_PrimaryLeadsAllGroups(t *testing.T) {
 	if err := e.checkNoReplicas(); err != nil {
 		t.Fatal(err)
 	}
-	e.Return()
+	e.Resume()
 	sim.advanceCheckingLeases(15_000)
 	if sim.requirePrimary() != follower {
 		t.Error("primary did not change after leaving and rejoining")

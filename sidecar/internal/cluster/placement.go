@@ -425,7 +425,7 @@ func (e *Engine) maybeBootstrap() {
 		}
 		founders = append(founders, member.ID)
 	}
-	if len(founders) < e.cfg.Expect {
+	if len(founders) < e.cfg.BootstrapExpect {
 		return
 	}
 	e.cfg.Log.Info("bootstrapping cluster", "nodes", len(founders))

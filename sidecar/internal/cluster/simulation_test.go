@@ -120,7 +120,7 @@ var simFaults = []fault{
 				node.kill()
 				node.removed = true
 			} else {
-				e.Return()
+				e.Resume()
 			}
 		}
 	}},
@@ -377,7 +377,7 @@ func TestLeadershipTransfer_NoUnknownOutcomes(t *testing.T) {
 		e := sim.nodes[i%3].engine
 		e.post(func() { e.draining = true })
 		sim.advance(2000)
-		e.Return()
+		e.Resume()
 	}
 	sim.advance(5000)
 	if done < 500 {

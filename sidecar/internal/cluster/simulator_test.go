@@ -164,9 +164,9 @@ func (node *simNode) start() {
 	node.incarnation++
 	node.store = store.New(node.sim.limits)
 	node.engine = New(Config{
-		ID: node.id, Store: node.store, Doubtful: node.unclean, Disk: node.disk, Clock: node.clock,
-		Expect: node.sim.expect, failpoints: node.sim.failpoints,
-		After: node.after, Send: node.send, Hosts: node.sim.members,
+		ID: node.id, Store: node.store, UncleanShutdown: node.unclean, Disk: node.disk, Clock: node.clock,
+		BootstrapExpect: node.sim.expect, failpoints: node.sim.failpoints,
+		After: node.after, Send: node.send, Nodes: node.sim.members,
 		Log: slog.New(slog.NewTextHandler(simLog{node}, nil)),
 	})
 	for _, record := range node.disk.records {
@@ -204,7 +204,7 @@ func (node *simNode) scheduleTick(incarnation int) {
 		if node.sim.random.IntN(10) == 0 && !node.disk.full { // about once a second
 			node.disk.synced = node.disk.flushed
 		}
-		node.unclean = node.unclean && node.engine.Doubtful()
+		node.unclean = node.unclean && node.engine.HasUncleanReplicas()
 		node.scheduleTick(incarnation)
 	})
 }
@@ -244,11 +244,11 @@ func (sim *simulation) restartAll() {
 }
 
 // members returns the address book shared by all nodes.
-func (sim *simulation) members() (all []Host) {
+func (sim *simulation) members() (all []Node) {
 	for _, node := range sim.nodes {
-		all = append(all, Host{ID: node.id, Connected: node.engine != nil, Replaced: node.removed})
+		all = append(all, Node{ID: node.id, Connected: node.engine != nil, Replaced: node.removed})
 		for _, id := range node.formerIDs {
-			all = append(all, Host{ID: id, Replaced: node.engine != nil})
+			all = append(all, Node{ID: id, Replaced: node.engine != nil})
 		}
 	}
 	return all
@@ -308,7 +308,7 @@ func (d *simDisk) truncate(n int) {
 	d.synced = min(n, d.synced)
 }
 
-func (d *simDisk) Take(record []byte) { d.records = append(d.records, slices.Clone(record)) }
+func (d *simDisk) Append(record []byte) { d.records = append(d.records, slices.Clone(record)) }
 
 func (d *simDisk) Flush(done func()) bool {
 	d.node.sim.flushes++

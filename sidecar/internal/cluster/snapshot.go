@@ -105,7 +105,7 @@ func (g *group) handleSnapshotRequest(to uint64, req *snapshotRequest) {
 	case shard != out.nextShard: // reuse the encoded shard, so that retries get identical bytes
 	case shard < shardsPerGroup:
 		out.nextShard = shard + 1
-		out.data = g.engine.cfg.Store.Copy(out.data[:0], g.index*shardsPerGroup+int(shard))
+		out.data = g.engine.cfg.Store.AppendSnapshot(out.data[:0], g.index*shardsPerGroup+int(shard))
 	default:
 		out.nextShard = shard + 1
 		out.data = appendMessage(nil, newSnapshotMetadata(out.base, ahead))

@@ -10,8 +10,8 @@ import (
 
 // Disk is the write-ahead log (WAL) of an Engine.
 type Disk interface {
-	// Take buffers a record. It must not retain the slice.
-	Take(record []byte)
+	// Append buffers a record. It must not retain the slice.
+	Append(record []byte)
 	// Flush makes the buffered records as durable as the fsync policy requires. It returns true if
 	// it completed synchronously; otherwise it calls done from another goroutine on completion. At
 	// most one flush is in progress.
@@ -97,7 +97,7 @@ func (e *Engine) Restore(record []byte) error {
 // Discard drops the state restored from a corrupt WAL, so that the leaders rebuild this node's
 // replicas. It does nothing and returns false if the other nodes are too few to form a quorum.
 func (e *Engine) Discard() bool {
-	if len(e.cfg.Hosts()) < replicationFactor {
+	if len(e.cfg.Nodes()) < replicationFactor {
 		return false
 	}
 	for n := range e.persisted {
@@ -130,7 +130,7 @@ func (g *group) restoreReplica(replica *persistedReplica) {
 		panic(replica.corruption)
 	case replica.id != 0:
 		g.openReplica(replica.id, replica.toStorage(), replica.ahead)
-		g.unclean = g.engine.cfg.Doubtful
+		g.unclean = g.engine.cfg.UncleanShutdown
 		g.restored = true
 	}
 }
@@ -186,7 +186,7 @@ func appendWALEntry(b []byte, group int, e *pb.Entry) []byte {
 
 func (e *Engine) appendToWAL(record []byte) {
 	if e.cfg.Disk != nil {
-		e.cfg.Disk.Take(record)
+		e.cfg.Disk.Append(record)
 		e.walDirty = true
 	}
 }

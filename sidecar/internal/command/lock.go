@@ -34,7 +34,7 @@ func (c *Claim) LockClaim() *Claim { return c }
 type Grant struct {
 	FencingToken uint64 `cbor:"1,keyasint,omitzero"`
 	// Holder blocks a Busy request. It is nil if only the wait queue does.
-	Holder *Hold `cbor:"2,keyasint,omitzero"`
+	Holder *Holder `cbor:"2,keyasint,omitzero"`
 	// Reacquired reports that the token already held the named lock.
 	Reacquired bool `cbor:"3,keyasint,omitzero"`
 }
@@ -46,8 +46,8 @@ type Acquirer interface {
 	LockGrant() *Grant
 }
 
-// Hold describes one holder of a lock.
-type Hold struct {
+// Holder describes one holder of a lock.
+type Holder struct {
 	Token        string     `cbor:"1,keyasint,omitzero"` // empty in a LockInfo
 	FencingToken uint64     `cbor:"2,keyasint,omitzero"`
 	Since        int64      `cbor:"3,keyasint,omitzero"` // time of the grant, Unix milliseconds
@@ -62,7 +62,7 @@ type LockInfo struct {
 	Name     string   `cbor:"2,keyasint,omitzero"` // the Handle if Session is set
 	Session  bool     `cbor:"3,keyasint,omitzero"`
 	Shared   bool     `cbor:"4,keyasint,omitzero"`
-	Holds    []Hold   `cbor:"5,keyasint,omitzero"`
+	Holders  []Holder `cbor:"5,keyasint,omitzero"`
 }
 
 // Lookup returns a command that lists the current holders of this lock, and of locks with the same

@@ -18,7 +18,7 @@ const (
 	NoReason         Reason = iota
 	Superseded              // another client has acquired the lock since
 	Destroyed               // the session was destroyed after it was read
-	Forgotten               // the store no longer knows whether the grant was superseded
+	TokenExpired            // the store no longer knows whether the grant was superseded
 	NotHolder               // the token does not hold the lock
 	Conflict                // another client wrote the session after it was read
 	NotInteger              // the value is not a decimal 64-bit integer
@@ -35,7 +35,7 @@ var reasonNames = [...]string{
 	NoReason:         "",
 	Superseded:       "superseded",
 	Destroyed:        "destroyed",
-	Forgotten:        "token_expired",
+	TokenExpired:     "token_expired",
 	NotHolder:        "not_holder",
 	Conflict:         "conflict",
 	NotInteger:       "not_integer",

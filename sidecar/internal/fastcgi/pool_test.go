@@ -94,13 +94,13 @@ pm.status_path = /status
 pm.status_listen = %[1]s/status.sock
 ping.path = /ping
 `
-	program := harness.Find(t, "php-fpm8.2", "php-fpm")
+	program := harness.RequireProgram(t, "php-fpm8.2", "php-fpm")
 	dir := t.TempDir()
 	check.Must(t, os.WriteFile(dir+"/conf", fmt.Appendf(nil, config, dir), 0o644))
 	harness.StartProcess(t, dir+"/log", exec.Command(program, "-F", "-n", "-R", "-y", dir+"/conf"))
 
 	pool := &Pool{Address: "unix:" + dir + "/fpm.sock", StatusAddress: "unix:" + dir + "/status.sock"}
-	check.Until(t, "two idle workers", func() bool {
+	check.Eventually(t, "two idle workers", func() bool {
 		status, err := pool.Status(t.Context())
 		return err == nil && status == Status{Pool: "test", Workers: 2}
 	})

@@ -283,20 +283,20 @@ func TestEverySec_SlowFsyncDoesNotBlockWriters(t *testing.T) {
 	<-slow.started
 	set(t, s, j, "k", "2") // deadlocks if Commit waits for the fsync
 	flushed := make(chan struct{})
-	j.Append(store.NoValues())
+	j.Append(store.DiscardValuesRecord())
 	if j.Flush(func() { close(flushed) }) {
 		t.Error("Flush wrote synchronously during an fsync")
 	}
 	<-flushed
 	slow.release <- struct{}{}
 	tick.Wait()
-	j.Append(store.NoValues())
+	j.Append(store.DiscardValuesRecord())
 	if !j.Flush(nil) {
 		t.Error("Flush deferred a write although the segment was idle")
 	}
 	flushed = make(chan struct{})
 	j.withSegment(func() error { // simulates a rotation, which takes three fsyncs
-		j.Append(store.NoValues())
+		j.Append(store.DiscardValuesRecord())
 		if j.Flush(func() { close(flushed) }) {
 			t.Error("Flush wrote to a segment that was in use")
 		}

@@ -251,7 +251,7 @@ func (j *Journal) quarantine(c fileSet, d *CorruptionError) error {
 }
 
 func (j *Journal) restoreRecord(record []byte) error {
-	if !j.cfg.PersistValues && store.IsCache(record) {
+	if !j.cfg.PersistValues && store.IsValueRecord(record) {
 		return nil
 	}
 	return j.store.Restore(record)
@@ -261,10 +261,10 @@ func (j *Journal) restoreRecord(record []byte) error {
 // persistence again would resurrect stale values.
 func (j *Journal) markValuesOmitted() error {
 	if !j.seg.isCreated() {
-		j.Append(store.NoValues())
+		j.Append(store.DiscardValuesRecord())
 		return nil
 	}
-	n, err := j.seg.append(appendLengthPrefixed(nil, store.NoValues()), false)
+	n, err := j.seg.append(appendLengthPrefixed(nil, store.DiscardValuesRecord()), false)
 	j.segmentBytes += int64(n)
 	return err
 }
@@ -298,7 +298,7 @@ func (j *Journal) sealRecoveredSegment(name string, r replayResult) error {
 // Append copies a record into the write buffer. It does no I/O, because the store calls
 // it with a shard locked. Use Commit or Flush to write the buffer.
 func (j *Journal) Append(record []byte) {
-	if !j.cfg.PersistValues && store.IsCache(record) {
+	if !j.cfg.PersistValues && store.IsValueRecord(record) {
 		return
 	}
 	j.mu.Lock()

@@ -9,8 +9,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// Keeper makes the changes of a store durable.
-type Keeper interface {
+// Persister makes the changes of a store durable.
+type Persister interface {
 	// Ready returns an error if changes cannot currently be persisted.
 	Ready() error
 	// Commit blocks until all earlier changes have the configured durability.
@@ -21,11 +21,11 @@ type Keeper interface {
 type Local struct {
 	store     *store.Store
 	clock     command.ShardClock // the same for all shards
-	persister Keeper             // may be nil
+	persister Persister          // may be nil
 }
 
 // NewLocal returns an executor for s. If p is nil, changes are not persisted.
-func NewLocal(s *store.Store, now clock.Func, p Keeper) *Local {
+func NewLocal(s *store.Store, now clock.Func, p Persister) *Local {
 	return &Local{store: s, clock: func(int) int64 { return now() }, persister: p}
 }
 

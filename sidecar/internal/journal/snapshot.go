@@ -151,7 +151,7 @@ func (j *Journal) writeSnapshot(f file, number uint64) (size int64, err error) {
 			return 0, errClosed
 		}
 		j.store.Snapshot(shard, func(record []byte) {
-			if j.cfg.PersistValues || !store.IsCache(record) {
+			if j.cfg.PersistValues || !store.IsValueRecord(record) {
 				entries = appendLengthPrefixed(entries, record)
 			}
 		})

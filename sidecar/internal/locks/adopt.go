@@ -17,7 +17,7 @@ func (l *Locker) AdoptLocks(ctx context.Context) {
 	var adopted sync.WaitGroup
 	defer adopted.Wait()
 	for _, lock := range l.listHeldLocks(ctx) {
-		for _, hold := range lock.Holds {
+		for _, hold := range lock.Holders {
 			if !lock.Session && hold.Bound {
 				adopted.Go(func() { l.renewAdopted(ctx, &lock, &hold) })
 			}
@@ -42,7 +42,7 @@ func (l *Locker) listHeldLocks(ctx context.Context) []command.LockInfo {
 
 // renewAdopted only renews. A lock that is no longer needed expires, or is released as soon as
 // another client requests it.
-func (l *Locker) renewAdopted(ctx context.Context, lock *command.LockInfo, hold *command.Hold) {
+func (l *Locker) renewAdopted(ctx context.Context, lock *command.LockInfo, hold *command.Holder) {
 	for {
 		if needed, _ := l.cfg.Needed(lock.Keyspace.Tenant, hold); !needed {
 			return

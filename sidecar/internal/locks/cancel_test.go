@@ -63,7 +63,7 @@ func TestWait_CanceledDuringGrant(t *testing.T) {
 
 func TestAdoptLocks_RenewsWhileNeeded(t *testing.T) {
 	var exited atomic.Bool
-	needed := func(string, *command.Hold) (bool, bool) { return !exited.Load(), true }
+	needed := func(string, *command.Holder) (bool, bool) { return !exited.Load(), true }
 	runWithFixture(t, func(c *Config) { c.Needed = needed }, func(f *fixture, _ *Client) {
 		beforeRestart := lock("a", true)
 		beforeRestart.Lease = 30 * time.Second

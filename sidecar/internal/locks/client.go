@@ -244,7 +244,7 @@ func (id lockID) logValue() string {
 	if id.session {
 		return string(command.HandleOf(id.key))
 	}
-	return Short(id.key)
+	return TruncateForLog(id.key)
 }
 
 // trackLock binds h to the client and, if it was granted, schedules its renewal. It returns false
@@ -418,8 +418,8 @@ func (h *heldLock) logAttrs() []any {
 	return attrs
 }
 
-// Short truncates a client-chosen name for logs. Never pass it a session ID: use command.HandleOf.
-func Short(s string) string {
+// TruncateForLog truncates a client-chosen name for logs. Never pass it a session ID: use command.HandleOf.
+func TruncateForLog(s string) string {
 	const maxLen = 6
 	if len(s) <= maxLen {
 		return s
@@ -503,7 +503,7 @@ func (l *Locker) retryRevoke(h *heldLock, deadline time.Time) {
 // reconcileRecoveredHolder handles a holder from before a daemon restart, which has no connection
 // to prove that it is alive. It renews the lock if the holder still needs it and releases it
 // otherwise. It reports whether the lock was released.
-func (l *Locker) reconcileRecoveredHolder(ctx context.Context, id lockID, holder *command.Hold, now int64) bool {
+func (l *Locker) reconcileRecoveredHolder(ctx context.Context, id lockID, holder *command.Holder, now int64) bool {
 	if holder == nil || !holder.Bound || l.cfg.Needed == nil {
 		return false
 	}

@@ -207,7 +207,7 @@ func TestWatch_ObservesRemoteChange(t *testing.T) {
 		}, 2 * time.Second},
 		"no notification": {func(*Locker) {}, 2 * time.Second},
 	} {
-		runWithFixture(t, func(c *Config) { c.LookAgain = time.Second }, func(f *fixture, c *Client) {
+		runWithFixture(t, func(c *Config) { c.PollInterval = time.Second }, func(f *fixture, c *Client) {
 			watch := f.startWatch(c, "k", time.Minute)
 			time.Sleep(1500 * time.Millisecond)
 			set := &command.Set{Header: command.ForKey(testKeyspace, []byte("k")), Value: []byte("v")}
@@ -246,7 +246,7 @@ func TestWake_SignalsQueueHead(t *testing.T) {
 func TestRecoveredLock_ReleasedIfHolderExited(t *testing.T) {
 	const exited, alive = 7, 8 // liveness IDs
 	withLiveness := func(c *Config) {
-		c.Needed = func(tenant string, hold *command.Hold) (needed, known bool) {
+		c.Needed = func(tenant string, hold *command.Holder) (needed, known bool) {
 			return hold.Client.LivenessID == alive, tenant == "default" && hold.Client.LivenessID != 0
 		}
 	}
@@ -299,7 +299,7 @@ func TestRecoveredLock_RenewedWhileNeeded(t *testing.T) {
 			}
 			needed := func(c *Config) {
 				start := time.Now()
-				c.Needed = func(string, *command.Hold) (needed, known bool) { return time.Since(start) < neededFor, true }
+				c.Needed = func(string, *command.Holder) (needed, known bool) { return time.Since(start) < neededFor, true }
 			}
 			runWithFixture(t, needed, func(f *fixture, c *Client) {
 				recovered := kind("before")

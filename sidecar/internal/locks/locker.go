@@ -24,13 +24,13 @@ var (
 type Config struct {
 	Lease   time.Duration // default lease of bound locks
 	MaxHold time.Duration // how long a session lock is renewed; 0 disables renewal
-	// LookAgain is the interval at which watches poll for changes made through other nodes. Zero
+	// PollInterval is the interval at which watches poll for changes made through other nodes. Zero
 	// disables polling.
-	LookAgain time.Duration
+	PollInterval time.Duration
 	// Needed reports whether a client still needs a bound lock that it acquired before the daemon
 	// restarted. known is false if its liveness is unknown, which is always assumed if Needed is
 	// nil.
-	Needed  func(tenant string, h *command.Hold) (needed, known bool)
+	Needed  func(tenant string, h *command.Holder) (needed, known bool)
 	Log     *slog.Logger
 	Metrics *Metrics
 }

@@ -742,7 +742,7 @@ func TestRenew_RetriesAfterLeaderOutage(t *testing.T) {
 
 func TestTruncateForLog(t *testing.T) {
 	for in, want := range map[string]string{"": "", "abc": "abc", "abcdef": "abcdef", "abcdefg": "abcdef…"} {
-		if got := Short(in); got != want {
+		if got := TruncateForLog(in); got != want {
 			t.Errorf("truncated %q to %q, want %q", in, got, want)
 		}
 	}

@@ -42,26 +42,26 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	return m
 }
 
-// Times is the sum and count of observed durations.
-type Times struct {
+// DurationTotals is the sum and count of observed durations.
+type DurationTotals struct {
 	Seconds float64
-	Number  uint64
+	Count   uint64
 }
 
 // AverageSince returns the mean, in milliseconds, of the durations observed since the snapshot
 // earlier, or 0 if there are none.
-func (t Times) AverageSince(earlier Times) float64 {
-	if t.Number == earlier.Number {
+func (t DurationTotals) AverageSince(earlier DurationTotals) float64 {
+	if t.Count == earlier.Count {
 		return 0
 	}
-	return 1000 * (t.Seconds - earlier.Seconds) / float64(t.Number-earlier.Number)
+	return 1000 * (t.Seconds - earlier.Seconds) / float64(t.Count-earlier.Count)
 }
 
 // waitOutcomes lists the values of the outcome label of Metrics.Waits.
 var waitOutcomes = []string{"granted", "busy", "dropped", "failed"}
 
 // Totals returns the cumulative wait time for contended locks and hold time of bound locks.
-func (m *Metrics) Totals() (waits, holds Times) {
+func (m *Metrics) Totals() (waits, holds DurationTotals) {
 	for _, outcome := range waitOutcomes {
 		waits.add(m.Waits.WithLabelValues(outcome).(prometheus.Metric))
 	}
@@ -69,11 +69,11 @@ func (m *Metrics) Totals() (waits, holds Times) {
 	return waits, holds
 }
 
-func (t *Times) add(histogram prometheus.Metric) {
+func (t *DurationTotals) add(histogram prometheus.Metric) {
 	var m dto.Metric
 	if err := histogram.Write(&m); err == nil {
 		t.Seconds += m.GetHistogram().GetSampleSum()
-		t.Number += m.GetHistogram().GetSampleCount()
+		t.Count += m.GetHistogram().GetSampleCount()
 	}
 }
 

@@ -81,7 +81,7 @@ func (l *Locker) dequeue(id lockID, w *waiter) {
 
 // Waiter describes a client that waits for a lock.
 type Waiter struct {
-	Who    command.ClientInfo
+	Client command.ClientInfo
 	Waited time.Duration
 }
 
@@ -97,7 +97,7 @@ func (l *Locker) Queue(held *command.LockInfo, limit int) (waiters []Waiter, tot
 		w := e.Value.(*waiter)
 		row := Waiter{Waited: time.Since(w.enqueuedAt)}
 		if w.client != nil {
-			row.Who = *w.client
+			row.Client = *w.client
 		}
 		waiters = append(waiters, row)
 	}
@@ -192,7 +192,7 @@ func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, deadline
 }
 
 // remainingLease returns the time until the holder's lease expires, or maxBackoff if it never does.
-func remainingLease(now int64, h *command.Hold) time.Duration {
+func remainingLease(now int64, h *command.Holder) time.Duration {
 	if h.Until == 0 {
 		return maxBackoff
 	}

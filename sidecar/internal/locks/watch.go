@@ -56,7 +56,7 @@ var errWatchTimeout = errors.New("watch timed out")
 // nextPollDelay returns how long a watch may sleep without a notification: until the value expires
 // or the poll interval elapses. A negative ttlMillis or result means forever.
 func (l *Locker) nextPollDelay(ttlMillis int64) time.Duration {
-	interval := l.cfg.LookAgain
+	interval := l.cfg.PollInterval
 	switch {
 	case ttlMillis >= 0 && (interval == 0 || Milliseconds(ttlMillis) < interval):
 		return max(1, Milliseconds(ttlMillis))

@@ -140,13 +140,13 @@ func TestRun_ChargesAndReleasesLargeInputBuffer(t *testing.T) {
 	line := strings.Repeat("x", 90<<10)
 	_, err := io.WriteString(client, line)
 	check.Must(t, err)
-	check.Until(t, "the partial request is charged", func() bool { return quota.Used() >= int64(len(line)) })
+	check.Eventually(t, "the partial request is charged", func() bool { return quota.Used() >= int64(len(line)) })
 
 	_, err = io.WriteString(client, "\n")
 	check.Must(t, err)
 	_, err = io.CopyN(io.Discard, client, int64(len(line)+1))
 	check.Must(t, err)
-	check.Until(t, "the idle connection holds no quota", func() bool { return quota.Used() == 0 })
+	check.Eventually(t, "the idle connection holds no quota", func() bool { return quota.Used() == 0 })
 }
 
 func TestReject_SendsReason(t *testing.T) {
@@ -161,7 +161,7 @@ func TestReject_SendsReason(t *testing.T) {
 		t.Errorf("read %q, %v; want the reason", got, err)
 	}
 	client.Close()
-	check.Until(t, "the lingering connection is closed", func() bool { return s.lingering.Load() == 0 })
+	check.Eventually(t, "the lingering connection is closed", func() bool { return s.lingering.Load() == 0 })
 }
 
 func TestRateLimitLog_SuppressesPerMessageAndTenant(t *testing.T) {

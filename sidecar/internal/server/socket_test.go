@@ -58,7 +58,7 @@ func TestWrite_ChargesQuotaWhileBlocked(t *testing.T) {
 	}
 	written := make(chan error, 1)
 	go func() { written <- s.write(make([]byte, blockingSize), 0) }()
-	check.Until(t, "the blocked write is charged", func() bool { return available(quota) == 0 })
+	check.Eventually(t, "the blocked write is charged", func() bool { return available(quota) == 0 })
 	if _, err := io.CopyN(io.Discard, client, blockingSize+100); err != nil {
 		t.Fatal(err)
 	}

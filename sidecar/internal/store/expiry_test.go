@@ -96,7 +96,7 @@ func TestExpiry_ListingsOnlyFilter(t *testing.T) {
 			}
 			continue
 		}
-		if held := listing.TypedResponse().Locks; len(held) != 1 || len(held[0].Holds) != 1 {
+		if held := listing.TypedResponse().Locks; len(held) != 1 || len(held[0].Holders) != 1 {
 			t.Errorf("%v lists %+v, want one lock with one holder", op, held)
 		}
 	}

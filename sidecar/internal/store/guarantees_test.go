@@ -132,7 +132,7 @@ func TestGuarantee_StaleWritesAreRejected(t *testing.T) {
 	destroyAsA := apply(&command.SessionDestroy{Header: forKey("id"), Token: []byte("a")})
 
 	superseded := []command.Reason{command.Superseded}
-	purged := []command.Reason{command.Forgotten}
+	purged := []command.Reason{command.TokenExpired}
 	destroyed := []command.Reason{command.Destroyed}
 	for name, c := range map[string]struct {
 		steps   []action
@@ -149,7 +149,7 @@ func TestGuarantee_StaleWritesAreRejected(t *testing.T) {
 		"b wrote and released":       {[]action{expireLease, writeAsB}, superseded},
 		"b released without writing": {
 			[]action{expireLease, openAsB, releaseAsB},
-			[]command.Reason{command.Superseded, command.Forgotten},
+			[]command.Reason{command.Superseded, command.TokenExpired},
 		},
 		"purged":               {[]action{supersedeAndPurge}, purged},
 		"purged and recreated": {[]action{supersedeAndPurge, writeUnlocked}, purged},

@@ -68,8 +68,8 @@ func (h *lockHolder) cost(nameLen int) int64 {
 	return cost
 }
 
-func (h *lockHolder) info() command.Hold {
-	return command.Hold{
+func (h *lockHolder) info() command.Holder {
+	return command.Holder{
 		Token:        h.token,
 		FencingToken: h.fencingToken,
 		Since:        h.acquiredAt,
@@ -80,7 +80,7 @@ func (h *lockHolder) info() command.Hold {
 }
 
 // redactedInfo is like info but omits the token, which listings must not reveal.
-func (h *lockHolder) redactedInfo() command.Hold {
+func (h *lockHolder) redactedInfo() command.Holder {
 	info := h.info()
 	info.Token = ""
 	return info

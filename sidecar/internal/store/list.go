@@ -29,7 +29,7 @@ func (sess *session) info() command.LockInfo {
 		Keyspace: sess.keyspace.name,
 		Name:     string(command.HandleOf(sess.key)),
 		Session:  true,
-		Holds:    []command.Hold{sess.holder.redactedInfo()},
+		Holders:  []command.Holder{sess.holder.redactedInfo()},
 	}
 }
 
@@ -90,7 +90,7 @@ func (s *Store) collectLocks(c command.Command, f *lockFilter, maxHolders int) (
 		return w.heldLocks(f, func(l heldLock) bool {
 			info := l.info()
 			locks = append(locks, info)
-			holders += len(info.Holds)
+			holders += len(info.Holders)
 			return holders < maxHolders
 		})
 	})
@@ -103,7 +103,7 @@ func (s *Store) listOldestLocks(c *command.ListOldestLocks) command.Result {
 	s.forEachShard(c, func(w *walker) bool {
 		return w.heldLocks(&lockFilter{}, func(l heldLock) bool {
 			index, _ := slices.BinarySearchFunc(r.Locks, l.since(), func(i command.LockInfo, since int64) int {
-				return cmp.Compare(i.Holds[0].Since, since)
+				return cmp.Compare(i.Holders[0].Since, since)
 			})
 			if index < c.Limit {
 				r.Locks = slices.Insert(r.Locks, index, l.info())

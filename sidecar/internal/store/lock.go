@@ -301,9 +301,9 @@ const maxListedHolders = 1000
 func (l *lock) info() command.LockInfo {
 	i := command.LockInfo{Keyspace: l.keyspace.name, Name: l.key, Shared: l.shared}
 	for k := range l.holders[:min(len(l.holders), maxListedHolders)] {
-		i.Holds = append(i.Holds, l.holders[k].redactedInfo())
+		i.Holders = append(i.Holders, l.holders[k].redactedInfo())
 	}
-	slices.SortFunc(i.Holds, func(a, b command.Hold) int { return cmp.Compare(a.FencingToken, b.FencingToken) })
+	slices.SortFunc(i.Holders, func(a, b command.Holder) int { return cmp.Compare(a.FencingToken, b.FencingToken) })
 	return i
 }
 

@@ -87,7 +87,7 @@ func TestLock_UpgradeAndDowngrade(t *testing.T) {
 	}
 	info := commandtest.Run(fx.apply, &command.LockInspect{Header: forKey("l"), Token: []byte("a")})
 	if !info.Found || !info.Response.Owned || !info.Response.Lock.Shared ||
-		len(info.Response.Lock.Holds) != 2 {
+		len(info.Response.Lock.Holders) != 2 {
 		t.Errorf("failed upgrade modified the lock: %+v", info)
 	}
 }

@@ -501,7 +501,7 @@ func (run *modelRun) checkListings() {
 		if l.Session {
 			kind = "session "
 		}
-		for _, h := range l.Holds {
+		for _, h := range l.Holders {
 			got[fmt.Sprintf("%s%s %d", kind, l.Name, h.FencingToken)] = true
 		}
 	}

@@ -77,8 +77,8 @@ func IsTransient(b []byte) bool {
 	return false
 }
 
-// IsCache reports whether a record affects only values. A journal may omit such records.
-func IsCache(b []byte) bool {
+// IsValueRecord reports whether a record affects only values. A journal may omit such records.
+func IsValueRecord(b []byte) bool {
 	kind := kindOfRecord(b)
 	if kind == recBatch { // only values have multi-key operations
 		kind = kindOfRecord(findBytesField(b, tagNestedRecord))
@@ -91,9 +91,9 @@ func IsCache(b []byte) bool {
 	return false
 }
 
-// NoValues returns a record that discards all values. A journal writes it when it stops persisting
+// DiscardValuesRecord returns a record that discards all values. A journal writes it when it stops persisting
 // values, so that recovery does not resurrect stale ones.
-func NoValues() []byte { return []byte{byte(recDiscardValues)} }
+func DiscardValuesRecord() []byte { return []byte{byte(recDiscardValues)} }
 
 // ErrRecord is returned when a record cannot be decoded.
 var ErrRecord = errors.New("invalid record")
@@ -106,10 +106,10 @@ func (s *Store) OnChange(sink func(record []byte)) {
 	s.recordPerShard = false
 }
 
-// OnCopy is like OnChange for a store whose shards are replicated independently: a multi-shard
+// OnShardChange is like OnChange for a store whose shards are replicated independently: a multi-shard
 // change emits separate records for each shard. If canEvict is not nil, eviction is restricted to
 // the shards that it accepts.
-func (s *Store) OnCopy(sink func(shard int, record []byte), canEvict func(shard int) bool) {
+func (s *Store) OnShardChange(sink func(shard int, record []byte), canEvict func(shard int) bool) {
 	s.sink = sink
 	s.recordPerShard = true
 	s.canEvict = canEvict

@@ -101,7 +101,7 @@ func TestRecordCodec_GoldenBatch(t *testing.T) {
 	golden := check.Golden(t, "batch", appendNestedRecord([]byte{byte(recBatch)}, nested))
 	for _, encoded := range [][]byte{golden, addUnknownFields(golden)} {
 		r, err := decodeRecord(encoded)
-		if err != nil || len(r.fields) != 1 || !bytes.Equal(r.fields[0], nested) || !IsCache(encoded) {
+		if err != nil || len(r.fields) != 1 || !bytes.Equal(r.fields[0], nested) || !IsValueRecord(encoded) {
 			t.Errorf("readRecord(%x) = %x, %v; want one value record", encoded, r.fields, err)
 		}
 	}

@@ -130,9 +130,9 @@ func TestRestore_ReproducesOriginalState(t *testing.T) {
 		for range 500 {
 			replica.Apply(randomWorkloadCommand(rnd, now))
 		}
-		replica.OnCopy(func(int, []byte) { t.Error("Restore emitted a record") }, nil)
+		replica.OnShardChange(func(int, []byte) { t.Error("Restore emitted a record") }, nil)
 		var transferred command.ShardSet
-		leader.OnCopy(func(shard int, record []byte) {
+		leader.OnShardChange(func(shard int, record []byte) {
 			if got := ShardOf(record); got != shard {
 				t.Fatalf("record emitted for shard %d, but ShardOf() = %d: %q", shard, got, record)
 			}
@@ -152,7 +152,7 @@ func TestRestore_ReproducesOriginalState(t *testing.T) {
 			}
 			if shard := i - 1000; shard >= 0 && shard < command.Shards {
 				original.Snapshot(shard, func(record []byte) { snapshot = append(snapshot, bytes.Clone(record)) })
-				restore(t, replica, leader.Copy(nil, shard))
+				restore(t, replica, leader.AppendSnapshot(nil, shard))
 				transferred.Add(shard)
 			}
 		}
@@ -164,7 +164,7 @@ func TestRestore_ReproducesOriginalState(t *testing.T) {
 		for _, l := range commandtest.Run(original.Apply, &command.ListHeldLocks{
 			Header: command.Header{Now: now}, Limit: 1000,
 		}).Response.Locks {
-			maxHolders = max(maxHolders, len(l.Holds))
+			maxHolders = max(maxHolders, len(l.Holders))
 		}
 		want, size := dump(original), original.Size()
 		for name, s := range map[string]*Store{
@@ -264,7 +264,7 @@ func TestRecords_MultiKeyCommandEmitsOneRecord(t *testing.T) {
 	}
 	for i, step := range steps {
 		s.Apply(step.c)
-		if len(*log) != i+1 || !IsCache((*log)[i]) {
+		if len(*log) != i+1 || !IsValueRecord((*log)[i]) {
 			t.Fatalf("step %d: got %d records, want one value record per step", i, len(*log))
 		}
 		replayed := newStore()
@@ -280,7 +280,7 @@ func TestRestore_DiscardValuesPreservesSessions(t *testing.T) {
 	fx := newFixture(t)
 	fx.set("k", "old", 0)
 	fx.commit("sid", &command.SessionCommit{Value: []byte("data")})
-	restore(t, fx.store, NoValues())
+	restore(t, fx.store, DiscardValuesRecord())
 	if st := commandtest.Run(fx.apply, &command.GetStats{}).Response; st.Values != 0 || st.Sessions != 1 {
 		t.Errorf("got %d values and %d sessions, want 0 and 1", st.Values, st.Sessions)
 	}
@@ -329,7 +329,7 @@ func FuzzRestore(f *testing.F) {
 		s.Apply(randomSingleKeyCommand(rnd, 1_700_000_000_000+i))
 	}
 	s.Apply(&command.Flush{Header: command.Header{Only: &command.ShardSet{1, 2, 3, 4}}})
-	f.Add(s.Copy(nil, 5))
+	f.Add(s.AppendSnapshot(nil, 5))
 	f.Fuzz(func(t *testing.T, record []byte) {
 		if err := newStore().Restore(record); err != nil && !errors.Is(err, ErrRecord) {
 			t.Fatal(err)

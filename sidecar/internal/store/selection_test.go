@@ -129,7 +129,7 @@ func TestForcedRelease_ChecksFencingToken(t *testing.T) {
 			t.Errorf("released: %t, want %t", got, want)
 		}
 	}
-	holders := commandtest.Run(fx.apply, &command.LockInspect{Header: forKey(force.Key)}).Response.Lock.Holds
+	holders := commandtest.Run(fx.apply, &command.LockInspect{Header: forKey(force.Key)}).Response.Lock.Holders
 	if len(holders) != 1 || holders[0].FencingToken != second.Response.FencingToken {
 		t.Errorf("remaining holders: %+v", holders)
 	}

@@ -243,7 +243,7 @@ func (sh *shard) checkFencingToken(sess *session, g *command.Guard, now int64) c
 	case (sess == nil || sess.fencingToken == 0) && g.FencingToken <= sh.maxPurgedToken:
 		// The original entry was purged. An unlocked write may have recreated it, but without its
 		// fencing history.
-		return command.Forgotten
+		return command.TokenExpired
 	case sess == nil:
 		return command.NoReason
 	case sess.fencingToken > g.FencingToken:

@@ -111,7 +111,7 @@ func TestCommit_RejectedAfterRetentionPeriod(t *testing.T) {
 	a := fx.open("id", "a", 1000)
 	fx.now += 1000 + retentionMillis
 	assertRejected(t, "the write",
-		fx.write("id", "a", a.Response.FencingToken, "too late").Result, command.Forgotten)
+		fx.write("id", "a", a.Response.FencingToken, "too late").Result, command.TokenExpired)
 	fx.assertEmpty()
 }
 

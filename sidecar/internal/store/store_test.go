@@ -298,7 +298,7 @@ func TestApply_CopiesRequestBuffers(t *testing.T) {
 
 func TestReason_StringMatchesProtocol(t *testing.T) {
 	for reason, want := range map[command.Reason]string{
-		command.Superseded: "superseded", command.Destroyed: "destroyed", command.Forgotten: "token_expired",
+		command.Superseded: "superseded", command.Destroyed: "destroyed", command.TokenExpired: "token_expired",
 		command.NotHolder: "not_holder", command.NotInteger: "not_integer",
 		command.Overflow: "overflow", command.TooLong: "too_long",
 	} {

@@ -53,7 +53,7 @@ func TestWatch_InvalidatedBySnapshotTransfer(t *testing.T) {
 	key := []byte("key")
 	s := New(Limits{})
 	unmodified := startWatch(s, key)
-	if err := s.Restore(New(Limits{}).Copy(nil, command.ShardOfKey(key))); err != nil {
+	if err := s.Restore(New(Limits{}).AppendSnapshot(nil, command.ShardOfKey(key))); err != nil {
 		t.Fatal(err)
 	}
 	if unmodified() {

@@ -21,10 +21,10 @@ const (
 	maxClockSkew = time.Hour
 )
 
-// MakeAuthority creates a CA and writes ca.pem and ca-key.pem to dir. It fails if either file
+// CreateCA creates a CA and writes ca.pem and ca-key.pem to dir. It fails if either file
 // exists. Every node needs ca.pem. ca-key.pem must stay private because it can issue node
 // certificates for any cluster that trusts the CA.
-func MakeAuthority(dir string, now time.Time, lifetime time.Duration) error {
+func CreateCA(dir string, now time.Time, lifetime time.Duration) error {
 	der, key, err := issueCertificate(caTemplate("coatcheck", now.Add(-maxClockSkew), now.Add(lifetime)), nil, nil)
 	if err != nil {
 		return err
@@ -49,9 +49,9 @@ func issueCertificate(template, ca *x509.Certificate, signer any) (der []byte, k
 	return der, key, nil
 }
 
-// MakeNode issues a node certificate from the CA in dir and writes NAME.pem and NAME-key.pem there.
+// IssueNodeCertificate issues a node certificate from the CA in dir and writes NAME.pem and NAME-key.pem there.
 // It fails if either file exists.
-func MakeNode(dir, name, cluster string, now time.Time, lifetime time.Duration) error {
+func IssueNodeCertificate(dir, name, cluster string, now time.Time, lifetime time.Duration) error {
 	if !ValidName(name) || !ValidName(cluster) {
 		return fmt.Errorf("node %q of cluster %q: both names must be %s", name, cluster, NameRule)
 	}

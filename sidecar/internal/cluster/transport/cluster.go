@@ -135,7 +135,7 @@ func (c *Cluster) start(ctx context.Context) error {
 		return err
 	}
 	c.cfg.Log.Info("cluster transport started", "cluster", c.cfg.ID, "node", c.self.Node, "name", c.self.Name,
-		"gossip", c.self.Gossip, "address", c.self.Addr, "secrets", c.Secrets(),
+		"gossip", c.self.Gossip, "address", c.self.Addr, "secrets", c.SecretFingerprints(),
 		"certificates_from_files", creds.fromFiles)
 	c.running.Go(func() { c.acceptLoop(ctx) })
 	c.running.Go(func() { runPeriodically(ctx, dialInterval, func() { c.dialPeers(ctx) }) })
@@ -270,14 +270,14 @@ func (c *Cluster) Reload() error {
 		co.reauthenticate(creds)
 	}
 	c.mu.Unlock()
-	c.cfg.Log.Info("reloaded secrets and certificates", "secrets", c.Secrets())
+	c.cfg.Log.Info("reloaded secrets and certificates", "secrets", c.SecretFingerprints())
 	c.warnIfCertExpiring()
 	return nil
 }
 
-// Secrets returns the fingerprints of the configured secrets, primary first. They let operators
+// SecretFingerprints returns the fingerprints of the configured secrets, primary first. They let operators
 // compare secrets across nodes without revealing them.
-func (c *Cluster) Secrets() (fingerprints []string) {
+func (c *Cluster) SecretFingerprints() (fingerprints []string) {
 	for _, s := range c.credentials.Load().secrets {
 		fingerprints = append(fingerprints, s.fingerprint)
 	}

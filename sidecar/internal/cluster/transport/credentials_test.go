@@ -17,7 +17,7 @@ import (
 func newTestCA(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := MakeAuthority(dir, time.Now(), 24*time.Hour); err != nil {
+	if err := CreateCA(dir, time.Now(), 24*time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -26,7 +26,7 @@ func newTestCA(t *testing.T) string {
 // configureCert issues a node certificate from the CA in dir and sets cfg to use it.
 func configureCert(t *testing.T, cfg *Config, dir, cluster string) {
 	t.Helper()
-	if err := MakeNode(dir, cfg.Name, cluster, time.Now(), time.Hour); err != nil {
+	if err := IssueNodeCertificate(dir, cfg.Name, cluster, time.Now(), time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	cfg.TLSCA = filepath.Join(dir, caFile)

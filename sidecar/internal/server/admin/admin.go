@@ -134,8 +134,8 @@ func (s *server) handleLocks(w http.ResponseWriter, r *http.Request) {
 	cmd := &command.ListHeldLocks{Limit: listLimit(r)}
 	s.streamList(w, r, cmd, cmd.Limit, func(now int64, row func(wire.Pairs)) {
 		for _, l := range cmd.Response.Locks {
-			l.Holds = l.Holds[:min(len(l.Holds), maxHolders)]
-			row(locks.Lock(l, now))
+			l.Holders = l.Holders[:min(len(l.Holders), maxHolders)]
+			row(locks.DescribeLock(l, now))
 		}
 	})
 }
@@ -144,7 +144,7 @@ func (s *server) handleSessions(w http.ResponseWriter, r *http.Request) {
 	cmd := &command.ListSessions{Limit: listLimit(r)}
 	s.streamList(w, r, cmd, cmd.Limit, func(now int64, row func(wire.Pairs)) {
 		for _, s := range cmd.Response.Sessions {
-			row(locks.Session(s, now))
+			row(locks.DescribeSession(s, now))
 		}
 	})
 }

@@ -103,16 +103,16 @@ type Sample struct {
 func (o *Overview) AddLock(l command.LockInfo, waiters []locks.Waiter, waiting int, now int64) {
 	row := Lock{
 		Kind: "lock", Name: l.Name, Tenant: l.Keyspace.Tenant, Bucket: l.Keyspace.Bucket, Shared: l.Shared,
-		MoreHolders: len(l.Holds) - 1, Waiting: waiting, Waiters: make([]Process, 0, len(waiters)),
+		MoreHolders: len(l.Holders) - 1, Waiting: waiting, Waiters: make([]Process, 0, len(waiters)),
 	}
 	if l.Session {
 		row.Kind = "session"
 	}
-	first := l.Holds[0]
+	first := l.Holders[0]
 	row.Fence = first.FencingToken
 	row.Holder = newProcess(first.Client, max(0, now-first.Since))
 	for _, w := range waiters {
-		row.Waiters = append(row.Waiters, newProcess(w.Who, w.Waited.Milliseconds()))
+		row.Waiters = append(row.Waiters, newProcess(w.Client, w.Waited.Milliseconds()))
 	}
 	o.Locks = append(o.Locks, row)
 }

@@ -123,9 +123,9 @@ func (s *server) findGrant(ctx context.Context, r *http.Request) (*command.LockI
 	cmd := wanted.Lookup()
 	held, err := s.cfg.Executor.Do(ctx, cmd)
 	for _, l := range cmd.Response.Locks {
-		for i := range l.Holds {
-			if l.Holds[i].FencingToken == fence && l.Keyspace == wanted.Keyspace {
-				l.Holds = l.Holds[i : i+1]
+		for i := range l.Holders {
+			if l.Holders[i].FencingToken == fence && l.Keyspace == wanted.Keyspace {
+				l.Holders = l.Holders[i : i+1]
 				return &l, held.Now, nil
 			}
 		}
@@ -173,11 +173,11 @@ func (s *server) revokeGrant(r *http.Request, l *command.LockInfo) error {
 		cmd = &command.UnlockSession{
 			Header:        command.Header{Keyspace: l.Keyspace},
 			SessionFilter: command.SessionFilter{Handle: command.Handle(l.Name), OneBucket: true},
-			FencingToken:  l.Holds[0].FencingToken,
+			FencingToken:  l.Holders[0].FencingToken,
 		}
 	} else {
-		cmd = &command.LockForceRelease{Header: command.ForKey(l.Keyspace, []byte(l.Name)), FencingToken: l.Holds[0].FencingToken}
-		logName = locks.Short(l.Name)
+		cmd = &command.LockForceRelease{Header: command.ForKey(l.Keyspace, []byte(l.Name)), FencingToken: l.Holders[0].FencingToken}
+		logName = locks.TruncateForLog(l.Name)
 	}
 	if _, err := s.cfg.Executor.Do(r.Context(), cmd); err != nil {
 		return err

@@ -20,7 +20,7 @@ func (f *fixture) overview(ctx context.Context) (Overview, error) {
 	r, err := f.executor.Do(ctx, cmd)
 	o := Overview{Host: "web1", Version: "test", LocksHeld: len(cmd.Response.Locks), Tenants: []Tenant{{Name: "default"}}}
 	for _, l := range cmd.Response.Locks {
-		o.AddLock(l, []locks.Waiter{{Who: command.ClientInfo{PID: 77, Script: "/srv/waits.php"}}}, 5, r.Now)
+		o.AddLock(l, []locks.Waiter{{Client: command.ClientInfo{PID: 77, Script: "/srv/waits.php"}}}, 5, r.Now)
 	}
 	o.SortLocks()
 	return o, err

@@ -66,7 +66,7 @@ func TestEndRequest_WorkerScope(t *testing.T) {
 func TestLockHolder_ExemptFromIOTimeouts(t *testing.T) {
 	srv := startServer(t, nil).startSibling(func(s *Server) {
 		s.net.WriteTimeout = 10 * time.Millisecond
-		s.cfg.Timeout = time.Second
+		s.cfg.MessageTimeout = time.Second
 		s.Ready()
 	})
 	reader := srv.dialWithHello()

@@ -59,7 +59,7 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		Value:           req.Data,
 		Label:           req.Label,
 		TTLMillis:       req.TTLMillis,
-		FirstTTLMillis:  c.s.cfg.FirstLifetime.Milliseconds(),
+		FirstTTLMillis:  c.s.cfg.InitialLifetime.Milliseconds(),
 		Touch:           req.Touch,
 		Release:         req.Release,
 		OnConflict:      policy,

@@ -121,9 +121,9 @@ func (c *conn) LogAttrs() []any { return []any{"pid", c.peer.pid, "uid", c.peer.
 func (c *conn) ReadDeadline(int) time.Time {
 	switch {
 	case !c.handshakeDone:
-		return c.acceptedAt.Add(c.s.cfg.Timeout)
+		return c.acceptedAt.Add(c.s.cfg.MessageTimeout)
 	case !c.PartialSince.IsZero() && !c.client.HoldsLocks():
-		return c.PartialSince.Add(c.s.cfg.Timeout)
+		return c.PartialSince.Add(c.s.cfg.MessageTimeout)
 	}
 	return time.Time{}
 }
@@ -138,7 +138,7 @@ func (c *conn) AppendCloseReason(err error) {
 		if !c.handshakeDone {
 			expected = "hello"
 		}
-		e = &wire.Error{Code: wire.Protocol, Message: fmt.Sprintf("timed out after %v waiting for %s", c.s.cfg.Timeout, expected)}
+		e = &wire.Error{Code: wire.Protocol, Message: fmt.Sprintf("timed out after %v waiting for %s", c.s.cfg.MessageTimeout, expected)}
 		fallthrough
 	default:
 		c.s.cfg.Metrics.malformed.Inc()

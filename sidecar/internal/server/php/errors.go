@@ -60,18 +60,18 @@ func (c *conn) invalidRequest(format string, args ...any) *wire.Error {
 
 // rejectionMessages describes each reason for which the store rejects a command.
 var rejectionMessages = map[command.Reason]string{
-	command.Superseded: "the lock has since been granted to another request",
-	command.Destroyed:  "the session was destroyed after it was read",
-	command.Forgotten:  "the fencing token is too old to be validated",
-	command.NotHolder:  "this token does not hold the lock",
-	command.Conflict:   "another request changed the session after it was read",
-	command.NotInteger: "the value is not a 64-bit integer",
-	command.Overflow:   "the result does not fit in 64 bits",
-	command.TooLong:    "the value would be too long",
-	command.WrongType:  "the key holds a hash",
-	command.NotFloat:   "the value is not a number",
-	command.NotFinite:  "the result would not be a finite number",
-	command.Full:       "memory is full and nothing more can be evicted",
+	command.Superseded:   "the lock has since been granted to another request",
+	command.Destroyed:    "the session was destroyed after it was read",
+	command.TokenExpired: "the fencing token is too old to be validated",
+	command.NotHolder:    "this token does not hold the lock",
+	command.Conflict:     "another request changed the session after it was read",
+	command.NotInteger:   "the value is not a 64-bit integer",
+	command.Overflow:     "the result does not fit in 64 bits",
+	command.TooLong:      "the value would be too long",
+	command.WrongType:    "the key holds a hash",
+	command.NotFloat:     "the value is not a number",
+	command.NotFinite:    "the result would not be a finite number",
+	command.Full:         "memory is full and nothing more can be evicted",
 }
 
 func rejectionError(r *command.Result) *wire.Error {
@@ -124,7 +124,7 @@ func busyError(res *acquireResult) *wire.Error {
 	e := newError(wire.Busy, "wait_timeout", message,
 		"waited_ms", res.waited.Milliseconds(), "waiters", res.waiters)
 	if holder != nil {
-		e.Details = append(e.Details, wire.Fields("holder", locks.Holder(holder, res.Now))...)
+		e.Details = append(e.Details, wire.Fields("holder", locks.DescribeHolder(holder, res.Now))...)
 	}
 	return e
 }

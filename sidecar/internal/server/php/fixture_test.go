@@ -24,7 +24,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-const testTimeout = check.Patience
+const testTimeout = check.Timeout
 
 // testServer is a server on a real socket, with a real locker and store.
 type testServer struct {
@@ -50,8 +50,8 @@ func startServerWith(t testing.TB, executor command.Executor, configure func(*Co
 	srv := &testServer{t: t, path: filepath.Join(t.TempDir(), "s"), log: lines}
 	reg := prometheus.NewRegistry()
 	cfg := Config{
-		Path: srv.path, File: server.SocketPermissions{Mode: 0o660}, Tenant: tenant.New("default", tenant.Limits{}, nil), MaxFrame: 1 << 20,
-		Connections: tenant.NewQuota(100), Timeout: testTimeout, Version: "test",
+		Path: srv.path, Permissions: server.SocketPermissions{Mode: 0o660}, Tenant: tenant.New("default", tenant.Limits{}, nil), MaxFrame: 1 << 20,
+		Connections: tenant.NewQuota(100), MessageTimeout: testTimeout, Version: "test",
 		Log: log, Metrics: NewMetrics(reg),
 		Status: func() (wire.Pairs, error) { return wire.Fields("version", "test"), nil },
 	}

@@ -22,8 +22,8 @@ func handleHello(c *conn, req wire.HelloRequest, w *wire.Writer) error {
 		info.PID = int(req.PID)
 	}
 	response := wire.Fields("version", wire.Version, "server", c.s.cfg.Version, "max_frame", c.s.cfg.MaxFrame)
-	if req.LivenessID.Present && c.s.cfg.Presence != nil {
-		file, livenessID, err := c.s.cfg.Presence.Register(req.LivenessID.Value)
+	if req.LivenessID.Present && c.s.cfg.Liveness != nil {
+		file, livenessID, err := c.s.cfg.Liveness.Register(req.LivenessID.Value)
 		if err == nil {
 			c.AttachFile(file)
 		} else { // not fatal: the client's locks fall back to lease expiry

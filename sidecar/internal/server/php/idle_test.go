@@ -54,7 +54,7 @@ func TestIdleConnection_DoesNotRetainLastRequest(t *testing.T) {
 			for range connections {
 				roundTrip(srv.dialWithHello())
 			}
-			check.Until(t, "idle connections have released their requests", func() bool {
+			check.Eventually(t, "idle connections have released their requests", func() bool {
 				return heapBytes()-baseline < maxGrowth
 			})
 		})

@@ -42,7 +42,7 @@ func (c *conn) listLocks(cmd command.Returning[command.LocksResponse], limit int
 	}
 	rows := 0
 	for _, lock := range cmd.TypedResponse().Locks {
-		rows += len(lock.Holds)
+		rows += len(lock.Holders)
 	}
 	return r, c.memory.ensure(int64(rows) * rowCost)
 }
@@ -60,7 +60,7 @@ func serverLocks(c *conn, req wire.ServerLocksRequest, w *wire.Writer) error {
 	w.List(len(cmd.Response.Locks))
 	for _, l := range cmd.Response.Locks {
 		_, waiters := c.s.locker.Queue(&l, 0)
-		row := append(locks.Lock(l, r.Now), wire.Pair{Key: "waiters", Value: waiters})
+		row := append(locks.DescribeLock(l, r.Now), wire.Pair{Key: "waiters", Value: waiters})
 		w.Pairs(row)
 	}
 	return nil

@@ -63,7 +63,7 @@ func lockForceRelease(c *conn, req wire.LockRef, w *wire.Writer) error {
 	r, err := c.executeChecked(&command.LockForceRelease{Header: c.header(req.Bucket, req.Name)})
 	if err == nil && r.Applied {
 		// Not a warning: frameworks do this routinely, such as Laravel after a unique job.
-		c.s.net.Log.Info("lock released by force", "lock", locks.Short(string(req.Name)),
+		c.s.net.Log.Info("lock released by force", "lock", locks.TruncateForLog(string(req.Name)),
 			"tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "uid", c.peer.uid)
 	}
 	w.Bool(r.Applied)
@@ -77,7 +77,7 @@ func lockInfo(c *conn, req wire.LockInfoRequest, w *wire.Writer) error {
 		w.Nil()
 		return err
 	}
-	if err := c.memory.ensure(int64(len(cmd.Response.Lock.Holds)) * rowCost); err != nil {
+	if err := c.memory.ensure(int64(len(cmd.Response.Lock.Holders)) * rowCost); err != nil {
 		return err
 	}
 	w.Pairs(wire.Fields(
@@ -101,9 +101,9 @@ func lockList(c *conn, req wire.LockListRequest, w *wire.Writer) error {
 }
 
 func describeHolders(l command.LockInfo, now int64) []wire.Pairs {
-	list := make([]wire.Pairs, 0, len(l.Holds))
-	for i := range l.Holds {
-		list = append(list, locks.Holder(&l.Holds[i], now))
+	list := make([]wire.Pairs, 0, len(l.Holders))
+	for i := range l.Holders {
+		list = append(list, locks.DescribeHolder(&l.Holders[i], now))
 	}
 	return list
 }

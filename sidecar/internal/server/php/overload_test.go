@@ -16,11 +16,11 @@ import (
 // Completing a partial frame must clear the read deadline.
 func TestMessageTimeout_IgnoresIdleConnections(t *testing.T) {
 	const timeout = 100 * time.Millisecond
-	srv := startServer(t, func(c *Config, _ *locks.Config) { c.Timeout = timeout })
+	srv := startServer(t, func(c *Config, _ *locks.Config) { c.MessageTimeout = timeout })
 	r := srv.dialWithHello()
 	ping := wire.AppendRequest(nil, 2, "server.ping", nil)
 	r.send(ping[:7])
-	check.Until(t, "the first half is read", func() bool { return sendQueueLen(r.Conn.(*net.UnixConn)) == 0 })
+	check.Eventually(t, "the first half is read", func() bool { return sendQueueLen(r.Conn.(*net.UnixConn)) == 0 })
 	r.send(ping[7:])
 	r.expect(2)
 	idle := time.NewTimer(3 * timeout)
@@ -44,11 +44,11 @@ func TestSessionOpen_ReservesOutputBufferBeforeGrant(t *testing.T) {
 		holder.mustCall("session.commit", "id", id, "token", "h", "fence", fence, "data", make([]byte, size), "ttl_ms", 60_000)
 		r.send(wire.AppendRequest(nil, uint32(100+i), "session.open", p("id", id, "token", "w", "wait_ms", 60_000)))
 	}
-	check.Until(t, "both requests are queued", func() bool { return srv.locker.Waiting() == 2 })
+	check.Eventually(t, "both requests are queued", func() bool { return srv.locker.Waiting() == 2 })
 	holder.mustCall("session.release", "id", "a", "token", "h")
-	check.Until(t, "the first response is buffered", func() bool { return srv.s.cfg.Tenant.OutputBuffer.Used() >= size })
+	check.Eventually(t, "the first response is buffered", func() bool { return srv.s.cfg.Tenant.OutputBuffer.Used() >= size })
 	holder.mustCall("session.release", "id", "b", "token", "h")
-	check.Until(t, "the second request is rejected", func() bool { return srv.s.cfg.Tenant.Rejections(tenant.ReasonOutputBuffer) == 1 })
+	check.Eventually(t, "the second request is rejected", func() bool { return srv.s.cfg.Tenant.Rejections(tenant.ReasonOutputBuffer) == 1 })
 	if srv.locker.Held() != 1 {
 		t.Errorf("Held = %d, want 1", srv.locker.Held())
 	}
@@ -66,7 +66,7 @@ func TestSessionOpen_ReservesOutputBufferBeforeGrant(t *testing.T) {
 			t.Errorf("unexpected response ID %d", id)
 		}
 	}
-	check.Until(t, "all quota is released", func() bool { return srv.s.cfg.Tenant.OutputBuffer.Used() == 0 })
+	check.Eventually(t, "all quota is released", func() bool { return srv.s.cfg.Tenant.OutputBuffer.Used() == 0 })
 }
 
 // Memory retained by waits counts toward limits.input_buffer, above which new waits are rejected.
@@ -81,9 +81,9 @@ func TestWait_ChargesInputBuffer(t *testing.T) {
 	cli := srv.connect()
 	version := field(t, cli.mustCall("kv.wait", "key", name), "version")
 	r.send(wire.AppendRequest(nil, 2, "kv.wait", p("key", name, "version", version, "timeout_ms", 60_000)))
-	check.Until(t, "the key is charged", func() bool { return quota.Used() == 2*60_000 })
+	check.Eventually(t, "the key is charged", func() bool { return quota.Used() == 2*60_000 })
 	r.send(wire.AppendRequest(nil, 3, "lock.acquire", p("name", name, "token", "w", "wait_ms", 60_000)))
-	check.Until(t, "the lock name is charged", func() bool { return quota.Used() == 4*60_000+2+waitCost })
+	check.Eventually(t, "the lock name is charged", func() bool { return quota.Used() == 4*60_000+2+waitCost })
 	for range 2 {
 		cli.mustFail(wire.Unavailable, "input_buffer", "lock.acquire", "name", name, "token", "w2", "wait_ms", 60_000)
 	}
@@ -92,7 +92,7 @@ func TestWait_ChargesInputBuffer(t *testing.T) {
 		t.Errorf("waiters = %d, want 2", used)
 	}
 	r.send(wire.AppendRequest(nil, 4, "server.end_request", nil))
-	check.Until(t, "all quota is released", func() bool { return quota.Used() == 0 && srv.s.cfg.Tenant.Waiters.Used() == 0 })
+	check.Eventually(t, "all quota is released", func() bool { return quota.Used() == 0 && srv.s.cfg.Tenant.Waiters.Used() == 0 })
 }
 
 func TestLog_RateLimitsClientEvents(t *testing.T) {

@@ -215,7 +215,7 @@ func (c *conn) awaitEndBarrier(ctx context.Context) error {
 			return err
 		}
 		var fencingTokens []uint64
-		for _, hold := range inspect.Response.Lock.Holds {
+		for _, hold := range inspect.Response.Lock.Holders {
 			fencingTokens = append(fencingTokens, hold.FencingToken)
 		}
 		if newest == 0 {

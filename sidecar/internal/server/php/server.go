@@ -24,18 +24,18 @@ const memoryTimeout = 4 * time.Second
 
 // Config configures a Server.
 type Config struct {
-	Path string                   // path of the socket
-	File server.SocketPermissions // mode and owner of the socket
+	Path        string                   // path of the socket
+	Permissions server.SocketPermissions // mode and owner of the socket
 	// Listener, if set, is an inherited socket. The Server leaves its file untouched.
 	Listener    net.Listener
 	Tenant      *tenant.Tenant // the tenant that the socket serves
 	Connections *tenant.Quota  // shared by all servers (limits.connections)
 	MaxFrame    int            // in bytes
-	// FirstLifetime caps the TTL of a session that has been written only once. Zero disables the
+	// InitialLifetime caps the TTL of a session that has been written only once. Zero disables the
 	// cap.
-	FirstLifetime time.Duration
-	Timeout       time.Duration // for the handshake and for completing a partial frame
-	Version       string        // daemon version, reported in the handshake
+	InitialLifetime time.Duration
+	MessageTimeout  time.Duration // for the handshake and for completing a partial frame
+	Version         string        // daemon version, reported in the handshake
 	// UserAliases maps a user name, a UID or "*" to the user whose sessions it shares.
 	UserAliases map[string]string
 	// Status returns the server.status response for this tenant.
@@ -45,8 +45,8 @@ type Config struct {
 	Pool func(context.Context) wire.Pairs
 	// Overview returns the data of the status page as JSON.
 	Overview func(context.Context) ([]byte, error)
-	// Presence tracks which clients still need their locks across a restart. It may be nil.
-	Presence *liveness.File
+	// Liveness tracks which clients still need their locks across a restart. It may be nil.
+	Liveness *liveness.File
 	// Cluster is nil in standalone mode.
 	Cluster Cluster
 	Log     *slog.Logger
@@ -74,7 +74,7 @@ func Listen(cfg Config, l *locks.Locker) (*Server, error) {
 	listener := cfg.Listener
 	if listener == nil {
 		var err error
-		if listener, err = server.ListenUnix(cfg.Path, cfg.File); err != nil {
+		if listener, err = server.ListenUnix(cfg.Path, cfg.Permissions); err != nil {
 			return nil, err
 		}
 	}

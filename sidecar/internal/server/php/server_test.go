@@ -50,7 +50,7 @@ func TestWait_DoesNotBlockLaterRequests(t *testing.T) {
 	r.send(wire.AppendRequest(nil, 2, "session.open", p("id", "abc", "token", "tb", "wait_ms", 60_000)),
 		wire.AppendRequest(nil, 3, "kv.get", p("key", "k")), wire.AppendRequest(nil, 4, "server.ping", nil))
 	r.expect(3, 4)
-	check.Until(t, "the request is queued", func() bool { return srv.locker.Waiting() == 1 })
+	check.Eventually(t, "the request is queued", func() bool { return srv.locker.Waiting() == 1 })
 	holder.mustCall("session.commit", "id", "abc", "token", "ta", "fence", fence, "data", "written", "ttl_ms", 60_000, "release", true)
 	id, o, err := r.readResponse()
 	if err != nil || id != 2 || formatResult(field(t, o, "data")) != "written" || field(t, o, "locked") != true {
@@ -71,7 +71,7 @@ func TestEndRequest_CancelsWaitsAndReleasesLocks(t *testing.T) {
 	// Neither the notification nor the waits that it canceled get a response.
 	r.expect(2, 5)
 	holder.mustCall("lock.acquire", "name", "abandoned", "token", "ta")
-	check.Until(t, "the wait is canceled", func() bool { return srv.locker.Waiting() == 0 })
+	check.Eventually(t, "the wait is canceled", func() bool { return srv.locker.Waiting() == 0 })
 	holder.mustCall("session.release", "id", "held", "token", "ta")
 	holder.mustCall("session.open", "id", "held", "token", "tc")
 
@@ -95,7 +95,7 @@ func TestNotification_HasNoResponse(t *testing.T) {
 	holder.mustCall("session.open", "id", "abc", "token", "ta")
 	r.send(notification("kv.set", p("key", "k", "value", "v")), notification("kv.get", nil), notification("no.such", nil), notification("server.status", nil),
 		notification("session.open", p("id", "abc", "token", "tb", "wait_ms", 1)), notification("kv.wait", p("key", "k", "version", 0, "timeout_ms", 1)))
-	check.Until(t, "the notification's wait times out", func() bool { return strings.Contains(srv.log.String(), "failed to acquire session lock") })
+	check.Eventually(t, "the notification's wait times out", func() bool { return strings.Contains(srv.log.String(), "failed to acquire session lock") })
 	r.send(wire.AppendRequest(nil, 9, "kv.get", p("key", "k")))
 	if id, got, err := r.readResponse(); err != nil || id != 9 || formatResult(got) != "v" {
 		t.Errorf("got response %d (%v, %v), want response 9", id, got, err)
@@ -171,7 +171,7 @@ func TestMalformedInput_ClosesOnlyItsConnection(t *testing.T) {
 	if bystander.mustCall("server.ping") != true {
 		t.Error("an unrelated connection was affected")
 	}
-	check.Until(t, "the offending connections are closed", func() bool { return srv.s.Connections() == 2 })
+	check.Eventually(t, "the offending connections are closed", func() bool { return srv.s.Connections() == 2 })
 }
 
 func TestMaxSizeFrame_RoundTrips(t *testing.T) {
@@ -213,7 +213,7 @@ func TestInputBuffer_IgnoresAnnouncedLength(t *testing.T) {
 		conns = append(conns, r)
 	}
 	for _, r := range conns {
-		check.Until(t, "the server has read all input", func() bool { return sendQueueLen(r.Conn.(*net.UnixConn)) == 0 })
+		check.Eventually(t, "the server has read all input", func() bool { return sendQueueLen(r.Conn.(*net.UnixConn)) == 0 })
 	}
 	if grown := heapBytes() - before; grown > 8<<20 {
 		t.Errorf("20 partial 64 MiB frames grew the heap by %d bytes", grown)
@@ -252,7 +252,7 @@ func TestClose_FailsWaitsWithRetryableError(t *testing.T) {
 	waiting := srv.dialWithHello()
 	holder.mustCall("session.open", "id", "abc", "token", "ta")
 	waiting.send(wire.AppendRequest(nil, 2, "session.open", p("id", "abc", "token", "tb", "wait_ms", 60_000)))
-	check.Until(t, "the request is queued", func() bool { return srv.locker.Waiting() == 1 })
+	check.Eventually(t, "the request is queued", func() bool { return srv.locker.Waiting() == 1 })
 	srv.s.Close()
 	_, _, err := waiting.readResponse()
 	if e := wantError(t, "the waiter", nil, err, wire.Unavailable); e != nil && detail(e, "reason") != "stopping" {
@@ -285,7 +285,7 @@ func TestClose_DrainsInFlightRequests(t *testing.T) {
 			}
 		})
 	}
-	check.Until(t, "the clients are sending requests", func() bool { return acked.Load() > 10*clients })
+	check.Eventually(t, "the clients are sending requests", func() bool { return acked.Load() > 10*clients })
 	srv.s.Close()
 	wg.Wait()
 	restarted := srv.startSibling(nil)
@@ -302,13 +302,13 @@ func TestClose_DrainsPartialFrame(t *testing.T) {
 	set := wire.AppendRequest(nil, 2, "kv.set", p("key", "k", "value", strings.Repeat("v", 100_000)))
 	r := srv.dialWithHello()
 	r.send(set[:50_000])
-	check.Until(t, "the first half is read", func() bool { return srv.s.cfg.Tenant.InputBuffer.Used() > 40_000 })
+	check.Eventually(t, "the first half is read", func() bool { return srv.s.cfg.Tenant.InputBuffer.Used() > 40_000 })
 	closed := make(chan struct{})
 	go func() {
 		srv.s.Close()
 		close(closed)
 	}()
-	check.Until(t, "the server closes", func() bool { _, err := net.Dial("unix", srv.path); return err != nil })
+	check.Eventually(t, "the server closes", func() bool { _, err := net.Dial("unix", srv.path); return err != nil })
 	r.send(set[50_000:])
 	r.expect(2)
 	<-closed
@@ -371,7 +371,7 @@ func TestLog_OmitsSecrets(t *testing.T) {
 	b.mustCall("session.force_release", "id", id)
 	b.mustFail(wire.Protocol, "", "session.open", "id", id, "token", token, "bogus", data)
 	a.Close()
-	check.Until(t, "its locks are released", func() bool { return strings.Contains(srv.log.String(), "released abandoned lock") })
+	check.Eventually(t, "its locks are released", func() bool { return strings.Contains(srv.log.String(), "released abandoned lock") })
 	r := srv.dialWithHello()
 	r.send(wire.AppendRequest(nil, 2, "kv.set", p("key", "k", "value", data)), []byte{0, 0, 0, byte(len(token))}, []byte(token))
 	r.readResponse()

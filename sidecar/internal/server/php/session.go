@@ -71,7 +71,7 @@ func writeOpenResponse(w *wire.Writer, res *acquireResult) {
 		w.Field("label").Text(opened.Label)
 	}
 	if opened.Holder != nil {
-		w.Field("holder").Pairs(locks.Holder(opened.Holder, res.Now))
+		w.Field("holder").Pairs(locks.DescribeHolder(opened.Holder, res.Now))
 	}
 }
 

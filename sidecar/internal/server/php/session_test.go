@@ -109,7 +109,7 @@ func TestSessionHold_BlocksOtherClients(t *testing.T) {
 		t.Errorf("unexpected count of deferred requests: %v", n)
 	}
 	importer.Close()
-	check.Until(t, "the hold is released", func() bool {
+	check.Eventually(t, "the hold is released", func() bool {
 		held := false
 		for range srv.s.importHolds.Range {
 			held = true

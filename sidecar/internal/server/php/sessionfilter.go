@@ -33,7 +33,7 @@ func serverSessions(c *conn, req wire.ServerSessionsRequest, w *wire.Writer) err
 	r, err := c.executeListing(cmd, cmd.Limit)
 	w.List(len(cmd.Response.Sessions))
 	for _, s := range cmd.Response.Sessions {
-		w.Pairs(locks.Session(s, r.Now))
+		w.Pairs(locks.DescribeSession(s, r.Now))
 	}
 	return err
 }

@@ -119,7 +119,7 @@ func (c *conn) authenticate(user string, password []byte) errorReply {
 	c.Slot.Acquire() // the slot now belongs to the new tenant
 	switch errReply {
 	case errWrongPass:
-		c.Warn("authentication failed", "user", locks.Short(user))
+		c.Warn("authentication failed", "user", locks.TruncateForLog(user))
 		c.authFailures++
 		c.quit = c.authFailures >= maxAuthFailures
 	case errStopping, errDisconnected:

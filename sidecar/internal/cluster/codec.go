@@ -64,6 +64,9 @@ func (h *receiptHeader) validate() error { return validateGroup(h.Group) }
 
 func (m *item) validate() error {
 	if m.Raft != nil {
+		if m.Raft.Type < 0 {
+			return fmt.Errorf("invalid Raft message type %d", m.Raft.Type)
+		}
 		for i := range m.Raft.Entries {
 			if err := m.Raft.Entries[i].validate(); err != nil {
 				return err

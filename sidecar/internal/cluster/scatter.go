@@ -25,11 +25,11 @@ type subrequest struct {
 // splitByLeader returns one subrequest for each leader of the given shards.
 func (e *Engine) splitByLeader(c command.Command, shards command.ShardSet) []*subrequest {
 	byLeader := make(map[uint64]*subrequest)
-	leader := func(shard int) uint64 { return e.routes[groupOf(shard)].Load().leader }
 	for shard := range shards.All() {
-		sub := byLeader[leader(shard)]
+		leader := e.routes[groupOf(shard)].Load().leader // loaded once: it may change concurrently
+		sub := byLeader[leader]
 		if sub == nil {
-			sub = &subrequest{leader: leader(shard), cmd: command.Clone(c)}
+			sub = &subrequest{leader: leader, cmd: command.Clone(c)}
 			sub.cmd.Head().Yield = nil // subrequests run concurrently
 			byLeader[sub.leader] = sub
 		}
@@ -65,7 +65,7 @@ func (sub *subrequest) narrowBatch(batch *command.Batch) {
 // scatter executes c concurrently on the leaders of the given shards, retrying subrequests where
 // that is safe. Its error names the nodes that failed. It wraps command.ErrOutcomeUnknown if a
 // subrequest's outcome is unknown or a non-idempotent command was partially executed, and
-// command.ErrUnavailable otherwise.
+// command.ErrIncompatible or command.ErrUnavailable otherwise.
 func (ex *Executor) scatter(ctx context.Context, c command.Command, shards command.ShardSet) ([]*subrequest, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -101,6 +101,8 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 			return nil, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, err.Error())
 		case len(done) > 0 && !command.PropertiesOf(c).Idempotent:
 			return nil, fmt.Errorf("%w: command was partially executed: %s", command.ErrOutcomeUnknown, err.Error())
+		case errors.Is(err, command.ErrIncompatible):
+			return nil, fmt.Errorf("%w: %s", command.ErrIncompatible, err.Error())
 		}
 		return nil, fmt.Errorf("%w: %s", command.ErrUnavailable, err.Error())
 	}
@@ -158,7 +160,7 @@ func (ex *Executor) executeSequentially(ctx context.Context, c *command.Batch) (
 	for i := range c.Commands {
 		var err error
 		results[i], err = ex.Do(ctx, c.Commands[i])
-		if i > 0 && (errors.Is(err, command.ErrUnavailable) || errors.Is(err, command.ErrReadOnly)) {
+		if i > 0 && err != nil && !errors.Is(err, command.ErrOutcomeUnknown) {
 			err = fmt.Errorf("%w: earlier commands in the batch were executed: %s",
 				command.ErrOutcomeUnknown, err.Error())
 		}

@@ -85,7 +85,7 @@ static void coat_register_classes(void)
 	coat_exception_ces[COAT_ERROR_TIMEOUT] = register_class_Coatcheck_TimeoutException(base);
 	coat_exception_ces[COAT_ERROR_BUSY] = register_class_Coatcheck_BusyException(base);
 	coat_exception_ces[COAT_ERROR_REFUSED] = register_class_Coatcheck_RefusedException(base);
-	coat_exception_ces[COAT_ERROR_UNREACHABLE] = register_class_Coatcheck_UnreachableOwnerException(base);
+	coat_exception_ces[COAT_ERROR_UNREACHABLE] = register_class_Coatcheck_OutcomeUnknownException(base);
 	coat_exception_ces[COAT_ERROR_TOO_LARGE] = register_class_Coatcheck_TooLargeException(base);
 	coat_exception_ces[COAT_ERROR_PROTOCOL] = register_class_Coatcheck_ProtocolException(base);
 	coat_exception_ces[COAT_ERROR_UNAVAILABLE] = register_class_Coatcheck_UnavailableException(base);

@@ -35,7 +35,7 @@ namespace {
      * Describes the lock of the current session, or returns null if no session is open. `locked` is
      * verified with the daemon, which costs a round trip.
      *
-     * @phpstan-return array{locked: bool, token_prefix: string, fence: int, waited_ms: int}|null
+     * @phpstan-return array{locked: bool, token_prefix: string, fencing_token: int, waited_ms: int}|null
      */
     function coatcheck_session_info(): ?array {}
 
@@ -150,11 +150,11 @@ namespace {
     function coatcheck_kv_getset(string $key, string $value, ?float $ttlSeconds = null, string $bucket = ""): ?string {}
 
     /**
-     * Deletes a key or an array of keys. Returns the number of keys deleted.
+     * Deletes the keys and returns how many existed. Accepts the named argument `bucket:`.
      *
      * @throws \Coatcheck\Exception if the request fails
      */
-    function coatcheck_kv_del(string|array $keys, string $bucket = ""): int {}
+    function coatcheck_kv_del(string|array $keys, string ...$otherKeys): int {}
 
     /**
      * Deletes the key if it holds $value. Returns whether it was deleted.
@@ -171,11 +171,11 @@ namespace {
     function coatcheck_kv_getdel(string $key, string $bucket = ""): ?string {}
 
     /**
-     * Returns how many of the keys exist.
+     * Returns how many of the keys exist. Accepts the named argument `bucket:`.
      *
      * @throws \Coatcheck\Exception if the request fails
      */
-    function coatcheck_kv_exists(string|array $keys, string $bucket = ""): int {}
+    function coatcheck_kv_exists(string|array $keys, string ...$otherKeys): int {}
 
     /**
      * Adds $by and returns the new value. A missing key starts at 0 and gets $ttlSeconds; an
@@ -299,8 +299,11 @@ namespace Coatcheck {
     /** The request was rejected; getReason() says why. */
     class RefusedException extends Exception {}
 
-    /** The leader for the key did not respond, so the outcome is unknown. */
-    class UnreachableOwnerException extends Exception {}
+    /**
+     * The request may have taken effect: either the key's leader did not respond, or the write was
+     * applied but could not be journaled (reason `not_persisted`) and may not survive a restart.
+     */
+    class OutcomeUnknownException extends Exception {}
 
     /** The request or response exceeds a size limit. */
     class TooLargeException extends Exception {}

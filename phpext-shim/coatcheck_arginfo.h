@@ -1,5 +1,5 @@
 /* This is a generated file, edit the .stub.php file instead.
- * Stub hash: f86b545911c81dab7061068c81a2866bd2d4a05a */
+ * Stub hash: 063d433480136c4230fb557a424981a1cfcd2ada */
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_call, 0, 1, IS_MIXED, 0)
 	ZEND_ARG_TYPE_INFO(0, method, IS_STRING, 0)
@@ -87,7 +87,7 @@ ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_kv_del, 0, 1, IS_LONG, 0)
 	ZEND_ARG_TYPE_MASK(0, keys, MAY_BE_STRING|MAY_BE_ARRAY, NULL)
-	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, bucket, IS_STRING, 0, "\"\"")
+	ZEND_ARG_VARIADIC_TYPE_INFO(0, otherKeys, IS_STRING, 0)
 ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_kv_del_if_eq, 0, 2, _IS_BOOL, 0)
@@ -334,7 +334,7 @@ static const zend_function_entry class_Coatcheck_RefusedException_methods[] = {
 };
 
 
-static const zend_function_entry class_Coatcheck_UnreachableOwnerException_methods[] = {
+static const zend_function_entry class_Coatcheck_OutcomeUnknownException_methods[] = {
 	ZEND_FE_END
 };
 
@@ -468,11 +468,11 @@ static zend_class_entry *register_class_Coatcheck_RefusedException(zend_class_en
 	return class_entry;
 }
 
-static zend_class_entry *register_class_Coatcheck_UnreachableOwnerException(zend_class_entry *class_entry_Coatcheck_Exception)
+static zend_class_entry *register_class_Coatcheck_OutcomeUnknownException(zend_class_entry *class_entry_Coatcheck_Exception)
 {
 	zend_class_entry ce, *class_entry;
 
-	INIT_NS_CLASS_ENTRY(ce, "Coatcheck", "UnreachableOwnerException", class_Coatcheck_UnreachableOwnerException_methods);
+	INIT_NS_CLASS_ENTRY(ce, "Coatcheck", "OutcomeUnknownException", class_Coatcheck_OutcomeUnknownException_methods);
 	class_entry = zend_register_internal_class_ex(&ce, class_entry_Coatcheck_Exception);
 
 	return class_entry;

@@ -1,7 +1,9 @@
 /*
- * A request that was given an ended session must not overwrite the cookie of the concurrent login
- * that ended it. A wrapping handler, such as Symfony's StrictSessionHandler, takes the empty
- * session for an unknown one and makes PHP issue a new ID. This filter removes that cookie.
+ * Suppresses the session cookie of a request whose session was invalidated by a concurrent login.
+ *
+ * Such a request reads an empty session. A wrapping handler, such as Symfony's
+ * StrictSessionHandler, treats that as an unknown ID and makes PHP generate a new one. Sending the
+ * new ID would overwrite the login's cookie and log the user out.
  *
  * Starting another session, regenerating the ID or destroying the session turns the filter off.
  */

@@ -89,22 +89,80 @@ static zend_result coat_kv_stringify_keys(HashTable *keys, zval *list)
 	return SUCCESS;
 }
 
-/* Sends a request that returns a number of keys. Exactly one of `key` and `keys` is non-NULL. */
-static void coat_kv_send_for_count(
-	const char *method, const zend_string *key, HashTable *keys, const zend_string *bucket, zval *return_value)
+/* PHP cannot declare a parameter after a variadic one, so `bucket:` arrives as an extra named argument. */
+static zend_result coat_kv_parse_named_bucket(HashTable *named, zend_string **bucket)
 {
+	zend_string *name;
+	zval *value;
+
+	ZEND_HASH_FOREACH_STR_KEY_VAL(named, name, value)
+	{
+		if (!zend_string_equals_literal(name, "bucket")) {
+			zend_throw_error(NULL, "Unknown named parameter $%s", ZSTR_VAL(name));
+			return FAILURE;
+		}
+		ZVAL_DEREF(value);
+		if (Z_TYPE_P(value) != IS_STRING) {
+			zend_type_error("%s(): Argument $bucket must be of type string, %s given", get_active_function_name(),
+				zend_zval_type_name(value));
+			return FAILURE;
+		}
+		*bucket = Z_STR_P(value);
+	}
+	ZEND_HASH_FOREACH_END();
+	return SUCCESS;
+}
+
+/* Appends the variadic arguments, which start at position 2, to `list`. Can invoke __toString(). */
+static zend_result coat_kv_append_keys(zval *list, zval *args, uint32_t count)
+{
+	for (uint32_t i = 0; i < count; i++) {
+		zend_string *key;
+
+		if (!zend_parse_arg_str(&args[i], &key, false, i + 2)) {
+			zend_wrong_parameter_type_error(i + 2, Z_EXPECTED_STRING, &args[i]);
+			return FAILURE;
+		}
+		add_next_index_str(list, zend_string_copy(key));
+	}
+	return SUCCESS;
+}
+
+/* Implements coatcheck_kv_del() and coatcheck_kv_exists(), which have the same signature. */
+static void coat_kv_send_for_count(INTERNAL_FUNCTION_PARAMETERS, const char *method)
+{
+	zend_string *key;
+	HashTable *keys;
+	zval *other_keys = NULL;
+	uint32_t other_count = 0;
+	HashTable *named = NULL;
+	zend_string *bucket = NULL;
 	zval key_list;
 	coat_kv_request request;
 
-	if (key) {
+	ZEND_PARSE_PARAMETERS_START(1, -1)
+		Z_PARAM_ARRAY_HT_OR_STR(keys, key)
+		Z_PARAM_VARIADIC_WITH_NAMED(other_keys, other_count, named)
+	ZEND_PARSE_PARAMETERS_END();
+
+	if (named && coat_kv_parse_named_bucket(named, &bucket) == FAILURE) {
+		RETURN_THROWS();
+	}
+	if (key && other_count == 0) {
 		coat_kv_begin(&request, method, key, bucket);
 		coat_kv_send(&request, return_value);
 		return;
 	}
-	if (zend_hash_num_elements(keys) == 0) {
+	if (key) {
+		array_init(&key_list);
+		add_next_index_str(&key_list, zend_string_copy(key));
+	} else if (zend_hash_num_elements(keys) == 0 && other_count == 0) {
 		RETURN_LONG(0);
+	} else if (coat_kv_stringify_keys(keys, &key_list) == FAILURE) {
+		RETURN_THROWS();
 	}
-	if (coat_kv_stringify_keys(keys, &key_list) == FAILURE) {
+	if (coat_kv_append_keys(&key_list, other_keys, other_count) == FAILURE) {
+		zval_ptr_dtor(&key_list);
 		RETURN_THROWS();
 	}
 	coat_kv_begin(&request, method, NULL, bucket);
@@ -273,17 +331,7 @@ PHP_FUNCTION(coatcheck_kv_getset)
 
 PHP_FUNCTION(coatcheck_kv_del)
 {
-	zend_string *key;
-	HashTable *keys;
-	zend_string *bucket = NULL;
-
-	ZEND_PARSE_PARAMETERS_START(1, 2)
-		Z_PARAM_ARRAY_HT_OR_STR(keys, key)
-		Z_PARAM_OPTIONAL
-		COAT_PARAM_STRICT_STR(bucket)
-	ZEND_PARSE_PARAMETERS_END();
-
-	coat_kv_send_for_count("kv.del", key, keys, bucket, return_value);
+	coat_kv_send_for_count(INTERNAL_FUNCTION_PARAM_PASSTHRU, "kv.del");
 }
 
 PHP_FUNCTION(coatcheck_kv_del_if_eq)
@@ -323,17 +371,7 @@ PHP_FUNCTION(coatcheck_kv_getdel)
 
 PHP_FUNCTION(coatcheck_kv_exists)
 {
-	zend_string *key;
-	HashTable *keys;
-	zend_string *bucket = NULL;
-
-	ZEND_PARSE_PARAMETERS_START(1, 2)
-		Z_PARAM_ARRAY_HT_OR_STR(keys, key)
-		Z_PARAM_OPTIONAL
-		COAT_PARAM_STRICT_STR(bucket)
-	ZEND_PARSE_PARAMETERS_END();
-
-	coat_kv_send_for_count("kv.exists", key, keys, bucket, return_value);
+	coat_kv_send_for_count(INTERNAL_FUNCTION_PARAM_PASSTHRU, "kv.exists");
 }
 
 PHP_FUNCTION(coatcheck_kv_incr)

@@ -311,7 +311,7 @@ PHP_METHOD(Coatcheck_Lock, acquire)
 
 	ZEND_PARSE_PARAMETERS_START(0, 1)
 		Z_PARAM_OPTIONAL
-		Z_PARAM_DOUBLE(wait_s)
+		COAT_PARAM_STRICT_DOUBLE(wait_s)
 	ZEND_PARSE_PARAMETERS_END();
 
 	if (!coat_lock_acquire(lock, wait_s, COAT_FOR_ACQUIRE)) {
@@ -326,7 +326,7 @@ PHP_METHOD(Coatcheck_Lock, tryAcquire)
 
 	ZEND_PARSE_PARAMETERS_START(0, 1)
 		Z_PARAM_OPTIONAL
-		Z_PARAM_DOUBLE(wait_s)
+		COAT_PARAM_STRICT_DOUBLE(wait_s)
 	ZEND_PARSE_PARAMETERS_END();
 
 	RETURN_BOOL(coat_lock_acquire(coat_lock_from(Z_OBJ_P(ZEND_THIS)), wait_s, COAT_FOR_TRY));
@@ -348,7 +348,7 @@ PHP_METHOD(Coatcheck_Lock, run)
 	ZEND_PARSE_PARAMETERS_START(1, 2)
 		Z_PARAM_FUNC(call, cache)
 		Z_PARAM_OPTIONAL
-		Z_PARAM_DOUBLE(wait_s)
+		COAT_PARAM_STRICT_DOUBLE(wait_s)
 	ZEND_PARSE_PARAMETERS_END();
 
 	if (!coat_lock_acquire(lock, wait_s, COAT_FOR_RUN)) {

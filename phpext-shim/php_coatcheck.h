@@ -47,6 +47,16 @@ ZEND_TSRMLS_CACHE_EXTERN()
 	}                                                                          \
 	dest = Z_TYPE_P(_arg) == IS_TRUE;
 
+/* Accepts only int and float, so that symfony/lock's acquire(true) is not a one-second wait. */
+#define COAT_PARAM_STRICT_DOUBLE(dest)                                          \
+	Z_PARAM_PROLOGUE(0, 0);                                                     \
+	if (UNEXPECTED(Z_TYPE_P(_arg) != IS_DOUBLE && Z_TYPE_P(_arg) != IS_LONG)) { \
+		_expected_type = Z_EXPECTED_DOUBLE;                                     \
+		_error_code = ZPP_ERROR_WRONG_ARG;                                      \
+		break;                                                                  \
+	}                                                                           \
+	dest = zval_get_double(_arg);
+
 /* Registers each ephpm_kv_* function that no other extension provides. */
 zend_result coat_register_ephpm_functions(void);
 

@@ -18,7 +18,7 @@ foreach ([...$table, [null, 'unknown_code', 'Exception']] as [, $code, $class]) 
     }
 }
 echo preg_replace('~ at \S+(?=:)~', '', $e->getMessage()), "\n";
-foreach (['Connection', 'Timeout', 'Busy', 'Refused', 'UnreachableOwner', 'TooLarge', 'Protocol', 'Unavailable'] as $kind) {
+foreach (['Connection', 'Timeout', 'Busy', 'Refused', 'OutcomeUnknown', 'TooLarge', 'Protocol', 'Unavailable'] as $kind) {
     echo get_parent_class("Coatcheck\\{$kind}Exception") === Coatcheck\Exception::class ? '' : "$kind has the wrong parent\n";
 }
 var_dump(new Coatcheck\BusyException('message') instanceof RuntimeException, (new Coatcheck\Exception())->getDetails());
@@ -26,7 +26,7 @@ var_dump(new Coatcheck\BusyException('message') instanceof RuntimeException, (ne
 --EXPECT--
 busy: BusyException some_reason {"reason":"some_reason","n":1}
 refused: RefusedException some_reason {"reason":"some_reason","n":1}
-unreachable: UnreachableOwnerException some_reason {"reason":"some_reason","n":1}
+unreachable: OutcomeUnknownException some_reason {"reason":"some_reason","n":1}
 too_large: TooLargeException some_reason {"reason":"some_reason","n":1}
 protocol: ProtocolException some_reason {"reason":"some_reason","n":1}
 unavailable: UnavailableException some_reason {"reason":"some_reason","n":1}

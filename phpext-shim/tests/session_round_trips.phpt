@@ -76,7 +76,7 @@ print_requests('merged');
 NULL
 bool(true)
 int(0)
-{"locked":true,"fence":7,"waited_ms":12}
+{"locked":true,"fencing_token":7,"waited_ms":12}
 NULL
 a change:
   connect

@@ -51,7 +51,7 @@ test_getting_started() {
     local start=$SECONDS
     awk '/^```sh$/ { on = 1; next } /^```$/ { on = 0 } on' getting-started.md >commands
     (cd initial && bash -euo pipefail ../commands) >commands.log 2>&1 || die "getting-started.md: $(tail -n 20 commands.log)"
-    grep -qx 21 commands.log || die "getting-started.md produced the wrong count: $(tail -n 20 commands.log)"
+    grep -qx 22 commands.log || die "getting-started.md produced the wrong count: $(tail -n 20 commands.log)"
     log "the commands of getting-started.md took $((SECONDS - start)) s"
 }
 

@@ -14,7 +14,7 @@ declare(strict_types=1);
 require __DIR__ . '/bootstrap.php';
 
 use Coatcheck\Client\Client;
-use Coatcheck\Tests\Packages\Daemon;
+use Coatcheck\Client\Tests\Support\Daemon;
 
 const CYCLES = 2000;
 const VALUE_BYTES = 200;

@@ -18,7 +18,6 @@ declare(strict_types=1);
             }
         });
     };
-    $load('Coatcheck\\Tests\\Packages\\', __DIR__ . '/src/');
     foreach (glob(dirname(__DIR__, 2) . '/composer/*/composer.json') as $file) {
         $package = json_decode(file_get_contents($file), true, 64, JSON_THROW_ON_ERROR);
         foreach ([$package['autoload'] ?? [], $package['autoload-dev'] ?? []] as $autoload) {

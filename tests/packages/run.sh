@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the PHPUnit suite of each Composer package, with and without the extension. Suites run in
 # parallel because they mostly wait for TTLs to expire. Each starts its own daemon; see
-# src/TestEnvironment.php.
+# composer/client/tests/Support/TestEnvironment.php.
 #
 #   tests/packages/run.sh [PACKAGE...] [-- PHPUNIT-OPTION...]
 #

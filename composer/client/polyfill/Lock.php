@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
+use Coatcheck\Client\Argument;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\Token;
@@ -64,9 +65,9 @@ final class Lock implements LockInterface
         private readonly mixed $workerScoped = false,
         ?string $socket = null,
     ) {
-        self::checkArgumentType(2, 'shared', 'bool', $shared);
-        self::checkArgumentType(4, 'bucket', 'string', $bucket);
-        self::checkArgumentType(5, 'workerScoped', 'bool', $workerScoped);
+        Argument::checkType(__METHOD__, 2, 'shared', 'bool', $shared);
+        Argument::checkType(__METHOD__, 4, 'bucket', 'string', $bucket);
+        Argument::checkType(__METHOD__, 5, 'workerScoped', 'bool', $workerScoped);
         if ($name === '') {
             throw new \ValueError('$name must not be empty');
         }
@@ -76,20 +77,24 @@ final class Lock implements LockInterface
         if ($socket !== null && (!str_starts_with($socket, '/') || strlen($socket) > self::MAX_SOCKET_LENGTH)) {
             throw new \ValueError('$socket must be an absolute path of at most ' . self::MAX_SOCKET_LENGTH . ' bytes');
         }
-        $socket ??= get_cfg_var('coatcheck.socket') ?: Client::DEFAULT_SOCKET;
+        $socket ??= Client::getDefaultSocket();
         $this->client = self::$clients[$socket] ??= Client::connect($socket, array_filter([
             'timeout' => (int) get_cfg_var('coatcheck.timeout_ms') / 1000,
             'connect_timeout' => (int) get_cfg_var('coatcheck.connect_timeout_ms') / 1000,
         ]));
     }
 
-    public function acquire(float $waitSeconds = 30.0): int
+    /** @param float $waitSeconds */
+    public function acquire(mixed $waitSeconds = 30.0): int
     {
+        Argument::checkType(__METHOD__, 1, 'waitSeconds', 'float', $waitSeconds);
         return $this->requestLock($waitSeconds, inRun: false);
     }
 
-    public function tryAcquire(float $waitSeconds = 0.0): bool
+    /** @param float $waitSeconds */
+    public function tryAcquire(mixed $waitSeconds = 0.0): bool
     {
+        Argument::checkType(__METHOD__, 1, 'waitSeconds', 'float', $waitSeconds);
         try {
             $this->acquire($waitSeconds);
             return true;
@@ -109,8 +114,10 @@ final class Lock implements LockInterface
         }
     }
 
-    public function run(callable $callback, float $waitSeconds = 30.0): mixed
+    /** @param float $waitSeconds */
+    public function run(callable $callback, mixed $waitSeconds = 30.0): mixed
     {
+        Argument::checkType(__METHOD__, 2, 'waitSeconds', 'float', $waitSeconds);
         $this->requestLock($waitSeconds, inRun: true);
         try {
             $result = $callback();
@@ -177,16 +184,6 @@ final class Lock implements LockInterface
     {
     }
 
-    private static function checkArgumentType(int $position, string $name, string $expected, mixed $value): void
-    {
-        $actual = get_debug_type($value);
-        if ($actual !== $expected) {
-            throw new \TypeError(
-                self::class . "::__construct(): Argument #$position (\$$name) must be of type $expected, $actual given",
-            );
-        }
-    }
-
     private function requestLock(float $waitSeconds, bool $inRun): int
     {
         if (!($waitSeconds >= 0 && $waitSeconds <= self::MAX_WAIT_SECONDS)) {
@@ -213,7 +210,7 @@ final class Lock implements LockInterface
         } catch (BusyException $busy) {
             $message = "Timed out waiting for lock \"$this->name\"";
             throw ExceptionFactory::create(LockTimeoutException::class, $message, $busy->getDetails());
-        } catch (UnreachableOwnerException $unknown) {
+        } catch (OutcomeUnknownException $unknown) {
             $this->recordAcquisition($token, $inRun); // the lock may have been granted
             $this->releaseQuietly();
             throw $unknown;

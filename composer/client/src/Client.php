@@ -31,7 +31,8 @@ final class Client implements ClientInterface
      * Creates a client. It uses the extension if coatcheck.socket matches the DSN's socket, and PHP
      * streams otherwise.
      *
-     * @param string $dsn a socket path or a unix:// or coatcheck:// URL, with options in the query
+     * @param string|null $dsn a socket path or a unix:// or coatcheck:// URL, with options in the
+     *     query; by default coatcheck.socket in php.ini
      * @param array<string, mixed> $options
      *     - transport: auto (default), extension or stream
      *     - connect_timeout: seconds, 1.0; stream only, the extension has
@@ -43,15 +44,22 @@ final class Client implements ClientInterface
      *
      * @throws InvalidArgumentException if the socket or an option is invalid
      */
-    public static function connect(string $dsn = self::DEFAULT_SOCKET, array $options = []): self
+    public static function connect(?string $dsn = null, array $options = []): self
     {
-        $options = new ConnectOptions($dsn, $options);
+        $options = new ConnectOptions($dsn ?? self::getDefaultSocket(), $options);
         $useExtension = match ($options->transport) {
             'stream' => false,
             'extension' => true,
             default => ExtensionTransport::supportsSocket($options->socket),
         };
         return new self($useExtension ? new ExtensionTransport($options->socket) : new StreamTransport($options));
+    }
+
+    /** Returns the INI setting coatcheck.socket, or DEFAULT_SOCKET if it is not set. */
+    public static function getDefaultSocket(): string
+    {
+        // Without the extension, the setting is not registered and only get_cfg_var() can read it.
+        return ini_get('coatcheck.socket') ?: get_cfg_var('coatcheck.socket') ?: self::DEFAULT_SOCKET;
     }
 
     /**

@@ -6,11 +6,11 @@ namespace Coatcheck\Client;
 
 use Coatcheck\BusyException;
 use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\OutcomeUnknownException;
 use Coatcheck\ProtocolException;
 use Coatcheck\RefusedException;
 use Coatcheck\TooLargeException;
 use Coatcheck\UnavailableException;
-use Coatcheck\UnreachableOwnerException;
 
 /**
  * Creates exceptions with their reason, details and outcome.
@@ -22,7 +22,7 @@ final class ExceptionFactory
     private const BY_CODE = [
         'busy' => BusyException::class,
         'refused' => RefusedException::class,
-        'unreachable' => UnreachableOwnerException::class,
+        'unreachable' => OutcomeUnknownException::class,
         'too_large' => TooLargeException::class,
         'protocol' => ProtocolException::class,
         'unavailable' => UnavailableException::class,

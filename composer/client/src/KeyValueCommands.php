@@ -57,6 +57,13 @@ trait KeyValueCommands
     {
         $calls = [];
         foreach ($values as $key => $value) {
+            if (!is_string($value)) {
+                throw new \TypeError(sprintf(
+                    '%s::mset(): Argument #1 ($values) must contain only strings, %s given',
+                    self::class,
+                    get_debug_type($value),
+                ));
+            }
             $calls[$key] = ['kv.set', self::buildSetParams((string) $key, $value, $ttlSeconds)];
         }
         self::throwFirstError($this->pipeline($calls));
@@ -70,7 +77,7 @@ trait KeyValueCommands
 
     public function del(string|array $keys, string ...$otherKeys): int
     {
-        $keys = $otherKeys === [] ? $keys : [...(array) $keys, ...$otherKeys];
+        $keys = $otherKeys === [] ? $keys : self::mergeKeys($keys, $otherKeys);
         return is_string($keys)
             ? $this->call('kv.del', ['key' => $keys])
             : array_sum($this->callInChunks('kv.del', $keys));
@@ -144,7 +151,7 @@ trait KeyValueCommands
 
     public function exists(string|array $keys, string ...$otherKeys): int
     {
-        $keys = $otherKeys === [] ? $keys : [...(array) $keys, ...$otherKeys];
+        $keys = $otherKeys === [] ? $keys : self::mergeKeys($keys, $otherKeys);
         return is_string($keys)
             ? $this->call('kv.exists', ['key' => $keys])
             : array_sum($this->callInChunks('kv.exists', $keys));
@@ -155,13 +162,17 @@ trait KeyValueCommands
         return $this->call('kv.strlen', ['key' => $key]);
     }
 
-    public function scan(string $prefix = '', int $cursor = 0, int $count = 1000): array
+    /** @param string $prefix */
+    public function scan(mixed $prefix = '', int $cursor = 0, int $count = 1000): array
     {
+        Argument::checkType(self::class . '::scan', 1, 'prefix', 'string', $prefix);
         return $this->call('kv.scan', ['starts_with' => $prefix, 'cursor' => $cursor, 'count' => $count]);
     }
 
-    public function keys(string $prefix = '', int $count = 1000): \Generator
+    /** @param string $prefix */
+    public function keys(mixed $prefix = '', int $count = 1000): \Generator
     {
+        Argument::checkType(self::class . '::keys', 1, 'prefix', 'string', $prefix);
         $cursor = 0;
         do {
             [$cursor, $keys] = $this->scan($prefix, $cursor, $count);
@@ -191,6 +202,22 @@ trait KeyValueCommands
         }
         self::throwFirstError($responses);
         return $responses;
+    }
+
+    /**
+     * A variadic parameter also collects unknown named arguments. They are rejected, because the
+     * extension's `bucket: 'name'` would otherwise be treated as a key.
+     *
+     * @param string|array<array-key, string|int> $keys
+     * @param array<array-key, string> $otherKeys
+     * @return array<array-key, string|int>
+     */
+    private static function mergeKeys(string|array $keys, array $otherKeys): array
+    {
+        if (!array_is_list($otherKeys)) {
+            throw new \Error('Unknown named parameter $' . array_key_last($otherKeys));
+        }
+        return [...(array) $keys, ...$otherKeys];
     }
 
     /** @param array<array-key, mixed> $responses */

@@ -82,6 +82,7 @@ interface KeyValueInterface
      *
      * @throws InvalidArgumentException if a duration is out of range
      * @throws CoatcheckException if the request fails
+     * @throws \TypeError if a value is not a string; no key is set
      */
     public function mset(array $values, ?float $ttlSeconds = null): bool;
 
@@ -231,6 +232,7 @@ interface KeyValueInterface
      * @return array{int, list<string>} the next cursor, and keys
      *
      * @throws CoatcheckException if the request fails
+     * @throws \TypeError if $prefix is not a string, even without strict_types
      */
     public function scan(string $prefix = '', int $cursor = 0, int $count = 1000): array;
 

@@ -6,9 +6,9 @@ namespace Coatcheck\Client;
 
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\OutcomeUnknownException;
 use Coatcheck\ProtocolException;
 use Coatcheck\RefusedException;
-use Coatcheck\UnreachableOwnerException;
 
 /**
  * Tracks a session's lock, fencing token and data for the duration of a request. Shared by the
@@ -101,7 +101,7 @@ final class ManagedSession
             );
         } catch (CoatcheckException $exception) {
             // If the lock may have been granted, release() must still release it.
-            $this->mayBeLocked = $wantsLock && ($exception instanceof UnreachableOwnerException
+            $this->mayBeLocked = $wantsLock && ($exception instanceof OutcomeUnknownException
                 || $exception::class === CoatcheckException::class
                 || ($exception instanceof ConnectionException && $exception->isOutcomeUnknown()));
             throw $exception;

@@ -5,10 +5,10 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Tests;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\ConnectionException;
-use Coatcheck\Tests\Packages\ChildProcess;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\Thrown;
 use Coatcheck\TimeoutException;
 use Coatcheck\TooLargeException;
 use Coatcheck\UnavailableException;

@@ -9,18 +9,18 @@ use Coatcheck\Client\Codec\Decoder;
 use Coatcheck\Client\Codec\Encoder;
 use Coatcheck\Client\Codec\MalformedMessageException;
 use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Client\Transport\RequestBatch;
 use Coatcheck\Exception as CoatcheckException;
-use Coatcheck\Tests\Packages\Thrown;
 use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
 
 /**
- * Tests both MessagePack decoders and the encoder, including the shared vectors in tests/vectors.
+ * Tests both MessagePack decoders and the encoder, including the shared protocol test vectors.
  */
 final class CodecTest extends TestCase
 {
-    private const FILE = __DIR__ . '/../../../tests/vectors/messages.json';
+    private const FILE = __DIR__ . '/Fixtures/messages.json';
 
     /** @dataProvider vectors */
     #[DataProvider('vectors')]

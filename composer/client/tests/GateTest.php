@@ -6,7 +6,7 @@ namespace Coatcheck\Client\Tests;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Gate;
-use Coatcheck\Tests\Packages\GateDaemon;
+use Coatcheck\Client\Tests\Support\GateDaemon;
 use PHPUnit\Framework\TestCase;
 
 final class GateTest extends TestCase

@@ -58,7 +58,8 @@ final class InterfacesTest extends TestCase
                 array_map($describe, $function->getParameters()),
                 array_map($describe, $method->getParameters()),
             );
-            self::assertSame(['string bucket'], array_values($extensionOnly), $name);
+            // Variadic functions accept the bucket as an undeclared named argument.
+            self::assertSame($function->isVariadic() ? [] : ['string bucket'], array_values($extensionOnly), $name);
             // incr() and decr() are nullable only because of their $create parameter.
             self::assertContains(
                 (string) $method->getReturnType(),

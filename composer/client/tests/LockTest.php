@@ -5,12 +5,13 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Tests;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Lock;
 use Coatcheck\LockLostException;
 use Coatcheck\LockTimeoutException;
-use Coatcheck\Tests\Packages\ChildProcess;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\Thrown;
 use PHPUnit\Framework\Attributes\Group;
 use PHPUnit\Framework\Attributes\TestWith;
 use PHPUnit\Framework\TestCase;
@@ -43,6 +44,7 @@ final class LockTest extends TestCase
                     echo $e->getMessage(), "\n";
                 }
             }
+            $checked['waitSeconds'] = 'float';
             foreach ([Coatcheck\Lock::class, Coatcheck\LockInterface::class, Coatcheck\Exception::class] as $class) {
                 foreach (preg_grep('/^(?!__)|__construct/', get_class_methods($class)) as $name) {
                     $method = new ReflectionMethod($class, $name);
@@ -64,8 +66,8 @@ final class LockTest extends TestCase
             escapeshellarg(...),
             [PHP_BINARY, '-n', '-d', 'coatcheck.socket=' . Daemon::sharedSocket(), ...$arguments],
         )));
-        $autoloader = var_export(dirname(__DIR__, 3) . '/tests/packages/bootstrap.php', true);
-        $native = $run('-d', 'extension=' . getenv('COATCHECK_TEST_EXTENSION'), '-r', $code);
+        $autoloader = var_export(__DIR__ . '/autoload.php', true);
+        $native = $run('-d', 'extension=' . TestEnvironment::requireExtension(), '-r', $code);
         self::assertStringStartsWith("done\n", $native);
         self::assertStringContainsString('Lock::__construct(string name', $native);
         self::assertSame(3, substr_count($native, 'int given'));
@@ -77,6 +79,22 @@ final class LockTest extends TestCase
         $this->expectException(\TypeError::class);
         // Calls made by internal functions ignore strict_types.
         array_map($this->observer->lock(...), [$this->name], [30]);
+    }
+
+    public function testDoesNotCoerceBlockingFlagToWait(): void
+    {
+        $lock = $this->createLock();
+        $calls = ['acquire' => [true], 'tryAcquire' => [false], 'run' => [self::fail(...), true]];
+        foreach ($calls as $name => $arguments) {
+            // Calls made through reflection ignore strict_types.
+            $method = new \ReflectionMethod($lock, $name);
+            $error = Thrown::by(static fn () => $method->invokeArgs($lock, $arguments), \TypeError::class);
+            self::assertStringMatchesFormat(
+                "Coatcheck\\Lock::$name(): Argument #%d (\$waitSeconds) must be of type float, %s given",
+                $error->getMessage(),
+            );
+        }
+        self::assertTrue($lock->tryAcquire(1));
     }
 
     public function testMutualExclusionAndFencingTokens(): void

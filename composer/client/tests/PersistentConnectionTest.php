@@ -5,9 +5,9 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Tests;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\FakeServer;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\WebServer;
+use Coatcheck\Client\Tests\Support\WebServer;
 use Coatcheck\TimeoutException;
 use PHPUnit\Framework\TestCase;
 
@@ -138,7 +138,7 @@ final class PersistentConnectionTest extends TestCase
     {
         return new WebServer(__DIR__ . '/www', [
             'COATCHECK_TEST_SOCKET' => $socket,
-            'COATCHECK_TEST_BOOTSTRAP' => dirname(__DIR__, 3) . '/tests/packages/bootstrap.php',
+            'COATCHECK_TEST_BOOTSTRAP' => __DIR__ . '/autoload.php',
         ]);
     }
 }

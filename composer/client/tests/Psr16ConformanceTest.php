@@ -7,7 +7,7 @@ namespace Coatcheck\Client\Tests;
 use Cache\IntegrationTests\SimpleCacheTest;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\SimpleCache;
-use Coatcheck\Tests\Packages\Daemon;
+use Coatcheck\Client\Tests\Support\Daemon;
 use Psr\SimpleCache\CacheInterface;
 
 /**

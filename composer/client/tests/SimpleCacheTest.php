@@ -8,9 +8,9 @@ use Coatcheck\Client\Client;
 use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Client\Psr16\CacheException;
 use Coatcheck\Client\SimpleCache;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\ConnectionException;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\Thrown;
 use PHPUnit\Framework\TestCase;
 
 /**

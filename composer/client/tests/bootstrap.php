@@ -2,8 +2,6 @@
 
 declare(strict_types=1);
 
-require __DIR__ . '/../../../tests/packages/bootstrap.php';
-require_once 'Psr/SimpleCache/autoload.php';
-require_once 'Cache/IntegrationTests/autoload.php';
+require __DIR__ . '/autoload.php';
 
-Coatcheck\Tests\Packages\TestEnvironment::setUp();
+Coatcheck\Client\Tests\Support\TestEnvironment::setUp();

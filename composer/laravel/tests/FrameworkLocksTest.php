@@ -4,9 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\Laravel\Tests\Support\UniqueJob;
-use Coatcheck\Tests\Packages\ChildProcess;
 use Illuminate\Bus\UniqueLock;
 use Illuminate\Cache\Repository as Cache;
 use Illuminate\Console\Scheduling\CacheEventMutex;

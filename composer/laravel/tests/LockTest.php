@@ -5,13 +5,13 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\SpyTransport;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Laravel\Cache\CoatcheckLock;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\ChildProcess;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\SpyTransport;
-use Coatcheck\Tests\Packages\Thrown;
 use Coatcheck\TimeoutException;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 use PHPUnit\Framework\Attributes\TestWith;

@@ -6,10 +6,10 @@ namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Laravel\ClientRegistry;
 use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\Daemon;
 use Illuminate\Cache\Events\CacheHit;
 use Illuminate\Console\Application as Artisan;
 use Illuminate\Filesystem\Filesystem;

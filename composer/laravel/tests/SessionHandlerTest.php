@@ -6,9 +6,9 @@ namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\Tests\Support\SessionHandlerContract;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Laravel\Session\CurrentRequest;
-use Coatcheck\Tests\Packages\SessionHandlerContract;
 
 /**
  * Tests the session handler in isolation from Laravel's middleware.

@@ -5,9 +5,9 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\ChildProcess;
-use Coatcheck\Tests\Packages\Thrown;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 use Illuminate\Encryption\Encrypter;
 use Illuminate\Foundation\Application;

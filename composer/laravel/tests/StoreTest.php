@@ -4,13 +4,13 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\SpyTransport;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\ConnectionException;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\RefusedException;
-use Coatcheck\Tests\Packages\ChildProcess;
-use Coatcheck\Tests\Packages\SpyTransport;
-use Coatcheck\Tests\Packages\Thrown;
 use Coatcheck\TooLargeException;
 
 /**

@@ -5,11 +5,11 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\SpyTransport;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\ChildProcess;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\SpyTransport;
 use Illuminate\Cache\TaggedCache;
 
 /**

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
-use Coatcheck\Tests\Packages\Docblocks;
+use Coatcheck\Client\Tests\Support\Docblocks;
 use PHPUnit\Framework\TestCase;
 
 final class ThrowsTagsTest extends TestCase

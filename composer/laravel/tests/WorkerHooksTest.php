@@ -4,9 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\Tests\Support\GateDaemon;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\Tests\Packages\GateDaemon;
-use Coatcheck\Tests\Packages\Thrown;
 use Illuminate\Contracts\Debug\ExceptionHandler;
 use Illuminate\Contracts\Queue\Job;
 use Illuminate\Http\Request;

@@ -23,7 +23,7 @@ final class Settings
         'timeout_ms' => 5000, 'connect_timeout_ms' => 1000, 'merge_keys' => '',
     ];
     private const DEFAULTS = self::SAVE_PATH_DEFAULTS + [
-        'socket' => Client::DEFAULT_SOCKET, 'transport' => 'auto', 'persistent' => true, 'codec' => 'auto',
+        'socket' => null, 'transport' => 'auto', 'persistent' => true, 'codec' => 'auto',
     ];
     private const MAX_MS = 86_400_000;
 
@@ -42,7 +42,7 @@ final class Settings
     public function __construct(array $options = [], string $directory = '')
     {
         self::rejectUnknownOptions($options, self::DEFAULTS);
-        $options += self::DEFAULTS;
+        $options += ['socket' => Client::getDefaultSocket()] + self::DEFAULTS;
         $this->socket = is_string($options['socket'])
             ? preg_replace('#^(unix|coatcheck)://#i', '', $options['socket'])
             : '';

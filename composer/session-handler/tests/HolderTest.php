@@ -4,8 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Session\Tests;
 
-use Coatcheck\Tests\Packages\CgiRequest;
-use Coatcheck\Tests\Packages\Ini;
+use Coatcheck\Client\Tests\Support\CgiRequest;
+use Coatcheck\Client\Tests\Support\Ini;
 
 final class HolderTest extends SessionTestCase
 {

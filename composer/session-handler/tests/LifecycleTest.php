@@ -5,8 +5,8 @@ declare(strict_types=1);
 namespace Coatcheck\Session\Tests;
 
 use Coatcheck\Client\SessionHandle;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\WebServer;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\WebServer;
 
 /**
  * Tests the sequences in which PHP invokes the session callbacks.

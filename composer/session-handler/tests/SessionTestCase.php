@@ -5,9 +5,9 @@ declare(strict_types=1);
 namespace Coatcheck\Session\Tests;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Tests\Packages\CgiRequest;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\Ini;
+use Coatcheck\Client\Tests\Support\CgiRequest;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Ini;
 use PHPUnit\Framework\TestCase;
 
 /**

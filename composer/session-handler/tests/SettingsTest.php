@@ -5,10 +5,13 @@ declare(strict_types=1);
 namespace Coatcheck\Session\Tests;
 
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Ini;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\Session\Handler;
 use Coatcheck\Session\Settings;
-use Coatcheck\Tests\Packages\Thrown;
 use PHPUnit\Framework\TestCase;
 
 /**
@@ -20,7 +23,7 @@ final class SettingsTest extends TestCase
     {
         $settings = new Settings();
         $session = $settings->session;
-        self::assertSame('/run/coatcheck/coatcheck.sock', $settings->socket);
+        self::assertSame(ini_get('coatcheck.socket') ?: '/run/coatcheck/coatcheck.sock', $settings->socket);
         self::assertSame([1, 5], [$settings->connection['connect_timeout'], $settings->connection['timeout']]);
         self::assertSame(
             ['', 'on', 30.0, 30.0, 'unlocked', 1440.0],
@@ -29,6 +32,19 @@ final class SettingsTest extends TestCase
                 $session->ttlSeconds(),
             ],
         );
+    }
+
+    public function testSocketDefaultsToIniSetting(): void
+    {
+        $code = <<<'PHP'
+            require $argv[1];
+            Coatcheck\Session\register();
+            echo json_encode([session_start(), Coatcheck\Client\Client::connect()->ping()]);
+            PHP;
+        $socket = Daemon::sharedSocket();
+        $ini = extension_loaded('coatcheck') ? Ini::extension($socket) : ['coatcheck.socket' => $socket];
+        $command = [PHP_BINARY, ...Ini::options($ini), '-r', $code, __DIR__ . '/autoload.php'];
+        self::assertStringEndsWith('[true,true]', shell_exec(implode(' ', array_map(escapeshellarg(...), $command))));
     }
 
     public function testAcceptsIniStyleStrings(): void
@@ -95,7 +111,7 @@ final class SettingsTest extends TestCase
         foreach ($queries as $query) {
             $path = "unix:///b.sock?$query";
             $native = shell_exec(implode(' ', array_map(escapeshellarg(...), [
-                PHP_BINARY, '-n', '-d', 'extension=' . getenv('COATCHECK_TEST_EXTENSION'),
+                PHP_BINARY, '-n', '-d', 'extension=' . TestEnvironment::requireExtension(),
                 '-d', 'session.save_handler=coatcheck', '-r', 'session_save_path($argv[1]); session_start();', $path,
             ])));
             $rejection = Thrown::by(static fn () => Settings::withSavePath([], $path), InvalidArgumentException::class);

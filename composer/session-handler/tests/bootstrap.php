@@ -2,6 +2,6 @@
 
 declare(strict_types=1);
 
-require __DIR__ . '/../../../tests/packages/bootstrap.php';
+require __DIR__ . '/autoload.php';
 
-Coatcheck\Tests\Packages\TestEnvironment::setUp();
+Coatcheck\Client\Tests\Support\TestEnvironment::setUp();

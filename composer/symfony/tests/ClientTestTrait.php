@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Tests\Packages\Daemon;
+use Coatcheck\Client\Tests\Support\Daemon;
 
 /**
  * Creates clients for the shared test daemon or a dedicated one.

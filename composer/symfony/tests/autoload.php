@@ -1,11 +1,13 @@
 <?php
 
-/**
- * Loads this package, and Symfony from COATCHECK_TEST_AUTOLOAD or the Debian packages.
- */
-
 declare(strict_types=1);
 
+if (is_file(__DIR__ . '/../vendor/autoload.php')) {
+    require_once __DIR__ . '/../vendor/autoload.php';
+    return;
+}
+
+// Without `composer install`, fall back to the monorepo and Debian's packages.
 require __DIR__ . '/../../../tests/packages/bootstrap.php';
 require_once 'Psr/SimpleCache/autoload.php';
 $autoloader = getenv('COATCHECK_TEST_AUTOLOAD');

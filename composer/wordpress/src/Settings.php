@@ -39,7 +39,7 @@ final class Settings
         $database = [self::constant('DB_HOST'), self::constant('DB_NAME'), $GLOBALS['table_prefix'] ?? ''];
         $stateDirectory = self::constant('COATCHECK_STATE_DIR');
         return new self(
-            self::constant('COATCHECK_DSN') ?: (string) getenv('COATCHECK_DSN') ?: Client::DEFAULT_SOCKET,
+            self::constant('COATCHECK_DSN') ?: (string) getenv('COATCHECK_DSN') ?: Client::getDefaultSocket(),
             'wordpress:' . substr(hash('sha256', $customPrefix !== '' ? $customPrefix : implode("\0", $database)), 0, 16),
             [$stateDirectory !== '' ? $stateDirectory : self::constant('WP_CONTENT_DIR'), sys_get_temp_dir()],
             self::constant('AUTH_KEY'),

@@ -122,7 +122,7 @@ final class ApiTest extends CacheTestCase
         $this->request()->set('long', 'value', '', 90 * 86400);
         $this->request()->set('expired', 'value', '', -1);
         self::assertSame('value', $this->request()->get('short'));
-        \Coatcheck\Tests\Packages\Daemon::eventually(
+        \Coatcheck\Client\Tests\Support\Daemon::eventually(
             'the values expired',
             fn () => $this->request()->get('short') === false && $this->request()->get('expired') === false,
         );

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress\Tests;
 
-use Coatcheck\Tests\Packages\ChildProcess;
+use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\WordPress\ObjectCache;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use PHPUnit\Framework\Attributes\DataProvider;

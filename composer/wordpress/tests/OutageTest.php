@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress\Tests;
 
-use Coatcheck\Tests\Packages\Daemon;
+use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\WordPress\MissedWrites;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use PHPUnit\Framework\Attributes\DataProvider;

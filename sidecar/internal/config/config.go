@@ -158,7 +158,8 @@ type Tenant struct {
 // Lock is the section [lock].
 type Lock struct {
 	// Lease is the default lease of a session lock. The daemon renews leases while the client is
-	// connected, so this only bounds how long a hung or unreachable holder blocks other requests.
+	// connected, so this only bounds how long a lock outlives the failure of its holder's daemon.
+	// For a hung holder, see max_hold.
 	Lease time.Duration `key:"lease" default:"30s" min:"100ms" max:"24h"`
 
 	// MaxHold is how long the daemon renews a session lock, and so how long a stuck request can
@@ -235,7 +236,8 @@ type Limits struct {
 
 	// MessageTimeout is the time allowed for the handshake, and for the rest of a request to arrive
 	// after its first byte. Redis commands get an extra second per MiB. Slower clients are
-	// disconnected, which frees their buffers.
+	// disconnected, which frees their buffers. PHP connections that hold a lock are exempt, because
+	// disconnecting them would release it.
 	MessageTimeout time.Duration `key:"message_timeout" default:"30s" min:"100ms" max:"1h"`
 }
 
@@ -349,7 +351,7 @@ type Gate struct {
 	// let only your web servers and PHP reach it.
 	Address Addr `key:"address" default:"" allow:"unix:/path, host:port, or empty" flagname:"gate" flag:"ADDR of the gate, which limits concurrent requests per session; disabled if empty"`
 
-	// Concurrency is how many requests with the same session cookie may be in PHP at a time. Keep
+	// Concurrency is how many requests with the same session cookie PHP may process at once. Keep
 	// it well below the pool's pm.max_children.
 	Concurrency int `key:"concurrency" default:"4" min:"1" max:"1000"`
 

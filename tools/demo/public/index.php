@@ -48,7 +48,7 @@ session_write_close();
             <?= renderStat('Visits', (string) $visits, 'counted in $_SESSION') ?>
             <?= renderStat('Session ID', substr($id, 0, 6) . '…', 'the first 6 characters') ?>
             <?= renderStat('Lock token', ($lock['token_prefix'] ?? '') . '…', 'new for each request') ?>
-            <?= renderStat('Fencing token', number_format($lock['fence'] ?? 0, 0, '', ' '), 'increases with every lock') ?>
+            <?= renderStat('Fencing token', number_format($lock['fencing_token'] ?? 0, 0, '', ' '), 'increases with every lock') ?>
             <?= renderStat('Lock wait', ($lock['waited_ms'] ?? 0) . ' ms', 'for this request') ?>
         </dl>
     </section>

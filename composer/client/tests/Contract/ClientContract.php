@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Tests\Contract;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Tests\Packages\Daemon;
+use Coatcheck\Client\Tests\Support\Daemon;
 use PHPUnit\Framework\TestCase;
 
 /**

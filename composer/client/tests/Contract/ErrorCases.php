@@ -4,10 +4,10 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Contract;
 
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\ExceptionInterface;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\ProtocolException;
-use Coatcheck\Tests\Packages\Thrown;
 use Coatcheck\TooLargeException;
 
 trait ErrorCases

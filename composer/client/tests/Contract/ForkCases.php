@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Contract;
 
-use Coatcheck\Tests\Packages\ChildProcess;
+use Coatcheck\Client\Tests\Support\ChildProcess;
 
 trait ForkCases
 {

@@ -4,11 +4,11 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Contract;
 
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\RefusedException;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\Thrown;
 
 trait KeyValueCases
 {
@@ -38,6 +38,31 @@ trait KeyValueCases
         );
         self::assertSame([], $this->client->mget([]));
         self::assertTrue($this->client->mset([]));
+    }
+
+    public function testMsetRejectsNonStringValues(): void
+    {
+        $error = Thrown::by(fn () => $this->client->mset(['s' => 'v', 'i' => 1]), \TypeError::class);
+        self::assertStringEndsWith('::mset(): Argument #1 ($values) must contain only strings, int given', $error->getMessage());
+        self::assertSame(0, $this->client->exists('s', 'i'));
+    }
+
+    public function testScanDoesNotCoerceCursorToPrefix(): void
+    {
+        // Calls made by internal functions ignore strict_types.
+        $error = Thrown::by(fn () => array_map($this->client->scan(...), [0]), \TypeError::class);
+        self::assertStringEndsWith('::scan(): Argument #1 ($prefix) must be of type string, int given', $error->getMessage());
+        Thrown::by(fn () => array_map($this->client->keys(...), [0])[0]->current(), \TypeError::class);
+    }
+
+    public function testNamedArgumentIsNotTreatedAsKey(): void
+    {
+        $this->client->mset(['a' => '1', 'b' => '2']);
+        foreach (['del', 'exists'] as $method) {
+            $error = Thrown::by(fn () => $this->client->$method('a', bucket: 'b'), \Error::class);
+            self::assertSame('Unknown named parameter $bucket', $error->getMessage());
+        }
+        self::assertSame(2, $this->client->del('a', 'b'));
     }
 
     public function testSplitsLargeMultiKeyRequests(): void

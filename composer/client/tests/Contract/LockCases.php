@@ -5,10 +5,10 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Tests\Contract;
 
 use Coatcheck\BusyException;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Client\Token;
 use Coatcheck\RefusedException;
-use Coatcheck\Tests\Packages\ChildProcess;
-use Coatcheck\Tests\Packages\Thrown;
 
 trait LockCases
 {

@@ -8,9 +8,9 @@ use Coatcheck\BusyException;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Client\Token;
 use Coatcheck\RefusedException;
-use Coatcheck\Tests\Packages\Thrown;
 
 trait SessionCases
 {

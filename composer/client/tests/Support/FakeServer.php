@@ -5,7 +5,6 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Tests\Support;
 
 use Coatcheck\Client\Codec\Encoder;
-use Coatcheck\Tests\Packages\ChildProcess;
 
 /**
  * A scripted server that runs in a child process and serves one connection at a time.

@@ -5,11 +5,11 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests\Support;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\MemoryLogger;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\MemoryLogger;
 use Illuminate\Cache\CacheServiceProvider;
 use Illuminate\Cache\Repository as Cache;
 use Illuminate\Config\Repository as Config;

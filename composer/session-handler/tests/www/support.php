@@ -6,7 +6,7 @@
 
 declare(strict_types=1);
 
-require __DIR__ . '/../../../../tests/packages/bootstrap.php';
+require __DIR__ . '/../autoload.php';
 
 ob_start();
 if (ini_get('session.save_handler') !== 'coatcheck') {

@@ -5,14 +5,14 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Bundle;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\GateDaemon;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\DependencyInjection\Configuration;
 use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\GateDaemon;
 use PHPUnit\Framework\TestCase;
 use Symfony\Bundle\FrameworkBundle\Console\Application;
 use Symfony\Component\Cache\Adapter\TagAwareAdapter;

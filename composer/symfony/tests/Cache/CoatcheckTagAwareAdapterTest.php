@@ -5,10 +5,10 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Cache;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\MemoryLogger;
+use Coatcheck\Client\Tests\Support\SpyTransport;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\MemoryLogger;
-use Coatcheck\Tests\Packages\SpyTransport;
 use Symfony\Component\Cache\CacheItem;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 

@@ -4,10 +4,10 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Tests\Cache;
 
+use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
-use Coatcheck\Tests\Packages\ChildProcess;
 use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
 use Symfony\Contracts\Cache\CacheInterface;

@@ -5,10 +5,10 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Lock;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
-use Coatcheck\Tests\Packages\ChildProcess;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\Thrown;
 use Symfony\Component\Lock\Exception\UnserializableKeyException;
 use Symfony\Component\Lock\Key;
 

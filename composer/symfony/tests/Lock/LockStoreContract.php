@@ -6,12 +6,12 @@ namespace Coatcheck\Symfony\Tests\Lock;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\SpyTransport;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Symfony\Lock\AbstractCoatcheckStore;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
-use Coatcheck\Tests\Packages\ChildProcess;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\SpyTransport;
-use Coatcheck\Tests\Packages\Thrown;
 use Coatcheck\TimeoutException;
 use PHPUnit\Framework\TestCase;
 use Symfony\Component\Lock\Exception\LockAcquiringException;

@@ -5,9 +5,9 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Lock;
 
 use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
-use Coatcheck\Tests\Packages\Thrown;
 use Coatcheck\UnavailableException;
 use PHPUnit\Framework\TestCase;
 use Symfony\Component\Semaphore\Exception\SemaphoreExpiredException;

@@ -5,10 +5,10 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Session;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\CgiRequest;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\SessionHandlerContract;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
-use Coatcheck\Tests\Packages\CgiRequest;
-use Coatcheck\Tests\Packages\Daemon;
-use Coatcheck\Tests\Packages\SessionHandlerContract;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\RequestStack;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\MigratingSessionHandler;

@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress\Tests\Support;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Tests\Packages\Daemon;
+use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\WordPress\Connection;
 use Coatcheck\WordPress\Keyspaces;
 use Coatcheck\WordPress\MissedWrites;

@@ -20,7 +20,7 @@ type script struct {
 
 // errScript names the commands that can replace an unknown script.
 const errScript errorReply = "ERR this script is not supported. Supported scripts are compare-and-delete, compare-and-expire and Laravel's add. " +
-	"Use DELIFEQ key value, SET with NX or IFEQ, or MULTI instead; for Symfony's lock store, the package coatcheck/symfony"
+	"Use DELIFEQ key value, SET with NX or IFEQ, or MULTI instead. For Symfony's lock store, install coatcheck/symfony"
 
 // knownScripts maps normalized source to implementations. It covers the locking scripts of the
 // phpredis session handler, Laravel, and Redlock and its derivatives.

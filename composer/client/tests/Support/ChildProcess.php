@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Tests\Packages;
+namespace Coatcheck\Client\Tests\Support;
 
 /**
  * Runs a callback in a forked process. The child exits with SIGKILL so that it runs none of the

@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Tests\Packages;
+namespace Coatcheck\Client\Tests\Support;
 
 /**
  * PHP's built-in web server on a loopback port: one process that serves many requests.

@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Tests\Packages;
+namespace Coatcheck\Client\Tests\Support;
 
 /**
  * An asynchronous request in its own php-cgi process.

@@ -2,37 +2,51 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Tests\Packages;
+namespace Coatcheck\Client\Tests\Support;
+
+use PHPUnit\Framework\Assert;
 
 /**
  * Prepares a PHPUnit run, and exports these variables to tests and their subprocesses:
  *
- * - COATCHECK_TEST_DAEMON, COATCHECK_TEST_EXTENSION: the binaries under test. Unless already set,
- *   they default to the build output of this checkout.
+ * - COATCHECK_TEST_DAEMON: the binary under test. Unless already set, it is the monorepo's build
+ *   output, or else coatcheck from PATH.
  * - COATCHECK_TEST_DIR: a temporary directory, removed on exit.
  * - COATCHECK_TEST_SOCKET: the socket of the suite's shared daemon, stopped on exit.
  */
 final class TestEnvironment
 {
-    /** @throws \RuntimeException if a binary is missing or the daemon does not start */
+    /** @throws \RuntimeException if the daemon is missing or does not start */
     public static function setUp(): void
     {
         // Tests that run in a separate process inherit the parent's environment and daemon.
         if (getenv('COATCHECK_TEST_SOCKET') === false) {
-            self::locateBinary('COATCHECK_TEST_DAEMON', 'bin/coatcheck');
-            self::locateBinary('COATCHECK_TEST_EXTENSION', 'phpext-shim/modules/coatcheck.so');
+            putenv('COATCHECK_TEST_DAEMON=' . self::locateDaemon());
             self::startSharedDaemon();
         }
         ini_set('coatcheck.socket', Daemon::sharedSocket());
     }
 
-    private static function locateBinary(string $variable, string $defaultPath): void
+    /**
+     * Returns the path of coatcheck.so: COATCHECK_TEST_EXTENSION, or else the monorepo's build
+     * output. Skips the current test if there is neither.
+     */
+    public static function requireExtension(): string
     {
-        $path = getenv($variable) ?: dirname(__DIR__, 3) . "/$defaultPath";
+        return getenv('COATCHECK_TEST_EXTENSION')
+            ?: realpath(dirname(__DIR__, 4) . '/phpext-shim/modules/coatcheck.so')
+            ?: Assert::markTestSkipped('set COATCHECK_TEST_EXTENSION to the path of coatcheck.so');
+    }
+
+    private static function locateDaemon(): string
+    {
+        $path = getenv('COATCHECK_TEST_DAEMON')
+            ?: realpath(dirname(__DIR__, 4) . '/bin/coatcheck')
+            ?: (string) exec('command -v coatcheck');
         if (!is_file($path)) {
-            throw new \RuntimeException("$path does not exist; run `make build ext` or set $variable");
+            throw new \RuntimeException('coatcheck not found; add it to PATH or set COATCHECK_TEST_DAEMON to its path');
         }
-        putenv("$variable=$path");
+        return $path;
     }
 
     private static function startSharedDaemon(): void

@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Tests\Packages;
+namespace Coatcheck\Client\Tests\Support;
 
 /**
  * Builds INI options for PHP subprocesses.
@@ -31,6 +31,6 @@ final class Ini
      */
     public static function extension(string $socket): array
     {
-        return ['extension' => (string) getenv('COATCHECK_TEST_EXTENSION'), 'coatcheck.socket' => $socket];
+        return ['extension' => TestEnvironment::requireExtension(), 'coatcheck.socket' => $socket];
     }
 }

@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Tests\Packages;
+namespace Coatcheck\Client\Tests\Support;
 
 /**
  * Inspects docblocks without loading classes, some of which need a specific framework version.

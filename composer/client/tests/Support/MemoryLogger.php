@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Tests\Packages;
+namespace Coatcheck\Client\Tests\Support;
 
 use Psr\Log\AbstractLogger;
 

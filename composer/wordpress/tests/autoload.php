@@ -1,0 +1,11 @@
+<?php
+
+declare(strict_types=1);
+
+if (is_file(__DIR__ . '/../vendor/autoload.php')) {
+    require_once __DIR__ . '/../vendor/autoload.php';
+    return;
+}
+
+// Without `composer install`, fall back to the monorepo.
+require __DIR__ . '/../../../tests/packages/bootstrap.php';

@@ -49,6 +49,15 @@ type Lock struct {
 	Waiters     []Process `json:"waiters"` // head of the queue
 }
 
+// Scope returns the bucket of a named lock or the namespace of a session, formatted for display.
+func (l Lock) Scope() string {
+	namespace := command.Keyspace{Bucket: l.Bucket}.Namespace()
+	if l.Kind == "session" && namespace.Prefix == "" {
+		return namespace.User
+	}
+	return l.Bucket
+}
+
 // Process is a PHP process that holds a lock or waits for it.
 type Process struct {
 	PID       int    `json:"pid"`
@@ -125,6 +134,6 @@ func (o *Overview) SortLocks() {
 	o.Locks = o.Locks[:min(len(o.Locks), MaxLocks)]
 }
 
-func newProcess(w command.ClientInfo, elapsedMS int64) Process {
-	return Process{PID: w.PID, SAPI: w.SAPI, Script: w.Script, ElapsedMS: elapsedMS}
+func newProcess(client command.ClientInfo, elapsedMS int64) Process {
+	return Process{PID: client.PID, SAPI: client.SAPI, Script: client.Script, ElapsedMS: elapsedMS}
 }

@@ -4,7 +4,8 @@
 #   docker compose -f docker/compose.cluster.yaml up --build
 #
 # Each daemon shares a socket volume with its pool and discovers its peers by service name. Run
-# `coatcheck members` in a daemon's container to list them. See docs/guides/cluster.md for the settings.
+# `coatcheck members` in a daemon's container to list them. See docs/guides/cluster.md for the
+# settings.
 x-daemon: &daemon
   image: coatcheck
   build:

@@ -9,8 +9,8 @@
 
 namespace {
     /**
-     * Sends a raw request (see docs/reference/protocol.md) and returns its result. $timeoutMs defaults to
-     * coatcheck.timeout_ms plus any wait that $params specifies.
+     * Sends a raw request (see docs/reference/protocol.md) and returns its result. $timeoutMs
+     * defaults to coatcheck.timeout_ms plus any wait that $params specifies.
      *
      * @throws \Coatcheck\Exception if the request fails
      * @throws \ValueError if $params cannot be encoded
@@ -296,7 +296,7 @@ namespace Coatcheck {
     /** Another client holds the lock. */
     class BusyException extends Exception {}
 
-    /** The request was rejected; getReason() says why. */
+    /** The request was rejected; getReason() returns the cause. */
     class RefusedException extends Exception {}
 
     /**

@@ -1,5 +1,5 @@
 /* This is a generated file, edit the .stub.php file instead.
- * Stub hash: 063d433480136c4230fb557a424981a1cfcd2ada */
+ * Stub hash: d74d23c115775d5b39553899788be5e1bb7d3781 */
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_call, 0, 1, IS_MIXED, 0)
 	ZEND_ARG_TYPE_INFO(0, method, IS_STRING, 0)

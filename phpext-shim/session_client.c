@@ -152,7 +152,7 @@ static void coat_describe_holder(coat_session *session, coat_cursor response)
 	char sapi[32], script[COAT_SCRIPT_MAX + 1];
 
 	if (!holder.pos) {
-		/* The daemon reports no holder if the lock was released a moment ago. */
+		/* The daemon reports no holder if the lock has just been released. */
 		snprintf(session->holder, sizeof(session->holder), "other requests are ahead in the lock queue");
 		return;
 	}

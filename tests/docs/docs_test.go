@@ -1,5 +1,5 @@
-// Package docs compares the documents with the source: what an operator can see is explained, and
-// what is explained is there.
+// Package docs checks that the documentation matches the source: every log message, warning, INI
+// setting and metric is documented, and the documentation has no stale references.
 package docs
 
 import (
@@ -14,172 +14,193 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-const root = "../../"
+const (
+	repoRoot             = "../../"
+	troubleshootingGuide = "docs/guides/troubleshooting.md"
+	codeSpanPattern      = "`([^`]+)`"
+)
 
-func read(t *testing.T, path string) string {
+// readFile reads a file by its path relative to the repository root.
+func readFile(t *testing.T, path string) string {
 	t.Helper()
-	b, err := os.ReadFile(root + path)
+	content, err := os.ReadFile(repoRoot + path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return string(b)
+	return string(content)
 }
 
-// source returns the text of all files under dir whose names end with one of the endings. Tests are
-// left out.
-func source(t *testing.T, dir string, endings ...string) string {
+// readSources concatenates the non-test files under dir that have the given extension.
+func readSources(t *testing.T, dir, extension string) string {
 	t.Helper()
-	var all strings.Builder
-	err := filepath.WalkDir(root+dir, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || strings.HasSuffix(path, "_test.go") {
+	var sources strings.Builder
+	err := filepath.WalkDir(repoRoot+dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
 			return err
 		}
 		if entry.IsDir() && (entry.Name() == "tests" || entry.Name() == "build-tree") {
 			return fs.SkipDir
 		}
-		for _, ending := range endings {
-			if strings.HasSuffix(path, ending) {
-				text, err := os.ReadFile(path)
-				all.Write(text)
-				return err
-			}
+		if filepath.Ext(path) != extension || strings.HasSuffix(path, "_test.go") {
+			return nil
 		}
-		return nil
+		content, err := os.ReadFile(path)
+		sources.Write(content)
+		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return all.String()
+	return sources.String()
 }
 
-// found returns the first group of each match, once.
-func found(t *testing.T, expression, text string, least int) map[string]bool {
+// findMatches returns the distinct values of the pattern's first capture group. It requires at
+// least minCount of them, so that an outdated pattern cannot make a test pass vacuously.
+func findMatches(t *testing.T, pattern, text string, minCount int) map[string]bool {
 	t.Helper()
-	all := make(map[string]bool)
-	for _, m := range regexp.MustCompile(expression).FindAllStringSubmatch(text, -1) {
-		all[m[1]] = true
+	matches := make(map[string]bool)
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		matches[m[1]] = true
 	}
-	if len(all) < least {
-		t.Errorf("%s finds only %d texts", expression, len(all))
+	if len(matches) < minCount {
+		t.Errorf("pattern %s has %d matches, want at least %d", pattern, len(matches), minCount)
 	}
-	return all
+	return matches
 }
 
-func TestEveryLineOfTheLogIsExplained(t *testing.T) {
-	daemon, page := source(t, "sidecar", ".go"), read(t, "docs/guides/troubleshooting.md")
-	for line := range found(t, `[lL]og\.(?:Warn|Error)\("([^"]+)"`, daemon, 30) {
-		if !strings.Contains(page, "`"+line+"`") {
-			t.Errorf("docs/guides/troubleshooting.md does not explain the log line %q", line)
+func TestTroubleshooting_MatchesLogMessages(t *testing.T) {
+	sources := readSources(t, "sidecar", ".go")
+	guide := readFile(t, troubleshootingGuide)
+	for message := range findMatches(t, `[lL]og\.(?:Warn|Error)\("([^"]+)"`, sources, 30) {
+		if !strings.Contains(guide, "`"+message+"`") {
+			t.Errorf("%s: missing log message %q", troubleshootingGuide, message)
 		}
 	}
-	_, page, _ = strings.Cut(page, "## Daemon log messages")
-	for cell := range found(t, "(?m)^\\| (`[^|]+`) \\|", page, 40) {
-		for line := range found(t, "`([^`]+)`", cell, 1) {
-			if !strings.Contains(daemon, `"`+line+`"`) {
-				t.Errorf("docs/guides/troubleshooting.md explains %q, which the daemon does not log", line)
+
+	_, section, _ := strings.Cut(guide, "## Daemon log messages")
+	for cell := range findMatches(t, "(?m)^\\| (`[^|]+`) \\|", section, 40) {
+		for message := range findMatches(t, codeSpanPattern, cell, 1) {
+			if !strings.Contains(sources, `"`+message+`"`) {
+				t.Errorf("%s: stale log message %q", troubleshootingGuide, message)
 			}
 		}
 	}
 }
 
-// edges are cut off a text before it is compared.
-const edges = ` :;("),`
+var (
+	cComment          = regexp.MustCompile(`(?s)/\*.*?\*/`)
+	cDirective        = regexp.MustCompile(`(?m)^#.*$`)
+	cLiteral          = regexp.MustCompile(`"((?:[^"\\\n]|\\.)*)"`)
+	cAdjacentLiterals = regexp.MustCompile(`(?:"(?:[^"\\\n]|\\.)*"\s*)+`)
+	cPlaceholder      = regexp.MustCompile(`%[-.*0-9]*(?:z?u|[a-z])|%$|\\x[0-9A-F]{2}`)
+)
 
-// sentences returns the texts of a C file that can be part of a warning, without their variable
-// parts.
-func sentences(c string) (all []string) {
-	c = regexp.MustCompile(`(?s)/\*.*?\*/`).ReplaceAllString(c, "")
-	c = regexp.MustCompile(`(?m)^#.*$`).ReplaceAllString(c, "")
-	for _, m := range regexp.MustCompile(`(?:"(?:[^"\\\n]|\\.)*"\s*)+`).FindAllString(c, -1) {
-		text := ""
-		for _, part := range regexp.MustCompile(`"((?:[^"\\\n]|\\.)*)"`).FindAllStringSubmatch(m, -1) {
-			text += part[1]
+// extractPhrases returns the constant phrases of the string literals in C source code.
+func extractPhrases(source string) []string {
+	source = cComment.ReplaceAllString(source, "")
+	source = cDirective.ReplaceAllString(source, "")
+	var fragments []string
+	for _, literals := range cAdjacentLiterals.FindAllString(source, -1) {
+		var joined strings.Builder
+		for _, m := range cLiteral.FindAllStringSubmatch(literals, -1) {
+			joined.WriteString(m[1])
 		}
-		text = strings.ReplaceAll(text, `\"`, `"`)
-		for _, fixed := range regexp.MustCompile(`%[-.*0-9]*(?:z?u|[a-z])|%$|\\x[0-9A-F]{2}`).Split(text, -1) {
-			if fixed = strings.Trim(fixed, edges); strings.Count(fixed, " ") >= 2 {
-				all = append(all, fixed)
-			}
-		}
+		format := strings.ReplaceAll(joined.String(), `\"`, `"`)
+		fragments = append(fragments, cPlaceholder.Split(format, -1)...)
 	}
-	return all
+	return filterPhrases(fragments)
 }
 
-func TestEveryWarningOfPHPIsExplained(t *testing.T) {
-	page, count := read(t, "docs/guides/troubleshooting.md"), 0
-	var all strings.Builder
-	for _, file := range []string{"session.c", "session_client.c", "client.c", "connection.c", "settings.c", "error.c", "message.c"} {
-		for _, sentence := range sentences(read(t, "phpext-shim/"+file)) {
-			all.WriteString(sentence + "\n")
-			if count++; !strings.Contains(page, sentence) {
-				t.Errorf("docs/guides/troubleshooting.md does not explain %q of %s", sentence, file)
+// filterPhrases trims punctuation from the fragments and returns those of at least three words.
+func filterPhrases(fragments []string) []string {
+	var phrases []string
+	for _, fragment := range fragments {
+		phrase := strings.Trim(fragment, ` :;("),`)
+		if strings.Count(phrase, " ") >= 2 {
+			phrases = append(phrases, phrase)
+		}
+	}
+	return phrases
+}
+
+func TestTroubleshooting_MatchesPHPWarnings(t *testing.T) {
+	guide := readFile(t, troubleshootingGuide)
+	files := []string{
+		"session.c", "session_client.c", "client.c", "connection.c", "settings.c", "error.c",
+		"message.c",
+	}
+	var phrases []string
+	for _, file := range files {
+		for _, phrase := range extractPhrases(readFile(t, "phpext-shim/"+file)) {
+			phrases = append(phrases, phrase)
+			if !strings.Contains(guide, phrase) {
+				t.Errorf("%s: missing warning %q from %s", troubleshootingGuide, phrase, file)
 			}
 		}
 	}
-	if count < 40 {
-		t.Errorf("%d sentences were found", count)
+	if len(phrases) < 40 {
+		t.Errorf("extracted %d phrases, want at least 40", len(phrases))
 	}
-	_, page, _ = strings.Cut(page, "### Connection errors")
-	page, _, _ = strings.Cut(page, "## Daemon log messages")
-	said := all.String() + source(t, "phpext-shim", ".c") + source(t, "sidecar", ".go")
-	for cell := range found(t, "(?m)^\\| (`[^|]+`)", page, 25) {
-		for text := range found(t, "`([^`]+)`", cell, 1) {
-			for part := range strings.SplitSeq(text, "…") {
-				if part = strings.Trim(part, edges); strings.Count(part, " ") >= 2 && !strings.Contains(said, part) {
-					t.Errorf("docs/guides/troubleshooting.md explains %q, which PHP does not say", part)
+
+	_, section, _ := strings.Cut(guide, "### Connection errors")
+	section, _, _ = strings.Cut(section, "## Daemon log messages")
+	// Warnings can quote the daemon's error messages.
+	sources := strings.Join(phrases, "\n") + "\n" +
+		readSources(t, "phpext-shim", ".c") + readSources(t, "sidecar", ".go")
+	for cell := range findMatches(t, "(?m)^\\| (`[^|]+`)", section, 25) {
+		for warning := range findMatches(t, codeSpanPattern, cell, 1) {
+			for _, phrase := range filterPhrases(strings.Split(warning, "…")) {
+				if !strings.Contains(sources, phrase) {
+					t.Errorf("%s: stale warning %q", troubleshootingGuide, phrase)
 				}
 			}
 		}
 	}
 }
 
-func TestEverySettingOfPHPIsInTheExample(t *testing.T) {
-	example := read(t, "php.ini.example")
-	known := found(t, `(?:COAT_INI|STD_PHP_INI_BOOLEAN)\("(?:coatcheck\.)?([a-z_]+)"`, read(t, "phpext-shim/coatcheck.c"), 8)
-	for name := range known {
-		if !regexp.MustCompile(`(?m)^;?coatcheck\.` + name + ` = `).MatchString(example) {
-			t.Errorf("php.ini.example lacks coatcheck.%s", name)
+func TestINIExample_MatchesExtensionSettings(t *testing.T) {
+	const declaration = `(?:COAT_INI|STD_PHP_INI_BOOLEAN)\("(?:coatcheck\.)?([a-z_]+)"`
+	declared := findMatches(t, declaration, readFile(t, "phpext-shim/coatcheck.c"), 8)
+	documented := findMatches(t, `(?m)^;?coatcheck\.([a-z_]+) = `, readFile(t, "php.ini.example"), 8)
+	for name := range declared {
+		if !documented[name] {
+			t.Errorf("php.ini.example: missing setting coatcheck.%s", name)
 		}
 	}
-	for name := range found(t, `(?m)^;?coatcheck\.([a-z_]+) = `, example, 8) {
-		if !known[name] {
-			t.Errorf("php.ini.example has coatcheck.%s, which there is not", name)
+	for name := range documented {
+		if !declared[name] {
+			t.Errorf("php.ini.example: unknown setting coatcheck.%s", name)
 		}
 	}
 }
 
-// metrics returns the names of all metrics of the daemon, with those of their series.
-func metrics(t *testing.T) (declared, series map[string]bool) {
-	daemon := source(t, "sidecar", ".go")
-	declared, series = found(t, `"(coatcheck_[a-z_]*[a-z])"`, daemon, 40), make(map[string]bool)
-	delete(declared, "coatcheck_version") // a field of INFO in the Redis protocol
-	for name := range declared {
+func TestMonitoring_MatchesMetrics(t *testing.T) {
+	metrics := findMatches(t, `"(coatcheck_[a-z_]*[a-z])"`, readSources(t, "sidecar", ".go"), 40)
+	delete(metrics, "coatcheck_version") // a Redis INFO field, not a metric
+
+	reference := readFile(t, "docs/monitoring/README.md")
+	series := make(map[string]bool)
+	for name := range metrics {
+		if !strings.Contains(reference, "`"+name+"`") {
+			t.Errorf("docs/monitoring/README.md: missing metric %s", name)
+		}
 		for _, suffix := range []string{"", "_bucket", "_sum", "_count"} {
 			series[name+suffix] = true
 		}
 	}
-	return declared, series
-}
 
-func TestEveryMetricIsExplained(t *testing.T) {
-	declared, series := metrics(t)
-	page := read(t, "docs/monitoring/README.md")
-	for name := range declared {
-		if !strings.Contains(page, "`"+name+"`") {
-			t.Errorf("docs/monitoring/README.md does not explain %s", name)
-		}
-	}
-	for _, path := range []string{"README.md", "alerts.yml", "dashboard.json"} {
-		for name := range found(t, `\b(coatcheck_[a-z_]+)`, read(t, "docs/monitoring/"+path), 15) {
+	for _, file := range []string{"README.md", "alerts.yml", "dashboard.json"} {
+		path := "docs/monitoring/" + file
+		for name := range findMatches(t, `\b(coatcheck_[a-z_]+)`, readFile(t, path), 15) {
 			if !series[name] {
-				t.Errorf("docs/monitoring/%s names %s, which there is not", path, name)
+				t.Errorf("%s: unknown metric %s", path, name)
 			}
 		}
 	}
 }
 
-func TestAlertsAndDashboardAreWhole(t *testing.T) {
-	var rules struct {
+func TestAlerts_HaveRequiredFields(t *testing.T) {
+	var alerts struct {
 		Groups []struct {
 			Rules []struct {
 				Alert, Expr string
@@ -187,37 +208,50 @@ func TestAlertsAndDashboardAreWhole(t *testing.T) {
 			}
 		}
 	}
-	if err := yaml.Unmarshal([]byte(read(t, "docs/monitoring/alerts.yml")), &rules); err != nil || len(rules.Groups) != 1 || len(rules.Groups[0].Rules) < 10 {
-		t.Fatalf("alerts.yml: %v, %+v", err, rules)
+	if err := yaml.Unmarshal([]byte(readFile(t, "docs/monitoring/alerts.yml")), &alerts); err != nil {
+		t.Fatalf("parse alerts.yml: %v", err)
 	}
-	for _, r := range rules.Groups[0].Rules {
+	if len(alerts.Groups) != 1 || len(alerts.Groups[0].Rules) < 10 {
+		t.Fatalf("alerts.yml: got %+v, want one group with at least 10 rules", alerts)
+	}
+	for _, r := range alerts.Groups[0].Rules {
 		if r.Alert == "" || r.Expr == "" || r.Annotations.Summary == "" || r.Annotations.Description == "" {
-			t.Errorf("alerts.yml: this rule lacks something: %+v", r)
+			t.Errorf("alerts.yml: rule has an empty required field: %+v", r)
 		}
 	}
+}
+
+func TestDashboard_HasPanels(t *testing.T) {
 	var dashboard struct {
 		Panels []struct {
 			Title   string
 			Targets []struct{ Expr string }
 		}
 	}
-	if err := json.Unmarshal([]byte(read(t, "docs/monitoring/dashboard.json")), &dashboard); err != nil || len(dashboard.Panels) < 10 {
-		t.Fatalf("dashboard.json: %v, %d panels", err, len(dashboard.Panels))
+	content := readFile(t, "docs/monitoring/dashboard.json")
+	if err := json.Unmarshal([]byte(content), &dashboard); err != nil {
+		t.Fatalf("parse dashboard.json: %v", err)
+	}
+	if len(dashboard.Panels) < 10 {
+		t.Errorf("dashboard.json: got %d panels, want at least 10", len(dashboard.Panels))
 	}
 }
 
-// TestEveryTestThatTheThreatModelNamesIsThere: the threat model names a test for each defence.
-func TestEveryTestThatTheThreatModelNamesIsThere(t *testing.T) {
-	there := make(map[string]bool)
+func TestThreatModel_CitesExistingTests(t *testing.T) {
+	testFunc := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w+)\(`)
+	exists := make(map[string]bool) // file names and Go test names
 	for _, dir := range []string{"sidecar", "tests", "phpext-shim/tests"} {
-		err := filepath.WalkDir(root+dir, func(path string, _ fs.DirEntry, err error) error {
-			there[filepath.Base(path)] = true
-			if err != nil || !strings.HasSuffix(path, "_test.go") {
+		err := filepath.WalkDir(repoRoot+dir, func(path string, _ fs.DirEntry, err error) error {
+			if err != nil {
 				return err
 			}
-			text, err := os.ReadFile(path)
-			for _, m := range regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)[A-Za-z0-9_]+)\(`).FindAllSubmatch(text, -1) {
-				there[string(m[1])] = true
+			exists[filepath.Base(path)] = true
+			if !strings.HasSuffix(path, "_test.go") {
+				return nil
+			}
+			content, err := os.ReadFile(path)
+			for _, m := range testFunc.FindAllSubmatch(content, -1) {
+				exists[string(m[1])] = true
 			}
 			return err
 		})
@@ -225,48 +259,57 @@ func TestEveryTestThatTheThreatModelNamesIsThere(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for name := range found(t, "`((?:Test|Fuzz)[A-Za-z0-9_]+|[a-z_]+\\.phpt)`", read(t, "docs/guides/security.md"), 30) {
-		if !there[name] {
-			t.Errorf("docs/guides/security.md names %s, which is not there", name)
+
+	guide := readFile(t, "docs/guides/security.md")
+	for name := range findMatches(t, "`((?:Test|Fuzz)\\w+|[a-z_]+\\.phpt)`", guide, 30) {
+		if !exists[name] {
+			t.Errorf("docs/guides/security.md: unknown test %s", name)
 		}
 	}
 }
 
-// TestLinksLeadSomewhere checks the files that the documents link to, and the headings within them.
-func TestLinksLeadSomewhere(t *testing.T) {
-	pages, err := filepath.Glob(root + "docs/*.md")
-	if err != nil {
-		t.Fatal(err)
+var (
+	relativeLink   = regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)\s]+))?\)`)
+	heading        = regexp.MustCompile(`(?m)^#+ (.+)$`)
+	nonAnchorChars = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
+)
+
+func TestRelativeLinks_Resolve(t *testing.T) {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "composer/*/*.md"} {
+		pages, err := fs.Glob(os.DirFS(repoRoot), pattern)
+		if err != nil || len(pages) == 0 {
+			t.Fatalf("Glob(%q) = %v, %v; want at least one page", pattern, pages, err)
+		}
+		for _, page := range pages {
+			checkLinks(t, page)
+		}
 	}
-	more, _ := filepath.Glob(root + "docs/*/*.md")
-	packages, _ := filepath.Glob(root + "composer/*/*.md")
-	more = append(more, packages...)
-	top, _ := filepath.Glob(root + "*.md")
-	for _, page := range append(append(pages, more...), top...) {
-		text, err := os.ReadFile(page)
+}
+
+func checkLinks(t *testing.T, page string) {
+	t.Helper()
+	for _, m := range relativeLink.FindAllStringSubmatch(readFile(t, page), -1) {
+		path, anchor := m[1], m[2]
+		target := page
+		if path != "" {
+			target = filepath.Join(filepath.Dir(page), path)
+		}
+		info, err := os.Stat(repoRoot + target)
 		if err != nil {
-			t.Fatal(err)
+			t.Errorf("%s: broken link: %v", page, err)
+			continue
 		}
-		for _, m := range regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)\s]+))?\)`).FindAllStringSubmatch(string(text), -1) {
-			target := page
-			if m[1] != "" {
-				target = filepath.Join(filepath.Dir(page), m[1])
-			}
-			there, err := os.ReadFile(target)
-			if info, statErr := os.Stat(target); statErr != nil {
-				t.Errorf("%s links to %s, which is not there", page, m[1])
-			} else if m[2] != "" && (info.IsDir() || err != nil || !hasHeading(string(there), m[2])) {
-				t.Errorf("%s links to the heading %s#%s, which is not there", page, m[1], m[2])
-			}
+		if anchor != "" && (info.IsDir() || !hasAnchor(readFile(t, target), anchor)) {
+			t.Errorf("%s: broken anchor %s#%s", page, path, anchor)
 		}
 	}
 }
 
-// hasHeading reports whether a page has the heading that a link calls by its anchor.
-func hasHeading(page, anchor string) bool {
-	for _, m := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(page, -1) {
-		heading := regexp.MustCompile(`[^\p{L}\p{N} _-]`).ReplaceAllString(strings.ToLower(m[1]), "")
-		if strings.ReplaceAll(heading, " ", "-") == anchor {
+// hasAnchor reports whether a Markdown document has a heading with the given GitHub-style anchor.
+func hasAnchor(markdown, anchor string) bool {
+	for _, m := range heading.FindAllStringSubmatch(markdown, -1) {
+		title := nonAnchorChars.ReplaceAllString(strings.ToLower(m[1]), "")
+		if strings.ReplaceAll(title, " ", "-") == anchor {
 			return true
 		}
 	}

@@ -202,7 +202,8 @@ func TestRequestTerminateTimeout_ReleasesLockWithoutWriting(t *testing.T) {
 	s.awaitStatus("locks", 0)
 }
 
-// For a named lock, lease_ms = 0 means no expiry. A session lock must get the default lease instead.
+// For a named lock, lease_ms = 0 means no expiry. A session lock must get the default lease
+// instead.
 func TestSessionOpen_ZeroLeaseUsesDefault(t *testing.T) {
 	t.Parallel()
 	c := harness.StartDaemon(t, "lock.lease = '5m'\n").Dial("s")

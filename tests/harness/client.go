@@ -73,8 +73,8 @@ func (c *Client) MustCall(method string, params ...any) any {
 	return result
 }
 
-// MustFail sends a request and asserts that it fails with the given code and reason. An empty reason
-// matches an error that has none.
+// MustFail sends a request and asserts that it fails with the given code and reason. An empty
+// reason matches an error that has none.
 func (c *Client) MustFail(code client.Code, reason, method string, params ...any) *client.Error {
 	c.t.Helper()
 	result, err := c.Call(c.t.Context(), method, Params(params...))

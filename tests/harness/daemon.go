@@ -67,7 +67,8 @@ func StartDaemon(t testing.TB, settings string) *Daemon {
 	return d
 }
 
-// SocketGroupSetting returns the configuration line that grants php-fpm workers access to the socket.
+// SocketGroupSetting returns the configuration line that grants php-fpm workers access to the
+// socket.
 func SocketGroupSetting() string {
 	if Worker == nil {
 		return ""
@@ -129,7 +130,8 @@ func (d *Daemon) MustBeRunning() {
 	}
 }
 
-// MustFailToStart starts the daemon, asserts that it exits with code 1, and returns its error message.
+// MustFailToStart starts the daemon, asserts that it exits with code 1, and returns its error
+// message.
 func (d *Daemon) MustFailToStart() string {
 	d.t.Helper()
 	return d.MustExitWith(1)
@@ -149,8 +151,8 @@ func (d *Daemon) MustExitWith(want int) string {
 	return last
 }
 
-// EnableSocketActivation creates the client socket and passes it to the daemon at every start, like a systemd
-// socket unit.
+// EnableSocketActivation creates the client socket and passes it to the daemon at every start, like
+// a systemd socket unit.
 func (d *Daemon) EnableSocketActivation() {
 	d.t.Helper()
 	l, err := net.Listen("unix", d.Socket())
@@ -176,8 +178,8 @@ func (d *Daemon) AwaitLog(text string) {
 	})
 }
 
-// TryAdminGet sends a GET request to the admin endpoint. On a transport error, status is 0 and body is
-// the error message.
+// TryAdminGet sends a GET request to the admin endpoint. On a transport error, status is 0 and body
+// is the error message.
 func (d *Daemon) TryAdminGet(path string) (status int, body string) {
 	httpClient := &http.Client{Timeout: Timeout, Transport: &http.Transport{
 		DisableKeepAlives: true,

@@ -73,7 +73,7 @@ func setUp() (err error) {
 	)
 }
 
-// copyExtension copies the extension, so that a new build does not disturb running tests.
+// copyExtension copies the extension, so that a rebuild does not affect running tests.
 func copyExtension() error {
 	content, err := os.ReadFile(filepath.Join(Root, "phpext-shim/modules/coatcheck.so"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -108,8 +108,8 @@ func SkipUnlessCI(t testing.TB, reason string) {
 	t.Skip(reason)
 }
 
-// RequireProgram returns the path of the first installed program in names. If there is none, it skips the
-// test, or fails it in CI.
+// RequireProgram returns the path of the first installed program in names. If there is none, it
+// skips the test, or fails it in CI.
 func RequireProgram(t testing.TB, names ...string) string {
 	t.Helper()
 	for _, name := range names {

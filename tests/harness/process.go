@@ -19,7 +19,8 @@ import (
 const (
 	// Timeout bounds the wait for anything that must happen eventually.
 	Timeout = 60 * time.Second
-	// HalfLease bounds operations that must not wait for lease expiry. It is half the default lease.
+	// HalfLease bounds operations that must not wait for lease expiry. It is half the default
+	// lease.
 	HalfLease = 15 * time.Second
 )
 

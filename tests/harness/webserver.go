@@ -19,7 +19,7 @@ type WebConfig struct {
 	// Daemon's directory holds gate.sock and the pool's fpm.sock.
 	Daemon  *Daemon
 	Docroot string
-	// Edits are pairs of a text that must occur in the configuration and its replacement.
+	// Edits are pairs of a substring that must occur in the configuration and its replacement.
 	Edits []string
 }
 

@@ -1,6 +1,6 @@
 <?php
 
-// Starts a session and changes nothing.
+// Starts a session without modifying it.
 
 declare(strict_types=1);
 

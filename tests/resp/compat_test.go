@@ -50,7 +50,7 @@ func quoteArgs(args []string) []string {
 	return result
 }
 
-// unordered lists the commands whose replies have no fixed order. The value says whether the
+// unordered lists the commands whose replies have no fixed order. The value indicates whether the
 // elements are pairs.
 var unordered = map[string]bool{"keys": false, "hkeys": false, "hvals": false, "hgetall": true}
 

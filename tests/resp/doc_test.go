@@ -1,5 +1,6 @@
-// Package resp tests the Redis-protocol endpoint from outside: it compares the endpoint with a real
-// redis-server, and uses it with common clients. It needs redis-server 7, redis-cli and
-// redis-benchmark. The PHP clients need php with the redis extension, and Debian's Illuminate
-// packages. Tests are skipped if something is missing, except in CI.
+// Package resp contains black-box tests of the Redis protocol endpoint: differential tests against
+// redis-server, and compatibility tests with common clients.
+//
+// They require redis-server 7, redis-cli, redis-benchmark, phpredis and Debian's Illuminate
+// packages. A missing dependency skips the test locally and fails it in CI.
 package resp

@@ -26,7 +26,7 @@ func (c *client) expect(script string) {
 
 const wrongType = "-WRONGTYPE Operation against a key holding the wrong kind of value"
 
-// TestDelIfEq tests DELIFEQ as Valkey 9 documents it.
+// TestDelIfEq tests DELIFEQ against the Valkey 9 documentation.
 func TestDelIfEq(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)
 	c.expect(`
@@ -53,7 +53,7 @@ func TestDelIfEq(t *testing.T) {
 	}
 }
 
-// TestDelEx tests DELEX as Redis 8.4 documents it, without the digests.
+// TestDelEx tests DELEX against the Redis 8.4 documentation, except for the digest options.
 func TestDelEx(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)
 	c.expect(`
@@ -77,7 +77,7 @@ func TestDelEx(t *testing.T) {
 		delex k ifdeq 0123456789abcdef → -ERR IFDEQ and IFDNE are not supported: use IFEQ or IFNE`)
 }
 
-// TestSetIfEq tests SET with IFEQ as Valkey 8.1 and Redis 8.4 document it.
+// TestSetIfEq tests SET with IFEQ against the Valkey 8.1 and Redis 8.4 documentation.
 func TestSetIfEq(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)
 	c.expect(`
@@ -235,7 +235,7 @@ func TestAuth_ConfinesUserToTenant(t *testing.T) {
 		auth secret → +OK
 		get k → $null`)
 	if log := e.Log(); strings.Contains(log, "wrong") || strings.Contains(log, "secret") {
-		t.Errorf("a password is in the log: %s", log)
+		t.Errorf("password leaked to the log: %s", log)
 	}
 }
 

@@ -82,7 +82,7 @@ func TestLockRun_BusyReportsHolder(t *testing.T) {
 	s, _ := sh.holdLock("nightly")
 	r := sh.expect(75, "", "lock", "run", "nightly", "--", "echo", "started")
 	if want := fmt.Sprintf("coatcheck: lock nightly is busy: held by PID %d (coatcheck/dev env) for ", s.cmd.Process.Pid); !strings.HasPrefix(r.err, want) {
-		t.Errorf("the error is %q, want it to begin with %q", r.err, want)
+		t.Errorf("error = %q, want prefix %q", r.err, want)
 	}
 	sh.expect(0, "started\n", "lock", "run", "nightly", "--bucket", "other", "--", "echo", "started")
 	s.in.Close()
@@ -215,7 +215,7 @@ func TestLockRun_TerminatesCommandOnLockLoss(t *testing.T) {
 		t.Fatalf("exit code %d, want 76", code)
 	}
 	if want := "coatcheck: lock l was lost while the command was running: it was revoked or its lease expired\n"; !strings.HasSuffix(s.err.String(), want) {
-		t.Fatalf("the error is %q, want it to end with %q", s.err.String(), want)
+		t.Fatalf("error = %q, want suffix %q", s.err.String(), want)
 	}
 	next.in.Close()
 	if code := next.wait(); code != 0 {

@@ -74,7 +74,7 @@ final class ManagedSession
      * @param string|null $locking overrides the configured locking mode
      * @param string|null $script the holder name shown to other clients; defaults to the script
      *
-     * @throws CoatcheckException if the read fails, or the lock wait times out with lock_failure=fail
+     * @throws CoatcheckException if the read fails, or on lock timeout with lock_failure=fail
      */
     public function open(?string $locking = null, ?string $script = null): SessionOpenResult
     {

@@ -40,7 +40,7 @@ final class SimpleCacheTest extends TestCase
     public function testAllTypesRoundTrip(): void
     {
         $values = [
-            'int' => -5, 'zero' => 0, 'max' => PHP_INT_MAX, 'text that looks like a number' => '5', 'false' => false,
+            'int' => -5, 'zero' => 0, 'max' => PHP_INT_MAX, 'numeric string' => '5', 'false' => false,
             'null' => null, 'float' => 5.0, 'empty' => '', 'object' => new \ArrayObject([1]), 'bytes' => random_bytes(99),
         ];
         foreach ($values as $name => $value) {

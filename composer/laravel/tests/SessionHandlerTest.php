@@ -76,7 +76,7 @@ final class SessionHandlerTest extends SessionHandlerContract
         self::assertFalse($handler->write($this->id, 'logged in, and more'));
         $unread = bin2hex(random_bytes(20));
         $handler->destroy($unread);
-        self::assertFalse($handler->write($unread, 'comes back'), 'destroyed in this request');
+        self::assertFalse($handler->write($unread, 'resurrected'), 'destroyed in this request');
         self::assertFalse(self::client()->sessionExists($this->id));
         self::assertFalse(self::client()->sessionExists($unread));
     }

@@ -206,7 +206,7 @@ func (a *App) startStore() error {
 	a.executor = a.local
 	a.lockMetrics = locks.NewMetrics(a.registry)
 	lockConfig := locks.Config{
-		Lease: a.cfg.Lock.Lease, MaxHold: a.cfg.Lock.MaxHold, Needed: a.isHolderAlive,
+		Lease: a.cfg.Lock.Lease, MaxHold: a.cfg.Lock.MaxHold, IsLockNeeded: a.isHolderAlive,
 		Log: a.log, Metrics: a.lockMetrics,
 	}
 	if a.node != nil {

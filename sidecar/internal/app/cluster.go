@@ -106,7 +106,7 @@ func (a *App) connectPeers(state *store.Store) error {
 
 // addressBook returns the peers known to the transport.
 func (n *clusterNode) addressBook() (all []cluster.Node) {
-	for _, peer := range n.peers.Hosts() {
+	for _, peer := range n.peers.Members() {
 		all = append(all, cluster.Node{ID: peer.ID, Connected: peer.Connected, Replaced: peer.Replaced})
 	}
 	return all

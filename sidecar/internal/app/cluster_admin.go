@@ -45,9 +45,9 @@ func (a *App) Reload() {
 }
 
 // forEachMember calls fn with the transport's and the engine's view of each member.
-func (n *clusterNode) forEachMember(fn func(m transport.Host, status cluster.NodeStatus)) {
-	peersByID := make(map[uint64]transport.Host)
-	for _, m := range n.peers.Hosts() {
+func (n *clusterNode) forEachMember(fn func(m transport.Member, status cluster.NodeStatus)) {
+	peersByID := make(map[uint64]transport.Member)
+	for _, m := range n.peers.Members() {
 		peersByID[m.ID] = m
 	}
 	for _, status := range n.engine.Status().Nodes {
@@ -64,7 +64,7 @@ func (n *clusterNode) forEachMember(fn func(m transport.Host, status cluster.Nod
 // Members implements php.Cluster.
 func (n *clusterNode) Members(context.Context) (wire.Pairs, error) {
 	var rows []wire.Pairs
-	n.forEachMember(func(m transport.Host, status cluster.NodeStatus) {
+	n.forEachMember(func(m transport.Member, status cluster.NodeStatus) {
 		var lastContact any // nil if there has been no contact
 		if status.SinceContact >= 0 {
 			lastContact = status.SinceContact.Milliseconds()
@@ -106,7 +106,7 @@ func (n *clusterNode) readiness() wire.Pairs {
 // countMembers returns the total and live member counts, and the local node's status.
 func (n *clusterNode) countMembers() (members, alive int, local cluster.NodeStatus) {
 	self := n.peers.Self().ID
-	n.forEachMember(func(m transport.Host, status cluster.NodeStatus) {
+	n.forEachMember(func(m transport.Member, status cluster.NodeStatus) {
 		members++
 		if m.Alive {
 			alive++
@@ -222,8 +222,8 @@ func (n *clusterNode) Forget(id string, force bool) error {
 		return refusedError("no_quorum", fmt.Sprintf("%d of %d groups have no quorum: if the other nodes are only partitioned, "+
 			"a lock could have two holders; use --force only if they are permanently stopped", leaderless, cluster.Groups))
 	}
-	var member transport.Host
-	n.forEachMember(func(m transport.Host, _ cluster.NodeStatus) {
+	var member transport.Member
+	n.forEachMember(func(m transport.Member, _ cluster.NodeStatus) {
 		if m.Node == id {
 			member = m
 		}

@@ -379,7 +379,7 @@ func TestCluster_NotReadyWithoutQuorum(t *testing.T) {
 			return err == nil
 		})
 	}
-	waitFor(t, "removed members leave the address book", func() bool { return len(tc.apps[0].node.peers.Hosts()) == 1 })
+	waitFor(t, "removed members leave the address book", func() bool { return len(tc.apps[0].node.peers.Members()) == 1 })
 	waitFor(t, "the remaining node is ready", func() bool { return tc.apps[0].ready() == nil })
 	if s := mustCall(t, dial(t, tc.cfgs[0]), "session.open", "id", "abc").(map[string]any); fmt.Sprintf("%s", s["data"]) != "kept" {
 		t.Errorf("session after recovery = %v, want its data preserved", s)
@@ -451,9 +451,9 @@ func TestCluster_ReportsMembersAndStatus(t *testing.T) {
 			Members       []struct {
 				ID, Name, Address string
 				Alive, Eligible   bool
-				Leads             int  `json:"leader_groups"`
-				Votes             int  `json:"voter_groups"`
-				Behind            int  `json:"lagging_groups"`
+				LeaderGroups      int  `json:"leader_groups"`
+				VoterGroups       int  `json:"voter_groups"`
+				LaggingGroups     int  `json:"lagging_groups"`
 				LastContactMS     *int `json:"last_contact_ms"`
 			}
 		}
@@ -462,8 +462,8 @@ func TestCluster_ReportsMembersAndStatus(t *testing.T) {
 		}
 		leads := 0
 		for _, h := range m.Members {
-			leads += h.Leads
-			if !h.Alive || !h.Eligible || h.LastContactMS == nil || h.Leads == 0 || h.Votes != 32 || h.Behind > 0 || !strings.HasPrefix(h.Name, "node") || h.Address == "" {
+			leads += h.LeaderGroups
+			if !h.Alive || !h.Eligible || h.LastContactMS == nil || h.LeaderGroups == 0 || h.VoterGroups != 32 || h.LaggingGroups > 0 || !strings.HasPrefix(h.Name, "node") || h.Address == "" {
 				return false
 			}
 		}

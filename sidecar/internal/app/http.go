@@ -52,7 +52,7 @@ func (a *App) startRESP() error {
 		Address: a.cfg.RESP.String(), Tenants: a.tenants, Tenant: config.DefaultTenant, Users: a.users,
 		Connections:  tenant.NewQuota(int64(a.cfg.Redis.Connections)),
 		MaxArguments: a.cfg.Redis.MaxArguments, MaxCommand: int(a.cfg.Redis.MaxCommand),
-		OutputBuffer: int(a.cfg.Redis.MaxReply), IdleTimeout: a.cfg.Redis.IdleTimeout, Timeout: a.cfg.Limits.MessageTimeout,
+		MaxReply: int(a.cfg.Redis.MaxReply), IdleTimeout: a.cfg.Redis.IdleTimeout, Timeout: a.cfg.Limits.MessageTimeout,
 		Version: a.version, Log: a.log, Metrics: redis.NewMetrics(a.registry),
 	}, listener, a.locker)
 	a.registry.MustRegister(collector(func(emit emitFunc) {

@@ -119,7 +119,7 @@ func (a *App) memberRows() []admin.Member {
 		return rows
 	}
 	self := a.node.peers.Self().ID
-	a.node.forEachMember(func(m transport.Host, status cluster.NodeStatus) {
+	a.node.forEachMember(func(m transport.Member, status cluster.NodeStatus) {
 		rows = append(rows, admin.Member{Name: m.Name, Address: m.Addr, Self: m.ID == self, Alive: m.Alive, LeaderGroups: status.Leaders, LaggingGroups: status.Lagging})
 	})
 	return rows

@@ -50,8 +50,8 @@ type Config struct {
 	Clock           clock.Func // ms
 	BootstrapExpect int        // number of nodes required to bootstrap a cluster
 
-	// UncleanShutdown indicates that acknowledged entries may be missing from the WAL, as after a power
-	// failure.
+	// UncleanShutdown indicates that acknowledged entries may be missing from the WAL, as after a
+	// power failure.
 	UncleanShutdown bool
 
 	// Send delivers a packet on a best-effort basis. It must not block or retain the slice.
@@ -60,7 +60,7 @@ type Config struct {
 	After func(d time.Duration, f func())
 	// Nodes returns the address book.
 	Nodes func() []Node
-	// Drop, if not nil, removes a non-member from the address book.
+	// DropNode, if not nil, removes a non-member from the address book.
 	DropNode func(id uint64)
 
 	Log     *slog.Logger

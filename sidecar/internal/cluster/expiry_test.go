@@ -318,7 +318,7 @@ func TestExpiry_CommandAcrossGroupsUsesEachGroupsClock(t *testing.T) {
 	for _, op := range ops {
 		c := commandtest.New(op, commandtest.Args{"Keyspace": simSpace, "Limit": 10})
 		sim.mustExecute(node, c)
-		if commandtest.Listed(c) != 1 {
+		if commandtest.CountListed(c) != 1 {
 			t.Errorf("operation %d misses a live entry", op)
 		}
 	}

@@ -29,7 +29,7 @@ func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (co
 		changed := ex.engine.leaderChanged()
 		r, err := ex.dispatchCommand(ctx, leader.Load().leader, c)
 		switch {
-		case err == nil && (unknownErr == nil || command.Conclusive(c, r)):
+		case err == nil && (unknownErr == nil || command.IsConclusive(c, r)):
 			return r, nil
 		case err == nil:
 			return command.Result{}, unknownErr

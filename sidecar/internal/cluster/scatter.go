@@ -145,7 +145,7 @@ func (ex *Executor) executeBatch(ctx context.Context, c *command.Batch) (command
 		}
 	}
 	// Only reads contribute to the size, so nothing has been modified.
-	if c.Exceeds(size) {
+	if c.ExceedsResponseLimit(size) {
 		return command.RefuseSize(command.ResponseTooLarge, size), nil
 	}
 	c.Response.Results = results

@@ -15,9 +15,9 @@ type Header struct {
 	Keyspace Keyspace `cbor:"1,keyasint,omitzero"`
 	// Key is the key, session ID or lock name. It is optional for listings of sessions and locks.
 	Key []byte `cbor:"2,keyasint,omitzero"`
-	// Only restricts a command that covers all keys to some shards, unless it is nil.
+	// Only, if not nil, restricts a keyspace-wide command to these shards.
 	Only *ShardSet `cbor:"3,keyasint,omitzero"`
-	// MaxResponseBytes limits the size of returned values, unless it is 0. A command that exceeds
+	// MaxResponseBytes, if not 0, limits the size of returned values. A command that exceeds
 	// it is refused before it changes anything. See also ValueResponse.
 	MaxResponseBytes int64 `cbor:"4,keyasint,omitzero"`
 	// Now is the time of execution in Unix milliseconds. The Executor sets it.
@@ -38,10 +38,12 @@ func ForKey(keyspace Keyspace, key []byte) Header { return Header{Keyspace: keys
 // Head implements Command.
 func (h *Header) Head() *Header { return h }
 
-// Exceeds reports whether a response of size bytes exceeds MaxResponseBytes.
-func (h *Header) Exceeds(size int64) bool { return h.MaxResponseBytes > 0 && size > h.MaxResponseBytes }
+// ExceedsResponseLimit reports whether a response of size bytes exceeds MaxResponseBytes.
+func (h *Header) ExceedsResponseLimit(size int64) bool {
+	return h.MaxResponseBytes > 0 && size > h.MaxResponseBytes
+}
 
-// Covers reports whether Only admits a shard.
+// Covers reports whether the command applies to a shard.
 func (h *Header) Covers(shard int) bool { return h.Only == nil || h.Only.Has(shard) }
 
 // Returns is embedded by the requests that return an R in addition to their Result.
@@ -93,7 +95,7 @@ type (
 	sharder   interface{ shards() ShardSet }             // see ShardsOf
 	sizer     interface{ responseSize() int64 }          // see ResponseSize
 	unblocker interface{ unblocks(Result) bool }         // see Unblocks
-	concluder interface{ conclusive(Result) bool }       // see Conclusive
+	concluder interface{ conclusive(Result) bool }       // see IsConclusive
 	merger    interface{ merge(parts []Command) }        // see Merge
 )
 
@@ -129,10 +131,10 @@ func Unblocks(c Command, r Result) bool {
 	return r.Applied && c.Op().Properties().ReleasesLock
 }
 
-// Conclusive reports whether the result of a retry holds regardless of an earlier attempt whose
+// IsConclusive reports whether the result of a retry holds regardless of an earlier attempt whose
 // outcome is unknown. For example, Busy does not, because a delayed attempt may still acquire the
 // lock. Neither does a refusal that the earlier attempt may have caused.
-func Conclusive(c Command, r Result) bool {
+func IsConclusive(c Command, r Result) bool {
 	if x, ok := c.(concluder); ok {
 		return x.conclusive(r)
 	}

@@ -162,7 +162,7 @@ func (c *ListKeyspaces) merge(parts []Command) {
 	c.Response.Keyspaces = merged
 }
 
-// GetStats counts the entries and the memory of a tenant.
+// GetStats returns a tenant's entry counts and memory usage.
 type GetStats struct {
 	Header         `cbor:"1,keyasint,omitzero"`
 	Returns[Stats] `cbor:"-"`

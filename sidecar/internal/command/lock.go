@@ -5,7 +5,7 @@ import "time"
 // ClientInfo describes a client in logs and listings. It does not affect the store's decisions.
 type ClientInfo struct {
 	PID        int    `cbor:"1,keyasint,omitzero"` // as reported by the kernel
-	SAPI       string `cbor:"2,keyasint,omitzero"` // PHP's, or the name of the program
+	SAPI       string `cbor:"2,keyasint,omitzero"` // PHP SAPI or program name
 	Script     string `cbor:"3,keyasint,omitzero"` // path of the running script
 	LivenessID int64  `cbor:"4,keyasint,omitzero"` // see package liveness; 0: none
 }
@@ -51,7 +51,7 @@ type Holder struct {
 	Token        string     `cbor:"1,keyasint,omitzero"` // empty in a LockInfo
 	FencingToken uint64     `cbor:"2,keyasint,omitzero"`
 	Since        int64      `cbor:"3,keyasint,omitzero"` // time of the grant, Unix milliseconds
-	Until        int64      `cbor:"4,keyasint,omitzero"` // end of the lease; 0: none
+	Until        int64      `cbor:"4,keyasint,omitzero"` // lease expiry; 0 means never
 	Bound        bool       `cbor:"5,keyasint,omitzero"`
 	Client       ClientInfo `cbor:"6,keyasint,omitzero"`
 }
@@ -84,7 +84,7 @@ type LockAcquire struct {
 	Claim          `cbor:"2,keyasint,omitzero"`
 
 	Shared     bool `cbor:"3,keyasint,omitzero"`
-	MaxHolders int  `cbor:"4,keyasint,omitzero"` // of a shared lock; 0: unlimited
+	MaxHolders int  `cbor:"4,keyasint,omitzero"` // limit for a shared lock; 0 is unlimited
 }
 
 // Op implements Command.
@@ -114,7 +114,7 @@ type LockRenew struct {
 	Lease time.Duration `cbor:"3,keyasint,omitzero"` // 0: no expiry
 	// FencingToken selects the holder if Token is empty. Only the daemon itself may use it.
 	FencingToken uint64 `cbor:"4,keyasint,omitzero"`
-	// Bound asks package locks to tie the lock to the connection of Client.
+	// Bound makes the locker bind the lock to Client's connection.
 	Bound  bool        `cbor:"-"`
 	Client *ClientInfo `cbor:"-"`
 }
@@ -160,7 +160,7 @@ type LockInspectResponse struct {
 type LockForceRelease struct {
 	Header `cbor:"1,keyasint,omitzero"`
 
-	FencingToken uint64 `cbor:"2,keyasint,omitzero"` // of the grant to release; 0: all
+	FencingToken uint64 `cbor:"2,keyasint,omitzero"` // grant to release; 0 releases all
 }
 
 // Op implements Command.

@@ -177,7 +177,7 @@ type Durability uint8
 const (
 	// Required mutations are rejected.
 	Required Durability = iota
-	// Preferred mutations take effect, and the client is told that a restart may undo them.
+	// Preferred mutations take effect, and the client is warned that a restart may undo them.
 	Preferred
 	// BestEffort mutations take effect silently. Fencing tokens make their loss harmless.
 	BestEffort

@@ -73,7 +73,7 @@ type SessionCommit struct {
 	Value     []byte `cbor:"3,keyasint,omitzero"`
 	Label     []byte `cbor:"4,keyasint,omitzero"` // nil keeps the label, empty removes it
 	TTLMillis int64  `cbor:"5,keyasint,omitzero"`
-	// FirstTTLMillis caps the lifetime of a session that does not exist yet, unless it is 0.
+	// FirstTTLMillis, if not 0, caps the lifetime of a newly created session.
 	FirstTTLMillis int64 `cbor:"6,keyasint,omitzero"`
 	// Touch extends the lifetime without storing Value.
 	Touch bool `cbor:"7,keyasint,omitzero"`
@@ -163,7 +163,7 @@ func (*SessionRelease) Op() Op { return OpSessionRelease }
 
 func (*SessionRelease) conclusive(r Result) bool { return r.Applied }
 
-// SessionRevoke ends the lease of a holder that has disconnected. The holder may still commit
+// SessionRevoke revokes the lease of a holder that has disconnected. The holder may still commit
 // until another client acquires the lock.
 type SessionRevoke struct {
 	Header `cbor:"1,keyasint,omitzero"`
@@ -251,8 +251,8 @@ type SessionFilter struct {
 	Label     []byte `cbor:"2,keyasint,omitzero"`
 	ExceptID  []byte `cbor:"3,keyasint,omitzero"` // excludes the session with this ID
 	OneBucket bool   `cbor:"4,keyasint,omitzero"` // only the bucket of Header.Keyspace
-	Prefix    []byte `cbor:"5,keyasint,omitzero"` // of the Namespace; nil: any
-	User      string `cbor:"6,keyasint,omitzero"` // of the Namespace
+	Prefix    []byte `cbor:"5,keyasint,omitzero"` // namespace prefix; nil matches any
+	User      string `cbor:"6,keyasint,omitzero"` // namespace owner
 }
 
 // SessionInfo describes a stored session.
@@ -309,7 +309,7 @@ type UnlockSession struct {
 	Returns[CountResponse] `cbor:"-"`
 	SessionFilter          `cbor:"2,keyasint,omitzero"`
 
-	FencingToken uint64 `cbor:"3,keyasint,omitzero"` // of the grant to revoke; 0: any
+	FencingToken uint64 `cbor:"3,keyasint,omitzero"` // grant to revoke; 0 matches any
 }
 
 // Op implements Command.

@@ -7,7 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Shards is the number of shards of each tenant.
+// Shards is the number of shards per tenant.
 const Shards = 256
 
 // PositionShift converts between a Position and its shard, which is the top 8 of its 63 bits.
@@ -85,8 +85,8 @@ func OneShard(shard int) (s ShardSet) {
 // Each shard covers a contiguous range.
 func Position(key string) uint64 { return xxhash.Sum64String(key) >> 1 }
 
-// ShardOfPosition returns the shard of a position.
-func ShardOfPosition(at uint64) int { return int(at >> PositionShift) }
+// ShardOfPosition returns the shard that contains a position.
+func ShardOfPosition(position uint64) int { return int(position >> PositionShift) }
 
 // ShardOfKey returns the shard of a key. The key's session, lock and value are in the same shard.
 func ShardOfKey(key []byte) int { return ShardOfPosition(xxhash.Sum64(key) >> 1) }

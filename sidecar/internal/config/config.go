@@ -170,9 +170,10 @@ type Lock struct {
 
 // Session is the section [session].
 type Session struct {
-	// InitialLifetime caps the lifetime of a session until its second write, so that sessions created
-	// by bots and health checks expire early. 0 disables the cap. A session ID issued at login may
-	// also have been written only once, so allow for the time that visitors spend on one page.
+	// InitialLifetime caps the lifetime of a session until its second write, so that sessions
+	// created by bots and health checks expire early. 0 disables the cap. A session ID issued at
+	// login may also have been written only once, so allow for the time that visitors spend on one
+	// page.
 	InitialLifetime time.Duration `key:"initial_lifetime" default:"0s" min:"0s" max:"720h"`
 
 	// UserAliases lets Unix users share sessions. By default each user has its own, as with PHP's
@@ -218,19 +219,19 @@ type Limits struct {
 	// limit (ulimit -n) must be higher than this value.
 	Connections int `key:"connections" default:"10000" min:"1" max:"1000000"`
 
-	// InputBuffer is the per-tenant memory limit for pending requests, across both protocols. At the
-	// limit, clients that send more partial input are disconnected and requests that would block
-	// are rejected. It must be at least max_frame and redis.max_command. It covers:
+	// InputBuffer is the per-tenant memory limit for pending requests, across both protocols. At
+	// the limit, clients that send more partial input are disconnected and requests that would
+	// block are rejected. It must be at least max_frame and redis.max_command. It covers:
 	//   - partially received requests, beyond the first 4 KiB per connection.
 	//   - commands queued between MULTI and EXEC.
 	//   - blocked requests, at twice the length of the key or lock name, plus 8 KiB if the
 	//     connection has other requests pending.
 	InputBuffer Size `key:"input_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
 
-	// OutputBuffer is the per-tenant memory limit for responses that clients have not yet read, across
-	// both protocols. A response over 64 KiB may reserve at most half of the remaining space;
-	// otherwise it waits a few seconds and is then rejected. Clients that do not read a response
-	// within 10 seconds are disconnected. It must be at least twice max_frame and twice
+	// OutputBuffer is the per-tenant memory limit for responses that clients have not yet read,
+	// across both protocols. A response over 64 KiB may reserve at most half of the remaining
+	// space; otherwise it waits a few seconds and is then rejected. Clients that do not read a
+	// response within 10 seconds are disconnected. It must be at least twice max_frame and twice
 	// redis.max_reply.
 	OutputBuffer Size `key:"output_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
 
@@ -314,9 +315,9 @@ type Cluster struct {
 	// attempt and may have multiple addresses.
 	Join AddrList `key:"join" default:""`
 
-	// BootstrapExpect is the number of nodes required to bootstrap a new cluster. Nodes can join and leave
-	// afterwards. Keep it above half the cluster size, so that new nodes cannot bootstrap a second
-	// cluster during a partition.
+	// BootstrapExpect is the number of nodes required to bootstrap a new cluster. Nodes can join
+	// and leave afterwards. Keep it above half the cluster size, so that new nodes cannot bootstrap
+	// a second cluster during a partition.
 	BootstrapExpect int `key:"bootstrap_expect" default:"0" min:"0" max:"256"`
 
 	// SecretFile contains the cluster's shared secrets, one per line. The first is used and all are

@@ -466,7 +466,7 @@ func (j *Journal) Tick() {
 	}
 }
 
-// writePending retries failed writes and writes records that nobody commits, such as evictions.
+// writePending retries failed writes and writes records that no request commits, such as evictions.
 func (j *Journal) writePending() {
 	j.mu.Lock()
 	defer j.mu.Unlock()

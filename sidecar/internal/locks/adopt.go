@@ -9,8 +9,8 @@ import (
 )
 
 // AdoptLocks renews the bound named locks that this node's clients acquired before the daemon
-// restarted, for as long as Config.Needed reports that they need them. A process that is busy under
-// a lock sends no requests, so it cannot be expected to reconnect within its lease.
+// restarted, for as long as Config.IsLockNeeded reports that they need them. A process that is busy
+// under a lock sends no requests, so it cannot be expected to reconnect within its lease.
 //
 // AdoptLocks returns when none of those locks needs renewal, or when ctx is done.
 func (l *Locker) AdoptLocks(ctx context.Context) {
@@ -44,7 +44,7 @@ func (l *Locker) listHeldLocks(ctx context.Context) []command.LockInfo {
 // another client requests it.
 func (l *Locker) renewAdopted(ctx context.Context, lock *command.LockInfo, hold *command.Holder) {
 	for {
-		if needed, _ := l.cfg.Needed(lock.Keyspace.Tenant, hold); !needed {
+		if needed, _ := l.cfg.IsLockNeeded(lock.Keyspace.Tenant, hold); !needed {
 			return
 		}
 		renew := &command.LockRenew{

@@ -56,7 +56,7 @@ func (c *Client) Cancel(requests RequestRange) {
 	}
 }
 
-// EndWorkerRequest is EndRequest for a process that goes on to serve further requests or jobs. It
+// EndWorkerRequest is EndRequest for a process that will serve further requests or jobs. It
 // retains worker-scoped locks.
 func (c *Client) EndWorkerRequest() {
 	c.releaseAll(c.removeHeld(func(h *heldLock) bool { return !h.request.WorkerScoped }))

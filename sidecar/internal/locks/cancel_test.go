@@ -64,7 +64,7 @@ func TestWait_CanceledDuringGrant(t *testing.T) {
 func TestAdoptLocks_RenewsWhileNeeded(t *testing.T) {
 	var exited atomic.Bool
 	needed := func(string, *command.Holder) (bool, bool) { return !exited.Load(), true }
-	runWithFixture(t, func(c *Config) { c.Needed = needed }, func(f *fixture, _ *Client) {
+	runWithFixture(t, func(c *Config) { c.IsLockNeeded = needed }, func(f *fixture, _ *Client) {
 		beforeRestart := lock("a", true)
 		beforeRestart.Lease = 30 * time.Second
 		if _, err := f.local.Do(f.ctx, beforeRestart); err != nil {

@@ -418,7 +418,8 @@ func (h *heldLock) logAttrs() []any {
 	return attrs
 }
 
-// TruncateForLog truncates a client-chosen name for logs. Never pass it a session ID: use command.HandleOf.
+// TruncateForLog truncates a client-chosen name for logs. Never pass it a session ID: use
+// command.HandleOf.
 func TruncateForLog(s string) string {
 	const maxLen = 6
 	if len(s) <= maxLen {
@@ -504,10 +505,10 @@ func (l *Locker) retryRevoke(h *heldLock, deadline time.Time) {
 // to prove that it is alive. It renews the lock if the holder still needs it and releases it
 // otherwise. It reports whether the lock was released.
 func (l *Locker) reconcileRecoveredHolder(ctx context.Context, id lockID, holder *command.Holder, now int64) bool {
-	if holder == nil || !holder.Bound || l.cfg.Needed == nil {
+	if holder == nil || !holder.Bound || l.cfg.IsLockNeeded == nil {
 		return false
 	}
-	needed, known := l.cfg.Needed(id.keyspace.Tenant, holder)
+	needed, known := l.cfg.IsLockNeeded(id.keyspace.Tenant, holder)
 	if !known {
 		return false
 	}

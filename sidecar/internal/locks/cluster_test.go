@@ -246,7 +246,7 @@ func TestWake_SignalsQueueHead(t *testing.T) {
 func TestRecoveredLock_ReleasedIfHolderExited(t *testing.T) {
 	const exited, alive = 7, 8 // liveness IDs
 	withLiveness := func(c *Config) {
-		c.Needed = func(tenant string, hold *command.Holder) (needed, known bool) {
+		c.IsLockNeeded = func(tenant string, hold *command.Holder) (needed, known bool) {
 			return hold.Client.LivenessID == alive, tenant == "default" && hold.Client.LivenessID != 0
 		}
 	}
@@ -299,7 +299,7 @@ func TestRecoveredLock_RenewedWhileNeeded(t *testing.T) {
 			}
 			needed := func(c *Config) {
 				start := time.Now()
-				c.Needed = func(string, *command.Holder) (needed, known bool) { return time.Since(start) < neededFor, true }
+				c.IsLockNeeded = func(string, *command.Holder) (needed, known bool) { return time.Since(start) < neededFor, true }
 			}
 			runWithFixture(t, needed, func(f *fixture, c *Client) {
 				recovered := kind("before")

@@ -23,7 +23,7 @@ func DescribeLock(l command.LockInfo, now int64) wire.Pairs {
 	}
 	holders := make([]wire.Pairs, 0, len(l.Holders))
 	for i := range l.Holders {
-		holders = append(holders, describeHold(&l.Holders[i], now))
+		holders = append(holders, describeHolderWithLease(&l.Holders[i], now))
 	}
 	row := wire.Fields(
 		"kind", kind, "name", l.Name, "tenant", l.Keyspace.Tenant, "bucket", namespace.Prefix, "shared", l.Shared,
@@ -35,8 +35,9 @@ func DescribeLock(l command.LockInfo, now int64) wire.Pairs {
 	return row
 }
 
-// describeHold extends Holder for operators. lease_left_ms is omitted if the lease never expires.
-func describeHold(h *command.Holder, now int64) wire.Pairs {
+// describeHolderWithLease extends DescribeHolder for operators. lease_left_ms is omitted if the
+// lease never expires.
+func describeHolderWithLease(h *command.Holder, now int64) wire.Pairs {
 	row := append(DescribeHolder(h, now), wire.Pair{Key: "bound", Value: h.Bound})
 	if h.Until != 0 {
 		row = append(row, wire.Pair{Key: "lease_left_ms", Value: h.Until - now})

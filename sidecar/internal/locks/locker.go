@@ -27,12 +27,12 @@ type Config struct {
 	// PollInterval is the interval at which watches poll for changes made through other nodes. Zero
 	// disables polling.
 	PollInterval time.Duration
-	// Needed reports whether a client still needs a bound lock that it acquired before the daemon
-	// restarted. known is false if its liveness is unknown, which is always assumed if Needed is
-	// nil.
-	Needed  func(tenant string, h *command.Holder) (needed, known bool)
-	Log     *slog.Logger
-	Metrics *Metrics
+	// IsLockNeeded reports whether a client still needs a bound lock that it acquired before the
+	// daemon restarted. known is false if its liveness is unknown, which is always assumed if
+	// IsLockNeeded is nil.
+	IsLockNeeded func(tenant string, h *command.Holder) (needed, known bool)
+	Log          *slog.Logger
+	Metrics      *Metrics
 }
 
 // Locker manages the wait queues and watches of one node. It is safe for concurrent use.

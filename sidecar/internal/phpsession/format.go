@@ -16,7 +16,7 @@ const (
 	FormatJSON         Format = "json"
 )
 
-// maxEntries bounds the memory of a merge. An array with more entries is not split.
+// maxEntries bounds the memory usage of a merge. An array with more entries is not split.
 const maxEntries = 1 << 16
 
 // entry is one element of an encoded array.

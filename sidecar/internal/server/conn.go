@@ -23,8 +23,8 @@ const (
 	FlushSize = 64 << 10
 )
 
-// ErrInputBufferFull is returned when partial and blocked requests exhaust the tenant's input buffer
-// quota.
+// ErrInputBufferFull is returned when partial and blocked requests exhaust the tenant's input
+// buffer quota.
 var ErrInputBufferFull = errors.New("the tenant's input buffer limit was reached (limits.input_buffer)")
 
 // Protocol parses and executes the requests of one connection, on that connection's goroutine.
@@ -33,8 +33,8 @@ type Protocol interface {
 	// and returns the number of bytes consumed. It must not retain in. An error closes the
 	// connection; io.EOF does so without sending a reason.
 	Serve(in []byte) (consumed int, err error)
-	// ReadDeadline returns the deadline for the next read, or the zero time for none. buffered is the
-	// size of the partial request, if any.
+	// ReadDeadline returns the deadline for the next read, or the zero time for none. buffered is
+	// the size of the partial request, if any.
 	ReadDeadline(buffered int) time.Time
 	// AppendCloseReason appends a final error response to Conn.Out.
 	AppendCloseReason(err error)
@@ -80,8 +80,8 @@ func (s *Server) NewConn(nc net.Conn, protocol Protocol) (*Conn, error) {
 	return c, nil
 }
 
-// JoinTenant moves the connection to tenant t. It returns false, and changes nothing, if t has reached
-// its connection limit. The caller must not hold c.Slot.
+// JoinTenant moves the connection to tenant t. It returns false, and changes nothing, if t has
+// reached its connection limit. The caller must not hold c.Slot.
 func (c *Conn) JoinTenant(t *tenant.Tenant) bool {
 	if !t.Connections.TryAcquire(1) {
 		return false
@@ -210,8 +210,8 @@ func (c *Conn) prepareToBlock() error {
 	return nil
 }
 
-// SetRetainedInput declares how many request bytes the protocol stores outside the input buffer. It returns
-// ErrInputBufferFull if they exceed the tenant's quota.
+// SetRetainedInput declares how many request bytes the protocol stores outside the input buffer. It
+// returns ErrInputBufferFull if they exceed the tenant's quota.
 func (c *Conn) SetRetainedInput(bytes int) error {
 	c.retained = bytes
 	return c.chargeInput(cap(c.in) - FlushSize)
@@ -306,8 +306,8 @@ func (c *Conn) FlushAndYield() error {
 	return c.Flush()
 }
 
-// AttachFile passes f to the client with the next flush, and takes ownership of f. The connection must
-// be a Unix socket.
+// AttachFile passes f to the client with the next flush, and takes ownership of f. The connection
+// must be a Unix socket.
 func (c *Conn) AttachFile(f *os.File) {
 	if c.attachment != nil {
 		c.attachment.Close()

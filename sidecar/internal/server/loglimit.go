@@ -30,9 +30,9 @@ func (l *LogLimiter) Allow(now time.Time) (suppressed int64, ok bool) {
 	return suppressed, true
 }
 
-// RateLimitLog returns a logger that emits each message at most once every ten seconds per value of the
-// "tenant" attribute, with a count of the suppressed records. Messages must be constants, because
-// the limiters are never evicted.
+// RateLimitLog returns a logger that emits each message at most once every ten seconds per value of
+// the "tenant" attribute, with a count of the suppressed records. Messages must be constants,
+// because the limiters are never evicted.
 func RateLimitLog(log *slog.Logger) *slog.Logger {
 	return slog.New(&rateLimitedHandler{Handler: log.Handler(), limiters: new(sync.Map)})
 }

@@ -22,9 +22,9 @@ var ErrWouldBlock error = syscall.EAGAIN
 var errOutputBufferFull = errors.New("output buffer limit reached")
 
 // socket performs I/O with raw system calls, which saves at least 20% per request over package net
-// (see docs/internals/performance.md). The descriptor is non-blocking, so the Go scheduler need not be
-// notified of each call, and the write deadline is armed only if a write blocks. Package net still
-// provides polling, deadlines and Close.
+// (see docs/internals/performance.md). The descriptor is non-blocking, so the Go scheduler need not
+// be notified of each call, and the write deadline is armed only if a write blocks. Package net
+// still provides polling, deadlines and Close.
 //
 // One reader and one writer may use a socket concurrently.
 type socket struct {
@@ -59,8 +59,8 @@ func newSocket(nc net.Conn, writeTimeout time.Duration) (*socket, error) {
 // still counts against the tenant's quota. Call it before the first write.
 func (s *socket) TolerateSlowReader(isExempt func() bool) { s.isExempt = isExempt }
 
-// PeerClosed reports whether the peer has closed or half-closed the connection; TCP cannot distinguish
-// the two. It also returns true once draining has shut down the read side.
+// PeerClosed reports whether the peer has closed or half-closed the connection; TCP cannot
+// distinguish the two. It also returns true once draining has shut down the read side.
 func (s *socket) PeerClosed() bool {
 	closed := false
 	err := s.raw.Control(func(fd uintptr) {
@@ -71,8 +71,8 @@ func (s *socket) PeerClosed() bool {
 	return closed || err != nil
 }
 
-// ReadNonblocking reads available data into b, which must not be empty. It returns ErrWouldBlock if there
-// is none, and io.EOF if the connection is closed or has failed.
+// ReadNonblocking reads available data into b, which must not be empty. It returns ErrWouldBlock if
+// there is none, and io.EOF if the connection is closed or has failed.
 func ReadNonblocking(fd uintptr, b []byte) (int, error) {
 	for {
 		n, _, errno := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)))

@@ -10,41 +10,41 @@ import (
 var handlers [math.MaxUint8 + 1]handler
 
 func init() {
-	onSession((*shard).openSession, alsoIfMissing)
-	onSession((*shard).commitSession, alsoIfMissing)
-	onSession((*shard).releaseSession, ifFound)
-	onSession((*shard).revokeSession, ifFound)
-	onSession((*shard).renewSession, alsoIfMissing)
-	onSession((*shard).destroySession, ifFound)
-	onSession((*shard).replaceSession, alsoIfMissing)
-	onSession((*shard).sessionExists, ifFound)
-	onSession((*shard).forceReleaseSession, ifFound)
+	onSession((*shard).openSession, callAlways)
+	onSession((*shard).commitSession, callAlways)
+	onSession((*shard).releaseSession, callIfFound)
+	onSession((*shard).revokeSession, callIfFound)
+	onSession((*shard).renewSession, callAlways)
+	onSession((*shard).destroySession, callIfFound)
+	onSession((*shard).replaceSession, callAlways)
+	onSession((*shard).sessionExists, callIfFound)
+	onSession((*shard).forceReleaseSession, callIfFound)
 
-	onLock((*shard).acquireLock, alsoIfMissing)
-	onLock((*shard).renewLock, alsoIfMissing)
-	onLock((*shard).releaseLock, ifFound)
-	onLock((*shard).inspectLock, ifFound)
-	onLock((*shard).forceReleaseLock, ifFound)
+	onLock((*shard).acquireLock, callAlways)
+	onLock((*shard).renewLock, callAlways)
+	onLock((*shard).releaseLock, callIfFound)
+	onLock((*shard).inspectLock, callIfFound)
+	onLock((*shard).forceReleaseLock, callIfFound)
 
-	onValue((*shard).get, stringValue, ifFound)
-	onValue((*shard).strlen, stringValue, ifFound)
-	onValue((*shard).getDel, stringValue, ifFound)
-	onValue((*shard).incr, stringValue, alsoIfMissing)
-	onValue((*shard).incrFloat, stringValue, alsoIfMissing)
-	onValue((*shard).append, stringValue, alsoIfMissing)
-	onValue((*shard).version, stringValue, alsoIfMissing)
-	onValue((*shard).set, anyValue, alsoIfMissing)
-	onValue((*shard).del, anyValue, ifFound)
-	onValue((*shard).expire, anyValue, ifFound)
-	onValue((*shard).ttl, anyValue, ifFound)
-	onValue((*shard).watchValue, anyValue, alsoIfMissing)
-	onValue((*shard).checkWatch, anyValue, alsoIfMissing)
-	onValue((*shard).hashSet, hashValue, alsoIfMissing)
-	onValue((*shard).hashGet, hashValue, alsoIfMissing)
-	onValue((*shard).hashDel, hashValue, ifFound)
-	onValue((*shard).hashGetAll, hashValue, ifFound)
-	onValue((*shard).hashLen, hashValue, ifFound)
-	onValue((*shard).hashIncr, hashValue, alsoIfMissing)
+	onValue((*shard).get, stringValue, callIfFound)
+	onValue((*shard).strlen, stringValue, callIfFound)
+	onValue((*shard).getDel, stringValue, callIfFound)
+	onValue((*shard).incr, stringValue, callAlways)
+	onValue((*shard).incrFloat, stringValue, callAlways)
+	onValue((*shard).append, stringValue, callAlways)
+	onValue((*shard).version, stringValue, callAlways)
+	onValue((*shard).set, anyValue, callAlways)
+	onValue((*shard).del, anyValue, callIfFound)
+	onValue((*shard).expire, anyValue, callIfFound)
+	onValue((*shard).ttl, anyValue, callIfFound)
+	onValue((*shard).watchValue, anyValue, callAlways)
+	onValue((*shard).checkWatch, anyValue, callAlways)
+	onValue((*shard).hashSet, hashValue, callAlways)
+	onValue((*shard).hashGet, hashValue, callAlways)
+	onValue((*shard).hashDel, hashValue, callIfFound)
+	onValue((*shard).hashGetAll, hashValue, callIfFound)
+	onValue((*shard).hashLen, hashValue, callIfFound)
+	onValue((*shard).hashIncr, hashValue, callAlways)
 
 	onStore((*Store).batch)
 	onStore((*Store).rename)
@@ -74,8 +74,8 @@ type handler struct {
 type missingPolicy uint8
 
 const (
-	ifFound       missingPolicy = iota // a missing entry yields an empty result
-	alsoIfMissing                      // the handler receives nil
+	callIfFound missingPolicy = iota // a missing entry yields an empty result
+	callAlways                       // the handler receives nil
 )
 
 // valueType is the type of value that a handler accepts. Others are refused with WrongType.
@@ -95,7 +95,7 @@ func handlerOf[C command.Command]() *handler {
 func onSession[C command.Command](handle func(*shard, *session, C) command.Result, policy missingPolicy) {
 	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
 		sess := sh.lookupSession(c.Head())
-		if sess == nil && policy == ifFound {
+		if sess == nil && policy == callIfFound {
 			return command.Result{}
 		}
 		return handle(sh, sess, c.(C))
@@ -105,7 +105,7 @@ func onSession[C command.Command](handle func(*shard, *session, C) command.Resul
 func onLock[C command.Command](handle func(*shard, *lock, C) command.Result, policy missingPolicy) {
 	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
 		l := sh.lookupLock(c.Head())
-		if l == nil && policy == ifFound {
+		if l == nil && policy == callIfFound {
 			return command.Result{}
 		}
 		return handle(sh, l, c.(C))
@@ -117,7 +117,7 @@ func onValue[C command.Command](
 ) {
 	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
 		v := sh.lookupValue(c.Head())
-		if v == nil && policy == ifFound {
+		if v == nil && policy == callIfFound {
 			return command.Result{}
 		}
 		if v != nil && accepts != anyValue && (v.hash != nil) != (accepts == hashValue) {

@@ -14,7 +14,7 @@ const maxBatchChunk = 1000
 func (s *Store) batch(c *command.Batch) command.Result {
 	properties := command.PropertiesOf(c)
 	if properties.ReturnsValue && properties.Mutates {
-		if n := s.estimateResponseSize(c); c.Exceeds(n) {
+		if n := s.estimateResponseSize(c); c.ExceedsResponseLimit(n) {
 			return command.RefuseSize(command.ResponseTooLarge, n)
 		}
 	}
@@ -36,7 +36,7 @@ func (s *Store) batch(c *command.Batch) command.Result {
 		r.Changed = r.Changed || changed
 	}
 	c.Response.Results = results
-	if n := command.ResponseSize(c, r); !properties.Mutates && c.Exceeds(n) {
+	if n := command.ResponseSize(c, r); !properties.Mutates && c.ExceedsResponseLimit(n) {
 		c.Response.Results = nil
 		return command.RefuseSize(command.ResponseTooLarge, n)
 	}

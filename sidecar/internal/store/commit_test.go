@@ -142,7 +142,7 @@ func TestReplace_GracePeriodSurvivesReplayAndExpires(t *testing.T) {
 	}
 }
 
-func TestCommit_FirstTTLAppliesOnlyToNewSessions(t *testing.T) {
+func TestCommit_InitialTTLAppliesOnlyToNewSessions(t *testing.T) {
 	fx := newFixture(t)
 	first := &command.SessionCommit{Value: []byte("x"), TTLMillis: 1000, FirstTTLMillis: 100}
 	fx.commit("once", first)

@@ -91,7 +91,7 @@ func TestExpiry_ListingsOnlyFilter(t *testing.T) {
 		}
 		listing, listsLocks := c.(command.Returning[command.LocksResponse])
 		if !listsLocks {
-			if commandtest.Listed(c) > 0 {
+			if commandtest.CountListed(c) > 0 {
 				t.Errorf("%v lists expired entries: %+v", op, c)
 			}
 			continue

@@ -60,8 +60,8 @@ func tinyAllocSize(n int) int64 {
 	return allocSize(n)
 }
 
-// maxFieldCost returns an upper bound on the memory of a new field. Allocator size classes add up
-// to 12.5%.
+// maxFieldCost returns an upper bound on the memory usage of a new field. Allocator size classes
+// add up to 12.5%.
 func maxFieldCost(field, data int) int64 {
 	return fieldSlot + allocSize(field) + allocSize(data+data/8)
 }
@@ -132,7 +132,7 @@ func (sh *shard) hashGet(v *value, c *command.HashGet) command.Result {
 			c.Response.Values[i] = f.data
 		}
 	}
-	if n := command.ResponseSize(c, r); c.Exceeds(n) {
+	if n := command.ResponseSize(c, r); c.ExceedsResponseLimit(n) {
 		c.Response.Values = nil
 		return command.RefuseSize(command.ResponseTooLarge, n)
 	}
@@ -163,7 +163,7 @@ func (sh *shard) hashDel(v *value, c *command.HashDelete) command.Result {
 
 // hashGetAll returns the names and values of all fields, sorted by name.
 func (sh *shard) hashGetAll(v *value, c *command.HashGetAll) command.Result {
-	if c.Exceeds(v.cost) {
+	if c.ExceedsResponseLimit(v.cost) {
 		return command.RefuseSize(command.ResponseTooLarge, v.cost)
 	}
 	c.Response.Pending = &hashSnapshot{v.hash.Clone(), v.cost}

@@ -9,7 +9,7 @@ type label struct {
 	sessions []*session // never empty
 }
 
-// setLabel replaces the session's label. An empty text removes it.
+// setLabel replaces the session's label. An empty string removes it.
 func (sess *session) setLabel(text string) {
 	if sess.labelText() == text {
 		return
@@ -57,8 +57,8 @@ func (sess *session) labelText() string {
 // labelOverhead covers the label struct, its map slot and a one-element session list.
 const labelOverhead = int64(unsafe.Sizeof(label{})) + mapSlot + 16
 
-// labelCost returns the memory of a session's label. Sessions with the same label are usually in
-// different shards, so each is charged for the whole label.
+// labelCost returns the memory usage of a session's label. Sessions with the same label are usually
+// in different shards, so each is charged for the whole label.
 func labelCost(length int) int64 {
 	if length == 0 {
 		return 0

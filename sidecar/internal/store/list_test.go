@@ -165,7 +165,7 @@ func TestApply_RespectsShardFilter(t *testing.T) {
 		case *command.GetStats:
 			return int64(c.Response.Values+c.Response.Locks) + c.Response.Bytes
 		}
-		return int64(commandtest.Listed(c))
+		return int64(commandtest.CountListed(c))
 	}
 	for _, op := range []command.Op{
 		command.OpScan,

@@ -29,7 +29,7 @@ type lock struct {
 const (
 	// maxUnindexedHolders is the most holders that are searched linearly.
 	maxUnindexedHolders = 16
-	// tokenSlot is the memory of an entry in lock.byToken.
+	// tokenSlot is the memory usage of an entry in lock.byToken.
 	tokenSlot  = 60
 	holderSize = int64(unsafe.Sizeof(lockHolder{}))
 )

@@ -20,11 +20,12 @@ const (
 	lockOverhead      = int64(unsafe.Sizeof(lock{})) + mapSlot + heapSlot
 )
 
-// bucketOverhead is the memory of an empty bucket in one shard, measured with Go 1.26.
+// bucketOverhead is the memory usage of an empty bucket in one shard, measured with Go 1.26.
 const bucketOverhead = 380
 
-// bucketCost estimates the memory of an empty bucket. Charging for it stops clients from bypassing
-// the limit by creating many buckets. The default bucket exists in nearly every shard and is free.
+// bucketCost estimates the memory usage of an empty bucket. Charging for it stops clients from
+// bypassing the limit by creating many buckets. The default bucket exists in nearly every shard and
+// is free.
 func bucketCost(name string) int64 {
 	if name == "" {
 		return 0
@@ -47,7 +48,7 @@ const (
 	EvictNone                        // reject writes instead
 )
 
-// Limits bounds the memory of a store. 0 means no limit.
+// Limits bounds the memory usage of a store. 0 means no limit.
 type Limits struct {
 	Total    int64            // bytes, across all tenants
 	Tenant   int64            // default bytes per tenant

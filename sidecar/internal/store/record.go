@@ -91,8 +91,8 @@ func IsValueRecord(b []byte) bool {
 	return false
 }
 
-// DiscardValuesRecord returns a record that discards all values. A journal writes it when it stops persisting
-// values, so that recovery does not resurrect stale ones.
+// DiscardValuesRecord returns a record that discards all values. A journal writes it when it stops
+// persisting values, so that recovery does not resurrect stale ones.
 func DiscardValuesRecord() []byte { return []byte{byte(recDiscardValues)} }
 
 // ErrRecord is returned when a record cannot be decoded.
@@ -106,9 +106,9 @@ func (s *Store) OnChange(sink func(record []byte)) {
 	s.recordPerShard = false
 }
 
-// OnShardChange is like OnChange for a store whose shards are replicated independently: a multi-shard
-// change emits separate records for each shard. If canEvict is not nil, eviction is restricted to
-// the shards that it accepts.
+// OnShardChange is like OnChange for a store whose shards are replicated independently: a
+// multi-shard change emits separate records for each shard. If canEvict is not nil, eviction is
+// restricted to the shards that it accepts.
 func (s *Store) OnShardChange(sink func(shard int, record []byte), canEvict func(shard int) bool) {
 	s.sink = sink
 	s.recordPerShard = true

@@ -22,19 +22,19 @@ type replacement struct {
 
 const replacementCost = int64(unsafe.Sizeof(replacement{}))
 
-// justReplaced reports whether the ID is in its grace period. sess may be nil.
-func (sess *session) justReplaced(now int64) bool {
+// inGracePeriod reports whether the ID is in its grace period. sess may be nil.
+func (sess *session) inGracePeriod(now int64) bool {
 	return sess != nil && sess.replaced != nil && now < sess.replaced.graceEnd
 }
 
-// endedFor reports whether an open must get an empty, unwritable session. Treating the ID as
+// isEndedFor reports whether an open must get an empty, unwritable session. Treating the ID as
 // unknown would make PHP issue a new cookie, which would overwrite the cookie of a concurrent
 // login. sess may be nil.
-func (sess *session) endedFor(c *command.SessionOpen) bool {
+func (sess *session) isEndedFor(c *command.SessionOpen) bool {
 	if sess == nil || sess.destroyRevision == 0 || sess.exists(c.Now) {
 		return false
 	}
-	return sess.justReplaced(c.Now) || c.WaitingSince != 0 && sess.destroyRevision > c.WaitingSince
+	return sess.inGracePeriod(c.Now) || c.WaitingSince != 0 && sess.destroyRevision > c.WaitingSince
 }
 
 // replaceSession is the commit point of an ID regeneration. The caller has copied the session at

@@ -85,7 +85,7 @@ func (sess *session) estimateCost() int64 {
 	return cost
 }
 
-// holderCost estimates the memory of the lock holder and its slot in shard.lockedSessions.
+// holderCost estimates the memory usage of the lock holder and its slot in shard.lockedSessions.
 func (sess *session) holderCost() int64 {
 	if sess.holder.token == "" {
 		return 0
@@ -170,7 +170,7 @@ func (sess *session) read(r command.Result, c *command.SessionOpen) command.Resu
 	switch {
 	case !sess.exists(c.Now):
 		return r
-	case c.Exceeds(int64(len(sess.data))):
+	case c.ExceedsResponseLimit(int64(len(sess.data))):
 		return command.RefuseSize(command.ResponseTooLarge, int64(len(sess.data)))
 	}
 	r.Found = true
@@ -178,12 +178,12 @@ func (sess *session) read(r command.Result, c *command.SessionOpen) command.Resu
 	c.Response.Label = sess.labelText()
 	c.Response.Revision = sess.dataRevision
 	c.Response.Mergeable = sess.mergeable
-	c.Response.Replaced = sess.justReplaced(c.Now)
+	c.Response.Replaced = sess.inGracePeriod(c.Now)
 	return r
 }
 
 func (sh *shard) openSession(sess *session, c *command.SessionOpen) command.Result {
-	if sess.endedFor(c) {
+	if sess.isEndedFor(c) {
 		c.Response.FencingToken = sess.destroyRevision - 1
 		c.Response.Ended = true
 		return command.Result{}
@@ -280,7 +280,7 @@ func (sh *shard) forceReleaseSession(sess *session, c *command.SessionForceRelea
 	return command.Result{Applied: sh.revokeLease(sess, c.Now)}
 }
 
-// revokeLease ends the session's lease and reports whether it had one. The grant is retained, so
+// revokeLease revokes the session's lease and reports whether it had one. The grant is retained, so
 // its holder may still write until another client acquires the lock.
 func (sh *shard) revokeLease(sess *session, now int64) bool {
 	if !sess.holder.active(now) {

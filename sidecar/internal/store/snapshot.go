@@ -22,9 +22,9 @@ func (s *Store) Snapshot(shard int, emit func(record []byte)) {
 	}
 }
 
-// AppendSnapshot appends a point-in-time snapshot of a shard to b, for transfer to a replica. It is encoded
-// as a single record, so a crash cannot leave it partially installed. It includes exactly the
-// changes that have already been passed to the sink.
+// AppendSnapshot appends a point-in-time snapshot of a shard to b, for transfer to a replica. It is
+// encoded as a single record, so a crash cannot leave it partially installed. It includes exactly
+// the changes that have already been passed to the sink.
 func (s *Store) AppendSnapshot(b []byte, shard int) []byte {
 	s.tenantsMu.Lock() // a tenant created concurrently would be missed
 	defer s.tenantsMu.Unlock()

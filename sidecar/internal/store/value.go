@@ -95,7 +95,7 @@ func (v *value) tailBytes() []byte {
 	return *v.tail
 }
 
-// baseCost returns the memory of a string, or of a hash without fields.
+// baseCost returns the memory usage of a string, or of a hash without fields.
 func (v *value) baseCost() int64 {
 	if v.hash != nil {
 		return valueCost(len(v.key)) + hashCost(0)
@@ -218,7 +218,7 @@ func readString(c *command.Header, v *value, response *command.ValueResponse) co
 	if v == nil {
 		return command.Result{}
 	}
-	if size := int64(v.length()); c.Exceeds(size) {
+	if size := int64(v.length()); c.ExceedsResponseLimit(size) {
 		return command.RefuseSize(command.ResponseTooLarge, size)
 	}
 	*response = v.rawResponse()

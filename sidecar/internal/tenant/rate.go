@@ -51,9 +51,9 @@ type rewriteThrottle struct {
 	drainedAt time.Duration
 }
 
-// ThrottleRewrite runs write, a small request that may rewrite a large value on disk, and then sleeps as
-// needed to keep the tenant within rewriteRate. write returns the number of bytes written. Calls
-// for the same tenant are serialized.
+// ThrottleRewrite runs write, a small request that may rewrite a large value on disk, and then
+// sleeps as needed to keep the tenant within rewriteRate. write returns the number of bytes
+// written. Calls for the same tenant are serialized.
 func (t *Tenant) ThrottleRewrite(write func() (bytes int64)) {
 	r := &t.rewrites
 	r.semaphore <- struct{}{}

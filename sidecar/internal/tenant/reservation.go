@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// UnreservedBytes is the response size that needs no reservation. These bytes count against the quota only
-// while a write is blocked.
+// UnreservedBytes is the response size that needs no reservation. These bytes count against the
+// quota only while a write is blocked.
 const UnreservedBytes = 64 << 10
 
 // ErrNoMemory is returned when memory for a response cannot be reserved within the timeout.
@@ -55,8 +55,8 @@ func (r *Reservation) Ensure(n int64, slot *Slot) error {
 	return nil
 }
 
-// ShrinkTo releases everything beyond n bytes, the final size of the response. It returns the number
-// of bytes that remain reserved.
+// ShrinkTo releases everything beyond n bytes, the final size of the response. It returns the
+// number of bytes that remain reserved.
 func (r *Reservation) ShrinkTo(n int) int64 {
 	if excess := r.reserved - int64(n); excess > 0 {
 		r.reserved -= excess

@@ -165,8 +165,8 @@ type Quota struct {
 // NewQuota returns a Quota with the given limit. Zero means unlimited.
 func NewQuota(limit int64) *Quota { return &Quota{limit: limit} }
 
-// TryAcquire acquires n units and reports whether it succeeded. Two concurrent calls may both fail even
-// though one of them would fit.
+// TryAcquire acquires n units and reports whether it succeeded. Two concurrent calls may both fail
+// even though one of them would fit.
 func (q *Quota) TryAcquire(n int64) bool {
 	used := q.used.Add(n)
 	if q.limit == 0 || used <= q.limit {

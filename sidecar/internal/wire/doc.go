@@ -1,5 +1,5 @@
-// Package wire encodes and decodes the client protocol specified in docs/reference/protocol.md. It operates
-// on byte slices and performs no I/O.
+// Package wire encodes and decodes the client protocol specified in docs/reference/protocol.md. It
+// operates on byte slices and performs no I/O.
 //
 // A request is decoded in two steps: [Request.Decode] reads the envelope and identifies the
 // [Method], and [DecodeParams] reads the parameters into that method's request type.

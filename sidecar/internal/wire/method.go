@@ -12,7 +12,8 @@ import (
 // change between releases.
 type Method uint8
 
-// The methods, in the order of docs/reference/protocol.md. Unknown stands for any unrecognized name.
+// The methods, in the order of docs/reference/protocol.md. Unknown stands for any unrecognized
+// name.
 const (
 	Unknown Method = iota
 

@@ -30,7 +30,7 @@ function resetCounter(string $locking): array
 {
     if (!startSession($locking)) {
         http_response_code(503);
-        exit("the session could not be started\n");
+        exit("failed to start the session\n");
     }
     $_SESSION['hits'] = $locking === 'merge' ? [] : 0;
     $cookie = [session_name() => session_id()];

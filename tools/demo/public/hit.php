@@ -1,8 +1,8 @@
 <?php
 
 /**
- * One of the 20 parallel requests: reads the counter, works for 50 ms, writes the counter.
- * Without a lock this is the classic lost update.
+ * Increments the session counter with a 50 ms read-modify-write cycle.
+ * The demo sends 20 of these requests concurrently, which loses updates unless they lock.
  */
 
 declare(strict_types=1);
@@ -18,7 +18,7 @@ header('Cache-Control: no-store');
 
 if (!startSession(getLockingMode())) {
     http_response_code(503);
-    exit(json_encode(['error' => 'the session could not be started'], JSON_THROW_ON_ERROR));
+    exit(json_encode(['error' => 'failed to start the session'], JSON_THROW_ON_ERROR));
 }
 $session = coatcheck_session_info() ?? [];
 

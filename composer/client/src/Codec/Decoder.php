@@ -28,7 +28,7 @@ final class Decoder
         $this->extension = $isPlain || !class_exists(\MessagePack::class, false) ? null : new \MessagePack(false);
     }
 
-    /** @throws MalformedMessageException if the input is not exactly one value, or is too large to decode */
+    /** @throws MalformedMessageException if the input is too large or is not a single value */
     public function decode(string $bytes): mixed
     {
         MemoryEstimator::assertFitsInMemory($bytes);

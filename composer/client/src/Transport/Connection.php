@@ -303,7 +303,7 @@ final class Connection
     /**
      * Returns the payload of the next frame.
      *
-     * @throws TransportException on disconnect, on timeout, or if the frame exceeds $maxFrameBytes bytes
+     * @throws TransportException on disconnect or timeout, or if the frame exceeds $maxFrameBytes
      */
     public function receive(int $maxFrameBytes, Deadline $deadline, SignalGuard $signals): string
     {

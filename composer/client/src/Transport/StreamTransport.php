@@ -47,7 +47,7 @@ final class StreamTransport implements TransportInterface
     /** @var array<string, Connection> the persistent connections of this PHP request, by socket */
     private static array $persistentConnections = [];
 
-    /** @var \WeakMap<Connection, ConnectOptions>|null the connections that have requested bound locks */
+    /** @var \WeakMap<Connection, ConnectOptions>|null connections that requested bound locks */
     private static ?\WeakMap $lockHolders = null;
 
     private Connection $connection;

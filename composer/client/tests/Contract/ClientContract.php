@@ -9,7 +9,7 @@ use Coatcheck\Client\Tests\Support\Daemon;
 use PHPUnit\Framework\TestCase;
 
 /**
- * The tests that every transport must pass, with a running daemon. Each transport has a subclass.
+ * Contract tests for transports, run against a real daemon. Each transport has a subclass.
  */
 abstract class ClientContract extends TestCase
 {

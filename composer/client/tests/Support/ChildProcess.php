@@ -16,7 +16,7 @@ final class ChildProcess
     }
 
     /**
-     * @param callable(\Closure): mixed $callback receives a closure that sends a value to the parent;
+     * @param callable(\Closure): mixed $callback receives a closure for messaging the parent;
      *     its return value or exception is sent last
      */
     public static function fork(callable $callback): self

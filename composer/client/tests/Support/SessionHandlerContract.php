@@ -170,7 +170,7 @@ abstract class SessionHandlerContract extends TestCase
         self::assertSame(['session.destroy'], $this->transport->drainRoundTrips());
         self::assertFalse(self::client()->sessionExists($this->id));
         self::assertFalse($this->isLocked());
-        self::assertSame('', $handler->read($this->id), 'a later start works');
+        self::assertSame('', $handler->read($this->id), 'a subsequent start succeeds');
         self::assertTrue($handler->write($this->id, 'new'));
         self::assertSame('new', $this->readStoredData());
     }

@@ -35,8 +35,8 @@ func (a *Address) parse() (err error) {
 	return nil
 }
 
-// Host is the status of the local node or of a peer that has authenticated at least once.
-type Host struct {
+// Member is the status of the local node or of a peer that has authenticated at least once.
+type Member struct {
 	Address
 	Connected bool
 	Alive     bool // connected, or reported alive by gossip
@@ -46,19 +46,19 @@ type Host struct {
 // Self returns the address of the local node.
 func (c *Cluster) Self() Address { return c.self }
 
-// Hosts returns the local node and every node in the address book, sorted by ID.
-func (c *Cluster) Hosts() []Host {
+// Members returns the local node and every node in the address book, sorted by ID.
+func (c *Cluster) Members() []Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	nodes := []Host{{Address: c.self, Connected: true, Alive: true}}
+	nodes := []Member{{Address: c.self, Connected: true, Alive: true}}
 	for id, a := range c.book {
-		h := Host{Address: a, Connected: c.conns[id] != nil}
+		member := Member{Address: a, Connected: c.conns[id] != nil}
 		_, seen := c.alive[id]
-		h.Replaced = !h.Connected && c.addressInUse(a.Gossip)
-		h.Alive = h.Connected || seen && !h.Replaced
-		nodes = append(nodes, h)
+		member.Replaced = !member.Connected && c.addressInUse(a.Gossip)
+		member.Alive = member.Connected || seen && !member.Replaced
+		nodes = append(nodes, member)
 	}
-	slices.SortFunc(nodes, func(a, b Host) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(nodes, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	return nodes
 }
 

@@ -49,8 +49,8 @@ func issueCertificate(template, ca *x509.Certificate, signer any) (der []byte, k
 	return der, key, nil
 }
 
-// IssueNodeCertificate issues a node certificate from the CA in dir and writes NAME.pem and NAME-key.pem there.
-// It fails if either file exists.
+// IssueNodeCertificate issues a node certificate from the CA in dir and writes NAME.pem and
+// NAME-key.pem there. It fails if either file exists.
 func IssueNodeCertificate(dir, name, cluster string, now time.Time, lifetime time.Duration) error {
 	if !ValidName(name) || !ValidName(cluster) {
 		return fmt.Errorf("node %q of cluster %q: both names must be %s", name, cluster, NameRule)

@@ -24,7 +24,7 @@ func (c *Cluster) awaitConn(t *testing.T, to *Cluster) (co *conn) {
 	eventually(t, "peer connection", func() bool {
 		co = c.connTo(to.Self().ID)
 		return co != nil && co.ctx.Err() == nil
-	}, func() string { return fmt.Sprint(c.Hosts()) })
+	}, func() string { return fmt.Sprint(c.Members()) })
 	return co
 }
 

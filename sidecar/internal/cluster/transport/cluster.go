@@ -275,8 +275,8 @@ func (c *Cluster) Reload() error {
 	return nil
 }
 
-// SecretFingerprints returns the fingerprints of the configured secrets, primary first. They let operators
-// compare secrets across nodes without revealing them.
+// SecretFingerprints returns the fingerprints of the configured secrets, primary first. They let
+// operators compare secrets across nodes without revealing them.
 func (c *Cluster) SecretFingerprints() (fingerprints []string) {
 	for _, s := range c.credentials.Load().secrets {
 		fingerprints = append(fingerprints, s.fingerprint)

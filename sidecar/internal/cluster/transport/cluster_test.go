@@ -137,7 +137,7 @@ func awaitFullMesh(t *testing.T, nodes ...*Cluster) {
 				}
 			}
 			return true
-		}, func() string { return fmt.Sprint(c.Hosts()) })
+		}, func() string { return fmt.Sprint(c.Members()) })
 	}
 }
 
@@ -160,11 +160,11 @@ func setNodeID(t *testing.T, cfg *Config, id uint64) {
 }
 
 // findMember returns c's view of a node.
-func findMember(c *Cluster, id uint64) (Host, bool) {
-	nodes := c.Hosts()
-	i := slices.IndexFunc(nodes, func(m Host) bool { return m.ID == id })
+func findMember(c *Cluster, id uint64) (Member, bool) {
+	nodes := c.Members()
+	i := slices.IndexFunc(nodes, func(m Member) bool { return m.ID == id })
 	if i < 0 {
-		return Host{}, false
+		return Member{}, false
 	}
 	return nodes[i], true
 }
@@ -194,8 +194,8 @@ func TestCluster_DiscoveryAndCalls(t *testing.T) {
 				}))
 			}
 			for _, from := range nodes {
-				members := from.Hosts()
-				if len(members) != 3 || !slices.IsSortedFunc(members, func(a, b Host) int { return cmp.Compare(a.ID, b.ID) }) {
+				members := from.Members()
+				if len(members) != 3 || !slices.IsSortedFunc(members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) }) {
 					t.Errorf("unexpected members: %v", members)
 				}
 				for _, to := range nodes {

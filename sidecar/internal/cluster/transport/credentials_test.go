@@ -105,7 +105,7 @@ func TestAuth_RejectsUntrustedNodes(t *testing.T) {
 			eventually(t, "the untrusted node to attempt a join", func() bool {
 				return untrustedLogs.hasLine("failed to join node") || untrustedLogs.hasLine("gossip reports node up", self.Node)
 			}, untrustedLogs.String)
-			if members := node.Hosts(); len(members) != 1 {
+			if members := node.Members(); len(members) != 1 {
 				t.Errorf("unexpected members: %v", members)
 			}
 			if _, err := untrusted.Call(t.Context(), self.ID, nil); !errors.Is(err, ErrNotSent) {

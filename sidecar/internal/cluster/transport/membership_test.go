@@ -11,7 +11,7 @@ import (
 )
 
 // awaitMember waits until c's view of a node satisfies want.
-func awaitMember(t *testing.T, c *Cluster, id uint64, state string, want func(m Host, ok bool) bool) {
+func awaitMember(t *testing.T, c *Cluster, id uint64, state string, want func(m Member, ok bool) bool) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%s to report that %x %s", c.self.Name, id, state), func() bool { return want(findMember(c, id)) }, func() string {
 		m, ok := findMember(c, id)
@@ -19,9 +19,9 @@ func awaitMember(t *testing.T, c *Cluster, id uint64, state string, want func(m 
 	})
 }
 
-func isAlive(m Host, ok bool) bool    { return ok && m.Alive }
-func isDead(m Host, ok bool) bool     { return ok && !m.Alive }
-func isReplaced(m Host, ok bool) bool { return ok && m.Replaced && !m.Alive }
+func isAlive(m Member, ok bool) bool    { return ok && m.Alive }
+func isDead(m Member, ok bool) bool     { return ok && !m.Alive }
+func isReplaced(m Member, ok bool) bool { return ok && m.Replaced && !m.Alive }
 
 // withSamePorts returns cfg pinned to c's current ports, for restarting the node.
 func withSamePorts(cfg Config, c *Cluster) Config {
@@ -48,7 +48,7 @@ func TestRejoin_UsesAddressBookAfterRestart(t *testing.T) {
 	restarted := startNode(t, restartCfg)
 	awaitFullMesh(t, nodes[0], nodes[1], restarted)
 	awaitMember(t, nodes[0], before.ID, "is alive", isAlive)
-	if n := len(nodes[1].Hosts()); n != 3 {
+	if n := len(nodes[1].Members()); n != 3 {
 		t.Errorf("got %d members, want 3", n)
 	}
 }
@@ -82,7 +82,7 @@ func TestDial_OneConnectionPerPairAcrossRestarts(t *testing.T) {
 	})
 	for i := range nodes {
 		nodes[i].Close()
-		awaitMember(t, nodes[1-i], nodes[i].self.ID, "is not connected", func(h Host, _ bool) bool { return !h.Connected })
+		awaitMember(t, nodes[1-i], nodes[i].self.ID, "is not connected", func(m Member, _ bool) bool { return !m.Connected })
 		start := time.Now()
 		nodes[i] = startNode(t, withSamePorts(cfgs[i], nodes[i]))
 		awaitFullMesh(t, nodes...)
@@ -102,7 +102,7 @@ func TestGossip_DoesNotGrantMembership(t *testing.T) {
 	other.Join = []string{c.self.Gossip}
 	startNode(t, other)
 	eventually(t, "discovery through gossip", func() bool { return logs.hasLine("gossip reports node up") }, logs.String)
-	if nodes := c.Hosts(); len(nodes) != 1 {
+	if nodes := c.Members(); len(nodes) != 1 {
 		t.Errorf("unexpected members: %+v", nodes)
 	}
 }
@@ -138,7 +138,7 @@ func TestGossip_RejectsClonedDataDirectory(t *testing.T) {
 	eventually(t, "the clone to log the duplicate ID", func() bool {
 		return logs.hasLine("rejected gossip", "duplicate node ID", "empty the copy")
 	}, logs.String)
-	if n := len(clone.Hosts()); n != 1 {
+	if n := len(clone.Members()); n != 1 {
 		t.Errorf("clone has %d members, want 1", n)
 	}
 	awaitFullMesh(t, nodes...) // the original node stays connected

@@ -40,7 +40,7 @@ type stateDir string
 // persistedBook is the JSON content of membersFile.
 type persistedBook struct {
 	Cluster string    `json:"cluster"`
-	Hosts   []Address `json:"members"`
+	Members []Address `json:"members"`
 }
 
 // loadNodeID returns the node ID, generating and persisting one on first use. The low byte is
@@ -76,7 +76,7 @@ func (d stateDir) loadBook(cluster string) (map[uint64]Address, error) {
 		return nil, fmt.Errorf("%s belongs to cluster %q, but this node is configured for %q: use "+
 			"another data directory or delete the file", d.path(membersFile.name), stored.Cluster, cluster)
 	}
-	for _, a := range stored.Hosts {
+	for _, a := range stored.Members {
 		if err := a.parse(); err != nil {
 			return nil, d.corruptionError(membersFile, err)
 		}

@@ -39,7 +39,7 @@ func TestAddressBook_Persists(t *testing.T) {
 	}
 	startNode(t, cfg).Close()
 	c := startNode(t, cfg)
-	if nodes := c.Hosts(); len(nodes) != 2 || nodes[1].Name != "web2" || nodes[1].Alive {
+	if nodes := c.Members(); len(nodes) != 2 || nodes[1].Name != "web2" || nodes[1].Alive {
 		t.Errorf("unexpected members: %+v", nodes)
 	}
 	c.Drop(0x200)

@@ -74,8 +74,8 @@ func Value(c command.Command) string {
 	return ""
 }
 
-// Listed returns the number of keys, locks or sessions in c's response.
-func Listed(c command.Command) int {
+// CountListed returns the number of keys, locks or sessions in c's response.
+func CountListed(c command.Command) int {
 	switch c := c.(type) {
 	case *command.Scan:
 		return len(c.Response.Keys)

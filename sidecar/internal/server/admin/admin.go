@@ -149,7 +149,7 @@ func (s *server) handleSessions(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// listLimit returns the number of rows that a request asks for.
+// listLimit returns the requested number of rows.
 func listLimit(r *http.Request) int {
 	if n, err := strconv.Atoi(r.FormValue("limit")); err == nil && n > 0 {
 		return min(n, maxListLimit)

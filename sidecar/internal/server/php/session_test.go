@@ -140,6 +140,6 @@ func TestSessionCommit_Merge(t *testing.T) {
 		t.Errorf("merged session = %s", data)
 	}
 	if log := srv.log.String(); !strings.Contains(log, "keys=[n]") || strings.Contains(log, "i:2") {
-		t.Errorf("the log must name the key that both changed, without its value:\n%s", log)
+		t.Errorf("want the conflicting key in the log, but not its value:\n%s", log)
 	}
 }

@@ -234,7 +234,7 @@ func (c *conn) shouldAbortReply() bool {
 	if c.elements%elementsPerYield == 0 && c.yieldOrAbort() != "" {
 		return true
 	}
-	return len(c.Out)-c.start > c.s.cfg.OutputBuffer
+	return len(c.Out)-c.start > c.s.cfg.MaxReply
 }
 
 // elementsPerYield is the number of reply elements or plan entries produced between yields.

@@ -133,7 +133,7 @@ func FuzzCommands(f *testing.F) {
 		if c.keyspace.Tenant != "test" {
 			t.Errorf("%q changed the tenant to %q", in, c.keyspace.Tenant)
 		}
-		if len(c.Out) > c.s.cfg.OutputBuffer+server.FlushSize {
+		if len(c.Out) > c.s.cfg.MaxReply+server.FlushSize {
 			t.Errorf("%q: reply of %d bytes exceeds the limit", in, len(c.Out))
 		}
 	})

@@ -19,7 +19,7 @@ const maxPattern = 1 << 10
 // glob is a pattern with *, ?, [abc] and [^a-z]. A backslash makes the next character literal. The
 // pattern consists of elements, which match one byte each, and of stars between them.
 //
-// match follows all possible matches at the same time (Baeza-Yates and Gonnet, 1992). Bit i is set
+// match uses the bit-parallel shift-and algorithm (Baeza-Yates and Gonnet, 1992). Bit i is set
 // when the bytes so far match the first i elements. So each byte of a key takes one step per 64
 // elements, for any number of stars.
 type glob struct {

@@ -195,7 +195,7 @@ func runKeys(c *conn, args [][]byte) errorReply {
 		matches, matchBytes, errReply := c.filterByPattern(g, cmd.Response.Keys)
 		keys = append(keys, matches...)
 		size += matchBytes
-		if errReply == "" && size-keyOverhead*len(keys) > c.s.cfg.OutputBuffer {
+		if errReply == "" && size-keyOverhead*len(keys) > c.s.cfg.MaxReply {
 			errReply = errLargeReply
 		}
 		if errReply == "" {

@@ -13,7 +13,7 @@ const errNoMemory errorReply = "TRYAGAIN timed out waiting for reply memory (lim
 
 // Reserve implements locks.Reserver. It reserves n additional bytes for the current reply.
 func (c *conn) Reserve(n int64) error {
-	if n > int64(c.s.cfg.OutputBuffer) {
+	if n > int64(c.s.cfg.MaxReply) {
 		return errLargeReply
 	}
 	if c.Memory.Reserve(n, c.Slot) != nil {

@@ -22,7 +22,7 @@ func (t *transaction) markAborted() {
 	}
 }
 
-// size returns the memory for the queued commands, in bytes.
+// size returns the memory usage of the queued commands, in bytes.
 func (t *transaction) size() int {
 	if t == nil {
 		return 0
@@ -113,7 +113,7 @@ func runExec(c *conn, _ [][]byte) errorReply {
 		return errReply
 	}
 	db := c.db
-	ends := c.planAll(t.calls)
+	endOffsets := c.planAll(t.calls)
 	c.planWatchChecks(watches)
 	var results []command.Result
 	if len(c.plan) > 0 {
@@ -133,9 +133,9 @@ func runExec(c *conn, _ [][]byte) errorReply {
 	from := 0
 	for i := range t.calls {
 		req := &t.calls[i]
-		req.cmds = c.plan[from:ends[i]]
-		req.results = results[from:ends[i]]
-		from = ends[i]
+		req.cmds = c.plan[from:endOffsets[i]]
+		req.results = results[from:endOffsets[i]]
+		from = endOffsets[i]
 		c.writeReply(req)
 		if c.shouldAbortReply() {
 			break
@@ -144,8 +144,8 @@ func runExec(c *conn, _ [][]byte) errorReply {
 	return ""
 }
 
-// planAll plans the calls in order. It returns the end of each call's part of the plan.
-func (c *conn) planAll(calls []call) (ends []int) {
+// planAll plans the calls in order. It returns each call's end offset in the plan.
+func (c *conn) planAll(calls []call) (endOffsets []int) {
 	c.plan = c.plan[:0]
 	for i := range calls {
 		req := &calls[i]
@@ -154,7 +154,7 @@ func (c *conn) planAll(calls []call) (ends []int) {
 		if req.failed != "" {
 			c.plan = c.plan[:from]
 		}
-		ends = append(ends, len(c.plan))
+		endOffsets = append(endOffsets, len(c.plan))
 	}
-	return ends
+	return endOffsets
 }

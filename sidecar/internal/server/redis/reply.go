@@ -73,7 +73,7 @@ func (w *writer) null() {
 	w.Out = append(w.Out, "$-1\r\n"...)
 }
 
-// mapHeader begins a map of n pairs. In RESP2 this is an array with 2n elements.
+// mapHeader writes the header of a map of n pairs. In RESP2 this is an array with 2n elements.
 func (w *writer) mapHeader(n int) {
 	if !w.resp3 {
 		w.array(2 * n)
@@ -82,7 +82,7 @@ func (w *writer) mapHeader(n int) {
 	w.header('%', n)
 }
 
-// set begins a set of n elements. In RESP2 this is an array.
+// set writes the header of a set of n elements. In RESP2 this is an array.
 func (w *writer) set(n int) {
 	if !w.resp3 {
 		w.array(n)

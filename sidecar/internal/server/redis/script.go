@@ -107,7 +107,7 @@ type scriptCache struct {
 	known map[string]map[digest]*script // by tenant; guarded by mu
 }
 
-// digest identifies a script. It is the SHA-1 of the text in lower-case hexadecimal digits.
+// digest identifies a script. It is the lowercase hex SHA-1 of its source.
 type digest [2 * sha1.Size]byte
 
 // maxScripts is the size at which a tenant's cache is flushed. Clients recover from the resulting

@@ -20,8 +20,8 @@ type Config struct {
 	Users        Users         // empty disables authentication
 	Connections  *tenant.Quota // shared by all tenants (redis.connections)
 	MaxArguments int           // limit for one command
-	MaxCommand   int           // limit for one command, in bytes; it also limits values
-	OutputBuffer int           // limit for one reply, in bytes
+	MaxCommand   int           // maximum size of a command or value in bytes
+	MaxReply     int           // maximum reply size in bytes
 	IdleTimeout  time.Duration
 	Timeout      time.Duration // for receiving a command; extended by 1 s per MiB
 	Version      string        // daemon version, reported by INFO

@@ -33,7 +33,7 @@ func FuzzReadUsers(f *testing.F) {
 			_, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
 			const prefixLen = 16
 			if _, hash, _ = strings.Cut(hash, ":"); err != nil && len(hash) >= prefixLen && strings.Contains(err.Error(), hash[:prefixLen]) {
-				t.Fatalf("the error quotes a hash: %v", err)
+				t.Fatalf("password hash leaked in error: %v", err)
 			}
 		}
 	})

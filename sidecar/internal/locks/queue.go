@@ -143,17 +143,28 @@ func (l *Locker) wakeHead(id lockID) {
 // It returns ErrStopping after Locker.Stop, ErrClosed if the client can no longer accept the lock,
 // or the error of ctx or the executor.
 func (c *Client) Wait(ctx context.Context, cmd command.Acquirer, timeout time.Duration) (command.Result, error) {
-	start := time.Now()
-	r, err := c.waitInQueue(ctx, cmd, start.Add(timeout))
-	c.locker.cfg.Metrics.observeWait(time.Since(start), r, err)
-	return r, err
+	return c.Enqueue(cmd)(ctx, timeout)
 }
 
-func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, deadline time.Time) (command.Result, error) {
+// WaitFunc waits at a position in a lock's queue, with the results of [Client.Wait].
+type WaitFunc func(ctx context.Context, timeout time.Duration) (command.Result, error)
+
+// Enqueue joins the lock's queue immediately, so that the order of waiters does not depend on how
+// their goroutines are scheduled. The caller must call the returned function exactly once.
+func (c *Client) Enqueue(cmd command.Acquirer) WaitFunc {
+	id := lockIDOf(cmd)
+	w := c.locker.enqueue(id, cmd.LockClaim().Client)
+	return func(ctx context.Context, timeout time.Duration) (command.Result, error) {
+		defer c.locker.dequeue(id, w)
+		r, err := c.waitInQueue(ctx, cmd, w, w.enqueuedAt.Add(timeout))
+		c.locker.cfg.Metrics.observeWait(time.Since(w.enqueuedAt), r, err)
+		return r, err
+	}
+}
+
+func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, w *waiter, deadline time.Time) (command.Result, error) {
 	l := c.locker
 	id := lockIDOf(cmd)
-	w := l.enqueue(id, cmd.LockClaim().Client)
-	defer l.dequeue(id, w)
 	cmd.LockClaim().Queued = false // may have been set by Do; a waiter must not yield to itself
 
 	// Only the final attempt requests the data of a busy session. Otherwise every poll would

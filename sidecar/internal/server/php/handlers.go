@@ -116,12 +116,17 @@ func (c *conn) finishAcquire(res *acquireResult, err error, w *wire.Writer, resp
 // newLockWait builds the wait for a busy lock. It counts toward the tenant's waiter quota but may
 // exceed it, because a rejected client could proceed without the lock and lose an update.
 func (c *conn) newLockWait(cmd command.Acquirer, timeout time.Duration, respond func(acquireResult, *wire.Writer) error) *wait {
-	pending := &wait{quota: &c.s.cfg.Tenant.Waiters, retainedBytes: retainedSize(cmd.Head().Key, cmd.LockClaim().Token), acquiresLock: true}
-	pending.quota.ForceAcquire(1)
+	pending := &wait{retainedBytes: retainedSize(cmd.Head().Key, cmd.LockClaim().Token), acquiresLock: true}
+	var waitInQueue locks.WaitFunc
+	start := time.Now()
+	pending.beforeRun = func() {
+		waitInQueue = c.client.Enqueue(cmd)
+		pending.quota = &c.s.cfg.Tenant.Waiters
+		pending.quota.ForceAcquire(1)
+	}
 	request := c.lockRequest
 	pending.run = func(ctx context.Context, w *wire.Writer) error {
-		start := time.Now()
-		r, err := c.client.Wait(locks.WithRequest(ctx, &request), cmd, timeout)
+		r, err := waitInQueue(locks.WithRequest(ctx, &request), timeout)
 		return c.finishAcquire(&acquireResult{Result: r, cmd: cmd, waited: time.Since(start)}, err, w, respond)
 	}
 	return pending

@@ -39,6 +39,7 @@ type wait struct {
 	quota         *tenant.Quota // optional; one unit is released when the wait finishes
 	retainedBytes int64         // charged to the input buffer quota
 
+	beforeRun func() // optional; called by the connection's goroutine once run is certain to follow
 	afterSend func() // optional; may be set by run
 
 	acquiresLock bool
@@ -62,6 +63,9 @@ func (w *wait) releaseQuotas(t *tenant.Tenant) {
 func (c *conn) deferResponse(w *wait) error {
 	if err := c.waits.reserve(w); err != nil {
 		return err
+	}
+	if w.beforeRun != nil {
+		w.beforeRun()
 	}
 	c.responseDeferred = true
 	c.waits.start(&c.req, w)

@@ -88,7 +88,7 @@ func buildWithClockOffset(t *testing.T) (program string) {
 	harness.Must(t, os.WriteFile(dir+"/clock.go", []byte(patched), 0o600))
 	harness.Must(t, os.WriteFile(dir+"/overlay.json", []byte(overlay), 0o600))
 	program = dir + "/coatcheck"
-	build := exec.Command("go", "build", "-trimpath", "-overlay", dir+"/overlay.json",
+	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s", "-overlay", dir+"/overlay.json",
 		"-o", program, "../../sidecar/cmd/coatcheck")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {

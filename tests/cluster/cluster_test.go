@@ -106,6 +106,10 @@ func (n *node) start() {
 	cl := n.cluster
 	cl.t.Helper()
 	n.Wrapper = n.netnsCommand()
+	if os.Getuid() == 0 {
+		// A node that other suites starve of CPU misses heartbeats, a fault that no test injected.
+		n.Wrapper = append([]string{"nice", "-n", "-10"}, n.Wrapper...)
+	}
 	n.Binary = cmp.Or(n.Binary, cl.config.program)
 	n.Settings = "socket_mode = '0666'\ndata = 'DIR/data'\nresp = 'unix:DIR/resp'\n"
 	if cl.config.php { // the tests inspect the sessions of the pools

@@ -109,7 +109,7 @@ func buildNextVersion(t *testing.T) string {
 		}
 	}
 	binary := filepath.Join(harness.NewDir(t), "coatcheck")
-	build := exec.Command("go", "build", "-trimpath", "-overlay", overlay.write(t), "-o", binary,
+	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s", "-overlay", overlay.write(t), "-o", binary,
 		"../../sidecar/cmd/coatcheck")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {

@@ -106,7 +106,7 @@ func (b *browser) get(path string) (string, error) {
 var mergeModeEnv = map[string]string{"SHOP_LOCKING": "merge"}
 
 // checkConcurrentWritesMerge verifies that overlapping requests all update one session.
-func checkConcurrentWritesMerge(t *testing.T, s *site) {
+func checkConcurrentWritesMerge(_ *testing.T, s *site) {
 	b := s.newBrowser()
 	b.expectBody("/count", "1")
 	b.fillCart("/add?", "/cart")

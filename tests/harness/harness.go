@@ -49,7 +49,10 @@ func Main(m *testing.M) int {
 		return 1
 	}
 	// Tests mostly wait, so parallelism can exceed the number of CPUs.
-	flag.Set("test.parallel", "4")
+	if err := flag.Set("test.parallel", "4"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
 	return m.Run()
 }
 

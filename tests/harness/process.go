@@ -67,7 +67,7 @@ func Run(log string, cmd *exec.Cmd) (*Process, error) {
 	}
 	p := &Process{cmd: cmd, log: log, exited: make(chan struct{})}
 	go func() {
-		cmd.Wait() // its exit code is in cmd.ProcessState
+		_ = cmd.Wait() // its exit code is in cmd.ProcessState
 		close(p.exited)
 	}()
 	return p, nil

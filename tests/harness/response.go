@@ -2,6 +2,7 @@ package harness
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -47,7 +48,7 @@ func (p *Pool) Get(session, script string, query ...string) *Response {
 	page.Cookies = response.Cookies()
 	for line := range strings.Lines(page.Body) {
 		if strings.HasPrefix(line, "{") {
-			json.Unmarshal([]byte(line), &page.Fields)
+			page.Err = errors.Join(page.Err, json.Unmarshal([]byte(line), &page.Fields))
 		}
 	}
 	return page

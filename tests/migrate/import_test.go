@@ -54,7 +54,7 @@ func (s *site) increment(id string) (int, error) {
 		ID string
 	}
 	if err != nil || json.Unmarshal(body, &result) != nil || result.ID != id {
-		return 0, fmt.Errorf("%v: %.500s", err, body)
+		return 0, fmt.Errorf("%w: %.500s", err, body)
 	}
 	return result.N, nil
 }

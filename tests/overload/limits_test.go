@@ -85,9 +85,9 @@ func TestIdleConnections_UseBoundedMemory(t *testing.T) {
 // A slowloris attack: 1,000 clients send nothing, or trickle a message one byte at a time.
 func TestMessageTimeout_DisconnectsSlowClients(t *testing.T) {
 	d := harness.StartDaemon(t, "limits.message_timeout = '2s'\nresp = 'unix:DIR/resp'\n")
-	silent := connect(t, d, "s", 100, func(nc net.Conn) error { return nil })
+	silent := connect(t, d, "s", 100, func(net.Conn) error { return nil })
 	slow := connect(t, d, "s", 800, handshake)
-	redis := connect(t, d, "resp", 100, func(nc net.Conn) error { return nil })
+	redis := connect(t, d, "resp", 100, func(net.Conn) error { return nil })
 	frame, command := request("kv.get", "key", strings.Repeat("k", 1000)), harness.Command("GET", strings.Repeat("k", 1000))
 	start := time.Now()
 	tick := time.NewTicker(100 * time.Millisecond)

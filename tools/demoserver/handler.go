@@ -120,26 +120,30 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = h.serveScript(out, r, matched)
 	}
 	if err != nil {
-		statusErr := h.logFailure(r, matched.script, err)
+		h.logFailure(r, matched.script, err)
+		statusErr := toStatusError(err)
 		w.Header().Set("Cache-Control", "no-store")
 		http.Error(w, statusErr.message, statusErr.status)
 	}
 }
 
-// logFailure logs err and returns the error to send to the client. It omits the URL, which may
-// contain secrets.
-func (h *Handler) logFailure(r *http.Request, script string, err error) *statusError {
-	statusErr, ok := errors.AsType[*statusError](err)
-	if !ok {
-		statusErr = errInternal
+// toStatusError returns the error to send to the client.
+func toStatusError(err error) *statusError {
+	if statusErr, ok := errors.AsType[*statusError](err); ok {
+		return statusErr
 	}
+	return errInternal
+}
+
+// logFailure omits the URL, which may contain secrets.
+func (h *Handler) logFailure(r *http.Request, script string, err error) {
+	statusErr := toStatusError(err)
 	level := slog.LevelWarn
 	if statusErr.status < http.StatusInternalServerError || r.Context().Err() != nil {
 		level = slog.LevelDebug // caused by the client
 	}
 	h.cfg.Logger.Log(r.Context(), level, "request failed", "method", r.Method, "script", script,
 		"remote", r.RemoteAddr, "status", statusErr.status, "error", err)
-	return statusErr
 }
 
 // timeoutWriter applies a timeout to each write, so that a stalled client cannot pin a worker.

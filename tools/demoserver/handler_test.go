@@ -98,7 +98,7 @@ func startServer(t *testing.T, address string, configure func(*Config)) *fixture
 	}
 	f.Server = httptest.NewServer(front)
 	t.Cleanup(func() {
-		f.Server.Close()
+		f.Close()
 		front.Close()
 	})
 	return f
@@ -112,8 +112,11 @@ func (f *fixture) writeFile(name, content string) {
 	}
 }
 
+// responseHead is a response whose body has been read and closed.
+type responseHead struct{ *http.Response }
+
 // sendRaw sends a verbatim HTTP request and reads the response.
-func (f *fixture) sendRaw(text string) (r *http.Response, body string, err error) {
+func (f *fixture) sendRaw(text string) (responseHead, string, error) {
 	f.t.Helper()
 	c, err := net.Dial("tcp", f.Listener.Addr().String())
 	if err != nil {
@@ -122,23 +125,24 @@ func (f *fixture) sendRaw(text string) (r *http.Response, body string, err error
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(testTimeout))
 	io.WriteString(c, text)
-	if r, err = http.ReadResponse(bufio.NewReader(c), nil); err != nil {
+	r, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil {
 		f.t.Fatalf("%.60q: %v", text, err)
 	}
 	defer r.Body.Close()
 	b, err := io.ReadAll(r.Body)
-	return r, string(b), err
+	return responseHead{r}, string(b), err
 }
 
-func (f *fixture) get(path string) (*http.Response, string, error) {
+func (f *fixture) get(path string) (responseHead, string, error) {
 	f.t.Helper()
 	return f.sendRaw("GET " + path + " HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
 }
 
 // assertFailure checks that both the response and the log report want.
-func (f *fixture) assertFailure(want *statusError, r *http.Response, body string, _ error) {
+func (f *fixture) assertFailure(want *statusError, r responseHead, body string, _ error) {
 	f.t.Helper()
-	f.Server.Close() // waits for the handler to finish logging
+	f.Close() // waits for the handler to finish logging
 	if r.StatusCode != want.status || body != want.message+"\n" || !strings.Contains(f.log.String(), want.message) {
 		f.t.Errorf("got %d %q, want %d %q; log: %s", r.StatusCode, body, want.status, want.message, f.log.String())
 	}
@@ -423,7 +427,7 @@ func TestStderrLog_RedactsCookies(t *testing.T) {
 	f := startServer(t, startRawFPM(t, respondWith(encodeRecord(typeStderr, "PHP message: bad session ")+encodeRecord(typeStderr, id+"\n"+strings.Repeat("y", 9000)+"the end")+
 		encodeRecord(typeStdout, "X: y\r\n\r\nok")+endOK)), nil)
 	_, body, _ := f.sendRaw("GET /?secret=query HTTP/1.1\r\nHost: h\r\nCookie: PHPSESSID=" + id + "\r\nConnection: close\r\n\r\n")
-	f.Server.Close()
+	f.Close()
 	log := f.log.String()
 	if body != "ok" || !strings.Contains(log, "bad session [cookie]") || strings.Contains(log, id) || strings.Contains(log, "secret=query") || strings.Contains(log, "the end") {
 		t.Errorf("body = %q, log: %s", body, log)
@@ -466,7 +470,7 @@ func FuzzResponse(f *testing.F) {
 func TestFailureLog_OmitsURL(t *testing.T) {
 	f := startServer(t, startRawFPM(t, respondWith(endOK)), nil)
 	f.sendRaw("GET /index.php/reset/SECRET?key=SECRET HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
-	f.Server.Close()
+	f.Close()
 	if log := f.log.String(); !strings.Contains(log, "script=index.php") || strings.Contains(log, "SECRET") {
 		t.Errorf("log: %s", log)
 	}

@@ -98,7 +98,7 @@ func publishSocket(tempPath, path string, perms SocketPermissions) error {
 			return err
 		}
 		if err := os.Lchown(tempPath, uid, -1); err != nil {
-			return fmt.Errorf("%w: only root can set the owner to %s, but the daemon runs as UID %d: %v",
+			return fmt.Errorf("%w: only root can set the owner to %s, but the daemon runs as UID %d: %w",
 				errChown, perms.Owner, os.Geteuid(), errors.Unwrap(err))
 		}
 	}
@@ -108,7 +108,7 @@ func publishSocket(tempPath, path string, perms SocketPermissions) error {
 			return err
 		}
 		if err := os.Lchown(tempPath, -1, gid); err != nil {
-			return fmt.Errorf("%w: to set the group to %s, the daemon (UID %d) must be root or a member of the group: %v",
+			return fmt.Errorf("%w: to set the group to %s, the daemon (UID %d) must be root or a member of the group: %w",
 				errChown, perms.Group, os.Geteuid(), errors.Unwrap(err))
 		}
 	}

@@ -75,7 +75,7 @@ func TestRateLimit_RetryAfterIsExact(t *testing.T) {
 			if a.AdmitRequest(false) == nil {
 				t.Fatal("request admitted before the retry delay elapsed")
 			}
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			if err := a.AdmitRequest(false); err != nil {
 				t.Fatalf("request after the retry delay: %v", err)
 			}

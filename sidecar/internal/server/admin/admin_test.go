@@ -190,7 +190,7 @@ func TestList_Limit(t *testing.T) {
 func TestAuthenticate_PreventsDNSRebinding(t *testing.T) {
 	f := newFixture(t)
 	send := func(host string, addr net.Addr) int {
-		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/v1/locks", nil)
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/v1/locks", nil)
 		r.Host = host
 		f.h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, addr)))
 		return w.Code

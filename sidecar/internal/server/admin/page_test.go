@@ -28,7 +28,7 @@ func (f *fixture) overview(ctx context.Context) (Overview, error) {
 
 // postForm submits a form. header holds alternating names and values.
 func (f *fixture) postForm(path string, values url.Values, header ...string) *httptest.ResponseRecorder {
-	w, r := httptest.NewRecorder(), httptest.NewRequest("POST", path, strings.NewReader(values.Encode()))
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, path, strings.NewReader(values.Encode()))
 	r.Host = "127.0.0.1:8132"
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	for i := 0; i < len(header); i += 2 {
@@ -118,7 +118,7 @@ func TestRelease_RejectsCrossOriginRequests(t *testing.T) {
 		t.Errorf("same-origin request: %d %s", w.Code, w.Body)
 	}
 	w := httptest.NewRecorder()
-	r := httptest.NewRequest("GET", "/", nil)
+	r := httptest.NewRequest(http.MethodGet, "/", nil)
 	r.Host = "localhost"
 	f.h.ServeHTTP(w, r)
 	if policy := w.Header().Get("Content-Security-Policy"); !strings.Contains(policy, "frame-ancestors 'none'") {

@@ -40,6 +40,7 @@ func TestServe_ReservesResponseMemory(t *testing.T) {
 				reserved = memory.Used()
 				r.Result, err = decodeResponse(response, c)
 				r.Response = *command.ValueOf(c)
+				r.Response.Flatten()
 				close(done)
 			})
 		<-done

@@ -186,8 +186,8 @@ static bool coat_is_regenerating(const coat_session *session)
 	return session && session->regeneration != COAT_REGENERATE_NONE && coat_in_regenerate_id();
 }
 
-/* Writes the session and releases its lock. A request that changed nothing has lost nothing if
- * another request has taken over or ended the session, so that is not a failure. */
+/* Writes the session and releases its lock. A rejected write is not an error if the data is
+ * unchanged, because no update is lost. */
 static zend_result coat_write_session(coat_session *session, zend_string *data, zend_long maxlifetime)
 {
 	bool is_unchanged = coat_is_unchanged(session, data) && !session->label.is_dirty;

@@ -50,7 +50,7 @@ final class Lock implements LockInterface
      *
      * @param bool $shared allow other shared holders, as in a read lock
      * @param int $slots if positive, the lock is a semaphore with at most this many holders
-     * @param string $bucket the keyspace of the name
+     * @param string $bucket the bucket that contains the lock
      * @param bool $workerScoped retain the lock across a long-running worker's requests or jobs
      * @param string|null $socket the daemon's socket; by default coatcheck.socket in php.ini
      *

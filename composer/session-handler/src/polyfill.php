@@ -45,7 +45,7 @@ if (!function_exists('coatcheck_session_label')) {
     }
 
     /**
-     * Ends the session with this label and handle. Returns false if this site has none.
+     * Destroys the session with this label and handle. Returns false if this site has none.
      *
      * @throws \Coatcheck\Exception if the request fails
      * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
@@ -57,7 +57,7 @@ if (!function_exists('coatcheck_session_label')) {
     }
 
     /**
-     * Ends this site's sessions with a label, except that of session_id(). Returns their number.
+     * Destroys this site's sessions with the label, except the current one. Returns the count.
      *
      * @throws \Coatcheck\Exception if the request fails
      * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
@@ -69,7 +69,7 @@ if (!function_exists('coatcheck_session_label')) {
     }
 
     /**
-     * Ends this site's sessions with a label, including the current one. Returns their number.
+     * Destroys this site's sessions with the label, including the current one. Returns the count.
      *
      * @throws \Coatcheck\Exception if the request fails
      * @throws \ValueError if the label is empty or too long, or session.save_path is invalid

@@ -130,9 +130,9 @@ func (a *App) Failed() <-chan error { return a.failed }
 func (a *App) Stop() {
 	a.stopping.Store(true)
 	a.notify(daemon.SdNotifyStopping)
-	for _, u := range slices.Backward(a.stopHooks) {
-		if err := u.run(); err != nil {
-			a.log.Error("failed to stop component", "component", u.name, "error", err)
+	for _, hook := range slices.Backward(a.stopHooks) {
+		if err := hook.run(); err != nil {
+			a.log.Error("failed to stop component", "component", hook.name, "error", err)
 		}
 	}
 	a.stopHooks = nil

@@ -98,7 +98,9 @@ func (a *App) connectPeers(state *store.Store) error {
 	})
 	n.executor = cluster.NewExecutor(cluster.Routing{
 		Engine: n.engine, Call: n.peers.Call, Reservation: a.newResponseReservation,
-		Wake: func(space command.Keyspace, session bool, key string) { a.locker.Wake(space, session, key) },
+		Wake: func(keyspace command.Keyspace, session bool, key string) {
+			a.locker.Wake(keyspace, session, key)
+		},
 	})
 	a.node = n
 	return nil

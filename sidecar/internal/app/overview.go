@@ -80,12 +80,12 @@ const maxBuckets = 8
 
 // tenantMemory returns a tenant's memory usage, largest buckets first.
 func (a *App) tenantMemory(ctx context.Context, t *tenant.Tenant) (admin.Tenant, error) {
-	space := command.Keyspace{Tenant: t.Name}
-	stats := &command.GetStats{Header: command.Header{Keyspace: space}}
+	keyspace := command.Keyspace{Tenant: t.Name}
+	stats := &command.GetStats{Header: command.Header{Keyspace: keyspace}}
 	if _, err := a.local.Do(ctx, stats); err != nil {
 		return admin.Tenant{}, err
 	}
-	buckets := &command.ListKeyspaces{Header: command.Header{Keyspace: space}, Limit: 1 << 20}
+	buckets := &command.ListKeyspaces{Header: command.Header{Keyspace: keyspace}, Limit: 1 << 20}
 	if _, err := a.local.Do(ctx, buckets); err != nil {
 		return admin.Tenant{}, err
 	}

@@ -27,7 +27,7 @@ type Routing struct {
 
 	// Wake notifies local waiters that a command from another node released a lock or changed a
 	// key. An empty key stands for the whole keyspace. It must not block.
-	Wake func(space command.Keyspace, session bool, key string)
+	Wake func(keyspace command.Keyspace, session bool, key string)
 
 	// Reservation returns an empty reservation against the tenant's output buffer limit.
 	Reservation func(tenant string) tenant.Reservation

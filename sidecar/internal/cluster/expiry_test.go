@@ -146,7 +146,8 @@ var renewableKinds = []renewable{
 // forKey completes a command of a renewable. The entry lives for simLease.
 func forKey(c command.Command, key []byte) command.Command {
 	return commandtest.Set(command.Clone(c), commandtest.Args{
-		"Keyspace": simSpace, "Key": key, "Value": "owner", "TTLMillis": simLease, "Lease": simLease * time.Millisecond,
+		"Keyspace": simKeyspace, "Key": key, "Value": "owner", "TTLMillis": simLease,
+		"Lease": simLease * time.Millisecond,
 	})
 }
 
@@ -316,7 +317,7 @@ func TestExpiry_CommandAcrossGroupsUsesEachGroupsClock(t *testing.T) {
 	}
 	ops := []command.Op{command.OpScan, command.OpListLocks, command.OpListSessions, command.OpRandomKey}
 	for _, op := range ops {
-		c := commandtest.New(op, commandtest.Args{"Keyspace": simSpace, "Limit": 10})
+		c := commandtest.New(op, commandtest.Args{"Keyspace": simKeyspace, "Limit": 10})
 		sim.mustExecute(node, c)
 		if commandtest.CountListed(c) != 1 {
 			t.Errorf("operation %d misses a live entry", op)
@@ -325,7 +326,7 @@ func TestExpiry_CommandAcrossGroupsUsesEachGroupsClock(t *testing.T) {
 	for _, kind := range renewableKinds {
 		// The write makes the store estimate the response first, which also reads the key.
 		batch := []command.Command{setnx(otherKey, 1), forKey(kind.read, key)}
-		c := &command.Batch{Header: command.Header{Keyspace: simSpace}, Commands: batch}
+		c := &command.Batch{Header: command.Header{Keyspace: simKeyspace}, Commands: batch}
 		sim.mustExecute(node, c)
 		if !c.Response.Results[1].Found {
 			t.Errorf("a batch expired a live %s", kind.name)

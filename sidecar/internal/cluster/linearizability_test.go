@@ -69,7 +69,7 @@ func (rw *registerWorkload) runClient(node *simNode, client int, seen string) {
 		return
 	}
 	c := registerCall{"get", fmt.Sprint("register", sim.random.IntN(3)), seen}
-	header := command.ForKey(simSpace, []byte(c.key))
+	header := command.ForKey(simKeyspace, []byte(c.key))
 	var cmd command.Command = &command.Get{Header: header}
 	switch sim.random.IntN(3) {
 	case 0:

@@ -42,7 +42,9 @@ func (node *simNode) requireKeyCounts(prefix string, created, existing int) {
 	node.sim.t.Helper()
 	got := make(map[bool]int)
 	for n := range probeKeys {
-		c := &command.Set{Header: command.ForKey(simSpace, fmt.Append(nil, prefix, n)), If: command.IfAbsent}
+		c := &command.Set{
+			Header: command.ForKey(simKeyspace, fmt.Append(nil, prefix, n)), If: command.IfAbsent,
+		}
 		node.sendWithRetry(c, 10, func(r command.Result, err error) {
 			if err == nil {
 				got[r.Applied]++

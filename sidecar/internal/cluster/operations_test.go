@@ -55,8 +55,8 @@ func (o *opWorkload) adjustCommand(c command.Command) {
 	}
 }
 
-// opSpace has its own tenant, so that its flushes and evictions leave other workloads alone.
-var opSpace = command.Keyspace{Tenant: "operations"}
+// opKeyspace has its own tenant, so its flushes and evictions do not affect other workloads.
+var opKeyspace = command.Keyspace{Tenant: "operations"}
 
 const opMemoryLimit = 16 << 10
 
@@ -111,7 +111,7 @@ func (o *opWorkload) buildCommand(op command.Op, key []byte) command.Command {
 	value := fmt.Append(nil, o.random.IntN(100))
 	field := fmt.Append(nil, "field", o.random.IntN(2))
 	return commandtest.New(op, commandtest.Args{
-		"Keyspace": opSpace, "Key": key, "Shard": command.ShardOfKey(key),
+		"Keyspace": opKeyspace, "Key": key, "Shard": command.ShardOfKey(key),
 		"Token": latest.token, "FencingToken": latest.fencingToken, "Revision": latest.revision,
 		"Value": value, "Increment": value, "Delta": 1, "Limit": 1 << 20, "MaxLength": 1 << 20,
 		"Field": field, "Fields": [][]byte{field}, "Pairs": [][]byte{field, value},

@@ -12,7 +12,7 @@ import (
 // bounds, and may differ between replicas. It is the only record of an empty shard.
 var countersRecordKind = func() (kind byte) {
 	s := store.New(store.Limits{})
-	s.Apply(&command.Get{Header: command.Header{Keyspace: simSpace}})
+	s.Apply(&command.Get{Header: command.Header{Keyspace: simKeyspace}})
 	s.Snapshot(0, func(record []byte) { kind = record[0] })
 	return kind
 }()

@@ -21,18 +21,20 @@ func TestServe_ReservesResponseMemory(t *testing.T) {
 	node := sim.nodes[0]
 	value := bytes.Repeat([]byte("v"), 1<<20)
 	node.sendRequest(&command.Set{
-		Header: command.ForKey(simSpace, []byte("k")), Value: value,
+		Header: command.ForKey(simKeyspace, []byte("k")), Value: value,
 	}, func(command.Result, error) {})
 	sim.advance(100)
-	tenants := tenant.NewSet(map[string]tenant.Limits{simSpace.Tenant: {OutputBuffer: 4 << 20}}, nil)
-	memory := &tenants.MustGet(simSpace.Tenant).OutputBuffer
+	tenants := tenant.NewSet(map[string]tenant.Limits{
+		simKeyspace.Tenant: {OutputBuffer: 4 << 20},
+	}, nil)
+	memory := &tenants.MustGet(simKeyspace.Tenant).OutputBuffer
 	ex := NewExecutor(Routing{
 		Engine: node.engine, Wake: func(command.Keyspace, bool, string) {},
 		Reservation: func(name string) tenant.Reservation { return tenants.MustGet(name).NewReservation(0) },
 	})
 	serve := func(op command.Op) (r commandtest.Reply[command.ValueResponse], reserved int64, err error) {
 		c := commandtest.New(op, commandtest.Args{
-			"Keyspace": simSpace, "Key": []byte("k"), "MaxResponseBytes": 2 << 20,
+			"Keyspace": simKeyspace, "Key": []byte("k"), "MaxResponseBytes": 2 << 20,
 		})
 		done := make(chan struct{})
 		ex.Serve(context.Background(), 1<<8, command.AppendRequest([]byte{requestCommand}, c),
@@ -102,7 +104,7 @@ func TestForward_RetriedCommitReportsOutcome(t *testing.T) {
 
 func TestForward_UnknownOperationIsNotExecuted(t *testing.T) {
 	e := newSimulation(t, 1, 1).nodes[0].engine
-	set := &command.Set{Header: command.ForKey(simSpace, []byte("k"))}
+	set := &command.Set{Header: command.ForKey(simKeyspace, []byte("k"))}
 	e.updateRoute(groupOf(command.ShardOfKey(set.Key)), 1<<8, 1)
 	leader := NewExecutor(Routing{Engine: e})
 	calls := 0

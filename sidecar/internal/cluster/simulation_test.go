@@ -173,7 +173,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	}
 	atomicity := &atomicityWorkload{keys: keysInGroup(sim.random.IntN(Groups), 2), stopped: &stopped}
 	sim.mustExecute(sim.randomNode(), &command.Set{
-		Header: command.ForKey(renamedSpace, atomicity.keys[0]), If: command.IfAbsent,
+		Header: command.ForKey(renamedKeyspace, atomicity.keys[0]), If: command.IfAbsent,
 	})
 	durability := &durabilityWorkload{wantExists: make(map[string]bool), stopped: &stopped}
 	for _, node := range sim.nodes {
@@ -221,7 +221,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	violations = slices.Concat(violations, r.verify(), atomicity.violations, expiryViolations())
 	final := make([]int, len(keys))
 	for i, k := range keys {
-		open := &command.SessionOpen{Header: command.ForKey(simSpace, []byte(k.name))}
+		open := &command.SessionOpen{Header: command.ForKey(simKeyspace, []byte(k.name))}
 		sim.randomNode().sendWithRetry(open, 50,
 			func(_ command.Result, err error) {
 				if err != nil {
@@ -356,7 +356,8 @@ func TestLeadershipTransfer_NoUnknownOutcomes(t *testing.T) {
 	var write func(node *simNode, n int)
 	write = func(node *simNode, n int) {
 		node.sendWithRetry(&command.Set{
-			Header: command.ForKey(simSpace, fmt.Append(nil, node.index, n)), If: command.IfAbsent,
+			Header: command.ForKey(simKeyspace, fmt.Append(nil, node.index, n)),
+			If:     command.IfAbsent,
 		}, 500,
 			func(_ command.Result, err error) {
 				if err != nil {
@@ -401,7 +402,7 @@ func TestSlowDisk_DoesNotBlockHealthyNodes(t *testing.T) {
 	served := 0
 	for n := range 200 {
 		sim.nodes[n%2].sendWithRetry(&command.Set{
-			Header: command.ForKey(simSpace, fmt.Append(nil, n)), If: command.IfAbsent,
+			Header: command.ForKey(simKeyspace, fmt.Append(nil, n)), If: command.IfAbsent,
 		}, 50, func(r command.Result, err error) {
 			if err == nil && r.Applied {
 				served++
@@ -421,7 +422,9 @@ func TestDivergence_QuorumIsRebuilt(t *testing.T) {
 	sim.awaitConvergence()
 	leader := sim.nodes[0]
 	for n := range 1000 {
-		leader.sendWithRetry(&command.Set{Header: command.ForKey(simSpace, fmt.Append(nil, n))}, 0,
+		leader.sendWithRetry(&command.Set{
+			Header: command.ForKey(simKeyspace, fmt.Append(nil, n)),
+		}, 0,
 			func(command.Result, error) {})
 	}
 	sim.advance(1000)
@@ -491,7 +494,7 @@ func TestReplication_OneRoundTripPerWrite(t *testing.T) {
 		n++
 		if n <= writes {
 			sim.nodes[0].sendWithRetry(&command.Set{
-				Header: command.ForKey(simSpace, fmt.Append(nil, n)), If: command.IfAbsent,
+				Header: command.ForKey(simKeyspace, fmt.Append(nil, n)), If: command.IfAbsent,
 			}, 0, next)
 		}
 	}

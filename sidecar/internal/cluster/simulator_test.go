@@ -105,7 +105,7 @@ func newSimulation(t testing.TB, seed uint64, nodes int, options ...func(*simula
 		maxDelay: 2, maxResponseDelay: 1,
 		expect: nodes, log: new(strings.Builder), eventCounts: make(map[string]int),
 		effective: make(map[command.Op]int), sweep: (*simNode).sweep,
-		limits: store.Limits{Tenants: map[string]int64{opSpace.Tenant: opMemoryLimit}},
+		limits: store.Limits{Tenants: map[string]int64{opKeyspace.Tenant: opMemoryLimit}},
 	}
 	for _, option := range options {
 		option(sim)

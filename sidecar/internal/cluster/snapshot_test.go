@@ -45,7 +45,9 @@ func (sim *simulation) assertReplicasEqual() {
 func setnx(key []byte, size int) *command.Set {
 	value := make([]byte, size)
 	rand.NewChaCha8([32]byte{}).Read(value)
-	return &command.Set{Header: command.ForKey(simSpace, key), Value: value, If: command.IfAbsent}
+	return &command.Set{
+		Header: command.ForKey(simKeyspace, key), Value: value, If: command.IfAbsent,
+	}
 }
 
 // A leader is partitioned with an uncommitted write. When it returns, the new leader has compacted
@@ -117,7 +119,7 @@ func TestSnapshot_SkipsOlderEntries(t *testing.T) {
 	sim.mustExecute(node, setnx(key, 1))
 	sim.advance(50)
 	node.kill()
-	sim.mustExecute(leader, &command.Delete{Header: command.ForKey(simSpace, key)})
+	sim.mustExecute(leader, &command.Delete{Header: command.ForKey(simKeyspace, key)})
 	sim.advance(200) // drops the packets in flight to the node
 	leader.engine.groups[0].log.compact(0)
 	node.start()
@@ -130,7 +132,7 @@ func TestSnapshot_SkipsOlderEntries(t *testing.T) {
 	for g.incoming != nil {
 		sim.advance(1)
 	}
-	if node.store.Apply(&command.Get{Header: command.ForKey(simSpace, key)}).Found {
+	if node.store.Apply(&command.Get{Header: command.ForKey(simKeyspace, key)}).Found {
 		t.Error("deleted key reappeared")
 	}
 	sim.assertReplicasEqual()

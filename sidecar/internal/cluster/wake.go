@@ -12,14 +12,15 @@ import (
 
 // waitKey identifies a lock or key that a client waits for.
 type waitKey struct {
-	space   command.Keyspace
-	session bool
-	key     string
+	keyspace command.Keyspace
+	session  bool
+	key      string
 }
 
 func waitKeyOf(c command.Command) waitKey {
 	return waitKey{
-		space: c.Head().Keyspace, session: c.Op().Properties().Target == command.Sessions, key: string(c.Head().Key),
+		keyspace: c.Head().Keyspace, session: c.Op().Properties().Target == command.Sessions,
+		key: string(c.Head().Key),
 	}
 }
 
@@ -77,9 +78,9 @@ func appendChangedKeys(keys []waitKey, c command.Command, r command.Result) []wa
 	}
 	switch c := c.(type) {
 	case *command.Flush:
-		keys = append(keys, waitKey{space: c.Keyspace})
+		keys = append(keys, waitKey{keyspace: c.Keyspace})
 	case *command.Rename:
-		keys = append(keys, waitKey{space: c.Keyspace, key: string(c.NewKey)})
+		keys = append(keys, waitKey{keyspace: c.Keyspace, key: string(c.NewKey)})
 	case *command.Batch:
 		for i, result := range c.Response.Results {
 			keys = appendChangedKeys(keys, c.Commands[i], result)
@@ -90,7 +91,7 @@ func appendChangedKeys(keys []waitKey, c command.Command, r command.Result) []wa
 
 func (ex *Executor) wakeLocalWaiters(keys []waitKey) {
 	for _, key := range keys {
-		ex.Wake(key.space, key.session, key.key)
+		ex.Wake(key.keyspace, key.session, key.key)
 	}
 }
 
@@ -125,7 +126,7 @@ func (w *wakeRegistry) popSubscribers(keys []waitKey) map[uint64][]waitKey {
 				continue
 			}
 			for subscribed := range subscribers {
-				if subscribed.space == key.space && !subscribed.session {
+				if subscribed.keyspace == key.keyspace && !subscribed.session {
 					collect(subscribed)
 				}
 			}
@@ -158,7 +159,10 @@ func (ex *Executor) sendWakeups(byNode map[uint64][]waitKey, requester uint64) {
 func appendWakeRequest(b []byte, keys []waitKey) []byte {
 	encoded := make([]wakeKey, len(keys))
 	for i, key := range keys {
-		encoded[i] = wakeKey{Tenant: key.space.Tenant, Bucket: key.space.Bucket, Key: key.key, Session: key.session}
+		encoded[i] = wakeKey{
+			Tenant: key.keyspace.Tenant, Bucket: key.keyspace.Bucket, Key: key.key,
+			Session: key.session,
+		}
 	}
 	return appendMessage(b, &wakeRequest{Keys: encoded})
 }

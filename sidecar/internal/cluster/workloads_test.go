@@ -13,7 +13,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
-var simSpace = command.Keyspace{Tenant: "t"}
+var simKeyspace = command.Keyspace{Tenant: "t"}
 
 // sendRequest models one attempt by the Executor to run c on the last known leader.
 func (node *simNode) sendRequest(c command.Command, done func(command.Result, error)) {
@@ -182,67 +182,67 @@ type lockClient struct {
 	stopped  *bool
 }
 
-func (v *lockClient) scheduleAttempt() {
-	sim := v.node.sim
-	if *v.stopped {
+func (c *lockClient) scheduleAttempt() {
+	sim := c.node.sim
+	if *c.stopped {
 		return
 	}
 	sim.schedule(sim.random.Int64N(150), func() {
-		v.attempts++
-		token := []byte(fmt.Sprintf("%d-%s-%d-%d", v.node.index, v.key.name, v.attempts, sim.now))
+		c.attempts++
+		token := []byte(fmt.Sprintf("%d-%s-%d-%d", c.node.index, c.key.name, c.attempts, sim.now))
 		switch {
-		case v.key.nx:
-			v.acquireWithSetNX(token)
+		case c.key.nx:
+			c.acquireWithSetNX(token)
 		case sim.random.IntN(3) == 0:
-			v.readSession()
+			c.readSession()
 		default:
-			v.openSession(token)
+			c.openSession(token)
 		}
 	})
 }
 
-func (v *lockClient) openSession(token []byte) {
-	sim := v.node.sim
+func (c *lockClient) openSession(token []byte) {
+	sim := c.node.sim
 	attempt := &lockAttempt{calledAt: sim.now}
 	open := &command.SessionOpen{
-		Header: command.ForKey(simSpace, []byte(v.key.name)),
+		Header: command.ForKey(simKeyspace, []byte(c.key.name)),
 		Claim:  command.Claim{Token: token, Lease: simLease * time.Millisecond},
 	}
-	v.node.sendWithRetry(open, 50, func(_ command.Result, err error) {
+	c.node.sendWithRetry(open, 50, func(_ command.Result, err error) {
 		if err != nil || !open.Response.Locked {
-			v.scheduleAttempt()
+			c.scheduleAttempt()
 			return
 		}
-		v.key.attempts = append(v.key.attempts, attempt)
+		c.key.attempts = append(c.key.attempts, attempt)
 		attempt.grantedAt = sim.now
 		attempt.fencingToken = open.Response.FencingToken
 		attempt.read, _ = strconv.Atoi(string(open.Response.Value))
-		sim.schedule(sim.random.Int64N(20), func() { v.commitSession(attempt, token) })
+		sim.schedule(sim.random.Int64N(20), func() { c.commitSession(attempt, token) })
 	})
 }
 
 // readSession reads the session without locking it.
-func (v *lockClient) readSession() {
-	sim := v.node.sim
+func (c *lockClient) readSession() {
+	sim := c.node.sim
 	attempt := &lockAttempt{calledAt: sim.now, readOnly: true}
-	open := &command.SessionOpen{Header: command.ForKey(simSpace, []byte(v.key.name))}
-	v.node.sendWithRetry(open, 50,
+	open := &command.SessionOpen{Header: command.ForKey(simKeyspace, []byte(c.key.name))}
+	c.node.sendWithRetry(open, 50,
 		func(_ command.Result, err error) {
 			if err == nil {
 				attempt.grantedAt = sim.now
 				attempt.read, _ = strconv.Atoi(string(open.Response.Value))
-				v.key.attempts = append(v.key.attempts, attempt)
+				c.key.attempts = append(c.key.attempts, attempt)
 			}
-			v.scheduleAttempt()
+			c.scheduleAttempt()
 		})
 }
 
-func (v *lockClient) commitSession(attempt *lockAttempt, token []byte) {
-	sim := v.node.sim
+func (c *lockClient) commitSession(attempt *lockAttempt, token []byte) {
+	sim := c.node.sim
 	attempt.releasedAt = sim.now
 	attempt.wrote = attempt.read + 1
-	v.node.sendWithRetry(&command.SessionCommit{
-		Header:    command.ForKey(simSpace, []byte(v.key.name)),
+	c.node.sendWithRetry(&command.SessionCommit{
+		Header:    command.ForKey(simKeyspace, []byte(c.key.name)),
 		Guard:     command.Guard{Token: token, FencingToken: attempt.fencingToken},
 		Value:     []byte(strconv.Itoa(attempt.wrote)),
 		TTLMillis: 3_600_000,
@@ -251,32 +251,33 @@ func (v *lockClient) commitSession(attempt *lockAttempt, token []byte) {
 		attempt.finishedAt = sim.now
 		attempt.stored = err == nil && r.Status == command.OK
 		attempt.unknown = errors.Is(err, command.ErrOutcomeUnknown)
-		v.scheduleAttempt()
+		c.scheduleAttempt()
 	})
 }
 
 // acquireWithSetNX locks as Redis clients do: SET NX with a token, released by DELIFEQ.
-func (v *lockClient) acquireWithSetNX(token []byte) {
-	sim := v.node.sim
+func (c *lockClient) acquireWithSetNX(token []byte) {
+	sim := c.node.sim
 	attempt := &lockAttempt{calledAt: sim.now}
-	v.node.sendWithRetry(&command.Set{
-		Header: command.ForKey(simSpace, []byte(v.key.name)),
+	c.node.sendWithRetry(&command.Set{
+		Header: command.ForKey(simKeyspace, []byte(c.key.name)),
 		Expiry: command.Expiry{TTLMillis: simLease},
 		Value:  token,
 		If:     command.IfAbsent,
 	}, 50, func(r command.Result, err error) {
 		if err != nil || !r.Applied {
-			v.scheduleAttempt()
+			c.scheduleAttempt()
 			return
 		}
-		v.key.attempts = append(v.key.attempts, attempt)
+		c.key.attempts = append(c.key.attempts, attempt)
 		attempt.grantedAt = sim.now
 		sim.schedule(sim.random.Int64N(40), func() {
 			attempt.releasedAt = sim.now
-			v.node.sendWithRetry(&command.Delete{
-				Header: command.ForKey(simSpace, []byte(v.key.name)), If: command.IfEqual, Expected: token,
+			c.node.sendWithRetry(&command.Delete{
+				Header: command.ForKey(simKeyspace, []byte(c.key.name)), If: command.IfEqual,
+				Expected: token,
 			}, 50, func(command.Result, error) {
-				v.scheduleAttempt()
+				c.scheduleAttempt()
 			})
 		})
 	})
@@ -284,16 +285,16 @@ func (v *lockClient) acquireWithSetNX(token []byte) {
 
 // verify checks mutual exclusion, fencing token order and durability. final is the counter's value
 // at the end of the history.
-func (k *lockHistory) verify(final int) (violations []string) {
+func (h *lockHistory) verify(final int) (violations []string) {
 	fail := func(format string, args ...any) {
-		violations = append(violations, k.name+": "+fmt.Sprintf(format, args...))
+		violations = append(violations, h.name+": "+fmt.Sprintf(format, args...))
 	}
-	byGrant := slices.Clone(k.attempts)
+	byGrant := slices.Clone(h.attempts)
 	slices.SortFunc(byGrant, func(a, b *lockAttempt) int { return cmp.Compare(a.grantedAt, b.grantedAt) })
-	until := func(v *lockAttempt) int64 {
-		end := v.calledAt + simLease - simLease/20 // allows for clock slewing
-		if v.releasedAt > 0 {
-			end = min(end, v.releasedAt)
+	until := func(a *lockAttempt) int64 {
+		end := a.calledAt + simLease - simLease/20 // allows for clock slewing
+		if a.releasedAt > 0 {
+			end = min(end, a.releasedAt)
 		}
 		return end
 	}
@@ -304,7 +305,7 @@ func (k *lockHistory) verify(final int) (violations []string) {
 			}
 		}
 	}
-	if k.nx {
+	if h.nx {
 		return violations
 	}
 	for _, b := range byGrant {
@@ -342,50 +343,54 @@ type atomicityWorkload struct {
 }
 
 var (
-	flushedSpace = command.Keyspace{Tenant: "t", Bucket: "flushed"}
-	renamedSpace = command.Keyspace{Tenant: "t", Bucket: "renamed"}
+	flushedKeyspace = command.Keyspace{Tenant: "t", Bucket: "flushed"}
+	renamedKeyspace = command.Keyspace{Tenant: "t", Bucket: "renamed"}
 )
 
 // newBatch returns an atomic batch that applies op to both keys.
-func (p *atomicityWorkload) newBatch(op command.Op, space command.Keyspace, value []byte) *command.Batch {
-	c := &command.Batch{Header: command.ForKey(space, p.keys[0]), Atomic: true}
-	for _, key := range p.keys {
+func (w *atomicityWorkload) newBatch(
+	op command.Op, keyspace command.Keyspace, value []byte,
+) *command.Batch {
+	c := &command.Batch{Header: command.ForKey(keyspace, w.keys[0]), Atomic: true}
+	for _, key := range w.keys {
 		c.Commands = append(c.Commands, commandtest.New(op, commandtest.Args{
-			"Keyspace": space, "Key": key, "Value": value,
+			"Keyspace": keyspace, "Key": key, "Value": value,
 		}))
 	}
 	return c
 }
 
-func (p *atomicityWorkload) runClient(node *simNode) {
+func (w *atomicityWorkload) runClient(node *simNode) {
 	sim := node.sim
-	if *p.stopped {
+	if *w.stopped {
 		return
 	}
-	var c command.Command = p.newBatch(command.OpSet, flushedSpace, fmt.Append(nil, sim.now))
+	var c command.Command = w.newBatch(command.OpSet, flushedKeyspace, fmt.Append(nil, sim.now))
 	isAtomic := func() bool { return true }
 	switch n := sim.random.IntN(7); n {
 	case 0, 1:
-		c = &command.Rename{Header: command.ForKey(renamedSpace, p.keys[n]), NewKey: p.keys[1-n]}
+		c = &command.Rename{Header: command.ForKey(renamedKeyspace, w.keys[n]), NewKey: w.keys[1-n]}
 	case 2:
 		c = &command.Flush{
-			Header: command.Header{Keyspace: flushedSpace, Key: p.keys[0], Only: new(command.ShardsOf(c))},
+			Header: command.Header{
+				Keyspace: flushedKeyspace, Key: w.keys[0], Only: new(command.ShardsOf(c)),
+			},
 		}
 	case 3:
-		read := p.newBatch(command.OpGet, flushedSpace, nil)
+		read := w.newBatch(command.OpGet, flushedKeyspace, nil)
 		c = read
 		isAtomic = func() bool { return commandtest.Value(read.Commands[0]) == commandtest.Value(read.Commands[1]) }
 	case 4:
-		read := p.newBatch(command.OpGet, renamedSpace, nil)
+		read := w.newBatch(command.OpGet, renamedKeyspace, nil)
 		c = read
 		isAtomic = func() bool { return read.Response.Results[0].Found != read.Response.Results[1].Found }
 	}
 	node.sendWithRetry(c, 50, func(_ command.Result, err error) {
 		if err == nil && !isAtomic() {
-			p.violations = append(p.violations,
+			w.violations = append(w.violations,
 				fmt.Sprintf("%d: partially applied command observed in bucket %s", sim.now, c.Head().Keyspace.Bucket))
 		}
-		sim.schedule(sim.random.Int64N(300), func() { p.runClient(node) })
+		sim.schedule(sim.random.Int64N(300), func() { w.runClient(node) })
 	})
 }
 
@@ -397,42 +402,44 @@ type durabilityWorkload struct {
 	stopped    *bool
 }
 
-func (l *durabilityWorkload) runClient(node *simNode) {
-	if *l.stopped {
+func (w *durabilityWorkload) runClient(node *simNode) {
+	if *w.stopped {
 		return
 	}
-	l.written++
-	key := fmt.Append(nil, "once", l.written)
+	w.written++
+	key := fmt.Append(nil, "once", w.written)
 	node.sendWithRetry(&command.Set{
-		Header: command.ForKey(simSpace, key), If: command.IfAbsent,
+		Header: command.ForKey(simKeyspace, key), If: command.IfAbsent,
 	}, 0, func(r command.Result, err error) {
 		switch {
 		case err != nil || !r.Applied:
 		case node.sim.random.IntN(2) == 0:
-			l.wantExists[string(key)] = true
+			w.wantExists[string(key)] = true
 		default:
 			node.sim.schedule(node.sim.random.Int64N(3000), func() {
 				node.sim.randomNode().sendRequest(&command.Delete{
-					Header: command.ForKey(simSpace, key),
+					Header: command.ForKey(simKeyspace, key),
 				}, func(_ command.Result, err error) {
 					if err == nil {
-						l.wantExists[string(key)] = false
+						w.wantExists[string(key)] = false
 					}
 				})
 			})
 		}
 	})
-	node.sim.schedule(node.sim.random.Int64N(60), func() { l.runClient(node) })
+	node.sim.schedule(node.sim.random.Int64N(60), func() { w.runClient(node) })
 }
 
 // verify checks every key on every replica of its group.
-func (l *durabilityWorkload) verify(sim *simulation) (violations []string) {
-	for name, exists := range l.wantExists {
+func (w *durabilityWorkload) verify(sim *simulation) (violations []string) {
+	for name, exists := range w.wantExists {
 		key := []byte(name)
 		n := groupOf(command.ShardOfKey(key))
 		for _, node := range sim.nodes {
 			if node.engine != nil && node.engine.groups[n].isConfigured() &&
-				node.store.Apply(&command.Get{Header: command.ForKey(simSpace, key)}).Found != exists {
+				node.store.Apply(&command.Get{
+					Header: command.ForKey(simKeyspace, key),
+				}).Found != exists {
 				violations = append(violations,
 					fmt.Sprintf("node %d lost a write to %s in group %d", node.index, key, n))
 			}

@@ -61,10 +61,10 @@ func (c *Batch) refine(p Properties) Properties {
 	p.Mutates = false
 	p.Durability = Preferred
 	for _, member := range c.Commands {
-		of := PropertiesOf(member)
-		p.Mutates = p.Mutates || of.Mutates
-		p.ReturnsValue = p.ReturnsValue || of.ReturnsValue
-		p.Durability = min(p.Durability, of.Durability)
+		props := PropertiesOf(member)
+		p.Mutates = p.Mutates || props.Mutates
+		p.ReturnsValue = p.ReturnsValue || props.ReturnsValue
+		p.Durability = min(p.Durability, props.Durability)
 	}
 	p.Idempotent = !p.Mutates
 	return p

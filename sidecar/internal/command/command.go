@@ -24,7 +24,7 @@ type Header struct {
 	Now int64 `cbor:"-"`
 	// Clock, if set, refreshes Now once a shard is locked. The store manages it.
 	Clock ShardClock `cbor:"-"`
-	// Yield, if set, is called periodically by a long-running command while it holds no shard. If
+	// Yield, if set, is called periodically by a long-running command while no shard is locked. If
 	// it returns false, the command stops with an incomplete response.
 	Yield func() bool `cbor:"-"`
 }
@@ -87,8 +87,8 @@ func Clone[C Command](c C) C {
 	return clone.(C)
 }
 
-// A request type implements these optional interfaces for whatever depends on its arguments or its
-// response, and therefore cannot be stated in the operation table.
+// A request type implements these optional interfaces for behavior that depends on its arguments or
+// response, and therefore cannot be declared in the operation table.
 type (
 	refiner   interface{ refine(Properties) Properties } // see PropertiesOf
 	validator interface{ valid() bool }                  // see DecodeRequest
@@ -131,9 +131,9 @@ func Unblocks(c Command, r Result) bool {
 	return r.Applied && c.Op().Properties().ReleasesLock
 }
 
-// IsConclusive reports whether the result of a retry holds regardless of an earlier attempt whose
-// outcome is unknown. For example, Busy does not, because a delayed attempt may still acquire the
-// lock. Neither does a refusal that the earlier attempt may have caused.
+// IsConclusive reports whether the result of a retry is definitive even though an earlier attempt
+// has an unknown outcome. For example, Busy is not, because a delayed attempt may still acquire the
+// lock. Neither is a rejection that the earlier attempt may have caused.
 func IsConclusive(c Command, r Result) bool {
 	if x, ok := c.(concluder); ok {
 		return x.conclusive(r)

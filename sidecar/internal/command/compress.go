@@ -7,7 +7,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// minCompressedLength is the length in bytes from which values are compressed.
+// minCompressedLength is the compression threshold in bytes.
 const minCompressedLength = 1 << 10
 
 // All stores share an encoder and a decoder, because they are expensive to create.
@@ -38,7 +38,7 @@ func Compress(b []byte) []byte {
 	return append([]byte(nil), compressed...) // without spare capacity
 }
 
-// decompress appends the plain bytes of compressed to b.
+// decompress appends the decoded contents of compressed to b.
 func decompress(b, compressed []byte) []byte {
 	out, err := zstdDecoder().DecodeAll(compressed, b)
 	if err != nil {

@@ -37,7 +37,7 @@ type ScanResponse struct {
 	Cursor uint64   `cbor:"2,keyasint,omitzero"` // 0 ends the iteration
 }
 
-// merge leaves the keys beyond the lowest cursor to the next call. A cursor is a position among
+// merge defers keys at or beyond the lowest cursor to the next call. A cursor is a position among
 // all keys, so leaders may change during an iteration.
 func (c *Scan) merge(parts []Command) {
 	r := &c.Response

@@ -2,7 +2,7 @@ package command
 
 import "time"
 
-// ClientInfo describes a client in logs and listings. It does not affect the store's decisions.
+// ClientInfo describes a client in logs and listings. It does not affect command execution.
 type ClientInfo struct {
 	PID        int    `cbor:"1,keyasint,omitzero"` // as reported by the kernel
 	SAPI       string `cbor:"2,keyasint,omitzero"` // PHP SAPI or program name
@@ -33,7 +33,8 @@ func (c *Claim) LockClaim() *Claim { return c }
 // Grant is the response to a Claim.
 type Grant struct {
 	FencingToken uint64 `cbor:"1,keyasint,omitzero"`
-	// Holder blocks a Busy request. It is nil if only the wait queue does.
+	// Holder is the conflicting holder if the status is Busy, or nil if the request is blocked only
+	// by earlier waiters.
 	Holder *Holder `cbor:"2,keyasint,omitzero"`
 	// Reacquired reports that the token already held the named lock.
 	Reacquired bool `cbor:"3,keyasint,omitzero"`

@@ -146,7 +146,7 @@ type Properties struct {
 	Flushes bool
 }
 
-// Target is the kind of entry on which an operation acts. Each kind has its own keys.
+// Target is the kind of entry on which an operation acts. Each kind has a separate key namespace.
 type Target uint8
 
 // The targets.
@@ -187,7 +187,7 @@ const (
 type Ack uint8
 
 const (
-	// AckQuorum waits until a quorum has the mutation.
+	// AckQuorum waits until the mutation is replicated to a quorum.
 	AckQuorum Ack = iota
 	// AckLeader responds immediately and replicates asynchronously.
 	AckLeader

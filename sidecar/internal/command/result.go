@@ -16,7 +16,7 @@ type Reason uint8
 // The reasons. Their numbers are sent between nodes, so new ones must be appended.
 const (
 	NoReason         Reason = iota
-	Superseded              // another client has acquired the lock since
+	Superseded              // another client has since acquired the lock
 	Destroyed               // the session was destroyed after it was read
 	TokenExpired            // the store no longer knows whether the grant was superseded
 	NotHolder               // the token does not hold the lock
@@ -59,7 +59,7 @@ type Result struct {
 	Reason Reason `cbor:"3,keyasint,omitzero"`
 	// Found reports that the command found its entry.
 	Found bool `cbor:"4,keyasint,omitzero"`
-	// Applied reports that a write that can be skipped, for example by a condition, was performed.
+	// Applied reports that a write was performed rather than skipped, for example by a condition.
 	Applied bool `cbor:"5,keyasint,omitzero"`
 	// Changed reports that the store emitted a record, other than for expiry or eviction.
 	Changed bool `cbor:"6,keyasint,omitzero"`

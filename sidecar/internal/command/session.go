@@ -30,7 +30,7 @@ type SessionOpenResponse struct {
 	Locked    bool   `cbor:"4,keyasint,omitzero"` // the lock was granted
 	Revision  uint64 `cbor:"5,keyasint,omitzero"` // for the client's next commit
 	Mergeable bool   `cbor:"6,keyasint,omitzero"` // the data was written in merge mode
-	Replaced  bool   `cbor:"7,keyasint,omitzero"` // the visitor has just been given a new ID
+	Replaced  bool   `cbor:"7,keyasint,omitzero"` // the ID was recently regenerated
 	// Ended reports that the session was just replaced, or was destroyed while the client waited
 	// for its lock. No lock is granted, and every commit with the returned fencing token fails.
 	Ended bool `cbor:"8,keyasint,omitzero"`
@@ -303,7 +303,7 @@ func (*EndSessions) Op() Op { return OpEndSessions }
 func (c *EndSessions) merge(parts []Command) { c.Response = sumCounts(parts) }
 
 // UnlockSession is SessionForceRelease by Handle, and counts the revoked leases. Waiters are not
-// notified; they find the lock at their next poll.
+// notified; they detect the release at their next poll.
 type UnlockSession struct {
 	Header                 `cbor:"1,keyasint,omitzero"`
 	Returns[CountResponse] `cbor:"-"`

@@ -107,7 +107,7 @@ type GetDelete struct {
 // Op implements Command.
 func (*GetDelete) Op() Op { return OpGetDelete }
 
-// Expire sets or removes a value's expiry. A value that fails a condition is not Found.
+// Expire sets or removes a value's expiry. Result.Found is false if a condition fails.
 type Expire struct {
 	Header                 `cbor:"1,keyasint,omitzero"`
 	Returns[ValueResponse] `cbor:"-"`

@@ -108,20 +108,22 @@ func Repair(dir string, keys *Keys) (actions []string, err error) {
 	return actions, d.sync()
 }
 
-func (c fileSet) checkRepairable(d *CorruptionError) error {
+func (c fileSet) checkRepairable(corruption *CorruptionError) error {
 	const hint = "restore the directory from a backup, or move it aside to start empty"
-	if errors.Is(d, errMissingSnapshot) {
-		return fmt.Errorf("%s is missing, which cannot be repaired: put it back, %s", d.File, hint)
+	if errors.Is(corruption, errMissingSnapshot) {
+		return fmt.Errorf("%s is missing, which cannot be repaired: put it back, %s",
+			corruption.File, hint)
 	}
-	if n := len(c.snapshots); n > 0 && d.File == c.path(snapshotPrefix, c.snapshots[n-1]) {
-		return fmt.Errorf("%s is a corrupt snapshot, which cannot be repaired: %s", d.File, hint)
+	if n := len(c.snapshots); n > 0 && corruption.File == c.path(snapshotPrefix, c.snapshots[n-1]) {
+		return fmt.Errorf("%s is a corrupt snapshot, which cannot be repaired: %s", corruption.File,
+			hint)
 	}
 	return nil
 }
 
 // truncateAt moves the corruption and everything after it out of the segments.
-func (c fileSet) truncateAt(d *CorruptionError) (actions []string, err error) {
-	corruptName := filepath.Base(d.File)
+func (c fileSet) truncateAt(corruption *CorruptionError) (actions []string, err error) {
+	corruptName := filepath.Base(corruption.File)
 	for _, n := range c.segments {
 		name := fileName(segmentPrefix, n)
 		if name < corruptName {
@@ -129,10 +131,10 @@ func (c fileSet) truncateAt(d *CorruptionError) (actions []string, err error) {
 		}
 		lost := c.dir.uniqueName(name + ".lost")
 		action := fmt.Sprintf("%s was moved to %s", c.dir.path(name), c.dir.path(lost))
-		if name == corruptName && d.Offset >= headerSize {
+		if name == corruptName && corruption.Offset >= headerSize {
 			action = fmt.Sprintf("%s was truncated to %d bytes; the remainder was saved as %s",
-				d.File, d.Offset, c.dir.path(lost))
-			err = c.dir.splitFile(name, lost, d.Offset)
+				corruption.File, corruption.Offset, c.dir.path(lost))
+			err = c.dir.splitFile(name, lost, corruption.Offset)
 		} else {
 			err = c.dir.Rename(name, lost)
 		}
@@ -154,7 +156,8 @@ func (c fileSet) truncateAt(d *CorruptionError) (actions []string, err error) {
 		return actions, err
 	}
 	_, err = f.Write(newHeader(number, nil).encode(segmentMagic))
-	return append(actions, d.File+" was recreated as an empty segment"), errors.Join(err, f.Sync(), f.Close())
+	return append(actions, corruption.File+" was recreated as an empty segment"),
+		errors.Join(err, f.Sync(), f.Close())
 }
 
 // uniqueName returns name, with a numeric suffix if that file exists.

@@ -144,8 +144,9 @@ func TestOpen_DetectsMissingFiles(t *testing.T) {
 		if report, err := Check(dir, nil); err != nil || report.Corruption == nil || filepath.Base(report.Corruption.File) != name {
 			t.Errorf("%s: Check() = %+v, %v", name, report, err)
 		}
-		var d *CorruptionError
-		if err := openError(Config{Dir: dir, PersistValues: true}); !errors.As(err, &d) || !strings.Contains(err.Error(), name) {
+		var corruption *CorruptionError
+		if err := openError(Config{Dir: dir, PersistValues: true}); !errors.As(err, &corruption) ||
+			!strings.Contains(err.Error(), name) {
 			t.Errorf("%s: Open() = %v", name, err)
 		}
 		before, _ := os.ReadDir(dir)
@@ -194,14 +195,16 @@ func TestOpen_DetectsLossOfSyncedData(t *testing.T) {
 			check.Must(t, stop(j))
 			path := filepath.Join(cfg.Dir, fileName(segmentPrefix, 1))
 			writeFile(t, path, corrupt(readFile(t, path), record))
-			var d *CorruptionError
+			var corruption *CorruptionError
 			err := openError(Config{Dir: cfg.Dir, PersistValues: true})
-			if !errors.As(err, &d) || d.File != path || !strings.Contains(err.Error(), "had been synced") {
+			if !errors.As(err, &corruption) || corruption.File != path ||
+				!strings.Contains(err.Error(), "had been synced") {
 				t.Errorf("%s, %s: Open() = %v", shutdown, scenario, err)
 				continue
 			}
 			report, err := Check(cfg.Dir, nil)
-			if err != nil || report.Corruption == nil || report.Corruption.Error() != d.Error() {
+			if err != nil || report.Corruption == nil ||
+				report.Corruption.Error() != corruption.Error() {
 				t.Errorf("%s, %s: Check() = %+v, %v", shutdown, scenario, report, err)
 			}
 			if actions, err := Repair(cfg.Dir, nil); err != nil || len(actions) == 0 {

@@ -232,9 +232,9 @@ func (j *Journal) load() error {
 
 // quarantine renames all journal files so that they are never replayed. It goes from oldest to
 // newest, so an interrupted run leaves a detectable gap rather than a valid but stale journal.
-func (j *Journal) quarantine(c fileSet, d *CorruptionError) error {
+func (j *Journal) quarantine(c fileSet, corruption *CorruptionError) error {
 	j.cfg.Log.Error("journal is corrupt, recovering from other replicas; check the disk and delete the *.lost files",
-		"file", d.File, "offset", d.Offset, "error", d.Err)
+		"file", corruption.File, "offset", corruption.Offset, "error", corruption.Err)
 	var names []string
 	for _, n := range c.snapshots {
 		names = append(names, fileName(snapshotPrefix, n))

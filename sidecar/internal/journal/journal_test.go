@@ -203,7 +203,7 @@ func TestOpen_RecoversPrefixOrReportsCorruption(t *testing.T) {
 		scenario := corruptRandomFile(t, dir, rnd)
 		log, lines := check.NewLog()
 		s, j, err := tryOpen(Config{Dir: dir, PersistValues: true, Log: log})
-		var d *CorruptionError
+		var corruption *CorruptionError
 		switch {
 		case err == nil:
 			recoveries++
@@ -213,7 +213,7 @@ func TestOpen_RecoversPrefixOrReportsCorruption(t *testing.T) {
 			}
 			crash(j)
 			continue
-		case !errors.As(err, &d) || d.File == "":
+		case !errors.As(err, &corruption) || corruption.File == "":
 			t.Fatalf("%s: error has no location: %v", scenario, err)
 		}
 		rejections++

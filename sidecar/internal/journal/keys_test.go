@@ -97,8 +97,10 @@ func TestEncryption_MissingKeyIsNotCorruption(t *testing.T) {
 		other := cfg
 		other.Keys = k
 		err := openError(other)
-		var d *CorruptionError
-		if !errors.Is(err, ErrMissingKey) || errors.As(err, &d) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), cfg.Keys.currentID().String()) {
+		var corruption *CorruptionError
+		if !errors.Is(err, ErrMissingKey) || errors.As(err, &corruption) ||
+			!strings.Contains(err.Error(), want) ||
+			!strings.Contains(err.Error(), cfg.Keys.currentID().String()) {
 			t.Errorf("open: %v", err)
 		}
 		if _, err := Check(cfg.Dir, k); !errors.Is(err, ErrMissingKey) {

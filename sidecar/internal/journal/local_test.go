@@ -11,7 +11,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-var space = command.Keyspace{Tenant: "t"}
+var testKeyspace = command.Keyspace{Tenant: "t"}
 
 // fakePersister counts commits and returns the configured errors.
 type fakePersister struct {
@@ -35,7 +35,9 @@ func TestLocal_CommitsBeforeResponding(t *testing.T) {
 		op          command.Op
 		wantCommits int
 	}{{command.OpLockAcquire, 1}, {command.OpLockInspect, 1}, {command.OpLockRelease, 2}} {
-		_, err := local.Do(t.Context(), commandtest.New(c.op, commandtest.Args{"Keyspace": space, "Key": []byte("k"), "Token": []byte("t")}))
+		_, err := local.Do(t.Context(), commandtest.New(c.op, commandtest.Args{
+			"Keyspace": testKeyspace, "Key": []byte("k"), "Token": []byte("t"),
+		}))
 		if err != nil || persister.commits != c.wantCommits {
 			t.Errorf("%v: err = %v, commits = %d, want %d", c.op, err, persister.commits, c.wantCommits)
 		}
@@ -76,7 +78,7 @@ func TestLocal_AppliesDurabilityPolicyOnFullDisk(t *testing.T) {
 			s.OnChange(func([]byte) {})
 			local := NewLocal(s, func() int64 { return 1_000_000 }, persister)
 			do := func(c command.Command) (command.Result, error) {
-				c.Head().Keyspace = space
+				c.Head().Keyspace = testKeyspace
 				c.Head().Key = []byte("k")
 				return local.Do(t.Context(), c)
 			}
@@ -115,7 +117,7 @@ func TestSweepAll_VisitsEveryShard(t *testing.T) {
 	local := NewLocal(store.New(store.Limits{}), func() int64 { return now }, nil)
 	for i := range 2000 {
 		_, err := local.Do(t.Context(), &command.Set{
-			Header: command.ForKey(space, fmt.Appendf(nil, "%d", i)),
+			Header: command.ForKey(testKeyspace, fmt.Appendf(nil, "%d", i)),
 			Expiry: command.Expiry{TTLMillis: 10},
 		})
 		if err != nil {
@@ -134,7 +136,11 @@ func TestSweepAll_VisitsEveryShard(t *testing.T) {
 func TestLocal_ServesReadOnlyBatchOnFullDisk(t *testing.T) {
 	persister := &fakePersister{ready: errors.New("the disk is full")}
 	local := NewLocal(store.New(store.Limits{}), func() int64 { return 1 }, persister)
-	batch := &command.Batch{Commands: []command.Command{&command.Get{Header: command.ForKey(space, []byte("k"))}}}
+	batch := &command.Batch{
+		Commands: []command.Command{
+			&command.Get{Header: command.ForKey(testKeyspace, []byte("k"))},
+		},
+	}
 	if r, err := local.Do(t.Context(), batch); err != nil || !r.Applied {
 		t.Errorf("got %+v, %v", r, err)
 	}

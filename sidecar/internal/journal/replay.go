@@ -23,16 +23,17 @@ type CorruptionError struct {
 	Err    error
 }
 
-func (d *CorruptionError) Error() string {
-	if errors.Is(d.Err, errMissingSnapshot) {
-		return fmt.Sprintf("%s: %v; put it back, or restore the directory from a backup", d.File, d.Err)
+func (e *CorruptionError) Error() string {
+	if errors.Is(e.Err, errMissingSnapshot) {
+		return fmt.Sprintf("%s: %v; put it back, or restore the directory from a backup", e.File,
+			e.Err)
 	}
 	return fmt.Sprintf("%s, offset %d: %v; for details, run: coatcheck journal check %s; "+
 		"to discard everything from this offset on, run: coatcheck journal repair %s",
-		d.File, d.Offset, d.Err, filepath.Dir(d.File), filepath.Dir(d.File))
+		e.File, e.Offset, e.Err, filepath.Dir(e.File), filepath.Dir(e.File))
 }
 
-func (d *CorruptionError) Unwrap() error { return d.Err }
+func (e *CorruptionError) Unwrap() error { return e.Err }
 
 const (
 	segmentPrefix  = "journal-"
@@ -170,8 +171,8 @@ func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (r re
 		r.number, r.last = number, s
 		r.addFile(s, c.keys)
 	}
-	if d := c.checkWatermark(r); d != nil {
-		return r, d
+	if corruption := c.checkWatermark(r); corruption != nil {
+		return r, corruption
 	}
 	return r, nil
 }
@@ -249,16 +250,16 @@ func (c fileSet) replayFile(prefix, magic string, number uint64, pool *replayPoo
 // otherwise. A crash leaves either an invalid tail with no valid frame after it, or a new file
 // that is all zeros or shorter than a header.
 func (c fileSet) classifyTornWrite(s *scanner, err error) (*CorruptionError, error) {
-	var d *CorruptionError
-	if !errors.As(err, &d) || !errors.Is(err, errCorrupt) {
+	var corruption *CorruptionError
+	if !errors.As(err, &corruption) || !errors.Is(err, errCorrupt) {
 		return nil, err
 	}
-	f, openErr := c.dir.open(filepath.Base(d.File), os.O_RDONLY)
+	f, openErr := c.dir.open(filepath.Base(corruption.File), os.O_RDONLY)
 	if openErr != nil {
 		return nil, err
 	}
 	defer f.Close()
-	rest, readErr := io.ReadAll(io.NewSectionReader(f, d.Offset, s.size-d.Offset))
+	rest, readErr := io.ReadAll(io.NewSectionReader(f, corruption.Offset, s.size-corruption.Offset))
 	if readErr != nil {
 		return nil, err
 	}
@@ -266,10 +267,10 @@ func (c fileSet) classifyTornWrite(s *scanner, err error) (*CorruptionError, err
 		if len(rest) >= headerSize && len(bytes.Trim(rest, "\x00")) > 0 {
 			return nil, err
 		}
-		return d, nil
+		return corruption, nil
 	}
 	if s.codec.containsFrame(rest[min(1, len(rest)):]) {
 		return nil, err
 	}
-	return d, nil
+	return corruption, nil
 }

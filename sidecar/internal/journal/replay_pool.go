@@ -76,11 +76,11 @@ func (r *replayPool) runWorker(work <-chan batch) {
 	}
 }
 
-func (r *replayPool) recordFailure(d *CorruptionError) {
+func (r *replayPool) recordFailure(corruption *CorruptionError) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.failed == nil || d.Offset < r.failed.Offset {
-		r.failed = d
+	if r.failed == nil || corruption.Offset < r.failed.Offset {
+		r.failed = corruption
 	}
 }
 

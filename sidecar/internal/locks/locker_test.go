@@ -91,8 +91,8 @@ func (f *fixture) Do(ctx context.Context, c command.Command) (command.Result, er
 	hook := f.hook
 	f.mu.Unlock()
 	if hook != nil {
-		if a, handled := hook(ctx, c); handled {
-			return a.r, a.err
+		if stub, handled := hook(ctx, c); handled {
+			return stub.r, stub.err
 		}
 	}
 	return f.local.Do(ctx, c)
@@ -112,9 +112,9 @@ func (f *fixture) elapsed() time.Duration { return time.Since(f.start) }
 func (f *fixture) callTimes(op command.Op, token string) (times []time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, a := range f.calls {
-		if a.op == op && a.token == token {
-			times = append(times, a.at)
+	for _, call := range f.calls {
+		if call.op == op && call.token == token {
+			times = append(times, call.at)
 		}
 	}
 	return times
@@ -291,8 +291,8 @@ func TestWait_LongQueueServesAllWaiters(t *testing.T) {
 				if i%10 == 3 {
 					time.AfterFunc(time.Second, cancel)
 				}
-				token := session(fmt.Sprint(i))
-				r, err := c.Wait(ctx, token, time.Minute)
+				open := session(fmt.Sprint(i))
+				r, err := c.Wait(ctx, open, time.Minute)
 				switch {
 				case errors.Is(err, context.Canceled):
 					canceled.Add(1)
@@ -300,7 +300,7 @@ func TestWait_LongQueueServesAllWaiters(t *testing.T) {
 					t.Errorf("waiter %d: %+v, %v", i, r, err)
 				default:
 					counter++
-					c.Do(f.ctx, release(token))
+					c.Do(f.ctx, release(open))
 				}
 			})
 		}

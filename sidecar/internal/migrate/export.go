@@ -9,9 +9,9 @@ import (
 )
 
 // Sessions iterates over the unexpired sessions in a keyspace.
-func Sessions(from *store.Store, space command.Keyspace) iter.Seq[Session] {
+func Sessions(from *store.Store, keyspace command.Keyspace) iter.Seq[Session] {
 	return func(yield func(Session) bool) {
-		for _, s := range from.ExportSessions(space, time.Now().UnixMilli()) {
+		for _, s := range from.ExportSessions(keyspace, time.Now().UnixMilli()) {
 			if !yield(Session{s.ID, s.Data, time.UnixMilli(s.ExpiresAt)}) {
 				return
 			}

@@ -12,7 +12,7 @@ func (sh *shard) checkWrite(sess *session, g *command.Guard, now int64) command.
 	if reason := sh.checkFencingToken(sess, g, now); reason != command.NoReason {
 		return reason
 	}
-	// Tombstones expire, and an expired session cannot be ended. A client without a lock must
+	// Tombstones expire, and an expired session cannot be revoked. A client without a lock must
 	// therefore not recreate the session that it read.
 	if len(g.Token) == 0 && g.Revision != 0 && !sess.exists(now) {
 		return command.Destroyed
@@ -64,8 +64,8 @@ func (sh *shard) commitSession(sess *session, c *command.SessionCommit) command.
 func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.Result {
 	exists := sess.exists(c.Now)
 	storesData := !c.Touch || !exists
-	if need := sess.growth(c, storesData); !c.IgnoreLimits && !sh.fits(need) {
-		return sh.outOfMemory(need)
+	if delta := sess.growth(c, storesData); !c.IgnoreLimits && !sh.fits(delta) {
+		return sh.outOfMemory(delta)
 	}
 	sess = sh.ensureSession(sess, &c.Header)
 	ttl := c.TTLMillis
@@ -103,24 +103,24 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 
 // growth returns how much more memory the session needs after the commit. sess may be nil.
 func (sess *session) growth(c *command.SessionCommit, storesData bool) int64 {
-	var oldLabel, need int64
+	var oldLabel, delta int64
 	if sess != nil {
 		oldLabel = labelCost(len(sess.labelText()))
 	}
 	if c.Label != nil {
-		need = labelCost(len(c.Label)) - oldLabel
+		delta = labelCost(len(c.Label)) - oldLabel
 	}
 	switch {
 	case !storesData:
-		return need
+		return delta
 	case sess == nil:
-		return need + sessionCost(len(c.Key), len(c.Value))
+		return delta + sessionCost(len(c.Key), len(c.Value))
 	}
-	return need + int64(len(c.Value)-cap(sess.data))
+	return delta + int64(len(c.Value)-cap(sess.data))
 }
 
 // mergeAndCommit completes a commit that found a concurrent write. The merge runs outside the
-// shard's mutex, so it is repeated if the session changes in the meantime.
+// shard's mutex, so it is retried if the session changes concurrently.
 func (s *Store) mergeAndCommit(c *command.SessionCommit) command.Result {
 	stored := c.Response.Concurrent
 	c.Response.Concurrent = nil

@@ -9,9 +9,9 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// replacedGrace is how long an ID counts as just replaced. It covers requests that the browser sent
-// before it received the new cookie. A browser that never receives the new cookie cannot store a
-// session for this long.
+// replacedGrace is the grace period after a session ID is replaced. It covers requests that the
+// browser sent before it received the new cookie. A browser that never receives the new cookie
+// cannot store a session for this long.
 const replacedGrace = 10 * time.Second
 
 // replacement records that a session continues under a new ID.
@@ -27,7 +27,7 @@ func (sess *session) inGracePeriod(now int64) bool {
 	return sess != nil && sess.replaced != nil && now < sess.replaced.graceEnd
 }
 
-// isEndedFor reports whether an open must get an empty, unwritable session. Treating the ID as
+// isEndedFor reports whether c must return an empty, read-only session. Treating the ID as
 // unknown would make PHP issue a new cookie, which would overwrite the cookie of a concurrent
 // login. sess may be nil.
 func (sess *session) isEndedFor(c *command.SessionOpen) bool {

@@ -100,7 +100,7 @@ func (sh *shard) checkWatch(v *value, c *command.CheckWatch) command.Result {
 	return command.Result{}
 }
 
-// checkWatches reports whether every OpCheckWatch of a batch passes. The caller holds the shards.
+// checkWatches reports whether every OpCheckWatch of a batch passes. The shards must be locked.
 func (s *Store) checkWatches(batch []command.Command) bool {
 	for _, c := range batch {
 		check, ok := c.(*command.CheckWatch)

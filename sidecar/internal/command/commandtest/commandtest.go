@@ -24,10 +24,10 @@ func Run[R any](execute func(command.Command) command.Result, c command.Returnin
 // Args are request fields by name, for tests that range over operations.
 type Args map[string]any
 
-// New returns a request with those of the arguments that the operation accepts.
+// New returns a request populated from args, ignoring fields that the operation lacks.
 func New(op command.Op, args Args) command.Command { return Set(op.New(), args) }
 
-// Set assigns those of the arguments that c accepts, and returns c. It panics if no operation
+// Set assigns args to the matching fields of c and returns c. It panics if no operation
 // accepts an argument, so that renaming a field cannot silently weaken a test.
 func Set(c command.Command, args Args) command.Command {
 	request := reflect.ValueOf(c).Elem()

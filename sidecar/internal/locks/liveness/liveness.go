@@ -6,7 +6,7 @@
 // During the handshake the daemon passes each client an ID and a descriptor of a file in the data
 // directory. While the client may hold bound locks, it keeps a read lock on the byte whose offset
 // is its ID. The kernel releases that lock when the process exits. The journal records the ID with
-// each bound lock, so the next daemon can probe the byte.
+// each bound lock, so a restarted daemon can probe the byte.
 //
 // Clients need no access to the data directory, and may be in other PID or mount namespaces.
 //

@@ -1,5 +1,5 @@
-// Package gate limits how many requests of one session are in PHP at a time. The rest queue in the
-// web server, where they do not occupy php-fpm workers.
+// Package gate limits the number of concurrent PHP requests per session. Excess requests queue in
+// the web server, where they do not occupy php-fpm workers.
 //
 // A web server requests a ticket before it passes a request to PHP. A ticket has three states:
 //

@@ -5,8 +5,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// commitOverhead is how much larger than its data a session.commit may be. A merged session above
-// the remainder of a frame could be read but never written again.
+// commitOverhead is the frame space reserved for the fields of session.commit other than the data.
+// A merged session larger than MaxFrame-commitOverhead could be read but not written back.
 const commitOverhead = 8 << 10
 
 var conflictPolicies = map[string]command.ConflictPolicy{
@@ -41,7 +41,7 @@ func sessionCommit(c *conn, req wire.SessionCommitRequest, w *wire.Writer) error
 
 func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCommit, error) {
 	header, err := c.sessionHeader(req.SessionRef)
-	policy, isPolicy := conflictPolicies[string(req.OnConflict)]
+	policy, validPolicy := conflictPolicies[string(req.OnConflict)]
 	switch {
 	case err != nil:
 		return nil, err
@@ -49,7 +49,7 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		return nil, c.invalidRequest("data or touch is required")
 	case req.TTLMillis < 1:
 		return nil, c.invalidRequest("ttl_ms is %d; it must be at least 1", req.TTLMillis)
-	case !isPolicy:
+	case !validPolicy:
 		return nil, c.invalidRequest("on_conflict is %q; it must be overwrite, reject or merge", req.OnConflict)
 	}
 	cmd := &c.reused.commit

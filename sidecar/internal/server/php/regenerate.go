@@ -16,8 +16,8 @@ import (
 const (
 	// maxCopyAttempts bounds how often a regeneration restarts because of concurrent writes.
 	maxCopyAttempts = 32
-	// A regeneration may exceed the memory limit by 1/memoryReserveDivisor, because it needs a
-	// second copy of the session for a moment and logins and logouts depend on it.
+	// A regeneration may exceed the memory limit by 1/memoryReserveDivisor, because it briefly
+	// needs a second copy of the session, and logins and logouts depend on it.
 	memoryReserveDivisor = 16
 
 	barrierLease        = 5 * time.Second
@@ -26,9 +26,9 @@ const (
 )
 
 // regeneration moves a session to a new ID. The two IDs may have different leaders, so it copies
-// the session first and then replaces the old ID with a fenced compare-and-swap. The new ID is not
-// known to anyone but the client until the replacement has succeeded, which makes the sequence
-// atomic for applications. Every step is idempotent. See docs/decisions/session-regeneration.md.
+// the session first and then replaces the old ID with a fenced compare-and-swap. Only the client
+// knows the new ID until the replacement has succeeded, which makes the sequence atomic for
+// applications. Every step is idempotent. See docs/decisions/session-regeneration.md.
 type regeneration struct {
 	conn    *conn
 	read    *command.SessionOpen    // reads the old ID
@@ -97,8 +97,8 @@ func (g *regeneration) run(ctx context.Context, w *wire.Writer) error {
 	return nil
 }
 
-// copyAndReplace returns the revision for the client's next commit. revision is the current one of
-// the new ID.
+// copyAndReplace returns the revision for the client's next commit. revision is the new ID's
+// current revision.
 func (g *regeneration) copyAndReplace(ctx context.Context, revision uint64) (uint64, error) {
 	if revision != 0 && len(g.open.Token) == 0 {
 		revision = command.StaleRevision // an earlier attempt may have copied a concurrent write
@@ -172,10 +172,10 @@ func (g *regeneration) execute(ctx context.Context, cmd command.Command) (comman
 	return r, nil
 }
 
-// endBarrier addresses the shared lock that session.end holds while it runs.
+// endBarrier returns the header of the shared lock that session.end holds while it runs.
 //
-// session.end visits one shard after another, so on its own it would miss a session that moves
-// to a visited shard. A regeneration therefore waits for the current holders after it has
+// session.end scans shards sequentially, so without the barrier it would miss a session that moves
+// to an already scanned shard. A regeneration therefore waits for the current holders after it has
 // written the copy. Each session.end then either starts later and finds the copy, or has already
 // destroyed the original, which fails the replacement.
 func (c *conn) endBarrier() command.Header {
@@ -204,7 +204,7 @@ func (c *conn) withEndBarrier(endSessions func() error) error {
 	return err
 }
 
-// awaitEndBarrier waits for the session.end requests that are running now, but not for later ones.
+// awaitEndBarrier waits for in-flight session.end requests, but not for later ones.
 func (c *conn) awaitEndBarrier(ctx context.Context) error {
 	deadline := time.Now().Add(barrierTimeout)
 	var newest uint64

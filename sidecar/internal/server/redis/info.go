@@ -77,12 +77,16 @@ func (c *conn) stats() (command.Stats, errorReply) {
 	return cmd.Response, errReply
 }
 
-// maxSpaces limits the number of buckets that INFO inspects.
-const maxSpaces = 10_000
+// maxKeyspaces limits the number of buckets that INFO inspects.
+const maxKeyspaces = 10_000
 
 // keyspaceInfo returns the number of values in each of the tenant's databases.
 func (c *conn) keyspaceInfo() (lines []any, errReply errorReply) {
-	cmd := &command.ListKeyspaces{Header: command.Header{Keyspace: command.Keyspace{Tenant: c.Tenant.Name}}, Limit: maxSpaces}
+	cmd := &command.ListKeyspaces{
+		Header: command.Header{
+			Keyspace: command.Keyspace{Tenant: c.Tenant.Name},
+		}, Limit: maxKeyspaces,
+	}
 	_, errReply = c.do(cmd)
 	for _, s := range cmd.Response.Keyspaces {
 		name := cmp.Or(s.Keyspace.Bucket, "0")

@@ -569,7 +569,7 @@ void coat_end_request(coat_connection *conn)
 		coat_connection_close(conn);
 	} else if (conn->locks && conn->batch_state == COAT_BATCH_CANCELED) {
 		/* A notification could be stuck behind a partial request or an unread response for as long
-		 * as this worker is idle. The reading half still shows when the daemon recovers. */
+		 * as this worker is idle. The read side still shows when the daemon recovers. */
 		shutdown(conn->fd, SHUT_WR);
 	} else if (conn->locks) {
 		coat_connection_enqueue(conn, frame, sizeof(frame) - 1);

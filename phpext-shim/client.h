@@ -41,7 +41,7 @@ typedef struct {
 	coat_connection *conn;
 	coat_error *err;
 	zend_long connect_timeout_ms;
-	zend_long timeout_ms;      /* maximum time without hearing from the daemon */
+	zend_long timeout_ms;      /* maximum time since the last contact */
 	zend_long wait_ms;         /* extra time for which the requests may block */
 	unsigned locks;            /* kinds of lock that the requests may acquire */
 	bool fail_fast;            /* do not wait for the daemon to restart */

@@ -132,7 +132,7 @@ void coat_gate_release_ticket(void)
 	if (claim->pid == 0) {
 		return;
 	}
-	/* shutdown() also ends the connection for forked children, so only the claimant may call it. */
+	/* shutdown() also disconnects forked children, so only the claimant may call it. */
 	if (claim->pid == coat_pid) {
 		shutdown(claim->fd, SHUT_RDWR);
 	}

@@ -69,7 +69,7 @@ void coat_install_cookie_filter(void);
 void coat_remove_cookie_filter(void);
 
 /* Throws an exception after running the handlers of signals that arrived during a wait, which pcntl
- * would discard with an exception pending. Takes over the reference. */
+ * would discard with an exception pending. Takes ownership of the reference. */
 void coat_throw_object(zval *exception);
 
 void coat_throw(const coat_batch *batch);

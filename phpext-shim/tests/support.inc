@@ -383,7 +383,7 @@ function measure_ms(callable $run): float
     return (hrtime(true) - $begin) / 1e6;
 }
 
-/** Takes a fixed number of samples, so that a single scheduling delay cannot decide a test. */
+/** Takes a fixed number of samples, so that a single scheduling delay cannot fail a test. */
 function median_of_five(callable $measure): float
 {
     $samples = array_map(fn () => $measure(), range(1, 5));

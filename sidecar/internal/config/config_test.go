@@ -275,7 +275,7 @@ func TestLoad_ReportsAllErrorsInLineOrder(t *testing.T) {
 	}
 	lines := strings.Split(err.Error(), "\n")
 	want := []string{":1: log_format", ":2: unknown key", ":3: admin", ":5: lock.lease", "variable COATCHECK_LOCK_MAX_HOLD"}
-	// resp without redis.users is not reported: it may be right once the rest is
+	// resp without redis.users is not reported: cross-field rules run only without other errors.
 	if len(lines) != len(want) {
 		t.Fatalf("got %d problems, want %d:\n%v", len(lines), len(want), err)
 	}

@@ -27,7 +27,7 @@ func tickUntilWritable(t *testing.T, j *Journal) {
 			return
 		}
 	}
-	t.Fatalf("journal actions not recover: %v", j.Ready())
+	t.Fatalf("journal did not recover: %v", j.Ready())
 }
 
 // A snapshot supersedes earlier segments, but not the one that is active while it is written.

@@ -36,7 +36,7 @@ type recordLocation struct {
 // batchSize is the number of bytes per batch. It amortizes the cost of the channel send.
 const batchSize = 128 << 10
 
-// maxReplayWorkers is as many workers as one reader can feed: reading a record takes about a third
+// maxReplayWorkers is the most that one reader can keep busy: reading a record takes about a third
 // as long as applying it.
 const maxReplayWorkers = 4
 
@@ -132,7 +132,7 @@ func (r *replayPool) wait() *CorruptionError {
 	return r.failed
 }
 
-// hugePageThreshold is the journal size from which huge pages speed up replay.
+// hugePageThreshold is the minimum journal size at which huge pages speed up replay.
 const hugePageThreshold = 64 << 20
 
 // UseHugePages requests transparent huge pages for the next size bytes of heap growth. With 4 KiB

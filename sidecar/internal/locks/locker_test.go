@@ -445,7 +445,7 @@ func TestGuarantee4_RenewsOnlyBoundLocks(t *testing.T) {
 		time.Sleep(44 * time.Second)
 		synctest.Wait()
 		if f.isFree(session("")) || f.isFree(lock("", true)) || f.isFree(detached) {
-			t.Error("a lock expired before the end of its lease")
+			t.Error("a lock expired prematurely")
 		}
 		wantRenewals := []time.Duration{10 * time.Second, 20 * time.Second, 30 * time.Second, 40 * time.Second}
 		if got := f.callTimes(command.OpSessionRenew, "a"); !slices.Equal(got, wantRenewals) {

@@ -48,8 +48,8 @@ type DurationTotals struct {
 	Count   uint64
 }
 
-// AverageSince returns the mean, in milliseconds, of the durations observed since the snapshot
-// earlier, or 0 if there are none.
+// AverageSince returns the mean, in milliseconds, of the durations observed since an earlier
+// snapshot, or 0 if there are none.
 func (t DurationTotals) AverageSince(earlier DurationTotals) float64 {
 	if t.Count == earlier.Count {
 		return 0

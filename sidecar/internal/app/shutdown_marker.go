@@ -71,7 +71,7 @@ func (m *shutdownMarker) markRecovered() error { return m.transition(markerUncle
 // markStopped records a clean shutdown, unless recovery from an unclean one is still in progress.
 func (m *shutdownMarker) markStopped() error { return m.transition(markerRunning, markerStopped) }
 
-// transition changes the state if it is from. A failed write needs no retry: the file keeps the
+// transition is a compare-and-swap on the state. A failed write needs no retry: the file keeps the
 // more cautious state, which at worst causes an unnecessary snapshot transfer.
 func (m *shutdownMarker) transition(from, to markerState) error {
 	m.mu.Lock()

@@ -41,7 +41,7 @@ func appendMessage(b []byte, message any) []byte {
 }
 
 // decodeMessage decodes and validates the first message in b, and returns the bytes that follow it.
-// The message does not alias b. Errors wrap errMessage.
+// The message does not alias b. Errors wrap errMalformed.
 func decodeMessage(b []byte, message any) (rest []byte, err error) {
 	rest, err = messageDecoder.UnmarshalFirst(b, message)
 	if v, ok := message.(interface{ validate() error }); ok && err == nil {

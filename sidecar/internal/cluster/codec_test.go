@@ -109,7 +109,7 @@ func TestMessageCodec_GoldenEntryPayload(t *testing.T) {
 		t.Errorf("records = %q, want %q", records, want)
 	}
 	if err := forEachEntryRecord(golden[:len(golden)-1], collect); !errors.Is(err, errMalformed) {
-		t.Errorf("truncated payload: error = %v, want errMessage", err)
+		t.Errorf("truncated payload: error = %v, want errMalformed", err)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestMessageCodec_RejectsInvalidFields(t *testing.T) {
 		&walRecord{Entry: logEntry{Type: -1}},
 	} {
 		if _, err := decodeMessage(appendMessage(nil, message), message); !errors.Is(err, errMalformed) {
-			t.Errorf("decodeMessage(%+v) = %v, want errMessage", message, err)
+			t.Errorf("decodeMessage(%+v) = %v, want errMalformed", message, err)
 		}
 	}
 }

@@ -143,7 +143,7 @@ var renewableKinds = []renewable{
 	},
 }
 
-// forKey completes a command of a renewable. The entry lives for simLease.
+// forKey clones a command template for the given key, with a TTL of simLease.
 func forKey(c command.Command, key []byte) command.Command {
 	return commandtest.Set(command.Clone(c), commandtest.Args{
 		"Keyspace": simKeyspace, "Key": key, "Value": "owner", "TTLMillis": simLease,
@@ -162,7 +162,7 @@ type renewalWorkload struct {
 const violationExpiredEarly = "expired early"
 
 // create creates an entry and renews it until it is gone. Renewals do not wait for each other, so
-// one that is stuck on a paused node does not cost the lease.
+// one that is stuck on a paused node does not let the lease expire.
 func (l *renewalWorkload) create(kind renewable) {
 	sim := l.sim
 	l.created++
@@ -197,7 +197,7 @@ func (l *renewalWorkload) create(kind renewable) {
 	})
 }
 
-// sweepWithoutLog is a planted bug: each node drops expired entries on its own, a minute late if it
+// sweepWithoutLog is an injected bug: each node drops expired entries locally, a minute late if it
 // knows that it is a follower.
 func (node *simNode) sweepWithoutLog() {
 	e := node.engine
@@ -232,7 +232,7 @@ func TestExpiry_PausedNodesKeepRenewedEntries(t *testing.T) {
 	}
 }
 
-// Both the replica checker and the clients must notice the planted bug.
+// Both the replica checker and the clients must detect the injected bug.
 func TestSimulation_DetectsUnloggedExpiry(t *testing.T) {
 	sim := newSimulation(t, 1, 3, func(sim *simulation) { sim.sweep = (*simNode).sweepWithoutLog })
 	violations := sim.pauseEachNode()
@@ -304,7 +304,7 @@ func TestExpiry_DataWithoutReplicaIsCleared(t *testing.T) {
 	}
 }
 
-// Groups that one node leads have different clocks if their previous leaders had.
+// Groups led by the same node can have different clocks, inherited from their previous leaders.
 func TestExpiry_CommandAcrossGroupsUsesEachGroupsClock(t *testing.T) {
 	sim := newSimulation(t, 1, 1)
 	sim.awaitConvergence()

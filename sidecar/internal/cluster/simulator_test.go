@@ -41,7 +41,7 @@ type simulation struct {
 	eventCounts             map[string]int // faults and other events, by name
 
 	effective map[command.Op]int // requests of the opWorkload that took effect
-	sweep     func(*simNode)     // replaced to plant a bug
+	sweep     func(*simNode)     // replaced to inject a bug
 }
 
 type simNode struct {
@@ -76,8 +76,8 @@ func (q eventQueue) Len() int { return len(q) }
 func (q eventQueue) Less(i, j int) bool {
 	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].seq < q[j].seq
 }
-func (q eventQueue) Swap(i, j int)     { q[i], q[j] = q[j], q[i] }
-func (q *eventQueue) Push(replica any) { *q = append(*q, replica.(simEvent)) }
+func (q eventQueue) Swap(i, j int)   { q[i], q[j] = q[j], q[i] }
+func (q *eventQueue) Push(event any) { *q = append(*q, event.(simEvent)) }
 func (q *eventQueue) Pop() any {
 	last := (*q)[len(*q)-1]
 	*q = (*q)[:len(*q)-1]
@@ -148,12 +148,12 @@ func (sim *simulation) advance(ms int64) {
 	until := sim.now + ms
 	maxPackets := sim.packets + int(ms+200)*8*len(sim.nodes)
 	for len(sim.queue) > 0 && sim.queue[0].at <= until {
-		replica := heap.Pop(&sim.queue).(simEvent)
-		sim.now = max(sim.now, replica.at)
+		event := heap.Pop(&sim.queue).(simEvent)
+		sim.now = max(sim.now, event.at)
 		if sim.packets > maxPackets {
 			sim.t.Fatalf("packet storm: %s\n%s", sim.pendingConvergence(), sim.logTail())
 		}
-		replica.run()
+		event.run()
 	}
 	sim.now = until
 }
@@ -349,13 +349,13 @@ func (d *simDisk) snapshot() {
 	complete := e.Snapshot()
 	var all [][]byte
 	collect := func(record []byte) { all = append(all, slices.Clone(record)) }
-	var from func(shard int)
-	from = func(shard int) {
+	var snapshotFrom func(shard int)
+	snapshotFrom = func(shard int) {
 		switch {
 		case node.engine != e:
 		case shard < command.Shards:
 			node.store.Snapshot(shard, collect)
-			node.sim.schedule(node.sim.random.Int64N(30), func() { from(shard + 1) })
+			node.sim.schedule(node.sim.random.Int64N(30), func() { snapshotFrom(shard + 1) })
 		default:
 			complete(collect)
 			d.records = append(all, d.records[before:]...)
@@ -365,7 +365,7 @@ func (d *simDisk) snapshot() {
 			d.snapshotIncarnation = 0
 		}
 	}
-	from(0)
+	snapshotFrom(0)
 }
 
 // canTolerateDataLoss reports whether all nodes are up and every group is fully replicated. Only

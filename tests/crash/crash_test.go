@@ -217,12 +217,12 @@ func toString(v any) string {
 type expectedValue struct{ acked, pending string }
 
 // resolve asserts that found is one of the possible values, and makes it the acknowledged one.
-func (k *expectedValue) resolve(c *conn, key, found string) {
-	if found != k.acked && (k.pending == "" || found != k.pending) {
+func (v *expectedValue) resolve(c *conn, key, found string) {
+	if found != v.acked && (v.pending == "" || found != v.pending) {
 		c.t.Errorf("%s = %.30q, want %.30q (acknowledged) or %.30q (in flight)", key, found,
-			k.acked, k.pending)
+			v.acked, v.pending)
 	}
-	k.acked, k.pending = found, ""
+	v.acked, v.pending = found, ""
 }
 
 // lockWriter alternately acquires and releases a session lock or a detached named lock. Releasing a

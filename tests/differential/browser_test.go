@@ -259,7 +259,7 @@ func (b *browser) awaitBlockedOrDone(r *request) (blocked bool) {
 	return blocked
 }
 
-// countExtraWaiters returns the number of waiters on a node, less those known to be blocked.
+// countExtraWaiters returns the number of waiters on a node, minus those known to be blocked.
 func (b *browser) countExtraWaiters(node int) int64 {
 	count := harness.Field(b.t, b.site.nodes[node].MustCall("server.status"), "waiters").(int64)
 	for _, r := range b.requests {

@@ -32,7 +32,8 @@ const login = `
 	login write user eve
 	login exit | 200 cookie=id1`
 
-// afterEnd returns scripts that continue after request b has waited for a session that a has ended.
+// afterEnd returns scripts in which request a destroys or regenerates the session while request b
+// waits for it. Each script continues with rest.
 func afterEnd(rest string) (scripts []string) {
 	for _, ending := range []string{"destroy", "regenerate true"} {
 		scripts = append(scripts, login+`

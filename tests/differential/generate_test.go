@@ -166,7 +166,7 @@ func (g *generator) addStep(name, operation string) {
 }
 
 // resume records that a waiter has acquired its lock. If the session has ended, the difference
-// "ended-read" applies: coatcheck must return no data, and the request forgets what files returned
+// "ended-read" applies: coatcheck must return no data, and the request discards what files returned
 // so that the comparison can continue.
 func (g *generator) resume(name string, sessionEnded bool) {
 	r := g.request(name)

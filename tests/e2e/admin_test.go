@@ -22,8 +22,8 @@ func TestLockFailures_AreReportedWithoutSecrets(t *testing.T) {
 	busy := v.get("count.php", "ini[coatcheck.lock_wait]=0.1",
 		"ini[coatcheck.lock_failure]=fail").MustWarn(t, harness.SessionHandle(v.id))
 	output := busy.Warning()
-	for _, page := range []string{"/v1/locks", "/v1/sessions", "/v1/status", "/metrics"} {
-		output += s.AdminGet(page)
+	for _, path := range []string{"/v1/locks", "/v1/sessions", "/v1/status", "/metrics"} {
+		output += s.AdminGet(path)
 	}
 	output += a.finish().MustWarn(t, "superseded").Warning()
 	b.finish().MustBeOK(t)

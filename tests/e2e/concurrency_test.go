@@ -51,8 +51,8 @@ func (s scriptedSite) login() *visitor {
 }
 
 // successor returns the visitor with the session ID that the request ended with.
-func (s scriptedSite) successor(page *harness.Response) *visitor {
-	return &visitor{s.site, fmt.Sprint(page.Fields["id"])}
+func (s scriptedSite) successor(resp *harness.Response) *visitor {
+	return &visitor{s.site, fmt.Sprint(resp.Fields["id"])}
 }
 
 func (s scriptedSite) assertStored(v *visitor, want string) {
@@ -69,8 +69,8 @@ func TestWaiter_DoesNotUndoLogin(t *testing.T) {
 			waiter := v.getAsync("steps.php", s.handler, strictMode, "do=")
 			s.awaitStatus("waiters", 1)
 			login.finish().MustBeOK(t)
-			page := (<-waiter).MustBeOK(t)
-			require(t, len(page.Cookies) == 0 && page.Number("read") == 0, "after %s: %s", ending, page)
+			resp := (<-waiter).MustBeOK(t)
+			require(t, len(resp.Cookies) == 0 && resp.Number("read") == 0, "after %s: %s", ending, resp)
 		}
 	})
 }
@@ -80,8 +80,8 @@ func TestReplacedID_IsEmptyAndUnwritable(t *testing.T) {
 		for _, mode := range []string{"", strictMode} {
 			v := s.login()
 			next := s.successor(s.run(v, "move"))
-			page := s.run(v, "set:a:1", mode)
-			require(t, len(page.Cookies) == 0 && page.Fields["error"] == "destroyed", "%s: %s", mode, page)
+			resp := s.run(v, "set:a:1", mode)
+			require(t, len(resp.Cookies) == 0 && resp.Fields["error"] == "destroyed", "%s: %s", mode, resp)
 			s.assertStored(v, "[]")
 			s.assertStored(next, `{"user":"eve"}`)
 		}
@@ -94,9 +94,9 @@ func TestRegenerate_OfReplacedIDStartsNewSession(t *testing.T) {
 		v := s.login()
 		s.run(v, "move").MustBeOK(t)
 		for _, step := range []string{"move", "copy"} {
-			page := s.run(v, step+",set:a:1", strictMode).MustBeOK(t)
-			require(t, len(page.Cookies) == 1, "%s: cookies %v", step, page.Cookies)
-			s.assertStored(s.successor(page), `{"a":"1"}`)
+			resp := s.run(v, step+",set:a:1", strictMode).MustBeOK(t)
+			require(t, len(resp.Cookies) == 1, "%s: cookies %v", step, resp.Cookies)
+			s.assertStored(s.successor(resp), `{"a":"1"}`)
 		}
 	})
 }
@@ -125,8 +125,8 @@ func TestRegenerate_DoesNotSurviveLogoutEverywhere(t *testing.T) {
 			for _, steps := range []string{"pause,move", "pause,copy", "move,pause", "copy,move,pause"} {
 				request := s.start(s.login(), steps+",set:a:1", mode)
 				s.MustCall("session.end", "label", "eve")
-				page := request.finish().MustWarn(t, "destroyed")
-				s.assertStored(s.successor(page), "[]")
+				resp := request.finish().MustWarn(t, "destroyed")
+				s.assertStored(s.successor(resp), "[]")
 				s.awaitStatus("locks", 0)
 			}
 		}
@@ -171,8 +171,8 @@ func TestLockTimeout_StoresExactlyOneWrite(t *testing.T) {
 		s.run(v, "set:verified:1,set:seen:1", noLockWait, mergeKeys).MustWarn(t, "waiting for session")
 		late := s.start(v, "pause,set:seen:2", noLockWait, mergeKeys)
 		owner.finish().MustBeOK(t)
-		page := late.finish()
-		require(t, page.Fields["error"] == "conflict" && page.Number("read") == 3, "%s", page)
+		resp := late.finish()
+		require(t, resp.Fields["error"] == "conflict" && resp.Number("read") == 3, "%s", resp)
 		s.assertStored(v, `{"user":"alice"}`)
 		s.AwaitLog("lock holder overwrote a concurrent session write")
 	})
@@ -185,8 +185,8 @@ func TestMerge_OnlyDeclaredKeys(t *testing.T) {
 		ping := s.start(v, "pause,set:seen:1", mergeMode, mergeKeys)
 		owner := s.start(v, "pause,set:user:bob", mergeKeys)
 		s.run(v, "set:user:alice", mergeMode, mergeKeys).MustBeOK(t)
-		page := verify.finish().MustWarn(t, "conflict")
-		require(t, page.Fields["error"] == "conflict", "%s", page)
+		resp := verify.finish().MustWarn(t, "conflict")
+		require(t, resp.Fields["error"] == "conflict", "%s", resp)
 		ping.finish().MustBeOK(t)
 		s.assertStored(v, `{"seen":"1","user":"alice"}`)
 		owner.finish().MustBeOK(t)

@@ -131,33 +131,33 @@ func (v *visitor) hold(script string, query ...string) *holder {
 	t := v.s.t
 	t.Helper()
 	file := v.s.Path(fmt.Sprint("files/held-", v.s.held.Add(1)))
-	r := &holder{s: v.s, resumeFile: file + ".until"}
-	r.response = v.getAsync(script, append(query, "pid_file="+file, "resume_file="+r.resumeFile)...)
+	h := &holder{s: v.s, resumeFile: file + ".until"}
+	h.response = v.getAsync(script, append(query, "pid_file="+file, "resume_file="+h.resumeFile)...)
 	harness.Eventually(t, harness.Timeout, "the request holds its session", func() (bool, string) {
 		content, err := os.ReadFile(file)
 		line, complete := strings.CutSuffix(string(content), "\n")
 		if err == nil && complete {
-			r.pid, err = strconv.Atoi(line)
+			h.pid, err = strconv.Atoi(line)
 		}
 		return complete && err == nil, fmt.Sprint(line, err)
 	})
-	return r
+	return h
 }
 
 // finish resumes the request and returns its response.
-func (r *holder) finish() *harness.Response {
-	r.s.t.Helper()
-	harness.Must(r.s.t, os.WriteFile(r.resumeFile, nil, 0o644))
-	return <-r.response
+func (h *holder) finish() *harness.Response {
+	h.s.t.Helper()
+	harness.Must(h.s.t, os.WriteFile(h.resumeFile, nil, 0o644))
+	return <-h.response
 }
 
 // kill sends a fatal signal to the request's worker.
-func (r *holder) kill(sig syscall.Signal) {
-	r.s.t.Helper()
+func (h *holder) kill(sig syscall.Signal) {
+	h.s.t.Helper()
 	if sig == syscall.SIGSEGV {
-		r.s.pool.ExpectedCrashes.Add(1)
+		h.s.pool.ExpectedCrashes.Add(1)
 	}
-	harness.Must(r.s.t, syscall.Kill(r.pid, sig))
+	harness.Must(h.s.t, syscall.Kill(h.pid, sig))
 }
 
 // readSession returns the stored session as JSON, using a read_and_close request.

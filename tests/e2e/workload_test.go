@@ -35,72 +35,72 @@ type counter struct {
 // startWorkload starts the given number of clients per session. Each request runs chaos.php with an
 // action chosen at random from actions.
 func (s *site) startWorkload(sessions, clients int, actions ...string) *workload {
-	l := &workload{s: s}
+	w := &workload{s: s}
 	for range sessions {
 		c := &counter{visitor: s.visitor()}
-		l.counters = append(l.counters, c)
+		w.counters = append(w.counters, c)
 		for range clients {
-			l.clients.Go(func() {
+			w.clients.Go(func() {
 				for stopped := false; !stopped; {
 					action := actions[rand.IntN(len(actions))]
-					stopped = l.record(c, action, c.get("chaos.php", "do="+action,
+					stopped = w.record(c, action, c.get("chaos.php", "do="+action,
 						fmt.Sprint("hold_ms=", rand.IntN(8)), "stages="+s.Path("files")))
 				}
 			})
 		}
 	}
-	return l
+	return w
 }
 
 // record classifies a response and reports whether the workload has been stopped.
-func (l *workload) record(c *counter, action string, resp *harness.Response) (stopped bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (w *workload) record(c *counter, action string, resp *harness.Response) (stopped bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	acked := false
 	switch {
 	case !resp.Completed():
-		l.killed++
+		w.killed++
 	case strings.Contains(resp.Warning(), "superseded"):
-		l.superseded++
-		return l.stopped
+		w.superseded++
+		return w.stopped
 	case resp.Warning() != "" || resp.Fields["started"] != true || resp.Fields["closed"] != true:
-		l.failed = append(l.failed, resp.String())
+		w.failed = append(w.failed, resp.String())
 	default:
 		acked = action == "count"
 	}
 	if acked {
 		c.counts = append(c.counts, resp.Number("n"))
-		l.acked++
+		w.acked++
 	} else if action == "count" {
 		c.indeterminate++
 	}
-	return l.stopped
+	return w.stopped
 }
 
 // awaitIncrements waits until n more increments are acknowledged.
-func (l *workload) awaitIncrements(n int) {
-	l.s.t.Helper()
+func (w *workload) awaitIncrements(n int) {
+	w.s.t.Helper()
 	acked := func() int {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return l.acked
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return w.acked
 	}
 	before := acked()
-	harness.Eventually(l.s.t, harness.Timeout, "more increments are acknowledged", func() (bool, string) {
+	harness.Eventually(w.s.t, harness.Timeout, "more increments are acknowledged", func() (bool, string) {
 		now := acked()
 		return now >= before+n, fmt.Sprint(now, " increments, started at ", before)
 	})
 }
 
 // stopAndVerify stops the clients and checks that no acknowledged increment was lost or duplicated.
-func (l *workload) stopAndVerify(t *testing.T) {
+func (w *workload) stopAndVerify(t *testing.T) {
 	t.Helper()
-	l.mu.Lock()
-	l.stopped = true
-	l.mu.Unlock()
-	l.clients.Wait()
+	w.mu.Lock()
+	w.stopped = true
+	w.mu.Unlock()
+	w.clients.Wait()
 	indeterminate, stored := 0, 0
-	for _, c := range l.counters {
+	for _, c := range w.counters {
 		data, _ := c.get("read.php").MustBeOK(t).Fields["data"].(map[string]any)
 		last, _ := data["n"].(float64)
 		n, acknowledged := int(last), len(c.counts)
@@ -115,5 +115,5 @@ func (l *workload) stopAndVerify(t *testing.T) {
 		stored += n
 	}
 	t.Logf("%d increments acknowledged, %d of %d indeterminate ones applied, %d superseded, %d killed",
-		l.acked, stored-l.acked, indeterminate, l.superseded, l.killed)
+		w.acked, stored-w.acked, indeterminate, w.superseded, w.killed)
 }

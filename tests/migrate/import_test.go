@@ -165,7 +165,7 @@ func TestImportExport_LiveRedisMigration(t *testing.T) {
 	close(stop)
 	wg.Wait()
 	if n := harness.Field(t, d.MustCall("server.status"), "sessions"); n != int64(sessions) {
-		t.Errorf("%v sessions", n)
+		t.Errorf("session count = %v, want %d", n, sessions)
 	}
 	list := d.MustCall("server.sessions", "id", sessionID(500)).([]any)
 	if ttl := harness.Field(t, list[0], "ttl_ms").(int64); ttl < 1800_000 || ttl > 3600_000 {

@@ -207,7 +207,7 @@ func TestMemory_BoundedForStalledAdminClients(t *testing.T) {
 		harness.Must(t, err)
 		defer nc.Close()
 		io.WriteString(nc, "GET /v1/sessions?limit=1 HTTP/1.0\r\n\r\n")
-		page, _ := io.ReadAll(nc)
-		return strings.Contains(string(page), `"locked":false`), string(page)
+		resp, _ := io.ReadAll(nc)
+		return strings.Contains(string(resp), `"locked":false`), string(resp)
 	})
 }

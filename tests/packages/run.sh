@@ -39,7 +39,7 @@ count() { cat "$2" 2>/dev/null | grep -c "<$1[ />]" || true; }
 
 # run_suite PACKAGE MODE [PHPUNIT-OPTION...] fails when a test fails or none ran.
 run_suite() {
-    local package=$1 mode=$2 status=0 from=$SECONDS directory=$work/$1-$2
+    local package=$1 mode=$2 status=0 start=$SECONDS directory=$work/$1-$2
     shift 2
     local -a php=(php -d zend.assertions=1)
     local -a options=()
@@ -58,7 +58,7 @@ run_suite() {
         status=1
     fi
     ((status == 0)) || result=FAILED
-    printf '%s\t%s\t%s\t%d\t%d\t%d\n' "$package" "$mode" "$result" "$ran" "$skipped" $((SECONDS - from)) >"$directory/result"
+    printf '%s\t%s\t%s\t%d\t%d\t%d\n' "$package" "$mode" "$result" "$ran" "$skipped" $((SECONDS - start)) >"$directory/result"
     return "$status"
 }
 

@@ -11,7 +11,7 @@ import (
 
 const secretScript = "return 'hunter2'"
 
-// sendUnsupported returns how often it has sent each kind and name.
+// sendUnsupported sends unsupported commands and returns the expected counts by kind and name.
 func sendUnsupported(c *harness.Redis) map[[2]string]float64 {
 	for _, command := range [][]string{
 		{"SADD", "hunter2", "hunter2"},

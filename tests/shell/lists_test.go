@@ -143,7 +143,7 @@ func TestLocks_ForceRelease(t *testing.T) {
 	}
 }
 
-func (sh *shell) sessions(args ...string) (ids []string) {
+func (sh *shell) sessions(args ...string) (handles []string) {
 	sh.t.Helper()
 	var list []struct {
 		Handle, Prefix string
@@ -158,9 +158,9 @@ func (sh *shell) sessions(args ...string) (ids []string) {
 		if s.Size != len("cart|i:1;") {
 			sh.t.Errorf("session %s has %d bytes", s.Handle, s.Size)
 		}
-		ids = append(ids, s.Handle)
+		handles = append(handles, s.Handle)
 	}
-	return ids
+	return handles
 }
 
 func TestSessions_ListsHandlesNotIDs(t *testing.T) {
@@ -169,7 +169,7 @@ func TestSessions_ListsHandlesNotIDs(t *testing.T) {
 		sh.openSession(id, "", true)
 	}
 	for _, c := range []struct {
-		id   []string
+		args []string
 		want int
 	}{
 		{nil, 3},
@@ -177,8 +177,8 @@ func TestSessions_ListsHandlesNotIDs(t *testing.T) {
 		{[]string{"--handle", alice[:16]}, 0},
 		{[]string{"--limit", "2"}, 2},
 	} {
-		if ids := sh.sessions(c.id...); len(ids) != c.want {
-			t.Errorf("sessions %v lists %v, want %d of them", c.id, ids, c.want)
+		if handles := sh.sessions(c.args...); len(handles) != c.want {
+			t.Errorf("sessions %v lists %v, want %d of them", c.args, handles, c.want)
 		}
 	}
 	r := sh.run("sessions")
@@ -232,8 +232,8 @@ func TestSessions_End(t *testing.T) {
 	sh.expect(0, "1\n", "sessions", "end", handleOf(bob))
 	sh.expect(0, `{"ended":1}`+"\n", "sessions", "end", "--prefix", "shop", "--json")
 	sh.expect(0, "1\n", "sessions", "end", "--all")
-	if ids := sh.sessions(); len(ids) != 0 {
-		t.Errorf("remaining sessions: %v", ids)
+	if handles := sh.sessions(); len(handles) != 0 {
+		t.Errorf("remaining sessions: %v", handles)
 	}
 }
 

@@ -171,7 +171,7 @@ func TestLockRun_MutualExclusion(t *testing.T) {
 			}
 		}
 		if len(winners) != 1 {
-			t.Fatalf("round %d: %d commands run, want 1", round, len(winners))
+			t.Fatalf("round %d: %d commands ran, want 1", round, len(winners))
 		}
 		winners[0].in.Close()
 		if code := winners[0].wait(); code != 0 {
@@ -327,7 +327,7 @@ func TestLockRun_IgnoresMaxHold(t *testing.T) {
 	eventually(t, "the lock has been held for twice lock.max_hold", func() (bool, string) {
 		locks := sh.locks()
 		if len(locks) != 1 || len(locks[0].Holders) != 1 {
-			t.Fatalf("the lock is lost: %v", locks)
+			t.Fatalf("the lock was lost: %v", locks)
 		}
 		return locks[0].Holders[0].HeldMs > 4000, fmt.Sprint(locks)
 	})

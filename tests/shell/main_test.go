@@ -146,7 +146,7 @@ func (sh *shell) check(r result, code int, out string, name any) {
 // waitTimeout bounds every wait in this package.
 const waitTimeout = harness.Timeout
 
-func eventually(t *testing.T, name string, condition func() (holds bool, seen string)) {
+func eventually(t *testing.T, name string, condition func() (ok bool, state string)) {
 	t.Helper()
 	harness.Eventually(t, waitTimeout, name, condition)
 }

@@ -136,7 +136,7 @@ func TestRateLimit_ExemptsRenewalsAndReleases(t *testing.T) {
 		return err == nil, fmt.Sprint(err)
 	})
 	if string(harness.Field(t, o, "data").([]byte)) != "committed" {
-		t.Errorf("the commit is lost: %v", o)
+		t.Errorf("the commit was lost: %v", o)
 	}
 }
 

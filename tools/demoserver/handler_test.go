@@ -92,14 +92,14 @@ func startServer(t *testing.T, address string, configure func(*Config)) *fixture
 	if configure != nil {
 		configure(&cfg)
 	}
-	front, err := Open(cfg)
+	handler, err := Open(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.Server = httptest.NewServer(front)
+	f.Server = httptest.NewServer(handler)
 	t.Cleanup(func() {
 		f.Close()
-		front.Close()
+		handler.Close()
 	})
 	return f
 }

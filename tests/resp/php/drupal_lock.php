@@ -1,6 +1,6 @@
 <?php
 
-// Contends for a short lock with the command sequences of Drupal's Redis lock backend, which
+// Contends for a short-lived lock with the command sequences of Drupal's Redis lock backend, which
 // ignores the result of WATCH. Each transaction also reads the key, to see whose lock it changed.
 // Arguments: socket, number of transactions to commit.
 

@@ -17,7 +17,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-// echoConn is a Protocol that echoes lines. "end" closes the connection; empty line is an error.
+// echoConn is a Protocol that echoes lines. "end" closes the connection; an empty line is an error.
 type echoConn struct {
 	*Conn
 	timeout time.Duration // for completing a partial line

@@ -64,7 +64,7 @@ func init() {
 	onStore((*Store).stats)
 }
 
-// A handler has exactly one of its functions.
+// handler implements one operation. Exactly one of its fields is set.
 type handler struct {
 	singleKey func(*shard, command.Command) command.Result // called with the shard locked
 	multiKey  func(*Store, command.Command) command.Result // locks the shards that it needs
@@ -78,7 +78,7 @@ const (
 	callAlways                       // the handler receives nil
 )
 
-// valueType is the type of value that a handler accepts. Others are refused with WrongType.
+// valueType is the type of value that a handler accepts. Others are rejected with WrongType.
 type valueType uint8
 
 const (
@@ -131,7 +131,7 @@ func onStore[C command.Command](handle func(*Store, C) command.Result) {
 	handlerOf[C]().multiKey = func(s *Store, c command.Command) command.Result { return handle(s, c.(C)) }
 }
 
-// maxEvictionRetries bounds the retries of a command whose freed memory other commands use first.
+// maxEvictionRetries bounds the retries when concurrent commands consume the memory just freed.
 const maxEvictionRetries = 3
 
 // Apply executes a command and fills in its response. Values are compressed and decompressed
@@ -140,7 +140,7 @@ func (s *Store) Apply(c command.Command) (r command.Result) {
 	h := c.Head()
 	s.prepare(c)
 	commit, isCommit := c.(*command.SessionCommit)
-	// A command that is refused with Full has changed nothing, so it can run again after eviction.
+	// A command that is rejected with Full has changed nothing, so it can run again after eviction.
 	for retries := 0; ; retries++ {
 		r = s.run(c)
 		if isCommit && commit.Response.Concurrent != nil {
@@ -170,7 +170,7 @@ func (s *Store) prepare(c command.Command) {
 	}
 }
 
-// finishResponse does the work on a response that needs no mutex. outer is the header of c, or of
+// finishResponse post-processes a response outside the shard mutex. outer is the header of c, or of
 // the batch that contains it.
 func finishResponse(c command.Command, outer *command.Header) {
 	switch c := c.(type) {

@@ -86,8 +86,8 @@ func estimateWrite(c command.Command) (data int, memory int64) {
 	return data, valueCost(len(c.Head().Key)) + max(memory, int64(data))
 }
 
-// estimateResponseSize counts the bytes of the values that a batch reads: those that exist before
-// it, and those that it writes first.
+// estimateResponseSize estimates the bytes that a batch reads, including data written by earlier
+// commands in the same batch.
 func (s *Store) estimateResponseSize(c *command.Batch) (size int64) {
 	written := make(map[string]int64) // bytes, by key
 	for _, member := range c.Commands {

@@ -21,7 +21,7 @@ func refreshTime(c *command.Header, shard int) {
 	}
 }
 
-// setBatchTimes sets the time of some commands of batch c, whose shards the caller has locked. An
+// setBatchTimes sets Now on the commands in a chunk of c, whose shards the caller has locked. An
 // atomic batch runs at a single instant; its shards must share a clock.
 func setBatchTimes(c *command.Batch, commands []command.Command) {
 	atomic := c.Atomic || c.IfAllAbsent

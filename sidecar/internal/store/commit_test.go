@@ -10,7 +10,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// mergeCommit returns the commit of a client that read opened and declares all keys but "user".
+// mergeCommit returns a commit based on opened that declares every key but "user" mergeable.
 func mergeCommit(opened openReply, token, data string) *command.SessionCommit {
 	return &command.SessionCommit{
 		Guard: command.Guard{
@@ -47,7 +47,7 @@ func TestCommit_MergesDeclaredKeys(t *testing.T) {
 	assertRejected(t, "undeclared key",
 		fx.commit("id", mergeCommit(opened, "", "n|i:4;user|i:2;")).Result, command.Conflict)
 	if got := fx.sessionData("id"); got != "n|i:3;user|i:1;b|i:1;" {
-		t.Errorf("the session is %s", got)
+		t.Errorf("session = %s", got)
 	}
 }
 

@@ -49,7 +49,7 @@ func (h *deadlineHeap) Pop() any {
 	return entry
 }
 
-// schedule sets the time at which p expires; 0 means never.
+// schedule sets the time at which entry expires; 0 means never.
 func (h *deadlineHeap) schedule(entry expirable, at int64) {
 	d := entry.expiry()
 	previous := d.dueAt

@@ -177,7 +177,7 @@ func TestGuarantee_StaleWritesAreRejected(t *testing.T) {
 			}
 			assertRejected(t, "the write", r.Result, c.reasons...)
 			if after != before {
-				t.Errorf("the refused write changed the data from %q to %q", before, after)
+				t.Errorf("the rejected write changed the data from %q to %q", before, after)
 			}
 		})
 	}

@@ -104,7 +104,7 @@ func ConnContext(ctx context.Context, conn net.Conn) context.Context {
 }
 
 // watchClaimant ends a claim when its worker is killed but a child process keeps the connection
-// open. That is possible only on a Unix socket. stop is never nil.
+// open. It works only on Unix sockets. stop is never nil.
 func watchClaimant(r *http.Request) (stop func(), err error) {
 	conn, ok := r.Context().Value(connKey{}).(*net.UnixConn)
 	if !ok {

@@ -37,7 +37,7 @@ type conn struct {
 	sessions     sessionAccess // set by hello
 	importBucket string        // the namespace that this client holds for an import, if any
 
-	lockRequest   locks.Request // describes the current request to client, through ctx
+	lockRequest   locks.Request // the current request; passed to c.client through ctx
 	stopPeerWatch func()        // nil until watchPeerExit is called
 
 	req              wire.Request

@@ -8,7 +8,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// Row limits of lock listings, session listings and kv.scan pages.
+// Row limits for lock listings, session listings and kv.scan pages.
 const (
 	defaultListLimit = 1_000
 	maxListLimit     = 10_000

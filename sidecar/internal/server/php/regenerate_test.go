@@ -12,7 +12,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// interceptedExecutor calls before ahead of each command.
+// interceptedExecutor calls a hook before each command.
 type interceptedExecutor struct {
 	command.Executor
 	before func(command.Command)
@@ -93,7 +93,7 @@ func TestRegenerate_KeepsSessionWhenMemoryReserveIsExhausted(t *testing.T) {
 		}
 		reason := detail(wantError(t, "regenerate", result, err, wire.Refused), "reason")
 		if reason != "full" || cli.mustCall("session.exists", "id", id) != true {
-			t.Errorf("refused as %v, or the session is lost", reason)
+			t.Errorf("reason = %v; want full, with the session intact", reason)
 		}
 		if ended := cli.mustCall("session.end", "label", "user:42"); formatResult(ended) != "1" {
 			t.Errorf("%v sessions were ended", ended)

@@ -18,7 +18,7 @@ func (cli *testClient) login(prefix, id, label string) {
 
 func handleOf(id string) string { return string(command.HandleOf(id)) }
 
-// handles returns the handles of a list of sessions.
+// handles returns the handles of the sessions that match params.
 func (cli *testClient) handles(params ...any) map[string]bool {
 	cli.t.Helper()
 	handles := map[string]bool{}
@@ -42,7 +42,7 @@ func TestSessionEnd_ByLabel(t *testing.T) {
 		t.Errorf("an opened session has the label %v", o["label"])
 	}
 	if n := cli.mustCall("session.end", "label", "user:42", "prefix", "shop"); formatResult(n) != "1" {
-		t.Errorf("%v sessions of the shop were ended", n)
+		t.Errorf("ended %v sessions with prefix shop, want 1", n)
 	}
 	if n := cli.mustCall("session.end", "label", "user:42", "except", "bbbbbb-laptop"); formatResult(n) != "1" {
 		t.Errorf("%v other sessions were ended", n)
@@ -61,7 +61,7 @@ func TestSessionEnd_ByHandleIDOrAll(t *testing.T) {
 	}
 	cli.login("shop", "abcdef-long-id", "")
 	if got := cli.mustCall("session.end", "handle", handleOf("000001-long-id")); formatResult(got) != "1" {
-		t.Errorf("a handle ended %v sessions", got)
+		t.Errorf("ended %v sessions by handle, want 1", got)
 	}
 	for id, want := range map[string]string{"000004": "0", "000002-long-id": "1", "000003-long": "0", "nobody": "0"} {
 		if got := formatResult(cli.mustCall("session.end", "id", id)); got != want {
@@ -69,7 +69,7 @@ func TestSessionEnd_ByHandleIDOrAll(t *testing.T) {
 		}
 	}
 	if got := cli.mustCall("session.end", "all", true, "prefix", ""); formatResult(got) != fmt.Sprint(n-2) {
-		t.Errorf("%v sessions of %d were ended", got, n-2)
+		t.Errorf("ended %v sessions, want %d", got, n-2)
 	}
 	if got := cli.mustCall("session.end", "all", true); formatResult(got) != "1" || len(cli.handles()) != 0 {
 		t.Errorf("%v sessions were ended, %v are left", got, cli.handles())

@@ -39,7 +39,7 @@ type wait struct {
 	quota         *tenant.Quota // optional; one unit is released when the wait finishes
 	retainedBytes int64         // charged to the input buffer quota
 
-	beforeRun func() // optional; called by the connection's goroutine once run is certain to follow
+	beforeRun func() // optional; called by the connection's goroutine once the wait is admitted
 	afterSend func() // optional; may be set by run
 
 	acquiresLock bool
@@ -133,7 +133,7 @@ func (ws *waitSet) unregister(w *wait) {
 	ws.active = slices.DeleteFunc(ws.active, func(other *wait) bool { return other == w })
 }
 
-// cancelRange cancels the waits of the given requests. It returns only when those for locks have
+// cancelRange cancels the waits of the given requests. It blocks until the lock waits have
 // finished: a canceled wait releases a late grant, which must happen before the client can retry
 // with the same token.
 func (ws *waitSet) cancelRange(requests locks.RequestRange) {

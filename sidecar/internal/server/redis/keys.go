@@ -104,7 +104,7 @@ func runRename(condition command.Condition) func(*conn, [][]byte) errorReply {
 	}
 }
 
-// planFlush returns the plan of FLUSHDB or FLUSHALL. The options ASYNC and SYNC have no effect,
+// planFlush returns the planner for FLUSHDB or FLUSHALL. ASYNC and SYNC have no effect,
 // because a flush is always fast.
 func planFlush(op command.Op) func(*conn, *call) errorReply {
 	return func(c *conn, req *call) errorReply {

@@ -149,7 +149,7 @@ func planMSetNX(c *conn, req *call) errorReply {
 
 func replyMSetNX(c *conn, req *call) { c.w.boolInt(req.results != nil) }
 
-// planIncrBy returns the plan of INCRBY, or of DECRBY if sign is -1.
+// planIncrBy returns the planner for INCRBY, or for DECRBY if sign is -1.
 func planIncrBy(sign int64) func(*conn, *call) errorReply {
 	return func(c *conn, req *call) errorReply {
 		delta, ok := store.ParseInt(req.args[2])

@@ -168,7 +168,7 @@ func runCommand(c *conn, args [][]byte) errorReply {
 
 func (s *Server) names() []string { return slices.Sorted(maps.Keys(s.table)) }
 
-// runCommandInfo describes the named commands, or all. An unknown command is null.
+// runCommandInfo describes the named commands, or all commands. Unknown names yield null.
 func runCommandInfo(c *conn, args [][]byte) errorReply {
 	names := c.s.names()
 	if len(args) > 2 {
@@ -188,7 +188,7 @@ func runCommandInfo(c *conn, args [][]byte) errorReply {
 	return ""
 }
 
-// replyCommand describes a command with the ten elements of Redis 7. The last four are empty.
+// replyCommand writes a ten-element COMMAND INFO entry, as in Redis 7. The last four are empty.
 func (c *conn) replyCommand(cmd *commandSpec) {
 	c.w.array(10)
 	c.w.bulkString(cmd.name)

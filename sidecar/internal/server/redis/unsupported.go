@@ -50,7 +50,7 @@ func newUnsupportedTracker(r prometheus.Registerer) *unsupportedTracker {
 	return &unsupportedTracker{requests: requests, limits: make(map[feature]*server.LogLimiter)}
 }
 
-// countRequest counts one request and returns the log limit of its feature.
+// countRequest counts one request and returns the log limiter for its feature.
 func (t *unsupportedTracker) countRequest(f feature) *server.LogLimiter {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -46,7 +46,7 @@ func runWatch(c *conn, args [][]byte) errorReply {
 	return ""
 }
 
-// watchKeys adds keys to the watch set. After a failure the caller must fail the set.
+// watchKeys adds keys to the watch set. On error, the caller must call watchSet.fail.
 func (c *conn) watchKeys(keys [][]byte) errorReply {
 	w := &c.watches
 	if w.tokens == nil {

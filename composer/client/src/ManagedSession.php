@@ -221,7 +221,7 @@ final class ManagedSession
             // The label belongs to the data: overwriting a concurrent write restores both.
             $params += ['data' => $data, 'label' => $this->label(), 'on_conflict' => $this->conflictPolicy()];
         }
-        $this->hasUnsavedId = false; // the copy stays if this write fails
+        $this->hasUnsavedId = false; // retain the regenerated data if this write fails
         try {
             $response = $this->client->call('session.commit', $params);
             if (!$response['stored']) {
@@ -332,7 +332,7 @@ final class ManagedSession
     }
 
     /**
-     * Deletes the session. Later writes by requests that read it before are refused.
+     * Deletes the session. Requests that have already read it can no longer write it.
      *
      * @throws CoatcheckException if the request fails
      */

@@ -33,7 +33,7 @@ final class UserSessions
         if ($label === '' || strlen($label) > self::MAX_LABEL_BYTES) {
             throw new \ValueError('The label must be 1 to ' . self::MAX_LABEL_BYTES . ' bytes long');
         }
-        // An empty prefix is sent too. Without one the daemon would cover other sites.
+        // Send the prefix even if it is empty, or the filter would match other sites' sessions.
         $this->filter = ['prefix' => $prefix, 'own_user' => true, 'label' => $label];
     }
 

@@ -227,7 +227,7 @@ final class Connection
         usleep(5 * self::RETRY_MICROSECONDS);
     }
 
-    /** Appends frames to the output, without any I/O. They will cause $responses responses. */
+    /** Buffers frames without any I/O. $responses is the number of responses to expect. */
     public function enqueue(string $frames, int $responses = 0): void
     {
         $this->writeBuffer .= $frames;
@@ -275,7 +275,7 @@ final class Connection
         $this->mayHoldNamedLocks = false;
         if ($this->outstanding > 0) {
             // A notification could be stuck behind a partial request or an unread response. The
-            // reading half still shows the next PHP request when the daemon recovers.
+            // read side stays open so that the next PHP request can detect recovery.
             @stream_socket_shutdown($this->stream, STREAM_SHUT_WR);
             return;
         }

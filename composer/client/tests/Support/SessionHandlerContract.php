@@ -62,7 +62,7 @@ abstract class SessionHandlerContract extends TestCase
         $this->store('data', 0.3);
         $handler->read($this->id);
         self::client()->call('session.force_release', ['id' => $this->id]); // lets it expire
-        Daemon::eventually('the record is gone', fn () => !self::client()->sessionExists($this->id));
+        Daemon::eventually('the session has expired', fn () => !self::client()->sessionExists($this->id));
         self::assertTrue($this->saveUnchanged($handler, 'data'));
         self::assertSame('data', $this->readStoredData());
         self::assertFalse($this->isLocked());

@@ -48,7 +48,7 @@ final class CoatcheckTagSet extends TagSet
 
     /**
      * @param list<string|null> $stored the response to buildLookupCalls()
-     * @return list<string|null> the ids, null for a tag without one
+     * @return list<string|null> the IDs; null for a tag without one
      */
     public function parseIds(array $stored): array
     {

@@ -11,7 +11,7 @@ namespace Coatcheck\WordPress;
  * ObjectCache therefore turns an overwrite into a delete, and core reloads it from the database.
  *
  * A miss leaves a lease in place of the entry, and the reloaded options are stored only if that
- * lease is still there. A delete revokes it, so rows read before an update are never cached after.
+ * lease is still there. A delete revokes it, so rows that predate an update cannot be cached.
  */
 final class AllOptions
 {

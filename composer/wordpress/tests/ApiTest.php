@@ -408,7 +408,7 @@ final class ApiTest extends CacheTestCase
         self::assertCount(1, $lines, implode("\n", $lines));
         self::assertNull($cache->info()['error']);
         self::assertFalse($this->request()->get('key'));
-        self::assertSame('value', $this->request()->get('other'), 'nothing was flushed');
+        self::assertSame('value', $this->request()->get('other'), 'the cache must not be flushed');
         self::assertSame('value', $this->request()->get('another'));
         self::assertSame([], glob("$this->stateDirectory/.coatcheck-*"));
     }

@@ -41,7 +41,7 @@ func TestPausedNode_KeepsRenewedLocks(t *testing.T) {
 	if len(renewed) == 0 {
 		t.Fatalf("no lock was renewed within %v", firstTTL)
 	}
-	harness.Eventually(t, recoveryTimeout, "the first TTL passes", func() (bool, string) {
+	harness.Eventually(t, recoveryTimeout, "the initial TTL expires", func() (bool, string) {
 		return active.callWithRetry("kv.get", "key", "unrenewed") == nil, "the unrenewed lock exists"
 	})
 	paused.Resume()
@@ -74,8 +74,8 @@ func TestRestart_KeepsTouchedSessions(t *testing.T) {
 	}})
 	node := cl.nodes[0]
 	commit := func(id string, ttl time.Duration, params ...any) {
-		fence := harness.Field(t, node.callWithRetry("session.open", "id", id, "token", "t"), "fence")
-		node.callWithRetry("session.commit", append(params, "id", id, "token", "t", "fence", fence,
+		fencingToken := harness.Field(t, node.callWithRetry("session.open", "id", id, "token", "t"), "fence")
+		node.callWithRetry("session.commit", append(params, "id", id, "token", "t", "fence", fencingToken,
 			"ttl_ms", ttl.Milliseconds(), "release", true)...)
 	}
 	for i := range sessionCount {

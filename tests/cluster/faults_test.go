@@ -131,7 +131,8 @@ func TestNodeFailure_AfterPeerRestart(t *testing.T) {
 func TestNodeFailure_AfterLeaderChange(t *testing.T) {
 	t.Parallel()
 	cl := startCluster(t, config{netns: true, php: true})
-	cl.seedSessions(shortOrLong(10_000, 100_000)) // too much for a new leader to transfer before it is killed
+	// Store more data than a new leader can transfer before it is killed.
+	cl.seedSessions(shortOrLong(10_000, 100_000))
 	w := cl.startWorkload(withMaxStall(2*failoverTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
 	for i := range shortOrLong(1, 6) {
 		old := cl.nodes[i%3]

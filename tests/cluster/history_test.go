@@ -74,7 +74,7 @@ func (s *session) verify(final int) (r checkResult) {
 	if s.isSetNXLock {
 		return r
 	}
-	r.checkFences(s.history)
+	r.checkFencingTokens(s.history)
 	r.checkWrites(s.history, final)
 	return r
 }
@@ -121,8 +121,8 @@ func (r *checkResult) checkHolders(history []operation) {
 	}
 }
 
-// checkFences checks that a lock requested after an earlier grant gets a higher fencing token.
-func (r *checkResult) checkFences(history []operation) {
+// checkFencingTokens checks that a lock requested after an earlier grant gets a higher token.
+func (r *checkResult) checkFencingTokens(history []operation) {
 	byCall := slices.Clone(history)
 	byCall = slices.DeleteFunc(byCall, func(op operation) bool { return !op.wasGranted() })
 	byGrant := slices.Clone(byCall)

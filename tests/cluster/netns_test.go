@@ -13,7 +13,7 @@ import (
 )
 
 // For network faults, each node runs in its own network namespace, connected by a bridge in a
-// further namespace. An idle process keeps each namespace alive, so none outlives the tests.
+// separate namespace. An idle process keeps each namespace alive, so none outlives the tests.
 
 // netnsCommand returns the command prefix that enters the node's namespace, if it has one.
 func (n *node) netnsCommand() []string {

@@ -55,9 +55,9 @@ func forward(from, to net.Conn, delay time.Duration) {
 	chunks := make(chan chunk, 1<<12)
 	go func() {
 		defer to.Close()
-		for p := range chunks {
-			<-time.After(time.Until(p.due))
-			if _, err := to.Write(p.data); err != nil {
+		for c := range chunks {
+			<-time.After(time.Until(c.due))
+			if _, err := to.Write(c.data); err != nil {
 				from.Close() // the rest is dropped
 			}
 		}

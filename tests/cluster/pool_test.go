@@ -37,7 +37,7 @@ func (n *node) incrementViaPHP(session string, base time.Duration, op *operation
 // says so, which lets the checker catch writes that were reported as failed but applied.
 func classifyWarning(p *harness.Response) outcome {
 	w := p.Warning()
-	has := func(words string) bool { return strings.Contains(w, words) }
+	has := func(text string) bool { return strings.Contains(w, text) }
 	switch {
 	case !p.Completed() || w == "" || len(p.Fields) == 0:
 		return unexpected

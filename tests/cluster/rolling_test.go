@@ -103,10 +103,10 @@ func parallelUnlessLong(t *testing.T) {
 	}
 }
 
-// awaitReady waits until /readyz is 200.
+// awaitReady waits until /readyz returns 200.
 func (n *node) awaitReady() {
 	n.cluster.t.Helper()
-	harness.Eventually(n.cluster.t, shortOrLong(waitTimeout, 5*time.Minute), "/readyz is 200", func() (bool, string) {
+	harness.Eventually(n.cluster.t, shortOrLong(waitTimeout, 5*time.Minute), "/readyz returns 200", func() (bool, string) {
 		n.MustBeRunning()
 		status, body := n.TryAdminGet("/readyz")
 		return status == http.StatusOK, body

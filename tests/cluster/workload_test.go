@@ -395,8 +395,8 @@ func parseCounter(data any) (int, error) {
 	return strconv.Atoi(text)
 }
 
-// classifyError maps an error to an outcome. It returns unknown if the request may have been
-// executed.
+// classifyError maps an error to an outcome. It returns the unknown argument if the request may
+// have been executed.
 func classifyError(err error, unknown outcome) outcome {
 	var e *client.Error
 	if !errors.As(err, &e) {

@@ -49,7 +49,7 @@ func (w *walker) heldLocks(f *lockFilter, visit func(heldLock) bool) bool {
 			}
 		}
 	}
-	if f.namedInBucket || f.namePrefix != "" || len(w.header.Key) > 0 { // never applied to IDs
+	if f.namedInBucket || f.namePrefix != "" || len(w.header.Key) > 0 { // these exclude sessions
 		return true
 	}
 	for sess := range w.lockedSessions {

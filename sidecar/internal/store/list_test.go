@@ -65,7 +65,7 @@ func TestListings_FilterByTenantAndPrefix(t *testing.T) {
 	}
 }
 
-// A listing that never yields has visited fewer than yieldInterval entries.
+// A yield would mean that the listing visited at least yieldInterval entries.
 func TestListHeld_StopsAtLimitAndSkipsOtherTenants(t *testing.T) {
 	fx := newFixture(t)
 	names := sameShardKeys()

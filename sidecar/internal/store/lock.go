@@ -27,7 +27,7 @@ type lock struct {
 }
 
 const (
-	// maxUnindexedHolders is the most holders that are searched linearly.
+	// maxUnindexedHolders is the maximum number of holders that are searched linearly.
 	maxUnindexedHolders = 16
 	// tokenSlot is the memory usage of an entry in lock.byToken.
 	tokenSlot  = 60

@@ -278,7 +278,7 @@ func TestEviction_NotTriggeredByOversizedWritesOrReads(t *testing.T) {
 		}, 5000),
 	})
 	if after := fx.valueCount(); after != before || fx.get("k") != "v" || fx.sessionData("id") != "old" {
-		t.Errorf("%d of %d values are left, with %q and %q", after, before, fx.get("k"), fx.sessionData("id"))
+		t.Errorf("%d of %d values remain; value = %q, session = %q", after, before, fx.get("k"), fx.sessionData("id"))
 	}
 }
 

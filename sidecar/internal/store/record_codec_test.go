@@ -102,7 +102,7 @@ func TestRecordCodec_GoldenBatch(t *testing.T) {
 	for _, encoded := range [][]byte{golden, addUnknownFields(golden)} {
 		r, err := decodeRecord(encoded)
 		if err != nil || len(r.fields) != 1 || !bytes.Equal(r.fields[0], nested) || !IsValueRecord(encoded) {
-			t.Errorf("readRecord(%x) = %x, %v; want one value record", encoded, r.fields, err)
+			t.Errorf("decodeRecord(%x) = %x, %v; want one value record", encoded, r.fields, err)
 		}
 	}
 }
@@ -128,7 +128,7 @@ func TestRecordCodec_RejectsMalformedInput(t *testing.T) {
 		"nested batch":         appendNestedRecord([]byte{byte(recBatch)}, []byte{byte(recBatch)}),
 	} {
 		if _, err := decodeRecord(encoded); !errors.Is(err, ErrRecord) {
-			t.Errorf("%s: readRecord() = %v, want ErrRecord", name, err)
+			t.Errorf("%s: decodeRecord() = %v, want ErrRecord", name, err)
 		}
 	}
 }

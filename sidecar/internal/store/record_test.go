@@ -170,7 +170,7 @@ func TestRestore_ReproducesOriginalState(t *testing.T) {
 		for name, s := range map[string]*Store{
 			"all records":          replayed,
 			"snapshot and records": caughtUp,
-			"copy":                 replica,
+			"replica":              replica,
 			"leader":               leader,
 		} {
 			got := dump(s)

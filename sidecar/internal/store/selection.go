@@ -6,7 +6,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// This file has the commands that act on a selection of sessions.
+// This file implements the commands that act on a selection of sessions.
 //
 // Invariant: a session ID never leaves the store in a response, and IDs are only compared in full.
 // That is why sessions are ended and unlocked here, instead of by a caller that lists them first.

@@ -222,7 +222,7 @@ func TestKeys_AreIsolatedByTypeAndKeyspace(t *testing.T) {
 	fx.apply(&command.SessionDestroy{Header: forKey("k")})
 	fx.apply(&command.LockForceRelease{Header: forKey("k")})
 	if got := fx.get("k"); got != "value" {
-		t.Errorf("the value is %q", got)
+		t.Errorf("value = %q, want it unchanged", got)
 	}
 }
 

@@ -338,7 +338,7 @@ func (sh *shard) getDel(v *value, c *command.GetDelete) command.Result {
 	return r
 }
 
-// expire sets the expiry to TTL or At, or removes it. A time in the past removes the value.
+// expire sets the expiry from TTLMillis or At, or clears it. A time in the past deletes the value.
 func (sh *shard) expire(v *value, c *command.Expire) command.Result {
 	if c.ReturnValue && v.hash != nil {
 		return command.Refuse(command.WrongType)

@@ -113,7 +113,7 @@ final class RateLimiterTest extends LaravelTestCase
         self::assertSame(0, $withoutTtl);
         self::assertGreaterThanOrEqual(2, $restarts, 'the counter must expire every second');
         self::assertLessThanOrEqual(1 + (int) (microtime(true) - $start), $restarts, 'each window must start only once');
-        Daemon::eventually('the counter has expired', fn () => $this->limiter()->attempts('the counter expires') === 0);
+        Daemon::eventually('the counter has expired', fn () => $this->limiter()->attempts('k') === 0);
     }
 
     public function testConcurrentHitsAreNotLost(): void

@@ -54,8 +54,8 @@ func (e *Engine) Forget(node uint64, force bool) {
 func (e *Engine) handleRemovalNotice(node uint64, force bool) {
 	if !e.isAlive(node) {
 		state := &e.peer(node).removal
-		state.expiryTick = e.ticks + removalTTLTicks
 		state.force = state.force && e.isForgotten(node) || force
+		state.expiryTick = e.ticks + removalTTLTicks
 	}
 }
 

@@ -85,7 +85,7 @@ final class CoatcheckBundleTest extends TestCase
 
         $shortLived = $container->get('test.short_lived');
         $shortLived->save($shortLived->getItem('key')->set('x'));
-        Daemon::eventually('the default lifetime expires', static fn () => !$shortLived->hasItem('the item expires'));
+        Daemon::eventually('the default lifetime expires', static fn () => !$shortLived->hasItem('key'));
     }
 
     public function testDefaultLockFactoryCanBeReplaced(): void

@@ -43,7 +43,7 @@ final class SettingsPage
         $bar->add_node([
             'id' => 'coatcheck',
             'title' => $info['error'] === null
-                ? sprintf('Cache: %d %%, %d trips', $percent, $info['Cache: %d%% hits, %d round trips'])
+                ? sprintf('Cache: %d%% hits, %d round trips', $percent, $info['round_trips'])
                 : 'Cache: unavailable',
             'href' => admin_url('options-general.php?page=' . self::SLUG),
         ]);

@@ -19,8 +19,7 @@ func FuzzPeer(f *testing.F) {
 		for _, asServer := range []bool{true, false} {
 			c, receiver, sender := newPipe(t)
 			if asServer {
-				receiver = sender
-				sender = receiver
+				receiver, sender = sender, receiver
 			}
 			c.Handle(requestFunc(echo))
 			go receiver.roundTrip(t.Context(), nil)

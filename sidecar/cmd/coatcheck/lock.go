@@ -120,7 +120,8 @@ func (l *boundLock) sendAcquire(ctx context.Context, wait time.Duration) error {
 	}
 	granted, _ := result.(map[string]any)
 	l.fence = uint64(row(granted).getInt("fence"))
-	l.leaseStart = sentAt
+	waited := time.Duration(row(granted).getInt("waited_ms")) * time.Millisecond
+	l.leaseStart = sentAt.Add(waited) // the lease starts at the grant
 	return nil
 }
 

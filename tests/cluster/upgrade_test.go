@@ -19,7 +19,7 @@ import (
 var extendedMessages = map[string][]string{
 	"command": {"Header", "Result", "SessionOpen", "SessionOpenResponse", "SessionCommit"},
 	"cluster": {
-		"packetHeader", "item", "raftMessage", "logEntry", "leadershipNotice", "groupConfig",
+		"packetHeader", "item", "leadershipNotice", "groupConfig",
 		"snapshotRequest", "snapshotChunk", "snapshotMetadata", "wakeRequest", "walRecord",
 	},
 }

@@ -1,49 +1,24 @@
 package cluster
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"math"
 
-	"github.com/fxamacker/cbor/v2"
 	pb "go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // errMalformed is returned when a peer message or a WAL record cannot be decoded.
 var errMalformed = errors.New("malformed cluster message")
 
-// Strings are encoded as byte strings because keys need not be valid UTF-8. Array lengths are
-// bounded by the transport's frame size.
-var (
-	messageEncoder = mustBuildMode(cbor.EncOptions{String: cbor.StringToByteString}.UserBufferEncMode())
-	messageDecoder = mustBuildMode(cbor.DecOptions{
-		ByteStringToString: cbor.ByteStringToStringAllowed,
-		MaxArrayElements:   math.MaxInt32,
-	}.DecMode())
-)
-
-func mustBuildMode[T any](mode T, err error) T {
-	if err != nil {
-		panic("cluster: invalid CBOR options: " + err.Error())
-	}
-	return mode
-}
-
-// appendMessage appends the encoding of message to b.
-func appendMessage(b []byte, message any) []byte {
-	buf := bytes.NewBuffer(b)
-	if err := messageEncoder.MarshalToBuffer(message, buf); err != nil {
-		panic("cluster: unsupported type in a message: " + err.Error())
-	}
-	return buf.Bytes()
-}
+// appendMessage appends the encoding of a control message to b.
+func appendMessage(b []byte, message any) []byte { return command.AppendCBOR(b, message) }
 
 // decodeMessage decodes and validates the first message in b, and returns the bytes that follow it.
 // The message does not alias b. Errors wrap errMalformed.
 func decodeMessage(b []byte, message any) (rest []byte, err error) {
-	rest, err = messageDecoder.UnmarshalFirst(b, message)
+	rest, err = command.DecodeCBOR(b, message)
 	if v, ok := message.(interface{ validate() error }); ok && err == nil {
 		err = v.validate()
 	}
@@ -62,26 +37,7 @@ func validateGroup(group int) error {
 
 func (h *receiptHeader) validate() error { return validateGroup(h.Group) }
 
-func (m *item) validate() error {
-	if m.Raft != nil {
-		if m.Raft.Type < 0 {
-			return fmt.Errorf("invalid Raft message type %d", m.Raft.Type)
-		}
-		for i := range m.Raft.Entries {
-			if err := m.Raft.Entries[i].validate(); err != nil {
-				return err
-			}
-		}
-	}
-	return validateGroup(m.Group)
-}
-
-func (e *logEntry) validate() error {
-	if e.Type < pb.EntryNormal || e.Type > pb.EntryConfChangeV2 {
-		return fmt.Errorf("unknown entry type %d", e.Type)
-	}
-	return nil
-}
+func (m *item) validate() error { return validateGroup(m.Group) }
 
 // encodeError returns a response of the given kind that carries an error message.
 func encodeError(kind byte, message string) []byte {
@@ -104,77 +60,6 @@ func splitKind(b []byte) (kind byte, body []byte) {
 		return 0, nil
 	}
 	return b[0], b[1:]
-}
-
-// The payload of a normal Raft entry is a protobuf message, because a repeated field can be
-// appended to in place and read without copying.
-const tagEntryRecord protowire.Number = 1 // repeated bytes: store records
-
-// appendEntryRecord adds a store record to an entry's payload.
-func appendEntryRecord(payload, record []byte) []byte {
-	payload = protowire.AppendTag(payload, tagEntryRecord, protowire.BytesType)
-	return protowire.AppendBytes(payload, record)
-}
-
-// forEachEntryRecord calls visit for each store record in an entry's payload.
-func forEachEntryRecord(payload []byte, visit func(record []byte)) error {
-	for len(payload) > 0 {
-		tag, wireType, size := protowire.ConsumeField(payload)
-		if size < 0 {
-			return fmt.Errorf("%w: entry payload: %w", errMalformed, protowire.ParseError(size))
-		}
-		if tag == tagEntryRecord && wireType == protowire.BytesType {
-			_, _, tagSize := protowire.ConsumeTag(payload)
-			record, _ := protowire.ConsumeBytes(payload[tagSize:]) // validated by ConsumeField
-			visit(record)
-		}
-		payload = payload[size:]
-	}
-	return nil
-}
-
-// envelope is a Raft message with the timestamps that leases and the group clock need.
-type envelope struct {
-	*pb.Message
-
-	// sentAt is the leader's clock when it sent a heartbeat, in ms; the response echoes it. In
-	// election and leadership transfer messages it is the group's time.
-	sentAt int64
-	// offset is the group's time minus the leader's clock, in ms.
-	offset int64
-}
-
-func newRaftMessage(m envelope) *raftMessage {
-	entries := make([]logEntry, len(m.GetEntries()))
-	for i, e := range m.GetEntries() {
-		entries[i] = newLogEntry(e)
-	}
-	return &raftMessage{
-		Type: m.GetType(), To: m.GetTo(), From: m.GetFrom(),
-		Term: m.GetTerm(), LogTerm: m.GetLogTerm(), Index: m.GetIndex(), Commit: m.GetCommit(),
-		Reject: m.GetReject(), RejectHint: m.GetRejectHint(), Context: m.GetContext(),
-		Entries: entries, SentAt: m.sentAt, ClockOffset: m.offset,
-	}
-}
-
-func (m *raftMessage) toEnvelope() envelope {
-	message := &pb.Message{
-		Type: &m.Type, To: &m.To, From: &m.From,
-		Term: &m.Term, LogTerm: &m.LogTerm, Index: &m.Index, Commit: &m.Commit,
-		Reject: &m.Reject, RejectHint: &m.RejectHint, Context: m.Context,
-	}
-	for _, e := range m.Entries {
-		message.Entries = append(message.Entries, e.toRaft())
-	}
-	return envelope{Message: message, sentAt: m.SentAt, offset: m.ClockOffset}
-}
-
-func newLogEntry(e *pb.Entry) logEntry {
-	return logEntry{Type: e.GetType(), Term: e.GetTerm(), Index: e.GetIndex(), Data: e.GetData()}
-}
-
-func (e *logEntry) toRaft() *pb.Entry {
-	return &pb.Entry{Type: new(e.Type), Term: new(e.Term), Index: new(e.Index), Data: e.Data}
 }
 
 func newGroupConfig(c *pb.ConfState) groupConfig {

@@ -8,14 +8,15 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
 // sampleMessages returns every message type with all its fields populated.
 func sampleMessages() map[string]any {
 	pos := logPosition{Index: 1, Term: 2}
-	entry := logEntry{Type: pb.EntryConfChangeV2, Term: 3, Index: 4, Data: []byte("data")}
 	config := groupConfig{
 		Voters: []uint64{1, 2}, Learners: []uint64{3}, VotersOutgoing: []uint64{4},
 		LearnersNext: []uint64{5}, AutoLeave: true,
@@ -23,10 +24,6 @@ func sampleMessages() map[string]any {
 	metadata := snapshotMetadata{Base: pos, Config: config, Ahead: logPosition{Index: 3, Term: 4}}
 	return map[string]any{
 		"packet_header": &packetHeader{Flags: flagBootstrapped | flagReceivingSnapshot, ClusterUUID: 1 << 63},
-		"raft": &item{Group: 31, Raft: &raftMessage{
-			Type: pb.MsgApp, To: 1, From: 2, Term: 4, LogTerm: 5, Index: 6, Commit: 7, Reject: true,
-			RejectHint: 8, Context: []byte("ctx"), Entries: []logEntry{entry}, SentAt: 9, ClockOffset: -10,
-		}},
 		"leadership": &item{
 			Leadership: &leadershipNotice{Term: 9, ReplicaStatus: replicaCaughtUp, Config: config},
 		},
@@ -50,7 +47,7 @@ func sampleMessages() map[string]any {
 		"receipt_header":    &receiptHeader{Group: 3, Entry: pos},
 		"error":             &errorResponse{Message: "not the leader"},
 		"wal_record": &walRecord{
-			Group: 1, ReplicaID: 2, Snapshot: metadata, Entry: entry, Term: 3, Vote: 4, Commit: 5,
+			Group: 1, ReplicaID: 2, Snapshot: metadata, Term: 3, Vote: 4, Commit: 5,
 			Ahead: pos, ClockOffset: -6, ClusterUUID: 7,
 		},
 	}
@@ -75,7 +72,8 @@ func TestMessageCodec_Golden(t *testing.T) {
 	for name, want := range sampleMessages() {
 		golden := check.Golden(t, name, appendMessage(nil, want))
 		var extended any
-		check.Must(t, messageDecoder.Unmarshal(golden, &extended))
+		_, err := command.DecodeCBOR(golden, &extended)
+		check.Must(t, err)
 		addUnknownKeys(extended)
 		for _, encoded := range [][]byte{golden, appendMessage(nil, extended)} {
 			got := reflect.New(reflect.TypeOf(want).Elem()).Interface()
@@ -116,10 +114,8 @@ func TestMessageCodec_GoldenEntryPayload(t *testing.T) {
 func TestMessageCodec_RejectsInvalidFields(t *testing.T) {
 	for _, message := range []any{
 		&item{Group: Groups},
-		&item{Raft: &raftMessage{Entries: []logEntry{{Type: 9}}}},
 		&receiptHeader{Group: -1},
 		&walRecord{Group: Groups},
-		&walRecord{Entry: logEntry{Type: -1}},
 	} {
 		if _, err := decodeMessage(appendMessage(nil, message), message); !errors.Is(err, errMalformed) {
 			t.Errorf("decodeMessage(%+v) = %v, want errMalformed", message, err)
@@ -131,11 +127,65 @@ func TestReceive_SkipsUnknownItems(t *testing.T) {
 	sim := newSimulation(t, 1, 3)
 	engine := sim.nodes[0].engine
 	sender := sim.nodes[1].id
-	packet := appendMessage(nil, &packetHeader{})
-	packet = appendMessage(packet, map[int]string{1000: "new item type"})
-	packet = appendMessage(packet, &item{Group: 3, Route: &routeHint{Leader: sender, Term: 99}})
+	packet := appendControlField(nil, tagPacketHeader, &packetHeader{})
+	packet = appendControlField(packet, 1000, "new field")
+	packet = appendControlField(packet, tagPacketItem, map[int]string{1000: "new item type"})
+	packet = appendControlField(packet, tagPacketItem, &item{Group: 3, Route: &routeHint{Leader: sender, Term: 99}})
 	engine.Receive(sender, packet)
 	if term := engine.routes[3].Load().term; term != 99 {
 		t.Errorf("term = %d, want 99 from the item after the unknown one", term)
+	}
+}
+
+// decodeEnvelopeField decodes the output of appendEnvelope, with extra fields appended to it.
+func decodeEnvelopeField(b, extra []byte) (envelope, error) {
+	f, _, err := consumeField(b)
+	if err != nil {
+		return envelope{}, err
+	}
+	return decodeEnvelope(slices.Concat(f.bytes, extra))
+}
+
+func TestEnvelope_Golden(t *testing.T) {
+	want := envelope{group: 31, sentAt: 9, offset: -10, Message: &pb.Message{
+		Type: pb.MsgApp.Enum(), To: new(uint64(1)), From: new(uint64(2)), Term: new(uint64(4)),
+		LogTerm: new(uint64(5)), Index: new(uint64(6)), Commit: new(uint64(7)), Reject: new(true),
+		RejectHint: new(uint64(8)), Context: []byte("ctx"),
+		Entries: []*pb.Entry{{
+			Type: pb.EntryConfChangeV2.Enum(), Term: new(uint64(3)), Index: new(uint64(4)), Data: []byte("data"),
+		}},
+	}}
+	golden := check.Golden(t, "raft", appendEnvelope(nil, &want))
+	for _, extra := range [][]byte{nil, appendControlField(nil, 1000, "new field")} {
+		got, err := decodeEnvelopeField(golden, extra)
+		check.Must(t, err)
+		if got.group != want.group || got.sentAt != want.sentAt || got.offset != want.offset ||
+			!proto.Equal(got.Message, want.Message) {
+			t.Errorf("decodeEnvelope = %+v, want %+v", got, want)
+		}
+	}
+}
+
+func TestEnvelope_RejectsInvalidFields(t *testing.T) {
+	for _, m := range []envelope{
+		{group: Groups, Message: &pb.Message{}},
+		{Message: &pb.Message{Type: pb.MessageType(-1).Enum()}}, // makes the Raft library panic
+		{Message: &pb.Message{Entries: []*pb.Entry{{Type: pb.EntryType(9).Enum()}}}},
+	} {
+		if _, err := decodeEnvelopeField(appendEnvelope(nil, &m), nil); !errors.Is(err, errMalformed) {
+			t.Errorf("decodeEnvelope(%+v) = %v, want errMalformed", m, err)
+		}
+	}
+}
+
+func TestRestore_RejectsInvalidEntries(t *testing.T) {
+	e := newSimulation(t, 1, 1).nodes[0].engine
+	for _, record := range [][]byte{
+		appendWALEntry(nil, Groups, &pb.Entry{}),
+		appendWALEntry(nil, 0, &pb.Entry{Type: pb.EntryType(-1).Enum()}),
+	} {
+		if err := e.Restore(record); !errors.Is(err, errMalformed) {
+			t.Errorf("Restore(%x) = %v, want errMalformed", record, err)
+		}
 	}
 }

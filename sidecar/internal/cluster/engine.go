@@ -405,14 +405,26 @@ func (e *Engine) hadContactWithin(id uint64, ticks int64) bool {
 	return id == e.cfg.ID || e.cfg.Clock()-e.peer(id).lastContact < ticks*Tick.Milliseconds()
 }
 
-// enqueue adds an item to the next packet for a node. It does not retain m.
+// enqueue adds a control message to the next packet for a node. It does not retain m.
 func (e *Engine) enqueue(to uint64, m *item) {
+	p := e.preparePacket(to)
+	p.outbox = appendControlField(p.outbox, tagPacketItem, m)
+}
+
+// enqueueRaft adds a Raft message to the next packet for a node. It does not retain m.
+func (e *Engine) enqueueRaft(to uint64, m *envelope) {
+	p := e.preparePacket(to)
+	p.outbox = appendEnvelope(p.outbox, m)
+}
+
+// preparePacket makes a packet due for a node, first sending the current one if it is full.
+func (e *Engine) preparePacket(to uint64) *peer {
 	p := e.peer(to)
 	if len(p.outbox) > maxPacketBytes && !e.sendsBlocked {
 		e.sendPacket(p)
 	}
 	e.schedulePacket(p)
-	p.outbox = appendMessage(p.outbox, m)
+	return p
 }
 
 // schedulePacket makes a packet due for p, even if there are no items to send.
@@ -422,7 +434,8 @@ func (e *Engine) sendPacket(p *peer) {
 	if p.expectsAck {
 		p.inflight++
 	}
-	e.packet = appendMessage(e.packet[:0], &packetHeader{Flags: e.advertisedFlags, ClusterUUID: e.clusterUUID})
+	header := packetHeader{Flags: e.advertisedFlags, ClusterUUID: e.clusterUUID}
+	e.packet = appendControlField(e.packet[:0], tagPacketHeader, &header)
 	e.packet = append(e.packet, p.outbox...)
 	e.cfg.Send(p.id, e.packet)
 	p.urgent = false
@@ -457,8 +470,7 @@ func (e *Engine) handleBatchTimeout() {
 }
 
 func (e *Engine) handlePacket(from uint64, packet []byte) error {
-	var header packetHeader
-	items, err := decodeMessage(packet, &header)
+	header, items, err := decodePacketHeader(packet)
 	if err != nil {
 		return err
 	}
@@ -471,15 +483,25 @@ func (e *Engine) handlePacket(from uint64, packet []byte) error {
 	p.lastContactTick = e.ticks
 	p.removal = removal{}
 	e.ackPackets(p, 1)
-	for len(items) > 0 {
-		var m item
-		if items, err = decodeMessage(items, &m); err != nil {
-			return err
+	return forEachField(items, func(f field) error {
+		switch f.tag {
+		case tagPacketRaft:
+			m, err := decodeEnvelope(f.bytes)
+			if err != nil {
+				return err
+			}
+			g := &e.groups[m.group]
+			g.runIsolated(func() { g.step(from, m) })
+		case tagPacketItem:
+			var m item
+			if _, err := decodeMessage(f.bytes, &m); err != nil {
+				return err
+			}
+			g := &e.groups[m.Group]
+			g.runIsolated(func() { g.handleItem(from, &m) })
 		}
-		g := &e.groups[m.Group]
-		g.runIsolated(func() { g.handleItem(from, &m) })
-	}
-	return nil
+		return nil
+	})
 }
 
 func (e *Engine) tick() {

@@ -632,7 +632,8 @@ func (g *group) sendMessage(m envelope) {
 			return
 		}
 	}
-	g.engine.enqueue(to.id, &item{Group: g.index, Raft: newRaftMessage(m)})
+	m.group = g.index
+	g.engine.enqueueRaft(to.id, &m)
 	to.urgent = urgent
 	to.expectsAck = to.expectsAck || expectsAck
 }
@@ -692,8 +693,6 @@ func (g *group) progress(id uint64) (progress tracker.Progress) {
 
 func (g *group) handleItem(from uint64, m *item) {
 	switch {
-	case m.Raft != nil:
-		g.step(from, m.Raft.toEnvelope())
 	case m.Leadership != nil:
 		g.handleLeadershipNotice(from, m.Leadership.Term, m.Leadership.ReplicaStatus, m.Leadership.Config.toRaft())
 	case m.Removal != nil:

@@ -1,13 +1,11 @@
 package cluster
 
-import pb "go.etcd.io/raft/v3/raftpb"
-
-// This file is the schema of the messages between nodes. Each is a CBOR map with integer keys.
+// This file is the schema of the control messages between nodes; packet.go has that of the Raft
+// messages. Each control message is a CBOR map with integer keys.
 // Decoders ignore unknown keys, and an absent field has its zero value. Keys are permanent: never
 // change or reuse one. See docs/decisions/tagged-encoding.md.
 
-// packetHeader starts a packet, a one-way message that may be lost. Any number of items follow it
-// as a CBOR sequence.
+// packetHeader describes the sender of a packet.
 type packetHeader struct {
 	Flags       nodeFlags `cbor:"1,keyasint,omitempty"`
 	ClusterUUID uint64    `cbor:"2,keyasint,omitempty"`
@@ -29,7 +27,6 @@ const (
 // added by a newer version decodes with none set and is ignored.
 type item struct {
 	Group           int               `cbor:"1,keyasint,omitempty"`
-	Raft            *raftMessage      `cbor:"2,keyasint,omitempty"`
 	Leadership      *leadershipNotice `cbor:"3,keyasint,omitempty"`
 	Route           *routeHint        `cbor:"4,keyasint,omitempty"`
 	Invite          *replicaInvite    `cbor:"5,keyasint,omitempty"`
@@ -40,31 +37,6 @@ type item struct {
 	Evict           *evictionRequest  `cbor:"10,keyasint,omitempty"`
 	Removal         *removalNotice    `cbor:"11,keyasint,omitempty"`
 	Claim           *logPosition      `cbor:"12,keyasint,omitempty"` // the end of the sender's log
-}
-
-// raftMessage is the encoded form of an envelope.
-type raftMessage struct {
-	Type        pb.MessageType `cbor:"1,keyasint,omitempty"`
-	To          uint64         `cbor:"2,keyasint,omitempty"`
-	From        uint64         `cbor:"3,keyasint,omitempty"`
-	Term        uint64         `cbor:"4,keyasint,omitempty"`
-	LogTerm     uint64         `cbor:"5,keyasint,omitempty"`
-	Index       uint64         `cbor:"6,keyasint,omitempty"`
-	Commit      uint64         `cbor:"7,keyasint,omitempty"`
-	Reject      bool           `cbor:"8,keyasint,omitempty"`
-	RejectHint  uint64         `cbor:"9,keyasint,omitempty"`
-	Context     []byte         `cbor:"10,keyasint,omitempty"`
-	Entries     []logEntry     `cbor:"11,keyasint,omitempty"`
-	SentAt      int64          `cbor:"12,keyasint,omitempty"`
-	ClockOffset int64          `cbor:"13,keyasint,omitempty"`
-}
-
-// logEntry is the encoded form of a Raft entry.
-type logEntry struct {
-	Type  pb.EntryType `cbor:"1,keyasint,omitempty"`
-	Term  uint64       `cbor:"2,keyasint,omitempty"`
-	Index uint64       `cbor:"3,keyasint,omitempty"`
-	Data  []byte       `cbor:"4,keyasint,omitempty"` // see appendEntryRecord
 }
 
 // logPosition is the encoded form of a position.

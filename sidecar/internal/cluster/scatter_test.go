@@ -33,9 +33,3 @@ func TestSplitByLeader_CoversAllShardsWhileLeadersChange(t *testing.T) {
 		}
 	}
 }
-
-func TestItemValidate_RejectsNegativeMessageType(t *testing.T) {
-	if err := (&item{Raft: &raftMessage{Type: -1}}).validate(); err == nil {
-		t.Error("a message that makes the Raft library panic was accepted")
-	}
-}

@@ -2,10 +2,10 @@ package cluster
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // Disk is the write-ahead log (WAL) of an Engine.
@@ -18,11 +18,11 @@ type Disk interface {
 	Flush(done func()) bool
 }
 
-// A WAL record is a kind byte followed by a walRecord. The kinds are permanent. They start at 0x80
-// because the store's records share the same files.
+// A WAL record is a kind byte followed by a walRecord, unless noted otherwise. The kinds are
+// permanent. They start at 0x80 because the store's records share the same files.
 const (
 	recBase        byte = 0x80 // starts a replica's log: ReplicaID, Snapshot
-	recEntry       byte = 0x81 // Entry
+	recEntry       byte = 0x81 // the group as one byte, then a raftpb.Entry
 	recHardState   byte = 0x82 // Term, Vote, Commit
 	recAhead       byte = 0x83 // ReplicaID, Ahead
 	recClock       byte = 0x84 // ClockOffset
@@ -34,7 +34,6 @@ type walRecord struct {
 	Group       int              `cbor:"1,keyasint,omitempty"`
 	ReplicaID   uint64           `cbor:"2,keyasint,omitempty"`
 	Snapshot    snapshotMetadata `cbor:"3,keyasint,omitzero"`
-	Entry       logEntry         `cbor:"4,keyasint,omitempty"`
 	Term        uint64           `cbor:"5,keyasint,omitempty"`
 	Vote        uint64           `cbor:"6,keyasint,omitempty"`
 	Commit      uint64           `cbor:"7,keyasint,omitempty"`
@@ -43,7 +42,7 @@ type walRecord struct {
 	ClusterUUID uint64           `cbor:"10,keyasint,omitempty"`
 }
 
-func (r *walRecord) validate() error { return errors.Join(validateGroup(r.Group), r.Entry.validate()) }
+func (r *walRecord) validate() error { return validateGroup(r.Group) }
 
 // persistedReplica is the state of a replica as stored in the WAL.
 type persistedReplica struct {
@@ -59,6 +58,9 @@ type persistedReplica struct {
 // error if the record is malformed or was written by another node.
 func (e *Engine) Restore(record []byte) error {
 	kind, body := splitKind(record)
+	if kind == recEntry {
+		return e.restoreEntry(body)
+	}
 	var r walRecord
 	if _, err := decodeMessage(body, &r); err != nil {
 		return err
@@ -86,11 +88,20 @@ func (e *Engine) Restore(record []byte) error {
 		c.offset.Store(c.persistedOffset)
 	case recHardState:
 		prev.hardState = &pb.HardState{Term: new(r.Term), Vote: new(r.Vote), Commit: new(r.Commit)}
-	case recEntry:
-		prev.appendEntry(r.Entry.toRaft())
 	default:
 		return fmt.Errorf("%w: unknown WAL record kind %#x, possibly from a newer version", errMalformed, kind)
 	}
+	return nil
+}
+
+func (e *Engine) restoreEntry(body []byte) error {
+	group, encoded := splitKind(body)
+	entry := new(pb.Entry)
+	err := cmp.Or(validateGroup(int(group)), proto.Unmarshal(encoded, entry), validateEntry(entry))
+	if err != nil {
+		return fmt.Errorf("%w: log entry: %w", errMalformed, err)
+	}
+	e.persisted[group].appendEntry(entry)
 	return nil
 }
 
@@ -181,7 +192,7 @@ func encodeHardState(n int, s *pb.HardState) []byte {
 }
 
 func appendWALEntry(b []byte, group int, e *pb.Entry) []byte {
-	return appendMessage(append(b, recEntry), &walRecord{Group: group, Entry: newLogEntry(e)})
+	return appendProto(append(b, recEntry, byte(group)), e)
 }
 
 func (e *Engine) appendToWAL(record []byte) {

@@ -34,6 +34,18 @@ func encode(buf *bytes.Buffer, item any) {
 	}
 }
 
+// AppendCBOR appends the encoding of item to b, with the options that all messages between nodes
+// use. It panics if item has a field of an unsupported type.
+func AppendCBOR(b []byte, item any) []byte {
+	buf := bytes.NewBuffer(b)
+	encode(buf, item)
+	return buf.Bytes()
+}
+
+// DecodeCBOR is the inverse of AppendCBOR. It returns the bytes that follow the item, which does
+// not alias b.
+func DecodeCBOR(b []byte, item any) (rest []byte, err error) { return decMode.UnmarshalFirst(b, item) }
+
 // AppendRequest appends the encoding of c's request to b.
 func AppendRequest(b []byte, c Command) []byte {
 	buf := bytes.NewBuffer(b)
@@ -77,7 +89,7 @@ func encodeResponse(buf *bytes.Buffer, c Command) {
 type decoder struct{ rest []byte }
 
 func (d *decoder) decode(item any) (err error) {
-	d.rest, err = decMode.UnmarshalFirst(d.rest, item)
+	d.rest, err = DecodeCBOR(d.rest, item)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrMalformed, err)
 	}

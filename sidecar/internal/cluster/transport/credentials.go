@@ -17,7 +17,7 @@ import (
 )
 
 // protocol is the ALPN identifier. A peer with a different version fails the TLS handshake.
-const protocol = "coatcheck-peer/5"
+const protocol = "coatcheck-peer/6"
 
 // scheme is used in the URI SAN of node certificates: coatcheck://CLUSTER/NODE.
 const scheme = "coatcheck"

@@ -44,7 +44,7 @@ func discardInput(co *conn) {
 }
 
 func FuzzMeta(f *testing.F) {
-	f.Add("0123456789abcdef", []byte(`{"p":"coatcheck-peer/5","n":"web1","a":"10.0.0.1:7947"}`))
+	f.Add("0123456789abcdef", []byte(`{"p":"coatcheck-peer/6","n":"web1","a":"10.0.0.1:7947"}`))
 	f.Add("x", []byte(`{`))
 	cfg, _ := testConfig(f, 1)
 	f.Fuzz(func(t *testing.T, id string, b []byte) {

@@ -48,7 +48,7 @@ func sampleMessages() map[string]any {
 		"error":             &errorResponse{Message: "not the leader"},
 		"wal_record": &walRecord{
 			Group: 1, ReplicaID: 2, Snapshot: metadata, Term: 3, Vote: 4, Commit: 5,
-			Ahead: pos, ClockOffset: -6, ClusterUUID: 7,
+			Ahead: pos, ClockOffset: -6, ClusterUUID: 7, Responses: []byte("responses"),
 		},
 	}
 }
@@ -101,13 +101,27 @@ func TestMessageCodec_GoldenEntryPayload(t *testing.T) {
 	golden := check.Golden(t, "entry_payload", appendEntryRecord(nil, []byte("record")))
 	unknown := protowire.AppendString(protowire.AppendTag(nil, 1000, protowire.BytesType), "new")
 	var records []string
-	collect := func(record []byte) { records = append(records, string(record)) }
-	check.Must(t, forEachEntryRecord(slices.Concat(golden, unknown, golden), collect))
+	collect := func(f field) error {
+		if f.tag == tagEntryRecord {
+			records = append(records, string(f.bytes))
+		}
+		return nil
+	}
+	check.Must(t, forEachField(slices.Concat(golden, unknown, golden), collect))
 	if want := []string{"record", "record"}; !slices.Equal(records, want) {
 		t.Errorf("records = %q, want %q", records, want)
 	}
-	if err := forEachEntryRecord(golden[:len(golden)-1], collect); !errors.Is(err, errMalformed) {
+	if err := forEachField(golden[:len(golden)-1], collect); !errors.Is(err, errMalformed) {
 		t.Errorf("truncated payload: error = %v, want errMalformed", err)
+	}
+}
+
+func TestMessageCodec_GoldenCachedResponse(t *testing.T) {
+	want := cachedResponse{client: 1 << 63, seq: 2, response: []byte("response")}
+	var cache responseCache
+	check.Must(t, cache.restore(check.Golden(t, "cached_response", want.appendTo(nil))))
+	if got := cache.lookup(want.client); !reflect.DeepEqual(got, want) {
+		t.Errorf("cached response = %+v, want %+v", got, want)
 	}
 }
 

@@ -518,6 +518,9 @@ func (e *Engine) tick() {
 	}
 	for _, g := range e.allGroups() {
 		g.resolveReceipts()
+		if e.ticks%responseCacheTicks == 0 {
+			g.responses.expire()
+		}
 		// Scanning once per tick is cheaper than a timer per waiter.
 		g.waiters.fail(errQuorumTimeout, func(w waiter) bool {
 			return e.cfg.Clock()-w.startedAt > requestTimeout.Milliseconds()

@@ -39,8 +39,8 @@ type Routing struct {
 //
 // A node that receives a forwarded command executes or rejects it. Rejected commands are retried
 // against the current leader until the request times out; there is no fallback to local execution.
-// A command whose response was lost is retried only if it is idempotent, and its outcome is
-// reported as unknown unless the retry is conclusive.
+// A command whose response was lost is retried only if it is idempotent or has a request ID, and
+// its outcome is reported as unknown unless the retry is conclusive.
 //
 // # Does not guarantee
 //
@@ -52,6 +52,7 @@ type Executor struct {
 	self       uint64
 	metrics    *Metrics
 	wakeups    wakeRegistry
+	requestIDs requestIDPool
 	relayCount atomic.Uint64 // round-robin counter for choosing a relay
 }
 
@@ -83,6 +84,10 @@ func (ex *Executor) Serve(ctx context.Context, from uint64, request []byte, repl
 // Do implements command.Executor. It routes the command according to the operation table.
 func (ex *Executor) Do(ctx context.Context, c command.Command) (command.Result, error) {
 	properties := command.PropertiesOf(c)
+	if command.NeedsRequestID(c) {
+		c.Head().RequestID = ex.requestIDs.acquire()
+		defer ex.requestIDs.release(c.Head())
+	}
 	switch c := c.(type) {
 	case *command.Sweep:
 		return ex.engine.sweep(c)

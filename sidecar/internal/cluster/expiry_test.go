@@ -14,9 +14,10 @@ import (
 
 // Keys of simulation.eventCounts other than fault names.
 const (
-	eventEviction   = "(sweeps after an eviction)"
-	eventRenewal    = "(renewals)"
-	eventComparison = "(replica comparisons)"
+	eventEviction      = "(sweeps after an eviction)"
+	eventResolvedRetry = "(retries resolved by request ID)"
+	eventRenewal       = "(renewals)"
+	eventComparison    = "(replica comparisons)"
 )
 
 const housekeepingInterval = 500 * time.Millisecond

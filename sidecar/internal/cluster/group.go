@@ -33,6 +33,7 @@ type group struct {
 	clock          groupClock
 	pending        proposalBuffer
 	waiters        waitList
+	responses      responseCache
 
 	// The remaining fields are guarded by Engine.mu. Times are in ms on the local clock.
 
@@ -471,7 +472,7 @@ func (g *group) applyEntries(m *pb.Message) {
 		case e.GetTerm() == g.lastLocalEntry.term && e.GetIndex() <= g.lastLocalEntry.index:
 			// Already applied when this node executed the command.
 		default:
-			if err := forEachEntryRecord(e.GetData(), g.applyRecord); err != nil {
+			if err := forEachField(e.GetData(), g.applyField); err != nil {
 				panic(err) // recovered by runIsolated
 			}
 		}
@@ -481,6 +482,17 @@ func (g *group) applyEntries(m *pb.Message) {
 		_ = g.raft.Step(response) // local storage responses are never rejected
 	}
 	g.maybeActivateLeader()
+}
+
+// applyField applies one field of an entry's payload.
+func (g *group) applyField(f field) error {
+	switch f.tag {
+	case tagEntryRecord:
+		return g.engine.cfg.Store.Restore(f.bytes)
+	case tagEntryResponse:
+		return g.responses.storeEncoded(f.bytes)
+	}
+	return nil
 }
 
 // applyRecord replays a store record. It panics on a malformed one; see runIsolated.
@@ -527,6 +539,7 @@ func (g *group) maybeActivateLeader() {
 	default:
 		// The transfer failed. Make this store authoritative by replicating all its shards.
 		g.ahead = position{}
+		g.invalidateResponses()
 		for shard := range shardsPerGroup {
 			g.pending.add(shard, g.engine.cfg.Store.AppendSnapshot(nil, g.index*shardsPerGroup+shard))
 		}

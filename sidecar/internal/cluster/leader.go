@@ -77,16 +77,12 @@ func (e *Engine) executeCommand(
 	defer endCommands(groups)
 	e.maybeStall()
 	properties := command.PropertiesOf(c)
-	switch {
-	case !properties.Atomic:
-		r = e.cfg.Store.ApplyWithClock(c, e.shardClock)
-	case len(groups) > 1:
-		return r, nil, command.ErrCrossGroup
-	default:
-		c.Head().Yield = nil // yielding would block the whole group
-		groups[0].pending.runAtomically(func() { r = e.cfg.Store.ApplyWithClock(c, e.shardClock) })
-	}
+	r, err = e.applyCommand(c, properties, groups)
 	e.maybeStall()
+	if err != nil {
+		e.post(nil) // a batch may have changed other groups
+		return r, nil, err
+	}
 	async := r.Changed && properties.Ack == command.AckLeader && groups[0].backlog() < maxAsyncBacklog
 	if !async && !e.cfg.failpoints.skipQuorumWait {
 		future = e.registerWaiters(c, r.Changed, groups, leaderships)
@@ -96,6 +92,27 @@ func (e *Engine) executeCommand(
 		e.post(nil)
 	}
 	return r, future, nil
+}
+
+// applyCommand applies c to the store. The caller must have begun it in each of its groups.
+func (e *Engine) applyCommand(
+	c command.Command, properties command.Properties, groups []*group,
+) (r command.Result, err error) {
+	batch, isBatch := c.(*command.Batch)
+	hasID := !c.Head().RequestID.IsZero()
+	switch {
+	case properties.Atomic && len(groups) > 1:
+		return r, command.ErrCrossGroup
+	case hasID && len(groups) == 1:
+		return groups[0].applyOnce(c)
+	case hasID && isBatch:
+		return applyBatchOnce(batch, groups)
+	case properties.Atomic:
+		c.Head().Yield = nil // yielding would block the whole group
+		groups[0].pending.runAtomically(func() { r = e.cfg.Store.ApplyWithClock(c, e.shardClock) })
+		return r, nil
+	}
+	return e.cfg.Store.ApplyWithClock(c, e.shardClock), nil
 }
 
 func (e *Engine) maybeStall() {
@@ -154,11 +171,12 @@ func (e *Engine) registerWaiters(
 	var future *commitFuture
 	for i, g := range groups {
 		w := waiter{seq: g.pending.lastSeq.Load(), startedAt: now}
-		if c.Op().SingleKey() {
+		if c.Op().SingleKey() && c.Head().RequestID.IsZero() { // cached responses belong to no shard
 			w.seq = g.pending.shardSeq[command.ShardOfKey(c.Head().Key)%shardsPerGroup].Load()
 		}
 		l := leaderships[i]
-		if !changed && (l.leaseRevoked.Load() || now >= l.leaseExpiry.Load()) {
+		// A command that spans groups may have changed only the others.
+		if (!changed || len(groups) > 1) && (l.leaseRevoked.Load() || now >= l.leaseExpiry.Load()) {
 			// A heartbeat sent in the same millisecond may predate the read.
 			w.minAckTime = now + 1
 		}

@@ -99,9 +99,10 @@ type snapshotChunk struct {
 // snapshotMetadata relates a snapshot to the log. Snapshots are taken while writes continue, so one
 // contains every change up to Base and some changes up to Ahead.
 type snapshotMetadata struct {
-	Base   logPosition `cbor:"1,keyasint"`
-	Config groupConfig `cbor:"2,keyasint"`
-	Ahead  logPosition `cbor:"3,keyasint"`
+	Base      logPosition `cbor:"1,keyasint"`
+	Config    groupConfig `cbor:"2,keyasint"`
+	Ahead     logPosition `cbor:"3,keyasint"`
+	Responses []byte      `cbor:"4,keyasint,omitempty"` // see responseCache.snapshot
 }
 
 // evictionRequest asks the leader to evict values because the sender is low on memory.

@@ -29,7 +29,10 @@ const (
 )
 
 // The fields of a normal log entry's payload.
-const tagEntryRecord protowire.Number = 1 // repeated bytes: a store record
+const (
+	tagEntryRecord   protowire.Number = 1 // repeated bytes: a store record
+	tagEntryResponse protowire.Number = 2 // repeated message: a cachedResponse
+)
 
 // envelope is a Raft message with the timestamps that leases and the group clock need.
 type envelope struct {
@@ -182,14 +185,4 @@ func validateEntry(e *pb.Entry) error {
 // appendEntryRecord adds a store record to an entry's payload.
 func appendEntryRecord(payload, record []byte) []byte {
 	return appendBytesField(payload, tagEntryRecord, record)
-}
-
-// forEachEntryRecord calls visit for each store record in an entry's payload.
-func forEachEntryRecord(payload []byte, visit func(record []byte)) error {
-	return forEachField(payload, func(f field) error {
-		if f.tag == tagEntryRecord {
-			visit(f.bytes)
-		}
-		return nil
-	})
 }

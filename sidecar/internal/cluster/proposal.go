@@ -32,19 +32,34 @@ type recordBatch struct {
 	lastSeq uint64
 }
 
+// add buffers a store record of one of the group's shards.
 func (p *proposalBuffer) add(shard int, record []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	batch := p.nextRecord(len(record))
+	batch.data = appendEntryRecord(batch.data, record)
+	p.shardSeq[shard].Store(batch.lastSeq)
+}
+
+func (p *proposalBuffer) addResponse(r cachedResponse) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	batch := p.nextRecord(len(r.response))
+	batch.data = r.appendTo(batch.data)
+}
+
+// nextRecord assigns a sequence number to a record of the given size, and returns the batch to
+// append it to. The caller must hold mu.
+func (p *proposalBuffer) nextRecord(size int) *recordBatch {
 	n := len(p.batches)
-	if n == 0 || len(p.batches[n-1].data)+len(record) > maxEntryBytes && !p.atomic {
+	if n == 0 || len(p.batches[n-1].data)+size > maxEntryBytes && !p.atomic {
 		p.batches = append(p.batches, recordBatch{data: p.spare})
 		p.spare = nil
 		n++
 	}
 	batch := &p.batches[n-1]
-	batch.data = appendEntryRecord(batch.data, record)
 	batch.lastSeq = p.lastSeq.Add(1)
-	p.shardSeq[shard].Store(batch.lastSeq)
+	return batch
 }
 
 // runAtomically runs f and keeps all records that it produces in one entry.

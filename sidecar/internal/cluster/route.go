@@ -29,13 +29,13 @@ func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (co
 		changed := ex.engine.leaderChanged()
 		r, err := ex.dispatchCommand(ctx, leader.Load().leader, c)
 		switch {
-		case err == nil && (unknownErr == nil || command.IsConclusive(c, r)):
+		case err == nil && (unknownErr == nil || isConclusive(c, r)):
 			return r, nil
 		case err == nil:
 			return command.Result{}, unknownErr
 		case errors.Is(err, command.ErrOutcomeUnknown):
 			unknownErr = err
-			if !command.PropertiesOf(c).Idempotent {
+			if !prepareRetry(c) {
 				return command.Result{}, err
 			}
 		case !errors.Is(err, command.ErrUnavailable):
@@ -52,6 +52,26 @@ func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (co
 		}
 		ex.metrics.requestRetries.Inc()
 	}
+}
+
+// prepareRetry reports whether c may be sent again after an attempt with an unknown outcome. If so,
+// it marks the next attempt as a retry.
+func prepareRetry(c command.Command) bool {
+	id := &c.Head().RequestID
+	if id.IsZero() {
+		return command.PropertiesOf(c).Idempotent
+	}
+	id.Retry = true
+	return true
+}
+
+// isConclusive reports whether the result of a retry also settles the earlier attempts.
+func isConclusive(c command.Command, r command.Result) bool {
+	if c.Head().RequestID.IsZero() {
+		return command.IsConclusive(c, r)
+	}
+	// The caller repeats such a command with a larger limit, but under a new request ID.
+	return r.Reason != command.ResponseTooLarge
 }
 
 const (

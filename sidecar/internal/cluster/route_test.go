@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -119,5 +120,34 @@ func TestForward_UnknownOperationIsNotExecuted(t *testing.T) {
 	})
 	if _, err := ex.Do(t.Context(), set); !errors.Is(err, command.ErrIncompatible) || calls != 1 {
 		t.Errorf("got %v after %d calls", err, calls)
+	}
+}
+
+// The leader executes an increment, but the response is lost.
+func TestForward_RetriesNonIdempotentCommandOnce(t *testing.T) {
+	e := newSimulation(t, 1, 1).nodes[0].engine
+	c := incr([]byte("k"))
+	e.updateRoute(groupOf(command.ShardOfKey(c.Key)), 1<<8, 1)
+	var ids []command.RequestID
+	ex := NewExecutor(Routing{Engine: e, Call: func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+		received, err := command.DecodeRequest(request[1:])
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, received.Head().RequestID)
+		if len(ids) == 1 {
+			return nil, errQuorumTimeout
+		}
+		return encodeResponse(received, command.Result{Applied: true}, nil), nil
+	}})
+	for range 2 {
+		if _, err := ex.Do(t.Context(), c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	client := ids[0].Client
+	want := []command.RequestID{{Client: client, Seq: 1}, {Client: client, Seq: 1, Retry: true}, {Client: client, Seq: 2}}
+	if !slices.Equal(ids, want) {
+		t.Errorf("request IDs = %v, want %v", ids, want)
 	}
 }

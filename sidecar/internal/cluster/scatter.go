@@ -72,6 +72,7 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 	backoff := minRetryBackoff
 	var done []*subrequest
 	var failed []error
+	var unknownErr error // set once a mutation that is being retried may have taken effect
 	for {
 		changed := ex.engine.leaderChanged()
 		var retryable []error
@@ -79,8 +80,14 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 			switch {
 			case attempt.err == nil:
 				done = append(done, attempt)
-			case errors.Is(attempt.err, command.ErrUnavailable),
-				errors.Is(attempt.err, command.ErrOutcomeUnknown) && command.PropertiesOf(attempt.cmd).Idempotent:
+			case errors.Is(attempt.err, command.ErrUnavailable):
+				retryable = append(retryable, attempt.err)
+				continue
+			case errors.Is(attempt.err, command.ErrOutcomeUnknown) &&
+				(prepareRetry(c) || command.PropertiesOf(attempt.cmd).Idempotent):
+				if command.PropertiesOf(attempt.cmd).Mutates {
+					unknownErr = attempt.err
+				}
 				retryable = append(retryable, attempt.err)
 				continue
 			default:
@@ -97,7 +104,7 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 		switch {
 		case err == nil:
 			return done, nil
-		case errors.Is(err, command.ErrOutcomeUnknown):
+		case unknownErr != nil, errors.Is(err, command.ErrOutcomeUnknown):
 			return nil, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, err.Error())
 		case len(done) > 0 && !command.PropertiesOf(c).Idempotent:
 			return nil, fmt.Errorf("%w: command was partially executed: %s", command.ErrOutcomeUnknown, err.Error())

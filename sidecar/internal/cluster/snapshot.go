@@ -89,7 +89,9 @@ func (g *group) handleSnapshotRequest(to uint64, req *snapshotRequest) {
 	shard := req.Shard
 	offset := req.Offset
 	var ahead position
+	var responses []byte
 	if shard == shardsPerGroup {
+		responses = g.responses.snapshot() // first, so that ahead covers it
 		ahead = g.flushProposals()
 	}
 	if g.raft == nil || g.state != raft.StateLeader || req.Term != g.term || req.Applied > g.log.applied {
@@ -108,7 +110,9 @@ func (g *group) handleSnapshotRequest(to uint64, req *snapshotRequest) {
 		out.data = g.engine.cfg.Store.AppendSnapshot(out.data[:0], g.index*shardsPerGroup+int(shard))
 	default:
 		out.nextShard = shard + 1
-		out.data = appendMessage(nil, newSnapshotMetadata(out.base, ahead))
+		metadata := newSnapshotMetadata(out.base, ahead)
+		metadata.Responses = responses
+		out.data = appendMessage(nil, &metadata)
 	}
 	out.lastRequest = g.engine.cfg.Clock()
 	g.outgoing[to] = out
@@ -149,6 +153,10 @@ func (g *group) handleSnapshotChunk(from uint64, chunk *snapshotChunk) {
 		if _, err := decodeMessage(in.data, &metadata); err != nil {
 			panic(err) // recovered by runIsolated
 		}
+		if err := g.responses.restore(metadata.Responses); err != nil {
+			panic(err) // recovered by runIsolated
+		}
+		g.engine.appendToWAL(encodeResponses(g.index, metadata.Responses))
 		g.finishSnapshotInstall(metadata.toBase(), metadata.Ahead.toPosition())
 		return
 	}

@@ -27,6 +27,7 @@ const (
 	recAhead       byte = 0x83 // ReplicaID, Ahead
 	recClock       byte = 0x84 // ClockOffset
 	recClusterUUID byte = 0x85 // ClusterUUID
+	recResponses   byte = 0x86 // Responses
 )
 
 // walRecord is the body of a WAL record. It evolves by the rules in message.go.
@@ -40,6 +41,7 @@ type walRecord struct {
 	Ahead       logPosition      `cbor:"8,keyasint,omitempty"`
 	ClockOffset int64            `cbor:"9,keyasint,omitempty"`
 	ClusterUUID uint64           `cbor:"10,keyasint,omitempty"`
+	Responses   []byte           `cbor:"11,keyasint,omitempty"`
 }
 
 func (r *walRecord) validate() error { return validateGroup(r.Group) }
@@ -82,6 +84,8 @@ func (e *Engine) Restore(record []byte) error {
 		prev.ahead = r.Ahead.toPosition()
 	case recClusterUUID:
 		e.clusterUUID = r.ClusterUUID
+	case recResponses:
+		return e.groups[r.Group].responses.restore(r.Responses)
 	case recClock:
 		c := &e.groups[r.Group].clock
 		c.persistedOffset = r.ClockOffset
@@ -181,6 +185,10 @@ func encodeClusterUUID(uuid uint64) []byte {
 	return appendMessage([]byte{recClusterUUID}, &walRecord{ClusterUUID: uuid})
 }
 
+func encodeResponses(n int, responses []byte) []byte {
+	return appendMessage([]byte{recResponses}, &walRecord{Group: n, Responses: responses})
+}
+
 func encodeClock(n int, offset int64) []byte {
 	return appendMessage([]byte{recClock}, &walRecord{Group: n, ClockOffset: offset})
 }
@@ -225,6 +233,7 @@ func (e *Engine) Snapshot() func(emit func(record []byte)) {
 		emit(encodeClusterUUID(uuid))
 		for n := range replicas {
 			if replica := &replicas[n]; replica.id != 0 {
+				emit(encodeResponses(n, e.groups[n].responses.snapshot()))
 				replica.emitRecords(n, cmp.Or(replica.ahead, e.persistAheadPosition(n, replica.id)), emit)
 				emit(encodeClock(n, e.groups[n].clock.offset.Load()))
 			}

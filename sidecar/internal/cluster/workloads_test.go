@@ -156,6 +156,34 @@ func (node *simNode) sendWithRetry(c command.Command, retries int, done func(com
 	})
 }
 
+// sendExactlyOnce models the Executor's retries of a command that has a request ID.
+func (node *simNode) sendExactlyOnce(c command.Command, client, seq uint64, done func(command.Result, error)) {
+	sim := node.sim
+	deadline := sim.now + requestTimeout.Milliseconds()
+	var attempt func(unknownErr error)
+	attempt = func(unknownErr error) {
+		sent := command.Clone(c) // a delayed attempt must not overwrite the response
+		sent.Head().RequestID = command.RequestID{Client: client, Seq: seq, Retry: unknownErr != nil}
+		node.sendRequest(sent, func(r command.Result, err error) {
+			if errors.Is(err, command.ErrOutcomeUnknown) {
+				unknownErr = err
+			}
+			switch {
+			case err == nil:
+				if unknownErr != nil {
+					sim.eventCounts[eventResolvedRetry]++
+				}
+				done(command.DecodeResponse(command.AppendResponse(nil, sent, r), c))
+			case sim.now < deadline:
+				sim.schedule(20, func() { attempt(unknownErr) })
+			default:
+				done(r, cmp.Or(unknownErr, err))
+			}
+		})
+	}
+	attempt(nil)
+}
+
 // lockAttempt records one critical section, in which a client increments a counter, or one unlocked
 // read.
 type lockAttempt struct {

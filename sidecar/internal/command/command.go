@@ -20,6 +20,8 @@ type Header struct {
 	// MaxResponseBytes, if not 0, limits the size of returned values. A command that exceeds
 	// it is refused before it changes anything. See also ValueResponse.
 	MaxResponseBytes int64 `cbor:"4,keyasint,omitzero"`
+	// RequestID is set by a cluster's Executor if the command needs one; see NeedsRequestID.
+	RequestID RequestID `cbor:"5,keyasint,omitzero"`
 	// Now is the time of execution in Unix milliseconds. The Executor sets it.
 	Now int64 `cbor:"-"`
 	// Clock, if set, refreshes Now once a shard is locked. The store manages it.
@@ -27,6 +29,31 @@ type Header struct {
 	// Yield, if set, is called periodically by a long-running command while no shard is locked. If
 	// it returns false, the command stops with an incomplete response.
 	Yield func() bool `cbor:"-"`
+}
+
+// RequestID identifies a request across its attempts, so that a cluster executes it at most once.
+// A client has one request in flight at a time.
+type RequestID struct {
+	Client uint64 `cbor:"1,keyasint,omitzero"` // random
+	Seq    uint64 `cbor:"2,keyasint,omitzero"` // increases with each request; 0 means no ID
+	Retry  bool   `cbor:"3,keyasint,omitzero"` // an earlier attempt has an unknown outcome
+}
+
+// IsZero reports whether the request has no ID.
+func (id RequestID) IsZero() bool { return id.Seq == 0 }
+
+// NeedsRequestID reports whether c is safe to retry with a request ID, but not without one.
+func NeedsRequestID(c Command) bool {
+	p := PropertiesOf(c)
+	switch {
+	case p.Idempotent:
+		return false
+	case p.Routing == ByKeys:
+		// A non-atomic batch is deduplicated per group, so its response size cannot be checked
+		// before its first write.
+		return p.Atomic || !p.ReturnsValue
+	}
+	return p.Routing == ByKey
 }
 
 // ShardClock returns the current time of a shard in Unix milliseconds. It must not block.

@@ -192,7 +192,11 @@ func (co *conn) roundTrip(ctx context.Context, body []byte) ([]byte, error) {
 	case <-co.ctx.Done():
 		cause = fmt.Errorf("lost connection to node %s: %w", co.peer.Node, context.Cause(co.ctx))
 	}
-	co.removeCall(requestID)
+	if _, pending := co.removeCall(requestID); !pending {
+		// The response arrived first, as when a peer responds and then shuts down.
+		r := <-call.result
+		return r.body, r.err
+	}
 	return nil, fmt.Errorf("%w: %w", ErrNoResponse, cause)
 }
 

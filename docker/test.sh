@@ -156,7 +156,7 @@ check_demo() {
     local response
     response=$("${netns_exec[@]}" curl -fsS --retry 60 --retry-delay 1 --retry-all-errors \
         -H 'Accept: application/json' -d locking=on http://127.0.0.1:8131/fanout.php) || true
-    [[ $response == *'"ok":20,"kept":20'* ]] || {
+    [[ $response == *'"ok":20,"saved":20'* ]] || {
         compose logs --tail 30
         die "$compose_file: expected 20 saved updates, got: $response"
     }

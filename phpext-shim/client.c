@@ -112,7 +112,7 @@ static void coat_send_ping(coat_connection *conn)
 	/* The frame of [0, COAT_PING_ID, "server.ping", {}] */
 	static const char frame[] = "\0\0\0\x14\x94\0\xce\xff\xff\xff\xff\xabserver.ping\x80";
 
-	conn->expects_stale = true;
+	conn->expects_late_responses = true;
 	coat_connection_enqueue(conn, frame, sizeof(frame) - 1);
 }
 
@@ -246,7 +246,7 @@ static bool coat_handle_frame(coat_batch *batch, const char *frame, size_t lengt
 		batch->ping_pending = false;
 		return true;
 	}
-	if (conn->expects_stale && response.id < batch->first_id && response.id != conn->hello_id) {
+	if (conn->expects_late_responses && response.id < batch->first_id && response.id != conn->hello_id) {
 		return true; /* stale response to a canceled batch */
 	}
 	/* A pipeline is not retried, because it may have been partially executed. */
@@ -552,7 +552,7 @@ bool coat_batch_execute(coat_batch *batch)
 		err->details = (coat_cursor){NULL, NULL};
 	}
 	if (conn->deferred.length > 0 && (err->kind == COAT_ERROR_NONE || err->kind == COAT_ERROR_BUSY)) {
-		conn->expects_stale = true;
+		conn->expects_late_responses = true;
 		coat_connection_enqueue(conn, conn->deferred.data, conn->deferred.length);
 		coat_buffer_free(&conn->deferred);
 	}

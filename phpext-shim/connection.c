@@ -138,7 +138,7 @@ void coat_connection_close(coat_connection *conn)
 	conn->fd = -1;
 	conn->batch_state = COAT_BATCH_IDLE;
 	conn->locks = 0;
-	conn->expects_stale = false;
+	conn->expects_late_responses = false;
 	coat_clear_backlog(conn);
 	conn->hello_id = 0;
 	conn->max_frame = 0;
@@ -179,7 +179,7 @@ bool coat_connection_try_reuse(coat_connection *conn)
 	}
 	/* No need to probe the peer: if it has exited, send() fails without transmitting anything. */
 	if (conn->pid == coat_pid && conn->batch_state != COAT_BATCH_IN_FLIGHT && !is_stuck &&
-		(conn->expects_stale || conn->in.frame == conn->in.length)) {
+		(conn->expects_late_responses || conn->in.frame == conn->in.length)) {
 		return true;
 	}
 	coat_connection_close(conn);

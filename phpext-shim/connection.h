@@ -25,15 +25,15 @@ typedef enum {
 typedef struct coat_connection {
 	struct coat_connection *next;
 	char *socket;
-	int fd;             /* -1: not connected */
+	int fd;             /* -1 if not connected */
 	pid_t pid;          /* the process that connected */
 	bool was_connected; /* if so, a missing socket suggests a restart */
 	coat_batch_state batch_state;
-	bool expects_stale;        /* responses to earlier batches may arrive */
-	bool is_unresponsive;      /* nothing received since the last timeout */
-	int64_t last_contact_ms;   /* latest response, or the first request after it */
-	unsigned locks;            /* kinds of lock that the connection may hold */
-	unsigned acquired_objects; /* Coatcheck\Lock objects that hold their lock */
+	bool expects_late_responses; /* responses to earlier batches may arrive */
+	bool is_unresponsive;        /* nothing received since the last timeout */
+	int64_t last_contact_ms;     /* time of the latest response, or of the first request since */
+	unsigned locks;              /* kinds of lock that the connection may hold */
+	unsigned acquired_objects;   /* Coatcheck\Lock objects that hold their lock */
 	uint32_t next_id;
 	uint32_t hello_id;  /* nonzero during the handshake */
 	uint32_t max_frame; /* 0 until the handshake completes */
@@ -42,7 +42,7 @@ typedef struct coat_connection {
 	coat_liveness liveness;
 	coat_buffer deferred; /* see coat_defer_request. Survives reconnects */
 	coat_buffer out;
-	coat_buffer backlog; /* pending from backlog.frame on; sent before `unsent` */
+	coat_buffer backlog; /* queued bytes, starting at offset backlog.frame; sent before `unsent` */
 	const char *unsent;  /* the remainder of the current batch */
 	size_t unsent_length;
 	size_t sent;

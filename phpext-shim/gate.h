@@ -11,7 +11,7 @@
 #include "php.h"
 
 typedef struct {
-	pid_t pid; /* the process that claimed the ticket; 0: no claim */
+	pid_t pid; /* the process that claimed the ticket; 0 if none */
 	int fd;
 } coat_gate_claim;
 

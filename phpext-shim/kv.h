@@ -17,7 +17,8 @@ typedef struct {
  * sent, because it could overwrite the connection's output buffer. */
 void coat_kv_begin(coat_kv_request *request, const char *method, const zend_string *key, const zend_string *bucket);
 
-/* Validates and adds arguments #2 and #3 of a wait function. Throws on failure. */
+/* Adds the parameters of kv.wait to the request. Throws if they are invalid, reporting them as
+ * arguments #2 and #3 of the calling PHP function. */
 zend_result coat_kv_put_wait(coat_kv_request *request, zend_long last_version, zend_long timeout_ms);
 
 /* Rounds a kv.ttl result up to whole seconds, preserving -1 and -2. */

@@ -14,7 +14,7 @@ extern zend_module_entry coatcheck_module_entry;
 ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
 	coat_connection *connections;   /* linked list, newest first */
 	coat_session *session;          /* the session between open and close, or NULL */
-	char session_error[32];         /* see coatcheck_session_last_error(); empty: none */
+	char session_error[32];         /* see coatcheck_session_last_error(); empty if none */
 	char ended_id[COAT_ID_MAX + 1]; /* see cookie.c */
 	coat_settings settings;         /* from INI directives */
 	coat_gate_claim gate_claim;
@@ -60,8 +60,8 @@ ZEND_TSRMLS_CACHE_EXTERN()
 /* Registers each ephpm_kv_* function that no other extension provides. */
 zend_result coat_register_ephpm_functions(void);
 
-/* If the Composer package's handler manages the sessions, passes the running call to this method of
- * its ActiveHandler and returns true. Only that handler knows its socket and prefix. */
+/* If the Composer package is the active session handler, forwards the current call to
+ * ActiveHandler::<method>() and returns true. Only the package knows its socket and prefix. */
 bool coat_forward_to_package(INTERNAL_FUNCTION_PARAMETERS, const char *method);
 
 void coat_lock_init_handlers(zend_class_entry *lock_ce);

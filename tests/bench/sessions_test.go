@@ -40,12 +40,12 @@ func (e *environment) runSessionSuite() {
 		},
 	}, e.backends)
 	e.runBenchmark(benchmark{
-		name: "handover",
+		name: "handoff",
 		description: "4 processes contend for one session and hold it for 2 ms; " +
 			"time from session_write_close() until a waiter's session_start() returns",
 		metric:   "median, us",
 		baseline: redisLocked,
-		measure:  measureHandover,
+		measure:  measureHandoff,
 	}, locking)
 
 	e.runBenchmark(e.newThroughputBenchmark("pages, distinct", "8 concurrent clients with 32 sessions each",
@@ -87,14 +87,14 @@ func (b backend) measureScript(duration time.Duration, script string, args ...an
 	}, err
 }
 
-// measureHandover measures the time from releasing a lock until the next waiter acquires it.
-func measureHandover(b backend, duration time.Duration) (sample, error) {
+// measureHandoff measures the time from releasing a lock until the next waiter acquires it.
+func measureHandoff(b backend, duration time.Duration) (sample, error) {
 	const (
 		processes = 4
 		hold      = 2 * time.Millisecond
 	)
 	var outputs [processes]struct {
-		Handovers                   []time.Duration `json:"handovers_ns"`
+		Handoffs                    []time.Duration `json:"handoffs_ns"`
 		Increments, Failed, Counter int
 	}
 	var errs [processes]error
@@ -102,7 +102,7 @@ func measureHandover(b backend, duration time.Duration) (sample, error) {
 	id := rand.Text()
 	for i := range processes {
 		wg.Go(func() {
-			errs[i] = b.runScript(&outputs[i], "handover.php", duration.Seconds(), id, hold.Microseconds())
+			errs[i] = b.runScript(&outputs[i], "handoff.php", duration.Seconds(), id, hold.Microseconds())
 		})
 	}
 	wg.Wait()
@@ -110,7 +110,7 @@ func measureHandover(b backend, duration time.Duration) (sample, error) {
 	var total sample
 	counter := 0
 	for _, output := range outputs {
-		total.add(sample{latencies: output.Handovers, done: output.Increments, failed: output.Failed})
+		total.add(sample{latencies: output.Handoffs, done: output.Increments, failed: output.Failed})
 		counter = max(counter, output.Counter) // the last process to exit reads the final value
 	}
 	total.value = quantile(total.latencies, 0.5).Seconds() * 1e6

@@ -32,7 +32,7 @@ func testBurst(t *testing.T, s *site) {
 		// The visitor's own cookie parameter must not reach the gate.
 		burst = append(burst, s.get(fmt.Sprintf("/slug-%d?before=session&cookie=x", i), "alice"))
 	}
-	s.AwaitMetric(waitingMetric, size-concurrency)
+	s.AwaitMetric(waitersMetric, size-concurrency)
 	s.AwaitMetric(claimsMetric, concurrency)
 	s.get("/?before=session", "bob").expectOK()
 	s.get("/", "").expectOK()
@@ -79,9 +79,9 @@ func TestClientDisconnect(t *testing.T) {
 		running.disconnect()
 		for range 2 { // a disconnect must not make the web server bypass the gate
 			queued := s.get("/", "alice")
-			s.AwaitMetric(waitingMetric, 1)
+			s.AwaitMetric(waitersMetric, 1)
 			queued.disconnect()
-			s.AwaitMetric(waitingMetric, 0)
+			s.AwaitMetric(waitersMetric, 0)
 		}
 		s.expectMetric(ticketsMetric, 1)
 		running.resume()
@@ -134,7 +134,7 @@ func TestQueuedRequest_ArrivesUnchanged(t *testing.T) {
 	forEachServer(t, options{}, func(t *testing.T, s *site) {
 		resume := s.occupySlots("alice")
 		upload := s.send("/upload?a=1", "alice", make([]byte, 20<<20))
-		s.AwaitMetric(waitingMetric, 1)
+		s.AwaitMetric(waitersMetric, 1)
 		resume()
 		got := upload.expectOK()
 		got.Ticket = ""
@@ -176,7 +176,7 @@ func TestFailOpen_DaemonKilled(t *testing.T) {
 	forEachServer(t, options{}, func(t *testing.T, s *site) {
 		resume := s.occupySlots("alice")
 		queued := s.send("/", "alice", []byte("form"))
-		s.AwaitMetric(waitingMetric, 1)
+		s.AwaitMetric(waitersMetric, 1)
 		s.Kill()
 		for _, r := range []*request{queued, s.send("/", "alice", []byte("form"))} {
 			if got := r.expectOK(); got.Body != len("form") || got.Method != http.MethodPost {

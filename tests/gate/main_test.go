@@ -27,7 +27,7 @@ const (
 	concurrency = 4 // the default of gate.concurrency
 
 	ticketsMetric  = "coatcheck_gate_tickets"
-	waitingMetric  = "coatcheck_gate_waiters"
+	waitersMetric  = "coatcheck_gate_waiters"
 	claimsMetric   = `coatcheck_gate_claims_total{outcome="ok"}`
 	admittedMetric = `coatcheck_gate_requests_total{outcome="admitted"}`
 )

@@ -152,7 +152,7 @@ interface ClientInterface extends KeyValueInterface
     public function lockInfo(string $name, string $token = '', string $bucket = ''): ?array;
 
     /**
-     * Returns the held locks of a bucket whose name begins with $prefix, in no particular order.
+     * Returns the held locks in $bucket whose names start with $prefix, in no particular order.
      *
      * @return list<array{name: string, shared: bool, holders: list<array<string, mixed>>}>
      *

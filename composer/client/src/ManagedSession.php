@@ -245,7 +245,8 @@ final class ManagedSession
      *
      * @param string|null $data what to leave under the old ID; by default what was read
      *
-     * @throws CoatcheckException the session is unchanged, except that Discard still destroys it
+     * @throws CoatcheckException if the regeneration fails. The old session is left intact, unless
+     *     the mode is Regeneration::Discard, which destroys it regardless
      */
     public function beginRegeneration(Regeneration $regeneration, ?string $data = null): void
     {
@@ -264,9 +265,10 @@ final class ManagedSession
     }
 
     /**
-     * Atomically continues the session, its label and its lock under a new ID.
+     * Atomically transfers the session, its label and its lock to a new ID.
      *
-     * @throws CoatcheckException the session is unchanged, except that Discard still destroys it
+     * @throws CoatcheckException if the regeneration fails. The old session is left intact, unless
+     *     the mode is Regeneration::Discard, which destroys it regardless
      */
     public function finishRegeneration(#[\SensitiveParameter] string $newId): void
     {
@@ -383,7 +385,7 @@ final class ManagedSession
         ], static fn (int|string $value) => $value !== '');
     }
 
-    /** A request that timed out waiting for the lock never merges, nor does a label change. */
+    /** A write is never merged if it changes the label, or if its lock wait timed out. */
     private function conflictPolicy(): string
     {
         return match (true) {

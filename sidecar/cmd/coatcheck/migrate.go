@@ -215,7 +215,7 @@ command, and then start php-fpm.
 	e.addKeyFileFlag(cmd)
 	addDataFlag(cmd, &e.dir)
 	cmd.Flags().StringVar(&e.tenant, "tenant", "default", "`NAME` of the tenant to export")
-	cmd.Flags().StringVar(&e.owner, "owner", "", "`NAME` of the user as \"coatcheck sessions\" lists it, if it differs from --user")
+	cmd.Flags().StringVar(&e.owner, "owner", "", "`NAME` of the user that owns the sessions in coatcheck, if --user is an alias")
 	return cmd
 }
 

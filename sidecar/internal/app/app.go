@@ -435,8 +435,8 @@ func (a *App) ready() error {
 	return err
 }
 
-// errMemoryFull is returned when new sessions are refused because of memory.limit.
-var errMemoryFull = errors.New("memory limit reached; new sessions are refused (memory.limit)")
+// errMemoryFull is returned when new sessions are rejected because of memory.limit.
+var errMemoryFull = errors.New("memory limit reached; new sessions are rejected (memory.limit)")
 
 // typicalSessionBytes is the headroom that the readiness check requires.
 const typicalSessionBytes = 4 << 10
@@ -453,7 +453,7 @@ func (a *App) checkSessionCapacity(tenant string) error {
 	case s.Limit == 0 || used+typicalSessionBytes <= s.Limit:
 		return nil
 	case s.PerTenant:
-		return errors.New("tenant memory limit reached; new sessions are refused (memory_limit)")
+		return errors.New("tenant memory limit reached; new sessions are rejected (memory_limit)")
 	}
 	return errMemoryFull
 }

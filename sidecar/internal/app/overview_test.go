@@ -86,7 +86,7 @@ func TestReady_FailsWhenSessionsExhaustMemory(t *testing.T) {
 			{Key: "id", Value: fmt.Sprint("small", i)}, {Key: "data", Value: "x"}, {Key: "ttl_ms", Value: 60_000},
 		})
 	}
-	if code, body := adminGet(t, cfg, "/readyz"); refused == nil || code != 503 || !strings.Contains(body, "new sessions are refused (memory.limit)") {
+	if code, body := adminGet(t, cfg, "/readyz"); refused == nil || code != 503 || !strings.Contains(body, "new sessions are rejected (memory.limit)") {
 		t.Errorf("/readyz = %d %s, commit error = %v; want both to report the memory limit", code, body, refused)
 	}
 	if o := fetchOverview(t, a); len(o.Problems) != 1 {

@@ -149,7 +149,7 @@ func TestEncoding_TagsAreUniqueAndMatchGoldenFile(t *testing.T) {
 	want, err := os.ReadFile(path)
 	check.Must(t, err)
 	if got != string(want) {
-		t.Errorf("the encoding has changed: run with UPDATE_GOLDEN=1, and verify in %s that existing codes and tags have not", path)
+		t.Errorf("the encoding has changed: rerun with UPDATE_GOLDEN=1, then check that the diff of %s alters no existing code or tag", path)
 	}
 }
 

@@ -99,7 +99,7 @@ type MergeInput struct {
 	Base     []byte `cbor:"1,keyasint,omitzero"` // the data that the client read
 	Format   string `cbor:"2,keyasint,omitzero"` // a phpsession.Format
 	Keys     string `cbor:"3,keyasint,omitzero"` // the declared key paths
-	MaxBytes int    `cbor:"4,keyasint,omitzero"` // limit for the merged session; 0: none
+	MaxBytes int    `cbor:"4,keyasint,omitzero"` // limit for the merged session; 0 for no limit
 }
 
 // CommitOutcome reports how a commit dealt with concurrent writes.

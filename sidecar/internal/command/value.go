@@ -155,7 +155,7 @@ type Incr struct {
 	Expiry                  `cbor:"2,keyasint,omitzero"`
 
 	Delta     int64  `cbor:"3,keyasint,omitzero"`
-	Floor     *int64 `cbor:"4,keyasint,omitzero"` // lower bound of the result; nil: none
+	Floor     *int64 `cbor:"4,keyasint,omitzero"` // lower bound of the result; nil for no bound
 	MustExist bool   `cbor:"5,keyasint,omitzero"`
 }
 

@@ -293,11 +293,11 @@ type Cluster struct {
 
 	// ClusterID names the cluster. Nodes with a different ID cannot join, even with the same
 	// secret.
-	ClusterID string `key:"cluster_id" default:"" allow:"1 to 64 of a-z A-Z 0-9 . _ -, or empty if standalone"`
+	ClusterID string `key:"cluster_id" default:"" allow:"1 to 64 characters from a-z A-Z 0-9 . _ -, or empty if standalone"`
 
 	// Name identifies this node in listings and logs. It defaults to the name in the node's
 	// certificate or, without a certificate, to the hostname.
-	Name string `key:"name" default:"" allow:"1 to 64 of a-z A-Z 0-9 . _ -, or empty"`
+	Name string `key:"name" default:"" allow:"1 to 64 characters from a-z A-Z 0-9 . _ -, or empty"`
 
 	// Advertise is the gossip address that other nodes use to reach this one. It is required in a
 	// cluster and is never auto-detected.

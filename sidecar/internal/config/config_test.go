@@ -226,7 +226,7 @@ func TestLoad_InvalidFile(t *testing.T) {
 		"[tenants.a]\nsocket = 'unix:/run/a'":                  {"not an absolute path"},
 		"[tenants.default]\nsocket = '/run/a'":                 {"top-level socket"},
 		"[tenants.default]\nmode = '0666'":                     {"socket_mode"},
-		"\n[tenants.'a b']\nsocket = '/run/a'":                 {`:2: [tenants."a b"]: invalid tenant name`, "1 to 64 of"},
+		"\n[tenants.'a b']\nsocket = '/run/a'":                 {`:2: [tenants."a b"]: invalid tenant name`, "1 to 64 characters from"},
 		"[tenants." + stringOfLength(65) + "]":                 {"invalid tenant name"},
 		"[tenants.a.b]\nsocket = '/run/a'":                     {":1: unknown key tenants.a.b"},
 		"tenants = 5":                                          {`:1: unknown key tenants = "5"`},

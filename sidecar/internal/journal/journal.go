@@ -191,7 +191,7 @@ func (j *Journal) load() error {
 	// A record that passes its checksum but cannot be decoded comes from a newer version, and is
 	// no reason to discard the journal.
 	d, corrupt := errors.AsType[*CorruptionError](err)
-	if corrupt && !errors.Is(err, store.ErrRecord) && j.cfg.Cluster != nil && j.cfg.Cluster.Discard() {
+	if corrupt && !errors.Is(err, store.ErrInvalidRecord) && j.cfg.Cluster != nil && j.cfg.Cluster.Discard() {
 		r = replayResult{}
 		j.segmentBytes, j.snapshotBytes = 0, 0
 		err = j.quarantine(c, d)

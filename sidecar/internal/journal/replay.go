@@ -239,7 +239,7 @@ func (c fileSet) replayFile(prefix, magic string, number uint64, pool *replayPoo
 	switch {
 	case errors.Is(err, io.EOF):
 		return s, nil
-	case errors.Is(err, errCorrupt), errors.Is(err, store.ErrRecord):
+	case errors.Is(err, errCorrupt), errors.Is(err, store.ErrInvalidRecord):
 		s.offset = at
 		return s, &CorruptionError{path, at, err}
 	}

@@ -146,7 +146,7 @@ func (c *Client) Wait(ctx context.Context, cmd command.Acquirer, timeout time.Du
 	return c.Enqueue(cmd)(ctx, timeout)
 }
 
-// WaitFunc waits at a position in a lock's queue, with the results of [Client.Wait].
+// WaitFunc blocks like [Client.Wait], at the queue position that [Client.Enqueue] reserved.
 type WaitFunc func(ctx context.Context, timeout time.Duration) (command.Result, error)
 
 // Enqueue joins the lock's queue immediately, so that the order of waiters does not depend on how

@@ -38,7 +38,7 @@ func (fx *fixture) applyToKey(op command.Op) command.Result {
 	}))
 }
 
-func TestExpiry_EveryOperationRecordsIt(t *testing.T) {
+func TestExpiry_IsRecordedByEveryOperation(t *testing.T) {
 	for _, op := range command.Ops() {
 		fx := newFixture(t)
 		log := captureRecords(fx.store)

@@ -95,8 +95,8 @@ func IsValueRecord(b []byte) bool {
 // persisting values, so that recovery does not resurrect stale ones.
 func DiscardValuesRecord() []byte { return []byte{byte(recDiscardValues)} }
 
-// ErrRecord is returned when a record cannot be decoded.
-var ErrRecord = errors.New("invalid record")
+// ErrInvalidRecord is returned when a record cannot be decoded.
+var ErrInvalidRecord = errors.New("invalid record")
 
 // OnChange registers sink to receive a record of every change. sink runs with the shard locked, so
 // the records of a key arrive in order. It must not retain the record. Call OnChange before using

@@ -247,7 +247,7 @@ func (f *fieldScanner) advance(n int) bool {
 }
 
 func (f *fieldScanner) fail(reason string) {
-	f.err = fmt.Errorf("%w: %s", ErrRecord, reason)
+	f.err = fmt.Errorf("%w: %s", ErrInvalidRecord, reason)
 	f.rest = nil
 }
 
@@ -287,14 +287,14 @@ func findBytesField(record []byte, tag protowire.Number) []byte {
 	return nil
 }
 
-// decodeRecord decodes a record, whose byte slices alias b. Errors wrap ErrRecord.
+// decodeRecord decodes a record, whose byte slices alias b. Errors wrap ErrInvalidRecord.
 func decodeRecord(b []byte) (r record, err error) {
 	if len(b) == 0 {
-		return r, fmt.Errorf("%w: empty input", ErrRecord)
+		return r, fmt.Errorf("%w: empty input", ErrInvalidRecord)
 	}
 	r.kind = recordKind(b[0])
 	if r.kind == 0 || r.kind > maxRecordKind {
-		return r, fmt.Errorf("%w: unknown kind %d, possibly from a newer version", ErrRecord, r.kind)
+		return r, fmt.Errorf("%w: unknown kind %d, possibly from a newer version", ErrInvalidRecord, r.kind)
 	}
 	switch r.kind {
 	case recSessionMeta, recSessionData:

@@ -127,8 +127,8 @@ func TestRecordCodec_RejectsMalformedInput(t *testing.T) {
 		"short shard set":      appendStringField([]byte{byte(recFlushBucket)}, tagShardSet, "x"),
 		"nested batch":         appendNestedRecord([]byte{byte(recBatch)}, []byte{byte(recBatch)}),
 	} {
-		if _, err := decodeRecord(encoded); !errors.Is(err, ErrRecord) {
-			t.Errorf("%s: decodeRecord() = %v, want ErrRecord", name, err)
+		if _, err := decodeRecord(encoded); !errors.Is(err, ErrInvalidRecord) {
+			t.Errorf("%s: decodeRecord() = %v, want ErrInvalidRecord", name, err)
 		}
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// Restore replays one record. It returns an error wrapping ErrRecord if the record is malformed. In
-// a batch, the records that precede a malformed one remain applied.
+// Restore replays one record. It returns an error wrapping ErrInvalidRecord if the record is
+// malformed. In a batch, the records that precede a malformed one remain applied.
 func (s *Store) Restore(b []byte) error {
 	r, err := decodeRecord(b)
 	if err != nil {

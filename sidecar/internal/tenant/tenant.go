@@ -106,7 +106,7 @@ func ValidName(name string) bool {
 }
 
 // NameRule describes valid tenant names, for error messages.
-const NameRule = "1 to 64 of a-z A-Z 0-9 _ -"
+const NameRule = "1 to 64 characters from a-z A-Z 0-9 _ -"
 
 // Setting returns the fully qualified key of a tenant setting.
 func (t *Tenant) Setting(name string) string { return "tenants." + t.Name + "." + name }

@@ -61,7 +61,7 @@ $result = [
     'locking' => $locking,
     'sent' => REQUESTS,
     'ok' => count(array_filter($responses, static fn (array $response): bool => $response['status'] === 200)),
-    'kept' => readCounter($locking),
+    'saved' => readCounter($locking),
     'slowest_probe_ms' => round($fanOut->slowestProbeMs, 1),
     'responses' => $responses,
 ];

@@ -43,16 +43,16 @@ function renderCard(string $locking, string $title, ?array $result): string
 /** @param array<string, mixed> $result */
 function renderResult(array $result): string
 {
-    $allKept = $result['kept'] === $result['sent'];
+    $allSaved = $result['saved'] === $result['sent'];
     $totalMs = max(array_column($result['responses'], 'duration_ms'));
 
     return sprintf(
-        '<p class="verdict %s"><strong>%d of %d kept</strong> %d lost, in %d ms, %d requests succeeded</p>
+        '<p class="verdict %s"><strong>%d of %d saved</strong> %d lost, in %d ms, %d requests succeeded</p>
         <p>Highest latency for other visitors: <strong>%d ms</strong></p>%s',
-        $allKept ? 'good' : 'bad',
-        $result['kept'],
+        $allSaved ? 'good' : 'bad',
+        $result['saved'],
         $result['sent'],
-        $result['sent'] - $result['kept'],
+        $result['sent'] - $result['saved'],
         (int) round($totalMs),
         $result['ok'],
         (int) round($result['slowest_probe_ms']),

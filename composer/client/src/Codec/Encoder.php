@@ -8,7 +8,8 @@ use Coatcheck\InvalidArgumentException;
 
 /**
  * Encodes PHP values as MessagePack, each in its shortest form. A PHP list becomes an array, any
- * other PHP array a map. ext-msgpack would also send objects, which the protocol does not allow.
+ * other PHP array a map. ext-msgpack is not used for encoding, because it also accepts objects,
+ * which the protocol does not allow.
  *
  * @internal
  */
@@ -76,7 +77,7 @@ final class Encoder
     private static function encodeArray(array $array, int $depth): string
     {
         if ($depth >= self::MAX_DEPTH) {
-            throw new InvalidArgumentException('arrays must not be nested more than ' . self::MAX_DEPTH . ' deep');
+            throw new InvalidArgumentException('arrays must not be nested more than ' . self::MAX_DEPTH . ' levels deep');
         }
         if (!array_is_list($array)) {
             return self::encodeMap($array, $depth);

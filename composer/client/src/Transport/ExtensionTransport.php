@@ -28,7 +28,7 @@ final class ExtensionTransport implements TransportInterface
         return extension_loaded('coatcheck') && self::configuredSocket() === $socket;
     }
 
-    /** Client::endRequest() for all connections of the extension. */
+    /** Releases the request-scoped locks on all of the extension's connections. */
     public static function endRequest(): void
     {
         if (extension_loaded('coatcheck')) {

@@ -19,7 +19,8 @@ final class Throttle extends DurationLimiterBuilder
     /**
      * @throws \Coatcheck\Exception if the request fails
      * @throws \Illuminate\Contracts\Redis\LimiterTimeoutException on timeout, if $failure is null
-     * @throws \Illuminate\Cache\Limiters\LimiterTimeoutException instead, if Laravel defines it
+     * @throws \Illuminate\Cache\Limiters\LimiterTimeoutException in the same case, on Laravel
+     *     versions that have this class
      */
     public function then(callable $callback, ?callable $failure = null)
     {

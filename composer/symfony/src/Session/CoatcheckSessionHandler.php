@@ -143,7 +143,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         if ($session?->id !== $sessionId) {
             return $this->doWrite($sessionId, $data);
         }
-        // In a forked child, the parent process extends the lifetime.
+        // A forked child does nothing, because its parent refreshes the TTL.
         return !$session->isOwnedByProcess() || $this->doWrite($sessionId, $session->data);
     }
 

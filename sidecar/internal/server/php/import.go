@@ -11,7 +11,7 @@ import (
 // importer disconnects. Other clients receive the same retryable error as during startup.
 type importHold struct {
 	importer *conn
-	deferred atomic.Int64 // number of requests rejected so far
+	rejected atomic.Int64 // number of requests rejected so far
 }
 
 var errImportInProgress = errors.New("sessions are being imported")
@@ -26,11 +26,11 @@ func (s *Server) blockedByImport(c *conn, prefix []byte) bool {
 	if h.importer == c {
 		return false
 	}
-	h.deferred.Add(1)
+	h.rejected.Add(1)
 	return true
 }
 
-// sessionHold starts or continues a hold, and returns how many requests it has deferred. A
+// sessionHold starts or continues a hold, and returns how many requests it has rejected. A
 // connection holds at most one namespace.
 func sessionHold(c *conn, req wire.SessionHoldRequest, w *wire.Writer) error {
 	bucket := c.sessionBucket(req.Prefix)
@@ -43,7 +43,7 @@ func sessionHold(c *conn, req wire.SessionHoldRequest, w *wire.Writer) error {
 		return newError(wire.Refused, "busy", "another session import is running")
 	}
 	c.importBucket = bucket
-	w.Int(h.deferred.Load())
+	w.Int(h.rejected.Load())
 	return nil
 }
 

@@ -97,7 +97,7 @@ func TestSessionHold_BlocksOtherClients(t *testing.T) {
 	other := srv.connect()
 	fence := field(t, inFlight.mustCall("session.open", "id", "early", "token", "t"), "fence")
 	if n := importer.mustCall("session.hold"); n != int64(0) {
-		t.Errorf("unexpected count of deferred requests: %v", n)
+		t.Errorf("unexpected count of rejected requests: %v", n)
 	}
 	other.mustFail("unavailable", "starting", "session.open", "id", "abc", "token", "t")
 	other.mustFail("unavailable", "starting", "session.exists", "id", "abc")
@@ -106,7 +106,7 @@ func TestSessionHold_BlocksOtherClients(t *testing.T) {
 	importer.mustCall("session.open", "id", "abc", "token", "t")
 	other.mustCall("session.exists", "id", "abc", "prefix", "another site")
 	if n := importer.mustCall("session.hold"); n != int64(2) {
-		t.Errorf("unexpected count of deferred requests: %v", n)
+		t.Errorf("unexpected count of rejected requests: %v", n)
 	}
 	importer.Close()
 	check.Eventually(t, "the hold is released", func() bool {

@@ -45,7 +45,7 @@ func planSelect(c *conn, req *call) errorReply {
 	case !ok:
 		return errNotInteger
 	case n < 0 || n >= databases:
-		return errIndex
+		return errDBIndexOutOfRange
 	}
 	c.selectDB(int(n))
 	return ""

@@ -23,33 +23,33 @@ func (e errorReply) class() string {
 
 // These errors must match Redis byte for byte, because some clients compare the text.
 const (
-	errSyntax      errorReply = "ERR syntax error"
-	errNotInteger  errorReply = "ERR value is not an integer or out of range"
-	errNotFloat    errorReply = "ERR value is not a valid float"
-	errNoKey       errorReply = "ERR no such key"
-	errWrongType   errorReply = "WRONGTYPE Operation against a key holding the wrong kind of value"
-	errIndex       errorReply = "ERR DB index is out of range"
-	errNoAuth      errorReply = "NOAUTH Authentication required."
-	errWrongPass   errorReply = "WRONGPASS invalid username-password pair or user is disabled."
-	errNoScript    errorReply = "NOSCRIPT No matching script. Please use EVAL."
-	errExecAbort   errorReply = "EXECABORT Transaction discarded because of previous errors."
-	errCursor      errorReply = "ERR invalid cursor"
-	errFull        errorReply = "OOM command not allowed when used memory > 'maxmemory'."
-	errLongString  errorReply = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
-	errScriptArg   errorReply = "ERR Lua redis lib command arguments must be strings or integers"
-	errNX          errorReply = "ERR NX and XX, GT or LT options at the same time are not compatible"
-	errGTLT        errorReply = "ERR GT and LT options at the same time are not compatible"
-	errBadProto    errorReply = "NOPROTO unsupported protocol version"
-	errMaxClients  errorReply = "ERR max number of clients reached"
-	errNotIntProto errorReply = "ERR Protocol version is not an integer or out of range"
+	errSyntax            errorReply = "ERR syntax error"
+	errNotInteger        errorReply = "ERR value is not an integer or out of range"
+	errNotFloat          errorReply = "ERR value is not a valid float"
+	errNoKey             errorReply = "ERR no such key"
+	errWrongType         errorReply = "WRONGTYPE Operation against a key holding the wrong kind of value"
+	errDBIndexOutOfRange errorReply = "ERR DB index is out of range"
+	errNoAuth            errorReply = "NOAUTH Authentication required."
+	errWrongPass         errorReply = "WRONGPASS invalid username-password pair or user is disabled."
+	errNoScript          errorReply = "NOSCRIPT No matching script. Please use EVAL."
+	errExecAbort         errorReply = "EXECABORT Transaction discarded because of previous errors."
+	errInvalidCursor     errorReply = "ERR invalid cursor"
+	errFull              errorReply = "OOM command not allowed when used memory > 'maxmemory'."
+	errLongString        errorReply = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
+	errScriptArg         errorReply = "ERR Lua redis lib command arguments must be strings or integers"
+	errNX                errorReply = "ERR NX and XX, GT or LT options at the same time are not compatible"
+	errGTLT              errorReply = "ERR GT and LT options at the same time are not compatible"
+	errBadProto          errorReply = "NOPROTO unsupported protocol version"
+	errMaxClients        errorReply = "ERR max number of clients reached"
+	errNotIntProto       errorReply = "ERR Protocol version is not an integer or out of range"
 )
 
 // These errors are specific to coatcheck.
 const (
-	errKeyLength  errorReply = "ERR key length must be between 1 and 65535 bytes"
-	errLargeReply errorReply = "ERR reply exceeds redis.max_reply; request less data per command"
-	errNotInMulti errorReply = "ERR Command not allowed inside a transaction"
-	errDigest     errorReply = "ERR IFDEQ and IFDNE are not supported: use IFEQ or IFNE"
+	errKeyLength         errorReply = "ERR key length must be between 1 and 65535 bytes"
+	errLargeReply        errorReply = "ERR reply exceeds redis.max_reply; request less data per command"
+	errNotInMulti        errorReply = "ERR Command not allowed inside a transaction"
+	errDigestUnsupported errorReply = "ERR IFDEQ and IFDNE are not supported: use IFEQ or IFNE"
 )
 
 // reasonErrors maps the store's rejection reasons to Redis errors.

@@ -229,7 +229,7 @@ func (c *conn) replyKeys(keys []string) {
 func runScan(c *conn, args [][]byte) errorReply {
 	cursor, err := strconv.ParseUint(string(args[1]), 10, 64)
 	if err != nil {
-		return errCursor
+		return errInvalidCursor
 	}
 	o, errReply := parseScanOptions(args[2:])
 	if errReply != "" {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// maxScript is the maximum size in bytes of a script to normalize. Known scripts are far shorter.
-const maxScript = 4 << 10
+// maxScriptBytes is the maximum size of a script to normalize. Known scripts are far shorter.
+const maxScriptBytes = 4 << 10
 
 // wordBytes are the bytes of names and numbers in Lua.
 const wordBytes = "_0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
@@ -19,7 +19,7 @@ const wordBytes = "_0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWX
 // It returns false for syntax that no known script uses: long strings and comments, escapes, and
 // spaces or quotes inside strings.
 func normalizeLua(text []byte) (normalized string, ok bool) {
-	if len(text) > maxScript {
+	if len(text) > maxScriptBytes {
 		return "", false
 	}
 	var tokens []string

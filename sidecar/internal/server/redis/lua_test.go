@@ -71,7 +71,7 @@ func FuzzNormalizeLua(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		normalized, ok := normalizeLua(text)
 		// Spaces between the tokens may make the normal form longer than the script.
-		if !ok || len(normalized) > maxScript {
+		if !ok || len(normalized) > maxScriptBytes {
 			return
 		}
 		if again, ok := normalizeLua([]byte(normalized)); !ok || again != normalized {

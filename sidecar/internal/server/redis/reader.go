@@ -37,7 +37,7 @@ type reader struct {
 	start         int
 	pos           int      // end of the parsed part
 	remainingArgs int      // number of arguments that have not been parsed
-	bulkLen       int      // length of the current argument; -1: its header comes next
+	bulkLen       int      // length of the current argument; -1 until its header is read
 	spans         []span   // parsed arguments, relative to start
 	args          [][]byte // built from spans once the command is complete
 }

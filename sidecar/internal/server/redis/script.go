@@ -18,8 +18,8 @@ type script struct {
 	reply      func(*conn, *call)
 }
 
-// errScript names the commands that can replace an unknown script.
-const errScript errorReply = "ERR this script is not supported. Supported scripts are compare-and-delete, compare-and-expire and Laravel's add. " +
+// errUnsupportedScript rejects an unrecognized script and suggests native alternatives.
+const errUnsupportedScript errorReply = "ERR this script is not supported. Supported scripts are compare-and-delete, compare-and-expire and Laravel's add. " +
 	"Use DELIFEQ key value, SET with NX or IFEQ, or MULTI instead. For Symfony's lock store, install coatcheck/symfony"
 
 // knownScripts maps normalized source to implementations. It covers the locking scripts of the
@@ -110,9 +110,9 @@ type scriptCache struct {
 // digest identifies a script. It is the lowercase hex SHA-1 of its source.
 type digest [2 * sha1.Size]byte
 
-// maxScripts is the size at which a tenant's cache is flushed. Clients recover from the resulting
-// NOSCRIPT by resending the source.
-const maxScripts = 1_000
+// maxCachedScripts is the size at which a tenant's cache is flushed. Clients recover from the
+// resulting NOSCRIPT by resending the source.
+const maxCachedScripts = 1_000
 
 func newScriptCache() *scriptCache { return &scriptCache{known: make(map[string]map[digest]*script)} }
 
@@ -135,7 +135,7 @@ func (s *scriptCache) load(tenant string, text []byte) (digest, *script) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.known[tenant] == nil || len(s.known[tenant]) >= maxScripts {
+	if s.known[tenant] == nil || len(s.known[tenant]) >= maxCachedScripts {
 		s.known[tenant] = make(map[digest]*script)
 	}
 	s.known[tenant][d] = known
@@ -170,7 +170,7 @@ func (c *conn) script(args [][]byte) (*script, errorReply) {
 		if _, s := c.s.scripts.load(c.keyspace.Tenant, args[1]); s != nil {
 			return s, ""
 		}
-		return nil, errScript
+		return nil, errUnsupportedScript
 	}
 	if d, ok := parseDigest(args[1]); ok {
 		if s := c.s.scripts.find(c.keyspace.Tenant, d); s != nil {
@@ -194,7 +194,7 @@ func planEval(c *conn, req *call) errorReply {
 		return errReply
 	}
 	s, errReply := c.script(req.args)
-	if errReply == errScript {
+	if errReply == errUnsupportedScript {
 		c.reportUnsupportedScript(req.args[1])
 	}
 	switch {
@@ -226,7 +226,7 @@ func runScriptLoad(c *conn, args [][]byte) errorReply {
 	d, s := c.s.scripts.load(c.keyspace.Tenant, args[2])
 	if s == nil {
 		c.reportUnsupportedScript(args[2])
-		return errScript
+		return errUnsupportedScript
 	}
 	c.w.bulk(d[:])
 	return ""

@@ -186,7 +186,7 @@ func planDelEx(c *conn, req *call) errorReply {
 	case isKeyword(word, "ifne"):
 		cmd.If = command.IfNotEqual
 	case isKeyword(word, "ifdeq", "ifdne"):
-		return errDigest
+		return errDigestUnsupported
 	default:
 		return errSyntax
 	}

@@ -3,20 +3,20 @@
 /**
  * Repeatedly locks, holds and releases a session that other processes contend for.
  *
- *     php handover.php SECONDS ID HOLD_US
+ *     php handoff.php SECONDS ID HOLD_US
  *
  * The holder stores a CLOCK_MONOTONIC timestamp in the session just before session_write_close().
  * If the next holder was already waiting by then, it records the time until its session_start()
- * returns. This handover latency includes both the commit request and the grant response.
+ * returns. This handoff latency includes both the commit request and the grant response.
  *
- * Prints JSON with the handover latencies, the numbers of increments and failed session_start()
+ * Prints JSON with the handoff latencies, the numbers of increments and failed session_start()
  * calls, and the final counter.
  */
 
 declare(strict_types=1);
 
 [, $seconds, $id, $holdMicroseconds] = $argv;
-$handovers = [];
+$handoffs = [];
 $increments = 0;
 $failed = 0;
 $deadline = hrtime(true) + (int) ((float) $seconds * 1e9);
@@ -29,7 +29,7 @@ while (($requested = hrtime(true)) < $deadline) {
     }
     $granted = hrtime(true);
     if (($_SESSION['released'] ?? 0) > $requested) {
-        $handovers[] = $granted - $_SESSION['released'];
+        $handoffs[] = $granted - $_SESSION['released'];
     }
     $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1;
     $increments++;
@@ -41,6 +41,6 @@ while (($requested = hrtime(true)) < $deadline) {
 session_id($id);
 session_start();
 echo json_encode([
-    'handovers_ns' => $handovers, 'increments' => $increments, 'failed' => $failed, 'counter' => $_SESSION['n'] ?? 0,
+    'handoffs_ns' => $handoffs, 'increments' => $increments, 'failed' => $failed, 'counter' => $_SESSION['n'] ?? 0,
 ], JSON_THROW_ON_ERROR);
 session_abort();

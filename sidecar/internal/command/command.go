@@ -27,7 +27,7 @@ type Header struct {
 	// Clock, if set, refreshes Now once a shard is locked. The store manages it.
 	Clock ShardClock `cbor:"-"`
 	// Yield, if set, is called periodically by a long-running command while no shard is locked. If
-	// it returns false, the command stops with an incomplete response.
+	// it returns false, the command stops with an incomplete response, which the caller must discard.
 	Yield func() bool `cbor:"-"`
 }
 

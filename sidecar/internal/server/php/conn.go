@@ -48,6 +48,7 @@ type conn struct {
 	memory           reserver        // for the responses in Out
 	ctx              context.Context // carries memory and lockRequest to the locker
 	yield            func() bool     // c.yieldAndContinue, bound once to avoid allocations
+	aborted          bool            // yield has stopped the current store command
 }
 
 // reusedCommands holds the most frequent commands, so that executing them does not allocate.
@@ -268,12 +269,18 @@ func (c *conn) header(bucket, key []byte) command.Header {
 // response is still needed. PeerClosed is ignored while draining, when it is always true.
 func (c *conn) yieldAndContinue() bool {
 	c.Slot.Yield()
-	return c.s.net.Context.Err() == nil && (c.Draining() || !c.PeerClosed())
+	c.aborted = c.s.net.Context.Err() != nil || !c.Draining() && c.PeerClosed()
+	return !c.aborted
 }
 
 func (c *conn) execute(cmd command.Command) (command.Result, error) {
 	cmd.Head().Yield = c.yield
-	return c.client.Do(c.ctx, cmd)
+	c.aborted = false
+	r, err := c.client.Do(c.ctx, cmd)
+	if err == nil && c.aborted {
+		return command.Result{}, locks.ErrClosed // the response is incomplete
+	}
+	return r, err
 }
 
 // executeChecked is like execute, but converts a rejection by the store into an error.

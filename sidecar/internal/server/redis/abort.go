@@ -16,6 +16,15 @@ func (c *conn) yieldOrAbort() errorReply {
 	return errReply
 }
 
+// yieldAndContinue is yieldOrAbort for callers that cannot return an error. If it returns false,
+// one replaces the current reply. No further command is served, so c.aborted is never reset.
+func (c *conn) yieldAndContinue() bool {
+	if c.aborted == "" {
+		c.aborted = c.yieldOrAbort()
+	}
+	return c.aborted == ""
+}
+
 // checkAborted returns an error if the server is draining or the client has disconnected.
 func (c *conn) checkAborted() errorReply {
 	switch {

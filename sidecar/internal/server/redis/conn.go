@@ -37,13 +37,14 @@ type conn struct {
 	db            int
 	authDeadline  time.Time // zero if authentication is disabled
 	authFailures  int
-	yield         func() bool // wraps yieldOrAbort; cached to avoid an allocation per command
+	yield         func() bool // c.yieldAndContinue; cached to avoid an allocation per command
 
 	in       reader
 	w        writer
 	ctx      context.Context // carries the connection as the locks.Reserver
 	start    int             // offset of the current reply in Out
 	elements int             // reply elements written; paces yielding
+	aborted  errorReply      // why the current command stopped with an incomplete result
 	quit     bool
 
 	call   call // the current command, outside of MULTI
@@ -67,7 +68,7 @@ func newConn(s *Server, nc net.Conn) (*conn, error) {
 	}
 	c.w.Conn = c.Conn
 	c.in = newReader(unauthenticatedLimits)
-	c.yield = func() bool { return c.yieldOrAbort() == "" }
+	c.yield = c.yieldAndContinue
 	c.ctx = locks.WithReserver(context.Background(), c)
 	if !c.authenticated {
 		c.authDeadline = time.Now().Add(s.cfg.Timeout)
@@ -217,9 +218,9 @@ func (c *conn) AppendCloseReason(err error) {
 func (c *conn) serveCommand(args [][]byte) {
 	c.start, c.w.class = len(c.Out), ""
 	cmd := c.execute(args)
-	if c.shouldAbortReply() {
+	if errReply := c.checkReply(cmd); errReply != "" {
 		c.Out = c.Out[:c.start]
-		c.w.fail(errLargeReply)
+		c.w.fail(errReply)
 	}
 	c.s.cfg.Metrics.count(cmd, c.w.class)
 	if cap(c.plan) > maxRetainedPlan {
@@ -231,10 +232,25 @@ func (c *conn) serveCommand(args [][]byte) {
 // Call it after each element of an aggregate reply; it also yields periodically.
 func (c *conn) shouldAbortReply() bool {
 	c.elements++
-	if c.elements%elementsPerYield == 0 && c.yieldOrAbort() != "" {
+	if c.elements%elementsPerYield == 0 && !c.yieldAndContinue() {
 		return true
 	}
-	return len(c.Out)-c.start > c.s.cfg.MaxReply
+	return c.replyTooLarge()
+}
+
+func (c *conn) replyTooLarge() bool { return len(c.Out)-c.start > c.s.cfg.MaxReply }
+
+// checkReply returns the error that replaces the current reply if it is incomplete or too large.
+func (c *conn) checkReply(cmd *commandSpec) errorReply {
+	switch {
+	case c.aborted != "" && (cmd.has(flagWrite) || cmd.name == "exec"):
+		return c.aborted + "; it may have been executed in part or in full"
+	case c.aborted != "":
+		return c.aborted
+	case c.replyTooLarge():
+		return errLargeReply
+	}
+	return ""
 }
 
 // elementsPerYield is the number of reply elements or plan entries produced between yields.

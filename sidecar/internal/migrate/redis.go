@@ -107,7 +107,11 @@ func (r *redisStore) Get(ctx context.Context, id string) (*Session, error) {
 }
 
 func (r *redisStore) Put(ctx context.Context, s Session) error {
-	return r.client.Set(ctx, r.prefix+s.ID, s.Data, time.Until(s.Expires)).Err()
+	ttl := time.Until(s.Expires)
+	if ttl < time.Millisecond {
+		return nil // expired; Set would store it without expiry
+	}
+	return r.client.Set(ctx, r.prefix+s.ID, s.Data, ttl).Err()
 }
 
 func (r *redisStore) Close() error { return r.client.Close() }

@@ -33,3 +33,19 @@ func TestReadSessions_DistinguishesErrorsFromMissingKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestRedisPut_SkipsExpiredSession(t *testing.T) {
+	ctx := t.Context()
+	client := redis.NewClient(&redis.Options{Network: "unix", Addr: harness.StartRedis(t)})
+	defer client.Close()
+	store := &redisStore{client: client}
+	check.Must(t, store.Put(ctx, Session{"expired", []byte("data"), time.Now().Add(-time.Second)}))
+	check.Must(t, store.Put(ctx, Session{"live", []byte("data"), time.Now().Add(time.Hour)}))
+
+	if n, err := client.Exists(ctx, "expired").Result(); err != nil || n != 0 {
+		t.Errorf("EXISTS expired = %d, %v; want 0", n, err)
+	}
+	if ttl, err := client.PTTL(ctx, "live").Result(); err != nil || ttl < 59*time.Minute || ttl > time.Hour {
+		t.Errorf("PTTL live = %v, %v; want about 1h", ttl, err)
+	}
+}

@@ -534,9 +534,9 @@ func TestRandomSequences_MatchRedis(t *testing.T) {
 		*seed = rand.Uint64()
 	}
 	t.Logf("-seed %d", *seed)
-	for _, version := range []string{"2", "3"} {
+	for stream, version := range []string{"2", "3"} {
 		p := newServerPair(t, version)
-		g := generator{rand.New(rand.NewPCG(*seed, uint64(len(version)))), new(int)}
+		g := generator{rand.New(rand.NewPCG(*seed, uint64(stream))), new(int)}
 		for range *steps / 2 {
 			switch g.IntN(60) {
 			case 0, 1, 2:

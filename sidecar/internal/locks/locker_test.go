@@ -686,7 +686,7 @@ func TestWait_SemaphoreIsFIFO(t *testing.T) {
 		c.Do(f.ctx, release(slot("a", 2)))
 		f.assertGranted(first, "the first waiter", 0)
 		f.assertWaiting(second, "the second waiter")
-		exclusive := f.startWait(c, slot("got", 1), time.Minute)
+		exclusive := f.startWait(c, slot("e", 1), time.Minute)
 		c.Do(f.ctx, release(slot("b", 2)))
 		f.assertGranted(second, "the second waiter", 0)
 		c.Do(f.ctx, release(slot("c", 2)))

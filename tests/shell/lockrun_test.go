@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // holdLock starts the helper process under lock run, and returns its PID once it is ready.
@@ -106,6 +107,28 @@ func TestLockRun_WaitSurvivesRestart(t *testing.T) {
 	}
 	holder.in.Close()
 	waiter.expect("granted")
+	if code := waiter.wait(); code != 0 {
+		t.Fatalf("the waiter exited with %d, want 0", code)
+	}
+}
+
+// The lease starts at the grant. Counted from the request, it would expire before any renewal.
+func TestLockRun_WaitLongerThanLease(t *testing.T) {
+	const lease = 2 * time.Second
+	sh := newShell(t)
+	holder, _ := sh.holdLock("l")
+	waiter := sh.startCLI("lock", "run", "l", "--wait", "1h", "--lease", lease.String(), "--",
+		"sh", "-c", "echo granted; cat")
+	eventually(t, "a process waits for the lock", func() (bool, string) {
+		r := sh.run("locks", "--json")
+		return strings.Contains(r.out, `"waiters":1`), r.String()
+	})
+	// A second waiter that times out shows that the first has waited for longer than its lease.
+	sh.expect(75, "", "lock", "run", "l", "--wait", lease.String(), "--", "true")
+	holder.in.Close()
+	waiter.expect("granted")
+	sh.expect(75, "", "lock", "run", "l", "--wait", lease.String(), "--", "true")
+	waiter.in.Close()
 	if code := waiter.wait(); code != 0 {
 		t.Fatalf("the waiter exited with %d, want 0", code)
 	}

@@ -497,16 +497,16 @@ func (w *wordpress) checkSettingsPage(admin *browser) {
 			w.t.Errorf("%s flushed the cache: %s, %v", role, body, err)
 		}
 	}
-	if bar := w.getAdminPage(admin, "index.php"); !strings.Contains(bar, "wp-admin-bar-coatcheck") {
+	statistics := regexp.MustCompile(`wp-admin-bar-coatcheck[^\n]*>Cache: \d+% hits, [1-9]\d* round trips<`)
+	if !statistics.MatchString(w.getAdminPage(admin, "index.php")) {
 		w.t.Error("the admin bar has no cache statistics")
 	}
 }
 
 func (w *wordpress) checkUnresponsiveDaemon() {
 	w.t.Helper()
-	// A request that waits for the unresponsive daemon again takes a full timeout longer.
-	const clientTimeout = 2 * time.Second
-	limit := w.measureMedianLatency() + clientTimeout
+	// A request that waits for the unresponsive daemon again takes at least the client's timeout.
+	const limit = 2 * time.Second
 	w.Pause(w.t)
 	var requests sync.WaitGroup
 	for range w.config.workers { // lets each worker time out once

@@ -69,36 +69,24 @@ func TestGuarantee3_FencedWrites(t *testing.T) {
 	require(t, (<-c).MustBeOK(t).Number("n") == 3, "C did not read what B wrote")
 }
 
-// The lock of a killed worker must pass to the next request within 100 ms. To allow for a loaded
-// machine, the limit includes the latency of regular releases, interleaved with the kills.
+// The lock of a killed worker must pass to the next request within 100 ms. The limit applies to the
+// median, and one sample may exceed a second, because a loaded machine delays individual requests.
 func TestGuarantee4_CrashRelease(t *testing.T) {
+	const samples = 15
 	s := startSite(t, siteConfig{})
 	for _, alreadyWaiting := range []bool{false, true} {
-		var afterKill, afterRelease []time.Duration
-		for range 15 {
-			afterKill = append(afterKill, killHolder(t, s, syscall.SIGKILL, alreadyWaiting))
-			afterRelease = append(afterRelease, measureRegularRelease(t, s))
+		var latencies []time.Duration
+		for range samples {
+			latencies = append(latencies, killHolder(t, s, syscall.SIGKILL, alreadyWaiting))
 		}
-		latency := median(afterKill)
-		limit := 100*time.Millisecond + 3*median(afterRelease)
-		t.Logf("already waiting: %t, median latency %s, limit %s", alreadyWaiting, latency, limit)
-		require(t, latency < limit, "median latency exceeds the limit: %v", afterKill)
-		require(t, slices.Max(afterKill) < harness.HalfLease, "a request waited for lease expiry: %v", afterKill)
+		slices.Sort(latencies)
+		t.Logf("already waiting: %t, median %s, maximum %s", alreadyWaiting, median(latencies), latencies[samples-1])
+		require(t, median(latencies) < 100*time.Millisecond, "median latency exceeds 100 ms: %v", latencies)
+		require(t, latencies[samples-2] < time.Second, "several requests took over 1 s: %v", latencies)
+		require(t, latencies[samples-1] < harness.HalfLease, "a request waited for lease expiry: %v", latencies)
 	}
 	latency := killHolder(t, s, syscall.SIGSEGV, true)
 	require(t, latency < harness.HalfLease, "after a segmentation fault the next request took %s", latency)
-}
-
-// measureRegularRelease returns the time from resuming a lock holder until the next request on the
-// same session completes.
-func measureRegularRelease(t *testing.T, s *site) time.Duration {
-	t.Helper()
-	v := s.visitor()
-	holder := v.hold("count.php")
-	start := time.Now()
-	holder.finish().MustBeOK(t)
-	v.get("count.php").MustBeOK(t)
-	return time.Since(start)
 }
 
 func TestGuarantee5_ExplicitErrors(t *testing.T) {

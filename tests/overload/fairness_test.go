@@ -115,9 +115,13 @@ func measureMedianCycle(t *testing.T, d *harness.Daemon, c *harness.Client) time
 		latencies = append(latencies, min(elapsed, readCPUTime(t, d.PID())-cpuBefore))
 		wallTimes = append(wallTimes, elapsed)
 	}
-	// The cap would hide a stall that uses no CPU.
+	// The cap would hide a stall that uses no CPU. Load on the machine delays some cycles but not
+	// all, so the fastest must meet the limit in wall time too.
 	const maxWallTime = 250 * time.Millisecond
 	slices.Sort(wallTimes)
+	if fastest := wallTimes[0]; fastest > minLatencyLimit {
+		t.Errorf("shortest wall time of a session cycle = %v, want at most %v", fastest, minLatencyLimit)
+	}
 	if median := wallTimes[len(wallTimes)/2]; median > maxWallTime {
 		t.Errorf("median wall time of a session cycle = %v, want at most %v", median, maxWallTime)
 	}

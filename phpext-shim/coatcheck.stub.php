@@ -253,7 +253,7 @@ namespace {
      *
      * @throws \Coatcheck\Exception if the request fails
      */
-    function coatcheck_kv_flush_all(string $bucket = ""): bool {}
+    function coatcheck_kv_flush(string $bucket = ""): bool {}
 
     /**
      * Blocks until the key changes after $lastVersion; 0 returns immediately. Returns its value and

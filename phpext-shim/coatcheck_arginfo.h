@@ -1,5 +1,5 @@
 /* This is a generated file, edit the .stub.php file instead.
- * Stub hash: d74d23c115775d5b39553899788be5e1bb7d3781 */
+ * Stub hash: a0c810776b5d03e0c6d856e4925cd87733a6775f */
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_call, 0, 1, IS_MIXED, 0)
 	ZEND_ARG_TYPE_INFO(0, method, IS_STRING, 0)
@@ -151,7 +151,7 @@ ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_kv_scan, 0, 0, IS_ARRA
 	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, bucket, IS_STRING, 0, "\"\"")
 ZEND_END_ARG_INFO()
 
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_kv_flush_all, 0, 0, _IS_BOOL, 0)
+ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_kv_flush, 0, 0, _IS_BOOL, 0)
 	ZEND_ARG_TYPE_INFO_WITH_DEFAULT_VALUE(0, bucket, IS_STRING, 0, "\"\"")
 ZEND_END_ARG_INFO()
 
@@ -248,7 +248,7 @@ ZEND_FUNCTION(coatcheck_kv_expire_if_eq);
 ZEND_FUNCTION(coatcheck_kv_ttl);
 ZEND_FUNCTION(coatcheck_kv_pttl);
 ZEND_FUNCTION(coatcheck_kv_scan);
-ZEND_FUNCTION(coatcheck_kv_flush_all);
+ZEND_FUNCTION(coatcheck_kv_flush);
 ZEND_FUNCTION(coatcheck_kv_wait);
 ZEND_METHOD(Coatcheck_Exception, getReason);
 ZEND_METHOD(Coatcheck_Exception, getDetails);
@@ -295,7 +295,7 @@ static const zend_function_entry ext_functions[] = {
 	ZEND_FE(coatcheck_kv_ttl, arginfo_coatcheck_kv_ttl)
 	ZEND_FE(coatcheck_kv_pttl, arginfo_coatcheck_kv_pttl)
 	ZEND_FE(coatcheck_kv_scan, arginfo_coatcheck_kv_scan)
-	ZEND_FE(coatcheck_kv_flush_all, arginfo_coatcheck_kv_flush_all)
+	ZEND_FE(coatcheck_kv_flush, arginfo_coatcheck_kv_flush)
 	ZEND_FE(coatcheck_kv_wait, arginfo_coatcheck_kv_wait)
 	ZEND_FE_END
 };

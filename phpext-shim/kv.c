@@ -590,7 +590,7 @@ PHP_FUNCTION(coatcheck_kv_scan)
 	coat_kv_send(&request, return_value);
 }
 
-PHP_FUNCTION(coatcheck_kv_flush_all)
+PHP_FUNCTION(coatcheck_kv_flush)
 {
 	zend_string *bucket = NULL;
 	coat_kv_request request;

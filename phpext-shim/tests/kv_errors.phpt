@@ -17,7 +17,7 @@ foreach ([
     fn () => coatcheck_kv_wait('k', 0, -1),
     fn () => coatcheck_kv_scan('', 0, 0),
     fn () => coatcheck_kv_get('k', 5),
-    fn () => coatcheck_kv_flush_all(true),
+    fn () => coatcheck_kv_flush(true),
     fn () => coatcheck_kv_set('k', 'v', null, 60),
     fn () => coatcheck_kv_scan(0),
     fn () => coatcheck_kv_decr('k', PHP_INT_MIN),
@@ -46,7 +46,7 @@ ValueError coatcheck_kv_wait(): Argument #2 ($lastVersion) must be greater than 
 ValueError coatcheck_kv_wait(): Argument #3 ($timeoutSeconds) must be between 0 and 86400
 ValueError coatcheck_kv_scan(): Argument #3 ($count) must be greater than or equal to 1
 TypeError coatcheck_kv_get(): Argument #2 ($bucket) must be of type string, int given
-TypeError coatcheck_kv_flush_all(): Argument #1 ($bucket) must be of type string, %s given
+TypeError coatcheck_kv_flush(): Argument #1 ($bucket) must be of type string, %s given
 TypeError coatcheck_kv_set(): Argument #4 ($nx) must be of type bool, int given
 TypeError coatcheck_kv_scan(): Argument #1 ($prefix) must be of type string, int given
 ValueError coatcheck_kv_decr(): Argument #2 ($by) must be greater than PHP_INT_MIN

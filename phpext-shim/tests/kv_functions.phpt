@@ -33,7 +33,7 @@ do {
     [$cursor, $keys] = coatcheck_kv_scan('s', $cursor, 10);
     $found = [...$found, ...$keys];
 } while ($cursor !== 0);
-print_json(count(array_unique($found)), coatcheck_kv_flush_all('views'), coatcheck_kv_get('b', 'views'), coatcheck_kv_get('s1'), coatcheck_kv_flush_all(), coatcheck_kv_get('s1'));
+print_json(count(array_unique($found)), coatcheck_kv_flush('views'), coatcheck_kv_get('b', 'views'), coatcheck_kv_get('s1'), coatcheck_kv_flush(), coatcheck_kv_get('s1'));
 $seen = coatcheck_kv_wait('watched', 0, 1);
 print_json($seen['value'], coatcheck_kv_wait('watched', $seen['version'], timeoutSeconds: 0.02));
 coatcheck_kv_set('watched', 'now');

@@ -47,7 +47,7 @@ final class InterfacesTest extends TestCase
     public function testExtensionFunctionsMatchKeyValueInterface(): void
     {
         $methodNames = [
-            'del_if_eq' => 'delIfEqual', 'expire_if_eq' => 'expireIfEqual', 'flush_all' => 'flush',
+            'del_if_eq' => 'delIfEqual', 'expire_if_eq' => 'expireIfEqual',
             'incr_by' => 'incr', 'incr_existing' => 'incr',
         ];
         $describe = static fn (\ReflectionParameter $parameter) => "{$parameter->getType()} $parameter->name";

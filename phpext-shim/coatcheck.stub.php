@@ -35,7 +35,7 @@ namespace {
      * Describes the lock of the current session, or returns null if no session is open. `locked` is
      * verified with the daemon, which costs a round trip.
      *
-     * @phpstan-return array{locked: bool, token_prefix: string, fencing_token: int, waited_ms: int}|null
+     * @phpstan-return array{locked: bool, fencing_token: int, waited_ms: int}|null
      */
     function coatcheck_session_info(): ?array {}
 

@@ -1,5 +1,5 @@
 /* This is a generated file, edit the .stub.php file instead.
- * Stub hash: a0c810776b5d03e0c6d856e4925cd87733a6775f */
+ * Stub hash: 4104f0b304afd57e42a597e0658d62ff2ca5092d */
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_call, 0, 1, IS_MIXED, 0)
 	ZEND_ARG_TYPE_INFO(0, method, IS_STRING, 0)

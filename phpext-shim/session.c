@@ -518,7 +518,6 @@ PHP_FUNCTION(coatcheck_session_info)
 	}
 	array_init(return_value);
 	add_assoc_bool(return_value, "locked", coat_confirm_lock(session));
-	add_assoc_stringl(return_value, "token_prefix", (char *)session->token, session->lock == COAT_LOCK_GRANTED ? 6 : 0);
 	add_assoc_long(return_value, "fencing_token", session->fencing_token);
 	add_assoc_long(return_value, "waited_ms", session->waited_ms);
 }

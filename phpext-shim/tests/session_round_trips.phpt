@@ -42,8 +42,8 @@ function run_request(string $id, bool $changes): void
 var_dump(coatcheck_session_info());
 start_session('old');
 $info = coatcheck_session_info();
-var_dump($info['token_prefix'] === substr($fake->params('session.open')[0]['token'], 0, 6), session_gc());
-echo json_encode(array_diff_key($info, ['token_prefix' => 1])), "\n";
+var_dump(session_gc());
+echo json_encode($info), "\n";
 $_SESSION['n']++;
 session_write_close();
 var_dump(coatcheck_session_info());
@@ -74,7 +74,6 @@ print_requests('merged');
 ?>
 --EXPECTF--
 NULL
-bool(true)
 int(0)
 {"locked":true,"fencing_token":7,"waited_ms":12}
 NULL

@@ -21,7 +21,6 @@ $_SESSION['visits'] = ($_SESSION['visits'] ?? 0) + 1;
 $visits = $_SESSION['visits'];
 $results = $_SESSION['results'] ?? [];
 $lock = coatcheck_session_info() ?? [];
-$id = session_id();
 // Release the lock before rendering so that the visitor's next request does not wait.
 session_write_close();
 ?>
@@ -46,8 +45,6 @@ session_write_close();
         <h2 id="session">Your session</h2>
         <dl class="stats">
             <?= renderStat('Visits', (string) $visits, 'counted in $_SESSION') ?>
-            <?= renderStat('Session ID', substr($id, 0, 6) . '…', 'the first 6 characters') ?>
-            <?= renderStat('Lock token', ($lock['token_prefix'] ?? '') . '…', 'new for each request') ?>
             <?= renderStat('Fencing token', number_format($lock['fencing_token'] ?? 0, 0, '', ' '), 'increases with every lock') ?>
             <?= renderStat('Lock wait', ($lock['waited_ms'] ?? 0) . ' ms', 'for this request') ?>
         </dl>

@@ -18,6 +18,8 @@ import (
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
+const maxBackoffTicks = 1 << maxBackoffExponent
+
 // tickUntilWritable fails the test unless the journal recovers within the maximum backoff.
 func tickUntilWritable(t *testing.T, j *Journal) {
 	t.Helper()
@@ -100,6 +102,22 @@ func TestSnapshot_CleansUpAfterFailure(t *testing.T) {
 	set(t, s, j, "k", "2")
 	crash(j)
 	assertRecovered(t, cfg, "k", "2")
+}
+
+// The number of failures exceeds the width of an int, so an unbounded shift would overflow.
+func TestSnapshot_BackoffDoublesUpToMaximum(t *testing.T) {
+	f := &faultInjector{}
+	_, j := mustOpen(t, f.config(t))
+	defer crash(j)
+	f.create = func(string) error { return syscall.ENOSPC }
+	want := 1
+	for failures := 1; failures <= 100; failures++ {
+		j.runSnapshot()
+		want = min(2*want, maxBackoffTicks)
+		if j.backoffTicks != want {
+			t.Fatalf("backoff after %d failures = %d ticks, want %d", failures, j.backoffTicks, want)
+		}
+	}
 }
 
 func TestRotate_KeepsActiveSegmentOnFailure(t *testing.T) {

@@ -525,7 +525,7 @@ func (j *Journal) runSnapshot() {
 		return
 	}
 	j.snapshotFailures++
-	j.backoffTicks = min(1<<j.snapshotFailures, maxBackoffTicks)
+	j.backoffTicks = 1 << min(j.snapshotFailures, maxBackoffExponent)
 	if errors.Is(err, errClosed) {
 		return
 	}
@@ -533,7 +533,8 @@ func (j *Journal) runSnapshot() {
 	j.cfg.Log.Warn("snapshot failed; the journal grows until a retry succeeds", "dir", j.cfg.Dir, "error", err)
 }
 
-const maxBackoffTicks = 64
+// maxBackoffExponent limits the snapshot backoff to 64 ticks.
+const maxBackoffExponent = 6
 
 // withSegment runs f with exclusive access to the active segment.
 func (j *Journal) withSegment(f func() error) error {

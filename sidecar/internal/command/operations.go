@@ -138,7 +138,7 @@ type Properties struct {
 	Atomic bool
 	// ReturnsValue means that its response contains the key's stored value, or parts of it.
 	ReturnsValue bool
-	// ChangesVersion means that it can change the response to GetVersion for its key.
+	// ChangesVersion means that it can change the version or TTL of a string, so it wakes kv.wait.
 	ChangesVersion bool
 	// ReleasesLock means that it has released its lock if Result.Applied is set.
 	ReleasesLock bool

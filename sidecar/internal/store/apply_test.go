@@ -65,3 +65,48 @@ func FuzzDecodeCommand(f *testing.F) {
 		newStore().Apply(c)
 	})
 }
+
+// Waiters in kv.wait are woken only by operations that declare ChangesVersion. Batches and flushes
+// are exempt: their waiters are woken per command and per keyspace.
+func TestValueWrites_DeclareChangesVersion(t *testing.T) {
+	header := command.Header{Now: 1, Key: []byte("key")}
+	field, number := []byte("field"), []byte("1")
+	args := commandtest.Args{
+		"Header": header, "NewKey": []byte("other"), "TTLMillis": 1000,
+		"Value": number, "Delta": 1, "Increment": number, "MaxLength": 100,
+		"Field": field, "Fields": [][]byte{field}, "Pairs": [][]byte{field, number},
+	}
+	setups := map[string]command.Op{
+		"missing key": command.OpDelete, "string": command.OpSet, "hash": command.OpHashSet,
+	}
+	for _, op := range command.Ops() {
+		p := op.Properties()
+		if p.Target != command.Values || !p.Mutates || p.Flushes || op == command.OpBatch {
+			continue
+		}
+		t.Run(op.String(), func(t *testing.T) {
+			wrote := false
+			for state, setup := range setups {
+				s := New(Limits{})
+				s.Apply(commandtest.Set(commandtest.New(setup, args), commandtest.Args{"TTLMillis": 0}))
+				unmodified := startWatch(s, header.Key)
+				before := commandtest.Run(s.Apply, &command.GetVersion{Header: header})
+				s.Apply(commandtest.New(op, args))
+				after := commandtest.Run(s.Apply, &command.GetVersion{Header: header})
+				wrote = wrote || !unmodified()
+				if before.Reason == command.WrongType || after.Reason == command.WrongType {
+					continue // hashes have no version
+				}
+				// Waiters need the TTL too, because no command announces the expiry.
+				changed := before.Response.Version != after.Response.Version ||
+					before.Response.TTLMillis != after.Response.TTLMillis
+				if changed && !p.ChangesVersion {
+					t.Errorf("%v changes the version or TTL of a %s, but lacks ChangesVersion", op, state)
+				}
+			}
+			if !wrote {
+				t.Errorf("%v wrote nothing; add the arguments that it needs to this test", op)
+			}
+		})
+	}
+}

@@ -7,6 +7,7 @@ namespace Coatcheck\Client\Tests;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Latency;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\ConnectionException;
 use Coatcheck\TimeoutException;
@@ -56,7 +57,8 @@ final class OutageTest extends TestCase
         $daemon = Daemon::start();
         $daemon->kill();
         $child = ChildProcess::fork(static fn () => self::createClient($daemon->socket)->set('key', 'value'));
-        usleep(100_000); // so that the first attempt fails
+        // A refused connection does not block, so the child first sleeps after a failed attempt.
+        Daemon::eventually('the client backs off', $child->isSleeping(...));
         $daemon->restart();
         self::assertTrue($child->wait());
         self::assertSame('value', self::createClient($daemon->socket)->get('key'));
@@ -89,16 +91,15 @@ final class OutageTest extends TestCase
         Daemon::eventually('the increment is applied', fn () => self::tryGet($client, 'n') === '1');
     }
 
-    /** Polls because an individual request can be slow on a busy machine. */
+    /** Asserts that requests fail within half of the client's 1 s timeout. */
     private static function assertFailsFast(Client $client): void
     {
-        Daemon::eventually('a request fails within half the timeout', static function () use ($client): bool {
-            $startedAt = microtime(true);
+        $seconds = Latency::measureMedian(static function () use ($client): void {
             $exception = Thrown::by(static fn () => $client->set('n', 'never sent'), ConnectionException::class);
             self::assertStringContainsString('nothing was sent', $exception->getMessage());
             self::assertFalse($exception->isOutcomeUnknown());
-            return microtime(true) - $startedAt < 0.5;
         });
+        self::assertLessThan(0.5, $seconds);
     }
 
     /** Returns null while the daemon is unreachable. */

@@ -6,6 +6,7 @@ namespace Coatcheck\Client\Tests;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Latency;
 use Coatcheck\Client\Tests\Support\FakeServer;
 use Coatcheck\Client\Tests\Support\WebServer;
 use Coatcheck\TimeoutException;
@@ -107,11 +108,8 @@ final class PersistentConnectionTest extends TestCase
         self::assertSame('"v"', $send());
         $this->daemon->pause();
         self::assertStringContainsString('no response within the timeout', $send());
-        Daemon::eventually('a request fails within half the timeout', static function () use ($send): bool {
-            $startedAt = microtime(true);
-            self::assertStringContainsString('nothing was sent', $send());
-            return microtime(true) - $startedAt < 0.5;
-        });
+        $seconds = Latency::measureMedian(static fn () => self::assertStringContainsString('nothing was sent', $send()));
+        self::assertLessThan(0.5, $seconds, 'requests must fail within half the timeout');
         $this->daemon->resume();
         Daemon::eventually('the worker recovers', static fn () => $send() === '"v"');
         $this->awaitConnections(2);

@@ -61,6 +61,12 @@ final class ChildProcess
         return json_decode($line, true, 64, JSON_THROW_ON_ERROR);
     }
 
+    /** Reports whether the child is in an interruptible sleep, such as usleep() or a socket read. */
+    public function isSleeping(): bool
+    {
+        return str_contains((string) file_get_contents("/proc/$this->pid/stat"), ') S ');
+    }
+
     public function kill(): void
     {
         posix_kill($this->pid, SIGKILL);

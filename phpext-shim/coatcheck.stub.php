@@ -35,7 +35,7 @@ namespace {
      * Describes the lock of the current session, or returns null if no session is open. `locked` is
      * verified with the daemon, which costs a round trip.
      *
-     * @phpstan-return array{locked: bool, token_prefix: string, fencing_token: int, waited_ms: int}|null
+     * @phpstan-return array{locked: bool, fencing_token: int, waited_ms: int}|null
      */
     function coatcheck_session_info(): ?array {}
 
@@ -253,7 +253,7 @@ namespace {
      *
      * @throws \Coatcheck\Exception if the request fails
      */
-    function coatcheck_kv_flush_all(string $bucket = ""): bool {}
+    function coatcheck_kv_flush(string $bucket = ""): bool {}
 
     /**
      * Blocks until the key changes after $lastVersion; 0 returns immediately. Returns its value and

@@ -97,7 +97,7 @@ static size_t coat_prepend_hello(coat_connection *conn, int64_t liveness_offset)
 	coat_put_int(out, "pid", coat_pid);
 	coat_put_string(out, "sapi", sapi_module.name, MIN(strlen(sapi_module.name), COAT_HELLO_HEADROOM / 4));
 	if (conn->liveness.state != COAT_LIVENESS_DISABLED) {
-		coat_put_int(out, "presence", liveness_offset);
+		coat_put_int(out, "liveness", liveness_offset);
 	}
 	coat_request_end(out);
 	size = out->length - end;
@@ -179,7 +179,7 @@ static bool coat_handle_hello(coat_batch *batch, const coat_response *response)
 	coat_map_copy_string(response->result, "server", conn->server_version, sizeof(conn->server_version));
 	/* A lock granted before the liveness byte was locked is valid only if the same daemon is
 	 * still running: a successor would have considered it abandoned. */
-	if (!coat_liveness_adopt(&conn->liveness, coat_map_get(response->result, "presence", COAT_INT).number) ||
+	if (!coat_liveness_adopt(&conn->liveness, coat_map_get(response->result, "liveness", COAT_INT).number) ||
 		(conn->liveness.state == COAT_LIVENESS_LOCKED && poll(&hang_up, 1, 0) != 0)) {
 		coat_set_io_error(batch, COAT_IO_CLOSED);
 		return false;

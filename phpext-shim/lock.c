@@ -245,7 +245,7 @@ static bool coat_lock_acquire(coat_lock *lock, double wait_s, coat_lock_caller c
 		coat_put_int(out, "slots", lock->slots);
 	}
 	if (coat_batch_execute(&batch)) {
-		lock->fencing_token = (zend_long)coat_map_get(batch.result, "fence", COAT_INT).number;
+		lock->fencing_token = (zend_long)coat_map_get(batch.result, "fencing_token", COAT_INT).number;
 		coat_lock_set_state(lock, COAT_LOCK_ACQUIRED);
 		return true;
 	}

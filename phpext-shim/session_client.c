@@ -174,13 +174,13 @@ static bool coat_handle_open_response(coat_session *session, coat_cursor result)
 {
 	coat_value locked = coat_map_get(result, "locked", COAT_BOOL);
 	coat_value found = coat_map_get(result, "found", COAT_BOOL);
-	coat_value fencing_token = coat_map_get(result, "fence", COAT_INT);
+	coat_value fencing_token = coat_map_get(result, "fencing_token", COAT_INT);
 	coat_value data = coat_map_get(result, "data", COAT_STRING);
 	coat_value label = coat_map_get(result, "label", COAT_STRING);
 
 	if (!locked.type || !found.type || !fencing_token.type || (found.number && !data.type)) {
-		coat_error_set(
-			&session->err, COAT_ERROR_PROTOCOL, "session.open: the response is missing locked, found, fence or data");
+		coat_error_set(&session->err, COAT_ERROR_PROTOCOL,
+			"session.open: the response is missing locked, found, fencing_token or data");
 		return false;
 	}
 	session->record = found.number ? COAT_RECORD_STORED : COAT_RECORD_MISSING;
@@ -336,7 +336,7 @@ static void coat_put_commit(coat_buffer *out, const coat_session *session, const
 {
 	const char *policy = coat_conflict_policy(session);
 
-	coat_put_int(out, "fence", session->fencing_token);
+	coat_put_int(out, "fencing_token", session->fencing_token);
 	if (!commit->is_touch || commit->full_payload) {
 		coat_put_string(out, "data", ZSTR_VAL(commit->data), ZSTR_LEN(commit->data));
 	}
@@ -424,7 +424,7 @@ bool coat_send_regenerate(coat_session *session, zend_string *new_id, zend_long 
 	coat_value fencing_token;
 
 	coat_put_string(out, "new_id", ZSTR_VAL(new_id), ZSTR_LEN(new_id));
-	coat_put_int(out, "fence", session->fencing_token);
+	coat_put_int(out, "fencing_token", session->fencing_token);
 	coat_put_int(out, "revision", session->revision);
 	coat_put_int(out, "ttl_ms", coat_ttl_ms(maxlifetime));
 	coat_put_flag(out, "keep_old", session->regeneration == COAT_REGENERATE_COPY);
@@ -437,7 +437,7 @@ bool coat_send_regenerate(coat_session *session, zend_string *new_id, zend_long 
 	if (!coat_execute_session_request(session, &batch)) {
 		return false;
 	}
-	fencing_token = coat_map_get(batch.result, "fence", COAT_INT);
+	fencing_token = coat_map_get(batch.result, "fencing_token", COAT_INT);
 	if (!fencing_token.type) {
 		coat_error_set(err, COAT_ERROR_PROTOCOL, "session.regenerate: the response has no fencing token");
 		return false;

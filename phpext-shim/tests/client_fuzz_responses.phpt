@@ -8,7 +8,7 @@ Randomly corrupted responses cause no crash or leak, and the client recovers
 require __DIR__ . '/fake_daemon.inc';
 
 const HOLDER = ['pid' => 7, 'sapi' => 'fpm', 'script' => '/a.php', 'held_ms' => 5];
-const OPENED = ['data' => 'n|i:1;', 'found' => true, 'fence' => 7, 'locked' => true, 'waited_ms' => 0, 'holder' => HOLDER];
+const OPENED = ['data' => 'n|i:1;', 'found' => true, 'fencing_token' => 7, 'locked' => true, 'waited_ms' => 0, 'holder' => HOLDER];
 
 function valid_response(array $request): string
 {

@@ -45,7 +45,7 @@ final class FakeDaemon
     public static function session(array $request): string
     {
         return self::result($request, match ($request[2]) {
-            'session.open' => ['data' => new Bin(''), 'found' => false, 'fence' => 7, 'locked' => isset($request[3]['token']), 'waited_ms' => 0],
+            'session.open' => ['data' => new Bin(''), 'found' => false, 'fencing_token' => 7, 'locked' => isset($request[3]['token']), 'waited_ms' => 0],
             'session.commit' => ['stored' => true, 'released' => true],
             'session.exists' => false,
             default => true,

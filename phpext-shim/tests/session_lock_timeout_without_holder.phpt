@@ -6,7 +6,7 @@ require __DIR__ . '/fake_daemon.inc';
 $fake = new FakeDaemon(fn (array $request) => match (true) {
     $request[2] !== 'session.open' => FakeDaemon::session($request),
     $request[3]['policy'] === 'fail' => FakeDaemon::error($request, 'busy', 'the lock is busy', ['reason' => 'wait_timeout', 'waited_ms' => 0, 'waiters' => 64]),
-    default => FakeDaemon::result($request, ['data' => new Bin(''), 'found' => false, 'fence' => 7, 'locked' => false, 'waited_ms' => 0]),
+    default => FakeDaemon::result($request, ['data' => new Bin(''), 'found' => false, 'fencing_token' => 7, 'locked' => false, 'waited_ms' => 0]),
 });
 use_coatcheck_sessions();
 foreach (['unlocked', 'readonly', 'fail'] as $policy) {

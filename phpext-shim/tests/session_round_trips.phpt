@@ -5,11 +5,11 @@ A session takes two round trips, even in strict mode, and three if a merge needs
 require __DIR__ . '/fake_daemon.inc';
 $fake = new FakeDaemon(fn (array $request) => match (true) {
     $request[2] === 'session.open' => FakeDaemon::result($request, [
-        'data' => new Bin('n|i:1;'), 'found' => !str_contains($request[3]['id'], 'new'), 'fence' => 7,
+        'data' => new Bin('n|i:1;'), 'found' => !str_contains($request[3]['id'], 'new'), 'fencing_token' => 7,
         'locked' => isset($request[3]['token']), 'waited_ms' => 12]),
     str_starts_with($request[3]['id'], 'merge') =>
         FakeDaemon::result($request, ['stored' => isset($request[3]['base']) || $request[3]['id'] === 'merged']),
-    $request[2] === 'session.regenerate' => FakeDaemon::result($request, ['fence' => 8, 'revision' => 9]),
+    $request[2] === 'session.regenerate' => FakeDaemon::result($request, ['fencing_token' => 8, 'revision' => 9]),
     default => FakeDaemon::session($request),
 });
 use_coatcheck_sessions();
@@ -83,29 +83,29 @@ a change:
   hello
   session.open {"id":"old","token":1}
   session.is_locked {"id":"old","token":1}
-  session.commit {"id":"old","token":1,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
+  session.commit {"id":"old","token":1,"fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
 no change:
   session.open {"id":"old","token":2}
-  session.commit {"id":"old","token":2,"fence":7,"touch":true,"ttl_ms":77000,"release":true}
+  session.commit {"id":"old","token":2,"fencing_token":7,"touch":true,"ttl_ms":77000,"release":true}
 no change, no lazy_write:
   session.open {"id":"old","token":3}
-  session.commit {"id":"old","token":3,"fence":7,"touch":true,"ttl_ms":1440000,"release":true}
+  session.commit {"id":"old","token":3,"fencing_token":7,"touch":true,"ttl_ms":1440000,"release":true}
 strict mode:
   session.open {"id":"old","token":4}
-  session.commit {"id":"old","token":4,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
+  session.commit {"id":"old","token":4,"fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
 strict mode, unknown ID:
   session.open {"id":"new","token":5}
   session.release {"id":"new","token":5}
   session.open {"id":"%s","token":6}
-  session.commit {"id":"%s","token":6,"fence":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
+  session.commit {"id":"%s","token":6,"fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
 strict mode, regenerated ID:
   session.open {"id":"old","token":7}
-  session.commit {"id":"old","token":7,"fence":7,"touch":true,"ttl_ms":1440000}
-  session.regenerate {"id":"old","token":7,"new_id":"%s","fence":7,"revision":0,"ttl_ms":1440000}
-  session.commit {"id":"%s","token":7,"fence":8,"touch":true,"ttl_ms":1440000,"release":true,"revision":9}
+  session.commit {"id":"old","token":7,"fencing_token":7,"touch":true,"ttl_ms":1440000}
+  session.regenerate {"id":"old","token":7,"new_id":"%s","fencing_token":7,"revision":0,"ttl_ms":1440000}
+  session.commit {"id":"%s","token":7,"fencing_token":8,"touch":true,"ttl_ms":1440000,"release":true,"revision":9}
 merged:
   session.open {"id":"merged"}
-  session.commit {"id":"merged","fence":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge"}
+  session.commit {"id":"merged","fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge"}
   session.open {"id":"merged-twice"}
-  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge"}
-  session.commit {"id":"merged-twice","fence":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge","base":"n|i:1;","format":"php","merge_keys":"n"}
+  session.commit {"id":"merged-twice","fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge"}
+  session.commit {"id":"merged-twice","fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge","base":"n|i:1;","format":"php","merge_keys":"n"}

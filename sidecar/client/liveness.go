@@ -30,12 +30,12 @@ func (l *Liveness) Dial(ctx context.Context, path, name string) (*Client, error)
 	}
 	conn := &fileReceiver{UnixConn: socket}
 	c := newClient(path, conn)
-	hello, err := c.sendHello(ctx, name, NewParams("presence", l.offset))
+	hello, err := c.sendHello(ctx, name, NewParams("liveness", l.offset))
 	if err != nil {
 		c.Close()
 		return nil, err
 	}
-	offset, _ := hello["presence"].(int64)
+	offset, _ := hello["liveness"].(int64)
 	if err := l.replaceLock(conn.file, offset); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("%s: %w", path, err)

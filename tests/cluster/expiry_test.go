@@ -74,8 +74,8 @@ func TestRestart_KeepsTouchedSessions(t *testing.T) {
 	}})
 	node := cl.nodes[0]
 	commit := func(id string, ttl time.Duration, params ...any) {
-		fencingToken := harness.Field(t, node.callWithRetry("session.open", "id", id, "token", "t"), "fence")
-		node.callWithRetry("session.commit", append(params, "id", id, "token", "t", "fence", fencingToken,
+		fencingToken := harness.Field(t, node.callWithRetry("session.open", "id", id, "token", "t"), "fencing_token")
+		node.callWithRetry("session.commit", append(params, "id", id, "token", "t", "fencing_token", fencingToken,
 			"ttl_ms", ttl.Milliseconds(), "release", true)...)
 	}
 	for i := range sessionCount {

@@ -92,7 +92,7 @@ func (r *checkResult) checkOutcomes(history []operation) {
 }
 
 // wasGranted reports whether the operation acquired the lock.
-func (op *operation) wasGranted() bool { return op.fence > 0 }
+func (op *operation) wasGranted() bool { return op.fencingToken > 0 }
 
 // heldUntil returns a lower bound on when the operation stopped holding the lock: the earlier of
 // its release request and the expiry of its first lease, which cannot have started before the
@@ -132,13 +132,13 @@ func (r *checkResult) checkFencingTokens(history []operation) {
 	next := 0
 	for _, op := range byCall {
 		for next < len(byGrant) && byGrant[next].granted < op.invoked {
-			if byGrant[next].fence > last.fence {
+			if byGrant[next].fencingToken > last.fencingToken {
 				last = byGrant[next]
 			}
 			next++
 		}
-		if op.fence <= last.fence {
-			r.fail("fencing token %d was granted after %d: %+v and %+v", op.fence, last.fence, op,
+		if op.fencingToken <= last.fencingToken {
+			r.fail("fencing token %d was granted after %d: %+v and %+v", op.fencingToken, last.fencingToken, op,
 				last)
 		}
 	}
@@ -149,7 +149,7 @@ func (r *checkResult) checkFencingTokens(history []operation) {
 func (r *checkResult) checkWrites(history []operation, final int) {
 	acked := slices.Clone(history)
 	acked = slices.DeleteFunc(acked, func(op operation) bool { return op.outcome != stored })
-	slices.SortFunc(acked, func(a, b operation) int { return cmp.Compare(a.fence, b.fence) })
+	slices.SortFunc(acked, func(a, b operation) int { return cmp.Compare(a.fencingToken, b.fencingToken) })
 	indeterminate := 0
 	for _, op := range history {
 		if op.outcome == unknownCommit {
@@ -157,7 +157,7 @@ func (r *checkResult) checkWrites(history []operation, final int) {
 		}
 	}
 	for i := 1; i < len(acked); i++ {
-		if acked[i].fence == acked[i-1].fence {
+		if acked[i].fencingToken == acked[i-1].fencingToken {
 			r.fail("two writes share a fencing token: %+v and %+v", acked[i-1], acked[i])
 		}
 		if regression := acked[i-1].wrote - acked[i].read; regression > 0 {
@@ -181,9 +181,9 @@ func (r *checkResult) checkWrites(history []operation, final int) {
 func TestHistoryChecker_DetectsViolations(t *testing.T) {
 	const ms = time.Millisecond
 	valid := []operation{
-		{invoked: 0, granted: 1 * ms, releasing: 2 * ms, completed: 3 * ms, fence: 1, read: 0, wrote: 1},
+		{invoked: 0, granted: 1 * ms, releasing: 2 * ms, completed: 3 * ms, fencingToken: 1, read: 0, wrote: 1},
 		{
-			invoked: 1 * ms, granted: 4 * ms, releasing: 5 * ms, completed: 6 * ms, fence: 2, read: 1,
+			invoked: 1 * ms, granted: 4 * ms, releasing: 5 * ms, completed: 6 * ms, fencingToken: 2, read: 1,
 			wrote: 2,
 		},
 	}
@@ -199,7 +199,7 @@ func TestHistoryChecker_DetectsViolations(t *testing.T) {
 			return 2
 		}, "overlapping lock holders", 0},
 		{"non-monotonic fencing token", func(v []operation) int {
-			v[1].invoked, v[0].fence = 2*ms, 3
+			v[1].invoked, v[0].fencingToken = 2*ms, 3
 			v[0].read, v[0].wrote, v[1].wrote = 2, 3, 2
 			return 3
 		}, "was granted after", 0},

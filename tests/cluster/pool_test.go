@@ -23,7 +23,7 @@ func (n *node) incrementViaPHP(session string, base time.Duration, op *operation
 	if p.Fields["started"] == true {
 		op.granted = time.Duration(p.Number("granted_ns")) - base
 		op.releasing = time.Duration(p.Number("releasing_ns")) - base
-		op.fence = int64(op.granted)
+		op.fencingToken = int64(op.granted)
 		op.wrote = p.Number("n")
 		op.read = op.wrote - 1
 	}
@@ -47,7 +47,7 @@ func classifyWarning(p *harness.Response) outcome {
 		return superseded
 	case has("waiting for session"):
 		return busy
-	case has("not executed"), has("nothing was changed"), has("nothing was sent"),
+	case has("not executed"), has("nothing was sent"),
 		has("is shutting down"), has("is starting"):
 		return unavailable
 	case has("no such socket"), has("no daemon listens"), has("did not accept the connection"),

@@ -53,7 +53,7 @@ func (o outcome) String() string { return outcomeNames[o] }
 type operation struct {
 	node                                   int
 	invoked, granted, releasing, completed time.Duration
-	fence                                  int64
+	fencingToken                           int64
 	read, wrote                            int
 	outcome                                outcome
 	detail                                 string
@@ -350,18 +350,18 @@ func (c *workloadClient) runCycle(holdTime time.Duration, op *operation) {
 			return
 		}
 		// SETNX locks have no fencing token. Grant times provide the same ordering.
-		op.fence = int64(op.granted)
+		op.fencingToken = int64(op.granted)
 	} else {
 		opened, _ := resp.(map[string]any)
-		op.fence = toInt64(opened["fence"])
+		op.fencingToken = toInt64(opened["fencing_token"])
 		op.read, err = parseCounter(opened["data"])
-		if err != nil || opened["locked"] != true || op.fence < 0 {
+		if err != nil || opened["locked"] != true || op.fencingToken < 0 {
 			op.outcome = unexpected
 			op.detail = fmt.Sprintf("%v, %v", opened, err)
 			return
 		}
 		op.wrote = op.read + 1
-		release = harness.Params("id", c.session.id, "token", token, "fence", op.fence,
+		release = harness.Params("id", c.session.id, "token", token, "fencing_token", op.fencingToken,
 			"data", []byte(strconv.Itoa(op.wrote)), "ttl_ms", 3_600_000, "release", true)
 	}
 	c.conn.Idle(ctx, holdTime)

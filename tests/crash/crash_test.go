@@ -232,12 +232,12 @@ type lockWriter struct {
 	key              string // request parameter that carries name
 	acquire, release string // method names
 
-	data      expectedValue // session data; acked is empty for a named lock
-	fence     int64         // fencing token of the last grant
-	token     string
-	requested bool // token may hold the lock
-	held      bool // token is known to hold the lock
-	n         int
+	data         expectedValue // session data; acked is empty for a named lock
+	fencingToken int64         // fencing token of the last grant
+	token        string
+	requested    bool // token may hold the lock
+	held         bool // token is known to hold the lock
+	n            int
 }
 
 const leaseMillis = 600_000 // outlasts any test
@@ -273,11 +273,11 @@ func sessionData(opened any) string {
 // checkFencingToken asserts that fencing tokens increase with each grant.
 func (l *lockWriter) checkFencingToken(c *conn, resp any) {
 	r, _ := resp.(map[string]any)
-	fence := toInt64(r["fence"])
-	if fence <= l.fence {
-		c.t.Errorf("%s: fencing token %d was granted after %d", l.name, fence, l.fence)
+	fencingToken := toInt64(r["fencing_token"])
+	if fencingToken <= l.fencingToken {
+		c.t.Errorf("%s: fencing token %d was granted after %d", l.name, fencingToken, l.fencingToken)
 	}
-	l.fence = fence
+	l.fencingToken = fencingToken
 }
 
 func (l *lockWriter) step(c *conn) {
@@ -304,7 +304,7 @@ func (l *lockWriter) step(c *conn) {
 		r, code = c.call(l.release, l.key, l.name, "token", l.token)
 	} else {
 		l.data.pending = fmt.Sprint(l.n, strings.Repeat(" data", l.n%500))
-		r, code = c.call("session.commit", "id", l.name, "token", l.token, "fence", l.fence,
+		r, code = c.call("session.commit", "id", l.name, "token", l.token, "fencing_token", l.fencingToken,
 			"data", []byte(l.data.pending), "ttl_ms", leaseMillis, "release", true)
 		if done, _ := r.(map[string]any); done["stored"] == true {
 			r = done["released"]

@@ -23,7 +23,7 @@ const fuzzEnv = "COATCHECK_TEST_ANYTHING"
 var methods = []string{
 	"server.ping", "server.status", "server.locks limit", "server.sessions id limit", "server.end_request",
 	"session.open id prefix token lease_ms wait_ms policy script", "session.open id token", "session.open id",
-	"session.commit id prefix token fence data ttl_ms release", "session.commit id fence data ttl_ms",
+	"session.commit id prefix token fencing_token data ttl_ms release", "session.commit id fencing_token data ttl_ms",
 	"session.release id token", "session.destroy id token", "session.exists id", "session.force_release id",
 	"lock.acquire name bucket token lease_ms wait_ms bound shared script", "lock.renew name token lease_ms",
 	"lock.release name token", "lock.info name token", "lock.list starts_with bucket limit", "lock.force_release name",
@@ -90,11 +90,11 @@ func seedDefaultTenant(t *testing.T, d *harness.Daemon) {
 		case i == 0:
 			return request("kv.set", "key", largeKey, "value", large)
 		case i == 1:
-			return request("session.commit", "id", largeKey, "fence", 0, "data", large, "ttl_ms", 600_000)
+			return request("session.commit", "id", largeKey, "fencing_token", 0, "data", large, "ttl_ms", 600_000)
 		case i%2 == 0:
 			return request("kv.set", "key", fmt.Sprint("key", i), "value", "x")
 		}
-		return request("session.commit", "id", fmt.Sprint("id", i), "fence", 0, "data", "x", "ttl_ms", 600_000)
+		return request("session.commit", "id", fmt.Sprint("id", i), "fencing_token", 0, "data", "x", "ttl_ms", 600_000)
 	})
 }
 
@@ -124,7 +124,7 @@ func (f fuzzer) parameter(name string) any {
 		return f.IntN(2) == 0
 	case "policy":
 		return []string{"fail", "unlocked", "readonly", "other"}[f.IntN(4)]
-	case "limit", "count", "cursor", "delta", "floor", "version", "fence", "lease_ms", "ttl_ms":
+	case "limit", "count", "cursor", "delta", "floor", "version", "fencing_token", "lease_ms", "ttl_ms":
 		return f.number()
 	}
 	return f.key()
@@ -340,6 +340,6 @@ func timeSessionCycle(c *harness.Client, iteration int) time.Duration {
 	start := time.Now()
 	o := c.MustCall("session.open", "id", id, "token", "t", "wait_ms", 1000)
 	c.MustCall("session.commit", "id", id, "token", "t", "release", true,
-		"fence", o.(map[string]any)["fence"], "data", data, "ttl_ms", 60_000)
+		"fencing_token", o.(map[string]any)["fencing_token"], "data", data, "ttl_ms", 60_000)
 	return time.Since(start)
 }

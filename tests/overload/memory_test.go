@@ -100,8 +100,8 @@ func TestMemory_LargeResponsesApplyBackpressure(t *testing.T) {
 			d := startLowMemoryDaemon(t, "")
 			w := d.Dial("s")
 			w.MustCall("kv.set", "key", "z", "value", make([]byte, size))
-			fence := harness.Field(t, w.MustCall("session.open", "id", "z", "token", "t"), "fence")
-			w.MustCall("session.commit", "id", "z", "token", "t", "fence", fence, "data", make([]byte, size), "ttl_ms", 600_000, "release", true)
+			fencingToken := harness.Field(t, w.MustCall("session.open", "id", "z", "token", "t"), "fencing_token")
+			w.MustCall("session.commit", "id", "z", "token", "t", "fencing_token", fencingToken, "data", make([]byte, size), "ttl_ms", 600_000, "release", true)
 
 			var readers sync.WaitGroup
 			var mu sync.Mutex
@@ -192,7 +192,7 @@ func TestMemory_BoundedForStalledAdminClients(t *testing.T) {
 	d := startLowMemoryDaemon(t, "")
 	const sessions, clients = 50_000, 60
 	pipelineRequests(t, d, sessions, func(i int) []byte {
-		return request("session.commit", "id", fmt.Sprint("id", i), "fence", 0, "data", "x", "ttl_ms", 600_000)
+		return request("session.commit", "id", fmt.Sprint("id", i), "fencing_token", 0, "data", "x", "ttl_ms", 600_000)
 	})
 	connect(t, d, "admin", clients, func(nc net.Conn) error {
 		_, err := io.WriteString(nc, "GET /v1/sessions?limit=100000 HTTP/1.1\r\nHost: admin\r\n\r\n")

@@ -17,11 +17,11 @@ type lock struct {
 	Bucket  string
 	Waiters int
 	Holders []struct {
-		PID    int
-		Script string
-		Fence  uint64
-		HeldMs int64 `json:"held_ms"`
-		Token  string
+		PID          int
+		Script       string
+		FencingToken uint64 `json:"fencing_token"`
+		HeldMs       int64  `json:"held_ms"`
+		Token        string
 	}
 }
 
@@ -54,7 +54,7 @@ func (sh *shell) openSession(id, prefix string, commit bool) {
 	params := []any{"id", id, "prefix", prefix, "token", "t-" + id}
 	opened := c.MustCall("session.open", append(params, "script", "/srv/www/cart.php")...)
 	if commit {
-		c.MustCall("session.commit", append(params, "fence", harness.Field(sh.t, opened, "fence"),
+		c.MustCall("session.commit", append(params, "fencing_token", harness.Field(sh.t, opened, "fencing_token"),
 			"data", "cart|i:1;", "ttl_ms", 1_430_000, "release", true)...)
 	}
 }
@@ -89,7 +89,7 @@ func TestLocks_ListsHolders(t *testing.T) {
 	}
 	for _, l := range sh.locks() {
 		switch {
-		case len(l.Holders) != 1 || l.Holders[0].Fence == 0 || l.Holders[0].Token != "":
+		case len(l.Holders) != 1 || l.Holders[0].FencingToken == 0 || l.Holders[0].Token != "":
 			t.Errorf("%v: want one holder with a fencing token and no lock token", l)
 		case l.Kind == "lock" && (l.Name != "nightly" || l.Holders[0].PID != s.cmd.Process.Pid):
 			t.Errorf("%v: want lock nightly of process %d", l, s.cmd.Process.Pid)

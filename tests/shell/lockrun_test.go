@@ -32,11 +32,11 @@ func TestLockRun_PropagatesIOAndExitCode(t *testing.T) {
 	for range 3 { // stdio is inherited and the fencing token increases
 		r := sh.runWithInput("in\x00", "lock", "run", "nightly", "--", "sh", "-c", "cat; echo err >&2; echo $COATCHECK_LOCK $COATCHECK_FENCING_TOKEN")
 		number, hasPrefix := strings.CutPrefix(strings.TrimSpace(r.out), "in\x00nightly ")
-		fence, err := strconv.ParseUint(number, 10, 63)
-		if r.code != 0 || !hasPrefix || r.err != "err\n" || err != nil || fence <= last {
+		fencingToken, err := strconv.ParseUint(number, 10, 63)
+		if r.code != 0 || !hasPrefix || r.err != "err\n" || err != nil || fencingToken <= last {
 			t.Fatalf("%s; want a fencing token above %d", r, last)
 		}
-		last = fence
+		last = fencingToken
 	}
 	for _, c := range []struct {
 		command []string
@@ -309,13 +309,13 @@ func TestLockRun_LockSurvivesRestart(t *testing.T) {
 		t.Run(sig.String(), func(t *testing.T) {
 			sh := newShell(t, "data = 'DIR/data'")
 			s, _ := sh.holdLock("l", "--lease", "1h")
-			fence := sh.locks()[0].Holders[0].Fence
+			fencingToken := sh.locks()[0].Holders[0].FencingToken
 			sh.Signal(sig)
 			sh.Wait()
 			sh.Start()
 			eventually(t, "lock run has reattached to its lock", func() (bool, string) {
 				held := sh.locks()
-				return len(held) == 1 && held[0].Holders[0].Fence == fence && sh.connections() > 1, fmt.Sprint(held)
+				return len(held) == 1 && held[0].Holders[0].FencingToken == fencingToken && sh.connections() > 1, fmt.Sprint(held)
 			})
 			sh.expect(75, "", "lock", "run", "l", "--", "true")
 			s.signal(syscall.SIGUSR1)

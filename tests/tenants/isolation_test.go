@@ -22,7 +22,7 @@ func writeSession(t *testing.T, c *harness.Client, id string, data []byte) error
 	if err != nil {
 		return err
 	}
-	_, err = c.Call(t.Context(), "session.commit", harness.Params("id", id, "token", "t", "fence", harness.Field(t, opened, "fence"),
+	_, err = c.Call(t.Context(), "session.commit", harness.Params("id", id, "token", "t", "fencing_token", harness.Field(t, opened, "fencing_token"),
 		"data", data, "ttl_ms", 600_000, "release", true))
 	return err
 }

@@ -57,7 +57,7 @@ func TestConnectionLimit_IsPerTenant(t *testing.T) {
 	if want := "tenant a has reached its limit of 3 connections (tenants.a.connections)"; e.Message != want {
 		t.Errorf("message = %q, want %q", e.Message, want)
 	}
-	if reply := d.Redis("").DoString("AUTH", "a", "a"); reply != "-ERR max number of clients reached of tenant a: 3 (tenants.a.connections)" {
+	if reply := d.Redis("").DoString("AUTH", "a", "a"); reply != "-ERR max number of clients reached: tenant a is limited to 3 connections (tenants.a.connections)" {
 		t.Errorf("AUTH above the limit = %q", reply)
 	}
 	d.Dial("b").MustCall("server.ping")
@@ -114,7 +114,7 @@ func TestRateLimit_ExemptsRenewalsAndReleases(t *testing.T) {
 	a.MustFail(client.Refused, "rate", "kv.expire", "key", "renewed", "ttl_ms", 60_000)
 	a.MustFail(client.Refused, "rate", "session.open", "id", "other", "token", "t")
 	a.MustFail(client.Refused, "rate", "server.locks")
-	a.MustCall("session.commit", "id", "held", "token", "t", "fence", harness.Field(t, opened, "fence"), "data", "committed", "ttl_ms", 60_000, "release", true)
+	a.MustCall("session.commit", "id", "held", "token", "t", "fencing_token", harness.Field(t, opened, "fencing_token"), "data", "committed", "ttl_ms", 60_000, "release", true)
 	a.MustCall("session.release", "id", "held", "token", "t")
 	a.MustCall("lock.release", "name", "held", "token", "t")
 	d.Dial("a")

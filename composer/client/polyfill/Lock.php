@@ -216,7 +216,7 @@ final class Lock implements LockInterface
             throw $unknown;
         }
         $this->recordAcquisition($token, $inRun);
-        $this->fencingToken = $grant['fence'];
+        $this->fencingToken = $grant['fencing_token'];
         return $this->fencingToken;
     }
 

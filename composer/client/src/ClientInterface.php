@@ -85,7 +85,7 @@ interface ClientInterface extends KeyValueInterface
      * @param string|null $script the holder name shown to other clients; defaults to the script
      * @param int $slots if positive, the lock is a semaphore with at most this many holders
      * @param bool $workerScoped retain a bound lock across a long-running worker's requests
-     * @return array{fence: int, waited_ms: int}
+     * @return array{fencing_token: int, waited_ms: int}
      *
      * @throws BusyException if the wait times out
      * @throws InvalidArgumentException if a duration is out of range

@@ -65,7 +65,7 @@ trait LockCommands
             'lease_ms' => Duration::ttlToMs($leaseSeconds, 'leaseSeconds'),
             'bound' => $bound,
             'worker' => $workerScoped,
-        ]))['fence'];
+        ]))['fencing_token'];
     }
 
     public function releaseLock(string $name, string $token, string $bucket = ''): bool

@@ -291,7 +291,7 @@ final class ManagedSession
         }
         $this->id = $newId;
         $this->isReplaced = false;
-        $this->fencingToken = $response['fence'];
+        $this->fencingToken = $response['fencing_token'];
         $this->revision = $response['revision'];
         $this->mayBeLocked = $this->opened->isLocked && $this->token !== '';
         $this->regeneration = null;
@@ -379,7 +379,7 @@ final class ManagedSession
             'id' => $this->id,
             'prefix' => $this->options->prefix,
             'token' => $this->opened?->isLocked ? $this->token : '',
-            'fence' => $this->fencingToken,
+            'fencing_token' => $this->fencingToken,
             'revision' => $this->revision,
             'ttl_ms' => Duration::ttlToMs($this->options->ttlSeconds(), 'ttl'),
         ], static fn (int|string $value) => $value !== '');

@@ -42,7 +42,7 @@ trait SessionCommands
         ?string $label = null,
     ): bool {
         $params = self::sessionParams($id, $prefix, $token)
-            + ['fence' => $fencingToken, 'ttl_ms' => Duration::ttlToMs($ttlSeconds, 'ttlSeconds')]
+            + ['fencing_token' => $fencingToken, 'ttl_ms' => Duration::ttlToMs($ttlSeconds, 'ttlSeconds')]
             + ($data === null ? ['touch' => true] : ['data' => $data])
             + ($release && $token !== '' ? ['release' => true] : [])
             + ($label === null ? [] : ['label' => $label]);

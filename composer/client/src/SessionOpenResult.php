@@ -18,7 +18,7 @@ final class SessionOpenResult
      * @param int $fencingToken must be passed to commitSession()
      * @param float $waitedSeconds the time spent waiting for the lock
      * @param array<string, mixed>|null $holder the competing lock holder, if any: pid, sapi,
-     *     script, held_ms, fence
+     *     script, held_ms, fencing_token
      * @param string $label empty if the session has no label
      * @param int $revision the version of the data; 0 if the session does not exist
      * @param bool $isEnded whether a concurrent request replaced or destroyed the session, which is
@@ -48,17 +48,17 @@ final class SessionOpenResult
     {
         if (
             !is_array($response) || !is_bool($response['locked'] ?? null) || !is_bool($response['found'] ?? null)
-            || !is_int($response['fence'] ?? null) || !is_string($response['data'] ?? null)
+            || !is_int($response['fencing_token'] ?? null) || !is_string($response['data'] ?? null)
         ) {
             throw new ProtocolException(
-                "coatcheck at $socket: session.open: the response is missing locked, found, fence or data"
+                "coatcheck at $socket: session.open: the response is missing locked, found, fencing_token or data"
             );
         }
         return new self(
             $response['data'],
             $response['found'],
             $response['locked'],
-            $response['fence'],
+            $response['fencing_token'],
             (int) ($response['waited_ms'] ?? 0) / 1000,
             is_array($response['holder'] ?? null) ? $response['holder'] : null,
             is_string($response['label'] ?? null) ? $response['label'] : '',

@@ -194,7 +194,7 @@ final class FaultInjectionTest extends TestCase
     {
         $this->startServer(static function ($connection, int $count): ?string {
             $id = FakeServer::readId($connection);
-            return $count > 0 ? FakeServer::encodeResponse($id, ['fence' => 1, 'waited_ms' => 0]) : null;
+            return $count > 0 ? FakeServer::encodeResponse($id, ['fencing_token' => 1, 'waited_ms' => 0]) : null;
         });
         if ($isRetried) {
             self::assertNotNull($send($this->createClient()));
@@ -260,7 +260,7 @@ final class FaultInjectionTest extends TestCase
     public function testLockHolderDoesNotReconnectWhenUnavailable(): void
     {
         $this->startServer(static function ($connection): string {
-            fwrite($connection, FakeServer::encodeResponse(FakeServer::readId($connection), ['fence' => 1, 'waited_ms' => 0]));
+            fwrite($connection, FakeServer::encodeResponse(FakeServer::readId($connection), ['fencing_token' => 1, 'waited_ms' => 0]));
             return self::encodeUnavailable(FakeServer::readId($connection), 'undecided');
         });
         $client = $this->createClient();

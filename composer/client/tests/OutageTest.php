@@ -74,7 +74,7 @@ final class OutageTest extends TestCase
         $daemon->restart();
         Daemon::eventually('the request is waiting again', $isWaiting);
         self::assertTrue($holder->releaseLock('held', 'holder'));
-        self::assertArrayHasKey('fence', $child->wait());
+        self::assertArrayHasKey('fencing_token', $child->wait());
     }
 
     public function testUnresponsiveDaemonTimesOut(): void

@@ -39,10 +39,10 @@ type boundLock struct {
 	lease  time.Duration
 	script string // identifies the holder in listings
 
-	client     *client.Client
-	liveness   client.Liveness
-	fence      uint64
-	leaseStart time.Time // when the last successful acquire or renew was sent
+	client       *client.Client
+	liveness     client.Liveness
+	fencingToken uint64
+	leaseStart   time.Time // when the last successful acquire or renew was sent
 }
 
 // newToken returns a random 128-bit lock token.
@@ -119,7 +119,7 @@ func (l *boundLock) sendAcquire(ctx context.Context, wait time.Duration) error {
 		return err
 	}
 	granted, _ := result.(map[string]any)
-	l.fence = uint64(row(granted).getInt("fence"))
+	l.fencingToken = uint64(row(granted).getInt("fencing_token"))
 	waited := time.Duration(row(granted).getInt("waited_ms")) * time.Millisecond
 	l.leaseStart = sentAt.Add(waited) // the lease starts at the grant
 	return nil
@@ -214,9 +214,9 @@ func (l *boundLock) reattach(ctx context.Context) error {
 	}
 	l.client.Close()
 	l.client = c
-	fence := l.fence
+	fencingToken := l.fencingToken
 	err = l.sendAcquire(ctx, 0)
-	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.Busy || err == nil && l.fence != fence {
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.Busy || err == nil && l.fencingToken != fencingToken {
 		return errNotHeld
 	}
 	return err

@@ -48,7 +48,7 @@ The exit code is that of COMMAND, or 128+N if it was killed by signal N. If the
 lock is busy, COMMAND is not started and the exit code is 75. See "coatcheck
 help exit-codes" for the full list.`,
 		Example: `  coatcheck lock run nightly -- /usr/local/bin/nightly --all
-  coatcheck lock run deploy --wait 10m -- sh -c 'exec deploy --fence "$COATCHECK_FENCING_TOKEN"'`,
+  coatcheck lock run deploy --wait 10m -- sh -c 'exec deploy --fencing-token "$COATCHECK_FENCING_TOKEN"'`,
 		Args:              r.checkArgs,
 		ValidArgsFunction: r.completeLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -171,7 +171,7 @@ func (r *lockRun) startChild(cmd *cobra.Command, command []string) (*child, erro
 	c.cmd.Stdin = cmd.InOrStdin()
 	c.cmd.Stdout = cmd.OutOrStdout()
 	c.cmd.Stderr = cmd.ErrOrStderr()
-	c.cmd.Env = append(os.Environ(), "COATCHECK_LOCK="+r.name, "COATCHECK_FENCING_TOKEN="+strconv.FormatUint(r.fence, 10))
+	c.cmd.Env = append(os.Environ(), "COATCHECK_LOCK="+r.name, "COATCHECK_FENCING_TOKEN="+strconv.FormatUint(r.fencingToken, 10))
 	c.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Setpgid: c.ownGroup}
 	for _, s := range forwardedSignals {
 		if !signal.Ignored(s) { // the command inherits ignored signals, for example from nohup

@@ -233,7 +233,7 @@ func (a *App) openLivenessFile(tenant string) (*liveness.File, error) {
 	if a.cfg.Data == "" {
 		return nil, nil
 	}
-	f, err := liveness.Open(filepath.Join(a.cfg.Data, "presence-"+tenant))
+	f, err := liveness.Open(filepath.Join(a.cfg.Data, "liveness-"+tenant))
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}

@@ -264,7 +264,7 @@ func TestRestart_LockHolderCanCommit(t *testing.T) {
 				t.Errorf("competing session.open = %v, want Busy", err)
 			}
 		}
-		r := mustCall(t, c, "session.commit", "id", "abc", "token", "t", "fence", o.(map[string]any)["fence"], "data", "x", "ttl_ms", 9999, "release", true)
+		r := mustCall(t, c, "session.commit", "id", "abc", "token", "t", "fencing_token", o.(map[string]any)["fencing_token"], "data", "x", "ttl_ms", 9999, "release", true)
 		if r.(map[string]any)["stored"] != true {
 			t.Errorf("data directory %q: commit = %v, want it stored", data, r)
 		}
@@ -284,7 +284,7 @@ func TestGuarantee6_AcknowledgedWritesSurviveRestart(t *testing.T) {
 	if o := mustCall(t, c, "session.open", "id", "abc").(map[string]any); fmt.Sprintf("%s", o["data"]) != "kept" {
 		t.Errorf("session after restart = %v, want its data preserved", o)
 	}
-	if again := mustCall(t, c, "lock.acquire", "name", "l", "token", "t"); fmt.Sprint(again.(map[string]any)["fence"]) != fmt.Sprint(held.(map[string]any)["fence"]) {
+	if again := mustCall(t, c, "lock.acquire", "name", "l", "token", "t"); fmt.Sprint(again.(map[string]any)["fencing_token"]) != fmt.Sprint(held.(map[string]any)["fencing_token"]) {
 		t.Errorf("lock after restart = %v, want the fencing token of %v", again, held)
 	}
 }

@@ -176,7 +176,7 @@ func (tc *testCluster) simulateRequest(c *client.Client, n int) error {
 	r, err = c.Call(tc.t.Context(), "session.commit", wire.Pairs{
 		{Key: "id", Value: id},
 		{Key: "token", Value: token},
-		{Key: "fence", Value: opened["fence"]},
+		{Key: "fencing_token", Value: opened["fencing_token"]},
 		{Key: "data", Value: strings.Repeat("x", n/20+1)},
 		{Key: "ttl_ms", Value: 600_000},
 		{Key: "release", Value: true},
@@ -254,7 +254,7 @@ func TestCluster_GracefulRestartIsTransparent(t *testing.T) {
 		w.awaitProgress(t, 50)
 		w.finish(t)
 		again := mustCall(t, holder, "lock.acquire", "name", "l", "token", "t", "lease_ms", 600_000)
-		if fmt.Sprint(again) == "" || fmt.Sprint(again.(map[string]any)["fence"]) != fmt.Sprint(held.(map[string]any)["fence"]) {
+		if fmt.Sprint(again) == "" || fmt.Sprint(again.(map[string]any)["fencing_token"]) != fmt.Sprint(held.(map[string]any)["fencing_token"]) {
 			t.Errorf("fencing token changed: before %v, after %v", held, again)
 		}
 	})

@@ -50,7 +50,7 @@ func (o *opWorkload) adjustCommand(c command.Command) {
 	}
 	if routing := c.Op().Properties().Routing; routing == command.Broadcast || routing == command.Local {
 		h := c.Head() // address the key's shard instead of the key
-		h.Only = new(command.OneShard(command.ShardOfKey(h.Key)))
+		h.ShardFilter = new(command.OneShard(command.ShardOfKey(h.Key)))
 		h.Key = nil
 	}
 }

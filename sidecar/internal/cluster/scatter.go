@@ -43,7 +43,7 @@ func (e *Engine) splitByLeader(c command.Command, shards command.ShardSet) []*su
 		if batch, ok := sub.cmd.(*command.Batch); ok {
 			sub.narrowBatch(batch)
 		} else {
-			sub.cmd.Head().Only = &sub.shards
+			sub.cmd.Head().ShardFilter = &sub.shards
 		}
 	}
 	return subrequests

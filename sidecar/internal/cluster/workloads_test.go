@@ -401,7 +401,7 @@ func (w *atomicityWorkload) runClient(node *simNode) {
 	case 2:
 		c = &command.Flush{
 			Header: command.Header{
-				Keyspace: flushedKeyspace, Key: w.keys[0], Only: new(command.ShardsOf(c)),
+				Keyspace: flushedKeyspace, Key: w.keys[0], ShardFilter: new(command.ShardsOf(c)),
 			},
 		}
 	case 3:

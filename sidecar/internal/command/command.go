@@ -15,8 +15,8 @@ type Header struct {
 	Keyspace Keyspace `cbor:"1,keyasint,omitzero"`
 	// Key is the key, session ID or lock name. It is optional for listings of sessions and locks.
 	Key []byte `cbor:"2,keyasint,omitzero"`
-	// Only, if not nil, restricts a keyspace-wide command to these shards.
-	Only *ShardSet `cbor:"3,keyasint,omitzero"`
+	// ShardFilter, if not nil, restricts a keyspace-wide command to these shards.
+	ShardFilter *ShardSet `cbor:"3,keyasint,omitzero"`
 	// MaxResponseBytes, if not 0, limits the size of returned values. A command that exceeds
 	// it is refused before it changes anything. See also ValueResponse.
 	MaxResponseBytes int64 `cbor:"4,keyasint,omitzero"`
@@ -71,7 +71,7 @@ func (h *Header) ExceedsResponseLimit(size int64) bool {
 }
 
 // Covers reports whether the command applies to a shard.
-func (h *Header) Covers(shard int) bool { return h.Only == nil || h.Only.Has(shard) }
+func (h *Header) Covers(shard int) bool { return h.ShardFilter == nil || h.ShardFilter.Has(shard) }
 
 // Returns is embedded by the requests that return an R in addition to their Result.
 type Returns[R any] struct {

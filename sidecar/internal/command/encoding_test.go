@@ -170,7 +170,7 @@ func TestEncoding_DistinguishesNilFromEmpty(t *testing.T) {
 }
 
 func TestEncoding_PreservesPointersToZero(t *testing.T) {
-	want := &Incr{Header: Header{Only: new(ShardSet)}, Floor: new(int64)}
+	want := &Incr{Header: Header{ShardFilter: new(ShardSet)}, Floor: new(int64)}
 	if got, err := DecodeRequest(AppendRequest(nil, want)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}

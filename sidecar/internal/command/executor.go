@@ -16,7 +16,7 @@ var (
 	// ErrIncompatible means that the leader runs a version that does not support the command.
 	ErrIncompatible = errors.New("not executed: incompatible version")
 	// ErrReadOnly means that a mutation was rejected because the journal is not writable.
-	ErrReadOnly = errors.New("nothing was changed")
+	ErrReadOnly = errors.New("not executed: the store is read-only")
 	// ErrNotDurable means that a mutation was applied but not persisted. A restart may undo it, so
 	// this error also matches ErrOutcomeUnknown.
 	ErrNotDurable error = notDurableError{}

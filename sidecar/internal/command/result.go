@@ -45,7 +45,7 @@ var reasonNames = [...]string{
 	NotFloat:         "not_float",
 	NotFinite:        "not_finite",
 	Full:             "full",
-	ResponseTooLarge: "result_too_large",
+	ResponseTooLarge: "response_too_large",
 }
 
 // String returns the reason's name in the client protocol.

@@ -73,8 +73,8 @@ type SessionCommit struct {
 	Value     []byte `cbor:"3,keyasint,omitzero"`
 	Label     []byte `cbor:"4,keyasint,omitzero"` // nil keeps the label, empty removes it
 	TTLMillis int64  `cbor:"5,keyasint,omitzero"`
-	// FirstTTLMillis, if not 0, caps the lifetime of a newly created session.
-	FirstTTLMillis int64 `cbor:"6,keyasint,omitzero"`
+	// InitialTTLMillis, if not 0, caps the lifetime of a newly created session.
+	InitialTTLMillis int64 `cbor:"6,keyasint,omitzero"`
 	// Touch extends the lifetime without storing Value.
 	Touch bool `cbor:"7,keyasint,omitzero"`
 	// CreateIfMissing makes a touch store Value if the session does not exist.

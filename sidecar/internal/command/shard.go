@@ -112,8 +112,8 @@ func shardsOf(c Command) ShardSet {
 			return OneShard(shard)
 		}
 		return ShardSet{}
-	case h.Only != nil:
-		return *h.Only
+	case h.ShardFilter != nil:
+		return *h.ShardFilter
 	}
 	return AllShards()
 }

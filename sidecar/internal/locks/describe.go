@@ -9,7 +9,7 @@ import (
 func DescribeHolder(h *command.Holder, now int64) wire.Pairs {
 	return wire.Fields(
 		"pid", h.Client.PID, "sapi", h.Client.SAPI, "script", h.Client.Script, "held_ms", max(0, now-h.Since),
-		"fence", h.FencingToken,
+		"fencing_token", h.FencingToken,
 	)
 }
 

@@ -117,7 +117,7 @@ func (i *Import) copySession(ctx context.Context, s Session, stats *Stats) error
 	}
 	_, err = i.callSession(ctx, "session.commit", s.ID, wire.Pairs{
 		{Key: "token", Value: token},
-		{Key: "fence", Value: session["fence"]},
+		{Key: "fencing_token", Value: session["fencing_token"]},
 		{Key: "data", Value: s.Data},
 		{Key: "ttl_ms", Value: ttl},
 		{Key: "release", Value: true},

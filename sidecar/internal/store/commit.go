@@ -72,8 +72,8 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 	if !exists {
 		sess.removeLabel()
 		sess.replaced = nil
-		if c.FirstTTLMillis > 0 {
-			ttl = min(ttl, c.FirstTTLMillis)
+		if c.InitialTTLMillis > 0 {
+			ttl = min(ttl, c.InitialTTLMillis)
 		}
 	}
 	sess.expiresAt = saturatingAdd(c.Now, ttl)

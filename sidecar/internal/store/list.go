@@ -171,7 +171,7 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 	st.Limit = limit
 	st.PerTenant = c.Keyspace.Tenant != "" && limit == u.limit
 	st.Evicted = u.evicted.Load()
-	if c.Only != nil { // usage is not counted per shard
+	if c.ShardFilter != nil { // usage is not counted per shard
 		st.Bytes = 0
 		st.ValueBytes = 0
 	}
@@ -179,7 +179,7 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 		st.Values += w.valueCount
 		st.Sessions += w.sessionCount
 		st.Locks += w.lockCount
-		if c.Only != nil {
+		if c.ShardFilter != nil {
 			st.Bytes += w.bytes
 			st.ValueBytes += w.valueBytes
 		}

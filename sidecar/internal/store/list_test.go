@@ -81,7 +81,7 @@ func TestListHeld_StopsAtLimitAndSkipsOtherTenants(t *testing.T) {
 		c := &command.ListHeldLocks{
 			Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}, Limit: 100,
 		}
-		c.Only = new(command.OneShard(command.ShardOfKey(names[0])))
+		c.ShardFilter = new(command.OneShard(command.ShardOfKey(names[0])))
 		c.Yield = func() bool {
 			t.Errorf("tenant %s: the listing visited too many locks", tenant)
 			return true
@@ -152,7 +152,7 @@ func TestApply_RespectsShardFilter(t *testing.T) {
 		fx.commit(name, &command.SessionCommit{Value: []byte("data")})
 	}
 	count := func(op command.Op, only *command.ShardSet) (n int64) {
-		c := commandtest.New(op, commandtest.Args{"Limit": 10_000, "Only": only})
+		c := commandtest.New(op, commandtest.Args{"Limit": 10_000, "ShardFilter": only})
 		fx.apply(c)
 		switch c := c.(type) {
 		case *command.ListKeyspaces:
@@ -184,13 +184,13 @@ func TestApply_RespectsShardFilter(t *testing.T) {
 	}
 	for i := range uint64(1000) {
 		r := commandtest.Run(fx.apply, &command.RandomKey{
-			Header: command.Header{Only: &selected}, Seed: i * 0x9E3779B97F4A7C15,
+			Header: command.Header{ShardFilter: &selected}, Seed: i * 0x9E3779B97F4A7C15,
 		})
 		if !r.Found || !selected.Has(command.ShardOfKey([]byte(r.Response.Key))) {
 			t.Fatalf("RandomKey = %+v, want a key from the selected shards", r)
 		}
 	}
-	fx.apply(&command.Flush{Header: command.Header{Only: &selected}})
+	fx.apply(&command.Flush{Header: command.Header{ShardFilter: &selected}})
 	a, b, all := count(command.OpCountKeys, &selected), count(command.OpCountKeys, &others), count(command.OpCountKeys, nil)
 	if a != 0 || b == 0 || b != all {
 		t.Errorf("flushed shards have %d values, other shards %d, total %d", a, b, all)

@@ -53,7 +53,7 @@ func randomWorkloadCommand(rnd *rand.Rand, now int64) command.Command {
 	case n == 0:
 		return commandtest.New(pick(command.OpFlush, command.OpFlushTenant), commandtest.Args{"Header": header})
 	case n == 1:
-		header.Only = &command.ShardSet{rnd.Uint64(), rnd.Uint64() & rnd.Uint64()}
+		header.ShardFilter = &command.ShardSet{rnd.Uint64(), rnd.Uint64() & rnd.Uint64()}
 		return &command.Flush{Header: header}
 	case n < 4:
 		header.Key = fmt.Append(nil, "a", rnd.IntN(20))
@@ -256,7 +256,7 @@ func TestRecords_MultiKeyCommandEmitsOneRecord(t *testing.T) {
 		{&command.Batch{Commands: []command.Command{set("c"), set("d"), &command.Flush{}, set("e")}}, "e"},
 		{
 			&command.Flush{
-				Header: command.Header{Only: &command.ShardSet{1 << 63, 1 << 63, 1 << 63, 1 << 63}},
+				Header: command.Header{ShardFilter: &command.ShardSet{1 << 63, 1 << 63, 1 << 63, 1 << 63}},
 			},
 			"e",
 		},
@@ -328,7 +328,7 @@ func FuzzRestore(f *testing.F) {
 	for i := range int64(200) {
 		s.Apply(randomSingleKeyCommand(rnd, 1_700_000_000_000+i))
 	}
-	s.Apply(&command.Flush{Header: command.Header{Only: &command.ShardSet{1, 2, 3, 4}}})
+	s.Apply(&command.Flush{Header: command.Header{ShardFilter: &command.ShardSet{1, 2, 3, 4}}})
 	f.Add(s.AppendSnapshot(nil, 5))
 	f.Fuzz(func(t *testing.T, record []byte) {
 		if err := newStore().Restore(record); err != nil && !errors.Is(err, ErrInvalidRecord) {

@@ -15,7 +15,7 @@ type HelloRequest struct {
 	PID     int64  `wire:"pid"`
 	SAPI    []byte `wire:"sapi"`
 	// LivenessID is the client's offset in the liveness file, or 0 to request a new one.
-	LivenessID OptionalInt `wire:"presence"`
+	LivenessID OptionalInt `wire:"liveness"`
 	// User selects the Unix user whose sessions an operator accesses.
 	User []byte `wire:"user"`
 }
@@ -83,7 +83,7 @@ type SessionOpenRequest struct {
 type SessionCommitRequest struct {
 	SessionRef
 	Token        []byte `wire:"token"`
-	FencingToken int64  `wire:"fence"`
+	FencingToken int64  `wire:"fencing_token"`
 	Data         []byte `wire:"data"`
 	Touch        bool   `wire:"touch"`
 	TTLMillis    int64  `wire:"ttl_ms"`
@@ -101,7 +101,7 @@ type SessionRegenerateRequest struct {
 	SessionRef
 	NewID        []byte `wire:"new_id,required"`
 	Token        []byte `wire:"token"`
-	FencingToken int64  `wire:"fence"`
+	FencingToken int64  `wire:"fencing_token"`
 	Revision     int64  `wire:"revision"`
 	LeaseMillis  int64  `wire:"lease_ms"`
 	TTLMillis    int64  `wire:"ttl_ms"`

@@ -227,7 +227,7 @@ func TestDecodeParams_EnforcesBounds(t *testing.T) {
 		// Handlers validate session IDs, so an invalid ID is not a protocol error.
 		{"session.open", "id", "", ""},
 		{"session.commit", "data", "", ""},
-		{"session.commit", "fence", -1, "it must be at least 0"},
+		{"session.commit", "fencing_token", -1, "it must be at least 0"},
 		{"session.commit", "ttl_ms", math.MinInt64, ""},
 		{"kv.scan", "count", 0, "it must be at least 1"},
 		{"kv.scan", "cursor", -1, "it must be at least 0"},
@@ -422,7 +422,7 @@ func TestDecode_RejectsDeepNesting(t *testing.T) {
 func TestDecode_DoesNotAllocate(t *testing.T) {
 	var r Request
 	get := encodeRequest("kv.get", "key", "k", "bucket", "b")
-	commit := encodeRequest("session.commit", "id", "x", "token", "t", "fence", 5, "data", make([]byte, 4096), "ttl_ms", 9, "release", true)
+	commit := encodeRequest("session.commit", "id", "x", "token", "t", "fencing_token", 5, "data", make([]byte, 4096), "ttl_ms", 9, "release", true)
 	if n := testing.AllocsPerRun(100, func() {
 		mustDecode[KeyRef](t, &r, get)
 		mustDecode[SessionCommitRequest](t, &r, commit)
@@ -482,7 +482,7 @@ func TestPairs_MarshalJSONPreservesOrder(t *testing.T) {
 }
 
 func BenchmarkDecode(b *testing.B) {
-	body := encodeRequest("session.commit", "id", "0123456789abcdef", "token", "0123456789abcdef0123456789abcdef", "fence", int64(1)<<60,
+	body := encodeRequest("session.commit", "id", "0123456789abcdef", "token", "0123456789abcdef0123456789abcdef", "fencing_token", int64(1)<<60,
 		"data", make([]byte, 4096), "ttl_ms", 1_440_000, "release", true)
 	var r Request
 	b.ReportAllocs()

@@ -35,7 +35,7 @@ $written = session_write_close();
 echo json_encode([
     'hits' => $hits + 1,
     'written' => $written,
-    'fence' => $session['fencing_token'] ?? null,
+    'fencing_token' => $session['fencing_token'] ?? null,
     'waited_ms' => $session['waited_ms'] ?? 0,
     'work_ms' => intdiv(WORK_US, 1000),
 ], JSON_THROW_ON_ERROR);

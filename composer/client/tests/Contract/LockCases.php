@@ -62,11 +62,11 @@ trait LockCases
     {
         $name = self::uniqueName('lock');
         $token = Token::random();
-        $fencingToken = $this->client->acquireLock($name, $token, 60)['fence'];
-        self::assertSame($fencingToken, $this->client->acquireLock($name, $token, 60)['fence']);
+        $fencingToken = $this->client->acquireLock($name, $token, 60)['fencing_token'];
+        self::assertSame($fencingToken, $this->client->acquireLock($name, $token, 60)['fencing_token']);
         self::assertSame($fencingToken, $this->client->renewLock($name, $token, 60));
         $busy = Thrown::by(fn () => $this->client->acquireLock($name, Token::random(), 60), BusyException::class);
-        self::assertSame($fencingToken, $busy->getDetails()['holder']['fence']);
+        self::assertSame($fencingToken, $busy->getDetails()['holder']['fencing_token']);
         self::assertTrue($this->client->releaseLock($name, $token));
         Thrown::by(fn () => $this->client->renewLock($name, $token, 60), RefusedException::class);
     }

@@ -117,19 +117,19 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     /**
      * Like increment(), but atomically sets a TTL if the call creates the key.
      *
-     * @param float|null $ttlIfNewSeconds null for no expiry
+     * @param float|null $ttlSeconds null for no expiry
      *
      * @throws CoatcheckException if the request fails
      */
-    public function incrementOrCreate(string $key, int $by, ?float $ttlIfNewSeconds): int
+    public function incrementOrCreate(string $key, int $by, ?float $ttlSeconds): int
     {
         try {
-            return $this->values()->incr($key, $by, $ttlIfNewSeconds);
+            return $this->values()->incr($key, $by, $ttlSeconds);
         } catch (RefusedException $e) {
             if ($e->getReason() !== 'not_integer' || !$this->convertToInteger($key)) {
                 throw $e;
             }
-            return $this->values()->incr($key, $by, $ttlIfNewSeconds);
+            return $this->values()->incr($key, $by, $ttlSeconds);
         }
     }
 

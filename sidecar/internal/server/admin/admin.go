@@ -175,7 +175,7 @@ func (s *server) streamList(w http.ResponseWriter, r *http.Request, cmd command.
 		remaining--
 	}
 	for shard := 0; shard < command.Shards && remaining > 0; shard++ {
-		cmd.Head().Only = new(command.OneShard(shard))
+		cmd.Head().ShardFilter = new(command.OneShard(shard))
 		res, err := s.cfg.Executor.Do(r.Context(), cmd)
 		switch {
 		case err != nil && separator == "[":

@@ -152,7 +152,7 @@ func TestList_LocksAndSessions(t *testing.T) {
 		t.Errorf("the named lock: %v", l)
 	}
 	holder := s["holders"].([]any)[0].(map[string]any)
-	if holder["token"] != nil || holder["pid"] != 42.0 || holder["sapi"] != "fpm-fcgi" || holder["script"] != "/srv/a.php" || holder["bound"] != true || holder["fence"].(float64) <= 0 {
+	if holder["token"] != nil || holder["pid"] != 42.0 || holder["sapi"] != "fpm-fcgi" || holder["script"] != "/srv/a.php" || holder["bound"] != true || holder["fencing_token"].(float64) <= 0 {
 		t.Errorf("the holder: %v", holder)
 	}
 	if left, ok := holder["lease_left_ms"].(float64); !ok || left <= 0 || left > 30_000 {

@@ -37,16 +37,16 @@ const (
 
 // Lock is a held lock. Its fencing token identifies the grant.
 type Lock struct {
-	Kind        string    `json:"kind"` // lock or session
-	Name        string    `json:"name"`
-	Tenant      string    `json:"tenant"`
-	Bucket      string    `json:"bucket"`
-	Shared      bool      `json:"shared"`
-	Fence       uint64    `json:"fence"`
-	Holder      Process   `json:"holder"`
-	MoreHolders int       `json:"more_holders"`
-	Waiting     int       `json:"waiting"`
-	Waiters     []Process `json:"waiters"` // head of the queue
+	Kind         string    `json:"kind"` // lock or session
+	Name         string    `json:"name"`
+	Tenant       string    `json:"tenant"`
+	Bucket       string    `json:"bucket"`
+	Shared       bool      `json:"shared"`
+	FencingToken uint64    `json:"fencing_token"`
+	Holder       Process   `json:"holder"`
+	MoreHolders  int       `json:"more_holders"`
+	Waiting      int       `json:"waiting"`
+	Waiters      []Process `json:"waiters"` // head of the queue
 }
 
 // Scope returns the bucket of a named lock or the namespace of a session, formatted for display.
@@ -118,7 +118,7 @@ func (o *Overview) AddLock(l command.LockInfo, waiters []locks.Waiter, waiting i
 		row.Kind = "session"
 	}
 	first := l.Holders[0]
-	row.Fence = first.FencingToken
+	row.FencingToken = first.FencingToken
 	row.Holder = newProcess(first.Client, max(0, now-first.Since))
 	for _, w := range waiters {
 		row.Waiters = append(row.Waiters, newProcess(w.Client, w.Waited.Milliseconds()))
@@ -129,7 +129,7 @@ func (o *Overview) AddLock(l command.LockInfo, waiters []locks.Waiter, waiting i
 // SortLocks orders the locks by contention, then by age, and truncates the list to MaxLocks.
 func (o *Overview) SortLocks() {
 	slices.SortFunc(o.Locks, func(a, b Lock) int {
-		return cmp.Or(cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(b.Holder.ElapsedMS, a.Holder.ElapsedMS), cmp.Compare(a.Fence, b.Fence))
+		return cmp.Or(cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(b.Holder.ElapsedMS, a.Holder.ElapsedMS), cmp.Compare(a.FencingToken, b.FencingToken))
 	})
 	o.Locks = o.Locks[:min(len(o.Locks), MaxLocks)]
 }

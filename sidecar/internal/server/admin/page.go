@@ -57,7 +57,7 @@ func (p *Pool) Cells() []bool {
 func (l Lock) Query() template.URL {
 	q := url.Values{
 		"kind": {l.Kind}, "tenant": {l.Tenant}, "bucket": {l.Bucket}, "name": {l.Name},
-		"fence": {strconv.FormatUint(l.Fence, 10)},
+		"fencing_token": {strconv.FormatUint(l.FencingToken, 10)},
 	}
 	return template.URL(q.Encode())
 }
@@ -111,20 +111,20 @@ func serveAsset(name, contentType string) http.HandlerFunc {
 // findGrant returns the grant with the request's fencing token, and the store's current time. It
 // returns nil if that grant is no longer held.
 func (s *server) findGrant(ctx context.Context, r *http.Request) (*command.LockInfo, int64, error) {
-	fence, _ := strconv.ParseUint(r.FormValue("fence"), 10, 64)
+	fencingToken, _ := strconv.ParseUint(r.FormValue("fencing_token"), 10, 64)
 	wanted := command.LockInfo{
 		Keyspace: command.Keyspace{Tenant: r.FormValue("tenant"), Bucket: r.FormValue("bucket")},
 		Name:     r.FormValue("name"),
 		Session:  r.FormValue("kind") == "session",
 	}
-	if wanted.Keyspace.Tenant == "" || wanted.Name == "" || fence == 0 {
+	if wanted.Keyspace.Tenant == "" || wanted.Name == "" || fencingToken == 0 {
 		return nil, 0, nil
 	}
 	cmd := wanted.Lookup()
 	held, err := s.cfg.Executor.Do(ctx, cmd)
 	for _, l := range cmd.Response.Locks {
 		for i := range l.Holders {
-			if l.Holders[i].FencingToken == fence && l.Keyspace == wanted.Keyspace {
+			if l.Holders[i].FencingToken == fencingToken && l.Keyspace == wanted.Keyspace {
 				l.Holders = l.Holders[i : i+1]
 				return &l, held.Now, nil
 			}

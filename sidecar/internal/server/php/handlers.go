@@ -30,7 +30,7 @@ func handleHello(c *conn, req wire.HelloRequest, w *wire.Writer) error {
 			c.Warn("failed to register client for liveness tracking", "error", err)
 		}
 		info.LivenessID = livenessID
-		response = append(response, wire.Pair{Key: "presence", Value: info.LivenessID})
+		response = append(response, wire.Pair{Key: "liveness", Value: info.LivenessID})
 	}
 	c.clientInfo = &info
 	c.handshakeDone = true

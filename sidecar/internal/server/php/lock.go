@@ -22,7 +22,7 @@ func lockAcquire(c *conn, req wire.LockAcquireRequest, w *wire.Writer) error {
 			return busyError(&res)
 		}
 		w.Map(2)
-		w.Field("fence").Uint(res.cmd.LockGrant().FencingToken)
+		w.Field("fencing_token").Uint(res.cmd.LockGrant().FencingToken)
 		w.Field("waited_ms").Int(res.waited.Milliseconds())
 		return nil
 	})
@@ -39,7 +39,7 @@ func lockRenew(c *conn, req wire.LockRenewRequest, w *wire.Writer) error {
 	}
 	_, err := c.executeChecked(cmd)
 	w.Map(1)
-	w.Field("fence").Uint(cmd.Response.FencingToken)
+	w.Field("fencing_token").Uint(cmd.Response.FencingToken)
 	return err
 }
 

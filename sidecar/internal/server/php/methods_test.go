@@ -132,15 +132,15 @@ func TestSession_Lifecycle(t *testing.T) {
 	if formatResult(field(t, o, "data")) != "" || field(t, o, "found") != false || field(t, o, "locked") != true {
 		t.Fatalf("the first open: %v", o)
 	}
-	fence := field(t, o, "fence")
+	fencingToken := field(t, o, "fencing_token")
 	if cli.mustCall("session.exists", "id", "abc") != false {
 		t.Error("the session exists before its first commit")
 	}
-	c := cli.mustCall("session.commit", "id", "abc", "token", "t1", "fence", fence, "touch", true, "ttl_ms", 60_000, "release", true)
+	c := cli.mustCall("session.commit", "id", "abc", "token", "t1", "fencing_token", fencingToken, "touch", true, "ttl_ms", 60_000, "release", true)
 	if field(t, c, "stored") != false || field(t, c, "released") != false {
 		t.Errorf("touch of a missing session: %v", c)
 	}
-	c = cli.mustCall("session.commit", "id", "abc", "token", "t1", "fence", fence, "data", "a\x00b", "ttl_ms", 60_000, "release", true)
+	c = cli.mustCall("session.commit", "id", "abc", "token", "t1", "fencing_token", fencingToken, "data", "a\x00b", "ttl_ms", 60_000, "release", true)
 	if field(t, c, "stored") != true || field(t, c, "released") != true {
 		t.Errorf("the commit: %v", c)
 	}
@@ -152,14 +152,14 @@ func TestSession_Lifecycle(t *testing.T) {
 		t.Errorf("an open without a lock: %v", r)
 	}
 	cli.mustCall("session.open", "id", "abc", "token", "t2", "lease_ms", 60_000)
-	cli.mustFail(wire.Refused, "superseded", "session.commit", "id", "abc", "token", "t1", "fence", fence, "data", "x", "ttl_ms", 5)
+	cli.mustFail(wire.Refused, "superseded", "session.commit", "id", "abc", "token", "t1", "fencing_token", fencingToken, "data", "x", "ttl_ms", 5)
 	if cli.mustCall("session.release", "id", "abc", "token", "t1") != false || cli.mustCall("session.release", "id", "abc", "token", "t2") != true {
 		t.Error("session.release must succeed for the holder only")
 	}
 	if cli.mustCall("session.destroy", "id", "abc") != true || cli.mustCall("session.destroy", "id", "abc") != false {
 		t.Error("session.destroy must succeed exactly once")
 	}
-	cli.mustFail(wire.Refused, "destroyed", "session.commit", "id", "abc", "fence", field(t, r, "fence"), "data", "x", "ttl_ms", 5)
+	cli.mustFail(wire.Refused, "destroyed", "session.commit", "id", "abc", "fencing_token", field(t, r, "fencing_token"), "data", "x", "ttl_ms", 5)
 	n := cli.mustCall("session.open", "id", "abc", "token", "t3")
 	if field(t, n, "found") != false || field(t, n, "locked") != true {
 		t.Errorf("open after destroy: %v", n)
@@ -184,16 +184,16 @@ func TestLock_Lifecycle(t *testing.T) {
 	srv := startServer(t, nil)
 	a := srv.connect()
 	b := srv.connect()
-	fence := field(t, a.mustCall("lock.acquire", "name", "l", "token", "ta", "lease_ms", 60_000), "fence")
+	fencingToken := field(t, a.mustCall("lock.acquire", "name", "l", "token", "ta", "lease_ms", 60_000), "fencing_token")
 	e := b.mustFail(wire.Busy, "wait_timeout", "lock.acquire", "name", "l", "token", "tb")
 	if e != nil && detail(e, "holder") == nil {
 		t.Error("the busy error has no holder")
 	}
-	if reacquired := field(t, a.mustCall("lock.acquire", "name", "l", "token", "ta"), "fence"); reacquired != fence {
-		t.Errorf("fencing token after reacquiring = %v, want %v", reacquired, fence)
+	if reacquired := field(t, a.mustCall("lock.acquire", "name", "l", "token", "ta"), "fencing_token"); reacquired != fencingToken {
+		t.Errorf("fencing token after reacquiring = %v, want %v", reacquired, fencingToken)
 	}
-	if r := field(t, a.mustCall("lock.renew", "name", "l", "token", "ta", "lease_ms", 9), "fence"); r != fence {
-		t.Errorf("fencing token after renewal = %v, want %v", r, fence)
+	if r := field(t, a.mustCall("lock.renew", "name", "l", "token", "ta", "lease_ms", 9), "fencing_token"); r != fencingToken {
+		t.Errorf("fencing token after renewal = %v, want %v", r, fencingToken)
 	}
 	a.mustCall("lock.renew", "name", "l", "token", "ta")
 	b.mustFail(wire.Refused, "not_holder", "lock.renew", "name", "l", "token", "tb")

@@ -40,8 +40,8 @@ func TestSessionOpen_ReservesOutputBufferBeforeGrant(t *testing.T) {
 	holder := srv.connect()
 	r := srv.dialWithHello()
 	for i, id := range []string{"a", "b"} {
-		fence := field(t, holder.mustCall("session.open", "id", id, "token", "h"), "fence")
-		holder.mustCall("session.commit", "id", id, "token", "h", "fence", fence, "data", make([]byte, size), "ttl_ms", 60_000)
+		fencingToken := field(t, holder.mustCall("session.open", "id", id, "token", "h"), "fencing_token")
+		holder.mustCall("session.commit", "id", id, "token", "h", "fencing_token", fencingToken, "data", make([]byte, size), "ttl_ms", 60_000)
 		r.send(wire.AppendRequest(nil, uint32(100+i), "session.open", p("id", id, "token", "w", "wait_ms", 60_000)))
 	}
 	check.Eventually(t, "both requests are queued", func() bool { return srv.locker.Waiting() == 2 })
@@ -103,7 +103,7 @@ func TestLog_RateLimitsClientEvents(t *testing.T) {
 	holder.mustCall("session.open", "id", "abc", "token", "holder")
 	for i := range n {
 		cli.mustFail(wire.Busy, "", "session.open", "id", "abc", "token", "other")
-		cli.mustFail(wire.Refused, "", "session.commit", "id", "abc", "token", "other", "fence", 1<<40, "data", "x", "ttl_ms", 60_000)
+		cli.mustFail(wire.Refused, "", "session.commit", "id", "abc", "token", "other", "fencing_token", 1<<40, "data", "x", "ttl_ms", 60_000)
 		cli.mustCall("lock.acquire", "name", "l", "token", fmt.Sprint("t", i))
 		cli.mustCall("lock.force_release", "name", "l")
 		cli.mustCall("lock.acquire", "name", "bound", "token", fmt.Sprint("t", i), "bound", true)

@@ -92,7 +92,7 @@ func (g *regeneration) run(ctx context.Context, w *wire.Writer) error {
 		return err
 	}
 	w.Map(2)
-	w.Field("fence").Uint(g.open.Response.FencingToken)
+	w.Field("fencing_token").Uint(g.open.Response.FencingToken)
 	w.Field("revision").Uint(revision)
 	return nil
 }

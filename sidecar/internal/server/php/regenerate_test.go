@@ -26,7 +26,7 @@ func (e interceptedExecutor) Do(ctx context.Context, c command.Command) (command
 // regenerateParams locks a session and returns the parameters that regenerate it.
 func (cli *testClient) regenerateParams(id, newID string) []any {
 	opened := cli.mustCall("session.open", "id", id, "token", "t").(map[string]any)
-	return []any{"id", id, "new_id", newID, "token", "t", "fence", opened["fence"], "revision", opened["revision"], "ttl_ms", 60_000}
+	return []any{"id", id, "new_id", newID, "token", "t", "fencing_token", opened["fencing_token"], "revision", opened["revision"], "ttl_ms", 60_000}
 }
 
 func idInShard(shard int) string {
@@ -56,7 +56,7 @@ func TestRegenerate_CannotOutrunSessionEnd(t *testing.T) {
 	polls := 0
 	srv := startServerWith(t, interceptedExecutor{journal.NewLocal(store.New(store.Limits{}), now, nil), func(c command.Command) {
 		switch {
-		case c.Op() == command.OpEndSessions && c.Head().Only.Has(1):
+		case c.Op() == command.OpEndSessions && c.Head().ShardFilter.Has(1):
 			close(halfway)
 			<-resume
 		case c.Op() == command.OpLockInspect:

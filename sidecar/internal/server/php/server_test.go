@@ -46,12 +46,12 @@ func TestWait_DoesNotBlockLaterRequests(t *testing.T) {
 	srv := startServer(t, nil)
 	holder := srv.connect()
 	r := srv.dialWithHello()
-	fence := field(t, holder.mustCall("session.open", "id", "abc", "token", "ta"), "fence")
+	fencingToken := field(t, holder.mustCall("session.open", "id", "abc", "token", "ta"), "fencing_token")
 	r.send(wire.AppendRequest(nil, 2, "session.open", p("id", "abc", "token", "tb", "wait_ms", 60_000)),
 		wire.AppendRequest(nil, 3, "kv.get", p("key", "k")), wire.AppendRequest(nil, 4, "server.ping", nil))
 	r.expect(3, 4)
 	check.Eventually(t, "the request is queued", func() bool { return srv.locker.Waiting() == 1 })
-	holder.mustCall("session.commit", "id", "abc", "token", "ta", "fence", fence, "data", "written", "ttl_ms", 60_000, "release", true)
+	holder.mustCall("session.commit", "id", "abc", "token", "ta", "fencing_token", fencingToken, "data", "written", "ttl_ms", 60_000, "release", true)
 	id, o, err := r.readResponse()
 	if err != nil || id != 2 || formatResult(field(t, o, "data")) != "written" || field(t, o, "locked") != true {
 		t.Errorf("after the release: %d, %v, %v", id, o, err)
@@ -185,9 +185,9 @@ func TestMaxSizeFrame_RoundTrips(t *testing.T) {
 		t.Error("the value did not round-trip")
 	}
 	o := cli.mustCall("session.open", "id", "abc", "token", "t")
-	commit := wire.AppendRequest(nil, 1, "session.commit", p("id", "abc", "token", "t", "fence", field(t, o, "fence"), "data", []byte{}, "ttl_ms", 60_000, "release", true))
+	commit := wire.AppendRequest(nil, 1, "session.commit", p("id", "abc", "token", "t", "fencing_token", field(t, o, "fencing_token"), "data", []byte{}, "ttl_ms", 60_000, "release", true))
 	data := big[:1<<20-(len(commit)-wire.HeaderSize)-8]
-	cli.mustCall("session.commit", "id", "abc", "token", "t", "fence", field(t, o, "fence"), "data", data, "ttl_ms", 60_000, "release", true)
+	cli.mustCall("session.commit", "id", "abc", "token", "t", "fencing_token", field(t, o, "fencing_token"), "data", data, "ttl_ms", 60_000, "release", true)
 	if got := cli.mustCall("session.open", "id", "abc", "token", "u"); !bytes.Equal(field(t, got, "data").([]byte), data) {
 		t.Error("session.open did not return the maximum-size session")
 	}
@@ -363,10 +363,10 @@ func TestLog_OmitsSecrets(t *testing.T) {
 	const id, token, data = "abcdefSESSIONIDINFULL", "012345TOKENINFULL", "DATAINFULL"
 	a := srv.connect()
 	b := srv.connect()
-	fence := field(t, a.mustCall("session.open", "id", id, "token", token, "script", "/a.php"), "fence")
+	fencingToken := field(t, a.mustCall("session.open", "id", id, "token", token, "script", "/a.php"), "fencing_token")
 	b.mustFail(wire.Busy, "", "session.open", "id", id, "token", "999999"+token, "wait_ms", 1, "script", "/b.php")
 	b.mustCall("session.destroy", "id", id)
-	a.mustFail(wire.Refused, "destroyed", "session.commit", "id", id, "token", token, "fence", fence, "data", data, "ttl_ms", 60_000)
+	a.mustFail(wire.Refused, "destroyed", "session.commit", "id", id, "token", token, "fencing_token", fencingToken, "data", data, "ttl_ms", 60_000)
 	a.mustCall("lock.acquire", "name", "name", "token", token, "bound", true)
 	b.mustCall("session.force_release", "id", id)
 	b.mustFail(wire.Protocol, "", "session.open", "id", id, "token", token, "bogus", data)

@@ -57,7 +57,7 @@ func writeOpenResponse(w *wire.Writer, res *acquireResult) {
 	w.Map(fields)
 	writeValue(w.Field("data"), &command.ValueResponse{Value: opened.Value})
 	w.Field("found").Bool(res.Found)
-	w.Field("fence").Uint(opened.FencingToken)
+	w.Field("fencing_token").Uint(opened.FencingToken)
 	w.Field("locked").Bool(opened.Locked)
 	w.Field("waited_ms").Int(res.waited.Milliseconds())
 	w.Field("revision").Uint(opened.Revision)

@@ -47,7 +47,7 @@ func TestSessionEnd_ByLabel(t *testing.T) {
 	if n := cli.mustCall("session.end", "label", "user:42", "except", "bbbbbb-laptop"); formatResult(n) != "1" {
 		t.Errorf("%v other sessions were ended", n)
 	}
-	cli.mustFail(wire.Refused, "destroyed", "session.commit", "id", "aaaaaa-phone", "token", "t", "fence", o["fence"], "data", "late", "ttl_ms", 60_000)
+	cli.mustFail(wire.Refused, "destroyed", "session.commit", "id", "aaaaaa-phone", "token", "t", "fencing_token", o["fencing_token"], "data", "late", "ttl_ms", 60_000)
 	if got := cli.handles(); len(got) != 2 || !got[handleOf("bbbbbb-laptop")] || !got[handleOf("dddddd-other")] {
 		t.Errorf("unexpected remaining sessions: %v", got)
 	}
@@ -95,14 +95,14 @@ func TestSessionHold_BlocksOtherClients(t *testing.T) {
 	inFlight := srv.connect()
 	importer := srv.connect()
 	other := srv.connect()
-	fence := field(t, inFlight.mustCall("session.open", "id", "early", "token", "t"), "fence")
+	fencingToken := field(t, inFlight.mustCall("session.open", "id", "early", "token", "t"), "fencing_token")
 	if n := importer.mustCall("session.hold"); n != int64(0) {
 		t.Errorf("unexpected count of rejected requests: %v", n)
 	}
 	other.mustFail("unavailable", "starting", "session.open", "id", "abc", "token", "t")
 	other.mustFail("unavailable", "starting", "session.exists", "id", "abc")
 	other.mustFail("refused", "busy", "session.hold")
-	inFlight.mustCall("session.commit", "id", "early", "token", "t", "fence", fence, "data", "x", "ttl_ms", 1000, "release", true)
+	inFlight.mustCall("session.commit", "id", "early", "token", "t", "fencing_token", fencingToken, "data", "x", "ttl_ms", 1000, "release", true)
 	importer.mustCall("session.open", "id", "abc", "token", "t")
 	other.mustCall("session.exists", "id", "abc", "prefix", "another site")
 	if n := importer.mustCall("session.hold"); n != int64(2) {
@@ -125,7 +125,7 @@ func TestSessionCommit_Merge(t *testing.T) {
 	first := cli.mustCall("session.open", "id", "abc")
 	second := cli.mustCall("session.open", "id", "abc")
 	commit := func(open any, more ...any) any {
-		return cli.mustCall("session.commit", append([]any{"id", "abc", "fence", field(t, open, "fence"), "ttl_ms", 60_000, "on_conflict", "merge"}, more...)...)
+		return cli.mustCall("session.commit", append([]any{"id", "abc", "fencing_token", field(t, open, "fencing_token"), "ttl_ms", 60_000, "on_conflict", "merge"}, more...)...)
 	}
 	expect := func(name string, response any, stored bool) {
 		t.Helper()

@@ -69,7 +69,7 @@ func sessionEnd(c *conn, req wire.SessionEndRequest, w *wire.Writer) error {
 // endShardByShard bounds the number of records that wait for the disk or a quorum at a time.
 func (c *conn) endShardByShard(cmd *command.EndSessions) (ended int64, err error) {
 	for shard := range command.Shards {
-		cmd.Only = new(command.OneShard(shard))
+		cmd.ShardFilter = new(command.OneShard(shard))
 		command.ResetResponse(cmd) // a failed command may not overwrite the previous count
 		_, err := c.execute(cmd)
 		ended += cmd.Response.Count

@@ -82,7 +82,7 @@ func (c *conn) setUser(user, name string) errorReply {
 	if t := c.s.cfg.Tenants.MustGet(name); t != c.Tenant {
 		if !c.JoinTenant(t) {
 			c.ReportRejection(t, tenant.ReasonConnections, "connection rejected: tenant connection limit reached", "limit", t.Connections.Limit())
-			return errorReply(fmt.Sprintf("%s of tenant %s: %d (%s)", errMaxClients, t.Name, t.Connections.Limit(), t.Setting("connections")))
+			return errorReply(fmt.Sprintf("%s: tenant %s is limited to %d connections (%s)", errMaxClients, t.Name, t.Connections.Limit(), t.Setting("connections")))
 		}
 		if !c.s.unauthenticated.remove(c) {
 			c.quit = true

@@ -52,7 +52,7 @@ func TestWait_CanceledDuringGrant(t *testing.T) {
 					cancel()
 					return nil, false
 				})
-				_, err := c.Wait(ctx, lock("a", bound), time.Minute)
+				_, err := c.Enqueue(lock("a", bound))(ctx, time.Minute)
 				if held := !f.isFree(lock("", bound)); held != heldBefore {
 					t.Errorf("bound %v, held before %v: held %v, error %v", bound, heldBefore, held, err)
 				}

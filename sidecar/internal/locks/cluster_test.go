@@ -281,7 +281,7 @@ func TestRecoveredLock_ReleasedIfHolderExited(t *testing.T) {
 
 			seedHolder("c", alive)
 			next := acquire("next", 0)
-			r, err = c.Wait(f.ctx, next, time.Second)
+			r, err = c.Enqueue(next)(f.ctx, time.Second)
 			if err != nil || r.Status != command.Busy || next.LockGrant().Holder.Token != "c" {
 				t.Errorf("operation %d with a live holder: %+v, %v; want Busy", op, r, err)
 			}

@@ -158,7 +158,7 @@ func TestLocks_Linearizable(t *testing.T) {
 			return call{op: "acquire", token: string(cmd.LockClaim().Token)}, func() reply {
 				r, err := c.Do(t.Context(), cmd)
 				if err == nil && r.Status == command.Busy {
-					r, err = c.Wait(t.Context(), cmd, time.Duration(rnd.IntN(3))*time.Millisecond)
+					r, err = c.Enqueue(cmd)(t.Context(), time.Duration(rnd.IntN(3))*time.Millisecond)
 				}
 				ok := err == nil && r.Status == command.OK
 				if ok {

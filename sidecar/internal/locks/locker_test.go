@@ -174,11 +174,11 @@ type waitResult struct {
 	at  time.Duration
 }
 
-// startWait calls Wait in the background and returns once the waiter is queued.
+// startWait waits for a lock in the background and returns once the waiter is queued.
 func (f *fixture) startWait(c *Client, cmd command.Acquirer, timeout time.Duration) <-chan waitResult {
 	done := make(chan waitResult, 1)
 	go func() {
-		r, err := c.Wait(f.ctx, cmd, timeout)
+		r, err := c.Enqueue(cmd)(f.ctx, timeout)
 		done <- waitResult{r, err, f.elapsed()}
 	}()
 	synctest.Wait()
@@ -292,7 +292,7 @@ func TestWait_LongQueueServesAllWaiters(t *testing.T) {
 					time.AfterFunc(time.Second, cancel)
 				}
 				open := session(fmt.Sprint(i))
-				r, err := c.Wait(ctx, open, time.Minute)
+				r, err := c.Enqueue(open)(ctx, time.Minute)
 				switch {
 				case errors.Is(err, context.Canceled):
 					canceled.Add(1)
@@ -367,7 +367,7 @@ func TestWait_DequeuesCanceledWaiter(t *testing.T) {
 		ctx, cancel := context.WithCancel(f.ctx)
 		canceled := make(chan error, 1)
 		go func() {
-			_, err := disconnected.Wait(ctx, session("b"), time.Minute)
+			_, err := disconnected.Enqueue(session("b"))(ctx, time.Minute)
 			canceled <- err
 		}()
 		synctest.Wait()
@@ -375,7 +375,7 @@ func TestWait_DequeuesCanceledWaiter(t *testing.T) {
 		cancel()
 		disconnected.Close()
 		if err := <-canceled; !errors.Is(err, context.Canceled) {
-			t.Errorf("Wait = %v, want context.Canceled", err)
+			t.Errorf("wait returned %v, want context.Canceled", err)
 		}
 		before := len(f.callTimes(command.OpSessionOpen, "b"))
 		c.Do(f.ctx, release(session("a")))

@@ -137,16 +137,11 @@ func (l *Locker) wakeHead(id lockID) {
 	}
 }
 
-// Wait blocks until cmd acquires its lock or timeout elapses, in which case the result is Busy.
-// command.ErrUnavailable is retried until the timeout.
+// WaitFunc blocks until a queued command acquires its lock or timeout elapses, in which case the
+// result is Busy. command.ErrUnavailable is retried until the timeout.
 //
 // It returns ErrStopping after Locker.Stop, ErrClosed if the client can no longer accept the lock,
 // or the error of ctx or the executor.
-func (c *Client) Wait(ctx context.Context, cmd command.Acquirer, timeout time.Duration) (command.Result, error) {
-	return c.Enqueue(cmd)(ctx, timeout)
-}
-
-// WaitFunc blocks like [Client.Wait], at the queue position that [Client.Enqueue] reserved.
 type WaitFunc func(ctx context.Context, timeout time.Duration) (command.Result, error)
 
 // Enqueue joins the lock's queue immediately, so that the order of waiters does not depend on how

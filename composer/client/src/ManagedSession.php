@@ -208,18 +208,16 @@ final class ManagedSession
      */
     public function commit(string $data, bool $release): void
     {
-        $params = $this->fencedParams();
-        if ($release && isset($params['token'])) {
-            $params['release'] = true;
-        }
         if ($this->isUnchanged($data) && $this->label === null) {
             $onDemand = ['data' => $data];
-            $params += ['touch' => true] + ($this->revision === 0 ? $onDemand : []);
+            $params = SessionParams::commit($this->fencedParams(), data: null, label: null, release: $release)
+                + ($this->revision === 0 ? $onDemand : []);
         } else {
             $format = $this->format ?? (string) ini_get('session.serialize_handler');
             $onDemand = ['base' => $this->data, 'format' => $format, 'merge_keys' => $this->options->mergeKeys];
             // The label belongs to the data: overwriting a concurrent write restores both.
-            $params += ['data' => $data, 'label' => $this->label(), 'on_conflict' => $this->conflictPolicy()];
+            $params = SessionParams::commit($this->fencedParams(), $data, $this->label(), $release)
+                + ['on_conflict' => $this->conflictPolicy()];
         }
         $this->hasUnsavedId = false; // retain the regenerated data if this write fails
         try {
@@ -375,14 +373,10 @@ final class ManagedSession
     /** @return array<string, mixed> */
     private function fencedParams(): array
     {
-        return array_filter([
-            'id' => $this->id,
-            'prefix' => $this->options->prefix,
-            'token' => $this->opened?->isLocked ? $this->token : '',
-            'fencing_token' => $this->fencingToken,
-            'revision' => $this->revision,
-            'ttl_ms' => Duration::ttlToMs($this->options->ttlSeconds(), 'ttl'),
-        ], static fn (int|string $value) => $value !== '');
+        $token = $this->opened?->isLocked ? $this->token : '';
+        $ttlMs = Duration::ttlToMs($this->options->ttlSeconds(), 'ttl');
+        return SessionParams::fencedWrite($this->id, $this->options->prefix, $token, $this->fencingToken, $ttlMs)
+            + ['revision' => $this->revision];
     }
 
     /** A write is never merged if it changes the label, or if its lock wait timed out. */

@@ -26,7 +26,7 @@ trait SessionCommands
             'wait_ms' => Duration::timeoutToMs($waitSeconds, 'waitSeconds'),
             'policy' => $policy,
         ];
-        $params = self::sessionParams($id, $prefix) + $lock
+        $params = SessionParams::identify($id, $prefix) + $lock
             + array_filter(['script' => RequestContext::scriptName($script)]);
         return SessionOpenResult::fromResponse($this->call('session.open', $params), $this->transport->socket());
     }
@@ -41,44 +41,33 @@ trait SessionCommands
         string $prefix = '',
         ?string $label = null,
     ): bool {
-        $params = self::sessionParams($id, $prefix, $token)
-            + ['fencing_token' => $fencingToken, 'ttl_ms' => Duration::ttlToMs($ttlSeconds, 'ttlSeconds')]
-            + ($data === null ? ['touch' => true] : ['data' => $data])
-            + ($release && $token !== '' ? ['release' => true] : [])
-            + ($label === null ? [] : ['label' => $label]);
-        return $this->call('session.commit', $params)['stored'];
+        $ttlMs = Duration::ttlToMs($ttlSeconds, 'ttlSeconds');
+        $write = SessionParams::fencedWrite($id, $prefix, $token, $fencingToken, $ttlMs);
+        return $this->call('session.commit', SessionParams::commit($write, $data, $label, $release))['stored'];
     }
 
     public function releaseSession(string $id, string $token, string $prefix = ''): bool
     {
-        return $this->call('session.release', self::sessionParams($id, $prefix, $token));
+        return $this->call('session.release', SessionParams::identify($id, $prefix, $token));
     }
 
     public function holdsSessionLock(string $id, string $token, string $prefix = ''): bool
     {
-        return $this->call('session.is_locked', self::sessionParams($id, $prefix, $token));
+        return $this->call('session.is_locked', SessionParams::identify($id, $prefix, $token));
     }
 
     public function destroySession(string $id, string $token = '', string $prefix = ''): bool
     {
-        return $this->call('session.destroy', self::sessionParams($id, $prefix, $token));
+        return $this->call('session.destroy', SessionParams::identify($id, $prefix, $token));
     }
 
     public function sessionExists(string $id, string $prefix = ''): bool
     {
-        return $this->call('session.exists', self::sessionParams($id, $prefix));
+        return $this->call('session.exists', SessionParams::identify($id, $prefix));
     }
 
     public function forceReleaseSession(string $id, string $prefix = ''): bool
     {
-        return $this->call('session.force_release', self::sessionParams($id, $prefix));
-    }
-
-    /** @return array<string, string> */
-    private static function sessionParams(string $id, string $prefix, string $token = ''): array
-    {
-        return ['id' => $id]
-            + ($prefix === '' ? [] : ['prefix' => $prefix])
-            + ($token === '' ? [] : ['token' => $token]);
+        return $this->call('session.force_release', SessionParams::identify($id, $prefix));
     }
 }

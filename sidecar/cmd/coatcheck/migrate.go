@@ -228,14 +228,23 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	if err != nil {
 		return err
 	}
-	defer destination.Close()
+	copied, newer, err := e.copySessions(cmd, destination, address, keys)
+	if err := errors.Join(err, destination.Close()); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%d sessions copied, %d skipped (newer in the destination)\n", copied, newer)
+	return err
+}
+
+// copySessions returns how many sessions it copied, and how many are newer in the destination.
+func (e *exporter) copySessions(cmd *cobra.Command, destination migrate.Store, address string, keys *journal.Keys) (copied, newer int, err error) {
 	state, err := journal.Load(e.dir, keys)
 	if err != nil {
-		return err
+		return 0, 0, err
 	}
 	prefix, err := e.resolvePrefix(cmd, address)
 	if err != nil {
-		return err
+		return 0, 0, err
 	}
 	name := e.php.User
 	if account, err := user.LookupId(name); err == nil {
@@ -249,23 +258,21 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 		return nil
 	})
 	if err != nil {
-		return err
+		return 0, 0, err
 	}
 	printProgress := newProgressPrinter(cmd.ErrOrStderr())
-	copied, newer := 0, 0
 	for s := range migrate.Sessions(state, command.Keyspace{Tenant: e.tenant, Bucket: namespace.Bucket()}) {
 		if existingExpiry[s.ID].After(s.Expires) {
 			newer++
 			continue
 		}
 		if err := destination.Put(cmd.Context(), s); err != nil {
-			return fmt.Errorf("after %d sessions: %w", copied, err)
+			return 0, 0, fmt.Errorf("after %d sessions: %w", copied, err)
 		}
 		copied++
 		if printProgress != nil {
 			printProgress(copied)
 		}
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%d sessions copied, %d skipped (newer in the destination)\n", copied, newer)
-	return err
+	return copied, newer, nil
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // fileStore implements Store for PHP's files handler. Like PHP, it ignores files owned by other
@@ -24,6 +25,7 @@ type fileStore struct {
 	depth    int // levels of subdirectories, each named after one character of the ID
 	lifetime time.Duration
 	uid, gid int // owner of the session files
+	writes   fsutil.Batch
 }
 
 const filePrefix = "sess_"
@@ -119,20 +121,21 @@ func (f *fileStore) Put(_ context.Context, s Session) error {
 
 func (f *fileStore) writeFile(s Session) error {
 	path := f.path(s.ID)
-	file, err := os.CreateTemp(filepath.Dir(path), "coatcheck.*") // mode 0600
+	dir, err := os.OpenRoot(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
-	defer os.Remove(file.Name())
-	_, err = file.Write(s.Data)
-	if err = errors.Join(err, file.Chown(f.uid, f.gid), file.Close()); err != nil {
-		return err
-	}
-	modTime := s.Expires.Add(-f.lifetime)
-	if err := os.Chtimes(file.Name(), modTime, modTime); err != nil {
-		return err
-	}
-	return os.Rename(file.Name(), path)
+	defer dir.Close()
+	return f.writes.ReplaceIn(dir, filepath.Base(path), func(file *os.File) error {
+		if _, err := file.Write(s.Data); err != nil {
+			return err
+		}
+		if err := file.Chown(f.uid, f.gid); err != nil {
+			return err
+		}
+		modTime := s.Expires.Add(-f.lifetime) // PHP derives the expiry from it
+		return dir.Chtimes(filepath.Base(file.Name()), modTime, modTime)
+	})
 }
 
-func (f *fileStore) Close() error { return nil }
+func (f *fileStore) Close() error { return f.writes.Sync() }

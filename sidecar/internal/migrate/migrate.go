@@ -30,6 +30,7 @@ type Store interface {
 	Get(ctx context.Context, id string) (*Session, error)
 	// Put stores a session.
 	Put(ctx context.Context, s Session) error
+	// Close completes all writes. If it fails, stored sessions may not survive a power failure.
 	Close() error
 }
 

@@ -12,6 +12,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,16 +91,13 @@ func dialSocket(ctx context.Context, path string) (*net.UnixConn, error) {
 }
 
 // sendHello performs the handshake and returns the daemon's response.
-func (c *Client) sendHello(ctx context.Context, name string, extra Params) (map[string]any, error) {
+func (c *Client) sendHello(ctx context.Context, name string, extra Params) (wire.HelloResponse, error) {
 	params := NewParams("version", ProtocolVersion, "client", name, "pid", os.Getpid(), "sapi", name)
-	result, err := c.Call(ctx, "hello", append(params, extra...))
-	if err != nil {
-		return nil, err
+	var hello wire.HelloResponse
+	if err := c.CallInto(ctx, "hello", append(params, extra...), &hello); err != nil {
+		return wire.HelloResponse{}, err
 	}
-	hello, _ := result.(map[string]any)
-	if maxFrame, ok := hello["max_frame"].(int64); ok {
-		c.maxFrame = int(maxFrame)
-	}
+	c.maxFrame = cmp.Or(hello.MaxFrame, c.maxFrame)
 	return hello, nil
 }
 
@@ -113,10 +111,30 @@ func (c *Client) Close() error { return c.conn.Close() }
 // limit. After any other error the outcome of the request is unknown and the Client must be closed.
 // If ctx is done first, the error wraps [context.Canceled] or [context.DeadlineExceeded].
 func (c *Client) Call(ctx context.Context, method string, params Params) (any, error) {
+	_, result, err := c.roundTrip(ctx, method, params)
+	return result, err
+}
+
+// CallInto is like [Client.Call], but decodes the result into the value that dst points to. The
+// fields of a struct are matched by their json tags, and unknown fields are ignored.
+func (c *Client) CallInto(ctx context.Context, method string, params Params, dst any) error {
+	frame, _, err := c.roundTrip(ctx, method, params)
+	if err != nil {
+		return err
+	}
+	if err := wire.DecodeResult(frame, dst); err != nil {
+		return fmt.Errorf("%s at %s: %w", method, c.path, err)
+	}
+	return nil
+}
+
+// roundTrip sends a request, and returns the response both as a frame and as a generic result. The
+// frame is valid until the next request.
+func (c *Client) roundTrip(ctx context.Context, method string, params Params) (frame []byte, result any, err error) {
 	c.requestID++
 	c.writeBuf = AppendRequest(c.writeBuf[:0], c.requestID, method, params)
 	if size := len(c.writeBuf) - HeaderSize; size > c.maxFrame {
-		return nil, wire.TooLargeError("the request", size, c.maxFrame)
+		return nil, nil, wire.TooLargeError("the request", size, c.maxFrame)
 	}
 	deadline, _ := ctx.Deadline() // the zero time clears the previous deadline
 	c.conn.SetDeadline(deadline)
@@ -124,17 +142,17 @@ func (c *Client) Call(ctx context.Context, method string, params Params) (any, e
 	defer stopWatching()
 
 	if _, err := c.conn.Write(c.writeBuf); err != nil {
-		return nil, c.wrapIOError(ctx, method, err)
+		return nil, nil, c.wrapIOError(ctx, method, err)
 	}
-	frame, err := c.readFrame()
+	frame, err = c.readFrame()
 	if err != nil {
-		return nil, c.wrapIOError(ctx, method, err)
+		return nil, nil, c.wrapIOError(ctx, method, err)
 	}
 	id, result, err := DecodeResponse(frame)
 	if err == nil && id != c.requestID {
-		return nil, fmt.Errorf("%s at %s: response has ID %d, expected %d", method, c.path, id, c.requestID)
+		return nil, nil, fmt.Errorf("%s at %s: response has ID %d, expected %d", method, c.path, id, c.requestID)
 	}
-	return result, err
+	return frame, result, err
 }
 
 // Idle monitors the connection between requests. It returns nil after d or when ctx is done, and an

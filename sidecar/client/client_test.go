@@ -123,6 +123,21 @@ func TestCall_RejectsOversizedRequestLocally(t *testing.T) {
 	}
 }
 
+func TestCallInto(t *testing.T) {
+	fromNewerDaemon := encodeResponse(2, func(w *wire.Writer) {
+		w.Pairs(wire.Fields("fencing_token", 7, "future_field", true, "waited_ms", 3))
+	})
+	c := mustDial(t, startFakeDaemon(t, false, fromNewerDaemon, encodeTextResponse(3, "not a map")))
+	var grant wire.LockAcquireResponse
+	check.Must(t, c.CallInto(t.Context(), "lock.acquire", nil, &grant))
+	if want := (wire.LockAcquireResponse{FencingToken: 7, WaitedMillis: 3}); grant != want {
+		t.Errorf("result = %+v, want %+v", grant, want)
+	}
+	if err := c.CallInto(t.Context(), "lock.acquire", nil, &grant); !errors.Is(err, wire.ErrMalformed) {
+		t.Errorf("result of the wrong type: %v, want ErrMalformed", err)
+	}
+}
+
 func encodeResponse(id uint32, writeResult func(*wire.Writer)) (frame []byte) {
 	w := wire.NewWriter(&frame)
 	w.BeginResponse(id)

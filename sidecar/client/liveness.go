@@ -35,7 +35,10 @@ func (l *Liveness) Dial(ctx context.Context, path, name string) (*Client, error)
 		c.Close()
 		return nil, err
 	}
-	offset, _ := hello["liveness"].(int64)
+	var offset int64
+	if hello.LivenessID != nil {
+		offset = *hello.LivenessID
+	}
 	if err := l.replaceLock(conn.file, offset); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("%s: %w", path, err)

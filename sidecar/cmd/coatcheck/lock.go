@@ -114,13 +114,12 @@ func (l *boundLock) sendAcquire(ctx context.Context, wait time.Duration) error {
 	if l.slots > 0 {
 		params = append(params, pair("slots", l.slots))
 	}
-	result, err := l.client.Call(ctx, "lock.acquire", params)
-	if err != nil {
+	var grant wire.LockAcquireResponse
+	if err := l.client.CallInto(ctx, "lock.acquire", params, &grant); err != nil {
 		return err
 	}
-	granted, _ := result.(map[string]any)
-	l.fencingToken = uint64(row(granted).getInt("fencing_token"))
-	waited := time.Duration(row(granted).getInt("waited_ms")) * time.Millisecond
+	l.fencingToken = grant.FencingToken
+	waited := time.Duration(grant.WaitedMillis) * time.Millisecond
 	l.leaseStart = sentAt.Add(waited) // the lease starts at the grant
 	return nil
 }

@@ -6,54 +6,58 @@ import (
 )
 
 // DescribeHolder describes the holder of a lock to clients. now is the Unix time in milliseconds.
-func DescribeHolder(h *command.Holder, now int64) wire.Pairs {
-	return wire.Fields(
-		"pid", h.Client.PID, "sapi", h.Client.SAPI, "script", h.Client.Script, "held_ms", max(0, now-h.Since),
-		"fencing_token", h.FencingToken,
-	)
+func DescribeHolder(h *command.Holder, now int64) wire.Holder {
+	return wire.Holder{
+		PID:          h.Client.PID,
+		SAPI:         h.Client.SAPI,
+		Script:       h.Client.Script,
+		HeldMillis:   max(0, now-h.Since),
+		FencingToken: h.FencingToken,
+	}
 }
 
 // DescribeLock describes a held lock and its holders to operators.
-func DescribeLock(l command.LockInfo, now int64) wire.Pairs {
+func DescribeLock(l command.LockInfo, now int64) wire.HeldLock {
 	kind := "lock"
 	namespace := command.Namespace{Prefix: l.Keyspace.Bucket}
 	if l.Session {
 		kind = "session"
 		namespace = l.Keyspace.Namespace()
 	}
-	holders := make([]wire.Pairs, 0, len(l.Holders))
+	holders := make([]wire.HolderWithLease, len(l.Holders))
 	for i := range l.Holders {
-		holders = append(holders, describeHolderWithLease(&l.Holders[i], now))
+		holders[i] = describeHolderWithLease(&l.Holders[i], now)
 	}
-	row := wire.Fields(
-		"kind", kind, "name", l.Name, "tenant", l.Keyspace.Tenant, "bucket", namespace.Prefix, "shared", l.Shared,
-		"holders", holders,
-	)
-	if l.Session {
-		row = append(row, wire.Pair{Key: "user", Value: namespace.User})
+	return wire.HeldLock{
+		Kind:    kind,
+		Name:    l.Name,
+		Tenant:  l.Keyspace.Tenant,
+		Bucket:  namespace.Prefix,
+		Shared:  l.Shared,
+		Holders: holders,
+		User:    namespace.User,
 	}
-	return row
 }
 
-// describeHolderWithLease extends DescribeHolder for operators. lease_left_ms is omitted if the
-// lease never expires.
-func describeHolderWithLease(h *command.Holder, now int64) wire.Pairs {
-	row := append(DescribeHolder(h, now), wire.Pair{Key: "bound", Value: h.Bound})
+func describeHolderWithLease(h *command.Holder, now int64) wire.HolderWithLease {
+	holder := wire.HolderWithLease{Holder: DescribeHolder(h, now), Bound: h.Bound}
 	if h.Until != 0 {
-		row = append(row, wire.Pair{Key: "lease_left_ms", Value: h.Until - now})
+		holder.LeaseLeftMillis = new(h.Until - now)
 	}
-	return row
+	return holder
 }
 
 // DescribeSession describes a session record to operators.
-func DescribeSession(s command.SessionInfo, now int64) wire.Pairs {
-	row := wire.Fields(
-		"handle", string(s.Handle), "tenant", s.Keyspace.Tenant, "user", s.Keyspace.Namespace().User,
-		"prefix", s.Keyspace.Namespace().Prefix, "size", s.Size,
-		"ttl_ms", s.ExpiresAt-now, "locked", s.Locked,
-	)
-	if s.Label != "" {
-		row = append(row, wire.Pair{Key: "label", Value: s.Label})
+func DescribeSession(s command.SessionInfo, now int64) wire.SessionRow {
+	namespace := s.Keyspace.Namespace()
+	return wire.SessionRow{
+		Handle:    string(s.Handle),
+		Tenant:    s.Keyspace.Tenant,
+		User:      namespace.User,
+		Prefix:    namespace.Prefix,
+		Size:      s.Size,
+		TTLMillis: s.ExpiresAt - now,
+		Locked:    s.Locked,
+		Label:     s.Label,
 	}
-	return row
 }

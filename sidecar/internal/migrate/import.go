@@ -94,7 +94,8 @@ func (i *Import) copySession(ctx context.Context, s Session, stats *Stats) error
 		return nil
 	}
 	token := rand.Text()
-	opened, err := i.callSession(ctx, "session.open", s.ID, wire.Pairs{{Key: "token", Value: token}})
+	var opened wire.SessionOpenResponse
+	err := i.To.CallInto(ctx, "session.open", i.sessionParams(s.ID, "token", token), &opened)
 	if hasCode(err, wire.Busy) {
 		stats.Newer++
 		return nil
@@ -102,8 +103,7 @@ func (i *Import) copySession(ctx context.Context, s Session, stats *Stats) error
 	if err != nil {
 		return err
 	}
-	session, _ := opened.(map[string]any)
-	if found, _ := session["found"].(bool); found {
+	if opened.Found {
 		storedExpiry, err := i.fetchExpiry(ctx, s.ID)
 		if err != nil {
 			return err
@@ -111,20 +111,15 @@ func (i *Import) copySession(ctx context.Context, s Session, stats *Stats) error
 		untouched := imported && storedExpiry.Sub(previous.expires).Abs() < expiryTolerance
 		if !untouched && !s.Expires.After(storedExpiry) {
 			stats.Newer++
-			_, err := i.callSession(ctx, "session.release", s.ID, wire.Pairs{{Key: "token", Value: token}})
+			_, err := i.To.Call(ctx, "session.release", i.sessionParams(s.ID, "token", token))
 			return err
 		}
 	}
-	_, err = i.callSession(ctx, "session.commit", s.ID, wire.Pairs{
-		{Key: "token", Value: token},
-		{Key: "fencing_token", Value: session["fencing_token"]},
-		{Key: "data", Value: s.Data},
-		{Key: "ttl_ms", Value: ttl},
-		{Key: "release", Value: true},
-	})
+	_, err = i.To.Call(ctx, "session.commit", i.sessionParams(s.ID,
+		"token", token, "fencing_token", opened.FencingToken, "data", s.Data, "ttl_ms", ttl, "release", true))
 	if hasCode(err, wire.TooLarge) {
 		stats.TooLarge++
-		_, err := i.callSession(ctx, "session.release", s.ID, wire.Pairs{{Key: "token", Value: token}})
+		_, err := i.To.Call(ctx, "session.release", i.sessionParams(s.ID, "token", token))
 		return err
 	}
 	if err == nil {
@@ -141,16 +136,13 @@ func hasCode(err error, code wire.Code) bool {
 
 // fetchExpiry returns a session's expiry in the daemon, or the zero time if it does not exist.
 func (i *Import) fetchExpiry(ctx context.Context, id string) (time.Time, error) {
-	result, err := i.To.Call(ctx, "server.sessions", wire.Pairs{{Key: "id", Value: id}, {Key: "limit", Value: 10}})
-	if err != nil {
+	var rows wire.List[wire.SessionRow]
+	if err := i.To.CallInto(ctx, "server.sessions", wire.Fields("id", id, "limit", 10), &rows); err != nil {
 		return time.Time{}, err
 	}
-	list, _ := result.([]any)
-	for _, e := range list {
-		row, _ := e.(map[string]any)
-		if prefix, _ := row["prefix"].(string); prefix == i.Prefix {
-			ttlMS, _ := row["ttl_ms"].(int64)
-			return time.Now().Add(time.Duration(ttlMS) * time.Millisecond), nil
+	for _, row := range rows {
+		if row.Prefix == i.Prefix {
+			return time.Now().Add(time.Duration(row.TTLMillis) * time.Millisecond), nil
 		}
 	}
 	return time.Time{}, nil
@@ -173,7 +165,7 @@ func (i *Import) propagateDeletion(ctx context.Context, id string, stats *Stats)
 		return err
 	}
 	if storedExpiry.Sub(i.copied[id].expires).Abs() < expiryTolerance {
-		if _, err := i.callSession(ctx, "session.destroy", id, nil); err != nil {
+		if _, err := i.To.Call(ctx, "session.destroy", i.sessionParams(id)); err != nil {
 			return err
 		}
 		stats.Removed++
@@ -182,14 +174,15 @@ func (i *Import) propagateDeletion(ctx context.Context, id string, stats *Stats)
 	return nil
 }
 
-func (i *Import) callSession(ctx context.Context, method, id string, params wire.Pairs) (any, error) {
-	return i.To.Call(ctx, method, append(wire.Pairs{{Key: "id", Value: id}, {Key: "prefix", Value: i.Prefix}}, params...))
+// sessionParams returns the parameters that identify a session, followed by the given ones.
+func (i *Import) sessionParams(id string, namesAndValues ...any) wire.Pairs {
+	return append(wire.Fields("id", id, "prefix", i.Prefix), wire.Fields(namesAndValues...)...)
 }
 
 // Hold blocks PHP's session requests for the final pass, until i.To is closed. It returns the
 // number of requests blocked so far and may be polled.
 func (i *Import) Hold(ctx context.Context) (int64, error) {
-	result, err := i.To.Call(ctx, "session.hold", wire.Pairs{{Key: "prefix", Value: i.Prefix}})
-	blocked, _ := result.(int64)
-	return blocked, err
+	var blocked wire.IntResponse
+	err := i.To.CallInto(ctx, "session.hold", wire.Fields("prefix", i.Prefix), &blocked)
+	return int64(blocked), err
 }

@@ -2,7 +2,8 @@
 // operates on byte slices and performs no I/O.
 //
 // A request is decoded in two steps: [Request.Decode] reads the envelope and identifies the
-// [Method], and [DecodeParams] reads the parameters into that method's request type.
+// [Method], and [DecodeParams] reads the parameters into that method's request type. Each method
+// also has a [Response] type, which encodes its result.
 //
 // # Guarantees
 //

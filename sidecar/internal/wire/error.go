@@ -31,8 +31,8 @@ type Error struct {
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Message }
 
-// Pair is a map entry. Value is nil, a bool, an integer, a string, a []byte, Pairs, or a slice of
-// one of these.
+// Pair is a map entry. Value is nil, a bool, an integer, a string, a []byte, Pairs, a Holder, or a
+// slice of one of these.
 type Pair struct {
 	Key   string
 	Value any

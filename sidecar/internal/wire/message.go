@@ -1,9 +1,12 @@
 package wire
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math"
+
+	"github.com/vmihailenco/msgpack/v5"
 )
 
 // Message types. The type is the first element of every message.
@@ -112,6 +115,22 @@ func DecodeResponse(frame []byte) (id uint32, result any, err error) {
 		return id, nil, fmt.Errorf("%w: decode result: %w", ErrMalformed, err)
 	}
 	return id, result, nil
+}
+
+// DecodeResult decodes the result of a frame that [DecodeResponse] has accepted. dst must point to
+// a scalar response type, a response type with field tags, or a List of those. Unknown fields are
+// ignored, so that the daemon may add some.
+func DecodeResult(frame []byte, dst any) error {
+	d := msgpack.NewDecoder(bytes.NewReader(frame))
+	d.SetCustomStructTag(responseTag)
+	var messageType, id, failure any
+	if _, err := d.DecodeArrayLen(); err != nil {
+		return fmt.Errorf("%w: not an array", ErrMalformed)
+	}
+	if err := d.DecodeMulti(&messageType, &id, &failure, dst); err != nil {
+		return fmt.Errorf("%w: decode result as %T: %w", ErrMalformed, dst, err)
+	}
+	return nil
 }
 
 func readRequestID(d *decoder) (uint32, error) {

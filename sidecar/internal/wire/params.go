@@ -50,18 +50,19 @@ type param struct {
 	offset   uintptr // from the start of the request struct
 }
 
-// schema describes a request type. Reflection runs only once, when the method table is built.
+// schema describes the types of a method. Reflection runs only once, when the table is built.
 type schema struct {
-	requestType reflect.Type
-	params      []param
+	requestType  reflect.Type
+	responseType reflect.Type
+	params       []param
 }
 
 // maxParams is the maximum number of fields in a request type.
 const maxParams = 32
 
-func schemaOf[R any]() schema {
-	requestType := reflect.TypeFor[R]()
-	return schema{requestType: requestType, params: collectParams(requestType, 0)}
+func schemaOf[Req any, Resp Response]() schema {
+	requestType := reflect.TypeFor[Req]()
+	return schema{requestType: requestType, responseType: reflect.TypeFor[Resp](), params: collectParams(requestType, 0)}
 }
 
 // collectParams returns the fields of the struct at the given offset, flattening embedded structs.

@@ -6,6 +6,9 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
+// responseTag is the struct tag that names the fields of a response.
+const responseTag = "json"
+
 // Writer appends MessagePack values and protocol frames to a buffer.
 type Writer struct {
 	Out *[]byte // callers may also append to it directly
@@ -17,6 +20,7 @@ func NewWriter(out *[]byte) *Writer {
 	w := &Writer{Out: out}
 	w.enc = msgpack.NewEncoder(w)
 	w.enc.UseCompactInts(true)
+	w.enc.SetCustomStructTag(responseTag)
 	return w
 }
 

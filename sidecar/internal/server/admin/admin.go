@@ -132,7 +132,7 @@ func (s *server) handleMembers(w http.ResponseWriter, r *http.Request) {
 
 func (s *server) handleLocks(w http.ResponseWriter, r *http.Request) {
 	cmd := &command.ListHeldLocks{Limit: listLimit(r)}
-	s.streamList(w, r, cmd, cmd.Limit, func(now int64, row func(wire.Pairs)) {
+	s.streamList(w, r, cmd, cmd.Limit, func(now int64, row func(any)) {
 		for _, l := range cmd.Response.Locks {
 			l.Holders = l.Holders[:min(len(l.Holders), maxHolders)]
 			row(locks.DescribeLock(l, now))
@@ -142,7 +142,7 @@ func (s *server) handleLocks(w http.ResponseWriter, r *http.Request) {
 
 func (s *server) handleSessions(w http.ResponseWriter, r *http.Request) {
 	cmd := &command.ListSessions{Limit: listLimit(r)}
-	s.streamList(w, r, cmd, cmd.Limit, func(now int64, row func(wire.Pairs)) {
+	s.streamList(w, r, cmd, cmd.Limit, func(now int64, row func(any)) {
 		for _, s := range cmd.Response.Sessions {
 			row(locks.DescribeSession(s, now))
 		}
@@ -159,12 +159,12 @@ func listLimit(r *http.Request) int {
 
 // streamList writes up to limit rows as a JSON array, one shard at a time. An error after the first
 // row aborts the connection, so that a truncated listing cannot be mistaken for a complete one.
-func (s *server) streamList(w http.ResponseWriter, r *http.Request, cmd command.Command, limit int, rows func(now int64, row func(wire.Pairs))) {
+func (s *server) streamList(w http.ResponseWriter, r *http.Request, cmd command.Command, limit int, rows func(now int64, row func(any))) {
 	remaining := limit
 	w.Header().Set("Content-Type", "application/json")
 	separator := "["
-	row := func(row wire.Pairs) {
-		b, err := row.MarshalJSON()
+	row := func(row any) {
+		b, err := json.Marshal(row)
 		if err == nil && remaining > 0 {
 			_, err = fmt.Fprintf(w, "%s%s", separator, b)
 		}

@@ -24,58 +24,48 @@ type Cluster interface {
 }
 
 // clusterMembers is read-only and, like lock.list, requires no operator privileges.
-func clusterMembers(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
+func clusterMembers(c *conn, _ wire.EmptyRequest) (wire.Pairs, error) {
 	if c.s.cfg.Cluster == nil {
-		return noClusterError()
+		return nil, noClusterError()
 	}
-	return c.deferResponse(&wait{run: func(ctx context.Context, w *wire.Writer) error {
-		members, err := c.s.cfg.Cluster.Members(ctx)
-		w.Pairs(members)
-		return err
-	}})
+	return deferResponse(c, &wait{}, c.s.cfg.Cluster.Members)
 }
 
-func clusterJoin(c *conn, req wire.ClusterJoinRequest, _ *wire.Writer) error {
+func clusterJoin(c *conn, req wire.ClusterJoinRequest) (wire.BoolResponse, error) {
 	address := string(req.Address)
 	return c.changeMembership("join", func(ctx context.Context) error { return c.s.cfg.Cluster.Join(ctx, address) })
 }
 
-func clusterLeave(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
+func clusterLeave(c *conn, _ wire.EmptyRequest) (wire.BoolResponse, error) {
 	return c.changeMembership("leave", func(ctx context.Context) error { return c.s.cfg.Cluster.Leave(ctx) })
 }
 
-func clusterForget(c *conn, req wire.ClusterForgetRequest, _ *wire.Writer) error {
+func clusterForget(c *conn, req wire.ClusterForgetRequest) (wire.BoolResponse, error) {
 	id := string(req.NodeID)
 	force := req.Force
 	return c.changeMembership("forget", func(context.Context) error { return c.s.cfg.Cluster.Forget(id, force) })
 }
 
-func clusterReload(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
+func clusterReload(c *conn, _ wire.EmptyRequest) (wire.ClusterReloadResponse, error) {
 	if err := c.authorizeClusterChange(); err != nil {
-		return err
+		return wire.ClusterReloadResponse{}, err
 	}
-	return c.deferResponse(&wait{run: func(_ context.Context, w *wire.Writer) error {
-		secrets, err := c.s.cfg.Cluster.Reload()
-		list := make([][]byte, len(secrets))
-		for i, s := range secrets {
-			list[i] = []byte(s)
-		}
-		w.Pairs(wire.Fields("secrets", list))
-		return err
-	}})
+	return deferResponse(c, &wait{}, func(context.Context) (wire.ClusterReloadResponse, error) {
+		fingerprints, err := c.s.cfg.Cluster.Reload()
+		return wire.ClusterReloadResponse{Fingerprints: fingerprints}, err
+	})
 }
 
 // changeMembership authorizes the client, runs apply in the background and responds with true.
-func (c *conn) changeMembership(operation string, apply func(context.Context) error) error {
+func (c *conn) changeMembership(operation string, apply func(context.Context) error) (wire.BoolResponse, error) {
 	if err := c.authorizeClusterChange(); err != nil {
-		return err
+		return false, err
 	}
 	log := c.s.cfg.Log.With("operation", operation, "pid", c.clientInfo.PID, "uid", c.peer.uid)
-	return c.deferResponse(&wait{run: func(ctx context.Context, w *wire.Writer) error {
+	return deferResponse(c, &wait{}, func(ctx context.Context) (wire.BoolResponse, error) {
 		log.Info("membership change requested")
-		w.Bool(true)
-		return apply(ctx)
-	}})
+		return true, apply(ctx)
+	})
 }
 
 // authorizeClusterChange requires a cluster and an operator. Socket permissions are insufficient:

@@ -34,13 +34,15 @@ func TestClusterChanges_RequireOperator(t *testing.T) {
 	}
 	c := &conn{s: s, peer: peer{uid: unprivilegedUID}}
 	for method, err := range map[string]error{
-		"join":   clusterJoin(c, wire.ClusterJoinRequest{Address: []byte("x")}, nil),
-		"leave":  clusterLeave(c, wire.EmptyRequest{}, nil),
-		"forget": clusterForget(c, wire.ClusterForgetRequest{NodeID: []byte("x")}, nil),
-		"reload": clusterReload(c, wire.EmptyRequest{}, nil),
+		"join":   errorOf(clusterJoin(c, wire.ClusterJoinRequest{Address: []byte("x")})),
+		"leave":  errorOf(clusterLeave(c, wire.EmptyRequest{})),
+		"forget": errorOf(clusterForget(c, wire.ClusterForgetRequest{NodeID: []byte("x")})),
+		"reload": errorOf(clusterReload(c, wire.EmptyRequest{})),
 	} {
 		if !strings.Contains(err.Error(), "only root and the daemon's own user") {
 			t.Errorf("%s as an unprivileged user: %v", method, err)
 		}
 	}
 }
+
+func errorOf[R any](_ R, err error) error { return err }

@@ -16,27 +16,23 @@ var conflictPolicies = map[string]command.ConflictPolicy{
 	"merge":     command.ConflictMerge,
 }
 
-func sessionCommit(c *conn, req wire.SessionCommitRequest, w *wire.Writer) error {
+func sessionCommit(c *conn, req wire.SessionCommitRequest) (wire.SessionCommitResponse, error) {
 	cmd, err := c.commitCommand(req)
 	if err != nil {
-		return err
+		return wire.SessionCommitResponse{}, err
 	}
 	r, err := c.execute(cmd)
 	switch {
 	case err != nil:
-		return err
+		return wire.SessionCommitResponse{}, err
 	case r.Reason == command.TooLong:
-		return wire.TooLargeError("the merged session", int(r.RequiredBytes), cmd.Merge.MaxBytes)
+		return wire.SessionCommitResponse{}, wire.TooLargeError("the merged session", int(r.RequiredBytes), cmd.Merge.MaxBytes)
 	case r.Status == command.Refused:
 		c.reportRejectedCommit(cmd, r.Reason)
-		return rejectionError(&r)
+		return wire.SessionCommitResponse{}, rejectionError(&r)
 	}
 	c.reportConcurrentCommit(cmd)
-	w.Map(3)
-	w.Field("stored").Bool(r.Applied)
-	w.Field("released").Bool(cmd.Response.Released)
-	w.Field("revision").Uint(cmd.Response.Revision)
-	return nil
+	return wire.SessionCommitResponse{Stored: r.Applied, Released: cmd.Response.Released, Revision: cmd.Response.Revision}, nil
 }
 
 func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCommit, error) {

@@ -42,7 +42,7 @@ var handlers = []handler{
 	wire.LockForceRelease: newHandler(lockForceRelease, admitRateExempt),
 
 	wire.KVGet:        newHandler(kvGet, admitRateLimited),
-	wire.KVMGet:       newHandler(kvMGet, admitRateLimited),
+	wire.KVMGet:       newStreamingHandler[wire.List[wire.ValueResponse]](kvMGet, admitRateLimited),
 	wire.KVSet:        newHandler(kvSet, admitRateLimited),
 	wire.KVSetNX:      newHandler(kvSetNX, admitRateLimited),
 	wire.KVDel:        newHandler(countKeys(command.OpDelete), admitRateLimited),
@@ -65,15 +65,28 @@ var errHelloRequired = &wire.Error{Code: wire.Protocol, Message: "the first mess
 
 // handler decodes, admits and executes the current request of a connection.
 type handler struct {
-	requestType reflect.Type
-	serve       func(*conn) error
+	requestType  reflect.Type
+	responseType reflect.Type
+	serve        func(*conn) error
 }
 
-// newHandler builds the handler for requests of type R. If admit returns nil, execute writes the
-// result or defers the response. Requests are passed by value so that they stay on the stack.
-func newHandler[R any](execute func(*conn, R, *wire.Writer) error, admit func(*conn, R) error) handler {
+// newHandler builds the handler of a method. If admit returns nil, execute returns the response or
+// calls deferResponse. Requests and responses are passed by value so that they stay on the stack.
+func newHandler[Req any, Resp wire.Response](execute func(*conn, Req) (Resp, error), admit func(*conn, Req) error) handler {
+	executeAndEncode := func(c *conn, req Req, w *wire.Writer) error {
+		resp, err := execute(c, req)
+		if err == nil && !c.responseDeferred {
+			resp.Encode(w)
+		}
+		return err
+	}
+	return newStreamingHandler[Resp](executeAndEncode, admit)
+}
+
+// newStreamingHandler is like newHandler, but execute encodes the response itself.
+func newStreamingHandler[Resp wire.Response, Req any](execute func(*conn, Req, *wire.Writer) error, admit func(*conn, Req) error) handler {
 	serve := func(c *conn) error {
-		req, err := wire.DecodeParams[R](&c.req)
+		req, err := wire.DecodeParams[Req](&c.req)
 		if err != nil {
 			return err
 		}
@@ -88,7 +101,7 @@ func newHandler[R any](execute func(*conn, R, *wire.Writer) error, admit func(*c
 		}
 		return execute(c, req, c.w)
 	}
-	return handler{requestType: reflect.TypeFor[R](), serve: serve}
+	return handler{requestType: reflect.TypeFor[Req](), responseType: reflect.TypeFor[Resp](), serve: serve}
 }
 
 // admitRateLimited is the default policy: the daemon must be ready and the tenant within its rate.

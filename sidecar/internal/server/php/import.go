@@ -32,7 +32,7 @@ func (s *Server) blockedByImport(c *conn, prefix []byte) bool {
 
 // sessionHold starts or continues a hold, and returns how many requests it has rejected. A
 // connection holds at most one namespace.
-func sessionHold(c *conn, req wire.SessionHoldRequest, w *wire.Writer) error {
+func sessionHold(c *conn, req wire.SessionHoldRequest) (wire.IntResponse, error) {
 	bucket := c.sessionBucket(req.Prefix)
 	if bucket != c.importBucket {
 		c.releaseImportHold()
@@ -40,11 +40,10 @@ func sessionHold(c *conn, req wire.SessionHoldRequest, w *wire.Writer) error {
 	entry, _ := c.s.importHolds.LoadOrStore(bucket, &importHold{importer: c})
 	h := entry.(*importHold)
 	if h.importer != c {
-		return newError(wire.Refused, "busy", "another session import is running")
+		return 0, newError(wire.Refused, "busy", "another session import is running")
 	}
 	c.importBucket = bucket
-	w.Int(h.rejected.Load())
-	return nil
+	return wire.IntResponse(h.rejected.Load()), nil
 }
 
 func (c *conn) releaseImportHold() {

@@ -47,7 +47,7 @@ func (c *conn) listLocks(cmd command.Returning[command.LocksResponse], limit int
 	return r, c.memory.ensure(int64(rows) * rowCost)
 }
 
-func serverLocks(c *conn, req wire.ServerLocksRequest, w *wire.Writer) error {
+func serverLocks(c *conn, req wire.ServerLocksRequest) (wire.List[wire.HeldLockRow], error) {
 	cmd := &command.ListHeldLocks{
 		Header:        c.header(nil, nil),
 		SessionFilter: command.SessionFilter{User: c.sessions.listedUser},
@@ -55,26 +55,24 @@ func serverLocks(c *conn, req wire.ServerLocksRequest, w *wire.Writer) error {
 	}
 	r, err := c.listLocks(cmd, cmd.Limit)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	w.List(len(cmd.Response.Locks))
-	for _, l := range cmd.Response.Locks {
+	rows := make(wire.List[wire.HeldLockRow], len(cmd.Response.Locks))
+	for i, l := range cmd.Response.Locks {
 		_, waiters := c.s.locker.Queue(&l, 0)
-		row := append(locks.DescribeLock(l, r.Now), wire.Pair{Key: "waiters", Value: waiters})
-		w.Pairs(row)
+		rows[i] = wire.HeldLockRow{HeldLock: locks.DescribeLock(l, r.Now), Waiters: waiters}
 	}
-	return nil
+	return rows, nil
 }
 
 // serverOverview responds with the status page data. It covers all tenants, so it is restricted to
 // operators.
-func serverOverview(c *conn, _ wire.EmptyRequest, _ *wire.Writer) error {
+func serverOverview(c *conn, _ wire.EmptyRequest) (wire.TextResponse, error) {
 	if err := c.requireOperator("view all tenants"); err != nil {
-		return err
+		return "", err
 	}
-	return c.deferResponse(&wait{run: func(ctx context.Context, w *wire.Writer) error {
+	return deferResponse(c, &wait{}, func(ctx context.Context) (wire.TextResponse, error) {
 		text, err := c.s.cfg.Overview(ctx)
-		w.Text(string(text))
-		return err
-	}})
+		return wire.TextResponse(text), err
+	})
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-func lockAcquire(c *conn, req wire.LockAcquireRequest, w *wire.Writer) error {
+func lockAcquire(c *conn, req wire.LockAcquireRequest) (wire.LockAcquireResponse, error) {
 	c.lockRequest.WorkerScoped = req.Worker
 	cmd := &command.LockAcquire{
 		Header: c.header(req.Bucket, req.Name),
@@ -17,18 +17,15 @@ func lockAcquire(c *conn, req wire.LockAcquireRequest, w *wire.Writer) error {
 		Shared:     req.Shared || req.Slots > 0,
 		MaxHolders: int(req.Slots),
 	}
-	return c.acquireOrWait(cmd, req.WaitMillis, w, func(res acquireResult, w *wire.Writer) error {
+	return acquireOrWait(c, cmd, req.WaitMillis, func(res acquireResult) (wire.LockAcquireResponse, error) {
 		if res.Status == command.Busy {
-			return busyError(&res)
+			return wire.LockAcquireResponse{}, busyError(&res)
 		}
-		w.Map(2)
-		w.Field("fencing_token").Uint(res.cmd.LockGrant().FencingToken)
-		w.Field("waited_ms").Int(res.waited.Milliseconds())
-		return nil
+		return wire.LockAcquireResponse{FencingToken: res.cmd.LockGrant().FencingToken, WaitedMillis: res.waited.Milliseconds()}, nil
 	})
 }
 
-func lockRenew(c *conn, req wire.LockRenewRequest, w *wire.Writer) error {
+func lockRenew(c *conn, req wire.LockRenewRequest) (wire.LockRenewResponse, error) {
 	c.lockRequest.WorkerScoped = req.Worker
 	cmd := &command.LockRenew{
 		Header: c.header(req.Bucket, req.Name), Token: req.Token,
@@ -38,70 +35,67 @@ func lockRenew(c *conn, req wire.LockRenewRequest, w *wire.Writer) error {
 		c.watchPeerExit()
 	}
 	_, err := c.executeChecked(cmd)
-	w.Map(1)
-	w.Field("fencing_token").Uint(cmd.Response.FencingToken)
-	return err
+	return wire.LockRenewResponse{FencingToken: cmd.Response.FencingToken}, err
 }
 
-func lockRelease(c *conn, req wire.LockReleaseRequest, w *wire.Writer) error {
-	return c.respondChanged(&command.LockRelease{Header: c.header(req.Bucket, req.Name), Token: req.Token}, w)
+func lockRelease(c *conn, req wire.LockReleaseRequest) (wire.BoolResponse, error) {
+	return c.respondChanged(&command.LockRelease{Header: c.header(req.Bucket, req.Name), Token: req.Token})
 }
 
 // sessionIsLocked reports whether a token holds the lock of a session.
-func sessionIsLocked(c *conn, req wire.SessionLockRequest, w *wire.Writer) error {
+func sessionIsLocked(c *conn, req wire.SessionLockRequest) (wire.BoolResponse, error) {
 	header, err := c.sessionHeader(req.SessionRef)
 	if err != nil {
-		return err
+		return false, err
 	}
 	cmd := &command.SessionExists{Header: header, Token: req.Token}
 	_, err = c.executeChecked(cmd)
-	w.Bool(cmd.Response.Locked)
-	return err
+	return wire.BoolResponse(cmd.Response.Locked), err
 }
 
-func lockForceRelease(c *conn, req wire.LockRef, w *wire.Writer) error {
+func lockForceRelease(c *conn, req wire.LockRef) (wire.BoolResponse, error) {
 	r, err := c.executeChecked(&command.LockForceRelease{Header: c.header(req.Bucket, req.Name)})
 	if err == nil && r.Applied {
 		// Not a warning: frameworks do this routinely, such as Laravel after a unique job.
 		c.s.net.Log.Info("lock released by force", "lock", locks.TruncateForLog(string(req.Name)),
 			"tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "uid", c.peer.uid)
 	}
-	w.Bool(r.Applied)
-	return err
+	return wire.BoolResponse(r.Applied), err
 }
 
-func lockInfo(c *conn, req wire.LockInfoRequest, w *wire.Writer) error {
+func lockInfo(c *conn, req wire.LockInfoRequest) (wire.Nullable[wire.LockInfoResponse], error) {
 	cmd := &command.LockInspect{Header: c.header(req.Bucket, req.Name), Token: req.Token}
 	r, err := c.executeChecked(cmd)
 	if err != nil || !r.Found {
-		w.Nil()
-		return err
+		return wire.Nullable[wire.LockInfoResponse]{}, err
 	}
 	if err := c.memory.ensure(int64(len(cmd.Response.Lock.Holders)) * rowCost); err != nil {
-		return err
+		return wire.Nullable[wire.LockInfoResponse]{}, err
 	}
-	w.Pairs(wire.Fields(
-		"shared", cmd.Response.Lock.Shared, "owned", cmd.Response.Owned, "waiters", c.s.locker.Waiters(cmd),
-		"holders", describeHolders(cmd.Response.Lock, r.Now),
-	))
-	return nil
+	info := wire.LockInfoResponse{
+		Shared:  cmd.Response.Lock.Shared,
+		Owned:   cmd.Response.Owned,
+		Waiters: c.s.locker.Waiters(cmd),
+		Holders: describeHolders(cmd.Response.Lock, r.Now),
+	}
+	return wire.Nullable[wire.LockInfoResponse]{Value: info, Present: true}, nil
 }
 
-func lockList(c *conn, req wire.LockListRequest, w *wire.Writer) error {
+func lockList(c *conn, req wire.LockListRequest) (wire.List[wire.LockRow], error) {
 	cmd := &command.ListLocks{Header: c.header(req.Bucket, nil), NamePrefix: req.StartsWith, Limit: clampLimit(req.Limit)}
 	r, err := c.listLocks(cmd, cmd.Limit)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	w.List(len(cmd.Response.Locks))
-	for _, l := range cmd.Response.Locks {
-		w.Pairs(wire.Fields("name", l.Name, "shared", l.Shared, "holders", describeHolders(l, r.Now)))
+	rows := make(wire.List[wire.LockRow], len(cmd.Response.Locks))
+	for i, l := range cmd.Response.Locks {
+		rows[i] = wire.LockRow{Name: l.Name, Shared: l.Shared, Holders: describeHolders(l, r.Now)}
 	}
-	return nil
+	return rows, nil
 }
 
-func describeHolders(l command.LockInfo, now int64) []wire.Pairs {
-	list := make([]wire.Pairs, 0, len(l.Holders))
+func describeHolders(l command.LockInfo, now int64) []wire.Holder {
+	list := make([]wire.Holder, 0, len(l.Holders))
 	for i := range l.Holders {
 		list = append(list, locks.DescribeHolder(&l.Holders[i], now))
 	}

@@ -12,6 +12,9 @@ func TestHandlers_CoverEveryMethod(t *testing.T) {
 		if got := handlers[m].requestType; got != m.RequestType() {
 			t.Errorf("the handler of %s takes %v, want %v", m, got, m.RequestType())
 		}
+		if got := handlers[m].responseType; got != m.ResponseType() {
+			t.Errorf("the handler of %s returns %v, want %v", m, got, m.ResponseType())
+		}
 	}
 }
 

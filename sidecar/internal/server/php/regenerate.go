@@ -40,15 +40,15 @@ type regeneration struct {
 	startsEmpty    bool // the client has cleared its session, so only the label is copied
 }
 
-func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest, _ *wire.Writer) error {
+func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest) (wire.SessionRegenerateResponse, error) {
 	source, err := c.sessionHeader(req.SessionRef)
 	switch {
 	case err != nil:
-		return err
+		return wire.SessionRegenerateResponse{}, err
 	case !wire.IsSessionID(req.NewID) || bytes.Equal(req.NewID, req.ID):
-		return newError(wire.Refused, "invalid_id", "new_id must be a valid session ID that differs from id")
+		return wire.SessionRegenerateResponse{}, newError(wire.Refused, "invalid_id", "new_id must be a valid session ID that differs from id")
 	case req.TTLMillis < 1:
-		return c.invalidRequest("ttl_ms is %d; it must be at least 1", req.TTLMillis)
+		return wire.SessionRegenerateResponse{}, c.invalidRequest("ttl_ms is %d; it must be at least 1", req.TTLMillis)
 	}
 	source.Key = slices.Clone(req.ID)
 	target := source
@@ -71,16 +71,16 @@ func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest, _ *wire.Write
 		clientRevision: uint64(req.Revision),
 		startsEmpty:    req.Empty,
 	}
-	return c.deferResponse(&wait{run: g.run, retainedBytes: 2 * retainedSize(source.Key, token)})
+	return deferResponse(c, &wait{retainedBytes: 2 * retainedSize(source.Key, token)}, g.run)
 }
 
-func (g *regeneration) run(ctx context.Context, w *wire.Writer) error {
+func (g *regeneration) run(ctx context.Context) (wire.SessionRegenerateResponse, error) {
 	opened, err := g.execute(ctx, g.open)
 	if err != nil {
-		return err
+		return wire.SessionRegenerateResponse{}, err
 	}
 	if g.open.Response.Ended {
-		return rejectionError(&command.Result{Reason: command.Destroyed})
+		return wire.SessionRegenerateResponse{}, rejectionError(&command.Result{Reason: command.Destroyed})
 	}
 	g.write.FencingToken = g.open.Response.FencingToken
 	revision, err := g.copyAndReplace(ctx, g.open.Response.Revision)
@@ -89,12 +89,9 @@ func (g *regeneration) run(ctx context.Context, w *wire.Writer) error {
 		if !opened.Found && !errors.Is(err, command.ErrOutcomeUnknown) {
 			g.discardCopy(context.WithoutCancel(ctx))
 		}
-		return err
+		return wire.SessionRegenerateResponse{}, err
 	}
-	w.Map(2)
-	w.Field("fencing_token").Uint(g.open.Response.FencingToken)
-	w.Field("revision").Uint(revision)
-	return nil
+	return wire.SessionRegenerateResponse{FencingToken: g.open.Response.FencingToken, Revision: revision}, nil
 }
 
 // copyAndReplace returns the revision for the client's next commit. revision is the new ID's

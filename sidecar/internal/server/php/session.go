@@ -17,14 +17,14 @@ func (c *conn) sessionHeader(session wire.SessionRef) (command.Header, error) {
 	return header, nil
 }
 
-func sessionOpen(c *conn, req wire.SessionOpenRequest, w *wire.Writer) error {
+func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse, error) {
 	header, err := c.sessionHeader(req.SessionRef)
 	if err != nil {
-		return err
+		return wire.SessionOpenResponse{}, err
 	}
 	readIfBusy := string(req.Policy) == "unlocked" || string(req.Policy) == "readonly"
 	if !readIfBusy && len(req.Policy) > 0 && string(req.Policy) != "fail" {
-		return c.invalidRequest("policy is %q; it must be fail, unlocked or readonly", req.Policy)
+		return wire.SessionOpenResponse{}, c.invalidRequest("policy is %q; it must be fail, unlocked or readonly", req.Policy)
 	}
 	cmd := &c.reused.open
 	*cmd = command.SessionOpen{
@@ -34,45 +34,34 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest, w *wire.Writer) error {
 	}
 	client := cmd.Client
 	id := string(req.ID)
-	return c.acquireOrWait(cmd, req.WaitMillis, w, func(res acquireResult, w *wire.Writer) error {
+	return acquireOrWait(c, cmd, req.WaitMillis, func(res acquireResult) (wire.SessionOpenResponse, error) {
 		if res.Status == command.Busy {
 			c.logBusy(id, client, res)
 			if !readIfBusy {
-				return busyError(&res)
+				return wire.SessionOpenResponse{}, busyError(&res)
 			}
 		}
-		writeOpenResponse(w, &res)
-		return nil
+		return openResponse(&res), nil
 	})
 }
 
-func writeOpenResponse(w *wire.Writer, res *acquireResult) {
+func openResponse(res *acquireResult) wire.SessionOpenResponse {
 	opened := command.ResponseOf[command.SessionOpenResponse](res.cmd)
-	fields := 6
-	for _, present := range [...]bool{opened.Holder != nil, opened.Label != "", opened.Ended, opened.Replaced} {
-		if present {
-			fields++
-		}
-	}
-	w.Map(fields)
-	writeValue(w.Field("data"), &command.ValueResponse{Value: opened.Value})
-	w.Field("found").Bool(res.Found)
-	w.Field("fencing_token").Uint(opened.FencingToken)
-	w.Field("locked").Bool(opened.Locked)
-	w.Field("waited_ms").Int(res.waited.Milliseconds())
-	w.Field("revision").Uint(opened.Revision)
-	if opened.Ended {
-		w.Field("ended").Bool(true)
-	}
-	if opened.Replaced {
-		w.Field("replaced").Bool(true)
-	}
-	if opened.Label != "" {
-		w.Field("label").Text(opened.Label)
+	resp := wire.SessionOpenResponse{
+		Data:         opened.Value,
+		Found:        res.Found,
+		FencingToken: opened.FencingToken,
+		Locked:       opened.Locked,
+		WaitedMillis: res.waited.Milliseconds(),
+		Revision:     opened.Revision,
+		Ended:        opened.Ended,
+		Replaced:     opened.Replaced,
+		Label:        opened.Label,
 	}
 	if opened.Holder != nil {
-		w.Field("holder").Pairs(locks.DescribeHolder(opened.Holder, res.Now))
+		resp.Holder = new(locks.DescribeHolder(opened.Holder, res.Now))
 	}
+	return resp
 }
 
 // logBusy logs a failed session lock acquisition, identifying both the waiter and the holder.
@@ -87,26 +76,25 @@ func (c *conn) logBusy(id string, client *command.ClientInfo, res acquireResult)
 	c.s.net.Log.Warn("failed to acquire session lock", attrs...)
 }
 
-func sessionRelease(c *conn, req wire.SessionLockRequest, w *wire.Writer) error {
-	return c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.SessionRef, w)
+func sessionRelease(c *conn, req wire.SessionLockRequest) (wire.BoolResponse, error) {
+	return c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.SessionRef)
 }
 
-func sessionDestroy(c *conn, req wire.SessionDestroyRequest, w *wire.Writer) error {
-	return c.runSessionOp(&command.SessionDestroy{Token: req.Token}, req.SessionRef, w)
+func sessionDestroy(c *conn, req wire.SessionDestroyRequest) (wire.BoolResponse, error) {
+	return c.runSessionOp(&command.SessionDestroy{Token: req.Token}, req.SessionRef)
 }
 
-func sessionExists(c *conn, req wire.SessionRef, w *wire.Writer) error {
-	return c.runSessionOp(&command.SessionExists{}, req, w)
+func sessionExists(c *conn, req wire.SessionRef) (wire.BoolResponse, error) {
+	return c.runSessionOp(&command.SessionExists{}, req)
 }
 
 // runSessionOp executes cmd and responds with whether it found or changed the session.
-func (c *conn) runSessionOp(cmd command.Command, session wire.SessionRef, w *wire.Writer) error {
+func (c *conn) runSessionOp(cmd command.Command, session wire.SessionRef) (wire.BoolResponse, error) {
 	header, err := c.sessionHeader(session)
 	if err != nil {
-		return err
+		return false, err
 	}
 	*cmd.Head() = header
 	r, err := c.executeChecked(cmd)
-	w.Bool(r.Applied || r.Found)
-	return err
+	return wire.BoolResponse(r.Applied || r.Found), err
 }

@@ -24,28 +24,28 @@ func (c *conn) sessionFilter(req wire.SessionFilter) (command.SessionFilter, err
 	return filter, nil
 }
 
-func serverSessions(c *conn, req wire.ServerSessionsRequest, w *wire.Writer) error {
+func serverSessions(c *conn, req wire.ServerSessionsRequest) (wire.List[wire.SessionRow], error) {
 	filter, err := c.sessionFilter(req.SessionFilter)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	cmd := &command.ListSessions{Header: c.header(nil, req.ID), SessionFilter: filter, Limit: clampLimit(req.Limit)}
 	r, err := c.executeListing(cmd, cmd.Limit)
-	w.List(len(cmd.Response.Sessions))
-	for _, s := range cmd.Response.Sessions {
-		w.Pairs(locks.DescribeSession(s, r.Now))
+	rows := make(wire.List[wire.SessionRow], len(cmd.Response.Sessions))
+	for i, s := range cmd.Response.Sessions {
+		rows[i] = locks.DescribeSession(s, r.Now)
 	}
-	return err
+	return rows, err
 }
 
 // sessionEnd destroys the selected sessions. Running requests can no longer save them.
-func sessionEnd(c *conn, req wire.SessionEndRequest, w *wire.Writer) error {
+func sessionEnd(c *conn, req wire.SessionEndRequest) (wire.IntResponse, error) {
 	if filtered := req.ID != nil || req.Handle != nil || req.Label != nil; filtered == req.All {
-		return c.invalidRequest("pass either all, or at least one of id, handle and label")
+		return 0, c.invalidRequest("pass either all, or at least one of id, handle and label")
 	}
 	filter, err := c.sessionFilter(req.SessionFilter)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	filter.ExceptID = req.ExceptID
 	cmd := &command.EndSessions{Header: c.header(nil, req.ID), SessionFilter: filter}
@@ -62,8 +62,7 @@ func sessionEnd(c *conn, req wire.SessionEndRequest, w *wire.Writer) error {
 	if ended > 0 {
 		c.s.net.Log.Info("sessions ended", "count", ended, "tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "uid", c.peer.uid)
 	}
-	w.Int(ended)
-	return err
+	return wire.IntResponse(ended), err
 }
 
 // endShardByShard bounds the number of records that wait for the disk or a quorum at a time.
@@ -80,17 +79,16 @@ func (c *conn) endShardByShard(cmd *command.EndSessions) (ended int64, err error
 	return ended, nil
 }
 
-func sessionForceRelease(c *conn, req wire.SessionForceReleaseRequest, w *wire.Writer) error {
+func sessionForceRelease(c *conn, req wire.SessionForceReleaseRequest) (wire.BoolResponse, error) {
 	if (req.ID == nil) == (req.Handle == nil) {
-		return c.invalidRequest("pass either id or handle")
+		return false, c.invalidRequest("pass either id or handle")
 	}
 	released, err := c.forceReleaseSession(req)
 	if released {
 		c.s.net.Log.Warn("lock released by force", "lock", cmp.Or(command.Handle(req.Handle), command.HandleOf(req.ID)),
 			"tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "uid", c.peer.uid)
 	}
-	w.Bool(released)
-	return err
+	return wire.BoolResponse(released), err
 }
 
 func (c *conn) forceReleaseSession(req wire.SessionForceReleaseRequest) (released bool, err error) {

@@ -32,12 +32,11 @@ type waitSet struct {
 	active []*wait // guarded by mu
 }
 
-// wait is a request with a deferred response. run blocks and then writes the result. It must not
-// reference the request frame, whose buffer is reused.
+// wait is a request with a deferred response.
 type wait struct {
-	run           func(context.Context, *wire.Writer) error
-	quota         *tenant.Quota // optional; one unit is released when the wait finishes
-	retainedBytes int64         // charged to the input buffer quota
+	run           func(context.Context, *wire.Writer) error // set by deferResponse
+	quota         *tenant.Quota                             // optional; one unit is released when the wait finishes
+	retainedBytes int64                                     // charged to the input buffer quota
 
 	beforeRun func() // optional; called by the connection's goroutine once the wait is admitted
 	afterSend func() // optional; may be set by run
@@ -59,17 +58,29 @@ func (w *wait) releaseQuotas(t *tenant.Tenant) {
 	t.InputBuffer.Release(w.retainedBytes)
 }
 
-// deferResponse hands the current request over to w. Anything the handler has written is discarded.
-func (c *conn) deferResponse(w *wait) error {
-	if err := c.waits.reserve(w); err != nil {
+// deferResponse hands the current request over to w, and sends the result of run as its response.
+// run may block. It must not reference the request frame, whose buffer is reused. The returned
+// response is a placeholder for the handler to return.
+//
+//nolint:unparam // the placeholder ties the type of run to the response type of the handler
+func deferResponse[R wire.Response](c *conn, w *wait, run func(context.Context) (R, error)) (R, error) {
+	var placeholder R
+	w.run = func(ctx context.Context, out *wire.Writer) error {
+		resp, err := run(ctx)
+		if err == nil {
+			resp.Encode(out)
+		}
 		return err
+	}
+	if err := c.waits.reserve(w); err != nil {
+		return placeholder, err
 	}
 	if w.beforeRun != nil {
 		w.beforeRun()
 	}
 	c.responseDeferred = true
 	c.waits.start(&c.req, w)
-	return nil
+	return placeholder, nil
 }
 
 // start runs w in a new goroutine and sends its response.

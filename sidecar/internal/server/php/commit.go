@@ -16,27 +16,23 @@ var conflictPolicies = map[string]command.ConflictPolicy{
 	"merge":     command.ConflictMerge,
 }
 
-func sessionCommit(c *conn, req wire.SessionCommitRequest, w *wire.Writer) error {
+func sessionCommit(c *conn, req wire.SessionCommitRequest) (wire.SessionCommitResponse, error) {
 	cmd, err := c.commitCommand(req)
 	if err != nil {
-		return err
+		return wire.SessionCommitResponse{}, err
 	}
 	r, err := c.execute(cmd)
 	switch {
 	case err != nil:
-		return err
+		return wire.SessionCommitResponse{}, err
 	case r.Reason == command.TooLong:
-		return wire.TooLargeError("the merged session", int(r.RequiredBytes), cmd.Merge.MaxBytes)
+		return wire.SessionCommitResponse{}, wire.TooLargeError("the merged session", int(r.RequiredBytes), cmd.Merge.MaxBytes)
 	case r.Status == command.Refused:
 		c.reportRejectedCommit(cmd, r.Reason)
-		return rejectionError(&r)
+		return wire.SessionCommitResponse{}, rejectionError(&r)
 	}
 	c.reportConcurrentCommit(cmd)
-	w.Map(3)
-	w.Field("stored").Bool(r.Applied)
-	w.Field("released").Bool(cmd.Response.Released)
-	w.Field("revision").Uint(cmd.Response.Revision)
-	return nil
+	return wire.SessionCommitResponse{Stored: r.Applied, Released: cmd.Response.Released, Revision: cmd.Response.Revision}, nil
 }
 
 func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCommit, error) {
@@ -54,17 +50,17 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 	}
 	cmd := &c.reused.commit
 	*cmd = command.SessionCommit{
-		Header:          header,
-		Guard:           command.Guard{Token: req.Token, FencingToken: uint64(req.FencingToken), Revision: uint64(req.Revision)},
-		Value:           req.Data,
-		Label:           req.Label,
-		TTLMillis:       req.TTLMillis,
-		FirstTTLMillis:  c.s.cfg.InitialLifetime.Milliseconds(),
-		Touch:           req.Touch,
-		Release:         req.Release,
-		OnConflict:      policy,
-		CreateIfMissing: req.Touch && req.Data != nil,
-		Mergeable:       policy == command.ConflictMerge && len(req.Token) == 0,
+		Header:           header,
+		Guard:            command.Guard{Token: req.Token, FencingToken: uint64(req.FencingToken), Revision: uint64(req.Revision)},
+		Value:            req.Data,
+		Label:            req.Label,
+		TTLMillis:        req.TTLMillis,
+		InitialTTLMillis: c.s.cfg.InitialLifetime.Milliseconds(),
+		Touch:            req.Touch,
+		Release:          req.Release,
+		OnConflict:       policy,
+		CreateIfMissing:  req.Touch && req.Data != nil,
+		Mergeable:        policy == command.ConflictMerge && len(req.Token) == 0,
 	}
 	if req.MergeBase != nil {
 		cmd.Merge = &command.MergeInput{

@@ -14,10 +14,14 @@ func newCluster() *cobra.Command {
 		Short: "Manage cluster membership and secrets",
 		Long: `Manage cluster membership and secrets. Subcommands that contact the daemon must
 be run as root or as the daemon's user.`,
-		Example: "  coatcheck cluster secret\n  coatcheck cluster leave",
+		Example: "  coatcheck cluster secret\n  coatcheck cluster bootstrap web1 web2 web3",
 		RunE:    showHelp,
 	}
-	cmd.AddCommand(newClusterSecret(), newRotateSecret(), newClusterReload(), newClusterJoin(), newClusterLeave(), newClusterForget())
+	cmd.AddCommand(
+		newClusterSecret(), newRotateSecret(), newClusterReload(),
+		newClusterBootstrap(), newClusterAdd(), newClusterReplace(), newClusterRemove(), newClusterSetReplicas(),
+		newClusterSafeToStop(), newClusterVerify(), newClusterAcceptDataLoss(),
+	)
 	return cmd
 }
 

@@ -49,7 +49,7 @@ type App struct {
 	locker        *locks.Locker
 	lockMetrics   *locks.Metrics
 	history       history
-	journal       *journal.Journal          // nil without a data directory
+	journal       *journal.Journal          // nil without a data directory, and on an agent
 	livenessFiles map[string]*liveness.File // by tenant; empty without a data directory
 	tenants       *tenant.Set
 	users         redis.Users
@@ -103,8 +103,7 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 		a.startRESP,
 		a.startGate,
 		a.rejectUnusedListeners,
-		a.startClusterEngine,
-		a.notifyWhenReady,
+		a.startClusterNode,
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -113,13 +112,15 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 		}
 	}
 	a.serving.Store(true)
+	a.announceStarted()
 	return a, nil
 }
 
-// announceReady logs that the daemon is ready and sends state to systemd.
-func (a *App) announceReady(state string) {
+// announceStarted logs that the daemon accepts clients, and tells systemd. A cluster node does not
+// wait until it is ready, because the other nodes and the bootstrap may come later.
+func (a *App) announceStarted() {
 	a.log.Info("ready", "version", a.version, "socket", a.cfg.Socket, "resp", a.cfg.RESP.String(), "admin", a.cfg.Admin.String(), "gate", a.cfg.Gate.Address.String())
-	a.notify(state)
+	a.notify(daemon.SdNotifyReady)
 }
 
 // Failed returns a channel that receives fatal component errors. The caller should then call Stop.
@@ -189,14 +190,14 @@ func (a *App) startStore() error {
 	a.clock = clock.NewBoot(time.Now())
 	// Registered first so that it closes last: the sockets and the cluster write to the journal.
 	a.onStop("journal", a.closeJournal)
-	if !a.cfg.Cluster.Bind.IsZero() {
+	if a.cfg.Cluster.Enabled() {
 		if err := a.connectPeers(state); err != nil {
 			return err
 		}
 		a.onStop("cluster", a.disconnectPeers)
 	}
 	var persister journal.Persister
-	if a.cfg.Data != "" {
+	if a.cfg.Data != "" && !a.cfg.Cluster.IsAgent() {
 		if err := a.createJournal(state); err != nil {
 			return err
 		}
@@ -210,7 +211,7 @@ func (a *App) startStore() error {
 		Log: a.log, Metrics: a.lockMetrics,
 	}
 	if a.node != nil {
-		a.executor = a.node.executor
+		a.executor = a.node.Executor
 		lockConfig.PollInterval = waiterPollInterval
 	}
 	a.locker = locks.New(replayGuard{a.executor, &a.loaded}, lockConfig)
@@ -232,6 +233,9 @@ func (a *App) isHolderAlive(tenant string, h *command.Holder) (alive, known bool
 func (a *App) openLivenessFile(tenant string) (*liveness.File, error) {
 	if a.cfg.Data == "" {
 		return nil, nil
+	}
+	if err := journal.MakeDir(a.cfg.Data); err != nil { // an agent has no journal that creates it
+		return nil, fmt.Errorf("data directory %s: %w", a.cfg.Data, err)
 	}
 	f, err := liveness.Open(filepath.Join(a.cfg.Data, "liveness-"+tenant))
 	if err != nil {
@@ -265,7 +269,7 @@ func (a *App) createJournal(state *store.Store) error {
 		if !cfg.PersistValues {
 			return errors.New("journal.values = false is not supported in a cluster: remove the setting")
 		}
-		cfg.Cluster = a.node.engine
+		cfg.Cluster = a.node.Engine()
 	}
 	a.journal = journal.New(cfg, state)
 	return nil
@@ -345,12 +349,19 @@ func (a *App) runHousekeeping(ctx context.Context) {
 			if a.journal != nil {
 				a.journal.Tick()
 			}
-			if _, err := command.SweepAll(ctx, a.executor, sweepLimit); err != nil {
-				a.log.Warn("failed to remove expired entries; will retry", "error", err)
-			}
+			a.sweepExpired(ctx)
 			a.recordSample(time.Now())
 			pingWatchdog() // last, so that a hang above trips the watchdog
 		}
+	}
+}
+
+func (a *App) sweepExpired(ctx context.Context) {
+	if a.cfg.Cluster.IsAgent() {
+		return
+	}
+	if _, err := command.SweepAll(ctx, a.executor, sweepLimit); err != nil {
+		a.log.Warn("failed to remove expired entries; will retry", "error", err)
 	}
 }
 
@@ -427,12 +438,23 @@ func (a *App) ready() error {
 		err = a.journal.Ready()
 	}
 	if err == nil && a.node != nil {
-		err = a.node.engine.Ready()
+		err = a.node.CheckReady()
 	}
 	if err == nil {
 		err = a.checkSessionCapacity("")
 	}
 	return err
+}
+
+// checkSafeToStop returns nil unless other nodes depend on this one for a quorum.
+func (a *App) checkSafeToStop() error {
+	switch {
+	case a.node == nil:
+		return nil
+	case !a.serving.Load():
+		return php.ErrStarting
+	}
+	return a.node.CheckSafeToStop()
 }
 
 // errMemoryFull is returned when new sessions are rejected because of memory.limit.

@@ -2,17 +2,16 @@ package app
 
 import (
 	"context"
+	crand "crypto/rand"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/daemon"
-
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
@@ -21,21 +20,14 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// clusterNode holds the components that make this daemon a cluster member.
+// clusterNode holds the components that make this daemon a server or an agent.
 type clusterNode struct {
-	id       string // cluster ID
-	peers    *transport.Cluster
-	engine   *cluster.Engine
-	executor *cluster.Executor
-	marker   *shutdownMarker // nil without a data directory
+	*cluster.Node
 
-	stopTicker func() // nil until the engine has started
-
-	membershipChange chan struct{} // semaphore that allows one Join or Leave at a time
-	leaving          atomic.Bool   // set by Leave
-
-	mu       sync.Mutex
-	stopping bool // prevents rejoining during shutdown; guarded by mu
+	cfg    config.Cluster
+	peers  *transport.Cluster
+	marker *shutdownMarker // nil on an agent
+	stop   func()          // nil until the node has started
 }
 
 // clusterDir is the subdirectory of the data directory that holds cluster state.
@@ -49,35 +41,23 @@ const waiterPollInterval = time.Second
 // be shorter than the forwarding node's 2 s request timeout.
 const responseMemoryTimeout = time.Second
 
-// startTimeoutExtension is requested from systemd repeatedly while waiting for the cluster.
-const startTimeoutExtension = 30 * time.Second
-
-// connectPeers starts the cluster transport and creates the engine. The node neither votes nor
-// serves requests until startClusterEngine.
+// connectPeers starts the cluster transport and creates the node, which neither votes nor serves
+// requests until startClusterNode.
 func (a *App) connectPeers(state *store.Store) error {
 	cfg := a.cfg.Cluster
-	dir := ""
-	n := &clusterNode{id: cfg.ClusterID, membershipChange: make(chan struct{}, 1)}
-	var unclean bool
-	if a.cfg.Data != "" {
-		if err := journal.MakeDir(a.cfg.Data); err != nil {
-			return fmt.Errorf("data directory: %w", err)
-		}
+	n := &clusterNode{cfg: cfg}
+	var dir string
+	var server *replica.Config
+	var err error
+	if cfg.IsServer() {
 		dir = filepath.Join(a.cfg.Data, clusterDir)
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("create cluster directory: %w", err)
-		}
 		n.marker = &shutdownMarker{path: filepath.Join(dir, "run"), bootID: readBootID()}
-		if a.cfg.Journal.Fsync != "always" {
-			var err error
-			if unclean, err = n.marker.markStarted(); err != nil {
-				return err
-			}
+		if server, err = a.prepareServer(dir, n.marker, state); err != nil {
+			return err
 		}
 	}
-	var err error
 	n.peers, err = transport.Start(transport.Config{
-		ID: cfg.ClusterID, Name: cfg.Name, Dir: dir,
+		ID: cfg.ClusterID, Name: cfg.Name, Dir: dir, Agent: cfg.IsAgent(), Servers: cfg.Servers,
 		Bind: cfg.Bind.Address, Advertise: cfg.Advertise.Address,
 		PeerBind: cfg.PeerBind.Address, PeerAdvertise: cfg.PeerAdvertise.Address, Join: cfg.Join,
 		SecretFile: cfg.SecretFile, TLSCert: cfg.TLSCert, TLSKey: cfg.TLSKey, TLSCA: cfg.TLSCA,
@@ -86,32 +66,37 @@ func (a *App) connectPeers(state *store.Store) error {
 	if err != nil {
 		return err
 	}
-	var disk cluster.Disk
-	if a.cfg.Data != "" {
-		disk = clusterDisk{a}
-	}
-	n.engine = cluster.New(cluster.Config{
-		After: func(d time.Duration, f func()) { time.AfterFunc(d, f) },
-		ID:    n.peers.Self().ID, Store: state, Disk: disk, Clock: a.clock.Now, BootstrapExpect: cfg.BootstrapExpect,
-		UncleanShutdown: unclean, Send: n.peers.Send, Nodes: n.addressBook, DropNode: n.peers.Drop,
-		Log: a.log, Metrics: cluster.NewMetrics(a.registry),
-	})
-	n.executor = cluster.NewExecutor(cluster.Routing{
-		Engine: n.engine, Call: n.peers.Call, Reservation: a.newResponseReservation,
+	n.Node = cluster.NewNode(n.peers, server, cluster.Host{
+		Reservation: a.newResponseReservation, Metrics: a.registry,
 		Wake: func(keyspace command.Keyspace, session bool, key string) {
 			a.locker.Wake(keyspace, session, key)
 		},
-	})
+	}, a.log)
 	a.node = n
 	return nil
 }
 
-// addressBook returns the peers known to the transport.
-func (n *clusterNode) addressBook() (all []cluster.Node) {
-	for _, peer := range n.peers.Members() {
-		all = append(all, cluster.Node{ID: peer.ID, Connected: peer.Connected, Replaced: peer.Replaced})
+// prepareServer creates a server's directories, records the start in its shutdown marker, and
+// returns the configuration of its replica engine.
+func (a *App) prepareServer(dir string, marker *shutdownMarker, state *store.Store) (*replica.Config, error) {
+	if err := journal.MakeDir(a.cfg.Data); err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
 	}
-	return all
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("create cluster directory: %w", err)
+	}
+	var seed [32]byte
+	crand.Read(seed[:])
+	server := &replica.Config{
+		Zone: a.cfg.Cluster.Zone, Replicas: a.cfg.Cluster.Replicas, VerifyInterval: a.cfg.Cluster.VerifyInterval,
+		Store: state, Disk: clusterDisk{a}, Clock: a.clock.Now, Random: rand.NewChaCha8(seed),
+		Log: a.log, Metrics: a.registry,
+	}
+	var err error
+	if a.cfg.Journal.Fsync != "always" {
+		server.UncleanShutdown, err = marker.markStarted()
+	}
+	return server, err
 }
 
 // newResponseReservation returns the memory reservation for responding to a forwarded request.
@@ -126,21 +111,13 @@ func (a *App) newResponseReservation(name string) tenant.Reservation {
 	return t.NewReservation(responseMemoryTimeout)
 }
 
-// Serve implements transport.Handler.
-func (n *clusterNode) Serve(ctx context.Context, from uint64, request []byte, reply func([]byte, error)) {
-	n.executor.Serve(ctx, from, request, reply)
-}
-
-// Receive implements transport.Handler.
-func (n *clusterNode) Receive(from uint64, packet []byte) { n.engine.Receive(from, packet) }
-
-// clusterDisk stores the records of the cluster engine in the journal.
+// clusterDisk stores the records of the replica engine in the journal.
 type clusterDisk struct{ a *App }
 
-// Append implements cluster.Disk.
+// Append implements replica.Disk.
 func (d clusterDisk) Append(record []byte) { d.a.journal.Append(record) }
 
-// Flush implements cluster.Disk.
+// Flush implements replica.Disk.
 func (d clusterDisk) Flush(then func()) bool { return d.a.journal.Flush(then) }
 
 // maxPeerFrame returns the frame size limit between nodes: the largest client message plus room for
@@ -150,100 +127,69 @@ func (a *App) maxPeerFrame() int {
 	return int(max(a.cfg.Limits.MaxFrame, a.cfg.Redis.MaxCommand, a.cfg.Redis.MaxReply)) + envelopeBytes
 }
 
-// startClusterEngine must run after journal replay. It comes late in Start so that Stop transfers
+// startClusterNode must run after journal replay. It comes late in Start so that Stop transfers
 // leadership while this node is still serving clients.
-func (a *App) startClusterEngine() error {
+func (a *App) startClusterNode() error {
 	n := a.node
 	if n == nil {
 		return nil
 	}
-	n.engine.Start()
-	n.peers.Handle(n)
-	n.stopTicker = startBackground(a.runTicker)
-	a.onStop("leadership", func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
-		defer cancel()
-		n.mu.Lock()
-		n.stopping = true
-		n.mu.Unlock()
-		return n.engine.Drain(ctx)
-	})
+	stopNode := n.Start()
+	stopMonitor := startBackground(a.monitorCluster)
+	n.stop = func() {
+		stopMonitor()
+		stopNode()
+	}
+	if n.Engine() != nil {
+		a.onStop("leadership", func() error {
+			ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+			defer cancel()
+			return n.Engine().Drain(ctx)
+		})
+	}
 	return nil
 }
 
-// runTicker drives the engine until ctx is canceled.
-func (a *App) runTicker(ctx context.Context) {
+const clusterMonitorInterval = time.Second
+
+// monitorCluster reports changes of the node's readiness to the log and to systemd, and records a
+// server's recovery from an unclean shutdown.
+func (a *App) monitorCluster(ctx context.Context) {
 	n := a.node
-	tick := time.NewTicker(cluster.Tick)
+	tick := time.NewTicker(clusterMonitorInterval)
 	defer tick.Stop()
+	reported := ""
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			n.engine.Tick()
-			if n.marker != nil && n.marker.isUnclean() && !n.engine.HasUncleanReplicas() {
-				if err := n.marker.markRecovered(); err != nil {
-					a.log.Warn("failed to record recovery from an unclean shutdown", "error", err)
-				}
+		}
+		status := "ready"
+		if err := n.CheckReady(); err != nil {
+			status = "not ready: " + err.Error()
+		}
+		if status != reported {
+			reported = status
+			a.log.Info("cluster readiness changed", "status", status)
+			a.notify("STATUS=" + status)
+		}
+		if n.marker != nil && n.marker.isUnclean() && !n.Engine().HasSuspectLogs() {
+			if err := n.marker.markRecovered(); err != nil {
+				a.log.Warn("failed to record recovery from an unclean shutdown", "error", err)
 			}
 		}
 	}
 }
 
-// notifyWhenReady signals readiness to systemd. A standalone daemon is ready immediately; a cluster
-// node is ready once it can reach every group's leader and its replicas have caught up. Start must
-// not block on that, because the other nodes may not be running yet.
-func (a *App) notifyWhenReady() error {
-	if a.node == nil {
-		a.announceReady(daemon.SdNotifyReady)
-		return nil
-	}
-	stop := startBackground(func(ctx context.Context) {
-		if a.awaitClusterReady(ctx) == nil {
-			a.announceReady(daemon.SdNotifyReady + "\nSTATUS=serving")
-		}
-	})
-	a.onStop("readiness notifier", func() error {
-		stop()
-		return nil
-	})
-	return nil
-}
-
-// awaitClusterReady blocks until the node is ready or ctx is canceled, extending systemd's start
-// timeout meanwhile.
-func (a *App) awaitClusterReady(ctx context.Context) error {
-	ticker := time.NewTicker(cluster.Tick)
-	defer ticker.Stop()
-	for ticks := 0; ; ticks++ {
-		err := a.node.engine.Ready()
-		if err == nil {
-			return nil
-		}
-		if ticks%10 == 1 {
-			a.notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=waiting for the cluster: %v",
-				startTimeoutExtension.Microseconds(), err))
-		}
-		if ticks == 10 {
-			a.log.Info("waiting for the cluster", "error", err)
-		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-// disconnectPeers drains and closes the transport. A node that holds replicas remains a member.
+// disconnectPeers drains and closes the transport. A server remains a member.
 func (a *App) disconnectPeers() error {
 	n := a.node
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	n.peers.Drain(ctx)
-	if n.stopTicker != nil {
-		n.stopTicker()
+	if n.stop != nil {
+		n.stop()
 	}
 	return n.peers.Close()
 }

@@ -1,18 +1,21 @@
 package app
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// leaveTimeout bounds how long Leave waits for replicas to move to other nodes.
-const leaveTimeout = time.Minute
+// verifyTimeout bounds a comparison of all replicas.
+const verifyTimeout = time.Minute
 
 var _ php.Cluster = (*clusterNode)(nil)
 
@@ -44,107 +47,112 @@ func (a *App) Reload() {
 	}
 }
 
-// forEachMember calls fn with the transport's and the engine's view of each member.
-func (n *clusterNode) forEachMember(fn func(m transport.Member, status cluster.NodeStatus)) {
-	peersByID := make(map[uint64]transport.Member)
-	for _, m := range n.peers.Members() {
-		peersByID[m.ID] = m
-	}
-	for _, status := range n.engine.Status().Nodes {
-		m, known := peersByID[status.ID]
-		if !known { // never connected to this node
-			m.ID = status.ID
-			m.Node = fmt.Sprintf("%016x", status.ID)
-			m.Name = m.Node
-		}
-		fn(m, status)
-	}
+func (n *clusterNode) isSelf(server string) bool {
+	return n.cfg.IsServer() && server == n.peers.Self().Name
 }
 
 // Members implements php.Cluster.
-func (n *clusterNode) Members(context.Context) (wire.Pairs, error) {
+func (n *clusterNode) Members(ctx context.Context) (wire.Pairs, error) {
+	status, err := n.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var rows []wire.Pairs
-	n.forEachMember(func(m transport.Member, status cluster.NodeStatus) {
+	for _, s := range status.Servers {
 		var lastContact any // nil if there has been no contact
-		if status.SinceContact >= 0 {
-			lastContact = status.SinceContact.Milliseconds()
+		if s.SinceContact >= 0 {
+			lastContact = s.SinceContact.Milliseconds()
 		}
 		rows = append(rows, wire.Pairs{
-			{Key: "id", Value: m.Node},
-			{Key: "name", Value: m.Name},
-			{Key: "address", Value: m.Addr},
-			{Key: "alive", Value: m.Alive},
-			{Key: "eligible", Value: !status.Ineligible},
+			{Key: "name", Value: s.Name},
+			{Key: "zone", Value: s.Zone},
+			{Key: "address", Value: status.Addresses[s.Name]},
+			{Key: "state", Value: string(s.State)},
+			{Key: "alive", Value: s.Alive},
+			{Key: "eligible", Value: !s.Ineligible},
+			{Key: "suspect_log", Value: s.SuspectLog},
 			{Key: "last_contact_ms", Value: lastContact},
-			{Key: "leader_groups", Value: status.Leaders},
-			{Key: "voter_groups", Value: status.Voters},
-			{Key: "lagging_groups", Value: status.Lagging},
+			{Key: "leader_groups", Value: s.Leaders},
+			{Key: "voter_groups", Value: s.Voters},
+			{Key: "lagging_groups", Value: s.Lagging},
 		})
-	})
-	return append(wire.Pairs{
-		{Key: "cluster", Value: n.id},
-		{Key: "node", Value: n.peers.Self().Node},
-		{Key: "leaving", Value: n.leaving.Load()},
-		{Key: "members", Value: rows},
-	}, n.readiness()...), nil
-}
-
-// readiness returns the status fields that describe this node's cluster readiness.
-func (n *clusterNode) readiness() wire.Pairs {
-	reason := ""
-	if err := n.engine.Ready(); err != nil {
-		reason = err.Error()
 	}
-	return wire.Pairs{
-		{Key: "ready", Value: reason == ""},
-		{Key: "not_ready_reason", Value: reason},
-		{Key: "groups", Value: cluster.Groups},
-		{Key: "leaderless", Value: n.engine.Status().Leaderless},
-	}
+	return append(n.summary(), wire.Pairs{
+		{Key: "uuid", Value: status.UUID},
+		{Key: "version", Value: int64(status.Version)},
+		{Key: "replicas", Value: status.Replicas},
+		{Key: "under_replicated", Value: status.UnderReplicated},
+		{Key: "rebalancing", Value: status.Rebalancing},
+		{Key: "agents", Value: len(status.Agents)},
+		{Key: "servers", Value: rows},
+	}...), nil
 }
 
-// countMembers returns the total and live member counts, and the local node's status.
-func (n *clusterNode) countMembers() (members, alive int, local cluster.NodeStatus) {
-	self := n.peers.Self().ID
-	n.forEachMember(func(m transport.Member, status cluster.NodeStatus) {
-		members++
-		if m.Alive {
-			alive++
-		}
-		if m.ID == self {
-			local = status
-		}
-	})
-	return members, alive, local
-}
-
-// summary returns the cluster's part of server.status.
+// summary describes the local node without contacting any other.
 func (n *clusterNode) summary() wire.Pairs {
-	self := n.peers.Self()
-	members, alive, local := n.countMembers()
-	return append(wire.Pairs{
-		{Key: "id", Value: n.id},
-		{Key: "node", Value: self.Node},
-		{Key: "name", Value: self.Name},
-		{Key: "members", Value: members},
-		{Key: "alive", Value: alive},
-		{Key: "leader_groups", Value: local.Leaders},
-	}, n.readiness()...)
+	notReady := errorText(n.CheckReady())
+	notSafe := errorText(n.CheckSafeToStop())
+	return wire.Pairs{
+		{Key: "id", Value: n.cfg.ClusterID},
+		{Key: "name", Value: n.peers.Self().Name},
+		{Key: "role", Value: n.cfg.Role},
+		{Key: "ready", Value: notReady == ""},
+		{Key: "not_ready_reason", Value: notReady},
+		{Key: "safe_to_stop", Value: notSafe == ""},
+		{Key: "not_safe_reason", Value: notSafe},
+		{Key: "groups", Value: membership.Groups},
+		{Key: "leaderless", Value: n.Routes().CountUnavailable()},
+	}
 }
 
-// collect emits membership and leadership metrics.
-func (n *clusterNode) collect(emit emitFunc) {
-	members, alive, local := n.countMembers()
-	ready := int64(1)
-	if n.engine.Ready() != nil {
-		ready = 0
+func errorText(err error) string {
+	if err == nil {
+		return ""
 	}
-	emit("coatcheck_cluster_members", "Nodes that hold replicas or are connected.", int64(members))
-	emit("coatcheck_cluster_members_alive", "Members that gossip reports as alive, including this node.", int64(alive))
-	emit("coatcheck_cluster_groups_led", "Raft groups led by this node.", int64(local.Leaders))
-	emit("coatcheck_cluster_replicas_lagging", "Replicas on this node that have not caught up with their leader.", int64(local.Lagging))
-	emit("coatcheck_cluster_groups_leaderless", "Raft groups with no leader reachable from this node.", int64(n.engine.Status().Leaderless))
-	emit("coatcheck_cluster_ready", "Whether this node is a ready cluster member (1) or not (0).", ready)
+	return err.Error()
+}
+
+func boolToGauge(condition bool) int64 {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+// collect emits the cluster metrics that are computed at scrape time.
+func (n *clusterNode) collect(emit emitFunc) {
+	emit("coatcheck_cluster_ready", "Whether this node is ready to serve (1) or not (0).", boolToGauge(n.CheckReady() == nil))
+	emit("coatcheck_cluster_groups_leaderless", "Raft groups with no leader reachable from this node.",
+		int64(n.Routes().CountUnavailable()))
+	emit("coatcheck_cluster_servers_reachable", "Other servers of the cluster that are in contact with this node.",
+		int64(len(n.Routes().Reachable())))
+	if n.Engine() != nil {
+		n.collectServer(emit)
+	}
+}
+
+func (n *clusterNode) collectServer(emit emitFunc) {
+	status := n.Engine().Status()
+	var members, alive int64
+	for _, s := range status.Servers {
+		if s.State == replica.ServerMember {
+			members++
+			alive += boolToGauge(s.Alive)
+		}
+	}
+	local, _ := status.Server(n.peers.Self().Name) // always listed
+	emit("coatcheck_cluster_members", "Servers in the cluster's membership.", members)
+	emit("coatcheck_cluster_members_alive", "Members that are in contact with this server, including itself.", alive)
+	emit("coatcheck_cluster_agents", "Agents connected to this server.", int64(len(n.peers.Agents())))
+	emit("coatcheck_cluster_groups_led", "Raft groups led by this server.", int64(local.Leaders))
+	emit("coatcheck_cluster_groups_under_replicated", "Raft groups with fewer healthy voters than the cluster's number of replicas.",
+		int64(status.UnderReplicated))
+	emit("coatcheck_cluster_groups_rebalancing", "Raft groups whose replicas are being moved.", int64(status.Rebalancing))
+	emit("coatcheck_cluster_replicas_lagging", "Replicas on this server that are not known to have caught up.", int64(local.Lagging))
+	emit("coatcheck_cluster_suspect_log", "Whether this server has replicas that are waiting after a power failure (1) or not (0).",
+		boolToGauge(local.SuspectLog))
+	emit("coatcheck_cluster_safe_to_stop", "Whether every group keeps a quorum without this server (1) or not (0).",
+		boolToGauge(n.CheckSafeToStop() == nil))
 }
 
 // refusedError returns the error for an administrative request that was rejected without effect.
@@ -152,90 +160,59 @@ func refusedError(reason, message string) error {
 	return &wire.Error{Code: wire.Refused, Message: message, Details: wire.Pairs{{Key: "reason", Value: reason}}}
 }
 
-// changeMembership runs fn unless another join or leave is in progress.
-func (n *clusterNode) changeMembership(fn func() error) error {
-	select {
-	case n.membershipChange <- struct{}{}:
-		defer func() { <-n.membershipChange }()
-		return fn()
-	default:
-		return refusedError("busy", "another join or leave is in progress")
+// translateRejection converts a membership.ErrRejected for the client, and passes other errors on.
+func translateRejection(err error) error {
+	if errors.Is(err, membership.ErrRejected) {
+		return refusedError("membership", err.Error())
 	}
+	return err
 }
 
-// Join implements php.Cluster.
-func (n *clusterNode) Join(ctx context.Context, address string) error {
-	return n.changeMembership(func() error {
-		if address != "" {
-			if err := n.peers.Join(ctx, address); err != nil {
-				return &wire.Error{Code: wire.Unavailable, Message: err.Error()}
-			}
-		}
-		n.cancelLeave()
-		return nil
-	})
+// Bootstrap implements php.Cluster.
+func (n *clusterNode) Bootstrap(ctx context.Context, servers []string) error {
+	return translateRejection(n.Node.Bootstrap(ctx, servers))
 }
 
-// Leave implements php.Cluster. Afterwards the node continues to serve its clients by forwarding
-// their requests to the leaders.
-func (n *clusterNode) Leave(ctx context.Context) error {
-	return n.changeMembership(func() error {
-		if !n.hasEligiblePeer() {
-			return refusedError("last_member", "no other node is eligible to take over: see coatcheck members")
-		}
-		n.leaving.Store(true)
-		ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
-		defer cancel()
-		if err := n.engine.Leave(ctx); err != nil {
-			n.cancelLeave()
-			return &wire.Error{Code: wire.Unavailable, Message: "leave failed; this node remains a member: " + err.Error()}
-		}
-		return nil
-	})
+// AddServer implements php.Cluster.
+func (n *clusterNode) AddServer(ctx context.Context, name, replaces string) error {
+	return translateRejection(n.ChangeMembership(ctx, membership.Change{Add: name, Remove: replaces}))
 }
 
-// hasEligiblePeer reports whether an eligible, responsive node can take over this node's replicas.
-func (n *clusterNode) hasEligiblePeer() bool {
-	self := n.peers.Self().ID
-	for _, status := range n.engine.Status().Nodes {
-		if status.ID != self && !status.Ineligible && status.SinceContact >= 0 && status.SinceContact < time.Second {
-			return true
-		}
+// RemoveServer implements php.Cluster.
+func (n *clusterNode) RemoveServer(ctx context.Context, name string) error {
+	if name == "" && n.cfg.IsAgent() {
+		return refusedError("membership", "an agent is not a member; just stop it")
 	}
-	return false
+	name = cmp.Or(name, n.peers.Self().Name)
+	status, err := n.Status(ctx)
+	if err != nil {
+		return err
+	}
+	// Removal is idempotent, so a misspelled name would otherwise succeed.
+	if _, known := status.Server(name); !known {
+		return refusedError("unknown_member", fmt.Sprintf("%s is not a member; see coatcheck members", name))
+	}
+	return translateRejection(n.ChangeMembership(ctx, membership.Change{Remove: name}))
 }
 
-// cancelLeave makes the node eligible for replicas again, unless the daemon is stopping.
-func (n *clusterNode) cancelLeave() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if !n.stopping {
-		n.engine.Resume()
-		n.leaving.Store(false)
-	}
+// SetReplicas implements php.Cluster.
+func (n *clusterNode) SetReplicas(ctx context.Context, replicas int) error {
+	return translateRejection(n.ChangeMembership(ctx, membership.Change{Replicas: replicas}))
 }
 
-// Forget implements php.Cluster. It permanently removes a stopped node, whose replicas are rebuilt
-// elsewhere. If any group has lost quorum, it requires force. See cluster.Engine.Forget.
-func (n *clusterNode) Forget(id string, force bool) error {
-	if leaderless := n.engine.Status().Leaderless; leaderless > 0 && !force {
-		return refusedError("no_quorum", fmt.Sprintf("%d of %d groups have no quorum: if the other nodes are only partitioned, "+
-			"a lock could have two holders; use --force only if they are permanently stopped", leaderless, cluster.Groups))
+// Verify implements php.Cluster.
+func (n *clusterNode) Verify(ctx context.Context) wire.Pairs {
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
+	defer cancel()
+	var rows []wire.Pairs
+	for _, v := range n.Node.Verify(ctx) {
+		rows = append(rows, wire.Pairs{
+			{Key: "group", Value: v.Group},
+			{Key: "outcome", Value: v.Verdict.String()},
+			{Key: "servers", Value: strings.Join(v.Servers, ",")},
+		})
 	}
-	var member transport.Member
-	n.forEachMember(func(m transport.Member, _ cluster.NodeStatus) {
-		if m.Node == id {
-			member = m
-		}
-	})
-	switch {
-	case member.Node == "":
-		return refusedError("unknown_member", fmt.Sprintf("forget %s: unknown member ID", id))
-	case member.Alive:
-		return refusedError("alive", fmt.Sprintf("forget %s (%s): node is still alive; stop it first", id, member.Name))
-	}
-	n.engine.Forget(member.ID, force)
-	return nil
+	return wire.Pairs{{Key: "groups", Value: rows}}
 }
 
 // Reload implements php.Cluster.

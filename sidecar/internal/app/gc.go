@@ -14,6 +14,8 @@ import (
 const (
 	gcPercent       = 30
 	gcHeadroomBytes = 64 << 20
+	// An agent runs on every web host, and has little live memory to scan.
+	agentGCHeadroomBytes = 4 << 20
 )
 
 // allocateBallast provides the fixed headroom, for which Go has no setting. The ballast counts as
@@ -23,8 +25,12 @@ func (a *App) allocateBallast() error {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return nil
 	}
-	a.ballast = make([]byte, gcHeadroomBytes/gcPercent*100)
-	journal.UseHugePages(gcHeadroomBytes) // the heap will grow into this range anyway
+	if a.cfg.Cluster.IsAgent() {
+		a.ballast = make([]byte, agentGCHeadroomBytes/gcPercent*100)
+	} else {
+		a.ballast = make([]byte, gcHeadroomBytes/gcPercent*100)
+		journal.UseHugePages(gcHeadroomBytes) // the heap will grow into this range anyway
+	}
 	return unix.Madvise(a.ballast, unix.MADV_DONTNEED)
 }
 

@@ -32,7 +32,7 @@ func (a *App) startAdmin() error {
 			"admin", a.cfg.Admin.String())
 	}
 	handler := admin.New(admin.Config{
-		Executor: a.locker.NewClient(), Metrics: a.registry, Ready: a.ready, Status: a.adminStatus, Members: a.membersFunc(),
+		Executor: a.locker.NewClient(), Metrics: a.registry, Ready: a.ready, SafeToStop: a.checkSafeToStop, Status: a.adminStatus, Members: a.membersFunc(),
 		Overview: a.overview, Token: token, SingleTenant: len(a.tenants.All()) == 1, Log: a.log,
 	})
 	return a.serveHTTP("admin", a.cfg.Admin, server.SocketPermissions{Mode: adminSocketMode}, handler, maxAdminConnections)

@@ -10,8 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -28,7 +26,7 @@ func (a *App) overview(ctx context.Context) (admin.Overview, error) {
 		Host: host, Version: a.version, UptimeMS: time.Since(a.started).Milliseconds(),
 		Sessions: stats.Response.Sessions, LocksHeld: stats.Response.Locks, Waiting: a.locker.Waiting(),
 		Memory: stats.Response.Bytes, MemoryLimit: stats.Response.Limit,
-		Problems: []string{}, Locks: []admin.Lock{}, Members: a.memberRows(), History: a.history.samples(), Pool: a.fetchPoolStatus(ctx),
+		Problems: []string{}, Locks: []admin.Lock{}, Members: a.memberRows(ctx), History: a.history.samples(), Pool: a.fetchPoolStatus(ctx),
 	}
 	if err := a.addLocks(ctx, &o); err != nil {
 		return o, err
@@ -112,16 +110,23 @@ func (a *App) tenantMemory(ctx context.Context, t *tenant.Tenant) (admin.Tenant,
 	return row, nil
 }
 
-// memberRows returns the cluster members, or an empty slice in standalone mode.
-func (a *App) memberRows() []admin.Member {
+// memberRows returns the servers of the cluster. It is empty in standalone mode, and on an agent that
+// reaches no server, which addProblems reports.
+func (a *App) memberRows(ctx context.Context) []admin.Member {
 	rows := []admin.Member{}
 	if a.node == nil {
 		return rows
 	}
-	self := a.node.peers.Self().ID
-	a.node.forEachMember(func(m transport.Member, status cluster.NodeStatus) {
-		rows = append(rows, admin.Member{Name: m.Name, Address: m.Addr, Self: m.ID == self, Alive: m.Alive, LeaderGroups: status.Leaders, LaggingGroups: status.Lagging})
-	})
+	status, err := a.node.Status(ctx)
+	if err != nil {
+		return rows
+	}
+	for _, s := range status.Servers {
+		rows = append(rows, admin.Member{
+			Name: s.Name, Address: status.Addresses[s.Name], Self: a.node.isSelf(s.Name), Alive: s.Alive,
+			LeaderGroups: s.Leaders, LaggingGroups: s.Lagging,
+		})
+	}
 	return rows
 }
 
@@ -141,7 +146,7 @@ func (a *App) addProblems(o *admin.Overview) {
 	}
 	for _, m := range o.Members {
 		if !m.Alive {
-			add("Node %s is down.", m.Name)
+			add("Server %s is down.", m.Name)
 		}
 	}
 }

@@ -4,186 +4,210 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-const drainPollInterval = 20 * time.Millisecond
+// Operator requests work on any node, which forwards them to the responsible server. Their errors
+// wrap membership.ErrRejected, command.ErrUnavailable or command.ErrOutcomeUnknown.
 
-// Drain transfers leadership of all groups to other nodes in preparation for a shutdown. The node
-// keeps its replicas. It returns an error if the node still leads a group when ctx is done.
-func (e *Engine) Drain(ctx context.Context) error {
-	e.post(func() { e.draining = true })
-	return e.pollUntilSuccess(ctx, func() error {
-		if leading := e.countGroups(func(g *group) bool { return g.leadership.Load() != nil }); leading > 0 {
-			return fmt.Errorf("cannot transfer leadership of %d groups; their keys are unavailable until this node returns", leading)
-		}
-		return nil
-	})
+// adminPollInterval separates the attempts of an operator request.
+const adminPollInterval = 50 * time.Millisecond
+
+// Status is a server's view of the cluster.
+type Status struct {
+	replica.Status `cbor:"1,keyasint"`
+
+	Addresses map[string]string `cbor:"2,keyasint,omitempty"` // peer addresses, by server name
+	Agents    []string          `cbor:"3,keyasint,omitempty"` // names of the connected agents, sorted
 }
 
-// Leave moves all replicas to other nodes. It returns an error if any remain when ctx is done.
-func (e *Engine) Leave(ctx context.Context) error {
-	e.post(func() {
-		e.draining = true
-		e.leaving = true
-	})
-	return e.pollUntilSuccess(ctx, e.checkNoReplicas)
+// Status returns the view of this server or, on an agent, of the first server that responds.
+func (n *Node) Status(ctx context.Context) (Status, error) {
+	response, err := n.callAnyServer(ctx, adminRequest{Status: true})
+	return response.Status, err
 }
 
-func (e *Engine) checkNoReplicas() error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if remaining := e.countGroups(func(g *group) bool { return g.raft != nil }); remaining > 0 {
-		return fmt.Errorf("replicas of %d groups have not moved to other nodes yet", remaining)
+// Bootstrap founds a cluster of the named servers; see replica.Engine.Bootstrap. It makes a single
+// attempt. The replicas spread to all servers afterwards.
+func (n *Node) Bootstrap(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return membership.Reject("name at least one server")
 	}
-	return nil
+	request := adminRequest{Bootstrap: names}
+	response, err := n.callAnyServer(ctx, request)
+	if err != nil {
+		return err
+	}
+	founder := response.Founder
+	if response, err = n.callServer(ctx, founder, request); err == nil && response.Founder != founder {
+		return fmt.Errorf("the servers do not agree on the founder yet: %w", command.ErrUnavailable)
+	}
+	return err
 }
 
-// Resume makes a draining or leaving node eligible for leadership and replicas again.
-func (e *Engine) Resume() {
-	e.post(func() {
-		e.draining = false
-		e.leaving = false
-	})
-}
-
-// pollUntilSuccess calls check until it succeeds or ctx is done, and returns its last result.
-func (e *Engine) pollUntilSuccess(ctx context.Context, check func() error) error {
-	ticker := time.NewTicker(drainPollInterval)
-	defer ticker.Stop()
+// ChangeMembership returns once the change is committed. The replicas move afterwards.
+func (n *Node) ChangeMembership(ctx context.Context, change membership.Change) error {
+	ctx, cancel := context.WithTimeout(ctx, replica.RequestTimeout)
+	defer cancel()
+	var unknownErr error
 	for {
-		err := check()
-		if err == nil {
-			return nil
+		route := n.routes.Route(replica.MembershipGroup)
+		if route.NoQuorum && unknownErr == nil {
+			return membership.Reject("group %d has no leader; restore its quorum first", replica.MembershipGroup)
 		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
+		_, err := n.callServer(ctx, route.Leader, adminRequest{Change: &change})
+		switch {
+		case errors.Is(err, command.ErrOutcomeUnknown):
+			unknownErr = err
+		case !errors.Is(err, command.ErrUnavailable):
+			return err
+		}
+		if !waitForNextPoll(ctx) {
+			if unknownErr != nil {
+				return unknownErr
+			}
 			return err
 		}
 	}
 }
 
-// errNotReady is wrapped by every error that Ready returns.
-var errNotReady = errors.New("node is not ready")
-
-// Ready returns nil if every group has a reachable leader and the local replicas are caught up. The
-// node can then serve all keys, and it is safe to stop another node. After the first success only
-// voters are checked; otherwise rebalancing could make all nodes unready at the same time.
-func (e *Engine) Ready() error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	leaderless := 0
-	lagging := 0
-	for n := range e.groups {
-		g := &e.groups[n]
-		leading := g.leadership.Load() != nil
-		if node := e.routes[n].Load().leader; !leading &&
-			(node == 0 || node == e.cfg.ID || !e.isLeaderReachable(node)) {
-			leaderless++
-		}
-		caughtUp := leading || g.caughtUp || e.leaving
-		if e.wasReady {
-			caughtUp = caughtUp || replicaOnNode(e.cfg.ID, e.confs[n].GetVoters()) == 0
-		} else {
-			planned := slices.Contains(e.plan.placeGroup(n, e.plan.members).voters, e.cfg.ID)
-			caughtUp = (caughtUp || g.raft == nil && !planned) && !g.lacksVoters()
-		}
-		if !caughtUp {
-			lagging++
+// Verify compares the replicas of every group, and repairs those in the minority. It returns one
+// result per group. Groups without a leader, and those unfinished when ctx is done, are incomplete.
+func (n *Node) Verify(ctx context.Context) []replica.Verification {
+	request := adminRequest{Verify: rand.Uint64() | 1}
+	results := make([]replica.Verification, membership.Groups)
+	finished := make(map[int]bool)
+	for group := range results {
+		results[group] = replica.Verification{Group: group, Verdict: replica.VerdictIncomplete}
+	}
+	isPending := func(v replica.Verification) bool { return !finished[v.Group] && n.routes.IsAvailable(v.Group) }
+	for slices.ContainsFunc(results, isPending) && waitForNextPoll(ctx) {
+		for _, server := range n.reachableServers() {
+			response, err := n.callServer(ctx, server, request)
+			if err != nil {
+				continue // its groups stay pending
+			}
+			for _, v := range response.Verifications {
+				if v.Group < 0 || v.Group >= len(results) {
+					continue
+				}
+				// A new leader repeats the comparison after a repair, which must not hide the finding.
+				if !finished[v.Group] || v.Verdict > results[v.Group].Verdict {
+					results[v.Group] = v
+				}
+				finished[v.Group] = true
+			}
 		}
 	}
+	return results
+}
+
+// AcceptDataLoss calls replica.Engine.AcceptDataLoss on all reachable servers, and returns the
+// number of replicas that have resumed.
+func (n *Node) AcceptDataLoss(ctx context.Context) (resumed int, err error) {
+	servers := n.reachableServers()
+	if len(servers) == 0 {
+		return 0, fmt.Errorf("%w: %w", command.ErrUnavailable, errNoServer)
+	}
+	for _, server := range servers {
+		response, callErr := n.callServer(ctx, server, adminRequest{AcceptDataLoss: true})
+		resumed += response.Resumed
+		err = errors.Join(err, callErr)
+	}
+	return resumed, err
+}
+
+func waitForNextPoll(ctx context.Context) bool {
+	select {
+	case <-time.After(adminPollInterval):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// reachableServers returns the responsive servers of this node's cluster, itself first.
+func (n *Node) reachableServers() []uint64 {
+	if n.engine == nil {
+		return n.routes.Reachable()
+	}
+	return slices.Concat([]uint64{n.self}, n.routes.Reachable())
+}
+
+// callAnyServer returns the response of the first server that executes or rejects a request.
+func (n *Node) callAnyServer(ctx context.Context, request adminRequest) (response adminResponse, err error) {
+	err = fmt.Errorf("%w: %w", command.ErrUnavailable, errNoServer)
+	for _, server := range n.reachableServers() {
+		response, err = n.callServer(ctx, server, request)
+		if err == nil || errors.Is(err, membership.ErrRejected) {
+			break
+		}
+	}
+	return response, err
+}
+
+func (n *Node) callServer(ctx context.Context, server uint64, request adminRequest) (response adminResponse, err error) {
+	if server == n.self {
+		return n.executeAdmin(request)
+	}
+	encoded, err := n.call(ctx, server, command.AppendCBOR([]byte{requestAdmin}, &request))
+	if err != nil {
+		return response, fmt.Errorf("server %s: %w", n.nameOf(server), classifyCallError(err))
+	}
+	kind, body := splitKind(encoded)
+	if kind != responseExecuted {
+		return response, decodeError(kind, body)
+	}
+	if _, err := decodeMessage(body, &response); err != nil {
+		return response, fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
+	}
+	return response, nil
+}
+
+func (n *Node) serveAdmin(body []byte) ([]byte, error) {
+	var request adminRequest
+	if _, err := decodeMessage(body, &request); err != nil {
+		return nil, err
+	}
+	response, err := n.executeAdmin(request)
+	if err != nil {
+		return encodeError(err), nil
+	}
+	return command.AppendCBOR([]byte{responseExecuted}, &response), nil
+}
+
+func (n *Node) executeAdmin(request adminRequest) (response adminResponse, err error) {
 	switch {
-	case leaderless > 0:
-		return fmt.Errorf("%w: %d of %d groups have no leader reachable from this node",
-			errNotReady, leaderless, Groups)
-	case lagging > 0:
-		return fmt.Errorf("%w: replicas of %d of %d groups are catching up", errNotReady, lagging, Groups)
+	case request.Status:
+		response.Status = n.localStatus()
+	case len(request.Bootstrap) > 0:
+		response.Founder, err = n.engine.Bootstrap(request.Bootstrap)
+	case request.Change != nil:
+		err = n.engine.ChangeMembership(*request.Change)
+	case request.Verify != 0:
+		response.Verifications = n.engine.Verify(request.Verify)
+	case request.AcceptDataLoss:
+		response.Resumed = n.engine.AcceptDataLoss()
+	default:
+		err = fmt.Errorf("%w: unknown operator request", command.ErrIncompatible)
 	}
-	e.wasReady = true
-	return nil
+	return response, err
 }
 
-// lacksVoters reports whether the group is under-replicated because it was bootstrapped from a
-// single node or has a replica on a forgotten one.
-func (g *group) lacksVoters() bool {
-	return g.leadership.Load() != nil && len(g.log.conf.GetVoters()) < len(g.desiredPlacement().voters) ||
-		slices.ContainsFunc(g.engine.forgotten, func(member Node) bool {
-			return replicaOnNode(member.ID, replicasOf(g.engine.confs[g.index])) != 0
-		})
-}
-
-// HasUncleanReplicas reports whether any replica has yet to recover from an unclean shutdown.
-func (e *Engine) HasUncleanReplicas() bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.countGroups(func(g *group) bool { return g.unclean }) > 0
-}
-
-// NodeStatus is this node's view of a member.
-type NodeStatus struct {
-	ID      uint64
-	Leaders int // number of groups that it leads
-	// Voters is the number of groups in which it votes, among those replicated on this node.
-	Voters int
-	// Lagging is the number of its replicas that are not caught up. For other members, only groups
-	// led by this node are counted.
-	Lagging      int
-	SinceContact time.Duration // time since its last packet; negative if there was none
-	Ineligible   bool          // draining or degraded by a slow disk, so it should not lead
-}
-
-// Status is this node's view of the cluster.
-type Status struct {
-	Leaderless int // groups without a reachable leader
-	Nodes      []NodeStatus
-}
-
-// Status returns this node's current view of the cluster.
-func (e *Engine) Status() Status {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	var s Status
-	now := e.cfg.Clock()
-	for n := range e.groups {
-		if node := e.routes[n].Load().leader; node == 0 || !e.isLeaderReachable(node) {
-			s.Leaderless++
-		}
+func (n *Node) localStatus() Status {
+	status := Status{Status: n.engine.Status(), Addresses: make(map[string]string)}
+	for _, m := range n.peers.Members() {
+		status.Addresses[m.Name] = m.Addr
 	}
-	for _, member := range slices.Concat(e.members, e.forgotten) {
-		status := NodeStatus{ID: member.ID, SinceContact: -1, Ineligible: !e.isEligibleToLead()}
-		if member.ID == e.cfg.ID {
-			status.SinceContact = 0
-		} else if p := e.peer(member.ID); p.lastContact > 0 {
-			status.SinceContact = time.Duration(now-p.lastContact) * time.Millisecond
-			status.Ineligible = p.flags&flagIneligible != 0
-		}
-		for n := range e.groups {
-			e.groups[n].addToStatus(member.ID, &status)
-		}
-		s.Nodes = append(s.Nodes, status)
+	for _, agent := range n.peers.Agents() {
+		status.Agents = append(status.Agents, agent.Name)
 	}
-	return s
-}
-
-// addToStatus counts the node's role in this group toward its status.
-func (g *group) addToStatus(node uint64, status *NodeStatus) {
-	if g.engine.routes[g.index].Load().leader == node {
-		status.Leaders++
-	}
-	if g.raft == nil {
-		return
-	}
-	id := replicaOnNode(node, replicasOf(g.log.conf))
-	leading := g.leadership.Load() != nil
-	if id == 0 {
-		return
-	}
-	if replicaOnNode(node, g.log.conf.GetVoters()) != 0 {
-		status.Voters++
-	}
-	if leading && id != g.replicaID && !g.isCaughtUp(id) || !leading && id == g.replicaID && !g.caughtUp {
-		status.Lagging++
-	}
+	slices.Sort(status.Agents)
+	return status
 }

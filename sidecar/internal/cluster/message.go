@@ -1,121 +1,41 @@
 package cluster
 
-// This file is the schema of the control messages between nodes; packet.go has that of the Raft
-// messages. Each control message is a CBOR map with integer keys.
-// Decoders ignore unknown keys, and an absent field has its zero value. Keys are permanent: never
-// change or reuse one. See docs/decisions/tagged-encoding.md.
+import (
+	"errors"
+	"fmt"
 
-// packetHeader describes the sender of a packet.
-type packetHeader struct {
-	Flags       nodeFlags `cbor:"1,keyasint,omitempty"`
-	ClusterUUID uint64    `cbor:"2,keyasint,omitempty"`
-}
-
-// nodeFlags describes the sender of a packet.
-type nodeFlags uint64
-
-const (
-	flagBootstrapped      nodeFlags = 1 << iota // has or had replicas
-	flagIneligible                              // should not lead: draining or degraded
-	flagLeaving                                 // is being drained of replicas
-	flagHasData                                 // has data, so it should bootstrap the cluster
-	flagForcedRecovery                          // takes part in a forced recovery
-	flagReceivingSnapshot                       // is receiving snapshots, so it responds slowly
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// item is a message about one Raft group. Exactly one pointer is set. An item of a type that was
-// added by a newer version decodes with none set and is ignored.
-type item struct {
-	Group           int               `cbor:"1,keyasint,omitempty"`
-	Leadership      *leadershipNotice `cbor:"3,keyasint,omitempty"`
-	Route           *routeHint        `cbor:"4,keyasint,omitempty"`
-	Invite          *replicaInvite    `cbor:"5,keyasint,omitempty"`
-	Accept          *replicaAccept    `cbor:"6,keyasint,omitempty"`
-	SnapshotRequest *snapshotRequest  `cbor:"7,keyasint,omitempty"`
-	SnapshotChunk   *snapshotChunk    `cbor:"8,keyasint,omitempty"`
-	Bootstrap       *groupConfig      `cbor:"9,keyasint,omitempty"` // the initial configuration
-	Evict           *evictionRequest  `cbor:"10,keyasint,omitempty"`
-	Removal         *removalNotice    `cbor:"11,keyasint,omitempty"`
-	Claim           *logPosition      `cbor:"12,keyasint,omitempty"` // the end of the sender's log
-}
+// This file is the schema of the requests between nodes. Numbers and CBOR keys are permanent; see
+// docs/decisions/tagged-encoding.md.
 
-// logPosition is the encoded form of a position.
-type logPosition struct {
-	Index uint64 `cbor:"1,keyasint,omitempty"`
-	Term  uint64 `cbor:"2,keyasint,omitempty"`
-}
+// The topics of one-way messages.
+const (
+	topicPacket byte = 1 // for a replica.Engine
+	topicView   byte = 2 // a routing.View
+)
 
-// groupConfig is the encoded form of a Raft configuration.
-type groupConfig struct {
-	Voters         []uint64 `cbor:"1,keyasint,omitempty"`
-	Learners       []uint64 `cbor:"2,keyasint,omitempty"`
-	VotersOutgoing []uint64 `cbor:"3,keyasint,omitempty"`
-	LearnersNext   []uint64 `cbor:"4,keyasint,omitempty"`
-	AutoLeave      bool     `cbor:"5,keyasint,omitempty"`
-}
+// Request kinds, sent as the first byte of a request.
+const (
+	requestCommand byte = 1
+	requestWake    byte = 2 // followed by a wakeRequest
+	requestRelay   byte = 3 // followed by a relayHeader and a requestCommand
+	requestAdmin   byte = 4 // followed by an adminRequest
+)
 
-// leadershipNotice announces that the sender leads the group.
-type leadershipNotice struct {
-	Term          uint64      `cbor:"1,keyasint,omitempty"`
-	ReplicaStatus uint64      `cbor:"2,keyasint,omitempty"` // of the receiver's replica
-	Config        groupConfig `cbor:"3,keyasint"`
-}
-
-// routeHint names the group's leader, from which the receiver may be partitioned.
-type routeHint struct {
-	Leader uint64 `cbor:"1,keyasint,omitempty"`
-	Term   uint64 `cbor:"2,keyasint,omitempty"`
-}
-
-// replicaInvite asks the receiver to create a replica.
-type replicaInvite struct {
-	Term          uint64 `cbor:"1,keyasint,omitempty"`
-	LastReplicaID uint64 `cbor:"2,keyasint,omitempty"`
-}
-
-// replicaAccept is the response to a replicaInvite.
-type replicaAccept struct {
-	ReplicaID uint64 `cbor:"1,keyasint,omitempty"`
-}
-
-// snapshotRequest asks the leader for the next chunk of a snapshot.
-type snapshotRequest struct {
-	TransferID uint64 `cbor:"1,keyasint,omitempty"`
-	Term       uint64 `cbor:"2,keyasint,omitempty"`
-	Applied    uint64 `cbor:"3,keyasint,omitempty"`
-	Shard      uint64 `cbor:"4,keyasint,omitempty"` // shardsPerGroup requests the snapshotMetadata
-	Offset     uint64 `cbor:"5,keyasint,omitempty"`
-}
-
-// snapshotChunk is the response to a snapshotRequest.
-type snapshotChunk struct {
-	TransferID uint64 `cbor:"1,keyasint,omitempty"`
-	Shard      uint64 `cbor:"2,keyasint,omitempty"`
-	Offset     uint64 `cbor:"3,keyasint,omitempty"`
-	ShardSize  uint64 `cbor:"4,keyasint,omitempty"`
-	Data       []byte `cbor:"5,keyasint,omitempty"`
-}
-
-// snapshotMetadata relates a snapshot to the log. Snapshots are taken while writes continue, so one
-// contains every change up to Base and some changes up to Ahead.
-type snapshotMetadata struct {
-	Base      logPosition `cbor:"1,keyasint"`
-	Config    groupConfig `cbor:"2,keyasint"`
-	Ahead     logPosition `cbor:"3,keyasint"`
-	Responses []byte      `cbor:"4,keyasint,omitempty"` // see responseCache.snapshot
-}
-
-// evictionRequest asks the leader to evict values because the sender is low on memory.
-type evictionRequest struct {
-	Tenant string `cbor:"1,keyasint,omitempty"`
-	Bytes  int64  `cbor:"2,keyasint,omitempty"`
-}
-
-// removalNotice announces that a node was removed permanently. It applies to all groups.
-type removalNotice struct {
-	Node  uint64 `cbor:"1,keyasint,omitempty"`
-	Force bool   `cbor:"2,keyasint,omitempty"`
-}
+// Response kinds, sent as the first byte of the response to a command or an adminRequest. All but
+// the first are followed by an errorResponse.
+const (
+	responseExecuted       byte = 1 // followed by the result
+	responseNotExecuted    byte = 2
+	responseOutcomeUnknown byte = 3
+	responseCrossGroup     byte = 4 // not executed: the keys span groups
+	responseRejected       byte = 5 // see membership.ErrRejected
+	responseIncompatible   byte = 6 // not executed: unsupported by the receiver
+)
 
 // wakeRequest lists locks that were released and keys that changed.
 type wakeRequest struct {
@@ -135,13 +55,108 @@ type relayHeader struct {
 	Leader uint64 `cbor:"1,keyasint,omitempty"`
 }
 
-// receiptHeader precedes a response that is valid once the receiver has a log entry: see receipt.
-type receiptHeader struct {
-	Group int         `cbor:"1,keyasint,omitempty"`
-	Entry logPosition `cbor:"2,keyasint"`
-}
-
-// errorResponse explains why a forwarded request failed.
+// errorResponse explains why a request failed.
 type errorResponse struct {
 	Message string `cbor:"1,keyasint,omitempty"`
+}
+
+// adminRequest is an operator's request to a server. Exactly one field is set. All are idempotent.
+type adminRequest struct {
+	Status         bool               `cbor:"1,keyasint,omitempty"`
+	Bootstrap      []string           `cbor:"2,keyasint,omitempty"`
+	Change         *membership.Change `cbor:"3,keyasint,omitempty"`
+	Verify         uint64             `cbor:"4,keyasint,omitempty"` // see replica.Engine.Verify
+	AcceptDataLoss bool               `cbor:"5,keyasint,omitempty"`
+}
+
+// adminResponse has the field that corresponds to the request, if there is one.
+type adminResponse struct {
+	Status        Status                 `cbor:"1,keyasint,omitzero"`
+	Founder       uint64                 `cbor:"2,keyasint,omitempty"`
+	Verifications []replica.Verification `cbor:"4,keyasint,omitempty"`
+	Resumed       int                    `cbor:"5,keyasint,omitempty"`
+}
+
+// errMalformed is returned when a message from another node cannot be decoded.
+var errMalformed = errors.New("malformed cluster message")
+
+// decodeMessage decodes the first message in b, and returns the bytes that follow it.
+func decodeMessage(b []byte, message any) (rest []byte, err error) {
+	if rest, err = command.DecodeCBOR(b, message); err != nil {
+		return nil, fmt.Errorf("%w: %w", errMalformed, err)
+	}
+	return rest, nil
+}
+
+// splitKind splits a request or response into its kind and its body. The kind of an empty input is
+// zero, which is never valid.
+func splitKind(b []byte) (kind byte, body []byte) {
+	if len(b) == 0 {
+		return 0, nil
+	}
+	return b[0], b[1:]
+}
+
+// encodeError returns the response to a request that failed.
+func encodeError(err error) []byte {
+	kind := responseOutcomeUnknown
+	switch {
+	case errors.Is(err, command.ErrUnavailable):
+		kind = responseNotExecuted
+	case errors.Is(err, command.ErrCrossGroup):
+		kind = responseCrossGroup
+	case errors.Is(err, command.ErrIncompatible):
+		kind = responseIncompatible
+	case errors.Is(err, membership.ErrRejected):
+		kind = responseRejected
+	}
+	return command.AppendCBOR([]byte{kind}, &errorResponse{Message: err.Error()})
+}
+
+// remoteError is another node's error. Its message already describes the sentinel that it wraps.
+type remoteError struct {
+	sentinel error
+	message  string
+}
+
+func (e remoteError) Error() string { return e.message }
+func (e remoteError) Unwrap() error { return e.sentinel }
+
+// decodeError is the inverse of encodeError.
+func decodeError(kind byte, body []byte) error {
+	var response errorResponse
+	if _, err := decodeMessage(body, &response); err != nil {
+		return fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
+	}
+	switch kind {
+	case responseNotExecuted:
+		return remoteError{command.ErrUnavailable, response.Message}
+	case responseCrossGroup:
+		return command.ErrCrossGroup
+	case responseRejected:
+		return remoteError{membership.ErrRejected, response.Message}
+	case responseIncompatible:
+		return remoteError{command.ErrIncompatible, response.Message + "; upgrade the server"}
+	}
+	return remoteError{command.ErrOutcomeUnknown, response.Message}
+}
+
+func encodeResponse(c command.Command, r command.Result, err error) []byte {
+	if err != nil {
+		return encodeError(err)
+	}
+	return command.AppendResponse(append(make([]byte, 0, 256), responseExecuted), c, r)
+}
+
+// decodeResponse is the inverse of encodeResponse. It stores the typed response in c.
+func decodeResponse(b []byte, c command.Command) (command.Result, error) {
+	kind, body := splitKind(b)
+	if kind != responseExecuted {
+		return command.Result{}, decodeError(kind, body)
+	}
+	r, err := command.DecodeResponse(body, c)
+	if err != nil {
+		return r, fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
+	}
+	return r, nil
 }

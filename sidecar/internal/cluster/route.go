@@ -8,26 +8,29 @@ import (
 	"slices"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// executeWithRetry sends c to the current leader of its group, retrying until requestTimeout where
-// that is safe.
+// executeWithRetry sends c to the current leader of its group, retrying until the request times
+// out where that is safe.
 func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (command.Result, error) {
 	key := c.Head().Key
 	if batch, ok := c.(*command.Batch); ok {
 		key = batch.Commands[0].Head().Key
 	}
-	leader := &ex.engine.routes[groupOf(command.ShardOfKey(key))]
+	group := membership.GroupOfKey(key)
 	start := time.Now()
 	backoff := time.Duration(0)
 	var unknownErr error // set once an attempt may have taken effect
 	for {
 		// Subscribe before reading the route, so that no leader change is missed.
-		changed := ex.engine.leaderChanged()
-		r, err := ex.dispatchCommand(ctx, leader.Load().leader, c)
+		changed := ex.routes.Changed()
+		r, err := ex.dispatchCommand(ctx, ex.routes.Route(group), c)
 		switch {
 		case err == nil && (unknownErr == nil || isConclusive(c, r)):
 			return r, nil
@@ -38,12 +41,12 @@ func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (co
 			if !prepareRetry(c) {
 				return command.Result{}, err
 			}
-		case !errors.Is(err, command.ErrUnavailable):
+		case !command.IsTransient(err):
 			return command.Result{}, cmp.Or(unknownErr, err)
 		}
 		if backoff == 0 { // create the timer lazily: most commands succeed on the first attempt
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithDeadline(ctx, start.Add(requestTimeout))
+			ctx, cancel = context.WithDeadline(ctx, start.Add(replica.RequestTimeout))
 			defer cancel()
 			backoff = minRetryBackoff
 		}
@@ -74,10 +77,8 @@ func isConclusive(c command.Command, r command.Result) bool {
 	return r.Reason != command.ResponseTooLarge
 }
 
+// The backoff between attempts. A leader change cuts it short.
 const (
-	requestTimeout = 4 * time.Second // includes retries; below the PHP client's 5 s timeout
-
-	// A leader change cuts the backoff short.
 	minRetryBackoff = 10 * time.Millisecond
 	maxRetryBackoff = 160 * time.Millisecond
 )
@@ -97,11 +98,14 @@ func waitForLeader(ctx context.Context, backoff *time.Duration, changed <-chan s
 // dispatchCommand makes one attempt to execute c on the leader. The error wraps
 // command.ErrUnavailable if c had no effect and can be retried, and command.ErrOutcomeUnknown if it
 // may have taken effect.
-func (ex *Executor) dispatchCommand(ctx context.Context, leader uint64, c command.Command) (command.Result, error) {
-	switch leader {
-	case 0:
+func (ex *Executor) dispatchCommand(ctx context.Context, route routing.Route, c command.Command) (command.Result, error) {
+	leader := route.Leader
+	switch {
+	case route.NoQuorum:
+		return command.Result{}, command.ErrNoQuorum
+	case leader == 0:
 		return command.Result{}, fmt.Errorf("the key's group has no leader: %w", command.ErrUnavailable)
-	case ex.self:
+	case leader == ex.self:
 		return ex.executeLocally(ctx, leader, c)
 	}
 	r, err := ex.forwardCommand(ctx, leader, c)
@@ -115,48 +119,43 @@ func (ex *Executor) dispatchCommand(ctx context.Context, leader uint64, c comman
 	default:
 		ex.metrics.unknown.Inc()
 	}
-	return r, fmt.Errorf("node %s: %w", formatNodeID(leader), err)
+	return r, fmt.Errorf("server %s: %w", ex.serverName(leader), err)
 }
 
-// executeLocally executes c on this node, waits for the commit and wakes the affected waiters.
+// executeLocally executes c on this server, waits for the commit and wakes the affected waiters.
 func (ex *Executor) executeLocally(ctx context.Context, requester uint64, c command.Command) (command.Result, error) {
-	r, future, err := ex.engine.executeCommand(c, requester)
+	r, future, err := ex.engine.Execute(c)
 	if err == nil {
-		err = ex.engine.waitForCommit(ctx, c, r, future)
+		err = ex.engine.Await(ctx, c, r, future)
 	}
 	ex.updateWaiters(requester, c, r, err)
 	return r, err
 }
 
-// forwardCommand executes c on a remote leader.
+// forwardCommand executes c on a remote leader, through a relay if the leader is unreachable.
 func (ex *Executor) forwardCommand(ctx context.Context, leader uint64, c command.Command) (command.Result, error) {
-	body := command.AppendRequest(append(make([]byte, 0, 256), requestCommand), c)
-	to, body := ex.chooseNextHop(leader, body)
-	response, err := ex.Call(ctx, to, body)
-	if err == nil {
-		response, err = ex.engine.awaitReceipt(ctx, response)
+	request := make([]byte, 0, 256)
+	nextHop := ex.routes.NextHop(leader)
+	if nextHop != leader {
+		request = command.AppendCBOR(append(request, requestRelay), &relayHeader{Leader: leader})
 	}
-	switch {
-	case errors.Is(err, transport.ErrTooLarge): // a retry would fail too
-		return command.Result{}, err
-	case errors.Is(err, transport.ErrNotSent):
-		return command.Result{}, fmt.Errorf("%w: %w", command.ErrUnavailable, err)
-	case err != nil:
-		return command.Result{}, fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
+	request = command.AppendRequest(append(request, requestCommand), c)
+	response, err := ex.call(ctx, nextHop, request)
+	if err != nil {
+		return command.Result{}, classifyCallError(err)
 	}
 	return decodeResponse(response, c)
 }
 
-// chooseNextHop returns the destination and payload of a request for the leader. If the leader is
-// unreachable, the request is wrapped for a relay.
-func (ex *Executor) chooseNextHop(leader uint64, request []byte) (uint64, []byte) {
-	view := ex.engine.reachability.Load()
-	if len(view.reachable) == 0 || !slices.Contains(view.unreachable, leader) {
-		return leader, request
+// classifyCallError translates an error of the transport to one of package command.
+func classifyCallError(err error) error {
+	switch {
+	case errors.Is(err, transport.ErrTooLarge): // a retry would fail too
+		return err
+	case errors.Is(err, transport.ErrNotSent):
+		return fmt.Errorf("%w: %w", command.ErrUnavailable, err)
 	}
-	n := ex.relayCount.Add(1) // rotate, because a relay may be partitioned from the leader too
-	head := appendMessage([]byte{requestRelay}, &relayHeader{Leader: leader})
-	return view.reachable[n%uint64(len(view.reachable))], append(head, request...)
+	return fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
 }
 
 // relayRequest forwards a command to a leader that the requester cannot reach.
@@ -169,29 +168,15 @@ func (ex *Executor) relayRequest(ctx context.Context, body []byte) ([]byte, erro
 	if kind, _ := splitKind(request); kind != requestCommand {
 		return nil, fmt.Errorf("%w: cannot relay a request of kind %d", errMalformed, kind)
 	}
-	to := header.Leader
-	if slices.Contains(ex.engine.reachability.Load().unreachable, to) {
-		return encodeError(responseNotExecuted, "leader is also unreachable from the relay node"), nil
+	if !slices.Contains(ex.routes.Reachable(), header.Leader) {
+		return encodeError(fmt.Errorf("%w: the leader is also unreachable from the relay", command.ErrUnavailable)), nil
 	}
-	response, err := ex.Call(ctx, to, request)
-	if errors.Is(err, transport.ErrNotSent) {
-		return encodeError(responseNotExecuted, err.Error()), nil
-	}
+	response, err := ex.call(ctx, header.Leader, request)
 	if err != nil {
-		return nil, err
+		return encodeError(classifyCallError(err)), nil
 	}
-	return ex.engine.awaitReceipt(ctx, response)
+	return response, nil
 }
-
-// Response kinds, sent as the first byte of the response to a command.
-const (
-	responseExecuted       byte = iota + 1 // followed by the result
-	responseNotExecuted                    // followed by an errorResponse
-	responseOutcomeUnknown                 // followed by an errorResponse
-	responseCrossGroup                     // not executed: the keys span groups
-	responseReceipt                        // followed by a receiptHeader and a response
-	responseIncompatible                   // not executed: unsupported by the leader
-)
 
 // serveCommand executes a forwarded command. Anything that may block runs on a new goroutine.
 func (ex *Executor) serveCommand(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
@@ -213,22 +198,20 @@ func (ex *Executor) serveCommand(ctx context.Context, from uint64, body []byte, 
 		go ex.serveWithReservation(ctx, from, c, maxBytes, reply)
 		return
 	}
-	r, future, err := ex.engine.executeCommand(c, from)
+	r, future, err := ex.engine.Execute(c)
 	if err == nil && r.Reason == command.ResponseTooLarge {
 		go ex.serveWithReservation(ctx, from, c, maxBytes, reply)
 		return
 	}
-	finish := func(head []byte, err error) {
+	finish := func(err error) {
 		ex.updateWaiters(from, c, r, err)
-		reply(append(head, encodeResponse(c, r, err)...), nil)
+		reply(encodeResponse(c, r, err), nil)
 	}
 	if err != nil || future == nil {
-		finish(nil, err)
-	} else if rcpt, ok := ex.engine.issueReceipt(from, future); ok {
-		finish(rcpt.encode(), nil)
-	} else {
-		go func() { finish(nil, ex.engine.waitForCommit(ctx, c, r, future)) }()
+		finish(err)
+		return
 	}
+	go func() { finish(ex.engine.Await(ctx, c, r, future)) }()
 }
 
 // serveWithReservation executes a command that may be slow or have a large response. The requester
@@ -243,7 +226,7 @@ func (ex *Executor) serveWithReservation(
 		r, err := ex.executeLocally(ctx, from, c)
 		if err == nil && r.Reason == command.ResponseTooLarge && r.RequiredBytes <= maxBytes {
 			if memory.Capacity() == tenant.UnreservedBytes {
-				memory = ex.Reservation(c.Head().Keyspace.Tenant)
+				memory = ex.host.Reservation(c.Head().Keyspace.Tenant)
 			}
 			if err = memory.Ensure(r.RequiredBytes, nil); err == nil {
 				c.Head().MaxResponseBytes = r.RequiredBytes
@@ -254,39 +237,4 @@ func (ex *Executor) serveWithReservation(
 		reply(encodeResponse(c, r, err), nil)
 		return
 	}
-}
-
-func encodeResponse(c command.Command, r command.Result, err error) []byte {
-	kind := responseOutcomeUnknown
-	switch {
-	case err == nil:
-		return command.AppendResponse([]byte{responseExecuted}, c, r)
-	case errors.Is(err, command.ErrUnavailable):
-		kind = responseNotExecuted
-	case errors.Is(err, command.ErrCrossGroup):
-		kind = responseCrossGroup
-	case errors.Is(err, command.ErrIncompatible):
-		kind = responseIncompatible
-	}
-	return encodeError(kind, err.Error())
-}
-
-// decodeResponse is the inverse of encodeResponse. It stores the typed response in c.
-func decodeResponse(b []byte, c command.Command) (res command.Result, err error) {
-	kind, body := splitKind(b)
-	switch kind {
-	case responseExecuted:
-		if res, err = command.DecodeResponse(body, c); err != nil {
-			err = fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
-		}
-		return res, err
-	case responseNotExecuted:
-		return res, fmt.Errorf("%w: %s", command.ErrUnavailable, decodeError(body))
-	case responseIncompatible:
-		return res, fmt.Errorf("%w: the leader does not support this %v request; upgrade it",
-			command.ErrIncompatible, c.Op())
-	case responseCrossGroup:
-		return res, command.ErrCrossGroup
-	}
-	return res, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, decodeError(body))
 }

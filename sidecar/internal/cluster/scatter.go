@@ -9,12 +9,15 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // subrequest is one leader's share of a command that spans groups.
 type subrequest struct {
-	leader       uint64
+	route        routing.Route
 	shards       command.ShardSet
 	cmd          command.Command
 	batchIndexes []int // positions of its commands in the original batch
@@ -23,21 +26,21 @@ type subrequest struct {
 }
 
 // splitByLeader returns one subrequest for each leader of the given shards.
-func (e *Engine) splitByLeader(c command.Command, shards command.ShardSet) []*subrequest {
-	byLeader := make(map[uint64]*subrequest)
+func (ex *Executor) splitByLeader(c command.Command, shards command.ShardSet) []*subrequest {
+	byLeader := make(map[routing.Route]*subrequest)
 	for shard := range shards.All() {
-		leader := e.routes[groupOf(shard)].Load().leader // loaded once: it may change concurrently
-		sub := byLeader[leader]
+		route := ex.routes.Route(membership.GroupOf(shard)) // loaded once: it may change concurrently
+		sub := byLeader[route]
 		if sub == nil {
-			sub = &subrequest{leader: leader, cmd: command.Clone(c)}
+			sub = &subrequest{route: route, cmd: command.Clone(c)}
 			sub.cmd.Head().Yield = nil // subrequests run concurrently
-			byLeader[sub.leader] = sub
+			byLeader[route] = sub
 		}
 		sub.shards.Add(shard)
 	}
 	// Sorting makes the merged result deterministic.
 	subrequests := slices.SortedFunc(maps.Values(byLeader), func(a, b *subrequest) int {
-		return cmp.Compare(a.leader, b.leader)
+		return cmp.Compare(a.route.Leader, b.route.Leader)
 	})
 	for _, sub := range subrequests {
 		if batch, ok := sub.cmd.(*command.Batch); ok {
@@ -63,24 +66,24 @@ func (sub *subrequest) narrowBatch(batch *command.Batch) {
 }
 
 // scatter executes c concurrently on the leaders of the given shards, retrying subrequests where
-// that is safe. Its error names the nodes that failed. It wraps command.ErrOutcomeUnknown if a
+// that is safe. Its error names the servers that failed. It wraps command.ErrOutcomeUnknown if a
 // subrequest's outcome is unknown or a non-idempotent command was partially executed, and
 // command.ErrIncompatible or command.ErrUnavailable otherwise.
 func (ex *Executor) scatter(ctx context.Context, c command.Command, shards command.ShardSet) ([]*subrequest, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, replica.RequestTimeout)
 	defer cancel()
 	backoff := minRetryBackoff
 	var done []*subrequest
 	var failed []error
 	var unknownErr error // set once a mutation that is being retried may have taken effect
 	for {
-		changed := ex.engine.leaderChanged()
+		changed := ex.routes.Changed()
 		var retryable []error
-		for _, attempt := range ex.dispatchAll(ctx, ex.engine.splitByLeader(c, shards)) {
+		for _, attempt := range ex.dispatchAll(ctx, ex.splitByLeader(c, shards)) {
 			switch {
 			case attempt.err == nil:
 				done = append(done, attempt)
-			case errors.Is(attempt.err, command.ErrUnavailable):
+			case command.IsTransient(attempt.err):
 				retryable = append(retryable, attempt.err)
 				continue
 			case errors.Is(attempt.err, command.ErrOutcomeUnknown) &&
@@ -108,6 +111,8 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 			return nil, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, err.Error())
 		case len(done) > 0 && !command.PropertiesOf(c).Idempotent:
 			return nil, fmt.Errorf("%w: command was partially executed: %s", command.ErrOutcomeUnknown, err.Error())
+		case errors.Is(err, command.ErrNoQuorum):
+			return nil, command.ErrNoQuorum
 		case errors.Is(err, command.ErrIncompatible):
 			return nil, fmt.Errorf("%w: %s", command.ErrIncompatible, err.Error())
 		}
@@ -119,7 +124,7 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 func (ex *Executor) dispatchAll(ctx context.Context, subrequests []*subrequest) []*subrequest {
 	var wg sync.WaitGroup
 	for i, sub := range subrequests {
-		dispatch := func() { sub.result, sub.err = ex.dispatchCommand(ctx, sub.leader, sub.cmd) }
+		dispatch := func() { sub.result, sub.err = ex.dispatchCommand(ctx, sub.route, sub.cmd) }
 		if i == len(subrequests)-1 { // saves a goroutine
 			dispatch()
 		} else {
@@ -207,7 +212,7 @@ func (ex *Executor) scan(ctx context.Context, c *command.Scan) (command.Result, 
 		remaining.Add(shard)
 	}
 	perLeader := command.Clone(c)
-	perLeader.Limit = c.Limit/max(1, len(ex.engine.splitByLeader(c, remaining))) + 1
+	perLeader.Limit = c.Limit/max(1, len(ex.splitByLeader(c, remaining))) + 1
 	r, err := ex.gather(ctx, perLeader, remaining)
 	c.Response = perLeader.Response
 	return r, err

@@ -34,7 +34,7 @@ type wakeRegistry struct {
 	// subscribers holds the waiting nodes by key, for the current and the previous period. Guarded
 	// by mu.
 	subscribers [2]map[waitKey][]uint64
-	periodStart int64 // ms; guarded by mu
+	periodStart time.Time // guarded by mu
 }
 
 const (
@@ -57,7 +57,7 @@ func (ex *Executor) updateWaiters(requester uint64, c command.Command, r command
 	case err != nil:
 		return
 	case remote && (r.Status == command.Busy || c.Op() == command.OpGetVersion):
-		w.subscribe(waitKeyOf(c), requester, ex.engine.cfg.Clock())
+		w.subscribe(waitKeyOf(c), requester, time.Now())
 		return
 	case !remote && !w.hasSubscribers.Load():
 		return
@@ -91,14 +91,14 @@ func appendChangedKeys(keys []waitKey, c command.Command, r command.Result) []wa
 
 func (ex *Executor) wakeLocalWaiters(keys []waitKey) {
 	for _, key := range keys {
-		ex.Wake(key.keyspace, key.session, key.key)
+		ex.host.Wake(key.keyspace, key.session, key.key)
 	}
 }
 
-func (w *wakeRegistry) subscribe(key waitKey, node uint64, now int64) {
+func (w *wakeRegistry) subscribe(key waitKey, node uint64, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if now-w.periodStart > subscriptionPeriod.Milliseconds() {
+	if now.Sub(w.periodStart) > subscriptionPeriod {
 		w.subscribers = [2]map[waitKey][]uint64{make(map[waitKey][]uint64), w.subscribers[0]}
 		w.periodStart = now
 	}
@@ -151,7 +151,7 @@ func (ex *Executor) sendWakeups(byNode map[uint64][]waitKey, requester uint64) {
 		ex.metrics.wakesSent.Inc()
 		go func() {
 			defer ex.wakeups.inflight.Add(-1)
-			_, _ = ex.Call(context.Background(), node, appendWakeRequest([]byte{requestWake}, keys))
+			_, _ = ex.call(context.Background(), node, appendWakeRequest([]byte{requestWake}, keys))
 		}()
 	}
 }
@@ -164,7 +164,7 @@ func appendWakeRequest(b []byte, keys []waitKey) []byte {
 			Session: key.session,
 		}
 	}
-	return appendMessage(b, &wakeRequest{Keys: encoded})
+	return command.AppendCBOR(b, &wakeRequest{Keys: encoded})
 }
 
 // serveWake wakes the local waiters for the keys in a wakeRequest.
@@ -174,7 +174,7 @@ func (ex *Executor) serveWake(body []byte) error {
 		return err
 	}
 	for _, k := range req.Keys {
-		ex.Wake(command.Keyspace{Tenant: k.Tenant, Bucket: k.Bucket}, k.Session, k.Key)
+		ex.host.Wake(command.Keyspace{Tenant: k.Tenant, Bucket: k.Bucket}, k.Session, k.Key)
 	}
 	return nil
 }

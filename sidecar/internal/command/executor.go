@@ -11,6 +11,9 @@ var (
 	ErrOutcomeUnknown = errors.New("no response from the key's leader: the outcome is unknown")
 	// ErrUnavailable means that no node can currently execute the command. It is safe to retry.
 	ErrUnavailable = errors.New("not executed: no leader is available")
+	// ErrNoQuorum is an ErrUnavailable that has outlasted any election, so an immediate retry is
+	// futile.
+	ErrNoQuorum = fmt.Errorf("%w: the key's group has lost its quorum, or is partitioned from this node", ErrUnavailable)
 	// ErrCrossGroup means that the keys of an atomic command belong to several replication groups.
 	ErrCrossGroup = errors.New("not executed: the keys of an atomic command belong to different replication groups")
 	// ErrIncompatible means that the leader runs a version that does not support the command.
@@ -21,6 +24,12 @@ var (
 	// this error also matches ErrOutcomeUnknown.
 	ErrNotDurable error = notDurableError{}
 )
+
+// IsTransient reports whether a command was not executed for a reason that is likely to pass
+// within seconds, such as an election.
+func IsTransient(err error) bool {
+	return errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrNoQuorum)
+}
 
 type notDurableError struct{}
 

@@ -46,7 +46,8 @@ type Config struct {
 
 	// Data is the directory in which sessions, locks and values are persisted; see the journal
 	// section. It is created if necessary and cannot be shared between daemons. If empty, all data
-	// is held in memory and lost on restart.
+	// is held in memory and lost on restart. A cluster server requires it. On an agent it holds
+	// only the files that track local lock holders across restarts.
 	Data string `key:"data" default:"" allow:"a directory, or empty" flag:"DIR for persistent data; in-memory only if empty"`
 
 	// RESP is the listen address of the Redis protocol endpoint, which is disabled if empty. A Unix
@@ -63,7 +64,7 @@ type Config struct {
 	// AdminTokenFile is a file containing a token of at least 16 characters. If set, admin requests
 	// over TCP, except /healthz and /readyz, must present it as a bearer token or as the Basic
 	// authentication password (with any user name). Connections are not encrypted, so use a private
-	// network or a TLS proxy.
+	// network or a TLS proxy. The file needs the same permissions as journal.key_file.
 	AdminTokenFile string `key:"admin_token_file" default:"" allow:"an absolute path, or empty"`
 
 	// FPM is the address of the php-fpm pool to monitor (listen in the pool configuration).
@@ -100,7 +101,7 @@ type Config struct {
 	// Redis configures the Redis protocol endpoint. It applies only if resp is set.
 	Redis Redis `key:"redis"`
 
-	// Cluster configures replication across nodes, and is enabled by setting bind. See
+	// Cluster configures replication across nodes, and is enabled by setting role. See
 	// docs/guides/cluster.md.
 	Cluster Cluster `key:"cluster"`
 
@@ -204,7 +205,8 @@ type Journal struct {
 	// KeyFile enables encryption at rest (AES-256-GCM). The file contains one key of 64 hexadecimal
 	// digits per line. The first key encrypts; any key can decrypt. To rotate, prepend a new key,
 	// restart, and remove the old key once the log reports that all files use the new one. The file
-	// must be owned by root or the daemon's user and be inaccessible to others.
+	// must be owned by root or the daemon's user and be inaccessible to others, except that a
+	// root-owned file may be readable by one of the daemon's groups.
 	KeyFile string `key:"key_file" default:"" allow:"an absolute path, or empty"`
 }
 
@@ -263,8 +265,8 @@ type Memory struct {
 // Redis is the section [redis]. It has no effect without resp.
 type Redis struct {
 	// Users is a file with one user:tenant:bcrypt-hash entry per line, as printed by coatcheck
-	// redis-user. It must not be world-readable. Clients that send only a password authenticate as
-	// "default". If empty, authentication is disabled.
+	// redis-user. It needs the same permissions as journal.key_file. Clients that send only a
+	// password authenticate as "default". If empty, authentication is disabled.
 	Users string `key:"users" default:"" allow:"an absolute path, or empty"`
 
 	// Connections is the maximum number of concurrent Redis protocol connections.
@@ -287,41 +289,59 @@ type Redis struct {
 
 // Cluster is the section [cluster].
 type Cluster struct {
-	// Bind is the TCP and UDP listen address for gossip, which nodes use to discover each other. If
-	// empty, the daemon runs standalone.
-	Bind Addr `key:"bind" default:"" allow:"host:port, or empty"`
+	// Role is "server" for a node that holds replicas and votes, or "agent" for one that stores
+	// nothing and forwards requests to the servers. A server requires data, bind, advertise,
+	// peer_bind and secret_file. An agent requires servers and secret_file. If empty, the daemon
+	// runs standalone.
+	Role string `key:"role" default:"" allow:"server, agent, or empty if standalone"`
 
 	// ClusterID names the cluster. Nodes with a different ID cannot join, even with the same
 	// secret.
-	ClusterID string `key:"cluster_id" default:"" allow:"1 to 64 characters from a-z A-Z 0-9 . _ -, or empty if standalone"`
+	ClusterID string `key:"cluster_id" default:"coatcheck" allow:"1 to 64 letters, digits, dots, underscores or hyphens"`
 
-	// Name identifies this node in listings and logs. It defaults to the name in the node's
-	// certificate or, without a certificate, to the hostname.
-	Name string `key:"name" default:"" allow:"1 to 64 characters from a-z A-Z 0-9 . _ -, or empty"`
+	// Name identifies this node. It defaults to the name in the node's certificate or, without a
+	// certificate, to the hostname. A server's name is its identity: it must be unique and must
+	// never change. An agent's name appears only in listings and logs.
+	Name string `key:"name" default:"" allow:"1 to 64 letters, digits, dots, underscores or hyphens, or empty"`
 
-	// Advertise is the gossip address that other nodes use to reach this one. It is required in a
-	// cluster and is never auto-detected.
+	// Servers lists the peer addresses (peer_advertise) that an agent connects to. One reachable
+	// server is enough to discover the others. Hostnames are resolved repeatedly and may have
+	// multiple addresses.
+	Servers AddrList `key:"servers" default:""`
+
+	// Zone is a server's failure domain, such as an availability zone. Replicas are spread across
+	// zones.
+	Zone string `key:"zone" default:"" allow:"1 to 64 letters, digits, dots, underscores or hyphens, or empty"`
+
+	// Replicas is the number of servers that hold each key. A server reads it when the cluster is
+	// bootstrapped; afterwards, change it with coatcheck cluster set-replicas.
+	Replicas int `key:"replicas" default:"3" allow:"1, 3 or 5"`
+
+	// VerifyInterval is how often a server's replicas compare checksums with their peers.
+	VerifyInterval time.Duration `key:"verify_interval" default:"10m" min:"1s" max:"720h"`
+
+	// Bind is a server's TCP and UDP listen address for gossip, which servers use to discover each
+	// other.
+	Bind Addr `key:"bind" default:"" allow:"host:port, or empty"`
+
+	// Advertise is the gossip address that other servers use to reach this one. It is never
+	// auto-detected.
 	Advertise Addr `key:"advertise" default:"" allow:"host:port, or empty"`
 
-	// PeerBind is the TCP listen address for replication and forwarded requests.
+	// PeerBind is a server's TCP listen address for replication and forwarded requests.
 	PeerBind Addr `key:"peer_bind" default:"" allow:"host:port, or empty"`
 
 	// PeerAdvertise is the address that other nodes use to reach peer_bind. It defaults to the host
 	// of advertise with the port of peer_bind.
 	PeerAdvertise Addr `key:"peer_advertise" default:"" allow:"host:port, or empty"`
 
-	// Join lists the gossip addresses of seed nodes, and may include this node. Seeds and
-	// previously known members are contacted every ten seconds. Hostnames are resolved on each
-	// attempt and may have multiple addresses.
+	// Join lists the gossip addresses of seed servers, and may include this one. Seeds and known
+	// servers are contacted every second until they are connected. Hostnames are resolved
+	// repeatedly and may have multiple addresses.
 	Join AddrList `key:"join" default:""`
 
-	// BootstrapExpect is the number of nodes required to bootstrap a new cluster. Nodes can join
-	// and leave afterwards. Keep it above half the cluster size, so that new nodes cannot bootstrap
-	// a second cluster during a partition.
-	BootstrapExpect int `key:"bootstrap_expect" default:"0" min:"0" max:"256"`
-
 	// SecretFile contains the cluster's shared secrets, one per line. The first is used and all are
-	// accepted, which allows rotation. The file must be accessible only to its owner.
+	// accepted, which allows rotation. The file needs the same permissions as journal.key_file.
 	SecretFile string `key:"secret_file" default:"" allow:"an absolute path, or empty if standalone"`
 
 	// TLSCert is this node's certificate file; see coatcheck tls. If tls_cert, tls_key and tls_ca
@@ -335,6 +355,21 @@ type Cluster struct {
 	// TLSCA is the CA certificate file used to verify other nodes.
 	TLSCA string `key:"tls_ca" default:"" allow:"an absolute path, or empty"`
 }
+
+// The values of Cluster.Role in a cluster.
+const (
+	RoleServer = "server"
+	RoleAgent  = "agent"
+)
+
+// Enabled reports whether the daemon is part of a cluster.
+func (c Cluster) Enabled() bool { return c.Role != "" }
+
+// IsServer reports whether the daemon is a cluster server.
+func (c Cluster) IsServer() bool { return c.Role == RoleServer }
+
+// IsAgent reports whether the daemon is a cluster agent.
+func (c Cluster) IsAgent() bool { return c.Role == RoleAgent }
 
 // Tenant returns the settings of the named tenant, or the defaults if it is not configured.
 func (c Config) Tenant(name string) Tenant {

@@ -302,43 +302,60 @@ func TestLoad_WarnsAboutUnknownVariables(t *testing.T) {
 	}
 }
 
-func TestLoad_RejectsIncompleteCluster(t *testing.T) {
-	complete := map[string]string{
-		"bind": "127.0.0.1:7946", "cluster_id": "shop", "advertise": "127.0.0.1:7946",
-		"peer_bind": "127.0.0.1:7947", "secret_file": "/etc/coatcheck/secret", "bootstrap_expect": "3", "join": "127.0.0.1:7946,127.0.0.2:7946",
+func TestLoad_ValidatesClusterRoles(t *testing.T) {
+	complete := map[string]map[string]string{
+		RoleServer: {
+			"data": "/data", "cluster.bind": "127.0.0.1:7946", "cluster.advertise": "127.0.0.1:7946",
+			"cluster.peer_bind": "127.0.0.1:7947",
+		},
+		RoleAgent: {"cluster.servers": "a:7947,b:7947"},
 	}
-	load := func(overrides map[string]string) error {
-		settings := maps.Clone(complete)
-		maps.Copy(settings, overrides)
-		text := "[cluster]\n"
-		for key, value := range settings {
-			switch {
-			case key == "bootstrap_expect" && value != "":
-				text += fmt.Sprintf("%s = %s\n", key, value)
-			case value != "":
-				text += fmt.Sprintf("%s = %q\n", key, value)
-			}
-		}
-		_, _, err := Load(writeFile(t, text), nil, nil)
-		return err
-	}
-	if err := load(nil); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct{ key, value, want string }{
-		{"bind", "", "cluster.bind"},
-		{"bootstrap_expect", "", "required to bootstrap"},
-		{"cluster_id", "", "cluster ID is required"},
-		{"cluster_id", "a b", "invalid cluster ID"},
-		{"advertise", "", "set the address"},
-		{"peer_bind", "", "address for peer connections"},
-		{"secret_file", "", "shared secret is required"},
-		{"secret_file", "secret", "not an absolute path"},
-		{"tls_cert", "/cert", "set all of tls_cert, tls_key and tls_ca"},
-		{"join", "127.0.0.1", "cluster.join"},
+	for _, c := range []struct{ role, key, value, want string }{
+		{RoleServer, "cluster.zone", "eu-1a", ""},
+		{RoleServer, "cluster.replicas", "5", ""},
+		{RoleServer, "cluster.verify_interval", "1s", ""},
+		{RoleServer, "cluster.role", "", "required when other [cluster] settings"},
+		{RoleServer, "cluster.role", "voter", "unknown role"},
+		{RoleServer, "data", "", "needs a data directory"},
+		{RoleServer, "cluster.bind", "", "address for gossip"},
+		{RoleServer, "cluster.cluster_id", "", "invalid cluster ID"},
+		{RoleServer, "cluster.cluster_id", "a b", "invalid cluster ID"},
+		{RoleServer, "cluster.advertise", "", "set the address"},
+		{RoleServer, "cluster.peer_bind", "", "address for peer connections"},
+		{RoleServer, "cluster.secret_file", "", "shared secret is required"},
+		{RoleServer, "cluster.secret_file", "secret", "not an absolute path"},
+		{RoleServer, "cluster.tls_cert", "/cert", "set all of tls_cert, tls_key and tls_ca"},
+		{RoleServer, "cluster.join", "127.0.0.1", "cluster.join"},
+		{RoleServer, "cluster.zone", "a b", "invalid zone"},
+		{RoleServer, "cluster.replicas", "2", "1, 3 or 5"},
+		{RoleServer, "cluster.verify_interval", "999ms", "out of range"},
+		{RoleServer, "cluster.servers", "a:1", "only for agents"},
+		{RoleAgent, "data", "", ""},
+		{RoleAgent, "data", "/data", ""},
+		{RoleAgent, "cluster.servers", "", "at least one server"},
+		{RoleAgent, "cluster.secret_file", "", "shared secret is required"},
+		{RoleAgent, "cluster.join", "a:1", "does not gossip"},
+		{RoleAgent, "cluster.bind", "a:1", "accepts no connections"},
+		{RoleAgent, "cluster.advertise", "a:1", "accepts no connections"},
+		{RoleAgent, "cluster.peer_bind", "a:1", "accepts no connections"},
+		{RoleAgent, "cluster.peer_advertise", "a:1", "accepts no connections"},
+		{RoleAgent, "cluster.zone", "a", "holds no replicas"},
+		{RoleAgent, "cluster.replicas", "5", "holds no replicas"},
+		{RoleAgent, "cluster.verify_interval", "1m", "holds no replicas"},
 	} {
-		if err := load(map[string]string{c.key: c.value}); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s = %q: error does not contain %q: %v", c.key, c.value, c.want, err)
+		values := map[string]string{"cluster.role": c.role, "cluster.secret_file": "/etc/coatcheck/secret"}
+		maps.Copy(values, complete[c.role])
+		values[c.key] = c.value
+		var environ []string
+		for key, value := range values {
+			environ = append(environ, fmt.Sprintf("%s=%s", setting{key: key}.variable(), value))
+		}
+		got, warnings, err := Load("", environ, nil)
+		if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) || len(warnings) > 0 {
+			t.Errorf("%s with %s = %q: got %v, %v; want %q", c.role, c.key, c.value, err, warnings, c.want)
+		}
+		if err == nil && (got.Cluster.IsServer() != (c.role == RoleServer) || got.Cluster.IsAgent() != (c.role == RoleAgent)) {
+			t.Errorf("%s: loaded role %q", c.role, got.Cluster.Role)
 		}
 	}
 }

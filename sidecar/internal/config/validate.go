@@ -32,26 +32,49 @@ func (c *Config) rules() []rule {
 			"admin", c.Admin.Network == "tcp" && !c.Admin.isLoopback() && c.AdminTokenFile == "",
 			"remotely accessible without authentication: set admin_token_file, or use a loopback address or a Unix socket",
 		},
-		{"cluster.cluster_id", c.Cluster.ClusterID != "" && !transport.ValidName(c.Cluster.ClusterID), "invalid cluster ID"},
+		{"cluster.role", c.Cluster.Enabled() && !c.Cluster.IsServer() && !c.Cluster.IsAgent(), "unknown role"},
+		{"cluster.replicas", !slices.Contains([]int{1, 3, 5}, c.Cluster.Replicas), "unsupported number of replicas"},
+		{"cluster.zone", c.Cluster.Zone != "" && !transport.ValidName(c.Cluster.Zone), "invalid zone"},
+		{"cluster.cluster_id", !transport.ValidName(c.Cluster.ClusterID), "invalid cluster ID"},
 		{"cluster.name", c.Cluster.Name != "" && !transport.ValidName(c.Cluster.Name), "invalid node name"},
 	}
 }
 
-// clusterRules requires the cluster section to be either complete or unset. Without bind, its other
-// settings would be silently ignored.
+// clusterRules requires the settings that the role needs, and rejects those that it would silently
+// ignore.
 func (c *Config) clusterRules() []rule {
-	cluster := c.Cluster
-	if cluster.Bind.IsZero() {
-		return []rule{{"cluster.bind", !reflect.DeepEqual(cluster, Default().Cluster), "required when other [cluster] settings are set"}}
+	cluster, defaults := c.Cluster, Default().Cluster
+	if !cluster.Enabled() {
+		return []rule{{"cluster.role", !reflect.DeepEqual(cluster, defaults), "required when other [cluster] settings are set"}}
 	}
-	return []rule{
-		{"cluster.cluster_id", cluster.ClusterID == "", "a cluster ID is required"},
-		{"cluster.bootstrap_expect", cluster.BootstrapExpect == 0, "set the number of nodes required to bootstrap the cluster"},
-		{"cluster.advertise", cluster.Advertise.IsZero(), "set the address at which other nodes reach cluster.bind"},
-		{"cluster.peer_bind", cluster.PeerBind.IsZero(), "a listen address for peer connections is required"},
+	common := []rule{
 		{"cluster.secret_file", cluster.SecretFile == "", "a shared secret is required; generate one with: coatcheck cluster secret"},
 		{"cluster.tls_cert", (cluster.TLSCert == "") != (cluster.TLSKey == "") || (cluster.TLSCert == "") != (cluster.TLSCA == ""), "set all of tls_cert, tls_key and tls_ca, or none"},
 	}
+	if cluster.IsServer() {
+		return append(common, []rule{
+			{"data", c.Data == "", "a server needs a data directory for its replicas"},
+			{"cluster.bind", cluster.Bind.IsZero(), "a listen address for gossip is required"},
+			{"cluster.advertise", cluster.Advertise.IsZero(), "set the address at which other servers reach cluster.bind"},
+			{"cluster.peer_bind", cluster.PeerBind.IsZero(), "a listen address for peer connections is required"},
+			{"cluster.servers", len(cluster.Servers) > 0, "only for agents: servers find each other through cluster.join"},
+		}...)
+	}
+	const (
+		noListener = "only for servers: an agent accepts no connections from other nodes"
+		noReplicas = "only for servers: an agent holds no replicas"
+	)
+	return append(common, []rule{
+		{"cluster.servers", len(cluster.Servers) == 0, "an agent needs the peer address of at least one server"},
+		{"cluster.join", len(cluster.Join) > 0, "only for servers: an agent does not gossip, and connects to cluster.servers"},
+		{"cluster.bind", !cluster.Bind.IsZero(), noListener},
+		{"cluster.advertise", !cluster.Advertise.IsZero(), noListener},
+		{"cluster.peer_bind", !cluster.PeerBind.IsZero(), noListener},
+		{"cluster.peer_advertise", !cluster.PeerAdvertise.IsZero(), noListener},
+		{"cluster.zone", cluster.Zone != "", noReplicas},
+		{"cluster.replicas", cluster.Replicas != defaults.Replicas, noReplicas},
+		{"cluster.verify_interval", cluster.VerifyInterval != defaults.VerifyInterval, noReplicas},
+	}...)
 }
 
 // rules returns the constraints on individual tenant settings.

@@ -39,8 +39,43 @@ func MakeDir(path string) error {
 	if err := unix.Access(path, unix.W_OK|unix.X_OK); err != nil {
 		return withHint(path, &fs.PathError{Op: "write to", Path: path, Err: err})
 	}
+	if err := d.revokeVolumeGroup(); err != nil {
+		return err
+	}
 	return d.checkOwners()
 }
+
+// revokeVolumeGroup makes the daemon's subdirectory of a Kubernetes volume private again. With
+// fsGroup, every mount makes all directories of the volume setgid and group-writable. It must run
+// before checkOwners, which then finds any file that the group has added.
+func (d directory) revokeVolumeGroup() error {
+	info, err := d.Stat(".")
+	if err != nil {
+		return err
+	}
+	if ownerOf(info) != os.Geteuid() || !isGroupShared(info) || info.Mode()&worldWritable != 0 {
+		return nil
+	}
+	volume, err := os.Stat(d.Name() + "/..") // not filepath.Dir, which ignores symbolic links
+	if err != nil {
+		return err
+	}
+	if ownerOf(volume) != 0 || !isGroupShared(volume) || groupOf(volume) != groupOf(info) {
+		return nil
+	}
+	if err := d.Chmod(".", 0o700); err != nil {
+		return fmt.Errorf("make %s private: %w", d.Name(), err)
+	}
+	return nil
+}
+
+const groupWritable, worldWritable = 0o020, 0o002
+
+func isGroupShared(info fs.FileInfo) bool {
+	return info.Mode()&fs.ModeSetgid != 0 && info.Mode()&groupWritable != 0
+}
+
+func groupOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Gid) }
 
 // checkOwners verifies that only root and the daemon's user own or can replace the files. A
 // root-owned directory may be group-writable, which is how root grants the daemon access. A sticky
@@ -51,7 +86,6 @@ func (d directory) checkOwners() error {
 		return err
 	}
 	euid, owner, mode := os.Geteuid(), ownerOf(info), info.Mode()
-	const groupWritable, worldWritable = 0o020, 0o002
 	switch {
 	case owner != 0 && owner != euid:
 		return fmt.Errorf("%s belongs to user %d, who can replace its files, and the daemon runs as user %d: "+

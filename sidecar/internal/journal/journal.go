@@ -58,7 +58,7 @@ type ClusterLog interface {
 func IsClusterRecord(record []byte) bool { return len(record) > 0 && record[0] >= 0x80 }
 
 var errClusterDisabled = errors.New("the data directory belongs to a cluster node, but clustering is disabled: " +
-	"set cluster.bind, or choose another directory")
+	"set cluster.role, or choose another directory")
 
 const defaultSnapshotThreshold = 64 << 20
 

@@ -9,9 +9,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // ErrMissingKey is returned when a file is intact but encrypted with a key that is not in the
@@ -35,22 +34,9 @@ func (id keyID) String() string { return hex.EncodeToString(id[:]) }
 const keySize = 32
 
 // LoadKeys reads a file with one key of 64 hexadecimal digits per line. Blank lines and lines
-// starting with # are ignored. The file must be owned by root or the daemon's user, and be
-// inaccessible to other users.
+// starting with # are ignored. The file must satisfy fsutil.ReadSecret.
 func LoadKeys(path string) (*Keys, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, fmt.Errorf("key file: %w", err)
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return nil, fmt.Errorf("key file: %w", err)
-	}
-	if err := checkKeyFile(info, os.Geteuid()); err != nil {
-		return nil, fmt.Errorf("key file %s: %w", path, err)
-	}
-	b, err := io.ReadAll(f)
+	b, err := fsutil.ReadSecret(path)
 	if err != nil {
 		return nil, fmt.Errorf("key file: %w", err)
 	}
@@ -72,25 +58,6 @@ func LoadKeys(path string) (*Keys, error) {
 		return nil, fmt.Errorf("key file %s contains no key", path)
 	}
 	return k, nil
-}
-
-// checkKeyFile verifies that only root and euid can access the file. A root-owned file may be
-// group-readable, because root grants access through the group or an ACL, and an ACL shows up in
-// the group bits.
-func checkKeyFile(info fs.FileInfo, euid int) error {
-	forbidden := fs.FileMode(0o077)
-	owner := ownerOf(info)
-	if owner == 0 && euid != 0 {
-		forbidden = 0o037
-	}
-	switch {
-	case owner != 0 && owner != euid:
-		return fmt.Errorf("owned by user %d: chown it to root or to the daemon's user (%d)", owner, euid)
-	case info.Mode()&forbidden != 0:
-		return fmt.Errorf("accessible to other users (mode %04o): chmod 600 it, "+
-			"and rotate its keys", info.Mode().Perm())
-	}
-	return nil
 }
 
 func (k *Keys) add(key []byte) {

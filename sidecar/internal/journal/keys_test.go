@@ -3,11 +3,9 @@ package journal
 import (
 	"bytes"
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/check"
@@ -137,9 +135,13 @@ func TestEncryption_NeverReusesNonce(t *testing.T) {
 }
 
 func TestLoadKeys_RejectsInvalidFile(t *testing.T) {
+	groupReadable := writeKeyFile(t, 0o640, keyA)
+	if os.Geteuid() == 0 { // root may share a file with the process's own groups
+		check.Must(t, os.Chown(groupReadable, 0, 4711))
+	}
 	for name, c := range map[string]struct{ path, want string }{
 		"missing":         {filepath.Join(t.TempDir(), "none"), "no such file"},
-		"group-readable":  {writeKeyFile(t, 0o640, keyA), "mode 0640"},
+		"group-readable":  {groupReadable, "mode 0640"},
 		"empty":           {writeKeyFile(t, 0o600, "# nothing", ""), "contains no key"},
 		"short":           {writeKeyFile(t, 0o600, keyA, keyA[2:]), "line 2"},
 		"not hexadecimal": {writeKeyFile(t, 0o600, strings.Repeat("x", 64)), "line 1"},
@@ -150,34 +152,6 @@ func TestLoadKeys_RejectsInvalidFile(t *testing.T) {
 		}
 		if err != nil && (strings.Contains(err.Error(), keyA[2:]) || strings.Contains(err.Error(), "xxx")) {
 			t.Errorf("%s: error leaks key material: %v", name, err)
-		}
-	}
-}
-
-type fakeFileInfo struct {
-	fs.FileInfo
-	uid  uint32
-	mode fs.FileMode
-}
-
-func (o fakeFileInfo) Mode() fs.FileMode { return o.mode }
-func (o fakeFileInfo) Sys() any          { return &syscall.Stat_t{Uid: o.uid} }
-
-func TestCheckKeyFile_OwnerAndMode(t *testing.T) {
-	const euid = 1000
-	for _, c := range []struct {
-		file    fakeFileInfo
-		allowed bool
-	}{
-		{fakeFileInfo{uid: euid, mode: 0o600}, true},
-		{fakeFileInfo{uid: euid, mode: 0o640}, false},
-		{fakeFileInfo{uid: 0, mode: 0o440}, true},
-		{fakeFileInfo{uid: 0, mode: 0o460}, false},
-		{fakeFileInfo{uid: 0, mode: 0o444}, false},
-		{fakeFileInfo{uid: 4711, mode: 0o600}, false},
-	} {
-		if err := checkKeyFile(c.file, euid); (err == nil) != c.allowed {
-			t.Errorf("user %d, mode %04o: %v", c.file.uid, c.file.mode, err)
 		}
 	}
 }

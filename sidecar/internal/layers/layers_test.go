@@ -16,9 +16,10 @@ import (
 // layers orders the packages from lowest to highest. A package may import only from lower layers.
 var layers = [][]string{
 	{"command", "clock", "phpsession", "fsutil"},
-	{"wire", "store", "tenant", "command/commandtest"},
+	{"wire", "store", "tenant", "command/commandtest", "cluster/membership"},
 	{"client", "server", "locks/liveness", "journal"},
-	{"cluster/transport"},
+	{"cluster/transport", "cluster/routing"},
+	{"cluster/replica"},
 	{"cluster"},
 	{"locks"},
 	{"server/php", "server/redis", "server/gate", "server/admin", "fastcgi"},
@@ -29,9 +30,9 @@ var layers = [][]string{
 
 // restrictedModules maps a third-party module to the only package that may import it.
 var restrictedModules = map[string]string{
-	"github.com/yookoala/gofast":        "fastcgi", // adds timeouts and response validation
-	"github.com/vmihailenco/msgpack/v5": "wire",    // decodes more strictly than the library
-	"go.etcd.io/raft/v3":                "cluster", // keeps the store independent of replication
+	"github.com/yookoala/gofast":        "fastcgi",         // adds timeouts and response validation
+	"github.com/vmihailenco/msgpack/v5": "wire",            // decodes more strictly than the library
+	"go.etcd.io/raft/v3":                "cluster/replica", // keeps the store independent of replication
 }
 
 // Pure packages are deterministic: they perform no I/O, start no goroutines, and take time and

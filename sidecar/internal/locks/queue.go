@@ -3,7 +3,6 @@ package locks
 import (
 	"container/list"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -138,7 +137,7 @@ func (l *Locker) wakeHead(id lockID) {
 }
 
 // WaitFunc blocks until a queued command acquires its lock or timeout elapses, in which case the
-// result is Busy. command.ErrUnavailable is retried until the timeout.
+// result is Busy. Transient errors are retried until the timeout.
 //
 // It returns ErrStopping after Locker.Stop, ErrClosed if the client can no longer accept the lock,
 // or the error of ctx or the executor.
@@ -186,7 +185,7 @@ func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, w *waite
 		}
 		r, err := c.tryAcquire(ctx, cmd)
 		switch {
-		case errors.Is(err, command.ErrUnavailable):
+		case command.IsTransient(err):
 			delay = min(delay, backoff)
 		case err != nil || r.Status != command.Busy:
 			return r, err

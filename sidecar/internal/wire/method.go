@@ -31,6 +31,10 @@ const (
 	ClusterLeave
 	ClusterForget
 	ClusterReload
+	ClusterBootstrap
+	ClusterSetReplicas
+	ClusterVerify
+	ClusterAcceptDataLoss
 
 	SessionOpen
 	SessionCommit
@@ -120,11 +124,15 @@ var methods = [...]MethodSpec{
 	ServerCancel:     {Name: "server.cancel", schema: schemaOf[CancelRequest, NilResponse]()},
 	ServerEndRequest: {Name: "server.end_request", schema: schemaOf[EndRequest, NilResponse](), Releases: true},
 
-	ClusterMembers: {Name: "cluster.members", schema: schemaOf[EmptyRequest, Pairs](), Retry: RetryAlways},
-	ClusterJoin:    {Name: "cluster.join", schema: schemaOf[ClusterJoinRequest, BoolResponse]()},
-	ClusterLeave:   {Name: "cluster.leave", schema: schemaOf[EmptyRequest, BoolResponse]()},
-	ClusterForget:  {Name: "cluster.forget", schema: schemaOf[ClusterForgetRequest, BoolResponse]()},
-	ClusterReload:  {Name: "cluster.reload", schema: schemaOf[EmptyRequest, ClusterReloadResponse]()},
+	ClusterMembers:        {Name: "cluster.members", schema: schemaOf[EmptyRequest, Pairs](), Retry: RetryAlways},
+	ClusterJoin:           {Name: "cluster.join", schema: schemaOf[ClusterJoinRequest, BoolResponse]()},
+	ClusterLeave:          {Name: "cluster.leave", schema: schemaOf[EmptyRequest, BoolResponse]()},
+	ClusterForget:         {Name: "cluster.forget", schema: schemaOf[ClusterForgetRequest, BoolResponse]()},
+	ClusterReload:         {Name: "cluster.reload", schema: schemaOf[EmptyRequest, ClusterReloadResponse]()},
+	ClusterBootstrap:      {Name: "cluster.bootstrap", schema: schemaOf[ClusterBootstrapRequest, BoolResponse]()},
+	ClusterSetReplicas:    {Name: "cluster.set_replicas", schema: schemaOf[ClusterSetReplicasRequest, BoolResponse]()},
+	ClusterVerify:         {Name: "cluster.verify", schema: schemaOf[EmptyRequest, Pairs]()},
+	ClusterAcceptDataLoss: {Name: "cluster.accept_data_loss", schema: schemaOf[EmptyRequest, IntResponse]()},
 
 	SessionOpen:         {Name: "session.open", schema: schemaOf[SessionOpenRequest, SessionOpenResponse](), Retry: retryOf(command.OpSessionOpen), WaitParam: "wait_ms"},
 	SessionCommit:       {Name: "session.commit", schema: schemaOf[SessionCommitRequest, SessionCommitResponse](), Retry: RetryIfFenced, Releases: true},

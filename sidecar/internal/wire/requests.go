@@ -43,15 +43,25 @@ type EndRequest struct {
 	Worker bool `wire:"worker"`
 }
 
-// ClusterJoinRequest joins the cluster of the node with the given gossip address.
-type ClusterJoinRequest struct {
-	Address []byte `wire:"address"`
+// ClusterBootstrapRequest founds a cluster of the named servers.
+type ClusterBootstrapRequest struct {
+	Servers [][]byte `wire:"servers,required"`
 }
 
-// ClusterForgetRequest permanently removes a failed node.
+// ClusterJoinRequest adds a server to the cluster, optionally in place of another.
+type ClusterJoinRequest struct {
+	Name     []byte `wire:"name,required"`
+	Replaces []byte `wire:"replaces"`
+}
+
+// ClusterForgetRequest removes a server from the cluster.
 type ClusterForgetRequest struct {
-	NodeID []byte `wire:"id,required"`
-	Force  bool   `wire:"force"`
+	Name []byte `wire:"name,required"`
+}
+
+// ClusterSetReplicasRequest changes the number of voters per group.
+type ClusterSetReplicasRequest struct {
+	Replicas int64 `wire:"replicas,required"`
 }
 
 // SessionRef identifies a session. It is also the request type of session.exists.

@@ -2,30 +2,47 @@ package transport
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
+
+// saveRetryInterval is the delay before a failed write of the address book is retried.
+const saveRetryInterval = time.Second
 
 // Address identifies a node and its endpoints. It is encoded as JSON in the handshake and in the
 // address book file.
 type Address struct {
-	ID     uint64 `json:"-"`      // persisted in the data directory, if there is one
+	ID     uint64 `json:"-"`      // see membership.ServerID and membership.AgentID
 	Node   string `json:"id"`     // ID as 16 hex digits
-	Name   string `json:"name"`   // human-readable name
-	Addr   string `json:"addr"`   // ip:port for peer connections
-	Gossip string `json:"gossip"` // ip:port for gossip
+	Name   string `json:"name"`   // unique among servers; informational for an agent
+	Addr   string `json:"addr"`   // ip:port for peer connections; empty for an agent
+	Gossip string `json:"gossip"` // ip:port for gossip; empty for an agent
 }
 
-// parse validates a decoded address and sets ID from Node.
+func newAddress(id uint64, name string) Address {
+	return Address{ID: id, Node: fmt.Sprintf("%016x", id), Name: name}
+}
+
+// parse validates the decoded address of a server or an agent, and sets ID from Node.
 func (a *Address) parse() (err error) {
 	if a.ID, err = strconv.ParseUint(a.Node, 16, 64); err != nil || len(a.Node) != 16 {
 		return fmt.Errorf("invalid node ID %.40q", a.Node)
 	}
 	if !ValidName(a.Name) {
 		return fmt.Errorf("invalid node name %.80q", a.Name)
+	}
+	if a.ID == membership.AgentID(a.ID) && a.Addr == "" && a.Gossip == "" {
+		return nil
+	}
+	if a.ID != membership.ServerID(a.Name) {
+		return fmt.Errorf("node ID %s does not match the server name %s", a.Node, a.Name)
 	}
 	for _, addr := range []string{a.Addr, a.Gossip} {
 		if _, err := netip.ParseAddrPort(addr); err != nil {
@@ -35,84 +52,90 @@ func (a *Address) parse() (err error) {
 	return nil
 }
 
-// Member is the status of the local node or of a peer that has authenticated at least once.
+// parseServer is like parse, but rejects agents.
+func (a *Address) parseServer() error {
+	if err := a.parse(); err != nil {
+		return err
+	}
+	if !membership.IsServer(a.ID) {
+		return fmt.Errorf("node %s is not a server", a.Node)
+	}
+	return nil
+}
+
+func compareIDs(a, b Address) int { return cmp.Compare(a.ID, b.ID) }
+
+// Member is the status of a server.
 type Member struct {
 	Address
-	Connected bool
-	Alive     bool // connected, or reported alive by gossip
-	Replaced  bool // another node now uses its address, typically after losing its disk
+	Connected bool // always true for the local node
 }
 
 // Self returns the address of the local node.
 func (c *Cluster) Self() Address { return c.self }
 
-// Members returns the local node and every node in the address book, sorted by ID.
+// Members returns the known servers, sorted by ID. On a server, they are itself and its address
+// book. On an agent, they are the servers that it is connected to and those that they report.
 func (c *Cluster) Members() []Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	nodes := []Member{{Address: c.self, Connected: true, Alive: true}}
+	var members []Member
+	if !c.cfg.Agent {
+		members = append(members, Member{Address: c.self, Connected: true})
+	}
 	for id, a := range c.book {
-		member := Member{Address: a, Connected: c.conns[id] != nil}
-		_, seen := c.alive[id]
-		member.Replaced = !member.Connected && c.addressInUse(a.Gossip)
-		member.Alive = member.Connected || seen && !member.Replaced
-		nodes = append(nodes, member)
+		members = append(members, Member{Address: a, Connected: c.servers[id] != nil})
 	}
-	slices.SortFunc(nodes, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
-	return nodes
+	slices.SortFunc(members, func(a, b Member) int { return compareIDs(a.Address, b.Address) })
+	return members
 }
 
-// addressInUse reports whether the local node or a connected peer has the given gossip address. The
-// caller must hold c.mu.
-func (c *Cluster) addressInUse(gossipAddr string) bool {
-	for _, co := range c.conns {
-		if co.peer.Gossip == gossipAddr {
-			return true
-		}
+// Agents returns the connected agents, sorted by ID.
+func (c *Cluster) Agents() []Address {
+	c.mu.Lock()
+	agents := make([]Address, 0, len(c.agents))
+	for _, co := range c.agents {
+		agents = append(agents, co.peer.Address)
 	}
-	return gossipAddr == c.self.Gossip
+	c.mu.Unlock()
+	slices.SortFunc(agents, compareIDs)
+	return agents
 }
 
-// Drop removes a disconnected node from the address book. The node is added back if it reconnects.
+// Drop removes a disconnected server from the address book. It is added back if it reconnects.
 func (c *Cluster) Drop(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.conns[id] == nil {
+	if c.servers[id] == nil {
 		delete(c.book, id)
+		c.notifyChange()
 	}
 }
 
-// checkDuplicateID returns an error if a live node at another address has the same ID as a. The
-// caller must hold c.mu.
-func (c *Cluster) checkDuplicateID(a Address) error {
-	existing, known := c.alive[a.ID]
-	if co := c.conns[a.ID]; co != nil {
-		existing = co.peer.Address
-		known = true
-	} else if a.ID == c.self.ID {
-		existing = c.self
-		known = true
+// saveLoop persists the address book whenever it changes, and a last time when ctx is done.
+func (c *Cluster) saveLoop(ctx context.Context) {
+	var saved map[uint64]Address
+	for {
+		stopping := ctx.Err() != nil
+		c.mu.Lock()
+		book, changed := maps.Clone(c.book), c.changed
+		c.mu.Unlock()
+		var retry <-chan time.Time
+		if saved == nil || !maps.Equal(book, saved) {
+			saved = book
+			if err := stateDir(c.cfg.Dir).saveBook(c.cfg.ID, book); err != nil {
+				c.limitedLog.Error("failed to save the address book", "error", err)
+				saved = nil
+				retry = time.After(saveRetryInterval)
+			}
+		}
+		if stopping {
+			return
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-retry:
+		}
 	}
-	if !known || existing.Addr == a.Addr || existing.Gossip == a.Gossip {
-		return nil
-	}
-	return fmt.Errorf("duplicate node ID %s, in use by a live node at %s: if the data directory "+
-		"was copied, empty the copy; if the node changed address, it can rejoin once "+
-		"its peers detect that the old address is down", a.Node, existing.Addr)
-}
-
-// saveBook persists the address book if it differs from saved, and returns a copy to pass to the
-// next call.
-func (c *Cluster) saveBook(saved map[uint64]Address) map[uint64]Address {
-	c.mu.Lock()
-	book := maps.Clone(c.book)
-	c.mu.Unlock()
-	if saved != nil && maps.Equal(book, saved) {
-		return saved
-	}
-	content := mustMarshal(persistedBook{c.cfg.ID, slices.Collect(maps.Values(book))})
-	if err := stateDir(c.cfg.Dir).write(membersFile, content); err != nil {
-		c.cfg.Log.Error("failed to save the address book", "error", err)
-	}
-	return book
 }

@@ -116,9 +116,9 @@ func TestCall_NotSentWhenQueueFullOrClosed(t *testing.T) {
 func TestSend_PreservesOrder(t *testing.T) {
 	from, to, _ := startPair(t)
 	got := make(chan uint64, 1000)
-	to.Handle(messageFunc(func(body []byte) { got <- binary.BigEndian.Uint64(body) }))
+	to.Handle(messageFunc(func(_ uint64, _ byte, body []byte) { got <- binary.BigEndian.Uint64(body) }))
 	for n := range uint64(1000) {
-		from.Send(to.Self().ID, binary.BigEndian.AppendUint64(nil, n))
+		from.Send(to.Self().ID, 0, binary.BigEndian.AppendUint64(nil, n))
 	}
 	for n := range uint64(1000) {
 		if g := <-got; g != n {
@@ -128,16 +128,16 @@ func TestSend_PreservesOrder(t *testing.T) {
 }
 
 // messageFunc adapts a function to a Handler for one-way messages.
-type messageFunc func(body []byte)
+type messageFunc func(from uint64, topic byte, body []byte)
 
 func (messageFunc) Serve(context.Context, uint64, []byte, func([]byte, error)) {}
-func (f messageFunc) Receive(_ uint64, body []byte)                            { f(body) }
+func (f messageFunc) Receive(from uint64, topic byte, body []byte)             { f(from, topic, body) }
 
 func TestServe_LimitsConcurrentRequests(t *testing.T) {
 	const n = 3
 	from, to, co := startPair(t)
 	to.mu.Lock()
-	to.conns[from.Self().ID].inFlight.Store(maxInFlight - n) // leave n free slots
+	to.servers[from.Self().ID].inFlight.Store(maxInFlight - n) // leave n free slots
 	to.mu.Unlock()
 	entered, unblock := make(chan struct{}), make(chan struct{})
 	to.Handle(requestFunc(func(context.Context, uint64, []byte) ([]byte, error) {

@@ -6,14 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
@@ -46,7 +50,7 @@ type Handler interface {
 
 	// Receive handles a one-way message and takes ownership of body. Messages on the same
 	// connection are delivered in order.
-	Receive(from uint64, body []byte)
+	Receive(from uint64, topic byte, body []byte)
 }
 
 // Cluster manages the local node's connections to its peers. It is safe for concurrent use.
@@ -59,23 +63,35 @@ type Cluster struct {
 	requestsReceived atomic.Uint64 // total, from all peers
 	inFlight         atomic.Int64  // requests being served
 	draining         atomic.Bool   // new requests are rejected
-	listener         net.Listener  // accepts peer connections
+	listener         net.Listener  // accepts peer connections; nil on an agent
 	keyring          *memberlist.Keyring
 	memberlist       *memberlist.Memberlist
 
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 	reloadMu sync.Mutex
+	reportMu sync.Mutex // orders the reports to agents; acquired before mu
 
-	mu     sync.Mutex
-	book   map[uint64]Address // peers that have authenticated at least once; guarded by mu
-	alive  map[uint64]Address // peers that gossip reports as alive; guarded by mu
-	conns  map[uint64]*conn   // guarded by mu
-	dialed map[uint64]bool    // peers with a running dial goroutine; guarded by mu
+	mu          sync.Mutex    // guards the fields below
+	changed     chan struct{} // closed and replaced when servers, book, discovered or seeds change
+	servers     map[uint64]*conn
+	agents      map[uint64]*conn
+	book        map[uint64]Address      // other servers (see Members); includes every key of servers
+	discovered  map[string]Address      // unverified addresses, from gossip or, on an agent, from reports
+	seeds       map[string][]string     // resolved addresses by seed
+	seedServers map[string]uint64       // on an agent, the server last reached at each seed address
+	greeting    map[uint64]bool         // servers to which a hello is in flight
+	joins       map[string]*joinAttempt // by gossip address
 }
 
-// Start opens the gossip and peer listeners and joins the cluster in the background. On error it
-// releases all resources.
+// notifyChange wakes the background loops. The caller must hold c.mu.
+func (c *Cluster) notifyChange() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
+// Start connects to the cluster in the background. A server first opens its gossip and peer
+// listeners. On error it releases all resources.
 func Start(cfg Config) (*Cluster, error) {
 	c := newCluster(cfg)
 	ctx, stop := context.WithCancel(context.Background())
@@ -89,9 +105,21 @@ func Start(cfg Config) (*Cluster, error) {
 
 func newCluster(cfg Config) *Cluster {
 	cfg.MaxFrame = min(max(cfg.MaxFrame, minFrame), maxFrame)
+	if cfg.resolve == nil {
+		cfg.resolve = resolveAddrs
+	}
 	return &Cluster{
-		cfg: cfg, limitedLog: server.RateLimitLog(cfg.Log),
-		alive: make(map[uint64]Address), conns: make(map[uint64]*conn), dialed: make(map[uint64]bool),
+		cfg:         cfg,
+		limitedLog:  server.RateLimitLog(cfg.Log),
+		changed:     make(chan struct{}),
+		servers:     make(map[uint64]*conn),
+		agents:      make(map[uint64]*conn),
+		book:        make(map[uint64]Address),
+		discovered:  make(map[string]Address),
+		seeds:       make(map[string][]string),
+		seedServers: make(map[string]uint64),
+		greeting:    make(map[uint64]bool),
+		joins:       make(map[string]*joinAttempt),
 	}
 }
 
@@ -101,11 +129,33 @@ func (c *Cluster) start(ctx context.Context) error {
 		return err
 	}
 	c.credentials.Store(creds)
-	for _, seed := range c.cfg.Join {
+	seeds := c.cfg.Join
+	if c.cfg.Agent {
+		seeds = c.cfg.Servers
+	}
+	for _, seed := range seeds {
 		if _, _, err := net.SplitHostPort(seed); err != nil {
-			return fmt.Errorf("join %q: must be host:port", seed)
+			return fmt.Errorf("seed %q: must be host:port", seed)
 		}
 	}
+	if c.cfg.Agent {
+		c.self = newAddress(membership.AgentID(rand.Uint64()), creds.node)
+	} else if err := c.startServer(ctx, creds.node); err != nil {
+		return err
+	}
+	c.cfg.Log.Info("cluster transport started", "cluster", c.cfg.ID, "node", c.self.Node, "name", c.self.Name,
+		"agent", c.cfg.Agent, "gossip", c.self.Gossip, "address", c.self.Addr, "secrets", c.SecretFingerprints(),
+		"certificates_from_files", creds.fromFiles)
+	for _, seed := range seeds {
+		c.running.Go(func() { c.resolveLoop(ctx, seed) })
+	}
+	c.running.Go(func() { c.dialLoop(ctx) })
+	c.running.Go(func() { runPeriodically(ctx, time.Minute, c.warnIfCertExpiring) })
+	return nil
+}
+
+// startServer loads the server's state, opens its listeners and starts the loops that agents lack.
+func (c *Cluster) startServer(ctx context.Context, name string) error {
 	bind, err := netip.ParseAddrPort(c.cfg.Bind)
 	if err != nil {
 		return fmt.Errorf("bind %q: must be ip:port", c.cfg.Bind)
@@ -114,14 +164,12 @@ func (c *Cluster) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	id, err := stateDir(c.cfg.Dir).loadNodeID()
-	if err != nil {
+	if err := stateDir(c.cfg.Dir).pinName(name); err != nil {
 		return err
 	}
 	if c.book, err = stateDir(c.cfg.Dir).loadBook(c.cfg.ID); err != nil {
 		return err
 	}
-	delete(c.book, id) // older files include the local node
 	if c.listener, err = net.Listen("tcp", c.cfg.PeerBind); err != nil {
 		return fmt.Errorf("listen for peers: %w", err)
 	}
@@ -130,22 +178,16 @@ func (c *Cluster) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.self = Address{id, fmt.Sprintf("%016x", id), creds.node, addr.String(), advertise.String()}
+	c.self = newAddress(membership.ServerID(name), name)
+	c.self.Addr = addr.String()
+	delete(c.book, c.self.ID) // the book may have been copied from another server
 	if err := c.startGossip(bind, advertise); err != nil {
 		return err
 	}
-	c.cfg.Log.Info("cluster transport started", "cluster", c.cfg.ID, "node", c.self.Node, "name", c.self.Name,
-		"gossip", c.self.Gossip, "address", c.self.Addr, "secrets", c.SecretFingerprints(),
-		"certificates_from_files", creds.fromFiles)
 	c.running.Go(func() { c.acceptLoop(ctx) })
-	c.running.Go(func() { runPeriodically(ctx, dialInterval, func() { c.dialPeers(ctx) }) })
-	c.running.Go(func() { runPeriodically(ctx, rejoinInterval, func() { c.rejoin(ctx) }) })
-	c.running.Go(func() { runPeriodically(ctx, time.Minute, c.warnIfCertExpiring) })
-	c.running.Go(func() {
-		var saved map[uint64]Address
-		runPeriodically(ctx, dialInterval, func() { saved = c.saveBook(saved) })
-		c.saveBook(saved)
-	})
+	c.running.Go(func() { c.joinLoop(ctx) })
+	c.running.Go(func() { c.reportLoop(ctx) })
+	c.running.Go(func() { c.saveLoop(ctx) })
 	return nil
 }
 
@@ -153,10 +195,7 @@ func (c *Cluster) start(ctx context.Context) error {
 func runPeriodically(ctx context.Context, interval time.Duration, fn func()) {
 	for ctx.Err() == nil {
 		fn()
-		select {
-		case <-ctx.Done():
-		case <-time.After(interval):
-		}
+		sleep(ctx, interval)
 	}
 }
 
@@ -165,9 +204,13 @@ func runPeriodically(ctx context.Context, interval time.Duration, fn func()) {
 const drainQuietPeriod = 100 * time.Millisecond
 
 // Drain rejects new requests and waits until in-flight requests have completed and no more arrive,
-// or until ctx is done. Call it before Close so that no peer is left waiting for a response.
+// or until ctx is done. Call it before Close so that no peer is left waiting for a response. On
+// an agent it does not wait.
 func (c *Cluster) Drain(ctx context.Context) {
 	c.draining.Store(true)
+	if c.cfg.Agent {
+		return
+	}
 	ticker := time.NewTicker(drainQuietPeriod)
 	defer ticker.Stop()
 	for previous, current := uint64(0), c.requestsReceived.Load()+1; current != previous || c.inFlight.Load() > 0; {
@@ -201,7 +244,15 @@ func (c *Cluster) Handle(h Handler) { c.handler.Store(&h) }
 func (c *Cluster) connTo(id uint64) *conn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.conns[id]
+	return c.connsFor(id)[id]
+}
+
+// connsFor returns the map that holds the connection to a node. The caller must hold c.mu.
+func (c *Cluster) connsFor(id uint64) map[uint64]*conn {
+	if membership.IsServer(id) {
+		return c.servers
+	}
+	return c.agents
 }
 
 // Call sends a request to a peer and waits for the response. The caller must not modify body until
@@ -223,23 +274,10 @@ const maxMessageBacklog = 16 << 20
 
 // Send sends a copy of body as a best-effort, one-way message. It never blocks: the message is
 // dropped if there is no connection or the send queue is full.
-func (c *Cluster) Send(id uint64, body []byte) {
+func (c *Cluster) Send(id uint64, topic byte, body []byte) {
 	if co := c.connTo(id); co != nil {
-		_ = co.send(frame{kind: kindMessage, body: body}, maxMessageBacklog)
+		_ = co.send(frame{kindMessage, uint64(topic), body}, maxMessageBacklog)
 	}
-}
-
-// Join joins the cluster through a gossip address (host:port). It need not be repeated after a
-// restart because the discovered peers are persisted in the address book.
-func (c *Cluster) Join(ctx context.Context, address string) error {
-	addrs, err := resolveAddrs(ctx, address)
-	if err == nil {
-		_, err = c.memberlist.Join(addrs)
-	}
-	if err != nil {
-		return fmt.Errorf("join %s: %w", address, err)
-	}
-	return nil
 }
 
 // Reload reloads the secrets and certificates and disconnects peers that are no longer trusted,
@@ -261,15 +299,18 @@ func (c *Cluster) Reload() error {
 	if name := c.credentials.Load().node; creds.node != name {
 		return fmt.Errorf("cluster: new certificate is for node %q, but this node is %q; renaming a node requires a restart", creds.node, name)
 	}
-	if err := c.setGossipKeys(creds.secrets); err != nil {
-		return fmt.Errorf("cluster: %w", err)
+	if !c.cfg.Agent {
+		if err := c.setGossipKeys(creds.secrets); err != nil {
+			return fmt.Errorf("cluster: %w", err)
+		}
 	}
 	c.credentials.Store(creds)
 	c.mu.Lock()
-	for _, co := range c.conns {
+	conns := slices.AppendSeq(slices.Collect(maps.Values(c.servers)), maps.Values(c.agents))
+	c.mu.Unlock()
+	for _, co := range conns {
 		co.reauthenticate(creds)
 	}
-	c.mu.Unlock()
 	c.cfg.Log.Info("reloaded secrets and certificates", "secrets", c.SecretFingerprints())
 	c.warnIfCertExpiring()
 	return nil

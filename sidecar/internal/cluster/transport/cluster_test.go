@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
 const testSecret = "correct horse battery staple"
@@ -43,16 +45,6 @@ func eventually(t testing.TB, description string, condition func() bool, describ
 func fastGossip(c *memberlist.Config) {
 	c.GossipInterval = 20 * time.Millisecond
 	c.PushPullInterval = 2 * time.Second
-}
-
-// fastFailureDetection makes gossip detect a dead node within seconds.
-func fastFailureDetection(c *Config) {
-	c.tuneGossip = func(c *memberlist.Config) {
-		fastGossip(c)
-		c.ProbeInterval = 400 * time.Millisecond
-		c.ProbeTimeout = 300 * time.Millisecond
-		c.SuspicionMult = 1
-	}
 }
 
 // logBuffer captures log lines. It is safe for concurrent use.
@@ -150,14 +142,16 @@ func secretFile(t testing.TB, text string) string {
 	return path
 }
 
-// setNodeID creates a data directory with a fixed node ID, to control which node dials.
-func setNodeID(t *testing.T, cfg *Config, id uint64) {
-	t.Helper()
-	cfg.Dir = t.TempDir()
-	if err := stateDir(cfg.Dir).write(nodeFile, fmt.Appendf(nil, "%016x\n", id)); err != nil {
-		t.Fatal(err)
+// namesByID returns n server names in the order of their IDs, to control which server dials.
+func namesByID(n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprintf("web%d", i+1))
 	}
+	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(membership.ServerID(a), membership.ServerID(b)) })
+	return names
 }
+
+func targetOf(c *Cluster) target { return target{c.self.ID, c.self.Addr} }
 
 // findMember returns c's view of a node.
 func findMember(c *Cluster, id uint64) (Member, bool) {
@@ -176,7 +170,7 @@ func (f requestFunc) Serve(ctx context.Context, from uint64, body []byte, reply 
 	go func() { reply(f(ctx, from, body)) }()
 }
 
-func (requestFunc) Receive(uint64, []byte) {}
+func (requestFunc) Receive(uint64, byte, []byte) {}
 
 func echo(_ context.Context, _ uint64, body []byte) ([]byte, error) { return body, nil }
 

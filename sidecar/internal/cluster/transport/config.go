@@ -2,6 +2,7 @@ package transport
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"net"
@@ -16,7 +17,17 @@ import (
 type Config struct {
 	ID   string // cluster ID (see NameRule); nodes with a different ID are rejected
 	Name string // node name; defaults to the name in the certificate, then the hostname
-	Dir  string // existing directory for the node ID and address book; empty disables persistence
+
+	// Agent selects the agent role. An agent dials Servers, and ignores Dir, Join and the listen and
+	// advertise addresses.
+	Agent bool
+
+	// Servers lists peer addresses (host:port) for an agent. A name may resolve to many.
+	Servers []string
+
+	// Dir is an existing directory that pins the server's name and holds its address book. Empty
+	// disables persistence.
+	Dir string
 
 	// Bind is the ip:port to listen on for gossip (TCP and UDP). Advertise is the host:port
 	// announced to peers. It is required and is resolved once at startup; port 0 means the port of
@@ -27,11 +38,11 @@ type Config struct {
 	// host:port announced to peers. It defaults to the host of Advertise and the port of PeerBind.
 	PeerBind, PeerAdvertise string
 
-	Join []string // gossip addresses (host:port) of seed nodes, resolved on every attempt
+	Join []string // gossip addresses (host:port) of seed nodes, resolved repeatedly
 
 	// SecretFile contains one secret per line, each at least 16 bytes long. The first is the
-	// primary and all are accepted, which allows rolling rotation. The file must be accessible only
-	// by its owner.
+	// primary and all are accepted, which allows rolling rotation. The file must satisfy
+	// fsutil.ReadSecret.
 	SecretFile string
 
 	TLSCert, TLSKey, TLSCA string // PEM files; set all three, or none to derive them from the secret
@@ -42,7 +53,8 @@ type Config struct {
 
 	Log *slog.Logger
 
-	tuneGossip func(*memberlist.Config) // optional test hook for gossip timing
+	tuneGossip func(*memberlist.Config)                                     // optional test hook for gossip timing
+	resolve    func(ctx context.Context, hostport string) ([]string, error) // optional test hook for DNS
 }
 
 const (
@@ -52,7 +64,7 @@ const (
 )
 
 // NameRule describes the names that ValidName accepts.
-const NameRule = "1 to 64 of a-z A-Z 0-9 . _ -"
+const NameRule = "1 to 64 letters, digits, dots, underscores or hyphens"
 
 // ValidName reports whether name is a valid cluster ID or node name. The character set is
 // restricted because names appear in certificates, metrics and logs.

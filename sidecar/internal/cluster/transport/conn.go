@@ -12,13 +12,20 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
 const (
-	bufferSize     = 64 << 10
-	maxMissedPings = 10      // pings per peerTimeout; a local stall counts as only one miss
-	maxInFlight    = 1024    // concurrent requests per connection; excess requests are rejected
-	maxErrorSize   = 1 << 10 // error messages sent to the peer are truncated to this many bytes
+	bufferSize      = 64 << 10 // read buffer of a connection to a server
+	smallBufferSize = 4 << 10  // of any other connection, since there may be thousands
+	maxMissedPings  = 10       // pings per peerTimeout; a local stall counts as only one miss
+	maxInFlight     = 1024     // concurrent requests per connection; excess requests are rejected
+	maxErrorSize    = 1 << 10  // error messages sent to the peer are truncated to this many bytes
+
+	// agentTicksPerPing thins out the pings between agents and servers, which are most of the cost
+	// of an idle agent.
+	agentTicksPerPing = 2
 
 	// peerTimeout is how long a peer may go without sending or reading before it is disconnected.
 	peerTimeout = 5 * time.Second
@@ -39,6 +46,9 @@ type conn struct {
 
 	ctx    context.Context         // canceled when the connection closes
 	cancel context.CancelCauseFunc // closes the connection; the first cause wins
+
+	reported   []Address // on an agent, the server's last report; guarded by Cluster.mu
+	sentReport []byte    // on a server, the last report to the agent; guarded by Cluster.reportMu
 
 	inFlight atomic.Int32 // incoming requests being served
 
@@ -74,11 +84,11 @@ type callResult struct {
 func (c *Cluster) handshakeTLS(ctx context.Context, nc net.Conn, side func(net.Conn, *tls.Config) *tls.Conn) (co *conn, node string, err error) {
 	co = &conn{out: newAsyncConn(nc), limit: c.cfg.MaxFrame, credentials: c.credentials.Load()}
 	co.tls = side(co.out, co.credentials.tlsConfig())
-	co.in = bufio.NewReaderSize(co.tls, bufferSize)
+	co.in = bufio.NewReaderSize(co.tls, smallBufferSize)
 	co.calls.pending = make(map[uint64]pendingCall)
 	co.ctx, co.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(co.ctx, func() { nc.Close() }) // skip close_notify, which could block
-	nc.SetDeadline(time.Now().Add(dialTimeout))
+	nc.SetDeadline(time.Now().Add(handshakeTimeout))
 	if err := co.tls.HandshakeContext(co.ctx); err != nil {
 		return co, "", fmt.Errorf("TLS handshake (%s): %w", protocol, err)
 	}
@@ -114,7 +124,7 @@ func (co *conn) send(f frame, maxBacklog int) error {
 		return errQueueFull
 	}
 	co.frames = appendFrame(co.frames, f)
-	if f.kind != kindMessage && !co.writing {
+	if f.kind != kindMessage && f.kind != kindPing && f.kind != kindServers && !co.writing {
 		// Yield so that other runnable goroutines can add their frames to the same write.
 		co.mu.Unlock()
 		runtime.Gosched()
@@ -138,7 +148,7 @@ func (co *conn) flush() {
 		_, err := co.tls.Write(b)
 		co.mu.Lock()
 		co.spare = nil
-		if cap(b) <= 4*bufferSize {
+		if cap(b) <= 4*co.in.Size() {
 			co.spare = b
 		}
 		if err != nil {
@@ -241,7 +251,11 @@ func (co *conn) expireCalls() {
 // the cause of the close.
 func (co *conn) serve(c *Cluster) error {
 	var running sync.WaitGroup
-	running.Go(co.keepalive)
+	ticksPerPing := 1
+	if c.cfg.Agent || !membership.IsServer(co.peer.ID) {
+		ticksPerPing = agentTicksPerPing
+	}
+	running.Go(func() { co.keepalive(ticksPerPing) })
 	for co.ctx.Err() == nil { // buffered frames are discarded after a close
 		f, err := readFrame(co.in, co.limit)
 		if err == nil {
@@ -275,7 +289,7 @@ func (co *conn) handleFrame(c *Cluster, f frame, running *sync.WaitGroup) error 
 	switch f.kind {
 	case kindMessage:
 		if h != nil {
-			(*h).Receive(co.peer.ID, f.body)
+			(*h).Receive(co.peer.ID, byte(f.requestID), f.body)
 		}
 	case kindRequest:
 		c.requestsReceived.Add(1)
@@ -297,6 +311,8 @@ func (co *conn) handleFrame(c *Cluster, f frame, running *sync.WaitGroup) error 
 		}
 	case kindResponse, kindRequestRejected, kindError:
 		co.deliverResponse(f)
+	case kindServers:
+		return c.receiveReport(co, f.body)
 	case kindPing:
 	default:
 		return fmt.Errorf("%w: unexpected kind %d after the handshake", errInvalidFrame, f.kind)
@@ -316,7 +332,7 @@ func (co *conn) responseFrame(requestID uint64, body []byte, err error) frame {
 	return frame{kindResponse, requestID, body}
 }
 
-// reply sends a response. If the send queue is full it closes the connection rather than drop it.
+// reply sends a frame that must not be dropped. If the send queue is full it closes the connection.
 func (co *conn) reply(f frame) {
 	if err := co.send(f, co.maxBacklog()); err != nil {
 		co.cancel(err)
@@ -327,11 +343,13 @@ func (co *conn) reply(f frame) {
 var errPeerTimeout = errors.New("keepalive timed out")
 
 // keepalive sends pings, expires pending calls, and closes the connection to an unresponsive peer.
-func (co *conn) keepalive() {
+func (co *conn) keepalive(ticksPerPing int) {
 	ticker := time.NewTicker(peerTimeout / maxMissedPings)
 	defer ticker.Stop()
-	for missed := 0; missed < maxMissedPings; missed++ {
-		_ = co.send(frame{kind: kindPing}, co.maxBacklog()) // a full queue makes the ping redundant
+	for tick, missed := 0, 0; missed < maxMissedPings; tick, missed = tick+1, missed+1 {
+		if tick%ticksPerPing == 0 {
+			_ = co.send(frame{kind: kindPing}, co.maxBacklog()) // a full queue makes the ping redundant
+		}
 		select {
 		case <-co.ctx.Done():
 			return

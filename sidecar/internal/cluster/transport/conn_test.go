@@ -33,7 +33,7 @@ func newPipe(t testing.TB) (c *Cluster, client, server *conn) {
 		t.Fatal(err)
 	}
 	for _, co := range []*conn{client, server} {
-		co.peer.ID = 256
+		co.peer.ID = 1 << 32
 		co.peer.MaxFrame = cfg.MaxFrame
 		co.out.received.Store(false)
 		co.out.SetDeadline(time.Time{})

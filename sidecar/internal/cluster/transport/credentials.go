@@ -14,10 +14,12 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // protocol is the ALPN identifier. A peer with a different version fails the TLS handshake.
-const protocol = "coatcheck-peer/6"
+const protocol = "coatcheck-peer/7"
 
 // scheme is used in the URI SAN of node certificates: coatcheck://CLUSTER/NODE.
 const scheme = "coatcheck"
@@ -100,7 +102,7 @@ func nodeTemplate(node, cluster string, notBefore, notAfter time.Time) *x509.Cer
 // loadCertificates loads the configured certificate and CA, and verifies the certificate as a peer
 // would so that misconfiguration is reported early.
 func (cr *credentials) loadCertificates(cfg *Config) error {
-	if _, err := readPrivateFile(cfg.TLSKey); err != nil {
+	if _, err := fsutil.ReadSecret(cfg.TLSKey); err != nil {
 		return fmt.Errorf("TLS private key: %w", err)
 	}
 	pem, err := os.ReadFile(cfg.TLSCA)

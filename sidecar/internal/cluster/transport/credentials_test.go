@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
 // newTestCA creates a CA and returns its directory.
@@ -53,7 +55,7 @@ func sendHello(t *testing.T, to *Cluster, cfg Config) (frame, error) {
 	conf.VerifyConnection = nil
 	tc := tls.Client(nc, conf)
 	g := selfGreeting(to)
-	g.Node = "0000000000000100"
+	g.Node = newAddress(membership.ServerID(creds.node), creds.node).Node
 	g.Name = creds.node
 	if err := writeFrame(tc, frame{kindHello, 0, mustMarshal(g)}); err != nil {
 		return frame{}, err
@@ -96,10 +98,10 @@ func TestAuth_RejectsUntrustedNodes(t *testing.T) {
 
 			untrusted := startNode(t, untrustedCfg)
 			self := node.Self()
-			if _, err := untrusted.dial(t.Context(), self); err == nil {
+			if _, err := untrusted.dial(t.Context(), targetOf(node)); err == nil {
 				t.Error("dial from untrusted node succeeded")
 			}
-			if _, err := node.dial(t.Context(), untrusted.self); err == nil {
+			if _, err := node.dial(t.Context(), targetOf(untrusted)); err == nil {
 				t.Error("dial to untrusted node succeeded")
 			}
 			eventually(t, "the untrusted node to attempt a join", func() bool {
@@ -231,7 +233,7 @@ func TestStart_RejectsInsecureFilePermissions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, path := range []string{cfg.SecretFile, cfg.TLSKey} {
-		if err := os.Chmod(path, 0o640); err != nil {
+		if err := os.Chmod(path, 0o644); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "chmod 600") {

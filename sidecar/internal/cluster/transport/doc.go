@@ -3,12 +3,16 @@
 //
 // # Model
 //
-// Gossip (memberlist) is used only for discovery and failure detection. A node is added to the
-// address book once it has authenticated over a peer connection. Each node persists its address
-// book in its data directory and uses it to reconnect after a restart.
+// A server's node ID is derived from its name, which its data directory pins. An address is only a
+// hint: every known address of a disconnected server is dialed, and the handshake establishes who
+// is there. Gossip (memberlist) only discovers addresses. A server enters the address book once it
+// has authenticated, and the book is persisted for reconnecting after a restart.
 //
-// Each pair of nodes shares one TCP connection, dialed by the node with the lower ID. It carries
-// one-way messages and concurrent requests, which are matched to responses by request ID.
+// An agent has a new random ID at each start, and no listener, gossip or files. It dials its seeds
+// and every server that a connected server reports. Agents do not connect to each other.
+//
+// Each pair of nodes shares one TCP connection, dialed by the agent or by the server with the lower
+// ID. It carries one-way messages and concurrent requests in both directions.
 //
 //	dialer                                  listener
 //	mutual TLS 1.3 handshake           <->
@@ -24,8 +28,8 @@
 // CA in tls_ca and name the cluster. The secret is required in both modes because the gossip
 // encryption key is derived from it.
 //
-// Node IDs are exchanged after the TLS handshake and are not bound to certificates. Any node that
-// can authenticate is therefore fully trusted and could impersonate another.
+// A server's ID must match the name in its certificate. Certificates do not state a role, and with
+// only a secret any node can issue itself any name, so every authenticated node is fully trusted.
 //
 // # Guarantees
 //
@@ -39,9 +43,10 @@
 //
 // # Limitations
 //
-//   - Alive can be stale: gossip takes 5 to 50 seconds to detect a failure. An attacker with access
-//     to the gossip port can replay packets, which memberlist refutes within seconds. Gossip
-//     affects only Alive and which address is dialed.
+//   - A server that moves without closing its connections is rejected as a duplicate until they
+//     time out, which takes 5 seconds.
+//   - An attacker with access to the gossip port can replay packets. Gossip affects only which
+//     addresses are dialed.
 //   - A weak secret is open to offline dictionary attacks because any client can obtain the derived
 //     certificate. Use `coatcheck cluster secret` to generate a strong one.
 //

@@ -19,7 +19,8 @@ const (
 	kindRequestRejected // the request was not executed; the body is the reason
 	kindError           // the Handler failed; the body is the error message
 	kindPing            // keepalive
-	kindMessage         // one-way message
+	kindMessage         // one-way message; the request ID field holds the topic
+	kindServers         // from a server to an agent: the servers that it is connected to, as JSON
 	kindEnd             // first invalid value
 )
 

@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"testing"
 	"testing/iotest"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
 func encodeFrame(t testing.TB, f frame) []byte {
@@ -91,7 +93,7 @@ func FuzzFrame(f *testing.F) {
 }
 
 func FuzzGreeting(f *testing.F) {
-	f.Add(mustMarshal(greeting{Address{256, "0000000000000100", "a", "1.2.3.4:5", "[::1]:5"}, 512, minFrame}))
+	f.Add(mustMarshal(greeting{Address{0, newAddress(membership.ServerID("a"), "a").Node, "a", "1.2.3.4:5", "[::1]:5"}, 512, minFrame}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		g, err := decodeGreeting(b, "a")
 		if err != nil {

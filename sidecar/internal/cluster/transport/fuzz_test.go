@@ -44,7 +44,7 @@ func discardInput(co *conn) {
 }
 
 func FuzzMeta(f *testing.F) {
-	f.Add("0123456789abcdef", []byte(`{"p":"coatcheck-peer/6","n":"web1","a":"10.0.0.1:7947"}`))
+	f.Add(goldenAddress.Node+"-01234567", []byte(`{"p":"coatcheck-peer/7","n":"web1","a":"10.0.0.1:7947"}`))
 	f.Add("x", []byte(`{`))
 	cfg, _ := testConfig(f, 1)
 	f.Fuzz(func(t *testing.T, id string, b []byte) {
@@ -52,7 +52,7 @@ func FuzzMeta(f *testing.F) {
 		n := &memberlist.Node{Name: id, Addr: net.IPv4(10, 0, 0, 1), Port: 7946, Meta: b, State: memberlist.StateAlive}
 		aliveErr := g.NotifyAlive(n)
 		g.NotifyJoin(n)
-		for _, r := range g.alive {
+		for _, r := range g.discovered {
 			if r.parse() != nil || aliveErr != nil {
 				t.Fatalf("invalid node %q was recorded as %+v; NotifyAlive error: %v", id, r, aliveErr)
 			}

@@ -2,16 +2,19 @@ package transport
 
 import (
 	"bytes"
+	"fmt"
 	"net"
 	"testing"
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
 var goldenAddress = Address{
-	ID: 0x100, Node: "0000000000000100", Name: "web1", Addr: "10.0.0.1:7947", Gossip: "10.0.0.1:7946",
+	ID: membership.ServerID("web1"), Node: fmt.Sprintf("%016x", membership.ServerID("web1")),
+	Name: "web1", Addr: "10.0.0.1:7947", Gossip: "10.0.0.1:7946",
 }
 
 func addUnknownKey(object []byte) []byte { return append([]byte(`{"new":[1],`), object[1:]...) }
@@ -32,7 +35,7 @@ func TestGossipMetadata_Golden(t *testing.T) {
 	g := gossipDelegate{&Cluster{self: goldenAddress}}
 	golden := check.Golden(t, "gossip_metadata", g.NodeMeta(memberlist.MetaMaxSize))
 	for _, metadata := range [][]byte{golden, addUnknownKey(golden)} {
-		node := &memberlist.Node{Name: goldenAddress.Node, Addr: net.IPv4(10, 0, 0, 1), Port: 7946, Meta: metadata}
+		node := &memberlist.Node{Name: goldenAddress.Node + "-01234567", Addr: net.IPv4(10, 0, 0, 1), Port: 7946, Meta: metadata}
 		if got, err := g.parseNode(node); err != nil || got != goldenAddress {
 			t.Errorf("parseNode(%s) = %+v, %v; want %+v", metadata, got, err, goldenAddress)
 		}

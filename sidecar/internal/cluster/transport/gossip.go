@@ -2,26 +2,22 @@ package transport
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
 	"log/slog"
-	"maps"
-	"net"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 )
 
 const (
-	gossipTimeout  = 5 * time.Second // for memberlist's TCP streams
-	lookupTimeout  = 3 * time.Second
-	reclaimAfter   = time.Second // delay before a dead node's ID may move to a new address
-	rejoinInterval = 10 * time.Second
+	gossipTimeout = 5 * time.Second // for memberlist's TCP streams
 
 	// maxAlive caps the number of addresses that an attacker who has the gossip secret but no
 	// certificate can make this node dial.
@@ -49,7 +45,9 @@ func (c *Cluster) startGossip(bind, advertise netip.AddrPort) (err error) {
 		return err
 	}
 	conf := memberlist.DefaultLANConfig()
-	conf.Name = c.self.Node
+	// memberlist ignores a known name at a new address until it declares the old one dead, so each
+	// start uses a new name.
+	conf.Name = fmt.Sprintf("%s-%08x", c.self.Node, rand.Uint32())
 	conf.Label = c.cfg.ID
 	conf.Keyring = c.keyring
 	conf.BindAddr = bind.Addr().String()
@@ -58,7 +56,6 @@ func (c *Cluster) startGossip(bind, advertise netip.AddrPort) (err error) {
 	conf.AdvertisePort = int(advertise.Port())
 	conf.Logger = log.New(memberlistLog{c.limitedLog}, "", 0)
 	conf.TCPTimeout = gossipTimeout
-	conf.DeadNodeReclaimTime = reclaimAfter
 	conf.EnableCompression = false // packets are small
 	conf.Delegate = gossipDelegate{c}
 	conf.Events = gossipDelegate{c}
@@ -119,22 +116,31 @@ func (g gossipDelegate) parseNode(n *memberlist.Node) (Address, error) {
 	if m.Protocol != protocol {
 		return Address{}, fmt.Errorf("incompatible protocol version %.40q, expected %s", m.Protocol, protocol)
 	}
-	a := Address{Node: n.Name, Name: m.Name, Addr: m.Addr, Gossip: n.Address()}
-	err := a.parse()
+	node, _, _ := strings.Cut(n.Name, "-")
+	a := Address{Node: node, Name: m.Name, Addr: m.Addr, Gossip: n.Address()}
+	err := a.parseServer()
 	return a, err
 }
 
 // NotifyJoin implements memberlist.EventDelegate.
 func (g gossipDelegate) NotifyJoin(n *memberlist.Node) {
 	a, err := g.parseNode(n) // NotifyAlive already logged any error
-	if err != nil || a.ID == g.self.ID {
+	if err != nil {
+		return
+	}
+	if a.ID == g.self.ID {
+		if a.Addr != g.self.Addr {
+			g.limitedLog.Warn("gossip reports this server's name at another address; unless the server has just moved, "+
+				"give each server its own cluster.name", "name", a.Name, "address", a.Addr)
+		}
 		return
 	}
 	g.cfg.Log.Info("gossip reports node up", "node", a.Node, "name", a.Name, "address", a.Addr)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.alive) < maxAlive {
-		g.alive[a.ID] = a
+	if len(g.discovered) < maxAlive {
+		g.discovered[n.Name] = a
+		g.notifyChange()
 	}
 }
 
@@ -143,21 +149,17 @@ func (g gossipDelegate) NotifyUpdate(n *memberlist.Node) { g.NotifyJoin(n) }
 
 // NotifyLeave implements memberlist.EventDelegate.
 func (g gossipDelegate) NotifyLeave(n *memberlist.Node) {
-	g.cfg.Log.Warn("gossip reports node down", "node", n.Name)
+	g.cfg.Log.Info("gossip reports node down", "node", n.Name)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	maps.DeleteFunc(g.alive, func(_ uint64, a Address) bool { return a.Node == n.Name })
+	delete(g.discovered, n.Name)
+	g.notifyChange()
 }
 
 // NotifyAlive implements memberlist.AliveDelegate. It returns an error, which makes memberlist
-// ignore the node, if the metadata is invalid or the node ID is a duplicate.
+// ignore the node, if the metadata is invalid.
 func (g gossipDelegate) NotifyAlive(n *memberlist.Node) error {
-	a, err := g.parseNode(n)
-	if err == nil {
-		g.mu.Lock()
-		err = g.checkDuplicateID(a)
-		g.mu.Unlock()
-	}
+	_, err := g.parseNode(n)
 	if err != nil {
 		g.limitedLog.Error("rejected gossip from node", "node", n.Name, "gossip", n.Address(), "reason", err)
 	}
@@ -180,52 +182,3 @@ func (gossipDelegate) LocalState(bool) []byte { return nil }
 
 // MergeRemoteState implements memberlist.Delegate.
 func (gossipDelegate) MergeRemoteState([]byte, bool) {}
-
-// rejoin contacts the seeds and all disconnected peers. memberlist eventually drops dead nodes, so
-// a long partition would otherwise never heal.
-func (c *Cluster) rejoin(ctx context.Context) {
-	targets := make(map[string]bool)
-	for _, seed := range c.cfg.Join {
-		addrs, err := resolveAddrs(ctx, seed)
-		if err != nil && ctx.Err() == nil {
-			c.cfg.Log.Warn("failed to resolve seed address", "join", seed, "error", err)
-		}
-		for _, addr := range addrs {
-			targets[addr] = true
-		}
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, a := range c.book {
-		targets[a.Gossip] = true
-	}
-	for id, a := range c.alive {
-		// A live peer with a lower ID cannot dial this node until it has discovered it.
-		targets[a.Gossip] = c.conns[id] == nil
-	}
-	for addr, wanted := range targets {
-		if !wanted || addr == c.self.Gossip {
-			continue
-		}
-		go func() { // untracked: Join cannot be canceled and must not delay Close
-			if _, err := c.memberlist.Join([]string{addr}); err != nil && ctx.Err() == nil {
-				c.cfg.Log.Info("failed to join node", "address", addr, "error", err)
-			}
-		}()
-	}
-}
-
-// resolveAddrs resolves a host:port to all of its ip:port addresses.
-func resolveAddrs(ctx context.Context, hostport string) (addrs []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	host, port, err := net.SplitHostPort(hostport)
-	if err != nil {
-		return nil, err
-	}
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-	for _, ip := range ips {
-		addrs = append(addrs, net.JoinHostPort(ip.Unmap().String(), port))
-	}
-	return addrs, err
-}

@@ -1,24 +1,29 @@
 package transport
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net"
+	"slices"
+	"sync"
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
 const (
-	maxHandshakes = 64 // concurrent unauthenticated connections
-	acceptBackoff = 100 * time.Millisecond
-	maxGreeting   = 4 << 10 // bytes
-
-	dialInterval = 100 * time.Millisecond
-	dialTimeout  = 3 * time.Second        // applies separately to connecting and to the handshake
-	dialBackoff  = 200 * time.Millisecond // delay after a failed attempt
+	// maxHandshakes limits unauthenticated connections. It leaves room for every agent of a large
+	// cluster to reconnect at once.
+	maxHandshakes    = 2048
+	handshakeTimeout = 3 * time.Second
+	acceptBackoff    = 100 * time.Millisecond
+	maxGreeting      = 4 << 10 // bytes
 )
 
 // greeting is the body of a hello or welcome frame.
@@ -72,65 +77,34 @@ func (co *conn) readGreeting(want kind, node string) error {
 	return err
 }
 
-// dialPeers dials every disconnected peer with a higher ID. Only the lower ID dials, so each pair
-// of nodes shares one connection.
-func (c *Cluster) dialPeers(ctx context.Context) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	peers := maps.Clone(c.book)
-	maps.Copy(peers, c.alive) // gossip addresses are more recent
-	for id, a := range peers {
-		if id < c.self.ID || c.dialed[id] || c.addressInUse(a.Gossip) {
-			continue
-		}
-		c.dialed[id] = true
-		c.running.Go(func() {
-			if co, err := c.dial(ctx, a); err == nil {
-				c.runConn(ctx, co)
-			} else {
-				c.logConnFailure(ctx, a, err)
-				select {
-				case <-ctx.Done():
-				case <-time.After(dialBackoff):
-				}
-			}
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			delete(c.dialed, id)
-		})
-	}
+// handshakeQueue tracks the unauthenticated connections, oldest first. When it is full it closes
+// the oldest rather than refusing the newest, so idle connections cannot lock out real peers.
+type handshakeQueue struct {
+	mu    sync.Mutex
+	conns []net.Conn
 }
 
-func (c *Cluster) logConnFailure(ctx context.Context, a Address, cause error) {
-	if ctx.Err() == nil {
-		c.limitedLog.Warn("peer connection failed", "node", a.Node, "address", a.Addr, "error", cause)
+func (q *handshakeQueue) add(nc net.Conn) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.conns) == maxHandshakes {
+		q.conns[0].Close()
+		q.conns = slices.Delete(q.conns, 0, 1)
 	}
+	q.conns = append(q.conns, nc)
 }
 
-// dial connects to a peer and performs the client side of the handshake.
-func (c *Cluster) dial(ctx context.Context, to Address) (*conn, error) {
-	d := net.Dialer{Timeout: dialTimeout}
-	nc, err := d.DialContext(ctx, "tcp", to.Addr)
-	if err != nil {
-		return nil, err
+func (q *handshakeQueue) remove(nc net.Conn) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if i := slices.Index(q.conns, nc); i >= 0 {
+		q.conns = slices.Delete(q.conns, i, i+1)
 	}
-	co, node, err := c.handshakeTLS(ctx, nc, tls.Client)
-	if err == nil {
-		err = c.sendGreeting(co, kindHello, to.ID)
-	}
-	if err == nil {
-		err = co.readGreeting(kindWelcome, node)
-	}
-	if err != nil {
-		co.cancel(err)
-		return nil, fmt.Errorf("handshake with %s: %w", to.Addr, err)
-	}
-	return co, nil
 }
 
 // acceptLoop accepts peer connections until the listener is closed.
 func (c *Cluster) acceptLoop(ctx context.Context) {
-	handshakes := make(chan struct{}, maxHandshakes)
+	var handshakes handshakeQueue
 	for {
 		nc, err := c.listener.Accept()
 		switch {
@@ -138,31 +112,27 @@ func (c *Cluster) acceptLoop(ctx context.Context) {
 			return
 		case err != nil:
 			c.limitedLog.Warn("failed to accept peer connection", "error", err)
-			time.Sleep(acceptBackoff) // typically out of file descriptors
+			sleep(ctx, acceptBackoff) // typically out of file descriptors
 			continue
 		}
-		select {
-		case handshakes <- struct{}{}:
-			c.running.Go(func() {
-				co, err := c.acceptHandshake(ctx, nc)
-				<-handshakes
-				switch {
-				case err == nil:
-					c.runConn(ctx, co)
-				case ctx.Err() == nil:
-					c.logRejection(nc, err)
-				}
-				co.cancel(err)
-			})
-		default:
-			nc.Close()
-			c.logRejection(nc, fmt.Errorf("too many concurrent handshakes (limit %d)", maxHandshakes))
-		}
+		handshakes.add(nc)
+		c.running.Go(func() {
+			co, err := c.acceptHandshake(ctx, nc)
+			handshakes.remove(nc)
+			if err == nil {
+				err = c.register(co)
+			}
+			switch {
+			case err == nil:
+				c.runConn(ctx, co)
+			case errors.Is(err, io.EOF): // a TCP probe, or a peer that is connected already
+				c.limitedLog.Debug("peer left during the handshake", "from", nc.RemoteAddr().String())
+			case ctx.Err() == nil:
+				c.limitedLog.Warn("rejected peer connection", "from", nc.RemoteAddr().String(), "reason", err)
+			}
+			co.cancel(err)
+		})
 	}
-}
-
-func (c *Cluster) logRejection(nc net.Conn, cause error) {
-	c.limitedLog.Warn("rejected peer connection", "from", nc.RemoteAddr().String(), "reason", cause)
 }
 
 // acceptHandshake performs the server side of the handshake. The conn is non-nil even on error.
@@ -175,7 +145,7 @@ func (c *Cluster) acceptHandshake(ctx context.Context, nc net.Conn) (*conn, erro
 		return co, fmt.Errorf("hello from %s: %w", node, err)
 	}
 	c.mu.Lock()
-	cause := c.checkDuplicateID(co.peer.Address)
+	cause := c.checkDuplicateName(co.peer.Address)
 	c.mu.Unlock()
 	if co.peer.To != c.self.ID {
 		cause = fmt.Errorf("node ID mismatch: dialed %016x but reached %s", co.peer.To, c.self.Node)
@@ -188,26 +158,84 @@ func (c *Cluster) acceptHandshake(ctx context.Context, nc net.Conn) (*conn, erro
 	return co, c.sendGreeting(co, kindWelcome, co.peer.ID)
 }
 
-// runConn registers a connection, replacing any previous one to the same peer, and blocks until it
-// closes.
-func (c *Cluster) runConn(ctx context.Context, co *conn) {
+// checkDuplicateName returns an error if a is a server whose name is in use by the local node, or
+// by a connected server at another address. The caller must hold c.mu.
+func (c *Cluster) checkDuplicateName(a Address) error {
+	var holder string
+	switch co := c.servers[a.ID]; {
+	case a.ID == c.self.ID:
+		holder = c.self.Addr
+	case co != nil && co.ctx.Err() == nil && co.peer.Addr != a.Addr:
+		holder = co.peer.Addr
+	default:
+		return nil
+	}
+	return fmt.Errorf("duplicate server name %s, in use at %s: give each server its own cluster.name; "+
+		"a server that has moved is accepted once its old connection times out", a.Name, holder)
+}
+
+// register makes a connection available for calls, replacing any previous one to the same peer.
+func (c *Cluster) register(co *conn) error {
 	a := co.peer.Address
 	co.out.SetDeadline(time.Time{})
 	c.mu.Lock()
-	if old := c.conns[a.ID]; old != nil {
+	defer c.mu.Unlock()
+	if err := c.checkDuplicateName(a); err != nil {
+		return err
+	}
+	conns := c.connsFor(a.ID)
+	if old := conns[a.ID]; old != nil {
 		old.cancel(errors.New("replaced by a new connection"))
 	}
-	c.conns[a.ID] = co
-	c.book[a.ID] = a
+	if membership.IsServer(a.ID) {
+		co.in = bufio.NewReaderSize(co.in, bufferSize)
+		c.book[a.ID] = a
+		c.notifyChange()
+	}
+	conns[a.ID] = co
 	co.reauthenticate(c.credentials.Load()) // Reload may have run during the handshake
-	c.mu.Unlock()
-	c.cfg.Log.Info("peer connected", "node", a.Node, "name", a.Name, "address", a.Addr)
-	// serve waits for handlers, which can take seconds and must not delay reconnection.
-	c.running.Go(func() { c.logConnFailure(ctx, a, co.serve(c)) })
-	<-co.ctx.Done()
+	return nil
+}
+
+// unregister removes a closed connection, unless it has been replaced.
+func (c *Cluster) unregister(co *conn) {
+	id := co.peer.ID
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.conns[a.ID] == co {
-		delete(c.conns, a.ID)
+	conns := c.connsFor(id)
+	if conns[id] != co {
+		return
 	}
+	delete(conns, id)
+	if c.cfg.Agent {
+		maps.DeleteFunc(c.seedServers, func(_ string, server uint64) bool { return server == id })
+		c.mergeReports()
+	}
+	if membership.IsServer(id) {
+		c.notifyChange()
+	}
+}
+
+// runConn serves a registered connection until it closes.
+func (c *Cluster) runConn(ctx context.Context, co *conn) {
+	a := co.peer.Address
+	if membership.IsServer(a.ID) {
+		c.cfg.Log.Info("peer connected", "node", a.Node, "name", a.Name, "address", a.Addr)
+	} else {
+		c.cfg.Log.Debug("agent connected", "node", a.Node, "name", a.Name)
+		c.sendReport(co)
+	}
+	// serve waits for handlers, which can take seconds and must not delay reconnection.
+	c.running.Go(func() {
+		cause := co.serve(c)
+		switch {
+		case ctx.Err() != nil:
+		case membership.IsServer(a.ID):
+			c.limitedLog.Warn("peer connection failed", "node", a.Node, "address", a.Addr, "error", cause)
+		default:
+			c.cfg.Log.Debug("agent disconnected", "node", a.Node, "name", a.Name, "reason", cause)
+		}
+	})
+	<-co.ctx.Done()
+	c.unregister(co)
 }

@@ -1,13 +1,18 @@
 package transport
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/memberlist"
 )
 
 // awaitMember waits until c's view of a node satisfies want.
@@ -19,9 +24,8 @@ func awaitMember(t *testing.T, c *Cluster, id uint64, state string, want func(m 
 	})
 }
 
-func isAlive(m Member, ok bool) bool    { return ok && m.Alive }
-func isDead(m Member, ok bool) bool     { return ok && !m.Alive }
-func isReplaced(m Member, ok bool) bool { return ok && m.Replaced && !m.Alive }
+func isConnected(m Member, ok bool) bool    { return ok && m.Connected }
+func isDisconnected(m Member, ok bool) bool { return ok && !m.Connected }
 
 // withSamePorts returns cfg pinned to c's current ports, for restarting the node.
 func withSamePorts(cfg Config, c *Cluster) Config {
@@ -34,7 +38,7 @@ func withSamePorts(cfg Config, c *Cluster) Config {
 func TestRejoin_UsesAddressBookAfterRestart(t *testing.T) {
 	dir := t.TempDir()
 	var restartCfg Config
-	nodes := startCluster(t, 3, fastFailureDetection, func(c *Config) {
+	nodes := startCluster(t, 3, func(c *Config) {
 		if c.Name == "web3" {
 			c.Dir = dir
 			restartCfg = *c
@@ -44,10 +48,10 @@ func TestRejoin_UsesAddressBookAfterRestart(t *testing.T) {
 	restartCfg = withSamePorts(restartCfg, nodes[2])
 	restartCfg.Join = nil // it must rely on its address book
 	nodes[2].Close()
-	awaitMember(t, nodes[0], before.ID, "died", isDead)
+	awaitMember(t, nodes[0], before.ID, "disconnected", isDisconnected)
 	restarted := startNode(t, restartCfg)
 	awaitFullMesh(t, nodes[0], nodes[1], restarted)
-	awaitMember(t, nodes[0], before.ID, "is alive", isAlive)
+	awaitMember(t, nodes[0], before.ID, "is connected", isConnected)
 	if n := len(nodes[1].Members()); n != 3 {
 		t.Errorf("got %d members, want 3", n)
 	}
@@ -57,7 +61,7 @@ func TestRejoin_RetriesDeadPeers(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	var restartCfg Config
-	nodes := startCluster(t, 2, fastFailureDetection, func(c *Config) {
+	nodes := startCluster(t, 2, func(c *Config) {
 		if c.Name == "web2" {
 			restartCfg = *c
 			restartCfg.Dir = dir
@@ -67,7 +71,7 @@ func TestRejoin_RetriesDeadPeers(t *testing.T) {
 	restartCfg = withSamePorts(restartCfg, nodes[1])
 	restartCfg.Join = nil
 	nodes[1].Close()
-	awaitMember(t, nodes[0], nodes[1].Self().ID, "died", isDead)
+	awaitMember(t, nodes[0], nodes[1].Self().ID, "disconnected", isDisconnected)
 	if err := os.Remove(filepath.Join(dir, membersFile.name)); err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +81,8 @@ func TestRejoin_RetriesDeadPeers(t *testing.T) {
 func TestDial_OneConnectionPerPairAcrossRestarts(t *testing.T) {
 	var cfgs []Config
 	nodes := startCluster(t, 2, func(c *Config) {
-		setNodeID(t, c, uint64(len(cfgs)+1)<<8)
+		c.Name = namesByID(2)[len(cfgs)]
+		c.Dir = t.TempDir()
 		cfgs = append(cfgs, *c)
 	})
 	for i := range nodes {
@@ -107,52 +112,105 @@ func TestGossip_DoesNotGrantMembership(t *testing.T) {
 	}
 }
 
-func TestHandshake_RejectsDuplicateNodeID(t *testing.T) {
+func TestHandshake_RejectsDuplicateName(t *testing.T) {
 	first, to, co := startPair(t)
-	cfg, _ := testConfig(t, 3)
-	setNodeID(t, &cfg, first.self.ID)
-	_, err := startNode(t, cfg).dial(t.Context(), to.self)
-	if err == nil || !strings.Contains(err.Error(), "duplicate node ID") || co.ctx.Err() != nil {
+	cfg, logs := testConfig(t, 3)
+	cfg.Name = first.self.Name
+	cfg.Join = []string{to.self.Gossip}
+	clone := startNode(t, cfg)
+	eventually(t, "the clone to log the duplicate", func() bool { return logs.hasLine("name at another address") }, logs.String)
+	_, err := clone.dial(t.Context(), targetOf(to))
+	if err == nil || !strings.Contains(err.Error(), "duplicate server name") || co.ctx.Err() != nil {
 		t.Errorf("duplicate's dial error = %v; original's connection error = %v", err, co.ctx.Err())
 	}
-}
-
-func TestGossip_RejectsClonedDataDirectory(t *testing.T) {
-	dir, copied := t.TempDir(), t.TempDir()
-	nodes := startCluster(t, 2, func(c *Config) {
-		if c.Name == "web2" {
-			c.Dir = dir
-		}
-	})
-	b, err := os.ReadFile(filepath.Join(dir, nodeFile.name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(copied, nodeFile.name), b, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	cfg, logs := testConfig(t, 3)
-	cfg.Dir = copied
-	cfg.Join = []string{nodes[0].self.Gossip}
-	clone := startNode(t, cfg)
-	eventually(t, "the clone to log the duplicate ID", func() bool {
-		return logs.hasLine("rejected gossip", "duplicate node ID", "empty the copy")
-	}, logs.String)
 	if n := len(clone.Members()); n != 1 {
 		t.Errorf("clone has %d members, want 1", n)
 	}
-	awaitFullMesh(t, nodes...) // the original node stays connected
 }
 
-func TestRejoin_DisklessNodeReplacesOldID(t *testing.T) {
-	var restartCfg Config
-	nodes := startCluster(t, 2, fastFailureDetection, func(c *Config) { restartCfg = *c })
-	before := nodes[1].Self().ID
-	restartCfg = withSamePorts(restartCfg, nodes[1])
-	nodes[1].Close()
-	restarted := startNode(t, restartCfg)
-	awaitFullMesh(t, nodes[0], restarted)
-	awaitMember(t, nodes[0], before, "is replaced", isReplaced)
+func TestAddress_IDMustMatchName(t *testing.T) {
+	forged := goldenAddress
+	forged.Name = "web2"
+	if _, err := decodeGreeting(mustMarshal(greeting{forged, 0, minFrame}), "web2"); err == nil || !strings.Contains(err.Error(), "does not match") {
+		t.Errorf("greeting: got %v, want an ID mismatch", err)
+	}
+	g := gossipDelegate{&Cluster{self: forged}}
+	node := &memberlist.Node{Name: forged.Node, Addr: net.IPv4(10, 0, 0, 1), Port: 7946, Meta: g.NodeMeta(0)}
+	if _, err := g.parseNode(node); err == nil || !strings.Contains(err.Error(), "does not match") {
+		t.Errorf("gossip: got %v, want an ID mismatch", err)
+	}
+}
+
+// awaitPromptMesh fails if connecting takes long enough for gossip to declare an address dead.
+func awaitPromptMesh(t *testing.T, nodes ...*Cluster) {
+	t.Helper()
+	start := time.Now()
+	awaitFullMesh(t, nodes...)
+	took := time.Since(start)
+	t.Logf("connected after %s", took)
+	if took > 3*time.Second {
+		t.Errorf("connected after %s, want about 2 s at most", took)
+	}
+}
+
+func TestRejoin_NewAddressAndEmptyDisk(t *testing.T) {
+	nodes := startCluster(t, 3, func(c *Config) { c.tuneGossip = nil })
+	for i := range nodes {
+		nodes[i].Close()
+		cfg, _ := testConfig(t, 10+i)
+		cfg.Name, cfg.tuneGossip = nodes[i].self.Name, nil
+		cfg.Join = []string{nodes[(i+1)%3].self.Gossip}
+		nodes[i] = startNode(t, cfg)
+		awaitPromptMesh(t, nodes...)
+	}
+}
+
+func TestRejoin_ServersSwapAddresses(t *testing.T) {
+	old := startCluster(t, 3, func(c *Config) { c.Dir, c.tuneGossip = t.TempDir(), nil })
+	for _, c := range old {
+		c.Close()
+	}
+	var nodes []*Cluster
+	for i, c := range old {
+		cfg := withSamePorts(c.cfg, old[(i+1)%3])
+		cfg.Join = nil
+		nodes = append(nodes, startNode(t, cfg))
+	}
+	awaitPromptMesh(t, nodes...)
+}
+
+func TestJoin_RetriesUnresolvedSeed(t *testing.T) {
+	seed := startCluster(t, 1)[0]
+	cfg, _ := testConfig(t, 2)
+	cfg.Join = []string{"servers.test:1"}
+	cfg.resolve = resolveAfterFailures(2, seed.self.Gossip)
+	awaitPromptMesh(t, seed, startNode(t, cfg))
+}
+
+// resolveAfterFailures returns a resolver for one seed that fails n times before it returns addrs.
+func resolveAfterFailures(n int, addrs ...string) func(context.Context, string) ([]string, error) {
+	return func(context.Context, string) ([]string, error) {
+		if n > 0 {
+			n--
+			return nil, errors.New("no such host")
+		}
+		return slices.Clone(addrs), nil
+	}
+}
+
+func TestAccept_IdleConnectionsDoNotBlockPeers(t *testing.T) {
+	c := startCluster(t, 1)[0]
+	for range maxHandshakes + 10 {
+		nc, err := net.Dial("tcp", c.self.Addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer nc.Close()
+	}
+	cfg, _ := testConfig(t, 2)
+	if f, err := sendHello(t, c, cfg); err != nil || f.kind != kindWelcome {
+		t.Errorf("got kind %d, %v; want kindWelcome", f.kind, err)
+	}
 }
 
 func TestJoin_ResolvesSeedHostnames(t *testing.T) {
@@ -164,9 +222,7 @@ func TestJoin_ResolvesSeedHostnames(t *testing.T) {
 	cfg, logs := testConfig(t, 2)
 	cfg.Join = []string{"no-such-host.invalid:1", net.JoinHostPort("localhost", port)}
 	awaitFullMesh(t, nodes[0], startNode(t, cfg))
-	if !logs.hasLine("failed to resolve", "no-such-host.invalid:1") {
-		t.Errorf("unresolvable seed was not logged:\n%s", logs)
-	}
+	eventually(t, "the unresolvable seed to be logged", func() bool { return logs.hasLine("failed to resolve", "no-such-host.invalid:1") }, logs.String)
 }
 
 func TestStart_ReleasesPortOnFailure(t *testing.T) {

@@ -97,8 +97,8 @@ func startProxiedPair(t *testing.T, proxy *mitmProxy) (from, to *Cluster) {
 	cfg2, _ := testConfig(t, 2)
 	cfg2.PeerAdvertise = proxy.ln.Addr().String()
 	cfg1, _ := testConfig(t, 1)
-	setNodeID(t, &cfg1, 0x100)
-	setNodeID(t, &cfg2, 0x200)
+	names := namesByID(2)
+	cfg1.Name, cfg2.Name = names[0], names[1]
 	to = startNode(t, cfg2)
 	proxy.forwardTo(to.listener.Addr().String())
 	cfg1.Join = []string{to.self.Gossip}
@@ -148,7 +148,7 @@ func TestMITM_ReplayIsRejected(t *testing.T) {
 func (c *Cluster) connCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.conns)
+	return len(c.servers) + len(c.agents)
 }
 
 func isTimeout(err error) bool {
@@ -195,7 +195,7 @@ func TestMITM_RedirectIsRejected(t *testing.T) {
 			from.awaitConn(t, to).cancel(errors.New("closed by test"))
 			var err error
 			eventually(t, "the dialer to detect the redirect", func() bool {
-				_, err = from.dial(t.Context(), to.self)
+				_, err = from.dial(t.Context(), targetOf(to))
 				return err != nil && strings.Contains(err.Error(), c.reason)
 			}, func() string { return fmt.Sprint(err) })
 		})
@@ -216,5 +216,20 @@ func TestMITM_BlackholedConnectionTimesOut(t *testing.T) {
 	proxy.blackhole.Store(false)
 	if _, err := from.awaitConn(t, to).roundTrip(t.Context(), nil); err != nil {
 		t.Errorf("request after reconnecting: %v", err)
+	}
+}
+
+func TestRejoin_StaleConnectionDelaysMovedServerByPeerTimeout(t *testing.T) {
+	t.Parallel()
+	proxy := newMITMProxy(t)
+	from, to := startProxiedPair(t, proxy)
+	proxy.blackhole.Store(true) // the old incarnation appears to hang
+	start := time.Now()
+	cfg, _ := testConfig(t, 3)
+	cfg.Name, cfg.Join = to.self.Name, []string{from.self.Gossip}
+	moved := startNode(t, cfg)
+	awaitFullMesh(t, from, moved)
+	if took := time.Since(start); took > peerTimeout+2*time.Second {
+		t.Errorf("connected after %s, want about %s", took, peerTimeout)
 	}
 }

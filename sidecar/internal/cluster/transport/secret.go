@@ -9,10 +9,10 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"slices"
 	"strings"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // ErrSecret is returned when the cluster secret is missing or too short.
@@ -57,7 +57,7 @@ func deriveKeys(text, cluster string) (secret, error) {
 
 // readSecrets loads the secret file, skipping blank lines, comments and duplicates.
 func (cfg *Config) readSecrets() (secrets []secret, err error) {
-	b, err := readPrivateFile(cfg.SecretFile)
+	b, err := fsutil.ReadSecret(cfg.SecretFile)
 	if err != nil {
 		return nil, fmt.Errorf("secret file: %w", err)
 	}
@@ -78,16 +78,4 @@ func (cfg *Config) readSecrets() (secrets []secret, err error) {
 		return nil, fmt.Errorf("secret file %s: %w: the file contains none; generate one with: coatcheck cluster secret", cfg.SecretFile, ErrSecret)
 	}
 	return secrets, nil
-}
-
-// readPrivateFile reads a file, and fails if it has any group or world permissions.
-func readPrivateFile(path string) ([]byte, error) {
-	info, err := os.Stat(path)
-	if err != nil {
-		return nil, err
-	}
-	if info.Mode()&0o077 != 0 {
-		return nil, fmt.Errorf("%s is accessible by other users (mode %04o): run chmod 600 on it and rotate the secret", path, info.Mode()&fs.ModePerm)
-	}
-	return os.ReadFile(path)
 }

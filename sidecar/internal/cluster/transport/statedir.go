@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
-	"math/rand/v2"
+	"maps"
 	"os"
 	"path/filepath"
-	"strconv"
+	"slices"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
@@ -25,7 +25,7 @@ type stateFile struct {
 var (
 	nodeFile = stateFile{
 		"cluster-node", "coatcheck node 1 ",
-		"delete it and the rest of the data directory to rejoin as a new node",
+		"delete it if the directory is known to belong to this server",
 	}
 	membersFile = stateFile{
 		"cluster-members", "coatcheck members 1 ",
@@ -33,8 +33,8 @@ var (
 	}
 )
 
-// stateDir is the directory that stores the node ID and address book. If it is the empty string,
-// nothing is persisted.
+// stateDir is the directory that stores the server's name and address book. If it is the empty
+// string, nothing is persisted.
 type stateDir string
 
 // persistedBook is the JSON content of membersFile.
@@ -43,22 +43,24 @@ type persistedBook struct {
 	Members []Address `json:"members"`
 }
 
-// loadNodeID returns the node ID, generating and persisting one on first use. The low byte is
-// always zero: it is reserved to distinguish the node's replica IDs.
-func (d stateDir) loadNodeID() (uint64, error) {
+// pinName records the server's name on first use, and fails if another name is recorded.
+func (d stateDir) pinName(name string) error {
 	b, err := d.read(nodeFile)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	if b == nil {
-		id := rand.Uint64() &^ 0xff
-		return id, d.write(nodeFile, fmt.Appendf(nil, "%016x\n", id))
+		return d.write(nodeFile, []byte(name+"\n"))
 	}
-	id, err := strconv.ParseUint(string(bytes.TrimSpace(b)), 16, 64)
-	if err != nil {
-		return 0, d.corruptionError(nodeFile, errors.New("invalid node ID"))
+	if pinned := string(bytes.TrimSpace(b)); pinned != name {
+		return fmt.Errorf("%s belongs to server %q, but this server is named %q: set cluster.name "+
+			"to %[2]q, or use an empty data directory", d, pinned, name)
 	}
-	return id, nil
+	return nil
+}
+
+func (d stateDir) saveBook(cluster string, book map[uint64]Address) error {
+	return d.write(membersFile, mustMarshal(persistedBook{cluster, slices.SortedFunc(maps.Values(book), compareIDs)}))
 }
 
 // loadBook returns the persisted address book. It fails if the file belongs to another cluster.
@@ -77,7 +79,7 @@ func (d stateDir) loadBook(cluster string) (map[uint64]Address, error) {
 			"another data directory or delete the file", d.path(membersFile.name), stored.Cluster, cluster)
 	}
 	for _, a := range stored.Members {
-		if err := a.parse(); err != nil {
+		if err := a.parseServer(); err != nil {
 			return nil, d.corruptionError(membersFile, err)
 		}
 		book[a.ID] = a

@@ -1,48 +1,59 @@
 package transport
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
 
-func TestNodeID_Persists(t *testing.T) {
-	d := stateDir(t.TempDir())
-	first, err := d.loadNodeID()
-	if err != nil || first&0xff != 0 {
-		t.Fatalf("loadNodeID() = %x, %v; want a zero low byte", first, err)
-	}
-	if second, err := d.loadNodeID(); err != nil || second != first {
-		t.Errorf("second loadNodeID() = %x, %v; want the same ID", second, err)
-	}
-	var diskless stateDir
-	a, _ := diskless.loadNodeID()
-	b, _ := diskless.loadNodeID()
-	if a == b {
-		t.Error("node ID was reused without a data directory")
+func TestStart_DataDirectoryPinsName(t *testing.T) {
+	cfg, _ := testConfig(t, 1)
+	cfg.Dir = t.TempDir()
+	startNode(t, cfg).Close()
+	startNode(t, cfg).Close()
+	cfg.Name = "web2"
+	if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), `belongs to server "web1", but this server is named "web2"`) {
+		t.Errorf("got %v, want a name mismatch", err)
 	}
 }
 
-// legacyBook is an address book written under peer protocol version 3.
-const legacyBook = `{"cluster":"test","members":[
-{"id":"0000000000000100","boot":"0123456789abcdef","name":"web1","addr":"127.0.0.1:1","gossip":"127.0.0.1:2","version":7},
-{"id":"0000000000000200","boot":"0123456789abcdef","name":"web2","addr":"127.0.0.2:1","gossip":"127.0.0.2:2","version":7}],
-"gone":[{"id":"0000000000000300","boot":"0123456789abcdef","left":true}]}`
+func TestAddressBook_RetriesFailedWrite(t *testing.T) {
+	t.Parallel()
+	cfg, logs := testConfig(t, 1)
+	cfg.Dir = filepath.Join(t.TempDir(), "late")
+	c := newCluster(cfg)
+	c.book[goldenAddress.ID] = goldenAddress
+	t.Cleanup(c.running.Wait)
+	c.running.Go(func() { c.saveLoop(t.Context()) })
+	eventually(t, "the write to fail", func() bool { return logs.hasLine("failed to save") }, logs.String)
+	if err := os.Mkdir(cfg.Dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the retry", func() bool {
+		book, _ := stateDir(cfg.Dir).loadBook(cfg.ID)
+		return len(book) == 1
+	}, logs.String)
+}
+
+var testBook = mustMarshal(persistedBook{"test", []Address{goldenAddress}})
 
 func TestAddressBook_Persists(t *testing.T) {
-	cfg, _ := testConfig(t, 1)
-	setNodeID(t, &cfg, 0x100)
+	cfg, _ := testConfig(t, 2)
+	cfg.Dir = t.TempDir()
 	d := stateDir(cfg.Dir)
-	if err := d.write(membersFile, []byte(legacyBook)); err != nil {
+	offline := goldenAddress
+	offline.Addr, offline.Gossip = "127.0.0.1:1", "127.0.0.1:2"
+	if err := d.saveBook(cfg.ID, map[uint64]Address{offline.ID: offline}); err != nil {
 		t.Fatal(err)
 	}
 	startNode(t, cfg).Close()
 	c := startNode(t, cfg)
-	if nodes := c.Members(); len(nodes) != 2 || nodes[1].Name != "web2" || nodes[1].Alive {
-		t.Errorf("unexpected members: %+v", nodes)
+	if m, _ := findMember(c, offline.ID); len(c.Members()) != 2 || m != (Member{Address: offline}) {
+		t.Errorf("unexpected members: %+v", c.Members())
 	}
-	c.Drop(0x200)
+	c.Drop(offline.ID)
 	c.Close()
 	if book, err := d.loadBook("test"); err != nil || len(book) > 0 {
 		t.Errorf("after Drop: %v, %v", book, err)
@@ -64,12 +75,9 @@ func TestStateDir_CorruptionErrorHasPathAndRemedy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := stateDir(t.TempDir())
-			if _, err := d.loadNodeID(); err != nil {
+			if err := errors.Join(d.pinName("web1"), d.saveBook("test", nil)); err != nil {
 				t.Fatal(err)
 			}
-			cfg, _ := testConfig(t, 1)
-			cfg.Dir = string(d)
-			newCluster(cfg).saveBook(nil)
 			for _, file := range []string{nodeFile.name, membersFile.name} {
 				b, err := os.ReadFile(d.path(file))
 				if err != nil {
@@ -79,7 +87,7 @@ func TestStateDir_CorruptionErrorHasPathAndRemedy(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			_, nodeErr := d.loadNodeID()
+			nodeErr := d.pinName("web1")
 			_, membersErr := d.loadBook("shop")
 			for file, err := range map[string]error{nodeFile.name: nodeErr, membersFile.name: membersErr} {
 				if err == nil || !strings.Contains(err.Error(), d.path(file)+" is corrupt") || !strings.Contains(err.Error(), "delete it") {
@@ -91,7 +99,7 @@ func TestStateDir_CorruptionErrorHasPathAndRemedy(t *testing.T) {
 }
 
 func FuzzMembersFile(f *testing.F) {
-	f.Add([]byte(legacyBook))
+	f.Add(testBook)
 	d := stateDir(f.TempDir())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		file := append([]byte(membersFile.header+checksum(b)+"\n"), b...)

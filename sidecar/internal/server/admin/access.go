@@ -6,14 +6,15 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"strings"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // Access control:
 //
 //   - A Unix socket is protected by its file mode, and its clients have full access.
-//   - If a token is configured, TCP requests other than /healthz and /readyz must present it as a
+//   - If a token is configured, TCP requests other than the health checks must present it as a
 //     bearer token or Basic authentication password.
 //   - Otherwise the listener is on loopback. Local users have read access, and may release locks
 //     only in a single-tenant configuration.
@@ -24,13 +25,13 @@ import (
 // minTokenLength makes brute-force guessing impractical.
 const minTokenLength = 16
 
-// ReadToken reads the admin token from path and rejects it if it is too short. It returns "" for an
-// empty path.
+// ReadToken reads the admin token from path and rejects it if it is too short or accessible to
+// other users. It returns "" for an empty path.
 func ReadToken(path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := fsutil.ReadSecret(path)
 	if err != nil {
 		return "", err
 	}
@@ -64,7 +65,7 @@ func (s *server) canRelease(r *http.Request) bool {
 }
 
 // publicPaths are exempt from authentication, for load balancers and container probes.
-var publicPaths = map[string]bool{"/healthz": true, "/readyz": true}
+var publicPaths = map[string]bool{"/healthz": true, "/readyz": true, "/safe-to-stop": true}
 
 // authenticate rejects requests that lack read access.
 func (s *server) authenticate(h http.Handler) http.Handler {

@@ -28,10 +28,11 @@ import (
 
 // Config holds the handler's dependencies.
 type Config struct {
-	Executor command.Executor // must wake lock waiters on release
-	Metrics  prometheus.Gatherer
-	Ready    func() error                              // returns nil if the daemon is ready
-	Status   func(context.Context) (wire.Pairs, error) // result of server.status
+	Executor   command.Executor // must wake lock waiters on release
+	Metrics    prometheus.Gatherer
+	Ready      func() error                              // returns nil if the daemon is ready
+	SafeToStop func() error                              // returns nil if no quorum depends on the daemon
+	Status     func(context.Context) (wire.Pairs, error) // result of server.status
 	// Members returns the result of cluster.members. It is nil on a standalone daemon.
 	Members  func(context.Context) (wire.Pairs, error)
 	Overview func(context.Context) (Overview, error)
@@ -54,7 +55,8 @@ func New(cfg Config) http.Handler {
 	s := &server{cfg}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", s.handleHealth)
-	mux.HandleFunc("GET /readyz", s.handleReady)
+	mux.HandleFunc("GET /readyz", handleCheck(cfg.Ready, "ready"))
+	mux.HandleFunc("GET /safe-to-stop", handleCheck(cfg.SafeToStop, "safe to stop"))
 	mux.Handle("GET /metrics", limitConcurrency(promhttp.HandlerFor(cfg.Metrics, promhttp.HandlerOpts{})))
 	mux.Handle("GET /v1/status", limitConcurrency(http.HandlerFunc(s.handleStatus)))
 	mux.Handle("GET /v1/locks", limitConcurrency(http.HandlerFunc(s.handleLocks)))
@@ -108,12 +110,15 @@ type server struct{ cfg Config }
 
 func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("ok\n")) }
 
-func (s *server) handleReady(w http.ResponseWriter, _ *http.Request) {
-	if err := s.cfg.Ready(); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
+// handleCheck responds with success if check returns nil, and otherwise with 503 and the reason.
+func handleCheck(check func() error, success string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		if err := check(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		w.Write([]byte(success + "\n"))
 	}
-	w.Write([]byte("ready\n"))
 }
 
 func (s *server) handleStatus(w http.ResponseWriter, r *http.Request) {
@@ -123,7 +128,7 @@ func (s *server) handleStatus(w http.ResponseWriter, r *http.Request) {
 
 func (s *server) handleMembers(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.Members == nil {
-		http.Error(w, "clustering is disabled: cluster.bind is not set", http.StatusNotFound)
+		http.Error(w, "clustering is disabled: cluster.role is not set", http.StatusNotFound)
 		return
 	}
 	members, err := s.cfg.Members(r.Context())

@@ -13,12 +13,20 @@ import (
 type Cluster interface {
 	// Members returns this node's view of the membership.
 	Members(ctx context.Context) (wire.Pairs, error)
-	// Join reverts Leave and, unless address is empty, contacts the node at that gossip address.
-	Join(ctx context.Context, address string) error
-	// Leave drains this node by moving its replicas to other nodes.
-	Leave(ctx context.Context) error
-	// Forget permanently removes a failed member. With force, no quorum is required.
-	Forget(id string, force bool) error
+	// Bootstrap founds a cluster of the named servers, unless they form one already.
+	Bootstrap(ctx context.Context, servers []string) error
+	// AddServer adds a running server, in place of another unless replaces is empty. Like the other
+	// membership changes, it returns before the replicas have moved.
+	AddServer(ctx context.Context, name, replaces string) error
+	// RemoveServer removes the named server, or the local one if name is empty.
+	RemoveServer(ctx context.Context, name string) error
+	// SetReplicas changes the number of voters per group.
+	SetReplicas(ctx context.Context, replicas int) error
+	// Verify compares the replicas of every group, and repairs those in the minority.
+	Verify(ctx context.Context) wire.Pairs
+	// AcceptDataLoss resumes the replicas that wait for an unreachable server after a power failure,
+	// and returns their number.
+	AcceptDataLoss(ctx context.Context) (int, error)
 	// Reload reloads the secrets and certificates, and returns the fingerprints of the secrets.
 	Reload() ([]string, error)
 }
@@ -31,19 +39,62 @@ func clusterMembers(c *conn, _ wire.EmptyRequest) (wire.Pairs, error) {
 	return deferResponse(c, &wait{}, c.s.cfg.Cluster.Members)
 }
 
+func clusterBootstrap(c *conn, req wire.ClusterBootstrapRequest) (wire.BoolResponse, error) {
+	var servers []string
+	for _, name := range req.Servers {
+		servers = append(servers, string(name))
+	}
+	return c.changeMembership("bootstrap", func(ctx context.Context) error { return c.s.cfg.Cluster.Bootstrap(ctx, servers) })
+}
+
 func clusterJoin(c *conn, req wire.ClusterJoinRequest) (wire.BoolResponse, error) {
-	address := string(req.Address)
-	return c.changeMembership("join", func(ctx context.Context) error { return c.s.cfg.Cluster.Join(ctx, address) })
+	name := string(req.Name)
+	replaces := string(req.Replaces)
+	if name == "" {
+		return false, errEmptyServerName
+	}
+	return c.changeMembership("add", func(ctx context.Context) error { return c.s.cfg.Cluster.AddServer(ctx, name, replaces) })
 }
 
 func clusterLeave(c *conn, _ wire.EmptyRequest) (wire.BoolResponse, error) {
-	return c.changeMembership("leave", func(ctx context.Context) error { return c.s.cfg.Cluster.Leave(ctx) })
+	return c.changeMembership("leave", func(ctx context.Context) error { return c.s.cfg.Cluster.RemoveServer(ctx, "") })
 }
 
 func clusterForget(c *conn, req wire.ClusterForgetRequest) (wire.BoolResponse, error) {
-	id := string(req.NodeID)
-	force := req.Force
-	return c.changeMembership("forget", func(context.Context) error { return c.s.cfg.Cluster.Forget(id, force) })
+	name := string(req.Name)
+	if name == "" {
+		return false, errEmptyServerName
+	}
+	return c.changeMembership("remove", func(ctx context.Context) error { return c.s.cfg.Cluster.RemoveServer(ctx, name) })
+}
+
+var errEmptyServerName = newError(wire.Refused, "membership", "the server name must not be empty")
+
+func clusterSetReplicas(c *conn, req wire.ClusterSetReplicasRequest) (wire.BoolResponse, error) {
+	if req.Replicas == 0 {
+		return false, newError(wire.Refused, "membership", "the number of replicas must be 1, 3 or 5")
+	}
+	return c.changeMembership("set replicas", func(ctx context.Context) error {
+		return c.s.cfg.Cluster.SetReplicas(ctx, int(req.Replicas))
+	})
+}
+
+func clusterVerify(c *conn, _ wire.EmptyRequest) (wire.Pairs, error) {
+	if err := c.authorizeClusterChange(); err != nil {
+		return nil, err
+	}
+	return deferResponse(c, &wait{}, func(ctx context.Context) (wire.Pairs, error) { return c.s.cfg.Cluster.Verify(ctx), nil })
+}
+
+func clusterAcceptDataLoss(c *conn, _ wire.EmptyRequest) (wire.IntResponse, error) {
+	if err := c.authorizeClusterChange(); err != nil {
+		return 0, err
+	}
+	c.s.cfg.Log.Warn("operator accepted data loss", "pid", c.clientInfo.PID, "uid", c.peer.uid)
+	return deferResponse(c, &wait{}, func(ctx context.Context) (wire.IntResponse, error) {
+		resumed, err := c.s.cfg.Cluster.AcceptDataLoss(ctx)
+		return wire.IntResponse(resumed), err
+	})
 }
 
 func clusterReload(c *conn, _ wire.EmptyRequest) (wire.ClusterReloadResponse, error) {
@@ -90,5 +141,5 @@ func (c *conn) requireOperator(action string) error {
 }
 
 func noClusterError() error {
-	return newError(wire.Refused, "no_cluster", "clustering is disabled: cluster.bind is not set")
+	return newError(wire.Refused, "no_cluster", "clustering is disabled: cluster.role is not set")
 }

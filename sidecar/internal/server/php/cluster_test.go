@@ -12,7 +12,7 @@ import (
 
 func TestClusterMethods_RejectedInStandaloneMode(t *testing.T) {
 	cli := startServer(t, nil).connect()
-	for _, method := range []string{"cluster.members", "cluster.join", "cluster.leave", "cluster.reload"} {
+	for _, method := range []string{"cluster.members", "cluster.verify", "cluster.accept_data_loss", "cluster.leave", "cluster.reload"} {
 		cli.mustFail(wire.Refused, "no_cluster", method)
 	}
 }
@@ -34,10 +34,14 @@ func TestClusterChanges_RequireOperator(t *testing.T) {
 	}
 	c := &conn{s: s, peer: peer{uid: unprivilegedUID}}
 	for method, err := range map[string]error{
-		"join":   errorOf(clusterJoin(c, wire.ClusterJoinRequest{Address: []byte("x")})),
-		"leave":  errorOf(clusterLeave(c, wire.EmptyRequest{})),
-		"forget": errorOf(clusterForget(c, wire.ClusterForgetRequest{NodeID: []byte("x")})),
-		"reload": errorOf(clusterReload(c, wire.EmptyRequest{})),
+		"join":             errorOf(clusterJoin(c, wire.ClusterJoinRequest{Name: []byte("x")})),
+		"bootstrap":        errorOf(clusterBootstrap(c, wire.ClusterBootstrapRequest{})),
+		"set_replicas":     errorOf(clusterSetReplicas(c, wire.ClusterSetReplicasRequest{Replicas: 3})),
+		"verify":           errorOf(clusterVerify(c, wire.EmptyRequest{})),
+		"accept_data_loss": errorOf(clusterAcceptDataLoss(c, wire.EmptyRequest{})),
+		"leave":            errorOf(clusterLeave(c, wire.EmptyRequest{})),
+		"forget":           errorOf(clusterForget(c, wire.ClusterForgetRequest{Name: []byte("x")})),
+		"reload":           errorOf(clusterReload(c, wire.EmptyRequest{})),
 	} {
 		if !strings.Contains(err.Error(), "only root and the daemon's own user") {
 			t.Errorf("%s as an unprivileged user: %v", method, err)

@@ -31,6 +31,7 @@ var errorMappings = []struct {
 	{server.ErrInputBufferFull, wire.Unavailable, tenant.ReasonInputBuffer.String()},
 	{tenant.ErrNoMemory, wire.Unavailable, tenant.ReasonOutputBuffer.String()},
 	{command.ErrReadOnly, wire.Unavailable, "journal_unwritable"},
+	{command.ErrNoQuorum, wire.Unavailable, "no_quorum"},
 	{command.ErrUnavailable, wire.Unavailable, ""},
 	{command.ErrIncompatible, wire.Refused, "incompatible_version"},
 	{command.ErrCrossGroup, wire.Refused, "cross_group"},

@@ -2,15 +2,14 @@ package redis
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"strings"
-	"syscall"
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -37,19 +36,11 @@ func ReadUsers(path string) (Users, error) {
 }
 
 func (u Users) read(path string) error {
-	f, err := os.Open(path)
+	b, err := fsutil.ReadSecret(path)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return err
-	}
-	if err := checkPermissions(path, info); err != nil {
-		return err
-	}
-	lines := bufio.NewScanner(f)
+	lines := bufio.NewScanner(bytes.NewReader(b))
 	for n := 1; lines.Scan(); n++ {
 		line := strings.TrimSpace(lines.Text())
 		if line == "" || strings.HasPrefix(line, "#") {
@@ -64,29 +55,6 @@ func (u Users) read(path string) error {
 		return fmt.Errorf("%s: %w", path, err)
 	case len(u) == 0:
 		return fmt.Errorf("%s contains no users; add at least one", path)
-	}
-	return nil
-}
-
-// Permission bits that are unsafe on a password file.
-const (
-	worldReadable fs.FileMode = 0o004
-	othersWrite   fs.FileMode = 0o022
-)
-
-// checkPermissions rejects a file that lets other accounts read the hashes or grant themselves
-// access to a tenant.
-func checkPermissions(path string, info fs.FileInfo) error {
-	file, ok := info.Sys().(*syscall.Stat_t)
-	switch euid := os.Geteuid(); {
-	case info.Mode()&worldReadable != 0:
-		return fmt.Errorf("%s is world-readable: run chmod o-r on it", path)
-	case info.Mode()&othersWrite != 0:
-		return fmt.Errorf("%s is writable by other users (mode %04o), who could access any tenant: run chmod go-w on it",
-			path, info.Mode().Perm())
-	case ok && file.Uid != 0 && int(file.Uid) != euid:
-		return fmt.Errorf("%s belongs to user %d, who could add users to any tenant: chown it to root or to the daemon's user (%d)",
-			path, file.Uid, euid)
 	}
 	return nil
 }

@@ -1,12 +1,10 @@
 package redis
 
 import (
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"golang.org/x/crypto/bcrypt"
@@ -51,9 +49,9 @@ func TestReadUsers_RejectsInvalidFiles(t *testing.T) {
 		mode fs.FileMode
 		want string
 	}{
-		"world-readable":     {"a:b:" + hash, 0o644, "chmod o-r"},
-		"group-writable":     {"a:b:" + hash, 0o660, "(mode 0660), who could access any tenant: run chmod go-w"},
-		"world-writable":     {"a:b:" + hash, 0o602, "chmod go-w"},
+		"world-readable":     {"a:b:" + hash, 0o644, "(mode 0644): run chmod 600"},
+		"group-writable":     {"a:b:" + hash, 0o660, "(mode 0660): run chmod 600"},
+		"world-writable":     {"a:b:" + hash, 0o602, "(mode 0602): run chmod 600"},
 		"malformed line":     {"a:" + hash, 0o600, "line 1: expected user:tenant:hash"},
 		"plaintext password": {"# \na:b:secret", 0o600, "line 2: invalid bcrypt hash for user a"},
 		"duplicate user":     {"a:b:" + hash + "\na:c:" + hash, 0o600, "line 2: duplicate user a"},
@@ -69,29 +67,6 @@ func TestReadUsers_RejectsInvalidFiles(t *testing.T) {
 	}
 	if _, err := ReadUsers("/no/such/file"); err == nil {
 		t.Error("ReadUsers succeeded on a missing file")
-	}
-}
-
-// ownedFileInfo fakes a file owned by uid.
-type ownedFileInfo struct {
-	fs.FileInfo
-	uid uint32
-}
-
-func (ownedFileInfo) Mode() fs.FileMode { return 0o600 }
-func (o ownedFileInfo) Sys() any        { return &syscall.Stat_t{Uid: o.uid} }
-
-// The file's owner could add a user to any tenant.
-func TestCheckPermissions_RequiresTrustedOwner(t *testing.T) {
-	euid := uint32(os.Geteuid())
-	for uid, allowed := range map[uint32]bool{0: true, euid: true, euid + 4711: false} {
-		err := checkPermissions("/etc/users", ownedFileInfo{uid: uid})
-		if (err == nil) != allowed {
-			t.Errorf("owner %d: error = %v, want allowed = %t", uid, err, allowed)
-		}
-		if err != nil && !strings.Contains(err.Error(), fmt.Sprintf("/etc/users belongs to user %d", uid)) {
-			t.Errorf("error does not name the file and its owner: %v", err)
-		}
 	}
 }
 

@@ -1,0 +1,205 @@
+package replica
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/tests/check"
+)
+
+// sampleMessages returns every message type with all its fields populated.
+func sampleMessages() map[string]any {
+	pos := logPosition{Index: 1, Term: 2}
+	config := groupConfig{
+		Voters: []uint64{1, 2}, Learners: []uint64{3}, VotersOutgoing: []uint64{4},
+		LearnersNext: []uint64{5}, AutoLeave: true,
+	}
+	metadata := snapshotMetadata{Base: pos, Config: config, Ahead: logPosition{Index: 3, Term: 4}}
+	return map[string]any{
+		"packet_header": &packetHeader{Flags: flagBootstrapped | flagReceivingSnapshot, ClusterUUID: 1 << 63},
+		"leadership": &item{
+			Leadership: &leadershipNotice{Term: 9, ReplicaStatus: replicaCaughtUp, Config: config},
+		},
+		"route":           &item{Route: &routeHint{Leader: 1, Term: 2}},
+		"invite":          &item{Invite: &replicaInvite{Term: 1, LastReplicaID: 2}},
+		"accept":          &item{Accept: &replicaAccept{ReplicaID: 1}},
+		"bootstrap":       &item{Bootstrap: &config},
+		"evict":           &item{Evict: &evictionRequest{Tenant: "shop", Bytes: 1}},
+		"removal":         &item{Removal: &removalNotice{Node: 1, Force: true}},
+		"claim":           &item{Claim: &pos},
+		"claim_empty_log": &item{Claim: &logPosition{}},
+		"snapshot_request": &item{SnapshotRequest: &snapshotRequest{
+			TransferID: 1, Term: 2, Applied: 3, Shard: 4, Offset: 5,
+		}},
+		"snapshot_chunk": &item{SnapshotChunk: &snapshotChunk{
+			TransferID: 1, Shard: 2, Offset: 3, ShardSize: 4, Data: []byte("data"),
+		}},
+		"snapshot_metadata": &metadata,
+		"wake":              &wakeRequest{Keys: []wakeKey{{Tenant: "shop", Bucket: "b", Key: "\xff", Session: true}}},
+		"relay_header":      &relayHeader{Leader: 1},
+		"receipt_header":    &receiptHeader{Group: 3, Entry: pos},
+		"error":             &errorResponse{Message: "not the leader"},
+		"wal_record": &walRecord{
+			Group: 1, ReplicaID: 2, Snapshot: metadata, Term: 3, Vote: 4, Commit: 5,
+			Ahead: pos, ClockOffset: -6, ClusterUUID: 7, Responses: []byte("responses"),
+		},
+	}
+}
+
+// addUnknownKeys adds a key to every map in a generically decoded message.
+func addUnknownKeys(value any) {
+	switch value := value.(type) {
+	case map[any]any:
+		for _, child := range value {
+			addUnknownKeys(child)
+		}
+		value[1000] = []any{"new", 1}
+	case []any:
+		for _, child := range value {
+			addUnknownKeys(child)
+		}
+	}
+}
+
+func TestMessageCodec_Golden(t *testing.T) {
+	for name, want := range sampleMessages() {
+		golden := check.Golden(t, name, appendMessage(nil, want))
+		var extended any
+		_, err := command.DecodeCBOR(golden, &extended)
+		check.Must(t, err)
+		addUnknownKeys(extended)
+		for _, encoded := range [][]byte{golden, appendMessage(nil, extended)} {
+			got := reflect.New(reflect.TypeOf(want).Elem()).Interface()
+			rest, err := decodeMessage(encoded, got)
+			if err != nil || len(rest) > 0 || !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: decodeMessage(%x) = %+v, %v; want %+v", name, encoded, got, err, want)
+			}
+		}
+	}
+}
+
+func TestMessageCodec_GoldenWAL(t *testing.T) {
+	replica := persistedReplica{
+		id:        0x101,
+		base:      logBase{position{1, 2}, &pb.ConfState{Voters: []uint64{0x101}}},
+		hardState: &pb.HardState{Term: new(uint64(3))},
+		entries:   []*pb.Entry{{Index: new(uint64(2)), Data: []byte("data")}},
+	}
+	wal := slices.Concat(encodeClusterUUID(4), encodeClock(1, -5), encodeAhead(1, replica.id, positionRemoved))
+	replica.emitRecords(1, positionDiverged, func(record []byte) { wal = append(wal, record...) })
+	check.Golden(t, "wal", wal)
+}
+
+func TestMessageCodec_GoldenEntryPayload(t *testing.T) {
+	golden := check.Golden(t, "entry_payload", appendEntryRecord(nil, []byte("record")))
+	unknown := protowire.AppendString(protowire.AppendTag(nil, 1000, protowire.BytesType), "new")
+	var records []string
+	collect := func(f field) error {
+		if f.tag == tagEntryRecord {
+			records = append(records, string(f.bytes))
+		}
+		return nil
+	}
+	check.Must(t, forEachField(slices.Concat(golden, unknown, golden), collect))
+	if want := []string{"record", "record"}; !slices.Equal(records, want) {
+		t.Errorf("records = %q, want %q", records, want)
+	}
+	if err := forEachField(golden[:len(golden)-1], collect); !errors.Is(err, errMalformed) {
+		t.Errorf("truncated payload: error = %v, want errMalformed", err)
+	}
+}
+
+func TestMessageCodec_GoldenCachedResponse(t *testing.T) {
+	want := cachedResponse{client: 1 << 63, seq: 2, response: []byte("response")}
+	var cache responseCache
+	check.Must(t, cache.restore(check.Golden(t, "cached_response", want.appendTo(nil))))
+	if got := cache.lookup(want.client); !reflect.DeepEqual(got, want) {
+		t.Errorf("cached response = %+v, want %+v", got, want)
+	}
+}
+
+func TestMessageCodec_RejectsInvalidFields(t *testing.T) {
+	for _, message := range []any{
+		&item{Group: Groups},
+		&receiptHeader{Group: -1},
+		&walRecord{Group: Groups},
+	} {
+		if _, err := decodeMessage(appendMessage(nil, message), message); !errors.Is(err, errMalformed) {
+			t.Errorf("decodeMessage(%+v) = %v, want errMalformed", message, err)
+		}
+	}
+}
+
+func TestReceive_SkipsUnknownItems(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	engine := sim.nodes[0].engine
+	sender := sim.nodes[1].id
+	packet := appendControlField(nil, tagPacketHeader, &packetHeader{})
+	packet = appendControlField(packet, 1000, "new field")
+	packet = appendControlField(packet, tagPacketItem, map[int]string{1000: "new item type"})
+	packet = appendControlField(packet, tagPacketItem, &item{Group: 3, Route: &routeHint{Leader: sender, Term: 99}})
+	engine.Receive(sender, packet)
+	if term := engine.routes[3].Load().term; term != 99 {
+		t.Errorf("term = %d, want 99 from the item after the unknown one", term)
+	}
+}
+
+// decodeEnvelopeField decodes the output of appendEnvelope, with extra fields appended to it.
+func decodeEnvelopeField(b, extra []byte) (envelope, error) {
+	f, _, err := consumeField(b)
+	if err != nil {
+		return envelope{}, err
+	}
+	return decodeEnvelope(slices.Concat(f.bytes, extra))
+}
+
+func TestEnvelope_Golden(t *testing.T) {
+	want := envelope{group: 31, sentAt: 9, offset: -10, Message: &pb.Message{
+		Type: pb.MsgApp.Enum(), To: new(uint64(1)), From: new(uint64(2)), Term: new(uint64(4)),
+		LogTerm: new(uint64(5)), Index: new(uint64(6)), Commit: new(uint64(7)), Reject: new(true),
+		RejectHint: new(uint64(8)), Context: []byte("ctx"),
+		Entries: []*pb.Entry{{
+			Type: pb.EntryConfChangeV2.Enum(), Term: new(uint64(3)), Index: new(uint64(4)), Data: []byte("data"),
+		}},
+	}}
+	golden := check.Golden(t, "raft", appendEnvelope(nil, &want))
+	for _, extra := range [][]byte{nil, appendControlField(nil, 1000, "new field")} {
+		got, err := decodeEnvelopeField(golden, extra)
+		check.Must(t, err)
+		if got.group != want.group || got.sentAt != want.sentAt || got.offset != want.offset ||
+			!proto.Equal(got.Message, want.Message) {
+			t.Errorf("decodeEnvelope = %+v, want %+v", got, want)
+		}
+	}
+}
+
+func TestEnvelope_RejectsInvalidFields(t *testing.T) {
+	for _, m := range []envelope{
+		{group: Groups, Message: &pb.Message{}},
+		{Message: &pb.Message{Type: pb.MessageType(-1).Enum()}}, // makes the Raft library panic
+		{Message: &pb.Message{Entries: []*pb.Entry{{Type: pb.EntryType(9).Enum()}}}},
+	} {
+		if _, err := decodeEnvelopeField(appendEnvelope(nil, &m), nil); !errors.Is(err, errMalformed) {
+			t.Errorf("decodeEnvelope(%+v) = %v, want errMalformed", m, err)
+		}
+	}
+}
+
+func TestRestore_RejectsInvalidEntries(t *testing.T) {
+	e := newSimulation(t, 1, 1).nodes[0].engine
+	for _, record := range [][]byte{
+		appendWALEntry(nil, Groups, &pb.Entry{}),
+		appendWALEntry(nil, 0, &pb.Entry{Type: pb.EntryType(-1).Enum()}),
+	} {
+		if err := e.Restore(record); !errors.Is(err, errMalformed) {
+			t.Errorf("Restore(%x) = %v, want errMalformed", record, err)
+		}
+	}
+}

@@ -1,0 +1,216 @@
+package replica
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// A command with a request ID is executed at most once, even across a leader change. The leader
+// logs its response in the same entry as its writes, and every replica remembers the latest
+// response of each client. See Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
+
+const (
+	// maxCachedResponseBytes limits the size of a cached response. A retry of a command with a
+	// larger one is not executed again, but its outcome remains unknown.
+	maxCachedResponseBytes = 16 << 10
+
+	// responseCacheTicks is the minimum lifetime of a cached response. It is far longer than a
+	// request is retried, or can be in transit on a connection that the transport keeps open.
+	responseCacheTicks = int(time.Minute / Tick)
+)
+
+var errResponseNotCached = fmt.Errorf("%w: the response to an earlier attempt is no longer available",
+	command.ErrOutcomeUnknown)
+
+// cachedResponse is the outcome of a client's latest request.
+type cachedResponse struct {
+	client, seq uint64
+	response    []byte // see command.AppendResponse; nil if it is not available
+	idle        bool   // not updated since the last call to expire
+}
+
+// responseCache is the part of a group's replicated state that deduplicates retries. Like the
+// store, it runs ahead of the log on the leader. It is safe for concurrent use.
+type responseCache struct {
+	mu       sync.Mutex
+	byClient map[uint64]cachedResponse
+}
+
+func (c *responseCache) lookup(client uint64) cachedResponse {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.byClient[client]
+}
+
+// store caches r unless the client has a later response, so replaying entries is idempotent.
+func (c *responseCache) store(r cachedResponse) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byClient == nil {
+		c.byClient = make(map[uint64]cachedResponse)
+	}
+	if r.seq >= c.byClient[r.client].seq {
+		c.byClient[r.client] = r
+	}
+}
+
+// expire removes the responses that have not been updated since its previous call.
+func (c *responseCache) expire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for client, r := range c.byClient {
+		if r.idle {
+			delete(c.byClient, client)
+			continue
+		}
+		r.idle = true
+		c.byClient[client] = r
+	}
+}
+
+// all returns the cached responses, sorted by client.
+func (c *responseCache) all() (responses []cachedResponse) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, client := range slices.Sorted(maps.Keys(c.byClient)) {
+		responses = append(responses, c.byClient[client])
+	}
+	return responses
+}
+
+// snapshot encodes the cache in the format of an entry's payload.
+func (c *responseCache) snapshot() (payload []byte) {
+	for _, r := range c.all() {
+		payload = appendBytesField(payload, tagEntryResponse, r.encode())
+	}
+	return payload
+}
+
+func (c *responseCache) clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.byClient = nil
+}
+
+// restore replaces the contents of the cache with a snapshot.
+func (c *responseCache) restore(snapshot []byte) error {
+	c.clear()
+	return forEachField(snapshot, func(f field) error { return c.storeEncoded(f.bytes) })
+}
+
+// The fields of an encoded cachedResponse.
+const (
+	tagResponseClient protowire.Number = 1 // uint64
+	tagResponseSeq    protowire.Number = 2 // uint64
+	tagResponseBody   protowire.Number = 3 // bytes
+)
+
+func (r cachedResponse) encode() []byte {
+	b := make([]byte, 0, 128)
+	b = appendNumberField(b, tagResponseClient, int64(r.client))
+	b = appendNumberField(b, tagResponseSeq, int64(r.seq))
+	if r.response != nil {
+		b = appendBytesField(b, tagResponseBody, r.response)
+	}
+	return b
+}
+
+func (c *responseCache) storeEncoded(b []byte) error {
+	var r cachedResponse
+	err := forEachField(b, func(f field) error {
+		switch f.tag {
+		case tagResponseClient:
+			r.client = uint64(f.number)
+		case tagResponseSeq:
+			r.seq = uint64(f.number)
+		case tagResponseBody:
+			r.response = slices.Clone(f.bytes) // must not pin the entry
+		}
+		return nil
+	})
+	if err == nil {
+		c.store(r)
+	}
+	return err
+}
+
+// applyOnce applies a command that has a request ID, or returns the response to an earlier attempt.
+func (g *group) applyOnce(c command.Command) (r command.Result, err error) {
+	id := c.Head().RequestID
+	c.Head().Yield = nil // yielding would block the whole group
+	g.pending.runAtomically(func() {
+		switch cached := g.responses.lookup(id.Client); {
+		case cached.seq < id.Seq:
+			r = g.engine.cfg.Store.ApplyWithClock(c, g.engine.shardClock)
+			// A retry is recorded even if it changed nothing. Otherwise a delayed first attempt
+			// could still take effect and contradict the response.
+			if r.Changed || id.Retry && r.Reason != command.ResponseTooLarge {
+				g.cacheResponse(c, r)
+			}
+		case cached.seq == id.Seq && cached.response != nil:
+			r, err = command.DecodeResponse(cached.response, c)
+		default:
+			err = errResponseNotCached
+		}
+	})
+	return r, err
+}
+
+func (g *group) cacheResponse(c command.Command, r command.Result) {
+	id := c.Head().RequestID
+	cached := cachedResponse{client: id.Client, seq: id.Seq}
+	if command.ResponseSize(c, r) <= maxCachedResponseBytes {
+		if response := command.AppendResponse(nil, c, r); len(response) <= maxCachedResponseBytes {
+			cached.response = response
+		}
+	}
+	g.responses.store(cached)
+	g.pending.addField(tagEntryResponse, cached.encode())
+}
+
+// applyBatchOnce is applyOnce for a non-atomic batch that spans groups. Each group deduplicates its
+// own share, so a retry is resolved however the groups are divided among leaders by then.
+func applyBatchOnce(c *command.Batch, groups []*group) (command.Result, error) {
+	var indexes [Groups][]int
+	for i, member := range c.Commands {
+		n := membership.GroupOfKey(member.Head().Key)
+		indexes[n] = append(indexes[n], i)
+	}
+	total := command.Result{Applied: true}
+	results := make([]command.Result, len(c.Commands))
+	for _, g := range groups {
+		share := &command.Batch{Header: c.Header}
+		for _, i := range indexes[g.index] {
+			share.Commands = append(share.Commands, c.Commands[i])
+		}
+		r, err := g.applyOnce(share)
+		if err != nil {
+			return command.Result{}, err
+		}
+		for k, result := range share.Response.Results {
+			results[indexes[g.index][k]] = result
+		}
+		total.Changed = total.Changed || r.Changed
+		total.Now = max(total.Now, r.Now)
+	}
+	c.Response.Results = results
+	return total, nil
+}
+
+// invalidateResponses replicates the cache without its responses. It is used when the store of a
+// diverged replica becomes authoritative, because the cache may then disagree with the store.
+func (g *group) invalidateResponses() {
+	for _, r := range g.responses.all() {
+		r.response = nil
+		g.responses.store(r)
+		g.pending.addField(tagEntryResponse, r.encode())
+	}
+}

@@ -1,0 +1,109 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+func withRequestID[C command.Command](c C, seq uint64, retry bool) C {
+	c.Head().RequestID = command.RequestID{Client: 7, Seq: seq, Retry: retry}
+	return c
+}
+
+func incr(key []byte) *command.Incr {
+	return &command.Incr{Header: command.ForKey(simKeyspace, key), Delta: 1}
+}
+
+func TestRequestID_RetryReturnsFirstResponse(t *testing.T) {
+	for name, between := range map[string]func(sim *simulation, leader *simNode, others []*simNode){
+		"same leader":   func(*simulation, *simNode, []*simNode) {},
+		"leader change": func(_ *simulation, leader *simNode, _ []*simNode) { leader.kill() },
+		"snapshot transfer": func(sim *simulation, leader *simNode, others []*simNode) {
+			for _, node := range others {
+				node.kill()
+				node.replaceDisk()
+				node.start()
+				sim.awaitConvergence()
+			}
+			leader.kill()
+		},
+		"journal compaction": func(sim *simulation, _ *simNode, _ []*simNode) {
+			for _, node := range sim.nodes {
+				node.disk.snapshot()
+			}
+			sim.advance(10_000)
+			sim.restartAll()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			sim := newSimulation(t, 1, 3)
+			sim.awaitConvergence()
+			key := keysInGroup(0, 1)[0]
+			leader, others := sim.leaderOf(0)
+			sim.mustExecute(leader, withRequestID(incr(key), 1, false))
+			sim.awaitConvergence()
+			between(sim, leader, others)
+			sim.advance(3000)
+			for seq := range int64(2) {
+				c := withRequestID(incr(key), uint64(seq+1), true)
+				sim.mustExecute(others[0], c)
+				if c.Response.Number != seq+1 {
+					t.Errorf("request %d returned %d", seq+1, c.Response.Number)
+				}
+			}
+		})
+	}
+}
+
+func TestRequestID_DelayedAttemptIsNotExecuted(t *testing.T) {
+	sim := newSimulation(t, 1, 1)
+	sim.awaitConvergence()
+	node := sim.nodes[0]
+	keys := keysInGroup(0, 2)
+	key := keys[0]
+	sim.mustExecute(node, setnx(key, 1))
+	if sim.mustExecute(node, withRequestID(setnx(key, 1), 1, true)).Applied {
+		t.Fatal("SET NX overwrote a key")
+	}
+	sim.mustExecute(node, &command.Delete{Header: command.ForKey(simKeyspace, key)})
+	if sim.mustExecute(node, withRequestID(setnx(key, 1), 1, false)).Applied {
+		t.Error("the first attempt took effect after its retry had failed")
+	}
+	sim.mustExecute(node, withRequestID(incr(keys[1]), 2, false))
+	_, _, err := node.engine.Execute(withRequestID(setnx(key, 1), 1, false), node.id)
+	if !errors.Is(err, command.ErrOutcomeUnknown) {
+		t.Errorf("attempt of a superseded request: error = %v, want ErrOutcomeUnknown", err)
+	}
+}
+
+// The retry covers more groups than the first attempt, as after a leader change.
+func TestRequestID_DeduplicatesBatchPerGroup(t *testing.T) {
+	sim := newSimulation(t, 1, 1)
+	sim.awaitConvergence()
+	for _, size := range []int{2, Groups} {
+		batch := &command.Batch{Header: command.Header{Keyspace: simKeyspace}}
+		for group := range size {
+			batch.Commands = append(batch.Commands, incr(keysInGroup(group, 1)[0]))
+		}
+		sim.mustExecute(sim.nodes[0], withRequestID(batch, 1, size == Groups))
+		for group, c := range batch.Commands {
+			if n := c.(*command.Incr).Response.Number; n != 1 {
+				t.Errorf("counter in group %d = %d, want 1", group, n)
+			}
+		}
+	}
+}
+
+func TestResponseCache_ExpiresIdleClients(t *testing.T) {
+	var cache responseCache
+	cache.store(cachedResponse{client: 1, seq: 1})
+	cache.expire()
+	cache.store(cachedResponse{client: 2, seq: 1})
+	cache.expire()
+	if got := fmt.Sprint(cache.lookup(1).seq, cache.lookup(2).seq); got != "0 1" {
+		t.Errorf("sequence numbers = %s, want 0 1", got)
+	}
+}

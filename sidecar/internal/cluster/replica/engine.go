@@ -1,0 +1,334 @@
+package replica
+
+import (
+	"cmp"
+	"log/slog"
+	"math/bits"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+const (
+	// Groups is the number of Raft groups.
+	Groups         = membership.Groups
+	shardsPerGroup = membership.ShardsPerGroup
+
+	// Tick is the interval at which Engine.Tick must be called.
+	Tick = 100 * time.Millisecond
+
+	// RequestTimeout bounds a request, including retries. It is below the PHP client's 5 s timeout.
+	RequestTimeout = 4 * time.Second
+
+	electionTicks    = 10  // Raft randomizes the timeout to between 1x and 2x this value
+	leaseMarginTicks = 2   // election timeout minus lease duration
+	maintenanceTicks = 10  // interval between replica and leader placement checks
+	degradedTicks    = 100 // how long a server avoids leadership after a slow flush
+
+	// Applied entries retained per replica for lagging followers.
+	minRetainedLogBytes = 64 << 10
+	maxRetainedLogBytes = 4 << 20
+
+	maxPacketBytes = 1 << 20 // soft limit: the last item may exceed it
+)
+
+// Config is the configuration of an Engine.
+type Config struct {
+	Name string // of this server
+	Zone string
+	// Replicas is the number of voters per group in a cluster that this server bootstraps.
+	Replicas int
+	// VerifyInterval is how often leaders compare checksums with their followers. 0 disables it.
+	VerifyInterval time.Duration
+
+	Store  *store.Store
+	Disk   Disk
+	Clock  clock.Func    // ms
+	Random *rand.ChaCha8 // must be seeded differently at every start
+
+	// UncleanShutdown indicates that acknowledged entries may be missing from the WAL, as after a
+	// power failure.
+	UncleanShutdown bool
+
+	// Send delivers a packet on a best-effort basis. It must not block or retain the slice.
+	Send func(to uint64, packet []byte)
+	// ConnectedServers returns the other servers that Send can reach, members or not.
+	ConnectedServers func() []uint64
+	// OnLeadership is called when this server becomes the active leader of a group. It must not
+	// block, and may call no method of the Engine other than LeaderTerms.
+	OnLeadership func()
+
+	Log     *slog.Logger
+	Metrics prometheus.Registerer // optional
+
+	failpoints failpoints
+}
+
+// failpoints let tests inject bugs, to verify that the simulation detects them.
+type failpoints struct {
+	skipQuorumWait   bool  // respond before the commit
+	ignoreDivergence bool  // keep uncommitted writes after stepping down
+	extraLeaseMillis int64 // extend leases beyond the safe duration
+
+	// The following are safe; they only make rare paths common.
+	compactEagerly bool   // force lagging followers to install a snapshot
+	stall          func() // called before and after the store applies a command
+}
+
+// Engine runs this server's replicas of all groups. It is safe for concurrent use.
+type Engine struct {
+	cfg         Config
+	id          uint64
+	metrics     *metrics
+	uuid        atomic.Pointer[string] // of members
+	dirtyGroups atomic.Uint64          // bitmap of the groups with new records
+	shardClock  command.ShardClock     // the clock of each shard's group
+
+	inbox struct {
+		sync.Mutex
+		events  []func() // a nil event only triggers processGroups
+		running bool     // a goroutine is running the event loop
+	}
+
+	mu        sync.Mutex // guards the fields below
+	groups    [Groups]group
+	persisted [Groups]persistedReplica // filled by Restore, consumed by Start
+	runQueue  []*group                 // see scheduleGroup
+	ticks     int
+
+	members     membership.Membership
+	placement   membership.Placement // of members
+	changedTick int                  // last change of members, or return of a peer
+
+	peers         []*peer
+	connected     []uint64     // see Config.ConnectedServers; as of the last tick
+	header        packetHeader // of this server's packets
+	encodedHeader []byte
+	packet        []byte // reusable buffer for the packet being sent
+	sendsBlocked  bool   // hold all packets until the WAL is flushed
+
+	awaitingNextFlush []deferredMessage // depend on records that are not being flushed yet
+	awaitingFlush     []deferredMessage // depend on the flush in progress
+	flushing          bool
+	flushTicks        int    // duration of the flush in progress
+	walDirty          bool   // records were appended since the last flush started
+	scratch           []byte // reusable buffer for a WAL record
+
+	draining           bool // shedding leadership
+	hasCaughtUp        bool // see CheckCaughtUp
+	degradedUntilTick  int  // set when a flush is slow
+	receivingUntilTick int  // see flagReceivingSnapshot
+}
+
+// New returns an Engine. Call Restore, if needed, before Start.
+func New(cfg Config) *Engine {
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	e := &Engine{cfg: cfg, id: membership.ServerID(cfg.Name), metrics: newMetrics(cfg.Metrics)}
+	e.setMembership(membership.Membership{})
+	e.shardClock = func(shard int) int64 { return e.groups[membership.GroupOf(shard)].clock.now(e.cfg.Clock()) }
+	for n := range e.groups {
+		e.groups[n].engine = e
+		e.groups[n].index = n
+	}
+	cfg.Store.OnShardChange(e.bufferRecord, e.mayEvict)
+	return e
+}
+
+// Start starts the replicas recovered by Restore.
+func (e *Engine) Start() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for n := range e.persisted {
+		g := &e.groups[n]
+		g.run(func() { g.fail(g.restoreReplica(&e.persisted[n])) })
+		e.persisted[n] = persistedReplica{}
+	}
+	e.refreshHeader()
+}
+
+// bufferRecord queues a store record for proposal. The store calls it with the shard locked.
+func (e *Engine) bufferRecord(shard int, record []byte) {
+	g := &e.groups[membership.GroupOf(shard)]
+	g.pending.add(shard%shardsPerGroup, record)
+	if bit := uint64(1) << g.index; e.dirtyGroups.Load()&bit == 0 {
+		e.dirtyGroups.Or(bit)
+	}
+}
+
+// Tick advances the Engine's logical clock. Call it once per [Tick].
+func (e *Engine) Tick() { e.post(e.tick) }
+
+// Receive handles a packet from another server. It takes ownership of the slice.
+func (e *Engine) Receive(from uint64, packet []byte) {
+	e.post(func() {
+		if err := e.handlePacket(from, packet); err != nil {
+			e.cfg.Log.Warn("dropped malformed packet", "server", e.nameOf(from), "error", err)
+		}
+	})
+}
+
+// maxInlineRounds bounds how long a caller of post runs the event loop before handing it to a new
+// goroutine.
+const maxInlineRounds = 4
+
+// post runs f on the event loop with mu held. If the loop is idle, the caller runs it; otherwise f
+// may run after post returns.
+func (e *Engine) post(f func()) {
+	e.inbox.Lock()
+	e.inbox.events = append(e.inbox.events, f)
+	running := e.inbox.running
+	e.inbox.running = true
+	e.inbox.Unlock()
+	if !running {
+		e.runEventLoop(maxInlineRounds)
+	}
+}
+
+// runEventLoop drains the inbox, moving to a new goroutine after the given number of rounds. A
+// negative number means no limit.
+func (e *Engine) runEventLoop(rounds int) {
+	var spare []func()
+	for ; ; rounds-- {
+		if rounds == 0 {
+			go e.runEventLoop(-1)
+			return
+		}
+		e.inbox.Lock()
+		events := e.inbox.events
+		e.inbox.events = spare[:0]
+		e.inbox.running = len(events) > 0
+		e.inbox.Unlock()
+		if len(events) == 0 {
+			return
+		}
+		e.mu.Lock()
+		for _, f := range events {
+			if f != nil {
+				f()
+			}
+		}
+		e.processGroups()
+		e.mu.Unlock()
+		clear(events)
+		spare = events
+	}
+}
+
+// scheduleGroup queues g for processGroups.
+func (e *Engine) scheduleGroup(g *group) {
+	if !g.scheduled {
+		g.scheduled = true
+		e.runQueue = append(e.runQueue, g)
+	}
+}
+
+// processGroups advances dirty and scheduled groups until none remain. The caller must hold mu.
+func (e *Engine) processGroups() {
+	for {
+		for dirty := e.dirtyGroups.Swap(0); dirty != 0; dirty &= dirty - 1 {
+			e.scheduleGroup(&e.groups[bits.TrailingZeros64(dirty)])
+		}
+		queue := e.runQueue
+		e.runQueue = nil
+		for _, g := range queue {
+			g.scheduled = false
+			g.run(g.advance)
+		}
+		e.sendDuePackets() // followers persist new entries in parallel with the leader
+		e.flushWAL()
+		e.sendDuePackets()
+		if len(e.runQueue) == 0 && e.dirtyGroups.Load() == 0 {
+			return
+		}
+	}
+}
+
+// deferredMessage is a Raft message that must not be delivered until the preceding WAL records are
+// flushed.
+type deferredMessage struct {
+	group     *group
+	replicaID uint64
+	message   envelope
+}
+
+// flushWAL starts a flush if messages are waiting for one, and delivers them when it completes.
+func (e *Engine) flushWAL() {
+	if e.flushing || len(e.awaitingNextFlush) == 0 && !e.sendsBlocked {
+		return
+	}
+	e.awaitingFlush = e.awaitingNextFlush
+	e.awaitingNextFlush = nil
+	if e.walDirty {
+		e.walDirty = false
+		e.flushTicks = 0
+		e.flushing = !e.cfg.Disk.Flush(func() { e.post(e.handleFlushDone) })
+	}
+	if !e.flushing {
+		e.deliverFlushed()
+	}
+}
+
+func (e *Engine) handleFlushDone() {
+	e.flushing = false
+	e.deliverFlushed()
+	e.flushWAL()
+}
+
+// deliverFlushed delivers the messages released by a flush, unless their replica has been closed.
+func (e *Engine) deliverFlushed() {
+	e.sendsBlocked = e.sendsBlocked && e.walDirty // newer records need another flush
+	for _, d := range e.awaitingFlush {
+		if d.group.raft != nil && d.group.replicaID == d.replicaID {
+			d.group.run(func() { d.group.deliverMessage(d.message) })
+		}
+	}
+	e.awaitingFlush = nil
+}
+
+// isEligibleToLead reports whether this server is neither draining nor degraded by a slow disk.
+func (e *Engine) isEligibleToLead() bool { return !e.draining && e.ticks >= e.degradedUntilTick }
+
+func (e *Engine) allGroups() []*group {
+	all := make([]*group, Groups)
+	for n := range all {
+		all[n] = &e.groups[n]
+	}
+	return all
+}
+
+func (e *Engine) countGroups(match func(g *group) bool) (n int) {
+	for i := range e.groups {
+		if match(&e.groups[i]) {
+			n++
+		}
+	}
+	return n
+}
+
+func (e *Engine) tick() {
+	e.ticks++
+	e.connected = e.cfg.ConnectedServers()
+	if e.flushing {
+		e.flushTicks++
+		if e.flushTicks >= electionTicks/2 {
+			e.degradedUntilTick = e.ticks + degradedTicks
+		}
+	}
+	if !e.hasCaughtUp && e.members.Exists() {
+		e.hasCaughtUp = e.countGroups((*group).isCatchingUp) == 0
+	}
+	e.refreshHeader()
+	e.contactServers() // first, because a server ignores other items until it has the membership
+	for _, g := range e.allGroups() {
+		g.run(g.tick)
+	}
+	e.requestEvictions()
+}

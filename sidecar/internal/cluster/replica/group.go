@@ -1,0 +1,244 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"log"
+	"runtime/debug"
+	"strings"
+	"sync/atomic"
+
+	"go.etcd.io/raft/v3"
+)
+
+// group is this server's state for one Raft group.
+type group struct {
+	engine *Engine
+	index  int
+
+	leadership     atomic.Pointer[leadership] // nil unless this server is the active leader
+	activeCommands atomic.Int32               // see beginCommand
+	clock          groupClock
+	pending        proposalBuffer
+	waiters        waitList
+	responses      responseCache
+
+	// The remaining fields are guarded by Engine.mu. Times are in ms on the local clock.
+
+	replica
+	store     storeStatus
+	notice    receivedNotice
+	verified  verifyRound // the last round that this server completed as leader
+	scheduled bool        // in Engine.runQueue
+	failure   error       // see fail
+}
+
+// replica is the state of one Raft node. Only replicaID and term are meaningful once it is closed.
+type replica struct {
+	raft            *raft.RawNode // nil if no replica is running
+	replicaID       uint64        // 0 if there never was a replica
+	log             *storage
+	logState        logState
+	role            raft.StateType
+	term            uint64
+	leader          uint64 // replica ID, according to Raft
+	roleChangedAt   int64  // last change of leader or role
+	confChangedTick int
+	passiveSince    int64 // start of the wait for another replica to lead, or to be added
+	mayVoteAtTick   int   // until then, a lease granted before a restart may still be valid
+
+	// How the store relates to the log.
+	lastLocalEntry position   // last entry executed here as leader, so already in the store
+	snapshotIndex  uint64     // last entry covered by the installed snapshot
+	restoredIndex  uint64     // last entry in the WAL at startup
+	proposed       []uint64   // last sequence number of each proposal without a log index yet
+	uncommitted    []proposal // proposals that have a log index
+
+	leaderState
+
+	// Follower state.
+	heartbeatSentAt int64 // latest heartbeat's timestamp, on the leader's clock
+	catchUp         catchUpMode
+	incoming        *incomingSnapshot // nil unless a snapshot is being received
+}
+
+// leaderState is reset whenever a replica wins an election.
+type leaderState struct {
+	termStartIndex  uint64 // first entry of the term; 0 until it is appended
+	activatedTick   int    // see maybeActivateLeader
+	probing         bool   // a heartbeat response arrived in this round
+	followers       []follower
+	transfer        leaderTransfer
+	outgoing        map[uint64]outgoingSnapshot // by receiving server
+	verifying       *verifyRound                // nil between rounds
+	proposedVersion uint64                      // of the last membership proposed in this term
+}
+
+// leadership is a period during which this server executes a group's commands.
+type leadership struct {
+	term         uint64
+	leaseExpiry  atomic.Int64 // ms
+	closed       atomic.Bool  // new commands are rejected
+	leaseRevoked atomic.Bool  // a leadership transfer was requested
+}
+
+// proposal maps a log index to the sequence number of the entry's last record.
+type proposal struct{ index, lastSeq uint64 }
+
+// follower is the leader's view of another replica.
+type follower struct {
+	id             uint64
+	lastContact    int64 // ms
+	ackedHeartbeat int64 // send time of the last heartbeat acknowledged in this term, ms
+	diverged       bool  // as of its last heartbeat response
+}
+
+// storeShard converts the index of one of the group's shards to the store's shard number.
+func (g *group) storeShard(shard int) int { return g.index*shardsPerGroup + shard }
+
+// openReplica starts a replica, closing the current one if there is one.
+func (g *group) openReplica(id uint64, log *storage, status storeStatus) error {
+	g.closeReplica()
+	node, err := raft.NewRawNode(&raft.Config{
+		ID: id, ElectionTick: electionTicks, HeartbeatTick: 1, Storage: log, Applied: log.applied,
+		AsyncStorageWrites: true, MaxSizePerMsg: maxPacketBytes, MaxInflightMsgs: 256,
+		MaxCommittedSizePerReady: 16 << 20, CheckQuorum: true, PreVote: true,
+		DisableProposalForwarding: true, StepDownOnRemoval: true, Logger: g.engine.newRaftLogger(g.index),
+	})
+	if err != nil {
+		return fmt.Errorf("start Raft node: %w", err)
+	}
+	g.replica = replica{
+		raft: node, replicaID: id, log: log, role: raft.StateFollower, term: log.hardState.GetTerm(),
+		passiveSince: g.engine.cfg.Clock(),
+	}
+	g.store = status
+	return nil
+}
+
+// newRaftLogger returns a logger that forwards only errors. The library's other output is of no use
+// to operators.
+func (e *Engine) newRaftLogger(group int) raft.Logger {
+	return &raft.DefaultLogger{Logger: log.New(lineWriter(func(line string) {
+		if text, ok := strings.CutPrefix(line, "ERROR: "); ok {
+			e.cfg.Log.Warn("Raft library error", "group", group, "error", strings.TrimSpace(text))
+		}
+	}), "", 0)}
+}
+
+type lineWriter func(string)
+
+func (w lineWriter) Write(b []byte) (int, error) {
+	w(string(b))
+	return len(b), nil
+}
+
+// persistReplica writes the replica to the WAL. It omits applied entries, so the disk must already
+// hold a store snapshot that covers them.
+func (g *group) persistReplica() {
+	persisted := g.captureReplica()
+	persisted.emitRecords(g.index, g.engine.appendToWAL)
+}
+
+// closeReplica stops the replica. Its ID is not reused.
+func (g *group) closeReplica() {
+	if g.raft == nil {
+		return
+	}
+	g.stepDown()
+	g.invalidateStore()
+	g.replica = replica{replicaID: g.replicaID, term: g.term}
+}
+
+// removeReplica stops the replica permanently and clears its shards.
+func (g *group) removeReplica() {
+	g.closeReplica()
+	g.store = storeStatus{State: storeEmpty}
+	g.engine.appendToWAL(encodeStoreStatus(g.index, g.replicaID, g.store))
+	g.clearShards()
+}
+
+func (g *group) clearShards() {
+	for shard := range shardsPerGroup {
+		g.engine.cfg.Store.Clear(g.storeShard(shard))
+	}
+	g.responses.clear()
+}
+
+// fail records an error, which may be nil, that makes the replica unusable. No more entries are
+// applied, and run closes the replica when the current event has been handled.
+func (g *group) fail(err error) { g.failure = cmp.Or(g.failure, err) }
+
+// run handles one event of the group, and confines a failure to its replica. The leader then finds
+// the replica unresponsive and invites this server to create a new one.
+func (g *group) run(handle func()) {
+	defer func() {
+		if r := recover(); r != nil { // the Raft library reports violated invariants by panicking
+			g.fail(fmt.Errorf("panic: %v\n%s", r, debug.Stack()))
+		}
+		if g.failure == nil {
+			return
+		}
+		g.engine.cfg.Log.Error("replica failed and will be rebuilt from a snapshot", "group", g.index, "error", g.failure)
+		g.engine.metrics.replicaFailures.Inc()
+		g.failure = nil
+		g.closeReplica()
+	}()
+	handle()
+}
+
+func (g *group) tick() {
+	e := g.engine
+	// Scanning once per tick is cheaper than a timer per waiter.
+	now := e.cfg.Clock()
+	g.waiters.fail(errQuorumTimeout, func(w waiter) bool { return now-w.startedAt > RequestTimeout.Milliseconds() })
+	if e.ticks%responseCacheTicks == 0 {
+		g.responses.expire()
+	}
+	if g.raft == nil {
+		return
+	}
+	if g.logState == logSuspect {
+		g.maybeAcceptSuspectLog()
+		return
+	}
+	g.raft.Tick()
+	g.tickIncomingSnapshot()
+	e.scheduleGroup(g)
+	// Maintenance is staggered across groups, but runs on every tick after a change, when follow-up
+	// work is likely.
+	maintenanceDue := e.ticks%maintenanceTicks == g.index%maintenanceTicks ||
+		e.ticks-max(g.activatedTick, g.confChangedTick, e.changedTick) <= maintenanceTicks
+	if maintenanceDue && len(g.outgoing) == 0 { // snapshot receivers need the entries that follow
+		g.compactLog()
+	}
+	if g.role == raft.StateLeader {
+		g.tickLeader(maintenanceDue)
+	}
+}
+
+func (g *group) tickLeader(maintenanceDue bool) {
+	g.maybeActivateLeader()
+	g.renewLease()
+	if g.engine.ticks%maintenanceTicks == 0 {
+		g.clock.slew(g.engine.cfg.Clock())
+	}
+	if maintenanceDue {
+		g.expireSnapshotSends()
+		g.reconcileReplicas()
+		g.broadcastLeadership()
+	}
+	if maintenanceDue || !g.engine.isEligibleToLead() {
+		g.maybeTransferLeadership()
+	}
+	g.tickVerification() // last, because it may remove the replica
+}
+
+func (g *group) compactLog() {
+	// A snapshot is cheaper to send than a log that is larger than the data.
+	retainBytes := min(maxRetainedLogBytes, minRetainedLogBytes+g.engine.cfg.Store.Size()/Groups)
+	if g.engine.cfg.failpoints.compactEagerly {
+		retainBytes = 0
+	}
+	g.log.compact(int(retainBytes))
+}

@@ -1,0 +1,270 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+var (
+	errNotLeader      = fmt.Errorf("server is not the leader of the key's group: %w", command.ErrUnavailable)
+	errNoLease        = fmt.Errorf("leader lease expired without contact to a quorum: %w", command.ErrUnavailable)
+	errLeadershipLost = errors.New("leadership lost")
+	errQuorumTimeout  = errors.New("timed out waiting for a quorum")
+)
+
+// maxAsyncBacklog is the number of uncommitted records at which asynchronously replicated writes
+// start to wait for a quorum.
+const maxAsyncBacklog = 20_000
+
+// Await blocks until the future that Execute returned for c and r completes, or ctx is done. The
+// future may be nil. The error wraps command.ErrOutcomeUnknown if the command may have taken effect,
+// and command.ErrUnavailable otherwise.
+func (e *Engine) Await(ctx context.Context, c command.Command, r command.Result, future *Future) (err error) {
+	if future == nil {
+		return nil
+	}
+	start := time.Now()
+	select {
+	case <-future.done:
+		err = future.result()
+	case <-ctx.Done():
+		err = errQuorumTimeout
+	}
+	e.metrics.commitLatency.Observe(time.Since(start).Seconds())
+	return classifyCommitError(c, r, err)
+}
+
+// classifyCommitError wraps a non-nil err in command.ErrOutcomeUnknown if the command may have
+// taken effect, and in command.ErrUnavailable otherwise.
+func classifyCommitError(c command.Command, r command.Result, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case r.Changed && c.Op().Properties().Mutates:
+		return fmt.Errorf("%w: %w", command.ErrOutcomeUnknown, err)
+	}
+	return fmt.Errorf("%w: %w", command.ErrUnavailable, err)
+}
+
+// Execute applies c to the local store, if this server leads all groups of c. If it returns a
+// future, the response must be withheld until Await succeeds.
+func (e *Engine) Execute(c command.Command) (r command.Result, future *Future, err error) {
+	var buf [1]*group
+	groups := e.groupsOf(c, buf[:0])
+	leaderships := make([]*leadership, 0, 1)
+	now := e.cfg.Clock()
+	c.Head().Now = 0
+	for i, g := range groups {
+		l, err := g.beginCommand(now)
+		if err != nil {
+			endCommands(groups[:i])
+			return r, nil, err
+		}
+		leaderships = append(leaderships, l)
+		c.Head().Now = max(c.Head().Now, g.clock.now(now))
+	}
+	defer endCommands(groups)
+	e.maybeStall()
+	properties := command.PropertiesOf(c)
+	r, err = e.applyCommand(c, properties, groups)
+	e.maybeStall()
+	if err != nil {
+		e.post(nil) // a batch may have changed other groups
+		return r, nil, err
+	}
+	async := r.Changed && properties.Ack == command.AckLeader && groups[0].backlog() < maxAsyncBacklog
+	if !async && !e.cfg.failpoints.skipQuorumWait {
+		future = e.registerWaiters(c, r.Changed, groups, leaderships)
+	}
+	// A read that waits may have expired an entry, and that record must be proposed too.
+	if r.Changed || future != nil {
+		e.post(nil)
+	}
+	return r, future, nil
+}
+
+// applyCommand applies c to the store. The caller must have begun it in each of its groups.
+func (e *Engine) applyCommand(
+	c command.Command, properties command.Properties, groups []*group,
+) (r command.Result, err error) {
+	batch, isBatch := c.(*command.Batch)
+	hasID := !c.Head().RequestID.IsZero()
+	switch {
+	case properties.Atomic && len(groups) > 1:
+		return r, command.ErrCrossGroup
+	case hasID && len(groups) == 1:
+		return groups[0].applyOnce(c)
+	case hasID && isBatch:
+		return applyBatchOnce(batch, groups)
+	case properties.Atomic:
+		c.Head().Yield = nil // yielding would block the whole group
+		groups[0].pending.runAtomically(func() { r = e.cfg.Store.ApplyWithClock(c, e.shardClock) })
+		return r, nil
+	}
+	return e.cfg.Store.ApplyWithClock(c, e.shardClock), nil
+}
+
+func (e *Engine) maybeStall() {
+	if stall := e.cfg.failpoints.stall; stall != nil {
+		stall()
+	}
+}
+
+// groupsOf appends the groups that own the command's keys to all.
+func (e *Engine) groupsOf(c command.Command, all []*group) []*group {
+	if c.Op().SingleKey() {
+		return append(all, &e.groups[membership.GroupOfKey(c.Head().Key)])
+	}
+	last := -1
+	for shard := range command.ShardsOf(c).All() {
+		if n := membership.GroupOf(shard); n != last {
+			all = append(all, &e.groups[n])
+			last = n
+		}
+	}
+	return all
+}
+
+// beginCommand registers a running command if this server is the active leader and holds the
+// lease. On success the caller must call endCommand.
+func (g *group) beginCommand(now int64) (*leadership, error) {
+	g.activeCommands.Add(1)
+	l := g.leadership.Load()
+	switch {
+	case l == nil || l.closed.Load():
+		g.activeCommands.Add(-1)
+		return nil, errNotLeader
+	case now >= l.leaseExpiry.Load():
+		g.activeCommands.Add(-1)
+		return nil, errNoLease
+	}
+	return l, nil
+}
+
+func (g *group) endCommand() { g.activeCommands.Add(-1) }
+
+func endCommands(groups []*group) {
+	for _, g := range groups {
+		g.endCommand()
+	}
+}
+
+// backlog returns the number of uncommitted records.
+func (g *group) backlog() uint64 { return g.pending.lastSeq.Load() - g.waiters.committedSeq.Load() }
+
+// registerWaiters returns a future that completes when the response to an applied command is safe
+// to send, or nil if it already is. A write proves leadership by committing. A read relies on the
+// lease or, without one, on a new round of heartbeats.
+func (e *Engine) registerWaiters(
+	c command.Command, changed bool, groups []*group, leaderships []*leadership,
+) *Future {
+	now := e.cfg.Clock()
+	var future *Future
+	for i, g := range groups {
+		w := waiter{seq: g.pending.lastSeq.Load(), startedAt: now}
+		if c.Op().SingleKey() && c.Head().RequestID.IsZero() { // cached responses belong to no shard
+			w.seq = g.pending.shardSeq[command.ShardOfKey(c.Head().Key)%shardsPerGroup].Load()
+		}
+		l := leaderships[i]
+		// A command that spans groups may have changed only the others.
+		if (!changed || len(groups) > 1) && (l.leaseRevoked.Load() || now >= l.leaseExpiry.Load()) {
+			// A heartbeat sent in the same millisecond may predate the read.
+			w.minAckTime = now + 1
+		}
+		if w.minAckTime == 0 && w.seq <= g.waiters.committedSeq.Load() && g.leadership.Load() == l {
+			continue
+		}
+		if future == nil {
+			future = &Future{done: make(chan struct{})}
+			future.remaining.Store(1) // prevents completion until all waiters are registered
+		}
+		future.remaining.Add(1)
+		w.future = future
+		g.waiters.add(w)
+		if g.leadership.Load() != l { // a snapshot may already have overwritten the write
+			future.err.Store(&errLeadershipLost)
+			g.waiters.fail(errLeadershipLost, func(other waiter) bool { return other.future == future })
+		}
+	}
+	if future != nil {
+		future.complete(nil)
+	}
+	return future
+}
+
+// holdsLease reports whether this server is the active leader and no other can have been elected.
+func (g *group) holdsLease() bool {
+	l := g.leadership.Load()
+	return l != nil && g.engine.cfg.Clock() < l.leaseExpiry.Load()
+}
+
+// renewLease extends the leader lease and releases the reads that were waiting for heartbeats.
+func (g *group) renewLease() {
+	ackTime := g.quorumAckTime()
+	if l := g.leadership.Load(); l != nil && l.term == g.term {
+		// The election time counts too: a quorum has since acknowledged the term's first entry.
+		l.leaseExpiry.Store(max(ackTime, g.roleChangedAt) + leaseMillis + g.engine.cfg.failpoints.extraLeaseMillis)
+	}
+	g.waiters.release(0, ackTime)
+}
+
+// leaseMillis is the duration of a leader lease, measured from the send time of a heartbeat that a
+// quorum acknowledged. No other leader can be elected within it.
+const leaseMillis = (electionTicks - leaseMarginTicks) * int64(Tick/time.Millisecond)
+
+// quorumAckTime returns the send time of the latest heartbeat acknowledged by a quorum. A joint
+// configuration requires a quorum of both voter sets.
+func (g *group) quorumAckTime() int64 {
+	c := g.log.conf
+	ackTime := g.quorumAckTimeOf(c.GetVoters())
+	if out := c.GetVotersOutgoing(); len(out) > 0 {
+		ackTime = min(ackTime, g.quorumAckTimeOf(out))
+	}
+	return ackTime
+}
+
+func (g *group) quorumAckTimeOf(voters []uint64) int64 {
+	if len(voters) == 0 {
+		return 0
+	}
+	ackTimes := make([]int64, 0, 6)
+	for _, id := range voters {
+		if id == g.replicaID {
+			ackTimes = append(ackTimes, g.engine.cfg.Clock())
+		} else {
+			ackTimes = append(ackTimes, g.follower(id).ackedHeartbeat)
+		}
+	}
+	slices.Sort(ackTimes)
+	return ackTimes[(len(ackTimes)-1)/2]
+}
+
+func (g *group) handleHeartbeatResponse(m *envelope) {
+	other := g.follower(m.GetFrom())
+	other.lastContact = g.engine.cfg.Clock()
+	other.diverged = m.diverged
+	if g.role == raft.StateLeader && m.GetTerm() == g.term && m.sentAt > other.ackedHeartbeat {
+		other.ackedHeartbeat = m.sentAt
+		g.renewLease()
+	}
+}
+
+// Sweep removes expired entries from one shard if this server is its leader and holds the lease.
+// Followers learn of the removals from the log. No response depends on a sweep, so it does not wait
+// for a quorum.
+func (e *Engine) Sweep(c *command.Sweep) (command.Result, error) {
+	command.ResetResponse(c)
+	r, _, err := e.Execute(c)
+	if errors.Is(err, command.ErrUnavailable) {
+		return command.Result{}, nil
+	}
+	return r, err
+}

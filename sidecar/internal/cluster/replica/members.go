@@ -1,0 +1,291 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// MembershipGroup is the group whose log orders the changes of the membership. Servers pass on only
+// committed versions, so any server can adopt the highest version that it learns of.
+const MembershipGroup = 0
+
+// Membership returns the latest membership that this server knows.
+func (e *Engine) Membership() membership.Membership {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.members
+}
+
+// ClusterUUID returns the UUID of the membership, or "" if there is none. It does not block.
+func (e *Engine) ClusterUUID() string { return *e.uuid.Load() }
+
+// hasStandaloneData reports whether the store has data that belongs to no cluster, for example from
+// a backup. Such a server can bootstrap a cluster, but never joins one, which would erase the data.
+func (e *Engine) hasStandaloneData() bool { return !e.members.Exists() && e.cfg.Store.Size() > 0 }
+
+// adoptMembership persists a committed membership, unless it is stale.
+func (e *Engine) adoptMembership(m membership.Membership) {
+	if m.Version <= e.members.Version || e.members.Exists() && m.UUID != e.members.UUID || e.hasStandaloneData() {
+		return
+	}
+	e.installMembership(m)
+}
+
+func (e *Engine) installMembership(m membership.Membership) {
+	e.setMembership(m)
+	e.appendToWAL(encodeMembership(m))
+	e.changedTick = e.ticks
+	e.refreshHeader()
+	e.cfg.Log.Info("cluster membership updated",
+		"uuid", m.UUID, "version", m.Version, "replicas", m.Replicas, "servers", m.Names())
+}
+
+func (e *Engine) setMembership(m membership.Membership) {
+	e.members = m
+	e.uuid.Store(&m.UUID)
+	e.placement = m.Placement()
+}
+
+// applyMembership adopts the membership in a committed entry.
+func (e *Engine) applyMembership(encoded []byte) error {
+	var m membership.Membership
+	if _, err := decodeMessage(encoded, &m); err != nil {
+		return err
+	}
+	e.adoptMembership(m)
+	return nil
+}
+
+// contactServers sends a packet to every connected server, with the membership if it lacks it.
+func (e *Engine) contactServers() {
+	for _, id := range e.connected {
+		p := e.preparePacket(id)
+		if p.header.MembershipVersion < e.members.Version && !e.belongsToOtherCluster(p) {
+			e.enqueue(id, &item{Membership: &e.members})
+		}
+	}
+}
+
+// Bootstrap founds a cluster of the named servers, and does nothing if they are members of one
+// already. It returns the founder: the server that has data, or else the first by name. If that is
+// another server, nothing has happened and the caller must repeat the call there. Concurrent calls
+// thus cannot found two clusters.
+//
+// The error wraps command.ErrUnavailable while a named server is unreachable, and otherwise
+// membership.ErrRejected.
+func (e *Engine) Bootstrap(names []string) (founder uint64, err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.members.Exists() {
+		for _, name := range names {
+			if _, ok := e.members.Server(membership.ServerID(name)); !ok {
+				return 0, membership.Reject("the cluster is already bootstrapped; use \"coatcheck cluster add %s\"", name)
+			}
+		}
+		return e.id, nil
+	}
+	m, founder, err := e.planBootstrap(names)
+	if err != nil || founder != e.id {
+		return founder, err
+	}
+	e.cfg.Log.Info("bootstrapping cluster", "servers", m.Names())
+	e.installMembership(m)
+	for _, g := range e.allGroups() {
+		g.run(g.bootstrapReplica)
+	}
+	e.sendsBlocked = true // the cluster must be durable before other servers learn of it
+	e.processGroups()
+	return founder, nil
+}
+
+func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder uint64, err error) {
+	for _, id := range e.connected {
+		header := e.headerOf(id)
+		if header.ClusterUUID == "" || !e.isAlive(id) {
+			continue
+		}
+		if e.hasStandaloneData() {
+			return m, 0, membership.Reject("server %s belongs to cluster %s; stop it first", header.Name, header.ClusterUUID)
+		}
+		return m, 0, fmt.Errorf("this server is joining cluster %s: %w", header.ClusterUUID, command.ErrUnavailable)
+	}
+	var servers []membership.Server
+	var withData []string
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		header := e.headerOf(membership.ServerID(name))
+		switch {
+		case !e.isAlive(membership.ServerID(name)):
+			return m, 0, fmt.Errorf("server %s is not reachable from %s: %w", name, e.cfg.Name, command.ErrUnavailable)
+		case header.Replicas != e.cfg.Replicas:
+			return m, 0, membership.Reject("cluster.replicas is %d on %s, but %d on %s",
+				header.Replicas, name, e.cfg.Replicas, e.cfg.Name)
+		case header.Flags&flagHasStandaloneData != 0:
+			withData = append(withData, name)
+		}
+		servers = append(servers, membership.Server{Name: name, Zone: header.Zone})
+	}
+	if len(withData) > 1 {
+		return m, 0, membership.Reject("servers %s and %s both have data; empty the data directories of all but one",
+			withData[0], withData[1])
+	}
+	id, err := uuid.NewRandomFromReader(e.cfg.Random)
+	if err != nil {
+		return m, 0, fmt.Errorf("generate cluster UUID: %w", err)
+	}
+	if m, err = membership.New(id.String(), e.cfg.Replicas, servers); err != nil {
+		return m, 0, err
+	}
+	if len(withData) == 1 {
+		return m, membership.ServerID(withData[0]), nil
+	}
+	return m, m.Servers[0].ID(), nil
+}
+
+// bootstrapReplica creates a group with the local replica as its only voter. The other servers join
+// it like any later one, and receive the store's contents in a snapshot.
+func (g *group) bootstrapReplica() {
+	id := membership.ReplicaID(g.engine.id, g.engine.cfg.Random.Uint64())
+	first := position{Index: 1, Term: 1}
+	log := newStorage(logBase{first, &pb.ConfState{Voters: []uint64{id}}})
+	log.hardState = &pb.HardState{Term: new(first.Term), Vote: new(uint64(0)), Commit: new(first.Index)}
+	if err := g.openReplica(id, log, consistentUpTo(first)); err != nil {
+		g.fail(err)
+		return
+	}
+	g.persistReplica()
+	g.fail(g.raft.Campaign())
+	g.engine.scheduleGroup(g)
+}
+
+var errChangePending = fmt.Errorf("the membership change is not committed yet: %w", command.ErrOutcomeUnknown)
+
+// ChangeMembership proposes a change on the leader of MembershipGroup, and returns nil once the
+// committed membership reflects it. Repeat the call until then, or until its error wraps
+// membership.ErrRejected. The leaders move the replicas afterwards.
+func (e *Engine) ChangeMembership(change membership.Change) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	g := &e.groups[MembershipGroup]
+	if _, err := g.beginCommand(e.cfg.Clock()); err != nil {
+		return err
+	}
+	defer g.endCommand()
+	// An active leader has applied all entries of earlier terms. By waiting for its own, it never
+	// commits two memberships with the same version.
+	if g.proposedVersion > e.members.Version {
+		return errChangePending
+	}
+	next, err := e.planChange(change)
+	if err != nil || next.Version == e.members.Version {
+		return err
+	}
+	g.proposedVersion = next.Version
+	g.pending.addField(tagEntryMembership, appendMessage(nil, &next))
+	e.scheduleGroup(g)
+	e.processGroups()
+	return errChangePending
+}
+
+// planChange returns the membership after a change, or the reason why the change is unsafe.
+func (e *Engine) planChange(change membership.Change) (membership.Membership, error) {
+	added := membership.ServerID(change.Add)
+	header := e.headerOf(added)
+	switch {
+	case change.Add == "":
+	case e.belongsToOtherCluster(e.peer(added)):
+		return e.members, membership.Reject("server %s belongs to another cluster; empty its data directory", change.Add)
+	case !e.isAlive(added):
+		return e.members, membership.Reject("server %s is not reachable from %s; start it first", change.Add, e.cfg.Name)
+	case header.Flags&flagHasStandaloneData != 0:
+		return e.members, membership.Reject("server %s has data of its own; empty its data directory", change.Add)
+	}
+	next, err := e.members.Apply(change, header.Zone)
+	if err != nil || next.Version == e.members.Version {
+		return next, err
+	}
+	removesLiveServer := change.Remove != "" && e.isAlive(membership.ServerID(change.Remove))
+	for index, voters := range next.Placement() {
+		if err := e.groups[index].checkPlacement(voters, removesLiveServer); err != nil {
+			return next, err
+		}
+	}
+	return next, nil
+}
+
+// checkPlacement rejects a move to the given servers unless the group has a quorum before and after
+// it. If mustComplete is set, no unreachable server may need a new replica either.
+func (g *group) checkPlacement(servers []uint64, mustComplete bool) error {
+	e := g.engine
+	if !g.hasRecentNotice() {
+		return membership.Reject("group %d has no leader; restore its quorum first", g.index)
+	}
+	var unreachable []string
+	for _, id := range servers {
+		if e.isAlive(id) {
+			continue
+		}
+		unreachable = append(unreachable, e.nameOf(id))
+		if mustComplete && replicaOnServer(id, g.notice.Config.Voters) == 0 {
+			return membership.Reject("replicas would move to %s, which is unreachable; restart, replace or remove it first",
+				e.nameOf(id))
+		}
+	}
+	if 2*len(unreachable) >= len(servers) {
+		return membership.Reject("group %d would lose its quorum, because %v would be among its %d voters while unreachable",
+			g.index, unreachable, len(servers))
+	}
+	return nil
+}
+
+// suspectWaitMillis is how long a group must be leaderless before suspect replicas resume. If the
+// other voters can elect a leader, they do so within this time and the replicas are replaced.
+const suspectWaitMillis = 10_000
+
+// maybeAcceptSuspectLog lets a suspect replica resume once the group has failed to elect a leader
+// although the servers of all voters are running. No other log exists then, so waiting cannot
+// reduce the loss. While one is unreachable, only AcceptDataLoss does this.
+func (g *group) maybeAcceptSuspectLog() {
+	e := g.engine
+	conf := g.log.conf
+	for _, id := range slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing()) {
+		if !e.isAlive(membership.ServerOf(id)) {
+			g.passiveSince = e.cfg.Clock() // give it time for an election when it returns
+			return
+		}
+	}
+	if e.cfg.Clock()-g.passiveSince >= suspectWaitMillis {
+		g.acceptSuspectLog()
+	}
+}
+
+func (g *group) acceptSuspectLog() {
+	g.logState = logAccepted
+	g.passiveSince = g.engine.cfg.Clock()
+	g.engine.metrics.uncleanRecoveries.Inc()
+	g.engine.cfg.Log.Warn("resuming after unclean shutdown of a quorum; the last second of writes may be lost",
+		"group", g.index)
+}
+
+// AcceptDataLoss resumes the suspect replicas of leaderless groups without waiting for unreachable
+// servers, which may hold the only record of acknowledged writes. It returns their number.
+func (e *Engine) AcceptDataLoss() (resumed int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, g := range e.allGroups() {
+		if g.hasSuspectLog() && !g.hasRecentNotice() {
+			g.acceptSuspectLog()
+			resumed++
+		}
+	}
+	return resumed
+}
+
+func (g *group) hasSuspectLog() bool { return g.raft != nil && g.logState == logSuspect }
+
+func (e *Engine) countSuspectLogs() int { return e.countGroups((*group).hasSuspectLog) }

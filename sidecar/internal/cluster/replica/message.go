@@ -1,0 +1,131 @@
+package replica
+
+import "github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+
+// This file is the schema of the control messages between servers; packet.go has that of the Raft
+// messages. Each control message is a CBOR map with integer keys.
+// Decoders ignore unknown keys, and an absent field has its zero value. Keys are permanent: never
+// change or reuse one. See docs/decisions/tagged-encoding.md.
+
+// packetHeader describes the sender of a packet.
+type packetHeader struct {
+	Flags             serverFlags `cbor:"1,keyasint,omitempty"`
+	ClusterUUID       string      `cbor:"2,keyasint,omitempty"` // empty if it knows of no cluster
+	MembershipVersion uint64      `cbor:"3,keyasint,omitempty"`
+	Name              string      `cbor:"4,keyasint,omitempty"` // this and the rest are from Config
+	Zone              string      `cbor:"5,keyasint,omitempty"`
+	Replicas          int         `cbor:"6,keyasint,omitempty"`
+}
+
+type serverFlags uint64
+
+const (
+	flagIneligible        serverFlags = 1 << iota // should not lead: draining or degraded
+	flagHasStandaloneData                         // see Engine.hasStandaloneData
+	flagReceivingSnapshot                         // is receiving snapshots, so it responds slowly
+	flagCatchingUp                                // see Engine.CheckCaughtUp
+	flagSuspectLog                                // has a replica in logSuspect
+)
+
+// item is a control message, usually about one Raft group. Exactly one pointer is set. An item of a
+// type that was added by a newer version decodes with none set and is ignored.
+type item struct {
+	Group           int                    `cbor:"1,keyasint,omitempty"`
+	Membership      *membership.Membership `cbor:"2,keyasint,omitempty"`
+	Leadership      *leadershipNotice      `cbor:"3,keyasint,omitempty"`
+	Invite          *replicaInvite         `cbor:"4,keyasint,omitempty"`
+	Accept          *replicaAccept         `cbor:"5,keyasint,omitempty"`
+	SnapshotRequest *snapshotRequest       `cbor:"6,keyasint,omitempty"`
+	SnapshotChunk   *snapshotChunk         `cbor:"7,keyasint,omitempty"`
+	Evict           *evictionRequest       `cbor:"8,keyasint,omitempty"`
+	Checksum        *checksumReport        `cbor:"9,keyasint,omitempty"`
+	Rebuild         *rebuildRequest        `cbor:"10,keyasint,omitempty"`
+}
+
+// position identifies a log entry.
+type position struct {
+	Index uint64 `cbor:"1,keyasint,omitempty"`
+	Term  uint64 `cbor:"2,keyasint,omitempty"`
+}
+
+// groupConfig is the encoded form of a Raft configuration.
+type groupConfig struct {
+	Voters         []uint64 `cbor:"1,keyasint,omitempty"`
+	Learners       []uint64 `cbor:"2,keyasint,omitempty"`
+	VotersOutgoing []uint64 `cbor:"3,keyasint,omitempty"`
+	LearnersNext   []uint64 `cbor:"4,keyasint,omitempty"`
+	AutoLeave      bool     `cbor:"5,keyasint,omitempty"`
+}
+
+// leadershipNotice announces that the sender holds the group's lease.
+type leadershipNotice struct {
+	Term    uint64      `cbor:"1,keyasint,omitempty"`
+	Healthy []uint64    `cbor:"2,keyasint,omitempty"` // replica IDs; see group.isHealthy
+	Config  groupConfig `cbor:"3,keyasint"`
+}
+
+// replicaInvite asks the receiver to create a replica.
+type replicaInvite struct {
+	Term uint64 `cbor:"1,keyasint,omitempty"`
+}
+
+// replicaAccept is the response to a replicaInvite.
+type replicaAccept struct {
+	ReplicaID uint64 `cbor:"1,keyasint,omitempty"`
+}
+
+// snapshotRequest asks the leader for the next chunk of a snapshot.
+type snapshotRequest struct {
+	TransferID uint64 `cbor:"1,keyasint,omitempty"`
+	Term       uint64 `cbor:"2,keyasint,omitempty"`
+	Applied    uint64 `cbor:"3,keyasint,omitempty"`
+	Shard      uint64 `cbor:"4,keyasint,omitempty"` // shardsPerGroup requests the snapshotMetadata
+	Offset     uint64 `cbor:"5,keyasint,omitempty"`
+}
+
+// snapshotChunk is the response to a snapshotRequest.
+type snapshotChunk struct {
+	TransferID uint64 `cbor:"1,keyasint,omitempty"`
+	Shard      uint64 `cbor:"2,keyasint,omitempty"`
+	Offset     uint64 `cbor:"3,keyasint,omitempty"`
+	ShardSize  uint64 `cbor:"4,keyasint,omitempty"`
+	Data       []byte `cbor:"5,keyasint,omitempty"`
+}
+
+// snapshotMetadata relates a snapshot to the log. Snapshots are taken while writes continue, so one
+// contains every change up to Base and some changes up to Store.Ahead.
+type snapshotMetadata struct {
+	Base   position    `cbor:"1,keyasint"`
+	Config groupConfig `cbor:"2,keyasint"`
+	Store  storeStatus `cbor:"3,keyasint"`
+
+	// The state outside the store is included only in transfers. The WAL has separate records.
+	Responses  []byte                 `cbor:"4,keyasint,omitempty"` // see responseCache.snapshot
+	Membership *membership.Membership `cbor:"5,keyasint,omitempty"`
+}
+
+// evictionRequest asks the leader to evict values because the sender is low on memory.
+type evictionRequest struct {
+	Tenant string `cbor:"1,keyasint,omitempty"`
+	Bytes  int64  `cbor:"2,keyasint,omitempty"`
+}
+
+// checksumRequest is logged to make followers report the checksum of a shard.
+type checksumRequest struct {
+	ID      uint64 `cbor:"1,keyasint,omitempty"`
+	Shard   int    `cbor:"2,keyasint,omitempty"` // within the group
+	Version int    `cbor:"3,keyasint,omitempty"` // see store.ChecksumVersion
+}
+
+// checksumReport is the response to a checksumRequest.
+type checksumReport struct {
+	ID        uint64 `cbor:"1,keyasint,omitempty"`
+	ReplicaID uint64 `cbor:"2,keyasint,omitempty"`
+	Checksum  uint64 `cbor:"3,keyasint,omitempty"`
+}
+
+// rebuildRequest asks the receiver to discard a replica whose checksum was outvoted.
+type rebuildRequest struct {
+	Term      uint64 `cbor:"1,keyasint,omitempty"`
+	ReplicaID uint64 `cbor:"2,keyasint,omitempty"`
+}

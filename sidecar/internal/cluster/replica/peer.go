@@ -1,0 +1,226 @@
+package replica
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+)
+
+// aliveTicks is how long a server counts as alive after its last packet. Servers send at least one
+// packet per tick. Liveness only decides when work is attempted, never who is a member.
+const aliveTicks = 3
+
+// maxIdleOutboxBytes is the capacity above which a send buffer is not reused.
+const maxIdleOutboxBytes = 256 << 10
+
+// peer is this server's view of another server.
+type peer struct {
+	id            uint64
+	header        packetHeader // of its latest packet
+	encodedHeader []byte       // lets handlePacket skip decoding an unchanged header
+	lastContact   int64        // ms; 0 if there was none
+
+	outbox []byte // encoded fields of the next packet
+	due    bool   // send a packet, even an empty one
+}
+
+// peer returns the state of a server, creating it if necessary.
+func (e *Engine) peer(id uint64) *peer {
+	for _, p := range e.peers {
+		if p.id == id {
+			return p
+		}
+	}
+	p := &peer{id: id}
+	e.peers = append(e.peers, p)
+	return p
+}
+
+// headerOf returns what a server, which may be this one, last reported about itself.
+func (e *Engine) headerOf(id uint64) packetHeader {
+	if id == e.id {
+		return e.header
+	}
+	return e.peer(id).header
+}
+
+// nameOf returns the name of a server for logs and errors.
+func (e *Engine) nameOf(id uint64) string {
+	if server, ok := e.members.Server(id); ok {
+		return server.Name
+	}
+	if name := e.headerOf(id).Name; name != "" {
+		return name
+	}
+	return fmt.Sprintf("%016x", id)
+}
+
+func (e *Engine) isAlive(id uint64) bool { return e.hadContactWithin(id, aliveTicks) }
+
+// isLeaderReachable tolerates as much silence as the longest election timeout.
+func (e *Engine) isLeaderReachable(id uint64) bool { return e.hadContactWithin(id, 2*electionTicks) }
+
+func (e *Engine) hadContactWithin(id uint64, ticks int64) bool {
+	return id == e.id || e.cfg.Clock()-e.peer(id).lastContact < ticks*Tick.Milliseconds()
+}
+
+// refreshHeader updates the header of this server's packets.
+func (e *Engine) refreshHeader() {
+	header := packetHeader{
+		ClusterUUID: e.members.UUID, MembershipVersion: e.members.Version,
+		Name: e.cfg.Name, Zone: e.cfg.Zone, Replicas: e.cfg.Replicas,
+	}
+	set := func(flag serverFlags, enabled bool) {
+		if enabled {
+			header.Flags |= flag
+		}
+	}
+	set(flagIneligible, !e.isEligibleToLead())
+	set(flagHasStandaloneData, e.hasStandaloneData())
+	set(flagReceivingSnapshot, e.ticks < e.receivingUntilTick)
+	set(flagCatchingUp, !e.hasCaughtUp)
+	set(flagSuspectLog, e.countSuspectLogs() > 0)
+	if header != e.header {
+		e.header = header
+		e.encodedHeader = appendControlField(nil, tagPacketHeader, &header)
+	}
+}
+
+// enqueue adds a control message to the next packet for a server. It does not retain m.
+func (e *Engine) enqueue(to uint64, m *item) {
+	p := e.preparePacket(to)
+	p.outbox = appendControlField(p.outbox, tagPacketItem, m)
+}
+
+// enqueueRaft adds a Raft message to the next packet for a server. It does not retain m.
+func (e *Engine) enqueueRaft(to uint64, m *envelope) {
+	p := e.preparePacket(to)
+	p.outbox = appendEnvelope(p.outbox, m)
+}
+
+// preparePacket makes a packet due for a server, first sending the current one if it is full.
+func (e *Engine) preparePacket(to uint64) *peer {
+	p := e.peer(to)
+	if len(p.outbox) > maxPacketBytes && !e.sendsBlocked {
+		e.sendPacket(p)
+	}
+	p.due = true
+	return p
+}
+
+func (e *Engine) sendDuePackets() {
+	for _, p := range e.peers {
+		if p.due && !e.sendsBlocked {
+			e.sendPacket(p)
+		}
+	}
+}
+
+func (e *Engine) sendPacket(p *peer) {
+	e.packet = append(e.packet[:0], e.encodedHeader...)
+	e.packet = append(e.packet, p.outbox...)
+	e.cfg.Send(p.id, e.packet)
+	p.due = false
+	p.outbox = p.outbox[:0]
+	if cap(p.outbox) > maxIdleOutboxBytes {
+		p.outbox = nil
+		e.packet = nil
+	}
+}
+
+func (e *Engine) handlePacket(from uint64, packet []byte) error {
+	header, fields, err := consumeField(packet)
+	if err != nil {
+		return err
+	}
+	p := e.peer(from)
+	if err := e.handlePacketHeader(p, header); err != nil {
+		return err
+	}
+	// The logs of separately bootstrapped clusters reuse the same indexes and terms.
+	if e.belongsToOtherCluster(p) {
+		return nil
+	}
+	if !e.isAlive(from) {
+		e.changedTick = e.ticks
+	}
+	p.lastContact = e.cfg.Clock()
+	return forEachField(fields, func(f field) error { return e.handlePacketField(from, f) })
+}
+
+func (e *Engine) handlePacketHeader(p *peer, f field) error {
+	if f.tag != tagPacketHeader {
+		return fmt.Errorf("%w: packet has no header", errMalformed)
+	}
+	if bytes.Equal(f.bytes, p.encodedHeader) {
+		return nil
+	}
+	var header packetHeader
+	if _, err := decodeMessage(f.bytes, &header); err != nil {
+		return err
+	}
+	previousUUID := p.header.ClusterUUID
+	p.header = header
+	p.encodedHeader = slices.Clone(f.bytes)
+	if header.ClusterUUID == previousUUID {
+		return nil
+	}
+	switch {
+	case e.belongsToOtherCluster(p):
+		e.cfg.Log.Error("ignoring server of another cluster; stop the obsolete servers and delete their data directories",
+			"server", header.Name, "server_uuid", header.ClusterUUID, "local_uuid", e.members.UUID)
+	case e.hasStandaloneData() && header.ClusterUUID != "":
+		e.cfg.Log.Error("cannot join the cluster with existing data; empty the data directory, or stop the cluster's servers",
+			"server", header.Name, "server_uuid", header.ClusterUUID)
+	}
+	return nil
+}
+
+func (e *Engine) belongsToOtherCluster(p *peer) bool {
+	return e.members.Exists() && p.header.ClusterUUID != "" && p.header.ClusterUUID != e.members.UUID
+}
+
+func (e *Engine) handlePacketField(from uint64, f field) error {
+	switch f.tag {
+	case tagPacketRaft:
+		m, err := decodeEnvelope(f.bytes)
+		if err != nil {
+			return err
+		}
+		g := &e.groups[m.group]
+		g.run(func() { g.step(from, m) })
+	case tagPacketItem:
+		var m item
+		if _, err := decodeMessage(f.bytes, &m); err != nil {
+			return err
+		}
+		if m.Membership != nil {
+			e.adoptMembership(*m.Membership)
+		} else if e.members.Exists() {
+			g := &e.groups[m.Group]
+			g.run(func() { g.handleItem(from, &m) })
+		}
+	}
+	return nil
+}
+
+func (g *group) handleItem(from uint64, m *item) {
+	switch {
+	case m.Leadership != nil:
+		g.handleLeadershipNotice(from, m.Leadership)
+	case m.Invite != nil:
+		g.handleInvite(from, m.Invite)
+	case m.Accept != nil:
+		g.handleAccept(from, m.Accept)
+	case m.Evict != nil:
+		g.evictValues(m.Evict.Tenant, m.Evict.Bytes)
+	case m.SnapshotRequest != nil:
+		g.handleSnapshotRequest(from, m.SnapshotRequest)
+	case m.SnapshotChunk != nil:
+		g.handleSnapshotChunk(from, m.SnapshotChunk)
+	case m.Checksum != nil:
+		g.handleChecksumReport(m.Checksum)
+	case m.Rebuild != nil:
+		g.handleRebuildRequest(m.Rebuild)
+	}
+}

@@ -1,0 +1,195 @@
+package replica
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// maxEntryBytes is the payload size at which a new log entry is started. Atomic commands and large
+// records may exceed it.
+const maxEntryBytes = 1 << 20
+
+// maxSpareBytes is the capacity above which the buffer of a batch is not reused.
+const maxSpareBytes = 64 << 10
+
+// proposalBuffer holds the store records that a leader has applied but not yet proposed. Records
+// are assigned consecutive sequence numbers.
+type proposalBuffer struct {
+	// atomicMu is held during an atomic command, so that drain cannot split its records.
+	atomicMu sync.Mutex
+
+	mu      sync.Mutex
+	atomic  bool          // an atomic command is running; guarded by mu
+	batches []recordBatch // guarded by mu
+	spare   []byte        // reusable buffer for the next batch; guarded by mu
+
+	lastSeq atomic.Uint64 // written with mu held
+	// shardSeq is the sequence number of each shard's latest record. Written with mu held.
+	shardSeq [shardsPerGroup]atomic.Uint64
+}
+
+// recordBatch is the payload of a log entry; see appendEntryRecord.
+type recordBatch struct {
+	data    []byte
+	lastSeq uint64
+}
+
+// add buffers a store record of one of the group's shards.
+func (p *proposalBuffer) add(shard int, record []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	batch := p.nextRecord(len(record))
+	batch.data = appendEntryRecord(batch.data, record)
+	p.shardSeq[shard].Store(batch.lastSeq)
+}
+
+// addField buffers a field of an entry's payload that belongs to no shard.
+func (p *proposalBuffer) addField(tag protowire.Number, value []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	batch := p.nextRecord(len(value))
+	batch.data = appendBytesField(batch.data, tag, value)
+}
+
+// nextRecord assigns a sequence number to a record of the given size, and returns the batch to
+// append it to. The caller must hold mu.
+func (p *proposalBuffer) nextRecord(size int) *recordBatch {
+	n := len(p.batches)
+	if n == 0 || len(p.batches[n-1].data)+size > maxEntryBytes && !p.atomic {
+		p.batches = append(p.batches, recordBatch{data: p.spare})
+		p.spare = nil
+		n++
+	}
+	batch := &p.batches[n-1]
+	batch.lastSeq = p.lastSeq.Add(1)
+	return batch
+}
+
+// runAtomically runs f and keeps all records that it produces in one entry.
+func (p *proposalBuffer) runAtomically(f func()) {
+	p.atomicMu.Lock()
+	defer p.atomicMu.Unlock()
+	p.mu.Lock()
+	p.atomic = true
+	p.mu.Unlock()
+	f()
+	p.mu.Lock()
+	p.atomic = false
+	p.mu.Unlock()
+}
+
+// drain removes and returns all batches. It waits for a running atomic command to finish.
+func (p *proposalBuffer) drain() []recordBatch {
+	p.atomicMu.Lock()
+	defer p.atomicMu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := p.batches
+	p.batches = nil
+	return all
+}
+
+// recycle keeps the buffer of a proposed batch for reuse, unless it is large.
+func (p *proposalBuffer) recycle(data []byte) {
+	if cap(data) <= maxSpareBytes {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.spare = data[:0]
+	}
+}
+
+func (p *proposalBuffer) hasRecords() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.batches) > 0
+}
+
+// requeue puts batches that Raft rejected back at the front.
+func (p *proposalBuffer) requeue(batches []recordBatch) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.batches = append(batches, p.batches...)
+}
+
+// waitList holds the responses that are waiting for a quorum.
+type waitList struct {
+	committedSeq atomic.Uint64 // last committed record; written with mu held
+
+	mu      sync.Mutex
+	waiters []waiter // guarded by mu
+}
+
+// waiter waits for record seq to commit. If minAckTime is nonzero, a quorum must also acknowledge a
+// heartbeat sent at or after that time.
+type waiter struct {
+	seq        uint64
+	minAckTime int64
+	startedAt  int64 // ms
+	future     *Future
+}
+
+// Future completes when a command's waiters, one per group, have all completed.
+type Future struct {
+	remaining atomic.Int32
+	err       atomic.Pointer[error]
+	done      chan struct{} // closed when remaining reaches 0
+}
+
+func (f *Future) complete(err error) {
+	if err != nil {
+		f.err.CompareAndSwap(nil, &err)
+	}
+	if f.remaining.Add(-1) == 0 {
+		close(f.done)
+	}
+}
+
+// result returns the error that failed the future, if any.
+func (f *Future) result() error {
+	if err := f.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// add registers a waiter, or completes it immediately if it is already satisfied.
+func (l *waitList) add(w waiter) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if w.seq <= l.committedSeq.Load() && w.minAckTime == 0 {
+		w.future.complete(nil)
+	} else {
+		l.waiters = append(l.waiters, w)
+	}
+}
+
+// release completes the waiters satisfied by the committed sequence number and by ackTime, the
+// result of quorumAckTime.
+func (l *waitList) release(committed uint64, ackTime int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	committed = max(l.committedSeq.Load(), committed)
+	l.committedSeq.Store(committed)
+	l.completeLocked(nil, func(w waiter) bool { return w.seq <= committed && w.minAckTime <= ackTime })
+}
+
+// fail completes the matching waiters with err.
+func (l *waitList) fail(err error, match func(waiter) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.completeLocked(err, match)
+}
+
+// completeLocked completes and removes the matching waiters. The caller must hold mu.
+func (l *waitList) completeLocked(err error, match func(waiter) bool) {
+	l.waiters = slices.DeleteFunc(l.waiters, func(w waiter) bool {
+		if match(w) {
+			w.future.complete(err)
+			return true
+		}
+		return false
+	})
+}

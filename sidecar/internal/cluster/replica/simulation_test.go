@@ -1,0 +1,584 @@
+package replica
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+func TestBootstrap_CompletesWithinOneSecond(t *testing.T) {
+	for _, size := range []int{1, 2, 3, 5} {
+		sim := newSimulation(t, 1, size)
+		start := sim.now
+		sim.awaitConvergence()
+		if elapsed := sim.now - start; elapsed > 1000 {
+			t.Errorf("bootstrapping %d nodes took %d ms", size, elapsed)
+		}
+	}
+}
+
+// fault is an injectable failure. inject returns a function that heals it, or nil if the fault does
+// not apply in the current state.
+type fault struct {
+	name   string
+	inject func(sim *simulation) (end func())
+}
+
+func (sim *simulation) randomNode() *simNode {
+	for {
+		if node := sim.nodes[sim.random.IntN(len(sim.nodes))]; !node.removed {
+			return node
+		}
+	}
+}
+
+var simFaults = []fault{
+	{"kill", func(sim *simulation) func() {
+		node := sim.randomNode()
+		if node.engine == nil {
+			return nil
+		}
+		node.kill()
+		return node.start
+	}},
+	{"kill all", func(sim *simulation) func() {
+		sim.restartAll()
+		return func() {}
+	}},
+	{"pause", func(sim *simulation) func() {
+		sim.randomNode().pausedUntil = sim.now + sim.random.Int64N(2*simLease)
+		return func() {}
+	}},
+	{"link failure", func(sim *simulation) func() {
+		a := sim.randomNode().index
+		b := sim.randomNode().index
+		sim.blockedLinks[[2]int{a, b}] = true
+		sim.blockedLinks[[2]int{b, a}] = true
+		return func() {
+			delete(sim.blockedLinks, [2]int{a, b})
+			delete(sim.blockedLinks, [2]int{b, a})
+		}
+	}},
+	{"one-way link failure", func(sim *simulation) func() {
+		a := sim.randomNode().index
+		b := sim.randomNode().index
+		sim.blockedLinks[[2]int{a, b}] = true
+		return func() { delete(sim.blockedLinks, [2]int{a, b}) }
+	}},
+	{"isolate", func(sim *simulation) func() {
+		sim.isolate(sim.randomNode().index)
+		return func() { clear(sim.blockedLinks) }
+	}},
+	{"packet loss", func(sim *simulation) func() {
+		sim.lossRate = sim.random.Float64() / 5
+		return func() { sim.lossRate = 0 }
+	}},
+	{"slow disk", func(sim *simulation) func() {
+		d := sim.randomNode().disk
+		d.latency = 1 + sim.random.Int64N(3000)
+		return func() { d.latency = 0 }
+	}},
+	{"full disk", func(sim *simulation) func() {
+		d := sim.randomNode().disk
+		d.full = true
+		return func() { d.full = false }
+	}},
+	{"join", func(sim *simulation) func() {
+		if len(sim.nodes) > 5 {
+			return nil
+		}
+		sim.addNode(len(sim.nodes))
+		return func() {}
+	}},
+	{"leave", func(sim *simulation) func() {
+		node := sim.randomNode()
+		others := 0
+		for _, o := range sim.nodes {
+			if !o.removed && o != node {
+				others++
+			}
+		}
+		if node.engine == nil || others < 3 {
+			return nil
+		}
+		e := node.engine
+		e.post(func() {
+			e.draining = true
+			e.leaving = true
+		})
+		return func() {
+			if e != node.engine {
+				return
+			}
+			if e.checkNoReplicas() == nil {
+				node.kill()
+				node.removed = true
+			} else {
+				e.Resume()
+			}
+		}
+	}},
+	{"power failure", dataLossFault(func(node *simNode) {
+		node.disk.truncate(node.disk.synced)
+		node.unclean = true
+	})},
+	{"disk loss", dataLossFault((*simNode).replaceDisk)},
+	{"journal loss", dataLossFault(func(node *simNode) { node.disk.truncate(0) })},
+	{"panic", func(sim *simulation) func() {
+		if !sim.canTolerateDataLoss() {
+			return nil
+		}
+		e := sim.randomNode().engine
+		for range Groups / 4 {
+			e.post(func() { e.groups[sim.random.IntN(Groups)].run(func() { panic("injected by test") }) })
+		}
+		return func() {}
+	}},
+}
+
+// dataLossFault returns an injector that kills a node and destroys some of its data.
+func dataLossFault(lose func(*simNode)) func(*simulation) func() {
+	return func(sim *simulation) func() {
+		if !sim.canTolerateDataLoss() {
+			return nil
+		}
+		node := sim.randomNode()
+		node.kill()
+		lose(node)
+		return node.start
+	}
+}
+
+// runHistory runs all workloads under random faults and returns the consistency violations.
+func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string) {
+	sim.t.Helper()
+	var keys []*lockHistory
+	stopped := false
+	for i := range 12 {
+		k := &lockHistory{name: fmt.Sprintf("key%d", i), nx: i%3 == 2}
+		keys = append(keys, k)
+		for _, node := range sim.nodes {
+			(&lockClient{node: node, key: k, stopped: &stopped}).scheduleAttempt()
+		}
+	}
+	r := &registerWorkload{sim: sim}
+	for i, node := range sim.nodes {
+		r.runClient(node, i, "")
+	}
+	atomicity := &atomicityWorkload{keys: keysInGroup(sim.random.IntN(Groups), 2), stopped: &stopped}
+	sim.mustExecute(sim.randomNode(), &command.Set{
+		Header: command.ForKey(renamedKeyspace, atomicity.keys[0]), If: command.IfAbsent,
+	})
+	durability := &durabilityWorkload{wantExists: make(map[string]bool), stopped: &stopped}
+	for _, node := range sim.nodes {
+		atomicity.runClient(node)
+		durability.runClient(node)
+	}
+	expiryViolations := sim.startExpiryWorkloads(&stopped)
+	sim.maxDelay = []int64{2, 10, 40}[sim.random.IntN(3)]
+	sim.stalls = sim.random.IntN(2) == 0
+	var heals []func()
+	for until := sim.now + ms; sim.now < until; {
+		sim.advance(100 + sim.random.Int64N(2500))
+		if sim.random.IntN(3) == 0 {
+			sim.randomNode().disk.snapshot()
+		}
+		if n := len(heals); n > 0 && (n > 1 || sim.random.IntN(2) == 0) {
+			heals[0]()
+			heals = heals[1:]
+			continue
+		}
+		f := faults[sim.random.IntN(len(faults))]
+		if heal := f.inject(sim); heal != nil {
+			fmt.Fprintf(sim.log, "%d FAULT %s\n", sim.now, f.name)
+			sim.eventCounts[f.name]++
+			heals = append(heals, heal)
+		}
+	}
+	for _, heal := range heals {
+		heal()
+	}
+	sim.advance(3000)
+	stopped = true
+	r.stopped = true
+	sim.stalls = false
+	sim.advance(10_000)
+	for _, next := range []func(){sim.restartAll, func() {}} {
+		// Check before and after recovery from disk.
+		sim.awaitConvergence()
+		violations = append(violations, durability.verify(sim)...)
+		if diff := sim.diffReplicas(); diff != "" {
+			violations = append(violations, diff)
+		}
+		next()
+	}
+	violations = slices.Concat(violations, r.verify(), atomicity.violations, expiryViolations())
+	final := make([]int, len(keys))
+	for i, k := range keys {
+		open := &command.SessionOpen{Header: command.ForKey(simKeyspace, []byte(k.name))}
+		sim.randomNode().sendWithRetry(open, 50,
+			func(_ command.Result, err error) {
+				if err != nil {
+					violations = append(violations, fmt.Sprintf("%s cannot be read: %v", k.name, err))
+				}
+				final[i], _ = strconv.Atoi(string(open.Response.Value))
+			})
+	}
+	sim.advance(5000)
+	attempts := 0
+	for i, k := range keys {
+		attempts += len(k.attempts)
+		violations = append(violations, k.verify(final[i])...)
+	}
+	sim.eventCounts["(operations)"] += attempts + len(durability.wantExists) + len(r.history)
+	if attempts < 100 {
+		violations = append(violations, fmt.Sprintf("only %d successful lock attempts", attempts))
+	}
+	return append(violations, sim.checkReclamation()...)
+}
+
+var (
+	seeds     = flag.Int("seeds", 5, "number of histories to simulate")
+	firstSeed = flag.Uint64("seed", 1, "seed of the first history")
+)
+
+func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
+	counts := make(map[string]int)
+	defer func() { t.Log(counts) }()
+	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds); seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			sim := newSimulation(t, seed, 3+int(seed%3), func(sim *simulation) {
+				sim.eventCounts = counts
+				sim.failpoints.compactEagerly = seed%2 == 0
+			})
+			sim.awaitConvergence()
+			if violations := sim.runHistory(30_000, simFaults); len(violations) > 0 {
+				t.Errorf("%s\n%s", strings.Join(violations[:min(5, len(violations))], "\n"), sim.logTail())
+				if path := os.Getenv("SIM_LOG"); path != "" {
+					os.WriteFile(path, []byte(sim.log.String()), 0o644)
+				}
+			}
+		})
+	}
+}
+
+// A passing simulation means something only if it fails for known bugs.
+func TestSimulation_DetectsInjectedBugs(t *testing.T) {
+	for name, bugs := range map[string]failpoints{
+		"response before commit":                  {skipQuorumWait: true},
+		"uncommitted writes kept after step-down": {ignoreDivergence: true},
+		"lease too long":                          {extraLeaseMillis: 5000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(50) {
+				sim := newSimulation(t, seed, 3, func(sim *simulation) { sim.failpoints = bugs })
+				sim.awaitConvergence()
+				faults := simFaults
+				if bugs.extraLeaseMillis > 0 {
+					// Only a partitioned leader reaches the end of its lease.
+					faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f.name != "isolate" })
+				}
+				if violations := sim.runHistory(30_000, faults); len(violations) > 0 {
+					t.Logf("seed %d: %.300s", seed, violations[0])
+					return
+				}
+			}
+			t.Error("bug was not detected in 50 histories")
+		})
+	}
+}
+
+// mustExecute executes a command through a node and fails the test on error.
+func (sim *simulation) mustExecute(node *simNode, c command.Command) command.Result {
+	sim.t.Helper()
+	var result *command.Result
+	node.sendWithRetry(c, 200, func(r command.Result, err error) {
+		result = &r
+		if err != nil {
+			sim.t.Fatalf("command %d on %s: %v\n%s", c.Op(), c.Head().Key, err, sim.logTail())
+		}
+	})
+	for result == nil {
+		sim.advance(1)
+	}
+	return *result
+}
+
+// leaderCounts returns the number of groups that each node leads.
+func (sim *simulation) leaderCounts() (all []int) {
+	for _, node := range sim.nodes {
+		n := 0
+		for i := range Groups {
+			if node.engine != nil && node.engine.groups[i].leadership.Load() != nil {
+				n++
+			}
+		}
+		all = append(all, n)
+	}
+	return all
+}
+
+func TestDrain_TransfersAndRebalancesLeadership(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	sim.advance(3000)
+	for i, node := range sim.nodes {
+		node.engine.post(func() { node.engine.draining = true })
+		sim.advance(1500)
+		if n := sim.leaderCounts()[i]; n > 0 {
+			t.Errorf("node %d still leads %d groups: %v", i, n, sim.leaderCounts())
+		}
+		node.kill()
+		sim.advance(2000)
+		node.start()
+		sim.awaitConvergence()
+		sim.advance(5000)
+		if slices.Min(sim.leaderCounts()) < Groups/3 {
+			t.Errorf("5 s after node %d restarted: unbalanced leader counts %v", i, sim.leaderCounts())
+		}
+	}
+}
+
+// Under repeated transfers, every write has a known outcome, even if its response arrives after the
+// leader has changed.
+func TestLeadershipTransfer_NoUnknownOutcomes(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	sim.maxResponseDelay = 300
+	done := 0
+	until := sim.now + 12_000
+	var write func(node *simNode, n int)
+	write = func(node *simNode, n int) {
+		node.sendWithRetry(&command.Set{
+			Header: command.ForKey(simKeyspace, fmt.Append(nil, node.index, n)),
+			If:     command.IfAbsent,
+		}, 500,
+			func(_ command.Result, err error) {
+				if err != nil {
+					t.Errorf("%d: write %d through node %d: %v", sim.now, n, node.index, err)
+				}
+				done++
+				if sim.now < until {
+					write(node, n+1)
+				}
+			})
+	}
+	for _, node := range sim.nodes {
+		for n := range 10 {
+			write(node, 1_000_000*n)
+		}
+	}
+	for i := 0; sim.now < until; i++ {
+		e := sim.nodes[i%3].engine
+		e.post(func() { e.draining = true })
+		sim.advance(2000)
+		e.Resume()
+	}
+	sim.advance(5000)
+	if done < 500 {
+		t.Errorf("only %d writes completed", done)
+	}
+}
+
+// Flushes take 3 s on one node while another restarts. The two healthy nodes must serve all keys.
+func TestSlowDisk_DoesNotBlockHealthyNodes(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	sim.nodes[2].disk.latency = 3000
+	sim.advance(3000)
+	sim.nodes[1].kill()
+	sim.advance(1000)
+	sim.nodes[1].start()
+	sim.advance(10_000)
+	if n := sim.leaderCounts()[2]; n > 0 {
+		t.Errorf("the slow node leads %d groups: %v", n, sim.leaderCounts())
+	}
+	served := 0
+	for n := range 200 {
+		sim.nodes[n%2].sendWithRetry(&command.Set{
+			Header: command.ForKey(simKeyspace, fmt.Append(nil, n)), If: command.IfAbsent,
+		}, 50, func(r command.Result, err error) {
+			if err == nil && r.Applied {
+				served++
+			}
+		})
+	}
+	sim.advance(1000)
+	if served != 200 {
+		t.Errorf("%d of 200 keys were served within a second", served)
+	}
+}
+
+// Two of three replicas have diverged and the leader has restarted. It needs their acknowledgments
+// to establish the commit index before it can send snapshots.
+func TestDivergence_QuorumIsRebuilt(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	leader := sim.nodes[0]
+	for n := range 1000 {
+		leader.sendWithRetry(&command.Set{
+			Header: command.ForKey(simKeyspace, fmt.Append(nil, n)),
+		}, 0,
+			func(command.Result, error) {})
+	}
+	sim.advance(1000)
+	for n := range Groups {
+		if leader.engine.groups[n].leadership.Load() != nil {
+			for _, node := range sim.nodes[1:] {
+				node.engine.post(func() { node.engine.groups[n].markDiverged("injected by test") })
+			}
+		}
+	}
+	leader.kill()
+	leader.start()
+	start := sim.now
+	sim.awaitConvergence()
+	if elapsed := sim.now - start; elapsed > 10_000 {
+		t.Errorf("rebuilding the replicas took %d ms", elapsed)
+	}
+	sim.assertReplicasEqual()
+}
+
+// Both surviving replicas have diverged, one needs a snapshot, and the network drops packets.
+func TestDivergence_RecoversWithoutConsistentReplica(t *testing.T) {
+	for seed := range uint64(5) {
+		sim := newSimulation(t, seed, 3, func(sim *simulation) { sim.failpoints.compactEagerly = true })
+		sim.awaitConvergence()
+		sim.isolate(2)
+		sim.advance(5000)
+		sim.nodes[0].requireKeyCounts("k", probeKeys, 0)
+		sim.advance(2000)
+		sim.nodes[0].kill()
+		sim.advance(3000)
+		for _, node := range sim.nodes[1:] {
+			for _, g := range node.engine.allGroups() {
+				g.markDiverged("injected by test")
+			}
+		}
+		clear(sim.blockedLinks)
+		sim.lossRate = 0.1
+		sim.advance(30_000)
+		sim.lossRate = 0
+		sim.advance(20_000)
+		sim.nodes[2].requireKeyCounts("k", 0, probeKeys)
+	}
+}
+
+// A write costs one round trip to the eager follower and a flush on both nodes. The third node
+// receives writes in batches.
+func TestReplication_OneRoundTripPerWrite(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	sim.advance(3000)
+	packets := sim.packets
+	flushes := sim.flushes
+	sim.advance(3000)
+	idlePackets := float64(sim.packets-packets) / 3000
+	idleFlushes := float64(sim.flushes-flushes) / 3000
+	const writes = 1000
+	n := 0
+	start := sim.now
+	packets = sim.packets
+	flushes = sim.flushes
+	var next func(command.Result, error)
+	next = func(_ command.Result, err error) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		n++
+		if n <= writes {
+			sim.nodes[0].sendWithRetry(&command.Set{
+				Header: command.ForKey(simKeyspace, fmt.Append(nil, n)), If: command.IfAbsent,
+			}, 0, next)
+		}
+	}
+	next(command.Result{}, nil)
+	for n <= writes {
+		sim.advance(1)
+	}
+	elapsed := float64(sim.now - start)
+	packetsPerWrite := (float64(sim.packets-packets) - idlePackets*elapsed) / writes
+	flushesPerWrite := (float64(sim.flushes-flushes) - idleFlushes*elapsed) / writes
+	t.Logf("%.1f packets, %.1f flushes", packetsPerWrite, flushesPerWrite)
+	if packetsPerWrite > 3 || flushesPerWrite > 2.8 {
+		t.Errorf("a write costs %.1f packets and %.1f flushes", packetsPerWrite, flushesPerWrite)
+	}
+	if sim.receipts < writes/2 { // two thirds of the groups are led by other nodes
+		t.Errorf("only %d responses used a receipt", sim.receipts)
+	}
+}
+
+// The other follower completes the quorum well before the next tick.
+func TestReplication_BoundedLatencyWithPausedFollower(t *testing.T) {
+	for i := range 2 { // either one may be the eager follower
+		sim := newSimulation(t, 1, 3)
+		sim.awaitConvergence()
+		sim.advance(3000)
+		leader, others := sim.leaderOf(0)
+		others[i].pausedUntil = sim.now + 900
+		for _, key := range keysInGroup(0, 20) {
+			start := sim.now
+			sim.mustExecute(leader, setnx(key, 1))
+			if sim.now-start > 3*batchDelay.Milliseconds() {
+				t.Errorf("write took %d ms", sim.now-start)
+			}
+		}
+	}
+}
+
+// A node returns with an empty disk. Once it reports ready, the cluster must tolerate the failure
+// of another node. The other nodes stay ready throughout.
+func TestReady_WaitsForPromotion(t *testing.T) {
+	for seed := range uint64(6) {
+		sim := newSimulation(t, seed, 3+2*int(seed%2))
+		sim.awaitConvergence()
+		node := sim.nodes[0]
+		node.engine.draining = true
+		sim.advance(3000)
+		node.kill()
+		node.replaceDisk()
+		node.start()
+		for start := sim.now; node.engine.Ready() != nil; sim.advance(10) {
+			if sim.now-start > 60_000 {
+				t.Fatal(node.engine.Ready())
+			}
+			for _, other := range sim.nodes[1:] {
+				if err := other.engine.Ready(); err != nil {
+					t.Fatalf("seed %d, node %d: %v", seed, other.index, err)
+				}
+			}
+		}
+		sim.nodes[1].kill()
+		sim.advance(5000)
+		for n := range Groups {
+			if leader, _ := sim.leaderOf(n); leader == nil {
+				t.Errorf("seed %d: group %d has no leader", seed, n)
+			}
+		}
+	}
+}
+
+// A new leader serves requests without waiting for its first heartbeat.
+func TestLeadershipTransfer_BoundedLatency(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	sim.advance(3000)
+	old, others := sim.leaderOf(0)
+	old.engine.draining = true
+	for _, key := range keysInGroup(0, 200) {
+		start := sim.now
+		sim.mustExecute(others[0], setnx(key, 1))
+		if sim.now-start > Tick.Milliseconds()/2 {
+			t.Errorf("write took %d ms", sim.now-start)
+		}
+	}
+	if leader, _ := sim.leaderOf(0); leader == old {
+		t.Error("leadership was not transferred")
+	}
+}

@@ -1,0 +1,115 @@
+package replica
+
+import (
+	"errors"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+)
+
+// campaignDelayMillis is how long a replica with a diverged store or an accepted log suppresses its
+// vote requests, so that a healthy replica wins if it can.
+const campaignDelayMillis = 5_000
+
+// activationTimeoutMillis is how long a diverged replica withholds acknowledgments from a leader
+// that is not active yet. After that, the leader evidently needs it for a quorum, and cannot supply
+// a snapshot until it has one.
+const activationTimeoutMillis = 2_000
+
+// sendMessage timestamps and enqueues a Raft message, unless it is redundant or must be suppressed.
+func (g *group) sendMessage(m envelope) {
+	now := g.engine.cfg.Clock()
+	switch m.GetType() {
+	case pb.MsgHeartbeat:
+		m.sentAt = now
+		m.offset = g.clock.offset.Load()
+	case pb.MsgHeartbeatResp:
+		m.sentAt = g.heartbeatSentAt
+		m.diverged = g.isDiverged()
+	case pb.MsgTimeoutNow:
+		m.sentAt = g.clock.now(now)
+	case pb.MsgApp:
+		if len(m.GetEntries()) == 0 && !g.probing && g.progress(m.GetTo()).State == tracker.StateReplicate {
+			return // the next heartbeat carries the commit index
+		}
+	case pb.MsgAppResp:
+		if g.isDiverged() && !m.GetReject() &&
+			(g.notice.Term == g.term || now-g.roleChangedAt < activationTimeoutMillis) {
+			return // the quorum should consist of replicas that are able to lead
+		}
+	case pb.MsgPreVote, pb.MsgVote:
+		m.sentAt = g.clock.now(now)
+		if (g.isDiverged() || g.logState == logAccepted) && now-g.passiveSince < campaignDelayMillis {
+			return
+		}
+	}
+	m.group = g.index
+	g.engine.enqueueRaft(membership.ServerOf(m.GetTo()), &m)
+}
+
+// progress returns a replica's replication progress. It is meaningful only on the leader.
+func (g *group) progress(id uint64) (progress tracker.Progress) {
+	g.raft.WithProgress(func(x uint64, _ raft.ProgressType, p tracker.Progress) {
+		if x == id {
+			progress = p
+		}
+	})
+	return progress
+}
+
+// step filters a message from another replica and passes it to Raft.
+func (g *group) step(from uint64, m envelope) {
+	if g.raft == nil || m.GetTo() != g.replicaID || membership.ServerOf(m.GetFrom()) != from || g.logState == logSuspect {
+		return
+	}
+	switch m.GetType() {
+	case pb.MsgHeartbeat:
+		if m.GetTerm() >= g.term {
+			g.heartbeatSentAt = m.sentAt
+			g.clock.syncToLeader(m.GetFrom(), m.sentAt+m.offset, g.engine.cfg.Clock())
+		}
+	case pb.MsgHeartbeatResp:
+		g.handleHeartbeatResponse(&m)
+		// Raft probes a lagging follower with an empty append, which must not be suppressed.
+		g.probing = true
+	case pb.MsgApp:
+		if m.GetTerm() >= g.term && g.log.conflictsWithCommitted(m.Message) {
+			g.fail(errors.New("the leader has lost committed entries, possibly in a power failure"))
+			return
+		}
+	case pb.MsgAppResp:
+		g.follower(m.GetFrom()).lastContact = g.engine.cfg.Clock()
+	case pb.MsgVote, pb.MsgPreVote:
+		if g.engine.ticks < g.mayVoteAtTick || len(m.Context) > 0 && g.isTransferExpired(&m) {
+			// A vote could violate a leader lease: one granted before this server restarted, or one
+			// that resumed after a transfer expired.
+			return
+		}
+	case pb.MsgTimeoutNow:
+		if g.isTransferExpired(&m) || g.isDiverged() {
+			return
+		}
+	case pb.MsgSnap: // carries no data; the replica pulls the snapshot
+		g.catchUp = catchUpFromSnapshot
+		g.tickIncomingSnapshot()
+		return
+	case pb.MsgProp, pb.MsgReadIndex, pb.MsgReadIndexResp, pb.MsgTransferLeader, pb.MsgForgetLeader:
+		return // never sent between servers
+	}
+	_ = g.raft.Step(m.Message) // fails for messages from removed replicas, which are ignored
+	g.engine.scheduleGroup(g)
+}
+
+// follower returns the state of another replica, creating it if necessary.
+func (g *group) follower(id uint64) *follower {
+	i := slices.IndexFunc(g.followers, func(r follower) bool { return r.id == id })
+	if i < 0 {
+		i = len(g.followers)
+		g.followers = append(g.followers, follower{id: id})
+	}
+	return &g.followers[i]
+}

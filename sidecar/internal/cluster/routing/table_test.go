@@ -1,0 +1,103 @@
+package routing
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+)
+
+const agent, serverA, serverB = 1, 2 << 32, 3 << 32
+
+func viewOf(uuid string, leader, term uint64) View {
+	return View{ClusterUUID: uuid, Leaders: []Leader{{Group: 0, Server: leader, Term: term}}}
+}
+
+func assertRoute(t *testing.T, table *Table, want Route) {
+	t.Helper()
+	if got := table.Route(0); got != want {
+		t.Fatalf("route = %+v, want %+v", got, want)
+	}
+}
+
+func TestUpdate_KeepsHighestTerm(t *testing.T) {
+	table := NewTable(agent)
+	changed := table.Changed()
+	table.Update(serverB, viewOf("x", serverB, 2))
+	table.Update(serverA, viewOf("x", serverA, 1))
+	table.Update(serverA, View{ClusterUUID: "x", Leaders: []Leader{{Group: membership.Groups}, {Group: -1}}})
+	assertRoute(t, table, Route{Leader: serverB})
+	select {
+	case <-changed:
+	default:
+		t.Error("waiting requests were not woken")
+	}
+}
+
+func TestTick_ReportsLostQuorum(t *testing.T) {
+	table := NewTable(agent)
+	table.Update(serverA, viewOf("x", serverA, 1))
+	for range noQuorumTicks {
+		table.Tick()
+		table.Update(serverA, View{ClusterUUID: "x"}) // reachable, but without a lease
+	}
+	assertRoute(t, table, Route{Leader: serverA})
+	table.Tick()
+	assertRoute(t, table, Route{Leader: serverA, NoQuorum: true})
+	table.Update(serverB, viewOf("x", serverB, 2))
+	assertRoute(t, table, Route{Leader: serverB})
+}
+
+func TestNextHop_RelaysToUnreachableLeader(t *testing.T) {
+	table := NewTable(agent)
+	table.Update(serverA, viewOf("x", serverA, 1))
+	for tick := range 2 * noQuorumTicks {
+		table.Update(serverB, viewOf("x", serverA, 1))
+		want := uint64(serverA)
+		if tick > unreachableTicks {
+			want = serverB
+		}
+		if got := table.NextHop(serverA); got != want {
+			t.Fatalf("tick %d: next hop = %x, want %x", tick, got, want)
+		}
+		table.Tick()
+	}
+	assertRoute(t, table, Route{Leader: serverA})
+}
+
+// Otherwise two servers could keep telling each other that a dead leader is alive.
+func TestUpdateLocal_RepeatsOnlyFirstHandReports(t *testing.T) {
+	var noTerms [membership.Groups]uint64
+	table := NewTable(4 << 32)
+	table.Update(serverB, viewOf("x", serverA, 1))
+	if view := table.UpdateLocal("x", noTerms); len(view.Leaders) > 0 {
+		t.Errorf("view repeats hearsay: %+v", view)
+	}
+	first := viewOf("x", serverA, 1)
+	table.Update(serverA, first)
+	if view := table.UpdateLocal("x", noTerms); !slices.Equal(view.Leaders, first.Leaders) {
+		t.Errorf("view = %+v, want %+v", view, first)
+	}
+	for range unreachableTicks {
+		table.Tick()
+	}
+	if view := table.UpdateLocal("x", noTerms); len(view.Leaders) > 0 {
+		t.Errorf("view lists a silent leader: %+v", view)
+	}
+}
+
+func TestUpdate_FollowsOneClusterAtATime(t *testing.T) {
+	table := NewTable(agent)
+	table.Update(serverA, viewOf("old", serverA, 9))
+	table.Update(serverB, viewOf("new", serverB, 1))
+	assertRoute(t, table, Route{Leader: serverA})
+	if slices.Contains(table.Reachable(), serverB) {
+		t.Error("a server of another cluster may be used as a relay")
+	}
+	for range noQuorumTicks + 1 {
+		table.Tick()
+	}
+	table.Update(serverB, viewOf("new", serverB, 1))
+	table.Update(serverA, viewOf("old", serverA, 9))
+	assertRoute(t, table, Route{Leader: serverB})
+}

@@ -1,0 +1,52 @@
+package fsutil
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"syscall"
+)
+
+// ReadSecret reads a file that holds a secret, following symbolic links. The file must belong to
+// root or to the process's user and be inaccessible to others, except that root may grant the
+// process read access through the group. See docs/decisions/file-permissions.md.
+func ReadSecret(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	groups, err := os.Getgroups()
+	if err != nil {
+		return nil, fmt.Errorf("check permissions of %s: %w", path, err)
+	}
+	st := info.Sys().(*syscall.Stat_t)
+	inGroup := slices.Contains(append(groups, os.Getegid()), int(st.Gid))
+	if err := checkSecret(info.Mode().Perm(), int(st.Uid), os.Geteuid(), inGroup); err != nil {
+		return nil, fmt.Errorf("%s %w", path, err)
+	}
+	return io.ReadAll(f)
+}
+
+// checkSecret checks a file that the user euid has opened. If that user is neither root nor in the
+// group of a root-owned file, it was admitted by an ACL, whose mask shows up in the group bits.
+func checkSecret(mode fs.FileMode, owner, euid int, inGroup bool) error {
+	forbidden := fs.FileMode(0o077)
+	if owner == 0 && (inGroup || euid != 0) {
+		forbidden = 0o037
+	}
+	switch {
+	case owner != 0 && owner != euid:
+		return fmt.Errorf("is owned by user %d: chown it to root or to the daemon's user (%d)", owner, euid)
+	case mode&forbidden != 0:
+		return fmt.Errorf("is accessible to other users (mode %04o): run chmod 600 on it, or make it "+
+			"root-owned with mode 0440 and the daemon's group; then rotate its contents", mode)
+	}
+	return nil
+}

@@ -67,11 +67,13 @@ func pairs(params []any) (p wire.Pairs) {
 // guarantees no effect, because nodes on a loaded machine can lose contact for seconds.
 func mustCall(t *testing.T, c *client.Client, method string, params ...any) any {
 	t.Helper()
-	var e *wire.Error
-	start := time.Now()
-	result, err := c.Call(t.Context(), method, pairs(params))
-	for errors.As(err, &e) && e.Code == wire.Unavailable && time.Since(start) < waitTimeout {
+	var result any
+	var err error
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(time.Millisecond) {
 		result, err = c.Call(t.Context(), method, pairs(params))
+		if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.Unavailable || time.Now().After(deadline) {
+			break
+		}
 	}
 	if err != nil {
 		t.Fatalf("%s: %v", method, err)

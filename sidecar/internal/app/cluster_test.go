@@ -9,68 +9,114 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// testCluster is an in-process three-node cluster. Each node has a unique loopback address to avoid
-// port conflicts.
+// testCluster is an in-process cluster. Each server has a unique loopback address to avoid port
+// conflicts. Nodes 0 to 2 are the founding servers.
 type testCluster struct {
-	t    *testing.T
-	cfgs [3]config.Config
-	apps [3]*App
+	t       *testing.T
+	network string // the first three octets of the servers' addresses
+	secret  string // path of the file that all nodes share
+	cfgs    []config.Config
+	apps    []*App // nil for a node that is not running
+	// entries are the nodes that clients connect to: the founding servers, or three agents.
+	entries [3]int
 }
+
+// foundingServers are the names of nodes 0 to 2.
+var foundingServers = []string{"node1", "node2", "node3"}
 
 // clusterCount gives each test cluster its own subnet.
 var clusterCount atomic.Int32
 
-// newTestCluster configures three nodes without starting them.
-func newTestCluster(t *testing.T, persistent bool) *testCluster {
+// newTestCluster configures three servers without starting them.
+func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
-	secret := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(secret, []byte(transport.NewSecret()+"\n"), 0o600); err != nil {
+	tc := &testCluster{
+		t: t, secret: filepath.Join(t.TempDir(), "secret"),
+		network: fmt.Sprintf("127.%d.%d", 1+os.Getpid()%60, clusterCount.Add(1)%250),
+	}
+	if err := os.WriteFile(tc.secret, []byte(transport.NewSecret()+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	tc := &testCluster{t: t}
-	var join []string
-	network := fmt.Sprintf("127.%d.%d", 1+os.Getpid()%60, clusterCount.Add(1)%250)
-	for i := range tc.cfgs {
-		host := fmt.Sprintf("%s.%d", network, i+1)
-		cfg := testConfig(t.TempDir())
-		if persistent {
-			cfg.Data = filepath.Join(filepath.Dir(cfg.Socket), "data")
-		}
-		gossip := host + ":7946"
-		join = append(join, gossip)
-		cfg.Cluster.ClusterID = "test-cluster"
-		cfg.Cluster.Name = fmt.Sprintf("node%d", i+1)
-		cfg.Cluster.Bind = config.Addr{Network: "tcp", Address: gossip}
-		cfg.Cluster.Advertise = cfg.Cluster.Bind
-		cfg.Cluster.PeerBind = config.Addr{Network: "tcp", Address: host + ":7947"}
-		cfg.Cluster.BootstrapExpect = 3
-		cfg.Cluster.SecretFile = secret
-		tc.cfgs[i] = cfg
-	}
-	for i := range tc.cfgs {
-		tc.cfgs[i].Cluster.Join = join
+	for i := range tc.entries {
+		tc.entries[i] = tc.addServer()
 	}
 	return tc
 }
 
-// startAll starts every node and waits until each leads some groups.
+func (tc *testCluster) address(node, port int) string {
+	return fmt.Sprintf("%s.%d:%d", tc.network, node+1, port)
+}
+
+// addNode configures what all roles have in common, and returns the node's index.
+func (tc *testCluster) addNode(role string) int {
+	cfg := testConfig(tc.t.TempDir())
+	cfg.Cluster.Role = role
+	cfg.Cluster.ClusterID = "test-cluster"
+	cfg.Cluster.Name = fmt.Sprint("node", len(tc.cfgs)+1)
+	cfg.Cluster.SecretFile = tc.secret
+	tc.cfgs = append(tc.cfgs, cfg)
+	tc.apps = append(tc.apps, nil)
+	return len(tc.cfgs) - 1
+}
+
+// addServer configures a server without starting it, and returns its index.
+func (tc *testCluster) addServer() int {
+	i := tc.addNode(config.RoleServer)
+	cfg := &tc.cfgs[i]
+	cfg.Data = filepath.Join(filepath.Dir(cfg.Socket), "data")
+	cfg.Cluster.Zone = fmt.Sprint("zone", i%3+1)
+	cfg.Cluster.Bind = config.Addr{Network: "tcp", Address: tc.address(i, 7946)}
+	cfg.Cluster.Advertise = cfg.Cluster.Bind
+	cfg.Cluster.PeerBind = config.Addr{Network: "tcp", Address: tc.address(i, 7947)}
+	for server := range foundingServers {
+		cfg.Cluster.Join = append(cfg.Cluster.Join, tc.address(server, 7946))
+	}
+	return i
+}
+
+// addAgent configures an agent without starting it, and returns its index.
+func (tc *testCluster) addAgent() int {
+	i := tc.addNode(config.RoleAgent)
+	for server := range foundingServers {
+		tc.cfgs[i].Cluster.Servers = append(tc.cfgs[i].Cluster.Servers, tc.address(server, 7947))
+	}
+	return i
+}
+
+// connect returns a client of the nth entry node.
+func (tc *testCluster) connect(n int) *client.Client {
+	tc.t.Helper()
+	return dial(tc.t, tc.cfgs[tc.entries[n]])
+}
+
+// startAll starts every node that is not running, bootstraps the cluster, and waits until each
+// founding server leads some groups.
 func (tc *testCluster) startAll() {
 	tc.t.Helper()
-	for i := range tc.cfgs {
-		tc.start(i)
+	for i, a := range tc.apps {
+		if a == nil {
+			tc.start(i)
+		}
 	}
-	tc.awaitLeaders(3)
+	var names [][]byte
+	for _, server := range tc.apps[:len(foundingServers)] {
+		names = append(names, []byte(server.node.peers.Self().Name))
+	}
+	mustCall(tc.t, tc.connect(0), "cluster.bootstrap", "servers", names)
+	tc.awaitLeaders(len(foundingServers))
 }
 
 func (tc *testCluster) start(i int) {
@@ -78,21 +124,23 @@ func (tc *testCluster) start(i int) {
 	tc.apps[i] = startApp(tc.t, tc.cfgs[i])
 }
 
-// awaitLeaders waits until all running nodes are ready and leadership is spread over n nodes.
+// awaitLeaders waits until all running nodes are ready, the replicas are in place, and leadership
+// is spread over n servers.
 func (tc *testCluster) awaitLeaders(n int) {
 	tc.t.Helper()
-	waitFor(tc.t, fmt.Sprintf("%d nodes lead all groups", n), func() bool {
+	waitFor(tc.t, fmt.Sprintf("%d servers lead all groups", n), func() bool {
 		for _, a := range tc.apps {
 			if a == nil {
 				continue
 			}
-			leaders := 0
-			for _, h := range a.node.engine.Status().Nodes {
-				if h.Leaders > 0 {
-					leaders++
-				}
+			leaders := make(map[uint64]bool)
+			for group := range membership.Groups {
+				leaders[a.node.Routes().Route(group).Leader] = true
 			}
-			if leaders != n || a.ready() != nil {
+			if len(leaders) != n || a.node.Routes().CountUnavailable() > 0 || a.ready() != nil {
+				return false
+			}
+			if engine := a.node.Engine(); engine != nil && engine.Status().Rebalancing > 0 {
 				return false
 			}
 		}
@@ -100,10 +148,13 @@ func (tc *testCluster) awaitLeaders(n int) {
 	})
 }
 
-// crash disconnects a node without transferring leadership.
+// crash disconnects a server without transferring leadership, and then releases its resources.
 func (tc *testCluster) crash(i int) {
-	tc.apps[i].node.stopTicker()
-	tc.apps[i].node.peers.Close()
+	a := tc.apps[i]
+	a.node.stop()
+	a.node.peers.Close()
+	a.stopHooks = slices.DeleteFunc(a.stopHooks, func(hook stopHook) bool { return hook.name == "leadership" })
+	tc.stop(i)
 }
 
 // stop shuts a node down gracefully.
@@ -129,15 +180,21 @@ func (tc *testCluster) assertValueOnAllNodes(keys int, value string) {
 	}
 }
 
-// forEachStorageMode runs test against an in-memory and a persistent cluster.
-func forEachStorageMode(t *testing.T, test func(t *testing.T, tc *testCluster)) {
+// forEachEntryRole runs test with clients that connect to the servers, and to agents.
+func forEachEntryRole(t *testing.T, test func(t *testing.T, tc *testCluster)) {
 	t.Parallel()
-	for name, persistent := range map[string]bool{"memory": false, "data": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			test(t, newTestCluster(t, persistent))
-		})
-	}
+	t.Run("servers", func(t *testing.T) {
+		t.Parallel()
+		test(t, newTestCluster(t))
+	})
+	t.Run("agents", func(t *testing.T) {
+		t.Parallel()
+		tc := newTestCluster(t)
+		for i := range tc.entries {
+			tc.entries[i] = tc.addAgent()
+		}
+		test(t, tc)
+	})
 }
 
 // workload is a background client that runs until it is stopped or fails.
@@ -148,10 +205,10 @@ type workload struct {
 	err      error // read after done
 }
 
-// startWorkload sends session and KV requests through node i, spread over many groups.
-func (tc *testCluster) startWorkload(i int) *workload {
+// startWorkload sends session and KV requests through an entry node, to many groups.
+func (tc *testCluster) startWorkload(entry int) *workload {
 	w := &workload{done: make(chan struct{})}
-	c := dial(tc.t, tc.cfgs[i])
+	c := tc.connect(entry)
 	go func() {
 		defer close(w.done)
 		for n := 0; !w.stop.Load() && w.err == nil; n++ {
@@ -218,20 +275,20 @@ func (w *workload) finish(t *testing.T) {
 }
 
 func TestCluster_WritesAreVisibleOnAllNodes(t *testing.T) {
-	forEachStorageMode(t, func(t *testing.T, tc *testCluster) {
+	forEachEntryRole(t, func(t *testing.T, tc *testCluster) {
 		tc.startAll()
-		c := dial(t, tc.cfgs[0])
+		c := tc.connect(0)
 		for k := range 64 {
 			mustCall(t, c, "kv.set", "key", fmt.Sprint("key", k), "value", "v")
 		}
 		mustCall(t, c, "session.commit", "id", "abc", "data", "kept", "ttl_ms", 60_000)
 		tc.assertValueOnAllNodes(64, "v")
-		mustCall(t, dial(t, tc.cfgs[1]), "lock.acquire", "name", "l", "token", "t")
-		_, err := dial(t, tc.cfgs[2]).Call(t.Context(), "lock.acquire", wire.Pairs{{Key: "name", Value: "l"}, {Key: "token", Value: "u"}})
+		mustCall(t, tc.connect(1), "lock.acquire", "name", "l", "token", "t")
+		_, err := tc.connect(2).Call(t.Context(), "lock.acquire", wire.Pairs{{Key: "name", Value: "l"}, {Key: "token", Value: "u"}})
 		if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.Busy {
 			t.Errorf("acquiring a lock held through another node = %v, want Busy", err)
 		}
-		if s := mustCall(t, dial(t, tc.cfgs[2]), "session.open", "id", "abc").(map[string]any); fmt.Sprintf("%s", s["data"]) != "kept" {
+		if s := mustCall(t, tc.connect(2), "session.open", "id", "abc").(map[string]any); fmt.Sprintf("%s", s["data"]) != "kept" {
 			t.Errorf("session read through another node = %v, want the committed data", s)
 		}
 	})
@@ -240,9 +297,9 @@ func TestCluster_WritesAreVisibleOnAllNodes(t *testing.T) {
 // A stopping node transfers leadership first, so clients of other nodes see no errors and retain
 // their locks.
 func TestCluster_GracefulRestartIsTransparent(t *testing.T) {
-	forEachStorageMode(t, func(t *testing.T, tc *testCluster) {
+	forEachEntryRole(t, func(t *testing.T, tc *testCluster) {
 		tc.startAll()
-		holder := dial(t, tc.cfgs[1])
+		holder := tc.connect(1)
 		held := mustCall(t, holder, "lock.acquire", "name", "l", "token", "t", "lease_ms", 600_000)
 		w := tc.startWorkload(0)
 		w.awaitProgress(t, 50)
@@ -262,21 +319,23 @@ func TestCluster_GracefulRestartIsTransparent(t *testing.T) {
 
 // Session labels and handles must survive a leader change.
 func TestCluster_RevokesSessionsAfterFailover(t *testing.T) {
-	t.Parallel()
-	tc := newTestCluster(t, false)
+	forEachEntryRole(t, testRevokesSessionsAfterFailover)
+}
+
+func testRevokesSessionsAfterFailover(t *testing.T, tc *testCluster) {
 	tc.startAll()
 	const n = 40
-	c := dial(t, tc.cfgs[0])
+	c := tc.connect(0)
 	for i := range n {
 		mustCall(t, c, "session.commit", "id", fmt.Sprint("login", i), "data", "x", "ttl_ms", 600_000, "label", "user:42")
 	}
 	tc.stop(0)
 	tc.awaitLeaders(2)
-	c = dial(t, tc.cfgs[1])
+	c = tc.connect(1)
 	if got := mustCall(t, c, "server.sessions", "label", "user:42"); len(got.([]any)) != n {
 		t.Errorf("the user has %d sessions, want %d", len(got.([]any)), n)
 	}
-	holder := dial(t, tc.cfgs[2])
+	holder := tc.connect(2)
 	for i := range n / 2 {
 		id := fmt.Sprint("login", i)
 		handle := string(command.HandleOf(id))
@@ -291,37 +350,58 @@ func TestCluster_RevokesSessionsAfterFailover(t *testing.T) {
 	if revoked := mustCall(t, c, "session.end", "label", "user:42"); fmt.Sprint(revoked) != fmt.Sprint(n/2) {
 		t.Errorf("revoked %v sessions, want %d", revoked, n/2)
 	}
-	if remaining := mustCall(t, dial(t, tc.cfgs[2]), "server.sessions"); len(remaining.([]any)) != 0 {
+	if remaining := mustCall(t, tc.connect(2), "server.sessions"); len(remaining.([]any)) != 0 {
 		t.Errorf("remaining sessions = %v, want none", remaining)
 	}
 }
 
-// A node that has left forwards its clients' requests to the leaders, and can rejoin.
+// A server that has left forwards its clients' requests to the leaders, and can rejoin.
 func TestCluster_ForwardsRequestsAfterLeave(t *testing.T) {
-	forEachStorageMode(t, func(t *testing.T, tc *testCluster) {
+	forEachEntryRole(t, func(t *testing.T, tc *testCluster) {
 		tc.startAll()
-		w := tc.startWorkload(2) // on the node that will leave
+		w := tc.startWorkload(2) // on the server that will leave, or on an agent
 		w.awaitProgress(t, 50)
-		operator := dial(t, tc.cfgs[2])
-		mustCall(t, operator, "cluster.leave")
-		tc.awaitLeaders(1) // in a two-node cluster, one node leads every group
-		w.awaitProgress(t, 50)
-		waitFor(t, "the departed node reports ready", func() bool {
-			m := mustCall(t, operator, "cluster.members").(map[string]any)
-			code, _ := adminGet(t, tc.cfgs[2], "/readyz")
-			return m["leaving"] == true && m["ready"] == true && len(m["members"].([]any)) == 3 && code == 200
-		})
-		mustCall(t, operator, "cluster.leave") // idempotent
-		mustCall(t, operator, "cluster.join", "address", tc.cfgs[0].Cluster.Bind.Address)
+		operator := tc.connect(2)
+		leaver := dial(t, tc.cfgs[2])
+		awaitRefusal(t, leaver, "membership", "cluster.leave") // three replicas need three servers
+		spare := tc.addServer()
+		tc.start(spare)
+		awaitServerState(t, tc.connect(0), tc.cfgs[spare].Cluster.Name, "non-member")
+		waitFor(t, "the spare server has met the others", func() bool { return len(tc.apps[spare].node.Routes().Reachable()) == 3 })
+		mustCall(t, operator, "cluster.join", "name", tc.cfgs[spare].Cluster.Name)
+		tc.awaitLeaders(4)
+		mustCall(t, leaver, "cluster.leave")
+		awaitServerState(t, operator, "node3", "non-member")
 		tc.awaitLeaders(3)
+		w.awaitProgress(t, 50)
+		waitFor(t, "the departed server reports ready", func() bool {
+			m := mustCall(t, leaver, "cluster.members").(map[string]any)
+			code, _ := adminGet(t, tc.cfgs[2], "/readyz")
+			return m["ready"] == true && len(m["servers"].([]any)) == 4 && code == 200
+		})
+		mustCall(t, leaver, "cluster.leave") // idempotent
+		mustCall(t, operator, "cluster.join", "name", "node3")
+		tc.awaitLeaders(4)
 		w.awaitProgress(t, 50)
 		w.finish(t)
 	})
 }
 
+// awaitServerState waits until cluster.members lists a server in the given state.
+func awaitServerState(t *testing.T, c *client.Client, name, state string) {
+	t.Helper()
+	waitFor(t, fmt.Sprintf("%s is a %s", name, state), func() bool {
+		servers := mustCall(t, c, "cluster.members").(map[string]any)["servers"].([]any)
+		return slices.ContainsFunc(servers, func(row any) bool {
+			server := row.(map[string]any)
+			return server["name"] == name && server["state"] == state
+		})
+	})
+}
+
 func TestStart_ClusterRequiresJournalValues(t *testing.T) {
 	t.Parallel()
-	cfg := newTestCluster(t, true).cfgs[0]
+	cfg := newTestCluster(t).cfgs[0]
 	cfg.Journal.Values = false
 	a, err := Start(cfg, "test", slog.New(slog.DiscardHandler))
 	if err == nil {
@@ -341,91 +421,101 @@ func TestStart_ClusterRequiresJournalValues(t *testing.T) {
 
 func TestCluster_NotReadyWithoutQuorum(t *testing.T) {
 	t.Parallel()
-	tc := newTestCluster(t, true)
+	tc := newTestCluster(t)
 	tc.start(0)
-	awaitNotReady := func() {
+	awaitNotReady := func(reason string) {
 		t.Helper()
-		waitFor(t, "/readyz reports leaderless groups", func() bool {
+		waitFor(t, "/readyz reports: "+reason, func() bool {
 			code, body := adminGet(t, tc.cfgs[0], "/readyz")
-			return code == 503 && strings.Contains(body, "have no leader")
+			return code == 503 && strings.Contains(body, reason)
 		})
+		if code, body := adminGet(t, tc.cfgs[0], "/healthz"); code != 200 {
+			t.Errorf("/healthz = %d %s, want 200", code, body)
+		}
 	}
-	awaitNotReady()
+	awaitNotReady("coatcheck cluster bootstrap")
 	_, err := dial(t, tc.cfgs[0]).Call(t.Context(), "kv.get", wire.Pairs{{Key: "key", Value: "k"}})
 	if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.Unavailable {
 		t.Errorf("kv.get without quorum = %v, want Unavailable", err)
 	}
-	tc.start(1)
-	tc.start(2)
-	tc.awaitLeaders(3)
+	tc.startAll()
 	c := dial(t, tc.cfgs[0])
 	mustCall(t, c, "session.commit", "id", "abc", "data", "kept", "ttl_ms", 600_000)
 	waitFor(t, "the session is replicated locally", func() bool { // this node may lag the quorum
-		return fmt.Sprint(mustCall(t, c, "server.status").(map[string]any)["sessions"]) == "1"
+		return tc.apps[0].stats().Sessions == 1
 	})
-	ids := []string{tc.apps[1].node.peers.Self().Node, tc.apps[2].node.peers.Self().Node}
-	awaitRefusal(t, c, "alive", "cluster.forget", "id", ids[0])
-	awaitRefusal(t, c, "unknown_member", "cluster.forget", "id", "0123456789abcd00")
+	awaitRefusal(t, c, "membership", "cluster.forget", "name", "node2")
+	awaitRefusal(t, c, "unknown_member", "cluster.forget", "name", "node9")
+	waitFor(t, "the server is safe to stop", func() bool {
+		code, _ := adminGet(t, tc.cfgs[0], "/safe-to-stop")
+		return code == 200
+	})
 	tc.crash(1)
 	tc.crash(2)
-	awaitNotReady()
-	awaitRefusal(t, c, "no_quorum", "cluster.forget", "id", ids[0])
+	awaitNotReady("have no leader")
+	if code, body := adminGet(t, tc.cfgs[0], "/safe-to-stop"); code != 503 {
+		t.Errorf("/safe-to-stop on the last server = %d %s, want 503", code, body)
+	}
+	awaitRefusal(t, c, "membership", "cluster.set_replicas", "replicas", 1)
 	tc.stop(0)
 	tc.start(0)
-	awaitNotReady()
-	for _, id := range ids {
-		waitFor(t, "the dead member is forcibly removed", func() bool {
-			_, err := dial(t, tc.cfgs[0]).Call(t.Context(), "cluster.forget", wire.Pairs{{Key: "id", Value: id}, {Key: "force", Value: true}})
-			return err == nil
-		})
-	}
-	waitFor(t, "removed members leave the address book", func() bool { return len(tc.apps[0].node.peers.Members()) == 1 })
-	waitFor(t, "the remaining node is ready", func() bool { return tc.apps[0].ready() == nil })
+	awaitNotReady("have no leader")
+	tc.start(1)
+	tc.awaitLeaders(2)
 	if s := mustCall(t, dial(t, tc.cfgs[0]), "session.open", "id", "abc").(map[string]any); fmt.Sprintf("%s", s["data"]) != "kept" {
 		t.Errorf("session after recovery = %v, want its data preserved", s)
 	}
 }
 
-// guideConfigPattern matches the example configuration in docs/guides/cluster.md.
-var guideConfigPattern = regexp.MustCompile(`(?m)^    \[cluster\]\n(?:    .+\n)+`)
+// guideConfigPattern matches the example configurations in docs/guides/cluster.md.
+var guideConfigPattern = regexp.MustCompile(`(?m)^ *\[cluster\]\n(?: *\w+ = .+\n)+`)
 
-// The example is used verbatim, except for the addresses and the secret's path.
-func TestCluster_DocumentedConfigWorks(t *testing.T) {
-	t.Parallel()
+// readGuideConfig returns the first example in docs/guides/cluster.md that has the given role.
+func readGuideConfig(t *testing.T, role string) string {
+	t.Helper()
 	guide, err := os.ReadFile("../../../docs/guides/cluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	block := guideConfigPattern.FindString(string(guide))
-	if lines := strings.Count(block, "\n"); lines == 0 || lines > 10 {
-		t.Fatalf("example in docs/guides/cluster.md has %d lines, want 1 to 10", lines)
-	}
-	tc := newTestCluster(t, true)
-	original := tc.cfgs
-	for i := range tc.cfgs {
-		text := block
-		for n, cfg := range original {
-			from := fmt.Sprintf("10.0.0.%d", n+1)
-			if n == 0 { // outside the join list, the first address stands for the local node
-				host, join, _ := strings.Cut(text, "join =")
-				host = strings.ReplaceAll(host, from+":7946", original[i].Cluster.Bind.Address)
-				text = strings.ReplaceAll(host, from+":7947", original[i].Cluster.PeerBind.Address) + "join =" + join
-			}
-			text = strings.ReplaceAll(text, from+":7946", cfg.Cluster.Bind.Address)
+	for _, block := range guideConfigPattern.FindAllString(string(guide), -1) {
+		if !strings.Contains(block, fmt.Sprintf("role = %q", role)) {
+			continue
 		}
-		text = strings.ReplaceAll(text, "/etc/coatcheck/cluster.secret", original[i].Cluster.SecretFile)
-		file := filepath.Join(filepath.Dir(original[i].Socket), "coatcheck.toml")
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		if lines := strings.Count(block, "\n"); lines > 10 {
+			t.Fatalf("the %s example in docs/guides/cluster.md has %d lines, want at most 10", role, lines)
+		}
+		return block
+	}
+	t.Fatalf("docs/guides/cluster.md has no example with role = %q", role)
+	return ""
+}
+
+// The examples are used verbatim, except for the names, the addresses and the secret's path.
+func TestCluster_DocumentedConfigWorks(t *testing.T) {
+	t.Parallel()
+	tc := newTestCluster(t)
+	agent := tc.addAgent()
+	for i, original := range tc.cfgs {
+		var text strings.Builder
+		for line := range strings.Lines(readGuideConfig(t, original.Cluster.Role)) {
+			if !strings.Contains(line, "= [") { // outside lists, the first address stands for the local node
+				line = strings.ReplaceAll(line, "10.0.0.1:", fmt.Sprintf("10.0.0.%d:", i+1))
+			}
+			text.WriteString(strings.NewReplacer("10.0.0.", tc.network+".", "/etc/coatcheck/cluster.secret", tc.secret).Replace(line))
+		}
+		file := filepath.Join(filepath.Dir(original.Socket), "coatcheck.toml")
+		if err := os.WriteFile(file, []byte(text.String()), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		cfg, warnings, err := config.Load(file, nil, map[string]string{"socket": original[i].Socket, "data": original[i].Data})
+		cfg, warnings, err := config.Load(file, nil, map[string]string{"socket": original.Socket, "data": original.Data})
 		if err != nil || len(warnings) > 0 {
-			t.Fatalf("%v %v\n%s", err, warnings, text)
+			t.Fatalf("%v %v\n%s", err, warnings, &text)
 		}
+		cfg.Cluster.Name = original.Cluster.Name
 		tc.cfgs[i] = cfg
 	}
 	tc.startAll()
-	mustCall(t, dial(t, tc.cfgs[0]), "kv.set", "key", "key0", "value", "v")
+	mustCall(t, dial(t, tc.cfgs[agent]), "kv.set", "key", "key0", "value", "v")
 	tc.assertValueOnAllNodes(1, "v")
 }
 
@@ -440,46 +530,53 @@ func awaitRefusal(t *testing.T, c *client.Client, reason, method string, params 
 }
 
 func TestCluster_ReportsMembersAndStatus(t *testing.T) {
-	t.Parallel()
-	tc := newTestCluster(t, false)
-	tc.startAll()
-	waitFor(t, "/v1/members lists three healthy nodes", func() bool {
-		code, body := adminGet(t, tc.cfgs[0], "/v1/members")
-		var m struct {
-			Cluster, Node string
-			Ready         bool
-			Members       []struct {
-				ID, Name, Address string
-				Alive, Eligible   bool
-				LeaderGroups      int  `json:"leader_groups"`
-				VoterGroups       int  `json:"voter_groups"`
-				LaggingGroups     int  `json:"lagging_groups"`
-				LastContactMS     *int `json:"last_contact_ms"`
+	forEachEntryRole(t, func(t *testing.T, tc *testCluster) {
+		tc.startAll()
+		cfg := tc.cfgs[tc.entries[0]]
+		waitFor(t, "/v1/members lists three healthy servers", func() bool {
+			code, body := adminGet(t, cfg, "/v1/members")
+			var m struct {
+				ID, UUID         string
+				Ready            bool
+				Replicas, Agents int
+				Servers          []struct {
+					Name, Zone, Address, State string
+					Alive, Eligible            bool
+					LeaderGroups               int  `json:"leader_groups"`
+					VoterGroups                int  `json:"voter_groups"`
+					LaggingGroups              int  `json:"lagging_groups"`
+					LastContactMS              *int `json:"last_contact_ms"`
+				}
+			}
+			if err := json.Unmarshal([]byte(body), &m); code != 200 || err != nil {
+				t.Fatalf("/v1/members: %d %v %s", code, err, body)
+			}
+			leads := 0
+			for i, s := range m.Servers {
+				leads += s.LeaderGroups
+				want := tc.cfgs[i].Cluster
+				isDescribed := s.Name == want.Name && s.Zone == want.Zone && s.Address == want.PeerBind.Address && s.State == "member"
+				isHealthy := s.Alive && s.Eligible && s.LastContactMS != nil && s.LeaderGroups > 0 && s.VoterGroups == 32 && s.LaggingGroups == 0
+				if !isDescribed || !isHealthy {
+					return false
+				}
+			}
+			return m.ID == "test-cluster" && m.UUID != "" && m.Ready && m.Replicas == 3 && len(m.Servers) == 3 &&
+				m.Agents == len(tc.cfgs)-3 && leads == 32
+		})
+		_, body := adminGet(t, cfg, "/v1/status")
+		summary := fmt.Sprintf(`"cluster":{"id":"test-cluster","name":%q,"role":%q,"ready":true`, cfg.Cluster.Name, cfg.Cluster.Role)
+		for _, want := range []string{`"scope":"local replicas"`, summary, `"groups":32,"leaderless":0`} {
+			if !strings.Contains(body, want) {
+				t.Errorf("/v1/status does not contain %s: %s", want, body)
 			}
 		}
-		if err := json.Unmarshal([]byte(body), &m); code != 200 || err != nil {
-			t.Fatalf("/v1/members: %d %v %s", code, err, body)
-		}
-		leads := 0
-		for _, h := range m.Members {
-			leads += h.LeaderGroups
-			if !h.Alive || !h.Eligible || h.LastContactMS == nil || h.LeaderGroups == 0 || h.VoterGroups != 32 || h.LaggingGroups > 0 || !strings.HasPrefix(h.Name, "node") || h.Address == "" {
-				return false
-			}
-		}
-		return m.Cluster == "test-cluster" && m.Ready && len(m.Members) == 3 && leads == 32
 	})
-	_, body := adminGet(t, tc.cfgs[0], "/v1/status")
-	for _, want := range []string{`"scope":"local replicas"`, `"cluster":{"id":"test-cluster"`, `"members":3,"alive":3,"leader_groups":`} {
-		if !strings.Contains(body, want) {
-			t.Errorf("/v1/status does not contain %s: %s", want, body)
-		}
-	}
 }
 
 func TestStop_TransfersLeadershipBeforeClosingSockets(t *testing.T) {
 	t.Parallel()
-	tc := newTestCluster(t, true)
+	tc := newTestCluster(t)
 	tc.cfgs[0].RESP = config.Addr{Network: "unix", Address: filepath.Join(filepath.Dir(tc.cfgs[0].Socket), "resp")}
 	tc.start(0)
 	assertStopOrder(t, tc.apps[0], []stopOrder{
@@ -492,9 +589,10 @@ func TestStop_TransfersLeadershipBeforeClosingSockets(t *testing.T) {
 
 func TestCluster_RotatesSecrets(t *testing.T) {
 	t.Parallel()
-	tc := newTestCluster(t, true)
+	tc := newTestCluster(t)
+	tc.addAgent()
 	tc.startAll()
-	file := tc.cfgs[0].Cluster.SecretFile // shared by all nodes
+	file := tc.secret
 	w := tc.startWorkload(0)
 	old, err := os.ReadFile(file)
 	if err != nil {

@@ -74,7 +74,7 @@ func generateSessionIDs(accept func(id string) bool) (result []string) {
 // twice: as the leader of the sessions and as a follower.
 func startTargets(b *testing.B, program string) []benchTarget {
 	b.Helper()
-	standalone := startCluster(b, config{size: 1, standalone: true, program: program}).nodes[0]
+	standalone := startCluster(b, config{servers: 1, standalone: true, program: program}).nodes[0]
 	cl := startCluster(b, config{program: program})
 	n, name := cl.nodes[0], filepath.Base(program)
 	sessionsLedBy := func(local bool) []string {

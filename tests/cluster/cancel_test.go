@@ -6,7 +6,7 @@ import "testing"
 // the nodes that forward to it are covered.
 func TestCancel_ReleasesOnlyNewGrants(t *testing.T) {
 	t.Parallel()
-	for _, n := range startCluster(t, config{size: 3}).nodes {
+	for _, n := range startCluster(t, config{servers: 3}).nodes {
 		n.callWithRetry("lock.acquire", "name", "old", "token", "t")
 		c := n.Dial("s")
 		c.MustCall("lock.acquire", "name", "old", "token", "t")

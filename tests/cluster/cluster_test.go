@@ -18,55 +18,43 @@ import (
 type cluster struct {
 	t          testing.TB
 	config     config
-	nodes      []*node
+	nodes      []*node // all nodes in order of creation, running or not
+	servers    []*node // the nodes that are servers
+	agents     []*node // the nodes that are agents
 	secretFile string
-	bridge     *node // namespace of the network bridge; runs no daemon
+	subnet     string // the first three octets of all addresses
+	bridge     *node  // namespace of the network bridge; runs no daemon
 }
 
-// config describes a cluster. The zero value is three persistent nodes on loopback.
+// config describes a cluster. The zero value is three servers on loopback.
 type config struct {
-	size       int    // defaults to 3
+	servers    int    // defaults to 3
+	spares     int    // number of additional servers that are neither started nor members
+	agents     int    // they follow the servers in cluster.nodes
+	replicas   int    // defaults to 3, or to 1 if there are fewer servers
+	zones      int    // servers are assigned to zones round-robin; zero means no zones
 	netns      bool   // run each node in its own network namespace
-	php        bool   // give each node a php-fpm pool
-	standalone bool   // run independent daemons instead of a cluster
-	unstarted  int    // number of trailing nodes that are not started
+	php        bool   // give each started node a php-fpm pool
+	standalone bool   // run the servers as independent daemons instead of a cluster
 	program    string // path of an alternative binary; empty means the current build
 	fsync      string // overrides journal.fsync
 
-	// beforeStart, if set, is called for each node once its data directory exists.
+	// beforeStart, if set, is called for each initial node once its data directory exists.
 	beforeStart func(n *node)
 
-	// peerAdvertise, if set, overrides the peer address that a node advertises.
+	// peerAdvertise, if set, overrides the peer address that a server advertises.
 	peerAdvertise func(n *node) string
 }
 
 var clusterCount atomic.Int64
 
-// startCluster starts a cluster and waits until it is ready. It is killed during test cleanup.
+// startCluster starts and bootstraps a cluster, and waits until it has settled. It is killed during
+// test cleanup.
 func startCluster(t testing.TB, cfg config) *cluster {
 	t.Helper()
-	cfg.size = cmp.Or(cfg.size, 3)
-	cl := &cluster{t: t, config: cfg, secretFile: filepath.Join(harness.NewDir(t), "secret")}
-	harness.Must(t, os.WriteFile(cl.secretFile, []byte("test-cluster-secret-0123456789abcdef0123\n"),
-		0o600))
-	subnet := clusterCount.Add(1)
-	for i := range cfg.size {
-		cl.nodes = append(cl.nodes, &node{
-			Daemon: harness.NewDaemon(t, ""), cluster: cl, index: i, secretFile: cl.secretFile,
-			address: fmt.Sprintf("127.%d.%d.%d", 64+os.Getpid()%128, subnet, i+1),
-		})
-	}
-	t.Cleanup(func() { // a graceful stop would wait for leadership transfers
-		for _, n := range cl.nodes {
-			if n.Running() {
-				n.Kill()
-			}
-		}
-	})
-	if cfg.netns {
-		cl.setUpNetwork()
-	}
-	started := cl.nodes[:cfg.size-cfg.unstarted]
+	cl := newCluster(t, cfg)
+	members := cl.servers[:cl.config.servers]
+	started := slices.Concat(members, cl.agents)
 	for _, n := range started {
 		if cfg.beforeStart != nil {
 			harness.Must(t, os.Mkdir(n.dataDir(), 0o700))
@@ -77,27 +65,106 @@ func startCluster(t testing.TB, cfg config) *cluster {
 	if cfg.standalone {
 		return cl
 	}
-	cl.awaitBalanced(waitTimeout, started...)
-	if cfg.php {
-		for _, n := range cl.nodes {
+	cl.bootstrap(members...)
+	for _, n := range started {
+		n.awaitReady()
+		if cfg.php {
 			n.startPool()
 		}
 	}
 	return cl
 }
 
-// node is a daemon with its network namespace and php-fpm pool.
+// newCluster creates the nodes of a cluster without starting them.
+func newCluster(t testing.TB, cfg config) *cluster {
+	t.Helper()
+	cfg.servers = cmp.Or(cfg.servers, 3)
+	if cfg.servers < 3 {
+		cfg.replicas = cmp.Or(cfg.replicas, 1)
+	}
+	cfg.replicas = cmp.Or(cfg.replicas, 3)
+	cl := &cluster{
+		t: t, config: cfg, secretFile: filepath.Join(harness.NewDir(t), "secret"),
+		subnet: fmt.Sprintf("127.%d.%d", 64+os.Getpid()%128, clusterCount.Add(1)),
+	}
+	harness.Must(t, os.WriteFile(cl.secretFile, []byte("test-cluster-secret-0123456789abcdef0123\n"),
+		0o600))
+	if cfg.netns {
+		cl.setUpNetwork()
+	}
+	for range cfg.servers + cfg.spares {
+		cl.newNode(roleServer)
+	}
+	for range cfg.agents {
+		cl.newNode(roleAgent)
+	}
+	return cl
+}
+
+// bootstrap founds the cluster once its servers can reach each other, and waits until it has
+// settled.
+func (cl *cluster) bootstrap(members ...*node) {
+	cl.t.Helper()
+	var names []any
+	for _, n := range members {
+		names = append(names, n.name)
+	}
+	members[0].callWithRetry("cluster.bootstrap", "servers", names)
+	cl.awaitSettled(members...)
+}
+
+// role is a value of cluster.role.
+type role string
+
+const (
+	roleServer role = "server"
+	roleAgent  role = "agent"
+)
+
+// node is a daemon with its network namespace and php-fpm pool. Changes to its fields take effect
+// at the next start.
 type node struct {
 	*harness.Daemon
 	cluster    *cluster
-	index      int
+	index      int // in cluster.nodes
+	role       role
+	name       string
+	zone       string
 	address    string
 	secretFile string
 	netns      *harness.Process // keeps the network namespace alive; nil on loopback
 	pool       *harness.Pool
 }
 
-func (n *node) String() string      { return fmt.Sprintf("node %d", n.index) }
+// newNode creates a node on a new host without starting it.
+func (cl *cluster) newNode(r role) *node {
+	cl.t.Helper()
+	index := len(cl.nodes)
+	n := &node{
+		Daemon: harness.NewDaemon(cl.t, ""), cluster: cl, index: index, role: r,
+		name: fmt.Sprint(r, index), address: fmt.Sprint(cl.subnet, ".", index+1), secretFile: cl.secretFile,
+	}
+	cl.t.Cleanup(func() { // a graceful stop would wait for leadership transfers
+		if n.Running() {
+			n.Kill()
+		}
+	})
+	cl.nodes = append(cl.nodes, n)
+	if r == roleAgent {
+		cl.agents = append(cl.agents, n)
+	} else {
+		if cl.config.zones > 0 {
+			n.zone = fmt.Sprint("zone", len(cl.servers)%cl.config.zones)
+		}
+		cl.servers = append(cl.servers, n)
+	}
+	if cl.config.netns {
+		n.connectToBridge()
+	}
+	return n
+}
+
+func (n *node) String() string      { return n.name }
 func (n *node) dataDir() string     { return n.Path("data") }
 func (n *node) peerAddress() string { return n.address + ":7947" }
 
@@ -111,38 +178,57 @@ func (n *node) start() {
 		n.Wrapper = append([]string{"nice", "-n", "-10"}, n.Wrapper...)
 	}
 	n.Binary = cmp.Or(n.Binary, cl.config.program)
-	n.Settings = "socket_mode = '0666'\ndata = 'DIR/data'\nresp = 'unix:DIR/resp'\n"
+	n.Settings = "socket_mode = '0666'\nresp = 'unix:DIR/resp'\n"
+	if n.role == roleServer {
+		n.Settings += "data = 'DIR/data'\n"
+		if cl.config.fsync != "" {
+			n.Settings += fmt.Sprintf("[journal]\nfsync = '%s'\n", cl.config.fsync)
+		}
+	}
 	if cl.config.php { // the tests inspect the sessions of the pools
 		n.Settings += "[session]\nuser_aliases = ['*=test']\n"
-	}
-	if cl.config.fsync != "" {
-		n.Settings += fmt.Sprintf("[journal]\nfsync = '%s'\n", cl.config.fsync)
 	}
 	if cl.config.standalone {
 		n.Start()
 		return
 	}
-	advertised := n.peerAddress()
-	if cl.config.peerAdvertise != nil {
-		advertised = cl.config.peerAdvertise(n)
+	n.Settings += fmt.Sprintf("[cluster]\nrole = '%s'\nsecret_file = '%s'\n", n.role, n.secretFile)
+	if n.role == roleServer {
+		n.Settings += n.serverSettings()
+	} else {
+		n.Settings += fmt.Sprintf("servers = [%s]\n", cl.listServers((*node).advertisedAddress))
 	}
-	var join []string
-	for _, other := range cl.nodes {
-		join = append(join, fmt.Sprintf("'%s:7946'", other.address))
-	}
-	n.Settings += fmt.Sprintf(`[cluster]
-name = 'node%d'
-bootstrap_expect = %d
-cluster_id = 'test'
-secret_file = '%s'
+	n.Launch()
+}
+
+func (n *node) serverSettings() string {
+	join := n.cluster.listServers(func(server *node) string { return server.address + ":7946" })
+	return fmt.Sprintf(`name = '%s'
+zone = '%s'
+replicas = %d
 join = [%s]
 bind = '%s:7946'
 advertise = '%[5]s:7946'
 peer_bind = '%s'
 peer_advertise = '%s'
-`, n.index, len(cl.nodes)-cl.config.unstarted, n.secretFile, strings.Join(join, ", "), n.address, n.peerAddress(),
-		advertised)
-	n.Launch()
+`, n.name, n.zone, n.cluster.config.replicas, join, n.address, n.peerAddress(), n.advertisedAddress())
+}
+
+// advertisedAddress returns the address at which other nodes connect to a server.
+func (n *node) advertisedAddress() string {
+	if advertise := n.cluster.config.peerAdvertise; advertise != nil {
+		return advertise(n)
+	}
+	return n.peerAddress()
+}
+
+// listServers returns an address of each server, as the elements of a TOML array.
+func (cl *cluster) listServers(address func(*node) string) string {
+	var quoted []string
+	for _, n := range cl.servers {
+		quoted = append(quoted, "'"+address(n)+"'")
+	}
+	return strings.Join(quoted, ", ")
 }
 
 // mustStop shuts the daemon down gracefully and asserts that it exits with code 0.
@@ -177,10 +263,32 @@ func (n *node) awaitMetricAbove(metric string, value float64) {
 // numGroups is the number of Raft groups in a cluster.
 const numGroups = 32
 
-const groupsLedMetric = "coatcheck_cluster_groups_led"
+const (
+	groupsLedMetric  = "coatcheck_cluster_groups_led"
+	leaderlessMetric = "coatcheck_cluster_groups_leaderless"
+)
 
-// awaitBalanced waits until the given nodes are ready and together lead all groups. Each must lead
-// at least one, except in a two-node cluster.
+// awaitSettled waits until all replicas are healthy and in place on the given members, and each of
+// them leads its full share of the groups.
+func (cl *cluster) awaitSettled(members ...*node) {
+	cl.t.Helper()
+	start := time.Now()
+	for _, n := range members {
+		harness.Eventually(cl.t, waitTimeout, fmt.Sprint(n, " has settled"), func() (bool, string) {
+			n.MustBeRunning()
+			m := n.TryMetrics()
+			led, count := int(m[groupsLedMetric]), int(m["coatcheck_cluster_members"])
+			moving, degraded := m["coatcheck_cluster_groups_rebalancing"], m["coatcheck_cluster_groups_under_replicated"]
+			share := numGroups / len(members)
+			return count == len(members) && moving+degraded == 0 && led >= share && led <= share+1,
+				fmt.Sprintf("%d members; leads %d; %v rebalancing, %v under-replicated", count, led, moving, degraded)
+		})
+	}
+	cl.t.Logf("%d servers settled after %v", len(members), time.Since(start).Round(ms))
+}
+
+// awaitBalanced waits until the given nodes are ready and together lead all groups. Each server must
+// lead at least one.
 func (cl *cluster) awaitBalanced(timeout time.Duration, nodes ...*node) {
 	cl.t.Helper()
 	start := time.Now()
@@ -196,10 +304,9 @@ func (cl *cluster) awaitBalanced(timeout time.Duration, nodes ...*node) {
 			}
 			ready, led := m["coatcheck_cluster_ready"], m[groupsLedMetric]
 			totalLed += led
-			balanced = balanced && ready == 1 && (led > 0 || m["coatcheck_cluster_members"] == 2)
+			balanced = balanced && ready == 1 && (led > 0 || n.role == roleAgent)
 			states = append(states, fmt.Sprintf("%s: ready %v, leads %v; %v lagging, %v leaderless",
-				n, ready, led, m["coatcheck_cluster_replicas_lagging"],
-				m["coatcheck_cluster_groups_leaderless"]))
+				n, ready, led, m["coatcheck_cluster_replicas_lagging"], m[leaderlessMetric]))
 		}
 		return balanced && totalLed == numGroups, strings.Join(states, "; ")
 	})
@@ -219,7 +326,7 @@ func (cl *cluster) leaderOf(id string) (leader *node) {
 		return total
 	}
 	harness.Eventually(cl.t, waitTimeout, "a node leads session "+id, func() (bool, string) {
-		for _, leader = range cl.nodes {
+		for _, leader = range cl.servers {
 			if !leader.Running() {
 				continue
 			}

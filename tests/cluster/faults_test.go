@@ -295,7 +295,7 @@ func TestPartition_Partial(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
 			t.Parallel()
-			cl := startCluster(t, config{size: size, netns: true, php: true})
+			cl := startCluster(t, config{servers: size, netns: true, php: true})
 			w := cl.startWorkload(withMaxStall(failoverTimeout, "all nodes", cl.newSessions(24, cl.nodes...))...)
 			w.runFault("partial partition", func() {
 				for _, link := range links {
@@ -339,7 +339,7 @@ func TestPartition_Minority(t *testing.T) {
 		name := fmt.Sprintf("%d of %d for %v, dropInbound=%v, dropOutbound=%v", tc.minoritySize, tc.size, tc.duration, dropInbound, dropOutbound)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cl := startCluster(t, config{size: tc.size, netns: true, php: true})
+			cl := startCluster(t, config{servers: tc.size, netns: true, php: true})
 			minority, majority := cl.nodes[:tc.minoritySize], cl.nodes[tc.minoritySize:]
 			const limit = 15 * time.Second
 			maxStall := limit

@@ -23,7 +23,7 @@ func TestLock_HasSingleWinner(t *testing.T) {
 		"raft":  {winners: 1},
 	} {
 		t.Run(mode, func(t *testing.T) {
-			cl := startCluster(t, config{size: 4, standalone: mode == "local"})
+			cl := startCluster(t, config{servers: 4, standalone: mode == "local"})
 			got := make([]lockCounts, len(lockKinds))
 			for i, kind := range lockKinds {
 				got[i].winners = kind.countGrants(cl.nodes, slices.Repeat([]string{randomHex()}, 32)...)
@@ -155,8 +155,8 @@ func TestSession_NeedsNoStickyRouting(t *testing.T) {
 // also the tests of sidecar/internal/cluster/transport.
 func TestJoin_RejectsWrongSecret(t *testing.T) {
 	t.Parallel()
-	cl := startCluster(t, config{unstarted: 1})
-	members, intruder := cl.nodes[:2], cl.nodes[2]
+	cl := startCluster(t, config{spares: 1})
+	members, intruder := cl.nodes[:3], cl.nodes[3]
 	members[0].MustCall("kv.set", "key", "known", "value", "7")
 	intruder.secretFile = intruder.Path("secret")
 	harness.Must(t, os.WriteFile(intruder.secretFile,
@@ -176,7 +176,7 @@ func TestJoin_RejectsWrongSecret(t *testing.T) {
 		}
 	}
 	for _, n := range members {
-		if n.Metric("coatcheck_cluster_members") != 2 || n.MustCall("kv.get", "key", "known") == nil {
+		if n.Metric("coatcheck_cluster_members") != 3 || n.MustCall("kv.get", "key", "known") == nil {
 			t.Errorf("%s has %v members, or lost a value", n, n.Metric("coatcheck_cluster_members"))
 		}
 	}

@@ -60,7 +60,7 @@ func openSocketInNetns[T any](n *node, open func(_, _ string) (T, error), addres
 	return open("tcp", address)
 }
 
-// setUpNetwork creates a namespace for each node and connects it to the bridge.
+// setUpNetwork creates the bridge.
 func (cl *cluster) setUpNetwork() {
 	cl.t.Helper()
 	if os.Getuid() != 0 {
@@ -75,16 +75,19 @@ func (cl *cluster) setUpNetwork() {
 	}
 	bridge.run("ip link set switch0 up")
 	cl.bridge = bridge
-	for _, n := range cl.nodes {
-		n.netns = cl.createNetns()
-		n.address = fmt.Sprintf("10.77.0.%d", n.index+1)
-		bridge.run(fmt.Sprintf("ip link add port%d type veth peer name eth0 netns %d", n.index,
-			n.netns.PID()))
-		bridge.run(fmt.Sprintf("ip link set port%d master switch0 up", n.index))
-		n.run("ip link set lo up")
-		n.run("ip address add " + n.address + "/24 dev eth0")
-		n.run("ip link set eth0 up")
-	}
+	cl.subnet = "10.77.0"
+}
+
+// connectToBridge creates the node's namespace and its link to the bridge.
+func (n *node) connectToBridge() {
+	cl := n.cluster
+	cl.t.Helper()
+	n.netns = cl.createNetns()
+	cl.bridge.run(fmt.Sprintf("ip link add port%d master switch0 up type veth peer name eth0 netns %d", n.index,
+		n.netns.PID()))
+	n.run("ip link set lo up")
+	n.run("ip address add " + n.address + "/24 dev eth0")
+	n.run("ip link set eth0 up")
 }
 
 // createNetns starts a process that keeps a new network namespace alive.

@@ -3,7 +3,6 @@ package cluster
 import (
 	"net"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -13,10 +12,9 @@ import (
 // Peer traffic is delayed by 20 ms in each direction. Gossip is not delayed.
 func TestNetwork_HighLatency(t *testing.T) {
 	t.Parallel()
-	cl := startCluster(t, config{netns: true, php: true, peerAdvertise: func(n *node) string {
-		proxyAddress := strings.TrimSuffix(n.peerAddress(), "7") + "8" // the next port
-		n.startDelayProxy(proxyAddress, 20*time.Millisecond)
-		return proxyAddress
+	proxyAddress := func(n *node) string { return n.address + ":7948" }
+	cl := startCluster(t, config{netns: true, php: true, peerAdvertise: proxyAddress, beforeStart: func(n *node) {
+		n.startDelayProxy(proxyAddress(n), 20*time.Millisecond)
 	}})
 	cl.checkSteadyState(shortOrLong(2*time.Second, 20*time.Second))
 }

@@ -147,7 +147,7 @@ func (n *Node) runRouting(ctx context.Context) {
 }
 
 func (n *Node) broadcastView() {
-	view := n.routes.UpdateLocal(n.engine.ClusterUUID(), n.engine.LeaderTerms())
+	view := n.routes.UpdateLocal(n.engine.LocalState())
 	encoded := command.AppendCBOR(nil, &view)
 	for _, id := range n.connectedServers() {
 		n.peers.Send(id, topicView, encoded)

@@ -6,22 +6,53 @@ import "sync/atomic"
 // new leader continues from its predecessor's time, so clock skew between servers does not shorten a
 // lease. All values are in milliseconds.
 type groupClock struct {
-	offset          atomic.Int64 // group time minus local time
-	floor           atomic.Int64 // highest group time observed
-	leader          uint64       // replica being tracked; guarded by Engine.mu
-	persistedOffset int64        // guarded by Engine.mu
+	offset atomic.Int64 // group time minus local time
+	floor  atomic.Int64 // highest group time observed
+
+	// The remaining fields are guarded by Engine.mu.
+
+	// synchronized means that offset has been confirmed since the server started. Until then it
+	// relies on the wall clock, which may have been stepped.
+	synchronized    bool
+	leader          uint64 // replica being tracked
+	persistedOffset int64
+	persistedTime   int64
 }
 
-// persistClockOffset writes the offset to the WAL if it has drifted. After a restart, this server
-// may become leader before it receives another server's time.
-func (g *group) persistClockOffset() {
-	const tolerance = 20 // ms
+// persistClock writes the clock to the WAL if its offset has drifted, or if the last record is older
+// than maxAge. After a restart, this server may have to lead without any other's time.
+func (g *group) persistClock(maxAge int64) {
+	const maxDrift = 20
 	c := &g.clock
-	offset := c.offset.Load()
-	if max(offset-c.persistedOffset, c.persistedOffset-offset) > tolerance {
-		c.persistedOffset = offset
-		g.engine.appendToWAL(encodeClock(g.index, offset))
+	if !c.synchronized {
+		return
 	}
+	offset := c.offset.Load()
+	now := c.now(g.engine.cfg.Clock())
+	if max(offset-c.persistedOffset, c.persistedOffset-offset) > maxDrift || now-c.persistedTime > maxAge {
+		c.persistedOffset = offset
+		c.persistedTime = now
+		g.engine.appendToWAL(encodeClock(g.index, offset, now))
+	}
+}
+
+// restore resumes from a WAL record. Time does not go back before the record, whatever the wall
+// clock says.
+func (c *groupClock) restore(offset, persistedTime, localTime int64) {
+	c.persistedOffset = offset
+	c.persistedTime = persistedTime
+	c.floor.Store(persistedTime)
+	c.offset.Store(max(offset, persistedTime-localTime))
+}
+
+// syncToVoter corrects the clock of a candidate that has not been synchronized since it started.
+// If the voter has not been either, the earlier time wins: a lease may run long, but never short.
+func (c *groupClock) syncToVoter(voterTime int64, voterSynchronized bool, localTime int64) {
+	if c.synchronized || !voterSynchronized && voterTime >= c.now(localTime) {
+		return
+	}
+	c.offset.Store(max(voterTime, c.floor.Load()) - localTime)
+	c.synchronized = voterSynchronized
 }
 
 // now converts a local time to group time, which is monotonic.
@@ -37,6 +68,7 @@ func (c *groupClock) syncToLeader(leader uint64, leaderTime, localTime int64) {
 		offset = max(offset, c.offset.Load()-1)
 	}
 	c.leader = leader
+	c.synchronized = true
 	c.offset.Store(offset)
 }
 

@@ -10,31 +10,33 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
 // sampleMessages returns every message type with all its fields populated.
 func sampleMessages() map[string]any {
-	pos := logPosition{Index: 1, Term: 2}
 	config := groupConfig{
 		Voters: []uint64{1, 2}, Learners: []uint64{3}, VotersOutgoing: []uint64{4},
 		LearnersNext: []uint64{5}, AutoLeave: true,
 	}
-	metadata := snapshotMetadata{Base: pos, Config: config, Ahead: logPosition{Index: 3, Term: 4}}
+	members := &membership.Membership{
+		UUID: "uuid", Version: 2, Replicas: 1, Servers: []membership.Server{{Name: "db1", Zone: "a", Slot: 3}},
+	}
+	status := consistentUpTo(position{Index: 3, Term: 4})
+	metadata := snapshotMetadata{
+		Base: position{Index: 1, Term: 2}, Config: config, Store: status, Responses: []byte("responses"), Membership: members,
+	}
 	return map[string]any{
-		"packet_header": &packetHeader{Flags: flagBootstrapped | flagReceivingSnapshot, ClusterUUID: 1 << 63},
-		"leadership": &item{
-			Leadership: &leadershipNotice{Term: 9, ReplicaStatus: replicaCaughtUp, Config: config},
+		"packet_header": &packetHeader{
+			Flags: flagIneligible | flagSuspectLog, ClusterUUID: "uuid", MembershipVersion: 1, Name: "db1", Zone: "a", Replicas: 3,
 		},
-		"route":           &item{Route: &routeHint{Leader: 1, Term: 2}},
-		"invite":          &item{Invite: &replicaInvite{Term: 1, LastReplicaID: 2}},
-		"accept":          &item{Accept: &replicaAccept{ReplicaID: 1}},
-		"bootstrap":       &item{Bootstrap: &config},
-		"evict":           &item{Evict: &evictionRequest{Tenant: "shop", Bytes: 1}},
-		"removal":         &item{Removal: &removalNotice{Node: 1, Force: true}},
-		"claim":           &item{Claim: &pos},
-		"claim_empty_log": &item{Claim: &logPosition{}},
+		"membership": &item{Membership: members},
+		"leadership": &item{Group: 31, Leadership: &leadershipNotice{Term: 9, Healthy: []uint64{1}, Config: config}},
+		"invite":     &item{Invite: &replicaInvite{Term: 1}},
+		"accept":     &item{Accept: &replicaAccept{ReplicaID: 1}},
+		"evict":      &item{Evict: &evictionRequest{Tenant: "shop", Bytes: 1}},
 		"snapshot_request": &item{SnapshotRequest: &snapshotRequest{
 			TransferID: 1, Term: 2, Applied: 3, Shard: 4, Offset: 5,
 		}},
@@ -42,13 +44,12 @@ func sampleMessages() map[string]any {
 			TransferID: 1, Shard: 2, Offset: 3, ShardSize: 4, Data: []byte("data"),
 		}},
 		"snapshot_metadata": &metadata,
-		"wake":              &wakeRequest{Keys: []wakeKey{{Tenant: "shop", Bucket: "b", Key: "\xff", Session: true}}},
-		"relay_header":      &relayHeader{Leader: 1},
-		"receipt_header":    &receiptHeader{Group: 3, Entry: pos},
-		"error":             &errorResponse{Message: "not the leader"},
+		"checksum_request":  &checksumRequest{ID: 1, Shard: 2, Version: 3},
+		"checksum_report":   &item{Checksum: &checksumReport{ID: 1, ReplicaID: 2, Checksum: 3}},
+		"rebuild":           &item{Rebuild: &rebuildRequest{Term: 1, ReplicaID: 2}},
 		"wal_record": &walRecord{
-			Group: 1, ReplicaID: 2, Snapshot: metadata, Term: 3, Vote: 4, Commit: 5,
-			Ahead: pos, ClockOffset: -6, ClusterUUID: 7, Responses: []byte("responses"),
+			Group: 1, ReplicaID: 2, Snapshot: metadata, Term: 3, Vote: 4, Commit: 5, Store: status,
+			ClockOffset: -6, ClockTime: 7, Responses: []byte("responses"), Membership: members,
 		},
 	}
 }
@@ -92,8 +93,11 @@ func TestMessageCodec_GoldenWAL(t *testing.T) {
 		hardState: &pb.HardState{Term: new(uint64(3))},
 		entries:   []*pb.Entry{{Index: new(uint64(2)), Data: []byte("data")}},
 	}
-	wal := slices.Concat(encodeClusterUUID(4), encodeClock(1, -5), encodeAhead(1, replica.id, positionRemoved))
-	replica.emitRecords(1, positionDiverged, func(record []byte) { wal = append(wal, record...) })
+	wal := slices.Concat(
+		encodeMembership(membership.Membership{Version: 4}), encodeClock(1, -5, 6),
+		encodeStoreStatus(1, replica.id, storeStatus{State: storeDiverged}), encodeResponses(1, []byte("responses")),
+	)
+	replica.emitRecords(1, func(record []byte) { wal = append(wal, record...) })
 	check.Golden(t, "wal", wal)
 }
 
@@ -119,7 +123,7 @@ func TestMessageCodec_GoldenEntryPayload(t *testing.T) {
 func TestMessageCodec_GoldenCachedResponse(t *testing.T) {
 	want := cachedResponse{client: 1 << 63, seq: 2, response: []byte("response")}
 	var cache responseCache
-	check.Must(t, cache.restore(check.Golden(t, "cached_response", want.appendTo(nil))))
+	check.Must(t, cache.restore(check.Golden(t, "cached_response", appendBytesField(nil, tagEntryResponse, want.encode()))))
 	if got := cache.lookup(want.client); !reflect.DeepEqual(got, want) {
 		t.Errorf("cached response = %+v, want %+v", got, want)
 	}
@@ -128,7 +132,8 @@ func TestMessageCodec_GoldenCachedResponse(t *testing.T) {
 func TestMessageCodec_RejectsInvalidFields(t *testing.T) {
 	for _, message := range []any{
 		&item{Group: Groups},
-		&receiptHeader{Group: -1},
+		&item{Membership: &membership.Membership{Replicas: 3}},
+		&checksumRequest{Shard: shardsPerGroup},
 		&walRecord{Group: Groups},
 	} {
 		if _, err := decodeMessage(appendMessage(nil, message), message); !errors.Is(err, errMalformed) {
@@ -139,14 +144,15 @@ func TestMessageCodec_RejectsInvalidFields(t *testing.T) {
 
 func TestReceive_SkipsUnknownItems(t *testing.T) {
 	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
 	engine := sim.nodes[0].engine
 	sender := sim.nodes[1].id
 	packet := appendControlField(nil, tagPacketHeader, &packetHeader{})
 	packet = appendControlField(packet, 1000, "new field")
 	packet = appendControlField(packet, tagPacketItem, map[int]string{1000: "new item type"})
-	packet = appendControlField(packet, tagPacketItem, &item{Group: 3, Route: &routeHint{Leader: sender, Term: 99}})
+	packet = appendControlField(packet, tagPacketItem, &item{Group: 3, Leadership: &leadershipNotice{Term: 99}})
 	engine.Receive(sender, packet)
-	if term := engine.routes[3].Load().term; term != 99 {
+	if term := engine.groups[3].notice.Term; term != 99 {
 		t.Errorf("term = %d, want 99 from the item after the unknown one", term)
 	}
 }
@@ -161,7 +167,7 @@ func decodeEnvelopeField(b, extra []byte) (envelope, error) {
 }
 
 func TestEnvelope_Golden(t *testing.T) {
-	want := envelope{group: 31, sentAt: 9, offset: -10, Message: &pb.Message{
+	want := envelope{group: 31, sentAt: 9, offset: -10, diverged: true, synchronized: true, Message: &pb.Message{
 		Type: pb.MsgApp.Enum(), To: new(uint64(1)), From: new(uint64(2)), Term: new(uint64(4)),
 		LogTerm: new(uint64(5)), Index: new(uint64(6)), Commit: new(uint64(7)), Reject: new(true),
 		RejectHint: new(uint64(8)), Context: []byte("ctx"),
@@ -173,7 +179,7 @@ func TestEnvelope_Golden(t *testing.T) {
 	for _, extra := range [][]byte{nil, appendControlField(nil, 1000, "new field")} {
 		got, err := decodeEnvelopeField(golden, extra)
 		check.Must(t, err)
-		if got.group != want.group || got.sentAt != want.sentAt || got.offset != want.offset ||
+		if got.group != want.group || got.sentAt != want.sentAt || got.offset != want.offset || !got.diverged || !got.synchronized ||
 			!proto.Equal(got.Message, want.Message) {
 			t.Errorf("decodeEnvelope = %+v, want %+v", got, want)
 		}

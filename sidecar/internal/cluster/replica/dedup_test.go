@@ -73,7 +73,7 @@ func TestRequestID_DelayedAttemptIsNotExecuted(t *testing.T) {
 		t.Error("the first attempt took effect after its retry had failed")
 	}
 	sim.mustExecute(node, withRequestID(incr(keys[1]), 2, false))
-	_, _, err := node.engine.Execute(withRequestID(setnx(key, 1), 1, false), node.id)
+	_, _, err := node.engine.Execute(withRequestID(setnx(key, 1), 1, false))
 	if !errors.Is(err, command.ErrOutcomeUnknown) {
 		t.Errorf("attempt of a superseded request: error = %v, want ErrOutcomeUnknown", err)
 	}

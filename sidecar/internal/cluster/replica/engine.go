@@ -63,7 +63,7 @@ type Config struct {
 	// ConnectedServers returns the other servers that Send can reach, members or not.
 	ConnectedServers func() []uint64
 	// OnLeadership is called when this server becomes the active leader of a group. It must not
-	// block, and may call no method of the Engine other than LeaderTerms.
+	// block, and may call no method of the Engine other than LocalState.
 	OnLeadership func()
 
 	Log     *slog.Logger
@@ -76,6 +76,7 @@ type Config struct {
 type failpoints struct {
 	skipQuorumWait   bool  // respond before the commit
 	ignoreDivergence bool  // keep uncommitted writes after stepping down
+	trustWallClock   bool  // lead after a restart without asking the voters for the time
 	extraLeaseMillis int64 // extend leases beyond the safe duration
 
 	// The following are safe; they only make rare paths common.
@@ -89,6 +90,7 @@ type Engine struct {
 	id          uint64
 	metrics     *metrics
 	uuid        atomic.Pointer[string] // of members
+	electing    atomic.Uint64          // see refreshElecting
 	dirtyGroups atomic.Uint64          // bitmap of the groups with new records
 	shardClock  command.ShardClock     // the clock of each shard's group
 
@@ -330,5 +332,6 @@ func (e *Engine) tick() {
 	for _, g := range e.allGroups() {
 		g.run(g.tick)
 	}
+	e.refreshElecting()
 	e.requestEvictions()
 }

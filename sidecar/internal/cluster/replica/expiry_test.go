@@ -7,17 +7,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // Keys of simulation.eventCounts other than fault names.
 const (
-	eventEviction      = "(sweeps after an eviction)"
-	eventResolvedRetry = "(retries resolved by request ID)"
-	eventRenewal       = "(renewals)"
-	eventComparison    = "(replica comparisons)"
+	eventEviction         = "(sweeps after an eviction)"
+	eventResolvedRetry    = "(retries resolved by request ID)"
+	eventMembershipChange = "(membership changes)"
+	eventRenewal          = "(renewals)"
+	eventComparison       = "(replica comparisons)"
 )
 
 const housekeepingInterval = 500 * time.Millisecond
@@ -34,9 +35,10 @@ func (sim *simulation) repeat(interval time.Duration, stopped *bool, f func()) {
 
 // sweep sweeps all shards as the daemon does.
 func (node *simNode) sweep() {
-	executor := NewExecutor(Routing{Engine: node.engine})
-	if _, err := command.SweepAll(node.sim.t.Context(), executor, 1000); err != nil {
-		node.sim.t.Fatalf("node %d: sweep: %v", node.index, err)
+	for shard := range command.Shards {
+		if _, err := node.engine.Sweep(&command.Sweep{Shard: shard, Limit: 1000}); err != nil {
+			node.sim.t.Fatalf("node %d: sweep: %v", node.index, err)
+		}
 	}
 }
 
@@ -106,7 +108,7 @@ func (sim *simulation) checkReclamation() (violations []string) {
 	}
 	for _, node := range running {
 		for shard := range command.Shards {
-			c := &command.Sweep{Header: command.Header{Now: node.clock()}, Shard: shard, Limit: 1}
+			c := &command.Sweep{Header: command.Header{Now: node.engine.shardClock(shard)}, Shard: shard, Limit: 1}
 			if node.engine.groups[membership.GroupOf(shard)].isConfigured() &&
 				commandtest.Run(node.store.Apply, c).Response.Count > 0 {
 				violations = append(violations,
@@ -286,22 +288,35 @@ func TestExpiry_NodeWithoutQuorumRemovesNothing(t *testing.T) {
 	}
 }
 
-// No log expires the entries of a group that the node does not replicate.
-func TestExpiry_DataWithoutReplicaIsCleared(t *testing.T) {
-	sim := newSimulation(t, 1, 4)
-	sim.awaitConvergence()
-	standalone := store.New(store.Limits{})
-	node := sim.addNode(len(sim.nodes))
-	node.kill()
-	standalone.OnChange(node.disk.Append)
-	for group := range Groups {
-		standalone.Apply(setnx(keysInGroup(group, 1)[0], 1))
-	}
-	node.start()
-	sim.advance(30_000)
-	sim.awaitConvergence()
-	if size := node.store.Size(); size != 0 {
-		t.Errorf("the node retains %d bytes from before it joined", size)
+// The leader restarts with a stepped wall clock, and is elected again before it has seen a heartbeat.
+func TestExpiry_ClockStepDuringRestartKeepsLeases(t *testing.T) {
+	for _, step := range []time.Duration{2 * time.Hour, -2 * time.Hour} {
+		for _, restartAll := range []bool{false, true} {
+			sim := newSimulation(t, 1, 3)
+			sim.awaitConvergence()
+			sim.advance(3000)
+			leader, others := sim.leaderOf(0)
+			sim.isolate(others[1].index)
+			lock := setnx(keysInGroup(0, 1)[0], 1)
+			lock.TTLMillis = 20_000
+			sim.mustExecute(leader, lock)
+			others[0].engine.groups[0].markDiverged("injected by test") // so that it does not campaign
+			leader.skew += step.Milliseconds()
+			leader.kill()
+			leader.start()
+			if restartAll {
+				sim.restartAll()
+			}
+			clear(sim.blockedLinks)
+			sim.advance(10_000)
+			if sim.mustExecute(others[0], lock).Applied {
+				t.Errorf("step %v, restart all %v: the lease ended early", step, restartAll)
+			}
+			sim.advance(15_000)
+			if !sim.mustExecute(others[0], lock).Applied {
+				t.Errorf("step %v, restart all %v: the lease was extended", step, restartAll)
+			}
+		}
 	}
 }
 
@@ -347,7 +362,7 @@ func TestExpiry_DelayedRenewalDoesNotShortenLease(t *testing.T) {
 			sim.advance(simLease * 2 / 3)
 			sim.mustExecute(node, forKey(kind.renew, key))
 		}
-		if _, _, err := node.engine.Execute(forKey(kind.renew, key), node.id); err != nil {
+		if _, _, err := node.engine.Execute(forKey(kind.renew, key)); err != nil {
 			t.Fatal(err)
 		}
 		sim.advance(simLease * 2 / 3)

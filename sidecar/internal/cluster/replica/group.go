@@ -198,13 +198,13 @@ func (g *group) tick() {
 	if g.raft == nil {
 		return
 	}
+	e.scheduleGroup(g) // even a suspect replica applies its committed entries, to learn the voters
 	if g.logState == logSuspect {
 		g.maybeAcceptSuspectLog()
 		return
 	}
 	g.raft.Tick()
 	g.tickIncomingSnapshot()
-	e.scheduleGroup(g)
 	// Maintenance is staggered across groups, but runs on every tick after a change, when follow-up
 	// work is likely.
 	maintenanceDue := e.ticks%maintenanceTicks == g.index%maintenanceTicks ||

@@ -22,9 +22,6 @@ func (e *Engine) Membership() membership.Membership {
 	return e.members
 }
 
-// ClusterUUID returns the UUID of the membership, or "" if there is none. It does not block.
-func (e *Engine) ClusterUUID() string { return *e.uuid.Load() }
-
 // hasStandaloneData reports whether the store has data that belongs to no cluster, for example from
 // a backup. Such a server can bootstrap a cluster, but never joins one, which would erase the data.
 func (e *Engine) hasStandaloneData() bool { return !e.members.Exists() && e.cfg.Store.Size() > 0 }
@@ -253,7 +250,8 @@ const suspectWaitMillis = 10_000
 func (g *group) maybeAcceptSuspectLog() {
 	e := g.engine
 	conf := g.log.conf
-	for _, id := range slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing()) {
+	// The placement counts too, in case the latest configuration was among the lost entries.
+	for _, id := range slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing(), g.placedServers()) {
 		if !e.isAlive(membership.ServerOf(id)) {
 			g.passiveSince = e.cfg.Clock() // give it time for an election when it returns
 			return

@@ -1,38 +1,17 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/tests/check"
 )
-
-// advanceCheckingLeases advances time and fails the test if two nodes hold a lease on the same
-// group.
-func (sim *simulation) advanceCheckingLeases(ms int64) {
-	sim.t.Helper()
-	for range ms / 20 {
-		sim.advance(20)
-		for n := range Groups {
-			var leaders []int
-			for _, node := range sim.nodes {
-				if node.engine == nil {
-					continue
-				}
-				l := node.engine.groups[n].leadership.Load()
-				if l != nil && !l.closed.Load() && node.clock() < l.leaseExpiry.Load() {
-					leaders = append(leaders, node.index)
-				}
-			}
-			if len(leaders) > 1 {
-				sim.t.Fatalf("nodes %v all hold a lease on group %d\n%s", leaders, n, sim.logTail())
-			}
-		}
-	}
-}
 
 const probeKeys = 200
 
@@ -58,259 +37,261 @@ func (node *simNode) requireKeyCounts(prefix string, created, existing int) {
 	}
 }
 
-// requireMemberCount checks the number of members that each running node reports.
-func (sim *simulation) requireMemberCount(n int) {
-	sim.t.Helper()
-	for _, node := range sim.nodes {
-		if node.engine != nil && len(node.engine.Status().Nodes) != n {
-			sim.t.Fatalf("node %d lists %+v, want %d members", node.index, node.engine.Status().Nodes, n)
-		}
-	}
-}
-
-// requirePrimary returns the node that leads all groups.
-func (sim *simulation) requirePrimary() *simNode {
-	sim.t.Helper()
-	i := slices.Index(sim.leaderCounts(), Groups)
-	if i < 0 {
-		sim.t.Fatalf("no node leads all groups: %v", sim.leaderCounts())
-	}
-	return sim.nodes[i]
-}
-
 // newPopulatedSimulation returns a converged cluster that contains the probe keys with prefix
 // "old".
-func newPopulatedSimulation(t *testing.T, seed uint64, nodes int) *simulation {
-	sim := newSimulation(t, seed, nodes)
+func newPopulatedSimulation(t *testing.T, seed uint64, nodes int, options ...func(*simulation)) *simulation {
+	sim := newSimulation(t, seed, nodes, options...)
 	sim.awaitConvergence()
-	sim.advance(2000)
+	sim.advance(3000)
 	sim.nodes[0].requireKeyCounts("old", probeKeys, 0)
 	return sim
 }
 
-func TestForget_SurvivesRestart(t *testing.T) {
-	for _, size := range []int{3, 5} {
-		sim := newPopulatedSimulation(t, 1, size)
-		sim.nodes[0].kill()
-		sim.advance(5000)
-		sim.requireMemberCount(size)
-		sim.nodes[1].engine.Forget(sim.nodes[0].id, false)
-		sim.advance(5000)
-		sim.requireMemberCount(size - 1)
-		for _, node := range sim.nodes[1:] {
+func withoutBootstrap(sim *simulation) { sim.manualBootstrap = true }
+
+// requestChange models an operator's command: it repeats a change on the leader until it is
+// committed or rejected, or the request times out.
+func (sim *simulation) requestChange(change membership.Change, done func(error)) {
+	deadline := sim.now + RequestTimeout.Milliseconds()
+	var attempt func()
+	attempt = func() {
+		err := command.ErrUnavailable
+		if leader, _ := sim.leaderOf(MembershipGroup); leader != nil && sim.now >= leader.pausedUntil {
+			err = leader.engine.ChangeMembership(change)
+		}
+		if err == nil || errors.Is(err, membership.ErrRejected) || sim.now > deadline {
+			done(err)
+			return
+		}
+		sim.schedule(50, attempt)
+	}
+	attempt()
+}
+
+func (sim *simulation) changeMembership(change membership.Change) (result error) {
+	sim.advance(3 * Tick.Milliseconds()) // a new server has to connect first
+	finished := false
+	sim.requestChange(change, func(err error) {
+		result = err
+		finished = true
+	})
+	for !finished {
+		sim.advance(10)
+	}
+	sim.advance(Tick.Milliseconds())
+	return result
+}
+
+func (sim *simulation) requireRejection(change membership.Change, reason string) {
+	sim.t.Helper()
+	if err := sim.changeMembership(change); !errors.Is(err, membership.ErrRejected) || !strings.Contains(err.Error(), reason) {
+		sim.t.Fatalf("change %+v: error = %v, want a rejection with %q", change, err, reason)
+	}
+}
+
+// requireMembers checks the members that each running server reports.
+func (sim *simulation) requireMembers(want ...*simNode) {
+	sim.t.Helper()
+	var names []string
+	for _, node := range want {
+		names = append(names, node.name)
+	}
+	for _, node := range sim.nodes {
+		if node.engine != nil && !slices.Equal(node.engine.Membership().Names(), names) {
+			sim.t.Fatalf("node %d has the members %v, want %v", node.index, node.engine.Membership().Names(), names)
+		}
+	}
+}
+
+func TestBootstrap_NeverHappensByItself(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	for _, node := range sim.nodes {
+		node.kill()
+		node.replaceDisk()
+		node.start()
+	}
+	sim.advance(60_000)
+	sim.requireMembers()
+	if err := sim.nodes[0].engine.CheckCaughtUp(sim.nodes[0].routes.IsAvailable); !errors.Is(err, ErrNotBootstrapped) {
+		t.Errorf("CheckCaughtUp() = %v, want ErrNotBootstrapped", err)
+	}
+}
+
+func TestBootstrap_ConcurrentCommandsFoundOneCluster(t *testing.T) {
+	sim := newSimulation(t, 1, 3, withoutBootstrap)
+	sim.nodes[2].kill()
+	sim.advance(1000)
+	if err := sim.bootstrap(sim.nodes...); !errors.Is(err, command.ErrUnavailable) {
+		t.Fatalf("with a server down: error = %v, want ErrUnavailable", err)
+	}
+	sim.nodes[2].start()
+	sim.advance(1000)
+	for i := range sim.nodes {
+		check.Must(t, sim.bootstrap(slices.Concat(sim.nodes[i:], sim.nodes[:i])...))
+	}
+	sim.awaitConvergence()
+	sim.requireMembers(sim.nodes...)
+	if n := strings.Count(sim.log.String(), "bootstrapping cluster"); n != 1 {
+		t.Errorf("%d clusters were founded", n)
+	}
+	check.Must(t, sim.bootstrap(sim.nodes...))
+	if err := sim.bootstrap(sim.nodes[0], sim.addNode(3)); !errors.Is(err, membership.ErrRejected) {
+		t.Errorf("bootstrap with a new server: error = %v, want a rejection", err)
+	}
+}
+
+func TestBootstrap_PreservesStandaloneData(t *testing.T) {
+	sim := newSimulation(t, 1, 3, withoutBootstrap)
+	for _, node := range sim.nodes[1:] {
+		node.store.Apply(setnx([]byte("k"), 1))
+	}
+	sim.advance(1000)
+	if err := sim.bootstrap(sim.nodes...); err == nil || !strings.Contains(err.Error(), "both have data") {
+		t.Fatalf("two servers have data: error = %v", err)
+	}
+	sim.nodes[1].kill()
+	sim.nodes[1].start() // without its data
+	sim.advance(1000)
+	check.Must(t, sim.bootstrap(sim.nodes...))
+	sim.assertReplicasEqual()
+	if sim.mustExecute(sim.nodes[0], setnx([]byte("k"), 1)).Applied {
+		t.Error("standalone data was lost")
+	}
+}
+
+func TestAdd_RejectsServerWithData(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	standalone := store.New(store.Limits{})
+	node := sim.addNode(len(sim.nodes))
+	node.kill()
+	standalone.OnChange(node.disk.Append)
+	standalone.Apply(setnx([]byte("k"), 1))
+	node.start()
+	sim.advance(15_000)
+	sim.requireRejection(membership.Change{Add: node.name}, "has data of its own")
+	if node.store.Size() != standalone.Size() || !strings.Contains(sim.log.String(), "cannot join the cluster with existing data") {
+		t.Errorf("want the data retained and an error logged; it has %d bytes:\n%s", node.store.Size(), sim.logTail())
+	}
+}
+
+func TestMembership_IgnoresSilenceAndNewcomers(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 4)
+	members := sim.nodes
+	before := sim.replicaCounts()
+	sim.nodes[0].kill()
+	sim.addNode(4)
+	sim.advance(30_000)
+	sim.requireMembers(members...)
+	sim.nodes[0].start()
+	if after := sim.replicaCounts(); !slices.Equal(after, append(before, 0)) {
+		t.Errorf("replica counts changed from %v to %v", before, after)
+	}
+}
+
+func TestRemove_SurvivesRestartAndReturn(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 5)
+	removed := sim.nodes[0]
+	removed.kill()
+	sim.advance(5000)
+	check.Must(t, sim.changeMembership(membership.Change{Remove: removed.name}))
+	sim.restartAll()
+	sim.awaitConvergence()
+	sim.requireMembers(sim.nodes[1:]...)
+	removed.start()
+	sim.advance(5000)
+	sim.requireMembers(sim.nodes[1:]...)
+	removed.requireKeyCounts("old", 0, probeKeys)
+	if size := removed.store.Size(); size != 0 {
+		t.Errorf("the removed server retains %d bytes", size)
+	}
+	check.Must(t, sim.changeMembership(membership.Change{Add: removed.name}))
+	sim.assertReplicasEqual()
+	sim.requireMembers(sim.nodes...)
+}
+
+func TestChange_RefusesToBreakQuorum(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	sim.requireRejection(membership.Change{Remove: sim.nodes[0].name}, "need at least as many servers")
+	sim.requireRejection(membership.Change{Add: "absent"}, "not reachable")
+	check.Must(t, sim.changeMembership(membership.Change{Add: sim.addNode(3).name}))
+	sim.awaitConvergence()
+	sim.nodes[3].kill()
+	sim.advance(5000)
+	sim.requireRejection(membership.Change{Remove: sim.nodes[0].name}, "which is unreachable")
+	sim.requireRejection(membership.Change{Replicas: 1}, "would lose its quorum")
+
+	leader, _ := sim.leaderOf(MembershipGroup)
+	for _, node := range sim.nodes[:3] { // lose some groups, but not the one that decides
+		if !slices.Contains(leader.engine.placement[MembershipGroup], node.id) ||
+			!slices.Contains(leader.engine.placement[MembershipGroup], sim.nodes[3].id) {
 			node.kill()
-			node.start()
+			break
 		}
-		sim.advance(20_000)
-		sim.requireMemberCount(size - 1)
-		if size == 3 {
-			sim.requirePrimary()
+	}
+	sim.advance(8000)
+	sim.requireRejection(membership.Change{Remove: sim.nodes[3].name}, "has no leader")
+}
+
+func TestReplace_TwoDeadServersOfFive(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 5, func(sim *simulation) { sim.replicas = 5 })
+	dead := sim.nodes[:2]
+	for _, node := range dead {
+		node.kill()
+	}
+	sim.advance(5000)
+	sim.nodes[2].requireKeyCounts("old", 0, probeKeys)
+	for _, node := range dead {
+		check.Must(t, sim.changeMembership(membership.Change{Add: sim.addNode(len(sim.nodes)).name, Remove: node.name}))
+		sim.advance(5000)
+		if _, listed := sim.nodes[2].engine.Status().Server(node.name); listed {
+			t.Errorf("%s still has replicas", node.name)
 		}
-		sim.nodes[0].start() // the forgotten node returns
-		sim.advanceCheckingLeases(15_000)
-		sim.awaitConvergence()
-		sim.requireMemberCount(size)
+	}
+	sim.assertReplicasEqual()
+	sim.requireMembers(sim.nodes[2:]...)
+}
+
+func TestSetReplicas_GrowsAndShrinksSingleServer(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 1)
+	for _, change := range []membership.Change{
+		{Add: sim.addNode(1).name}, {Add: sim.addNode(2).name}, {Replicas: 3}, {Replicas: 1}, {Remove: sim.nodes[0].name},
+	} {
+		check.Must(t, sim.changeMembership(change))
+		sim.assertReplicasEqual()
 		sim.nodes[0].requireKeyCounts("old", 0, probeKeys)
 	}
 }
 
-func TestPlacement_ReplacesWipedNodePromptly(t *testing.T) {
+func TestZones_SurviveLossOfOne(t *testing.T) {
+	for zone := range 3 {
+		sim := newPopulatedSimulation(t, 1, 6, func(sim *simulation) { sim.zones = 3 })
+		agent := sim.addAgent()
+		sim.nodes[zone].kill()
+		sim.nodes[zone+3].kill()
+		sim.advance(5000)
+		agent.requireKeyCounts("old", 0, probeKeys)
+	}
+}
+
+// The server is wiped once per seed, so -seeds exceeds any one-byte counter in "make chaos-cluster".
+func TestWipedServer_RecoversAnyNumberOfTimes(t *testing.T) {
 	sim := newPopulatedSimulation(t, 1, 3)
 	node := sim.nodes[0]
-	node.kill()
-	node.replaceDisk()
-	node.start()
-	start := sim.now
-	sim.awaitConvergence()
-	if elapsed := sim.now - start; elapsed >= rebalanceDelayTicks*Tick.Milliseconds() {
-		t.Errorf("replacement took %d ms", elapsed)
-	}
-	sim.advance(1000)
-	sim.requireMemberCount(3)
-}
-
-func TestPlacement_ReplacingVoterRequiresSpareNode(t *testing.T) {
-	for _, size := range []int{3, 4} {
-		sim := newPopulatedSimulation(t, 1, size)
-		sim.nodes[0].kill()
-		sim.advance(15_000)
-		sim.requireMemberCount(size)
-		for _, node := range sim.nodes[1:] {
-			node.engine.peer(sim.nodes[0].id).lastContactTick -= replaceVoterTicks
-		}
-		sim.advance(10_000)
-		sim.requireMemberCount(3)
-	}
-}
-
-func TestForcedRecovery_OneLeaderPerGroup(t *testing.T) {
-	for _, c := range []struct{ nodes, dead int }{{3, 1}, {3, 2}, {5, 2}, {5, 3}} {
-		for seed := range uint64(2) {
-			t.Run(fmt.Sprint(c, seed), func(t *testing.T) {
-				sim := newPopulatedSimulation(t, seed, c.nodes)
-				survivors := sim.nodes[c.dead:]
-				surviving := 0
-				for n := range probeKeys {
-					n := membership.GroupOfKey(fmt.Append(nil, "old", n))
-					if slices.ContainsFunc(survivors, func(node *simNode) bool {
-						return node.engine.groups[n].isConfigured()
-					}) {
-						surviving++
-					}
-				}
-				for i, node := range sim.nodes {
-					if i < c.dead {
-						node.kill()
-					} else if seed%2 == 1 { // after a restart, a node knows only its own groups
-						node.kill()
-						node.start()
-					}
-				}
-				for i, node := range sim.nodes[:c.dead] {
-					sim.advanceCheckingLeases(4000)
-					survivors[i%len(survivors)].engine.Forget(node.id, true)
-				}
-				sim.advanceCheckingLeases(20_000)
-				sim.requireMemberCount(len(survivors))
-				survivors[0].requireKeyCounts("old", probeKeys-surviving, surviving)
-				if diff := sim.diffReplicas(); diff != "" {
-					t.Error(diff)
-				}
-			})
-		}
-	}
-}
-
-func TestForcedRecovery_WaitsForUnreachableMember(t *testing.T) {
-	sim := newPopulatedSimulation(t, 1, 5)
-	for i := range 4 {
-		sim.blockedLinks[[2]int{i, 4}] = true
-		sim.blockedLinks[[2]int{4, i}] = true
-	}
-	sim.nodes[0].kill()
-	sim.nodes[1].kill()
-	sim.advance(3000)
-	for _, node := range sim.nodes[2:] {
-		node.engine.Forget(sim.nodes[0].id, true)
-		node.engine.Forget(sim.nodes[1].id, true)
-	}
-	sim.advanceCheckingLeases(10_000)
-	if n := sim.leaderCounts()[4]; n > 0 {
-		t.Errorf("partitioned node leads %d groups, want 0", n)
-	}
-	clear(sim.blockedLinks)
-	sim.advanceCheckingLeases(20_000)
-	sim.nodes[4].requireKeyCounts("old", 0, probeKeys)
-}
-
-func TestTwoNodes_PrimaryLeadsAllGroups(t *testing.T) {
-	sim := newPopulatedSimulation(t, 1, 2)
-	primary := sim.requirePrimary()
-	follower := sim.nodes[1-primary.index]
-	replica := follower.engine.groups[0].replicaID
-	follower.kill()
-	primary.requireKeyCounts("alone", probeKeys, 0)
-	sim.advance(15_000)
-	sim.requireMemberCount(2)
-	follower.start()
-	sim.awaitConvergence()
-	if follower.engine.groups[0].replicaID != replica {
-		t.Error("follower lost its replica in a restart")
-	}
-	primary.kill()
-	sim.advance(15_000)
-	follower.requireKeyCounts("alone", 0, 0)
-	primary.start()
-	sim.advance(3000)
-	follower.requireKeyCounts("alone", 0, probeKeys)
-	for _, id := range []uint64{primary.id - 256, primary.id + 256} {
-		follower.kill()
-		follower.replaceDisk()
-		follower.id = id
-		follower.start()
-		sim.advance(15_000)
-		if sim.requirePrimary() != primary {
-			t.Fatal("replacement follower became the primary")
-		}
-	}
-	e := primary.engine
-	e.post(func() {
-		e.draining = true
-		e.leaving = true
-	})
-	sim.advanceCheckingLeases(10_000)
-	if err := e.checkNoReplicas(); err != nil {
-		t.Fatal(err)
-	}
-	e.Resume()
-	sim.advanceCheckingLeases(15_000)
-	if sim.requirePrimary() != follower {
-		t.Error("primary did not change after leaving and rejoining")
-	}
-	primary.requireKeyCounts("old", 0, probeKeys)
-}
-
-func TestTwoNodes_ForcedFailover(t *testing.T) {
-	sim := newPopulatedSimulation(t, 1, 2)
-	primary := sim.requirePrimary()
-	follower := sim.nodes[1-primary.index]
-	follower.engine.groups[0].needsSnapshot = true // a stuck snapshot must not block recovery
-	primary.kill()
-	sim.advance(1000)
-	follower.engine.Forget(primary.id, false)
-	sim.advance(5000)
-	follower.requireKeyCounts("old", 0, 0)
-	follower.engine.Forget(primary.id, true)
-	sim.advance(4000)
-	follower.requireKeyCounts("old", 0, probeKeys)
-	follower.requireKeyCounts("new", probeKeys, 0)
-	follower.kill()
-	follower.start()
-	sim.advance(3000)
-	follower.requireKeyCounts("old", 0, probeKeys)
-	primary.start() // with its old data, which the documentation warns against
-	sim.advance(2000)
-	sim.advanceCheckingLeases(15_000)
-	sim.awaitConvergence()
-	primary.requireKeyCounts("new", 0, probeKeys)
-	if diff := sim.diffReplicas(); diff != "" || sim.requirePrimary() != follower {
-		t.Errorf("leader counts %v; %s", sim.leaderCounts(), diff)
-	}
-}
-
-func TestTwoNodes_MutualExclusion(t *testing.T) {
-	names := []string{"kill", "pause", "link failure", "one-way link failure", "isolate", "packet loss"}
-	faults := slices.DeleteFunc(slices.Clone(simFaults), func(f fault) bool {
-		return !slices.Contains(names, f.name)
-	})
-	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds); seed++ {
-		sim := newPopulatedSimulation(t, seed, 2)
-		primary := sim.requirePrimary()
-		if violations := sim.runHistory(30_000, faults); len(violations) > 0 || sim.requirePrimary() != primary {
-			t.Errorf("seed %d: leader counts %v; %.500s", seed, sim.leaderCounts(), fmt.Sprint(violations))
-		}
-	}
-}
-
-// The replacement nodes start before the recovery and have never seen the dead nodes.
-func TestForcedRecovery_WithReplacementNodes(t *testing.T) {
-	sim := newPopulatedSimulation(t, 1, 3)
-	last := sim.nodes[0]
-	for _, node := range sim.nodes[1:] {
+	for range min(*seeds, 300) {
 		node.kill()
-	}
-	sim.advance(3000)
-	for _, node := range sim.nodes[1:] {
-		last.engine.Forget(node.id, true)
 		node.replaceDisk()
-		node.formerIDs = nil
 		node.start()
+		start := sim.now
+		sim.awaitConvergence()
+		if elapsed := sim.now - start; elapsed > 10_000 {
+			t.Fatalf("recovery took %d ms", elapsed)
+		}
 	}
-	sim.awaitConvergence()
-	sim.nodes[1].requireKeyCounts("old", 0, probeKeys)
+	sim.assertReplicasEqual()
+	node.requireKeyCounts("old", 0, probeKeys)
 }
 
-// New nodes bootstrap a second cluster while the first is down.
+// An operator bootstraps new servers while the first cluster is down.
 func TestClusterUUID_IsolatesClusters(t *testing.T) {
 	sim := newPopulatedSimulation(t, 1, 3)
 	first := sim.nodes
@@ -318,75 +299,110 @@ func TestClusterUUID_IsolatesClusters(t *testing.T) {
 		node.kill()
 		sim.addNode(3 + i)
 	}
+	sim.advance(1000)
+	check.Must(t, sim.bootstrap(sim.nodes[3:]...))
 	sim.advance(5000)
 	sim.nodes[3].requireKeyCounts("new", probeKeys, 0)
 	for _, node := range first {
 		node.start()
 	}
 	sim.advance(30_000)
-	sim.requireMemberCount(3)
 	sim.nodes[0].requireKeyCounts("old", 0, probeKeys)
 	sim.nodes[3].requireKeyCounts("new", 0, probeKeys)
-	if !strings.Contains(sim.log.String(), "belongs to another cluster") {
+	sim.nodes[3].requireKeyCounts("old", probeKeys, 0)
+	if !strings.Contains(sim.log.String(), "ignoring server of another cluster") {
 		t.Errorf("cluster mismatch was not logged:\n%s", sim.logTail())
 	}
 }
 
-// Bootstrap must wait while two nodes have data from standalone operation.
-func TestBootstrap_PreservesStandaloneData(t *testing.T) {
-	sim := newSimulation(t, 1, 3)
-	for _, node := range sim.nodes[:2] {
-		node.store.Apply(setnx([]byte("k"), 1))
-	}
-	sim.advance(5000)
-	if slices.Max(sim.leaderCounts()) > 0 || !strings.Contains(sim.log.String(), "multiple nodes have data") {
-		t.Fatalf("want no leaders and a logged error; leader counts %v:\n%s", sim.leaderCounts(), sim.logTail())
-	}
-	sim.nodes[0].kill()
-	sim.nodes[0].start() // without its data
-	sim.assertReplicasEqual()
-	if sim.mustExecute(sim.nodes[0], setnx([]byte("k"), 1)).Applied {
-		t.Error("standalone data was lost")
-	}
-}
-
-// In a power failure, the primary of two nodes loses entries that the follower has applied.
-func TestFollower_DetectsLeaderLogLoss(t *testing.T) {
-	sim := newPopulatedSimulation(t, 1, 2)
-	node := sim.requirePrimary()
-	synced := len(node.disk.records)
-	node.requireKeyCounts("lost", probeKeys, 0)
+func (node *simNode) losePower() {
 	node.kill()
-	node.disk.truncate(synced)
+	node.disk.truncate(node.disk.synced)
 	node.unclean = true
-	node.start()
+}
+
+func TestPowerFailure_WaitsForUnreachableVoterOrOperator(t *testing.T) {
+	for _, voterReturns := range []bool{true, false} {
+		sim := newPopulatedSimulation(t, 1, 3)
+		sim.advance(10_000) // the probe keys are synced
+		for _, node := range sim.nodes {
+			node.losePower()
+		}
+		sim.nodes[0].start()
+		sim.nodes[1].start()
+		sim.advance(70_000)
+		sim.nodes[0].requireKeyCounts("old", 0, 0)
+		if server, _ := sim.nodes[0].engine.Status().Server(sim.nodes[1].name); !server.SuspectLog {
+			t.Errorf("status = %+v, want a suspect log", server)
+		}
+		if voterReturns {
+			sim.nodes[2].start()
+		} else if resumed := sim.nodes[0].engine.AcceptDataLoss() + sim.nodes[1].engine.AcceptDataLoss(); resumed != 2*Groups {
+			t.Errorf("%d replicas resumed, want %d", resumed, 2*Groups)
+		}
+		sim.advance(25_000)
+		sim.nodes[0].requireKeyCounts("old", 0, probeKeys)
+	}
+}
+
+// In a power failure, two voters lose entries that the third has applied. The operator resumes
+// without it, so it must discard them when it returns.
+func TestFollower_DetectsLeaderLogLoss(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	synced := []int{len(sim.nodes[0].disk.records), len(sim.nodes[1].disk.records)}
+	sim.nodes[0].requireKeyCounts("lost", probeKeys, 0)
+	sim.isolate(2)
+	for i, node := range sim.nodes[:2] {
+		node.disk.synced = synced[i]
+		node.losePower()
+		node.start()
+		node.engine.AcceptDataLoss()
+	}
 	sim.advance(20_000)
-	node.requireKeyCounts("new", probeKeys, 0)
+	sim.nodes[0].requireKeyCounts("new", probeKeys, 0)
+	clear(sim.blockedLinks)
 	sim.assertReplicasEqual()
 }
 
-func TestRestore_RejectsJournalOfAnotherNode(t *testing.T) {
+func TestRestore_RejectsJournalOfAnotherServer(t *testing.T) {
 	sim := newPopulatedSimulation(t, 1, 3)
-	e := New(Config{ID: sim.nodes[0].id, Store: store.New(store.Limits{})})
-	if !slices.ContainsFunc(sim.nodes[1].disk.records, func(record []byte) bool { return e.Restore(record) != nil }) {
-		t.Error("Restore accepted the journal of another node")
+	e := New(Config{Name: sim.nodes[0].name, Store: store.New(store.Limits{}), Clock: sim.nodes[0].clock})
+	if !slices.ContainsFunc(sim.nodes[1].disk.records, func(record []byte) bool {
+		err := e.Restore(record)
+		return err != nil && strings.Contains(err.Error(), "belongs to server "+sim.nodes[1].name)
+	}) {
+		t.Error("Restore accepted the journal of another server")
 	}
 }
 
-// A node that leaves while two others are down must keep the voters that a quorum depends on.
-func TestLeave_PreservesQuorum(t *testing.T) {
-	sim := newPopulatedSimulation(t, 1, 4)
-	sim.nodes[2].kill()
-	sim.nodes[3].kill()
-	sim.advance(5000)
-	before := sim.leaderCounts()
-	e := sim.nodes[0].engine
-	e.post(func() {
-		e.draining = true
-		e.leaving = true
-	})
-	sim.advance(20_000)
-	if after := sim.leaderCounts(); after[0]+after[1] != before[0]+before[1] {
-		t.Errorf("leader counts changed from %v to %v", before, after)
+func TestDiscard_RequiresOtherReplicas(t *testing.T) {
+	for servers, want := range map[int]bool{1: false, 3: true} {
+		node := newPopulatedSimulation(t, 1, servers).nodes[0]
+		e := New(Config{Name: node.name, Replicas: 5, Store: store.New(store.Limits{}), Clock: node.clock})
+		check.Must(t, e.Restore(encodeMembership(node.engine.members)))
+		if got := e.Discard(); got != want {
+			t.Errorf("%d servers: Discard() = %v, want %v", servers, got, want)
+		}
 	}
+}
+
+func TestSafeToStop_RequiresHealthyQuorumElsewhere(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	node := sim.nodes[0]
+	check.Must(t, node.engine.CheckSafeToStop())
+	sim.nodes[1].kill()
+	sim.advance((aliveTicks + 1) * Tick.Milliseconds())
+	if node.engine.CheckSafeToStop() == nil {
+		t.Fatal("safe to stop while another server is down")
+	}
+	sim.nodes[1].replaceDisk()
+	sim.nodes[1].start()
+	for start := sim.now; node.engine.CheckSafeToStop() != nil; sim.advance(10) {
+		if sim.now-start > 60_000 {
+			t.Fatal(node.engine.CheckSafeToStop())
+		}
+	}
+	node.kill()
+	sim.advance(5000)
+	sim.nodes[1].requireKeyCounts("old", 0, probeKeys)
 }

@@ -22,11 +22,12 @@ const (
 
 // The fields of an envelope.
 const (
-	tagEnvelopeGroup    protowire.Number = 1 // int64
-	tagEnvelopeSentAt   protowire.Number = 2 // int64
-	tagEnvelopeOffset   protowire.Number = 3 // int64
-	tagEnvelopeMessage  protowire.Number = 4 // raftpb.Message
-	tagEnvelopeDiverged protowire.Number = 5 // bool
+	tagEnvelopeGroup        protowire.Number = 1 // int64
+	tagEnvelopeSentAt       protowire.Number = 2 // int64
+	tagEnvelopeOffset       protowire.Number = 3 // int64
+	tagEnvelopeMessage      protowire.Number = 4 // raftpb.Message
+	tagEnvelopeDiverged     protowire.Number = 5 // bool
+	tagEnvelopeSynchronized protowire.Number = 6 // bool
 )
 
 // The fields of a normal log entry's payload.
@@ -49,6 +50,8 @@ type envelope struct {
 	offset int64
 	// diverged is set in the heartbeat responses of a replica in storeDiverged.
 	diverged bool
+	// synchronized is set in a vote response whose sentAt is reliable; see groupClock.
+	synchronized bool
 }
 
 // field is a decoded protobuf field. Depending on its wire type, either number or bytes is set.
@@ -126,6 +129,7 @@ func appendEnvelope(b []byte, m *envelope) []byte {
 	head = appendNumberField(head, tagEnvelopeSentAt, m.sentAt)
 	head = appendNumberField(head, tagEnvelopeOffset, m.offset)
 	head = appendNumberField(head, tagEnvelopeDiverged, int64(protowire.EncodeBool(m.diverged)))
+	head = appendNumberField(head, tagEnvelopeSynchronized, int64(protowire.EncodeBool(m.synchronized)))
 	head = protowire.AppendTag(head, tagEnvelopeMessage, protowire.BytesType)
 	head = protowire.AppendVarint(head, uint64(size))
 
@@ -147,6 +151,8 @@ func decodeEnvelope(b []byte) (envelope, error) {
 			m.offset = f.number
 		case tagEnvelopeDiverged:
 			m.diverged = f.number != 0
+		case tagEnvelopeSynchronized:
+			m.synchronized = f.number != 0
 		case tagEnvelopeMessage:
 			return proto.Unmarshal(f.bytes, m.Message)
 		}

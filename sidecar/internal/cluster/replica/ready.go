@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -77,6 +78,7 @@ func (g *group) handleStateChange(s *raft.SoftState, hard *pb.HardState) {
 	g.leader = s.Lead
 	if g.role == raft.StateLeader {
 		g.leaderState = leaderState{outgoing: make(map[uint64]outgoingSnapshot)}
+		g.clock.synchronized = true // it now defines the group's time
 		g.engine.metrics.elections.Inc()
 	}
 }
@@ -148,7 +150,7 @@ func (g *group) handleStorageAppend(m *pb.Message) {
 
 // appendEntries adds entries to the log and the WAL, overwriting any conflicting suffix.
 func (g *group) appendEntries(entries []*pb.Entry) {
-	g.persistClockOffset()
+	g.persistClock(time.Second.Milliseconds())
 	g.log.append(entries)
 	for _, e := range entries {
 		if g.store.isOverwrittenBy(positionOf(e)) {

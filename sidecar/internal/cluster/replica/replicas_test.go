@@ -107,8 +107,8 @@ func (node *simNode) isAtAppliedIndex(group int) bool {
 		return false
 	}
 	g := &node.engine.groups[group]
-	if !g.isConfigured() || g.unclean || g.pending.hasRecords() || len(g.proposed) > 0 {
+	if !g.isConfigured() || g.logState == logSuspect || g.pending.hasRecords() || len(g.proposed) > 0 {
 		return false
 	}
-	return g.log.applied >= max(g.ahead.index, g.snapshotIndex, node.logEndAtStart[group])
+	return g.isExactAt(g.log.applied)
 }

@@ -7,17 +7,19 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-var scaleAll = flag.Bool("scale", false, "simulate up to 100 nodes")
+var scaleAll = flag.Bool("scale", false, "simulate up to 30 servers and 1,000 agents")
 
 // TestScale produces the figures in docs/internals/scale.md. Leaders and replicas must be balanced,
 // and adding nodes must reduce the load on the busiest one.
 func TestScale(t *testing.T) {
 	sizes := []int{3, 10}
 	if *scaleAll {
-		sizes = append(sizes, 30, 100)
+		sizes = append(sizes, 30)
 	}
 	busiestOfThree := 0
 	for _, n := range sizes {
@@ -47,10 +49,78 @@ func TestScale(t *testing.T) {
 			t.Error("write capacity is less than twice that of three nodes")
 		}
 
+		if n == 3 {
+			continue // none can be removed
+		}
 		lost := slices.Index(leaders, slices.Max(leaders))
 		t.Logf("  removing a node with %d replicas created %d replicas",
 			replicas[lost], sim.removeNode(sim.nodes[lost]))
 	}
+}
+
+// TestScale_Agents produces the figures on agents in docs/internals/scale.md. Agents must not change
+// the traffic between servers, and all of them must follow a failover.
+func TestScale_Agents(t *testing.T) {
+	agents := 50
+	if *scaleAll {
+		agents = 1000
+	}
+	sim := newPopulatedSimulation(t, 1, 3)
+	const seconds = 5
+	measurePackets := func() int {
+		before := sim.packets
+		sim.advance(seconds * 1000)
+		return sim.packets - before
+	}
+	withoutAgents := measurePackets()
+	for range agents {
+		sim.addAgent()
+	}
+	t.Logf("%d agents have all routes after %d ms", agents, sim.timeUntilAgentsAvoid(nil))
+
+	server := sim.nodes[0]
+	agent := sim.agents[0]
+	server.traffic = 0
+	agent.traffic = 0
+	if withAgents := measurePackets(); withAgents > withoutAgents+withoutAgents/20 {
+		t.Errorf("packets between servers rose from %d to %d", withoutAgents, withAgents)
+	}
+	t.Logf("idle traffic: %d KiB/s per server, %d B/s per agent", server.traffic/seconds>>10, agent.traffic/seconds)
+
+	server.kill()
+	elapsed := sim.timeUntilAgentsAvoid(server)
+	t.Logf("all agents follow a failover after %d ms", elapsed)
+	if elapsed > RequestTimeout.Milliseconds() {
+		t.Error("requests would have failed during the failover")
+	}
+	served := 0
+	for i, agent := range sim.agents {
+		agent.sendRequest(setnx(fmt.Append(nil, i), 1), func(r command.Result, _ error) {
+			if r.Applied {
+				served++
+			}
+		})
+	}
+	sim.advance(100)
+	if served != agents {
+		t.Errorf("%d of %d agents completed a write", served, agents)
+	}
+}
+
+// timeUntilAgentsAvoid returns the ms until every agent routes every group to a server other than
+// dead, which may be nil.
+func (sim *simulation) timeUntilAgentsAvoid(dead *simNode) int64 {
+	start := sim.now
+	for _, agent := range sim.agents {
+		for group := 0; group < Groups && sim.now-start < 60_000; {
+			if agent.routes.IsAvailable(group) && sim.nodeByID(agent.routes.Route(group).Leader) != dead {
+				group++
+			} else {
+				sim.advance(1)
+			}
+		}
+	}
+	return sim.now - start
 }
 
 func heapSize() int {
@@ -85,18 +155,20 @@ func (sim *simulation) measurePeakTraffic() (bytes int) {
 	return bytes
 }
 
-// removeNode kills and forgets a node. It returns the number of replicas created as a result.
+// removeNode kills and removes a server. It returns the number of replicas created as a result.
 func (sim *simulation) removeNode(lost *simNode) (created int) {
 	var before [Groups][]uint64
 	for n := range before {
-		before[n] = replicasOf(lost.engine.confs[n])
+		before[n] = lost.engine.groups[n].notice.Config.Voters
 	}
 	lost.kill()
 	lost.removed = true
-	sim.advance(20_000)
+	sim.advance(5000)
+	check.Must(sim.t, sim.changeMembership(membership.Change{Remove: lost.name}))
+	sim.advance(5000)
 	sim.awaitConvergence()
 	for n := range before {
-		for _, id := range replicasOf(sim.randomNode().engine.confs[n]) {
+		for _, id := range sim.randomServer().engine.groups[n].notice.Config.Voters {
 			if !slices.Contains(before[n], id) {
 				created++
 			}

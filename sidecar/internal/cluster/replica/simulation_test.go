@@ -8,15 +8,19 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-func TestBootstrap_CompletesWithinOneSecond(t *testing.T) {
+func TestBootstrap_ReplicatesWithinOneSecond(t *testing.T) {
 	for _, size := range []int{1, 2, 3, 5} {
 		sim := newSimulation(t, 1, size)
 		start := sim.now
-		sim.awaitConvergence()
+		for sim.nodes[0].engine.Status().UnderReplicated > 0 && sim.now-start <= 1000 {
+			sim.advance(10)
+		}
 		if elapsed := sim.now - start; elapsed > 1000 {
 			t.Errorf("bootstrapping %d nodes took %d ms", size, elapsed)
 		}
@@ -30,7 +34,15 @@ type fault struct {
 	inject func(sim *simulation) (end func())
 }
 
+// randomNode returns a server or an agent.
 func (sim *simulation) randomNode() *simNode {
+	if i := sim.random.IntN(len(sim.nodes) + len(sim.agents)); i < len(sim.agents) {
+		return sim.agents[i]
+	}
+	return sim.randomServer()
+}
+
+func (sim *simulation) randomServer() *simNode {
 	for {
 		if node := sim.nodes[sim.random.IntN(len(sim.nodes))]; !node.removed {
 			return node
@@ -41,7 +53,7 @@ func (sim *simulation) randomNode() *simNode {
 var simFaults = []fault{
 	{"kill", func(sim *simulation) func() {
 		node := sim.randomNode()
-		if node.engine == nil {
+		if node.routes == nil {
 			return nil
 		}
 		node.kill()
@@ -52,12 +64,12 @@ var simFaults = []fault{
 		return func() {}
 	}},
 	{"pause", func(sim *simulation) func() {
-		sim.randomNode().pausedUntil = sim.now + sim.random.Int64N(2*simLease)
+		sim.randomServer().pausedUntil = sim.now + sim.random.Int64N(2*simLease)
 		return func() {}
 	}},
 	{"link failure", func(sim *simulation) func() {
 		a := sim.randomNode().index
-		b := sim.randomNode().index
+		b := sim.randomServer().index
 		sim.blockedLinks[[2]int{a, b}] = true
 		sim.blockedLinks[[2]int{b, a}] = true
 		return func() {
@@ -72,7 +84,7 @@ var simFaults = []fault{
 		return func() { delete(sim.blockedLinks, [2]int{a, b}) }
 	}},
 	{"isolate", func(sim *simulation) func() {
-		sim.isolate(sim.randomNode().index)
+		sim.isolate(sim.randomServer().index)
 		return func() { clear(sim.blockedLinks) }
 	}},
 	{"packet loss", func(sim *simulation) func() {
@@ -80,66 +92,99 @@ var simFaults = []fault{
 		return func() { sim.lossRate = 0 }
 	}},
 	{"slow disk", func(sim *simulation) func() {
-		d := sim.randomNode().disk
+		d := sim.randomServer().disk
 		d.latency = 1 + sim.random.Int64N(3000)
 		return func() { d.latency = 0 }
 	}},
 	{"full disk", func(sim *simulation) func() {
-		d := sim.randomNode().disk
+		d := sim.randomServer().disk
 		d.full = true
 		return func() { d.full = false }
 	}},
-	{"join", func(sim *simulation) func() {
-		if len(sim.nodes) > 5 {
+	{"add server", func(sim *simulation) func() {
+		if len(sim.nodes) > 6 {
 			return nil
 		}
-		sim.addNode(len(sim.nodes))
-		return func() {}
+		return sim.injectChange(membership.Change{Add: sim.addNode(len(sim.nodes)).name}, nil)
 	}},
-	{"leave", func(sim *simulation) func() {
-		node := sim.randomNode()
-		others := 0
-		for _, o := range sim.nodes {
-			if !o.removed && o != node {
-				others++
-			}
-		}
-		if node.engine == nil || others < 3 {
+	{"remove server", func(sim *simulation) func() {
+		old := sim.randomServer()
+		return sim.injectChange(membership.Change{Remove: old.name}, old)
+	}},
+	{"replace server", func(sim *simulation) func() {
+		if len(sim.nodes) > 6 {
 			return nil
 		}
-		e := node.engine
-		e.post(func() {
-			e.draining = true
-			e.leaving = true
-		})
-		return func() {
-			if e != node.engine {
-				return
-			}
-			if e.checkNoReplicas() == nil {
-				node.kill()
-				node.removed = true
-			} else {
-				e.Resume()
-			}
+		old := sim.randomServer()
+		return sim.injectChange(membership.Change{Add: sim.addNode(len(sim.nodes)).name, Remove: old.name}, old)
+	}},
+	{"set replicas", func(sim *simulation) func() {
+		return sim.injectChange(membership.Change{Replicas: 3 + 2*sim.random.IntN(2)}, nil)
+	}},
+	// The daemon's clock is monotonic, so a step of the wall clock takes effect at the next start.
+	{"clock step", func(sim *simulation) func() {
+		node := sim.randomServer()
+		if !sim.canTolerateClockStep() {
+			return nil
 		}
+		node.kill()
+		node.skew += (sim.random.Int64N(4)-2)*time.Hour.Milliseconds() + sim.random.Int64N(time.Hour.Milliseconds())
+		node.start()
+		return func() {}
 	}},
 	{"power failure", dataLossFault(func(node *simNode) {
 		node.disk.truncate(node.disk.synced)
 		node.unclean = true
 	})},
 	{"disk loss", dataLossFault((*simNode).replaceDisk)},
-	{"journal loss", dataLossFault(func(node *simNode) { node.disk.truncate(0) })},
 	{"panic", func(sim *simulation) func() {
 		if !sim.canTolerateDataLoss() {
 			return nil
 		}
-		e := sim.randomNode().engine
+		e := sim.randomServer().engine
 		for range Groups / 4 {
 			e.post(func() { e.groups[sim.random.IntN(Groups)].run(func() { panic("injected by test") }) })
 		}
 		return func() {}
 	}},
+}
+
+// injectChange requests a membership change, which may be rejected. The returned function stops the
+// server old, which may be nil, if "coatcheck cluster remove" would have reported success by then.
+func (sim *simulation) injectChange(change membership.Change, old *simNode) (end func()) {
+	sim.schedule(3*Tick.Milliseconds(), func() { // a new server has to connect first
+		sim.requestChange(change, func(err error) {
+			if err == nil {
+				sim.eventCounts[eventMembershipChange]++
+			}
+		})
+	})
+	return func() {
+		observer := sim.randomServer().engine
+		if old == nil || old.engine == nil || observer == nil || observer.members.Version < sim.invariants.latestVersion {
+			return
+		}
+		status := observer.Status()
+		if server, _ := status.Server(old.name); server.State == ServerNonMember && status.Rebalancing == 0 {
+			old.kill()
+			old.removed = true
+		}
+	}
+}
+
+// canTolerateClockStep reports whether every replica has the group's time, in memory and on disk.
+// If the clocks of a quorum are wrong at once, no replica can know how long it was down.
+func (sim *simulation) canTolerateClockStep() bool {
+	for _, node := range sim.nodes {
+		if node.removed {
+			continue
+		}
+		if node.engine == nil || node.disk.full || node.disk.latency > 0 ||
+			node.engine.countGroups(func(g *group) bool { return g.raft != nil && !g.clock.synchronized }) > 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // dataLossFault returns an injector that kills a node and destroys some of its data.
@@ -148,27 +193,32 @@ func dataLossFault(lose func(*simNode)) func(*simulation) func() {
 		if !sim.canTolerateDataLoss() {
 			return nil
 		}
-		node := sim.randomNode()
+		node := sim.randomServer()
 		node.kill()
 		lose(node)
 		return node.start
 	}
 }
 
+// maxClientNodes limits the nodes that run workloads. Agents are preferred.
+const maxClientNodes = 4
+
 // runHistory runs all workloads under random faults and returns the consistency violations.
 func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string) {
 	sim.t.Helper()
 	var keys []*lockHistory
 	stopped := false
+	clients := sim.allNodes()
+	clients = clients[max(0, len(clients)-maxClientNodes):]
 	for i := range 12 {
 		k := &lockHistory{name: fmt.Sprintf("key%d", i), nx: i%3 == 2}
 		keys = append(keys, k)
-		for _, node := range sim.nodes {
+		for _, node := range clients {
 			(&lockClient{node: node, key: k, stopped: &stopped}).scheduleAttempt()
 		}
 	}
 	r := &registerWorkload{sim: sim}
-	for i, node := range sim.nodes {
+	for i, node := range clients {
 		r.runClient(node, i, "")
 	}
 	atomicity := &atomicityWorkload{keys: keysInGroup(sim.random.IntN(Groups), 2), stopped: &stopped}
@@ -176,18 +226,21 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 		Header: command.ForKey(renamedKeyspace, atomicity.keys[0]), If: command.IfAbsent,
 	})
 	durability := &durabilityWorkload{wantExists: make(map[string]bool), stopped: &stopped}
-	for _, node := range sim.nodes {
+	counters := &counterWorkload{stopped: &stopped}
+	for _, node := range clients {
+		counters.startClient(node)
 		atomicity.runClient(node)
 		durability.runClient(node)
 	}
 	expiryViolations := sim.startExpiryWorkloads(&stopped)
 	sim.maxDelay = []int64{2, 10, 40}[sim.random.IntN(3)]
 	sim.stalls = sim.random.IntN(2) == 0
+	sim.setVerifyInterval(20 * time.Second)
 	var heals []func()
 	for until := sim.now + ms; sim.now < until; {
 		sim.advance(100 + sim.random.Int64N(2500))
 		if sim.random.IntN(3) == 0 {
-			sim.randomNode().disk.snapshot()
+			sim.randomServer().disk.snapshot()
 		}
 		if n := len(heals); n > 0 && (n > 1 || sim.random.IntN(2) == 0) {
 			heals[0]()
@@ -208,6 +261,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	stopped = true
 	r.stopped = true
 	sim.stalls = false
+	sim.setVerifyInterval(0)
 	sim.advance(10_000)
 	for _, next := range []func(){sim.restartAll, func() {}} {
 		// Check before and after recovery from disk.
@@ -218,7 +272,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 		}
 		next()
 	}
-	violations = slices.Concat(violations, r.verify(), atomicity.violations, expiryViolations())
+	violations = slices.Concat(violations, r.verify(), atomicity.violations, counters.violations, expiryViolations())
 	final := make([]int, len(keys))
 	for i, k := range keys {
 		open := &command.SessionOpen{Header: command.ForKey(simKeyspace, []byte(k.name))}
@@ -240,7 +294,13 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	if attempts < 100 {
 		violations = append(violations, fmt.Sprintf("only %d successful lock attempts", attempts))
 	}
-	return append(violations, sim.checkReclamation()...)
+	violations = append(violations, sim.checkReclamation()...)
+	for _, message := range []string{"replica checksums differ", "may be lost"} {
+		if strings.Contains(sim.log.String(), message) {
+			violations = append(violations, "a server logged: "+message)
+		}
+	}
+	return append(violations, sim.invariants.violations...)
 }
 
 var (
@@ -256,7 +316,13 @@ func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
 			sim := newSimulation(t, seed, 3+int(seed%3), func(sim *simulation) {
 				sim.eventCounts = counts
 				sim.failpoints.compactEagerly = seed%2 == 0
+				sim.zones = 1 + int(seed/3%3)
+				if seed%12 == 11 { // five servers
+					sim.replicas = 5
+				}
 			})
+			sim.addAgent()
+			sim.addAgent()
 			sim.awaitConvergence()
 			if violations := sim.runHistory(30_000, simFaults); len(violations) > 0 {
 				t.Errorf("%s\n%s", strings.Join(violations[:min(5, len(violations))], "\n"), sim.logTail())
@@ -270,20 +336,21 @@ func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
 
 // A passing simulation means something only if it fails for known bugs.
 func TestSimulation_DetectsInjectedBugs(t *testing.T) {
-	for name, bugs := range map[string]failpoints{
-		"response before commit":                  {skipQuorumWait: true},
-		"uncommitted writes kept after step-down": {ignoreDivergence: true},
-		"lease too long":                          {extraLeaseMillis: 5000},
+	for name, bug := range map[string]struct {
+		inject func(*simulation)
+		fault  string // the one that exposes the bug most often; empty for all
+	}{
+		"response before commit":                  {func(sim *simulation) { sim.failpoints.skipQuorumWait = true }, ""},
+		"uncommitted writes kept after step-down": {func(sim *simulation) { sim.failpoints.ignoreDivergence = true }, "isolate"},
+		"lease too long":                          {func(sim *simulation) { sim.failpoints.extraLeaseMillis = 5000 }, "isolate"},
+		"retry executed twice":                    {func(sim *simulation) { sim.retryWithNewID = true }, "one-way link failure"},
+		"wall clock trusted after restart":        {func(sim *simulation) { sim.failpoints.trustWallClock = true }, "clock step"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			faults := slices.DeleteFunc(slices.Clone(simFaults), func(f fault) bool { return bug.fault != "" && f.name != bug.fault })
 			for seed := range uint64(50) {
-				sim := newSimulation(t, seed, 3, func(sim *simulation) { sim.failpoints = bugs })
+				sim := newSimulation(t, seed, 3, bug.inject)
 				sim.awaitConvergence()
-				faults := simFaults
-				if bugs.extraLeaseMillis > 0 {
-					// Only a partitioned leader reaches the end of its lease.
-					faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f.name != "isolate" })
-				}
 				if violations := sim.runHistory(30_000, faults); len(violations) > 0 {
 					t.Logf("seed %d: %.300s", seed, violations[0])
 					return
@@ -378,7 +445,7 @@ func TestLeadershipTransfer_NoUnknownOutcomes(t *testing.T) {
 		e := sim.nodes[i%3].engine
 		e.post(func() { e.draining = true })
 		sim.advance(2000)
-		e.Resume()
+		e.post(func() { e.draining = false })
 	}
 	sim.advance(5000)
 	if done < 500 {
@@ -470,8 +537,7 @@ func TestDivergence_RecoversWithoutConsistentReplica(t *testing.T) {
 	}
 }
 
-// A write costs one round trip to the eager follower and a flush on both nodes. The third node
-// receives writes in batches.
+// A write costs one round trip to each follower, and one flush on each server.
 func TestReplication_OneRoundTripPerWrite(t *testing.T) {
 	sim := newSimulation(t, 1, 3)
 	sim.awaitConvergence()
@@ -506,17 +572,14 @@ func TestReplication_OneRoundTripPerWrite(t *testing.T) {
 	packetsPerWrite := (float64(sim.packets-packets) - idlePackets*elapsed) / writes
 	flushesPerWrite := (float64(sim.flushes-flushes) - idleFlushes*elapsed) / writes
 	t.Logf("%.1f packets, %.1f flushes", packetsPerWrite, flushesPerWrite)
-	if packetsPerWrite > 3 || flushesPerWrite > 2.8 {
+	if packetsPerWrite > 4.3 || flushesPerWrite > 3.1 {
 		t.Errorf("a write costs %.1f packets and %.1f flushes", packetsPerWrite, flushesPerWrite)
-	}
-	if sim.receipts < writes/2 { // two thirds of the groups are led by other nodes
-		t.Errorf("only %d responses used a receipt", sim.receipts)
 	}
 }
 
 // The other follower completes the quorum well before the next tick.
 func TestReplication_BoundedLatencyWithPausedFollower(t *testing.T) {
-	for i := range 2 { // either one may be the eager follower
+	for i := range 2 {
 		sim := newSimulation(t, 1, 3)
 		sim.awaitConvergence()
 		sim.advance(3000)
@@ -525,11 +588,15 @@ func TestReplication_BoundedLatencyWithPausedFollower(t *testing.T) {
 		for _, key := range keysInGroup(0, 20) {
 			start := sim.now
 			sim.mustExecute(leader, setnx(key, 1))
-			if sim.now-start > 3*batchDelay.Milliseconds() {
+			if sim.now-start > Tick.Milliseconds()/5 {
 				t.Errorf("write took %d ms", sim.now-start)
 			}
 		}
 	}
+}
+
+func (node *simNode) isReady() bool {
+	return node.routes.CountUnavailable() == 0 && node.engine.CheckCaughtUp(node.routes.IsAvailable) == nil
 }
 
 // A node returns with an empty disk. Once it reports ready, the cluster must tolerate the failure
@@ -538,19 +605,20 @@ func TestReady_WaitsForPromotion(t *testing.T) {
 	for seed := range uint64(6) {
 		sim := newSimulation(t, seed, 3+2*int(seed%2))
 		sim.awaitConvergence()
+		sim.advance(3000)
 		node := sim.nodes[0]
 		node.engine.draining = true
 		sim.advance(3000)
 		node.kill()
 		node.replaceDisk()
 		node.start()
-		for start := sim.now; node.engine.Ready() != nil; sim.advance(10) {
+		for start := sim.now; !node.isReady(); sim.advance(10) {
 			if sim.now-start > 60_000 {
-				t.Fatal(node.engine.Ready())
+				t.Fatal("the server did not become ready")
 			}
 			for _, other := range sim.nodes[1:] {
-				if err := other.engine.Ready(); err != nil {
-					t.Fatalf("seed %d, node %d: %v", seed, other.index, err)
+				if !other.isReady() {
+					t.Fatalf("seed %d: node %d is not ready", seed, other.index)
 				}
 			}
 		}

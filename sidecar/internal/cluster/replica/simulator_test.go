@@ -13,9 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/tests/check"
 )
 
 // simulation runs a cluster in virtual time on one goroutine, deterministically for a given seed.
@@ -26,16 +29,21 @@ type simulation struct {
 	now                     int64 // ms
 	queue                   eventQueue
 	lastEventSeq            uint64
-	nodes                   []*simNode
+	nodes                   []*simNode // the servers
+	agents                  []*simNode
+	replicas                int
+	zones                   int // servers are assigned to zones in turn
+	verifyInterval          time.Duration
+	manualBootstrap         bool            // newSimulation does not bootstrap the cluster
 	blockedLinks            map[[2]int]bool // from, to
 	lossRate                float64         // fraction of packets dropped
 	maxDelay                int64           // network latency, ms
 	maxResponseDelay        int64           // additional latency of responses, ms
-	expect                  int
 	log                     *strings.Builder
 	failpoints              failpoints
 	packets, bytes, flushes int
-	receipts                int
+	invariants              invariantChecker
+	retryWithNewID          bool // an injected bug
 	limits                  store.Limits
 	stalls                  bool           // see runWithRandomStall
 	eventCounts             map[string]int // faults and other events, by name
@@ -47,21 +55,21 @@ type simulation struct {
 type simNode struct {
 	sim         *simulation
 	index       int
+	name        string
 	id          uint64
-	engine      *Engine // nil while the node is down
+	routes      *routing.Table // nil while the node is down
+	engine      *Engine        // nil while the node is down, and on an agent
 	store       *store.Store
 	disk        *simDisk
 	incarnation int   // incremented on every start
 	pausedUntil int64 // ms
 	skew        int64 // clock offset, ms
-	removed     bool  // no longer a member
+	removed     bool  // removed from the cluster and stopped
 
-	traffic   int      // bytes sent and received
-	formerIDs []uint64 // see replaceDisk
+	traffic int // bytes sent and received
 
+	wipes   int  // calls of replaceDisk
 	unclean bool // recovering from a power failure
-
-	logEndAtStart [Groups]uint64 // its snapshot may contain writes up to these indexes
 }
 
 type simEvent struct {
@@ -98,14 +106,17 @@ func (s seededReader) Read(b []byte) (int, error) {
 
 var _ io.Reader = seededReader{}
 
-// newSimulation applies the options and starts the given number of nodes.
+// newSimulation applies the options, starts the given number of servers, and bootstraps them.
 func newSimulation(t testing.TB, seed uint64, nodes int, options ...func(*simulation)) *simulation {
 	sim := &simulation{
-		t: t, random: rand.New(rand.NewPCG(seed, 1)), now: 1_000_000, blockedLinks: make(map[[2]int]bool),
+		t: t, random: rand.New(rand.NewPCG(seed, 1)), now: 1_000_000_000, blockedLinks: make(map[[2]int]bool),
 		maxDelay: 2, maxResponseDelay: 1,
-		expect: nodes, log: new(strings.Builder), eventCounts: make(map[string]int),
+		replicas: 3, zones: 1, log: new(strings.Builder), eventCounts: make(map[string]int),
 		effective: make(map[command.Op]int), sweep: (*simNode).sweep,
 		limits: store.Limits{Tenants: map[string]int64{opKeyspace.Tenant: opMemoryLimit}},
+	}
+	if nodes < sim.replicas {
+		sim.replicas = 1
 	}
 	for _, option := range options {
 		option(sim)
@@ -116,25 +127,54 @@ func newSimulation(t testing.TB, seed uint64, nodes int, options ...func(*simula
 	for i := range nodes {
 		sim.addNode(i)
 	}
+	if !sim.manualBootstrap {
+		sim.advance(2 * Tick.Milliseconds())
+		check.Must(t, sim.bootstrap(sim.nodes...))
+	}
 	return sim
 }
 
+// bootstrap founds a cluster of the given servers, as the operator's command does.
+func (sim *simulation) bootstrap(nodes ...*simNode) error {
+	var names []string
+	for _, node := range nodes {
+		names = append(names, node.name)
+	}
+	founder, err := nodes[0].engine.Bootstrap(names)
+	if err == nil {
+		_, err = sim.nodeByID(founder).engine.Bootstrap(names)
+	}
+	return err
+}
+
+// addNode starts a server. It is not a member yet.
 func (sim *simulation) addNode(i int) *simNode {
-	node := &simNode{sim: sim, index: i, disk: &simDisk{}}
+	name := fmt.Sprint("server", i)
+	node := &simNode{sim: sim, index: i, name: name, id: membership.ServerID(name), disk: &simDisk{}}
 	node.disk.node = node
 	node.skew = sim.random.Int64N(1201) - 600 // up to 0.6 s either way
 	sim.nodes = append(sim.nodes, node)
-	node.replaceDisk()
 	node.start()
 	return node
 }
 
-// replaceDisk gives the node an empty disk and thus a new ID.
+// firstAgentIndex separates the indexes of agents from those of servers.
+const firstAgentIndex = 1000
+
+func (sim *simulation) addAgent() *simNode {
+	agent := &simNode{sim: sim, index: firstAgentIndex + len(sim.agents)}
+	sim.agents = append(sim.agents, agent)
+	agent.start()
+	return agent
+}
+
+func (node *simNode) isAgent() bool { return node.index >= firstAgentIndex }
+
+// allNodes returns the servers and the agents.
+func (sim *simulation) allNodes() []*simNode { return slices.Concat(sim.nodes, sim.agents) }
+
 func (node *simNode) replaceDisk() {
-	if node.id != 0 {
-		node.formerIDs = append(node.formerIDs, node.id)
-	}
-	node.id = node.sim.random.Uint64() &^ 0xff
+	node.wipes++
 	node.disk.truncate(0)
 }
 
@@ -162,12 +202,27 @@ func (node *simNode) clock() int64 { return node.sim.now + node.skew }
 
 func (node *simNode) start() {
 	node.incarnation++
-	node.store = store.New(node.sim.limits)
+	if node.isAgent() {
+		node.id = membership.AgentID(node.sim.random.Uint64())
+	} else {
+		node.startEngine()
+	}
+	node.routes = routing.NewTable(node.id)
+	node.scheduleTick(node.incarnation, 1)
+}
+
+func (node *simNode) startEngine() {
+	sim := node.sim
+	var seed [32]byte
+	binary.LittleEndian.PutUint64(seed[:], sim.random.Uint64())
+	node.store = store.New(sim.limits)
 	node.engine = New(Config{
-		ID: node.id, Store: node.store, UncleanShutdown: node.unclean, Disk: node.disk, Clock: node.clock,
-		BootstrapExpect: node.sim.expect, failpoints: node.sim.failpoints,
-		After: node.after, Send: node.send, Nodes: node.sim.members,
-		Log: slog.New(slog.NewTextHandler(simLog{node}, nil)),
+		Name: node.name, Zone: fmt.Sprint("zone", node.index%sim.zones), Replicas: sim.replicas,
+		VerifyInterval: sim.verifyInterval, Store: node.store, UncleanShutdown: node.unclean, Disk: node.disk,
+		Clock: node.clock, Random: rand.NewChaCha8(seed), failpoints: sim.failpoints,
+		Send: node.send, ConnectedServers: node.connectedServers,
+		OnLeadership: func() { node.after(0, node.broadcastView) },
+		Log:          slog.New(slog.NewTextHandler(simLog{node}, nil)),
 	})
 	for _, record := range node.disk.records {
 		restore := node.store.Restore
@@ -178,12 +233,8 @@ func (node *simNode) start() {
 			node.sim.t.Fatalf("node %d: restore: %v", node.index, err)
 		}
 	}
-	for n, replica := range node.engine.persisted {
-		node.logEndAtStart[n] = replica.base.index + uint64(len(replica.entries))
-	}
 	node.engine.Start()
 	node.disk.synced = node.disk.flushed
-	node.scheduleTick(node.incarnation)
 }
 
 // simLog collects a node's log lines with virtual timestamps.
@@ -195,18 +246,39 @@ func (l simLog) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (node *simNode) scheduleTick(incarnation int) {
+func (node *simNode) scheduleTick(incarnation, ticks int) {
 	node.sim.schedule(Tick.Milliseconds(), func() {
-		if node.engine == nil || node.incarnation != incarnation {
+		if node.routes == nil || node.incarnation != incarnation {
 			return
 		}
-		node.runUnlessPaused(func() { node.engine.Tick() })
-		if node.sim.random.IntN(10) == 0 && !node.disk.full { // about once a second
-			node.disk.synced = node.disk.flushed
+		node.runUnlessPaused(node.routes.Tick)
+		if !node.isAgent() {
+			node.tickServer(ticks)
 		}
-		node.unclean = node.unclean && node.engine.HasUncleanReplicas()
-		node.scheduleTick(incarnation)
+		node.scheduleTick(incarnation, ticks+1)
 	})
+}
+
+func (node *simNode) tickServer(ticks int) {
+	node.runUnlessPaused(node.engine.Tick)
+	if ticks%routing.HeartbeatTicks == 0 {
+		node.runUnlessPaused(node.broadcastView)
+	}
+	if node.sim.random.IntN(10) == 0 && !node.disk.full { // about once a second
+		node.disk.synced = node.disk.flushed
+	}
+	node.unclean = node.unclean && node.engine.HasSuspectLogs()
+	node.sim.invariants.checkServer(node)
+}
+
+func (node *simNode) broadcastView() {
+	view := node.routes.UpdateLocal(node.engine.LocalState())
+	size := len(appendMessage(nil, &view))
+	for _, other := range node.sim.allNodes() {
+		if other != node {
+			node.transmit(other, size, func() { other.routes.Update(node.id, view) })
+		}
+	}
 }
 
 // after runs f after d, or when the node's current pause ends if that is later.
@@ -228,12 +300,16 @@ func (node *simNode) runUnlessPaused(f func()) {
 
 // kill crashes the node. A random prefix of its unflushed records survives.
 func (node *simNode) kill() {
+	node.routes = nil
+	if node.isAgent() {
+		return
+	}
 	d := node.disk
 	node.engine = nil
 	d.truncate(d.flushed + node.sim.random.IntN(len(d.records)-d.flushed+1))
 }
 
-// restartAll crashes and restarts all running nodes at the same instant.
+// restartAll crashes and restarts all running servers at the same instant.
 func (sim *simulation) restartAll() {
 	for _, node := range sim.nodes {
 		if node.engine != nil {
@@ -243,15 +319,13 @@ func (sim *simulation) restartAll() {
 	}
 }
 
-// members returns the address book shared by all nodes.
-func (sim *simulation) members() (all []Node) {
-	for _, node := range sim.nodes {
-		all = append(all, Node{ID: node.id, Connected: node.engine != nil, Replaced: node.removed})
-		for _, id := range node.formerIDs {
-			all = append(all, Node{ID: id, Replaced: node.engine != nil})
+func (node *simNode) connectedServers() (ids []uint64) {
+	for _, other := range node.sim.nodes {
+		if other != node && other.engine != nil {
+			ids = append(ids, other.id)
 		}
 	}
-	return all
+	return ids
 }
 
 func (sim *simulation) nodeByID(id uint64) *simNode {
@@ -264,30 +338,39 @@ func (sim *simulation) nodeByID(id uint64) *simNode {
 }
 
 func (node *simNode) send(to uint64, packet []byte) {
-	sim := node.sim
-	sim.packets++
-	sim.bytes += len(packet)
-	other := sim.nodeByID(to)
-	if other == nil || sim.random.Float64() < sim.lossRate {
-		return
+	node.sim.packets++
+	node.sim.invariants.checkPacket(node, packet)
+	if other := node.sim.nodeByID(to); other != nil {
+		packet = slices.Clone(packet)
+		node.transmit(other, len(packet), func() { other.engine.Receive(node.id, packet) })
 	}
-	node.traffic += len(packet)
-	other.traffic += len(packet)
-	from := node.id
-	incarnation := other.incarnation
-	packet = slices.Clone(packet)
-	sim.schedule(1+sim.random.Int64N(sim.maxDelay), func() { other.deliver(node.index, incarnation, from, packet) })
 }
 
-func (node *simNode) deliver(index, incarnation int, from uint64, packet []byte) {
-	if node.engine == nil || node.incarnation != incarnation || node.sim.blockedLinks[[2]int{index, node.index}] {
+// transmit calls receive when a message of the given size arrives at another node, if it does.
+func (node *simNode) transmit(to *simNode, size int, receive func()) {
+	sim := node.sim
+	sim.bytes += size
+	if sim.random.Float64() < sim.lossRate {
 		return
 	}
-	if node.sim.now < node.pausedUntil {
-		node.sim.schedule(node.pausedUntil-node.sim.now, func() { node.deliver(index, incarnation, from, packet) })
-		return
+	node.traffic += size
+	to.traffic += size
+	incarnation := to.incarnation
+	var deliver func()
+	deliver = func() {
+		switch {
+		case to.routes == nil || to.incarnation != incarnation || sim.isBlocked(node, to):
+		case sim.now < to.pausedUntil:
+			sim.schedule(to.pausedUntil-sim.now, deliver)
+		default:
+			receive()
+		}
 	}
-	node.engine.Receive(from, packet)
+	sim.schedule(1+sim.random.Int64N(sim.maxDelay), deliver)
+}
+
+func (sim *simulation) isBlocked(from, to *simNode) bool {
+	return sim.blockedLinks[[2]int{from.index, to.index}]
 }
 
 // simDisk is an in-memory Disk.
@@ -368,7 +451,7 @@ func (d *simDisk) snapshot() {
 	snapshotFrom(0)
 }
 
-// canTolerateDataLoss reports whether all nodes are up and every group is fully replicated. Only
+// canTolerateDataLoss reports whether all servers are up and every group is fully replicated. Only
 // then is one node's data loss guaranteed to be recoverable.
 func (sim *simulation) canTolerateDataLoss() bool {
 	for n := range Groups {
@@ -392,7 +475,7 @@ func (sim *simulation) canTolerateDataLoss() bool {
 				}
 				replica := &voter.engine.groups[n]
 				if replica.raft == nil || replica.replicaID != id ||
-					len(g.log.conf.GetVoters()) < replicationFactor || replica.log.conf.Equivalent(g.log.conf) != nil ||
+					len(g.log.conf.GetVoters()) < 3 || replica.log.conf.Equivalent(g.log.conf) != nil ||
 					len(replica.log.conf.GetVotersOutgoing())+len(replica.log.conf.GetLearners()) > 0 {
 					return false
 				}
@@ -425,8 +508,8 @@ func (sim *simulation) pendingConvergence() string {
 					continue
 				}
 				if g := &node.engine.groups[n]; g.raft != nil {
-					details += fmt.Sprintf("; node %d: %x %v, unclean %v, diverged %v, receiving snapshot %v, %v",
-						node.index, g.replicaID, g.state, g.unclean, g.isDiverged(), g.incoming != nil, g.raft.Status())
+					details += fmt.Sprintf("; node %d: %x %v, log state %v, diverged %v, receiving snapshot %v, %v",
+						node.index, g.replicaID, g.role, g.logState, g.isDiverged(), g.incoming != nil, g.raft.Status())
 				} else {
 					details += fmt.Sprintf("; node %d: %x closed", node.index, g.replicaID)
 				}
@@ -435,14 +518,9 @@ func (sim *simulation) pendingConvergence() string {
 		}
 		last, _ := leader.log.LastIndex()
 		c := leader.log.conf
-		up := 0
-		for _, node := range sim.nodes {
-			if !node.removed {
-				up++
-			}
-		}
-		if want := min(3, up); want != 2 && len(c.GetVoters()) != want || len(c.GetVotersOutgoing()) > 0 {
-			return fmt.Sprintf("group %d has the configuration %v", n, c)
+		if leader.isRebalancing() || leader.engine.members.Version < sim.invariants.latestVersion ||
+			c.Equivalent(leader.notice.Config.toRaft()) != nil {
+			return fmt.Sprintf("group %d has the configuration %v, but belongs on %x", n, c, leader.placedServers())
 		}
 		for _, id := range slices.Concat(c.GetVoters(), c.GetLearners()) {
 			node := sim.nodeByID(id)
@@ -454,11 +532,16 @@ func (sim *simulation) pendingConvergence() string {
 				return fmt.Sprintf("node %d has no replica of group %d yet", node.index, n)
 			}
 			if g.replicaID != id || g.isDiverged() || g.incoming != nil || g.log.applied != last ||
-				leader.log.applied != last {
+				leader.log.applied != last || g.catchUp != catchUpFromLog {
 				return fmt.Sprintf("group %d on node %d: ID %x (want %x), diverged %v, receiving snapshot %v, applied %d of %d; leader %d: %v",
 					n, node.index, g.replicaID, id, g.isDiverged(), g.incoming != nil, g.log.applied, last,
 					sim.nodeByID(leader.replicaID).index, leader.raft.Status())
 			}
+		}
+	}
+	for _, node := range sim.allNodes() {
+		if node.routes != nil && node.routes.CountUnavailable() > 0 {
+			return fmt.Sprintf("node %d lacks routes", node.index)
 		}
 	}
 	return ""
@@ -485,4 +568,15 @@ func (sim *simulation) logTail() string {
 func (g *group) isConfigured() bool {
 	return g.raft != nil && slices.Contains(slices.Concat(g.log.conf.GetVoters(), g.log.conf.GetLearners()),
 		g.replicaID)
+}
+
+// setVerifyInterval changes the setting on all servers. Verification adds log entries, so a cluster
+// converges only without it.
+func (sim *simulation) setVerifyInterval(interval time.Duration) {
+	sim.verifyInterval = interval
+	for _, node := range sim.nodes {
+		if node.engine != nil {
+			node.engine.cfg.VerifyInterval = interval
+		}
+	}
 }

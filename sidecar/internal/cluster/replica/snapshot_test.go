@@ -26,9 +26,9 @@ func (sim *simulation) leaderOf(group int) (leader *simNode, others []*simNode) 
 
 // isolate partitions a node from all others.
 func (sim *simulation) isolate(a int) {
-	for b := range sim.nodes {
-		sim.blockedLinks[[2]int{a, b}] = a != b
-		sim.blockedLinks[[2]int{b, a}] = a != b
+	for _, other := range sim.allNodes() {
+		sim.blockedLinks[[2]int{a, other.index}] = a != other.index
+		sim.blockedLinks[[2]int{other.index, a}] = a != other.index
 	}
 }
 
@@ -58,7 +58,7 @@ func TestSnapshot_FailsOverwrittenWrites(t *testing.T) {
 	old, others := sim.leaderOf(0)
 	keys := keysInGroup(0, 2)
 	sim.isolate(old.index)
-	_, future, _ := old.engine.Execute(setnx(keys[0], 1), old.id)
+	_, future, _ := old.engine.Execute(setnx(keys[0], 1))
 	sim.mustExecute(others[0], setnx(keys[1], 1))
 	for _, node := range others {
 		node.engine.groups[0].log.compact(0)
@@ -125,7 +125,7 @@ func TestSnapshot_SkipsOlderEntries(t *testing.T) {
 	node.start()
 	g := &node.engine.groups[0]
 	g.leader = leader.engine.groups[0].replicaID
-	g.needsSnapshot = true
+	g.catchUp = catchUpFromSnapshot
 	sim.maxDelay = 50
 	node.engine.peer(leader.id).lastContact = node.clock()
 	node.engine.post(g.tickIncomingSnapshot) // before the first heartbeat
@@ -181,6 +181,10 @@ func TestReplica_RebuiltAfterFailure(t *testing.T) {
 			for _, key := range keys[:3] {
 				sim.mustExecute(node, setnx(key, 100))
 			}
+			var before [Groups]uint64
+			for n := range before {
+				before[n] = node.engine.groups[n].replicaID
+			}
 			injectFailure(node)
 			node.sendRequest(setnx(keys[3], 1), func(command.Result, error) {})
 			sim.advance(100)
@@ -193,7 +197,7 @@ func TestReplica_RebuiltAfterFailure(t *testing.T) {
 				t.Errorf("failure was logged %d times, want 1:\n%s", n, sim.logTail())
 			}
 			for n, g := range node.engine.allGroups() {
-				if isNew := g.replicaID != node.id+1; isNew != (n == 0) {
+				if isNew := g.replicaID != before[n]; isNew != (n == 0) {
 					t.Errorf("group %d: unexpected replica ID %x", n, g.replicaID)
 				}
 			}
@@ -236,7 +240,7 @@ func TestSnapshot_DivergedAfterDroppedProposal(t *testing.T) {
 	e := leader.engine
 	e.groups[0].raft.TransferLeader(others[0].engine.groups[0].replicaID)
 	leader.store.Apply(setnx(keysInGroup(0, 1)[0], 1))
-	if ahead := e.persistAheadPosition(0, e.groups[0].replicaID); ahead != positionDiverged {
-		t.Errorf("ahead = %v, want positionDiverged", ahead)
+	if status := e.persistStoreStatus(0, e.groups[0].replicaID); status.State != storeDiverged {
+		t.Errorf("status = %+v, want storeDiverged", status)
 	}
 }

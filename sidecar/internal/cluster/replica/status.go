@@ -7,7 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3"
+
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 )
 
 // ErrNotBootstrapped means that the server knows of no cluster.
@@ -75,16 +78,29 @@ func (e *Engine) HasSuspectLogs() bool {
 	return e.countSuspectLogs() > 0
 }
 
-// LeaderTerms returns the term of each group that this server leads and holds the lease of, and 0
-// for the others. It does not block.
-func (e *Engine) LeaderTerms() (terms [Groups]uint64) {
+// LocalState returns this server's part in routing. It does not block.
+func (e *Engine) LocalState() routing.LocalState {
+	state := routing.LocalState{ClusterUUID: *e.uuid.Load(), Electing: e.electing.Load()}
 	now := e.cfg.Clock()
 	for n := range e.groups {
 		if l := e.groups[n].leadership.Load(); l != nil && now < l.leaseExpiry.Load() {
-			terms[n] = l.term
+			state.Terms[n] = l.term
 		}
 	}
-	return terms
+	return state
+}
+
+// refreshElecting updates the groups that have a quorum of running voters, but no active leader.
+func (e *Engine) refreshElecting() {
+	var electing uint64
+	isRunning := func(id uint64) bool { return e.isAlive(membership.ServerOf(id)) }
+	for _, g := range e.allGroups() {
+		hasLeader := g.leader != raft.None && g.notice.Term == g.term
+		if g.raft != nil && g.logState != logSuspect && !hasLeader && isQuorum(g.log.conf.GetVoters(), isRunning) {
+			electing |= 1 << g.index
+		}
+	}
+	e.electing.Store(electing)
 }
 
 // ServerState is the relation of a server to the cluster.

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"math"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -32,6 +33,9 @@ func (g *group) sendMessage(m envelope) {
 		m.diverged = g.isDiverged()
 	case pb.MsgTimeoutNow:
 		m.sentAt = g.clock.now(now)
+	case pb.MsgPreVoteResp, pb.MsgVoteResp:
+		m.sentAt = g.clock.now(now)
+		m.synchronized = g.clock.synchronized
 	case pb.MsgApp:
 		if len(m.GetEntries()) == 0 && !g.probing && g.progress(m.GetTo()).State == tracker.StateReplicate {
 			return // the next heartbeat carries the commit index
@@ -71,6 +75,11 @@ func (g *group) step(from uint64, m envelope) {
 		if m.GetTerm() >= g.term {
 			g.heartbeatSentAt = m.sentAt
 			g.clock.syncToLeader(m.GetFrom(), m.sentAt+m.offset, g.engine.cfg.Clock())
+			g.persistClock(math.MaxInt64) // an idle group has no new lease to protect
+		}
+	case pb.MsgPreVoteResp, pb.MsgVoteResp:
+		if !g.engine.cfg.failpoints.trustWallClock {
+			g.clock.syncToVoter(m.sentAt, m.synchronized, g.engine.cfg.Clock())
 		}
 	case pb.MsgHeartbeatResp:
 		g.handleHeartbeatResponse(&m)

@@ -28,7 +28,7 @@ const (
 	recEntry       byte = 0x81 // the group as one byte, then a raftpb.Entry
 	recHardState   byte = 0x82 // Term, Vote, Commit
 	recStoreStatus byte = 0x83 // ReplicaID, Store
-	recClock       byte = 0x84 // ClockOffset
+	recClock       byte = 0x84 // ClockOffset, ClockTime
 	recResponses   byte = 0x86 // Responses
 	recMembership  byte = 0x87 // Membership
 )
@@ -43,6 +43,7 @@ type walRecord struct {
 	Commit      uint64                 `cbor:"7,keyasint,omitempty"`
 	Store       storeStatus            `cbor:"8,keyasint,omitzero"`
 	ClockOffset int64                  `cbor:"9,keyasint,omitempty"`
+	ClockTime   int64                  `cbor:"10,keyasint,omitempty"`
 	Responses   []byte                 `cbor:"11,keyasint,omitempty"`
 	Membership  *membership.Membership `cbor:"12,keyasint,omitempty"`
 }
@@ -96,9 +97,7 @@ func (e *Engine) Restore(record []byte) error {
 	case recResponses:
 		return e.groups[r.Group].responses.restore(r.Responses)
 	case recClock:
-		c := &e.groups[r.Group].clock
-		c.persistedOffset = r.ClockOffset
-		c.offset.Store(c.persistedOffset)
+		e.groups[r.Group].clock.restore(r.ClockOffset, r.ClockTime, e.cfg.Clock())
 	case recHardState:
 		prev.hardState = &pb.HardState{Term: new(r.Term), Vote: new(r.Vote), Commit: new(r.Commit)}
 	default:
@@ -212,8 +211,8 @@ func encodeResponses(n int, responses []byte) []byte {
 	return appendMessage([]byte{recResponses}, &walRecord{Group: n, Responses: responses})
 }
 
-func encodeClock(n int, offset int64) []byte {
-	return appendMessage([]byte{recClock}, &walRecord{Group: n, ClockOffset: offset})
+func encodeClock(n int, offset, time int64) []byte {
+	return appendMessage([]byte{recClock}, &walRecord{Group: n, ClockOffset: offset, ClockTime: time})
 }
 
 func encodeHardState(n int, s *pb.HardState) []byte {
@@ -265,9 +264,17 @@ func (e *Engine) Snapshot() func(emit func(record []byte)) {
 				replica.store = e.persistStoreStatus(n, replica.id)
 			}
 			replica.emitRecords(n, emit)
-			emit(encodeClock(n, e.groups[n].clock.offset.Load()))
+			emit(e.captureClock(n))
 		}
 	}
+}
+
+// captureClock returns the last clock record of a group.
+func (e *Engine) captureClock(n int) []byte {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	c := &e.groups[n].clock
+	return encodeClock(n, c.persistedOffset, c.persistedTime)
 }
 
 // persistStoreStatus records and returns the status of a store snapshot that was just completed. It

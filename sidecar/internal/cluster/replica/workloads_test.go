@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
@@ -18,14 +20,8 @@ var simKeyspace = command.Keyspace{Tenant: "t"}
 // sendRequest models one attempt by the Executor to run c on the last known leader.
 func (node *simNode) sendRequest(c command.Command, done func(command.Result, error)) {
 	sim := node.sim
-	lost := fmt.Errorf("response lost: %w", command.ErrOutcomeUnknown)
-	if node.engine == nil {
-		sim.schedule(1, func() { done(command.Result{}, command.ErrUnavailable) })
-		return
-	}
-	n := node.engine.groupsOf(c, nil)[0].index
-	leader := sim.nodeByID(node.engine.routes[n].Load().leader)
-	if leader == nil || leader.engine == nil || sim.blockedLinks[[2]int{node.index, leader.index}] {
+	leader, hop := node.route(c)
+	if leader == nil {
 		sim.schedule(10, func() { done(command.Result{}, command.ErrUnavailable) })
 		return
 	}
@@ -36,61 +32,75 @@ func (node *simNode) sendRequest(c command.Command, done func(command.Result, er
 			done(r, err)
 		}
 	}
-	if node == leader { // clients have a longer timeout than forwarding nodes
-		sim.schedule(10_000, func() { once(command.Result{}, lost) })
-	} else {
+	timeout := int64(10_000) // clients have a longer timeout than forwarding nodes
+	if node != leader {
+		timeout = 2500
 		size := len(command.AppendRequest(nil, c))
 		node.traffic += size
 		leader.traffic += size
-		sim.schedule(2500, func() { once(command.Result{}, lost) })
 	}
-	reply := func(r command.Result, rcpt *receipt, err error) {
+	sim.schedule(timeout, func() { once(command.Result{}, errResponseLost) })
+	reply := func(r command.Result, err error) {
 		if node == leader {
 			once(r, err)
 			return
 		}
-		incarnation := node.incarnation
 		sim.schedule(sim.random.Int64N(sim.maxDelay)+sim.random.Int64N(sim.maxResponseDelay)+1, func() {
-			switch {
-			case sim.blockedLinks[[2]int{leader.index, node.index}]:
-			case err != nil || rcpt == nil:
+			if !sim.isBlocked(leader, hop) && !sim.isBlocked(hop, node) {
 				once(r, err)
-			case node.engine != nil && node.incarnation == incarnation:
-				node.awaitFuture(incarnation, node.engine.watchReceipt(*rcpt), sim.now+2500, func(err error) {
-					once(r, classifyCommitError(c, r, err))
-				})
 			}
 		})
 	}
 	incarnation := leader.incarnation
-	sim.schedule(sim.random.Int64N(sim.maxDelay), func() { leader.serve(incarnation, node, c, reply) })
+	sim.schedule(sim.random.Int64N(sim.maxDelay), func() { leader.serve(incarnation, c, reply) })
+}
+
+var errResponseLost = fmt.Errorf("response lost: %w", command.ErrOutcomeUnknown)
+
+// route returns the leader for c and the first hop toward it, or nil if c cannot be sent.
+func (node *simNode) route(c command.Command) (leader, hop *simNode) {
+	sim := node.sim
+	if node.routes == nil {
+		return nil, nil
+	}
+	var route routing.Route
+	for shard := range command.ShardsOf(c).All() {
+		route = node.routes.Route(membership.GroupOf(shard))
+		break
+	}
+	leader = sim.nodeByID(route.Leader)
+	if leader == nil || route.NoQuorum || leader.engine == nil {
+		return nil, nil
+	}
+	if leader == node {
+		return leader, leader
+	}
+	hop = sim.nodeByID(node.routes.NextHop(leader.id))
+	if hop.engine == nil || sim.isBlocked(node, hop) || sim.isBlocked(hop, leader) {
+		return nil, nil
+	}
+	return leader, hop
 }
 
 // serve executes c once the node is not paused, and replies when the response is safe to send.
-func (node *simNode) serve(
-	incarnation int, requester *simNode, c command.Command, reply func(command.Result, *receipt, error),
-) {
+func (node *simNode) serve(incarnation int, c command.Command, reply func(command.Result, error)) {
 	if node.engine == nil || node.incarnation != incarnation {
 		return
 	}
 	if node.sim.now < node.pausedUntil {
-		node.sim.schedule(node.pausedUntil-node.sim.now, func() { node.serve(incarnation, requester, c, reply) })
+		node.sim.schedule(node.pausedUntil-node.sim.now, func() { node.serve(incarnation, c, reply) })
 		return
 	}
 	e := node.engine
 	node.runWithRandomStall(func() {
-		r, future, err := e.Execute(c, requester.id)
-		if node.engine != e {
-			return
-		}
-		if err != nil || future == nil {
-			reply(r, nil, err)
-		} else if rcpt, ok := e.issueReceipt(requester.id, future); ok {
-			node.sim.receipts++
-			reply(r, &rcpt, nil)
-		} else {
+		r, future, err := e.Execute(c)
+		switch {
+		case node.engine != e:
+		case err != nil || future == nil:
+			reply(r, err)
+		default:
 			node.awaitFuture(incarnation, future, node.sim.now+RequestTimeout.Milliseconds(), func(err error) {
-				reply(r, nil, classifyCommitError(c, r, err))
+				reply(r, classifyCommitError(c, r, err))
 			})
 		}
 	})
@@ -164,6 +174,9 @@ func (node *simNode) sendExactlyOnce(c command.Command, client, seq uint64, done
 	attempt = func(unknownErr error) {
 		sent := command.Clone(c) // a delayed attempt must not overwrite the response
 		sent.Head().RequestID = command.RequestID{Client: client, Seq: seq, Retry: unknownErr != nil}
+		if sim.retryWithNewID && unknownErr != nil {
+			sent.Head().RequestID.Client = sim.random.Uint64()
+		}
 		node.sendRequest(sent, func(r command.Result, err error) {
 			if errors.Is(err, command.ErrOutcomeUnknown) {
 				unknownErr = err
@@ -474,4 +487,42 @@ func (w *durabilityWorkload) verify(sim *simulation) (violations []string) {
 		}
 	}
 	return violations
+}
+
+// counterWorkload verifies that retried increments take effect exactly once. Each client has its own
+// counter, so it knows which value to expect.
+type counterWorkload struct {
+	stopped    *bool
+	violations []string
+}
+
+func (w *counterWorkload) startClient(node *simNode) {
+	client := node.sim.random.Uint64()
+	key := fmt.Append(nil, "counter", client)
+	node.sim.mustExecute(node, &command.Set{Header: command.ForKey(simKeyspace, key), Value: []byte("0"), If: command.IfAbsent})
+	var seq uint64
+	var lowest, highest int64 // the range of the counter, given the requests with an unknown outcome
+	var increment func()
+	increment = func() {
+		if *w.stopped {
+			return
+		}
+		seq++
+		c := &command.Incr{Header: command.ForKey(simKeyspace, key), Delta: 1, MustExist: true} // waits for a quorum
+		node.sendExactlyOnce(c, client, seq, func(_ command.Result, err error) {
+			switch got := c.Response.Number; {
+			case errors.Is(err, command.ErrOutcomeUnknown):
+				highest++
+			case err != nil:
+			case got <= lowest || got > highest+1:
+				w.violations = append(w.violations,
+					fmt.Sprintf("%d: %s was incremented to %d from between %d and %d", node.sim.now, key, got, lowest, highest))
+				return
+			default:
+				lowest, highest = got, got
+			}
+			node.sim.schedule(node.sim.random.Int64N(100), increment)
+		})
+	}
+	increment()
 }

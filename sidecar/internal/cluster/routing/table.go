@@ -25,6 +25,8 @@ const (
 	// noQuorumTicks is how long a group can go without a leader before its requests fail
 	// immediately. It exceeds the longest election timeout, so that requests ride out a failover.
 	noQuorumTicks = 30
+	// maxElectionTicks replaces it while a quorum is holding an election, which a split vote prolongs.
+	maxElectionTicks = 60
 )
 
 // View is what a server knows about the leaders. Like other messages between nodes, it evolves by
@@ -32,6 +34,15 @@ const (
 type View struct {
 	ClusterUUID string   `cbor:"1,keyasint,omitempty"` // empty if the server belongs to no cluster
 	Leaders     []Leader `cbor:"2,keyasint,omitempty"`
+	// Electing is a bitmap of the groups that have no leader, but a quorum to elect one.
+	Electing uint64 `cbor:"3,keyasint,omitempty"`
+}
+
+// LocalState is what a server contributes to its View.
+type LocalState struct {
+	ClusterUUID string
+	Terms       [membership.Groups]uint64 // of the groups whose lease it holds; 0 for the others
+	Electing    uint64                    // see View
 }
 
 // Leader is a server that holds the lease of a group. The sender of the View is that server, or has
@@ -66,9 +77,10 @@ type Table struct {
 }
 
 type groupState struct {
-	leader        Leader
-	reportedTick  int // last View that listed the leader
-	firstHandTick int // last View in which the leader listed itself; negative if there was none
+	leader            Leader
+	reportedTick      int // last View that listed the leader
+	electingUntilTick int // extended by every View that reports an election
+	firstHandTick     int // last View in which the leader listed itself; negative if there was none
 }
 
 // contact describes the last View of a server.
@@ -131,11 +143,10 @@ func (t *Table) NextHop(leader uint64) uint64 {
 	return reachable[t.relayCount.Add(1)%uint64(len(reachable))]
 }
 
-// UpdateLocal records the groups that this node leads, given as their terms or 0, and returns the
-// View to send to the other nodes. Only servers call it.
-func (t *Table) UpdateLocal(uuid string, terms [membership.Groups]uint64) View {
-	local := View{ClusterUUID: uuid}
-	for group, term := range terms {
+// UpdateLocal merges the state of this node, a server, and returns the View to send to the others.
+func (t *Table) UpdateLocal(state LocalState) View {
+	local := View{ClusterUUID: state.ClusterUUID, Electing: state.Electing}
+	for group, term := range state.Terms {
 		if term != 0 {
 			local.Leaders = append(local.Leaders, Leader{Group: group, Server: t.self, Term: term})
 		}
@@ -145,7 +156,7 @@ func (t *Table) UpdateLocal(uuid string, terms [membership.Groups]uint64) View {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, g := range t.groups {
-		if g.leader.Server != 0 && g.leader.Server != t.self && uuid == t.uuid &&
+		if g.leader.Server != 0 && g.leader.Server != t.self && state.ClusterUUID == t.uuid &&
 			g.firstHandTick >= 0 && t.ticks-g.firstHandTick <= HeartbeatTicks+1 {
 			local.Leaders = append(local.Leaders, g.leader)
 		}
@@ -164,6 +175,11 @@ func (t *Table) Update(from uint64, view View) {
 	if view.ClusterUUID == t.uuid {
 		for _, leader := range view.Leaders {
 			t.updateLeader(from, leader)
+		}
+		for group := range t.groups {
+			if view.Electing&(1<<group) != 0 {
+				t.groups[group].electingUntilTick = t.ticks + unreachableTicks
+			}
 		}
 	}
 	t.publish()
@@ -215,7 +231,11 @@ func (t *Table) publish() {
 	changed := false
 	for group := range t.groups {
 		g := &t.groups[group]
-		route := Route{Leader: g.leader.Server, NoQuorum: t.ticks-g.reportedTick > noQuorumTicks}
+		maxSilence := noQuorumTicks
+		if t.ticks < g.electingUntilTick {
+			maxSilence = maxElectionTicks
+		}
+		route := Route{Leader: g.leader.Server, NoQuorum: t.ticks-g.reportedTick > maxSilence}
 		if c, ok := t.servers[route.Leader]; ok && c.uuid != t.uuid {
 			route.Leader = 0 // the name now belongs to a server with another disk
 		}

@@ -48,6 +48,18 @@ func TestTick_ReportsLostQuorum(t *testing.T) {
 	assertRoute(t, table, Route{Leader: serverB})
 }
 
+func TestTick_WaitsLongerForRunningElection(t *testing.T) {
+	table := NewTable(agent)
+	table.Update(serverA, viewOf("x", serverA, 1))
+	for range maxElectionTicks {
+		table.Tick()
+		table.Update(serverB, View{ClusterUUID: "x", Electing: 1})
+		assertRoute(t, table, Route{Leader: serverA})
+	}
+	table.Tick()
+	assertRoute(t, table, Route{Leader: serverA, NoQuorum: true})
+}
+
 func TestNextHop_RelaysToUnreachableLeader(t *testing.T) {
 	table := NewTable(agent)
 	table.Update(serverA, viewOf("x", serverA, 1))
@@ -67,21 +79,20 @@ func TestNextHop_RelaysToUnreachableLeader(t *testing.T) {
 
 // Otherwise two servers could keep telling each other that a dead leader is alive.
 func TestUpdateLocal_RepeatsOnlyFirstHandReports(t *testing.T) {
-	var noTerms [membership.Groups]uint64
 	table := NewTable(4 << 32)
 	table.Update(serverB, viewOf("x", serverA, 1))
-	if view := table.UpdateLocal("x", noTerms); len(view.Leaders) > 0 {
+	if view := table.UpdateLocal(LocalState{ClusterUUID: "x"}); len(view.Leaders) > 0 {
 		t.Errorf("view repeats hearsay: %+v", view)
 	}
 	first := viewOf("x", serverA, 1)
 	table.Update(serverA, first)
-	if view := table.UpdateLocal("x", noTerms); !slices.Equal(view.Leaders, first.Leaders) {
+	if view := table.UpdateLocal(LocalState{ClusterUUID: "x"}); !slices.Equal(view.Leaders, first.Leaders) {
 		t.Errorf("view = %+v, want %+v", view, first)
 	}
 	for range unreachableTicks {
 		table.Tick()
 	}
-	if view := table.UpdateLocal("x", noTerms); len(view.Leaders) > 0 {
+	if view := table.UpdateLocal(LocalState{ClusterUUID: "x"}); len(view.Leaders) > 0 {
 		t.Errorf("view lists a silent leader: %+v", view)
 	}
 }

@@ -1,0 +1,102 @@
+package replica
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// corrupt deletes a key from the node's store without logging it.
+func (node *simNode) corrupt(key []byte) {
+	node.store.OnShardChange(nil, node.engine.mayEvict)
+	defer node.store.OnShardChange(node.engine.bufferRecord, node.engine.mayEvict)
+	node.store.Apply(&command.Delete{Header: command.ForKey(simKeyspace, key)})
+}
+
+// verifyGroup models "coatcheck cluster verify" for one group.
+func (sim *simulation) verifyGroup(group int) Verification {
+	sim.t.Helper()
+	token := sim.random.Uint64()
+	leader, _ := sim.leaderOf(group)
+	for range 300 {
+		for _, result := range leader.engine.Verify(token) {
+			if result.Group == group {
+				return result
+			}
+		}
+		sim.advance(100)
+	}
+	sim.t.Fatalf("verification did not finish:\n%s", sim.logTail())
+	return Verification{}
+}
+
+func (sim *simulation) requireVerdict(verdict Verdict, nodes ...*simNode) {
+	sim.t.Helper()
+	want := Verification{Verdict: verdict}
+	for _, node := range sim.nodes {
+		for _, listed := range nodes {
+			if node == listed {
+				want.Servers = append(want.Servers, node.name)
+			}
+		}
+	}
+	if got := sim.verifyGroup(0); !reflect.DeepEqual(got, want) {
+		sim.t.Fatalf("verification = %+v, want %+v", got, want)
+	}
+}
+
+func TestVerify_RepairsMinorityFromMajority(t *testing.T) {
+	for _, corruptLeader := range []bool{false, true} {
+		sim := newPopulatedSimulation(t, 1, 3)
+		key := keysInGroup(0, 1)[0]
+		leader, others := sim.leaderOf(0)
+		sim.mustExecute(leader, setnx(key, 1))
+		sim.requireVerdict(VerdictEqual)
+		corrupted := others[0]
+		if corruptLeader {
+			corrupted = leader
+		}
+		corrupted.corrupt(key)
+		sim.requireVerdict(VerdictRepaired, corrupted)
+		sim.advance(10_000)
+		sim.assertReplicasEqual()
+		sim.requireVerdict(VerdictEqual)
+		if sim.mustExecute(corrupted, setnx(key, 1)).Applied {
+			t.Errorf("corrupt leader %v: the repair lost the key", corruptLeader)
+		}
+	}
+}
+
+func TestVerify_RepairsNothingWithoutMajority(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	key := keysInGroup(0, 1)[0]
+	leader, others := sim.leaderOf(0)
+	sim.mustExecute(leader, setnx(key, 1))
+	others[1].kill()
+	sim.advance(3000)
+	sim.requireVerdict(VerdictIncomplete, others[1])
+	leader.corrupt(key)
+	sim.requireVerdict(VerdictUnresolved, leader, others[0])
+	sim.advance(5000)
+	if !others[0].store.Apply(&command.Get{Header: command.ForKey(simKeyspace, key)}).Found {
+		t.Error("the intact replica was overwritten")
+	}
+}
+
+func TestVerify_RunsPeriodically(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	sim.setVerifyInterval(10 * time.Second)
+	key := keysInGroup(Groups-1, 1)[0]
+	sim.mustExecute(sim.nodes[0], setnx(key, 1))
+	sim.advance(1000)
+	sim.nodes[1].corrupt(key)
+	sim.advance(20_000)
+	sim.setVerifyInterval(0)
+	sim.assertReplicasEqual()
+	if n := strings.Count(sim.log.String(), "replica checksums differ"); n != 1 {
+		t.Errorf("the mismatch was logged %d times, want 1", n)
+	}
+}

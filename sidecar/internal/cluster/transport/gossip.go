@@ -130,8 +130,8 @@ func (g gossipDelegate) NotifyJoin(n *memberlist.Node) {
 	}
 	if a.ID == g.self.ID {
 		if a.Addr != g.self.Addr {
-			g.limitedLog.Warn("gossip reports this server's name at another address; unless the server has just moved, "+
-				"give each server its own cluster.name", "name", a.Name, "address", a.Addr)
+			g.limitedLog.Warn("gossip reports this server's name at another address; give each server its own cluster.name",
+				"name", a.Name, "address", a.Addr)
 		}
 		return
 	}

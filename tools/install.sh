@@ -61,6 +61,7 @@ test   wordpress-theme-twentytwentythree  -       the default WordPress theme
 test   mariadb-server-core  mariadbd              the MariaDB server, without a service
 test   php-mysql          -                       the PHP extension mysqli
 test   chromium           chromium                Chromium, for the status page
+test   prometheus         promtool                promtool from Prometheus, to test the alerts; never started
 test   iproute2           ip                      iproute2, for network namespaces
 test   iptables           iptables                iptables, to create network partitions
 test   strace             strace                  strace, to inject fsync latency

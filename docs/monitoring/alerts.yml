@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "coatcheck is down"
-          description: "PHP cannot start sessions. Check the log: journalctl -u coatcheck."
+          description: "PHP on this host cannot start sessions. Check the log: journalctl -u coatcheck."
       - alert: CoatcheckJournalUnwritable
         expr: coatcheck_journal_writable == 0
         for: 10s
@@ -82,27 +82,75 @@ groups:
         annotations:
           summary: "Requests are failing with internal errors"
           description: "Check the log, and please report a bug."
-      - alert: CoatcheckMemberDown
-        expr: coatcheck_cluster_members_alive < coatcheck_cluster_members
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "A cluster member is down"
-          description: "Restart the node, or remove it permanently with coatcheck cluster forget."
       - alert: CoatcheckNoLeader
         expr: coatcheck_cluster_groups_leaderless > 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "Some Raft groups have no leader"
-          description: "Requests for their keys fail. A quorum of replicas is down or partitioned."
-      - alert: CoatcheckMemberNotReady
+          summary: "{{ $value }} of 32 Raft groups have no leader"
+          description: "Requests for their keys fail. A quorum of replicas is down, or this node is partitioned. Run coatcheck members."
+      # Only servers export coatcheck_cluster_members.
+      - alert: CoatcheckAgentWithoutServers
+        expr: coatcheck_cluster_servers_reachable == 0 unless coatcheck_cluster_members
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "An agent cannot reach any server"
+          description: "All requests through it fail. Check the servers, the network, cluster.servers and the secret."
+      - alert: CoatcheckNodeNotReady
         expr: coatcheck_cluster_ready == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "A cluster member is not ready"
+          summary: "A cluster node is not ready"
           description: "See /readyz on that node for the reason."
+      - alert: CoatcheckMemberDown
+        expr: coatcheck_cluster_members_alive < coatcheck_cluster_members
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A server is down or partitioned"
+          description: "Restart it, or run coatcheck cluster replace or coatcheck cluster remove. It is never removed automatically."
+      - alert: CoatcheckUnderReplicated
+        expr: coatcheck_cluster_groups_under_replicated > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of 32 Raft groups lack a healthy replica"
+          description: "Another failure may make their keys unavailable. Run coatcheck members to find the server that is down or lagging."
+      # Without a leader, a server may not know where the replicas of a group are.
+      - alert: CoatcheckRebalancingStuck
+        expr: coatcheck_cluster_groups_rebalancing > 0 unless coatcheck_cluster_groups_leaderless > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A membership change has not completed"
+          description: "Replicas may be assigned to a server that is down. Run coatcheck members."
+      - alert: CoatcheckChecksumMismatchRepaired
+        expr: increase(coatcheck_cluster_verifications_total{outcome="repaired"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica differed from the majority and was rebuilt"
+          description: "This server's log names the affected server. Check its RAM and disk, and otherwise report a bug."
+      - alert: CoatcheckChecksumMismatchUnresolved
+        expr: increase(coatcheck_cluster_verifications_total{outcome="unresolved"}[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Replicas differ, and no majority agrees"
+          description: "Clients may be reading corrupt data. Start any server that is down, and run coatcheck cluster verify."
+      - alert: CoatcheckSuspectLog
+        expr: coatcheck_cluster_suspect_log == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Replicas are waiting for another server after a power failure"
+          description: "Start the missing server. If that is impossible, see coatcheck cluster accept-data-loss --help."
+      - alert: CoatcheckPossibleDataLoss
+        expr: increase(coatcheck_cluster_unclean_recoveries_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Groups resumed after a power failure of their quorum"
+          description: "The last second of writes may be lost. Set journal.fsync to always to prevent this."
       - alert: CoatcheckReplicaFailures
         expr: increase(coatcheck_cluster_replica_failures_total[1h]) > 0
         labels: {severity: warning}

@@ -1,0 +1,273 @@
+package cluster
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+// These tests cause outages, scrape the daemons once the outage has reached a steady state, and let
+// promtool evaluate the shipped rules as if that state had lasted for outageMinutes.
+
+// outageMinutes must exceed the longest "for" clause in alerts.yml.
+const outageMinutes = 35
+
+func TestAlerts_ServerFailures(t *testing.T) {
+	t.Parallel()
+	cl := startCluster(t, config{servers: 5, agents: 1})
+	agent := cl.agents[0]
+	monitor := newAlertMonitor(cl)
+
+	agent.MustCall("kv.set", "key", "k", "value", "v")
+	agent.MustCall("cluster.verify")
+	monitor.checkAlerts("a healthy cluster")
+
+	cl.servers[4].Kill()
+	cl.awaitLeaderless(0, 0)
+	monitor.checkAlerts("one server down", "Down", "MemberDown", "UnderReplicated")
+
+	// Only the groups with replicas on both servers lose their quorum, so all nodes stay ready.
+	cl.servers[3].Kill()
+	cl.awaitLeaderless(1, numGroups/2-1)
+	monitor.checkAlerts("two servers down", "Down", "MemberDown", "UnderReplicated", "NoLeader")
+
+	cl.servers[3].start()
+	cl.awaitLeaderless(0, 0)
+	agent.callWithRetry("cluster.set_replicas", "replicas", 5)
+	agent.awaitFullVoters(4)
+	cl.awaitLeaderless(0, 0)
+	monitor.checkAlerts("replicas assigned to a server that is down",
+		"Down", "MemberDown", "UnderReplicated", "RebalancingStuck")
+}
+
+func TestAlerts_PowerFailure(t *testing.T) {
+	t.Parallel()
+	cl := startCluster(t, config{agents: 1})
+	agent := cl.agents[0]
+	monitor := newAlertMonitor(cl)
+
+	for _, n := range cl.servers {
+		n.Kill()
+	}
+	cl.awaitLeaderless(numGroups, numGroups)
+	monitor.checkAlerts("all servers down", "Down", "AgentWithoutServers", "NoLeader", "NodeNotReady")
+
+	for _, n := range cl.servers[:2] {
+		// A server detects a power failure by a marker that was written during another boot.
+		marker := filepath.Join(n.dataDir(), "cluster", "run")
+		harness.Must(t, os.WriteFile(marker, []byte("running earlier-boot\n"), 0o600))
+		n.start()
+	}
+	for _, n := range cl.servers[:2] {
+		n.awaitMetricAbove("coatcheck_cluster_suspect_log", 0)
+	}
+	agent.AwaitMetric("coatcheck_cluster_servers_reachable", 2)
+	monitor.checkAlerts("two servers back after a power failure",
+		"Down", "MemberDown", "UnderReplicated", "NoLeader", "NodeNotReady", "SuspectLog")
+
+	agent.MustCall("cluster.accept_data_loss")
+	cl.awaitLeaderless(0, 0)
+	for _, n := range cl.servers[:2] {
+		n.awaitReady()
+	}
+	monitor.checkAlerts("data loss accepted", "Down", "MemberDown", "UnderReplicated", "PossibleDataLoss")
+}
+
+func TestAlerts_CorruptReplicas(t *testing.T) {
+	t.Parallel()
+	cl := startCluster(t, config{})
+	monitor := newAlertMonitor(cl)
+	first, second := randomHex(), randomHex()
+	cl.servers[0].MustCall("kv.set", "key", "first", "value", first)
+	cl.servers[0].MustCall("kv.set", "key", "second", "value", second)
+	cl.servers[0].MustCall("cluster.verify") // followers apply the writes before they respond
+
+	const snapshotsMetric = "coatcheck_cluster_snapshots_installed_total"
+	installed := cl.servers[1].Metric(snapshotsMetric)
+	cl.servers[1].corruptMemory(first, 'x')
+	cl.servers[0].MustCall("cluster.verify")
+	cl.servers[1].awaitMetricAbove(snapshotsMetric, installed)
+	cl.awaitSettled(cl.servers...)
+	monitor.checkAlerts("one corrupt replica", "ChecksumMismatchRepaired")
+
+	cl.servers[1].corruptMemory(second, 'x')
+	cl.servers[2].corruptMemory(second, 'y')
+	cl.servers[0].MustCall("cluster.verify")
+	monitor.checkAlerts("three different replicas", "ChecksumMismatchUnresolved")
+}
+
+// awaitLeaderless waits until all running nodes agree on a number of leaderless groups within the
+// given range, and all other groups are led by a running server.
+func (cl *cluster) awaitLeaderless(minGroups, maxGroups int) {
+	cl.t.Helper()
+	what := fmt.Sprintf("%d to %d groups are leaderless", minGroups, maxGroups)
+	harness.Eventually(cl.t, waitTimeout, what, func() (bool, string) {
+		var reported []int
+		unled := numGroups
+		for _, n := range cl.nodes {
+			if !n.Running() {
+				continue
+			}
+			m := n.TryMetrics()
+			if m == nil {
+				return false, n.Tail()
+			}
+			unled -= int(m[groupsLedMetric])
+			reported = append(reported, int(m[leaderlessMetric]))
+		}
+		agreed := slices.Min(reported) == unled && slices.Max(reported) == unled
+		return agreed && unled >= minGroups && unled <= maxGroups, fmt.Sprintf("%d are not led; nodes report %v", unled, reported)
+	})
+}
+
+// awaitFullVoters waits until the given number of servers vote in every group.
+func (n *node) awaitFullVoters(want int) {
+	t := n.cluster.t
+	t.Helper()
+	harness.Eventually(t, waitTimeout, fmt.Sprint(want, " servers vote in every group"), func() (bool, string) {
+		servers, _ := harness.Field(t, n.MustCall("cluster.members"), "servers").([]any)
+		full := 0
+		for _, server := range servers {
+			if toInt64(harness.Field(t, server, "voter_groups")) == numGroups {
+				full++
+			}
+		}
+		return full == want, fmt.Sprint(servers)
+	})
+}
+
+// corruptMemory overwrites the first byte of each occurrence of text in the daemon's heap, as
+// faulty RAM would.
+func (n *node) corruptMemory(text string, replacement byte) {
+	t := n.cluster.t
+	t.Helper()
+	mappings, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", n.PID()))
+	harness.Must(t, err)
+	memory, err := os.OpenFile(fmt.Sprintf("/proc/%d/mem", n.PID()), os.O_RDWR, 0)
+	harness.Must(t, err)
+	defer memory.Close()
+
+	const chunkBytes = 1 << 20
+	buffer := make([]byte, chunkBytes+len(text)-1) // chunks overlap, in case text spans two
+	corrupted := 0
+	for line := range strings.Lines(string(mappings)) {
+		var start, end int64
+		var permissions string
+		_, err := fmt.Sscanf(line, "%x-%x %s", &start, &end, &permissions)
+		if err != nil || permissions != "rw-p" { // the address of [vsyscall] overflows
+			continue
+		}
+		for ; start < end; start += chunkBytes {
+			chunk := buffer[:min(int64(len(buffer)), end-start)]
+			_, err := memory.ReadAt(chunk, start)
+			harness.Must(t, err)
+			for i := bytes.Index(chunk, []byte(text)); i >= 0; i = bytes.Index(chunk, []byte(text)) {
+				chunk[i] = replacement
+				_, err := memory.WriteAt(chunk[i:i+1], start+int64(i))
+				harness.Must(t, err)
+				corrupted++
+			}
+		}
+	}
+	if corrupted == 0 {
+		t.Fatalf("%s does not have the value in memory", n)
+	}
+}
+
+// alertMonitor plays the role of Prometheus for a cluster.
+type alertMonitor struct {
+	cluster  *cluster
+	promtool string
+	rules    string             // contents of the rules file
+	previous map[string]float64 // the last scrape, from which counters increase
+}
+
+func rulesPath() string { return filepath.Join(harness.Root, "docs/monitoring/alerts.yml") }
+
+func newAlertMonitor(cl *cluster) *alertMonitor {
+	cl.t.Helper()
+	rules, err := os.ReadFile(rulesPath())
+	harness.Must(cl.t, err)
+	m := &alertMonitor{cluster: cl, promtool: harness.RequireProgram(cl.t, "promtool"), rules: string(rules)}
+	m.previous = m.scrapeNodes()
+	return m
+}
+
+// scrapeNodes returns the samples of all nodes by series, with the labels and the series "up" that
+// Prometheus adds. It omits the metrics that no rule mentions, which would only slow promtool down.
+func (m *alertMonitor) scrapeNodes() map[string]float64 {
+	samples := make(map[string]float64)
+	for _, n := range m.cluster.nodes {
+		target := fmt.Sprintf(`job="coatcheck",instance=%q`, n.name)
+		metrics := n.TryMetrics()
+		if metrics == nil {
+			samples["up{"+target+"}"] = 0
+			continue
+		}
+		samples["up{"+target+"}"] = 1
+		for series, value := range metrics {
+			name, labels, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{")
+			if strings.Contains(m.rules, name) {
+				samples[fmt.Sprintf("%s{%s,%s}", name, target, labels)] = value
+			}
+		}
+	}
+	return samples
+}
+
+// checkAlerts asserts that exactly the given alerts, named without the prefix "Coatcheck", fire at
+// some point if the current state persists.
+func (m *alertMonitor) checkAlerts(situation string, want ...string) {
+	t := m.cluster.t
+	t.Helper()
+	type object = map[string]any
+
+	current := m.scrapeNodes()
+	var input []object
+	for series, value := range current {
+		if value == 0 && strings.Contains(series, "_total{") {
+			continue // most series are unused counters, which would dominate promtool's run time
+		}
+		first := "_" // no sample
+		if previous, ok := m.previous[series]; ok {
+			first = fmt.Sprint(previous)
+		}
+		values := first + strings.Repeat(fmt.Sprint(" ", value), outageMinutes)
+		input = append(input, object{"series": series, "values": values})
+	}
+	m.previous = current
+
+	var expected []object
+	for _, name := range want {
+		expected = append(expected, object{"labels": fmt.Sprintf(`{alertname="Coatcheck%s"}`, name), "value": 1})
+	}
+	content, err := yaml.Marshal(object{
+		"rule_files":          []string{rulesPath()},
+		"evaluation_interval": "1m",
+		"tests": []object{{
+			"interval":     "1m",
+			"input_series": input,
+			"promql_expr_test": []object{{
+				"expr":        `group by (alertname) (count_over_time(ALERTS{alertstate="firing"}[1d]))`,
+				"eval_time":   fmt.Sprint(outageMinutes, "m"),
+				"exp_samples": expected,
+			}},
+		}},
+	})
+	harness.Must(t, err)
+	file := filepath.Join(t.TempDir(), "test.yml")
+	harness.Must(t, os.WriteFile(file, content, 0o600))
+	cmd := exec.Command(m.promtool, "test", "rules", file)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("wrong alerts for %s: %v\n%s", situation, err, out)
+	}
+}

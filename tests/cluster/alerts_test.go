@@ -266,8 +266,7 @@ func (m *alertMonitor) checkAlerts(situation string, want ...string) {
 	harness.Must(t, err)
 	file := filepath.Join(t.TempDir(), "test.yml")
 	harness.Must(t, os.WriteFile(file, content, 0o600))
-	cmd := exec.Command(m.promtool, "test", "rules", file)
-	if out, err := cmd.CombinedOutput(); err != nil {
+	if out, err := exec.Command(m.promtool, "test", "rules", file).CombinedOutput(); err != nil {
 		t.Errorf("wrong alerts for %s: %v\n%s", situation, err, out)
 	}
 }

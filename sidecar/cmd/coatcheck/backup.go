@@ -2,11 +2,15 @@ package main
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -21,26 +25,42 @@ func addDataFlag(cmd *cobra.Command, dir *string) {
 	cmd.Flags().StringVar(dir, "data", cmp.Or(os.Getenv("COATCHECK_DATA"), serviceDataDir), "data `DIR` of the daemon (COATCHECK_DATA)")
 }
 
+type backupWriter struct {
+	journalOptions
+	source dumpReader
+	dir    string // read instead of source, if set
+}
+
 func newBackup() *cobra.Command {
-	var dir string
+	var b backupWriter
 	cmd := &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Create an online backup",
-		Long: `Write a point-in-time backup of the data directory to FILE, or to standard
-output if FILE is -. The daemon can keep running.
+		Long: `Back up a standalone daemon, or a whole cluster through any of its nodes, to FILE
+or to standard output if FILE is -. Run it as root or as the daemon's user.
 
-Backups contain every user's session, so treat them as credentials. A backup of
-encrypted data is also encrypted.`,
+The backup contains every write that was acknowledged before it began, but it is
+not a point-in-time snapshot. If any data is unavailable, the command fails and
+leaves an existing FILE unchanged.
+
+Backups contain every user's session, so treat them as credentials. If the
+daemon encrypts its data, --key-file is required to encrypt the backup.
+
+With --data, the command instead copies the files of a standalone daemon, running
+or not. That backup is point-in-time, and encrypted if the files are.`,
 		Example: "  coatcheck backup /backup/coatcheck.tar\n  coatcheck backup - | zstd > /backup/coatcheck.tar.zst",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "-" {
-				_, err := journal.Backup(dir, cmd.OutOrStdout())
+				_, err := b.write(cmd.Context(), cmd.OutOrStdout())
 				return wrapFailure(err)
 			}
+			// Cancellation lets fsutil.Replace remove its temporary file.
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+			defer stop()
 			var size int64
 			err := fsutil.Replace(args[0], func(f *os.File) (err error) {
-				size, err = journal.Backup(dir, f)
+				size, err = b.write(ctx, f)
 				return err
 			})
 			if err != nil {
@@ -50,8 +70,39 @@ encrypted data is also encrypted.`,
 			return err
 		},
 	}
-	addDataFlag(cmd, &dir)
+	b.source.addFlags(cmd.Flags())
+	b.addKeyFileFlag(cmd)
+	cmd.Flags().StringVar(&b.dir, "data", "", "copy the data `DIR` of a standalone daemon instead of using the socket")
+	cmd.MarkFlagsMutuallyExclusive("data", "socket")
+	cmd.MarkFlagsMutuallyExclusive("data", "key-file")
 	return cmd
+}
+
+var errKeyRequired = errors.New("the data is encrypted at rest, so the backup must be too: pass --key-file (journal.key_file)")
+
+// write writes the backup to w and returns the number of journal bytes in it.
+func (b *backupWriter) write(ctx context.Context, w io.Writer) (size int64, err error) {
+	if b.dir != "" {
+		return journal.Backup(b.dir, w)
+	}
+	keys, err := b.loadKeys()
+	if err != nil {
+		return 0, err
+	}
+	archive, err := journal.NewArchive(w, keys)
+	if err != nil {
+		return 0, err
+	}
+	err = b.source.forEachRecord(ctx, func(record []byte, encrypted bool) error {
+		if encrypted && keys == nil {
+			return errKeyRequired
+		}
+		return archive.Append(record)
+	})
+	if err != nil {
+		return 0, err
+	}
+	return archive.Close()
 }
 
 func formatMegabytes(n int64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }
@@ -70,7 +121,10 @@ restart. All writes since the backup are lost, so consider taking another backup
 first.
 
 If you do not use systemd, or --data is not the service's directory, restart the
-daemon manually.`,
+daemon manually.
+
+To restore a cluster, stop all servers and empty their data directories. Restore
+on one of them, start all, and run "coatcheck cluster bootstrap".`,
 		Example: "  coatcheck restore /backup/coatcheck.tar",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -111,7 +165,7 @@ func (f *journalOptions) restore(cmd *cobra.Command, in io.Reader, dir string) e
 		_ = exec.CommandContext(cmd.Context(), "systemctl", "try-restart", "coatcheck.service").Run()
 	}
 	if journal.HasStagedBackup(dir) {
-		fmt.Fprintf(out, "restart the daemon that uses %s to complete the restore\n", dir)
+		fmt.Fprintf(out, "start or restart the daemon that uses %s to complete the restore\n", dir)
 		return nil
 	}
 	fmt.Fprintln(out, "restore complete")

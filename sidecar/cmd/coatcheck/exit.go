@@ -70,10 +70,13 @@ func (e *exitError) Error() string {
 
 func (e *exitError) Unwrap() error { return e.err }
 
-// wrapFailure attaches exitFailed to a non-nil error.
+// wrapFailure attaches exitFailed to a non-nil error that has no exit code yet.
 func wrapFailure(err error) error {
 	if err == nil {
 		return nil
+	}
+	if e, ok := errors.AsType[*exitError](err); ok {
+		return &exitError{e.code, err}
 	}
 	return &exitError{exitFailed, err}
 }

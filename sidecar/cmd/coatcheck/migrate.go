@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // migrationOptions holds the flags shared by import and export.
@@ -191,17 +191,18 @@ func newProgressPrinter(w io.Writer) func(n int) {
 
 type exporter struct {
 	migrationOptions
-	journalOptions
-	dir, tenant, owner string
+	source        dumpReader
+	tenant, owner string
 }
 
 func newExport() *cobra.Command {
-	var e exporter
+	e := exporter{source: dumpReader{sessionsOnly: true}}
 	cmd := &cobra.Command{
 		Use:   "export ADDRESS",
 		Short: "Export sessions to Redis, memcached or files",
-		Long: `Export sessions from the data directory to another session handler. The daemon
-can keep running. Newer sessions in the destination are not overwritten.
+		Long: `Export sessions from a standalone daemon, or from a whole cluster through any of
+its nodes, to another session handler. Run it as root or as the daemon's user.
+Newer sessions in the destination are not overwritten.
 
 For a lossless migration, stop php-fpm, change session.save_handler, run this
 command, and then start php-fpm.
@@ -212,23 +213,18 @@ command, and then start php-fpm.
 		RunE:    func(cmd *cobra.Command, args []string) error { return wrapFailure(e.run(cmd, args[0])) },
 	}
 	e.migrationOptions.addFlags(cmd)
-	e.addKeyFileFlag(cmd)
-	addDataFlag(cmd, &e.dir)
+	e.source.addFlags(cmd.Flags())
 	cmd.Flags().StringVar(&e.tenant, "tenant", "default", "`NAME` of the tenant to export")
 	cmd.Flags().StringVar(&e.owner, "owner", "", "`NAME` of the user that owns the sessions in coatcheck, if --user is an alias")
 	return cmd
 }
 
 func (e *exporter) run(cmd *cobra.Command, address string) error {
-	keys, err := e.loadKeys()
-	if err != nil {
-		return err
-	}
 	destination, err := migrate.Open(address, e.php)
 	if err != nil {
 		return err
 	}
-	copied, newer, err := e.copySessions(cmd, destination, address, keys)
+	copied, newer, err := e.copySessions(cmd, destination, address)
 	if err := errors.Join(err, destination.Close()); err != nil {
 		return err
 	}
@@ -237,11 +233,7 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 }
 
 // copySessions returns how many sessions it copied, and how many are newer in the destination.
-func (e *exporter) copySessions(cmd *cobra.Command, destination migrate.Store, address string, keys *journal.Keys) (copied, newer int, err error) {
-	state, err := journal.Load(e.dir, keys)
-	if err != nil {
-		return 0, 0, err
-	}
+func (e *exporter) copySessions(cmd *cobra.Command, destination migrate.Store, address string) (copied, newer int, err error) {
 	prefix, err := e.resolvePrefix(cmd, address)
 	if err != nil {
 		return 0, 0, err
@@ -261,18 +253,28 @@ func (e *exporter) copySessions(cmd *cobra.Command, destination migrate.Store, a
 		return 0, 0, err
 	}
 	printProgress := newProgressPrinter(cmd.ErrOrStderr())
-	for s := range migrate.Sessions(state, command.Keyspace{Tenant: e.tenant, Bucket: namespace.Bucket()}) {
-		if existingExpiry[s.ID].After(s.Expires) {
-			newer++
-			continue
+	keyspace := command.Keyspace{Tenant: e.tenant, Bucket: namespace.Bucket()}
+	err = e.source.forEachRecord(cmd.Context(), func(record []byte, _ bool) error {
+		s, live, err := store.DecodeSession(record, time.Now().UnixMilli())
+		if err != nil || !live || s.Keyspace != keyspace {
+			return err
 		}
-		if err := destination.Put(cmd.Context(), s); err != nil {
-			return 0, 0, fmt.Errorf("after %d sessions: %w", copied, err)
+		session := migrate.Session{ID: s.ID, Data: s.Data, Expires: time.UnixMilli(s.ExpiresAt)}
+		if existingExpiry[s.ID].After(session.Expires) {
+			newer++
+			return nil
+		}
+		if err := destination.Put(cmd.Context(), session); err != nil {
+			return err
 		}
 		copied++
 		if printProgress != nil {
 			printProgress(copied)
 		}
+		return nil
+	})
+	if err != nil {
+		return 0, 0, fmt.Errorf("after %d sessions: %w", copied, err)
 	}
 	return copied, newer, nil
 }

@@ -27,9 +27,13 @@ type remote struct {
 	user    string // whose sessions to access; empty means the caller
 }
 
-func (r *remote) addConnectionFlags(flags *pflag.FlagSet) {
+func (r *remote) addSocketFlag(flags *pflag.FlagSet) {
 	socket := cmp.Or(os.Getenv("COATCHECK_SOCKET"), config.Default().Socket)
 	flags.StringVar(&r.socket, "socket", socket, "`PATH` of the daemon's socket (COATCHECK_SOCKET)")
+}
+
+func (r *remote) addConnectionFlags(flags *pflag.FlagSet) {
+	r.addSocketFlag(flags)
 	flags.DurationVar(&r.timeout, "timeout", 5*time.Second, "request timeout")
 }
 

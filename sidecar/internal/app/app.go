@@ -374,8 +374,8 @@ func (a *App) openSockets() error {
 		}
 		s, err := php.Listen(php.Config{
 			Path: path, Permissions: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
-			UserAliases: a.cfg.Session.UserAliases,
-			MaxFrame:    int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, InitialLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
+			UserAliases: a.cfg.Session.UserAliases, AllowDump: name == config.DefaultTenant,
+			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, InitialLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.tenantStatus(name) }, Pool: a.poolStatusFunc(name),
 			Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
 		}, a.locker)

@@ -64,6 +64,7 @@ const (
 	OpListKeyspaces Op = 47
 	OpGetStats      Op = 48
 	OpSweep         Op = 49
+	OpDump          Op = 50
 )
 
 // operations is the operation table.
@@ -122,6 +123,7 @@ var operations = [...]operation{
 	OpListKeyspaces: define[ListKeyspaces](Properties{Routing: Broadcast, Idempotent: true}),
 	OpGetStats:      define[GetStats](Properties{Routing: Broadcast, Idempotent: true}),
 	OpSweep:         define[Sweep](Properties{Routing: Local, Idempotent: true}),
+	OpDump:          define[Dump](Properties{Routing: Broadcast, Idempotent: true}),
 }
 
 // Properties tell the layers between a server and the store how to treat an operation.

@@ -8,8 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"time"
-
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // A backup is staged in a subdirectory of the data directory. The subdirectory's name records the
@@ -25,8 +23,8 @@ const clusterDir = "cluster"
 
 // errClusterBackup is returned for the directory of a cluster node. It may hold only part of the
 // data, and restoring it would make the node diverge from the other replicas.
-var errClusterBackup = errors.New("not supported for the data directory of a cluster node: " +
-	"to replace a lost node, start a new one with an empty directory")
+var errClusterBackup = errors.New("the data directory belongs to a server of a cluster: " +
+	"back up a cluster without --data, and restore it into an empty directory")
 
 func openStandaloneDir(dir string) (directory, error) {
 	d, err := openDirectory(dir)
@@ -272,25 +270,4 @@ func (d directory) forEachJournalFile(subdir string, visit func(name string) err
 		}
 	}
 	return nil
-}
-
-// Load replays the journal in dir into a new store. A daemon may be using dir.
-func Load(dir string, keys *Keys) (*store.Store, error) {
-	d, err := openStandaloneDir(dir)
-	if err != nil {
-		return nil, err
-	}
-	defer d.Close()
-	const maxAttempts = 10 // a concurrent compaction can remove files before they are read
-	for range maxAttempts {
-		var c fileSet
-		if c, err = listFiles(d, keys); err != nil {
-			return nil, err
-		}
-		s := store.New(store.Limits{})
-		if _, err = c.replay(s.Restore, nil); err == nil {
-			return s, nil
-		}
-	}
-	return nil, err
 }

@@ -120,6 +120,9 @@ func New(cfg Config, s *store.Store) *Journal {
 	if cfg.Metrics == nil {
 		cfg.Metrics = NewMetrics(prometheus.NewRegistry())
 	}
+	if cfg.Keys != nil {
+		s.MarkEncrypted()
+	}
 	j := &Journal{cfg: cfg, store: s, failure: errNotOpen}
 	j.writeDone.L = &j.mu
 	j.failed.Store(true)

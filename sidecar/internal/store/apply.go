@@ -62,6 +62,7 @@ func init() {
 	onStore((*Store).countKeys)
 	onStore((*Store).listKeyspaces)
 	onStore((*Store).stats)
+	onStore((*Store).dump)
 }
 
 // handler implements one operation. Exactly one of its fields is set.

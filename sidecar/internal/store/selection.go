@@ -128,25 +128,3 @@ func (s *Store) unlockSession(c *command.UnlockSession) command.Result {
 	})
 	return command.Result{Changed: r.Count > 0}
 }
-
-// ExportedSession is a session including its ID and data.
-type ExportedSession struct {
-	ID        string
-	Data      []byte // must not be modified
-	ExpiresAt int64  // Unix ms
-}
-
-// ExportSessions returns the sessions of a keyspace that are live at now (Unix ms). It is for
-// offline tools that have loaded a data directory. It is deliberately not a command, so that no
-// server can reach it through an executor.
-func (s *Store) ExportSessions(name command.Keyspace, now int64) []ExportedSession {
-	var sessions []ExportedSession
-	c := &command.ListSessions{
-		Header:        command.Header{Now: now, Keyspace: name},
-		SessionFilter: command.SessionFilter{OneBucket: true},
-	}
-	for _, sess := range s.selectedSessions(c, &c.SessionFilter) {
-		sessions = append(sessions, ExportedSession{ID: sess.key, Data: sess.data, ExpiresAt: sess.expiresAt})
-	}
-	return sessions
-}

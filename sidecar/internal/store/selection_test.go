@@ -25,6 +25,9 @@ func TestOperations_RevealNoSessionID(t *testing.T) {
 		"", "Key", "Expected", "NamePrefix", "KeyPrefix", "Prefix", "Handle", "Label", "ExceptID",
 	}
 	for _, op := range command.Ops() {
+		if op == command.OpDump { // only operators can send it
+			continue
+		}
 		for _, field := range fields {
 			run := func(guess string) []byte {
 				fx := newFixture(t)

@@ -17,6 +17,7 @@ type Store struct {
 	sink           func(shard int, record []byte) // receives change records; may be nil
 	recordPerShard bool                           // never emit a record that spans shards
 	canEvict       func(shard int) bool           // nil allows eviction from every shard
+	encrypted      bool                           // see MarkEncrypted
 }
 
 // New returns an empty store.

@@ -23,6 +23,7 @@ const (
 	ServerLocks
 	ServerSessions
 	ServerOverview
+	ServerDump
 	ServerCancel
 	ServerEndRequest
 
@@ -117,6 +118,7 @@ var methods = [...]MethodSpec{
 	ServerLocks:      {Name: "server.locks", schema: schemaOf[ServerLocksRequest, List[HeldLockRow]](), Retry: retryOf(command.OpListHeldLocks)},
 	ServerSessions:   {Name: "server.sessions", schema: schemaOf[ServerSessionsRequest, List[SessionRow]](), Retry: retryOf(command.OpListSessions)},
 	ServerOverview:   {Name: "server.overview", schema: schemaOf[EmptyRequest, TextResponse](), Retry: RetryAlways},
+	ServerDump:       {Name: "server.dump", schema: schemaOf[DumpRequest, DumpResponse]()},
 	ServerCancel:     {Name: "server.cancel", schema: schemaOf[CancelRequest, NilResponse]()},
 	ServerEndRequest: {Name: "server.end_request", schema: schemaOf[EndRequest, NilResponse](), Releases: true},
 

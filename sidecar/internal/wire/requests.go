@@ -265,6 +265,12 @@ type ScanRequest struct {
 	Count      int64  `wire:"count"`
 }
 
+// DumpRequest reads the next part of the store's records.
+type DumpRequest struct {
+	Offset       int64 `wire:"offset"`
+	SessionsOnly bool  `wire:"sessions_only"`
+}
+
 // FlushRequest deletes every key in a bucket.
 type FlushRequest struct {
 	Bucket []byte `wire:"bucket"`

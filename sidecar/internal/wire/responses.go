@@ -327,3 +327,17 @@ func (r WaitResponse) Encode(w *Writer) {
 	r.Value.Encode(w.Field("value"))
 	w.Field("version").Uint(r.Version)
 }
+
+// DumpResponse is a part of the store's records.
+type DumpResponse struct {
+	Data      []byte `json:"data"`      // empty at the end
+	Encrypted bool   `json:"encrypted"` // whether the daemon encrypts these records at rest
+}
+
+// Encode implements Response.
+func (r DumpResponse) Encode(w *Writer) {
+	w.Map(2)
+	w.Field("data").BinaryHeader(len(r.Data))
+	*w.Out = append(*w.Out, r.Data...)
+	w.Field("encrypted").Bool(r.Encrypted)
+}

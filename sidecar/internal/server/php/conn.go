@@ -36,6 +36,7 @@ type conn struct {
 
 	sessions     sessionAccess // set by hello
 	importBucket string        // the namespace that this client holds for an import, if any
+	dump         *dumpStream   // nil unless the client is reading a dump
 
 	lockRequest   locks.Request // the current request; passed to c.client through ctx
 	stopPeerWatch func()        // nil until watchPeerExit is called

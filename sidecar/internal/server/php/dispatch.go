@@ -14,6 +14,7 @@ var handlers = []handler{
 	wire.ServerLocks:      newHandler(serverLocks, admitRateLimited),
 	wire.ServerSessions:   newHandler(serverSessions, admitRateLimited),
 	wire.ServerOverview:   newHandler(serverOverview, admitRateLimited),
+	wire.ServerDump:       newHandler(serverDump, admitRateExempt),
 	wire.ServerCancel:     newHandler(cancelRequests, admitAlways),
 	wire.ServerEndRequest: newHandler(endRequest, admitAlways),
 

@@ -45,6 +45,8 @@ type Config struct {
 	Pool func(context.Context) wire.Pairs
 	// Overview returns the data of the status page as JSON.
 	Overview func(context.Context) ([]byte, error)
+	// AllowDump lets operators read the data of all tenants through this socket.
+	AllowDump bool
 	// Liveness tracks which clients still need their locks across a restart. It may be nil.
 	Liveness *liveness.File
 	// Cluster is nil in standalone mode.

@@ -1,0 +1,44 @@
+package journal
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"strconv"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/tests/check"
+)
+
+func TestArchive_RestoresOnlyIfComplete(t *testing.T) {
+	keys := mustLoadKeys(t, keyA)
+	var backup bytes.Buffer
+	archive, err := NewArchive(&backup, keys)
+	check.Must(t, err)
+	s := store.New(store.Limits{})
+	s.OnChange(func(record []byte) { check.Must(t, archive.Append(record)) })
+	s.Apply(setCommand("first", "plaintext"))
+	incompressible := make([]byte, 1<<20)
+	rand.Read(incompressible)
+	for i := 0; archive.number < 2; i++ {
+		s.Apply(setCommand(strconv.Itoa(i), string(incompressible)))
+	}
+	s.Apply(setCommand("last", "plaintext"))
+
+	check.Must(t, archive.tar.Flush()) // to a tar reader, the archive now looks complete
+	report, err := Restore(t.TempDir(), bytes.NewReader(backup.Bytes()), keys)
+	if err != nil || report.Corruption == nil || !errors.Is(report.Corruption, errMissingSegment) {
+		t.Errorf("Restore() of the first segment = %v, corruption: %v", err, report.Corruption)
+	}
+
+	_, err = archive.Close()
+	check.Must(t, err)
+	if bytes.Contains(backup.Bytes(), []byte("plaintext")) {
+		t.Error("the backup is not encrypted")
+	}
+	cfg := Config{Dir: t.TempDir(), PersistValues: true, Keys: keys}
+	mustRestore(t, cfg.Dir, &backup, keys)
+	assertRecovered(t, cfg, "first", "plaintext")
+	assertRecovered(t, cfg, "last", "plaintext")
+}

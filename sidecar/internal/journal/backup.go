@@ -175,25 +175,11 @@ func (d directory) unpackBackup(r io.Reader) error {
 	if err := d.RemoveAll(unpackingDir); err != nil {
 		return err
 	}
-	if err := d.Mkdir(unpackingDir, 0o700); err != nil {
-		return withHint(d.path(unpackingDir), err)
-	}
-	root, err := d.OpenRoot(unpackingDir)
+	staging, err := d.createSubdirectory(unpackingDir)
 	if err != nil {
 		return err
 	}
-	staging := directory{root}
 	defer staging.Close()
-	if os.Geteuid() == 0 {
-		f, err := staging.Open(".")
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		if err := d.inheritOwner(f); err != nil {
-			return err
-		}
-	}
 	t := tar.NewReader(r)
 	files := 0
 	for {

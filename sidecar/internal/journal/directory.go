@@ -142,6 +142,25 @@ func (d directory) recreate(name string) (*os.File, error) {
 	return d.open(name, os.O_WRONLY|os.O_CREATE)
 }
 
+// createSubdirectory creates and opens a directory that has the same owner as d.
+func (d directory) createSubdirectory(name string) (directory, error) {
+	if err := d.Mkdir(name, 0o700); err != nil {
+		return directory{}, withHint(d.path(name), err)
+	}
+	root, err := d.OpenRoot(name)
+	if err != nil {
+		return directory{}, err
+	}
+	f, err := root.Open(".")
+	if err == nil {
+		err = errors.Join(d.inheritOwner(f), f.Close())
+	}
+	if err != nil {
+		return directory{}, errors.Join(err, root.Close())
+	}
+	return directory{root}, nil
+}
+
 func (d directory) sync() error { return fsutil.SyncDir(d.Root) }
 
 // withHint adds advice for the operator to a file system error.

@@ -1,0 +1,43 @@
+package store
+
+import "math"
+
+// Rebase converts a snapshot record for a store that continues without the rest of its cluster. The
+// record's times are on a clock that is offset ms ahead of the local one, which reads now.
+//
+// Remaining lifetimes are preserved. The revision counters advance to the old clock's present,
+// because the cluster may have issued revisions that this store never received. For the same
+// reason, the fencing history of sessions that the store lacks counts as purged.
+func Rebase(b []byte, now, offset int64) ([]byte, error) {
+	r, err := decodeRecord(b)
+	if err != nil {
+		return nil, err
+	}
+	shift := func(times ...*int64) {
+		for _, t := range times {
+			switch {
+			case *t == 0, *t == math.MaxInt64: // never
+			case offset < 0:
+				*t = saturatingAdd(*t, -offset)
+			default:
+				*t = max(1, *t-offset)
+			}
+		}
+	}
+	switch r.kind {
+	case recSessionData:
+		sess := r.session
+		shift(&sess.expiresAt, &sess.tombstoneUntil, &sess.holder.acquiredAt, &sess.holder.expiresAt)
+		if sess.replaced != nil {
+			shift(&sess.replaced.graceEnd)
+		}
+	case recLockGrant:
+		shift(&r.holders[0].acquiredAt, &r.holders[0].expiresAt)
+	case recValue, recHash:
+		shift(&r.expiresAt)
+	case recShardState:
+		r.state.revision = r.state.maxRevision(now + offset)
+		r.state.maxPurgedToken = r.state.revision
+	}
+	return r.append(nil), nil
+}

@@ -20,7 +20,7 @@ be run as root or as the daemon's user.`,
 	cmd.AddCommand(
 		newClusterSecret(), newRotateSecret(), newClusterReload(),
 		newClusterBootstrap(), newClusterAdd(), newClusterReplace(), newClusterRemove(), newClusterSetReplicas(),
-		newClusterSafeToStop(), newClusterVerify(), newClusterAcceptDataLoss(),
+		newClusterSafeToStop(), newClusterVerify(), newClusterAcceptDataLoss(), newClusterRecover(),
 	)
 	return cmd
 }

@@ -1,5 +1,6 @@
 // Package journal persists a store as a write-ahead log of segments, compacted by snapshots. It
-// also implements backup, restore, verification and repair.
+// also implements backup, restore, verification, repair, and the conversion of a cluster
+// server's directory.
 //
 // # Model
 //

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,88 +20,62 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-// backupSite is a cluster on loopback with one agent, which keeps running while the servers are
-// replaced. It is bootstrapped only on request.
+// backupSite is a cluster with encrypted journals and one agent, which keeps running while the
+// servers are replaced.
 type backupSite struct {
-	t       *testing.T
+	*cluster
+	agent   *node
 	keyFile string
-	servers []*harness.Daemon
-	agent   *harness.Daemon
 }
 
-func newBackupSite(t *testing.T, servers int) *backupSite {
+func startBackupSite(t *testing.T, servers int) *backupSite {
 	t.Helper()
-	dir := harness.NewDir(t)
-	s := &backupSite{t: t, keyFile: filepath.Join(dir, "keys")}
-	harness.Must(t, os.WriteFile(s.keyFile, []byte(strings.Repeat("ab", 32)), 0o600))
-	harness.Must(t, os.WriteFile(filepath.Join(dir, "secret"), []byte(strings.Repeat("cd", 32)), 0o600))
-	subnet := fmt.Sprintf("127.%d.%d.", 64+os.Getpid()%128, clusterCount.Add(1))
-	var join, peers []string
-	for i := range servers {
-		join = append(join, fmt.Sprintf("'%s%d:7946'", subnet, i+1))
-		peers = append(peers, fmt.Sprintf("'%s%d:7947'", subnet, i+1))
-	}
-	common := fmt.Sprintf("[cluster]\nsecret_file = '%s/secret'\n", dir)
-	for i := range servers {
-		s.servers = append(s.servers, harness.NewDaemon(t, fmt.Sprintf(
-			"data = 'DIR/data'\n[journal]\nkey_file = '%s'\n%srole = 'server'\nname = 'server%d'\njoin = [%s]\n"+
-				"bind = %s\nadvertise = %[5]s\npeer_bind = %s\npeer_advertise = %[6]s\n",
-			s.keyFile, common, i, strings.Join(join, ", "), join[i], peers[i])))
-	}
-	s.agent = harness.NewDaemon(t, fmt.Sprintf("%srole = 'agent'\nservers = [%s]\n", common, strings.Join(peers, ", ")))
-	s.agent.Launch()
-	t.Cleanup(s.killServers) // a graceful stop would wait for leadership transfers
-	return s
+	keyFile := filepath.Join(harness.NewDir(t), "keys")
+	harness.Must(t, os.WriteFile(keyFile, []byte(strings.Repeat("ab", 32)), 0o600))
+	cl := startCluster(t, config{servers: servers, agents: 1, beforeStart: func(n *node) {
+		if n.role == roleServer {
+			n.Env = append(n.Env, "COATCHECK_JOURNAL_KEY_FILE="+keyFile)
+		}
+	}})
+	return &backupSite{cluster: cl, agent: cl.agents[0], keyFile: keyFile}
 }
 
-// bootstrap starts the first n servers, founds a cluster of them, and waits until the agent can use
-// it and every group is fully replicated.
-func (s *backupSite) bootstrap(n int) {
+// foundNewCluster starts and bootstraps the first three servers, and waits for the agent to follow.
+func (s *backupSite) foundNewCluster() {
 	s.t.Helper()
-	args := []string{"cluster", "bootstrap"}
-	for i, server := range s.servers[:n] {
-		server.Launch()
-		args = append(args, fmt.Sprint("server", i))
+	for _, server := range s.servers[:3] {
+		server.start()
 	}
-	s.servers[0].AwaitSocket(s.t, s.servers[0].Socket())
-	s.mustRun(s.servers[0], 0, "", args...)
-	for _, d := range append([]*harness.Daemon{s.agent}, s.servers[:n]...) {
-		harness.Eventually(s.t, waitTimeout, "the cluster is healthy", func() (bool, string) {
-			d.MustBeRunning()
-			status, _ := d.TryAdminGet("/readyz")
-			output, _ := s.newCommand(d, "members").CombinedOutput()
-			return status == http.StatusOK && bytes.Contains(output, []byte(" 0 leaderless, 0 under-replicated, 0 rebalancing")),
-				string(output)
-		})
-	}
+	s.bootstrap(s.servers[:3]...)
+	s.agent.awaitReady()
 }
 
 func (s *backupSite) killServers() {
 	for _, server := range s.servers {
-		if server.Process != nil && server.Running() {
+		if server.Running() {
 			server.Kill()
 		}
 	}
 }
 
-func (s *backupSite) emptyDataDirs(servers ...*harness.Daemon) {
+func (s *backupSite) emptyDataDirs(servers ...*node) {
 	s.t.Helper()
 	for _, server := range servers {
-		harness.Must(s.t, os.RemoveAll(server.Path("data")))
-		harness.Must(s.t, os.Mkdir(server.Path("data"), 0o700))
+		harness.Must(s.t, os.RemoveAll(server.dataDir()))
+		harness.Must(s.t, os.Mkdir(server.dataDir(), 0o700))
 	}
 }
 
-func (s *backupSite) newCommand(d *harness.Daemon, args ...string) *exec.Cmd {
+func (s *backupSite) newCommand(n *node, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(s.t.Context(), harness.Binary, args...)
-	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+d.Socket(), "COATCHECK_DATA="+d.Path("data"))
+	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+n.Socket(), "COATCHECK_DATA="+n.dataDir())
 	return cmd
 }
 
 // mustRun runs the CLI on a node, and checks its exit code and that its output contains want.
-func (s *backupSite) mustRun(d *harness.Daemon, code int, want string, args ...string) {
+func (s *backupSite) mustRun(n *node, code int, want string, args ...string) {
 	s.t.Helper()
-	cmd := s.newCommand(d, args...)
+	cmd := s.newCommand(n, args...)
 	output, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != code || !bytes.Contains(output, []byte(want)) {
 		s.t.Fatalf("coatcheck %q: %v, want exit code %d and %q:\n%s", args, err, code, want, output)
@@ -195,8 +168,7 @@ func (s *backupSite) startWriter() (acknowledged *[backupSessions]atomic.Int64, 
 }
 
 func TestBackup_SurvivesLeaderKillAndRestoresIntoNewCluster(t *testing.T) {
-	s := newBackupSite(t, 3)
-	s.bootstrap(3)
+	s := startBackupSite(t, 3)
 	s.writeSessions(1)
 	// The first segment of the backup then ends after about a third of the shards.
 	value := make([]byte, 100<<10)
@@ -255,7 +227,7 @@ func TestBackup_SurvivesLeaderKillAndRestoresIntoNewCluster(t *testing.T) {
 	s.mustRun(s.servers[2], 1, "restore it into an empty directory", "restore", "--key-file", s.keyFile, file)
 	s.emptyDataDirs(s.servers...)
 	s.mustRun(s.servers[2], 0, "the backup is valid", "restore", "--key-file", s.keyFile, file)
-	s.bootstrap(3)
+	s.foundNewCluster()
 	s.servers[2].Kill() // the others must have received the data
 	harness.Eventually(t, waitTimeout, "the other servers lead all groups", func() (bool, string) {
 		led := s.servers[0].Metric(groupsLedMetric) + s.servers[1].Metric(groupsLedMetric)
@@ -281,8 +253,7 @@ func TestBackup_SurvivesLeaderKillAndRestoresIntoNewCluster(t *testing.T) {
 }
 
 func TestExport_ReadsClusterThroughAgent(t *testing.T) {
-	s := newBackupSite(t, 3)
-	s.bootstrap(3)
+	s := startBackupSite(t, 3)
 	s.writeSessions(7)
 	s.agent.MustCall("session.destroy", "id", backupSessionID(0))
 	s.agent.MustCall("session.commit", "id", "other", "prefix", "other", "data", "1", "ttl_ms", 3_600_000)
@@ -297,14 +268,11 @@ func TestExport_ReadsClusterThroughAgent(t *testing.T) {
 }
 
 func TestRecover_FromOneOfThreeIgnoresOldServer(t *testing.T) {
-	s := newBackupSite(t, 3)
-	s.bootstrap(3)
+	s := startBackupSite(t, 3)
 	survivor, old := s.servers[0], s.servers[2]
 	s.writeSessions(1)
 	// With one server down, every acknowledged write is in the survivor's log.
-	if code, _ := old.Stop(); code != 0 {
-		t.Fatalf("exit code %d", code)
-	}
+	old.mustStop()
 	s.writeSessions(2)
 	lastToken := s.acquireLock("released")
 	s.agent.MustCall("lock.force_release", "name", "released")
@@ -315,21 +283,19 @@ func TestRecover_FromOneOfThreeIgnoresOldServer(t *testing.T) {
 	s.mustRun(survivor, 1, "already recovered", "cluster", "recover", "--key-file", s.keyFile)
 	s.mustRun(survivor, 0, "32 of 32 groups recovered from server0",
 		"cluster", "recover", "--dry-run", "--key-file", s.keyFile, "--data", survivor.Path("data/before-recovery"))
-	harness.Must(t, os.Rename(old.Path("data"), old.Path("old")))
+	harness.Must(t, os.Rename(old.dataDir(), old.Path("old")))
 	s.emptyDataDirs(s.servers[1:]...)
-	s.bootstrap(3)
+	s.foundNewCluster()
 	s.requireSessions(2)
 	if token := s.acquireLock("released"); token <= lastToken {
 		t.Errorf("fencing token %d follows %d", token, lastToken)
 	}
 
 	// The old server returns with its name, its address and the old cluster's log.
-	if code, _ := old.Stop(); code != 0 {
-		t.Fatalf("exit code %d", code)
-	}
-	harness.Must(t, os.RemoveAll(old.Path("data")))
-	harness.Must(t, os.Rename(old.Path("old"), old.Path("data")))
-	old.Launch()
+	old.mustStop()
+	harness.Must(t, os.RemoveAll(old.dataDir()))
+	harness.Must(t, os.Rename(old.Path("old"), old.dataDir()))
+	old.start()
 	survivor.AwaitLog("ignoring server of another cluster")
 	s.requireSessions(2)
 	s.writeSessions(3)
@@ -340,19 +306,18 @@ func TestRecover_FromOneOfThreeIgnoresOldServer(t *testing.T) {
 }
 
 func TestRecover_CombinesSurvivorsOrReportsMissingGroups(t *testing.T) {
-	s := newBackupSite(t, 4)
-	s.bootstrap(4)
+	s := startBackupSite(t, 4)
 	s.writeSessions(1)
 	s.killServers()
-	recoverOn := func(d *harness.Daemon, code int, want string, args ...string) {
+	recoverOn := func(n *node, code int, want string, args ...string) {
 		t.Helper()
-		s.mustRun(d, code, want, append([]string{"cluster", "recover", "--key-file", s.keyFile}, args...)...)
+		s.mustRun(n, code, want, append([]string{"cluster", "recover", "--key-file", s.keyFile}, args...)...)
 	}
 	recoverOn(s.servers[0], 77, "groups MISSING, placed on server1, server2, server3")
 	// Three of the four servers include a member of every quorum.
-	recoverOn(s.servers[0], 0, "Recovered.", s.servers[1].Path("data"), s.servers[2].Path("data"))
+	recoverOn(s.servers[0], 0, "Recovered.", s.servers[1].dataDir(), s.servers[2].dataDir())
 	recoverOn(s.servers[3], 0, "Recovered.", "--accept-data-loss")
 	s.emptyDataDirs(s.servers[1:3]...)
-	s.bootstrap(3)
+	s.foundNewCluster()
 	s.requireSessions(1)
 }

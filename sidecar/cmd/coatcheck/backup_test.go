@@ -32,13 +32,13 @@ func TestBackup_RoundTripsStandaloneData(t *testing.T) {
 	}
 	data := filepath.Join(t.TempDir(), "data")
 	socket := start(data)
-	mustRun("set", "--socket", socket, "key", "value")
+	mustRun("kv", "set", "--socket", socket, "key", "value")
 	for _, source := range []string{"--socket=" + socket, "--data=" + data} {
 		file, restored := filepath.Join(t.TempDir(), "backup.tar"), filepath.Join(t.TempDir(), "data")
 		check.Must(t, os.Mkdir(restored, 0o700))
 		mustRun("backup", source, file)
 		mustRun("restore", "--data", restored, file)
-		if got := mustRun("get", "--socket", start(restored), "key"); strings.TrimSpace(got) != "value" {
+		if got := mustRun("kv", "get", "--socket", start(restored), "key"); strings.TrimSpace(got) != "value" {
 			t.Errorf("%s: restored %q", source, got)
 		}
 	}

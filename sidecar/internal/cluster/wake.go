@@ -10,7 +10,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// waitKey identifies a lock or key that a client waits for.
+// waitKey identifies a lock or key that a client waits for. In a wakeup, an empty key stands for
+// the whole keyspace, or for the whole tenant if the bucket is empty too.
 type waitKey struct {
 	keyspace command.Keyspace
 	session  bool
@@ -79,6 +80,8 @@ func appendChangedKeys(keys []waitKey, c command.Command, r command.Result) []wa
 	switch c := c.(type) {
 	case *command.Flush:
 		keys = append(keys, waitKey{keyspace: c.Keyspace})
+	case *command.FlushTenant:
+		keys = append(keys, waitKey{keyspace: command.Keyspace{Tenant: c.Keyspace.Tenant}})
 	case *command.Rename:
 		keys = append(keys, waitKey{keyspace: c.Keyspace, key: string(c.NewKey)})
 	case *command.Batch:
@@ -126,7 +129,8 @@ func (w *wakeRegistry) popSubscribers(keys []waitKey) map[uint64][]waitKey {
 				continue
 			}
 			for subscribed := range subscribers {
-				if subscribed.keyspace == key.keyspace && !subscribed.session {
+				inTenant := key.keyspace == command.Keyspace{Tenant: subscribed.keyspace.Tenant}
+				if (subscribed.keyspace == key.keyspace || inTenant) && !subscribed.session {
 					collect(subscribed)
 				}
 			}

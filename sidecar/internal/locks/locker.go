@@ -119,11 +119,13 @@ func (l *Locker) NewClient() *Client {
 }
 
 // Wake notifies waiters and watches that a lock was released or a key changed on another node. If
-// session is set, key is a session ID. An empty key notifies every watch in the keyspace. Spurious
-// calls are harmless.
+// session is set, key is a session ID. An empty key notifies every watch in the keyspace, or in the
+// tenant if the bucket is empty too. Spurious calls are harmless.
 func (l *Locker) Wake(keyspace command.Keyspace, session bool, key string) {
 	if key == "" {
-		l.notifyKeyspaceWatchers(func(s command.Keyspace) bool { return s == keyspace })
+		l.notifyKeyspaceWatchers(func(s command.Keyspace) bool {
+			return s == keyspace || keyspace == command.Keyspace{Tenant: s.Tenant}
+		})
 		return
 	}
 	id := lockID{keyspace: keyspace, session: session, key: key}

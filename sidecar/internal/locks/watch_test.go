@@ -211,3 +211,23 @@ func TestWatch_ObservesFinalChange(t *testing.T) {
 		}
 	})
 }
+
+func TestWake_EmptyBucketCoversTenant(t *testing.T) {
+	runWithFixture(t, nil, func(f *fixture, _ *Client) {
+		for tenant, want := range map[string]bool{"flushed": true, "other": false} {
+			id := lockID{keyspace: command.Keyspace{Tenant: tenant, Bucket: "watched"}, key: "k"}
+			change := f.locker.subscribe(id)
+			f.locker.Wake(command.Keyspace{Tenant: "flushed"}, false, "")
+			woken := false
+			select {
+			case <-change:
+				woken = true
+			default:
+			}
+			f.locker.unsubscribe(id, change)
+			if woken != want {
+				f.t.Errorf("tenant %s: woken = %v, want %v", tenant, woken, want)
+			}
+		}
+	})
+}

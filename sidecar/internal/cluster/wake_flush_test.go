@@ -1,0 +1,45 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+func TestUpdateWaiters_FlushTenantWakesAllBuckets(t *testing.T) {
+	const requester, watcher = 8 << 8, 9 << 8
+	var local []waitKey
+	sent := make(chan []byte, 1)
+	ex := NewExecutor(Routing{
+		Engine: newSimulation(t, 1, 1).nodes[0].engine,
+		Wake: func(keyspace command.Keyspace, session bool, key string) {
+			local = append(local, waitKey{keyspace, session, key})
+		},
+		Call: func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+			sent <- request
+			return nil, nil
+		},
+	})
+	watched := command.Keyspace{Tenant: "flushed", Bucket: "watched"}
+	for _, keyspace := range []command.Keyspace{watched, {Tenant: "other", Bucket: "watched"}} {
+		ex.updateWaiters(watcher, &command.GetVersion{Header: command.ForKey(keyspace, []byte("k"))}, command.Result{}, nil)
+	}
+	flush := &command.FlushTenant{Header: command.ForKey(command.Keyspace{Tenant: "flushed", Bucket: "selected"}, nil)}
+	ex.updateWaiters(requester, flush, command.Result{Applied: true}, nil)
+
+	if want := []waitKey{{keyspace: command.Keyspace{Tenant: "flushed"}}}; !slices.Equal(local, want) {
+		t.Fatalf("woke %v on the leader, want %v", local, want)
+	}
+	select {
+	case request := <-sent:
+		want := appendWakeRequest([]byte{requestWake}, []waitKey{{keyspace: watched, key: "k"}})
+		if !slices.Equal(request, want) {
+			t.Errorf("sent %q to the subscriber, want %q", request, want)
+		}
+	case <-time.After(10 * time.Second):
+		t.Error("the subscriber was not woken")
+	}
+}

@@ -20,6 +20,7 @@ type subrequest struct {
 	batchIndexes []int // positions of its commands in the original batch
 	result       command.Result
 	err          error
+	uncertain    command.ShardSet // shards that an earlier attempt may have changed
 }
 
 // splitByLeader returns one subrequest for each leader of the given shards.
@@ -65,33 +66,43 @@ func (sub *subrequest) narrowBatch(batch *command.Batch) {
 // scatter executes c concurrently on the leaders of the given shards, retrying subrequests where
 // that is safe. Its error names the nodes that failed. It wraps command.ErrOutcomeUnknown if a
 // subrequest's outcome is unknown or a non-idempotent command was partially executed, and
-// command.ErrIncompatible or command.ErrUnavailable otherwise.
+// command.ErrIncompatible or command.ErrUnavailable otherwise. Even then it returns the last
+// subrequest for each shard.
 func (ex *Executor) scatter(ctx context.Context, c command.Command, shards command.ShardSet) ([]*subrequest, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	backoff := minRetryBackoff
-	var done []*subrequest
+	var done, unfinished []*subrequest
+	var uncertain command.ShardSet
 	var failed []error
 	var unknownErr error // set once a mutation that is being retried may have taken effect
 	for {
 		changed := ex.engine.leaderChanged()
 		var retryable []error
+		var retried []*subrequest
 		for _, attempt := range ex.dispatchAll(ctx, ex.engine.splitByLeader(c, shards)) {
+			attempt.uncertain = uncertain
 			switch {
 			case attempt.err == nil:
 				done = append(done, attempt)
 			case errors.Is(attempt.err, command.ErrUnavailable):
 				retryable = append(retryable, attempt.err)
+				retried = append(retried, attempt)
 				continue
 			case errors.Is(attempt.err, command.ErrOutcomeUnknown) &&
 				(prepareRetry(c) || command.PropertiesOf(attempt.cmd).Idempotent):
 				if command.PropertiesOf(attempt.cmd).Mutates {
 					unknownErr = attempt.err
+					for shard := range attempt.shards.All() {
+						uncertain.Add(shard)
+					}
 				}
 				retryable = append(retryable, attempt.err)
+				retried = append(retried, attempt)
 				continue
 			default:
 				failed = append(failed, attempt.err)
+				unfinished = append(unfinished, attempt)
 			}
 			shards.Remove(attempt.shards)
 		}
@@ -101,17 +112,18 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 		}
 		// Only the text is kept below, so that the result matches exactly one sentinel error.
 		err := errors.Join(append(failed, retryable...)...)
+		all := slices.Concat(done, unfinished, retried)
 		switch {
 		case err == nil:
 			return done, nil
 		case unknownErr != nil, errors.Is(err, command.ErrOutcomeUnknown):
-			return nil, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, err.Error())
+			return all, fmt.Errorf("%w: %s", command.ErrOutcomeUnknown, err.Error())
 		case len(done) > 0 && !command.PropertiesOf(c).Idempotent:
-			return nil, fmt.Errorf("%w: command was partially executed: %s", command.ErrOutcomeUnknown, err.Error())
+			return all, fmt.Errorf("%w: command was partially executed: %s", command.ErrOutcomeUnknown, err.Error())
 		case errors.Is(err, command.ErrIncompatible):
-			return nil, fmt.Errorf("%w: %s", command.ErrIncompatible, err.Error())
+			return all, fmt.Errorf("%w: %s", command.ErrIncompatible, err.Error())
 		}
-		return nil, fmt.Errorf("%w: %s", command.ErrUnavailable, err.Error())
+		return all, fmt.Errorf("%w: %s", command.ErrUnavailable, err.Error())
 	}
 }
 
@@ -137,13 +149,17 @@ func (ex *Executor) executeBatch(ctx context.Context, c *command.Batch) (command
 		return ex.executeSequentially(ctx, c)
 	}
 	subrequests, err := ex.scatter(ctx, c, command.ShardsOf(c))
-	if err != nil {
-		return command.Result{}, err
-	}
 	size := int64(0)
 	r := command.Result{Applied: true}
 	results := make([]command.Result, len(c.Commands))
+	errs := make([]error, len(c.Commands))
 	for _, sub := range subrequests {
+		if sub.err != nil {
+			for _, i := range sub.batchIndexes {
+				errs[i] = sub.errorOf(c.Commands[i])
+			}
+			continue
+		}
 		size += command.ResponseSize(sub.cmd, sub.result)
 		r.Changed = r.Changed || sub.result.Changed
 		r.Now = max(r.Now, sub.result.Now)
@@ -156,7 +172,19 @@ func (ex *Executor) executeBatch(ctx context.Context, c *command.Batch) (command
 		return command.RefuseSize(command.ResponseTooLarge, size), nil
 	}
 	c.Response.Results = results
+	if err != nil {
+		c.Response.Errors = errs
+		return command.Result{}, err
+	}
 	return r, nil
+}
+
+// errorOf returns the error for one command of a failed sub-batch.
+func (sub *subrequest) errorOf(c command.Command) error {
+	if sub.uncertain.Has(command.ShardOfKey(c.Head().Key)) && !errors.Is(sub.err, command.ErrOutcomeUnknown) {
+		return fmt.Errorf("%w: the retry failed: %s", command.ErrOutcomeUnknown, sub.err.Error())
+	}
+	return sub.err
 }
 
 // executeSequentially executes a batch one command at a time. A flush requires this because it

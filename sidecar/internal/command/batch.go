@@ -54,6 +54,10 @@ func (*Batch) Op() Op { return OpBatch }
 // BatchResponse is the response to Batch.
 type BatchResponse struct {
 	Results []Result `cbor:"1,keyasint,omitzero"` // one per command; nil unless Applied
+	// Errors is set if a cluster fails to execute a non-atomic batch that it has split by leader.
+	// It has one element per command, as if Executor.Do had returned it for that command alone.
+	// Where it is nil, the command's result and response are valid.
+	Errors []error `cbor:"-"`
 }
 
 func (c *Batch) refine(p Properties) Properties {

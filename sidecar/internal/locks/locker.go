@@ -139,7 +139,7 @@ func lockIDOf(c command.Command) lockID {
 
 func (l *Locker) executeAndNotify(ctx context.Context, c command.Command) (command.Result, error) {
 	r, err := l.execute(ctx, c)
-	if wasExecuted(err) {
+	if wasExecuted(err) || c.Op() == command.OpBatch { // a failed batch may be partially executed
 		l.notifyWaiters(c, r)
 	}
 	return r, err

@@ -84,7 +84,7 @@ final class RateLimiterTest extends LaravelTestCase
         $limiter = new AtomicRateLimiter($this->app->make('cache')->repository($store), $store);
         $limiter->hit('k', 60);
         $limiter->hit('k', 3600);
-        self::assertSame(['kv.setnx kv.incr_by', 'kv.setnx kv.incr_by'], $transport->drainRoundTrips());
+        self::assertSame(['kv.set kv.incr_by', 'kv.set kv.incr_by'], $transport->drainRoundTrips());
         self::assertEqualsWithDelta(60_000, $this->values()->pttl('k'), 20_000);
         self::assertEqualsWithDelta(60_000, $this->values()->pttl('k:timer'), 20_000);
     }

@@ -41,7 +41,8 @@ final class TagIndex
     /**
      * Builds the calls that delete values and their index entries. The last response is the number
      * of deleted values. Index entries are deleted first, so a concurrent write can leave an
-     * orphaned entry but never an unindexed value.
+     * orphaned entry but never an unindexed value. A cluster keeps that order only because an entry
+     * has the same key as its value.
      *
      * @param non-empty-list<string> $itemKeys
      * @return list<array{string, array<string, mixed>}>

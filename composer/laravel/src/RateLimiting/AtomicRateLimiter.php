@@ -50,8 +50,10 @@ final class AtomicRateLimiter extends RateLimiter
         $ttl = ['ttl_ms' => (int) ceil(Arguments::toTtlSeconds($this->toSeconds($decaySeconds)) * 1000)];
         $bucket = ['bucket' => $this->store->valuesBucket()];
         $availableAt = $this->store->serialize($this->availableAt($decaySeconds));
+        // tooManyAttempts() resets a counter that has no timer, so the timer must be written first.
+        // A cluster never reorders a write that returns the old value.
         return $this->store->client()->callAll([
-            ['kv.setnx', $bucket + ['key' => "$key:timer", 'value' => $availableAt] + $ttl],
+            ['kv.set', $bucket + ['key' => "$key:timer", 'value' => $availableAt, 'nx' => true, 'get' => true] + $ttl],
             ['kv.incr_by', $bucket + ['key' => $key, 'delta' => Arguments::toInteger($amount)] + $ttl],
         ])[1];
     }

@@ -377,7 +377,7 @@ func (a *App) openSockets() error {
 			UserAliases: a.cfg.Session.UserAliases,
 			MaxFrame:    int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, InitialLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.tenantStatus(name) }, Pool: a.poolStatusFunc(name),
-			Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
+			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
 		}, a.locker)
 		if err != nil {
 			return err

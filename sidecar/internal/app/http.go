@@ -53,7 +53,7 @@ func (a *App) startRESP() error {
 		Connections:  tenant.NewQuota(int64(a.cfg.Redis.Connections)),
 		MaxArguments: a.cfg.Redis.MaxArguments, MaxCommand: int(a.cfg.Redis.MaxCommand),
 		MaxReply: int(a.cfg.Redis.MaxReply), IdleTimeout: a.cfg.Redis.IdleTimeout, Timeout: a.cfg.Limits.MessageTimeout,
-		Version: a.version, Log: a.log, Metrics: redis.NewMetrics(a.registry),
+		Batching: a.node != nil, Version: a.version, Log: a.log, Metrics: redis.NewMetrics(a.registry),
 	}, listener, a.locker)
 	a.registry.MustRegister(collector(func(emit emitFunc) {
 		emit("coatcheck_resp_connections", "Open Redis protocol connections.", int64(server.Connections()))

@@ -166,7 +166,22 @@ func (c *Conn) readOnce(fd uintptr) bool {
 		return c.readErr != nil
 	}
 	c.in = c.in[:len(c.in)+n]
+	if c.server.ReadAhead && c.readErr == nil {
+		c.readAhead(fd)
+	}
 	return true
+}
+
+// readAhead grows a small input buffer and reads again for as long as reads fill it. It stops at an
+// error, so that the input is served first. If the connection has failed, so does the next read.
+func (c *Conn) readAhead(fd uintptr) {
+	for len(c.in) == cap(c.in) && cap(c.in) < FlushSize && c.growInput() == nil {
+		n, err := ReadNonblocking(fd, c.in[len(c.in):cap(c.in)])
+		if err != nil {
+			return
+		}
+		c.in = c.in[:len(c.in)+n]
+	}
 }
 
 // growInput ensures that the input buffer has spare capacity, doubling it when full.

@@ -29,6 +29,9 @@ type Server struct {
 	MemoryTimeout time.Duration
 	// DrainTimeout bounds how long Close waits before it closes connections forcibly.
 	DrainTimeout time.Duration
+	// ReadAhead passes up to FlushSize bytes of available input to the protocol at a time, even if
+	// the input buffer must grow for it. A pipeline is then split into fewer batches.
+	ReadAhead bool
 
 	// Context is the parent context of blocked requests. It is canceled when draining times out.
 	Context context.Context

@@ -1,6 +1,7 @@
 package php
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +45,7 @@ type conn struct {
 	w                *wire.Writer // writes to Out
 	responseDeferred bool         // a wait will respond to the current request
 	reused           reusedCommands
+	pipeline         pipeline        // used only with Config.Batching
 	bucket           string          // the last bucket's name, cached to save allocations
 	memory           reserver        // for the responses in Out
 	ctx              context.Context // carries memory and lockRequest to the locker
@@ -153,11 +155,16 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 	for rest := in; ; c.Slot.FinishRequest() {
 		var frame []byte
 		frame, rest, err = wire.NextFrame(rest, c.s.cfg.MaxFrame)
-		if errors.Is(err, wire.ErrIncomplete) {
+		switch {
+		case errors.Is(err, wire.ErrIncomplete):
+			err = c.serveQueued()
 			c.resetRequest()
-			return len(in) - len(rest), nil
-		}
-		if err == nil {
+			return len(in) - len(rest), err
+		case err != nil:
+			err = cmp.Or(c.serveQueued(), err)
+		case c.s.cfg.Batching && (len(c.pipeline.requests) > 0 || len(rest) > 0):
+			err = c.servePipelined(frame)
+		default:
 			err = c.serveFrame(frame)
 		}
 		if err == nil && len(c.Out) >= server.FlushSize {
@@ -215,11 +222,18 @@ func (c *conn) serveFrame(frame []byte) error {
 func (c *conn) dispatch(r *wire.Request) error {
 	c.lockRequest = locks.Request{ID: r.ID}
 	before := len(c.Out)
-	err := handlers[r.Method].serve(c)
-	if size, limit := len(c.Out)-before, c.s.cfg.MaxFrame+responseOverhead; err == nil && size > limit {
+	if err := handlers[r.Method].serve(c); err != nil {
+		return err
+	}
+	return c.checkResponseSize(before)
+}
+
+// checkResponseSize returns an error if the result at offset start in Out is too large to send.
+func (c *conn) checkResponseSize(start int) error {
+	if size, limit := len(c.Out)-start, c.s.cfg.MaxFrame+responseOverhead; size > limit {
 		return wire.TooLargeError("the response", size, limit)
 	}
-	return err
+	return nil
 }
 
 // keyCost is the overhead of each decoded key in bytes. For short keys it exceeds the encoded size.

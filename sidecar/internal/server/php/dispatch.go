@@ -41,21 +41,21 @@ var handlers = []handler{
 	wire.LockList:         newHandler(lockList, admitRateLimited),
 	wire.LockForceRelease: newHandler(lockForceRelease, admitRateExempt),
 
-	wire.KVGet:        newHandler(kvGet, admitRateLimited),
+	wire.KVGet:        newKeyHandler(planGet, respondValue),
 	wire.KVMGet:       newStreamingHandler[wire.List[wire.ValueResponse]](kvMGet, admitRateLimited),
-	wire.KVSet:        newHandler(kvSet, admitRateLimited),
-	wire.KVSetNX:      newHandler(kvSetNX, admitRateLimited),
-	wire.KVDel:        newHandler(countKeys(command.OpDelete), admitRateLimited),
+	wire.KVSet:        newKeyHandler(planSet, respondSet),
+	wire.KVSetNX:      newKeyHandler(planSetNX, respondSet),
+	wire.KVDel:        newCountHandler(command.OpDelete),
 	wire.KVDelIfEq:    newHandler(kvDelIfEq, admitRateExempt), // releases a lock stored as a value
-	wire.KVExpire:     newHandler(kvExpire, admitRateLimited),
+	wire.KVExpire:     withBatching(newHandler(kvExpire, admitRateLimited), planExpire, respondApplied),
 	wire.KVExpireIfEq: newHandler(kvExpireIfEq, admitRateExempt), // renews a lock stored as a value
-	wire.KVPersist:    newHandler(kvPersist, admitRateLimited),
-	wire.KVTTL:        newHandler(kvTTL, admitRateLimited),
-	wire.KVIncrBy:     newHandler(kvIncrBy, admitRateLimited),
-	wire.KVAppend:     newHandler(kvAppend, admitRateLimited),
+	wire.KVPersist:    newKeyHandler(planPersist, respondApplied),
+	wire.KVTTL:        newKeyHandler(planTTL, respondTTL),
+	wire.KVIncrBy:     newKeyHandler(planIncrBy, respondIncrBy),
+	wire.KVAppend:     newKeyHandler(planAppend, respondAppend),
 	wire.KVGetDel:     newHandler(kvGetDel, admitRateLimited),
-	wire.KVExists:     newHandler(countKeys(command.OpTTL), admitRateLimited),
-	wire.KVStrlen:     newHandler(kvStrlen, admitRateLimited),
+	wire.KVExists:     newCountHandler(command.OpTTL),
+	wire.KVStrlen:     newKeyHandler(planStrlen, respondStrlen),
 	wire.KVScan:       newHandler(kvScan, admitRateLimited),
 	wire.KVFlush:      newHandler(kvFlush, admitRateLimited),
 	wire.KVWait:       newHandler(kvWait, admitRateLimited),
@@ -68,6 +68,56 @@ type handler struct {
 	requestType  reflect.Type
 	responseType reflect.Type
 	serve        func(*conn) error
+
+	// plan is set if requests may be batched. It returns the request's only store command, or nil
+	// if the request needs serve. It has no side effects.
+	plan func(*conn) command.Command
+	// respond encodes the result of the command that plan returned.
+	respond func(*conn, command.Command, command.Result) error
+}
+
+// newKeyHandler builds the handler of a rate-limited method that executes one store command.
+func newKeyHandler[Req any, C command.Command, Resp wire.Response](
+	plan func(*conn, Req) (C, error), respond func(C, command.Result) (Resp, error),
+) handler {
+	execute := func(c *conn, req Req) (resp Resp, err error) {
+		cmd, err := plan(c, req)
+		if err != nil {
+			return resp, err
+		}
+		r, err := c.execute(cmd)
+		if err != nil {
+			return resp, err
+		}
+		return respond(cmd, r)
+	}
+	return withBatching(newHandler(execute, admitRateLimited), plan, respond)
+}
+
+// withBatching lets pipelines batch the requests of a rate-limited method. Those for which plan
+// fails are left to h.
+func withBatching[Req any, C command.Command, Resp wire.Response](
+	h handler, plan func(*conn, Req) (C, error), respond func(C, command.Result) (Resp, error),
+) handler {
+	h.plan = func(c *conn) command.Command {
+		req, err := wire.DecodeParams[Req](&c.req)
+		if err != nil {
+			return nil
+		}
+		cmd, err := plan(c, req)
+		if err != nil {
+			return nil
+		}
+		return cmd
+	}
+	h.respond = func(c *conn, cmd command.Command, r command.Result) error {
+		resp, err := respond(cmd.(C), r)
+		if err == nil {
+			resp.Encode(c.w)
+		}
+		return err
+	}
+	return h
 }
 
 // newHandler builds the handler of a method. If admit returns nil, execute returns the response or

@@ -2,6 +2,7 @@ package php
 
 import (
 	"context"
+	"errors"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
@@ -20,11 +21,25 @@ func ifExpected(expected []byte) command.Condition {
 	return command.IfEqual
 }
 
-func kvGet(c *conn, req wire.KeyRef) (wire.ValueResponse, error) {
+// errNotBatchable is returned by a planner for a request that is not exactly one store command.
+var errNotBatchable = errors.New("the request cannot be batched")
+
+// checkResult converts a rejection by the store into an error.
+func checkResult(r command.Result) error {
+	if r.Status == command.Refused {
+		return rejectionError(&r)
+	}
+	return nil
+}
+
+func planGet(c *conn, req wire.KeyRef) (*command.Get, error) {
 	cmd := &c.reused.get
 	*cmd = command.Get{Header: c.header(req.Bucket, req.Key)}
-	r, err := c.executeChecked(cmd)
-	return valueResponse(r.Found, &cmd.Response), err
+	return cmd, nil
+}
+
+func respondValue(cmd *command.Get, r command.Result) (wire.ValueResponse, error) {
+	return valueResponse(r.Found, &cmd.Response), checkResult(r)
 }
 
 func kvGetDel(c *conn, req wire.KeyRef) (wire.ValueResponse, error) {
@@ -33,38 +48,20 @@ func kvGetDel(c *conn, req wire.KeyRef) (wire.ValueResponse, error) {
 	return valueResponse(r.Found, &cmd.Response), err
 }
 
-// keysPerYield is how many keys a multi-key request processes before yielding to other connections.
-const keysPerYield = 32
-
-func (c *conn) executeNthKey(i int, cmd command.Command) (command.Result, error) {
-	if i%keysPerYield == keysPerYield-1 && !c.yieldAndContinue() {
-		return command.Result{}, locks.ErrClosed
-	}
-	return c.executeChecked(cmd)
-}
-
-// kvMGet encodes each value before it reads the next, so that the output buffer quota covers all
-// the memory that the response needs.
 func kvMGet(c *conn, req wire.MGetRequest, w *wire.Writer) error {
 	before := len(*w.Out)
 	w.List(len(req.Keys))
-	for i, key := range req.Keys {
-		cmd := &c.reused.get
-		*cmd = command.Get{Header: c.header(req.Bucket, key)}
-		cmd.MaxResponseBytes = max(1, c.Memory.Capacity()-int64(len(*w.Out)-before))
-		r, err := c.executeNthKey(i, cmd)
-		if err != nil {
-			return err
-		}
-		if size := len(*w.Out) - before + cmd.Response.Len(); size > c.s.cfg.MaxFrame {
+	return c.executeOnKeys(&c.reused.get, req.Bucket, req.Keys, func(cmd command.Command, r command.Result) error {
+		value := command.ValueOf(cmd)
+		if size := len(*w.Out) - before + value.Len(); size > c.s.cfg.MaxFrame {
 			return wire.TooLargeError("the response", size, c.s.cfg.MaxFrame)
 		}
-		valueResponse(r.Found, &cmd.Response).Encode(w)
-	}
-	return nil
+		valueResponse(r.Found, value).Encode(w)
+		return nil
+	})
 }
 
-func kvSet(c *conn, req wire.SetRequest) (wire.SetResponse, error) {
+func planSet(c *conn, req wire.SetRequest) (*command.Set, error) {
 	cmd := &c.reused.set
 	*cmd = command.Set{
 		Header:    c.header(req.Bucket, req.Key),
@@ -77,47 +74,66 @@ func kvSet(c *conn, req wire.SetRequest) (wire.SetResponse, error) {
 	}
 	switch {
 	case req.NX && req.XX, (req.NX || req.XX) && req.IfEq != nil:
-		return wire.SetResponse{}, c.invalidRequest("nx, xx and ifeq are mutually exclusive")
+		return nil, c.invalidRequest("nx, xx and ifeq are mutually exclusive")
 	case req.KeepTTL && req.TTLMillis > 0:
-		return wire.SetResponse{}, c.invalidRequest("ttl_ms and keepttl are mutually exclusive")
+		return nil, c.invalidRequest("ttl_ms and keepttl are mutually exclusive")
 	case req.NX:
 		cmd.If = command.IfAbsent
 	case req.XX:
 		cmd.If = command.IfPresent
 	}
-	r, err := c.executeChecked(cmd)
-	return wire.SetResponse{Applied: r.Applied, ReturnOld: req.Get, Old: valueResponse(r.Found, &cmd.Response)}, err
+	return cmd, nil
 }
 
-func kvSetNX(c *conn, req wire.SetNXRequest) (wire.SetResponse, error) {
-	return kvSet(c, wire.SetRequest{KeyRef: req.KeyRef, Value: req.Value, TTLMillis: req.TTLMillis, NX: true})
+func planSetNX(c *conn, req wire.SetNXRequest) (*command.Set, error) {
+	return planSet(c, wire.SetRequest{KeyRef: req.KeyRef, Value: req.Value, TTLMillis: req.TTLMillis, NX: true})
 }
 
-// countKeys returns a handler that executes op on each key and responds with the number of keys
-// found or changed.
-func countKeys(op command.Op) func(*conn, wire.KeysRequest) (wire.IntResponse, error) {
-	return func(c *conn, req wire.KeysRequest) (wire.IntResponse, error) {
-		keys := req.Keys
-		if req.Key != nil {
-			keys = append(keys, req.Key)
-		}
+func respondSet(cmd *command.Set, r command.Result) (wire.SetResponse, error) {
+	old := valueResponse(r.Found, &cmd.Response)
+	return wire.SetResponse{Applied: r.Applied, ReturnOld: cmd.ReturnOld, Old: old}, checkResult(r)
+}
+
+// newCountHandler returns a handler that executes op on each key and responds with the number of
+// keys found or changed.
+func newCountHandler(op command.Op) handler {
+	execute := func(c *conn, req wire.KeysRequest) (wire.IntResponse, error) {
+		keys := keysOf(req)
 		if len(keys) == 0 {
 			return 0, c.invalidRequest("at least one key is required")
 		}
-		var n wire.IntResponse
-		cmd := op.New()
-		for i, key := range keys {
-			*cmd.Head() = c.header(req.Bucket, key)
-			r, err := c.executeNthKey(i, cmd)
-			if err != nil {
-				return 0, err
-			}
-			if r.Applied || r.Found {
-				n++
-			}
-		}
-		return n, nil
+		var total wire.IntResponse
+		err := c.executeOnKeys(op.New(), req.Bucket, keys, func(cmd command.Command, r command.Result) error {
+			n, err := respondCount(cmd, r)
+			total += n
+			return err
+		})
+		return total, err
 	}
+	plan := func(c *conn, req wire.KeysRequest) (command.Command, error) {
+		keys := keysOf(req)
+		if len(keys) != 1 {
+			return nil, errNotBatchable
+		}
+		cmd := op.New()
+		*cmd.Head() = c.header(req.Bucket, keys[0])
+		return cmd, nil
+	}
+	return withBatching(newHandler(execute, admitRateLimited), plan, respondCount)
+}
+
+func keysOf(req wire.KeysRequest) [][]byte {
+	if req.Key != nil {
+		return append(req.Keys, req.Key)
+	}
+	return req.Keys
+}
+
+func respondCount(_ command.Command, r command.Result) (wire.IntResponse, error) {
+	if r.Applied || r.Found {
+		return 1, nil
+	}
+	return 0, checkResult(r)
 }
 
 // respondChanged executes cmd and responds with whether it changed anything.
@@ -149,52 +165,70 @@ func kvExpireIfEq(c *conn, req wire.ExpireIfEqRequest) (wire.BoolResponse, error
 	return c.respondChanged(cmd)
 }
 
-func kvPersist(c *conn, req wire.KeyRef) (wire.BoolResponse, error) {
-	return c.respondChanged(&command.Expire{Header: c.header(req.Bucket, req.Key)})
-}
-
-func kvTTL(c *conn, req wire.KeyRef) (wire.IntResponse, error) {
-	cmd := &command.TTL{Header: c.header(req.Bucket, req.Key)}
-	r, err := c.executeChecked(cmd)
-	if !r.Found {
-		return -2, err
+func planExpire(c *conn, req wire.ExpireRequest) (*command.Expire, error) {
+	if req.TTLMillis <= 0 {
+		return nil, errNotBatchable
 	}
-	return wire.IntResponse(cmd.Response.TTLMillis), err
+	return &command.Expire{Header: c.header(req.Bucket, req.Key), Expiry: command.Expiry{TTLMillis: req.TTLMillis}}, nil
 }
 
-func kvIncrBy(c *conn, req wire.IncrByRequest) (wire.Nullable[wire.IntResponse], error) {
+func planPersist(c *conn, req wire.KeyRef) (*command.Expire, error) {
+	return &command.Expire{Header: c.header(req.Bucket, req.Key)}, nil
+}
+
+func respondApplied(_ *command.Expire, r command.Result) (wire.BoolResponse, error) {
+	return wire.BoolResponse(r.Applied), checkResult(r)
+}
+
+func planTTL(c *conn, req wire.KeyRef) (*command.TTL, error) {
+	return &command.TTL{Header: c.header(req.Bucket, req.Key)}, nil
+}
+
+func respondTTL(cmd *command.TTL, r command.Result) (wire.IntResponse, error) {
+	if !r.Found {
+		return -2, checkResult(r)
+	}
+	return wire.IntResponse(cmd.Response.TTLMillis), checkResult(r)
+}
+
+func planIncrBy(c *conn, req wire.IncrByRequest) (*command.Incr, error) {
 	cmd := &command.Incr{Header: c.header(req.Bucket, req.Key)}
 	switch string(req.IfMissing) {
 	case "", "create":
 	case "fail":
 		cmd.MustExist = true
 	default:
-		return wire.Nullable[wire.IntResponse]{}, c.invalidRequest("missing is %q; it must be create or fail", req.IfMissing)
+		return nil, c.invalidRequest("missing is %q; it must be create or fail", req.IfMissing)
 	}
 	cmd.Delta = req.Delta.Or(1)
 	cmd.TTLMillis = req.TTLMillis
 	if req.Floor.Present {
 		cmd.Floor = new(req.Floor.Value)
 	}
-	r, err := c.executeChecked(cmd)
-	return wire.Nullable[wire.IntResponse]{Value: wire.IntResponse(cmd.Response.Number), Present: r.Found}, err
+	return cmd, nil
 }
 
-func kvAppend(c *conn, req wire.AppendValueRequest) (wire.IntResponse, error) {
-	cmd := &command.Append{Header: c.header(req.Bucket, req.Key)}
-	cmd.Value = req.Value
-	cmd.MaxLength = c.s.cfg.MaxFrame
-	r, err := c.executeChecked(cmd)
+func respondIncrBy(cmd *command.Incr, r command.Result) (wire.Nullable[wire.IntResponse], error) {
+	return wire.Nullable[wire.IntResponse]{Value: wire.IntResponse(cmd.Response.Number), Present: r.Found}, checkResult(r)
+}
+
+func planAppend(c *conn, req wire.AppendValueRequest) (*command.Append, error) {
+	return &command.Append{Header: c.header(req.Bucket, req.Key), Value: req.Value, MaxLength: c.s.cfg.MaxFrame}, nil
+}
+
+func respondAppend(cmd *command.Append, r command.Result) (wire.IntResponse, error) {
 	if r.Reason == command.TooLong {
-		err = wire.TooLargeError("the value", int(r.RequiredBytes), cmd.MaxLength)
+		return 0, wire.TooLargeError("the value", int(r.RequiredBytes), cmd.MaxLength)
 	}
-	return wire.IntResponse(cmd.Response.Length), err
+	return wire.IntResponse(cmd.Response.Length), checkResult(r)
 }
 
-func kvStrlen(c *conn, req wire.KeyRef) (wire.IntResponse, error) {
-	cmd := &command.Strlen{Header: c.header(req.Bucket, req.Key)}
-	_, err := c.executeChecked(cmd)
-	return wire.IntResponse(cmd.Response.Length), err
+func planStrlen(c *conn, req wire.KeyRef) (*command.Strlen, error) {
+	return &command.Strlen{Header: c.header(req.Bucket, req.Key)}, nil
+}
+
+func respondStrlen(cmd *command.Strlen, r command.Result) (wire.IntResponse, error) {
+	return wire.IntResponse(cmd.Response.Length), checkResult(r)
 }
 
 func kvScan(c *conn, req wire.ScanRequest) (wire.ScanResponse, error) {

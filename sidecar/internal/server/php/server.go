@@ -47,6 +47,9 @@ type Config struct {
 	Overview func(context.Context) ([]byte, error)
 	// Liveness tracks which clients still need their locks across a restart. It may be nil.
 	Liveness *liveness.File
+	// Batching executes pipelines and multi-key requests in batches, which saves round trips between
+	// nodes. A standalone daemon is faster without it.
+	Batching bool
 	// Cluster is nil in standalone mode.
 	Cluster Cluster
 	Log     *slog.Logger
@@ -78,7 +81,9 @@ func Listen(cfg Config, l *locks.Locker) (*Server, error) {
 			return nil, err
 		}
 	}
-	return &Server{cfg: cfg, locker: l, net: server.New(listener, cfg.Log.With("socket", cfg.Path), memoryTimeout)}, nil
+	s := &Server{cfg: cfg, locker: l, net: server.New(listener, cfg.Log.With("socket", cfg.Path), memoryTimeout)}
+	s.net.ReadAhead = cfg.Batching
+	return s, nil
 }
 
 // TouchSocket updates the mtime of the socket file. Clients that fail to connect interpret a recent

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"errors"
@@ -53,7 +54,8 @@ type conn struct {
 	single [1]command.Result
 	multi  *transaction // nil outside of MULTI
 
-	watches watchSet
+	watches  watchSet
+	pipeline pipeline // used only with Config.Batching
 
 	// The fields below are guarded by unauthenticatedConns.mu.
 	unauthenticatedEntry *list.Element // nil unless the connection is in that list
@@ -120,6 +122,7 @@ func (c *conn) LogAttrs() []any { return []any{"client", c.RemoteAddr().String()
 func (c *conn) Serve(in []byte) (used int, err error) {
 	c.in.buf = in
 	err = c.serveCommands()
+	err = cmp.Or(c.serveQueued(), err)
 	c.releaseCommands()
 	used = c.in.consume()
 	if err == nil {
@@ -144,7 +147,13 @@ func (c *conn) serveCommands() error {
 		if err != nil {
 			return err
 		}
-		c.serveCommand(args)
+		if c.s.cfg.Batching && (len(c.pipeline.calls) > 0 || c.in.hasInput()) {
+			if err := c.servePipelined(args); err != nil {
+				return err
+			}
+		} else {
+			c.serveCommand(args)
+		}
 		if len(c.Out) >= server.FlushSize {
 			c.releaseCommands()
 			if err := c.FlushAndYield(); err != nil {
@@ -216,8 +225,14 @@ func (c *conn) AppendCloseReason(err error) {
 }
 
 func (c *conn) serveCommand(args [][]byte) {
-	c.start, c.w.class = len(c.Out), ""
-	cmd := c.execute(args)
+	c.beginReply()
+	c.endReply(c.execute(args))
+}
+
+func (c *conn) beginReply() { c.start, c.w.class = len(c.Out), "" }
+
+// endReply validates and counts the reply to cmd, which is nil for an unknown command.
+func (c *conn) endReply(cmd *commandSpec) {
 	if errReply := c.checkReply(cmd); errReply != "" {
 		c.Out = c.Out[:c.start]
 		c.w.fail(errReply)

@@ -67,6 +67,9 @@ func (r *reader) next() ([][]byte, error) {
 	}
 }
 
+// hasInput reports whether bytes follow the command that next returned.
+func (r *reader) hasInput() bool { return r.start < len(r.buf) }
+
 // beginCommand parses an array header or an entire inline command.
 func (r *reader) beginCommand() error {
 	if r.start == len(r.buf) {

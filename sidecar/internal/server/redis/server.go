@@ -25,6 +25,7 @@ type Config struct {
 	IdleTimeout  time.Duration
 	Timeout      time.Duration // for receiving a command; extended by 1 s per MiB
 	Version      string        // daemon version, reported by INFO
+	Batching     bool          // execute pipelines in batches, to save round trips between nodes
 	Log          *slog.Logger
 	Metrics      *Metrics
 }
@@ -65,6 +66,7 @@ func New(cfg Config, listener net.Listener, l *locks.Locker) *Server {
 		stop:            stop,
 		unauthenticated: newUnauthenticatedConns(cfg.Connections.Limit()),
 	}
+	s.net.ReadAhead = cfg.Batching
 	for name, cmd := range s.table {
 		cmd.successes = cfg.Metrics.successes[name]
 	}

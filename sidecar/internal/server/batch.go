@@ -1,0 +1,162 @@
+package server
+
+import (
+	"context"
+	"slices"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+)
+
+const (
+	// MaxBatchCommands limits the commands of one ExecuteBatches call, which does not yield.
+	MaxBatchCommands = 256
+	// MaxBatchRequestBytes limits their total size, so that a batch fits in a frame between nodes.
+	MaxBatchRequestBytes = 512 << 10
+	// maxBatchResponseBytes limits the values that one call holds in memory.
+	maxBatchResponseBytes = 4 << 20
+	// batchQuotaDivisor also limits them to a fraction of the tenant's output buffer quota, because
+	// the caller reserves memory for the responses while it still holds the values.
+	batchQuotaDivisor = 16
+)
+
+// Outcome is what ExecuteBatches did with one command.
+type Outcome struct {
+	// Attempted means that Result and Err are what Executor.Do would have returned.
+	Attempted bool
+	Result    command.Result
+	Err       error
+}
+
+// IsBatchable reports whether ExecuteBatches accepts c. A command that both mutates and returns a
+// value would make its batch unsafe to retry; see command.NeedsRequestID.
+func IsBatchable(c command.Command) bool {
+	p := command.PropertiesOf(c)
+	return p.Routing == command.ByKey && p.Target == command.Values && (!p.Mutates || !p.ReturnsValue)
+}
+
+// ExecuteBatches executes commands as a few non-atomic batches, each of which costs a cluster one
+// round trip. Commands on the same key keep their order, even in different buckets. Nil commands
+// are skipped.
+//
+// It charges the returned values to t until the caller calls release, and stops if they do not fit.
+// The caller must execute the commands that were not attempted, one at a time and in order. That
+// preserves the order per key, because the attempted commands of a key always precede its others.
+func ExecuteBatches(executor command.Executor, t *tenant.Tenant, commands []command.Command) (outcomes []Outcome, release func()) {
+	b := batcher{
+		executor: executor, commands: commands, outcomes: make([]Outcome, len(commands)),
+		memory: t.NewReservation(0), maxResponseBytes: maxBatchResponseBytes,
+	}
+	if limit := t.OutputBuffer.Limit(); limit > 0 {
+		b.maxResponseBytes = min(b.maxResponseBytes, limit/batchQuotaDivisor)
+	}
+	for _, indexes := range planBatches(commands) {
+		if !b.executeWithinLimit(indexes) {
+			break
+		}
+	}
+	b.discardFullRejections()
+	return b.outcomes, b.memory.Release
+}
+
+// planBatches returns the indexes of the commands of each batch. Read-only and write-only batches
+// alternate, and a command joins the first one that does not precede its key's previous command.
+func planBatches(commands []command.Command) (batches [][]int) {
+	lastBatch := make(map[string]int, len(commands))
+	var evenBatchesMutate bool
+	for i, c := range commands {
+		if c == nil {
+			continue
+		}
+		mutates := command.PropertiesOf(c).Mutates
+		if len(batches) == 0 {
+			evenBatchesMutate = mutates
+		}
+		n := lastBatch[string(c.Head().Key)]
+		if (n%2 == 0) != (mutates == evenBatchesMutate) {
+			n++
+		}
+		if n == len(batches) {
+			batches = append(batches, nil)
+		}
+		batches[n] = append(batches[n], i)
+		lastBatch[string(c.Head().Key)] = n
+	}
+	return batches
+}
+
+// batcher is the state of one ExecuteBatches call.
+type batcher struct {
+	executor         command.Executor
+	commands         []command.Command
+	outcomes         []Outcome
+	memory           tenant.Reservation
+	maxResponseBytes int64
+	responseBytes    int64 // size of the values read so far
+}
+
+// executeWithinLimit executes one batch. It returns false if the response does not fit in memory,
+// in which case the batch was read-only and has had no effect.
+func (b *batcher) executeWithinLimit(indexes []int) bool {
+	for {
+		c := b.buildCommand(indexes, max(1, b.memory.Capacity()-b.responseBytes))
+		r, err := b.executor.Do(context.Background(), c)
+		total := b.responseBytes + command.ResponseSize(c, r)
+		if err != nil || r.Reason != command.ResponseTooLarge {
+			b.responseBytes = total
+			b.recordOutcomes(indexes, c, r, err)
+			return true
+		}
+		if total > b.maxResponseBytes || b.memory.Ensure(total, nil) != nil {
+			return false
+		}
+	}
+}
+
+// buildCommand returns a batch of the given commands. A single command is not wrapped, because a
+// batch of writes always waits for a quorum.
+func (b *batcher) buildCommand(indexes []int, maxResponseBytes int64) command.Command {
+	members := make([]command.Command, len(indexes))
+	for k, i := range indexes {
+		members[k] = b.commands[i]
+		members[k].Head().MaxResponseBytes = maxResponseBytes
+	}
+	if len(members) == 1 {
+		return members[0]
+	}
+	header := command.Header{Keyspace: members[0].Head().Keyspace, MaxResponseBytes: maxResponseBytes}
+	return &command.Batch{Header: header, Commands: members}
+}
+
+func (b *batcher) recordOutcomes(indexes []int, c command.Command, r command.Result, err error) {
+	batch, isBatch := c.(*command.Batch)
+	for k, i := range indexes {
+		outcome := Outcome{Attempted: true, Result: r, Err: err}
+		if isBatch && batch.Response.Results != nil {
+			outcome.Result = batch.Response.Results[k]
+		}
+		if isBatch && batch.Response.Errors != nil {
+			outcome.Err = batch.Response.Errors[k]
+		}
+		b.outcomes[i] = outcome
+	}
+}
+
+// discardFullRejections leaves writes that found the store full to the caller, unless a later
+// command on the key was attempted. The store evicts only once for a batch, whereas it evicts and
+// retries for a single command.
+func (b *batcher) discardFullRejections() {
+	var overtaken [][]byte
+	for i, outcome := range slices.Backward(b.outcomes) {
+		if !outcome.Attempted {
+			continue
+		}
+		key := b.commands[i].Head().Key
+		isKey := func(other []byte) bool { return string(other) == string(key) }
+		if outcome.Err == nil && outcome.Result.Reason == command.Full && !slices.ContainsFunc(overtaken, isKey) {
+			b.outcomes[i] = Outcome{}
+			continue
+		}
+		overtaken = append(overtaken, key)
+	}
+}

@@ -36,13 +36,11 @@ func (g *group) persistClock(maxAge int64) {
 	}
 }
 
-// restore resumes from a WAL record. Time does not go back before the record, whatever the wall
-// clock says.
-func (c *groupClock) restore(offset, persistedTime, localTime int64) {
-	c.persistedOffset = offset
-	c.persistedTime = persistedTime
-	c.floor.Store(persistedTime)
-	c.offset.Store(max(offset, persistedTime-localTime))
+// resume continues from the last WAL record. Time does not go back before the record, whatever the
+// wall clock says.
+func (c *groupClock) resume(localTime int64) {
+	c.floor.Store(c.persistedTime)
+	c.offset.Store(max(c.persistedOffset, c.persistedTime-localTime))
 }
 
 // syncToVoter corrects the clock of a candidate that has not been synchronized since it started.

@@ -150,6 +150,7 @@ func (e *Engine) Start() {
 	defer e.mu.Unlock()
 	for n := range e.persisted {
 		g := &e.groups[n]
+		g.clock.resume(e.cfg.Clock())
 		g.run(func() { g.fail(g.restoreReplica(&e.persisted[n])) })
 		e.persisted[n] = persistedReplica{}
 	}

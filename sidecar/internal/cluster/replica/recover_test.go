@@ -122,7 +122,7 @@ func TestRecovery_UsesBestLog(t *testing.T) {
 
 func TestRecovery_AppliesClockOffset(t *testing.T) {
 	const offset = -3_600_000 // the survivor's clock is an hour ahead of the group's
-	j := append(newSurvivorJournal("uuid", "a", position{Index: 5, Term: 1}, storeConsistent), encodeClock(recoveredGroup, offset))
+	j := append(newSurvivorJournal("uuid", "a", position{Index: 5, Term: 1}, storeConsistent), encodeClock(recoveredGroup, offset, 0))
 	for elapsed, want := range map[int64]string{59_999: "snapshot", 60_000: ""} {
 		if _, value := recoverKey(t, recoveryTime-offset+elapsed, j); value != want {
 			t.Errorf("after %d ms: value %q, want %q", elapsed, value, want)

@@ -97,7 +97,8 @@ func (e *Engine) Restore(record []byte) error {
 	case recResponses:
 		return e.groups[r.Group].responses.restore(r.Responses)
 	case recClock:
-		e.groups[r.Group].clock.restore(r.ClockOffset, r.ClockTime, e.cfg.Clock())
+		e.groups[r.Group].clock.persistedOffset = r.ClockOffset
+		e.groups[r.Group].clock.persistedTime = r.ClockTime
 	case recHardState:
 		prev.hardState = &pb.HardState{Term: new(r.Term), Vote: new(r.Vote), Commit: new(r.Commit)}
 	default:

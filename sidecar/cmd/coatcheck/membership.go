@@ -184,9 +184,10 @@ is new.`,
 	})
 }
 
+// hasLeft also requires balance, because a server that has just started does not know of all replicas.
 func hasLeft(cluster row, name string) bool {
 	state := serverState(cluster, name)
-	return state != "member" && state != "leaving"
+	return state != "member" && state != "leaving" && isBalanced(cluster)
 }
 
 func newClusterRemove() *cobra.Command {

@@ -46,7 +46,7 @@ func (n *Node) Bootstrap(ctx context.Context, names []string) error {
 	}
 	founder := response.Founder
 	if response, err = n.callServer(ctx, founder, request); err == nil && response.Founder != founder {
-		return fmt.Errorf("the servers do not agree on the founder yet: %w", command.ErrUnavailable)
+		return command.Unavailablef("the servers do not agree on the founder yet")
 	}
 	return err
 }
@@ -113,7 +113,7 @@ func (n *Node) Verify(ctx context.Context) []replica.Verification {
 func (n *Node) AcceptDataLoss(ctx context.Context) (resumed int, err error) {
 	servers := n.reachableServers()
 	if len(servers) == 0 {
-		return 0, fmt.Errorf("%w: %w", command.ErrUnavailable, errNoServer)
+		return 0, errNoServer
 	}
 	for _, server := range servers {
 		response, callErr := n.callServer(ctx, server, adminRequest{AcceptDataLoss: true})
@@ -142,7 +142,7 @@ func (n *Node) reachableServers() []uint64 {
 
 // callAnyServer returns the response of the first server that executes or rejects a request.
 func (n *Node) callAnyServer(ctx context.Context, request adminRequest) (response adminResponse, err error) {
-	err = fmt.Errorf("%w: %w", command.ErrUnavailable, errNoServer)
+	err = errNoServer
 	for _, server := range n.reachableServers() {
 		response, err = n.callServer(ctx, server, request)
 		if err == nil || errors.Is(err, membership.ErrRejected) {

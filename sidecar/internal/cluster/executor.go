@@ -16,7 +16,8 @@ import (
 // Host is what an Executor needs from the daemon.
 type Host struct {
 	// Wake notifies local waiters that a command from another node released a lock or changed a
-	// key. An empty key stands for the whole keyspace. It must not block.
+	// key. An empty key stands for the whole keyspace and, with an empty bucket, for the whole
+	// tenant. It must not block.
 	Wake func(keyspace command.Keyspace, session bool, key string)
 
 	// Reservation returns an empty reservation against the tenant's output buffer limit.

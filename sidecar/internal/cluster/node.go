@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -184,7 +183,7 @@ func (n *Node) Serve(ctx context.Context, from uint64, request []byte, reply fun
 	n.Executor.Serve(ctx, from, request, reply)
 }
 
-var errNoServer = errors.New("no server is reachable; check cluster.servers and the secret")
+var errNoServer = command.Unavailablef("no server is reachable; check cluster.servers and the secret")
 
 // CheckReady returns nil if the node should receive traffic: most groups are available through it
 // and, on a server that has just started, the replicas have caught up. A few unavailable groups do

@@ -4,41 +4,36 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+	"github.com/coatcheck/coatcheck/tests/check"
 )
 
 // A leader charges a large response to the tenant's output buffer limit. If the limit is reached,
 // it does not execute the command.
 func TestServe_ReservesResponseMemory(t *testing.T) {
-	sim := newSimulation(t, 1, 1)
-	sim.awaitConvergence()
-	node := sim.nodes[0]
 	value := bytes.Repeat([]byte("v"), 1<<20)
-	node.sendRequest(&command.Set{
-		Header: command.ForKey(simKeyspace, []byte("k")), Value: value,
-	}, func(command.Result, error) {})
-	sim.advance(100)
 	tenants := tenant.NewSet(map[string]tenant.Limits{
-		simKeyspace.Tenant: {OutputBuffer: 4 << 20},
+		testKeyspace.Tenant: {OutputBuffer: 4 << 20},
 	}, nil)
-	memory := &tenants.MustGet(simKeyspace.Tenant).OutputBuffer
-	ex := NewExecutor(Routing{
-		Engine: node.engine, Wake: func(command.Keyspace, bool, string) {},
-		Reservation: func(name string) tenant.Reservation { return tenants.MustGet(name).NewReservation(0) },
-	})
+	memory := &tenants.MustGet(testKeyspace.Tenant).OutputBuffer
+	ex := newLeader(t)
+	ex.host.Reservation = func(name string) tenant.Reservation { return tenants.MustGet(name).NewReservation(0) }
+	_, err := ex.Do(t.Context(), &command.Set{Header: command.ForKey(testKeyspace, []byte("k")), Value: value})
+	check.Must(t, err)
 	serve := func(op command.Op) (r commandtest.Reply[command.ValueResponse], reserved int64, err error) {
 		c := commandtest.New(op, commandtest.Args{
-			"Keyspace": simKeyspace, "Key": []byte("k"), "MaxResponseBytes": 2 << 20,
+			"Keyspace": testKeyspace, "Key": []byte("k"), "MaxResponseBytes": 2 << 20,
 		})
 		done := make(chan struct{})
-		ex.Serve(context.Background(), 1<<8, command.AppendRequest([]byte{requestCommand}, c),
+		ex.Serve(context.Background(), agentID, command.AppendRequest([]byte{requestCommand}, c),
 			func(response []byte, _ error) {
 				reserved = memory.Used()
 				r.Result, err = decodeResponse(response, c)
@@ -73,9 +68,7 @@ func TestForward_RetriedCommitReportsOutcome(t *testing.T) {
 		opened := commandtest.Run(leader.Apply, &command.SessionOpen{
 			Header: command.Header{Key: id}, Claim: command.Claim{Token: id, Lease: time.Second},
 		})
-		e := newSimulation(t, 1, 1).nodes[0].engine
-		e.updateRoute(groupOf(command.ShardOfKey(id)), 1<<8, 1)
-		ex := NewExecutor(Routing{Engine: e, Call: func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+		ex := newAgent(func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
 			c, _ := command.DecodeRequest(request[1:])
 			r := leader.Apply(c)
 			if lost {
@@ -87,8 +80,8 @@ func TestForward_RetriedCommitReportsOutcome(t *testing.T) {
 					Header: command.Header{Key: id}, Value: []byte("other"), TTLMillis: 1000,
 				})
 			}
-			return nil, errQuorumTimeout
-		}})
+			return nil, transport.ErrNoResponse
+		})
 		r, err := ex.Do(t.Context(), &command.SessionCommit{
 			Header:     command.Header{Key: id},
 			Guard:      command.Guard{Token: id, FencingToken: opened.Response.FencingToken},
@@ -104,19 +97,13 @@ func TestForward_RetriedCommitReportsOutcome(t *testing.T) {
 }
 
 func TestForward_UnknownOperationIsNotExecuted(t *testing.T) {
-	e := newSimulation(t, 1, 1).nodes[0].engine
-	set := &command.Set{Header: command.ForKey(simKeyspace, []byte("k"))}
-	e.updateRoute(groupOf(command.ShardOfKey(set.Key)), 1<<8, 1)
-	leader := NewExecutor(Routing{Engine: e})
+	set := &command.Set{Header: command.ForKey(testKeyspace, []byte("k"))}
+	leader := newLeader(t)
 	calls := 0
-	ex := NewExecutor(Routing{
-		Engine: e,
-		Call: func(ctx context.Context, _ uint64, request []byte) (response []byte, err error) {
-			calls++
-			request[1] = 0 // an unassigned operation code
-			leader.Serve(ctx, 1, request, func(b []byte, serveErr error) { response, err = b, serveErr })
-			return response, err
-		},
+	ex := newAgent(func(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+		calls++
+		request[1] = 0 // an unassigned operation code
+		return serve(ctx, leader, request)
 	})
 	if _, err := ex.Do(t.Context(), set); !errors.Is(err, command.ErrIncompatible) || calls != 1 {
 		t.Errorf("got %v after %d calls", err, calls)
@@ -125,29 +112,41 @@ func TestForward_UnknownOperationIsNotExecuted(t *testing.T) {
 
 // The leader executes an increment, but the response is lost.
 func TestForward_RetriesNonIdempotentCommandOnce(t *testing.T) {
-	e := newSimulation(t, 1, 1).nodes[0].engine
-	c := incr([]byte("k"))
-	e.updateRoute(groupOf(command.ShardOfKey(c.Key)), 1<<8, 1)
-	var ids []command.RequestID
-	ex := NewExecutor(Routing{Engine: e, Call: func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
-		received, err := command.DecodeRequest(request[1:])
-		if err != nil {
-			return nil, err
+	leader := newLeader(t)
+	calls := 0
+	ex := newAgent(func(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+		calls++
+		response, err := serve(ctx, leader, request)
+		if calls == 1 {
+			return nil, transport.ErrNoResponse
 		}
-		ids = append(ids, received.Head().RequestID)
-		if len(ids) == 1 {
-			return nil, errQuorumTimeout
-		}
-		return encodeResponse(received, command.Result{Applied: true}, nil), nil
-	}})
-	for range 2 {
-		if _, err := ex.Do(t.Context(), c); err != nil {
-			t.Fatal(err)
+		return response, err
+	})
+	c := &command.Incr{Header: command.ForKey(testKeyspace, []byte("k")), Delta: 1}
+	for want := int64(1); want <= 2; want++ {
+		_, err := ex.Do(t.Context(), c)
+		check.Must(t, err)
+		if c.Response.Number != want {
+			t.Errorf("after %d calls: counter = %d, want %d", calls, c.Response.Number, want)
 		}
 	}
-	client := ids[0].Client
-	want := []command.RequestID{{Client: client, Seq: 1}, {Client: client, Seq: 1, Retry: true}, {Client: client, Seq: 2}}
-	if !slices.Equal(ids, want) {
-		t.Errorf("request IDs = %v, want %v", ids, want)
-	}
+}
+
+func TestDo_FailsImmediatelyWithoutQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ex := newAgent(func(context.Context, uint64, []byte) ([]byte, error) { return nil, transport.ErrNotSent })
+		for ex.routes.CountUnavailable() == 0 {
+			ex.routes.Tick()
+		}
+		get := &command.Get{Header: command.ForKey(testKeyspace, []byte("k"))}
+		start := time.Now()
+		for _, c := range []command.Command{get, &command.Batch{Commands: []command.Command{get}}, &command.Flush{}} {
+			if _, err := ex.Do(t.Context(), c); !errors.Is(err, command.ErrNoQuorum) {
+				t.Errorf("%v: error = %v, want ErrNoQuorum", c.Op(), err)
+			}
+		}
+		if elapsed := time.Since(start); elapsed > 0 {
+			t.Errorf("the requests waited for %v", elapsed)
+		}
+	})
 }

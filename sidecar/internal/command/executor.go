@@ -25,6 +25,17 @@ var (
 	ErrNotDurable error = notDurableError{}
 )
 
+// Unavailablef returns an ErrUnavailable with a message of its own, for causes other than a missing
+// leader.
+func Unavailablef(format string, args ...any) error {
+	return unavailableError(fmt.Sprintf(format, args...))
+}
+
+type unavailableError string
+
+func (e unavailableError) Error() string { return string(e) }
+func (unavailableError) Unwrap() error   { return ErrUnavailable }
+
 // IsTransient reports whether a command was not executed for a reason that is likely to pass
 // within seconds, such as an election.
 func IsTransient(err error) bool {

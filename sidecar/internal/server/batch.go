@@ -59,21 +59,26 @@ func ExecuteBatches(executor command.Executor, t *tenant.Tenant, commands []comm
 	return b.outcomes, b.memory.Release
 }
 
-// planBatches returns the indexes of the commands of each batch. Read-only and write-only batches
-// alternate, and a command joins the first one that does not precede its key's previous command.
+// planBatches returns the indexes of the commands of each batch. A batch is read-only or write-only,
+// and a command joins the first one that does not precede its key's previous command.
+//
+// Clients build locks from conditional writes, so those are never reordered with other kinds of
+// commands: "SET lock NX, GET data" reads under the lock.
 func planBatches(commands []command.Command) (batches [][]int) {
 	lastBatch := make(map[string]int, len(commands))
-	var evenBatchesMutate bool
+	mutates := func(i int) bool { return command.PropertiesOf(commands[i]).Mutates }
+	firstOpen := 0       // earlier batches take no more commands
+	conditional := false // of the commands in the open batches
 	for i, c := range commands {
 		if c == nil {
 			continue
 		}
-		mutates := command.PropertiesOf(c).Mutates
-		if len(batches) == 0 {
-			evenBatchesMutate = mutates
+		if isConditionalWrite(c) != conditional {
+			conditional = !conditional
+			firstOpen = len(batches)
 		}
-		n := lastBatch[string(c.Head().Key)]
-		if (n%2 == 0) != (mutates == evenBatchesMutate) {
+		n := max(firstOpen, lastBatch[string(c.Head().Key)])
+		for n < len(batches) && mutates(batches[n][0]) != mutates(i) {
 			n++
 		}
 		if n == len(batches) {
@@ -83,6 +88,18 @@ func planBatches(commands []command.Command) (batches [][]int) {
 		lastBatch[string(c.Head().Key)] = n
 	}
 	return batches
+}
+
+func isConditionalWrite(c command.Command) bool {
+	switch c := c.(type) {
+	case *command.Set:
+		return c.If != command.Always
+	case *command.Delete:
+		return c.If != command.Always
+	case *command.Expire:
+		return c.If != command.Always
+	}
+	return false
 }
 
 // batcher is the state of one ExecuteBatches call.

@@ -67,21 +67,21 @@ func (sim *simulation) startExpiryWorkloads(stopped *bool) (violations func() []
 			}
 			node.after(0, func() { // a paused node does it when it resumes
 				node.runHousekeeping()
-				for group := range Groups {
+				for group := sim.random.IntN(int(sim.pace)); group < Groups; group += int(sim.pace) {
 					checker.checkReplica(node, group)
 				}
 			})
 		}
 	})
 	operations := newOpWorkload(sim)
-	sim.repeat(10*time.Millisecond, stopped, operations.sendRandomOperation)
-	sim.repeat(Tick/2, stopped, func() {
+	sim.repeat(time.Duration(sim.pace)*10*time.Millisecond, stopped, operations.sendRandomOperation)
+	sim.repeat(time.Duration(sim.pace)*Tick/2, stopped, func() {
 		for _, node := range sim.nodes {
 			checker.checkReplica(node, operations.group)
 		}
 	})
 	renewals := &renewalWorkload{sim: sim, stopped: stopped}
-	for _, kind := range slices.Repeat(renewableKinds, 8) {
+	for _, kind := range slices.Repeat(renewableKinds, max(1, 8/int(sim.pace))) {
 		renewals.create(kind)
 	}
 	return func() []string { return slices.Concat(renewals.violations, checker.violations) }

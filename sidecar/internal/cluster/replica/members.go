@@ -110,7 +110,7 @@ func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder
 		if e.hasStandaloneData() {
 			return m, 0, membership.Reject("server %s belongs to cluster %s; stop it first", header.Name, header.ClusterUUID)
 		}
-		return m, 0, fmt.Errorf("this server is joining cluster %s: %w", header.ClusterUUID, command.ErrUnavailable)
+		return m, 0, command.Unavailablef("server %s is joining cluster %s", e.cfg.Name, header.ClusterUUID)
 	}
 	var servers []membership.Server
 	var withData []string
@@ -118,7 +118,7 @@ func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder
 		header := e.headerOf(membership.ServerID(name))
 		switch {
 		case !e.isAlive(membership.ServerID(name)):
-			return m, 0, fmt.Errorf("server %s is not reachable from %s: %w", name, e.cfg.Name, command.ErrUnavailable)
+			return m, 0, command.Unavailablef("server %s is not reachable from %s", name, e.cfg.Name)
 		case header.Replicas != e.cfg.Replicas:
 			return m, 0, membership.Reject("cluster.replicas is %d on %s, but %d on %s",
 				header.Replicas, name, e.cfg.Replicas, e.cfg.Name)

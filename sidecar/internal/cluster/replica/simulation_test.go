@@ -291,7 +291,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 		violations = append(violations, k.verify(final[i])...)
 	}
 	sim.eventCounts["(operations)"] += attempts + len(durability.wantExists) + len(r.history)
-	if attempts < 100 {
+	if int64(attempts)*sim.pace < 100 {
 		violations = append(violations, fmt.Sprintf("only %d successful lock attempts", attempts))
 	}
 	violations = append(violations, sim.checkReclamation()...)
@@ -305,6 +305,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 
 var (
 	seeds     = flag.Int("seeds", 5, "number of histories to simulate")
+	pace      = flag.Int64("pace", 1, "slow the workloads by this factor, to simulate more faults per CPU second")
 	firstSeed = flag.Uint64("seed", 1, "seed of the first history")
 )
 
@@ -315,6 +316,7 @@ func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			sim := newSimulation(t, seed, 3+int(seed%3), func(sim *simulation) {
 				sim.eventCounts = counts
+				sim.pace = *pace
 				sim.failpoints.compactEagerly = seed%2 == 0
 				sim.zones = 1 + int(seed/3%3)
 				if seed%12 == 11 { // five servers

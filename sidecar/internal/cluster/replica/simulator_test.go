@@ -34,6 +34,7 @@ type simulation struct {
 	replicas                int
 	zones                   int // servers are assigned to zones in turn
 	verifyInterval          time.Duration
+	pace                    int64           // multiplies the pauses of the workloads
 	manualBootstrap         bool            // newSimulation does not bootstrap the cluster
 	blockedLinks            map[[2]int]bool // from, to
 	lossRate                float64         // fraction of packets dropped
@@ -111,7 +112,7 @@ func newSimulation(t testing.TB, seed uint64, nodes int, options ...func(*simula
 	sim := &simulation{
 		t: t, random: rand.New(rand.NewPCG(seed, 1)), now: 1_000_000_000, blockedLinks: make(map[[2]int]bool),
 		maxDelay: 2, maxResponseDelay: 1,
-		replicas: 3, zones: 1, log: new(strings.Builder), eventCounts: make(map[string]int),
+		replicas: 3, zones: 1, pace: 1, log: new(strings.Builder), eventCounts: make(map[string]int),
 		effective: make(map[command.Op]int), sweep: (*simNode).sweep,
 		limits: store.Limits{Tenants: map[string]int64{opKeyspace.Tenant: opMemoryLimit}},
 	}
@@ -580,3 +581,6 @@ func (sim *simulation) setVerifyInterval(interval time.Duration) {
 		}
 	}
 }
+
+// thinkTime returns a client's random pause between requests, below limit ms at the normal pace.
+func (sim *simulation) thinkTime(limit int64) int64 { return sim.random.Int64N(limit * sim.pace) }

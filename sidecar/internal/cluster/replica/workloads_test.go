@@ -228,7 +228,7 @@ func (c *lockClient) scheduleAttempt() {
 	if *c.stopped {
 		return
 	}
-	sim.schedule(sim.random.Int64N(150), func() {
+	sim.schedule(sim.thinkTime(150), func() {
 		c.attempts++
 		token := []byte(fmt.Sprintf("%d-%s-%d-%d", c.node.index, c.key.name, c.attempts, sim.now))
 		switch {
@@ -431,7 +431,7 @@ func (w *atomicityWorkload) runClient(node *simNode) {
 			w.violations = append(w.violations,
 				fmt.Sprintf("%d: partially applied command observed in bucket %s", sim.now, c.Head().Keyspace.Bucket))
 		}
-		sim.schedule(sim.random.Int64N(300), func() { w.runClient(node) })
+		sim.schedule(sim.thinkTime(300), func() { w.runClient(node) })
 	})
 }
 
@@ -468,7 +468,7 @@ func (w *durabilityWorkload) runClient(node *simNode) {
 			})
 		}
 	})
-	node.sim.schedule(node.sim.random.Int64N(60), func() { w.runClient(node) })
+	node.sim.schedule(node.sim.thinkTime(60), func() { w.runClient(node) })
 }
 
 // verify checks every key on every replica of its group.
@@ -521,7 +521,7 @@ func (w *counterWorkload) startClient(node *simNode) {
 			default:
 				lowest, highest = got, got
 			}
-			node.sim.schedule(node.sim.random.Int64N(100), increment)
+			node.sim.schedule(node.sim.thinkTime(100), increment)
 		})
 	}
 	increment()

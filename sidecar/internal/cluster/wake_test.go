@@ -10,19 +10,17 @@ import (
 )
 
 func TestUpdateWaiters_FlushTenantWakesAllBuckets(t *testing.T) {
-	const requester, watcher = 8 << 8, 9 << 8
+	const requester, watcher = 8 << 32, 9 << 32
 	var local []waitKey
 	sent := make(chan []byte, 1)
-	ex := NewExecutor(Routing{
-		Engine: newSimulation(t, 1, 1).nodes[0].engine,
-		Wake: func(keyspace command.Keyspace, session bool, key string) {
-			local = append(local, waitKey{keyspace, session, key})
-		},
-		Call: func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
-			sent <- request
-			return nil, nil
-		},
-	})
+	ex := newLeader(t)
+	ex.host.Wake = func(keyspace command.Keyspace, session bool, key string) {
+		local = append(local, waitKey{keyspace, session, key})
+	}
+	ex.call = func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+		sent <- request
+		return nil, nil
+	}
 	watched := command.Keyspace{Tenant: "flushed", Bucket: "watched"}
 	for _, keyspace := range []command.Keyspace{watched, {Tenant: "other", Bucket: "watched"}} {
 		ex.updateWaiters(watcher, &command.GetVersion{Header: command.ForKey(keyspace, []byte("k"))}, command.Result{}, nil)

@@ -1,0 +1,52 @@
+package cluster
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/tests/check"
+)
+
+func TestMessages_Golden(t *testing.T) {
+	server := replica.ServerStatus{
+		Name: "db1", Zone: "a", State: replica.ServerMember, Alive: true, SinceContact: time.Second,
+		Ineligible: true, SuspectLog: true, Leaders: 1, Voters: 2, Lagging: 3,
+	}
+	for name, want := range map[string]any{
+		"wake":         &wakeRequest{Keys: []wakeKey{{Tenant: "shop", Bucket: "b", Key: "\xff", Session: true}}},
+		"relay_header": &relayHeader{Leader: 1},
+		"error":        &errorResponse{Message: "not the leader"},
+		"view":         &routing.View{ClusterUUID: "uuid", Leaders: []routing.Leader{{Group: 1, Server: 2, Term: 3}}, Electing: 4},
+		"admin_request": &adminRequest{
+			Status: true, Bootstrap: []string{"db1"}, Change: &membership.Change{Add: "db2", Remove: "db1", Replicas: 3},
+			Verify: 1, AcceptDataLoss: true,
+		},
+		"admin_response": &adminResponse{
+			Status: Status{
+				Status: replica.Status{
+					UUID: "uuid", Version: 1, Replicas: 3, Servers: []replica.ServerStatus{server}, UnderReplicated: 4, Rebalancing: 5,
+				},
+				Addresses: map[string]string{"db1": "10.0.0.1:7947"}, Agents: []string{"web1"},
+			},
+			Founder: 6, Resumed: 7,
+			Verifications: []replica.Verification{{Group: 8, Verdict: replica.VerdictRepaired, Servers: []string{"db1"}}},
+		},
+	} {
+		golden := check.Golden(t, name, command.AppendCBOR(nil, want))
+		var extended map[any]any
+		_, err := decodeMessage(golden, &extended)
+		check.Must(t, err)
+		extended[1000] = "a field of a newer version"
+		for _, encoded := range [][]byte{golden, command.AppendCBOR(nil, extended)} {
+			got := reflect.New(reflect.TypeOf(want).Elem()).Interface()
+			if _, err := decodeMessage(encoded, got); err != nil || !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: decodeMessage(%x) = %+v, %v; want %+v", name, encoded, got, err, want)
+			}
+		}
+	}
+}

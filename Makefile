@@ -59,8 +59,8 @@ chaos: ## Check durability across 200 daemon crashes and 5,000 PHP faults (4 min
 	CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 30m -v -run Kill_PreservesAcknowledgedWrites ./tests/crash
 	CHAOS_ROUNDS=5000 $(GO) test -count=1 -timeout 30m -v -run Chaos_KilledAndPausedWorkers ./tests/e2e
 
-chaos-cluster: ## Inject faults into simulated and real clusters; CLUSTER_SEED replays a run (needs root; 40 minutes)
-	GOGC=400 $(GO) test -timeout 60m -run PreservesAcknowledgedWrites ./sidecar/internal/cluster -seeds 1000
+chaos-cluster: ## Inject faults into simulated and real clusters; CLUSTER_SEED replays a run (needs root; 2 hours)
+	GOGC=400 $(GO) test -timeout 180m -run 'PreservesAcknowledgedWrites|WipedServer' ./sidecar/internal/cluster/replica -seed 1000 -seeds 2000 -pace 10
 	CLUSTER_LONG=1 $(GO) test -count=1 -timeout 60m -v ./tests/cluster
 
 test-apps: ## Run Debian's phpMyAdmin, Adminer and PostfixAdmin under nginx, with and without the gate (needs root)

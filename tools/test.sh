@@ -26,10 +26,6 @@ readonly VALGRIND_TESTS=(
     session_upload_progress session_write_other_id
 )
 
-# The cluster simulation is single-threaded and ten times slower under the race detector, so only
-# the package's concurrent tests run with -race.
-readonly CLUSTER_RACE_TESTS='TestServe_ReservesResponseMemory|FuzzServe'
-
 describe_suite() {
     case $1 in
         static) echo 'static checks: gofmt, golangci-lint, shellcheck, clang-format, cppcheck, phpcs' ;;
@@ -49,14 +45,14 @@ readonly SKIPPED=77
 
 run_static() { tools/static.sh; }
 
-# The store is tested without -race because it starts no goroutines. Setting GOGC disables the
-# daemon's heap ballast, which takes 0.3 s to allocate under the race detector.
+# The store and the cluster simulation are tested without -race because they are single-threaded.
+# Setting GOGC disables the daemon's heap ballast, which takes 0.3 s to allocate under the race
+# detector.
 run_units() {
     local -a packages
-    mapfile -t packages < <(go list ./sidecar/... ./tools/... | grep -Ev '/(store|cluster)$')
+    mapfile -t packages < <(go list ./sidecar/... ./tools/... | grep -Ev '/(store|replica)$')
     GOGC=100 CGO_ENABLED=1 go test -race -timeout 20m "${packages[@]}"
-    CGO_ENABLED=1 go test -race -run "$CLUSTER_RACE_TESTS" ./sidecar/internal/cluster
-    go test -timeout 20m ./sidecar/internal/store ./sidecar/internal/cluster
+    GOGC=400 go test -timeout 20m ./sidecar/internal/store ./sidecar/internal/cluster/replica
 }
 run_extension() { JOBS=$(nproc) phpext-shim/test.sh; }
 run_memory() { JOBS=$(nproc) phpext-shim/test.sh --valgrind "${VALGRIND_TESTS[@]/%/.phpt}"; }

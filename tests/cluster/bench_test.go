@@ -22,15 +22,16 @@ const maxClients = 64
 type benchTarget struct {
 	name     string
 	Handler  string
-	Socket   string
+	Socket   string   // a path, or host:port for Redis
 	sessions []string // one for each worker
 	Session  string
 	End      time.Duration
+	Keys     []string // if set, a cycle reads these keys instead of a session
 }
 
 // startReplicatedRedis starts a Redis primary and replica without persistence, and connects to the
-// primary.
-func startReplicatedRedis(b *testing.B) (r *harness.Redis, socket string) {
+// primary. link maps the primary's TCP address to the one that the replica connects to.
+func startReplicatedRedis(b *testing.B, link func(primary string) string) (r *harness.Redis, socket string) {
 	b.Helper()
 	dir := harness.NewDir(b)
 	socket = filepath.Join(dir, "redis.sock")
@@ -47,7 +48,9 @@ func startReplicatedRedis(b *testing.B) (r *harness.Redis, socket string) {
 		return port
 	}
 	port := start("main", "--unixsocket", socket)
-	start("replica", "--replicaof", "127.0.0.1", strconv.Itoa(port))
+	host, linkPort, err := net.SplitHostPort(link(fmt.Sprint("127.0.0.1:", port)))
+	harness.Must(b, err)
+	start("replica", "--replicaof", host, linkPort)
 	harness.Eventually(b, waitTimeout, "redis-server accepts connections", func() (bool, string) {
 		c, err := net.Dial("unix", socket)
 		return err == nil && c.Close() == nil, fmt.Sprint(err)
@@ -81,9 +84,9 @@ func startTargets(b *testing.B, program string) []benchTarget {
 		return generateSessionIDs(func(id string) bool { return (cl.leaderOf(id) == n) == local })
 	}
 	return []benchTarget{
-		{name + ", standalone", "coatcheck", standalone.Socket(), generateSessionIDs(nil), "", 0},
-		{name + ", local leader", "coatcheck", n.Socket(), sessionsLedBy(true), "", 0},
-		{name + ", remote leader", "coatcheck", n.Socket(), sessionsLedBy(false), "", 0},
+		{name + ", standalone", "coatcheck", standalone.Socket(), generateSessionIDs(nil), "", 0, nil},
+		{name + ", local leader", "coatcheck", n.Socket(), sessionsLedBy(true), "", 0, nil},
+		{name + ", remote leader", "coatcheck", n.Socket(), sessionsLedBy(false), "", 0, nil},
 	}
 }
 
@@ -136,9 +139,8 @@ func median[T any](sorted []T) T { return sorted[len(sorted)/2] }
 // cluster. Targets are interleaved so that background load affects them equally. BENCH_OLD=FILE
 // adds another daemon binary.
 func BenchmarkVersusRedis(b *testing.B) {
-	const duration = 200 * time.Millisecond
-	redis, socket := startReplicatedRedis(b)
-	targets := []benchTarget{{"phpredis, WAIT 1", "redis", socket, generateSessionIDs(nil), "", 0}}
+	redis, socket := startReplicatedRedis(b, func(primary string) string { return primary })
+	targets := []benchTarget{{"phpredis, WAIT 1", "redis", socket, generateSessionIDs(nil), "", 0, nil}}
 	for _, program := range append([]string{harness.Binary}, strings.Fields(os.Getenv("BENCH_OLD"))...) {
 		targets = append(targets, startTargets(b, program)...)
 	}
@@ -148,22 +150,28 @@ func BenchmarkVersusRedis(b *testing.B) {
 			workers = append(workers, startWorker(b))
 		}
 		b.Run(fmt.Sprint(clients), func(b *testing.B) {
-			latencies := make([][]time.Duration, len(targets))
-			for b.Loop() {
-				for i, t := range targets {
-					latencies[i] = append(latencies[i], t.run(b, workers, duration)...)
-				}
-			}
+			compareTargets(b, targets, workers)
 			if n := strings.Count(redis.DoString("CLIENT", "LIST", "TYPE", "normal"), " fd="); n != clients+1 {
 				b.Errorf("Redis has %d connections: WAIT does not share the session handler's connection", n)
 			}
-			fmt.Printf("%2d clients %36s %9s %9s %6s\n", clients, "cycles/s", "p50 us", "p99 us", "ratio")
-			for i, times := range latencies {
-				slices.Sort(times)
-				fmt.Printf("%-38s %8.0f %9d %9d %6.2f\n", targets[i].name, float64(len(times))/duration.Seconds()/float64(b.N),
-					median(times).Microseconds(), times[len(times)*99/100].Microseconds(),
-					float64(median(times))/float64(median(latencies[0])))
-			}
 		})
+	}
+}
+
+// compareTargets measures the targets interleaved, and prints their latencies relative to the first.
+func compareTargets(b *testing.B, targets []benchTarget, workers []worker) {
+	const duration = 200 * time.Millisecond
+	latencies := make([][]time.Duration, len(targets))
+	for b.Loop() {
+		for i, t := range targets {
+			latencies[i] = append(latencies[i], t.run(b, workers, duration)...)
+		}
+	}
+	fmt.Printf("%2d clients %36s %9s %9s %6s\n", len(workers), "cycles/s", "p50 us", "p99 us", "ratio")
+	for i, times := range latencies {
+		slices.Sort(times)
+		fmt.Printf("%-38s %8.0f %9d %9d %6.2f\n", targets[i].name, float64(len(times))/duration.Seconds()/float64(b.N),
+			median(times).Microseconds(), times[len(times)*99/100].Microseconds(),
+			float64(median(times))/float64(median(latencies[0])))
 	}
 }

@@ -26,6 +26,11 @@ func (n *node) startDelayProxy(listen string, delay time.Duration) {
 	t.Helper()
 	l, err := openSocketInNetns(n, net.Listen, listen)
 	harness.Must(t, err)
+	serveDelayed(t, l, delay, func() (net.Conn, error) { return openSocketInNetns(n, net.Dial, n.peerAddress()) })
+}
+
+// serveDelayed forwards the connections of a listener with a delay in each direction.
+func serveDelayed(t testing.TB, l net.Listener, delay time.Duration, dial func() (net.Conn, error)) {
 	t.Cleanup(func() { l.Close() })
 	go func() {
 		for {
@@ -33,7 +38,7 @@ func (n *node) startDelayProxy(listen string, delay time.Duration) {
 			if err != nil {
 				return
 			}
-			out, err := openSocketInNetns(n, net.Dial, n.peerAddress())
+			out, err := dial()
 			if err != nil {
 				in.Close()
 				continue
@@ -61,13 +66,13 @@ func forward(from, to net.Conn, delay time.Duration) {
 		}
 	}()
 	defer close(chunks)
+	b := make([]byte, 32<<10)
 	for {
-		b := make([]byte, 32<<10)
 		n, err := from.Read(b)
 		if err != nil {
 			return
 		}
-		chunks <- chunk{b[:n], time.Now().Add(delay)}
+		chunks <- chunk{slices.Clone(b[:n]), time.Now().Add(delay)}
 	}
 }
 

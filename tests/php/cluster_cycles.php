@@ -4,7 +4,8 @@
  * Benchmarks locked cycles: session_start(), an update of 4 KiB, session_write_close().
  *
  * Each input line is a JSON target with Handler, Socket, Session and End (an hrtime() deadline).
- * Each output line is a JSON array of cycle latencies in nanoseconds.
+ * If it has Keys, a cycle reads those with one mget instead. Each output line is a JSON array of
+ * cycle latencies in nanoseconds.
  */
 
 declare(strict_types=1);
@@ -15,16 +16,35 @@ function replicate(?Redis $redis): bool
     return $redis === null || $redis->wait(1, 5000) === 1;
 }
 
+/** Returns the latencies of reading the target's keys until its deadline. */
+function measureMget(object $target, ?Redis $redis): array
+{
+    for ($latencies = []; ($start = hrtime(true)) < $target->End;) {
+        $values = $redis?->mget($target->Keys) ?? coatcheck_kv_mget($target->Keys);
+        $latencies[] = hrtime(true) - $start;
+        if (count(array_filter($values)) !== count($target->Keys)) {
+            throw new RuntimeException("an mget from $target->Socket missed keys");
+        }
+    }
+    return $latencies;
+}
+
 $blob = base64_encode(random_bytes(3072));
 $counts = [];
 while (($line = fgets(STDIN)) !== false) {
     $target = json_decode($line, flags: JSON_THROW_ON_ERROR);
-    $path = "unix://$target->Socket";
+    [$host, $port] = explode(':', $target->Socket) + [1 => 0];
+    $path = ($port === 0 ? 'unix://' : 'tcp://') . $target->Socket;
     $redis = null;
     if ($target->Handler === 'redis') { // WAIT must use the connection of the session handler
         $path .= '?persistent=1&persistent_id=one';
         $redis = new Redis();
-        $redis->pconnect($target->Socket, 0, 0, 'one');
+        $redis->pconnect($host, (int) $port, 0, 'one');
+    }
+    if ($target->Keys !== null) {
+        ini_set('coatcheck.socket', $target->Socket);
+        fwrite(STDOUT, json_encode(measureMget($target, $redis)) . "\n");
+        continue;
     }
     ini_set('session.save_handler', $target->Handler);
     session_save_path($path);

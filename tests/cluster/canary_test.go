@@ -19,15 +19,19 @@ type canary struct {
 
 const sessionCanary = 2
 
-// writeCanaries writes canaries through a node until ctx is done, and records the acknowledged
+// writeCanaries writes canaries through a node until ctx is done, and returns the acknowledged
 // ones.
-func (w *workload) writeCanaries(ctx context.Context, n *node, interval time.Duration) {
-	for seq := 0; ctx.Err() == nil; seq++ {
+func (w *workload) writeCanaries(ctx context.Context, n *node) (acknowledged []canary) {
+	for seq := n.index; ctx.Err() == nil; seq++ {
 		if c := (canary{randomHex(), seq % (sessionCanary + 1)}); c.write(n) {
-			w.canaries[n.index] = append(w.canaries[n.index], c)
+			acknowledged = append(acknowledged, c)
 		}
-		w.runFor(interval)
+		select {
+		case <-ctx.Done():
+		case <-time.After(w.maxPause()):
+		}
 	}
+	return acknowledged
 }
 
 func (c canary) write(n *node) (acknowledged bool) {
@@ -60,10 +64,13 @@ func (w *workload) verifyCanaries() {
 	w.t.Helper()
 	var all, lost [sessionCanary + 1]int
 	report := w.t.Logf
-	for i, canaries := range w.canaries {
-		for _, c := range canaries {
+	for reader, host := range w.hosts {
+		if !reader.Running() {
+			reader = w.sessions[0].nodes[0]
+		}
+		for _, c := range host.canaries {
 			all[c.kind]++
-			if c.isLost(w.cluster.nodes[i]) {
+			if c.isLost(reader) {
 				lost[c.kind]++
 				report = w.t.Errorf
 			}

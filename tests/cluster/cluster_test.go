@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -341,6 +343,18 @@ func (cl *cluster) leaderOf(id string) (leader *node) {
 	return leader
 }
 
-func (cl *cluster) nodesExcept(excluded *node) []*node {
-	return slices.DeleteFunc(slices.Clone(cl.nodes), func(n *node) bool { return n == excluded })
+// keyOfGroup returns a random key of a group. It is computed independently of the daemon's code.
+func keyOfGroup(group int) string {
+	const groupBits = 5
+	for {
+		if key := randomHex(); int(xxhash.Sum64String(key)>>(64-groupBits)) == group {
+			return key
+		}
+	}
+}
+
+func (cl *cluster) nodesExcept(excluded *node) []*node { return without(cl.nodes, excluded) }
+
+func without(nodes []*node, excluded ...*node) []*node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return slices.Contains(excluded, n) })
 }

@@ -106,12 +106,7 @@ func (k lockKind) staleReleases(cl *cluster) (accepted int) {
 func TestSession_NeedsNoStickyRouting(t *testing.T) {
 	t.Parallel()
 	cl := startCluster(t, config{php: true})
-	elections := func() (sum float64) {
-		for _, n := range cl.nodes {
-			sum += n.Metric("coatcheck_cluster_elections_total")
-		}
-		return sum
-	}
+	elections := func() float64 { return cl.sumMetric("coatcheck_cluster_elections_total") }
 	for size, requests := range map[int]int{ // payload size in bytes to request count
 		0: shortOrLong(250, 1000), 540: shortOrLong(100, 1000), 20 << 10: shortOrLong(100, 1000),
 		2 << 20: shortOrLong(10, 1000),

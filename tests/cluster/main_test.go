@@ -1,5 +1,5 @@
-// Package cluster tests the guarantees of a cluster of real daemons while nodes are killed, paused,
-// partitioned, slowed down, removed and added.
+// Package cluster tests the guarantees of a cluster of real daemons while servers and agents are
+// killed, paused, partitioned, slowed down, removed and added.
 //
 // Most fault tests run each node in a network namespace, which requires root, with its own php-fpm
 // pool. The others use distinct addresses in 127.0.0.0/8. A typical test starts a [cluster] and a

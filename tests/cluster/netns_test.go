@@ -23,18 +23,21 @@ func (n *node) netnsCommand() []string {
 	return []string{"nsenter", fmt.Sprintf("--net=/proc/%d/ns/net", n.netns.PID()), "--"}
 }
 
-// tryRun runs a command in the node's namespace.
-func (n *node) tryRun(line string) error {
+// tryRun runs a command in the node's namespace and returns its output.
+func (n *node) tryRun(line string) (string, error) {
 	command := append(n.netnsCommand(), strings.Fields(line)...)
-	if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", line, err, out)
+	out, err := exec.Command(command[0], command[1:]...).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w: %s", line, err, out)
 	}
-	return nil
+	return string(out), nil
 }
 
-func (n *node) run(line string) {
+func (n *node) run(line string) string {
 	n.cluster.t.Helper()
-	harness.Must(n.cluster.t, n.tryRun(line))
+	out, err := n.tryRun(line)
+	harness.Must(n.cluster.t, err)
+	return out
 }
 
 // openSocketInNetns calls net.Listen or net.Dial in the node's namespace.
@@ -66,11 +69,11 @@ func (cl *cluster) setUpNetwork() {
 	if os.Getuid() != 0 {
 		harness.SkipUnlessCI(cl.t, "network namespaces need root")
 	}
-	for _, program := range []string{"ip", "iptables", "nsenter", "unshare"} {
+	for _, program := range []string{"ip", "iptables", "nsenter", "ss", "unshare"} {
 		harness.RequireProgram(cl.t, program)
 	}
 	bridge := &node{cluster: cl, netns: cl.createNetns()}
-	if err := bridge.tryRun("ip link add switch0 type bridge"); err != nil {
+	if _, err := bridge.tryRun("ip link add switch0 type bridge"); err != nil {
 		harness.SkipUnlessCI(cl.t, "network namespaces are unavailable: "+err.Error())
 	}
 	bridge.run("ip link set switch0 up")
@@ -123,10 +126,46 @@ func partition(nodes, others []*node, dropInbound, dropOutbound bool) {
 	}
 }
 
+// vanish unplugs hosts and kills their daemons, so that their peers get no FIN or RST.
+func vanish(nodes ...*node) {
+	for _, n := range nodes {
+		n.cluster.bridge.run(fmt.Sprintf("ip link set port%d down", n.index))
+	}
+	for _, n := range nodes {
+		n.Kill()
+	}
+}
+
+// reappear plugs vanished hosts back in and starts their daemons.
+func reappear(nodes ...*node) {
+	for _, n := range nodes {
+		n.cluster.bridge.run(fmt.Sprintf("ip link set port%d up", n.index))
+		n.start()
+	}
+}
+
+// rotateAddresses gives each of the stopped nodes the address of the next.
+func (cl *cluster) rotateAddresses(nodes ...*node) {
+	first := nodes[0].address
+	for i, n := range nodes {
+		n.run("ip address flush dev eth0")
+		n.address = first
+		if i+1 < len(nodes) {
+			n.address = nodes[i+1].address
+		}
+	}
+	for _, n := range nodes {
+		n.run("ip address add " + n.address + "/24 dev eth0")
+	}
+	for _, n := range cl.nodes { // as a gratuitous ARP would
+		n.run("ip neighbor flush dev eth0")
+	}
+}
+
 // throttle limits the node's inbound bandwidth until undo is called.
 func (n *node) throttle(bytesPerSecond int) (undo func()) {
 	bridge, port := n.cluster.bridge, fmt.Sprintf("dev port%d root", n.index)
-	err := bridge.tryRun(fmt.Sprintf("tc qdisc add %s tbf rate %dbps burst 256k latency 200ms", port,
+	_, err := bridge.tryRun(fmt.Sprintf("tc qdisc add %s tbf rate %dbps burst 256k latency 200ms", port,
 		bytesPerSecond))
 	if err != nil {
 		harness.SkipUnlessCI(n.cluster.t, "traffic shaping is unavailable: "+err.Error())

@@ -113,6 +113,22 @@ func (n *node) awaitReady() {
 	})
 }
 
+// checkReady asserts that /readyz returns 200 on all nodes.
+func checkReady(nodes ...*node) {
+	for _, n := range nodes {
+		n.cluster.t.Helper()
+		n.checkProbe("/readyz", http.StatusOK)
+	}
+}
+
+// checkProbe asserts the status of a health endpoint.
+func (n *node) checkProbe(path string, want int) {
+	n.cluster.t.Helper()
+	if status, body := n.TryAdminGet(path); status != want {
+		n.cluster.t.Errorf("%s of %s = %d %s, want %d", path, n, status, body, want)
+	}
+}
+
 // An empty node receives all sessions and its share of leadership while clients write through the
 // other nodes.
 func TestJoin_DoesNotStallClients(t *testing.T) {
@@ -178,13 +194,14 @@ func TestCorruptJournal_RecoversFromPeers(t *testing.T) {
 }
 
 // checkNoFailures asserts that every operation since the given time succeeded or found the lock
-// busy, except on the excluded node.
-func (w *workload) checkNoFailures(since time.Duration, excluded *node) {
+// busy, except on the excluded nodes.
+func (w *workload) checkNoFailures(since time.Duration, excluded ...*node) {
 	w.t.Helper()
 	for _, s := range w.sessions {
 		s.mu.Lock()
 		for _, op := range s.history {
-			if op.completed >= since && op.node != excluded.index && op.outcome != stored && op.outcome != busy {
+			isExcluded := slices.Contains(excluded, w.cluster.nodes[op.node])
+			if op.completed >= since && !isExcluded && op.outcome != stored && op.outcome != busy {
 				w.t.Errorf("operation failed on a healthy node: %s, %+v", op.outcome, op)
 			}
 		}

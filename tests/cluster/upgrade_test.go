@@ -18,10 +18,14 @@ import (
 // extendedMessages lists, by package, the CBOR structs that gain a field in the next version.
 var extendedMessages = map[string][]string{
 	"command": {"Header", "Result", "SessionOpen", "SessionOpenResponse", "SessionCommit"},
-	"cluster": {
-		"packetHeader", "item", "leadershipNotice", "groupConfig",
-		"snapshotRequest", "snapshotChunk", "snapshotMetadata", "wakeRequest", "walRecord",
+	"cluster": {"wakeRequest", "adminRequest", "adminResponse", "Status"},
+	"cluster/replica": {
+		"packetHeader", "item", "leadershipNotice", "groupConfig", "replicaInvite", "replicaAccept",
+		"snapshotRequest", "snapshotChunk", "snapshotMetadata", "checksumRequest", "checksumReport",
+		"walRecord",
 	},
+	"cluster/routing":    {"View", "Leader"},
+	"cluster/membership": {"Membership", "Server"},
 }
 
 // addedRecordField is the value of the field that store records gain in the next version.
@@ -102,7 +106,7 @@ func buildNextVersion(t *testing.T) string {
 		fmt.Sprintf("b = appendStringField(b, 1000, %q)", addedRecordField))
 	for pkg, types := range extendedMessages {
 		dir := filepath.Join(internal, pkg)
-		overlay[filepath.Join(dir, "added_field.go")] = []byte("package " + pkg + addedFieldSource)
+		overlay[filepath.Join(dir, "added_field.go")] = []byte("package " + filepath.Base(pkg) + addedFieldSource)
 		for _, name := range types {
 			overlay.insertAfter(t, dir, `(?m)^type `+name+` struct \{`,
 				"Added addedField[*"+name+"] `cbor:\"1000,keyasint\"`")
@@ -128,44 +132,52 @@ func (n *node) journalContains(text string) bool {
 	})
 }
 
-// TestRollingUpgrade_AndRollback upgrades three nodes under load and then rolls them back, waiting
-// only for /readyz between steps. Requests on the other nodes must succeed throughout, and no lock
-// or session may be lost.
+// TestRollingUpgrade_AndRollback upgrades three servers and an agent under load and then rolls them
+// back, waiting only for /readyz between steps. Requests on the other nodes must succeed
+// throughout, and no lock or session may be lost.
 func TestRollingUpgrade_AndRollback(t *testing.T) {
 	parallelUnlessLong(t)
 	next := buildNextVersion(t)
-	cl := startCluster(t, config{netns: true, php: true})
+	cl := startCluster(t, config{agents: 1, netns: true, php: true})
 	current := cl.nodes[0].Binary
 	sessions := shortOrLong(10_000, 384<<10)
 	cl.seedSessions(sessions)
 	// A client of the restarting node may hold a session lock until its lease expires.
 	w := cl.startWorkload(withMaxStall(lease+2*time.Second, "all nodes", cl.newSessions(12, cl.nodes...))...)
 
-	// Wiping the second node forces a snapshot transfer from one leader of each version. The other
-	// two replay a journal that the other version wrote.
-	const wipedNode = 1
-	for i, n := range cl.nodes {
-		replaceBinary(w, n, next, i == wipedNode)
-		if i == 0 {
-			harness.Eventually(t, waitTimeout, "an old node persists a new record", func() (bool, string) {
-				return cl.nodes[2].journalContains(addedRecordField), "not in its journal"
-			})
+	// Wiping the second server forces a snapshot transfer from one leader of each version. The other
+	// two replay a journal that the other version wrote. The agent meets servers of both versions
+	// before and after its own change.
+	agent, wiped := cl.agents[0], cl.servers[1]
+	order := []*node{cl.servers[0], agent, wiped, cl.servers[2]}
+	for _, n := range order {
+		replaceBinary(w, n, next, n == wiped)
+		if n != agent {
+			continue
 		}
+		harness.Eventually(t, waitTimeout, "an old server persists a new record", func() (bool, string) {
+			return cl.servers[2].journalContains(addedRecordField), "not in its journal"
+		})
+		cl.awaitSettled(cl.servers...)
+		agent.checkReplicasEqual()
 	}
-	for i, n := range cl.nodes {
-		replaceBinary(w, n, current, i == wipedNode)
+	agent.MustCall("cluster.members")
+	for _, n := range order {
+		replaceBinary(w, n, current, n == wiped)
 	}
 	w.awaitProgress()
 	w.verify()
 
 	var logs []byte
-	for _, n := range cl.nodes {
+	for _, n := range cl.servers {
 		n.checkSessionCount(sessions)
+	}
+	for _, n := range cl.nodes {
 		logs = append(logs, n.Log()...)
 	}
 	for pkg, types := range extendedMessages {
 		for _, name := range types {
-			if !bytes.Contains(logs, fmt.Appendf(nil, "added field of %s.%s.", pkg, name)) {
+			if !bytes.Contains(logs, fmt.Appendf(nil, "added field of %s.%s.", filepath.Base(pkg), name)) {
 				t.Errorf("the next version never encoded a %s.%s", pkg, name)
 			}
 		}

@@ -6,11 +6,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	mrand "math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,9 +23,10 @@ import (
 )
 
 const (
-	lease     = 3 * time.Second       // lock lease, renewed by the client's node
-	thinkTime = 40 * time.Millisecond // mean pause between operations, per peer node
-	ms        = time.Millisecond
+	lease         = 3 * time.Second       // lock lease, renewed by the client's node
+	thinkTime     = 40 * time.Millisecond // mean pause between operations, per peer node
+	siteThinkTime = 80 * time.Millisecond // the same for a site, per attached host
+	ms            = time.Millisecond
 )
 
 // outcome classifies the result of an operation.
@@ -105,9 +108,18 @@ type workload struct {
 	cluster  *cluster
 	base     time.Duration // start time on CLOCK_MONOTONIC
 	sessions []*session
-	canaries [][]canary // indexed by node; each element has a single writer
+	hosts    map[*node]*clientHost // every node that has had clients
+
+	// thinkTime is the mean pause between a client's operations, as a time.Duration. It grows with
+	// the number of hosts, so that the total load does not.
+	thinkTime atomic.Int64
+}
+
+// clientHost holds the clients that use one node.
+type clientHost struct {
 	cancel   context.CancelFunc
 	clients  sync.WaitGroup
+	canaries []canary // acknowledged; written by one client
 }
 
 // startWorkload starts clients for the given sessions, plus SETNX, PHP and canary clients on every
@@ -118,31 +130,89 @@ func (cl *cluster) startWorkload(sessions ...*session) *workload {
 		sessions = append(sessions, &session{id: randomHex(), nodes: cl.nodes, isSetNXLock: true})
 	}
 	if cl.config.php {
-		for _, s := range cl.newSessions(3, cl.nodes...) {
-			s.viaPHP = true
-			sessions = append(sessions, s)
+		for range 3 {
+			sessions = append(sessions, &session{id: randomHex(), nodes: cl.nodes, viaPHP: true})
 		}
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	w := &workload{
-		t: cl.t, cluster: cl, base: monotonic(), sessions: sessions,
-		canaries: make([][]canary, len(cl.nodes)), cancel: cancel,
-	}
-	think := thinkTime * time.Duration(len(cl.nodes)-1)
-	for i, s := range sessions {
-		for _, n := range s.nodes {
-			random := mrand.New(mrand.NewPCG(seed, uint64(100*i+n.index)))
-			c := &workloadClient{workload: w, session: s, node: n}
-			w.clients.Go(func() { c.run(ctx, random, think) })
-		}
-	}
+	w := cl.newWorkload(sessions)
+	w.thinkTime.Store(int64(thinkTime) * int64(len(cl.nodes)-1))
 	for _, n := range cl.nodes {
-		w.clients.Go(func() { w.writeCanaries(ctx, n, 2*think) })
+		w.startClients(n)
 	}
-	cl.t.Cleanup(w.stop)
 	w.awaitProgress()
 	return w
 }
+
+// startSite starts a workload that resembles a site behind a load balancer: every session is used
+// on every attached host, mostly through PHP. Initially the agents are attached.
+func (cl *cluster) startSite(maxStall time.Duration) *workload {
+	cl.t.Helper()
+	var sessions []*session
+	for i := range 16 {
+		sessions = append(sessions, &session{id: randomHex(), viaPHP: i < 8, isSetNXLock: i >= 13})
+	}
+	w := cl.newWorkload(withMaxStall(maxStall, "the site", sessions))
+	w.attach(cl.agents...)
+	w.awaitProgress()
+	return w
+}
+
+func (cl *cluster) newWorkload(sessions []*session) *workload {
+	return &workload{t: cl.t, cluster: cl, base: monotonic(), sessions: sessions, hosts: make(map[*node]*clientHost)}
+}
+
+// attached returns the hosts that a site currently uses.
+func (w *workload) attached() []*node { return slices.Clone(w.sessions[0].nodes) }
+
+func (w *workload) setAttached(nodes []*node) {
+	for _, s := range w.sessions {
+		s.nodes = nodes
+	}
+	w.thinkTime.Store(int64(siteThinkTime) * int64(max(1, len(nodes))))
+}
+
+// attach sends a site's traffic to additional hosts.
+func (w *workload) attach(nodes ...*node) {
+	w.setAttached(append(w.attached(), nodes...))
+	for _, n := range nodes {
+		w.startClients(n)
+	}
+}
+
+// detach stops sending a site's traffic to hosts, and waits for their in-flight operations.
+func (w *workload) detach(nodes ...*node) {
+	w.stopClients(nodes...)
+	w.setAttached(without(w.attached(), nodes...))
+}
+
+// startClients starts a canary client on a node, and one for each session that uses the node.
+func (w *workload) startClients(n *node) {
+	ctx, cancel := context.WithCancel(context.Background())
+	host := &clientHost{cancel: cancel}
+	w.hosts[n] = host
+	w.t.Cleanup(func() { w.stopClients(n) }) // before the node, which may be newer than the workload
+	for i, s := range w.sessions {
+		if slices.Contains(s.nodes, n) {
+			random := mrand.New(mrand.NewPCG(seed, uint64(100*i+n.index)))
+			c := &workloadClient{workload: w, session: s, node: n}
+			host.clients.Go(func() { c.run(ctx, random) })
+		}
+	}
+	host.clients.Go(func() { host.canaries = w.writeCanaries(ctx, n) })
+}
+
+// stopClients stops the clients of nodes and waits for their in-flight operations.
+func (w *workload) stopClients(nodes ...*node) {
+	for _, n := range nodes {
+		w.hosts[n].cancel()
+	}
+	for _, n := range nodes {
+		w.hosts[n].clients.Wait()
+	}
+}
+
+// maxPause returns the longest pause between a client's operations.
+func (w *workload) maxPause() time.Duration { return 2 * time.Duration(w.thinkTime.Load()) }
 
 // monotonic returns the time of CLOCK_MONOTONIC, as PHP's hrtime does.
 func monotonic() time.Duration {
@@ -154,10 +224,7 @@ func monotonic() time.Duration {
 }
 
 // stop stops all clients and waits for their in-flight operations.
-func (w *workload) stop() {
-	w.cancel()
-	w.clients.Wait()
-}
+func (w *workload) stop() { w.stopClients(slices.Collect(maps.Keys(w.hosts))...) }
 
 // now returns the time since the workload started.
 func (w *workload) now() time.Duration { return monotonic() - w.base }
@@ -232,6 +299,24 @@ func (w *workload) runFault(fault string, inject func(), dead ...*node) {
 	w.t.Logf("%s: %s", fault, formatOutcomes(w.countOutcomes(from)))
 }
 
+// runWithoutFailures is like runFault for a planned event, during which every request must succeed.
+// Only SETNX, which does not wait, may find its lock busy.
+func (w *workload) runWithoutFailures(event string, run func()) {
+	w.t.Helper()
+	from := w.now()
+	w.runFault(event, run)
+	for _, s := range w.sessions {
+		s.mu.Lock()
+		for _, op := range s.history {
+			if op.invoked >= from && op.outcome != stored && (op.outcome != busy || !s.isSetNXLock) {
+				w.t.Errorf("%s: a request failed: %+v", event, op)
+			}
+		}
+		s.mu.Unlock()
+	}
+	checkReady(w.attached()...)
+}
+
 // longestStall returns the longest interval between from and to without a successful operation.
 func (s *session) longestStall(from, to time.Duration) (longest time.Duration) {
 	s.mu.Lock()
@@ -279,9 +364,9 @@ type workloadClient struct {
 	conn     *client.Client // nil while disconnected
 }
 
-func (c *workloadClient) run(ctx context.Context, random *mrand.Rand, think time.Duration) {
+func (c *workloadClient) run(ctx context.Context, random *mrand.Rand) {
 	defer c.disconnect()
-	pause := time.NewTimer(time.Duration(random.Int64N(int64(2 * think))))
+	pause := time.NewTimer(time.Duration(random.Int64N(int64(c.workload.maxPause()))))
 	defer pause.Stop()
 	for {
 		select {
@@ -302,7 +387,7 @@ func (c *workloadClient) run(ctx context.Context, random *mrand.Rand, think time
 		if op.outcome != stored && op.outcome != busy && op.outcome != superseded {
 			c.disconnect() // the daemon then releases any held lock
 		}
-		pause.Reset(time.Duration(random.Int64N(int64(2*think))) + time.Millisecond)
+		pause.Reset(time.Duration(random.Int64N(int64(c.workload.maxPause()))) + time.Millisecond)
 	}
 }
 

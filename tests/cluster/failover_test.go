@@ -1,0 +1,166 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+// SETNX and INCR are not idempotent. Request IDs must hide a leader's death from their clients.
+func TestFailover_ExecutesRequestsOnce(t *testing.T) {
+	t.Parallel()
+	cl := startCluster(t, config{agents: 1, netns: true})
+	for i := range shortOrLong(1, 6) {
+		for _, check := range []func(agent, leader *node){checkLostResponses, checkRequestStreams} {
+			leader := cl.servers[i%len(cl.servers)]
+			check(cl.agents[0], leader)
+			leader.start()
+			cl.awaitSettled(cl.servers...)
+		}
+	}
+}
+
+// checkLostResponses kills a leader that has replicated writes, but whose responses were dropped.
+func checkLostResponses(agent, leader *node) {
+	cl, t := agent.cluster, agent.cluster.t
+	follower := without(cl.servers, leader)[0]
+	before := follower.Metric("coatcheck_values")
+	const retriesMetric = "coatcheck_cluster_request_retries_total"
+	retries := agent.Metric(retriesMetric)
+	var counters []string
+	var clients []*harness.Client
+	for group := range numGroups {
+		counters = append(counters, keyOfGroup(group))
+		clients = append(clients, agent.Dial("s"), agent.Dial("s"))
+	}
+	partition([]*node{agent}, []*node{leader}, true, false)
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	for group, counter := range counters {
+		requests.Go(func() {
+			n, err := clients[2*group].Call(t.Context(), "kv.incr_by", harness.Params("key", counter, "delta", 1))
+			if err != nil || toInt64(n) != 1 {
+				t.Errorf("INCR of a new key = %v, %v; want 1", n, err)
+			}
+		})
+		requests.Go(func() {
+			set, err := clients[2*group+1].Call(t.Context(), "kv.setnx", harness.Params("key", keyOfGroup(group), "value", "v"))
+			if err != nil || set != true {
+				t.Errorf("SETNX of a new key = %v, %v; want true", set, err)
+			}
+		})
+	}
+	// With a one-way partition, TCP stalls once its window is full. Those requests are retried too.
+	follower.awaitMetricAbove("coatcheck_values", before+2*(numGroups-leader.Metric(groupsLedMetric)))
+	leader.Kill()
+	cl.heal()
+	requests.Wait()
+	for _, counter := range counters {
+		if got := fmt.Sprintf("%s", agent.MustCall("kv.get", "key", counter)); got != "1" {
+			t.Errorf("counter = %s after one INCR", got)
+		}
+	}
+	if agent.Metric(retriesMetric) == retries {
+		t.Error("no request was retried")
+	}
+}
+
+// checkRequestStreams kills a leader while one client per group alternates between SETNX and INCR.
+// The SETNX waits for a quorum, and thereby commits the asynchronously replicated INCR before it.
+// Only an INCR that was acknowledged after the last SETNX can thus be lost with the leader.
+func checkRequestStreams(agent, leader *node) {
+	t := agent.cluster.t
+	ctx, cancel := context.WithCancel(t.Context())
+	var rounds [numGroups]atomic.Int64
+	var lost atomic.Int64
+	var streams sync.WaitGroup
+	defer streams.Wait()
+	defer cancel()
+	for group := range numGroups {
+		c, counter := agent.Dial("s"), keyOfGroup(group)
+		streams.Go(func() {
+			for want := int64(1); ctx.Err() == nil; want++ {
+				n, incrErr := c.Call(t.Context(), "kv.incr_by", harness.Params("key", counter, "delta", 1))
+				set, setErr := c.Call(t.Context(), "kv.setnx", harness.Params("key", keyOfGroup(group), "value", "v"))
+				if toInt64(n) == want-1 {
+					lost.Add(1)
+					want--
+				}
+				if incrErr != nil || setErr != nil || toInt64(n) != want || set != true {
+					t.Errorf("INCR = %v, %v; SETNX = %v, %v; want %d and true", n, incrErr, set, setErr, want)
+					cancel()
+				}
+				rounds[group].Add(1)
+				c.Idle(ctx, 5*ms)
+			}
+		})
+	}
+	awaitRounds := func() (total int64) {
+		for group := range rounds {
+			target := rounds[group].Load() + 3
+			harness.Eventually(t, waitTimeout, "a client makes progress", func() (bool, string) {
+				return rounds[group].Load() >= target || ctx.Err() != nil, fmt.Sprint("group ", group)
+			})
+			total += target
+		}
+		return total
+	}
+	awaitRounds()
+	led := int64(leader.Metric(groupsLedMetric))
+	leader.Kill()
+	total := awaitRounds()
+	t.Logf("a leader is killed: over %d INCR and SETNX each, %d acknowledged INCR lost", total, lost.Load())
+	if lost.Load() > led {
+		t.Errorf("more than one INCR was lost for each of the leader's %d groups", led)
+	}
+}
+
+// A partitioned leader acknowledges unconditional cache writes until its lease expires. They are
+// lost, and the documentation states for how long that can go on.
+func TestAsyncWrites_LossWindow(t *testing.T) {
+	t.Parallel()
+	const maxWindow = time.Second
+	cl := startCluster(t, config{netns: true})
+	for range shortOrLong(1, 10) {
+		key := randomHex()
+		leader := cl.leaderOf(key)
+		others := cl.nodesExcept(leader)
+		c := leader.Dial("s")
+		c.MustCall("kv.setnx", "key", key, "value", "0")
+
+		type write struct{ invoked, acknowledged time.Time }
+		var writes []write // the value of writes[i] is i+1
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			for {
+				invoked := time.Now()
+				if _, err := c.Call(t.Context(), "kv.set", harness.Params("key", key, "value", fmt.Sprint(len(writes)+1))); err != nil {
+					return
+				}
+				writes = append(writes, write{invoked, time.Now()})
+				c.Idle(t.Context(), 5*ms)
+			}
+		})
+		partition([]*node{leader}, others, true, true)
+		writer.Wait()
+		cl.heal()
+		cl.awaitSettled(cl.servers...)
+
+		surviving, err := parseCounter(leader.callWithRetry("kv.get", "key", key))
+		harness.Must(t, err)
+		if surviving >= len(writes) {
+			t.Fatalf("all %d writes survived, so they were not acknowledged asynchronously", len(writes))
+		}
+		lost := writes[surviving:]
+		window := lost[len(lost)-1].invoked.Sub(lost[0].acknowledged)
+		t.Logf("a partitioned leader lost %d acknowledged cache writes in a window of %v", len(lost), window.Round(ms))
+		if window > maxWindow {
+			t.Errorf("the window exceeds %v", maxWindow)
+		}
+	}
+}

@@ -1,0 +1,138 @@
+package cluster
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/harness"
+)
+
+// verifyReplicas runs `cluster verify`. It returns the groups whose replicas are not all equal,
+// with their outcome and the servers at fault.
+func (n *node) verifyReplicas() (findings map[int]string) {
+	t := n.cluster.t
+	t.Helper()
+	rows, _ := harness.Field(t, n.MustCall("cluster.verify"), "groups").([]any)
+	if len(rows) != numGroups {
+		t.Fatalf("%d groups were verified, want %d", len(rows), numGroups)
+	}
+	findings = make(map[int]string)
+	for _, row := range rows {
+		if outcome := harness.Field(t, row, "outcome"); outcome != "equal" {
+			findings[int(toInt64(harness.Field(t, row, "group")))] = fmt.Sprint(outcome, " ", harness.Field(t, row, "servers"))
+		}
+	}
+	return findings
+}
+
+// checkReplicasEqual asserts that all replicas of each group have the same contents.
+func (n *node) checkReplicasEqual() {
+	n.cluster.t.Helper()
+	if findings := n.verifyReplicas(); len(findings) > 0 {
+		n.cluster.t.Errorf("replicas are not equal: %v", findings)
+	}
+}
+
+// A bit flips in the memory of a follower, and then in that of a leader. The majority must win
+// either way.
+func TestVerify_RepairsCorruptReplica(t *testing.T) {
+	t.Parallel()
+	cl := startCluster(t, config{agents: 1})
+	agent := cl.agents[0]
+	cl.checkRepairs(func(corrupt *node) {
+		findings := slices.Collect(maps.Values(agent.verifyReplicas()))
+		if want := []string{"repaired " + corrupt.name}; !slices.Equal(findings, want) {
+			t.Errorf("findings = %q, want %q", findings, want)
+		}
+	})
+	agent.checkReplicasEqual()
+}
+
+func TestVerify_RepairsPeriodically(t *testing.T) {
+	t.Parallel()
+	cl := startCluster(t, config{beforeStart: func(n *node) {
+		n.Env = []string{"COATCHECK_CLUSTER_VERIFY_INTERVAL=2s"}
+	}})
+	cl.checkRepairs(func(*node) {})
+}
+
+// checkRepairs corrupts a follower and then a leader, and calls detect after each. The repair must
+// be counted for the alert, and restore the original data.
+func (cl *cluster) checkRepairs(detect func(corrupt *node)) {
+	t := cl.t
+	t.Helper()
+	const snapshotsMetric = "coatcheck_cluster_snapshots_installed_total"
+	for i, victim := range []string{"follower", "leader"} {
+		id, data := randomHex(), randomHex()
+		cl.servers[0].MustCall("session.commit", "id", id, "data", data, "ttl_ms", 3_600_000)
+		read := func() string {
+			return fmt.Sprintf("%s", harness.Field(t, cl.servers[0].callWithRetry("session.open", "id", id), "data"))
+		}
+		corrupt := cl.leaderOf(id)
+		if victim == "follower" {
+			corrupt = without(cl.servers, corrupt)[0]
+		}
+		corrupt.AwaitMetric("coatcheck_sessions", float64(i+1))
+		snapshots := corrupt.Metric(snapshotsMetric)
+		corrupt.flipBit(data)
+		detect(corrupt)
+		corrupt.awaitMetricAbove(snapshotsMetric, snapshots)
+		cl.awaitSettled(cl.servers...)
+		if repairs := cl.sumMetric(`coatcheck_cluster_verifications_total{outcome="repaired"}`); int(repairs) != i+1 {
+			t.Errorf("corrupt %s: %v repairs were counted, want %d", victim, repairs, i+1)
+		}
+		if got := read(); got != data {
+			t.Errorf("corrupt %s: data = %q after the repair, want %q", victim, got, data)
+		}
+	}
+}
+
+// sumMetric adds up a metric of the running servers.
+func (cl *cluster) sumMetric(name string) (sum float64) {
+	for _, n := range cl.servers {
+		if n.Running() {
+			sum += n.Metric(name)
+		}
+	}
+	return sum
+}
+
+// flipBit corrupts every occurrence of text in the daemon's memory. Unlike a corrupt file, this is
+// invisible to the checksums of the journal and the transport.
+func (n *node) flipBit(text string) {
+	t := n.cluster.t
+	t.Helper()
+	n.Pause(t)
+	defer n.Resume()
+	mappings, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", n.PID()))
+	harness.Must(t, err)
+	memory, err := os.OpenFile(fmt.Sprintf("/proc/%d/mem", n.PID()), os.O_RDWR, 0)
+	if err != nil {
+		harness.SkipUnlessCI(t, fmt.Sprint("cannot access the daemon's memory: ", err))
+	}
+	defer memory.Close()
+	flipped := 0
+	for line := range strings.Lines(string(mappings)) {
+		var start, end int64
+		if _, err := fmt.Sscanf(line, "%x-%x rw-p 00000000 00:00 ", &start, &end); err != nil {
+			continue // not private anonymous memory
+		}
+		content := make([]byte, end-start)
+		_, err := memory.ReadAt(content, start)
+		harness.Must(t, err)
+		for i := bytes.Index(content, []byte(text)); i >= 0; i = bytes.Index(content, []byte(text)) {
+			content[i] ^= 0x40 // no longer a hexadecimal digit
+			_, err := memory.WriteAt(content[i:i+1], start+int64(i))
+			harness.Must(t, err)
+			flipped++
+		}
+	}
+	if flipped == 0 {
+		t.Fatalf("the data is not in the memory of %s", n)
+	}
+}

@@ -170,15 +170,20 @@ func (n *node) String() string      { return n.name }
 func (n *node) dataDir() string     { return n.Path("data") }
 func (n *node) peerAddress() string { return n.address + ":7947" }
 
+// priorityCommand returns the command prefix that raises a process's priority, if permitted. A node
+// that other suites starve of CPU misses heartbeats, a fault that no test injected.
+func priorityCommand() []string {
+	if os.Getuid() != 0 {
+		return nil
+	}
+	return []string{"nice", "-n", "-10"}
+}
+
 // start launches the daemon. It waits for readiness only in standalone mode.
 func (n *node) start() {
 	cl := n.cluster
 	cl.t.Helper()
-	n.Wrapper = n.netnsCommand()
-	if os.Getuid() == 0 {
-		// A node that other suites starve of CPU misses heartbeats, a fault that no test injected.
-		n.Wrapper = append([]string{"nice", "-n", "-10"}, n.Wrapper...)
-	}
+	n.Wrapper = append(priorityCommand(), n.netnsCommand()...)
 	n.Binary = cmp.Or(n.Binary, cl.config.program)
 	n.Settings = "socket_mode = '0666'\nresp = 'unix:DIR/resp'\n"
 	if n.role == roleServer {

@@ -272,9 +272,11 @@ func TestSlowDisk_DuringPeerRestart(t *testing.T) {
 func (n *node) delayFsync() *harness.Process {
 	t := n.cluster.t
 	t.Helper()
-	p := harness.StartProcess(t, n.Path("strace.log"), exec.Command(harness.RequireProgram(t, "strace"),
+	// The daemon waits for strace at every system call, so strace needs the daemon's priority.
+	command := append(priorityCommand(), harness.RequireProgram(t, "strace"),
 		"-f", "-p", fmt.Sprint(n.PID()), "-e", "signal=none", "-e", "trace=fsync,fdatasync",
-		"-e", "inject=fsync,fdatasync:delay_enter=3s"))
+		"-e", "inject=fsync,fdatasync:delay_enter=3s")
+	p := harness.StartProcess(t, n.Path("strace.log"), exec.Command(command[0], command[1:]...))
 	harness.Eventually(t, waitTimeout, "an fsync is delayed", func() (bool, string) {
 		n.MustBeRunning()
 		if !p.Running() {

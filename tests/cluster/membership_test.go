@@ -86,24 +86,25 @@ func TestMembership_ChangesFailNoRequest(t *testing.T) {
 		cl.awaitSettled(b, c, d, e)
 		a.mustStop()
 	})
-	w.runWithoutFailures("a server is removed", func() {
-		operator.MustCall("cluster.forget", "name", b.name)
-		cl.awaitSettled(c, d, e)
-		b.mustStop()
-	})
 
-	f := cl.startSpare(c, d, e)
+	f := cl.startSpare(b, c, d, e)
 	w.runFault("a server is killed", func() {
 		c.Kill()
-		for _, n := range []*node{d, e} {
+		for _, n := range []*node{b, d, e} {
 			n.awaitServer(c, "alive", false)
 			n.checkProbe("/safe-to-stop", http.StatusServiceUnavailable)
 		}
-		cl.awaitBalanced(recoveryTimeout, d, e)
+		cl.awaitBalanced(recoveryTimeout, b, d, e)
 	})
+	operator.checkRefused("which is unreachable", "cluster.forget", "name", b.name)
 	w.runWithoutFailures("a dead server is replaced", func() {
 		operator.MustCall("cluster.join", "name", f.name, "replaces", c.name)
+		cl.awaitSettled(b, d, e, f)
+	})
+	w.runWithoutFailures("a server is removed", func() {
+		operator.MustCall("cluster.forget", "name", b.name)
 		cl.awaitSettled(d, e, f)
+		b.mustStop()
 	})
 	w.verify()
 	operator.checkReplicasEqual()
@@ -135,6 +136,7 @@ func TestLateNetwork_FoundsNoSecondCluster(t *testing.T) {
 		w.runFault("three late servers with "+names, func() {
 			for _, n := range late {
 				n.start()
+				n.startPool()
 			}
 			for _, n := range late {
 				for _, other := range late {

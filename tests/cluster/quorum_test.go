@@ -32,7 +32,6 @@ func TestOutage_TwoOfSixServers(t *testing.T) {
 
 	zone := []*node{cl.servers[0], cl.servers[3]}
 	w.checkOutageIsTolerated("a zone vanishes", zone...)
-	agent.checkRefused("unreachable", "cluster.forget", "name", cl.servers[1].name)
 	agent.checkRefused("would lose its quorum", "cluster.set_replicas", "replicas", 1)
 	w.runFault("the zone returns", func() {
 		reappear(zone...)

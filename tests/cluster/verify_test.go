@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"os"
@@ -70,9 +71,6 @@ func (cl *cluster) checkRepairs(detect func(corrupt *node)) {
 	for i, victim := range []string{"follower", "leader"} {
 		id, data := randomHex(), randomHex()
 		cl.servers[0].MustCall("session.commit", "id", id, "data", data, "ttl_ms", 3_600_000)
-		read := func() string {
-			return fmt.Sprintf("%s", harness.Field(t, cl.servers[0].callWithRetry("session.open", "id", id), "data"))
-		}
 		corrupt := cl.leaderOf(id)
 		if victim == "follower" {
 			corrupt = without(cl.servers, corrupt)[0]
@@ -86,7 +84,8 @@ func (cl *cluster) checkRepairs(detect func(corrupt *node)) {
 		if repairs := cl.sumMetric(`coatcheck_cluster_verifications_total{outcome="repaired"}`); int(repairs) != i+1 {
 			t.Errorf("corrupt %s: %v repairs were counted, want %d", victim, repairs, i+1)
 		}
-		if got := read(); got != data {
+		opened := cl.servers[0].callWithRetry("session.open", "id", id)
+		if got := fmt.Sprintf("%s", harness.Field(t, opened, "data")); got != data {
 			t.Errorf("corrupt %s: data = %q after the repair, want %q", victim, got, data)
 		}
 	}
@@ -109,25 +108,19 @@ func (n *node) flipBit(text string) {
 	t.Helper()
 	n.Pause(t)
 	defer n.Resume()
-	mappings, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", n.PID()))
-	harness.Must(t, err)
 	memory, err := os.OpenFile(fmt.Sprintf("/proc/%d/mem", n.PID()), os.O_RDWR, 0)
 	if err != nil {
 		harness.SkipUnlessCI(t, fmt.Sprint("cannot access the daemon's memory: ", err))
 	}
 	defer memory.Close()
 	flipped := 0
-	for line := range strings.Lines(string(mappings)) {
-		var start, end int64
-		if _, err := fmt.Sscanf(line, "%x-%x rw-p 00000000 00:00 ", &start, &end); err != nil {
-			continue // not private anonymous memory
-		}
-		content := make([]byte, end-start)
-		_, err := memory.ReadAt(content, start)
+	for _, region := range n.findResidentMemory() {
+		content := make([]byte, region.end-region.start)
+		_, err := memory.ReadAt(content, region.start)
 		harness.Must(t, err)
 		for i := bytes.Index(content, []byte(text)); i >= 0; i = bytes.Index(content, []byte(text)) {
 			content[i] ^= 0x40 // no longer a hexadecimal digit
-			_, err := memory.WriteAt(content[i:i+1], start+int64(i))
+			_, err := memory.WriteAt(content[i:i+1], region.start+int64(i))
 			harness.Must(t, err)
 			flipped++
 		}
@@ -135,4 +128,41 @@ func (n *node) flipBit(text string) {
 	if flipped == 0 {
 		t.Fatalf("the data is not in the memory of %s", n)
 	}
+}
+
+type memoryRegion struct{ start, end int64 }
+
+// findResidentMemory returns the private anonymous memory that the daemon has used. Reading all that
+// it has mapped would take long enough to cause an election.
+func (n *node) findResidentMemory() (regions []memoryRegion) {
+	const (
+		entrySize        = 8 // see proc_pid_pagemap(5)
+		presentOrSwapped = 3 << 62
+	)
+	t, pageSize := n.cluster.t, int64(os.Getpagesize())
+	t.Helper()
+	mappings, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", n.PID()))
+	harness.Must(t, err)
+	pagemap, err := os.Open(fmt.Sprintf("/proc/%d/pagemap", n.PID()))
+	harness.Must(t, err)
+	defer pagemap.Close()
+	for line := range strings.Lines(string(mappings)) {
+		var start, end int64
+		if _, err := fmt.Sscanf(line, "%x-%x rw-p 00000000 00:00 ", &start, &end); err != nil {
+			continue // another kind of mapping
+		}
+		entries := make([]byte, (end-start)/pageSize*entrySize)
+		_, err := pagemap.ReadAt(entries, start/pageSize*entrySize)
+		harness.Must(t, err)
+		for page := start; page < end; page += pageSize {
+			switch last := len(regions) - 1; {
+			case binary.NativeEndian.Uint64(entries[(page-start)/pageSize*entrySize:])&presentOrSwapped == 0:
+			case last >= 0 && regions[last].end == page:
+				regions[last].end += pageSize
+			default:
+				regions = append(regions, memoryRegion{page, page + pageSize})
+			}
+		}
+	}
+	return regions
 }

@@ -199,6 +199,9 @@ func (g *group) tick() {
 		return
 	}
 	if g.logState == logSuspect {
+		// Apply the committed entries, or the configuration would be that of the last snapshot and
+		// could lack the very voters that the replica must wait for.
+		e.scheduleGroup(g)
 		g.maybeAcceptSuspectLog()
 		return
 	}

@@ -22,8 +22,9 @@ const sessionCanary = 2
 // writeCanaries writes canaries through a node until ctx is done, and returns the acknowledged
 // ones.
 func (w *workload) writeCanaries(ctx context.Context, n *node) (acknowledged []canary) {
-	for seq := n.index; ctx.Err() == nil; seq++ {
-		if c := (canary{randomHex(), seq % (sessionCanary + 1)}); c.write(n) {
+	for ctx.Err() == nil {
+		kind := (n.index + len(acknowledged)) % (sessionCanary + 1)
+		if c := (canary{randomHex(), kind}); c.write(n) {
 			acknowledged = append(acknowledged, c)
 		}
 		select {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"net/http"
 	"slices"
 	"strings"
 	"syscall"
@@ -43,7 +44,7 @@ func TestAgents_SurviveDeploysAndScaling(t *testing.T) {
 			d.retireHosts(d.attached()[:5]...)
 		})
 	}
-	d.addHosts(3)
+	d.runWithoutFailures("three hosts with a late network", func() { d.addLateHosts(3) })
 	d.checkHostsCanVanish(d.attached()[:2]...)
 	d.checkAgentRelays(d.attached()[0], cl.servers[0])
 	d.verify()
@@ -74,6 +75,33 @@ func (d *deployment) addHosts(count int) {
 		d.attach(n)
 	}
 	d.runFor(d.maxPause()) // every new client sends a request
+}
+
+// addLateHosts starts new hosts that can reach each other two seconds before they can reach the
+// servers. They must not be ready until then.
+func (d *deployment) addLateHosts(count int) {
+	cl := d.cluster
+	var late []*node
+	for range count {
+		late = append(late, cl.newNode(roleAgent))
+	}
+	partition(late, cl.servers, true, true)
+	for _, n := range late {
+		n.start()
+		n.startPool()
+		n.callWithRetry("server.ping")
+	}
+	d.runFor(2 * time.Second)
+	for _, n := range late {
+		n.checkProbe("/readyz", http.StatusServiceUnavailable)
+	}
+	for _, n := range late {
+		n.heal()
+	}
+	for _, n := range late {
+		n.awaitReady()
+		d.attach(n)
+	}
 }
 
 // retireHosts drains hosts and sends SIGTERM to all their processes.

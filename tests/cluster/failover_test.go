@@ -55,7 +55,7 @@ func checkLostResponses(agent, leader *node) {
 			}
 		})
 	}
-	// With a one-way partition, TCP stalls once its window is full. Those requests are retried too.
+	// Wait for a write of the leader. TCP may hold back others, because its ACKs are dropped too.
 	follower.awaitMetricAbove("coatcheck_values", before+2*(numGroups-leader.Metric(groupsLedMetric)))
 	leader.Kill()
 	cl.heal()

@@ -3,10 +3,11 @@
 //
 // Most fault tests run each node in a network namespace, which requires root, with its own php-fpm
 // pool. The others use distinct addresses in 127.0.0.0/8. A typical test starts a [cluster] and a
-// [workload], injects faults, and checks the recorded histories.
+// [workload], injects faults, and checks the recorded histories. The tests of deploys, membership
+// changes and outages send their load through agents; see [cluster.startSite].
 //
-// CLUSTER_LONG=1 enables long mode, which takes about 20 minutes. CLUSTER_SEED fixes the random
-// seed.
+// CLUSTER_LONG=1 enables long mode, with more rounds, more data and longer faults. CLUSTER_SEED
+// fixes the random seed.
 package cluster
 
 import (

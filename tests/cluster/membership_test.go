@@ -123,11 +123,12 @@ func TestLateNetwork_FoundsNoSecondCluster(t *testing.T) {
 	uuid := harness.Field(t, members[0].MustCall("cluster.members"), "uuid")
 	w := cl.startSite(failoverTimeout)
 	members[0].MustCall("lock.acquire", "name", "held", "token", "first", "lease_ms", time.Hour.Milliseconds())
-	for _, names := range []string{"new names", "the members' names"} {
+	const newNames, sameNames = "new names", "the members' names"
+	for _, names := range []string{newNames, sameNames} {
 		var late []*node
 		for _, member := range members {
 			n := cl.newNode(roleServer)
-			if names == "the members' names" {
+			if names == sameNames {
 				n.name = member.name
 			}
 			late = append(late, n)

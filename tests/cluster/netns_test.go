@@ -176,6 +176,9 @@ func (n *node) throttle(bytesPerSecond int) (undo func()) {
 // heal removes all partitions.
 func (cl *cluster) heal() {
 	for _, n := range cl.nodes {
-		n.run("iptables -w -F")
+		n.heal()
 	}
 }
+
+// heal removes the partitions that were set up on this node.
+func (n *node) heal() { n.run("iptables -w -F") }

@@ -127,7 +127,7 @@ func (n *node) checkFailsFast(key string) {
 			return time.Since(start)
 		}
 	}
-	for name, measure := range map[string]func() time.Duration{
+	requests := map[string]func() time.Duration{
 		"kv.get":       call("kv.get", "key", key),
 		"kv.mget":      call("kv.mget", "keys", []any{key, randomHex(), randomHex()}),
 		"kv.set":       call("kv.set", "key", key, "value", "v"),
@@ -140,11 +140,14 @@ func (n *node) checkFailsFast(key string) {
 			}
 			return time.Duration(p.Number("granted_ns") - p.Number("invoked_ns"))
 		},
-	} {
-		latencies := make([]time.Duration, samples)
-		for i := range latencies {
-			latencies[i] = measure()
+	}
+	measured := make(map[string][]time.Duration)
+	for range samples { // interleaved, so that a burst of load does not hit all samples of one kind
+		for name, measure := range requests {
+			measured[name] = append(measured[name], measure())
 		}
+	}
+	for name, latencies := range measured {
 		slices.Sort(latencies)
 		t.Logf("%s without a quorum fails after: median %v, max %v", name, median(latencies), slices.Max(latencies))
 		if median(latencies) > maxFailureLatency {
@@ -175,8 +178,13 @@ func TestPowerFailure_WaitsForOperator(t *testing.T) {
 	agent.AwaitMetric(leaderlessMetric, numGroups)
 	agent.checkFailsFast(randomHex())
 	w.runFor(from + longerThanAutomaticRecovery - w.now())
-	if counts := w.countOutcomes(from); counts[stored] > 0 || counts[unavailable] == 0 {
-		t.Errorf("while a voter is missing: %s, want only failures", formatOutcomes(counts))
+	for _, s := range w.sessions {
+		if last, served := s.storedSince(from, agent.index); served {
+			t.Errorf("a write succeeded while a voter was missing; the last operation was %s", last)
+		}
+	}
+	if recoveries := cl.sumMetric("coatcheck_cluster_unclean_recoveries_total"); recoveries != 0 {
+		t.Errorf("%v replicas resumed without the operator", recoveries)
 	}
 	for _, n := range cl.nodesExcept(missing) {
 		n.checkProbe("/healthz", http.StatusOK)

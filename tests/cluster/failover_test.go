@@ -96,7 +96,7 @@ func checkRequestStreams(agent, leader *node) {
 					cancel()
 				}
 				rounds[group].Add(1)
-				c.Idle(ctx, 5*ms)
+				c.Idle(ctx, 20*ms)
 			}
 		})
 	}

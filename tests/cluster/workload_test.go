@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	lease         = 3 * time.Second       // lock lease, renewed by the client's node
-	thinkTime     = 40 * time.Millisecond // mean pause between operations, per peer node
-	siteThinkTime = 80 * time.Millisecond // the same for a site, per attached host
+	lease         = 3 * time.Second        // lock lease, renewed by the client's node
+	thinkTime     = 40 * time.Millisecond  // mean pause between operations, per peer node
+	siteThinkTime = 100 * time.Millisecond // the same for a site, per attached host
 	ms            = time.Millisecond
 )
 

@@ -198,6 +198,7 @@ func (g *group) tick() {
 	if g.raft == nil {
 		return
 	}
+	e.scheduleGroup(g) // even a suspect replica applies its committed entries, to learn the voters
 	if g.logState == logSuspect {
 		// Apply the committed entries, or the configuration would be that of the last snapshot and
 		// could lack the very voters that the replica must wait for.
@@ -207,7 +208,6 @@ func (g *group) tick() {
 	}
 	g.raft.Tick()
 	g.tickIncomingSnapshot()
-	e.scheduleGroup(g)
 	// Maintenance is staggered across groups, but runs on every tick after a change, when follow-up
 	// work is likely.
 	maintenanceDue := e.ticks%maintenanceTicks == g.index%maintenanceTicks ||

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
@@ -32,6 +31,9 @@ func TestAlerts_ServerFailures(t *testing.T) {
 	monitor.checkAlerts("a healthy cluster")
 
 	cl.servers[4].Kill()
+	for _, n := range cl.servers[:4] { // a failover can finish before the server counts as down
+		n.AwaitMetric("coatcheck_cluster_members_alive", 4)
+	}
 	cl.awaitLeaderless(0, 0)
 	monitor.checkAlerts("one server down", "Down", "MemberDown", "UnderReplicated")
 
@@ -62,9 +64,7 @@ func TestAlerts_PowerFailure(t *testing.T) {
 	monitor.checkAlerts("all servers down", "Down", "AgentWithoutServers", "NoLeader", "NodeNotReady")
 
 	for _, n := range cl.servers[:2] {
-		// A server detects a power failure by a marker that was written during another boot.
-		marker := filepath.Join(n.dataDir(), "cluster", "run")
-		harness.Must(t, os.WriteFile(marker, []byte("running earlier-boot\n"), 0o600))
+		n.simulateReboot()
 		n.start()
 	}
 	for _, n := range cl.servers[:2] {
@@ -143,44 +143,6 @@ func (n *node) awaitFullVoters(want int) {
 		}
 		return full == want, fmt.Sprint(servers)
 	})
-}
-
-// corruptMemory overwrites the first byte of each occurrence of text in the daemon's heap, as
-// faulty RAM would.
-func (n *node) corruptMemory(text string, replacement byte) {
-	t := n.cluster.t
-	t.Helper()
-	mappings, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", n.PID()))
-	harness.Must(t, err)
-	memory, err := os.OpenFile(fmt.Sprintf("/proc/%d/mem", n.PID()), os.O_RDWR, 0)
-	harness.Must(t, err)
-	defer memory.Close()
-
-	const chunkBytes = 1 << 20
-	buffer := make([]byte, chunkBytes+len(text)-1) // chunks overlap, in case text spans two
-	corrupted := 0
-	for line := range strings.Lines(string(mappings)) {
-		var start, end int64
-		var permissions string
-		_, err := fmt.Sscanf(line, "%x-%x %s", &start, &end, &permissions)
-		if err != nil || permissions != "rw-p" { // the address of [vsyscall] overflows
-			continue
-		}
-		for ; start < end; start += chunkBytes {
-			chunk := buffer[:min(int64(len(buffer)), end-start)]
-			_, err := memory.ReadAt(chunk, start)
-			harness.Must(t, err)
-			for i := bytes.Index(chunk, []byte(text)); i >= 0; i = bytes.Index(chunk, []byte(text)) {
-				chunk[i] = replacement
-				_, err := memory.WriteAt(chunk[i:i+1], start+int64(i))
-				harness.Must(t, err)
-				corrupted++
-			}
-		}
-	}
-	if corrupted == 0 {
-		t.Fatalf("%s does not have the value in memory", n)
-	}
 }
 
 // alertMonitor plays the role of Prometheus for a cluster.

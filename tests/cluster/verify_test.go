@@ -39,7 +39,7 @@ func (n *node) checkReplicasEqual() {
 	}
 }
 
-// A bit flips in the memory of a follower, and then in that of a leader. The majority must win
+// A byte changes in the memory of a follower, and then in that of a leader. The majority must win
 // either way.
 func TestVerify_RepairsCorruptReplica(t *testing.T) {
 	t.Parallel()
@@ -77,7 +77,7 @@ func (cl *cluster) checkRepairs(detect func(corrupt *node)) {
 		}
 		corrupt.AwaitMetric("coatcheck_sessions", float64(i+1))
 		snapshots := corrupt.Metric(snapshotsMetric)
-		corrupt.flipBit(data)
+		corrupt.corruptMemory(data, 'x')
 		detect(corrupt)
 		corrupt.awaitMetricAbove(snapshotsMetric, snapshots)
 		cl.awaitSettled(cl.servers...)
@@ -101,9 +101,9 @@ func (cl *cluster) sumMetric(name string) (sum float64) {
 	return sum
 }
 
-// flipBit corrupts every occurrence of text in the daemon's memory. Unlike a corrupt file, this is
-// invisible to the checksums of the journal and the transport.
-func (n *node) flipBit(text string) {
+// corruptMemory overwrites the first byte of each occurrence of text in the daemon's memory, as
+// faulty RAM would. The checksums of the journal and the transport cannot detect that.
+func (n *node) corruptMemory(text string, replacement byte) {
 	t := n.cluster.t
 	t.Helper()
 	n.Pause(t)
@@ -113,19 +113,19 @@ func (n *node) flipBit(text string) {
 		harness.SkipUnlessCI(t, fmt.Sprint("cannot access the daemon's memory: ", err))
 	}
 	defer memory.Close()
-	flipped := 0
+	corrupted := 0
 	for _, region := range n.findResidentMemory() {
 		content := make([]byte, region.end-region.start)
 		_, err := memory.ReadAt(content, region.start)
 		harness.Must(t, err)
 		for i := bytes.Index(content, []byte(text)); i >= 0; i = bytes.Index(content, []byte(text)) {
-			content[i] ^= 0x40 // no longer a hexadecimal digit
+			content[i] = replacement
 			_, err := memory.WriteAt(content[i:i+1], region.start+int64(i))
 			harness.Must(t, err)
-			flipped++
+			corrupted++
 		}
 	}
-	if flipped == 0 {
+	if corrupted == 0 {
 		t.Fatalf("the data is not in the memory of %s", n)
 	}
 }

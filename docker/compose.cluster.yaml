@@ -1,11 +1,13 @@
-# Three-node cluster demo on http://127.0.0.1:8131. Each node has its own php-fpm pool, and nginx
-# balances requests across the pools. Every session is available on every node.
+# Cluster demo on http://127.0.0.1:8131: three servers, and three php-fpm pools with an agent each.
+# nginx balances requests across the pools. Every session is available in every pool.
 #
-#   docker compose -f docker/compose.cluster.yaml up --build
+#   export COMPOSE_FILE=docker/compose.cluster.yaml
+#   docker compose up --build --detach
+#   docker compose exec server-1 coatcheck cluster bootstrap server-1 server-2 server-3
+#   docker compose exec agent-1 coatcheck members
 #
-# Each daemon shares a socket volume with its pool and discovers its peers by service name. Run
-# `coatcheck members` in a daemon's container to list them. See docs/guides/cluster.md for the
-# settings.
+# The bootstrap is needed once for new volumes. It is not a service, because that would run on every
+# start. See docs/guides/cluster.md for the settings.
 x-daemon: &daemon
   image: coatcheck
   build:
@@ -23,14 +25,18 @@ x-daemon: &daemon
     secret:
       condition: service_completed_successfully
 
-x-settings: &settings
+x-server-settings: &server-settings
   COATCHECK_DATA: /var/lib/coatcheck
-  COATCHECK_CLUSTER_CLUSTER_ID: demo
-  COATCHECK_CLUSTER_BOOTSTRAP_EXPECT: "3"
+  COATCHECK_CLUSTER_ROLE: server
   COATCHECK_CLUSTER_SECRET_FILE: /secret/cluster
   COATCHECK_CLUSTER_BIND: 0.0.0.0:7946
   COATCHECK_CLUSTER_PEER_BIND: 0.0.0.0:7947
-  COATCHECK_CLUSTER_JOIN: coatcheck-1:7946,coatcheck-2:7946,coatcheck-3:7946
+  COATCHECK_CLUSTER_JOIN: server-1:7946,server-2:7946,server-3:7946
+
+x-agent-settings: &agent-settings
+  COATCHECK_CLUSTER_ROLE: agent
+  COATCHECK_CLUSTER_SECRET_FILE: /secret/cluster
+  COATCHECK_CLUSTER_SERVERS: server-1:7947,server-2:7947,server-3:7947
 
 x-pool: &pool
   image: coatcheck-php-fpm
@@ -65,38 +71,62 @@ services:
     volumes:
       - secret:/secret
 
-  coatcheck-1:
+  server-1:
     <<: *daemon
     environment:
-      <<: *settings
-      COATCHECK_CLUSTER_NAME: coatcheck-1
-      COATCHECK_CLUSTER_ADVERTISE: coatcheck-1:7946
-      COATCHECK_GATE_ADDRESS: 0.0.0.0:8133
+      <<: *server-settings
+      COATCHECK_CLUSTER_NAME: server-1
+      COATCHECK_CLUSTER_ADVERTISE: server-1:7946
     volumes:
-      - socket-1:/run/coatcheck
       - data-1:/var/lib/coatcheck
       - secret:/secret:ro
 
-  coatcheck-2:
+  server-2:
     <<: *daemon
     environment:
-      <<: *settings
-      COATCHECK_CLUSTER_NAME: coatcheck-2
-      COATCHECK_CLUSTER_ADVERTISE: coatcheck-2:7946
+      <<: *server-settings
+      COATCHECK_CLUSTER_NAME: server-2
+      COATCHECK_CLUSTER_ADVERTISE: server-2:7946
     volumes:
-      - socket-2:/run/coatcheck
       - data-2:/var/lib/coatcheck
       - secret:/secret:ro
 
-  coatcheck-3:
+  server-3:
     <<: *daemon
     environment:
-      <<: *settings
-      COATCHECK_CLUSTER_NAME: coatcheck-3
-      COATCHECK_CLUSTER_ADVERTISE: coatcheck-3:7946
+      <<: *server-settings
+      COATCHECK_CLUSTER_NAME: server-3
+      COATCHECK_CLUSTER_ADVERTISE: server-3:7946
+    volumes:
+      - data-3:/var/lib/coatcheck
+      - secret:/secret:ro
+
+  agent-1:
+    <<: *daemon
+    environment:
+      <<: *agent-settings
+      COATCHECK_CLUSTER_NAME: agent-1
+      COATCHECK_GATE_ADDRESS: 0.0.0.0:8133
+    volumes:
+      - socket-1:/run/coatcheck
+      - secret:/secret:ro
+
+  agent-2:
+    <<: *daemon
+    environment:
+      <<: *agent-settings
+      COATCHECK_CLUSTER_NAME: agent-2
+    volumes:
+      - socket-2:/run/coatcheck
+      - secret:/secret:ro
+
+  agent-3:
+    <<: *daemon
+    environment:
+      <<: *agent-settings
+      COATCHECK_CLUSTER_NAME: agent-3
     volumes:
       - socket-3:/run/coatcheck
-      - data-3:/var/lib/coatcheck
       - secret:/secret:ro
 
   php-fpm-1:
@@ -105,7 +135,7 @@ services:
       - socket-1:/run/coatcheck
       - ../tools/demo:/srv/demo:ro
     depends_on:
-      coatcheck-1:
+      agent-1:
         condition: service_healthy
 
   php-fpm-2:
@@ -114,7 +144,7 @@ services:
       - socket-2:/run/coatcheck
       - ../tools/demo:/srv/demo:ro
     depends_on:
-      coatcheck-2:
+      agent-2:
         condition: service_healthy
 
   php-fpm-3:
@@ -123,7 +153,7 @@ services:
       - socket-3:/run/coatcheck
       - ../tools/demo:/srv/demo:ro
     depends_on:
-      coatcheck-3:
+      agent-3:
         condition: service_healthy
 
   # Any load balancer works; sticky sessions are not required.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the images and runs the demo from both Compose files. It checks that 20 concurrent requests
-# lose no update on a single node, on a three-node cluster, and after one node is killed.
+# lose no update on a single node, through the agents of a cluster, and after a server and an agent
+# are killed.
 #
 # Uses the running Docker engine if there is one; GO_IMAGE and PHP_IMAGE override the base images.
 # Otherwise COATCHECK_DOCKER_TEST=1 starts a private engine with base images from debootstrap, which
@@ -186,14 +187,18 @@ wait_for_nodes() {
 
 check_cluster() {
     start_stack docker/compose.cluster.yaml
-    wait_for_nodes coatcheck-1 coatcheck-2 coatcheck-3
+    compose exec -T server-1 coatcheck cluster bootstrap --wait 60s server-1 server-2 server-3 || {
+        compose logs --tail 30
+        die 'failed to bootstrap the cluster'
+    }
+    wait_for_nodes server-1 server-2 server-3 agent-1 agent-2 agent-3
     check_demo
     local pools
     pools=$(compose logs nginx | grep -o 'served by [0-9.]*:9000' | sort -u | wc -l)
     ((pools == 3)) || die "nginx used $pools pools, expected 3"
-    log 'killing one of the three nodes'
-    compose kill coatcheck-3 php-fpm-3
-    wait_for_nodes coatcheck-1 coatcheck-2
+    log 'killing a server, and an agent with its pool'
+    compose kill server-3 agent-3 php-fpm-3
+    wait_for_nodes agent-1 agent-2
     check_demo
     stop_stack
 }

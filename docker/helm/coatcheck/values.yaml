@@ -1,0 +1,60 @@
+# See docs/guides/kubernetes.md.
+
+# Required: the image built from docker/Dockerfile, with its tag or digest.
+image: ""
+imagePullSecrets: []
+
+# Required: an existing Secret with the keys cluster-secret and admin-token.
+secretName: ""
+
+# The number of server pods. Changing it does not change the membership: run `coatcheck cluster add`
+# after raising it, and `coatcheck cluster remove` before lowering it.
+servers: 3
+
+# The number of servers that hold each key: 1, 3 or 5. It determines the disruption budget, so after
+# the bootstrap change it only together with `coatcheck cluster set-replicas`.
+replicas: 3
+
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+
+spread:
+  # Requires a separate node for each server.
+  nodes: true
+  # Spreads servers evenly over zones. Nodes without a zone label are not used.
+  zones: true
+  # Declares that pods get the label topology.kubernetes.io/zone although Kubernetes is older than
+  # 1.35. With more servers than replicas, servers need it to spread each key over the zones.
+  podsHaveZoneLabel: false
+
+server:
+  # The configuration file; see docs/reference/settings.md. The chart sets paths, addresses and the
+  # server's identity through the environment, which takes precedence.
+  config: |
+    [memory]
+    limit = "512MiB"
+  # See "Container limits" in docs/guides/operations.md before you change memory.limit.
+  resources:
+    requests:
+      cpu: 500m
+      memory: 2Gi
+    limits:
+      memory: 2Gi
+  # Kubernetes does not allow changing these on an existing StatefulSet.
+  storage:
+    size: 4Gi
+    # Empty selects the default class.
+    className: ""
+  # How long a terminating server keeps running while the others have no quorum without it.
+  safeToStopWaitSeconds: 300
+  podAnnotations: {}
+  priorityClassName: ""
+  nodeSelector: {}
+  tolerations: []
+
+# A php-fpm Deployment with an agent, to copy into your application's manifests.
+example:
+  enabled: false
+  # Required if enabled: an image built from docker/php-fpm.Dockerfile, with your application added.
+  image: ""
+  pods: 2

@@ -3,7 +3,7 @@ version: "2"
 
 run:
   timeout: 20m
-  build-tags: [realapps]
+  build-tags: [kubernetes, realapps]
 
 issues:
   max-issues-per-linter: 0

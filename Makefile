@@ -4,10 +4,10 @@ GO      ?= go
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test check-long build ext lint fmt bench chaos chaos-cluster test-apps test-matrix test-deb docker-test deb release clean
+.PHONY: help run test check-long build ext lint fmt bench chaos chaos-cluster test-apps test-matrix test-deb test-kubernetes docker-test deb release clean
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: ## Build and serve the demo on http://127.0.0.1:8131
 	tools/install.sh build run
@@ -73,6 +73,11 @@ test-matrix: ## Run the PHP suites on newer PHP, Laravel, Symfony and PHPUnit ve
 
 test-deb: ## Install, upgrade and purge the packages in a clean Debian 12 (needs root; 5 minutes)
 	tests/deb/run.sh
+
+test-kubernetes: ## Test the Helm chart against a Kubernetes control plane, with real daemons (needs root)
+	tools/install.sh build run kubernetes
+	$(MAKE) build ext
+	CI=1 $(GO) test -tags kubernetes -count=1 -timeout 20m -v ./tests/kubernetes
 
 docker-test: ## Build the images and test both Compose files (needs root)
 	COATCHECK_DOCKER_TEST=1 docker/test.sh

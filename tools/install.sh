@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the dependencies for building, running, testing and benchmarking coatcheck.
 #
-#   tools/install.sh GROUP...      groups: build run test lint fmt apps bench docker matrix deb
+#   tools/install.sh GROUP...      groups: build run test lint fmt apps bench docker kubernetes matrix deb
 #
 # On Debian 12, missing packages are installed with apt, as root or through sudo. On other systems
 # they are only reported. Go must already be installed.
@@ -9,7 +9,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 readonly GOLANGCI_LINT_VERSION=2.12.2
-readonly GROUP_NAMES='build run test lint fmt apps bench docker matrix deb'
+readonly KUBERNETES_VERSION=1.34.3 HELM_VERSION=4.2.0 ETCD_VERSION=3.4.16
+readonly GROUP_NAMES='build run test lint fmt apps bench docker kubernetes matrix deb'
 
 # Columns: group, Debian 12 package, probe for other systems, description. A probe is a header path,
 # a command name, or `-` if the dependency cannot be detected.
@@ -86,6 +87,8 @@ docker curl               curl                    curl
 docker debootstrap        debootstrap             debootstrap
 docker iproute2           ip                      iproute2
 docker util-linux         nsenter                 util-linux
+kubernetes iproute2       ip                      iproute2
+kubernetes util-linux     unshare                 util-linux
 matrix debootstrap        debootstrap             debootstrap
 matrix iproute2           ip                      iproute2
 matrix util-linux         unshare                 util-linux
@@ -203,6 +206,20 @@ install_golangci_lint() {
     ln -sf "$prefix/bin/golangci-lint" bin/golangci-lint
 }
 
+# install_kubernetes links bin/kubernetes to a directory with Helm, etcd and the Kubernetes control
+# plane, none of which Debian 12 packages in a suitable version.
+install_kubernetes() {
+    local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck/kubernetes-$KUBERNETES_VERSION-$HELM_VERSION-$ETCD_VERSION
+    if [[ ! -x $prefix/bin/kube-apiserver ]]; then
+        command -v micromamba >/dev/null || die "micromamba is required to install Kubernetes, but is not on PATH"
+        printf 'install.sh: installing Kubernetes %s\n' "$KUBERNETES_VERSION"
+        micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge \
+            "kubernetes-server==$KUBERNETES_VERSION" "kubernetes-helm==$HELM_VERSION" "etcd==$ETCD_VERSION"
+    fi
+    mkdir -p bin
+    ln -sfn "$prefix/bin" bin/kubernetes
+}
+
 install_missing_packages() {
     local -a packages missing
     mapfile -t packages < <(awk '{ print $2 }' | sort -u)
@@ -222,6 +239,9 @@ main() {
     fi
     if [[ " $* " == *' lint '* ]]; then
         install_golangci_lint
+    fi
+    if [[ " $* " == *' kubernetes '* ]]; then
+        install_kubernetes
     fi
 }
 

@@ -30,8 +30,8 @@ spec:
           ports:
             - name: coatcheck-admin
               containerPort: 8132
-          # Holds back a new pod, and thus a rollout, until it reaches the cluster. A readiness probe
-          # would instead take every pod out of service during an outage of the cluster.
+          # Holds back a new pod, and thus a rollout, until it reaches the cluster. A readiness
+          # probe would instead take every pod out of service during an outage of the cluster.
           startupProbe:
             httpGet: {path: /readyz, port: 8132}
             periodSeconds: 1

@@ -198,11 +198,10 @@ func (g *group) tick() {
 	if g.raft == nil {
 		return
 	}
-	e.scheduleGroup(g) // even a suspect replica applies its committed entries, to learn the voters
+	// Even a suspect replica applies its committed entries. Its configuration would otherwise be
+	// that of its last snapshot, and could lack the very voters that it must wait for.
+	e.scheduleGroup(g)
 	if g.logState == logSuspect {
-		// Apply the committed entries, or the configuration would be that of the last snapshot and
-		// could lack the very voters that the replica must wait for.
-		e.scheduleGroup(g)
 		g.maybeAcceptSuspectLog()
 		return
 	}

@@ -652,3 +652,23 @@ func TestLeadershipTransfer_BoundedLatency(t *testing.T) {
 		t.Error("leadership was not transferred")
 	}
 }
+
+// A write proves leadership only of the groups that it changes.
+func TestExecute_ConfirmsLeadershipOfGroupsThatBatchOnlyReads(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	leader, _ := sim.leaderOf(0)
+	terms := leader.engine.LocalState().Terms
+	other := 1 + slices.IndexFunc(terms[1:], func(term uint64) bool { return term != 0 })
+	read := &leader.engine.groups[other]
+	read.leadership.Load().leaseRevoked.Store(true)
+	_, future, err := leader.engine.Execute(&command.Batch{Commands: []command.Command{
+		setnx(keysInGroup(0, 1)[0], 1),
+		&command.Get{Header: command.ForKey(simKeyspace, keysInGroup(other, 1)[0])},
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !slices.ContainsFunc(read.waiters.waiters, func(w waiter) bool { return w.future == future && w.minAckTime != 0 }) {
+		t.Error("the response does not wait for a heartbeat in the group without a lease")
+	}
+}

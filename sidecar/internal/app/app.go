@@ -350,7 +350,7 @@ func (a *App) runHousekeeping(ctx context.Context) {
 				a.journal.Tick()
 			}
 			a.sweepExpired(ctx)
-			a.recordSample(time.Now())
+			a.recordSample(ctx, time.Now())
 			pingWatchdog() // last, so that a hang above trips the watchdog
 		}
 	}
@@ -387,7 +387,7 @@ func (a *App) openSockets() error {
 			Path: path, Permissions: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
 			UserAliases: a.cfg.Session.UserAliases,
 			MaxFrame:    int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, InitialLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
-			Status: func() (wire.Pairs, error) { return a.tenantStatus(name) }, Pool: a.poolStatusFunc(name),
+			Status: func() (wire.Pairs, error) { return a.tenantStatus(name), nil }, Pool: a.poolStatusFunc(name),
 			Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
 		}, a.locker)
 		if err != nil {

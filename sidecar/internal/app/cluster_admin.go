@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
@@ -49,6 +50,13 @@ func (a *App) Reload() {
 
 func (n *clusterNode) isSelf(server string) bool {
 	return n.cfg.IsServer() && server == n.peers.Self().Name
+}
+
+// fetchStatus is like Status, but does not wait long for an unresponsive server.
+func (n *clusterNode) fetchStatus(ctx context.Context) (cluster.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	return n.Status(ctx)
 }
 
 // Members implements php.Cluster.

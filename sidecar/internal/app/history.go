@@ -1,9 +1,11 @@
 package app
 
 import (
+	"context"
 	"sync"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 )
@@ -16,6 +18,7 @@ type history struct {
 	// Accessed only by the housekeeping goroutine.
 	last     time.Time
 	previous totals
+	sessions int
 }
 
 // totals holds cumulative counters since startup.
@@ -52,7 +55,7 @@ func (h *history) add(now time.Time, sessions int, t totals) {
 }
 
 // recordSample adds at most one sample per admin.HistoryInterval.
-func (a *App) recordSample(now time.Time) {
+func (a *App) recordSample(ctx context.Context, now time.Time) {
 	if now.Sub(a.history.last) < admin.HistoryInterval {
 		return
 	}
@@ -61,5 +64,10 @@ func (a *App) recordSample(now time.Time) {
 		t.requests += x.Requests()
 	}
 	t.waits, t.holds = a.lockMetrics.Totals()
-	a.history.add(now, a.stats().Sessions, t)
+	// During an outage, the chart keeps the last known number rather than suggest a loss.
+	stats := &command.GetStats{}
+	if _, err := a.inspect(ctx, stats); err == nil {
+		a.history.sessions = stats.Response.Sessions
+	}
+	a.history.add(now, a.history.sessions, t)
 }

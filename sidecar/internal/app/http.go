@@ -17,6 +17,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/gate"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 func (a *App) startAdmin() error {
@@ -32,7 +33,8 @@ func (a *App) startAdmin() error {
 			"admin", a.cfg.Admin.String())
 	}
 	handler := admin.New(admin.Config{
-		Executor: a.locker.NewClient(), Metrics: a.registry, Ready: a.ready, SafeToStop: a.checkSafeToStop, Status: a.adminStatus, Members: a.membersFunc(),
+		Executor: a.locker.NewClient(), Metrics: a.registry, Ready: a.ready, SafeToStop: a.checkSafeToStop, Members: a.membersFunc(),
+		Status:   func(ctx context.Context) (wire.Pairs, error) { return a.adminStatus(ctx), nil },
 		Overview: a.overview, Token: token, SingleTenant: len(a.tenants.All()) == 1, Log: a.log,
 	})
 	return a.serveHTTP("admin", a.cfg.Admin, server.SocketPermissions{Mode: adminSocketMode}, handler, maxAdminConnections)

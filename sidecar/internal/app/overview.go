@@ -10,36 +10,53 @@ import (
 	"slices"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// overview gathers the data for the status page. Counts and locks cover all replicas on this node.
+// overview gathers the data for the status page. The page must load during an outage, so a failure
+// to read the store is one of its problems rather than an error.
 func (a *App) overview(ctx context.Context) (admin.Overview, error) {
-	stats := &command.GetStats{}
-	if _, err := a.local.Do(ctx, stats); err != nil {
-		return admin.Overview{}, err
-	}
 	host, _ := os.Hostname() // only used for display, so empty is acceptable
 	o := admin.Overview{
-		Host: host, Version: a.version, UptimeMS: time.Since(a.started).Milliseconds(),
-		Sessions: stats.Response.Sessions, LocksHeld: stats.Response.Locks, Waiting: a.locker.Waiting(),
-		Memory: stats.Response.Bytes, MemoryLimit: stats.Response.Limit,
-		Problems: []string{}, Locks: []admin.Lock{}, Members: a.memberRows(ctx), History: a.history.samples(), Pool: a.fetchPoolStatus(ctx),
+		Host: host, Version: a.version, UptimeMS: time.Since(a.started).Milliseconds(), Scope: a.statusScope(),
+		Waiting: a.locker.Waiting(), History: a.history.samples(), Pool: a.fetchPoolStatus(ctx),
+		Problems: []string{}, Locks: []admin.Lock{}, Members: []admin.Member{},
 	}
-	if err := a.addLocks(ctx, &o); err != nil {
-		return o, err
+	if err := a.addContents(ctx, &o); err != nil {
+		o.Incomplete = true
+		o.Problems = append(o.Problems, fmt.Sprintf("Sessions, locks and memory usage are unknown: %v.", err))
+	}
+	if a.node != nil {
+		a.addServers(ctx, &o)
+	}
+	a.addProblems(&o)
+	return o, nil
+}
+
+// addContents adds the counts, the locks and the memory usage.
+func (a *App) addContents(ctx context.Context, o *admin.Overview) error {
+	usage, err := a.fetchUsage(ctx, "")
+	if err != nil {
+		return err
+	}
+	o.Sessions = usage.Sessions
+	o.LocksHeld = usage.Locks
+	o.Memory = usage.Bytes
+	o.MemoryLimit = usage.Limit
+	if err := a.addLocks(ctx, o); err != nil {
+		return err
 	}
 	for _, t := range a.tenants.All() {
 		row, err := a.tenantMemory(ctx, t)
 		if err != nil {
-			return o, err
+			return err
 		}
 		o.Tenants = append(o.Tenants, row)
 	}
-	a.addProblems(&o)
-	return o, nil
+	return nil
 }
 
 // overviewJSON returns the overview as JSON, for `coatcheck top`.
@@ -54,7 +71,7 @@ func (a *App) overviewJSON(ctx context.Context) ([]byte, error) {
 // addLocks adds the most contended and the longest-held locks.
 func (a *App) addLocks(ctx context.Context, o *admin.Overview) error {
 	add := func(cmd command.Returning[command.LocksResponse], include func(l *command.LockInfo, waiting int) bool) error {
-		r, err := a.local.Do(ctx, cmd)
+		r, err := a.inspect(ctx, cmd)
 		for _, l := range cmd.TypedResponse().Locks {
 			if waiters, n := a.locker.Queue(&l, admin.MaxWaiters); include(&l, n) {
 				o.AddLock(l, waiters, n, r.Now)
@@ -79,15 +96,14 @@ const maxBuckets = 8
 // tenantMemory returns a tenant's memory usage, largest buckets first.
 func (a *App) tenantMemory(ctx context.Context, t *tenant.Tenant) (admin.Tenant, error) {
 	keyspace := command.Keyspace{Tenant: t.Name}
-	stats := &command.GetStats{Header: command.Header{Keyspace: keyspace}}
-	if _, err := a.local.Do(ctx, stats); err != nil {
+	s, err := a.fetchUsage(ctx, t.Name)
+	if err != nil {
 		return admin.Tenant{}, err
 	}
 	buckets := &command.ListKeyspaces{Header: command.Header{Keyspace: keyspace}, Limit: 1 << 20}
-	if _, err := a.local.Do(ctx, buckets); err != nil {
+	if _, err := a.inspect(ctx, buckets); err != nil {
 		return admin.Tenant{}, err
 	}
-	s := stats.Response
 	row := admin.Tenant{Name: t.Name, Memory: s.Bytes, Limit: s.Limit, Usage: []admin.Usage{
 		{Name: "Sessions and locks", Entries: s.Sessions + s.Locks, Bytes: s.Bytes - s.ValueBytes},
 	}}
@@ -110,24 +126,20 @@ func (a *App) tenantMemory(ctx context.Context, t *tenant.Tenant) (admin.Tenant,
 	return row, nil
 }
 
-// memberRows returns the servers of the cluster. It is empty in standalone mode, and on an agent that
-// reaches no server, which addProblems reports.
-func (a *App) memberRows(ctx context.Context) []admin.Member {
-	rows := []admin.Member{}
-	if a.node == nil {
-		return rows
-	}
-	status, err := a.node.Status(ctx)
+// addServers adds the servers of the cluster and the number of agents.
+func (a *App) addServers(ctx context.Context, o *admin.Overview) {
+	status, err := a.node.fetchStatus(ctx)
 	if err != nil {
-		return rows
+		o.Problems = append(o.Problems, fmt.Sprintf("The state of the servers is unknown: %v.", err))
+		return
 	}
+	o.Agents = len(status.Agents)
 	for _, s := range status.Servers {
-		rows = append(rows, admin.Member{
-			Name: s.Name, Address: status.Addresses[s.Name], Self: a.node.isSelf(s.Name), Alive: s.Alive,
-			LeaderGroups: s.Leaders, LaggingGroups: s.Lagging,
+		o.Members = append(o.Members, admin.Member{
+			Name: s.Name, Zone: s.Zone, Address: status.Addresses[s.Name], State: string(s.State),
+			Self: a.node.isSelf(s.Name), Alive: s.Alive, LeaderGroups: s.Leaders, LaggingGroups: s.Lagging,
 		})
 	}
-	return rows
 }
 
 // addProblems describes the conditions that need an operator's attention.
@@ -135,6 +147,8 @@ func (a *App) addProblems(o *admin.Overview) {
 	add := func(format string, args ...any) { o.Problems = append(o.Problems, fmt.Sprintf(format, args...)) }
 	if err := a.ready(); err != nil {
 		add("This daemon is not ready: %v.", err)
+	} else if a.node != nil && a.node.Routes().CountUnavailable() > 0 {
+		add("%d of %d groups have no leader reachable from this node.", a.node.Routes().CountUnavailable(), membership.Groups)
 	}
 	for _, t := range o.Tenants {
 		if err := a.checkSessionCapacity(t.Name); err != nil && !errors.Is(err, errMemoryFull) {

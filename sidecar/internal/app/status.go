@@ -10,21 +10,18 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// statusTimeout bounds a php-fpm status request.
+// statusTimeout bounds a status request to php-fpm or to other nodes.
 const statusTimeout = time.Second
 
 // tenantStatus returns the status fields visible to a tenant.
-func (a *App) tenantStatus(name string) (wire.Pairs, error) {
+func (a *App) tenantStatus(name string) wire.Pairs {
 	t := a.tenants.MustGet(name)
-	counts, err := a.usageFields(context.Background(), name, int(t.Connections.Used()), int(t.Waiters.Used()))
-	if err != nil {
-		return nil, err
-	}
+	counts, _ := a.usageFields(context.Background(), name, int(t.Connections.Used()), int(t.Waiters.Used()))
 	status := append(a.identityFields(), counts...)
 	if name == config.DefaultTenant {
 		status = append(status, a.clusterFields()...)
 	}
-	return status, nil
+	return status
 }
 
 // poolStatusFunc returns the callback for a tenant's php-fpm pool status, or nil. Only the default
@@ -37,27 +34,21 @@ func (a *App) poolStatusFunc(name string) func(context.Context) wire.Pairs {
 }
 
 // adminStatus returns the daemon-wide status, with a breakdown if there are multiple tenants.
-func (a *App) adminStatus(ctx context.Context) (wire.Pairs, error) {
-	counts, err := a.usageFields(ctx, "", a.connections(), a.locker.Waiting())
-	if err != nil {
-		return nil, err
-	}
+func (a *App) adminStatus(ctx context.Context) wire.Pairs {
+	counts, ok := a.usageFields(ctx, "", a.connections(), a.locker.Waiting())
 	status := append(a.identityFields(), counts...)
 	status = append(status, a.poolFields(ctx)...)
 	status = append(status, a.clusterFields()...)
 	all := a.tenants.All()
-	if len(all) < 2 {
-		return status, nil
+	if len(all) < 2 || !ok {
+		return status
 	}
 	rows := make([]wire.Pairs, 0, len(all))
 	for _, t := range all {
-		counts, err := a.usageFields(ctx, t.Name, int(t.Connections.Used()), int(t.Waiters.Used()))
-		if err != nil {
-			return nil, err
-		}
+		counts, _ := a.usageFields(ctx, t.Name, int(t.Connections.Used()), int(t.Waiters.Used()))
 		rows = append(rows, append(wire.Pairs{{Key: "tenant", Value: t.Name}}, counts...))
 	}
-	return append(status, wire.Pair{Key: "tenants", Value: rows}), nil
+	return append(status, wire.Pair{Key: "tenants", Value: rows})
 }
 
 func (a *App) identityFields() wire.Pairs {
@@ -66,7 +57,7 @@ func (a *App) identityFields() wire.Pairs {
 		{Key: "uptime_ms", Value: time.Since(a.started).Milliseconds()},
 	}
 	if a.node != nil {
-		identity = append(identity, wire.Pair{Key: "scope", Value: "local replicas"})
+		identity = append(identity, wire.Pair{Key: "scope", Value: a.statusScope()})
 	}
 	return identity
 }
@@ -78,21 +69,68 @@ func (a *App) clusterFields() wire.Pairs {
 	return wire.Pairs{{Key: "cluster", Value: a.node.summary()}}
 }
 
-// usageFields returns a tenant's usage across this node's replicas. An empty name selects all
-// tenants.
-func (a *App) usageFields(ctx context.Context, tenant string, connections, waiters int) (wire.Pairs, error) {
+// statusScope says what the counts of status reports cover. It is empty in standalone mode.
+func (a *App) statusScope() string {
+	switch {
+	case a.cfg.Cluster.IsAgent():
+		return "cluster"
+	case a.cfg.Cluster.IsServer():
+		return "local replicas"
+	}
+	return ""
+}
+
+// inspect executes a read for a status report. A server reads its own replicas, which needs no
+// quorum. An agent stores nothing, so it queries the leaders.
+func (a *App) inspect(ctx context.Context, c command.Command) (command.Result, error) {
+	if !a.cfg.Cluster.IsAgent() {
+		return a.local.Do(ctx, c)
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	return a.executor.Do(ctx, c)
+}
+
+// fetchUsage returns a tenant's statistics for a status report. An empty name selects all tenants.
+func (a *App) fetchUsage(ctx context.Context, tenant string) (command.Stats, error) {
 	stats := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}}
-	_, err := a.local.Do(ctx, stats)
+	if _, err := a.inspect(ctx, stats); err != nil {
+		return command.Stats{}, err
+	}
+	usage := stats.Response
+	if !a.cfg.Cluster.IsAgent() || usage.Limit == 0 {
+		return usage, nil
+	}
+	// The leaders count each key once, but their limits also have to cover the other replicas.
+	status, err := a.node.fetchStatus(ctx)
+	if err != nil {
+		return command.Stats{}, err
+	}
+	usage.Limit /= int64(max(1, status.Replicas))
+	return usage, nil
+}
+
+// usageFields returns a tenant's usage. An empty name selects all tenants. On failure it returns the
+// field error in place of the counts, because the rest of the status helps to diagnose an outage.
+func (a *App) usageFields(ctx context.Context, tenant string, connections, waiters int) (fields wire.Pairs, ok bool) {
+	usage, err := a.fetchUsage(ctx, tenant)
+	if err != nil {
+		return wire.Pairs{
+			{Key: "connections", Value: connections},
+			{Key: "waiters", Value: waiters},
+			{Key: "error", Value: err.Error()},
+		}, false
+	}
 	return wire.Pairs{
 		{Key: "connections", Value: connections},
-		{Key: "sessions", Value: stats.Response.Sessions},
-		{Key: "locks", Value: stats.Response.Locks},
+		{Key: "sessions", Value: usage.Sessions},
+		{Key: "locks", Value: usage.Locks},
 		{Key: "waiters", Value: waiters},
-		{Key: "values", Value: stats.Response.Values},
-		{Key: "memory", Value: stats.Response.Bytes},
-		{Key: "memory_limit", Value: stats.Response.Limit},
-		{Key: "evicted", Value: stats.Response.Evicted},
-	}, err
+		{Key: "values", Value: usage.Values},
+		{Key: "memory", Value: usage.Bytes},
+		{Key: "memory_limit", Value: usage.Limit},
+		{Key: "evicted", Value: usage.Evicted},
+	}, true
 }
 
 // poolFields returns the php-fpm pool's status, or the error from querying it.

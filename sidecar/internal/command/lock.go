@@ -1,6 +1,11 @@
 package command
 
-import "time"
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+)
 
 // ClientInfo describes a client in logs and listings. It does not affect command execution.
 type ClientInfo struct {
@@ -220,3 +225,9 @@ type ListOldestLocks struct {
 
 // Op implements Command.
 func (*ListOldestLocks) Op() Op { return OpListOldestLocks }
+
+func (c *ListOldestLocks) merge(parts []Command) {
+	all := concatLocks(parts, math.MaxInt).Locks
+	slices.SortStableFunc(all, func(a, b LockInfo) int { return cmp.Compare(a.Holders[0].Since, b.Holders[0].Since) })
+	c.Response.Locks = truncate(all, c.Limit)
+}

@@ -88,7 +88,7 @@ var operations = [...]operation{
 	OpLockForceRelease: define[LockForceRelease](Properties{Target: Locks, Mutates: true, Durability: Preferred, ReleasesLock: true}),
 	OpListLocks:        define[ListLocks](Properties{Target: Locks, Routing: Broadcast, Idempotent: true}),
 	OpListHeldLocks:    define[ListHeldLocks](Properties{Target: Locks, Routing: Broadcast, Idempotent: true}),
-	OpListOldestLocks:  define[ListOldestLocks](Properties{Target: Locks, Routing: Local, Idempotent: true}),
+	OpListOldestLocks:  define[ListOldestLocks](Properties{Target: Locks, Routing: Broadcast, Idempotent: true}),
 
 	OpGet:        define[Get](Properties{Idempotent: true, ReturnsValue: true}),
 	OpStrlen:     define[Strlen](Properties{Idempotent: true}),

@@ -33,7 +33,7 @@ var paramBounds = map[string]bounds{
 	"prefix":      {maxLen: MaxKeyLen},
 	"starts_with": {maxLen: MaxKeyLen},
 
-	"address": {maxLen: maxNameLen, nonEmpty: true},
+	"servers": {maxLen: maxNameLen, nonEmpty: true},
 	"handle":  {maxLen: maxNameLen, nonEmpty: true},
 	"token":   {maxLen: maxNameLen, nonEmpty: true},
 
@@ -45,6 +45,7 @@ var paramBounds = map[string]bounds{
 	"missing":     {maxLen: maxNameLen},
 	"on_conflict": {maxLen: maxNameLen},
 	"policy":      {maxLen: maxNameLen},
+	"replaces":    {maxLen: maxNameLen},
 	"sapi":        {maxLen: maxNameLen},
 	"user":        {maxLen: maxNameLen},
 

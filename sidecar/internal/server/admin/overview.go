@@ -16,6 +16,12 @@ type Overview struct {
 	UptimeMS int64    `json:"uptime_ms"`
 	Problems []string `json:"problems"` // empty if healthy
 
+	// Scope says what the counts, locks and tenants cover: "cluster" on an agent, "local replicas" on
+	// a server, and "" in standalone mode.
+	Scope string `json:"scope"`
+	// Incomplete means that they could not be read, which Problems explains.
+	Incomplete bool `json:"incomplete"`
+
 	Sessions    int   `json:"sessions"`
 	LocksHeld   int   `json:"locks_held"`
 	Waiting     int   `json:"waiting"` // lock waiters on this node
@@ -25,7 +31,8 @@ type Overview struct {
 	Locks   []Lock   `json:"locks"` // most contended first; at most MaxLocks
 	Tenants []Tenant `json:"tenants"`
 	Pool    *Pool    `json:"pool"`    // nil if no php-fpm pool is configured
-	Members []Member `json:"members"` // empty if standalone
+	Members []Member `json:"members"` // the servers; empty if standalone
+	Agents  int      `json:"agents"`
 	History []Sample `json:"history"` // last hour, oldest first
 }
 
@@ -90,10 +97,12 @@ type Pool struct {
 	Error string `json:"error"` // set if the status request failed
 }
 
-// Member is a cluster member as seen from this node.
+// Member is a server of the cluster.
 type Member struct {
 	Name          string `json:"name"`
 	Address       string `json:"address"`
+	Zone          string `json:"zone"`
+	State         string `json:"state"` // member, leaving or non-member
 	Self          bool   `json:"self"`
 	Alive         bool   `json:"alive"`
 	LeaderGroups  int    `json:"leader_groups"`

@@ -2,7 +2,6 @@ package php
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -87,8 +86,8 @@ func acquireOrWait[R wire.Response](c *conn, cmd command.Acquirer, waitMillis in
 	if cmd.LockClaim().Bound {
 		c.watchPeerExit()
 	}
-	// A leader election is waited out like a busy lock.
-	leaderless := errors.Is(err, command.ErrUnavailable) && len(cmd.LockClaim().Token) > 0
+	// A leader election is waited out like a busy lock, but a lost quorum is not.
+	leaderless := command.IsTransient(err) && len(cmd.LockClaim().Token) > 0
 	if waitMillis > 0 && (leaderless || err == nil && res.Status == command.Busy) {
 		return waitForLock(c, detachCommand(cmd), locks.Milliseconds(waitMillis), respond)
 	}

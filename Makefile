@@ -4,7 +4,7 @@ GO      ?= go
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test check-long build ext lint fmt bench chaos chaos-cluster test-apps test-matrix test-deb docker-test deb release clean
+.PHONY: help run test check-long build ext lint fmt bench chaos chaos-cluster test-agents test-apps test-matrix test-deb docker-test deb release clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -62,6 +62,12 @@ chaos: ## Check durability across 200 daemon crashes and 5,000 PHP faults (4 min
 chaos-cluster: ## Inject faults into simulated and real clusters; CLUSTER_SEED replays a run (needs root; 40 minutes)
 	GOGC=400 $(GO) test -timeout 60m -run PreservesAcknowledgedWrites ./sidecar/internal/cluster -seeds 1000
 	CLUSTER_LONG=1 $(GO) test -count=1 -timeout 60m -v ./tests/cluster
+
+test-agents: ## Run the framework, differential and package suites through agents of three-server clusters
+	tools/install.sh build run test
+	$(MAKE) build ext
+	COATCHECK_TEST_AGENT=1 $(GO) test -count=1 -timeout 30m ./tests/apps ./tests/differential
+	COATCHECK_TEST_AGENT=1 tests/packages/run.sh laravel symfony wordpress
 
 test-apps: ## Run Debian's phpMyAdmin, Adminer and PostfixAdmin under nginx, with and without the gate (needs root)
 	tools/install.sh build run apps

@@ -38,6 +38,7 @@ type siteConfig struct {
 	ini       []string          // additional php.ini directives
 	env       map[string]string // worker environment; COATCHECK_SOCKET is always set
 	workers   int               // defaults to 4
+	cluster   *harness.Cluster  // if not nil, the daemon is an agent of it
 }
 
 // site is an application with its own daemon and php-fpm.
@@ -55,7 +56,13 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 	t.Helper()
 	harness.RequirePHP(t)
 	harness.Must(t, copyPackages())
-	s := &site{Daemon: harness.StartDaemon(t, "data = 'DIR/data'\n"+harness.SocketGroupSetting()), t: t, config: cfg}
+	settings := "data = 'DIR/data'\n" + harness.SocketGroupSetting()
+	s := &site{t: t, config: cfg}
+	if cfg.cluster != nil {
+		s.Daemon = cfg.cluster.StartAgent(settings)
+	} else {
+		s.Daemon = harness.StartDaemonOrAgent(t, settings)
+	}
 	// The path is three levels deep, as in the checkout.
 	s.app = filepath.Join(harness.Dir, "tests", filepath.Base(s.Dir), cfg.app)
 	harness.Must(t, os.CopyFS(s.app, os.DirFS(filepath.Join(harness.Root, "tests/apps", cfg.app))))

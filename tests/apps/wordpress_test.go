@@ -41,6 +41,10 @@ func TestWordPress(t *testing.T) {
 		"extension": func(t *testing.T) {
 			fixture.startSite(t, "extension", true).checkSingleSite()
 		},
+		"quorum_loss": func(t *testing.T) {
+			cluster := harness.StartCluster(t, "")
+			fixture.startSiteWith(t, "agent", siteConfig{cluster: cluster}).checkQuorumLoss(cluster)
+		},
 		"multisite": func(t *testing.T) {
 			fixture.startSite(t, "network", false).checkMultisiteFlush()
 		},
@@ -194,10 +198,16 @@ foreach ($db->query("SHOW TABLES FROM ` + templateDatabase + `")->fetch_all() as
 // startSite starts a WordPress site with its own copy of the files and the database.
 func (s wordpressFixture) startSite(t *testing.T, name string, extension bool) *wordpress {
 	t.Helper()
-	w := &wordpress{site: startSite(t, siteConfig{
-		app: "wordpress", extension: extension, workers: 8,
-		env: map[string]string{"WORDPRESS_DATABASE": name, "WORDPRESS_DATABASE_SOCKET": s.socket},
-	})}
+	return s.startSiteWith(t, name, siteConfig{extension: extension})
+}
+
+// startSiteWith is like startSite, and completes cfg.
+func (s wordpressFixture) startSiteWith(t *testing.T, name string, cfg siteConfig) *wordpress {
+	t.Helper()
+	cfg.app = "wordpress"
+	cfg.workers = 8
+	cfg.env = map[string]string{"WORDPRESS_DATABASE": name, "WORDPRESS_DATABASE_SOCKET": s.socket}
+	w := &wordpress{site: startSite(t, cfg)}
 	w.address = w.pool.Web.Listener.Addr().String()
 	w.pool.Web.URL = "http://" + wordpressHost
 	public := filepath.Join(w.app, "public")

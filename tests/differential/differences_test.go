@@ -212,7 +212,7 @@ func startSite(t *testing.T, h handler, settings string, pools ...harness.PoolCo
 	site := &deployment{name: string(h)}
 	var daemon *harness.Daemon
 	if h != files {
-		daemon = harness.StartDaemon(t, daemonSettings+settings)
+		daemon = harness.StartDaemonOrAgent(t, daemonSettings+settings)
 		site.nodes = slices.Repeat([]*harness.Daemon{daemon}, len(pools))
 	}
 	dir := newSharedDir(t)

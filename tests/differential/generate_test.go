@@ -188,12 +188,15 @@ func uintFromEnv(t *testing.T, name string, fallback uint64) uint64 {
 	return value
 }
 
-// startDeployments starts the files handler, and each coatcheck handler on one node and on three.
+// startDeployments starts the files handler, and each coatcheck handler on one node and on three:
+// a server and two agents.
 func startDeployments(t *testing.T) (reference *deployment, candidates []*deployment) {
 	php := harness.PoolConfig{Workers: 4, Ini: []string{"session.save_path=" + newSharedDir(t)}}
 	reference = &deployment{name: "files", pools: []*harness.Pool{startPool(t, files, nil, php)}}
-	standalone := []*harness.Daemon{harness.StartDaemon(t, daemonSettings)}
-	for _, nodes := range [][]*harness.Daemon{standalone, startCluster(t, "", "", "")} {
+	standalone := []*harness.Daemon{harness.StartDaemonOrAgent(t, daemonSettings)}
+	cluster := harness.StartCluster(t, daemonSettings)
+	clustered := []*harness.Daemon{cluster.StartAgent("socket_mode = '0666'\n"), cluster.StartAgent(daemonSettings), cluster.Servers[0]}
+	for _, nodes := range [][]*harness.Daemon{standalone, clustered} {
 		for _, h := range []handler{extension, composer} {
 			site := &deployment{name: fmt.Sprint(h, "-", len(nodes)), nodes: nodes}
 			for _, node := range nodes {

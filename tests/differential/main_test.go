@@ -4,12 +4,9 @@
 package differential
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/harness"
@@ -66,40 +63,14 @@ func startPool(t *testing.T, h handler, daemon *harness.Daemon, php harness.Pool
 
 const daemonSettings = "socket_mode = '0666'\ndata = 'DIR/data'\n"
 
-var clusterCount atomic.Int64
-
-// startCluster starts one node for each element of settings, and waits until all are ready.
-func startCluster(t *testing.T, settings ...string) []*harness.Daemon {
+// startAgents starts a cluster, and one agent of it for each element of settings.
+func startAgents(t *testing.T, settings ...string) (agents []*harness.Daemon) {
 	t.Helper()
-	secret := filepath.Join(harness.NewDir(t), "secret")
-	harness.Must(t, os.WriteFile(secret, []byte(strings.Repeat("test secret ", 4)), 0o600))
-	subnet := fmt.Sprintf("127.%d.%d", 192+os.Getpid()%63, clusterCount.Add(1))
-	var nodes []*harness.Daemon
-	for i, extra := range settings {
-		node := harness.NewDaemon(t, daemonSettings+extra+fmt.Sprintf(`
-[cluster]
-name = 'node%[1]d'
-bootstrap_expect = %[2]d
-cluster_id = 'differential'
-secret_file = '%[3]s'
-join = ['%[4]s.1:7946']
-bind = '%[4]s.%[1]d:7946'
-advertise = '%[4]s.%[1]d:7946'
-peer_bind = '%[4]s.%[1]d:7947'
-`, i+1, len(settings), secret, subnet))
-		node.Launch()
-		t.Cleanup(node.Kill)              // a graceful stop would wait for a leadership transfer
-		node.AwaitLog("journal replayed") // a node that joins any earlier backs off for 10 s
-		nodes = append(nodes, node)
+	cluster := harness.StartCluster(t, "")
+	for _, extra := range settings {
+		agents = append(agents, cluster.StartAgent("socket_mode = '0666'\n"+extra))
 	}
-	for _, node := range nodes {
-		harness.Eventually(t, harness.Timeout, "the node is ready", func() (bool, string) {
-			node.MustBeRunning()
-			status, body := node.TryAdminGet("/readyz")
-			return status == 200 && node.TryMetrics()["coatcheck_cluster_groups_led"] > 0, body
-		})
-	}
-	return nodes
+	return agents
 }
 
 // newSharedDir returns a directory in which every user can create files, like PHP's default.

@@ -176,7 +176,7 @@ func TestUsers_AreIsolated(t *testing.T) {
 func TestUsers_AliasesShareSessionsAcrossNodes(t *testing.T) {
 	requireRoot(t)
 	t.Parallel()
-	nodes := startCluster(t, "",
+	nodes := startAgents(t, "",
 		"[session]\nuser_aliases = ['54321=www-data']",
 		"[session]\nuser_aliases = ['*=www-data', 'nobody=nobody']")
 	owner := startPool(t, extension, nodes[0], runAs("www-data"))

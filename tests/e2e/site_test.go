@@ -34,12 +34,13 @@ func require(t *testing.T, condition bool, format string, args ...any) {
 
 // siteConfig overrides the defaults of a site. DIR expands to the site's directory.
 type siteConfig struct {
-	workers         int      // php-fpm workers; defaults to 4
-	ini             []string // extra php.ini lines
-	pool            []string // extra pool configuration lines
-	daemon          string   // extra daemon configuration
-	env             []string // extra daemon environment variables
-	socketActivated bool     // the socket is inherited, as from systemd, and survives restarts
+	workers         int              // php-fpm workers; defaults to 4
+	ini             []string         // extra php.ini lines
+	pool            []string         // extra pool configuration lines
+	daemon          string           // extra daemon configuration
+	env             []string         // extra daemon environment variables
+	socketActivated bool             // the socket is inherited, as from systemd, and survives restarts
+	cluster         *harness.Cluster // if not nil, the daemon is an agent of it
 }
 
 // site is a daemon and a php-fpm pool that stores its sessions in it.
@@ -54,11 +55,14 @@ type site struct {
 func startSite(t *testing.T, cfg siteConfig) *site {
 	t.Helper()
 	harness.RequirePHP(t)
-	s := &site{
-		Daemon: harness.NewDaemon(t, "log_format = 'json'\n"+harness.SocketGroupSetting()+cfg.daemon),
-		t:      t,
+	settings := "log_format = 'json'\n" + harness.SocketGroupSetting() + cfg.daemon
+	s := &site{t: t}
+	if cfg.cluster != nil {
+		s.Daemon = cfg.cluster.NewAgent(settings)
+	} else {
+		s.Daemon = harness.NewDaemon(t, settings)
 	}
-	s.Env = cfg.env
+	s.Env = append(s.Env, cfg.env...)
 	harness.MkdirForWorkers(t, s.Path("files"))
 	if cfg.socketActivated {
 		s.EnableSocketActivation()

@@ -168,7 +168,7 @@ func TestCluster_CommandsNeedAClusterNode(t *testing.T) {
 	} {
 		args := strings.Fields("cluster " + command)
 		standalone.expect(t, exitRefused, "clustering is disabled", args...)
-		missing.expect(t, exitUnreachable, "no such file", args...)
+		missing.expect(t, exitUnreachable, "no such socket", args...)
 	}
 }
 

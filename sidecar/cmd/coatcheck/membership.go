@@ -94,7 +94,7 @@ func (c *membershipCommand) awaitCompletion(cmd *cobra.Command, message string, 
 		return fmt.Errorf("not complete yet (%s); check coatcheck members for unreachable servers", describeGroups(cluster))
 	})
 	if err != nil {
-		return fmt.Errorf("the change was accepted and continues in the background: %w", err)
+		return &exitError{exitFalse, fmt.Errorf("the change was accepted and continues in the background: %w", err)}
 	}
 	return c.printValue(cmd, pair("done", true), message)
 }

@@ -229,7 +229,8 @@ func (a *App) isHolderAlive(tenant string, h *command.Holder) (alive, known bool
 }
 
 // openLivenessFile opens the file that tracks a tenant's lock holders across restarts. It returns
-// nil without a data directory, because locks then do not survive a restart.
+// nil without a data directory, because a standalone daemon then forgets its locks when it
+// restarts, and an agent leaves them to their leases.
 func (a *App) openLivenessFile(tenant string) (*liveness.File, error) {
 	if a.cfg.Data == "" {
 		return nil, nil

@@ -172,6 +172,18 @@ type LockForceRelease struct {
 // Op implements Command.
 func (*LockForceRelease) Op() Op { return OpLockForceRelease }
 
+// Revoke returns a command that releases the grant of this lock that has the fencing token.
+func (l *LockInfo) Revoke(fencingToken uint64) Command {
+	if l.Session {
+		return &UnlockSession{
+			Header:        Header{Keyspace: l.Keyspace},
+			SessionFilter: SessionFilter{Handle: Handle(l.Name), OneBucket: true},
+			FencingToken:  fencingToken,
+		}
+	}
+	return &LockForceRelease{Header: ForKey(l.Keyspace, []byte(l.Name)), FencingToken: fencingToken}
+}
+
 // LocksResponse is a list of held locks.
 type LocksResponse struct {
 	Locks []LockInfo `cbor:"1,keyasint,omitzero"`

@@ -527,10 +527,14 @@ func (l *Locker) reconcileRecoveredHolder(ctx context.Context, id lockID, holder
 	if !wasExecuted(err) || !r.Applied {
 		return false
 	}
+	l.reportRecoveredRelease(id.logValue(), id.keyspace.Tenant, holder)
+	return true
+}
+
+func (l *Locker) reportRecoveredRelease(logName, tenant string, holder *command.Holder) {
 	l.cfg.Metrics.Abandoned.Inc()
 	l.cfg.Log.Info("released lock abandoned during daemon downtime",
-		"lock", id.logValue(), "tenant", id.keyspace.Tenant, "pid", holder.Client.PID, "script", holder.Client.Script)
-	return true
+		"lock", logName, "tenant", tenant, "pid", holder.Client.PID, "script", holder.Client.Script)
 }
 
 func (l *Locker) revokeLock(h *heldLock, timeout time.Duration) error {

@@ -25,7 +25,7 @@ type Config struct {
 	Lease   time.Duration // default lease of bound locks
 	MaxHold time.Duration // how long a session lock is renewed; 0 disables renewal
 	// PollInterval is the interval at which watches poll for changes made through other nodes. Zero
-	// disables polling.
+	// means that there are no other nodes.
 	PollInterval time.Duration
 	// IsLockNeeded reports whether a client still needs a bound lock that it acquired before the
 	// daemon restarted. known is false if its liveness is unknown, which is always assumed if

@@ -117,6 +117,13 @@ final class ShopKernel extends Kernel
         }));
     }
 
+    /** Reads five cache entries, one at a time. */
+    public function catalog(TagAwareCacheInterface $cache): Response
+    {
+        $products = array_map(static fn (int $id) => $cache->get("product$id", static fn () => $id), range(1, 5));
+        return new Response(count($products) . ' products');
+    }
+
     public function publish(TagAwareCacheInterface $cache): Response
     {
         return new Response($cache->invalidateTags(['articles']) ? 'published' : 'failed');
@@ -144,7 +151,8 @@ final class ShopKernel extends Kernel
 
     private function configureRoutes(RoutingConfigurator $routes): void
     {
-        foreach (['count', 'add', 'cart', 'login', 'logout', 'hang', 'lock', 'unlock', 'article', 'publish'] as $name) {
+        $names = ['count', 'add', 'cart', 'login', 'logout', 'hang', 'lock', 'unlock', 'article', 'catalog', 'publish'];
+        foreach ($names as $name) {
             $routes->add($name, "/$name")->controller(['kernel', $name]);
         }
     }

@@ -13,6 +13,8 @@ use PHPUnit\Framework\Assert;
  *   output, or else coatcheck from PATH.
  * - COATCHECK_TEST_DIR: a temporary directory, removed on exit.
  * - COATCHECK_TEST_SOCKET: the socket of the suite's shared daemon, stopped on exit.
+ *
+ * If COATCHECK_TEST_AGENT is set, the shared daemon is an agent of a cluster of three servers.
  */
 final class TestEnvironment
 {
@@ -54,12 +56,14 @@ final class TestEnvironment
         $directory = sys_get_temp_dir() . '/coatcheck-test-' . bin2hex(random_bytes(4));
         mkdir($directory, 0700);
         putenv("COATCHECK_TEST_DIR=$directory");
-        $daemon = Daemon::start();
+        $cluster = getenv('COATCHECK_TEST_AGENT') ? new Cluster($directory) : null;
+        $daemon = $cluster?->startAgent() ?? Daemon::start();
         putenv("COATCHECK_TEST_SOCKET=$daemon->socket");
         $pid = getmypid();
-        register_shutdown_function(static function () use ($daemon, $directory, $pid): void {
+        register_shutdown_function(static function () use ($daemon, $cluster, $directory, $pid): void {
             if (getmypid() === $pid) {
                 $daemon->kill();
+                $cluster?->kill();
                 exec('rm -rf ' . escapeshellarg($directory));
             }
         });

@@ -167,19 +167,11 @@ func (s *server) handleRelease(w http.ResponseWriter, r *http.Request) {
 
 // revokeGrant releases the first grant of l, identified by its fencing token.
 func (s *server) revokeGrant(r *http.Request, l *command.LockInfo) error {
-	var cmd command.Command
 	logName := l.Name
-	if l.Session {
-		cmd = &command.UnlockSession{
-			Header:        command.Header{Keyspace: l.Keyspace},
-			SessionFilter: command.SessionFilter{Handle: command.Handle(l.Name), OneBucket: true},
-			FencingToken:  l.Holders[0].FencingToken,
-		}
-	} else {
-		cmd = &command.LockForceRelease{Header: command.ForKey(l.Keyspace, []byte(l.Name)), FencingToken: l.Holders[0].FencingToken}
+	if !l.Session {
 		logName = locks.TruncateForLog(l.Name)
 	}
-	if _, err := s.cfg.Executor.Do(r.Context(), cmd); err != nil {
+	if _, err := s.cfg.Executor.Do(r.Context(), l.Revoke(l.Holders[0].FencingToken)); err != nil {
 		return err
 	}
 	s.cfg.Log.Warn("lock released by force", "lock", logName, "tenant", l.Keyspace.Tenant, "from", "status page "+r.RemoteAddr)

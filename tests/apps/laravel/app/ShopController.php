@@ -22,7 +22,7 @@ final class ShopController
             $router->get('/peek', self::class . '@peek')->readOnlySession();
         });
         $router->get('/limited', static fn () => 'served')->middleware('Illuminate\Routing\Middleware\ThrottleRequests:3,1');
-        foreach (['lock', 'unlock', 'article', 'publish'] as $name) {
+        foreach (['lock', 'unlock', 'article', 'catalog', 'publish'] as $name) {
             $router->get("/$name", self::class . "@$name");
         }
     }
@@ -115,6 +115,13 @@ final class ShopController
     public function article(Factory $cache): string
     {
         return $cache->store()->tags(['articles'])->remember('article', 60, static fn () => bin2hex(random_bytes(8)));
+    }
+
+    /** Reads five cache entries, one at a time. */
+    public function catalog(Factory $cache): string
+    {
+        $read = static fn (int $id) => $cache->store()->remember("product$id", 60, static fn () => $id);
+        return count(array_map($read, range(1, 5))) . ' products';
     }
 
     public function publish(Factory $cache): string

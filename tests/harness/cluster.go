@@ -1,0 +1,95 @@
+package harness
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+)
+
+// Cluster is a bootstrapped cluster of three servers on loopback addresses. Tests that inject
+// network faults use tests/cluster instead.
+type Cluster struct {
+	Servers []*Daemon
+
+	t       testing.TB
+	network string // the first three octets of the servers' addresses
+	secret  string // path of the file that all nodes share
+}
+
+var clusterCount atomic.Int64
+
+// StartCluster starts three servers with the given settings, and waits until the replicas are in
+// place.
+func StartCluster(t testing.TB, settings string) *Cluster {
+	t.Helper()
+	c := &Cluster{
+		t: t, secret: filepath.Join(NewDir(t), "secret"),
+		network: fmt.Sprintf("127.%d.%d", 192+os.Getpid()%63, (int64(os.Getpid()/63)+clusterCount.Add(1))%256),
+	}
+	Must(t, os.WriteFile(c.secret, []byte(strings.Repeat("test secret ", 4)), 0o600))
+	bootstrap := []string{"cluster", "bootstrap", "--wait", Timeout.String()}
+	for n := 1; n <= 3; n++ {
+		name := fmt.Sprint("server", n)
+		host := fmt.Sprint(c.network, ".", n)
+		server := c.newNode("server", settings)
+		server.Env = append(server.Env, "COATCHECK_DATA=DIR/data", "COATCHECK_CLUSTER_NAME="+name,
+			"COATCHECK_CLUSTER_BIND="+host+":7946", "COATCHECK_CLUSTER_ADVERTISE="+host+":7946",
+			"COATCHECK_CLUSTER_PEER_BIND="+host+":7947", "COATCHECK_CLUSTER_JOIN="+c.network+".1:7946")
+		server.Launch()
+		t.Cleanup(server.Kill) // a graceful stop would wait for a leadership transfer
+		server.AwaitLog("journal replayed")
+		c.Servers = append(c.Servers, server)
+		bootstrap = append(bootstrap, name)
+	}
+	cmd := exec.Command(Binary, append(bootstrap, "--socket", c.Servers[0].Socket())...)
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("bootstrap the cluster: %v: %s", err, output)
+	}
+	return c
+}
+
+// newNode configures the cluster through the environment, so that tests can append to Settings.
+func (c *Cluster) newNode(role, settings string) *Daemon {
+	d := NewDaemon(c.t, settings)
+	d.Env = []string{"COATCHECK_CLUSTER_ROLE=" + role, "COATCHECK_CLUSTER_SECRET_FILE=" + c.secret}
+	return d
+}
+
+// NewAgent prepares an agent without starting it.
+func (c *Cluster) NewAgent(settings string) *Daemon {
+	agent := c.newNode("agent", settings)
+	agent.Env = append(agent.Env, fmt.Sprintf("COATCHECK_CLUSTER_SERVERS=%[1]s.1:7947,%[1]s.2:7947,%[1]s.3:7947", c.network))
+	return agent
+}
+
+// StartAgent starts an agent and waits until it is ready.
+func (c *Cluster) StartAgent(settings string) *Daemon {
+	c.t.Helper()
+	agent := c.NewAgent(settings)
+	agent.Start()
+	return agent
+}
+
+// BreakQuorum kills two servers, and waits until the agent knows that every group has lost its
+// quorum.
+func (c *Cluster) BreakQuorum(agent *Daemon) {
+	c.t.Helper()
+	const groups = 32
+	c.Servers[1].Kill()
+	c.Servers[2].Kill()
+	agent.AwaitMetric("coatcheck_cluster_groups_leaderless", groups)
+}
+
+// StartDaemonOrAgent is like StartDaemon. If COATCHECK_TEST_AGENT is set, as by make test-agents,
+// the daemon is an agent of a new cluster whose servers have the same settings.
+func StartDaemonOrAgent(t testing.TB, settings string) *Daemon {
+	t.Helper()
+	if os.Getenv("COATCHECK_TEST_AGENT") == "" {
+		return StartDaemon(t, settings)
+	}
+	return StartCluster(t, settings).StartAgent(settings)
+}

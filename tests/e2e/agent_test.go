@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"crypto/rand"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,12 +14,22 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
+const agentData = "data = 'DIR/data'\n"
+
 const (
-	agentData = "data = 'DIR/data'\n"
 	// longLease outlasts the test's timeouts, so that an expiry cannot stand in for a release.
-	longLease  = "lock.lease = '1h'\nlock.max_hold = '2h'\n"
-	shortLease = "lock.lease = '3s'\n"
+	longLease  = time.Hour
+	shortLease = 3 * time.Second
 )
+
+// startAgentSite starts a site on an agent. lease applies to session locks and named locks.
+func startAgentSite(t *testing.T, cluster *harness.Cluster, lease time.Duration, settings string) *site {
+	t.Helper()
+	return startSite(t, siteConfig{
+		cluster: cluster, daemon: settings + fmt.Sprintf("lock.lease = '%v'\nlock.max_hold = '2h'\n", lease),
+		ini: []string{fmt.Sprint("coatcheck.lock_lease=", lease.Seconds())},
+	})
+}
 
 // TestAgent shares one cluster among its subtests. Each starts its own agent, and uses another to
 // contend for the locks.
@@ -85,7 +96,7 @@ func (h heldLocks) requireFinish(t *testing.T) {
 }
 
 func checkCrashReleaseThroughAgent(t *testing.T, cluster *harness.Cluster, other *site) {
-	held := startSite(t, siteConfig{cluster: cluster, daemon: longLease}).holdLocks()
+	held := startAgentSite(t, cluster, longLease, "").holdLocks()
 	held.requireBusy(t, other)
 	held.kill()
 	require(t, held.acquire(t, other) == 1, "the killed request's write was stored")
@@ -93,7 +104,7 @@ func checkCrashReleaseThroughAgent(t *testing.T, cluster *harness.Cluster, other
 
 // The holder of the named lock sends no requests for longer than its lease.
 func checkAgentRestartWithData(t *testing.T, cluster *harness.Cluster, other *site) {
-	s := startSite(t, siteConfig{cluster: cluster, daemon: agentData + shortLease})
+	s := startAgentSite(t, cluster, shortLease, agentData)
 	held := s.holdLocks()
 	s.Kill()
 	s.Start()
@@ -104,7 +115,7 @@ func checkAgentRestartWithData(t *testing.T, cluster *harness.Cluster, other *si
 
 // Only the restarted agent can tell that the holders have exited, but the contender uses another.
 func checkCrashReleaseAfterAgentRestart(t *testing.T, cluster *harness.Cluster, other *site) {
-	s := startSite(t, siteConfig{cluster: cluster, daemon: agentData + longLease})
+	s := startAgentSite(t, cluster, longLease, agentData)
 	killedWhileDown := s.holdLocks()
 	killedLater := s.holdLocks()
 	s.Kill()
@@ -118,7 +129,7 @@ func checkCrashReleaseAfterAgentRestart(t *testing.T, cluster *harness.Cluster, 
 
 // The servers keep the locks, so holders that finish within the lease notice nothing.
 func checkAgentRestartWithoutData(t *testing.T, cluster *harness.Cluster, other *site) {
-	s := startSite(t, siteConfig{cluster: cluster, daemon: longLease})
+	s := startAgentSite(t, cluster, longLease, "")
 	held := s.holdLocks()
 	s.Restart()
 	held.requireBusy(t, other)
@@ -132,7 +143,7 @@ func checkAgentRestartWithoutData(t *testing.T, cluster *harness.Cluster, other 
 // Without a data directory, a restarted agent does not know the earlier holders. They lose their
 // locks when the leases expire, and find out.
 func checkLocksOfLostAgentExpire(t *testing.T, cluster *harness.Cluster, other *site) {
-	s := startSite(t, siteConfig{cluster: cluster, daemon: shortLease})
+	s := startAgentSite(t, cluster, shortLease, "")
 	held := s.holdLocks()
 	s.Kill()
 	s.Start()

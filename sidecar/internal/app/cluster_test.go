@@ -566,7 +566,8 @@ func TestCluster_ReportsMembersAndStatus(t *testing.T) {
 		})
 		_, body := adminGet(t, cfg, "/v1/status")
 		summary := fmt.Sprintf(`"cluster":{"id":"test-cluster","name":%q,"role":%q,"ready":true`, cfg.Cluster.Name, cfg.Cluster.Role)
-		for _, want := range []string{`"scope":"local replicas"`, summary, `"groups":32,"leaderless":0`} {
+		scope := map[string]string{config.RoleServer: `"scope":"local replicas"`, config.RoleAgent: `"scope":"cluster"`}
+		for _, want := range []string{scope[cfg.Cluster.Role], summary, `"groups":32,"leaderless":0`} {
 			if !strings.Contains(body, want) {
 				t.Errorf("/v1/status does not contain %s: %s", want, body)
 			}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
@@ -25,8 +26,59 @@ func fetchOverview(t *testing.T, a *App) (o admin.Overview) {
 
 func TestOverview_ListsHoldersAndWaiters(t *testing.T) {
 	cfg := testConfig(t.TempDir())
-	a := startApp(t, cfg)
-	holder, waiter := dial(t, cfg), dial(t, cfg)
+	checkOverviewListsHoldersAndWaiters(t, startApp(t, cfg), dial(t, cfg))
+}
+
+// An agent stores nothing, and shows the locks that are held through other nodes.
+func TestOverview_CoversClusterOnAgent(t *testing.T) {
+	t.Parallel()
+	tc := newTestCluster(t)
+	const memoryLimit = 30 << 20
+	for i := range tc.cfgs {
+		tc.cfgs[i].Memory.Limit = memoryLimit
+	}
+	agent := tc.addAgent()
+	other := tc.addAgent()
+	tc.startAll()
+	a := tc.apps[agent]
+	checkOverviewListsHoldersAndWaiters(t, a, dial(t, tc.cfgs[other]))
+
+	var o admin.Overview
+	waitFor(t, "both agents are counted", func() bool {
+		o = fetchOverview(t, a)
+		return o.Agents == 2
+	})
+	if o.Scope != "cluster" || o.Incomplete || o.MemoryLimit != memoryLimit || len(o.Members) != 3 ||
+		o.Members[1].Zone != "zone2" || o.Members[1].State != "member" {
+		t.Errorf("overview = %+v, want three servers and the capacity of one", o)
+	}
+	if _, page := adminGet(t, a.cfg, "/"); !strings.Contains(page, "<td>zone2</td>") || !strings.Contains(page, "agents: 2") {
+		t.Errorf("the status page does not list the zones and the agents: %s", page)
+	}
+	for path, want := range map[string]string{
+		"/v1/status": `"sessions":1,`, "/v1/locks": `"old29"`, "/v1/sessions": string(command.HandleOf("abcdefSECRET")),
+	} {
+		if code, body := adminGet(t, a.cfg, path); code != 200 || !strings.Contains(body, want) {
+			t.Errorf("GET %s = %d %s, want %s", path, code, body, want)
+		}
+	}
+
+	tc.crash(1)
+	tc.crash(2)
+	waitFor(t, "the agent knows of the outage", func() bool { return a.ready() != nil })
+	o = fetchOverview(t, a)
+	problems := strings.Join(o.Problems, "\n")
+	if !o.Incomplete || !strings.Contains(problems, "have no leader") || !strings.Contains(problems, "Server node2 is down") {
+		t.Errorf("overview = %+v, want it marked incomplete, with the cause", o)
+	}
+	if code, page := adminGet(t, a.cfg, "/"); code != 200 || !strings.Contains(page, "The locks are unknown") {
+		t.Errorf("GET / without a quorum = %d %s", code, page)
+	}
+}
+
+func checkOverviewListsHoldersAndWaiters(t *testing.T, a *App, holder *client.Client) {
+	cfg := a.cfg
+	waiter := dial(t, cfg)
 	for i := range 2 * admin.MaxLocks { // older, uncontended locks
 		mustCall(t, holder, "lock.acquire", "name", fmt.Sprint("old", i), "token", "t")
 	}
@@ -45,6 +97,11 @@ func TestOverview_ListsHoldersAndWaiters(t *testing.T) {
 	if len(o.Locks) != admin.MaxLocks || o.LocksHeld != 2*admin.MaxLocks+1 || o.Locks[0].Name != string(command.HandleOf("abcdefSECRET")) || o.Locks[0].Holder.Script != "/srv/cart.php" || o.Locks[0].Waiting != 1 ||
 		len(o.Locks[0].Waiters) != 1 || o.Locks[0].Waiters[0].Script != "/srv/pay.php" || o.Waiting != 1 || o.Sessions != 1 {
 		t.Errorf("overview = %+v, want the contended session first, with its holder and waiter", o)
+	}
+	for _, l := range o.Locks[1:] {
+		if l.Holder.ElapsedMS > o.Locks[1].Holder.ElapsedMS || !strings.HasPrefix(l.Name, "old") {
+			t.Errorf("locks = %+v, want the uncontended ones next, oldest first", o.Locks)
+		}
 	}
 	usage := map[string]admin.Usage{}
 	for _, u := range o.Tenants[0].Usage {

@@ -5,8 +5,7 @@
 #
 #   tests/packages/run.sh [PACKAGE...] [-- PHPUNIT-OPTION...]
 #
-# The framework packages make their pass without the extension through an agent of a cluster. If
-# COATCHECK_TEST_AGENT is set, all passes do.
+# If COATCHECK_TEST_AGENT is set, the daemon that a suite shares is an agent of a cluster.
 #
 # A suite that runs no tests fails. If COATCHECK_TEST_RESULTS names a file, one tab-separated line
 # per suite is appended to it: package, mode, result, tests run, tests skipped, seconds.
@@ -14,7 +13,6 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 readonly PACKAGES=(client session-handler laravel symfony wordpress)
-readonly FRAMEWORK_PACKAGES=(laravel symfony wordpress)
 readonly MODES=(stream extension)
 readonly MAX_PARALLEL=4
 
@@ -47,14 +45,11 @@ run_suite() {
     shift 2
     local -a php=(php -d zend.assertions=1)
     local -a options=()
-    local agent=${COATCHECK_TEST_AGENT:-}
     if [[ $mode == extension ]]; then
         php+=(-d "extension=$work/coatcheck.so")
         options=(--exclude-group none) # overrides the exclusion in phpunit.xml.dist
-    elif [[ " ${FRAMEWORK_PACKAGES[*]} " == *" $package "* ]]; then
-        agent=1
     fi
-    COATCHECK_TEST_AGENT=$agent COATCHECK_TEST_DAEMON=$work/coatcheck COATCHECK_TEST_EXTENSION=$work/coatcheck.so \
+    COATCHECK_TEST_DAEMON=$work/coatcheck COATCHECK_TEST_EXTENSION=$work/coatcheck.so \
         "${php[@]}" "$phpunit" --configuration "composer/$package/phpunit.xml.dist" \
         --log-junit "$directory/junit.xml" "${options[@]}" "$@" || status=$?
     local skipped ran result=passed

@@ -22,9 +22,6 @@ func (e *Engine) Membership() membership.Membership {
 	return e.members
 }
 
-// ClusterUUID returns the UUID of the membership, or "" if there is none. It does not block.
-func (e *Engine) ClusterUUID() string { return *e.uuid.Load() }
-
 // hasStandaloneData reports whether the store has data that belongs to no cluster, for example from
 // a backup. Such a server can bootstrap a cluster, but never joins one, which would erase the data.
 func (e *Engine) hasStandaloneData() bool { return !e.members.Exists() && e.cfg.Store.Size() > 0 }
@@ -113,7 +110,7 @@ func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder
 		if e.hasStandaloneData() {
 			return m, 0, membership.Reject("server %s belongs to cluster %s; stop it first", header.Name, header.ClusterUUID)
 		}
-		return m, 0, fmt.Errorf("this server is joining cluster %s: %w", header.ClusterUUID, command.ErrUnavailable)
+		return m, 0, command.Unavailablef("server %s is joining cluster %s", e.cfg.Name, header.ClusterUUID)
 	}
 	var servers []membership.Server
 	var withData []string
@@ -121,7 +118,7 @@ func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder
 		header := e.headerOf(membership.ServerID(name))
 		switch {
 		case !e.isAlive(membership.ServerID(name)):
-			return m, 0, fmt.Errorf("server %s is not reachable from %s: %w", name, e.cfg.Name, command.ErrUnavailable)
+			return m, 0, command.Unavailablef("server %s is not reachable from %s", name, e.cfg.Name)
 		case header.Replicas != e.cfg.Replicas:
 			return m, 0, membership.Reject("cluster.replicas is %d on %s, but %d on %s",
 				header.Replicas, name, e.cfg.Replicas, e.cfg.Name)
@@ -253,7 +250,8 @@ const suspectWaitMillis = 10_000
 func (g *group) maybeAcceptSuspectLog() {
 	e := g.engine
 	conf := g.log.conf
-	for _, id := range slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing()) {
+	// The placement counts too, in case the latest configuration was among the lost entries.
+	for _, id := range slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing(), g.placedServers()) {
 		if !e.isAlive(membership.ServerOf(id)) {
 			g.passiveSince = e.cfg.Clock() // give it time for an election when it returns
 			return

@@ -45,8 +45,13 @@ type Config struct {
 	Pool func(context.Context) wire.Pairs
 	// Overview returns the data of the status page as JSON.
 	Overview func(context.Context) ([]byte, error)
+	// AllowDump lets operators read the data of all tenants through this socket.
+	AllowDump bool
 	// Liveness tracks which clients still need their locks across a restart. It may be nil.
 	Liveness *liveness.File
+	// Batching executes pipelines and multi-key requests in batches, which saves round trips between
+	// nodes. A standalone daemon is faster without it.
+	Batching bool
 	// Cluster is nil in standalone mode.
 	Cluster Cluster
 	Log     *slog.Logger
@@ -78,7 +83,9 @@ func Listen(cfg Config, l *locks.Locker) (*Server, error) {
 			return nil, err
 		}
 	}
-	return &Server{cfg: cfg, locker: l, net: server.New(listener, cfg.Log.With("socket", cfg.Path), memoryTimeout)}, nil
+	s := &Server{cfg: cfg, locker: l, net: server.New(listener, cfg.Log.With("socket", cfg.Path), memoryTimeout)}
+	s.net.ReadAhead = cfg.Batching
+	return s, nil
 }
 
 // TouchSocket updates the mtime of the socket file. Clients that fail to connect interpret a recent

@@ -115,7 +115,14 @@ func (tc *testCluster) startAll() {
 	for _, server := range tc.apps[:len(foundingServers)] {
 		names = append(names, []byte(server.node.peers.Self().Name))
 	}
-	mustCall(tc.t, tc.connect(0), "cluster.bootstrap", "servers", names)
+	operator := tc.connect(0)
+	waitFor(tc.t, "the bootstrap is acknowledged", func() bool { // it is idempotent, and the CLI polls too
+		_, err := operator.Call(tc.t.Context(), "cluster.bootstrap", wire.Pairs{{Key: "servers", Value: names}})
+		if e, ok := errors.AsType[*wire.Error](err); err != nil && (!ok || e.Code != wire.Unavailable && e.Code != wire.Unreachable) {
+			tc.t.Fatalf("cluster.bootstrap: %v", err)
+		}
+		return err == nil
+	})
 	tc.awaitLeaders(len(foundingServers))
 }
 

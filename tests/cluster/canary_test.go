@@ -19,15 +19,20 @@ type canary struct {
 
 const sessionCanary = 2
 
-// writeCanaries writes canaries through a node until ctx is done, and records the acknowledged
+// writeCanaries writes canaries through a node until ctx is done, and returns the acknowledged
 // ones.
-func (w *workload) writeCanaries(ctx context.Context, n *node, interval time.Duration) {
-	for seq := 0; ctx.Err() == nil; seq++ {
-		if c := (canary{randomHex(), seq % (sessionCanary + 1)}); c.write(n) {
-			w.canaries[n.index] = append(w.canaries[n.index], c)
+func (w *workload) writeCanaries(ctx context.Context, n *node) (acknowledged []canary) {
+	for ctx.Err() == nil {
+		kind := (n.index + len(acknowledged)) % (sessionCanary + 1)
+		if c := (canary{randomHex(), kind}); c.write(n) {
+			acknowledged = append(acknowledged, c)
 		}
-		w.runFor(interval)
+		select {
+		case <-ctx.Done():
+		case <-time.After(w.maxPause()):
+		}
 	}
+	return acknowledged
 }
 
 func (c canary) write(n *node) (acknowledged bool) {
@@ -60,10 +65,13 @@ func (w *workload) verifyCanaries() {
 	w.t.Helper()
 	var all, lost [sessionCanary + 1]int
 	report := w.t.Logf
-	for i, canaries := range w.canaries {
-		for _, c := range canaries {
+	for reader, host := range w.hosts {
+		if !reader.Running() {
+			reader = w.sessions[0].nodes[0]
+		}
+		for _, c := range host.canaries {
 			all[c.kind]++
-			if c.isLost(w.cluster.nodes[i]) {
+			if c.isLost(reader) {
 				lost[c.kind]++
 				report = w.t.Errorf
 			}

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -168,15 +170,20 @@ func (n *node) String() string      { return n.name }
 func (n *node) dataDir() string     { return n.Path("data") }
 func (n *node) peerAddress() string { return n.address + ":7947" }
 
+// priorityCommand returns the command prefix that raises a process's priority, if permitted. A node
+// that other suites starve of CPU misses heartbeats, a fault that no test injected.
+func priorityCommand() []string {
+	if os.Getuid() != 0 {
+		return nil
+	}
+	return []string{"nice", "-n", "-10"}
+}
+
 // start launches the daemon. It waits for readiness only in standalone mode.
 func (n *node) start() {
 	cl := n.cluster
 	cl.t.Helper()
-	n.Wrapper = n.netnsCommand()
-	if os.Getuid() == 0 {
-		// A node that other suites starve of CPU misses heartbeats, a fault that no test injected.
-		n.Wrapper = append([]string{"nice", "-n", "-10"}, n.Wrapper...)
-	}
+	n.Wrapper = append(priorityCommand(), n.netnsCommand()...)
 	n.Binary = cmp.Or(n.Binary, cl.config.program)
 	n.Settings = "socket_mode = '0666'\nresp = 'unix:DIR/resp'\n"
 	if n.role == roleServer {
@@ -341,6 +348,18 @@ func (cl *cluster) leaderOf(id string) (leader *node) {
 	return leader
 }
 
-func (cl *cluster) nodesExcept(excluded *node) []*node {
-	return slices.DeleteFunc(slices.Clone(cl.nodes), func(n *node) bool { return n == excluded })
+// keyOfGroup returns a random key of a group. It is computed independently of the daemon's code.
+func keyOfGroup(group int) string {
+	const groupBits = 5
+	for {
+		if key := randomHex(); int(xxhash.Sum64String(key)>>(64-groupBits)) == group {
+			return key
+		}
+	}
+}
+
+func (cl *cluster) nodesExcept(excluded *node) []*node { return without(cl.nodes, excluded) }
+
+func without(nodes []*node, excluded ...*node) []*node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return slices.Contains(excluded, n) })
 }

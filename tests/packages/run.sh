@@ -5,6 +5,8 @@
 #
 #   tests/packages/run.sh [PACKAGE...] [-- PHPUNIT-OPTION...]
 #
+# If COATCHECK_TEST_AGENT is set, the daemon that a suite shares is an agent of a cluster.
+#
 # A suite that runs no tests fails. If COATCHECK_TEST_RESULTS names a file, one tab-separated line
 # per suite is appended to it: package, mode, result, tests run, tests skipped, seconds.
 set -euo pipefail

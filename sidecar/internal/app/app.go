@@ -229,7 +229,8 @@ func (a *App) isHolderAlive(tenant string, h *command.Holder) (alive, known bool
 }
 
 // openLivenessFile opens the file that tracks a tenant's lock holders across restarts. It returns
-// nil without a data directory, because locks then do not survive a restart.
+// nil without a data directory, because a standalone daemon then forgets its locks when it
+// restarts, and an agent leaves them to their leases.
 func (a *App) openLivenessFile(tenant string) (*liveness.File, error) {
 	if a.cfg.Data == "" {
 		return nil, nil
@@ -350,7 +351,7 @@ func (a *App) runHousekeeping(ctx context.Context) {
 				a.journal.Tick()
 			}
 			a.sweepExpired(ctx)
-			a.recordSample(time.Now())
+			a.recordSample(ctx, time.Now())
 			pingWatchdog() // last, so that a hang above trips the watchdog
 		}
 	}
@@ -387,7 +388,7 @@ func (a *App) openSockets() error {
 			Path: path, Permissions: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
 			UserAliases: a.cfg.Session.UserAliases, AllowDump: name == config.DefaultTenant,
 			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, InitialLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
-			Status: func() (wire.Pairs, error) { return a.tenantStatus(name) }, Pool: a.poolStatusFunc(name),
+			Status: func() (wire.Pairs, error) { return a.tenantStatus(name), nil }, Pool: a.poolStatusFunc(name),
 			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
 		}, a.locker)
 		if err != nil {

@@ -1,6 +1,11 @@
 package command
 
-import "time"
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+)
 
 // ClientInfo describes a client in logs and listings. It does not affect command execution.
 type ClientInfo struct {
@@ -167,6 +172,18 @@ type LockForceRelease struct {
 // Op implements Command.
 func (*LockForceRelease) Op() Op { return OpLockForceRelease }
 
+// Revoke returns a command that releases the grant of this lock that has the fencing token.
+func (l *LockInfo) Revoke(fencingToken uint64) Command {
+	if l.Session {
+		return &UnlockSession{
+			Header:        Header{Keyspace: l.Keyspace},
+			SessionFilter: SessionFilter{Handle: Handle(l.Name), OneBucket: true},
+			FencingToken:  fencingToken,
+		}
+	}
+	return &LockForceRelease{Header: ForKey(l.Keyspace, []byte(l.Name)), FencingToken: fencingToken}
+}
+
 // LocksResponse is a list of held locks.
 type LocksResponse struct {
 	Locks []LockInfo `cbor:"1,keyasint,omitzero"`
@@ -220,3 +237,9 @@ type ListOldestLocks struct {
 
 // Op implements Command.
 func (*ListOldestLocks) Op() Op { return OpListOldestLocks }
+
+func (c *ListOldestLocks) merge(parts []Command) {
+	all := concatLocks(parts, math.MaxInt).Locks
+	slices.SortStableFunc(all, func(a, b LockInfo) int { return cmp.Compare(a.Holders[0].Since, b.Holders[0].Since) })
+	c.Response.Locks = truncate(all, c.Limit)
+}

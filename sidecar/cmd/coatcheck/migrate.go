@@ -212,7 +212,7 @@ command, and then start php-fpm.
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(cmd *cobra.Command, args []string) error { return wrapFailure(e.run(cmd, args[0])) },
 	}
-	e.migrationOptions.addFlags(cmd)
+	e.addFlags(cmd)
 	e.source.addFlags(cmd.Flags())
 	cmd.Flags().StringVar(&e.tenant, "tenant", "default", "`NAME` of the tenant to export")
 	cmd.Flags().StringVar(&e.owner, "owner", "", "`NAME` of the user that owns the sessions in coatcheck, if --user is an alias")

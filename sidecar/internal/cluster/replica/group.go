@@ -109,7 +109,8 @@ func (g *group) openReplica(id uint64, log *storage, status storeStatus) error {
 		return fmt.Errorf("start Raft node: %w", err)
 	}
 	g.replica = replica{
-		raft: node, replicaID: id, log: log, role: raft.StateFollower, term: log.hardState.GetTerm(),
+		raft: node, replicaID: id, log: log, logState: logIntact, role: raft.StateFollower,
+		term: log.hardState.GetTerm(),
 		passiveSince: g.engine.cfg.Clock(),
 	}
 	g.store = status

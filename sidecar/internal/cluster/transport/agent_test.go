@@ -52,9 +52,9 @@ func TestAgent_CallsAndMessagesInBothDirections(t *testing.T) {
 				t.Errorf("call: got %q, %v", b, err)
 			}
 			received := make(chan string, 1)
-			to.Handle(messageFunc(func(id uint64, topic byte, body []byte) { received <- fmt.Sprint(id, topic, body) }))
+			to.Handle(messageFunc(func(id uint64, topic byte, body []byte) { received <- fmt.Sprint(id, topic, string(body)) }))
 			from.Send(to.self.ID, 200, []byte{1})
-			if got, want := <-received, fmt.Sprint(from.self.ID, 200, []byte{1}); got != want {
+			if got, want := <-received, fmt.Sprint(from.self.ID, 200, "\x01"); got != want {
 				t.Errorf("message: got %s, want %s", got, want)
 			}
 		}

@@ -42,7 +42,9 @@ while (($line = fgets(STDIN)) !== false) {
         $redis->pconnect($host, (int) $port, 0, 'one');
     }
     if ($target->Keys !== null) {
-        ini_set('coatcheck.socket', $target->Socket);
+        if ($redis === null) {
+            ini_set('coatcheck.socket', $target->Socket);
+        }
         fwrite(STDOUT, json_encode(measureMget($target, $redis)) . "\n");
         continue;
     }

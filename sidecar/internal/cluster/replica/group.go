@@ -110,7 +110,7 @@ func (g *group) openReplica(id uint64, log *storage, status storeStatus) error {
 	}
 	g.replica = replica{
 		raft: node, replicaID: id, log: log, logState: logIntact, role: raft.StateFollower,
-		term: log.hardState.GetTerm(),
+		term:         log.hardState.GetTerm(),
 		passiveSince: g.engine.cfg.Clock(),
 	}
 	g.store = status

@@ -72,8 +72,9 @@ func (g *group) handleStateChange(s *raft.SoftState, hard *pb.HardState) {
 	}
 	g.role = s.RaftState
 	g.roleChangedAt = g.engine.cfg.Clock()
-	if hard != nil {
+	if hard != nil && hard.GetTerm() != g.term {
 		g.term = hard.GetTerm()
+		g.catchUp = catchUpFromLog // the next leader may still have the entries
 	}
 	g.leader = s.Lead
 	if g.role == raft.StateLeader {

@@ -103,8 +103,10 @@ func (g *group) step(from uint64, m envelope) {
 			return
 		}
 	case pb.MsgSnap: // carries no data; the replica pulls the snapshot
-		g.catchUp = catchUpFromSnapshot
-		g.tickIncomingSnapshot()
+		if m.GetTerm() >= g.term {
+			g.catchUp = catchUpFromSnapshot
+			g.tickIncomingSnapshot()
+		}
 		return
 	case pb.MsgProp, pb.MsgReadIndex, pb.MsgReadIndexResp, pb.MsgTransferLeader, pb.MsgForgetLeader:
 		return // never sent between servers

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 )
 
 func newClusterSafeToStop() *cobra.Command {
@@ -23,6 +25,7 @@ The check reserves nothing, so stop one server at a time.`,
 		Example: "  coatcheck cluster safe-to-stop --wait 5m && systemctl restart coatcheck",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			time.Sleep(replica.StatusDelay) // the caller may have just killed another server
 			err := pollCluster(cmd.Context(), time.Now().Add(wait), func() error {
 				// Unlike cluster.members, this works on an agent that reaches no server.
 				result, err := r.request(cmd.Context(), "server.status", nil)

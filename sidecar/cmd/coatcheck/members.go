@@ -52,6 +52,9 @@ func printMembers(w io.Writer, cluster row) error {
 				"see coatcheck cluster accept-data-loss --help", server.getString("name")))
 		}
 	}
+	if zone := cluster.getString("critical_zone"); zone != "" {
+		lines = append(lines, fmt.Sprintf("zone %s holds the quorum of a group; add servers in other zones to survive its loss", zone))
+	}
 	lines = append(lines, describeNode(cluster))
 	_, err := fmt.Fprintln(w, strings.Join(lines, "\n"))
 	return err

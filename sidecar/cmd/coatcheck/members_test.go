@@ -209,6 +209,7 @@ func TestCluster_ChangesMembershipThroughAgent(t *testing.T) {
 	agent.expect(t, exitOK, `^replicas: 1\n$`, "cluster", "set-replicas", "1")
 	agent.expect(t, exitOK, `^removed web3\n$`, "cluster", "remove", "web3")
 	agent.expect(t, exitOK, `^replaced web4 with web3\n$`, "cluster", "replace", "web4", "web3")
+	agent.expect(t, exitRefused, "typo is not a member", "cluster", "replace", "typo", "web3")
 	agent.expect(t, exitOK, "kept", "kv", "get", "key")
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
@@ -454,6 +455,8 @@ func (a *App) checkSafeToStop() error {
 		return nil
 	case !a.serving.Load():
 		return php.ErrStarting
+	case a.cfg.Cluster.IsServer():
+		time.Sleep(replica.StatusDelay) // the caller may have just killed another server
 	}
 	return a.node.CheckSafeToStop()
 }

@@ -91,6 +91,7 @@ func (n *clusterNode) Members(ctx context.Context) (wire.Pairs, error) {
 		{Key: "replicas", Value: status.Replicas},
 		{Key: "under_replicated", Value: status.UnderReplicated},
 		{Key: "rebalancing", Value: status.Rebalancing},
+		{Key: "critical_zone", Value: status.CriticalZone},
 		{Key: "agents", Value: len(status.Agents)},
 		{Key: "servers", Value: rows},
 	}...), nil
@@ -183,7 +184,11 @@ func (n *clusterNode) Bootstrap(ctx context.Context, servers []string) error {
 
 // AddServer implements php.Cluster.
 func (n *clusterNode) AddServer(ctx context.Context, name, replaces string) error {
-	return translateRejection(n.ChangeMembership(ctx, membership.Change{Add: name, Remove: replaces}))
+	change := membership.Change{Add: name, Remove: replaces}
+	if replaces != "" {
+		return n.removeKnownServer(ctx, change)
+	}
+	return translateRejection(n.ChangeMembership(ctx, change))
 }
 
 // RemoveServer implements php.Cluster.
@@ -191,16 +196,19 @@ func (n *clusterNode) RemoveServer(ctx context.Context, name string) error {
 	if name == "" && n.cfg.IsAgent() {
 		return refusedError("membership", "an agent is not a member; just stop it")
 	}
-	name = cmp.Or(name, n.peers.Self().Name)
+	return n.removeKnownServer(ctx, membership.Change{Remove: cmp.Or(name, n.peers.Self().Name)})
+}
+
+func (n *clusterNode) removeKnownServer(ctx context.Context, change membership.Change) error {
 	status, err := n.Status(ctx)
 	if err != nil {
 		return err
 	}
 	// Removal is idempotent, so a misspelled name would otherwise succeed.
-	if _, known := status.Server(name); !known {
-		return refusedError("unknown_member", fmt.Sprintf("%s is not a member; see coatcheck members", name))
+	if _, known := status.Server(change.Remove); !known {
+		return refusedError("unknown_member", fmt.Sprintf("%s is not a member; see coatcheck members", change.Remove))
 	}
-	return translateRejection(n.ChangeMembership(ctx, membership.Change{Remove: name}))
+	return translateRejection(n.ChangeMembership(ctx, change))
 }
 
 // SetReplicas implements php.Cluster.

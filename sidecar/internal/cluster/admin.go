@@ -33,20 +33,21 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	return response.Status, err
 }
 
-// Bootstrap founds a cluster of the named servers; see replica.Engine.Bootstrap. It makes a single
-// attempt. The replicas spread to all servers afterwards.
+// Bootstrap founds a cluster of the named servers; see replica.Engine.Bootstrap. It does not wait for
+// servers that are unreachable. The replicas spread to all servers afterwards.
 func (n *Node) Bootstrap(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return membership.Reject("name at least one server")
 	}
+	ctx, cancel := context.WithTimeout(ctx, replica.RequestTimeout)
+	defer cancel()
 	request := adminRequest{Bootstrap: names}
 	response, err := n.callAnyServer(ctx, request)
-	if err != nil {
-		return err
-	}
-	founder := response.Founder
-	if response, err = n.callServer(ctx, founder, request); err == nil && response.Founder != founder {
-		return command.Unavailablef("the servers do not agree on the founder yet")
+	for err == nil && response.NextServer != 0 {
+		if !waitForNextPoll(ctx) {
+			return fmt.Errorf("%w: not all servers have confirmed the bootstrap yet", command.ErrOutcomeUnknown)
+		}
+		response, err = n.callServer(ctx, response.NextServer, request)
 	}
 	return err
 }
@@ -187,7 +188,7 @@ func (n *Node) executeAdmin(request adminRequest) (response adminResponse, err e
 	case request.Status:
 		response.Status = n.localStatus()
 	case len(request.Bootstrap) > 0:
-		response.Founder, err = n.engine.Bootstrap(request.Bootstrap)
+		response.NextServer, err = n.engine.Bootstrap(request.Bootstrap)
 	case request.Change != nil:
 		err = n.engine.ChangeMembership(*request.Change)
 	case request.Verify != 0:

@@ -39,13 +39,13 @@ func newLeader(t testing.TB) *Executor {
 		ConnectedServers: func() []uint64 { return nil }, OnLeadership: func() { elected <- struct{}{} },
 	})
 	engine.Start()
-	self, err := engine.Bootstrap([]string{leaderName})
+	_, err := engine.Bootstrap([]string{leaderName})
 	check.Must(t, err)
 	for range membership.Groups {
 		<-elected
 	}
 	call := func(context.Context, uint64, []byte) ([]byte, error) { return nil, transport.ErrNotSent }
-	ex := newExecutor(self, engine, call, Host{
+	ex := newExecutor(membership.ServerID(leaderName), engine, call, Host{
 		Wake:        func(command.Keyspace, bool, string) {},
 		Reservation: func(string) tenant.Reservation { return tenant.Reservation{} },
 	})

@@ -72,7 +72,7 @@ type adminRequest struct {
 // adminResponse has the field that corresponds to the request, if there is one.
 type adminResponse struct {
 	Status        Status                 `cbor:"1,keyasint,omitzero"`
-	Founder       uint64                 `cbor:"2,keyasint,omitempty"`
+	NextServer    uint64                 `cbor:"2,keyasint,omitempty"` // see replica.Engine.Bootstrap
 	Verifications []replica.Verification `cbor:"4,keyasint,omitempty"`
 	Resumed       int                    `cbor:"5,keyasint,omitempty"`
 }

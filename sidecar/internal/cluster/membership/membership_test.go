@@ -128,3 +128,15 @@ func TestPlacement_ReplacementMovesOnlyItsReplicas(t *testing.T) {
 		}
 	}
 }
+
+func TestCriticalZone(t *testing.T) {
+	for _, c := range []struct {
+		replicas    int
+		zones, want string
+	}{{3, "aaa", ""}, {1, "ab", ""}, {3, "abca", ""}, {3, "aba", "a"}, {5, "abcab", ""}, {5, "abccc", "c"}} {
+		m := newMembership(t, c.replicas, c.zones)
+		if got := m.CriticalZone(m.Placement()); got != c.want {
+			t.Errorf("%+v: CriticalZone() = %q", c, got)
+		}
+	}
+}

@@ -56,6 +56,26 @@ func (m Membership) Placement() (placement Placement) {
 	return placement
 }
 
+// CriticalZone returns a zone whose loss would cost a group of m's placement its quorum. It returns
+// "" if there is none, or if the cluster does not try to survive that: it has one zone or one
+// replica.
+func (m Membership) CriticalZone(placement Placement) string {
+	if m.Replicas <= 1 || countInZone(m.Servers, m.Servers[0].Zone) == len(m.Servers) {
+		return ""
+	}
+	for _, ids := range placement {
+		perZone := make(map[string]int)
+		for _, id := range ids {
+			server, _ := m.Server(id)
+			perZone[server.Zone]++
+			if 2*perZone[server.Zone] > len(ids) {
+				return cmp.Or(server.Zone, "(unset)")
+			}
+		}
+	}
+	return ""
+}
+
 // candidate is a server's claim to a replica of a group.
 type candidate struct {
 	Server

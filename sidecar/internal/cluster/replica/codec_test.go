@@ -49,7 +49,7 @@ func sampleMessages() map[string]any {
 		"rebuild":           &item{Rebuild: &rebuildRequest{Term: 1, ReplicaID: 2}},
 		"wal_record": &walRecord{
 			Group: 1, ReplicaID: 2, Snapshot: metadata, Term: 3, Vote: 4, Commit: 5, Store: status,
-			ClockOffset: -6, ClockTime: 7, Responses: []byte("responses"), Membership: members,
+			ClockOffset: -6, ClockTime: 7, Founding: true, Responses: []byte("responses"), Membership: members,
 		},
 	}
 }
@@ -94,7 +94,7 @@ func TestMessageCodec_GoldenWAL(t *testing.T) {
 		entries:   []*pb.Entry{{Index: new(uint64(2)), Data: []byte("data")}},
 	}
 	wal := slices.Concat(
-		encodeMembership(membership.Membership{Version: 4}), encodeClock(1, -5, 6),
+		encodeMembership(membership.Membership{Version: 4}, true), encodeClock(1, -5, 6),
 		encodeStoreStatus(1, replica.id, storeStatus{State: storeDiverged}), encodeResponses(1, []byte("responses")),
 	)
 	replica.emitRecords(1, func(record []byte) { wal = append(wal, record...) })

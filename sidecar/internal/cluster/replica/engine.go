@@ -108,6 +108,7 @@ type Engine struct {
 
 	members     membership.Membership
 	placement   membership.Placement // of members
+	founding    bool                 // this server has begun a bootstrap, but not created the groups yet
 	changedTick int                  // last change of members, or return of a peer
 
 	peers         []*peer
@@ -148,6 +149,8 @@ func New(cfg Config) *Engine {
 func (e *Engine) Start() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	// After a power failure, the groups may exist although the WAL has lost them.
+	e.founding = e.founding && !e.cfg.UncleanShutdown
 	for n := range e.persisted {
 		g := &e.groups[n]
 		g.clock.resume(e.cfg.Clock())
@@ -155,6 +158,7 @@ func (e *Engine) Start() {
 		e.persisted[n] = persistedReplica{}
 	}
 	e.refreshHeader()
+	e.warnIfZoneDiffers()
 }
 
 // bufferRecord queues a store record for proposal. The store calls it with the shard locked.
@@ -329,6 +333,7 @@ func (e *Engine) tick() {
 		e.hasCaughtUp = e.countGroups((*group).isCatchingUp) == 0
 	}
 	e.refreshHeader()
+	e.maybeCreateGroups()
 	e.contactServers() // first, because a server ignores other items until it has the membership
 	for _, g := range e.allGroups() {
 		g.run(g.tick)

@@ -15,13 +15,6 @@ import (
 // committed versions, so any server can adopt the highest version that it learns of.
 const MembershipGroup = 0
 
-// Membership returns the latest membership that this server knows.
-func (e *Engine) Membership() membership.Membership {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.members
-}
-
 // hasStandaloneData reports whether the store has data that belongs to no cluster, for example from
 // a backup. Such a server can bootstrap a cluster, but never joins one, which would erase the data.
 func (e *Engine) hasStandaloneData() bool { return !e.members.Exists() && e.cfg.Store.Size() > 0 }
@@ -35,12 +28,22 @@ func (e *Engine) adoptMembership(m membership.Membership) {
 }
 
 func (e *Engine) installMembership(m membership.Membership) {
+	// The first membership must be durable before other servers learn that this one has adopted it.
+	e.sendsBlocked = e.sendsBlocked || !e.members.Exists()
 	e.setMembership(m)
-	e.appendToWAL(encodeMembership(m))
+	e.appendToWAL(encodeMembership(m, e.founding))
 	e.changedTick = e.ticks
 	e.refreshHeader()
 	e.cfg.Log.Info("cluster membership updated",
 		"uuid", m.UUID, "version", m.Version, "replicas", m.Replicas, "servers", m.Names())
+	e.warnIfZoneDiffers()
+}
+
+func (e *Engine) warnIfZoneDiffers() {
+	if self, ok := e.members.Server(e.id); ok && self.Zone != e.cfg.Zone {
+		e.cfg.Log.Warn("cluster.zone differs from the membership; run coatcheck cluster add to apply it",
+			"configured", e.cfg.Zone, "effective", self.Zone)
+	}
 }
 
 func (e *Engine) setMembership(m membership.Membership) {
@@ -70,35 +73,60 @@ func (e *Engine) contactServers() {
 }
 
 // Bootstrap founds a cluster of the named servers, and does nothing if they are members of one
-// already. It returns the founder: the server that has data, or else the first by name. If that is
-// another server, nothing has happened and the caller must repeat the call there. Concurrent calls
-// thus cannot found two clusters.
+// already. Unless next is 0, the caller must repeat the call on that server.
+//
+// The founder is the server that has data, or else the first by name. It creates the groups only
+// after all named servers have adopted its UUID. A server adopts one UUID, so concurrent calls
+// cannot found two clusters that have a server in common.
 //
 // The error wraps command.ErrUnavailable while a named server is unreachable, and otherwise
 // membership.ErrRejected.
-func (e *Engine) Bootstrap(names []string) (founder uint64, err error) {
+func (e *Engine) Bootstrap(names []string) (next uint64, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.members.Exists() {
-		for _, name := range names {
-			if _, ok := e.members.Server(membership.ServerID(name)); !ok {
-				return 0, membership.Reject("the cluster is already bootstrapped; use \"coatcheck cluster add %s\"", name)
-			}
+	if !e.members.Exists() {
+		m, founder, err := e.planBootstrap(names)
+		if err != nil || founder != e.id {
+			return founder, err
 		}
-		return e.id, nil
+		e.cfg.Log.Info("bootstrapping cluster", "servers", m.Names())
+		e.founding = true
+		e.installMembership(m)
+		e.maybeCreateGroups()
+		e.processGroups()
 	}
-	m, founder, err := e.planBootstrap(names)
-	if err != nil || founder != e.id {
-		return founder, err
+	for _, name := range names {
+		if _, ok := e.members.Server(membership.ServerID(name)); !ok {
+			return 0, membership.Reject("the cluster is already bootstrapped; use \"coatcheck cluster add %s\"", name)
+		}
 	}
-	e.cfg.Log.Info("bootstrapping cluster", "servers", m.Names())
-	e.installMembership(m)
+	if !e.founding {
+		return 0, nil
+	}
+	for _, server := range e.members.Servers {
+		if e.belongsToOtherCluster(e.peer(server.ID())) {
+			return 0, membership.Reject("server %s took part in a conflicting bootstrap; "+
+				"stop the servers, reset their data directories and bootstrap once", server.Name)
+		}
+	}
+	return e.id, nil
+}
+
+// maybeCreateGroups completes a bootstrap on its founder, once all members have adopted the UUID.
+func (e *Engine) maybeCreateGroups() {
+	if !e.founding || slices.ContainsFunc(e.members.Servers, func(s membership.Server) bool {
+		return e.headerOf(s.ID()).ClusterUUID != e.members.UUID
+	}) {
+		return
+	}
 	for _, g := range e.allGroups() {
-		g.run(g.bootstrapReplica)
+		if g.replicaID == 0 { // a crash may have interrupted an earlier call
+			g.run(g.bootstrapReplica)
+		}
 	}
-	e.sendsBlocked = true // the cluster must be durable before other servers learn of it
-	e.processGroups()
-	return founder, nil
+	e.founding = false
+	e.appendToWAL(encodeMembership(e.members, e.founding))
+	e.sendsBlocked = true // the groups must be durable before other servers learn of them
 }
 
 func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder uint64, err error) {
@@ -219,7 +247,7 @@ func (e *Engine) planChange(change membership.Change) (membership.Membership, er
 // it. If mustComplete is set, no unreachable server may need a new replica either.
 func (g *group) checkPlacement(servers []uint64, mustComplete bool) error {
 	e := g.engine
-	if !g.hasRecentNotice() {
+	if !g.hasRecentNotice() || !isQuorum(g.notice.Config.Voters, e.isOnLiveServer) {
 		return membership.Reject("group %d has no leader; restore its quorum first", g.index)
 	}
 	var unreachable []string

@@ -97,8 +97,8 @@ func (sim *simulation) requireMembers(want ...*simNode) {
 		names = append(names, node.name)
 	}
 	for _, node := range sim.nodes {
-		if node.engine != nil && !slices.Equal(node.engine.Membership().Names(), names) {
-			sim.t.Fatalf("node %d has the members %v, want %v", node.index, node.engine.Membership().Names(), names)
+		if node.engine != nil && !slices.Equal(node.engine.members.Names(), names) {
+			sim.t.Fatalf("node %d has the members %v, want %v", node.index, node.engine.members.Names(), names)
 		}
 	}
 }
@@ -126,8 +126,10 @@ func TestBootstrap_ConcurrentCommandsFoundOneCluster(t *testing.T) {
 	}
 	sim.nodes[2].start()
 	sim.advance(1000)
-	for i := range sim.nodes {
-		check.Must(t, sim.bootstrap(slices.Concat(sim.nodes[i:], sim.nodes[:i])...))
+	names := []string{sim.nodes[0].name, sim.nodes[1].name, sim.nodes[2].name}
+	for i, node := range sim.nodes {
+		_, err := node.engine.Bootstrap(slices.Concat(names[i:], names[:i]))
+		check.Must(t, err)
 	}
 	sim.awaitConvergence()
 	sim.requireMembers(sim.nodes...)
@@ -138,6 +140,34 @@ func TestBootstrap_ConcurrentCommandsFoundOneCluster(t *testing.T) {
 	if err := sim.bootstrap(sim.nodes[0], sim.addNode(3)); !errors.Is(err, membership.ErrRejected) {
 		t.Errorf("bootstrap with a new server: error = %v, want a rejection", err)
 	}
+}
+
+func TestBootstrap_OverlappingCommandsNeverFoundTwoClusters(t *testing.T) {
+	for seed := range uint64(10) {
+		sim := newSimulation(t, seed, 4, withoutBootstrap)
+		sim.advance(1000)
+		for i, node := range sim.nodes[:2] {
+			_, err := node.engine.Bootstrap([]string{node.name, sim.nodes[i+1].name, sim.nodes[i+2].name})
+			check.Must(t, err)
+		}
+		sim.advance(3000)
+		if n := sim.leaderCounts()[0]; n > 0 {
+			t.Fatalf("seed %d: a server leads %d groups without the consent of its members", seed, n)
+		}
+		if err := sim.bootstrap(sim.nodes[:3]...); err == nil || !strings.Contains(err.Error(), "conflicting bootstrap") {
+			t.Errorf("seed %d: error = %v, want a conflict", seed, err)
+		}
+	}
+}
+
+func TestBootstrap_ResumesAfterCrashOfFounder(t *testing.T) {
+	sim := newSimulation(t, 1, 3, withoutBootstrap)
+	sim.advance(1000)
+	_, err := sim.nodes[0].engine.Bootstrap([]string{sim.nodes[0].name, sim.nodes[1].name, sim.nodes[2].name})
+	check.Must(t, err)
+	sim.restartAll()
+	sim.awaitConvergence()
+	sim.requireMembers(sim.nodes...)
 }
 
 func TestBootstrap_PreservesStandaloneData(t *testing.T) {
@@ -379,7 +409,7 @@ func TestDiscard_RequiresOtherReplicas(t *testing.T) {
 	for servers, want := range map[int]bool{1: false, 3: true} {
 		node := newPopulatedSimulation(t, 1, servers).nodes[0]
 		e := New(Config{Name: node.name, Replicas: 5, Store: store.New(store.Limits{}), Clock: node.clock})
-		check.Must(t, e.Restore(encodeMembership(node.engine.members)))
+		check.Must(t, e.Restore(encodeMembership(node.engine.members, false)))
 		if got := e.Discard(); got != want {
 			t.Errorf("%d servers: Discard() = %v, want %v", servers, got, want)
 		}

@@ -4,11 +4,18 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
 // aliveTicks is how long a server counts as alive after its last packet. Servers send at least one
 // packet per tick. Liveness only decides when work is attempted, never who is a member.
 const aliveTicks = 3
+
+// StatusDelay is how long it takes for the failure or restart of a server to be reflected by
+// Engine.CheckSafeToStop on the others.
+const StatusDelay time.Duration = (aliveTicks + 1) * Tick
 
 // maxIdleOutboxBytes is the capacity above which a send buffer is not reused.
 const maxIdleOutboxBytes = 256 << 10
@@ -57,8 +64,10 @@ func (e *Engine) nameOf(id uint64) string {
 
 func (e *Engine) isAlive(id uint64) bool { return e.hadContactWithin(id, aliveTicks) }
 
-// isLeaderReachable tolerates as much silence as the longest election timeout.
-func (e *Engine) isLeaderReachable(id uint64) bool { return e.hadContactWithin(id, 2*electionTicks) }
+func (e *Engine) isOnLiveServer(replica uint64) bool { return e.isAlive(membership.ServerOf(replica)) }
+
+// isReachable tolerates as much silence as the longest election timeout.
+func (e *Engine) isReachable(id uint64) bool { return e.hadContactWithin(id, 2*electionTicks) }
 
 func (e *Engine) hadContactWithin(id uint64, ticks int64) bool {
 	return id == e.id || e.cfg.Clock()-e.peer(id).lastContact < ticks*Tick.Milliseconds()

@@ -72,16 +72,16 @@ func (r *Recovery) AddSurvivor(replay func(state *store.Store, restoreLog func(r
 		r.members = e.members
 	}
 	for n := range r.groups {
-		loser, err := e.recoverGroup(n)
+		candidate, err := e.recoverGroup(n)
 		if err != nil {
 			return fmt.Errorf("group %d: %w", n, err)
 		}
 		best := &r.groups[n]
-		if best.store == nil || loser.compare(*best) > 0 {
-			*best, loser = loser, *best
+		if best.store == nil || candidate.compare(*best) > 0 {
+			*best, candidate = candidate, *best
 		}
-		if loser.store != nil {
-			loser.clearShards(n) // frees their memory
+		if candidate.store != nil {
+			candidate.clearShards(n) // frees their memory
 		}
 	}
 	return nil

@@ -46,7 +46,7 @@ func newSurvivorJournal(uuid, server string, base position, state storeState) su
 	members := membership.Membership{
 		UUID: uuid, Version: 1, Replicas: 1, Servers: []membership.Server{{Name: "a"}, {Name: "b", Slot: 1}},
 	}
-	return survivorJournal{encodeSet("snapshot"), encodeMembership(members), replica.encodeBase(recoveredGroup)}
+	return survivorJournal{encodeSet("snapshot"), encodeMembership(members, false), replica.encodeBase(recoveredGroup)}
 }
 
 // withEntry appends an entry, which is not known to be committed.

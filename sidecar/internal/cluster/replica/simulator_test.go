@@ -141,9 +141,12 @@ func (sim *simulation) bootstrap(nodes ...*simNode) error {
 	for _, node := range nodes {
 		names = append(names, node.name)
 	}
-	founder, err := nodes[0].engine.Bootstrap(names)
-	if err == nil {
-		_, err = sim.nodeByID(founder).engine.Bootstrap(names)
+	next, err := nodes[0].engine.Bootstrap(names)
+	for deadline := sim.now + RequestTimeout.Milliseconds(); err == nil && next != 0; sim.advance(10) {
+		if sim.now > deadline {
+			return command.ErrOutcomeUnknown
+		}
+		next, err = sim.nodeByID(next).engine.Bootstrap(names)
 	}
 	return err
 }

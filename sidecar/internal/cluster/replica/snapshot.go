@@ -48,7 +48,7 @@ type outgoingSnapshot struct {
 func (g *group) tickIncomingSnapshot() {
 	now := g.engine.cfg.Clock()
 	// Learners have no election timeout, so g.leader may be on a dead server.
-	hasLeader := g.leader != raft.None && g.leader != g.replicaID && g.engine.isLeaderReachable(membership.ServerOf(g.leader))
+	hasLeader := g.leader != raft.None && g.leader != g.replicaID && g.engine.isReachable(membership.ServerOf(g.leader))
 	switch in := g.incoming; {
 	case g.raft == nil:
 	case in == nil:

@@ -93,10 +93,9 @@ func (e *Engine) LocalState() routing.LocalState {
 // refreshElecting updates the groups that have a quorum of running voters, but no active leader.
 func (e *Engine) refreshElecting() {
 	var electing uint64
-	isRunning := func(id uint64) bool { return e.isAlive(membership.ServerOf(id)) }
 	for _, g := range e.allGroups() {
 		hasLeader := g.leader != raft.None && g.notice.Term == g.term
-		if g.raft != nil && g.logState != logSuspect && !hasLeader && isQuorum(g.log.conf.GetVoters(), isRunning) {
+		if g.raft != nil && g.logState != logSuspect && !hasLeader && isQuorum(g.log.conf.GetVoters(), e.isOnLiveServer) {
 			electing |= 1 << g.index
 		}
 	}
@@ -142,6 +141,8 @@ type Status struct {
 	UnderReplicated int `cbor:"5,keyasint,omitempty"`
 	// Rebalancing is the number of groups whose replicas are not yet where they belong.
 	Rebalancing int `cbor:"6,keyasint,omitempty"`
+	// CriticalZone is the result of membership.Membership.CriticalZone.
+	CriticalZone string `cbor:"7,keyasint,omitempty"`
 }
 
 // Server returns the status of the named server.
@@ -178,6 +179,7 @@ func (e *Engine) Status() Status {
 	}
 	slices.SortFunc(s.Servers, func(a, b ServerStatus) int { return cmp.Compare(a.Name, b.Name) })
 	if e.members.Exists() {
+		s.CriticalZone = e.members.CriticalZone(e.placement)
 		s.UnderReplicated = e.countGroups((*group).isUnderReplicated)
 		s.Rebalancing = e.countGroups((*group).isRebalancing)
 	}
@@ -187,7 +189,7 @@ func (e *Engine) Status() Status {
 func (e *Engine) serverStatus(id uint64) ServerStatus {
 	header := e.headerOf(id)
 	s := ServerStatus{
-		Name: e.nameOf(id), Zone: header.Zone, State: ServerNonMember, Alive: e.isLeaderReachable(id),
+		Name: e.nameOf(id), Zone: header.Zone, State: ServerNonMember, Alive: e.isReachable(id),
 		Ineligible: header.Flags&flagIneligible != 0, SuspectLog: header.Flags&flagSuspectLog != 0,
 	}
 	if id != e.id {

@@ -30,7 +30,7 @@ const (
 	recStoreStatus byte = 0x83 // ReplicaID, Store
 	recClock       byte = 0x84 // ClockOffset, ClockTime
 	recResponses   byte = 0x86 // Responses
-	recMembership  byte = 0x87 // Membership
+	recMembership  byte = 0x87 // Membership, Founding
 )
 
 // walRecord is the body of a WAL record. It evolves by the rules in message.go.
@@ -46,6 +46,7 @@ type walRecord struct {
 	ClockTime   int64                  `cbor:"10,keyasint,omitempty"`
 	Responses   []byte                 `cbor:"11,keyasint,omitempty"`
 	Membership  *membership.Membership `cbor:"12,keyasint,omitempty"`
+	Founding    bool                   `cbor:"13,keyasint,omitempty"`
 }
 
 func (r *walRecord) Validate() error {
@@ -91,8 +92,9 @@ func (e *Engine) Restore(record []byte) error {
 		prev.id = r.ReplicaID
 		prev.store = r.Store
 	case recMembership:
-		if r.Membership != nil && r.Membership.Version > e.members.Version {
+		if r.Membership != nil && r.Membership.Version >= e.members.Version {
 			e.setMembership(*r.Membership)
+			e.founding = r.Founding
 		}
 	case recResponses:
 		return e.groups[r.Group].responses.restore(r.Responses)
@@ -127,6 +129,7 @@ func (e *Engine) Discard() bool {
 		return false
 	}
 	e.setMembership(membership.Membership{})
+	e.founding = false
 	for n := range e.persisted {
 		e.persisted[n] = persistedReplica{}
 		e.groups[n].clearShards()
@@ -204,8 +207,8 @@ func encodeStoreStatus(n int, id uint64, status storeStatus) []byte {
 	return appendMessage([]byte{recStoreStatus}, &walRecord{Group: n, ReplicaID: id, Store: status})
 }
 
-func encodeMembership(m membership.Membership) []byte {
-	return appendMessage([]byte{recMembership}, &walRecord{Membership: &m})
+func encodeMembership(m membership.Membership, founding bool) []byte {
+	return appendMessage([]byte{recMembership}, &walRecord{Membership: &m, Founding: founding})
 }
 
 func encodeResponses(n int, responses []byte) []byte {
@@ -252,8 +255,8 @@ func (e *Engine) Snapshot() func(emit func(record []byte)) {
 		replicas[n] = e.groups[n].captureReplica()
 	}
 	return func(emit func([]byte)) {
-		if members := e.Membership(); members.Exists() {
-			emit(encodeMembership(members))
+		if record := e.captureMembership(); record != nil {
+			emit(record)
 		}
 		for n := range replicas {
 			replica := &replicas[n]
@@ -268,6 +271,16 @@ func (e *Engine) Snapshot() func(emit func(record []byte)) {
 			emit(e.captureClock(n))
 		}
 	}
+}
+
+// captureMembership returns the record of the membership, or nil if there is none.
+func (e *Engine) captureMembership() []byte {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.members.Exists() {
+		return nil
+	}
+	return encodeMembership(e.members, e.founding)
 }
 
 // captureClock returns the last clock record of a group.

@@ -94,15 +94,16 @@ func NewTable(self uint64) *Table {
 	t := &Table{self: self, servers: make(map[uint64]contact)}
 	t.changed.Store(new(make(chan struct{})))
 	t.reachable.Store(new([]uint64))
-	t.switchCluster("")
+	for group := range t.routes {
+		t.routes[group].Store(&Route{})
+	}
 	return t
 }
 
 func (t *Table) switchCluster(uuid string) {
 	t.uuid = uuid
 	for group := range t.groups {
-		t.groups[group] = groupState{reportedTick: t.ticks}
-		t.routes[group].Store(&Route{})
+		t.groups[group] = groupState{reportedTick: t.groups[group].reportedTick}
 	}
 }
 
@@ -169,7 +170,7 @@ func (t *Table) Update(from uint64, view View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.servers[from] = contact{uuid: view.ClusterUUID, tick: t.ticks}
-	if view.ClusterUUID != t.uuid && view.ClusterUUID != "" && (from == t.self || !t.isClusterPresent()) {
+	if view.ClusterUUID != t.uuid && t.shouldFollow(from, view) {
 		t.switchCluster(view.ClusterUUID)
 	}
 	if view.ClusterUUID == t.uuid {
@@ -185,15 +186,25 @@ func (t *Table) Update(from uint64, view View) {
 	t.publish()
 }
 
-// isClusterPresent reports whether any server still speaks for the current cluster. An agent has no
-// disk to remember its cluster by, so it follows the servers through an offline recovery.
-func (t *Table) isClusterPresent() bool {
+// shouldFollow reports whether the node should switch to the cluster of a View. A server knows its
+// cluster. An agent has no disk to remember it by, and must follow the servers through an offline
+// recovery, but stays with a cluster for as long as that has any leader.
+func (t *Table) shouldFollow(from uint64, view View) bool {
+	if own := t.servers[t.self].uuid; own != "" {
+		return view.ClusterUUID == own
+	}
+	if from == t.self {
+		return false
+	}
+	if t.uuid == "" || len(view.Leaders) > 0 && t.CountUnavailable() == membership.Groups {
+		return true
+	}
 	for _, c := range t.servers {
-		if c.uuid == t.uuid && t.uuid != "" {
-			return true
+		if c.uuid == t.uuid {
+			return false
 		}
 	}
-	return false
+	return true
 }
 
 func (t *Table) updateLeader(from uint64, leader Leader) {

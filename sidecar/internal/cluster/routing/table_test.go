@@ -112,3 +112,33 @@ func TestUpdate_FollowsOneClusterAtATime(t *testing.T) {
 	table.Update(serverA, viewOf("old", serverA, 9))
 	assertRoute(t, table, Route{Leader: serverB})
 }
+
+// After an offline recovery, one old server returns and is the first to reach a new agent.
+func TestUpdate_PrefersClusterWithLeaders(t *testing.T) {
+	table := NewTable(agent)
+	table.Update(serverA, View{ClusterUUID: "old"})
+	table.Update(serverB, viewOf("new", serverB, 1))
+	table.Update(serverA, View{ClusterUUID: "old"})
+	assertRoute(t, table, Route{Leader: serverB})
+}
+
+// The operator bootstraps restored servers through an agent that kept running.
+func TestUpdate_ReachesServersAfterClusterIsGone(t *testing.T) {
+	table := NewTable(agent)
+	table.Update(serverA, viewOf("old", serverA, 1))
+	for range noQuorumTicks + 1 {
+		table.Tick()
+	}
+	table.Update(serverA, View{})
+	if !slices.Contains(table.Reachable(), serverA) {
+		t.Error("the server that awaits its bootstrap is not reachable")
+	}
+	assertRoute(t, table, Route{NoQuorum: true})
+}
+
+func TestUpdate_ServerStaysInItsCluster(t *testing.T) {
+	table := NewTable(serverA)
+	table.UpdateLocal(LocalState{ClusterUUID: "own"})
+	table.Update(serverB, viewOf("other", serverB, 1))
+	assertRoute(t, table, Route{})
+}

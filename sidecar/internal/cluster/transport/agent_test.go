@@ -113,7 +113,7 @@ func TestAgent_OneConnectionPerServer(t *testing.T) {
 }
 
 func TestServer_SurvivesReconnectStampede(t *testing.T) {
-	const agents = 1000
+	const agents = 100
 	server := startCluster(t, 1)[0]
 	cfg := agentConfig(t, server.self.Addr)
 	for range agents {

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 )
@@ -53,8 +54,9 @@ type Config struct {
 
 	Log *slog.Logger
 
-	tuneGossip func(*memberlist.Config)                                     // optional test hook for gossip timing
-	resolve    func(ctx context.Context, hostport string) ([]string, error) // optional test hook for DNS
+	tuneGossip       func(*memberlist.Config)                                     // optional test hook for gossip timing
+	resolve          func(ctx context.Context, hostport string) ([]string, error) // optional test hook for DNS
+	handshakeTimeout time.Duration                                                // optional test hook
 }
 
 const (

@@ -123,6 +123,7 @@ func TestAuth_RejectsUntrustedNodes(t *testing.T) {
 func TestHandshake_RejectsUnsupportedClients(t *testing.T) {
 	t.Parallel()
 	cfg, logs := testConfig(t, 1)
+	cfg.handshakeTimeout = 3 * time.Second
 	c := startNode(t, cfg)
 	for name, connect := range map[string]func(net.Conn) error{
 		"no data":         func(net.Conn) error { return nil },

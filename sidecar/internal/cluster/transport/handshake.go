@@ -20,10 +20,13 @@ import (
 const (
 	// maxHandshakes limits unauthenticated connections. It leaves room for every agent of a large
 	// cluster to reconnect at once.
-	maxHandshakes    = 2048
-	handshakeTimeout = 3 * time.Second
-	acceptBackoff    = 100 * time.Millisecond
-	maxGreeting      = 4 << 10 // bytes
+	maxHandshakes = 2048
+	// handshakeTimeout is long because concurrent handshakes share the CPU. If all of them timed
+	// out together, so would their retries, and no agent would ever connect.
+	handshakeTimeout = 20 * time.Second
+
+	acceptBackoff = 100 * time.Millisecond
+	maxGreeting   = 4 << 10 // bytes
 )
 
 // greeting is the body of a hello or welcome frame.

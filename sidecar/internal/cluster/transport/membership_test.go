@@ -119,7 +119,11 @@ func TestHandshake_RejectsDuplicateName(t *testing.T) {
 	cfg.Join = []string{to.self.Gossip}
 	clone := startNode(t, cfg)
 	eventually(t, "the clone to log the duplicate", func() bool { return logs.hasLine("name at another address") }, logs.String)
-	_, err := clone.dial(t.Context(), targetOf(to))
+	var err error
+	eventually(t, "a dial that does not overlap the clone's own", func() bool {
+		_, err = clone.dial(t.Context(), targetOf(to))
+		return !errors.Is(err, errAlreadyConnected)
+	}, logs.String)
 	if err == nil || !strings.Contains(err.Error(), "duplicate server name") || co.ctx.Err() != nil {
 		t.Errorf("duplicate's dial error = %v; original's connection error = %v", err, co.ctx.Err())
 	}

@@ -70,7 +70,10 @@ func TestMembership_ChangesFailNoRequest(t *testing.T) {
 	operator, a, b, c := cl.agents[0], cl.servers[0], cl.servers[1], cl.servers[2]
 	w := cl.startSite(failoverTimeout)
 	operator.checkRefused("3 replicas need at least as many servers", "cluster.forget", "name", a.name)
-	operator.checkRefused("not reachable", "cluster.join", "name", "absent")
+	_, err := operator.Call("cluster.join", "name", "absent")
+	if err == nil || !strings.Contains(err.Error(), "absent is not reachable") {
+		t.Errorf("adding an absent server: %v, want an error that names it", err)
+	}
 	operator.checkRefused("already bootstrapped", "cluster.bootstrap", "servers", []any{"absent"})
 
 	d := cl.startSpare(a, b, c)

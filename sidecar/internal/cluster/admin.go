@@ -52,7 +52,8 @@ func (n *Node) Bootstrap(ctx context.Context, names []string) error {
 	return err
 }
 
-// ChangeMembership returns once the change is committed. The replicas move afterwards.
+// ChangeMembership returns once the change is committed. The replicas move afterwards. It waits
+// briefly for an added server to connect.
 func (n *Node) ChangeMembership(ctx context.Context, change membership.Change) error {
 	ctx, cancel := context.WithTimeout(ctx, replica.RequestTimeout)
 	defer cancel()

@@ -31,6 +31,7 @@ func sampleMessages() map[string]any {
 	return map[string]any{
 		"packet_header": &packetHeader{
 			Flags: flagIneligible | flagSuspectLog, ClusterUUID: "uuid", MembershipVersion: 1, Name: "db1", Zone: "a", Replicas: 3,
+			IntactVoters: 4,
 		},
 		"membership": &item{Membership: members},
 		"leadership": &item{Group: 31, Leadership: &leadershipNotice{Term: 9, Healthy: []uint64{1}, Config: config}},

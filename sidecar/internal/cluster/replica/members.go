@@ -226,7 +226,7 @@ func (e *Engine) planChange(change membership.Change) (membership.Membership, er
 	case e.belongsToOtherCluster(e.peer(added)):
 		return e.members, membership.Reject("server %s belongs to another cluster; empty its data directory", change.Add)
 	case !e.isAlive(added):
-		return e.members, membership.Reject("server %s is not reachable from %s; start it first", change.Add, e.cfg.Name)
+		return e.members, command.Unavailablef("server %s is not reachable from %s; start it first", change.Add, e.cfg.Name)
 	case header.Flags&flagHasStandaloneData != 0:
 		return e.members, membership.Reject("server %s has data of its own; empty its data directory", change.Add)
 	}
@@ -268,26 +268,40 @@ func (g *group) checkPlacement(servers []uint64, mustComplete bool) error {
 	return nil
 }
 
-// suspectWaitMillis is how long a group must be leaderless before suspect replicas resume. If the
-// other voters can elect a leader, they do so within this time and the replicas are replaced.
+// suspectWaitMillis is how long the conditions of maybeAcceptSuspectLog must hold. It lets the
+// suspect replicas of all servers resume together, so that the best log wins the election.
 const suspectWaitMillis = 10_000
 
-// maybeAcceptSuspectLog lets a suspect replica resume once the group has failed to elect a leader
-// although the servers of all voters are running. No other log exists then, so waiting cannot
-// reduce the loss. While one is unreachable, only AcceptDataLoss does this.
+// maybeAcceptSuspectLog lets a suspect replica resume if the servers of all voters are running, and
+// their intact logs are too few for a quorum. Waiting cannot reduce the loss then. While a server
+// is unreachable, only AcceptDataLoss does this.
 func (g *group) maybeAcceptSuspectLog() {
 	e := g.engine
 	conf := g.log.conf
 	// The placement counts too, in case the latest configuration was among the lost entries.
-	for _, id := range slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing(), g.placedServers()) {
-		if !e.isAlive(membership.ServerOf(id)) {
-			g.passiveSince = e.cfg.Clock() // give it time for an election when it returns
-			return
-		}
-	}
-	if e.cfg.Clock()-g.passiveSince >= suspectWaitMillis {
+	voters := slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing(), g.placedServers())
+	allRunning := !slices.ContainsFunc(voters, func(id uint64) bool { return !e.isOnLiveServer(id) })
+	switch now := e.cfg.Clock(); {
+	case !allRunning, g.hasIntactQuorum():
+		g.passiveSince = now
+	case now-g.passiveSince >= suspectWaitMillis:
 		g.acceptSuspectLog()
 	}
+}
+
+// hasIntactQuorum reports whether the voters can elect a leader without any suspect log.
+func (g *group) hasIntactQuorum() bool {
+	isIntact := func(id uint64) bool {
+		return g.engine.headerOf(membership.ServerOf(id)).IntactVoters&(1<<g.index) != 0
+	}
+	outgoing := g.log.conf.GetVotersOutgoing()
+	return isQuorum(g.log.conf.GetVoters(), isIntact) && (len(outgoing) == 0 || isQuorum(outgoing, isIntact))
+}
+
+// isIntactVoter reports whether the local replica votes, and its log is intact.
+func (g *group) isIntactVoter() bool {
+	return g.raft != nil && g.logState == logIntact && (slices.Contains(g.log.conf.GetVoters(), g.replicaID) ||
+		slices.Contains(g.log.conf.GetVotersOutgoing(), g.replicaID))
 }
 
 func (g *group) acceptSuspectLog() {

@@ -242,7 +242,9 @@ func TestRemove_SurvivesRestartAndReturn(t *testing.T) {
 func TestChange_RefusesToBreakQuorum(t *testing.T) {
 	sim := newPopulatedSimulation(t, 1, 3)
 	sim.requireRejection(membership.Change{Remove: sim.nodes[0].name}, "need at least as many servers")
-	sim.requireRejection(membership.Change{Add: "absent"}, "not reachable")
+	if err := sim.changeMembership(membership.Change{Add: "absent"}); !errors.Is(err, command.ErrUnavailable) {
+		t.Fatalf("adding an absent server: error = %v, want ErrUnavailable", err)
+	}
 	check.Must(t, sim.changeMembership(membership.Change{Add: sim.addNode(3).name}))
 	sim.awaitConvergence()
 	sim.nodes[3].kill()
@@ -372,6 +374,30 @@ func TestPowerFailure_WaitsForUnreachableVoterOrOperator(t *testing.T) {
 		}
 		sim.advance(25_000)
 		sim.nodes[0].requireKeyCounts("old", 0, probeKeys)
+	}
+}
+
+// Only the suspect replica and one other have the last write. However long the intact voters take to
+// elect a leader, the suspect one must not form a quorum with the voter that lacks the write.
+func TestPowerFailure_SuspectWaitsForIntactQuorum(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	leader, others := sim.leaderOf(0)
+	suspect, lagging := others[0], others[1]
+	synced := len(suspect.disk.records)
+	sim.blockedLinks[[2]int{leader.index, lagging.index}] = true
+	write := setnx(keysInGroup(0, 1)[0], 1)
+	sim.mustExecute(leader, write)
+	suspect.disk.synced = synced
+	suspect.losePower()
+	suspect.start()
+	sim.advance(3 * suspectWaitMillis)
+	if !suspect.engine.groups[0].hasSuspectLog() {
+		t.Error("the suspect log was accepted although a quorum of intact logs exists")
+	}
+	clear(sim.blockedLinks)
+	sim.assertReplicasEqual()
+	if sim.mustExecute(leader, write).Applied {
+		t.Error("an acknowledged write was lost to the power failure of one server")
 	}
 }
 

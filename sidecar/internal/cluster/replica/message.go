@@ -12,9 +12,10 @@ type packetHeader struct {
 	Flags             serverFlags `cbor:"1,keyasint,omitempty"`
 	ClusterUUID       string      `cbor:"2,keyasint,omitempty"` // empty if it knows of no cluster
 	MembershipVersion uint64      `cbor:"3,keyasint,omitempty"`
-	Name              string      `cbor:"4,keyasint,omitempty"` // this and the rest are from Config
+	Name              string      `cbor:"4,keyasint,omitempty"` // this, Zone and Replicas are from Config
 	Zone              string      `cbor:"5,keyasint,omitempty"`
 	Replicas          int         `cbor:"6,keyasint,omitempty"`
+	IntactVoters      uint64      `cbor:"7,keyasint,omitempty"` // bitmap of groups; see group.isIntactVoter
 }
 
 type serverFlags uint64

@@ -89,6 +89,11 @@ func (e *Engine) refreshHeader() {
 	set(flagReceivingSnapshot, e.ticks < e.receivingUntilTick)
 	set(flagCatchingUp, !e.hasCaughtUp)
 	set(flagSuspectLog, e.countSuspectLogs() > 0)
+	for n := range e.groups {
+		if e.groups[n].isIntactVoter() {
+			header.IntactVoters |= 1 << n
+		}
+	}
 	if header != e.header {
 		e.header = header
 		e.encodedHeader = appendControlField(nil, tagPacketHeader, &header)

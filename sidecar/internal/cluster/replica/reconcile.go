@@ -196,7 +196,7 @@ func (g *group) broadcastLeadership() {
 			notice.Healthy = append(notice.Healthy, id)
 		}
 	}
-	g.notice = receivedNotice{notice, g.engine.id, g.engine.ticks}
+	g.recordNotice(g.engine.id, notice)
 	for _, id := range g.engine.connected {
 		g.engine.enqueue(id, &item{Group: g.index, Leadership: &notice})
 	}
@@ -207,6 +207,13 @@ type receivedNotice struct {
 	leadershipNotice
 	leader uint64 // server; 0 if there was no notice
 	tick   int
+}
+
+func (g *group) recordNotice(leader uint64, notice leadershipNotice) {
+	g.notice = receivedNotice{notice, leader, g.engine.ticks}
+	if g.logState == logAccepted && slices.Contains(notice.Healthy, g.replicaID) {
+		g.logState = logIntact // whatever was lost is no longer part of the group's history
+	}
 }
 
 // hasRecentNotice reports whether the group has a leader that is in contact with this server.
@@ -224,11 +231,12 @@ func (g *group) handleLeadershipNotice(from uint64, notice *leadershipNotice) {
 		return
 	}
 	e := g.engine
-	g.notice = receivedNotice{*notice, from, e.ticks}
+	g.recordNotice(from, *notice)
 	if g.hasSuspectLog() {
 		g.passiveSince = e.cfg.Clock()
 	}
-	joining := g.raft != nil && g.log.applied == 0 && e.cfg.Clock()-g.passiveSince < joinTimeoutMillis
+	joining := g.raft != nil && g.log.applied == 0 && g.logState == logIntact &&
+		e.cfg.Clock()-g.passiveSince < joinTimeoutMillis
 	if g.store.State != storeEmpty && !joining && replicaOnServer(e.id, replicasOf(notice.Config.toRaft())) == 0 {
 		g.removeReplica()
 	}

@@ -51,7 +51,8 @@ const (
 	logSuspect
 
 	// logAccepted means that a suspect log is in use again, because the group has no quorum without
-	// it. The replica delays its campaigns, so that one with an intact log wins if it can.
+	// it. The replica delays its campaigns, so that one with an intact log wins if it can. It
+	// becomes intact when it has caught up with a leader.
 	logAccepted
 )
 

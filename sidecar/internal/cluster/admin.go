@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,7 +56,8 @@ func (n *Node) Bootstrap(ctx context.Context, names []string) error {
 // ChangeMembership returns once the change is committed. The replicas move afterwards. It waits
 // briefly for an added server to connect.
 func (n *Node) ChangeMembership(ctx context.Context, change membership.Change) error {
-	ctx, cancel := context.WithTimeout(ctx, replica.RequestTimeout)
+	// The timeout applies between attempts. Canceling one would hide its cause in an unknown outcome.
+	retryCtx, cancel := context.WithTimeout(ctx, replica.RequestTimeout)
 	defer cancel()
 	var unknownErr error
 	for {
@@ -70,11 +72,8 @@ func (n *Node) ChangeMembership(ctx context.Context, change membership.Change) e
 		case !errors.Is(err, command.ErrUnavailable):
 			return err
 		}
-		if !waitForNextPoll(ctx) {
-			if unknownErr != nil {
-				return unknownErr
-			}
-			return err
+		if !waitForNextPoll(retryCtx) {
+			return cmp.Or(unknownErr, err)
 		}
 	}
 }

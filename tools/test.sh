@@ -9,8 +9,11 @@ cd "$(dirname "$0")/.."
 # The same flags as in `make build`, so that all suites share its compiled packages.
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -buildvcs=false"
 
-# The slowest suite comes first so that the others run in parallel with it.
-readonly SUITES=(end-to-end static units extension memory packages docker)
+# Within a phase, the slowest suite comes first so that the others run in parallel with it. The
+# cluster daemons of the end-to-end suite have a raised priority and would starve any test that has
+# a timeout, so only suites without one share its phase.
+readonly FIRST_PHASE=(end-to-end static simulation)
+readonly SUITES=("${FIRST_PHASE[@]}" units packages memory extension docker)
 readonly LONG_SUITES=(fuzz all-memory)
 
 # Tests that transfer memory ownership between PHP, the extension and the persistent connection, or
@@ -29,7 +32,8 @@ readonly VALGRIND_TESTS=(
 describe_suite() {
     case $1 in
         static) echo 'static checks: gofmt, golangci-lint, shellcheck, clang-format, cppcheck, phpcs' ;;
-        units) echo 'the Go packages, with the race detector' ;;
+        simulation) echo 'the store and the simulated cluster' ;;
+        units) echo 'the other Go packages, with the race detector' ;;
         extension) echo 'the PHP extension: .phpt' ;;
         memory) echo 'the PHP extension under valgrind: memory ownership tests' ;;
         end-to-end) echo 'end to end: daemon, extension and php-fpm' ;;
@@ -45,14 +49,15 @@ readonly SKIPPED=77
 
 run_static() { tools/static.sh; }
 
-# The store and the cluster simulation are tested without -race because they are single-threaded.
+# These packages are tested without -race because they are single-threaded.
+run_simulation() { GOGC=400 go test -timeout 20m ./sidecar/internal/store ./sidecar/internal/cluster/replica; }
+
 # Setting GOGC disables the daemon's heap ballast, which takes 0.3 s to allocate under the race
 # detector.
 run_units() {
     local -a packages
     mapfile -t packages < <(go list ./sidecar/... ./tools/... | grep -Ev '/(store|replica)$')
     GOGC=100 CGO_ENABLED=1 go test -race -timeout 20m "${packages[@]}"
-    GOGC=400 go test -timeout 20m ./sidecar/internal/store ./sidecar/internal/cluster/replica
 }
 run_extension() { JOBS=$(nproc) phpext-shim/test.sh; }
 run_memory() { JOBS=$(nproc) phpext-shim/test.sh --valgrind "${VALGRIND_TESTS[@]/%/.phpt}"; }
@@ -103,11 +108,17 @@ if ((${#selected[@]} == 1)); then # stream the output instead of buffering it
     exit
 fi
 
-# The tests are mostly I/O-bound, so two suites run in parallel.
+# run_phase SUITE... runs two suites at a time, because the tests spend much of their time waiting.
+run_phase() { printf '%s\n' "$@" | xargs -r -n 1 -P 2 "$0" --report; }
+
+first=() second=()
+for suite in "${selected[@]}"; do
+    if [[ " ${FIRST_PHASE[*]} " == *" $suite "* ]]; then first+=("$suite"); else second+=("$suite"); fi
+done
 RESULTS=$(mktemp)
 export RESULTS
 trap 'rm "$RESULTS"' EXIT
-printf '%s\n' "${selected[@]}" | xargs -n 1 -P 2 "$0" --report || status=1
+{ run_phase "${first[@]}" && run_phase "${second[@]}"; } || status=1
 printf '\n%s\n' "$(<"$RESULTS")"
 count() { grep -c " $1 " "$RESULTS" || true; }
 printf 'suites: %d passed, %d failed, %d skipped\n' "$(count passed)" "$(count FAILED)" "$(count skipped)"

@@ -139,7 +139,7 @@ final class Daemon
     {
         proc_terminate($this->process, SIGSTOP);
         $pid = $this->pid();
-        wait_until(fn () => !array_diff($this->threadStates($pid), ['T']), 'all threads of the daemon to stop');
+        wait_until(fn () => array_unique($this->threadStates($pid)) === ['T'], 'all threads of the daemon to stop');
     }
 
     public function resume(): void

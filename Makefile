@@ -4,7 +4,7 @@ GO      ?= go
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test check-long build ext lint fmt bench chaos chaos-cluster test-agents test-apps test-matrix test-deb test-kubernetes docker-test deb release clean
+.PHONY: help run test check-long build ext lint fmt bench chaos chaos-cluster test-cluster test-agents test-apps test-matrix test-deb test-kubernetes docker-test deb release clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -62,6 +62,11 @@ chaos: ## Check durability across 200 daemon crashes and 5,000 PHP faults (4 min
 chaos-cluster: ## Inject faults into simulated and real clusters; CLUSTER_SEED replays a run (needs root; 2 hours)
 	GOGC=400 $(GO) test -timeout 180m -run 'PreservesAcknowledgedWrites|WipedServer' ./sidecar/internal/cluster/replica -seed 1000 -seeds 2000 -pace 10
 	CLUSTER_LONG=1 $(GO) test -count=1 -timeout 60m -v ./tests/cluster
+
+test-cluster: ## Run all scenarios with real clusters, including outages and alerts (needs root)
+	tools/install.sh build run test
+	$(MAKE) build ext
+	CLUSTER_ALL=1 $(GO) test -count=1 -timeout 30m ./tests/cluster
 
 test-agents: ## Run the framework, differential and package suites through agents of three-server clusters
 	tools/install.sh build run test

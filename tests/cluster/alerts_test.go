@@ -21,6 +21,7 @@ import (
 const outageMinutes = 35
 
 func TestAlerts_ServerFailures(t *testing.T) {
+	skipUnlessAllScenarios(t)
 	t.Parallel()
 	cl := startCluster(t, config{servers: 5, agents: 1})
 	agent := cl.agents[0]
@@ -52,6 +53,7 @@ func TestAlerts_ServerFailures(t *testing.T) {
 }
 
 func TestAlerts_PowerFailure(t *testing.T) {
+	skipUnlessAllScenarios(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 1})
 	agent := cl.agents[0]
@@ -83,6 +85,7 @@ func TestAlerts_PowerFailure(t *testing.T) {
 }
 
 func TestAlerts_CorruptReplicas(t *testing.T) {
+	skipUnlessAllScenarios(t)
 	t.Parallel()
 	cl := startCluster(t, config{})
 	monitor := newAlertMonitor(cl)

@@ -123,6 +123,7 @@ func checkRequestStreams(agent, leader *node) {
 // A partitioned leader acknowledges unconditional cache writes until its lease expires. They are
 // lost, and the documentation states for how long that can go on.
 func TestAsyncWrites_LossWindow(t *testing.T) {
+	skipUnlessAllScenarios(t)
 	t.Parallel()
 	const maxWindow = time.Second
 	cl := startCluster(t, config{netns: true})

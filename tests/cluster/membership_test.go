@@ -120,6 +120,7 @@ func TestMembership_ChangesFailNoRequest(t *testing.T) {
 // Three new servers with empty disks can reach each other two seconds before they can reach the
 // cluster. They must not found a second one, even if they have the names of its members.
 func TestLateNetwork_FoundsNoSecondCluster(t *testing.T) {
+	skipUnlessAllScenarios(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 2, netns: true, php: true})
 	members, established := cl.servers[:3], cl.nodes[:5]
@@ -186,6 +187,7 @@ func (n *node) checkFoundedNoCluster(uuid any) {
 
 // All servers restart with each other's addresses, one of them late. It must keep its vote.
 func TestRestart_WithSwappedAddresses(t *testing.T) {
+	skipUnlessAllScenarios(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 2, netns: true, php: true})
 	punctual, late := cl.servers[:2], cl.servers[2]

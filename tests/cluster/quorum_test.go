@@ -25,6 +25,7 @@ const (
 // Six servers in three zones hold three replicas of each group. Losing a zone costs no group its
 // quorum. Losing two servers in different zones does, but must affect only those groups.
 func TestOutage_TwoOfSixServers(t *testing.T) {
+	skipUnlessAllScenarios(t)
 	t.Parallel()
 	cl := startCluster(t, config{servers: 6, zones: 3, agents: 2, netns: true, php: true})
 	agent := cl.agents[0]
@@ -70,6 +71,7 @@ func TestOutage_TwoOfSixServers(t *testing.T) {
 }
 
 func TestOutage_TwoOfFiveReplicas(t *testing.T) {
+	skipUnlessAllScenarios(t)
 	t.Parallel()
 	cl := startCluster(t, config{servers: 5, replicas: 5, agents: 2, netns: true, php: true})
 	w := cl.startSite(failoverTimeout + lease)

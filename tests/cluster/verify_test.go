@@ -55,6 +55,7 @@ func TestVerify_RepairsCorruptReplica(t *testing.T) {
 }
 
 func TestVerify_RepairsPeriodically(t *testing.T) {
+	skipUnlessAllScenarios(t)
 	t.Parallel()
 	cl := startCluster(t, config{beforeStart: func(n *node) {
 		n.Env = []string{"COATCHECK_CLUSTER_VERIFY_INTERVAL=2s"}
@@ -68,6 +69,7 @@ func (cl *cluster) checkRepairs(detect func(corrupt *node)) {
 	t := cl.t
 	t.Helper()
 	const snapshotsMetric = "coatcheck_cluster_snapshots_installed_total"
+	const repairsMetric = `coatcheck_cluster_verifications_total{outcome="repaired"}`
 	for i, victim := range []string{"follower", "leader"} {
 		id, data := randomHex(), randomHex()
 		cl.servers[0].MustCall("session.commit", "id", id, "data", data, "ttl_ms", 3_600_000)
@@ -79,9 +81,13 @@ func (cl *cluster) checkRepairs(detect func(corrupt *node)) {
 		snapshots := corrupt.Metric(snapshotsMetric)
 		corrupt.corruptMemory(data, 'x')
 		detect(corrupt)
+		harness.Eventually(t, waitTimeout, "the corrupt "+victim+" is detected", func() (bool, string) {
+			repairs := cl.sumMetric(repairsMetric)
+			return int(repairs) > i, fmt.Sprint(repairs, " repairs")
+		})
 		corrupt.awaitMetricAbove(snapshotsMetric, snapshots)
 		cl.awaitSettled(cl.servers...)
-		if repairs := cl.sumMetric(`coatcheck_cluster_verifications_total{outcome="repaired"}`); int(repairs) != i+1 {
+		if repairs := cl.sumMetric(repairsMetric); int(repairs) != i+1 {
 			t.Errorf("corrupt %s: %v repairs were counted, want %d", victim, repairs, i+1)
 		}
 		opened := cl.servers[0].callWithRetry("session.open", "id", id)
@@ -106,21 +112,32 @@ func (cl *cluster) sumMetric(name string) (sum float64) {
 func (n *node) corruptMemory(text string, replacement byte) {
 	t := n.cluster.t
 	t.Helper()
-	n.Pause(t)
-	defer n.Resume()
 	memory, err := os.OpenFile(fmt.Sprintf("/proc/%d/mem", n.PID()), os.O_RDWR, 0)
 	if err != nil {
 		harness.SkipUnlessCI(t, fmt.Sprint("cannot access the daemon's memory: ", err))
 	}
 	defer memory.Close()
-	corrupted := 0
+	var addresses []int64
 	for _, region := range n.findResidentMemory() {
 		content := make([]byte, region.end-region.start)
 		_, err := memory.ReadAt(content, region.start)
 		harness.Must(t, err)
 		for i := bytes.Index(content, []byte(text)); i >= 0; i = bytes.Index(content, []byte(text)) {
 			content[i] = replacement
-			_, err := memory.WriteAt(content[i:i+1], region.start+int64(i))
+			addresses = append(addresses, region.start+int64(i))
+		}
+	}
+	// Pause only for the writes. A pause as long as the search could cost the server its leadership,
+	// and the snapshots that follow would erase the corruption before it is detected.
+	n.Pause(t)
+	defer n.Resume()
+	corrupted := 0
+	for _, address := range addresses {
+		current := make([]byte, len(text))
+		_, err := memory.ReadAt(current, address)
+		harness.Must(t, err)
+		if string(current) == text { // a buffer may have been reused meanwhile
+			_, err := memory.WriteAt([]byte{replacement}, address)
 			harness.Must(t, err)
 			corrupted++
 		}

@@ -71,7 +71,7 @@ func (c *checksummer) writeBytes(b []byte) {
 }
 
 func (c *checksummer) writeHolder(h *lockHolder) {
-	if h.token != "" {
+	if h != nil {
 		c.writeBytes(bytesOf(h.token))
 		c.writeNumbers(h.fencingToken, uint64(h.expiresAt))
 	}
@@ -80,7 +80,7 @@ func (c *checksummer) writeHolder(h *lockHolder) {
 func (c *checksummer) addSession(sess *session) {
 	c.beginEntry(recSessionData, sess.keyspace.name, sess.key)
 	c.writeNumbers(uint64(sess.expiresAt), sess.fencingToken, sess.destroyRevision, uint64(sess.tombstoneUntil))
-	c.writeHolder(&sess.holder)
+	c.writeHolder(sess.holder)
 	if sess.data != nil {
 		c.writeNumbers(sess.dataRevision)
 		c.writeBytes(bytesOf(sess.labelText()))

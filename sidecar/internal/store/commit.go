@@ -95,7 +95,7 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 	c.Response.Revision = revision
 	if c.Release && sess.holder.hasToken(c.Token) {
 		c.Response.Released = true
-		sh.setHolder(sess, lockHolder{})
+		sh.setHolder(sess, nil)
 	}
 	sh.saveSession(sess, c.Now)
 	return command.Result{Applied: true}

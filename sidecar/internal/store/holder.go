@@ -7,7 +7,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// lockHolder is one acquisition of a lock. The zero value means that there is no holder.
+// lockHolder is one acquisition of a lock. Its token is never empty.
 type lockHolder struct {
 	token        string
 	fencingToken uint64
@@ -15,12 +15,13 @@ type lockHolder struct {
 	expiresAt    int64               // lease expiry; 0 means never
 	bound        bool                // the lock is tied to the client's connection
 	revoked      bool                // the lease was revoked and cannot be renewed
-	client       *command.ClientInfo // non-nil whenever token is set
+	client       *command.ClientInfo // never nil
 }
 
-// hasToken reports whether token identifies this holder, even if its lease has expired.
+// hasToken reports whether token identifies this holder, even if its lease has expired. h may be
+// nil.
 func (h *lockHolder) hasToken(token []byte) bool {
-	return h.token != "" && constantTimeEqual(h.token, token)
+	return h != nil && constantTimeEqual(h.token, token)
 }
 
 // constantTimeEqual compares a secret with untrusted input. Its duration depends only on their
@@ -44,9 +45,9 @@ func constantTimeEqual(secret string, input []byte) bool {
 // bytesOf returns the bytes of s without copying. They must not be modified.
 func bytesOf(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
 
-// active reports whether the lock is held at now.
+// active reports whether the lock is held at now. h may be nil.
 func (h *lockHolder) active(now int64) bool {
-	return h.token != "" && (h.expiresAt == 0 || now < h.expiresAt)
+	return h != nil && (h.expiresAt == 0 || now < h.expiresAt)
 }
 
 // boundLockOverhead is the memory that the daemon uses to renew a connection-bound lock, excluding
@@ -57,9 +58,6 @@ const clientInfoSize = int64(unsafe.Sizeof(command.ClientInfo{}))
 
 // cost estimates the memory that h references, excluding the struct itself.
 func (h *lockHolder) cost(nameLen int) int64 {
-	if h.token == "" {
-		return 0
-	}
 	cost := allocSize(len(h.token)) + clientInfoSize
 	cost += allocSize(len(h.client.SAPI)) + allocSize(len(h.client.Script))
 	if h.bound {

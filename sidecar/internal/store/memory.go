@@ -20,6 +20,9 @@ const (
 	lockOverhead      = int64(unsafe.Sizeof(lock{})) + mapSlot + heapSlot
 )
 
+// sessionHolderOverhead is what a session needs in addition while it has a lock holder.
+const sessionHolderOverhead = holderSize + lockedSessionSlot
+
 // bucketOverhead is the memory usage of an empty bucket in one shard, measured with Go 1.26.
 const bucketOverhead = 380
 

@@ -27,7 +27,10 @@ func Rebase(b []byte, now, offset int64) ([]byte, error) {
 	switch r.kind {
 	case recSessionData:
 		sess := r.session
-		shift(&sess.expiresAt, &sess.tombstoneUntil, &sess.holder.acquiredAt, &sess.holder.expiresAt)
+		shift(&sess.expiresAt, &sess.tombstoneUntil)
+		if sess.holder != nil {
+			shift(&sess.holder.acquiredAt, &sess.holder.expiresAt)
+		}
 		if sess.replaced != nil {
 			shift(&sess.replaced.graceEnd)
 		}

@@ -126,7 +126,7 @@ func appendSessionMetadata(b []byte, s *session) []byte {
 		b = appendIntField(b, tagGraceUntil, s.replaced.graceEnd)
 		b = appendIntField(b, tagSuccessor, s.replaced.successor)
 	}
-	return appendHolder(b, &s.holder)
+	return appendHolder(b, s.holder)
 }
 
 func appendSessionData(b []byte, s *session) []byte {
@@ -140,7 +140,7 @@ func appendSessionData(b []byte, s *session) []byte {
 }
 
 func appendHolder(b []byte, h *lockHolder) []byte {
-	if h.token == "" {
+	if h == nil {
 		return b
 	}
 	b = appendStringField(b, tagHolderToken, h.token)
@@ -316,10 +316,17 @@ func decodeRecord(b []byte) (r record, err error) {
 			decodeShardStateField(r.state, &f)
 		}
 	}
-	if f.err == nil && r.kind == recLockGrant && r.holders[0].token == "" {
+	if f.err == nil && r.hasHolderWithoutToken() {
 		f.fail("lock holder has no token")
 	}
 	return r, f.err
+}
+
+func (r *record) hasHolderWithoutToken() bool {
+	if r.session != nil {
+		return r.session.holder != nil && r.session.holder.token == ""
+	}
+	return r.kind == recLockGrant && r.holders[0].token == ""
 }
 
 func (r *record) decodeField(f *fieldScanner) {
@@ -390,8 +397,12 @@ func decodeSessionField(s *session, f *fieldScanner) {
 		s.replaced.graceEnd = int64(f.value)
 	case tagSuccessor:
 		s.replaced.successor = f.value
-	default:
-		decodeHolderField(&s.holder, f)
+	case tagHolderToken, tagFencingToken, tagAcquiredAt, tagLeaseExpiry, tagHolderBound, tagHolderRevoked,
+		tagClientPID, tagClientSAPI, tagClientScript, tagClientLiveID:
+		if s.holder == nil {
+			s.holder = new(lockHolder)
+		}
+		decodeHolderField(s.holder, f)
 	}
 }
 

@@ -23,7 +23,7 @@ func sampleRecords() map[string]*record {
 	client.Script = "job.php"
 	client.LivenessID = -5
 	s := &session{
-		expiresAt: 6, fencingToken: 7, destroyRevision: 8, tombstoneUntil: 9, holder: holder,
+		expiresAt: 6, fencingToken: 7, destroyRevision: 8, tombstoneUntil: 9, holder: &holder,
 		data: []byte("data"), dataRevision: 10, mergeable: true, label: &label{text: "user:1"},
 		replaced: &replacement{graceEnd: 11, successor: 12},
 	}

@@ -64,7 +64,7 @@ func (sh *shard) replaceSession(sess *session, c *command.SessionReplace) comman
 	}
 	if sess.holder.hasToken(c.Token) {
 		c.Response.Released = true
-		sh.setHolder(sess, lockHolder{})
+		sh.setHolder(sess, nil)
 	}
 	sh.saveSession(sess, c.Now)
 	return command.Result{Applied: true}

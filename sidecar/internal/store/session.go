@@ -17,7 +17,7 @@ type session struct {
 	key             string
 	data            []byte       // nil if the session does not exist
 	expiresAt       int64        // expiry of data
-	holder          lockHolder   // current or last holder; cleared on release
+	holder          *lockHolder  // current or last holder; nil after release
 	fencingToken    uint64       // of the latest grant; survives release
 	dataRevision    uint64       // revision of the last write
 	destroyRevision uint64       // revision of the last destroy, or 0
@@ -34,7 +34,7 @@ func (sess *session) drop(sh *shard) {
 	sh.deadlines.schedule(sess, 0)
 	sh.maxPurgedToken = max(sh.maxPurgedToken, sess.fencingToken, sess.destroyRevision)
 	sh.setData(sess, nil)
-	sh.setHolder(sess, lockHolder{})
+	sh.setHolder(sess, nil)
 	sh.updateCharge(&sess.cost, 0)
 	delete(sess.keyspace.sessions, sess.key)
 	sh.dropKeyspaceIfEmpty(sess.keyspace)
@@ -54,11 +54,11 @@ func (sh *shard) setData(sess *session, data []byte) {
 	sess.dirty = true
 }
 
-// setHolder replaces the session's lock holder. The zero value releases the lock.
-func (sh *shard) setHolder(sess *session, h lockHolder) {
+// setHolder replaces the session's lock holder. nil releases the lock.
+func (sh *shard) setHolder(sess *session, h *lockHolder) {
 	sess.holder = h
 	switch {
-	case h.token == "":
+	case h == nil:
 		delete(sh.lockedSessions, sess)
 	case sh.lockedSessions == nil:
 		sh.lockedSessions = map[*session]struct{}{sess: {}}
@@ -87,10 +87,10 @@ func (sess *session) estimateCost() int64 {
 
 // holderCost estimates the memory usage of the lock holder and its slot in shard.lockedSessions.
 func (sess *session) holderCost() int64 {
-	if sess.holder.token == "" {
+	if sess.holder == nil {
 		return 0
 	}
-	return lockedSessionSlot + sess.holder.cost(len(sess.key))
+	return sessionHolderOverhead + sess.holder.cost(len(sess.key))
 }
 
 // dropExpiredData must precede every grant or renewal, which would otherwise revive expired data.
@@ -134,7 +134,7 @@ func (sess *session) purgeTime() int64 {
 	if sess.data != nil {
 		purgeAt = sess.expiresAt
 	}
-	if sess.holder.token != "" {
+	if sess.holder != nil {
 		purgeAt = max(purgeAt, saturatingAdd(sess.holder.expiresAt, retentionMillis))
 	}
 	return max(purgeAt, sess.tombstoneUntil)
@@ -214,13 +214,13 @@ func (sh *shard) openSession(sess *session, c *command.SessionOpen) command.Resu
 	// Open is idempotent: the response may have been lost, so a retry gets the same grant.
 	if retry := isHolder && sess.destroyRevision < sess.holder.fencingToken; !retry {
 		h := newHolder(&c.Claim, c.Now)
-		need := sessionCost(len(c.Key), 0) + lockedSessionSlot + h.cost(len(c.Key))
+		need := sessionCost(len(c.Key), 0) + sessionHolderOverhead + h.cost(len(c.Key))
 		if sess == nil && !c.IgnoreLimits && !sh.fits(need) {
 			return sh.outOfMemory(need)
 		}
 		sess = sh.ensureSession(sess, &c.Header)
 		h.fencingToken = sh.nextRevision(c.Now)
-		sh.setHolder(sess, h)
+		sh.setHolder(sess, &h)
 		sess.fencingToken = h.fencingToken
 	}
 	sess.holder.expiresAt = saturatingAdd(c.Now, c.Lease.Milliseconds()) // never 0
@@ -248,7 +248,7 @@ func (sh *shard) checkFencingToken(sess *session, g *command.Guard, now int64) c
 		return command.NoReason
 	case sess.fencingToken > g.FencingToken:
 		return command.Superseded
-	case sess.holder.token != "" && !sess.holder.hasToken(g.Token):
+	case sess.holder != nil && !sess.holder.hasToken(g.Token):
 		return command.NotHolder
 	}
 	return command.NoReason
@@ -260,7 +260,7 @@ func (sh *shard) releaseSessionLock(sess *session, token []byte, now int64) bool
 		return false
 	}
 	held := sess.holder.active(now)
-	sh.setHolder(sess, lockHolder{})
+	sh.setHolder(sess, nil)
 	sh.saveSession(sess, now)
 	return held
 }
@@ -310,7 +310,7 @@ func (sh *shard) renewSession(sess *session, c *command.SessionRenew) command.Re
 func (sh *shard) destroySession(sess *session, c *command.SessionDestroy) command.Result {
 	r := command.Result{Found: sess.exists(c.Now)}
 	isHolder := sess.holder.hasToken(c.Token)
-	if !r.Found && sess.tombstoneUntil == 0 && (sess.holder.token == "" || isHolder) {
+	if !r.Found && sess.tombstoneUntil == 0 && (sess.holder == nil || isHolder) {
 		c.Response.Released = sh.releaseSessionLock(sess, c.Token, c.Now)
 		return r
 	}
@@ -322,7 +322,7 @@ func (sh *shard) destroySession(sess *session, c *command.SessionDestroy) comman
 	sess.tombstoneUntil = saturatingAdd(c.Now, retentionMillis)
 	if isHolder {
 		c.Response.Released = sess.holder.active(c.Now)
-		sh.setHolder(sess, lockHolder{})
+		sh.setHolder(sess, nil)
 	}
 	sh.saveSession(sess, c.Now)
 	return r

@@ -44,7 +44,7 @@ func (h *deadlineHeap) Pop() any {
 	last := len(*h) - 1
 	entry := (*h)[last]
 	(*h)[last] = nil
-	*h = (*h)[:last]
+	*h = shrinkSlice((*h)[:last])
 	entry.expiry().index = 0
 	return entry
 }

@@ -93,8 +93,8 @@ func (d *dumper) selectEntries() (entries []command.DumpCursor, ok bool) {
 		entries = append(entries, from) // even if it has been removed: see dumpValue
 	}
 	sortAndTruncate := func() {
-		d.mu.Unlock()
-		defer d.mu.Lock()
+		d.pause()
+		defer d.resume()
 		slices.SortFunc(entries, command.DumpCursor.Compare)
 		entries = entries[:min(len(entries), maxDumpEntries+1)]
 	}

@@ -40,7 +40,7 @@ func (sess *session) removeLabel() {
 	l.sessions[sess.labelIndex] = last
 	last.labelIndex = sess.labelIndex
 	l.sessions[len(l.sessions)-1] = nil
-	l.sessions = l.sessions[:len(l.sessions)-1]
+	l.sessions = shrinkSlice(l.sessions[:len(l.sessions)-1])
 	if len(l.sessions) == 0 {
 		delete(sess.keyspace.labels, l.text)
 	}

@@ -126,7 +126,7 @@ func (l *lock) drop(sh *shard) {
 	sh.updateCharge(&l.charged, 0)
 	delete(l.keyspace.locks, l.key)
 	sh.lockCount--
-	sh.dropKeyspaceIfEmpty(l.keyspace)
+	sh.shrinkKeyspace(l.keyspace)
 }
 
 // reconcileLock updates the deadline and memory accounting of a lock whose holders changed. It

@@ -154,7 +154,12 @@ func (s *Store) evictFor(c *command.Header, need int64) bool {
 	if !s.evictUntil(c, fitsTenant, func() *tenant { return requester }) {
 		return false
 	}
-	fitsTotal := func() bool { return s.total.fits(need) }
+	return s.evictValuesUntil(c, func() bool { return s.total.fits(need) })
+}
+
+// evictValuesUntil evicts values of any tenant until fitsTotal returns true, and reports whether it
+// did.
+func (s *Store) evictValuesUntil(c *command.Header, fitsTotal func() bool) bool {
 	if s.evictUntil(c, fitsTotal, s.largestTenant) {
 		return true
 	}

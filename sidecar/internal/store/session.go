@@ -37,7 +37,7 @@ func (sess *session) drop(sh *shard) {
 	sh.setHolder(sess, nil)
 	sh.updateCharge(&sess.cost, 0)
 	delete(sess.keyspace.sessions, sess.key)
-	sh.dropKeyspaceIfEmpty(sess.keyspace)
+	sh.shrinkKeyspace(sess.keyspace)
 }
 
 // setData replaces the data; nil removes it and the label.
@@ -60,6 +60,9 @@ func (sh *shard) setHolder(sess *session, h *lockHolder) {
 	switch {
 	case h == nil:
 		delete(sh.lockedSessions, sess)
+		if sh.claimRebuild(&sh.lockedSessionsPeak, len(sh.lockedSessions)) {
+			sh.lockedSessions = rebuildMap(sh.lockedSessions)
+		}
 	case sh.lockedSessions == nil:
 		sh.lockedSessions = map[*session]struct{}{sess: {}}
 	default:

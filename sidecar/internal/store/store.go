@@ -41,6 +41,10 @@ type shard struct {
 	deadlines       deadlineHeap          // sessions and named locks
 	lockedSessions  map[*session]struct{} // includes expired leases
 
+	// See claimRebuild.
+	bucketsPeak, keyspacesPeak, lockedSessionsPeak peakLength
+	pausedWalkers                                  int
+
 	valueCount   int
 	sessionCount int // only sessions that have data
 	lockCount    int // only named locks
@@ -75,6 +79,7 @@ type keyspace struct {
 	sessions map[string]*session
 	locks    map[string]*lock
 	labels   map[string]*label // allocated lazily
+	peak     peakLength        // of sessions and locks together
 }
 
 // lookupKeyspace returns the command's keyspace, or nil if it has no sessions or locks.
@@ -94,11 +99,19 @@ func (sh *shard) ensureKeyspace(c *command.Header) *keyspace {
 	return ks
 }
 
-// dropKeyspaceIfEmpty keeps unused bucket names from leaking memory.
-func (sh *shard) dropKeyspaceIfEmpty(ks *keyspace) {
-	if len(ks.sessions)+len(ks.locks) == 0 {
-		delete(sh.keyspaces, ks.name.Bucket)
-		sh.charge(-bucketCost(ks.name.Bucket))
+// shrinkKeyspace must follow the removal of a session or a lock. It drops an empty keyspace, so
+// that unused bucket names do not leak memory.
+func (sh *shard) shrinkKeyspace(ks *keyspace) {
+	if length := len(ks.sessions) + len(ks.locks); length > 0 {
+		if sh.claimRebuild(&ks.peak, length) {
+			ks.rebuild()
+		}
+		return
+	}
+	delete(sh.keyspaces, ks.name.Bucket)
+	sh.charge(-bucketCost(ks.name.Bucket))
+	if sh.claimRebuild(&sh.keyspacesPeak, len(sh.keyspaces)) {
+		sh.keyspaces = rebuildMap(sh.keyspaces)
 	}
 }
 
@@ -113,6 +126,9 @@ func (sh *shard) nextRevision(now int64) uint64 {
 	sh.revision = max(sh.revision+1, uint64(now)<<logicalBits)
 	return sh.revision
 }
+
+// Limit returns the total memory limit in bytes, or 0 if there is none.
+func (s *Store) Limit() int64 { return s.limits.Total }
 
 // Size returns the estimated memory of all entries in bytes.
 func (s *Store) Size() int64 { return s.total.bytes.Load() }

@@ -22,6 +22,7 @@ type bucket struct {
 	deadlines deadlineHeap // values with an expiry
 	bytes     int64        // estimated memory of the values
 	listIndex int          // index into shard.bucketList
+	peak      peakLength
 }
 
 // expire drops one expired value.
@@ -52,6 +53,9 @@ func (sh *shard) dropBucket(b *bucket) {
 	sh.bucketList = swapRemove(sh.bucketList, b.listIndex)
 	if b.listIndex < len(sh.bucketList) {
 		sh.bucketList[b.listIndex].listIndex = b.listIndex
+	}
+	if sh.claimRebuild(&sh.bucketsPeak, len(sh.buckets)) {
+		sh.buckets = rebuildMap(sh.buckets)
 	}
 }
 
@@ -123,8 +127,11 @@ func (sh *shard) unlinkValue(v *value) {
 	}
 	sh.valueCount--
 	sh.chargeValue(v, 0)
-	if len(b.values) == 0 {
+	switch {
+	case len(b.values) == 0:
 		sh.dropBucket(b)
+	case sh.claimRebuild(&b.peak, len(b.values)):
+		b.rebuild()
 	}
 }
 
@@ -132,7 +139,7 @@ func (sh *shard) unlinkValue(v *value) {
 func swapRemove[T any](list []*T, i int) []*T {
 	last := len(list) - 1
 	list[i], list[last] = list[last], nil
-	return list[:last]
+	return shrinkSlice(list[:last])
 }
 
 const removalSlots = 16

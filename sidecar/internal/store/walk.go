@@ -44,9 +44,20 @@ func (w *walker) advance() bool {
 		return true
 	}
 	w.visited = 0
-	w.mu.Unlock()
-	defer w.mu.Lock()
+	w.pause()
+	defer w.resume()
 	return yieldCommand(w.header)
+}
+
+// pause unlocks the shard, and keeps its maps from being rebuilt until resume.
+func (w *walker) pause() {
+	w.pausedWalkers++
+	w.mu.Unlock()
+}
+
+func (w *walker) resume() {
+	w.mu.Lock()
+	w.pausedWalkers--
 }
 
 // yieldCommand lets other goroutines run. It returns false if the command was canceled. The caller

@@ -1,0 +1,188 @@
+package store
+
+import (
+	"hash/maphash"
+	"sync"
+	"sync/atomic"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// Recovery replays the complete history of a standalone store within the store's total limit. When
+// the limit is exceeded, it drops the entries that have expired, and then evicts values. Live
+// sessions and locks are restored even if they do not fit.
+//
+// A replica must not use it: records that the replica has yet to receive may extend any entry.
+// See docs/decisions/bounded-replay.md.
+type Recovery struct {
+	store *Store
+	clock func() int64
+	scan  func(visit func(record []byte) error) error
+
+	trimAbove atomic.Int64 // the store size that triggers the next trim
+
+	mu      sync.Mutex      // guards the fields below
+	index   *extensionIndex // nil until the first trim
+	scanErr error
+	evicted int64
+}
+
+// NewRecovery returns a Recovery for s, which must not have a sink yet. clock returns Unix
+// milliseconds. scan is called at most once, and must pass the whole history to visit, with the
+// same ordering that [ShardOf] requires for replay.
+func NewRecovery(s *Store, clock func() int64, scan func(visit func(record []byte) error) error) *Recovery {
+	r := &Recovery{store: s, clock: clock, scan: scan}
+	r.trimAbove.Store(s.Limit())
+	return r
+}
+
+// Restore is like [Store.Restore].
+func (r *Recovery) Restore(record []byte) error {
+	if r.needsTrim() {
+		r.trim()
+	}
+	return r.store.Restore(record)
+}
+
+// Finish returns the number of evicted values. No record describes those evictions, so the caller
+// must keep the history from restoring the values again. If scan failed, Finish returns its error,
+// and the store must not be used.
+func (r *Recovery) Finish() (evicted int64, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.evicted, r.scanErr
+}
+
+func (r *Recovery) needsTrim() bool {
+	return r.store.Limit() != 0 && r.store.Size() > r.trimAbove.Load()
+}
+
+func (r *Recovery) trim() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.needsTrim() {
+		return // a concurrent call made room
+	}
+	s, limit := r.store, r.store.Limit()
+	if r.index == nil {
+		r.index = newExtensionIndex(r.clock())
+		r.scanErr = r.scan(r.index.add)
+	}
+	r.forEachShard(r.dropExpired)
+	// A store that was full when it stopped can be slightly larger during replay, because its
+	// snapshot is fuzzy. That is left to regular eviction.
+	if s.Size() > limit+limit/8 && s.limits.Eviction != EvictNone {
+		r.evictValues()
+	}
+	r.trimAbove.Store(max(limit, s.Size()+limit/32))
+}
+
+func (r *Recovery) forEachShard(visit func(*shard)) {
+	for _, t := range r.store.tenants.Load().all {
+		for i := range t.shards {
+			sh := &t.shards[i]
+			sh.mu.Lock()
+			visit(sh)
+			sh.mu.Unlock()
+		}
+	}
+}
+
+// dropExpired sweeps a shard. An entry that will be extended gets a provisional deadline, which the
+// extending record replaces.
+func (r *Recovery) dropExpired(sh *shard) {
+	now := r.index.now
+	for len(sh.deadlines) > 0 && sh.deadlines[0].expiry().expired(now) {
+		sess, isSession := sh.deadlines[0].(*session)
+		if isSession && r.index.contains(recSessionMeta, sess.keyspace.name, sess.key) {
+			sh.deadlines.schedule(sess, now+1)
+		} else {
+			sh.deadlines[0].expire(sh, now) // a lock's renewal is a complete record
+		}
+	}
+	for v := sh.nextToExpire(); v != nil && v.expired(now); v = sh.nextToExpire() {
+		if r.index.contains(recValueMeta, v.bucket.name, v.key) {
+			sh.setExpiry(v, now+1)
+		} else {
+			v.expire(sh, now)
+		}
+	}
+}
+
+// evictValues evicts until the store fits or has no candidates. Later records that change only a
+// part of an evicted value are ignored, like those of any missing value.
+func (r *Recovery) evictValues() {
+	s := r.store
+	before := s.total.evicted.Load()
+	s.evictValuesUntil(&command.Header{Now: r.index.now}, func() bool { return s.total.fits(0) })
+	r.evicted += s.total.evicted.Load() - before
+}
+
+// extensionIndex holds the entries whose last record with an expiry keeps them alive at now, but
+// does not contain their data. No other entry needs what an earlier, expired record restored. Its
+// size follows the live data, not the length of the history.
+type extensionIndex struct {
+	now    int64
+	seeds  [2]maphash.Seed
+	shards [command.Shards]map[entryHash]struct{}
+}
+
+// entryHash has 128 bits, because a collision could lose an entry.
+type entryHash [2]uint64
+
+func newExtensionIndex(now int64) *extensionIndex {
+	x := &extensionIndex{now: now, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
+	for i := range x.shards {
+		x.shards[i] = make(map[entryHash]struct{})
+	}
+	return x
+}
+
+// hash identifies an entry. kind is the kind of record that extends it.
+func (x *extensionIndex) hash(kind recordKind, keyspace command.Keyspace, key string) entryHash {
+	entry := struct {
+		kind     recordKind
+		keyspace command.Keyspace
+		key      string
+	}{kind, keyspace, key}
+	return entryHash{maphash.Comparable(x.seeds[0], entry), maphash.Comparable(x.seeds[1], entry)}
+}
+
+func (x *extensionIndex) contains(kind recordKind, keyspace command.Keyspace, key string) bool {
+	_, found := x.shards[command.ShardOfKey(bytesOf(key))][x.hash(kind, keyspace, key)]
+	return found
+}
+
+// add indexes the next record. Records of different shards may be added concurrently.
+func (x *extensionIndex) add(b []byte) error {
+	r, err := decodeRecord(b)
+	if err != nil {
+		return err
+	}
+	switch r.kind {
+	case recBatch:
+		for _, nested := range r.fields {
+			if err := x.add(nested); err != nil {
+				return err
+			}
+		}
+	case recSessionMeta:
+		x.set(recSessionMeta, &r, x.now < r.session.expiresAt || r.session.holder.active(x.now))
+	case recSessionData, recSessionDelete:
+		x.set(recSessionMeta, &r, false)
+	case recValueMeta:
+		x.set(recValueMeta, &r, r.expiresAt == 0 || x.now < r.expiresAt)
+	case recValue, recHash, recValueDelete:
+		x.set(recValueMeta, &r, false)
+	}
+	return nil
+}
+
+func (x *extensionIndex) set(kind recordKind, r *record, extended bool) {
+	entries, hash := x.shards[command.ShardOfKey(r.key)], x.hash(kind, r.keyspace, string(r.key))
+	if extended {
+		entries[hash] = struct{}{}
+	} else {
+		delete(entries, hash)
+	}
+}

@@ -1,0 +1,96 @@
+package store
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+func liveHeap() int64 {
+	runtime.GC()
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
+}
+
+// keysOfFirstShard returns keys that share one set of maps.
+func keysOfFirstShard(n int) (keys []string) {
+	for i := 0; len(keys) < n; i++ {
+		if key := fmt.Sprint(i); command.ShardOfKey([]byte(key)) == 0 {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+func TestShrink_MemoryFollowsLiveEntries(t *testing.T) {
+	const forever = 100 * retentionMillis
+	keys := keysOfFirstShard(5000)
+	inOwnBucket := func(add func(*fixture, string, int64)) func(*fixture, string, int64) {
+		return func(fx *fixture, key string, ttl int64) {
+			fx.keyspace.Bucket = key
+			add(fx, keys[0], ttl)
+		}
+	}
+	addValue := func(fx *fixture, key string, ttl int64) { fx.set(key, "data", ttl) }
+	addLock := func(fx *fixture, key string, ttl int64) { fx.acquire(key, "token", ttl, false) }
+	addLabeled := func(fx *fixture, key, label string, ttl int64) {
+		fx.commit(key, &command.SessionCommit{Value: []byte("data"), Label: []byte(label), TTLMillis: ttl})
+	}
+	for name, add := range map[string]func(fx *fixture, key string, ttl int64){
+		"values":          addValue,
+		"buckets":         inOwnBucket(addValue),
+		"locks":           addLock,
+		"keyspaces":       inOwnBucket(addLock),
+		"locked sessions": func(fx *fixture, key string, ttl int64) { fx.open(key, "token", ttl) },
+		"distinct labels": func(fx *fixture, key string, ttl int64) { addLabeled(fx, key, key, ttl) },
+		"one label":       func(fx *fixture, key string, ttl int64) { addLabeled(fx, key, "user", ttl) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			fx := newFixture(t)
+			add(fx, keys[0], forever)
+			size, before := fx.store.Size(), liveHeap()
+			for _, key := range keys[1:] {
+				add(fx, key, 1000)
+			}
+			fx.now += 2 * retentionMillis
+			fx.sweep()
+			if growth := liveHeap() - before; growth > 32<<10 {
+				t.Errorf("%d bytes remain of %d expired entries", growth, len(keys)-1)
+			}
+			if fx.store.Size() != size {
+				t.Errorf("Size() = %d, want %d for the remaining entry", fx.store.Size(), size)
+			}
+			fx.assertInvariants()
+		})
+	}
+}
+
+func TestShrink_PausedListingSkipsRemovedSessions(t *testing.T) {
+	fx := newFixture(t)
+	keys := keysOfFirstShard(4 * yieldInterval)
+	for _, key := range keys {
+		fx.write(key, "", 0, "data")
+	}
+	visited := 0
+	dump := &command.Dump{PageBytes: 1}
+	dump.Yield = func() bool {
+		fx.now += retentionMillis
+		fx.sweep()
+		return true
+	}
+	d := &dumper{walker: walker{shard: fx.store.allShards()[0], header: &dump.Header}, request: dump}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.forEachEntry(func(kind uint8, _, _ string) bool {
+		if kind == dumpSession {
+			visited++
+		}
+		return d.advance()
+	})
+	if visited != yieldInterval {
+		t.Errorf("visited %d sessions, want the %d before the others were removed", visited, yieldInterval)
+	}
+}

@@ -59,12 +59,12 @@ type App struct {
 	gate          *gate.Gate    // nil without a gate address
 
 	inherited inheritedListeners // not yet claimed by a server
-	ballast   []byte             // see allocateBallast
 
 	loaded    atomic.Bool // the journal was replayed
 	serving   atomic.Bool // Start has completed
 	stopping  atomic.Bool
 	failed    chan error
+	replayed  chan struct{} // closed once loaded is set
 	stopHooks []stopHook
 }
 
@@ -84,6 +84,7 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 		started:       time.Now(),
 		registry:      prometheus.NewRegistry(),
 		failed:        make(chan error, 4),
+		replayed:      make(chan struct{}),
 		livenessFiles: make(map[string]*liveness.File),
 	}
 	a.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collector(a.collect))
@@ -91,9 +92,9 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 		a.pool = &fastcgi.Pool{Address: cfg.FPM.String(), StatusAddress: cfg.FPMStatus.String()}
 	}
 	steps := []func() error{
-		a.allocateBallast,
 		a.inheritListeners,
 		a.startStore,
+		a.startGCTuner,
 		a.startTenants,
 		a.createGate,
 		a.openSockets,
@@ -266,6 +267,7 @@ func (a *App) createJournal(state *store.Store) error {
 	cfg := journal.Config{
 		Dir: a.cfg.Data, Fsync: fsyncPolicies[a.cfg.Journal.Fsync], PersistValues: a.cfg.Journal.Values, Keys: keys,
 		SnapshotThreshold: int64(a.cfg.Journal.SnapshotAfter), Log: a.log, Metrics: journal.NewMetrics(a.registry),
+		Now: a.clock.Now,
 	}
 	if a.node != nil {
 		if !cfg.PersistValues {
@@ -296,8 +298,8 @@ func (a *App) loadJournal() error {
 			return fmt.Errorf("data directory %s: %w", a.cfg.Data, err)
 		}
 	}
-	a.setGCPercent()
 	a.loaded.Store(true)
+	close(a.replayed)
 	for _, s := range a.sockets {
 		s.Ready()
 	}

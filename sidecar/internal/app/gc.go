@@ -1,48 +1,160 @@
 package app
 
 import (
+	"context"
+	"math"
 	"os"
+	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
+	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 )
 
-// The heap may grow by gcPercent of live memory plus gcHeadroomBytes between collections. The fixed
-// headroom keeps a small daemon from collecting constantly.
+// See docs/decisions/garbage-collection.md for the reasons behind these values.
 const (
-	gcPercent       = 30
-	gcHeadroomBytes = 64 << 20
-	// An agent runs on every web host, and has little live memory to scan.
-	agentGCHeadroomBytes = 4 << 20
+	// The base headroom keeps a small daemon from collecting constantly. An agent gets the minimum:
+	// it runs on every web host, and has little live memory to scan.
+	minBaseHeadroom = 4 << 20
+	maxBaseHeadroom = 32 << 20
+
+	// A large heap may grow by scanHeadroomPercent of the memory that a collection has to scan,
+	// and by at least minHeadroomPercent of the live heap.
+	scanHeadroomPercent = 25
+	minHeadroomPercent  = 4
+
+	// Go's default GOGC, and the heap size below which it does not collect with that setting.
+	runtimeGCPercent = 100
+	runtimeMinHeap   = 4 << 20
+
+	// Memory is released when the store has shrunk by a quarter, and by at least minReleaseBytes.
+	minReleaseBytes = 4 << 20
+	releaseInterval = time.Second
 )
 
-// allocateBallast provides the fixed headroom, for which Go has no setting. The ballast counts as
-// live heap but is never touched, so it uses no physical memory. Setting GOGC or GOMEMLIMIT
-// disables it. See docs/decisions/heap-ballast.md.
-func (a *App) allocateBallast() error {
-	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
-		return nil
-	}
-	if a.cfg.Cluster.IsAgent() {
-		a.ballast = make([]byte, agentGCHeadroomBytes/gcPercent*100)
-	} else {
-		a.ballast = make([]byte, gcHeadroomBytes/gcPercent*100)
-		journal.UseHugePages(gcHeadroomBytes) // the heap will grow into this range anyway
-	}
-	return unix.Madvise(a.ballast, unix.MADV_DONTNEED)
+// heapUsage describes the heap as of the last collection, in bytes.
+type heapUsage struct {
+	live      int64
+	scannable int64 // the part of the heap that contains pointers
+	roots     int64 // stacks and globals, which Go adds to live before it applies GOGC
+	overhead  int64 // runtime metadata, stacks and fragmentation
 }
 
-// setGCPercent must run after journal replay, which produces little garbage and would only be
-// slowed by more frequent collections.
-func (a *App) setGCPercent() {
-	if a.ballast == nil {
-		return
+func readHeapUsage() heapUsage {
+	read := func(name string) int64 {
+		sample := []metrics.Sample{{Name: name}}
+		metrics.Read(sample)
+		return int64(sample[0].Value.Uint64())
 	}
-	previous := debug.SetGCPercent(gcPercent)
+	return heapUsage{
+		live:      read("/gc/heap/live:bytes"),
+		scannable: read("/gc/scan/heap:bytes"),
+		roots:     read("/gc/scan/stack:bytes") + read("/gc/scan/globals:bytes"),
+		overhead: read("/memory/classes/heap/unused:bytes") + read("/memory/classes/heap/stacks:bytes") +
+			read("/memory/classes/metadata/mspan/inuse:bytes") + read("/memory/classes/metadata/other:bytes") +
+			read("/memory/classes/other:bytes"),
+	}
+}
+
+// gcPolicy derives the collector's settings from the heap.
+type gcPolicy struct {
+	storeLimit   int64 // 0 means no limit
+	baseHeadroom int64
+}
+
+func newGCPolicy(storeLimit int64, isAgent bool) gcPolicy {
+	p := gcPolicy{storeLimit: storeLimit, baseHeadroom: maxBaseHeadroom}
+	switch {
+	case isAgent:
+		p.baseHeadroom = minBaseHeadroom
+	case storeLimit != 0:
+		p.baseHeadroom = min(max(storeLimit/4, minBaseHeadroom), maxBaseHeadroom)
+	}
+	return p
+}
+
+// headroom returns the garbage that may accumulate between collections.
+func (p gcPolicy) headroom(h heapUsage) int64 {
+	return max(p.baseHeadroom, min(h.scannable, h.live)*scanHeadroomPercent/100, h.live*minHeadroomPercent/100)
+}
+
+func (p gcPolicy) percent(h heapUsage) int {
+	return int(100 * p.headroom(h) / max(h.live+h.roots, runtimeMinHeap))
+}
+
+// softLimit keeps the process below twice the store's limit. It yields to memory that is in use,
+// because the collector would otherwise run continuously and free nothing.
+func (p gcPolicy) softLimit(h heapUsage) int64 {
+	if p.storeLimit == 0 || p.storeLimit > math.MaxInt64/2 {
+		return math.MaxInt64
+	}
+	return max(p.storeLimit+p.storeLimit*5/8, h.live+h.overhead+p.headroom(h))
+}
+
+// startGCTuner starts adjusting the garbage collector. Setting GOGC or GOMEMLIMIT disables that,
+// but not the release of memory.
+func (a *App) startGCTuner() error {
+	stopReleasing := startBackground(a.releaseMemory)
+	stopTuning := func() {}
+	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
+		policy := newGCPolicy(a.stats().Limit, a.cfg.Cluster.IsAgent())
+		stopTuning = startBackground(func(ctx context.Context) { a.tuneGC(ctx, policy) })
+	}
 	a.onStop("garbage collector", func() error {
-		debug.SetGCPercent(previous)
+		stopTuning()
+		stopReleasing()
 		return nil
 	})
+	return nil
+}
+
+// tuneGC applies the policy after every collection, until ctx is canceled.
+func (a *App) tuneGC(ctx context.Context, policy gcPolicy) {
+	defer debug.SetGCPercent(runtimeGCPercent)
+	defer debug.SetMemoryLimit(math.MaxInt64)
+	for {
+		collected := make(chan struct{})
+		runtime.AddCleanup(new(*byte), func(c chan struct{}) { close(c) }, collected)
+		heap := readHeapUsage()
+		debug.SetMemoryLimit(policy.softLimit(heap))
+		if a.loaded.Load() { // most of what replay allocates stays live
+			debug.SetGCPercent(policy.percent(heap))
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-collected:
+		}
+	}
+}
+
+// releaseMemory returns memory to the kernel after replay and whenever the store has shrunk, until
+// ctx is canceled. An idle Go process would take minutes to collect it, and more to release it.
+func (a *App) releaseMemory(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+		return
+	case <-a.replayed:
+	}
+	// Huge pages speed up replay, but khugepaged would refill every partly released one. This is
+	// best effort: a seccomp filter may reject it.
+	_ = unix.Prctl(unix.PR_SET_THP_DISABLE, 1, 0, 0, 0)
+	peak := a.stats().Bytes
+	debug.FreeOSMemory()
+	tick := time.NewTicker(releaseInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		size := a.stats().Bytes
+		peak = max(peak, size)
+		if peak-size >= max(peak/4, minReleaseBytes) {
+			debug.FreeOSMemory()
+			peak = size
+		}
+	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -31,7 +32,8 @@ type Config struct {
 	Keys              *Keys // nil disables encryption
 	SnapshotThreshold int64 // minimum segment bytes that trigger a snapshot; defaults to 64 MiB
 	Log               *slog.Logger
-	Metrics           *Metrics // optional
+	Metrics           *Metrics   // optional
+	Now               clock.Func // the store's clock; required if the store has a total limit
 
 	// Cluster is the Raft log, or nil for a standalone daemon. If it is set, the journal does not
 	// subscribe to the store, and store records appear only as part of snapshots.
@@ -187,10 +189,7 @@ func (j *Journal) load() error {
 		return err
 	}
 	j.segmentBytes, j.snapshotBytes = c.sizes()
-	if size := j.segmentBytes + j.snapshotBytes; size >= hugePageThreshold {
-		UseHugePages(size + size/2) // entries are larger in memory than on disk
-	}
-	r, err := c.replay(j.restoreRecord, j.cfg.Cluster)
+	r, evicted, err := j.recoverStore(c)
 	// A record that passes its checksum but cannot be decoded comes from a newer version, and is
 	// no reason to discard the journal.
 	d, corrupt := errors.AsType[*CorruptionError](err)
@@ -221,7 +220,11 @@ func (j *Journal) load() error {
 		j.seg = &segment{number: r.number + 1}
 	}
 	j.needsRekey = r.needsRekey
-	if !j.cfg.PersistValues {
+	if evicted > 0 {
+		j.cfg.Log.Warn("evicted values during replay to stay within the memory limit", "values", evicted)
+		j.omittedRecords++ // the next snapshot persists the remaining values again
+	}
+	if !j.cfg.PersistValues || evicted > 0 {
 		if err := j.markValuesOmitted(); err != nil {
 			return err
 		}
@@ -253,15 +256,8 @@ func (j *Journal) quarantine(c fileSet, corruption *CorruptionError) error {
 	return j.dir.sync()
 }
 
-func (j *Journal) restoreRecord(record []byte) error {
-	if !j.cfg.PersistValues && store.IsValueRecord(record) {
-		return nil
-	}
-	return j.store.Restore(record)
-}
-
-// markValuesOmitted records that values are no longer persisted. Without the marker, enabling
-// persistence again would resurrect stale values.
+// markValuesOmitted records that the journal no longer describes the store's values. Without the
+// marker, a later replay could resurrect stale ones.
 func (j *Journal) markValuesOmitted() error {
 	if !j.seg.isCreated() {
 		j.Append(store.DiscardValuesRecord())
@@ -509,7 +505,7 @@ func (j *Journal) claimSnapshot() bool {
 	case j.failure != nil:
 		return false // the disk is probably full, so a snapshot would fail too
 	case j.needsRekey, j.omittedRecords > 0:
-	case j.segmentBytes < max(j.cfg.SnapshotThreshold, j.snapshotBytes):
+	case j.segmentBytes < j.maxSegmentBytes():
 		return false
 	}
 	j.snapshotRunning = true

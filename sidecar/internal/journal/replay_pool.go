@@ -132,15 +132,15 @@ func (r *replayPool) wait() *CorruptionError {
 	return r.failed
 }
 
-// hugePageThreshold is the minimum journal size at which huge pages speed up replay.
+// hugePageThreshold is the minimum heap size at which huge pages speed up replay.
 const hugePageThreshold = 64 << 20
 
-// UseHugePages requests transparent huge pages for the next size bytes of heap growth. With 4 KiB
+// useHugePages requests transparent huge pages for the next size bytes of heap growth. With 4 KiB
 // pages, page faults (20 µs each on one virtual machine) can dominate a bulk load.
 //
 // Go has no API for this, but it reuses freed memory. The function therefore allocates a region,
 // marks it with madvise and frees it untouched.
-func UseHugePages(size int64) {
+func useHugePages(size int64) {
 	region := make([]byte, size)
 	_ = unix.Madvise(region, unix.MADV_HUGEPAGE) // best effort: the kernel may lack huge pages
 	runtime.KeepAlive(region)

@@ -238,8 +238,8 @@ func (g *group) tickLeader(maintenanceDue bool) {
 }
 
 func (g *group) compactLog() {
-	// A snapshot is cheaper to send than a log that is larger than the data.
-	retainBytes := min(maxRetainedLogBytes, minRetainedLogBytes+g.engine.cfg.Store.Size()/Groups)
+	// The log is not charged to the memory limit, so it must stay small in proportion to the data.
+	retainBytes := min(maxRetainedLogBytes, minRetainedLogBytes+g.engine.cfg.Store.Size()/(4*Groups))
 	if g.engine.cfg.failpoints.compactEagerly {
 		retainBytes = 0
 	}

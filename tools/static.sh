@@ -4,6 +4,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+# Cached findings contain absolute paths, so checkouts must not share them.
+GOLANGCI_LINT_CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck/lint-results/$(cksum <<<"$PWD" | cut -d ' ' -f 1)
+export GOLANGCI_LINT_CACHE
+
 failed=()
 
 # list_files PATTERN... prints the matching files, tracked or not, that git does not ignore.

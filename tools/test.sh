@@ -10,10 +10,10 @@ cd "$(dirname "$0")/.."
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -buildvcs=false"
 
 # Within a phase, the slowest suite comes first so that the others run in parallel with it. The
-# cluster daemons of the end-to-end suite have a raised priority and would starve any test that has
-# a timeout, so only suites without one share its phase.
-readonly FIRST_PHASE=(end-to-end static simulation)
-readonly SUITES=("${FIRST_PHASE[@]}" units packages memory extension docker)
+# daemons of the cluster suite have a raised priority and would starve any test that has a timeout,
+# so only suites without one share its phase.
+readonly FIRST_PHASE=(cluster static simulation)
+readonly SUITES=("${FIRST_PHASE[@]}" end-to-end units packages memory extension docker)
 readonly LONG_SUITES=(fuzz all-memory)
 
 # Tests that transfer memory ownership between PHP, the extension and the persistent connection, or
@@ -37,6 +37,7 @@ describe_suite() {
         extension) echo 'the PHP extension: .phpt' ;;
         memory) echo 'the PHP extension under valgrind: memory ownership tests' ;;
         end-to-end) echo 'end to end: daemon, extension and php-fpm' ;;
+        cluster) echo 'real clusters under faults' ;;
         packages) echo 'the Composer packages: PHPUnit against a live daemon, with and without the extension' ;;
         docker) echo 'the Docker images and compose' ;;
         fuzz) echo 'all fuzz targets, with generated inputs' ;;
@@ -61,7 +62,12 @@ run_units() {
 }
 run_extension() { JOBS=$(nproc) phpext-shim/test.sh; }
 run_memory() { JOBS=$(nproc) phpext-shim/test.sh --valgrind "${VALGRIND_TESTS[@]/%/.phpt}"; }
-run_end-to-end() { go test -count=1 -timeout 30m -p 3 ./tests/...; }
+run_cluster() { go test -count=1 -timeout 30m ./tests/cluster; }
+run_end-to-end() {
+    local -a packages
+    mapfile -t packages < <(go list ./tests/... | grep -v '/cluster$')
+    go test -count=1 -timeout 30m -p 3 "${packages[@]}"
+}
 run_packages() { tests/packages/run.sh; }
 run_docker() { docker/test.sh; }
 run_fuzz() { tools/fuzz.sh; }

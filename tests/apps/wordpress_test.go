@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -17,7 +18,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
@@ -515,11 +515,10 @@ func (w *wordpress) checkSettingsPage(admin *browser) {
 
 func (w *wordpress) checkUnresponsiveDaemon() {
 	w.t.Helper()
-	// A request that waits for the unresponsive daemon again takes at least the client's timeout.
-	const limit = 2 * time.Second
 	w.Pause(w.t)
+	before := len(w.pool.Log())
 	var requests sync.WaitGroup
-	for range w.config.workers { // lets each worker time out once
+	for range w.config.workers {
 		requests.Go(func() {
 			if _, err := w.newBrowser().get("/"); err != nil {
 				w.t.Error(err)
@@ -527,25 +526,22 @@ func (w *wordpress) checkUnresponsiveDaemon() {
 		})
 	}
 	requests.Wait()
-	if latency := w.measureMedianLatency(); latency >= limit {
-		w.t.Errorf("median latency with an unresponsive daemon = %v, want less than %v", latency, limit)
+	for range 5 {
+		w.expectPageContains("/", "The first post")
+	}
+	timeouts := make(map[string]int)
+	for _, match := range workerTimeout.FindAllStringSubmatch(w.pool.Log()[before:], -1) {
+		timeouts[match[1]]++
+	}
+	if len(timeouts) == 0 || slices.Max(slices.Collect(maps.Values(timeouts))) > 1 {
+		w.t.Errorf("timeouts by worker = %v, want at most one each, and at least one in total", timeouts)
 	}
 	w.Resume()
 	w.awaitPersistentCache()
 }
 
-// measureMedianLatency returns the median time to load the home page.
-func (w *wordpress) measureMedianLatency() time.Duration {
-	w.t.Helper()
-	latencies := make([]time.Duration, 5)
-	for i := range latencies {
-		start := time.Now()
-		w.expectPageContains("/", "The first post")
-		latencies[i] = time.Since(start)
-	}
-	slices.Sort(latencies)
-	return latencies[len(latencies)/2]
-}
+// workerTimeout captures the PID of a worker that waited for the daemon until its timeout.
+var workerTimeout = regexp.MustCompile(`child (\d+) said .*no response within the timeout`)
 
 func (w *wordpress) checkDaemonOutage(admin *browser) {
 	w.t.Helper()

@@ -12,11 +12,12 @@ extern zend_module_entry coatcheck_module_entry;
 
 /* `connections` and `settings` persist across requests; the rest is reset at request shutdown. */
 ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
-	coat_connection *connections;   /* linked list, newest first */
-	coat_session *session;          /* the session between open and close, or NULL */
-	char session_error[32];         /* see coatcheck_session_last_error(); empty if none */
-	char ended_id[COAT_ID_MAX + 1]; /* see cookie.c */
-	coat_settings settings;         /* from INI directives */
+	coat_connection *connections;     /* linked list, newest first */
+	coat_session *session;            /* the session between open and close, or NULL */
+	char session_error[32];           /* see coatcheck_session_last_error(); empty if none */
+	char ended_id[COAT_ID_MAX + 1];   /* see cookie.c */
+	char created_id[COAT_ID_MAX + 1]; /* the last session that this request created */
+	coat_settings settings;           /* from INI directives */
 	coat_gate_claim gate_claim;
 ZEND_END_MODULE_GLOBALS(coatcheck)
 

@@ -161,6 +161,7 @@ void coat_session_cleanup(void)
 	}
 	coat_set_last_error("");
 	COAT_G(ended_id)[0] = '\0';
+	COAT_G(created_id)[0] = '\0';
 }
 
 static zend_long coat_maxlifetime(void)

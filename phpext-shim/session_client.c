@@ -170,6 +170,12 @@ void coat_label_set(coat_label *label, const char *text, size_t length, bool is_
 	label->is_dirty = is_dirty;
 }
 
+/* Reopening a session in the request that created it must not protect it from eviction. */
+static void coat_mark_created(const coat_session *session)
+{
+	memcpy(COAT_G(created_id), session->id, sizeof(COAT_G(created_id)));
+}
+
 static bool coat_handle_open_response(coat_session *session, coat_cursor result)
 {
 	coat_value locked = coat_map_get(result, "locked", COAT_BOOL);
@@ -184,6 +190,9 @@ static bool coat_handle_open_response(coat_session *session, coat_cursor result)
 		return false;
 	}
 	session->record = found.number ? COAT_RECORD_STORED : COAT_RECORD_MISSING;
+	if (!found.number) {
+		coat_mark_created(session);
+	}
 	if (coat_map_get(result, "ended", COAT_BOOL).number) {
 		session->record = COAT_RECORD_ENDED;
 		session->lock = COAT_LOCK_NOT_NEEDED;
@@ -224,6 +233,7 @@ bool coat_send_open(coat_session *session, bool lock)
 		coat_put_int(out, "wait_ms", session->settings.lock_wait_ms);
 		coat_put_string(out, "policy", policy, strlen(policy));
 	}
+	coat_put_flag(out, "same_request", strcmp(session->id, COAT_G(created_id)) == 0);
 	coat_put_script(out);
 	is_open = coat_execute_session_request(session, &batch);
 	response = is_open ? batch.result : session->err.details;
@@ -443,6 +453,7 @@ bool coat_send_regenerate(coat_session *session, zend_string *new_id, zend_long 
 		return false;
 	}
 	snprintf(session->id, sizeof(session->id), "%s", ZSTR_VAL(new_id));
+	coat_mark_created(session);
 	session->fencing_token = (zend_long)fencing_token.number;
 	session->revision = (zend_long)coat_map_get(batch.result, "revision", COAT_INT).number;
 	session->record = COAT_RECORD_COPIED;

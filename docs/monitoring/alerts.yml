@@ -31,19 +31,19 @@ groups:
           summary: "Snapshots are failing"
           description: "The journal grows until a snapshot succeeds. Make sure the disk has space for a full snapshot."
       - alert: CoatcheckMemoryNearLimit
-        expr: (coatcheck_memory_bytes - coatcheck_memory_values_bytes) / coatcheck_memory_limit_bytes > 0.9
+        expr: coatcheck_memory_protected_bytes / coatcheck_memory_limit_bytes > 0.8
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Sessions and locks use over 90% of the memory limit"
-          description: "New sessions are rejected at 100%. Raise memory.limit."
+          summary: "Established sessions and locks use over 80% of the memory limit"
+          description: "New sessions are rejected at 87.5%. Raise memory.limit."
       - alert: CoatcheckTenantMemoryNearLimit
-        expr: (coatcheck_tenant_memory_bytes - coatcheck_tenant_memory_values_bytes) / on (instance, tenant) coatcheck_tenant_limit{setting="memory_limit"} > 0.9
+        expr: coatcheck_tenant_memory_protected_bytes / on (instance, tenant) coatcheck_tenant_limit{setting="memory_limit"} > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Sessions and locks use over 90% of the memory limit of tenant {{ $labels.tenant }}"
-          description: "New sessions are rejected at 100%. Raise the tenant's memory_limit."
+          summary: "Established sessions and locks use over 80% of the memory limit of tenant {{ $labels.tenant }}"
+          description: "New sessions are rejected at 87.5%. Raise the tenant's memory_limit."
       - alert: CoatcheckConnectionsNearLimit
         expr: coatcheck_connections / coatcheck_connections_limit > 0.9
         for: 5m

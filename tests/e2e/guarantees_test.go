@@ -115,15 +115,17 @@ func TestGuarantee6_Durability(t *testing.T) {
 	load.stopAndVerify(t)
 }
 
-func TestGuarantee7_SessionsAndLocksAreNeverEvicted(t *testing.T) {
+func TestGuarantee7_EstablishedSessionsAndLocksAreNeverEvicted(t *testing.T) {
 	t.Parallel()
 	c := harness.StartDaemon(t, "memory.limit = '2MiB'\n").Dial("s")
 	c.MustCall("session.commit", "id", "visitor", "data", "n|i:1;", "ttl_ms", 60_000)
+	c.MustCall("session.open", "id", "visitor")
 	c.MustCall("lock.acquire", "name", "report", "token", "mine")
 	value := make([]byte, 4<<10)
 	rand.Read(value) // incompressible
 	for i := range 2000 {
 		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", value)
+		c.MustCall("session.commit", "id", fmt.Sprint("bot", i), "data", value, "ttl_ms", 60_000)
 	}
 	evicted, _ := harness.Field(t, c.MustCall("server.status"), "evicted").(int64)
 	require(t, evicted > 0, "nothing was evicted")
@@ -132,4 +134,33 @@ func TestGuarantee7_SessionsAndLocksAreNeverEvicted(t *testing.T) {
 	require(t, c.MustCall("session.exists", "id", "visitor") == true, "the session was evicted")
 	require(t, c.MustCall("lock.release", "name", "report", "token", "mine") == true,
 		"the lock was evicted")
+}
+
+func TestGuarantee7_SecondRequestEstablishesSession(t *testing.T) {
+	// With one worker, a second request meets the state that the first one left in the process.
+	forEachHandler(t, siteConfig{workers: 1, daemon: "memory.limit = '256KiB'\n"}, func(t *testing.T, s scriptedSite) {
+		type expectation struct {
+			*visitor
+			established bool
+		}
+		cases := make(map[string]expectation)
+		for _, mode := range []string{"", mergeMode} {
+			for _, steps := range []string{"set:a:1", "set:a:1,reopen", "set:a:1,move,reopen"} {
+				bot := s.successor(s.run(s.visitor(), steps, mode).MustBeOK(t))
+				cases["one request: "+steps+" "+mode] = expectation{bot, false}
+			}
+			for _, steps := range []string{"", "move", "copy"} {
+				user := s.successor(s.run(s.login(), steps, mode).MustBeOK(t))
+				cases["second request: "+steps+" "+mode] = expectation{user, true}
+			}
+		}
+		c := s.Dial("s")
+		for i := range 100 {
+			c.MustCall("session.commit", "id", fmt.Sprint("bot", i), "data", make([]byte, 4<<10), "ttl_ms", 60_000)
+		}
+		for name, tc := range cases {
+			survived := s.run(tc.visitor, "").MustBeOK(t).Number("read") > 0
+			require(t, survived == tc.established, "%s: survived the flood = %v", name, survived)
+		}
+	})
 }

@@ -23,6 +23,7 @@ foreach (array_filter(explode(',', $_GET['do'])) as $step) {
         'copy' => session_regenerate_id(false),
         'destroy' => session_destroy(),
         'abort' => session_abort(),
+        'reopen' => session_write_close() && session_start(),
         'pause' => pause(),
     };
 }

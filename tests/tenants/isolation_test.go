@@ -165,7 +165,8 @@ func TestMemoryLimit_AffectsOnlyOwnTenant(t *testing.T) {
 	}
 	var err error
 	for i := 0; err == nil && i < 1000; i++ {
-		err = writeSession(t, a, fmt.Sprint("id", i), randomBytes(10_000))
+		_, err = a.Call(t.Context(), "session.commit", harness.Params(
+			"id", fmt.Sprint("id", i), "data", randomBytes(10_000), "ttl_ms", 600_000, "establish", true))
 	}
 	e := harness.RequireError(t, "session write above the limit", err, client.Refused, "full")
 	if !strings.Contains(e.Message, "the tenant's memory_limit") {

@@ -69,6 +69,7 @@ final class Client implements ClientInterface
      */
     public static function endRequest(): void
     {
+        RequestContext::$createdSessionId = null;
         ExtensionTransport::endRequest();
         StreamTransport::endRequest();
         Gate::release();

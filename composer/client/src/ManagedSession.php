@@ -288,6 +288,7 @@ final class ManagedSession
             $this->data = '';
         }
         $this->id = $newId;
+        RequestContext::$createdSessionId = $newId;
         $this->isReplaced = false;
         $this->fencingToken = $response['fencing_token'];
         $this->revision = $response['revision'];

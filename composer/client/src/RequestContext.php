@@ -14,6 +14,11 @@ final class RequestContext
     private const MAX_LENGTH = 255;
 
     /**
+     * The last session that this request created. Reopening it must not protect it from eviction.
+     */
+    public static ?string $createdSessionId = null;
+
+    /**
      * Returns the script name that identifies a lock holder to other clients. It excludes the URL,
      * because paths and query strings can contain secrets.
      */

@@ -27,8 +27,15 @@ trait SessionCommands
             'policy' => $policy,
         ];
         $params = SessionParams::identify($id, $prefix) + $lock
-            + array_filter(['script' => RequestContext::scriptName($script)]);
-        return SessionOpenResult::fromResponse($this->call('session.open', $params), $this->transport->socket());
+            + array_filter([
+                'script' => RequestContext::scriptName($script),
+                'same_request' => $id === RequestContext::$createdSessionId,
+            ]);
+        $opened = SessionOpenResult::fromResponse($this->call('session.open', $params), $this->transport->socket());
+        if (!$opened->isFound) {
+            RequestContext::$createdSessionId = $id;
+        }
+        return $opened;
     }
 
     public function commitSession(

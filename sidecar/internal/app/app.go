@@ -184,6 +184,9 @@ var evictionPolicies = map[string]store.Eviction{
 
 // startStore creates the empty store, the journal, the executor and the locker.
 func (a *App) startStore() error {
+	if err := a.resolveMemoryLimit(); err != nil {
+		return err
+	}
 	state := store.New(store.Limits{
 		Total: int64(a.cfg.Memory.Limit), Tenant: int64(a.cfg.Memory.TenantLimit), Tenants: a.memoryLimits(),
 		Eviction: evictionPolicies[a.cfg.Memory.Eviction],
@@ -388,7 +391,7 @@ func (a *App) openSockets() error {
 		s, err := php.Listen(php.Config{
 			Path: path, Permissions: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
 			UserAliases: a.cfg.Session.UserAliases, AllowDump: name == config.DefaultTenant,
-			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, InitialLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
+			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.tenantStatus(name), nil }, Pool: a.poolStatusFunc(name),
 			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
 		}, a.locker)
@@ -427,7 +430,8 @@ func (a *App) connections() (n int) {
 	return n
 }
 
-// ready returns nil if the daemon can serve requests, and the reason otherwise.
+// ready returns nil if the daemon can serve requests, and the reason otherwise. Memory is
+// deliberately not a condition: a full daemon still serves its established sessions.
 func (a *App) ready() error {
 	switch {
 	case a.stopping.Load():
@@ -441,9 +445,6 @@ func (a *App) ready() error {
 	}
 	if err == nil && a.node != nil {
 		err = a.node.CheckReady()
-	}
-	if err == nil {
-		err = a.checkSessionCapacity("")
 	}
 	return err
 }
@@ -459,27 +460,4 @@ func (a *App) checkSafeToStop() error {
 		time.Sleep(replica.StatusDelay) // the caller may have just killed another server
 	}
 	return a.node.CheckSafeToStop()
-}
-
-// errMemoryFull is returned when new sessions are rejected because of memory.limit.
-var errMemoryFull = errors.New("memory limit reached; new sessions are rejected (memory.limit)")
-
-// typicalSessionBytes is the headroom that the readiness check requires.
-const typicalSessionBytes = 4 << 10
-
-// checkSessionCapacity returns an error if a new session would not fit even after eviction. An
-// empty tenant checks the global limit.
-func (a *App) checkSessionCapacity(tenant string) error {
-	s := a.tenantStats(tenant)
-	used := s.Bytes
-	if a.cfg.Memory.Eviction != "noeviction" {
-		used -= s.ValueBytes
-	}
-	switch {
-	case s.Limit == 0 || used+typicalSessionBytes <= s.Limit:
-		return nil
-	case s.PerTenant:
-		return errors.New("tenant memory limit reached; new sessions are rejected (memory_limit)")
-	}
-	return errMemoryFull
 }

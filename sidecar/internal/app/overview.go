@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -150,9 +149,12 @@ func (a *App) addProblems(o *admin.Overview) {
 	} else if a.node != nil && a.node.Routes().CountUnavailable() > 0 {
 		add("%d of %d groups have no leader reachable from this node.", a.node.Routes().CountUnavailable(), membership.Groups)
 	}
+	if a.rejectsNewSessions(a.stats()) {
+		add("Memory is full and new sessions are rejected. Raise memory.limit.")
+	}
 	for _, t := range o.Tenants {
-		if err := a.checkSessionCapacity(t.Name); err != nil && !errors.Is(err, errMemoryFull) {
-			add("Tenant %s: %v.", t.Name, err)
+		if s := a.tenantStats(t.Name); s.PerTenant && a.rejectsNewSessions(s) {
+			add("Tenant %s is full and its new sessions are rejected. Raise its memory_limit.", t.Name)
 		}
 	}
 	if o.Pool != nil && o.Pool.Queue > 0 {

@@ -120,31 +120,27 @@ func checkOverviewListsHoldersAndWaiters(t *testing.T, a *App, holder *client.Cl
 	}
 }
 
-func TestReady_FailsWhenSessionsExhaustMemory(t *testing.T) {
+func TestMemoryFull_IsAProblemButKeepsTheDaemonReady(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Memory.Limit = 1 << 20
 	a := startApp(t, cfg)
 	c := dial(t, cfg)
 	value := strings.Repeat("x", 10_000)
-	for i := range 200 { // evictable values must not affect readiness
+	for i := range 200 {
 		mustCall(t, c, "kv.set", "key", fmt.Sprint("k", i), "value", fmt.Sprint(i, value))
 	}
-	if err := a.ready(); err != nil {
-		t.Errorf("ready() with a full cache = %v, want nil", err)
+	if o := fetchOverview(t, a); len(o.Problems) != 0 {
+		t.Errorf("problems with a full cache = %q, want none", o.Problems)
 	}
-	var refused error
-	for i := 0; refused == nil && i < 200; i++ {
-		_, refused = c.Call(t.Context(), "session.commit", wire.Pairs{
-			{Key: "id", Value: fmt.Sprint("id", i)}, {Key: "data", Value: value}, {Key: "ttl_ms", Value: 60_000},
-		})
+	for i := range 92 {
+		mustCall(t, c, "session.commit", "id", fmt.Sprint("id", i), "data", value, "ttl_ms", 60_000, "establish", true)
 	}
-	for i := 0; a.ready() == nil && i < 1000; i++ { // fill the remaining space
-		c.Call(t.Context(), "session.commit", wire.Pairs{
-			{Key: "id", Value: fmt.Sprint("small", i)}, {Key: "data", Value: "x"}, {Key: "ttl_ms", Value: 60_000},
-		})
+	_, err := c.Call(t.Context(), "session.commit", wire.Pairs{{Key: "id", Value: "new"}, {Key: "ttl_ms", Value: 60_000}, {Key: "data", Value: "x"}})
+	if err == nil || !strings.Contains(err.Error(), "new sessions may use 7/8 of memory.limit") {
+		t.Errorf("commit of a new session = %v, want the admission limit", err)
 	}
-	if code, body := adminGet(t, cfg, "/readyz"); refused == nil || code != 503 || !strings.Contains(body, "new sessions are rejected (memory.limit)") {
-		t.Errorf("/readyz = %d %s, commit error = %v; want both to report the memory limit", code, body, refused)
+	if code, body := adminGet(t, cfg, "/readyz"); code != 200 {
+		t.Errorf("/readyz = %d %s, want 200", code, body)
 	}
 	if o := fetchOverview(t, a); len(o.Problems) != 1 {
 		t.Errorf("problems = %q, want exactly one", o.Problems)

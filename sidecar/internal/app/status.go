@@ -129,7 +129,9 @@ func (a *App) usageFields(ctx context.Context, tenant string, connections, waite
 		{Key: "values", Value: usage.Values},
 		{Key: "memory", Value: usage.Bytes},
 		{Key: "memory_limit", Value: usage.Limit},
+		{Key: "protected_bytes", Value: usage.ProtectedBytes()},
 		{Key: "evicted", Value: usage.Evicted},
+		{Key: "evicted_sessions", Value: usage.EvictedSessions},
 	}, true
 }
 

@@ -180,7 +180,13 @@ type Stats struct {
 	Locks      int   `cbor:"4,keyasint,omitzero"` // named locks and session locks
 	ValueBytes int64 `cbor:"5,keyasint,omitzero"` // the part of Bytes used by values
 	Evicted    int64 `cbor:"6,keyasint,omitzero"` // values evicted since startup
+
+	ProvisionalBytes int64 `cbor:"7,keyasint,omitzero"` // the part of Bytes used by evictable sessions
+	EvictedSessions  int64 `cbor:"8,keyasint,omitzero"` // since startup
 }
+
+// ProtectedBytes returns the memory of locks and established sessions, which is never evicted.
+func (s Stats) ProtectedBytes() int64 { return s.Bytes - s.ValueBytes - s.ProvisionalBytes }
 
 func (c *GetStats) merge(parts []Command) {
 	sum := &c.Response
@@ -192,6 +198,8 @@ func (c *GetStats) merge(parts []Command) {
 		sum.ValueBytes += part.ValueBytes
 		sum.Limit += part.Limit
 		sum.Evicted += part.Evicted
+		sum.ProvisionalBytes += part.ProvisionalBytes
+		sum.EvictedSessions += part.EvictedSessions
 		sum.PerTenant = sum.PerTenant || part.PerTenant
 	}
 }

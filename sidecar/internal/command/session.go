@@ -16,6 +16,9 @@ type SessionOpen struct {
 	ReadIfBusy bool `cbor:"3,keyasint,omitzero"`
 	// WaitingSince is the fencing token of the client's first Busy response, or 0.
 	WaitingSince uint64 `cbor:"4,keyasint,omitzero"`
+	// SameRequest states that the caller is the request that created the session. Any other caller
+	// establishes it, which protects it from eviction.
+	SameRequest bool `cbor:"5,keyasint,omitzero"`
 }
 
 // Op implements Command.
@@ -33,7 +36,8 @@ type SessionOpenResponse struct {
 	Replaced  bool   `cbor:"7,keyasint,omitzero"` // the ID was recently regenerated
 	// Ended reports that the session was just replaced, or was destroyed while the client waited
 	// for its lock. No lock is granted, and every commit with the returned fencing token fails.
-	Ended bool `cbor:"8,keyasint,omitzero"`
+	Ended       bool `cbor:"8,keyasint,omitzero"`
+	Established bool `cbor:"9,keyasint,omitzero"` // the session is protected from eviction
 }
 
 // LockGrant implements Acquirer.
@@ -73,8 +77,8 @@ type SessionCommit struct {
 	Value     []byte `cbor:"3,keyasint,omitzero"`
 	Label     []byte `cbor:"4,keyasint,omitzero"` // nil keeps the label, empty removes it
 	TTLMillis int64  `cbor:"5,keyasint,omitzero"`
-	// InitialTTLMillis, if not 0, caps the lifetime of a newly created session.
-	InitialTTLMillis int64 `cbor:"6,keyasint,omitzero"`
+	// Establish protects the session from eviction without waiting for a second request.
+	Establish bool `cbor:"14,keyasint,omitzero"`
 	// Touch extends the lifetime without storing Value.
 	Touch bool `cbor:"7,keyasint,omitzero"`
 	// CreateIfMissing makes a touch store Value if the session does not exist.

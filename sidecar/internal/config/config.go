@@ -137,7 +137,7 @@ type Tenant struct {
 	AllowedUIDs UIDs `key:"allowed_uids" default:""`
 
 	// MemoryLimit overrides memory.tenant_limit for this tenant. Reaching it evicts only this
-	// tenant's values.
+	// tenant's entries.
 	MemoryLimit Size `key:"memory_limit" default:"0" min:"0" max:"16777216MiB"`
 
 	// Connections is the maximum number of concurrent connections for this tenant, across both
@@ -171,12 +171,6 @@ type Lock struct {
 
 // Session is the section [session].
 type Session struct {
-	// InitialLifetime caps the lifetime of a session until its second write, so that sessions
-	// created by bots and health checks expire early. 0 disables the cap. A session ID issued at
-	// login may also have been written only once, so allow for the time that visitors spend on one
-	// page.
-	InitialLifetime time.Duration `key:"initial_lifetime" default:"0s" min:"0s" max:"720h"`
-
 	// UserAliases lets Unix users share sessions. By default each user has its own, as with PHP's
 	// files handler. "deploy=www-data" gives the user deploy the sessions of www-data. The left
 	// side is a name, a UID, or * for every user that is not listed.
@@ -246,16 +240,18 @@ type Limits struct {
 
 // Memory is the section [memory].
 type Memory struct {
-	// Limit bounds the estimated memory usage of all stored data; 0 means unlimited. At the limit,
-	// values are evicted from the largest tenant, and writes that still do not fit are rejected.
-	// Sessions and locks are never evicted. Allow about a third more for the process as a whole.
-	Limit Size `key:"limit" default:"0" min:"0" max:"16777216MiB"`
+	// Limit bounds the estimated memory usage of all stored data. auto is a quarter of the memory
+	// of the daemon's cgroup or host, whichever is smaller, and 0 means unlimited. At the limit,
+	// values and sessions that only one request has used are evicted, and writes that still do not
+	// fit are rejected. Established sessions and locks are never evicted. Allow about a third more
+	// for the process as a whole.
+	Limit AutoSize `key:"limit" default:"auto"`
 
 	// TenantLimit is the default memory limit per tenant. Reaching it evicts only that tenant's
-	// values. 0 means unlimited, which lets one tenant's sessions exhaust the global limit.
+	// entries. 0 means unlimited, which lets one tenant's sessions exhaust the global limit.
 	TenantLimit Size `key:"tenant_limit" default:"0" min:"0" max:"16777216MiB"`
 
-	// Eviction is the eviction policy that applies at a memory limit.
+	// Eviction is the policy for evicting values at a memory limit.
 	//   - lru: evict the least recently used values, approximated by sampling.
 	//   - volatile-ttl: evict the values closest to expiry, and never those without a TTL.
 	//   - noeviction: reject writes instead.

@@ -35,6 +35,7 @@ var kinds = map[reflect.Type]kind{
 	reflect.TypeFor[bool]():          {description: boolDescription, parse: untyped(parseBool)},
 	reflect.TypeFor[time.Duration](): {description: "a duration", numeric: true, parse: untyped(parseDuration)},
 	reflect.TypeFor[Size]():          {description: "a size", numeric: true, parse: untyped(parseSize)},
+	reflect.TypeFor[AutoSize]():      {description: "a size, or auto", numeric: true, parse: untyped(parseAutoSize)},
 	reflect.TypeFor[fs.FileMode]():   {description: "permission bits in octal, from 0000 to 0777", parse: untyped(parseMode)},
 	reflect.TypeFor[slog.Level]():    {description: "one of debug, info, warn, error", parse: untyped(parseLevel)},
 	reflect.TypeFor[UIDs]():          {description: "a list of local user names or UIDs, or empty", numeric: true, list: true, parse: untyped(parseUIDs)},
@@ -103,6 +104,20 @@ func parseSize(text string) (Size, error) {
 		return 0, errors.New("size overflows 64 bits")
 	}
 	return Size(n) * unit, nil
+}
+
+// AutoSize is a Size, or Auto.
+type AutoSize Size
+
+// Auto leaves the choice of a size to the daemon.
+const Auto AutoSize = -1
+
+func parseAutoSize(text string) (AutoSize, error) {
+	if text == "auto" {
+		return Auto, nil
+	}
+	size, err := parseSize(text)
+	return AutoSize(size), err
 }
 
 func parseMode(text string) (fs.FileMode, error) {

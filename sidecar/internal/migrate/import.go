@@ -116,7 +116,8 @@ func (i *Import) copySession(ctx context.Context, s Session, stats *Stats) error
 		}
 	}
 	_, err = i.To.Call(ctx, "session.commit", i.sessionParams(s.ID,
-		"token", token, "fencing_token", opened.FencingToken, "data", s.Data, "ttl_ms", ttl, "release", true))
+		"token", token, "fencing_token", opened.FencingToken, "data", s.Data, "ttl_ms", ttl, "release", true,
+		"establish", true))
 	if hasCode(err, wire.TooLarge) {
 		stats.TooLarge++
 		_, err := i.To.Call(ctx, "session.release", i.sessionParams(s.ID, "token", token))

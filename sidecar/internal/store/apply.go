@@ -133,7 +133,7 @@ func onStore[C command.Command](handle func(*Store, C) command.Result) {
 }
 
 // maxEvictionRetries bounds the retries when concurrent commands consume the memory just freed.
-const maxEvictionRetries = 3
+const maxEvictionRetries = 64
 
 // Apply executes a command and fills in its response. Values are compressed and decompressed
 // outside the shard's mutex, except where a comparison or an increment needs them.
@@ -147,7 +147,7 @@ func (s *Store) Apply(c command.Command) (r command.Result) {
 		if isCommit && commit.Response.Concurrent != nil {
 			r = s.mergeAndCommit(commit)
 		}
-		if r.Reason != command.Full || retries == maxEvictionRetries || !s.evictFor(h, r.RequiredBytes) {
+		if r.Reason != command.Full || retries == maxEvictionRetries || !s.evictFor(c, &r) {
 			break
 		}
 	}

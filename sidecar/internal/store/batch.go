@@ -57,7 +57,7 @@ func (s *Store) prepareBatch(c *command.Batch) {
 	if !s.total.fits(need) || !s.tenant(c.Keyspace.Tenant).usage.fits(need) {
 		first := c.Header
 		first.Key = c.Commands[0].Head().Key
-		s.evictFor(&first, need)
+		s.newEvictor(&first).makeRoom(need, keepProvisionalReserve)
 	}
 }
 

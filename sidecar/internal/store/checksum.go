@@ -4,13 +4,14 @@ import (
 	"encoding/binary"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // ChecksumVersion identifies what Checksum covers. Checksums of different versions are not
 // comparable, so any change to this file must increment it.
-const ChecksumVersion = 1
+const ChecksumVersion = 2
 
 // Checksum calls report with a checksum of the entries in one shard of every tenant, expired or
 // not. The shard stays locked until report returns, so the checksum covers exactly the changes that
@@ -80,6 +81,7 @@ func (c *checksummer) writeHolder(h *lockHolder) {
 func (c *checksummer) addSession(sess *session) {
 	c.beginEntry(recSessionData, sess.keyspace.name, sess.key)
 	c.writeNumbers(uint64(sess.expiresAt), sess.fencingToken, sess.destroyRevision, uint64(sess.tombstoneUntil))
+	c.writeNumbers(protowire.EncodeBool(sess.established))
 	c.writeHolder(&sess.holder)
 	if sess.data != nil {
 		c.writeNumbers(sess.dataRevision)

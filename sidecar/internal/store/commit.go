@@ -64,19 +64,22 @@ func (sh *shard) commitSession(sess *session, c *command.SessionCommit) command.
 func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.Result {
 	exists := sess.exists(c.Now)
 	storesData := !c.Touch || !exists
-	if delta := sess.growth(c, storesData); !c.IgnoreLimits && !sh.fits(delta) {
+	established := c.Establish || sess != nil && sess.established
+	delta := sess.growth(c, storesData)
+	switch {
+	case c.IgnoreLimits:
+	case !established && (delta > 0 || !exists) && !sh.admits(delta):
+		return sh.notAdmitted(delta)
+	case !sh.fits(delta):
 		return sh.outOfMemory(delta)
 	}
 	sess = sh.ensureSession(sess, &c.Header)
-	ttl := c.TTLMillis
+	sess.established = established
 	if !exists {
 		sess.removeLabel()
 		sess.replaced = nil
-		if c.InitialTTLMillis > 0 {
-			ttl = min(ttl, c.InitialTTLMillis)
-		}
 	}
-	sess.expiresAt = saturatingAdd(c.Now, ttl)
+	sess.expiresAt = saturatingAdd(c.Now, c.TTLMillis)
 	revision := c.Revision
 	if storesData {
 		sh.setData(sess, append(make([]byte, 0, len(c.Value)), c.Value...))

@@ -141,15 +141,3 @@ func TestReplace_GracePeriodSurvivesReplayAndExpires(t *testing.T) {
 		t.Errorf("after the grace period: %+v", r)
 	}
 }
-
-func TestCommit_InitialTTLAppliesOnlyToNewSessions(t *testing.T) {
-	fx := newFixture(t)
-	first := &command.SessionCommit{Value: []byte("x"), TTLMillis: 1000, InitialTTLMillis: 100}
-	fx.commit("once", first)
-	fx.commit("twice", first)
-	fx.commit("twice", &command.SessionCommit{Touch: true, TTLMillis: 1000, InitialTTLMillis: 100})
-	fx.now += 100
-	if fx.sessionData("once") != "<missing>" || fx.sessionData("twice") != "x" {
-		t.Errorf("once: %s, twice: %s", fx.sessionData("once"), fx.sessionData("twice"))
-	}
-}

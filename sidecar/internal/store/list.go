@@ -167,13 +167,16 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 	}
 	st := &c.Response
 	st.Bytes = u.bytes.Load()
-	st.ValueBytes = u.valueBytes.Load()
+	st.ValueBytes = u.classBytes[Values].Load()
+	st.ProvisionalBytes = u.classBytes[ProvisionalSessions].Load()
 	st.Limit = limit
 	st.PerTenant = c.Keyspace.Tenant != "" && limit == u.limit
-	st.Evicted = u.evicted.Load()
+	st.Evicted = u.evicted[Values].Load()
+	st.EvictedSessions = u.evicted[ProvisionalSessions].Load()
 	if c.ShardFilter != nil { // usage is not counted per shard
 		st.Bytes = 0
 		st.ValueBytes = 0
+		st.ProvisionalBytes = 0
 	}
 	s.forEachShard(c, func(w *walker) bool {
 		st.Values += w.valueCount
@@ -181,7 +184,8 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 		st.Locks += w.lockCount
 		if c.ShardFilter != nil {
 			st.Bytes += w.bytes
-			st.ValueBytes += w.valueBytes
+			st.ValueBytes += w.classBytes[Values]
+			st.ProvisionalBytes += w.classBytes[ProvisionalSessions]
 		}
 		for sess := range w.lockedSessions {
 			if sess.holder.active(c.Now) {

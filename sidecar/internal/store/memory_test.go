@@ -37,9 +37,9 @@ func (fx *fixture) auditMemory() (reported, summed int64) {
 				entries += l.charged
 			}
 		}
-		if values != sh.valueBytes || values+entries != sh.bytes {
+		if values != sh.classBytes[Values] || values+entries != sh.bytes {
 			fx.t.Fatalf("shard %d: values use %d bytes (charged %d), all entries %d (charged %d)",
-				sh.number, values, sh.valueBytes, values+entries, sh.bytes)
+				sh.number, values, sh.classBytes[Values], values+entries, sh.bytes)
 		}
 	}
 	return fx.store.total.bytes.Load(), summed
@@ -202,7 +202,7 @@ func newFullFixture(t *testing.T, limit int64) *fixture {
 	t.Helper()
 	fx := newFixture(t)
 	fx.store = New(Limits{Total: limit})
-	for i := 0; fx.store.total.evicted.Load() == 0; i++ {
+	for i := 0; fx.store.total.evicted[Values].Load() == 0; i++ {
 		fx.set(fmt.Sprint("small", i), "x", 0)
 	}
 	return fx
@@ -258,6 +258,7 @@ func TestEviction_NotTriggeredByOversizedWritesOrReads(t *testing.T) {
 			Guard:     command.Guard{Token: []byte("t"), FencingToken: grant.Response.FencingToken},
 			Value:     huge,
 			TTLMillis: 1000,
+			Establish: true,
 			Release:   true,
 		},
 	} {

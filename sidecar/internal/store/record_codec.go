@@ -43,6 +43,7 @@ const (
 	tagLabel             protowire.Number = 24 // bytes
 	tagGraceUntil        protowire.Number = 25 // int64; set only if the ID was regenerated
 	tagSuccessor         protowire.Number = 26 // uint64
+	tagEstablished       protowire.Number = 38 // bool
 
 	// Named locks.
 	tagTime          protowire.Number = 27 // int64
@@ -122,6 +123,7 @@ func appendSessionMetadata(b []byte, s *session) []byte {
 	b = appendIntField(b, tagLastFencingToken, s.fencingToken)
 	b = appendIntField(b, tagDestroyedRevision, s.destroyRevision)
 	b = appendIntField(b, tagTombstoneUntil, s.tombstoneUntil)
+	b = appendBoolField(b, tagEstablished, s.established)
 	if s.replaced != nil {
 		b = appendIntField(b, tagGraceUntil, s.replaced.graceEnd)
 		b = appendIntField(b, tagSuccessor, s.replaced.successor)
@@ -382,6 +384,8 @@ func decodeSessionField(s *session, f *fieldScanner) {
 		s.destroyRevision = f.value
 	case tagTombstoneUntil:
 		s.tombstoneUntil = int64(f.value)
+	case tagEstablished:
+		s.established = f.value != 0
 	case tagMergeable:
 		s.mergeable = f.value != 0
 	case tagLabel:

@@ -118,6 +118,7 @@ func (sh *shard) restoreSession(r *record, c *command.Header) {
 	sess.destroyRevision = restored.destroyRevision
 	sess.tombstoneUntil = restored.tombstoneUntil
 	sess.replaced = restored.replaced
+	sess.established = restored.established
 	sh.setHolder(sess, restored.holder)
 	if r.kind != recSessionMeta {
 		sh.setData(sess, slices.Clone(restored.data))
@@ -131,7 +132,7 @@ func (sh *shard) restoreSession(r *record, c *command.Header) {
 	sh.revision = max(sh.revision, sess.fencingToken, sess.destroyRevision, sess.dataRevision)
 	// The next sweep drops the entry if it has expired. The time is not known here.
 	sh.deadlines.schedule(sess, max(sess.purgeTime(), 1))
-	sh.updateCharge(&sess.cost, sess.estimateCost())
+	sh.chargeSession(sess, sess.estimateCost())
 }
 
 func (sh *shard) restoreLock(r *record, c *command.Header) {

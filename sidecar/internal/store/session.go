@@ -13,21 +13,23 @@ const retentionMillis = int64(time.Hour / time.Millisecond)
 // session holds the data, lock and fencing history of one session ID.
 type session struct {
 	deadline
-	keyspace        *keyspace
-	key             string
-	data            []byte       // nil if the session does not exist
-	expiresAt       int64        // expiry of data
-	holder          lockHolder   // current or last holder; cleared on release
-	fencingToken    uint64       // of the latest grant; survives release
-	dataRevision    uint64       // revision of the last write
-	destroyRevision uint64       // revision of the last destroy, or 0
-	tombstoneUntil  int64        // expiry of the tombstone, or 0
-	cost            int64        // estimated memory, as charged
-	label           *label       // nil if unlabeled
-	replaced        *replacement // nil unless the ID was regenerated
-	labelIndex      uint32       // index into label.sessions
-	dirty           bool         // data or label changed since they were last recorded
-	mergeable       bool         // see command.SessionCommit.Mergeable
+	keyspace         *keyspace
+	key              string
+	data             []byte       // nil if the session does not exist
+	expiresAt        int64        // expiry of data
+	holder           lockHolder   // current or last holder; cleared on release
+	fencingToken     uint64       // of the latest grant; survives release
+	dataRevision     uint64       // revision of the last write
+	destroyRevision  uint64       // revision of the last destroy, or 0
+	tombstoneUntil   int64        // expiry of the tombstone, or 0
+	cost             int64        // estimated memory, as charged
+	label            *label       // nil if unlabeled
+	replaced         *replacement // nil unless the ID was regenerated
+	labelIndex       uint32       // index into label.sessions
+	provisionalIndex uint32       // 1-based index into shard.provisional, or 0
+	established      bool         // protected from eviction; never reset
+	dirty            bool         // data or label changed since they were last recorded
+	mergeable        bool         // see command.SessionCommit.Mergeable
 }
 
 func (sess *session) drop(sh *shard) {
@@ -35,7 +37,7 @@ func (sess *session) drop(sh *shard) {
 	sh.maxPurgedToken = max(sh.maxPurgedToken, sess.fencingToken, sess.destroyRevision)
 	sh.setData(sess, nil)
 	sh.setHolder(sess, lockHolder{})
-	sh.updateCharge(&sess.cost, 0)
+	sh.chargeSession(sess, 0)
 	delete(sess.keyspace.sessions, sess.key)
 	sh.dropKeyspaceIfEmpty(sess.keyspace)
 }
@@ -115,7 +117,7 @@ func (sh *shard) saveSession(sess *session, now int64) {
 		return
 	}
 	sh.deadlines.schedule(sess, purgeAt)
-	sh.updateCharge(&sess.cost, sess.estimateCost())
+	sh.chargeSession(sess, sess.estimateCost())
 	sh.emitRecord(sess.record(sess.dirty))
 	sess.dirty = false
 }
@@ -178,11 +180,28 @@ func (sess *session) read(r command.Result, c *command.SessionOpen) command.Resu
 	c.Response.Label = sess.labelText()
 	c.Response.Revision = sess.dataRevision
 	c.Response.Mergeable = sess.mergeable
+	c.Response.Established = sess.established
 	c.Response.Replaced = sess.inGracePeriod(c.Now)
 	return r
 }
 
 func (sh *shard) openSession(sess *session, c *command.SessionOpen) command.Result {
+	if c.SameRequest || !sess.exists(c.Now) || sess.established {
+		return sh.lockAndRead(sess, c)
+	}
+	sess.established = true
+	r := sh.lockAndRead(sess, c)
+	if !c.Response.Locked {
+		// Like an expiry, this is recorded without counting as a write. A read must not wait for
+		// the disk or a quorum, and the next request repeats the change if it is lost.
+		changed := sh.changed
+		sh.saveSession(sess, c.Now)
+		sh.changed = changed
+	}
+	return r
+}
+
+func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Result {
 	if sess.isEndedFor(c) {
 		c.Response.FencingToken = sess.destroyRevision - 1
 		c.Response.Ended = true

@@ -38,14 +38,15 @@ type shard struct {
 	bucketList      []*bucket    // for eviction sampling
 	bucketDeadlines deadlineHeap // buckets, by earliest value expiry
 	keyspaces       map[string]*keyspace
-	deadlines       deadlineHeap          // sessions and named locks
+	deadlines       deadlineHeap // sessions and named locks
+	provisional     provisionalHeap
 	lockedSessions  map[*session]struct{} // includes expired leases
 
 	valueCount   int
-	sessionCount int // only sessions that have data
-	lockCount    int // only named locks
-	valueBytes   int64
-	bytes        int64 // estimated memory of everything in the shard
+	sessionCount int               // only sessions that have data
+	lockCount    int               // only named locks
+	bytes        int64             // estimated memory of everything in the shard
+	classBytes   [classCount]int64 // the evictable shares of bytes
 
 	revision uint64 // last revision issued
 

@@ -2,6 +2,7 @@ package store
 
 import (
 	"maps"
+	"sync/atomic"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -13,6 +14,10 @@ type tenant struct {
 	name   string
 	usage  usage
 	shards [command.Shards]shard
+
+	// firstProvisional holds the lowest evictionRank in each shard, or 0, so that eviction can
+	// select a shard without locking all of them.
+	firstProvisional [command.Shards]atomic.Uint64
 }
 
 // tenantSet is immutable. Adding a tenant replaces the set, so lookups need no mutex.

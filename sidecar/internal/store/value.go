@@ -687,7 +687,7 @@ func (sh *shard) flush(c command.Command, revision uint64) {
 // dropValues drops every value of the tenant in this shard.
 func (sh *shard) dropValues(revision uint64) {
 	if sh.valueCount > 0 {
-		sh.chargeValues(-sh.valueBytes)
+		sh.chargeValues(-sh.classBytes[Values])
 		sh.markFlushed(sh.valueCount, revision)
 		sh.buckets = nil
 		sh.bucketList = nil

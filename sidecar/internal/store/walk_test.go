@@ -82,7 +82,7 @@ func TestLongCommands_YieldAndHonorCancellation(t *testing.T) {
 		fill(fx)
 		if name == "eviction" {
 			fx.store.total.limit = fx.store.total.bytes.Load()
-			test.c.(*command.Set).Value = randomBytes(int(fx.store.total.valueBytes.Load() / 2))
+			test.c.(*command.Set).Value = randomBytes(int(fx.store.total.classBytes[Values].Load() / 2))
 		}
 		fx.now += test.elapsedMillis
 		yields := 0

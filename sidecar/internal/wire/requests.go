@@ -87,6 +87,7 @@ type SessionOpenRequest struct {
 	WaitMillis  int64  `wire:"wait_ms"`
 	Policy      []byte `wire:"policy"`
 	Script      []byte `wire:"script"`
+	SameRequest bool   `wire:"same_request"`
 }
 
 // SessionCommitRequest writes a session or refreshes its TTL.
@@ -104,6 +105,7 @@ type SessionCommitRequest struct {
 	MergeBase    []byte `wire:"base"`
 	Format       []byte `wire:"format"`
 	MergeKeys    []byte `wire:"merge_keys"`
+	Establish    bool   `wire:"establish"`
 }
 
 // SessionRegenerateRequest atomically moves a session to a new ID.

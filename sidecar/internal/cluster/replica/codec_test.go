@@ -12,6 +12,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
@@ -37,7 +38,7 @@ func sampleMessages() map[string]any {
 		"leadership": &item{Group: 31, Leadership: &leadershipNotice{Term: 9, Healthy: []uint64{1}, Config: config}},
 		"invite":     &item{Invite: &replicaInvite{Term: 1}},
 		"accept":     &item{Accept: &replicaAccept{ReplicaID: 1}},
-		"evict":      &item{Evict: &evictionRequest{Tenant: "shop", Bytes: 1}},
+		"evict":      &item{Evict: &store.Excess{Tenant: "shop", Bytes: 1}},
 		"snapshot_request": &item{SnapshotRequest: &snapshotRequest{
 			TransferID: 1, Term: 2, Applied: 3, Shard: 4, Offset: 5,
 		}},

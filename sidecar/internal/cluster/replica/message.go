@@ -1,6 +1,9 @@
 package replica
 
-import "github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+import (
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
 
 // This file is the schema of the control messages between servers; packet.go has that of the Raft
 // messages. Each control message is a CBOR map with integer keys.
@@ -38,7 +41,7 @@ type item struct {
 	Accept          *replicaAccept         `cbor:"5,keyasint,omitempty"`
 	SnapshotRequest *snapshotRequest       `cbor:"6,keyasint,omitempty"`
 	SnapshotChunk   *snapshotChunk         `cbor:"7,keyasint,omitempty"`
-	Evict           *evictionRequest       `cbor:"8,keyasint,omitempty"`
+	Evict           *store.Excess          `cbor:"8,keyasint,omitempty"` // the sender is low on memory
 	Checksum        *checksumReport        `cbor:"9,keyasint,omitempty"`
 	Rebuild         *rebuildRequest        `cbor:"10,keyasint,omitempty"`
 }
@@ -103,12 +106,6 @@ type snapshotMetadata struct {
 	// The state outside the store is included only in transfers. The WAL has separate records.
 	Responses  []byte                 `cbor:"4,keyasint,omitempty"` // see responseCache.snapshot
 	Membership *membership.Membership `cbor:"5,keyasint,omitempty"`
-}
-
-// evictionRequest asks the leader to evict values because the sender is low on memory.
-type evictionRequest struct {
-	Tenant string `cbor:"1,keyasint,omitempty"`
-	Bytes  int64  `cbor:"2,keyasint,omitempty"`
 }
 
 // checksumRequest is logged to make followers report the checksum of a shard.

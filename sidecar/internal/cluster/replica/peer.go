@@ -227,7 +227,7 @@ func (g *group) handleItem(from uint64, m *item) {
 	case m.Accept != nil:
 		g.handleAccept(from, m.Accept)
 	case m.Evict != nil:
-		g.evictValues(m.Evict.Tenant, m.Evict.Bytes)
+		g.evict(*m.Evict)
 	case m.SnapshotRequest != nil:
 		g.handleSnapshotRequest(from, m.SnapshotRequest)
 	case m.SnapshotChunk != nil:

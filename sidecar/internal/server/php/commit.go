@@ -50,17 +50,17 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 	}
 	cmd := &c.reused.commit
 	*cmd = command.SessionCommit{
-		Header:           header,
-		Guard:            command.Guard{Token: req.Token, FencingToken: uint64(req.FencingToken), Revision: uint64(req.Revision)},
-		Value:            req.Data,
-		Label:            req.Label,
-		TTLMillis:        req.TTLMillis,
-		InitialTTLMillis: c.s.cfg.InitialLifetime.Milliseconds(),
-		Touch:            req.Touch,
-		Release:          req.Release,
-		OnConflict:       policy,
-		CreateIfMissing:  req.Touch && req.Data != nil,
-		Mergeable:        policy == command.ConflictMerge && len(req.Token) == 0,
+		Header:          header,
+		Guard:           command.Guard{Token: req.Token, FencingToken: uint64(req.FencingToken), Revision: uint64(req.Revision)},
+		Value:           req.Data,
+		Label:           req.Label,
+		TTLMillis:       req.TTLMillis,
+		Establish:       req.Establish,
+		Touch:           req.Touch,
+		Release:         req.Release,
+		OnConflict:      policy,
+		CreateIfMissing: req.Touch && req.Data != nil,
+		Mergeable:       policy == command.ConflictMerge && len(req.Token) == 0,
 	}
 	if req.MergeBase != nil {
 		cmd.Merge = &command.MergeInput{

@@ -83,6 +83,9 @@ func rejectionError(r *command.Result) *wire.Error {
 	if r.Memory.PerTenant {
 		setting = "the tenant's memory_limit, or memory.tenant_limit"
 	}
+	if r.Memory.Admission {
+		setting = "new sessions may use 7/8 of " + setting
+	}
 	return newError(wire.Refused, r.Reason.String(),
 		fmt.Sprintf("%s: %d bytes required, %d of %d in use (%s)", rejectionMessages[r.Reason], r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting),
 		"needed", r.RequiredBytes, "used", r.Memory.Bytes, "limit", r.Memory.Limit)

@@ -56,10 +56,11 @@ func sessionRegenerate(c *conn, req wire.SessionRegenerateRequest) (wire.Session
 	token := slices.Clone(req.Token)
 	g := regeneration{
 		conn: c,
-		read: &command.SessionOpen{Header: source},
+		read: &command.SessionOpen{Header: source, SameRequest: true},
 		open: &command.SessionOpen{
-			Header: target,
-			Claim:  command.Claim{Token: token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfo},
+			Header:      target,
+			Claim:       command.Claim{Token: token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfo},
+			SameRequest: true,
 		},
 		write: &command.SessionCommit{Header: target, Guard: command.Guard{Token: token}, TTLMillis: req.TTLMillis},
 		replace: &command.SessionReplace{
@@ -128,6 +129,7 @@ func (g *regeneration) copyAndReplace(ctx context.Context, revision uint64) (uin
 func (g *regeneration) writeCopy(ctx context.Context, source *command.SessionOpenResponse) (revision uint64, err error) {
 	g.write.Label = []byte(source.Label)
 	g.write.Mergeable = source.Mergeable
+	g.write.Establish = source.Established
 	if !g.startsEmpty {
 		g.write.Value = source.Value
 	}

@@ -27,15 +27,12 @@ type Config struct {
 	Path        string                   // path of the socket
 	Permissions server.SocketPermissions // mode and owner of the socket
 	// Listener, if set, is an inherited socket. The Server leaves its file untouched.
-	Listener    net.Listener
-	Tenant      *tenant.Tenant // the tenant that the socket serves
-	Connections *tenant.Quota  // shared by all servers (limits.connections)
-	MaxFrame    int            // in bytes
-	// InitialLifetime caps the TTL of a session that has been written only once. Zero disables the
-	// cap.
-	InitialLifetime time.Duration
-	MessageTimeout  time.Duration // for the handshake and for completing a partial frame
-	Version         string        // daemon version, reported in the handshake
+	Listener       net.Listener
+	Tenant         *tenant.Tenant // the tenant that the socket serves
+	Connections    *tenant.Quota  // shared by all servers (limits.connections)
+	MaxFrame       int            // in bytes
+	MessageTimeout time.Duration  // for the handshake and for completing a partial frame
+	Version        string         // daemon version, reported in the handshake
 	// UserAliases maps a user name, a UID or "*" to the user whose sessions it shares.
 	UserAliases map[string]string
 	// Status returns the server.status response for this tenant.

@@ -28,9 +28,10 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 	}
 	cmd := &c.reused.open
 	*cmd = command.SessionOpen{
-		Header:     header,
-		Claim:      command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Script)},
-		ReadIfBusy: readIfBusy,
+		Header:      header,
+		Claim:       command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Script)},
+		ReadIfBusy:  readIfBusy,
+		SameRequest: req.SameRequest,
 	}
 	client := cmd.Client
 	id := string(req.ID)

@@ -77,6 +77,8 @@ type Journal struct {
 	dir   directory
 	lock  *os.File // nil until Open succeeds
 
+	replayEvictions int64 // see persistReplayEvictions
+
 	// mu guards the fields of this block and the next.
 	mu             sync.Mutex
 	writeDone      sync.Cond // signaled when writing becomes false
@@ -139,6 +141,13 @@ var errNotOpen = fmt.Errorf("%w: not open", ErrNotWritable)
 // It returns a *CorruptionError if a file is corrupt or missing, and an error wrapping
 // ErrMissingKey if a file's encryption key is not available.
 func (j *Journal) Open() error {
+	if err := j.open(); err != nil {
+		return err
+	}
+	return j.persistReplayEvictions()
+}
+
+func (j *Journal) open() error {
 	if err := MakeDir(j.cfg.Dir); err != nil {
 		return err
 	}
@@ -189,7 +198,7 @@ func (j *Journal) load() error {
 		return err
 	}
 	j.segmentBytes, j.snapshotBytes = c.sizes()
-	r, evicted, err := j.recoverStore(c)
+	r, err := j.recoverStore(c)
 	// A record that passes its checksum but cannot be decoded comes from a newer version, and is
 	// no reason to discard the journal.
 	d, corrupt := errors.AsType[*CorruptionError](err)
@@ -220,11 +229,7 @@ func (j *Journal) load() error {
 		j.seg = &segment{number: r.number + 1}
 	}
 	j.needsRekey = r.needsRekey
-	if evicted > 0 {
-		j.cfg.Log.Warn("evicted values during replay to stay within the memory limit", "values", evicted)
-		j.omittedRecords++ // the next snapshot persists the remaining values again
-	}
-	if !j.cfg.PersistValues || evicted > 0 {
+	if !j.cfg.PersistValues {
 		if err := j.markValuesOmitted(); err != nil {
 			return err
 		}
@@ -256,8 +261,8 @@ func (j *Journal) quarantine(c fileSet, corruption *CorruptionError) error {
 	return j.dir.sync()
 }
 
-// markValuesOmitted records that the journal no longer describes the store's values. Without the
-// marker, a later replay could resurrect stale ones.
+// markValuesOmitted records that values are no longer persisted. Without the marker, enabling
+// persistence again would resurrect stale values.
 func (j *Journal) markValuesOmitted() error {
 	if !j.seg.isCreated() {
 		j.Append(store.DiscardValuesRecord())

@@ -1,10 +1,14 @@
 package journal
 
-import "github.com/coatcheck/coatcheck/sidecar/internal/store"
+import (
+	"errors"
+	"fmt"
 
-// recoverStore replays the files into the store. evicted is the number of values that a standalone
-// store dropped to stay within its memory limit.
-func (j *Journal) recoverStore(c fileSet) (r replayResult, evicted int64, err error) {
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// recoverStore replays the files into the store. A standalone store stays within its memory limit.
+func (j *Journal) recoverStore(c fileSet) (r replayResult, err error) {
 	expectedHeap := (j.segmentBytes + j.snapshotBytes) * 3 / 2 // entries are larger in memory
 	if limit := j.store.Limit(); limit != 0 {
 		expectedHeap = min(expectedHeap, limit)
@@ -13,18 +17,33 @@ func (j *Journal) recoverStore(c fileSet) (r replayResult, evicted int64, err er
 		useHugePages(expectedHeap)
 	}
 	if j.cfg.Cluster != nil {
-		r, err = c.replay(j.store.Restore, j.cfg.Cluster)
-		return r, 0, err
+		return c.replay(j.store.Restore, j.cfg.Cluster)
 	}
 	recovery := store.NewRecovery(j.store, j.cfg.Now, func(visit func(record []byte) error) error {
 		_, err := c.replay(j.skipOmittedValues(visit), nil)
 		return err
 	})
 	if r, err = c.replay(j.skipOmittedValues(recovery.Restore), nil); err != nil {
-		return r, 0, err
+		return r, err
 	}
-	evicted, err = recovery.Finish()
-	return r, evicted, err
+	j.replayEvictions, err = recovery.Finish()
+	return r, err
+}
+
+// persistReplayEvictions takes a snapshot if replay evicted entries. Deleting such an entry writes
+// no record, so the old files could otherwise revive it. On failure, it closes the journal.
+func (j *Journal) persistReplayEvictions() error {
+	if j.replayEvictions == 0 {
+		return nil
+	}
+	j.cfg.Log.Warn("evicted entries during replay to stay within the memory limit", "entries", j.replayEvictions)
+	if err := j.Snapshot(); err != nil {
+		err = fmt.Errorf("save the evictions of replay: %w; free disk space, or raise memory.limit", err)
+		err = errors.Join(err, j.Close())
+		j.lock = nil // as after any failed Open
+		return err
+	}
+	return nil
 }
 
 // skipOmittedValues wraps restore so that it receives values only if they are persisted.

@@ -123,7 +123,7 @@ func (l *lock) removeExpired(now int64) {
 
 func (l *lock) drop(sh *shard) {
 	sh.deadlines.schedule(l, 0)
-	sh.updateCharge(&l.charged, 0)
+	sh.chargeLock(l, 0)
 	delete(l.keyspace.locks, l.key)
 	sh.lockCount--
 	sh.shrinkKeyspace(l.keyspace)
@@ -137,7 +137,7 @@ func (sh *shard) reconcileLock(l *lock) {
 		return
 	}
 	indexBytes := int64(cap(l.holders))*holderSize + int64(len(l.byToken))*tokenSlot
-	sh.updateCharge(&l.charged, lockOverhead+allocSize(len(l.key))+indexBytes+l.holderBytes)
+	sh.chargeLock(l, lockOverhead+allocSize(len(l.key))+indexBytes+l.holderBytes)
 	sh.deadlines.schedule(l, l.holders[0].expiresAt)
 }
 

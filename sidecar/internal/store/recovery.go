@@ -9,7 +9,7 @@ import (
 )
 
 // Recovery replays the complete history of a standalone store within the store's total limit. When
-// the limit is exceeded, it drops the entries that have expired, and then evicts values. Live
+// the limit is exceeded, it drops the entries that have expired, and then evicts. Established
 // sessions and locks are restored even if they do not fit.
 //
 // A replica must not use it: records that the replica has yet to receive may extend any entry.
@@ -44,8 +44,8 @@ func (r *Recovery) Restore(record []byte) error {
 	return r.store.Restore(record)
 }
 
-// Finish returns the number of evicted values. No record describes those evictions, so the caller
-// must keep the history from restoring the values again. If scan failed, Finish returns its error,
+// Finish returns the number of evicted entries. No record describes those evictions, so the caller
+// must replace the history with a snapshot. If scan failed, Finish returns its error,
 // and the store must not be used.
 func (r *Recovery) Finish() (evicted int64, err error) {
 	r.mu.Lock()
@@ -71,8 +71,8 @@ func (r *Recovery) trim() {
 	r.forEachShard(r.dropExpired)
 	// A store that was full when it stopped can be slightly larger during replay, because its
 	// snapshot is fuzzy. That is left to regular eviction.
-	if s.Size() > limit+limit/8 && s.limits.Eviction != EvictNone {
-		r.evictValues()
+	if s.Size() > limit+limit/8 {
+		r.evict()
 	}
 	r.trimAbove.Store(max(limit, s.Size()+limit/32))
 }
@@ -88,20 +88,20 @@ func (r *Recovery) forEachShard(visit func(*shard)) {
 	}
 }
 
-// dropExpired sweeps a shard. An entry that will be extended gets a provisional deadline, which the
+// dropExpired sweeps a shard. An entry that will be extended gets a temporary deadline, which the
 // extending record replaces.
 func (r *Recovery) dropExpired(sh *shard) {
 	now := r.index.now
 	for len(sh.deadlines) > 0 && sh.deadlines[0].expiry().expired(now) {
 		sess, isSession := sh.deadlines[0].(*session)
-		if isSession && r.index.contains(recSessionMeta, sess.keyspace.name, sess.key) {
+		if isSession && r.index.lookup(recSessionMeta, sess.keyspace.name, sess.key) != notExtended {
 			sh.deadlines.schedule(sess, now+1)
 		} else {
 			sh.deadlines[0].expire(sh, now) // a lock's renewal is a complete record
 		}
 	}
 	for v := sh.nextToExpire(); v != nil && v.expired(now); v = sh.nextToExpire() {
-		if r.index.contains(recValueMeta, v.bucket.name, v.key) {
+		if r.index.lookup(recValueMeta, v.bucket.name, v.key) != notExtended {
 			sh.setExpiry(v, now+1)
 		} else {
 			v.expire(sh, now)
@@ -109,14 +109,46 @@ func (r *Recovery) dropExpired(sh *shard) {
 	}
 }
 
-// evictValues evicts until the store fits or has no candidates. Later records that change only a
-// part of an evicted value are ignored, like those of any missing value.
-func (r *Recovery) evictValues() {
-	s := r.store
-	before := s.total.evicted.Load()
-	s.evictValuesUntil(&command.Header{Now: r.index.now}, func() bool { return s.total.fits(0) })
-	r.evicted += s.total.evicted.Load() - before
+// evict follows the order of regular eviction until the store fits or has no candidates. Later
+// records that change only a part of an evicted entry restore no data.
+func (r *Recovery) evict() {
+	total := &r.store.total
+	for progress := true; progress; {
+		progress = false
+		r.forEachShard(func(sh *shard) {
+			if !total.fits(0) && total.provisionalSurplus() > 0 && len(sh.provisional) > 0 {
+				r.evictOrProtectSession(sh)
+				progress = true
+			}
+		})
+	}
+	values := &evictor{store: r.store, header: &command.Header{Now: r.index.now}}
+	for !total.fits(0) && values.evictFrom(scope{total, r.store.tenants.Load().all}, Values) {
+		r.evicted++
+	}
 }
+
+// evictOrProtectSession takes the shard's first session out of the provisional ones. If a later
+// record protects it, that record also replaces the flag that is set here.
+func (r *Recovery) evictOrProtectSession(sh *shard) {
+	sess := sh.provisional[0]
+	if r.index.lookup(recSessionMeta, sess.keyspace.name, sess.key) == extendedAndProtected {
+		sess.established = true
+		sh.chargeSession(sess, int64(sess.cost))
+		return
+	}
+	sh.evictProvisionalSession()
+	r.evicted++
+}
+
+// extension is what the rest of the history does to an entry.
+type extension uint8
+
+const (
+	notExtended extension = iota
+	extended
+	extendedAndProtected // a session that ends up established or locked
+)
 
 // extensionIndex holds the entries whose last record with an expiry keeps them alive at now, but
 // does not contain their data. No other entry needs what an earlier, expired record restored. Its
@@ -124,7 +156,7 @@ func (r *Recovery) evictValues() {
 type extensionIndex struct {
 	now    int64
 	seeds  [2]maphash.Seed
-	shards [command.Shards]map[entryHash]struct{}
+	shards [command.Shards]map[entryHash]extension
 }
 
 // entryHash has 128 bits, because a collision could lose an entry.
@@ -133,7 +165,7 @@ type entryHash [2]uint64
 func newExtensionIndex(now int64) *extensionIndex {
 	x := &extensionIndex{now: now, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}
 	for i := range x.shards {
-		x.shards[i] = make(map[entryHash]struct{})
+		x.shards[i] = make(map[entryHash]extension)
 	}
 	return x
 }
@@ -148,9 +180,8 @@ func (x *extensionIndex) hash(kind recordKind, keyspace command.Keyspace, key st
 	return entryHash{maphash.Comparable(x.seeds[0], entry), maphash.Comparable(x.seeds[1], entry)}
 }
 
-func (x *extensionIndex) contains(kind recordKind, keyspace command.Keyspace, key string) bool {
-	_, found := x.shards[command.ShardOfKey(bytesOf(key))][x.hash(kind, keyspace, key)]
-	return found
+func (x *extensionIndex) lookup(kind recordKind, keyspace command.Keyspace, key string) extension {
+	return x.shards[command.ShardOfKey(bytesOf(key))][x.hash(kind, keyspace, key)]
 }
 
 // add indexes the next record. Records of different shards may be added concurrently.
@@ -167,22 +198,39 @@ func (x *extensionIndex) add(b []byte) error {
 			}
 		}
 	case recSessionMeta:
-		x.set(recSessionMeta, &r, x.now < r.session.expiresAt || r.session.holder.active(x.now))
+		x.set(recSessionMeta, &r, x.sessionExtension(r.session))
 	case recSessionData, recSessionDelete:
-		x.set(recSessionMeta, &r, false)
+		x.set(recSessionMeta, &r, notExtended)
 	case recValueMeta:
-		x.set(recValueMeta, &r, r.expiresAt == 0 || x.now < r.expiresAt)
+		x.set(recValueMeta, &r, x.valueExtension(r.expiresAt))
 	case recValue, recHash, recValueDelete:
-		x.set(recValueMeta, &r, false)
+		x.set(recValueMeta, &r, notExtended)
 	}
 	return nil
 }
 
-func (x *extensionIndex) set(kind recordKind, r *record, extended bool) {
+func (x *extensionIndex) sessionExtension(metadata *session) extension {
+	switch {
+	case metadata.expiresAt <= x.now && !metadata.holder.active(x.now):
+		return notExtended
+	case metadata.isProvisional():
+		return extended
+	}
+	return extendedAndProtected
+}
+
+func (x *extensionIndex) valueExtension(expiresAt int64) extension {
+	if expiresAt != 0 && expiresAt <= x.now {
+		return notExtended
+	}
+	return extended
+}
+
+func (x *extensionIndex) set(kind recordKind, r *record, e extension) {
 	entries, hash := x.shards[command.ShardOfKey(r.key)], x.hash(kind, r.keyspace, string(r.key))
-	if extended {
-		entries[hash] = struct{}{}
-	} else {
+	if e == notExtended {
 		delete(entries, hash)
+	} else {
+		entries[hash] = e
 	}
 }

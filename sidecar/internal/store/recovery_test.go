@@ -33,13 +33,18 @@ func recoverWithin(t *testing.T, limits Limits, now int64, history [][]byte) (s 
 	return s, peak
 }
 
-// dumpLive removes everything that no command can observe at now, and returns the rest.
+// dumpLive removes provisional sessions and what no command can observe at now, and returns the
+// rest.
 func dumpLive(s *Store, now int64) [][]byte {
 	for _, sh := range s.allShards() {
 		for _, ks := range sh.keyspaces {
 			for _, sess := range ks.sessions {
 				sh.dropExpiredData(sess, now)
-				sh.saveSession(sess, now)
+				if sess.isProvisional() {
+					sess.drop(sh)
+				} else {
+					sh.saveSession(sess, now)
+				}
 			}
 		}
 	}
@@ -55,7 +60,11 @@ func TestRecovery_DropsOnlyWhatStaysExpired(t *testing.T) {
 		log := captureRecords(original)
 		for range 2000 {
 			now += int64(rnd.IntN(3))
-			original.Apply(randomWorkloadCommand(rnd, now))
+			c := randomWorkloadCommand(rnd, now)
+			if commit, ok := c.(*command.SessionCommit); ok {
+				commit.Establish = true // exempts it from eviction
+			}
+			original.Apply(c)
 		}
 		for _, downtime := range []int64{0, 600, retentionMillis + 600} {
 			unlimited := newStore()
@@ -98,17 +107,24 @@ func TestRecovery_KeepsEntriesThatAreExtendedAfterAFlood(t *testing.T) {
 	}
 }
 
-func TestRecovery_ExceedsTheLimitForLiveSessions(t *testing.T) {
+func TestRecovery_EvictsAllButEstablishedSessions(t *testing.T) {
 	const sessions = 500
 	fx := newFixture(t)
 	log := captureRecords(fx.store)
 	for i := range sessions {
 		fx.write(fmt.Sprint(i), "", 0, "cart")
+		fx.write(fmt.Sprint("bot", i), "", 0, "token")
 		fx.set(fmt.Sprint(i), "html", 0)
 	}
+	for i := range sessions {
+		fx.open(fmt.Sprint(i), "", 0) // a second request
+	}
 	fx.store, _ = recoverWithin(t, Limits{Total: 1}, fx.now, *log)
-	if n := fx.valueCount(); n > 1 {
-		t.Errorf("%d values remain, want at most the last one", n)
+	fx.assertInvariants()
+	for class := range classCount {
+		if n := fx.store.total.classBytes[class].Load(); n > 1<<10 {
+			t.Errorf("%d evictable bytes of class %d remain, want at most the last entries", n, class)
+		}
 	}
 	for i := range sessions {
 		if got := fx.sessionData(fmt.Sprint(i)); got != "cart" {

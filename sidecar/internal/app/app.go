@@ -44,6 +44,7 @@ type App struct {
 
 	registry      *prometheus.Registry
 	clock         *clock.Boot
+	store         *store.Store
 	local         *journal.Local   // executes commands on this node's store
 	node          *clusterNode     // nil in standalone mode
 	executor      command.Executor // the cluster's executor, or local in standalone mode
@@ -192,6 +193,7 @@ func (a *App) startStore() error {
 		Total: int64(a.cfg.Memory.Limit), Tenant: int64(a.cfg.Memory.TenantLimit), Tenants: a.memoryLimits(),
 		Eviction: evictionPolicies[a.cfg.Memory.Eviction],
 	})
+	a.store = state
 	a.clock = clock.NewBoot(time.Now())
 	// Registered first so that it closes last: the sockets and the cluster write to the journal.
 	a.onStop("journal", a.closeJournal)

@@ -24,6 +24,8 @@ const (
 	scanHeadroomPercent = 25
 	minHeadroomPercent  = 4
 
+	minToleratedFragmentation = 8 << 20
+
 	// Go's default GOGC, and the heap size below which it does not collect with that setting.
 	runtimeGCPercent = 100
 	runtimeMinHeap   = 4 << 20
@@ -38,7 +40,8 @@ type heapUsage struct {
 	live      int64
 	scannable int64 // the part of the heap that contains pointers
 	roots     int64 // stacks and globals, which Go adds to live before it applies GOGC
-	overhead  int64 // runtime metadata, stacks and fragmentation
+	unused    int64 // free slots in spans that are in use
+	overhead  int64 // runtime metadata and stacks
 }
 
 func readHeapUsage() heapUsage {
@@ -51,7 +54,8 @@ func readHeapUsage() heapUsage {
 		live:      read("/gc/heap/live:bytes"),
 		scannable: read("/gc/scan/heap:bytes"),
 		roots:     read("/gc/scan/stack:bytes") + read("/gc/scan/globals:bytes"),
-		overhead: read("/memory/classes/heap/unused:bytes") + read("/memory/classes/heap/stacks:bytes") +
+		unused:    read("/memory/classes/heap/unused:bytes"),
+		overhead: read("/memory/classes/heap/stacks:bytes") +
 			read("/memory/classes/metadata/mspan/inuse:bytes") + read("/memory/classes/metadata/other:bytes") +
 			read("/memory/classes/other:bytes"),
 	}
@@ -89,7 +93,13 @@ func (p gcPolicy) softLimit(h heapUsage) int64 {
 	if p.storeLimit == 0 || p.storeLimit > math.MaxInt64/2 {
 		return math.MaxInt64
 	}
-	return max(p.storeLimit+p.storeLimit*5/8, h.live+h.overhead+p.headroom(h))
+	return max(p.storeLimit+p.storeLimit*5/8, h.live+h.unused+h.overhead+p.headroom(h))
+}
+
+// excessFragmentation returns the unused memory that the store should make up for. The slots that
+// the last collection freed do not count, because they are about to be reused.
+func (p gcPolicy) excessFragmentation(h heapUsage) int64 {
+	return max(0, h.unused-p.headroom(h)-max(p.storeLimit/16, minToleratedFragmentation))
 }
 
 // startGCTuner starts adjusting the garbage collector. Setting GOGC or GOMEMLIMIT disables that,
@@ -98,7 +108,7 @@ func (a *App) startGCTuner() error {
 	stopReleasing := startBackground(a.releaseMemory)
 	stopTuning := func() {}
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
-		policy := newGCPolicy(a.stats().Limit, a.cfg.Cluster.IsAgent())
+		policy := newGCPolicy(a.store.Limit(), a.cfg.Cluster.IsAgent())
 		stopTuning = startBackground(func(ctx context.Context) { a.tuneGC(ctx, policy) })
 	}
 	a.onStop("garbage collector", func() error {
@@ -120,6 +130,7 @@ func (a *App) tuneGC(ctx context.Context, policy gcPolicy) {
 		debug.SetMemoryLimit(policy.softLimit(heap))
 		if a.loaded.Load() { // most of what replay allocates stays live
 			debug.SetGCPercent(policy.percent(heap))
+			a.store.SetFragmentation(policy.excessFragmentation(heap))
 		}
 		select {
 		case <-ctx.Done():
@@ -140,7 +151,7 @@ func (a *App) releaseMemory(ctx context.Context) {
 	// Huge pages speed up replay, but khugepaged would refill every partly released one. This is
 	// best effort: a seccomp filter may reject it.
 	_ = unix.Prctl(unix.PR_SET_THP_DISABLE, 1, 0, 0, 0)
-	peak := a.stats().Bytes
+	peak := a.store.Size()
 	debug.FreeOSMemory()
 	tick := time.NewTicker(releaseInterval)
 	defer tick.Stop()
@@ -150,7 +161,7 @@ func (a *App) releaseMemory(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		size := a.stats().Bytes
+		size := a.store.Size()
 		peak = max(peak, size)
 		if peak-size >= max(peak/4, minReleaseBytes) {
 			debug.FreeOSMemory()

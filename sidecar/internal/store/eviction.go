@@ -127,7 +127,7 @@ func (e *evictor) evictableBytes(u *usage, policy reservePolicy) int64 {
 		bytes = u.classBytes[ProvisionalSessions].Load()
 	}
 	if e.store.limits.Eviction != EvictNone {
-		bytes += u.classBytes[Values].Load()
+		bytes += u.classBytes[Values].Load() + u.fragmentationCharge()
 	}
 	return bytes
 }
@@ -229,7 +229,7 @@ func (s *Store) excessBytes(u *usage, class Class) int64 {
 		return 0
 	}
 	headroom := u.limit / 32
-	overLimit := u.bytes.Load() + headroom - u.limit
+	overLimit := u.bytes.Load() + u.fragmentationCharge() + headroom - u.limit
 	overAdmission := u.nonValueBytes() + headroom - command.AdmissionLimit(u.limit)
 	// Sessions are evicted for the admission limit only down to the headroom. Otherwise none would
 	// survive until its second request once established sessions approach that limit.

@@ -57,13 +57,30 @@ func (l Limits) forTenant(tenant string) int64 {
 
 // usage is the memory that a tenant or the whole store uses, and its limit.
 type usage struct {
-	bytes      atomic.Int64
-	classBytes [classCount]atomic.Int64 // the evictable shares of bytes
-	evicted    [classCount]atomic.Int64 // cumulative number of evictions
-	limit      int64
+	bytes         atomic.Int64
+	classBytes    [classCount]atomic.Int64 // the evictable shares of bytes
+	evicted       [classCount]atomic.Int64 // cumulative number of evictions
+	fragmentation atomic.Int64             // see SetFragmentation
+	limit         int64
 }
 
-func (u *usage) fits(need int64) bool { return u.limit == 0 || u.bytes.Load()+need <= u.limit }
+func (u *usage) fits(need int64) bool {
+	return u.limit == 0 || u.bytes.Load()+u.fragmentationCharge()+need <= u.limit
+}
+
+// SetFragmentation counts unusable heap memory against the total limit, so that the store evicts
+// values to make up for it. It has no effect unless every value can be evicted.
+func (s *Store) SetFragmentation(bytes int64) {
+	if s.limits.Eviction == EvictLRU {
+		s.total.fragmentation.Store(bytes)
+	}
+}
+
+// fragmentationCharge never exceeds the size of the values. It thus takes at most half of their
+// room, and none from sessions and locks.
+func (u *usage) fragmentationCharge() int64 {
+	return min(u.fragmentation.Load(), u.classBytes[Values].Load())
+}
 
 // admits reports whether sessions that are not established may use need more bytes.
 func (u *usage) admits(need int64) bool {

@@ -94,3 +94,22 @@ func TestShrink_PausedListingSkipsRemovedSessions(t *testing.T) {
 		t.Errorf("visited %d sessions, want the %d before the others were removed", visited, yieldInterval)
 	}
 }
+
+func TestSetFragmentation_TakesRoomOnlyFromValues(t *testing.T) {
+	const limit = 64 << 10
+	fx := newFixture(t)
+	fx.store = New(Limits{Total: limit})
+	for fragmentation, want := range map[int64]int64{0: limit, limit / 4: limit * 3 / 4, 2 * limit: limit / 2} {
+		fx.store.SetFragmentation(fragmentation)
+		for i := range 1000 {
+			fx.set(fmt.Sprint(fragmentation, i), "html", 0)
+		}
+		if size := fx.store.Size(); size < want-1<<10 || size > want+1<<10 {
+			t.Errorf("with %d bytes of fragmentation, values use %d bytes, want about %d", fragmentation, size, want)
+		}
+	}
+	fx.store.SetFragmentation(2 * limit)
+	if r := fx.commit("user", &command.SessionCommit{Value: make([]byte, limit*7/8), Establish: true}); !r.Applied {
+		t.Errorf("a session that fits the limit was rejected: %+v", r.Result)
+	}
+}

@@ -163,7 +163,7 @@ func (e *evictor) evictFromTenant(t *tenant, class Class) bool {
 		} else if sh = e.store.shardWithFirstProvisional(t); sh == nil {
 			return false
 		}
-		if sh.evict(class, e.header.Now) > 0 {
+		if sh.evict(class, 0, e.header.Now) > 0 {
 			return true
 		}
 	}
@@ -203,6 +203,9 @@ type Excess struct {
 	Tenant string `cbor:"1,keyasint,omitempty"`
 	Bytes  int64  `cbor:"2,keyasint,omitempty"`
 	Class  Class  `cbor:"3,keyasint,omitempty"`
+	// RetainBytes is the memory of the class that must remain. Without it, requests that were
+	// delayed or sent by several replicas would add up and evict sessions that were just created.
+	RetainBytes int64 `cbor:"4,keyasint,omitempty"`
 }
 
 // Excess yields what has to be evicted to restore a headroom of 1/32 of each limit.
@@ -216,7 +219,11 @@ func (s *Store) Excess() iter.Seq[Excess] {
 				if t == largest {
 					bytes = max(bytes, s.excessBytes(&s.total, class))
 				}
-				if bytes > 0 && !yield(Excess{Tenant: t.name, Bytes: bytes, Class: class}) {
+				excess := Excess{Tenant: t.name, Bytes: bytes, Class: class}
+				if class == ProvisionalSessions {
+					excess.RetainBytes = max(0, t.usage.classBytes[class].Load()-bytes)
+				}
+				if bytes > 0 && !yield(excess) {
 					return
 				}
 			}
@@ -253,7 +260,7 @@ func (s *Store) Evict(excess Excess, shard int, now int64) {
 		return
 	}
 	for n := 0; n < yieldInterval && excess.Bytes > 0; n++ {
-		freed := t.shards[shard].evict(excess.Class, now)
+		freed := t.shards[shard].evict(excess.Class, excess.RetainBytes, now)
 		if freed == 0 {
 			return
 		}
@@ -261,12 +268,12 @@ func (s *Store) Evict(excess Excess, shard int, now int64) {
 	}
 }
 
-// evict removes one entry and returns the bytes freed, or 0 if there is no candidate.
-func (sh *shard) evict(class Class, now int64) (freed int64) {
+// evict removes one entry if its class takes more than retainBytes, and returns the bytes freed.
+func (sh *shard) evict(class Class, retainBytes, now int64) (freed int64) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	switch {
-	case !sh.store.mayEvict(sh.number):
+	case class >= classCount, sh.classBytes[class] <= retainBytes, !sh.store.mayEvict(sh.number):
 	case class == Values:
 		freed = sh.evictValue(now)
 	case class == ProvisionalSessions:

@@ -225,8 +225,7 @@ func TestEviction_ReplicaTracksEstablishedSessions(t *testing.T) {
 	}
 	for excess := range replica.store.Excess() {
 		for shard := range command.Shards {
-			excess.Bytes = floodLimit
-			replica.store.Evict(excess, shard, replica.now)
+			replica.store.Evict(Excess{Tenant: excess.Tenant, Class: excess.Class, Bytes: floodLimit}, shard, replica.now)
 		}
 	}
 	if got := replica.memoryStats().Sessions; got != 1 || !replica.hasSession("user") {

@@ -15,7 +15,9 @@ func (e *Engine) mayEvict(shard int) bool {
 // server that leads few groups could fill up with replicated entries and reject sessions.
 func (e *Engine) requestEvictions() {
 	for share := range e.cfg.Store.Excess() {
-		share.Bytes /= int64(max(1, e.countGroups(func(g *group) bool { return g.raft != nil })))
+		replicas := int64(max(1, e.countGroups(func(g *group) bool { return g.raft != nil })))
+		share.Bytes /= replicas
+		share.RetainBytes /= replicas * shardsPerGroup
 		for _, g := range e.allGroups() {
 			switch {
 			case g.raft == nil || g.leader == 0:

@@ -55,9 +55,10 @@ bench: ## Benchmark against phpredis, Redis, memcached and files (20 minutes)
 	tests/bench/run.sh -suite values
 	tests/bench/run.sh -suite memory
 
-chaos: ## Check durability across 200 daemon crashes and 5,000 PHP faults (4 minutes)
+chaos: ## Check durability across 200 daemon crashes, 5,000 PHP faults and 5 million bots (needs root; 8 minutes)
 	CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 30m -v -run Kill_PreservesAcknowledgedWrites ./tests/crash
 	CHAOS_ROUNDS=5000 $(GO) test -count=1 -timeout 30m -v -run Chaos_KilledAndPausedWorkers ./tests/e2e
+	BOT_FLOOD=1 $(GO) test -count=1 -timeout 30m -v -run Bots ./tests/overload
 
 chaos-cluster: ## Inject faults into simulated and real clusters; CLUSTER_SEED replays a run (needs root; 2 hours)
 	GOGC=400 $(GO) test -timeout 180m -run 'PreservesAcknowledgedWrites|WipedServer' ./sidecar/internal/cluster/replica -seed 1000 -seeds 2000 -pace 10

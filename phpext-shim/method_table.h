@@ -52,6 +52,7 @@ static inline const coat_method *coat_find_method(const char *name, size_t lengt
 		{"session.destroy", 15, NULL, COAT_RETRY_ALWAYS, false},
 		{"session.exists", 14, NULL, COAT_RETRY_ALWAYS, false},
 		{"session.hold", 12, NULL, COAT_RETRY_NEVER, false},
+		{"session.import", 14, NULL, COAT_RETRY_ALWAYS, false},
 		{"session.force_release", 21, NULL, COAT_RETRY_NEVER, false},
 		{"session.end", 11, NULL, COAT_RETRY_NEVER, false},
 		{"lock.acquire", 12, "wait_ms", COAT_RETRY_ALWAYS, false},

@@ -176,8 +176,11 @@ bool coat_settings_load(coat_settings *settings, const char *save_path, char *er
 		is_valid = coat_apply_save_directory(settings, path);
 	}
 	if (!is_valid) {
+		/* The options of a Redis address can contain its password. */
 		snprintf(error, size,
-			"\"%.100s\" is neither a directory nor a socket; use an absolute path or unix:///path?option=value", path);
+			"\"%.*s\" is neither a directory nor a socket; use an absolute path or unix:///path?option=value. "
+			"If it is left over from Redis or memcached, remove the setting",
+			(int)MIN(strcspn(path, "?"), 100), path);
 		return false;
 	}
 	while (*options) {

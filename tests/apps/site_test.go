@@ -68,6 +68,13 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 	harness.Must(t, os.CopyFS(s.app, os.DirFS(filepath.Join(harness.Root, "tests/apps", cfg.app))))
 	t.Cleanup(func() { os.RemoveAll(filepath.Dir(s.app)) })
 	harness.MkdirForWorkers(t, filepath.Join(s.app, "var"))
+	s.startPool(s.Dir)
+	return s
+}
+
+// startPool starts php-fpm with the site's current configuration, and directs all browsers to it.
+func (s *site) startPool(dir string) {
+	cfg := s.config
 	ini := []string{"error_reporting=E_ALL", "display_errors=Off", "log_errors=On", "memory_limit=256M"}
 	if cfg.extension {
 		ini = append(ini, "extension="+harness.Extension, "coatcheck.socket="+s.Socket())
@@ -76,11 +83,10 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 	for name, value := range cfg.env {
 		conf = append(conf, fmt.Sprintf("env[%s]=%q", name, value))
 	}
-	s.pool = harness.StartPool(t, s.Dir, harness.PoolConfig{
+	s.pool = harness.StartPool(s.t, dir, harness.PoolConfig{
 		Workers: cfg.workers, Ini: append(ini, cfg.ini...), Conf: conf, Extensions: true,
 		Docroot: filepath.Join(s.app, "public"), Fallback: "/index.php",
 	})
-	return s
 }
 
 // browser is an HTTP client with its own cookie jar. It is safe for concurrent use.

@@ -258,7 +258,7 @@ func TestExport_ReadsClusterThroughAgent(t *testing.T) {
 	s.agent.MustCall("session.destroy", "id", backupSessionID(0))
 	s.agent.MustCall("session.commit", "id", "other", "prefix", "other", "data", "1", "ttl_ms", 3_600_000)
 	dir := harness.NewDir(t)
-	s.mustRun(s.agent, 0, fmt.Sprintf("\n%d sessions copied", backupSessions-1),
+	s.mustRun(s.agent, 0, fmt.Sprintf("\n  %d copied", backupSessions-1),
 		"export", "--user", strconv.Itoa(os.Getuid()), "--save-path", "", dir)
 	for i := 1; i < backupSessions; i++ {
 		if data, err := os.ReadFile(filepath.Join(dir, "sess_"+backupSessionID(i))); string(data) != "7" {

@@ -109,8 +109,8 @@ func TestSavePath_SelectsSameNamespaceEverywhere(t *testing.T) {
 			}
 		}
 		for _, path := range []string{"missing", "tcp://redis:6379", "memcached:11211"} {
-			native.Get("id", "count.php", savePath(path)).MustWarn(t, "neither a directory")
-			userland.Get("id", "count.php", savePath(path)).MustWarn(t, "neither a directory")
+			native.Get("id", "count.php", savePath(path)).MustWarn(t, "neither a directory", "left over from Redis")
+			userland.Get("id", "count.php", savePath(path)).MustWarn(t, "neither a directory", "left over from Redis")
 		}
 	}
 }
@@ -214,7 +214,7 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 		root.expect(0, "1 copied", "import", "--once", "--user", "nobody", path)
 		expectCount(t, after, "id", 2, savePath(path))
 		expectCount(t, otherUser, "id", 1, savePath(path))
-		root.expect(0, "\n1 sessions copied", "export", "--user", nobody.Uid, path)
+		root.expect(0, "\n  1 copied", "export", "--user", nobody.Uid, path)
 		expectCount(t, before, "id", 3, savePath(path))
 	}
 	root.expect(1, "different namespaces", "import", "--once", paths[0], paths[1])
@@ -222,7 +222,7 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 	expectCount(t, after, "id", 4)
 
 	target := newSharedDir(t)
-	root.expect(0, "\n1 sessions copied", "export", "--user", "nobody", "--owner", "www-data",
+	root.expect(0, "\n  1 copied", "export", "--user", "nobody", "--owner", "www-data",
 		"--save-path", link, target)
 	expectCount(t, before, "id", 2, savePath(target))
 }

@@ -175,5 +175,5 @@ func Environment() []string {
 			env = append(env, variable)
 		}
 	}
-	return env
+	return append(env, "XDG_STATE_HOME="+filepath.Join(Dir, "state"))
 }

@@ -2,7 +2,6 @@
 package migrate
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -173,7 +172,7 @@ func TestImportExport_LiveRedisMigration(t *testing.T) {
 	}
 
 	target, address := startRedis(t)
-	requireSuccess(t, startCLI(t, d, "export", address), fmt.Sprintf("%d sessions copied", sessions))
+	requireSuccess(t, startCLI(t, d, "export", address), fmt.Sprintf("%d copied", sessions))
 	if got := target.Get(t.Context(), "SHOP:"+sessionID(sessions)).Val(); !strings.HasPrefix(got, "n|i:8;") {
 		t.Errorf("exported data = %q, want counter 8", got)
 	}
@@ -182,18 +181,90 @@ func TestImportExport_LiveRedisMigration(t *testing.T) {
 	}
 }
 
-func TestImport_PreservesNewerSessions(t *testing.T) {
-	source, address := startRedis(t)
-	harness.Must(t, source.Set(context.Background(), "SHOP:"+sessionID(1), "n|i:1;", 10*time.Minute).Err())
-	d, url := startDaemon(t)
-	requireSuccess(t, startCLI(t, d, "import", "--once", address), "1 copied")
-	s := &site{url: url}
-	if n, err := s.increment(sessionID(1)); n != 2 {
-		t.Fatalf("counter = %d: %v", n, err)
+func requireFailure(t *testing.T, p *harness.Process, want string) {
+	t.Helper()
+	if code, _ := p.Wait(); code != 1 || !strings.Contains(p.Log(), want) || strings.Contains(p.Log(), "save_handler") {
+		t.Fatalf("exit code %d, want 1 and output containing %q but no settings:\n%s", code, want, p.Log())
 	}
-	requireSuccess(t, startCLI(t, d, "import", "--once", address), "1 skipped")
-	if n, err := s.increment(sessionID(1)); n != 3 {
-		t.Errorf("counter = %d: %v", n, err)
+}
+
+func TestImportExport_RepeatedRunsAreSafe(t *testing.T) {
+	const used, endedHere, endedThere, changedThere = 0, 1, 2, 3
+	ctx := t.Context()
+	source, address := startRedis(t)
+	key := func(i int) string { return "SHOP:" + sessionID(i) }
+	for i := range 4 {
+		// The source's lifetime is longer than that of the new pool.
+		harness.Must(t, source.Set(ctx, key(i), "n|i:1;", 24*time.Hour).Err())
+	}
+	d, url := startDaemon(t)
+	s := &site{url: url}
+	expectCounter := func(i, want int) {
+		t.Helper()
+		if n, err := s.increment(sessionID(i)); n != want {
+			t.Fatalf("session %d: counter = %d, want %d: %v", i, n, want, err)
+		}
+	}
+	requireSuccess(t, startCLI(t, d, "import", "--once", address), "4 copied")
+	expectCounter(used, 2)
+	d.MustCall("session.end", "id", sessionID(endedHere))
+	harness.Must(t, source.Del(ctx, key(endedThere)).Err())
+	harness.Must(t, source.Set(ctx, key(changedThere), "n|i:7;", 24*time.Hour).Err())
+	d.Restart()
+
+	requireSuccess(t, startCLI(t, d, "import", "--once", address), `
+  1 copied
+  1 removed: logged out in the source
+  1 skipped: newer in the destination
+  1 skipped: logged out or expired in the destination
+`)
+	expectCounter(used, 3)
+	expectCounter(changedThere, 8)
+	if n := harness.Field(t, d.MustCall("server.status"), "sessions"); n != int64(2) {
+		t.Fatalf("session count = %v, want 2", n)
+	}
+
+	requireSuccess(t, startCLI(t, d, "export", address), "  2 copied\n  1 removed")
+	if got := source.Get(ctx, key(used)).Val(); !strings.HasPrefix(got, "n|i:3;") {
+		t.Errorf("exported data = %q, want counter 3", got)
+	}
+	harness.Must(t, source.Del(ctx, key(used)).Err())
+	harness.Must(t, source.Set(ctx, key(changedThere), "n|i:9;", time.Minute).Err())
+	requireSuccess(t, startCLI(t, d, "export", address), "2 skipped: exported by an earlier run")
+	if n, data := source.DBSize(ctx).Val(), source.Get(ctx, key(changedThere)).Val(); n != 1 || data != "n|i:9;" {
+		t.Errorf("the destination has %d keys and the data %q, want only counter 9", n, data)
+	}
+}
+
+func TestImportExport_FailInsteadOfLosingSessions(t *testing.T) {
+	source, address := startRedis(t)
+	d := harness.StartDaemon(t, "")
+	requireFailure(t, startCLI(t, d, "import", address), `database 2, key prefix "SHOP:"`)
+	requireFailure(t, startCLI(t, d, "import", "--dry-run", harness.NewDir(t)), "no sessions found in directory")
+	requireFailure(t, startCLI(t, d, "import", address+"&auth=secret"), "REDISCLI_AUTH")
+	harness.Must(t, source.Set(t.Context(), "SHOP:good", "n|i:1;", time.Hour).Err())
+	harness.Must(t, source.Set(t.Context(), "SHOP:laravel", `s:6:"a:0:{}";`, time.Hour).Err())
+	harness.Must(t, source.Set(t.Context(), "SHOP:persistent", "n|i:1;", 0).Err())
+	harness.Must(t, source.Set(t.Context(), "SHOP:large", make([]byte, 20<<20), time.Hour).Err())
+	requireFailure(t, startCLI(t, d, "import", address), "3 sessions were not copied")
+	requireSuccess(t, startCLI(t, d, "import", "--once", "--force", "--lifetime", "1h", address), "1 copied\n  1 unchanged")
+	requireFailure(t, startCLI(t, d, "export", "--prefix", "typo", address), "no sessions found")
+}
+
+// The printed settings must replace those of the old handler, whatever else php.ini contains.
+func TestImport_PrintsWorkingSettings(t *testing.T) {
+	source, address := startRedis(t)
+	harness.Must(t, source.Set(t.Context(), "SHOP:"+sessionID(1), "n|i:1;", time.Hour).Err())
+	d := harness.StartDaemon(t, harness.SocketGroupSetting())
+	for _, flags := range [][]string{nil, {"--prefix", "shop"}, {"--prefix", "shop", "--save-path", "/srv/shop"}} {
+		importer := startCLI(t, d, append([]string{"import", "--once", address}, flags...)...)
+		requireSuccess(t, importer, "1 copied")
+		ini := append(d.SessionIni(), `session.save_path="`+address+`"`, "sys_temp_dir=/var/tmp", "coatcheck.prefix=old")
+		ini = append(ini, strings.Split(strings.Split(importer.Log(), "\n\n")[1], "\n")...)
+		s := &site{url: harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Ini: ini, Workers: 1}).Web.URL}
+		if n, err := s.increment(sessionID(1)); n != 2 {
+			t.Errorf("%v: counter = %d, want 2: %v", flags, n, err)
+		}
 	}
 }
 

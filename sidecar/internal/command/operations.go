@@ -65,6 +65,8 @@ const (
 	OpGetStats      Op = 48
 	OpSweep         Op = 49
 	OpDump          Op = 50
+
+	OpSessionImport Op = 51
 )
 
 // operations is the operation table.
@@ -76,6 +78,7 @@ var operations = [...]operation{
 	OpSessionRenew:        define[SessionRenew](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort}),
 	OpSessionDestroy:      define[SessionDestroy](Properties{Target: Sessions, Mutates: true, Durability: Preferred}),
 	OpSessionReplace:      define[SessionReplace](Properties{Target: Sessions, Mutates: true, Idempotent: true}),
+	OpSessionImport:       define[SessionImport](Properties{Target: Sessions, Mutates: true, Idempotent: true}),
 	OpSessionExists:       define[SessionExists](Properties{Target: Sessions, Idempotent: true}),
 	OpSessionForceRelease: define[SessionForceRelease](Properties{Target: Sessions, Mutates: true, Durability: BestEffort, ReleasesLock: true}),
 	OpListSessions:        define[ListSessions](Properties{Target: Sessions, Routing: Broadcast, Idempotent: true}),

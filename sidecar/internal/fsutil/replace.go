@@ -6,7 +6,6 @@
 package fsutil
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -42,55 +41,7 @@ func ReplaceIn(dir *os.Root, name string, write func(*os.File) error) error {
 	return SyncDir(dir)
 }
 
-// Batch replaces many files, but syncs each directory only once. Every replacement is atomic, and
-// becomes durable when Sync succeeds. The zero value is ready to use. It is not safe for concurrent
-// use.
-type Batch struct {
-	unsynced map[string]struct{} // directory paths
-}
-
-// ReplaceIn is like the package-level [ReplaceIn], but leaves the directory to [Batch.Sync].
-func (b *Batch) ReplaceIn(dir *os.Root, name string, write func(*os.File) error) error {
-	if err := writeAndRename(dir, name, write); err != nil {
-		return fmt.Errorf("write %s: %w", filepath.Join(dir.Name(), name), err)
-	}
-	if b.unsynced == nil {
-		b.unsynced = make(map[string]struct{})
-	}
-	b.unsynced[dir.Name()] = struct{}{}
-	return nil
-}
-
-// Sync makes all replacements so far durable.
-func (b *Batch) Sync() error {
-	for path := range b.unsynced {
-		dir, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
-			return err
-		}
-		delete(b.unsynced, path)
-	}
-	return nil
-}
-
-// maxStagedNameLen is the longest name for which renameio can create a temporary file: it adds a
-// dot and up to 19 digits, and the result must fit in NAME_MAX.
-const maxStagedNameLen = 255 - 20
-
 func writeAndRename(dir *os.Root, name string, write func(*os.File) error) (err error) {
-	if len(name) > maxStagedNameLen {
-		staged := "." + name[:maxStagedNameLen/2] + rand.Text()
-		if err := writeAndRename(dir, staged, write); err != nil {
-			return err
-		}
-		if err := dir.Rename(staged, name); err != nil {
-			return errors.Join(err, dir.Remove(staged))
-		}
-		return nil
-	}
 	pending, err := renameio.NewPendingFile(name, renameio.WithRoot(dir), renameio.WithPermissions(0o600))
 	if err != nil {
 		return err

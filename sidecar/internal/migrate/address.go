@@ -13,42 +13,58 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 )
-
-// PHP holds the PHP configuration that cannot be derived from a store.
-type PHP struct {
-	Lifetime time.Duration // session.gc_maxlifetime, for sessions without a TTL
-	User     string        // name or UID of the owner of session files
-}
 
 // Open returns the store for an address in session.save_path syntax. The caller must close it.
 func Open(address string, php PHP) (Store, error) {
 	if !strings.Contains(address, "://") {
 		return openFiles(address, php)
 	}
+	if strings.Count(address, "://") > 1 && strings.Contains(address, ",") {
+		return nil, errors.New("the address lists several servers; pass each as a separate argument")
+	}
 	u, err := url.Parse(address)
 	if err != nil {
 		// Unwrap, because a url.Error includes the URL and therefore any password.
 		return nil, fmt.Errorf("invalid URL: %w", errors.Unwrap(err))
 	}
+	defaults := keyPrefixes[php.Format]
 	switch u.Scheme {
 	case "tcp", "redis", "tls", "rediss", "unix":
 		options, err := parseRedisOptions(u)
 		if err != nil {
 			return nil, err
 		}
-		return &redisStore{
-			client: redis.NewClient(options), lifetime: php.Lifetime,
-			prefix: cmp.Or(u.Query().Get("prefix"), "PHPREDIS_SESSION:"),
-		}, nil
+		prefix, err := selectKeyPrefix(u, defaults.redis)
+		if err != nil {
+			return nil, err
+		}
+		return &redisStore{client: redis.NewClient(options), php: php, prefix: prefix}, nil
 	case "memcached":
-		return &memcachedStore{address: withDefaultPort(u.Host, "11211"), lifetime: php.Lifetime, prefix: cmp.Or(u.Query().Get("prefix"), "memc.sess.key.")}, nil
+		prefix, err := selectKeyPrefix(u, defaults.memcached)
+		if err != nil {
+			return nil, err
+		}
+		return &memcachedStore{address: withDefaultPort(u.Host, "11211"), php: php, prefix: prefix}, nil
 	}
 	return nil, fmt.Errorf("%s://: %w", u.Scheme, errUnsupportedAddress)
 }
+
+// selectKeyPrefix returns the address's prefix option. It is required if there is no fallback.
+func selectKeyPrefix(u *url.URL, fallback string) (string, error) {
+	if q := u.Query(); q.Has("prefix") {
+		return q.Get("prefix"), nil
+	}
+	if fallback == "" {
+		return "", errors.New("each Laravel application has its own key prefix: add it to the address as ?prefix=PREFIX")
+	}
+	return fallback, nil
+}
+
+var errPasswordInAddress = errors.New("the address contains a password, which every user can read in the process list: " +
+	"remove it, and pass it in the environment variable REDISCLI_AUTH")
 
 func withDefaultPort(host, port string) string {
 	if _, _, err := net.SplitHostPort(host); err == nil {
@@ -57,12 +73,12 @@ func withDefaultPort(host, port string) string {
 	return net.JoinHostPort(strings.Trim(host, "[]"), port)
 }
 
-// parseRedisOptions accepts phpredis syntax and redis://USER:PASSWORD@HOST/DB. The password
-// defaults to REDISCLI_AUTH.
+// parseRedisOptions accepts phpredis syntax and redis://USER@HOST/DB. It takes the password only
+// from REDISCLI_AUTH.
 func parseRedisOptions(u *url.URL) (*redis.Options, error) {
 	q := u.Query()
 	o := &redis.Options{Network: "tcp", Addr: withDefaultPort(u.Host, "6379"), Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true}
-	database := q.Get("database")
+	database := cmp.Or(q.Get("database"), q.Get("dbindex"))
 	if u.Scheme == "unix" {
 		o.Network, o.Addr = "unix", u.Path
 	} else {
@@ -72,19 +88,25 @@ func parseRedisOptions(u *url.URL) (*redis.Options, error) {
 	if o.DB, err = strconv.Atoi(cmp.Or(database, "0")); err != nil {
 		return nil, fmt.Errorf("database %q is not a number", database)
 	}
-	o.Username = u.User.Username()
-	o.Password, _ = u.User.Password()
-	if auth := q["auth[]"]; len(auth) == 2 {
-		o.Username, o.Password = auth[0], auth[1]
-	} else if len(auth) == 1 {
-		o.Password = auth[0]
+	o.Username = cmp.Or(q.Get("auth[user]"), u.User.Username())
+	o.Password = os.Getenv("REDISCLI_AUTH")
+	if hasPassword(u) || u.User != nil && o.Password == "" { // Symfony accepts PASSWORD@HOST
+		return nil, errPasswordInAddress
 	}
-	o.Username = cmp.Or(q.Get("auth[user]"), o.Username)
-	o.Password = cmp.Or(q.Get("auth[pass]"), q.Get("auth"), o.Password, os.Getenv("REDISCLI_AUTH"))
 	if u.Scheme == "tls" || u.Scheme == "rediss" {
 		o.TLSConfig, err = parseTLSOptions(u.Hostname(), q)
 	}
 	return o, err
+}
+
+func hasPassword(u *url.URL) bool {
+	for name := range u.Query() {
+		if strings.HasPrefix(name, "auth") && name != "auth[user]" || name == "password" || name == "stream[passphrase]" {
+			return true
+		}
+	}
+	_, isSet := u.User.Password()
+	return isSet
 }
 
 // parseTLSOptions translates PHP's SSL stream context options.
@@ -128,18 +150,23 @@ func openFiles(path string, php PHP) (Store, error) {
 		return nil, fmt.Errorf("%s is not a directory; %w", dir, errUnsupportedAddress)
 	}
 	depth, _ := strconv.Atoi(path[:max(0, strings.IndexByte(path, ';'))])
-	if dir, err = filepath.EvalSymlinks(dir); err != nil { // filepath.WalkDir does not follow symlinks
+	if dir, err = filepath.EvalSymlinks(dir); err != nil {
 		return nil, err
 	}
-	if uid, err := strconv.Atoi(php.User); err == nil {
-		return &fileStore{dir: dir, depth: depth, lifetime: php.Lifetime, uid: uid, gid: -1}, nil
+	f := &fileStore{
+		dir: dir, depth: depth, php: php, gid: -1,
+		staged: make(map[string]string), modified: make(map[string]struct{}),
+	}
+	if f.uid, err = strconv.Atoi(php.User); err == nil {
+		return f, nil
 	}
 	owner, err := user.Lookup(php.User)
 	if err != nil {
 		return nil, err
 	}
-	uid, uidErr := strconv.Atoi(owner.Uid)
-	gid, gidErr := strconv.Atoi(owner.Gid)
-	f := &fileStore{dir: dir, depth: depth, lifetime: php.Lifetime, uid: uid, gid: gid}
-	return f, errors.Join(uidErr, gidErr)
+	if f.uid, err = strconv.Atoi(owner.Uid); err != nil {
+		return nil, err
+	}
+	f.gid, err = strconv.Atoi(owner.Gid)
+	return f, err
 }

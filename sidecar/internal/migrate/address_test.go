@@ -14,13 +14,13 @@ func TestOpen_PhpredisAddresses(t *testing.T) {
 	for address, want := range map[string]string{
 		"tcp://127.0.0.1:6379":                                "tcp 127.0.0.1:6379 0 :hidden PHPREDIS_SESSION:",
 		"tcp://redis?weight=1&database=3&prefix=SHOP:":        "tcp redis:6379 3 :hidden SHOP:",
-		"tcp://[::1]?auth=secret":                             "tcp [::1]:6379 0 :secret PHPREDIS_SESSION:",
-		"tls://h:1?auth[]=user&auth[]=secret":                 "tcp h:1 0 user:secret PHPREDIS_SESSION: TLS h",
+		"tcp://[::1]":                                         "tcp [::1]:6379 0 :hidden PHPREDIS_SESSION:",
+		"tls://h:1?auth[user]=user":                           "tcp h:1 0 user:hidden PHPREDIS_SESSION: TLS h",
 		"tls://10.0.0.1?auth[user]=u&stream[peer_name]=redis": "tcp 10.0.0.1:6379 0 u:hidden PHPREDIS_SESSION: TLS redis",
-		"unix:///run/redis.sock?database=1&auth[pass]=p":      "unix /run/redis.sock 1 :p PHPREDIS_SESSION:",
-		"rediss://u:p@h/7":                                    "tcp h:6379 7 u:p PHPREDIS_SESSION: TLS h",
+		"unix:///run/redis.sock?dbindex=1":                    "unix /run/redis.sock 1 :hidden PHPREDIS_SESSION:",
+		"rediss://u@h/7":                                      "tcp h:6379 7 u:hidden PHPREDIS_SESSION: TLS h",
 	} {
-		s, err := Open(address, PHP{Lifetime: time.Hour, User: "root"})
+		s, err := Open(address, PHP{Format: Native, Lifetime: time.Hour, User: "root"})
 		if err != nil {
 			t.Errorf("%s: %v", address, err)
 			continue
@@ -58,13 +58,18 @@ func TestParseTLSOptions_VerifiesByDefault(t *testing.T) {
 }
 
 func TestOpen_InvalidAddress(t *testing.T) {
-	for _, address := range []string{"/no/such/directory", "address_test.go", "http://h", "tcp://h?database=x", "tcp://:secret@h:port"} {
-		_, err := Open(address, PHP{Lifetime: time.Hour, User: "root"})
+	t.Setenv("REDISCLI_AUTH", "")
+	for _, address := range []string{
+		"/no/such/directory", "address_test.go", "http://h", "tcp://h?database=x", "tcp://:secret@h:port",
+		"tcp://a?weight=1,tcp://b", "tcp://h?auth=secret", "tcp://h?auth[]=u&auth[]=secret",
+		"unix:///s?auth[pass]=secret", "redis://u:secret@h", "redis://secret@h",
+	} {
+		_, err := Open(address, PHP{Format: Native, Lifetime: time.Hour, User: "root"})
 		if err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", address, err)
 		}
 	}
-	if _, err := Open("http://h", PHP{Lifetime: time.Hour, User: "root"}); !errors.Is(err, errUnsupportedAddress) {
+	if _, err := Open("http://h", PHP{Format: Native, Lifetime: time.Hour, User: "root"}); !errors.Is(err, errUnsupportedAddress) {
 		t.Errorf("%v", err)
 	}
 }

@@ -15,44 +15,72 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
-// fileStore implements Store for PHP's files handler. Like PHP, it ignores files owned by other
-// users, because session directories are usually world-writable.
+// fileStore implements Store for a directory. Like PHP, it ignores files owned by other users,
+// because session directories are usually world-writable.
 type fileStore struct {
 	dir      string
 	depth    int // levels of subdirectories, each named after one character of the ID
-	lifetime time.Duration
+	php      PHP
 	uid, gid int // owner of the session files
-	writes   fsutil.Batch
+
+	staged   map[string]string   // temporary files that Close renames, by session ID
+	modified map[string]struct{} // directories that Close syncs
 }
 
-const filePrefix = "sess_"
+func (f *fileStore) String() string { return "directory " + f.dir }
 
 func (f *fileStore) path(id string) string {
 	parts := []string{f.dir}
 	for i := range min(f.depth, len(id)) {
 		parts = append(parts, id[i:i+1])
 	}
-	return filepath.Join(append(parts, filePrefix+id)...)
+	return filepath.Join(append(parts, f.php.filePrefix()+id)...)
 }
 
-func (f *fileStore) Each(ctx context.Context, visit func(Session) error) error {
-	return filepath.WalkDir(f.dir, func(path string, entry fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) { // deleted during the walk
-			return nil
-		}
-		id, ok := strings.CutPrefix(filepath.Base(path), filePrefix)
-		if err != nil || ctx.Err() != nil || !ok || !isSessionID(id) || !entry.Type().IsRegular() {
-			return errors.Join(err, ctx.Err())
-		}
-		s, err := f.Get(ctx, id)
-		if err != nil || s == nil {
+func (f *fileStore) Each(ctx context.Context, skipped Tally, visit func(Session) error) error {
+	return f.walk(ctx, f.dir, f.depth, skipped, visit)
+}
+
+// walk reads the sessions that are depth levels below dir. Like PHP, it follows symlinks to
+// directories, but not to session files.
+func (f *fileStore) walk(ctx context.Context, dir string, depth int, skipped Tally, visit func(Session) error) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
-		return visit(*s)
-	})
+		path := filepath.Join(dir, entry.Name())
+		id, hasPrefix := strings.CutPrefix(entry.Name(), f.php.filePrefix())
+		isSession := hasPrefix && f.php.isSessionID(id)
+		switch {
+		case depth > 0 && len(entry.Name()) == 1 && !entry.Type().IsRegular():
+			err = f.walk(ctx, path, depth-1, skipped, visit)
+		case entry.IsDir() || entry.Type() == fs.ModeSymlink && !isSession:
+			skipped[Subdirectory]++
+		case !isSession:
+			skipped[NotSession]++
+		case !entry.Type().IsRegular():
+			skipped[NotRegular]++
+		case path != f.path(id):
+			skipped[Misplaced]++
+		default:
+			var s *Session
+			s, err = f.readFile(ctx, id, skipped)
+			err = f.redactError("read", id, err)
+			if s != nil {
+				err = visit(*s)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // redactError replaces the path of a session's file, which contains its ID, with its handle.
@@ -69,14 +97,15 @@ func (f *fileStore) redactError(action, id string, err error) error {
 }
 
 func (f *fileStore) Get(ctx context.Context, id string) (*Session, error) {
-	s, err := f.readFile(ctx, id)
+	s, err := f.readFile(ctx, id, Tally{})
 	return s, f.redactError("read", id, err)
 }
 
 // readFile takes a shared lock, so that it never sees a partial write by PHP.
-func (f *fileStore) readFile(ctx context.Context, id string) (*Session, error) {
+func (f *fileStore) readFile(ctx context.Context, id string, skipped Tally) (*Session, error) {
 	file, err := os.OpenFile(f.path(id), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if errors.Is(err, fs.ErrNotExist) {
+		skipped[Expired]++
 		return nil, nil
 	}
 	if err != nil {
@@ -84,8 +113,16 @@ func (f *fileStore) readFile(ctx context.Context, id string) (*Session, error) {
 	}
 	defer file.Close()
 	info, err := file.Stat()
-	if err != nil || !info.Mode().IsRegular() || int(info.Sys().(*syscall.Stat_t).Uid) != f.uid {
+	if err != nil {
 		return nil, err
+	}
+	if !info.Mode().IsRegular() {
+		skipped[NotRegular]++
+		return nil, nil
+	}
+	if int(info.Sys().(*syscall.Stat_t).Uid) != f.uid {
+		skipped[OtherOwner]++
+		return nil, nil
 	}
 	if err := lockShared(ctx, file); err != nil {
 		return nil, err
@@ -93,9 +130,17 @@ func (f *fileStore) readFile(ctx context.Context, id string) (*Session, error) {
 	if info, err = file.Stat(); err != nil {
 		return nil, err
 	}
+	expires := info.ModTime().Add(f.php.lifetime())
+	if time.Now().After(expires) {
+		if f.php.Lifetime == 0 {
+			skipped[UnknownLifetime]++
+		} else {
+			skipped[Expired]++
+		}
+		return nil, nil
+	}
 	data, err := io.ReadAll(file)
-	expires := info.ModTime().Add(f.lifetime)
-	if err != nil || time.Now().After(expires) {
+	if err != nil {
 		return nil, err
 	}
 	return &Session{id, data, expires}, nil
@@ -116,26 +161,77 @@ func lockShared(ctx context.Context, file *os.File) error {
 }
 
 func (f *fileStore) Put(_ context.Context, s Session) error {
-	return f.redactError("write", s.ID, f.writeFile(s))
+	return f.redactError("write", s.ID, f.stageFile(s))
 }
 
-func (f *fileStore) writeFile(s Session) error {
-	path := f.path(s.ID)
-	dir, err := os.OpenRoot(filepath.Dir(path))
+// stageFile writes a temporary file without syncing it.
+func (f *fileStore) stageFile(s Session) error {
+	dir := filepath.Dir(f.path(s.ID))
+	file, err := os.CreateTemp(dir, ".coatcheck-export-")
 	if err != nil {
 		return err
 	}
-	defer dir.Close()
-	return f.writes.ReplaceIn(dir, filepath.Base(path), func(file *os.File) error {
-		if _, err := file.Write(s.Data); err != nil {
-			return err
-		}
-		if err := file.Chown(f.uid, f.gid); err != nil {
-			return err
-		}
-		modTime := s.Expires.Add(-f.lifetime) // PHP derives the expiry from it
-		return dir.Chtimes(filepath.Base(file.Name()), modTime, modTime)
-	})
+	// PHP derives the expiry from the modification time.
+	modTime := unix.NsecToTimeval(min(s.Expires.Add(-f.php.lifetime()).UnixNano(), time.Now().UnixNano()))
+	_, err = file.Write(s.Data)
+	err = errors.Join(err, unix.Futimes(int(file.Fd()), []unix.Timeval{modTime, modTime}))
+	err = errors.Join(err, file.Chown(f.uid, f.gid), file.Close())
+	if previous, ok := f.staged[s.ID]; ok && err == nil {
+		err = os.Remove(previous)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(file.Name()))
+	}
+	f.staged[s.ID] = file.Name()
+	f.modified[dir] = struct{}{}
+	return nil
 }
 
-func (f *fileStore) Close() error { return f.writes.Sync() }
+func (f *fileStore) Delete(_ context.Context, id string) error {
+	err := os.Remove(f.path(id))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	f.modified[filepath.Dir(f.path(id))] = struct{}{}
+	return f.redactError("delete", id, err)
+}
+
+// Close syncs the staged files before it renames them, so that a power failure leaves either the
+// old or the new version of each session.
+func (f *fileStore) Close() error {
+	err := f.syncFilesystems()
+	for id, temporary := range f.staged {
+		if err == nil {
+			err = f.redactError("write", id, os.Rename(temporary, f.path(id)))
+		}
+		if err != nil {
+			os.Remove(temporary) //nolint:errcheck // the first error is the one to report
+		}
+	}
+	clear(f.staged)
+	if err != nil {
+		return err
+	}
+	return f.syncFilesystems()
+}
+
+// syncFilesystems syncs each modified filesystem once, which is much faster than syncing each file.
+func (f *fileStore) syncFilesystems() error {
+	synced := make(map[uint64]bool)
+	for path := range f.modified {
+		dir, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		var info unix.Stat_t
+		err = unix.Fstat(int(dir.Fd()), &info)
+		if err == nil && !synced[info.Dev] {
+			synced[info.Dev] = true
+			err = unix.Syncfs(int(dir.Fd()))
+		}
+		if err := errors.Join(err, dir.Close()); err != nil {
+			return fmt.Errorf("sync %s: %w", f.dir, err)
+		}
+	}
+	return nil
+}

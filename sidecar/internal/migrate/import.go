@@ -2,7 +2,6 @@ package migrate
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"time"
@@ -15,12 +14,15 @@ import (
 
 // Import copies sessions from other stores into a daemon.
 type Import struct {
-	Sources  []Store
-	To       *client.Client
-	Prefix   string                 // see SessionPrefix
-	DryRun   bool                   // count sessions without writing them
-	Progress func(seen int)         // optional; called for each session scanned
-	copied   map[string]fingerprint // last imported version, by session ID
+	Sources    []Store
+	To         *client.Client
+	Prefix     string         // see SessionPrefix
+	History    *History       // the IDs imported so far
+	DryRun     bool           // count sessions without writing them
+	AllowEmpty bool           // accept sources without sessions
+	Progress   func(seen int) // optional; called for each session scanned
+
+	sent map[string]fingerprint // last version that this process sent, by session ID
 }
 
 // fingerprint identifies a version of a session.
@@ -33,45 +35,48 @@ type fingerprint struct {
 type Stats struct {
 	Scanned  int   // sessions found in the sources
 	Bytes    int64 // total size of the sessions found
-	Copied   int
-	Newer    int // skipped: newer or locked in the daemon
-	TooLarge int // skipped: larger than limits.max_frame
-	Removed  int // deleted from the source since the previous pass
+	Outcomes Tally
 }
 
-// ErrSourceEmptied is returned when all sessions have disappeared from the sources since the
-// previous pass. The deletions are not propagated, because that would log out every user.
-var ErrSourceEmptied = errors.New("the source is now empty and may have been flushed or restarted; previously imported sessions were retained")
+// ErrNoSessions is returned for a source without sessions. The address may be wrong, or the source
+// may have been flushed, so no deletions are propagated.
+var ErrNoSessions = errors.New("no sessions found")
 
 // RunPass copies the sessions that were created or modified since the previous pass, and propagates
 // deletions. On error, the returned Stats cover the work done so far.
-func (i *Import) RunPass(ctx context.Context) (stats Stats, err error) {
-	if i.copied == nil {
-		i.copied = make(map[string]fingerprint)
+func (i *Import) RunPass(ctx context.Context) (Stats, error) {
+	if i.sent == nil {
+		i.sent = make(map[string]fingerprint)
 	}
+	stats := Stats{Outcomes: Tally{}}
 	seen := make(map[string]struct{})
+	var errEmpty error
 	for _, source := range i.Sources {
-		err := source.Each(ctx, func(s Session) error {
+		scannedBefore := stats.Scanned
+		err := source.Each(ctx, stats.Outcomes, func(s Session) error {
 			seen[s.ID] = struct{}{}
 			stats.Scanned++
 			stats.Bytes += int64(len(s.Data))
 			if i.Progress != nil {
 				i.Progress(stats.Scanned)
 			}
-			return i.copySession(ctx, s, &stats)
+			return i.copySession(ctx, s, stats.Outcomes)
 		})
 		if err != nil {
-			return stats, fmt.Errorf("copy sessions: %w", err)
+			return stats, fmt.Errorf("copy sessions from %s: %w", source, err)
+		}
+		if stats.Scanned == scannedBefore && !i.AllowEmpty {
+			errEmpty = fmt.Errorf("%w in %s", ErrNoSessions, source)
 		}
 	}
-	if stats.Scanned == 0 && len(i.copied) > 0 {
-		return stats, ErrSourceEmptied
+	if errEmpty != nil || i.DryRun {
+		return stats, errEmpty
 	}
-	for id, previous := range i.copied {
-		if _, found := seen[id]; found || time.Now().After(previous.expires) {
+	for id := range i.History.entries {
+		if _, found := seen[id]; found {
 			continue
 		}
-		if err := i.propagateDeletion(ctx, id, &stats); err != nil {
+		if err := i.propagateDeletion(ctx, id, stats.Outcomes); err != nil {
 			return stats, fmt.Errorf("propagate deletions: %w", err)
 		}
 	}
@@ -81,102 +86,75 @@ func (i *Import) RunPass(ctx context.Context) (stats Stats, err error) {
 // expiryTolerance absorbs the jitter in expiry times that are computed from a relative TTL.
 const expiryTolerance = time.Second
 
-// copySession imports s unless the daemon has a newer version.
-func (i *Import) copySession(ctx context.Context, s Session, stats *Stats) error {
+// importOutcomes translates the results of session.import.
+var importOutcomes = map[wire.TextResponse]Outcome{
+	"copied": Copied, "unchanged": Unchanged, "removed": Removed, "newer": Newer, "ended": Ended,
+}
+
+func (i *Import) copySession(ctx context.Context, s Session, outcomes Tally) error {
 	current := fingerprint{xxhash.Sum64(s.Data), s.Expires}
-	previous, imported := i.copied[s.ID]
-	ttl := time.Until(s.Expires).Milliseconds()
-	if imported && previous.hash == current.hash && current.expires.Sub(previous.expires) < expiryTolerance || ttl < 1 {
+	previous, wasSent := i.sent[s.ID]
+	ttl := time.Until(s.Expires)
+	switch {
+	case wasSent && previous.hash == current.hash && current.expires.Sub(previous.expires) < expiryTolerance:
+		outcomes[Unchanged]++
+		return nil
+	case ttl < expiryTolerance: // the daemon may already have dropped its tombstone
+		outcomes[Expired]++
+		return nil
+	case i.DryRun:
+		outcomes[WouldCopy]++
 		return nil
 	}
-	if i.DryRun {
-		stats.Copied++
-		return nil
-	}
-	token := rand.Text()
-	var opened wire.SessionOpenResponse
-	err := i.To.CallInto(ctx, "session.open", i.sessionParams(s.ID, "token", token), &opened)
-	if hasCode(err, wire.Busy) {
-		stats.Newer++
+	i.History.entries[s.ID] = struct{}{} // first, because a failed request may have been applied
+	outcome, err := i.send(ctx, s.ID, "data", append([]byte{}, s.Data...), "ttl_ms", ttl.Milliseconds())
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.TooLarge {
+		outcomes[TooLarge]++
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if opened.Found {
-		storedExpiry, err := i.fetchExpiry(ctx, s.ID)
-		if err != nil {
-			return err
-		}
-		untouched := imported && storedExpiry.Sub(previous.expires).Abs() < expiryTolerance
-		if !untouched && !s.Expires.After(storedExpiry) {
-			stats.Newer++
-			_, err := i.To.Call(ctx, "session.release", i.sessionParams(s.ID, "token", token))
-			return err
-		}
-	}
-	_, err = i.To.Call(ctx, "session.commit", i.sessionParams(s.ID,
-		"token", token, "fencing_token", opened.FencingToken, "data", s.Data, "ttl_ms", ttl, "release", true))
-	if hasCode(err, wire.TooLarge) {
-		stats.TooLarge++
-		_, err := i.To.Call(ctx, "session.release", i.sessionParams(s.ID, "token", token))
-		return err
-	}
-	if err == nil {
-		stats.Copied++
-		i.copied[s.ID] = current
-	}
-	return err
+	outcomes[outcome]++
+	i.sent[s.ID] = current
+	return nil
 }
 
-func hasCode(err error, code wire.Code) bool {
-	var e *wire.Error
-	return errors.As(err, &e) && e.Code == code
-}
-
-// fetchExpiry returns a session's expiry in the daemon, or the zero time if it does not exist.
-func (i *Import) fetchExpiry(ctx context.Context, id string) (time.Time, error) {
-	var rows wire.List[wire.SessionRow]
-	if err := i.To.CallInto(ctx, "server.sessions", wire.Fields("id", id, "limit", 10), &rows); err != nil {
-		return time.Time{}, err
-	}
-	for _, row := range rows {
-		if row.Prefix == i.Prefix {
-			return time.Now().Add(time.Duration(row.TTLMillis) * time.Millisecond), nil
-		}
-	}
-	return time.Time{}, nil
-}
-
-// propagateDeletion destroys a session that was missing from a scan. Scans can skip sessions, so it
-// rechecks the sources first. A session that has since been used in the daemon is retained.
-func (i *Import) propagateDeletion(ctx context.Context, id string, stats *Stats) error {
+// propagateDeletion removes a session that was missing from a scan. Scans can miss sessions, so it
+// rechecks the sources first. The daemon retains a session that a request has used there.
+func (i *Import) propagateDeletion(ctx context.Context, id string, outcomes Tally) error {
 	for _, source := range i.Sources {
 		s, err := source.Get(ctx, id)
 		if err != nil {
 			return err
 		}
 		if s != nil {
-			return i.copySession(ctx, *s, stats)
+			return i.copySession(ctx, *s, outcomes)
 		}
 	}
-	storedExpiry, err := i.fetchExpiry(ctx, id)
+	outcome, err := i.send(ctx, id)
 	if err != nil {
 		return err
 	}
-	if storedExpiry.Sub(i.copied[id].expires).Abs() < expiryTolerance {
-		if _, err := i.To.Call(ctx, "session.destroy", i.sessionParams(id)); err != nil {
-			return err
-		}
-		stats.Removed++
+	if outcome == Removed {
+		outcomes[Removed]++
 	}
-	delete(i.copied, id)
+	delete(i.History.entries, id)
+	delete(i.sent, id)
 	return nil
 }
 
-// sessionParams returns the parameters that identify a session, followed by the given ones.
-func (i *Import) sessionParams(id string, namesAndValues ...any) wire.Pairs {
-	return append(wire.Fields("id", id, "prefix", i.Prefix), wire.Fields(namesAndValues...)...)
+func (i *Import) send(ctx context.Context, id string, namesAndValues ...any) (Outcome, error) {
+	params := append(wire.Fields("id", id, "prefix", i.Prefix), wire.Fields(namesAndValues...)...)
+	var result wire.TextResponse
+	if err := i.To.CallInto(ctx, "session.import", params, &result); err != nil {
+		return 0, err
+	}
+	outcome, ok := importOutcomes[result]
+	if !ok {
+		return 0, fmt.Errorf("session.import returned %q; use the same version of coatcheck as the daemon", result)
+	}
+	return outcome, nil
 }
 
 // Hold blocks PHP's session requests for the final pass, until i.To is closed. It returns the

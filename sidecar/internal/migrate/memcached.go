@@ -14,9 +14,9 @@ import (
 
 // memcachedStore implements Store for php-memcached. It requires memcached 1.6 or later.
 type memcachedStore struct {
-	address  string
-	prefix   string
-	lifetime time.Duration
+	address string
+	prefix  string
+	php     PHP
 
 	conn net.Conn // nil if disconnected
 	r    *bufio.Reader
@@ -24,6 +24,9 @@ type memcachedStore struct {
 
 // maxItemSize is the upper bound of memcached's item size setting.
 const maxItemSize = 1 << 30
+
+// flagCompressed marks an item that php-memcached has compressed.
+const flagCompressed = 1 << 4
 
 var errUnexpectedResponse = errors.New("unexpected memcached response")
 
@@ -51,13 +54,17 @@ func (m *memcachedStore) roundTrip(ctx context.Context, command string, read fun
 	return err
 }
 
-func (m *memcachedStore) Each(ctx context.Context, visit func(Session) error) error {
-	ids, err := m.listIDs(ctx)
+func (m *memcachedStore) String() string {
+	return fmt.Sprintf("memcached at %s, key prefix %q", m.address, m.prefix)
+}
+
+func (m *memcachedStore) Each(ctx context.Context, skipped Tally, visit func(Session) error) error {
+	ids, err := m.listIDs(ctx, skipped)
 	if err != nil {
 		return err
 	}
 	for _, id := range ids {
-		s, err := m.Get(ctx, id)
+		s, err := m.readItem(ctx, id, skipped)
 		if err == nil && s != nil {
 			err = visit(*s)
 		}
@@ -68,7 +75,7 @@ func (m *memcachedStore) Each(ctx context.Context, visit func(Session) error) er
 	return nil
 }
 
-func (m *memcachedStore) listIDs(ctx context.Context) (ids []string, err error) {
+func (m *memcachedStore) listIDs(ctx context.Context, skipped Tally) (ids []string, err error) {
 	err = m.roundTrip(ctx, "lru_crawler metadump all", func(r *bufio.Reader) error {
 		for {
 			line, err := r.ReadString('\n')
@@ -84,36 +91,52 @@ func (m *memcachedStore) listIDs(ctx context.Context) (ids []string, err error) 
 			if key, err = url.QueryUnescape(key); err != nil {
 				return err
 			}
-			if id, ok := strings.CutPrefix(key, m.prefix); ok && isSessionID(id) {
+			if id, ok := strings.CutPrefix(key, m.prefix); ok && m.php.isSessionID(id) {
 				ids = append(ids, id)
+			} else if ok {
+				skipped[NotSession]++
 			}
 		}
 	})
 	return ids, err
 }
 
-func (m *memcachedStore) Get(ctx context.Context, id string) (s *Session, err error) {
-	err = m.roundTrip(ctx, "mg "+m.prefix+id+" t v", func(r *bufio.Reader) error {
+func (m *memcachedStore) Get(ctx context.Context, id string) (*Session, error) {
+	return m.readItem(ctx, id, Tally{})
+}
+
+func (m *memcachedStore) readItem(ctx context.Context, id string, skipped Tally) (s *Session, err error) {
+	err = m.roundTrip(ctx, "mg "+m.prefix+id+" t f v", func(r *bufio.Reader) error {
 		line, err := r.ReadString('\n')
-		if err != nil || line == "EN\r\n" {
+		if err != nil {
 			return err
 		}
-		var size, ttlSeconds int
-		if _, err := fmt.Sscanf(line, "VA %d t%d", &size, &ttlSeconds); err != nil || size < 0 || size > maxItemSize {
+		if line == "EN\r\n" {
+			skipped[Expired]++
+			return nil
+		}
+		var size, ttlSeconds, flags int
+		if _, err := fmt.Sscanf(line, "VA %d t%d f%d", &size, &ttlSeconds, &flags); err != nil || size < 0 || size > maxItemSize {
 			return fmt.Errorf("%w: %.100q", errUnexpectedResponse, line)
 		}
-		lifetime := m.lifetime
+		var expires time.Time
 		if ttlSeconds >= 0 {
 			// TTLs have one-second resolution. Round down, so that a stale session never appears
 			// newer.
-			lifetime = time.Duration(ttlSeconds-1) * time.Second
+			expires = time.Now().Add(time.Duration(ttlSeconds-1) * time.Second)
 		}
 		data, err := io.ReadAll(io.LimitReader(r, int64(size)+2)) // including CRLF
 		if err == nil && len(data) < size+2 {
 			err = io.ErrUnexpectedEOF
 		}
-		if err == nil {
-			s = &Session{id, data[:size], time.Now().Add(lifetime)}
+		switch {
+		case err != nil:
+		case flags&flagCompressed != 0:
+			skipped[Undecodable]++
+		case flags != 0: // not a string
+			skipped[NotSession]++
+		default:
+			s = m.php.decodeItem(id, data[:size], expires, false, skipped)
 		}
 		return err
 	})
@@ -129,6 +152,16 @@ func (m *memcachedStore) Put(ctx context.Context, s Session) error {
 		line, err := r.ReadString('\n')
 		if err == nil && line != "STORED\r\n" {
 			err = fmt.Errorf("memcached rejected the session: %.100q", line)
+		}
+		return err
+	})
+}
+
+func (m *memcachedStore) Delete(ctx context.Context, id string) error {
+	return m.roundTrip(ctx, "delete "+m.prefix+id, func(r *bufio.Reader) error {
+		line, err := r.ReadString('\n')
+		if err == nil && line != "DELETED\r\n" && line != "NOT_FOUND\r\n" {
+			err = fmt.Errorf("%w: %.100q", errUnexpectedResponse, line)
 		}
 		return err
 	})

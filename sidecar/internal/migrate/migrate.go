@@ -1,11 +1,11 @@
 // Package migrate copies PHP sessions between coatcheck and other session stores.
 //
-// A [Store] reads and writes the format of phpredis, php-memcached or PHP's files handler. [Open]
-// accepts their addresses in session.save_path syntax.
+// A [Store] reads and writes Redis, memcached or a directory, in one of the layouts that [Format]
+// names. [Open] accepts their addresses in session.save_path syntax.
 //
-// An [Import] runs in incremental passes while the source is in use, and never overwrites a newer
-// session. Every request resets a session's TTL, so the version that expires later is the newer
-// one.
+// An [Import] runs in incremental passes while the source is in use. The daemon rejects every
+// session that a request has used or destroyed there. Each entry that is read ends in exactly one
+// [Outcome].
 package migrate
 
 import (
@@ -23,29 +23,20 @@ type Session struct {
 
 // Store is an external session store.
 type Store interface {
-	// Each calls visit for every session and stops at the first error. Sessions that are modified
-	// concurrently may be skipped.
-	Each(ctx context.Context, visit func(Session) error) error
-	// Get returns a session, or nil if it does not exist.
+	// Each calls visit for every session and stops at the first error. It counts all other entries
+	// in skipped. Sessions that are modified concurrently may be missed.
+	Each(ctx context.Context, skipped Tally, visit func(Session) error) error
+	// Get returns a session, or nil if Each would not visit it.
 	Get(ctx context.Context, id string) (*Session, error)
-	// Put stores a session.
+	// Put stores a session. It may not be visible before Close.
 	Put(ctx context.Context, s Session) error
+	// Delete removes a session, which need not exist.
+	Delete(ctx context.Context, id string) error
+	// String describes where the store looks for sessions. It contains no credentials.
+	String() string
 	// Close completes all writes. If it fails, stored sessions may not survive a power failure.
 	Close() error
 }
 
 var errUnsupportedAddress = errors.New("expected a session.save_path: tcp://HOST:PORT, tls://HOST:PORT or unix:///SOCKET " +
 	"for Redis, memcached://HOST:PORT, or a directory")
-
-// isSessionID reports whether key is a valid PHP session ID. This excludes the lock keys that other
-// handlers store under the same prefix.
-func isSessionID(key string) bool {
-	for _, r := range key {
-		switch {
-		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9', r == ',', r == '-':
-		default:
-			return false
-		}
-	}
-	return key != "" && len(key) <= 256
-}

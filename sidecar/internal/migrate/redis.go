@@ -10,17 +10,26 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// redisStore implements Store for phpredis.
+// redisStore implements Store for Redis.
 type redisStore struct {
-	client   *redis.Client
-	prefix   string
-	lifetime time.Duration
+	client *redis.Client
+	prefix string
+	php    PHP
 }
 
 // scanCount is the COUNT hint for SCAN.
 const scanCount = 1000
 
-func (r *redisStore) Each(ctx context.Context, visit func(Session) error) error {
+func (r *redisStore) String() string {
+	o := r.client.Options()
+	return fmt.Sprintf("Redis at %s, database %d, key prefix %q", o.Addr, o.DB, r.prefix)
+}
+
+func (r *redisStore) Each(ctx context.Context, skipped Tally, visit func(Session) error) error {
+	// A standalone server rejects this command, and SCAN reports any other failure.
+	if r.client.ClusterInfo(ctx).Err() == nil {
+		return errors.New("the server is part of a Redis Cluster, which is not supported")
+	}
 	pattern := escapeGlob(r.prefix) + "*"
 	for cursor := uint64(0); ; {
 		keys, next, err := r.client.Scan(ctx, cursor, pattern, scanCount).Result()
@@ -29,11 +38,13 @@ func (r *redisStore) Each(ctx context.Context, visit func(Session) error) error 
 		}
 		var ids []string
 		for _, key := range keys {
-			if id := strings.TrimPrefix(key, r.prefix); isSessionID(id) {
+			if id := strings.TrimPrefix(key, r.prefix); r.php.isSessionID(id) {
 				ids = append(ids, id)
+			} else {
+				skipped[NotSession]++
 			}
 		}
-		sessions, err := r.readSessions(ctx, ids)
+		sessions, err := r.readSessions(ctx, ids, skipped)
 		if err != nil {
 			return err
 		}
@@ -57,7 +68,7 @@ func escapeGlob(text string) string {
 // readSessions fetches the given sessions, omitting missing ones. PTTL must precede GET: a
 // concurrent write then makes the session appear older than it is, and the next pass copies it
 // again.
-func (r *redisStore) readSessions(ctx context.Context, ids []string) ([]Session, error) {
+func (r *redisStore) readSessions(ctx context.Context, ids []string, skipped Tally) ([]Session, error) {
 	ttls := make([]*redis.DurationCmd, len(ids))
 	data := make([]*redis.StringCmd, len(ids))
 	start := time.Now()
@@ -75,7 +86,12 @@ func (r *redisStore) readSessions(ctx context.Context, ids []string) ([]Session,
 	var found []Session
 	for i, id := range ids {
 		b, err := data[i].Bytes()
+		if errors.Is(err, redis.Nil) {
+			skipped[Expired]++
+			continue
+		}
 		if isNoSession(err) {
+			skipped[NotSession]++
 			continue
 		}
 		if err != nil {
@@ -85,10 +101,13 @@ func (r *redisStore) readSessions(ctx context.Context, ids []string) ([]Session,
 		if err != nil {
 			return nil, fmt.Errorf("read session TTL: %w", err)
 		}
-		if ttl < 0 {
-			ttl = r.lifetime // the key has no TTL
+		var expires time.Time
+		if ttl != -1 { // the key has a TTL
+			expires = start.Add(ttl)
 		}
-		found = append(found, Session{id, b, start.Add(ttl)})
+		if s := r.php.decodeItem(id, b, expires, r.php.Format == Laravel, skipped); s != nil {
+			found = append(found, *s)
+		}
 	}
 	return found, nil
 }
@@ -99,7 +118,7 @@ func isNoSession(err error) bool {
 }
 
 func (r *redisStore) Get(ctx context.Context, id string) (*Session, error) {
-	found, err := r.readSessions(ctx, []string{id})
+	found, err := r.readSessions(ctx, []string{id}, Tally{})
 	if err != nil || len(found) == 0 {
 		return nil, err
 	}
@@ -111,7 +130,14 @@ func (r *redisStore) Put(ctx context.Context, s Session) error {
 	if ttl < time.Millisecond {
 		return nil // expired; Set would store it without expiry
 	}
+	if r.php.Format == Laravel {
+		s.Data = serializeString(s.Data)
+	}
 	return r.client.Set(ctx, r.prefix+s.ID, s.Data, ttl).Err()
+}
+
+func (r *redisStore) Delete(ctx context.Context, id string) error {
+	return r.client.Del(ctx, r.prefix+id).Err()
 }
 
 func (r *redisStore) Close() error { return r.client.Close() }

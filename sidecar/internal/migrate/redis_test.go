@@ -15,12 +15,12 @@ func TestReadSessions_DistinguishesErrorsFromMissingKeys(t *testing.T) {
 	ctx := t.Context()
 	client := redis.NewClient(&redis.Options{Network: "unix", Addr: harness.StartRedis(t)})
 	defer client.Close()
-	store := &redisStore{client: client, lifetime: time.Hour}
+	store := &redisStore{client: client}
 	check.Must(t, client.Set(ctx, "session", "data", time.Hour).Err())
 	check.Must(t, client.LPush(ctx, "list", "item").Err())
 	ids := []string{"missing", "list", "session"}
 
-	found, err := store.readSessions(ctx, ids)
+	found, err := store.readSessions(ctx, ids, Tally{})
 	if err != nil || len(found) != 1 || found[0].ID != "session" {
 		t.Fatalf("readSessions() = %v, %v; want only the session", found, err)
 	}
@@ -28,7 +28,7 @@ func TestReadSessions_DistinguishesErrorsFromMissingKeys(t *testing.T) {
 	for _, rules := range [][]any{{"-get"}, {"-pttl"}, {"resetkeys", "~missing", "~list"}} {
 		setUser := append([]any{"ACL", "SETUSER", "default", "+@all"}, rules...)
 		check.Must(t, client.Do(ctx, setUser...).Err())
-		if _, err := store.readSessions(ctx, ids); err == nil || !strings.Contains(err.Error(), "NOPERM") {
+		if _, err := store.readSessions(ctx, ids, Tally{}); err == nil || !strings.Contains(err.Error(), "NOPERM") {
 			t.Errorf("ACL %v: got %v, want NOPERM", rules, err)
 		}
 	}

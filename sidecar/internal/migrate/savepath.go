@@ -44,6 +44,16 @@ func SessionPrefix(savePath, prefix string) (string, error) {
 	return directory + "//" + prefix, nil
 }
 
+// SavePathFor is the inverse of SessionPrefix. It never returns an empty path, whose namespace
+// depends on sys_temp_dir.
+func SavePathFor(sessionPrefix, prefix string) string {
+	if sessionPrefix == prefix {
+		return defaultDirectory
+	}
+	directory, _, _ := strings.Cut(sessionPrefix, "//")
+	return directory
+}
+
 // resolvePath canonicalizes an absolute path, following symlinks in the part that exists.
 func resolvePath(path string) string {
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {

@@ -17,6 +17,7 @@ func init() {
 	onSession((*shard).renewSession, callAlways)
 	onSession((*shard).destroySession, callIfFound)
 	onSession((*shard).replaceSession, callAlways)
+	onSession((*shard).importSession, callAlways)
 	onSession((*shard).sessionExists, callIfFound)
 	onSession((*shard).forceReleaseSession, callIfFound)
 

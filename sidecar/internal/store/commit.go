@@ -77,6 +77,9 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 		}
 	}
 	sess.expiresAt = saturatingAdd(c.Now, ttl)
+	if sess.tombstoneUntil == sess.expiresAt {
+		sess.tombstoneUntil-- // see isUnusedImport
+	}
 	revision := c.Revision
 	if storesData {
 		sh.setData(sess, append(make([]byte, 0, len(c.Value)), c.Value...))

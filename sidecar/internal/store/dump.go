@@ -228,16 +228,28 @@ func (d *dumper) addRecord(r record) {
 type ExportedSession struct {
 	Keyspace  command.Keyspace
 	ID        string
-	Data      []byte // aliases the record
+	Data      []byte // aliases the record; nil if the session was destroyed
 	ExpiresAt int64  // Unix ms
+	Revision  uint64 // of the last write or destroy
+	// ImportedUntil is when the version in the source of an import expires (Unix ms), or 0.
+	ImportedUntil int64
 }
 
-// DecodeSession returns the session in a record of a dump. ok is false if the record holds no
-// session that is live at now (Unix ms).
+// DecodeSession returns the session in a record of a dump. ok is false if the record holds neither
+// a session that is live at now (Unix ms) nor a destroyed one.
 func DecodeSession(b []byte, now int64) (s ExportedSession, ok bool, err error) {
 	r, err := decodeRecord(b)
-	if err != nil || r.kind != recSessionData || !r.session.exists(now) {
+	if err != nil || r.kind != recSessionData {
 		return s, false, err
 	}
-	return ExportedSession{r.keyspace, string(r.key), r.session.data, r.session.expiresAt}, true, nil
+	sess := r.session
+	s = ExportedSession{Keyspace: r.keyspace, ID: string(r.key), Revision: sess.destroyRevision}
+	if !sess.exists(now) {
+		return s, sess.destroyRevision > sess.dataRevision, nil
+	}
+	s.Data = sess.data
+	s.ExpiresAt = sess.expiresAt
+	s.Revision = sess.dataRevision
+	s.ImportedUntil = sess.tombstoneUntil
+	return s, true, nil
 }

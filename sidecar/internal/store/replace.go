@@ -57,7 +57,7 @@ func (sh *shard) replaceSession(sess *session, c *command.SessionReplace) comman
 	if !c.KeepData {
 		sess.tombstoneUntil = max(sess.tombstoneUntil, sess.replaced.graceEnd)
 		if sess.exists(c.Now) {
-			sess.tombstoneUntil = saturatingAdd(c.Now, retentionMillis)
+			sess.tombstoneUntil = max(sess.tombstoneUntil, saturatingAdd(c.Now, retentionMillis))
 		}
 		sh.setData(sess, nil)
 		sess.destroyRevision = sh.nextRevision(c.Now)

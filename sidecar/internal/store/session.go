@@ -319,7 +319,7 @@ func (sh *shard) destroySession(sess *session, c *command.SessionDestroy) comman
 	}
 	sh.setData(sess, nil)
 	sess.destroyRevision = sh.nextRevision(c.Now)
-	sess.tombstoneUntil = saturatingAdd(c.Now, retentionMillis)
+	sess.tombstoneUntil = max(sess.tombstoneUntil, saturatingAdd(c.Now, retentionMillis))
 	if isHolder {
 		c.Response.Released = sess.holder.active(c.Now)
 		sh.setHolder(sess, lockHolder{})

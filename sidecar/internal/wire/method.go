@@ -45,6 +45,7 @@ const (
 	SessionDestroy
 	SessionExists
 	SessionHold
+	SessionImport
 	SessionForceRelease
 	SessionEnd
 
@@ -144,6 +145,7 @@ var methods = [...]MethodSpec{
 	SessionDestroy:      {Name: "session.destroy", schema: schemaOf[SessionDestroyRequest, BoolResponse](), Retry: RetryAlways},
 	SessionExists:       {Name: "session.exists", schema: schemaOf[SessionRef, BoolResponse](), Retry: retryOf(command.OpSessionExists)},
 	SessionHold:         {Name: "session.hold", schema: schemaOf[SessionHoldRequest, IntResponse]()},
+	SessionImport:       {Name: "session.import", schema: schemaOf[SessionImportRequest, TextResponse](), Retry: retryOf(command.OpSessionImport)},
 	SessionForceRelease: {Name: "session.force_release", schema: schemaOf[SessionForceReleaseRequest, BoolResponse](), Retry: retryOf(command.OpSessionForceRelease)},
 	SessionEnd:          {Name: "session.end", schema: schemaOf[SessionEndRequest, IntResponse](), Retry: retryOf(command.OpEndSessions)},
 

@@ -136,6 +136,13 @@ type SessionHoldRequest struct {
 	Prefix []byte `wire:"prefix"`
 }
 
+// SessionImportRequest stores a session from another handler, or removes it if Data is absent.
+type SessionImportRequest struct {
+	SessionRef
+	Data      []byte `wire:"data"`
+	TTLMillis int64  `wire:"ttl_ms"`
+}
+
 // SessionForceReleaseRequest revokes the lock of the session with the given ID or handle.
 type SessionForceReleaseRequest struct {
 	SessionRef

@@ -135,7 +135,13 @@ final class ShopKernel extends Kernel
             'secret' => 'test-secret',
             'http_method_override' => false,
             'session' => [
-                'handler_id' => getenv('SHOP_SESSIONS') === 'native' ? null : 'coatcheck.session_handler',
+                'handler_id' => match (getenv('SHOP_SESSIONS')) {
+                    'native' => null,
+                    'file' => 'session.handler.native_file',
+                    'redis' => 'redis://' . getenv('REDIS_SOCKET'),
+                    default => 'coatcheck.session_handler',
+                },
+                'save_path' => __DIR__ . '/var/sessions',
                 'storage_factory_id' => 'session.storage.factory.native',
                 'cookie_secure' => 'auto', 'cookie_samesite' => 'lax',
             ],
@@ -145,7 +151,11 @@ final class ShopKernel extends Kernel
         $container->extension('coatcheck', [
             'dsn' => 'coatcheck://%env(COATCHECK_SOCKET)%',
             'lock' => ['default' => true],
-            'session' => ['locking' => getenv('SHOP_LOCKING') ?: true, 'merge_keys' => ['cart-*']],
+            'session' => [
+                'prefix' => getenv('COATCHECK_SESSION_PREFIX') ?: null,
+                'locking' => getenv('SHOP_LOCKING') ?: true,
+                'merge_keys' => ['cart-*'],
+            ],
         ]);
     }
 

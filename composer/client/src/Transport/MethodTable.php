@@ -27,6 +27,7 @@ final class MethodTable
         'session.is_locked' => true,
         'session.destroy' => true,
         'session.exists' => true,
+        'session.import' => true,
         'lock.acquire' => true,
         'lock.renew' => true,
         'lock.info' => true,

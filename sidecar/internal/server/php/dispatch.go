@@ -36,6 +36,7 @@ var handlers = []handler{
 	wire.SessionDestroy:      newHandler(sessionDestroy, admitRateExempt),
 	wire.SessionExists:       newHandler(sessionExists, admitSessionRead),
 	wire.SessionHold:         newHandler(sessionHold, admitRateLimited),
+	wire.SessionImport:       newHandler(sessionImport, admitRateLimited),
 	wire.SessionForceRelease: newHandler(sessionForceRelease, admitRateExempt),
 	wire.SessionEnd:          newHandler(sessionEnd, admitRateExempt),
 

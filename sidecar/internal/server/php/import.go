@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync/atomic"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -51,4 +52,27 @@ func (c *conn) releaseImportHold() {
 		c.s.importHolds.Delete(c.importBucket)
 		c.importBucket = ""
 	}
+}
+
+var importOutcomes = [...]wire.TextResponse{
+	command.ImportUnchanged: "unchanged",
+	command.ImportCopied:    "copied",
+	command.ImportRemoved:   "removed",
+	command.ImportNewer:     "newer",
+	command.ImportEnded:     "ended",
+}
+
+func sessionImport(c *conn, req wire.SessionImportRequest) (wire.TextResponse, error) {
+	header, err := c.sessionHeader(req.SessionRef)
+	if err != nil {
+		return "", err
+	}
+	if req.Data != nil && req.TTLMillis < 1 {
+		return "", c.invalidRequest("ttl_ms is %d; it must be at least 1", req.TTLMillis)
+	}
+	cmd := &command.SessionImport{Header: header, Value: req.Data, TTLMillis: req.TTLMillis, Remove: req.Data == nil}
+	if _, err := c.executeChecked(cmd); err != nil {
+		return "", err
+	}
+	return importOutcomes[cmd.Response.Outcome], nil
 }

@@ -14,6 +14,7 @@ return [
         Illuminate\Cookie\CookieServiceProvider::class,
         Illuminate\Encryption\EncryptionServiceProvider::class,
         Illuminate\Filesystem\FilesystemServiceProvider::class,
+        Illuminate\Redis\RedisServiceProvider::class,
         Illuminate\Session\SessionServiceProvider::class,
         // Package auto-discovery requires Composer, so register the provider explicitly.
         Coatcheck\Laravel\CoatcheckServiceProvider::class,

@@ -2,4 +2,4 @@
 
 declare(strict_types=1);
 
-return ['default' => 'coatcheck', 'prefix' => 'shop'];
+return ['default' => 'coatcheck', 'prefix' => 'shop', 'stores' => ['redis' => ['driver' => 'redis']]];

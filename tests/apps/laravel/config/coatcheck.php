@@ -4,5 +4,9 @@ declare(strict_types=1);
 
 return [
     'dsn' => getenv('COATCHECK_SOCKET'),
-    'session' => ['locking' => getenv('SHOP_LOCKING') ?: true, 'merge_keys' => ['cart.*']],
+    'session' => [
+        'prefix' => getenv('COATCHECK_SESSION_PREFIX') ?: null,
+        'locking' => getenv('SHOP_LOCKING') ?: true,
+        'merge_keys' => ['cart.*'],
+    ],
 ];

@@ -3,10 +3,11 @@
 declare(strict_types=1);
 
 return [
-    'driver' => 'coatcheck',
+    'driver' => getenv('SESSION_DRIVER') ?: 'coatcheck',
+    'files' => storage_path('sessions'),
     'lifetime' => 120,
     'expire_on_close' => false,
-    'encrypt' => false,
+    'encrypt' => (bool) getenv('SESSION_ENCRYPT'),
     'lottery' => [2, 100],
     'cookie' => 'shop_session',
     'path' => '/',

@@ -1,0 +1,36 @@
+package command
+
+// SessionImport stores a session from another handler, unless a request has used or destroyed it.
+type SessionImport struct {
+	Header                         `cbor:"1,keyasint,omitzero"`
+	Returns[SessionImportResponse] `cbor:"-"`
+
+	Value     []byte `cbor:"2,keyasint,omitzero"`
+	TTLMillis int64  `cbor:"3,keyasint,omitzero"`
+	// Remove undoes an earlier import, because the other handler no longer has the session.
+	Remove bool `cbor:"4,keyasint,omitzero"`
+}
+
+// Op implements Command.
+func (*SessionImport) Op() Op { return OpSessionImport }
+
+// ImportOutcome reports what a SessionImport did.
+type ImportOutcome uint8
+
+const (
+	// ImportUnchanged means that the store already had the data, or had nothing to remove.
+	ImportUnchanged ImportOutcome = iota
+	// ImportCopied means that the data was stored.
+	ImportCopied
+	// ImportRemoved means that an earlier import was undone.
+	ImportRemoved
+	// ImportNewer means that the store retained a newer version.
+	ImportNewer
+	// ImportEnded means that the session was destroyed, or expired after a request used it.
+	ImportEnded
+)
+
+// SessionImportResponse is the response to SessionImport.
+type SessionImportResponse struct {
+	Outcome ImportOutcome `cbor:"1,keyasint,omitzero"`
+}

@@ -1,0 +1,127 @@
+package migrate
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// Format names the software that manages the sessions. It implements pflag.Value.
+type Format string
+
+// The supported formats.
+const (
+	Native  Format = "php"     // the files, phpredis and php-memcached save handlers
+	Laravel Format = "laravel" // the file, redis and memcached drivers
+	Symfony Format = "symfony" // NativeFileSessionHandler, RedisSessionHandler, MemcachedSessionHandler
+)
+
+// keyPrefixes holds the default key prefixes of each format.
+var keyPrefixes = map[Format]struct{ redis, memcached string }{
+	Native:  {"PHPREDIS_SESSION:", "memc.sess.key."},
+	Laravel: {},
+	Symfony: {"sf_s", "sf2s"},
+}
+
+func (f *Format) String() string { return string(*f) }
+
+// Type implements pflag.Value.
+func (*Format) Type() string { return "format" }
+
+// Set implements pflag.Value.
+func (f *Format) Set(name string) error {
+	if _, ok := keyPrefixes[Format(name)]; !ok {
+		return errors.New("expected php, laravel or symfony")
+	}
+	*f = Format(name)
+	return nil
+}
+
+// PHP holds the application's configuration that cannot be derived from a store.
+type PHP struct {
+	Format Format
+	// Lifetime applies to sessions without a TTL. If it is 0, the format's default is assumed, but
+	// no session is discarded or prolonged on that assumption: see UnknownLifetime.
+	Lifetime time.Duration
+	User     string // name or UID of the owner of session files
+}
+
+func (p PHP) lifetime() time.Duration {
+	if p.Format == Laravel {
+		return cmp.Or(p.Lifetime, 120*time.Minute)
+	}
+	return cmp.Or(p.Lifetime, 24*time.Minute)
+}
+
+func (p PHP) filePrefix() string {
+	if p.Format == Laravel {
+		return ""
+	}
+	return "sess_"
+}
+
+var laravelID = regexp.MustCompile(`^[A-Za-z0-9]{40}$`)
+
+// isSessionID excludes the lock and cache keys that share a prefix with the sessions.
+func (p PHP) isSessionID(key string) bool {
+	if p.Format == Laravel {
+		return laravelID.MatchString(key)
+	}
+	return wire.IsSessionID([]byte(key))
+}
+
+var (
+	// laravelPayload matches a session that is serialized by PHP, as JSON, or encrypted.
+	laravelPayload = regexp.MustCompile(`^(?s:(a:\d+:)?\{.*"_flash"|eyJpdiI6)`)
+	// cacheValue matches the other values that Laravel's cache stores: numbers and serialized data.
+	cacheValue = regexp.MustCompile(`^([-+.\deE]+$|[abdiCEO]:|N;)`)
+	// stringHeader matches the start of a string that PHP has serialized.
+	stringHeader = regexp.MustCompile(`^s:(\d+):"`)
+	zstdMagic    = []byte("\x28\xb5\x2f\xfd")
+)
+
+// decodeItem returns the session in a Redis or memcached item, or nil after counting the item in
+// skipped. expires is zero if the item has no TTL. isSerialized means that the data was passed
+// through PHP's serialize().
+func (p PHP) decodeItem(id string, value []byte, expires time.Time, isSerialized bool, skipped Tally) *Session {
+	data := value
+	isString := true
+	if isSerialized {
+		data, isString = unserializeString(value)
+	}
+	_, isStillSerialized := unserializeString(data)
+	switch {
+	case !isString && cacheValue.Match(value):
+		skipped[NotSession]++
+	case !isString || isStillSerialized || bytes.HasPrefix(data, zstdMagic):
+		skipped[Undecodable]++
+	case p.Format == Laravel && !laravelPayload.Match(data):
+		skipped[NotSession]++
+	case expires.IsZero() && p.Lifetime == 0:
+		skipped[UnknownLifetime]++
+	case expires.IsZero():
+		return &Session{id, data, time.Now().Add(p.Lifetime)}
+	default:
+		return &Session{id, data, expires}
+	}
+	return nil
+}
+
+func serializeString(data []byte) []byte {
+	return fmt.Appendf(nil, `s:%d:"%s";`, len(data), data)
+}
+
+func unserializeString(value []byte) (data []byte, ok bool) {
+	header := stringHeader.FindSubmatch(value)
+	if header == nil {
+		return nil, false
+	}
+	data, ok = bytes.CutSuffix(value[len(header[0]):], []byte(`";`))
+	return data, ok && string(header[1]) == strconv.Itoa(len(data))
+}

@@ -1,0 +1,75 @@
+package store
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// importSkewMillis absorbs the error of expiry times that are computed from a relative TTL.
+const importSkewMillis = int64(10 * time.Second / time.Millisecond)
+
+// isUnusedImport reports whether the session is exactly what an import stored. An import sets both
+// times to the expiry in the source. Every commit makes them differ. A destroy never shortens
+// tombstoneUntil, so the entry outlives the source's version.
+func (sess *session) isUnusedImport(now int64) bool {
+	return sess.exists(now) && !sess.holder.active(now) && sess.tombstoneUntil == sess.expiresAt
+}
+
+// isKnown reports whether the ID has data, a lock or a tombstone. sess may be nil.
+func (sess *session) isKnown(now int64) bool {
+	return sess != nil && (sess.exists(now) || sess.holder.active(now) || now < sess.tombstoneUntil)
+}
+
+func (sh *shard) importSession(sess *session, c *command.SessionImport) command.Result {
+	if c.Remove {
+		return sh.removeImport(sess, c)
+	}
+	expiresAt := saturatingAdd(c.Now, c.TTLMillis)
+	c.Response.Outcome = command.ImportCopied
+	switch {
+	case !sess.isKnown(c.Now):
+	case !sess.isUnusedImport(c.Now):
+		return sh.rejectImport(sess, c, expiresAt)
+	case expiresAt < sess.expiresAt-importSkewMillis:
+		c.Response.Outcome = command.ImportNewer // imported from another source
+		return command.Result{}
+	case bytes.Equal(sess.data, c.Value):
+		c.Response.Outcome = command.ImportUnchanged
+	}
+	r := sh.writeSession(sess, &command.SessionCommit{Header: c.Header, Value: c.Value, TTLMillis: c.TTLMillis})
+	if !r.Applied {
+		return r
+	}
+	sess = sh.lookupSession(&c.Header)
+	sess.tombstoneUntil = sess.expiresAt
+	sh.saveSession(sess, c.Now)
+	return r
+}
+
+// rejectImport retains the entry until the source's version expires, so that later imports are
+// rejected as well.
+func (sh *shard) rejectImport(sess *session, c *command.SessionImport, expiresAt int64) command.Result {
+	c.Response.Outcome = command.ImportEnded
+	if sess.exists(c.Now) || sess.holder.active(c.Now) {
+		c.Response.Outcome = command.ImportNewer
+	}
+	if expiresAt > sess.tombstoneUntil && expiresAt != sess.expiresAt { // see isUnusedImport
+		sess.tombstoneUntil = expiresAt
+		sh.saveSession(sess, c.Now)
+	}
+	return command.Result{}
+}
+
+// removeImport leaves no tombstone, because PHP can reuse the ID in the source after a logout.
+func (sh *shard) removeImport(sess *session, c *command.SessionImport) command.Result {
+	if !sess.isUnusedImport(c.Now) {
+		return command.Result{}
+	}
+	sh.setData(sess, nil)
+	sess.tombstoneUntil = 0
+	sh.saveSession(sess, c.Now)
+	c.Response.Outcome = command.ImportRemoved
+	return command.Result{Applied: true}
+}

@@ -1,0 +1,53 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
+)
+
+func TestImport_NeverUndoesRequests(t *testing.T) {
+	const sourceTTL = 5 * retentionMillis
+	for name, tc := range map[string]struct {
+		use      func(fx *fixture)
+		want     command.ImportOutcome
+		wantData string
+	}{
+		"unused": {func(*fixture) {}, command.ImportCopied, "second"},
+		"locked": {func(fx *fixture) { fx.open("id", "a", sourceTTL) }, command.ImportNewer, "first"},
+		"written with a shorter TTL": {func(fx *fixture) {
+			fx.commit("id", &command.SessionCommit{Value: []byte("new"), TTLMillis: 3 * retentionMillis})
+		}, command.ImportNewer, "new"},
+		"expired": {func(fx *fixture) { fx.write("id", "", 0, "new") }, command.ImportEnded, missing},
+		"destroyed": {func(fx *fixture) {
+			commandtest.Run(fx.apply, &command.SessionDestroy{Header: forKey("id")})
+		}, command.ImportEnded, missing},
+		"regenerated": {func(fx *fixture) {
+			guard := command.Guard{Revision: fx.open("id", "", 0).Response.Revision}
+			commandtest.Run(fx.apply, &command.SessionReplace{Header: forKey("id"), Guard: guard, NewKey: []byte("new")})
+		}, command.ImportEnded, missing},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fx := newFixture(t)
+			run := func(c command.SessionImport) command.ImportOutcome {
+				c.Header = forKey("id")
+				return commandtest.Run(fx.apply, &c).Response.Outcome
+			}
+			run(command.SessionImport{Value: []byte("first"), TTLMillis: sourceTTL})
+			tc.use(fx)
+			fx.now += 2 * retentionMillis // outlasts an ordinary tombstone
+			if got := run(command.SessionImport{Value: []byte("older"), TTLMillis: 1}); got == command.ImportCopied {
+				t.Error("an older version was imported")
+			}
+			got := run(command.SessionImport{Value: []byte("second"), TTLMillis: sourceTTL})
+			if data := fx.sessionData("id"); got != tc.want || data != tc.wantData {
+				t.Errorf("outcome %d, data %q; want %d, %q", got, data, tc.want, tc.wantData)
+			}
+			isRemoved := run(command.SessionImport{Remove: true}) == command.ImportRemoved
+			if isRemoved != (tc.want == command.ImportCopied) {
+				t.Errorf("removed = %t; only an unused import may be removed", isRemoved)
+			}
+		})
+	}
+}

@@ -152,7 +152,7 @@ func TestDump_PreservesFencing(t *testing.T) {
 	}
 }
 
-func TestDecodeSession_ReturnsOnlyLiveSessions(t *testing.T) {
+func TestDecodeSession_ReturnsLiveAndDestroyedSessions(t *testing.T) {
 	fx := newFixture(t)
 	for id, ttl := range map[string]int64{"live": 2000, "expired": 1000, "destroyed": 2000} {
 		fx.commit(id, &command.SessionCommit{Value: []byte("data"), TTLMillis: ttl})
@@ -161,15 +161,18 @@ func TestDecodeSession_ReturnsOnlyLiveSessions(t *testing.T) {
 	fx.set("value", "data", 0)
 	var found []string
 	for _, record := range dump(fx.store) {
-		s, live, err := DecodeSession(record, fx.now+1000)
+		s, ok, err := DecodeSession(record, fx.now+1000)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if live {
+		if ok && s.Data == nil {
+			found = append(found, "tombstone of "+s.ID)
+		} else if ok {
 			found = append(found, fmt.Sprintf("%s %s %s %d", s.Keyspace.Tenant, s.ID, s.Data, s.ExpiresAt-fx.now))
 		}
 	}
-	if got := strings.Join(found, ", "); got != "default live data 2000" {
+	slices.Sort(found)
+	if got := strings.Join(found, ", "); got != "default live data 2000, tombstone of destroyed" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -77,6 +77,7 @@ final class ShopKernel extends Kernel
 
     public function logout(Request $request): Response
     {
+        $request->getSession()->start(); // otherwise invalidate() only clears the cookie
         $request->getSession()->invalidate();
         return new Response('logged out');
     }

@@ -38,7 +38,8 @@ func (sh *shard) importSession(sess *session, c *command.SessionImport) command.
 	case bytes.Equal(sess.data, c.Value):
 		c.Response.Outcome = command.ImportUnchanged
 	}
-	r := sh.writeSession(sess, &command.SessionCommit{Header: c.Header, Value: c.Value, TTLMillis: c.TTLMillis})
+	commit := command.SessionCommit{Header: c.Header, Value: c.Value, TTLMillis: c.TTLMillis, Establish: true}
+	r := sh.writeSession(sess, &commit)
 	if !r.Applied {
 		return r
 	}

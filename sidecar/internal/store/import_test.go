@@ -35,6 +35,10 @@ func TestImport_NeverUndoesRequests(t *testing.T) {
 				return commandtest.Run(fx.apply, &c).Response.Outcome
 			}
 			run(command.SessionImport{Value: []byte("first"), TTLMillis: sourceTTL})
+			opened := commandtest.Run(fx.apply, &command.SessionOpen{Header: forKey("id"), SameRequest: true})
+			if !opened.Response.Established {
+				t.Error("the imported session is not established")
+			}
 			tc.use(fx)
 			fx.now += 2 * retentionMillis // outlasts an ordinary tombstone
 			if got := run(command.SessionImport{Value: []byte("older"), TTLMillis: 1}); got == command.ImportCopied {

@@ -122,9 +122,13 @@ static coat_io coat_set_io_error(coat_batch *batch, coat_io io)
 	const char *outcome = batch->at_most_once ? "; the request may or may not have been executed" : "";
 
 	if (io == COAT_IO_TIMEOUT) {
+		/* Redis never answers the handshake, and its unix:// address is a valid session.save_path. */
+		const char *alternative =
+			batch->conn->hello_id ? ", or this is the socket of another server, such as Redis" : "";
+
 		coat_error_set(batch->err, COAT_ERROR_TIMEOUT,
-			"%s: no response within " ZEND_LONG_FMT " ms; the daemon is hung or overloaded%s", batch->method,
-			batch->timeout_ms + (coat_now_ms() < batch->deadline_ms ? 0 : batch->wait_ms), outcome);
+			"%s: no response within " ZEND_LONG_FMT " ms; the daemon is hung or overloaded%s%s", batch->method,
+			batch->timeout_ms + (coat_now_ms() < batch->deadline_ms ? 0 : batch->wait_ms), alternative, outcome);
 	} else if (io == COAT_IO_INTERRUPTED) {
 		coat_error_set(
 			batch->err, COAT_ERROR_TIMEOUT, "%s: wait interrupted by max_execution_time%s", batch->method, outcome);

@@ -115,6 +115,16 @@ func TestSavePath_SelectsSameNamespaceEverywhere(t *testing.T) {
 	}
 }
 
+func TestSavePath_ReportsLeftoverRedisSocket(t *testing.T) {
+	t.Parallel()
+	daemon := harness.StartDaemon(t, daemonSettings)
+	socket := harness.StartRedis(t)
+	harness.Must(t, os.Chmod(socket, 0o777))
+	path := savePath("unix://" + socket + "?timeout_ms=100")
+	startPool(t, extension, daemon, harness.PoolConfig{}).Get("id", "count.php", path).MustWarn(t, "such as Redis")
+	startPool(t, composer, daemon, harness.PoolConfig{}).Get("id", "count.php", path).MustWarn(t, "such as Redis")
+}
+
 func TestSavePath_PoolSettings(t *testing.T) {
 	t.Parallel()
 	daemon := harness.StartDaemon(t, daemonSettings)

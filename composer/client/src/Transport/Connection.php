@@ -353,7 +353,7 @@ final class Connection
             return;
         }
         $timedOut = stream_get_meta_data($this->stream)['timed_out'];
-        throw $timedOut ? TransportException::timedOut() : TransportException::closed();
+        throw $timedOut ? TransportException::timedOut($this->isEstablished) : TransportException::closed();
     }
 
     /** Sets the stream timeout for the next fread() or fwrite(). */

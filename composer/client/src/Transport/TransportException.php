@@ -26,9 +26,11 @@ final class TransportException extends \RuntimeException
         return new self(self::CLOSED, 'the daemon closed the connection before responding');
     }
 
-    public static function timedOut(): self
+    public static function timedOut(bool $isEstablished = true): self
     {
-        return new self(self::TIMED_OUT, 'no response within the timeout; the daemon is hung or overloaded');
+        // Redis never answers the handshake, and its unix:// address is a valid session.save_path.
+        $alternative = $isEstablished ? '' : ', or this is the socket of another server, such as Redis';
+        return new self(self::TIMED_OUT, "no response within the timeout; the daemon is hung or overloaded$alternative");
     }
 
     public static function oversized(string $message): self

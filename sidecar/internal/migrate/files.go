@@ -205,7 +205,7 @@ func (f *fileStore) Close() error {
 			err = f.redactError("write", id, os.Rename(temporary, f.path(id)))
 		}
 		if err != nil {
-			os.Remove(temporary) //nolint:errcheck // the first error is the one to report
+			os.Remove(temporary) // the first error is the one to report
 		}
 	}
 	clear(f.staged)

@@ -29,6 +29,11 @@ func (o *opWorkload) adjustCommand(c command.Command) {
 		*c = *o.buildCommand(c.Op(), o.keys[0]).(*command.SessionReplace)
 		c.NewKey = fmt.Append(nil, o.random.IntN(100))
 		c.KeepData = o.random.IntN(4) > 0 // otherwise the key is unusable for the grace period
+	case *command.SessionImport:
+		if o.random.IntN(2) == 0 { // the workload's keys usually have data or a tombstone
+			c.Key = keysInGroup(o.group, 31)[30]
+		}
+		c.Remove = o.random.IntN(4) == 0
 	case *command.EndSessions:
 		c.Handle = command.HandleOf(c.Key)
 	case *command.UnlockSession:

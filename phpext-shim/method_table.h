@@ -32,6 +32,7 @@ static inline const coat_method *coat_find_method(const char *name, size_t lengt
 		{"server.locks", 12, NULL, COAT_RETRY_ALWAYS, false},
 		{"server.sessions", 15, NULL, COAT_RETRY_ALWAYS, false},
 		{"server.overview", 15, NULL, COAT_RETRY_ALWAYS, false},
+		{"server.diagnostics", 18, NULL, COAT_RETRY_ALWAYS, false},
 		{"server.dump", 11, NULL, COAT_RETRY_NEVER, false},
 		{"server.cancel", 13, NULL, COAT_RETRY_NEVER, false},
 		{"server.end_request", 18, NULL, COAT_RETRY_NEVER, true},

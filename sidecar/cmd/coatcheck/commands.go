@@ -42,7 +42,7 @@ func newRoot() *cobra.Command {
 		SilenceErrors: true,
 	}
 	root.AddCommand(
-		newServe(), newCheckConfig(), newPing(), newStatus(), newTop(),
+		newServe(), newCheckConfig(), newPing(), newStatus(), newTop(), newDoctor(),
 		newKV(), newLock(), newLocks(), newSessions(),
 		newBackup(), newRestore(), newImport(), newExport(), newJournal(),
 		newRedisUser(), newMembers(), newCluster(), newTLS(), newExitCodes(),

@@ -18,6 +18,8 @@ const (
 	exitFailed        = 1
 	exitUsage         = 2
 	exitFalse         = 3
+	exitWarning       = 4
+	exitSkipped       = 5
 	exitRunUsage      = 64
 	exitTooLarge      = 65
 	exitCorrupt       = 66 // RestartPreventExitStatus in the systemd unit
@@ -40,7 +42,9 @@ var exitCodes = []struct {
 	{exitOK, "success"},
 	{exitFailed, "`serve`, `check-config` or `journal` failed, corruption was found, or file I/O failed"},
 	{exitUsage, "usage error"},
-	{exitFalse, "negative result: key not found, condition not met, or lock not held"},
+	{exitFalse, "negative result: key not found, condition not met, lock not held, or a check of `doctor` failed"},
+	{exitWarning, "`doctor`: no check failed, but there are warnings"},
+	{exitSkipped, "`doctor`: no problem was found, but some checks were skipped"},
 	{exitRunUsage, "`lock run`: usage error"},
 	{exitTooLarge, "value too large"},
 	{exitCorrupt, "`serve`: the data is corrupt or its encryption key is missing; restarting will not help"},

@@ -1,4 +1,4 @@
-// Package fastcgi queries the ping and status endpoints of a php-fpm pool.
+// Package fastcgi queries the ping and status endpoints of a php-fpm pool, and runs scripts in it.
 package fastcgi
 
 import (
@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"strings"
@@ -84,6 +85,25 @@ const requestTimeout = 2 * time.Second
 func fetchEndpoint(ctx context.Context, address, path, query string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	body, err := sendRequest(ctx, address, path, map[string]string{"QUERY_STRING": query})
+	if errors.Is(err, ErrStatus) {
+		return nil, fmt.Errorf("%w; set the path in the pool's configuration", err)
+	}
+	return body, err
+}
+
+// ErrStatus is returned if a worker responds with a status other than 200.
+var ErrStatus = errors.New("unexpected status")
+
+// RunScript runs the script at path, as the workers see it, and returns its output. params become
+// entries of $_SERVER. They must not include PHP_VALUE or PHP_ADMIN_VALUE, which php-fpm applies to
+// all later requests of the worker.
+func (p *Pool) RunScript(ctx context.Context, path string, params map[string]string) ([]byte, error) {
+	return sendRequest(ctx, p.Address, path, params)
+}
+
+// sendRequest sends a GET request on a new connection and returns the response body.
+func sendRequest(ctx context.Context, address, path string, params map[string]string) ([]byte, error) {
 	network := "tcp"
 	addr, isUnix := strings.CutPrefix(address, "unix:")
 	if isUnix {
@@ -109,9 +129,10 @@ func fetchEndpoint(ctx context.Context, address, path, query string) ([]byte, er
 	}
 	request := gofast.NewRequest(raw)
 	request.Params = map[string]string{
-		"SCRIPT_FILENAME": path, "SCRIPT_NAME": path, "REQUEST_URI": path, "QUERY_STRING": query,
+		"SCRIPT_FILENAME": path, "SCRIPT_NAME": path, "REQUEST_URI": path,
 		"REQUEST_METHOD": http.MethodGet, "SERVER_PROTOCOL": "HTTP/1.1",
 	}
+	maps.Copy(request.Params, params)
 	pipe, err := client.Do(request)
 	if err != nil {
 		return nil, err
@@ -124,7 +145,7 @@ func fetchEndpoint(ctx context.Context, address, path, query string) ([]byte, er
 	case err != nil:
 		return nil, err
 	case response.status != http.StatusOK:
-		return nil, fmt.Errorf("unexpected status %d; set the path in the pool's configuration", response.status)
+		return nil, fmt.Errorf("%w %d", ErrStatus, response.status)
 	case response.Len() == 0:
 		return nil, errors.New("empty response")
 	}

@@ -24,7 +24,7 @@ var layers = [][]string{
 	{"locks"},
 	{"server/php", "server/redis", "server/gate", "server/admin", "fastcgi"},
 	{"config", "migrate"},
-	{"app"},
+	{"app", "doctor"},
 	{"cmd/coatcheck", "wire/genmethods"},
 }
 

@@ -23,6 +23,7 @@ const (
 	ServerLocks
 	ServerSessions
 	ServerOverview
+	ServerDiagnostics
 	ServerDump
 	ServerCancel
 	ServerEndRequest
@@ -116,15 +117,16 @@ func retryOf(op command.Op) RetryPolicy {
 var methods = [...]MethodSpec{
 	Unknown: {Name: "unknown"},
 
-	Hello:            {Name: "hello", schema: schemaOf[HelloRequest, HelloResponse]()},
-	ServerPing:       {Name: "server.ping", schema: schemaOf[EmptyRequest, BoolResponse](), Retry: RetryAlways},
-	ServerStatus:     {Name: "server.status", schema: schemaOf[EmptyRequest, Pairs](), Retry: RetryAlways},
-	ServerLocks:      {Name: "server.locks", schema: schemaOf[ServerLocksRequest, List[HeldLockRow]](), Retry: retryOf(command.OpListHeldLocks)},
-	ServerSessions:   {Name: "server.sessions", schema: schemaOf[ServerSessionsRequest, List[SessionRow]](), Retry: retryOf(command.OpListSessions)},
-	ServerOverview:   {Name: "server.overview", schema: schemaOf[EmptyRequest, TextResponse](), Retry: RetryAlways},
-	ServerDump:       {Name: "server.dump", schema: schemaOf[DumpRequest, DumpResponse]()},
-	ServerCancel:     {Name: "server.cancel", schema: schemaOf[CancelRequest, NilResponse]()},
-	ServerEndRequest: {Name: "server.end_request", schema: schemaOf[EndRequest, NilResponse](), Releases: true},
+	Hello:             {Name: "hello", schema: schemaOf[HelloRequest, HelloResponse]()},
+	ServerPing:        {Name: "server.ping", schema: schemaOf[EmptyRequest, BoolResponse](), Retry: RetryAlways},
+	ServerStatus:      {Name: "server.status", schema: schemaOf[EmptyRequest, Pairs](), Retry: RetryAlways},
+	ServerLocks:       {Name: "server.locks", schema: schemaOf[ServerLocksRequest, List[HeldLockRow]](), Retry: retryOf(command.OpListHeldLocks)},
+	ServerSessions:    {Name: "server.sessions", schema: schemaOf[ServerSessionsRequest, List[SessionRow]](), Retry: retryOf(command.OpListSessions)},
+	ServerOverview:    {Name: "server.overview", schema: schemaOf[EmptyRequest, TextResponse](), Retry: RetryAlways},
+	ServerDiagnostics: {Name: "server.diagnostics", schema: schemaOf[EmptyRequest, DiagnosticsResponse](), Retry: RetryAlways},
+	ServerDump:        {Name: "server.dump", schema: schemaOf[DumpRequest, DumpResponse]()},
+	ServerCancel:      {Name: "server.cancel", schema: schemaOf[CancelRequest, NilResponse]()},
+	ServerEndRequest:  {Name: "server.end_request", schema: schemaOf[EndRequest, NilResponse](), Releases: true},
 
 	ClusterMembers:        {Name: "cluster.members", schema: schemaOf[EmptyRequest, Pairs](), Retry: RetryAlways},
 	ClusterJoin:           {Name: "cluster.join", schema: schemaOf[ClusterJoinRequest, BoolResponse]()},

@@ -20,6 +20,7 @@ final class MethodTable
         'server.locks' => true,
         'server.sessions' => true,
         'server.overview' => true,
+        'server.diagnostics' => true,
         'cluster.members' => true,
         'session.open' => true,
         'session.regenerate' => true,

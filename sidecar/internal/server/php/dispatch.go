@@ -8,15 +8,16 @@ import (
 )
 
 var handlers = []handler{
-	wire.Hello:            newHandler(handleHello, admitAlways),
-	wire.ServerPing:       newHandler(serverPing, admitDuringStartup),
-	wire.ServerStatus:     newHandler(serverStatus, admitDuringStartup),
-	wire.ServerLocks:      newHandler(serverLocks, admitRateLimited),
-	wire.ServerSessions:   newHandler(serverSessions, admitRateLimited),
-	wire.ServerOverview:   newHandler(serverOverview, admitRateLimited),
-	wire.ServerDump:       newHandler(serverDump, admitRateExempt),
-	wire.ServerCancel:     newHandler(cancelRequests, admitAlways),
-	wire.ServerEndRequest: newHandler(endRequest, admitAlways),
+	wire.Hello:             newHandler(handleHello, admitAlways),
+	wire.ServerPing:        newHandler(serverPing, admitDuringStartup),
+	wire.ServerStatus:      newHandler(serverStatus, admitDuringStartup),
+	wire.ServerLocks:       newHandler(serverLocks, admitRateLimited),
+	wire.ServerSessions:    newHandler(serverSessions, admitRateLimited),
+	wire.ServerOverview:    newHandler(serverOverview, admitRateLimited),
+	wire.ServerDiagnostics: newHandler(serverDiagnostics, admitRateLimited),
+	wire.ServerDump:        newHandler(serverDump, admitRateExempt),
+	wire.ServerCancel:      newHandler(cancelRequests, admitAlways),
+	wire.ServerEndRequest:  newHandler(endRequest, admitAlways),
 
 	wire.ClusterMembers:        newHandler(clusterMembers, admitDuringStartup),
 	wire.ClusterJoin:           newHandler(clusterJoin, admitRateLimited),

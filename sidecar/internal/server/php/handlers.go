@@ -61,8 +61,12 @@ func endRequest(c *conn, req wire.EndRequest) (wire.NilResponse, error) {
 // serverStatus defers its response only if it has to query php-fpm.
 func serverStatus(c *conn, _ wire.EmptyRequest) (wire.Pairs, error) {
 	status, err := c.s.cfg.Status()
-	if err != nil || c.s.cfg.Pool == nil {
-		return status, err
+	if err != nil {
+		return nil, err
+	}
+	status = append(status, wire.Pair{Key: "session_user", Value: c.sessions.user})
+	if c.s.cfg.Pool == nil {
+		return status, nil
 	}
 	return deferResponse(c, &wait{}, func(ctx context.Context) (wire.Pairs, error) {
 		return append(status, c.s.cfg.Pool(ctx)...), nil

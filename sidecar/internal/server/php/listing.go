@@ -76,3 +76,10 @@ func serverOverview(c *conn, _ wire.EmptyRequest) (wire.TextResponse, error) {
 		return wire.TextResponse(text), err
 	})
 }
+
+func serverDiagnostics(c *conn, _ wire.EmptyRequest) (wire.DiagnosticsResponse, error) {
+	if err := c.requireOperator("view all tenants"); err != nil {
+		return wire.DiagnosticsResponse{}, err
+	}
+	return deferResponse(c, &wait{}, c.s.cfg.Diagnostics)
+}

@@ -45,6 +45,8 @@ type Config struct {
 	Pool func(context.Context) wire.Pairs
 	// Overview returns the data of the status page as JSON.
 	Overview func(context.Context) ([]byte, error)
+	// Diagnostics returns the server.diagnostics response, and may block.
+	Diagnostics func(context.Context) (wire.DiagnosticsResponse, error)
 	// AllowDump lets operators read the data of all tenants through this socket.
 	AllowDump bool
 	// Liveness tracks which clients still need their locks across a restart. It may be nil.

@@ -1,0 +1,93 @@
+package app
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	dto "github.com/prometheus/client_model/go"
+	"golang.org/x/sys/unix"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// diagnostics gathers the facts that `coatcheck doctor` evaluates.
+func (a *App) diagnostics(ctx context.Context) (wire.DiagnosticsResponse, error) {
+	metrics, err := a.registry.Gather()
+	if err != nil {
+		return wire.DiagnosticsResponse{}, fmt.Errorf("gather metrics: %w", err)
+	}
+	d := wire.DiagnosticsResponse{
+		NotReadyReason: errorText(a.ready()),
+		SessionOpens:   sumCounters(metrics, "coatcheck_requests_total", wire.SessionOpen.String()),
+		Disk:           a.diagnoseDisk(),
+	}
+	d.Memory, err = a.diagnoseMemory(ctx)
+	d.MemoryError = errorText(err)
+	if a.gate != nil {
+		d.Gate = &wire.GateDiagnostics{
+			Address:        a.cfg.Gate.Address.String(),
+			Requests:       sumCounters(metrics, "coatcheck_gate_requests_total", ""),
+			WithoutCookie:  sumCounters(metrics, "coatcheck_gate_requests_total", "no_session"),
+			Claims:         sumCounters(metrics, "coatcheck_gate_claims_total", "ok"),
+			ExpiredTickets: sumCounters(metrics, "coatcheck_gate_expired_tickets_total", ""),
+		}
+	}
+	return d, nil
+}
+
+// sumCounters adds up the counters of a metric that have a label with the given value. An empty
+// value selects all of them.
+func sumCounters(metrics []*dto.MetricFamily, name, labelValue string) (sum int64) {
+	matches := func(label *dto.LabelPair) bool { return label.GetValue() == labelValue }
+	for _, family := range metrics {
+		if family.GetName() != name {
+			continue
+		}
+		for _, metric := range family.GetMetric() {
+			if labelValue == "" || slices.ContainsFunc(metric.GetLabel(), matches) {
+				sum += int64(metric.GetCounter().GetValue())
+			}
+		}
+	}
+	return sum
+}
+
+func (a *App) diagnoseMemory(ctx context.Context) ([]wire.MemoryDiagnostics, error) {
+	tenants := []string{""}
+	for _, t := range a.tenants.All() {
+		if a.cfg.Tenant(t.Name).MemoryLimit > 0 || a.cfg.Memory.TenantLimit > 0 {
+			tenants = append(tenants, t.Name)
+		}
+	}
+	var rows []wire.MemoryDiagnostics
+	for _, name := range tenants {
+		usage, err := a.fetchUsage(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		protected := usage.Bytes
+		if a.cfg.Memory.Eviction != "noeviction" {
+			protected -= usage.ValueBytes
+		}
+		rows = append(rows, wire.MemoryDiagnostics{Tenant: name, ProtectedBytes: protected, LimitBytes: usage.Limit})
+	}
+	return rows, nil
+}
+
+func (a *App) diagnoseDisk() *wire.DiskDiagnostics {
+	if a.journal == nil {
+		return nil
+	}
+	usage := a.stats()
+	snapshot := usage.Bytes
+	if !a.cfg.Journal.Values {
+		snapshot -= usage.ValueBytes
+	}
+	var volume unix.Statfs_t
+	err := unix.Statfs(a.cfg.Data, &volume)
+	return &wire.DiskDiagnostics{
+		Directory: a.cfg.Data, FreeBytes: int64(volume.Bavail) * volume.Bsize, Error: errorText(err),
+		SnapshotBytes: snapshot, JournalBytes: max(snapshot, int64(a.cfg.Journal.SnapshotAfter)),
+	}
+}

@@ -1,0 +1,72 @@
+package doctor
+
+import "fmt"
+
+// members is the part of cluster.members that the checks use.
+type members struct {
+	UUID            string   `json:"uuid"`
+	Groups          int      `json:"groups"`
+	Replicas        int      `json:"replicas"`
+	Leaderless      int      `json:"leaderless"`
+	UnderReplicated int      `json:"under_replicated"`
+	CriticalZone    string   `json:"critical_zone"`
+	Servers         []server `json:"servers"`
+}
+
+type server struct {
+	Name       string `json:"name"`
+	State      string `json:"state"`
+	Alive      bool   `json:"alive"`
+	Eligible   bool   `json:"eligible"`
+	SuspectLog bool   `json:"suspect_log"`
+}
+
+const fixQuorum = "Start the stopped servers, and check the network and the shared secret. " +
+	"If a quorum is lost permanently, see `coatcheck cluster recover --help`."
+
+func (d *daemon) checkCluster(c check) {
+	m := d.members
+	switch {
+	case d.status.Cluster.Role == "":
+		c.pass("standalone (cluster.role)")
+		return
+	case d.membersErr != nil:
+		c.fail("Check cluster.servers or cluster.join. "+fixQuorum, "the state of the servers is unknown: %v", d.membersErr)
+		return
+	case m.UUID == "":
+		c.fail("Start all servers. For a new cluster, run `coatcheck cluster bootstrap NAME...`; to join one, run `coatcheck cluster add NAME` there.",
+			"this node is not part of a bootstrapped cluster")
+		return
+	}
+	before := len(c.report.Findings)
+	if m.Leaderless > 0 {
+		c.fail(fixQuorum, "%d of %d groups have no leader reachable from this node", m.Leaderless, m.Groups)
+	}
+	for _, s := range m.Servers {
+		checkServer(c, s)
+	}
+	if m.UnderReplicated > 0 {
+		c.warn("Start or replace the stopped servers, and stop no others until `coatcheck members` shows that all have caught up.",
+			"%d of %d groups have fewer than %d healthy replicas", m.UnderReplicated, m.Groups, m.Replicas)
+	}
+	if m.CriticalZone != "" {
+		c.warn("Add servers in other zones with `coatcheck cluster add NAME`.", "the loss of zone %s would cost a group its quorum", m.CriticalZone)
+	}
+	if len(c.report.Findings) == before {
+		c.pass("%d servers are up, and all %d groups have a leader and %d replicas", len(m.Servers), m.Groups, m.Replicas)
+	}
+}
+
+func checkServer(c check, s server) {
+	switch {
+	case !s.Alive:
+		c.warn(fmt.Sprintf("Start it, or run `coatcheck cluster replace %s NEW` if it is lost.", s.Name), "server %s is down", s.Name)
+	case s.State == "non-member":
+		c.warn(fmt.Sprintf("Run `coatcheck cluster add %s`, or stop it.", s.Name), "server %s is running, but is not a member", s.Name)
+	case s.SuspectLog:
+		c.warn("Start all other servers. If one is lost, see `coatcheck cluster accept-data-loss --help`.",
+			"server %s may have lost writes in a power failure", s.Name)
+	case !s.Eligible:
+		c.warn(fmt.Sprintf("Run coatcheck doctor on %s, and read its log.", s.Name), "server %s is not eligible for leadership", s.Name)
+	}
+}

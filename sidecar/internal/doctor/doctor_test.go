@@ -1,0 +1,103 @@
+package doctor
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// tests/doctor covers real installations. These tests cover states that are expensive to produce.
+
+func expectStatus(t *testing.T, name string, run func(check), want Status) {
+	t.Helper()
+	r := &Report{Status: OK}
+	run(r.begin(name, "subject"))
+	if len(r.Findings) == 0 || r.Status != want {
+		t.Errorf("%s: got %+v, want status %s", name, r.Findings, want)
+	}
+}
+
+func TestCheckMemory_Thresholds(t *testing.T) {
+	for _, c := range []struct {
+		protected, limit int64
+		want             Status
+	}{{79, 100, OK}, {80, 100, Warning}, {94, 100, Warning}, {95, 100, Failed}, {1, 0, Warning}} {
+		d := new(daemon)
+		d.diagnostics.Memory = []wire.MemoryDiagnostics{{ProtectedBytes: c.protected, LimitBytes: c.limit}}
+		expectStatus(t, "memory", d.checkMemory, c.want)
+	}
+}
+
+func TestCheckDisk_Thresholds(t *testing.T) {
+	for free, want := range map[int64]Status{0: Failed, 100: Failed, 101: Warning, 299: Warning, 300: OK} {
+		d := new(daemon)
+		d.diagnostics.Disk = &wire.DiskDiagnostics{FreeBytes: free, SnapshotBytes: 100, JournalBytes: 200}
+		expectStatus(t, "disk", d.checkDisk, want)
+	}
+}
+
+func TestCheckCluster_FindsEachProblem(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*members)
+		want   Status
+	}{
+		"healthy":          {func(*members) {}, OK},
+		"not bootstrapped": {func(m *members) { m.UUID = "" }, Failed},
+		"leaderless":       {func(m *members) { m.Leaderless = 1 }, Failed},
+		"under-replicated": {func(m *members) { m.UnderReplicated = 1 }, Warning},
+		"critical zone":    {func(m *members) { m.CriticalZone = "a" }, Warning},
+		"non-member":       {func(m *members) { m.Servers[0].State = "non-member" }, Warning},
+		"suspect log":      {func(m *members) { m.Servers[0].SuspectLog = true }, Warning},
+		"ineligible":       {func(m *members) { m.Servers[0].Eligible = false }, Warning},
+	} {
+		d := &daemon{members: members{UUID: "uuid", Servers: []server{{State: "member", Alive: true, Eligible: true}}}}
+		d.status.Cluster.Role = "server"
+		c.change(&d.members)
+		expectStatus(t, name, d.checkCluster, c.want)
+	}
+}
+
+func TestCheckVersion_ComparesReleases(t *testing.T) {
+	for version, want := range map[string]Status{
+		"1.2.3": OK, "v1.2.3-4-gabcdef0": OK, "v1.2.30": Warning, "v2.0.0": Warning, "abcdef0": Skipped,
+	} {
+		var response []byte
+		w := wire.NewWriter(&response)
+		w.BeginResponse(1)
+		w.Pairs(wire.Fields("version", version))
+		frame := response[wire.HeaderSize:]
+		p := &pool{
+			master: process{pid: os.Getpid()}, settings: settings{Extension: "1.2.3"}, daemon: connection{Frames: [][]byte{frame, frame}},
+		}
+		expectStatus(t, version, p.checkVersion, want)
+		p.settings.Exception = `Coatcheck\ProtocolException`
+		expectStatus(t, version, p.checkVersion, Failed)
+	}
+}
+
+func TestDescribeSavePath_OmitsSecrets(t *testing.T) {
+	for path, want := range map[string]string{
+		"":                                   `""`,
+		"2;0600;/srv/a-b/sessions":           `"2;0600;/srv/a-b/sessions"`,
+		"unix:///run/redis.sock?auth=secret": `"unix:///run/redis.sock…"`,
+		"/run/redis.sock?auth[]=secret":      `"/run/redis.sock…"`,
+		"tls://user:secret@host":             `"tls://…"`,
+		"user:secret@host:11211":             `"…"`,
+		"seed[]=host:7000&auth=secret":       `"…"`,
+	} {
+		if got := describeSavePath(path); got != want {
+			t.Errorf("%s: got %s, want %s", path, got, want)
+		}
+	}
+}
+
+func TestReport_OmitsControlCharacters(t *testing.T) {
+	r := &Report{Status: OK}
+	r.begin("check", "a\x1b[2J").warn("b\x1b[2J", "%s", "c\x1b[2J")
+	var text strings.Builder
+	if err := r.Print(&text); err != nil || strings.Contains(text.String(), "\x1b") {
+		t.Errorf("%v: %q", err, text.String())
+	}
+}

@@ -1,0 +1,362 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// maxConcurrentProbes bounds the load on a host with many pools.
+const maxConcurrentProbes = 8
+
+func checkPools(ctx context.Context, r *Report, options Options, d *daemon) {
+	pools := findPools(r, options)
+	var probes sync.WaitGroup
+	slots := make(chan struct{}, maxConcurrentProbes)
+	for _, p := range pools {
+		slots <- struct{}{}
+		probes.Go(func() {
+			p.probe(ctx, options, d.diagnostics.Gate)
+			<-slots
+		})
+	}
+	probes.Wait()
+	pools = dropStatusListeners(pools)
+	slices.SortFunc(pools, func(a, b *pool) int { return cmp.Compare(a.describe(), b.describe()) })
+	namespaces := make(map[namespace][]*pool)
+	for _, p := range pools {
+		if n, err := p.resolveNamespace(); err == nil {
+			namespaces[n] = append(namespaces[n], p)
+		}
+	}
+	for _, p := range pools {
+		p.check(r, options, namespaces)
+	}
+}
+
+// findPools returns the listening sockets of the php-fpm masters, and reports what it cannot see.
+func findPools(r *Report, options Options) (pools []*pool) {
+	c := r.begin("pools", "php-fpm")
+	masters, mastersErr := listProcesses(masterTitle)
+	listeners, listenersErr := listListeners()
+	if err := errors.Join(mastersErr, listenersErr); err != nil {
+		c.skip("Mount /proc, and run coatcheck doctor as root.", "cannot look for php-fpm: %v", err)
+		return nil
+	}
+	for _, pid := range options.MasterPIDs {
+		if !slices.ContainsFunc(masters, func(m process) bool { return m.pid == pid }) {
+			c.skip("Pass the PID that `pgrep -f 'php-fpm: master'` prints, as root.", "process %d is not a running php-fpm master", pid)
+		}
+	}
+	if len(options.MasterPIDs) > 0 {
+		masters = slices.DeleteFunc(masters, func(m process) bool { return !slices.Contains(options.MasterPIDs, m.pid) })
+	} else if len(masters) == 0 {
+		c.skip("Start php-fpm, or run coatcheck doctor as root on the host or in the container where it runs.", "no running php-fpm was found")
+	}
+	for _, master := range masters {
+		inodes, err := master.listSockets()
+		if err != nil {
+			c.skip("Run coatcheck doctor as root, with CAP_SYS_PTRACE in a container.", "cannot inspect php-fpm process %d: %v", master.pid, err)
+			continue
+		}
+		before := len(pools)
+		for _, inode := range inodes {
+			if address, ok := listeners[inode]; ok {
+				pools = append(pools, &pool{master: master, inode: inode, address: address})
+			}
+		}
+		if len(pools) == before {
+			c.skip("Run coatcheck doctor in its container.", "php-fpm process %d has no listener in this network namespace", master.pid)
+		}
+	}
+	return pools
+}
+
+// dropStatusListeners removes the hidden pools that php-fpm creates for pm.status_listen.
+func dropStatusListeners(pools []*pool) []*pool {
+	return slices.DeleteFunc(slices.Clone(pools), func(p *pool) bool {
+		return slices.ContainsFunc(pools, func(owner *pool) bool {
+			return owner.master.pid == p.master.pid && owner.worker.title+"_status" == p.worker.title
+		})
+	})
+}
+
+func (p *pool) describe() string {
+	if p.worker.pid == 0 {
+		return "pool at " + p.address
+	}
+	return fmt.Sprintf("pool %s (user %s) at %s", strings.TrimPrefix(p.worker.title, workerTitle), p.worker.userName(), p.address)
+}
+
+func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*pool) {
+	begin := func(name string) check { return r.begin(name, p.describe()) }
+	if p.cleanupErr != nil {
+		begin("probe").warn("Remove the directory.", "%v", p.cleanupErr)
+	}
+	const unchecked = "its handler, save_path, socket, version and namespace were not checked: %v"
+	switch {
+	case errors.Is(p.err, errProbeRejected):
+		begin("probe").skip(fmt.Sprintf("Pass --probe-dir %s=DIRECTORY, with a directory inside the pool's open_basedir. "+
+			"If it has none, its error log has the reason.", p.address), unchecked, p.err)
+		return
+	case p.err != nil:
+		begin("probe").skip("Run coatcheck doctor as root, and check that the pool has an idle worker (pm.max_children) "+
+			"and that listen.allowed_clients includes this host.", unchecked, p.err)
+		return
+	}
+	p.checkHandler(begin("handler"))
+	p.checkSocket(begin("socket"), options)
+	if p.gate.Address != "" {
+		p.checkGateSocket(begin("gate"))
+	}
+	if p.settings.Extension != "" {
+		p.checkVersion(begin("version"))
+	}
+	if p.settings.usesExtension() {
+		p.checkSavePath(begin("save_path"))
+		p.checkNamespace(begin("namespace"), namespaces)
+	}
+}
+
+// fixInPool returns the fix that consists of changing a PHP setting.
+func fixInPool(setting, value string) string {
+	return fmt.Sprintf("Set php_value[%s] = %s in the pool's configuration, replacing any other value there, and reload php-fpm.", setting, value)
+}
+
+func (p *pool) checkHandler(c check) {
+	s := p.settings
+	const fixLoad = "Install php-coatcheck or add extension = coatcheck.so to php.ini, and restart php-fpm."
+	switch {
+	case s.usesExtension():
+		c.pass("session.save_handler is coatcheck")
+	case s.Handler == "coatcheck":
+		c.fail(fixLoad, "session.save_handler is coatcheck, but PHP %s has not loaded the extension", s.PHP)
+	default:
+		fix := fixInPool("session.save_handler", "coatcheck")
+		if s.Extension == "" {
+			fix = fixLoad + " " + fix
+		}
+		if s.Handler != "files" {
+			fix += ` Also set session.save_path to "".`
+		}
+		c.warn(fix+" To keep existing sessions, run `coatcheck import` first. Ignore this if the site uses a coatcheck Composer package.",
+			"session.save_handler is %q, with session.save_path %s", s.Handler, describeSavePath(s.SavePath))
+	}
+}
+
+func (p *pool) checkSavePath(c check) {
+	s := p.settings
+	_, _, isSocket := s.splitSavePath()
+	fix := fixInPool("session.save_path", `""`) + " See php.ini.example for the valid forms."
+	switch {
+	case s.hasInvalidSavePath():
+		c.fail(fix, "session.save_path %s makes session_start() fail: %s", describeSavePath(s.SavePath), s.explainInvalidSavePath())
+	case !isSocket && strings.Contains(s.SavePath, "?"):
+		c.warn(fix, "session.save_path %s is used as a directory, so its options are ignored", describeSavePath(s.SavePath))
+	default:
+		c.pass("session.save_path is %s", describeSavePath(s.SavePath))
+	}
+}
+
+// connectionSeverity returns the status of a failed connection. A pool with another handler may not
+// need coatcheck at all.
+func (p *pool) connectionSeverity() Status {
+	if p.settings.Handler == "coatcheck" {
+		return Failed
+	}
+	return Warning
+}
+
+// checkConnected records a finding and returns false unless the worker has connected.
+func (p *pool) checkConnected(c check, conn connection, fixAbsent string) bool {
+	switch {
+	case conn.Disabled:
+		c.skip(fmt.Sprintf("Check that the pool's user can connect to %s.", conn.Address), "the pool disables stream_socket_client")
+	case conn.Errno == syscall.EACCES:
+		c.record(p.connectionSeverity(), p.suggestAccess(conn.Address), "the pool's user may not connect to %s: %s", conn.Address, conn.Error)
+	case conn.Error != "":
+		c.record(p.connectionSeverity(), fixAbsent, "cannot connect to %s: %s", conn.Address, conn.Error)
+	default:
+		return true
+	}
+	return false
+}
+
+func (p *pool) checkSocket(c check, options Options) {
+	s := p.settings
+	socket := p.daemon.Address
+	if p.daemon.Disabled && s.usesExtension() && s.Exception == "" {
+		c.pass("the extension connects to %s", socket)
+		return
+	}
+	fix := fixStartDaemon + " If it is running, make the socket visible in the pool's chroot or container."
+	if socket != options.Socket {
+		fix = fixInPool("coatcheck.socket", options.Socket) + " Remove any other socket from session.save_path. " +
+			"If the pool's socket is the right one, start its daemon."
+	}
+	if p.daemon.Disabled && s.Exception != "" && !s.hasInvalidSavePath() {
+		c.fail(fix+" If permission is denied: "+p.suggestAccess(socket), "%s", s.ExceptionMessage)
+		return
+	}
+	if !p.checkConnected(c, p.daemon, fix) {
+		return
+	}
+	_, err := p.daemon.decodeStatus()
+	_, isDaemonError := errors.AsType[*wire.Error](err)
+	switch {
+	case isRefusal(err):
+		c.record(p.connectionSeverity(), "Add the pool's user to the tenant's allowed_uids in coatcheck.toml, and run `systemctl reload coatcheck`.", "%s: %v", socket, err)
+	case isDaemonError:
+		c.record(p.connectionSeverity(), "Raise the limit that the message names, or read `journalctl -u coatcheck`.", "%s: %v", socket, err)
+	case err != nil:
+		c.record(p.connectionSeverity(), fix, "%s is not a coatcheck socket, or its daemon hangs: %v", socket, err)
+	case s.Exception != "" && !s.hasInvalidSavePath():
+		c.fail("Fix the daemon and the versions first. docs/guides/troubleshooting.md explains the message.",
+			"the pool can connect, but a request through the extension failed: %s", s.ExceptionMessage)
+	default:
+		c.pass("the pool's user can use %s", socket)
+	}
+}
+
+func (p *pool) checkGateSocket(c check) {
+	if p.checkConnected(c, p.gate, "Make gate.address reachable from the pool's chroot or container.") {
+		c.pass("the pool's user can connect to %s", p.gate.Address)
+	}
+}
+
+// suggestAccess returns the fix for a socket to which the pool's user may not connect.
+func (p *pool) suggestAccess(socket string) string {
+	info, err := os.Stat(socket)
+	if err != nil || p.worker.pid == 0 {
+		return "Add the pool's user to the socket's group, make the socket's directory accessible to it, and restart php-fpm."
+	}
+	for directory := filepath.Dir(socket); directory != filepath.Dir(directory); directory = filepath.Dir(directory) {
+		if info, err := os.Stat(directory); err == nil && !p.worker.isPermitted(info, searchPermission) {
+			return fmt.Sprintf("Run `chmod o+x %s`.", directory)
+		}
+	}
+	gid := strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Gid))
+	const groupWrite = 0o020
+	if gid == "0" || info.Mode()&groupWrite == 0 {
+		return fmt.Sprintf("Set socket_group = %q and socket_mode = \"0660\" in coatcheck.toml (group and mode for a tenant), and SocketGroup= "+
+			"with `systemctl edit coatcheck.socket`. Then run `systemctl restart coatcheck.socket coatcheck.service`.", lookupGroup(p.worker.groups[0]))
+	}
+	if p.worker.isPermitted(info, writePermission) {
+		return "The socket's mode permits access, so look for a denial by AppArmor, SELinux or an ACL."
+	}
+	return fmt.Sprintf("Run `usermod -aG %s %s` and restart php-fpm. To keep the site out of that group, give it a tenant with its own socket.",
+		lookupGroup(gid), p.worker.userName())
+}
+
+const (
+	searchPermission fs.FileMode = 1
+	writePermission  fs.FileMode = 2
+)
+
+// isPermitted reports whether a file's mode grants a permission to the process.
+func (p process) isPermitted(info fs.FileInfo, permission fs.FileMode) bool {
+	owner := info.Sys().(*syscall.Stat_t)
+	switch {
+	case strconv.Itoa(int(owner.Uid)) == p.uid:
+		permission <<= 6
+	case slices.Contains(p.groups, strconv.Itoa(int(owner.Gid))):
+		permission <<= 3
+	}
+	return info.Mode()&permission != 0
+}
+
+func lookupGroup(gid string) string {
+	if group, err := user.LookupGroupId(gid); err == nil {
+		return group.Name
+	}
+	return gid
+}
+
+// releasePattern extracts the release from a version such as "v1.2.3-4-gabcdef0".
+var releasePattern = regexp.MustCompile(`^v?(\d+\.\d+\.\d+)`)
+
+func (p *pool) checkVersion(c check) {
+	const fix = "Install the same release of coatcheck and php-coatcheck, then restart coatcheck and php-fpm in that order."
+	extension := p.settings.Extension
+	replaced, mapsErr := p.master.hasReplacedExtension()
+	status, statusErr := p.daemon.decodeStatus()
+	release := releasePattern.FindStringSubmatch(status.Version)
+	switch {
+	case p.settings.Exception == `Coatcheck\ProtocolException` && statusErr == nil:
+		c.fail(fix, "extension %s is incompatible with daemon %s", extension, status.Version)
+	case replaced:
+		c.warn("Reload php-fpm.", "coatcheck.so has been replaced since php-fpm loaded version %s", extension)
+	case statusErr != nil:
+		c.skip("Resolve the socket finding first.", "extension %s was not compared with the daemon, which the probe did not reach", extension)
+	case release == nil:
+		c.skip("Build the daemon from a release tag, or with `make build VERSION=X.Y.Z`.",
+			"extension %s cannot be compared with the daemon's development version %s", extension, status.Version)
+	case release[1] != extension:
+		c.warn(fix, "the extension is version %s, but the daemon is version %s", extension, status.Version)
+	case mapsErr != nil:
+		c.skip(fixRunAsRoot, "cannot tell whether php-fpm has loaded the installed extension: %v", mapsErr)
+	default:
+		c.pass("extension %s matches the daemon", extension)
+	}
+}
+
+// namespace identifies a set of sessions. Each tenant has its own socket.
+type namespace struct{ socket, user, prefix string }
+
+// resolveNamespace takes the user from the daemon, which applies session.user_aliases.
+func (p *pool) resolveNamespace() (namespace, error) {
+	if !p.settings.usesExtension() || p.settings.hasInvalidSavePath() {
+		return namespace{}, errors.New("the pool's session settings are invalid")
+	}
+	status, err := p.daemon.decodeStatus()
+	if err != nil || status.SessionUser == "" {
+		return namespace{}, errors.New("the daemon did not report the pool's session user")
+	}
+	prefix, err := p.settings.resolvePrefix()
+	if err != nil {
+		return namespace{}, errors.New("session.save_path is relative, so the namespace depends on the script")
+	}
+	socket, err := filepath.EvalSymlinks(p.daemon.Address)
+	if err != nil { // the path exists only in the pool's chroot
+		socket = p.daemon.Address
+	}
+	return namespace{socket, status.SessionUser, prefix}, nil
+}
+
+func (p *pool) checkNamespace(c check, namespaces map[namespace][]*pool) {
+	n, err := p.resolveNamespace()
+	if err != nil {
+		c.skip("Resolve the pool's other findings first, and use an absolute session.save_path.", "%v", err)
+		return
+	}
+	prefix := strconv.Quote(n.prefix)
+	if strings.HasPrefix(n.prefix, "/") {
+		prefix = describeSavePath(n.prefix)
+	}
+	var others []string
+	for _, other := range namespaces[n] {
+		if other != p {
+			others = append(others, other.describe())
+		}
+	}
+	if len(others) == 0 {
+		c.pass("no other pool uses user %s, prefix %s", n.user, prefix)
+		return
+	}
+	fix := fixInPool("coatcheck.prefix", "SITE") + " If session.save_path has a prefix option, change that instead. " +
+		"This logs the site's users out. Ignore this if the pools serve the same site."
+	c.warn(fix, "shares its sessions (user %s, prefix %s) with %s, so a login to one site can be valid on another", n.user, prefix, strings.Join(others, ", "))
+}

@@ -1,0 +1,46 @@
+package wire
+
+// DiagnosticsResponse holds what `coatcheck doctor` needs to know about the whole daemon. Counters
+// cover the time since it started.
+type DiagnosticsResponse struct {
+	NotReadyReason string `json:"not_ready_reason"` // empty if the daemon is ready
+	SessionOpens   int64  `json:"session_opens"`
+
+	// Memory starts with the daemon's total, followed by the tenants that have their own limit. It
+	// is empty if MemoryError is set.
+	Memory      []MemoryDiagnostics `json:"memory"`
+	MemoryError string              `json:"memory_error"`
+
+	Disk *DiskDiagnostics `json:"disk"` // nil without a journal
+	Gate *GateDiagnostics `json:"gate"` // nil without a gate
+}
+
+// Encode implements Response.
+func (r DiagnosticsResponse) Encode(w *Writer) { w.writeValue(r) }
+
+// MemoryDiagnostics compares the data that cannot be evicted with a memory limit.
+type MemoryDiagnostics struct {
+	Tenant         string `json:"tenant"` // empty for the total
+	ProtectedBytes int64  `json:"protected_bytes"`
+	LimitBytes     int64  `json:"limit_bytes"` // 0 if unlimited
+}
+
+// DiskDiagnostics describes the file system of the data directory.
+type DiskDiagnostics struct {
+	Directory string `json:"directory"`
+	FreeBytes int64  `json:"free_bytes"`
+	// SnapshotBytes estimates the size of the next snapshot.
+	SnapshotBytes int64 `json:"snapshot_bytes"`
+	// JournalBytes is the size to which the journal grows before it is compacted.
+	JournalBytes int64  `json:"journal_bytes"`
+	Error        string `json:"error"` // set if FreeBytes is unknown
+}
+
+// GateDiagnostics counts the gate's traffic.
+type GateDiagnostics struct {
+	Address        string `json:"address"`
+	Requests       int64  `json:"requests"`
+	WithoutCookie  int64  `json:"without_cookie"`
+	Claims         int64  `json:"claims"`
+	ExpiredTickets int64  `json:"expired_tickets"`
+}

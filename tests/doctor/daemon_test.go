@@ -25,24 +25,26 @@ func TestDoctor_CountsOnlyProtectedMemory(t *testing.T) {
 	c := d.Dial("s")
 	data := make([]byte, 16<<10)
 	rand.Read(data)
+	storeSessions := func(name string, count int, establish bool) {
+		for i := range count {
+			c.MustCall("session.commit", "id", fmt.Sprint(name, i), "data", data, "ttl_ms", 3_600_000, "establish", establish)
+		}
+	}
 	for i := range 100 {
 		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", data)
 	}
+	storeSessions("bot", 100, false)
 	r := checkDaemon(t, d)
-	r.expect("daemon", "memory", "ok", "0% of tenants.default.memory_limit")
+	r.expect("daemon", "memory", "ok", " 0% of tenants.default.memory_limit")
 	r.expect("daemon", "disk", "warning", "no data directory")
 
-	for i := range 53 {
-		id := fmt.Sprintf("session%025d", i)
-		for range 2 { // the second request establishes the session
-			opened := c.MustCall("session.open", "id", id, "token", "token")
-			c.MustCall("session.commit", "id", id, "token", "token", "fencing_token", harness.Field(t, opened, "fencing_token"),
-				"data", data, "ttl_ms", 3_600_000, "release", true)
-		}
-	}
+	storeSessions("user", 48, true)
 	r = checkDaemon(t, d)
 	r.expect("daemon", "memory", "ok", "of memory.limit")
-	r.expect("daemon", "memory", "warning", "Raise tenants.default.memory_limit to at least 2MiB")
+	r.expect("daemon", "memory", "warning", "Raise tenants.default.memory_limit to 2MiB")
+
+	storeSessions("late", 9, true)
+	checkDaemon(t, d).expect("daemon", "memory", "failed", "new sessions are rejected")
 }
 
 func TestDoctor_FindsSmallDisk(t *testing.T) {

@@ -66,11 +66,9 @@ func (a *App) diagnoseMemory(ctx context.Context) ([]wire.MemoryDiagnostics, err
 		if err != nil {
 			return nil, err
 		}
-		protected := usage.Bytes
-		if a.cfg.Memory.Eviction != "noeviction" {
-			protected -= usage.ValueBytes
-		}
-		rows = append(rows, wire.MemoryDiagnostics{Tenant: name, ProtectedBytes: protected, LimitBytes: usage.Limit})
+		rows = append(rows, wire.MemoryDiagnostics{
+			Tenant: name, ProtectedBytes: usage.ProtectedBytes(), LimitBytes: usage.Limit, RejectsSessions: a.rejectsNewSessions(usage),
+		})
 	}
 	return rows, nil
 }

@@ -114,7 +114,7 @@ func (d *daemon) uptime() time.Duration {
 
 func (d *daemon) checkReadiness(c check) {
 	if reason := d.diagnostics.NotReadyReason; reason != "" {
-		c.fail("Apply the fixes for memory, disk and cluster. If there are none, read `journalctl -u coatcheck`.", "not ready: %s", reason)
+		c.fail("Apply the fixes for disk and cluster. If there are none, read `journalctl -u coatcheck`.", "not ready: %s", reason)
 		return
 	}
 	c.pass("ready, up for %s", d.uptime())
@@ -129,11 +129,9 @@ func (d *daemon) checkVersion(c check, version string) {
 	c.pass("the daemon and this command are version %s", version)
 }
 
-// The shares of a memory limit, in percent, at which data that cannot be evicted is a problem.
-const (
-	memoryWarningPercent = 80
-	memoryFailurePercent = 95
-)
+// memoryWarningPercent is the share of a memory limit at which established sessions and locks are a
+// concern. It leaves time to react before they reach command.AdmissionLimit.
+const memoryWarningPercent = 70
 
 // checkMemory ignores data that can be evicted, because a cache is expected to fill its limit.
 func (d *daemon) checkMemory(c check) {
@@ -154,12 +152,12 @@ func (d *daemon) checkMemory(c check) {
 			continue
 		}
 		percent := m.ProtectedBytes * 100 / m.LimitBytes
-		usage := fmt.Sprintf("data that cannot be evicted takes %s, %d%% of %s (%s)",
+		usage := fmt.Sprintf("established sessions and locks take %s, %d%% of %s (%s)",
 			formatBytes(m.ProtectedBytes), percent, setting, formatBytes(m.LimitBytes))
-		fix := fmt.Sprintf("Raise %s to at least %dMiB %s. Or shorten session.gc_maxlifetime.", setting, 2*m.ProtectedBytes>>20+1, where)
+		fix := fmt.Sprintf("Raise %s to %dMiB %s. Or shorten session.gc_maxlifetime.", setting, max(1, 2*m.LimitBytes>>20), where)
 		switch {
-		case percent >= memoryFailurePercent:
-			c.fail(fix, "%s", usage)
+		case m.RejectsSessions:
+			c.fail(fix, "new sessions are rejected; %s", usage)
 		case percent >= memoryWarningPercent:
 			c.warn(fix, "%s", usage)
 		default:

@@ -23,7 +23,7 @@ func TestCheckMemory_Thresholds(t *testing.T) {
 	for _, c := range []struct {
 		protected, limit int64
 		want             Status
-	}{{79, 100, OK}, {80, 100, Warning}, {94, 100, Warning}, {95, 100, Failed}, {1, 0, Warning}} {
+	}{{69, 100, OK}, {70, 100, Warning}, {1, 0, Warning}} {
 		d := new(daemon)
 		d.diagnostics.Memory = []wire.MemoryDiagnostics{{ProtectedBytes: c.protected, LimitBytes: c.limit}}
 		expectStatus(t, "memory", d.checkMemory, c.want)

@@ -18,11 +18,12 @@ type DiagnosticsResponse struct {
 // Encode implements Response.
 func (r DiagnosticsResponse) Encode(w *Writer) { w.writeValue(r) }
 
-// MemoryDiagnostics compares the data that cannot be evicted with a memory limit.
+// MemoryDiagnostics compares established sessions and locks with a memory limit.
 type MemoryDiagnostics struct {
-	Tenant         string `json:"tenant"` // empty for the total
-	ProtectedBytes int64  `json:"protected_bytes"`
-	LimitBytes     int64  `json:"limit_bytes"` // 0 if unlimited
+	Tenant          string `json:"tenant"` // empty for the total
+	ProtectedBytes  int64  `json:"protected_bytes"`
+	LimitBytes      int64  `json:"limit_bytes"`      // 0 if unlimited
+	RejectsSessions bool   `json:"rejects_sessions"` // a new session would not be admitted
 }
 
 // DiskDiagnostics describes the file system of the data directory.

@@ -19,26 +19,26 @@ func (a *App) diagnostics(ctx context.Context) (wire.DiagnosticsResponse, error)
 	}
 	d := wire.DiagnosticsResponse{
 		NotReadyReason: errorText(a.ready()),
-		SessionOpens:   sumCounters(metrics, "coatcheck_requests_total", wire.SessionOpen.String()),
-		Disk:           a.diagnoseDisk(),
+		SessionOpens:   sumSamples(metrics, "coatcheck_requests_total", wire.SessionOpen.String()),
+		Disk:           a.diagnoseDisk(sumSamples(metrics, "coatcheck_journal_bytes", "reserve")),
 	}
 	d.Memory, err = a.diagnoseMemory(ctx)
 	d.MemoryError = errorText(err)
 	if a.gate != nil {
 		d.Gate = &wire.GateDiagnostics{
 			Address:        a.cfg.Gate.Address.String(),
-			Requests:       sumCounters(metrics, "coatcheck_gate_requests_total", ""),
-			WithoutCookie:  sumCounters(metrics, "coatcheck_gate_requests_total", "no_session"),
-			Claims:         sumCounters(metrics, "coatcheck_gate_claims_total", "ok"),
-			ExpiredTickets: sumCounters(metrics, "coatcheck_gate_expired_tickets_total", ""),
+			Requests:       sumSamples(metrics, "coatcheck_gate_requests_total", ""),
+			WithoutCookie:  sumSamples(metrics, "coatcheck_gate_requests_total", "no_session"),
+			Claims:         sumSamples(metrics, "coatcheck_gate_claims_total", "ok"),
+			ExpiredTickets: sumSamples(metrics, "coatcheck_gate_expired_tickets_total", ""),
 		}
 	}
 	return d, nil
 }
 
-// sumCounters adds up the counters of a metric that have a label with the given value. An empty
+// sumSamples adds up the samples of a counter or gauge that have a label with the given value. An empty
 // value selects all of them.
-func sumCounters(metrics []*dto.MetricFamily, name, labelValue string) (sum int64) {
+func sumSamples(metrics []*dto.MetricFamily, name, labelValue string) (sum int64) {
 	matches := func(label *dto.LabelPair) bool { return label.GetValue() == labelValue }
 	for _, family := range metrics {
 		if family.GetName() != name {
@@ -46,7 +46,7 @@ func sumCounters(metrics []*dto.MetricFamily, name, labelValue string) (sum int6
 		}
 		for _, metric := range family.GetMetric() {
 			if labelValue == "" || slices.ContainsFunc(metric.GetLabel(), matches) {
-				sum += int64(metric.GetCounter().GetValue())
+				sum += int64(metric.GetCounter().GetValue() + metric.GetGauge().GetValue())
 			}
 		}
 	}
@@ -73,7 +73,7 @@ func (a *App) diagnoseMemory(ctx context.Context) ([]wire.MemoryDiagnostics, err
 	return rows, nil
 }
 
-func (a *App) diagnoseDisk() *wire.DiskDiagnostics {
+func (a *App) diagnoseDisk(reservedBytes int64) *wire.DiskDiagnostics {
 	if a.journal == nil {
 		return nil
 	}
@@ -85,7 +85,7 @@ func (a *App) diagnoseDisk() *wire.DiskDiagnostics {
 	var volume unix.Statfs_t
 	err := unix.Statfs(a.cfg.Data, &volume)
 	return &wire.DiskDiagnostics{
-		Directory: a.cfg.Data, FreeBytes: int64(volume.Bavail) * volume.Bsize, Error: errorText(err),
+		Directory: a.cfg.Data, FreeBytes: int64(volume.Bavail)*volume.Bsize + reservedBytes, Error: errorText(err),
 		SnapshotBytes: snapshot, JournalBytes: max(snapshot, int64(a.cfg.Journal.SnapshotAfter)),
 	}
 }

@@ -181,7 +181,7 @@ func (d *daemon) checkDisk(c check) {
 		return
 	}
 	needed := disk.SnapshotBytes + disk.JournalBytes
-	free := fmt.Sprintf("%s has %s free", disk.Directory, formatBytes(disk.FreeBytes))
+	free := fmt.Sprintf("%s has %s available", disk.Directory, formatBytes(disk.FreeBytes))
 	fix := fmt.Sprintf("Free at least %s on that file system or enlarge it, or lower journal.snapshot_after.", formatBytes(needed-disk.FreeBytes))
 	switch {
 	case disk.FreeBytes <= disk.SnapshotBytes:

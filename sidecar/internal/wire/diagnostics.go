@@ -29,7 +29,7 @@ type MemoryDiagnostics struct {
 // DiskDiagnostics describes the file system of the data directory.
 type DiskDiagnostics struct {
 	Directory string `json:"directory"`
-	FreeBytes int64  `json:"free_bytes"`
+	FreeBytes int64  `json:"free_bytes"` // including what the journal has reserved
 	// SnapshotBytes estimates the size of the next snapshot.
 	SnapshotBytes int64 `json:"snapshot_bytes"`
 	// JournalBytes is the size to which the journal grows before it is compacted.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -94,13 +95,13 @@ func TestDoctor_FollowsClusterOutage(t *testing.T) {
 	cluster := harness.StartCluster(t, "")
 	server := cluster.Servers[0]
 	agent := cluster.StartAgent("")
-	for _, node := range []*harness.Daemon{server, agent} {
-		node.AwaitMetric("coatcheck_cluster_groups_leaderless", 0)
-	}
-	for _, node := range cluster.Servers {
-		node.AwaitMetric("coatcheck_cluster_groups_under_replicated", 0)
-	}
-	r := checkDaemon(t, agent)
+	// Groups count as under-replicated while a new cluster moves its leaders into place.
+	var r report
+	harness.Eventually(t, harness.Timeout, "the cluster has settled", func() (bool, string) {
+		r = checkDaemon(t, agent)
+		isSettled := slices.ContainsFunc(r.Findings, func(f finding) bool { return f.Check == "cluster" && f.Status == "ok" })
+		return isSettled, fmt.Sprint(r.Findings)
+	})
 	r.expect("daemon", "cluster", "ok", "3 servers are up")
 	r.expect("daemon", "disk", "ok", "agent")
 

@@ -46,7 +46,8 @@ func (d *daemon) checkCluster(c check) {
 		checkServer(c, s)
 	}
 	if m.UnderReplicated > 0 {
-		c.warn("Start or replace the stopped servers, and stop no others until `coatcheck members` shows that all have caught up.",
+		c.warn("Start or replace any stopped server, and stop no other until `coatcheck members` shows that all have caught up. "+
+			"After a restart or a change of leader, this passes by itself.",
 			"%d of %d groups have fewer than %d healthy replicas", m.UnderReplicated, m.Groups, m.Replicas)
 	}
 	if m.CriticalZone != "" {

@@ -26,25 +26,25 @@ func TestDoctor_CountsOnlyProtectedMemory(t *testing.T) {
 	c := d.Dial("s")
 	data := make([]byte, 16<<10)
 	rand.Read(data)
-	storeSessions := func(name string, count int, establish bool) {
+	storeSessions := func(name string, count int, method string) {
 		for i := range count {
-			c.MustCall("session.commit", "id", fmt.Sprint(name, i), "data", data, "ttl_ms", 3_600_000, "establish", establish)
+			c.MustCall(method, "id", fmt.Sprint(name, i), "data", data, "ttl_ms", 3_600_000)
 		}
 	}
 	for i := range 100 {
 		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", data)
 	}
-	storeSessions("bot", 100, false)
+	storeSessions("bot", 100, "session.commit")
 	r := checkDaemon(t, d)
 	r.expect("daemon", "memory", "ok", " 0% of tenants.default.memory_limit")
 	r.expect("daemon", "disk", "warning", "no data directory")
 
-	storeSessions("user", 48, true)
+	storeSessions("user", 48, "session.import")
 	r = checkDaemon(t, d)
 	r.expect("daemon", "memory", "ok", "of memory.limit")
 	r.expect("daemon", "memory", "warning", "Raise tenants.default.memory_limit to 2MiB")
 
-	storeSessions("late", 9, true)
+	storeSessions("late", 9, "session.import")
 	checkDaemon(t, d).expect("daemon", "memory", "failed", "new sessions are rejected")
 }
 

@@ -165,8 +165,7 @@ func TestMemoryLimit_AffectsOnlyOwnTenant(t *testing.T) {
 	}
 	var err error
 	for i := 0; err == nil && i < 1000; i++ {
-		_, err = a.Call(t.Context(), "session.commit", harness.Params(
-			"id", fmt.Sprint("id", i), "data", randomBytes(10_000), "ttl_ms", 600_000, "establish", true))
+		_, err = a.Call(t.Context(), "session.import", harness.Params("id", fmt.Sprint("id", i), "data", randomBytes(10_000), "ttl_ms", 600_000))
 	}
 	e := harness.RequireError(t, "session write above the limit", err, client.Refused, "full")
 	if !strings.Contains(e.Message, "the tenant's memory_limit") {

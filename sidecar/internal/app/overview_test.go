@@ -133,7 +133,7 @@ func TestMemoryFull_IsAProblemButKeepsTheDaemonReady(t *testing.T) {
 		t.Errorf("problems with a full cache = %q, want none", o.Problems)
 	}
 	for i := range 92 {
-		mustCall(t, c, "session.commit", "id", fmt.Sprint("id", i), "data", value, "ttl_ms", 60_000, "establish", true)
+		mustCall(t, c, "session.import", "id", fmt.Sprint("id", i), "data", value, "ttl_ms", 60_000)
 	}
 	_, err := c.Call(t.Context(), "session.commit", wire.Pairs{{Key: "id", Value: "new"}, {Key: "ttl_ms", Value: 60_000}, {Key: "data", Value: "x"}})
 	if err == nil || !strings.Contains(err.Error(), "new sessions may use 7/8 of memory.limit") {

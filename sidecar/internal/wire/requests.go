@@ -105,7 +105,6 @@ type SessionCommitRequest struct {
 	MergeBase    []byte `wire:"base"`
 	Format       []byte `wire:"format"`
 	MergeKeys    []byte `wire:"merge_keys"`
-	Establish    bool   `wire:"establish"`
 }
 
 // SessionRegenerateRequest atomically moves a session to a new ID.

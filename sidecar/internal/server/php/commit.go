@@ -55,7 +55,6 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		Value:           req.Data,
 		Label:           req.Label,
 		TTLMillis:       req.TTLMillis,
-		Establish:       req.Establish,
 		Touch:           req.Touch,
 		Release:         req.Release,
 		OnConflict:      policy,

@@ -26,6 +26,9 @@ const (
 
 	minToleratedFragmentation = 8 << 20
 
+	// Most of what replay allocates stays live, so collections are left mainly to the soft limit.
+	replayGCPercent = 400
+
 	// Go's default GOGC, and the heap size below which it does not collect with that setting.
 	runtimeGCPercent = 100
 	runtimeMinHeap   = 4 << 20
@@ -93,7 +96,8 @@ func (p gcPolicy) softLimit(h heapUsage) int64 {
 	if p.storeLimit == 0 || p.storeLimit > math.MaxInt64/2 {
 		return math.MaxInt64
 	}
-	return max(p.storeLimit+p.storeLimit*5/8, h.live+h.unused+h.overhead+p.headroom(h))
+	needed := h.live + h.unused + h.overhead + p.headroom(h)
+	return max(p.storeLimit+p.storeLimit*5/8, needed+needed/32) // Go aims 3% below the limit
 }
 
 // excessFragmentation returns the unused memory that the store should make up for. The slots that
@@ -128,9 +132,11 @@ func (a *App) tuneGC(ctx context.Context, policy gcPolicy) {
 		runtime.AddCleanup(new(*byte), func(c chan struct{}) { close(c) }, collected)
 		heap := readHeapUsage()
 		debug.SetMemoryLimit(policy.softLimit(heap))
-		if a.loaded.Load() { // most of what replay allocates stays live
+		if a.loaded.Load() {
 			debug.SetGCPercent(policy.percent(heap))
 			a.store.SetFragmentation(policy.excessFragmentation(heap))
+		} else {
+			debug.SetGCPercent(replayGCPercent)
 		}
 		select {
 		case <-ctx.Done():

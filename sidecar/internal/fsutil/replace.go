@@ -1,4 +1,4 @@
-// Package fsutil replaces files atomically and durably.
+// Package fsutil abstracts the file system, and replaces files atomically and durably.
 //
 // Readers see either the old file or the complete new one, even after a power failure. Once a
 // replacement has succeeded, both the contents and the directory entry are on stable storage. New
@@ -11,8 +11,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-
-	"github.com/google/renameio/v2"
 )
 
 // WriteFile replaces the file at path with data.
@@ -26,7 +24,12 @@ func WriteFile(path string, data []byte) error {
 // Replace replaces the file at path with the output of write, which must not close the file. If
 // write fails, the old file is left intact.
 func Replace(path string, write func(*os.File) error) error {
-	dir, err := os.OpenRoot(filepath.Dir(path))
+	return ReplaceOn(OS{}, path, func(f File) error { return write(f.(*os.File)) })
+}
+
+// ReplaceOn is like [Replace] on any file system.
+func ReplaceOn(fsys FS, path string, write func(File) error) error {
+	dir, err := fsys.OpenDir(filepath.Dir(path))
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
@@ -35,11 +38,11 @@ func Replace(path string, write func(*os.File) error) error {
 }
 
 // ReplaceIn is like [Replace] for a file directly inside dir.
-func ReplaceIn(dir *os.Root, name string, write func(*os.File) error) error {
+func ReplaceIn(dir Dir, name string, write func(File) error) error {
 	if err := writeAndRename(dir, name, write); err != nil {
 		return fmt.Errorf("write %s: %w", filepath.Join(dir.Name(), name), err)
 	}
-	return SyncDir(dir)
+	return dir.Sync()
 }
 
 // Batch replaces many files, but syncs each directory only once. Every replacement is atomic, and
@@ -51,7 +54,8 @@ type Batch struct {
 
 // ReplaceIn is like the package-level [ReplaceIn], but leaves the directory to [Batch.Sync].
 func (b *Batch) ReplaceIn(dir *os.Root, name string, write func(*os.File) error) error {
-	if err := writeAndRename(dir, name, write); err != nil {
+	err := writeAndRename(osDir{dir}, name, func(f File) error { return write(f.(*os.File)) })
+	if err != nil {
 		return fmt.Errorf("write %s: %w", filepath.Join(dir.Name(), name), err)
 	}
 	if b.unsynced == nil {
@@ -76,39 +80,25 @@ func (b *Batch) Sync() error {
 	return nil
 }
 
-// maxStagedNameLen is the longest name for which renameio can create a temporary file: it adds a
-// dot and up to 19 digits, and the result must fit in NAME_MAX.
-const maxStagedNameLen = 255 - 20
+// maxTempPrefixLen is how much of a name its temporary name repeats. The result fits in NAME_MAX.
+const maxTempPrefixLen = 200
 
-func writeAndRename(dir *os.Root, name string, write func(*os.File) error) (err error) {
-	if len(name) > maxStagedNameLen {
-		staged := "." + name[:maxStagedNameLen/2] + rand.Text()
-		if err := writeAndRename(dir, staged, write); err != nil {
-			return err
-		}
-		if err := dir.Rename(staged, name); err != nil {
-			return errors.Join(err, dir.Remove(staged))
-		}
-		return nil
-	}
-	pending, err := renameio.NewPendingFile(name, renameio.WithRoot(dir), renameio.WithPermissions(0o600))
+func writeAndRename(dir Dir, name string, write func(File) error) error {
+	temp := "." + name[:min(len(name), maxTempPrefixLen)] + rand.Text()
+	f, err := dir.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, pending.Cleanup()) }()
-	if err := write(pending.File); err != nil {
-		return err
+	if err = write(f); err == nil {
+		err = f.Sync()
 	}
-	return pending.CloseAtomicallyReplace()
-}
-
-// SyncDir makes the creation, renaming and removal of files in dir durable.
-func SyncDir(dir *os.Root) error {
-	f, err := dir.Open(".")
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = dir.Rename(temp, name)
+	}
 	if err != nil {
-		return err
+		return errors.Join(err, dir.Remove(temp))
 	}
-	return errors.Join(f.Sync(), f.Close())
+	return nil
 }
 
 // TempPattern returns a glob that matches the temporary files of names that start with prefix.

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // A backup is staged in a subdirectory of the data directory. The subdirectory's name records the
@@ -82,7 +84,7 @@ func writeTarHeader(t *tar.Writer, name string, size int64) error {
 	return t.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o600, ModTime: time.Now()})
 }
 
-func closeAll(files []*os.File) {
+func closeAll(files []fsutil.File) {
 	for _, f := range files {
 		f.Close()
 	}
@@ -90,7 +92,7 @@ func closeAll(files []*os.File) {
 
 // openLiveFiles opens the files that a replay would read. It retries because a concurrent
 // compaction can remove files between listing and opening them.
-func (d directory) openLiveFiles() (files []*os.File, synced position, err error) {
+func (d directory) openLiveFiles() (files []fsutil.File, synced position, err error) {
 	const maxAttempts = 100
 	for range maxAttempts {
 		var c fileSet
@@ -104,7 +106,7 @@ func (d directory) openLiveFiles() (files []*os.File, synced position, err error
 	return nil, synced, err
 }
 
-func (c fileSet) openLiveFiles() (files []*os.File, err error) {
+func (c fileSet) openLiveFiles() (files []fsutil.File, err error) {
 	snapshot, segments, corruption := c.liveFiles()
 	if corruption != nil {
 		return nil, corruption

@@ -15,10 +15,12 @@ import (
 
 // directory is an open data directory. Files are opened relative to it and symbolic links are
 // rejected, so the journal cannot be tricked into reading or overwriting another file.
-type directory struct{ *os.Root }
+type directory struct{ fsutil.Dir }
 
-func openDirectory(path string) (directory, error) {
-	root, err := os.OpenRoot(path)
+func openDirectory(path string) (directory, error) { return openDirectoryOn(fsutil.OS{}, path) }
+
+func openDirectoryOn(fsys fsutil.FS, path string) (directory, error) {
+	root, err := fsys.OpenDir(path)
 	if err != nil {
 		return directory{}, withHint(path, err)
 	}
@@ -117,7 +119,7 @@ func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid
 func (d directory) path(name string) string { return filepath.Join(d.Name(), name) }
 
 // open opens a regular file, creating it if flag includes os.O_CREATE.
-func (d directory) open(name string, flag int) (*os.File, error) {
+func (d directory) open(name string, flag int) (fsutil.File, error) {
 	info, err := d.Lstat(name)
 	created := errors.Is(err, fs.ErrNotExist) && flag&os.O_CREATE != 0
 	switch {
@@ -153,7 +155,7 @@ func (d directory) checkRegular(name string, mode fs.FileMode) error {
 
 // inheritOwner gives a file that root created to the directory's owner, so that the daemon can use
 // it. It is a no-op for other users.
-func (d directory) inheritOwner(f *os.File) error {
+func (d directory) inheritOwner(f fsutil.File) error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
@@ -169,7 +171,7 @@ func (d directory) inheritOwner(f *os.File) error {
 }
 
 // recreate creates an empty file, removing any leftover with the same name.
-func (d directory) recreate(name string) (*os.File, error) {
+func (d directory) recreate(name string) (fsutil.File, error) {
 	if err := d.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -181,11 +183,11 @@ func (d directory) createSubdirectory(name string) (directory, error) {
 	if err := d.Mkdir(name, 0o700); err != nil {
 		return directory{}, withHint(d.path(name), err)
 	}
-	root, err := d.OpenRoot(name)
+	root, err := d.OpenDir(name)
 	if err != nil {
 		return directory{}, err
 	}
-	f, err := root.Open(".")
+	f, err := root.OpenFile(".", os.O_RDONLY, 0)
 	if err == nil {
 		err = errors.Join(d.inheritOwner(f), f.Close())
 	}
@@ -195,7 +197,7 @@ func (d directory) createSubdirectory(name string) (directory, error) {
 	return directory{root}, nil
 }
 
-func (d directory) sync() error { return fsutil.SyncDir(d.Root) }
+func (d directory) sync() error { return d.Sync() }
 
 // withHint adds advice for the operator to a file system error.
 func withHint(path string, err error) error {
@@ -226,7 +228,7 @@ func describeOwner(path string) string {
 const lockName = "LOCK"
 
 // lockDir locks the directory exclusively until the returned file is closed or the process exits.
-func lockDir(dir directory) (*os.File, error) {
+func lockDir(dir directory) (fsutil.File, error) {
 	f, err := dir.open(lockName, os.O_RDWR|os.O_CREATE)
 	if err != nil {
 		return nil, err
@@ -238,7 +240,7 @@ func lockDir(dir directory) (*os.File, error) {
 	return f, nil
 }
 
-func flock(f *os.File, how int) error {
+func flock(f fsutil.File, how int) error {
 	switch err := unix.Flock(int(f.Fd()), how|unix.LOCK_NB); {
 	case errors.Is(err, unix.EWOULDBLOCK):
 		return fmt.Errorf("%s: another daemon uses this directory; stop it or choose another directory", f.Name())

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
@@ -60,7 +61,7 @@ func TestOpen_RejectsOtherFormatVersions(t *testing.T) {
 func TestOpen_RemovesInterruptedSnapshot(t *testing.T) {
 	dir := t.TempDir()
 	var tempPath string
-	_, j := mustOpen(t, Config{Dir: dir, wrapFile: func(name string, f *os.File) (file, error) {
+	_, j := mustOpen(t, Config{Dir: dir, wrapFile: func(name string, f fsutil.File) (file, error) {
 		if strings.HasPrefix(name, snapshotPrefix) {
 			tempPath = f.Name()
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -31,14 +32,15 @@ type Config struct {
 	Keys              *Keys // nil disables encryption
 	SnapshotThreshold int64 // minimum segment bytes that trigger a snapshot; defaults to 64 MiB
 	Log               *slog.Logger
-	Metrics           *Metrics // optional
+	Metrics           *Metrics  // optional
+	FS                fsutil.FS // defaults to the operating system's
 
 	// Cluster is the Raft log, or nil for a standalone daemon. If it is set, the journal does not
 	// subscribe to the store, and store records appear only as part of snapshots.
 	Cluster ClusterLog
 
 	// wrapFile lets tests inject I/O errors into new segments and snapshots.
-	wrapFile func(name string, f *os.File) (file, error)
+	wrapFile func(name string, f fsutil.File) (file, error)
 }
 
 // ClusterLog is this node's copy of the replicated log. Its records start with a byte of 0x80 or
@@ -73,7 +75,7 @@ type Journal struct {
 	cfg   Config
 	store *store.Store
 	dir   directory
-	lock  *os.File // nil until Open succeeds
+	lock  fsutil.File // nil until Open succeeds
 
 	// mu guards the fields of this block and the next.
 	mu             sync.Mutex
@@ -112,7 +114,10 @@ type Journal struct {
 // New returns a journal for s, which must be empty. Call Open before any other method.
 func New(cfg Config, s *store.Store) *Journal {
 	if cfg.wrapFile == nil {
-		cfg.wrapFile = func(_ string, f *os.File) (file, error) { return f, nil }
+		cfg.wrapFile = func(_ string, f fsutil.File) (file, error) { return f, nil }
+	}
+	if cfg.FS == nil {
+		cfg.FS = fsutil.OS{}
 	}
 	if cfg.SnapshotThreshold == 0 {
 		cfg.SnapshotThreshold = defaultSnapshotThreshold
@@ -140,7 +145,7 @@ func (j *Journal) Open() error {
 	if err := MakeDir(j.cfg.Dir); err != nil {
 		return err
 	}
-	dir, err := openDirectory(j.cfg.Dir)
+	dir, err := openDirectoryOn(j.cfg.FS, j.cfg.Dir)
 	if err != nil {
 		return err
 	}

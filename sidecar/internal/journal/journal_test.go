@@ -18,6 +18,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
@@ -314,7 +315,7 @@ type faultInjector struct {
 }
 
 func (f *faultInjector) config(t *testing.T) Config {
-	return Config{Dir: t.TempDir(), PersistValues: true, wrapFile: func(name string, raw *os.File) (file, error) {
+	return Config{Dir: t.TempDir(), PersistValues: true, wrapFile: func(name string, raw fsutil.File) (file, error) {
 		if f.create != nil {
 			if err := f.create(name); err != nil {
 				return nil, err

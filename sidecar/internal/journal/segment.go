@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // file is the subset of *os.File that the journal writes through.
@@ -220,7 +222,7 @@ func readWatermark(d directory) (p position, err error) {
 // watermark maintains the SYNCED file. It is safe for concurrent use.
 type watermark struct {
 	mu       sync.Mutex
-	file     *os.File
+	file     fsutil.File
 	position position // guarded by mu
 }
 

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -98,7 +97,7 @@ func (j *Journal) rotate() (number uint64, err error) {
 
 func (j *Journal) saveSnapshot(number uint64) (size int64, err error) {
 	name := fileName(snapshotPrefix, number)
-	err = fsutil.ReplaceIn(j.dir.Root, name, func(temp *os.File) error {
+	err = fsutil.ReplaceIn(j.dir, name, func(temp fsutil.File) error {
 		if err := j.dir.inheritOwner(temp); err != nil {
 			return err
 		}

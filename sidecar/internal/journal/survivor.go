@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -17,7 +18,7 @@ const originalDir = "before-recovery"
 type Survivor struct {
 	dir  directory
 	keys *Keys
-	lock *os.File
+	lock fsutil.File
 }
 
 // OpenSurvivor locks a data directory, and fails if it is in use. Like a daemon, it completes a

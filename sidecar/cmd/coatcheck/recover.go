@@ -63,7 +63,11 @@ func (r *recoverer) run(out io.Writer, otherDirs []string) error {
 			return err
 		}
 		defer survivor.Close()
-		if err := recovery.AddSurvivor(survivor.Replay); err != nil {
+		skew, err := survivor.ClockSkew()
+		if err != nil {
+			return err
+		}
+		if err := recovery.AddSurvivor(skew, survivor.Replay); err != nil {
 			return fmt.Errorf("read %s: %w", dir, err)
 		}
 		survivors = append(survivors, survivor)

@@ -182,13 +182,16 @@ var evictionPolicies = map[string]store.Eviction{
 	"lru": store.EvictLRU, "volatile-ttl": store.EvictVolatileTTL, "noeviction": store.EvictNone,
 }
 
+// readHostClocks is a variable so that tests can step the wall clock.
+var readHostClocks = clock.ReadHost
+
 // startStore creates the empty store, the journal, the executor and the locker.
 func (a *App) startStore() error {
 	state := store.New(store.Limits{
 		Total: int64(a.cfg.Memory.Limit), Tenant: int64(a.cfg.Memory.TenantLimit), Tenants: a.memoryLimits(),
 		Eviction: evictionPolicies[a.cfg.Memory.Eviction],
 	})
-	a.clock = clock.NewBoot(time.Now())
+	a.clock = clock.NewBoot(readHostClocks)
 	// Registered first so that it closes last: the sockets and the cluster write to the journal.
 	a.onStop("journal", a.closeJournal)
 	if a.cfg.Cluster.Enabled() {
@@ -266,6 +269,7 @@ func (a *App) createJournal(state *store.Store) error {
 	cfg := journal.Config{
 		Dir: a.cfg.Data, Fsync: fsyncPolicies[a.cfg.Journal.Fsync], PersistValues: a.cfg.Journal.Values, Keys: keys,
 		SnapshotThreshold: int64(a.cfg.Journal.SnapshotAfter), Log: a.log, Metrics: journal.NewMetrics(a.registry),
+		Clock: a.clock,
 	}
 	if a.node != nil {
 		if !cfg.PersistValues {

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
@@ -51,7 +50,7 @@ func (a *App) connectPeers(state *store.Store) error {
 	var err error
 	if cfg.IsServer() {
 		dir = filepath.Join(a.cfg.Data, clusterDir)
-		n.marker = &shutdownMarker{path: filepath.Join(dir, "run"), bootID: readBootID()}
+		n.marker = &shutdownMarker{path: filepath.Join(dir, "run"), bootID: readHostClocks().BootID}
 		if server, err = a.prepareServer(dir, n.marker, state); err != nil {
 			return err
 		}
@@ -192,13 +191,4 @@ func (a *App) disconnectPeers() error {
 		n.stop()
 	}
 	return n.peers.Close()
-}
-
-// readBootID returns the kernel's boot ID, or "" if it is unavailable.
-func readBootID() string {
-	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(id))
 }

@@ -49,7 +49,8 @@ func (m *shutdownMarker) markStarted() (unclean bool, err error) {
 	text, bootID, _ := strings.Cut(strings.TrimSpace(string(content)), " ")
 	previous := markerState(text)
 	next := markerUnclean
-	if firstRun || previous == markerStopped || previous == markerRunning && bootID == m.bootID {
+	sameBoot := bootID != "" && bootID == m.bootID
+	if firstRun || previous == markerStopped || previous == markerRunning && sameBoot {
 		next = markerRunning
 	}
 	if err := m.write(next); err != nil {

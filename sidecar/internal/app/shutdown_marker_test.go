@@ -29,6 +29,9 @@ func TestShutdownMarker_DetectsUncleanShutdown(t *testing.T) {
 	restart("process crash after recovery", "boot3", false)
 	check.Must(t, os.WriteFile(path, []byte("garbage"), 0o600))
 	restart("corrupt marker", "boot3", true)
+	check.Must(t, os.Remove(path))
+	restart("first run without a boot ID", "", false)
+	restart("crash without a boot ID", "", true)
 }
 
 func TestShutdownMarker_ReturnsErrors(t *testing.T) {

@@ -1,52 +1,124 @@
 // Package clock provides the monotonic time against which leases and expiry are measured.
+//
+// That time starts out as the wall clock, and then ignores steps of the wall clock for as long as
+// its data exists. It may therefore differ from Unix time by any amount: use [Skew] wherever an
+// absolute time enters or leaves the daemon.
 package clock
 
 import (
+	"os"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// Func returns a non-decreasing time in Unix milliseconds.
+// Func returns a non-decreasing time in milliseconds.
 type Func func() int64
 
-// Boot is a monotonic clock that includes system suspend. It is initialized from the wall clock
-// and ignores later wall clock steps.
+// Host is a reading of the host's clocks.
+type Host struct {
+	BootID string // empty if unknown
+	Uptime int64  // CLOCK_BOOTTIME in ms, which includes suspend and is never stepped
+	Wall   int64  // Unix ms
+}
+
+// ReadHost reads the host's clocks.
+func ReadHost() Host {
+	var uptime unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &uptime); err != nil {
+		panic("clock: read CLOCK_BOOTTIME: " + err.Error())
+	}
+	return Host{Uptime: uptime.Nano() / 1e6, Wall: time.Now().UnixMilli(), BootID: readBootID()}
+}
+
+var readBootID = sync.OnceValue(func() string {
+	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(id))
+})
+
+// Reading relates a daemon's time to the clocks of its host, so that a later process can continue.
+type Reading struct {
+	Time int64 // ms
+	Host
+}
+
+// TimeAt returns the daemon's time at a later reading of the host's clocks. Within one boot, the
+// elapsed time is exact. Otherwise only the wall clock can tell it, and it is never negative.
+func (r Reading) TimeAt(host Host) int64 {
+	if r.BootID != "" && r.BootID == host.BootID && host.Uptime >= r.Uptime {
+		return r.Time + host.Uptime - r.Uptime
+	}
+	return r.Time + max(0, host.Wall-r.Wall)
+}
+
+// Skew returns how many ms a daemon's time is ahead of the wall clock. The two are never read at
+// the same instant, so a difference of up to a second counts as none.
+func Skew(now, wall int64) int64 {
+	const toleranceMillis = 1000
+	if max(now-wall, wall-now) <= toleranceMillis {
+		return 0
+	}
+	return now - wall
+}
+
+// Boot is a monotonic clock that includes system suspend. It is safe for concurrent use.
 //
 // Reading CLOCK_BOOTTIME costs a system call, so Now reads Go's monotonic clock, which stops during
 // suspend, and Adjust adds the difference. After a resume the clock lags until the next Adjust,
 // which can extend leases but never shortens them.
 type Boot struct {
-	wall  int64     // wall clock at start, Unix ms
-	start time.Time // carries the monotonic reading
-	boot  int64     // CLOCK_BOOTTIME at start, ms
+	readHost func() Host
+	start    time.Time    // carries the monotonic reading
+	base     atomic.Int64 // the time at start, plus the time spent in suspend since
 
-	suspended atomic.Int64 // ms spent in suspend since the start
+	mu     sync.Mutex // guards origin and writes to base
+	origin int64      // the time at which the host's uptime was zero
 }
 
-// NewBoot returns a clock that starts at now.
-func NewBoot(now time.Time) *Boot {
-	return &Boot{wall: now.UnixMilli(), start: now, boot: bootTime()}
+// NewBoot returns a clock that starts at the wall clock. readHost is [ReadHost] except in tests.
+func NewBoot(readHost func() Host) *Boot {
+	b := &Boot{readHost: readHost, start: time.Now()}
+	host := readHost()
+	b.Resume(Reading{Time: host.Wall, Host: host})
+	return b
 }
 
-// Now returns a non-decreasing time in Unix milliseconds.
-func (b *Boot) Now() int64 { return b.wall + time.Since(b.start).Milliseconds() + b.suspended.Load() }
+// Resume continues from an earlier reading. The time may jump in either direction, so it must be
+// called before any deadline is set or checked.
+func (b *Boot) Resume(last Reading) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	host := b.readHost()
+	now := last.TimeAt(host)
+	b.origin = now - host.Uptime
+	b.base.Store(now - time.Since(b.start).Milliseconds())
+}
 
-// Adjust accounts for time spent in suspend. A single goroutine should call it about every 500 ms.
+// Now returns a non-decreasing time in milliseconds.
+func (b *Boot) Now() int64 { return b.base.Load() + time.Since(b.start).Milliseconds() }
+
+// Read returns a reading from which another process can Resume.
+func (b *Boot) Read() Reading {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	host := b.readHost()
+	return Reading{Time: b.origin + host.Uptime, Host: host}
+}
+
+// Adjust accounts for time spent in suspend. Call it about every 500 ms.
 func (b *Boot) Adjust() {
 	// The two clocks are not read at the same instant, so small differences are ignored.
 	const toleranceMillis = 50
-	suspended := bootTime() - b.boot - time.Since(b.start).Milliseconds()
-	if suspended > b.suspended.Load()+toleranceMillis {
-		b.suspended.Store(suspended)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	actual := b.origin + b.readHost().Uptime
+	if lag := actual - b.Now(); lag > toleranceMillis {
+		b.base.Add(lag)
 	}
-}
-
-func bootTime() int64 {
-	var t unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {
-		panic("clock: read CLOCK_BOOTTIME: " + err.Error())
-	}
-	return t.Nano() / 1e6
 }

@@ -32,6 +32,9 @@ type Expiry struct {
 	TTLMillis int64 `cbor:"1,keyasint,omitzero"`
 	// At is in Unix milliseconds and overrides TTLMillis. A time in the past deletes the value.
 	At int64 `cbor:"2,keyasint,omitzero"`
+	// WallTime is the sender's wall clock in Unix milliseconds, by which the store converts At to its
+	// own clock. If it is zero, At is not converted.
+	WallTime int64 `cbor:"3,keyasint,omitzero"`
 }
 
 // Get reads a string.

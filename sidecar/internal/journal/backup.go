@@ -208,7 +208,7 @@ func isJournalFile(name string) bool {
 			return true
 		}
 	}
-	return name == watermarkName
+	return name == watermarkName || name == clockName
 }
 
 // writeFile creates and syncs a file with the contents of r.

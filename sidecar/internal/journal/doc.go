@@ -12,6 +12,7 @@
 //	DIR/journal-0000000000000007   a segment
 //	DIR/snapshot-0000000000000007  the whole store; replayed before segments 7 and up
 //	DIR/SYNCED                     watermark: the position of the last fsync
+//	DIR/CLOCK                      relates the times in the records to the host's clocks
 //
 // Every startup creates a new segment.
 //

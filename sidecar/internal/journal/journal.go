@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -34,6 +35,10 @@ type Config struct {
 	Log               *slog.Logger
 	Metrics           *Metrics  // optional
 	FS                fsutil.FS // defaults to the operating system's
+
+	// Clock is the clock of the store's deadlines, or nil. Open makes it continue from the previous
+	// run before it replays any record.
+	Clock *clock.Boot
 
 	// Cluster is the Raft log, or nil for a standalone daemon. If it is set, the journal does not
 	// subscribe to the store, and store records appear only as part of snapshots.
@@ -74,6 +79,7 @@ var ErrNotWritable = errors.New("journal is not writable")
 type Journal struct {
 	cfg   Config
 	store *store.Store
+	clock clockKeeper
 	dir   directory
 	lock  fsutil.File // nil until Open succeeds
 
@@ -159,6 +165,7 @@ func (j *Journal) Open() error {
 		return errors.Join(err, lock.Close(), dir.Close())
 	}
 	j.lock = lock
+	j.clock.save()
 	if j.cfg.Cluster == nil {
 		j.store.OnChange(j.Append)
 	}
@@ -186,6 +193,10 @@ func (j *Journal) load() error {
 	}
 	if installed {
 		j.cfg.Log.Info("installed restored backup", "dir", j.cfg.Dir)
+	}
+	j.clock = clockKeeper{clock: j.cfg.Clock, dir: j.dir, log: j.cfg.Log}
+	if err := j.clock.resume(); err != nil {
+		return err
 	}
 	c, err := listFiles(j.dir, j.cfg.Keys)
 	if err != nil {
@@ -472,6 +483,7 @@ func (j *Journal) Tick() {
 	if j.claimSnapshot() {
 		j.background.Go(j.runSnapshot)
 	}
+	j.clock.saveIfDue()
 }
 
 // writePending retries failed writes and writes records that no request commits, such as evictions.
@@ -566,7 +578,9 @@ func (j *Journal) PrepareClose() error {
 	if j.lock == nil {
 		return nil
 	}
-	j.closing.Store(true)
+	if !j.closing.Swap(true) {
+		j.clock.save()
+	}
 	j.background.Wait()
 	return j.Sync()
 }

@@ -52,6 +52,12 @@ func (s *Survivor) Replay(state *store.Store, restoreLog func(record []byte) err
 	return err
 }
 
+// ClockSkew returns how many ms the server's clock is ahead of the wall clock.
+func (s *Survivor) ClockSkew() (int64, error) {
+	now, wall, err := s.dir.readTime()
+	return now - wall, err
+}
+
 // replayedLog is a ClusterLog that is only read.
 type replayedLog struct {
 	nopClusterLog

@@ -13,15 +13,38 @@ func Rebase(b []byte, now, offset int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.shiftTimes(-offset)
+	if r.kind == recShardState {
+		r.state.revision = r.state.maxRevision(now + offset)
+		r.state.maxPurgedToken = r.state.revision
+	}
+	return r.append(nil), nil
+}
+
+// ShiftTimes adds ms to the times in a record of a snapshot or a dump.
+func ShiftTimes(b []byte, ms int64) ([]byte, error) {
+	r, err := decodeRecord(b)
+	if err != nil {
+		return nil, err
+	}
+	r.shiftTimes(ms)
+	return r.append(nil), nil
+}
+
+func shiftTime(t, ms int64) int64 {
+	switch {
+	case t == 0, t == math.MaxInt64: // never
+		return t
+	case ms > 0:
+		return saturatingAdd(t, ms)
+	}
+	return max(1, t+ms)
+}
+
+func (r *record) shiftTimes(ms int64) {
 	shift := func(times ...*int64) {
 		for _, t := range times {
-			switch {
-			case *t == 0, *t == math.MaxInt64: // never
-			case offset < 0:
-				*t = saturatingAdd(*t, -offset)
-			default:
-				*t = max(1, *t-offset)
-			}
+			*t = shiftTime(*t, ms)
 		}
 	}
 	switch r.kind {
@@ -38,9 +61,5 @@ func Rebase(b []byte, now, offset int64) ([]byte, error) {
 		shift(&r.holders[0].acquiredAt, &r.holders[0].expiresAt)
 	case recValue, recHash:
 		shift(&r.expiresAt)
-	case recShardState:
-		r.state.revision = r.state.maxRevision(now + offset)
-		r.state.maxPurgedToken = r.state.revision
 	}
-	return r.append(nil), nil
 }

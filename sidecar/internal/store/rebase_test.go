@@ -61,3 +61,19 @@ func TestRebase_PreservesLifetimesAndFencing(t *testing.T) {
 		}
 	}
 }
+
+func TestAbsoluteExpiry_FollowsWallClockOfSender(t *testing.T) {
+	for skew, want := range map[int64]int64{-7_200_000: 5000, 7_200_000: 5000, 0: 5000, 20: 4980} {
+		fx := newFixture(t)
+		wall := fx.now - skew
+		fx.store.Apply(&command.Set{
+			Header: command.Header{Now: fx.now, Key: []byte("key")}, Value: []byte("v"),
+			Expiry: command.Expiry{At: wall + 5000, WallTime: wall},
+		})
+		ttl := &command.TTL{Header: command.Header{Now: fx.now, Key: []byte("key")}}
+		fx.store.Apply(ttl)
+		if ttl.Response.TTLMillis != want {
+			t.Errorf("skew %d: TTL = %d ms, want %d", skew, ttl.Response.TTLMillis, want)
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
@@ -205,10 +206,13 @@ func (sh *shard) insertValue(c *command.Header) *value {
 	return v
 }
 
-// deadlineOf returns e in Unix milliseconds, or 0 for no expiry.
+// deadlineOf returns e on the store's clock, or 0 for no expiry.
 func deadlineOf(e command.Expiry, now int64) int64 {
 	if e.At == 0 && e.TTLMillis > 0 {
 		return saturatingAdd(now, e.TTLMillis)
+	}
+	if e.WallTime != 0 {
+		return shiftTime(e.At, clock.Skew(now, e.WallTime))
 	}
 	return e.At
 }

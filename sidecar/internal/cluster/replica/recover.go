@@ -38,7 +38,7 @@ type RecoveredGroup struct {
 
 	last        position
 	store       *store.Store
-	clockOffset int64 // ms
+	clockOffset int64 // group time minus wall clock, in ms
 }
 
 // compare orders replicas by their logs, as a Raft election does.
@@ -58,7 +58,8 @@ var errNoCluster = errors.New("the directory holds no cluster data; if it was al
 
 // AddSurvivor reads one server's journal, and keeps the replicas whose logs are the best so far.
 // replay must pass the journal's store records to state, and its WAL records to restoreLog.
-func (r *Recovery) AddSurvivor(replay func(state *store.Store, restoreLog func(record []byte) error) error) error {
+// clockSkew is how many ms the server's clock is ahead of the wall clock.
+func (r *Recovery) AddSurvivor(clockSkew int64, replay func(state *store.Store, restoreLog func(record []byte) error) error) error {
 	e := New(Config{Store: store.New(store.Limits{})})
 	if err := replay(e.cfg.Store, e.restoreAsAnyServer); err != nil {
 		return err
@@ -76,6 +77,7 @@ func (r *Recovery) AddSurvivor(replay func(state *store.Store, restoreLog func(r
 		if err != nil {
 			return fmt.Errorf("group %d: %w", n, err)
 		}
+		candidate.clockOffset += clockSkew
 		best := &r.groups[n]
 		if best.store == nil || candidate.compare(*best) > 0 {
 			*best, candidate = candidate, *best

@@ -71,7 +71,7 @@ func recoverKey(t *testing.T, now int64, journals ...survivorJournal) (Recovered
 	t.Helper()
 	var recovery Recovery
 	for _, j := range journals {
-		check.Must(t, recovery.AddSurvivor(j.replay))
+		check.Must(t, recovery.AddSurvivor(0, j.replay))
 	}
 	recovered := store.New(store.Limits{})
 	check.Must(t, recovery.EmitRecords(now, recovered.Restore))
@@ -132,11 +132,11 @@ func TestRecovery_AppliesClockOffset(t *testing.T) {
 
 func TestRecovery_RejectsForeignDirectories(t *testing.T) {
 	var recovery Recovery
-	if err := recovery.AddSurvivor(survivorJournal{encodeSet("standalone")}.replay); !errors.Is(err, errNoCluster) {
+	if err := recovery.AddSurvivor(0, survivorJournal{encodeSet("standalone")}.replay); !errors.Is(err, errNoCluster) {
 		t.Errorf("standalone data: %v", err)
 	}
-	check.Must(t, recovery.AddSurvivor(newSurvivorJournal("first", "a", position{}, storeConsistent).replay))
-	err := recovery.AddSurvivor(newSurvivorJournal("second", "b", position{}, storeConsistent).replay)
+	check.Must(t, recovery.AddSurvivor(0, newSurvivorJournal("first", "a", position{}, storeConsistent).replay))
+	err := recovery.AddSurvivor(0, newSurvivorJournal("second", "b", position{}, storeConsistent).replay)
 	if err == nil || !strings.Contains(err.Error(), "belongs to cluster second") {
 		t.Errorf("another cluster: %v", err)
 	}

@@ -1,7 +1,13 @@
 package php
 
 import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -52,13 +58,37 @@ func serverDump(c *conn, req wire.DumpRequest) (wire.DumpResponse, error) {
 }
 
 func (d *dumpStream) readPage(c *conn) error {
-	if _, err := c.executeChecked(&d.request); err != nil {
+	r, err := c.executeChecked(&d.request)
+	if err != nil {
 		return err
 	}
-	d.unsent = d.request.Response.Records
+	// A dump outlives the clock of its daemon or group, so it has Unix times.
+	if d.unsent, err = shiftPage(d.request.Response.Records, -clock.Skew(r.Now, time.Now().UnixMilli())); err != nil {
+		return err
+	}
 	d.encrypted = d.request.Response.Encrypted
 	d.lastPage = !d.request.NextPage()
 	return nil
+}
+
+// shiftPage adds ms to the times in a sequence of length-prefixed records.
+func shiftPage(page []byte, ms int64) (shifted []byte, err error) {
+	if ms == 0 {
+		return page, nil
+	}
+	for len(page) > 0 {
+		size, n := binary.Uvarint(page)
+		if n <= 0 || size > uint64(len(page)-n) {
+			return nil, fmt.Errorf("%w: truncated page of a dump", store.ErrInvalidRecord)
+		}
+		record, err := store.ShiftTimes(page[n:][:size], ms)
+		if err != nil {
+			return nil, err
+		}
+		shifted = append(binary.AppendUvarint(shifted, uint64(len(record))), record...)
+		page = page[n:][size:]
+	}
+	return shifted, nil
 }
 
 // authorizeDump requires an operator on the main socket. A tenant's socket may be mounted into a

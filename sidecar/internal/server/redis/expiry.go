@@ -50,6 +50,7 @@ func parseExpiry(expiry *command.Expiry, u unit, number []byte, name string, all
 		expiry.At = expiredTimestamp
 	case u.absolute:
 		expiry.At = n
+		expiry.WallTime = time.Now().UnixMilli()
 	default:
 		expiry.TTLMillis = n
 	}

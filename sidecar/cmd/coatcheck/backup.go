@@ -29,6 +29,8 @@ type backupWriter struct {
 	journalOptions
 	source dumpReader
 	dir    string // read instead of source, if set
+
+	allowEmpty bool
 }
 
 func newBackup() *cobra.Command {
@@ -40,69 +42,74 @@ func newBackup() *cobra.Command {
 or to standard output if FILE is -. Run it as root or as the daemon's user.
 
 The backup contains every write that was acknowledged before it began, but it is
-not a point-in-time snapshot. If any data is unavailable, the command fails and
-leaves an existing FILE unchanged.
+not a point-in-time snapshot. If the data is unavailable, corrupt or empty, or if
+the backup cannot be read back, the command fails and leaves FILE unchanged.
 
 Backups contain every user's session, so treat them as credentials. If the
 daemon encrypts its data, --key-file is required to encrypt the backup.
 
-With --data, the command instead copies the files of a standalone daemon, running
-or not. That backup is point-in-time, and encrypted if the files are.`,
+With --data, the command instead replays the files of a standalone daemon, running
+or not, which needs as much memory as the daemon. That backup is point-in-time.`,
 		Example: "  coatcheck backup /backup/coatcheck.tar\n  coatcheck backup - | zstd > /backup/coatcheck.tar.zst",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] == "-" {
-				_, err := b.write(cmd.Context(), cmd.OutOrStdout())
-				return wrapFailure(err)
+			err := b.run(cmd.Context(), args[0], cmd.OutOrStdout())
+			switch {
+			case errors.Is(err, journal.ErrEmptySource):
+				err = fmt.Errorf("%w; if that is expected, pass --allow-empty", err)
+			case errors.Is(err, journal.ErrMissingKey):
+				err = fmt.Errorf("%w; pass --key-file", err)
 			}
-			// Cancellation lets fsutil.Replace remove its temporary file.
-			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
-			defer stop()
-			var size int64
-			err := fsutil.Replace(args[0], func(f *os.File) (err error) {
-				size, err = b.write(ctx, f)
-				return err
-			})
-			if err != nil {
-				return wrapFailure(err)
-			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", args[0], formatMegabytes(size))
-			return err
+			return wrapFailure(err)
 		},
 	}
 	b.source.addFlags(cmd.Flags())
 	b.addKeyFileFlag(cmd)
-	cmd.Flags().StringVar(&b.dir, "data", "", "copy the data `DIR` of a standalone daemon instead of using the socket")
+	cmd.Flags().StringVar(&b.dir, "data", "", "read the data `DIR` of a standalone daemon instead of using the socket")
+	cmd.Flags().BoolVar(&b.allowEmpty, "allow-empty", false, "succeed even if there are no sessions, locks or values")
 	cmd.MarkFlagsMutuallyExclusive("data", "socket")
-	cmd.MarkFlagsMutuallyExclusive("data", "key-file")
 	return cmd
 }
 
 var errKeyRequired = errors.New("the data is encrypted at rest, so the backup must be too: pass --key-file (journal.key_file)")
 
-// write writes the backup to w and returns the number of journal bytes in it.
-func (b *backupWriter) write(ctx context.Context, w io.Writer) (size int64, err error) {
-	if b.dir != "" {
-		return journal.Backup(b.dir, w)
-	}
+func (b *backupWriter) run(ctx context.Context, path string, out io.Writer) error {
 	keys, err := b.loadKeys()
 	if err != nil {
-		return 0, err
+		return err
 	}
-	archive, err := journal.NewArchive(w, keys)
+	backup := journal.Backup{Keys: keys, AllowEmpty: b.allowEmpty}
+	backup.Source = func(emit func([]byte) error) error { return b.readRecords(ctx, keys, emit) }
+	if path == "-" {
+		_, err := backup.Stream(out)
+		return err
+	}
+	// Cancellation lets Save remove its temporary file.
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	size, err := backup.Save(fsutil.OS{}, path)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	err = b.source.forEachRecord(ctx, func(record []byte, encrypted bool) error {
+	_, err = fmt.Fprintf(out, "%s: %s\n", path, formatMegabytes(size))
+	return err
+}
+
+func (b *backupWriter) readRecords(ctx context.Context, keys *journal.Keys, emit func(record []byte) error) error {
+	if b.dir != "" {
+		return journal.DirectorySource(b.dir, keys)(func(record []byte) error {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			return emit(record)
+		})
+	}
+	return b.source.forEachRecord(ctx, func(record []byte, encrypted bool) error {
 		if encrypted && keys == nil {
 			return errKeyRequired
 		}
-		return archive.Append(record)
+		return emit(record)
 	})
-	if err != nil {
-		return 0, err
-	}
-	return archive.Close()
 }
 
 func formatMegabytes(n int64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }

@@ -1,11 +1,13 @@
 package main
 
 import (
-	"errors"
 	"fmt"
+	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -85,7 +87,7 @@ func (f *journalOptions) printReport(cmd *cobra.Command, dir string, r journal.R
 		return err
 	}
 	if d := r.Corruption; d != nil {
-		return wrapFailure(fmt.Errorf("%s, offset %d: %w; %d valid records precede it; to discard the rest, run: coatcheck journal repair %s",
+		return wrapFailure(fmt.Errorf("%s, offset %d: %w; %d valid records precede it; to salvage the intact records, run: coatcheck journal repair %s",
 			d.File, d.Offset, d.Err, r.Records, dir))
 	}
 	out := cmd.OutOrStdout()
@@ -103,40 +105,98 @@ func corruptionJSON(d *journal.CorruptionError) any {
 	return wire.Pairs{pair("file", d.File), pair("offset", d.Offset), pair("error", d.Err.Error())}
 }
 
+// defaultMaxLease is an assumption: clients choose their leases, and a lost record's is unknown.
+const defaultMaxLease = 10 * time.Minute
+
 func newJournalRepair() *cobra.Command {
 	var f journalOptions
+	options := journal.RepairOptions{Unwrap: replica.UnwrapRecord}
 	cmd := &cobra.Command{
 		Use:   "repair DIR",
-		Short: "Truncate a corrupt journal",
-		Long: `Truncate the journal at the first corrupt record, so that the daemon can start.
+		Short: "Salvage the intact records of a corrupt journal",
+		Long: `Rebuild a corrupt journal from its intact records, so that the daemon can start,
+and report what was lost. The original files are kept in a subdirectory.
 
-All later writes are lost, including sessions and locks. The discarded data is
-saved in *.lost files in the same directory. A corrupt snapshot cannot be
-repaired.`,
+Flipped bits are corrected where possible. A session is dropped if a lost record
+may have changed or destroyed it, so that no logout is undone. If a lost record
+may have granted a named lock, no named lock is granted for --max-lease.
+
+Use --dry-run to decide between a repair and restoring a backup.`,
 		Example: "  coatcheck journal repair /var/lib/coatcheck",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			keys, err := f.loadKeys()
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if options.Keys, err = f.loadKeys(); err != nil {
+				return wrapFailure(err)
+			}
+			report, err := journal.Repair(args[0], options)
 			if err != nil {
 				return wrapFailure(err)
 			}
-			actions, err := journal.Repair(args[0], keys)
 			if f.json {
-				if actions == nil {
-					actions = []string{}
-				}
-				printErr := printJSON(cmd.OutOrStdout(), wire.Pairs{pair("actions", actions)})
-				return wrapFailure(errors.Join(err, printErr))
+				return printJSON(cmd.OutOrStdout(), repairJSON(report))
 			}
-			for _, action := range actions {
-				fmt.Fprintln(cmd.OutOrStdout(), action)
-			}
-			if err == nil && len(actions) == 0 {
-				fmt.Fprintln(cmd.OutOrStdout(), "nothing to repair")
-			}
-			return wrapFailure(err)
+			printRepair(cmd.OutOrStdout(), report, options)
+			return nil
 		},
 	}
 	f.addFlags(cmd)
+	flags := cmd.Flags()
+	flags.DurationVar(&options.MaxLease, "max-lease", defaultMaxLease, "longest time for which a named lock may still be held; 0 if no holder is running")
+	flags.BoolVar(&options.KeepStaleSessions, "keep-stale-sessions", false, "keep sessions that a lost record may have changed or destroyed")
+	flags.BoolVar(&options.DryRun, "dry-run", false, "only print what would be kept and lost")
 	return cmd
+}
+
+func repairJSON(r *journal.RepairReport) wire.Pairs {
+	if r == nil {
+		return wire.Pairs{pair("corrupt", false)}
+	}
+	losses := []any{}
+	for _, l := range r.Losses {
+		losses = append(losses, wire.Pairs{
+			pair("file", l.File), pair("offset", l.Offset), pair("bytes", l.Bytes), pair("kind", string(l.Kind)),
+		})
+	}
+	return wire.Pairs{
+		pair("corrupt", true), pair("corrected", r.Corrected), pair("losses", losses),
+		pair("sessions", r.Sessions), pair("locks", r.Locks), pair("values", r.Values),
+		pair("stale_sessions", r.StaleSessions), pair("grants_suspended", r.GrantsSuspended),
+		pair("needs_bootstrap", r.WasCluster), pair("original", r.Original),
+	}
+}
+
+func printRepair(out io.Writer, r *journal.RepairReport, options journal.RepairOptions) {
+	if r == nil {
+		fmt.Fprintln(out, "nothing to repair")
+		return
+	}
+	for _, l := range r.Losses {
+		if l.Bytes == 0 {
+			fmt.Fprintf(out, "%s, offset %d: the rest of the file is missing\n", l.File, l.Offset)
+		} else {
+			fmt.Fprintf(out, "%s, offset %d: dropped %d bytes (%s)\n", l.File, l.Offset, l.Bytes, l.Kind)
+		}
+	}
+	fmt.Fprintf(out, "Corrected %d errors. Salvaged %d sessions, %d locks and %d values.\n", r.Corrected, r.Sessions, r.Locks, r.Values)
+	switch {
+	case r.StaleSessions == 0:
+	case options.KeepStaleSessions:
+		fmt.Fprintf(out, "Kept %d sessions that a lost record may have changed or destroyed.\n", r.StaleSessions)
+	default:
+		fmt.Fprintf(out, "Dropped %d sessions that a lost record may have changed or destroyed (--keep-stale-sessions).\n", r.StaleSessions)
+	}
+	if len(r.Losses) > 0 {
+		fmt.Fprintln(out, "Values may be missing or stale: consider flushing the caches of your applications.")
+	}
+	if r.GrantsSuspended {
+		fmt.Fprintf(out, "A grant may be lost, so named locks get no new holders for %v (--max-lease).\n", options.MaxLease)
+	}
+	if options.DryRun {
+		fmt.Fprintln(out, "Nothing was changed (--dry-run).")
+		return
+	}
+	fmt.Fprintf(out, "The original files are in %s. They contain sessions, so delete them soon.\n", r.Original)
+	if r.WasCluster {
+		fmt.Fprintln(out, `Start the server, and run "coatcheck cluster bootstrap".`)
+	}
 }

@@ -62,11 +62,12 @@ func TestJournal_CheckAndRepair(t *testing.T) {
 		t.Fatal(err)
 	}
 	corruptByte(t, segment, int(info.Size())/3) // in the second-to-last record
-	assertOutput(exitFailed, "to discard the rest, run: coatcheck journal repair "+dir, "journal", "check", dir)
+	assertOutput(exitFailed, "to salvage the intact records, run: coatcheck journal repair "+dir, "journal", "check", dir)
 	assertOutput(exitFailed, `"ok":false`, "journal", "check", dir, "--json")
-	assertOutput(exitOK, segment+" was truncated to", "journal", "repair", dir)
+	assertOutput(exitOK, `"losses":[{"file":"`+segment, "journal", "repair", dir, "--dry-run", "--json")
+	assertOutput(exitOK, "Salvaged 0 sessions, 0 locks and 2 values", "journal", "repair", dir)
 	assertOutput(exitOK, "records, no corruption", "journal", "check", dir)
 	assertOutput(exitOK, "nothing to repair\n", "journal", "repair", dir)
-	assertOutput(exitOK, `{"actions":[]}`+"\n", "journal", "repair", dir, "--json")
+	assertOutput(exitOK, `{"corrupt":false}`+"\n", "journal", "repair", dir, "--json")
 	assertOutput(exitFailed, dir+"/none", "journal", "check", dir+"/none")
 }

@@ -122,29 +122,40 @@ func TestWallClockStep_PreservesLifetimes(t *testing.T) {
 	}
 }
 
+// startServers starts the first n servers, with as many replicas.
+func (tc *testCluster) startServers(n int) {
+	tc.t.Helper()
+	for i := range n {
+		tc.cfgs[i].Cluster.Replicas = n
+		tc.start(i)
+	}
+}
+
+func (tc *testCluster) stopServers(n int) {
+	for _, a := range tc.apps[:n] {
+		a.Stop()
+	}
+}
+
+func (tc *testCluster) bootstrap(n int) {
+	tc.t.Helper()
+	waitFor(tc.t, "the cluster is bootstrapped", func() bool {
+		return tc.apps[0].clusterAdmin().Bootstrap(tc.t.Context(), foundingServers[:n]) == nil
+	})
+}
+
 func TestWallClockStep_PreservesLifetimesInCluster(t *testing.T) {
 	for _, servers := range []int{1, 3} {
 		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
 			host := newFakeHost(t)
 			tc := newTestCluster(t)
-			apps := make([]*App, servers)
-			startAll := func() {
-				for i := range apps {
-					tc.cfgs[i].Cluster.Replicas = servers
-					apps[i] = startApp(t, tc.cfgs[i])
-				}
-			}
-			startAll()
-			waitFor(t, "the cluster is bootstrapped", func() bool {
-				return apps[0].clusterAdmin().Bootstrap(t.Context(), foundingServers[:servers]) == nil
-			})
-			createSessionAndLock(t, apps[0])
+			tc.startServers(servers)
+			tc.bootstrap(servers)
+			createSessionAndLock(t, tc.apps[0])
 			host.step(2 * time.Hour)
-			for _, a := range apps {
-				a.Stop()
-			}
-			startAll()
-			assertSessionAndLock(t, apps[0])
+			tc.stopServers(servers)
+			tc.startServers(servers)
+			assertSessionAndLock(t, tc.apps[0])
 		})
 	}
 }

@@ -4,17 +4,18 @@ import (
 	"archive/tar"
 	"io"
 	"math"
+	"time"
 )
 
-// archiveSegmentBytes is the size at which an Archive starts a new segment. A tar header precedes
+// archiveSegmentBytes is the size at which an archive starts a new segment. A tar header precedes
 // its file and states the size, so one segment is buffered in memory.
 const archiveSegmentBytes = 8 << 20
 
-// Archive writes a stream of store records as a backup that [Restore] accepts.
+// archive writes a stream of store records as a backup that [Restore] accepts.
 //
-// The backup starts with a watermark that no journal can reach, and Close appends the real one,
+// The backup starts with a watermark that no journal can reach, and close appends the real one,
 // which replaces it on extraction. An archive that ends early therefore fails verification.
-type Archive struct {
+type archive struct {
 	tar     *tar.Writer
 	keys    *Keys
 	number  uint64 // of the buffered segment
@@ -24,17 +25,17 @@ type Archive struct {
 	size    int64  // of the written segments
 }
 
-// NewArchive starts a backup. If keys is nil, it is not encrypted.
-func NewArchive(w io.Writer, keys *Keys) (*Archive, error) {
-	a := &Archive{tar: tar.NewWriter(w), keys: keys}
+// newArchive starts a backup. If keys is nil, it is not encrypted.
+func newArchive(w io.Writer, keys *Keys) (*archive, error) {
+	a := &archive{tar: tar.NewWriter(w), keys: keys}
 	if err := a.writeFile(watermarkName, position{segment: math.MaxInt64}.encode()); err != nil {
 		return nil, err
 	}
 	return a, a.startSegment()
 }
 
-// Append adds a record.
-func (a *Archive) Append(record []byte) error {
+// append adds a record.
+func (a *archive) append(record []byte) error {
 	a.segment = a.codec.appendRecord(a.segment, record)
 	a.records++
 	if len(a.segment) < archiveSegmentBytes {
@@ -46,9 +47,9 @@ func (a *Archive) Append(record []byte) error {
 	return a.startSegment()
 }
 
-// Close completes the backup and returns the number of journal bytes in it. It must not be called
+// close completes the backup and returns the number of journal bytes in it. It must not be called
 // after an error, or if records are missing.
-func (a *Archive) Close() (size int64, err error) {
+func (a *archive) close() (size int64, err error) {
 	end := position{segment: a.number, offset: int64(len(a.segment))}
 	if err := a.writeSegment(); err != nil {
 		return 0, err
@@ -59,7 +60,7 @@ func (a *Archive) Close() (size int64, err error) {
 	return a.size, a.tar.Close()
 }
 
-func (a *Archive) startSegment() (err error) {
+func (a *archive) startSegment() (err error) {
 	a.number++
 	h := newHeader(a.number, a.keys)
 	a.segment = append(a.segment[:0], h.encode(segmentMagic)...)
@@ -68,14 +69,15 @@ func (a *Archive) startSegment() (err error) {
 	return err
 }
 
-func (a *Archive) writeSegment() error {
+func (a *archive) writeSegment() error {
 	a.segment = a.codec.appendTrailer(a.segment, a.records)
 	a.size += int64(len(a.segment))
 	return a.writeFile(fileName(segmentPrefix, a.number), a.segment)
 }
 
-func (a *Archive) writeFile(name string, data []byte) error {
-	if err := writeTarHeader(a.tar, name, int64(len(data))); err != nil {
+func (a *archive) writeFile(name string, data []byte) error {
+	header := &tar.Header{Name: name, Size: int64(len(data)), Mode: 0o600, ModTime: time.Now()}
+	if err := a.tar.WriteHeader(header); err != nil {
 		return err
 	}
 	_, err := a.tar.Write(data)

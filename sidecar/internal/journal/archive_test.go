@@ -14,10 +14,10 @@ import (
 func TestArchive_RestoresOnlyIfComplete(t *testing.T) {
 	keys := mustLoadKeys(t, keyA)
 	var backup bytes.Buffer
-	archive, err := NewArchive(&backup, keys)
+	archive, err := newArchive(&backup, keys)
 	check.Must(t, err)
 	s := store.New(store.Limits{})
-	s.OnChange(func(record []byte) { check.Must(t, archive.Append(record)) })
+	s.OnChange(func(record []byte) { check.Must(t, archive.append(record)) })
 	s.Apply(setCommand("first", "plaintext"))
 	incompressible := make([]byte, 1<<20)
 	rand.Read(incompressible)
@@ -32,7 +32,7 @@ func TestArchive_RestoresOnlyIfComplete(t *testing.T) {
 		t.Errorf("Restore() of the first segment = %v, corruption: %v", err, report.Corruption)
 	}
 
-	_, err = archive.Close()
+	_, err = archive.close()
 	check.Must(t, err)
 	if bytes.Contains(backup.Bytes(), []byte("plaintext")) {
 		t.Error("the backup is not encrypted")

@@ -2,14 +2,19 @@ package journal
 
 import (
 	"archive/tar"
+	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
-	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // A backup is staged in a subdirectory of the data directory. The subdirectory's name records the
@@ -28,88 +33,178 @@ const clusterDir = "cluster"
 var errClusterBackup = errors.New("the data directory belongs to a server of a cluster: " +
 	"back up a cluster without --data, and restore it into an empty directory")
 
+func (d directory) isCluster() bool {
+	_, err := d.Lstat(clusterDir)
+	return err == nil
+}
+
 func openStandaloneDir(dir string) (directory, error) {
 	d, err := openDirectory(dir)
 	if err != nil {
 		return d, err
 	}
-	if _, err := d.Lstat(clusterDir); err == nil {
+	if d.isCluster() {
 		d.Close()
 		return d, fmt.Errorf("%s: %w", dir, errClusterBackup)
 	}
 	return d, nil
 }
 
-// Backup writes a point-in-time copy of the journal in dir to w as a tar archive, and returns the
-// number of journal bytes copied. A daemon may be using dir.
-func Backup(dir string, w io.Writer) (size int64, err error) {
-	d, err := openStandaloneDir(dir)
+// Source passes the records of a store to emit, and stops at its first error.
+type Source func(emit func(record []byte) error) error
+
+// Backup is a backup that is yet to be written.
+type Backup struct {
+	Source Source
+	Keys   *Keys // nil disables encryption
+	// AllowEmpty accepts a source without data, which otherwise suggests that the data was lost.
+	AllowEmpty bool
+}
+
+// ErrEmptySource is returned instead of a backup without data.
+var ErrEmptySource = errors.New("the source has no sessions, locks or values")
+
+// Stream writes the backup as a tar archive, and returns the number of journal bytes in it. After
+// an error, Restore rejects what was written.
+func (b Backup) Stream(w io.Writer) (size int64, err error) {
+	archive, err := newArchive(w, b.Keys)
 	if err != nil {
 		return 0, err
 	}
-	defer d.Close()
-	files, synced, err := d.openLiveFiles()
+	hasData := false
+	err = b.Source(func(record []byte) error {
+		holdsData, err := store.HoldsData(record)
+		if err != nil {
+			return err
+		}
+		hasData = hasData || holdsData
+		return archive.append(record)
+	})
 	if err != nil {
 		return 0, err
 	}
-	defer closeAll(files)
-	t := tar.NewWriter(w)
-	if synced != (position{}) {
-		b := synced.encode()
-		if err := writeTarHeader(t, watermarkName, int64(len(b))); err != nil {
-			return 0, err
-		}
-		if _, err := t.Write(b); err != nil {
-			return 0, err
-		}
+	if !hasData && !b.AllowEmpty {
+		return 0, ErrEmptySource
 	}
-	for _, f := range files {
-		info, err := f.Stat()
-		if err != nil {
-			return size, err
-		}
-		if err := writeTarHeader(t, info.Name(), info.Size()); err != nil {
-			return size, err
-		}
-		n, err := io.CopyN(t, f, info.Size()) // the file may still be growing
-		size += n
-		if err != nil {
-			return size, fmt.Errorf("copy %s: %w", f.Name(), err)
-		}
-	}
-	return size, t.Close()
+	return archive.close()
 }
 
-func writeTarHeader(t *tar.Writer, name string, size int64) error {
-	return t.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o600, ModTime: time.Now()})
+// Save is like Stream, but replaces the file at path once the backup is durable and has been read
+// back. After an error or a crash, the file is either unchanged or the complete new backup.
+func (b Backup) Save(fsys fsutil.FS, path string) (size int64, err error) {
+	err = fsutil.ReplaceOn(fsys, path, func(f fsutil.File) error {
+		written := sha256.New()
+		if size, err = b.Stream(io.MultiWriter(f, written)); err != nil {
+			return err
+		}
+		if err := f.Sync(); err != nil {
+			return err
+		}
+		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // best effort: read from the disk
+		stored := sha256.New()
+		if _, err := io.Copy(stored, io.NewSectionReader(f, 0, math.MaxInt64)); err != nil {
+			return fmt.Errorf("verify the backup: %w", err)
+		}
+		if !bytes.Equal(stored.Sum(nil), written.Sum(nil)) {
+			return errBackupDiffers
+		}
+		return nil
+	})
+	return size, err
 }
 
-func closeAll(files []fsutil.File) {
-	for _, f := range files {
+var errBackupDiffers = errors.New("the backup differs from what was written; check the disk")
+
+// DirectorySource replays the journal in dir, which a daemon may be using, and emits the resulting
+// state with Unix times. Unlike the files, that state has no trace of overwritten or destroyed data.
+func DirectorySource(dir string, keys *Keys) Source {
+	return func(emit func(record []byte) error) error {
+		d, err := openStandaloneDir(dir)
+		if err != nil {
+			return err
+		}
+		defer d.Close()
+		state := store.New(store.Limits{})
+		if err := d.replayLive(keys, state); err != nil {
+			return err
+		}
+		now, wall, err := d.readTime()
+		if err != nil {
+			return err
+		}
+		return state.EmitRecords(func(record []byte) error {
+			shifted, err := store.ShiftTimes(record, wall-now)
+			if err != nil {
+				return err
+			}
+			return emit(shifted)
+		})
+	}
+}
+
+// replayLive replays the files that exist at one moment. Listing and opening them is retried,
+// because a concurrent compaction can remove some in between.
+func (d directory) replayLive(keys *Keys, state *store.Store) (err error) {
+	if _, err := d.Lstat(installingDir); err == nil {
+		return fmt.Errorf("%s is being restored: start the daemon to complete that first", d.Name())
+	}
+	const maxAttempts = 100
+	for range maxAttempts {
+		var c fileSet
+		if c, err = listFiles(d, keys); err != nil {
+			return err
+		}
+		pinned := pinnedDir{d.Dir, make(map[string]fsutil.File)}
+		if err = pinned.pinLiveFiles(c); err != nil {
+			pinned.unpin()
+			continue
+		}
+		defer pinned.unpin()
+		if len(pinned.files) == 0 {
+			return fmt.Errorf("%s has no journal files: specify the daemon's data directory", d.Name())
+		}
+		c.dir = directory{pinned}
+		_, err = c.replay(state.Restore, nil)
+		break
+	}
+	return err
+}
+
+// pinnedDir is a directory in which some files can still be read after they have been removed.
+type pinnedDir struct {
+	fsutil.Dir
+	files map[string]fsutil.File
+}
+
+type pinnedFile struct{ fsutil.File }
+
+func (pinnedFile) Close() error { return nil }
+
+func (d pinnedDir) Lstat(name string) (fs.FileInfo, error) {
+	if f := d.files[name]; f != nil {
+		return f.Stat()
+	}
+	return d.Dir.Lstat(name)
+}
+
+func (d pinnedDir) OpenFile(name string, flag int, perm fs.FileMode) (fsutil.File, error) {
+	if f := d.files[name]; f != nil {
+		_, err := f.Seek(0, io.SeekStart)
+		return pinnedFile{f}, err
+	}
+	return d.Dir.OpenFile(name, flag, perm)
+}
+
+func (d pinnedDir) unpin() {
+	for _, f := range d.files {
 		f.Close()
 	}
 }
 
-// openLiveFiles opens the files that a replay would read. It retries because a concurrent
-// compaction can remove files between listing and opening them.
-func (d directory) openLiveFiles() (files []fsutil.File, synced position, err error) {
-	const maxAttempts = 100
-	for range maxAttempts {
-		var c fileSet
-		if c, err = listFiles(d, nil); err != nil {
-			return nil, synced, err
-		}
-		if files, err = c.openLiveFiles(); err == nil {
-			return files, c.synced, nil
-		}
-	}
-	return nil, synced, err
-}
-
-func (c fileSet) openLiveFiles() (files []fsutil.File, err error) {
+func (d pinnedDir) pinLiveFiles(c fileSet) error {
 	snapshot, segments, corruption := c.liveFiles()
 	if corruption != nil {
-		return nil, corruption
+		return corruption
 	}
 	var names []string
 	if snapshot > 0 {
@@ -117,19 +212,18 @@ func (c fileSet) openLiveFiles() (files []fsutil.File, err error) {
 	}
 	for i, n := range segments {
 		if n != segments[0]+uint64(i) {
-			return nil, &CorruptionError{c.path(segmentPrefix, segments[0]+uint64(i)), 0, errMissingSegment}
+			return &CorruptionError{c.path(segmentPrefix, segments[0]+uint64(i)), 0, errMissingSegment}
 		}
 		names = append(names, fileName(segmentPrefix, n))
 	}
 	for _, name := range names {
 		f, err := c.dir.open(name, os.O_RDONLY)
 		if err != nil {
-			closeAll(files)
-			return nil, err
+			return err
 		}
-		files = append(files, f)
+		d.files[name] = f
 	}
-	return files, nil
+	return nil
 }
 
 // Restore unpacks and verifies a backup, and stages it in dir to replace the journal at the next
@@ -150,6 +244,9 @@ func Restore(dir string, r io.Reader, keys *Keys) (report Report, err error) {
 	}
 	if report, err = Check(d.path(unpackingDir), keys); err != nil || report.Corruption != nil {
 		return report, err
+	}
+	if report.Files == 0 {
+		return report, fmt.Errorf("not a coatcheck backup: %w", errNotJournal)
 	}
 	// Remove a previously staged backup atomically, because a daemon may start at any time.
 	if err := d.Rename(stagedDir, supersededDir); err != nil && !errors.Is(err, fs.ErrNotExist) {

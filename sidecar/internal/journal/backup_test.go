@@ -3,19 +3,23 @@ package journal
 import (
 	"bytes"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil/faultfs"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
-func mustBackup(t *testing.T, dir string) *bytes.Buffer {
+func mustBackup(t *testing.T, cfg Config) *bytes.Buffer {
 	t.Helper()
 	var b bytes.Buffer
-	if _, err := Backup(dir, &b); err != nil {
+	if _, err := (Backup{Source: DirectorySource(cfg.Dir, cfg.Keys), Keys: cfg.Keys}).Stream(&b); err != nil {
 		t.Fatal(err)
 	}
 	return &b
@@ -56,7 +60,7 @@ func TestBackup_IsPointInTime(t *testing.T) {
 	}()
 	for range 50 {
 		committed, _ := strconv.Atoi(get(s, "second"))
-		backup := mustBackup(t, cfg.Dir)
+		backup := mustBackup(t, cfg)
 		copied := Config{Dir: t.TempDir(), PersistValues: true}
 		mustRestore(t, copied.Dir, backup, nil)
 		state, journal := mustOpen(t, copied)
@@ -92,9 +96,9 @@ func TestRestore_ResumesAfterCrash(t *testing.T) {
 			s, j := mustOpen(t, cfg)
 			set(t, s, j, "k", "old")
 			j.Tick()
-			backup := mustBackup(t, cfg.Dir)
+			backup := mustBackup(t, cfg)
 			set(t, s, j, "k", "new")
-			mustRestore(t, cfg.Dir, mustBackup(t, cfg.Dir), nil) // superseded by the next restore
+			mustRestore(t, cfg.Dir, mustBackup(t, cfg), nil) // superseded by the next restore
 			mustRestore(t, cfg.Dir, backup, nil)
 			set(t, s, j, "k", "newer") // the running daemon is not affected
 			j.Close()
@@ -115,7 +119,7 @@ func TestRestore_RejectsInvalidBackup(t *testing.T) {
 	s, j := mustOpen(t, encrypted)
 	set(t, s, j, "k", "encrypted")
 	j.Close()
-	good := mustBackup(t, encrypted.Dir)
+	good := mustBackup(t, encrypted)
 	mustRestore(t, t.TempDir(), good, key)
 
 	corrupt := bytes.Clone(good.Bytes())
@@ -146,7 +150,101 @@ func TestBackup_RejectsMissingSnapshot(t *testing.T) {
 	check.Must(t, j.Snapshot())
 	j.Close()
 	check.Must(t, os.Remove(filepath.Join(cfg.Dir, fileName(snapshotPrefix, 2))))
-	if _, err := Backup(cfg.Dir, &bytes.Buffer{}); !errors.Is(err, errMissingSnapshot) {
+	if _, err := (Backup{Source: DirectorySource(cfg.Dir, nil)}).Stream(io.Discard); !errors.Is(err, errMissingSnapshot) {
 		t.Errorf("Backup() = %v, want errMissingSnapshot", err)
+	}
+}
+
+// newBackupPair saves a backup of a directory, and returns its path and a newer, unsaved backup.
+func newBackupPair(t *testing.T) (path string, next Backup) {
+	t.Helper()
+	cfg := Config{Dir: t.TempDir(), PersistValues: true}
+	s, j := mustOpen(t, cfg)
+	defer j.Close()
+	set(t, s, j, "k", "old")
+	path = filepath.Join(t.TempDir(), "backup.tar")
+	next = Backup{Source: DirectorySource(cfg.Dir, nil)}
+	_, err := next.Save(fsutil.OS{}, path)
+	check.Must(t, err)
+	set(t, s, j, "k", "new")
+	return path, next
+}
+
+// At every file operation of a backup, with and without an error in any of them, a power failure
+// leaves the old backup or the complete new one. Once Save has succeeded, it leaves the new one.
+func TestBackup_IsCrashConsistent(t *testing.T) {
+	path, next := newBackupPair(t)
+	old := readFile(t, path)
+	outcomes := []faultfs.Outcome{faultfs.LoseAll, faultfs.KeepAll, faultfs.Random(1), faultfs.Random(2), faultfs.Random(3)}
+	scratch := filepath.Join(t.TempDir(), "crashed")
+	// run fails the operation with the given index, and returns the number of operations.
+	run := func(failAt int, fault error) (operations int) {
+		dir := t.TempDir()
+		target := filepath.Join(dir, "backup.tar")
+		writeFile(t, target, old)
+		disk, err := faultfs.New(dir)
+		check.Must(t, err)
+		var survivors [][]byte
+		crash := func() (files [][]byte) {
+			for _, outcome := range outcomes {
+				check.Must(t, os.RemoveAll(scratch))
+				check.Must(t, disk.Crash(scratch, outcome))
+				files = append(files, readFile(t, filepath.Join(scratch, "backup.tar")))
+			}
+			return files
+		}
+		disk.SetHook(func(faultfs.Op) error {
+			if operations++; operations > failAt { // the run without errors covers earlier operations
+				survivors = append(survivors, crash()...)
+			}
+			if operations == failAt {
+				return fault
+			}
+			return nil
+		})
+		_, err = next.Save(disk, target)
+		if !errors.Is(err, fault) {
+			t.Fatalf("%v in operation %d: Save() = %v", fault, failAt, err)
+		}
+		current := readFile(t, target)
+		if err == nil || !bytes.Equal(current, old) {
+			restored := Config{Dir: t.TempDir()}
+			mustRestore(t, restored.Dir, bytes.NewBuffer(current), nil)
+			assertRecovered(t, restored, "k", "new")
+		}
+		final := crash()
+		for i, file := range append(final, survivors...) {
+			mayBeOld := err != nil || i >= len(final)
+			if !bytes.Equal(file, current) && (!mayBeOld || !bytes.Equal(file, old)) {
+				t.Fatalf("%v in operation %d: power failure %d left the wrong backup", fault, failAt, i)
+			}
+		}
+		if entries, _ := os.ReadDir(dir); len(entries) != 1 {
+			t.Errorf("%v in operation %d: files = %v", fault, failAt, entries)
+		}
+		return operations
+	}
+	for i := range run(0, nil) {
+		run(i+1, syscall.ENOSPC)
+		run(i+1, syscall.EIO)
+	}
+}
+
+func TestBackup_DetectsSilentCorruptionOfOutput(t *testing.T) {
+	path, next := newBackupPair(t)
+	old := readFile(t, path)
+	dir := filepath.Dir(path)
+	disk, err := faultfs.New(dir)
+	check.Must(t, err)
+	disk.SetHook(func(op faultfs.Op) error {
+		if op.Kind == faultfs.Sync {
+			b := readFile(t, filepath.Join(dir, op.Path))
+			b[len(b)/2] ^= 1
+			writeFile(t, filepath.Join(dir, op.Path), b)
+		}
+		return nil
+	})
+	if _, err := next.Save(disk, path); !errors.Is(err, errBackupDiffers) || !bytes.Equal(readFile(t, path), old) {
+		t.Errorf("Save() = %v, want errBackupDiffers and the old backup", err)
 	}
 }

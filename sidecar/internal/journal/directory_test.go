@@ -21,7 +21,7 @@ func TestDirectory_RejectsSymlinks(t *testing.T) {
 		check.Must(t, os.Rename(path, target))
 		check.Must(t, os.Symlink(target, path))
 		_, checkErr := Check(dir, nil)
-		_, repairErr := Repair(dir, nil)
+		_, repairErr := Repair(dir, RepairOptions{})
 		for scenario, err := range map[string]error{
 			"open": openError(Config{Dir: dir}), "check": checkErr, "repair": repairErr,
 		} {

@@ -151,12 +151,11 @@ func TestOpen_DetectsMissingFiles(t *testing.T) {
 		t.Fatalf("files = %+v, want one snapshot and at least 4 segments", c)
 	}
 	crash(j)
-	// Maps each file to whether its loss is beyond repair.
-	lost := map[string]bool{c.path(snapshotPrefix, c.snapshots[0]): true}
+	lost := []string{c.path(snapshotPrefix, c.snapshots[0])}
 	for _, n := range c.segments {
-		lost[c.path(segmentPrefix, n)] = false
+		lost = append(lost, c.path(segmentPrefix, n))
 	}
-	for path, unrepairable := range lost {
+	for i, path := range lost {
 		dir, name := copyDir(t, intact), filepath.Base(path)
 		check.Must(t, os.Remove(filepath.Join(dir, name)))
 		if report, err := Check(dir, nil); err != nil || report.Corruption == nil || filepath.Base(report.Corruption.File) != name {
@@ -167,18 +166,18 @@ func TestOpen_DetectsMissingFiles(t *testing.T) {
 			!strings.Contains(err.Error(), name) {
 			t.Errorf("%s: Open() = %v", name, err)
 		}
-		before, _ := os.ReadDir(dir)
-		actions, err := Repair(dir, nil)
-		if unrepairable {
-			if after, _ := os.ReadDir(dir); err == nil || !strings.Contains(err.Error(), "cannot be repaired") || len(actions) > 0 || len(after) != len(before) {
-				t.Errorf("%s: Repair() = %v, %v", name, actions, err)
-			}
-			continue
+		report, err := Repair(dir, RepairOptions{})
+		if err != nil || len(report.Losses) != 1 || filepath.Base(report.Losses[0].File) != name {
+			t.Fatalf("%s: Repair() = %+v, %v", name, report, err)
 		}
-		if err != nil || len(actions) == 0 {
-			t.Errorf("%s: Repair() = %v, %v", name, actions, err)
+		want := []string{"k0", "1", "last", "1"}
+		switch i {
+		case 0:
+			want[1] = "(none)"
+		case len(lost) - 1:
+			want[3] = "(none)"
 		}
-		assertRecovered(t, Config{Dir: dir}, "k0", "1", "last", "(none)")
+		assertRecovered(t, Config{Dir: dir}, want...)
 	}
 }
 
@@ -225,8 +224,8 @@ func TestOpen_DetectsLossOfSyncedData(t *testing.T) {
 				report.Corruption.Error() != corruption.Error() {
 				t.Errorf("%s, %s: Check() = %+v, %v", shutdown, scenario, report, err)
 			}
-			if actions, err := Repair(cfg.Dir, nil); err != nil || len(actions) == 0 {
-				t.Errorf("%s, %s: Repair() = %v, %v", shutdown, scenario, actions, err)
+			if repair, err := Repair(cfg.Dir, RepairOptions{}); err != nil || len(repair.Losses) == 0 {
+				t.Errorf("%s, %s: Repair() = %v, %v", shutdown, scenario, repair, err)
 			}
 			s, j = mustOpen(t, cfg)
 			if n := commandtest.Run(s.Apply, &command.GetStats{Header: command.Header{Now: now}}).Response.Values; uint64(n) != report.Records {

@@ -45,7 +45,7 @@ func TestOpen_RejectsOtherFormatVersions(t *testing.T) {
 		path := filepath.Join(dir, fileName(segmentPrefix, 1))
 		content := encodeFile(t, "coatjrn"+string(version), nil)
 		writeFile(t, path, content)
-		_, repairErr := Repair(dir, nil)
+		_, repairErr := Repair(dir, RepairOptions{})
 		want := fmt.Sprintf("%s: unsupported journal format %d", path, version)
 		for _, err := range []error{repairErr, openError(Config{Dir: dir})} {
 			if err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), want) {

@@ -192,7 +192,7 @@ func writeHistory(t *testing.T, dir string, steps int, snapshotAt int) {
 }
 
 // After a random bit flip or truncation, Open must either recover a prefix of the history and log
-// the torn write, or fail with the location. Repair must then recover a prefix.
+// the torn write, or fail with the location.
 func TestOpen_RecoversPrefixOrReportsCorruption(t *testing.T) {
 	const steps = 35
 	intact := t.TempDir()
@@ -218,15 +218,6 @@ func TestOpen_RecoversPrefixOrReportsCorruption(t *testing.T) {
 			t.Fatalf("%s: error has no location: %v", scenario, err)
 		}
 		rejections++
-		if _, err := Repair(dir, nil); err != nil {
-			if !strings.Contains(err.Error(), "corrupt snapshot") {
-				t.Fatalf("%s: repair: %v", scenario, err)
-			}
-			continue
-		}
-		s, j = mustOpen(t, Config{Dir: dir, PersistValues: true})
-		assertPrefix(t, s, scenario+", repaired")
-		crash(j)
 	}
 	if rejections < 50 || recoveries < 20 {
 		t.Errorf("%d rejections and %d recoveries: one outcome is barely covered", rejections, recoveries)

@@ -104,8 +104,8 @@ func TestEncryption_MissingKeyIsNotCorruption(t *testing.T) {
 		if _, err := Check(cfg.Dir, k); !errors.Is(err, ErrMissingKey) {
 			t.Errorf("check: %v", err)
 		}
-		if actions, err := Repair(cfg.Dir, k); !errors.Is(err, ErrMissingKey) || len(actions) > 0 {
-			t.Errorf("Repair() = %q, %v; want a missing key error", actions, err)
+		if report, err := Repair(cfg.Dir, RepairOptions{Keys: k}); !errors.Is(err, ErrMissingKey) || report != nil {
+			t.Errorf("Repair() = %+v, %v; want a missing key error", report, err)
 		}
 	}
 	assertRecovered(t, cfg, "k", secret)

@@ -29,7 +29,7 @@ func (e *CorruptionError) Error() string {
 			e.Err)
 	}
 	return fmt.Sprintf("%s, offset %d: %v; for details, run: coatcheck journal check %s; "+
-		"to discard everything from this offset on, run: coatcheck journal repair %s",
+		"to salvage the intact records, run: coatcheck journal repair %s",
 		e.File, e.Offset, e.Err, filepath.Dir(e.File), filepath.Dir(e.File))
 }
 

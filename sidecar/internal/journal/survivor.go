@@ -1,11 +1,11 @@
 package journal
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -71,7 +71,7 @@ func (l replayedLog) Restore(record []byte) error { return l.restore(record) }
 //
 // The commit point is the staging of the new journal. A crash before it leaves the original in
 // place; after it, the next daemon or OpenSurvivor completes the installation.
-func (s *Survivor) Convert(write func(emit func(record []byte) error) error) (original string, err error) {
+func (s *Survivor) Convert(write Source) (original string, err error) {
 	d := s.dir
 	defer func() { err = errors.Join(err, d.RemoveAll(unpackingDir)) }()
 	if err := s.unpackRecords(write); err != nil {
@@ -105,17 +105,11 @@ func (s *Survivor) Convert(write func(emit func(record []byte) error) error) (or
 }
 
 // unpackRecords writes a standalone journal to unpackingDir.
-func (s *Survivor) unpackRecords(write func(emit func(record []byte) error) error) error {
+func (s *Survivor) unpackRecords(write Source) error {
 	r, w := io.Pipe()
 	written := make(chan error, 1)
 	go func() {
-		archive, err := NewArchive(w, s.keys)
-		if err == nil {
-			err = write(archive.Append)
-		}
-		if err == nil {
-			_, err = archive.Close()
-		}
+		_, err := Backup{Source: write, Keys: s.keys, AllowEmpty: true}.Stream(w)
 		w.CloseWithError(err)
 		written <- err
 	}()
@@ -135,12 +129,11 @@ func (d directory) copyJournalTo(name string) error {
 	}
 	defer target.Close()
 	err = d.forEachJournalFile(".", func(name string) error {
-		f, err := d.open(name, os.O_RDONLY)
+		b, err := d.readSurvivingBytes(name)
 		if err != nil {
 			return err
 		}
-		defer f.Close()
-		return target.writeFile(name, f)
+		return target.writeFile(name, bytes.NewReader(b))
 	})
 	return errors.Join(err, target.sync(), d.sync())
 }

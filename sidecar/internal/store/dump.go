@@ -163,7 +163,7 @@ func (d *dumper) dumpEntry(entry command.DumpCursor) (next string) {
 		state := &shard{
 			revision: d.maxRevision(d.header.Now), maxPurgedToken: d.maxPurgedToken, removalRevisions: d.removalRevisions,
 		}
-		d.addRecord(record{kind: recShardState, keyspace: h.Keyspace, shard: d.number, state: state})
+		d.addRecord(record{kind: recShardState, keyspace: h.Keyspace, shard: d.number, state: state, expiresAt: d.store.grantsSuspendedUntil.Load()})
 	}
 	return ""
 }
@@ -240,4 +240,17 @@ func DecodeSession(b []byte, now int64) (s ExportedSession, ok bool, err error) 
 		return s, false, err
 	}
 	return ExportedSession{r.keyspace, string(r.key), r.session.data, r.session.expiresAt}, true, nil
+}
+
+// HoldsData reports whether a record of a snapshot or a dump holds a session's data, a lock or a
+// value. It returns an error wrapping ErrInvalidRecord if the record is malformed.
+func HoldsData(b []byte) (bool, error) {
+	r, err := decodeRecord(b)
+	if err != nil {
+		return false, err
+	}
+	if r.kind == recSessionData {
+		return r.session.data != nil, nil
+	}
+	return r.kind == recLockGrant || r.kind == recValue || r.kind == recHash, nil
 }

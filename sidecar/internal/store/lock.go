@@ -202,6 +202,9 @@ func (sh *shard) acquireLock(l *lock, c *command.LockAcquire) command.Result {
 		return l.holders[blocker].busyResult(&c.Response)
 	}
 	reacquired := self >= 0
+	if until := sh.store.grantsSuspendedUntil.Load(); c.Now < until && (!reacquired || l.shared && !c.Shared) {
+		return unknownHolder(c.Now, until).busyResult(&c.Response)
+	}
 	if !reacquired {
 		h := newHolder(&c.Claim, c.Now)
 		need := holderSize + h.cost(len(c.Key))

@@ -59,7 +59,7 @@ func (r *record) shiftTimes(ms int64) {
 		}
 	case recLockGrant:
 		shift(&r.holders[0].acquiredAt, &r.holders[0].expiresAt)
-	case recValue, recHash:
+	case recValue, recHash, recShardState:
 		shift(&r.expiresAt)
 	}
 }

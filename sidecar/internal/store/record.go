@@ -49,7 +49,7 @@ type record struct {
 	shared  bool  // whether the lock is shared
 	now     int64 // time of the grant or release
 
-	expiresAt       int64
+	expiresAt       int64    // of a value, or of the suspension of grants in a shard state
 	uncompressedLen int      // 0 if data is not compressed
 	data            []byte   // string contents, appended bytes, or the released token
 	baseRevision    uint64   // an append applies only to a string with this revision

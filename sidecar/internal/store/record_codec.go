@@ -112,6 +112,7 @@ func (r *record) append(b []byte) []byte {
 		b = appendIntField(b, tagShard, r.shard)
 	case recShardState:
 		b = appendIntField(b, tagShard, r.shard)
+		b = appendIntField(b, tagExpiresAt, r.expiresAt)
 		b = appendShardState(b, r.state)
 	}
 	return b

@@ -29,6 +29,7 @@ func (s *Store) Restore(b []byte) error {
 		s.Clear(r.shard)
 	case recShardState:
 		s.tenant(r.keyspace.Tenant).shards[r.shard].restoreState(r.state)
+		s.suspendGrants(r.expiresAt)
 	case recFlushBucket, recFlushTenant:
 		s.restoreFlush(&r)
 	default:

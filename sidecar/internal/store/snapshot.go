@@ -80,5 +80,20 @@ func (sh *shard) snapshot(emit func(record []byte), afterEntry func(size int)) {
 		keyspace: command.Keyspace{Tenant: sh.tenant.name},
 		shard:    sh.number,
 		state:    sh,
+
+		expiresAt: sh.store.grantsSuspendedUntil.Load(),
 	})
+}
+
+// EmitRecords passes the snapshots of all shards to emit, and stops at its first error. emit runs
+// with a shard locked, so this is for stores that serve no requests.
+func (s *Store) EmitRecords(emit func(record []byte) error) (err error) {
+	for shard := 0; shard < command.Shards && err == nil; shard++ {
+		s.Snapshot(shard, func(record []byte) {
+			if err == nil {
+				err = emit(record)
+			}
+		})
+	}
+	return err
 }

@@ -18,6 +18,8 @@ type Store struct {
 	recordPerShard bool                           // never emit a record that spans shards
 	canEvict       func(shard int) bool           // nil allows eviction from every shard
 	encrypted      bool                           // see MarkEncrypted
+
+	grantsSuspendedUntil atomic.Int64 // see Salvage.SuspendGrants
 }
 
 // New returns an empty store.

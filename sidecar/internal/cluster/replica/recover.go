@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	pb "go.etcd.io/raft/v3/raftpb"
-
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -124,16 +122,7 @@ func (e *Engine) recoverGroup(n int) (RecoveredGroup, error) {
 	g.last = replica.base.position
 	for _, entry := range replica.entries {
 		g.last = positionOf(entry)
-		if entry.GetType() != pb.EntryNormal {
-			continue
-		}
-		err := forEachField(entry.GetData(), func(f field) error {
-			if f.tag != tagEntryRecord {
-				return nil
-			}
-			return g.store.Restore(f.bytes)
-		})
-		if err != nil {
+		if err := forEachStoreRecord(entry, g.store.Restore); err != nil {
 			return g, fmt.Errorf("apply entry %d: %w", entry.GetIndex(), err)
 		}
 	}

@@ -141,3 +141,12 @@ func TestRecovery_RejectsForeignDirectories(t *testing.T) {
 		t.Errorf("another cluster: %v", err)
 	}
 }
+
+func TestUnwrapRecord_RejectsServerWithPeers(t *testing.T) {
+	members := membership.Membership{
+		UUID: "uuid", Version: 1, Replicas: 1, Servers: []membership.Server{{Name: "a"}, {Name: "b", Slot: 1}},
+	}
+	if _, err := UnwrapRecord(encodeMembership(members, false)); !errors.Is(err, errHasPeers) {
+		t.Errorf("UnwrapRecord() = %v, want errHasPeers", err)
+	}
+}

@@ -1,0 +1,51 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+var errHasPeers = errors.New("the directory belongs to one of several servers, whose peers rely on its log: " +
+	"start the server to recover it from the other replicas, or restore a backup if they are lost")
+
+// UnwrapRecord returns the store records in a WAL record of a single server, whose log entries are
+// never overwritten. It fails if the record shows that the cluster has other servers.
+func UnwrapRecord(record []byte) (records [][]byte, err error) {
+	switch kind, body := splitKind(record); kind {
+	case recMembership:
+		var r walRecord
+		if _, err := decodeMessage(body, &r); err != nil {
+			return nil, err
+		}
+		if r.Membership != nil && len(r.Membership.Servers) > 1 {
+			return nil, errHasPeers
+		}
+	case recEntry:
+		_, encoded := splitKind(body)
+		entry := new(pb.Entry)
+		if err := proto.Unmarshal(encoded, entry); err != nil {
+			return nil, fmt.Errorf("%w: log entry: %w", errMalformed, err)
+		}
+		err = forEachStoreRecord(entry, func(record []byte) error {
+			records = append(records, record)
+			return nil
+		})
+	}
+	return records, err
+}
+
+// forEachStoreRecord calls visit for each store record in a log entry, and stops at the first error.
+func forEachStoreRecord(entry *pb.Entry, visit func(record []byte) error) error {
+	if entry.GetType() != pb.EntryNormal {
+		return nil
+	}
+	return forEachField(entry.GetData(), func(f field) error {
+		if f.tag != tagEntryRecord {
+			return nil
+		}
+		return visit(f.bytes)
+	})
+}

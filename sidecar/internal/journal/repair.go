@@ -1,0 +1,289 @@
+package journal
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// RepairOptions configures Repair.
+type RepairOptions struct {
+	Keys *Keys
+	// MaxLease is how long named locks get no new holders if a grant may have been lost.
+	MaxLease time.Duration
+	// KeepStaleSessions keeps the sessions that a lost record may have changed or destroyed.
+	KeepStaleSessions bool
+	// DryRun only produces the report.
+	DryRun bool
+	// Unwrap returns the store records in a cluster record. If it is nil, those are an error.
+	Unwrap func(record []byte) ([][]byte, error)
+}
+
+// Loss is a part of the journal that Repair could not read.
+type Loss struct {
+	File   string
+	Offset int64
+	Bytes  int64 // zero if the file is missing or ends early
+	Kind   store.LossKind
+}
+
+// RepairReport is the result of Repair.
+type RepairReport struct {
+	store.SalvageCounts
+
+	Corrected       int // frames and file headers that were restored exactly
+	Losses          []Loss
+	GrantsSuspended bool   // see RepairOptions.MaxLease
+	WasCluster      bool   // the result is a standalone directory, which needs a bootstrap
+	Original        string // the directory that holds the replaced files; empty in a dry run
+}
+
+// Repair replaces a corrupt journal with one that holds every record that is intact or can be
+// corrected. It returns nil if the journal is not corrupt. A crash leaves either journal in place.
+func Repair(dir string, options RepairOptions) (*RepairReport, error) {
+	survivor, err := OpenSurvivor(dir, options.Keys)
+	if err != nil {
+		return nil, err
+	}
+	defer survivor.Close()
+	files, err := listFiles(survivor.dir, options.Keys)
+	if err != nil {
+		return nil, err
+	}
+	if report, err := files.check(); !errors.Is(err, syscall.EIO) && (err != nil || report.Corruption == nil) {
+		return nil, err
+	}
+	now, wall, err := survivor.dir.readTime()
+	if err != nil {
+		return nil, err
+	}
+	r := &repairer{RepairOptions: options, files: files}
+	if err := r.read(now); err != nil {
+		return nil, err
+	}
+	write := func(emit func(record []byte) error) (err error) {
+		r.report.SalvageCounts, err = r.salvage.EmitRecords(wall, now-wall, options.KeepStaleSessions, emit)
+		return err
+	}
+	if options.DryRun {
+		return &r.report, write(func([]byte) error { return nil })
+	}
+	if r.report.Original, err = survivor.Convert(write); err != nil {
+		return nil, err
+	}
+	return &r.report, nil
+}
+
+// repairer reads the live files of a journal in order, and continues after corruption.
+type repairer struct {
+	RepairOptions
+	files   fileSet
+	salvage *store.Salvage
+	report  RepairReport
+
+	// inLog is false while the store's part of a snapshot is read. That part has each entry once, so
+	// a gap in it loses entries but leaves none stale.
+	inLog bool
+	// afterGap means that no intact store record has followed the last gap.
+	afterGap bool
+}
+
+// read salvages the journal, whose clock reads now.
+func (r *repairer) read(now int64) error {
+	r.salvage = store.NewSalvage()
+	r.report.WasCluster = r.files.dir.isCluster()
+	if err := r.readFiles(); err != nil {
+		return err
+	}
+	mayBeGrant := func(l Loss) bool { return l.Kind == store.LostLock || l.Kind == store.LostUnknown }
+	if r.MaxLease > 0 && slices.ContainsFunc(r.report.Losses, mayBeGrant) {
+		r.report.GrantsSuspended = true
+		r.salvage.SuspendGrants(now + r.MaxLease.Milliseconds())
+	}
+	return nil
+}
+
+func (r *repairer) readFiles() error {
+	c := r.files
+	snapshot, segments, missing := c.liveFiles()
+	first := max(snapshot, 1)
+	switch {
+	case missing != nil:
+		r.addLoss(Loss{File: missing.File, Kind: store.LostUnknown})
+		segments = c.segments
+		first = slices.Min(append(slices.Clone(segments), max(c.synced.segment, 1)))
+	case snapshot > 0:
+		if err := r.readFile(snapshotPrefix, snapshotMagic, snapshot, mustBeSealed); err != nil {
+			return err
+		}
+	}
+	if r.report.WasCluster {
+		r.enterClusterLog()
+	}
+	r.inLog = true
+	last := slices.Max(append([]uint64{snapshot, c.synced.segment}, segments...))
+	for number := first; number <= last; number++ {
+		synced := int64(mustBeSealed)
+		switch {
+		case number < last:
+		case number == c.synced.segment:
+			synced = c.synced.offset
+		default:
+			synced = 0
+		}
+		if err := r.readFile(segmentPrefix, segmentMagic, number, synced); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// enterClusterLog ends the store's part of a snapshot. A gap at its end may extend into the log.
+func (r *repairer) enterClusterLog() {
+	if !r.inLog && r.afterGap {
+		r.salvage.SkipUnknown()
+	}
+	r.inLog = true
+}
+
+// mustBeSealed is the synced length of a file that is incomplete without its trailer.
+const mustBeSealed = 1<<63 - 1
+
+// readFile salvages one file. An invalid tail beyond its synced length is a torn write, not a loss.
+func (r *repairer) readFile(prefix, magic string, number uint64, synced int64) error {
+	path := r.files.path(prefix, number)
+	b, err := r.files.dir.readSurvivingBytes(fileName(prefix, number))
+	if errors.Is(err, fs.ErrNotExist) {
+		r.addLoss(Loss{File: path, Kind: store.LostUnknown})
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	c, corrected, err := recoverCodec(b, magic, number, r.Keys)
+	switch {
+	case errors.Is(err, errCorrupt) && synced == 0:
+		return nil
+	case errors.Is(err, errCorrupt):
+		r.addLoss(Loss{File: path, Bytes: int64(len(b)), Kind: store.LostUnknown})
+		return nil
+	case corrected:
+		r.report.Corrected++
+	}
+	if err == nil {
+		err = r.readFrames(path, b, c, synced)
+	}
+	if err != nil {
+		return fmt.Errorf("salvage %s: %w", path, err)
+	}
+	return nil
+}
+
+func (r *repairer) readFrames(path string, b []byte, c *codec, synced int64) error {
+	lossesBefore := len(r.report.Losses)
+	records := uint64(0)
+	for offset, size := headerSize, 0; offset < len(b); offset += size {
+		var frame []byte
+		var intact bool
+		frame, intact = c.cutFrame(b[offset:])
+		size = len(frame)
+		isLast := offset+size == len(b)
+		if isLast && countDifferences(frame, c.appendTrailer(nil, records)) <= 1 {
+			if !intact {
+				r.report.Corrected++
+			}
+			return nil
+		}
+		if intact && isTrailer(frame) { // records are missing, or other data follows
+			if len(r.report.Losses) == lossesBefore {
+				r.addLoss(Loss{File: path, Offset: int64(offset), Bytes: int64(len(b) - offset), Kind: store.LostUnknown})
+			}
+			if isLast {
+				return nil
+			}
+			continue
+		}
+		records++
+		record, ok := c.recoverRecord(frame)
+		switch {
+		case ok:
+			if !intact {
+				r.report.Corrected++
+			}
+			if err := r.restore(record); err != nil {
+				return fmt.Errorf("offset %d: %w", offset, err)
+			}
+		case isLast && int64(offset) >= synced:
+			return nil
+		default:
+			loss := Loss{File: path, Offset: int64(offset), Bytes: int64(size), Kind: r.salvage.SkipCorrupt(record)}
+			r.addLoss(loss)
+			if isLast && loss.Kind == store.LostUnknown {
+				return nil
+			}
+		}
+	}
+	if int64(len(b)) < synced {
+		r.addLoss(Loss{File: path, Offset: int64(len(b)), Kind: store.LostUnknown})
+	}
+	return nil
+}
+
+func (r *repairer) restore(record []byte) error {
+	if !IsClusterRecord(record) {
+		r.afterGap = false
+		return r.salvage.Restore(record)
+	}
+	if r.Unwrap == nil {
+		return errClusterDisabled
+	}
+	r.enterClusterLog()
+	records, err := r.Unwrap(record)
+	for i := 0; err == nil && i < len(records); i++ {
+		err = r.salvage.Restore(records[i])
+	}
+	return err
+}
+
+func (r *repairer) addLoss(loss Loss) {
+	r.report.Losses = append(r.report.Losses, loss)
+	if loss.Kind != store.LostUnknown {
+		return
+	}
+	r.afterGap = true
+	if r.inLog {
+		r.salvage.SkipUnknown()
+	}
+}
+
+// readSurvivingBytes reads a whole file, with zeros in place of unreadable sectors.
+func (d directory) readSurvivingBytes(name string) ([]byte, error) {
+	f, err := d.open(name, os.O_RDONLY)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	b := make([]byte, info.Size())
+	const pageSize = 4096
+	for offset := 0; offset < len(b); {
+		n, err := f.ReadAt(b[offset:], int64(offset))
+		offset += n
+		switch {
+		case errors.Is(err, syscall.EIO):
+			offset += pageSize - offset%pageSize
+		case err != nil:
+			return nil, err
+		}
+	}
+	return b, nil
+}

@@ -266,6 +266,7 @@ func (a *App) createJournal(state *store.Store) error {
 	cfg := journal.Config{
 		Dir: a.cfg.Data, Fsync: fsyncPolicies[a.cfg.Journal.Fsync], PersistValues: a.cfg.Journal.Values, Keys: keys,
 		SnapshotThreshold: int64(a.cfg.Journal.SnapshotAfter), Log: a.log, Metrics: journal.NewMetrics(a.registry),
+		Clock: a.clock.Now,
 	}
 	if a.node != nil {
 		if !cfg.PersistValues {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
@@ -83,8 +84,19 @@ func (m *shutdownMarker) transition(from, to markerState) error {
 	return m.write(to)
 }
 
+// write overwrites the marker in place, which works on a full disk. The file is smaller than a
+// sector, and contents that are torn nonetheless count as an unclean shutdown.
 func (m *shutdownMarker) write(state markerState) error {
-	if err := fsutil.WriteFile(m.path, fmt.Appendf(nil, "%s %s\n", state, m.bootID)); err != nil {
+	content := fmt.Appendf(nil, "%s %s\n", state, m.bootID)
+	f, err := os.OpenFile(m.path, os.O_WRONLY|syscall.O_NOFOLLOW, 0)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = fsutil.WriteFile(m.path, content)
+	case err == nil:
+		_, err = f.Write(content)
+		err = errors.Join(err, f.Truncate(int64(len(content))), f.Sync(), f.Close())
+	}
+	if err != nil {
 		return fmt.Errorf("update shutdown marker: %w", err)
 	}
 	return nil

@@ -249,13 +249,3 @@ func flock(f fsutil.File, how int) error {
 	}
 	return nil
 }
-
-func removeTempSnapshots(dir directory) error {
-	leftovers, err := fs.Glob(dir.FS(), fsutil.TempPattern(snapshotPrefix))
-	for _, name := range leftovers {
-		if err := dir.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	return err
-}

@@ -14,6 +14,8 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil/faultfs"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
@@ -58,11 +60,16 @@ func TestFsyncFailure_DuringRotationPoisonsSegment(t *testing.T) {
 	s, j := mustOpen(t, f.config(t))
 	defer j.Close()
 	set(t, s, j, "k", "1")
-	f.set(nil, syscall.EIO)
+	j.cfg.FS.(*faultfs.FS).SetHook(func(op faultfs.Op) error {
+		if op.Kind == faultfs.Sync && op.Path != fileName(segmentPrefix, 2) {
+			return syscall.EIO
+		}
+		return nil
+	})
 	if err := j.Snapshot(); !errors.Is(err, syscall.EIO) {
 		t.Fatalf("Snapshot() = %v, want the injected error", err)
 	}
-	f.set(nil, nil)
+	j.cfg.FS.(*faultfs.FS).SetHook(nil)
 	if err := j.Ready(); !errors.Is(err, errFsync) {
 		t.Errorf("Ready() = %v, want errFsync", err)
 	}
@@ -90,9 +97,9 @@ func TestSnapshot_CleansUpAfterFailure(t *testing.T) {
 	for range 5 * maxBackoffTicks {
 		tick(j)
 	}
-	// Expect LOCK, SYNCED and two segments.
-	if files, err := os.ReadDir(cfg.Dir); err != nil || len(files) > 4 {
-		t.Errorf("files = %v, %v; want at most 4", files, err)
+	// Expect LOCK, RESERVE, SYNCED and two segments.
+	if files, err := os.ReadDir(cfg.Dir); err != nil || len(files) > 5 {
+		t.Errorf("files = %v, %v; want at most 5", files, err)
 	}
 	if j.Ready() == nil {
 		t.Error("journal became writable without a snapshot")
@@ -112,7 +119,7 @@ func TestSnapshot_BackoffDoublesUpToMaximum(t *testing.T) {
 	f.create = func(string) error { return syscall.ENOSPC }
 	want := 1
 	for failures := 1; failures <= 100; failures++ {
-		j.runSnapshot()
+		j.recordSnapshotOutcome(j.Snapshot())
 		want = min(2*want, maxBackoffTicks)
 		if j.backoffTicks != want {
 			t.Fatalf("backoff after %d failures = %d ticks, want %d", failures, j.backoffTicks, want)
@@ -281,14 +288,14 @@ func TestOpen_ServesReadsOnFullDisk(t *testing.T) {
 
 // blockingSyncFile sends on started when an fsync begins, and blocks it until release receives.
 type blockingSyncFile struct {
-	file
+	fsutil.File
 	started, release chan struct{}
 }
 
 func (s blockingSyncFile) Sync() error {
 	s.started <- struct{}{}
 	<-s.release
-	return s.file.Sync()
+	return s.File.Sync()
 }
 
 func TestEverySec_SlowFsyncDoesNotBlockWriters(t *testing.T) {
@@ -316,7 +323,7 @@ func TestEverySec_SlowFsyncDoesNotBlockWriters(t *testing.T) {
 		t.Error("Flush deferred a write although the segment was idle")
 	}
 	flushed = make(chan struct{})
-	j.withSegment(func() error { // simulates a rotation, which takes three fsyncs
+	j.withSegment(func() error { // simulates another writer
 		j.Append(store.DiscardValuesRecord())
 		if j.Flush(func() { close(flushed) }) {
 			t.Error("Flush wrote to a segment that was in use")

@@ -4,13 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
@@ -55,23 +52,5 @@ func TestOpen_RejectsOtherFormatVersions(t *testing.T) {
 		if !bytes.Equal(readFile(t, path), content) {
 			t.Errorf("the format %d file was modified", version)
 		}
-	}
-}
-
-func TestOpen_RemovesInterruptedSnapshot(t *testing.T) {
-	dir := t.TempDir()
-	var tempPath string
-	_, j := mustOpen(t, Config{Dir: dir, wrapFile: func(name string, f fsutil.File) (file, error) {
-		if strings.HasPrefix(name, snapshotPrefix) {
-			tempPath = f.Name()
-		}
-		return f, nil
-	}})
-	check.Must(t, j.Snapshot())
-	crash(j)
-	writeFile(t, tempPath, []byte("partial"))
-	assertRecovered(t, Config{Dir: dir})
-	if _, err := os.Stat(tempPath); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("Stat(%s) = %v, want ErrNotExist", tempPath, err)
 	}
 }

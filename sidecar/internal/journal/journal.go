@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -38,9 +40,7 @@ type Config struct {
 	// Cluster is the Raft log, or nil for a standalone daemon. If it is set, the journal does not
 	// subscribe to the store, and store records appear only as part of snapshots.
 	Cluster ClusterLog
-
-	// wrapFile lets tests inject I/O errors into new segments and snapshots.
-	wrapFile func(name string, f fsutil.File) (file, error)
+	Clock   clock.Func // required if Cluster is set
 }
 
 // ClusterLog is this node's copy of the replicated log. Its records start with a byte of 0x80 or
@@ -70,7 +70,7 @@ var ErrNotWritable = errors.New("journal is not writable")
 // Journal persists the records of one store. It is safe for concurrent use, except that Tick and
 // Close must each be called from a single goroutine.
 //
-// Lock order: snapshotMu, a store shard, mu.
+// Lock order: snapshotMu, then a store shard or syncMu, then the writing flag, then mu.
 type Journal struct {
 	cfg   Config
 	store *store.Store
@@ -89,8 +89,12 @@ type Journal struct {
 	// poisoned is the number of a segment whose fsync failed, or zero. The journal stays
 	// unwritable until a snapshot supersedes that segment.
 	poisoned uint64
+	// retriesPaused is set during a snapshot that started while the journal was unwritable. Writes
+	// would compete with it for disk space, and it supersedes the pending records anyway.
+	retriesPaused bool
 
-	segmentBytes   int64 // written since the last snapshot started
+	segmentBytes   int64 // in the segments that follow the last snapshot
+	spaceCheckAt   int64 // the value of segmentBytes at which a write starts maintenance
 	snapshotBytes  int64 // size of the last snapshot
 	needsRekey     bool  // some file is not encrypted with the current key
 	omittedRecords int   // dropped during a failure; the next snapshot covers them
@@ -98,24 +102,31 @@ type Journal struct {
 	// seg is owned by the goroutine that set writing. Replacing it also requires mu.
 	seg       *segment
 	watermark *watermark
+	tail      *recoveredTail // nil once it is sealed; owned like seg
+
+	// syncMu orders the periodic fsync and that of a sealed segment, so that the watermark never
+	// passes unsynced data, and no fsync consumes the error that another should have seen.
+	syncMu sync.Mutex
 
 	failed   atomic.Bool // mirrors failure != nil, so that Ready needs no lock
 	unsynced atomic.Bool // the next Tick must fsync
-	syncing  atomic.Bool // a periodic fsync is in progress
+	syncing  atomic.Bool // the active segment is being synced
 	closing  atomic.Bool
 
-	snapshotMu       sync.Mutex     // serializes snapshots
-	background       sync.WaitGroup // tracks the snapshot started by Tick
-	snapshotRunning  bool           // guarded by mu
+	snapshotMu sync.Mutex // serializes snapshots, and guards the next two fields
+	reserve    reserve
+	// sizeFactor is how much larger than estimated the last snapshot was, and at least 1.
+	sizeFactor float64
+
+	background       sync.WaitGroup // tracks maintenance and the watermark's fsync
+	maintaining      bool           // guarded by mu
 	snapshotFailures int            // consecutive; guarded by mu
 	backoffTicks     int            // until the next snapshot attempt; guarded by mu
+	cleanupTicks     int            // until a snapshot may start only to free space; guarded by mu
 }
 
 // New returns a journal for s, which must be empty. Call Open before any other method.
 func New(cfg Config, s *store.Store) *Journal {
-	if cfg.wrapFile == nil {
-		cfg.wrapFile = func(_ string, f fsutil.File) (file, error) { return f, nil }
-	}
 	if cfg.FS == nil {
 		cfg.FS = fsutil.OS{}
 	}
@@ -128,7 +139,7 @@ func New(cfg Config, s *store.Store) *Journal {
 	if cfg.Keys != nil {
 		s.MarkEncrypted()
 	}
-	j := &Journal{cfg: cfg, store: s, failure: errNotOpen}
+	j := &Journal{cfg: cfg, store: s, failure: errNotOpen, sizeFactor: 1}
 	j.writeDone.L = &j.mu
 	j.failed.Store(true)
 	return j
@@ -162,24 +173,23 @@ func (j *Journal) Open() error {
 	if j.cfg.Cluster == nil {
 		j.store.OnChange(j.Append)
 	}
+	j.reserve.dir = dir
+	j.adjustReserve()
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.failure = nil
 	j.failed.Store(false)
 	j.cfg.Metrics.writable.Set(1)
-	if !j.seg.isCreated() {
-		j.writeLocked() // records and logs the reason
+	if len(j.pending) > 0 || !j.seg.isCreated() {
+		j.writeLocked() // records and logs any failure
 	}
 	return nil
 }
 
 // load replays the directory, seals the last segment and creates a new one. On a full disk it
-// defers the creation to the next write, so that existing data can still be served.
+// defers both to the next write or snapshot, so that existing data can still be served.
 func (j *Journal) load() error {
 	start := time.Now()
-	if err := removeTempSnapshots(j.dir); err != nil {
-		return err
-	}
 	installed, err := j.dir.installStagedBackup()
 	if err != nil {
 		return fmt.Errorf("install restored backup: %w", err)
@@ -203,6 +213,7 @@ func (j *Journal) load() error {
 		r = replayResult{}
 		j.segmentBytes, j.snapshotBytes = 0, 0
 		err = j.quarantine(c, d)
+		c = fileSet{dir: j.dir}
 	}
 	if err != nil {
 		return err
@@ -211,25 +222,25 @@ func (j *Journal) load() error {
 		j.cfg.Log.Warn("dropped incomplete record at the end of the journal",
 			"file", r.torn.File, "offset", r.torn.Offset, "error", r.torn.Err, "records", r.records)
 	}
-	if r.last != nil && !r.last.sealed {
-		if err := j.sealRecoveredSegment(fileName(segmentPrefix, r.number), r); err != nil {
+	if snapshot, live, _ := c.liveFiles(); len(c.snapshots) > 1 || len(c.segments) > len(live) {
+		// A crash interrupted compaction, possibly before the snapshot's name was durable.
+		if err := j.dir.sync(); err != nil {
 			return err
 		}
+		j.removeSupersededFiles(snapshot)
 	}
 	if j.watermark, err = openWatermark(j.dir); err != nil {
 		return err
 	}
-	if j.seg, err = j.createSegment(r.number + 1); err != nil {
-		if r.records == 0 {
-			return err
-		}
-		j.seg = &segment{number: r.number + 1}
+	j.tail = &recoveredTail{c, r}
+	j.seg = &segment{number: r.number + 1}
+	if err := j.activateSegment(); err != nil && r.records == 0 {
+		return errors.Join(err, j.watermark.close())
 	}
 	j.needsRekey = r.needsRekey
 	if !j.cfg.PersistValues {
-		if err := j.markValuesOmitted(); err != nil {
-			return err
-		}
+		// Without this marker, enabling persistence again would resurrect stale values.
+		j.Append(store.DiscardValuesRecord())
 	}
 	elapsed := time.Since(start)
 	j.cfg.Metrics.replay.Set(elapsed.Seconds())
@@ -263,44 +274,6 @@ func (j *Journal) restoreRecord(record []byte) error {
 		return nil
 	}
 	return j.store.Restore(record)
-}
-
-// markValuesOmitted records that values are no longer persisted. Without the marker, enabling
-// persistence again would resurrect stale values.
-func (j *Journal) markValuesOmitted() error {
-	if !j.seg.isCreated() {
-		j.Append(store.DiscardValuesRecord())
-		return nil
-	}
-	n, err := j.seg.append(appendLengthPrefixed(nil, store.DiscardValuesRecord()), false)
-	j.segmentBytes += int64(n)
-	return err
-}
-
-// sealRecoveredSegment truncates a segment after its last valid record and appends the trailer.
-func (j *Journal) sealRecoveredSegment(name string, r replayResult) error {
-	f, err := j.dir.open(name, os.O_WRONLY)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	var tail []byte
-	c := r.last.codec
-	if c == nil { // the header itself was torn
-		h := newHeader(r.number, nil)
-		if c, err = newCodec(h, nil); err != nil {
-			return err
-		}
-		tail = h.encode(segmentMagic)
-	}
-	tail = c.appendTrailer(tail, r.last.records)
-	if err := f.Truncate(r.last.offset); err != nil {
-		return fmt.Errorf("truncate %s: %w", f.Name(), err)
-	}
-	if _, err := f.WriteAt(tail, r.last.offset); err != nil {
-		return fmt.Errorf("seal %s: %w", f.Name(), err)
-	}
-	return f.Sync()
 }
 
 // Append copies a record into the write buffer. It does no I/O, because the store calls
@@ -385,15 +358,11 @@ func (j *Journal) Flush(onCommit func()) bool {
 // Sync blocks until all buffered records are on stable storage, regardless of the fsync policy.
 // Errors wrap ErrNotWritable.
 func (j *Journal) Sync() error {
-	if err := j.Commit(); err != nil {
-		return err
-	}
-	if j.cfg.Fsync != Always {
+	err := j.Commit()
+	if j.cfg.Fsync != Always { // even after an error, for the sake of the earlier records
 		j.syncSegment()
 	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.failure
+	return cmp.Or(err, j.Ready())
 }
 
 // writeLocked writes the pending records. The caller holds mu, which is released during the I/O.
@@ -417,20 +386,17 @@ func (j *Journal) writeLocked() {
 		}
 		j.unsynced.Store(j.cfg.Fsync == EverySec)
 		j.clearFailure()
+		if j.segmentBytes >= j.spaceCheckAt { // a small disk can fill up between two ticks
+			j.startMaintenance()
+		}
 	}
 	j.writeDone.Broadcast()
 }
 
 // appendToSegment writes to the active segment, creating it first if that was deferred.
 func (j *Journal) appendToSegment(records []byte) (int, error) {
-	if !j.seg.isCreated() {
-		seg, err := j.createSegment(j.seg.number)
-		if err != nil {
-			return 0, err
-		}
-		j.mu.Lock()
-		j.seg = seg
-		j.mu.Unlock()
+	if err := j.activateSegment(); err != nil {
+		return 0, err
 	}
 	return j.seg.append(records, j.cfg.Fsync == Always)
 }
@@ -462,23 +428,27 @@ func (j *Journal) clearFailure() {
 	j.cfg.Log.Info("journal is writable again", "dir", j.cfg.Dir)
 }
 
-// Tick runs the periodic fsync, retries failed writes and starts a snapshot when one is due. It
-// must be called at least once per second.
+// Tick runs the periodic fsync, retries failed writes and starts maintenance. It must be called at
+// least once per second.
 func (j *Journal) Tick() {
 	j.writePending()
-	if j.unsynced.Swap(false) {
+	if j.unsynced.Load() {
 		j.syncSegment()
 	}
-	if j.claimSnapshot() {
-		j.background.Go(j.runSnapshot)
-	}
+	j.startWatermarkSync()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.backoffTicks = max(0, j.backoffTicks-1)
+	j.cleanupTicks = max(0, j.cleanupTicks-1)
+	j.startMaintenance()
 }
 
 // writePending retries failed writes and writes records that no request commits, such as evictions.
 func (j *Journal) writePending() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !j.writing && j.poisoned == 0 && (len(j.pending) > 0 || !j.seg.isCreated()) {
+	needsWrite := len(j.pending) > 0 || !j.seg.isCreated()
+	if needsWrite && !j.writing && j.poisoned == 0 && !j.retriesPaused {
 		j.writeLocked()
 	}
 	j.cfg.Metrics.bytes.WithLabelValues("segments").Set(float64(j.segmentBytes))
@@ -487,62 +457,51 @@ func (j *Journal) writePending() {
 
 // syncSegment fsyncs the active segment without blocking writers.
 func (j *Journal) syncSegment() {
+	j.syncMu.Lock()
+	defer j.syncMu.Unlock()
 	j.mu.Lock()
 	seg := j.seg
 	j.mu.Unlock()
 	j.syncing.Store(true)
 	defer j.syncing.Store(false)
-	// A concurrent rotation may close the segment, but syncs it first.
-	if err := seg.sync(); err != nil && !errors.Is(err, os.ErrClosed) {
+	j.unsynced.Store(false)
+	if !j.syncUnlessPoisoned(seg) {
+		j.unsynced.Store(true)
+	}
+}
+
+// syncUnlessPoisoned reports whether it has synced seg. After a failed fsync it does nothing,
+// because the watermark must not pass the pages that were dropped. The caller holds syncMu.
+func (j *Journal) syncUnlessPoisoned(seg *segment) bool {
+	j.mu.Lock()
+	skip := j.poisoned != 0 || errors.Is(j.failure, errClosed)
+	j.mu.Unlock()
+	if skip {
+		return false
+	}
+	err := seg.sync()
+	if err != nil {
 		j.mu.Lock()
 		j.markFailed(err, seg)
 		j.mu.Unlock()
 	}
+	return err == nil
 }
 
-// claimSnapshot reports whether a snapshot is due, and if so marks it as running.
-func (j *Journal) claimSnapshot() bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	switch {
-	case j.snapshotRunning:
-		return false
-	case j.backoffTicks > 0:
-		j.backoffTicks--
-		return false
-	case j.poisoned != 0: // only a snapshot can recover from a failed fsync
-	case j.failure != nil:
-		return false // the disk is probably full, so a snapshot would fail too
-	case j.needsRekey, j.omittedRecords > 0:
-	case j.segmentBytes < max(j.cfg.SnapshotThreshold, j.snapshotBytes):
-		return false
-	}
-	j.snapshotRunning = true
-	return true
-}
-
-// runSnapshot takes a snapshot. It backs off exponentially after a failure, because every attempt
-// may fill the disk temporarily.
-func (j *Journal) runSnapshot() {
-	err := j.Snapshot()
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.snapshotRunning = false
-	if err == nil {
-		j.snapshotFailures = 0
+// startWatermarkSync makes the watermark durable, so that corruption of recently synced data is
+// detected even after a power failure. It runs in the background to keep the next fsync on time.
+func (j *Journal) startWatermarkSync() {
+	w := j.watermark
+	if !w.unsynced.Load() || j.closing.Load() || w.syncing.Swap(true) {
 		return
 	}
-	j.snapshotFailures++
-	j.backoffTicks = 1 << min(j.snapshotFailures, maxBackoffExponent)
-	if errors.Is(err, errClosed) {
-		return
-	}
-	j.cfg.Metrics.failures.WithLabelValues("snapshot").Inc()
-	j.cfg.Log.Warn("snapshot failed; the journal grows until a retry succeeds", "dir", j.cfg.Dir, "error", err)
+	j.background.Go(func() {
+		defer w.syncing.Store(false)
+		if err := w.sync(); err != nil {
+			j.cfg.Metrics.failures.WithLabelValues("fsync").Inc()
+		}
+	})
 }
-
-// maxBackoffExponent limits the snapshot backoff to 64 ticks.
-const maxBackoffExponent = 6
 
 // withSegment runs f with exclusive access to the active segment.
 func (j *Journal) withSegment(f func() error) error {
@@ -566,7 +525,9 @@ func (j *Journal) PrepareClose() error {
 	if j.lock == nil {
 		return nil
 	}
+	j.mu.Lock() // orders this with startMaintenance
 	j.closing.Store(true)
+	j.mu.Unlock()
 	j.background.Wait()
 	return j.Sync()
 }
@@ -578,6 +539,8 @@ func (j *Journal) Close() error {
 		return nil
 	}
 	err := j.PrepareClose()
+	j.syncMu.Lock()
+	defer j.syncMu.Unlock()
 	err = errors.Join(err, j.withSegment(func() error {
 		err := errors.Join(j.seg.close(), j.watermark.close())
 		j.mu.Lock()

@@ -2,6 +2,7 @@ package journal
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -18,7 +19,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
-	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil/faultfs"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
@@ -105,7 +106,7 @@ func tick(j *Journal) {
 // crash simulates kill -9 by closing the files without writing anything.
 func crash(j *Journal) {
 	j.background.Wait()
-	j.seg.file.Close()
+	j.seg.close()
 	j.watermark.file.Close()
 	j.lock.Close()
 	j.dir.Close()
@@ -301,11 +302,6 @@ func assertPrefix(t *testing.T, s *store.Store, scenario string) int {
 	return n
 }
 
-type faultyFile struct {
-	file
-	faults *faultInjector
-}
-
 // faultInjector holds the errors that file operations currently return.
 type faultInjector struct {
 	mu     sync.Mutex
@@ -315,14 +311,30 @@ type faultInjector struct {
 }
 
 func (f *faultInjector) config(t *testing.T) Config {
-	return Config{Dir: t.TempDir(), PersistValues: true, wrapFile: func(name string, raw fsutil.File) (file, error) {
-		if f.create != nil {
-			if err := f.create(name); err != nil {
-				return nil, err
-			}
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	disk.SetHook(func(op faultfs.Op) error {
+		write, sync := f.current()
+		switch {
+		case op.Kind == faultfs.Sync:
+			return sync
+		case op.Kind == faultfs.Write && op.Path == reserveName && f.create != nil:
+			return cmp.Or(f.create(snapshotPrefix), write)
+		case op.Kind == faultfs.Write:
+			return write
+		case op.Kind == faultfs.Create && strings.HasPrefix(op.Path, segmentPrefix) && f.create != nil:
+			return f.create(op.Path)
 		}
-		return &faultyFile{raw, f}, nil
-	}}
+		return nil
+	})
+	return cfg
+}
+
+// newFaultyDisk returns a configuration that accesses dir through a faultfs.FS.
+func newFaultyDisk(t *testing.T, dir string) (Config, *faultfs.FS) {
+	t.Helper()
+	disk, err := faultfs.New(dir)
+	check.Must(t, err)
+	return Config{Dir: dir, PersistValues: true, FS: disk}, disk
 }
 
 func (f *faultInjector) set(write, sync error) {
@@ -335,21 +347,6 @@ func (f *faultInjector) current() (write, sync error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.write, f.sync
-}
-
-func (f *faultyFile) Write(b []byte) (int, error) {
-	if err, _ := f.faults.current(); err != nil {
-		n, _ := f.file.Write(b[:len(b)/2]) // a short write, as on a disk that fills up
-		return n, err
-	}
-	return f.file.Write(b)
-}
-
-func (f *faultyFile) Sync() error {
-	if _, err := f.faults.current(); err != nil {
-		return err
-	}
-	return f.file.Sync()
 }
 
 func TestDiskFailure_RejectsWritesUntilRecovery(t *testing.T) {

@@ -4,13 +4,15 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // Metrics holds the journal's Prometheus collectors.
 type Metrics struct {
-	writable prometheus.Gauge
-	written  prometheus.Counter
-	failures *prometheus.CounterVec
-	fsync    prometheus.Histogram
-	snapshot prometheus.Histogram
-	replay   prometheus.Gauge
-	bytes    *prometheus.GaugeVec
+	writable  prometheus.Gauge
+	written   prometheus.Counter
+	failures  *prometheus.CounterVec
+	fsync     prometheus.Histogram
+	snapshot  prometheus.Histogram
+	replay    prometheus.Gauge
+	bytes     *prometheus.GaugeVec
+	free      prometheus.Gauge
+	shortfall prometheus.Gauge
 }
 
 // NewMetrics creates the collectors and registers them with r.
@@ -37,10 +39,16 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 			Name: "coatcheck_journal_replay_seconds", Help: "Duration of the journal replay at startup.",
 		}),
 		bytes: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "coatcheck_journal_bytes", Help: "Size of the journal on disk, by file type (snapshot, segments).",
+			Name: "coatcheck_journal_bytes", Help: "Size of the journal on disk, by file type (snapshot, segments, reserve).",
 		}, []string{"type"}),
+		free: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "coatcheck_journal_disk_free_bytes", Help: "Free space on the file system of the data directory, excluding the reserve.",
+		}),
+		shortfall: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "coatcheck_journal_reserve_missing_bytes", Help: "Disk space that the next snapshot may need but that could not be reserved.",
+		}),
 	}
-	r.MustRegister(m.writable, m.written, m.failures, m.fsync, m.snapshot, m.replay, m.bytes)
+	r.MustRegister(m.writable, m.written, m.failures, m.fsync, m.snapshot, m.replay, m.bytes, m.free, m.shortfall)
 	for _, operation := range []string{"write", "fsync", "snapshot"} {
 		m.failures.WithLabelValues(operation)
 	}

@@ -77,7 +77,7 @@ func listFiles(dir directory, keys *Keys) (c fileSet, err error) {
 	return c, nil
 }
 
-// sizes returns the total size of the segments and the size of the newest snapshot.
+// sizes returns the size of the newest snapshot and the total size of the segments that follow it.
 func (c fileSet) sizes() (segments, snapshot int64) {
 	size := func(prefix string, number uint64) int64 {
 		info, err := c.dir.Lstat(fileName(prefix, number))
@@ -86,19 +86,17 @@ func (c fileSet) sizes() (segments, snapshot int64) {
 		}
 		return info.Size()
 	}
-	for _, n := range c.segments {
+	number, live, _ := c.liveFiles() // replay reports missing files
+	for _, n := range live {
 		segments += size(segmentPrefix, n)
 	}
-	if n := len(c.snapshots); n > 0 {
-		snapshot = size(snapshotPrefix, c.snapshots[n-1])
-	}
-	return segments, snapshot
+	return segments, size(snapshotPrefix, number)
 }
 
 type replayResult struct {
-	number     uint64           // of the last segment; zero if there is none
-	last       *scanner         // of the last segment; nil if there is none
-	torn       *CorruptionError // incomplete write at the end of the last segment, if any
+	number     uint64           // of the last replayed segment; zero if there is none
+	last       *scanner         // of the last replayed segment; nil if there is none
+	torn       *CorruptionError // start of the unsynced data that was not replayed, if any
 	records    uint64
 	bytes      int64
 	needsRekey bool // some file is not encrypted with the current key
@@ -131,7 +129,7 @@ func (c fileSet) liveFiles() (snapshot uint64, segments []uint64, corruption *Co
 
 // replay reads the newest snapshot and then the segments that follow it. Store records go to
 // restore, which must be safe for concurrent use. Cluster records go to log, and are an error if
-// log is nil. A torn write at the end of the last segment is reported in the result.
+// log is nil. It stops at the first gap in the unsynced tail, and reports that in the result.
 func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (r replayResult, err error) {
 	pool := newReplayPool(restore, log)
 	defer pool.close()
@@ -158,11 +156,15 @@ func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (r re
 		}
 		last := i == len(segments)-1
 		s, err := c.replayFile(segmentPrefix, segmentMagic, number, pool)
-		switch {
-		case err != nil && last:
-			r.torn, err = c.classifyTornWrite(s, err)
-		case err == nil && !last:
+		if err == nil && !last {
 			err = c.checkSealed(s, segmentPrefix, number)
+		}
+		switch {
+		case err == nil:
+		case c.synced != position{} && number >= c.synced.segment:
+			r.torn, err = splitCorruption(err) // checkWatermark rejects it if it was synced
+		case last:
+			r.torn, err = c.classifyTornWrite(s, err)
 		}
 		if err != nil {
 			r.records += s.records
@@ -170,6 +172,9 @@ func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (r re
 		}
 		r.number, r.last = number, s
 		r.addFile(s, c.keys)
+		if r.torn != nil {
+			break
+		}
 	}
 	if corruption := c.checkWatermark(r); corruption != nil {
 		return r, corruption
@@ -246,13 +251,21 @@ func (c fileSet) replayFile(prefix, magic string, number uint64, pool *replayPoo
 	return s, fmt.Errorf("read %s: %w", path, err)
 }
 
-// classifyTornWrite returns err as its first result if a crash can explain it, and as its second
-// otherwise. A crash leaves either an invalid tail with no valid frame after it, or a new file
-// that is all zeros or shorter than a header.
+// splitCorruption returns err as its first result if it reports invalid bytes, and as its second
+// otherwise.
+func splitCorruption(err error) (*CorruptionError, error) {
+	if corruption, ok := errors.AsType[*CorruptionError](err); ok && errors.Is(err, errCorrupt) {
+		return corruption, nil
+	}
+	return nil, err
+}
+
+// classifyTornWrite applies if the watermark was lost, so that any data may have been synced. It
+// returns err as its first result if no valid record follows it, and as its second otherwise.
 func (c fileSet) classifyTornWrite(s *scanner, err error) (*CorruptionError, error) {
-	var corruption *CorruptionError
-	if !errors.As(err, &corruption) || !errors.Is(err, errCorrupt) {
-		return nil, err
+	corruption, other := splitCorruption(err)
+	if other != nil {
+		return nil, other
 	}
 	f, openErr := c.dir.open(filepath.Base(corruption.File), os.O_RDONLY)
 	if openErr != nil {

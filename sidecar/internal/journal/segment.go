@@ -15,44 +15,26 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
-// file is the subset of *os.File that the journal writes through.
-type file interface {
-	Write(b []byte) (int, error)
-	Truncate(size int64) error
-	Seek(offset int64, whence int) (int64, error)
-	Sync() error
-	Close() error
-}
-
-func (j *Journal) createFile(name string) (file, error) {
-	raw, err := j.dir.recreate(name)
-	if err != nil {
-		return nil, err
-	}
-	f, err := j.cfg.wrapFile(name, raw)
-	if err != nil {
-		return nil, errors.Join(err, raw.Close(), j.dir.Remove(name))
-	}
-	return f, nil
-}
-
 // errFsync marks a failed fsync. The kernel reports the failure only once and may have dropped the
 // dirty pages, so the file cannot be trusted even if a later fsync succeeds.
 var errFsync = errors.New("fsync failed")
 
-// segment is an append-only journal file. Only sync and close are safe for concurrent use.
+// segment is an append-only journal file. Only sync is safe for concurrent use.
 type segment struct {
-	file      file // nil while creation is deferred
-	metrics   *Metrics
-	watermark *watermark
-	codec     *codec
-	number    uint64
-	size      atomic.Int64 // length of the valid prefix
-	records   uint64
-	dirtyTail bool   // the file may extend past size
-	frames    []byte // reusable encoding buffer
+	file         fsutil.File // nil while creation is deferred
+	metrics      *Metrics
+	watermark    *watermark
+	codec        *codec
+	number       uint64
+	size         atomic.Int64 // length of the valid prefix
+	records      uint64
+	dirtyTail    bool   // the file may extend past size
+	wasTruncated bool   // a failed write was rolled back
+	frames       []byte // reusable encoding buffer
 }
 
+// createSegment durably creates an empty segment. It does not advance the watermark, because the
+// previous segment may still be in use.
 func (j *Journal) createSegment(number uint64) (*segment, error) {
 	name := fileName(segmentPrefix, number)
 	h := newHeader(number, j.cfg.Keys)
@@ -60,7 +42,7 @@ func (j *Journal) createSegment(number uint64) (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
-	f, err := j.createFile(name)
+	f, err := j.dir.recreate(name)
 	if err != nil {
 		return nil, err
 	}
@@ -70,13 +52,13 @@ func (j *Journal) createSegment(number uint64) (*segment, error) {
 		err = j.dir.sync()
 	}
 	if err == nil {
-		s.size.Store(headerSize)
-		err = s.sync()
+		err = f.Sync()
 	}
 	if err != nil {
 		err = errors.Join(err, f.Close(), j.dir.Remove(name))
 		return nil, fmt.Errorf("create %s: %w", j.dir.path(name), err)
 	}
+	s.size.Store(headerSize)
 	return s, nil
 }
 
@@ -113,6 +95,7 @@ func (s *segment) append(records []byte, sync bool) (int, error) {
 func (s *segment) write(frames []byte) error {
 	if _, err := s.file.Write(frames); err != nil {
 		s.dirtyTail = true
+		s.wasTruncated = true
 		s.metrics.failures.WithLabelValues("write").Inc()
 		return errors.Join(err, s.truncateTail())
 	}
@@ -136,43 +119,43 @@ func (s *segment) truncateTail() error {
 	return nil
 }
 
-// seal appends the trailer and syncs. The trailer is not part of the valid prefix, so if rotation
-// then fails, the next append removes it again.
+// seal appends the trailer. Nothing may be appended afterwards.
 func (s *segment) seal() error {
 	if err := s.truncateTail(); err != nil {
 		return err
 	}
-	if err := s.write(s.codec.appendTrailer(nil, s.records)); err != nil {
-		return err
-	}
-	s.dirtyTail = true
-	return s.sync()
+	return s.write(s.codec.appendTrailer(nil, s.records))
 }
 
 func (s *segment) close() error {
 	if !s.isCreated() {
 		return nil
 	}
-	return errors.Join(s.sync(), s.file.Close())
+	return s.file.Close()
 }
 
+// sync makes the segment durable and advances the watermark, so all earlier segments must be
+// durable or superseded.
 func (s *segment) sync() error {
 	if !s.isCreated() {
 		return nil
 	}
 	start, size := time.Now(), s.size.Load()
 	if err := s.file.Sync(); err != nil {
-		if errors.Is(err, os.ErrClosed) {
-			return err
-		}
 		s.metrics.failures.WithLabelValues("fsync").Inc()
 		return fmt.Errorf("%w: %w", errFsync, err)
 	}
 	s.metrics.fsync.Observe(time.Since(start).Seconds())
+	s.markSynced(size)
+	return nil
+}
+
+// markSynced advances the watermark. A stale one is still a valid lower bound, so an error is only
+// counted.
+func (s *segment) markSynced(size int64) {
 	if err := s.watermark.advance(position{s.number, size}); err != nil {
 		s.metrics.failures.WithLabelValues("write").Inc()
 	}
-	return nil
 }
 
 // watermarkName is the file that records how much of the journal has been synced.
@@ -224,6 +207,9 @@ type watermark struct {
 	mu       sync.Mutex
 	file     fsutil.File
 	position position // guarded by mu
+
+	unsynced atomic.Bool // the file has changed since its last fsync started
+	syncing  atomic.Bool // a periodic fsync is in progress
 }
 
 func openWatermark(d directory) (*watermark, error) {
@@ -231,8 +217,7 @@ func openWatermark(d directory) (*watermark, error) {
 	return &watermark{file: f}, err
 }
 
-// advance records that the journal is synced up to p. A stale watermark is still a valid lower
-// bound, so the file is not synced and an error is not fatal.
+// advance records that the journal is synced up to p. It does not sync the file.
 func (s *watermark) advance(p position) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -240,8 +225,35 @@ func (s *watermark) advance(p position) error {
 		return nil
 	}
 	s.position = p
-	_, err := s.file.WriteAt(p.encode(), 0)
+	return s.writeLocked()
+}
+
+func (s *watermark) writeLocked() error {
+	_, err := s.file.WriteAt(s.position.encode(), 0)
+	s.unsynced.Store(true)
 	return err
 }
 
-func (s *watermark) close() error { return errors.Join(s.file.Sync(), s.file.Close()) }
+// sync makes the position durable. It writes it again first, because an earlier write or fsync may
+// have failed.
+func (s *watermark) sync() error {
+	s.mu.Lock()
+	err := s.writeLocked()
+	s.unsynced.Store(false)
+	s.mu.Unlock()
+	if err == nil {
+		err = s.file.Sync()
+	}
+	if err != nil {
+		s.unsynced.Store(true)
+	}
+	return err
+}
+
+func (s *watermark) close() error {
+	var err error
+	if s.unsynced.Load() {
+		err = s.sync()
+	}
+	return errors.Join(err, s.file.Close())
+}

@@ -19,104 +19,192 @@ var errClosed = fmt.Errorf("%w: closed", ErrNotWritable)
 func (j *Journal) Snapshot() error {
 	j.snapshotMu.Lock()
 	defer j.snapshotMu.Unlock()
+	return j.compact()
+}
+
+// compact implements Snapshot. The caller holds snapshotMu.
+func (j *Journal) compact() error {
 	if j.closing.Load() {
 		return errClosed
 	}
 	start := time.Now()
-	number, err := j.rotate()
+	defer j.writePending()
+	defer j.pauseRetries()()
+	if err := j.releaseRotationSpace(); err != nil {
+		return err
+	}
+	cut, err := j.rotate()
 	if err != nil {
 		return fmt.Errorf("rotate segment: %w", err)
 	}
-	j.mu.Lock()
-	replaced, rekeyed, omitted := j.segmentBytes, j.needsRekey, j.omittedRecords
-	j.mu.Unlock()
-	size, err := j.saveSnapshot(number)
+	estimate := j.store.EstimateSnapshotSize(j.cfg.PersistValues)
+	size, err := j.saveSnapshot(cut.number)
 	if err != nil {
 		return err
 	}
+	estimate = max(estimate, j.store.EstimateSnapshotSize(j.cfg.PersistValues))
+	j.sizeFactor = max(1, float64(size)/float64(estimate))
 	j.cfg.Metrics.snapshot.Observe(time.Since(start).Seconds())
-	j.recordSnapshot(number, replaced, size, omitted)
-	err = j.removeFilesBefore(number)
-	switch {
-	case err != nil:
-		j.cfg.Log.Warn("failed to remove compacted journal files; retrying after the next snapshot", "dir", j.cfg.Dir, "error", err)
-	case rekeyed:
+	removed := j.removeSupersededFiles(cut.number)
+	j.recordSnapshot(cut, size)
+	if removed && cut.needsRekey {
 		j.cfg.Log.Info("all journal files are encrypted with the current key", "dir", j.cfg.Dir, "key", j.cfg.Keys.currentID().String())
 	}
 	return nil
 }
 
-// recordSnapshot updates the accounting after a snapshot of size bytes. The snapshot supersedes
-// compactedBytes in the segments before number, and covers the omitted records.
-func (j *Journal) recordSnapshot(number uint64, compactedBytes, size int64, omitted int) {
+// pauseRetries keeps an unwritable journal from writing until resume is called.
+func (j *Journal) pauseRetries() (resume func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.segmentBytes -= compactedBytes
-	j.snapshotBytes = size
-	j.needsRekey = false
-	j.omittedRecords -= omitted
-	if j.poisoned < number {
-		j.poisoned = 0
-		j.clearFailure()
+	j.retriesPaused = j.failure != nil
+	return func() {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		j.retriesPaused = false
 	}
 }
 
-// rotate seals the active segment, creates the next one and returns its number. Pending records go
-// to the new segment. An empty segment is reused unless it is poisoned.
-func (j *Journal) rotate() (number uint64, err error) {
-	err = j.withSegment(func() error {
-		j.mu.Lock()
-		trusted := j.poisoned != j.seg.number
-		j.mu.Unlock()
-		old := j.seg
-		if trusted && old.records == 0 {
-			number = old.number
-			return nil
-		}
-		if err := old.seal(); err != nil && trusted {
-			if errors.Is(err, errFsync) {
-				j.mu.Lock()
-				j.markFailed(err, old)
-				j.mu.Unlock()
-			}
-			return err
-		}
-		next, err := j.createSegment(old.number + 1)
-		if err != nil {
-			return err
-		}
-		j.mu.Lock()
-		j.seg = next
-		j.mu.Unlock()
-		number = next.number
-		_ = old.file.Close() // already synced, or poisoned
-		return nil
-	})
-	return number, err
+// cutoff is the point in the journal up to which a snapshot supersedes it.
+type cutoff struct {
+	number         uint64 // of the first segment that follows
+	segmentBytes   int64
+	pendingBytes   int // of records that could not be written; zero unless retries are paused
+	omittedRecords int
+	needsRekey     bool
 }
 
+// recordSnapshot updates the accounting after a snapshot of size bytes, and recovers from any
+// failure that the snapshot has made irrelevant.
+func (j *Journal) recordSnapshot(cut cutoff, size int64) {
+	j.mu.Lock()
+	j.segmentBytes -= cut.segmentBytes
+	j.snapshotBytes = size
+	j.needsRekey = false
+	j.omittedRecords -= cut.omittedRecords
+	j.cleanupTicks = cleanupIntervalTicks
+	j.mu.Unlock()
+
+	j.adjustReserve() // before writes resume and take the space
+
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.poisoned >= cut.number {
+		return
+	}
+	j.pending = j.pending[cut.pendingBytes:]
+	j.committedBytes += uint64(cut.pendingBytes)
+	j.poisoned = 0
+	j.clearFailure()
+}
+
+// rotate seals the active segment and switches to the next one, to which pending records then go.
+// An empty segment is reused unless it is poisoned. Writers wait only for the write of the trailer,
+// and with Always for its fsync: without it, replay would not reach the next segment.
+func (j *Journal) rotate() (cut cutoff, err error) {
+	var old *segment
+	err = j.withSegment(func() error {
+		if err := j.activateSegment(); err != nil {
+			return err
+		}
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		// A failed write may have left records in a segment that counts as empty.
+		if j.seg.records > 0 || j.seg.wasTruncated || j.poisoned == j.seg.number {
+			old = j.seg
+		}
+		cut = j.captureCutoff()
+		return nil
+	})
+	if err != nil || old == nil {
+		return cut, err
+	}
+	next, err := j.createSegment(old.number + 1)
+	if err != nil {
+		return cut, err
+	}
+	j.syncMu.Lock()
+	defer j.syncMu.Unlock()
+	syncOld := func() {
+		if j.syncUnlessPoisoned(old) {
+			next.markSynced(headerSize)
+		}
+	}
+	err = j.withSegment(func() error {
+		err := old.seal()
+		if err == nil && j.cfg.Fsync == Always {
+			syncOld()
+		}
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		if err != nil && j.poisoned == 0 { // otherwise, nothing is written before the snapshot ends
+			return err
+		}
+		j.seg = next
+		cut = j.captureCutoff()
+		return nil
+	})
+	if err != nil {
+		return cut, errors.Join(err, next.close(), j.dir.Remove(fileName(segmentPrefix, next.number)))
+	}
+	if j.cfg.Fsync != Always {
+		syncOld()
+	}
+	_ = old.close() // already synced, or poisoned
+	return cut, nil
+}
+
+// captureCutoff returns the cutoff at the start of the active segment, which must be empty. The
+// caller holds mu.
+func (j *Journal) captureCutoff() cutoff {
+	cut := cutoff{
+		number: j.seg.number, segmentBytes: j.segmentBytes,
+		omittedRecords: j.omittedRecords, needsRekey: j.needsRekey,
+	}
+	if j.retriesPaused && j.failure != nil {
+		cut.pendingBytes = len(j.pending)
+	}
+	return cut
+}
+
+// saveSnapshot writes a snapshot into the reserved space and installs it.
 func (j *Journal) saveSnapshot(number uint64) (size int64, err error) {
 	name := fileName(snapshotPrefix, number)
-	err = fsutil.ReplaceIn(j.dir, name, func(temp fsutil.File) error {
-		if err := j.dir.inheritOwner(temp); err != nil {
+	err = j.reserve.convert(name, func(f fsutil.File) (err error) {
+		if size, err = j.writeSnapshot(f, number); err != nil {
 			return err
 		}
-		f, err := j.cfg.wrapFile(name, temp)
-		if err != nil {
+		if err := f.Truncate(size); err != nil { // makes room for records, if the disk has filled up
 			return err
 		}
-		size, err = j.writeSnapshot(f, number)
-		return err
+		return j.syncConcurrentRecords()
 	})
-	return size, err
+	if err != nil {
+		return 0, fmt.Errorf("write %s: %w", j.dir.path(name), err)
+	}
+	return size, nil
+}
+
+// syncConcurrentRecords syncs the records that were appended during a snapshot. Its shards are read
+// at different times, and those records reconcile them. A journal that needs the snapshot to
+// recover cannot write them, but it has not accepted any write either.
+func (j *Journal) syncConcurrentRecords() error {
+	j.writePending()
+	err := j.Sync()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.retriesPaused || j.poisoned != 0 {
+		return nil
+	}
+	return err
 }
 
 // snapshotSyncBytes is the number of bytes between fsyncs of a snapshot. A single large fsync can
 // stall all writes to the same disk.
 const snapshotSyncBytes = 16 << 20
 
-// writeSnapshot writes and syncs a snapshot. No shard is locked during I/O.
-func (j *Journal) writeSnapshot(f file, number uint64) (size int64, err error) {
+// writeSnapshot writes a snapshot. No shard is locked during I/O.
+func (j *Journal) writeSnapshot(f fsutil.File, number uint64) (size int64, err error) {
 	h := newHeader(number, j.cfg.Keys)
 	c, err := newCodec(h, j.cfg.Keys)
 	if err != nil {
@@ -160,11 +248,6 @@ func (j *Journal) writeSnapshot(f file, number uint64) (size int64, err error) {
 	}
 	if emitClusterLog != nil {
 		emitClusterLog(func(record []byte) { entries = appendLengthPrefixed(entries, record) })
-		// The snapshot depends on log records appended while it was taken. After a failed fsync,
-		// they cannot be written until the snapshot is installed.
-		if err := j.Commit(); err != nil && !errors.Is(err, errFsync) {
-			return 0, err
-		}
 		if err := write(); err != nil {
 			return 0, err
 		}
@@ -176,7 +259,16 @@ func (j *Journal) writeSnapshot(f file, number uint64) (size int64, err error) {
 	if err := w.Flush(); err != nil {
 		return 0, err
 	}
-	return size + int64(len(end)), f.Sync()
+	return size + int64(len(end)), nil
+}
+
+// removeSupersededFiles reports whether it has removed all files that a snapshot supersedes.
+func (j *Journal) removeSupersededFiles(snapshot uint64) bool {
+	err := j.removeFilesBefore(snapshot)
+	if err != nil {
+		j.cfg.Log.Warn("failed to remove compacted journal files; retrying after the next snapshot", "dir", j.cfg.Dir, "error", err)
+	}
+	return err == nil
 }
 
 func (j *Journal) removeFilesBefore(number uint64) error {

@@ -32,7 +32,7 @@ type Kind string
 const (
 	Create   Kind = "create" // of a file or a directory
 	Read     Kind = "read"
-	Write    Kind = "write" // writes the first half of the data if it fails
+	Write    Kind = "write" // if it fails, it stops at a page boundary in its first half
 	Truncate Kind = "truncate"
 	Allocate Kind = "allocate"
 	Sync     Kind = "fsync"
@@ -273,7 +273,8 @@ func (f *file) WriteAt(b []byte, offset int64) (int, error) {
 func (f *file) write(b []byte, offset int64, write func([]byte) (int, error)) (n int, err error) {
 	err = f.fs.run(Write, f.path, func(failure error) error {
 		if failure != nil {
-			b = b[:len(b)/2]
+			middle := offset + int64(len(b)/2)
+			b = b[:max(0, middle-middle%PageSize-offset)]
 		}
 		if room := max(0, f.node.size()+f.fs.freeSpace()-offset); int64(len(b)) > room {
 			b = b[:room]

@@ -1,0 +1,342 @@
+package journal
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil/faultfs"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/tests/check"
+)
+
+// crashRun executes a fixed history on a faulty disk, and checks what crashes would leave behind.
+// Write n sets the key n modulo crashKeys to n, so the recovered keys reveal which writes survived.
+type crashRun struct {
+	t       *testing.T
+	cfg     Config
+	disk    *faultfs.FS
+	scratch string
+	store   *store.Store
+	journal *Journal
+
+	mu           sync.Mutex // the hook also runs in the journal's goroutines
+	fault        diskFault
+	operations   int
+	written      int // the last write that was attempted
+	acknowledged int // the last write that must survive kill -9
+	durable      int // the last write that must survive a power failure
+}
+
+const crashKeys = 4
+
+// diskFault makes count consecutive operations fail, starting with the one numbered first.
+type diskFault struct {
+	first, count int
+	err          error
+}
+
+func (f diskFault) affects(operation int) bool {
+	return operation >= f.first && operation < f.first+f.count
+}
+
+// exhaustive selects the long form of the crash consistency test.
+var exhaustive = os.Getenv("COATCHECK_TEST_LONG") != ""
+
+// runCrashHistory returns the number of file operations. If crashEverywhere is false, it simulates
+// crashes only once the history has ended, and after the step in which the fault occurs.
+func runCrashHistory(t *testing.T, policy Fsync, fault diskFault, crashEverywhere bool) int {
+	t.Helper()
+	r := &crashRun{t: t, fault: fault, scratch: t.TempDir()}
+	r.cfg, r.disk = newFaultyDisk(t, t.TempDir())
+	r.cfg.Fsync = policy
+	r.disk.SetHook(func(op faultfs.Op) error {
+		if op.Kind == faultfs.Read {
+			return nil
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.operations++
+		if crashEverywhere && r.operations > fault.first {
+			r.checkCrashes("before " + op.String())
+		}
+		if fault.affects(r.operations) {
+			return fault.err
+		}
+		return nil
+	})
+	for _, step := range []func(){
+		r.open, r.write, r.write, r.tick, r.write, r.snapshot, r.write, r.write, r.rotate, r.write,
+		r.kill, r.open, r.write, r.tick, r.write, r.snapshot, r.write, r.tick, r.write,
+	} {
+		before := r.operations
+		step()
+		if before < fault.first && fault.first <= r.operations {
+			r.checkCrashes("after the fault")
+		}
+	}
+	operations := r.operations
+	r.disk.SetHook(nil)
+	tickUntilWritable(t, r.journal)
+	r.write()
+	r.tick()
+	r.write()
+	if r.acknowledged != r.written {
+		t.Errorf("%+v: write %d was rejected after recovery", fault, r.written)
+	}
+	r.checkCrashes("at the end")
+	crash(r.journal)
+	return operations
+}
+
+// open retries, as systemd does, for as long as the fault lasts.
+func (r *crashRun) open() {
+	for {
+		var err error
+		before := r.operations
+		if r.store, r.journal, err = tryOpen(r.cfg); err == nil {
+			return
+		}
+		if !errors.Is(err, r.fault.err) || before >= r.fault.first+r.fault.count {
+			r.t.Fatalf("%+v: Open() = %v", r.fault, err)
+		}
+	}
+}
+
+func (r *crashRun) kill() {
+	crash(r.journal)
+	r.written = r.acknowledged // repeats a write whose outcome is unknown
+}
+
+func (r *crashRun) write() {
+	if r.journal.Ready() != nil {
+		return
+	}
+	r.mu.Lock()
+	r.written++
+	n := r.written
+	r.mu.Unlock()
+	padding := strings.Repeat(" ", 2*faultfs.PageSize)
+	r.store.Apply(setCommand(strconv.Itoa(n%crashKeys), strconv.Itoa(n)+padding))
+	if r.journal.Commit() == nil {
+		r.mu.Lock()
+		r.acknowledged = n
+		if r.cfg.Fsync == Always {
+			r.durable = n
+		}
+		r.mu.Unlock()
+	}
+	r.journal.background.Wait()
+}
+
+// tick ends the second for which EverySec may lose writes, unless the journal reports a failure.
+func (r *crashRun) tick() {
+	tick(r.journal)
+	if r.journal.Ready() == nil {
+		r.durable = r.acknowledged
+	}
+}
+
+func (r *crashRun) snapshot() { r.allowFault(r.journal.Snapshot()) }
+
+// rotate is a snapshot that gets no further, with a write while the sealed segment is unsynced.
+func (r *crashRun) rotate() {
+	if r.journal.Ready() != nil {
+		return
+	}
+	if r.cfg.Fsync == EverySec {
+		old := r.journal.seg
+		old.file = &beforeSyncFile{old.file, r.write}
+	}
+	_, err := r.journal.rotate()
+	r.allowFault(err)
+}
+
+func (r *crashRun) allowFault(err error) {
+	if err != nil && !errors.Is(err, r.fault.err) {
+		r.t.Errorf("%+v: unexpected error: %v", r.fault, err)
+	}
+}
+
+// checkCrashes checks recovery from kill -9, and from power failures with several outcomes.
+func (r *crashRun) checkCrashes(moment string) {
+	moment = fmt.Sprintf("%+v, operation %d, %s", r.fault, r.operations, moment)
+	r.checkRecovery(moment+", kill -9", r.acknowledged, func(dir string) error {
+		return os.CopyFS(dir, os.DirFS(r.cfg.Dir))
+	})
+	outcomes := []faultfs.Outcome{faultfs.LoseAll, faultfs.Random(uint64(r.operations))}
+	if exhaustive || r.fault.count == 0 {
+		outcomes = append(outcomes, faultfs.KeepAll, faultfs.Random(uint64(r.operations)+1000))
+	}
+	for i, outcome := range outcomes {
+		r.checkRecovery(fmt.Sprint(moment, ", power failure ", i), r.durable,
+			func(dir string) error { return r.disk.Crash(dir, outcome) })
+	}
+}
+
+// checkRecovery checks that the daemon starts, holds a prefix of the history that includes the
+// write required, and leaves a journal that passes verification.
+func (r *crashRun) checkRecovery(moment string, required int, copyDisk func(dir string) error) {
+	if r.t.Failed() {
+		return
+	}
+	if err := errors.Join(os.RemoveAll(r.scratch), copyDisk(r.scratch)); err != nil {
+		r.t.Errorf("%s: %v", moment, err)
+		return
+	}
+	s, j, err := tryOpen(Config{Dir: r.scratch, PersistValues: true, FS: volatileFS{}})
+	if err != nil {
+		r.t.Errorf("%s: Open() = %v", moment, err)
+		return
+	}
+	if err := j.Close(); err != nil {
+		r.t.Errorf("%s: Close() = %v", moment, err)
+	}
+	var values [crashKeys]int
+	last := 0
+	for key := range values {
+		values[key], _ = strconv.Atoi(strings.TrimSpace(get(s, strconv.Itoa(key)))) // 0 if missing
+		last = max(last, values[key])
+	}
+	if last < required {
+		r.t.Errorf("%s: recovered %v, but write %d was promised", moment, values, required)
+	}
+	for n := max(1, last-crashKeys+1); n <= last; n++ {
+		if values[n%crashKeys] != n {
+			r.t.Errorf("%s: recovered %v, which is not a prefix of the history", moment, values)
+		}
+	}
+	if !exhaustive && r.fault.count > 0 {
+		return
+	}
+	if report, err := Check(r.scratch, nil); err != nil || report.Corruption != nil || report.Torn != nil {
+		r.t.Errorf("%s: after recovery, Check() = %+v, %v", moment, report, err)
+	}
+}
+
+// The history covers startup, appends, rotation and snapshots. First, it crashes before every file
+// operation. Then every operation fails in turn; the long form also lets the fault persist, and
+// crashes before every later operation.
+func TestDurability_HoldsAtEveryFileOperation(t *testing.T) {
+	counts := []int{1}
+	if exhaustive {
+		counts = []int{1, 5}
+	}
+	for name, policy := range map[string]Fsync{"always": Always, "everysec": EverySec} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			operations := runCrashHistory(t, policy, diskFault{}, true)
+			if operations < 60 {
+				t.Errorf("the history has only %d file operations", operations)
+			}
+			for first := 1; first <= operations && !t.Failed(); first++ {
+				for _, count := range counts {
+					for _, err := range []error{syscall.ENOSPC, syscall.EIO} {
+						runCrashHistory(t, policy, diskFault{first, count, err}, exhaustive)
+					}
+				}
+			}
+		})
+	}
+}
+
+// A missing page is corruption if it was synced, even if the power failed afterwards.
+func TestOpen_DropsGapOnlyBeyondWatermark(t *testing.T) {
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	s, j := mustOpen(t, cfg)
+	defer crash(j)
+	value := strings.Repeat("v", 3*faultfs.PageSize)
+	set(t, s, j, "synced", value)
+	set(t, s, j, "also synced", value)
+	tick(j)
+	synced := j.seg.size.Load()
+	afterPowerFailure := t.TempDir()
+	check.Must(t, disk.Crash(afterPowerFailure, faultfs.LoseAll))
+	set(t, s, j, "lost", value)
+	set(t, s, j, "after the gap", value)
+	losePage := func(dir string, offset int64) Config {
+		dir = copyDir(t, dir)
+		path := dir + "/" + fileName(segmentPrefix, 1)
+		b := readFile(t, path)
+		clear(b[offset:][:faultfs.PageSize])
+		writeFile(t, path, b)
+		return Config{Dir: dir}
+	}
+	recovered := losePage(cfg.Dir, synced+faultfs.PageSize)
+	for range 2 {
+		assertRecovered(t, recovered, "also synced", value, "lost", "(none)", "after the gap", "(none)")
+	}
+	unknown := losePage(cfg.Dir, synced+faultfs.PageSize)
+	check.Must(t, os.Remove(unknown.Dir+"/"+watermarkName))
+	for name, cfg := range map[string]Config{
+		"synced":                   losePage(cfg.Dir, faultfs.PageSize),
+		"synced, then power fails": losePage(afterPowerFailure, faultfs.PageSize),
+		"no watermark":             unknown,
+	} {
+		if _, ok := errors.AsType[*CorruptionError](openError(cfg)); !ok {
+			t.Errorf("%s: corruption was not reported", name)
+		}
+	}
+}
+
+func TestEverySec_SnapshotFsyncsDoNotBlockWriters(t *testing.T) {
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	s, j := mustOpen(t, cfg)
+	set(t, s, j, "k", "0")
+	j.background.Wait()
+	fsyncs := 0
+	disk.SetHook(func(op faultfs.Op) error {
+		if op.Kind == faultfs.Sync || op.Kind == faultfs.SyncDir {
+			fsyncs++
+			set(t, s, j, "k", strconv.Itoa(fsyncs)) // deadlocks if Commit waits for this fsync
+		}
+		return nil
+	})
+	check.Must(t, j.Snapshot())
+	crash(j)
+	if fsyncs < 5 {
+		t.Errorf("observed only %d fsyncs", fsyncs)
+	}
+	assertRecovered(t, cfg, "k", strconv.Itoa(fsyncs))
+}
+
+// beforeSyncFile calls a function before its first fsync.
+type beforeSyncFile struct {
+	fsutil.File
+	before func()
+}
+
+func (f *beforeSyncFile) Sync() error {
+	if before := f.before; before != nil {
+		f.before = nil
+		before()
+	}
+	return f.File.Sync()
+}
+
+// volatileFS is the operating system's file system without fsync and allocation, for speed.
+type volatileFS struct{}
+
+type volatileDir struct{ fsutil.Dir }
+
+type volatileFile struct{ fsutil.File }
+
+func (volatileFS) OpenDir(path string) (fsutil.Dir, error) {
+	d, err := fsutil.OS{}.OpenDir(path)
+	return volatileDir{d}, err
+}
+
+func (d volatileDir) OpenFile(name string, flag int, perm os.FileMode) (fsutil.File, error) {
+	f, err := d.Dir.OpenFile(name, flag, perm)
+	return volatileFile{f}, err
+}
+
+func (volatileDir) Allocate(fsutil.File, int64) error { return errors.ErrUnsupported }
+func (volatileDir) Sync() error                       { return nil }
+func (volatileFile) Sync() error                      { return nil }

@@ -23,6 +23,7 @@ check-long: ## Run fuzzing, the full valgrind suite and the chaos tests
 	tools/install.sh build run test
 	$(MAKE) build ext
 	tools/test.sh --long
+	COATCHECK_TEST_LONG=1 $(GO) test -timeout 1h -run TestDurability ./sidecar/internal/journal
 	$(MAKE) chaos chaos-cluster
 
 build: ## Build the static binary bin/coatcheck

@@ -241,6 +241,46 @@ func TestDiskFull_FailsOverAndRecovers(t *testing.T) {
 	w.verify()
 }
 
+// A flood fills the disks of all servers, which then restart. Even the removal of expired sessions
+// needs space in the log of a quorum.
+func TestDiskFull_AllServersRecoverAfterExpiry(t *testing.T) {
+	skipUnlessAllScenarios(t)
+	t.Parallel()
+	const diskBytes = 8 << 20
+	cl := startCluster(t, config{beforeStart: func(n *node) {
+		if err := syscall.Mount("tmpfs", n.dataDir(), "tmpfs", 0, fmt.Sprint("size=", diskBytes)); err != nil {
+			harness.SkipUnlessCI(t, fmt.Sprint("cannot mount a tmpfs: ", err))
+		}
+		t.Cleanup(func() { syscall.Unmount(n.dataDir(), syscall.MNT_DETACH) })
+	}})
+	first := cl.nodes[0]
+	first.callWithRetry("session.commit", "id", "stays", "data", []byte("kept"), "ttl_ms", 3_600_000)
+	data := make([]byte, 32<<10)
+	var err error
+	for i := 0; err == nil; i++ {
+		_, err = first.Call("session.commit", "id", fmt.Sprint("bot", i), "data", data, "ttl_ms", 20_000)
+	}
+	for _, n := range cl.nodes {
+		n.AwaitLog("no space left on device")
+		n.Kill()
+		err := os.WriteFile(filepath.Join(n.dataDir(), "ballast"), make([]byte, diskBytes), 0o600)
+		if !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("the disk is not full: %v", err)
+		}
+	}
+	for _, n := range cl.nodes {
+		n.start()
+	}
+	for _, n := range cl.nodes {
+		n.awaitMetricAbove("coatcheck_journal_disk_free_bytes", diskBytes*5/8)
+	}
+	cl.awaitBalanced(waitTimeout, cl.nodes...)
+	first.callWithRetry("session.commit", "id", "new", "data", data, "ttl_ms", 3_600_000)
+	if got := harness.Field(t, first.callWithRetry("session.open", "id", "stays"), "data"); fmt.Sprintf("%s", got) != "kept" {
+		t.Errorf("the session holds %q", got)
+	}
+}
+
 // Every fsync on one node takes 3 s while another node restarts, so the quorum temporarily depends
 // on the slow disk. Before and after the restart, all nodes must serve all keys.
 func TestSlowDisk_DuringPeerRestart(t *testing.T) {

@@ -150,6 +150,48 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	}
 }
 
+// A flood fills the disk, and another process takes what is left. Once the flood has expired, the
+// daemon frees the space by itself, even if it has to start on the full disk.
+func TestDiskFull_RecoversAfterExpiry(t *testing.T) {
+	t.Parallel()
+	for _, restart := range []bool{false, true} {
+		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
+			t.Parallel()
+			disk := mountSmallDisk(t)
+			d := newDaemon(t, filepath.Join(disk, "data"), "")
+			d.Start()
+			d.MustCall("session.commit", "id", "stays", "data", []byte("kept"), "ttl_ms", 3_600_000)
+			data := make([]byte, 32<<10)
+			var err error
+			for n := 0; err == nil; n++ {
+				_, err = d.Call("session.commit", "id", fmt.Sprint("bot", n), "data", data, "ttl_ms", 4000)
+			}
+			assertContains(t, err.Error(), "no space left on device")
+			if restart {
+				d.Kill()
+			}
+			fillDisk(t, disk, "filler")
+			if restart {
+				d.Launch()
+			}
+			d.await(func() error {
+				metrics := d.TryMetrics()
+				if metrics["coatcheck_journal_writable"] == 1 && metrics["coatcheck_journal_disk_free_bytes"] > 256<<10 &&
+					metrics["coatcheck_journal_reserve_missing_bytes"] == 0 && metrics["coatcheck_memory_bytes"] < 32<<10 {
+					return nil
+				}
+				return errors.New("the disk is still full")
+			})
+			d.MustCall("session.commit", "id", "new", "data", data, "ttl_ms", 3_600_000)
+			d.Kill()
+			d.Start()
+			if got := toString(harness.Field(t, d.MustCall("session.open", "id", "stays"), "data")); got != "kept" {
+				t.Errorf("the session holds %q", got)
+			}
+		})
+	}
+}
+
 // The error must name the directory, the problem and the remedy.
 func TestDataDir_RejectsUnusableDirectory(t *testing.T) {
 	t.Parallel()
@@ -239,7 +281,7 @@ func TestCorruptJournal_SuggestsRepairCommand(t *testing.T) {
 	for i := range 3 {
 		d.MustCall("kv.set", "key", fmt.Sprint(i), "value", "v")
 	}
-	d.Kill()
+	d.Stop() // syncs the records; before that, damage counts as an incomplete write
 	segment := filepath.Join(d.data, "journal-0000000000000001")
 	b, err := os.ReadFile(segment)
 	harness.Must(t, err)

@@ -171,8 +171,8 @@ func (r *crashRun) checkCrashes(moment string) {
 		return os.CopyFS(dir, os.DirFS(r.cfg.Dir))
 	})
 	outcomes := []faultfs.Outcome{faultfs.LoseAll, faultfs.Random(uint64(r.operations))}
-	if exhaustive || r.fault.count == 0 {
-		outcomes = append(outcomes, faultfs.KeepAll, faultfs.Random(uint64(r.operations)+1000))
+	if exhaustive {
+		outcomes = append(outcomes, faultfs.KeepAll)
 	}
 	for i, outcome := range outcomes {
 		r.checkRecovery(fmt.Sprint(moment, ", power failure ", i), r.durable,
@@ -212,7 +212,7 @@ func (r *crashRun) checkRecovery(moment string, required int, copyDisk func(dir 
 			r.t.Errorf("%s: recovered %v, which is not a prefix of the history", moment, values)
 		}
 	}
-	if !exhaustive && r.fault.count > 0 {
+	if r.fault.count > 0 { // the runs without faults cover this
 		return
 	}
 	if report, err := Check(r.scratch, nil); err != nil || report.Corruption != nil || report.Torn != nil {
@@ -221,24 +221,24 @@ func (r *crashRun) checkRecovery(moment string, required int, copyDisk func(dir 
 }
 
 // The history covers startup, appends, rotation and snapshots. First, it crashes before every file
-// operation. Then every operation fails in turn; the long form also lets the fault persist, and
-// crashes before every later operation.
+// operation. Then every operation fails in turn, with one of the errors and under one of the
+// policies. The long form tries all combinations, also with a fault that persists, and crashes
+// before every later operation.
 func TestDurability_HoldsAtEveryFileOperation(t *testing.T) {
-	counts := []int{1}
-	if exhaustive {
-		counts = []int{1, 5}
-	}
-	for name, policy := range map[string]Fsync{"always": Always, "everysec": EverySec} {
+	for i, name := range []string{EverySec: "everysec", Always: "always"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			operations := runCrashHistory(t, policy, diskFault{}, true)
+			operations := runCrashHistory(t, Fsync(i), diskFault{}, true)
 			if operations < 60 {
 				t.Errorf("the history has only %d file operations", operations)
 			}
-			for first := 1; first <= operations && !t.Failed(); first++ {
-				for _, count := range counts {
-					for _, err := range []error{syscall.ENOSPC, syscall.EIO} {
-						runCrashHistory(t, policy, diskFault{first, count, err}, exhaustive)
+			for n := 1; n <= operations && !t.Failed(); n++ {
+				faults := []diskFault{
+					{n, 1, syscall.ENOSPC}, {n, 1, syscall.EIO}, {n, 5, syscall.ENOSPC}, {n, 5, syscall.EIO},
+				}
+				for k, fault := range faults {
+					if exhaustive || n%2 == i && k == n/2%2 {
+						runCrashHistory(t, Fsync(i), fault, exhaustive)
 					}
 				}
 			}

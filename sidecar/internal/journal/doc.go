@@ -12,16 +12,21 @@
 //	DIR/journal-0000000000000007   a segment
 //	DIR/snapshot-0000000000000007  the whole store; replayed before segments 7 and up
 //	DIR/SYNCED                     watermark: the position of the last fsync
+//	DIR/RESERVE                    disk space for the next snapshot
 //
-// Every startup creates a new segment.
+// Every startup creates a new segment. Compaction and the reserve are described in
+// docs/decisions/journal-disk-space.md.
 //
 // # Guarantees
 //
 //   - Committed writes survive a process crash. A power failure loses nothing with [Always], and
 //     at most one second plus the duration of an fsync with [EverySec].
-//   - Open drops a torn write at the end of the last segment, with a warning, if it lies beyond
-//     the watermark. Any other corruption or missing file is an error that names the file, the
-//     offset and the repair command. A cluster node may instead recover from other replicas.
+//   - Beyond the watermark, pages and whole segments may be lost in any order. Open keeps the
+//     records before the first gap there, and drops the rest with a warning. Any other corruption
+//     or missing file is an error that names the file, the offset and the repair command. A
+//     cluster node may instead recover from other replicas.
+//   - With [EverySec], Commit never waits for an fsync, even during a snapshot.
+//   - Disk use follows the live data, and a full disk recovers once enough of it has expired.
 //   - Symbolic links inside DIR are never followed, and DIR is rejected if other users could
 //     replace its files.
 //   - After an I/O error, [Journal.Ready] fails until a retry has written the buffered records.
@@ -32,6 +37,9 @@
 // # Limitations
 //
 //   - The outcome of a write whose Commit failed is unknown.
+//   - The watermark reaches the disk up to one tick after the data. If the power fails in between,
+//     corruption of that data is mistaken for a gap.
+//   - The reserve needs fallocate(2), and guarantees less on a copy-on-write file system.
 //   - Durability depends on the disk honoring fsync.
 //   - Encryption does not prevent rollback: an attacker with write access can truncate a file or
 //     substitute an older one.

@@ -198,13 +198,14 @@ func TestOpen_RecoversPrefixOrReportsCorruption(t *testing.T) {
 	const steps = 35
 	intact := t.TempDir()
 	writeHistory(t, intact, steps, 12)
+	check.Must(t, os.Remove(filepath.Join(intact, reserveName))) // only slows down the copies
 	rnd := rand.New(rand.NewPCG(3, 9))
 	rejections, recoveries := 0, 0
 	for range 400 {
 		dir := copyDir(t, intact)
 		scenario := corruptRandomFile(t, dir, rnd)
 		log, lines := check.NewLog()
-		s, j, err := tryOpen(Config{Dir: dir, PersistValues: true, Log: log})
+		s, j, err := tryOpen(Config{Dir: dir, PersistValues: true, Log: log, FS: volatileFS{}})
 		var corruption *CorruptionError
 		switch {
 		case err == nil:

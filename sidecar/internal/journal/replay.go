@@ -229,7 +229,7 @@ func (c fileSet) replayFile(prefix, magic string, number uint64, pool *replayPoo
 	if err != nil {
 		return &scanner{}, err
 	}
-	s := &scanner{r: bufio.NewReaderSize(f, scanBufferSize), size: info.Size()}
+	s := &scanner{r: bufio.NewReaderSize(f, int(min(scanBufferSize, info.Size()))), size: info.Size()}
 	at := int64(0)
 	for err = s.readHeader(magic, number, c.keys); err == nil; {
 		at = s.offset

@@ -210,7 +210,7 @@ func (j *Journal) writeSnapshot(f fsutil.File, number uint64) (size int64, err e
 	if err != nil {
 		return 0, err
 	}
-	w := bufio.NewWriterSize(f, 1<<20)
+	w := bufio.NewWriterSize(f, 256<<10)
 	if _, err := w.Write(h.encode(snapshotMagic)); err != nil {
 		return 0, err
 	}

@@ -131,13 +131,17 @@ func (r *repairer) readFiles() error {
 	for number := first; number <= last; number++ {
 		synced := int64(mustBeSealed)
 		switch {
-		case number < last:
+		case c.synced == position{} && number < last, number < c.synced.segment:
 		case number == c.synced.segment:
 			synced = c.synced.offset
 		default:
 			synced = 0
 		}
-		if err := r.readFile(segmentPrefix, segmentMagic, number, synced); err != nil {
+		err := r.readFile(segmentPrefix, segmentMagic, number, synced)
+		if errors.Is(err, errEndOfLog) {
+			break
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -155,7 +159,11 @@ func (r *repairer) enterClusterLog() {
 // mustBeSealed is the synced length of a file that is incomplete without its trailer.
 const mustBeSealed = 1<<63 - 1
 
-// readFile salvages one file. An invalid tail beyond its synced length is a torn write, not a loss.
+// errEndOfLog reports a gap in the unsynced tail. That is a power failure rather than a loss, and
+// ends the log as it does at startup.
+var errEndOfLog = errors.New("end of the log")
+
+// readFile salvages one file, of which synced bytes were durable.
 func (r *repairer) readFile(prefix, magic string, number uint64, synced int64) error {
 	path := r.files.path(prefix, number)
 	b, err := r.files.dir.readSurvivingBytes(fileName(prefix, number))
@@ -169,7 +177,7 @@ func (r *repairer) readFile(prefix, magic string, number uint64, synced int64) e
 	c, corrected, err := recoverCodec(b, magic, number, r.Keys)
 	switch {
 	case errors.Is(err, errCorrupt) && synced == 0:
-		return nil
+		return errEndOfLog
 	case errors.Is(err, errCorrupt):
 		r.addLoss(Loss{File: path, Bytes: int64(len(b)), Kind: store.LostUnknown})
 		return nil
@@ -219,8 +227,8 @@ func (r *repairer) readFrames(path string, b []byte, c *codec, synced int64) err
 			if err := r.restore(record); err != nil {
 				return fmt.Errorf("offset %d: %w", offset, err)
 			}
-		case isLast && int64(offset) >= synced:
-			return nil
+		case int64(offset) >= synced && (isLast || r.files.synced != position{}):
+			return errEndOfLog
 		default:
 			loss := Loss{File: path, Offset: int64(offset), Bytes: int64(size), Kind: r.salvage.SkipCorrupt(record)}
 			r.addLoss(loss)
@@ -229,9 +237,10 @@ func (r *repairer) readFrames(path string, b []byte, c *codec, synced int64) err
 			}
 		}
 	}
-	if int64(len(b)) < synced {
-		r.addLoss(Loss{File: path, Offset: int64(len(b)), Kind: store.LostUnknown})
+	if int64(len(b)) >= synced {
+		return errEndOfLog
 	}
+	r.addLoss(Loss{File: path, Offset: int64(len(b)), Kind: store.LostUnknown})
 	return nil
 }
 

@@ -248,3 +248,19 @@ func TestReadSurvivingBytes_SkipsUnreadablePage(t *testing.T) {
 		t.Errorf("readSurvivingBytes() = %d bytes, %v; want the first page zeroed", len(b), err)
 	}
 }
+
+// Corruption is often found by the startup after a power failure, whose gaps must cost no sessions.
+func TestRepair_EndsAtGapInUnsyncedTail(t *testing.T) {
+	cfg, snapshot, segment := writeRepairFixture(t, nil)
+	start, end := findRecord(t, segment, nil, "llllllll")
+	b := readFile(t, segment)
+	clear(b[start:end])
+	writeFile(t, segment, b)
+	writeFile(t, filepath.Join(cfg.Dir, watermarkName), position{2, int64(start)}.encode())
+	b = readFile(t, snapshot)
+	b[len(b)/2] ^= 1
+	report, s := mustRepair(t, cfg, snapshot, b, RepairOptions{})
+	if assertSafe(t, s, "tail") != 2 || sessionData(s, "new") != "" || len(report.Losses) > 0 {
+		t.Errorf("report = %+v, want the sessions before the gap", report)
+	}
+}

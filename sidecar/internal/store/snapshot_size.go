@@ -10,7 +10,7 @@ const shardStateBytes = 80 + 9*removalSlots
 func (s *Store) EstimateSnapshotSize(withValues bool) int64 {
 	size := s.Size()
 	if !withValues {
-		size -= s.total.valueBytes.Load()
+		size = s.total.nonValueBytes()
 	}
 	return max(0, size) + s.EstimateEmptySnapshotSize()
 }
@@ -38,7 +38,7 @@ func (sh *shard) measureExpired(now int64) (size int64) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for _, entry := range sh.deadlines {
-		if sess, ok := entry.(*session); ok && sess.expired(now) && sess.expiresAt <= now {
+		if sess, ok := entry.(*session); ok && sess.expired(now) {
 			size += sess.estimateCost()
 		}
 	}

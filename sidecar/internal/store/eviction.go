@@ -307,7 +307,7 @@ func (sh *shard) evictProvisionalSession() (freed int64) {
 	return freed
 }
 
-func (sess *session) isProvisional() bool { return !sess.established && sess.holder.token == "" }
+func (sess *session) isProvisional() bool { return !sess.established && sess.holder == nil }
 
 // evictionRank orders provisional sessions: tombstones and empty sessions first, and within each
 // kind the least recently written. It is never 0.

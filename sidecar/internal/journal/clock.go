@@ -73,12 +73,12 @@ func (d directory) readTime() (now, wall int64, err error) {
 	return last.TimeAt(host), host.Wall, nil
 }
 
-func (d directory) writeClock(r clock.Reading) error {
+func (d directory) writeClock(r clock.Reading, sync bool) error {
 	f, err := d.open(clockName, os.O_WRONLY|os.O_CREATE)
 	if err != nil {
 		return err
 	}
-	if _, err = f.WriteAt(encodeClock(r), 0); err == nil {
+	if _, err = f.WriteAt(encodeClock(r), 0); err == nil && sync {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
@@ -116,22 +116,30 @@ func (k *clockKeeper) saveIfDue() {
 		return
 	}
 	now := k.clock.Read()
-	elapsed := now.Time - k.saved.Time
-	if elapsed >= clockSaveInterval.Milliseconds() || clock.Skew(k.saved.Wall+elapsed, now.Wall) != 0 {
+	switch elapsed := now.Time - k.saved.Time; {
+	case k.failing, clock.Skew(k.saved.Wall+elapsed, now.Wall) != 0:
 		k.save()
+	case elapsed >= clockSaveInterval.Milliseconds():
+		// The old reading is almost as good, so this one must not delay the journal's next fsync.
+		k.recordOutcome(now, k.dir.writeClock(now, false))
 	}
 }
 
-// save logs a failure rather than returning it, because a daemon must run on a full disk.
+// save makes a reading durable.
 func (k *clockKeeper) save() {
 	if k.clock == nil {
 		return
 	}
 	now := k.clock.Read()
-	err := k.dir.writeClock(now)
+	err := k.dir.writeClock(now, true)
 	if err == nil && k.saved == (clock.Reading{}) {
 		err = k.dir.sync() // the file may be new
 	}
+	k.recordOutcome(now, err)
+}
+
+// recordOutcome only logs a failure, because a daemon must run on a full disk.
+func (k *clockKeeper) recordOutcome(now clock.Reading, err error) {
 	if err == nil {
 		k.saved = now
 	} else if !k.failing {

@@ -1,7 +1,6 @@
 package journal
 
 import (
-	"bytes"
 	"crypto/cipher"
 	"crypto/rand"
 	"encoding/binary"
@@ -215,21 +214,4 @@ func (c *codec) decrypt(payload []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: record failed authentication", errCorrupt)
 	}
 	return record, nil
-}
-
-// containsFrame reports whether a valid frame starts at any offset of b.
-func (c *codec) containsFrame(b []byte) bool {
-	for at := 0; at >= 0; {
-		b = b[at:]
-		f, err := decodeFrameHeader(b[:min(len(b), maxFrameHeaderSize)], int64(len(b)))
-		if err == nil && f.checksumMatches(c, b) {
-			return true
-		}
-		if len(b) == 0 {
-			return false
-		}
-		b = b[1:]
-		at = bytes.IndexByte(b, markerFirstByte)
-	}
-	return false
 }

@@ -282,7 +282,7 @@ func (c fileSet) classifyTornWrite(s *scanner, err error) (*CorruptionError, err
 		}
 		return corruption, nil
 	}
-	if s.codec.containsFrame(rest[min(1, len(rest)):]) {
+	if s.codec.findFrame(rest[min(1, len(rest)):]) >= 0 {
 		return nil, err
 	}
 	return corruption, nil

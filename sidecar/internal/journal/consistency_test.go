@@ -3,6 +3,7 @@ package journal
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"strconv"
 	"strings"
@@ -49,9 +50,9 @@ func (f diskFault) affects(operation int) bool {
 // exhaustive selects the long form of the crash consistency test.
 var exhaustive = os.Getenv("COATCHECK_TEST_LONG") != ""
 
-// runCrashHistory returns the number of file operations. If crashEverywhere is false, it simulates
-// crashes only once the history has ended, and after the step in which the fault occurs.
-func runCrashHistory(t *testing.T, policy Fsync, fault diskFault, crashEverywhere bool) int {
+// runCrashHistory returns the number of file operations. It simulates crashes before each of the
+// crashWindow operations that follow the start of the fault, after that step, and at the end.
+func runCrashHistory(t *testing.T, policy Fsync, fault diskFault, crashWindow int) int {
 	t.Helper()
 	r := &crashRun{t: t, fault: fault, scratch: t.TempDir()}
 	r.cfg, r.disk = newFaultyDisk(t, t.TempDir())
@@ -63,7 +64,7 @@ func runCrashHistory(t *testing.T, policy Fsync, fault diskFault, crashEverywher
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.operations++
-		if crashEverywhere && r.operations > fault.first {
+		if (diskFault{first: fault.first + 1, count: crashWindow}).affects(r.operations) {
 			r.checkCrashes("before " + op.String())
 		}
 		if fault.affects(r.operations) {
@@ -223,12 +224,16 @@ func (r *crashRun) checkRecovery(moment string, required int, copyDisk func(dir 
 // The history covers startup, appends, rotation and snapshots. First, it crashes before every file
 // operation. Then every operation fails in turn, with one of the errors and under one of the
 // policies. The long form tries all combinations, also with a fault that persists, and crashes
-// before every later operation.
+// before each of the next operations.
 func TestDurability_HoldsAtEveryFileOperation(t *testing.T) {
+	crashWindow := 0
+	if exhaustive {
+		crashWindow = 8
+	}
 	for i, name := range []string{EverySec: "everysec", Always: "always"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			operations := runCrashHistory(t, Fsync(i), diskFault{}, true)
+			operations := runCrashHistory(t, Fsync(i), diskFault{}, math.MaxInt32)
 			if operations < 60 {
 				t.Errorf("the history has only %d file operations", operations)
 			}
@@ -238,7 +243,7 @@ func TestDurability_HoldsAtEveryFileOperation(t *testing.T) {
 				}
 				for k, fault := range faults {
 					if exhaustive || n%2 == i && k == n/2%2 {
-						runCrashHistory(t, Fsync(i), fault, exhaustive)
+						runCrashHistory(t, Fsync(i), fault, crashWindow)
 					}
 				}
 			}

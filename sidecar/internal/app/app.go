@@ -352,7 +352,8 @@ func (a *App) runHousekeeping(ctx context.Context) {
 				pingWatchdog()
 				continue
 			}
-			if a.journal != nil {
+			// A snapshot would omit the replicas of a server that has not started them yet.
+			if a.journal != nil && a.serving.Load() {
 				a.journal.Tick()
 			}
 			a.sweepExpired(ctx)

@@ -98,8 +98,13 @@ func (osDir) Allocate(f File, size int64) error {
 }
 
 func (d osDir) FreeSpace() (int64, error) {
+	f, err := d.Open(".")
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
 	var st unix.Statfs_t
-	if err := unix.Statfs(d.Name(), &st); err != nil {
+	if err := unix.Fstatfs(int(f.Fd()), &st); err != nil {
 		return 0, &fs.PathError{Op: "statfs", Path: d.Name(), Err: err}
 	}
 	if st.Blocks == 0 { // the file system has no limit, or does not report it

@@ -290,6 +290,32 @@ func TestOpen_DropsGapOnlyBeyondWatermark(t *testing.T) {
 	}
 }
 
+// The pages that a failed fsync has dropped are a gap that no later fsync fills. A restart without
+// a reboot finds them in the page cache, and must write them again.
+func TestFsyncFailure_KeepsWatermarkBeforeDroppedPages(t *testing.T) {
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	s, j := mustOpen(t, cfg)
+	set(t, s, j, "k", "synced")
+	tick(j)
+	dropped := strings.Repeat("d", 3*faultfs.PageSize)
+	set(t, s, j, "k", dropped)
+	disk.SetHook(func(faultfs.Op) error { return syscall.EIO })
+	j.syncSegment()
+	disk.SetHook(nil)
+	j.syncSegment()
+	assertAfterPowerFailure := func(want string) {
+		t.Helper()
+		dir := t.TempDir()
+		check.Must(t, disk.Crash(dir, faultfs.KeepAll))
+		assertRecovered(t, Config{Dir: dir}, "k", want)
+	}
+	assertAfterPowerFailure("synced")
+	crash(j)
+	_, j = mustOpen(t, cfg)
+	defer crash(j)
+	assertAfterPowerFailure(dropped)
+}
+
 func TestEverySec_SnapshotFsyncsDoNotBlockWriters(t *testing.T) {
 	cfg, disk := newFaultyDisk(t, t.TempDir())
 	s, j := mustOpen(t, cfg)

@@ -45,41 +45,6 @@ func ReplaceIn(dir Dir, name string, write func(File) error) error {
 	return dir.Sync()
 }
 
-// Batch replaces many files, but syncs each directory only once. Every replacement is atomic, and
-// becomes durable when Sync succeeds. The zero value is ready to use. It is not safe for concurrent
-// use.
-type Batch struct {
-	unsynced map[string]struct{} // directory paths
-}
-
-// ReplaceIn is like the package-level [ReplaceIn], but leaves the directory to [Batch.Sync].
-func (b *Batch) ReplaceIn(dir *os.Root, name string, write func(*os.File) error) error {
-	err := writeAndRename(osDir{dir}, name, func(f File) error { return write(f.(*os.File)) })
-	if err != nil {
-		return fmt.Errorf("write %s: %w", filepath.Join(dir.Name(), name), err)
-	}
-	if b.unsynced == nil {
-		b.unsynced = make(map[string]struct{})
-	}
-	b.unsynced[dir.Name()] = struct{}{}
-	return nil
-}
-
-// Sync makes all replacements so far durable.
-func (b *Batch) Sync() error {
-	for path := range b.unsynced {
-		dir, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
-			return err
-		}
-		delete(b.unsynced, path)
-	}
-	return nil
-}
-
 // maxTempPrefixLen is how much of a name its temporary name repeats. The result fits in NAME_MAX.
 const maxTempPrefixLen = 200
 

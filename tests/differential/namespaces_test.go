@@ -109,10 +109,20 @@ func TestSavePath_SelectsSameNamespaceEverywhere(t *testing.T) {
 			}
 		}
 		for _, path := range []string{"missing", "tcp://redis:6379", "memcached:11211"} {
-			native.Get("id", "count.php", savePath(path)).MustWarn(t, "neither a directory")
-			userland.Get("id", "count.php", savePath(path)).MustWarn(t, "neither a directory")
+			native.Get("id", "count.php", savePath(path)).MustWarn(t, "neither a directory", "left over from Redis")
+			userland.Get("id", "count.php", savePath(path)).MustWarn(t, "neither a directory", "left over from Redis")
 		}
 	}
+}
+
+func TestSavePath_ReportsLeftoverRedisSocket(t *testing.T) {
+	t.Parallel()
+	daemon := harness.StartDaemon(t, daemonSettings)
+	socket := harness.StartRedis(t)
+	harness.Must(t, os.Chmod(socket, 0o777))
+	path := savePath("unix://" + socket + "?timeout_ms=100")
+	startPool(t, extension, daemon, harness.PoolConfig{}).Get("id", "count.php", path).MustWarn(t, "such as Redis")
+	startPool(t, composer, daemon, harness.PoolConfig{}).Get("id", "count.php", path).MustWarn(t, "such as Redis")
 }
 
 func TestSavePath_PoolSettings(t *testing.T) {
@@ -214,7 +224,7 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 		root.expect(0, "1 copied", "import", "--once", "--user", "nobody", path)
 		expectCount(t, after, "id", 2, savePath(path))
 		expectCount(t, otherUser, "id", 1, savePath(path))
-		root.expect(0, "\n1 sessions copied", "export", "--user", nobody.Uid, path)
+		root.expect(0, "\n  1 copied", "export", "--user", nobody.Uid, path)
 		expectCount(t, before, "id", 3, savePath(path))
 	}
 	root.expect(1, "different namespaces", "import", "--once", paths[0], paths[1])
@@ -222,7 +232,7 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 	expectCount(t, after, "id", 4)
 
 	target := newSharedDir(t)
-	root.expect(0, "\n1 sessions copied", "export", "--user", "nobody", "--owner", "www-data",
+	root.expect(0, "\n  1 copied", "export", "--user", "nobody", "--owner", "www-data",
 		"--save-path", link, target)
 	expectCount(t, before, "id", 2, savePath(target))
 }

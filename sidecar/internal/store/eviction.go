@@ -66,7 +66,7 @@ func (s *Store) evictFor(c command.Command, rejection *command.Result) bool {
 		return e.makeRoomForAdmission(rejection.RequiredBytes)
 	}
 	switch c.(type) {
-	case *command.SessionOpen, *command.SessionCommit, *command.LockAcquire:
+	case *command.SessionOpen, *command.SessionCommit, *command.SessionImport, *command.LockAcquire:
 		return e.makeRoom(rejection.RequiredBytes, keepNoReserve)
 	}
 	return e.makeRoom(rejection.RequiredBytes, keepProvisionalReserve)

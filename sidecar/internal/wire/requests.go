@@ -105,7 +105,6 @@ type SessionCommitRequest struct {
 	MergeBase    []byte `wire:"base"`
 	Format       []byte `wire:"format"`
 	MergeKeys    []byte `wire:"merge_keys"`
-	Establish    bool   `wire:"establish"`
 }
 
 // SessionRegenerateRequest atomically moves a session to a new ID.
@@ -136,6 +135,13 @@ type SessionDestroyRequest struct {
 // SessionHoldRequest blocks other clients from a namespace during an import.
 type SessionHoldRequest struct {
 	Prefix []byte `wire:"prefix"`
+}
+
+// SessionImportRequest stores a session from another handler, or removes it if Data is absent.
+type SessionImportRequest struct {
+	SessionRef
+	Data      []byte `wire:"data"`
+	TTLMillis int64  `wire:"ttl_ms"`
 }
 
 // SessionForceReleaseRequest revokes the lock of the session with the given ID or handle.

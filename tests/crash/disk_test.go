@@ -63,7 +63,6 @@ func assertContains(t *testing.T, text string, substrings ...string) {
 func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	t.Parallel()
 	disk := mountSmallDisk(t)
-	harness.Must(t, os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, 1<<20), 0o600))
 	d := newDaemon(t, filepath.Join(disk, "data"), harness.SocketGroupSetting())
 	d.Start()
 	pool := harness.StartPool(t, d.Dir, harness.PoolConfig{Ini: d.SessionIni()})
@@ -82,9 +81,16 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 		}
 		return e
 	}
-	n, writeErr := 0, put(0)
-	for ; writeErr == nil; writeErr = put(n) {
-		n++
+	const n = 2 // so few that compaction has nothing to free
+	for i := range n {
+		if err := put(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	fillDisk(t, disk, "filler0")
+	writeErr := put(n)
+	if writeErr == nil {
+		t.Fatal("a write succeeded on a full disk")
 	}
 	if writeErr.Code != client.Unreachable {
 		t.Errorf("applied but unpersisted write: code = %s, want an unknown outcome", writeErr.Code)
@@ -129,7 +135,7 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 		"no space left on device")
 	pool.Get("leaves", "count.php").MustWarn(t, "failed to write")
 
-	for _, name := range []string{"ballast", "filler1", "filler2"} {
+	for _, name := range []string{"filler0", "filler1", "filler2"} {
 		harness.Must(t, os.Remove(filepath.Join(disk, name)))
 	}
 	d.AwaitLog("journal is writable again")

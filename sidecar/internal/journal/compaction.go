@@ -160,7 +160,8 @@ func (j *Journal) isSnapshotDue(u diskUsage) bool {
 		return true
 	case u.segments >= max(j.cfg.SnapshotThreshold, u.snapshot):
 		return true
-	case worthwhile && reclaimable >= u.room(): // the other half takes the writes in the meantime
+	case worthwhile && u.snapshotFits() && reclaimable >= u.room():
+		// Half of the space for segments is used. The rest takes the writes during the snapshot.
 		return true
 	}
 	return j.cleanupTicks == 0 && u.obsolete() >= max(minCleanupBytes, u.live)

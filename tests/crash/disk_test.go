@@ -63,7 +63,6 @@ func assertContains(t *testing.T, text string, substrings ...string) {
 func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	t.Parallel()
 	disk := mountSmallDisk(t)
-	harness.Must(t, os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, 1<<20), 0o600))
 	d := newDaemon(t, filepath.Join(disk, "data"), harness.SocketGroupSetting())
 	d.Start()
 	pool := harness.StartPool(t, d.Dir, harness.PoolConfig{Ini: d.SessionIni()})
@@ -82,9 +81,16 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 		}
 		return e
 	}
-	n, writeErr := 0, put(0)
-	for ; writeErr == nil; writeErr = put(n) {
-		n++
+	const n = 2 // so few that compaction has nothing to free
+	for i := range n {
+		if err := put(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	fillDisk(t, disk, "filler0")
+	writeErr := put(n)
+	if writeErr == nil {
+		t.Fatal("a write succeeded on a full disk")
 	}
 	if writeErr.Code != client.Unreachable {
 		t.Errorf("applied but unpersisted write: code = %s, want an unknown outcome", writeErr.Code)
@@ -129,7 +135,7 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 		"no space left on device")
 	pool.Get("leaves", "count.php").MustWarn(t, "failed to write")
 
-	for _, name := range []string{"ballast", "filler1", "filler2"} {
+	for _, name := range []string{"filler0", "filler1", "filler2"} {
 		harness.Must(t, os.Remove(filepath.Join(disk, name)))
 	}
 	d.AwaitLog("journal is writable again")
@@ -147,6 +153,48 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 		if got := d.MustCall("kv.get", "key", fmt.Sprint(i)); toString(got) != string(value) {
 			t.Errorf("value %d of %d was not recovered", i, n)
 		}
+	}
+}
+
+// A flood fills the disk, and another process takes what is left. Once the flood has expired, the
+// daemon frees the space by itself, even if it has to start on the full disk.
+func TestDiskFull_RecoversAfterExpiry(t *testing.T) {
+	t.Parallel()
+	for _, restart := range []bool{false, true} {
+		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
+			t.Parallel()
+			disk := mountSmallDisk(t)
+			d := newDaemon(t, filepath.Join(disk, "data"), "")
+			d.Start()
+			d.MustCall("session.commit", "id", "stays", "data", []byte("kept"), "ttl_ms", 3_600_000)
+			data := make([]byte, 32<<10)
+			var err error
+			for n := 0; err == nil; n++ {
+				_, err = d.Call("session.commit", "id", fmt.Sprint("bot", n), "data", data, "ttl_ms", 4000)
+			}
+			assertContains(t, err.Error(), "no space left on device")
+			if restart {
+				d.Kill()
+			}
+			fillDisk(t, disk, "filler")
+			if restart {
+				d.Launch()
+			}
+			d.await(func() error {
+				metrics := d.TryMetrics()
+				if metrics["coatcheck_journal_writable"] == 1 && metrics["coatcheck_journal_disk_free_bytes"] > 256<<10 &&
+					metrics["coatcheck_journal_reserve_missing_bytes"] == 0 && metrics["coatcheck_memory_bytes"] < 32<<10 {
+					return nil
+				}
+				return errors.New("the disk is still full")
+			})
+			d.MustCall("session.commit", "id", "new", "data", data, "ttl_ms", 3_600_000)
+			d.Kill()
+			d.Start()
+			if got := toString(harness.Field(t, d.MustCall("session.open", "id", "stays"), "data")); got != "kept" {
+				t.Errorf("the session holds %q", got)
+			}
+		})
 	}
 }
 
@@ -239,7 +287,7 @@ func TestCorruptJournal_SuggestsRepairCommand(t *testing.T) {
 	for i := range 3 {
 		d.MustCall("kv.set", "key", fmt.Sprint(i), "value", "v")
 	}
-	d.Kill()
+	d.Stop() // syncs the records; before that, damage counts as an incomplete write
 	segment := filepath.Join(d.data, "journal-0000000000000001")
 	b, err := os.ReadFile(segment)
 	harness.Must(t, err)

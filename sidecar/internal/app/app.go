@@ -184,6 +184,9 @@ var evictionPolicies = map[string]store.Eviction{
 	"lru": store.EvictLRU, "volatile-ttl": store.EvictVolatileTTL, "noeviction": store.EvictNone,
 }
 
+// readHostClocks is a variable so that tests can step the wall clock.
+var readHostClocks = clock.ReadHost
+
 // startStore creates the empty store, the journal, the executor and the locker.
 func (a *App) startStore() error {
 	if err := a.resolveMemoryLimit(); err != nil {
@@ -194,7 +197,7 @@ func (a *App) startStore() error {
 		Eviction: evictionPolicies[a.cfg.Memory.Eviction],
 	})
 	a.store = state
-	a.clock = clock.NewBoot(time.Now())
+	a.clock = clock.NewBoot(readHostClocks)
 	// Registered first so that it closes last: the sockets and the cluster write to the journal.
 	a.onStop("journal", a.closeJournal)
 	if a.cfg.Cluster.Enabled() {
@@ -272,7 +275,7 @@ func (a *App) createJournal(state *store.Store) error {
 	cfg := journal.Config{
 		Dir: a.cfg.Data, Fsync: fsyncPolicies[a.cfg.Journal.Fsync], PersistValues: a.cfg.Journal.Values, Keys: keys,
 		SnapshotThreshold: int64(a.cfg.Journal.SnapshotAfter), Log: a.log, Metrics: journal.NewMetrics(a.registry),
-		Now: a.clock.Now,
+		Clock: a.clock.Now, PersistedClock: a.clock,
 	}
 	if a.node != nil {
 		if !cfg.PersistValues {
@@ -355,7 +358,8 @@ func (a *App) runHousekeeping(ctx context.Context) {
 				pingWatchdog()
 				continue
 			}
-			if a.journal != nil {
+			// A snapshot would omit the replicas of a server that has not started them yet.
+			if a.journal != nil && a.serving.Load() {
 				a.journal.Tick()
 			}
 			a.sweepExpired(ctx)

@@ -14,6 +14,8 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil/faultfs"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
@@ -58,11 +60,16 @@ func TestFsyncFailure_DuringRotationPoisonsSegment(t *testing.T) {
 	s, j := mustOpen(t, f.config(t))
 	defer j.Close()
 	set(t, s, j, "k", "1")
-	f.set(nil, syscall.EIO)
+	j.cfg.FS.(*faultfs.FS).SetHook(func(op faultfs.Op) error {
+		if op.Kind == faultfs.Sync && op.Path != fileName(segmentPrefix, 2) {
+			return syscall.EIO
+		}
+		return nil
+	})
 	if err := j.Snapshot(); !errors.Is(err, syscall.EIO) {
 		t.Fatalf("Snapshot() = %v, want the injected error", err)
 	}
-	f.set(nil, nil)
+	j.cfg.FS.(*faultfs.FS).SetHook(nil)
 	if err := j.Ready(); !errors.Is(err, errFsync) {
 		t.Errorf("Ready() = %v, want errFsync", err)
 	}
@@ -90,9 +97,9 @@ func TestSnapshot_CleansUpAfterFailure(t *testing.T) {
 	for range 5 * maxBackoffTicks {
 		tick(j)
 	}
-	// Expect LOCK, SYNCED and two segments.
-	if files, err := os.ReadDir(cfg.Dir); err != nil || len(files) > 4 {
-		t.Errorf("files = %v, %v; want at most 4", files, err)
+	// Expect LOCK, RESERVE, SYNCED and two segments.
+	if files, err := os.ReadDir(cfg.Dir); err != nil || len(files) > 5 {
+		t.Errorf("files = %v, %v; want at most 5", files, err)
 	}
 	if j.Ready() == nil {
 		t.Error("journal became writable without a snapshot")
@@ -112,7 +119,7 @@ func TestSnapshot_BackoffDoublesUpToMaximum(t *testing.T) {
 	f.create = func(string) error { return syscall.ENOSPC }
 	want := 1
 	for failures := 1; failures <= 100; failures++ {
-		j.runSnapshot()
+		j.recordSnapshotOutcome(j.Snapshot())
 		want = min(2*want, maxBackoffTicks)
 		if j.backoffTicks != want {
 			t.Fatalf("backoff after %d failures = %d ticks, want %d", failures, j.backoffTicks, want)
@@ -151,12 +158,11 @@ func TestOpen_DetectsMissingFiles(t *testing.T) {
 		t.Fatalf("files = %+v, want one snapshot and at least 4 segments", c)
 	}
 	crash(j)
-	// Maps each file to whether its loss is beyond repair.
-	lost := map[string]bool{c.path(snapshotPrefix, c.snapshots[0]): true}
+	lost := []string{c.path(snapshotPrefix, c.snapshots[0])}
 	for _, n := range c.segments {
-		lost[c.path(segmentPrefix, n)] = false
+		lost = append(lost, c.path(segmentPrefix, n))
 	}
-	for path, unrepairable := range lost {
+	for i, path := range lost {
 		dir, name := copyDir(t, intact), filepath.Base(path)
 		check.Must(t, os.Remove(filepath.Join(dir, name)))
 		if report, err := Check(dir, nil); err != nil || report.Corruption == nil || filepath.Base(report.Corruption.File) != name {
@@ -167,18 +173,18 @@ func TestOpen_DetectsMissingFiles(t *testing.T) {
 			!strings.Contains(err.Error(), name) {
 			t.Errorf("%s: Open() = %v", name, err)
 		}
-		before, _ := os.ReadDir(dir)
-		actions, err := Repair(dir, nil)
-		if unrepairable {
-			if after, _ := os.ReadDir(dir); err == nil || !strings.Contains(err.Error(), "cannot be repaired") || len(actions) > 0 || len(after) != len(before) {
-				t.Errorf("%s: Repair() = %v, %v", name, actions, err)
-			}
-			continue
+		report, err := Repair(dir, RepairOptions{})
+		if err != nil || len(report.Losses) != 1 || filepath.Base(report.Losses[0].File) != name {
+			t.Fatalf("%s: Repair() = %+v, %v", name, report, err)
 		}
-		if err != nil || len(actions) == 0 {
-			t.Errorf("%s: Repair() = %v, %v", name, actions, err)
+		want := []string{"k0", "1", "last", "1"}
+		switch i {
+		case 0:
+			want[1] = "(none)"
+		case len(lost) - 1:
+			want[3] = "(none)"
 		}
-		assertRecovered(t, Config{Dir: dir}, "k0", "1", "last", "(none)")
+		assertRecovered(t, Config{Dir: dir}, want...)
 	}
 }
 
@@ -225,8 +231,8 @@ func TestOpen_DetectsLossOfSyncedData(t *testing.T) {
 				report.Corruption.Error() != corruption.Error() {
 				t.Errorf("%s, %s: Check() = %+v, %v", shutdown, scenario, report, err)
 			}
-			if actions, err := Repair(cfg.Dir, nil); err != nil || len(actions) == 0 {
-				t.Errorf("%s, %s: Repair() = %v, %v", shutdown, scenario, actions, err)
+			if repair, err := Repair(cfg.Dir, RepairOptions{}); err != nil || len(repair.Losses) == 0 {
+				t.Errorf("%s, %s: Repair() = %v, %v", shutdown, scenario, repair, err)
 			}
 			s, j = mustOpen(t, cfg)
 			if n := commandtest.Run(s.Apply, &command.GetStats{Header: command.Header{Now: now}}).Response.Values; uint64(n) != report.Records {
@@ -281,14 +287,14 @@ func TestOpen_ServesReadsOnFullDisk(t *testing.T) {
 
 // blockingSyncFile sends on started when an fsync begins, and blocks it until release receives.
 type blockingSyncFile struct {
-	file
+	fsutil.File
 	started, release chan struct{}
 }
 
 func (s blockingSyncFile) Sync() error {
 	s.started <- struct{}{}
 	<-s.release
-	return s.file.Sync()
+	return s.File.Sync()
 }
 
 func TestEverySec_SlowFsyncDoesNotBlockWriters(t *testing.T) {
@@ -316,7 +322,7 @@ func TestEverySec_SlowFsyncDoesNotBlockWriters(t *testing.T) {
 		t.Error("Flush deferred a write although the segment was idle")
 	}
 	flushed = make(chan struct{})
-	j.withSegment(func() error { // simulates a rotation, which takes three fsyncs
+	j.withSegment(func() error { // simulates another writer
 		j.Append(store.DiscardValuesRecord())
 		if j.Flush(func() { close(flushed) }) {
 			t.Error("Flush wrote to a segment that was in use")

@@ -19,7 +19,7 @@ func (j *Journal) recoverStore(c fileSet) (r replayResult, err error) {
 	if j.cfg.Cluster != nil {
 		return c.replay(j.store.Restore, j.cfg.Cluster)
 	}
-	recovery := store.NewRecovery(j.store, j.cfg.Now, func(visit func(record []byte) error) error {
+	recovery := store.NewRecovery(j.store, j.cfg.Clock, func(visit func(record []byte) error) error {
 		_, err := c.replay(j.skipOmittedValues(visit), nil)
 		return err
 	})
@@ -58,10 +58,9 @@ func (j *Journal) skipOmittedValues(restore func(record []byte) error) func(reco
 
 // maxSegmentBytes returns the size of the segments at which a snapshot is due. A cluster server
 // compacts sooner, because a restart loads its whole log into memory in addition to the snapshot.
-// The caller must hold mu.
-func (j *Journal) maxSegmentBytes() int64 {
+func (j *Journal) maxSegmentBytes(snapshotBytes int64) int64 {
 	if j.cfg.Cluster != nil {
-		return max(j.cfg.SnapshotThreshold, j.snapshotBytes/3)
+		return max(j.cfg.SnapshotThreshold, snapshotBytes/3)
 	}
-	return max(j.cfg.SnapshotThreshold, j.snapshotBytes)
+	return max(j.cfg.SnapshotThreshold, snapshotBytes)
 }

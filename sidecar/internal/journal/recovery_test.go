@@ -17,7 +17,7 @@ const replayLimit = 64 << 10
 func openWithLimit(t *testing.T, cfg Config) (*store.Store, *Journal) {
 	t.Helper()
 	cfg.Log = slog.New(slog.DiscardHandler)
-	cfg.Now = func() int64 { return now + 60_000 }
+	cfg.Clock = func() int64 { return now + 60_000 }
 	s := store.New(store.Limits{Total: replayLimit})
 	j := New(cfg, s)
 	check.Must(t, j.Open())

@@ -24,7 +24,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
-// These limits bound the gate's memory. A waiter takes about 10 KiB, mostly for its connection.
+// These limits bound the gate's memory. A waiter takes about 14 KiB of heap, mostly for its
+// connection, whatever the size of its headers.
 const (
 	maxWaiters           = 4_000
 	maxWaitersPerSession = 500

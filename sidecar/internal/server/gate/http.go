@@ -13,6 +13,10 @@ import (
 // TicketHeader carries a ticket from the gate to the web server, and from PHP to the gate.
 const TicketHeader = "Coatcheck-Ticket"
 
+// maxRequestLine bounds the one part of a request that a handler cannot make net/http release. The
+// web server's configuration determines it, not the visitor.
+const maxRequestLine = 1 << 10
+
 // ServeHTTP serves the endpoints described in docs/guides/gate.md.
 //
 // Web servers call /try, which never blocks, before /wait. That lets them use a short timeout for
@@ -23,12 +27,17 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// from waiting for that body.
 		w.Header().Set("Connection", "close")
 	}
+	if len(r.Method)+len(r.RequestURI) > maxRequestLine {
+		http.Error(w, "the request line is too long", http.StatusRequestURITooLong)
+		return
+	}
 	cookie := SessionCookie(r, r.URL.Query()["cookie"]...)
 	switch r.URL.Path {
 	case "/try":
 		ticket, err := g.admitOrEnqueue(cookie, nil)
 		writeAdmission(w, ticket, err)
 	case "/wait":
+		discardHeaders(r)
 		ticket, err := g.Admit(r.Context(), cookie)
 		writeAdmission(w, ticket, err)
 	case "/claim":
@@ -36,6 +45,14 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		http.NotFound(w, r)
 	}
+}
+
+// discardHeaders frees the parts of a request whose size the visitor controls, which net/http would
+// retain for as long as the handler blocks. It needs none of them to respond.
+func discardHeaders(r *http.Request) {
+	r.Header = nil
+	r.Trailer = nil
+	r.Host = ""
 }
 
 // SessionCookie returns the decoded value of the first named cookie that r has, or "". Without
@@ -83,6 +100,7 @@ func (g *Gate) serveClaim(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer release()
+	discardHeaders(r)
 	stopWatch, err := watchClaimant(r)
 	if err != nil {
 		// Not a warning: on a kernel without pidfds this happens for every request.

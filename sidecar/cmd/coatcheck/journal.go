@@ -30,7 +30,7 @@ func (f *journalOptions) loadKeys() (*journal.Keys, error) {
 	if f.keyFile == "" {
 		return nil, nil
 	}
-	return journal.LoadKeys(f.keyFile)
+	return journal.LoadKeysAsOperator(f.keyFile)
 }
 
 func newJournal() *cobra.Command {

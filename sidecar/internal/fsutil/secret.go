@@ -12,7 +12,20 @@ import (
 // ReadSecret reads a file that holds a secret, following symbolic links. The file must belong to
 // root or to the process's user and be inaccessible to others, except that root may grant the
 // process read access through the group. See docs/decisions/file-permissions.md.
-func ReadSecret(path string) ([]byte, error) {
+func ReadSecret(path string) ([]byte, error) { return readSecret(path, checkSecret) }
+
+// ReadSecretAsOperator is like ReadSecret, except that root accepts any file that a daemon running
+// as its owner, or in its group, would accept. Commands use it to read the daemon's files.
+func ReadSecretAsOperator(path string) ([]byte, error) { return readSecret(path, checkOperatorSecret) }
+
+func checkOperatorSecret(mode fs.FileMode, owner, euid int, inGroup bool) error {
+	if euid == 0 {
+		return checkSecret(mode, owner, owner, true)
+	}
+	return checkSecret(mode, owner, euid, inGroup)
+}
+
+func readSecret(path string, check func(mode fs.FileMode, owner, euid int, inGroup bool) error) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -28,7 +41,7 @@ func ReadSecret(path string) ([]byte, error) {
 	}
 	st := info.Sys().(*syscall.Stat_t)
 	inGroup := slices.Contains(append(groups, os.Getegid()), int(st.Gid))
-	if err := checkSecret(info.Mode().Perm(), int(st.Uid), os.Geteuid(), inGroup); err != nil {
+	if err := check(info.Mode().Perm(), int(st.Uid), os.Geteuid(), inGroup); err != nil {
 		return nil, fmt.Errorf("%s %w", path, err)
 	}
 	return io.ReadAll(f)

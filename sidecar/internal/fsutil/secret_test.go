@@ -33,6 +33,24 @@ func TestCheckSecret_OwnerAndMode(t *testing.T) {
 	}
 }
 
+func TestCheckOperatorSecret_RootReadsDaemonsFile(t *testing.T) {
+	for _, c := range []struct {
+		mode        fs.FileMode
+		owner, euid int
+		allowed     bool
+	}{
+		{0o640, 0, 0, true},
+		{0o600, 1000, 0, true},
+		{0o640, 1000, 0, false},
+		{0o644, 0, 0, false},
+		{0o600, 4711, 1000, false},
+	} {
+		if err := checkOperatorSecret(c.mode, c.owner, c.euid, false); (err == nil) != c.allowed {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
 func TestReadSecret_FollowsKubernetesLinks(t *testing.T) {
 	dir := t.TempDir()
 	path, mode := filepath.Join(dir, "secret"), fs.FileMode(0o400)

@@ -35,8 +35,15 @@ const keySize = 32
 
 // LoadKeys reads a file with one key of 64 hexadecimal digits per line. Blank lines and lines
 // starting with # are ignored. The file must satisfy fsutil.ReadSecret.
-func LoadKeys(path string) (*Keys, error) {
-	b, err := fsutil.ReadSecret(path)
+func LoadKeys(path string) (*Keys, error) { return loadKeys(path, fsutil.ReadSecret) }
+
+// LoadKeysAsOperator is like LoadKeys, for a command that may run as root.
+func LoadKeysAsOperator(path string) (*Keys, error) {
+	return loadKeys(path, fsutil.ReadSecretAsOperator)
+}
+
+func loadKeys(path string, readSecret func(string) ([]byte, error)) (*Keys, error) {
+	b, err := readSecret(path)
 	if err != nil {
 		return nil, fmt.Errorf("key file: %w", err)
 	}

@@ -391,6 +391,7 @@ func (a *App) openSockets() error {
 			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, InitialLifetime: a.cfg.Session.InitialLifetime, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.tenantStatus(name), nil }, Pool: a.poolStatusFunc(name),
 			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
+			MaxUnreadFiles: a.maxUnreadFiles(),
 		}, a.locker)
 		if err != nil {
 			return err

@@ -104,3 +104,15 @@ func (a *App) warnIfFileLimitTooLow() {
 			"files", limit.Cur, "needed", required)
 	}
 }
+
+// maxUnreadFiles returns each socket's share of the kernel's limit on descriptors in flight, which
+// is RLIMIT_NOFILE. The shares add up to a quarter of it, because tracking an unread descriptor may
+// take an open one, and those that earlier daemons have passed still count.
+func (a *App) maxUnreadFiles() int {
+	const maxShare = 1_024 // bounds the time to probe them all
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
+		return maxShare
+	}
+	return int(max(1, min(maxShare, limit.Cur/4/uint64(len(a.tenants.All())))))
+}

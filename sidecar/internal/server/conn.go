@@ -62,7 +62,6 @@ type Conn struct {
 	charged      int                   // bytes acquired from the input buffer quota
 	readDeadline time.Time             // cached to skip redundant updates
 	draining     atomic.Bool           // set when the server shuts down
-	attachment   *os.File              // sent with the next flush; may be nil
 	writeMu      sync.Mutex            // serializes writes
 }
 
@@ -298,13 +297,9 @@ func (c *Conn) Warn(message string, attrs ...any) {
 
 // Flush writes Out and releases its reservation. On error it closes the connection.
 func (c *Conn) Flush() error {
-	out := c.Out
 	var err error
-	if c.attachment != nil {
-		out, err = c.sendAttachment()
-	}
-	if err == nil && len(out) > 0 {
-		err = c.Send(out, c.Memory.ShrinkTo(len(out)))
+	if len(c.Out) > 0 {
+		err = c.Send(c.Out, c.Memory.ShrinkTo(len(c.Out)))
 	}
 	c.Memory.Release()
 	if cap(c.Out) > FlushSize {
@@ -319,27 +314,6 @@ func (c *Conn) FlushAndYield() error {
 	c.Slot.Release()
 	defer c.Slot.Acquire()
 	return c.Flush()
-}
-
-// AttachFile passes f to the client with the next flush, and takes ownership of f. The connection
-// must be a Unix socket.
-func (c *Conn) AttachFile(f *os.File) {
-	if c.attachment != nil {
-		c.attachment.Close()
-	}
-	c.attachment = f
-}
-
-// sendAttachment sends the attachment with a prefix of Out, and returns the unsent remainder.
-func (c *Conn) sendAttachment() ([]byte, error) {
-	defer func() {
-		c.attachment.Close()
-		c.attachment = nil
-	}()
-	c.writeMu.Lock()
-	defer c.writeMu.Unlock()
-	n, _, err := c.nc.(*net.UnixConn).WriteMsgUnix(c.Out, unix.UnixRights(int(c.attachment.Fd())), nil)
-	return c.Out[n:], c.closeOnWriteError(err)
 }
 
 // Send writes complete responses, for which the caller holds reserved bytes of the output buffer
@@ -412,4 +386,4 @@ func (c *Conn) startDrain() {
 func (c *Conn) interruptRead() { c.nc.SetReadDeadline(time.Unix(1, 0)) }
 
 // Close closes the connection immediately. It is safe for concurrent use.
-func (c *Conn) Close() { c.nc.Close() }
+func (c *Conn) Close() { c.server.unread.closeConn(c) }

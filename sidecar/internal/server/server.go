@@ -32,6 +32,8 @@ type Server struct {
 	// ReadAhead passes up to FlushSize bytes of available input to the protocol at a time, even if
 	// the input buffer must grow for it. A pipeline is then split into fewer batches.
 	ReadAhead bool
+	// MaxUnreadFiles limits the descriptors from Conn.PassFile that clients have yet to read.
+	MaxUnreadFiles int
 
 	// Context is the parent context of blocked requests. It is canceled when draining times out.
 	Context context.Context
@@ -39,6 +41,7 @@ type Server struct {
 	cancel    context.CancelFunc // cancels Context
 	buffers   sync.Pool          // of *buffers
 	lingering atomic.Int32       // connections in lingerAndClose
+	unread    unreadFiles
 
 	mu     sync.Mutex
 	conns  map[*Conn]struct{} // guarded by mu
@@ -59,6 +62,7 @@ func New(l net.Listener, log *slog.Logger, memoryTimeout time.Duration) *Server 
 		cancel:        cancel,
 		buffers:       sync.Pool{New: func() any { return new(buffers) }},
 		conns:         make(map[*Conn]struct{}),
+		unread:        unreadFiles{conns: make(map[*Conn]struct{})},
 	}
 }
 
@@ -119,6 +123,7 @@ func (s *Server) Close() {
 	defer forceClose.Stop()
 	s.forEachConn((*Conn).startDrain)
 	s.wg.Wait()
+	s.unread.closeOrphans()
 }
 
 func (s *Server) forEachConn(f func(*Conn)) {

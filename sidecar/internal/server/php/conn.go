@@ -44,7 +44,7 @@ type conn struct {
 
 	req              wire.Request
 	w                *wire.Writer // writes to Out
-	responseDeferred bool         // a wait will respond to the current request
+	responseDeferred bool         // the current request's response does not go through Out
 	reused           reusedCommands
 	pipeline         pipeline        // used only with Config.Batching
 	bucket           string          // the last bucket's name, cached to save allocations

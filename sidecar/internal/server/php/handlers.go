@@ -21,19 +21,39 @@ func handleHello(c *conn, req wire.HelloRequest) (wire.HelloResponse, error) {
 		info.PID = int(req.PID)
 	}
 	resp := wire.HelloResponse{Version: wire.Version, ServerVersion: c.s.cfg.Version, MaxFrame: c.s.cfg.MaxFrame}
-	if req.LivenessID.Present && c.s.cfg.Liveness != nil {
-		file, livenessID, err := c.s.cfg.Liveness.Register(req.LivenessID.Value)
-		if err == nil {
-			c.AttachFile(file)
-		} else { // not fatal: the client's locks fall back to lease expiry
+	if req.LivenessID.Present && c.s.cfg.Liveness != nil && !c.req.Notification {
+		var err error
+		if info.LivenessID, err = c.respondWithLivenessFile(resp, req.LivenessID.Value); err != nil {
+			// Not fatal: the client's locks fall back to lease expiry.
 			c.Warn("failed to register client for liveness tracking", "error", err)
+			resp.LivenessID = new(int64)
 		}
-		info.LivenessID = livenessID
-		resp.LivenessID = &livenessID
 	}
 	c.clientInfo = &info
 	c.handshakeDone = true
 	return resp, nil
+}
+
+// respondWithLivenessFile sends the response to hello together with the liveness file, and returns
+// the client's liveness ID. On error it has sent nothing.
+func (c *conn) respondWithLivenessFile(resp wire.HelloResponse, previousID int64) (int64, error) {
+	file, id, err := c.s.cfg.Liveness.Register(previousID)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	resp.LivenessID = &id
+	var frame []byte
+	w := wire.NewWriter(&frame)
+	w.BeginResponse(c.req.ID)
+	resp.Encode(w)
+	w.EndFrame(0)
+	if err := c.PassFile(file, frame); err != nil {
+		return 0, err
+	}
+	c.responseDeferred = true
+	c.s.cfg.Metrics.countRequest(wire.Hello, nil)
+	return id, nil
 }
 
 func serverPing(_ *conn, _ wire.EmptyRequest) (wire.BoolResponse, error) {

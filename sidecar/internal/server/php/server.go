@@ -49,6 +49,8 @@ type Config struct {
 	AllowDump bool
 	// Liveness tracks which clients still need their locks across a restart. It may be nil.
 	Liveness *liveness.File
+	// MaxUnreadFiles limits the descriptors of Liveness that clients have yet to read.
+	MaxUnreadFiles int
 	// Batching executes pipelines and multi-key requests in batches, which saves round trips between
 	// nodes. A standalone daemon is faster without it.
 	Batching bool
@@ -85,6 +87,7 @@ func Listen(cfg Config, l *locks.Locker) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, locker: l, net: server.New(listener, cfg.Log.With("socket", cfg.Path), memoryTimeout)}
 	s.net.ReadAhead = cfg.Batching
+	s.net.MaxUnreadFiles = cfg.MaxUnreadFiles
 	return s, nil
 }
 

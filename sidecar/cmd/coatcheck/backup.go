@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"syscall"
@@ -161,8 +160,9 @@ func (f *journalOptions) restore(cmd *cobra.Command, in io.Reader, dir string) e
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, "the backup is valid: %d records\n", report.Records)
 	if filepath.Clean(dir) == serviceDataDir {
-		// systemd is optional. The check below detects whether the daemon restarted.
-		_ = exec.CommandContext(cmd.Context(), "systemctl", "try-restart", "coatcheck.service").Run()
+		if err := loadStagedBackup(cmd.Context()); err != nil {
+			return wrapFailure(err)
+		}
 	}
 	if journal.HasStagedBackup(dir) {
 		fmt.Fprintf(out, "start or restart the daemon that uses %s to complete the restore\n", dir)

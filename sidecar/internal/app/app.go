@@ -256,25 +256,31 @@ func (a *App) createJournal(state *store.Store) error {
 	if err := journal.MakeDir(a.cfg.Data); err != nil {
 		return fmt.Errorf("data directory %s: %w", a.cfg.Data, err)
 	}
-	var keys *journal.Keys
-	if path := a.cfg.Journal.KeyFile; path != "" {
-		var err error
-		if keys, err = journal.LoadKeys(path); err != nil {
-			return fmt.Errorf("journal.key_file: %w", err)
-		}
+	keys, err := a.loadKeys()
+	if err != nil {
+		return err
 	}
 	cfg := journal.Config{
 		Dir: a.cfg.Data, Fsync: fsyncPolicies[a.cfg.Journal.Fsync], PersistValues: a.cfg.Journal.Values, Keys: keys,
 		SnapshotThreshold: int64(a.cfg.Journal.SnapshotAfter), Log: a.log, Metrics: journal.NewMetrics(a.registry),
 	}
 	if a.node != nil {
-		if !cfg.PersistValues {
-			return errors.New("journal.values = false is not supported in a cluster: remove the setting")
-		}
 		cfg.Cluster = a.node.Engine()
 	}
 	a.journal = journal.New(cfg, state)
 	return nil
+}
+
+// loadKeys returns nil if the journal is not encrypted.
+func (a *App) loadKeys() (*journal.Keys, error) {
+	if a.cfg.Journal.KeyFile == "" {
+		return nil, nil
+	}
+	keys, err := journal.LoadKeys(a.cfg.Journal.KeyFile)
+	if err != nil {
+		return nil, fmt.Errorf("journal.key_file: %w", err)
+	}
+	return keys, nil
 }
 
 // closeJournal closes the journal and, in a cluster, records the clean shutdown.

@@ -46,23 +46,17 @@ const responseMemoryTimeout = time.Second
 func (a *App) connectPeers(state *store.Store) error {
 	cfg := a.cfg.Cluster
 	n := &clusterNode{cfg: cfg}
-	var dir string
+	peerConfig := a.transportConfig()
 	var server *replica.Config
 	var err error
 	if cfg.IsServer() {
-		dir = filepath.Join(a.cfg.Data, clusterDir)
+		dir := peerConfig.Dir
 		n.marker = &shutdownMarker{path: filepath.Join(dir, "run"), bootID: readBootID()}
 		if server, err = a.prepareServer(dir, n.marker, state); err != nil {
 			return err
 		}
 	}
-	n.peers, err = transport.Start(transport.Config{
-		ID: cfg.ClusterID, Name: cfg.Name, Dir: dir, Agent: cfg.IsAgent(), Servers: cfg.Servers,
-		Bind: cfg.Bind.Address, Advertise: cfg.Advertise.Address,
-		PeerBind: cfg.PeerBind.Address, PeerAdvertise: cfg.PeerAdvertise.Address, Join: cfg.Join,
-		SecretFile: cfg.SecretFile, TLSCert: cfg.TLSCert, TLSKey: cfg.TLSKey, TLSCA: cfg.TLSCA,
-		MaxFrame: a.maxPeerFrame(), Log: a.log,
-	})
+	n.peers, err = transport.Start(peerConfig)
 	if err != nil {
 		return err
 	}
@@ -74,6 +68,21 @@ func (a *App) connectPeers(state *store.Store) error {
 	}, a.log)
 	a.node = n
 	return nil
+}
+
+func (a *App) transportConfig() transport.Config {
+	cfg := a.cfg.Cluster
+	var dir string
+	if cfg.IsServer() {
+		dir = filepath.Join(a.cfg.Data, clusterDir)
+	}
+	return transport.Config{
+		ID: cfg.ClusterID, Name: cfg.Name, Dir: dir, Agent: cfg.IsAgent(), Servers: cfg.Servers,
+		Bind: cfg.Bind.Address, Advertise: cfg.Advertise.Address,
+		PeerBind: cfg.PeerBind.Address, PeerAdvertise: cfg.PeerAdvertise.Address, Join: cfg.Join,
+		SecretFile: cfg.SecretFile, TLSCert: cfg.TLSCert, TLSKey: cfg.TLSKey, TLSCA: cfg.TLSCA,
+		MaxFrame: a.maxPeerFrame(), Log: a.log,
+	}
 }
 
 // prepareServer creates a server's directories, records the start in its shutdown marker, and

@@ -406,16 +406,16 @@ func awaitServerState(t *testing.T, c *client.Client, name, state string) {
 	})
 }
 
-func TestStart_ClusterRequiresJournalValues(t *testing.T) {
+func TestStart_FailureClosesClusterListeners(t *testing.T) {
 	t.Parallel()
 	cfg := newTestCluster(t).cfgs[0]
-	cfg.Journal.Values = false
+	cfg.Journal.KeyFile = "/missing"
 	a, err := Start(cfg, "test", slog.New(slog.DiscardHandler))
 	if err == nil {
 		a.Stop()
 	}
-	if err == nil || !strings.Contains(err.Error(), "journal.values") {
-		t.Errorf("Start() = %v, want an error that names journal.values", err)
+	if err == nil || !strings.Contains(err.Error(), "journal.key_file") {
+		t.Errorf("Start() = %v, want an error that names journal.key_file", err)
 	}
 	for _, address := range []config.Addr{cfg.Cluster.Bind, cfg.Cluster.PeerBind} {
 		listener, err := net.Listen(address.Network, address.Address)

@@ -329,6 +329,7 @@ func TestLoad_ValidatesClusterRoles(t *testing.T) {
 		{RoleServer, "cluster.zone", "a b", "invalid zone"},
 		{RoleServer, "cluster.replicas", "2", "1, 3 or 5"},
 		{RoleServer, "cluster.verify_interval", "999ms", "out of range"},
+		{RoleServer, "journal.values", "false", "not supported in a cluster"},
 		{RoleServer, "cluster.servers", "a:1", "only for agents"},
 		{RoleAgent, "data", "", ""},
 		{RoleAgent, "data", "/data", ""},

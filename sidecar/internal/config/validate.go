@@ -54,6 +54,7 @@ func (c *Config) clusterRules() []rule {
 	if cluster.IsServer() {
 		return append(common, []rule{
 			{"data", c.Data == "", "a server needs a data directory for its replicas"},
+			{"journal.values", !c.Journal.Values, "not supported in a cluster: remove the setting"},
 			{"cluster.bind", cluster.Bind.IsZero(), "a listen address for gossip is required"},
 			{"cluster.advertise", cluster.Advertise.IsZero(), "set the address at which other servers reach cluster.bind"},
 			{"cluster.peer_bind", cluster.PeerBind.IsZero(), "a listen address for peer connections is required"},

@@ -23,8 +23,8 @@ type SocketPermissions struct {
 	Group string // name or GID; defaults to the daemon's group
 }
 
-// checkSocketPath returns an error unless path is unused or a stale socket.
-func checkSocketPath(path string) error {
+// CheckSocketPath returns an error unless path is unused or a stale socket.
+func CheckSocketPath(path string) error {
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -49,26 +49,40 @@ func checkSocketPath(path string) error {
 // ListenUnix listens on a Unix socket, replacing a stale socket file. It fails if path is in use or
 // is not a socket. Closing the listener does not remove the file.
 func ListenUnix(path string, perms SocketPermissions) (net.Listener, error) {
-	if err := checkSocketPath(path); err != nil {
+	if err := CheckSocketPath(path); err != nil {
 		return nil, err
 	}
-	l, err := createSocket(path, perms)
+	l, err := createSocket(path, perms, func(tempPath string) error { return os.Rename(tempPath, path) })
+	return l, describeSocketError(path, err)
+}
+
+// ProbeUnix returns the error that ListenUnix would return if path were free. It leaves path itself
+// untouched.
+func ProbeUnix(path string, perms SocketPermissions) error {
+	l, err := createSocket(path, perms, os.Remove)
+	if err != nil {
+		return describeSocketError(path, err)
+	}
+	return l.Close()
+}
+
+func describeSocketError(path string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("socket %s: parent directory does not exist; create it, or choose another path", path)
+		return fmt.Errorf("socket %s: parent directory does not exist; create it, or choose another path", path)
 	case errors.Is(err, errChown):
-		return nil, fmt.Errorf("socket %s: %w", path, err)
+		return fmt.Errorf("socket %s: %w", path, err)
 	case errors.Is(err, fs.ErrPermission):
-		return nil, fmt.Errorf("socket %s: permission denied; make the directory writable for this user or choose another path", path)
+		return fmt.Errorf("socket %s: permission denied; make the directory writable for this user or choose another path", path)
 	case err != nil:
-		return nil, fmt.Errorf("listen on socket %s: %w", path, err)
+		return fmt.Errorf("listen on socket %s: %w", path, err)
 	}
-	return l, nil
+	return nil
 }
 
 // createSocket binds a temporary path under a restrictive umask, so that no client can connect
-// before the permissions are set.
-func createSocket(path string, perms SocketPermissions) (net.Listener, error) {
+// before the permissions are set. It then passes that path to finish.
+func createSocket(path string, perms SocketPermissions, finish func(tempPath string) error) (net.Listener, error) {
 	tempPath := path + TemporarySuffix
 	if err := os.Remove(tempPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -80,7 +94,11 @@ func createSocket(path string, perms SocketPermissions) (net.Listener, error) {
 		return nil, err
 	}
 	l.(*net.UnixListener).SetUnlinkOnClose(false) // tempPath may belong to another daemon by then
-	if err := publishSocket(tempPath, path, perms); err != nil {
+	err = applyPermissions(tempPath, perms)
+	if err == nil {
+		err = finish(tempPath)
+	}
+	if err != nil {
 		l.Close()
 		os.Remove(tempPath)
 		return nil, err
@@ -90,8 +108,7 @@ func createSocket(path string, perms SocketPermissions) (net.Listener, error) {
 
 var errChown = errors.New("cannot change ownership")
 
-// publishSocket applies perms and atomically renames the socket to path.
-func publishSocket(tempPath, path string, perms SocketPermissions) error {
+func applyPermissions(tempPath string, perms SocketPermissions) error {
 	if perms.Owner != "" {
 		uid, err := lookupUID(perms.Owner)
 		if err != nil {
@@ -112,10 +129,7 @@ func publishSocket(tempPath, path string, perms SocketPermissions) error {
 				errChown, perms.Group, os.Geteuid(), errors.Unwrap(err))
 		}
 	}
-	if err := chmodSocket(tempPath, perms.Mode); err != nil {
-		return err
-	}
-	return os.Rename(tempPath, path)
+	return chmodSocket(tempPath, perms.Mode)
 }
 
 var errNotSocket = errors.New("the socket file was replaced by another process")

@@ -40,15 +40,15 @@ func TestListenUnix_SetsPermissions(t *testing.T) {
 	}
 }
 
-func TestPublishSocket_RejectsReplacedFile(t *testing.T) {
+func TestApplyPermissions_RejectsReplacedFile(t *testing.T) {
 	dir := t.TempDir()
 	target := filepath.Join(dir, "target")
 	check.Must(t, os.WriteFile(target, nil, 0o600))
 	link := filepath.Join(dir, "link.new")
 	check.Must(t, os.Symlink(target, link))
 	for _, replacement := range []string{link, target} {
-		if err := publishSocket(replacement, filepath.Join(dir, "link"), SocketPermissions{Mode: 0o666}); !errors.Is(err, errNotSocket) {
-			t.Errorf("publishSocket(%s) = %v, want errNotSocket", replacement, err)
+		if err := applyPermissions(replacement, SocketPermissions{Mode: 0o666}); !errors.Is(err, errNotSocket) {
+			t.Errorf("applyPermissions(%s) = %v, want errNotSocket", replacement, err)
 		}
 	}
 	if info, err := os.Stat(target); err != nil || info.Mode().Perm() != 0o600 {

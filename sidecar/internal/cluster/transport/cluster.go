@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -129,14 +127,9 @@ func (c *Cluster) start(ctx context.Context) error {
 		return err
 	}
 	c.credentials.Store(creds)
-	seeds := c.cfg.Join
-	if c.cfg.Agent {
-		seeds = c.cfg.Servers
-	}
-	for _, seed := range seeds {
-		if _, _, err := net.SplitHostPort(seed); err != nil {
-			return fmt.Errorf("seed %q: must be host:port", seed)
-		}
+	seeds, err := c.cfg.parseSeeds()
+	if err != nil {
+		return err
 	}
 	if c.cfg.Agent {
 		c.self = newAddress(membership.AgentID(rand.Uint64()), creds.node)
@@ -156,11 +149,7 @@ func (c *Cluster) start(ctx context.Context) error {
 
 // startServer loads the server's state, opens its listeners and starts the loops that agents lack.
 func (c *Cluster) startServer(ctx context.Context, name string) error {
-	bind, err := netip.ParseAddrPort(c.cfg.Bind)
-	if err != nil {
-		return fmt.Errorf("bind %q: must be ip:port", c.cfg.Bind)
-	}
-	advertise, err := resolveAdvertiseAddr(c.cfg.Advertise, int(bind.Port()))
+	bind, advertise, err := c.cfg.resolveGossipAddrs()
 	if err != nil {
 		return err
 	}
@@ -173,8 +162,7 @@ func (c *Cluster) startServer(ctx context.Context, name string) error {
 	if c.listener, err = net.Listen("tcp", c.cfg.PeerBind); err != nil {
 		return fmt.Errorf("listen for peers: %w", err)
 	}
-	peerAdvertise := cmp.Or(c.cfg.PeerAdvertise, net.JoinHostPort(advertise.Addr().String(), "0"))
-	addr, err := resolveAdvertiseAddr(peerAdvertise, c.listener.Addr().(*net.TCPAddr).Port)
+	addr, err := c.cfg.resolvePeerAddr(advertise, c.listener.Addr().(*net.TCPAddr).Port)
 	if err != nil {
 		return err
 	}

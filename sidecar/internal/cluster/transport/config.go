@@ -85,6 +85,64 @@ func defaultNodeName() string {
 	return name
 }
 
+// Preflight returns the error that Start would return, other than for a port that cannot be bound.
+// It opens no socket and writes no file.
+func Preflight(cfg Config) error {
+	if err := cfg.check(); err != nil {
+		return fmt.Errorf("cluster: %w", err)
+	}
+	return nil
+}
+
+func (cfg *Config) check() error {
+	creds, err := cfg.loadCredentials()
+	if err != nil {
+		return err
+	}
+	if _, err := cfg.parseSeeds(); err != nil || cfg.Agent {
+		return err
+	}
+	_, advertise, err := cfg.resolveGossipAddrs()
+	if err != nil {
+		return err
+	}
+	if _, err := cfg.resolvePeerAddr(advertise, 0); err != nil {
+		return err
+	}
+	if _, err := stateDir(cfg.Dir).checkName(creds.node); err != nil {
+		return err
+	}
+	_, err = stateDir(cfg.Dir).loadBook(cfg.ID)
+	return err
+}
+
+// parseSeeds returns the addresses that the node contacts first.
+func (cfg *Config) parseSeeds() ([]string, error) {
+	seeds := cfg.Join
+	if cfg.Agent {
+		seeds = cfg.Servers
+	}
+	for _, seed := range seeds {
+		if _, _, err := net.SplitHostPort(seed); err != nil {
+			return nil, fmt.Errorf("seed %q: must be host:port", seed)
+		}
+	}
+	return seeds, nil
+}
+
+func (cfg *Config) resolveGossipAddrs() (bind, advertise netip.AddrPort, err error) {
+	if bind, err = netip.ParseAddrPort(cfg.Bind); err != nil {
+		return bind, advertise, fmt.Errorf("bind %q: must be ip:port", cfg.Bind)
+	}
+	advertise, err = resolveAdvertiseAddr(cfg.Advertise, int(bind.Port()))
+	return bind, advertise, err
+}
+
+// resolvePeerAddr returns the peer address to announce, given the announced gossip address.
+func (cfg *Config) resolvePeerAddr(gossip netip.AddrPort, boundPort int) (netip.AddrPort, error) {
+	return resolveAdvertiseAddr(cmp.Or(cfg.PeerAdvertise, net.JoinHostPort(gossip.Addr().String(), "0")), boundPort)
+}
+
 // resolveAdvertiseAddr resolves a host:port to announce to peers, replacing port 0 with boundPort.
 func resolveAdvertiseAddr(addr string, boundPort int) (netip.AddrPort, error) {
 	t, err := net.ResolveTCPAddr("tcp", addr)

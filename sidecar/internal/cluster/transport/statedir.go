@@ -45,18 +45,23 @@ type persistedBook struct {
 
 // pinName records the server's name on first use, and fails if another name is recorded.
 func (d stateDir) pinName(name string) error {
-	b, err := d.read(nodeFile)
-	if err != nil {
+	if isPinned, err := d.checkName(name); err != nil || isPinned {
 		return err
 	}
-	if b == nil {
-		return d.write(nodeFile, []byte(name+"\n"))
+	return d.write(nodeFile, []byte(name+"\n"))
+}
+
+// checkName reports whether a name is recorded, and fails if it is another one.
+func (d stateDir) checkName(name string) (isPinned bool, err error) {
+	b, err := d.read(nodeFile)
+	if err != nil || b == nil {
+		return false, err
 	}
 	if pinned := string(bytes.TrimSpace(b)); pinned != name {
-		return fmt.Errorf("%s belongs to server %q, but this server is named %q: set cluster.name "+
+		return true, fmt.Errorf("%s belongs to server %q, but this server is named %q: set cluster.name "+
 			"to %[2]q, or use an empty data directory", d, pinned, name)
 	}
-	return nil
+	return true, nil
 }
 
 func (d stateDir) saveBook(cluster string, book map[uint64]Address) error {

@@ -1,0 +1,98 @@
+package journal
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// Preflight returns the error that Open would return for the files in dir: a missing key, missing
+// permissions, corruption, or cluster records if clustered is false. It verifies every checksum,
+// but loads no data and changes no file, so it is safe while a daemon uses the directory.
+func Preflight(dir string, keys *Keys, clustered bool) error {
+	if HasStagedBackup(dir) {
+		dir = filepath.Join(dir, stagedDir)
+	}
+	d, err := openDirectory(dir)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	var log ClusterLog
+	if clustered {
+		log = nopClusterLog{}
+	}
+	files, err := listFiles(d, keys)
+	if err != nil {
+		return err
+	}
+	for {
+		verifyErr := files.verifyUsable(log)
+		if verifyErr == nil {
+			return nil
+		}
+		// A rotation or compaction since the listing makes files appear to be missing.
+		previous := files
+		if files, err = listFiles(d, keys); err != nil {
+			return err
+		}
+		if slices.Equal(files.segments, previous.segments) && slices.Equal(files.snapshots, previous.snapshots) {
+			return verifyErr
+		}
+	}
+}
+
+// verifyUsable reads the live files, and opens for writing those that a start modifies.
+func (c fileSet) verifyUsable(log ClusterLog) error {
+	r, err := c.replay(func([]byte) error { return nil }, log)
+	if err != nil {
+		return err
+	}
+	modified := []string{lockName, watermarkName}
+	if r.last != nil && !r.last.sealed {
+		modified = append(modified, fileName(segmentPrefix, r.number))
+	}
+	for _, name := range modified {
+		f, err := c.dir.open(name, os.O_RDWR)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		f.Close()
+	}
+	return nil
+}
+
+// CheckUnlocked returns an error if a daemon is using dir, unless isExempt accepts its lock file.
+func CheckUnlocked(dir string, isExempt func(lock fs.FileInfo) bool) error {
+	d, err := openDirectory(dir)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	if lock, err := d.Lstat(lockName); err == nil && isExempt(lock) {
+		return nil
+	}
+	lock, err := lockDir(d)
+	if err != nil {
+		return err
+	}
+	return lock.Close()
+}
+
+// DiscardStagedBackup cancels a Restore that no daemon has installed yet.
+func DiscardStagedBackup(dir string) error {
+	d, err := openDirectory(dir)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	if err := d.Rename(stagedDir, supersededDir); err != nil { // a daemon may start at any time
+		return err
+	}
+	return errors.Join(d.sync(), d.RemoveAll(supersededDir))
+}

@@ -4,6 +4,7 @@ set -euo pipefail
 cd /test
 
 phase=$(cat phase)
+readonly user=alice@example.com
 export DEBIAN_FRONTEND=noninteractive
 log() { printf '%s: %s\n' "$phase" "$1"; }
 
@@ -16,6 +17,34 @@ die() {
 
 # increment_counter SESSION_ID increments the session's counter over HTTP and prints the new value.
 increment_counter() { curl -fsS --max-time 30 -b "PHPSESSID=$1" http://127.0.0.1/count.php; }
+
+# request_account ACTION sends a request of one browser, and prints who is logged in.
+request_account() { curl -fsS --max-time 60 -b cookies -c cookies "http://127.0.0.1/account.php?action=$1"; }
+
+assert_logged_in() { assert_equal "the user $1" "$(request_account show)" "$user"; }
+
+# print_code_block PAGE HEADING N prints the Nth indented or `sh` code block under a heading.
+print_code_block() {
+    awk -v heading="$2" -v wanted="$3" '
+        /^```/ { fenced = !fenced; shell = fenced && $0 == "```sh"; count += section && shell; next }
+        fenced { if (section && shell && count == wanted) print; next }
+        /^#/ { section = $0 == heading }
+        /^    / && (indented || previous == "") {
+            count += section && !indented
+            indented = 1
+            if (section && count == wanted) print substr($0, 5)
+        }
+        !/^    / { indented = 0 }
+        { previous = $0 }' "docs/$1"
+}
+
+# run_guide PAGE HEADING N runs a code block verbatim.
+run_guide() {
+    local commands
+    commands=$(print_code_block "$@")
+    [[ -n $commands ]] || die "$1 has no code block $3 under \"$2\""
+    timeout 120 bash -euo pipefail -c "$commands" >guide.log 2>&1 || die "$1: $commands: $(tail -n 20 guide.log)"
+}
 
 assert_equal() { [[ $2 == "$3" ]] || die "$1: got \"$2\", want \"$3\""; }
 
@@ -36,9 +65,16 @@ install_site() {
     cat >/var/www/html/count.php <<'PHP'
 <?php session_start(); $n = $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1; usleep(2000); session_write_close(); echo $n;
 PHP
+    cat >/var/www/html/account.php <<PHP
+<?php session_start();
+if (\$_GET['action'] === 'login') { session_regenerate_id(true); \$_SESSION['user'] = '$user'; }
+if (\$_GET['action'] === 'logout') { \$_SESSION = []; session_destroy(); }
+echo \$_SESSION['user'] ?? 'anonymous';
+PHP
     cat >/etc/nginx/sites-available/default <<'NGINX'
 server {
     listen 127.0.0.1:80;
+    listen 127.0.0.1:8080;
     root /var/www/html;
     location ~ \.php$ { include snippets/fastcgi-php.conf; fastcgi_pass unix:/run/php/php8.2-fpm.sock; }
 }
@@ -49,7 +85,7 @@ NGINX
 # Runs the commands of docs/getting-started.md verbatim.
 test_getting_started() {
     local start=$SECONDS
-    awk '/^```sh$/ { on = 1; next } /^```$/ { on = 0 } on' getting-started.md >commands
+    awk '/^```sh$/ { on = 1; next } /^```$/ { on = 0 } on' docs/getting-started.md >commands
     (cd initial && bash -euo pipefail ../commands) >commands.log 2>&1 || die "getting-started.md: $(tail -n 20 commands.log)"
     grep -qx 22 commands.log || die "getting-started.md produced the wrong count: $(tail -n 20 commands.log)"
     log "the commands of getting-started.md took $((SECONDS - start)) s"
@@ -74,24 +110,58 @@ test_crash_loop() {
     log 'the service and the socket survive 12 consecutive crashes'
 }
 
-test_reload() {
-    local pid
-    pid=$(systemctl show -P MainPID coatcheck.service)
+main_pid() { systemctl show -P MainPID coatcheck.service; }
+
+# assert_reload_fails MESSAGE SED_SCRIPT edits the configuration, and expects a reload to fail with
+# that message and to leave the daemon running. It then reverts the edit.
+assert_reload_fails() {
+    local pid since
+    wait_until coatcheck ping
+    pid=$(main_pid)
+    since=$(date '+%F %T.%6N')
     cp /etc/coatcheck/coatcheck.toml config.orig
-    echo 'nonsense = 1' >>/etc/coatcheck/coatcheck.toml
-    ! systemctl reload coatcheck.service 2>/dev/null || die 'reload accepted an invalid configuration'
-    assert_equal 'PID after the failed reload' "$(systemctl show -P MainPID coatcheck.service)" "$pid"
+    sed -i "$2" /etc/coatcheck/coatcheck.toml
+    ! systemctl reload coatcheck.service 2>/dev/null || die "reload succeeded, want: $1"
+    wait_until journalctl -q --since "$since" -t coatcheck --grep "$1"
+    assert_equal "PID after the reload that failed with \"$1\"" "$(main_pid)" "$pid"
+    coatcheck ping >/dev/null
     cp config.orig /etc/coatcheck/coatcheck.toml
+}
+
+is_replaced() { [[ $(main_pid) != "$1" ]] && systemctl is-active coatcheck.service; }
+
+reload_daemon() {
+    local pid
+    pid=$(main_pid)
+    systemctl reload coatcheck.service || die 'reload failed'
+    wait_until is_replaced "$pid"
+}
+
+test_reload() {
+    printf '%064d\n' 1 | install -m 0600 /dev/stdin /etc/coatcheck/root-only
+    assert_reload_fails 'nonsense' '1i nonsense = 1'
+    assert_reload_fails 'key_file.*permission denied' 's|^#key_file = .*|key_file = "/etc/coatcheck/root-only"|'
+    assert_reload_fails 'admin_token_file.*permission denied' '1i admin = "127.0.0.1:8132"\nadmin_token_file = "/etc/coatcheck/root-only"'
+    assert_reload_fails 'address already in use' '1i resp = "127.0.0.1:8080"'
+    assert_reload_fails 'bind: permission denied' '1i resp = "127.0.0.1:81"'
+    assert_reload_fails 'read-only file system' 's|^data = .*|data = "/srv/coatcheck"|'
+    assert_reload_fails 'resp.sock: permission denied' '1i resp = "unix:/run/resp.sock"'
+    assert_reload_fails 'systemd passed a socket' '1i socket = "/run/coatcheck/other.sock"'
+    rm /etc/coatcheck/root-only
+    log 'a reload fails, and keeps the daemon, if the next start would fail'
+
+    sed -i '1i admin = "127.0.0.1:8132"' /etc/coatcheck/coatcheck.toml
     groupadd shop
     sed -i 's|^#resp = .*|resp = "unix:/run/coatcheck/resp.sock"|' /etc/coatcheck/coatcheck.toml
     sed -i 's|^#address = .*|address = "unix:/run/coatcheck/gate.sock"|' /etc/coatcheck/coatcheck.toml
     printf '[tenants.shop]\nsocket = "/run/coatcheck/shop.sock"\ngroup = "shop"\n' >>/etc/coatcheck/coatcheck.toml
-    systemctl reload coatcheck.service
+    reload_daemon
+    reload_daemon # while the daemon holds the new port and sockets
     wait_until coatcheck ping --socket /run/coatcheck/shop.sock
     assert_equal "the tenant's socket" "$(stat -c '%G %a' /run/coatcheck/shop.sock)" 'shop 660'
     wait_until runuser -u www-data -- test -w /run/coatcheck/resp.sock
     wait_until runuser -u www-data -- curl -f --unix-socket /run/coatcheck/gate.sock http://gate/try
-    log 'reload rejects an invalid configuration, and creates the tenant, Redis and gate sockets'
+    log 'reload creates the tenant, Redis and gate sockets'
 }
 
 # After the daemon detects corruption, neither Restart= nor socket activation may start it again.
@@ -113,14 +183,46 @@ test_corrupt_journal() {
 }
 
 # Regression test: socket activation during a restore must not cause data loss.
-test_backup_restore() {
+test_backup_guide() {
     local i
+    mkdir -p /backup
     for ((i = 0; i < 41; i++)); do increment_counter saved >/dev/null; done
-    coatcheck backup /test/backup.tar
+    run_guide guides/backup.md '## Backup' 1
     for ((i = 0; i < 5; i++)); do increment_counter saved >/dev/null; done
-    coatcheck restore /test/backup.tar
+    run_guide guides/backup.md '### Standalone' 1
     assert_equal 'counter after the restore' "$(increment_counter saved)" 42
-    log 'a backup is restored on a live site'
+    assert_logged_in 'after the restore'
+    log 'the backup guide restores a backup on a live site'
+}
+
+is_stored_in_plaintext() { grep -rqF "$user" /var/lib/coatcheck; }
+is_encrypted() { ! is_stored_in_plaintext; }
+
+test_encryption_guide() {
+    is_stored_in_plaintext || die 'the session is not on disk'
+    run_guide guides/operations.md '### Encryption' 1
+    assert_logged_in 'after enabling encryption'
+    wait_until is_encrypted
+    assert_reload_fails 'no key file is set' '/^key_file = /d'
+
+    run_guide guides/backup.md '### Encryption' 1
+    ! grep -qF "$user" /backup/coatcheck.tar || die 'the backup is not encrypted'
+    request_account logout >/dev/null
+    assert_equal 'the user after a logout' "$(request_account show)" anonymous
+    run_guide guides/backup.md '### Encryption' 2
+    assert_logged_in 'after restoring an encrypted backup'
+
+    install -m 0640 -g coatcheck /etc/coatcheck/journal.keys /etc/coatcheck/old.keys
+    run_guide guides/operations.md '### Encryption' 2
+    run_guide guides/operations.md '### Encryption' 3
+    assert_logged_in 'after rotating the key'
+    assert_reload_fails 'not in the key file' 's|journal.keys"|old.keys"|'
+    ! coatcheck restore --key-file /etc/coatcheck/old.keys /backup/coatcheck.tar >/dev/null 2>&1 ||
+        die 'a backup was restored although the daemon lacks its key'
+    reload_daemon
+    assert_logged_in 'after a restore with a retired key'
+    rm -r /backup
+    log 'the guides enable encryption, restore an encrypted backup and rotate the key'
 }
 
 # generate_load SESSION_ID sends requests and verifies each response until the file "stop" exists.
@@ -188,14 +290,17 @@ case $phase in
         list_files >before
         test_getting_started
         test_session_locking
+        request_account login >/dev/null
         test_crash_loop
         test_reload
         test_corrupt_journal
-        test_backup_restore
+        test_backup_guide
+        test_encryption_guide
         test_upgrade_under_load
         ;;
     reboot)
         assert_equal 'the session after a reboot' "$(increment_counter saved)" 43
+        assert_logged_in 'after a reboot'
         log 'sessions survive a reboot'
         test_purge
         ;;

@@ -67,7 +67,7 @@ main() {
     mkdir -p "$work"/root/test/{initial,upgrade}
     cp dist/*.deb "$work/root/test/initial/"
     build_upgrade_packages "$work/root/test/upgrade"
-    cp tests/deb/guest.sh docs/getting-started.md "$work/root/test/"
+    cp -r tests/deb/guest.sh docs "$work/root/test/"
     cp tests/deb/guest.service "$work/root/etc/systemd/system/coatcheck-test.service"
     chroot "$work/root" sh -c 'apt-get update -qq && apt-get install -qq --download-only -y /test/initial/*.deb' \
         >"$work/apt.log" 2>&1 || die "apt-get: $(tail -n 5 "$work/apt.log")"

@@ -4,8 +4,8 @@ set -euo pipefail
 cd /test
 
 phase=$(cat phase)
-readonly user=alice@example.com
-export DEBIAN_FRONTEND=noninteractive
+readonly user=alice@example.com redis_ini=/etc/php/8.2/fpm/conf.d/50-redis-sessions.ini
+export DEBIAN_FRONTEND=noninteractive HOME=/root
 log() { printf '%s: %s\n' "$phase" "$1"; }
 
 die() {
@@ -59,7 +59,7 @@ wait_until() {
 }
 
 list_files() { find / -xdev \( -path /test -o -path /proc -o -path /sys -o -path /run -o -path /tmp -o -path /var/tmp -o -path /var/log -o -path /var/cache \
-    -o -path /var/lib/dpkg -o -path /var/lib/apt -o -path /var/lib/systemd \) -prune -o -print | sort; }
+    -o -path /var/lib/dpkg -o -path /var/lib/apt -o -path /var/lib/systemd -o -path /var/lib/redis -o -path /root \) -prune -o -print | sort; }
 
 install_site() {
     cat >/var/www/html/count.php <<'PHP'
@@ -71,6 +71,7 @@ if (\$_GET['action'] === 'login') { session_regenerate_id(true); \$_SESSION['use
 if (\$_GET['action'] === 'logout') { \$_SESSION = []; session_destroy(); }
 echo \$_SESSION['user'] ?? 'anonymous';
 PHP
+    echo "<?php echo ini_get('session.save_handler');" >/var/www/html/handler.php
     cat >/etc/nginx/sites-available/default <<'NGINX'
 server {
     listen 127.0.0.1:80;
@@ -97,6 +98,44 @@ test_session_locking() {
     wait
     assert_equal 'counter after 20 concurrent requests' "$(increment_counter concurrent)" 21
     log '20 concurrent requests on one session lose no update'
+}
+
+uses_handler() { [[ $(curl -fsS http://127.0.0.1/handler.php) == "$1" ]]; }
+
+# Logs in on Redis. The later tests expect that login to survive.
+test_migration_guide() {
+    printf 'session.save_handler = redis\nsession.save_path = "tcp://127.0.0.1:6379"\n' >"$redis_ini"
+    echo 'php_admin_value[session.save_path] = "tcp://127.0.0.1:6379"' >>/etc/php/8.2/fpm/pool.d/www.conf
+    systemctl reload php8.2-fpm
+    wait_until uses_handler redis
+    request_account login >/dev/null
+    assert_equal 'sessions in Redis' "$(redis-cli dbsize)" 1
+
+    run_guide guides/migration.md '## From Redis, step by step' 1
+    run_guide guides/migration.md '## From Redis, step by step' 2
+    assert_equal 'a session that starts after the first pass' "$(increment_counter late)" 1
+    run_guide guides/migration.md '## From Redis, step by step' 3
+    wait_until uses_handler coatcheck
+    assert_logged_in 'after the migration'
+    assert_equal 'the session that started after the first pass' "$(increment_counter late)" 2
+    run_guide guides/migration.md '## From Redis, step by step' 4
+    redis-cli flushall >/dev/null
+    assert_logged_in 'without the data in Redis'
+    log 'the migration guide moves a logged-in user from Redis'
+}
+
+test_migrating_back() {
+    wait_until redis-cli ping
+    run_guide guides/migration.md '## Migrating back' 1
+    wait_until uses_handler redis
+    assert_logged_in 'after migrating back'
+    rm "$redis_ini"
+    log 'the migration guide moves the user back to Redis'
+}
+
+test_doctor() {
+    coatcheck doctor >doctor.log 2>&1 || die "coatcheck doctor exited with $?: $(cat doctor.log)"
+    log 'coatcheck doctor finds no problem'
 }
 
 # Exceeding systemd's default start limit must not stop the socket.
@@ -287,10 +326,12 @@ case $phase in
     install)
         install_site
         wait_until systemctl is-active php8.2-fpm
+        apt-get install -y redis-server php8.2-redis >apt.log 2>&1 || die "apt-get install: $(tail -n 20 apt.log)"
         list_files >before
         test_getting_started
         test_session_locking
-        request_account login >/dev/null
+        test_migration_guide
+        test_doctor
         test_crash_loop
         test_reload
         test_corrupt_journal
@@ -302,6 +343,7 @@ case $phase in
         assert_equal 'the session after a reboot' "$(increment_counter saved)" 43
         assert_logged_in 'after a reboot'
         log 'sessions survive a reboot'
+        test_migrating_back
         test_purge
         ;;
 esac

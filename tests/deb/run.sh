@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests installation, upgrade, reboot and purge of the Debian packages on a clean Debian 12 system
-# with systemd, nginx and php-fpm. Used by `make test-deb`. Requires root.
+# with systemd, nginx and php-fpm, and runs the commands of the migration, encryption and backup
+# guides there. Used by `make test-deb`. Requires root.
 #
 # The system boots under systemd-nspawn with a private network. If that is unavailable, or with
 # COATCHECK_DEB_CHROOT=1, the tests that do not need systemd run in a chroot. The base system is
@@ -31,7 +32,7 @@ build_upgrade_packages() {
 boot() {
     printf '%s\n' "$1" >"$work/root/test/phase"
     rm -f "$work/root/test/log"
-    timeout 300 systemd-nspawn --quiet --boot --directory "$work/root" --private-network --register=no --keep-unit \
+    timeout 600 systemd-nspawn --quiet --boot --directory "$work/root" --private-network --register=no --keep-unit \
         --console=pipe </dev/null >"$work/console" 2>&1 || true
     cat "$work/root/test/log"
     [[ -e $work/root/test/$1.passed ]] || {
@@ -69,7 +70,7 @@ main() {
     build_upgrade_packages "$work/root/test/upgrade"
     cp -r tests/deb/guest.sh docs "$work/root/test/"
     cp tests/deb/guest.service "$work/root/etc/systemd/system/coatcheck-test.service"
-    chroot "$work/root" sh -c 'apt-get update -qq && apt-get install -qq --download-only -y /test/initial/*.deb' \
+    chroot "$work/root" sh -c 'apt-get update -qq && apt-get install -qq --download-only -y /test/initial/*.deb redis-server php8.2-redis' \
         >"$work/apt.log" 2>&1 || die "apt-get: $(tail -n 5 "$work/apt.log")"
     chroot "$work/root" systemctl --quiet enable coatcheck-test.service
     if can_boot; then

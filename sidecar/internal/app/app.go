@@ -400,6 +400,7 @@ func (a *App) openSockets() error {
 			Status: func() (wire.Pairs, error) { return a.tenantStatus(name), nil }, Pool: a.poolStatusFunc(name),
 			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
 			MaxUnreadFiles: a.maxUnreadFiles(),
+			Diagnostics:    a.diagnostics,
 		}, a.locker)
 		if err != nil {
 			return err

@@ -1,4 +1,4 @@
-// Package fsutil replaces files atomically and durably.
+// Package fsutil abstracts the file system, and replaces files atomically and durably.
 //
 // Readers see either the old file or the complete new one, even after a power failure. Once a
 // replacement has succeeded, both the contents and the directory entry are on stable storage. New
@@ -6,12 +6,11 @@
 package fsutil
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-
-	"github.com/google/renameio/v2"
 )
 
 // WriteFile replaces the file at path with data.
@@ -25,7 +24,12 @@ func WriteFile(path string, data []byte) error {
 // Replace replaces the file at path with the output of write, which must not close the file. If
 // write fails, the old file is left intact.
 func Replace(path string, write func(*os.File) error) error {
-	dir, err := os.OpenRoot(filepath.Dir(path))
+	return ReplaceOn(OS{}, path, func(f File) error { return write(f.(*os.File)) })
+}
+
+// ReplaceOn is like [Replace] on any file system.
+func ReplaceOn(fsys FS, path string, write func(File) error) error {
+	dir, err := fsys.OpenDir(filepath.Dir(path))
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
@@ -34,32 +38,32 @@ func Replace(path string, write func(*os.File) error) error {
 }
 
 // ReplaceIn is like [Replace] for a file directly inside dir.
-func ReplaceIn(dir *os.Root, name string, write func(*os.File) error) error {
+func ReplaceIn(dir Dir, name string, write func(File) error) error {
 	if err := writeAndRename(dir, name, write); err != nil {
 		return fmt.Errorf("write %s: %w", filepath.Join(dir.Name(), name), err)
 	}
-	return SyncDir(dir)
+	return dir.Sync()
 }
 
-func writeAndRename(dir *os.Root, name string, write func(*os.File) error) (err error) {
-	pending, err := renameio.NewPendingFile(name, renameio.WithRoot(dir), renameio.WithPermissions(0o600))
+// maxTempPrefixLen is how much of a name its temporary name repeats. The result fits in NAME_MAX.
+const maxTempPrefixLen = 200
+
+func writeAndRename(dir Dir, name string, write func(File) error) error {
+	temp := "." + name[:min(len(name), maxTempPrefixLen)] + rand.Text()
+	f, err := dir.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, pending.Cleanup()) }()
-	if err := write(pending.File); err != nil {
-		return err
+	if err = write(f); err == nil {
+		err = f.Sync()
 	}
-	return pending.CloseAtomicallyReplace()
-}
-
-// SyncDir makes the creation, renaming and removal of files in dir durable.
-func SyncDir(dir *os.Root) error {
-	f, err := dir.Open(".")
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = dir.Rename(temp, name)
+	}
 	if err != nil {
-		return err
+		return errors.Join(err, dir.Remove(temp))
 	}
-	return errors.Join(f.Sync(), f.Close())
+	return nil
 }
 
 // TempPattern returns a glob that matches the temporary files of names that start with prefix.

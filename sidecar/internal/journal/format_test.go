@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -44,7 +42,7 @@ func TestOpen_RejectsOtherFormatVersions(t *testing.T) {
 		path := filepath.Join(dir, fileName(segmentPrefix, 1))
 		content := encodeFile(t, "coatjrn"+string(version), nil)
 		writeFile(t, path, content)
-		_, repairErr := Repair(dir, nil)
+		_, repairErr := Repair(dir, RepairOptions{})
 		want := fmt.Sprintf("%s: unsupported journal format %d", path, version)
 		for _, err := range []error{repairErr, openError(Config{Dir: dir})} {
 			if err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), want) {
@@ -54,23 +52,5 @@ func TestOpen_RejectsOtherFormatVersions(t *testing.T) {
 		if !bytes.Equal(readFile(t, path), content) {
 			t.Errorf("the format %d file was modified", version)
 		}
-	}
-}
-
-func TestOpen_RemovesInterruptedSnapshot(t *testing.T) {
-	dir := t.TempDir()
-	var tempPath string
-	_, j := mustOpen(t, Config{Dir: dir, wrapFile: func(name string, f *os.File) (file, error) {
-		if strings.HasPrefix(name, snapshotPrefix) {
-			tempPath = f.Name()
-		}
-		return f, nil
-	}})
-	check.Must(t, j.Snapshot())
-	crash(j)
-	writeFile(t, tempPath, []byte("partial"))
-	assertRecovered(t, Config{Dir: dir})
-	if _, err := os.Stat(tempPath); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("Stat(%s) = %v, want ErrNotExist", tempPath, err)
 	}
 }

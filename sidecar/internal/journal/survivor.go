@@ -1,12 +1,13 @@
 package journal
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -17,7 +18,7 @@ const originalDir = "before-recovery"
 type Survivor struct {
 	dir  directory
 	keys *Keys
-	lock *os.File
+	lock fsutil.File
 }
 
 // OpenSurvivor locks a data directory, and fails if it is in use. Like a daemon, it completes a
@@ -51,6 +52,12 @@ func (s *Survivor) Replay(state *store.Store, restoreLog func(record []byte) err
 	return err
 }
 
+// ClockSkew returns how many ms the server's clock is ahead of the wall clock.
+func (s *Survivor) ClockSkew() (int64, error) {
+	now, wall, err := s.dir.readTime()
+	return now - wall, err
+}
+
 // replayedLog is a ClusterLog that is only read.
 type replayedLog struct {
 	nopClusterLog
@@ -64,7 +71,7 @@ func (l replayedLog) Restore(record []byte) error { return l.restore(record) }
 //
 // The commit point is the staging of the new journal. A crash before it leaves the original in
 // place; after it, the next daemon or OpenSurvivor completes the installation.
-func (s *Survivor) Convert(write func(emit func(record []byte) error) error) (original string, err error) {
+func (s *Survivor) Convert(write Source) (original string, err error) {
 	d := s.dir
 	defer func() { err = errors.Join(err, d.RemoveAll(unpackingDir)) }()
 	if err := s.unpackRecords(write); err != nil {
@@ -98,17 +105,11 @@ func (s *Survivor) Convert(write func(emit func(record []byte) error) error) (or
 }
 
 // unpackRecords writes a standalone journal to unpackingDir.
-func (s *Survivor) unpackRecords(write func(emit func(record []byte) error) error) error {
+func (s *Survivor) unpackRecords(write Source) error {
 	r, w := io.Pipe()
 	written := make(chan error, 1)
 	go func() {
-		archive, err := NewArchive(w, s.keys)
-		if err == nil {
-			err = write(archive.Append)
-		}
-		if err == nil {
-			_, err = archive.Close()
-		}
+		_, err := Backup{Source: write, Keys: s.keys, AllowEmpty: true}.Stream(w)
 		w.CloseWithError(err)
 		written <- err
 	}()
@@ -128,12 +129,11 @@ func (d directory) copyJournalTo(name string) error {
 	}
 	defer target.Close()
 	err = d.forEachJournalFile(".", func(name string) error {
-		f, err := d.open(name, os.O_RDONLY)
+		b, err := d.readSurvivingBytes(name)
 		if err != nil {
 			return err
 		}
-		defer f.Close()
-		return target.writeFile(name, f)
+		return target.writeFile(name, bytes.NewReader(b))
 	})
 	return errors.Join(err, target.sync(), d.sync())
 }

@@ -113,6 +113,7 @@ func (r *record) append(b []byte) []byte {
 		b = appendIntField(b, tagShard, r.shard)
 	case recShardState:
 		b = appendIntField(b, tagShard, r.shard)
+		b = appendIntField(b, tagExpiresAt, r.expiresAt)
 		b = appendShardState(b, r.state)
 	}
 	return b
@@ -128,7 +129,7 @@ func appendSessionMetadata(b []byte, s *session) []byte {
 		b = appendIntField(b, tagGraceUntil, s.replaced.graceEnd)
 		b = appendIntField(b, tagSuccessor, s.replaced.successor)
 	}
-	return appendHolder(b, &s.holder)
+	return appendHolder(b, s.holder)
 }
 
 func appendSessionData(b []byte, s *session) []byte {
@@ -142,7 +143,7 @@ func appendSessionData(b []byte, s *session) []byte {
 }
 
 func appendHolder(b []byte, h *lockHolder) []byte {
-	if h.token == "" {
+	if h == nil {
 		return b
 	}
 	b = appendStringField(b, tagHolderToken, h.token)
@@ -318,10 +319,17 @@ func decodeRecord(b []byte) (r record, err error) {
 			decodeShardStateField(r.state, &f)
 		}
 	}
-	if f.err == nil && r.kind == recLockGrant && r.holders[0].token == "" {
+	if f.err == nil && r.hasHolderWithoutToken() {
 		f.fail("lock holder has no token")
 	}
 	return r, f.err
+}
+
+func (r *record) hasHolderWithoutToken() bool {
+	if r.session != nil {
+		return r.session.holder != nil && r.session.holder.token == ""
+	}
+	return r.kind == recLockGrant && r.holders[0].token == ""
 }
 
 func (r *record) decodeField(f *fieldScanner) {
@@ -394,8 +402,12 @@ func decodeSessionField(s *session, f *fieldScanner) {
 		s.replaced.graceEnd = int64(f.value)
 	case tagSuccessor:
 		s.replaced.successor = f.value
-	default:
-		decodeHolderField(&s.holder, f)
+	case tagHolderToken, tagFencingToken, tagAcquiredAt, tagLeaseExpiry, tagHolderBound, tagHolderRevoked,
+		tagClientPID, tagClientSAPI, tagClientScript, tagClientLiveID:
+		if s.holder == nil {
+			s.holder = new(lockHolder)
+		}
+		decodeHolderField(s.holder, f)
 	}
 }
 

@@ -37,7 +37,7 @@ func Preflight(cfg config.Config, runningPID int, log *slog.Logger) error {
 		return fmt.Errorf("inspect the running daemon: %w", err)
 	}
 	p := preflight{&App{cfg: cfg, log: log, livenessFiles: make(map[string]*liveness.File)}, running}
-	return errors.Join(p.startTenants(), p.checkAdminToken(), p.checkData(), p.checkCluster(), p.checkEndpoints())
+	return errors.Join(p.resolveMemoryLimit(), p.startTenants(), p.checkAdminToken(), p.checkData(), p.checkCluster(), p.checkEndpoints())
 }
 
 func (p preflight) checkAdminToken() error {

@@ -20,6 +20,9 @@ func Preflight(dir string, keys *Keys, clustered bool) error {
 		return err
 	}
 	defer d.Close()
+	if _, _, err := d.readClock(); err != nil {
+		return err
+	}
 	var log ClusterLog
 	if clustered {
 		log = nopClusterLog{}

@@ -100,8 +100,8 @@ func (p *predecessor) readIPListeners(dir string, sockets map[uint64]bool) error
 	if err != nil {
 		return err
 	}
-	tcp4, tcp4Err := proc.NetTCP()
-	tcp6, tcp6Err := proc.NetTCP6()
+	tcp4, tcp4Err := proc.NetTCP()  //nolint:staticcheck // the service may not use netlink
+	tcp6, tcp6Err := proc.NetTCP6() //nolint:staticcheck // the service may not use netlink
 	udp4, udp4Err := proc.NetUDP()
 	udp6, udp6Err := proc.NetUDP6()
 	for _, err := range []error{tcp4Err, tcp6Err, udp4Err, udp6Err} {

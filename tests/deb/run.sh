@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests installation, upgrade, reboot and purge of the Debian packages on a clean Debian 12 system
-# with systemd, nginx and php-fpm. Used by `make test-deb`. Requires root.
+# with systemd, nginx and php-fpm, and runs the commands of the migration, encryption and backup
+# guides there. Used by `make test-deb`. Requires root.
 #
 # The system boots under systemd-nspawn with a private network. If that is unavailable, or with
 # COATCHECK_DEB_CHROOT=1, the tests that do not need systemd run in a chroot. The base system is
@@ -31,7 +32,7 @@ build_upgrade_packages() {
 boot() {
     printf '%s\n' "$1" >"$work/root/test/phase"
     rm -f "$work/root/test/log"
-    timeout 300 systemd-nspawn --quiet --boot --directory "$work/root" --private-network --register=no --keep-unit \
+    timeout 600 systemd-nspawn --quiet --boot --directory "$work/root" --private-network --register=no --keep-unit \
         --console=pipe </dev/null >"$work/console" 2>&1 || true
     cat "$work/root/test/log"
     [[ -e $work/root/test/$1.passed ]] || {
@@ -55,9 +56,12 @@ run_in_chroot() {
 }
 
 main() {
+    local release
     ((EUID == 0)) || die 'must be run as root to create and boot a container'
     tools/install.sh build deb
-    make --no-print-directory deb
+    # coatcheck doctor compares the extension only with a daemon that names its release.
+    release=$(sed -n 's/^#define PHP_COATCHECK_VERSION "\(.*\)"/\1/p' phpext-shim/php_coatcheck.h)
+    make --no-print-directory deb "VERSION=$release-test"
     work=$(mktemp -d)
     trap 'umount "$work/root" 2>/dev/null; rm -rf "$work"' EXIT
     trap 'exit 130' INT TERM
@@ -67,9 +71,9 @@ main() {
     mkdir -p "$work"/root/test/{initial,upgrade}
     cp dist/*.deb "$work/root/test/initial/"
     build_upgrade_packages "$work/root/test/upgrade"
-    cp tests/deb/guest.sh docs/getting-started.md "$work/root/test/"
+    cp -r tests/deb/guest.sh docs "$work/root/test/"
     cp tests/deb/guest.service "$work/root/etc/systemd/system/coatcheck-test.service"
-    chroot "$work/root" sh -c 'apt-get update -qq && apt-get install -qq --download-only -y /test/initial/*.deb' \
+    chroot "$work/root" sh -c 'apt-get update -qq && apt-get install -qq --download-only -y /test/initial/*.deb redis-server php8.2-redis' \
         >"$work/apt.log" 2>&1 || die "apt-get: $(tail -n 5 "$work/apt.log")"
     chroot "$work/root" systemctl --quiet enable coatcheck-test.service
     if can_boot; then

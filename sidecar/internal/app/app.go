@@ -5,7 +5,6 @@ package app
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -265,12 +264,9 @@ func (a *App) createJournal(state *store.Store) error {
 	if err := journal.MakeDir(a.cfg.Data); err != nil {
 		return fmt.Errorf("data directory %s: %w", a.cfg.Data, err)
 	}
-	var keys *journal.Keys
-	if path := a.cfg.Journal.KeyFile; path != "" {
-		var err error
-		if keys, err = journal.LoadKeys(path); err != nil {
-			return fmt.Errorf("journal.key_file: %w", err)
-		}
+	keys, err := a.loadKeys()
+	if err != nil {
+		return err
 	}
 	cfg := journal.Config{
 		Dir: a.cfg.Data, Fsync: fsyncPolicies[a.cfg.Journal.Fsync], PersistValues: a.cfg.Journal.Values, Keys: keys,
@@ -278,13 +274,22 @@ func (a *App) createJournal(state *store.Store) error {
 		Clock: a.clock.Now, PersistedClock: a.clock,
 	}
 	if a.node != nil {
-		if !cfg.PersistValues {
-			return errors.New("journal.values = false is not supported in a cluster: remove the setting")
-		}
 		cfg.Cluster = a.node.Engine()
 	}
 	a.journal = journal.New(cfg, state)
 	return nil
+}
+
+// loadKeys returns nil if the journal is not encrypted.
+func (a *App) loadKeys() (*journal.Keys, error) {
+	if a.cfg.Journal.KeyFile == "" {
+		return nil, nil
+	}
+	keys, err := journal.LoadKeys(a.cfg.Journal.KeyFile)
+	if err != nil {
+		return nil, fmt.Errorf("journal.key_file: %w", err)
+	}
+	return keys, nil
 }
 
 // closeJournal closes the journal and, in a cluster, records the clean shutdown.
@@ -402,7 +407,8 @@ func (a *App) openSockets() error {
 			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.tenantStatus(name), nil }, Pool: a.poolStatusFunc(name),
 			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
-			Diagnostics: a.diagnostics,
+			MaxUnreadFiles: a.maxUnreadFiles(),
+			Diagnostics:    a.diagnostics,
 		}, a.locker)
 		if err != nil {
 			return err

@@ -71,17 +71,17 @@ func (n *node) checkLeasesSurvive(inject func()) {
 	}
 }
 
-// buildWithClockOffset builds a daemon that adds CLOCK_OFFSET_MS to its clock. Linux has no
-// namespace for the wall clock, and libfaketime does not work with Go.
+// buildWithClockOffset builds a daemon that adds CLOCK_OFFSET_MS to the host's clocks. Linux has
+// no namespace for the wall clock, and libfaketime does not work with Go.
 func buildWithClockOffset(t *testing.T) (program string) {
 	t.Helper()
-	const clockExpr = "wall: now.UnixMilli()"
+	const clockExpr = "Uptime: uptime.Nano() / 1e6, Wall: time.Now().UnixMilli()"
 	file, dir := filepath.Join(harness.Root, "sidecar/internal/clock/clock.go"), harness.NewDir(t)
 	source, err := os.ReadFile(file)
 	if err != nil || strings.Count(string(source), clockExpr) != 1 {
 		t.Fatalf("%s no longer contains %q; update this test", file, clockExpr)
 	}
-	patched := strings.NewReplacer(clockExpr, clockExpr+" + int64(testOffset)",
+	patched := strings.NewReplacer(clockExpr, strings.ReplaceAll(clockExpr, ": ", ": int64(testOffset) + "),
 		"import (", `import (testos "os"; teststrconv "strconv"`).Replace(string(source)) +
 		`var testOffset, _ = teststrconv.Atoi(testos.Getenv("CLOCK_OFFSET_MS"))`
 	overlay := fmt.Sprintf(`{"Replace": {%q: %q}}`, file, dir+"/clock.go")

@@ -248,17 +248,18 @@ func TestDiskFull_AllServersRecoverAfterExpiry(t *testing.T) {
 	t.Parallel()
 	const diskBytes = 8 << 20
 	cl := startCluster(t, config{beforeStart: func(n *node) {
+		n.Env = append(n.Env, "COATCHECK_MEMORY_LIMIT=0")
 		if err := syscall.Mount("tmpfs", n.dataDir(), "tmpfs", 0, fmt.Sprint("size=", diskBytes)); err != nil {
 			harness.SkipUnlessCI(t, fmt.Sprint("cannot mount a tmpfs: ", err))
 		}
 		t.Cleanup(func() { syscall.Unmount(n.dataDir(), syscall.MNT_DETACH) })
 	}})
 	first := cl.nodes[0]
-	first.callWithRetry("session.commit", "id", "stays", "data", []byte("kept"), "ttl_ms", 3_600_000)
+	first.callWithRetry("session.import", "id", "stays", "data", []byte("kept"), "ttl_ms", 3_600_000)
 	data := make([]byte, 32<<10)
 	var err error
 	for i := 0; err == nil; i++ {
-		_, err = first.Call("session.commit", "id", fmt.Sprint("bot", i), "data", data, "ttl_ms", 20_000)
+		_, err = first.Call("session.import", "id", fmt.Sprint("bot", i), "data", data, "ttl_ms", 20_000)
 	}
 	for _, n := range cl.nodes {
 		n.AwaitLog("no space left on device")

@@ -40,6 +40,9 @@ func mountSmallDisk(t *testing.T) string {
 	return dir
 }
 
+// unlimitedMemory lets data fill a small disk, which the default limit prevents.
+const unlimitedMemory = "memory.limit = 0\n"
+
 // fillDisk creates a file that uses all remaining space.
 func fillDisk(t *testing.T, disk, name string) {
 	t.Helper()
@@ -63,7 +66,7 @@ func assertContains(t *testing.T, text string, substrings ...string) {
 func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	t.Parallel()
 	disk := mountSmallDisk(t)
-	d := newDaemon(t, filepath.Join(disk, "data"), harness.SocketGroupSetting())
+	d := newDaemon(t, filepath.Join(disk, "data"), unlimitedMemory+harness.SocketGroupSetting())
 	d.Start()
 	pool := harness.StartPool(t, d.Dir, harness.PoolConfig{Ini: d.SessionIni()})
 	for _, id := range []string{"stays", "leaves"} {
@@ -156,6 +159,79 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	}
 }
 
+func TestSmallDisk_BotsAndCacheDoNotFillIt(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct{ settings, method, idParam, dataParam string }{
+		"bots":  {unlimitedMemory, "session.commit", "id", "data"},
+		"cache": {"", "kv.set", "key", "value"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := newDaemon(t, filepath.Join(mountSmallDisk(t), "data"), tc.settings)
+			d.Start()
+			d.MustCall("session.import", "id", "user", "data", "cart", "ttl_ms", 3_600_000)
+			data := make([]byte, 16<<10)
+			rand.Read(data)
+			for n := range 300 {
+				d.await(func() error { // writes that outpace a snapshot are rejected until it ends
+					_, err := d.Call(tc.method, tc.idParam, fmt.Sprint(n), tc.dataParam, data, "ttl_ms", 3_600_000)
+					return err
+				})
+			}
+			if d.MustCall("session.exists", "id", "user") != true {
+				t.Error("the established session is gone")
+			}
+		})
+	}
+}
+
+func TestDiskFull_GracefulRestartKeepsLogouts(t *testing.T) {
+	t.Parallel()
+	disk := mountSmallDisk(t)
+	d := newDaemon(t, filepath.Join(disk, "data"), "")
+	d.Start()
+	const sessions = 200 // their tombstones do not fit in the segment's last page
+	for n := range sessions {
+		d.MustCall("session.import", "id", fmt.Sprint(n), "data", "user", "ttl_ms", 3_600_000)
+	}
+	fillDisk(t, disk, "filler")
+	var err error
+	for n := range sessions {
+		_, err = d.Call("session.destroy", "id", fmt.Sprint(n))
+	}
+	assertContains(t, fmt.Sprint(err), "no space left on device")
+	if code, _ := d.Stop(); code != 0 {
+		t.Fatalf("exit code = %d: %s", code, d.Tail())
+	}
+	d.Launch()
+	d.await(d.probe)
+	if n := d.Metric("coatcheck_sessions"); n != 0 {
+		t.Errorf("%v sessions were revived", n)
+	}
+}
+
+func TestDiskFull_StartsAlthoughReplayEvicts(t *testing.T) {
+	t.Parallel()
+	disk := mountSmallDisk(t)
+	d := newDaemon(t, filepath.Join(disk, "data"), "")
+	d.Start()
+	d.MustCall("session.import", "id", "user", "data", "cart", "ttl_ms", 3_600_000)
+	for n := range 20 {
+		d.MustCall("session.commit", "id", fmt.Sprint(n), "data", make([]byte, 16<<10), "ttl_ms", 3_600_000)
+	}
+	d.Stop()
+	harness.Must(t, os.Remove(filepath.Join(d.data, "RESERVE")))
+	fillDisk(t, disk, "filler")
+	d.Settings += "memory.limit = '128KiB'\n"
+	d.Launch()
+	d.await(d.probe)
+	if d.MustCall("session.exists", "id", "user") != true {
+		t.Error("the established session is gone")
+	}
+	harness.Must(t, os.Remove(filepath.Join(disk, "filler")))
+	d.AwaitMetric("coatcheck_journal_writable", 1)
+}
+
 // A flood fills the disk, and another process takes what is left. Once the flood has expired, the
 // daemon frees the space by itself, even if it has to start on the full disk.
 func TestDiskFull_RecoversAfterExpiry(t *testing.T) {
@@ -164,13 +240,13 @@ func TestDiskFull_RecoversAfterExpiry(t *testing.T) {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
 			t.Parallel()
 			disk := mountSmallDisk(t)
-			d := newDaemon(t, filepath.Join(disk, "data"), "")
+			d := newDaemon(t, filepath.Join(disk, "data"), unlimitedMemory)
 			d.Start()
-			d.MustCall("session.commit", "id", "stays", "data", []byte("kept"), "ttl_ms", 3_600_000)
+			d.MustCall("session.import", "id", "stays", "data", []byte("kept"), "ttl_ms", 3_600_000)
 			data := make([]byte, 32<<10)
 			var err error
 			for n := 0; err == nil; n++ {
-				_, err = d.Call("session.commit", "id", fmt.Sprint("bot", n), "data", data, "ttl_ms", 4000)
+				_, err = d.Call("session.import", "id", fmt.Sprint("bot", n), "data", data, "ttl_ms", 4000)
 			}
 			assertContains(t, err.Error(), "no space left on device")
 			if restart {

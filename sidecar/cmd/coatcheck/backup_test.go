@@ -22,7 +22,7 @@ func startDaemon(t *testing.T, data string) (socket string) {
 	cfg.Data = data
 	a, err := app.Start(cfg, "test", newLogger(io.Discard, cfg))
 	check.Must(t, err)
-	t.Cleanup(a.Stop)
+	t.Cleanup(func() { a.Stop() })
 	return cfg.Socket
 }
 

@@ -55,7 +55,7 @@ func (tc *testCluster) startNode(cfg config.Config) *testNode {
 	if err != nil {
 		tc.t.Fatal(err)
 	}
-	tc.t.Cleanup(a.Stop)
+	tc.t.Cleanup(func() { a.Stop() })
 	return &testNode{socket: cfg.Socket, secret: tc.secret, app: a}
 }
 
@@ -160,7 +160,7 @@ func TestCluster_CommandsNeedAClusterNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(a.Stop)
+	t.Cleanup(func() { a.Stop() })
 	standalone := &testNode{socket: cfg.Socket}
 	missing := &testNode{socket: cfg.Socket + ".none"}
 	for _, command := range []string{

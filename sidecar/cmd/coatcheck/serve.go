@@ -71,14 +71,16 @@ func serve(cmd *cobra.Command, file string, flagValues map[string]string) error 
 	if err != nil {
 		return wrapFailure(err)
 	}
-	defer a.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			log.Info("shutting down")
+			if err := a.Stop(); err != nil {
+				return wrapFailure(fmt.Errorf("recent changes, including logouts, were not saved: %w", err))
+			}
 			return nil
 		case err := <-a.Failed():
-			return wrapFailure(fmt.Errorf("daemon component failed: %w", err))
+			return wrapFailure(fmt.Errorf("daemon component failed: %w", errors.Join(err, a.Stop())))
 		case <-sighup:
 			a.Reload()
 		}

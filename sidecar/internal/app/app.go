@@ -5,6 +5,7 @@ package app
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -109,8 +110,7 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
-			a.Stop()
-			return nil, err
+			return nil, errors.Join(err, a.Stop())
 		}
 	}
 	a.serving.Store(true)
@@ -129,16 +129,22 @@ func (a *App) announceStarted() {
 func (a *App) Failed() <-chan error { return a.failed }
 
 // Stop shuts the daemon down and is idempotent. Client sockets close late and concurrently to
-// minimize downtime during a restart.
-func (a *App) Stop() {
+// minimize downtime during a restart. It logs all errors, and returns those that mean that changes
+// were lost.
+func (a *App) Stop() (lossErr error) {
 	a.stopping.Store(true)
 	a.notify(daemon.SdNotifyStopping)
 	for _, hook := range slices.Backward(a.stopHooks) {
-		if err := hook.run(); err != nil {
+		err := hook.run()
+		if err != nil {
 			a.log.Error("failed to stop component", "component", hook.name, "error", err)
+		}
+		if errors.Is(err, journal.ErrNotWritable) {
+			lossErr = err
 		}
 	}
 	a.stopHooks = nil
+	return lossErr
 }
 
 func (a *App) onStop(name string, run func() error) {

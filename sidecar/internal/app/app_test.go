@@ -41,7 +41,7 @@ func startApp(t *testing.T, cfg config.Config) *App {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(a.Stop)
+	t.Cleanup(func() { a.Stop() })
 	return a
 }
 

@@ -3,15 +3,18 @@ package app
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"path/filepath"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
+	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 )
 
 // autoLimitDivisor leaves most of the memory to the PHP workers that usually share it, and to the
-// daemon's buffers and garbage.
+// daemon's buffers and garbage. On disk, it leaves room for two snapshots and the segments.
 const autoLimitDivisor = 4
 
 // resolveMemoryLimit replaces a memory.limit of auto with a number of bytes.
@@ -35,8 +38,23 @@ func (a *App) resolveMemoryLimit() error {
 	default:
 		a.log.Warn("failed to read the cgroup's memory limit; set memory.limit if the daemon runs in a container", "error", err)
 	}
+	if diskSize := fileSystemSize(a.cfg.Data); diskSize != 0 {
+		available = min(available, diskSize)
+	}
 	a.cfg.Memory.Limit = config.AutoSize(available / autoLimitDivisor)
 	return nil
+}
+
+// fileSystemSize returns the size of the file system on which dir is or will be created. It returns
+// 0 if dir is empty or the size is unknown; opening the journal reports an unusable directory.
+func fileSystemSize(dir string) uint64 {
+	for ; dir != ""; dir = filepath.Dir(dir) {
+		var stats unix.Statfs_t
+		if err := unix.Statfs(dir, &stats); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
+			return stats.Blocks * uint64(stats.Bsize)
+		}
+	}
+	return 0
 }
 
 // typicalSessionBytes is the size of the session for which rejectsNewSessions answers.

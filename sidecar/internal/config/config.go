@@ -240,11 +240,11 @@ type Limits struct {
 
 // Memory is the section [memory].
 type Memory struct {
-	// Limit bounds the estimated memory usage of all stored data. auto is a quarter of the memory
-	// of the daemon's cgroup or host, whichever is smaller, and 0 means unlimited. At the limit,
-	// values and sessions that only one request has used are evicted, and writes that still do not
-	// fit are rejected. Established sessions and locks are never evicted. Allow about a third more
-	// for the process as a whole.
+	// Limit bounds the estimated memory usage of all stored data; 0 means unlimited. auto is a
+	// quarter of the host's memory, the cgroup's memory or the data directory's file system,
+	// whichever is smallest. At the limit, values and sessions that only one request has used are
+	// evicted, and writes that still do not fit are rejected. Established sessions and locks are
+	// never evicted. Allow about a third more for the process as a whole.
 	Limit AutoSize `key:"limit" default:"auto"`
 
 	// TenantLimit is the default memory limit per tenant. Reaching it evicts only that tenant's

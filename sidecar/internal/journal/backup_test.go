@@ -13,6 +13,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil/faultfs"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
 
@@ -111,6 +112,22 @@ func TestRestore_ResumesAfterCrash(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOpen_KeepsDataIfTheRestoredBackupIsUnusable(t *testing.T) {
+	encrypted := Config{Dir: t.TempDir(), PersistValues: true, Keys: mustLoadKeys(t, keyA)}
+	plain := Config{Dir: t.TempDir(), PersistValues: true}
+	for value, cfg := range map[string]Config{"restored": encrypted, "current": plain} {
+		s, j := mustOpen(t, cfg)
+		set(t, s, j, "k", value)
+		j.Close()
+	}
+	mustRestore(t, plain.Dir, mustBackup(t, encrypted), encrypted.Keys)
+	if err := New(plain, store.New(store.Limits{})).Open(); !errors.Is(err, ErrMissingKey) {
+		t.Fatalf("Open() = %v, want ErrMissingKey", err)
+	}
+	check.Must(t, DiscardStagedBackup(plain.Dir))
+	assertRecovered(t, plain, "k", "current")
 }
 
 func TestRestore_RejectsInvalidBackup(t *testing.T) {

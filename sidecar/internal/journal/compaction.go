@@ -45,6 +45,10 @@ func (u diskUsage) wantedReserve() int64 {
 // room returns the space that is left for segments once the reserve is complete.
 func (u diskUsage) room() int64 { return u.free + u.reserved - u.wantedReserve() }
 
+// budget returns the size of the data for which the disk holds a snapshot, its successor and the
+// segments in between.
+func (u diskUsage) budget() int64 { return u.free/3 + (u.reserved+u.segments+u.snapshot)/3 }
+
 func (u diskUsage) snapshotFits() bool { return u.live+rotationBytes <= u.reserved+u.free }
 
 // measureDisk returns the current usage. The caller holds snapshotMu.
@@ -76,6 +80,7 @@ func (j *Journal) measureDisk() (u diskUsage, err error) {
 func (j *Journal) adjustReserve() diskUsage {
 	u, err := j.measureDisk()
 	if err == nil {
+		j.store.SetDiskBudget(u.budget())
 		size := u.wantedReserve()
 		if u.room() < 0 {
 			// Half of the space still allows recovery once enough has expired. Taking all of it
@@ -114,6 +119,20 @@ func (j *Journal) releaseRotationSpace() error {
 		return nil
 	}
 	return j.reserve.resize(max(0, u.reserved-rotationBytes))
+}
+
+// releaseSpaceForPending frees enough of the reserve for the records that a full disk has rejected.
+func (j *Journal) releaseSpaceForPending() error {
+	j.snapshotMu.Lock()
+	defer j.snapshotMu.Unlock()
+	reserved, err := j.reserve.size()
+	if err != nil {
+		return err
+	}
+	j.mu.Lock()
+	needed := 2*int64(len(j.pending)) + rotationBytes // framing at most doubles a record
+	j.mu.Unlock()
+	return j.reserve.resize(max(0, reserved-needed))
 }
 
 func isDiskFull(err error) bool {

@@ -163,7 +163,8 @@ func (j *Journal) Open() error {
 	if err := j.open(); err != nil {
 		return err
 	}
-	return j.persistReplayEvictions()
+	j.persistReplayEvictions()
+	return nil
 }
 
 func (j *Journal) open() error {
@@ -205,6 +206,11 @@ func (j *Journal) open() error {
 // defers both to the next write or snapshot, so that existing data can still be served.
 func (j *Journal) load() error {
 	start := time.Now()
+	if HasStagedBackup(j.cfg.Dir) {
+		if err := Preflight(j.cfg.Dir, j.cfg.Keys, j.cfg.Cluster != nil); err != nil {
+			return fmt.Errorf("the restored backup is unusable; to keep the current data, delete %s: %w", j.dir.path(stagedDir), err)
+		}
+	}
 	installed, err := j.dir.installStagedBackup()
 	if err != nil {
 		return fmt.Errorf("install restored backup: %w", err)
@@ -542,6 +548,14 @@ func (j *Journal) PrepareClose() error {
 		j.clock.save()
 	}
 	j.background.Wait()
+	if err := j.Sync(); !isDiskFull(err) {
+		return err
+	}
+	// The pending records include logouts, which a restart must not undo.
+	if err := j.releaseSpaceForPending(); err != nil {
+		return errors.Join(j.Ready(), err)
+	}
+	j.writePending()
 	return j.Sync()
 }
 

@@ -1,7 +1,6 @@
 package journal
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -31,19 +30,19 @@ func (j *Journal) recoverStore(c fileSet) (r replayResult, err error) {
 }
 
 // persistReplayEvictions takes a snapshot if replay evicted entries. Deleting such an entry writes
-// no record, so the old files could otherwise revive it. On failure, it closes the journal.
-func (j *Journal) persistReplayEvictions() error {
+// no record, so the old files could otherwise revive it. Until a snapshot succeeds, the journal
+// therefore rejects writes, as it does after a failed fsync.
+func (j *Journal) persistReplayEvictions() {
 	if j.replayEvictions == 0 {
-		return nil
+		return
 	}
 	j.cfg.Log.Warn("evicted entries during replay to stay within the memory limit", "entries", j.replayEvictions)
 	if err := j.Snapshot(); err != nil {
-		err = fmt.Errorf("save the evictions of replay: %w; free disk space, or raise memory.limit", err)
-		err = errors.Join(err, j.Close())
-		j.lock = nil // as after any failed Open
-		return err
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		j.markFailed(fmt.Errorf("save the evictions of replay: %w; free disk space, or raise memory.limit", err), j.seg)
+		j.poisoned = j.seg.number
 	}
-	return nil
 }
 
 // skipOmittedValues wraps restore so that it receives values only if they are persisted.

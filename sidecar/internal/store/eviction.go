@@ -232,6 +232,9 @@ func (s *Store) Excess() iter.Seq[Excess] {
 }
 
 func (s *Store) excessBytes(u *usage, class Class) int64 {
+	if onDisk := u.excessOnDisk(); onDisk > 0 && class == ProvisionalSessions {
+		return onDisk
+	}
 	if u.limit == 0 {
 		return 0
 	}

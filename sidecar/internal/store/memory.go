@@ -61,6 +61,7 @@ type usage struct {
 	classBytes    [classCount]atomic.Int64 // the evictable shares of bytes
 	evicted       [classCount]atomic.Int64 // cumulative number of evictions
 	fragmentation atomic.Int64             // see SetFragmentation
+	diskBudget    atomic.Int64             // see SetDiskBudget
 	limit         int64
 }
 
@@ -84,7 +85,21 @@ func (u *usage) fragmentationCharge() int64 {
 
 // admits reports whether sessions that are not established may use need more bytes.
 func (u *usage) admits(need int64) bool {
-	return u.limit == 0 || u.nonValueBytes()+need <= command.AdmissionLimit(u.limit)
+	return u.excessOnDisk() == 0 && (u.limit == 0 || u.nonValueBytes()+need <= command.AdmissionLimit(u.limit))
+}
+
+// SetDiskBudget states how much data the disk can hold. Provisional sessions are evicted to fit in
+// what the other entries leave of it, but may always use an eighth.
+func (s *Store) SetDiskBudget(bytes int64) { s.total.diskBudget.Store(bytes) }
+
+// excessOnDisk returns by how much provisional sessions exceed their share of the disk budget. An
+// entry's memory usage is an upper bound on its size on disk.
+func (u *usage) excessOnDisk() int64 {
+	budget := u.diskBudget.Load()
+	if budget == 0 {
+		return 0
+	}
+	return max(0, min(u.bytes.Load()-budget, u.classBytes[ProvisionalSessions].Load()-budget/8))
 }
 
 func (u *usage) nonValueBytes() int64 { return u.bytes.Load() - u.classBytes[Values].Load() }

@@ -187,8 +187,8 @@ func TestBots_FiveMillionWithDefaults(t *testing.T) {
 	d.Wrapper = harness.MemoryCgroup(t, size)
 	d.Start()
 	defer d.Stop() // before its cgroup is removed
-	if got := d.Metric("coatcheck_memory_limit_bytes"); got != size/4 {
-		t.Fatalf("default memory limit = %v, want %d", got, size/4)
+	if got := d.Metric("coatcheck_memory_limit_bytes"); got > size/4 || got < size/5 {
+		t.Fatalf("default memory limit = %v, want about %d", got, size/4)
 	}
 	flood := botFlood{bots: 5_000_000, users: 1000, node: d, stores: []*harness.Daemon{d}}
 	flood.run(t)

@@ -136,8 +136,9 @@ func TestRegenerate_DoesNotSurviveLogoutEverywhere(t *testing.T) {
 func TestRegenerate_AtMemoryLimitKeepsSession(t *testing.T) {
 	forEachHandler(t, siteConfig{daemon: "[memory]\nlimit = '1MiB'\n"}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
+		s.assertStored(v, `{"user":"eve"}`) // which establishes the session
 		for i, size := 0, 1<<16; size > 0; i++ {
-			if _, err := s.Call("session.commit", "id", fmt.Sprint(i), "data", make([]byte, size), "ttl_ms", 600_000); err != nil {
+			if _, err := s.Call("session.import", "id", fmt.Sprint(i), "data", make([]byte, size), "ttl_ms", 600_000); err != nil {
 				size /= 2
 			}
 		}

@@ -541,7 +541,7 @@ func (w *wordpress) checkUnresponsiveDaemon() {
 }
 
 // workerTimeout captures the PID of a worker that waited for the daemon until its timeout.
-var workerTimeout = regexp.MustCompile(`child (\d+) said .*no response within the timeout`)
+var workerTimeout = regexp.MustCompile(`child (\d+) said .*no response within`)
 
 func (w *wordpress) checkDaemonOutage(admin *browser) {
 	w.t.Helper()

@@ -65,6 +65,8 @@ func ValueOf(c Command) *ValueResponse {
 	switch c := c.(type) {
 	case *GetVersion:
 		return &c.Response.ValueResponse
+	case *Fill:
+		return &c.Response.ValueResponse
 	case Returning[ValueResponse]:
 		return c.TypedResponse()
 	}

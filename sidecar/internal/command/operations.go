@@ -67,6 +67,7 @@ const (
 	OpDump          Op = 50
 
 	OpSessionImport Op = 51
+	OpFill          Op = 52
 )
 
 // operations is the operation table.
@@ -95,6 +96,7 @@ var operations = [...]operation{
 	OpListOldestLocks:  define[ListOldestLocks](Properties{Target: Locks, Routing: Broadcast, Idempotent: true}),
 
 	OpGet:        define[Get](Properties{Idempotent: true, ReturnsValue: true}),
+	OpFill:       define[Fill](Properties{Idempotent: true, ReturnsValue: true}),
 	OpStrlen:     define[Strlen](Properties{Idempotent: true}),
 	OpSet:        define[Set](Properties{Mutates: true, Ack: AckLeader, ChangesVersion: true}),
 	OpDelete:     define[Delete](Properties{Mutates: true, ChangesVersion: true}),

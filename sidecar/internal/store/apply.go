@@ -28,6 +28,7 @@ func init() {
 	onLock((*shard).forceReleaseLock, callIfFound)
 
 	onValue((*shard).get, stringValue, callIfFound)
+	onValue((*shard).fill, stringValue, callAlways)
 	onValue((*shard).strlen, stringValue, callIfFound)
 	onValue((*shard).getDel, stringValue, callIfFound)
 	onValue((*shard).incr, stringValue, callAlways)

@@ -83,6 +83,10 @@ func IsValueRecord(b []byte) bool {
 	if kind == recBatch { // only values have multi-key operations
 		kind = kindOfRecord(findBytesField(b, tagNestedRecord))
 	}
+	return kind.affectsValues()
+}
+
+func (kind recordKind) affectsValues() bool {
 	switch kind {
 	case recValue, recHash, recHashSet, recHashDelete, recValueMeta, recValueDelete, recValueAppend,
 		recFlushBucket, recFlushTenant:
@@ -122,6 +126,7 @@ var bufferPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // emitRecord passes r to the sink, or adds it to the pending batch.
 func (sh *shard) emitRecord(r record) {
+	sh.invalidateCaches(&r)
 	if sh.store.sink == nil {
 		return
 	}

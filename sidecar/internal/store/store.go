@@ -17,6 +17,7 @@ type Store struct {
 	sink           func(shard int, record []byte) // receives change records; may be nil
 	recordPerShard bool                           // never emit a record that spans shards
 	canEvict       func(shard int) bool           // nil allows eviction from every shard
+	cacheTracker   CacheTracker                   // may be nil
 	encrypted      bool                           // see MarkEncrypted
 
 	grantsSuspendedUntil atomic.Int64 // see Salvage.SuspendGrants

@@ -166,7 +166,7 @@ func (sh *shard) lookupValue(c *command.Header) *value {
 		v.expire(sh, c.Now)
 		return nil
 	}
-	v.lastAccess = uint32(c.Now / 1000)
+	v.lastAccess = max(v.lastAccess, uint32(c.Now/1000)) // see fill
 	return v
 }
 

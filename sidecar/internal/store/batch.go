@@ -219,9 +219,7 @@ func moveValue(c *command.Rename, from, to *shard) command.Result {
 	renamed.revision = to.nextRevision(c.Now)
 	to.chargeValue(renamed, cost+valueCost(len(renamed.key)))
 	to.setExpiry(renamed, moved.dueAt)
-	if to.store.sink != nil {
-		renamed.snapshot(to.emitRecord, func() {})
-	}
+	renamed.snapshot(to.emitRecord, func() {})
 	c.Response.MovedBytes = renamed.cost
 	return command.Result{Found: true, Applied: true}
 }

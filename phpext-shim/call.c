@@ -50,6 +50,8 @@ PHP_FUNCTION(coatcheck_call)
 	HashTable *params = NULL;
 	zend_long timeout_ms = 0;
 	bool default_timeout = true;
+	bool is_cacheable;
+	coat_cache_read read;
 	coat_batch batch;
 	coat_error err;
 
@@ -64,6 +66,10 @@ PHP_FUNCTION(coatcheck_call)
 		zend_argument_value_error(3, "must be null or greater than 0");
 		RETURN_THROWS();
 	}
+	is_cacheable = coat_near_cache_parse(&read, method, params);
+	if (is_cacheable && coat_near_cache_read(&read, 1, return_value)) {
+		return;
+	}
 	coat_batch_begin(&batch, &COAT_G(settings), &err);
 	if (!coat_add_call(&batch, method, params, 2)) {
 		RETURN_THROWS();
@@ -77,26 +83,84 @@ PHP_FUNCTION(coatcheck_call)
 		RETURN_THROWS();
 	}
 	coat_to_zval(&batch.result, return_value);
+	if (is_cacheable && default_timeout) { /* an explicit timeout leaves no time for it */
+		coat_near_cache_attach();
+	}
 }
 
-/* Appends a [method, params] entry, which its result will overwrite. Throws and returns false if
- * the entry is invalid. */
+/* Splits a [method, params] entry, whose params may be absent. Returns false if it is invalid. */
+static bool coat_pipeline_parse(zval *call, zend_string **method, HashTable **params)
+{
+	zval *first, *second;
+
+	ZVAL_DEREF(call);
+	if (Z_TYPE_P(call) != IS_ARRAY) {
+		return false;
+	}
+	first = zend_hash_index_find_deref(Z_ARRVAL_P(call), 0);
+	second = zend_hash_index_find_deref(Z_ARRVAL_P(call), 1);
+	if (!first || Z_TYPE_P(first) != IS_STRING || (second && Z_TYPE_P(second) != IS_ARRAY)) {
+		return false;
+	}
+	*method = Z_STR_P(first);
+	*params = second ? Z_ARRVAL_P(second) : NULL;
+	return true;
+}
+
+/* Appends an entry, which its result will overwrite. Throws and returns false if it is invalid. */
 static bool coat_pipeline_add(coat_batch *batch, coat_pipeline_slot *slot, zval *call)
 {
-	zval *method = NULL, *params = NULL;
+	zend_string *method;
+	HashTable *params;
 
-	slot->response = call;
-	ZVAL_DEREF(call);
-	if (Z_TYPE_P(call) == IS_ARRAY) {
-		method = zend_hash_index_find_deref(Z_ARRVAL_P(call), 0);
-		params = zend_hash_index_find_deref(Z_ARRVAL_P(call), 1);
-	}
-	if (!method || Z_TYPE_P(method) != IS_STRING || (params && Z_TYPE_P(params) != IS_ARRAY)) {
+	if (!coat_pipeline_parse(call, &method, &params)) {
 		zend_argument_type_error(1, "must be a list of [string method, array params]");
 		return false;
 	}
-	slot->method = Z_STRVAL_P(method);
-	return coat_add_call(batch, Z_STR_P(method), params ? Z_ARRVAL_P(params) : NULL, 1);
+	slot->response = call;
+	slot->method = ZSTR_VAL(method);
+	return coat_add_call(batch, method, params, 1);
+}
+
+typedef enum {
+	COAT_PIPELINE_HIT,
+	COAT_PIPELINE_MISS,
+	COAT_PIPELINE_UNCACHEABLE, /* its reads may depend on its other requests */
+} coat_pipeline_lookup;
+
+/* On a hit, overwrites each entry with its result. */
+static coat_pipeline_lookup coat_pipeline_read_cached(HashTable *calls)
+{
+	uint32_t count = zend_hash_num_elements(calls);
+	coat_cache_read *reads = safe_emalloc(count, sizeof(*reads), 0);
+	coat_cache_read *read = reads;
+	zval *call, *results, *result;
+	bool is_hit;
+
+	ZEND_HASH_FOREACH_VAL(calls, call) {
+		zend_string *method;
+		HashTable *params;
+
+		if (!coat_pipeline_parse(call, &method, &params) || !coat_near_cache_parse(read++, method, params)) {
+			efree(reads);
+			return COAT_PIPELINE_UNCACHEABLE;
+		}
+	}
+	ZEND_HASH_FOREACH_END();
+	results = safe_emalloc(count, sizeof(*results), 0);
+	is_hit = coat_near_cache_read(reads, count, results);
+	if (is_hit) {
+		result = results;
+		ZEND_HASH_FOREACH_VAL(calls, call) {
+			zval_ptr_dtor(call);
+			ZVAL_COPY_VALUE(call, result);
+			result++;
+		}
+		ZEND_HASH_FOREACH_END();
+	}
+	efree(results);
+	efree(reads);
+	return is_hit ? COAT_PIPELINE_HIT : COAT_PIPELINE_MISS;
 }
 
 PHP_FUNCTION(coatcheck_pipeline)
@@ -105,6 +169,7 @@ PHP_FUNCTION(coatcheck_pipeline)
 	coat_batch batch;
 	coat_error err;
 	coat_pipeline_slot *slot;
+	coat_pipeline_lookup lookup;
 	zval *call;
 
 	ZEND_PARSE_PARAMETERS_START(1, 1)
@@ -115,6 +180,10 @@ PHP_FUNCTION(coatcheck_pipeline)
 		RETURN_EMPTY_ARRAY();
 	}
 	RETVAL_ARR(zend_array_dup(calls));
+	lookup = coat_pipeline_read_cached(Z_ARRVAL_P(return_value));
+	if (lookup == COAT_PIPELINE_HIT) {
+		return;
+	}
 	coat_batch_begin(&batch, &COAT_G(settings), &err);
 	batch.slots = ecalloc(zend_hash_num_elements(calls), sizeof(coat_pipeline_slot));
 	slot = batch.slots;
@@ -128,6 +197,9 @@ PHP_FUNCTION(coatcheck_pipeline)
 		coat_throw(&batch);
 	}
 	efree(batch.slots);
+	if (lookup == COAT_PIPELINE_MISS && !EG(exception)) {
+		coat_near_cache_attach();
+	}
 }
 
 PHP_FUNCTION(coatcheck_end_request)

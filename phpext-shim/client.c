@@ -25,6 +25,9 @@
 
 #define COAT_RETRY_DELAY_MS 50
 
+/* Limits the system calls of a worker whose reads are all hits. */
+#define COAT_REPORT_INTERVAL_MS 1000
+
 /* Reports whether the last request in `out` may be retried after the connection was lost. */
 static bool coat_is_idempotent(const coat_method *method, const coat_buffer *out)
 {
@@ -37,6 +40,13 @@ static bool coat_is_idempotent(const coat_method *method, const coat_buffer *out
 		return false;
 	}
 	return coat_map_get(params, "token", COAT_STRING).type || coat_map_get(params, "touch", COAT_BOOL).number;
+}
+
+static void coat_append_hit_report(coat_connection *conn)
+{
+	coat_notification_begin(&conn->out, ZEND_STRL("cache.report"));
+	coat_put_int(&conn->out, "hits", (int64_t)conn->near_cache.unreported_hits);
+	coat_request_end(&conn->out);
 }
 
 void coat_batch_begin(coat_batch *batch, const coat_settings *settings, coat_error *err)
@@ -57,6 +67,9 @@ void coat_batch_begin(coat_batch *batch, const coat_settings *settings, coat_err
 	conn->out.length = 0;
 	coat_buffer_reserve(&conn->out, COAT_HELLO_HEADROOM);
 	conn->out.length = COAT_HELLO_HEADROOM;
+	if (conn->near_cache.unreported_hits > 0) {
+		coat_append_hit_report(conn);
+	}
 }
 
 static void coat_finish_last_frame(coat_batch *batch)
@@ -181,6 +194,9 @@ static bool coat_handle_hello(coat_batch *batch, const coat_response *response)
 	}
 	conn->max_frame = (uint32_t)coat_map_get(response->result, "max_frame", COAT_INT).number;
 	coat_map_copy_string(response->result, "server", conn->server_version, sizeof(conn->server_version));
+	if (coat_map_get(response->result, "near_cache", COAT_BOOL).number) {
+		conn->near_cache.state = COAT_NEAR_CACHE_DETACHED;
+	}
 	/* A lock granted before the liveness byte was locked is valid only if the same daemon is
 	 * still running: a successor would have considered it abandoned. */
 	if (!coat_liveness_adopt(&conn->liveness, coat_map_get(response->result, "liveness", COAT_INT).number) ||
@@ -537,6 +553,7 @@ bool coat_batch_execute(coat_batch *batch)
 	coat_response response;
 
 	coat_finish_last_frame(batch);
+	conn->near_cache.unreported_hits = 0; /* the batch begins with their report */
 	batch->had_locks = conn->liveness.locks != 0;
 	batch->started_ms = coat_now_ms();
 	batch->retry_deadline_ms = batch->started_ms + batch->connect_timeout_ms;
@@ -564,6 +581,21 @@ bool coat_batch_execute(coat_batch *batch)
 	return err->kind == COAT_ERROR_NONE;
 }
 
+/* Reports the hits that no batch has carried. Does not block. */
+static void coat_report_hits(coat_connection *conn)
+{
+	coat_near_cache *cache = &conn->near_cache;
+
+	if (cache->unreported_hits == 0 || conn->batch_state != COAT_BATCH_IDLE || coat_now_ms() < cache->next_report_ms) {
+		return;
+	}
+	conn->out.length = 0;
+	coat_append_hit_report(conn);
+	coat_connection_enqueue(conn, conn->out.data, conn->out.length);
+	cache->unreported_hits = 0;
+	cache->next_report_ms = coat_now_ms() + COAT_REPORT_INTERVAL_MS;
+}
+
 void coat_end_request(coat_connection *conn)
 {
 	/* The frame of [2, "server.end_request", {}] */
@@ -578,6 +610,7 @@ void coat_end_request(coat_connection *conn)
 	} else if (conn->locks) {
 		coat_connection_enqueue(conn, frame, sizeof(frame) - 1);
 	}
+	coat_report_hits(conn);
 	conn->locks = 0;
 	conn->acquired_objects = 0;
 	coat_liveness_release(&conn->liveness, COAT_SESSION_LOCK | COAT_BOUND_LOCKS | COAT_LOCK_OBJECTS);
@@ -599,5 +632,6 @@ void coat_end_worker_request(coat_connection *conn)
 		coat_put_flag(coat_batch_add(&batch, ZEND_STRL("server.end_request")), "worker", true);
 		coat_batch_execute(&batch);
 	}
+	coat_report_hits(conn);
 	coat_liveness_release(&conn->liveness, COAT_SESSION_LOCK);
 }

@@ -23,6 +23,9 @@ namespace {
      */
     function coatcheck_end_request(): void {}
 
+    /** Returns how many keys this process (or thread) has read from shared memory. */
+    function coatcheck_near_cache_hits(): int {}
+
     /**
      * Sends several [method, params] requests in one round trip. The results have the keys of
      * $calls; a failed request yields its Coatcheck\Exception as the result.

@@ -1,5 +1,5 @@
 /* This is a generated file, edit the .stub.php file instead.
- * Stub hash: 4104f0b304afd57e42a597e0658d62ff2ca5092d */
+ * Stub hash: 6e0e60c95d517be72849ac15c3f4e305ae158894 */
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_call, 0, 1, IS_MIXED, 0)
 	ZEND_ARG_TYPE_INFO(0, method, IS_STRING, 0)
@@ -8,6 +8,9 @@ ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_call, 0, 1, IS_MIXED, 
 ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_end_request, 0, 0, IS_VOID, 0)
+ZEND_END_ARG_INFO()
+
+ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_near_cache_hits, 0, 0, IS_LONG, 0)
 ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_pipeline, 0, 1, IS_ARRAY, 0)
@@ -190,8 +193,7 @@ ZEND_END_ARG_INFO()
 
 #define arginfo_class_Coatcheck_LockInterface_assertHeld arginfo_coatcheck_end_request
 
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_class_Coatcheck_LockInterface_fencingToken, 0, 0, IS_LONG, 0)
-ZEND_END_ARG_INFO()
+#define arginfo_class_Coatcheck_LockInterface_fencingToken arginfo_coatcheck_near_cache_hits
 
 ZEND_BEGIN_ARG_INFO_EX(arginfo_class_Coatcheck_Lock___construct, 0, 0, 1)
 	ZEND_ARG_TYPE_INFO(0, name, IS_STRING, 0)
@@ -214,11 +216,12 @@ ZEND_END_ARG_INFO()
 
 #define arginfo_class_Coatcheck_Lock_assertHeld arginfo_coatcheck_end_request
 
-#define arginfo_class_Coatcheck_Lock_fencingToken arginfo_class_Coatcheck_LockInterface_fencingToken
+#define arginfo_class_Coatcheck_Lock_fencingToken arginfo_coatcheck_near_cache_hits
 
 
 ZEND_FUNCTION(coatcheck_call);
 ZEND_FUNCTION(coatcheck_end_request);
+ZEND_FUNCTION(coatcheck_near_cache_hits);
 ZEND_FUNCTION(coatcheck_pipeline);
 ZEND_FUNCTION(coatcheck_session_info);
 ZEND_FUNCTION(coatcheck_session_last_error);
@@ -266,6 +269,7 @@ ZEND_METHOD(Coatcheck_Lock, fencingToken);
 static const zend_function_entry ext_functions[] = {
 	ZEND_FE(coatcheck_call, arginfo_coatcheck_call)
 	ZEND_FE(coatcheck_end_request, arginfo_coatcheck_end_request)
+	ZEND_FE(coatcheck_near_cache_hits, arginfo_coatcheck_near_cache_hits)
 	ZEND_FE(coatcheck_pipeline, arginfo_coatcheck_pipeline)
 	ZEND_FE(coatcheck_session_info, arginfo_coatcheck_session_info)
 	ZEND_FE(coatcheck_session_last_error, arginfo_coatcheck_session_last_error)

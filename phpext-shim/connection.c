@@ -1,5 +1,6 @@
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
+#include "descriptor.h"
 #include <errno.h>
 #include <poll.h>
 #include <pthread.h>
@@ -70,6 +71,7 @@ coat_connection *coat_connection_get(const char *socket)
 		conn->socket = pestrdup(socket, 1);
 		conn->fd = -1;
 		conn->next_id = 1;
+		conn->near_cache.received_fd = -1;
 		coat_liveness_init(&conn->liveness);
 		conn->next = COAT_G(connections);
 		COAT_G(connections) = conn;
@@ -132,10 +134,8 @@ static bool coat_flush_backlog(coat_connection *conn)
 
 void coat_connection_close(coat_connection *conn)
 {
-	if (conn->fd >= 0) {
-		close(conn->fd);
-	}
-	conn->fd = -1;
+	coat_close_fd(&conn->fd);
+	coat_near_cache_reset(&conn->near_cache);
 	conn->batch_state = COAT_BATCH_IDLE;
 	conn->locks = 0;
 	conn->expects_late_responses = false;
@@ -327,8 +327,13 @@ static coat_io coat_receive_some(coat_connection *conn, int flags)
 	}
 	coat_buffer_reserve(in, COAT_RECEIVE_CHUNK);
 	available = in->capacity - in->length - 1;
-	received = conn->hello_id ? coat_liveness_recv(&conn->liveness, conn->fd, in->data + in->length, available, flags)
-	                          : recv(conn->fd, in->data + in->length, available, flags);
+	if (conn->hello_id) {
+		received = coat_recv_with_fd(conn->fd, in->data + in->length, available, flags, &conn->liveness.received_fd);
+	} else if (conn->near_cache.state == COAT_NEAR_CACHE_ATTACHING) {
+		received = coat_recv_with_fd(conn->fd, in->data + in->length, available, flags, &conn->near_cache.received_fd);
+	} else {
+		received = recv(conn->fd, in->data + in->length, available, flags);
+	}
 	if (received < 0 && (errno == EAGAIN || errno == EINTR)) {
 		return COAT_IO_OK;
 	}

@@ -13,6 +13,7 @@
 
 #include "error.h"
 #include "liveness.h"
+#include "near_cache.h"
 #include <time.h>
 
 /* The state of the connection's most recent batch. */
@@ -40,6 +41,7 @@ typedef struct coat_connection {
 	char server_version[64];
 	time_t connected_at;
 	coat_liveness liveness;
+	coat_near_cache near_cache;
 	coat_buffer deferred; /* see coat_defer_request. Survives reconnects */
 	coat_buffer out;
 	coat_buffer backlog; /* queued bytes, starting at offset backlog.frame; sent before `unsent` */

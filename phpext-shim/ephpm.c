@@ -25,13 +25,14 @@ static int64_t coat_ephpm_ttl_ms(int64_t ttl_s)
 }
 
 /* On failure, warns and leaves the return value null. */
-static void coat_ephpm_send(coat_kv_request *request, zval *return_value)
+static zend_result coat_ephpm_send(coat_kv_request *request, zval *return_value)
 {
 	if (!coat_batch_execute(&request->batch)) {
 		php_error_docref(NULL, E_WARNING, "coatcheck at %s: %s", request->batch.conn->socket, request->err.message);
-		return;
+		return FAILURE;
 	}
 	coat_to_zval(&request->batch.result, return_value);
+	return SUCCESS;
 }
 
 static void coat_ephpm_send_or_false(coat_kv_request *request, zval *return_value)
@@ -51,8 +52,13 @@ PHP_FUNCTION(ephpm_kv_get)
 		Z_PARAM_STR(key)
 	ZEND_PARSE_PARAMETERS_END();
 
+	if (coat_near_cache_read(&(coat_cache_read){.key = key}, 1, return_value)) {
+		return;
+	}
 	coat_kv_begin(&request, "kv.get", key, NULL);
-	coat_ephpm_send(&request, return_value);
+	if (coat_ephpm_send(&request, return_value) == SUCCESS) {
+		coat_near_cache_attach();
+	}
 }
 
 PHP_FUNCTION(ephpm_kv_set)

@@ -201,8 +201,31 @@ PHP_FUNCTION(coatcheck_kv_get)
 		COAT_PARAM_STRICT_STR(bucket)
 	ZEND_PARSE_PARAMETERS_END();
 
+	if (coat_near_cache_read(&(coat_cache_read){.bucket = bucket, .key = key}, 1, return_value)) {
+		return;
+	}
 	coat_kv_begin(&request, "kv.get", key, bucket);
-	coat_kv_send(&request, return_value);
+	if (coat_kv_send(&request, return_value) == SUCCESS) {
+		coat_near_cache_attach();
+	}
+}
+
+/* The daemon gets all keys unless all are hits, so that the read stays atomic. It has the same
+ * entries at hand, and the round trip costs more than they do. */
+static zend_result coat_kv_read_list(zval *key_list, const zend_string *bucket, zval *values)
+{
+	coat_kv_request request;
+
+	if (coat_near_cache_read(&(coat_cache_read){.bucket = bucket, .keys = Z_ARRVAL_P(key_list)}, 1, values)) {
+		return SUCCESS;
+	}
+	coat_kv_begin(&request, "kv.mget", NULL, bucket);
+	coat_put_value(request.params, "keys", key_list);
+	if (coat_kv_send_for_array(&request, values) == FAILURE) {
+		return FAILURE;
+	}
+	coat_near_cache_attach();
+	return SUCCESS;
 }
 
 PHP_FUNCTION(coatcheck_kv_mget)
@@ -210,7 +233,6 @@ PHP_FUNCTION(coatcheck_kv_mget)
 	HashTable *keys;
 	zval key_list, values;
 	zend_string *bucket = NULL;
-	coat_kv_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 2)
 		Z_PARAM_ARRAY_HT(keys)
@@ -224,9 +246,7 @@ PHP_FUNCTION(coatcheck_kv_mget)
 	if (coat_kv_stringify_keys(keys, &key_list) == FAILURE) {
 		RETURN_THROWS();
 	}
-	coat_kv_begin(&request, "kv.mget", NULL, bucket);
-	coat_put_value(request.params, "keys", &key_list);
-	if (coat_kv_send_for_array(&request, &values) == SUCCESS) {
+	if (coat_kv_read_list(&key_list, bucket, &values) == SUCCESS) {
 		coat_kv_combine(Z_ARRVAL(key_list), Z_ARRVAL(values), return_value);
 		zval_ptr_dtor(&values);
 	}

@@ -10,7 +10,6 @@
 #define COATCHECK_LIVENESS_H
 
 #include "php.h"
-#include <sys/types.h>
 
 /* Kinds of lock, combined as a bit mask. */
 #define COAT_SESSION_LOCK 1u
@@ -32,9 +31,6 @@ typedef struct {
 } coat_liveness;
 
 void coat_liveness_init(coat_liveness *liveness);
-
-/* Like recv(), but also accepts a file descriptor passed with SCM_RIGHTS. */
-ssize_t coat_liveness_recv(coat_liveness *liveness, int socket, void *bytes, size_t size, int flags);
 
 /* Switches to the received descriptor, carrying over the byte lock. An offset of 0 means that
  * the daemon has no liveness file. Returns false if the descriptor is missing or cannot be

@@ -51,18 +51,39 @@ static void coat_pack_string(msgpack_packer *packer, const char *bytes, size_t l
 	msgpack_pack_str_body(packer, bytes, length);
 }
 
-void coat_request_begin(coat_buffer *out, uint32_t id, const char *method, size_t length)
+static msgpack_packer coat_frame_begin(coat_buffer *out)
+{
+	out->frame = out->length;
+	coat_buffer_write(out, "\0\0\0\0", 4);
+	return (msgpack_packer){out, coat_buffer_write};
+}
+
+static void coat_params_begin(coat_buffer *out, const char *method, size_t length)
 {
 	msgpack_packer packer = {out, coat_buffer_write};
 
-	out->frame = out->length;
-	coat_buffer_write(out, "\0\0\0\0", 4);
-	msgpack_pack_array(&packer, 4);
-	msgpack_pack_int(&packer, 0);
-	msgpack_pack_uint32(&packer, id);
 	coat_pack_string(&packer, method, length);
 	out->params = out->length;
 	msgpack_pack_map(&packer, 0);
+}
+
+void coat_request_begin(coat_buffer *out, uint32_t id, const char *method, size_t length)
+{
+	msgpack_packer packer = coat_frame_begin(out);
+
+	msgpack_pack_array(&packer, 4);
+	msgpack_pack_int(&packer, 0);
+	msgpack_pack_uint32(&packer, id);
+	coat_params_begin(out, method, length);
+}
+
+void coat_notification_begin(coat_buffer *out, const char *method, size_t length)
+{
+	msgpack_packer packer = coat_frame_begin(out);
+
+	msgpack_pack_array(&packer, 3);
+	msgpack_pack_int(&packer, 2);
+	coat_params_begin(out, method, length);
 }
 
 size_t coat_request_end(coat_buffer *out)

@@ -32,6 +32,7 @@ void coat_buffer_trim(coat_buffer *buffer);
 /* Add at most 15 parameters (a fixmap) between these calls. coat_request_end() returns the size
  * of the request, excluding its length prefix. */
 void coat_request_begin(coat_buffer *out, uint32_t id, const char *method, size_t length);
+void coat_notification_begin(coat_buffer *out, const char *method, size_t length);
 size_t coat_request_end(coat_buffer *out);
 
 /* NULL strings and false flags are omitted. */

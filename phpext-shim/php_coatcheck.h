@@ -10,7 +10,8 @@
 extern zend_module_entry coatcheck_module_entry;
 #define phpext_coatcheck_ptr &coatcheck_module_entry
 
-/* `connections` and `settings` persist across requests; the rest is reset at request shutdown. */
+/* `connections`, `settings` and `near_cache_hits` persist across requests; the rest is reset at
+ * request shutdown. */
 ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
 	coat_connection *connections;     /* linked list, newest first */
 	coat_session *session;            /* the session between open and close, or NULL */
@@ -19,6 +20,7 @@ ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
 	char created_id[COAT_ID_MAX + 1]; /* the last session that this request created */
 	coat_settings settings;           /* from INI directives */
 	coat_gate_claim gate_claim;
+	zend_long near_cache_hits;
 ZEND_END_MODULE_GLOBALS(coatcheck)
 
 ZEND_EXTERN_MODULE_GLOBALS(coatcheck)

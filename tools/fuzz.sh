@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs each Go fuzz target for FUZZTIME, then fuzzes the PHP extension with corrupted responses if
-# the extension is built.
+# Runs each Go fuzz target for FUZZTIME, then fuzzes the PHP extension with corrupted responses and
+# near cache regions if the extension is built.
 #
 #   FUZZTIME=5s tools/fuzz.sh [DIRECTORY...]
 #
@@ -28,7 +28,9 @@ if [[ -f phpext-shim/modules/coatcheck.so && $# -eq 0 ]]; then
     export COATCHECK_FUZZ_ROUNDS=20000 COATCHECK_FUZZ_SEED=${COATCHECK_FUZZ_SEED:-$RANDOM}
     printf 'the extension, %d corrupted responses, COATCHECK_FUZZ_SEED=%d\n' "$COATCHECK_FUZZ_ROUNDS" "$COATCHECK_FUZZ_SEED"
     phpext-shim/test.sh client_fuzz_responses.phpt
-    targets=$((targets + 1))
+    printf 'the near cache reader, with corrupted regions\n'
+    COATCHECK_FUZZ_ROUNDS=1000000 phpext-shim/test-region.sh
+    targets=$((targets + 2))
 fi
 
 printf 'fuzz.sh: %d targets passed\n' "$targets"

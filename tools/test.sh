@@ -22,7 +22,7 @@ readonly VALGRIND_TESTS=(
     call_invalid_arguments client_retry_idempotent session_daemon_killed
     session_binary_data shutdown_writes_session
     shutdown_end_request fork_session_ownership
-    kv_functions kv_errors client_malformed_responses
+    kv_functions kv_errors near_cache_reads client_malformed_responses
     pipeline client_fuzz_responses session_regenerate_id
     session_save_path session_too_large
     session_reset session_start_after_exception
@@ -34,7 +34,7 @@ describe_suite() {
         static) echo 'static checks: gofmt, golangci-lint, shellcheck, clang-format, cppcheck, phpcs' ;;
         simulation) echo 'the store and the simulated cluster' ;;
         units) echo 'the other Go packages, with the race detector' ;;
-        extension) echo 'the PHP extension: .phpt' ;;
+        extension) echo 'the PHP extension: .phpt, and its near cache reader under AddressSanitizer' ;;
         memory) echo 'the PHP extension under valgrind: memory ownership tests' ;;
         end-to-end) echo 'end to end: daemon, extension and php-fpm' ;;
         cluster) echo 'real clusters under faults' ;;
@@ -60,7 +60,10 @@ run_units() {
     mapfile -t packages < <(go list ./sidecar/... ./tools/... | grep -Ev '/(store|replica)$')
     GOGC=100 CGO_ENABLED=1 go test -race -timeout 20m "${packages[@]}"
 }
-run_extension() { JOBS=$(nproc) phpext-shim/test.sh; }
+run_extension() {
+    phpext-shim/test-region.sh
+    JOBS=$(nproc) phpext-shim/test.sh
+}
 run_memory() { JOBS=$(nproc) phpext-shim/test.sh --valgrind "${VALGRIND_TESTS[@]/%/.phpt}"; }
 run_cluster() { go test -count=1 -timeout 30m ./tests/cluster; }
 run_end-to-end() {

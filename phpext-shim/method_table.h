@@ -80,6 +80,8 @@ static inline const coat_method *coat_find_method(const char *name, size_t lengt
 		{"kv.scan", 7, NULL, COAT_RETRY_ALWAYS, false},
 		{"kv.flush", 8, NULL, COAT_RETRY_NEVER, false},
 		{"kv.wait", 7, "timeout_ms", COAT_RETRY_ALWAYS, false},
+		{"cache.attach", 12, NULL, COAT_RETRY_NEVER, false},
+		{"cache.report", 12, NULL, COAT_RETRY_NEVER, false},
 	};
 
 	for (size_t i = 0; i < sizeof(methods) / sizeof(methods[0]); i++) {

@@ -26,6 +26,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
+	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/gate"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
@@ -48,6 +49,7 @@ type App struct {
 	local         *journal.Local   // executes commands on this node's store
 	node          *clusterNode     // nil in standalone mode
 	executor      command.Executor // the cluster's executor, or local in standalone mode
+	nearCache     *nearcache.Cache // in front of executor, for the requests of clients
 	locker        *locks.Locker
 	lockMetrics   *locks.Metrics
 	history       history
@@ -94,9 +96,10 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 	}
 	steps := []func() error{
 		a.inheritListeners,
+		a.resolveMemoryLimit,
+		a.startTenants,
 		a.startStore,
 		a.startGCTuner,
-		a.startTenants,
 		a.createGate,
 		a.openSockets,
 		a.startHousekeeping,
@@ -192,18 +195,16 @@ var evictionPolicies = map[string]store.Eviction{
 // readHostClocks is a variable so that tests can step the wall clock.
 var readHostClocks = clock.ReadHost
 
-// startStore creates the empty store, the journal, the executor and the locker.
+// startStore creates the empty store, the journal, the executor, the near cache and the locker.
 func (a *App) startStore() error {
-	if err := a.resolveMemoryLimit(); err != nil {
-		return err
-	}
 	state := store.New(store.Limits{
 		Total: int64(a.cfg.Memory.Limit), Tenant: int64(a.cfg.Memory.TenantLimit), Tenants: a.memoryLimits(),
 		Eviction: evictionPolicies[a.cfg.Memory.Eviction],
 	})
 	a.store = state
 	a.clock = clock.NewBoot(readHostClocks)
-	// Registered first so that it closes last: the sockets and the cluster write to the journal.
+	a.onStop("near cache", a.closeNearCache)
+	// Registered early so that it closes late: the sockets and the cluster write to the journal.
 	a.onStop("journal", a.closeJournal)
 	if a.cfg.Cluster.Enabled() {
 		if err := a.connectPeers(state); err != nil {
@@ -220,16 +221,21 @@ func (a *App) startStore() error {
 	}
 	a.local = journal.NewLocal(state, a.clock.Now, persister)
 	a.executor = a.local
+	if a.node != nil {
+		a.executor = a.node.Executor
+	}
+	if err := a.createNearCache(); err != nil {
+		return err
+	}
 	a.lockMetrics = locks.NewMetrics(a.registry)
 	lockConfig := locks.Config{
 		Lease: a.cfg.Lock.Lease, MaxHold: a.cfg.Lock.MaxHold, IsLockNeeded: a.isHolderAlive,
 		Log: a.log, Metrics: a.lockMetrics,
 	}
 	if a.node != nil {
-		a.executor = a.node.Executor
 		lockConfig.PollInterval = waiterPollInterval
 	}
-	a.locker = locks.New(replayGuard{a.executor, &a.loaded}, lockConfig)
+	a.locker = locks.New(replayGuard{a.nearCache, &a.loaded}, lockConfig)
 	return nil
 }
 
@@ -393,6 +399,7 @@ func (a *App) sweepExpired(ctx context.Context) {
 // concurrently.
 func (a *App) openSockets() error {
 	a.onStop("sockets", func() error {
+		a.nearCache.Revoke() // another daemon can start as soon as a socket is closed
 		var closed sync.WaitGroup
 		for _, s := range a.sockets {
 			closed.Go(s.Close)
@@ -413,6 +420,7 @@ func (a *App) openSockets() error {
 			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.tenantStatus(name), nil }, Pool: a.poolStatusFunc(name),
 			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
+			NearCache:      a.nearCache,
 			MaxUnreadFiles: a.maxUnreadFiles(),
 			Diagnostics:    a.diagnostics,
 		}, a.locker)

@@ -26,9 +26,16 @@ func (a *App) resolveMemoryLimit() error {
 		a.cfg.Memory.Limit = 0
 		return nil
 	}
+	limit, err := a.autoMemoryLimit()
+	a.cfg.Memory.Limit = config.AutoSize(limit)
+	return err
+}
+
+// autoMemoryLimit returns the daemon's share of the available memory in bytes.
+func (a *App) autoMemoryLimit() (int64, error) {
 	available, err := memlimit.FromSystem()
 	if err != nil {
-		return fmt.Errorf("determine the host's memory (set memory.limit instead): %w", err)
+		return 0, fmt.Errorf("determine the host's memory (set memory.limit instead): %w", err)
 	}
 	cgroupLimit, err := memlimit.FromCgroup()
 	switch {
@@ -41,8 +48,7 @@ func (a *App) resolveMemoryLimit() error {
 	if diskSize := fileSystemSize(a.cfg.Data); diskSize != 0 {
 		available = min(available, diskSize)
 	}
-	a.cfg.Memory.Limit = config.AutoSize(available / autoLimitDivisor)
-	return nil
+	return int64(available / autoLimitDivisor), nil
 }
 
 // fileSystemSize returns the size of the file system on which dir is or will be created. It returns

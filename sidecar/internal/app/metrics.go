@@ -78,6 +78,7 @@ func (a *App) collectTenant(t *tenant.Tenant, emit emitFunc) {
 	emit("coatcheck_tenant_values_evicted_total", "Values evicted per tenant.", s.Evicted)
 	emit("coatcheck_tenant_memory_protected_bytes", "Estimated memory used by locks and established sessions per tenant.", s.ProtectedBytes())
 	emit("coatcheck_tenant_sessions_evicted_total", "Provisional sessions evicted per tenant.", s.EvictedSessions)
+	a.collectNearCache(t.Name, emit)
 	for setting, limit := range map[string]int64{
 		"memory_limit": s.Limit, "connections": t.Connections.Limit(), "waiters": t.Waiters.Limit(),
 		"requests_per_second": int64(a.cfg.Tenant(t.Name).RequestsPerSecond),

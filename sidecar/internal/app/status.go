@@ -118,6 +118,7 @@ func (a *App) usageFields(ctx context.Context, tenant string, connections, waite
 		return wire.Pairs{
 			{Key: "connections", Value: connections},
 			{Key: "waiters", Value: waiters},
+			a.nearCacheField(tenant),
 			{Key: "error", Value: err.Error()},
 		}, false
 	}
@@ -132,6 +133,7 @@ func (a *App) usageFields(ctx context.Context, tenant string, connections, waite
 		{Key: "protected_bytes", Value: usage.ProtectedBytes()},
 		{Key: "evicted", Value: usage.Evicted},
 		{Key: "evicted_sessions", Value: usage.EvictedSessions},
+		a.nearCacheField(tenant),
 	}, true
 }
 

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"runtime"
 
 	"golang.org/x/sys/unix"
@@ -19,6 +20,11 @@ func (a *App) memoryLimits() map[string]int64 {
 		}
 	}
 	return limits
+}
+
+// tenantMemoryLimit returns a tenant's own memory limit in bytes, or 0 if it has none.
+func (a *App) tenantMemoryLimit(name string) int64 {
+	return int64(cmp.Or(a.cfg.Tenant(name).MemoryLimit, a.cfg.Memory.TenantLimit))
 }
 
 // startTenants creates the default tenant and those named in the configuration or Redis users file.
@@ -56,7 +62,7 @@ func (a *App) tenantLimits(t config.Tenant) tenant.Limits {
 // a single tenant, and when writes block on fsync or replication, where limiting concurrency would
 // defeat batching.
 func (a *App) newScheduler(tenants int) *tenant.Scheduler {
-	if tenants < 2 || a.node != nil || a.cfg.Data != "" && a.cfg.Journal.Fsync == "always" {
+	if tenants < 2 || a.cfg.Cluster.Enabled() || a.cfg.Data != "" && a.cfg.Journal.Fsync == "always" {
 		return nil
 	}
 	return tenant.NewScheduler(runtime.GOMAXPROCS(0))
@@ -68,13 +74,9 @@ func (a *App) warnIfMemoryOvercommitted(names map[string]bool) {
 	if len(names) < 2 || totalLimit == 0 {
 		return
 	}
-	tenantLimits := a.memoryLimits()
 	var sum int64
 	for name := range names {
-		limit, ok := tenantLimits[name]
-		if !ok {
-			limit = int64(a.cfg.Memory.TenantLimit)
-		}
+		limit := a.tenantMemoryLimit(name)
 		if limit == 0 {
 			a.log.Warn("tenant without a memory limit can exhaust memory.limit; set its memory_limit or memory.tenant_limit",
 				"tenant", name, "memory.limit", totalLimit)

@@ -22,6 +22,9 @@ type Header struct {
 	MaxResponseBytes int64 `cbor:"4,keyasint,omitzero"`
 	// RequestID is set by a cluster's Executor if the command needs one; see NeedsRequestID.
 	RequestID RequestID `cbor:"5,keyasint,omitzero"`
+	// ClientCaches means that the client reads the near cache itself, and so benefits from a fill
+	// even if the daemon would not.
+	ClientCaches bool `cbor:"-"`
 	// Now is the time of execution in Unix milliseconds. The Executor sets it.
 	Now int64 `cbor:"-"`
 	// Clock, if set, refreshes Now once a shard is locked. The store manages it.

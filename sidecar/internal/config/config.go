@@ -256,6 +256,12 @@ type Memory struct {
 	//   - volatile-ttl: evict the values closest to expiry, and never those without a TTL.
 	//   - noeviction: reject writes instead.
 	Eviction string `key:"eviction" default:"lru" oneof:"lru volatile-ttl noeviction"`
+
+	// NearCache is the size of each tenant's near cache: shared memory from which the extension
+	// reads values without a request. It is allocated on first use and counts toward limit and the
+	// tenant's limit. auto is the smallest of 32MiB, a 16th of the tenant's limit, and a 16th of
+	// limit divided by the number of tenants. 0, or any size below 1MiB, disables it.
+	NearCache AutoSize `key:"near_cache" default:"auto"`
 }
 
 // Redis is the section [redis]. It has no effect without resp.

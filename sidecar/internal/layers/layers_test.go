@@ -16,7 +16,7 @@ import (
 // layers orders the packages from lowest to highest. A package may import only from lower layers.
 var layers = [][]string{
 	{"command", "clock", "phpsession", "fsutil"},
-	{"wire", "store", "tenant", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
+	{"wire", "store", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
 	{"client", "server", "locks/liveness", "journal"},
 	{"cluster/transport", "cluster/routing"},
 	{"cluster/replica"},

@@ -60,6 +60,7 @@ type usage struct {
 	bytes         atomic.Int64
 	classBytes    [classCount]atomic.Int64 // the evictable shares of bytes
 	evicted       [classCount]atomic.Int64 // cumulative number of evictions
+	reserved      atomic.Int64             // the share of bytes that is not in the store; see Reserve
 	fragmentation atomic.Int64             // see SetFragmentation
 	diskBudget    atomic.Int64             // see SetDiskBudget
 	limit         int64
@@ -99,8 +100,10 @@ func (u *usage) excessOnDisk() int64 {
 	if budget == 0 {
 		return 0
 	}
-	return max(0, min(u.bytes.Load()-budget, u.classBytes[ProvisionalSessions].Load()-budget/8))
+	return max(0, min(u.entryBytes()-budget, u.classBytes[ProvisionalSessions].Load()-budget/8))
 }
+
+func (u *usage) entryBytes() int64 { return u.bytes.Load() - u.reserved.Load() }
 
 func (u *usage) nonValueBytes() int64 { return u.bytes.Load() - u.classBytes[Values].Load() }
 
@@ -113,6 +116,37 @@ func (u *usage) protectedBytes() int64 {
 // the limit. Without a reserve, a full cache would evict each new session before its second request.
 func (u *usage) provisionalSurplus() int64 {
 	return max(0, u.classBytes[ProvisionalSessions].Load()-u.limit/4)
+}
+
+// Reserve counts memory outside the store against the tenant's and the total limit, evicting values
+// to make room. It reports false if they cannot be evicted, or if no room would remain for new
+// sessions. now is in Unix milliseconds.
+func (s *Store) Reserve(tenant string, bytes, now int64) bool {
+	e := s.newEvictor(&command.Header{Keyspace: command.Keyspace{Tenant: tenant}, Now: now})
+	for _, sc := range e.scopes() {
+		if u := sc.usage; u.limit != 0 && bytes > command.AdmissionLimit(u.limit)-u.nonValueBytes() {
+			return false
+		}
+	}
+	if s.recordPerShard { // replicas evict through their logs; see Excess
+		if s.limits.Eviction != EvictLRU && (!s.total.fits(bytes) || !e.requester.usage.fits(bytes)) {
+			return false
+		}
+	} else if !e.makeRoom(bytes, keepProvisionalReserve) {
+		return false
+	}
+	s.chargeReserved(tenant, bytes)
+	return true
+}
+
+// Release reverses Reserve.
+func (s *Store) Release(tenant string, bytes int64) { s.chargeReserved(tenant, -bytes) }
+
+func (s *Store) chargeReserved(tenant string, delta int64) {
+	for _, u := range []*usage{&s.tenant(tenant).usage, &s.total} {
+		u.bytes.Add(delta)
+		u.reserved.Add(delta)
+	}
 }
 
 func (sh *shard) charge(delta int64) {

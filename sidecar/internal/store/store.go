@@ -135,4 +135,4 @@ func (sh *shard) nextRevision(now int64) uint64 {
 func (s *Store) Limit() int64 { return s.limits.Total }
 
 // Size returns the estimated memory of all entries in bytes.
-func (s *Store) Size() int64 { return s.total.bytes.Load() }
+func (s *Store) Size() int64 { return s.total.entryBytes() }

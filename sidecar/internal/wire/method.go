@@ -75,6 +75,9 @@ const (
 	KVScan
 	KVFlush
 	KVWait
+
+	CacheAttach
+	CacheReport
 )
 
 // RetryPolicy determines whether a client may retry a request whose outcome is unknown because the
@@ -176,6 +179,9 @@ var methods = [...]MethodSpec{
 	KVScan:       {Name: "kv.scan", schema: schemaOf[ScanRequest, ScanResponse](), Retry: retryOf(command.OpScan)},
 	KVFlush:      {Name: "kv.flush", schema: schemaOf[FlushRequest, BoolResponse](), Retry: retryOf(command.OpFlush)},
 	KVWait:       {Name: "kv.wait", schema: schemaOf[WaitRequest, Nullable[WaitResponse]](), Retry: retryOf(command.OpGetVersion), WaitParam: "timeout_ms"},
+
+	CacheAttach: {Name: "cache.attach", schema: schemaOf[EmptyRequest, CacheAttachResponse]()},
+	CacheReport: {Name: "cache.report", schema: schemaOf[CacheReportRequest, NilResponse]()},
 }
 
 var methodByName = func() map[string]Method {

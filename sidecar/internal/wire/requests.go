@@ -300,3 +300,9 @@ type WaitRequest struct {
 	Version       int64 `wire:"version"`
 	TimeoutMillis int64 `wire:"timeout_ms"`
 }
+
+// CacheReportRequest reports the reads that a client has served from the near cache since its
+// previous report.
+type CacheReportRequest struct {
+	Hits int64 `wire:"hits,required"`
+}

@@ -95,6 +95,15 @@ type HelloResponse struct {
 // Encode implements Response.
 func (r HelloResponse) Encode(w *Writer) { w.writeValue(r) }
 
+// CacheAttachResponse describes the near cache region whose descriptor accompanies it.
+type CacheAttachResponse struct {
+	Size      int64 `json:"size"`   // in bytes; 0 if there is no region
+	NowMillis int64 `json:"now_ms"` // the clock of the region's times
+}
+
+// Encode implements Response.
+func (r CacheAttachResponse) Encode(w *Writer) { w.writeValue(r) }
+
 // ClusterReloadResponse lists the fingerprints of the secrets in use.
 type ClusterReloadResponse struct {
 	Fingerprints []string `json:"secrets"`

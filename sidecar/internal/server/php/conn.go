@@ -33,6 +33,7 @@ type conn struct {
 	clientInfo    *command.ClientInfo // copy-on-write, because held locks share it
 	acceptedAt    time.Time
 	handshakeDone bool
+	hasNearCache  bool // the client has received its tenant's region
 	waits         waitSet
 
 	sessions     sessionAccess // set by hello
@@ -277,7 +278,7 @@ func (c *conn) header(bucket, key []byte) command.Header {
 		c.bucket = string(bucket)
 	}
 	keyspace := command.Keyspace{Tenant: c.s.cfg.Tenant.Name, Bucket: c.bucket}
-	return command.Header{Keyspace: keyspace, Key: key, MaxResponseBytes: tenant.UnreservedBytes}
+	return command.Header{Keyspace: keyspace, Key: key, MaxResponseBytes: tenant.UnreservedBytes, ClientCaches: c.hasNearCache}
 }
 
 // yieldAndContinue lets other connections run during a long request, and reports whether the

@@ -66,6 +66,9 @@ var handlers = []handler{
 	wire.KVScan:       newHandler(kvScan, admitRateLimited),
 	wire.KVFlush:      newHandler(kvFlush, admitRateLimited),
 	wire.KVWait:       newHandler(kvWait, admitRateLimited),
+
+	wire.CacheAttach: newHandler(cacheAttach, admitRateLimited),
+	wire.CacheReport: newHandler(cacheReport, admitAlways),
 }
 
 var errHelloRequired = &wire.Error{Code: wire.Protocol, Message: "the first message must be hello"}

@@ -2,6 +2,7 @@ package php
 
 import (
 	"context"
+	"os"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -43,17 +44,26 @@ func (c *conn) respondWithLivenessFile(resp wire.HelloResponse, previousID int64
 	}
 	defer file.Close()
 	resp.LivenessID = &id
+	if err := c.respondWithFile(resp, file); err != nil {
+		return 0, err
+	}
+	return id, nil
+}
+
+// respondWithFile sends the response to the current request together with a descriptor. On error it
+// has sent nothing.
+func (c *conn) respondWithFile(resp wire.Response, file *os.File) error {
 	var frame []byte
 	w := wire.NewWriter(&frame)
 	w.BeginResponse(c.req.ID)
 	resp.Encode(w)
 	w.EndFrame(0)
 	if err := c.PassFile(file, frame); err != nil {
-		return 0, err
+		return err
 	}
 	c.responseDeferred = true
-	c.s.cfg.Metrics.countRequest(wire.Hello, nil)
-	return id, nil
+	c.s.cfg.Metrics.countRequest(c.req.Method, nil)
+	return nil
 }
 
 func serverPing(_ *conn, _ wire.EmptyRequest) (wire.BoolResponse, error) {

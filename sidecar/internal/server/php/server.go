@@ -13,6 +13,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
+	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -48,7 +49,9 @@ type Config struct {
 	AllowDump bool
 	// Liveness tracks which clients still need their locks across a restart. It may be nil.
 	Liveness *liveness.File
-	// MaxUnreadFiles limits the descriptors of Liveness that clients have yet to read.
+	// NearCache provides the region that clients attach to. It may be nil.
+	NearCache *nearcache.Cache
+	// MaxUnreadFiles limits the descriptors of Liveness and NearCache that clients have yet to read.
 	MaxUnreadFiles int
 	// Batching executes pipelines and multi-key requests in batches, which saves round trips between
 	// nodes. A standalone daemon is faster without it.

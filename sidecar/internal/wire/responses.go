@@ -90,6 +90,8 @@ type HelloResponse struct {
 	// LivenessID is the client's offset in the liveness file, or 0 if its registration failed. It
 	// is nil unless both the client and the daemon use liveness tracking.
 	LivenessID *int64 `json:"liveness,omitempty"`
+	// NearCache tells the client that cache.attach is worth a round trip.
+	NearCache bool `json:"near_cache,omitempty"`
 }
 
 // Encode implements Response.

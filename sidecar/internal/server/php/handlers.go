@@ -22,6 +22,7 @@ func handleHello(c *conn, req wire.HelloRequest) (wire.HelloResponse, error) {
 		info.PID = int(req.PID)
 	}
 	resp := wire.HelloResponse{Version: wire.Version, ServerVersion: c.s.cfg.Version, MaxFrame: c.s.cfg.MaxFrame}
+	resp.NearCache = c.s.cfg.NearCache != nil
 	if req.LivenessID.Present && c.s.cfg.Liveness != nil && !c.req.Notification {
 		var err error
 		if info.LivenessID, err = c.respondWithLivenessFile(resp, req.LivenessID.Value); err != nil {

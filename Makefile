@@ -24,6 +24,7 @@ check-long: ## Run fuzzing, the full valgrind suite and the chaos tests
 	$(MAKE) build ext
 	tools/test.sh --long
 	COATCHECK_TEST_LONG=1 $(GO) test -timeout 1h -run TestDurability ./sidecar/internal/journal
+	COATCHECK_TEST_LONG=1 $(GO) test -count=1 -run TestNearCache ./tests/e2e
 	$(MAKE) chaos chaos-cluster
 
 build: ## Build the static binary bin/coatcheck
@@ -48,12 +49,13 @@ fmt: ## Format Go, C, PHP and shell sources
 	tools/install.sh lint fmt
 	tools/fmt.sh
 
-bench: ## Benchmark against phpredis, Redis, memcached and files (20 minutes)
+bench: ## Benchmark against phpredis, Redis, memcached and files (30 minutes)
 	tools/install.sh build run bench
 	$(MAKE) build ext
 	tests/bench/run.sh
 	tests/bench/run.sh -suite gate
 	tests/bench/run.sh -suite values
+	tests/bench/run.sh -suite near-cache
 	tests/bench/run.sh -suite memory
 
 chaos: ## Check durability across 200 daemon crashes, 5,000 PHP faults and 5 million bots (needs root; 8 minutes)

@@ -26,7 +26,7 @@ for needed in "$COATCHECK_EXTENSION:build.sh" "$COATCHECK_DAEMON:make build" "$r
 done
 
 # Trace only PHP child processes.
-[ -z "$valgrind" ] || export VALGRIND_OPTS='--trace-children-skip=*/coatcheck,*/sh,*/rm'
+[ -z "$valgrind" ] || export VALGRIND_OPTS='--trace-children-skip=*/coatcheck,*/sh,*/rm,*/strace,*/unshare'
 
 # Timeout for each wait within a test; only failing tests reach it. A test as a whole is killed
 # after five times this value.

@@ -230,14 +230,16 @@ final class Worker
     private $process;
     private array $pipes = [];
 
-    /** @param string $code PHP code without the opening tag */
-    public function __construct(string $code, array $ini = [])
+    /**
+     * @param string $code PHP code without the opening tag
+     * @param list<string> $wrapper a command prefix, such as strace
+     */
+    public function __construct(string $code, array $ini = [], array $wrapper = [])
     {
         static $count = 0;
         $file = temp_dir() . '/worker-' . ++$count . '.php';
         file_put_contents($file, '<?php const IS_WORKER = true; require ' . var_export(__FILE__, true) . ";\n" . $code);
-        $command = php_command($ini);
-        $command[] = $file;
+        $command = [...$wrapper, ...php_command($ini), $file];
         $this->process = proc_open($command, [['pipe', 'r'], ['pipe', 'w'], STDERR], $this->pipes);
     }
 
@@ -369,6 +371,26 @@ function read_session(string $socket, string $id, string $prefix = ''): ?string
     $params = ['id' => $id] + ($prefix === '' ? [] : ['prefix' => $prefix]);
     $session = RawClient::call($socket, 'session.open', $params);
     return $session['found'] ? $session['data'] : null;
+}
+
+/** Reports whether $read is served from shared memory. */
+function is_hit(callable $read): bool
+{
+    $hits = coatcheck_near_cache_hits();
+    $read();
+    return coatcheck_near_cache_hits() > $hits;
+}
+
+/** Repeats $read until it is served from shared memory. */
+function warm_up(callable $read): void
+{
+    wait_until(fn () => is_hit($read), 'a near cache hit');
+}
+
+function count_mapped_regions(): int
+{
+    // After a fork, PHP's realpath cache still resolves /proc/self to the parent.
+    return preg_match_all('~ r--s .* /memfd:~', file_get_contents('/proc/' . getmypid() . '/maps'));
 }
 
 function count_open_fds(): int

@@ -20,7 +20,7 @@ import (
 )
 
 var (
-	suite         = flag.String("suite", "", "suite to run: sessions, gate, values or memory")
+	suite         = flag.String("suite", "", "suite to run: sessions, gate, values, near-cache or memory")
 	only          = flag.String("only", "", "run only the benchmarks whose name matches `regexp`")
 	roundDuration = flag.Duration("duration", 2*time.Second, "measurement time per backend and round")
 	rounds        = flag.Int("rounds", 7, "number of rounds")
@@ -43,12 +43,14 @@ func TestBench(t *testing.T) {
 		startEnvironment(t).runSessionSuite()
 	case "values":
 		startEnvironment(t).runValueSuite()
+	case "near-cache":
+		startEnvironment(t).runNearCacheSuite()
 	case "memory":
 		startEnvironment(t).runMemorySuite()
 	case "gate":
 		runGateSuite(t)
 	default:
-		t.Fatalf("unknown suite %q (available: sessions, gate, values, memory)", *suite)
+		t.Fatalf("unknown suite %q (available: sessions, gate, values, near-cache, memory)", *suite)
 	}
 }
 

@@ -1,0 +1,40 @@
+--TEST--
+The region is mapped by the first read, and does not outlive a fork or its daemon
+--FILE--
+<?php
+require __DIR__ . '/support.inc';
+$daemon = new Daemon();
+$get = fn () => coatcheck_kv_get('key');
+use_coatcheck_sessions();
+start_session('visitor');
+session_write_close();
+coatcheck_kv_set('key', 'first');
+echo 'without reads: ', count_mapped_regions(), ' regions of ', $daemon->status()['near_cache']['size'], " bytes\n";
+$fds = count_open_fds();
+warm_up($get);
+echo 'with reads: ', count_mapped_regions(), ' region, ', count_open_fds() - $fds, " more descriptors\n";
+
+pcntl_waitpid(fork_child(function () use ($get) {
+    $inherited = count_mapped_regions();
+    warm_up($get);
+    ob_clean();
+    echo "child: $inherited inherited\n";
+}), $status);
+echo 'parent: ', json_encode(is_hit($get)), "\n";
+
+foreach (['kill', 'stop'] as $end) {
+    $daemon->$end();
+    $daemon->start();
+    RawClient::call($daemon->socket, 'kv.set', ['key' => 'key', 'value' => "after $end"]);
+    echo $get(), ': ';
+    warm_up($get);
+    echo count_mapped_regions(), " region\n";
+}
+?>
+--EXPECT--
+child: 0 inherited
+without reads: 0 regions of 0 bytes
+with reads: 1 region, 0 more descriptors
+parent: true
+after kill: 1 region
+after stop: 1 region

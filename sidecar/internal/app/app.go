@@ -399,12 +399,16 @@ func (a *App) sweepExpired(ctx context.Context) {
 // concurrently.
 func (a *App) openSockets() error {
 	a.onStop("sockets", func() error {
-		a.nearCache.Revoke() // another daemon can start as soon as a socket is closed
 		var closed sync.WaitGroup
 		for _, s := range a.sockets {
 			closed.Go(s.Close)
 		}
 		closed.Wait()
+		return nil
+	})
+	// Another daemon can start as soon as a socket is closed.
+	a.onStop("near cache readers", func() error {
+		a.nearCache.Revoke()
 		return nil
 	})
 	connQuota := tenant.NewQuota(int64(a.cfg.Limits.Connections))

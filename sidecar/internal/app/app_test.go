@@ -226,6 +226,8 @@ func TestStop_ComponentOrder(t *testing.T) {
 		{"admin", "housekeeping", "writes committed during the drain must be synced"},
 		{"sockets", "journal", "final commits must be journaled"},
 		{"housekeeping", "journal", "a closed journal must not be ticked"},
+		{"near cache readers", "sockets", "a successor's writes would not invalidate the regions"},
+		{"sockets", "near cache", "requests must not touch an unmapped region"},
 		{"resp", "journal", "final writes must be journaled"},
 	})
 }

@@ -52,7 +52,7 @@ func (a *App) collect(emit emitFunc) {
 	emit("coatcheck_memory_bytes", "Estimated memory used by sessions, locks and values.", s.Bytes)
 	emit("coatcheck_memory_values_bytes", "Estimated memory used by values, which are evictable.", s.ValueBytes)
 	emit("coatcheck_values_evicted_total", "Values evicted to stay within a memory limit.", s.Evicted)
-	emit("coatcheck_memory_protected_bytes", "Estimated memory used by locks and established sessions, which are never evicted.", s.ProtectedBytes())
+	emit("coatcheck_memory_protected_bytes", "Estimated memory used by locks, established sessions and near caches, which are never evicted.", s.ProtectedBytes())
 	emit("coatcheck_sessions_evicted_total", "Provisional sessions evicted to stay within a memory limit.", s.EvictedSessions)
 	if s.Limit > 0 {
 		emit("coatcheck_memory_limit_bytes", "The effective memory.limit. Absent if unlimited.", s.Limit)
@@ -76,7 +76,7 @@ func (a *App) collectTenant(t *tenant.Tenant, emit emitFunc) {
 	emit("coatcheck_tenant_memory_bytes", "Estimated memory usage per tenant.", s.Bytes)
 	emit("coatcheck_tenant_memory_values_bytes", "Estimated memory used by evictable values per tenant.", s.ValueBytes)
 	emit("coatcheck_tenant_values_evicted_total", "Values evicted per tenant.", s.Evicted)
-	emit("coatcheck_tenant_memory_protected_bytes", "Estimated memory used by locks and established sessions per tenant.", s.ProtectedBytes())
+	emit("coatcheck_tenant_memory_protected_bytes", "Estimated memory used by locks, established sessions and the near cache per tenant.", s.ProtectedBytes())
 	emit("coatcheck_tenant_sessions_evicted_total", "Provisional sessions evicted per tenant.", s.EvictedSessions)
 	a.collectNearCache(t.Name, emit)
 	for setting, limit := range map[string]int64{

@@ -24,6 +24,9 @@ func (a *App) overview(ctx context.Context) (admin.Overview, error) {
 		Waiting: a.locker.Waiting(), History: a.history.samples(), Pool: a.fetchPoolStatus(ctx),
 		Problems: []string{}, Locks: []admin.Lock{}, Members: []admin.Member{},
 	}
+	if s := a.nearCache.Stats(""); s.Bytes > 0 {
+		o.NearCache = &admin.NearCache{Bytes: s.Bytes, HitPercent: int(s.HitPercent()), Invalidations: int(s.Invalidations)}
+	}
 	if err := a.addContents(ctx, &o); err != nil {
 		o.Incomplete = true
 		o.Problems = append(o.Problems, fmt.Sprintf("Sessions, locks and memory usage are unknown: %v.", err))
@@ -103,9 +106,16 @@ func (a *App) tenantMemory(ctx context.Context, t *tenant.Tenant) (admin.Tenant,
 	if _, err := a.inspect(ctx, buckets); err != nil {
 		return admin.Tenant{}, err
 	}
+	var nearCacheBytes int64
+	if !a.cfg.Cluster.IsAgent() { // whose usage is that of the leaders
+		nearCacheBytes = a.nearCache.Stats(t.Name).Bytes
+	}
 	row := admin.Tenant{Name: t.Name, Memory: s.Bytes, Limit: s.Limit, Usage: []admin.Usage{
-		{Name: "Sessions and locks", Entries: s.Sessions + s.Locks, Bytes: s.Bytes - s.ValueBytes},
+		{Name: "Sessions and locks", Entries: s.Sessions + s.Locks, Bytes: max(0, s.Bytes-s.ValueBytes-nearCacheBytes)},
 	}}
+	if nearCacheBytes > 0 {
+		row.Usage = append(row.Usage, admin.Usage{Name: "Near cache", Bytes: nearCacheBytes})
+	}
 	slices.SortFunc(buckets.Response.Keyspaces, func(a, b command.KeyspaceInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	others := admin.Usage{Name: "Other buckets"}
 	for i, b := range buckets.Response.Keyspaces {

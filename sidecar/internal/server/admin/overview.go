@@ -28,12 +28,21 @@ type Overview struct {
 	Memory      int64 `json:"memory"`
 	MemoryLimit int64 `json:"memory_limit"` // 0 if unlimited
 
+	NearCache *NearCache `json:"near_cache"` // nil until it is first used
+
 	Locks   []Lock   `json:"locks"` // most contended first; at most MaxLocks
 	Tenants []Tenant `json:"tenants"`
 	Pool    *Pool    `json:"pool"`    // nil if no php-fpm pool is configured
 	Members []Member `json:"members"` // the servers; empty if standalone
 	Agents  int      `json:"agents"`
 	History []Sample `json:"history"` // last hour, oldest first
+}
+
+// NearCache describes the near caches of all tenants on this node, since startup.
+type NearCache struct {
+	Bytes         int64 `json:"bytes"`
+	HitPercent    int   `json:"hit_percent"`
+	Invalidations int   `json:"invalidations"`
 }
 
 // Limits on the locks in an Overview and on the waiters listed per lock.

@@ -4,6 +4,7 @@
 //
 //	cluster             routing, retries and batching of commands; operator requests
 //	cluster/replica     a server's Raft groups, snapshot transfer and leader leases
+//	cluster/readlease   the leases that keep near caches coherent
 //	cluster/routing     the leader of each group, as known to a node
 //	cluster/membership  servers, zones and placement
 //	cluster/transport   discovery, TLS and peer connections

@@ -14,8 +14,10 @@ import (
 
 // The topics of one-way messages.
 const (
-	topicPacket byte = 1 // for a replica.Engine
-	topicView   byte = 2 // a routing.View
+	topicPacket        byte = 1 // for a replica.Engine
+	topicView          byte = 2 // a routing.View
+	topicLeaseRequest  byte = 3 // a readlease.Request
+	topicLeaseResponse byte = 4 // a readlease.Response
 )
 
 // Request kinds, sent as the first byte of a request.
@@ -24,6 +26,7 @@ const (
 	requestWake    byte = 2 // followed by a wakeRequest
 	requestRelay   byte = 3 // followed by a relayHeader and a requestCommand
 	requestAdmin   byte = 4 // followed by an adminRequest
+	requestRelease byte = 5 // followed by a readlease.Request
 )
 
 // Response kinds, sent as the first byte of the response to a command or an adminRequest. All but

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/readlease"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -18,7 +19,11 @@ func TestMessages_Golden(t *testing.T) {
 		Ineligible: true, SuspectLog: true, Leaders: 1, Voters: 2, Lagging: 3,
 	}
 	for name, want := range map[string]any{
-		"wake":         &wakeRequest{Keys: []wakeKey{{Tenant: "shop", Bucket: "b", Key: "\xff", Session: true}}},
+		"wake":          &wakeRequest{Keys: []wakeKey{{Tenant: "shop", Bucket: "b", Key: "\xff", Session: true}}},
+		"lease_request": &readlease.Request{Holder: 1, SentAt: 2, Acks: []readlease.Ack{{Group: 3, Lease: 4, Seq: 5}}, Release: true},
+		"lease_response": &readlease.Response{Holder: 1, SentAt: 2, Updates: []readlease.Update{{
+			Group: 3, Lease: 4, Millis: 5, AfterSeq: 6, Stale: []command.Invalidation{{Tenant: "shop", Scope: command.ScopeKey, Hash: 7}},
+		}}},
 		"relay_header": &relayHeader{Leader: 1},
 		"error":        &errorResponse{Message: "not the leader"},
 		"view":         &routing.View{ClusterUUID: "uuid", Leaders: []routing.Leader{{Group: 1, Server: 2, Term: 3}}, Electing: 4},

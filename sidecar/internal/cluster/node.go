@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/readlease"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
@@ -21,7 +22,8 @@ type Node struct {
 
 	peers    *transport.Cluster
 	log      *slog.Logger
-	newlyLed chan struct{} // signals that this server has become a leader
+	leases   *readlease.Holder // nil without a near cache
+	newlyLed chan struct{}     // signals that this server has become a leader
 }
 
 // NewNode returns a node on a running transport. server is nil for an agent; NewNode fills in its
@@ -33,6 +35,7 @@ func NewNode(peers *transport.Cluster, server *replica.Config, host Host, log *s
 		cfg := *server
 		cfg.Name = peers.Self().Name
 		cfg.Send = func(to uint64, packet []byte) { peers.Send(to, topicPacket, packet) }
+		cfg.SendLeases = n.sendLeaseResponse
 		cfg.ConnectedServers = n.connectedServers
 		cfg.OnLeadership = n.signalLeadership
 		engine = replica.New(cfg)
@@ -137,6 +140,7 @@ func (n *Node) runRouting(ctx context.Context) {
 			n.broadcastView()
 		case <-ticker.C:
 			n.routes.Tick()
+			n.renewReadLeases()
 			ticks++
 			if n.engine != nil && ticks%routing.HeartbeatTicks == 0 {
 				n.broadcastView()
@@ -158,29 +162,42 @@ func (n *Node) broadcastView() {
 
 // Receive implements transport.Handler. It ignores topics that a newer version has added.
 func (n *Node) Receive(from uint64, topic byte, body []byte) {
-	if !membership.IsServer(from) {
-		return
-	}
+	var err error
 	switch {
+	case topic == topicLeaseRequest:
+		err = n.receiveLeaseRequest(from, body)
+	case !membership.IsServer(from):
 	case topic == topicPacket && n.engine != nil:
 		n.engine.Receive(from, body)
 	case topic == topicView:
-		var view routing.View
-		if _, err := decodeMessage(body, &view); err != nil {
-			n.log.Warn("dropped malformed routing update", "server", n.nameOf(from), "error", err)
-			return
-		}
-		n.routes.Update(from, view)
+		err = n.receiveView(from, body)
+	case topic == topicLeaseResponse:
+		err = n.receiveLeaseResponse(from, body)
 	}
+	if err != nil {
+		n.log.Warn("dropped malformed message", "node", n.nameOf(from), "topic", topic, "error", err)
+	}
+}
+
+func (n *Node) receiveView(from uint64, body []byte) error {
+	var view routing.View
+	if _, err := decodeMessage(body, &view); err != nil {
+		return err
+	}
+	n.routes.Update(from, view)
+	return nil
 }
 
 // Serve implements transport.Handler.
 func (n *Node) Serve(ctx context.Context, from uint64, request []byte, reply func([]byte, error)) {
-	if kind, body := splitKind(request); kind == requestAdmin && n.engine != nil {
+	switch kind, body := splitKind(request); {
+	case kind == requestAdmin && n.engine != nil:
 		go func() { reply(n.serveAdmin(body)) }()
-		return
+	case kind == requestRelease:
+		reply(nil, n.receiveLeaseRequest(from, body))
+	default:
+		n.Executor.Serve(ctx, from, request, reply)
 	}
-	n.Executor.Serve(ctx, from, request, reply)
 }
 
 var errNoServer = command.Unavailablef("no server is reachable; check cluster.servers and the secret")

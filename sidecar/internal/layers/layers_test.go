@@ -18,7 +18,7 @@ var layers = [][]string{
 	{"command", "clock", "phpsession", "fsutil"},
 	{"wire", "store", "tenant", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
 	{"client", "server", "locks/liveness", "journal"},
-	{"cluster/transport", "cluster/routing"},
+	{"cluster/transport", "cluster/routing", "cluster/readlease"},
 	{"cluster/replica"},
 	{"cluster"},
 	{"locks"},
@@ -38,7 +38,7 @@ var restrictedModules = map[string]string{
 // Pure packages are deterministic: they perform no I/O, start no goroutines, and take time and
 // randomness as inputs.
 var (
-	pure         = []string{"store", "wire"}
+	pure         = []string{"store", "wire", "cluster/readlease"}
 	impureImport = regexp.MustCompile(`^(os|net|log|syscall|context|math/rand|crypto/rand)(/|$)`)
 	impureCode   = regexp.MustCompile(`\btime\.(Now|Since|Until|After|AfterFunc|Tick|NewTimer|NewTicker|Sleep)\b|\w "time"|(?m)^\s*go \w`)
 )

@@ -18,6 +18,7 @@
 //
 //   - Acknowledged writes are durable as long as a quorum of the group's voters retains its data.
 //   - A group has one active leader at a time, and reads never return uncommitted writes.
+//   - No response reveals a value while a near cache can still serve its predecessor.
 //   - A command with a request ID takes effect at most once.
 //   - An error that wraps command.ErrUnavailable means that the command had no effect.
 //   - Only an operator founds a cluster or changes its membership.
@@ -28,5 +29,6 @@
 //
 // # Lock order
 //
-// Engine.mu, proposalBuffer.atomicMu, a store shard, then proposalBuffer.mu.
+// Engine.mu, proposalBuffer.atomicMu, a store shard, then proposalBuffer.mu or the mutex of a
+// group's read leases, then waitList.mu.
 package replica

@@ -13,6 +13,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/readlease"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -60,6 +61,8 @@ type Config struct {
 
 	// Send delivers a packet on a best-effort basis. It must not block or retain the slice.
 	Send func(to uint64, packet []byte)
+	// SendLeases is like Send for a node's read leases. The node may be this server.
+	SendLeases func(to uint64, response *readlease.Response)
 	// ConnectedServers returns the other servers that Send can reach, members or not.
 	ConnectedServers func() []uint64
 	// OnLeadership is called when this server becomes the active leader of a group. It must not
@@ -79,6 +82,10 @@ type failpoints struct {
 	trustWallClock   bool  // lead after a restart without asking the voters for the time
 	extraLeaseMillis int64 // extend leases beyond the safe duration
 
+	skipInvalidationWait   bool // respond while near caches hold the old value
+	transferWithReadLeases bool // transfer leadership before read leases expire
+	voteWithReadLeases     bool // vote after stepping down, before read leases expire
+
 	// The following are safe; they only make rare paths common.
 	compactEagerly bool   // force lagging followers to install a snapshot
 	stall          func() // called before and after the store applies a command
@@ -93,6 +100,7 @@ type Engine struct {
 	electing    atomic.Uint64          // see refreshElecting
 	dirtyGroups atomic.Uint64          // bitmap of the groups with new records
 	shardClock  command.ShardClock     // the clock of each shard's group
+	readLeases  *readlease.Grantor
 
 	inbox struct {
 		sync.Mutex
@@ -142,6 +150,8 @@ func New(cfg Config) *Engine {
 		e.groups[n].index = n
 	}
 	cfg.Store.OnShardChange(e.bufferRecord, e.mayEvict)
+	e.readLeases = e.newGrantor()
+	cfg.Store.TrackCaches(e.readLeases)
 	return e
 }
 
@@ -340,4 +350,5 @@ func (e *Engine) tick() {
 	}
 	e.refreshElecting()
 	e.requestEvictions()
+	e.readLeases.Tick()
 }

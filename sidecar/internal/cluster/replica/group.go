@@ -21,6 +21,7 @@ type group struct {
 	clock          groupClock
 	pending        proposalBuffer
 	waiters        waitList
+	invalidations  waitList // by readlease.Grantor.Barrier
 	responses      responseCache
 
 	// The remaining fields are guarded by Engine.mu. Times are in ms on the local clock.

@@ -38,7 +38,8 @@ func (c *invariantChecker) failf(node *simNode, format string, args ...any) {
 }
 
 func (f failpoints) isSafe() bool {
-	return !f.skipQuorumWait && !f.ignoreDivergence && !f.trustWallClock && f.extraLeaseMillis == 0
+	return !f.skipQuorumWait && !f.ignoreDivergence && !f.trustWallClock && f.extraLeaseMillis == 0 &&
+		!f.transferWithReadLeases && !f.voteWithReadLeases
 }
 
 func (c *invariantChecker) checkServer(node *simNode) {

@@ -84,6 +84,12 @@ func (e *Engine) Execute(c command.Command) (r command.Result, future *Future, e
 	if !async && !e.cfg.failpoints.skipQuorumWait {
 		future = e.registerWaiters(c, r.Changed, groups, leaderships)
 	}
+	if properties.Target == command.Values {
+		future = e.awaitInvalidations(future, groups)
+	}
+	if future != nil {
+		future.complete(nil) // all waiters are registered
+	}
 	// A read that waits may have expired an entry, and that record must be proposed too.
 	if r.Changed || future != nil {
 		e.post(nil)
@@ -160,8 +166,8 @@ func endCommands(groups []*group) {
 // backlog returns the number of uncommitted records.
 func (g *group) backlog() uint64 { return g.pending.lastSeq.Load() - g.waiters.committedSeq.Load() }
 
-// registerWaiters returns a future that completes when the response to an applied command is safe
-// to send, or nil if it already is. A write proves leadership by committing. A read relies on the
+// registerWaiters returns a future that waits until an applied command is committed, or nil if it
+// already is; see Future.waitFor. A write proves leadership by committing. A read relies on the
 // lease or, without one, on a new round of heartbeats.
 func (e *Engine) registerWaiters(
 	c command.Command, changed bool, groups []*group, leaderships []*leadership,
@@ -182,20 +188,11 @@ func (e *Engine) registerWaiters(
 		if w.minAckTime == 0 && w.seq <= g.waiters.committedSeq.Load() && g.leadership.Load() == l {
 			continue
 		}
-		if future == nil {
-			future = &Future{done: make(chan struct{})}
-			future.remaining.Store(1) // prevents completion until all waiters are registered
-		}
-		future.remaining.Add(1)
-		w.future = future
-		g.waiters.add(w)
+		future = future.waitFor(&g.waiters, w)
 		if g.leadership.Load() != l { // a snapshot may already have overwritten the write
 			future.err.Store(&errLeadershipLost)
 			g.waiters.fail(errLeadershipLost, func(other waiter) bool { return other.future == future })
 		}
-	}
-	if future != nil {
-		future.complete(nil)
 	}
 	return future
 }

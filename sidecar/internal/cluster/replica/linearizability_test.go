@@ -20,8 +20,8 @@ type registerReply struct {
 	value            string
 }
 
-// registerModel is the sequential specification of a key under GET, SET NX and DELIFEQ. A call with
-// an unknown outcome may take effect at any later time, or never.
+// registerModel is the sequential specification of a key under GET, SET, SET NX and DELIFEQ. A call
+// with an unknown outcome may take effect at any later time, or never.
 var registerModel = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, in, out any) (bool, any) {
@@ -32,6 +32,8 @@ var registerModel = porcupine.Model{
 		switch {
 		case c.op == "get":
 			return r.value == s, s
+		case c.op == "set":
+			return true, c.token
 		case c.op == "setnx" && s == "":
 			next = c.token
 		case c.op == "del_if_eq" && s == c.token:
@@ -106,7 +108,7 @@ func (rw *registerWorkload) runClient(node *simNode, client int, seen string) {
 func (rw *registerWorkload) verify() (violations []string) {
 	for _, calls := range registerModel.Partition(rw.history) {
 		if verdict := porcupine.CheckOperationsTimeout(registerModel, calls, time.Minute); verdict != porcupine.Ok {
-			violations = append(violations, fmt.Sprintf("history is not linearizable (%s): %v", verdict, calls))
+			violations = append(violations, fmt.Sprintf("history is not linearizable (%s): %.4000s", verdict, fmt.Sprint(calls)))
 		}
 	}
 	return violations

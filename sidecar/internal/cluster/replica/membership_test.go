@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -422,7 +423,7 @@ func TestFollower_DetectsLeaderLogLoss(t *testing.T) {
 
 func TestRestore_RejectsJournalOfAnotherServer(t *testing.T) {
 	sim := newPopulatedSimulation(t, 1, 3)
-	e := New(Config{Name: sim.nodes[0].name, Store: store.New(store.Limits{}), Clock: sim.nodes[0].clock})
+	e := New(Config{Name: sim.nodes[0].name, Store: store.New(store.Limits{}), Clock: sim.nodes[0].clock, Random: new(rand.ChaCha8)})
 	if !slices.ContainsFunc(sim.nodes[1].disk.records, func(record []byte) bool {
 		err := e.Restore(record)
 		return err != nil && strings.Contains(err.Error(), "belongs to server "+sim.nodes[1].name)
@@ -434,7 +435,7 @@ func TestRestore_RejectsJournalOfAnotherServer(t *testing.T) {
 func TestDiscard_RequiresOtherReplicas(t *testing.T) {
 	for servers, want := range map[int]bool{1: false, 3: true} {
 		node := newPopulatedSimulation(t, 1, servers).nodes[0]
-		e := New(Config{Name: node.name, Replicas: 5, Store: store.New(store.Limits{}), Clock: node.clock})
+		e := New(Config{Name: node.name, Replicas: 5, Store: store.New(store.Limits{}), Clock: node.clock, Random: new(rand.ChaCha8)})
 		check.Must(t, e.Restore(encodeMembership(node.engine.members, false)))
 		if got := e.Discard(); got != want {
 			t.Errorf("%d servers: Discard() = %v, want %v", servers, got, want)

@@ -114,7 +114,7 @@ func (p *proposalBuffer) requeue(batches []recordBatch) {
 	p.batches = append(batches, p.batches...)
 }
 
-// waitList holds the responses that are waiting for a quorum.
+// waitList holds the responses that are waiting for a quorum, or for invalidations.
 type waitList struct {
 	committedSeq atomic.Uint64 // last committed record; written with mu held
 
@@ -131,11 +131,24 @@ type waiter struct {
 	future     *Future
 }
 
-// Future completes when a command's waiters, one per group, have all completed.
+// Future completes when a command's waiters have all completed.
 type Future struct {
 	remaining atomic.Int32
 	err       atomic.Pointer[error]
 	done      chan struct{} // closed when remaining reaches 0
+}
+
+// waitFor adds a waiter to f, which it creates if f is nil. A new future cannot complete until the
+// caller calls complete once more.
+func (f *Future) waitFor(list *waitList, w waiter) *Future {
+	if f == nil {
+		f = &Future{done: make(chan struct{})}
+		f.remaining.Store(1)
+	}
+	f.remaining.Add(1)
+	w.future = f
+	list.add(w)
+	return f
 }
 
 func (f *Future) complete(err error) {

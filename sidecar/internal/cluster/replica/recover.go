@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -58,7 +59,7 @@ var errNoCluster = errors.New("the directory holds no cluster data; if it was al
 // replay must pass the journal's store records to state, and its WAL records to restoreLog.
 // clockSkew is how many ms the server's clock is ahead of the wall clock.
 func (r *Recovery) AddSurvivor(clockSkew int64, replay func(state *store.Store, restoreLog func(record []byte) error) error) error {
-	e := New(Config{Store: store.New(store.Limits{})})
+	e := New(Config{Store: store.New(store.Limits{}), Random: new(rand.ChaCha8)})
 	if err := replay(e.cfg.Store, e.restoreAsAnyServer); err != nil {
 		return err
 	}

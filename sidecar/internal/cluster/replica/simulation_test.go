@@ -67,6 +67,26 @@ var simFaults = []fault{
 		sim.randomServer().pausedUntil = sim.now + sim.random.Int64N(2*simLease)
 		return func() {}
 	}},
+	{"pause any node", func(sim *simulation) func() {
+		sim.randomNode().pausedUntil = sim.now + sim.random.Int64N(2*simLease)
+		return func() {}
+	}},
+	{"graceful restart", func(sim *simulation) func() {
+		node := sim.randomNode()
+		if node.routes == nil {
+			return nil
+		}
+		node.stopGracefully()
+		return node.start
+	}},
+	{"leadership transfer", func(sim *simulation) func() {
+		e := sim.randomServer().engine
+		if e == nil {
+			return nil
+		}
+		e.post(func() { e.draining = true })
+		return func() { e.draining = false }
+	}},
 	{"link failure", func(sim *simulation) func() {
 		a := sim.randomNode().index
 		b := sim.randomServer().index
@@ -221,6 +241,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	for i, node := range clients {
 		r.runClient(node, i, "")
 	}
+	caches := sim.startCacheWorkload(clients)
 	atomicity := &atomicityWorkload{keys: keysInGroup(sim.random.IntN(Groups), 2), stopped: &stopped}
 	sim.mustExecute(sim.randomNode(), &command.Set{
 		Header: command.ForKey(renamedKeyspace, atomicity.keys[0]), If: command.IfAbsent,
@@ -260,6 +281,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	sim.advance(3000)
 	stopped = true
 	r.stopped = true
+	caches.stopped = true
 	sim.stalls = false
 	sim.setVerifyInterval(0)
 	sim.advance(10_000)
@@ -272,7 +294,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 		}
 		next()
 	}
-	violations = slices.Concat(violations, r.verify(), atomicity.violations, counters.violations, expiryViolations())
+	violations = slices.Concat(violations, r.verify(), caches.verify(), atomicity.violations, counters.violations, expiryViolations())
 	final := make([]int, len(keys))
 	for i, k := range keys {
 		open := &command.SessionOpen{Header: command.ForKey(simKeyspace, []byte(k.name))}
@@ -346,6 +368,8 @@ func TestSimulation_DetectsInjectedBugs(t *testing.T) {
 		"uncommitted writes kept after step-down": {func(sim *simulation) { sim.failpoints.ignoreDivergence = true }, "isolate"},
 		"lease too long":                          {func(sim *simulation) { sim.failpoints.extraLeaseMillis = 5000 }, "isolate"},
 		"retry executed twice":                    {func(sim *simulation) { sim.retryWithNewID = true }, "one-way link failure"},
+		"response before invalidation":            {func(sim *simulation) { sim.failpoints.skipInvalidationWait = true }, "link failure"},
+		"transfer with read leases":               {func(sim *simulation) { sim.failpoints.transferWithReadLeases = true }, "leadership transfer"},
 		"wall clock trusted after restart":        {func(sim *simulation) { sim.failpoints.trustWallClock = true }, "clock step"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -62,6 +62,7 @@ type simNode struct {
 	engine      *Engine        // nil while the node is down, and on an agent
 	store       *store.Store
 	disk        *simDisk
+	cache       *simCache
 	incarnation int   // incremented on every start
 	pausedUntil int64 // ms
 	skew        int64 // clock offset, ms
@@ -212,6 +213,7 @@ func (node *simNode) start() {
 		node.startEngine()
 	}
 	node.routes = routing.NewTable(node.id)
+	node.startCache()
 	node.scheduleTick(node.incarnation, 1)
 }
 
@@ -224,9 +226,12 @@ func (node *simNode) startEngine() {
 		Name: node.name, Zone: fmt.Sprint("zone", node.index%sim.zones), Replicas: sim.replicas,
 		VerifyInterval: sim.verifyInterval, Store: node.store, UncleanShutdown: node.unclean, Disk: node.disk,
 		Clock: node.clock, Random: rand.NewChaCha8(seed), failpoints: sim.failpoints,
-		Send: node.send, ConnectedServers: node.connectedServers,
-		OnLeadership: func() { node.after(0, node.broadcastView) },
-		Log:          slog.New(slog.NewTextHandler(simLog{node}, nil)),
+		Send: node.send, SendLeases: node.sendLeaseResponse, ConnectedServers: node.connectedServers,
+		OnLeadership: func() {
+			sim.invariants.checkReadLeases(node)
+			node.after(0, node.broadcastView)
+		},
+		Log: slog.New(slog.NewTextHandler(simLog{node}, nil)),
 	})
 	for _, record := range node.disk.records {
 		restore := node.store.Restore
@@ -256,6 +261,7 @@ func (node *simNode) scheduleTick(incarnation, ticks int) {
 			return
 		}
 		node.runUnlessPaused(node.routes.Tick)
+		node.runUnlessPaused(func() { node.cache.holder.Tick(node.serverIDs()) })
 		if !node.isAgent() {
 			node.tickServer(ticks)
 		}

@@ -93,9 +93,9 @@ func (g *group) step(from uint64, m envelope) {
 	case pb.MsgAppResp:
 		g.follower(m.GetFrom()).lastContact = g.engine.cfg.Clock()
 	case pb.MsgVote, pb.MsgPreVote:
-		if g.engine.ticks < g.mayVoteAtTick || len(m.Context) > 0 && g.isTransferExpired(&m) {
-			// A vote could violate a leader lease: one granted before this server restarted, or one
-			// that resumed after a transfer expired.
+		if g.engine.ticks < g.mayVoteAtTick || len(m.Context) > 0 && g.isTransferExpired(&m) || g.hasReadLeasesAsFollower() {
+			// A vote could violate a lease: one granted before this server restarted, one that
+			// resumed after a transfer expired, or a read lease.
 			return
 		}
 	case pb.MsgTimeoutNow:

@@ -66,7 +66,7 @@ func (g *group) maybeTransferLeadership() {
 	if now < g.transfer.retryAt || g.engine.ticks-g.confChangedTick < maintenanceTicks {
 		return
 	}
-	if target := g.selectLeader(now); target != g.replicaID {
+	if target := g.selectLeader(now); target != g.replicaID && g.drainReadLeases() {
 		l.closed.Store(true)
 		g.transfer = leaderTransfer{target: target, startedAt: now}
 		g.advanceTransfer(l)

@@ -1,0 +1,62 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/readlease"
+)
+
+// A read lease must expire before another server can lead its group. Three rules ensure that:
+//
+//   - It ends within the leader lease; see readLeaseLimit.
+//   - A server that has stepped down does not vote until its read leases have expired. Its own vote
+//     is part of the quorum on which the leader lease relies.
+//   - A leadership transfer waits for them to expire; see drainReadLeases.
+
+// readLeaseSuspension outlasts the interval between two attempts to start a leadership transfer.
+const readLeaseSuspension = maintenanceTicks*Tick + time.Second
+
+func (e *Engine) newGrantor() *readlease.Grantor {
+	return readlease.NewGrantor(readlease.GrantorConfig{
+		FirstID: e.cfg.Random.Uint64(), Clock: e.cfg.Clock, LeaderUntil: e.readLeaseLimit, Send: e.cfg.SendLeases,
+		OnSettled: func(group int, seq uint64) { e.groups[group].invalidations.release(seq, 0) },
+	})
+}
+
+// ReadLeases returns the grantor of this server's read leases.
+func (e *Engine) ReadLeases() *readlease.Grantor { return e.readLeases }
+
+// readLeaseLimit returns the time by which a read lease on the group must end, or 0.
+func (e *Engine) readLeaseLimit(group int) int64 {
+	l := e.groups[group].leadership.Load()
+	if l == nil || l.closed.Load() || l.leaseRevoked.Load() {
+		return 0
+	}
+	return l.leaseExpiry.Load()
+}
+
+// drainReadLeases lets the group's read leases run out, and reports whether they have. Commands are
+// served meanwhile.
+func (g *group) drainReadLeases() bool {
+	if g.engine.cfg.failpoints.transferWithReadLeases {
+		return true
+	}
+	g.engine.readLeases.Suspend(g.index, readLeaseSuspension)
+	return !g.engine.readLeases.HasLeases(g.index)
+}
+
+// hasReadLeasesAsFollower reports whether read leases outlive this server's leadership.
+func (g *group) hasReadLeasesAsFollower() bool {
+	return g.leadership.Load() == nil && !g.engine.cfg.failpoints.voteWithReadLeases && g.engine.readLeases.HasLeases(g.index)
+}
+
+// awaitInvalidations extends future, which may be nil, until no near cache can serve a value that
+// the groups have replaced.
+func (e *Engine) awaitInvalidations(future *Future, groups []*group) *Future {
+	for _, g := range groups {
+		if seq, pending := e.readLeases.Barrier(g.index); pending && !e.cfg.failpoints.skipInvalidationWait {
+			future = future.waitFor(&g.invalidations, waiter{seq: seq})
+		}
+	}
+	return future
+}

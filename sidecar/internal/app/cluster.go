@@ -155,6 +155,10 @@ func (a *App) startClusterNode() error {
 			return n.Engine().Drain(ctx)
 		})
 	}
+	a.onStop("read leases", func() error {
+		n.ReturnReadLeases()
+		return nil
+	})
 	return nil
 }
 

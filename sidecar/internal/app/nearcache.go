@@ -20,11 +20,13 @@ func (a *App) createNearCache() error {
 	}
 	cfg := nearcache.Config{Sizes: sizes, Memory: nearCacheMemory{a}, Log: a.log}
 	if a.node != nil {
-		cfg.LeaseOf = func(int) uint64 { return 0 }
+		cfg.LeaseOf = a.node.ReadLeaseOf
 	}
 	a.nearCache = nearcache.New(a.executor, cfg)
 	if a.node == nil {
 		a.store.TrackCaches(a.nearCache)
+	} else {
+		a.node.HoldReadLeases(a.nearCache, nearcache.Now)
 	}
 	return nil
 }

@@ -271,8 +271,12 @@ static void test_malformed_headers(void)
 static void test_mapping(void)
 {
 	int fd = memfd_create("region", MFD_ALLOW_SEALING);
+	FILE *unsealable = tmpfile();
 
 	set_up();
+	CHECK(write(fileno(unsealable), memory, RING + ring_size) == (ssize_t)(RING + ring_size));
+	CHECK(!coat_region_map(&region, fileno(unsealable), 100, 500));
+	fclose(unsealable);
 	CHECK(write(fd, memory, RING + ring_size) == (ssize_t)(RING + ring_size));
 	CHECK(!coat_region_map(&region, fd, 100, 500));
 	CHECK(fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK) == 0);

@@ -47,6 +47,8 @@ type Workload struct {
 	stop    func()
 	counter atomic.Int64 // makes values unique
 
+	writing sync.Mutex // held during each background write
+
 	mu       sync.Mutex
 	history  []operation
 	hits     int // including those that the readers left out of the history
@@ -149,12 +151,21 @@ func includesWrite(operations []operation) bool {
 
 func (w *Workload) writeRandomKey() {
 	const swapsPerDelete = 5
+	w.writing.Lock()
+	defer w.writing.Unlock()
 	pool, key := pick(w.config.Pools), pick(w.config.Keys)
 	if rand.IntN(swapsPerDelete+1) == 0 {
 		w.request(pool, "cache_write.php", "key="+key)
 		return
 	}
 	w.swap(pool, key)
+}
+
+// BetweenWrites calls f while no background write is in flight.
+func (w *Workload) BetweenWrites(f func()) {
+	w.writing.Lock()
+	defer w.writing.Unlock()
+	f()
 }
 
 // WriteAll replaces the value of every key through the pool.

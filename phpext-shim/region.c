@@ -157,11 +157,9 @@ static bool coat_is_overwritten(const coat_region *region, uint64_t position)
 /* Unlike with memcpy(), the compiler cannot load a field again after it was checked. */
 static void coat_copy_entry(coat_region_entry *entry, const char *source)
 {
-	uint64_t words[sizeof(*entry) / sizeof(uint64_t)];
+	const uint64_t *shared = (const uint64_t *)source;
+	uint64_t words[] = {COAT_LOAD(shared[0]), COAT_LOAD(shared[1]), COAT_LOAD(shared[2])};
 
-	for (size_t i = 0; i < sizeof(words) / sizeof(words[0]); i++) {
-		words[i] = __atomic_load_n((const uint64_t *)source + i, __ATOMIC_RELAXED);
-	}
 	memcpy(entry, words, sizeof(*entry));
 }
 

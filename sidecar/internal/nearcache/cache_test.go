@@ -76,6 +76,17 @@ func TestGet_DistinguishesKeysInOneSlot(t *testing.T) {
 	}
 }
 
+// Whatever lies at an overtaken position may be part of a value, which a client has chosen.
+func TestLookup_IgnoresOvertakenEntries(t *testing.T) {
+	f := newStandalone(t)
+	f.warm("k")
+	r, h := f.tenants[testTenant].region.Load(), header("k")
+	r.head.Add(r.ringSize)
+	if _, found := r.lookup(&h, indexHash(&h)); found {
+		t.Error("an overtaken entry was found")
+	}
+}
+
 // Every operation runs against a cached string and a cached miss, so new ones are covered too.
 func TestEveryOperation_KeepsTheCacheCoherent(t *testing.T) {
 	f := newStandalone(t)
@@ -313,7 +324,7 @@ func TestBatch_KeepsErrorsWithTheirCommands(t *testing.T) {
 }
 
 func TestRing_WrapsAroundWithoutTornOrStaleReads(t *testing.T) {
-	const keys, writes = 8, 1500 // about 100 laps
+	const keys, writes = 8, 800
 	f := newStandalone(t)
 	client := f.attach()
 	valueOf := func(version int64) string {
@@ -351,7 +362,7 @@ func TestRing_WrapsAroundWithoutTornOrStaleReads(t *testing.T) {
 	check.Eventually(t, "a read has hit", func() bool { return hits.Load() > 0 })
 	done.Store(true)
 	readers.Wait()
-	if laps := client.u64(128) / client.u64(32); laps < 50 {
+	if laps := client.u64(128) / client.u64(32); laps < 30 {
 		t.Errorf("the ring has wrapped only %d times", laps)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"runtime/debug"
 	"testing"
 	"unsafe"
 
@@ -57,6 +58,30 @@ func TestRegion_CannotBeModifiedByClients(t *testing.T) {
 			t.Error("the region has changed")
 		}
 	}
+}
+
+// A fault stops the writer in the middle of an entry, where a concurrent client could find it.
+func TestAppend_AdvancesHeadFirstAndPublishesLast(t *testing.T) {
+	f := newStandalone(t)
+	client := f.attach()
+	r, h := f.tenants[testTenant].region.Load(), header("k")
+	unreadable, err := unix.Mmap(-1, 0, pageSize, unix.PROT_NONE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
+	check.Must(t, err)
+	defer unix.Munmap(unreadable)
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	before := client.u64(128)
+	defer func() {
+		if recover() == nil {
+			t.Fatal("the value was not read")
+		}
+		if reserved := client.u64(128) - before; reserved < pageSize {
+			t.Errorf("only %d bytes are reserved while the entry is written", reserved)
+		}
+		if _, published := r.lookup(&h, indexHash(&h)); published {
+			t.Error("an incomplete entry is in the index")
+		}
+	}()
+	r.appendEntry(&h, indexHash(&h), r.beginEntry(&h), unreadable)
 }
 
 const ownerProcessVariable = "NEARCACHE_TEST_OWNER"

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
+use Coatcheck\Client\Transport\ExtensionTransport;
 use Coatcheck\Client\Transport\TransportInterface;
 
 /**
@@ -22,6 +23,7 @@ final class Bucket implements KeyValueInterface
     public function __construct(private readonly TransportInterface $transport, string $name)
     {
         $this->params = $name === '' ? [] : ['bucket' => $name];
+        $this->extensionBucket = $transport instanceof ExtensionTransport ? $name : null;
     }
 
     public function call(string $method, array $params = []): mixed

@@ -23,8 +23,12 @@ final class Client implements ClientInterface
 
     public const DEFAULT_SOCKET = '/run/coatcheck/coatcheck.sock';
 
+    /** @internal the daemon's limit on the number of keys in one request */
+    public const MAX_KEYS = 16_384;
+
     public function __construct(private readonly TransportInterface $transport)
     {
+        $this->extensionBucket = $transport instanceof ExtensionTransport ? '' : null;
     }
 
     /**

@@ -14,9 +14,22 @@ use Coatcheck\InvalidArgumentException;
  */
 trait KeyValueCommands
 {
+    /**
+     * The bucket's name if the transport is the extension, and null otherwise. Reads then call the
+     * extension's own functions, because only those use the near cache.
+     */
+    private readonly ?string $extensionBucket;
+
     public function get(string $key): ?string
     {
-        return $this->call('kv.get', ['key' => $key]);
+        if ($this->extensionBucket === null) {
+            return $this->call('kv.get', ['key' => $key]);
+        }
+        try {
+            return \coatcheck_kv_get($key, $this->extensionBucket);
+        } catch (\ValueError $error) {
+            throw new InvalidArgumentException("kv.get: {$error->getMessage()}", 0, $error);
+        }
     }
 
     public function mget(array $keys): array
@@ -24,7 +37,14 @@ trait KeyValueCommands
         if ($keys === []) {
             return [];
         }
-        return array_combine($keys, array_merge(...$this->callInChunks('kv.mget', $keys)));
+        if ($this->extensionBucket === null || \count($keys) > Client::MAX_KEYS) {
+            return array_combine($keys, array_merge(...$this->callInChunks('kv.mget', $keys)));
+        }
+        try {
+            return \coatcheck_kv_mget($keys, $this->extensionBucket);
+        } catch (\ValueError $error) {
+            throw new InvalidArgumentException("kv.mget: {$error->getMessage()}", 0, $error);
+        }
     }
 
     public function set(
@@ -255,14 +275,14 @@ trait KeyValueCommands
     }
 
     /**
-     * Splits a multi-key request at the daemon's limit of 16,384 keys, and pipelines the chunks.
+     * Splits a multi-key request at the daemon's limit, and pipelines the chunks.
      *
      * @param array<array-key, string|int> $keys
      * @return list<mixed> one response per chunk
      */
     private function callInChunks(string $method, array $keys): array
     {
-        $chunks = array_chunk(array_map(strval(...), $keys), 16_384);
+        $chunks = array_chunk(array_map(strval(...), $keys), Client::MAX_KEYS);
         return count($chunks) === 1
             ? [$this->call($method, ['keys' => $chunks[0]])]
             : $this->callAll(array_map(static fn (array $chunk) => [$method, ['keys' => $chunk]], $chunks));

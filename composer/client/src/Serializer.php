@@ -25,10 +25,12 @@ final class Serializer
     /** @throws \UnexpectedValueException if $stored is not a valid serialized value */
     public function unserialize(string $stored): mixed
     {
-        if (preg_match('/^-?\d+$/D', $stored) === 1 && (string) (int) $stored === $stored) {
+        if (\is_numeric($stored) && (string) (int) $stored === $stored) {
             return (int) $stored;
         }
-        $value = @unserialize($stored, ['allowed_classes' => $this->allowedClasses]);
+        $value = $this->allowedClasses === true
+            ? @\unserialize($stored)
+            : @\unserialize($stored, ['allowed_classes' => $this->allowedClasses]);
         if ($value === false && $stored !== 'b:0;') {
             throw new \UnexpectedValueException('failed to unserialize the stored value');
         }

@@ -5,24 +5,38 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\SessionOptions;
 use Coatcheck\Symfony\Lock\CoatcheckStore;
+use Coatcheck\Symfony\Lock\SemaphoreStore;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Psr\Log\LoggerInterface;
+use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\HttpFoundation\RequestStack;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\SessionHandlerFactory;
-use Symfony\Component\Lock\PersistingStoreInterface;
-use Symfony\Component\Lock\Store\StoreFactory;
+use Symfony\Component\Lock;
+use Symfony\Component\Semaphore;
 
 /**
- * Creates services for coatcheck:// DSNs and delegates all others to Symfony. The choice is made at
- * runtime, because a DSN may come from an environment variable.
+ * Creates services for coatcheck:// DSNs and clients, and delegates all other connections to
+ * Symfony. The choice is made at runtime, because a DSN may come from an environment variable.
  *
  * @internal
  */
 final class DsnServiceFactory
 {
     /**
-     * Wraps StoreFactory::createStore().
+     * Wraps AbstractAdapter::createConnection().
+     *
+     * @throws \InvalidArgumentException if the DSN is invalid
+     */
+    public static function createCacheConnection(#[\SensitiveParameter] mixed $dsn, mixed ...$arguments): mixed
+    {
+        return self::createClient($dsn) ?? AbstractAdapter::createConnection($dsn, ...$arguments);
+    }
+
+    /**
+     * Wraps the Lock component's StoreFactory::createStore().
      *
      * @throws \InvalidArgumentException if the DSN or an option is invalid
      */
@@ -30,17 +44,31 @@ final class DsnServiceFactory
         float $initialTtl,
         ?float $maxWait,
         string $bucket,
-        mixed $connection,
-    ): PersistingStoreInterface {
-        return self::isCoatcheckDsn($connection)
-            ? new CoatcheckStore(Client::connect($connection), $initialTtl, $maxWait, $bucket)
-            : StoreFactory::createStore($connection);
+        #[\SensitiveParameter] mixed $connection,
+    ): Lock\PersistingStoreInterface {
+        $client = self::createClient($connection);
+        return $client === null
+            ? Lock\Store\StoreFactory::createStore($connection)
+            : new CoatcheckStore($client, $initialTtl, $maxWait, $bucket);
     }
 
     /**
-     * Wraps SessionHandlerFactory::createHandler().
+     * Wraps the Semaphore component's StoreFactory::createStore().
      *
-     * @param array<string, mixed> $options options for CoatcheckSessionHandler
+     * @throws \InvalidArgumentException if the DSN is invalid
+     */
+    public static function createSemaphoreStore(#[\SensitiveParameter] mixed $connection): Semaphore\PersistingStoreInterface
+    {
+        $client = self::createClient($connection);
+        return $client === null ? Semaphore\Store\StoreFactory::createStore($connection) : new SemaphoreStore($client);
+    }
+
+    /**
+     * Wraps SessionHandlerFactory::createHandler(). As there, options in the DSN override the
+     * factory's, and both override the bundle's.
+     *
+     * @param array<string, mixed> $options the bundle's options for CoatcheckSessionHandler
+     * @param array<string, mixed> $factoryOptions
      *
      * @throws \InvalidArgumentException if the DSN or an option is invalid
      */
@@ -48,12 +76,29 @@ final class DsnServiceFactory
         array $options,
         ?LoggerInterface $logger,
         ?RequestStack $requests,
-        mixed $connection,
-        mixed ...$arguments,
+        #[\SensitiveParameter] mixed $connection,
+        array $factoryOptions = [],
     ): \SessionHandlerInterface {
-        return self::isCoatcheckDsn($connection)
-            ? new CoatcheckSessionHandler(Client::connect($connection), $options, $logger, $requests)
-            : SessionHandlerFactory::createHandler($connection, ...$arguments);
+        $query = [];
+        if (self::isCoatcheckDsn($connection)) {
+            [$address, $queryString] = explode('?', $connection, 2) + [1 => ''];
+            parse_str($queryString, $query);
+            $connection = Client::connect($address, array_diff_key($query, SessionOptions::DEFAULTS));
+        }
+        if (!$connection instanceof ClientInterface) {
+            return SessionHandlerFactory::createHandler($connection, $factoryOptions);
+        }
+        $overrides = array_intersect_key($query + $factoryOptions, SessionOptions::DEFAULTS);
+        return new CoatcheckSessionHandler($connection, $overrides + $options, $logger, $requests);
+    }
+
+    /** Returns null if the connection belongs to another backend. */
+    private static function createClient(#[\SensitiveParameter] mixed $connection): ?ClientInterface
+    {
+        if (self::isCoatcheckDsn($connection)) {
+            return Client::connect($connection);
+        }
+        return $connection instanceof ClientInterface ? $connection : null;
     }
 
     private static function isCoatcheckDsn(mixed $connection): bool

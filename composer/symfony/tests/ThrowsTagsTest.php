@@ -18,6 +18,7 @@ final class ThrowsTagsTest extends TestCase
         'Configuration' => ['getConfigTreeBuilder'],
         'FrameworkPass' => ['process'],
         'GateListener' => ['getSubscribedEvents', 'claimTicket', 'releaseTicket'],
+        'LockName' => ['of'],
         'LocksCommand' => ['__construct'],
         'RequestResetter' => ['reset'],
         'SemaphoreStore' => ['__construct'],

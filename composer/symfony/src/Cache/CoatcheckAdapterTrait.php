@@ -4,17 +4,22 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Cache;
 
+use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Duration;
 use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\TooLargeException;
+use Psr\Log\LoggerInterface;
+use Symfony\Component\Cache\CacheItem;
 use Symfony\Component\Cache\Marshaller\DefaultMarshaller;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 
 /**
  * Item storage shared by both cache adapters. Each namespace has its own bucket, so a pool can be
  * cleared in constant time without affecting others.
+ *
+ * Reads use only get() and mget(), because the near cache serves nothing else.
  *
  * @internal
  */
@@ -23,6 +28,26 @@ trait CoatcheckAdapterTrait
     private KeyValueInterface $items;
     private string $namespacePrefix;
     private MarshallerInterface $marshaller;
+
+    /** The $beta of the latest get(). Older Symfony releases do not pass it to the wrapper. */
+    private ?float $beta = null;
+
+    /**
+     * @param array<string, mixed> $options see Client::connect()
+     *
+     * @throws \InvalidArgumentException if the DSN or an option is invalid
+     */
+    public static function createConnection(string $dsn, array $options = []): ClientInterface
+    {
+        return Client::connect($dsn, $options);
+    }
+
+    /** @throws \Psr\Cache\InvalidArgumentException if the key or $beta is invalid */
+    public function get(string $key, callable $callback, ?float $beta = null, ?array &$metadata = null): mixed
+    {
+        $this->beta = $beta;
+        return parent::get($key, $callback, $beta, $metadata);
+    }
 
     /** Does nothing, because the daemon removes expired items. */
     public function prune(): bool
@@ -33,30 +58,50 @@ trait CoatcheckAdapterTrait
     /** @return string the name of the pool's bucket */
     private function init(ClientInterface $client, string $bucket, string $namespace, ?MarshallerInterface $marshaller): string
     {
-        $name = $namespace === '' ? $bucket : "$bucket:$namespace";
+        // The namespace "a:b" is the sub-namespace "b" of "a", so they share a bucket.
+        [$root] = explode(':', $namespace);
+        $name = $root === '' ? $bucket : "$bucket:" . (strlen($root) > 128 ? hash('sha256', $root) : $root);
         $this->items = $client->bucket($name);
-        $this->namespacePrefix = $namespace === '' ? '' : "$namespace:";
+        $this->namespacePrefix = $root === '' ? '' : "$root:";
         $this->marshaller = $marshaller ?? new DefaultMarshaller();
-        $this->setCallbackWrapper((new StampedeProtection($client, $name))->__invoke(...));
+        $protection = new StampedeProtection($client, "$name@computing");
+        $this->setCallbackWrapper(static function (
+            callable $callback,
+            CacheItem $item,
+            bool &$save,
+            self $pool,
+            \Closure $setMetadata,
+            ?LoggerInterface $logger = null,
+        ) use ($protection): mixed {
+            // getId() is accessible in every release that has sub-namespaces.
+            $id = method_exists($pool, 'withSubNamespace') ? $pool->getId($item->getKey()) : $item->getKey();
+            return $protection->compute($id, $pool->beta === INF, $callback, $item, $save, $pool, $setMetadata, $logger);
+        });
         return $name;
     }
 
     /**
      * Fetches items in one round trip, unless the response exceeds the frame size limit.
      *
-     * In a batch, an item that cannot be unmarshalled is a miss. For a single item, the exception
-     * is rethrown so that Symfony logs it.
+     * An item that cannot be unmarshalled is logged, and does not affect the rest of its batch.
      */
     protected function doFetch(array $ids): array
     {
+        if (\count($ids) === 1) {
+            $id = \current($ids);
+            $stored = $this->items->get($id);
+            return $stored === null ? [] : [$id => $this->marshaller->unmarshall($stored)];
+        }
         $values = [];
         foreach ($this->fetchRaw($ids) as $id => $stored) {
             try {
-                $values[$id] = $this->marshaller->unmarshall($stored);
-            } catch (\Exception $e) {
-                if (count($ids) === 1) {
-                    throw $e;
+                if ($stored !== null) {
+                    $values[$id] = $this->marshaller->unmarshall($stored);
                 }
+            } catch (\Exception $e) {
+                CacheItem::log($this->logger, 'Failed to fetch key "{key}": ' . $e->getMessage(), [
+                    'key' => $id, 'exception' => $e, 'cache-adapter' => get_debug_type($this),
+                ]);
             }
         }
         return $values;
@@ -64,7 +109,7 @@ trait CoatcheckAdapterTrait
 
     protected function doHave(string $id): bool
     {
-        return $this->items->exists($id) === 1;
+        return $this->items->get($id) !== null;
     }
 
     protected function doDelete(array $ids): bool
@@ -78,11 +123,13 @@ trait CoatcheckAdapterTrait
     {
         if ($namespace === $this->namespacePrefix) {
             $this->items->flush();
-        } else {
-            foreach (array_chunk(iterator_to_array($this->items->keys($namespace), false), 1000) as $ids) {
-                $this->items->del($ids);
-            }
+            return true;
         }
+        $cursor = 0;
+        do {
+            [$cursor, $ids] = $this->items->scan($namespace, $cursor);
+            $this->items->del($ids);
+        } while ($cursor !== 0);
         return true;
     }
 
@@ -96,7 +143,8 @@ trait CoatcheckAdapterTrait
     protected function doSave(array $values, int $lifetime): array
     {
         $marshalled = $this->marshaller->marshall($values, $failed);
-        $ttl = $lifetime > 0 ? ['ttl_ms' => Duration::ttlToMs($lifetime, 'lifetime')] : [];
+        // A lifetime beyond the protocol's range, which is 31,000 years, means no expiry.
+        $ttl = $lifetime > 0 && $lifetime <= 1e12 ? ['ttl_ms' => Duration::ttlToMs($lifetime, 'lifetime')] : [];
         $calls = [];
         foreach ($marshalled as $id => $value) {
             $calls[$id] = ['kv.set', ['key' => (string) $id, 'value' => $value] + $ttl];
@@ -113,12 +161,12 @@ trait CoatcheckAdapterTrait
      * Fetches marshalled values, splitting the batch in half if it exceeds the frame size limit.
      *
      * @param array<array-key, string> $ids
-     * @return array<array-key, string>
+     * @return array<array-key, string|null>
      */
     private function fetchRaw(array $ids): array
     {
         try {
-            return array_filter($this->items->mget($ids), is_string(...));
+            return $this->items->mget($ids);
         } catch (TooLargeException $e) {
             if (count($ids) < 2) {
                 throw $e;

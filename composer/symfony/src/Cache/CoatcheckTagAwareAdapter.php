@@ -60,13 +60,23 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
 
     protected function doFetch(array $ids): array
     {
-        $items = array_filter($this->fetchItems($ids), is_array(...));
+        $items = $this->fetchItems($ids);
         $tags = [];
         foreach ($items as $item) {
             $tags += $item['versions'] ?? [];
         }
-        $current = $tags === [] ? [] : $this->tags->mget(array_keys($tags));
-        return array_filter($items, static fn (array $item) => self::isCurrent($item['versions'] ?? [], $current));
+        if ($tags === []) {
+            return $items;
+        }
+        $current = $this->tags->mget(\array_keys($tags));
+        foreach ($items as $id => $item) {
+            foreach ($item['versions'] ?? [] as $tag => $version) {
+                if ($current[$tag] !== $version) {
+                    unset($items[$id]);
+                }
+            }
+        }
+        return $items;
     }
 
     protected function doHave(string $id): bool
@@ -85,12 +95,14 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
     protected function doSave(array $values, int $lifetime, array $addTagData = [], array $removeTagData = []): array
     {
         $lifetime = $lifetime > 0 ? min($lifetime, $this->maxLifetime) : $this->maxLifetime;
+        // The namespace version of enableVersioning() is a plain string, and has no tags.
+        $tagged = array_filter($values, static fn (mixed $value): bool => ($value['tags'] ?? []) !== []);
         $tags = [];
-        foreach ($values as $value) {
+        foreach ($tagged as $value) {
             $tags += array_fill_keys($value['tags'], true);
         }
         $versions = $this->ensureTagVersions(array_keys($tags), $lifetime);
-        foreach ($values as $id => $value) {
+        foreach ($tagged as $id => $value) {
             $values[$id]['versions'] = array_intersect_key($versions, array_fill_keys($value['tags'], true));
         }
         return $this->saveItems($values, $lifetime);
@@ -117,7 +129,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
     /**
      * Returns the tags' versions, creating missing ones and extending those that would expire
      * before the items. Versions get twice the item lifetime, so most saves can skip the second
-     * round trip.
+     * round trip. A cluster batches all of these methods, unlike kv.set with `get`.
      *
      * @param list<array-key> $tags
      * @return array<array-key, string> by tag
@@ -129,35 +141,21 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
         $versions = [];
         foreach ($tags as $tag) {
             $versions[$tag] = random_bytes(self::VERSION_BYTES);
-            $calls["set $tag"] = ['kv.set', [
-                'key' => (string) $tag, 'value' => $versions[$tag], 'nx' => true, 'get' => true, 'ttl_ms' => $ttlMs,
-            ]];
+            $calls["set $tag"] = ['kv.setnx', ['key' => (string) $tag, 'value' => $versions[$tag], 'ttl_ms' => $ttlMs]];
+            $calls["get $tag"] = ['kv.get', ['key' => (string) $tag]];
             $calls["ttl $tag"] = ['kv.ttl', ['key' => (string) $tag]];
         }
         $responses = $this->tags->callAll($calls);
         $extendCalls = [];
         foreach ($tags as $tag) {
-            $versions[$tag] = $responses["set $tag"][1] ?? $versions[$tag];
+            // If the tag was just invalidated, the unused version makes the items misses.
+            $versions[$tag] = $responses["get $tag"] ?? $versions[$tag];
             if ($responses["ttl $tag"] < $lifetimeSeconds * 1000) {
                 $extendCalls[] = ['kv.expire', ['key' => (string) $tag, 'ttl_ms' => $ttlMs]];
             }
         }
         $this->tags->callAll($extendCalls);
         return $versions;
-    }
-
-    /**
-     * @param array<array-key, string> $versions the tag versions recorded in the item
-     * @param array<array-key, string|null> $current
-     */
-    private static function isCurrent(array $versions, array $current): bool
-    {
-        foreach ($versions as $tag => $version) {
-            if ($current[$tag] !== $version) {
-                return false;
-            }
-        }
-        return true;
     }
 
     /** Strips the namespace and the "\0tags\0" (or "\1tags\1") prefix from a Symfony tag ID. */

@@ -4,7 +4,11 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Cache;
 
+use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\Token;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\Symfony\Lock\LockName;
 use Psr\Cache\CacheItemPoolInterface;
 use Psr\Log\LoggerInterface;
 use Symfony\Contracts\Cache\ItemInterface;
@@ -13,67 +17,117 @@ use Symfony\Contracts\Cache\ItemInterface;
  * Prevents cache stampedes: one process computes a missing item while the others wait for its
  * result. Locks are per item, so a slow callback does not block unrelated keys.
  *
+ * A callback may be blocked by something that a waiter holds, such as a session. The lock therefore
+ * expires quickly, and the next waiter computes the item too while the others keep waiting.
+ *
  * @internal
  */
 final class StampedeProtection
 {
-    /** After this timeout, a waiting process computes the item itself. */
+    /** How long one computation can delay the next. */
+    private const LEASE_SECONDS = 1.0;
+
+    /** After this timeout, a waiting process computes the item without the lock. */
     private const WAIT_SECONDS = 30.0;
+
+    /** How long a forced computation is protected from earlier ones that are still running. */
+    private const FENCE_TTL_SECONDS = 3600.0;
 
     /** True while this process computes an item. */
     private static bool $isComputing = false;
 
+    /**
+     * @param string $bucket holds the locks, and the fencing token of each item's latest forced
+     *     computation
+     */
     public function __construct(private readonly ClientInterface $client, private readonly string $bucket)
     {
     }
 
     /**
-     * Has the same signature as Symfony\Component\Cache\LockRegistry::compute().
+     * Replaces Symfony\Component\Cache\LockRegistry::compute().
+     *
+     * @param string $id identifies the item within the bucket
+     * @param bool $isForced whether the caller needs a value computed after its call began
      *
      * @throws \Throwable if the callback throws
      */
-    public function __invoke(
+    public function compute(
+        string $id,
+        bool $isForced,
         callable $callback,
         ItemInterface $item,
         bool &$save,
         CacheItemPoolInterface $pool,
-        ?\Closure $setMetadata = null,
-        ?LoggerInterface $logger = null,
+        \Closure $setMetadata,
+        ?LoggerInterface $logger,
     ): mixed {
-        // Nested computations skip locking, because they could deadlock with another process.
+        // Nested computations skip locking, as in Symfony.
         if (self::$isComputing) {
             return $callback($item, $save);
         }
-        $lock = $this->client->lock($item->getKey(), bucket: "$this->bucket@computing");
+        $name = LockName::of($id);
+        $token = Token::random();
+        $requestedAt = hrtime(true);
         try {
-            if (!$lock->tryAcquire()) {
-                $lock->tryAcquire(self::WAIT_SECONDS);
-                $computed = $pool->getItem($item->getKey());
-                if ($computed->isHit()) {
-                    $save = false;
-                    return $computed->get();
-                }
-            }
-        } catch (\Coatcheck\Exception $e) {
-            $logger?->warning('Failed to lock item "{key}"; computing it without stampede protection.', [
-                'key' => $item->getKey(),
-                'exception' => $e,
-            ]);
+            [$fencingToken, $hasWaited] = $this->acquireLock($name, $token);
+        } catch (CoatcheckException $e) {
+            self::warn($logger, 'Failed to lock item "{key}"; computing it without stampede protection.', $item, $e);
+            return $callback($item, $save);
         }
         self::$isComputing = true;
         try {
+            $computed = $hasWaited && !$isForced ? $pool->getItem($item->getKey()) : null;
+            if ($computed?->isHit()) {
+                $save = false;
+                return $computed->get();
+            }
             $value = $callback($item, $save);
-            if ($save) {
-                if ($setMetadata !== null) {
-                    $setMetadata($item);
+            $mayHaveExpired = (hrtime(true) - $requestedAt) / 1e9 >= self::LEASE_SECONDS;
+            try {
+                $save = $save && !($mayHaveExpired && $this->isSuperseded($name, $fencingToken));
+                if ($save && $isForced) {
+                    $this->client->bucket($this->bucket)->set($name, (string) $fencingToken, self::FENCE_TTL_SECONDS);
                 }
+            } catch (CoatcheckException $e) {
+                self::warn($logger, 'Failed to order the computations of item "{key}"; saving it anyway.', $item, $e);
+            }
+            if ($save) {
+                $setMetadata($item);
                 $pool->save($item->set($value));
                 $save = false;
             }
             return $value;
         } finally {
             self::$isComputing = false;
-            unset($lock); // the destructor releases the lock
+            try {
+                $this->client->releaseLock($name, $token, $this->bucket);
+            } catch (CoatcheckException $e) {
+                self::warn($logger, 'Failed to unlock item "{key}"; the lock will expire.', $item, $e);
+            }
         }
+    }
+
+    /** @return array{int, bool} the fencing token, and whether another process held the lock */
+    private function acquireLock(string $name, string $token): array
+    {
+        $acquire = fn (float $waitSeconds): int => $this->client
+            ->acquireLock($name, $token, self::LEASE_SECONDS, $waitSeconds, bucket: $this->bucket)['fencing_token'];
+        try {
+            return [$acquire(0.0), false];
+        } catch (BusyException) {
+            return [$acquire(self::WAIT_SECONDS), true];
+        }
+    }
+
+    /** Reports whether a forced computation that began later has already finished. */
+    private function isSuperseded(string $name, int $fencingToken): bool
+    {
+        return (int) $this->client->bucket($this->bucket)->get($name) > $fencingToken;
+    }
+
+    private static function warn(?LoggerInterface $logger, string $message, ItemInterface $item, \Throwable $e): void
+    {
+        $logger?->warning($message, ['key' => $item->getKey(), 'exception' => $e]);
     }
 }

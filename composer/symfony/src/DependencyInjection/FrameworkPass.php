@@ -5,17 +5,20 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\DependencyInjection;
 
 use Coatcheck\Symfony\DsnServiceFactory;
+use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\DependencyInjection\Compiler\CompilerPassInterface;
 use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\Definition;
 use Symfony\Component\DependencyInjection\Reference;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\SessionHandlerFactory;
 use Symfony\Component\Lock\LockFactory;
-use Symfony\Component\Lock\Store\StoreFactory;
+use Symfony\Component\Lock\Store\StoreFactory as LockStoreFactory;
+use Symfony\Component\Semaphore\Store\StoreFactory as SemaphoreStoreFactory;
 
 /**
- * Adds coatcheck:// support to framework.lock and framework.session.handler_id by replacing
- * Symfony's factories, whose lists of DSN schemes are not extensible.
+ * Adds coatcheck:// support to cache providers, framework.lock, framework.semaphore and
+ * framework.session.handler_id by replacing Symfony's factories, whose lists of DSN schemes are not
+ * extensible.
  *
  * Also replaces the default LockFactory if `coatcheck.lock.default` is enabled.
  *
@@ -40,7 +43,9 @@ final class FrameworkPass implements CompilerPassInterface
         $requests = new Reference('request_stack', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
         foreach ($container->getDefinitions() as $definition) {
             match ($definition->getFactory()) {
-                [StoreFactory::class, 'createStore'] => self::replaceFactory(
+                [AbstractAdapter::class, 'createConnection'] => self::replaceFactory($definition, 'createCacheConnection'),
+                [SemaphoreStoreFactory::class, 'createStore'] => self::replaceFactory($definition, 'createSemaphoreStore'),
+                [LockStoreFactory::class, 'createStore'] => self::replaceFactory(
                     $definition,
                     'createLockStore',
                     $container->getParameter('coatcheck.lock.arguments'),
@@ -56,7 +61,7 @@ final class FrameworkPass implements CompilerPassInterface
     }
 
     /** @param list<mixed> $arguments prepended to the original factory arguments */
-    private static function replaceFactory(Definition $definition, string $method, array $arguments): void
+    private static function replaceFactory(Definition $definition, string $method, array $arguments = []): void
     {
         $definition->setFactory([DsnServiceFactory::class, $method]);
         $definition->setArguments([...$arguments, ...array_values($definition->getArguments())]);

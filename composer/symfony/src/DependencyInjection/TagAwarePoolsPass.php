@@ -25,11 +25,20 @@ final class TagAwarePoolsPass implements CompilerPassInterface
             if ($pool->isAbstract() || self::resolveClass($pool, $container) !== CoatcheckTagAwareAdapter::class) {
                 continue;
             }
-            $wrapper = $id === 'cache.app' ? 'cache.app.taggable' : ".$id.taggable";
-            if ($container->hasDefinition($wrapper)) {
-                $container->removeDefinition($wrapper);
-                $container->setAlias($wrapper, $id);
+            $wrapperId = match (true) {
+                $id === 'cache.app' => 'cache.app.taggable',
+                preg_match('/^\.(.+)\.inner$/', $id, $match) === 1 => $match[1], // tags: true
+                default => ".$id.taggable",
+            };
+            if (!$container->hasDefinition($wrapperId)) {
+                continue;
             }
+            $wrapper = $container->getDefinition($wrapperId);
+            // cache:pool:invalidate-tags finds the pools by this tag.
+            foreach ($wrapper->getTag('cache.taggable') as $attributes) {
+                $pool->addTag('cache.taggable', $attributes);
+            }
+            $container->setAlias($wrapperId, $id)->setPublic($wrapper->isPublic());
         }
     }
 

@@ -39,6 +39,15 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
     private \WeakMap $ownerPids;
 
     /**
+     * The keys that this store has released. They retain their tokens, which the other stores of a
+     * CombinedStore still need. The value is true until the exists() with which Symfony follows
+     * every delete(); that call needs no round trip.
+     *
+     * @var \WeakMap<Key, bool>
+     */
+    private \WeakMap $released;
+
+    /**
      * @param bool $isBound whether locks are released when this process exits
      * @param float|null $maxWait the timeout for blocking acquisitions in seconds; null for none
      */
@@ -50,6 +59,7 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
         private readonly string $bucket,
     ) {
         $this->ownerPids = new \WeakMap();
+        $this->released = new \WeakMap();
     }
 
     /**
@@ -102,12 +112,16 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
         try {
             $elapsed = $this->waitForGrant($key, $shared, $maxWait);
         } catch (LockConflictedException | LockAcquiringException $e) {
-            if ($isNew) {
+            if ($isNew || isset($this->released[$key])) {
                 $this->rollBackAcquire($key, $e);
+            }
+            if ($isNew) {
+                $this->clearToken($key);
             }
             throw $e;
         }
         $this->ownerPids[$key] = getmypid();
+        unset($this->released[$key]);
         return $elapsed;
     }
 
@@ -116,7 +130,7 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
         $token = $this->getToken($key) ?? throw new LockConflictedException("Lock \"$key\" is not held.");
         try {
             $this->client->renewLock(
-                (string) $key,
+                LockName::of($key),
                 $token,
                 $leaseSeconds,
                 $this->bucket,
@@ -142,20 +156,24 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
             return;
         }
         try {
-            $this->client->releaseLock((string) $key, $token, $this->bucket);
+            $this->client->releaseLock(LockName::of($key), $token, $this->bucket);
         } catch (CoatcheckException $e) {
             $message = "Failed to release lock \"$key\": {$e->getMessage()}";
             throw new LockReleasingException($message, 0, $e);
         }
-        $this->clearToken($key);
+        $this->released[$key] = true;
     }
 
     /** @throws LockStorageException if the request fails */
     public function exists(Key $key): bool
     {
+        if ($this->released[$key] ?? false) {
+            $this->released[$key] = false;
+            return false;
+        }
         $token = $this->getToken($key);
         try {
-            return $token !== null && ($this->client->lockInfo((string) $key, $token, $this->bucket)['owned'] ?? false);
+            return $token !== null && ($this->client->lockInfo(LockName::of($key), $token, $this->bucket)['owned'] ?? false);
         } catch (CoatcheckException $e) {
             throw new LockStorageException("Failed to check lock \"$key\": {$e->getMessage()}", 0, $e);
         }
@@ -182,7 +200,7 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
     {
         $sentAt = hrtime(true);
         $grant = $this->client->acquireLock(
-            (string) $key,
+            LockName::of($key),
             $this->getToken($key),
             $this->leaseSeconds,
             $waitSeconds,
@@ -195,21 +213,17 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
         return (hrtime(true) - $sentAt) / 1e9 - $grant['waited_ms'] / 1000;
     }
 
-    /**
-     * Discards a new token after a failed acquisition. If the outcome is unknown, the lock may have
-     * been granted, so try to release it first.
-     */
+    /** Tries to release the lock if a failed acquisition may have been granted. */
     private function rollBackAcquire(Key $key, \Throwable $e): void
     {
         $cause = $e->getPrevious();
         if ($cause instanceof CoatcheckException && $cause->isOutcomeUnknown()) {
             try {
-                $this->client->releaseLock((string) $key, $this->getToken($key), $this->bucket);
+                $this->client->releaseLock(LockName::of($key), $this->getToken($key), $this->bucket);
             } catch (CoatcheckException) {
                 // The caller reports the original error, and the lease will expire.
             }
         }
-        $this->clearToken($key);
     }
 
     /** Returns the key's token, or null if the key is new or was inherited through fork(). */

@@ -8,6 +8,7 @@ use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Token;
 use Coatcheck\RefusedException;
+use Symfony\Component\Semaphore\Exception\InvalidArgumentException;
 use Symfony\Component\Semaphore\Exception\SemaphoreAcquiringException;
 use Symfony\Component\Semaphore\Exception\SemaphoreExpiredException;
 use Symfony\Component\Semaphore\Exception\SemaphoreReleasingException;
@@ -17,39 +18,34 @@ use Symfony\Component\Semaphore\PersistingStoreInterface;
 /**
  * A store for symfony/semaphore. A serialized key can be used in another process.
  *
- * A key with weight N acquires N slots in one round trip, and rolls back if any is unavailable.
- * This is not atomic, so two weighted keys that race can both fail.
+ * A key with weight N acquires N slots, and rolls back if any is unavailable. It holds a guard lock
+ * meanwhile, so that slots which are about to be rolled back cannot make another key fail.
  */
 final class SemaphoreStore implements PersistingStoreInterface
 {
+    private const GUARD_WAIT_SECONDS = 5.0;
+
     public function __construct(private readonly ClientInterface $client, private readonly string $bucket = 'semaphores')
     {
     }
 
     /**
      * @throws SemaphoreAcquiringException when there are not enough free slots
+     * @throws InvalidArgumentException if the TTL is negative
      * @throws \Coatcheck\Exception if the request fails
      */
     public function save(Key $key, float $ttlInSecond): void
     {
-        if (!$key->hasState(self::class)) {
-            $key->setState(self::class, Token::random());
+        $leaseMs = self::convertTtl($ttlInSecond);
+        if ($key->getWeight() === 1 && $this->acquireSlots($key, $leaseMs) === null) {
+            return;
         }
-        $responses = $this->forEachSlot($key, 'lock.acquire', [
-            'lease_ms' => max(1, (int) ceil($ttlInSecond * 1000)),
-            'slots' => $key->getLimit(),
-        ]);
-        foreach ($responses as $response) {
-            if ($response instanceof \Throwable) {
-                $failure = $response instanceof BusyException
-                    ? new SemaphoreAcquiringException($key, $response->getMessage())
-                    : $response;
-                try {
-                    $this->delete($key);
-                } finally {
-                    throw $failure; // PHP chains a rollback error as the previous exception
-                }
-            }
+        // The destructor releases the guard.
+        $guard = $this->client->lock(LockName::of($key), bucket: "$this->bucket@guard");
+        $guard->acquire(self::GUARD_WAIT_SECONDS);
+        $refusal = $this->acquireSlots($key, $leaseMs);
+        if ($refusal !== null) {
+            throw new SemaphoreAcquiringException($key, $refusal->getMessage());
         }
     }
 
@@ -76,19 +72,21 @@ final class SemaphoreStore implements PersistingStoreInterface
     public function exists(Key $key): bool
     {
         return $key->hasState(self::class)
-            && ($this->client->lockInfo((string) $key, "{$key->getState(self::class)}:1", $this->bucket)['owned'] ?? false);
+            && ($this->client->lockInfo(LockName::of($key), "{$key->getState(self::class)}:1", $this->bucket)['owned'] ?? false);
     }
 
     /**
      * @throws SemaphoreExpiredException when the key has lost a slot
+     * @throws InvalidArgumentException if the TTL is negative
      * @throws \Coatcheck\Exception if the request fails
      */
     public function putOffExpiration(Key $key, float $ttlInSecond): void
     {
+        $leaseMs = self::convertTtl($ttlInSecond);
         if (!$key->hasState(self::class)) {
             throw new SemaphoreExpiredException($key, 'it was not acquired');
         }
-        $responses = $this->forEachSlot($key, 'lock.renew', ['lease_ms' => max(1, (int) ceil($ttlInSecond * 1000))]);
+        $responses = $this->forEachSlot($key, 'lock.renew', ['lease_ms' => $leaseMs]);
         foreach ($responses as $response) {
             if ($response instanceof \Throwable) {
                 throw $response instanceof RefusedException
@@ -98,6 +96,40 @@ final class SemaphoreStore implements PersistingStoreInterface
         }
     }
 
+    /** @return BusyException|null null if all slots were acquired */
+    private function acquireSlots(Key $key, int $leaseMs): ?BusyException
+    {
+        $isNew = !$key->hasState(self::class);
+        if ($isNew) {
+            $key->setState(self::class, Token::random());
+        }
+        foreach ($this->forEachSlot($key, 'lock.acquire', ['lease_ms' => $leaseMs, 'slots' => $key->getLimit()]) as $response) {
+            if ($response instanceof BusyException) {
+                $this->delete($key);
+                return $response;
+            }
+            if ($response instanceof \Throwable) {
+                try {
+                    if ($isNew) { // otherwise the caller may still rely on the slots that it holds
+                        $this->delete($key);
+                    }
+                } finally {
+                    throw $response; // PHP chains a rollback error as the previous exception
+                }
+            }
+        }
+        return null;
+    }
+
+    /** @return int the lease in milliseconds */
+    private static function convertTtl(float $seconds): int
+    {
+        if (!($seconds >= 0)) {
+            throw new InvalidArgumentException("The semaphore TTL must not be negative, got $seconds.");
+        }
+        return max(1, (int) ceil(min($seconds, 1e12) * 1000));
+    }
+
     /**
      * @param array<string, mixed> $params
      * @return list<mixed> a response or exception for each slot
@@ -105,7 +137,7 @@ final class SemaphoreStore implements PersistingStoreInterface
     private function forEachSlot(Key $key, string $method, array $params): array
     {
         return $this->client->pipeline(array_map(fn (int $slot): array => [$method, $params + [
-            'name' => (string) $key,
+            'name' => LockName::of($key),
             'bucket' => $this->bucket,
             'token' => "{$key->getState(self::class)}:$slot",
         ]], range(1, $key->getWeight())));

@@ -143,6 +143,10 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         if ($session?->id !== $sessionId) {
             return $this->doWrite($sessionId, $data);
         }
+        if ($data === '' && $session->data === '' && $session->isOwnedByProcess()) {
+            // PHP 8.6 calls this method instead of write() for a session that is still empty.
+            return $this->write($sessionId, $data);
+        }
         // A forked child does nothing, because its parent refreshes the TTL.
         return !$session->isOwnedByProcess() || $this->doWrite($sessionId, $session->data);
     }

@@ -26,6 +26,7 @@ use Symfony\Component\DependencyInjection\Reference;
 use Symfony\Component\Filesystem\Filesystem;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\Response;
+use Symfony\Component\HttpKernel\Kernel;
 use Symfony\Component\HttpKernel\KernelInterface;
 use Symfony\Component\Lock\LockFactory;
 
@@ -141,6 +142,49 @@ final class CoatcheckBundleTest extends TestCase
         $other = $container->get('test.lock.factory')->createLock($name);
         self::assertTrue($other->acquire(), 'other DSNs must be delegated to Symfony');
         self::assertNull(self::client()->lockInfo($name));
+    }
+
+    public function testSessionDsnAcceptsOptionsAndHonorsRouteLockingMode(): void
+    {
+        $prefix = self::uniqueName();
+        $container = $this->boot([], ['session' => [
+            'handler_id' => 'coatcheck://' . Daemon::sharedSocket() . "?prefix=$prefix&ttl=77&timeout=3",
+            'storage_factory_id' => 'session.storage.factory.native',
+        ]]);
+        $container->get('request_stack')->push(new Request([], [], ['_session_locking' => 'merge']));
+        $handler = $container->get('test.session_handler');
+        $handler->open('', 'PHPSESSID');
+        $id = bin2hex(random_bytes(16));
+        $holder = self::client();
+        $holder->openSession($id, 'holder', prefix: $prefix);
+
+        $handler->read($id);
+        $handler->write($id, 'data');
+        $handler->close();
+
+        [$session] = self::client()->sessions($id);
+        self::assertSame([$prefix, true], [$session['prefix'], $session['locked']]);
+        self::assertLessThanOrEqual(77_000, $session['ttl_ms']);
+    }
+
+    public function testTagAwarePoolsAreNeverWrappedAndRemainTaggable(): void
+    {
+        $container = $this->boot();
+        self::assertInstanceOf(CoatcheckTagAwareAdapter::class, $container->get('redundant'));
+        $application = new Application($this->kernel);
+        if (!$application->has('cache:pool:invalidate-tags')) {
+            self::assertLessThan(60100, Kernel::VERSION_ID);
+            return;
+        }
+        $consumer = $container->get(Consumer::class);
+        $pools = [$consumer->app, $consumer->tagged, $container->get('redundant')];
+        foreach ($pools as $pool) {
+            $pool->save($pool->getItem('key')->set('x')->tag('red'));
+        }
+
+        self::assertSame(0, (new CommandTester($application->find('cache:pool:invalidate-tags')))->execute(['tags' => ['red']]));
+
+        self::assertSame([false, false, false], array_map(static fn ($pool) => $pool->hasItem('key'), $pools));
     }
 
     public function testKernelResetReleasesRequestLocksButNotSymfonyLocks(): void
@@ -314,6 +358,7 @@ final class CoatcheckBundleTest extends TestCase
                     'plain' => ['adapter' => 'cache.adapter.coatcheck'],
                     'short_lived' => ['adapter' => 'cache.adapter.coatcheck', 'default_lifetime' => 1],
                     'tagged' => ['adapter' => 'cache.adapter.coatcheck_tag_aware'],
+                    'redundant' => ['adapter' => 'cache.adapter.coatcheck_tag_aware', 'tags' => true, 'public' => true],
                     'wrapped' => ['adapter' => 'cache.adapter.coatcheck', 'tags' => true],
                     'secondary' => ['adapter' => 'cache.adapter.coatcheck', 'provider' => 'other_coatcheck'],
                 ],

@@ -93,7 +93,7 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         $this->save($pool, 'red', ['red']);
         $interruptions = 0;
         $interrupted = new SpyTransport(self::client(), function (string $methods) use (&$interruptions): void {
-            if ($methods === 'kv.set kv.ttl') { // between reading the versions and saving the item
+            if ($methods === 'kv.setnx kv.get kv.ttl') { // between reading the versions and saving the item
                 $this->createPool()->invalidateTags(['red']);
                 $interruptions++;
             }
@@ -169,13 +169,23 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         $transport->drainRoundTrips();
 
         $pool->save($item->set('x')->tag(['red', 'blue', 'green'])->expiresAfter(60));
-        self::assertSame(['kv.set kv.ttl', 'kv.set'], $transport->drainRoundTrips());
+        self::assertSame(['kv.setnx kv.get kv.ttl', 'kv.set'], $transport->drainRoundTrips());
 
         $pool->getItem('red');
-        self::assertSame(['kv.mget', 'kv.mget'], $transport->drainRoundTrips());
+        self::assertSame(['kv.get', 'kv.mget'], $transport->drainRoundTrips());
 
         $pool->invalidateTags(['red', 'blue']);
         self::assertSame(['kv.del'], $transport->drainRoundTrips());
+    }
+
+    public function testReadingInvalidatedItemsCreatesNoTags(): void
+    {
+        $pool = $this->createPool();
+        $this->save($pool, 'both', ['red', 'blue']);
+        $pool->invalidateTags(['red', 'unknown']);
+
+        self::assertSame([], $this->hits($pool));
+        self::assertSame(['blue'], iterator_to_array(self::client()->bucket($this->bucket() . '@tags')->keys()));
     }
 
     public function testFailedInvalidationReturnsFalseAndLogs(): void

@@ -132,8 +132,9 @@ abstract class PoolContract extends TestCase
         }
 
         self::assertEquals(['bad' => false, 'good' => true], $hits);
-        self::assertFalse($pool->getItem('bad')->isHit());
         self::assertStringContainsString('unserialize failed', $logger->text());
+        self::assertFalse($pool->getItem('bad')->isHit());
+        self::assertCount(2, $logger->lines);
     }
 
     public function testOversizedValueIsLoggedAndDoesNotFailOtherItems(): void
@@ -177,6 +178,28 @@ abstract class PoolContract extends TestCase
         iterator_to_array($pool->getItems(['a', 'b', 'c', 'missing']));
 
         self::assertSame(['kv.mget'], $transport->drainRoundTrips());
+    }
+
+    public function testReadsArePlainGets(): void
+    {
+        $transport = new SpyTransport(self::client());
+        $pool = $this->createPool(new Client($transport));
+        $pool->get('key', static fn () => 'x');
+        $transport->drainRoundTrips();
+
+        self::assertSame('x', $pool->get('key', static fn () => 'y'));
+        self::assertTrue($pool->hasItem('key'));
+        self::assertFalse($pool->getItem('missing')->isHit());
+
+        self::assertSame(['kv.get', 'kv.get', 'kv.get'], $transport->drainRoundTrips());
+    }
+
+    public function testLongNamespaceAndLifetimeAreAccepted(): void
+    {
+        $pool = $this->createPool(namespace: str_repeat('n', 300));
+
+        self::assertTrue($pool->save($pool->getItem('key')->set('x')->expiresAfter(10 ** 14)));
+        self::assertTrue($pool->hasItem('key'));
     }
 
     public function testNumericKeysArePreserved(): void

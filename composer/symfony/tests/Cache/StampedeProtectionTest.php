@@ -5,6 +5,8 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\Tests\Cache;
 
 use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Token;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
@@ -34,9 +36,66 @@ final class StampedeProtectionTest extends TestCase
     public function testWaiterReusesComputedValue(string $class): void
     {
         $namespace = self::uniqueName();
-        $first = $this->computeSlowly($class, $namespace, 'item', 0.2);
+        $first = $this->computeSlowly($class, $namespace, 'item', fn () => $this->awaitWaiter($namespace));
         self::assertSame('slow', $this->createPool($class, $namespace)->get('item', static fn () => 'computed again'));
         $first->awaitExit();
+    }
+
+    public function testWaiterGivesWayToCallbackThatNeedsItsSession(): void
+    {
+        $namespace = self::uniqueName();
+        $id = Token::random();
+        $holder = self::client();
+        $holder->openSession($id, $token = Token::random());
+        $blocked = $this->computeSlowly(CoatcheckAdapter::class, $namespace, 'menu', static function () use ($id): void {
+            self::client()->openSession($id, Token::random(), waitSeconds: 20);
+        });
+
+        $value = $this->createPool(CoatcheckAdapter::class, $namespace)->get('menu', static fn () => 'own');
+        $holder->releaseSession($id, $token);
+
+        self::assertSame('own', $value);
+        self::assertNull($blocked->wait(), 'the callback must get the session before its wait times out');
+    }
+
+    /** @dataProvider provideAdapters */
+    #[DataProvider('provideAdapters')]
+    public function testForcedComputationDoesNotReuseConcurrentOne(string $class): void
+    {
+        $namespace = self::uniqueName();
+        $pool = $this->createPool($class, $namespace);
+        $first = $this->computeSlowly($class, $namespace, 'item', fn () => $this->awaitWaiter($namespace));
+
+        self::assertSame('forced', $pool->get('item', static fn () => 'forced', INF));
+        self::assertNull($first->wait());
+        self::assertSame('forced', $pool->getItem('item')->get());
+    }
+
+    public function testSlowComputationDoesNotOverwriteLaterForcedOne(): void
+    {
+        $namespace = self::uniqueName();
+        $pool = $this->createPool(CoatcheckAdapter::class, $namespace);
+        $first = $this->computeSlowly(CoatcheckAdapter::class, $namespace, 'item', static function () use ($pool): void {
+            Daemon::eventually('the forced value is saved', static fn () => $pool->hasItem('item'));
+        });
+
+        self::assertSame('forced', $pool->get('item', static fn () => 'forced', INF));
+        self::assertNull($first->wait());
+        self::assertSame('forced', $pool->getItem('item')->get());
+    }
+
+    public function testSlowComputationIsSavedAfterItsLockExpires(): void
+    {
+        $namespace = self::uniqueName();
+        $pool = $this->createPool(CoatcheckAdapter::class, $namespace);
+        $pool->get('item', static fn () => 'earlier', INF);
+
+        $pool->get('item', function () use ($namespace): string {
+            Daemon::eventually('the lock expires', fn () => $this->findLock($namespace) === null);
+            return 'slow';
+        }, INF);
+
+        self::assertSame('slow', $pool->getItem('item')->get());
     }
 
     public function testNextProcessComputesItemAfterCrash(): void
@@ -54,17 +113,31 @@ final class StampedeProtectionTest extends TestCase
         return ['plain' => [CoatcheckAdapter::class], 'with tags' => [CoatcheckTagAwareAdapter::class]];
     }
 
-    private function computeSlowly(string $class, string $namespace, string $key, float $seconds = 60): ChildProcess
+    private function computeSlowly(string $class, string $namespace, string $key, ?\Closure $work = null): ChildProcess
     {
-        $child = ChildProcess::fork(function (\Closure $send) use ($class, $namespace, $key, $seconds): void {
-            $this->createPool($class, $namespace)->get($key, static function () use ($send, $seconds): string {
+        $child = ChildProcess::fork(function (\Closure $send) use ($class, $namespace, $key, $work): void {
+            $this->createPool($class, $namespace)->get($key, static function () use ($send, $work): string {
                 $send('computing');
-                usleep((int) ($seconds * 1e6)); // simulates a slow computation
+                $work === null ? sleep(60) : $work();
                 return 'slow';
             });
         });
         self::assertSame('computing', $child->receive());
         return $child;
+    }
+
+    /** Also returns if the lock expires first, as it may on a busy machine. */
+    private function awaitWaiter(string $namespace): void
+    {
+        Daemon::eventually('a waiter is queued', fn () => ($this->findLock($namespace)['waiters'] ?? 1) === 1);
+    }
+
+    /** @return array<string, mixed>|null the only lock of the pool */
+    private function findLock(string $namespace): ?array
+    {
+        $bucket = "cache:$namespace@computing";
+        $name = self::client()->lockList(bucket: $bucket)[0]['name'] ?? null;
+        return $name === null ? null : self::client()->lockInfo($name, bucket: $bucket);
     }
 
     private function createPool(string $class, string $namespace): CacheInterface

@@ -20,6 +20,8 @@ use Symfony\Component\Lock\Exception\LockReleasingException;
 use Symfony\Component\Lock\Exception\LockStorageException;
 use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\LockFactory;
+use Symfony\Component\Lock\Store\CombinedStore;
+use Symfony\Component\Lock\Strategy\UnanimousStrategy;
 
 /**
  * Contract tests that both lock stores must pass.
@@ -167,6 +169,19 @@ abstract class LockStoreContract extends TestCase
         self::assertTrue($other->acquireRead());
         self::assertTrue($lock->acquireRead(true));
         $other->refresh();
+    }
+
+    public function testCombinedStoreReleasesEveryLock(): void
+    {
+        $second = Daemon::start();
+        $stores = [$this->createStore(), $this->createStore(self::connectTo($second))];
+        $lock = (new LockFactory(new CombinedStore($stores, new UnanimousStrategy())))->createLock($this->name);
+
+        self::assertTrue($lock->acquire());
+        $lock->release();
+
+        self::assertNull(self::client()->lockInfo($this->name));
+        self::assertNull(self::connectTo($second)->lockInfo($this->name));
     }
 
     public function testConnectionErrorsAreTranslated(): void

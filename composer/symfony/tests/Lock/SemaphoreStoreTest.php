@@ -4,12 +4,17 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Tests\Lock;
 
+use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\SpyTransport;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
 use Coatcheck\UnavailableException;
 use PHPUnit\Framework\TestCase;
+use Symfony\Component\Semaphore\Exception\SemaphoreAcquiringException;
 use Symfony\Component\Semaphore\Exception\SemaphoreExpiredException;
 use Symfony\Component\Semaphore\Exception\SemaphoreReleasingException;
 use Symfony\Component\Semaphore\Key;
@@ -42,6 +47,42 @@ final class SemaphoreStoreTest extends TestCase
         self::assertSame([true, true, false], array_map(static fn ($s) => $s->acquire(), [$light, $heavy, $other]));
         $heavy->release();
         self::assertTrue($other->acquire(), 'the failed attempt must not leak slots');
+    }
+
+    public function testSlotsOfFailingKeyDoNotMakeAnotherKeyFail(): void
+    {
+        $name = self::uniqueName();
+        $store = new SemaphoreStore(self::client());
+        $store->save(new Key($name, 3), 60);
+        $light = null;
+        $interleave = static function (string $methods) use ($store, $name, &$light): void {
+            if ($methods !== 'lock.acquire' || count(self::client()->lockInfo($name, bucket: 'semaphores')['holders']) < 3) {
+                return;
+            }
+            $light = ChildProcess::fork(static fn () => $store->save(new Key($name, 3), 60));
+            Daemon::eventually(
+                'the light key waits for the rollback',
+                static fn () => (self::client()->lockInfo($name, bucket: 'semaphores@guard')['waiters'] ?? 0) === 1,
+            );
+        };
+        $heavy = new SemaphoreStore(new Client(new SpyTransport(self::client(), $interleave)));
+
+        Thrown::by(static fn () => $heavy->save(new Key($name, 3, 3), 60), SemaphoreAcquiringException::class);
+
+        self::assertNull($light->wait());
+    }
+
+    public function testFailedReacquisitionRetainsSlots(): void
+    {
+        $store = new SemaphoreStore(self::client());
+        $key = new Key(self::uniqueName(), 1);
+        $store->save($key, 60);
+        $failing = $this->createMock(ClientInterface::class);
+        $failing->expects(self::once())->method('pipeline')->willReturn([new UnavailableException('no quorum')]);
+
+        Thrown::by(static fn () => (new SemaphoreStore($failing))->save($key, 60), UnavailableException::class);
+
+        self::assertTrue($store->exists($key));
     }
 
     public function testLostSemaphoreCannotBeRefreshed(): void

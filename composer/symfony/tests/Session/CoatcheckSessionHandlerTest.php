@@ -85,6 +85,16 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         self::assertSame(['session.open', 'session.release'], $this->transport->drainRoundTrips(), 'a missing session is only unlocked');
     }
 
+    public function testTimestampUpdateDoesNotStoreEmptySession(): void
+    {
+        $handler = $this->createHandler();
+        $handler->read($this->id);
+        self::assertTrue($handler->updateTimestamp($this->id, ''));
+        $handler->close();
+        self::assertFalse(self::client()->sessionExists($this->id));
+        self::assertFalse($this->isLocked());
+    }
+
     public function testStaleEmptyWriteDoesNotDestroySession(): void
     {
         $this->store('old');

@@ -2,13 +2,15 @@
 
 declare(strict_types=1);
 
+use App\DifferentialKernel;
 use App\ShopKernel;
 use Symfony\Component\HttpFoundation\Request;
 
 require dirname(__DIR__) . '/autoload.php';
 require dirname(__DIR__) . '/ShopKernel.php';
+require dirname(__DIR__) . '/DifferentialKernel.php';
 
-$kernel = new ShopKernel('prod', false);
+$kernel = getenv('DIFFERENTIAL_BACKEND') ? new DifferentialKernel('prod', false) : new ShopKernel('prod', false);
 $request = Request::createFromGlobals();
 $response = $kernel->handle($request);
 $response->send();

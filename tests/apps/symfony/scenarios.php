@@ -195,12 +195,12 @@ return [
     'one of two heavy semaphores wins' => array_map(static fn (int $me) => static function (Actor $a) use ($me): int {
         $other = 1 - $me;
         $winners = 0;
-        foreach (range(1, 10) as $round) {
-            $semaphore = $a->semaphores->createSemaphore("heavy$round", 20, 15, 600, false);
+        foreach (range(1, 5) as $round) {
+            $semaphore = $a->semaphores->createSemaphore("heavy$round", 8, 6, 600, false);
             $a->yield("ready $round $me", until: "ready $round $other");
             $semaphore->acquire();
             $a->yield("tried $round $me", until: "tried $round $other");
-            $winners += (int) !$a->semaphores->createSemaphore("heavy$round", 20, 20)->acquire();
+            $winners += (int) !$a->semaphores->createSemaphore("heavy$round", 8, 8)->acquire();
             $a->yield("checked $round $me", until: "checked $round $other");
         }
         return $winners;

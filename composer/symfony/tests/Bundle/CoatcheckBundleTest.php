@@ -182,8 +182,10 @@ final class CoatcheckBundleTest extends TestCase
             $pool->save($pool->getItem('key')->set('x')->tag('red'));
         }
 
-        self::assertSame(0, (new CommandTester($application->find('cache:pool:invalidate-tags')))->execute(['tags' => ['red']]));
+        $tester = new CommandTester($application->find('cache:pool:invalidate-tags'));
+        $status = $tester->execute(['tags' => ['red'], '--pool' => ['cache.app', 'tagged', 'redundant']]);
 
+        self::assertSame(0, $status, $tester->getDisplay());
         self::assertSame([false, false, false], array_map(static fn ($pool) => $pool->hasItem('key'), $pools));
     }
 

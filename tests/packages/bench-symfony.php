@@ -90,6 +90,7 @@ function runBenchmarks(string $redisSocket, int $rounds): void
     compareReads('get, 200 B', $plain, $text, static fn ($pool) => $pool->get('key0', $miss), $rounds);
     compareReads('hasItem, 200 B', $plain, $text, static fn ($pool) => $pool->hasItem('key0'), $rounds);
     compareReads('getItems, 10 x 200 B', $plain, $text, $getItems, $rounds);
+    compareReads('getItems, 10 small arrays', $plain, $rows[0], $getItems, $rounds);
     compareReads('getItem, 200 B, two tags', $tagged, $text, $getItem, $rounds, ['red', 'blue']);
 }
 

@@ -16,4 +16,10 @@ if ($autoloader) {
         require_once "Symfony/Component/$component/autoload.php";
     }
     require_once 'Symfony/Bundle/FrameworkBundle/autoload.php';
+    // Debian's autoloaders for Symfony 6.4 and later omit these files.
+    foreach (['Composer/InstalledVersions.php', 'Symfony/Component/Cache/Traits/ValueWrapper.php'] as $file) {
+        if (stream_resolve_include_path($file) !== false) {
+            require_once $file;
+        }
+    }
 }

@@ -92,19 +92,9 @@ trait CoatcheckAdapterTrait
             $stored = $this->items->get($id);
             return $stored === null ? [] : [$id => $this->marshaller->unmarshall($stored)];
         }
-        $values = [];
-        foreach ($this->fetchRaw($ids) as $id => $stored) {
-            try {
-                if ($stored !== null) {
-                    $values[$id] = $this->marshaller->unmarshall($stored);
-                }
-            } catch (\Exception $e) {
-                CacheItem::log($this->logger, 'Failed to fetch key "{key}": ' . $e->getMessage(), [
-                    'key' => $id, 'exception' => $e, 'cache-adapter' => get_debug_type($this),
-                ]);
-            }
-        }
-        return $values;
+        $batch = $this->fetchRaw($ids);
+        return ($this->marshaller::class === DefaultMarshaller::class ? self::unserializeBatch($batch) : null)
+            ?? $this->unmarshallBatch($batch);
     }
 
     protected function doHave(string $id): bool
@@ -155,6 +145,55 @@ trait CoatcheckAdapterTrait
             throw reset($errors);
         }
         return array_map(strval(...), [...array_values($failed ?? []), ...array_keys($errors)]);
+    }
+
+    /**
+     * @param array<array-key, string|null> $batch
+     * @return array<array-key, mixed>
+     */
+    private function unmarshallBatch(array $batch): array
+    {
+        $values = [];
+        foreach (array_filter($batch, is_string(...)) as $id => $stored) {
+            try {
+                $values[$id] = $this->marshaller->unmarshall($stored);
+            } catch (\Exception $e) {
+                CacheItem::log($this->logger, 'Failed to fetch key "{key}": ' . $e->getMessage(), [
+                    'key' => $id, 'exception' => $e, 'cache-adapter' => get_debug_type($this),
+                ]);
+            }
+        }
+        return $values;
+    }
+
+    /**
+     * A shortcut for DefaultMarshaller, which changes unserialize_callback_func for every item.
+     *
+     * @param array<array-key, string|null> $batch
+     * @return array<array-key, mixed>|null null if an item may be invalid; the marshaller then
+     *     decides, and reports the error
+     */
+    private static function unserializeBatch(array $batch): ?array
+    {
+        $values = [];
+        $callback = \ini_set('unserialize_callback_func', DefaultMarshaller::class . '::handleUnserializeCallback');
+        try {
+            foreach ($batch as $id => $stored) {
+                if ($stored === null) {
+                    continue;
+                }
+                $value = ($stored[0] ?? '') === "\0" ? \igbinary_unserialize($stored) : \unserialize($stored);
+                if ($value === false || $value === null) {
+                    return null;
+                }
+                $values[$id] = $value;
+            }
+            return $values;
+        } catch (\Throwable) {
+            return null;
+        } finally {
+            \ini_set('unserialize_callback_func', $callback);
+        }
     }
 
     /**

@@ -28,6 +28,7 @@ trait CoatcheckAdapterTrait
     private KeyValueInterface $items;
     private string $namespacePrefix;
     private MarshallerInterface $marshaller;
+    private bool $hasDefaultMarshaller;
 
     /** The $beta of the latest get(). Older Symfony releases do not pass it to the wrapper. */
     private ?float $beta = null;
@@ -64,6 +65,7 @@ trait CoatcheckAdapterTrait
         $this->items = $client->bucket($name);
         $this->namespacePrefix = $root === '' ? '' : "$root:";
         $this->marshaller = $marshaller ?? new DefaultMarshaller();
+        $this->hasDefaultMarshaller = $this->marshaller::class === DefaultMarshaller::class;
         $protection = new StampedeProtection($client, "$name@computing");
         $this->setCallbackWrapper(static function (
             callable $callback,
@@ -90,11 +92,16 @@ trait CoatcheckAdapterTrait
         if (\count($ids) === 1) {
             $id = \current($ids);
             $stored = $this->items->get($id);
-            return $stored === null ? [] : [$id => $this->marshaller->unmarshall($stored)];
+            if ($stored === null) {
+                return [];
+            }
+            // A serialized string or integer loads no class, so it needs none of the marshaller's care.
+            $type = $this->hasDefaultMarshaller ? $stored[0] ?? '' : '';
+            $value = $type === 's' || $type === 'i' ? \unserialize($stored) : false;
+            return [$id => $value === false ? $this->marshaller->unmarshall($stored) : $value];
         }
         $batch = $this->fetchRaw($ids);
-        return ($this->marshaller::class === DefaultMarshaller::class ? self::unserializeBatch($batch) : null)
-            ?? $this->unmarshallBatch($batch);
+        return ($this->hasDefaultMarshaller ? self::unserializeBatch($batch) : null) ?? $this->unmarshallBatch($batch);
     }
 
     protected function doHave(string $id): bool

@@ -254,6 +254,22 @@ abstract class PoolContract extends TestCase
         self::assertTrue($this->createPool()->hasItem('reset'));
     }
 
+    public function testDefaultMarshallerShortcutsPreserveValues(): void
+    {
+        foreach ([false, extension_loaded('igbinary')] as $useIgbinary) {
+            $pool = $this->createPool(marshaller: new DefaultMarshaller($useIgbinary));
+            $values = ['text' => 'x', 'empty' => '', 'zero' => 0, 'list' => [1], 'false' => false, 'null' => null];
+            foreach ($values as $key => $value) {
+                $pool->save($pool->getItem($key)->set($value));
+                self::assertSame([true, $value], [$pool->getItem($key)->isHit(), $pool->getItem($key)->get()]);
+            }
+            foreach ([array_slice($values, 0, 4), $values] as $batch) {
+                $items = array_filter(iterator_to_array($pool->getItems(array_keys($batch))), static fn ($item) => $item->isHit());
+                self::assertSame($batch, array_map(static fn (CacheItem $item) => $item->get(), $items));
+            }
+        }
+    }
+
     public function testCustomMarshallerIsUsed(): void
     {
         $pool = $this->createPool(marshaller: new DeflateMarshaller(new DefaultMarshaller()));

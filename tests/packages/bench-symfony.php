@@ -24,10 +24,11 @@ use Symfony\Component\Cache\Adapter\RedisTagAwareAdapter;
 use Symfony\Component\Cache\Adapter\TagAwareAdapter;
 use Symfony\Component\Filesystem\Filesystem;
 
-const BATCH_SIZE = 50;
+const BATCH_SIZE = 20;
 
 /**
- * Stores the item, and prints the median duration of $read on each pool.
+ * Stores the item, and prints the duration of $read on each pool. The first decile is used, because
+ * preemption inflates the longer batches more often than the shorter ones.
  *
  * @param array<string, AdapterInterface> $pools
  * @param list<string> $tags
@@ -55,7 +56,7 @@ function compareReads(string $label, array $pools, mixed $value, Closure $read, 
     printf('%-26s', $label);
     foreach ($times as $backend => $values) {
         sort($values);
-        $times[$backend] = $values[intdiv($rounds, 2)];
+        $times[$backend] = $values[intdiv($rounds, 10)];
         printf('%s %7.2f us   ', $backend, $times[$backend]);
     }
     printf("%.2f of APCu\n", $times['coatcheck'] / $times['APCu']);

@@ -8,7 +8,6 @@ use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Duration;
 use Coatcheck\Client\KeyValueInterface;
-use Coatcheck\Client\Transport\ExtensionTransport;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\TooLargeException;
 use Psr\Log\LoggerInterface;
@@ -30,9 +29,6 @@ trait CoatcheckAdapterTrait
     private string $namespacePrefix;
     private MarshallerInterface $marshaller;
     private bool $hasDefaultMarshaller;
-
-    /** The name of the items' bucket if the client uses the extension, and null otherwise. */
-    private ?string $extensionBucket;
 
     /** The $beta of the latest get(). Older Symfony releases do not pass it to the wrapper. */
     private ?float $beta = null;
@@ -67,7 +63,6 @@ trait CoatcheckAdapterTrait
         [$root] = explode(':', $namespace);
         $name = $root === '' ? $bucket : "$bucket:" . (strlen($root) > 128 ? hash('sha256', $root) : $root);
         $this->items = $client->bucket($name);
-        $this->extensionBucket = $client->getTransport() instanceof ExtensionTransport ? $name : null;
         $this->namespacePrefix = $root === '' ? '' : "$root:";
         $this->marshaller = $marshaller ?? new DefaultMarshaller();
         $this->hasDefaultMarshaller = $this->marshaller::class === DefaultMarshaller::class;
@@ -111,10 +106,7 @@ trait CoatcheckAdapterTrait
 
     protected function doHave(string $id): bool
     {
-        // This read is so short that a call through the bucket would add a fifth to it.
-        return ($this->extensionBucket !== null && $id !== '' && \strlen($id) <= 65_535
-            ? \coatcheck_kv_get($id, $this->extensionBucket)
-            : $this->items->get($id)) !== null;
+        return $this->items->get($id) !== null;
     }
 
     protected function doDelete(array $ids): bool

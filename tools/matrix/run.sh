@@ -18,7 +18,7 @@ readonly SUITES=(client session-handler laravel symfony wordpress phpt)
 # Test dependencies, as named in Debian trixie and later.
 readonly PACKAGES=(
     php-cli php-cgi php-mbstring php-xml php-msgpack phpunit
-    php-psr-simple-cache php-cache-integration-tests php-laravel-framework
+    php-psr-simple-cache php-cache-integration-tests php-laravel-framework php-redis redis-server
     php-symfony-framework-bundle php-symfony-lock php-symfony-semaphore php-symfony-console
     composer # for Composer\InstalledVersions, which Symfony's container uses
     wordpress php mini-httpd # the last two keep WordPress from pulling in Apache

@@ -40,7 +40,7 @@ final class SimpleCache implements CacheInterface
      */
     public function get($key, $default = null): mixed
     {
-        return $this->decodeValue($this->execute(fn () => $this->bucket->get(self::validateKey($key))), $default);
+        return $this->decodeValue($this->fetch($key), $default);
     }
 
     /**
@@ -132,7 +132,7 @@ final class SimpleCache implements CacheInterface
      */
     public function has($key): bool
     {
-        return $this->execute(fn () => $this->bucket->exists(self::validateKey($key))) === 1;
+        return $this->fetch($key) !== null;
     }
 
     /**
@@ -148,16 +148,26 @@ final class SimpleCache implements CacheInterface
         return $this->execute(fn () => $this->bucket->incr(self::validateKey($key), $by, $ttlSeconds));
     }
 
+    /** Reads with a plain get, which the near cache serves, and without the closure of execute(). */
+    private function fetch(mixed $key): ?string
+    {
+        try {
+            return $this->bucket->get(self::validateKey($key));
+        } catch (CoatcheckException $exception) {
+            throw new CacheException($exception->getMessage(), 0, $exception);
+        }
+    }
+
     private static function validateKey(mixed $key): string
     {
         return match (true) {
-            !is_string($key) => throw new InvalidCacheArgumentException(
+            !\is_string($key) => throw new InvalidCacheArgumentException(
                 'a cache key must be a string, not ' . get_debug_type($key)
             ),
-            $key === '' || strlen($key) > self::MAX_KEY_LENGTH => throw new InvalidCacheArgumentException(
+            $key === '' || \strlen($key) > self::MAX_KEY_LENGTH => throw new InvalidCacheArgumentException(
                 'a cache key must be 1 to ' . self::MAX_KEY_LENGTH . ' bytes'
             ),
-            strpbrk($key, self::RESERVED) !== false => throw new InvalidCacheArgumentException(
+            \strpbrk($key, self::RESERVED) !== false => throw new InvalidCacheArgumentException(
                 "the cache key \"$key\" contains one of the reserved characters " . self::RESERVED
             ),
             default => $key,

@@ -10,7 +10,6 @@ use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\ConnectionException;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
-use Coatcheck\RefusedException;
 use Coatcheck\TooLargeException;
 
 /**
@@ -136,8 +135,7 @@ final class StoreTest extends LaravelTestCase
     public function testIncrementRejectsNonNumericValue(): void
     {
         $this->cache()->put('k', 'words', 60);
-        $e = Thrown::by(fn () => $this->cache()->increment('k'), RefusedException::class);
-        self::assertSame('not_integer', $e->getReason());
+        self::assertFalse($this->cache()->increment('k'));
         self::assertSame('words', $this->cache()->get('k'));
     }
 

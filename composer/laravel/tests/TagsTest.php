@@ -9,6 +9,7 @@ use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\SpyTransport;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
+use Coatcheck\Laravel\Cache\TagIndex;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Illuminate\Cache\TaggedCache;
 
@@ -81,7 +82,7 @@ final class TagsTest extends LaravelTestCase
         $tagged->putMany(['y' => 2]);
         self::assertSame(2, $tagged->get('y'));
         self::assertSame([], $tagged->many([]));
-        self::assertTrue($tagged->getStore()->putMany([], 60));
+        self::assertTrue($tagged->putMany([], 60));
     }
 
     public function testBatchUsesTwoRoundTrips(): void
@@ -141,51 +142,82 @@ final class TagsTest extends LaravelTestCase
         $this->tagged('a', 'b')->increment('n');
         $item = fn (string $key) => $this->tagged('a', 'b')->taggedItemKey($key);
         foreach ($this->ids() as $id) {
-            $index = $this->client()->bucket("laravel-tag:$id");
+            $index = $this->client()->bucket(TagIndex::bucket($id));
             self::assertEqualsWithDelta(90_000, $index->pttl($item('k')), 20_000);
             self::assertEqualsWithDelta(60_000, $index->pttl($item('once')), 20_000);
             self::assertSame(-1, $index->pttl($item('n')));
         }
         $this->tagged('a', 'b')->put('n', 1, 60);
         foreach ($this->ids() as $id) {
-            self::assertEqualsWithDelta(60_000, $this->client()->bucket("laravel-tag:$id")->pttl($item('n')), 20_000);
+            self::assertEqualsWithDelta(60_000, $this->client()->bucket(TagIndex::bucket($id))->pttl($item('n')), 20_000);
         }
     }
 
-    public function testTagIdOutlivesItsValues(): void
+    public function testReadsCreateNoState(): void
     {
-        $tagTtl = fn (string $name) => $this->client()->bucket("laravel-tags:$this->prefix")->pttl("tag:$name");
-        $month = 30 * 86_400_000;
-        $this->tagged('short', 'long')->put('k', 'v', 60);
-        $ids = $this->ids();
-        self::assertEqualsWithDelta($month, $tagTtl('short'), 60_000);
-        $this->client()->bucket("laravel-tags:$this->prefix")->expire('tag:short', 100);
-        $this->tagged('short')->add('another', 'v', 60);
-        self::assertEqualsWithDelta($month, $tagTtl('short'), 60_000, 'a write must extend the TTL');
-
-        $this->tagged('long')->put('k', 'v', 40 * 86_400);
-        self::assertSame(-1, $tagTtl('long'));
-        $this->tagged('long')->put('k', 'v', 60);
-        self::assertSame(-1, $tagTtl('long'), 'a permanent ID must stay permanent');
-        self::assertEqualsCanonicalizing($ids, $this->ids());
-        self::assertSame('v', $this->tagged('short', 'long')->get('k'));
-
-        foreach (['forever' => 'v', 'increment' => 1] as $method => $value) {
-            $this->tagged($method)->$method('k', $value);
-            self::assertSame(-1, $tagTtl($method));
-        }
-        $this->tagged('long', 'forever', 'increment')->flush();
-        self::assertSame(-2, $tagTtl('long'));
-        self::assertNull($this->tagged('increment')->get('k'));
+        $transport = new SpyTransport($this->client());
+        $tagged = (new CoatcheckStore(new Client($transport), $this->prefix))->tags(['a', 'b']);
+        self::assertNull($tagged->get('k'));
+        self::assertSame(['k' => null], $tagged->many(['k']));
+        self::assertNull($tagged->pull('k'));
+        self::assertFalse($tagged->touch('k', 60));
+        self::assertNull($this->cache()->get($tagged->taggedItemKey('k')));
+        self::assertSame(['kv.mget'], array_unique($transport->drainRoundTrips()));
     }
 
-    public function testStoreFlushDeletesTagIndexes(): void
+    /** The near cache serves only these two methods, and a write to an ID would invalidate it. */
+    public function testHitUsesPlainGetsAndWritesLeaveIdsAlone(): void
+    {
+        $transport = new SpyTransport($this->client());
+        $tagged = (new CoatcheckStore(new Client($transport), $this->prefix))->tags(['a']);
+        $tagged->put('k', 'v', 60);
+        $readId = fn () => $this->client()->bucket("laravel-tags:$this->prefix")->wait('tag:a:key', 0, 0);
+        $id = $readId();
+        self::assertNotNull($id['value']);
+        $tagged->forever('k', 'v');
+        $tagged->increment('n');
+        self::assertSame($id, $readId());
+
+        $transport->drainRoundTrips();
+        self::assertSame('v', $tagged->get('k'));
+        self::assertSame(['kv.mget', 'kv.get'], $transport->drainRoundTrips());
+    }
+
+    public function testStoreFlushDoesNotVisitTags(): void
     {
         $this->tagged('a', 'b')->forever('k', 'v');
+        $transport = new SpyTransport($this->client());
+        (new CoatcheckStore(new Client($transport), $this->prefix))->flush();
+        self::assertSame(['kv.flush'], $transport->drainRoundTrips());
+        self::assertSame([], $this->ids());
+        $this->assertNoLeakedEntries();
+        self::assertNull($this->tagged('a', 'b')->get('k'));
+    }
+
+    public function testFlushReclaimsEntriesOfEarlierIds(): void
+    {
+        $this->tagged('a', 'b')->forever('flushed', 'v');
         $ids = $this->ids();
         $this->cache()->flush();
+        $this->tagged('a', 'b')->forever('orphaned', 'v');
+        $this->client()->bucket("laravel-tags:$this->prefix")->del('tag:a:key'); // simulates eviction
+        self::assertNull($this->tagged('a', 'b')->get('orphaned'));
+
+        $this->tagged('a')->forever('k', 'v');
+        $this->tagged('a')->flush();
         $this->assertNoLeakedEntries($ids);
-        self::assertNull($this->tagged('a', 'b')->get('k'));
+    }
+
+    public function testFlushSparesValuesWrittenAfterInvalidation(): void
+    {
+        $this->tagged('a')->forever('old', 'v');
+        $transport = new SpyTransport($this->client(), function (string $methods): void {
+            if ($methods === 'kv.getdel') {
+                $this->tagged('a')->forever('new', 'v');
+            }
+        });
+        (new CoatcheckStore(new Client($transport), $this->prefix))->tags('a')->flush();
+        self::assertSame([$this->tagged('a')->taggedItemKey('new')], iterator_to_array($this->values()->keys(), false));
     }
 
     public function testWriteRacingWithFlushIsDeleted(): void
@@ -194,10 +226,10 @@ final class TagsTest extends LaravelTestCase
             'put' => static fn ($cache) => $cache->put('k', 'v', 60),
             'forever' => static fn ($cache) => $cache->forever('k', 'v'),
             'increment' => static fn ($cache) => $cache->increment('k'),
-            'add' => static fn ($cache) => $cache->add('k', 'v', 60),
+            'add' => static fn ($cache) => $cache->add('k', 1, 60),
         ];
         foreach ($operations as $name => $operation) {
-            $this->tagged('a', 'b')->get('k'); // creates the tag IDs
+            $this->tagged('a', 'b')->getTags()->getNamespace(); // creates the tag IDs
             $ids = $this->ids();
             $roundTrips = 0;
             $transport = new SpyTransport($this->client(), function () use (&$roundTrips): void {
@@ -209,7 +241,9 @@ final class TagsTest extends LaravelTestCase
             });
             $operation((new CoatcheckStore(new Client($transport), $this->prefix))->tags(['a', 'b']));
             self::assertGreaterThan(0, $roundTrips, $name);
-            self::assertNull($this->tagged('a', 'b')->get('k'), $name);
+            // Operations whose result depends on the old value are repeated after the flush.
+            $expected = in_array($name, ['increment', 'add'], true) ? 1 : null;
+            self::assertSame($expected, $this->tagged('a', 'b')->pull('k'), $name);
             $this->assertNoLeakedEntries($ids);
         }
     }
@@ -249,10 +283,7 @@ final class TagsTest extends LaravelTestCase
     private function ids(): array
     {
         $tags = $this->client()->bucket("laravel-tags:$this->prefix");
-        return array_map(
-            static fn (string $id) => rtrim($id, '!'),
-            array_values($tags->mget(iterator_to_array($tags->keys(), false))),
-        );
+        return array_values($tags->mget(iterator_to_array($tags->keys(), false)));
     }
 
     /** @param list<string>|null $ids the tag IDs to check; defaults to the current ones */
@@ -260,7 +291,7 @@ final class TagsTest extends LaravelTestCase
     {
         self::assertSame([], iterator_to_array($this->values()->keys(), false));
         foreach ($ids ?? $this->ids() as $id) {
-            self::assertSame([], iterator_to_array($this->client()->bucket("laravel-tag:$id")->keys(), false));
+            self::assertSame([], iterator_to_array($this->client()->bucket(TagIndex::bucket($id))->keys(), false));
         }
     }
 }

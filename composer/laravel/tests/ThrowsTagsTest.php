@@ -11,30 +11,28 @@ final class ThrowsTagsTest extends TestCase
 {
     /** Public methods that do not throw. All others must document their exceptions. */
     private const NON_THROWING = [
-        'Arguments' => ['toTtlSeconds', 'toLeaseSeconds'],
+        'Arguments' => ['toKey', 'toToken', 'toName', 'toTtlSeconds', 'toTtlParams', 'toLeaseSeconds', 'toWaitSeconds'],
         'AtomicRateLimiter' => ['__construct', 'replaceDefault'],
         'ClientRegistry' => ['__construct'],
         'CoatcheckLock' => ['__construct', 'redactName'],
-        'CoatcheckRepository' => ['funnel', 'throttle'],
         'CoatcheckServiceProvider' => ['register', 'boot'],
         'CoatcheckSessionHandler' => [
             '__construct', 'open', 'close', 'lastError', 'removeStaleCookies', 'gc', 'setExists',
             'endRequest', '__destruct',
         ],
         'CoatcheckStore' => [
-            '__construct', 'tags', 'lock', 'restoreLock', 'hasSeparateLockStore', 'getPrefix',
-            'setPrefix', 'client', 'valuesBucket', 'tagsBucket',
+            '__construct', 'flushStaleTags', 'tags', 'lock', 'restoreLock', 'hasSeparateLockStore', 'getPrefix',
+            'setPrefix', 'client', 'tagIds', 'valuesBucket', 'tagsBucket',
         ],
-        'CoatcheckTagSet' => [
-            '__construct', 'parseIds', 'buildLookupCalls', 'buildExtendCalls', 'parseId', 'tagKey',
-        ],
-        'CoatcheckTaggedCache' => ['__construct'],
+        'CoatcheckTagSet' => ['__construct', 'buildLookupCalls', 'qualifyKey', 'tagKey'],
+        'CoatcheckTaggedCache' => ['flushStale', 'getStore'],
+        'CreatesLimiters' => ['funnel', 'throttle'],
         'CurrentRequest' => ['__construct', 'isReadOnly', 'usesMergeMode', 'describe'],
         'FlushesLocks' => ['hasSeparateLockStore'],
         'LimiterTrait' => ['sleep'],
         'Payload' => ['__construct', 'format', 'equals', 'equalsExceptBookkeeping'],
-        'TagIndex' => ['bucket', 'itemKey', 'extractIds', 'buildDeleteCalls', 'buildInsertCalls'],
-        'TaggedStore' => ['__construct', 'tags', 'lock', 'restoreLock', 'getPrefix'],
+        'TagIndex' => ['generateId', 'bucket', 'itemKey', 'extractIds', 'buildDeleteCalls', 'buildInsertCalls'],
+        'TaggedStore' => ['__construct', 'tags', 'hasSeparateLockStore', 'getPrefix', '__call'],
         'WorkerHooks' => ['register'],
     ];
 

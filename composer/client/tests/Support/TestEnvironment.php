@@ -18,6 +18,9 @@ use PHPUnit\Framework\Assert;
  */
 final class TestEnvironment
 {
+    private static ?Cluster $cluster = null;
+    private static ?Daemon $otherAgent = null;
+
     /** @throws \RuntimeException if the daemon is missing or does not start */
     public static function setUp(): void
     {
@@ -40,6 +43,16 @@ final class TestEnvironment
             ?: Assert::markTestSkipped('set COATCHECK_TEST_EXTENSION to the path of coatcheck.so');
     }
 
+    /**
+     * Returns the socket of a second host that shares the store: another agent, which is started on
+     * first use, or the shared daemon if there is no cluster.
+     */
+    public static function getOtherSocket(): string
+    {
+        self::$otherAgent ??= self::$cluster?->startAgent();
+        return self::$otherAgent?->socket ?? Daemon::sharedSocket();
+    }
+
     private static function locateDaemon(): string
     {
         $path = getenv('COATCHECK_TEST_DAEMON')
@@ -56,14 +69,15 @@ final class TestEnvironment
         $directory = sys_get_temp_dir() . '/coatcheck-test-' . bin2hex(random_bytes(4));
         mkdir($directory, 0700);
         putenv("COATCHECK_TEST_DIR=$directory");
-        $cluster = getenv('COATCHECK_TEST_AGENT') ? new Cluster($directory) : null;
-        $daemon = $cluster?->startAgent() ?? Daemon::start();
+        self::$cluster = getenv('COATCHECK_TEST_AGENT') ? new Cluster($directory) : null;
+        $daemon = self::$cluster?->startAgent() ?? Daemon::start();
         putenv("COATCHECK_TEST_SOCKET=$daemon->socket");
         $pid = getmypid();
-        register_shutdown_function(static function () use ($daemon, $cluster, $directory, $pid): void {
+        register_shutdown_function(static function () use ($daemon, $directory, $pid): void {
             if (getmypid() === $pid) {
                 $daemon->kill();
-                $cluster?->kill();
+                self::$otherAgent?->kill();
+                self::$cluster?->kill();
                 exec('rm -rf ' . escapeshellarg($directory));
             }
         });

@@ -11,16 +11,57 @@ namespace Coatcheck\Laravel\Cache;
  */
 final class Arguments
 {
-    /** Returns a cache TTL. As in other Laravel stores, 0 or less means one second. */
-    public static function toTtlSeconds(int|float|string $seconds): float
+    private const MAX_KEY_LENGTH = 65_535;
+    private const MAX_TOKEN_LENGTH = 255;
+
+    /** 100 years. Longer durations, such as PHP_INT_MAX, are a way to say "forever". */
+    private const MAX_SECONDS = 3_153_600_000.0;
+
+    /** Returns a key or lock name. One that the daemon would reject is replaced by its hash. */
+    public static function toKey(mixed $key): string
     {
-        return $seconds > 0 ? (float) $seconds : 1.0;
+        $key = (string) $key;
+        return $key === '' || \strlen($key) > self::MAX_KEY_LENGTH ? self::hash($key) : $key;
+    }
+
+    /** Like toKey(), for the owner of a lock. */
+    public static function toToken(string $owner): string
+    {
+        return $owner === '' || strlen($owner) > self::MAX_TOKEN_LENGTH ? self::hash($owner) : $owner;
+    }
+
+    /** Returns the name of a limiter. */
+    public static function toName(mixed $name): string
+    {
+        return (string) ($name instanceof \UnitEnum ? $name->value ?? $name->name : $name);
+    }
+
+    /** Returns a cache TTL. As in other Laravel stores, 0 or less means one second. */
+    public static function toTtlSeconds(int|float|string|null $seconds): float
+    {
+        return self::toLeaseSeconds($seconds) ?? 1.0;
+    }
+
+    /**
+     * Like toTtlSeconds(), for a raw request.
+     *
+     * @return array{ttl_ms: int}
+     */
+    public static function toTtlParams(int|float|string|null $seconds): array
+    {
+        return ['ttl_ms' => (int) ceil(self::toTtlSeconds($seconds) * 1000)];
     }
 
     /** Returns a lock lease, or null (no expiry) for 0 or less. */
     public static function toLeaseSeconds(int|float|string|null $seconds): ?float
     {
-        return $seconds > 0 ? (float) $seconds : null;
+        return self::toWaitSeconds($seconds) ?: null;
+    }
+
+    /** Returns a wait timeout. 0 or less means not to wait. */
+    public static function toWaitSeconds(int|float|string|null $seconds): float
+    {
+        return max(0.0, min((float) $seconds, self::MAX_SECONDS));
     }
 
     /**
@@ -30,10 +71,15 @@ final class Arguments
      */
     public static function toInteger(mixed $amount): int
     {
-        if (!is_numeric($amount) || (float) (int) $amount !== (float) $amount) {
+        if (!(is_numeric($amount) || is_bool($amount) || $amount === null) || (float) (int) $amount !== (float) $amount) {
             $given = is_scalar($amount) ? $amount : get_debug_type($amount);
             throw new \InvalidArgumentException("The increment must be an integer, [$given] given.");
         }
         return (int) $amount;
+    }
+
+    private static function hash(string $name): string
+    {
+        return 'sha256-' . hash('sha256', $name);
     }
 }

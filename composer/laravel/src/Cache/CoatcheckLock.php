@@ -31,6 +31,9 @@ final class CoatcheckLock extends Lock
      */
     private bool $isOwnerUnused;
 
+    /** The owner in the form that the daemon accepts. */
+    private readonly string $token;
+
     /**
      * @param int|float $seconds the TTL; 0 for no expiry
      * @param string|null $owner the owner token; random by default
@@ -43,7 +46,8 @@ final class CoatcheckLock extends Lock
         $owner = null,
     ) {
         $this->isOwnerUnused = $owner === null;
-        parent::__construct($name, $seconds, $owner ?? Token::random());
+        parent::__construct($name, $seconds, (string) ($owner ?? Token::random()));
+        $this->token = Arguments::toToken($this->owner);
     }
 
     /**
@@ -74,7 +78,7 @@ final class CoatcheckLock extends Lock
      */
     public function block($seconds, $callback = null)
     {
-        $deadline = self::now() + max(0.0, (float) $seconds);
+        $deadline = self::now() + Arguments::toWaitSeconds($seconds);
         while (!$this->acquireBefore($deadline)) {
             if (self::now() >= $deadline) {
                 throw new LockTimeoutException("Timed out after {$seconds}s waiting for lock [$this->name].");
@@ -98,7 +102,7 @@ final class CoatcheckLock extends Lock
      */
     public function release()
     {
-        return $this->client->releaseLock($this->name, $this->owner, $this->bucket);
+        return $this->client->releaseLock($this->name, $this->token, $this->bucket);
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
@@ -119,7 +123,7 @@ final class CoatcheckLock extends Lock
     {
         try {
             $lease = Arguments::toLeaseSeconds($seconds ?? $this->seconds);
-            $this->client->renewLock($this->name, $this->owner, $lease, $this->bucket);
+            $this->client->renewLock($this->name, $this->token, $lease, $this->bucket);
             return true;
         } catch (RefusedException) {
             return false;
@@ -145,7 +149,7 @@ final class CoatcheckLock extends Lock
      */
     public function isOwnedBy($owner)
     {
-        return $owner === null ? !$this->isLocked() : is_string($owner) && $owner !== '' && $this->isHeldBy($owner);
+        return $owner === null ? !$this->isLocked() : is_string($owner) && $this->isHeldBy($owner);
     }
 
     /**
@@ -156,7 +160,7 @@ final class CoatcheckLock extends Lock
      */
     protected function getCurrentOwner()
     {
-        $info = $this->client->lockInfo($this->name, $this->owner, $this->bucket);
+        $info = $this->client->lockInfo($this->name, $this->token, $this->bucket);
         return $info === null ? null : ($info['owned'] ? $this->owner : '');
     }
 
@@ -197,7 +201,7 @@ final class CoatcheckLock extends Lock
         try {
             $this->client->acquireLock(
                 $this->name,
-                $this->owner,
+                $this->token,
                 Arguments::toLeaseSeconds($this->seconds),
                 max(0.0, $waitSeconds),
                 bucket: $this->bucket,
@@ -211,7 +215,7 @@ final class CoatcheckLock extends Lock
 
     private function isHeldBy(string $owner): bool
     {
-        return $this->client->lockInfo($this->name, $owner, $this->bucket)['owned'] ?? false;
+        return $this->client->lockInfo($this->name, Arguments::toToken($owner), $this->bucket)['owned'] ?? false;
     }
 
     /** Returns monotonic time in seconds. */

@@ -26,22 +26,26 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     private const LOCK_PAGE_SIZE = 10_000;
 
     private readonly Serializer $serializer;
+    private string $prefix;
+    private KeyValueInterface $values;
+    private KeyValueInterface $tagIds;
 
     /**
      * @param bool|list<class-string> $allowedClasses the allowed_classes option of unserialize()
      */
     public function __construct(
         private readonly ClientInterface $client,
-        private string $prefix = '',
+        string $prefix = '',
         bool|array $allowedClasses = true,
     ) {
         $this->serializer = new Serializer($allowedClasses);
+        $this->setPrefix($prefix);
     }
 
     /** @throws CoatcheckException if the request fails */
     public function get($key)
     {
-        return $this->unserialize($this->values()->get((string) $key));
+        return $this->unserialize($this->values->get(Arguments::toKey($key)));
     }
 
     /**
@@ -54,7 +58,16 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function many(array $keys)
     {
-        return array_map($this->unserialize(...), $this->values()->mget($keys));
+        $storedKeys = [];
+        foreach ($keys as $i => $key) {
+            $storedKeys[$i] = Arguments::toKey($key);
+        }
+        $stored = $this->values->mget($storedKeys);
+        $values = [];
+        foreach ($keys as $i => $key) {
+            $values[(string) $key] = $this->unserialize($stored[$storedKeys[$i]]);
+        }
+        return $values;
     }
 
     /**
@@ -64,7 +77,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function put($key, $value, $seconds)
     {
-        return $this->values()->set((string) $key, $this->serialize($value), Arguments::toTtlSeconds($seconds));
+        return $this->values->set(Arguments::toKey($key), $this->serialize($value), Arguments::toTtlSeconds($seconds));
     }
 
     /**
@@ -77,7 +90,11 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function putMany(array $values, $seconds)
     {
-        return $this->values()->mset(array_map($this->serialize(...), $values), Arguments::toTtlSeconds($seconds));
+        $stored = [];
+        foreach ($values as $key => $value) {
+            $stored[Arguments::toKey($key)] = $this->serialize($value);
+        }
+        return $this->values->mset($stored, Arguments::toTtlSeconds($seconds));
     }
 
     /**
@@ -89,20 +106,28 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function add($key, $value, $seconds)
     {
-        return $this->values()->setnx((string) $key, $this->serialize($value), Arguments::toTtlSeconds($seconds));
+        return $this->values->setnx(Arguments::toKey($key), $this->serialize($value), Arguments::toTtlSeconds($seconds));
     }
 
     /**
      * Atomically increments an integer, preserving its TTL. A missing key starts at 0 and does not
      * expire.
      *
-     * @throws RefusedException when the value is not an integer, or the result does not fit in 64
-     *     bits (reason not_integer, overflow)
+     * @return int|false false, as with phpredis, if the value is not an integer or would overflow
+     *
+     * @throws CoatcheckException if the request fails
      * @throws \InvalidArgumentException if the amount is not an integer
      */
     public function increment($key, $value = 1)
     {
-        return $this->incrementOrCreate((string) $key, Arguments::toInteger($value), null);
+        $key = Arguments::toKey($key);
+        $amount = Arguments::toInteger($value);
+        $result = $this->tryIncrement($key, $amount);
+        if ($result !== false) {
+            return $result;
+        }
+        $this->convertToInteger($key);
+        return $this->tryIncrement($key, $amount);
     }
 
     /**
@@ -111,32 +136,13 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function decrement($key, $value = 1)
     {
-        return $this->incrementOrCreate((string) $key, -Arguments::toInteger($value), null);
-    }
-
-    /**
-     * Like increment(), but atomically sets a TTL if the call creates the key.
-     *
-     * @param float|null $ttlSeconds null for no expiry
-     *
-     * @throws CoatcheckException if the request fails
-     */
-    public function incrementOrCreate(string $key, int $by, ?float $ttlSeconds): int
-    {
-        try {
-            return $this->values()->incr($key, $by, $ttlSeconds);
-        } catch (RefusedException $e) {
-            if ($e->getReason() !== 'not_integer' || !$this->convertToInteger($key)) {
-                throw $e;
-            }
-            return $this->values()->incr($key, $by, $ttlSeconds);
-        }
+        return $this->increment($key, -Arguments::toInteger($value));
     }
 
     /** @throws CoatcheckException if the request fails */
     public function forever($key, $value)
     {
-        return $this->values()->set((string) $key, $this->serialize($value));
+        return $this->values->set(Arguments::toKey($key), $this->serialize($value));
     }
 
     /**
@@ -149,37 +155,39 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function touch($key, $seconds)
     {
-        return $this->values()->expire((string) $key, Arguments::toTtlSeconds($seconds));
+        return $this->values->expire(Arguments::toKey($key), Arguments::toTtlSeconds($seconds));
     }
 
     /** @throws CoatcheckException if the request fails */
     public function forget($key)
     {
-        return $this->values()->del((string) $key) > 0;
+        return $this->values->del(Arguments::toKey($key)) > 0;
     }
 
     /**
-     * Flushes this prefix, including tagged values. Locks, sessions and other prefixes are not
-     * affected.
+     * Flushes this prefix, including tagged values, in constant time. Locks, sessions and other
+     * prefixes are not affected. Index entries remain until they expire or their tag is flushed.
      *
      * @throws CoatcheckException if the request fails
      */
     public function flush()
     {
-        $tags = $this->client->bucket($this->tagsBucket());
-        $calls = [];
-        foreach (array_filter($tags->mget(iterator_to_array($tags->keys(), false))) as $tag => $id) {
-            $calls[] = ['kv.del_if_eq', ['bucket' => $this->tagsBucket(), 'key' => $tag, 'value' => $id]];
-            $calls[] = ['kv.flush', ['bucket' => TagIndex::bucket(CoatcheckTagSet::parseId($id))]];
-        }
-        $calls[] = ['kv.flush', ['bucket' => $this->valuesBucket()]];
-        $this->client->callAll($calls);
+        // The IDs go first, so that a concurrent tagged write notices the flush.
+        $this->client->callAll([
+            ['kv.flush', ['bucket' => $this->tagsBucket()]],
+            ['kv.flush', ['bucket' => $this->valuesBucket()]],
+        ]);
         return true;
+    }
+
+    /** Exists for compatibility with Redis. Index entries expire with their values. */
+    public function flushStaleTags(): void
+    {
     }
 
     public function tags($names)
     {
-        $tags = new CoatcheckTagSet($this, is_array($names) ? $names : func_get_args());
+        $tags = new CoatcheckTagSet($this, \is_array($names) ? $names : func_get_args());
         return new CoatcheckTaggedCache(new TaggedStore($this, $tags), $tags);
     }
 
@@ -192,7 +200,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function lock($name, $seconds = 0, $owner = null)
     {
-        $name = CoatcheckLock::redactName((string) $name);
+        $name = Arguments::toKey(CoatcheckLock::redactName((string) $name));
         return new CoatcheckLock($this->client, $this->valuesBucket(), $name, $seconds, $owner);
     }
 
@@ -232,11 +240,19 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function setPrefix($prefix)
     {
         $this->prefix = (string) $prefix;
+        $this->values = $this->client->bucket($this->valuesBucket());
+        $this->tagIds = $this->client->bucket($this->tagsBucket());
     }
 
     public function client(): ClientInterface
     {
         return $this->client;
+    }
+
+    /** @internal */
+    public function tagIds(): KeyValueInterface
+    {
+        return $this->tagIds;
     }
 
     /** Returns the name of the bucket for values and locks. */
@@ -271,25 +287,22 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         }
     }
 
-    /**
-     * Rewrites a serialized string such as "5" as an integer, because other stores can increment
-     * numeric strings.
-     *
-     * @return bool false if the value is not an integer string
-     */
-    private function convertToInteger(string $key): bool
+    private function tryIncrement(string $key, int $amount): int|false
     {
-        $stored = $this->values()->get($key);
-        $value = $this->unserialize($stored);
-        if (!is_string($value) || (string) (int) $value !== $value) {
-            return false;
+        try {
+            return $this->values->incr($key, $amount);
+        } catch (RefusedException $e) {
+            return in_array($e->getReason(), ['not_integer', 'overflow'], true) ? false : throw $e;
         }
-        $this->values()->set($key, $value, ifEqual: $stored, keepTtl: true);
-        return true;
     }
 
-    private function values(): KeyValueInterface
+    /** Rewrites a value such as "5" or 5.0 as an integer, because Redis can increment those. */
+    private function convertToInteger(string $key): void
     {
-        return $this->client->bucket($this->valuesBucket());
+        $stored = $this->values->get($key);
+        $value = $this->unserialize($stored);
+        if (is_numeric($value) && (string) (int) "$value" === "$value") {
+            $this->values->set($key, "$value", ifEqual: $stored, keepTtl: true);
+        }
     }
 }

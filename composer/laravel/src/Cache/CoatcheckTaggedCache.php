@@ -8,15 +8,14 @@ use Illuminate\Cache\Repository;
 use Illuminate\Cache\TaggedCache;
 
 /**
- * Delegates key tagging to TaggedStore and passes keys through unchanged, so that many() and
- * putMany() stay batched.
+ * Delegates tagging to TaggedStore, so that many() and putMany() stay batched.
+ *
+ * @property TaggedStore $store
+ * @property CoatcheckTagSet $tags
  */
 final class CoatcheckTaggedCache extends TaggedCache
 {
-    public function __construct(TaggedStore $store, private readonly CoatcheckTagSet $tagSet)
-    {
-        parent::__construct($store, $tagSet);
-    }
+    use CreatesLimiters;
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function many(array $keys)
@@ -27,21 +26,47 @@ final class CoatcheckTaggedCache extends TaggedCache
     /** @throws \Coatcheck\Exception if the request fails */
     public function putMany(array $values, $ttl = null)
     {
-        return Repository::putMany($values, $ttl);
+        return $values === [] || Repository::putMany($values, $ttl);
     }
 
     /**
-     * Returns the current key of an item in the store.
+     * Before Laravel 13, the repository would pass the key to the store without qualifying it.
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
+    public function touch($key, $ttl)
+    {
+        return method_exists(Repository::class, 'touch')
+            ? parent::touch($key, $ttl)
+            : $this->store->touch($this->itemKey($key), $this->getSeconds($ttl));
+    }
+
+    /** Exists for compatibility with Redis. Index entries expire with their values. */
+    public function flushStale(): bool
+    {
+        return true;
+    }
+
+    /** @return CoatcheckStore the store without tags, as with Laravel's drivers */
+    public function getStore()
+    {
+        return $this->store->store;
+    }
+
+    /**
+     * Returns the current key of an item in the store. It changes when a tag is first written to or
+     * flushed.
      *
      * @throws \Coatcheck\Exception if the request fails
      */
     public function taggedItemKey($key)
     {
-        return $this->tagSet->itemKey((string) $key);
+        return TagIndex::itemKey($this->tags->findIds() ?? [], $this->itemKey($key));
     }
 
+    /** flexible() also uses the result to name its lock and its deferred callback. */
     protected function itemKey($key)
     {
-        return $key;
+        return $this->tags->qualifyKey($key);
     }
 }

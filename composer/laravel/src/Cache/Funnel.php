@@ -26,18 +26,21 @@ final class Funnel extends ConcurrencyLimiterBuilder
      */
     public function then(callable $callback, ?callable $failure = null)
     {
+        if ($this->maxLocks < 1) {
+            return $this->handleTimeout($failure);
+        }
         $client = $this->connection->client();
         $bucket = $this->connection->valuesBucket();
-        $name = "funnel:$this->name";
+        $name = Arguments::toKey("funnel:$this->name");
         $token = Token::random();
         try {
             $client->acquireLock(
                 $name,
                 $token,
                 Arguments::toLeaseSeconds($this->releaseAfter),
-                (float) $this->timeout,
+                Arguments::toWaitSeconds($this->timeout),
                 bucket: $bucket,
-                slots: max(1, (int) $this->maxLocks),
+                slots: (int) $this->maxLocks,
             );
         } catch (BusyException) {
             return $this->handleTimeout($failure);

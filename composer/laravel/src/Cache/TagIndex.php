@@ -10,25 +10,35 @@ namespace Coatcheck\Laravel\Cache;
  *
  *             bucket                  key
  *     value   laravel:PREFIX          ID1.ID2:KEY
- *     index   laravel-tag:ID1         ID1.ID2:KEY
- *             laravel-tag:ID2         ID1.ID2:KEY
- *     tag ID  laravel-tags:PREFIX     tag:NAME
+ *     index   laravel-tag:HASH1       ID1.ID2:KEY
+ *             laravel-tag:HASH2       ID1.ID2:KEY
+ *     tag ID  laravel-tags:PREFIX     tag:NAME:key
  *
- * Because a key includes its tag IDs, all of its index entries can be found from the key alone.
+ * An ID begins with the hash of its tag, so all index entries of a value can be found from its key
+ * alone, and a flush also finds what earlier IDs of the tag left behind. The index only serves to
+ * free memory: losing an entry never makes a stale value readable.
  *
  * @internal
  */
 final class TagIndex
 {
-    public static function bucket(string $id): string
+    private const HASH_LENGTH = 12;
+
+    /** @param string $tag identifies the tag among those of all stores */
+    public static function generateId(string $tag): string
     {
-        return "laravel-tag:$id";
+        return substr(hash('sha256', $tag), 0, self::HASH_LENGTH) . bin2hex(random_bytes(8));
     }
 
-    /** @param list<string> $ids */
+    public static function bucket(string $id): string
+    {
+        return 'laravel-tag:' . substr($id, 0, self::HASH_LENGTH);
+    }
+
+    /** @param array<array-key, string> $ids */
     public static function itemKey(array $ids, string $key): string
     {
-        return implode('.', $ids) . ":$key";
+        return Arguments::toKey(\implode('.', $ids) . ":$key");
     }
 
     /** @return list<string> */
@@ -49,15 +59,15 @@ final class TagIndex
      */
     public static function buildDeleteCalls(string $valuesBucket, array $itemKeys): array
     {
-        $byId = [];
+        $byBucket = [];
         foreach ($itemKeys as $itemKey) {
             foreach (self::extractIds($itemKey) as $id) {
-                $byId["$id."][] = $itemKey; // the dot prevents coercion to an integer key
+                $byBucket[self::bucket($id)][] = $itemKey;
             }
         }
         $calls = [];
-        foreach ($byId as $id => $keys) {
-            $calls[] = ['kv.del', ['bucket' => self::bucket(rtrim($id, '.')), 'keys' => $keys]];
+        foreach ($byBucket as $bucket => $keys) {
+            $calls[] = ['kv.del', ['bucket' => $bucket, 'keys' => $keys]];
         }
         $calls[] = ['kv.del', ['bucket' => $valuesBucket, 'keys' => $itemKeys]];
         return $calls;
@@ -66,14 +76,13 @@ final class TagIndex
     /**
      * Builds the calls that add a value to the index.
      *
-     * @param int|null $ttlMs milliseconds; null for no expiry
+     * @param array<string, mixed> $options additional parameters of kv.set
      * @return list<array{string, array<string, mixed>}>
      */
-    public static function buildInsertCalls(string $itemKey, ?int $ttlMs): array
+    public static function buildInsertCalls(string $itemKey, array $options): array
     {
-        $ttl = $ttlMs === null ? [] : ['ttl_ms' => $ttlMs];
         return array_map(
-            static fn (string $id) => ['kv.set', ['bucket' => self::bucket($id), 'key' => $itemKey, 'value' => ''] + $ttl],
+            static fn (string $id) => ['kv.set', ['bucket' => self::bucket($id), 'key' => $itemKey, 'value' => ''] + $options],
             self::extractIds($itemKey),
         );
     }

@@ -4,37 +4,41 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Cache;
 
-use Illuminate\Contracts\Cache\LockProvider;
 use Illuminate\Contracts\Cache\Store;
 
 /**
- * A view of a store through a set of tags. All operations, including counters and many(), derive
- * keys the same way, at the cost of one extra round trip to read the tag IDs.
+ * A view of a store through a set of tags, at the cost of one extra request to read the tag IDs.
+ * Laravel's repository qualifies single keys with itemKey(), but not those of many() and putMany().
  *
  * If a tag is flushed during a write, the writer detects this and deletes its own value.
+ *
+ * @internal
+ *
+ * @mixin CoatcheckStore
  */
-final class TaggedStore implements Store, LockProvider
+final class TaggedStore implements Store, FlushesLocks
 {
-    private const NO_EXPIRY = -1;
-    private const MISSING = -2;
-
-    public function __construct(private readonly CoatcheckStore $store, private readonly CoatcheckTagSet $tags)
+    public function __construct(public readonly CoatcheckStore $store, private readonly CoatcheckTagSet $tags)
     {
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function get($key)
     {
-        return $this->store->get($this->tags->itemKey((string) $key));
+        $ids = $this->tags->findIds();
+        return $ids === null ? null : $this->store->get(TagIndex::itemKey($ids, $key));
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function many(array $keys)
     {
-        $ids = $this->tags->ids();
+        $ids = $this->tags->findIds();
+        if ($ids === null) {
+            return array_fill_keys($keys, null);
+        }
         $originalKeys = [];
         foreach ($keys as $key) {
-            $originalKeys[TagIndex::itemKey($ids, (string) $key)] = $key;
+            $originalKeys[TagIndex::itemKey($ids, $this->tags->qualifyKey($key))] = $key;
         }
         return array_combine($originalKeys, $this->store->many(array_keys($originalKeys)));
     }
@@ -42,25 +46,27 @@ final class TaggedStore implements Store, LockProvider
     /** @throws \Coatcheck\Exception if the request fails */
     public function put($key, $value, $seconds)
     {
-        return $this->writeItems([$key => $value], Arguments::toTtlSeconds($seconds));
+        return $this->writeItems([$key => $value], Arguments::toTtlParams($seconds));
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function putMany(array $values, $seconds)
     {
-        return $this->writeItems($values, Arguments::toTtlSeconds($seconds));
+        $keys = array_map($this->tags->qualifyKey(...), array_keys($values));
+        return $this->writeItems(array_combine($keys, $values), Arguments::toTtlParams($seconds));
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function forever($key, $value)
     {
-        return $this->writeItems([$key => $value], null);
+        return $this->writeItems([$key => $value], []);
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function add($key, $value, $seconds)
     {
-        return $this->updateItem($key, fn (string $itemKey) => $this->store->add($itemKey, $value, $seconds));
+        $add = fn (string $itemKey) => $this->store->add($itemKey, $value, $seconds);
+        return $this->updateItem($key, $add, Arguments::toTtlParams($seconds));
     }
 
     /**
@@ -69,7 +75,8 @@ final class TaggedStore implements Store, LockProvider
      */
     public function increment($key, $value = 1)
     {
-        return $this->updateItem($key, fn (string $itemKey) => $this->store->increment($itemKey, $value));
+        // An existing counter retains its TTL, and so must its index entries.
+        return $this->updateItem($key, fn (string $itemKey) => $this->store->increment($itemKey, $value), ['nx' => true]);
     }
 
     /**
@@ -78,19 +85,21 @@ final class TaggedStore implements Store, LockProvider
      */
     public function decrement($key, $value = 1)
     {
-        return $this->updateItem($key, fn (string $itemKey) => $this->store->decrement($itemKey, $value));
+        return $this->increment($key, -Arguments::toInteger($value));
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function touch($key, $seconds)
     {
-        return $this->updateItem($key, fn (string $itemKey) => $this->store->touch($itemKey, $seconds));
+        $touch = fn (string $itemKey) => $this->store->touch($itemKey, $seconds);
+        return $this->tags->findIds() !== null && $this->updateItem($key, $touch, Arguments::toTtlParams($seconds));
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function forget($key)
     {
-        return $this->remove([$this->tags->itemKey((string) $key)]) > 0;
+        $ids = $this->tags->findIds();
+        return $ids !== null && $this->remove([TagIndex::itemKey($ids, $key)]) > 0;
     }
 
     /**
@@ -109,14 +118,15 @@ final class TaggedStore implements Store, LockProvider
         return $this->store->tags(is_array($names) ? $names : func_get_args());
     }
 
-    public function lock($name, $seconds = 0, $owner = null)
+    /** @throws \Coatcheck\Exception if the request fails */
+    public function flushLocks(): bool
     {
-        return $this->store->lock($name, $seconds, $owner);
+        return $this->store->flushLocks();
     }
 
-    public function restoreLock($name, $owner)
+    public function hasSeparateLockStore(): bool
     {
-        return $this->store->restoreLock($name, $owner);
+        return $this->store->hasSeparateLockStore();
     }
 
     public function getPrefix()
@@ -124,77 +134,67 @@ final class TaggedStore implements Store, LockProvider
         return $this->store->getPrefix();
     }
 
-    /** @param array<array-key, mixed> $values */
-    private function writeItems(array $values, ?float $ttlSeconds): bool
+    /** Forwards the methods that do not depend on tags, such as lock(). */
+    public function __call(string $method, array $arguments): mixed
     {
-        if ($values === []) {
-            return true;
-        }
-        $ids = $this->tags->ids();
-        $ttlMs = $ttlSeconds === null ? null : (int) ceil($ttlSeconds * 1000);
-        $calls = [];
-        $itemKeys = [];
-        foreach ($values as $key => $value) {
-            $itemKey = TagIndex::itemKey($ids, (string) $key);
-            $itemKeys[] = $itemKey;
-            $params = ['key' => $itemKey, 'value' => $this->store->serialize($value)];
-            $ttl = $ttlMs === null ? [] : ['ttl_ms' => $ttlMs];
-            $calls[] = ['kv.set', ['bucket' => $this->store->valuesBucket()] + $params + $ttl];
-            array_push($calls, ...TagIndex::buildInsertCalls($itemKey, $ttlMs));
-        }
-        array_push($calls, ...$this->tags->buildExtendCalls($ids, $ttlMs), ...$this->tags->buildLookupCalls());
-        $responses = $this->store->client()->callAll($calls);
-        $this->removeIfFlushed($itemKeys, $ids, $ids === [] ? [] : array_pop($responses));
-        return true;
-    }
-
-    /** Runs an operation that may change the value's expiry, and updates the index to match. */
-    private function updateItem(mixed $key, \Closure $operation): mixed
-    {
-        $ids = $this->tags->ids();
-        $itemKey = TagIndex::itemKey($ids, (string) $key);
-        $result = $operation($itemKey);
-        if ($result !== false && $ids !== []) {
-            $this->syncIndexTtl($itemKey, $ids);
-        }
-        return $result;
-    }
-
-    /** @param non-empty-list<string> $ids */
-    private function syncIndexTtl(string $itemKey, array $ids): void
-    {
-        // Read the index entry's TTL first. Otherwise the time between the two reads could make it
-        // appear to expire before the value.
-        [$entryMs, $valueMs, $stored] = $this->store->client()->callAll([
-            ['kv.ttl', ['bucket' => TagIndex::bucket($ids[0]), 'key' => $itemKey]],
-            ['kv.ttl', ['bucket' => $this->store->valuesBucket(), 'key' => $itemKey]],
-            ...$this->tags->buildLookupCalls(),
-            ...$this->tags->buildExtendCalls($ids, 1),
-        ]);
-        $isInSync = match ($valueMs) {
-            self::MISSING => true,
-            self::NO_EXPIRY => $entryMs === self::NO_EXPIRY,
-            default => $entryMs >= $valueMs,
-        };
-        if (!$isInSync) {
-            $ttlMs = $valueMs === self::NO_EXPIRY ? null : max(1, $valueMs);
-            $calls = [...TagIndex::buildInsertCalls($itemKey, $ttlMs), ...$this->tags->buildExtendCalls($ids, $ttlMs)];
-            $responses = $this->store->client()->callAll([...$calls, ...$this->tags->buildLookupCalls()]);
-            $stored = array_pop($responses);
-        }
-        $this->removeIfFlushed([$itemKey], $ids, $stored);
+        return $this->store->$method(...$arguments);
     }
 
     /**
+     * @param non-empty-array<string, mixed> $values
+     * @param array{ttl_ms?: int} $ttl
+     */
+    private function writeItems(array $values, array $ttl): bool
+    {
+        $ids = $this->tags->findOrCreateIds();
+        $calls = [];
+        $itemKeys = [];
+        foreach ($values as $key => $value) {
+            $itemKey = TagIndex::itemKey($ids, $key);
+            $itemKeys[] = $itemKey;
+            $params = ['key' => $itemKey, 'value' => $this->store->serialize($value)];
+            $calls[] = ['kv.set', ['bucket' => $this->store->valuesBucket()] + $params + $ttl];
+            array_push($calls, ...TagIndex::buildInsertCalls($itemKey, $ttl));
+        }
+        $this->finishWrite($calls, $itemKeys, $ids);
+        return true;
+    }
+
+    /**
+     * Runs an operation whose result depends on the current value. A concurrent flush may have
+     * deleted that value already, so the operation is then undone and repeated with the new IDs.
+     *
+     * @param array<string, mixed> $indexOptions see TagIndex::buildInsertCalls()
+     */
+    private function updateItem(string $key, \Closure $operation, array $indexOptions): mixed
+    {
+        do {
+            $ids = $this->tags->findOrCreateIds();
+            $itemKey = TagIndex::itemKey($ids, $key);
+            $result = $operation($itemKey);
+            if ($result === false) {
+                return false;
+            }
+        } while (!$this->finishWrite(TagIndex::buildInsertCalls($itemKey, $indexOptions), [$itemKey], $ids));
+        return $result;
+    }
+
+    /**
+     * Sends the last calls of a write, and removes its values if a tag was flushed in the meantime.
+     *
+     * @param list<array{string, array<string, mixed>}> $calls
      * @param non-empty-list<string> $itemKeys
      * @param list<string> $ids the tag IDs that the write used
-     * @param list<string|null> $stored the stored tag IDs, read after the write
+     * @return bool false if the values were removed
      */
-    private function removeIfFlushed(array $itemKeys, array $ids, array $stored): void
+    private function finishWrite(array $calls, array $itemKeys, array $ids): bool
     {
-        if ($this->tags->parseIds($stored) !== $ids) {
-            $this->remove($itemKeys);
+        $responses = $this->store->client()->callAll([...$calls, ...$this->tags->buildLookupCalls()]);
+        if ($ids === [] || array_pop($responses) === $ids) {
+            return true;
         }
+        $this->remove($itemKeys);
+        return false;
     }
 
     /** @param non-empty-list<string> $itemKeys */

@@ -24,10 +24,10 @@ final class Throttle extends DurationLimiterBuilder
      */
     public function then(callable $callback, ?callable $failure = null)
     {
-        $key = "throttle:$this->name";
+        $key = Arguments::toKey("throttle:$this->name");
         $values = $this->connection->client()->bucket($this->connection->valuesBucket());
-        $deadline = hrtime(true) + (int) ($this->timeout * 1e9);
-        while ($this->connection->incrementOrCreate($key, 1, Arguments::toTtlSeconds($this->decay)) > $this->maxLocks) {
+        $deadline = hrtime(true) + (int) (Arguments::toWaitSeconds($this->timeout) * 1e9);
+        while ($values->incr($key, 1, Arguments::toTtlSeconds($this->decay)) > $this->maxLocks) {
             $remainingMs = max(1, $values->pttl($key)); // negative if the window just expired
             if (hrtime(true) + $remainingMs * 1_000_000 > $deadline) {
                 return $this->handleTimeout($failure);

@@ -39,7 +39,7 @@ final class AtomicRateLimiter extends RateLimiter
     }
 
     /**
-     * @param int $decaySeconds the TTL, if this call creates the counter
+     * @param int $decaySeconds the TTL, if this call creates the counter; 0 or less creates none
      * @return int the number of hits so far
      *
      * @throws \Coatcheck\Exception if the request fails
@@ -47,19 +47,20 @@ final class AtomicRateLimiter extends RateLimiter
     public function increment($key, $decaySeconds = 60, $amount = 1)
     {
         $key = $this->cleanRateLimiterKey($key);
-        $ttl = ['ttl_ms' => (int) ceil(Arguments::toTtlSeconds($this->toSeconds($decaySeconds)) * 1000)];
         $bucket = ['bucket' => $this->store->valuesBucket()];
-        $availableAt = $this->store->serialize($this->availableAt($decaySeconds));
+        $counter = $bucket + ['key' => Arguments::toKey($key), 'delta' => Arguments::toInteger($amount)];
+        $seconds = is_numeric($decaySeconds) || $decaySeconds === null ? $decaySeconds : $this->secondsUntil($decaySeconds);
+        if ($seconds !== null && $seconds <= 0) {
+            return $this->store->client()->call('kv.incr_by', $counter + ['missing' => 'fail']) ?? $counter['delta'];
+        }
+        $ttl = $seconds === null ? [] : Arguments::toTtlParams($seconds);
+        $availableAt = $this->store->serialize($this->availableAt((int) Arguments::toWaitSeconds($seconds)));
+        $timer = $bucket + ['key' => Arguments::toKey("$key:timer"), 'value' => $availableAt];
         // tooManyAttempts() resets a counter that has no timer, so the timer must be written first.
         // A cluster never reorders a write that returns the old value.
         return $this->store->client()->callAll([
-            ['kv.set', $bucket + ['key' => "$key:timer", 'value' => $availableAt, 'nx' => true, 'get' => true] + $ttl],
-            ['kv.incr_by', $bucket + ['key' => $key, 'delta' => Arguments::toInteger($amount)] + $ttl],
+            ['kv.set', $timer + ['nx' => true, 'get' => true] + $ttl],
+            ['kv.incr_by', $counter + $ttl],
         ])[1];
-    }
-
-    private function toSeconds(\DateTimeInterface|\DateInterval|int|float|string $decay): int|float
-    {
-        return is_numeric($decay) ? +$decay : $this->secondsUntil($decay);
     }
 }

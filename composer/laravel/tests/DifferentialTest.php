@@ -1,0 +1,393 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Laravel\Tests;
+
+use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\SpyTransport;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
+use Coatcheck\Laravel\Cache\CoatcheckRepository;
+use Coatcheck\Laravel\Cache\CoatcheckStore;
+use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
+use Coatcheck\Laravel\Tests\Support\Queue;
+use Illuminate\Cache\RateLimiter;
+use Illuminate\Cache\Repository;
+use Illuminate\Foundation\Application;
+use Illuminate\Http\Request;
+use Illuminate\Http\Response;
+use Illuminate\Redis\RedisServiceProvider;
+use Illuminate\Routing\Route;
+use Illuminate\Session\Middleware\StartSession;
+use Illuminate\Session\Store;
+use Illuminate\Support\Carbon;
+use Illuminate\Support\Defer\DeferredCallbackCollection;
+use PHPUnit\Framework\Attributes\DataProvider;
+
+/**
+ * Runs the same requests against Laravel's Redis drivers and ours, and compares the results. The
+ * requests come from two hosts, which use different agents if COATCHECK_TEST_AGENT is set.
+ */
+final class DifferentialTest extends LaravelTestCase
+{
+    /** @var resource */
+    private static $redisServer;
+
+    public static function setUpBeforeClass(): void
+    {
+        $socket = self::redisSocket();
+        self::$redisServer = proc_open(
+            ['redis-server', '--port', '0', '--unixsocket', $socket, '--save', '', '--dir', dirname($socket)],
+            [1 => ['file', '/dev/null', 'w']],
+            $pipes,
+        );
+        Daemon::eventually('redis-server listens', static fn () => @stream_socket_client("unix://$socket") !== false);
+    }
+
+    public static function tearDownAfterClass(): void
+    {
+        proc_terminate(self::$redisServer);
+        proc_close(self::$redisServer);
+    }
+
+    protected function tearDown(): void
+    {
+        Carbon::setTestNow();
+        parent::tearDown();
+    }
+
+    /** @return iterable<string, array{\Closure(Repository, Repository, RateLimiter): mixed}> */
+    public static function provideArguments(): iterable
+    {
+        $keys = ['empty' => '', 'false' => false, 'integer' => 7, 'binary' => "\0:\xff.", 'long' => str_repeat('k', 70_000)];
+        foreach ($keys as $name => $key) {
+            $use = static fn (Repository $a, Repository $b) => [
+                $a->get($key), $a->add($key, 1, 60), $b->add($key, 2, 60), $b->increment($key), $a->decrement($key, 3),
+                $b->get($key), $a->get("{$key}x"), $a->forever($key, 'v'), $b->pull($key), $a->forget($key),
+                $a->putMany([(string) $key => 'w', 'x' => 'y'], 60), array_values($b->many(["$key", 'x'])),
+                $b->put($key, 'z', 60), $a->get($key),
+            ];
+            yield "$name key" => [$use];
+            yield "$name key with tags" => [static fn ($a, $b) => $use($a->tags('t'), $b->tags('t'))];
+            yield "$name tag" => [static fn ($a, $b) => [
+                $a->tags([$key])->put('k', 'v', 60), $b->tags([$key])->get('k'), $b->tags([$key])->flush(),
+                $a->tags([$key])->get('k'),
+            ]];
+            yield "$name lock name" => [static fn ($a, $b) => [
+                ($lock = $a->lock($key, 60))->get(), $b->lock($key, 60)->get(), $lock->release(), $b->lock($key)->get(),
+            ]];
+            yield "$name lock owner" => [static fn ($a, $b) => [
+                ($lock = $a->lock('l', 60, $key))->get(), $lock->get(), $b->restoreLock('l', 'other')->release(),
+                $b->restoreLock('l', $lock->owner())->release(), get_debug_type($lock->owner()),
+            ]];
+            yield "$name limiter key" => [static fn ($a, $b, $limiter) => [
+                $limiter->hit("$key"), $limiter->hit("$key"), $limiter->tooManyAttempts("$key", 2),
+            ]];
+        }
+        yield 'null key' => [static fn ($a) => [$a->get(null), $a->tags([null])->get(null), $a->forget(null)]];
+        $ttls = [
+            'null' => null, 'zero' => 0, 'negative' => -1, 'string' => '60', 'float' => 60.5, 'huge' => 10 ** 13,
+            'interval' => new \DateInterval('PT1M'), 'past' => new \DateTimeImmutable('2001-01-01'),
+        ];
+        foreach ($ttls as $name => $ttl) {
+            $use = static fn (Repository $a, Repository $b) => [
+                $a->add('k', 'v', $ttl), $b->get('k'), $a->put('k', 'w', $ttl), $b->get('k'),
+                $a->putMany(['k' => 'x'], $ttl), $b->get('k'),
+            ];
+            yield "$name TTL" => [$use];
+            yield "$name TTL with tags" => [static fn ($a, $b) => $use($a->tags('t'), $b->tags('t'))];
+            if ($ttl !== null && !is_string($ttl)) { // Carbon 3 rejects these
+                yield "$name decay" => [static fn ($a, $b, $limiter) => [
+                    $limiter->hit('k', $ttl), $limiter->hit('k', $ttl), $limiter->tooManyAttempts('k', 1),
+                ]];
+            }
+        }
+        $counters = ['string' => '5', 'float' => 5.0, 'fraction' => 5.5, 'text' => 'x', 'array' => [], 'largest' => PHP_INT_MAX];
+        foreach ($counters as $name => $value) {
+            yield "$name counter" => [static fn ($a, $b) => [$a->put('k', $value, 60), $b->increment('k'), $a->get('k')]];
+        }
+        yield 'amounts' => [static fn ($a) => array_map(static fn ($by) => $a->increment('k', $by), ['2', 3.0, -1, 0, true])];
+        yield 'defaults' => [static fn ($a) => [$a->many(['x' => 'd', 'y']), $a->tags('t')->many(['x' => 'd', 'y'])]];
+        yield 'lock durations' => [static fn ($a) => [
+            $a->lock('a', '60')->get(), $a->lock('b', -1)->get(), $a->lock('c', 10 ** 13)->get(),
+            $a->lock('d', 60)->block(PHP_INT_MAX), $a->lock('e', 60)->block('1', static fn () => 'ran'),
+        ]];
+        yield 'store of a tagged cache' => [static fn ($a, $b) => [
+            $a->put('k', 'plain', 60), $a->tags('t')->put('k', 'tagged', 60), $b->tags('t')->getStore()->get('k'),
+            $b->get($b->tags('t')->taggedItemKey('k')),
+        ]];
+    }
+
+    /** @dataProvider provideArguments */
+    #[DataProvider('provideArguments')]
+    public function testArgumentsAreTreatedAlike(\Closure $scenario): void
+    {
+        $this->assertSameAsRedis(static fn (Application $a, Application $b) => $scenario(
+            $a->make('cache')->store(),
+            $b->make('cache')->store(),
+            $a->make(RateLimiter::class),
+        ));
+    }
+
+    public function testMethodsOfLaravel13(): void
+    {
+        if (!method_exists(Repository::class, 'flushLocks')) {
+            self::markTestSkipped('requires Laravel 13');
+        }
+        $this->assertSameAsRedis(static function (Application $app): array {
+            $cache = $app->make('cache')->store();
+            $tagged = $cache->tags('t');
+            $enter = static fn (Repository $cache, int $limit, \Closure $callback) => $cache->funnel(Queue::Mail)
+                ->limit($limit)->block(0)->then($callback, static fn () => 'busy');
+            $results = [];
+            foreach ([$cache, $tagged] as $c) {
+                $results[] = [
+                    $c->touch(Queue::Mail, 60), $c->put(Queue::Mail, 1, 60), $c->increment(Queue::Mail),
+                    $c->touch(Queue::Mail, 90), $c->integer(Queue::Mail), $c->touch(Queue::Mail, 0), $c->has(Queue::Mail),
+                    $c->withoutOverlapping(Queue::Mail, static fn () => 'ran', owner: 7),
+                    $enter($c, 0, static fn () => 'ran'),
+                    $enter($cache, 1, static fn () => $enter($c, 1, static fn () => 'ran')),
+                    ($lock = $c->lock('l', 60, ''))->get(), $lock->isOwnedBy(''), $lock->isOwnedBy(null), $lock->refresh(),
+                    $lock->isOwnedByCurrentProcess(), $c->flushLocks(), $lock->isLocked(), $lock->refresh(5),
+                ];
+            }
+            return [$results, $tagged->flushStale(), $cache->flushStaleTags(), $tagged->getName() === $cache->getName()];
+        });
+    }
+
+    public function testFlexibleRefreshesOneKeyUnderEachTag(): void
+    {
+        if (!method_exists(Repository::class, 'flexible')) {
+            self::markTestSkipped('requires Laravel 11');
+        }
+        $this->assertSameAsRedis(static function (Application $app): array {
+            Application::setInstance($app);
+            $deferred = $app->instance(DeferredCallbackCollection::class, new DeferredCallbackCollection());
+            $cache = $app->make('cache')->store();
+            $results = [];
+            foreach (['first', 'second', 'third'] as $round => $value) {
+                Carbon::setTestNow(Carbon::createFromTimestamp(time() + 20 * $round));
+                foreach ([$cache, $cache->tags('a'), $cache->tags('b'), $cache->tags('a', 'b')] as $i => $c) {
+                    $results[] = $c->flexible('k', [10, 600], static fn () => "$value $i");
+                }
+                $deferred->invoke();
+            }
+            return $results;
+        });
+    }
+
+    /** Requests overlap because each operation can run others inside its callback. */
+    public function testRandomOverlappingRequests(): void
+    {
+        $this->assertSameAsRedis(static function (Application ...$hosts): array {
+            mt_srand((int) getenv('COATCHECK_TEST_SEED'));
+            $log = [];
+            $step = static function () use (&$step, &$log, $hosts): string {
+                $host = $hosts[mt_rand(0, 1)];
+                $tags = [null, ['a'], ['b'], ['a', 'b'], ['b', 'a']][mt_rand(0, 4)];
+                $cache = $tags === null ? $host->make('cache')->store() : $host->make('cache')->tags($tags);
+                $limiter = $host->make(RateLimiter::class);
+                $key = 'k' . mt_rand(0, 1);
+                $value = 'v' . count($log);
+                $operation = mt_rand(0, 24);
+                $result = match ($operation) {
+                    0 => $cache->put($key, $value, 600),
+                    1 => $cache->forever($key, $value),
+                    2 => $cache->add($key, $value, 600),
+                    3 => $cache->putMany(['k0' => $value, 'k1' => $value], 600),
+                    4 => $cache->increment('n'),
+                    5 => $cache->decrement('n', 2),
+                    6 => $cache->forget($key),
+                    7 => $cache->pull($key),
+                    8 => $cache->flush(),
+                    9, 10 => $cache->remember($key, 600, $step),
+                    11 => $cache->lock($key, 600)->get($step),
+                    12 => $cache->lock($key, 600, 'owner' . mt_rand(0, 1))->get(),
+                    13 => $cache->restoreLock($key, 'owner' . mt_rand(0, 1))->release(),
+                    14 => $cache->lock($key)->forceRelease(),
+                    15 => $limiter->attempt("limit-$key", 2, $step, 600),
+                    16 => $limiter->clear("limit-$key"),
+                    17, 18, 19 => $cache->many(['k0', 'k1', 'n']),
+                    default => $cache->get($key),
+                };
+                $log[] = json_encode([$operation, $tags, $key, self::normalize($result)]);
+                return $value;
+            };
+            while (count($log) < 1500) {
+                $step();
+            }
+            return $log;
+        });
+    }
+
+    /**
+     * An operation that takes several round trips is interrupted after each of them by another
+     * host. The outcome must be one that Redis produces when the two run in either order.
+     */
+    public function testInterruptedOperationsAreAtomic(): void
+    {
+        $operations = [
+            'get' => static fn (Repository $c) => $c->tags('a', 'b')->get('k'),
+            'put' => static fn (Repository $c) => $c->tags('a', 'b')->put('k', 20, 600),
+            'add' => static fn (Repository $c) => $c->tags('a', 'b')->add('k', 30, 600),
+            'increment' => static fn (Repository $c) => $c->tags('a', 'b')->increment('k'),
+            'forget' => static fn (Repository $c) => $c->tags('a', 'b')->forget('k'),
+            'flush a tag' => static fn (Repository $c) => $c->tags('b')->flush(),
+            'flush' => static fn (Repository $c) => $c->flush(),
+        ];
+        $redis = $this->createHost('redis', 0)->make('cache')->store();
+        $other = $this->createHost('coatcheck', 1)->make('cache')->store();
+        $client = $this->client();
+        $prepare = static function (Repository $cache, ?string $initial): void {
+            $cache->flush();
+            $cache->tags('a', 'b')->put('k', $initial, $initial === null ? 0 : 600);
+        };
+        foreach ([null, '5'] as $initial) {
+            foreach ($operations as $firstName => $first) {
+                foreach ($operations as $secondName => $second) {
+                    $allowed = [];
+                    foreach ([[$first, $second], [1 => $second, 0 => $first]] as $order) {
+                        $prepare($redis, $initial);
+                        $results = array_map(static fn (\Closure $operation) => $operation($redis), $order);
+                        $allowed[] = self::normalize([$results[0], $results[1], $operations['get']($redis)]);
+                    }
+                    for ($position = 1, $trips = 2; $position < $trips; $position++) {
+                        $prepare($other, $initial);
+                        $trips = 0;
+                        $interrupt = static function () use (&$trips, &$secondResult, $position, $second, $other): void {
+                            if (++$trips === $position) {
+                                $secondResult = $second($other);
+                            }
+                        };
+                        $store = new CoatcheckStore(new Client(new SpyTransport($client, $interrupt)), $this->prefix);
+                        $outcome = self::normalize([$first(new CoatcheckRepository($store)), $secondResult, $operations['get']($other)]);
+                        self::assertContains($outcome, $allowed, sprintf(
+                            '"%s" after round trip %d of "%s": %s',
+                            $secondName,
+                            $position,
+                            $firstName,
+                            json_encode(compact('initial', 'outcome', 'allowed')),
+                        ));
+                    }
+                }
+            }
+        }
+    }
+
+    public function testParallelRequestsLoseNoUpdates(): void
+    {
+        $id = bin2hex(random_bytes(20));
+        $this->assertSameAsRedis(function (Application $app) use ($id): array {
+            $driver = $app->make('config')->get('cache.default');
+            $cache = $app->make('cache')->store();
+            $cache->put('text', '0', 600);
+            $winners = ChildProcess::race(4, function (int $process) use ($driver, $id): int {
+                $wins = 0;
+                for ($n = 0; $n < 5; $n++) {
+                    $host = $this->createHost($driver, $process % 2);
+                    $cache = $host->make('cache')->store();
+                    $cache->increment('text');
+                    $cache->tags('a', 'b')->increment('tagged');
+                    $wins += (int) $cache->add("once$n", 1, 600) + (int) $cache->tags("t$n")->add('once', 1, 600);
+                    $cache->lock('l', 600)->betweenBlockedAttemptsSleepFor(1)
+                        ->block(60, static fn () => $cache->put('locked', $cache->get('locked') + 1, 600));
+                    $host->make(RateLimiter::class)->hit('hits', 600);
+                    self::serve($host, $id, static fn (Store $session) => $session->increment('visits'));
+                }
+                return $wins;
+            });
+            self::assertSame($winners, array_filter($winners, is_int(...)));
+            return [
+                array_sum($winners), $cache->many(['text', 'locked', 'hits']), $cache->tags('a', 'b')->get('tagged'),
+                self::serve($app, $id, static fn (Store $session) => $session->get('visits')),
+            ];
+        });
+    }
+
+    public function testSessionLifecycle(): void
+    {
+        $this->assertSameAsRedis(static function (Application $app, Application $other): array {
+            $actions = [
+                static fn (Store $session) => $session->put('cart', ["\0\xff", 1.5, null]),
+                static fn (Store $session) => $session->flash('status', 'saved'),
+                static fn (Store $session) => $session->reflash(),
+                static fn (Store $session) => $session->regenerate(),
+                static fn (Store $session) => $session->put('user', 7),
+                static fn (Store $session) => [$session->save(), $session->put('late', true)],
+                static fn (Store $session) => [$session->migrate(true), $session->migrate(true)],
+                static fn (Store $session) => $session->pull('user'),
+                static fn (Store $session) => [$session->invalidate(), $session->flash('status', 'logged out')],
+                static fn (Store $session) => $session->flush(),
+            ];
+            $read = static fn (Store $session) => array_diff_key($session->all(), ['_token' => 0]);
+            $id = bin2hex(random_bytes(20));
+            $results = [];
+            foreach ($actions as $action) {
+                $oldId = $id;
+                $id = self::serve($app, $id, static function (Store $session) use ($action): string {
+                    $action($session);
+                    return $session->getId();
+                });
+                $results[] = [$id === $oldId, self::serve($other, $id, $read), self::serve($other, $oldId, $read)];
+            }
+            return $results;
+        });
+    }
+
+    /** @param \Closure(Application, Application): mixed $scenario */
+    private function assertSameAsRedis(\Closure $scenario): void
+    {
+        $results = [];
+        foreach (['redis', 'coatcheck'] as $driver) {
+            $results[] = self::normalize($scenario($this->createHost($driver, 0), $this->createHost($driver, 1)));
+        }
+        self::assertSame(...$results);
+    }
+
+    private function createHost(string $driver, int $number): Application
+    {
+        $connection = ['host' => self::redisSocket(), 'port' => 0];
+        $app = $this->createApplication([
+            'cache.default' => $driver,
+            'cache.stores.redis' => ['driver' => 'redis', 'lock_connection' => 'locks'],
+            'database.redis' => ['default' => $connection, 'locks' => $connection + ['database' => 1]],
+            'coatcheck.dsn' => $number === 0 ? Daemon::sharedSocket() : TestEnvironment::getOtherSocket(),
+            'session.driver' => $driver,
+            'session.block' => $driver === 'redis',
+        ]);
+        $app->register(RedisServiceProvider::class);
+        return $app;
+    }
+
+    /** Serves a request, resetting the session store as Octane does, and returns the action's result. */
+    private static function serve(Application $app, string $id, \Closure $action): mixed
+    {
+        $request = Request::create('/', 'POST', [], ['laravel_session' => $id]);
+        $request->setRouteResolver(static fn () => (new Route('POST', '/', []))->block(0, 60));
+        $app->instance('request', $request);
+        $app->make('session')->driver()->flush();
+        $app->make(StartSession::class)->handle($request, static function (Request $request) use ($action, &$result) {
+            $result = $action($request->session());
+            return new Response();
+        });
+        $app->terminate();
+        return $result;
+    }
+
+    /** The Redis store returns numbers as strings, whereas ours preserves their type. */
+    private static function normalize(mixed $result): mixed
+    {
+        return match (true) {
+            is_array($result) => array_map(self::normalize(...), $result),
+            is_int($result), is_float($result) => (string) $result,
+            default => $result,
+        };
+    }
+
+    private static function redisSocket(): string
+    {
+        return getenv('COATCHECK_TEST_DIR') . '/redis.sock';
+    }
+}

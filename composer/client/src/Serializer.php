@@ -5,8 +5,14 @@ declare(strict_types=1);
 namespace Coatcheck\Client;
 
 /**
- * Converts between PHP values and stored strings. Integers are stored in decimal so that incr()
- * works on them. Everything else uses serialize(), whose output never looks like a number.
+ * Converts between PHP values and stored strings. The three formats are distinguishable:
+ *
+ * - Integers are stored in decimal so that incr() works on them.
+ * - The output of serialize() has ":" or ";" as its second byte.
+ * - Strings that resemble neither are stored as they are, so that a read does not copy them again.
+ *
+ * A result is never empty and never starts with a control character, so callers can use those as
+ * markers.
  */
 final class Serializer
 {
@@ -19,14 +25,16 @@ final class Serializer
 
     public function serialize(mixed $value): string
     {
-        return is_int($value) ? (string) $value : serialize($value);
+        $isVerbatim = is_string($value) && !is_numeric($value) && preg_match('/^[^\x00-\x1f][^:;]/', $value) === 1;
+        return is_int($value) || $isVerbatim ? (string) $value : serialize($value);
     }
 
     /** @throws \UnexpectedValueException if $stored is not a valid serialized value */
     public function unserialize(string $stored): mixed
     {
-        if (\is_numeric($stored) && (string) (int) $stored === $stored) {
-            return (int) $stored;
+        $secondByte = $stored[1] ?? '';
+        if ($secondByte !== ':' && $secondByte !== ';') {
+            return \is_numeric($stored) ? +$stored : $stored;
         }
         $value = $this->allowedClasses === true
             ? @\unserialize($stored)

@@ -51,6 +51,18 @@ final class SimpleCacheTest extends TestCase
         }
     }
 
+    public function testStringsAreStoredVerbatimUnlessAmbiguous(): void
+    {
+        $this->cache->set('key', '<html>');
+        self::assertSame('<html>', $this->bucket->get('key'));
+        self::assertSame('<html>', $this->cache->get('key'));
+        foreach (['N;', 'i:5;', 'O:8:"stdClass":0:{}', '-5', '+5', '05', ' 5', "\2marker", 'x', ''] as $string) {
+            $this->cache->set('key', $string);
+            self::assertSame(serialize($string), $this->bucket->get('key'));
+            self::assertSame($string, $this->cache->get('key'));
+        }
+    }
+
     public function testPreservesNumericKeys(): void
     {
         self::assertTrue($this->cache->setMultiple(['1' => 'one', 'a' => 'A', '12' => 'dozen']));

@@ -11,7 +11,7 @@ namespace Coatcheck\Laravel\Cache;
  */
 final class Arguments
 {
-    private const MAX_KEY_LENGTH = 65_535;
+    public const MAX_KEY_LENGTH = 65_535;
     private const MAX_TOKEN_LENGTH = 255;
 
     /** 100 years. Longer durations, such as PHP_INT_MAX, are a way to say "forever". */

@@ -45,7 +45,14 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     /** @throws CoatcheckException if the request fails */
     public function get($key)
     {
-        return $this->unserialize($this->values->get(Arguments::toKey($key)));
+        // This avoids calling toKey() and unserialize(), to keep near cache hits cheap.
+        $isValid = \is_string($key) && $key !== '' && \strlen($key) <= Arguments::MAX_KEY_LENGTH;
+        $stored = $this->values->get($isValid ? $key : Arguments::toKey($key));
+        try {
+            return $stored === null ? null : $this->serializer->unserialize($stored);
+        } catch (\UnexpectedValueException) {
+            return null;
+        }
     }
 
     /**

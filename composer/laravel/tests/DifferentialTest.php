@@ -55,6 +55,7 @@ final class DifferentialTest extends LaravelTestCase
     protected function tearDown(): void
     {
         Carbon::setTestNow();
+        $this->store()->flushLocks();
         parent::tearDown();
     }
 
@@ -283,6 +284,7 @@ final class DifferentialTest extends LaravelTestCase
             $driver = $app->make('config')->get('cache.default');
             $cache = $app->make('cache')->store();
             $cache->put('text', '0', 600);
+            $cache->tags('a', 'b')->put('tagged', 0, 600); // Laravel 8 races to create tag IDs
             $winners = ChildProcess::race(4, function (int $process) use ($driver, $id): int {
                 $wins = 0;
                 for ($n = 0; $n < 5; $n++) {
@@ -290,7 +292,7 @@ final class DifferentialTest extends LaravelTestCase
                     $cache = $host->make('cache')->store();
                     $cache->increment('text');
                     $cache->tags('a', 'b')->increment('tagged');
-                    $wins += (int) $cache->add("once$n", 1, 600) + (int) $cache->tags("t$n")->add('once', 1, 600);
+                    $wins += (int) $cache->add("once$n", 1, 600) + (int) $cache->tags('a')->add("once$n", 1, 600);
                     $cache->lock('l', 600)->betweenBlockedAttemptsSleepFor(1)
                         ->block(60, static fn () => $cache->put('locked', $cache->get('locked') + 1, 600));
                     $host->make(RateLimiter::class)->hit('hits', 600);

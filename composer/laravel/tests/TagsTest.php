@@ -248,6 +248,12 @@ final class TagsTest extends LaravelTestCase
         }
     }
 
+    public function testConcurrentWritersAgreeOnNewIds(): void
+    {
+        $counts = ChildProcess::race(8, fn () => $this->tagged('a', 'b')->increment('n'));
+        self::assertEqualsCanonicalizing(range(1, 8), $counts);
+    }
+
     public function testConcurrentWritesAndFlushesDoNotLeak(): void
     {
         $daemon = Daemon::start();

@@ -22,7 +22,7 @@ final class ThrowsTagsTest extends TestCase
         ],
         'CoatcheckStore' => [
             '__construct', 'flushStaleTags', 'tags', 'lock', 'restoreLock', 'hasSeparateLockStore', 'getPrefix',
-            'setPrefix', 'client', 'tagIds', 'valuesBucket', 'tagsBucket',
+            'setPrefix', 'client', 'valuesBucket', 'tagsBucket',
         ],
         'CoatcheckTagSet' => ['__construct', 'buildLookupCalls', 'qualifyKey', 'tagKey'],
         'CoatcheckTaggedCache' => ['flushStale', 'getStore'],

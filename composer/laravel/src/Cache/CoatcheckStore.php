@@ -28,7 +28,9 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     private readonly Serializer $serializer;
     private string $prefix;
     private KeyValueInterface $values;
-    private KeyValueInterface $tagIds;
+
+    /** @internal */
+    public KeyValueInterface $tagIds;
 
     /**
      * @param bool|list<class-string> $allowedClasses the allowed_classes option of unserialize()
@@ -254,12 +256,6 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function client(): ClientInterface
     {
         return $this->client;
-    }
-
-    /** @internal */
-    public function tagIds(): KeyValueInterface
-    {
-        return $this->tagIds;
     }
 
     /** Returns the name of the bucket for values and locks. */

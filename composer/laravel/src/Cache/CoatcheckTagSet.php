@@ -22,8 +22,9 @@ final class CoatcheckTagSet extends TagSet
     /** @param array<array-key, mixed> $names */
     public function __construct(private readonly CoatcheckStore $values, array $names = [])
     {
-        parent::__construct($values, \array_values(\array_unique($names)));
-        foreach ($this->names as $name) {
+        $this->store = $values;
+        foreach (\array_unique($names) as $name) {
+            $this->names[] = $name;
             $this->keys[] = $this->tagKey($name);
         }
     }
@@ -37,7 +38,7 @@ final class CoatcheckTagSet extends TagSet
      */
     public function findIds(): ?array
     {
-        $ids = $this->values->tagIds()->mget($this->keys);
+        $ids = $this->values->tagIds->mget($this->keys);
         return \in_array(null, $ids, true) ? null : $ids;
     }
 
@@ -50,7 +51,7 @@ final class CoatcheckTagSet extends TagSet
      */
     public function findOrCreateIds(): array
     {
-        $ids = $this->values->tagIds()->mget($this->keys);
+        $ids = $this->values->tagIds->mget($this->keys);
         return array_values(array_replace($ids, $this->createIds(array_keys($ids, null, true))));
     }
 
@@ -64,22 +65,26 @@ final class CoatcheckTagSet extends TagSet
         return $this->keys === [] ? [] : [['kv.mget', ['bucket' => $this->values->tagsBucket(), 'keys' => $this->keys]]];
     }
 
-    /** Returns a name for the key that is specific to these tags and does not change with a flush. */
+    /**
+     * Prefixes a key with a checksum of the tag names, which tells the refreshes of flexible() apart.
+     * A collision can only postpone a refresh, because values are separated by their tag IDs.
+     */
     public function qualifyKey(mixed $key): string
     {
-        return \hash('xxh3', \implode("\0", $this->keys)) . ":$key";
+        return \crc32(\implode("\0", $this->keys)) . ":$key";
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function tagId($name)
     {
         $key = $this->tagKey($name);
-        return $this->values->tagIds()->get($key) ?? $this->createIds([$key])[$key];
+        return $this->values->tagIds->get($key) ?? $this->createIds([$key])[$key];
     }
 
     public function tagKey($name)
     {
-        return Arguments::toKey("tag:$name:key");
+        $key = "tag:$name:key";
+        return \strlen($key) <= Arguments::MAX_KEY_LENGTH ? $key : Arguments::toKey($key);
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
@@ -99,7 +104,7 @@ final class CoatcheckTagSet extends TagSet
     public function flushTag($name)
     {
         $key = $this->tagKey($name);
-        $id = $this->values->tagIds()->getDel($key);
+        $id = $this->values->tagIds->getDel($key);
         if ($id === null) {
             return;
         }
@@ -109,7 +114,7 @@ final class CoatcheckTagSet extends TagSet
         do {
             [$cursor, $itemKeys] = $index->scan('', $cursor, self::DELETE_BATCH_SIZE);
             // The index also lists values that were written since the ID was deleted.
-            $newId = $itemKeys === [] ? null : $this->values->tagIds()->get($key);
+            $newId = $itemKeys === [] ? null : $this->values->tagIds->get($key);
             $isStale = static fn (string $itemKey) => !in_array($newId, TagIndex::extractIds($itemKey), true);
             foreach (array_chunk(array_filter($itemKeys, $isStale), self::DELETE_BATCH_SIZE) as $batch) {
                 $client->callAll(TagIndex::buildDeleteCalls($this->values->valuesBucket(), $batch));
@@ -131,7 +136,7 @@ final class CoatcheckTagSet extends TagSet
             $ids[$key] = TagIndex::generateId($this->values->tagsBucket() . "\0$key");
             $calls[$key] = ['kv.set', ['key' => $key, 'value' => $ids[$key], 'nx' => true, 'get' => true]];
         }
-        foreach ($this->values->tagIds()->callAll($calls) as $key => [, $existingId]) {
+        foreach ($this->values->tagIds->callAll($calls) as $key => [, $existingId]) {
             $ids[$key] = $existingId ?? $ids[$key];
         }
         return $ids;

@@ -38,7 +38,7 @@ final class TagIndex
     /** @param array<array-key, string> $ids */
     public static function itemKey(array $ids, string $key): string
     {
-        return Arguments::toKey(\implode('.', $ids) . ":$key");
+        return \implode('.', $ids) . ":$key";
     }
 
     /** @return list<string> */

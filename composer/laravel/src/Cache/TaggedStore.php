@@ -99,7 +99,7 @@ final class TaggedStore implements Store, FlushesLocks
     public function forget($key)
     {
         $ids = $this->tags->findIds();
-        return $ids !== null && $this->remove([TagIndex::itemKey($ids, $key)]) > 0;
+        return $ids !== null && $this->remove([Arguments::toKey(TagIndex::itemKey($ids, $key))]) > 0;
     }
 
     /**
@@ -150,7 +150,7 @@ final class TaggedStore implements Store, FlushesLocks
         $calls = [];
         $itemKeys = [];
         foreach ($values as $key => $value) {
-            $itemKey = TagIndex::itemKey($ids, $key);
+            $itemKey = Arguments::toKey(TagIndex::itemKey($ids, $key));
             $itemKeys[] = $itemKey;
             $params = ['key' => $itemKey, 'value' => $this->store->serialize($value)];
             $calls[] = ['kv.set', ['bucket' => $this->store->valuesBucket()] + $params + $ttl];
@@ -170,7 +170,7 @@ final class TaggedStore implements Store, FlushesLocks
     {
         do {
             $ids = $this->tags->findOrCreateIds();
-            $itemKey = TagIndex::itemKey($ids, $key);
+            $itemKey = Arguments::toKey(TagIndex::itemKey($ids, $key));
             $result = $operation($itemKey);
             if ($result === false) {
                 return false;

@@ -11,8 +11,7 @@ namespace Coatcheck\Client;
  * - The output of serialize() has ":" or ";" as its second byte.
  * - Strings that resemble neither are stored as they are, so that a read does not copy them again.
  *
- * A result is never empty and never starts with a control character, so callers can use those as
- * markers.
+ * A result is never empty and never starts with a byte below 9, so callers can use those as markers.
  */
 final class Serializer
 {
@@ -25,7 +24,7 @@ final class Serializer
 
     public function serialize(mixed $value): string
     {
-        $isVerbatim = is_string($value) && !is_numeric($value) && preg_match('/^[^\x00-\x1f][^:;]/', $value) === 1;
+        $isVerbatim = is_string($value) && !is_numeric($value) && preg_match('/^[^\x00-\x08][^:;]/', $value) === 1;
         return is_int($value) || $isVerbatim ? (string) $value : serialize($value);
     }
 
@@ -33,8 +32,9 @@ final class Serializer
     public function unserialize(string $stored): mixed
     {
         $secondByte = $stored[1] ?? '';
-        if ($secondByte !== ':' && $secondByte !== ';') {
-            return \is_numeric($stored) ? +$stored : $stored;
+        if ($secondByte !== ':' && $secondByte !== ';' && $stored !== '') {
+            $integer = (int) $stored;
+            return (string) $integer === $stored ? $integer : $stored;
         }
         $value = $this->allowedClasses === true
             ? @\unserialize($stored)

@@ -75,6 +75,8 @@ final class SimpleCacheTest extends TestCase
 
     public function testCorruptValueIsCacheMiss(): void
     {
+        $this->bucket->set('key', '');
+        self::assertSame('default', $this->cache->get('key', 'default'));
         $this->bucket->set('key', 'O:not serialized');
         self::assertSame('default', $this->cache->get('key', 'default'));
         self::assertSame(['key' => 'default'], $this->cache->getMultiple(['key'], 'default'));

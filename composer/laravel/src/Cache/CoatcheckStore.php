@@ -48,8 +48,10 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function get($key)
     {
         // This avoids calling toKey() and unserialize(), to keep near cache hits cheap.
-        $isValid = \is_string($key) && $key !== '' && \strlen($key) <= Arguments::MAX_KEY_LENGTH;
-        $stored = $this->values->get($isValid ? $key : Arguments::toKey($key));
+        if (!\is_string($key) || $key === '' || \strlen($key) > Arguments::MAX_KEY_LENGTH) {
+            $key = Arguments::toKey($key);
+        }
+        $stored = $this->values->get($key);
         try {
             return $stored === null ? null : $this->serializer->unserialize($stored);
         } catch (\UnexpectedValueException) {

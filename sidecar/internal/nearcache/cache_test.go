@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -241,6 +242,22 @@ func TestOtherClients_UseTheRegionOnlyForCompressedValues(t *testing.T) {
 	f.do(get)
 	if hits := f.Stats("").DaemonHits; string(get.Response.Value) != large || hits != 3 {
 		t.Errorf("read %d bytes, with %d hits in total", len(get.Response.Value), hits)
+	}
+}
+
+func TestHit_SharesTheCopyOfALargeValue(t *testing.T) {
+	f := newStandalone(t)
+	for _, letter := range []string{"a", "b"} {
+		want := strings.Repeat(letter, minSharedCopyBytes)
+		f.set("k", want)
+		f.warm("k")
+		first, second := &command.Get{Header: header("k")}, &command.Get{Header: header("k")}
+		f.do(first)
+		f.do(second)
+		if string(second.Response.Value) != want || &first.Response.Value[0] != &second.Response.Value[0] {
+			t.Errorf("the second hit is %.8q, or has its own copy", second.Response.Value)
+		}
+		defer runtime.KeepAlive(first) // so that the next version finds this copy
 	}
 }
 

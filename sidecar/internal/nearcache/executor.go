@@ -136,7 +136,7 @@ func (s source) completeHit(rd *read) (result command.Result, intact bool) {
 	if size := int64(rd.entry.valueLength); rd.get.ExceedsResponseLimit(size) {
 		return command.RefuseSize(command.ResponseTooLarge, size), true
 	}
-	rd.get.Response.Value, intact = s.region.copyValue(&rd.entry)
+	rd.get.Response.Value, intact = s.region.valueOf(&rd.entry)
 	return command.Result{Found: rd.entry.found}, intact
 }
 

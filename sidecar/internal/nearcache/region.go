@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"unsafe"
+	"weak"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -15,8 +16,9 @@ const (
 	// MinSize is the size of the smallest region in bytes.
 	MinSize = 1 << 20
 
-	maxValueBytes = 1 << 20
-	pageSize      = 4096
+	maxValueBytes      = 1 << 20
+	minSharedCopyBytes = 4 << 10
+	pageSize           = 4096
 
 	regionMagic   = 0x434e4343
 	regionVersion = 1
@@ -88,6 +90,7 @@ type region struct {
 	// could detect a concurrent overwrite as the extension does.
 	mu sync.RWMutex
 
+	heapCopies [256]atomic.Pointer[heapCopy] // by key counter
 	doorkeeper *doorkeeper
 	filled     bitSet // key counters with a fill since their last increment; only for statistics
 }
@@ -224,6 +227,31 @@ func (r *region) lookup(h *command.Header, hash uint64) (e entry, found bool) {
 	}
 	position := positionOf(slot.Load())
 	return entry{*r.headerAt(position), position}, true
+}
+
+// heapCopy refers to a copy of the value at a position, until the garbage collector frees it.
+type heapCopy struct {
+	position uint64
+	first    weak.Pointer[byte]
+}
+
+// valueOf returns the value of e, which must not be modified, unless the entry was overwritten.
+// Responses share the copy of a large value, because allocating it costs more than copying it.
+func (r *region) valueOf(e *entry) (value []byte, intact bool) {
+	if e.valueLength < minSharedCopyBytes {
+		return r.copyValue(e)
+	}
+	slot := &r.heapCopies[int(e.keyCounter)%len(r.heapCopies)]
+	if shared := slot.Load(); shared != nil && shared.position == e.position {
+		if first := shared.first.Value(); first != nil {
+			return unsafe.Slice(first, e.valueLength), true
+		}
+	}
+	value, intact = r.copyValue(e)
+	if intact {
+		slot.Store(&heapCopy{e.position, weak.Make(&value[0])})
+	}
+	return value, intact
 }
 
 // copyValue returns the value of e, unless the entry has been overwritten.

@@ -4,17 +4,22 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Cache;
 
+use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Duration;
 use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\TooLargeException;
+use Psr\Log\LoggerInterface;
+use Symfony\Component\Cache\CacheItem;
 use Symfony\Component\Cache\Marshaller\DefaultMarshaller;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
 
 /**
  * Item storage shared by both cache adapters. Each namespace has its own bucket, so a pool can be
  * cleared in constant time without affecting others.
+ *
+ * Reads use only get() and mget(), because the near cache serves nothing else.
  *
  * @internal
  */
@@ -23,6 +28,27 @@ trait CoatcheckAdapterTrait
     private KeyValueInterface $items;
     private string $namespacePrefix;
     private MarshallerInterface $marshaller;
+    private bool $hasDefaultMarshaller;
+
+    /** The $beta of the latest get(). Older Symfony releases do not pass it to the wrapper. */
+    private ?float $beta = null;
+
+    /**
+     * @param array<string, mixed> $options see Client::connect()
+     *
+     * @throws \InvalidArgumentException if the DSN or an option is invalid
+     */
+    public static function createConnection(string $dsn, array $options = []): ClientInterface
+    {
+        return Client::connect($dsn, $options);
+    }
+
+    /** @throws \Psr\Cache\InvalidArgumentException if the key or $beta is invalid */
+    public function get(string $key, callable $callback, ?float $beta = null, ?array &$metadata = null): mixed
+    {
+        $this->beta = $beta;
+        return parent::get($key, $callback, $beta, $metadata);
+    }
 
     /** Does nothing, because the daemon removes expired items. */
     public function prune(): bool
@@ -33,38 +59,54 @@ trait CoatcheckAdapterTrait
     /** @return string the name of the pool's bucket */
     private function init(ClientInterface $client, string $bucket, string $namespace, ?MarshallerInterface $marshaller): string
     {
-        $name = $namespace === '' ? $bucket : "$bucket:$namespace";
+        // The namespace "a:b" is the sub-namespace "b" of "a", so they share a bucket.
+        [$root] = explode(':', $namespace);
+        $name = $root === '' ? $bucket : "$bucket:" . (strlen($root) > 128 ? hash('sha256', $root) : $root);
         $this->items = $client->bucket($name);
-        $this->namespacePrefix = $namespace === '' ? '' : "$namespace:";
+        $this->namespacePrefix = $root === '' ? '' : "$root:";
         $this->marshaller = $marshaller ?? new DefaultMarshaller();
-        $this->setCallbackWrapper((new StampedeProtection($client, $name))->__invoke(...));
+        $this->hasDefaultMarshaller = $this->marshaller::class === DefaultMarshaller::class;
+        $protection = new StampedeProtection($client, "$name@computing");
+        $this->setCallbackWrapper(static function (
+            callable $callback,
+            CacheItem $item,
+            bool &$save,
+            self $pool,
+            \Closure $setMetadata,
+            ?LoggerInterface $logger = null,
+        ) use ($protection): mixed {
+            // getId() is accessible in every release that has sub-namespaces.
+            $id = method_exists($pool, 'withSubNamespace') ? $pool->getId($item->getKey()) : $item->getKey();
+            return $protection->compute($id, $pool->beta === INF, $callback, $item, $save, $pool, $setMetadata, $logger);
+        });
         return $name;
     }
 
     /**
      * Fetches items in one round trip, unless the response exceeds the frame size limit.
      *
-     * In a batch, an item that cannot be unmarshalled is a miss. For a single item, the exception
-     * is rethrown so that Symfony logs it.
+     * An item that cannot be unmarshalled is logged, and does not affect the rest of its batch.
      */
     protected function doFetch(array $ids): array
     {
-        $values = [];
-        foreach ($this->fetchRaw($ids) as $id => $stored) {
-            try {
-                $values[$id] = $this->marshaller->unmarshall($stored);
-            } catch (\Exception $e) {
-                if (count($ids) === 1) {
-                    throw $e;
-                }
+        if (\count($ids) === 1) {
+            $id = \current($ids);
+            $stored = $this->items->get($id);
+            if ($stored === null) {
+                return [];
             }
+            // A serialized string or integer loads no class, so it needs none of the marshaller's care.
+            $type = $this->hasDefaultMarshaller ? $stored[0] ?? '' : '';
+            $value = $type === 's' || $type === 'i' ? \unserialize($stored) : false;
+            return [$id => $value === false ? $this->marshaller->unmarshall($stored) : $value];
         }
-        return $values;
+        $batch = $this->fetchRaw($ids);
+        return ($this->hasDefaultMarshaller ? self::unserializeBatch($batch) : null) ?? $this->unmarshallBatch($batch);
     }
 
     protected function doHave(string $id): bool
     {
-        return $this->items->exists($id) === 1;
+        return $this->items->get($id) !== null;
     }
 
     protected function doDelete(array $ids): bool
@@ -78,11 +120,13 @@ trait CoatcheckAdapterTrait
     {
         if ($namespace === $this->namespacePrefix) {
             $this->items->flush();
-        } else {
-            foreach (array_chunk(iterator_to_array($this->items->keys($namespace), false), 1000) as $ids) {
-                $this->items->del($ids);
-            }
+            return true;
         }
+        $cursor = 0;
+        do {
+            [$cursor, $ids] = $this->items->scan($namespace, $cursor);
+            $this->items->del($ids);
+        } while ($cursor !== 0);
         return true;
     }
 
@@ -96,7 +140,8 @@ trait CoatcheckAdapterTrait
     protected function doSave(array $values, int $lifetime): array
     {
         $marshalled = $this->marshaller->marshall($values, $failed);
-        $ttl = $lifetime > 0 ? ['ttl_ms' => Duration::ttlToMs($lifetime, 'lifetime')] : [];
+        // A lifetime beyond the protocol's range, which is 31,000 years, means no expiry.
+        $ttl = $lifetime > 0 && $lifetime <= 1e12 ? ['ttl_ms' => Duration::ttlToMs($lifetime, 'lifetime')] : [];
         $calls = [];
         foreach ($marshalled as $id => $value) {
             $calls[$id] = ['kv.set', ['key' => (string) $id, 'value' => $value] + $ttl];
@@ -110,15 +155,64 @@ trait CoatcheckAdapterTrait
     }
 
     /**
+     * @param array<array-key, string|null> $batch
+     * @return array<array-key, mixed>
+     */
+    private function unmarshallBatch(array $batch): array
+    {
+        $values = [];
+        foreach (array_filter($batch, is_string(...)) as $id => $stored) {
+            try {
+                $values[$id] = $this->marshaller->unmarshall($stored);
+            } catch (\Exception $e) {
+                CacheItem::log($this->logger, 'Failed to fetch key "{key}": ' . $e->getMessage(), [
+                    'key' => $id, 'exception' => $e, 'cache-adapter' => get_debug_type($this),
+                ]);
+            }
+        }
+        return $values;
+    }
+
+    /**
+     * A shortcut for DefaultMarshaller, which changes unserialize_callback_func for every item.
+     *
+     * @param array<array-key, string|null> $batch
+     * @return array<array-key, mixed>|null null if an item may be invalid; the marshaller then
+     *     decides, and reports the error
+     */
+    private static function unserializeBatch(array $batch): ?array
+    {
+        $values = [];
+        $callback = \ini_set('unserialize_callback_func', DefaultMarshaller::class . '::handleUnserializeCallback');
+        try {
+            foreach ($batch as $id => $stored) {
+                if ($stored === null) {
+                    continue;
+                }
+                $value = ($stored[0] ?? '') === "\0" ? \igbinary_unserialize($stored) : \unserialize($stored);
+                if ($value === false || $value === null) {
+                    return null;
+                }
+                $values[$id] = $value;
+            }
+            return $values;
+        } catch (\Throwable) {
+            return null;
+        } finally {
+            \ini_set('unserialize_callback_func', $callback);
+        }
+    }
+
+    /**
      * Fetches marshalled values, splitting the batch in half if it exceeds the frame size limit.
      *
      * @param array<array-key, string> $ids
-     * @return array<array-key, string>
+     * @return array<array-key, string|null>
      */
     private function fetchRaw(array $ids): array
     {
         try {
-            return array_filter($this->items->mget($ids), is_string(...));
+            return $this->items->mget($ids);
         } catch (TooLargeException $e) {
             if (count($ids) < 2) {
                 throw $e;

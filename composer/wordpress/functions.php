@@ -1,7 +1,7 @@
 <?php
 
 /**
- * The object cache API as of WordPress 6.9. Signatures match wp-includes/cache.php; see ObjectCache
+ * The object cache API as of WordPress 7.1. Signatures match wp-includes/cache.php; see ObjectCache
  * for the additional guarantees.
  */
 
@@ -18,27 +18,27 @@ function wp_cache_init()
 
 function wp_cache_add($key, $data, $group = '', $expire = 0)
 {
-    return $GLOBALS['wp_object_cache']->add($key, $data, $group, (int) $expire);
+    return $GLOBALS['wp_object_cache']->add($key, $data, $group, $expire);
 }
 
 function wp_cache_add_multiple(array $data, $group = '', $expire = 0)
 {
-    return $GLOBALS['wp_object_cache']->add_multiple($data, $group, (int) $expire);
+    return $GLOBALS['wp_object_cache']->add_multiple($data, $group, $expire);
 }
 
 function wp_cache_replace($key, $data, $group = '', $expire = 0)
 {
-    return $GLOBALS['wp_object_cache']->replace($key, $data, $group, (int) $expire);
+    return $GLOBALS['wp_object_cache']->replace($key, $data, $group, $expire);
 }
 
 function wp_cache_set($key, $data, $group = '', $expire = 0)
 {
-    return $GLOBALS['wp_object_cache']->set($key, $data, $group, (int) $expire);
+    return $GLOBALS['wp_object_cache']->set($key, $data, $group, $expire);
 }
 
 function wp_cache_set_multiple(array $data, $group = '', $expire = 0)
 {
-    return $GLOBALS['wp_object_cache']->set_multiple($data, $group, (int) $expire);
+    return $GLOBALS['wp_object_cache']->set_multiple($data, $group, $expire);
 }
 
 function wp_cache_get($key, $group = '', $force = false, &$found = null)
@@ -48,7 +48,7 @@ function wp_cache_get($key, $group = '', $force = false, &$found = null)
 
 function wp_cache_get_multiple($keys, $group = '', $force = false)
 {
-    return $GLOBALS['wp_object_cache']->get_multiple((array) $keys, $group, (bool) $force);
+    return $GLOBALS['wp_object_cache']->get_multiple($keys, $group, $force);
 }
 
 function wp_cache_delete($key, $group = '')
@@ -63,12 +63,12 @@ function wp_cache_delete_multiple(array $keys, $group = '')
 
 function wp_cache_incr($key, $offset = 1, $group = '')
 {
-    return $GLOBALS['wp_object_cache']->incr($key, (int) $offset, $group);
+    return $GLOBALS['wp_object_cache']->incr($key, $offset, $group);
 }
 
 function wp_cache_decr($key, $offset = 1, $group = '')
 {
-    return $GLOBALS['wp_object_cache']->decr($key, (int) $offset, $group);
+    return $GLOBALS['wp_object_cache']->decr($key, $offset, $group);
 }
 
 function wp_cache_flush()
@@ -113,25 +113,26 @@ function wp_cache_switch_to_blog($blog_id)
 
 function wp_cache_reset()
 {
+    _deprecated_function(__FUNCTION__, '3.5.0', 'wp_cache_switch_to_blog()');
     $GLOBALS['wp_object_cache']->reset();
 }
 
 function wp_cache_get_salted($cache_key, $group, $salt)
 {
-    return wp_cache_get_multiple_salted([$cache_key], $group, $salt)[$cache_key];
+    return $GLOBALS['wp_object_cache']->get_salted($cache_key, $group, $salt);
 }
 
 function wp_cache_set_salted($cache_key, $data, $group, $salt, $expire = 0)
 {
-    return wp_cache_set_multiple_salted([$cache_key => $data], $group, $salt, $expire)[$cache_key];
+    return $GLOBALS['wp_object_cache']->set_salted($cache_key, $data, $group, $salt, $expire);
 }
 
 function wp_cache_get_multiple_salted($cache_keys, $group, $salt)
 {
-    return $GLOBALS['wp_object_cache']->get_multiple_salted((array) $cache_keys, $group, $salt);
+    return $GLOBALS['wp_object_cache']->get_multiple_salted($cache_keys, $group, $salt);
 }
 
 function wp_cache_set_multiple_salted($data, $group, $salt, $expire = 0)
 {
-    return $GLOBALS['wp_object_cache']->set_multiple_salted((array) $data, $group, $salt, (int) $expire);
+    return $GLOBALS['wp_object_cache']->set_multiple_salted($data, $group, $salt, $expire);
 }

@@ -23,8 +23,12 @@
         error_log("coatcheck: plugin or coatcheck/client not found in $directory; falling back to the core "
             . 'object cache. After restoring it, run: wp coatcheck flush --network');
     } elseif (Coatcheck\WordPress\Installation::isDisabled()) {
-        // Force a flush when the cache is re-enabled.
-        Coatcheck\WordPress\Settings::fromEnvironment()->missedWrites()->record(Coatcheck\WordPress\MissedWrites::ALL_BUCKETS);
+        // Force a flush on the hosts that use the cache, and on this one when it is re-enabled.
+        $recordWrites = static function () {
+            (new Coatcheck\WordPress\MissedWrites())->record(Coatcheck\WordPress\MissedWrites::ALL_KEYSPACES);
+        };
+        $recordWrites();
+        register_shutdown_function($recordWrites);
     } else {
         require_once $directory . '/functions.php';
     }

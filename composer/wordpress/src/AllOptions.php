@@ -34,7 +34,7 @@ final class AllOptions
      */
     public function read(CacheKey $cacheKey, bool $force): string|false|null
     {
-        $stored = ($cacheKey->keyspace->send([['kv.get', $cacheKey, []]], false) ?? [false])[0];
+        $stored = ($cacheKey->keyspace->read($cacheKey->group, [$cacheKey->key]) ?? [false])[0];
         $stored ??= $this->placeLease($cacheKey, ['nx' => true]);
         if ($force && self::isLease($stored)) {
             $stored = $this->placeLease($cacheKey, ['ifeq' => $stored]);

@@ -11,8 +11,8 @@ use Coatcheck\Client\Serializer;
  */
 final class Codec
 {
-    /** Values this large are rarely read, so the memory saved outweighs the CPU cost. */
-    private const COMPRESSION_THRESHOLD_BYTES = 256 * 1024;
+    /** Smaller values fit in the near cache as they are, so that reads need not decompress them. */
+    private const COMPRESSION_THRESHOLD_BYTES = 1000 * 1000;
 
     /** No serialized value starts with this byte. */
     private const COMPRESSED_PREFIX = "\2";

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
+use Coatcheck\Client\Transport\ExtensionTransport;
 use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\ExceptionInterface;
@@ -17,7 +18,7 @@ use Coatcheck\TooLargeException;
  */
 final class Connection
 {
-    /** Number of round trips made during this PHP request. */
+    /** Round trips made during this PHP request, including those that the near cache saved. */
     public int $roundTrips = 0;
 
     private ?TransportInterface $transport = null;
@@ -27,6 +28,35 @@ final class Connection
     /** @param \Closure(): TransportInterface $connect */
     public function __construct(private readonly \Closure $connect)
     {
+    }
+
+    /**
+     * Reads keys in one round trip, or in none if the extension finds them in the near cache.
+     *
+     * @param non-empty-list<string> $keys distinct keys
+     * @return list<string|false|null>|null the values, with null for a miss and false for a failed
+     *     read; null if the daemon is unavailable
+     */
+    public function read(string $bucket, array $keys): ?array
+    {
+        if ($this->error !== null) {
+            return null;
+        }
+        try {
+            $values = $this->transport() instanceof ExtensionTransport
+                ? array_values(coatcheck_kv_mget($keys, $bucket))
+                : $this->transport()->call('kv.mget', ['keys' => $keys, 'bucket' => $bucket]);
+            $this->roundTrips++;
+            return $values;
+        } catch (ExceptionInterface $e) {
+            if (!self::isCallError($e)) {
+                $this->openCircuit($e->getMessage());
+                return null;
+            }
+        }
+        // The keys or values exceed the limits of one message.
+        $responses = $this->send(array_map(static fn (string $key) => ['kv.get', ['key' => $key, 'bucket' => $bucket]], $keys));
+        return $responses === null ? null : array_map(static fn ($value) => is_object($value) ? false : $value, $responses);
     }
 
     /**
@@ -50,12 +80,12 @@ final class Connection
                 $calls,
             );
         } catch (ExceptionInterface $e) {
-            $this->openCircuit($e);
+            $this->openCircuit($e->getMessage());
             return null;
         }
         foreach ($responses as $response) {
             if ($response instanceof CoatcheckException && !self::isCallError($response)) {
-                $this->openCircuit($response);
+                $this->openCircuit($response->getMessage());
                 return null;
             }
             if ($response instanceof ProtocolException) { // indicates a bug
@@ -69,6 +99,13 @@ final class Connection
     public function error(): ?string
     {
         return $this->error;
+    }
+
+    /** Makes all further calls fail immediately. */
+    public function openCircuit(string $error): void
+    {
+        $this->error = $error;
+        $this->logOnce("$error. Using a non-persistent object cache for this request");
     }
 
     /** Lets the next call try the daemon again. */
@@ -91,14 +128,8 @@ final class Connection
         return $this->transport ??= ($this->connect)();
     }
 
-    private function openCircuit(\Throwable $e): void
-    {
-        $this->error = $e->getMessage();
-        $this->logOnce("{$this->error}. Using a non-persistent object cache for this request");
-    }
-
     /** Checks whether an error affects only one call, rather than the whole connection. */
-    private static function isCallError(CoatcheckException $e): bool
+    private static function isCallError(ExceptionInterface $e): bool
     {
         return $e instanceof TooLargeException
             || $e instanceof ProtocolException

@@ -8,7 +8,7 @@ namespace Coatcheck\WordPress;
  * Maps the groups of a keyspace to their current generations.
  *
  * Every key is prefixed with its group's generation, so assigning a new generation flushes the
- * group in constant time. The unreachable entries are eventually evicted.
+ * group in constant time. Keyspace then deletes the unreachable entries.
  *
  * Generations are random and never reused. If this record is itself evicted, every key in the
  * keyspace becomes a miss; flushed entries are never resurrected.
@@ -18,14 +18,8 @@ final class Generations
     /** Flushing more distinct groups than this invalidates the whole keyspace. */
     private const MAX_FLUSHED_GROUPS = 500;
 
-    /**
-     * Number of handled markers to retain. Each host has its own marker, and dropping one triggers
-     * another flush, so this bounds the number of hosts.
-     */
-    private const MAX_MARKERS = 200;
-
-    /** Longer keys are hashed. */
-    private const MAX_KEY_BYTES = 1024;
+    /** Longer keys and group names are hashed. */
+    private const MAX_NAME_BYTES = 512;
 
     /** The serialized record, as stored in the daemon. */
     public readonly string $raw;
@@ -33,56 +27,66 @@ final class Generations
     /**
      * @param string $base the generation of groups that have not been flushed individually
      * @param array<array-key, string> $flushed generations of the other groups, indexed by group
-     * @param list<string> $markers MissedWrites markers that have already triggered a flush
+     * @param string $marker the MissedWrites marker under which the entries are valid
      */
     private function __construct(
         private readonly string $base,
         private readonly array $flushed,
-        private readonly array $markers,
+        public readonly string $marker,
     ) {
-        $this->raw = serialize([$base, $flushed, $markers]);
+        $this->raw = serialize([$base, $flushed, $marker]);
     }
 
-    /** Starts a new generation for all groups and records $marker, if any, as handled. */
-    public static function create(?self $previous = null, string $marker = ''): self
+    /** Starts a new generation for all groups. */
+    public static function create(string $marker): self
     {
-        $markers = array_filter([...$previous->markers ?? [], $marker]);
-        return new self(self::newGeneration(), [], array_slice($markers, -self::MAX_MARKERS));
+        return new self(self::newGeneration(), [], $marker);
     }
 
     /** @return self|null null when $raw is not a valid record */
     public static function parse(string $raw): ?self
     {
         $record = @unserialize($raw, ['allowed_classes' => false]);
-        return is_array($record) && array_map('gettype', $record) === ['string', 'array', 'array']
+        return is_array($record) && array_map('gettype', $record) === ['string', 'array', 'string']
             ? new self(...$record)
             : null;
     }
 
-    /** Checks whether the marker has already triggered a flush. An empty marker needs none. */
-    public function hasHandled(string $marker): bool
+    /** Returns a copy in which the group has a new generation, or null if the record is full. */
+    public function withGroupFlushed(string $group): ?self
     {
-        return $marker === '' || in_array($marker, $this->markers, true);
-    }
-
-    /** Returns a copy in which the group has a new generation. */
-    public function withGroupFlushed(string $group): self
-    {
-        return isset($this->flushed[$group]) || count($this->flushed) < self::MAX_FLUSHED_GROUPS
-            ? new self($this->base, [$group => self::newGeneration()] + $this->flushed, $this->markers)
-            : self::create($this);
+        $groupId = self::shorten($group);
+        return isset($this->flushed[$groupId]) || count($this->flushed) < self::MAX_FLUSHED_GROUPS
+            ? new self($this->base, [$groupId => self::newGeneration()] + $this->flushed, $this->marker)
+            : null;
     }
 
     /** Returns the key under which the daemon stores an entry. */
-    public function buildStorageKey(CacheKey $cacheKey): string
+    public function buildStorageKey(string $group, int|string $key): string
     {
-        $generation = $this->flushed[$cacheKey->group] ?? $this->base;
+        $groupId = self::shorten($group);
+        $generation = $this->flushed[$groupId] ?? $this->base;
         // The length prefix distinguishes ("a:b", "c") from ("a", "b:c").
-        $suffix = strlen($cacheKey->group) . ":$cacheKey->group:$cacheKey->key";
-        if (strlen($suffix) > self::MAX_KEY_BYTES) {
-            $suffix = '#' . hash('sha256', $suffix);
+        return "$generation:" . strlen($groupId) . ":$groupId:" . self::shorten((string) $key);
+    }
+
+    /** Checks whether a key of the daemon is an entry of another generation than its group's. */
+    public function isObsolete(string $storageKey): bool
+    {
+        $parts = explode(':', $storageKey, 3);
+        if (count($parts) < 3) {
+            return false;
         }
-        return "$generation:$suffix";
+        [$generation, $length, $rest] = $parts;
+        return $generation !== ($this->flushed[substr($rest, 0, (int) $length)] ?? $this->base);
+    }
+
+    /** A shortened name is longer than any name that is left as it is, so they cannot collide. */
+    private static function shorten(string $name): string
+    {
+        return strlen($name) > self::MAX_NAME_BYTES
+            ? substr($name, 0, self::MAX_NAME_BYTES) . hash('sha256', $name)
+            : $name;
     }
 
     private static function newGeneration(): string

@@ -98,7 +98,7 @@ final class Installation
             $client = $this->settings->client();
             $daemon = $client->status();
         } catch (ExceptionInterface $e) {
-            return $status + ['Daemon' => $e->getMessage(), 'Markers' => $this->describeMarkerDirectory()];
+            return $status + ['Daemon' => $e->getMessage()];
         }
         $limit = $daemon['memory_limit'] > 0 ? sprintf(' of %.1f MiB', $daemon['memory_limit'] / 2 ** 20) : ', no limit';
         return $status + [
@@ -109,7 +109,6 @@ final class Installation
             'Memory' => sprintf('%.1f MiB', $daemon['memory'] / 2 ** 20) . $limit,
             'Evicted' => (string) $daemon['evicted'],
             'Bucket' => $this->settings->prefix,
-            'Markers' => $this->describeMarkerDirectory(),
         ];
     }
 
@@ -177,17 +176,5 @@ final class Installation
             throw new \RuntimeException('Connection test failed: the value read differs from the value written.');
         }
         return sprintf('Connection test passed in %.2f ms.', (hrtime(true) - $start) / 1e6);
-    }
-
-    private function describeMarkerDirectory(): string
-    {
-        $candidates = $this->settings->stateDirectories;
-        $directory = $this->settings->missedWrites()->directory();
-        return match ($directory) {
-            null => 'cannot write to ' . implode(' or ', $candidates)
-                . '; set COATCHECK_STATE_DIR to avoid stale entries after an outage',
-            $candidates[0] => $directory,
-            default => "$directory ($candidates[0] is not writable)",
-        };
     }
 }

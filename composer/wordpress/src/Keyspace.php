@@ -13,6 +13,11 @@ namespace Coatcheck\WordPress;
 final class Keyspace
 {
     private const GENERATIONS_KEY = 'generations';
+    private const SWEEP_CURSOR_KEY = 'sweep-cursor';
+    private const SWEEP_PAGE_KEYS = 1000;
+
+    /** A sweep continues while at least this share of a page is obsolete. */
+    private const SWEEP_MIN_YIELD = 0.05;
 
     /** Bounds the retries caused by concurrent flushes. */
     private const MAX_ATTEMPTS = 20;
@@ -25,6 +30,28 @@ final class Keyspace
         private readonly MissedWrites $missedWrites,
         private readonly string $bucket,
     ) {
+    }
+
+    /**
+     * Reads entries of one group with plain gets, which the near cache can serve.
+     *
+     * @param list<array-key> $keys
+     * @return list<string|false|null>|null as returned by Connection::read()
+     */
+    public function read(string $group, array $keys): ?array
+    {
+        for ($attempt = 0; $attempt < self::MAX_ATTEMPTS && $this->loadGenerations(); $attempt++) {
+            $storageKeys = [self::GENERATIONS_KEY];
+            foreach ($keys as $key) {
+                $storageKeys[] = $this->generations->buildStorageKey($group, $key);
+            }
+            $values = $this->connection->read($this->bucket, $storageKeys);
+            if ($values === null || array_shift($values) === $this->generations->raw) {
+                return $values;
+            }
+            $this->generations = null; // flushed concurrently
+        }
+        return null;
     }
 
     /**
@@ -51,7 +78,7 @@ final class Keyspace
             $this->generations = null; // flushed concurrently
         }
         if ($invalidates) {
-            $this->missedWrites->record($this->bucket);
+            $this->missedWrites->record($this->name);
         }
         return null;
     }
@@ -63,16 +90,15 @@ final class Keyspace
      */
     public function flush(): bool
     {
-        $this->generations = null;
-        $isFlushed = ($this->connection->send([['kv.flush', ['bucket' => $this->bucket]]])[0] ?? null) === true;
+        $isFlushed = $this->flushBucket();
         if (!$isFlushed) {
-            $this->missedWrites->record($this->bucket);
+            $this->missedWrites->record($this->name);
         }
         return $isFlushed;
     }
 
     /**
-     * Flushes one group in constant time.
+     * Flushes one group in constant time, and then reclaims memory.
      *
      * @return bool false if the flush failed and was recorded as a missed write
      */
@@ -80,15 +106,19 @@ final class Keyspace
     {
         for ($attempt = 0; $attempt < self::MAX_ATTEMPTS && $this->loadGenerations(); $attempt++) {
             $next = $this->generations->withGroupFlushed($group);
+            if ($next === null) {
+                return $this->flush();
+            }
             $params = ['value' => $next->raw, 'ifeq' => $this->generations->raw];
             $request = $this->buildRequest('kv.set', self::GENERATIONS_KEY, $params);
             if (($this->connection->send([$request])[0] ?? null) === true) {
                 $this->generations = $next;
+                $this->sweep();
                 return true;
             }
             $this->generations = null; // lost the compare-and-swap
         }
-        $this->missedWrites->record($this->bucket);
+        $this->missedWrites->record($this->name);
         return false;
     }
 
@@ -98,19 +128,69 @@ final class Keyspace
         $this->generations = null;
     }
 
+    private function flushBucket(): bool
+    {
+        $this->generations = null;
+        return ($this->connection->send([['kv.flush', ['bucket' => $this->bucket]]])[0] ?? null) === true;
+    }
+
     /**
-     * Loads the generations if necessary, and replaces them if the daemon has missed a write.
+     * Deletes entries of flushed generations, resuming where the last sweep stopped.
      *
-     * @return bool false if the daemon is unavailable
+     * Like the active expiry of Redis, it stops at the first page with little to delete. Its cost is
+     * thus one page plus a constant per deleted entry, however large the keyspace is.
+     */
+    private function sweep(): void
+    {
+        $cursor = (int) ($this->connection->read($this->bucket, [self::SWEEP_CURSOR_KEY])[0] ?? 0);
+        $isResumed = $cursor !== 0;
+        do {
+            $params = ['bucket' => $this->bucket, 'cursor' => $cursor, 'count' => self::SWEEP_PAGE_KEYS];
+            $page = $this->connection->send([['kv.scan', $params]])[0] ?? null;
+            // A record that is read after the scan is at least as new as every key on the page.
+            $current = Generations::parse((string) ($this->connection->read($this->bucket, [self::GENERATIONS_KEY])[0] ?? ''));
+            if (!is_array($page) || $current === null) {
+                return;
+            }
+            [$cursor, $keys] = $page;
+            $obsolete = array_values(array_filter($keys, $current->isObsolete(...)));
+            $calls = [$this->buildRequest('kv.set', self::SWEEP_CURSOR_KEY, ['value' => (string) $cursor])];
+            if ($obsolete !== []) {
+                $calls[] = ['kv.del', ['bucket' => $this->bucket, 'keys' => $obsolete]];
+            }
+            $this->connection->send($calls);
+            $hasMore = $cursor !== 0 || $isResumed; // a resumed sweep wraps around once
+            $isResumed = $isResumed && $cursor !== 0;
+        } while ($hasMore && count($obsolete) >= count($keys) * self::SWEEP_MIN_YIELD);
+    }
+
+    /**
+     * Loads the generations if necessary. Flushes the keyspace first if any host has missed a write.
+     *
+     * @return bool false if the daemon or the database is unavailable
      */
     private function loadGenerations(): bool
     {
         if ($this->generations !== null) {
             return true;
         }
-        [$raw] = $this->connection->send([$this->buildRequest('kv.get', self::GENERATIONS_KEY)]) ?? [false];
-        if ($raw === null || is_string($raw)) {
-            $this->generations = $this->parseIfCurrent((string) $raw) ?? $this->createGenerations($raw);
+        if ($this->missedWrites->isQuerying()) {
+            return false;
+        }
+        [$raw] = $this->connection->read($this->bucket, [self::GENERATIONS_KEY]) ?? [false];
+        if ($raw === false) {
+            return false;
+        }
+        $stored = Generations::parse((string) $raw);
+        // A page cache runs before the database is connected. WordPress then creates another
+        // ObjectCache, which does check the marker.
+        $marker = MissedWrites::hasDatabase() ? $this->missedWrites->readMarker($this->name) : $stored->marker ?? '';
+        if ($marker === null) {
+            $this->connection->openCircuit('cannot check the options table for missed writes');
+        } elseif ($marker === $stored?->marker) {
+            $this->generations = $stored;
+        } elseif ($raw === null || $this->flushBucket()) {
+            $this->generations = $this->createGenerations($marker);
         }
         return $this->generations !== null;
     }
@@ -123,27 +203,17 @@ final class Keyspace
     {
         $requests = [$this->buildRequest('kv.get', self::GENERATIONS_KEY)];
         foreach ($calls as [$method, $cacheKey, $params]) {
-            $requests[] = $this->buildRequest($method, $this->generations->buildStorageKey($cacheKey), $params);
+            $storageKey = $this->generations->buildStorageKey($cacheKey->group, $cacheKey->key);
+            $requests[] = $this->buildRequest($method, $storageKey, $params);
         }
         return $requests;
     }
 
-    /** @return Generations|null null if the record is invalid or predates a missed write */
-    private function parseIfCurrent(string $raw): ?Generations
+    /** Stores a new generations record. If another process wins the race, returns its record. */
+    private function createGenerations(string $marker): ?Generations
     {
-        $generations = Generations::parse($raw);
-        return $generations?->hasHandled($this->missedWrites->readMarker($this->bucket)) ? $generations : null;
-    }
-
-    /**
-     * Stores a new generations record. If another process wins the race, returns its record.
-     *
-     * @param string|null $old the record to replace, if any
-     */
-    private function createGenerations(?string $old): ?Generations
-    {
-        $new = Generations::create(Generations::parse((string) $old), $this->missedWrites->readMarker($this->bucket));
-        $params = ['value' => $new->raw, 'get' => true] + ($old === null ? ['nx' => true] : ['ifeq' => $old]);
+        $new = Generations::create($marker);
+        $params = ['value' => $new->raw, 'get' => true, 'nx' => true];
         $response = $this->connection->send([$this->buildRequest('kv.set', self::GENERATIONS_KEY, $params)])[0] ?? null;
         if (!is_array($response)) {
             return null;

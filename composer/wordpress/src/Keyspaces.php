@@ -26,7 +26,7 @@ final class Keyspaces
     {
         return new self(
             new Connection(static fn () => $settings->client()->getTransport()),
-            $settings->missedWrites(),
+            new MissedWrites(),
             $settings->prefix,
         );
     }

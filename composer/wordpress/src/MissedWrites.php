@@ -5,79 +5,98 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress;
 
 /**
- * Records in marker files that a write did not reach the daemon.
+ * Records in the database, which all hosts share, that a write did not reach the daemon.
  *
- * Cached entries survive an outage and may be stale afterwards, so a process that finds an
- * unhandled marker flushes the keyspace before using it.
- *
- * A marker is a random token. Its file is never deleted, because that would race with the next
- * write to it. Instead, Generations tracks which markers have been handled.
+ * A keyspace's marker is a row in the main options table. A missed write sets it to PENDING, which
+ * changes nothing if it is repeated. The next process that reaches a daemon replaces PENDING with a
+ * random token. Cached entries are valid only under the token with which their Generations record
+ * was created, so a crash between these steps cannot lose the flush.
  */
 final class MissedWrites
 {
-    public const ALL_BUCKETS = '';
+    public const ALL_KEYSPACES = '*';
+
+    private const ROW_PREFIX = 'coatcheck_missed_writes:';
+    private const PENDING = 'pending';
+
+    /** Callers read these properties of wpdb after their own query, with cache calls in between. */
+    private const QUERY_STATE = ['insert_id', 'last_error', 'last_query', 'last_result', 'num_rows', 'rows_affected'];
 
     private bool $hasLogged = false;
 
-    /**
-     * @param list<string> $directories candidate marker directories, in order of preference
-     * @param string $secret makes the file names unpredictable
-     */
-    public function __construct(private readonly array $directories, private readonly string $secret)
-    {
-    }
+    /** True while a query runs. A "query" filter may use the cache in the meantime. */
+    private bool $isQuerying = false;
 
-    /**
-     * Writes a new marker, or logs an error if no directory is writable.
-     *
-     * @param string $bucket a bucket name, or ALL_BUCKETS
-     * @return bool whether the marker was written
-     */
-    public function record(string $bucket): bool
+    /** @param string $keyspace the name of a keyspace, or ALL_KEYSPACES */
+    public function record(string $keyspace): void
     {
-        foreach ($this->files($bucket) as $file) {
-            if (!is_link($file) && @file_put_contents($file, bin2hex(random_bytes(8))) !== false) {
-                return true;
-            }
-        }
-        if (!$this->hasLogged) {
+        $rows = $this->query(
+            "INSERT INTO {options} (option_name, option_value, autoload) VALUES (%s, %s, 'no')"
+                . ' ON DUPLICATE KEY UPDATE option_value = VALUES(option_value)',
+            self::ROW_PREFIX . $keyspace,
+            self::PENDING,
+        );
+        if ($rows === null && !$this->hasLogged) {
             $this->hasLogged = true;
-            $directories = implode(' or ', $this->directories);
-            error_log("coatcheck: cannot record missed writes in $directories. Flush the cache once the daemon "
-                . 'is available, and set COATCHECK_STATE_DIR to a writable directory');
+            error_log('coatcheck: cannot record a missed write in the database. Once the daemon is available, '
+                . 'run: wp coatcheck flush --network');
         }
-        return false;
-    }
-
-    /** Returns the first writable directory, if any. */
-    public function directory(): ?string
-    {
-        foreach ($this->directories as $directory) {
-            if (is_dir($directory) && is_writable($directory)) {
-                return $directory;
-            }
-        }
-        return null;
     }
 
     /**
-     * Returns the bucket's current markers combined into one, or an empty string if it has none.
+     * Returns a string that changes after every missed write to the keyspace.
+     *
+     * @return string|null null if the database fails
      */
-    public function readMarker(string $bucket): string
+    public function readMarker(string $keyspace): ?string
     {
-        $markers = [];
-        foreach ([...$this->files($bucket), ...$this->files(self::ALL_BUCKETS)] as $file) {
-            if (is_file($file)) {
-                $markers[] = substr((string) @file_get_contents($file), 0, 16);
+        $names = [self::ROW_PREFIX . $keyspace, self::ROW_PREFIX . self::ALL_KEYSPACES];
+        $rows = $this->query('SELECT option_name, option_value FROM {options} WHERE option_name IN (%s, %s)', ...$names);
+        if ($rows === null) {
+            return null;
+        }
+        $tokens = array_column($rows, 'option_value', 'option_name');
+        foreach (array_keys($tokens, self::PENDING, true) as $name) {
+            // Replacing a concurrent process's token is safe: it causes one more flush.
+            $tokens[$name] = bin2hex(random_bytes(8));
+            if ($this->query('UPDATE {options} SET option_value = %s WHERE option_name = %s', $tokens[$name], $name) === null) {
+                return null;
             }
         }
-        return implode('-', $markers);
+        ksort($tokens);
+        return implode('-', $tokens);
     }
 
-    /** @return list<string> */
-    private function files(string $bucket): array
+    public function isQuerying(): bool
     {
-        $name = '/.coatcheck-' . substr(hash_hmac('sha256', $bucket, $this->secret), 0, 20);
-        return array_map(static fn (string $directory) => $directory . $name, $this->directories);
+        return $this->isQuerying;
+    }
+
+    /** Reports whether WordPress has connected to the database. advanced-cache.php runs earlier. */
+    public static function hasDatabase(): bool
+    {
+        return isset($GLOBALS['wpdb']->base_prefix);
+    }
+
+    /** @return list<object>|null the selected rows; null if the query fails */
+    private function query(string $sql, string ...$arguments): ?array
+    {
+        if ($this->isQuerying || !self::hasDatabase()) {
+            return null;
+        }
+        $wpdb = $GLOBALS['wpdb'];
+        $state = array_intersect_key(get_object_vars($wpdb), array_flip(self::QUERY_STATE));
+        $wasSuppressed = $wpdb->suppress_errors();
+        $this->isQuerying = true;
+        try {
+            $sql = str_replace('{options}', "`{$wpdb->base_prefix}options`", $sql);
+            return $wpdb->query($wpdb->prepare($sql, ...$arguments)) === false ? null : (array) $wpdb->last_result;
+        } finally {
+            $this->isQuerying = false;
+            $wpdb->suppress_errors($wasSuppressed);
+            foreach ($state as $property => $value) {
+                $wpdb->$property = $value;
+            }
+        }
     }
 }

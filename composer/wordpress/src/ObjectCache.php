@@ -16,11 +16,13 @@ use Coatcheck\Exception as CoatcheckException;
  * - The daemon has acknowledged a write when the method returns.
  * - add, replace, incr and decr are atomic.
  * - Concurrent updates of autoloaded options do not undo each other (see AllOptions).
+ * - A request cannot cache an option as missing while another creates it (see NotOptions).
  * - Flushing a site or group empties only that site or group, for all processes, in constant time.
  * - If the daemon is unavailable, the request continues with its local cache. Missed writes are
- *   recorded, and the daemon's values are flushed before they are used again.
+ *   recorded in the database, and every host flushes the cached values before it uses them again.
  *
- * As with every object cache, repeated reads are served locally unless they pass $force.
+ * As with every object cache, repeated reads are served locally unless they pass $force. Like
+ * core, the public methods accept arguments of any type and convert them.
  */
 #[\AllowDynamicProperties] // importers reset properties that other cache implementations declare
 final class ObjectCache
@@ -32,28 +34,34 @@ final class ObjectCache
     /** Caps TTLs (at about 31,700 years) so that converting to milliseconds cannot overflow. */
     private const MAX_TTL_SECONDS = 10 ** 12;
 
+    /** The local group that holds the local caches of the other sites, indexed by site ID. */
+    private const OTHER_SITES = 'coatcheck-other-sites';
+
     /**
-     * The local cache, indexed by group and key. Callers may assign [] to free memory.
+     * The local cache, indexed by group and key. Callers may reset or unset it to free memory, so
+     * no other property may hold cached values.
      *
      * Objects are cloned on write and on read, so callers cannot mutate a cached object.
      *
-     * @var array<array-key, array<array-key, mixed>>
+     * @var array<array-key, array<array-key, mixed>>|null
      */
-    public array $cache = [];
+    public ?array $cache = [];
     public int $cache_hits = 0;
     public int $cache_misses = 0;
 
-    /** @var array<int, array<array-key, array<array-key, mixed>>> local caches by site ID */
-    private array $otherSites = [];
-
     /** @var array<array-key, true> groups shared across a multisite network */
-    private array $globalGroups = [];
+    public array $global_groups = [];
+
+    /** Core exposes these two properties through __get(). */
+    public readonly bool $multisite;
+    public string $blog_prefix;
 
     /** @var array<array-key, true> */
     private array $nonPersistentGroups = [];
 
     private readonly Keyspaces $keyspaces;
     private readonly AllOptions $allOptions;
+    private readonly NotOptions $notOptions;
     private readonly Codec $codec;
 
     /**
@@ -78,11 +86,14 @@ final class ObjectCache
         }
         $this->keyspaces = $keyspaces;
         $this->allOptions = new AllOptions();
+        $this->notOptions = new NotOptions();
         $this->codec = new Codec();
+        $this->multisite = $this->site !== null;
+        $this->blog_prefix = $this->multisite ? "$this->site:" : '';
     }
 
     /** Stores a value unless the key exists. $expire is a TTL in seconds; 0 means no expiry. */
-    public function add(mixed $key, mixed $data, mixed $group = '', int $expire = 0): bool
+    public function add(mixed $key, mixed $data, mixed $group = 'default', mixed $expire = 0): bool
     {
         return $this->validateKey($key, __FUNCTION__) && $this->add_multiple([$key => $data], $group, $expire)[$key];
     }
@@ -91,20 +102,20 @@ final class ObjectCache
      * @param array<array-key, mixed> $data
      * @return array<array-key, bool>
      */
-    public function add_multiple(array $data, mixed $group = '', int $expire = 0): array
+    public function add_multiple(array $data, mixed $group = '', mixed $expire = 0): array
     {
         return function_exists('wp_suspend_cache_addition') && wp_suspend_cache_addition()
             ? array_fill_keys(array_keys($data), false)
-            : $this->store('nx', $data, $group, $expire);
+            : $this->store('nx', $data, $group, (int) $expire);
     }
 
     /** Stores a value only if the key exists. */
-    public function replace(mixed $key, mixed $data, mixed $group = '', int $expire = 0): bool
+    public function replace(mixed $key, mixed $data, mixed $group = 'default', mixed $expire = 0): bool
     {
-        return $this->validateKey($key, __FUNCTION__) && $this->store('xx', [$key => $data], $group, $expire)[$key];
+        return $this->validateKey($key, __FUNCTION__) && $this->store('xx', [$key => $data], $group, (int) $expire)[$key];
     }
 
-    public function set(mixed $key, mixed $data, mixed $group = '', int $expire = 0): bool
+    public function set(mixed $key, mixed $data, mixed $group = 'default', mixed $expire = 0): bool
     {
         return $this->validateKey($key, __FUNCTION__) && $this->set_multiple([$key => $data], $group, $expire)[$key];
     }
@@ -113,9 +124,9 @@ final class ObjectCache
      * @param array<array-key, mixed> $data
      * @return array<array-key, bool>
      */
-    public function set_multiple(array $data, mixed $group = '', int $expire = 0): array
+    public function set_multiple(array $data, mixed $group = '', mixed $expire = 0): array
     {
-        return $this->store('', $data, $group, $expire);
+        return $this->store('', $data, $group, (int) $expire);
     }
 
     /**
@@ -123,7 +134,7 @@ final class ObjectCache
      * @param bool|null $found set to whether the key exists, to tell a miss from a stored false
      * @return mixed the value, or false on a miss
      */
-    public function get(mixed $key, mixed $group = '', mixed $force = false, mixed &$found = null): mixed
+    public function get(mixed $key, mixed $group = 'default', mixed $force = false, mixed &$found = null): mixed
     {
         // Hot path: a request makes thousands of local reads, so avoid method calls here.
         if (!$force && (is_string($key) || is_int($key))) {
@@ -134,21 +145,32 @@ final class ObjectCache
                 return is_object($value) ? clone $value : $value;
             }
         }
-        $values = $this->validateKey($key, __FUNCTION__) ? $this->fetch([$key], $group, (bool) $force) : [];
+        if (!$this->validateKey($key, __FUNCTION__)) {
+            return false;
+        }
+        $values = $this->fetch([$key], $group, (bool) $force);
         $found = $values !== [];
         return $found ? $values[$key] : false;
     }
 
     /**
-     * @param array<array-key, mixed> $keys
+     * @param iterable<mixed> $keys
      * @return array<array-key, mixed>
      */
-    public function get_multiple(array $keys, mixed $group = '', bool $force = false): array
+    public function get_multiple(mixed $keys, mixed $group = 'default', mixed $force = false): array
     {
-        return array_replace(array_fill_keys($keys, false), $this->fetch($keys, $group, $force));
+        $values = [];
+        $validKeys = [];
+        foreach (is_iterable($keys) ? $keys : (array) $keys as $key) {
+            $values[$key ?? ''] = false;
+            if ($this->validateKey($key, 'get')) {
+                $validKeys[$key] = $key;
+            }
+        }
+        return array_replace($values, $this->fetch($validKeys, $group, (bool) $force));
     }
 
-    public function delete(mixed $key, mixed $group = ''): bool
+    public function delete(mixed $key, mixed $group = 'default', mixed $deprecated = false): bool
     {
         return $this->validateKey($key, __FUNCTION__) && $this->delete_multiple([$key], $group)[$key];
     }
@@ -160,9 +182,13 @@ final class ObjectCache
     public function delete_multiple(array $keys, mixed $group = ''): array
     {
         $group = self::normalizeGroup($group);
-        $deleted = array_fill_keys($keys, false);
+        $deleted = [];
+        foreach ($keys as $key) {
+            $deleted[$key ?? ''] = false;
+        }
+        $cacheKeys = $this->qualifyKeys($keys, $group, 'delete');
         $calls = [];
-        foreach ($this->qualifyKeys($keys, $group) as $key => $cacheKey) {
+        foreach ($cacheKeys as $key => $cacheKey) {
             $deleted[$key] = $this->has($group, $key);
             unset($this->cache[$group][$key]);
             if ($this->isPersistent($group)) {
@@ -172,16 +198,18 @@ final class ObjectCache
         foreach ($this->keyspaceFor($group)->send($calls) ?? [] as $key => $response) {
             $deleted[$key] = $response === 1;
         }
+        $this->notOptions->noteWrites(array_intersect_key($cacheKeys, $calls));
         return $deleted;
     }
 
     /** @return int|float|false the new value, clamped at 0; false if the key does not exist */
-    public function incr(mixed $key, int $offset = 1, mixed $group = ''): int|float|false
+    public function incr(mixed $key, mixed $offset = 1, mixed $group = 'default'): int|float|false
     {
         $group = self::normalizeGroup($group);
         if (!$this->validateKey($key, __FUNCTION__)) {
             return false;
         }
+        $offset = (int) $offset;
         $new = $this->isPersistent($group)
             ? $this->incrementInDaemon(new CacheKey($this->keyspaceFor($group), $group, $key), $offset)
             : null;
@@ -196,9 +224,9 @@ final class ObjectCache
         return $new;
     }
 
-    public function decr(mixed $key, int $offset = 1, mixed $group = ''): int|float|false
+    public function decr(mixed $key, mixed $offset = 1, mixed $group = 'default'): int|float|false
     {
-        return $this->incr($key, -max($offset, -PHP_INT_MAX), $group);
+        return $this->validateKey($key, __FUNCTION__) ? $this->incr($key, -max((int) $offset, -PHP_INT_MAX), $group) : false;
     }
 
     /**
@@ -220,7 +248,6 @@ final class ObjectCache
     public function flush_runtime(): bool
     {
         $this->cache = [];
-        $this->otherSites = [];
         $this->keyspaces->resetGenerations();
         $this->keyspaces->connection->closeCircuit();
         return true;
@@ -246,7 +273,7 @@ final class ObjectCache
     /** @param string|array<array-key, string> $groups groups to share across the network */
     public function add_global_groups(mixed $groups): void
     {
-        $this->globalGroups += array_fill_keys((array) $groups, true);
+        $this->global_groups += array_fill_keys((array) $groups, true);
     }
 
     /** @param string|array<array-key, string> $groups groups to cache only locally */
@@ -255,51 +282,61 @@ final class ObjectCache
         $this->nonPersistentGroups += array_fill_keys((array) $groups, true);
     }
 
-    public function switch_to_blog(mixed $site): void
+    public function switch_to_blog(mixed $blog_id): void
     {
-        $site = (int) $site;
+        $site = (int) $blog_id;
         if ($this->site === null || $this->site === $site) {
             return;
         }
-        $this->otherSites[$this->site] = array_diff_key($this->cache, $this->globalGroups);
-        $this->reset();
-        $this->cache += $this->otherSites[$site] ?? [];
-        unset($this->otherSites[$site]);
+        $sharedGroups = $this->global_groups + [self::OTHER_SITES => true];
+        $previous = array_diff_key($this->cache ?? [], $sharedGroups);
+        $this->cache = array_intersect_key($this->cache ?? [], $sharedGroups) + ($this->cache[self::OTHER_SITES][$site] ?? []);
+        $this->cache[self::OTHER_SITES][$this->site] = $previous;
+        unset($this->cache[self::OTHER_SITES][$site]);
         $this->site = $site;
+        $this->blog_prefix = "$site:";
     }
 
     /** Clears non-global groups from the local cache. Deprecated in core since WordPress 3.5. */
     public function reset(): void
     {
-        if ($this->site !== null) {
-            $this->cache = array_intersect_key($this->cache, $this->globalGroups);
-        }
+        $this->cache = array_intersect_key($this->cache ?? [], $this->global_groups);
     }
 
     /**
-     * @param array<array-key, mixed> $keys
+     * @param iterable<mixed> $keys
      * @param string|array<array-key, string> $salt
      * @return array<array-key, mixed>
      */
-    public function get_multiple_salted(array $keys, mixed $group, mixed $salt): array
+    public function get_multiple_salted(mixed $keys, mixed $group, mixed $salt): array
     {
-        $salt = self::normalizeSalt($salt);
-        return array_map(
-            static fn ($value) => is_array($value) && ($value['salt'] ?? null) === $salt ? $value['data'] ?? false : false,
-            $this->get_multiple($keys, $group),
-        );
+        return array_map(static fn ($value) => self::unwrapSalted($value, $salt), $this->get_multiple($keys, $group));
+    }
+
+    /** @param string|array<array-key, string> $salt */
+    public function get_salted(mixed $key, mixed $group, mixed $salt): mixed
+    {
+        return self::unwrapSalted($this->get($key, $group), $salt);
     }
 
     /**
-     * @param array<array-key, mixed> $data
+     * @param iterable<array-key, mixed> $data
      * @param string|array<array-key, string> $salt
      * @return array<array-key, bool>
      */
-    public function set_multiple_salted(array $data, mixed $group, mixed $salt, int $expire = 0): array
+    public function set_multiple_salted(mixed $data, mixed $group, mixed $salt, mixed $expire = 0): array
     {
-        $salt = self::normalizeSalt($salt);
-        $salted = array_map(static fn ($value) => ['data' => $value, 'salt' => $salt], $data);
-        return $this->store('', $salted, $group, $expire);
+        $salted = [];
+        foreach ($data as $key => $value) {
+            $salted[$key] = ['data' => $value, 'salt' => self::normalizeSalt($salt)];
+        }
+        return $this->set_multiple($salted, $group, $expire);
+    }
+
+    /** @param string|array<array-key, string> $salt */
+    public function set_salted(mixed $key, mixed $data, mixed $group, mixed $salt, mixed $expire = 0): bool
+    {
+        return $this->validateKey($key, 'set') && $this->set_multiple_salted([$key => $data], $group, $salt, $expire)[$key];
     }
 
     /**
@@ -327,8 +364,9 @@ final class ObjectCache
             $this->cache_misses,
             $this->keyspaces->connection->roundTrips,
         );
-        ksort($this->cache);
-        foreach ($this->cache as $group => $values) {
+        $groups = $this->cache ?? [];
+        ksort($groups);
+        foreach ($groups as $group => $values) {
             printf(
                 '<li><strong>Group:</strong> %s (%d), %.1f KiB</li>',
                 htmlspecialchars((string) $group),
@@ -342,70 +380,78 @@ final class ObjectCache
     /**
      * Returns values of one group, from the local cache if possible, otherwise from the daemon.
      *
-     * @param array<array-key, mixed> $keys
+     * @param array<array-key, array-key> $keys distinct, valid keys
      * @return array<array-key, mixed> the existing values by key
      */
     private function fetch(array $keys, mixed $group, bool $force): array
     {
         $group = self::normalizeGroup($group);
-        $cacheKeys = $this->qualifyKeys($keys, $group);
-        $this->load($cacheKeys, $force);
+        if ($this->isPersistent($group)) {
+            $this->load($keys, $group, $force);
+        }
         $values = [];
-        foreach ($cacheKeys as $key => $cacheKey) {
+        foreach ($keys as $key) {
             if ($this->has($group, $key)) {
                 $value = $this->cache[$group][$key];
                 $values[$key] = is_object($value) ? clone $value : $value;
             }
         }
         $this->cache_hits += count($values);
-        $this->cache_misses += count($cacheKeys) - count($values);
+        $this->cache_misses += count($keys) - count($values);
         return $values;
     }
 
     /**
      * Loads entries that are missing from the local cache.
      *
-     * @param array<array-key, CacheKey> $cacheKeys keys that all belong to one group
+     * @param array<array-key, array-key> $keys
      * @param bool $force also reload entries that are cached locally
      */
-    private function load(array $cacheKeys, bool $force): void
+    private function load(array $keys, string $group, bool $force): void
     {
-        if (!$force) {
-            $cacheKeys = array_filter($cacheKeys, fn (CacheKey $key) => !$this->has($key->group, $key->key));
-        }
-        if ($cacheKeys === [] || !$this->isPersistent(reset($cacheKeys)->group)) {
-            return;
-        }
-        foreach ($this->readFromDaemon($cacheKeys, $force) as $key => $raw) {
-            $value = $raw === null ? null : $this->codec->decode($raw);
-            if ($value !== null) {
-                $this->cache[$cacheKeys[$key]->group][$key] = $value[0];
+        $keyspace = $this->keyspaceFor($group);
+        $hasGuardedKeys = isset(NotOptions::GROUPS[$group]);
+        $plainKeys = [];
+        foreach ($keys as $key) {
+            if (!$force && $this->has($group, $key)) {
                 continue;
             }
-            unset($this->cache[$cacheKeys[$key]->group][$key]);
-            if ($raw !== null) { // a corrupt value would block every add
-                $cacheKeys[$key]->keyspace->send([['kv.del_if_eq', $cacheKeys[$key], ['value' => $raw]]], false);
+            $cacheKey = $hasGuardedKeys ? new CacheKey($keyspace, $group, $key) : null;
+            if ($cacheKey !== null && AllOptions::matches($cacheKey)) {
+                $this->finishRead($keyspace, $group, $key, $this->allOptions->read($cacheKey, $force));
+            } elseif ($cacheKey !== null && NotOptions::matches($cacheKey)) {
+                $this->finishRead($keyspace, $group, $key, $this->notOptions->read($cacheKey));
+            } else {
+                $plainKeys[] = $key;
+            }
+        }
+        foreach ($plainKeys === [] ? [] : $keyspace->read($group, $plainKeys) ?? [] as $index => $raw) {
+            $this->finishRead($keyspace, $group, $plainKeys[$index], $raw);
+            if ($raw === null && $hasGuardedKeys) {
+                $this->notOptions->noteMiss(new CacheKey($keyspace, $group, $plainKeys[$index]));
             }
         }
     }
 
     /**
-     * @param non-empty-array<array-key, CacheKey> $cacheKeys keys that all belong to one group
-     * @return array<array-key, string|null> encoded values, null for a miss; omits failed reads
+     * Applies the outcome of a read to the local cache.
+     *
+     * @param string|false|null $raw the encoded value; null on a miss; false if the read failed
      */
-    private function readFromDaemon(array $cacheKeys, bool $force): array
+    private function finishRead(Keyspace $keyspace, string $group, int|string $key, string|false|null $raw): void
     {
-        $responses = [];
-        $calls = [];
-        foreach ($cacheKeys as $key => $cacheKey) {
-            if (AllOptions::matches($cacheKey)) {
-                $responses[$key] = $this->allOptions->read($cacheKey, $force);
-            } else {
-                $calls[$key] = ['kv.get', $cacheKey, []];
-            }
+        if ($raw === false) {
+            return;
         }
-        $responses += reset($cacheKeys)->keyspace->send($calls, false) ?? [];
-        return array_filter($responses, static fn ($raw) => $raw === null || is_string($raw));
+        $value = $raw === null ? null : $this->codec->decode($raw);
+        if ($value !== null) {
+            $this->cache[$group][$key] = $value[0];
+            return;
+        }
+        unset($this->cache[$group][$key]);
+        if ($raw !== null) { // a corrupt value would block every add
+            $keyspace->send([['kv.del_if_eq', new CacheKey($keyspace, $group, $key), ['value' => $raw]]], false);
+        }
     }
 
     /**
@@ -416,18 +462,46 @@ final class ObjectCache
     private function store(string $condition, array $data, mixed $group, int $expire): array
     {
         $group = self::normalizeGroup($group);
-        $cacheKeys = $this->qualifyKeys(array_keys($data), $group);
+        $stored = array_fill_keys(array_keys($data), false);
+        $cacheKeys = $this->qualifyKeys(array_keys($data), $group, $condition === 'nx' ? 'add' : 'set');
+        if ($condition === 'nx' && $this->isPersistent($group)) {
+            $cacheKeys = array_diff_key($cacheKeys, $this->findStillCached(array_keys($cacheKeys), $group));
+        }
         $calls = [];
-        foreach ($this->isPersistent($group) ? $cacheKeys : [] as $key => $cacheKey) {
-            $calls[$key] = $this->buildWrite($condition, $cacheKey, $data[$key], $expire);
+        foreach ($cacheKeys as $key => $cacheKey) {
+            if (!$this->isPersistent($group)) {
+                $stored[$key] = $this->storeLocally($condition, $cacheKey, $data[$key]);
+            } elseif (!NotOptions::matches($cacheKey)) {
+                $calls[$key] = $this->buildWrite($condition, $cacheKey, $data[$key], $expire);
+            } elseif ($this->storeLocally($condition, $cacheKey, $data[$key])) {
+                $stored[$key] = true;
+                $this->notOptions->write($cacheKey, $data[$key]);
+            }
         }
         $responses = $this->keyspaceFor($group)->send($calls, $condition !== 'nx');
-        $stored = array_fill_keys(array_keys($data), false);
-        foreach ($cacheKeys as $key => $cacheKey) {
-            $response = $responses[$key] ?? null;
-            $stored[$key] = $this->finishWrite($condition, $cacheKey, $data[$key], $response);
+        $written = array_intersect_key($cacheKeys, $calls);
+        foreach ($written as $key => $cacheKey) {
+            $stored[$key] = $this->finishWrite($condition, $cacheKey, $data[$key], $responses[$key] ?? null);
+        }
+        if ($condition !== 'nx') {
+            $this->notOptions->noteWrites($written, $data);
         }
         return $stored;
+    }
+
+    /**
+     * Finds the keys that both the local cache and the daemon hold. Core adds such keys again on
+     * every page, and a read can reject them without leaving the host.
+     *
+     * @param list<array-key> $keys
+     * @return array<array-key, string> encoded values by key
+     */
+    private function findStillCached(array $keys, string $group): array
+    {
+        $keys = array_values(array_filter($keys, fn (int|string $key) => $this->has($group, $key)));
+        // Guarded entries can hold a lease instead of a value.
+        $values = $keys === [] || isset(NotOptions::GROUPS[$group]) ? null : $this->keyspaceFor($group)->read($group, $keys);
+        return $values === null ? [] : array_filter(array_combine($keys, $values), 'is_string');
     }
 
     /**
@@ -457,7 +531,7 @@ final class ObjectCache
      * Applies the outcome of a write to the local cache.
      *
      * @param bool|int|CoatcheckException|null $response whether kv.set wrote, or how many keys
-     *     kv.del or kv.exists found; null for a non-persistent group or an unavailable daemon
+     *     kv.del or kv.exists found; null if the daemon is unavailable
      */
     private function finishWrite(string $condition, CacheKey $cacheKey, mixed $value, mixed $response): bool
     {
@@ -508,7 +582,7 @@ final class ObjectCache
         }
         // The daemon increments only integers. Fall back to compare-and-swap for other types.
         do {
-            $raw = $cacheKey->keyspace->send([['kv.get', $cacheKey, []]], false)[0] ?? null;
+            $raw = $cacheKey->keyspace->read($cacheKey->group, [$cacheKey->key])[0] ?? null;
             $value = is_string($raw) ? $this->codec->decode($raw) : null;
             if ($value === null) {
                 return $this->keyspaces->connection->error() === null ? false : null;
@@ -523,7 +597,8 @@ final class ObjectCache
     /** Adds like WordPress core: non-numeric values count as 0, and the result is clamped at 0. */
     private static function sum(mixed $value, int $offset): int|float
     {
-        return max(0, (is_numeric($value) ? $value + 0 : 0) + $offset);
+        $sum = (is_numeric($value) ? $value : 0) + $offset;
+        return $sum < 0 ? 0 : $sum;
     }
 
     private function has(string $group, int|string $key): bool
@@ -538,7 +613,7 @@ final class ObjectCache
 
     private function keyspaceFor(string $group): Keyspace
     {
-        $isGlobal = $this->site === null || isset($this->globalGroups[$group]);
+        $isGlobal = $this->site === null || isset($this->global_groups[$group]);
         return $this->keyspaces->get($isGlobal ? Keyspaces::SHARED : (string) $this->site);
     }
 
@@ -551,12 +626,12 @@ final class ObjectCache
      * @param array<array-key, mixed> $keys
      * @return array<array-key, CacheKey> invalid keys are omitted
      */
-    private function qualifyKeys(array $keys, string $group): array
+    private function qualifyKeys(array $keys, string $group, string $method): array
     {
         $keyspace = $this->keyspaceFor($group);
         $cacheKeys = [];
         foreach ($keys as $key) {
-            if ($this->validateKey($key, 'get_multiple')) {
+            if ($this->validateKey($key, $method)) {
                 $cacheKeys[$key] = new CacheKey($keyspace, $group, $key);
             }
         }
@@ -582,9 +657,15 @@ final class ObjectCache
     }
 
     /** @param string|array<array-key, string> $salt */
-    private static function normalizeSalt(mixed $salt): string
+    private static function normalizeSalt(mixed $salt): mixed
     {
-        return is_array($salt) ? implode(':', $salt) : (string) $salt;
+        return is_array($salt) ? implode(':', $salt) : $salt;
+    }
+
+    private static function unwrapSalted(mixed $value, mixed $salt): mixed
+    {
+        $isCurrent = is_array($value) && isset($value['salt'], $value['data']) && $value['salt'] === self::normalizeSalt($salt);
+        return $isCurrent ? $value['data'] : false;
     }
 
     private function validateKey(mixed $key, string $method): bool

@@ -18,16 +18,12 @@ final class Settings
     /**
      * @param string $dsn the daemon's socket; DSN options override the default timeouts
      * @param string $prefix the bucket name prefix
-     * @param list<string> $stateDirectories candidate marker directories, in order of preference
-     * @param string $secret makes marker file names unpredictable
      * @param list<string> $ignoredGroups groups to treat as non-persistent
      * @param int $maxLifetimeSeconds the maximum TTL; 0 for no limit
      */
     public function __construct(
         public readonly string $dsn,
         public readonly string $prefix,
-        public readonly array $stateDirectories,
-        public readonly string $secret = '',
         public readonly array $ignoredGroups = [],
         public readonly int $maxLifetimeSeconds = 0,
     ) {
@@ -37,20 +33,12 @@ final class Settings
     {
         $customPrefix = self::constant('COATCHECK_PREFIX') . self::constant('WP_CACHE_KEY_SALT');
         $database = [self::constant('DB_HOST'), self::constant('DB_NAME'), $GLOBALS['table_prefix'] ?? ''];
-        $stateDirectory = self::constant('COATCHECK_STATE_DIR');
         return new self(
             self::constant('COATCHECK_DSN') ?: (string) getenv('COATCHECK_DSN') ?: Client::getDefaultSocket(),
             'wordpress:' . substr(hash('sha256', $customPrefix !== '' ? $customPrefix : implode("\0", $database)), 0, 16),
-            [$stateDirectory !== '' ? $stateDirectory : self::constant('WP_CONTENT_DIR'), sys_get_temp_dir()],
-            self::constant('AUTH_KEY'),
             array_values((array) (defined('COATCHECK_IGNORED_GROUPS') ? constant('COATCHECK_IGNORED_GROUPS') : [])),
             max(0, (int) self::constant('COATCHECK_MAX_LIFETIME')),
         );
-    }
-
-    public function missedWrites(): MissedWrites
-    {
-        return new MissedWrites($this->stateDirectories, $this->secret);
     }
 
     public function client(): ClientInterface

@@ -262,9 +262,7 @@ final class ApiTest extends CacheTestCase
         foreach (['group1', 'group10', 'group', 'group1:x', ''] as $group) {
             $cache->set('key', 'value', $group);
         }
-        $before = $this->transport->roundTrips;
         self::assertTrue($cache->flush_group('group1'));
-        self::assertSame(1, $this->transport->roundTrips - $before, 'a group flush must take one round trip');
         self::assertFalse($cache->get('key', 'group1'));
         $next = $this->request();
         self::assertFalse($next->get('key', 'group1'));
@@ -274,6 +272,79 @@ final class ApiTest extends CacheTestCase
         }
         $next->set('key', 'new', 'group1');
         self::assertSame('new', $this->request()->get('key', 'group1'));
+    }
+
+    public function testFlushedGroupIsReclaimed(): void
+    {
+        $cache = $this->request();
+        $kept = array_fill_keys(range(1, 100), 'value');
+        $cache->set_multiple($kept, 'kept:1');
+        foreach (['g', 'g', 'a:b', str_repeat('long', 500)] as $group) {
+            $cache->set_multiple(array_fill_keys(range(1, 2500), 'value'), $group);
+            $cache->flush_group($group);
+            self::assertCount(100, preg_grep('/:/', [...$this->client()->bucket("$this->prefix:all")->keys()]));
+        }
+        self::assertSame($kept, $this->request()->get_multiple(array_keys($kept), 'kept:1'));
+    }
+
+    public function testFlushOfSmallGroupScansOnlyOnePage(): void
+    {
+        $cache = $this->request();
+        $cache->set_multiple(array_fill_keys(range(1, 5000), 'value'), 'large');
+        $cache->set('key', 'value', 'small');
+        $cache->flush_group('small');
+        self::assertSame(1, array_count_values($this->transport->methods)['kv.scan']);
+        foreach (range(1, 6) as $ignored) {
+            $cache->flush_group('other');
+        }
+        $keys = [...$this->client()->bucket("$this->prefix:all")->keys()];
+        self::assertSame([], preg_grep('/:small:/', $keys), 'later flushes must continue the sweep');
+    }
+
+    public function testWarmRequestSendsOnlyPlainReads(): void
+    {
+        $request = function (): void {
+            $cache = $this->request();
+            foreach ([['alloptions', 'options'], ['notoptions', 'options'], [1, 'posts']] as [$key, $group]) {
+                if ($cache->get($key, $group) === false) {
+                    $cache->add($key, [], $group);
+                }
+            }
+            self::assertFalse($cache->add(1, [], 'posts'));
+        };
+        $request();
+        $request();
+        self::assertSame(['kv.mget'], array_unique($this->transport->methods));
+    }
+
+    public function testAddOfLocallyCachedKeySucceedsAfterConcurrentDelete(): void
+    {
+        $cache = $this->request();
+        $cache->add('lock', 'first');
+        $this->request()->delete('lock');
+        self::assertTrue($cache->add('lock', 'second'));
+    }
+
+    public function testBatchMayExceedMessageSize(): void
+    {
+        $values = array_fill_keys(range(1, 20), str_repeat('x', 900_000));
+        $this->request()->set_multiple($values, 'g');
+        self::assertTrue($values === $this->request()->get_multiple(array_keys($values), 'g'));
+    }
+
+    public function testResettingCachePropertyFreesAllValues(): void
+    {
+        $cache = $this->request(1);
+        $import = static function (int $batch) use ($cache): int {
+            $cache->switch_to_blog($batch % 10 + 1);
+            $cache->set_multiple(array_fill_keys(range($batch * 100, $batch * 100 + 99), str_repeat('x', 100)), 'posts');
+            $cache->set('large', str_repeat('x', 500_000), 'counts');
+            $cache->switch_to_blog(1);
+            $cache->cache = [];
+            return memory_get_usage();
+        };
+        $usage = array_map($import, range(1, 20));
+        self::assertLessThan(400_000, end($usage) - $usage[0]);
     }
 
     public function testRunningRequestObservesConcurrentFlush(): void
@@ -410,7 +481,7 @@ final class ApiTest extends CacheTestCase
         self::assertFalse($this->request()->get('key'));
         self::assertSame('value', $this->request()->get('other'), 'the cache must not be flushed');
         self::assertSame('value', $this->request()->get('another'));
-        self::assertSame([], glob("$this->stateDirectory/.coatcheck-*"));
+        self::assertSame([], $this->database->listRows());
     }
 
     public function testExtremeIntegerArgumentsAreAccepted(): void

@@ -54,7 +54,8 @@ final class AtomicityTest extends CacheTestCase
             'post' => ['1', 'posts'],
             'relationships' => ['1', 'plugin_relationships'],
             'option' => ['counter', 'options'],
-            'notoptions' => ['1:notoptions', 'site-options'],
+            'network option' => ['1:counter', 'site-options'],
+            'notoptions of a plugin' => ['notoptions', 'plugin'],
             'alloptions of a plugin' => ['alloptions', 'plugin'],
         ];
     }

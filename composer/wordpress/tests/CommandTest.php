@@ -33,10 +33,8 @@ final class CommandTest extends CacheTestCase
         self::assertMatchesRegularExpression('/^line: Setup: +The object cache is disabled. Enable it/m', $output);
         self::assertMatchesRegularExpression('/^line: Memory: +[\d.]+ MiB, no limit$/m', $output);
         self::assertMatchesRegularExpression('/^line: Test: +Connection test passed in/m', $output);
-        self::assertStringContainsString("Markers:  $this->stateDirectory\n", $output);
-        $this->stateDirectory .= '/none';
         $this->socket = "$this->stateDirectory/missing.sock";
-        self::assertStringContainsString('Markers:  cannot write to', $this->runCommand('status'));
+        self::assertMatchesRegularExpression('/^line: Daemon: .*missing.sock/m', $this->runCommand('status'));
     }
 
     public function testEnableFlushesAllSitesAndInstallsDropIn(): void
@@ -122,7 +120,7 @@ final class CommandTest extends CacheTestCase
     /** Runs a subcommand and returns its output. */
     private function runCommand(string $name, mixed ...$arguments): string
     {
-        $settings = new Settings($this->socket, $this->prefix, [$this->stateDirectory], 'secret');
+        $settings = new Settings($this->socket, $this->prefix);
         $dropIn = new DropIn(__DIR__ . '/../dropin/object-cache.php', $this->target);
         ob_start();
         $this->captureLog(static fn () => (new CoatcheckCommand(new Installation($settings, $dropIn)))->$name(...$arguments));

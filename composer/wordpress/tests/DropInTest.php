@@ -52,7 +52,16 @@ final class DropInTest extends CacheTestCase
         $signatures = $this->runScenario('signatures');
         self::assertEquals($core[0], array_intersect_key($signatures, $core[0]));
         $since69 = ['get_multiple_salted', 'get_salted', 'set_multiple_salted', 'set_salted'];
-        self::assertEqualsCanonicalizing($since69, array_keys(array_diff_key($signatures, $core[0])));
+        $additions = array_keys(array_diff_key($signatures, $core[0]));
+        self::assertEqualsCanonicalizing(array_values(array_diff($since69, array_keys($core[0]))), $additions);
+    }
+
+    public function testArgumentsThatCoreAcceptsHaveSameEffect(): void
+    {
+        $core = $this->runScenario('arguments');
+        self::assertGreaterThan(800, count($core));
+        $this->dropIn->install();
+        self::assertSame($core, array_intersect_key($this->runScenario('arguments'), $core));
     }
 
     public function testFallsBackToCoreCacheWhenPluginIsMissing(): void
@@ -96,7 +105,8 @@ final class DropInTest extends CacheTestCase
     /** @param array<string, mixed> $constants wp-config.php constants */
     private function runScenario(string $scenario, ?string &$log = null, array $constants = []): mixed
     {
-        if (!is_file('/usr/share/wordpress/wp-includes/cache.php') && getenv('CI') === false) {
+        $wordpress = getenv('COATCHECK_TEST_WORDPRESS') ?: '/usr/share/wordpress';
+        if (!is_file("$wordpress/wp-includes/cache.php") && getenv('CI') === false) {
             self::markTestSkipped('WordPress is not installed: run tools/install.sh test');
         }
         $process = proc_open(
@@ -106,7 +116,7 @@ final class DropInTest extends CacheTestCase
             null,
             [
                 'COATCHECK_DSN' => $this->socket, 'PATH' => (string) getenv('PATH'),
-                'TEST_CONSTANTS' => (string) json_encode($constants),
+                'TEST_CONSTANTS' => (string) json_encode($constants), 'COATCHECK_TEST_WORDPRESS' => $wordpress,
             ],
         );
         $output = (string) stream_get_contents($pipes[1]);

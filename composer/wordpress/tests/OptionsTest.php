@@ -7,6 +7,7 @@ namespace Coatcheck\WordPress\Tests;
 use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use Coatcheck\WordPress\Tests\Support\Options;
+use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
  * Tests interleavings that would leave stale options in a last-write-wins cache.
@@ -105,6 +106,50 @@ final class OptionsTest extends CacheTestCase
         self::assertSame(['x' => true, 'y' => true], $this->request()->get('notoptions', 'options'));
         iterator_count($this->options()->update('x', 'new'));
         self::assertSame(['y' => true], $this->request()->get('notoptions', 'options'));
+    }
+
+    /** @dataProvider provideOptionGroups */
+    #[DataProvider('provideOptionGroups')]
+    public function testOptionCreatedDuringLookupIsNotListedAsMissing(string $group, string $prefix): void
+    {
+        $reader = $this->request();
+        $reader->get("{$prefix}notoptions", $group);
+        $reader->get("{$prefix}new", $group); // and the database has no row yet
+        $this->request()->set("{$prefix}new", 'value', $group);
+        $reader->set("{$prefix}notoptions", ['new' => true], $group);
+        self::assertSame([], $this->request()->get("{$prefix}notoptions", $group));
+    }
+
+    /** @dataProvider provideOptionGroups */
+    #[DataProvider('provideOptionGroups')]
+    public function testOptionRecreatedDuringDeletionIsNotListedAsMissing(string $group, string $prefix): void
+    {
+        $deleter = $this->request();
+        $deleter->delete("{$prefix}new", $group);
+        $this->request()->set("{$prefix}new", 'value', $group);
+        $deleter->get("{$prefix}notoptions", $group);
+        $deleter->set("{$prefix}notoptions", ['new' => true], $group);
+        self::assertSame([], $this->request()->get("{$prefix}notoptions", $group));
+    }
+
+    /** @return array<string, array{string, string}> */
+    public static function provideOptionGroups(): array
+    {
+        return ['site' => ['options', ''], 'network' => ['site-options', '1:']];
+    }
+
+    public function testOutdatedListOfMissingOptionsDoesNotHideNewOption(): void
+    {
+        foreach (['autoloaded', 'single new'] as $name) {
+            $creator = $this->options();
+            $creator->get('absent');
+            $creation = $creator->update($name, 'value');
+            $reader = $this->options();
+            $reader->get($name);
+            iterator_count($creation);
+            $reader->get("absent $name");
+            self::assertSame('value', $this->options()->get($name));
+        }
     }
 
     public function testOversizedAllOptionsInvalidatesPreviousValue(): void

@@ -133,8 +133,7 @@ final class OutageTest extends CacheTestCase
 
     public function testExplicitFlushHandlesPendingMarker(): void
     {
-        $missed = new MissedWrites([$this->stateDirectory], 'secret');
-        $missed->record("$this->prefix:all");
+        (new MissedWrites())->record('all');
         $cache = $this->request();
         $cache->flush();
         $cache->set('key', 'value');
@@ -161,7 +160,7 @@ final class OutageTest extends CacheTestCase
         $cache->close();
         $this->daemon->pause();
         $this->captureLog(static fn () => $cache->delete(2, 'posts'));
-        self::assertCount(1, glob("$this->stateDirectory/.coatcheck-*"), 'the next request flushes');
+        self::assertCount(1, $this->database->listRows(), 'the next request flushes');
     }
 
     public function testFlushRuntimeResetsCircuitBreaker(): void
@@ -175,29 +174,55 @@ final class OutageTest extends CacheTestCase
         self::assertSame('again', $this->request()->get('key'));
     }
 
-    public function testMarkerWriteDoesNotFollowSymlinks(): void
+    public function testWriteMissedByOneHostFlushesTheOthers(): void
     {
-        $this->daemon->stop();
-        $this->captureLog(fn () => $this->request()->delete('key'));
-        $markers = glob("$this->stateDirectory/.coatcheck-*");
-        self::assertCount(1, $markers);
-        unlink($markers[0]);
-        file_put_contents("$this->stateDirectory/victim", 'original');
-        symlink("$this->stateDirectory/victim", $markers[0]);
-        $this->captureLog(fn () => $this->request()->delete('key'));
-        self::assertSame('original', file_get_contents("$this->stateDirectory/victim"));
+        foreach (['first', 'second'] as $password) {
+            $this->request()->set('password', $password);
+            self::assertSame($password, $this->request()->get('password'));
+            $this->socket = "$this->stateDirectory/stopped.sock";
+            $this->captureLog(fn () => $this->request()->delete('password'));
+            $this->socket = $this->daemon->socket;
+            self::assertFalse($this->request()->get('password'));
+            self::assertSame(['generations'], [...$this->client()->bucket("$this->prefix:all")->keys()]);
+        }
     }
 
-    public function testMarkerUsesFirstWritableDirectoryOrLogsError(): void
+    public function testCacheIsNotTrustedIfDatabaseFails(): void
     {
-        $missed = new MissedWrites(["$this->stateDirectory/none", $this->stateDirectory], 'secret');
-        self::assertTrue($missed->record('bucket'));
-        self::assertSame($this->stateDirectory, $missed->directory());
-        self::assertNotSame('', $missed->readMarker('bucket'));
-        $missed = new MissedWrites(["$this->stateDirectory/none"], 'secret');
-        $lines = $this->captureLog(static fn () => $missed->record('bucket') || $missed->record('bucket'));
-        self::assertNull($missed->directory());
-        self::assertCount(1, $lines, implode("\n", $lines));
-        self::assertStringContainsString("$this->stateDirectory/none", $lines[0]);
+        $this->request()->set('key', 'value');
+        $this->database->isDown = true;
+        $lines = $this->captureLog(function (): void {
+            $cache = $this->request();
+            self::assertFalse($cache->get('key'));
+            $cache->delete_multiple(['a']);
+            $cache->delete_multiple(['b']);
+        });
+        self::assertCount(2, $lines, implode("\n", $lines));
+        self::assertStringContainsString('wp coatcheck flush --network', $lines[1]);
+    }
+
+    public function testMarkerQueriesPreserveResultOfCallersQuery(): void
+    {
+        $this->database->insert_id = 42;
+        (new MissedWrites())->record('all');
+        $this->request()->get('key');
+        self::assertSame(42, $this->database->insert_id);
+    }
+
+    public function testQueryFilterMayUseCache(): void
+    {
+        $this->request()->set('key', 'value');
+        $cache = $this->request();
+        $this->database->filter = static fn () => $cache->get('setting');
+        self::assertSame('value', $cache->get('key'));
+        self::assertNull($cache->info()['error']);
+    }
+
+    public function testPageCacheWorksBeforeDatabaseIsConnected(): void
+    {
+        (new MissedWrites())->record('all');
+        $this->request()->set('page', 'html');
+        unset($GLOBALS['wpdb']);
+        self::assertSame('html', $this->request()->get('page'));
     }
 }

@@ -13,7 +13,7 @@ final class SettingsTest extends TestCase
     public function testDsnAcceptsOptions(): void
     {
         foreach (['', 'unix://', 'coatcheck://'] as $scheme) {
-            $settings = new Settings($scheme . Daemon::sharedSocket() . '?timeout=7', 'prefix', []);
+            $settings = new Settings($scheme . Daemon::sharedSocket() . '?timeout=7', 'prefix');
             $settings->client()->ping();
             self::assertSame(Daemon::sharedSocket(), $settings->client()->getTransport()->socket());
         }
@@ -22,7 +22,7 @@ final class SettingsTest extends TestCase
     public function testDsnTimeoutOverridesDefault(): void
     {
         $this->expectException(\Coatcheck\InvalidArgumentException::class);
-        (new Settings(Daemon::sharedSocket() . '?timeout=-1', 'prefix', []))->client();
+        (new Settings(Daemon::sharedSocket() . '?timeout=-1', 'prefix'))->client();
     }
 
     public function testPrefixDependsOnTablePrefix(): void

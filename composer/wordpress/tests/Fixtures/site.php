@@ -9,7 +9,7 @@
 
 declare(strict_types=1);
 
-define('ABSPATH', '/usr/share/wordpress/');
+define('ABSPATH', getenv('COATCHECK_TEST_WORDPRESS') . '/');
 define('WP_CONTENT_DIR', $argv[1]);
 define('WPINC', 'wp-includes');
 define('DB_NAME', 'database');
@@ -17,6 +17,8 @@ foreach (json_decode((string) getenv('TEST_CONSTANTS'), true) ?? [] as $name => 
     define($name, $value);
 }
 require __DIR__ . '/../Support/functions.php';
+require __DIR__ . '/../Support/Database.php';
+$wpdb = new Coatcheck\WordPress\Tests\Support\Database(dirname(WP_CONTENT_DIR));
 
 if (is_file(WP_CONTENT_DIR . '/object-cache.php')) {
     require WP_CONTENT_DIR . '/object-cache.php';
@@ -25,12 +27,14 @@ $usesDropIn = function_exists('wp_cache_init');
 if (!$usesDropIn) {
     require ABSPATH . 'wp-includes/cache.php';
 }
+require ABSPATH . 'wp-includes/cache-compat.php';
 wp_cache_init();
 
 echo json_encode(match ($argv[2]) {
     'uses-drop-in' => $usesDropIn,
     'signatures' => collect_signatures(),
     'values' => call_each_function(),
+    'arguments' => require __DIR__ . '/arguments.php',
     'second-instance' => read_from_second_instance(),
     'set' => [wp_cache_set('key', 'value'), wp_cache_set('key', 'value', 'ignored')],
     'get' => [wp_cache_get('key'), wp_cache_get('key', 'ignored')],

@@ -19,6 +19,7 @@ abstract class CacheTestCase extends TestCase
 {
     protected string $prefix;
     protected string $stateDirectory;
+    protected Database $database;
     protected string $socket;
     protected float $timeoutSeconds = 5.0;
 
@@ -30,6 +31,8 @@ abstract class CacheTestCase extends TestCase
         $this->prefix = 'test-' . bin2hex(random_bytes(6));
         $this->stateDirectory = getenv('COATCHECK_TEST_DIR') . "/$this->prefix";
         mkdir($this->stateDirectory);
+        $this->database = new Database($this->stateDirectory);
+        $GLOBALS['wpdb'] = $this->database;
         $this->socket = Daemon::sharedSocket();
         $GLOBALS['doing_it_wrong'] = [];
     }
@@ -44,7 +47,7 @@ abstract class CacheTestCase extends TestCase
         $transport = new CountingTransport($this->client()->getTransport());
         $this->transport = $transport;
         $connection = new Connection(static fn () => $transport);
-        $keyspaces = new Keyspaces($connection, new MissedWrites([$this->stateDirectory], 'secret'), $this->prefix);
+        $keyspaces = new Keyspaces($connection, new MissedWrites(), $this->prefix);
         $cache = new ObjectCache($keyspaces, $site);
         $cache->add_global_groups(['users', 'site-options', 'global-group']);
         $cache->add_non_persistent_groups('counts');

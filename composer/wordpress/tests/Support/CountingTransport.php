@@ -13,6 +13,9 @@ final class CountingTransport implements TransportInterface
 {
     public int $roundTrips = 0;
 
+    /** @var list<string> the methods of all calls so far */
+    public array $methods = [];
+
     /**
      * @var array{string, array<string, mixed>}|null a method and the parameters to override in its
      *     next call
@@ -25,13 +28,15 @@ final class CountingTransport implements TransportInterface
 
     public function call(string $method, array $params = []): mixed
     {
-        return $this->pipeline([[$method, $params]])[0];
+        $response = $this->pipeline([[$method, $params]])[0];
+        return $response instanceof \Throwable ? throw $response : $response;
     }
 
     public function pipeline(array $calls): array
     {
         $this->roundTrips++;
         foreach ($calls as $key => [$method, $params]) {
+            $this->methods[] = $method;
             if ($method === ($this->override[0] ?? null)) {
                 $calls[$key] = [$method, $this->override[1] + $params];
                 $this->override = null;

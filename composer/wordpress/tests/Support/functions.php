@@ -18,6 +18,15 @@ function _doing_it_wrong(string $function, string $message, string $version): vo
     $GLOBALS['doing_it_wrong'][] = "$function: $message";
 }
 
+function _deprecated_function(string $function, string $version, string $replacement): void
+{
+}
+
+function __(string $text): string
+{
+    return $text;
+}
+
 function is_multisite(): bool
 {
     return isset($GLOBALS['sites']);

@@ -47,9 +47,6 @@ func TestAgent_FrameworksFailFastWithoutQuorum(t *testing.T) {
 
 // checkQuorumLoss verifies that WordPress falls back to its database without delay.
 func (w *wordpress) checkQuorumLoss(cluster *harness.Cluster) {
-	admin := w.newBrowser()
-	w.logIn(admin)
-	w.enableCache(admin)
 	b := w.newBrowser()
 	b.expectBody("/?probe=update&name=probe_0&value=before", "updated")
 	readOption := func() { b.expectBody("/?probe=option&name=probe_0", "before") }

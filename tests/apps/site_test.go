@@ -37,6 +37,7 @@ type siteConfig struct {
 	extension bool              // load coatcheck's extension
 	ini       []string          // additional php.ini directives
 	env       map[string]string // worker environment; COATCHECK_SOCKET is always set
+	settings  string            // additional daemon settings
 	workers   int               // defaults to 4
 	cluster   *harness.Cluster  // if not nil, the daemon is an agent of it
 }
@@ -56,7 +57,7 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 	t.Helper()
 	harness.RequirePHP(t)
 	harness.Must(t, copyPackages())
-	settings := "data = 'DIR/data'\n" + harness.SocketGroupSetting()
+	settings := "data = 'DIR/data'\n" + harness.SocketGroupSetting() + cfg.settings
 	s := &site{t: t, config: cfg}
 	if cfg.cluster != nil {
 		s.Daemon = cfg.cluster.StartAgent(settings)

@@ -57,6 +57,53 @@ func TestWordPress_CompareWithRedisCache(t *testing.T) {
 	}
 }
 
+// TestWordPress_ComparePageTimes reports the time of a warm front page with and without the near
+// cache, in interleaved rounds.
+func TestWordPress_ComparePageTimes(t *testing.T) {
+	const rounds, warmUpRounds = 101, 20
+	if os.Getenv("COATCHECK_BENCH_PAGES") == "" {
+		t.Skip("set COATCHECK_BENCH_PAGES=1")
+	}
+	fixture := newWordPressFixture(t)
+	fixture.startSite(t, templateDatabase, false).install()
+	cluster := harness.StartDelayedCluster(t, "", time.Millisecond)
+	const noNearCache = "[memory]\nnear_cache = 0\n"
+	targets := []struct {
+		name   string
+		config siteConfig
+		site   *wordpress
+		times  []time.Duration
+	}{
+		{name: "no object cache"},
+		{name: "standalone", config: siteConfig{extension: true, settings: noNearCache}},
+		{name: "standalone, near cache", config: siteConfig{extension: true}},
+		{name: "agent", config: siteConfig{extension: true, cluster: cluster, settings: noNearCache}},
+		{name: "agent, near cache", config: siteConfig{extension: true, cluster: cluster}},
+		{name: "agent, near cache, no extension", config: siteConfig{cluster: cluster}},
+	}
+	for i := range targets {
+		targets[i].config.workers = 1
+		targets[i].site = fixture.startSiteWith(t, fmt.Sprint("bench", i), targets[i].config)
+		if i > 0 {
+			targets[i].site.installDropIn()
+		}
+	}
+	for round := range warmUpRounds + rounds {
+		for i := range targets {
+			start := time.Now()
+			targets[i].site.expectPageContains("/", "Hello world!")
+			if round >= warmUpRounds {
+				targets[i].times = append(targets[i].times, time.Since(start).Round(100*time.Microsecond))
+			}
+		}
+	}
+	for _, target := range targets {
+		slices.Sort(target.times)
+		t.Logf("%-32s median %v (interquartile range %v-%v)",
+			target.name, target.times[rounds/2], target.times[rounds/4], target.times[rounds*3/4])
+	}
+}
+
 func (w *wordpress) useRedisCache(plugin string) {
 	w.t.Helper()
 	socket := harness.StartRedis(w.t)

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -22,8 +23,9 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
+var wordpressCore = cmp.Or(os.Getenv("COATCHECK_TEST_WORDPRESS"), "/usr/share/wordpress")
+
 const (
-	wordpressCore  = "/usr/share/wordpress"
 	wordpressHost  = "site.test"
 	wordpressTheme = "twentytwentythree"
 )
@@ -41,9 +43,19 @@ func TestWordPress(t *testing.T) {
 		"extension": func(t *testing.T) {
 			fixture.startSite(t, "extension", true).checkSingleSite()
 		},
-		"quorum_loss": func(t *testing.T) {
+		"cluster": func(t *testing.T) {
 			cluster := harness.StartCluster(t, "")
-			fixture.startSiteWith(t, "agent", siteConfig{cluster: cluster}).checkQuorumLoss(cluster)
+			w := fixture.startSiteWith(t, "agent", siteConfig{cluster: cluster})
+			w.installDropIn()
+			fixture.checkHosts(w)
+			w.checkQuorumLoss(cluster)
+		},
+		"differential": func(t *testing.T) {
+			cfg := siteConfig{extension: true}
+			if os.Getenv("COATCHECK_TEST_AGENT") != "" {
+				cfg.cluster = harness.StartCluster(t, "")
+			}
+			fixture.startSiteWith(t, "differential", cfg).checkDifferential()
 		},
 		"multisite": func(t *testing.T) {
 			fixture.startSite(t, "network", false).checkMultisiteFlush()
@@ -204,8 +216,16 @@ func (s wordpressFixture) startSite(t *testing.T, name string, extension bool) *
 // startSiteWith is like startSite, and completes cfg.
 func (s wordpressFixture) startSiteWith(t *testing.T, name string, cfg siteConfig) *wordpress {
 	t.Helper()
+	w := s.startHost(t, name, cfg)
+	w.runPHP("-r", copyDatabase)
+	return w
+}
+
+// startHost starts a daemon and php-fpm with a copy of the files, for the database of that name.
+func (s wordpressFixture) startHost(t *testing.T, name string, cfg siteConfig) *wordpress {
+	t.Helper()
 	cfg.app = "wordpress"
-	cfg.workers = 8
+	cfg.workers = cmp.Or(cfg.workers, 8)
 	cfg.env = map[string]string{"WORDPRESS_DATABASE": name, "WORDPRESS_DATABASE_SOCKET": s.socket}
 	w := &wordpress{site: startSite(t, cfg)}
 	w.address = w.pool.Web.Listener.Addr().String()
@@ -215,7 +235,6 @@ func (s wordpressFixture) startSiteWith(t *testing.T, name string, cfg siteConfi
 	cp(t, "-rl", s.files+"/.", public)
 	harness.MkdirForWorkers(t, w.content)
 	harness.MkdirForWorkers(t, public)
-	w.runPHP("-r", copyDatabase)
 	return w
 }
 

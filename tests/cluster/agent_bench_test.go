@@ -21,7 +21,7 @@ func startLink(b *testing.B, listen, target string) string {
 	b.Helper()
 	l, err := net.Listen("tcp", listen)
 	harness.Must(b, err)
-	serveDelayed(b, l, linkDelay, func() (net.Conn, error) { return net.Dial("tcp", target) })
+	harness.ServeDelayed(b, l, linkDelay, func() (net.Conn, error) { return net.Dial("tcp", target) })
 	return l.Addr().String()
 }
 

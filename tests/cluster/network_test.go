@@ -26,54 +26,7 @@ func (n *node) startDelayProxy(listen string, delay time.Duration) {
 	t.Helper()
 	l, err := openSocketInNetns(n, net.Listen, listen)
 	harness.Must(t, err)
-	serveDelayed(t, l, delay, func() (net.Conn, error) { return openSocketInNetns(n, net.Dial, n.peerAddress()) })
-}
-
-// serveDelayed forwards the connections of a listener with a delay in each direction.
-func serveDelayed(t testing.TB, l net.Listener, delay time.Duration, dial func() (net.Conn, error)) {
-	t.Cleanup(func() { l.Close() })
-	go func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-			out, err := dial()
-			if err != nil {
-				in.Close()
-				continue
-			}
-			go forward(in, out, delay)
-			go forward(out, in, delay)
-		}
-	}()
-}
-
-// forward copies data with a fixed delay until either connection closes.
-func forward(from, to net.Conn, delay time.Duration) {
-	type chunk struct {
-		data []byte
-		due  time.Time
-	}
-	chunks := make(chan chunk, 1<<12)
-	go func() {
-		defer to.Close()
-		for c := range chunks {
-			<-time.After(time.Until(c.due))
-			if _, err := to.Write(c.data); err != nil {
-				from.Close() // the rest is dropped
-			}
-		}
-	}()
-	defer close(chunks)
-	b := make([]byte, 32<<10)
-	for {
-		n, err := from.Read(b)
-		if err != nil {
-			return
-		}
-		chunks <- chunk{slices.Clone(b[:n]), time.Now().Add(delay)}
-	}
+	harness.ServeDelayed(t, l, delay, func() (net.Conn, error) { return openSocketInNetns(n, net.Dial, n.peerAddress()) })
 }
 
 // One percent of the packets between nodes are dropped.

@@ -2,12 +2,14 @@ package harness
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 )
 
 // Cluster is a bootstrapped cluster of three servers on loopback addresses. Tests that inject
@@ -26,6 +28,12 @@ var clusterCount atomic.Int64
 // place.
 func StartCluster(t testing.TB, settings string) *Cluster {
 	t.Helper()
+	return StartDelayedCluster(t, settings, 0)
+}
+
+// StartDelayedCluster is like StartCluster, and delays peer traffic in each direction.
+func StartDelayedCluster(t testing.TB, settings string, delay time.Duration) *Cluster {
+	t.Helper()
 	c := &Cluster{
 		t: t, secret: filepath.Join(NewDir(t), "secret"),
 		network: fmt.Sprintf("127.%d.%d", 192+os.Getpid()%63, (int64(os.Getpid()/63)+clusterCount.Add(1))%256),
@@ -35,10 +43,18 @@ func StartCluster(t testing.TB, settings string) *Cluster {
 	for n := 1; n <= 3; n++ {
 		name := fmt.Sprint("server", n)
 		host := fmt.Sprint(c.network, ".", n)
+		peerBind := host + ":7947"
+		if delay > 0 {
+			l, err := net.Listen("tcp", peerBind)
+			Must(t, err)
+			peerBind = host + ":7948"
+			ServeDelayed(t, l, delay, func() (net.Conn, error) { return net.Dial("tcp", peerBind) })
+		}
 		server := c.newNode("server", settings)
 		server.Env = append(server.Env, "COATCHECK_DATA=DIR/data", "COATCHECK_CLUSTER_NAME="+name,
 			"COATCHECK_CLUSTER_BIND="+host+":7946", "COATCHECK_CLUSTER_ADVERTISE="+host+":7946",
-			"COATCHECK_CLUSTER_PEER_BIND="+host+":7947", "COATCHECK_CLUSTER_JOIN="+c.network+".1:7946")
+			"COATCHECK_CLUSTER_PEER_BIND="+peerBind, "COATCHECK_CLUSTER_PEER_ADVERTISE="+host+":7947",
+			"COATCHECK_CLUSTER_JOIN="+c.network+".1:7946")
 		server.Launch()
 		t.Cleanup(server.Kill) // a graceful stop would wait for a leadership transfer
 		server.AwaitLog("journal replayed")

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
-use Coatcheck\Client\Transport\ExtensionTransport;
+use Coatcheck\Client\Bucket;
 use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\ExceptionInterface;
@@ -21,6 +21,8 @@ final class Connection
     /** Round trips made during this PHP request, including those that the near cache saved. */
     public int $roundTrips = 0;
 
+    /** @var array<string, Bucket> */
+    private array $buckets = [];
     private ?TransportInterface $transport = null;
     private ?string $error = null;
     private bool $hasLogged = false;
@@ -43,9 +45,8 @@ final class Connection
             return null;
         }
         try {
-            $values = $this->transport() instanceof ExtensionTransport
-                ? array_values(coatcheck_kv_mget($keys, $bucket))
-                : $this->transport()->call('kv.mget', ['keys' => $keys, 'bucket' => $bucket]);
+            $this->buckets[$bucket] ??= new Bucket($this->transport(), $bucket);
+            $values = array_values($this->buckets[$bucket]->mget($keys));
             $this->roundTrips++;
             return $values;
         } catch (ExceptionInterface $e) {
@@ -54,7 +55,7 @@ final class Connection
                 return null;
             }
         }
-        // The keys or values exceed the limits of one message.
+        // The keys or values exceed the size of one message.
         $responses = $this->send(array_map(static fn (string $key) => ['kv.get', ['key' => $key, 'bucket' => $bucket]], $keys));
         return $responses === null ? null : array_map(static fn ($value) => is_object($value) ? false : $value, $responses);
     }

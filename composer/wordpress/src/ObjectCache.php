@@ -619,7 +619,8 @@ final class ObjectCache
 
     private static function normalizeGroup(mixed $group): string
     {
-        return empty($group) ? 'default' : (string) $group;
+        // Core uses the group as an array key, which truncates a float.
+        return empty($group) ? 'default' : (string) (is_float($group) ? (int) $group : $group);
     }
 
     /**

@@ -61,7 +61,7 @@ final class DropInTest extends CacheTestCase
         $core = $this->runScenario('arguments');
         self::assertGreaterThan(800, count($core));
         $this->dropIn->install();
-        self::assertSame($core, array_intersect_key($this->runScenario('arguments'), $core));
+        self::assertSame([], array_diff_assoc($core, $this->runScenario('arguments')));
     }
 
     public function testFallsBackToCoreCacheWhenPluginIsMissing(): void

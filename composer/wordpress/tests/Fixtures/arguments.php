@@ -36,6 +36,9 @@ foreach ($operations as $name => $defaults) {
     foreach (['function' => "wp_cache_$name", 'method' => [$GLOBALS['wp_object_cache'], $name]] as $kind => $callable) {
         foreach (is_callable($callable) ? array_keys($defaults) : [] as $parameter) {
             foreach ($values as $index => $value) {
+                if ($parameter === 'expire' && is_object($value)) { // no number of seconds
+                    continue;
+                }
                 wp_cache_flush();
                 wp_cache_set_multiple($initial, 'g');
                 $GLOBALS['doing_it_wrong'] = [];

@@ -27,6 +27,9 @@ add_action('init', static function (): void {
         'next-number' => next_number((int) $_GET['concurrency']),
         'cache-add' => race_to_add($name, $_GET['group'], (int) $_GET['concurrency']),
         'cart' => (string) count(start_merged_session()),
+        'set-password' => set_password($_GET['value']),
+        'check-password' => is_wp_error(wp_authenticate('admin', $_GET['value'])) ? 'rejected' : 'accepted',
+        'differential' => require WP_CONTENT_DIR . '/differential.php',
         'info' => wp_using_ext_object_cache() ? get_class($GLOBALS['wp_object_cache']) : 'none',
     };
     exit;
@@ -40,6 +43,12 @@ register_shutdown_function(static function (): void {
         file_put_contents(WP_CONTENT_DIR . '/round-trips', $cache->cache_calls ?? $cache->info()['round_trips']);
     }
 });
+
+function set_password(string $password): string
+{
+    wp_set_password($password, 1);
+    return 'set';
+}
 
 /** Blocks until $count requests have arrived. The test removes the file between rounds. */
 function await_barrier(int $count): void
@@ -118,7 +127,7 @@ function stale_options(): array
 {
     global $wpdb;
     $cached = wp_cache_get('alloptions', 'options', true) ?: [];
-    $stored = $wpdb->get_results("SELECT option_name, option_value FROM $wpdb->options WHERE autoload = 'yes'");
+    $stored = $wpdb->get_results("SELECT option_name, option_value FROM $wpdb->options WHERE autoload IN ('yes', 'on', 'auto', 'auto-on')");
     $stored = array_column($stored, 'option_value', 'option_name');
     return array_keys(array_diff_assoc($cached, $stored) + array_diff_assoc($stored, $cached));
 }

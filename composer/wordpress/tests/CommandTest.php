@@ -31,7 +31,7 @@ final class CommandTest extends CacheTestCase
         self::assertMatchesRegularExpression('/^line: Drop-in: +disabled$/m', $output);
         self::assertMatchesRegularExpression('/^line: Socket: +' . preg_quote($this->socket, '/') . '/m', $output);
         self::assertMatchesRegularExpression('/^line: Setup: +The object cache is disabled. Enable it/m', $output);
-        self::assertMatchesRegularExpression('/^line: Memory: +[\d.]+ MiB, no limit$/m', $output);
+        self::assertMatchesRegularExpression('/^line: Memory: +[\d.]+ MiB of [\d.]+ MiB$/m', $output);
         self::assertMatchesRegularExpression('/^line: Test: +Connection test passed in/m', $output);
         $this->socket = "$this->stateDirectory/missing.sock";
         self::assertMatchesRegularExpression('/^line: Daemon: .*missing.sock/m', $this->runCommand('status'));

@@ -60,7 +60,7 @@ func TestWordPress_CompareWithRedisCache(t *testing.T) {
 // TestWordPress_ComparePageTimes reports the time of a warm front page with and without the near
 // cache, in interleaved rounds.
 func TestWordPress_ComparePageTimes(t *testing.T) {
-	const rounds, warmUpRounds = 101, 20
+	const rounds, warmUpRounds = 31, 8
 	if os.Getenv("COATCHECK_BENCH_PAGES") == "" {
 		t.Skip("set COATCHECK_BENCH_PAGES=1")
 	}

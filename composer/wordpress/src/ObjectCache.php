@@ -262,7 +262,7 @@ final class ObjectCache
 
     public function supports(mixed $feature): bool
     {
-        return in_array($feature, self::FEATURES, true);
+        return in_array($feature, self::FEATURES); // core compares loosely
     }
 
     public function close(): bool

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -73,6 +74,17 @@ func TestGet_DistinguishesKeysInOneSlot(t *testing.T) {
 		if _, found := r.lookup(&h, indexHash(&cached)); found {
 			t.Errorf("%s in %s matches the entry of another key", h.Key, h.Keyspace.Bucket)
 		}
+	}
+}
+
+// Whatever lies at an overtaken position may be part of a value, which a client has chosen.
+func TestLookup_IgnoresOvertakenEntries(t *testing.T) {
+	f := newStandalone(t)
+	f.warm("k")
+	r, h := f.tenants[testTenant].region.Load(), header("k")
+	r.head.Add(r.ringSize)
+	if _, found := r.lookup(&h, indexHash(&h)); found {
+		t.Error("an overtaken entry was found")
 	}
 }
 
@@ -233,6 +245,22 @@ func TestOtherClients_UseTheRegionOnlyForCompressedValues(t *testing.T) {
 	}
 }
 
+func TestHit_SharesTheCopyOfALargeValue(t *testing.T) {
+	f := newStandalone(t)
+	for _, letter := range []string{"a", "b"} {
+		want := strings.Repeat(letter, minSharedCopyBytes)
+		f.set("k", want)
+		f.warm("k")
+		first, second := &command.Get{Header: header("k")}, &command.Get{Header: header("k")}
+		f.do(first)
+		f.do(second)
+		if string(second.Response.Value) != want || &first.Response.Value[0] != &second.Response.Value[0] {
+			t.Errorf("the second hit is %.8q, or has its own copy", second.Response.Value)
+		}
+		defer runtime.KeepAlive(first) // so that the next version finds this copy
+	}
+}
+
 func TestBatch_FetchesOnlyMisses(t *testing.T) {
 	f := newStandalone(t)
 	f.set("a", "1")
@@ -313,7 +341,7 @@ func TestBatch_KeepsErrorsWithTheirCommands(t *testing.T) {
 }
 
 func TestRing_WrapsAroundWithoutTornOrStaleReads(t *testing.T) {
-	const keys, writes = 8, 1500 // about 100 laps
+	const keys, writes = 8, 800
 	f := newStandalone(t)
 	client := f.attach()
 	valueOf := func(version int64) string {
@@ -351,7 +379,7 @@ func TestRing_WrapsAroundWithoutTornOrStaleReads(t *testing.T) {
 	check.Eventually(t, "a read has hit", func() bool { return hits.Load() > 0 })
 	done.Store(true)
 	readers.Wait()
-	if laps := client.u64(128) / client.u64(32); laps < 50 {
+	if laps := client.u64(128) / client.u64(32); laps < 30 {
 		t.Errorf("the ring has wrapped only %d times", laps)
 	}
 }

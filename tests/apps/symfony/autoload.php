@@ -12,8 +12,14 @@ $autoloader = getenv('COATCHECK_TEST_AUTOLOAD');
 if ($autoloader) {
     require_once $autoloader;
 } else {
-    foreach (['Cache', 'Lock', 'HttpFoundation', 'HttpKernel', 'DependencyInjection'] as $component) {
+    foreach (['Cache', 'Lock', 'Semaphore', 'HttpFoundation', 'HttpKernel', 'DependencyInjection'] as $component) {
         require_once "Symfony/Component/$component/autoload.php";
     }
     require_once 'Symfony/Bundle/FrameworkBundle/autoload.php';
+    // Debian's autoloaders for Symfony 6.4 and later omit these files.
+    foreach (['Composer/InstalledVersions.php', 'Symfony/Component/Cache/Traits/ValueWrapper.php'] as $file) {
+        if (stream_resolve_include_path($file) !== false) {
+            require_once $file;
+        }
+    }
 }

@@ -132,8 +132,9 @@ abstract class PoolContract extends TestCase
         }
 
         self::assertEquals(['bad' => false, 'good' => true], $hits);
-        self::assertFalse($pool->getItem('bad')->isHit());
         self::assertStringContainsString('unserialize failed', $logger->text());
+        self::assertFalse($pool->getItem('bad')->isHit());
+        self::assertCount(2, $logger->lines);
     }
 
     public function testOversizedValueIsLoggedAndDoesNotFailOtherItems(): void
@@ -177,6 +178,28 @@ abstract class PoolContract extends TestCase
         iterator_to_array($pool->getItems(['a', 'b', 'c', 'missing']));
 
         self::assertSame(['kv.mget'], $transport->drainRoundTrips());
+    }
+
+    public function testReadsArePlainGets(): void
+    {
+        $transport = new SpyTransport(self::client());
+        $pool = $this->createPool(new Client($transport));
+        $pool->get('key', static fn () => 'x');
+        $transport->drainRoundTrips();
+
+        self::assertSame('x', $pool->get('key', static fn () => 'y'));
+        self::assertTrue($pool->hasItem('key'));
+        self::assertFalse($pool->getItem('missing')->isHit());
+
+        self::assertSame(['kv.get', 'kv.get', 'kv.get'], $transport->drainRoundTrips());
+    }
+
+    public function testLongNamespaceAndLifetimeAreAccepted(): void
+    {
+        $pool = $this->createPool(namespace: str_repeat('n', 300));
+
+        self::assertTrue($pool->save($pool->getItem('key')->set('x')->expiresAfter(10 ** 14)));
+        self::assertTrue($pool->hasItem('key'));
     }
 
     public function testNumericKeysArePreserved(): void
@@ -229,6 +252,22 @@ abstract class PoolContract extends TestCase
         $pool->saveDeferred($pool->getItem('reset')->set('x'));
         $pool->reset();
         self::assertTrue($this->createPool()->hasItem('reset'));
+    }
+
+    public function testDefaultMarshallerShortcutsPreserveValues(): void
+    {
+        foreach ([false, extension_loaded('igbinary')] as $useIgbinary) {
+            $pool = $this->createPool(marshaller: new DefaultMarshaller($useIgbinary));
+            $values = ['text' => 'x', 'empty' => '', 'zero' => 0, 'list' => [1], 'false' => false, 'null' => null];
+            foreach ($values as $key => $value) {
+                $pool->save($pool->getItem($key)->set($value));
+                self::assertSame([true, $value], [$pool->getItem($key)->isHit(), $pool->getItem($key)->get()]);
+            }
+            foreach ([array_slice($values, 0, 4), $values] as $batch) {
+                $items = array_filter(iterator_to_array($pool->getItems(array_keys($batch))), static fn ($item) => $item->isHit());
+                self::assertSame($batch, array_map(static fn (CacheItem $item) => $item->get(), $items));
+            }
+        }
     }
 
     public function testCustomMarshallerIsUsed(): void

@@ -9,11 +9,11 @@ cd "$(dirname "$0")/.."
 # The same flags as in `make build`, so that all suites share its compiled packages.
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -buildvcs=false"
 
-# Within a phase, the slowest suite comes first so that the others run in parallel with it. The
-# daemons of the cluster suite have a raised priority and would starve any test that has a timeout,
-# so only suites without one share its phase.
-readonly FIRST_PHASE=(cluster static simulation)
-readonly SUITES=("${FIRST_PHASE[@]}" end-to-end units packages memory extension docker)
+# Phases run one after another. Within a phase, the slowest suite comes first so that the others run
+# in parallel with it. The first two phases starve whatever else runs, so they are shared only with
+# suites that have no timeouts.
+readonly PHASES=('cluster static' 'end-to-end simulation' 'units packages memory extension docker')
+read -ra SUITES <<<"${PHASES[*]}"
 readonly LONG_SUITES=(fuzz all-memory)
 
 # Tests that transfer memory ownership between PHP, the extension and the persistent connection, or
@@ -117,17 +117,23 @@ if ((${#selected[@]} == 1)); then # stream the output instead of buffering it
     exit
 fi
 
-# run_phase SUITE... runs two suites at a time, because the tests spend much of their time waiting.
-run_phase() { printf '%s\n' "$@" | xargs -r -n 1 -P 2 "$0" --report; }
+# run_phase SUITES runs the selected ones two at a time, because tests spend much time waiting.
+run_phase() {
+    local suite
+    for suite in "${selected[@]}"; do
+        [[ " $1 " != *" $suite "* ]] || printf '%s\n' "$suite"
+    done | xargs -r -n 1 -P 2 "$0" --report
+}
 
-first=() second=()
-for suite in "${selected[@]}"; do
-    if [[ " ${FIRST_PHASE[*]} " == *" $suite "* ]]; then first+=("$suite"); else second+=("$suite"); fi
-done
 RESULTS=$(mktemp)
 export RESULTS
 trap 'rm "$RESULTS"' EXIT
-{ run_phase "${first[@]}" && run_phase "${second[@]}"; } || status=1
+for phase in "${PHASES[@]}" "${LONG_SUITES[*]}"; do
+    run_phase "$phase" || {
+        status=1
+        break
+    }
+done
 printf '\n%s\n' "$(<"$RESULTS")"
 count() { grep -c " $1 " "$RESULTS" || true; }
 printf 'suites: %d passed, %d failed, %d skipped\n' "$(count passed)" "$(count FAILED)" "$(count skipped)"

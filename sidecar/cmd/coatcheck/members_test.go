@@ -174,7 +174,6 @@ func TestCluster_CommandsNeedAClusterNode(t *testing.T) {
 
 // An operator grows a cluster from one server to three and replaces one, all through an agent.
 func TestCluster_ChangesMembershipThroughAgent(t *testing.T) {
-	t.Parallel()
 	tc := newTestCluster(t, 1)
 	web1 := tc.startServer(1)
 	agent := tc.startAgent()
@@ -214,7 +213,6 @@ func TestCluster_ChangesMembershipThroughAgent(t *testing.T) {
 }
 
 func TestAgent_ReportsClusterAndOutage(t *testing.T) {
-	t.Parallel()
 	tc := newTestCluster(t, 1)
 	server := tc.startServer(1)
 	agent := tc.startAgent()

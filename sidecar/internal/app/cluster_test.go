@@ -40,7 +40,8 @@ var foundingServers = []string{"node1", "node2", "node3"}
 // clusterCount gives each test cluster its own subnet.
 var clusterCount atomic.Int32
 
-// newTestCluster configures three servers without starting them.
+// newTestCluster configures three servers without starting them. Its tests do not run in parallel:
+// under the race detector, an idle cluster takes half a core, and starved ones keep holding elections.
 func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
 	tc := &testCluster{
@@ -189,13 +190,10 @@ func (tc *testCluster) assertValueOnAllNodes(keys int, value string) {
 
 // forEachEntryRole runs test with clients that connect to the servers, and to agents.
 func forEachEntryRole(t *testing.T, test func(t *testing.T, tc *testCluster)) {
-	t.Parallel()
 	t.Run("servers", func(t *testing.T) {
-		t.Parallel()
 		test(t, newTestCluster(t))
 	})
 	t.Run("agents", func(t *testing.T) {
-		t.Parallel()
 		tc := newTestCluster(t)
 		for i := range tc.entries {
 			tc.entries[i] = tc.addAgent()
@@ -407,7 +405,6 @@ func awaitServerState(t *testing.T, c *client.Client, name, state string) {
 }
 
 func TestStart_FailureClosesClusterListeners(t *testing.T) {
-	t.Parallel()
 	cfg := newTestCluster(t).cfgs[0]
 	cfg.Journal.KeyFile = "/missing"
 	a, err := Start(cfg, "test", slog.New(slog.DiscardHandler))
@@ -427,7 +424,6 @@ func TestStart_FailureClosesClusterListeners(t *testing.T) {
 }
 
 func TestCluster_NotReadyWithoutQuorum(t *testing.T) {
-	t.Parallel()
 	tc := newTestCluster(t)
 	tc.start(0)
 	awaitNotReady := func(reason string) {
@@ -499,7 +495,6 @@ func readGuideConfig(t *testing.T, role string) string {
 
 // The examples are used verbatim, except for the names, the addresses and the secret's path.
 func TestCluster_DocumentedConfigWorks(t *testing.T) {
-	t.Parallel()
 	tc := newTestCluster(t)
 	agent := tc.addAgent()
 	for i, original := range tc.cfgs {
@@ -583,7 +578,6 @@ func TestCluster_ReportsMembersAndStatus(t *testing.T) {
 }
 
 func TestStop_TransfersLeadershipBeforeClosingSockets(t *testing.T) {
-	t.Parallel()
 	tc := newTestCluster(t)
 	tc.cfgs[0].RESP = config.Addr{Network: "unix", Address: filepath.Join(filepath.Dir(tc.cfgs[0].Socket), "resp")}
 	tc.start(0)
@@ -596,7 +590,6 @@ func TestStop_TransfersLeadershipBeforeClosingSockets(t *testing.T) {
 }
 
 func TestCluster_RotatesSecrets(t *testing.T) {
-	t.Parallel()
 	tc := newTestCluster(t)
 	tc.addAgent()
 	tc.startAll()

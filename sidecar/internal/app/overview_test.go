@@ -31,7 +31,6 @@ func TestOverview_ListsHoldersAndWaiters(t *testing.T) {
 
 // An agent stores nothing, and shows the locks that are held through other nodes.
 func TestOverview_CoversClusterOnAgent(t *testing.T) {
-	t.Parallel()
 	tc := newTestCluster(t)
 	const memoryLimit = 30 << 20
 	for i := range tc.cfgs {

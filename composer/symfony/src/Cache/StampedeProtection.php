@@ -30,6 +30,9 @@ final class StampedeProtection
     /** After this timeout, a waiting process computes the item without the lock. */
     private const WAIT_SECONDS = 30.0;
 
+    /** The same for a process with an open session, which any number of callbacks may be waiting for. */
+    private const SESSION_WAIT_SECONDS = 3.0;
+
     /** How long a forced computation is protected from earlier ones that are still running. */
     private const FENCE_TTL_SECONDS = 3600.0;
 
@@ -116,7 +119,8 @@ final class StampedeProtection
         try {
             return [$acquire(0.0), false];
         } catch (BusyException) {
-            return [$acquire(self::WAIT_SECONDS), true];
+            $hasSession = \function_exists('session_status') && session_status() === PHP_SESSION_ACTIVE;
+            return [$acquire($hasSession ? self::SESSION_WAIT_SECONDS : self::WAIT_SECONDS), true];
         }
     }
 

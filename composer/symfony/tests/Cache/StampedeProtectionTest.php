@@ -11,6 +11,8 @@ use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
 use PHPUnit\Framework\Attributes\DataProvider;
+use PHPUnit\Framework\Attributes\PreserveGlobalState;
+use PHPUnit\Framework\Attributes\RunInSeparateProcess;
 use PHPUnit\Framework\TestCase;
 use Symfony\Contracts\Cache\CacheInterface;
 
@@ -56,6 +58,30 @@ final class StampedeProtectionTest extends TestCase
 
         self::assertSame('own', $value);
         self::assertNull($blocked->wait(), 'the callback must get the session before its wait times out');
+    }
+
+    /**
+     * @runInSeparateProcess
+     * @preserveGlobalState disabled
+     */
+    #[RunInSeparateProcess]
+    #[PreserveGlobalState(false)]
+    public function testWaiterWithOpenSessionDoesNotWaitForWholeQueue(): void
+    {
+        $namespace = self::uniqueName();
+        $bucket = "cache:$namespace@computing";
+        $pool = $this->createPool(CoatcheckAdapter::class, $namespace);
+        $name = $pool->get('menu', static fn () => self::client()->lockList(bucket: $bucket)[0]['name']);
+        $pool->delete('menu');
+        // One long lease stands in for a queue of blocked callbacks, and ends before the usual timeout.
+        self::client()->acquireLock($name, $token = Token::random(), 25.0, bucket: $bucket);
+        session_start(['save_handler' => 'files', 'save_path' => sys_get_temp_dir(), 'use_cookies' => 0, 'cache_limiter' => '']);
+
+        $value = $pool->get('menu', static fn () => 'own');
+        session_destroy();
+
+        self::assertSame('own', $value);
+        self::assertTrue(self::client()->releaseLock($name, $token, $bucket), 'the waiter must not outlast the queue');
     }
 
     /** @dataProvider provideAdapters */

@@ -7,8 +7,8 @@ namespace Coatcheck\WordPress;
 /**
  * The bucket that holds one site's entries, or the global groups of a network.
  *
- * Every batch also reads the generations record in the same round trip, and is retried if the
- * record has changed. A process therefore never keeps using a generation that has been flushed.
+ * Every batch also reads the generations record in the same round trip, and the calls whose group
+ * has been flushed are retried. A process therefore never keeps using a flushed generation.
  */
 final class Keyspace
 {
@@ -67,14 +67,22 @@ final class Keyspace
         if ($calls === []) {
             return [];
         }
+        $responses = [];
+        $sent = [];
         for ($attempt = 0; $attempt < self::MAX_ATTEMPTS && $this->loadGenerations(); $attempt++) {
-            $responses = $this->connection->send($this->buildPipeline($calls));
-            if ($responses === null) {
+            $requests = $this->buildEntryRequests($calls);
+            // A call whose storage key is unchanged has taken effect, and must not be repeated.
+            $due = array_filter($requests, static fn ($request, $id) => $request !== ($sent[$id] ?? null), ARRAY_FILTER_USE_BOTH);
+            $received = $this->connection->send([$this->buildRequest('kv.get', self::GENERATIONS_KEY), ...array_values($due)]);
+            if ($received === null) {
                 break;
             }
-            if (array_shift($responses) === $this->generations->raw) {
-                return array_combine(array_keys($calls), $responses);
+            $isCurrent = array_shift($received) === $this->generations->raw;
+            $responses = array_replace($responses, array_combine(array_keys($due), $received));
+            if ($isCurrent) {
+                return $responses;
             }
+            $sent = $requests;
             $this->generations = null; // flushed concurrently
         }
         if ($invalidates) {
@@ -186,7 +194,7 @@ final class Keyspace
         // ObjectCache, which does check the marker.
         $marker = MissedWrites::hasDatabase() ? $this->missedWrites->readMarker($this->name) : $stored->marker ?? '';
         if ($marker === null) {
-            $this->connection->openCircuit('cannot check the options table for missed writes');
+            $this->connection->openCircuit('cannot check the options table for missed writes, or a transaction is recording one');
         } elseif ($marker === $stored?->marker) {
             $this->generations = $stored;
         } elseif ($raw === null || $this->flushBucket()) {
@@ -197,14 +205,14 @@ final class Keyspace
 
     /**
      * @param array<array-key, array{string, CacheKey, array<string, mixed>}> $calls
-     * @return list<array{string, array<string, mixed>}> the first one reads the generations
+     * @return array<array-key, array{string, array<string, mixed>}> indexed like $calls
      */
-    private function buildPipeline(array $calls): array
+    private function buildEntryRequests(array $calls): array
     {
-        $requests = [$this->buildRequest('kv.get', self::GENERATIONS_KEY)];
-        foreach ($calls as [$method, $cacheKey, $params]) {
+        $requests = [];
+        foreach ($calls as $id => [$method, $cacheKey, $params]) {
             $storageKey = $this->generations->buildStorageKey($cacheKey->group, $cacheKey->key);
-            $requests[] = $this->buildRequest($method, $storageKey, $params);
+            $requests[$id] = $this->buildRequest($method, $storageKey, $params);
         }
         return $requests;
     }

@@ -46,7 +46,7 @@ final class MissedWrites
     /**
      * Returns a string that changes after every missed write to the keyspace.
      *
-     * @return string|null null if the database fails
+     * @return string|null null if the database fails, or if a missed write is not committed yet
      */
     public function readMarker(string $keyspace): ?string
     {
@@ -57,6 +57,9 @@ final class MissedWrites
         }
         $tokens = array_column($rows, 'option_value', 'option_name');
         foreach (array_keys($tokens, self::PENDING, true) as $name) {
+            if ($this->isLocked($name)) {
+                return null;
+            }
             // Replacing a concurrent process's token is safe: it causes one more flush.
             $tokens[$name] = bin2hex(random_bytes(8));
             if ($this->query('UPDATE {options} SET option_value = %s WHERE option_name = %s', $tokens[$name], $name) === null) {
@@ -78,6 +81,15 @@ final class MissedWrites
         return isset($GLOBALS['wpdb']->base_prefix);
     }
 
+    /**
+     * Checks whether an update of the row would wait for the transaction of a host without a daemon.
+     * It returns false on a database that does not support SKIP LOCKED.
+     */
+    private function isLocked(string $name): bool
+    {
+        return $this->query('SELECT option_name FROM {options} WHERE option_name = %s FOR UPDATE SKIP LOCKED', $name) === [];
+    }
+
     /** @return list<object>|null the selected rows; null if the query fails */
     private function query(string $sql, string ...$arguments): ?array
     {
@@ -86,6 +98,9 @@ final class MissedWrites
         }
         $wpdb = $GLOBALS['wpdb'];
         $state = array_intersect_key(get_object_vars($wpdb), array_flip(self::QUERY_STATE));
+        // The caller's result set is a protected property, and the next query would free it.
+        $state += ['result' => $wpdb->result ?? null, 'col_info' => null];
+        $wpdb->result = null;
         $wasSuppressed = $wpdb->suppress_errors();
         $this->isQuerying = true;
         try {

@@ -60,6 +60,18 @@ final class AtomicityTest extends CacheTestCase
         ];
     }
 
+    public function testFlushOfAnotherGroupDoesNotRepeatWrite(): void
+    {
+        $cache = $this->request();
+        $cache->set('counter', 10, 'g');
+        $this->request()->flush_group('other');
+        self::assertSame(11, $cache->incr('counter', 1, 'g'));
+        $this->request()->flush_group('other');
+        self::assertTrue($cache->add('lock', 'mine', 'g'));
+        $this->request()->flush_group('other');
+        self::assertTrue($cache->delete('lock', 'g'));
+    }
+
     public function testAddOfUnserializableValueKeepsExistingValue(): void
     {
         $this->request()->add('lock', 'theirs');

@@ -13,6 +13,8 @@ final class Database
 {
     public string $base_prefix = 'wp_';
     public int $insert_id = 0;
+    public mixed $result = null;
+    public ?array $col_info = null;
 
     /** @var list<object> */
     public array $last_result = [];
@@ -43,14 +45,14 @@ final class Database
         if ($this->isDown) {
             return false;
         }
-        [$verb, $first, $second] = $query;
+        [$verb, $first, $second] = $query + [2 => null];
         $this->insert_id++;
         $this->last_result = [];
         if ($verb !== 'SELECT') {
             [$name, $value] = $verb === 'INSERT' ? [$first, $second] : [$second, $first];
             return file_put_contents("$this->directory/$name", $value) !== false;
         }
-        foreach ([$first, $second] as $name) {
+        foreach (array_slice($query, 1) as $name) {
             if (is_file("$this->directory/$name")) {
                 $this->last_result[] = (object) ['option_name' => $name, 'option_value' => file_get_contents("$this->directory/$name")];
             }

@@ -29,6 +29,8 @@ add_action('init', static function (): void {
         'cart' => (string) count(start_merged_session()),
         'set-password' => set_password($_GET['value']),
         'check-password' => is_wp_error(wp_authenticate('admin', $_GET['value'])) ? 'rejected' : 'accepted',
+        'locked-marker' => read_while_marker_is_locked(),
+        'columns' => list_columns_after_cache_call(),
         'differential' => require WP_CONTENT_DIR . '/differential.php',
         'info' => wp_using_ext_object_cache() ? get_class($GLOBALS['wp_object_cache']) : 'none',
     };
@@ -130,4 +132,30 @@ function stale_options(): array
     $stored = $wpdb->get_results("SELECT option_name, option_value FROM $wpdb->options WHERE autoload IN ('yes', 'on', 'auto', 'auto-on')");
     $stored = array_column($stored, 'option_value', 'option_name');
     return array_keys(array_diff_assoc($cached, $stored) + array_diff_assoc($stored, $cached));
+}
+
+/** Acts as a host without a daemon that misses a write in a transaction, and as a healthy host. */
+function read_while_marker_is_locked(): string
+{
+    global $wpdb;
+    $record = "INSERT INTO $wpdb->options (option_name, option_value) VALUES ('coatcheck_missed_writes:all', 'pending')"
+        . ' ON DUPLICATE KEY UPDATE option_value = VALUES(option_value)';
+    $otherHost = new wpdb(DB_USER, DB_PASSWORD, DB_NAME, DB_HOST);
+    foreach ([$record, 'START TRANSACTION', $record] as $query) {
+        $otherHost->query($query);
+    }
+    $wpdb->query('SET innodb_lock_wait_timeout = 3600');
+    wp_cache_flush_runtime();
+    wp_cache_get('key', 'probe');
+    $otherHost->query('COMMIT');
+    return $GLOBALS['wp_object_cache']->info()['error'] === null ? 'persistent' : 'non-persistent';
+}
+
+function list_columns_after_cache_call(): string
+{
+    global $wpdb;
+    wp_cache_flush_runtime();
+    $wpdb->get_results("SELECT ID FROM $wpdb->users");
+    wp_cache_get('key', 'probe');
+    return implode(' ', $wpdb->get_col_info());
 }

@@ -25,11 +25,11 @@ const (
 	idleDiskBytes = 400 << 10
 )
 
-// writeSession commits a session of 8 KiB, and waits for any maintenance that this starts.
+// writeSession commits an established session of 8 KiB, and waits for any maintenance that follows.
 func writeSession(s *store.Store, j *Journal, n int) error {
 	s.Apply(&command.SessionCommit{
 		Header: command.Header{Now: now, Key: fmt.Append(nil, "session", n)},
-		Value:  []byte(strings.Repeat("x", 8<<10)), TTLMillis: testSessionTTL,
+		Value:  []byte(strings.Repeat("x", 8<<10)), TTLMillis: testSessionTTL, Establish: true,
 	})
 	defer j.background.Wait()
 	return j.Commit()

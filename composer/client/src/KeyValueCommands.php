@@ -16,7 +16,7 @@ trait KeyValueCommands
 {
     /**
      * The bucket's name if the transport is the extension, and null otherwise. Reads then call the
-     * extension's own functions, because only those use the near cache.
+     * extension's own functions, so that a near cache hit builds no parameter array.
      */
     private readonly ?string $extensionBucket;
 

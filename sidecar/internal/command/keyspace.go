@@ -185,7 +185,8 @@ type Stats struct {
 	EvictedSessions  int64 `cbor:"8,keyasint,omitzero"` // since startup
 }
 
-// ProtectedBytes returns the memory of locks and established sessions, which is never evicted.
+// ProtectedBytes returns the memory that is never evicted: locks, established sessions and near
+// cache regions.
 func (s Stats) ProtectedBytes() int64 { return s.Bytes - s.ValueBytes - s.ProvisionalBytes }
 
 func (c *GetStats) merge(parts []Command) {

@@ -46,7 +46,7 @@ type replica struct {
 	roleChangedAt   int64  // last change of leader or role
 	confChangedTick int
 	passiveSince    int64 // start of the wait for another replica to lead, or to be added
-	mayVoteAtTick   int   // until then, a lease granted before a restart may still be valid
+	mayVoteAtTick   int   // until then, a leader's lease may rely on this replica
 
 	// How the store relates to the log.
 	lastLocalEntry position   // last entry executed here as leader, so already in the store

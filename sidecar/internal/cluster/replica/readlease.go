@@ -45,9 +45,10 @@ func (g *group) drainReadLeases() bool {
 	return !g.engine.readLeases.HasLeases(g.index)
 }
 
-// hasReadLeasesAsFollower reports whether read leases outlive this server's leadership.
-func (g *group) hasReadLeasesAsFollower() bool {
-	return g.leadership.Load() == nil && !g.engine.cfg.failpoints.voteWithReadLeases && g.engine.readLeases.HasLeases(g.index)
+// hasReadLeases reports whether this server has granted read leases that are still valid. They may
+// outlive its leadership.
+func (g *group) hasReadLeases() bool {
+	return !g.engine.cfg.failpoints.voteWithReadLeases && g.engine.readLeases.HasLeases(g.index)
 }
 
 // awaitInvalidations extends future, which may be nil, until no near cache can serve a value that

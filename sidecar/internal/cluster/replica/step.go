@@ -73,6 +73,7 @@ func (g *group) step(from uint64, m envelope) {
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
 		if m.GetTerm() >= g.term {
+			g.suspendVoting()
 			g.heartbeatSentAt = m.sentAt
 			g.clock.syncToLeader(m.GetFrom(), m.sentAt+m.offset, g.engine.cfg.Clock())
 			g.persistClock(math.MaxInt64) // an idle group has no new lease to protect
@@ -86,16 +87,18 @@ func (g *group) step(from uint64, m envelope) {
 		// Raft probes a lagging follower with an empty append, which must not be suppressed.
 		g.probing = true
 	case pb.MsgApp:
-		if m.GetTerm() >= g.term && g.log.conflictsWithCommitted(m.Message) {
+		if m.GetTerm() < g.term {
+			break
+		}
+		g.suspendVoting()
+		if g.log.conflictsWithCommitted(m.Message) {
 			g.fail(errors.New("the leader has lost committed entries, possibly in a power failure"))
 			return
 		}
 	case pb.MsgAppResp:
 		g.follower(m.GetFrom()).lastContact = g.engine.cfg.Clock()
 	case pb.MsgVote, pb.MsgPreVote:
-		if g.engine.ticks < g.mayVoteAtTick || len(m.Context) > 0 && g.isTransferExpired(&m) || g.hasReadLeasesAsFollower() {
-			// A vote could violate a lease: one granted before this server restarted, one that
-			// resumed after a transfer expired, or a read lease.
+		if !g.mayVote(&m) {
 			return
 		}
 	case pb.MsgTimeoutNow:
@@ -113,6 +116,22 @@ func (g *group) step(from uint64, m envelope) {
 	}
 	_ = g.raft.Step(m.Message) // fails for messages from removed replicas, which are ignored
 	g.engine.scheduleGroup(g)
+}
+
+// suspendVoting protects the lease that the leader derives from this replica's next response. Raft's
+// CheckQuorum is not enough: it forgets the leader upon any message of a later term.
+func (g *group) suspendVoting() {
+	g.mayVoteAtTick = max(g.mayVoteAtTick, g.engine.ticks+electionTicks)
+}
+
+// mayVote reports whether a vote request can be granted without violating a lease.
+func (g *group) mayVote(request *envelope) bool {
+	if isTransfer := len(request.Context) > 0; isTransfer {
+		// The leader has revoked its lease, but resumes it after the transfer expires.
+		return !g.isTransferExpired(request) && !g.hasReadLeases()
+	}
+	// Raft may have stepped down in this event, while the leadership can still grant read leases.
+	return g.engine.ticks >= g.mayVoteAtTick && g.leadership.Load() == nil && !g.hasReadLeases()
 }
 
 // follower returns the state of another replica, creating it if necessary.

@@ -149,7 +149,7 @@ func (g *group) closeReplica() {
 	}
 	g.stepDown()
 	g.invalidateStore()
-	g.replica = replica{replicaID: g.replicaID, term: g.term}
+	g.replica = replica{replicaID: g.replicaID, term: g.latestLeaderTerm()}
 }
 
 // removeReplica stops the replica permanently and clears its shards.

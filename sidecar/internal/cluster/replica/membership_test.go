@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -238,6 +240,47 @@ func TestRemove_SurvivesRestartAndReturn(t *testing.T) {
 	check.Must(t, sim.changeMembership(membership.Change{Add: removed.name}))
 	sim.assertReplicasEqual()
 	sim.requireMembers(sim.nodes...)
+}
+
+// A failed election leaves a replica in a later term than the leader's. No Raft message tells the
+// leader so if the replica is then removed or closed.
+func TestPlacement_ReachesReplicaInLaterTerm(t *testing.T) {
+	for name, silence := range map[string]func(*simulation, *simNode){
+		"removed": func(sim *simulation, node *simNode) {
+			check.Must(sim.t, sim.changeMembership(membership.Change{Remove: node.name}))
+			sim.advance(10_000)
+		},
+		"closed": func(_ *simulation, node *simNode) { node.postToReplicas((*group).closeReplica) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			sim := newPopulatedSimulation(t, 1, 4)
+			node := sim.nodes[3]
+			sim.isolate(node.index)
+			sim.advance(5000)
+			node.postToReplicas(func(g *group) {
+				g.step(node.id, envelope{Message: &pb.Message{
+					Type: pb.MsgPreVoteResp.Enum(), From: new(g.replicaID), To: new(g.replicaID),
+					Term: new(g.term + 10), Reject: new(true),
+				}})
+			})
+			silence(sim, node)
+			sim.nodes[0].requireKeyCounts("new", probeKeys, 0)
+			clear(sim.blockedLinks)
+			sim.advance(10_000)
+			sim.assertReplicasEqual()
+		})
+	}
+}
+
+// postToReplicas calls f on the event loop for each running replica.
+func (node *simNode) postToReplicas(f func(*group)) {
+	node.engine.post(func() {
+		for _, g := range node.engine.allGroups() {
+			if g.raft != nil {
+				f(g)
+			}
+		}
+	})
 }
 
 func TestChange_RefusesToBreakQuorum(t *testing.T) {

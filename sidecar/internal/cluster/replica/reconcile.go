@@ -3,6 +3,7 @@ package replica
 import (
 	"slices"
 
+	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
@@ -117,9 +118,19 @@ func (g *group) inviteServers() {
 	}
 }
 
+// latestLeaderTerm returns the term before which leaders are ignored as deposed. It disregards
+// elections that have no known winner: if the replica is then removed or closed, the leader never
+// learns of their terms. A suspect log is no evidence of the latest leader.
+func (g *group) latestLeaderTerm() uint64 {
+	if g.raft != nil && g.leader == raft.None && g.logState != logSuspect {
+		return max(g.log.lastPosition().Term, g.notice.Term)
+	}
+	return max(g.term, g.notice.Term)
+}
+
 // handleInvite accepts a leader's invitation, first creating a replica if there is no usable one.
 func (g *group) handleInvite(from uint64, invite *replicaInvite) {
-	if invite.Term < max(g.term, g.notice.Term) {
+	if invite.Term < g.latestLeaderTerm() {
 		return
 	}
 	if g.raft == nil || g.logState == logSuspect {
@@ -227,7 +238,7 @@ const joinTimeoutMillis = 10_000
 // handleLeadershipNotice records a notice, and removes the local replica if the configuration no
 // longer includes this server.
 func (g *group) handleLeadershipNotice(from uint64, notice *leadershipNotice) {
-	if notice.Term < max(g.term, g.notice.Term) {
+	if notice.Term < g.latestLeaderTerm() {
 		return
 	}
 	e := g.engine

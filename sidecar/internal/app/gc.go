@@ -9,6 +9,7 @@ import (
 	"runtime/metrics"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 )
 
@@ -23,6 +24,10 @@ const (
 	// and by at least minHeadroomPercent of the live heap.
 	scanHeadroomPercent = 25
 	minHeadroomPercent  = 4
+
+	// Replication allocates several times the size of the data, and a server that spends a second
+	// assisting the collector loses its leaderships. The soft limit still applies.
+	minServerGCPercent = 30
 
 	minToleratedFragmentation = 8 << 20
 
@@ -68,12 +73,16 @@ func readHeapUsage() heapUsage {
 type gcPolicy struct {
 	storeLimit   int64 // 0 means no limit
 	baseHeadroom int64
+	minPercent   int
 }
 
-func newGCPolicy(storeLimit int64, isAgent bool) gcPolicy {
+func newGCPolicy(storeLimit int64, cluster config.Cluster) gcPolicy {
 	p := gcPolicy{storeLimit: storeLimit, baseHeadroom: maxBaseHeadroom}
+	if cluster.IsServer() {
+		p.minPercent = minServerGCPercent
+	}
 	switch {
-	case isAgent:
+	case cluster.IsAgent():
 		p.baseHeadroom = minBaseHeadroom
 	case storeLimit != 0:
 		p.baseHeadroom = min(max(storeLimit/4, minBaseHeadroom), maxBaseHeadroom)
@@ -87,7 +96,7 @@ func (p gcPolicy) headroom(h heapUsage) int64 {
 }
 
 func (p gcPolicy) percent(h heapUsage) int {
-	return int(100 * p.headroom(h) / max(h.live+h.roots, runtimeMinHeap))
+	return max(p.minPercent, int(100*p.headroom(h)/max(h.live+h.roots, runtimeMinHeap)))
 }
 
 // softLimit keeps the process below twice the store's limit. It yields to memory that is in use,
@@ -112,7 +121,7 @@ func (a *App) startGCTuner() error {
 	stopReleasing := startBackground(a.releaseMemory)
 	stopTuning := func() {}
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
-		policy := newGCPolicy(a.store.Limit(), a.cfg.Cluster.IsAgent())
+		policy := newGCPolicy(a.store.Limit(), a.cfg.Cluster)
 		stopTuning = startBackground(func(ctx context.Context) { a.tuneGC(ctx, policy) })
 	}
 	a.onStop("garbage collector", func() error {

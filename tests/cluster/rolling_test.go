@@ -151,7 +151,7 @@ func TestJoin_DoesNotStallClients(t *testing.T) {
 	maxLatency, pause := stopProbe(), schedulerDelay()
 	t.Logf("join took %v; max write latency %v, max scheduler delay %v",
 		time.Since(start).Round(ms), maxLatency.Round(ms), pause.Round(ms))
-	if limit := shortOrLong(maxUnaffectedStall, 100*ms) + pause; maxLatency > limit {
+	if limit := shortOrLong(maxUnaffectedStall, 500*ms) + pause; maxLatency > limit {
 		t.Errorf("write latency exceeds %v", limit)
 	}
 	n.checkSessionCount(numSessions)

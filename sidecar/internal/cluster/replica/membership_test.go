@@ -243,7 +243,7 @@ func TestRemove_SurvivesRestartAndReturn(t *testing.T) {
 }
 
 // A failed election leaves a replica in a later term than the leader's. No Raft message tells the
-// leader so if the replica is then removed or closed.
+// leader so if the replica is then removed, closed or suspect.
 func TestPlacement_ReachesReplicaInLaterTerm(t *testing.T) {
 	for name, silence := range map[string]func(*simulation, *simNode){
 		"removed": func(sim *simulation, node *simNode) {
@@ -251,6 +251,12 @@ func TestPlacement_ReachesReplicaInLaterTerm(t *testing.T) {
 			sim.advance(10_000)
 		},
 		"closed": func(_ *simulation, node *simNode) { node.postToReplicas((*group).closeReplica) },
+		"suspect": func(sim *simulation, node *simNode) {
+			sim.advance(100) // flushes the term
+			node.disk.synced = len(node.disk.records)
+			node.losePower()
+			node.start()
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := newPopulatedSimulation(t, 1, 4)
@@ -268,6 +274,9 @@ func TestPlacement_ReachesReplicaInLaterTerm(t *testing.T) {
 			clear(sim.blockedLinks)
 			sim.advance(10_000)
 			sim.assertReplicasEqual()
+			if n := node.engine.countGroups((*group).hasSuspectLog); n > 0 {
+				t.Errorf("%d replicas are still suspect", n)
+			}
 		})
 	}
 }

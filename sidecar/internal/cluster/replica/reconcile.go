@@ -119,10 +119,10 @@ func (g *group) inviteServers() {
 }
 
 // latestLeaderTerm returns the term before which leaders are ignored as deposed. It disregards
-// elections that have no known winner: if the replica is then removed or closed, the leader never
-// learns of their terms. A suspect log is no evidence of the latest leader.
+// elections that have no known winner: if the replica is then removed, closed or suspect, the
+// leader never learns of their terms.
 func (g *group) latestLeaderTerm() uint64 {
-	if g.raft != nil && g.leader == raft.None && g.logState != logSuspect {
+	if g.raft != nil && g.leader == raft.None {
 		return max(g.log.lastPosition().Term, g.notice.Term)
 	}
 	return max(g.term, g.notice.Term)

@@ -58,9 +58,11 @@ type replica struct {
 	leaderState
 
 	// Follower state.
-	heartbeatSentAt int64 // latest heartbeat's timestamp, on the leader's clock
-	catchUp         catchUpMode
-	incoming        *incomingSnapshot // nil unless a snapshot is being received
+	heartbeatTerm    uint64 // of the latest heartbeat
+	heartbeatSentAt  int64  // its timestamp, on the clock of that term's leader
+	timeoutNowSentAt int64  // timestamp of the latest MsgTimeoutNow
+	catchUp          catchUpMode
+	incoming         *incomingSnapshot // nil unless a snapshot is being received
 }
 
 // leaderState is reset whenever a replica wins an election.

@@ -43,8 +43,9 @@ type envelope struct {
 	*pb.Message
 
 	group int
-	// sentAt is the leader's clock when it sent a heartbeat, in ms; the response echoes it. In
-	// election and leadership transfer messages it is the group's time.
+	// sentAt is the leader's clock when it sent a heartbeat, in ms; the response echoes it. In a
+	// vote response it is the group's time. In MsgTimeoutNow and the vote requests that it triggers,
+	// it is the group's time at the start of the leadership transfer.
 	sentAt int64
 	// offset is the group's time minus the leader's clock, in ms.
 	offset int64

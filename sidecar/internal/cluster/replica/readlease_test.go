@@ -361,32 +361,3 @@ func TestReadLeases_FormerLeaderDelaysItsVote(t *testing.T) {
 		}
 	}
 }
-
-// Raft protects a leader only until a voter's term advances, which any message of a later term
-// causes. Here that message and the vote request are handled in one event, as if in one packet.
-func TestLeases_LaterTermDoesNotReleaseVotes(t *testing.T) {
-	for name, offset := range map[string]int{"leader": 0, "follower": 1} {
-		t.Run(name, func(t *testing.T) {
-			f := newCacheFixture(t, 1)
-			index := membership.GroupOfKey(f.key)
-			voter := &f.nodes[(f.leader.index+offset)%3].engine.groups[index]
-			challenger := f.nodes[(f.leader.index+2)%3]
-			candidate := challenger.engine.groups[index].replicaID
-			term := voter.term + 1
-			last := voter.log.lastPosition()
-			voter.engine.post(func() {
-				for _, kind := range []pb.MessageType{pb.MsgPreVoteResp, pb.MsgVote} {
-					voter.step(challenger.id, envelope{Message: &pb.Message{
-						Type: kind.Enum(), From: new(candidate), To: new(voter.replicaID), Term: new(term),
-						Reject: new(kind == pb.MsgPreVoteResp), Index: new(last.Index), LogTerm: new(last.Term),
-					}})
-				}
-			})
-			state := voter.log.hardState
-			if state.GetTerm() != term || state.GetVote() != raft.None || f.countHits() != 1 {
-				t.Errorf("hard state is %v while %d agents have a lease; want term %d, no vote and 1 agent",
-					state, f.countHits(), term)
-			}
-		})
-	}
-}

@@ -262,7 +262,7 @@ func (g *group) maybeActivateLeader() {
 			}
 		}
 		return
-	case now-g.transfer.startedAt <= transferTimeoutMillis+transferMessageTTLMillis:
+	case now-g.transfer.startedAt <= leaseResumeMillis:
 		return
 	default:
 		// The transfer failed. Make this store authoritative by replicating all its shards.

@@ -29,10 +29,12 @@ func (g *group) sendMessage(m envelope) {
 		m.sentAt = now
 		m.offset = g.clock.offset.Load()
 	case pb.MsgHeartbeatResp:
-		m.sentAt = g.heartbeatSentAt
+		if m.GetTerm() == g.heartbeatTerm { // another leader's clock could extend the lease
+			m.sentAt = g.heartbeatSentAt
+		}
 		m.diverged = g.isDiverged()
 	case pb.MsgTimeoutNow:
-		m.sentAt = g.clock.now(now)
+		m.sentAt = g.transfer.startedAt + g.clock.offset.Load()
 	case pb.MsgPreVoteResp, pb.MsgVoteResp:
 		m.sentAt = g.clock.now(now)
 		m.synchronized = g.clock.synchronized
@@ -46,7 +48,7 @@ func (g *group) sendMessage(m envelope) {
 			return // the quorum should consist of replicas that are able to lead
 		}
 	case pb.MsgPreVote, pb.MsgVote:
-		m.sentAt = g.clock.now(now)
+		m.sentAt = g.timeoutNowSentAt
 		if (g.isDiverged() || g.logState == logAccepted) && now-g.passiveSince < campaignDelayMillis {
 			return
 		}
@@ -72,8 +74,10 @@ func (g *group) step(from uint64, m envelope) {
 	}
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
-		if m.GetTerm() >= g.term {
+		// g.term lags behind Raft's until the end of the event.
+		if m.GetTerm() >= g.raft.BasicStatus().GetTerm() {
 			g.suspendVoting()
+			g.heartbeatTerm = m.GetTerm()
 			g.heartbeatSentAt = m.sentAt
 			g.clock.syncToLeader(m.GetFrom(), m.sentAt+m.offset, g.engine.cfg.Clock())
 			g.persistClock(math.MaxInt64) // an idle group has no new lease to protect
@@ -102,9 +106,10 @@ func (g *group) step(from uint64, m envelope) {
 			return
 		}
 	case pb.MsgTimeoutNow:
-		if g.isTransferExpired(&m) || g.isDiverged() {
+		if g.isTransferExpired(&m) || g.isDiverged() || m.GetTerm() < g.raft.BasicStatus().GetTerm() {
 			return
 		}
+		g.timeoutNowSentAt = m.sentAt
 	case pb.MsgSnap: // carries no data; the replica pulls the snapshot
 		if m.GetTerm() >= g.term {
 			g.catchUp = catchUpFromSnapshot

@@ -21,9 +21,13 @@ const (
 	transferTimeoutMillis = 1_000
 	transferBackoffMillis = 10_000 // after a failed transfer
 
-	// transferMessageTTLMillis limits the age of a MsgTimeoutNow and of the vote requests that it
-	// triggers. A later election could overlap the old leader's resumed lease.
-	transferMessageTTLMillis = 1_000
+	// transferTTLMillis is how long after the start of a transfer its MsgTimeoutNow and vote requests
+	// are accepted. A later election could overlap the old leader's resumed lease.
+	transferTTLMillis = 2_000
+
+	// leaseResumeMillis is how long after the start of a failed transfer the leader does without a
+	// lease. A voter may have acknowledged a heartbeat just before it voted for the target.
+	leaseResumeMillis = transferTTLMillis + leaseMillis
 )
 
 // Drain transfers leadership to other servers in preparation for a shutdown. The server keeps its
@@ -59,7 +63,7 @@ func (g *group) maybeTransferLeadership() {
 	if l == nil || g.transfer.target != 0 {
 		return
 	}
-	if now-g.transfer.startedAt > transferTimeoutMillis+transferMessageTTLMillis {
+	if now-g.transfer.startedAt > leaseResumeMillis {
 		l.leaseRevoked.Store(false)
 	}
 	// A follower cannot campaign until it has applied the latest configuration.
@@ -114,7 +118,8 @@ func (g *group) advanceTransfer(l *leadership) {
 	}
 }
 
-// isTransferExpired reports whether a leadership transfer message is too old to act on.
+// isTransferExpired reports whether a message's leadership transfer is too old to act on. A replica
+// that does not know the group's time must assume so.
 func (g *group) isTransferExpired(m *envelope) bool {
-	return g.clock.now(g.engine.cfg.Clock())-m.sentAt > transferMessageTTLMillis
+	return !g.clock.synchronized || g.clock.now(g.engine.cfg.Clock())-m.sentAt > transferTTLMillis
 }

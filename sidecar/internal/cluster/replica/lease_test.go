@@ -1,0 +1,103 @@
+package replica
+
+import (
+	"testing"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+)
+
+// Raft protects a leader only until a voter's term advances, which any message of a later term
+// causes. Here that message and the vote request are handled in one event, as if in one packet.
+func TestLeases_LaterTermDoesNotReleaseVotes(t *testing.T) {
+	for name, offset := range map[string]int{"leader": 0, "follower": 1} {
+		t.Run(name, func(t *testing.T) {
+			f := newCacheFixture(t, 1)
+			index := membership.GroupOfKey(f.key)
+			voter := &f.nodes[(f.leader.index+offset)%3].engine.groups[index]
+			challenger := f.nodes[(f.leader.index+2)%3]
+			candidate := challenger.engine.groups[index].replicaID
+			term := voter.term + 1
+			last := voter.log.lastPosition()
+			voter.engine.post(func() {
+				for _, kind := range []pb.MessageType{pb.MsgPreVoteResp, pb.MsgVote} {
+					voter.step(challenger.id, envelope{Message: &pb.Message{
+						Type: kind.Enum(), From: new(candidate), To: new(voter.replicaID), Term: new(term),
+						Reject: new(kind == pb.MsgPreVoteResp), Index: new(last.Index), LogTerm: new(last.Term),
+					}})
+				}
+			})
+			state := voter.log.hardState
+			if state.GetTerm() != term || state.GetVote() != raft.None || f.countHits() != 1 {
+				t.Errorf("hard state is %v while %d agents have a lease; want term %d, no vote and 1 agent",
+					state, f.countHits(), term)
+			}
+		})
+	}
+}
+
+// The target of a transfer campaigns at the last moment, and the old leader never learns of it.
+func TestLeases_LateTransferDoesNotOverlapResumedLease(t *testing.T) {
+	const campaignDelay = transferTTLMillis - 100
+	for name, tc := range map[string]struct {
+		voteDelay   int64
+		wantElected bool
+	}{
+		"vote request in time": {voteDelay: 0, wantElected: true},
+		"vote request expired": {voteDelay: 500, wantElected: false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			sim := newPopulatedSimulation(t, 1, 3)
+			leader, others := sim.leaderOf(0)
+			old := &leader.engine.groups[0]
+			leader.engine.post(func() { leader.engine.draining = true })
+			for !old.transfer.requested {
+				sim.advance(1)
+			}
+			target, voter := others[0], others[1]
+			if target != sim.nodeByID(old.transfer.target) {
+				target, voter = voter, target
+			}
+			target.pausedUntil = sim.now + campaignDelay
+			sim.advance(campaignDelay - 1)
+			voter.pausedUntil = sim.now + tc.voteDelay
+			sim.blockedLinks[[2]int{target.index, leader.index}] = true
+			sim.blockedLinks[[2]int{voter.index, leader.index}] = true
+			sim.advance(tc.voteDelay + 100)
+			if elected := target.engine.groups[0].role == raft.StateLeader; elected != tc.wantElected {
+				t.Errorf("elected = %v, want %v", elected, tc.wantElected)
+			}
+			sim.advance(2000) // invariantChecker detects an overlap
+		})
+	}
+}
+
+// A follower handles the heartbeats of two successive leaders in one event, in either order. Neither
+// may get the other's timestamp back.
+func TestLeases_HeartbeatResponseEchoesOnlyItsLeadersClock(t *testing.T) {
+	for name, termDelta := range map[string]int{"earlier leader": -1, "later leader": 1} {
+		t.Run(name, func(t *testing.T) {
+			sim := newPopulatedSimulation(t, 1, 3)
+			leader, others := sim.leaderOf(0)
+			current := &leader.engine.groups[0]
+			follower := &others[0].engine.groups[0]
+			heartbeat := func(from *simNode, term uint64, sentAt int64) {
+				follower.step(from.id, envelope{sentAt: sentAt, offset: leader.clock() - sentAt, Message: &pb.Message{
+					Type: pb.MsgHeartbeat.Enum(), From: new(from.engine.groups[0].replicaID),
+					To: new(follower.replicaID), Term: new(term),
+				}})
+			}
+			follower.engine.post(func() {
+				follower.term-- // as if it had missed the election
+				heartbeat(leader, current.term, leader.clock())
+				heartbeat(others[1], uint64(int(current.term)+termDelta), leader.clock()+60_000)
+			})
+			sim.advance(2 * sim.maxDelay)
+			if ahead := current.follower(follower.replicaID).ackedHeartbeat - leader.clock(); ahead > 0 {
+				t.Errorf("the follower acknowledged a heartbeat %d ms in the future", ahead)
+			}
+		})
+	}
+}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"testing"
 
 	"go.etcd.io/raft/v3"
@@ -99,5 +100,62 @@ func TestLeases_HeartbeatResponseEchoesOnlyItsLeadersClock(t *testing.T) {
 				t.Errorf("the follower acknowledged a heartbeat %d ms in the future", ahead)
 			}
 		})
+	}
+}
+
+// A restarted replica cannot tell the age of a transfer until a leader has synchronized its clock.
+func TestLeases_TransferRequiresSynchronizedClock(t *testing.T) {
+	for _, kind := range []pb.MessageType{pb.MsgTimeoutNow, pb.MsgVote} {
+		for _, synchronized := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%v, synchronized=%v", kind, synchronized), func(t *testing.T) {
+				sim := newPopulatedSimulation(t, 1, 3)
+				leader, others := sim.leaderOf(0)
+				follower := &others[0].engine.groups[0]
+				term := follower.term
+				last := follower.log.lastPosition()
+				sender := leader
+				message := &pb.Message{Type: kind.Enum(), To: new(follower.replicaID), Term: new(term)}
+				if kind == pb.MsgVote {
+					sender = others[1]
+					message.Term = new(term + 1)
+					message.Index = new(last.Index)
+					message.LogTerm = new(last.Term)
+					message.Context = []byte("CampaignTransfer") // Raft's marker for a forced election
+				}
+				message.From = new(sender.engine.groups[0].replicaID)
+				sentAt := follower.clock.now(others[0].clock())
+				follower.engine.post(func() {
+					follower.clock.synchronized = synchronized
+					follower.step(sender.id, envelope{sentAt: sentAt, Message: message})
+				})
+				if joinedElection := follower.term > term; joinedElection != synchronized {
+					t.Errorf("joined the election = %v, want %v", joinedElection, synchronized)
+				}
+			})
+		}
+	}
+}
+
+// Vote requests expire with the transfer that caused them, so a deposed leader's MsgTimeoutNow in
+// the same event must not lend them its timestamp.
+func TestLeases_EarlierTermDoesNotExtendTransfer(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	leader, others := sim.leaderOf(0)
+	target := &others[0].engine.groups[0]
+	term := target.term
+	startedAt := target.clock.now(others[0].clock())
+	timeoutNow := func(from *simNode, term uint64, sentAt int64) {
+		target.step(from.id, envelope{sentAt: sentAt, Message: &pb.Message{
+			Type: pb.MsgTimeoutNow.Enum(), From: new(from.engine.groups[0].replicaID),
+			To: new(target.replicaID), Term: new(term),
+		}})
+	}
+	target.engine.post(func() {
+		timeoutNow(leader, term, startedAt)
+		timeoutNow(others[1], term-1, startedAt+60_000)
+	})
+	if target.role != raft.StateCandidate || target.timeoutNowSentAt != startedAt {
+		t.Errorf("the target is in %v for a transfer of %d ms; want a candidate for that of %d ms",
+			target.role, target.timeoutNowSentAt, startedAt)
 	}
 }

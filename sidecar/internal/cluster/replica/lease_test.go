@@ -19,15 +19,16 @@ func TestLeases_LaterTermDoesNotReleaseVotes(t *testing.T) {
 			index := membership.GroupOfKey(f.key)
 			voter := &f.nodes[(f.leader.index+offset)%3].engine.groups[index]
 			challenger := f.nodes[(f.leader.index+2)%3]
-			candidate := challenger.engine.groups[index].replicaID
+			candidate := &challenger.engine.groups[index]
 			term := voter.term + 1
 			last := voter.log.lastPosition()
 			voter.engine.post(func() {
 				for _, kind := range []pb.MessageType{pb.MsgPreVoteResp, pb.MsgVote} {
-					voter.step(challenger.id, envelope{Message: &pb.Message{
-						Type: kind.Enum(), From: new(candidate), To: new(voter.replicaID), Term: new(term),
-						Reject: new(kind == pb.MsgPreVoteResp), Index: new(last.Index), LogTerm: new(last.Term),
-					}})
+					message := newRaftMessage(kind, candidate, voter, term)
+					message.Reject = new(kind == pb.MsgPreVoteResp)
+					message.Index = new(last.Index)
+					message.LogTerm = new(last.Term)
+					voter.step(challenger.id, envelope{Message: message})
 				}
 			})
 			state := voter.log.hardState
@@ -85,10 +86,8 @@ func TestLeases_HeartbeatResponseEchoesOnlyItsLeadersClock(t *testing.T) {
 			current := &leader.engine.groups[0]
 			follower := &others[0].engine.groups[0]
 			heartbeat := func(from *simNode, term uint64, sentAt int64) {
-				follower.step(from.id, envelope{sentAt: sentAt, offset: leader.clock() - sentAt, Message: &pb.Message{
-					Type: pb.MsgHeartbeat.Enum(), From: new(from.engine.groups[0].replicaID),
-					To: new(follower.replicaID), Term: new(term),
-				}})
+				message := newRaftMessage(pb.MsgHeartbeat, &from.engine.groups[0], follower, term)
+				follower.step(from.id, envelope{sentAt: sentAt, offset: leader.clock() - sentAt, Message: message})
 			}
 			follower.engine.post(func() {
 				follower.term-- // as if it had missed the election
@@ -114,15 +113,14 @@ func TestLeases_TransferRequiresSynchronizedClock(t *testing.T) {
 				term := follower.term
 				last := follower.log.lastPosition()
 				sender := leader
-				message := &pb.Message{Type: kind.Enum(), To: new(follower.replicaID), Term: new(term)}
+				message := newRaftMessage(kind, &sender.engine.groups[0], follower, term)
 				if kind == pb.MsgVote {
 					sender = others[1]
-					message.Term = new(term + 1)
+					message = newRaftMessage(kind, &sender.engine.groups[0], follower, term+1)
 					message.Index = new(last.Index)
 					message.LogTerm = new(last.Term)
 					message.Context = []byte("CampaignTransfer") // Raft's marker for a forced election
 				}
-				message.From = new(sender.engine.groups[0].replicaID)
 				sentAt := follower.clock.now(others[0].clock())
 				follower.engine.post(func() {
 					follower.clock.synchronized = synchronized
@@ -145,10 +143,8 @@ func TestLeases_EarlierTermDoesNotExtendTransfer(t *testing.T) {
 	term := target.term
 	startedAt := target.clock.now(others[0].clock())
 	timeoutNow := func(from *simNode, term uint64, sentAt int64) {
-		target.step(from.id, envelope{sentAt: sentAt, Message: &pb.Message{
-			Type: pb.MsgTimeoutNow.Enum(), From: new(from.engine.groups[0].replicaID),
-			To: new(target.replicaID), Term: new(term),
-		}})
+		message := newRaftMessage(pb.MsgTimeoutNow, &from.engine.groups[0], target, term)
+		target.step(from.id, envelope{sentAt: sentAt, Message: message})
 	}
 	target.engine.post(func() {
 		timeoutNow(leader, term, startedAt)

@@ -264,10 +264,9 @@ func TestPlacement_ReachesReplicaInLaterTerm(t *testing.T) {
 			sim.isolate(node.index)
 			sim.advance(5000)
 			node.postToReplicas(func(g *group) {
-				g.step(node.id, envelope{Message: &pb.Message{
-					Type: pb.MsgPreVoteResp.Enum(), From: new(g.replicaID), To: new(g.replicaID),
-					Term: new(g.term + 10), Reject: new(true),
-				}})
+				rejection := newRaftMessage(pb.MsgPreVoteResp, g, g, g.term+10)
+				rejection.Reject = new(true)
+				g.step(node.id, envelope{Message: rejection})
 			})
 			silence(sim, node)
 			sim.nodes[0].requireKeyCounts("new", probeKeys, 0)

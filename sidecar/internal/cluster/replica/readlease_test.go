@@ -344,9 +344,7 @@ func TestReadLeases_FormerLeaderDelaysItsVote(t *testing.T) {
 		clear(f.blockedLinks)
 		old, next := &f.leader.engine.groups[group], &challenger.engine.groups[group]
 		f.leader.engine.post(func() {
-			old.step(challenger.id, envelope{Message: &pb.Message{
-				Type: pb.MsgAppResp.Enum(), From: new(next.replicaID), To: new(old.replicaID), Term: new(old.term + 1),
-			}})
+			old.step(challenger.id, envelope{Message: newRaftMessage(pb.MsgAppResp, next, old, old.term+1)})
 		})
 		challenger.engine.post(func() {
 			next.fail(next.raft.Campaign())

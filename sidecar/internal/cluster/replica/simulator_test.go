@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -377,6 +379,11 @@ func (node *simNode) transmit(to *simNode, size int, receive func()) {
 		}
 	}
 	sim.schedule(1+sim.random.Int64N(sim.maxDelay), deliver)
+}
+
+// newRaftMessage returns a message between two replicas, for tests that inject it with group.step.
+func newRaftMessage(kind pb.MessageType, from, to *group, term uint64) *pb.Message {
+	return &pb.Message{Type: kind.Enum(), From: new(from.replicaID), To: new(to.replicaID), Term: new(term)}
 }
 
 func (sim *simulation) isBlocked(from, to *simNode) bool {

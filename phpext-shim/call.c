@@ -208,6 +208,6 @@ PHP_FUNCTION(coatcheck_end_request)
 	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
 		coat_end_worker_request(conn);
 	}
-	COAT_G(created_id)[0] = '\0';
+	coat_reset_session_history();
 	coat_gate_release_ticket();
 }

@@ -51,12 +51,13 @@ PHP_INI_BEGIN()
 	COAT_INI("socket", "/run/coatcheck/coatcheck.sock")
 	COAT_INI("connect_timeout_ms", "1000")
 	COAT_INI("timeout_ms", "5000")
-	COAT_INI("lock_lease", "30")
+	COAT_INI("lock_lease", "")
 	COAT_INI("lock_wait", "30")
 	COAT_INI("lock_failure", "unlocked")
 	COAT_INI("prefix", "")
 	COAT_INI("session_locking", "On")
 	COAT_INI("merge_keys", "")
+	COAT_INI("label_key", "")
 PHP_INI_END()
 
 static PHP_GINIT_FUNCTION(coatcheck)
@@ -101,14 +102,12 @@ static PHP_MINIT_FUNCTION(coatcheck)
 	if (!coat_install_fork_handler() || coat_register_ephpm_functions() == FAILURE) {
 		return FAILURE;
 	}
-	coat_install_cookie_filter();
 	coat_install_decoding_guard();
 	return php_session_register_module(&coat_session_module);
 }
 
 static PHP_MSHUTDOWN_FUNCTION(coatcheck)
 {
-	coat_remove_cookie_filter();
 	coat_disable_fork_handler();
 	UNREGISTER_INI_ENTRIES();
 	return SUCCESS;

@@ -49,15 +49,6 @@ namespace {
     function coatcheck_session_last_error(): ?string {}
 
     /**
-     * Labels the current session, for example "user:42", so that a user's sessions can be listed
-     * and ended. The label is saved with the next write and survives ID regeneration; "" removes
-     * it. Returns false if this request has no writable session.
-     *
-     * @throws \ValueError if the label is longer than 255 bytes
-     */
-    function coatcheck_session_label(string $label): bool {}
-
-    /**
      * Claims a gate ticket in a long-running worker. Under php-fpm this is automatic.
      *
      * $address is unix:/path or host:port. Returns false if the ticket is malformed, one is already

@@ -1,5 +1,5 @@
 /* This is a generated file, edit the .stub.php file instead.
- * Stub hash: 065c2fd61f65c43d075fba1a1f2253c5a9439ae1 */
+ * Stub hash: c7a056c9b7f305e21836593a29ab95c296b034ef */
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_call, 0, 1, IS_MIXED, 0)
 	ZEND_ARG_TYPE_INFO(0, method, IS_STRING, 0)
@@ -21,10 +21,6 @@ ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_session_info, 0, 0, IS
 ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_session_last_error, 0, 0, IS_STRING, 1)
-ZEND_END_ARG_INFO()
-
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_session_label, 0, 1, _IS_BOOL, 0)
-	ZEND_ARG_TYPE_INFO(0, label, IS_STRING, 0)
 ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_gate_claim, 0, 2, _IS_BOOL, 0)
@@ -225,7 +221,6 @@ ZEND_FUNCTION(coatcheck_near_cache_hits);
 ZEND_FUNCTION(coatcheck_pipeline);
 ZEND_FUNCTION(coatcheck_session_info);
 ZEND_FUNCTION(coatcheck_session_last_error);
-ZEND_FUNCTION(coatcheck_session_label);
 ZEND_FUNCTION(coatcheck_gate_claim);
 ZEND_FUNCTION(coatcheck_gate_release);
 ZEND_FUNCTION(coatcheck_session_handle);
@@ -273,7 +268,6 @@ static const zend_function_entry ext_functions[] = {
 	ZEND_FE(coatcheck_pipeline, arginfo_coatcheck_pipeline)
 	ZEND_FE(coatcheck_session_info, arginfo_coatcheck_session_info)
 	ZEND_FE(coatcheck_session_last_error, arginfo_coatcheck_session_last_error)
-	ZEND_FE(coatcheck_session_label, arginfo_coatcheck_session_label)
 	ZEND_FE(coatcheck_gate_claim, arginfo_coatcheck_gate_claim)
 	ZEND_FE(coatcheck_gate_release, arginfo_coatcheck_gate_release)
 	ZEND_FE(coatcheck_session_handle, arginfo_coatcheck_session_handle)

@@ -47,7 +47,6 @@ static inline const coat_method *coat_find_method(const char *name, size_t lengt
 		{"cluster.accept_data_loss", 24, NULL, COAT_RETRY_NEVER, false},
 		{"session.open", 12, "wait_ms", COAT_RETRY_ALWAYS, false},
 		{"session.commit", 14, NULL, COAT_RETRY_IF_FENCED, true},
-		{"session.regenerate", 18, NULL, COAT_RETRY_ALWAYS, false},
 		{"session.release", 15, NULL, COAT_RETRY_ALWAYS, true},
 		{"session.is_locked", 17, NULL, COAT_RETRY_ALWAYS, false},
 		{"session.destroy", 15, NULL, COAT_RETRY_ALWAYS, false},

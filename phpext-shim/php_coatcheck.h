@@ -17,8 +17,8 @@ ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
 	coat_connection *connections;     /* linked list, newest first */
 	coat_session *session;            /* the session between open and close, or NULL */
 	char session_error[32];           /* see coatcheck_session_last_error(); empty if none */
-	char ended_id[COAT_ID_MAX + 1];   /* see cookie.c */
 	char created_id[COAT_ID_MAX + 1]; /* the last session that this request created */
+	bool has_read_session;            /* this request has read a session that it did not create */
 	coat_settings settings;           /* from INI directives */
 	coat_gate_claim gate_claim;
 	zend_long near_cache_hits;
@@ -69,8 +69,6 @@ zend_result coat_register_ephpm_functions(void);
 bool coat_forward_to_package(INTERNAL_FUNCTION_PARAMETERS, const char *method);
 
 void coat_lock_init_handlers(zend_class_entry *lock_ce);
-void coat_install_cookie_filter(void);
-void coat_remove_cookie_filter(void);
 
 /* Throws an exception after running the handlers of signals that arrived during a wait, which pcntl
  * would discard with an exception pending. Takes ownership of the reference. */

@@ -10,8 +10,8 @@
  * read sends session.open, which acquires the lock and returns the data. write sends
  * session.commit, which atomically stores the data and releases the lock.
  *
- * session_regenerate_id() calls write or destroy, close, open, and read with the new ID. The
- * handler retains the old session and its lock until that read, which sends session.regenerate.
+ * session_regenerate_id() calls write or destroy, close, open, and read with the new ID. It needs
+ * no special handling.
  *
  * Invariants:
  *  - A failed read is never reported as an empty session.
@@ -23,6 +23,7 @@
 
 #include "session.h"
 #include "handle.h"
+#include "label.h"
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "zend_observer.h"
@@ -119,32 +120,6 @@ static bool coat_check_id(coat_session *session, zend_string *id)
 	return false;
 }
 
-PHP_FUNCTION(coatcheck_session_label)
-{
-	coat_session *session = COAT_G(session);
-	zend_string *text;
-
-	ZEND_PARSE_PARAMETERS_START(1, 1)
-		Z_PARAM_STR(text)
-	ZEND_PARSE_PARAMETERS_END();
-
-	if (coat_forward_to_package(INTERNAL_FUNCTION_PARAM_PASSTHRU, "setLabel")) {
-		return;
-	}
-	if (ZSTR_LEN(text) > COAT_LABEL_MAX) {
-		zend_argument_value_error(1, "must be at most %d bytes long", COAT_LABEL_MAX);
-		RETURN_THROWS();
-	}
-	if (!session || !session->is_loaded || session->pid != coat_pid || coat_is_readonly(session) ||
-		session->record == COAT_RECORD_ENDED) {
-		RETURN_FALSE;
-	}
-	if (session->label.length != ZSTR_LEN(text) || memcmp(session->label.text, ZSTR_VAL(text), ZSTR_LEN(text)) != 0) {
-		coat_label_set(&session->label, ZSTR_VAL(text), ZSTR_LEN(text), true);
-	}
-	RETURN_TRUE;
-}
-
 static void coat_session_free(coat_session *session)
 {
 	coat_set_data(session, NULL);
@@ -161,8 +136,13 @@ void coat_session_cleanup(void)
 		coat_session_free(COAT_G(session));
 	}
 	coat_set_last_error("");
-	COAT_G(ended_id)[0] = '\0';
+	coat_reset_session_history();
+}
+
+void coat_reset_session_history(void)
+{
 	COAT_G(created_id)[0] = '\0';
+	COAT_G(has_read_session) = false;
 }
 
 static zend_long coat_maxlifetime(void)
@@ -177,25 +157,15 @@ static bool coat_is_strict_mode(void)
 	return entry && entry->value && zend_ini_parse_bool(entry->value);
 }
 
-static bool coat_in_regenerate_id(void)
-{
-	return coat_find_call_frame("session_regenerate_id") != NULL;
-}
-
-/* Returns true between the write or destroy of session_regenerate_id() and its read. */
-static bool coat_is_regenerating(const coat_session *session)
-{
-	return session && session->regeneration != COAT_REGENERATE_NONE && coat_in_regenerate_id();
-}
-
 /* Writes the session and releases its lock. A rejected write is not an error if the data is
  * unchanged, because no update is lost. */
-static zend_result coat_write_session(coat_session *session, zend_string *data, zend_long maxlifetime)
+static zend_result coat_write_session(
+	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime)
 {
-	bool is_unchanged = coat_is_unchanged(session, data) && !session->label.is_dirty;
+	bool is_unchanged = coat_is_unchanged(session, data);
 	coat_error err;
 
-	if (coat_send_commit(session, data, maxlifetime, true, &err) || (is_unchanged && err.kind == COAT_ERROR_REFUSED)) {
+	if (coat_send_commit(session, data, label, maxlifetime, &err) || (is_unchanged && err.kind == COAT_ERROR_REFUSED)) {
 		return SUCCESS;
 	}
 	coat_warn_failed(session, session->id, is_unchanged ? "refresh" : "write", &err);
@@ -207,13 +177,12 @@ PS_CLOSE_FUNC(coatcheck)
 	coat_session *session = PS_GET_MOD_DATA();
 
 	PS_SET_MOD_DATA(NULL);
-	if (!session || coat_is_regenerating(session)) {
+	if (!session) {
 		return SUCCESS;
 	}
 	/* As with the files handler, a new ID that is closed without a write has an empty session. */
-	if (session->is_loaded && session->pid == coat_pid &&
-		(session->record == COAT_RECORD_COPIED || session->record == COAT_RECORD_ISSUED)) {
-		coat_write_session(session, ZSTR_EMPTY_ALLOC(), coat_maxlifetime());
+	if (session->is_loaded && session->pid == coat_pid && session->record == COAT_RECORD_ISSUED) {
+		coat_write_session(session, ZSTR_EMPTY_ALLOC(), NULL, coat_maxlifetime());
 	}
 	/* An error handler may have reopened the session during that write. */
 	if (COAT_G(session) == session) {
@@ -231,11 +200,7 @@ PS_OPEN_FUNC(coatcheck)
 	/* session_reset() reopens without closing. Close first, or we would deadlock on our own
 	 * lock. */
 	PS_SET_MOD_DATA(COAT_G(session));
-	if (coat_is_regenerating(COAT_G(session))) {
-		return SUCCESS;
-	}
 	ps_close_coatcheck(mod_data);
-	COAT_G(ended_id)[0] = '\0';
 	coat_set_last_error("");
 
 	session = pecalloc(1, sizeof(*session), 1);
@@ -250,67 +215,12 @@ PS_OPEN_FUNC(coatcheck)
 	return SUCCESS;
 }
 
-/* Cancels a regeneration that failed. If it was a logout, the old session is still destroyed. */
-static zend_result coat_fail_regeneration(coat_session *session, const coat_error *err)
-{
-	bool is_logout = session->regeneration == COAT_REGENERATE_DISCARD;
-	coat_error destroy_err;
-
-	session->regeneration = COAT_REGENERATE_NONE;
-	if (is_logout && !coat_send_destroy(session, session->id, session->token_active, &destroy_err)) {
-		coat_warn_failed(session, session->id, "destroy", &destroy_err);
-		return FAILURE;
-	}
-	coat_warn_failed(session, session->id, "regenerate", err);
-	return FAILURE;
-}
-
-/* Commits the old session without releasing its lock. This is the last point at which a failure
- * makes session_regenerate_id() return false rather than throw. */
-static zend_result coat_begin_regeneration(coat_session *session, coat_regeneration regeneration, zend_string *data)
-{
-	coat_error err;
-
-	if (session->record == COAT_RECORD_ENDED) {
-		return SUCCESS; /* nothing was read, so the new ID is simply a new session */
-	}
-	session->regeneration = regeneration;
-	if (coat_is_readonly(session) || session->pid != coat_pid) {
-		coat_error_set(&err, COAT_ERROR_REFUSED, "the session is read-only in this process");
-		strlcpy(err.reason, "readonly", sizeof(err.reason));
-		return coat_fail_regeneration(session, &err);
-	}
-	if (regeneration != COAT_REGENERATE_COPY &&
-		(session->record == COAT_RECORD_MISSING || session->record == COAT_RECORD_ISSUED)) {
-		return SUCCESS;
-	}
-	if (!coat_send_commit(session, data, coat_maxlifetime(), false, &err)) {
-		return coat_fail_regeneration(session, &err);
-	}
-	return SUCCESS;
-}
-
-static zend_result coat_finish_regeneration(coat_session *session, zend_string *new_id, zend_long maxlifetime)
-{
-	coat_error err;
-
-	if (!coat_send_regenerate(session, new_id, maxlifetime, &err)) {
-		return coat_fail_regeneration(session, &err);
-	}
-	session->regeneration = COAT_REGENERATE_NONE;
-	return SUCCESS;
-}
-
 PS_READ_FUNC(coatcheck)
 {
 	coat_session *session = PS_GET_MOD_DATA();
 
 	if (!session || !coat_check_id(session, key)) {
 		return FAILURE;
-	}
-	if (coat_is_regenerating(session) && !coat_is_current(session, key)) {
-		*val = ZSTR_EMPTY_ALLOC();
-		return coat_finish_regeneration(session, key, maxlifetime);
 	}
 	if (!session->is_prefetched || !coat_is_current(session, key)) {
 		coat_open_session(session, key);
@@ -324,9 +234,6 @@ PS_READ_FUNC(coatcheck)
 	if (!session->is_loaded) {
 		return FAILURE;
 	}
-	if (session->record == COAT_RECORD_ENDED) {
-		strlcpy(COAT_G(ended_id), session->id, sizeof(COAT_G(ended_id)));
-	}
 	if (session->record == COAT_RECORD_MISSING && coat_is_strict_mode()) {
 		session->record = COAT_RECORD_ISSUED;
 	}
@@ -337,14 +244,14 @@ PS_READ_FUNC(coatcheck)
 /* Handles SessionHandler::write() for an ID other than the current one. An unlocked read
  * supplies the fencing token; the current session is unaffected. */
 static zend_result coat_write_other_session(
-	const coat_session *session, zend_string *id, zend_string *data, zend_long maxlifetime)
+	const coat_session *session, zend_string *id, zend_string *data, const zend_string *label, zend_long maxlifetime)
 {
 	coat_session other = {.settings = session->settings, .pid = session->pid};
 	zend_result result = FAILURE;
 
 	coat_set_current(&other, id);
 	if (coat_send_open(&other, false)) {
-		result = coat_write_session(&other, data, maxlifetime);
+		result = coat_write_session(&other, data, label, maxlifetime);
 	} else {
 		coat_warn(&other, other.id, "failed to write", other.err.message);
 	}
@@ -390,10 +297,21 @@ void coat_install_decoding_guard(void)
 	}
 }
 
+/* Returns the label for a write, or NULL to keep the stored one: if labels are not configured here,
+ * as may be the case for a script, or if $_SESSION belongs to another session. */
+static zend_string *coat_label_for_write(const coat_session *session, zend_string *id)
+{
+	bool is_php_session = coat_is_current(session, id) || (PS(id) && zend_string_equals(PS(id), id));
+
+	return is_php_session && session->settings.label_key[0] ? coat_read_label(session->settings.label_key) : NULL;
+}
+
 PS_WRITE_FUNC(coatcheck)
 {
 	coat_session *session = PS_GET_MOD_DATA();
 	const char *error;
+	zend_string *label;
+	zend_result result;
 
 	if (!session || !coat_check_id(session, key)) {
 		return FAILURE;
@@ -404,13 +322,16 @@ PS_WRITE_FUNC(coatcheck)
 		coat_warn(session, ZSTR_VAL(key), "failed to write", error);
 		return FAILURE;
 	}
-	if (!coat_is_current(session, key)) {
-		return coat_write_other_session(session, key, val, maxlifetime);
+	label = coat_label_for_write(session, key);
+	if (coat_is_current(session, key)) {
+		result = coat_write_session(session, val, label, maxlifetime);
+	} else {
+		result = coat_write_other_session(session, key, val, label, maxlifetime);
 	}
-	if (coat_in_regenerate_id()) {
-		return coat_begin_regeneration(session, COAT_REGENERATE_COPY, val);
+	if (label) {
+		zend_string_release(label);
 	}
-	return coat_write_session(session, val, maxlifetime);
+	return result;
 }
 
 PS_UPDATE_TIMESTAMP_FUNC(coatcheck)
@@ -421,13 +342,6 @@ PS_UPDATE_TIMESTAMP_FUNC(coatcheck)
 		return SUCCESS; /* the parent process extends the lifetime */
 	}
 	return ps_write_coatcheck(mod_data, key, val, maxlifetime);
-}
-
-static bool coat_session_vars_are_empty(void)
-{
-	zval *vars = zend_hash_str_find_deref(&EG(symbol_table), ZEND_STRL("_SESSION"));
-
-	return vars && Z_TYPE_P(vars) == IS_ARRAY && zend_hash_num_elements(Z_ARRVAL_P(vars)) == 0;
 }
 
 PS_DESTROY_FUNC(coatcheck)
@@ -445,15 +359,8 @@ PS_DESTROY_FUNC(coatcheck)
 		coat_warn(session, ZSTR_VAL(key), "did not destroy", "a fatal error interrupted decoding; check memory_limit");
 		return SUCCESS;
 	}
-	if (session->is_loaded && coat_is_current(session, key)) {
-		if (coat_in_regenerate_id()) {
-			coat_regeneration regeneration =
-				coat_session_vars_are_empty() ? COAT_REGENERATE_DISCARD : COAT_REGENERATE_MOVE;
-
-			return coat_begin_regeneration(session, regeneration, session->data);
-		}
-		session->record = COAT_RECORD_ENDED;
-		COAT_G(ended_id)[0] = '\0';
+	if (coat_is_current(session, key)) {
+		session->record = COAT_RECORD_MISSING; /* close must not store an empty session */
 	}
 	with_token = session->token_active && session->pid == coat_pid && coat_is_current(session, key);
 	if (!coat_send_destroy(session, ZSTR_VAL(key), with_token, &err)) {
@@ -475,8 +382,7 @@ PS_GC_FUNC(coatcheck)
  * prefetched to save a round trip.
  *
  * If the daemon is unreachable, the ID is reported as valid and read fails. Otherwise strict mode
- * would issue new cookies, and a brief outage would log everyone out. An ID that a concurrent
- * request has just ended is also valid, because a new cookie would overwrite that request's.
+ * would issue new cookies, and a brief outage would log everyone out.
  */
 PS_VALIDATE_SID_FUNC(coatcheck)
 {

@@ -15,35 +15,17 @@
 #define COAT_ID_MAX 256
 #define COAT_TOKEN_LENGTH 32
 #define COAT_SCRIPT_MAX 255
-#define COAT_LABEL_MAX 255
-
-/* Groups sessions, typically by user. */
-typedef struct {
-	char text[COAT_LABEL_MAX];
-	size_t length;
-	bool is_dirty; /* changed since the last write */
-} coat_label;
-
-/* What session_regenerate_id() does with the session. It takes effect when PHP reads the new ID. */
-typedef enum {
-	COAT_REGENERATE_NONE,
-	COAT_REGENERATE_COPY,    /* the data is kept under both IDs */
-	COAT_REGENERATE_MOVE,    /* the data moves to the new ID, and the old ID ends */
-	COAT_REGENERATE_DISCARD, /* $_SESSION is empty: the old ID ends, and the new one starts empty */
-} coat_regeneration;
 
 /* What the daemon has stored under the current ID. */
 typedef enum {
 	COAT_RECORD_MISSING,
 	COAT_RECORD_ISSUED, /* missing, under an ID that strict mode has issued and must accept later */
 	COAT_RECORD_STORED,
-	COAT_RECORD_COPIED, /* copied from the previous ID, and not yet written by PHP */
-	COAT_RECORD_ENDED,  /* replaced or destroyed by a concurrent request: empty and unwritable */
 } coat_record;
 
 /* The outcome of session.open. It stays GRANTED after the release; see token_active. */
 typedef enum {
-	COAT_LOCK_NOT_NEEDED, /* not requested, or the session has ended */
+	COAT_LOCK_NOT_NEEDED,
 	COAT_LOCK_DENIED,
 	COAT_LOCK_GRANTED,
 } coat_lock_outcome;
@@ -58,14 +40,14 @@ typedef struct coat_session {
 	bool is_prefetched; /* validate_sid has sent session.open on behalf of read */
 	bool is_loaded;     /* session.open succeeded */
 	bool is_undecoded;  /* a fatal error interrupted decoding, so $_SESSION is incomplete */
+	bool is_successor;  /* this request had read another session before this one */
 	coat_lock_outcome lock;
 	coat_record record;
-	coat_regeneration regeneration; /* if set, the struct and its lock outlive PHP's close */
+	zend_long copy; /* if the session was destroyed during the wait, its temporary copy; or 0 */
 	zend_long fencing_token;
 	zend_long revision; /* of `data` */
 	zend_long waited_ms;
-	zend_string *data; /* as last read or written, on the request heap; or NULL */
-	coat_label label;
+	zend_string *data;                 /* as last read or written, on the request heap; or NULL */
 	coat_error err;                    /* why session.open failed */
 	char holder[COAT_SCRIPT_MAX + 96]; /* describes the competing holder, for warnings */
 } coat_session;
@@ -75,12 +57,13 @@ extern const ps_module coat_session_module;
 /* Frees a session that PHP did not close. It must not use the engine, which has shut down. */
 void coat_session_cleanup(void);
 
+/* Forgets which sessions this request has created and read, before a worker's next request. */
+void coat_reset_session_history(void);
+
 /* Protects sessions from PHP versions that write them after a fatal error during decoding. */
 void coat_install_decoding_guard(void);
 
 /* The functions below (session_client.c) return errors and never raise warnings. */
-void coat_label_set(coat_label *label, const char *text, size_t length, bool is_dirty);
-
 bool coat_is_current(const coat_session *session, zend_string *id);
 
 /* Makes `id` the current session. If another session was current, its token is released first. */
@@ -96,13 +79,10 @@ bool coat_send_open(coat_session *session, bool lock);
 /* Returns true if writing `data` would not change the session as this request knows it. */
 bool coat_is_unchanged(const coat_session *session, zend_string *data);
 
-/* Stores `data`, or only extends the session's lifetime if it is unchanged. With `release`, the
- * lock is released atomically with the write. Returns false and sets err on failure. */
-bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlifetime, bool release, coat_error *err);
-
-/* Executes session->regeneration and makes `new_id` current. Returns false and sets err on
- * failure, in which case the old ID stays current. */
-bool coat_send_regenerate(coat_session *session, zend_string *new_id, zend_long maxlifetime, coat_error *err);
+/* Stores `data`, or only extends the session's lifetime if it is unchanged, and atomically releases
+ * the lock. A NULL `label` keeps the stored one. Returns false and sets err on failure. */
+bool coat_send_commit(
+	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime, coat_error *err);
 
 /* Returns whether the session exists. On failure, returns false and sets err. */
 bool coat_send_exists(coat_session *session, const char *id, coat_error *err);

@@ -12,6 +12,13 @@ bool coat_is_current(const coat_session *session, zend_string *id)
 	return strcmp(session->id, ZSTR_VAL(id)) == 0;
 }
 
+static void coat_put_copy(coat_buffer *out, const coat_session *session)
+{
+	if (session->copy != 0) {
+		coat_put_int(out, "copy", session->copy);
+	}
+}
+
 /* Any session request may wait up to lock_wait for a daemon that is starting. */
 static coat_buffer *coat_begin_session_request(const coat_session *session, coat_batch *batch, const char *method,
 	const char *id, bool with_token, coat_error *err)
@@ -26,6 +33,9 @@ static coat_buffer *coat_begin_session_request(const coat_session *session, coat
 		coat_put_string(out, "prefix", session->settings.prefix, session->settings.prefix_length);
 	}
 	coat_put_string(out, "token", with_token ? session->token : NULL, COAT_TOKEN_LENGTH);
+	if (with_token) {
+		coat_put_copy(out, session);
+	}
 	return out;
 }
 
@@ -162,17 +172,10 @@ static void coat_describe_holder(coat_session *session, coat_cursor response)
 		script[0] ? script : "unknown script", (double)coat_map_get(holder, "held_ms", COAT_INT).number / 1000);
 }
 
-void coat_label_set(coat_label *label, const char *text, size_t length, bool is_dirty)
-{
-	label->length = MIN(length, sizeof(label->text));
-	memcpy(label->text, text, label->length);
-	label->is_dirty = is_dirty;
-}
-
 /* Reopening a session in the request that created it must not protect it from eviction. */
-static void coat_mark_created(const coat_session *session)
+static bool coat_was_created_by_request(const coat_session *session)
 {
-	memcpy(COAT_G(created_id), session->id, sizeof(COAT_G(created_id)));
+	return strcmp(session->id, COAT_G(created_id)) == 0;
 }
 
 static bool coat_handle_open_response(coat_session *session, coat_cursor result)
@@ -181,7 +184,6 @@ static bool coat_handle_open_response(coat_session *session, coat_cursor result)
 	coat_value found = coat_map_get(result, "found", COAT_BOOL);
 	coat_value fencing_token = coat_map_get(result, "fencing_token", COAT_INT);
 	coat_value data = coat_map_get(result, "data", COAT_STRING);
-	coat_value label = coat_map_get(result, "label", COAT_STRING);
 
 	if (!locked.type || !found.type || !fencing_token.type || (found.number && !data.type)) {
 		coat_error_set(&session->err, COAT_ERROR_PROTOCOL,
@@ -190,22 +192,18 @@ static bool coat_handle_open_response(coat_session *session, coat_cursor result)
 	}
 	session->record = found.number ? COAT_RECORD_STORED : COAT_RECORD_MISSING;
 	if (!found.number) {
-		coat_mark_created(session);
-	}
-	if (coat_map_get(result, "ended", COAT_BOOL).number) {
-		session->record = COAT_RECORD_ENDED;
-		session->lock = COAT_LOCK_NOT_NEEDED;
+		memcpy(COAT_G(created_id), session->id, sizeof(COAT_G(created_id)));
+	} else if (!coat_was_created_by_request(session)) {
+		COAT_G(has_read_session) = true;
 	}
 	if (locked.number) {
 		session->lock = COAT_LOCK_GRANTED;
 	}
 	session->revision = (zend_long)coat_map_get(result, "revision", COAT_INT).number;
+	session->copy = (zend_long)coat_map_get(result, "copy", COAT_INT).number;
 	session->fencing_token = (zend_long)fencing_token.number;
 	if (session->lock != COAT_LOCK_GRANTED) {
 		coat_mark_released(session);
-	}
-	if (!session->label.is_dirty) {
-		coat_label_set(&session->label, label.bytes, (size_t)label.number, false);
 	}
 	/* The allocation can bail out, so the lock state must be recorded first. */
 	coat_set_data(session, zend_string_init_fast(data.bytes, (size_t)data.number));
@@ -225,14 +223,21 @@ bool coat_send_open(coat_session *session, bool lock)
 	session->is_loaded = false;
 	session->lock = lock ? COAT_LOCK_DENIED : COAT_LOCK_NOT_NEEDED;
 	session->token_active = was_active || lock;
+	session->is_successor = COAT_G(has_read_session);
+	if (!was_active) {
+		session->copy = 0; /* only its lock holder can read a copy again */
+	}
 	out = coat_begin_session_request(session, &batch, "session.open", session->id, lock, &session->err);
 	if (lock) {
 		batch.locks = COAT_SESSION_LOCK;
-		coat_put_int(out, "lease_ms", session->settings.lock_lease_ms);
+		if (session->settings.lock_lease_ms != 0) {
+			coat_put_int(out, "lease_ms", session->settings.lock_lease_ms);
+		}
 		coat_put_int(out, "wait_ms", session->settings.lock_wait_ms);
 		coat_put_string(out, "policy", policy, strlen(policy));
 	}
-	coat_put_flag(out, "same_request", strcmp(session->id, COAT_G(created_id)) == 0);
+	coat_put_flag(out, "same_request", coat_was_created_by_request(session));
+	coat_put_flag(out, "successor", session->is_successor);
 	coat_put_script(out);
 	is_open = coat_execute_session_request(session, &batch);
 	response = is_open ? batch.result : session->err.details;
@@ -253,9 +258,6 @@ void coat_set_current(coat_session *session, zend_string *id)
 {
 	if (!coat_is_current(session, id)) {
 		coat_release_session_lock(session);
-		if (session->id[0]) {
-			coat_label_set(&session->label, "", 0, false);
-		}
 	}
 	snprintf(session->id, sizeof(session->id), "%s", ZSTR_VAL(id));
 	session->is_loaded = false;
@@ -320,13 +322,13 @@ bool coat_is_unchanged(const coat_session *session, zend_string *data)
 	return zend_string_equals(data, session->data) || (ZSTR_LEN(session->data) == 0 && coat_is_empty(data));
 }
 
-/* A request that timed out waiting for the lock never merges, nor does a label change. */
+/* A request that timed out waiting for the lock never merges. */
 static const char *coat_conflict_policy(const coat_session *session)
 {
 	if (session->settings.session_locking == COAT_LOCKING_OFF) {
 		return "overwrite";
 	}
-	if (session->settings.merge_keys[0] && !session->label.is_dirty && session->lock != COAT_LOCK_DENIED) {
+	if (session->settings.merge_keys[0] && session->lock != COAT_LOCK_DENIED) {
 		return "merge";
 	}
 	return "reject";
@@ -334,8 +336,8 @@ static const char *coat_conflict_policy(const coat_session *session)
 
 typedef struct {
 	zend_string *data;
+	const zend_string *label; /* may be NULL */
 	zend_long maxlifetime;
-	bool release;
 	bool is_touch;
 	/* Also send what the daemon rarely needs: the data of a touch, or the base of a merge. */
 	bool full_payload;
@@ -351,15 +353,20 @@ static void coat_put_commit(coat_buffer *out, const coat_session *session, const
 	}
 	coat_put_flag(out, "touch", commit->is_touch);
 	coat_put_int(out, "ttl_ms", coat_ttl_ms(commit->maxlifetime));
-	coat_put_flag(out, "release", commit->release && session->lock == COAT_LOCK_GRANTED);
+	coat_put_flag(out, "release", session->lock == COAT_LOCK_GRANTED);
+	coat_put_flag(out, "successor", session->is_successor);
+	if (session->lock != COAT_LOCK_GRANTED) {
+		coat_put_copy(out, session); /* otherwise it accompanies the token */
+	}
+	if (commit->label) {
+		coat_put_string(out, "label", ZSTR_VAL(commit->label), ZSTR_LEN(commit->label));
+	}
 	if (session->revision != 0) {
 		coat_put_int(out, "revision", session->revision);
 	}
 	if (commit->is_touch) {
 		return;
 	}
-	/* The label belongs to the data: overwriting a concurrent write restores both. */
-	coat_put_string(out, "label", session->label.text, session->label.length);
 	coat_put_string(out, "on_conflict", policy, strlen(policy));
 	if (commit->full_payload) {
 		const char *format = zend_ini_string(ZEND_STRL("session.serialize_handler"), 0);
@@ -367,6 +374,7 @@ static void coat_put_commit(coat_buffer *out, const coat_session *session, const
 		coat_put_string(out, "base", ZSTR_VAL(session->data), ZSTR_LEN(session->data));
 		coat_put_string(out, "format", format, strlen(format));
 		coat_put_string(out, "merge_keys", session->settings.merge_keys, strlen(session->settings.merge_keys));
+		coat_put_string(out, "label_key", session->settings.label_key, strlen(session->settings.label_key));
 	}
 }
 
@@ -394,70 +402,30 @@ static bool coat_try_commit(coat_session *session, const coat_commit *commit, co
 	return stored.number;
 }
 
-bool coat_send_commit(coat_session *session, zend_string *data, zend_long maxlifetime, bool release, coat_error *err)
+bool coat_send_commit(
+	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime, coat_error *err)
 {
-	coat_commit commit = {.data = data, .maxlifetime = maxlifetime, .release = release};
+	coat_commit commit = {.data = data, .label = label, .maxlifetime = maxlifetime};
 	bool stored;
 
 	if (session->record == COAT_RECORD_ISSUED) {
 		session->record = COAT_RECORD_MISSING; /* close must not retry a failed write */
 	}
-	commit.is_touch = coat_is_unchanged(session, data) && !session->label.is_dirty;
+	commit.is_touch = coat_is_unchanged(session, data);
 	commit.full_payload = commit.is_touch && session->record == COAT_RECORD_MISSING;
-	if (session->record == COAT_RECORD_COPIED) {
-		session->record = COAT_RECORD_STORED; /* the copy stays if this write fails */
-	}
 	stored = coat_try_commit(session, &commit, err);
 	if (!stored && err->kind == COAT_ERROR_NONE) {
 		commit.full_payload = true;
 		stored = coat_try_commit(session, &commit, err);
 	}
-	if (release && (stored || err->kind == COAT_ERROR_REFUSED)) {
+	if (stored || err->kind == COAT_ERROR_REFUSED) {
 		coat_mark_released(session);
 	}
 	if (stored) {
 		session->record = COAT_RECORD_STORED;
-		session->label.is_dirty = false;
 		coat_set_data(session, zend_string_copy(data));
 	} else if (err->kind == COAT_ERROR_NONE) {
 		coat_error_set(err, COAT_ERROR_INTERNAL, "the daemon did not store the session");
 	}
 	return stored;
-}
-
-bool coat_send_regenerate(coat_session *session, zend_string *new_id, zend_long maxlifetime, coat_error *err)
-{
-	coat_batch batch;
-	coat_buffer *out = coat_begin_session_request(
-		session, &batch, "session.regenerate", session->id, session->lock == COAT_LOCK_GRANTED, err);
-	coat_value fencing_token;
-
-	coat_put_string(out, "new_id", ZSTR_VAL(new_id), ZSTR_LEN(new_id));
-	coat_put_int(out, "fencing_token", session->fencing_token);
-	coat_put_int(out, "revision", session->revision);
-	coat_put_int(out, "ttl_ms", coat_ttl_ms(maxlifetime));
-	coat_put_flag(out, "keep_old", session->regeneration == COAT_REGENERATE_COPY);
-	coat_put_flag(out, "empty", session->regeneration == COAT_REGENERATE_DISCARD);
-	if (session->lock == COAT_LOCK_GRANTED) {
-		batch.locks = COAT_SESSION_LOCK;
-		session->token_active = true;
-		coat_put_int(out, "lease_ms", session->settings.lock_lease_ms);
-	}
-	if (!coat_execute_session_request(session, &batch)) {
-		return false;
-	}
-	fencing_token = coat_map_get(batch.result, "fencing_token", COAT_INT);
-	if (!fencing_token.type) {
-		coat_error_set(err, COAT_ERROR_PROTOCOL, "session.regenerate: the response has no fencing token");
-		return false;
-	}
-	snprintf(session->id, sizeof(session->id), "%s", ZSTR_VAL(new_id));
-	coat_mark_created(session);
-	session->fencing_token = (zend_long)fencing_token.number;
-	session->revision = (zend_long)coat_map_get(batch.result, "revision", COAT_INT).number;
-	session->record = COAT_RECORD_COPIED;
-	if (session->regeneration == COAT_REGENERATE_DISCARD) {
-		coat_set_data(session, ZSTR_EMPTY_ALLOC());
-	}
-	return true;
 }

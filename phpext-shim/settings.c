@@ -55,18 +55,23 @@ static bool coat_parse_duration(const char *text, size_t length, zend_long unit_
 	return true;
 }
 
+static bool coat_copy_text(const char *text, size_t length, char *target, size_t size)
+{
+	if (length >= size || memchr(text, '\0', length)) {
+		return false;
+	}
+	memcpy(target, text, length);
+	target[length] = '\0';
+	return true;
+}
+
 static bool coat_parse_socket(const char *text, size_t length, char *socket)
 {
 	if (length >= 7 && strncasecmp(text, "unix://", 7) == 0) {
 		text += 7;
 		length -= 7;
 	}
-	if (length == 0 || length > COAT_SOCKET_MAX || text[0] != '/' || memchr(text, '\0', length)) {
-		return false;
-	}
-	memcpy(socket, text, length);
-	socket[length] = '\0';
-	return true;
+	return length > 0 && text[0] == '/' && coat_copy_text(text, length, socket, COAT_SOCKET_MAX + 1);
 }
 
 const char *coat_setting_set(coat_settings *settings, const char *name, const char *value, size_t length)
@@ -77,12 +82,14 @@ const char *coat_setting_set(coat_settings *settings, const char *name, const ch
 		           : "the absolute path of a Unix socket, at most " ZEND_TOSTR(COAT_SOCKET_MAX) " bytes";
 	}
 	if (strcmp(name, "merge_keys") == 0) {
-		if (length > COAT_MERGE_KEYS_MAX || memchr(value, '\0', length)) {
-			return "comma-separated key paths, at most 1024 bytes";
-		}
-		memcpy(settings->merge_keys, value, length);
-		settings->merge_keys[length] = '\0';
-		return NULL;
+		return coat_copy_text(value, length, settings->merge_keys, sizeof(settings->merge_keys))
+		           ? NULL
+		           : "comma-separated key paths, at most 1024 bytes";
+	}
+	if (strcmp(name, "label_key") == 0) {
+		return coat_copy_text(value, length, settings->label_key, sizeof(settings->label_key))
+		           ? NULL
+		           : "a key path of at most 255 bytes";
 	}
 	if (strcmp(name, "prefix") == 0) {
 		if (length > COAT_PREFIX_MAX) {
@@ -96,6 +103,10 @@ const char *coat_setting_set(coat_settings *settings, const char *name, const ch
 		return coat_parse_duration(value, length, 1000, 0, &settings->lock_wait_ms) ? NULL : "0 to 86400 seconds";
 	}
 	if (strcmp(name, "lock_lease") == 0) {
+		if (length == 0) {
+			settings->lock_lease_ms = 0;
+			return NULL;
+		}
 		return coat_parse_duration(value, length, 1000, 1, &settings->lock_lease_ms) ? NULL : "0.001 to 86400 seconds";
 	}
 	if (strcmp(name, "timeout_ms") == 0) {
@@ -145,8 +156,7 @@ static bool coat_parse_option(coat_settings *settings, const char *pair, size_t 
 	} else {
 		snprintf(error, size,
 			"unknown option %s; valid options are lock_wait, lock_lease, lock_failure, session_locking, prefix, "
-			"timeout_ms, "
-			"connect_timeout_ms, merge_keys",
+			"timeout_ms, connect_timeout_ms, merge_keys, label_key",
 			name);
 	}
 	return false;

@@ -27,15 +27,17 @@ typedef enum {
 
 #define COAT_PREFIX_MAX 255
 #define COAT_MERGE_KEYS_MAX 1024
+#define COAT_LABEL_KEY_MAX 255
 
 typedef struct {
 	char socket[COAT_SOCKET_MAX + 1];
 	char prefix[MAXPATHLEN + 2 + COAT_PREFIX_MAX]; /* at most DIRECTORY//PREFIX; not terminated */
 	size_t prefix_length;
 	char merge_keys[COAT_MERGE_KEYS_MAX + 1];
+	char label_key[COAT_LABEL_KEY_MAX + 1];
 	zend_long connect_timeout_ms;
 	zend_long timeout_ms;
-	zend_long lock_lease_ms;
+	zend_long lock_lease_ms; /* 0 selects the daemon's lock.lease */
 	zend_long lock_wait_ms;
 	zend_long lock_failure;    /* a coat_lock_failure */
 	zend_long session_locking; /* a coat_locking */

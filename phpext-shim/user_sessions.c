@@ -45,8 +45,8 @@ static bool coat_begin_label_request(coat_label_request *request, const char *me
 		zend_throw_error(NULL, "coatcheck is not the session save handler");
 		return false;
 	}
-	if (ZSTR_LEN(label) == 0 || ZSTR_LEN(label) > COAT_LABEL_MAX) {
-		zend_argument_value_error(1, "must be 1 to %d bytes long", COAT_LABEL_MAX);
+	if (ZSTR_LEN(label) == 0) {
+		zend_argument_value_error(1, "must not be empty");
 		return false;
 	}
 	if (COAT_G(session)) {

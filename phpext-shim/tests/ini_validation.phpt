@@ -4,7 +4,7 @@ An invalid INI value raises a warning and leaves the setting unchanged
 <?php
 foreach ([
     'lock_wait' => ['-1', 'soon', '1e9', '0', '0.25'],
-    'lock_lease' => ['0', '', '0.0001', '0.5'],
+    'lock_lease' => ['0', '0.0001', '0.5'],
     'timeout_ms' => ['0', '0.5', 'fast', '250'],
     'connect_timeout_ms' => ['-3', '5'],
     'lock_failure' => ['panic', 'readonly'],
@@ -28,8 +28,6 @@ Warning: ini_set(): coatcheck.lock_wait = "1e9" is invalid; expected 0 to 86400 
 lock_wait = 0.25
 
 Warning: ini_set(): coatcheck.lock_lease = "0" is invalid; expected 0.001 to 86400 seconds in %s on line %d
-
-Warning: ini_set(): coatcheck.lock_lease = "" is invalid; expected 0.001 to 86400 seconds in %s on line %d
 
 Warning: ini_set(): coatcheck.lock_lease = "0.0001" is invalid; expected 0.001 to 86400 seconds in %s on line %d
 lock_lease = 0.5

@@ -25,8 +25,9 @@ Connection => not connected (connects on first use)
 
 Directive => Local Value => Master Value
 coatcheck.connect_timeout_ms => 1000 => 1000
+coatcheck.label_key => no value => no value
 coatcheck.lock_failure => unlocked => unlocked
-coatcheck.lock_lease => %d => 30
+coatcheck.lock_lease => %d => no value
 coatcheck.lock_wait => %d => 30
 coatcheck.merge_keys => no value => no value
 coatcheck.prefix => no value => no value

@@ -1,5 +1,5 @@
 --TEST--
-session_regenerate_id() transfers the data and the lock in every configuration
+session_regenerate_id() continues under the new ID in every configuration
 --FILE--
 <?php
 require __DIR__ . '/support.inc';

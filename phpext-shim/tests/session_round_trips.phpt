@@ -10,7 +10,6 @@ $fake = new FakeDaemon(<<<'PHP'
             'locked' => isset($request[3]['token']), 'waited_ms' => 12]),
         str_starts_with($request[3]['id'], 'merge') =>
             FakeDaemon::result($request, ['stored' => isset($request[3]['base']) || $request[3]['id'] === 'merged']),
-        $request[2] === 'session.regenerate' => FakeDaemon::result($request, ['fencing_token' => 8, 'revision' => 9]),
         default => FakeDaemon::session($request),
     }
     PHP);
@@ -25,7 +24,7 @@ function print_requests(string $case): void
     foreach (array_slice($fake->messages(), $seen) as $message) {
         $seen++;
         if (is_array($message) && $message[2] !== 'hello') {
-            $params = array_diff_key($message[3], ['script' => 1, 'lease_ms' => 1, 'wait_ms' => 1, 'policy' => 1]);
+            $params = array_diff_key($message[3], ['script' => 1, 'successor' => 1, 'lease_ms' => 1, 'wait_ms' => 1, 'policy' => 1]);
             if (isset($params['token'])) {
                 $tokens[] = $params['token'];
                 $params['token'] = preg_match('/^[0-9a-f]{32}$/D', $params['token']) ? count(array_unique($tokens)) : 'bad';
@@ -84,7 +83,7 @@ a change:
   hello
   session.open {"id":"old","token":1}
   session.is_locked {"id":"old","token":1}
-  session.commit {"id":"old","token":1,"fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
+  session.commit {"id":"old","token":1,"fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"on_conflict":"reject"}
 no change:
   session.open {"id":"old","token":2}
   session.commit {"id":"old","token":2,"fencing_token":7,"touch":true,"ttl_ms":77000,"release":true}
@@ -93,20 +92,20 @@ no change, no lazy_write:
   session.commit {"id":"old","token":3,"fencing_token":7,"touch":true,"ttl_ms":1440000,"release":true}
 strict mode:
   session.open {"id":"old","token":4}
-  session.commit {"id":"old","token":4,"fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
+  session.commit {"id":"old","token":4,"fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"on_conflict":"reject"}
 strict mode, unknown ID:
   session.open {"id":"new","token":5}
   session.release {"id":"new","token":5}
   session.open {"id":"%s","token":6}
-  session.commit {"id":"%s","token":6,"fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"label":"","on_conflict":"reject"}
+  session.commit {"id":"%s","token":6,"fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"release":true,"on_conflict":"reject"}
 strict mode, regenerated ID:
   session.open {"id":"old","token":7}
-  session.commit {"id":"old","token":7,"fencing_token":7,"touch":true,"ttl_ms":1440000}
-  session.regenerate {"id":"old","token":7,"new_id":"%s","fencing_token":7,"revision":0,"ttl_ms":1440000}
-  session.commit {"id":"%s","token":7,"fencing_token":8,"touch":true,"ttl_ms":1440000,"release":true,"revision":9}
+  session.destroy {"id":"old","token":7}
+  session.open {"id":"%s","token":8}
+  session.commit {"id":"%s","token":8,"fencing_token":7,"touch":true,"ttl_ms":1440000,"release":true}
 merged:
   session.open {"id":"merged"}
-  session.commit {"id":"merged","fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge"}
+  session.commit {"id":"merged","fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"on_conflict":"merge"}
   session.open {"id":"merged-twice"}
-  session.commit {"id":"merged-twice","fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge"}
-  session.commit {"id":"merged-twice","fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"label":"","on_conflict":"merge","base":"n|i:1;","format":"php","merge_keys":"n"}
+  session.commit {"id":"merged-twice","fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"on_conflict":"merge"}
+  session.commit {"id":"merged-twice","fencing_token":7,"data":"n|i:2;","ttl_ms":1440000,"on_conflict":"merge","base":"n|i:1;","format":"php","merge_keys":"n","label_key":""}

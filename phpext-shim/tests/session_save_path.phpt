@@ -57,7 +57,7 @@ Warning: session_start(): coatcheck: session.save_path: option lock_wait has an 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: unknown option lock_whait; valid options are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, connect_timeout_ms, merge_keys in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: unknown option lock_whait; valid options are lock_wait, lock_lease, lock_failure, session_locking, prefix, timeout_ms, connect_timeout_ms, merge_keys, label_key in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)

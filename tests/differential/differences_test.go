@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/check"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -33,54 +32,11 @@ const login = `
 	login write user eve
 	login exit | 200 cookie=id1`
 
-// afterEnd returns scripts in which request a destroys or regenerates the session while request b
-// waits for it. Each script continues with rest.
-func afterEnd(rest string) (scripts []string) {
-	for _, ending := range []string{"destroy", "regenerate true"} {
-		scripts = append(scripts, login+`
-			a start
-			b start & | blocked
-			a `+ending+rest)
-	}
-	return scripts
-}
-
 var differences = []difference{
-	{
-		name: "ended-read", // generated scripts include it: see generator.resume
-		scripts: afterEnd(`
-			b resume | true active id1 {user=eve} | true active id1 {}
-			b exit   | 200`),
-	},
-	{
-		name: "ended-write",
-		applies: func(g *generator, r *request, operation string) bool {
-			return g.orphaned[r] && strings.HasPrefix(operation, "write")
-		},
-		scripts: afterEnd(`
-			b resume
-			b write user mallory
-			b exit  | 200 | 200 warning
-			c ini session.use_strict_mode 0
-			c start | true active id1 {}`),
-	},
-	{
-		name: "ended-regenerate",
-		applies: func(g *generator, r *request, operation string) bool {
-			return g.orphaned[r] && strings.HasPrefix(operation, "regenerate")
-		},
-		scripts: slices.Concat(afterEnd(`
-			b resume
-			b regenerate true | true active id? {user=eve} | true active id? {}
-			b exit            | 200 cookie=id?`), afterEnd(`
-			b resume
-			b regenerate false | true active id? {user=eve} | true active id? {}
-			b exit             | 200 cookie=id?`)),
-	},
 	{
 		name: "ended-destroy",
 		applies: func(g *generator, r *request, operation string) bool {
-			return g.orphaned[r] && operation == "destroy" && g.hasHolder(r.sessionID())
+			return g.orphaned[r] && destroysSession(operation) && g.hasHolder(r.sessionID())
 		},
 		scripts: []string{login + `
 			a start
@@ -92,35 +48,14 @@ var differences = []difference{
 			c write n 1
 			b destroy
 			d ini session.use_strict_mode 0
-			d start & | true active id1 {} | blocked
-			c exit    | 200                | 200 warning`},
-	},
-	{
-		name: "replaced-id",
-		applies: func(g *generator, r *request, operation string) bool {
-			return acquiresLock(operation) && g.replaced[r.sessionID()]
-		},
-		scripts: []string{login + `
-			a start
-			b ini session.use_strict_mode 1
-			a regenerate true
-			a exit  | 200 cookie=id2
-			b start | true active id3 {} | true active id1 {}
-			b exit  | 200 cookie=id3     | 200
-			c start | true active id3 {} | true active id2 {user=eve}`, login + `
-			a start
-			b ini session.use_strict_mode 0
-			a regenerate true
-			b start | true active id1 {}
-			b write n 1
-			b close | true closed id1 {n=1} | true closed id1 {n=1} warning
-			b start | true active id1 {n=1} | true active id1 {}`},
+			c exit  | 200 | 200 warning
+			d start | true active id1 {}`},
 	},
 	{
 		name: "waiter-order",
 		applies: func(g *generator, r *request, operation string) bool {
 			// An orphan does not hold the lock that session_reset() acquires.
-			competes := g.hasWaiter(r.sessionID()) || operation == "reset" && g.orphaned[r]
+			competes := g.hasWaiter(r.sessionID()) || (g.orphaned[r] && g.hasHolder(r.sessionID()))
 			return acquiresLock(operation) && competes
 		},
 		test: testWaiterOrder,
@@ -128,14 +63,11 @@ var differences = []difference{
 	{name: "lock-wait", test: testLockWait},
 	{name: "max-hold", test: testMaxHold},
 	{name: "expiry", test: testExpiry},
-	{name: "size-limit", scripts: []string{login + `
-		a start
-		a inflate
-		a exit | 200 | 200 warning`}},
+	{name: "size-limit", test: testSizeLimit},
 	{name: "missing-directory", scripts: []string{`
 		a ini session.save_path /coatcheck-missing
 		a start | false closed no-id {} warning | true active id1 {}`}},
-	{name: "other-user", test: testOtherUser},
+	{name: "open-basedir", test: testOpenBasedir},
 }
 
 // runScript runs lines of the form "STEP", "STEP | OUTCOME" or "STEP | WITH FILES | WITH
@@ -296,14 +228,41 @@ func testExpiry(t *testing.T, h handler) {
 	})
 	b.runScript(`
 		a start | true active id1 {user=eve} | true active id1 {}
-		a gc    | 1 active id1 {user=eve}    | 0 active id1 {}`)
+		a gc    | 1 active id1 {user=eve}    | 0 active id1 {}
+		a abort
+		b start | true active id1 {}`)
 }
 
-func testOtherUser(t *testing.T, h handler) {
-	check.RequireRoot(t, "run pools as several users")
-	startSite(t, h, "", runAs("www-data"), runAs("nobody")).runScript(login + `
-		other start | false closed no-id {} warning | true active id1 {}
-		other write user mallory
-		other exit
-		owner start | true active id1 {user=eve}`)
+// A rejected write leaves the previous session intact, and the limit can be raised.
+func testSizeLimit(t *testing.T, h handler) {
+	const inflate = login + `
+		a start
+		a inflate`
+	startSite(t, h, "", harness.PoolConfig{}).runScript(inflate + `
+		a exit  | 200                            | 200 warning
+		b start | true active id1 {user=eve&large=*} | true active id1 {user=eve}`)
+	startSite(t, h, "[limits]\nmax_frame = '32MiB'", harness.PoolConfig{}).runScript(inflate + `
+		a exit  | 200
+		b start | true active id1 {user=eve&large=*}`)
+}
+
+// Redis, the control for this row, does not know about open_basedir either.
+func testOpenBasedir(t *testing.T, h handler) {
+	dir := newSharedDir(t)
+	restricted := harness.PoolConfig{Workers: 1, Ini: []string{"open_basedir=" + docroot() + ":" + harness.Dir + "/composer:" + harness.Dir + "/tests"}}
+	if h != files {
+		daemon := harness.StartDaemonOrAgent(t, daemonSettings)
+		expectCount(t, startPool(t, h, daemon, harness.PoolConfig{Workers: 1}), "id", 1, savePath(dir))
+		expectCount(t, startPool(t, h, daemon, restricted), "id", 2, savePath("unix://?prefix="+dir))
+		return
+	}
+	expectCount(t, startPool(t, files, nil, harness.PoolConfig{Workers: 1}), "id", 1, savePath(dir))
+	startPool(t, files, nil, restricted).Get("id", "count.php", savePath(dir)).MustWarn(t, "open_basedir")
+
+	socket := harness.StartRedis(t)
+	harness.Must(t, os.Chmod(socket, 0o777))
+	redis := []string{"extension=igbinary", "extension=redis", "session.save_handler=redis"}
+	restricted.Ini = append(restricted.Ini, redis...)
+	expectCount(t, startPool(t, files, nil, harness.PoolConfig{Workers: 1, Ini: redis}), "id", 1, savePath("unix://"+socket))
+	expectCount(t, startPool(t, files, nil, restricted), "id", 2, savePath("unix://"+socket))
 }

@@ -42,8 +42,6 @@ type generator struct {
 	script  []expectation
 	running []string // names of the requests that have not ended
 
-	// replaced holds the IDs that session_regenerate_id(true) has replaced.
-	replaced map[string]bool
 	// orphaned holds the requests whose session was removed while they waited for it.
 	orphaned map[*request]bool
 }
@@ -51,7 +49,7 @@ type generator struct {
 func generateScript(reference *browser, seed uint64) []expectation {
 	g := &generator{
 		browser: reference, random: rand.New(rand.NewPCG(seed, 0)),
-		replaced: make(map[string]bool), orphaned: make(map[*request]bool),
+		orphaned: make(map[*request]bool),
 	}
 	if g.random.IntN(4) > 0 { // a returning visitor
 		for _, operation := range []string{"start", "write a 0", "exit"} {
@@ -113,6 +111,10 @@ func opensSession(operation string) bool {
 	return operation == "start" || operation == "read_and_close"
 }
 
+func destroysSession(operation string) bool {
+	return operation == "destroy" || operation == "regenerate true"
+}
+
 func acquiresLock(operation string) bool { return opensSession(operation) || operation == "reset" }
 
 // sessionID returns the ID of the session that the request has open or would open.
@@ -136,7 +138,6 @@ func (g *generator) hasHolder(id string) bool {
 // addStep runs an operation, and then resumes the requests that it has unblocked.
 func (g *generator) addStep(name, operation string) {
 	r := g.request(name)
-	before := r.last
 	step := name + " " + operation
 	var outcome string
 	if opensSession(operation) {
@@ -149,10 +150,7 @@ func (g *generator) addStep(name, operation string) {
 		return
 	}
 	g.script = append(g.script, expectation{step, outcome})
-	if operation == "regenerate true" {
-		g.replaced[before.ID] = true
-	}
-	if !r.last.Active {
+	if !r.last.Active || operation == "reset" || strings.HasPrefix(operation, "regenerate") {
 		delete(g.orphaned, r)
 	}
 	if endsRequest(operation) {
@@ -160,22 +158,16 @@ func (g *generator) addStep(name, operation string) {
 	}
 	for _, other := range g.running {
 		if waiter := g.request(other); waiter.blocked && !g.awaitBlockedOrDone(waiter) {
-			g.resume(other, operation == "destroy" || operation == "regenerate true")
+			g.resume(other, destroysSession(operation))
 		}
 	}
 }
 
-// resume records that a waiter has acquired its lock. If the session has ended, the difference
-// "ended-read" applies: coatcheck must return no data, and the request discards what files returned
-// so that the comparison can continue.
-func (g *generator) resume(name string, sessionEnded bool) {
+// resume records that a waiter has acquired its lock.
+func (g *generator) resume(name string, wasDestroyed bool) {
 	r := g.request(name)
 	outcome := g.execute(name + " resume")
-	if sessionEnded {
-		outcome = strings.Replace(outcome, "{"+r.last.Data+"}", "{}", 1)
-		g.execute(name + " forget")
-		g.orphaned[r] = r.last.Active
-	}
+	g.orphaned[r] = wasDestroyed && r.last.Active
 	g.script = append(g.script, expectation{name + " resume", outcome})
 }
 

@@ -45,7 +45,7 @@ func startPool(t *testing.T, h handler, daemon *harness.Daemon, php harness.Pool
 	ini := []string{
 		"output_buffering=On", "error_reporting=E_ALL", "display_errors=On", "html_errors=Off",
 		"log_errors=Off", "session.gc_probability=0", "zend_extension=opcache",
-		"opcache.file_update_protection=0",
+		"opcache.file_update_protection=0", "coatcheck.label_key=label",
 	}
 	switch h {
 	case files:

@@ -24,6 +24,11 @@ func expectCount(t *testing.T, pool *harness.Pool, id string, want int, query ..
 	}
 }
 
+func expectRefusal(t *testing.T, pool *harness.Pool, id string) {
+	t.Helper()
+	pool.Get(id, "count.php").MustWarn(t, "belongs to another Unix user")
+}
+
 func savePath(path string) string { return "save_path=" + url.QueryEscape(path) }
 
 // cli runs the coatcheck command.
@@ -143,9 +148,10 @@ func TestUsers_AreIsolated(t *testing.T) {
 	owner := startPool(t, extension, daemon, runAs("www-data"))
 	other := startPool(t, composer, daemon, runAs("nobody"))
 	unnamed := startPool(t, extension, daemon, runAs("54321"))
-	for _, pool := range []*harness.Pool{owner, other, unnamed} {
-		expectCount(t, pool, "id", 1, "label=admin")
+	for id, pool := range map[string]*harness.Pool{"id": owner, "other": other, "unnamed": unnamed} {
+		expectCount(t, pool, id, 1, "label=admin")
 	}
+	expectRefusal(t, other, "id")
 	expectCount(t, other, "id", 1, savePath("unix://?prefix=www-data:"))
 
 	holder, err := client.DialAs(t.Context(), daemon.Socket(), "test", "www-data")
@@ -153,7 +159,7 @@ func TestUsers_AreIsolated(t *testing.T) {
 	defer holder.Close()
 	_, err = holder.Call(t.Context(), "session.open", client.NewParams("id", "id", "token", "t"))
 	harness.Must(t, err)
-	expectCount(t, other, "id", 2)
+	expectRefusal(t, other, "id")
 
 	root := cli{t: t, daemon: daemon}
 	otherUser := cli{t: t, daemon: daemon, user: "nobody"}
@@ -172,7 +178,8 @@ func TestUsers_AreIsolated(t *testing.T) {
 	otherUser.expect(0, "1\n", "sessions", "end", "--all", "--user", "nobody")
 	daemon.Restart()
 	expectCount(t, owner, "id", 2)
-	expectCount(t, other, "id", 1, "label=admin")
+	expectRefusal(t, other, "id")
+	expectCount(t, other, "other", 1, "label=admin")
 	root.expect(0, "1\n", "sessions", "end", "--label", "admin", "--user", "54321")
 	root.expect(0, "2\n", "sessions", "end", "--label", "admin")
 }
@@ -187,7 +194,9 @@ func TestUsers_AliasesShareSessionsAcrossNodes(t *testing.T) {
 	expectCount(t, owner, "id", 1)
 	expectCount(t, startPool(t, composer, nodes[1], runAs("54321")), "id", 2)
 	expectCount(t, startPool(t, extension, nodes[2], runAs("54322")), "id", 3)
-	expectCount(t, startPool(t, extension, nodes[2], runAs("nobody")), "id", 1)
+	unaliased := startPool(t, extension, nodes[2], runAs("nobody"))
+	expectRefusal(t, unaliased, "id")
+	expectCount(t, unaliased, "other", 1)
 	for _, node := range nodes {
 		otherUser := cli{t: t, daemon: node, user: "nobody"}
 		if output := otherUser.expect(0, "nobody", "sessions"); strings.Contains(output, "www-data") {
@@ -217,7 +226,7 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 		expectCount(t, before, "id", 1, savePath(path))
 		root.expect(0, "1 copied", "import", "--once", "--user", "nobody", path)
 		expectCount(t, after, "id", 2, savePath(path))
-		expectCount(t, otherUser, "id", 1, savePath(path))
+		expectCount(t, otherUser, "other", 1, savePath(path))
 		root.expect(0, "\n  1 copied", "export", "--user", nobody.Uid, path)
 		expectCount(t, before, "id", 3, savePath(path))
 	}
@@ -228,7 +237,7 @@ func TestImportExport_PreserveNamespaces(t *testing.T) {
 	target := newSharedDir(t)
 	root.expect(0, "\n  1 copied", "export", "--user", "nobody", "--owner", "www-data",
 		"--save-path", link, target)
-	expectCount(t, before, "id", 2, savePath(target))
+	expectCount(t, before, "other", 2, savePath(target))
 }
 
 func TestImport_HoldsOnlyItsNamespace(t *testing.T) {

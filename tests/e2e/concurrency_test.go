@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
@@ -46,7 +47,7 @@ func (s scriptedSite) start(v *visitor, steps string, query ...string) *holder {
 // login returns a visitor whose session is {"user":"eve"} and has the label "eve".
 func (s scriptedSite) login() *visitor {
 	v := s.visitor()
-	s.run(v, "set:user:eve,label:eve").MustBeOK(s.t)
+	s.run(v, "set:user:eve").MustBeOK(s.t)
 	return v
 }
 
@@ -70,33 +71,7 @@ func TestWaiter_DoesNotUndoLogin(t *testing.T) {
 			s.awaitStatus("waiters", 1)
 			login.finish().MustBeOK(t)
 			resp := (<-waiter).MustBeOK(t)
-			require(t, len(resp.Cookies) == 0 && resp.Number("read") == 0, "after %s: %s", ending, resp)
-		}
-	})
-}
-
-func TestReplacedID_IsEmptyAndUnwritable(t *testing.T) {
-	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
-		for _, mode := range []string{"", strictMode} {
-			v := s.login()
-			next := s.successor(s.run(v, "move"))
-			resp := s.run(v, "set:a:1", mode)
-			require(t, len(resp.Cookies) == 0 && resp.Fields["error"] == "destroyed", "%s: %s", mode, resp)
-			s.assertStored(v, "[]")
-			s.assertStored(next, `{"user":"eve"}`)
-		}
-	})
-}
-
-// The browser discards the response to the first of two submitted logins.
-func TestRegenerate_OfReplacedIDStartsNewSession(t *testing.T) {
-	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
-		v := s.login()
-		s.run(v, "move").MustBeOK(t)
-		for _, step := range []string{"move", "copy"} {
-			resp := s.run(v, step+",set:a:1", strictMode).MustBeOK(t)
-			require(t, len(resp.Cookies) == 1, "%s: cookies %v", step, resp.Cookies)
-			s.assertStored(s.successor(resp), `{"a":"1"}`)
+			require(t, len(resp.Cookies) == 0 && resp.Number("read") == 1, "after %s: %s", ending, resp)
 		}
 	})
 }
@@ -105,24 +80,39 @@ func TestLabel_IsWrittenAtomicallyWithData(t *testing.T) {
 	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
 		owner := s.start(v, "pause,set:a:1")
-		s.run(v, "unset:user,label:", noLockWait).MustWarn(t, "waiting for session")
+		s.run(v, "unset:user", noLockWait).MustWarn(t, "waiting for session")
 		owner.finish().MustBeOK(t)
 		require(t, s.MustCall("session.end", "label", "eve") == int64(1), "the holder restored the data without the label")
 
 		v = s.login()
-		relabel := s.start(v, "pause,label:eve2", mergeMode, mergeKeys)
+		relabel := s.start(v, "pause,set:user:eve2", mergeMode, mergeKeys)
 		ping := s.start(v, "pause,set:seen:1", mergeMode, mergeKeys)
-		s.run(v, "set:user:alice,label:alice", mergeMode, mergeKeys).MustBeOK(t)
+		reader := s.start(v, "pause", mergeMode, mergeKeys)
+		s.run(v, "set:user:alice", mergeMode, mergeKeys).MustBeOK(t)
+		reader.finish().MustBeOK(t)
 		relabel.finish().MustWarn(t, "conflict")
 		ping.finish().MustBeOK(t)
 		require(t, s.MustCall("session.end", "label", "alice") == int64(1), "a stale request changed the label")
 	})
 }
 
-func TestRegenerate_DoesNotSurviveLogoutEverywhere(t *testing.T) {
+func TestLabel_IsSetOnImportedSessionByAnyWrite(t *testing.T) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
+		importer := s.Dial("s")
+		importer.MustCall("hello", "version", client.ProtocolVersion, "user", harness.WorkerName(t))
+		for _, steps := range []string{"", "set:seen:1", "move"} {
+			v := s.visitor()
+			importer.MustCall("session.import", "id", v.id, "data", `a:1:{s:4:"user";s:3:"eve";}`, "ttl_ms", 600_000)
+			s.run(v, steps).MustBeOK(t)
+			require(t, s.MustCall("session.end", "label", "eve") == int64(1), "no label after %q", steps)
+		}
+	})
+}
+
+func TestSessionEnd_FencesRunningRequests(t *testing.T) {
 	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		for _, mode := range []string{"", mergeMode} {
-			for _, steps := range []string{"pause,move", "pause,copy", "move,pause", "copy,move,pause"} {
+			for _, steps := range []string{"pause", "move,reopen,pause", "copy,reopen,pause"} {
 				request := s.start(s.login(), steps+",set:a:1", mode)
 				s.MustCall("session.end", "label", "eve")
 				resp := request.finish().MustWarn(t, "destroyed")
@@ -130,6 +120,18 @@ func TestRegenerate_DoesNotSurviveLogoutEverywhere(t *testing.T) {
 				s.awaitStatus("locks", 0)
 			}
 		}
+	})
+}
+
+func TestSessionEnd_LeavesNothingForWaiters(t *testing.T) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		running := s.start(v, "pause")
+		waiter := v.getAsync("steps.php", s.handler, "do=move")
+		s.awaitStatus("waiters", 1)
+		s.MustCall("session.end", "label", "eve")
+		running.finish().MustBeOK(t)
+		s.assertStored(s.successor((<-waiter).MustBeOK(t)), "[]")
 	})
 }
 
@@ -149,14 +151,15 @@ func TestRegenerate_AtMemoryLimitKeepsSession(t *testing.T) {
 	})
 }
 
-func TestRegenerate_DoesNotReviveRemovedData(t *testing.T) {
+// As with Redis without a lock, the regenerating request's data replaces a concurrent write.
+func TestRegenerate_StoresOnlyItsOwnData(t *testing.T) {
 	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		s.assertStored(s.successor(s.run(s.login(), "move,abort").MustBeOK(t)), "[]")
 
 		v := s.login()
 		slow := s.start(v, "pause,move,set:a:1", mergeMode)
 		s.run(v, "unset:user", mergeMode).MustBeOK(t)
-		s.assertStored(s.successor(slow.finish().MustWarn(t, "conflict")), "[]")
+		s.assertStored(s.successor(slow.finish().MustBeOK(t)), `{"a":"1","user":"eve"}`)
 
 		v = s.login()
 		logout := s.start(v, "pause,unset:user,move", mergeMode)

@@ -78,7 +78,7 @@ func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {
 		text := strings.ReplaceAll(strings.Join(lines, "\n")+"\n", "DIR", dir)
 		Must(t, os.WriteFile(file, []byte(text), 0o644))
 	}
-	cmd := exec.Command(check.RequireFPM(t), "-F", "-y", conf, "-c", ini)
+	cmd := exec.Command(check.RequireFPM(t), "-F", "-R", "-y", conf, "-c", ini)
 	cmd.Env = Environment()
 	if !p.Extensions {
 		cmd.Env = append(cmd.Env, "PHP_INI_SCAN_DIR=")

@@ -6,11 +6,10 @@ declare(strict_types=1);
 
 if (isset($_GET['packages'])) {
     require $_GET['packages'] . '/tests/packages/bootstrap.php';
-    $names = ['session_locking', 'merge_keys', 'lock_wait'];
-    $options = array_combine($names, array_map(static fn (string $name) => ini_get("coatcheck.$name"), $names));
-    Coatcheck\Session\register($options + ['transport' => 'stream']);
+    Coatcheck\Session\register(['transport' => 'stream']);
 }
 
+ini_set('coatcheck.label_key', 'user');
 session_start();
 $fields = ['read' => count($_SESSION)];
 foreach (array_filter(explode(',', $_GET['do'])) as $step) {
@@ -18,7 +17,6 @@ foreach (array_filter(explode(',', $_GET['do'])) as $step) {
     $fields[$action] = match ($action) {
         'set' => $_SESSION[$key] = $value,
         'unset' => $_SESSION = array_diff_key($_SESSION, [$key => true]),
-        'label' => coatcheck_session_label($key),
         'move' => session_regenerate_id(true),
         'copy' => session_regenerate_id(false),
         'destroy' => session_destroy(),

@@ -39,9 +39,8 @@ final class Client implements ClientInterface
      *     query; by default coatcheck.socket in php.ini
      * @param array<string, mixed> $options
      *     - transport: auto (default), extension or stream
-     *     - connect_timeout: seconds, 1.0; stream only, the extension has
-     *       coatcheck.connect_timeout_ms
-     *     - timeout: seconds, 5.0; stream only, the extension has coatcheck.timeout_ms
+     *     - connect_timeout: seconds, by default coatcheck.connect_timeout_ms or 1.0; stream only
+     *     - timeout: seconds, by default coatcheck.timeout_ms or 5.0; stream only
      *     - persistent: reuse the connection across PHP requests, true; stream only,
      *       and no effect on the command line
      *     - codec: auto (default: ext-msgpack if it is loaded) or plain; stream only
@@ -62,8 +61,7 @@ final class Client implements ClientInterface
     /** Returns the INI setting coatcheck.socket, or DEFAULT_SOCKET if it is not set. */
     public static function getDefaultSocket(): string
     {
-        // Without the extension, the setting is not registered and only get_cfg_var() can read it.
-        return ini_get('coatcheck.socket') ?: get_cfg_var('coatcheck.socket') ?: self::DEFAULT_SOCKET;
+        return IniSettings::get('socket') ?? self::DEFAULT_SOCKET;
     }
 
     /**
@@ -73,7 +71,7 @@ final class Client implements ClientInterface
      */
     public static function endRequest(): void
     {
-        RequestContext::$createdSessionId = null;
+        RequestContext::resetSessionHistory();
         ExtensionTransport::endRequest();
         StreamTransport::endRequest();
         Gate::release();

@@ -166,9 +166,11 @@ interface ClientInterface extends KeyValueInterface
      *
      * @param string $token a new Token::random() for each acquisition, reused for retries; empty to
      *     read without locking
+     * @param float|null $leaseSeconds by default the daemon's lock.lease
      * @param string $policy on a lock timeout, "fail" throws, while "unlocked" and "readonly"
      *     return the data without the lock
      * @param string $prefix the session namespace
+     * @param int $copy here and in the other session methods, SessionOpenResult::$copy
      *
      * @throws BusyException if the wait times out and $policy is "fail"
      * @throws InvalidArgumentException if a duration is out of range
@@ -177,11 +179,12 @@ interface ClientInterface extends KeyValueInterface
     public function openSession(
         string $id,
         string $token = '',
-        float $leaseSeconds = 30.0,
+        ?float $leaseSeconds = null,
         float $waitSeconds = 0.0,
         string $policy = 'fail',
         string $prefix = '',
         ?string $script = null,
+        int $copy = 0,
     ): SessionOpenResult;
 
     /**
@@ -208,6 +211,7 @@ interface ClientInterface extends KeyValueInterface
         bool $release = true,
         string $prefix = '',
         ?string $label = null,
+        int $copy = 0,
     ): bool;
 
     /**
@@ -217,14 +221,14 @@ interface ClientInterface extends KeyValueInterface
      *
      * @throws CoatcheckException if the request fails
      */
-    public function releaseSession(string $id, string $token, string $prefix = ''): bool;
+    public function releaseSession(string $id, string $token, string $prefix = '', int $copy = 0): bool;
 
     /**
      * Reports whether $token holds a session's lock.
      *
      * @throws CoatcheckException if the request fails
      */
-    public function holdsSessionLock(string $id, string $token, string $prefix = ''): bool;
+    public function holdsSessionLock(string $id, string $token, string $prefix = '', int $copy = 0): bool;
 
     /**
      * Deletes a session, and releases its lock if $token holds it. Requests that have already read
@@ -234,7 +238,7 @@ interface ClientInterface extends KeyValueInterface
      *
      * @throws CoatcheckException if the request fails
      */
-    public function destroySession(string $id, string $token = '', string $prefix = ''): bool;
+    public function destroySession(string $id, string $token = '', string $prefix = '', int $copy = 0): bool;
 
     /**
      * Reports whether a session exists.

@@ -49,7 +49,7 @@ final class ConnectOptions
                 implode(', ', array_keys(self::DEFAULTS)),
             ));
         }
-        $options += self::DEFAULTS;
+        $options += self::readIniTimeouts() + self::DEFAULTS;
         $this->transport = self::parseChoice('transport', $options['transport'], ['auto', 'extension', 'stream']);
         $this->connectTimeoutSeconds = self::parseSeconds('connect_timeout', $options['connect_timeout']);
         $this->timeoutSeconds = self::parseSeconds('timeout', $options['timeout']);
@@ -57,6 +57,19 @@ final class ConnectOptions
             ?? throw new InvalidArgumentException('the option persistent must be true or false');
         $this->isPersistent = $isPersistent && !in_array(PHP_SAPI, ['cli', 'phpdbg', 'embed'], true);
         $this->codec = self::parseChoice('codec', $options['codec'], ['auto', 'plain']);
+    }
+
+    /** @return array<string, float|string> in seconds; an invalid value is left for validation */
+    private static function readIniTimeouts(): array
+    {
+        $timeouts = [];
+        foreach (['connect_timeout', 'timeout'] as $name) {
+            $ms = IniSettings::get("{$name}_ms");
+            if ($ms !== null) {
+                $timeouts[$name] = is_numeric($ms) ? $ms / 1000 : $ms;
+            }
+        }
+        return $timeouts;
     }
 
     /** @return array{string, array<string, mixed>} the socket path and the query options */

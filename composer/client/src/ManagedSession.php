@@ -24,17 +24,11 @@ final class ManagedSession
     /** The encodings of an empty $_SESSION: php, php_serialize, igbinary and msgpack. */
     private const EMPTY_SESSIONS = ['', 'a:0:{}', "\0\0\0\2\x14\0", "\x90"];
 
-    /** Set from the moment a regeneration is requested until the new ID is known. */
-    public ?Regeneration $regeneration = null;
-
     /** The result of open(); null until it succeeds. */
     public ?SessionOpenResult $opened = null;
 
     /** Whether this request's changes must be discarded. */
     public bool $isReadonly = false;
-
-    /** Whether a concurrent request destroyed or replaced the ID before it was read. */
-    public bool $isReplaced = false;
 
     /** The data as last read or written, which is the base of a three-way merge. */
     public string $data = '';
@@ -42,8 +36,6 @@ final class ManagedSession
     /** The locking mode that open() used. */
     public string $locking = SessionOptions::UNLOCKED;
 
-    /** The label set by this request, if any. */
-    private ?string $label = null;
     private string $token = '';
     private bool $mayBeLocked = false;
     private readonly int $pid;
@@ -52,20 +44,24 @@ final class ManagedSession
     /** The revision of $data; 0 while the session does not exist. */
     private int $revision = 0;
 
-    /** True from a regeneration or reserveId() until the first write under the new ID. */
+    /** The temporary copy that this request reads and writes, or 0; see SessionOpenResult. */
+    private int $copy = 0;
+
+    /** Whether this request had read another session before this one, as after a regeneration. */
+    private readonly bool $isSuccessor;
+
+    /** True from reserveId() until the first write. */
     private bool $hasUnsavedId = false;
 
-    /**
-     * @param string $id changed only by finishRegeneration()
-     * @param string|null $format php, php_serialize or json; by default session.serialize_handler
-     */
+    /** @param string|null $format php, php_serialize or json; by default session.serialize_handler */
     public function __construct(
         private readonly ClientInterface $client,
-        #[\SensitiveParameter] public string $id,
+        #[\SensitiveParameter] public readonly string $id,
         private readonly SessionOptions $options,
         private readonly ?string $format = null,
     ) {
         $this->pid = (int) getmypid();
+        $this->isSuccessor = RequestContext::$hasReadSession;
     }
 
     /**
@@ -88,6 +84,9 @@ final class ManagedSession
         } elseif (!$this->mayBeLocked) {
             $this->token = Token::random();
         }
+        if (!$this->mayBeLocked) {
+            $this->copy = 0; // only its lock holder can read a copy again
+        }
         $this->mayBeLocked = $wantsLock;
         try {
             $opened = $this->client->openSession(
@@ -98,6 +97,7 @@ final class ManagedSession
                 $this->options->lockFailure,
                 $this->options->prefix,
                 $script,
+                $this->copy,
             );
         } catch (CoatcheckException $exception) {
             // If the lock may have been granted, release() must still release it.
@@ -109,7 +109,7 @@ final class ManagedSession
         $this->mayBeLocked = $opened->isLocked;
         $this->opened = $opened;
         $this->isReadonly = $this->lacksLock() && $this->options->lockFailure === 'readonly';
-        $this->isReplaced = $opened->isEnded || $opened->isReplaced;
+        $this->copy = $opened->copy;
         $this->data = $opened->data;
         $this->fencingToken = $opened->fencingToken;
         $this->revision = $opened->revision;
@@ -119,7 +119,7 @@ final class ManagedSession
     /** Reports whether open() requested the lock but continued without it. */
     public function lacksLock(): bool
     {
-        return $this->token !== '' && $this->opened !== null && !$this->opened->isLocked && !$this->opened->isEnded;
+        return $this->token !== '' && $this->opened !== null && !$this->opened->isLocked;
     }
 
     /** True only if the daemon confirms that this process holds the lock. */
@@ -127,7 +127,7 @@ final class ManagedSession
     {
         $token = $this->usableToken();
         try {
-            return $token !== '' && $this->client->holdsSessionLock($this->id, $token, $this->options->prefix);
+            return $token !== '' && $this->client->holdsSessionLock($this->id, $token, $this->options->prefix, $this->copy);
         } catch (CoatcheckException) {
             return false;
         }
@@ -157,26 +157,6 @@ final class ManagedSession
         return $this->pid === getmypid();
     }
 
-    public function label(): string
-    {
-        return $this->label ?? $this->opened?->label ?? '';
-    }
-
-    /**
-     * Sets the label, which is stored with the next write.
-     *
-     * @throws \ValueError if the label is longer than 255 bytes
-     */
-    public function setLabel(string $label): void
-    {
-        if (strlen($label) > UserSessions::MAX_LABEL_BYTES) {
-            throw new \ValueError('The label must be at most ' . UserSessions::MAX_LABEL_BYTES . ' bytes long');
-        }
-        if ($label !== $this->label()) {
-            $this->label = $label;
-        }
-    }
-
     /** Reports whether $data is equivalent to the data that was last read or written. */
     public function isUnchanged(string $data): bool
     {
@@ -187,15 +167,17 @@ final class ManagedSession
      * Writes the data and atomically releases the lock. Unchanged data only refreshes the TTL, so a
      * rejection is ignored in that case.
      *
+     * @param string|null $label the label of $data; empty for none, null to keep the stored one
+     *
      * @throws RefusedException if another request has changed, locked or ended the session
      * @throws CoatcheckException if the request fails
      */
-    public function save(string $data): void
+    public function save(string $data, ?string $label = null): void
     {
         try {
-            $this->commit($data, release: true);
+            $this->commit($data, $label);
         } catch (RefusedException $rejection) {
-            if (!$this->isUnchanged($data) || $this->label !== null) {
+            if (!$this->isUnchanged($data)) {
                 throw $rejection;
             }
         }
@@ -206,20 +188,23 @@ final class ManagedSession
      *
      * @throws CoatcheckException if the request fails
      */
-    public function commit(string $data, bool $release): void
+    public function commit(string $data, ?string $label = null, bool $release = true): void
     {
-        if ($this->isUnchanged($data) && $this->label === null) {
+        $isTouch = $this->isUnchanged($data);
+        $params = $this->commitParams($isTouch ? null : $data, $label, $release);
+        if ($isTouch) {
             $onDemand = ['data' => $data];
-            $params = SessionParams::commit($this->fencedParams(), data: null, label: null, release: $release)
-                + ($this->revision === 0 ? $onDemand : []);
+            $params += $this->revision === 0 ? $onDemand : [];
         } else {
-            $format = $this->format ?? (string) ini_get('session.serialize_handler');
-            $onDemand = ['base' => $this->data, 'format' => $format, 'merge_keys' => $this->options->mergeKeys];
-            // The label belongs to the data: overwriting a concurrent write restores both.
-            $params = SessionParams::commit($this->fencedParams(), $data, $this->label(), $release)
-                + ['on_conflict' => $this->conflictPolicy()];
+            $onDemand = [
+                'base' => $this->data,
+                'format' => $this->format ?? (string) ini_get('session.serialize_handler'),
+                'merge_keys' => $this->options->mergeKeys,
+                'label_key' => $this->options->labelKey,
+            ];
+            $params += ['on_conflict' => $this->conflictPolicy()];
         }
-        $this->hasUnsavedId = false; // retain the regenerated data if this write fails
+        $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
         try {
             $response = $this->client->call('session.commit', $params);
             if (!$response['stored']) {
@@ -237,76 +222,10 @@ final class ManagedSession
         $this->revision = $response['revision'];
     }
 
-    /**
-     * Checks that this request may still write the session, and keeps its lock for
-     * finishRegeneration().
-     *
-     * @param string|null $data what to leave under the old ID; by default what was read
-     *
-     * @throws CoatcheckException if the regeneration fails. The old session is left intact, unless
-     *     the mode is Regeneration::Discard, which destroys it regardless
-     */
-    public function beginRegeneration(Regeneration $regeneration, ?string $data = null): void
-    {
-        if ($this->opened?->isEnded) {
-            return; // nothing was read, so the new ID is simply a new session
-        }
-        $this->regeneration = $regeneration;
-        try {
-            $this->assertRegenerable();
-            if ($data !== null || $this->revision !== 0) {
-                $this->commit($data ?? $this->data, release: false);
-            }
-        } catch (CoatcheckException $exception) {
-            $this->failRegeneration($exception);
-        }
-    }
-
-    /**
-     * Atomically transfers the session, its label and its lock to a new ID.
-     *
-     * @throws CoatcheckException if the regeneration fails. The old session is left intact, unless
-     *     the mode is Regeneration::Discard, which destroys it regardless
-     */
-    public function finishRegeneration(#[\SensitiveParameter] string $newId): void
-    {
-        if ($this->isReleased()) {
-            $this->token = ''; // others may have locked it since; the revision detects their writes
-        }
-        try {
-            $this->assertRegenerable();
-            $response = $this->client->call('session.regenerate', $this->fencedParams() + [
-                'new_id' => $newId,
-                'lease_ms' => Duration::ttlToMs($this->options->leaseSeconds, 'lock_lease'),
-                'keep_old' => $this->regeneration === Regeneration::Copy,
-                'empty' => $this->regeneration === Regeneration::Discard,
-            ]);
-        } catch (CoatcheckException $exception) {
-            $this->failRegeneration($exception);
-        }
-        if ($this->regeneration === Regeneration::Discard) {
-            $this->data = '';
-        }
-        $this->id = $newId;
-        RequestContext::$createdSessionId = $newId;
-        $this->isReplaced = false;
-        $this->fencingToken = $response['fencing_token'];
-        $this->revision = $response['revision'];
-        $this->mayBeLocked = $this->opened->isLocked && $this->token !== '';
-        $this->regeneration = null;
-        $this->hasUnsavedId = true;
-    }
-
-    /** True between the write or destroy of session_regenerate_id() and its read. */
-    public function isRegenerating(): bool
-    {
-        return $this->regeneration !== null && RequestContext::isRegeneratingId();
-    }
-
     /** Ensures that a missing session will exist even if PHP closes it without a write. */
     public function reserveId(): void
     {
-        $this->hasUnsavedId = $this->revision === 0 && !$this->opened->isEnded;
+        $this->hasUnsavedId = $this->revision === 0;
     }
 
     /**
@@ -340,9 +259,8 @@ final class ManagedSession
     public function destroy(): void
     {
         $this->hasUnsavedId = false;
-        $this->regeneration = null;
         try {
-            $this->client->destroySession($this->id, $this->usableToken(), $this->options->prefix);
+            $this->client->destroySession($this->id, $this->usableToken(), $this->options->prefix, $this->copy);
         } catch (ProtocolException $exception) {
             $this->mayBeLocked = false; // the connection was closed, which releases the lock
             throw $exception;
@@ -364,7 +282,7 @@ final class ManagedSession
         }
         $this->mayBeLocked = false;
         try {
-            $this->client->releaseSession($this->id, $token, $this->options->prefix);
+            $this->client->releaseSession($this->id, $token, $this->options->prefix, $this->copy);
             return null;
         } catch (CoatcheckException $exception) {
             return $exception;
@@ -372,38 +290,24 @@ final class ManagedSession
     }
 
     /** @return array<string, mixed> */
-    private function fencedParams(): array
+    private function commitParams(?string $data, ?string $label, bool $release): array
     {
         $token = $this->opened?->isLocked ? $this->token : '';
+        $session = SessionParams::identify($this->id, $this->options->prefix, $token, $this->copy);
         $ttlMs = Duration::ttlToMs($this->options->ttlSeconds(), 'ttl');
-        return SessionParams::fencedWrite($this->id, $this->options->prefix, $token, $this->fencingToken, $ttlMs)
-            + ['revision' => $this->revision];
+        return SessionParams::commit($session, $this->fencingToken, $ttlMs, $data, $label, $release)
+            + ['revision' => $this->revision]
+            + ($this->isSuccessor ? ['successor' => true] : []);
     }
 
-    /** A write is never merged if it changes the label, or if its lock wait timed out. */
+    /** A write is never merged if its lock wait timed out. */
     private function conflictPolicy(): string
     {
         return match (true) {
             $this->locking === SessionOptions::UNLOCKED => 'overwrite',
-            $this->options->mergeKeys === '' || $this->lacksLock() || $this->label !== null => 'reject',
+            $this->options->mergeKeys === '' || $this->lacksLock() => 'reject',
             default => 'merge',
         };
-    }
-
-    private function assertRegenerable(): void
-    {
-        if ($this->isReadonly || $this->opened === null || !$this->isOwnedByProcess()) {
-            throw ExceptionFactory::create(RefusedException::class, 'the session is read-only in this process', ['reason' => 'readonly']);
-        }
-    }
-
-    private function failRegeneration(CoatcheckException $exception): never
-    {
-        if ($this->regeneration === Regeneration::Discard) {
-            $this->destroy(); // a logout must take effect even if no new session can be created
-        }
-        $this->regeneration = null;
-        throw $exception;
     }
 
     private function usableToken(): string

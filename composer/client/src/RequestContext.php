@@ -18,6 +18,16 @@ final class RequestContext
      */
     public static ?string $createdSessionId = null;
 
+    /** Whether this request has read a session that it did not create. */
+    public static bool $hasReadSession = false;
+
+    /** Must be called between the requests of a long-running worker. */
+    public static function resetSessionHistory(): void
+    {
+        self::$createdSessionId = null;
+        self::$hasReadSession = false;
+    }
+
     /**
      * Returns the script name that identifies a lock holder to other clients. It excludes the URL,
      * because paths and query strings can contain secrets.
@@ -26,13 +36,6 @@ final class RequestContext
     {
         $script = $override ?? $_SERVER['SCRIPT_FILENAME'] ?? '';
         return is_string($script) ? substr($script, 0, self::MAX_LENGTH) : '';
-    }
-
-    /** True while session_regenerate_id() is running. */
-    public static function isRegeneratingId(): bool
-    {
-        $functions = array_column(debug_backtrace(DEBUG_BACKTRACE_IGNORE_ARGS), 'function');
-        return in_array('session_regenerate_id', $functions, true);
     }
 
     /** PHP does not tell session handlers about session_start(['read_and_close' => true]). */

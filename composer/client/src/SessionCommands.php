@@ -14,26 +14,32 @@ trait SessionCommands
     public function openSession(
         string $id,
         string $token = '',
-        float $leaseSeconds = 30.0,
+        ?float $leaseSeconds = null,
         float $waitSeconds = 0.0,
         string $policy = 'fail',
         string $prefix = '',
         ?string $script = null,
+        int $copy = 0,
     ): SessionOpenResult {
         $lock = $token === '' ? [] : [
             'token' => $token,
-            'lease_ms' => Duration::ttlToMs($leaseSeconds, 'leaseSeconds'),
             'wait_ms' => Duration::timeoutToMs($waitSeconds, 'waitSeconds'),
             'policy' => $policy,
         ];
-        $params = SessionParams::identify($id, $prefix) + $lock
+        if ($token !== '' && $leaseSeconds !== null) {
+            $lock['lease_ms'] = Duration::ttlToMs($leaseSeconds, 'leaseSeconds');
+        }
+        $params = SessionParams::identify($id, $prefix, copy: $copy) + $lock
             + array_filter([
                 'script' => RequestContext::scriptName($script),
                 'same_request' => $id === RequestContext::$createdSessionId,
+                'successor' => RequestContext::$hasReadSession,
             ]);
         $opened = SessionOpenResult::fromResponse($this->call('session.open', $params), $this->transport->socket());
         if (!$opened->isFound) {
             RequestContext::$createdSessionId = $id;
+        } elseif ($id !== RequestContext::$createdSessionId) {
+            RequestContext::$hasReadSession = true;
         }
         return $opened;
     }
@@ -47,25 +53,26 @@ trait SessionCommands
         bool $release = true,
         string $prefix = '',
         ?string $label = null,
+        int $copy = 0,
     ): bool {
         $ttlMs = Duration::ttlToMs($ttlSeconds, 'ttlSeconds');
-        $write = SessionParams::fencedWrite($id, $prefix, $token, $fencingToken, $ttlMs);
-        return $this->call('session.commit', SessionParams::commit($write, $data, $label, $release))['stored'];
+        $session = SessionParams::identify($id, $prefix, $token, $copy);
+        return $this->call('session.commit', SessionParams::commit($session, $fencingToken, $ttlMs, $data, $label, $release))['stored'];
     }
 
-    public function releaseSession(string $id, string $token, string $prefix = ''): bool
+    public function releaseSession(string $id, string $token, string $prefix = '', int $copy = 0): bool
     {
-        return $this->call('session.release', SessionParams::identify($id, $prefix, $token));
+        return $this->call('session.release', SessionParams::identify($id, $prefix, $token, $copy));
     }
 
-    public function holdsSessionLock(string $id, string $token, string $prefix = ''): bool
+    public function holdsSessionLock(string $id, string $token, string $prefix = '', int $copy = 0): bool
     {
-        return $this->call('session.is_locked', SessionParams::identify($id, $prefix, $token));
+        return $this->call('session.is_locked', SessionParams::identify($id, $prefix, $token, $copy));
     }
 
-    public function destroySession(string $id, string $token = '', string $prefix = ''): bool
+    public function destroySession(string $id, string $token = '', string $prefix = '', int $copy = 0): bool
     {
-        return $this->call('session.destroy', SessionParams::identify($id, $prefix, $token));
+        return $this->call('session.destroy', SessionParams::identify($id, $prefix, $token, $copy));
     }
 
     public function sessionExists(string $id, string $prefix = ''): bool

@@ -19,11 +19,9 @@ final class SessionOpenResult
      * @param float $waitedSeconds the time spent waiting for the lock
      * @param array<string, mixed>|null $holder the competing lock holder, if any: pid, sapi,
      *     script, held_ms, fencing_token
-     * @param string $label empty if the session has no label
      * @param int $revision the version of the data; 0 if the session does not exist
-     * @param bool $isEnded whether a concurrent request replaced or destroyed the session, which is
-     *     then empty and read-only
-     * @param bool $isReplaced whether the session still exists but its ID was just regenerated
+     * @param int $copy 0, unless the lock holder destroyed the session during the wait. The data and
+     *     the lock then belong to a temporary copy, which later calls select with this number
      */
     public function __construct(
         public readonly string $data,
@@ -32,10 +30,8 @@ final class SessionOpenResult
         public readonly int $fencingToken,
         public readonly float $waitedSeconds,
         public readonly ?array $holder,
-        public readonly string $label,
         public readonly int $revision,
-        public readonly bool $isEnded,
-        public readonly bool $isReplaced,
+        public readonly int $copy,
     ) {
     }
 
@@ -61,10 +57,8 @@ final class SessionOpenResult
             $response['fencing_token'],
             (int) ($response['waited_ms'] ?? 0) / 1000,
             is_array($response['holder'] ?? null) ? $response['holder'] : null,
-            is_string($response['label'] ?? null) ? $response['label'] : '',
             (int) ($response['revision'] ?? 0),
-            ($response['ended'] ?? false) === true,
-            ($response['replaced'] ?? false) === true,
+            (int) ($response['copy'] ?? 0),
         );
     }
 }

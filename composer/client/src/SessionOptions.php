@@ -7,24 +7,27 @@ namespace Coatcheck\Client;
 use Coatcheck\InvalidArgumentException;
 
 /**
- * Validated session handler options. Values may be strings, and null selects the default.
+ * Validated session handler options. Values may be strings, and null selects the default. The
+ * defaults of locking, lock_lease, lock_wait and lock_failure come from php.ini.
  *
  * - prefix: the session namespace
  * - ttl: the idle lifetime in seconds, or a closure that returns it; defaults to
  *   session.gc_maxlifetime
  * - locking: the locking mode, one of the constants below
- * - lock_lease: seconds until a lock expires once the daemon stops renewing it
+ * - lock_lease: seconds until a lock expires once the daemon stops renewing it; defaults to the
+ *   daemon's lock.lease
  * - lock_wait: the lock timeout in seconds
  * - lock_failure: the policy after a lock timeout: `unlocked` (continue, and write only if there is
  *   no conflict), `readonly` (continue, and discard changes) or `fail`
  * - merge_keys: the key paths that are independent of the rest of the session, as a list or
  *   separated by commas
+ * - label_key: the key path of the value that labels the session, typically the user ID
  */
 final class SessionOptions
 {
     public const DEFAULTS = [
-        'prefix' => '', 'ttl' => null, 'locking' => true, 'lock_lease' => 30.0, 'lock_wait' => 30.0,
-        'lock_failure' => 'unlocked', 'merge_keys' => [],
+        'prefix' => '', 'ttl' => null, 'locking' => true, 'lock_lease' => null, 'lock_wait' => 30.0,
+        'lock_failure' => 'unlocked', 'merge_keys' => [], 'label_key' => '',
     ];
 
     public const LOCK = 'on';
@@ -32,9 +35,15 @@ final class SessionOptions
     public const MERGE = 'merge'; // no locking; concurrent writes conflict except for merge_keys
     public const UNLOCKED = 'off'; // no locking; the last write wins
 
+    /** The coatcheck.* directives that apply to every handler, by option. */
+    private const DIRECTIVES = [
+        'locking' => 'session_locking', 'lock_lease' => 'lock_lease', 'lock_wait' => 'lock_wait',
+        'lock_failure' => 'lock_failure',
+    ];
+
     private const MAX_SECONDS = 86_400;
     private const MAX_TTL_SECONDS = 100 * 365 * 86_400;
-    private const MAX_PREFIX_BYTES = 255;
+    private const MAX_NAME_BYTES = 255;
     private const MAX_MERGE_KEYS_BYTES = 1024;
 
     /** Replaces a session.gc_maxlifetime of 0, which would expire sessions immediately. */
@@ -42,10 +51,11 @@ final class SessionOptions
 
     public readonly string $prefix;
     public readonly string $locking;
-    public readonly float $leaseSeconds;
+    public readonly ?float $leaseSeconds;
     public readonly float $waitSeconds;
     public readonly string $lockFailure;
     public readonly string $mergeKeys;
+    public readonly string $labelKey;
     private readonly float|\Closure|null $ttl;
 
     /**
@@ -59,10 +69,11 @@ final class SessionOptions
         foreach (array_diff_key($options, self::DEFAULTS) as $name => $unknown) {
             throw self::createUnknownOptionError($name, array_keys(self::DEFAULTS));
         }
+        foreach (self::DIRECTIVES as $name => $directive) {
+            $options[$name] ??= IniSettings::get($directive);
+        }
         $options = array_filter($options, static fn ($value) => $value !== null) + self::DEFAULTS;
-        $prefix = is_scalar($options['prefix']) && strlen((string) $options['prefix']) <= self::MAX_PREFIX_BYTES
-            ? (string) $options['prefix']
-            : throw self::createInvalidValueError('prefix', $options['prefix'], 'at most ' . self::MAX_PREFIX_BYTES . ' bytes');
+        $prefix = self::parseName('prefix', $options['prefix']);
         // A canonical path never contains "//", so the combination is unambiguous.
         $this->prefix = implode('//', array_filter([$directory, $prefix], 'strlen'));
         $this->ttl = $options['ttl'] === null || $options['ttl'] instanceof \Closure
@@ -70,7 +81,10 @@ final class SessionOptions
             : self::parseSeconds('ttl', $options['ttl'], 1, self::MAX_TTL_SECONDS);
         $this->locking = self::parseLockingMode($options['locking']);
         $this->mergeKeys = self::joinMergeKeys($options['merge_keys']);
-        $this->leaseSeconds = self::parseSeconds('lock_lease', $options['lock_lease'], 0.001);
+        $this->labelKey = self::parseName('label_key', $options['label_key']);
+        $this->leaseSeconds = in_array($options['lock_lease'], [null, ''], true)
+            ? null
+            : self::parseSeconds('lock_lease', $options['lock_lease'], 0.001);
         $this->waitSeconds = self::parseSeconds('lock_wait', $options['lock_wait'], 0);
         $this->lockFailure = is_string($options['lock_failure']) ? strtolower($options['lock_failure']) : '';
         if (!in_array($this->lockFailure, ['unlocked', 'readonly', 'fail'], true)) {
@@ -119,6 +133,13 @@ final class SessionOptions
             throw self::createInvalidValueError('merge_keys', $joined, $expected);
         }
         return $joined;
+    }
+
+    private static function parseName(string $name, mixed $value): string
+    {
+        return is_scalar($value) && strlen((string) $value) <= self::MAX_NAME_BYTES
+            ? (string) $value
+            : throw self::createInvalidValueError($name, $value, 'at most ' . self::MAX_NAME_BYTES . ' bytes');
     }
 
     private static function parseSeconds(string $name, mixed $value, float $min, float $max = self::MAX_SECONDS): float

@@ -11,35 +11,26 @@ namespace Coatcheck\Client;
  */
 final class SessionParams
 {
-    /** @return array<string, string> */
-    public static function identify(string $id, string $prefix, string $token = ''): array
+    /** @return array<string, int|string> */
+    public static function identify(string $id, string $prefix, string $token = '', int $copy = 0): array
     {
         return ['id' => $id]
             + ($prefix === '' ? [] : ['prefix' => $prefix])
-            + ($token === '' ? [] : ['token' => $token]);
+            + ($token === '' ? [] : ['token' => $token])
+            + ($copy === 0 ? [] : ['copy' => $copy]);
     }
 
     /**
-     * Returns the parameters that session.commit and session.regenerate have in common.
-     *
-     * @return array<string, int|string>
-     */
-    public static function fencedWrite(string $id, string $prefix, string $token, int $fencingToken, int $ttlMs): array
-    {
-        return self::identify($id, $prefix, $token) + ['fencing_token' => $fencingToken, 'ttl_ms' => $ttlMs];
-    }
-
-    /**
-     * @param array<string, int|string> $write from fencedWrite()
+     * @param array<string, int|string> $session from identify()
      * @param string|null $data null to refresh only the TTL
      * @param string|null $label null to leave the label as is
      * @return array<string, mixed>
      */
-    public static function commit(array $write, ?string $data, ?string $label, bool $release): array
+    public static function commit(array $session, int $fencingToken, int $ttlMs, ?string $data, ?string $label, bool $release): array
     {
-        return $write
+        return $session + ['fencing_token' => $fencingToken, 'ttl_ms' => $ttlMs]
             + ($data === null ? ['touch' => true] : ['data' => $data])
-            + ($release && isset($write['token']) ? ['release' => true] : [])
+            + ($release && isset($session['token']) ? ['release' => true] : [])
             + ($label === null ? [] : ['label' => $label]);
     }
 }

@@ -14,15 +14,13 @@ use Coatcheck\Exception as CoatcheckException;
  */
 final class UserSessions
 {
-    public const MAX_LABEL_BYTES = 255;
-
     /** @var array{prefix: string, own_user: true, label: string} */
     private readonly array $filter;
 
     /**
      * @param string $currentId the session of this request; empty if there is none
      *
-     * @throws \ValueError if the label is empty or longer than 255 bytes
+     * @throws \ValueError if the label is empty
      */
     public function __construct(
         private readonly ClientInterface $client,
@@ -30,8 +28,8 @@ final class UserSessions
         string $label,
         #[\SensitiveParameter] private readonly string $currentId = '',
     ) {
-        if ($label === '' || strlen($label) > self::MAX_LABEL_BYTES) {
-            throw new \ValueError('The label must be 1 to ' . self::MAX_LABEL_BYTES . ' bytes long');
+        if ($label === '') {
+            throw new \ValueError('The label must not be empty');
         }
         // Send the prefix even if it is empty, or the filter would match other sites' sessions.
         $this->filter = ['prefix' => $prefix, 'own_user' => true, 'label' => $label];

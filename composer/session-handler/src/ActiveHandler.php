@@ -20,11 +20,6 @@ final class ActiveHandler
         self::$handler = \WeakReference::create($handler);
     }
 
-    public static function setLabel(string $label): bool
-    {
-        return self::$handler?->get()?->label($label) ?? false;
-    }
-
     public static function lastError(): ?string
     {
         return self::$handler?->get()?->lastError();

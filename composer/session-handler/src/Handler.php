@@ -7,8 +7,8 @@ namespace Coatcheck\Session;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
-use Coatcheck\Client\Regeneration;
 use Coatcheck\Client\RequestContext;
+use Coatcheck\Client\SessionLabel;
 use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\UserSessions;
@@ -25,6 +25,7 @@ use Coatcheck\InvalidArgumentException;
  *
  * After session_destroy(), PHP calls destroy instead of write. After session_abort() and with
  * read_and_close, it does not write. In session_reset(), it calls open a second time without close.
+ * session_regenerate_id() calls write or destroy, close, open, and read with the new ID.
  *
  * A locked request takes two round trips: read() locks and fetches the session, and write() stores
  * and unlocks it.
@@ -72,9 +73,6 @@ final class Handler implements
     public function open(string $path, string $name): bool
     {
         ActiveHandler::set($this);
-        if ($this->session?->isRegenerating()) {
-            return true;
-        }
         $this->close(); // otherwise session_reset() would deadlock on this request's own lock
         try {
             $this->connect(Settings::withSavePath($this->options, $path));
@@ -89,9 +87,6 @@ final class Handler implements
 
     public function close(): bool
     {
-        if ($this->session?->isRegenerating()) {
-            return true; // the old session and its lock are kept until PHP reads the new ID
-        }
         if ($this->session !== null) {
             $this->runOrWarn($this->session->id, 'write', $this->session->saveEmptyIfNew(...));
         }
@@ -107,10 +102,6 @@ final class Handler implements
     {
         if (!$this->isOpen || !$this->checkId($id)) {
             return false;
-        }
-        if ($this->session?->isRegenerating() && $this->session->id !== $id) {
-            $regenerate = fn () => $this->session->finishRegeneration($id);
-            return $this->runOrWarn($this->session->id, 'regenerate', $regenerate) ? '' : false;
         }
         $opened = $this->consumePrefetched($id) ?? $this->openSession($id);
         if ($opened instanceof CoatcheckException) {
@@ -141,9 +132,6 @@ final class Handler implements
             $this->warn($id, 'failed to write', $rejection);
             return false;
         }
-        if (RequestContext::isRegeneratingId()) {
-            return $this->beginRegeneration(Regeneration::Copy, $data);
-        }
         return $this->save($this->session, $data);
     }
 
@@ -164,9 +152,6 @@ final class Handler implements
         if (RequestContext::isDecodingAborted()) {
             $this->warn($id, 'did not destroy', 'a fatal error interrupted decoding; check memory_limit');
             return true;
-        }
-        if ($this->session?->id === $id && RequestContext::isRegeneratingId()) {
-            return $this->beginRegeneration(($_SESSION ?? null) === [] ? Regeneration::Discard : Regeneration::Move);
         }
         $session = $this->session?->id === $id ? $this->session : $this->createSession($id);
         return $this->runOrWarn($id, 'destroy', $session->destroy(...));
@@ -214,24 +199,6 @@ final class Handler implements
     }
 
     /**
-     * Labels the current session so that userSessions() can find it. The label is stored with the
-     * next write and survives ID regeneration.
-     *
-     * @param string $label a label such as "user:42"; empty removes it
-     * @return bool false if this request has no writable session
-     *
-     * @throws \ValueError if the label is longer than 255 bytes
-     */
-    public function label(string $label): bool
-    {
-        if ($this->session?->opened?->isEnded !== false || !$this->session->isOwnedByProcess() || $this->session->isReadonly) {
-            return false;
-        }
-        $this->session->setLabel($label);
-        return true;
-    }
-
-    /**
      * Returns the lock status like coatcheck_session_info(), or null if no session is open.
      *
      * @return array{locked: bool}|null
@@ -245,7 +212,7 @@ final class Handler implements
     /**
      * Returns this site's sessions with a label. The session does not have to be started.
      *
-     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \ValueError if the label is empty, or session.save_path is invalid
      */
     public function userSessions(string $label): UserSessions
     {
@@ -279,7 +246,7 @@ final class Handler implements
     {
         if ($this->session === null) {
             $this->prefetched = $this->openSession($id);
-            return $this->prefetched instanceof SessionOpenResult ? $this->prefetched->isFound || $this->prefetched->isEnded : $ifUnknown;
+            return $this->prefetched instanceof SessionOpenResult ? $this->prefetched->isFound : $ifUnknown;
         }
         try {
             return $this->client->sessionExists($id, $this->settings->session->prefix);
@@ -327,13 +294,22 @@ final class Handler implements
     private function save(ManagedSession $session, string $data): bool
     {
         $action = $session->isUnchanged($data) ? 'refresh' : 'write';
-        return $this->runOrWarn($session->id, $action, static fn () => $session->save($data));
+        $label = $this->findLabel($session);
+        return $this->runOrWarn($session->id, $action, static fn () => $session->save($data, $label));
     }
 
-    private function beginRegeneration(Regeneration $regeneration, ?string $data = null): bool
+    /**
+     * Returns null, which keeps the stored label, if labels are not configured here, as may be the
+     * case for a script, or if $_SESSION belongs to another session.
+     */
+    private function findLabel(ManagedSession $session): ?string
     {
-        $begin = fn () => $this->session->beginRegeneration($regeneration, $data);
-        return $this->runOrWarn($this->session->id, 'regenerate', $begin);
+        $keyPath = $this->settings->session->labelKey;
+        $isPhpSession = $session === $this->session || $session->id === session_id();
+        if ($keyPath === '' || !$isPhpSession || !is_array($_SESSION ?? null)) {
+            return null;
+        }
+        return SessionLabel::find($_SESSION, $keyPath);
     }
 
     /** Runs an operation and reports its failure as a warning. */

@@ -5,26 +5,25 @@ declare(strict_types=1);
 namespace Coatcheck\Session;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\IniSettings;
 use Coatcheck\Client\SavePath;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\InvalidArgumentException;
 
 /**
- * Session handler settings. Names and defaults match the extension's INI settings, with the
- * addition of transport, persistent and codec.
+ * Session handler settings. They have the names of the extension's INI settings, which also supply
+ * the defaults, with the addition of transport, persistent and codec.
  *
  * A session.save_path such as unix:///run/coatcheck/coatcheck.sock?lock_wait=10 overrides the
  * options passed to register(). A directory path selects the session namespace.
  */
 final class Settings
 {
-    private const SAVE_PATH_DEFAULTS = [
-        'lock_wait' => 30, 'lock_lease' => 30, 'lock_failure' => 'unlocked', 'session_locking' => true, 'prefix' => '',
-        'timeout_ms' => 5000, 'connect_timeout_ms' => 1000, 'merge_keys' => '',
+    private const SAVE_PATH_OPTIONS = [
+        'lock_wait', 'lock_lease', 'lock_failure', 'session_locking', 'prefix', 'timeout_ms', 'connect_timeout_ms',
+        'merge_keys', 'label_key',
     ];
-    private const DEFAULTS = self::SAVE_PATH_DEFAULTS + [
-        'socket' => null, 'transport' => 'auto', 'persistent' => true, 'codec' => 'auto',
-    ];
+    private const CLIENT_OPTIONS = ['transport', 'persistent', 'codec'];
     private const MAX_MS = 86_400_000;
 
     public readonly string $socket;
@@ -41,8 +40,11 @@ final class Settings
      */
     public function __construct(array $options = [], string $directory = '')
     {
-        self::rejectUnknownOptions($options, self::DEFAULTS);
-        $options += ['socket' => Client::getDefaultSocket()] + self::DEFAULTS;
+        self::rejectUnknownOptions($options, [...self::SAVE_PATH_OPTIONS, 'socket', ...self::CLIENT_OPTIONS]);
+        $options += ['socket' => Client::getDefaultSocket()];
+        foreach (self::SAVE_PATH_OPTIONS as $name) {
+            $options[$name] ??= IniSettings::get($name);
+        }
         $this->socket = is_string($options['socket'])
             ? preg_replace('#^(unix|coatcheck)://#i', '', $options['socket'])
             : '';
@@ -51,19 +53,22 @@ final class Settings
         }
         $this->session = new SessionOptions([
             'prefix' => $options['prefix'],
-            'locking' => SessionOptions::parseLockingMode($options['session_locking'], 'session_locking'),
+            'locking' => isset($options['session_locking'])
+                ? SessionOptions::parseLockingMode($options['session_locking'], 'session_locking')
+                : null,
             'merge_keys' => $options['merge_keys'],
+            'label_key' => $options['label_key'],
             'lock_lease' => $options['lock_lease'],
             'lock_wait' => $options['lock_wait'],
             'lock_failure' => $options['lock_failure'],
         ], $directory);
-        $this->connection = [
-            'connect_timeout' => self::parseMilliseconds('connect_timeout_ms', $options['connect_timeout_ms']) / 1000,
-            'timeout' => self::parseMilliseconds('timeout_ms', $options['timeout_ms']) / 1000,
-            'transport' => $options['transport'],
-            'persistent' => $options['persistent'],
-            'codec' => $options['codec'],
-        ];
+        $connection = array_intersect_key($options, array_flip(self::CLIENT_OPTIONS));
+        foreach (['connect_timeout', 'timeout'] as $name) {
+            if (isset($options["{$name}_ms"])) {
+                $connection[$name] = self::parseMilliseconds("{$name}_ms", $options["{$name}_ms"]) / 1000;
+            }
+        }
+        $this->connection = $connection;
     }
 
     /**
@@ -100,7 +105,7 @@ final class Settings
             }
             $overrides[$name] = rawurldecode($value);
         }
-        self::rejectUnknownOptions($overrides, self::SAVE_PATH_DEFAULTS);
+        self::rejectUnknownOptions($overrides, self::SAVE_PATH_OPTIONS);
         return new self($overrides + $options);
     }
 
@@ -112,12 +117,13 @@ final class Settings
 
     /**
      * @param array<string, mixed> $options
-     * @param array<string, mixed> $known
+     * @param list<string> $known
      */
     private static function rejectUnknownOptions(array $options, array $known): void
     {
-        foreach (array_diff_key($options, $known) as $name => $value) {
-            throw SessionOptions::createUnknownOptionError($name, array_keys($known));
+        $unknown = array_key_first(array_diff_key($options, array_flip($known)));
+        if ($unknown !== null) {
+            throw SessionOptions::createUnknownOptionError($unknown, $known);
         }
     }
 

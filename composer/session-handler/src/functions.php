@@ -27,7 +27,8 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
             );
         }
         $handler = new Handler($options);
-        \session_set_save_handler($handler, true);
+        // A shutdown function would write the session before destructors have changed it.
+        \session_set_save_handler($handler, false);
         ActiveHandler::set($handler);
         return $handler;
     }

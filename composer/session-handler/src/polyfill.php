@@ -9,19 +9,7 @@ declare(strict_types=1);
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Session\ActiveHandler;
 
-if (!function_exists('coatcheck_session_label')) {
-    /**
-     * Labels the current session, such as "user:42". An empty label removes it.
-     *
-     * @return bool false if there is no session that this request can write
-     *
-     * @throws \ValueError if the label is longer than 255 bytes
-     */
-    function coatcheck_session_label(string $label): bool
-    {
-        return ActiveHandler::setLabel($label);
-    }
-
+if (!function_exists('coatcheck_session_handle')) {
     /**
      * Returns the handle that identifies a session ID in listings and logs.
      */
@@ -36,7 +24,7 @@ if (!function_exists('coatcheck_session_label')) {
      * @return list<array{handle: string, current: bool, locked: bool, size: int, ttl_ms: int}>
      *
      * @throws \Coatcheck\Exception if the request fails
-     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \ValueError if the label is empty, or session.save_path is invalid
      * @throws \Error if coatcheck is not the session save handler
      */
     function coatcheck_session_list(string $label): array
@@ -48,7 +36,7 @@ if (!function_exists('coatcheck_session_label')) {
      * Destroys the session with this label and handle. Returns false if this site has none.
      *
      * @throws \Coatcheck\Exception if the request fails
-     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \ValueError if the label is empty, or session.save_path is invalid
      * @throws \Error if coatcheck is not the session save handler
      */
     function coatcheck_session_end(string $label, string $handle): bool
@@ -60,7 +48,7 @@ if (!function_exists('coatcheck_session_label')) {
      * Destroys this site's sessions with the label, except the current one. Returns the count.
      *
      * @throws \Coatcheck\Exception if the request fails
-     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \ValueError if the label is empty, or session.save_path is invalid
      * @throws \Error if coatcheck is not the session save handler
      */
     function coatcheck_session_end_others(string $label): int
@@ -72,7 +60,7 @@ if (!function_exists('coatcheck_session_label')) {
      * Destroys this site's sessions with the label, including the current one. Returns the count.
      *
      * @throws \Coatcheck\Exception if the request fails
-     * @throws \ValueError if the label is empty or too long, or session.save_path is invalid
+     * @throws \ValueError if the label is empty, or session.save_path is invalid
      * @throws \Error if coatcheck is not the session save handler
      */
     function coatcheck_session_end_all(string $label): int

@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Session\Tests;
 
-use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\WebServer;
@@ -150,20 +149,6 @@ final class LifecycleTest extends SessionTestCase
         $this->daemon->resume();
         self::assertStringContainsString('failed to read session cfd5b6860c15ab5c: session.open: no response', $body);
         self::assertStringContainsString("bool(false)\n", $body);
-    }
-
-    public function testLabelSurvivesRegeneration(): void
-    {
-        foreach (['1', '0'] as $delete) {
-            $body = $this->request('label', "login-$delete", ['delete' => $delete])->body();
-            self::assertMatchesRegularExpression('/^bool\(false\)\nbool\(true\)\nnew /', $body);
-            $new = trim(substr($body, strpos($body, 'new ') + 4));
-            $handles = array_column($this->client->sessions(label: 'user:42'), 'handle');
-            self::assertContains(SessionHandle::of($new), $handles);
-            self::assertNotContains(SessionHandle::of('another'), $handles);
-            self::assertSame($delete === '1' ? 1 : 2, $this->client->call('session.end', ['label' => 'user:42']));
-            self::assertSame([], $this->client->sessions(label: 'user:42'));
-        }
     }
 
     public function testReadsOptionsFromSavePath(): void

@@ -38,6 +38,18 @@ final class NativeHandlerTest extends SessionTestCase
         self::assertSame('n|i:20;', $this->readStoredData('both'));
     }
 
+    public function testLeaseDefaultsToDaemonSetting(): void
+    {
+        $this->useDaemon(['COATCHECK_LOCK_LEASE' => '5m']);
+        foreach (['package' => $this->request(...), 'native' => $this->requestNative(...)] as $handler => $startRequest) {
+            $holder = $startRequest('hold', 'leased', ['barrier' => $this->barrierPath($handler)]);
+            $holder->awaitOutput('held');
+            self::assertGreaterThan(200_000, $this->client->heldLocks()[0]['holders'][0]['lease_left_ms'], $handler);
+            $this->resumeHolder($handler);
+            $holder->wait();
+        }
+    }
+
     public function testContentionWarningsMatch(): void
     {
         $holder = $this->startHolder('contended');

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Session\Tests;
 
+use Coatcheck\Client\ConnectOptions;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\Ini;
@@ -24,9 +25,10 @@ final class SettingsTest extends TestCase
         $settings = new Settings();
         $session = $settings->session;
         self::assertSame(ini_get('coatcheck.socket') ?: '/run/coatcheck/coatcheck.sock', $settings->socket);
-        self::assertSame([1, 5], [$settings->connection['connect_timeout'], $settings->connection['timeout']]);
+        $connection = new ConnectOptions($settings->socket, $settings->connection);
+        self::assertSame([1.0, 5.0], [$connection->connectTimeoutSeconds, $connection->timeoutSeconds]);
         self::assertSame(
-            ['', 'on', 30.0, 30.0, 'unlocked', 1440.0],
+            ['', 'on', null, 30.0, 'unlocked', 1440.0],
             [
                 $session->prefix, $session->locking, $session->leaseSeconds, $session->waitSeconds, $session->lockFailure,
                 $session->ttlSeconds(),
@@ -47,6 +49,28 @@ final class SettingsTest extends TestCase
         self::assertStringEndsWith('[true,true]', shell_exec(implode(' ', array_map(escapeshellarg(...), $command))));
     }
 
+    public function testPhpIniSuppliesEveryDefault(): void
+    {
+        $code = <<<'PHP'
+            require $argv[1];
+            foreach ([[], ['lock_failure' => 'readonly', 'timeout_ms' => 3000]] as $options) {
+                $settings = new Coatcheck\Session\Settings($options);
+                $connection = new Coatcheck\Client\ConnectOptions($settings->socket, $settings->connection);
+                echo implode(' ', get_object_vars($settings->session)), " $connection->connectTimeoutSeconds $connection->timeoutSeconds\n";
+            }
+            PHP;
+        $ini = [
+            'coatcheck.prefix' => 'shop', 'coatcheck.session_locking' => 'Off', 'coatcheck.lock_lease' => '7',
+            'coatcheck.lock_wait' => '8', 'coatcheck.lock_failure' => 'fail', 'coatcheck.merge_keys' => 'seen',
+            'coatcheck.label_key' => 'user', 'coatcheck.connect_timeout_ms' => '250', 'coatcheck.timeout_ms' => '2000',
+        ] + (extension_loaded('coatcheck') ? Ini::extension('/a.sock') : []);
+        $command = [PHP_BINARY, ...Ini::options($ini), '-r', $code, __DIR__ . '/autoload.php'];
+        self::assertSame(
+            "shop off 7 8 fail seen user 0.25 2\nshop off 7 8 readonly seen user 0.25 3\n",
+            shell_exec(implode(' ', array_map(escapeshellarg(...), $command))),
+        );
+    }
+
     public function testAcceptsIniStyleStrings(): void
     {
         $values = [
@@ -64,7 +88,7 @@ final class SettingsTest extends TestCase
     public function testInvalidValueErrorNamesOption(): void
     {
         $values = [
-            ['lock_wait', '-1'], ['lock_wait', 'soon'], ['lock_wait', 1e9], ['lock_lease', '0'], ['lock_lease', ''],
+            ['lock_wait', '-1'], ['lock_wait', 'soon'], ['lock_wait', 1e9], ['lock_lease', '0'],
             ['lock_lease', 0.0001], ['timeout_ms', '0'], ['timeout_ms', '0.5'], ['timeout_ms', 'fast'],
             ['connect_timeout_ms', -3], ['lock_failure', 'panic'], ['socket', 'relative.sock'],
             ['socket', '/' . str_repeat('x', 107)], ['prefix', str_repeat('p', 256)], ['session_locking', 'enabled'],

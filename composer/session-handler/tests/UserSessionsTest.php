@@ -29,14 +29,14 @@ final class UserSessionsTest extends SessionTestCase
         $this->ini = $ini;
         $labels = ['phone' => 'alice', 'laptop' => 'alice', 'tablet' => 'alice', 'tv' => 'bob'];
         foreach ($labels as $id => $label) {
-            self::assertTrue($this->call('label', [$label], $id));
+            $this->login($label, $id);
         }
         $rows = array_column($this->call('list', ['alice'], 'phone'), null, 'handle');
         self::assertCount(3, $rows);
         $phone = $rows[SessionHandle::of('phone')];
         self::assertEqualsWithDelta(1_440_000, $phone['ttl_ms'], 120_000);
         unset($phone['handle'], $phone['ttl_ms']);
-        self::assertSame(['current' => true, 'locked' => true, 'size' => 6], $phone);
+        self::assertSame(['current' => true, 'locked' => true, 'size' => 14], $phone);
         self::assertFalse($rows[SessionHandle::of('laptop')]['current']);
 
         self::assertFalse($this->call('end', ['alice', SessionHandle::of('tv')]));
@@ -57,14 +57,10 @@ final class UserSessionsTest extends SessionTestCase
     #[DataProvider('handlers')]
     public function testOtherSitesAreNotAffected(array $ini): void
     {
-        // The scripts run as the daemon's user, who may access the sessions of all pool users.
-        $this->client->call('hello', ['version' => 1, 'user' => 'nobody']);
-        $this->client->call('session.commit', ['id' => 'phone', 'data' => 'x', 'ttl_ms' => 600_000, 'label' => 'alice']);
-
         $savePaths = ['', '/srv/shop', '/srv/blog', "unix://{$this->daemon->socket}?prefix=wiki"];
         foreach ($savePaths as $savePath) {
             $this->ini = $ini + ['session.save_path' => $savePath];
-            self::assertTrue($this->call('label', ['alice'], 'phone'));
+            $this->login('alice', 'phone');
         }
         foreach ($savePaths as $savePath) {
             $this->ini = $ini + ['session.save_path' => $savePath];
@@ -72,7 +68,38 @@ final class UserSessionsTest extends SessionTestCase
             self::assertSame(1, $this->call('end_all', ['alice']), $savePath);
             self::assertFalse($this->call('end', ['alice', SessionHandle::of('phone')]), $savePath);
         }
-        self::assertSame('x', $this->readStoredData('phone'));
+    }
+
+    /** @dataProvider handlers */
+    #[DataProvider('handlers')]
+    public function testOnlyRootEndsTheSessionsOfOtherUnixUsers(array $ini): void
+    {
+        // The scripts run as the daemon's user, who may act as any pool user.
+        $this->ini = $ini;
+        $this->client->call('hello', ['version' => 1, 'user' => 'nobody']);
+        $this->client->call('session.commit', ['id' => 'phone', 'data' => 'x', 'ttl_ms' => 600_000, 'label' => 'alice']);
+        $isRoot = fileowner($this->daemon->socket) === 0;
+        self::assertSame($isRoot ? 1 : 0, $this->call('end_all', ['alice']));
+        self::assertSame($isRoot ? null : 'x', $this->readStoredData('phone'));
+    }
+
+    /** @dataProvider handlers */
+    #[DataProvider('handlers')]
+    public function testLabelIsTheValueAtTheKeyPath(array $ini): void
+    {
+        $body = $this->request('labels', query: ['socket' => $this->daemon->socket], ini: $ini)->body();
+        self::assertJson($body, $body);
+        $labels = [];
+        foreach (json_decode($body) as $id) {
+            $labels[$id] = $this->client->sessions($id)[0]['label'] ?? null;
+        }
+        self::assertSame(
+            [
+                'integer' => '42', 'string' => 'alice', 'reference' => 'alice', 'property' => 'bob', 'private' => '7',
+                'position' => 'carol',
+            ],
+            array_filter($labels, is_string(...)),
+        );
     }
 
     /** @dataProvider handlers */
@@ -81,8 +108,6 @@ final class UserSessionsTest extends SessionTestCase
     {
         $this->ini = $ini;
         self::assertSame(\ValueError::class, $this->call('end_all', ['']));
-        self::assertSame(\ValueError::class, $this->call('list', [str_repeat('x', 256)]));
-        self::assertSame(\ValueError::class, $this->call('label', [str_repeat('x', 256)], 'phone'));
         self::assertSame(\Error::class, $this->call('end_all', ['alice'], query: ['files' => '1']));
         $this->ini += ['session.save_path' => 'unix:///nonexistent.sock'];
         self::assertSame(\Coatcheck\Exception::class, $this->call('list', ['alice']));
@@ -94,6 +119,11 @@ final class UserSessionsTest extends SessionTestCase
         self::assertSame('ce146e03ef168d7e', $this->call('handle', ['abc']));
     }
 
+    private function login(string $user, string $id): void
+    {
+        self::assertSame(SessionHandle::of($id), $this->call('handle', [$id], $id, ['user' => $user]));
+    }
+
     /**
      * @param list<string> $arguments
      * @param array<string, string> $query
@@ -101,7 +131,7 @@ final class UserSessionsTest extends SessionTestCase
     private function call(string $function, array $arguments, string $id = '', array $query = []): mixed
     {
         $query += ['function' => $function, 'arguments' => $arguments];
-        $body = $this->request('user', $id, $query, ini: $this->ini)->body();
+        $body = $this->request('user', $id, $query, ini: $this->ini + ['coatcheck.label_key' => 'u'])->body();
         self::assertJson($body, $body);
         return json_decode($body, true);
     }

@@ -17,7 +17,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -312,13 +311,12 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	if account, err := user.LookupId(name); err == nil {
 		name = account.Username // as the daemon stores it
 	}
-	namespace := command.Namespace{User: cmp.Or(e.owner, name), Prefix: prefix}
-	keyspace := command.Keyspace{Tenant: e.tenant, Bucket: namespace.Bucket()}
+	scope := exportScope{tenant: e.tenant, owner: cmp.Or(e.owner, name), prefix: prefix}
 	destination, err := migrate.Open(address, e.php)
 	if err != nil {
 		return err
 	}
-	history, err := e.loadHistory("export", keyspace, e.php.Format, destination)
+	history, err := e.loadHistory("export", scope, e.php.Format, destination)
 	if err != nil {
 		return errors.Join(err, destination.Close())
 	}
@@ -327,8 +325,8 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 		return errors.Join(err, destination.Close())
 	}
 	out := cmd.OutOrStdout()
-	fmt.Fprintf(out, "Namespace: user %s, prefix %q\n", namespace.User, prefix)
-	copyErr := e.copySessions(cmd, job, keyspace)
+	fmt.Fprintf(out, "Namespace: user %s, prefix %q\n", scope.owner, prefix)
+	copyErr := e.copySessions(cmd, job, scope)
 	if err := destination.Close(); err != nil {
 		return errors.Join(copyErr, err)
 	}
@@ -339,30 +337,34 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	return errors.Join(copyErr, history.Save())
 }
 
-// copySessions exports the sessions in keyspace, and fails if there are none.
-func (e *exporter) copySessions(cmd *cobra.Command, job *migrate.Export, keyspace command.Keyspace) error {
+// exportScope is the sessions of one user in one namespace.
+type exportScope struct{ tenant, owner, prefix string }
+
+// copySessions exports the sessions in scope, and fails if there are none.
+func (e *exporter) copySessions(cmd *cobra.Command, job *migrate.Export, scope exportScope) error {
 	printProgress := newProgressPrinter(cmd.ErrOrStderr())
-	counts := make(map[command.Keyspace]int)
+	counts := make(map[exportScope]int)
 	err := e.source.forEachRecord(cmd.Context(), func(record []byte, _ bool) error {
 		s, ok, err := store.DecodeSession(record, time.Now().UnixMilli())
 		if err != nil || !ok {
 			return err
 		}
-		counts[s.Keyspace]++
-		if s.Keyspace != keyspace {
+		found := exportScope{tenant: s.Keyspace.Tenant, owner: s.Owner, prefix: s.Keyspace.Bucket}
+		counts[found]++
+		if found != scope {
 			return nil
 		}
 		if printProgress != nil {
-			printProgress(counts[keyspace])
+			printProgress(counts[scope])
 		}
 		return job.Apply(cmd.Context(), s)
 	})
-	if err != nil || counts[keyspace] > 0 {
+	if err != nil || counts[scope] > 0 {
 		return err
 	}
 	var others []string
 	for k := range counts {
-		others = append(others, fmt.Sprintf("\n  tenant %s, user %s, prefix %q", k.Tenant, k.Namespace().User, k.Namespace().Prefix))
+		others = append(others, fmt.Sprintf("\n  tenant %s, user %s, prefix %q", k.tenant, k.owner, k.prefix))
 	}
 	slices.Sort(others)
 	return fmt.Errorf("%w in this namespace; select another with --tenant, --owner, --save-path or --prefix%s",

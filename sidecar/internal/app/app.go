@@ -420,7 +420,7 @@ func (a *App) openSockets() error {
 		}
 		s, err := php.Listen(php.Config{
 			Path: path, Permissions: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
-			UserAliases: a.cfg.Session.UserAliases, AllowDump: name == config.DefaultTenant,
+			UserAliases: a.cfg.Session.UserAliases, IsMainSocket: name == config.DefaultTenant,
 			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, Version: a.version, Log: a.log, Metrics: metrics,
 			Status: func() (wire.Pairs, error) { return a.tenantStatus(name), nil }, Pool: a.poolStatusFunc(name),
 			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,

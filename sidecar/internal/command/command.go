@@ -22,6 +22,8 @@ type Header struct {
 	MaxResponseBytes int64 `cbor:"4,keyasint,omitzero"`
 	// RequestID is set by a cluster's Executor if the command needs one; see NeedsRequestID.
 	RequestID RequestID `cbor:"5,keyasint,omitzero"`
+	// Caller restricts a command on one session to that session's owner.
+	Caller Caller `cbor:"6,keyasint,omitzero"`
 	// ClientCaches means that the client reads the near cache itself, and so benefits from a fill
 	// even if the daemon would not.
 	ClientCaches bool `cbor:"-"`

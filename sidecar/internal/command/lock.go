@@ -27,9 +27,6 @@ type Claim struct {
 	Bound bool `cbor:"4,keyasint,omitzero"`
 	// Queued means that other clients are waiting, so only a current holder is granted the lock.
 	Queued bool `cbor:"5,keyasint,omitzero"`
-	// IgnoreLimits grants the lock even if memory or the disk is full. The caller bounds the
-	// excess.
-	IgnoreLimits bool `cbor:"6,keyasint,omitzero"`
 }
 
 // LockClaim implements Acquirer.
@@ -69,6 +66,7 @@ type LockInfo struct {
 	Session  bool     `cbor:"3,keyasint,omitzero"`
 	Shared   bool     `cbor:"4,keyasint,omitzero"`
 	Holders  []Holder `cbor:"5,keyasint,omitzero"`
+	Owner    string   `cbor:"6,keyasint,omitzero"` // of the session
 }
 
 // Lookup returns a command that lists the current holders of this lock, and of locks with the same
@@ -98,13 +96,6 @@ func (*LockAcquire) Op() Op { return OpLockAcquire }
 
 // LockGrant implements Acquirer.
 func (c *LockAcquire) LockGrant() *Grant { return &c.Response }
-
-func (c *LockAcquire) refine(p Properties) Properties {
-	if c.IgnoreLimits {
-		p.Durability = BestEffort
-	}
-	return p
-}
 
 // A downgrade from exclusive to shared admits other shared holders.
 func (c *LockAcquire) unblocks(r Result) bool { return c.Shared && r.Status == OK }

@@ -16,7 +16,6 @@ const (
 	OpSessionRevoke       Op = 4
 	OpSessionRenew        Op = 5
 	OpSessionDestroy      Op = 6
-	OpSessionReplace      Op = 7
 	OpSessionExists       Op = 8
 	OpSessionForceRelease Op = 9
 	OpListSessions        Op = 10
@@ -78,7 +77,6 @@ var operations = [...]operation{
 	OpSessionRevoke:       define[SessionRevoke](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort, ReleasesLock: true}),
 	OpSessionRenew:        define[SessionRenew](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort}),
 	OpSessionDestroy:      define[SessionDestroy](Properties{Target: Sessions, Mutates: true, Durability: Preferred}),
-	OpSessionReplace:      define[SessionReplace](Properties{Target: Sessions, Mutates: true, Idempotent: true}),
 	OpSessionImport:       define[SessionImport](Properties{Target: Sessions, Mutates: true, Idempotent: true}),
 	OpSessionExists:       define[SessionExists](Properties{Target: Sessions, Idempotent: true}),
 	OpSessionForceRelease: define[SessionForceRelease](Properties{Target: Sessions, Mutates: true, Durability: BestEffort, ReleasesLock: true}),

@@ -29,6 +29,7 @@ const (
 	NotFinite               // the result is not finite
 	Full                    // the memory limit is reached
 	ResponseTooLarge        // the response would exceed Header.MaxResponseBytes
+	NotOwner                // the session belongs to another user
 )
 
 var reasonNames = [...]string{
@@ -46,6 +47,7 @@ var reasonNames = [...]string{
 	NotFinite:        "not_finite",
 	Full:             "full",
 	ResponseTooLarge: "response_too_large",
+	NotOwner:         "not_owner",
 }
 
 // String returns the reason's name in the client protocol.

@@ -14,11 +14,16 @@ type SessionOpen struct {
 
 	// ReadIfBusy returns the data even if another client holds the lock.
 	ReadIfBusy bool `cbor:"3,keyasint,omitzero"`
-	// WaitingSince is the fencing token of the client's first Busy response, or 0.
-	WaitingSince uint64 `cbor:"4,keyasint,omitzero"`
+	// Generation identifies the session that the client is waiting for, as an inode does a file: it
+	// changes when the ID is destroyed. It is from the last Busy response, or 0.
+	Generation uint64 `cbor:"4,keyasint,omitzero"`
 	// SameRequest states that the caller is the request that created the session. Any other caller
 	// establishes it, which protects it from eviction.
 	SameRequest bool `cbor:"5,keyasint,omitzero"`
+	// Wait is how long the client may keep retrying after a Busy response.
+	Wait time.Duration `cbor:"6,keyasint,omitzero"`
+	// Successor is as in SessionCommit.
+	Successor bool `cbor:"7,keyasint,omitzero"`
 }
 
 // Op implements Command.
@@ -28,16 +33,13 @@ func (*SessionOpen) Op() Op { return OpSessionOpen }
 type SessionOpenResponse struct {
 	Grant `cbor:"1,keyasint,omitzero"`
 
-	Value     []byte `cbor:"2,keyasint,omitzero"` // owned by the store; must not be modified
-	Label     string `cbor:"3,keyasint,omitzero"`
-	Locked    bool   `cbor:"4,keyasint,omitzero"` // the lock was granted
-	Revision  uint64 `cbor:"5,keyasint,omitzero"` // for the client's next commit
-	Mergeable bool   `cbor:"6,keyasint,omitzero"` // the data was written in merge mode
-	Replaced  bool   `cbor:"7,keyasint,omitzero"` // the ID was recently regenerated
-	// Ended reports that the session was just replaced, or was destroyed while the client waited
-	// for its lock. No lock is granted, and every commit with the returned fencing token fails.
-	Ended       bool `cbor:"8,keyasint,omitzero"`
-	Established bool `cbor:"9,keyasint,omitzero"` // the session is protected from eviction
+	Value      []byte `cbor:"2,keyasint,omitzero"` // owned by the store; must not be modified
+	Locked     bool   `cbor:"4,keyasint,omitzero"` // the lock was granted
+	Revision   uint64 `cbor:"5,keyasint,omitzero"` // for the client's next commit
+	Generation uint64 `cbor:"6,keyasint,omitzero"` // for the next attempt, if the status is Busy
+	// Moved reports that the holder has destroyed the session for which the client was waiting. The
+	// status is Busy, and the client continues in Keyspace.ForCopies(Generation).
+	Moved bool `cbor:"7,keyasint,omitzero"`
 }
 
 // LockGrant implements Acquirer.
@@ -46,7 +48,7 @@ func (c *SessionOpen) LockGrant() *Grant { return &c.Response.Grant }
 func (c *SessionOpen) responseSize() int64 { return int64(len(c.Response.Value)) }
 
 func (c *SessionOpen) conclusive(Result) bool {
-	return len(c.Token) == 0 || c.Response.Locked || c.Response.Ended
+	return len(c.Token) == 0 || c.Response.Locked
 }
 
 // Guard identifies the SessionOpen on which a write is based. The store rejects stale writes.
@@ -75,8 +77,9 @@ type SessionCommit struct {
 	Guard                          `cbor:"2,keyasint,omitzero"`
 
 	Value     []byte `cbor:"3,keyasint,omitzero"`
-	Label     []byte `cbor:"4,keyasint,omitzero"` // nil keeps the label, empty removes it
 	TTLMillis int64  `cbor:"5,keyasint,omitzero"`
+	// Label is the label of the client's data. nil keeps the stored label, and empty removes it.
+	Label []byte `cbor:"4,keyasint,omitzero"`
 	// Establish protects the session from eviction without waiting for a second request.
 	Establish bool `cbor:"14,keyasint,omitzero"`
 	// Touch extends the lifetime without storing Value.
@@ -91,8 +94,9 @@ type SessionCommit struct {
 	Mergeable bool `cbor:"11,keyasint,omitzero"`
 	// Merge is nil until the store has responded with CommitNeedsBase.
 	Merge *MergeInput `cbor:"12,keyasint,omitzero"`
-	// IgnoreLimits exempts the session from the memory limit. The caller bounds the excess.
-	IgnoreLimits bool `cbor:"13,keyasint,omitzero"`
+	// Successor states that the request has already read another session, as it has after an ID
+	// regeneration. The session is established, and may be created in the memory reserve.
+	Successor bool `cbor:"13,keyasint,omitzero"`
 }
 
 // Op implements Command.
@@ -104,6 +108,7 @@ type MergeInput struct {
 	Format   string `cbor:"2,keyasint,omitzero"` // a phpsession.Format
 	Keys     string `cbor:"3,keyasint,omitzero"` // the declared key paths
 	MaxBytes int    `cbor:"4,keyasint,omitzero"` // limit for the merged session; 0 for no limit
+	LabelKey string `cbor:"5,keyasint,omitzero"` // the key path from which the client took its label
 }
 
 // CommitOutcome reports how a commit dealt with concurrent writes.
@@ -141,7 +146,7 @@ type ConcurrentWrite struct {
 func (c *SessionCommit) refine(p Properties) Properties {
 	// A second merge could overwrite a newer value of a declared key.
 	p.Idempotent = (len(c.Token) > 0 || c.Touch) && c.Merge == nil
-	if c.Touch && c.Label == nil && !c.CreateIfMissing {
+	if c.Touch && !c.CreateIfMissing {
 		p.Durability = BestEffort // read-only requests keep working when the disk is full
 	}
 	return p
@@ -194,7 +199,8 @@ type ReleaseResponse struct {
 	Released bool `cbor:"1,keyasint,omitzero"`
 }
 
-// SessionDestroy deletes a session, and releases its lock if Token holds it.
+// SessionDestroy deletes a session. If Token holds its lock, it releases the lock and leaves a
+// temporary copy of the session for the clients that are waiting for it.
 type SessionDestroy struct {
 	Header                   `cbor:"1,keyasint,omitzero"`
 	Returns[ReleaseResponse] `cbor:"-"`
@@ -206,24 +212,6 @@ type SessionDestroy struct {
 func (*SessionDestroy) Op() Op { return OpSessionDestroy }
 
 func (c *SessionDestroy) unblocks(Result) bool { return c.Response.Released }
-
-// SessionReplace records that a session continues under a new ID, to which the caller has already
-// copied it.
-type SessionReplace struct {
-	Header                   `cbor:"1,keyasint,omitzero"`
-	Returns[ReleaseResponse] `cbor:"-"`
-	Guard                    `cbor:"2,keyasint,omitzero"`
-
-	NewKey   []byte `cbor:"3,keyasint,omitzero"`
-	KeepData bool   `cbor:"4,keyasint,omitzero"` // keep the session under its old ID as well
-}
-
-// Op implements Command.
-func (*SessionReplace) Op() Op { return OpSessionReplace }
-
-func (c *SessionReplace) unblocks(Result) bool { return c.Response.Released }
-
-func (*SessionReplace) conclusive(r Result) bool { return r.Status == OK }
 
 // SessionExists reports in Result.Found whether a session exists.
 type SessionExists struct {
@@ -256,7 +244,7 @@ type SessionFilter struct {
 	ExceptID  []byte `cbor:"3,keyasint,omitzero"` // excludes the session with this ID
 	OneBucket bool   `cbor:"4,keyasint,omitzero"` // only the bucket of Header.Keyspace
 	Prefix    []byte `cbor:"5,keyasint,omitzero"` // namespace prefix; nil matches any
-	User      string `cbor:"6,keyasint,omitzero"` // namespace owner
+	User      string `cbor:"6,keyasint,omitzero"` // the session's owner
 }
 
 // SessionInfo describes a stored session.
@@ -267,6 +255,7 @@ type SessionInfo struct {
 	ExpiresAt int64    `cbor:"4,keyasint,omitzero"` // Unix milliseconds
 	Locked    bool     `cbor:"5,keyasint,omitzero"`
 	Label     string   `cbor:"6,keyasint,omitzero"`
+	Owner     string   `cbor:"7,keyasint,omitzero"`
 }
 
 // ListSessions lists up to Limit sessions.

@@ -93,10 +93,6 @@ func relinquishedToken(cmd command.Command, r command.Result) []byte {
 		if cmd.Release && (r.Applied || r.Status == command.Refused) {
 			return cmd.Token
 		}
-	case *command.SessionReplace:
-		if r.Applied {
-			return cmd.Token
-		}
 	case *command.SessionRelease:
 		return cmd.Token
 	case *command.SessionDestroy:
@@ -150,11 +146,10 @@ func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.
 	claim.Bound = true
 	claim.Lease = c.locker.boundLease(cmd, claim.Lease)
 	r, err := c.locker.acquire(ctx, cmd)
-	if isSession && r.Status == command.Busy && open.WaitingSince == 0 {
-		open.WaitingSince = open.Response.FencingToken
+	if isSession && err == nil && r.Status == command.Busy {
+		open.Generation = open.Response.Generation
 	}
-	ended := isSession && open.Response.Ended
-	granted := err == nil && r.Status == command.OK && !ended
+	granted := err == nil && r.Status == command.OK
 	if !granted && !errors.Is(err, command.ErrOutcomeUnknown) {
 		return r, err
 	}

@@ -19,10 +19,10 @@ func DescribeHolder(h *command.Holder, now int64) wire.Holder {
 // DescribeLock describes a held lock and its holders to operators.
 func DescribeLock(l command.LockInfo, now int64) wire.HeldLock {
 	kind := "lock"
-	namespace := command.Namespace{Prefix: l.Keyspace.Bucket}
+	bucket := l.Keyspace.Bucket
 	if l.Session {
 		kind = "session"
-		namespace = l.Keyspace.Namespace()
+		bucket = l.Keyspace.Namespace().Prefix
 	}
 	holders := make([]wire.HolderWithLease, len(l.Holders))
 	for i := range l.Holders {
@@ -32,10 +32,10 @@ func DescribeLock(l command.LockInfo, now int64) wire.HeldLock {
 		Kind:    kind,
 		Name:    l.Name,
 		Tenant:  l.Keyspace.Tenant,
-		Bucket:  namespace.Prefix,
+		Bucket:  bucket,
 		Shared:  l.Shared,
 		Holders: holders,
-		User:    namespace.User,
+		User:    l.Owner,
 	}
 }
 
@@ -49,12 +49,11 @@ func describeHolderWithLease(h *command.Holder, now int64) wire.HolderWithLease 
 
 // DescribeSession describes a session record to operators.
 func DescribeSession(s command.SessionInfo, now int64) wire.SessionRow {
-	namespace := s.Keyspace.Namespace()
 	return wire.SessionRow{
 		Handle:    string(s.Handle),
 		Tenant:    s.Keyspace.Tenant,
-		User:      namespace.User,
-		Prefix:    namespace.Prefix,
+		User:      s.Owner,
+		Prefix:    s.Keyspace.Bucket,
 		Size:      s.Size,
 		TTLMillis: s.ExpiresAt - now,
 		Locked:    s.Locked,

@@ -44,8 +44,8 @@ func (l *Locker) hasWaiters(c command.Command) bool {
 }
 
 // enqueue appends a waiter, and signals it if the queue was empty.
-func (l *Locker) enqueue(id lockID, client *command.ClientInfo) *waiter {
-	w := &waiter{wake: make(chan struct{}, 1), client: client, enqueuedAt: time.Now()}
+func (l *Locker) enqueue(id lockID, client *command.ClientInfo, since time.Time) *waiter {
+	w := &waiter{wake: make(chan struct{}, 1), client: client, enqueuedAt: since}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	queue := l.queues[id]
@@ -147,13 +147,34 @@ type WaitFunc func(ctx context.Context, timeout time.Duration) (command.Result, 
 // their goroutines are scheduled. The caller must call the returned function exactly once.
 func (c *Client) Enqueue(cmd command.Acquirer) WaitFunc {
 	id := lockIDOf(cmd)
-	w := c.locker.enqueue(id, cmd.LockClaim().Client)
+	w := c.locker.enqueue(id, cmd.LockClaim().Client, time.Now())
 	return func(ctx context.Context, timeout time.Duration) (command.Result, error) {
-		defer c.locker.dequeue(id, w)
-		r, err := c.waitInQueue(ctx, cmd, w, w.enqueuedAt.Add(timeout))
+		defer func() { c.locker.dequeue(id, w) }()
+		deadline := w.enqueuedAt.Add(timeout)
+		r, err := c.waitInQueue(ctx, cmd, w, deadline)
+		if err == nil && hasMoved(cmd) {
+			id, w = c.locker.moveToCopy(cmd.(*command.SessionOpen), w)
+			r, err = c.waitInQueue(ctx, cmd, w, deadline)
+		}
 		c.locker.cfg.Metrics.observeWait(time.Since(w.enqueuedAt), r, err)
 		return r, err
 	}
+}
+
+// hasMoved reports whether the session that cmd awaits has been replaced by a temporary copy.
+func hasMoved(cmd command.Acquirer) bool {
+	open, isSession := cmd.(*command.SessionOpen)
+	return isSession && open.Response.Moved
+}
+
+// moveToCopy redirects a waiter to the temporary copy of its session. It joins the new queue before
+// it leaves the old one, so that the waiters behind it cannot overtake it.
+func (l *Locker) moveToCopy(open *command.SessionOpen, w *waiter) (lockID, *waiter) {
+	defer l.dequeue(lockIDOf(open), w)
+	open.Keyspace = open.Keyspace.ForCopies(open.Generation)
+	open.Generation = 0
+	id := lockIDOf(open)
+	return id, l.enqueue(id, w.client, w.enqueuedAt)
 }
 
 func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, w *waiter, deadline time.Time) (command.Result, error) {
@@ -167,6 +188,7 @@ func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, w *waite
 	readIfBusy := isSession && open.ReadIfBusy
 	if readIfBusy {
 		open.ReadIfBusy = false
+		defer func() { open.ReadIfBusy = true }()
 	}
 	delay := time.Until(deadline)
 	for backoff := minBackoff; ; {
@@ -187,7 +209,7 @@ func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, w *waite
 		switch {
 		case command.IsTransient(err):
 			delay = min(delay, backoff)
-		case err != nil || r.Status != command.Busy:
+		case err != nil || r.Status != command.Busy || hasMoved(cmd):
 			return r, err
 		default:
 			delay = min(delay, backoff, remainingLease(r.Now, cmd.LockGrant().Holder))

@@ -16,7 +16,6 @@ func init() {
 	onSession((*shard).revokeSession, callIfFound)
 	onSession((*shard).renewSession, callAlways)
 	onSession((*shard).destroySession, callIfFound)
-	onSession((*shard).replaceSession, callAlways)
 	onSession((*shard).importSession, callAlways)
 	onSession((*shard).sessionExists, callIfFound)
 	onSession((*shard).forceReleaseSession, callIfFound)
@@ -100,6 +99,9 @@ func onSession[C command.Command](handle func(*shard, *session, C) command.Resul
 		sess := sh.lookupSession(c.Head())
 		if sess == nil && policy == callIfFound {
 			return command.Result{}
+		}
+		if sess.excludes(c.Head()) {
+			return command.Refuse(command.NotOwner)
 		}
 		return handle(sh, sess, c.(C))
 	}

@@ -11,7 +11,7 @@ import (
 
 // ChecksumVersion identifies what Checksum covers. Checksums of different versions are not
 // comparable, so any change to this file must increment it.
-const ChecksumVersion = 3
+const ChecksumVersion = 4
 
 // Checksum calls report with a checksum of the entries in one shard of every tenant, expired or
 // not. The shard stays locked until report returns, so the checksum covers exactly the changes that
@@ -82,6 +82,7 @@ func (c *checksummer) addSession(sess *session) {
 	c.beginEntry(recSessionData, sess.keyspace.name, sess.key)
 	c.writeNumbers(uint64(sess.expiresAt), sess.fencingToken, sess.destroyRevision, uint64(sess.tombstoneUntil))
 	c.writeNumbers(protowire.EncodeBool(sess.established), protowire.EncodeBool(sess.imported))
+	c.writeBytes(bytesOf(sess.owner))
 	c.writeHolder(sess.holder)
 	if sess.data != nil {
 		c.writeNumbers(sess.dataRevision)

@@ -64,22 +64,27 @@ func (sh *shard) commitSession(sess *session, c *command.SessionCommit) command.
 func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.Result {
 	exists := sess.exists(c.Now)
 	storesData := !c.Touch || !exists
-	established := c.Establish || sess != nil && sess.established
-	delta := sess.growth(c, storesData)
-	switch {
-	case c.IgnoreLimits:
-	case !established && (delta > 0 || !exists) && !sh.admits(delta):
-		return sh.notAdmitted(delta)
-	case !sh.fits(delta):
-		return sh.outOfMemory(delta)
+	established := c.Establish || c.Successor || (sess != nil && sess.established)
+	if storesData {
+		delta := sess.growth(c)
+		grows := delta > 0 || !exists
+		if !established && grows && !sh.admits(delta) {
+			return sh.notAdmitted(delta)
+		}
+		if !sh.fitsSession(delta, c.Successor) {
+			return sh.outOfMemory(delta)
+		}
 	}
-	sess = sh.ensureSession(sess, &c.Header)
+	// The label describes the client's data, which a touch leaves in place only if it is current.
+	setsLabel := c.Label != nil && (storesData || !sess.changedSince(c.Revision, c.Now))
+	sess = sh.claimSession(sess, &c.Header)
 	sess.established = established
 	if !exists {
 		sess.removeLabel()
-		sess.replaced = nil
 	}
-	sess.expiresAt = saturatingAdd(c.Now, c.TTLMillis)
+	if !sess.isCopy() {
+		sess.expiresAt = saturatingAdd(c.Now, c.TTLMillis)
+	}
 	sess.imported = false
 	revision := c.Revision
 	if storesData {
@@ -88,7 +93,7 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 		sess.mergeable = c.Mergeable
 		revision = sess.dataRevision
 	}
-	if c.Label != nil && string(c.Label) != sess.labelText() {
+	if setsLabel && string(c.Label) != sess.labelText() {
 		sess.setLabel(string(c.Label))
 		sess.dirty = true
 	}
@@ -105,8 +110,8 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 	return command.Result{Applied: true}
 }
 
-// growth returns how much more memory the session needs after the commit. sess may be nil.
-func (sess *session) growth(c *command.SessionCommit, storesData bool) int64 {
+// growth returns how much more memory the session needs for the commit's data. sess may be nil.
+func (sess *session) growth(c *command.SessionCommit) int64 {
 	var oldLabel, delta int64
 	if sess != nil {
 		oldLabel = labelCost(len(sess.labelText()))
@@ -114,10 +119,7 @@ func (sess *session) growth(c *command.SessionCommit, storesData bool) int64 {
 	if c.Label != nil {
 		delta = labelCost(len(c.Label)) - oldLabel
 	}
-	switch {
-	case !storesData:
-		return delta
-	case sess == nil:
+	if sess == nil {
 		return delta + sessionCost(len(c.Key), len(c.Value))
 	}
 	return delta + int64(len(c.Value)-cap(sess.data))
@@ -133,9 +135,10 @@ func (s *Store) mergeAndCommit(c *command.SessionCommit) command.Result {
 		c.Response = command.SessionCommitResponse{Outcome: command.CommitNeedsBase, Revision: c.Revision}
 		return command.Result{}
 	}
+	format := phpsession.Format(input.Format)
 	for {
 		merged := phpsession.Merge(phpsession.Request{
-			Format: phpsession.Format(input.Format), Keys: input.Keys,
+			Format: format, Keys: input.Keys,
 			Base: input.Base, Stored: stored.Data, Incoming: c.Value,
 		})
 		if merged.Conflict && !stored.HoldsLock {
@@ -146,8 +149,8 @@ func (s *Store) mergeAndCommit(c *command.SessionCommit) command.Result {
 		}
 		commit := command.Clone(c)
 		commit.Value = merged.Data
-		if !merged.Conflict {
-			commit.Label = nil // a client that changes the label does not merge
+		if c.Label != nil && !format.EqualAt(input.LabelKey, merged.Data, c.Value) {
+			commit.Label = nil // the key has the value of the concurrent write, which set the label
 		}
 		commit.Revision = stored.Revision
 		r := s.run(commit)

@@ -120,24 +120,3 @@ func TestCommit_ConcurrentMergesLoseNothing(t *testing.T) {
 		t.Errorf("merged session has %d keys, want 50", n)
 	}
 }
-
-func TestReplace_GracePeriodSurvivesReplayAndExpires(t *testing.T) {
-	fx, replayed := newFixture(t), newFixture(t)
-	fx.store.OnChange(func(record []byte) { restore(t, replayed.store, record) })
-	written := fx.commit("old", &command.SessionCommit{Value: []byte("x")})
-	replace := &command.SessionReplace{Header: forKey("old"), NewKey: []byte("new")}
-	assertRejected(t, "outdated copy", fx.apply(replace), command.Conflict)
-	replace.Revision = written.Response.Revision
-	fx.apply(replace)
-	replayed.now += replacedGrace.Milliseconds() - 1
-	ended := replayed.open("old", "t", 1000)
-	if !ended.Response.Ended || ended.Response.Locked || ended.Found {
-		t.Errorf("within the grace period: %+v", ended)
-	}
-	replayed.now++
-	assertRejected(t, "write to an ended session",
-		replayed.write("old", "", ended.Response.FencingToken, "y").Result, command.Destroyed)
-	if r := replayed.open("old", "t", 1000); r.Response.Ended || !r.Response.Locked || r.Found {
-		t.Errorf("after the grace period: %+v", r)
-	}
-}

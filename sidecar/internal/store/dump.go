@@ -227,6 +227,7 @@ func (d *dumper) addRecord(r record) {
 // ExportedSession is a session including its ID and data.
 type ExportedSession struct {
 	Keyspace  command.Keyspace
+	Owner     string
 	ID        string
 	Data      []byte // aliases the record; nil if the session was destroyed
 	ExpiresAt int64  // Unix ms
@@ -239,11 +240,11 @@ type ExportedSession struct {
 // a session that is live at now (Unix ms) nor a destroyed one.
 func DecodeSession(b []byte, now int64) (s ExportedSession, ok bool, err error) {
 	r, err := decodeRecord(b)
-	if err != nil || r.kind != recSessionData {
+	if err != nil || r.kind != recSessionData || r.keyspace.HoldsCopies() {
 		return s, false, err
 	}
 	sess := r.session
-	s = ExportedSession{Keyspace: r.keyspace, ID: string(r.key), Revision: sess.destroyRevision}
+	s = ExportedSession{Keyspace: r.keyspace, Owner: sess.owner, ID: string(r.key), Revision: sess.destroyRevision}
 	if !sess.exists(now) {
 		return s, sess.destroyRevision > sess.dataRevision, nil
 	}

@@ -17,7 +17,7 @@ func (sess *session) isUnusedImport(now int64) bool {
 
 // isKnown reports whether the ID has data, a lock or a tombstone. sess may be nil.
 func (sess *session) isKnown(now int64) bool {
-	return sess != nil && (sess.exists(now) || sess.holder.active(now) || now < sess.tombstoneUntil)
+	return sess != nil && (sess.isInUse(now) || now < sess.tombstoneUntil)
 }
 
 func (sh *shard) importSession(sess *session, c *command.SessionImport) command.Result {
@@ -53,7 +53,7 @@ func (sh *shard) importSession(sess *session, c *command.SessionImport) command.
 // rejected as well.
 func (sh *shard) rejectImport(sess *session, c *command.SessionImport, expiresAt int64) command.Result {
 	c.Response.Outcome = command.ImportEnded
-	if sess.exists(c.Now) || sess.holder.active(c.Now) {
+	if sess.isInUse(c.Now) {
 		c.Response.Outcome = command.ImportNewer
 	}
 	if expiresAt > sess.tombstoneUntil {

@@ -23,10 +23,6 @@ func TestImport_NeverUndoesRequests(t *testing.T) {
 		"destroyed": {func(fx *fixture) {
 			commandtest.Run(fx.apply, &command.SessionDestroy{Header: forKey("id")})
 		}, command.ImportEnded, missing},
-		"regenerated": {func(fx *fixture) {
-			guard := command.Guard{Revision: fx.open("id", "", 0).Response.Revision}
-			commandtest.Run(fx.apply, &command.SessionReplace{Header: forKey("id"), Guard: guard, NewKey: []byte("new")})
-		}, command.ImportEnded, missing},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fx := newFixture(t)
@@ -35,8 +31,7 @@ func TestImport_NeverUndoesRequests(t *testing.T) {
 				return commandtest.Run(fx.apply, &c).Response.Outcome
 			}
 			run(command.SessionImport{Value: []byte("first"), TTLMillis: sourceTTL})
-			opened := commandtest.Run(fx.apply, &command.SessionOpen{Header: forKey("id"), SameRequest: true})
-			if !opened.Response.Established {
+			if !fx.entry("id").established {
 				t.Error("the imported session is not established")
 			}
 			tc.use(fx)

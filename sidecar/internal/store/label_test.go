@@ -73,12 +73,10 @@ func TestLabel_IndexTracksSessionChanges(t *testing.T) {
 	fx.assertLabeled("user:42", "id0", "id1", "id2", "id3", "id4")
 
 	put("id0", "w", nil, 60_000) // keeps its label
-	if r := commandtest.Run(fx.apply, &command.SessionOpen{Header: forKey("id0")}); r.Response.Label != "user:42" {
-		t.Errorf("an opened session has the label %q", r.Response.Label)
-	}
 	put("id1", "w", []byte(""), 60_000)
 	fx.apply(&command.SessionCommit{
 		Header: forKey("id2"), Touch: true, Label: []byte("user:4"), TTLMillis: 60_000,
+		Guard: command.Guard{Revision: fx.open("id2", "", 0).Response.Revision},
 	})
 	fx.apply(&command.SessionDestroy{Header: forKey("id3")})
 	fx.assertLabeled("user:42", "id0", "id4")
@@ -89,6 +87,55 @@ func TestLabel_IndexTracksSessionChanges(t *testing.T) {
 	put("id4", "new", nil, 60_000) // id4 expired, so this creates a new session
 	fx.assertLabeled("user:42", "id0")
 	fx.assertInvariants()
+}
+
+func TestLabel_IgnoresTouchBasedOnOldData(t *testing.T) {
+	fx := newFixture(t)
+	fx.commit("id", &command.SessionCommit{Value: []byte("anonymous")})
+	stale := command.Guard{Revision: fx.open("id", "", 0).Response.Revision}
+	fx.commit("id", &command.SessionCommit{Value: []byte("logged in"), Label: []byte("42")})
+	if r := fx.commit("id", &command.SessionCommit{Guard: stale, Touch: true, Label: []byte{}}); !r.Applied {
+		t.Fatalf("touch: %+v", r)
+	}
+	fx.assertLabeled("42", "id")
+}
+
+// The label after a merge must be that of the write whose value the label key has.
+func TestLabel_FollowsMergedData(t *testing.T) {
+	type write struct{ data, label string }
+	for name, tc := range map[string]struct {
+		labelKey         string
+		base             string // stored without a label, as by an import
+		stored, incoming write
+		want             string
+	}{
+		"concurrent login":   {"user", "n|i:1;", write{"n|i:1;user|i:7;", "7"}, write{"n|i:2;", ""}, "7"},
+		"concurrent logout":  {"user", "n|i:1;user|i:7;", write{"n|i:1;", ""}, write{"n|i:2;user|i:7;", "7"}, ""},
+		"concurrent switch":  {"user", "user|i:7;", write{"user|i:8;", "8"}, write{"user|i:7;n|i:1;", "7"}, "8"},
+		"login":              {"user", "n|i:1;", write{"n|i:2;", ""}, write{"n|i:1;user|i:7;", "7"}, "7"},
+		"unlabeled writer":   {"user", "user|i:7;", write{"user|i:7;a|i:1;", ""}, write{"user|i:7;b|i:1;", "7"}, "7"},
+		"declared label key": {"a", "", write{"user|i:1;", ""}, write{"a|i:7;", "7"}, "7"},
+		"declared label key, set concurrently": {
+			"a.id", "", write{`a|a:1:{s:2:"id";i:7;}`, "7"}, write{"user|i:1;", ""}, "7",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fx := newFixture(t)
+			fx.commit("id", &command.SessionCommit{Value: []byte(tc.base)})
+			opened := fx.open("id", "", 0)
+			for _, w := range []write{tc.stored, tc.incoming} {
+				commit := mergeCommit(opened, "", w.data)
+				commit.Label = append([]byte{}, w.label...)
+				commit.Merge.LabelKey = tc.labelKey
+				if r := fx.commit("id", commit); !r.Applied {
+					t.Fatalf("write %q: %+v", w.data, r)
+				}
+			}
+			if got := fx.entry("id").labelText(); got != tc.want {
+				t.Errorf("session %q has the label %q, want %q", fx.sessionData("id"), got, tc.want)
+			}
+		})
+	}
 }
 
 func TestListSessions_FiltersByBucket(t *testing.T) {

@@ -211,7 +211,7 @@ func (sh *shard) acquireLock(l *lock, c *command.LockAcquire) command.Result {
 		if l == nil {
 			need += lockOverhead + allocSize(len(c.Key))
 		}
-		if !c.IgnoreLimits && !sh.fits(need) {
+		if !sh.fits(need) {
 			return sh.outOfMemory(need)
 		}
 		h.fencingToken = sh.nextRevision(c.Now)

@@ -187,6 +187,20 @@ func (sh *shard) fits(need int64) bool {
 	return need <= 0 || sh.store.total.fits(need) && sh.tenant.usage.fits(need)
 }
 
+// reserveDivisor sizes the memory reserve, which lies above each limit.
+const reserveDivisor = 16
+
+// fitsSession is like fits, but lets a successor use the reserve. An ID regeneration has already
+// destroyed the old session when it creates the new one, so a refusal would be a logout.
+func (sh *shard) fitsSession(need int64, isSuccessor bool) bool {
+	if sh.fits(need) {
+		return true
+	}
+	return isSuccessor && sh.store.total.fitsReserve(need) && sh.tenant.usage.fitsReserve(need)
+}
+
+func (u *usage) fitsReserve(need int64) bool { return u.fits(need - u.limit/reserveDivisor) }
+
 // outOfMemory returns a rejection that identifies the exceeded limit.
 func (sh *shard) outOfMemory(need int64) command.Result {
 	r := command.RefuseSize(command.Full, need)

@@ -54,9 +54,6 @@ func (r *record) shiftTimes(ms int64) {
 		if sess.holder != nil {
 			shift(&sess.holder.acquiredAt, &sess.holder.expiresAt)
 		}
-		if sess.replaced != nil {
-			shift(&sess.replaced.graceEnd)
-		}
 	case recLockGrant:
 		shift(&r.holders[0].acquiredAt, &r.holders[0].expiresAt)
 	case recValue, recHash, recShardState:

@@ -41,10 +41,9 @@ const (
 	tagTombstoneUntil    protowire.Number = 22 // int64
 	tagMergeable         protowire.Number = 23 // bool
 	tagLabel             protowire.Number = 24 // bytes
-	tagGraceUntil        protowire.Number = 25 // int64; set only if the ID was regenerated
-	tagSuccessor         protowire.Number = 26 // uint64
 	tagEstablished       protowire.Number = 38 // bool
 	tagImported          protowire.Number = 39 // bool
+	tagOwner             protowire.Number = 40 // bytes
 
 	// Named locks.
 	tagTime          protowire.Number = 27 // int64
@@ -127,10 +126,7 @@ func appendSessionMetadata(b []byte, s *session) []byte {
 	b = appendIntField(b, tagTombstoneUntil, s.tombstoneUntil)
 	b = appendBoolField(b, tagEstablished, s.established)
 	b = appendBoolField(b, tagImported, s.imported)
-	if s.replaced != nil {
-		b = appendIntField(b, tagGraceUntil, s.replaced.graceEnd)
-		b = appendIntField(b, tagSuccessor, s.replaced.successor)
-	}
+	b = appendStringField(b, tagOwner, s.owner)
 	return appendHolder(b, s.holder)
 }
 
@@ -378,9 +374,6 @@ func (r *record) decodeField(f *fieldScanner) {
 }
 
 func decodeSessionField(s *session, f *fieldScanner) {
-	if s.replaced == nil && (f.tag == tagGraceUntil || f.tag == tagSuccessor) {
-		s.replaced = new(replacement)
-	}
 	switch f.tag {
 	case tagExpiresAt:
 		s.expiresAt = int64(f.value)
@@ -402,10 +395,8 @@ func decodeSessionField(s *session, f *fieldScanner) {
 		s.mergeable = f.value != 0
 	case tagLabel:
 		s.label = &label{text: string(f.bytes)}
-	case tagGraceUntil:
-		s.replaced.graceEnd = int64(f.value)
-	case tagSuccessor:
-		s.replaced.successor = f.value
+	case tagOwner:
+		s.owner = string(f.bytes)
 	case tagHolderToken, tagFencingToken, tagAcquiredAt, tagLeaseExpiry, tagHolderBound, tagHolderRevoked,
 		tagClientPID, tagClientSAPI, tagClientScript, tagClientLiveID:
 		if s.holder == nil {

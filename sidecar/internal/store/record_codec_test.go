@@ -25,7 +25,7 @@ func sampleRecords() map[string]*record {
 	s := &session{
 		expiresAt: 6, fencingToken: 7, destroyRevision: 8, tombstoneUntil: 9, holder: &holder,
 		data: []byte("data"), dataRevision: 10, mergeable: true, label: &label{text: "user:1"},
-		replaced: &replacement{graceEnd: 11, successor: 12}, established: true, imported: true,
+		owner: "www-data", established: true, imported: true,
 	}
 	state := &shard{revision: 13, maxPurgedToken: 14}
 	state.removalRevisions[1] = 300

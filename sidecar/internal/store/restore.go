@@ -118,7 +118,7 @@ func (sh *shard) restoreSession(r *record, c *command.Header) {
 	sess.fencingToken = restored.fencingToken
 	sess.destroyRevision = restored.destroyRevision
 	sess.tombstoneUntil = restored.tombstoneUntil
-	sess.replaced = restored.replaced
+	sess.setOwner(restored.owner)
 	sess.established = restored.established
 	sess.imported = restored.imported
 	sh.setHolder(sess, restored.holder)

@@ -16,15 +16,14 @@ func (ks *keyspace) matches(f *command.SessionFilter, bucket string) bool {
 	if f.OneBucket && ks.name.Bucket != bucket {
 		return false
 	}
-	namespace := ks.name.Namespace()
-	if f.User != "" && namespace.User != f.User {
-		return false
-	}
-	return f.Prefix == nil || namespace.Prefix == string(f.Prefix)
+	return f.Prefix == nil || ks.name.Namespace().Prefix == string(f.Prefix)
 }
 
-// matches reports whether sess passes the Label, Handle and ExceptID filters.
+// matches reports whether sess passes the User, Label, Handle and ExceptID filters.
 func (sess *session) matches(f *command.SessionFilter) bool {
+	if f.User != "" && sess.owner != f.User {
+		return false
+	}
 	if f.Label != nil && sess.labelText() != string(f.Label) {
 		return false
 	}
@@ -65,7 +64,7 @@ func (s *Store) selectedSessions(c command.Command, f *command.SessionFilter) it
 	return func(yield func(*shard, *session) bool) {
 		s.forEachShard(c, func(w *walker) bool {
 			for _, ks := range w.keyspaces {
-				if !ks.matches(f, w.header.Keyspace.Bucket) {
+				if ks.name.HoldsCopies() || !ks.matches(f, w.header.Keyspace.Bucket) {
 					continue
 				}
 				for sess := range ks.candidates(w.header.Key, f.Label) {
@@ -94,6 +93,7 @@ func (s *Store) listSessions(c *command.ListSessions) command.Result {
 		r.Sessions = append(r.Sessions, command.SessionInfo{
 			Keyspace: sess.keyspace.name, Handle: command.HandleOf(sess.key), Size: len(sess.data),
 			ExpiresAt: sess.expiresAt, Locked: sess.holder.active(c.Now), Label: sess.labelText(),
+			Owner: sess.owner,
 		})
 	}
 	return command.Result{}
@@ -115,7 +115,7 @@ func (s *Store) unlockSession(c *command.UnlockSession) command.Result {
 		for sess := range w.lockedSessions {
 			matchesToken := c.FencingToken == 0 || c.FencingToken == sess.holder.fencingToken
 			if matchesToken && sess.keyspace.matches(&c.SessionFilter, c.Keyspace.Bucket) &&
-				command.HandleOf(sess.key) == c.Handle {
+				c.Handle != "" && sess.matches(&c.SessionFilter) {
 				if w.revokeLease(sess, c.Now) {
 					r.Count++
 				}

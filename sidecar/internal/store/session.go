@@ -16,22 +16,23 @@ type session struct {
 	deadline
 	keyspace         *keyspace
 	key              string
-	data             []byte       // nil if the session does not exist
-	expiresAt        int64        // expiry of data
-	holder           *lockHolder  // current or last holder; nil after release
-	fencingToken     uint64       // of the latest grant; survives release
-	dataRevision     uint64       // revision of the last write
-	destroyRevision  uint64       // revision of the last destroy, or 0
-	tombstoneUntil   int64        // expiry of the tombstone, or 0
-	label            *label       // nil if unlabeled
-	replaced         *replacement // nil unless the ID was regenerated
-	cost             uint32       // estimated memory, as charged
-	labelIndex       uint32       // index into label.sessions
-	provisionalIndex uint32       // 1-based index into shard.provisional, or 0
-	established      bool         // protected from eviction; never reset
-	imported         bool         // the last write or touch was an import
-	dirty            bool         // data or label changed since they were last recorded
-	mergeable        bool         // see command.SessionCommit.Mergeable
+	data             []byte      // nil if the session does not exist
+	expiresAt        int64       // expiry of data
+	holder           *lockHolder // current or last holder; nil after release
+	fencingToken     uint64      // of the latest grant; survives release
+	dataRevision     uint64      // revision of the last write
+	destroyRevision  uint64      // revision of the last destroy, or 0
+	tombstoneUntil   int64       // expiry of the tombstone, or 0
+	label            *label      // nil if unlabeled
+	owner            string      // the Unix user that created the session
+	waitersUntil     int64       // when the last waiter times out; not recorded, as waiters poll
+	cost             uint32      // estimated memory, as charged
+	labelIndex       uint32      // index into label.sessions
+	provisionalIndex uint32      // 1-based index into shard.provisional, or 0
+	established      bool        // protected from eviction; never reset
+	imported         bool        // the last write or touch was an import
+	dirty            bool        // data or label changed since they were last recorded
+	mergeable        bool        // see command.SessionCommit.Mergeable
 }
 
 func (sess *session) drop(sh *shard) {
@@ -46,17 +47,20 @@ func (sess *session) drop(sh *shard) {
 
 // setData replaces the data; nil removes it and the label.
 func (sh *shard) setData(sess *session, data []byte) {
-	if sess.data != nil {
-		sh.sessionCount--
-	}
-	if data != nil {
-		sh.sessionCount++
-	} else {
+	if data == nil {
 		sess.removeLabel()
+	}
+	if sess.isCounted() {
+		sh.sessionCount--
 	}
 	sess.data = data
 	sess.dirty = true
+	if sess.isCounted() {
+		sh.sessionCount++
+	}
 }
+
+func (sess *session) isCounted() bool { return sess.data != nil && !sess.isCopy() }
 
 // setHolder replaces the session's lock holder. nil releases the lock.
 func (sh *shard) setHolder(sess *session, h *lockHolder) {
@@ -85,11 +89,7 @@ func sessionCost(idLen, dataLen int) int64 {
 }
 
 func (sess *session) estimateCost() int64 {
-	cost := sessionCost(len(sess.key), cap(sess.data)) + sess.holderCost() + labelCost(len(sess.labelText()))
-	if sess.replaced != nil {
-		cost += replacementCost
-	}
-	return cost
+	return sessionCost(len(sess.key), cap(sess.data)) + sess.holderCost() + labelCost(len(sess.labelText()))
 }
 
 // holderCost estimates the memory usage of the lock holder and its slot in shard.lockedSessions.
@@ -182,15 +182,16 @@ func (sess *session) read(r command.Result, c *command.SessionOpen) command.Resu
 	}
 	r.Found = true
 	c.Response.Value = sess.data
-	c.Response.Label = sess.labelText()
 	c.Response.Revision = sess.dataRevision
-	c.Response.Mergeable = sess.mergeable
-	c.Response.Established = sess.established
-	c.Response.Replaced = sess.inGracePeriod(c.Now)
 	return r
 }
 
 func (sh *shard) openSession(sess *session, c *command.SessionOpen) command.Result {
+	if sh.hasMovedToCopy(sess, c) {
+		c.Response.Moved = true
+		c.Response.Generation = c.Generation
+		return command.Result{Status: command.Busy}
+	}
 	if c.SameRequest || !sess.exists(c.Now) || sess.established {
 		return sh.lockAndRead(sess, c)
 	}
@@ -207,11 +208,6 @@ func (sh *shard) openSession(sess *session, c *command.SessionOpen) command.Resu
 }
 
 func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Result {
-	if sess.isEndedFor(c) {
-		c.Response.FencingToken = sess.destroyRevision - 1
-		c.Response.Ended = true
-		return command.Result{}
-	}
 	if len(c.Token) == 0 {
 		// A subsequent destroy gets a higher revision and so fences off this reader.
 		c.Response.FencingToken = sh.nextRevision(c.Now)
@@ -224,6 +220,7 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 		if held {
 			r = sess.holder.busyResult(&c.Response.Grant)
 		}
+		sess.addWaiter(c)
 		c.Response.FencingToken = sh.nextRevision(c.Now)
 		if !c.ReadIfBusy {
 			return r
@@ -239,10 +236,10 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 	if retry := isHolder && sess.destroyRevision < sess.holder.fencingToken; !retry {
 		h := newHolder(&c.Claim, c.Now)
 		need := sessionCost(len(c.Key), 0) + sessionHolderOverhead + h.cost(len(c.Key))
-		if sess == nil && !c.IgnoreLimits && !sh.fits(need) {
+		if sess == nil && !sh.fitsSession(need, c.Successor) {
 			return sh.outOfMemory(need)
 		}
-		sess = sh.ensureSession(sess, &c.Header)
+		sess = sh.claimSession(sess, &c.Header)
 		h.fencingToken = sh.nextRevision(c.Now)
 		sh.setHolder(sess, &h)
 		sess.fencingToken = h.fencingToken
@@ -329,18 +326,24 @@ func (sh *shard) renewSession(sess *session, c *command.SessionRenew) command.Re
 }
 
 // destroySession deletes the data and leaves a tombstone that stops earlier readers from writing it
-// back. A nonexistent session that no other client has locked gets no tombstone, so forged IDs
-// cannot consume memory.
+// back. A nonexistent session that no other client has locked or awaits gets no tombstone, so forged
+// IDs cannot consume memory.
 func (sh *shard) destroySession(sess *session, c *command.SessionDestroy) command.Result {
+	if !c.Caller.MayAccess(sess.owner) {
+		return command.Result{} // only the tombstone or the lock history is left
+	}
 	r := command.Result{Found: sess.exists(c.Now)}
 	isHolder := sess.holder.hasToken(c.Token)
-	if !r.Found && sess.tombstoneUntil == 0 && (sess.holder == nil || isHolder) {
+	leavesCopy := isHolder && sess.mayHaveWaiters(c.Now)
+	isUnknown := !r.Found && sess.tombstoneUntil == 0 && (sess.holder == nil || isHolder)
+	if isUnknown && !leavesCopy {
 		c.Response.Released = sh.releaseSessionLock(sess, c.Token, c.Now)
 		return r
 	}
-	if r.Found {
-		sess.replaced = nil
+	if leavesCopy {
+		sh.leaveCopy(sess, &c.Header)
 	}
+	sess.waitersUntil = 0
 	sh.setData(sess, nil)
 	sess.destroyRevision = sh.nextRevision(c.Now)
 	sess.tombstoneUntil = max(sess.tombstoneUntil, saturatingAdd(c.Now, retentionMillis))

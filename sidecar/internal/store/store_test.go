@@ -65,6 +65,12 @@ func (fx *fixture) apply(c command.Command) command.Result {
 	return r
 }
 
+// entry returns the state of a session ID in the default keyspace, or nil.
+func (fx *fixture) entry(id string) *session {
+	header := &command.Header{Keyspace: fx.keyspace, Key: []byte(id), Now: fx.now}
+	return fx.store.shard(header).lookupSession(header)
+}
+
 func (fx *fixture) sweep() (dropped int64) {
 	for shard := range command.Shards {
 		dropped += commandtest.Run(fx.apply, &command.Sweep{Shard: shard, Limit: math.MaxInt}).Response.Count

@@ -8,7 +8,7 @@ const (
 	// MaxKeyLen is the maximum length of a key or lock name, in bytes.
 	MaxKeyLen = 65_535
 
-	maxNameLen      = 255 // tokens, buckets, labels and other short strings
+	maxNameLen      = 255 // tokens, buckets and other short strings
 	maxMergeKeysLen = 2048
 	maxSessionIDLen = 256 // the limit of PHP's files handler
 )
@@ -29,7 +29,6 @@ var paramBounds = map[string]bounds{
 
 	"except":      {maxLen: MaxKeyLen},
 	"id":          {maxLen: MaxKeyLen},
-	"new_id":      {maxLen: MaxKeyLen},
 	"prefix":      {maxLen: MaxKeyLen},
 	"starts_with": {maxLen: MaxKeyLen},
 
@@ -40,7 +39,7 @@ var paramBounds = map[string]bounds{
 	"bucket":      {maxLen: maxNameLen},
 	"client":      {maxLen: maxNameLen},
 	"format":      {maxLen: maxNameLen},
-	"label":       {maxLen: maxNameLen},
+	"label_key":   {maxLen: maxMergeKeysLen},
 	"merge_keys":  {maxLen: maxMergeKeysLen},
 	"missing":     {maxLen: maxNameLen},
 	"on_conflict": {maxLen: maxNameLen},

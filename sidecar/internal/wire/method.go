@@ -40,7 +40,6 @@ const (
 
 	SessionOpen
 	SessionCommit
-	SessionRegenerate
 	SessionRelease
 	SessionIsLocked
 	SessionDestroy
@@ -144,7 +143,6 @@ var methods = [...]MethodSpec{
 
 	SessionOpen:         {Name: "session.open", schema: schemaOf[SessionOpenRequest, SessionOpenResponse](), Retry: retryOf(command.OpSessionOpen), WaitParam: "wait_ms"},
 	SessionCommit:       {Name: "session.commit", schema: schemaOf[SessionCommitRequest, SessionCommitResponse](), Retry: RetryIfFenced, Releases: true},
-	SessionRegenerate:   {Name: "session.regenerate", schema: schemaOf[SessionRegenerateRequest, SessionRegenerateResponse](), Retry: retryOf(command.OpSessionReplace)},
 	SessionRelease:      {Name: "session.release", schema: schemaOf[SessionLockRequest, BoolResponse](), Retry: retryOf(command.OpSessionRelease), Releases: true},
 	SessionIsLocked:     {Name: "session.is_locked", schema: schemaOf[SessionLockRequest, BoolResponse](), Retry: retryOf(command.OpSessionExists)},
 	SessionDestroy:      {Name: "session.destroy", schema: schemaOf[SessionDestroyRequest, BoolResponse](), Retry: RetryAlways},

@@ -70,29 +70,36 @@ type SessionRef struct {
 	Prefix []byte `wire:"prefix"`
 }
 
+// OpenSessionRef identifies what a session.open has read: a session, or its temporary copy.
+type OpenSessionRef struct {
+	SessionRef
+	Copy int64 `wire:"copy"`
+}
+
 // SessionFilter selects the sessions that match every field that is present.
 type SessionFilter struct {
 	SessionRef
 	Handle []byte `wire:"handle"`
 	Label  []byte `wire:"label"`
-	// OwnUser excludes the sessions of other Unix users, even for an operator.
+	// OwnUser excludes the sessions that the client cannot open, even for the daemon's own user.
 	OwnUser bool `wire:"own_user"`
 }
 
 // SessionOpenRequest reads a session, and locks it if Token is present.
 type SessionOpenRequest struct {
-	SessionRef
+	OpenSessionRef
 	Token       []byte `wire:"token"`
 	LeaseMillis int64  `wire:"lease_ms"`
 	WaitMillis  int64  `wire:"wait_ms"`
 	Policy      []byte `wire:"policy"`
 	Script      []byte `wire:"script"`
 	SameRequest bool   `wire:"same_request"`
+	Successor   bool   `wire:"successor"`
 }
 
 // SessionCommitRequest writes a session or refreshes its TTL.
 type SessionCommitRequest struct {
-	SessionRef
+	OpenSessionRef
 	Token        []byte `wire:"token"`
 	FencingToken int64  `wire:"fencing_token"`
 	Data         []byte `wire:"data"`
@@ -105,30 +112,19 @@ type SessionCommitRequest struct {
 	MergeBase    []byte `wire:"base"`
 	Format       []byte `wire:"format"`
 	MergeKeys    []byte `wire:"merge_keys"`
-}
-
-// SessionRegenerateRequest atomically moves a session to a new ID.
-type SessionRegenerateRequest struct {
-	SessionRef
-	NewID        []byte `wire:"new_id,required"`
-	Token        []byte `wire:"token"`
-	FencingToken int64  `wire:"fencing_token"`
-	Revision     int64  `wire:"revision"`
-	LeaseMillis  int64  `wire:"lease_ms"`
-	TTLMillis    int64  `wire:"ttl_ms"`
-	KeepOld      bool   `wire:"keep_old"`
-	Empty        bool   `wire:"empty"`
+	LabelKey     []byte `wire:"label_key"`
+	Successor    bool   `wire:"successor"`
 }
 
 // SessionLockRequest releases or checks the session lock that Token holds.
 type SessionLockRequest struct {
-	SessionRef
+	OpenSessionRef
 	Token []byte `wire:"token,required"`
 }
 
 // SessionDestroyRequest destroys a session, and releases its lock if Token holds it.
 type SessionDestroyRequest struct {
-	SessionRef
+	OpenSessionRef
 	Token []byte `wire:"token"`
 }
 

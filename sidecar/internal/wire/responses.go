@@ -128,16 +128,14 @@ type SessionOpenResponse struct {
 	Locked       bool    `json:"locked"`
 	WaitedMillis int64   `json:"waited_ms"`
 	Revision     uint64  `json:"revision"`
-	Ended        bool    `json:"ended,omitempty"`
-	Replaced     bool    `json:"replaced,omitempty"`
-	Label        string  `json:"label,omitempty"`
+	Copy         uint64  `json:"copy,omitempty"`   // set if the session was destroyed during the wait
 	Holder       *Holder `json:"holder,omitempty"` // set if another client has the lock
 }
 
 // Encode implements Response.
 func (r SessionOpenResponse) Encode(w *Writer) {
 	fields := 6
-	for _, present := range [...]bool{r.Ended, r.Replaced, r.Label != "", r.Holder != nil} {
+	for _, present := range [...]bool{r.Copy != 0, r.Holder != nil} {
 		if present {
 			fields++
 		}
@@ -149,14 +147,8 @@ func (r SessionOpenResponse) Encode(w *Writer) {
 	w.Field("locked").Bool(r.Locked)
 	w.Field("waited_ms").Int(r.WaitedMillis)
 	w.Field("revision").Uint(r.Revision)
-	if r.Ended {
-		w.Field("ended").Bool(true)
-	}
-	if r.Replaced {
-		w.Field("replaced").Bool(true)
-	}
-	if r.Label != "" {
-		w.Field("label").Text(r.Label)
+	if r.Copy != 0 {
+		w.Field("copy").Uint(r.Copy)
 	}
 	if r.Holder != nil {
 		w.Field("holder").writeValue(r.Holder)
@@ -176,19 +168,6 @@ func (r SessionCommitResponse) Encode(w *Writer) {
 	w.Map(3)
 	w.Field("stored").Bool(r.Stored)
 	w.Field("released").Bool(r.Released)
-	w.Field("revision").Uint(r.Revision)
-}
-
-// SessionRegenerateResponse holds what the client needs to commit the new ID.
-type SessionRegenerateResponse struct {
-	FencingToken uint64 `json:"fencing_token"`
-	Revision     uint64 `json:"revision"`
-}
-
-// Encode implements Response.
-func (r SessionRegenerateResponse) Encode(w *Writer) {
-	w.Map(2)
-	w.Field("fencing_token").Uint(r.FencingToken)
 	w.Field("revision").Uint(r.Revision)
 }
 

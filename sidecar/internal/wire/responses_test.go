@@ -13,14 +13,13 @@ func TestResponses_MatchTheirTags(t *testing.T) {
 	holder := Holder{PID: 1, SAPI: "cli", Script: "/a.php", HeldMillis: 2, FencingToken: 3}
 	for _, resp := range []Response{
 		SessionOpenResponse{Data: []byte{}, Found: true},
-		SessionOpenResponse{Data: []byte{}, Locked: true, Ended: true},
+		SessionOpenResponse{Data: []byte{}, Locked: true, Copy: 1},
 		SessionOpenResponse{
 			Data: []byte("a\x00"), FencingToken: 1 << 60, WaitedMillis: 300, Revision: 4,
-			Replaced: true, Label: "user:42", Holder: &holder,
+			Copy: 1 << 60, Holder: &holder,
 		},
 		SessionCommitResponse{Stored: true, Revision: 5},
 		SessionCommitResponse{Released: true},
-		SessionRegenerateResponse{FencingToken: 6, Revision: 7},
 		LockAcquireResponse{FencingToken: 8, WaitedMillis: 9},
 		LockRenewResponse{FencingToken: 10},
 		ClusterReloadResponse{Fingerprints: []string{"a", "b"}},

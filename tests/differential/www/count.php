@@ -12,8 +12,8 @@ if (isset($_GET['save_path'])) {
 }
 session_start();
 if (isset($_GET['label'])) {
-    isset($handler) ? $handler->label($_GET['label']) : coatcheck_session_label($_GET['label']);
+    $_SESSION['label'] = $_GET['label'];
 }
 $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1;
 session_write_close();
-echo json_encode($_SESSION), "\n";
+echo json_encode(['n' => $_SESSION['n']]), "\n";

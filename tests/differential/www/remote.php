@@ -37,8 +37,18 @@ while (($line = fgets($control)) !== false) {
                 return true;
             })(),
             'inflate' => (bool) $_SESSION['large'] = str_repeat('x', 17 << 20),
-            'forget' => ($_SESSION = []) === [],
             'clear' => session_unset(),
+            'write_in_destructor' => (bool) $late = new class ($argument, $value) {
+                public function __construct(private string $key, private string $value)
+                {
+                }
+
+                public function __destruct()
+                {
+                    $_SESSION[$this->key] = $this->value;
+                }
+            },
+            'write_unserializable' => (bool) $_SESSION['closure'] = static fn () => null,
             'start' => session_start(),
             'read_and_close' => session_start(['read_and_close' => true]),
             'regenerate' => session_regenerate_id($argument === 'true'),
@@ -58,7 +68,7 @@ while (($line = fgets($control)) !== false) {
         'result' => $result,
         'active' => session_status() === PHP_SESSION_ACTIVE,
         'id' => session_id(),
-        'data' => http_build_query(array_map(static fn ($text) => substr($text, 0, 20), $_SESSION ?? [])),
+        'data' => http_build_query(array_map(static fn ($text) => substr($text, 0, 20), array_filter($_SESSION ?? [], is_string(...)))),
         'warnings' => $warnings,
     ]) . "\n");
 }

@@ -23,7 +23,6 @@ final class MethodTable
         'server.diagnostics' => true,
         'cluster.members' => true,
         'session.open' => true,
-        'session.regenerate' => true,
         'session.release' => true,
         'session.is_locked' => true,
         'session.destroy' => true,

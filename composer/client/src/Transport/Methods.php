@@ -69,8 +69,7 @@ final class Methods
      */
     public static function mayBindLock(string $method, array $params): bool
     {
-        return isset($params['token'])
-            && ($method === 'session.open' || $method === 'session.regenerate' || ($params['bound'] ?? false) === true);
+        return isset($params['token']) && ($method === 'session.open' || ($params['bound'] ?? false) === true);
     }
 
     /**

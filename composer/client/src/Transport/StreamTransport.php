@@ -447,20 +447,34 @@ final class StreamTransport implements TransportInterface
 
     /**
      * In a web server the connection can outlive the PHP request: it is persistent, or a child
-     * process has inherited it. Its locks are released after the shutdown functions that are
-     * already registered, because one of them writes the session.
+     * process has inherited it. Its locks are released once PHP has written the session.
      */
     private function registerLockHolder(): void
     {
         if (self::$lockHolders === null && PHP_SAPI !== 'cli') {
-            register_shutdown_function(static fn () => register_shutdown_function(static function (): void {
-                foreach (self::$lockHolders as $connection => $options) {
-                    $connection->endRequest();
-                }
-            }));
+            register_shutdown_function(static fn () => register_shutdown_function(self::scheduleLockRelease(...)));
         }
         self::$lockHolders ??= new \WeakMap();
         self::$lockHolders[$this->connection] = $this->options;
+    }
+
+    /** Runs after the application's shutdown functions, which may still acquire locks. */
+    private static function scheduleLockRelease(): void
+    {
+        $connections = [];
+        foreach (self::$lockHolders as $connection => $options) {
+            if ($connection->mayHoldLocks()) {
+                $connections[] = $connection;
+            }
+        }
+        if ($connections === []) {
+            return;
+        }
+        PostShutdownHook::register(static function () use ($connections): void {
+            foreach ($connections as $connection) {
+                $connection->endRequest();
+            }
+        });
     }
 
     private function convertException(RequestBatch $batch, TransportException $exception): CoatcheckException

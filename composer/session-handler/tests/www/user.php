@@ -8,7 +8,7 @@ require __DIR__ . '/support.php';
 
 if (isset($_COOKIE['PHPSESSID'])) {
     session_start();
-    $_SESSION['n'] = 1;
+    $_SESSION['u'] ??= $_GET['user'];
 }
 if (isset($_GET['close'])) {
     session_write_close();

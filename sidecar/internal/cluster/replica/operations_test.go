@@ -14,6 +14,10 @@ import (
 // TestSimulation_CoversEveryOperation fails if an operation needs a case here and has none.
 func (o *opWorkload) adjustCommand(c command.Command) {
 	switch c := c.(type) {
+	case *command.SessionOpen:
+		c.Token = fmt.Append(nil, "token", o.random.IntN(3))
+		c.Wait = time.Second // a destroy by the holder then leaves a copy
+		c.Caller = command.Caller{User: fmt.Sprint("user", o.random.IntN(2)), Root: o.random.IntN(4) > 0}
 	case command.Acquirer:
 		c.LockClaim().Token = fmt.Append(nil, "token", o.random.IntN(3))
 	case *command.SessionCommit:
@@ -24,11 +28,6 @@ func (o *opWorkload) adjustCommand(c command.Command) {
 		c.Mergeable = o.random.IntN(2) == 0
 		c.Merge = &command.MergeInput{Format: "php", Keys: "*"}
 		c.Value = fmt.Appendf(nil, "key%d|i:%s;", o.random.IntN(3), c.Value)
-	case *command.SessionReplace:
-		// A replaced ID cannot be locked for a while, so leave the other keys to other operations.
-		*c = *o.buildCommand(c.Op(), o.keys[0]).(*command.SessionReplace)
-		c.NewKey = fmt.Append(nil, o.random.IntN(100))
-		c.KeepData = o.random.IntN(4) > 0 // otherwise the key is unusable for the grace period
 	case *command.SessionImport:
 		if o.random.IntN(2) == 0 { // the workload's keys usually have data or a tombstone
 			c.Key = keysInGroup(o.group, 31)[30]

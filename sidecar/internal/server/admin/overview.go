@@ -56,6 +56,7 @@ type Lock struct {
 	Name         string    `json:"name"`
 	Tenant       string    `json:"tenant"`
 	Bucket       string    `json:"bucket"`
+	Owner        string    `json:"owner,omitempty"` // of a session
 	Shared       bool      `json:"shared"`
 	FencingToken uint64    `json:"fencing_token"`
 	Holder       Process   `json:"holder"`
@@ -64,13 +65,16 @@ type Lock struct {
 	Waiters      []Process `json:"waiters"` // head of the queue
 }
 
-// Scope returns the bucket of a named lock or the namespace of a session, formatted for display.
+// Scope returns the bucket of a named lock or the owner and namespace of a session, for display.
 func (l Lock) Scope() string {
-	namespace := command.Keyspace{Bucket: l.Bucket}.Namespace()
-	if l.Kind == "session" && namespace.Prefix == "" {
-		return namespace.User
+	if l.Kind != "session" {
+		return l.Bucket
 	}
-	return l.Bucket
+	prefix := command.Keyspace{Bucket: l.Bucket}.Namespace().Prefix
+	if prefix == "" {
+		return l.Owner
+	}
+	return l.Owner + ":" + prefix
 }
 
 // Process is a PHP process that holds a lock or waits for it.
@@ -173,7 +177,7 @@ type Sample struct {
 // AddLock adds a held lock to the overview. now is the store's time.
 func (o *Overview) AddLock(l command.LockInfo, waiters []locks.Waiter, waiting int, now int64) {
 	row := Lock{
-		Kind: "lock", Name: l.Name, Tenant: l.Keyspace.Tenant, Bucket: l.Keyspace.Bucket, Shared: l.Shared,
+		Kind: "lock", Name: l.Name, Tenant: l.Keyspace.Tenant, Bucket: l.Keyspace.Bucket, Owner: l.Owner, Shared: l.Shared,
 		MoreHolders: len(l.Holders) - 1, Waiting: waiting, Waiters: make([]Process, 0, len(waiters)),
 	}
 	if l.Session {

@@ -215,13 +215,13 @@ func TestFormatting(t *testing.T) {
 
 func TestLockScope_OmitsEmptySessionPrefix(t *testing.T) {
 	for _, tc := range []struct{ kind, bucket, want string }{
-		{"session", "www-data:", "www-data"},
-		{"session", "www-data:shop", "www-data:shop"},
-		{"session", "www-data:shop:", "www-data:shop:"},
+		{"session", "", "www-data"},
+		{"session", "shop", "www-data:shop"},
+		{"session", command.Namespace{Prefix: "shop", Copy: 7}.Bucket(), "www-data:shop"},
 		{"lock", "jobs:", "jobs:"},
 		{"lock", "", ""},
 	} {
-		if got := (Lock{Kind: tc.kind, Bucket: tc.bucket}).Scope(); got != tc.want {
+		if got := (Lock{Kind: tc.kind, Bucket: tc.bucket, Owner: "www-data"}).Scope(); got != tc.want {
 			t.Errorf("%s in bucket %q: Scope() = %q, want %q", tc.kind, tc.bucket, got, tc.want)
 		}
 	}

@@ -128,10 +128,20 @@ func (c *conn) authorizeClusterChange() error {
 	return c.requireOperator("change the cluster")
 }
 
-func (c *conn) isOperator() bool { return c.peer.uid == 0 || c.peer.uid == os.Geteuid() }
+// isPrivileged reports whether the client may manage the sessions of every user in its tenant.
+func (c *conn) isPrivileged() bool { return c.peer.uid == 0 || c.peer.uid == os.Geteuid() }
 
+// requireOperator guards what affects all tenants. A tenant's socket may be mounted into a
+// container, whose root user is root for that tenant only.
 func (c *conn) requireOperator(action string) error {
-	if c.isOperator() {
+	if !c.s.cfg.IsMainSocket {
+		return newError(wire.Refused, "not_operator", "a client of a tenant's socket may not "+action+"; use the main socket")
+	}
+	return c.requirePrivileged(action)
+}
+
+func (c *conn) requirePrivileged(action string) error {
+	if c.isPrivileged() {
 		return nil
 	}
 	daemonUID := os.Geteuid()

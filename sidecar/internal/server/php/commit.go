@@ -36,7 +36,7 @@ func sessionCommit(c *conn, req wire.SessionCommitRequest) (wire.SessionCommitRe
 }
 
 func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCommit, error) {
-	header, err := c.sessionHeader(req.SessionRef)
+	header, err := c.openSessionHeader(req.OpenSessionRef)
 	policy, validPolicy := conflictPolicies[string(req.OnConflict)]
 	switch {
 	case err != nil:
@@ -53,10 +53,11 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		Header:          header,
 		Guard:           command.Guard{Token: req.Token, FencingToken: uint64(req.FencingToken), Revision: uint64(req.Revision)},
 		Value:           req.Data,
-		Label:           req.Label,
+		Label:           shortenLabel(req.Label),
 		TTLMillis:       req.TTLMillis,
 		Touch:           req.Touch,
 		Release:         req.Release,
+		Successor:       req.Successor,
 		OnConflict:      policy,
 		CreateIfMissing: req.Touch && req.Data != nil,
 		Mergeable:       policy == command.ConflictMerge && len(req.Token) == 0,
@@ -64,7 +65,7 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 	if req.MergeBase != nil {
 		cmd.Merge = &command.MergeInput{
 			Base: req.MergeBase, Format: string(req.Format), Keys: string(req.MergeKeys),
-			MaxBytes: c.s.cfg.MaxFrame - commitOverhead,
+			LabelKey: string(req.LabelKey), MaxBytes: c.s.cfg.MaxFrame - commitOverhead,
 		}
 	}
 	return cmd, nil
@@ -72,7 +73,7 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 
 // reportRejectedCommit logs and counts a rejected commit, unless it had nothing to write.
 func (c *conn) reportRejectedCommit(cmd *command.SessionCommit, reason command.Reason) {
-	if cmd.Touch && cmd.Label == nil && reason != command.Full {
+	if cmd.Touch && reason != command.Full {
 		return
 	}
 	c.s.cfg.Metrics.rejectedWrites.WithLabelValues(reason.String()).Inc()

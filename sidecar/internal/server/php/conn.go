@@ -35,9 +35,9 @@ type conn struct {
 	hasNearCache  bool // the client has received its tenant's region
 	waits         waitSet
 
-	sessions     sessionAccess // set by hello
-	importBucket string        // the namespace that this client holds for an import, if any
-	dump         *dumpStream   // nil unless the client is reading a dump
+	sessions   sessionAccess // set by hello
+	heldImport importScope   // what this client holds for an import, if any
+	dump       *dumpStream   // nil unless the client is reading a dump
 
 	lockRequest   locks.Request // the current request; passed to c.client through ctx
 	stopPeerWatch func()        // nil until watchPeerExit is called

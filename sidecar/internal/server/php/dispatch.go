@@ -31,7 +31,6 @@ var handlers = []handler{
 
 	wire.SessionOpen:         newHandler(sessionOpen, admitSessionOpen),
 	wire.SessionCommit:       newHandler(sessionCommit, admitSessionCommit),
-	wire.SessionRegenerate:   newHandler(sessionRegenerate, admitSessionRegenerate),
 	wire.SessionRelease:      newHandler(sessionRelease, admitRateExempt),
 	wire.SessionIsLocked:     newHandler(sessionIsLocked, admitRateLimited),
 	wire.SessionDestroy:      newHandler(sessionDestroy, admitRateExempt),
@@ -191,11 +190,6 @@ func admitSessionOpen(c *conn, req wire.SessionOpenRequest) error {
 
 // admitSessionCommit exempts lock holders from the rate limit.
 func admitSessionCommit(c *conn, req wire.SessionCommitRequest) error {
-	return c.admitWhenReady(req.Token != nil)
-}
-
-// admitSessionRegenerate exempts lock holders from the rate limit.
-func admitSessionRegenerate(c *conn, req wire.SessionRegenerateRequest) error {
 	return c.admitWhenReady(req.Token != nil)
 }
 

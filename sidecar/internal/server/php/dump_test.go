@@ -17,9 +17,12 @@ import (
 )
 
 func TestDump_RequiresOperatorOnMainSocket(t *testing.T) {
-	startServer(t, nil).connect().mustFail(wire.Refused, "not_operator", "server.dump")
+	tenantClient := startServer(t, func(c *Config, _ *locks.Config) { c.IsMainSocket = false }).connect()
+	for _, method := range []string{"server.dump", "server.overview", "server.diagnostics"} {
+		tenantClient.mustFail(wire.Refused, "not_operator", method)
+	}
 
-	s := startServer(t, func(c *Config, _ *locks.Config) { c.AllowDump = true }).s
+	s := startServer(t, nil).s
 	// The peer credentials are faked because changing the UID requires root.
 	for _, uid := range []int{os.Geteuid() + 4711, unknownUID} {
 		_, err := serverDump(&conn{s: s, peer: peer{uid: uid}}, wire.DumpRequest{})
@@ -51,7 +54,6 @@ func TestDump_SplitsLargeRecordsAndResumesAfterErrors(t *testing.T) {
 	state.Apply(&command.Set{Header: command.ForKey(command.Keyspace{Tenant: "other"}, []byte("k")), Value: value})
 	executor := &flakyDumpExecutor{Executor: journal.NewLocal(state, now, nil)}
 	cli := startServerWith(t, executor, func(c *Config, _ *locks.Config) {
-		c.AllowDump = true
 		c.MaxFrame = maxFrame
 	}).connect()
 

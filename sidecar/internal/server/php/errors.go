@@ -66,6 +66,7 @@ var rejectionMessages = map[command.Reason]string{
 	command.TokenExpired: "the fencing token is too old to be validated",
 	command.NotHolder:    "this token does not hold the lock",
 	command.Conflict:     "another request changed the session after it was read",
+	command.NotOwner:     "the session belongs to another Unix user; run as that user or as root, or add an alias to session.user_aliases",
 	command.NotInteger:   "the value is not a 64-bit integer",
 	command.Overflow:     "the result does not fit in 64 bits",
 	command.TooLong:      "the value would be too long",

@@ -51,7 +51,7 @@ func startServerWith(t testing.TB, executor command.Executor, configure func(*Co
 	reg := prometheus.NewRegistry()
 	cfg := Config{
 		Path: srv.path, Permissions: server.SocketPermissions{Mode: 0o660}, Tenant: tenant.New("default", tenant.Limits{}, nil), MaxFrame: 1 << 20,
-		Connections: tenant.NewQuota(100), MessageTimeout: testTimeout, Version: "test",
+		Connections: tenant.NewQuota(100), MessageTimeout: testTimeout, Version: "test", IsMainSocket: true,
 		Log: log, Metrics: NewMetrics(reg),
 		Status: func() (wire.Pairs, error) { return wire.Fields("version", "test"), nil },
 	}

@@ -8,7 +8,14 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// importHold blocks the sessions of one namespace during the final pass of an import, until the
+// importScope is the sessions of one user in one namespace.
+type importScope struct{ user, prefix string }
+
+func (c *conn) importScopeOf(prefix []byte) importScope {
+	return importScope{user: c.sessions.caller.User, prefix: string(prefix)}
+}
+
+// importHold blocks the sessions of one importScope during the final pass of an import, until the
 // importer disconnects. Other clients receive the same retryable error as during startup.
 type importHold struct {
 	importer *conn
@@ -19,7 +26,7 @@ var errImportInProgress = errors.New("sessions are being imported")
 
 // blockedByImport reports whether another connection is importing sessions with this prefix.
 func (s *Server) blockedByImport(c *conn, prefix []byte) bool {
-	entry, ok := s.importHolds.Load(c.sessionBucket(prefix))
+	entry, ok := s.importHolds.Load(c.importScopeOf(prefix))
 	if !ok {
 		return false
 	}
@@ -34,23 +41,23 @@ func (s *Server) blockedByImport(c *conn, prefix []byte) bool {
 // sessionHold starts or continues a hold, and returns how many requests it has rejected. A
 // connection holds at most one namespace.
 func sessionHold(c *conn, req wire.SessionHoldRequest) (wire.IntResponse, error) {
-	bucket := c.sessionBucket(req.Prefix)
-	if bucket != c.importBucket {
+	scope := c.importScopeOf(req.Prefix)
+	if scope != c.heldImport {
 		c.releaseImportHold()
 	}
-	entry, _ := c.s.importHolds.LoadOrStore(bucket, &importHold{importer: c})
+	entry, _ := c.s.importHolds.LoadOrStore(scope, &importHold{importer: c})
 	h := entry.(*importHold)
 	if h.importer != c {
 		return 0, newError(wire.Refused, "busy", "another session import is running")
 	}
-	c.importBucket = bucket
+	c.heldImport = scope
 	return wire.IntResponse(h.rejected.Load()), nil
 }
 
 func (c *conn) releaseImportHold() {
-	if c.importBucket != "" {
-		c.s.importHolds.Delete(c.importBucket)
-		c.importBucket = ""
+	if c.heldImport != (importScope{}) {
+		c.s.importHolds.Delete(c.heldImport)
+		c.heldImport = importScope{}
 	}
 }
 

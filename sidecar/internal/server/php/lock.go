@@ -44,7 +44,7 @@ func lockRelease(c *conn, req wire.LockReleaseRequest) (wire.BoolResponse, error
 
 // sessionIsLocked reports whether a token holds the lock of a session.
 func sessionIsLocked(c *conn, req wire.SessionLockRequest) (wire.BoolResponse, error) {
-	header, err := c.sessionHeader(req.SessionRef)
+	header, err := c.openSessionHeader(req.OpenSessionRef)
 	if err != nil {
 		return false, err
 	}

@@ -15,12 +15,13 @@ import (
 
 // sessionAccess determines which sessions a connection can reach.
 type sessionAccess struct {
-	user       string // owns the sessions that the connection addresses by ID
-	listedUser string // owns the sessions that it lists and ends; empty means every user
+	caller     command.Caller // for the sessions that the connection addresses by ID
+	listedUser string         // owns the sessions that it lists and ends; empty means every user
 }
 
-// authorizeSessions sets the connection's session access from its peer credentials. An operator
-// may name another user in actAs; one that does not can list and end the sessions of every user.
+// authorizeSessions sets the connection's session access from its peer credentials. A privileged
+// client may name another user in actAs; one that does not can list and end the sessions of every
+// user in its tenant. As with files, only root can also open them.
 func (c *conn) authorizeSessions(actAs string) error {
 	if c.peer.uid == unknownUID {
 		return newError(wire.Refused, "uid", "the kernel did not report the client's user")
@@ -39,21 +40,22 @@ func (c *conn) authorizeSessions(actAs string) error {
 			return err
 		}
 		if requested != owner {
-			if err := c.requireOperator("access the sessions of user " + requested); err != nil {
+			if err := c.requirePrivileged("access the sessions of user " + requested); err != nil {
 				return err
 			}
 		}
 		owner = requested
 	}
-	c.sessions = sessionAccess{user: owner, listedUser: owner}
-	if actAs == "" && c.isOperator() {
+	caller := command.Caller{User: owner, Root: c.peer.uid == 0 && actAs == ""}
+	c.sessions = sessionAccess{caller: caller, listedUser: owner}
+	if actAs == "" && c.isPrivileged() {
 		c.sessions.listedUser = ""
 	}
 	return nil
 }
 
-// resolveSessionUser returns the name under which the sessions of an account, given by name or
-// UID, are stored. Names are preferred because UIDs often differ between the hosts of a cluster.
+// resolveSessionUser returns the owner that is recorded for the sessions of an account, given by
+// name or UID. Names are preferred because UIDs often differ between the hosts of a cluster.
 // An account that does not exist on this host is used verbatim.
 func resolveSessionUser(account string, aliases map[string]string) (string, error) {
 	lookup := user.Lookup
@@ -64,7 +66,7 @@ func resolveSessionUser(account string, aliases map[string]string) (string, erro
 	if isUnknownUser(err) {
 		found = &user.User{Username: account, Uid: account}
 	} else if err != nil {
-		// Falling back to the UID would serve empty sessions from another namespace.
+		// Falling back to the UID would lock the user out of its sessions.
 		return "", fmt.Errorf("look up user %s: %w", account, err)
 	}
 	return cmp.Or(aliases[found.Username], aliases[found.Uid], aliases["*"], found.Username), nil
@@ -74,9 +76,4 @@ func isUnknownUser(err error) bool {
 	return errors.As(err, new(user.UnknownUserError)) ||
 		errors.As(err, new(user.UnknownUserIdError)) ||
 		errors.Is(err, fs.ErrNotExist) // a container without /etc/passwd
-}
-
-// sessionBucket returns the bucket of the client's sessions with this prefix.
-func (c *conn) sessionBucket(prefix []byte) string {
-	return command.Namespace{User: c.sessions.user, Prefix: string(prefix)}.Bucket()
 }

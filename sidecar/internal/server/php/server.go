@@ -45,8 +45,8 @@ type Config struct {
 	Overview func(context.Context) ([]byte, error)
 	// Diagnostics returns the server.diagnostics response, and may block.
 	Diagnostics func(context.Context) (wire.DiagnosticsResponse, error)
-	// AllowDump lets operators read the data of all tenants through this socket.
-	AllowDump bool
+	// IsMainSocket lets operators manage all tenants and the cluster through this socket.
+	IsMainSocket bool
 	// Liveness tracks which clients still need their locks across a restart. It may be nil.
 	Liveness *liveness.File
 	// NearCache provides the region that clients attach to. It may be nil.

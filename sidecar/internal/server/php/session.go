@@ -1,6 +1,7 @@
 package php
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -12,13 +13,22 @@ func (c *conn) sessionHeader(session wire.SessionRef) (command.Header, error) {
 	if !wire.IsSessionID(session.ID) {
 		return command.Header{}, newError(wire.Refused, "invalid_id", "the session ID must consist of 1 to 256 characters from [A-Za-z0-9,-]")
 	}
-	header := c.header(nil, session.ID)
-	header.Keyspace.Bucket = c.sessionBucket(session.Prefix)
+	header := c.header(session.Prefix, session.ID)
+	header.Caller = c.sessions.caller
 	return header, nil
 }
 
+// openSessionHeader is like sessionHeader, but follows a waiter to its temporary copy.
+func (c *conn) openSessionHeader(session wire.OpenSessionRef) (command.Header, error) {
+	header, err := c.sessionHeader(session.SessionRef)
+	if session.Copy != 0 {
+		header.Keyspace = header.Keyspace.ForCopies(uint64(session.Copy))
+	}
+	return header, err
+}
+
 func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse, error) {
-	header, err := c.sessionHeader(req.SessionRef)
+	header, err := c.openSessionHeader(req.OpenSessionRef)
 	if err != nil {
 		return wire.SessionOpenResponse{}, err
 	}
@@ -32,6 +42,8 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 		Claim:       command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Script)},
 		ReadIfBusy:  readIfBusy,
 		SameRequest: req.SameRequest,
+		Wait:        locks.Milliseconds(req.WaitMillis),
+		Successor:   req.Successor,
 	}
 	client := cmd.Client
 	id := string(req.ID)
@@ -55,9 +67,7 @@ func openResponse(res *acquireResult) wire.SessionOpenResponse {
 		Locked:       opened.Locked,
 		WaitedMillis: res.waited.Milliseconds(),
 		Revision:     opened.Revision,
-		Ended:        opened.Ended,
-		Replaced:     opened.Replaced,
-		Label:        opened.Label,
+		Copy:         res.cmd.Head().Keyspace.Namespace().Copy,
 	}
 	if opened.Holder != nil {
 		resp.Holder = new(locks.DescribeHolder(opened.Holder, res.Now))
@@ -78,20 +88,27 @@ func (c *conn) logBusy(id string, client *command.ClientInfo, res acquireResult)
 }
 
 func sessionRelease(c *conn, req wire.SessionLockRequest) (wire.BoolResponse, error) {
-	return c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.SessionRef)
+	return c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.OpenSessionRef)
 }
 
+// sessionDestroy always destroys the ID. A temporary copy stays for the remaining waiters, as an
+// unlinked file does.
 func sessionDestroy(c *conn, req wire.SessionDestroyRequest) (wire.BoolResponse, error) {
-	return c.runSessionOp(&command.SessionDestroy{Token: req.Token}, req.SessionRef)
+	found, err := c.runSessionOp(&command.SessionDestroy{Token: req.Token}, wire.OpenSessionRef{SessionRef: req.SessionRef})
+	if req.Copy == 0 {
+		return found, err
+	}
+	_, releaseErr := c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.OpenSessionRef)
+	return found, cmp.Or(err, releaseErr)
 }
 
 func sessionExists(c *conn, req wire.SessionRef) (wire.BoolResponse, error) {
-	return c.runSessionOp(&command.SessionExists{}, req)
+	return c.runSessionOp(&command.SessionExists{}, wire.OpenSessionRef{SessionRef: req})
 }
 
 // runSessionOp executes cmd and responds with whether it found or changed the session.
-func (c *conn) runSessionOp(cmd command.Command, session wire.SessionRef) (wire.BoolResponse, error) {
-	header, err := c.sessionHeader(session)
+func (c *conn) runSessionOp(cmd command.Command, session wire.OpenSessionRef) (wire.BoolResponse, error) {
+	header, err := c.openSessionHeader(session)
 	if err != nil {
 		return false, err
 	}

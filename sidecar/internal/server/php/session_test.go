@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tests/check"
 )
@@ -38,9 +40,6 @@ func TestSessionEnd_ByLabel(t *testing.T) {
 		t.Errorf("user 42 has the sessions %v", got)
 	}
 	o := cli.mustCall("session.open", "id", "aaaaaa-phone", "token", "t").(map[string]any)
-	if o["label"] != "user:42" {
-		t.Errorf("an opened session has the label %v", o["label"])
-	}
 	if n := cli.mustCall("session.end", "label", "user:42", "prefix", "shop"); formatResult(n) != "1" {
 		t.Errorf("ended %v sessions with prefix shop, want 1", n)
 	}
@@ -49,6 +48,17 @@ func TestSessionEnd_ByLabel(t *testing.T) {
 	}
 	cli.mustFail(wire.Refused, "destroyed", "session.commit", "id", "aaaaaa-phone", "token", "t", "fencing_token", o["fencing_token"], "data", "late", "ttl_ms", 60_000)
 	if got := cli.handles(); len(got) != 2 || !got[handleOf("bbbbbb-laptop")] || !got[handleOf("dddddd-other")] {
+		t.Errorf("unexpected remaining sessions: %v", got)
+	}
+}
+
+func TestSessionEnd_DistinguishesLongLabels(t *testing.T) {
+	cli := startServer(t, nil).connect()
+	long := strings.Repeat("x", 100_000)
+	cli.login("", "a", long+"a")
+	cli.login("", "b", long+"b")
+	cli.mustCall("session.end", "label", long+"a")
+	if got := cli.handles(); len(got) != 1 || !got[handleOf("b")] {
 		t.Errorf("unexpected remaining sessions: %v", got)
 	}
 }
@@ -117,6 +127,68 @@ func TestSessionHold_BlocksOtherClients(t *testing.T) {
 		return !held
 	})
 	other.mustCall("session.exists", "id", "abc")
+}
+
+// With files, the waiters of an unlinked session take its lock in turn and see each other's writes.
+func TestSessionDestroy_WaitersShareCopyInFIFOOrder(t *testing.T) {
+	const waiterCount = 5
+	srv := startServer(t, nil)
+	holder := srv.connect()
+	holder.login("", "id", "42")
+	holder.mustCall("session.open", "id", "id", "token", "holder")
+	var waiters []*rawConn
+	for i := range waiterCount {
+		waiter := srv.dialWithHello()
+		waiter.send(wire.AppendRequest(nil, 2, "session.open", p("id", "id", "token", fmt.Sprint(i), "wait_ms", 60_000)))
+		check.Eventually(t, "the request waits", func() bool { return srv.locker.Waiting() == i+1 })
+		waiters = append(waiters, waiter)
+	}
+	holder.mustCall("session.destroy", "id", "id", "token", "holder")
+	if later := holder.mustCall("session.open", "id", "id", "token", "later", "wait_ms", 60_000); field(t, later, "found") != false {
+		t.Errorf("a later arrival got %v", later)
+	}
+	want := "x"
+	for i, waiter := range waiters {
+		opened := waiter.expect(2)
+		if got := formatResult(field(t, opened, "data")); got != want {
+			t.Fatalf("waiter %d read %q, want %q", i, got, want)
+		}
+		params := p("id", "id", "token", fmt.Sprint(i), "copy", field(t, opened, "copy"))
+		method := "session.destroy"
+		if i != 2 {
+			want += fmt.Sprint(i)
+			method = "session.commit"
+			params = append(params, p("fencing_token", field(t, opened, "fencing_token"), "data", want, "ttl_ms", 60_000, "release", true)...)
+		}
+		waiter.send(wire.AppendRequest(nil, 3, method, params))
+		waiter.expect(3)
+	}
+	if holder.mustCall("session.exists", "id", "id") != false || srv.locker.Held() != 1 {
+		t.Errorf("want no session and only the later arrival's lock; %d locks are held", srv.locker.Held())
+	}
+}
+
+func TestSessionCommit_SuccessorUsesBoundedReserve(t *testing.T) {
+	const limit = 256 << 10
+	data := store.New(store.Limits{Total: limit})
+	cli := startServerWith(t, journal.NewLocal(data, now, nil), nil).connect()
+	fill := func(method string, params func(name string) wire.Pairs) (created int) {
+		for ; created < limit; created++ {
+			if _, err := cli.Call(t.Context(), method, params(fmt.Sprint(created))); err != nil {
+				break
+			}
+		}
+		return created
+	}
+	fill("lock.acquire", func(name string) wire.Pairs { return p("name", name, "token", "t") })
+	cli.mustFail(wire.Refused, "full", "session.commit", "id", "new", "data", "x", "ttl_ms", 60_000)
+	cli.mustCall("session.open", "id", "new", "token", "t", "successor", true)
+	created := fill("session.commit", func(id string) wire.Pairs {
+		return p("id", id, "data", "x", "ttl_ms", 60_000, "successor", true)
+	})
+	if created == 0 || data.Size() > limit+limit/8 {
+		t.Errorf("%d successors were created, and %d of %d bytes are in use", created, data.Size(), limit)
+	}
 }
 
 func TestSessionCommit_Merge(t *testing.T) {

@@ -2,11 +2,24 @@ package php
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"fmt"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
+
+const maxLabelLen = 255
+
+// shortenLabel replaces a long label with its hash. Labels come from session data, so rejecting one
+// would lose a write, and truncating it could give two users the same label.
+func shortenLabel(label []byte) []byte {
+	if len(label) <= maxLabelLen {
+		return label
+	}
+	return fmt.Appendf(nil, "sha256:%x", sha256.Sum256(label))
+}
 
 // sessionFilter converts the filters of a request, except for the ID. An empty filter is an error,
 // because ignoring it would select the sessions of other users.
@@ -17,9 +30,9 @@ func (c *conn) sessionFilter(req wire.SessionFilter) (command.SessionFilter, err
 	case req.Label != nil && len(req.Label) == 0:
 		return command.SessionFilter{}, c.invalidRequest("label must not be empty")
 	}
-	filter := command.SessionFilter{User: c.sessions.listedUser, Prefix: req.Prefix, Handle: command.Handle(req.Handle), Label: req.Label}
-	if req.OwnUser {
-		filter.User = c.sessions.user
+	filter := command.SessionFilter{User: c.sessions.listedUser, Prefix: req.Prefix, Handle: command.Handle(req.Handle), Label: shortenLabel(req.Label)}
+	if req.OwnUser && !c.sessions.caller.Root {
+		filter.User = c.sessions.caller.User
 	}
 	return filter, nil
 }
@@ -50,15 +63,12 @@ func sessionEnd(c *conn, req wire.SessionEndRequest) (wire.IntResponse, error) {
 	filter.ExceptID = req.ExceptID
 	cmd := &command.EndSessions{Header: c.header(nil, req.ID), SessionFilter: filter}
 	var ended int64
-	err = c.withEndBarrier(func() (err error) {
-		if req.All {
-			ended, err = c.endShardByShard(cmd)
-		} else {
-			_, err = c.execute(cmd)
-			ended = cmd.Response.Count
-		}
-		return err
-	})
+	if req.All {
+		ended, err = c.endShardByShard(cmd)
+	} else {
+		_, err = c.execute(cmd)
+		ended = cmd.Response.Count
+	}
 	if ended > 0 {
 		c.s.net.Log.Info("sessions ended", "count", ended, "tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "uid", c.peer.uid)
 	}
@@ -97,7 +107,7 @@ func (c *conn) forceReleaseSession(req wire.SessionForceReleaseRequest) (release
 		if err != nil {
 			return false, err
 		}
-		r, err := c.execute(&command.SessionForceRelease{Header: header})
+		r, err := c.executeChecked(&command.SessionForceRelease{Header: header})
 		return r.Applied, err
 	}
 	filter, err := c.sessionFilter(wire.SessionFilter{SessionRef: req.SessionRef, Handle: req.Handle})

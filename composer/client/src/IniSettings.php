@@ -1,0 +1,27 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client;
+
+/**
+ * Reads the coatcheck.* directives, which configure the Composer packages as well as the extension.
+ *
+ * @internal
+ */
+final class IniSettings
+{
+    /** Returns the value of coatcheck.$name, or null if it is not set or is empty. */
+    public static function get(string $name): ?string
+    {
+        $value = ini_get("coatcheck.$name");
+        if ($value === false) {
+            // Without the extension, the directive is not registered and only php.ini can set it.
+            $value = get_cfg_var("coatcheck.$name");
+        }
+        if ($value === '' && $name === 'session_locking') {
+            return SessionOptions::UNLOCKED; // an unquoted Off is parsed as ""
+        }
+        return is_string($value) && $value !== '' ? $value : null;
+    }
+}

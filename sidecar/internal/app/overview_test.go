@@ -3,6 +3,7 @@ package app
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -73,6 +74,17 @@ func TestOverview_CoversClusterOnAgent(t *testing.T) {
 	}
 	if code, page := adminGet(t, a.cfg, "/"); code != 200 || !strings.Contains(page, "The locks are unknown") {
 		t.Errorf("GET / without a quorum = %d %s", code, page)
+	}
+}
+
+func TestClusterCapacity_CountsEachKeyOnce(t *testing.T) {
+	for members, want := range map[int]int64{1: 30, 3: 30, 5: 50} {
+		servers := slices.Repeat([]replica.ServerStatus{{State: replica.ServerMember}}, members)
+		notMember := replica.ServerStatus{}
+		status := replica.Status{Replicas: 3, Servers: append(servers, notMember)}
+		if got := clusterCapacity(30, status); got != want {
+			t.Errorf("capacity of %d members = %d, want %d", members, got, want)
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
@@ -101,13 +102,26 @@ func (a *App) fetchUsage(ctx context.Context, tenant string) (command.Stats, err
 	if !a.cfg.Cluster.IsAgent() || usage.Limit == 0 {
 		return usage, nil
 	}
-	// The leaders count each key once, but their limits also have to cover the other replicas.
 	status, err := a.node.fetchStatus(ctx)
 	if err != nil {
 		return command.Stats{}, err
 	}
-	usage.Limit /= int64(max(1, status.Replicas))
+	usage.Limit = clusterCapacity(usage.Limit, status.Status)
 	return usage, nil
+}
+
+// clusterCapacity returns how many bytes fit in a cluster whose servers each have the given limit,
+// if every key counts once.
+func clusterCapacity(serverLimit int64, status replica.Status) int64 {
+	members := 0
+	for _, server := range status.Servers {
+		if server.State == replica.ServerMember {
+			members++
+		}
+	}
+	replicas := max(1, status.Replicas)
+	// With fewer members than replicas, each one stores everything.
+	return serverLimit * int64(max(members, replicas)) / int64(replicas)
 }
 
 // usageFields returns a tenant's usage. An empty name selects all tenants. On failure it returns the

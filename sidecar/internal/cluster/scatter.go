@@ -222,7 +222,12 @@ func (ex *Executor) gather(ctx context.Context, c command.Command, shards comman
 	}
 	var r command.Result
 	executed := make([]command.Command, len(subrequests))
+	hasResponded := make(map[uint64]bool) // a retry may go to a server that has already responded
 	for i, sub := range subrequests {
+		if hasResponded[sub.route.Leader] {
+			command.OmitServerTotals(sub.cmd)
+		}
+		hasResponded[sub.route.Leader] = true
 		executed[i] = sub.cmd
 		r.Now = max(r.Now, sub.result.Now)
 		r.Found = r.Found || sub.result.Found

@@ -87,3 +87,45 @@ func TestSplitByLeader_CoversAllShardsWhileLeadersChange(t *testing.T) {
 		}
 	}
 }
+
+// A server receives several subrequests if it takes over groups during the command, and none if it
+// leads no group.
+func TestGather_CountsEachServerOnce(t *testing.T) {
+	const first, second, deposed = 7 << 32, 8 << 32, 9 << 32
+	leaders := []uint64{first, second, deposed}
+	limits := map[uint64]int64{first: 30 << 20, second: 40 << 20}
+	synctest.Test(t, func(t *testing.T) {
+		var ex *Executor
+		ex = newAgent(func(_ context.Context, to uint64, request []byte) ([]byte, error) {
+			if to == deposed {
+				for group := range membership.Groups {
+					ex.setLeader(group, first, 3)
+				}
+				return nil, transport.ErrNotSent
+			}
+			c, err := command.DecodeRequest(request[1:])
+			if err != nil {
+				return nil, err
+			}
+			stats := command.ResponseOf[command.Stats](c)
+			*stats = command.Stats{MemoryUsage: command.MemoryUsage{Limit: limits[to]}, Evicted: 10, EvictedSessions: 1}
+			for range command.ShardsOf(c).All() {
+				stats.Values++
+			}
+			return encodeResponse(c, command.Result{}, nil), nil
+		})
+		for group := range membership.Groups {
+			ex.setLeader(group, leaders[group%len(leaders)], 2)
+		}
+		stats := &command.GetStats{}
+		if _, err := ex.Do(t.Context(), stats); err != nil {
+			t.Fatal(err)
+		}
+		want := command.Stats{
+			MemoryUsage: command.MemoryUsage{Limit: limits[first]}, Values: command.Shards, Evicted: 20, EvictedSessions: 2,
+		}
+		if stats.Response != want {
+			t.Errorf("got %+v, want %+v", stats.Response, want)
+		}
+	})
+}

@@ -129,6 +129,7 @@ type (
 	unblocker interface{ unblocks(Result) bool }         // see Unblocks
 	concluder interface{ conclusive(Result) bool }       // see IsConclusive
 	merger    interface{ merge(parts []Command) }        // see Merge
+	totaler   interface{ omitServerTotals() }            // see OmitServerTotals
 )
 
 // PropertiesOf returns the properties of c's operation, adjusted for its arguments.
@@ -178,6 +179,14 @@ func Merge(c Command, parts []Command) {
 	ResetResponse(c)
 	if m, ok := c.(merger); ok {
 		m.merge(parts)
+	}
+}
+
+// OmitServerTotals removes from c's response what describes the whole server. Before Merge, it must
+// be applied to all but one of the parts that the same server executed.
+func OmitServerTotals(c Command) {
+	if t, ok := c.(totaler); ok {
+		t.omitServerTotals()
 	}
 }
 

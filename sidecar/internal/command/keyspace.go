@@ -190,6 +190,13 @@ type Stats struct {
 // cache regions.
 func (s Stats) ProtectedBytes() int64 { return s.Bytes - s.ValueBytes - s.ProvisionalBytes }
 
+// omitServerTotals clears the counters that cover the whole server rather than the selected shards.
+func (c *GetStats) omitServerTotals() {
+	c.Response.Evicted = 0
+	c.Response.EvictedSessions = 0
+}
+
+// merge reports the lowest limit. A sum would depend on how many servers lead a group.
 func (c *GetStats) merge(parts []Command) {
 	sum := &c.Response
 	for _, part := range responses[Stats](parts) {
@@ -198,12 +205,14 @@ func (c *GetStats) merge(parts []Command) {
 		sum.Locks += part.Locks
 		sum.Bytes += part.Bytes
 		sum.ValueBytes += part.ValueBytes
-		sum.Limit += part.Limit
 		sum.Evicted += part.Evicted
 		sum.ProvisionalBytes += part.ProvisionalBytes
 		sum.EvictedSessions += part.EvictedSessions
 		sum.NearCacheBytes += part.NearCacheBytes
-		sum.PerTenant = sum.PerTenant || part.PerTenant
+		if part.Limit != 0 && (sum.Limit == 0 || part.Limit < sum.Limit) {
+			sum.Limit = part.Limit
+			sum.PerTenant = part.PerTenant
+		}
 	}
 }
 

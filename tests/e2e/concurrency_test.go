@@ -198,6 +198,28 @@ func TestMerge_OnlyDeclaredKeys(t *testing.T) {
 	})
 }
 
+// Removing the user's key is an ordinary write, which loses to one that commits first.
+func TestMerge_LogoutNeedsDestroyOrRegeneration(t *testing.T) {
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		logout := s.start(v, "pause,unset:user", mergeMode)
+		s.run(v, "set:cart:1", mergeMode).MustBeOK(t)
+		logout.finish().MustWarn(t, "conflict")
+		s.assertStored(v, `{"cart":"1","user":"eve"}`)
+
+		for _, steps := range []string{"destroy", "unset:user,move"} {
+			v := s.login()
+			logout := s.start(v, "pause,"+steps, mergeMode)
+			s.run(v, "set:cart:1", mergeMode).MustBeOK(t)
+			late := s.start(v, "pause,set:cart:2", mergeMode)
+			response := logout.finish().MustBeOK(t)
+			late.finish()
+			s.assertStored(v, "[]")
+			s.assertStored(s.successor(response), "[]")
+		}
+	})
+}
+
 func TestUnchangedSession_CausesNoWarning(t *testing.T) {
 	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		for _, lazyWrite := range []string{"0", "1"} {

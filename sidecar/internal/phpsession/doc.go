@@ -9,6 +9,7 @@
 // never instantiates them. Data that cannot be split safely belongs to the unit:
 //
 //   - a list (an array with the keys 0, 1, 2 and so on), because a position is not an identity;
+//   - the integer keys of any other array if both writes changed one, because it may be a position;
 //   - a whole session that contains PHP references, shared objects or Serializable objects;
 //   - a whole session that is malformed or in an unsupported format.
 //

@@ -151,11 +151,26 @@ func (m *merger) splitNode(n *node, format Format, paths []keyPath, depth int) {
 	}
 	n.isSplit = true
 	n.children = children
+	// Integer keys may be positions, at which two appends store unrelated elements. If the writes
+	// meet at one, these keys stay in the unit, so that the writes conflict.
+	positionsCollide := slices.ContainsFunc(keys, func(key string) bool {
+		return isIntegerKey(key) && byKey[key].changed(stored) && byKey[key].changed(incoming)
+	})
 	for _, key := range keys {
+		if positionsCollide && isIntegerKey(key) {
+			continue
+		}
+		child := byKey[key]
 		declaredBy, nested := matchKey(paths, key)
-		byKey[key].declaredBy = declaredBy
-		m.splitNode(byKey[key], format.valueFormat(), nested, depth+1)
+		child.declaredBy = declaredBy
+		m.splitNode(child, format.valueFormat(), nested, depth+1)
 	}
+}
+
+// isIntegerKey reports whether PHP stores the array key as an integer.
+func isIntegerKey(key string) bool {
+	n, err := strconv.ParseInt(key, 10, 64)
+	return err == nil && strconv.FormatInt(n, 10) == key
 }
 
 func isList(entries []entry) bool {

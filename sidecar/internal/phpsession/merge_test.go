@@ -41,6 +41,35 @@ func TestMerge(t *testing.T) {
 			base: `{"pos":[0,0]}`, stored: `{"pos":[1,0]}`, incoming: `{"pos":[0,1]}`, want: `{"pos":[0,1]}`, conflict: true,
 		},
 		{
+			name: "appends to an array with a hole conflict", keys: "up.*",
+			base: `{"up":{"1":"a"}}`, stored: `{"up":{"1":"a","2":"b"}}`, incoming: `{"up":{"1":"a","2":"c"}}`,
+			want: `{"up":{"1":"a","2":"c"}}`, conflict: true,
+		},
+		{
+			name: "identical appends conflict", keys: "up.*",
+			base: `{"up":{"k":1}}`, stored: `{"up":{"k":1,"0":"b"}}`, incoming: `{"up":{"k":1,"0":"b"}}`,
+			want: `{"up":{"k":1,"0":"b"}}`, conflict: true,
+		},
+		{
+			name: "two appended arrays are not combined", keys: "up.*.*",
+			base: `{"up":{"1":[]}}`, stored: `{"up":{"1":[],"2":{"a":1}}}`, incoming: `{"up":{"1":[],"2":{"b":2}}}`,
+			want: `{"up":{"1":[],"2":{"b":2}}}`, conflict: true,
+		},
+		{
+			name: "removing a renumbered element conflicts", keys: "up.*",
+			base: `{"up":{"k":1,"0":"a","1":"b"}}`, stored: `{"up":{"k":1,"0":"b"}}`, incoming: `{"up":{"k":1,"1":"b"}}`,
+			want: `{"up":{"k":1,"1":"b"}}`, conflict: true,
+		},
+		{
+			name: "different numeric IDs are merged", keys: "up.*",
+			base: `{"up":{"5":"a"}}`, stored: `{"up":{"5":"a","17":"b"}}`, incoming: `{"up":{"42":"c"}}`,
+			want: `{"up":{"42":"c","17":"b"}}`,
+		},
+		{
+			name: "a numeric string is not a position", keys: "up.*",
+			stored: `{"up":{"07":"a"}}`, incoming: `{"up":{"07":"b"}}`, want: `{"up":{"07":"b"}}`, overwritten: []string{"up.*"},
+		},
+		{
 			name: "both writes create the parent", keys: "up.*",
 			stored: `{"up":{"a":1}}`, incoming: `{"up":{"b":2}}`, want: `{"up":{"b":2,"a":1}}`,
 		},

@@ -5,7 +5,8 @@
  *
  * - the undeclared part of the result equals that of one write;
  * - every discarded change is reported;
- * - no conflict is reported unless both writes changed the undeclared part.
+ * - no conflict is reported unless both writes changed the undeclared part, or the same integer key;
+ * - two appends to a declared array conflict.
  */
 
 declare(strict_types=1);
@@ -92,12 +93,17 @@ function project(array $versions, callable $part): array
 function verifyMerge(array $versions, bool $conflict, array $overwritten): void
 {
     $isOneUnit = preg_match('/[rR]:\d+;/', implode($versions)) === 1;
-    [$base, $stored, $incoming, $merged] = $isOneUnit
-        ? $versions
-        : project($versions, static fn (array $s) => array_diff_key($s, ['seen' => 0, 'uploads' => 0]));
+    $selectInteger = static fn (array $s) => array_intersect_key($s['uploads'] ?? [], [7 => 0]);
+    [$base, $stored, $incoming] = project($versions, $selectInteger);
+    $isContested = $stored !== $base && $incoming !== $base;
+    $selectUnit = static fn (array $s) => [
+        array_diff_key($s, ['seen' => 0, 'uploads' => 0]),
+        $isContested ? $selectInteger($s) : [],
+    ];
+    [$base, $stored, $incoming, $merged] = $isOneUnit ? $versions : project($versions, $selectUnit);
     verify($merged === ($incoming === $base ? $stored : $incoming), 'the unit is mixed or stale', $versions);
     verify($conflict === ($stored !== $base && $incoming !== $base), 'the conflict flag is wrong', $versions);
-    if ($isOneUnit) {
+    if ($isOneUnit || $isContested) {
         return;
     }
     foreach (['seen' => 'seen', 'a' => 'uploads.*', 'b.png' => 'uploads.*', 7 => 'uploads.*'] as $key => $path) {
@@ -111,15 +117,28 @@ function verifyMerge(array $versions, bool $conflict, array $overwritten): void
     }
 }
 
+function merge(string $base, string $stored, string $incoming): array
+{
+    $inputs = array_map('base64_encode', ['Base' => $base, 'Stored' => $stored, 'Incoming' => $incoming]);
+    echo json_encode($inputs + ['Format' => FORMAT, 'Keys' => 'seen, uploads.*']), "\n";
+    return json_decode(fgets(STDIN), true);
+}
+
+foreach ([[], ['a'], [1 => 'a'], [0 => 'a', 2 => 'b'], [1 => 'a', 0 => 'b'], ['k' => 'a'], [-5 => 'a']] as $uploads) {
+    $base = $stored = $incoming = ['uploads' => $uploads];
+    $stored['uploads'][] = 'first';
+    $incoming['uploads'][] = 'second';
+    $versions = array_map('encode', [$base, $stored, $incoming]);
+    verify(merge(...$versions)['Conflict'], 'an append was lost without a conflict', $versions);
+}
+
 $outcomes = ['conflict' => 0, 'overwritten' => 0, 'combined' => 0];
 for ($round = 0; $round < ROUNDS; $round++) {
     $base = encode($round % 10 ? mutate(mutate([])) : []);
     $stored = encode(mutate(decode($base)));
     for ($request = 0; $request < 2; $request++) {
         $incoming = encode(mutate(decode($base)));
-        $inputs = array_map('base64_encode', ['Base' => $base, 'Stored' => $stored, 'Incoming' => $incoming]);
-        echo json_encode($inputs + ['Format' => FORMAT, 'Keys' => 'seen, uploads.*']), "\n";
-        $result = json_decode(fgets(STDIN), true);
+        $result = merge($base, $stored, $incoming);
         $merged = base64_decode($result['Data'] ?? '');
         verifyMerge([$base, $stored, $incoming, $merged], $result['Conflict'], $result['Overwritten'] ?? []);
         $outcomes['conflict'] += (int) $result['Conflict'];

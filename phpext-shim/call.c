@@ -39,7 +39,9 @@ static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *par
 	}
 	bound = zend_hash_str_find_deref(params, ZEND_STRL("bound"));
 	if (zend_string_equals_literal(method, "session.open") || (bound && zend_is_true(bound))) {
-		batch->locks = COAT_BOUND_LOCKS;
+		zval *worker = zend_hash_str_find_deref(params, ZEND_STRL("worker"));
+
+		batch->locks |= worker && zend_is_true(worker) ? COAT_WORKER_BOUND_LOCKS : COAT_BOUND_LOCKS;
 	}
 	return coat_put_array(out, params, arg_num);
 }

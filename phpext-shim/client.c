@@ -613,7 +613,7 @@ void coat_end_request(coat_connection *conn)
 	coat_report_hits(conn);
 	conn->locks = 0;
 	conn->acquired_objects = 0;
-	coat_liveness_release(&conn->liveness, COAT_SESSION_LOCK | COAT_BOUND_LOCKS | COAT_LOCK_OBJECTS);
+	coat_liveness_release(&conn->liveness, COAT_REQUEST_SCOPED_LOCKS | COAT_WORKER_SCOPED_LOCKS);
 	coat_connection_trim(conn);
 }
 
@@ -633,5 +633,5 @@ void coat_end_worker_request(coat_connection *conn)
 		coat_batch_execute(&batch);
 	}
 	coat_report_hits(conn);
-	coat_liveness_release(&conn->liveness, COAT_SESSION_LOCK);
+	coat_liveness_release(&conn->liveness, COAT_REQUEST_SCOPED_LOCKS);
 }

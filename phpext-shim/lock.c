@@ -61,7 +61,7 @@ static void coat_lock_set_state(coat_lock *lock, coat_lock_state state)
 		conn->acquired_objects++;
 	}
 	if (conn->acquired_objects == 0) {
-		coat_liveness_release(&conn->liveness, COAT_LOCK_OBJECTS);
+		coat_liveness_release(&conn->liveness, COAT_LOCK_OBJECTS | COAT_WORKER_LOCK_OBJECTS);
 	}
 	lock->state = state;
 }
@@ -88,9 +88,11 @@ static coat_buffer *coat_lock_begin_request(
 
 static void coat_lock_put_binding(const coat_lock *lock, coat_batch *batch, coat_buffer *out)
 {
-	batch->locks = COAT_LOCK_OBJECTS;
+	bool is_worker_scoped = lock->worker_scoped || lock->in_run;
+
+	batch->locks = is_worker_scoped ? COAT_WORKER_LOCK_OBJECTS : COAT_LOCK_OBJECTS;
 	coat_put_flag(out, "bound", true);
-	coat_put_flag(out, "worker", lock->worker_scoped || lock->in_run);
+	coat_put_flag(out, "worker", is_worker_scoped);
 }
 
 static void coat_lock_throw_lost(const coat_lock *lock)

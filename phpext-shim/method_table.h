@@ -36,6 +36,7 @@ static inline const coat_method *coat_find_method(const char *name, size_t lengt
 		{"server.dump", 11, NULL, COAT_RETRY_NEVER, false},
 		{"server.cancel", 13, NULL, COAT_RETRY_NEVER, false},
 		{"server.end_request", 18, NULL, COAT_RETRY_NEVER, true},
+		{"server.set_liveness", 19, NULL, COAT_RETRY_NEVER, false},
 		{"cluster.members", 15, NULL, COAT_RETRY_ALWAYS, false},
 		{"cluster.join", 12, NULL, COAT_RETRY_NEVER, false},
 		{"cluster.leave", 13, NULL, COAT_RETRY_NEVER, false},

@@ -46,17 +46,19 @@ function probe_lock(string $id): string
 
 echo 'holder died with the daemon: ';
 $holder = start_holder('dead');
+echo $daemon->countLocks(), ' held, ';
 $daemon->kill();
 $holder->kill();
 $daemon->start();
-echo $daemon->countLocks(), ' restored, ', acquire_and_release('dead'), "\n";
+echo acquire_and_release('dead'), "\n";
 
 echo 'session closed during the outage: ';
 start_session('own');
+echo $daemon->countLocks(), ' held, ';
 $daemon->kill();
 @session_write_close();
 $daemon->start();
-echo $daemon->countLocks(), ' restored, ', acquire_and_release('own'), "\n";
+echo acquire_and_release('own'), "\n";
 
 foreach (['a new connection' => '', 'a reused connection' => 'coatcheck_kv_get("anything");'] as $case => $before) {
     echo "live holder, on $case: ";
@@ -77,7 +79,7 @@ foreach (['a new connection' => '', 'a reused connection' => 'coatcheck_kv_get("
 }
 ?>
 --EXPECT--
-holder died with the daemon: 2 restored, no timeout
-session closed during the outage: 1 restored, no timeout
+holder died with the daemon: 2 held, no timeout
+session closed during the outage: 1 held, no timeout
 live holder, on a new connection: held, held, closed, acquired, held
 live holder, on a reused connection: held, held, closed, acquired, held

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"crypto/rand"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,7 +13,7 @@ import (
 	"github.com/coatcheck/coatcheck/tests/harness"
 )
 
-const agentData = "data = 'DIR/data'\n"
+const dataSetting = "data = 'DIR/data'\n"
 
 const (
 	// longLease outlasts the test's timeouts, so that an expiry cannot stand in for a release.
@@ -25,10 +24,9 @@ const (
 // startAgentSite starts a site on an agent. lease applies to session locks and named locks.
 func startAgentSite(t *testing.T, cluster *harness.Cluster, lease time.Duration, settings string) *site {
 	t.Helper()
-	return startSite(t, siteConfig{
-		cluster: cluster, daemon: settings + fmt.Sprintf("lock.lease = '%v'\nlock.max_hold = '2h'\n", lease),
-		ini: []string{fmt.Sprint("coatcheck.lock_lease=", lease.Seconds())},
-	})
+	cfg := leaseConfig(lease, settings)
+	cfg.cluster = cluster
+	return startSite(t, cfg)
 }
 
 // TestAgent shares one cluster among its subtests. Each starts its own agent, and uses another to
@@ -38,12 +36,11 @@ func TestAgent(t *testing.T) {
 	cluster := harness.StartCluster(t, "")
 	other := startSite(t, siteConfig{cluster: cluster})
 	for name, test := range map[string]func(t *testing.T, cluster *harness.Cluster, other *site){
-		"CrashRelease":                     checkCrashReleaseThroughAgent,
-		"RestartWithDataKeepsLocks":        checkAgentRestartWithData,
-		"RestartWithDataKeepsCrashRelease": checkCrashReleaseAfterAgentRestart,
-		"RestartWithoutDataKeepsLeases":    checkAgentRestartWithoutData,
-		"LocksOfLostAgentExpire":           checkLocksOfLostAgentExpire,
-		"Redis":                            checkRedisThroughAgent,
+		"CrashRelease":             checkCrashReleaseThroughAgent,
+		"RestartKeepsLocks":        checkAgentRestart,
+		"RestartKeepsCrashRelease": checkCrashReleaseAfterAgentRestart,
+		"LocksOfLostAgentExpire":   checkLocksOfLostAgentExpire,
+		"Redis":                    checkRedisThroughAgent,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, cluster, other) })
 	}
@@ -87,14 +84,6 @@ func (h heldLocks) acquire(t *testing.T, s *site) int {
 	return (&visitor{s, h.name}).get("count.php", "ini[coatcheck.lock_wait]=20").MustBeOK(t).Number("n")
 }
 
-// requireFinish resumes both holders, and asserts that neither has lost its lock.
-func (h heldLocks) requireFinish(t *testing.T) {
-	t.Helper()
-	h.session.finish().MustBeOK(t)
-	response := h.named.finish().MustBeOK(t)
-	require(t, response.Fields["result"] == "held", "the named lock was lost: %s", response)
-}
-
 func checkCrashReleaseThroughAgent(t *testing.T, cluster *harness.Cluster, other *site) {
 	held := startAgentSite(t, cluster, longLease, "").holdLocks()
 	held.requireBusy(t, other)
@@ -102,50 +91,24 @@ func checkCrashReleaseThroughAgent(t *testing.T, cluster *harness.Cluster, other
 	require(t, held.acquire(t, other) == 1, "the killed request's write was stored")
 }
 
-// The holder of the named lock sends no requests for longer than its lease.
-func checkAgentRestartWithData(t *testing.T, cluster *harness.Cluster, other *site) {
-	s := startAgentSite(t, cluster, shortLease, agentData)
-	held := s.holdLocks()
-	s.Kill()
-	s.Start()
-	held.requireNamedBusy(t, other, 4*time.Second)
-	held.requireFinish(t)
-	require(t, held.acquire(t, other) == 2, "the holder's write was lost")
+func checkAgentRestart(t *testing.T, cluster *harness.Cluster, other *site) {
+	checkRestartKeepsLiveHolders(t, startAgentSite(t, cluster, restartLease, ""), other, restartLease)
 }
 
 // Only the restarted agent can tell that the holders have exited, but the contender uses another.
 func checkCrashReleaseAfterAgentRestart(t *testing.T, cluster *harness.Cluster, other *site) {
-	s := startAgentSite(t, cluster, longLease, agentData)
-	killedWhileDown := s.holdLocks()
-	killedLater := s.holdLocks()
-	s.Kill()
-	killedWhileDown.kill()
-	s.Start()
-	require(t, killedWhileDown.acquire(t, other) == 1, "the killed request's write was stored")
-	killedLater.requireBusy(t, other)
-	killedLater.kill()
-	require(t, killedLater.acquire(t, other) == 1, "the killed request's write was stored")
+	for _, settings := range []string{"", dataSetting} {
+		checkRestartReleasesEndedHolders(t, startAgentSite(t, cluster, longLease, settings), other)
+	}
 }
 
-// The servers keep the locks, so holders that finish within the lease notice nothing.
-func checkAgentRestartWithoutData(t *testing.T, cluster *harness.Cluster, other *site) {
-	s := startAgentSite(t, cluster, longLease, "")
-	held := s.holdLocks()
-	s.Restart()
-	held.requireBusy(t, other)
-	s.Kill()
-	s.Start()
-	held.requireBusy(t, other)
-	held.requireFinish(t)
-	require(t, held.acquire(t, other) == 2, "the holder's write was lost")
-}
-
-// Without a data directory, a restarted agent does not know the earlier holders. They lose their
-// locks when the leases expire, and find out.
+// An agent that has lost its liveness file does not know the earlier holders. They lose their locks
+// when the leases expire, and find out.
 func checkLocksOfLostAgentExpire(t *testing.T, cluster *harness.Cluster, other *site) {
 	s := startAgentSite(t, cluster, shortLease, "")
 	held := s.holdLocks()
 	s.Kill()
+	harness.Must(t, os.Remove(s.Socket()+".liveness-default"))
 	s.Start()
 	require(t, held.acquire(t, other) == 1, "the paused request's write was stored")
 	successor := &visitor{other, held.name}

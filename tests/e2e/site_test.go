@@ -63,17 +63,22 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 		s.Daemon = harness.NewDaemon(t, settings)
 	}
 	s.Env = append(s.Env, cfg.env...)
-	harness.MkdirForWorkers(t, s.Path("files"))
 	if cfg.socketActivated {
 		s.EnableSocketActivation()
 	}
 	s.Start()
+	s.startPool(cfg)
+	return s
+}
+
+func (s *site) startPool(cfg siteConfig) {
+	s.t.Helper()
+	harness.MkdirForWorkers(s.t, s.Path("files"))
 	ini := append(s.SessionIni(), "session.serialize_handler=php_serialize")
-	s.pool = harness.StartPool(t, s.Dir, harness.PoolConfig{
+	s.pool = harness.StartPool(s.t, s.Dir, harness.PoolConfig{
 		Workers: cfg.workers, Ini: append(ini, cfg.ini...),
 		Conf: cfg.pool,
 	})
-	return s
 }
 
 // awaitStatus waits until a field of server.status has the given value.

@@ -343,9 +343,7 @@ func TestLockRun_ReleasesOrphanedLockAfterRestart(t *testing.T) {
 	s.in.Close() // let the child exit
 	s.wait()
 	sh.Start()
-	if held := sh.locks(); len(held) != 1 {
-		t.Fatalf("the lock was not restored: %v", held)
-	}
+	sh.AwaitLog("released lock abandoned during daemon downtime")
 	sh.expect(0, "", "lock", "run", "l", "--", "true")
 }
 

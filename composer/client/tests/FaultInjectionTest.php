@@ -260,10 +260,14 @@ final class FaultInjectionTest extends TestCase
     public function testLockHolderDoesNotReconnectWhenUnavailable(): void
     {
         $this->startServer(static function ($connection): string {
+            fwrite($connection, FakeServer::encodeResponse(FakeServer::readId($connection), true));
+            FakeServer::readId($connection); // server.set_liveness
             fwrite($connection, FakeServer::encodeResponse(FakeServer::readId($connection), ['fencing_token' => 1, 'waited_ms' => 0]));
             return self::encodeUnavailable(FakeServer::readId($connection), 'undecided');
         });
         $client = $this->createClient();
+        $client->call('server.ping');
+        unlink($client->getTransport()->socket()); // the server cannot serve a liveness connection as well
         $client->acquireLock('name', 'token', 30.0, bound: true);
         Thrown::by(static fn () => $client->get('key'), UnavailableException::class);
     }

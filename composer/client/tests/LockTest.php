@@ -275,8 +275,6 @@ final class LockTest extends TestCase
         Thrown::by($lock->release(...), LockLostException::class);
     }
 
-    /** @group extension */
-    #[Group('extension')]
     public function testRestartedDaemonRenewsTheLockOfAnIdleHolder(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
@@ -293,8 +291,6 @@ final class LockTest extends TestCase
         });
     }
 
-    /** @group extension */
-    #[Group('extension')]
     public function testReleaseDuringOutageIsRetried(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
@@ -308,6 +304,34 @@ final class LockTest extends TestCase
             self::assertFalse((new Lock('worker', socket: $daemon->socket))->tryAcquire());
             self::assertTrue($job->run($job->isHeld(...), waitSeconds: 0));
         });
+    }
+
+    public function testEndRequestReleasesLockFromBeforeRestart(): void
+    {
+        $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name", 'COATCHECK_LOCK_LEASE' => '5m']);
+        $lock = new Lock('lock', socket: $daemon->socket);
+        $lock->acquire();
+        $child = proc_open(['cat'], [['pipe', 'r']], $pipes); // inherits the sockets
+        $daemon->kill();
+        $daemon->restart();
+        $contender = new Lock('lock', socket: $daemon->socket);
+        self::assertFalse($contender->tryAcquire());
+        Client::endRequest();
+        self::assertTrue($contender->tryAcquire(waitSeconds: 20));
+        fclose($pipes[0]);
+        proc_close($child);
+    }
+
+    public function testEndRequestRetainsWorkerLockFromBeforeRestart(): void
+    {
+        $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
+        $lock = new Lock('lock', workerScoped: true, socket: $daemon->socket);
+        $lock->acquire();
+        Client::endRequest();
+        $daemon->kill();
+        $daemon->restart();
+        self::assertFalse((new Lock('lock', socket: $daemon->socket))->tryAcquire(waitSeconds: 0.2));
+        self::assertTrue($lock->isHeld());
     }
 
     private function createLock(mixed ...$options): Lock

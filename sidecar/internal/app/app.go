@@ -54,7 +54,7 @@ type App struct {
 	lockMetrics   *locks.Metrics
 	history       history
 	journal       *journal.Journal          // nil without a data directory, and on an agent
-	livenessFiles map[string]*liveness.File // by tenant; empty without a data directory
+	livenessFiles map[string]*liveness.File // by tenant; empty unless locksSurviveRestart
 	tenants       *tenant.Set
 	users         redis.Users
 	sockets       []*php.Server
@@ -249,19 +249,28 @@ func (a *App) isHolderAlive(tenant string, h *command.Holder) (alive, known bool
 	return f.IsAlive(h.Client.LivenessID)
 }
 
-// openLivenessFile opens the file that tracks a tenant's lock holders across restarts. It returns
-// nil without a data directory, because a standalone daemon then forgets its locks when it
-// restarts, and an agent leaves them to their leases.
+// locksSurviveRestart is false only for a standalone daemon without a data directory.
+func (a *App) locksSurviveRestart() bool { return a.cfg.Data != "" || a.cfg.Cluster.IsAgent() }
+
+// openLivenessFile opens the file that tracks a tenant's lock holders across restarts, or returns
+// nil if there is no need for one. Without a data directory it is next to the main socket, whose
+// directory is shared with the clients and so outlives the daemon's container.
 func (a *App) openLivenessFile(tenant string) (*liveness.File, error) {
-	if a.cfg.Data == "" {
+	if !a.locksSurviveRestart() {
 		return nil, nil
 	}
-	if err := journal.MakeDir(a.cfg.Data); err != nil { // an agent has no journal that creates it
-		return nil, fmt.Errorf("data directory %s: %w", a.cfg.Data, err)
+	path := a.cfg.Socket + ".liveness-" + tenant
+	location := "an agent needs a data directory or a writable socket directory"
+	if a.cfg.Data != "" {
+		if err := journal.MakeDir(a.cfg.Data); err != nil { // an agent has no journal that creates it
+			return nil, fmt.Errorf("data directory %s: %w", a.cfg.Data, err)
+		}
+		path = filepath.Join(a.cfg.Data, "liveness-"+tenant)
+		location = "data directory"
 	}
-	f, err := liveness.Open(filepath.Join(a.cfg.Data, "liveness-"+tenant))
+	f, err := liveness.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
+		return nil, fmt.Errorf("%s: %w", location, err)
 	}
 	a.livenessFiles[tenant] = f
 	a.onStop("liveness file", f.Close)
@@ -328,7 +337,7 @@ func (a *App) loadJournal() error {
 	for _, s := range a.sockets {
 		s.Ready()
 	}
-	if a.cfg.Data != "" {
+	if a.locksSurviveRestart() {
 		stop := startBackground(a.locker.AdoptLocks)
 		a.onStop("adopted locks", func() error {
 			stop()

@@ -51,7 +51,7 @@ func (p preflight) checkAdminToken() error {
 }
 
 func (p preflight) checkData() error {
-	if p.cfg.Data == "" {
+	if !p.locksSurviveRestart() {
 		return nil
 	}
 	if err := p.checkLivenessFiles(); err != nil {

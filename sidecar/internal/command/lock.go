@@ -51,7 +51,7 @@ type Acquirer interface {
 
 // Holder describes one holder of a lock.
 type Holder struct {
-	Token        string     `cbor:"1,keyasint,omitzero"` // empty in a LockInfo
+	Token        string     `cbor:"1,keyasint,omitzero"` // empty in a LockInfo without SessionID
 	FencingToken uint64     `cbor:"2,keyasint,omitzero"`
 	Since        int64      `cbor:"3,keyasint,omitzero"` // time of the grant, Unix milliseconds
 	Until        int64      `cbor:"4,keyasint,omitzero"` // lease expiry; 0 means never
@@ -67,6 +67,8 @@ type LockInfo struct {
 	Shared   bool     `cbor:"4,keyasint,omitzero"`
 	Holders  []Holder `cbor:"5,keyasint,omitzero"`
 	Owner    string   `cbor:"6,keyasint,omitzero"` // of the session
+	// SessionID is set only for ListHeldLocks.RevealSessions.
+	SessionID string `cbor:"7,keyasint,omitzero"`
 }
 
 // Lookup returns a command that lists the current holders of this lock, and of locks with the same
@@ -109,7 +111,8 @@ type LockRenew struct {
 
 	Token []byte        `cbor:"2,keyasint,omitzero"`
 	Lease time.Duration `cbor:"3,keyasint,omitzero"` // 0: no expiry
-	// FencingToken selects the holder if Token is empty. Only the daemon itself may use it.
+	// FencingToken selects the holder if Token is empty, and never shortens its lease. Only the
+	// daemon itself may use it.
 	FencingToken uint64 `cbor:"4,keyasint,omitzero"`
 	// Bound makes the locker bind the lock to Client's connection.
 	Bound  bool        `cbor:"-"`
@@ -211,6 +214,8 @@ type ListHeldLocks struct {
 
 	NamePrefix []byte `cbor:"3,keyasint,omitzero"`
 	Limit      int    `cbor:"4,keyasint,omitzero"`
+	// RevealSessions adds the IDs and tokens of session locks. Only the daemon itself may use it.
+	RevealSessions bool `cbor:"5,keyasint,omitzero"`
 }
 
 // Op implements Command.

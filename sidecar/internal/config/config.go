@@ -47,7 +47,8 @@ type Config struct {
 	// Data is the directory in which sessions, locks and values are persisted; see the journal
 	// section. It is created if necessary and cannot be shared between daemons. If empty, all data
 	// is held in memory and lost on restart. A cluster server requires it. On an agent it holds
-	// only the files that track local lock holders across restarts.
+	// only the files that track local lock holders across restarts, which are otherwise created
+	// next to the socket.
 	Data string `key:"data" default:"" allow:"a directory, or empty" flag:"DIR for persistent data; in-memory only if empty"`
 
 	// RESP is the listen address of the Redis protocol endpoint, which is disabled if empty. A Unix

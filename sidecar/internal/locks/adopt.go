@@ -3,126 +3,138 @@ package locks
 import (
 	"context"
 	"math"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// AdoptLocks renews the bound named locks that this node's clients acquired before the daemon
-// restarted, for as long as Config.IsLockNeeded reports that they need them. A process that is busy
-// under a lock sends no requests, so it cannot be expected to reconnect within its lease.
-//
-// In a cluster it also releases named and session locks as soon as they are no longer needed,
-// because a contender on another node cannot probe this node's clients.
-//
-// AdoptLocks returns when none of those locks needs attention, or when ctx is done.
-func (l *Locker) AdoptLocks(ctx context.Context) {
-	var adopted sync.WaitGroup
-	defer adopted.Wait()
-	for _, lock := range l.listHeldLocks(ctx) {
-		for _, hold := range lock.Holders {
-			if !lock.Session && hold.Bound {
-				adopted.Go(func() { l.renewAdopted(ctx, &lock, &hold) })
-			}
-			if hold.Bound && l.cfg.PollInterval > 0 {
-				adopted.Go(func() { l.releaseAdoptedOnExit(ctx, &lock, &hold) })
-			}
-		}
-	}
-}
-
-// listHeldLocks retries until ctx is done, because a cluster may not have a quorum yet.
-func (l *Locker) listHeldLocks(ctx context.Context) []command.LockInfo {
-	for {
-		list := &command.ListHeldLocks{Limit: math.MaxInt32}
-		_, err := l.executeAndNotify(ctx, list)
-		if err == nil {
-			return list.Response.Locks
-		}
-		l.cfg.Log.Debug("failed to list the locks from before the restart, retrying", "error", err)
-		if err := l.sleep(ctx, renewRetryInterval, nil); err != nil {
-			return nil
-		}
-	}
-}
-
-// renewAdopted only renews. A lock that is no longer needed expires, unless it is released
-// by releaseAdoptedOnExit or because another client requests it.
-func (l *Locker) renewAdopted(ctx context.Context, lock *command.LockInfo, hold *command.Holder) {
-	for {
-		if needed, _ := l.cfg.IsLockNeeded(lock.Keyspace.Tenant, hold); !needed {
-			return
-		}
-		renew := &command.LockRenew{
-			Header:       command.ForKey(lock.Keyspace, []byte(lock.Name)),
-			FencingToken: hold.FencingToken,
-			Lease:        l.cfg.Lease,
-		}
-		interval := l.cfg.Lease / 3
-		r, err := l.executeAndNotify(ctx, renew)
-		if err != nil {
-			l.logRenewalFailure(lockIDOf(renew), err)
-			interval = min(interval, renewRetryInterval)
-		}
-		if r.Status == command.Refused {
-			return
-		}
-		if err := l.sleep(ctx, interval, nil); err != nil {
-			return
-		}
-	}
-}
-
 // livenessPollInterval is how often the holder of an adopted lock is probed. A probe is one fcntl.
 const livenessPollInterval = 20 * time.Millisecond
 
-// releaseAdoptedOnExit waits until the holder no longer needs its lock, and then releases it. It
-// ignores holders of unknown liveness, which include those of other nodes.
-func (l *Locker) releaseAdoptedOnExit(ctx context.Context, lock *command.LockInfo, hold *command.Holder) {
-	for {
-		needed, known := l.cfg.IsLockNeeded(lock.Keyspace.Tenant, hold)
-		if !known {
-			return
+// adoptedLock is a grant that a client of this node received before the daemon restarted.
+type adoptedLock struct {
+	lockID
+	holder     command.Holder
+	acquiredAt time.Time
+}
+
+// AdoptLocks takes over the bound locks that this node's clients acquired before the daemon
+// restarted. A process that is busy under a lock sends no requests, so it cannot be expected to
+// reconnect within its lease. Config.IsLockNeeded stands in for its connection: the lock is renewed
+// while it is needed, and released as soon as it is not.
+//
+// AdoptLocks returns when all of those locks have ended, or when ctx is done.
+func (l *Locker) AdoptLocks(ctx context.Context) {
+	var adopted sync.WaitGroup
+	defer adopted.Wait()
+	locks, now := l.listHeldLocks(ctx)
+	for _, lock := range locks {
+		id := lockID{keyspace: lock.Keyspace, session: lock.Session, key: lock.Name}
+		if lock.Session {
+			id.key = lock.SessionID
 		}
-		interval := livenessPollInterval
-		if !needed {
-			err := l.releaseAdopted(ctx, lock, hold)
+		for _, holder := range lock.Holders {
+			if !holder.Bound {
+				continue
+			}
+			a := &adoptedLock{lockID: id, holder: holder, acquiredAt: time.Now().Add(-Milliseconds(max(0, now-holder.Since)))}
+			adopted.Go(func() { l.superviseAdopted(ctx, a) })
+		}
+	}
+}
+
+// listHeldLocks also returns the store's time. It retries until ctx is done, because a cluster may
+// not have a quorum yet.
+func (l *Locker) listHeldLocks(ctx context.Context) (locks []command.LockInfo, now int64) {
+	for {
+		list := &command.ListHeldLocks{Limit: math.MaxInt32, RevealSessions: true}
+		r, err := l.executeAndNotify(ctx, list)
+		if err == nil {
+			return list.Response.Locks, r.Now
+		}
+		l.cfg.Log.Debug("failed to list the locks from before the restart, retrying", "error", err)
+		if err := l.sleep(ctx, adoptRetryInterval, nil); err != nil {
+			return nil, 0
+		}
+	}
+}
+
+// adoptRetryInterval is short, because nobody renews the leases in the meantime.
+const adoptRetryInterval = 100 * time.Millisecond
+
+// superviseAdopted ignores holders of unknown liveness, which include those of other nodes.
+func (l *Locker) superviseAdopted(ctx context.Context, a *adoptedLock) {
+	var renewAt time.Time
+	for {
+		needed, known := l.cfg.IsLockNeeded(a.keyspace.Tenant, &a.holder)
+		delay := livenessPollInterval
+		switch {
+		case !known:
+			return
+		case !needed:
+			err := l.releaseAdopted(ctx, a)
 			if err == nil {
 				return
 			}
 			l.cfg.Log.Debug("failed to release a lock from before the restart, retrying", "error", err)
-			interval = releaseRetryInterval
+			delay = releaseRetryInterval
+		case !time.Now().Before(renewAt):
+			next, isRenewable := l.renewAdopted(ctx, a)
+			if !isRenewable {
+				return
+			}
+			renewAt = time.Now().Add(next)
 		}
-		if err := l.sleep(ctx, interval, nil); err != nil {
+		if err := l.sleep(ctx, delay, nil); err != nil {
 			return
 		}
 	}
 }
 
-// releaseAdopted releases a grant, unless it has ended or is no longer bound to the same client.
-func (l *Locker) releaseAdopted(ctx context.Context, lock *command.LockInfo, hold *command.Holder) error {
-	lookup := lock.Lookup()
-	if _, err := l.executeAndNotify(ctx, lookup); err != nil {
+// renewAdopted returns the delay until the next renewal, unless the grant has ended or has reached
+// its maximum hold time.
+func (l *Locker) renewAdopted(ctx context.Context, a *adoptedLock) (next time.Duration, isRenewable bool) {
+	lease := min(l.cfg.Lease, l.maxHold(a.session)-time.Since(a.acquiredAt))
+	if lease < time.Millisecond {
+		return 0, false
+	}
+	r, err := l.executeAndNotify(ctx, a.renewCommand(lease))
+	if err != nil {
+		l.logRenewalFailure(a.lockID, err)
+		return min(lease/3, renewRetryInterval), true
+	}
+	return lease / 3, r.Status != command.Refused
+}
+
+// renewCommand selects a named lock's grant by its fencing token, because applications choose the
+// tokens of named locks and may use them again.
+func (a *adoptedLock) renewCommand(lease time.Duration) command.Command {
+	if a.session {
+		return holdID{lockID: a.lockID, token: a.holder.Token}.renewCommand(lease)
+	}
+	return &command.LockRenew{Header: a.header(), FencingToken: a.holder.FencingToken, Lease: lease}
+}
+
+func (a *adoptedLock) revokeCommand() command.Command {
+	if a.session {
+		return holdID{lockID: a.lockID, token: a.holder.Token}.revokeCommand()
+	}
+	return &command.LockForceRelease{Header: a.header(), FencingToken: a.holder.FencingToken}
+}
+
+func (a *adoptedLock) header() command.Header { return command.ForKey(a.keyspace, []byte(a.key)) }
+
+// releaseAdopted releases a grant, unless it has already ended.
+func (l *Locker) releaseAdopted(ctx context.Context, a *adoptedLock) error {
+	r, err := l.executeAndNotify(ctx, a.revokeCommand())
+	if !wasExecuted(err) {
 		return err
 	}
-	isSameGrant := func(h command.Holder) bool {
-		return h.FencingToken == hold.FencingToken && h.Bound && h.Client.LivenessID == hold.Client.LivenessID
+	if r.Applied {
+		l.cfg.Metrics.Abandoned.Inc()
+		l.cfg.Log.Info("released lock abandoned during daemon downtime",
+			"lock", a.logValue(), "tenant", a.keyspace.Tenant, "pid", a.holder.Client.PID, "script", a.holder.Client.Script)
 	}
-	isStillHeld := slices.ContainsFunc(lookup.Response.Locks, func(current command.LockInfo) bool {
-		return current.Keyspace == lock.Keyspace && slices.ContainsFunc(current.Holders, isSameGrant)
-	})
-	if !isStillHeld {
-		return nil
-	}
-	if _, err := l.executeAndNotify(ctx, lock.Revoke(hold.FencingToken)); err != nil {
-		return err
-	}
-	logName := lock.Name // a session is listed by its handle
-	if !lock.Session {
-		logName = TruncateForLog(lock.Name)
-	}
-	l.reportRecoveredRelease(logName, lock.Keyspace.Tenant, hold)
 	return nil
 }

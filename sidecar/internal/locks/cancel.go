@@ -92,7 +92,7 @@ const (
 // acquireDetached tries once to acquire a lock that is not bound to the client.
 func (c *Client) acquireDetached(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
 	// Interrupting the command would leave its outcome unknown, and the lock may have no expiry.
-	r, err := c.locker.acquire(context.WithoutCancel(ctx), cmd)
+	r, err := c.locker.executeAndNotify(context.WithoutCancel(ctx), cmd)
 	if err != nil || r.Status != command.OK || cmd.LockGrant().Reacquired {
 		return r, err
 	}

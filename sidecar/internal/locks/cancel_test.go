@@ -2,7 +2,6 @@ package locks
 
 import (
 	"context"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -59,52 +58,4 @@ func TestWait_CanceledDuringGrant(t *testing.T) {
 			})
 		}
 	}
-}
-
-func TestAdoptLocks_RenewsWhileNeeded(t *testing.T) {
-	var exited atomic.Bool
-	needed := func(string, *command.Holder) (bool, bool) { return !exited.Load(), true }
-	runWithFixture(t, func(c *Config) { c.IsLockNeeded = needed }, func(f *fixture, _ *Client) {
-		beforeRestart := lock("a", true)
-		beforeRestart.Lease = 30 * time.Second
-		if _, err := f.local.Do(f.ctx, beforeRestart); err != nil {
-			t.Fatal(err)
-		}
-		go f.locker.AdoptLocks(f.ctx)
-		time.Sleep(time.Hour)
-		if f.isFree(lock("", true)) {
-			t.Error("a live client lost its lock")
-		}
-		exited.Store(true)
-		time.Sleep(time.Minute)
-		if !f.isFree(lock("", true)) {
-			t.Error("the lock outlived its client")
-		}
-	})
-}
-
-// In a cluster, the contender may be on a node that cannot probe the holder.
-func TestAdoptLocks_ReleasesOnExitInCluster(t *testing.T) {
-	var exited atomic.Bool
-	configure := func(c *Config) {
-		c.IsLockNeeded = func(string, *command.Holder) (bool, bool) { return !exited.Load(), true }
-		c.PollInterval = time.Second
-	}
-	runWithFixture(t, configure, func(f *fixture, _ *Client) {
-		beforeRestart := lock("a", true)
-		beforeRestart.Lease = 30 * time.Second
-		if _, err := f.local.Do(f.ctx, beforeRestart); err != nil {
-			t.Fatal(err)
-		}
-		go f.locker.AdoptLocks(f.ctx)
-		time.Sleep(time.Minute)
-		if f.isFree(lock("", true)) {
-			t.Error("a live client lost its lock")
-		}
-		exited.Store(true)
-		time.Sleep(2 * livenessPollInterval)
-		if !f.isFree(lock("", true)) {
-			t.Error("the lock outlived its client")
-		}
-	})
 }

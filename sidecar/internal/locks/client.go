@@ -145,7 +145,7 @@ func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.
 	}
 	claim.Bound = true
 	claim.Lease = c.locker.boundLease(cmd, claim.Lease)
-	r, err := c.locker.acquire(ctx, cmd)
+	r, err := c.locker.executeAndNotify(ctx, cmd)
 	if isSession && err == nil && r.Status == command.Busy {
 		open.Generation = open.Response.Generation
 	}
@@ -164,16 +164,6 @@ func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.
 	c.releaseAbandoned(h)
 	if granted {
 		return command.Result{}, ErrClosed
-	}
-	return r, err
-}
-
-// acquire tries once to acquire a lock. It first releases holders that exited while the daemon was
-// down.
-func (l *Locker) acquire(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
-	r, err := l.executeAndNotify(ctx, cmd)
-	for err == nil && r.Status == command.Busy && l.reconcileRecoveredHolder(ctx, lockIDOf(cmd), cmd.LockGrant().Holder, r.Now) {
-		r, err = l.executeAndNotify(ctx, cmd)
 	}
 	return r, err
 }
@@ -494,42 +484,6 @@ func (l *Locker) retryRevoke(h *heldLock, deadline time.Time) {
 			return
 		}
 	}
-}
-
-// reconcileRecoveredHolder handles a holder from before a daemon restart, which has no connection
-// to prove that it is alive. It renews the lock if the holder still needs it and releases it
-// otherwise. It reports whether the lock was released.
-func (l *Locker) reconcileRecoveredHolder(ctx context.Context, id lockID, holder *command.Holder, now int64) bool {
-	if holder == nil || !holder.Bound || l.cfg.IsLockNeeded == nil {
-		return false
-	}
-	needed, known := l.cfg.IsLockNeeded(id.keyspace.Tenant, holder)
-	if !known {
-		return false
-	}
-	grant := holdID{id, holder.Token}
-	if needed {
-		// Renew lazily, up to the maximum hold time: expiry only matters under contention.
-		lease := min(l.cfg.Lease, l.maxHold(id.session)-Milliseconds(max(0, now-holder.Since)))
-		if lease >= time.Millisecond && holder.Until-now <= lease.Milliseconds()/2 {
-			if _, err := l.executeAndNotify(ctx, grant.renewCommand(lease)); err != nil {
-				l.logRenewalFailure(id, err)
-			}
-		}
-		return false
-	}
-	r, err := l.executeAndNotify(ctx, grant.revokeCommand())
-	if !wasExecuted(err) || !r.Applied {
-		return false
-	}
-	l.reportRecoveredRelease(id.logValue(), id.keyspace.Tenant, holder)
-	return true
-}
-
-func (l *Locker) reportRecoveredRelease(logName, tenant string, holder *command.Holder) {
-	l.cfg.Metrics.Abandoned.Inc()
-	l.cfg.Log.Info("released lock abandoned during daemon downtime",
-		"lock", logName, "tenant", tenant, "pid", holder.Client.PID, "script", holder.Client.Script)
 }
 
 func (l *Locker) revokeLock(h *heldLock, timeout time.Duration) error {

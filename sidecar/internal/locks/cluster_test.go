@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 // These tests simulate remote leaders, which may be unresponsive.
@@ -240,77 +239,4 @@ func TestWake_SignalsQueueHead(t *testing.T) {
 		f.assertGranted(first, "the first waiter", 1234*time.Millisecond)
 		f.assertWaiting(second, "the second waiter")
 	})
-}
-
-// Covers a session lock and a shared lock with several holders.
-func TestRecoveredLock_ReleasedIfHolderExited(t *testing.T) {
-	const exited, alive = 7, 8 // liveness IDs
-	withLiveness := func(c *Config) {
-		c.IsLockNeeded = func(tenant string, hold *command.Holder) (needed, known bool) {
-			return hold.Client.LivenessID == alive, tenant == "default" && hold.Client.LivenessID != 0
-		}
-	}
-	for _, op := range []command.Op{command.OpSessionOpen, command.OpLockAcquire} {
-		acquire := func(token string, livenessID int64) command.Acquirer {
-			return commandtest.New(op, commandtest.Args{
-				"Keyspace": testKeyspace,
-				"Key":      []byte("k"),
-				"Token":    []byte(token),
-				"Lease":    30 * time.Second,
-				"Bound":    true,
-				"Shared":   livenessID != 0,
-				"Client":   &command.ClientInfo{LivenessID: livenessID},
-			}).(command.Acquirer)
-		}
-		runWithFixture(t, withLiveness, func(f *fixture, c *Client) {
-			seedHolder := func(token string, livenessID int64) {
-				if r, err := f.local.Do(f.ctx, acquire(token, livenessID)); err != nil || r.Status != command.OK {
-					t.Fatalf("%s: %+v, %v", token, r, err)
-				}
-			}
-			seedHolder("a", exited)
-			if op == command.OpLockAcquire {
-				seedHolder("b", exited)
-			}
-			r, err := c.Do(f.ctx, acquire("next", 0))
-			if err != nil || r.Status != command.OK {
-				t.Errorf("operation %d: %+v, %v", op, r, err)
-			}
-			f.assertElapsed(0)
-			c.EndRequest()
-
-			seedHolder("c", alive)
-			next := acquire("next", 0)
-			r, err = c.Enqueue(next)(f.ctx, time.Second)
-			if err != nil || r.Status != command.Busy || next.LockGrant().Holder.Token != "c" {
-				t.Errorf("operation %d with a live holder: %+v, %v; want Busy", op, r, err)
-			}
-			f.assertElapsed(time.Second)
-		})
-	}
-}
-
-// A recovered lock outlives its lease. Session locks remain subject to lock.max_hold.
-func TestRecoveredLock_RenewedWhileNeeded(t *testing.T) {
-	for _, kind := range boundLockKinds {
-		for neededFor, want := range map[time.Duration]time.Duration{5 * time.Minute: 5 * time.Minute, 15 * time.Minute: 10 * time.Minute} {
-			if kind("").Op() == command.OpLockAcquire {
-				want = neededFor
-			}
-			needed := func(c *Config) {
-				start := time.Now()
-				c.IsLockNeeded = func(string, *command.Holder) (needed, known bool) { return time.Since(start) < neededFor, true }
-			}
-			runWithFixture(t, needed, func(f *fixture, c *Client) {
-				recovered := kind("before")
-				recovered.LockClaim().Bound = true
-				recovered.LockClaim().Lease = 30 * time.Second
-				f.local.Do(f.ctx, recovered)
-				got := <-f.startWait(c, kind("next"), time.Hour)
-				if got.err != nil || got.r.Status != command.OK || got.at < want || got.at > want+time.Second {
-					t.Errorf("lock needed for %v, waiter returned at %v: %+v, %v", neededFor, got.at, got.r, got.err)
-				}
-			})
-		}
-	}
 }

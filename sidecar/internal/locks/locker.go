@@ -28,8 +28,7 @@ type Config struct {
 	// means that there are no other nodes.
 	PollInterval time.Duration
 	// IsLockNeeded reports whether a client still needs a bound lock that it acquired before the
-	// daemon restarted. known is false if its liveness is unknown, which is always assumed if
-	// IsLockNeeded is nil.
+	// daemon restarted. known is false if its liveness is unknown. Only AdoptLocks calls it.
 	IsLockNeeded func(tenant string, h *command.Holder) (needed, known bool)
 	Log          *slog.Logger
 	Metrics      *Metrics

@@ -120,13 +120,6 @@ func (f *fixture) callTimes(op command.Op, token string) (times []time.Duration)
 	return times
 }
 
-func (f *fixture) assertElapsed(want time.Duration) {
-	f.t.Helper()
-	if got := f.elapsed(); got != want {
-		f.t.Errorf("elapsed = %v, want %v", got, want)
-	}
-}
-
 func session(token string) *command.SessionOpen {
 	return &command.SessionOpen{
 		Header: command.ForKey(testKeyspace, []byte("sid")),

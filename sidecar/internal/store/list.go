@@ -64,9 +64,10 @@ func (w *walker) heldLocks(f *lockFilter, visit func(heldLock) bool) bool {
 
 // lockFilter selects held locks. The zero value selects all.
 type lockFilter struct {
-	namedInBucket bool // only the named locks of the command's bucket
-	namePrefix    string
-	sessions      command.SessionFilter
+	namedInBucket  bool // only the named locks of the command's bucket
+	namePrefix     string
+	sessions       command.SessionFilter
+	revealSessions bool // see command.ListHeldLocks
 }
 
 // listLocks lists the named locks of a keyspace.
@@ -79,7 +80,7 @@ func (s *Store) listLocks(c *command.ListLocks) command.Result {
 
 func (s *Store) listHeldLocks(c *command.ListHeldLocks) command.Result {
 	c.Response.Locks = s.collectLocks(c, &lockFilter{
-		namePrefix: string(c.NamePrefix), sessions: c.SessionFilter,
+		namePrefix: string(c.NamePrefix), sessions: c.SessionFilter, revealSessions: c.RevealSessions,
 	}, c.Limit)
 	return command.Result{}
 }
@@ -90,6 +91,10 @@ func (s *Store) collectLocks(c command.Command, f *lockFilter, maxHolders int) (
 	s.forEachShard(c, func(w *walker) bool {
 		return w.heldLocks(f, func(l heldLock) bool {
 			info := l.info()
+			if sess, isSession := l.(*session); isSession && f.revealSessions {
+				info.SessionID = sess.key
+				info.Holders[0].Token = sess.holder.token
+			}
 			locks = append(locks, info)
 			holders += len(info.Holders)
 			return holders < maxHolders

@@ -267,7 +267,11 @@ func (sh *shard) renewLock(l *lock, c *command.LockRenew) command.Result {
 	if self < 0 {
 		return command.Refuse(command.NotHolder)
 	}
-	l.holders[self].expiresAt = leaseDeadline(c.Now, c.Lease.Milliseconds())
+	expiresAt := leaseDeadline(c.Now, c.Lease.Milliseconds())
+	if len(c.Token) == 0 { // the holder relies on the lease that it was granted
+		expiresAt = max(expiresAt, l.holders[self].expiresAt)
+	}
+	l.holders[self].expiresAt = expiresAt
 	c.Response.FencingToken = sh.commitGrant(l, self, c.Now)
 	return command.Result{Applied: true}
 }

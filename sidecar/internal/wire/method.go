@@ -27,6 +27,7 @@ const (
 	ServerDump
 	ServerCancel
 	ServerEndRequest
+	ServerSetLiveness
 
 	ClusterMembers
 	ClusterJoin
@@ -130,6 +131,7 @@ var methods = [...]MethodSpec{
 	ServerDump:        {Name: "server.dump", schema: schemaOf[DumpRequest, DumpResponse]()},
 	ServerCancel:      {Name: "server.cancel", schema: schemaOf[CancelRequest, NilResponse]()},
 	ServerEndRequest:  {Name: "server.end_request", schema: schemaOf[EndRequest, NilResponse](), Releases: true},
+	ServerSetLiveness: {Name: "server.set_liveness", schema: schemaOf[SetLivenessRequest, NilResponse]()},
 
 	ClusterMembers:        {Name: "cluster.members", schema: schemaOf[EmptyRequest, Pairs](), Retry: RetryAlways},
 	ClusterJoin:           {Name: "cluster.join", schema: schemaOf[ClusterJoinRequest, BoolResponse]()},

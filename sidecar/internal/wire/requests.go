@@ -16,8 +16,15 @@ type HelloRequest struct {
 	SAPI    []byte `wire:"sapi"`
 	// LivenessID is the client's offset in the liveness file, or 0 to request a new one.
 	LivenessID OptionalInt `wire:"liveness"`
+	// LockLiveness makes the daemon lock the byte, for a client that cannot.
+	LockLiveness bool `wire:"lock_liveness"`
 	// User selects the Unix user whose sessions an operator accesses.
 	User []byte `wire:"user"`
+}
+
+// SetLivenessRequest selects the liveness ID that is recorded with the connection's later locks.
+type SetLivenessRequest struct {
+	LivenessID int64 `wire:"liveness"`
 }
 
 // ServerLocksRequest lists the held locks of a tenant, including session locks.

@@ -58,6 +58,8 @@ final class Connection
     private const EINTR = [4];
     private const EAGAIN = [11, 35];
 
+    public readonly Liveness $liveness;
+
     public bool $isEstablished = false;
 
     /** The daemon's frame size limit in bytes; null until the handshake reports it. */
@@ -99,6 +101,7 @@ final class Connection
     {
         // A random start prevents late responses to an earlier PHP request from matching.
         $this->nextId = random_int(1, 0x3fffffff);
+        $this->liveness = new Liveness($options);
     }
 
     /** Reserves $count consecutive request IDs and returns the first. */
@@ -268,6 +271,7 @@ final class Connection
     /** Releases all bound locks at the end of the PHP request, without waiting for the daemon. */
     public function endRequest(): void
     {
+        $this->liveness->endRequest(retainWorkerScoped: false);
         if (!$this->mayHoldLocks() || !$this->isAlive()) {
             return;
         }

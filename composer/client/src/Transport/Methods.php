@@ -73,6 +73,21 @@ final class Methods
     }
 
     /**
+     * Reports whether the caller no longer needs the token's lock, even if the request failed.
+     *
+     * @param array<string, mixed> $params
+     */
+    public static function givesUpLock(string $method, array $params, mixed $response): bool
+    {
+        return isset($params['token']) && match ($method) {
+            'lock.release', 'session.release', 'session.destroy' => true,
+            'session.commit' => ($params['release'] ?? false) === true
+                && (!is_array($response) || ($response['released'] ?? false) === true),
+            default => false,
+        };
+    }
+
+    /**
      * Reports whether the response confirms that the token no longer holds its session lock. A
      * rejected commit releases the lock; a TTL refresh of a missing session does not.
      *

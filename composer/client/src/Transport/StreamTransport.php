@@ -99,6 +99,7 @@ final class StreamTransport implements TransportInterface
     public static function endRequest(): void
     {
         foreach (self::$lockHolders ?? [] as $connection => $options) {
+            $connection->liveness->endRequest(retainWorkerScoped: true);
             if (!$connection->mayHoldLocks()) {
                 continue;
             }
@@ -130,6 +131,7 @@ final class StreamTransport implements TransportInterface
         } finally {
             $this->connection->activeBatch = null;
             $this->connection->flushWithoutBlocking();
+            $this->connection->liveness->update($batch);
             $this->resumeSignals($batch);
             $batch->discardResponses();
         }
@@ -274,7 +276,7 @@ final class StreamTransport implements TransportInterface
         }
         if ($this->connection->maxFrame === null) {
             $id = $this->connection->reserveIds(1);
-            $this->connection->enqueue($this->encodeHello($id), 1);
+            $this->connection->enqueue(self::encodeHello($id), 1);
             $this->connection->flush($this->maxResponseBytes(), $deadline);
             [, $responseId, $error, $result] = $this->receive($deadline);
             if ($responseId !== $id) {
@@ -296,8 +298,9 @@ final class StreamTransport implements TransportInterface
     {
         $helloId = $this->connection->isEstablished ? null : $this->connection->reserveIds(1);
         if ($helloId !== null) {
-            $this->connection->enqueue($this->encodeHello($helloId), 1);
+            $this->connection->enqueue(self::encodeHello($helloId), 1);
         }
+        $this->connection->enqueue($this->connection->liveness->prepare($batch));
         $this->trackBoundLocks($batch);
         $this->connection->enqueue($batch->frames, count($batch->requests));
         $unsent = $this->connection->flush($this->maxResponseBytes(), $deadline);
@@ -342,9 +345,14 @@ final class StreamTransport implements TransportInterface
         return $id;
     }
 
-    private function encodeHello(int $id): string
+    /**
+     * @param array<string, mixed> $params additional parameters
+     *
+     * @internal
+     */
+    public static function encodeHello(int $id, array $params = []): string
     {
-        return RequestBatch::encodeRequest($id, 'hello', [
+        return RequestBatch::encodeRequest($id, 'hello', $params + [
             'version' => self::PROTOCOL_VERSION,
             'client' => self::CLIENT,
             'pid' => getmypid(),

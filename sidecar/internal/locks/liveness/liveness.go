@@ -3,12 +3,12 @@
 //
 // # Model
 //
-// During the handshake the daemon passes each client an ID and a descriptor of a file in the data
-// directory. While the client may hold bound locks, it keeps a read lock on the byte whose offset
+// During the handshake the daemon passes each client an ID and a descriptor of a private
+// file. While the client may hold bound locks, it keeps a read lock on the byte whose offset
 // is its ID. The kernel releases that lock when the process exits. The journal records the ID with
 // each bound lock, so a restarted daemon can probe the byte.
 //
-// Clients need no access to the data directory, and may be in other PID or mount namespaces.
+// Clients need no access to the file's directory, and may be in other PID or mount namespaces.
 //
 // # Guarantees
 //
@@ -31,6 +31,7 @@ import (
 	"math"
 	"os"
 	"sync/atomic"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -41,6 +42,7 @@ import (
 type File struct {
 	path     string
 	file     *os.File
+	info     os.FileInfo
 	fileID   int64 // shifted to its position in a client ID
 	runID    int64 // shifted to its position in a client ID
 	sequence atomic.Int64
@@ -54,10 +56,15 @@ const (
 	fileIDShift  = sequenceBits + 16
 )
 
-// Open opens or creates the file at path. Its directory must be writable only by the daemon.
+// Open opens or creates the file at path. Other users may have write access to its directory.
 func Open(path string) (*File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
+		return nil, err
+	}
+	info, err := claimFile(f)
+	if err != nil {
+		f.Close()
 		return nil, err
 	}
 	fileID, err := deriveFileID(f)
@@ -70,9 +77,25 @@ func Open(path string) (*File, error) {
 	return &File{
 		path:   path,
 		file:   f,
+		info:   info,
 		fileID: fileID,
 		runID:  int64(binary.LittleEndian.Uint16(runID[:])) << sequenceBits,
 	}, nil
+}
+
+// claimFile rejects a file that another user may have planted. It also restores the mode, because
+// Kubernetes grants the group access to all files of a volume.
+func claimFile(f *os.File) (os.FileInfo, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	st := info.Sys().(*syscall.Stat_t)
+	isOwned := int(st.Uid) == os.Geteuid()
+	if !info.Mode().IsRegular() || st.Nlink != 1 || !isOwned {
+		return nil, fmt.Errorf("liveness file %s is a link, a special file or owned by another user; remove it", f.Name())
+	}
+	return info, f.Chmod(0o600)
 }
 
 // deriveFileID hashes a random seed stored in the file, creating it if necessary, and the inode
@@ -100,7 +123,7 @@ func deriveFileID(f *os.File) (int64, error) {
 // Register returns a descriptor and an ID for a client. The caller must close the descriptor. A
 // reconnecting client keeps previousID if it was issued for this file; a new client passes 0.
 func (f *File) Register(previousID int64) (*os.File, int64, error) {
-	file, err := os.OpenFile(f.path, os.O_RDONLY|unix.O_NOFOLLOW, 0)
+	file, err := f.reopen()
 	if err != nil {
 		return nil, 0, err
 	}
@@ -109,6 +132,23 @@ func (f *File) Register(previousID int64) (*os.File, int64, error) {
 	}
 	sequence := f.sequence.Add(1) & sequenceMask
 	return file, f.fileID | f.runID | sequence, nil
+}
+
+// reopen returns a new open file description, so that each client has its own file locks.
+func (f *File) reopen() (*os.File, error) {
+	file, err := os.OpenFile(f.path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0) // a FIFO would block
+	if err != nil {
+		return nil, err
+	}
+	info, err := file.Stat()
+	if err == nil && !os.SameFile(info, f.info) {
+		err = fmt.Errorf("liveness file %s was replaced", f.path)
+	}
+	if err != nil {
+		file.Close()
+		return nil, err
+	}
+	return file, nil
 }
 
 func (f *File) ownsID(id int64) bool {

@@ -112,3 +112,34 @@ func TestCopiedFile_IgnoresOriginalIDs(t *testing.T) {
 		t.Error("the copy accepted an ID of the original file")
 	}
 }
+
+func TestOpen_RejectsPlantedFile(t *testing.T) {
+	for name, plant := range map[string]func(target, path string) error{
+		"symbolic link": os.Symlink,
+		"hard link":     os.Link,
+		"FIFO":          func(_, path string) error { return unix.Mkfifo(path, 0o600) },
+	} {
+		dir := t.TempDir()
+		target, path := filepath.Join(dir, "secret"), filepath.Join(dir, "liveness")
+		check.Must(t, os.WriteFile(target, []byte("secret"), 0o600))
+		running := openFile(t, path)
+		check.Must(t, os.Remove(path))
+		check.Must(t, plant(target, path))
+		if _, _, err := running.Register(0); err == nil {
+			t.Errorf("a client received a %s", name)
+		}
+		if _, err := Open(path); err == nil {
+			t.Errorf("opened a %s", name)
+		}
+	}
+}
+
+func TestOpen_RejectsFileOfAnotherUser(t *testing.T) {
+	check.RequireRoot(t, "change the owner of a file")
+	path := filepath.Join(t.TempDir(), "liveness")
+	check.Must(t, os.WriteFile(path, nil, 0o600))
+	check.Must(t, os.Chown(path, 65534, 65534))
+	if _, err := Open(path); err == nil {
+		t.Error("opened the file of another user")
+	}
+}

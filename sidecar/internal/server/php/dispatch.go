@@ -18,6 +18,7 @@ var handlers = []handler{
 	wire.ServerDump:        newHandler(serverDump, admitRateExempt),
 	wire.ServerCancel:      newHandler(cancelRequests, admitAlways),
 	wire.ServerEndRequest:  newHandler(endRequest, admitAlways),
+	wire.ServerSetLiveness: newHandler(setLiveness, admitAlways),
 
 	wire.ClusterMembers:        newHandler(clusterMembers, admitDuringStartup),
 	wire.ClusterJoin:           newHandler(clusterJoin, admitRateLimited),

@@ -2,11 +2,13 @@ package php
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -25,7 +27,7 @@ func handleHello(c *conn, req wire.HelloRequest) (wire.HelloResponse, error) {
 	resp.NearCache = c.s.cfg.NearCache != nil
 	if req.LivenessID.Present && c.s.cfg.Liveness != nil && !c.req.Notification {
 		var err error
-		if info.LivenessID, err = c.respondWithLivenessFile(resp, req.LivenessID.Value); err != nil {
+		if info.LivenessID, err = c.respondWithLivenessFile(resp, req); err != nil {
 			// Not fatal: the client's locks fall back to lease expiry.
 			c.Warn("failed to register client for liveness tracking", "error", err)
 			resp.LivenessID = new(int64)
@@ -38,17 +40,30 @@ func handleHello(c *conn, req wire.HelloRequest) (wire.HelloResponse, error) {
 
 // respondWithLivenessFile sends the response to hello together with the liveness file, and returns
 // the client's liveness ID. On error it has sent nothing.
-func (c *conn) respondWithLivenessFile(resp wire.HelloResponse, previousID int64) (int64, error) {
-	file, id, err := c.s.cfg.Liveness.Register(previousID)
+func (c *conn) respondWithLivenessFile(resp wire.HelloResponse, req wire.HelloRequest) (int64, error) {
+	file, id, err := c.s.cfg.Liveness.Register(req.LivenessID.Value)
 	if err != nil {
 		return 0, err
 	}
 	defer file.Close()
+	if req.LockLiveness {
+		if err := platform.LockByte(file.Fd(), id); err != nil {
+			return 0, fmt.Errorf("lock liveness file: %w", err)
+		}
+	}
 	resp.LivenessID = &id
 	if err := c.respondWithFile(resp, file); err != nil {
 		return 0, err
 	}
 	return id, nil
+}
+
+// setLiveness need not verify the ID, because a false one affects only the client's own locks.
+func setLiveness(c *conn, req wire.SetLivenessRequest) (wire.NilResponse, error) {
+	info := *c.clientInfo
+	info.LivenessID = req.LivenessID
+	c.clientInfo = &info
+	return wire.NilResponse{}, nil
 }
 
 // respondWithFile sends the response to the current request together with a descriptor. On error it

@@ -1,0 +1,206 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client\Transport;
+
+use Coatcheck\Client\Codec\Decoder;
+use Coatcheck\Client\Codec\MalformedMessageException;
+use Coatcheck\Client\ConnectOptions;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\OutcomeUnknownException;
+
+/**
+ * Proves to a restarted daemon that this PHP request still needs its bound locks.
+ *
+ * PHP can neither receive a file descriptor nor lock a byte of a file. So the daemon locks the byte
+ * and sends the descriptor over a second socket, which this class never reads. The kernel retains
+ * the descriptor, and with it the file lock, until the socket is read or closed. That happens after
+ * the last release, and at the latest when the PHP request or the process ends.
+ *
+ * Unlike the connection's state, this state outlives a disconnect, as the locks may.
+ *
+ * @internal
+ */
+final class Liveness
+{
+    private const MAX_RESPONSE_BYTES = 4096;
+
+    /** @var resource|null */
+    private $stream = null;
+
+    /** The offset of the locked byte; 0 if there is none. */
+    private int $id = 0;
+    private int $pid = 0;
+
+    /** @var array<string, bool> whether each held lock is worker-scoped, by the frame that releases it */
+    private array $locks = [];
+
+    /** Releases that the daemon may have missed. It would renew those locks along with the others. */
+    private string $pendingReleases = '';
+
+    public function __construct(private readonly ConnectOptions $options)
+    {
+    }
+
+    /**
+     * Returns the notifications that must precede a batch.
+     *
+     * @throws TransportException if the daemon does not respond in time
+     */
+    public function prepare(RequestBatch $batch): string
+    {
+        if ($this->pid !== getmypid()) { // a forked child holds none of its parent's locks
+            $this->reset();
+            $this->pid = (int) getmypid();
+        }
+        foreach ($batch->requests as [$method, $params]) {
+            if (Methods::mayBindLock($method, $params)) {
+                $this->register();
+                return $this->pendingReleases
+                    . RequestBatch::encodeNotification('server.set_liveness', ['liveness' => $this->id]);
+            }
+        }
+        return $this->pendingReleases;
+    }
+
+    /** Records the locks that a batch acquired or gave up, whether or not it succeeded. */
+    public function update(RequestBatch $batch): void
+    {
+        if ($this->stream === null) {
+            return;
+        }
+        $responses = $batch->isComplete() ? $batch->responses() : [];
+        if ($responses !== [] && !$responses[0] instanceof CoatcheckException) {
+            $this->pendingReleases = ''; // they preceded a request that succeeded
+        }
+        foreach ($batch->requests as $index => [$method, $params]) {
+            $response = $responses[$index] ?? null;
+            $succeeded = $responses !== [] && !$response instanceof CoatcheckException;
+            if ($method === 'server.end_request') {
+                $this->abandonLocks(retainWorkerScoped: ($params['worker'] ?? false) === true);
+            } elseif (Methods::mayBindLock($method, $params)) {
+                $isUnknown = $responses === [] ? $batch->wasSent : $response instanceof OutcomeUnknownException;
+                // After an unknown outcome, only a named lock is expected to be released.
+                $mayBeHeld = $succeeded ? ($response['locked'] ?? true) : $isUnknown && isset($params['name']);
+                if ($mayBeHeld) {
+                    $this->locks[self::encodeRelease($params)] ??= ($params['worker'] ?? false) === true;
+                }
+            } elseif (Methods::givesUpLock($method, $params, $response)) {
+                $this->untrackLock(self::encodeRelease($params), isReleased: $succeeded);
+            }
+        }
+        $this->resetIfUnused();
+    }
+
+    /** Gives up the locks of a request, which the current connection may not know. */
+    public function endRequest(bool $retainWorkerScoped): void
+    {
+        $this->abandonLocks($retainWorkerScoped);
+        $this->resetIfUnused();
+    }
+
+    private function abandonLocks(bool $retainWorkerScoped): void
+    {
+        foreach ($this->locks as $release => $isWorkerScoped) {
+            if (!$isWorkerScoped || !$retainWorkerScoped) {
+                $this->untrackLock($release, isReleased: false);
+            }
+        }
+    }
+
+    private function untrackLock(string $release, bool $isReleased): void
+    {
+        if (isset($this->locks[$release]) && !$isReleased) {
+            $this->pendingReleases .= $release;
+        }
+        unset($this->locks[$release]);
+    }
+
+    /** @param array<string, mixed> $params of any request for the lock */
+    private static function encodeRelease(array $params): string
+    {
+        [$method, $key, $keyspace] = isset($params['name']) ? ['lock.release', 'name', 'bucket'] : ['session.release', 'id', 'prefix'];
+        return RequestBatch::encodeNotification($method, [
+            $key => $params[$key] ?? '',
+            $keyspace => $params[$keyspace] ?? '',
+            'token' => $params['token'],
+        ]);
+    }
+
+    /**
+     * Obtains a locked byte. Without one, locks outlast a restart only until their leases expire.
+     * The batch's own connection reports the reason if the daemon is unavailable.
+     *
+     * @throws TransportException if the daemon does not respond in time
+     */
+    private function register(): void
+    {
+        // Other kernels may install or discard a descriptor when its message is only peeked at.
+        if ($this->id !== 0 || PHP_OS_FAMILY !== 'Linux') {
+            return;
+        }
+        $stream = @stream_socket_client("unix://{$this->options->socket}", timeout: $this->options->connectTimeoutSeconds);
+        if ($stream === false) {
+            return;
+        }
+        stream_set_blocking($stream, false);
+        @fwrite($stream, StreamTransport::encodeHello(1, ['liveness' => 0, 'lock_liveness' => true]));
+        @stream_socket_shutdown($stream, STREAM_SHUT_WR); // so that it does not occupy a connection slot
+        $this->id = $this->decodeId($this->peekResponse($stream));
+        $this->stream = $this->id === 0 ? null : $stream;
+    }
+
+    /**
+     * @param resource $stream
+     *
+     * @throws TransportException if the daemon does not respond in time
+     */
+    private function peekResponse($stream): string
+    {
+        $deadline = Deadline::in($this->options->timeoutSeconds);
+        while (!$deadline->hasExpired()) {
+            $remaining = $deadline->remainingMicroseconds();
+            $read = [$stream];
+            $none = null;
+            if (@stream_select($read, $none, $none, intdiv($remaining, 1_000_000), $remaining % 1_000_000) === false) {
+                usleep(1_000); // a signal, or a descriptor number that is too high for select()
+            }
+            $frame = @stream_socket_recvfrom($stream, self::MAX_RESPONSE_BYTES, STREAM_PEEK);
+            if ($frame !== false) {
+                return $frame; // a response with a descriptor arrives atomically
+            }
+        }
+        throw TransportException::timedOut();
+    }
+
+    private function decodeId(string $frame): int
+    {
+        try {
+            $response = (new Decoder($this->options->codec === 'plain'))->decode(substr($frame, 4));
+        } catch (MalformedMessageException) {
+            return 0; // the daemon closed the connection
+        }
+        $id = $response[3]['liveness'] ?? 0;
+        return is_int($id) ? $id : 0;
+    }
+
+    private function resetIfUnused(): void
+    {
+        if ($this->locks === []) {
+            $this->reset();
+        }
+    }
+
+    private function reset(): void
+    {
+        // Closing is not enough, because child processes inherit the socket.
+        if (is_resource($this->stream) && $this->pid === getmypid()) {
+            @fread($this->stream, self::MAX_RESPONSE_BYTES);
+        }
+        $this->stream = null;
+        $this->id = 0;
+        $this->locks = [];
+        $this->pendingReleases = '';
+    }
+}

@@ -61,7 +61,6 @@ var differences = []difference{
 		test: testWaiterOrder,
 	},
 	{name: "lock-wait", test: testLockWait},
-	{name: "max-hold", test: testMaxHold},
 	{name: "expiry", test: testExpiry},
 	{name: "size-limit", test: testSizeLimit},
 	{name: "missing-directory", scripts: []string{`
@@ -202,21 +201,6 @@ func testLockWait(t *testing.T, h handler) {
 		a write a 1
 		a exit  | 200
 		d start | true active id1 {user=eve&a=1}`)
-}
-
-func testMaxHold(t *testing.T, h handler) {
-	b := startSite(t, h, "[lock]\nlease = '100ms'\nmax_hold = '1s'", harness.PoolConfig{})
-	if h == files {
-		b.runScript(waitsIndefinitely)
-		return
-	}
-	b.runScript(login + `
-		a start
-		a write a 1
-		b start | true active id1 {user=eve}
-		b exit  | 200
-		a exit  | 200 warning
-		c start | true active id1 {user=eve}`)
 }
 
 func testExpiry(t *testing.T, h handler) {

@@ -99,3 +99,16 @@ func TestOwner_ExcludesOtherUsersButNotRoot(t *testing.T) {
 		})
 	}
 }
+
+func TestMaxHold_PassesLockOnAndRejectsLateWrite(t *testing.T) {
+	t.Parallel()
+	for _, h := range []handler{extension, composer} {
+		startSite(t, h, "[lock]\nlease = '100ms'\nmax_hold = '1s'", harness.PoolConfig{}).runScript(login + `
+			a start
+			a write a 1
+			b start | true active id1 {user=eve}
+			b exit  | 200
+			a exit  | 200 warning
+			c start | true active id1 {user=eve}`)
+	}
+}

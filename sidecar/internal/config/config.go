@@ -165,10 +165,11 @@ type Lock struct {
 	// For a hung holder, see max_hold.
 	Lease time.Duration `key:"lease" default:"30s" min:"100ms" max:"24h"`
 
-	// MaxHold is how long the daemon renews a session lock, and so how long a stuck request can
-	// block its visitor. 0 disables renewal: the lock expires with its lease. Named locks are not
-	// affected: they are renewed for as long as their process holds them.
-	MaxHold time.Duration `key:"max_hold" default:"10m" min:"0s" max:"720h"`
+	// MaxHold is how long the daemon renews a session lock. The default is the maximum, so that a
+	// slow request keeps its lock as it does with files. A lower value limits how long a stuck
+	// request delays its visitor, but rejects its write if another request takes the lock. 0
+	// disables renewal: the lock expires with its lease. Named locks are not affected.
+	MaxHold time.Duration `key:"max_hold" default:"720h" min:"0s" max:"720h"`
 }
 
 // Session is the section [session].

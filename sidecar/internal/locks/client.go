@@ -173,8 +173,7 @@ const renewRetryInterval = time.Second
 
 const minLease = 100 * time.Millisecond
 
-// maxHold returns how long a lock may be renewed. Only session locks are limited, so that a stuck
-// request cannot lock a user out.
+// maxHold returns how long a lock may be renewed. lock.max_hold applies only to session locks.
 func (l *Locker) maxHold(isSession bool) time.Duration {
 	if isSession {
 		return l.cfg.MaxHold

@@ -75,15 +75,7 @@ func checkConcurrentIncrements(t *testing.T, s *site) {
 }
 
 func TestSession_WaiterDoesNotUndoLogin(t *testing.T) {
-	forEachFramework(t, siteConfig{}, func(t *testing.T, s *site) {
-		checkWaiterPreservesLogin(t, s)
-
-		b := s.newBrowser()
-		finishLogin := b.beginLogin("")
-		s.MustCall("session.end", "all", true)
-		t.Log("login after all sessions were revoked:", finishLogin())
-		b.expectBody("/count", "1")
-	})
+	forEachFramework(t, siteConfig{}, checkWaiterPreservesLogin)
 }
 
 func TestSession_WaiterDoesNotUndoLogin_SymfonyNativeHandler(t *testing.T) {

@@ -2,11 +2,14 @@
 
 declare(strict_types=1);
 
+// Where a null value refers to a coatcheck.* directive, it is read from php.ini, with or without the
+// extension.
 return [
 
     // The daemon's socket: a path, or a DSN such as coatcheck:///path?timeout=5. Each store in
-    // config/cache.php can override it with a `dsn` key.
-    'dsn' => env('COATCHECK_DSN', '/run/coatcheck/coatcheck.sock'),
+    // config/cache.php can override it with a `dsn` key. Null uses coatcheck.socket, which defaults
+    // to /run/coatcheck/coatcheck.sock.
+    'dsn' => env('COATCHECK_DSN'),
 
     // Options for Coatcheck\Client\Client::connect(), such as ['timeout' => 2.0] (seconds).
     'options' => [],
@@ -14,16 +17,23 @@ return [
     // Applies when SESSION_DRIVER=coatcheck. Set the session lifetime in config/session.php.
     'session' => [
 
-        // The session namespace. By default it is derived from the session.files directory, which
-        // isolates applications just as the file driver does. Set it if that directory differs
-        // between releases or hosts, or to share sessions between applications.
+        // The session namespace. Null derives it from the Redis and cache prefixes, as the Redis
+        // driver does. Applications that share a daemon need different values.
         'prefix' => env('COATCHECK_SESSION_PREFIX'),
+
+        // The guard whose user ID labels each session, so that a user's sessions can be listed and
+        // ended. Null uses auth.defaults.guard.
+        'guard' => null,
+
+        // A session key, such as "account.id", to take the label from instead of a guard.
+        'label_key' => null,
 
         // How concurrent requests to one session are handled:
         // - true: each request locks the session until it is saved.
         // - "merge": no locking; concurrent changes outside merge_keys conflict.
         // - false: no locking; the last write wins.
-        'locking' => true,
+        // - null: use coatcheck.session_locking, which defaults to true.
+        'locking' => null,
 
         // Request::is() patterns that use merge mode regardless of "locking". For a single route,
         // call ->mergeSession().
@@ -35,17 +45,19 @@ return [
 
         // The lock's lease in seconds. The daemon renews it while the process is alive, up to
         // lock.max_hold (10 minutes by default), and releases the lock as soon as the process
-        // exits.
-        'lock_lease' => 30,
+        // exits. Null uses coatcheck.lock_lease, which defaults to the daemon's lock.lease.
+        'lock_lease' => null,
 
-        // The maximum time to wait for the session lock, in seconds.
-        'lock_wait' => 30,
+        // The maximum time to wait for the session lock, in seconds. Null uses coatcheck.lock_wait,
+        // which defaults to 30.
+        'lock_wait' => null,
 
         // What to do when lock_wait is exceeded:
         // - "unlocked": log a warning and continue without the lock.
         // - "readonly": continue, but discard changes to the session.
         // - "fail": throw Coatcheck\BusyException.
-        'lock_failure' => 'unlocked',
+        // - null: use coatcheck.lock_failure, which defaults to "unlocked".
+        'lock_failure' => null,
 
         // Request::is() patterns whose requests neither lock nor save the session. For a single
         // route, call ->readOnlySession().

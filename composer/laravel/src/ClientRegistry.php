@@ -16,17 +16,18 @@ final class ClientRegistry
     private array $clients = [];
 
     /**
-     * @param string $defaultDsn the socket's path, or coatcheck:///path?options
+     * @param string|null $defaultDsn the socket's path, or coatcheck:///path?options; null for the
+     *     coatcheck.socket directive
      * @param array<string, mixed> $options options for Client::connect()
      */
-    public function __construct(private readonly string $defaultDsn, private readonly array $options = [])
+    public function __construct(private readonly ?string $defaultDsn, private readonly array $options = [])
     {
     }
 
     /** @throws \Coatcheck\InvalidArgumentException if the DSN or a client option is invalid */
     public function get(?string $dsn = null): ClientInterface
     {
-        $dsn ??= $this->defaultDsn;
+        $dsn ??= $this->defaultDsn ?? Client::getDefaultSocket();
         return $this->clients[$dsn] ??= Client::connect($dsn, $this->options);
     }
 }

@@ -5,7 +5,6 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel;
 
 use Coatcheck\Client\ClientInterface;
-use Coatcheck\Client\SavePath;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Laravel\Cache\CoatcheckRepository;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
@@ -14,6 +13,8 @@ use Coatcheck\Laravel\Console\StatusCommand;
 use Coatcheck\Laravel\RateLimiting\AtomicRateLimiter;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Laravel\Session\CurrentRequest;
+use Coatcheck\Laravel\Session\DefaultPrefix;
+use Coatcheck\Laravel\Session\Labeler;
 use Coatcheck\Laravel\Session\Payload;
 use Illuminate\Cache\CacheManager;
 use Illuminate\Cache\RateLimiter;
@@ -43,7 +44,12 @@ final class CoatcheckServiceProvider extends ServiceProvider
             return new ClientRegistry($config->get('coatcheck.dsn'), $config->get('coatcheck.options', []));
         });
         $this->app->bindIf(ClientInterface::class, static fn ($app) => $app->make(ClientRegistry::class)->get());
-        $this->app->singleton(CoatcheckSessionHandler::class, self::createSessionHandler(...));
+        // Read the guard now, because Auth::shouldUse() overwrites the setting during a request.
+        $labeler = new Labeler(
+            $config->get('coatcheck.session.guard') ?? $config->get('auth.defaults.guard', 'web'),
+            $config->get('coatcheck.session.label_key'),
+        );
+        $this->app->singleton(CoatcheckSessionHandler::class, static fn ($app) => self::createSessionHandler($app, $labeler));
         $this->app->bindIf(SchedulerMutex::class, EventMutex::class);
         // Laravel rebinds the driver closures to its managers, so they must not be static.
         $this->callAfterResolving('cache', static function (CacheManager $cache): void {
@@ -72,7 +78,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $this->app->make('events')->listen(RequestHandled::class, static function (RequestHandled $event): void {
             $session = $event->request->hasSession() ? $event->request->session() : null;
             if ($session?->getHandler() instanceof CoatcheckSessionHandler) {
-                $session->getHandler()->removeStaleCookies($event->response, $session->getName());
+                $session->getHandler()->removeStaleCookies($event->response, $session->getName(), $session->getId());
             }
         });
         if (class_exists(Route::class)) {
@@ -107,23 +113,24 @@ final class CoatcheckServiceProvider extends ServiceProvider
         return $repository;
     }
 
-    private static function createSessionHandler(mixed $app): CoatcheckSessionHandler
+    private static function createSessionHandler(mixed $app, Labeler $labeler): CoatcheckSessionHandler
     {
         $config = $app->make('config');
         $settings = $config->get('coatcheck.session', []);
-        $files = $config->get('session.files') ?: $app->storagePath() . '/framework/sessions';
-        $directory = isset($settings['prefix']) ? '' : SavePath::resolveDirectory($files) ?? $app->basePath($files);
+        $settings['prefix'] = blank($settings['prefix'] ?? null) ? DefaultPrefix::derive($config) : $settings['prefix'];
+        $settings['ttl'] = max(1, 60 * $config->get('session.lifetime', 120));
+        $settings['label_key'] = $labeler->keyPath();
         $settings['merge_keys'] = SessionOptions::joinMergeKeys(Payload::BOOKKEEPING_KEYS, $settings['merge_keys'] ?? []);
         return new CoatcheckSessionHandler(
             $app->make(ClientRegistry::class)->get(),
-            new SessionOptions(['ttl' => max(1, 60 * $config->get('session.lifetime', 120))]
-                + array_intersect_key($settings, SessionOptions::DEFAULTS), $directory),
+            new SessionOptions(array_intersect_key($settings, SessionOptions::DEFAULTS)),
             new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? []),
             $app->make('log'),
             new Payload(
                 $config->get('session.serialization', 'php'),
                 $config->get('session.encrypt') ? $app->make('encrypter') : null,
             ),
+            $labeler,
         );
     }
 }

@@ -338,6 +338,39 @@ final class DifferentialTest extends LaravelTestCase
         });
     }
 
+    public function testDefaultPrefixSharesSessionsExactlyWhenRedisDoes(): void
+    {
+        $connection = ['host' => self::redisSocket(), 'port' => 0];
+        $variants = [
+            'default' => [],
+            'directory' => ['session.files' => '/srv/other'],
+            'cookie' => ['session.cookie' => 'other'],
+            'cache prefix' => ['cache.prefix' => 'other'],
+            'store prefix' => ['cache.stores.redis.prefix' => 'other'],
+            'session store' => ['session.store' => 'own', 'cache.stores.own' => ['driver' => 'redis', 'prefix' => 'own']],
+            'client prefix' => ['database.redis.options.prefix' => 'a'],
+            'connection option' => ['database.redis.options.prefix' => 'b', 'database.redis.default.options.prefix' => 'a'],
+            'connection prefix' => ['database.redis.default.prefix' => 'a'],
+            'database' => ['database.redis.default.database' => '1'],
+            'connection' => ['session.connection' => 'locks'],
+            'same database' => ['session.connection' => 'own', 'database.redis.own' => $connection],
+        ];
+        if (version_compare(Application::VERSION, '13.20', '>=')) {
+            $variants['session prefix'] = ['session.prefix' => 'other'];
+        }
+        $id = bin2hex(random_bytes(20));
+        $firstWriters = [];
+        foreach (['redis', 'coatcheck'] as $driver) {
+            foreach ($variants as $name => $settings) {
+                $app = $this->createHost($driver, 0, $settings + ['coatcheck.session.prefix' => null]);
+                $handler = $app->make('session')->driver()->getHandler();
+                $firstWriters[$driver][$name] = $handler->read($id) ?: $name;
+                $handler->write($id, $firstWriters[$driver][$name]);
+            }
+        }
+        self::assertSame($firstWriters['redis'], $firstWriters['coatcheck']);
+    }
+
     /** @param \Closure(Application, Application): mixed $scenario */
     private function assertSameAsRedis(\Closure $scenario): void
     {
@@ -348,7 +381,8 @@ final class DifferentialTest extends LaravelTestCase
         self::assertSame(...$results);
     }
 
-    private function createHost(string $driver, int $number): Application
+    /** @param array<string, mixed> $overrides */
+    private function createHost(string $driver, int $number, array $overrides = []): Application
     {
         $connection = ['host' => self::redisSocket(), 'port' => 0];
         $app = $this->createApplication([
@@ -359,6 +393,7 @@ final class DifferentialTest extends LaravelTestCase
             'session.driver' => $driver,
             'session.block' => $driver === 'redis',
         ]);
+        $app->make('config')->set($overrides);
         $app->register(RedisServiceProvider::class);
         if (str_starts_with(Application::VERSION, '10.')) {
             $app->make('redis')->extend('phpredis', fn () => new Laravel10RedisConnector());

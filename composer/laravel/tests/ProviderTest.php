@@ -27,21 +27,27 @@ final class ProviderTest extends LaravelTestCase
         self::assertSame($this->app->make(ClientRegistry::class)->get(), $this->app->make(ClientInterface::class));
     }
 
-    public function testSessionDirectoriesIsolateApplications(): void
+    public function testSessionPrefixDoesNotDependOnDirectories(): void
     {
         $id = bin2hex(random_bytes(20));
-        $visit = function (string $directory, ?string $prefix = null) use ($id): string {
-            $app = $this->createApplication(['session.files' => $directory, 'coatcheck.session' => ['prefix' => $prefix]]);
+        $visit = function (string $release, ?string $prefix, string $cachePrefix) use ($id): string {
+            $app = $this->createApplication([
+                'session.files' => "/srv/$release/sessions",
+                'cache.prefix' => $cachePrefix,
+                'coatcheck.session' => ['prefix' => $prefix],
+            ]);
+            $app->setBasePath("/srv/$release");
             $handler = $app->make('session')->driver()->getHandler();
             $previous = $handler->read($id);
-            $handler->write($id, $directory);
+            $handler->write($id, $release);
             return $previous;
         };
-        self::assertSame('', $visit('/srv/a'));
-        self::assertSame('', $visit('/srv/b'));
-        self::assertSame('/srv/a', $visit('/srv/a/'));
-        self::assertSame('', $visit('/srv/a', 'shared'));
-        self::assertSame('/srv/a', $visit('/srv/b', 'shared'));
+        self::assertSame('', $visit('1', null, 'shop'));
+        self::assertSame('1', $visit('2', null, 'shop'));
+        self::assertSame('2', $visit('3', '', 'shop'));
+        self::assertSame('', $visit('4', null, 'blog'));
+        self::assertSame('', $visit('5', 'shared', 'shop'));
+        self::assertSame('5', $visit('6', 'shared', 'blog'));
     }
 
     public function testProviderIsAutoDiscovered(): void
@@ -90,9 +96,9 @@ final class ProviderTest extends LaravelTestCase
         self::assertCount(1, $paths);
         self::assertSame($this->app->configPath('coatcheck.php'), array_values($paths)[0]);
         $published = require array_keys($paths)[0];
-        self::assertSame('/run/coatcheck/coatcheck.sock', $published['dsn']);
+        self::assertNull($published['dsn']);
         self::assertSame(
-            ['prefix', 'locking', 'merge', 'merge_keys', 'lock_lease', 'lock_wait', 'lock_failure', 'read_only'],
+            ['prefix', 'guard', 'label_key', 'locking', 'merge', 'merge_keys', 'lock_lease', 'lock_wait', 'lock_failure', 'read_only'],
             array_keys($published['session']),
         );
     }
@@ -103,6 +109,7 @@ final class ProviderTest extends LaravelTestCase
         self::assertSame(0, $code);
         self::assertMatchesRegularExpression('/\| version +\| \S+/', $output);
         self::assertMatchesRegularExpression('/\| locks +\| \d+/', $output);
+        self::assertMatchesRegularExpression("/\| session_prefix +\| $this->prefix /", $output);
         [$code, $json] = $this->artisan('coatcheck:status', ['--json' => true]);
         self::assertSame(0, $code);
         self::assertArrayHasKey('uptime_ms', json_decode($json, true));

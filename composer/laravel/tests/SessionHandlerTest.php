@@ -4,9 +4,11 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\BusyException;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\Tests\Support\SessionHandlerContract;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Laravel\Session\CurrentRequest;
 
@@ -45,10 +47,36 @@ final class SessionHandlerTest extends SessionHandlerContract
         self::assertSame('migrated', $this->readStoredData());
     }
 
-    public function testSetExistsFalseReleasesOldId(): void
+    public function testOldIdStaysLockedUntilNewIdIsWritten(): void
     {
-        $this->createLockHolder()->setExists(false);
+        $this->store('old');
+        $handler = $this->createLockHolder();
+        $handler->setExists(false);
+        self::assertTrue($this->isLocked());
+        self::assertTrue($handler->write(bin2hex(random_bytes(20)), 'new'));
         self::assertFalse($this->isLocked());
+        self::assertSame('old', $this->readStoredData());
+    }
+
+    public function testLateSaveOfNewIdDoesNotOverwriteOtherRequests(): void
+    {
+        $handler = $this->createHandler();
+        $handler->write($this->id, 'first');
+        self::assertTrue($handler->write($this->id, 'second'));
+        $this->store('concurrent write');
+        self::assertFalse($handler->write($this->id, 'stale'));
+        self::assertSame('concurrent write', $this->readStoredData());
+    }
+
+    public function testWriteAfterFailedReadIsRejected(): void
+    {
+        $this->store('data');
+        $holder = $this->createLockHolder();
+        $handler = $this->createHandler(['lock_wait' => 0, 'lock_failure' => 'fail']);
+        Thrown::by(fn () => $handler->read($this->id), BusyException::class);
+        $holder->close();
+        self::assertFalse($handler->write($this->id, 'without the stored attributes'));
+        self::assertSame('data', $this->readStoredData());
     }
 
     public function testRepeatedSaveOfUnchangedDataSucceeds(): void

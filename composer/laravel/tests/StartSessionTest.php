@@ -47,16 +47,17 @@ final class StartSessionTest extends LaravelTestCase
         $this->serve($id, static fn (Store $session) => self::assertNull($session->get('status')));
     }
 
-    public function testOldIdStaysLockedUntilMigrationCompletes(): void
+    public function testOldIdIsDestroyedImmediatelyOrLockedUntilSave(): void
     {
         // method => [old session survives, data survives]
         $cases = ['invalidate' => [false, false], 'regenerate' => [true, true], 'migrate' => [false, true]];
         foreach ($cases as $method => [$hasOld, $hasData]) {
             $id = $this->serve(null, static fn (Store $session) => $session->put('name', 'Anne'));
-            $new = $this->serve($id, function (Store $session) use ($id, $method): void {
+            $new = $this->serve($id, function (Store $session) use ($id, $method, $hasOld): void {
                 $arguments = $method === 'migrate' ? [true] : []; // a login calls migrate(true)
                 $session->$method(...$arguments);
-                self::assertSame($method !== 'invalidate', $this->isLocked($id));
+                self::assertSame($hasOld, $this->isLocked($id), $method);
+                self::assertSame($hasOld, $this->client()->sessionExists($id, $this->prefix), $method);
             });
             self::assertFalse($this->isLocked($id));
             self::assertNotSame($id, $new);

@@ -17,7 +17,7 @@ final class ThrowsTagsTest extends TestCase
         'CoatcheckLock' => ['__construct', 'redactName'],
         'CoatcheckServiceProvider' => ['register', 'boot'],
         'CoatcheckSessionHandler' => [
-            '__construct', 'open', 'close', 'create_sid', 'lastError', 'removeStaleCookies', 'gc',
+            '__construct', 'open', 'close', 'create_sid', 'prefix', 'lastError', 'removeStaleCookies', 'gc',
             'setExists', 'endRequest', '__destruct',
         ],
         'CoatcheckStore' => [
@@ -27,10 +27,13 @@ final class ThrowsTagsTest extends TestCase
         'CoatcheckTagSet' => ['__construct', 'buildLookupCalls', 'qualifyKey', 'tagKey'],
         'CoatcheckTaggedCache' => ['flushStale', 'getStore'],
         'CreatesLimiters' => ['funnel', 'throttle'],
-        'CurrentRequest' => ['__construct', 'isReadOnly', 'usesMergeMode', 'describe'],
+        'CurrentRequest' => ['__construct', 'isReadOnly', 'usesMergeMode', 'describe', 'session'],
+        'DefaultPrefix' => ['derive'],
         'FlushesLocks' => ['hasSeparateLockStore'],
+        'Labeler' => ['__construct', 'formatId', 'keyPath', 'find'],
         'LimiterTrait' => ['sleep'],
         'Payload' => ['__construct', 'format', 'equals', 'equalsExceptBookkeeping'],
+        'ReplacedIds' => ['__construct'],
         'TagIndex' => ['generateId', 'bucket', 'itemKey', 'extractIds', 'buildDeleteCalls', 'buildInsertCalls'],
         'TaggedStore' => ['__construct', 'tags', 'hasSeparateLockStore', 'getPrefix', '__call'],
         'WorkerHooks' => ['register'],

@@ -6,6 +6,7 @@ namespace Coatcheck\Laravel\Console;
 
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\Laravel\ClientRegistry;
+use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Illuminate\Console\Command;
 
 /**
@@ -36,6 +37,7 @@ final class StatusCommand extends Command
         $store = $config->get('cache.default');
         $status['cache'] = $config->get("cache.stores.$store.driver", $store);
         $status['session'] = $config->get('session.driver');
+        $status['session_prefix'] = $this->laravel->make(CoatcheckSessionHandler::class)->prefix();
         $this->table(['Name', 'Value'], array_map(
             static fn ($name, $value) => [$name, is_scalar($value) ? $value : json_encode($value)],
             array_keys($status),

@@ -7,13 +7,13 @@ namespace Coatcheck\Laravel\Session;
 use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
-use Coatcheck\Client\Regeneration;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\UserSessions;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\RefusedException;
+use Illuminate\Contracts\Auth\Authenticatable;
 use Illuminate\Session\ExistenceAwareInterface;
-use Illuminate\Session\Store;
 use Psr\Log\LoggerInterface;
 use Symfony\Component\HttpFoundation\Response;
 
@@ -23,8 +23,8 @@ use Symfony\Component\HttpFoundation\Response;
  *     Laravel                 handler       effect
  *     session start           read          acquires the lock and loads the data
  *     session save            write         atomically saves the data and releases the lock
- *     invalidate              destroy       deletes the session and releases the lock
- *     migrate, regenerate     setExists     retains the lock; the next write moves the session
+ *     migrate(true)           destroy       deletes the session and releases the lock
+ *     migrate(false)          setExists     retains the lock until the new ID is written
  *     terminate               endRequest    releases any remaining locks
  *
  * Guarantees:
@@ -33,6 +33,7 @@ use Symfony\Component\HttpFoundation\Response;
  *   since it was read. The response is still sent. This also covers saves after the lock has been
  *   released, such as those from a terminating callback.
  * - The lock is released as soon as the process exits.
+ * - Data is tracked by ID and never moves between IDs, so a worker can reuse the handler.
  */
 final class CoatcheckSessionHandler implements \SessionHandlerInterface, ExistenceAwareInterface
 {
@@ -45,16 +46,18 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     private bool $hasRequestEnded = false;
 
-    /** The session that awaits its new ID, which Laravel reveals only in the next write. */
-    private ?ManagedSession $migrating = null;
+    /** The last session that was written without being read. */
+    private ?ManagedSession $created = null;
 
-    /** @var \WeakReference<Store>|null the store that is being migrated */
-    private ?\WeakReference $migratingStore = null;
+    /** @var list<ManagedSession> the sessions that were open when Laravel generated a new ID */
+    private array $predecessors = [];
 
-    /** True if the response must not overwrite the browser's session cookie. */
-    private bool $hasStaleId = false;
+    /** @var array<string, bool> by ID, whether a concurrent request has destroyed or replaced it */
+    private array $isStale = [];
 
     private ?string $lastError = null;
+
+    private readonly ReplacedIds $replacedIds;
 
     public function __construct(
         private readonly ClientInterface $client,
@@ -62,7 +65,9 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         private readonly CurrentRequest $request,
         private readonly LoggerInterface $log,
         private readonly Payload $payload = new Payload(),
+        private readonly Labeler $labeler = new Labeler(),
     ) {
+        $this->replacedIds = new ReplacedIds($client, $options->waitSeconds);
     }
 
     public function open(string $path, string $name): bool
@@ -102,11 +107,8 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($this->hasRequestEnded) {
             $this->sessions = [];
             $this->hasRequestEnded = false;
-            $this->hasStaleId = false;
+            $this->isStale = [];
             $this->lastError = null;
-        }
-        if ($this->isMigrationTarget($id)) {
-            return '';
         }
         $isReadOnly = $this->request->isReadOnly();
         $session = $this->sessions[$id] ?? null;
@@ -127,6 +129,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             );
         }
         $session->isReadonly = $session->isReadonly || $isReadOnly;
+        $this->isStale[$id] = $opened->copy !== 0 || ($opened->waitedSeconds > 0 && $this->replacedIds->contains($id));
         return $opened->data;
     }
 
@@ -137,48 +140,43 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     public function write(string $id, string $data): bool
     {
-        if ($this->isMigrationTarget($id) && !$this->finishMigration($id)) {
-            return false;
+        if (!array_key_exists($id, $this->sessions)) {
+            return $this->writeUnread($id, $data);
         }
-        // A session whose ID was created in this request has been neither read nor locked.
-        $isUnread = !array_key_exists($id, $this->sessions);
-        $session = $isUnread ? $this->createSession($id) : $this->sessions[$id];
-        if ($session === null || !$session->isOwnedByProcess() || ($session->opened === null && !$isUnread)) {
-            return false; // destroyed, inherited through fork(), or never read successfully
+        $session = $this->sessions[$id];
+        if ($session?->opened === null || !$session->isOwnedByProcess()) {
+            return false; // destroyed, never read successfully, or inherited through fork()
         }
-        $this->hasStaleId = $session->isReplaced;
-        if ($session->isReadonly || $this->payload->equals($data, $session->data)) {
-            if ($session->isReleased() || ($session->isReadonly && !$session->opened->isFound)) {
-                return true;
-            }
-            $data = $session->data; // only extends the lifetime
-        }
-        try {
-            $session->commit($data, release: true);
-        } catch (RefusedException $e) {
-            $this->hasStaleId = $this->hasStaleId || $e->getReason() === 'destroyed';
-            if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
-                $this->reportRejectedWrite($id, $e);
-                return false;
-            }
-        }
-        return true;
+        $isSaved = $this->commit($session, $data);
+        $this->releasePredecessors();
+        return $isSaved;
     }
 
     /** @throws CoatcheckException if the request fails */
     public function destroy(string $id): bool
     {
-        // Migrating an empty session is a logout, which must take effect immediately.
-        $store = self::findMigratingStore();
-        if ($store !== null && $store->all() !== [] && $this->beginMigration($store, Regeneration::Move)) {
-            return true;
-        }
-        if ($this->isMigrationTarget($id)) {
-            $this->abandonMigration();
-        }
         ($this->sessions[$id] ?? $this->createSession($id))->destroy();
         $this->sessions[$id] = null;
         return true;
+    }
+
+    /**
+     * Returns the sessions in which a user is logged in. It also works outside of a request.
+     *
+     * @param Authenticatable|int|string $user a user of the configured guard, or their ID
+     *
+     * @throws \ValueError if the ID is empty or zero
+     */
+    public function userSessions(Authenticatable|int|string $user): UserSessions
+    {
+        $label = Labeler::formatId($user instanceof Authenticatable ? $user->getAuthIdentifier() : $user);
+        return new UserSessions($this->client, $this->options->prefix, $label, $this->request->session()?->getId() ?? '');
+    }
+
+    /** Returns the namespace of the sessions, which the coatcheck command takes as --prefix. */
+    public function prefix(): string
+    {
+        return $this->options->prefix;
     }
 
     /** Returns why this request's session was not saved, such as "conflict", or null. */
@@ -188,14 +186,15 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     }
 
     /**
-     * Laravel sends the session cookie with every response. If a concurrent login has replaced the
-     * ID, that cookie would undo the login, so this removes it along with the stale CSRF token.
+     * Laravel repeats the session cookie and the CSRF token in every response, which would undo a
+     * concurrent login. They are removed only if the ID is known to be stale, because in any other
+     * case the browser may need the new token or the later expiry.
      *
      * @internal
      */
-    public function removeStaleCookies(Response $response, string $sessionCookie): void
+    public function removeStaleCookies(Response $response, string $sessionCookie, string $id): void
     {
-        if (!$this->hasStaleId || $this->hasRequestEnded) {
+        if (!($this->isStale[$id] ?? false)) {
             return;
         }
         foreach ($response->headers->getCookies() as $cookie) {
@@ -218,22 +217,16 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     public function setExists($value): static
     {
-        $store = self::findMigratingStore();
-        if (!$value && ($store === null || !$this->beginMigration($store, Regeneration::Copy))) {
-            $this->release();
-        }
+        $this->predecessors = $value ? [] : array_values(array_filter($this->sessions));
         return $this;
     }
 
     /** Ends the request and releases its locks. Unsaved data is dropped. */
     public function endRequest(): void
     {
-        try {
-            $this->abandonMigration();
-        } catch (CoatcheckException $e) {
-            $this->log->error('coatcheck: Failed to destroy the previous session: ' . $e->getMessage());
+        foreach ($this->sessions as $session) {
+            $session?->release();
         }
-        $this->release();
         if ($this->hasRequestEnded) { // this request did not read a session
             $this->sessions = array_filter($this->sessions);
         }
@@ -245,60 +238,75 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         $this->endRequest();
     }
 
-    /** Returns the store whose migrate() method is calling the handler. */
-    private static function findMigratingStore(): ?Store
+    /** @return bool false if changes were rejected */
+    private function commit(ManagedSession $session, string $data): bool
     {
-        foreach (debug_backtrace(DEBUG_BACKTRACE_PROVIDE_OBJECT | DEBUG_BACKTRACE_IGNORE_ARGS, 8) as $frame) {
-            if ($frame['function'] === 'migrate' && ($frame['object'] ?? null) instanceof Store) {
-                return $frame['object'];
+        $label = $this->findLabel($session->id);
+        if ($session->isReadonly) {
+            if (!$session->opened->isFound) {
+                return true;
+            }
+            // Discarded changes must not affect the label.
+            $label = $this->payload->equalsExceptBookkeeping($data, $session->data) ? $label : null;
+        }
+        if ($session->isReadonly || $this->payload->equals($data, $session->data)) {
+            $data = $session->data; // only extends the lifetime
+        }
+        try {
+            $session->commit($data, $label);
+        } catch (RefusedException $e) {
+            if ($e->getReason() === 'destroyed') {
+                $this->isStale[$session->id] = true;
+            }
+            if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
+                $this->reportRejectedWrite($session->id, $e);
+                return false;
             }
         }
-        return null;
-    }
-
-    /** @return bool false if this request has not read the store's session */
-    private function beginMigration(Store $store, Regeneration $regeneration): bool
-    {
-        $session = $this->sessions[$store->getId()] ?? null;
-        if ($this->migrating === null && $session?->opened?->isEnded === false) {
-            $session->regeneration = $regeneration;
-            $this->migrating = $session;
-            $this->migratingStore = \WeakReference::create($store);
-        }
-        return $this->isMigrationTarget($store->getId());
-    }
-
-    private function isMigrationTarget(string $id): bool
-    {
-        return $this->migrating !== null && $this->migratingStore->get()?->getId() === $id;
-    }
-
-    private function finishMigration(string $newId): bool
-    {
-        $session = $this->migrating;
-        $oldId = $session->id;
-        $this->migrating = null;
-        $this->sessions[$newId] = null;
-        $this->hasStaleId = true;
-        try {
-            $session->finishRegeneration($newId);
-        } catch (RefusedException $e) {
-            $this->reportRejectedWrite($oldId, $e);
-            return false;
-        }
-        $this->sessions[$oldId] = null;
-        $this->sessions[$newId] = $session;
         return true;
     }
 
-    /** Cancels a pending migration, but still destroys the old session if that was requested. */
-    private function abandonMigration(): void
+    /**
+     * Writes an ID that migrate() has generated, which Laravel does not read. A rejection of the
+     * first write is thrown, so that the browser does not receive an ID that was never stored.
+     */
+    private function writeUnread(string $id, string $data): bool
     {
-        $session = $this->migrating;
-        $this->migrating = null;
-        if ($session?->regeneration === Regeneration::Move && $session->isOwnedByProcess()) {
-            $session->destroy();
+        if ($this->created?->id === $id) {
+            return $this->commit($this->created, $data);
         }
+        $session = $this->createSession($id);
+        $session->commit($data, $this->findLabel($id));
+        // Other requests can now use the ID, so later writes must check for conflicts.
+        $session->locking = $this->options->locking;
+        $this->created = $session;
+        $this->releasePredecessors();
+        return true;
+    }
+
+    /** @return string|null null, which keeps the stored label, unless $id is the current session */
+    private function findLabel(string $id): ?string
+    {
+        $store = $this->request->session();
+        return $store?->getId() === $id ? $this->labeler->find($store->all()) : null;
+    }
+
+    /** Unlocks the IDs that migrate(false) has replaced, and lets their waiters know. */
+    private function releasePredecessors(): void
+    {
+        foreach ($this->predecessors as $session) {
+            if (!$session->opened?->isLocked || $session->isReleased()) {
+                continue;
+            }
+            try {
+                $this->replacedIds->add($session->id);
+            } catch (CoatcheckException $e) {
+                // The new session is stored, so the login must not fail.
+                $this->log->warning('coatcheck: Failed to mark the previous session ID as replaced: ' . $e->getMessage());
+            }
+            $session->release();
+        }
+        $this->predecessors = [];
     }
 
     private function reportRejectedWrite(string $id, RefusedException $e): void
@@ -313,12 +321,5 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     private function createSession(string $id): ManagedSession
     {
         return new ManagedSession($this->client, $id, $this->options, $this->payload->format());
-    }
-
-    private function release(): void
-    {
-        foreach ($this->sessions as $session) {
-            $session?->release();
-        }
     }
 }

@@ -5,11 +5,12 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Session;
 
 use Illuminate\Container\Container;
+use Illuminate\Contracts\Session\Session;
 use Illuminate\Http\Request;
 use Illuminate\Routing\Route;
 
 /**
- * Derives per-request session options from the current route and path.
+ * Provides the current session store, and the session options of the current route and path.
  */
 final class CurrentRequest
 {
@@ -54,6 +55,13 @@ final class CurrentRequest
         $request = $this->request();
         $route = $request?->route();
         return $route instanceof Route ? $request->method() . ' ' . $route->uri() : null;
+    }
+
+    /** Returns the store that StartSession starts and saves. */
+    public function session(): ?Session
+    {
+        $container = Container::getInstance();
+        return $container->bound('session') ? $container->make('session')->driver() : null;
     }
 
     /** Not cached, because under Octane every request has its own container. */

@@ -71,6 +71,21 @@ abstract class LaravelTestCase extends TestCase
         return $app;
     }
 
+    /**
+     * Serves a request with a new application, as php-fpm does.
+     *
+     * @param callable(\Illuminate\Session\Store, Application): mixed $action
+     * @param array<string, mixed> $config
+     * @return array<string, string> the cookies of the response
+     */
+    protected function visit(?string $id, callable $action, array $config = []): array
+    {
+        $site = new Site($this->createApplication($config));
+        $cookies = $site->handle($id, $action);
+        $site->app->terminate();
+        return $cookies;
+    }
+
     protected function cache(): Cache
     {
         return $this->app->make('cache')->store('coatcheck');

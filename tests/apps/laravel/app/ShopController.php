@@ -4,7 +4,11 @@ declare(strict_types=1);
 
 namespace Shop;
 
+use Illuminate\Auth\EloquentUserProvider;
+use Illuminate\Auth\GenericUser;
+use Illuminate\Auth\SessionGuard;
 use Illuminate\Contracts\Cache\Factory;
+use Illuminate\Hashing\BcryptHasher;
 use Illuminate\Http\Request;
 use Illuminate\Routing\Router;
 
@@ -16,7 +20,7 @@ final class ShopController
     public static function register(Router $router): void
     {
         $router->middleware('web')->group(static function (Router $router): void {
-            foreach (['count', 'login', 'logout', 'hang', 'quit', 'fail', 'save-early', 'add', 'cart'] as $name) {
+            foreach (['count', 'login', 'sign-in', 'logout', 'hang', 'quit', 'fail', 'save-early', 'add', 'cart'] as $name) {
                 $router->get("/$name", self::class . '@' . lcfirst(str_replace('-', '', ucwords($name, '-'))));
             }
             $router->get('/peek', self::class . '@peek')->readOnlySession();
@@ -64,6 +68,14 @@ final class ShopController
         }
         $request->session()->regenerate(!$request->query->has('keep'));
         return $before === $request->session()->getId() ? 'unchanged' : 'regenerated';
+    }
+
+    public function signIn(Request $request): string
+    {
+        $users = new EloquentUserProvider(new BcryptHasher(), GenericUser::class);
+        $guard = new SessionGuard('web', $users, $request->session());
+        $guard->login(new GenericUser(['id' => $request->query('user')]));
+        return 'signed in';
     }
 
     public function logout(Request $request): string

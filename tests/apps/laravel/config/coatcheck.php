@@ -6,7 +6,7 @@ return [
     'dsn' => getenv('COATCHECK_SOCKET'),
     'session' => [
         'prefix' => getenv('COATCHECK_SESSION_PREFIX') ?: null,
-        'locking' => getenv('SHOP_LOCKING') ?: true,
+        'locking' => getenv('SHOP_LOCKING') ?: null,
         'merge_keys' => ['cart.*'],
     ],
 ];

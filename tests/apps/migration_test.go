@@ -28,12 +28,12 @@ func TestMigration_KeepsUsersLoggedIn(t *testing.T) {
 			if tc.encrypt != "" {
 				env["SESSION_ENCRYPT"] = tc.encrypt
 			}
-			args := []string{"--format", tc.app, "--user", harness.WorkerName(t)}
+			args := []string{"--format", tc.app, "--prefix", "shop", "--user", harness.WorkerName(t)}
 			if tc.driver == "redis" {
 				socket := harness.StartRedis(t)
 				harness.Must(t, os.Chmod(socket, 0o777))
 				env["REDIS_SOCKET"] = socket
-				args = append(args, "--prefix", "shop", "unix://"+socket+tc.query)
+				args = append(args, "unix://"+socket+tc.query)
 			}
 			s := startSite(t, siteConfig{app: tc.app, workers: 1, env: env})
 			if tc.driver == "file" {

@@ -243,6 +243,7 @@ func TestImportExport_FailInsteadOfLosingSessions(t *testing.T) {
 	requireFailure(t, startCLI(t, d, "import", address), `database 2, key prefix "SHOP:"`)
 	requireFailure(t, startCLI(t, d, "import", "--dry-run", harness.NewDir(t)), "no sessions found in directory")
 	requireFailure(t, startCLI(t, d, "import", address+"&auth=secret"), "REDISCLI_AUTH")
+	requireFailure(t, startCLI(t, d, "import", "--format", "laravel", harness.NewDir(t)), "with --prefix")
 	harness.Must(t, source.Set(t.Context(), "SHOP:good", "n|i:1;", time.Hour).Err())
 	harness.Must(t, source.Set(t.Context(), "SHOP:laravel", `s:6:"a:0:{}";`, time.Hour).Err())
 	harness.Must(t, source.Set(t.Context(), "SHOP:persistent", "n|i:1;", 0).Err())

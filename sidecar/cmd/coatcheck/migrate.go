@@ -40,20 +40,20 @@ func (s *migrationOptions) addFlags(cmd *cobra.Command) {
 }
 
 // resolvePrefix returns the prefix of the sessions in coatcheck. Without --save-path, a site that
-// used a directory is expected to keep it in session.save_path.
+// used a directory is expected to keep it in session.save_path. The framework packages never
+// derive their prefix from a directory.
 func (s *migrationOptions) resolvePrefix(cmd *cobra.Command, addresses ...string) (string, error) {
-	isFramework := s.php.Format != migrate.Native
-	if isFramework && cmd.Flags().Changed("prefix") {
-		return s.prefix, nil // a framework's prefix replaces the directory
+	if s.php.Format != migrate.Native {
+		if s.prefix == "" || cmd.Flags().Changed("save-path") {
+			return "", errors.New("name the application's session namespace in coatcheck with --prefix alone, such as --prefix shop")
+		}
+		return s.prefix, nil
 	}
 	if cmd.Flags().Changed("save-path") {
 		return migrate.SessionPrefix(s.savePath, s.prefix)
 	}
 	var common string
 	for n, address := range addresses {
-		if isFramework && strings.Contains(address, "://") {
-			return "", errors.New("name the application's session namespace in coatcheck with --prefix, such as --prefix shop")
-		}
 		prefix, err := migrate.SessionPrefix(address, s.prefix)
 		if err != nil {
 			return "", err
@@ -94,7 +94,8 @@ const addressHelp = `Addresses use session.save_path syntax:
 Sessions in coatcheck belong to the user that runs PHP (--user), and a directory
 selects the same namespace as it does in session.save_path. If PHP uses another
 session.save_path with coatcheck, pass it as --save-path, even if it is empty.
-With --format laravel or symfony, --prefix is the package's session prefix.
+With --format laravel or symfony, --prefix is required, and is the package's
+session prefix.
 
 Pass the Redis password in REDISCLI_AUTH. A password in the address is rejected,
 because it is visible to other users in the process list.`
@@ -122,7 +123,7 @@ coatcheck, and never revives one that was logged out.
 
 ` + addressHelp,
 		Example: "  coatcheck import --dry-run tcp://127.0.0.1:6379\n  coatcheck import tcp://127.0.0.1:6379\n" +
-			"  coatcheck import --format laravel /srv/shop/storage/framework/sessions",
+			"  coatcheck import --format laravel --prefix shop /srv/shop/storage/framework/sessions",
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)

@@ -94,7 +94,7 @@ run_end-to-end() {
     go test -count=1 -timeout 30m -p 3 "${packages[@]}"
 }
 run_packages() {
-    require phpunit /usr/share/php/Illuminate /usr/share/php/Symfony/Bundle/FrameworkBundle
+    require phpunit /usr/share/php/Illuminate /usr/share/php/Symfony/Bundle/{Framework,Security}Bundle
     tests/packages/run.sh
 }
 run_portable() { tools/portable.sh quick; }

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony;
 
 use Coatcheck\Symfony\DependencyInjection\FrameworkPass;
+use Coatcheck\Symfony\DependencyInjection\SessionPass;
 use Coatcheck\Symfony\DependencyInjection\TagAwarePoolsPass;
 use Symfony\Component\DependencyInjection\Compiler\PassConfig;
 use Symfony\Component\DependencyInjection\ContainerBuilder;
@@ -27,6 +28,8 @@ final class CoatcheckBundle extends Bundle
     {
         // Must run before CachePoolPass, which resolves pool arguments and removes their tags.
         $container->addCompilerPass(new TagAwarePoolsPass(), PassConfig::TYPE_BEFORE_OPTIMIZATION, 64);
+        // Must run before FrameworkPass, which replaces the factories of session handlers.
+        $container->addCompilerPass(new SessionPass(), PassConfig::TYPE_BEFORE_OPTIMIZATION, 1);
         $container->addCompilerPass(new FrameworkPass());
     }
 }

@@ -10,6 +10,7 @@ use Coatcheck\Client\SessionOptions;
 use Coatcheck\Symfony\Lock\CoatcheckStore;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
+use Coatcheck\Symfony\Session\SessionRegistry;
 use Psr\Log\LoggerInterface;
 use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\HttpFoundation\RequestStack;
@@ -79,17 +80,62 @@ final class DsnServiceFactory
         #[\SensitiveParameter] mixed $connection,
         array $factoryOptions = [],
     ): \SessionHandlerInterface {
+        [$client, $overrides] = self::parseSessionConnection($connection, $factoryOptions);
+        return $client === null
+            ? SessionHandlerFactory::createHandler($connection, $factoryOptions)
+            : new CoatcheckSessionHandler($client, $overrides + $options, $logger, $requests);
+    }
+
+    /**
+     * Creates the registry for the handler that createSessionHandler() creates.
+     *
+     * @param string|null $prefix the bundle's session prefix
+     * @param array<string, mixed> $factoryOptions
+     *
+     * @throws \InvalidArgumentException if the DSN is invalid or is not coatcheck's, or there is no prefix
+     */
+    public static function createSessionRegistry(
+        ?string $prefix,
+        ?RequestStack $requests,
+        #[\SensitiveParameter] mixed $connection,
+        array $factoryOptions = [],
+    ): SessionRegistry {
+        [$client, $overrides] = self::parseSessionConnection($connection, $factoryOptions);
+        $prefix = $overrides['prefix'] ?? $prefix;
+        if ($client === null || $prefix === null) {
+            throw new \InvalidArgumentException('SessionRegistry requires "framework.session.handler_id" to be a '
+                . 'coatcheck:// DSN, and a prefix in that DSN or in "coatcheck.session.prefix".');
+        }
+        return new SessionRegistry($client, (string) $prefix, $requests);
+    }
+
+    public static function isCoatcheckDsn(mixed $connection): bool
+    {
+        return is_string($connection) && str_starts_with($connection, 'coatcheck://');
+    }
+
+    /** @return array{string, array<string, mixed>} the address and the query parameters */
+    public static function splitDsn(#[\SensitiveParameter] string $dsn): array
+    {
+        [$address, $queryString] = explode('?', $dsn, 2) + [1 => ''];
+        parse_str($queryString, $query);
+        return [$address, $query];
+    }
+
+    /**
+     * @param array<string, mixed> $factoryOptions
+     *
+     * @return array{ClientInterface|null, array<string, mixed>} the client, or null for another
+     *     backend, and the session options
+     */
+    private static function parseSessionConnection(#[\SensitiveParameter] mixed $connection, array $factoryOptions): array
+    {
         $query = [];
         if (self::isCoatcheckDsn($connection)) {
-            [$address, $queryString] = explode('?', $connection, 2) + [1 => ''];
-            parse_str($queryString, $query);
+            [$address, $query] = self::splitDsn($connection);
             $connection = Client::connect($address, array_diff_key($query, SessionOptions::DEFAULTS));
         }
-        if (!$connection instanceof ClientInterface) {
-            return SessionHandlerFactory::createHandler($connection, $factoryOptions);
-        }
-        $overrides = array_intersect_key($query + $factoryOptions, SessionOptions::DEFAULTS);
-        return new CoatcheckSessionHandler($connection, $overrides + $options, $logger, $requests);
+        return [self::createClient($connection), array_intersect_key($query + $factoryOptions, SessionOptions::DEFAULTS)];
     }
 
     /** Returns null if the connection belongs to another backend. */
@@ -99,10 +145,5 @@ final class DsnServiceFactory
             return Client::connect($connection);
         }
         return $connection instanceof ClientInterface ? $connection : null;
-    }
-
-    private static function isCoatcheckDsn(mixed $connection): bool
-    {
-        return is_string($connection) && str_starts_with($connection, 'coatcheck://');
     }
 }

@@ -19,6 +19,7 @@ if ($autoloader) {
         require_once "Symfony/Component/$component/autoload.php";
     }
     require_once 'Symfony/Bundle/FrameworkBundle/autoload.php';
+    require_once 'Symfony/Bundle/SecurityBundle/autoload.php';
     // Symfony 6.4 and later need two files that Composer loads and Debian's autoload.php files do
     // not: the runtime API for the container, and the class for cache items with metadata.
     foreach (['Composer/InstalledVersions.php', 'Symfony/Component/Cache/Traits/ValueWrapper.php'] as $file) {

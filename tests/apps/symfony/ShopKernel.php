@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace App;
 
 use Coatcheck\Symfony\CoatcheckBundle;
+use Coatcheck\Symfony\Session\SessionRegistry;
 use Symfony\Bundle\FrameworkBundle\FrameworkBundle;
 use Symfony\Bundle\FrameworkBundle\Kernel\MicroKernelTrait;
 use Symfony\Component\DependencyInjection\Loader\Configurator\ContainerConfigurator;
@@ -62,7 +63,7 @@ final class ShopKernel extends Kernel
         return new Response((string) count(preg_grep('~^cart-~', $names)));
     }
 
-    /** Regenerates the session ID, after waiting for the file ?until to exist. */
+    /** Logs ?user in and regenerates the session ID, after waiting for the file ?until to exist. */
     public function login(Request $request): Response
     {
         $session = $request->getSession();
@@ -71,6 +72,7 @@ final class ShopKernel extends Kernel
         while ($request->query->has('until') && !file_exists($request->query->get('until'))) {
             usleep(1000);
         }
+        $session->set('user', $request->query->get('user'));
         $session->migrate(!$request->query->has('keep'));
         return new Response($before !== $session->getId() ? 'regenerated' : 'unchanged');
     }
@@ -144,6 +146,7 @@ final class ShopKernel extends Kernel
                 },
                 'save_path' => __DIR__ . '/var/sessions',
                 'storage_factory_id' => 'session.storage.factory.native',
+                'metadata_update_threshold' => 3600,
                 'cookie_secure' => 'auto', 'cookie_samesite' => 'lax',
             ],
             'cache' => ['app' => 'cache.adapter.coatcheck_tag_aware'],
@@ -153,11 +156,13 @@ final class ShopKernel extends Kernel
             'dsn' => 'coatcheck://%env(COATCHECK_SOCKET)%',
             'lock' => ['default' => true],
             'session' => [
-                'prefix' => getenv('COATCHECK_SESSION_PREFIX') ?: null,
-                'locking' => getenv('SHOP_LOCKING') ?: true,
+                'prefix' => getenv('COATCHECK_SESSION_PREFIX') ?: 'shop',
+                'label_key' => 'user',
+                'locking' => getenv('SHOP_LOCKING') ?: null,
                 'merge_keys' => ['cart-*'],
             ],
         ]);
+        $container->services()->alias('app.sessions', SessionRegistry::class)->public();
     }
 
     private function configureRoutes(RoutingConfigurator $routes): void

@@ -16,7 +16,7 @@ use Coatcheck\Symfony\Lock\CoatcheckStore;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
 use Coatcheck\Symfony\RequestResetter;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
-use Coatcheck\Symfony\Session\StaleCookieListener;
+use Coatcheck\Symfony\Session\SessionRegistry;
 use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\Console\Command\Command;
 use Symfony\Component\DependencyInjection\Argument\AbstractArgument;
@@ -36,6 +36,7 @@ use Symfony\Component\Semaphore\PersistingStoreInterface as SemaphoreStoreInterf
  *   coatcheck.lock.factory, coatcheck.lock.bound_factory
  * - coatcheck.semaphore.store, for a SemaphoreFactory
  * - coatcheck.session_handler, for use in framework.session.handler_id
+ * - coatcheck.session_registry, autowired as SessionRegistry
  * - the commands coatcheck:status and coatcheck:locks
  *
  * A service is skipped if its Symfony component is not installed.
@@ -70,15 +71,21 @@ final class CoatcheckExtension extends Extension
         }
         self::addLocks($container, $config['lock']);
         if (class_exists(AbstractSessionHandler::class)) {
-            $container->register('coatcheck.session_handler', CoatcheckSessionHandler::class)->setArguments([
-                $client,
-                '%coatcheck.session.options%',
-                new Reference('logger', ContainerInterface::NULL_ON_INVALID_REFERENCE),
-                new Reference('request_stack', ContainerInterface::NULL_ON_INVALID_REFERENCE),
-            ])->addTag('monolog.logger', ['channel' => 'session']);
-            $container->register('coatcheck.stale_cookie_listener', StaleCookieListener::class)
-                ->addTag('kernel.event_subscriber');
+            self::addSessions($container, $config['session']['prefix']);
         }
+    }
+
+    private static function addSessions(ContainerBuilder $container, mixed $prefix): void
+    {
+        $client = new Reference('coatcheck.client');
+        $logger = new Reference('logger', ContainerInterface::NULL_ON_INVALID_REFERENCE);
+        $requests = new Reference('request_stack', ContainerInterface::NULL_ON_INVALID_REFERENCE);
+        $container->register('coatcheck.session_handler', CoatcheckSessionHandler::class)
+            ->setArguments([$client, '%coatcheck.session.options%', $logger, $requests])
+            ->addTag('monolog.logger', ['channel' => 'session']);
+        $container->register('coatcheck.session_registry', SessionRegistry::class)
+            ->setArguments([$client, $prefix === null ? null : (string) $prefix, $requests]);
+        $container->setAlias(SessionRegistry::class, 'coatcheck.session_registry');
     }
 
     /**

@@ -4,8 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\DependencyInjection;
 
-use Coatcheck\Client\Client;
-use Coatcheck\Client\SessionOptions;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Symfony\Component\Config\Definition\Builder\ArrayNodeDefinition;
@@ -22,8 +20,8 @@ final class Configuration implements ConfigurationInterface
         $tree = new TreeBuilder('coatcheck');
         $root = $tree->getRootNode();
         $root->children()->scalarNode('dsn')
-            ->info('The daemon socket. Query parameters are passed to Client::connect() as options.')
-            ->defaultValue('coatcheck://' . Client::DEFAULT_SOCKET)->cannotBeEmpty();
+            ->info('The daemon socket, with options for Client::connect() in the query; default: coatcheck.socket in php.ini.')
+            ->defaultNull();
         $root->append(self::createCacheNode())->append(self::createLockNode())->append(self::createSessionNode());
         return $tree;
     }
@@ -62,19 +60,27 @@ final class Configuration implements ConfigurationInterface
     {
         $section = self::createSection('session');
         $info = [
-            'prefix' => 'Session namespace; default: the session directory. Set it if that differs between releases or hosts.',
+            'prefix' => 'Session namespace; required for the session handler. It must be unique among the applications '
+                . 'that share a daemon, and the same in every release and on every host.',
             'ttl' => 'Lifetime in seconds; default: session.gc_maxlifetime.',
             'locking' => 'true: lock the session; merge: no locking, and concurrent changes outside merge_keys '
-                . 'conflict; false: no locking, and the last write wins.',
-            'merge_keys' => 'Session attributes that are independent of all others, such as [last_seen, "uploads.*"].',
-            'lock_lease' => 'Seconds until the lock expires if the host of its holder fails.',
-            'lock_wait' => 'Maximum time to wait for the lock, in seconds.',
-            'lock_failure' => 'Behavior when lock_wait is exceeded: unlocked, readonly or fail.',
+                . 'conflict; false: no locking, and the last write wins. Default: coatcheck.session_locking in php.ini.',
+            'lock_lease' => 'Seconds until the lock expires if the host of its holder fails; default: '
+                . 'coatcheck.lock_lease in php.ini.',
+            'lock_wait' => 'Maximum time to wait for the lock, in seconds; default: coatcheck.lock_wait in php.ini.',
+            'lock_failure' => 'Behavior when lock_wait is exceeded: unlocked, readonly or fail; default: '
+                . 'coatcheck.lock_failure in php.ini.',
+            'label_key' => "The session attribute that identifies the user; default: the firewall's user identifier.",
         ];
-        foreach (['prefix' => null] + SessionOptions::DEFAULTS as $name => $default) {
-            $section->children()->node($name, is_array($default) ? 'variable' : 'scalar')
-                ->info($info[$name])->defaultValue($default);
+        foreach ($info as $name => $text) {
+            $section->children()->scalarNode($name)->info($text)->defaultNull();
         }
+        $section->children()->variableNode('merge_keys')
+            ->info('Session attributes that are independent of all others, such as [last_seen, "uploads.*"].')
+            ->defaultValue([]);
+        $section->children()->variableNode('firewall_contexts')
+            ->info('The firewall contexts whose user labels the session, in order of precedence; default: all.')
+            ->defaultNull();
         return $section;
     }
 

@@ -34,11 +34,6 @@ final class FrameworkPass implements CompilerPassInterface
                 $container->setAlias($id, 'coatcheck.lock.factory');
             }
         }
-        if ($container->hasParameter('session.save_path')) {
-            $options = $container->getParameter('coatcheck.session.options');
-            $options['save_path'] = $container->getParameter('session.save_path');
-            $container->setParameter('coatcheck.session.options', $options);
-        }
         $logger = new Reference('logger', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
         $requests = new Reference('request_stack', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
         foreach ($container->getDefinitions() as $definition) {
@@ -53,7 +48,7 @@ final class FrameworkPass implements CompilerPassInterface
                 [SessionHandlerFactory::class, 'createHandler'] => self::replaceFactory(
                     $definition,
                     'createSessionHandler',
-                    [$container->getParameter('coatcheck.session.options'), $logger, $requests],
+                    ['%coatcheck.session.options%', $logger, $requests],
                 ),
                 default => null,
             };

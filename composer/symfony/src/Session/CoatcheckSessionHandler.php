@@ -7,13 +7,13 @@ namespace Coatcheck\Symfony\Session;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\ManagedSession;
-use Coatcheck\Client\Regeneration;
 use Coatcheck\Client\RequestContext;
-use Coatcheck\Client\SavePath;
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\SessionLabel;
 use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\InvalidArgumentException;
 use Coatcheck\RefusedException;
 use Psr\Log\LoggerInterface;
 use Symfony\Component\HttpFoundation\RequestStack;
@@ -27,85 +27,92 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHand
  *   since it was read.
  * - A failed read throws; it never yields an empty session.
  * - The lock is released as soon as the process exits.
+ * - Every write labels the session with its user; see SessionRegistry.
  */
 final class CoatcheckSessionHandler extends AbstractSessionHandler
 {
-    private SessionOptions $options;
+    /** The key of the attribute bag in $_SESSION. */
+    private const ATTRIBUTES = '_sf2_attributes';
 
-    /** @var array<string, mixed> the options as configured */
-    private readonly array $config;
+    private readonly SessionOptions $options;
+
+    /** The attribute path of the label. If it is empty, the label comes from a firewall's token. */
+    private readonly string $labelKey;
+
+    /** @var list<string> */
+    private readonly array $firewallContexts;
 
     /**
      * The most recently read session. It is retained after the write because PHP retries an
      * interrupted write, and the retry must carry the same fencing token.
      */
     private ?ManagedSession $session = null;
+
+    /** The result of opening $session in validateId(), until read() consumes it. */
+    private SessionOpenResult|CoatcheckException|null $prefetched = null;
+
     private bool $isWriting = false;
     private ?string $lastError = null;
 
     /**
-     * @param array<string, mixed> $options see SessionOptions. Without a prefix, the namespace is
-     *     the non-default directory in PHP's session.save_path, or else the option save_path.
+     * @param array<string, mixed> $options see SessionOptions, except that:
+     *     - prefix is required
+     *     - merge_keys and label_key are relative to the session's attributes
+     *     - firewall_contexts lists the firewall contexts whose user labels the session if there is
+     *       no label_key, in order of precedence
      *
-     * @throws \Coatcheck\InvalidArgumentException if an option is invalid
+     * @throws InvalidArgumentException if an option is missing or invalid
      */
     public function __construct(
         private readonly ClientInterface $client,
-        array $options = [],
+        array $options,
         private readonly ?LoggerInterface $logger = null,
         private readonly ?RequestStack $requests = null,
     ) {
+        if (!isset($options['prefix'])) {
+            throw new InvalidArgumentException('the option prefix is required; set it to a name that is unique to '
+                . 'this application and the same in every release, such as "shop"');
+        }
+        $this->firewallContexts = (array) ($options['firewall_contexts'] ?? []);
+        unset($options['firewall_contexts']);
+        $this->labelKey = (string) ($options['label_key'] ?? '');
+        $options['label_key'] = self::ATTRIBUTES . '.' . ($this->labelKey ?: StoredToken::ATTRIBUTE_PREFIX . '*');
         $options['merge_keys'] = self::qualifyMergeKeys($options['merge_keys'] ?? []);
-        $this->config = $options;
-        $this->selectNamespace((string) ini_get('session.save_path'));
+        $this->options = new SessionOptions($options);
     }
 
-    /** @throws \Coatcheck\InvalidArgumentException if an option is invalid */
     public function open($savePath, $sessionName): bool
     {
-        $this->selectNamespace($savePath);
+        // PHP does not call close() in session_reset(), nor while an exception is pending.
+        $this->close();
         return parent::open($savePath, $sessionName);
     }
 
-    private function selectNamespace(string $savePath): void
-    {
-        $options = $this->config;
-        $fallback = $options['save_path'] ?? '';
-        unset($options['save_path']);
-        $directory = '';
-        if (!isset($options['prefix'])) {
-            $directory = SavePath::resolveDirectory($savePath) ?: SavePath::resolveDirectory($fallback) ?? $fallback;
-        }
-        $this->options = new SessionOptions($options, $directory);
-    }
-
     /**
-     * Called before read() in strict mode. Validation reads the session, so it acquires the lock.
+     * Called before read() in strict mode, so it locks and prefetches the session. The parent class
+     * does too, but its prefetched data can outlive the request.
      *
-     * @throws CoatcheckException if the request fails
+     * @throws CoatcheckException if the request fails while another session is open
      */
     public function validateId(#[\SensitiveParameter] $sessionId): bool
     {
         // Treat a malformed cookie as an unknown session rather than an error.
-        if (preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $sessionId) !== 1 || $this->session?->isRegenerating()) {
+        if (preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $sessionId) !== 1) {
             return false;
         }
-        return parent::validateId($sessionId) || $this->session->opened->isEnded;
-    }
-
-    /** @throws CoatcheckException if the request fails */
-    public function read(#[\SensitiveParameter] $sessionId): string
-    {
-        if ($this->session?->isRegenerating()) {
-            $this->finishRegeneration($sessionId);
-            return '';
+        $hasActiveSession = $this->session !== null && $this->prefetched === null;
+        if ($hasActiveSession) {
+            // session_create_id() checks for a collision. The active session must remain locked.
+            return $this->client->sessionExists($sessionId, $this->options->prefix);
         }
-        if ($this->session?->id !== $sessionId) {
-            $this->close(); // releases an ID that strict mode rejected
+        try {
+            $this->prefetched = $this->openSession($sessionId);
+            return $this->prefetched->data !== '';
+        } catch (CoatcheckException $e) {
+            // If this method threw, PHP would send a new cookie and so log the user out.
+            $this->prefetched = $e;
+            return true;
         }
-        $data = parent::read($sessionId);
-        // After strict mode rejects an ID, the parent class skips doRead() for its replacement.
-        return $this->session?->id === $sessionId ? $data : $this->doRead($sessionId);
     }
 
     /**
@@ -121,10 +128,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $e = ExceptionFactory::create(RefusedException::class, $denial, ['reason' => 'readonly']);
             return $this->handleRejectedWrite($session, $data, $e);
         }
-        if ($session !== null && RequestContext::isRegeneratingId()) {
-            return $this->beginRegeneration(Regeneration::Copy, $data);
-        }
-        if ($session?->opened->isEnded || ($session?->opened->isLocked === false && $session->data !== '')) {
+        if ($session?->opened->isLocked === false && $session->data !== '') {
             // Bypass the parent's destroy-if-empty, which is unsafe without the lock.
             return $this->doWrite($sessionId, $data);
         }
@@ -136,19 +140,22 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         }
     }
 
-    /** @throws CoatcheckException if the request fails */
+    /**
+     * Never stores $data, because MarshallingSessionHandler passes it on without encrypting it.
+     *
+     * @throws CoatcheckException if the request fails
+     */
     public function updateTimestamp(#[\SensitiveParameter] $sessionId, $data): bool
     {
-        $session = $this->session;
-        if ($session?->id !== $sessionId) {
-            return $this->doWrite($sessionId, $data);
+        $session = $this->findOrFetchSession($sessionId);
+        if (!$session->isOwnedByProcess()) {
+            return true; // the parent process refreshes the TTL
         }
-        if ($data === '' && $session->data === '' && $session->isOwnedByProcess()) {
-            // PHP 8.6 calls this method instead of write() for a session that is still empty.
-            return $this->write($sessionId, $data);
+        if ($session->data !== '') {
+            return $this->save($session, $session->data);
         }
-        // A forked child does nothing, because its parent refreshes the TTL.
-        return !$session->isOwnedByProcess() || $this->doWrite($sessionId, $session->data);
+        // PHP 8.6 calls this method instead of write() for a session that is still empty.
+        return $data !== '' || $this->write($sessionId, '');
     }
 
     /** Returns why the session was not saved, such as "conflict", or null. */
@@ -164,31 +171,18 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $this->warn('Preserved session', $sessionId, 'a fatal error occurred while decoding it');
             return true;
         }
-        if ($this->session?->id === $sessionId && RequestContext::isRegeneratingId()) {
-            $bags = array_diff_key($_SESSION, ['_sf2_meta' => true]);
-            $isCleared = array_filter($bags, static fn (mixed $bag) => $bag !== []) === [];
-            return $this->beginRegeneration($isCleared ? Regeneration::Discard : Regeneration::Move);
-        }
-        $this->keepBrowserCookie(false);
         return parent::destroy($sessionId);
     }
 
     /** Releases the lock when nothing was written. */
     public function close(): bool
     {
-        if ($this->session?->isRegenerating()) {
-            return true; // the old session and its lock are kept until PHP reads the new ID
-        }
-        try {
-            $this->session?->saveEmptyIfNew();
-        } catch (CoatcheckException $e) {
-            $this->warn('Failed to write session', $this->session->id, $e->getMessage());
-        }
         $e = $this->session?->release();
         if ($e !== null) {
             $this->warn('Failed to unlock session', $this->session->id, $e->getMessage());
         }
         $this->session = null;
+        $this->prefetched = null;
         return true;
     }
 
@@ -200,35 +194,17 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     protected function doRead(#[\SensitiveParameter] string $sessionId): string
     {
-        // After session_reset(), PHP reads a session that it has not closed.
-        if ($this->session?->id !== $sessionId || !$this->session->isOwnedByProcess()) {
-            $this->session = $this->createSession($sessionId);
+        $prefetched = $this->session?->id === $sessionId ? $this->prefetched : null;
+        $this->prefetched = null;
+        if ($prefetched instanceof CoatcheckException) {
+            throw $prefetched;
         }
-        // A route can override the locking mode with the _session_locking attribute.
-        $mode = $this->requests?->getMainRequest()?->attributes->get('_session_locking');
-        $opened = $this->session->open($mode === null ? null : SessionOptions::parseLockingMode($mode));
-        if ($this->session->lacksLock()) {
-            $this->warnLockTimeout($sessionId, $opened);
-        }
-        $this->lastError = null;
-        $this->keepBrowserCookie($opened->isEnded);
-        return $opened->data;
+        return ($prefetched ?? $this->openSession($sessionId))->data;
     }
 
     protected function doWrite(#[\SensitiveParameter] string $sessionId, string $data): bool
     {
-        $session = $this->session;
-        if ($session?->id !== $sessionId) {
-            // MigratingSessionHandler writes without reading first.
-            $session = $this->createSession($sessionId);
-            $session->open(SessionOptions::MERGE);
-        }
-        try {
-            $session->save($data);
-            return true;
-        } catch (RefusedException $e) {
-            return $this->handleRejectedWrite($session, $data, $e);
-        }
+        return $this->save($this->findOrFetchSession($sessionId), $data);
     }
 
     protected function doDestroy(#[\SensitiveParameter] string $sessionId): bool
@@ -238,7 +214,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             // This destroy stands in for an empty write, so it must pass the fencing check. Commit
             // first, and hold the lock until the session is deleted.
             try {
-                $session->commit('', false);
+                $session->commit('', release: false);
             } catch (RefusedException $e) {
                 return $this->handleRejectedWrite($session, '', $e);
             }
@@ -248,6 +224,73 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $this->session = null;
         }
         return true;
+    }
+
+    private function openSession(#[\SensitiveParameter] string $id): SessionOpenResult
+    {
+        if ($this->session?->id !== $id || !$this->session->isOwnedByProcess()) {
+            $this->close(); // releases an ID that strict mode rejected
+            $this->session = $this->createSession($id);
+        }
+        // A route can override the locking mode with the _session_locking attribute.
+        $mode = $this->requests?->getMainRequest()?->attributes->get('_session_locking');
+        $opened = $this->session->open($mode === null ? null : SessionOptions::parseLockingMode($mode));
+        if ($this->session->lacksLock()) {
+            $this->warnLockTimeout($id, $opened);
+        }
+        $this->lastError = null;
+        return $opened;
+    }
+
+    /** MigratingSessionHandler writes without reading first, but a write needs a fencing token. */
+    private function findOrFetchSession(#[\SensitiveParameter] string $id): ManagedSession
+    {
+        if ($this->session?->id === $id) {
+            return $this->session;
+        }
+        $session = $this->createSession($id);
+        $session->open(SessionOptions::MERGE);
+        return $session;
+    }
+
+    private function save(ManagedSession $session, string $data): bool
+    {
+        try {
+            $session->save($data, $this->findLabel($session));
+            return true;
+        } catch (RefusedException $e) {
+            return $this->handleRejectedWrite($session, $data, $e);
+        }
+    }
+
+    /**
+     * Takes the label from $_SESSION, because a decorator may have encrypted the serialized data.
+     * Returns null, which keeps the stored label, if the label cannot be determined.
+     */
+    private function findLabel(ManagedSession $session): ?string
+    {
+        if (session_status() !== PHP_SESSION_ACTIVE || session_id() !== $session->id) {
+            return null;
+        }
+        $attributes = (array) ($_SESSION[self::ATTRIBUTES] ?? []);
+        if ($this->labelKey !== '') {
+            return SessionLabel::find($attributes, $this->labelKey);
+        }
+        $label = $this->firewallContexts === [] ? null : '';
+        foreach ($this->firewallContexts as $context) {
+            try {
+                $identifier = StoredToken::findUserIdentifier($attributes, $context);
+            } catch (\UnexpectedValueException $e) {
+                // Not warn(): an error handler that throws would lose the write.
+                $this->logger?->warning(self::formatWarning('Failed to label session', $session->id, $e->getMessage()));
+                $label = null;
+                continue;
+            }
+            if ($identifier !== null) {
+                return SessionLabel::of($identifier);
+            }
+        }
+        return $label;
     }
 
     private function createSession(string $id): ManagedSession
@@ -263,36 +306,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     private static function qualifyMergeKeys(mixed $attributePaths): array
     {
         preg_match_all('/(?:\\\\.|[^,])+/s', SessionOptions::joinMergeKeys($attributePaths), $matches);
-        $paths = array_map(static fn (string $path) => '_sf2_attributes.' . trim($path), $matches[0]);
+        $paths = array_map(static fn (string $path) => self::ATTRIBUTES . '.' . trim($path), $matches[0]);
         return ['_sf2_meta', '_symfony_flashes.*', ...$paths];
-    }
-
-    private function beginRegeneration(Regeneration $regeneration, ?string $data = null): bool
-    {
-        try {
-            $this->session->beginRegeneration($regeneration, $data);
-            return true;
-        } catch (RefusedException $e) {
-            $this->lastError = ManagedSession::errorCode($e);
-            $this->warn('Failed to regenerate session', $this->session->id, $e->getMessage());
-            return false;
-        }
-    }
-
-    private function finishRegeneration(#[\SensitiveParameter] string $newId): void
-    {
-        try {
-            $this->session->finishRegeneration($newId);
-        } catch (CoatcheckException $e) {
-            $this->keepBrowserCookie(true);
-            $this->close();
-            throw $e;
-        }
-    }
-
-    private function keepBrowserCookie(bool $keep): void
-    {
-        $this->requests?->getMainRequest()?->attributes->set(StaleCookieListener::KEEP_COOKIE, $keep);
     }
 
     /** Reports a rejected write, unless it changed only the timestamps that Symfony maintains. */
@@ -322,14 +337,19 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         ));
     }
 
-    /** Logs the session's handle rather than its ID, which is a credential. */
     private function warn(string $summary, string $id, string $reason): void
     {
-        $message = sprintf('%s %s: %s.', $summary, SessionHandle::of($id), $reason);
+        $message = self::formatWarning($summary, $id, $reason);
         if ($this->logger === null) {
             trigger_error("coatcheck: $message", E_USER_WARNING);
         } else {
             $this->logger->warning($message);
         }
+    }
+
+    /** Names the session's handle rather than its ID, which is a credential. */
+    private static function formatWarning(string $summary, string $id, string $reason): string
+    {
+        return sprintf('%s %s: %s.', $summary, SessionHandle::of($id), $reason);
     }
 }

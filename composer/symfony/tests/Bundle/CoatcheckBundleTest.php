@@ -13,6 +13,7 @@ use Coatcheck\Symfony\DependencyInjection\Configuration;
 use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
+use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
 use Symfony\Bundle\FrameworkBundle\Console\Application;
 use Symfony\Component\Cache\Adapter\TagAwareAdapter;
@@ -26,6 +27,7 @@ use Symfony\Component\DependencyInjection\Reference;
 use Symfony\Component\Filesystem\Filesystem;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\Response;
+use Symfony\Component\HttpFoundation\Session\Storage\Handler\MigratingSessionHandler;
 use Symfony\Component\HttpKernel\Kernel;
 use Symfony\Component\HttpKernel\KernelInterface;
 use Symfony\Component\Lock\LockFactory;
@@ -233,23 +235,43 @@ final class CoatcheckBundleTest extends TestCase
         self::assertSame('data', self::client()->openSession($id, prefix: $prefix)->data);
     }
 
-    public function testSessionDirectorySelectsNamespace(): void
+    /** @return array<string, array{string, bool}> */
+    public static function handlersWithoutBundlePrefix(): array
     {
-        $handler = $this->boot([], ['session' => [
-            'handler_id' => 'coatcheck.session_handler', 'save_path' => '/srv/framework/',
-            'storage_factory_id' => 'session.storage.factory.native',
-            'cookie_secure' => 'auto', 'cookie_samesite' => 'lax',
-        ]])->get('test.session_handler');
-        $prefixes = [
-            '/var/lib/php/sessions' => '/srv/framework', 'tcp://redis' => '/srv/framework', '2;/srv/pool' => '/srv/pool',
+        return [
+            'service' => ['coatcheck.session_handler', false],
+            'migrating' => ['test.migrating_handler', false],
+            'DSN' => ['coatcheck:///run/coatcheck.sock?ttl=60', false],
+            'DSN with a prefix' => ['coatcheck:///run/coatcheck.sock?prefix=shop', true],
+            'files' => ['session.handler.native_file', true],
+            'other DSN' => ['file:///tmp', true],
         ];
-        foreach ($prefixes as $savePath => $prefix) {
-            $handler->open($savePath, 'PHPSESSID');
-            $id = bin2hex(random_bytes(16));
-            $handler->read($id);
-            $handler->write($id, 'data');
-            $handler->close();
-            self::assertSame('data', self::client()->openSession($id, prefix: $prefix)->data, $savePath);
+    }
+
+    /** @dataProvider handlersWithoutBundlePrefix */
+    #[DataProvider('handlersWithoutBundlePrefix')]
+    public function testCompilationRequiresPrefixOnlyIfHandlerIsUsed(string $handlerId, bool $compiles): void
+    {
+        if (!$compiles) {
+            $this->expectExceptionMessage('require "coatcheck.session.prefix"');
+        }
+        $container = $this->boot(['session' => []], ['session' => [
+            'handler_id' => $handlerId, 'storage_factory_id' => 'session.storage.factory.native',
+        ]]);
+        self::assertTrue($container->has('test.session_handler'));
+    }
+
+    public function testDsnFromEnvironmentRequiresPrefixAtRuntime(): void
+    {
+        $container = $this->boot(['session' => []], ['session' => [
+            'handler_id' => '%env(COATCHECK_TEST_DSN)%', 'storage_factory_id' => 'session.storage.factory.native',
+        ]]);
+        $_SERVER['COATCHECK_TEST_DSN'] = 'coatcheck:///run/coatcheck.sock';
+        try {
+            $this->expectExceptionMessage('the option prefix is required');
+            $container->get('test.session_handler');
+        } finally {
+            unset($_SERVER['COATCHECK_TEST_DSN']);
         }
     }
 
@@ -288,12 +310,12 @@ final class CoatcheckBundleTest extends TestCase
     public function testDefaultConfigurationIsValidInput(): void
     {
         $defaults = [
-            'dsn' => 'coatcheck:///run/coatcheck/coatcheck.sock',
+            'dsn' => null,
             'cache' => ['bucket' => 'cache', 'max_lifetime' => 8640000],
             'lock' => ['default' => false, 'initial_ttl' => 300.0, 'max_wait' => null, 'bucket' => ''],
             'session' => [
-                'prefix' => null, 'ttl' => null, 'locking' => true, 'lock_lease' => 30.0, 'lock_wait' => 30.0,
-                'lock_failure' => 'unlocked', 'merge_keys' => [],
+                'prefix' => null, 'ttl' => null, 'locking' => null, 'lock_lease' => null, 'lock_wait' => null,
+                'lock_failure' => null, 'label_key' => null, 'merge_keys' => [], 'firewall_contexts' => null,
             ],
         ];
         $processor = new Processor();
@@ -345,7 +367,7 @@ final class CoatcheckBundleTest extends TestCase
         bool $debug = false,
         string $other = '/nonexistent/coatcheck.sock',
     ): object {
-        $config += ['dsn' => 'coatcheck://' . Daemon::sharedSocket()];
+        $config += ['dsn' => 'coatcheck://' . Daemon::sharedSocket(), 'session' => ['prefix' => 'shop']];
         $framework += [
             'session' => [
                 'handler_id' => 'coatcheck.session_handler',
@@ -369,6 +391,8 @@ final class CoatcheckBundleTest extends TestCase
         $configure = static function (ContainerBuilder $container) use ($other): void {
             $container->register('other_coatcheck', Client::class)
                 ->setFactory([Client::class, 'connect'])->setArguments([$other, ['transport' => 'stream']]);
+            $container->register('test.migrating_handler', MigratingSessionHandler::class)
+                ->setArguments([new Reference('session.handler.native_file'), new Reference('coatcheck.session_handler')]);
             $container->register(Consumer::class)->setAutowired(true)->setPublic(true)
                 ->setArgument('$app', new Reference('cache.app'))
                 ->setArgument('$appTagged', new Reference('cache.app.taggable'));

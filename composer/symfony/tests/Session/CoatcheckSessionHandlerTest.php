@@ -6,6 +6,7 @@ namespace Coatcheck\Symfony\Tests\Session;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\CgiRequest;
+use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\SessionHandlerContract;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
@@ -22,7 +23,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
 {
     protected function createHandlerWith(Client $client, array $options = []): CoatcheckSessionHandler
     {
-        $handler = new CoatcheckSessionHandler($client, $options, $this->log);
+        $handler = new CoatcheckSessionHandler($client, $options + ['prefix' => ''], $this->log);
         $handler->open('', 'PHPSESSID');
         return $handler;
     }
@@ -56,6 +57,32 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         self::assertSame('', $handler->read($this->id));
         self::assertSame(['session.open'], $this->transport->drainRoundTrips());
         self::assertTrue($this->isLocked());
+    }
+
+    public function testCollisionCheckKeepsActiveSessionLocked(): void
+    {
+        $this->store('data');
+        $handler = $this->createHandler();
+        $handler->read($this->id);
+        self::assertFalse($handler->validateId(bin2hex(random_bytes(16)))); // session_create_id()
+        self::assertTrue($this->isLocked());
+        $handler->close();
+        self::assertTrue($handler->validateId($this->id), 'the result must not apply to the next request');
+        $handler->close();
+    }
+
+    public function testWaiterKeepsUsingSessionThatHolderDestroyed(): void
+    {
+        $this->store('old');
+        $holder = $this->createLockHolder();
+        $waiter = ChildProcess::fork(function (): array {
+            $handler = $this->createHandlerWith(self::client());
+            return [$handler->validateId($this->id), $handler->read($this->id), $handler->write($this->id, 'new')];
+        });
+        Daemon::eventually('the request is waiting', fn () => $this->findLock()['waiters'] === 1);
+        $holder->destroy($this->id);
+        self::assertSame([true, 'old', true], $waiter->wait());
+        self::assertFalse(self::client()->sessionExists($this->id));
     }
 
     public function testMalformedIdIsRejectedLocally(): void
@@ -121,7 +148,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
 
     public function testRejectedWriteTriggersWarningWithoutLogger(): void
     {
-        $handler = new CoatcheckSessionHandler(self::client());
+        $handler = new CoatcheckSessionHandler(self::client(), ['prefix' => '']);
         $handler->read($this->id);
         self::client()->destroySession($this->id);
         $warnings = [];
@@ -140,7 +167,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
     public function testMergeModePreservesConcurrentChanges(): void
     {
         $encode = static fn (array $attributes) => '_sf2_attributes|' . serialize($attributes);
-        $options = ['merge_keys' => 'site, locked'];
+        $options = ['prefix' => '', 'merge_keys' => 'site, locked'];
         $this->store($encode(['a' => 1]));
         $requests = new RequestStack();
         $requests->push(new Request([], [], ['_session_locking' => 'merge']));
@@ -155,6 +182,17 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         self::assertTrue($locked->write($this->id, $encode(['a' => 1, 'locked' => 1])));
         self::assertSame($encode(['a' => 2, 'site' => 1, 'locked' => 1]), $this->readStoredData());
         self::assertSame([], $this->log->lines);
+    }
+
+    public function testTimestampUpdateWithoutReadDoesNotStorePlaintext(): void
+    {
+        $handler = $this->createHandler(['ttl' => 5000]);
+        self::assertTrue($handler->updateTimestamp($this->id, 'plaintext'));
+        self::assertFalse(self::client()->sessionExists($this->id));
+        $this->store('ciphertext');
+        self::assertTrue($handler->updateTimestamp($this->id, 'plaintext'));
+        self::assertSame('ciphertext', $this->readStoredData());
+        self::assertGreaterThan(4_000_000, self::client()->sessions($this->id)[0]['ttl_ms']);
     }
 
     public function testWriteWithoutReadIsSaved(): void

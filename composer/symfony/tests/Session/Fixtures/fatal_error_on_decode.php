@@ -13,6 +13,6 @@ use Symfony\Component\HttpFoundation\Session\Storage\NativeSessionStorage;
 require __DIR__ . '/../../autoload.php';
 
 spl_autoload_register(static fn (string $class) => eval("class $class { abstract function none(); }"));
-$handler = new CoatcheckSessionHandler(Client::connect((string) getenv('SOCKET'), ['transport' => 'stream']));
+$handler = new CoatcheckSessionHandler(Client::connect((string) getenv('SOCKET'), ['transport' => 'stream']), ['prefix' => '']);
 (new NativeSessionStorage([], $handler))->start();
 echo 'not reached';

@@ -1,0 +1,85 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Symfony\DependencyInjection;
+
+use Coatcheck\Symfony\DsnServiceFactory;
+use Symfony\Component\DependencyInjection\ChildDefinition;
+use Symfony\Component\DependencyInjection\Compiler\CompilerPassInterface;
+use Symfony\Component\DependencyInjection\ContainerBuilder;
+use Symfony\Component\DependencyInjection\Definition;
+use Symfony\Component\HttpFoundation\Session\Storage\Handler\SessionHandlerFactory;
+
+/**
+ * Completes the session services from the configuration of FrameworkBundle and SecurityBundle, and
+ * rejects those that are used without a prefix.
+ *
+ * @internal
+ */
+final class SessionPass implements CompilerPassInterface
+{
+    private const MISSING_PREFIX = 'Sessions in coatcheck require "coatcheck.session.prefix". Set it to a name that is '
+        . 'unique to this application and the same in every release, such as "shop".';
+
+    public function process(ContainerBuilder $container): void
+    {
+        if (!$container->hasDefinition('coatcheck.session_handler')) {
+            return;
+        }
+        $options = $container->getParameter('coatcheck.session.options');
+        $options['firewall_contexts'] ??= self::findFirewallContexts($container);
+        $container->setParameter('coatcheck.session.options', $options);
+
+        $registry = $container->getDefinition('coatcheck.session_registry');
+        $isHandlerIdDsn = $container->hasAlias('session.handler')
+            && (string) $container->getAlias('session.handler') === 'session.abstract_handler';
+        if ($isHandlerIdDsn) {
+            [, $prefix, $requests] = $registry->getArguments();
+            $handlerArguments = array_values($container->getDefinition('session.abstract_handler')->getArguments());
+            $registry->setFactory([DsnServiceFactory::class, 'createSessionRegistry']);
+            $registry->setArguments([$prefix, $requests, ...$handlerArguments]);
+        }
+
+        if ($options['prefix'] !== null) {
+            return;
+        }
+        // The container reports the error of a service only if that service is used.
+        $container->getDefinition('coatcheck.session_handler')->addError(self::MISSING_PREFIX);
+        if (!$isHandlerIdDsn) {
+            $registry->addError(self::MISSING_PREFIX);
+        }
+        foreach ($container->getDefinitions() as $definition) {
+            if (self::isDsnHandlerWithoutPrefix($container, $definition)) {
+                $definition->addError(self::MISSING_PREFIX);
+            }
+        }
+    }
+
+    /** @return list<string> the contexts of the stateful firewalls, in the order of their configuration */
+    private static function findFirewallContexts(ContainerBuilder $container): array
+    {
+        $contexts = [];
+        foreach ($container->getDefinitions() as $definition) {
+            if ($definition instanceof ChildDefinition && $definition->getParent() === 'security.context_listener') {
+                $contexts[] = $definition->getArgument(2); // ContextListener's $contextKey
+            }
+        }
+        return $contexts;
+    }
+
+    /** False if the DSN has an environment variable; the handler then checks it at runtime. */
+    private static function isDsnHandlerWithoutPrefix(ContainerBuilder $container, Definition $definition): bool
+    {
+        if ($definition->getFactory() !== [SessionHandlerFactory::class, 'createHandler']) {
+            return false;
+        }
+        $arguments = $container->getParameterBag()->resolveValue(array_values($definition->getArguments()));
+        [$dsn, $factoryOptions] = $arguments + [null, []];
+        if (!DsnServiceFactory::isCoatcheckDsn($dsn) || $container->resolveEnvPlaceholders($dsn) !== $dsn) {
+            return false;
+        }
+        [, $query] = DsnServiceFactory::splitDsn($dsn);
+        return !isset($query['prefix']) && !isset($factoryOptions['prefix']);
+    }
+}

@@ -1,0 +1,280 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Symfony\Tests\Session;
+
+use Coatcheck\Client\Tests\Support\CgiRequest;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Ini;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
+use Coatcheck\Client\Token;
+use Coatcheck\Symfony\Session\SessionRegistry;
+use Coatcheck\Symfony\Tests\ClientTestTrait;
+use PHPUnit\Framework\Attributes\DataProvider;
+use PHPUnit\Framework\TestCase;
+use Symfony\Component\Filesystem\Filesystem;
+
+/**
+ * Tests sessions in an application with SecurityBundle. Each request runs in its own process.
+ */
+final class ApplicationTest extends TestCase
+{
+    use ClientTestTrait;
+
+    private const PREFIX = 'accounts';
+
+    /** Shared by the tests, which thus compile each configuration once. */
+    private static string $directory;
+
+    /** @var array<string, mixed> see AccountKernel */
+    private array $config = ['coatcheck' => ['session' => ['prefix' => self::PREFIX]]];
+
+    /** @var array<string, string> */
+    private array $ini;
+
+    /** @var array<string, string> the session cookie of each browser */
+    private array $cookies = [];
+
+    public static function setUpBeforeClass(): void
+    {
+        self::$directory = getenv('COATCHECK_TEST_DIR') . '/accounts';
+        mkdir(self::$directory);
+    }
+
+    public static function tearDownAfterClass(): void
+    {
+        (new Filesystem())->remove(self::$directory);
+    }
+
+    protected function setUp(): void
+    {
+        $socket = Daemon::sharedSocket();
+        $this->ini = extension_loaded('coatcheck') ? Ini::extension($socket) : ['coatcheck.socket' => $socket];
+        file_put_contents(self::$directory . '/log', '');
+        self::client()->call('session.end', ['prefix' => self::PREFIX, 'all' => true]);
+    }
+
+    /** @return array<string, array{array<string, mixed>}> */
+    public static function configurations(): array
+    {
+        return [
+            'service' => [[]],
+            'merge mode' => [['coatcheck' => ['session' => ['locking' => 'merge']]]],
+            'encrypted' => [['encrypt' => true]],
+            'DSN' => [[
+                'coatcheck' => ['dsn' => '/nonexistent/coatcheck.sock', 'session' => ['prefix' => 'other']],
+                'session' => ['handler_id' => 'coatcheck://%env(SOCKET)%?prefix=' . self::PREFIX],
+            ]],
+        ];
+    }
+
+    /**
+     * @dataProvider configurations
+     *
+     * @param array<string, mixed> $config
+     */
+    #[DataProvider('configurations')]
+    public function testUserCanEndOtherSessions(array $config): void
+    {
+        if (isset($config['encrypt'])) {
+            TestEnvironment::requirePhpExtensions('sodium');
+        }
+        $this->config = array_replace_recursive($this->config, $config);
+        $this->request('laptop', '/public/set', ['set' => ['cart' => '1']]);
+        $anonymousId = $this->cookies['laptop'];
+        $this->logIn('laptop', 'alice');
+        $this->logIn('phone', 'alice');
+        $this->logIn('desktop', 'bob');
+        self::assertNotSame($anonymousId, $this->cookies['laptop']);
+        self::assertSame([2, 1], $this->countSessions());
+        self::assertSame(isset($config['encrypt']), !str_contains($this->readStoredData('phone'), 'alice'));
+
+        self::assertStringEndsWith('[1]', $this->request('laptop', '/public/endOthers', ['user' => 'alice']));
+
+        self::assertSame(['alice', null, 'bob'], array_map($this->whoami(...), ['laptop', 'phone', 'desktop']));
+    }
+
+    public function testLogoutWithoutInvalidationRemovesLabel(): void
+    {
+        $this->logIn('laptop', 'alice');
+        $this->request('laptop', '/shop/set', ['set' => ['cart' => '1']]);
+        self::assertSame([1, 0], $this->countSessions());
+        $this->request('laptop', '/shop/logout');
+        self::assertStringContainsString('cart', $this->readStoredData('laptop'));
+        self::assertSame([0, 0], $this->countSessions());
+    }
+
+    public function testImpersonationBelongsToRealUser(): void
+    {
+        $this->logIn('laptop', 'alice');
+        $this->request('laptop', '/shop/whoami', ['_switch_user' => 'bob']);
+        self::assertSame('bob', $this->whoami('laptop'));
+        self::assertSame([1, 0], $this->countSessions());
+
+        self::createRegistry()->userSessions('alice')->endAll();
+
+        self::assertNull($this->whoami('laptop'));
+    }
+
+    public function testFirstFirewallWithTokenLabelsSession(): void
+    {
+        $this->logIn('laptop', 'alice', 'admin');
+        $this->logIn('laptop', 'bob', 'shop');
+        self::assertSame([1, 0], $this->countSessions());
+        $this->request('laptop', '/admin/logout');
+        self::assertSame([0, 1], $this->countSessions());
+    }
+
+    public function testFirewallContextsCanBeRestricted(): void
+    {
+        $this->config['coatcheck']['session']['firewall_contexts'] = ['shop'];
+        $this->logIn('laptop', 'alice', 'admin');
+        self::assertSame([0, 0], $this->countSessions());
+        $this->logIn('laptop', 'bob', 'shop');
+        self::assertSame([0, 1], $this->countSessions());
+    }
+
+    public function testLabelKeyReplacesToken(): void
+    {
+        $this->config['coatcheck']['session']['label_key'] = 'account.owner';
+        $this->logIn('laptop', 'alice');
+        self::assertSame([0, 0], $this->countSessions());
+        $this->request('laptop', '/shop/set', ['set' => ['account' => ['owner' => 'bob']]]);
+        self::assertSame([0, 1], $this->countSessions());
+    }
+
+    public function testUnchangedSessionIsLabelledOutsideFirewall(): void
+    {
+        $this->config['session'] = ['metadata_update_threshold' => 3600];
+        $this->logIn('laptop', 'alice');
+        $data = $this->readStoredData('laptop');
+        $this->importSession('imported', $data);
+        self::assertSame([1, 0], $this->countSessions());
+
+        $this->request('imported', '/public/set');
+
+        self::assertSame($data, $this->readStoredData('imported'));
+        self::assertSame([2, 0], $this->countSessions());
+    }
+
+    public function testUnreadableTokenKeepsLabelAndWrite(): void
+    {
+        $this->logIn('laptop', 'alice');
+        foreach (['O:7:"Missing":0:{}', 'corrupt'] as $token) {
+            $this->request('laptop', '/public/set', ['set' => ['_security_shop' => $token]]);
+            self::assertStringContainsString($token, $this->readStoredData('laptop'));
+            self::assertSame([1, 0], $this->countSessions());
+        }
+        self::assertSame(2, substr_count(file_get_contents(self::$directory . '/log'), 'Failed to label session'));
+        self::assertNull($this->whoami('laptop'));
+        self::assertSame([0, 0], $this->countSessions());
+    }
+
+    public function testOtherAttributesAreNotUnserialized(): void
+    {
+        $this->logIn('laptop', 'alice');
+        preg_match('/"_security_shop";s:\d+:"(.*\})";\}/s', $this->readStoredData('laptop'), $token);
+        $this->request('attacker', '/public/set', ['set' => ['_security_answer' => $token[1]]]);
+        self::assertSame([1, 0], $this->countSessions());
+        $this->request('attacker', '/public/set', ['set' => ['_security_shop' => $token[1]]]);
+        self::assertSame([2, 0], $this->countSessions(), 'the token must be valid');
+    }
+
+    public function testMergedWriteDoesNotRestoreLabelAfterLogout(): void
+    {
+        $this->config['coatcheck']['session'] += ['locking' => 'merge', 'merge_keys' => ['seen', '_security_shop']];
+        $this->logIn('laptop', 'alice');
+        $this->request('laptop', '/public/set', ['set' => ['cart' => '1']]);
+        $resume = self::$directory . '/resume';
+        $slow = $this->startRequest('laptop', '/public/set', ['set' => ['seen' => '1'], 'until' => $resume]);
+        Daemon::eventually('the request has read the session', static fn () => file_exists(self::$directory . '/started'));
+        $this->request('laptop', '/shop/logout');
+        touch($resume);
+        $slow->wait();
+
+        self::assertStringContainsString('seen', $this->readStoredData('laptop'));
+        self::assertSame([0, 0], $this->countSessions());
+    }
+
+    public function testPhpIniSetsLockPolicyUnlessBundleOverridesIt(): void
+    {
+        $this->ini += ['coatcheck.lock_failure' => 'fail', 'coatcheck.lock_wait' => '0'];
+        $this->logIn('laptop', 'alice');
+        $holder = self::client();
+        $holder->openSession($this->cookies['laptop'], $token = Token::random(), prefix: self::PREFIX);
+
+        $response = $this->startRequest('laptop', '/shop/whoami')->wait();
+        self::assertStringContainsString('Status: 500', $response);
+        $otherCookie = "/Set-Cookie: PHPSESSID=(?!{$this->cookies['laptop']})/";
+        self::assertDoesNotMatchRegularExpression($otherCookie, $response, 'the error must not log the user out');
+
+        $this->config['coatcheck']['session']['lock_failure'] = 'readonly';
+        self::assertSame('alice', $this->whoami('laptop'));
+        $holder->releaseSession($this->cookies['laptop'], $token, self::PREFIX);
+    }
+
+    private static function createRegistry(): SessionRegistry
+    {
+        return new SessionRegistry(self::client(), self::PREFIX);
+    }
+
+    /** @return list<int> the number of Alice's sessions, and of Bob's */
+    private function countSessions(): array
+    {
+        return array_map(static fn (string $user) => count(self::createRegistry()->userSessions($user)->list()), ['alice', 'bob']);
+    }
+
+    private function readStoredData(string $browser): string
+    {
+        return self::client()->openSession($this->cookies[$browser], prefix: self::PREFIX)->data;
+    }
+
+    /** Stores a session without a label. */
+    private function importSession(string $browser, string $data): void
+    {
+        $id = $this->cookies[$browser] = bin2hex(random_bytes(16));
+        $fencingToken = self::client()->openSession($id, prefix: self::PREFIX)->fencingToken;
+        self::client()->commitSession($id, $fencingToken, $data, 1000, prefix: self::PREFIX);
+    }
+
+    private function logIn(string $browser, string $user, string $firewall = 'shop'): void
+    {
+        $this->request($browser, "/$firewall/login", ['_username' => $user, '_password' => 'secret']);
+    }
+
+    private function whoami(string $browser): ?string
+    {
+        [, $body] = explode("\r\n\r\n", $this->request($browser, '/shop/whoami'), 2);
+        return json_decode($body, flags: JSON_THROW_ON_ERROR)[0];
+    }
+
+    /**
+     * Returns the headers and body of a successful response, and stores its cookie.
+     *
+     * @param array<string, mixed> $query
+     */
+    private function request(string $browser, string $path, array $query = []): string
+    {
+        $response = $this->startRequest($browser, $path, $query)->wait();
+        self::assertDoesNotMatchRegularExpression('/Status: [45]|Fatal error/', $response, file_get_contents(self::$directory . '/log'));
+        if (preg_match_all('/^Set-Cookie: PHPSESSID=([^;]*)/m', $response, $cookies) > 0) {
+            $this->cookies[$browser] = end($cookies[1]);
+        }
+        return $response;
+    }
+
+    /** @param array<string, mixed> $query */
+    private function startRequest(string $browser, string $path, array $query = []): CgiRequest
+    {
+        $cookie = isset($this->cookies[$browser]) ? "PHPSESSID={$this->cookies[$browser]}" : '';
+        return CgiRequest::start(__DIR__ . '/Fixtures/account.php', $query, $cookie, [
+            'ROUTE' => $path,
+            'CONFIG' => json_encode($this->config),
+            'DIRECTORY' => self::$directory,
+            'SOCKET' => Daemon::sharedSocket(),
+            'SHELL_VERBOSITY' => '1', // makes the default logger report warnings
+            'COATCHECK_TEST_AUTOLOAD' => (string) getenv('COATCHECK_TEST_AUTOLOAD'),
+        ], $this->ini + ['display_errors' => '0']);
+    }
+}

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/harness"
@@ -56,4 +57,16 @@ func TestSymfony_ConsoleEndsImportedSessions(t *testing.T) {
 	}
 	s.AwaitMetric("coatcheck_sessions", 1)
 	bob.expectBody("/count", "2")
+}
+
+// A prefix derived from the directory would differ between the import and a later release's export.
+func TestSymfony_MigrationRequiresPrefix(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{"import", "export"} {
+		cmd := exec.Command(harness.Binary, command, "--format", "symfony", "--user", harness.WorkerName(t), t.TempDir())
+		cmd.Env = harness.Environment()
+		if output, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(output), "as --prefix") {
+			t.Errorf("%s: %v; want an error that asks for --prefix:\n%s", command, err, output)
+		}
+	}
 }

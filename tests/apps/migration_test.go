@@ -39,9 +39,6 @@ func TestMigration_KeepsUsersLoggedIn(t *testing.T) {
 			if tc.driver == "file" {
 				dir := filepath.Join(s.app, "var/sessions")
 				harness.MkdirForWorkers(t, dir)
-				if tc.app == "symfony" {
-					args = append(args, "--prefix", "shop")
-				}
 				args = append(args, dir)
 			}
 			user, leaver := s.newBrowser(), s.newBrowser()

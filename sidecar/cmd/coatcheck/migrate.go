@@ -49,9 +49,6 @@ func (s *migrationOptions) resolvePrefix(cmd *cobra.Command, addresses ...string
 		}
 		return s.prefix, nil
 	}
-	if s.php.Format == migrate.Symfony {
-		return "", errors.New("pass the bundle's coatcheck.session.prefix as --prefix, such as --prefix shop")
-	}
 	if cmd.Flags().Changed("save-path") {
 		return migrate.SessionPrefix(s.savePath, s.prefix)
 	}

@@ -21,9 +21,9 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// copyPackages copies the Composer packages, once.
+// copyPackages copies the Composer packages and the code that the applications share, once.
 var copyPackages = sync.OnceValue(func() error {
-	for _, name := range []string{"composer", "tests/packages"} {
+	for _, name := range []string{"composer", "tests/packages", "tests/apps/shared"} {
 		if err := os.CopyFS(filepath.Join(harness.Dir, name), os.DirFS(filepath.Join(harness.Root, name))); err != nil {
 			return err
 		}
@@ -56,7 +56,6 @@ type site struct {
 func startSite(t *testing.T, cfg siteConfig) *site {
 	t.Helper()
 	harness.RequirePHP(t)
-	harness.Must(t, copyPackages())
 	settings := "data = 'DIR/data'\n" + harness.SocketGroupSetting() + cfg.settings
 	s := &site{t: t, config: cfg}
 	if cfg.cluster != nil {
@@ -64,30 +63,43 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 	} else {
 		s.Daemon = harness.StartDaemonOrAgent(t, settings)
 	}
-	// The path is three levels deep, as in the checkout.
-	s.app = filepath.Join(harness.Dir, "tests", filepath.Base(s.Dir), cfg.app)
-	harness.Must(t, os.CopyFS(s.app, os.DirFS(filepath.Join(harness.Root, "tests/apps", cfg.app))))
-	t.Cleanup(func() { os.RemoveAll(filepath.Dir(s.app)) })
-	harness.MkdirForWorkers(t, filepath.Join(s.app, "var"))
+	s.app = installApp(t, cfg.app)
 	s.startPool(s.Dir)
 	return s
+}
+
+// installApp copies an application and returns its directory.
+func installApp(t *testing.T, name string) string {
+	t.Helper()
+	harness.Must(t, copyPackages())
+	// The path is three levels deep, as in the checkout.
+	dir := filepath.Join(harness.Dir, "tests", filepath.Base(harness.NewDir(t)), name)
+	harness.Must(t, os.CopyFS(dir, os.DirFS(filepath.Join(harness.Root, "tests/apps", name))))
+	t.Cleanup(func() { os.RemoveAll(filepath.Dir(dir)) })
+	harness.MkdirForWorkers(t, filepath.Join(dir, "var"))
+	return dir
 }
 
 // startPool starts php-fpm with the site's current configuration, and directs all browsers to it.
 func (s *site) startPool(dir string) {
 	cfg := s.config
-	ini := []string{"error_reporting=E_ALL", "display_errors=Off", "log_errors=On", "memory_limit=256M"}
-	if cfg.extension {
-		ini = append(ini, "extension="+harness.Extension, "coatcheck.socket="+s.Socket())
-	}
 	conf := []string{"env[COATCHECK_SOCKET]=" + s.Socket()}
 	for name, value := range cfg.env {
 		conf = append(conf, fmt.Sprintf("env[%s]=%q", name, value))
 	}
 	s.pool = harness.StartPool(s.t, dir, harness.PoolConfig{
-		Workers: cfg.workers, Ini: append(ini, cfg.ini...), Conf: conf, Extensions: true,
+		Workers: cfg.workers, Ini: s.ini(), Conf: conf, Extensions: true,
 		Docroot: filepath.Join(s.app, "public"), Fallback: "/index.php",
 	})
+}
+
+// ini returns the site's php.ini directives.
+func (s *site) ini() []string {
+	ini := []string{"error_reporting=E_ALL", "display_errors=Off", "log_errors=On", "memory_limit=256M"}
+	if s.config.extension {
+		ini = append(ini, "extension="+harness.Extension, "coatcheck.socket="+s.Socket())
+	}
+	return append(ini, s.config.ini...)
 }
 
 // browser is an HTTP client with its own cookie jar. It is safe for concurrent use.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -166,6 +167,22 @@ func (p *Process) Children(t testing.TB) (pids []int) {
 	Must(t, err)
 	for field := range strings.FieldsSeq(string(content)) {
 		pid, err := strconv.Atoi(field)
+		Must(t, err)
+		pids = append(pids, pid)
+	}
+	return pids
+}
+
+var fileLockWaiter = regexp.MustCompile(`-> FLOCK +ADVISORY +WRITE (\d+) `)
+
+// FileLockWaiters returns the PIDs of all processes that are blocked on an exclusive flock, as PHP
+// is while it waits for a session file.
+func FileLockWaiters(t testing.TB) (pids []int) {
+	t.Helper()
+	locks, err := os.ReadFile("/proc/locks")
+	Must(t, err)
+	for _, match := range fileLockWaiter.FindAllStringSubmatch(string(locks), -1) {
+		pid, err := strconv.Atoi(match[1])
 		Must(t, err)
 		pids = append(pids, pid)
 	}

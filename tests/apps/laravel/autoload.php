@@ -8,6 +8,7 @@
 declare(strict_types=1);
 
 require dirname(__DIR__, 2) . '/packages/bootstrap.php';
+require dirname(__DIR__, 2) . '/apps/shared/Account.php';
 require_once getenv('COATCHECK_TEST_AUTOLOAD') ?: 'Illuminate/autoload.php';
 spl_autoload_register(static function (string $class): void {
     if (str_starts_with($class, 'Shop\\')) {

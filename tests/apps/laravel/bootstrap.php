@@ -7,6 +7,7 @@ use Illuminate\Contracts\Debug\ExceptionHandler;
 use Illuminate\Contracts\Http\Kernel as HttpKernel;
 use Illuminate\Foundation\Application;
 use Shop\Kernel;
+use Shop\LaravelAccount;
 use Shop\PlainTextExceptionHandler;
 use Shop\ShopController;
 
@@ -22,5 +23,6 @@ $app->singleton(HttpKernel::class, Kernel::class);
 $app->singleton(ConsoleKernel::class, \Illuminate\Foundation\Console\Kernel::class);
 $app->singleton(ExceptionHandler::class, PlainTextExceptionHandler::class);
 $app->booted(static fn (Application $app) => ShopController::register($app->make('router')));
+$app->booted(static fn (Application $app) => LaravelAccount::register($app->make('router')));
 
 return $app;

@@ -35,6 +35,13 @@ final class ShopKernel extends Kernel
         return __DIR__;
     }
 
+    /** Performs an action of outcomes_test.go. */
+    public function account(Request $request): Response
+    {
+        $account = new SymfonyAccount($request->getSession());
+        return new Response($account->handle($request->query->all() + $request->request->all()));
+    }
+
     /** Increments a session counter, sleeping ?hold milliseconds between read and write. */
     public function count(Request $request): Response
     {
@@ -167,6 +174,7 @@ final class ShopKernel extends Kernel
 
     private function configureRoutes(RoutingConfigurator $routes): void
     {
+        $routes->add('account', '/account/{action}')->controller(['kernel', 'account']);
         $names = ['count', 'add', 'cart', 'login', 'logout', 'hang', 'lock', 'unlock', 'article', 'catalog', 'publish'];
         foreach ($names as $name) {
             $routes->add($name, "/$name")->controller(['kernel', $name]);

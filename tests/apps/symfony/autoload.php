@@ -8,6 +8,8 @@
 declare(strict_types=1);
 
 require dirname(__DIR__, 2) . '/packages/bootstrap.php';
+require dirname(__DIR__, 2) . '/apps/shared/Account.php';
+require __DIR__ . '/SymfonyAccount.php';
 $autoloader = getenv('COATCHECK_TEST_AUTOLOAD');
 if ($autoloader) {
     require_once $autoloader;

@@ -15,6 +15,7 @@ final class PlainTextExceptionHandler extends Handler
 {
     public function render($request, \Throwable $e)
     {
+        $e = $this->prepareException($e);
         return new Response($e->getMessage(), $e instanceof HttpExceptionInterface ? $e->getStatusCode() : 500);
     }
 }

@@ -95,20 +95,25 @@ var postfixAdmin = &application{
 	passwordField: "fPassword",
 	resources:     []string{"main.php", "list.php?table=admin", "list-virtual.php"},
 	install:       installPostfixAdmin,
-	logIn: func(b *browser, page string) {
-		b.post("login.php", url.Values{
-			"fUsername": {"admin@example.org"}, "fPassword": {password}, "lang": {"en"}, "token": {b.field(page, "token")},
-		})
-	},
-	logOut: func(b *browser, _ string) { b.get("login.php") },
+	logIn:         func(b *browser, page string) { b.post("login.php", fillPostfixAdminLogin(b, page)) },
+	logOut:        func(b *browser, _ string) { b.get("login.php") },
 }
+
+func fillPostfixAdminLogin(b *browser, page string) url.Values {
+	b.t.Helper()
+	return url.Values{
+		"fUsername": {"admin@example.org"}, "fPassword": {password}, "lang": {"en"}, "token": {b.field(page, "token")},
+	}
+}
+
+func postfixAdminSchema(dir string) string { return "mail" + filepath.Base(dir) }
 
 // installPostfixAdmin copies the package, so that each installation has its own configuration and
 // database.
 func installPostfixAdmin(t *testing.T, db database) string {
 	t.Helper()
 	dir := harness.NewDir(t)
-	schema := "mail" + filepath.Base(dir)
+	schema := postfixAdminSchema(dir)
 	db.execute(t, "CREATE DATABASE "+schema)
 	run(t, "cp", "-R", "/usr/share/postfixadmin/.", dir)
 	for _, link := range []string{"config.inc.php", "config.local.php", "templates_c"} {

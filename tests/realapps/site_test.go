@@ -126,7 +126,14 @@ func startDatabase(t *testing.T) database {
 
 func (db database) execute(t *testing.T, sql string) {
 	t.Helper()
-	run(t, "mariadb", "--no-defaults", "--user=root", "--socket="+db.socket, "--execute="+sql)
+	if out, err := db.command("--execute=" + sql).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", sql, err, out)
+	}
+}
+
+// command prepares a run of the MariaDB client.
+func (db database) command(option string) *exec.Cmd {
+	return exec.Command("mariadb", "--no-defaults", "--user=root", "--socket="+db.socket, option)
 }
 
 func run(t *testing.T, program string, args ...string) {

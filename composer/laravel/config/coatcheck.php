@@ -43,9 +43,9 @@ return [
         // Laravel's own _token, _previous and _flash are always included.
         'merge_keys' => [],
 
-        // The lock's lease in seconds. The daemon renews it while the process is alive, up to
-        // lock.max_hold (10 minutes by default), and releases the lock as soon as the process
-        // exits. Null uses coatcheck.lock_lease, which defaults to the daemon's lock.lease.
+        // The lock's lease in seconds. The daemon renews it while the process is alive, and releases
+        // the lock as soon as the process exits. Null uses coatcheck.lock_lease, which defaults to
+        // the daemon's lock.lease.
         'lock_lease' => null,
 
         // The maximum time to wait for the session lock, in seconds. Null uses coatcheck.lock_wait,

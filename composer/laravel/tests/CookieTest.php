@@ -76,17 +76,24 @@ final class CookieTest extends LaravelTestCase
         $this->assertCookiesMatchSession($this->visit($this->id, static fn () => null));
     }
 
-    /**
-     * @testWith [false]
-     *           [true]
-     */
-    #[TestWith([false])]
-    #[TestWith([true])]
-    public function testOldIdGetsCookiesAfterLostRegeneration(bool $destroy): void
+    public function testOldIdGetsCookiesIfRegenerationRetainedIt(): void
     {
-        $this->visit($this->id, static fn (Store $session) => $session->regenerate($destroy));
+        $this->visit($this->id, static fn (Store $session) => $session->regenerate(false));
 
         $this->assertCookiesMatchSession($this->visit($this->id, static fn () => null));
+    }
+
+    /** The regeneration's response may still be in transit, or may have been lost. */
+    public function testLateArrivalGetsOnlyItsToken(): void
+    {
+        $this->visit($this->id, static fn (Store $session) => $session->regenerate(true));
+
+        $cookies = $this->visit($this->id, static fn () => null);
+
+        $next = $this->visit($this->id, static function (Store $session) use ($cookies): void {
+            self::assertSame(['XSRF-TOKEN' => $session->token()], $cookies);
+        });
+        $this->assertCookiesMatchSession($next);
     }
 
     public function testRequestWithoutLockDoesNotRestoreDestroyedId(): void
@@ -123,7 +130,6 @@ final class CookieTest extends LaravelTestCase
                 $children[] = ChildProcess::fork(fn () => $this->visit($this->id, $waiter));
                 Daemon::eventually('the request is waiting', fn () => $this->countWaiters() === count($children));
             }
-            usleep(1000); // the daemon reports waits in whole milliseconds
             $holder($session);
         });
         return array_map(static fn (ChildProcess $child) => $child->wait(), $children);

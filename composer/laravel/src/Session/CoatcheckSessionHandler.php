@@ -8,6 +8,7 @@ use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\UserSessions;
 use Coatcheck\Exception as CoatcheckException;
@@ -52,8 +53,8 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     /** @var list<ManagedSession> the sessions that were open when Laravel generated a new ID */
     private array $predecessors = [];
 
-    /** @var array<string, bool> by ID, whether a concurrent request has destroyed or replaced it */
-    private array $isStale = [];
+    /** @var array<string, Staleness> indexed by ID */
+    private array $staleness = [];
 
     private ?string $lastError = null;
 
@@ -107,7 +108,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($this->hasRequestEnded) {
             $this->sessions = [];
             $this->hasRequestEnded = false;
-            $this->isStale = [];
+            $this->staleness = [];
             $this->lastError = null;
         }
         $isReadOnly = $this->request->isReadOnly();
@@ -129,7 +130,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             );
         }
         $session->isReadonly = $session->isReadonly || $isReadOnly;
-        $this->isStale[$id] = $opened->copy !== 0 || ($opened->waitedSeconds > 0 && $this->replacedIds->contains($id));
+        $this->staleness[$id] = $this->checkStaleness($id, $opened);
         return $opened->data;
     }
 
@@ -155,7 +156,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     /** @throws CoatcheckException if the request fails */
     public function destroy(string $id): bool
     {
-        ($this->sessions[$id] ?? $this->createSession($id))->destroy();
+        $session = $this->sessions[$id] ?? $this->createSession($id);
+        if ($session->opened?->isFound) {
+            $this->markReplaced($id);
+        }
+        $session->destroy();
         $this->sessions[$id] = null;
         return true;
     }
@@ -194,11 +199,13 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     public function removeStaleCookies(Response $response, string $sessionCookie, string $id): void
     {
-        if (!($this->isStale[$id] ?? false)) {
-            return;
-        }
+        $stale = match ($this->staleness[$id] ?? Staleness::Current) {
+            Staleness::Current => [],
+            Staleness::ReplacedBeforeArrival => [$sessionCookie],
+            Staleness::ReplacedDuringRequest => [$sessionCookie, 'XSRF-TOKEN'],
+        };
         foreach ($response->headers->getCookies() as $cookie) {
-            if (in_array($cookie->getName(), [$sessionCookie, 'XSRF-TOKEN'], true)) {
+            if (in_array($cookie->getName(), $stale, true)) {
                 $response->headers->removeCookie($cookie->getName(), $cookie->getPath(), $cookie->getDomain());
             }
         }
@@ -238,6 +245,19 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         $this->endRequest();
     }
 
+    /** Takes a round trip only if the request has waited, or its cookie names no session. */
+    private function checkStaleness(string $id, SessionOpenResult $opened): Staleness
+    {
+        if ($opened->copy !== 0) {
+            return Staleness::ReplacedDuringRequest;
+        }
+        $mayBeReplaced = $opened->isFound ? $opened->waitedSeconds > 0 : $this->request->hasCookieWithValue($id);
+        if (!$mayBeReplaced || !$this->replacedIds->contains($id)) {
+            return Staleness::Current;
+        }
+        return $opened->isFound ? Staleness::ReplacedDuringRequest : Staleness::ReplacedBeforeArrival;
+    }
+
     /** @return bool false if changes were rejected */
     private function commit(ManagedSession $session, string $data): bool
     {
@@ -256,7 +276,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             $session->commit($data, $label);
         } catch (RefusedException $e) {
             if ($e->getReason() === 'destroyed') {
-                $this->isStale[$session->id] = true;
+                $this->staleness[$session->id] = Staleness::ReplacedDuringRequest;
             }
             if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
                 $this->reportRejectedWrite($session->id, $e);
@@ -298,15 +318,20 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             if (!$session->opened?->isLocked || $session->isReleased()) {
                 continue;
             }
-            try {
-                $this->replacedIds->add($session->id);
-            } catch (CoatcheckException $e) {
-                // The new session is stored, so the login must not fail.
-                $this->log->warning('coatcheck: Failed to mark the previous session ID as replaced: ' . $e->getMessage());
-            }
+            $this->markReplaced($session->id);
             $session->release();
         }
         $this->predecessors = [];
+    }
+
+    /** A failure is only logged, because it must not prevent a login or a logout. */
+    private function markReplaced(string $id): void
+    {
+        try {
+            $this->replacedIds->add($id);
+        } catch (CoatcheckException $e) {
+            $this->log->warning('coatcheck: Failed to mark the previous session ID as replaced: ' . $e->getMessage());
+        }
     }
 
     private function reportRejectedWrite(string $id, RefusedException $e): void

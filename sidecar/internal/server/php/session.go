@@ -65,7 +65,7 @@ func openResponse(res *acquireResult) wire.SessionOpenResponse {
 		Found:        res.Found,
 		FencingToken: opened.FencingToken,
 		Locked:       opened.Locked,
-		WaitedMillis: res.waited.Milliseconds(),
+		WaitedMillis: (res.waited + time.Millisecond - 1).Milliseconds(), // 0 only without a wait
 		Revision:     opened.Revision,
 		Copy:         res.cmd.Head().Keyspace.Namespace().Copy,
 	}

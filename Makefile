@@ -2,7 +2,7 @@
 
 GO ?= go
 
-# tools/install.sh links the toolchain that go.mod names here if the installed Go is older.
+# tools/dev/install.sh links the toolchain that go.mod names here if the installed Go is older.
 export PATH := $(CURDIR)/bin/toolchain:$(PATH)
 
 .DEFAULT_GOAL := help
@@ -12,21 +12,21 @@ help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: ## Build and serve the demo on http://127.0.0.1:8131
-	tools/install.sh build run
+	tools/dev/install.sh build run
 	$(MAKE) build ext
-	tools/run.sh
+	tools/demo/run.sh
 
 test: ## Install dependencies, build, and run the static checks and test suites
-	tools/install.sh build run test lint
+	tools/dev/install.sh build run test lint
 	$(MAKE) build ext
-	tools/test.sh
+	tools/ci/test.sh
 
 check-long: ## Run fuzzing, the full valgrind suite and the chaos tests
-	tools/install.sh build run test
+	tools/dev/install.sh build run test
 	$(MAKE) build ext
-	tools/test.sh --long
+	tools/ci/test.sh --long
 	COATCHECK_TEST_LONG=1 $(GO) test -timeout 1h -run TestDurability ./sidecar/internal/journal
-	COATCHECK_TEST_LONG=1 $(GO) test -count=1 -run TestNearCache ./tests/e2e
+	COATCHECK_TEST_LONG=1 $(GO) test -count=1 -run TestNearCache ./tests/node/php
 	$(MAKE) chaos chaos-cluster
 
 build: ## Build the static binary bin/coatcheck
@@ -36,26 +36,26 @@ ext: ## Build the PHP extension: phpext-shim/modules/coatcheck.so
 	phpext-shim/build.sh
 
 deb: ## Build the Debian packages coatcheck and php-coatcheck in dist/
-	tools/install.sh build
+	tools/dev/install.sh build
 	tools/packaging/build.sh deb
 
 composer-archives: ## Build the Composer packages and the WordPress plugin in dist/
 	tools/packaging/build.sh composer
 
 release: ## Build every artifact in dist/; PLATFORMS=linux/amd64 limits those of the daemon
-	tools/install.sh build
+	tools/dev/install.sh build
 	tools/packaging/build.sh release
 
 lint: ## Run golangci-lint, actionlint, shellcheck, clang-format, cppcheck and phpcs
-	tools/install.sh lint
-	tools/static.sh
+	tools/dev/install.sh lint
+	tools/ci/static.sh
 
 fmt: ## Format Go, C, PHP and shell sources
-	tools/install.sh lint fmt
-	tools/fmt.sh
+	tools/dev/install.sh lint fmt
+	tools/dev/fmt.sh
 
 bench: ## Benchmark against phpredis, Redis, memcached and files (30 minutes)
-	tools/install.sh build run bench
+	tools/dev/install.sh build run bench
 	$(MAKE) build ext
 	tests/bench/run.sh
 	tests/bench/run.sh -suite gate
@@ -64,9 +64,9 @@ bench: ## Benchmark against phpredis, Redis, memcached and files (30 minutes)
 	tests/bench/run.sh -suite memory
 
 chaos: ## Check durability across 200 daemon crashes, 5,000 PHP faults and 5 million bots (needs root; 8 minutes)
-	CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 30m -v -run Kill_PreservesAcknowledgedWrites ./tests/crash
-	CHAOS_ROUNDS=5000 $(GO) test -count=1 -timeout 30m -v -run Chaos_KilledAndPausedWorkers ./tests/e2e
-	BOT_FLOOD=1 $(GO) test -count=1 -timeout 30m -v -run Bots ./tests/overload
+	CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 30m -v -run Kill_PreservesAcknowledgedWrites ./tests/node/crash
+	CHAOS_ROUNDS=5000 $(GO) test -count=1 -timeout 30m -v -run Chaos_KilledAndPausedWorkers ./tests/node/php
+	BOT_FLOOD=1 $(GO) test -count=1 -timeout 30m -v -run Bots ./tests/node/overload
 
 chaos-cluster: ## Inject faults into simulated and real clusters; CLUSTER_SEED replays a run (needs root; 1 hour)
 	GOGC=400 $(GO) test -timeout 60m -run WipedServer ./sidecar/internal/cluster/replica -seeds 300 -pace 10
@@ -76,42 +76,42 @@ chaos-cluster: ## Inject faults into simulated and real clusters; CLUSTER_SEED r
 	CLUSTER_LONG=1 $(GO) test -count=1 -timeout 60m -v ./tests/cluster
 
 test-cluster: ## Run all scenarios with real clusters, including outages and alerts (needs root)
-	tools/install.sh build run test
+	tools/dev/install.sh build run test
 	$(MAKE) build ext
 	CLUSTER_ALL=1 $(GO) test -count=1 -timeout 30m ./tests/cluster
 
 test-agents: ## Run the framework, differential and package suites through agents of three-server clusters
-	tools/install.sh build run test
+	tools/dev/install.sh build run test
 	$(MAKE) build ext
-	COATCHECK_TEST_AGENT=1 $(GO) test -count=1 -timeout 30m ./tests/apps ./tests/differential
-	COATCHECK_TEST_AGENT=1 tests/packages/run.sh laravel symfony wordpress
+	COATCHECK_TEST_AGENT=1 $(GO) test -count=1 -timeout 30m ./tests/compat/apps ./tests/compat/differential
+	COATCHECK_TEST_AGENT=1 tests/compat/packages/run.sh laravel symfony wordpress
 
 test-apps: ## Run Debian's MediaWiki, DokuWiki, phpMyAdmin, Adminer and PostfixAdmin under nginx (needs root)
-	tools/install.sh build run apps
+	tools/dev/install.sh build run apps
 	$(MAKE) ext
-	CI=1 $(GO) test -tags realapps -count=1 -timeout 20m -v ./tests/realapps
+	CI=1 $(GO) test -tags realapps -count=1 -timeout 20m -v ./tests/compat/realapps
 
 test-matrix: ## Run the PHP suites on PHP 8.1 to 8.6 and on old and new frameworks; ONLY selects a part (needs root)
-	tools/matrix/run.sh $(ONLY)
+	tools/ci/matrix/run.sh $(ONLY)
 
 test-portable: ## Test the fallbacks for macOS on Linux, and cross-compile for macOS, musl and arm64
-	tools/install.sh build run test portable
-	tools/portable.sh
+	tools/dev/install.sh build run test portable
+	tools/ci/portable.sh
 
 test-fresh: ## Follow the README on minimal Debian 12 and 13 systems, as a user with sudo (needs root; 45 minutes)
-	tests/fresh/run.sh
+	tests/dist/fresh/run.sh
 
 test-deb: ## Install, upgrade and purge the packages in a clean copy of this Debian release (needs root; 5 minutes)
-	tests/deb/run.sh
+	tests/dist/deb/run.sh
 
 test-release: release ## Inspect the artifacts, and follow the framework guides with them (needs root)
-	tools/install.sh run test release
-	tests/release/run.sh
+	tools/dev/install.sh run test release
+	tests/dist/release/run.sh
 
 test-kubernetes: ## Test the Helm chart against a Kubernetes control plane, with real daemons (needs root)
-	tools/install.sh build run kubernetes
+	tools/dev/install.sh build run kubernetes
 	$(MAKE) build ext
-	CI=1 $(GO) test -tags kubernetes -count=1 -timeout 20m -v ./tests/kubernetes
+	CI=1 $(GO) test -tags kubernetes -count=1 -timeout 20m -v ./tests/dist/kubernetes
 
 docker-test: ## Build the images on Debian 12 and 13, and test both Compose files (needs root)
 	COATCHECK_DOCKER_TEST=1 docker/test.sh

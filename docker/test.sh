@@ -150,13 +150,13 @@ build_images() {
 # use_private_engine builds the images on the host network, then restarts the engine in a private
 # network namespace so that its bridges and firewall rules do not affect the host.
 use_private_engine() {
-    tools/install.sh build docker
+    tools/dev/install.sh build docker
     work=$(mktemp -d "${TMPDIR:-/tmp}/coatcheck-docker.XXXXXX")
     export DOCKER_HOST=unix://$work/docker.sock
     start_engine -- --iptables=false --bridge=none
     local release
     for release in bookworm trixie; do
-        tools/debootstrap.sh "$release" "$cache/$release"
+        tools/ci/debootstrap.sh "$release" "$cache/$release"
         tar -C "$cache/$release" --exclude='*.deb' -c . | docker import - "coatcheck-base:$release"
     done
     build_go_image

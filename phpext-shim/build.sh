@@ -14,7 +14,7 @@ phpize=${PHPIZE:-phpize}
 
 for tool in "$php_config" "$phpize" make cc pkg-config; do
 	command -v "$tool" >/dev/null || {
-		echo "build.sh: $tool is missing; run 'tools/install.sh build'" >&2
+		echo "build.sh: $tool is missing; run 'tools/dev/install.sh build'" >&2
 		exit 1
 	}
 done

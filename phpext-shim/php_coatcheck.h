@@ -5,7 +5,7 @@
 #include "gate.h"
 #include "session.h"
 
-/* Written by tools/version.sh. */
+/* Written by tools/packaging/version.sh. */
 #define PHP_COATCHECK_VERSION "0.1.0"
 
 extern zend_module_entry coatcheck_module_entry;

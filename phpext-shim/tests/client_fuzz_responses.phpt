@@ -3,7 +3,7 @@ Randomly corrupted responses cause no crash or leak, and the client recovers
 --FILE--
 <?php
 /*
- * tools/fuzz.sh runs this test with other values of COATCHECK_FUZZ_ROUNDS and COATCHECK_FUZZ_SEED.
+ * tools/ci/fuzz.sh runs this test with other values of COATCHECK_FUZZ_ROUNDS and COATCHECK_FUZZ_SEED.
  */
 require __DIR__ . '/fake_daemon.inc';
 

@@ -3,7 +3,7 @@ Requests and responses match the shared protocol vectors
 --FILE--
 <?php
 require __DIR__ . '/fake_daemon.inc';
-$vectors = json_decode(file_get_contents(getenv('COATCHECK_SOURCE') . '/tests/vectors/messages.json'), true);
+$vectors = json_decode(file_get_contents(getenv('COATCHECK_SOURCE') . '/tests/internal/vectors/messages.json'), true);
 
 function decode_hex_values(mixed $value): mixed
 {

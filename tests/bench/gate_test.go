@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // runGateSuite compares the nginx configuration of docs/guides/gate.md with and without the gate.

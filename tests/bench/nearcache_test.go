@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // runNearCacheSuite benchmarks reads from shared memory, and what they cost writes. The backends

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // runValueSuite benchmarks operations on 200-byte values, from PHP and over the Redis protocol.

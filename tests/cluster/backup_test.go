@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // backupSite is a cluster with encrypted journals and one agent, which keeps running while the

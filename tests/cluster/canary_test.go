@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // Regular operations hold their locks for milliseconds, so they would rarely notice a lost lock.

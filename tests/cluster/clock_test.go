@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // The clocks are skewed by -0.6 s, 0 and +0.6 s. Every node must lead and serve, and no lease may

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // TestPausedNode_KeepsRenewedLocks pauses a node while short SET NX locks are renewed. When it

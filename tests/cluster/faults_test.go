@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/check"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // Bounds on unavailability. On an idle machine, keys led by a failed node stall for about 1 s and

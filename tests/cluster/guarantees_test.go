@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // Each lock kind is checked for multiple winners, stale releases and grants without a quorum.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 func (n *node) membershipVersion() int64 {

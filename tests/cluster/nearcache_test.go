@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/cachecheck"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/cachecheck"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // cacheFault is a failure of one node. Between inject and repair, every key is written through

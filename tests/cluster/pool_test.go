@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // startPool starts a php-fpm pool that uses the node's daemon.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // seedSessions stores sessions of 1 KiB each.

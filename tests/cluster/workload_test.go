@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 

@@ -17,7 +17,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -34,7 +34,7 @@ const (
 
 // copyPackages copies the Composer packages to where php-fpm's user can read them.
 var copyPackages = sync.OnceValue(func() error {
-	for _, name := range []string{"composer", "tests/packages"} {
+	for _, name := range []string{"composer", "tests/compat/packages"} {
 		source := os.DirFS(filepath.Join(harness.Root, name))
 		if err := os.CopyFS(filepath.Join(harness.Dir, name), source); err != nil {
 			return err
@@ -74,7 +74,7 @@ func startSite(t *testing.T, o options) *site {
 	harness.MkdirForWorkers(t, d.Path("var"))
 
 	ini := d.SessionIni()
-	autoloader := "/tests/packages/bootstrap.php"
+	autoloader := "/tests/compat/packages/bootstrap.php"
 	if o.claimant == "composer" || o.claimant == "wordpress" {
 		ini = []string{"auto_prepend_file=" + harness.Scripts + "/prepend.php"}
 	}

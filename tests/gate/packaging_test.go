@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/check"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func TestPackagedSettings_GrantWebUserSocketAccess(t *testing.T) {

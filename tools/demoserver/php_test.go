@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // startRealFPM starts php-fpm with two workers and returns its address.

@@ -29,7 +29,7 @@ prepare_host() {
     host=linux/$(go env GOHOSTARCH)
     GOBIN=$work go install "github.com/goreleaser/nfpm/v2/cmd/nfpm@v$NFPM_VERSION"
     mkdir -p "$work"/share/{doc,man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
-    go run -trimpath -buildvcs=false -tags man ./sidecar/cmd/coatcheck "$work/share/man/man1"
+    go run -trimpath -buildvcs=false ./sidecar/internal/cli/genman "$work/share/man/man1"
     gzip -9n "$work"/share/man/man1/*.1
     compile_daemon "$host"
     "$work/$host/coatcheck" completion bash >"$work/share/bash-completion/completions/coatcheck"
@@ -71,10 +71,10 @@ stage_daemon() {
         mv "$tree"/usr/share/zsh/{site-functions,vendor-completions}
     fi
     if [[ $2 != apk ]]; then
-        install -Dm 0644 -t "$tree/usr/lib/systemd/system" tools/systemd/coatcheck.{service,socket}
+        install -Dm 0644 -t "$tree/usr/lib/systemd/system" tools/packaging/systemd/coatcheck.{service,socket}
         sed -i "s/^SocketGroup=.*/SocketGroup=$group/" "$tree/usr/lib/systemd/system/coatcheck.socket"
-        install -Dm 0644 tools/systemd/coatcheck.sysusers "$tree/usr/lib/sysusers.d/coatcheck.conf"
-        install -Dm 0644 tools/systemd/coatcheck.tmpfiles "$tree/usr/lib/tmpfiles.d/coatcheck.conf"
+        install -Dm 0644 tools/packaging/systemd/coatcheck.sysusers "$tree/usr/lib/sysusers.d/coatcheck.conf"
+        install -Dm 0644 tools/packaging/systemd/coatcheck.tmpfiles "$tree/usr/lib/tmpfiles.d/coatcheck.conf"
     fi
 }
 
@@ -171,7 +171,7 @@ build_release() {
     (cd "$dist" && sha256sum -- * >SHA256SUMS)
 }
 
-tools/version.sh --check
+tools/packaging/version.sh --check
 mkdir -p "$dist"
 case ${1:-} in
     deb)

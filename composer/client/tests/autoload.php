@@ -8,6 +8,6 @@ if (is_file(__DIR__ . '/../vendor/autoload.php')) {
 }
 
 // Without `composer install`, fall back to the monorepo and Debian's packages.
-require __DIR__ . '/../../../tests/packages/bootstrap.php';
+require __DIR__ . '/../../../tests/compat/packages/bootstrap.php';
 require_once 'Psr/SimpleCache/autoload.php';
 require_once 'Cache/IntegrationTests/autoload.php';

@@ -8,4 +8,4 @@ if (is_file(__DIR__ . '/../vendor/autoload.php')) {
 }
 
 // Without `composer install`, fall back to the monorepo.
-require __DIR__ . '/../../../tests/packages/bootstrap.php';
+require __DIR__ . '/../../../tests/compat/packages/bootstrap.php';

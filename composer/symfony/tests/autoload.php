@@ -8,7 +8,7 @@ if (is_file(__DIR__ . '/../vendor/autoload.php')) {
 }
 
 // Without `composer install`, fall back to the monorepo and Debian's packages.
-require __DIR__ . '/../../../tests/packages/bootstrap.php';
+require __DIR__ . '/../../../tests/compat/packages/bootstrap.php';
 require_once 'Psr/SimpleCache/autoload.php';
 $autoloader = getenv('COATCHECK_TEST_AUTOLOAD');
 if ($autoloader) {

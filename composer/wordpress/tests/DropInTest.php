@@ -107,7 +107,7 @@ final class DropInTest extends CacheTestCase
     {
         $wordpress = getenv('COATCHECK_TEST_WORDPRESS') ?: '/usr/share/wordpress';
         if (!is_file("$wordpress/wp-includes/cache.php") && getenv('CI') === false) {
-            self::markTestSkipped('WordPress is not installed: run tools/install.sh test');
+            self::markTestSkipped('WordPress is not installed: run tools/dev/install.sh test');
         }
         $process = proc_open(
             [PHP_BINARY, '-d', 'error_log=', __DIR__ . '/Fixtures/site.php', $this->contentDir, $scenario],

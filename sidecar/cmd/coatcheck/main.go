@@ -1,11 +1,10 @@
-//go:build !man
-
 // Command coatcheck is the session, lock and cache daemon for PHP, and its administration CLI.
 package main
 
-import "os"
+import (
+	"os"
 
-// version is written by tools/version.sh. It is a variable so that tests can link another one.
-var version = "0.1.0"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cli"
+)
 
-func main() { os.Exit(run(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) }
+func main() { os.Exit(cli.Run(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) }

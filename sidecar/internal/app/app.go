@@ -29,7 +29,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/gate"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -57,7 +57,7 @@ type App struct {
 	livenessFiles map[string]*liveness.File // by tenant; empty unless locksSurviveRestart
 	tenants       *tenant.Set
 	users         redis.Users
-	sockets       []*php.Server
+	sockets       []*native.Server
 	pool          *fastcgi.Pool // nil without an fpm address
 	gate          *gate.Gate    // nil without a gate address
 
@@ -325,7 +325,7 @@ func (a *App) closeJournal() error {
 	return err
 }
 
-// loadJournal replays the journal. Until it returns, requests fail with php.ErrStarting.
+// loadJournal replays the journal. Until it returns, requests fail with native.ErrStarting.
 func (a *App) loadJournal() error {
 	if a.journal != nil {
 		if err := a.journal.Open(); err != nil {
@@ -421,13 +421,13 @@ func (a *App) openSockets() error {
 		return nil
 	})
 	connQuota := tenant.NewQuota(int64(a.cfg.Limits.Connections))
-	metrics := php.NewMetrics(a.registry)
+	metrics := native.NewMetrics(a.registry)
 	open := func(name, path string, perms server.SocketPermissions) error {
 		livenessFile, err := a.openLivenessFile(name)
 		if err != nil {
 			return err
 		}
-		s, err := php.Listen(php.Config{
+		s, err := native.Listen(native.Config{
 			Path: path, Permissions: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
 			UserAliases: a.cfg.Session.UserAliases, IsMainSocket: name == config.DefaultTenant,
 			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, Version: a.version, Log: a.log, Metrics: metrics,
@@ -479,7 +479,7 @@ func (a *App) ready() error {
 	case a.stopping.Load():
 		return locks.ErrStopping
 	case !a.serving.Load():
-		return php.ErrStarting
+		return native.ErrStarting
 	}
 	var err error
 	if a.journal != nil {
@@ -497,7 +497,7 @@ func (a *App) checkSafeToStop() error {
 	case a.node == nil:
 		return nil
 	case !a.serving.Load():
-		return php.ErrStarting
+		return native.ErrStarting
 	case a.cfg.Cluster.IsServer():
 		time.Sleep(replica.StatusDelay) // the caller may have just killed another server
 	}

@@ -11,17 +11,17 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // verifyTimeout bounds a comparison of all replicas.
 const verifyTimeout = time.Minute
 
-var _ php.Cluster = (*clusterNode)(nil)
+var _ native.Cluster = (*clusterNode)(nil)
 
 // clusterAdmin returns the cluster administration API, or a nil interface in standalone mode.
-func (a *App) clusterAdmin() php.Cluster {
+func (a *App) clusterAdmin() native.Cluster {
 	if a.node == nil {
 		return nil
 	}
@@ -59,7 +59,7 @@ func (n *clusterNode) fetchStatus(ctx context.Context) (cluster.Status, error) {
 	return n.Status(ctx)
 }
 
-// Members implements php.Cluster.
+// Members implements native.Cluster.
 func (n *clusterNode) Members(ctx context.Context) (wire.Pairs, error) {
 	status, err := n.Status(ctx)
 	if err != nil {
@@ -177,12 +177,12 @@ func translateRejection(err error) error {
 	return err
 }
 
-// Bootstrap implements php.Cluster.
+// Bootstrap implements native.Cluster.
 func (n *clusterNode) Bootstrap(ctx context.Context, servers []string) error {
 	return translateRejection(n.Node.Bootstrap(ctx, servers))
 }
 
-// AddServer implements php.Cluster.
+// AddServer implements native.Cluster.
 func (n *clusterNode) AddServer(ctx context.Context, name, replaces string) error {
 	change := membership.Change{Add: name, Remove: replaces}
 	if replaces != "" {
@@ -191,7 +191,7 @@ func (n *clusterNode) AddServer(ctx context.Context, name, replaces string) erro
 	return translateRejection(n.ChangeMembership(ctx, change))
 }
 
-// RemoveServer implements php.Cluster.
+// RemoveServer implements native.Cluster.
 func (n *clusterNode) RemoveServer(ctx context.Context, name string) error {
 	if name == "" && n.cfg.IsAgent() {
 		return refusedError("membership", "an agent is not a member; just stop it")
@@ -211,12 +211,12 @@ func (n *clusterNode) removeKnownServer(ctx context.Context, change membership.C
 	return translateRejection(n.ChangeMembership(ctx, change))
 }
 
-// SetReplicas implements php.Cluster.
+// SetReplicas implements native.Cluster.
 func (n *clusterNode) SetReplicas(ctx context.Context, replicas int) error {
 	return translateRejection(n.ChangeMembership(ctx, membership.Change{Replicas: replicas}))
 }
 
-// Verify implements php.Cluster.
+// Verify implements native.Cluster.
 func (n *clusterNode) Verify(ctx context.Context) wire.Pairs {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
@@ -231,7 +231,7 @@ func (n *clusterNode) Verify(ctx context.Context) wire.Pairs {
 	return wire.Pairs{{Key: "groups", Value: rows}}
 }
 
-// Reload implements php.Cluster.
+// Reload implements native.Cluster.
 func (n *clusterNode) Reload() ([]string, error) {
 	if err := n.peers.Reload(); err != nil {
 		return nil, refusedError("invalid_config", err.Error())

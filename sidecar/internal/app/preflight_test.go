@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func writeTestFile(t *testing.T, content string, mode os.FileMode) string {

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 )
 
 // replayGuard rejects commands until the journal has been replayed. Until then, an entry can look
@@ -15,10 +15,10 @@ type replayGuard struct {
 	replayed *atomic.Bool
 }
 
-// Do implements command.Executor. It returns php.ErrStarting during replay.
+// Do implements command.Executor. It returns native.ErrStarting during replay.
 func (g replayGuard) Do(ctx context.Context, c command.Command) (command.Result, error) {
 	if !g.replayed.Load() {
-		return command.Result{}, php.ErrStarting
+		return command.Result{}, native.ErrStarting
 	}
 	return g.next.Do(ctx, c)
 }

@@ -5,14 +5,14 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/php"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 )
 
 // The admin server starts before the replay, and sends its commands through the locker.
 func TestReplay_RejectsCommandsUntilComplete(t *testing.T) {
 	a := startApp(t, testConfig(t.TempDir()))
 	client := a.locker.NewClient()
-	for replayed, want := range map[bool]error{false: php.ErrStarting, true: nil} {
+	for replayed, want := range map[bool]error{false: native.ErrStarting, true: nil} {
 		a.loaded.Store(replayed)
 		_, err := client.Do(t.Context(), &command.LockForceRelease{Header: command.Header{Key: []byte("k")}})
 		if !errors.Is(err, want) {

@@ -8,7 +8,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// tests/doctor covers real installations. These tests cover states that are expensive to produce.
+// tests/node/doctor covers real installations. These tests cover states that are expensive to produce.
 
 func expectStatus(t *testing.T, name string, run func(check), want Status) {
 	t.Helper()

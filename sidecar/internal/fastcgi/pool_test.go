@@ -9,14 +9,12 @@ import (
 	"net/http"
 	"net/http/fcgi"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/coatcheck/coatcheck/tests/check"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const statusPage = `{"pool": "www", "listen queue": 4, "active processes": 9, "processes": [
@@ -97,7 +95,7 @@ ping.path = /ping
 	program := check.RequireFPM(t)
 	dir := t.TempDir()
 	check.Must(t, os.WriteFile(dir+"/conf", fmt.Appendf(nil, config, dir), 0o644))
-	harness.StartProcess(t, dir+"/log", exec.Command(program, "-F", "-n", "-R", "-y", dir+"/conf"))
+	check.StartServer(t, program, "-F", "-n", "-R", "-y", dir+"/conf")
 
 	pool := &Pool{Address: "unix:" + dir + "/fpm.sock", StatusAddress: "unix:" + dir + "/status.sock"}
 	check.Eventually(t, "two idle workers", func() bool {

@@ -7,7 +7,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const twoHoursMillis = 7_200_000

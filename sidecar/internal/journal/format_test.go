@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // encodeFile returns a sealed file with sequence number 1, a fixed salt and one record.

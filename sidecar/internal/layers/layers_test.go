@@ -23,10 +23,11 @@ var layers = [][]string{
 	{"cluster/replica"},
 	{"cluster"},
 	{"locks"},
-	{"server/php", "server/redis", "server/gate", "server/admin", "fastcgi"},
+	{"server/native", "server/redis", "server/gate", "server/admin", "fastcgi"},
 	{"config", "migrate"},
 	{"app", "doctor"},
-	{"cmd/coatcheck", "wire/genmethods"},
+	{"cli"},
+	{"cmd/coatcheck", "cli/genman", "wire/genmethods"},
 }
 
 // restrictedModules maps a third-party module to the only package that may import it.

@@ -13,10 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 
-	"github.com/coatcheck/coatcheck/tests/check"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const (
@@ -35,7 +33,7 @@ func tallyStore(t *testing.T, s Store) Tally {
 }
 
 func TestRedis_ReportsEveryPossibleLoss(t *testing.T) {
-	client := redis.NewClient(&redis.Options{Network: "unix", Addr: harness.StartRedis(t)})
+	client := startRedis(t)
 	defer client.Close()
 	binary := func(digits string) string {
 		b, err := hex.DecodeString(digits)

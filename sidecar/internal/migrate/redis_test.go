@@ -1,19 +1,19 @@
 package migrate
 
 import (
+	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/coatcheck/coatcheck/tests/check"
-	"github.com/coatcheck/coatcheck/tests/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func TestReadSessions_DistinguishesErrorsFromMissingKeys(t *testing.T) {
 	ctx := t.Context()
-	client := redis.NewClient(&redis.Options{Network: "unix", Addr: harness.StartRedis(t)})
+	client := startRedis(t)
 	defer client.Close()
 	store := &redisStore{client: client}
 	check.Must(t, client.Set(ctx, "session", "data", time.Hour).Err())
@@ -36,7 +36,7 @@ func TestReadSessions_DistinguishesErrorsFromMissingKeys(t *testing.T) {
 
 func TestRedisPut_SkipsExpiredSession(t *testing.T) {
 	ctx := t.Context()
-	client := redis.NewClient(&redis.Options{Network: "unix", Addr: harness.StartRedis(t)})
+	client := startRedis(t)
 	defer client.Close()
 	store := &redisStore{client: client}
 	check.Must(t, store.Put(ctx, Session{"expired", []byte("data"), time.Now().Add(-time.Second)}))
@@ -48,4 +48,16 @@ func TestRedisPut_SkipsExpiredSession(t *testing.T) {
 	if ttl, err := client.PTTL(ctx, "live").Result(); err != nil || ttl < 59*time.Minute || ttl > time.Hour {
 		t.Errorf("PTTL live = %v, %v; want about 1h", ttl, err)
 	}
+}
+
+// startRedis returns a client of a new Redis server.
+func startRedis(t *testing.T) *redis.Client {
+	program := check.RequireProgram(t, "redis-server")
+	dir := t.TempDir()
+	check.StartServer(t, program, "--port", "0", "--save", "", "--dir", dir, "--unixsocket", dir+"/s", "--databases", "65536")
+	check.Eventually(t, "Redis accepts connections", func() bool {
+		conn, err := net.Dial("unix", dir+"/s")
+		return err == nil && conn.Close() == nil
+	})
+	return redis.NewClient(&redis.Options{Network: "unix", Addr: dir + "/s"})
 }

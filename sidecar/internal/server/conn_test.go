@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // echoConn is a Protocol that echoes lines. "end" closes the connection; an empty line is an error.

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func listenIn(dir, name string, mode fs.FileMode, group string) (net.Listener, error) {

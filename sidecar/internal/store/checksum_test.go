@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func TestChecksum_ChangesWithEveryWriteAndSurvivesReplay(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func readProtocolDoc(t *testing.T) string {

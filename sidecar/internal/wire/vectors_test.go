@@ -10,10 +10,10 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-// vector is a test case shared with the C and PHP clients. See tests/vectors/README.md.
+// vector is a test case shared with the C and PHP clients. See tests/internal/vectors/README.md.
 type vector struct {
 	Name    string
 	Request struct {
@@ -74,7 +74,7 @@ func parseHexFrame(t *testing.T, text string) []byte {
 }
 
 func TestVectors(t *testing.T) {
-	b, err := os.ReadFile("../../../tests/vectors/messages.json")
+	b, err := os.ReadFile("../../../tests/internal/vectors/messages.json")
 	check.Must(t, err)
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()

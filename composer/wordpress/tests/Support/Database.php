@@ -7,7 +7,7 @@ namespace Coatcheck\WordPress\Tests\Support;
 // phpcs:disable PSR1.Methods.CamelCapsMethodName -- must match wpdb
 
 /**
- * A wpdb for the queries of MissedWrites, with one file per row. tests/apps runs them on MariaDB.
+ * A wpdb for the queries of MissedWrites, with one file per row. tests/compat/apps runs them on MariaDB.
  */
 final class Database
 {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // newMembership returns a cluster with one server per letter of zones, named s0, s1 and so on.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 var scaleAll = flag.Bool("scale", false, "simulate up to 30 servers and 1,000 agents")

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 var goldenAddress = Address{

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func createFile(t *testing.T) (*FS, fsutil.Dir, fsutil.File) {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // measureWaiter returns the heap bytes that a queued request occupies, including its client.

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Compatibility with Redis patterns is covered by tests/resp.
+// Compatibility with Redis patterns is covered by tests/compat/redis.
 
 // backtrack is a naive, exponential-time reference implementation of glob.match.
 func backtrack(pattern []byte, key string) bool {

@@ -12,7 +12,7 @@ import (
 	"github.com/tidwall/redcon"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
-	"github.com/coatcheck/coatcheck/tests/check"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // remoteClient is connected to its own server, whose keys are on other nodes.

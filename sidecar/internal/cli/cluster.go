@@ -1,0 +1,43 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
+)
+
+func newCluster() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "cluster",
+		Short: "Manage cluster membership and secrets",
+		Long: `Manage cluster membership and secrets. Subcommands that contact the daemon must
+be run as root or as the daemon's user.`,
+		Example: "  coatcheck cluster secret\n  coatcheck cluster bootstrap web1 web2 web3",
+		RunE:    showHelp,
+	}
+	cmd.AddCommand(
+		newClusterSecret(), newRotateSecret(), newClusterReload(),
+		newClusterBootstrap(), newClusterAdd(), newClusterReplace(), newClusterRemove(), newClusterSetReplicas(),
+		newClusterSafeToStop(), newClusterVerify(), newClusterAcceptDataLoss(), newClusterRecover(),
+	)
+	return cmd
+}
+
+func newClusterSecret() *cobra.Command {
+	return &cobra.Command{
+		Use:   "secret",
+		Short: "Generate a cluster secret",
+		Long: `Print a random 256-bit cluster secret.
+
+Save it on every node in a file with mode 0600 (cluster.secret_file). Do not use
+a passphrase instead: anyone who can connect to a node can attempt to guess it.`,
+		Example: "  (umask 077; coatcheck cluster secret > /etc/coatcheck/cluster.secret)",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), transport.NewSecret())
+			return wrapFailure(err)
+		},
+	}
+}

@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// walkCommands visits every runnable command.
+func walkCommands(cmd *cobra.Command, visit func(*cobra.Command)) {
+	if cmd.Runnable() {
+		visit(cmd)
+	}
+	for _, sub := range cmd.Commands() {
+		walkCommands(sub, visit)
+	}
+}
+
+func TestCommands_HaveHelp(t *testing.T) {
+	walkCommands(NewRoot(), func(cmd *cobra.Command) {
+		if cmd.Short == "" || !strings.Contains(cmd.Example, "coatcheck ") {
+			t.Errorf("%s: missing summary or example", cmd.CommandPath())
+		}
+		if strings.HasSuffix(cmd.Short, ".") {
+			t.Errorf("%s: summary must not end with a period", cmd.CommandPath())
+		}
+	})
+}
+
+func TestCommands_SocketAndJSONFlags(t *testing.T) {
+	const socket, json = 1, 2
+	flags := map[string]int{ // unlisted commands need both flags
+		"serve": socket, "import": socket, "lock run": socket, "journal check": json, "journal repair": json,
+		"backup": socket, "restore": 0, "export": socket, "check-config": 0, "lock": 0, "journal": 0, "redis-user": 0,
+		"cluster": 0, "cluster secret": 0, "cluster recover": 0, "tls": 0, "tls ca": 0, "tls node": 0,
+	}
+	walkCommands(NewRoot(), func(cmd *cobra.Command) {
+		want, special := flags[strings.TrimPrefix(cmd.CommandPath(), "coatcheck ")]
+		if !special {
+			want = socket | json
+		}
+		if (cmd.Flag("socket") != nil) != (want&socket > 0) || (cmd.Flag("json") != nil) != (want&json > 0) {
+			t.Errorf("%s: has --socket: %t, --json: %t", cmd.CommandPath(), cmd.Flag("socket") != nil, cmd.Flag("json") != nil)
+		}
+	})
+}
+
+// exitCodeRow matches a row of the exit code table in docs/reference/commands.md.
+var exitCodeRow = regexp.MustCompile(`(?m)^\| (\d+) \| (.*) \|$`)
+
+func TestDocs_ExitCodes(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/reference/commands.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var documented, defined []string
+	for _, row := range exitCodeRow.FindAllStringSubmatch(string(page), -1) {
+		documented = append(documented, row[1]+" "+row[2])
+	}
+	for _, e := range exitCodes {
+		defined = append(defined, fmt.Sprint(e.code, " ", e.meaning))
+	}
+	if got, want := strings.Join(documented, "\n"), strings.Join(defined, "\n"); got != want {
+		t.Errorf("docs/reference/commands.md lists\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestSystemdUnit_NoRestartOnCorruption(t *testing.T) {
+	unit, err := os.ReadFile("../../../tools/packaging/systemd/coatcheck.service")
+	if want := fmt.Sprintf("\nRestartPreventExitStatus=%d\n", exitCorrupt); err != nil || !strings.Contains(string(unit), want) {
+		t.Errorf("the unit lacks %q: %v", want, err)
+	}
+}
+
+func TestDocs_CommandsAndFlags(t *testing.T) {
+	var manual strings.Builder
+	pages, err := filepath.Glob("../../../docs/*/*.md")
+	if err != nil || len(pages) < 10 {
+		t.Fatal(pages, err)
+	}
+	for _, path := range pages {
+		page, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		manual.Write(page)
+	}
+	options := map[string]bool{"help": true}
+	walkCommands(NewRoot(), func(cmd *cobra.Command) {
+		name := strings.TrimPrefix(cmd.CommandPath(), "coatcheck ")
+		if !strings.Contains(manual.String(), cmd.CommandPath()) && !strings.Contains(manual.String(), "`"+name) {
+			t.Errorf("%s is undocumented", cmd.CommandPath())
+		}
+		cmd.Flags().VisitAll(func(f *pflag.Flag) { options[f.Name] = true })
+		cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) { options[f.Name] = true })
+	})
+	page, err := os.ReadFile("../../../docs/reference/commands.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile("[ `]--([a-z-]+)").FindAllStringSubmatch(string(page), -1) {
+		if !options[m[1]] {
+			t.Errorf("docs/reference/commands.md mentions unknown flag --%s", m[1])
+		}
+	}
+}

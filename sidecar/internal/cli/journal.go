@@ -1,0 +1,202 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// journalOptions holds the flags of commands that read a data directory directly.
+type journalOptions struct {
+	json    bool
+	keyFile string
+}
+
+func (f *journalOptions) addFlags(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.json, "json", false, "print JSON")
+	f.addKeyFileFlag(cmd)
+}
+
+func (f *journalOptions) addKeyFileFlag(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.keyFile, "key-file", "", "encryption key `FILE` (journal.key_file)")
+}
+
+// loadKeys returns nil if --key-file is not set.
+func (f *journalOptions) loadKeys() (*journal.Keys, error) {
+	if f.keyFile == "" {
+		return nil, nil
+	}
+	return journal.LoadKeysAsOperator(f.keyFile)
+}
+
+func newJournal() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "journal",
+		Short:   "Check or repair a data directory",
+		Example: "  coatcheck journal check /var/lib/coatcheck",
+		RunE:    showHelp,
+	}
+	cmd.AddCommand(newJournalCheck(), newJournalRepair())
+	return cmd
+}
+
+func newJournalCheck() *cobra.Command {
+	var f journalOptions
+	cmd := &cobra.Command{
+		Use:   "check DIR",
+		Short: "Verify the integrity of a data directory",
+		Long: `Replay a data directory read-only, as the daemon would at startup.
+
+The directory must not be in use; to check a running daemon's data, use a copy.
+Replay needs as much memory as the daemon. If corruption is found, the command
+prints its location and the number of preceding valid records, and exits with 1.`,
+		Example: "  coatcheck journal check /var/lib/coatcheck",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			keys, err := f.loadKeys()
+			if err != nil {
+				return wrapFailure(err)
+			}
+			r, err := journal.Check(args[0], keys)
+			if err != nil {
+				return wrapFailure(err)
+			}
+			return f.printReport(cmd, args[0], r)
+		},
+	}
+	f.addFlags(cmd)
+	return cmd
+}
+
+// printReport prints the result of a check, and returns an error if it found corruption.
+func (f *journalOptions) printReport(cmd *cobra.Command, dir string, r journal.Report) error {
+	if f.json {
+		err := printJSON(cmd.OutOrStdout(), wire.Pairs{
+			pair("ok", r.Corruption == nil), pair("files", r.Files), pair("records", r.Records),
+			pair("torn", corruptionJSON(r.Torn)), pair("corruption", corruptionJSON(r.Corruption)),
+		})
+		if err == nil && r.Corruption != nil {
+			err = &exitError{code: exitFailed}
+		}
+		return err
+	}
+	if d := r.Corruption; d != nil {
+		return wrapFailure(fmt.Errorf("%s, offset %d: %w; %d valid records precede it; to salvage the intact records, run: coatcheck journal repair %s",
+			d.File, d.Offset, d.Err, r.Records, dir))
+	}
+	out := cmd.OutOrStdout()
+	fmt.Fprintf(out, "%s: %d files, %d records, no corruption\n", dir, r.Files, r.Records)
+	if d := r.Torn; d != nil {
+		fmt.Fprintf(out, "%s, offset %d: the last record is incomplete (%v); it will be discarded at startup\n", d.File, d.Offset, d.Err)
+	}
+	return nil
+}
+
+func corruptionJSON(d *journal.CorruptionError) any {
+	if d == nil {
+		return nil
+	}
+	return wire.Pairs{pair("file", d.File), pair("offset", d.Offset), pair("error", d.Err.Error())}
+}
+
+// defaultMaxLease is an assumption: clients choose their leases, and a lost record's is unknown.
+const defaultMaxLease = 10 * time.Minute
+
+func newJournalRepair() *cobra.Command {
+	var f journalOptions
+	options := journal.RepairOptions{Unwrap: replica.UnwrapRecord}
+	cmd := &cobra.Command{
+		Use:   "repair DIR",
+		Short: "Salvage the intact records of a corrupt journal",
+		Long: `Rebuild a corrupt journal from its intact records, so that the daemon can start,
+and report what was lost. The original files are kept in a subdirectory.
+
+Flipped bits are corrected where possible. A session is dropped if a lost record
+may have changed or destroyed it, so that no logout is undone. If a lost record
+may have granted a named lock, no named lock is granted for --max-lease.
+
+Use --dry-run to decide between a repair and restoring a backup.`,
+		Example: "  coatcheck journal repair /var/lib/coatcheck",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if options.Keys, err = f.loadKeys(); err != nil {
+				return wrapFailure(err)
+			}
+			report, err := journal.Repair(args[0], options)
+			if err != nil {
+				return wrapFailure(err)
+			}
+			if f.json {
+				return printJSON(cmd.OutOrStdout(), repairJSON(report))
+			}
+			printRepair(cmd.OutOrStdout(), report, options)
+			return nil
+		},
+	}
+	f.addFlags(cmd)
+	flags := cmd.Flags()
+	flags.DurationVar(&options.MaxLease, "max-lease", defaultMaxLease, "longest time for which a named lock may still be held; 0 if no holder is running")
+	flags.BoolVar(&options.KeepStaleSessions, "keep-stale-sessions", false, "keep sessions that a lost record may have changed or destroyed")
+	flags.BoolVar(&options.DryRun, "dry-run", false, "only print what would be kept and lost")
+	return cmd
+}
+
+func repairJSON(r *journal.RepairReport) wire.Pairs {
+	if r == nil {
+		return wire.Pairs{pair("corrupt", false)}
+	}
+	losses := []any{}
+	for _, l := range r.Losses {
+		losses = append(losses, wire.Pairs{
+			pair("file", l.File), pair("offset", l.Offset), pair("bytes", l.Bytes), pair("kind", string(l.Kind)),
+		})
+	}
+	return wire.Pairs{
+		pair("corrupt", true), pair("corrected", r.Corrected), pair("losses", losses),
+		pair("sessions", r.Sessions), pair("locks", r.Locks), pair("values", r.Values),
+		pair("stale_sessions", r.StaleSessions), pair("grants_suspended", r.GrantsSuspended),
+		pair("needs_bootstrap", r.WasCluster), pair("original", r.Original),
+	}
+}
+
+func printRepair(out io.Writer, r *journal.RepairReport, options journal.RepairOptions) {
+	if r == nil {
+		fmt.Fprintln(out, "nothing to repair")
+		return
+	}
+	for _, l := range r.Losses {
+		if l.Bytes == 0 {
+			fmt.Fprintf(out, "%s, offset %d: the rest of the file is missing\n", l.File, l.Offset)
+		} else {
+			fmt.Fprintf(out, "%s, offset %d: dropped %d bytes (%s)\n", l.File, l.Offset, l.Bytes, l.Kind)
+		}
+	}
+	fmt.Fprintf(out, "Corrected %d errors. Salvaged %d sessions, %d locks and %d values.\n", r.Corrected, r.Sessions, r.Locks, r.Values)
+	switch {
+	case r.StaleSessions == 0:
+	case options.KeepStaleSessions:
+		fmt.Fprintf(out, "Kept %d sessions that a lost record may have changed or destroyed.\n", r.StaleSessions)
+	default:
+		fmt.Fprintf(out, "Dropped %d sessions that a lost record may have changed or destroyed (--keep-stale-sessions).\n", r.StaleSessions)
+	}
+	if len(r.Losses) > 0 {
+		fmt.Fprintln(out, "Values may be missing or stale: consider flushing the caches of your applications.")
+	}
+	if r.GrantsSuspended {
+		fmt.Fprintf(out, "A grant may be lost, so named locks get no new holders for %v (--max-lease).\n", options.MaxLease)
+	}
+	if options.DryRun {
+		fmt.Fprintln(out, "Nothing was changed (--dry-run).")
+		return
+	}
+	fmt.Fprintf(out, "The original files are in %s. They contain sessions, so delete them soon.\n", r.Original)
+	if r.WasCluster {
+		fmt.Fprintln(out, `Start the server, and run "coatcheck cluster bootstrap".`)
+	}
+}

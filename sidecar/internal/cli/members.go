@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+func newMembers() *cobra.Command {
+	var r remote
+	cmd := &cobra.Command{
+		Use:   "members",
+		Short: "List the cluster's servers",
+		Long: `List the cluster's servers. Keys are partitioned into 32 Raft groups.
+
+  STATE    member; leaving (removed, but it still has replicas); or non-member
+  LEADER   groups that the server leads
+  VOTER    groups in which the server has a voting replica
+  LAGGING  replicas on the server that are not known to have caught up
+
+The last lines show the health of the groups and the state of the local node.`,
+		Example: "  coatcheck members\n  coatcheck members --json",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			result, err := r.request(cmd.Context(), "cluster.members", nil)
+			if err != nil {
+				return err
+			}
+			if r.json {
+				return printJSON(cmd.OutOrStdout(), result)
+			}
+			cluster, _ := result.(map[string]any)
+			return printMembers(cmd.OutOrStdout(), cluster)
+		},
+	}
+	r.addFlags(cmd.Flags())
+	return cmd
+}
+
+func printMembers(w io.Writer, cluster row) error {
+	servers := cluster.getRows("servers")
+	if err := printTable(w, "NAME:name,ZONE:zone,ADDRESS:address,STATE:state,ALIVE:alive,LAST CONTACT:last_contact_ms,"+
+		"LEADER:leader_groups,VOTER:voter_groups,LAGGING:lagging_groups", servers); err != nil {
+		return err
+	}
+	lines := []string{"", describeCluster(cluster)}
+	for _, server := range servers {
+		if server.getBool("suspect_log") {
+			lines = append(lines, fmt.Sprintf("%s may have lost writes in a power failure; "+
+				"see coatcheck cluster accept-data-loss --help", server.getString("name")))
+		}
+	}
+	if zone := cluster.getString("critical_zone"); zone != "" {
+		lines = append(lines, fmt.Sprintf("zone %s holds the quorum of a group; add servers in other zones to survive its loss", zone))
+	}
+	lines = append(lines, describeNode(cluster))
+	_, err := fmt.Fprintln(w, strings.Join(lines, "\n"))
+	return err
+}
+
+func describeCluster(c row) string {
+	if c.getString("uuid") == "" {
+		return fmt.Sprintf("cluster %s: not bootstrapped", c.getString("id"))
+	}
+	return fmt.Sprintf("cluster %s (%s): %d replicas, %d agents\n%s",
+		c.getString("id"), c.getString("uuid"), c.getInt("replicas"), c.getInt("agents"), describeGroups(c))
+}
+
+func describeGroups(c row) string {
+	return fmt.Sprintf("%d groups: %d leaderless, %d under-replicated, %d rebalancing",
+		c.getInt("groups"), c.getInt("leaderless"), c.getInt("under_replicated"), c.getInt("rebalancing"))
+}
+
+// describeNode returns the role, name and readiness of the local node.
+func describeNode(c row) string {
+	state := "ready"
+	if !c.getBool("ready") {
+		state = "not ready: " + c.getString("not_ready_reason")
+	}
+	return fmt.Sprintf("%s %s: %s", c.getString("role"), quoteIfNeeded(c.getString("name")), state)
+}
+
+// formatClusterSummary returns the cluster line of the status command.
+func formatClusterSummary(c row) string {
+	return fmt.Sprintf("%s: %d of %d groups leaderless; %s",
+		c.getString("id"), c.getInt("leaderless"), c.getInt("groups"), describeNode(c))
+}
+
+func newClusterReload() *cobra.Command {
+	var r remote
+	cmd := &cobra.Command{
+		Use:   "reload",
+		Short: "Reload cluster secrets and certificates",
+		Long: `Reload cluster.secret_file and cluster.tls_*, as SIGHUP does. If any file is
+invalid, the current configuration stays in effect.
+
+Prints the fingerprints of the secrets, active secret first. Compare them across
+nodes to verify that the secrets match.`,
+		Example: "  coatcheck cluster reload",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			secrets, err := r.reloadSecrets(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return r.printFingerprints(cmd, secrets)
+		},
+	}
+	r.addFlags(cmd.Flags())
+	return cmd
+}

@@ -1,0 +1,373 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+)
+
+// migrationOptions holds the flags shared by import and export.
+type migrationOptions struct {
+	prefixFlags
+	php      migrate.PHP
+	stateDir string
+}
+
+func (s *migrationOptions) addFlags(cmd *cobra.Command) {
+	s.register(cmd)
+	s.php.Format = migrate.Native
+	flags := cmd.Flags()
+	flags.Var(&s.php.Format, "format", "`NAME` of the software that manages the sessions: php, laravel or symfony")
+	flags.StringVar(&s.php.User, "user", "www-data", "`NAME` or UID of the user that runs PHP")
+	flags.DurationVar(&s.php.Lifetime, "lifetime", 0, "the site's session lifetime, for files and keys without a TTL (default 24m, or 2h for Laravel)")
+	flags.StringVar(&s.stateDir, "state-dir", "", "`DIRECTORY` that records earlier runs (default $XDG_STATE_HOME/coatcheck or ~/.local/state/coatcheck)")
+}
+
+// resolvePrefix returns the prefix of the sessions in coatcheck. Without --save-path, a site that
+// used a directory is expected to keep it in session.save_path. The framework packages never
+// derive their prefix from a directory.
+func (s *migrationOptions) resolvePrefix(cmd *cobra.Command, addresses ...string) (string, error) {
+	if s.php.Format != migrate.Native {
+		if s.prefix == "" || cmd.Flags().Changed("save-path") {
+			return "", errors.New("name the application's session namespace in coatcheck with --prefix alone, such as --prefix shop")
+		}
+		return s.prefix, nil
+	}
+	if cmd.Flags().Changed("save-path") {
+		return migrate.SessionPrefix(s.savePath, s.prefix)
+	}
+	var common string
+	for n, address := range addresses {
+		prefix, err := migrate.SessionPrefix(address, s.prefix)
+		if err != nil {
+			return "", err
+		}
+		if n > 0 && prefix != common {
+			return "", fmt.Errorf("the addresses select different namespaces, %q and %q: "+
+				"run one import for each, or combine them with --save-path", common, prefix)
+		}
+		common = prefix
+	}
+	return common, nil
+}
+
+// loadHistory returns the history of the migration that the parts identify.
+func (s *migrationOptions) loadHistory(parts ...any) (*migrate.History, error) {
+	dir := s.stateDir
+	if dir == "" {
+		home := os.Getenv("HOME")
+		if account, err := user.Current(); home == "" && err == nil {
+			home = account.HomeDir // system services have no HOME
+		}
+		dir = filepath.Join(cmp.Or(os.Getenv("XDG_STATE_HOME"), home+"/.local/state"), "coatcheck")
+	}
+	history, err := migrate.LoadHistory(dir, fmt.Sprintf("%q", parts))
+	if err != nil {
+		return nil, fmt.Errorf("read the record of earlier runs: %w; pass a writable --state-dir", err)
+	}
+	return history, nil
+}
+
+const addressHelp = `Addresses use session.save_path syntax:
+
+  tcp://127.0.0.1:6379?database=2&prefix=SHOP:   Redis
+  tls://redis:6379 or unix:///run/redis.sock     Redis
+  memcached://127.0.0.1:11211?prefix=SHOP.       memcached
+  /var/lib/php/sessions                          files
+
+Sessions in coatcheck belong to the user that runs PHP (--user), and a directory
+selects the same namespace as it does in session.save_path. If PHP uses another
+session.save_path with coatcheck, pass it as --save-path, even if it is empty.
+With --format laravel or symfony, --prefix is required, and is the package's
+session prefix.
+
+Pass the Redis password in REDISCLI_AUTH. A password in the address is rejected,
+because it is visible to other users in the process list.`
+
+type importer struct {
+	remote
+	migrationOptions
+	once, dryRun, force bool
+}
+
+func newImport() *cobra.Command {
+	var i importer
+	cmd := &cobra.Command{
+		Use:   "import ADDRESS...",
+		Short: "Import sessions from Redis, memcached or files",
+		Long: `Import sessions from another handler without downtime or logging users out.
+
+After the initial pass, the command prints the settings that switch PHP to
+coatcheck. Once you apply them, requests block until a final incremental pass
+completes, usually in under a second.
+
+The command fails if a source has no sessions or if a session cannot be copied.
+It is safe to rerun: it never overwrites a session that PHP has used in
+coatcheck, and never revives one that was logged out.
+
+` + addressHelp,
+		Example: "  coatcheck import --dry-run tcp://127.0.0.1:6379\n  coatcheck import tcp://127.0.0.1:6379\n" +
+			"  coatcheck import --format laravel --prefix shop /srv/shop/storage/framework/sessions",
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+			defer stop()
+			return i.run(ctx, cmd, args)
+		},
+	}
+	i.migrationOptions.addFlags(cmd)
+	i.addConnectionFlags(cmd.Flags())
+	cmd.Flags().BoolVar(&i.once, "once", false, "run a single pass without waiting for PHP to switch handlers")
+	cmd.Flags().BoolVar(&i.dryRun, "dry-run", false, "count sessions without importing them")
+	cmd.Flags().BoolVar(&i.force, "force", false, "continue even if a source is empty or sessions are lost")
+	return cmd
+}
+
+func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) error {
+	job := migrate.Import{DryRun: i.dryRun, AllowEmpty: i.force, Progress: newProgressPrinter(cmd.ErrOrStderr())}
+	for _, address := range args {
+		source, err := migrate.Open(address, i.php)
+		if err != nil {
+			return wrapFailure(err)
+		}
+		defer source.Close()
+		job.Sources = append(job.Sources, source)
+	}
+	var err error
+	if job.Prefix, err = i.resolvePrefix(cmd, args...); err != nil {
+		return wrapFailure(err)
+	}
+	i.user = i.php.User
+	if job.To, err = i.dial(ctx); err != nil {
+		return err
+	}
+	defer job.To.Close()
+	if !i.dryRun {
+		if job.History, err = i.loadHistory("import", i.socket, i.user, job.Prefix, i.php.Format, job.Sources); err != nil {
+			return wrapFailure(err)
+		}
+	}
+	return wrapFailure(i.runPasses(ctx, cmd.OutOrStdout(), &job))
+}
+
+func (i *importer) runPasses(ctx context.Context, out io.Writer, job *migrate.Import) error {
+	fmt.Fprintf(out, "Namespace: user %s, prefix %q\n", i.user, job.Prefix)
+	err := i.runPass(ctx, out, job)
+	if !i.dryRun {
+		err = errors.Join(err, job.History.Save())
+	}
+	if err != nil {
+		return err
+	}
+	if i.once || i.dryRun {
+		i.printSettings(out, job.Prefix)
+		return nil
+	}
+	// The hold must be in place before the operator applies the settings.
+	if _, err := job.Hold(ctx); err != nil {
+		return err
+	}
+	i.printSettings(out, job.Prefix)
+	fmt.Fprintln(out, "Apply them now, and reload php-fpm. Waiting for the first request...")
+	if err := waitForCutover(ctx, job); err != nil {
+		return err
+	}
+	fmt.Fprintln(out, "PHP has switched to coatcheck. Running the final pass.")
+	if err := i.runPass(ctx, out, job); err != nil {
+		return errors.Join(err, job.History.Save())
+	}
+	return job.History.Discard()
+}
+
+// printSettings prints the settings that select the namespace of the imported sessions. It prints
+// defaults as well, because they must replace the settings of the old handler.
+func (i *importer) printSettings(out io.Writer, prefix string) {
+	var place, socket string
+	var lines []string
+	switch i.php.Format {
+	case migrate.Native:
+		place = "php.ini, and wherever the pool or the application overrides them"
+		socket = "coatcheck.socket = %q"
+		lines = []string{
+			"session.save_handler = coatcheck",
+			fmt.Sprintf("session.save_path = %q", migrate.SavePathFor(prefix, i.prefix)),
+			fmt.Sprintf("coatcheck.prefix = %q", i.prefix),
+		}
+	case migrate.Laravel:
+		place = ".env, followed by php artisan config:cache"
+		socket = "COATCHECK_DSN=%q"
+		lines = []string{"SESSION_DRIVER=coatcheck", fmt.Sprintf("COATCHECK_SESSION_PREFIX=%q", prefix)}
+	case migrate.Symfony:
+		place = "config/packages, followed by bin/console cache:clear"
+		socket = "    dsn: %q"
+		lines = []string{
+			"framework:", "    session:", "        handler_id: coatcheck.session_handler",
+			"coatcheck:", "    session:", fmt.Sprintf("        prefix: %q", prefix),
+		}
+	}
+	if i.socket != config.Default().Socket {
+		lines = append(lines, fmt.Sprintf(socket, i.socket))
+	}
+	fmt.Fprintf(out, "Settings for %s:\n\n%s\n\n", place, strings.Join(lines, "\n"))
+}
+
+// waitForCutover returns once a PHP request is blocked waiting for the final pass.
+func waitForCutover(ctx context.Context, job *migrate.Import) error {
+	ticker := time.NewTicker(20 * time.Millisecond)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return errors.New("interrupted before PHP switched to coatcheck; rerun the import to pick up later changes")
+		}
+		if blocked, err := job.Hold(ctx); err != nil || blocked > 0 {
+			return err
+		}
+	}
+}
+
+// runPass runs one import pass and prints a summary.
+func (i *importer) runPass(ctx context.Context, out io.Writer, job *migrate.Import) error {
+	start := time.Now()
+	stats, err := job.RunPass(ctx)
+	elapsed := time.Since(start).Round(time.Millisecond)
+	fmt.Fprintf(out, "%d sessions, %s (%s)\n%s", stats.Scanned, formatMegabytes(stats.Bytes), elapsed, stats.Outcomes)
+	if errors.Is(err, migrate.ErrNoSessions) {
+		return fmt.Errorf("%w; check the address, --format, --user and --lifetime, or pass --force if it is really empty", err)
+	}
+	if lost := stats.Outcomes.Lost(); err == nil && lost > 0 && !i.force {
+		return fmt.Errorf("%d sessions were not copied; fix the cause above and rerun, or pass --force to log their users out", lost)
+	}
+	return err
+}
+
+// newProgressPrinter returns a rate-limited progress callback, or nil if w is not a terminal.
+func newProgressPrinter(w io.Writer) func(n int) {
+	if !isTerminal(w) {
+		return nil
+	}
+	var lastUpdate time.Time
+	return func(n int) {
+		if time.Since(lastUpdate) > 100*time.Millisecond {
+			lastUpdate = time.Now()
+			fmt.Fprintf(w, "\r%d sessions\x1b[K\r", n)
+		}
+	}
+}
+
+type exporter struct {
+	migrationOptions
+	source        dumpReader
+	tenant, owner string
+}
+
+func newExport() *cobra.Command {
+	e := exporter{source: dumpReader{sessionsOnly: true}}
+	cmd := &cobra.Command{
+		Use:   "export ADDRESS",
+		Short: "Export sessions to Redis, memcached or files",
+		Long: `Export sessions from a standalone daemon, or from a whole cluster through any of
+its nodes, to another session handler. Run it as root or as the daemon's user.
+Sessions that were logged out in coatcheck are deleted from the destination.
+Newer sessions there are not overwritten, and a rerun copies only later changes.
+
+For a lossless migration, stop php-fpm, change session.save_handler, run this
+command, and then start php-fpm.
+
+` + addressHelp,
+		Example: "  coatcheck export tcp://127.0.0.1:6379",
+		Args:    cobra.ExactArgs(1),
+		RunE:    func(cmd *cobra.Command, args []string) error { return wrapFailure(e.run(cmd, args[0])) },
+	}
+	e.addFlags(cmd)
+	e.source.addFlags(cmd.Flags())
+	cmd.Flags().StringVar(&e.tenant, "tenant", "default", "`NAME` of the tenant to export")
+	cmd.Flags().StringVar(&e.owner, "owner", "", "`NAME` of the user that owns the sessions in coatcheck, if --user is an alias")
+	return cmd
+}
+
+func (e *exporter) run(cmd *cobra.Command, address string) error {
+	prefix, err := e.resolvePrefix(cmd, address)
+	if err != nil {
+		return err
+	}
+	name := e.php.User
+	if account, err := user.LookupId(name); err == nil {
+		name = account.Username // as the daemon stores it
+	}
+	scope := exportScope{tenant: e.tenant, owner: cmp.Or(e.owner, name), prefix: prefix}
+	destination, err := migrate.Open(address, e.php)
+	if err != nil {
+		return err
+	}
+	history, err := e.loadHistory("export", scope, e.php.Format, destination)
+	if err != nil {
+		return errors.Join(err, destination.Close())
+	}
+	job, err := migrate.NewExport(cmd.Context(), destination, history)
+	if err != nil {
+		return errors.Join(err, destination.Close())
+	}
+	out := cmd.OutOrStdout()
+	fmt.Fprintf(out, "Namespace: user %s, prefix %q\n", scope.owner, prefix)
+	copyErr := e.copySessions(cmd, job, scope)
+	if err := destination.Close(); err != nil {
+		return errors.Join(copyErr, err)
+	}
+	fmt.Fprint(out, job.Outcomes)
+	if job.Outcomes[migrate.AlreadyExported] > 0 {
+		fmt.Fprintf(out, "If the destination has lost its data, delete %s and rerun.\n", history.Path)
+	}
+	return errors.Join(copyErr, history.Save())
+}
+
+// exportScope is the sessions of one user in one namespace.
+type exportScope struct{ tenant, owner, prefix string }
+
+// copySessions exports the sessions in scope, and fails if there are none.
+func (e *exporter) copySessions(cmd *cobra.Command, job *migrate.Export, scope exportScope) error {
+	printProgress := newProgressPrinter(cmd.ErrOrStderr())
+	counts := make(map[exportScope]int)
+	err := e.source.forEachRecord(cmd.Context(), func(record []byte, _ bool) error {
+		s, ok, err := store.DecodeSession(record, time.Now().UnixMilli())
+		if err != nil || !ok {
+			return err
+		}
+		found := exportScope{tenant: s.Keyspace.Tenant, owner: s.Owner, prefix: s.Keyspace.Bucket}
+		counts[found]++
+		if found != scope {
+			return nil
+		}
+		if printProgress != nil {
+			printProgress(counts[scope])
+		}
+		return job.Apply(cmd.Context(), s)
+	})
+	if err != nil || counts[scope] > 0 {
+		return err
+	}
+	var others []string
+	for k := range counts {
+		others = append(others, fmt.Sprintf("\n  tenant %s, user %s, prefix %q", k.tenant, k.owner, k.prefix))
+	}
+	slices.Sort(others)
+	return fmt.Errorf("%w in this namespace; select another with --tenant, --owner, --save-path or --prefix%s",
+		migrate.ErrNoSessions, strings.Join(others, ""))
+}

@@ -1,0 +1,185 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// printJSON writes one value on one line.
+func printJSON(w io.Writer, v any) error { return json.NewEncoder(w).Encode(v) }
+
+// printValue prints entry as a JSON object if --json is set, and text otherwise.
+func (r *remote) printValue(cmd *cobra.Command, entry wire.Pair, text any) error {
+	if r.json {
+		return printJSON(cmd.OutOrStdout(), wire.Pairs{entry})
+	}
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), text)
+	return err
+}
+
+// printResult prints the result of a request. A false result also sets the exit code.
+func (r *remote) printResult(cmd *cobra.Command, name string, result any, err error) error {
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.printValue(cmd, pair(name, result), result), exitUnless(result != false))
+}
+
+// bytesEntry returns a JSON field for binary data, base64-encoded unless it is valid UTF-8.
+func bytesEntry(key string, b []byte) wire.Pair {
+	if utf8.Valid(b) {
+		return pair(key, string(b))
+	}
+	return pair(key+"_base64", base64.StdEncoding.EncodeToString(b))
+}
+
+// quoteIfNeeded quotes s if it would be ambiguous or unsafe on a terminal.
+func quoteIfNeeded(s string) string {
+	if s != "" && strings.IndexFunc(s, needsQuoting) < 0 && utf8.ValidString(s) {
+		return s
+	}
+	return strconv.Quote(s)
+}
+
+func needsQuoting(r rune) bool { return !unicode.IsGraphic(r) || unicode.IsSpace(r) || r == '"' }
+
+// formatMillis formats a duration, rounding to whole seconds from 10s up.
+func formatMillis(ms int64) string {
+	d := time.Duration(ms) * time.Millisecond
+	if d >= 10*time.Second {
+		d = d.Round(time.Second)
+	}
+	return d.String()
+}
+
+// formatName is like quoteIfNeeded, but returns "-" for an empty name.
+func formatName(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return quoteIfNeeded(s)
+}
+
+// formatCell formats a response field. By protocol convention, fields ending in _ms are durations.
+func formatCell(key string, value any) string {
+	switch v := value.(type) {
+	case nil:
+		return "-"
+	case string:
+		return formatName(v)
+	case bool:
+		if v {
+			return "yes"
+		}
+		return "no"
+	}
+	if strings.HasSuffix(key, "_ms") {
+		return formatMillis(toInt64(value))
+	}
+	return fmt.Sprint(value)
+}
+
+// printTable prints aligned rows. columns is a comma-separated list of HEADING:key pairs.
+func printTable(w io.Writer, columns string, list []row) error {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	var headings, keys []string
+	for column := range strings.SplitSeq(columns, ",") {
+		heading, key, _ := strings.Cut(column, ":")
+		headings = append(headings, heading)
+		keys = append(keys, key)
+	}
+	fmt.Fprintln(table, strings.Join(headings, "\t"))
+	for _, r := range list {
+		cells := make([]string, len(keys))
+		for i, key := range keys {
+			cells[i] = formatCell(key, r[key])
+		}
+		fmt.Fprintln(table, strings.Join(cells, "\t"))
+	}
+	return table.Flush()
+}
+
+// watchOutput calls render at every interval until interrupted. On a terminal, it redraws in place
+// and truncates the output to the window's height.
+func watchOutput(cmd *cobra.Command, interval time.Duration, render func(io.Writer) error) error {
+	if interval <= 0 {
+		return fmt.Errorf("--interval is %s; it must be greater than 0", interval)
+	}
+	out := cmd.OutOrStdout()
+	for tick := time.NewTicker(interval); ; <-tick.C {
+		var b bytes.Buffer
+		if err := render(&b); err != nil {
+			return err
+		}
+		text := b.String()
+		if f, ok := out.(*os.File); ok && isTerminal(out) {
+			lines := strings.SplitAfter(text, "\n")
+			if size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 1 {
+				lines = lines[:min(len(lines), int(size.Row)-1)]
+			}
+			const home, noWrap, erase, wrap = "\x1b[H", "\x1b[?7l", "\x1b[J", "\x1b[?7h"
+			text = home + noWrap + erase + strings.Join(lines, "") + wrap
+		}
+		if _, err := io.WriteString(out, text); err != nil {
+			return err
+		}
+	}
+}
+
+// isTerminal reports whether w is a terminal.
+func isTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	return err == nil
+}
+
+// row is a decoded response map. Its accessors return zero values for missing fields.
+type row map[string]any
+
+func (r row) getString(key string) string { s, _ := r[key].(string); return s }
+func (r row) getBool(key string) bool     { b, _ := r[key].(bool); return b }
+func (r row) getInt(key string) int64 {
+	return toInt64(r[key])
+}
+
+func (r row) getRows(key string) []row { return toRows(r[key]) }
+
+// toRows converts a decoded list of maps.
+func toRows(v any) []row {
+	list, _ := v.([]any)
+	found := make([]row, 0, len(list))
+	for _, e := range list {
+		if m, ok := e.(map[string]any); ok {
+			found = append(found, m)
+		}
+	}
+	return found
+}
+
+// toInt64 converts a decoded MessagePack integer, which may be signed or unsigned.
+func toInt64(v any) int64 {
+	if u, ok := v.(uint64); ok {
+		return int64(u)
+	}
+	n, _ := v.(int64)
+	return n
+}

@@ -1,0 +1,103 @@
+package native
+
+import (
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// commitOverhead is the frame space reserved for the fields of session.commit other than the data.
+// A merged session larger than MaxFrame-commitOverhead could be read but not written back.
+const commitOverhead = 8 << 10
+
+var conflictPolicies = map[string]command.ConflictPolicy{
+	"":          command.ConflictOverwrite,
+	"overwrite": command.ConflictOverwrite,
+	"reject":    command.ConflictReject,
+	"merge":     command.ConflictMerge,
+}
+
+func sessionCommit(c *conn, req wire.SessionCommitRequest) (wire.SessionCommitResponse, error) {
+	cmd, err := c.commitCommand(req)
+	if err != nil {
+		return wire.SessionCommitResponse{}, err
+	}
+	r, err := c.execute(cmd)
+	switch {
+	case err != nil:
+		return wire.SessionCommitResponse{}, err
+	case r.Reason == command.TooLong:
+		return wire.SessionCommitResponse{}, wire.TooLargeError("the merged session", int(r.RequiredBytes), cmd.Merge.MaxBytes)
+	case r.Status == command.Refused:
+		c.reportRejectedCommit(cmd, r.Reason)
+		return wire.SessionCommitResponse{}, rejectionError(&r)
+	}
+	c.reportConcurrentCommit(cmd)
+	return wire.SessionCommitResponse{Stored: r.Applied, Released: cmd.Response.Released, Revision: cmd.Response.Revision}, nil
+}
+
+func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCommit, error) {
+	header, err := c.openSessionHeader(req.OpenSessionRef)
+	policy, validPolicy := conflictPolicies[string(req.OnConflict)]
+	switch {
+	case err != nil:
+		return nil, err
+	case !req.Touch && req.Data == nil:
+		return nil, c.invalidRequest("data or touch is required")
+	case req.TTLMillis < 1:
+		return nil, c.invalidRequest("ttl_ms is %d; it must be at least 1", req.TTLMillis)
+	case !validPolicy:
+		return nil, c.invalidRequest("on_conflict is %q; it must be overwrite, reject or merge", req.OnConflict)
+	}
+	cmd := &c.reused.commit
+	*cmd = command.SessionCommit{
+		Header:          header,
+		Guard:           command.Guard{Token: req.Token, FencingToken: uint64(req.FencingToken), Revision: uint64(req.Revision)},
+		Value:           req.Data,
+		Label:           shortenLabel(req.Label),
+		TTLMillis:       req.TTLMillis,
+		Touch:           req.Touch,
+		Release:         req.Release,
+		Successor:       req.Successor,
+		OnConflict:      policy,
+		CreateIfMissing: req.Touch && req.Data != nil,
+		Mergeable:       policy == command.ConflictMerge && len(req.Token) == 0,
+	}
+	if req.MergeBase != nil {
+		cmd.Merge = &command.MergeInput{
+			Base: req.MergeBase, Format: string(req.Format), Keys: string(req.MergeKeys),
+			LabelKey: string(req.LabelKey), MaxBytes: c.s.cfg.MaxFrame - commitOverhead,
+		}
+	}
+	return cmd, nil
+}
+
+// reportRejectedCommit logs and counts a rejected commit, unless it had nothing to write.
+func (c *conn) reportRejectedCommit(cmd *command.SessionCommit, reason command.Reason) {
+	if cmd.Touch && reason != command.Full {
+		return
+	}
+	c.s.cfg.Metrics.rejectedWrites.WithLabelValues(reason.String()).Inc()
+	c.s.net.Log.Warn("session write rejected", c.commitAttrs(cmd, "fencing_token", cmd.FencingToken, "reason", reason.String())...)
+}
+
+// reportConcurrentCommit logs and counts the concurrent changes that a commit merged or discarded.
+func (c *conn) reportConcurrentCommit(cmd *command.SessionCommit) {
+	r := &cmd.Response
+	metrics := c.s.cfg.Metrics
+	switch r.Outcome {
+	case command.CommitMerged:
+		metrics.merges.Inc()
+	case command.CommitOverwrote:
+		metrics.sessionOverwrites.Inc()
+		c.s.net.Log.Warn("lock holder overwrote a concurrent session write", c.commitAttrs(cmd)...)
+	}
+	if len(r.OverwrittenKeys) > 0 {
+		metrics.keyOverwrites.Inc()
+		c.s.net.Log.Info("merge overwrote a concurrent change", c.commitAttrs(cmd, "keys", r.OverwrittenKeys)...)
+	}
+}
+
+func (c *conn) commitAttrs(cmd *command.SessionCommit, more ...any) []any {
+	attrs := []any{"session", command.HandleOf(cmd.Key), "tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "script", c.clientInfo.Script}
+	return append(attrs, more...)
+}

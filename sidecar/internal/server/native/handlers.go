@@ -1,0 +1,176 @@
+package native
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+func handleHello(c *conn, req wire.HelloRequest) (wire.HelloResponse, error) {
+	if req.Version != wire.Version {
+		return wire.HelloResponse{}, c.invalidRequest("unsupported protocol version %d (the daemon supports version %d); upgrade the older side", req.Version, wire.Version)
+	}
+	if err := c.authorizeSessions(string(req.User)); err != nil {
+		return wire.HelloResponse{}, err
+	}
+	info := command.ClientInfo{PID: c.peer.pid, SAPI: string(req.SAPI)}
+	if info.PID == 0 { // the client is in another PID namespace
+		info.PID = int(req.PID)
+	}
+	resp := wire.HelloResponse{Version: wire.Version, ServerVersion: c.s.cfg.Version, MaxFrame: c.s.cfg.MaxFrame}
+	resp.NearCache = c.s.cfg.NearCache != nil
+	if req.LivenessID.Present && c.s.cfg.Liveness != nil && !c.req.Notification {
+		var err error
+		if info.LivenessID, err = c.respondWithLivenessFile(resp, req); err != nil {
+			// Not fatal: the client's locks fall back to lease expiry.
+			c.Warn("failed to register client for liveness tracking", "error", err)
+			resp.LivenessID = new(int64)
+		}
+	}
+	c.clientInfo = &info
+	c.handshakeDone = true
+	return resp, nil
+}
+
+// respondWithLivenessFile sends the response to hello together with the liveness file, and returns
+// the client's liveness ID. On error it has sent nothing.
+func (c *conn) respondWithLivenessFile(resp wire.HelloResponse, req wire.HelloRequest) (int64, error) {
+	file, id, err := c.s.cfg.Liveness.Register(req.LivenessID.Value)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	if req.LockLiveness {
+		if err := platform.LockByte(file.Fd(), id); err != nil {
+			return 0, fmt.Errorf("lock liveness file: %w", err)
+		}
+	}
+	resp.LivenessID = &id
+	if err := c.respondWithFile(resp, file); err != nil {
+		return 0, err
+	}
+	return id, nil
+}
+
+// setLiveness need not verify the ID, because a false one affects only the client's own locks.
+func setLiveness(c *conn, req wire.SetLivenessRequest) (wire.NilResponse, error) {
+	info := *c.clientInfo
+	info.LivenessID = req.LivenessID
+	c.clientInfo = &info
+	return wire.NilResponse{}, nil
+}
+
+// respondWithFile sends the response to the current request together with a descriptor. On error it
+// has sent nothing.
+func (c *conn) respondWithFile(resp wire.Response, file *os.File) error {
+	var frame []byte
+	w := wire.NewWriter(&frame)
+	w.BeginResponse(c.req.ID)
+	resp.Encode(w)
+	w.EndFrame(0)
+	if err := c.PassFile(file, frame); err != nil {
+		return err
+	}
+	c.responseDeferred = true
+	c.s.cfg.Metrics.countRequest(c.req.Method, nil)
+	return nil
+}
+
+func serverPing(_ *conn, _ wire.EmptyRequest) (wire.BoolResponse, error) {
+	return true, nil
+}
+
+// cancelRequests abandons requests that have timed out in the client.
+func cancelRequests(c *conn, req wire.CancelRequest) (wire.NilResponse, error) {
+	requests := locks.RequestRange{First: req.FirstID, Count: max(1, req.Count)}
+	c.waits.cancelRange(requests)
+	c.client.Cancel(requests)
+	return wire.NilResponse{}, nil
+}
+
+func endRequest(c *conn, req wire.EndRequest) (wire.NilResponse, error) {
+	c.waits.cancelAll()
+	if req.Worker {
+		c.client.EndWorkerRequest()
+	} else {
+		c.client.EndRequest()
+	}
+	return wire.NilResponse{}, nil
+}
+
+// serverStatus defers its response only if it has to query php-fpm.
+func serverStatus(c *conn, _ wire.EmptyRequest) (wire.Pairs, error) {
+	status, err := c.s.cfg.Status()
+	if err != nil {
+		return nil, err
+	}
+	status = append(status, wire.Pair{Key: "session_user", Value: c.sessions.caller.User})
+	if c.s.cfg.Pool == nil {
+		return status, nil
+	}
+	return deferResponse(c, &wait{}, func(ctx context.Context) (wire.Pairs, error) {
+		return append(status, c.s.cfg.Pool(ctx)...), nil
+	})
+}
+
+// acquireResult is the outcome of a lock acquisition, including any wait.
+type acquireResult struct {
+	command.Result
+	cmd     command.Acquirer // carries the typed response
+	waited  time.Duration
+	waiters int // number of other waiters, if the lock is Busy
+}
+
+// acquireOrWait tries to acquire a lock and passes the result to respond. If the lock is
+// unavailable and waitMillis is positive, it queues the request and defers the response.
+func acquireOrWait[R wire.Response](c *conn, cmd command.Acquirer, waitMillis int64, respond func(acquireResult) (R, error)) (R, error) {
+	res := acquireResult{cmd: cmd}
+	var err error
+	res.Result, err = c.execute(cmd)
+	if cmd.LockClaim().Bound {
+		c.watchPeerExit()
+	}
+	// A leader election is waited out like a busy lock, but a lost quorum is not.
+	leaderless := command.IsTransient(err) && len(cmd.LockClaim().Token) > 0
+	if waitMillis > 0 && (leaderless || err == nil && res.Status == command.Busy) {
+		return waitForLock(c, detachCommand(cmd), locks.Milliseconds(waitMillis), respond)
+	}
+	return finishAcquire(c, &res, err, respond)
+}
+
+func finishAcquire[R wire.Response](c *conn, res *acquireResult, err error, respond func(acquireResult) (R, error)) (R, error) {
+	var none R
+	switch {
+	case err != nil:
+		return none, err
+	case res.Status == command.Refused:
+		return none, rejectionError(&res.Result)
+	case res.Status == command.Busy:
+		res.waiters = c.s.locker.Waiters(res.cmd)
+	}
+	return respond(*res)
+}
+
+// waitForLock queues a request for a busy lock. It counts toward the tenant's waiter quota but may
+// exceed it, because a rejected client could proceed without the lock and lose an update.
+func waitForLock[R wire.Response](c *conn, cmd command.Acquirer, timeout time.Duration, respond func(acquireResult) (R, error)) (R, error) {
+	pending := &wait{retainedBytes: retainedSize(cmd.Head().Key, cmd.LockClaim().Token), acquiresLock: true}
+	var waitInQueue locks.WaitFunc
+	start := time.Now()
+	pending.beforeRun = func() {
+		waitInQueue = c.client.Enqueue(cmd)
+		pending.quota = &c.s.cfg.Tenant.Waiters
+		pending.quota.ForceAcquire(1)
+	}
+	request := c.lockRequest
+	return deferResponse(c, pending, func(ctx context.Context) (R, error) {
+		r, err := waitInQueue(locks.WithRequest(ctx, &request), timeout)
+		return finishAcquire(c, &acquireResult{Result: r, cmd: cmd, waited: time.Since(start)}, err, respond)
+	})
+}

@@ -1,0 +1,118 @@
+package native
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+func (c *conn) sessionHeader(session wire.SessionRef) (command.Header, error) {
+	if !wire.IsSessionID(session.ID) {
+		return command.Header{}, newError(wire.Refused, "invalid_id", "the session ID must consist of 1 to 256 characters from [A-Za-z0-9,-]")
+	}
+	header := c.header(session.Prefix, session.ID)
+	header.Caller = c.sessions.caller
+	return header, nil
+}
+
+// openSessionHeader is like sessionHeader, but follows a waiter to its temporary copy.
+func (c *conn) openSessionHeader(session wire.OpenSessionRef) (command.Header, error) {
+	header, err := c.sessionHeader(session.SessionRef)
+	if session.Copy != 0 {
+		header.Keyspace = header.Keyspace.ForCopies(uint64(session.Copy))
+	}
+	return header, err
+}
+
+func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse, error) {
+	header, err := c.openSessionHeader(req.OpenSessionRef)
+	if err != nil {
+		return wire.SessionOpenResponse{}, err
+	}
+	readIfBusy := string(req.Policy) == "unlocked" || string(req.Policy) == "readonly"
+	if !readIfBusy && len(req.Policy) > 0 && string(req.Policy) != "fail" {
+		return wire.SessionOpenResponse{}, c.invalidRequest("policy is %q; it must be fail, unlocked or readonly", req.Policy)
+	}
+	cmd := &c.reused.open
+	*cmd = command.SessionOpen{
+		Header:      header,
+		Claim:       command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Script)},
+		ReadIfBusy:  readIfBusy,
+		SameRequest: req.SameRequest,
+		Wait:        locks.Milliseconds(req.WaitMillis),
+		Successor:   req.Successor,
+	}
+	client := cmd.Client
+	id := string(req.ID)
+	return acquireOrWait(c, cmd, req.WaitMillis, func(res acquireResult) (wire.SessionOpenResponse, error) {
+		if res.Status == command.Busy {
+			c.logBusy(id, client, res)
+			if !readIfBusy {
+				return wire.SessionOpenResponse{}, busyError(&res)
+			}
+		}
+		return openResponse(&res), nil
+	})
+}
+
+func openResponse(res *acquireResult) wire.SessionOpenResponse {
+	opened := command.ResponseOf[command.SessionOpenResponse](res.cmd)
+	resp := wire.SessionOpenResponse{
+		Data:         opened.Value,
+		Found:        res.Found,
+		FencingToken: opened.FencingToken,
+		Locked:       opened.Locked,
+		WaitedMillis: (res.waited + time.Millisecond - 1).Milliseconds(), // 0 only without a wait
+		Revision:     opened.Revision,
+		Copy:         res.cmd.Head().Keyspace.Namespace().Copy,
+	}
+	if opened.Holder != nil {
+		resp.Holder = new(locks.DescribeHolder(opened.Holder, res.Now))
+	}
+	return resp
+}
+
+// logBusy logs a failed session lock acquisition, identifying both the waiter and the holder.
+func (c *conn) logBusy(id string, client *command.ClientInfo, res acquireResult) {
+	attrs := []any{
+		"session", command.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", client.PID, "script", client.Script,
+		"waited", res.waited.Round(time.Millisecond).String(), "waiters", res.waiters,
+	}
+	if holder := res.cmd.LockGrant().Holder; holder != nil {
+		attrs = append(attrs, "holder_pid", holder.Client.PID, "holder_script", holder.Client.Script)
+	}
+	c.s.net.Log.Warn("failed to acquire session lock", attrs...)
+}
+
+func sessionRelease(c *conn, req wire.SessionLockRequest) (wire.BoolResponse, error) {
+	return c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.OpenSessionRef)
+}
+
+// sessionDestroy always destroys the ID. A temporary copy stays for the remaining waiters, as an
+// unlinked file does.
+func sessionDestroy(c *conn, req wire.SessionDestroyRequest) (wire.BoolResponse, error) {
+	found, err := c.runSessionOp(&command.SessionDestroy{Token: req.Token}, wire.OpenSessionRef{SessionRef: req.SessionRef})
+	if req.Copy == 0 {
+		return found, err
+	}
+	_, releaseErr := c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.OpenSessionRef)
+	return found, cmp.Or(err, releaseErr)
+}
+
+func sessionExists(c *conn, req wire.SessionRef) (wire.BoolResponse, error) {
+	return c.runSessionOp(&command.SessionExists{}, wire.OpenSessionRef{SessionRef: req})
+}
+
+// runSessionOp executes cmd and responds with whether it found or changed the session.
+func (c *conn) runSessionOp(cmd command.Command, session wire.OpenSessionRef) (wire.BoolResponse, error) {
+	header, err := c.openSessionHeader(session)
+	if err != nil {
+		return false, err
+	}
+	*cmd.Head() = header
+	r, err := c.executeChecked(cmd)
+	return wire.BoolResponse(r.Applied || r.Found), err
+}

@@ -1,0 +1,65 @@
+package apps
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+// maxOutageDelay is how much longer than usual a request may take once the quorum is known lost.
+const maxOutageDelay = 100 * time.Millisecond
+
+// Each framework runs on its own agent of one cluster, and is measured before and during an outage.
+func TestAgent_FrameworksFailFastWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	harness.RequirePHP(t)
+	cluster := harness.StartCluster(t, "")
+	type probe struct {
+		*browser
+		path    string
+		healthy time.Duration
+	}
+	var probes []probe
+	for _, app := range []string{"laravel", "symfony"} {
+		for _, extension := range []bool{false, true} {
+			s := startSite(t, siteConfig{app: app, extension: extension, workers: 1, cluster: cluster})
+			for path, want := range map[string]string{"/catalog": "5 products", "/cart": "0"} {
+				b := s.newBrowser()
+				probes = append(probes, probe{b, path, harness.MeasureFastest(func() { b.expectBody(path, want) })})
+			}
+		}
+	}
+	for _, p := range probes {
+		cluster.BreakQuorum(p.s.Daemon)
+		name := p.s.config.app + p.path
+		harness.RequireFasterThan(t, name, p.healthy+maxOutageDelay, func() {
+			if name == "symfony/catalog" { // by its contract, Symfony's cache logs errors and recomputes
+				p.expectBody(p.path, "5 products")
+			} else if body, err := p.get(p.path); err == nil || !strings.Contains(err.Error(), "status 500") {
+				t.Fatalf("%s without a quorum = %q, %v; want status 500", name, body, err)
+			}
+		})
+		t.Logf("%s with a quorum: %v (extension: %t)", name, p.healthy, p.s.config.extension)
+	}
+}
+
+// checkQuorumLoss verifies that WordPress falls back to its database without delay.
+func (w *wordpress) checkQuorumLoss(cluster *harness.Cluster) {
+	b := w.newBrowser()
+	b.expectBody("/?probe=update&name=probe_0&value=before", "updated")
+	readOption := func() { b.expectBody("/?probe=option&name=probe_0", "before") }
+	healthy := harness.MeasureFastest(readOption)
+	w.t.Log("WordPress with a quorum:", healthy)
+	cluster.BreakQuorum(w.Daemon)
+	harness.RequireFasterThan(w.t, "WordPress without a quorum", healthy+maxOutageDelay, readOption)
+	b.expectBody("/?probe=update&name=probe_0&value=during-outage", "updated")
+	for _, server := range cluster.Servers[1:] {
+		server.Start()
+	}
+	w.AwaitMetric("coatcheck_cluster_groups_leaderless", 0)
+	b.expectBody("/?probe=option&name=probe_0", "during-outage")
+	w.awaitPersistentCache()
+	b.expectBody("/?probe=stale", "")
+}

@@ -1,0 +1,144 @@
+//go:build realapps
+
+package realapps
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
+)
+
+const workers = 8
+
+// mode selects the session backend. The files handler is the control: it confirms that each
+// expectation holds for the application without coatcheck.
+type mode string
+
+const (
+	withFiles   mode = "files"
+	withoutGate mode = "coatcheck"
+	withGate    mode = "gate"
+)
+
+var modes = []mode{withFiles, withoutGate, withGate}
+
+func startDaemon(t *testing.T) *harness.Daemon {
+	t.Helper()
+	return harness.StartDaemon(t, harness.SocketGroupSetting()+"data = 'DIR/data'\ngate.address = 'unix:DIR/gate.sock'\n")
+}
+
+// startSite serves docroot with its own nginx, php-fpm pool and session.save_path. It returns the
+// path of nginx's socket.
+func startSite(t *testing.T, daemon *harness.Daemon, db database, app *application, docroot string, m mode) string {
+	t.Helper()
+	dir := harness.NewDir(t)
+	harness.MkdirForWorkers(t, filepath.Join(dir, "sessions"))
+	harness.MkdirForWorkers(t, filepath.Join(dir, "tmp"))
+	errorLog := filepath.Join(dir, "tmp", "php.log")
+	ini := []string{
+		"session.save_path=DIR/sessions", "sys_temp_dir=DIR/tmp", "mysqli.default_socket=" + db.socket,
+		"display_errors=Off", "log_errors=On", "error_log=" + errorLog, "max_execution_time=0",
+	}
+	if m != withFiles {
+		ini = append(ini, "extension="+harness.Extension, "session.save_handler=coatcheck", "coatcheck.socket="+daemon.Socket())
+	}
+	t.Cleanup(func() { checkErrorLog(t, errorLog) })
+	harness.StartPool(t, dir, harness.PoolConfig{Workers: workers, Ini: ini, Docroot: docroot, Extensions: true})
+
+	socket := filepath.Join(dir, "web.sock")
+	server := readDocumentedServer(t, map[string]string{
+		"listen 80;":               "listen unix:" + socket + ";",
+		"include fastcgi_params;":  "include /etc/nginx/fastcgi_params;",
+		"/run/coatcheck/gate.sock": daemon.Path("gate.sock"),
+		"/run/php/php8.2-fpm.sock": filepath.Join(dir, "fpm.sock"),
+		"PHPSESSID":                app.cookie,
+		"/var/www/html":            docroot,
+	})
+	if m != withGate {
+		server = regexp.MustCompile(`auth_request \S+;`).ReplaceAllString(server, "auth_request off;")
+	}
+	config := filepath.Join(dir, "nginx.conf")
+	harness.Must(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, server), 0o644))
+	nginx := exec.Command(check.RequireProgram(t, "nginx"), "-p", dir, "-c", config, "-e", "stderr")
+	harness.StartProcess(t, filepath.Join(dir, "nginx.log"), nginx).AwaitSocket(t, socket)
+	return socket
+}
+
+// nginx runs as root because php-fpm's socket is owned by the user who runs the tests.
+const nginxConfig = `user root; daemon off; worker_processes 1; pid nginx.pid; error_log stderr;
+events {}
+http {
+	access_log off;
+	client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi;
+	uwsgi_temp_path uwsgi; scgi_temp_path scgi;
+	%s
+}
+`
+
+// readDocumentedServer returns the nginx configuration from docs/guides/gate.md.
+func readDocumentedServer(t *testing.T, replacements map[string]string) string {
+	t.Helper()
+	page, err := os.ReadFile(filepath.Join(harness.Root, "docs/guides/gate.md"))
+	harness.Must(t, err)
+	_, block, _ := strings.Cut(string(page), "```nginx\n")
+	block, _, _ = strings.Cut(block, "```")
+	for text, replacement := range replacements {
+		if !strings.Contains(block, text) {
+			t.Fatalf("the nginx configuration in docs/guides/gate.md lacks %q", text)
+		}
+		block = strings.ReplaceAll(block, text, replacement)
+	}
+	return block
+}
+
+var sessionError = regexp.MustCompile(`.*(coatcheck at |coatcheck: |session_\w+\(\): |Failed to write session|Fatal error).*`)
+
+func checkErrorLog(t *testing.T, path string) {
+	t.Helper()
+	log, err := os.ReadFile(path)
+	if os.IsNotExist(err) {
+		return
+	}
+	harness.Must(t, err)
+	for _, line := range sessionError.FindAll(log, 5) {
+		t.Errorf("PHP logged: %s", line)
+	}
+}
+
+// database is a MariaDB server on which the user "tester" has all privileges.
+type database struct{ socket string }
+
+const password = "correct-horse-42"
+
+func startDatabase(t *testing.T) database {
+	t.Helper()
+	db := database{harness.StartMariaDB(t)}
+	db.execute(t, "GRANT ALL ON *.* TO tester@localhost IDENTIFIED BY '"+password+"'; CREATE DATABASE "+privateName)
+	return db
+}
+
+func (db database) execute(t *testing.T, sql string) {
+	t.Helper()
+	if out, err := db.command("--execute=" + sql).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", sql, err, out)
+	}
+}
+
+// command prepares a run of the MariaDB client.
+func (db database) command(option string) *exec.Cmd {
+	return exec.Command("mariadb", "--no-defaults", "--user=root", "--socket="+db.socket, option)
+}
+
+func run(t *testing.T, program string, args ...string) {
+	t.Helper()
+	if out, err := exec.Command(program, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s %v: %v\n%s", program, args, err, out)
+	}
+}

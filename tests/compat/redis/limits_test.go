@@ -1,0 +1,121 @@
+package redis
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+// Connection and memory limits are tested in tests/node/overload.
+
+func TestLimits_CommandSize(t *testing.T) {
+	e := startEndpoint(t, "redis.max_arguments = 16", "redis.max_command = '16KiB'")
+	for sent, want := range map[string]string{
+		"*17\r\n":                       "-ERR Protocol error: invalid multibulk length\r\n",
+		"*2\r\n$3\r\nGET\r\n$16385\r\n": "-ERR Protocol error: invalid bulk length\r\n",
+		harness.Command("SET", strings.Repeat("k", 10<<10), strings.Repeat("v", 10<<10)): "-ERR Protocol error: the command is too large\r\n",
+		"not a command\x00\r\n*x\r\n": "-ERR unknown command 'not', with args beginning with: 'a' 'command' \r\n-ERR Protocol error: invalid multibulk length\r\n",
+	} {
+		c := dial(t, e.resp)
+		c.Send(sent)
+		if got := c.ReadUntilClosed(); got != want {
+			t.Errorf("%.60q: %q", sent, got)
+		}
+	}
+	c := dial(t, e.resp)
+	value10KiB := strings.Repeat("v", 10<<10)
+	c.expect(`
+		set k ` + value10KiB + ` → +OK
+		append k ` + value10KiB + ` → -ERR string exceeds maximum allowed size (proto-max-bulk-len)
+		multi → +OK
+		set k ` + value10KiB + ` → +QUEUED
+		set k ` + value10KiB + ` → -ERR the transaction is too large (redis.max_command, redis.max_arguments)
+		exec → -EXECABORT Transaction discarded because of previous errors.`)
+}
+
+func TestCrossProtocolHTTPRequest_IsRejected(t *testing.T) {
+	e := startEndpoint(t)
+	for _, method := range []string{"POST", "GET"} {
+		c := dial(t, e.resp)
+		c.Send(method + " / HTTP/1.1\r\nHost: localhost\r\n\r\nSET k v\r\n")
+		c.ReadUntilClosed()
+	}
+	dial(t, e.resp).expect("exists k → :0")
+}
+
+func TestLimits_ReplySize(t *testing.T) {
+	e := startEndpoint(t, "redis.max_reply = '64KiB'")
+	c := dial(t, e.resp)
+	tooLarge := "-ERR reply exceeds redis.max_reply; request less data per command"
+	for i := range 200 {
+		c.Do("SET", fmt.Sprintf("key:%d:%s", i, strings.Repeat("k", 400)), "v")
+		c.Do("HSET", "h", fmt.Sprint(i), strings.Repeat(fmt.Sprint(i, " "), 200))
+	}
+	c.Do("SET", "zeros", strings.Repeat("0", 60_000)) // compresses to a few bytes
+	c.expect(`
+		keys * → ` + tooLarge + `
+		hgetall h → ` + tooLarge + `
+		hvals h → ` + tooLarge + `
+		mget` + strings.Repeat(" zeros", 1_000) + ` → ` + tooLarge + `
+		multi → +OK
+		get zeros → +QUEUED
+		get zeros → +QUEUED
+		exec → ` + tooLarge + `
+		ping → +PONG`)
+}
+
+func TestLimits_IdleTimeout(t *testing.T) {
+	e := startEndpoint(t, "redis.idle_timeout = '100ms'")
+	c := dial(t, e.resp)
+	c.expect("ping → +PONG")
+	if got := c.ReadUntilClosed(); got != "" {
+		t.Errorf("received %q before the disconnect, want nothing", got)
+	}
+}
+
+// The error must name the limit, and the old value must be preserved.
+func TestLimits_OutOfMemory(t *testing.T) {
+	e := startEndpoint(t, "memory.limit = '1MiB'", "memory.eviction = 'noeviction'")
+	c := dial(t, e.resp)
+	c.expect("set k old → +OK")
+	large := make([]byte, 2<<20)
+	rand.Read(large) // incompressible
+	got := c.Do("SET", "k", string(large)).String()
+	if !strings.HasPrefix(got, "-OOM command not allowed when used memory > 'maxmemory'.") || !strings.Contains(got, "memory.limit") {
+		t.Errorf("SET: %.200s", got)
+	}
+	c.expect(`get k → "old"`)
+}
+
+func TestShutdown_ClosesConnectionsAndRemovesSocket(t *testing.T) {
+	e := startEndpoint(t)
+	c := dial(t, e.resp)
+	c.expect("set k v → +OK")
+	e.Stop()
+	c.ReadUntilClosed()
+	if _, err := os.Stat(e.resp); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("socket file was not removed: %v", err)
+	}
+}
+
+func TestPipeline_BatchesReplies(t *testing.T) {
+	c := dial(t, startEndpoint(t).resp)
+	c.Send(strings.Repeat(harness.Command("INCR", "n"), 100))
+	for i := range 100 {
+		if got := c.Reply().String(); got != fmt.Sprintf(":%d", i+1) {
+			t.Fatalf("unexpected reply %d: %s", i, got)
+		}
+	}
+	c.SetReadDeadline(time.Now().Add(harness.Timeout))
+	c.Send(strings.Repeat(harness.Command("PING"), 50))
+	replies := make([]byte, 50*len("+PONG\r\n")+1)
+	if n, err := c.Read(replies); err != nil || n != len(replies)-1 {
+		t.Errorf("first read returned %d bytes, %v; want all replies", n, err)
+	}
+}

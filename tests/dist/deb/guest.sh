@@ -1,0 +1,351 @@
+#!/usr/bin/env bash
+# Runs inside the system that tests/dist/deb/run.sh boots. /test/phase selects the tests. run.sh
+# replaces the PHP version 8.2 with that of the system.
+set -euo pipefail
+cd /test
+
+phase=$(cat phase)
+readonly user=alice@example.com redis_ini=/etc/php/8.2/fpm/conf.d/50-redis-sessions.ini
+export DEBIAN_FRONTEND=noninteractive HOME=/root
+log() { printf '%s: %s\n' "$phase" "$1"; }
+
+die() {
+    log "FAILED: $1" >&2
+    journalctl --no-pager -n 30 -u coatcheck.service -u coatcheck.socket -u php8.2-fpm.service || true
+    tail -n 20 /var/log/php8.2-fpm.log /var/log/nginx/error.log || true
+    exit 1
+}
+
+# increment_counter SESSION_ID increments the session's counter over HTTP and prints the new value.
+increment_counter() { curl -fsS --max-time 30 -b "PHPSESSID=$1" http://127.0.0.1/count.php; }
+
+# request_account ACTION sends a request of one browser, and prints who is logged in.
+request_account() { curl -fsS --max-time 60 -b cookies -c cookies "http://127.0.0.1/account.php?action=$1"; }
+
+assert_logged_in() { assert_equal "the user $1" "$(request_account show)" "$user"; }
+
+# print_code_block PAGE HEADING N prints the Nth indented or `sh` code block under a heading.
+print_code_block() {
+    awk -v heading="$2" -v wanted="$3" '
+        /^```/ { fenced = !fenced; shell = fenced && $0 == "```sh"; count += section && shell; next }
+        fenced { if (section && shell && count == wanted) print; next }
+        /^#/ { section = $0 == heading }
+        /^    / && (indented || previous == "") {
+            count += section && !indented
+            indented = 1
+            if (section && count == wanted) print substr($0, 5)
+        }
+        !/^    / { indented = 0 }
+        { previous = $0 }' "docs/$1"
+}
+
+# run_guide PAGE HEADING N runs a code block verbatim.
+run_guide() {
+    local commands
+    commands=$(print_code_block "$@")
+    [[ -n $commands ]] || die "$1 has no code block $3 under \"$2\""
+    timeout 120 bash -euo pipefail -c "$commands" >guide.log 2>&1 || die "$1: $commands: $(tail -n 20 guide.log)"
+}
+
+assert_equal() { [[ $2 == "$3" ]] || die "$1: got \"$2\", want \"$3\""; }
+
+# wait_until COMMAND... waits until a command succeeds.
+wait_until() {
+    local tries
+    for ((tries = 0; tries < 300; tries++)); do
+        "$@" >/dev/null 2>&1 && return
+        sleep 0.1
+    done
+    die "timed out after 30 s waiting for: $*"
+}
+
+list_files() { find / -xdev \( -path /test -o -path /proc -o -path /sys -o -path /run -o -path /tmp -o -path /var/tmp -o -path /var/log -o -path /var/cache \
+    -o -path /var/lib/dpkg -o -path /var/lib/apt -o -path /var/lib/systemd -o -path /var/lib/redis -o -path /root \) -prune -o -print | sort; }
+
+install_site() {
+    cat >/var/www/html/count.php <<'PHP'
+<?php session_start(); $n = $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1; usleep(2000); session_write_close(); echo $n;
+PHP
+    cat >/var/www/html/account.php <<PHP
+<?php session_start();
+if (\$_GET['action'] === 'login') { session_regenerate_id(true); \$_SESSION['user'] = '$user'; }
+if (\$_GET['action'] === 'logout') { \$_SESSION = []; session_destroy(); }
+echo \$_SESSION['user'] ?? 'anonymous';
+PHP
+    echo "<?php echo ini_get('session.save_handler');" >/var/www/html/handler.php
+    cat >/etc/nginx/sites-available/default <<'NGINX'
+server {
+    listen 127.0.0.1:80;
+    listen 127.0.0.1:8080;
+    root /var/www/html;
+    location ~ \.php$ { include snippets/fastcgi-php.conf; fastcgi_pass unix:/run/php/php8.2-fpm.sock; }
+}
+NGINX
+    [[ $phase == chroot ]] || systemctl restart nginx
+}
+
+# Runs the commands of docs/getting-started.md verbatim.
+test_getting_started() {
+    local start=$SECONDS
+    awk '/^```sh$/ { on = 1; next } /^```$/ { on = 0 } on' docs/getting-started.md >commands
+    (cd initial && bash -euo pipefail ../commands) >commands.log 2>&1 || die "getting-started.md: $(tail -n 20 commands.log)"
+    grep -qx 22 commands.log || die "getting-started.md produced the wrong count: $(tail -n 20 commands.log)"
+    log "the commands of getting-started.md took $((SECONDS - start)) s"
+}
+
+test_session_locking() {
+    local i
+    for ((i = 0; i < 20; i++)); do increment_counter concurrent >/dev/null & done
+    wait
+    assert_equal 'counter after 20 concurrent requests' "$(increment_counter concurrent)" 21
+    log '20 concurrent requests on one session lose no update'
+}
+
+uses_handler() { [[ $(curl -fsS http://127.0.0.1/handler.php) == "$1" ]]; }
+
+# Logs in on Redis. The later tests expect that login to survive.
+test_migration_guide() {
+    printf 'session.save_handler = redis\nsession.save_path = "tcp://127.0.0.1:6379"\n' >"$redis_ini"
+    echo 'php_admin_value[session.save_path] = "tcp://127.0.0.1:6379"' >>/etc/php/8.2/fpm/pool.d/www.conf
+    systemctl reload php8.2-fpm
+    wait_until uses_handler redis
+    request_account login >/dev/null
+    assert_equal 'sessions in Redis' "$(redis-cli dbsize)" 1
+
+    run_guide guides/migration.md '## From Redis, step by step' 1
+    run_guide guides/migration.md '## From Redis, step by step' 2
+    assert_equal 'a session that starts after the first pass' "$(increment_counter late)" 1
+    run_guide guides/migration.md '## From Redis, step by step' 3
+    wait_until uses_handler coatcheck
+    assert_logged_in 'after the migration'
+    assert_equal 'the session that started after the first pass' "$(increment_counter late)" 2
+    run_guide guides/migration.md '## From Redis, step by step' 4
+    redis-cli flushall >/dev/null
+    assert_logged_in 'without the data in Redis'
+    log 'the migration guide moves a logged-in user from Redis'
+}
+
+test_migrating_back() {
+    wait_until redis-cli ping
+    run_guide guides/migration.md '## Migrating back' 1
+    wait_until uses_handler redis
+    assert_logged_in 'after migrating back'
+    rm "$redis_ini"
+    log 'the migration guide moves the user back to Redis'
+}
+
+test_doctor() {
+    coatcheck doctor >doctor.log 2>&1 || die "coatcheck doctor exited with $?: $(cat doctor.log)"
+    log 'coatcheck doctor finds no problem'
+}
+
+# Exceeding systemd's default start limit must not stop the socket.
+test_crash_loop() {
+    local i
+    for ((i = 0; i < 12; i++)); do
+        systemctl kill --signal=KILL coatcheck.service
+        wait_until coatcheck ping
+    done
+    assert_equal 'after 12 kills' "$(increment_counter concurrent)" 22
+    log 'the service and the socket survive 12 consecutive crashes'
+}
+
+main_pid() { systemctl show -P MainPID coatcheck.service; }
+
+# assert_reload_fails MESSAGE SED_SCRIPT edits the configuration, and expects a reload to fail with
+# that message and to leave the daemon running. It then reverts the edit.
+assert_reload_fails() {
+    local pid since
+    wait_until coatcheck ping
+    pid=$(main_pid)
+    since=$(date '+%F %T.%6N')
+    cp /etc/coatcheck/coatcheck.toml config.orig
+    sed -i "$2" /etc/coatcheck/coatcheck.toml
+    ! systemctl reload coatcheck.service 2>/dev/null || die "reload succeeded, want: $1"
+    wait_until journalctl -q --since "$since" -t coatcheck --grep "$1"
+    assert_equal "PID after the reload that failed with \"$1\"" "$(main_pid)" "$pid"
+    coatcheck ping >/dev/null
+    cp config.orig /etc/coatcheck/coatcheck.toml
+}
+
+is_replaced() { [[ $(main_pid) != "$1" ]] && systemctl is-active coatcheck.service; }
+
+reload_daemon() {
+    local pid
+    pid=$(main_pid)
+    systemctl reload coatcheck.service || die 'reload failed'
+    wait_until is_replaced "$pid"
+}
+
+test_reload() {
+    printf '%064d\n' 1 | install -m 0600 /dev/stdin /etc/coatcheck/root-only
+    assert_reload_fails 'nonsense' '1i nonsense = 1'
+    assert_reload_fails 'key_file.*permission denied' 's|^#key_file = .*|key_file = "/etc/coatcheck/root-only"|'
+    assert_reload_fails 'admin_token_file.*permission denied' '1i admin = "127.0.0.1:8132"\nadmin_token_file = "/etc/coatcheck/root-only"'
+    assert_reload_fails 'address already in use' '1i resp = "127.0.0.1:8080"'
+    assert_reload_fails 'bind: permission denied' '1i resp = "127.0.0.1:81"'
+    assert_reload_fails 'read-only file system' 's|^data = .*|data = "/srv/coatcheck"|'
+    assert_reload_fails 'resp.sock: permission denied' '1i resp = "unix:/run/resp.sock"'
+    assert_reload_fails 'systemd passed a socket' '1i socket = "/run/coatcheck/other.sock"'
+    rm /etc/coatcheck/root-only
+    log 'a reload fails, and keeps the daemon, if the next start would fail'
+
+    sed -i '1i admin = "127.0.0.1:8132"' /etc/coatcheck/coatcheck.toml
+    groupadd shop
+    sed -i 's|^#resp = .*|resp = "unix:/run/coatcheck/resp.sock"|' /etc/coatcheck/coatcheck.toml
+    sed -i 's|^#address = .*|address = "unix:/run/coatcheck/gate.sock"|' /etc/coatcheck/coatcheck.toml
+    printf '[tenants.shop]\nsocket = "/run/coatcheck/shop.sock"\ngroup = "shop"\n' >>/etc/coatcheck/coatcheck.toml
+    reload_daemon
+    reload_daemon # while the daemon holds the new port and sockets
+    wait_until coatcheck ping --socket /run/coatcheck/shop.sock
+    assert_equal "the tenant's socket" "$(stat -c '%G %a' /run/coatcheck/shop.sock)" 'shop 660'
+    wait_until runuser -u www-data -- test -w /run/coatcheck/resp.sock
+    wait_until runuser -u www-data -- curl -f --unix-socket /run/coatcheck/gate.sock http://gate/try
+    log 'reload creates the tenant, Redis and gate sockets'
+}
+
+# After the daemon detects corruption, neither Restart= nor socket activation may start it again.
+test_corrupt_journal() {
+    local file
+    systemctl stop coatcheck.socket coatcheck.service
+    file=$(find /var/lib/coatcheck -name 'journal-*' -size +100c | sort | head -n 1)
+    cp "$file" journal.orig
+    printf '\377' | dd of="$file" bs=1 seek=60 conv=notrunc status=none
+    ! systemctl start coatcheck.service 2>/dev/null || die 'the daemon started with a corrupt journal'
+    wait_until systemctl is-failed --quiet coatcheck.service
+    wait_until sh -c '! systemctl is-active --quiet coatcheck.socket'
+    assert_equal 'the exit code' "$(systemctl show -P ExecMainStatus coatcheck.service)" 66
+    assert_equal 'restarts' "$(systemctl show -P NRestarts coatcheck.service)" 0
+    cat journal.orig >"$file"
+    systemctl start coatcheck.service
+    wait_until coatcheck ping
+    log 'corruption causes no restart loop, and the service starts after a repair'
+}
+
+# Regression test: socket activation during a restore must not cause data loss.
+test_backup_guide() {
+    local i
+    mkdir -p /backup
+    for ((i = 0; i < 41; i++)); do increment_counter saved >/dev/null; done
+    run_guide guides/backup.md '## Backup' 1
+    for ((i = 0; i < 5; i++)); do increment_counter saved >/dev/null; done
+    run_guide guides/backup.md '### Standalone' 1
+    assert_equal 'counter after the restore' "$(increment_counter saved)" 42
+    assert_logged_in 'after the restore'
+    log 'the backup guide restores a backup on a live site'
+}
+
+is_stored_in_plaintext() { grep -rqF "$user" /var/lib/coatcheck; }
+is_encrypted() { ! is_stored_in_plaintext; }
+
+test_encryption_guide() {
+    is_stored_in_plaintext || die 'the session is not on disk'
+    run_guide guides/operations.md '### Encryption' 1
+    assert_logged_in 'after enabling encryption'
+    wait_until is_encrypted
+    assert_reload_fails 'no key file is set' '/^key_file = /d'
+
+    run_guide guides/backup.md '### Encryption' 1
+    ! grep -qF "$user" /backup/coatcheck.tar || die 'the backup is not encrypted'
+    request_account logout >/dev/null
+    assert_equal 'the user after a logout' "$(request_account show)" anonymous
+    run_guide guides/backup.md '### Encryption' 2
+    assert_logged_in 'after restoring an encrypted backup'
+
+    install -m 0640 -g coatcheck /etc/coatcheck/journal.keys /etc/coatcheck/old.keys
+    run_guide guides/operations.md '### Encryption' 2
+    run_guide guides/operations.md '### Encryption' 3
+    assert_logged_in 'after rotating the key'
+    assert_reload_fails 'not in the key file' 's|journal.keys"|old.keys"|'
+    ! coatcheck restore --key-file /etc/coatcheck/old.keys /backup/coatcheck.tar >/dev/null 2>&1 ||
+        die 'a backup was restored although the daemon lacks its key'
+    reload_daemon
+    assert_logged_in 'after a restore with a retired key'
+    rm -r /backup
+    log 'the guides enable encryption, restore an encrypted backup and rotate the key'
+}
+
+# generate_load SESSION_ID sends requests and verifies each response until the file "stop" exists.
+generate_load() {
+    local n=0 got
+    until [[ -e stop ]]; do
+        got=$(increment_counter "$1") || got=none
+        n=$((n + 1))
+        [[ $got == "$n" ]] || { printf '%s: request %s returned "%s"\n' "$1" "$n" "$got" >>errors && return; }
+    done
+    printf '%s\n' "$n" >>completed
+}
+
+test_upgrade_under_load() {
+    local i
+    rm -f stop completed errors
+    for i in a b c d; do generate_load "visitor-$i" & done
+    sleep 1
+    apt-get install -y /test/upgrade/*.deb >apt.log 2>&1 || die "apt-get install: $(tail -n 20 apt.log)"
+    sleep 1
+    touch stop
+    wait
+    [[ ! -e errors ]] || die "requests failed during the upgrade: $(cat errors apt.log)"
+    log "an upgrade during $(paste -sd + completed) requests: none failed"
+}
+
+test_purge() {
+    apt-get purge -y coatcheck php-coatcheck 'libmsgpack*' >apt.log 2>&1 || die "apt-get purge: $(tail -n 20 apt.log)"
+    list_files >after
+    diff before after >purge.diff || die "purge did not restore the file system: $(cat purge.diff)"
+    ! getent passwd coatcheck || die 'purge did not remove the user'
+    ! systemctl list-units --all --no-legend 'coatcheck.*' | grep . || die 'purge did not remove all units'
+    log 'purge removes all files, units and the user'
+}
+
+# Starts nginx and php-fpm, and emulates the one systemctl command that the guide uses.
+emulate_systemd() {
+    cat >/usr/local/bin/systemctl <<'SH'
+#!/bin/sh
+[ "$*" = 'reload php8.2-fpm' ] || exit 0
+coatcheck serve --config /etc/coatcheck/coatcheck.toml >/test/daemon.log 2>&1 &
+echo $! >/test/daemon.pid
+until coatcheck ping >/dev/null 2>&1; do sleep 0.1; done
+kill -USR2 "$(cat /run/php/php8.2-fpm.pid)"
+SH
+    chmod +x /usr/local/bin/systemctl
+    mkdir -p /run/php
+    nginx
+    php-fpm8.2
+}
+
+case $phase in
+    chroot)
+        install_site
+        emulate_systemd
+        list_files >before
+        test_getting_started
+        test_session_locking
+        kill "$(cat daemon.pid)"
+        test_purge
+        ;;
+    install)
+        install_site
+        wait_until systemctl is-active php8.2-fpm
+        apt-get install -y redis-server php8.2-redis >apt.log 2>&1 || die "apt-get install: $(tail -n 20 apt.log)"
+        list_files >before
+        test_getting_started
+        test_session_locking
+        test_migration_guide
+        test_doctor
+        test_crash_loop
+        test_reload
+        test_corrupt_journal
+        test_backup_guide
+        test_encryption_guide
+        test_upgrade_under_load
+        ;;
+    reboot)
+        assert_equal 'the session after a reboot' "$(increment_counter saved)" 43
+        assert_logged_in 'after a reboot'
+        log 'sessions survive a reboot'
+        test_migrating_back
+        test_purge
+        ;;
+esac
+touch "$phase.passed"

@@ -1,0 +1,215 @@
+// Package install tests the decisions of tools/dev/install.sh on simulated systems. tests/dist/fresh runs it
+// on real ones.
+package install
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tools/dev/check"
+)
+
+const (
+	debian12 = "ID=debian\nVERSION_CODENAME=bookworm\n"
+	debian13 = "ID=debian\nVERSION_CODENAME=trixie\n"
+	ubuntu   = "ID=ubuntu\nID_LIKE=debian\nVERSION_CODENAME=noble\n"
+	mint     = "ID=linuxmint\nID_LIKE=\"ubuntu debian\"\n"
+)
+
+// system is a directory with a checkout's scripts and the only commands that they can find.
+type system struct {
+	t   *testing.T
+	dir string
+}
+
+// newSystem returns a system with a current Go and an unprivileged user. osRelease may be empty.
+func newSystem(t *testing.T, osRelease string) *system {
+	t.Helper()
+	s := &system{t: t, dir: t.TempDir()}
+	for _, name := range []string{"go.mod", "tools/dev/install.sh", "tools/dev/find-php-fpm.sh", "tools/dev/dependencies.txt"} {
+		content, err := os.ReadFile(filepath.Join("../../..", name))
+		check.Must(t, err)
+		s.writeFile("checkout/"+name, string(content))
+	}
+	if osRelease != "" {
+		s.writeFile("etc/os-release", osRelease)
+	}
+	s.writeFile("usr/sbin/.keep", "")
+	s.addCommand("id", "echo 1000")
+	s.addCommand("go", "echo go1.99.0")
+	for _, name := range strings.Fields("awk cat chmod cp cut dirname env find grep head ln mkdir mv paste rm sed sh sort tail tee tr true") {
+		check.Must(t, os.Symlink(check.RequireProgram(t, name), s.path("usr/bin/"+name)))
+	}
+	return s
+}
+
+func (s *system) path(name string) string { return filepath.Join(s.dir, name) }
+
+func (s *system) writeFile(name, content string) {
+	s.t.Helper()
+	check.Must(s.t, os.MkdirAll(filepath.Dir(s.path(name)), 0o755))
+	check.Must(s.t, os.WriteFile(s.path(name), []byte(content), 0o755))
+}
+
+func (s *system) addCommand(name, script string) {
+	s.t.Helper()
+	s.writeFile("usr/bin/"+name, "#!/bin/sh\n"+script+"\n")
+}
+
+// addApt adds an apt that offers every package except the unavailable ones. It refuses to install
+// unless it runs as root and services cannot start.
+func (s *system) addApt(unavailable ...string) {
+	s.writeFile("installed", "")
+	s.addCommand("dpkg-query", `sed 's/^/installed /' "$HOME/installed"`)
+	s.addCommand("apt-cache", `case " `+strings.Join(unavailable, " ")+` " in *" $2 "*) ;; *) echo '  Candidate: 1.0' ;; esac`)
+	s.addCommand("apt-get", `
+		[ "$(id -u)" = 0 ] || [ -n "$SUDO_USER" ] || exit 100
+		[ "$1" != update ] || exit 0
+		"$HOME/usr/sbin/policy-rc.d"; [ $? = 101 ] || exit 100
+		printf '%s\n' "$@" | sed '1,/^--no-install-recommends$/d' >>"$HOME/installed"`)
+}
+
+func (s *system) addSudo() { s.addCommand("sudo", `SUDO_USER=user exec "$@"`) }
+
+func (s *system) listInstalled() []string {
+	content, err := os.ReadFile(s.path("installed"))
+	check.Must(s.t, err)
+	return strings.Fields(string(content))
+}
+
+// install runs the script for the space-separated groups, and returns its output.
+func (s *system) install(groups string, env ...string) (string, error) {
+	cmd := exec.Command(s.path("checkout/tools/dev/install.sh"), strings.Fields(groups)...)
+	cmd.Env = append([]string{"PATH=" + s.path("usr/bin"), "HOME=" + s.dir, "COATCHECK_TEST_ROOT=" + s.dir}, env...)
+	output, err := cmd.CombinedOutput()
+	return string(output), err
+}
+
+func (s *system) mustInstall(groups string, env ...string) string {
+	s.t.Helper()
+	output, err := s.install(groups, env...)
+	if err != nil {
+		s.t.Fatalf("install.sh %s: %v\n%s", groups, err, output)
+	}
+	return output
+}
+
+func (s *system) assertFails(groups, message string, env ...string) {
+	s.t.Helper()
+	if output, err := s.install(groups, env...); err == nil || !strings.Contains(output, message) {
+		s.t.Errorf("install.sh %s: error %v, want a failure with %q:\n%s", groups, err, message, output)
+	}
+}
+
+func (s *system) assertInstalled(packages ...string) {
+	s.t.Helper()
+	installed := s.listInstalled()
+	for _, name := range packages {
+		if !slices.Contains(installed, name) {
+			s.t.Errorf("%s was not installed: %v", name, installed)
+		}
+	}
+}
+
+func TestApt_InstallsOnceOnEveryRelative(t *testing.T) {
+	for name, osRelease := range map[string]string{"Debian 12": debian12, "Debian 13": debian13, "Ubuntu": ubuntu, "Mint": mint} {
+		t.Run(name, func(t *testing.T) {
+			s := newSystem(t, osRelease)
+			s.addApt()
+			s.addSudo()
+			s.mustInstall("build run")
+			s.assertInstalled("php-cli", "php-dev", "php-fpm", "libmsgpack-c-dev")
+			if _, err := os.Stat(s.path("usr/sbin/policy-rc.d")); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("the policy that forbids starting services was left behind: %v", err)
+			}
+			s.addCommand("sudo", "echo 'asked for a password'")
+			if output := s.mustInstall("build run"); output != "" {
+				t.Errorf("second run: %s", output)
+			}
+		})
+	}
+}
+
+func TestApt_FollowsInstalledPHPAndAvailablePackages(t *testing.T) {
+	s := newSystem(t, debian12)
+	s.addApt("libmsgpack-c-dev")
+	s.addCommand("id", "echo 0")
+	s.addCommand("php", "printf 8.3")
+	s.mustInstall("build run")
+	s.assertInstalled("php8.3-dev", "php8.3-fpm", "libmsgpack-dev")
+}
+
+func TestApt_OmitsPackagesThatReleaseLacks(t *testing.T) {
+	s := newSystem(t, ubuntu)
+	s.addApt("chromium", "chromium-sandbox")
+	s.addSudo()
+	s.mustInstall("test", "CI=true")
+	s.assertInstalled("chromium-browser")
+}
+
+func TestApt_WithoutRoot(t *testing.T) {
+	s := newSystem(t, debian13)
+	s.addApt()
+	s.assertFails("run", "apt-get install --no-install-recommends php-fpm\n")
+	if output := s.mustInstall("test"); !strings.Contains(output, "will be skipped") {
+		t.Errorf("missing test dependencies were not reported: %s", output)
+	}
+	s.assertFails("test", "cannot continue without the test dependencies", "CI=true")
+}
+
+func TestOtherSystems_PrintOneCommand(t *testing.T) {
+	for _, c := range []struct{ osRelease, manager, want string }{
+		{"ID=fedora\n", "dnf", "sudo dnf install autoconf bash gcc git make msgpack-devel php-cli php-common php-devel php-fpm pkgconf"},
+		{"ID=alpine\n", "apk", "sudo apk add autoconf bash gcc git make msgpack-c-dev musl-dev php php-dev php-fpm php-session pkgconf"},
+		{"", "brew", "brew install autoconf git msgpack php pkgconf"},
+	} {
+		t.Run(c.manager, func(t *testing.T) {
+			s := newSystem(t, c.osRelease)
+			s.addCommand(c.manager, "exit 1")
+			s.addSudo()
+			s.assertFails("build run", "\n    "+c.want+"\n", "LC_ALL=C")
+		})
+	}
+}
+
+func TestOtherSystems_NameOnlyWhatIsMissing(t *testing.T) {
+	s := newSystem(t, "ID=alpine\n")
+	for _, name := range strings.Fields("apk bash git cc make autoconf pkg-config phpize") {
+		s.addCommand(name, "")
+	}
+	s.addCommand("php", "echo session")
+	s.addCommand("php-config", `[ "$1" = --version ] && echo 8.4.1 || echo "$HOME/usr"`)
+	s.assertFails("build run", "\n    apk add php-fpm\n")
+	s.writeFile("usr/sbin/php-fpm84", "")
+	s.mustInstall("build run")
+}
+
+func TestGo_OlderVersionDownloadsToolchain(t *testing.T) {
+	for _, version := range []string{"go1.19.8", "go1.9", "go1.25.11"} {
+		t.Run(version, func(t *testing.T) {
+			s := newSystem(t, debian12)
+			s.addApt()
+			s.addSudo()
+			s.writeFile("checkout/go.mod", "module m\n\ngo 1.26.0\n\ntoolchain go1.26.8\n")
+			s.addCommand("go", `case $2 in
+				GOVERSION) echo `+version+` ;;
+				GOHOSTOS) echo linux ;;
+				GOHOSTARCH) echo amd64 ;;
+				GOMODCACHE) echo "$HOME/mod" ;;
+				download) mkdir -p "$HOME/mod/$3/bin" "$HOME/mod/$3/pkg/tool" && printf '#!/bin/sh\necho %s' "$3" >"$HOME/mod/$3/bin/go" ;;
+			esac`)
+			s.mustInstall("run")
+			output, err := exec.Command(s.path("checkout/bin/toolchain/go")).Output()
+			check.Must(t, err)
+			if want := "golang.org/toolchain@v0.0.1-go1.26.8.linux-amd64\n"; string(output) != want {
+				t.Errorf("linked %q, want %q", output, want)
+			}
+		})
+	}
+}

@@ -1,0 +1,73 @@
+#!/usr/bin/env bash
+# Inspects the artifacts that `make release` has written to dist/, then follows the framework guides
+# with them. Used by `make test-release`. Requires root.
+set -euo pipefail
+cd "$(dirname "$0")/../../.."
+
+version=$(<VERSION)
+architecture=$(go env GOHOSTARCH)
+machine=$(uname -m)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+die() {
+    printf 'test-release: %s\n' "$1" >&2
+    exit 1
+}
+
+assert_equal() { [[ $2 == "$3" ]] || die "$1: got \"$2\", want \"$3\""; }
+
+assert_line() { grep -qxF -- "$2" "$1" || die "${1#"$work"/} has no line \"$2\""; }
+
+check_checksums() (
+    cd dist
+    sha256sum --check --quiet SHA256SUMS
+    assert_equal 'files without a checksum' "$(printf '%s\n' * | grep -vxFf <(cut -c 67- SHA256SUMS))" SHA256SUMS
+)
+
+# check_daemon FORMAT GROUP checks the files that were extracted to $work/FORMAT.
+check_daemon() {
+    local root=$work/$1
+    assert_equal "$1: version" "$("$root/usr/bin/coatcheck" --version)" "coatcheck version $version"
+    assert_line "$root/etc/coatcheck/coatcheck.toml" "socket_group = \"$2\""
+    diff -r --exclude copyright --exclude php.ini.example -I 'php.ini.example)' docs "$root/usr/share/doc/coatcheck"
+    cmp php.ini.example "$root/usr/share/doc/coatcheck/php.ini.example"
+    if [[ $1 == apk ]]; then
+        [[ -x $root/etc/init.d/coatcheck && ! -e $root/usr/lib/systemd ]] || die 'apk: want an OpenRC service and no units'
+    else
+        assert_line "$root/usr/lib/systemd/system/coatcheck.socket" "SocketGroup=$2"
+        [[ ! -e $root/etc/init.d ]] || die "$1: contains the OpenRC service"
+    fi
+}
+
+check_packages() {
+    local rpm=dist/coatcheck-$version-1.$machine.rpm
+    mkdir "$work"/{tar,deb,rpm,apk}
+    tar -xzf "dist/coatcheck_${version}_linux_$architecture.tar.gz" -C "$work/tar"
+    check_daemon tar www-data
+
+    dpkg-deb --extract "dist/coatcheck_${version}_$architecture.deb" "$work/deb"
+    check_daemon deb www-data
+
+    rpm --dbpath "$work/rpmdb" --checksig --quiet "$rpm"
+    rpm2archive - <"$rpm" | tar -xz -C "$work/rpm"
+    check_daemon rpm apache
+    assert_equal 'rpm: configuration files' "$(rpm --dbpath "$work/rpmdb" -qp --configfiles "$rpm")" /etc/coatcheck/coatcheck.toml
+
+    tar --warning=no-unknown-keyword -xzf "dist/coatcheck_${version}_$machine.apk" -C "$work/apk"
+    check_daemon apk nobody
+    assert_line "$work/apk/.PKGINFO" "pkgver = $version"
+    cmp "$work/apk/.pre-install" tools/packaging/apk/coatcheck.preinst
+}
+
+check_chart() {
+    tar -xzf "dist/coatcheck-$version.tgz" -C "$work"
+    diff -r docker/helm/coatcheck "$work/coatcheck"
+}
+
+((EUID == 0)) || die 'must be run as root to mount a private /run'
+check_checksums
+check_packages
+check_chart
+CI=1 go test -tags release -exec 'unshare --mount' -count=1 -v -run '^TestFrameworkGuides$' ./tests/compat/apps
+printf 'test-release: passed\n'

@@ -1,0 +1,185 @@
+package harness
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tools/dev/check"
+)
+
+// StartRedis starts a redis-server and returns the path of its socket.
+func StartRedis(t testing.TB) string {
+	t.Helper()
+	dir := NewDir(t)
+	socket := filepath.Join(dir, "redis.sock")
+	p := StartProcess(t, filepath.Join(dir, "redis.log"), exec.Command(check.RequireProgram(t, "redis-server"), "--port", "0",
+		"--unixsocket", socket, "--save", "", "--appendonly", "no", "--dir", dir, "--databases", "65536"))
+	Eventually(t, Timeout, "redis-server accepts connections", func() (bool, string) {
+		c, err := net.Dial("unix", socket)
+		if err != nil {
+			return false, p.Tail()
+		}
+		return c.Close() == nil, ""
+	})
+	return socket
+}
+
+// Redis is a minimal RESP client that preserves the wire types of replies.
+type Redis struct {
+	net.Conn
+	T testing.TB // I/O errors fail this test
+	r *bufio.Reader
+}
+
+// DialRedis connects to a RESP server. The connection is closed during test cleanup.
+func DialRedis(t testing.TB, socket string) *Redis {
+	t.Helper()
+	nc, err := net.Dial("unix", socket)
+	Must(t, err)
+	t.Cleanup(func() { nc.Close() })
+	return &Redis{nc, t, bufio.NewReader(nc)}
+}
+
+// Redis connects to the daemon's RESP endpoint at DIR/resp. Unless user is empty, it authenticates
+// with user as both name and password.
+func (d *Daemon) Redis(user string) *Redis {
+	d.t.Helper()
+	c := DialRedis(d.t, d.Path("resp"))
+	if user != "" {
+		if reply := c.DoString("AUTH", user, user); reply != "+OK" {
+			d.t.Fatalf("AUTH %s: %s", user, reply)
+		}
+	}
+	return c
+}
+
+// Command encodes a command as a RESP array of bulk strings.
+func Command(args ...string) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "*%d\r\n", len(args))
+	for _, arg := range args {
+		fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(arg), arg)
+	}
+	return b.String()
+}
+
+// Send writes raw bytes to the connection.
+func (c *Redis) Send(bytes string) {
+	c.T.Helper()
+	c.SetDeadline(time.Now().Add(Timeout))
+	if _, err := io.WriteString(c, bytes); err != nil {
+		c.T.Fatalf("send: %v", err)
+	}
+}
+
+// Do sends a command and returns its reply.
+func (c *Redis) Do(args ...string) Reply {
+	c.T.Helper()
+	c.Send(Command(args...))
+	return c.Reply()
+}
+
+// DoString sends a command and returns its reply as text.
+func (c *Redis) DoString(args ...string) string {
+	c.T.Helper()
+	return c.Do(args...).String()
+}
+
+// ReadUntilClosed reads until the server closes the connection.
+func (c *Redis) ReadUntilClosed() string {
+	c.T.Helper()
+	c.SetReadDeadline(time.Now().Add(Timeout))
+	data, err := io.ReadAll(c.r)
+	if err != nil && !errors.Is(err, syscall.ECONNRESET) {
+		c.T.Fatalf("connection was not closed: %v, after reading %.200q", err, data)
+	}
+	return string(data)
+}
+
+// Reply reads the next reply, failing the test on error.
+func (c *Redis) Reply() Reply {
+	c.T.Helper()
+	r, err := c.TryReply()
+	if err != nil {
+		c.T.Fatalf("read a reply: %v", err)
+	}
+	return r
+}
+
+// Reply is a decoded RESP reply. Kind is its type prefix on the wire.
+type Reply struct {
+	Kind     byte
+	Text     string
+	Null     bool
+	Elements []Reply
+}
+
+// String returns a canonical form, in which equivalent replies compare equal.
+func (r Reply) String() string {
+	switch {
+	case r.Null:
+		return string(r.Kind) + "null"
+	case strings.IndexByte("*%~", r.Kind) >= 0:
+		parts := make([]string, len(r.Elements))
+		for i, e := range r.Elements {
+			parts[i] = e.String()
+		}
+		return fmt.Sprintf("%c[%s]", r.Kind, strings.Join(parts, " "))
+	case r.Kind == '$':
+		return strconv.Quote(r.Text)
+	}
+	return string(r.Kind) + r.Text
+}
+
+// TryReply is like Reply, but returns the error.
+func (c *Redis) TryReply() (Reply, error) {
+	line, err := c.r.ReadString('\n')
+	if err != nil {
+		return Reply{}, err
+	}
+	line = strings.TrimSuffix(line, "\r\n")
+	r := Reply{Kind: line[0], Text: line[1:]}
+	switch r.Kind {
+	case '+', '-', ':', ',', '#':
+		return r, nil
+	case '_':
+		r.Null = true
+		return r, nil
+	}
+	n, err := strconv.Atoi(r.Text)
+	if err != nil {
+		return r, fmt.Errorf("reply %q: %w", line, err)
+	}
+	switch {
+	case n < 0:
+		r.Null = true
+		return r, nil
+	case r.Kind == '$' || r.Kind == '=':
+		body := make([]byte, n+2)
+		if _, err := io.ReadFull(c.r, body); err != nil {
+			return r, err
+		}
+		r.Text = string(body[:n])
+		return r, nil
+	case r.Kind == '%':
+		n *= 2
+	}
+	for range n {
+		e, err := c.TryReply()
+		if err != nil {
+			return r, err
+		}
+		r.Elements = append(r.Elements, e)
+	}
+	return r, nil
+}

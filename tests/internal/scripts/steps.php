@@ -1,0 +1,32 @@
+<?php
+
+// Starts the session and runs the comma-separated steps in ?do, such as set:user:eve,pause,move.
+
+declare(strict_types=1);
+
+if (isset($_GET['packages'])) {
+    require $_GET['packages'] . '/tests/compat/packages/bootstrap.php';
+    Coatcheck\Session\register(['transport' => 'stream']);
+}
+
+ini_set('coatcheck.label_key', 'user');
+session_start();
+$fields = ['read' => count($_SESSION)];
+foreach (array_filter(explode(',', $_GET['do'])) as $step) {
+    [$action, $key, $value] = explode(':', $step) + [null, null, null];
+    $fields[$action] = match ($action) {
+        'set' => $_SESSION[$key] = $value,
+        'unset' => $_SESSION = array_diff_key($_SESSION, [$key => true]),
+        'move' => session_regenerate_id(true),
+        'copy' => session_regenerate_id(false),
+        'destroy' => session_destroy(),
+        'abort' => session_abort(),
+        'reopen' => session_write_close() && session_start(),
+        'pause' => pause(),
+    };
+}
+session_write_close();
+respond($fields + [
+    'id' => session_id(),
+    'error' => coatcheck_session_last_error(),
+]);

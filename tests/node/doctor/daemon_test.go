@@ -1,0 +1,118 @@
+package doctor
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+// checkDaemon runs the doctor without any pool.
+func checkDaemon(t *testing.T, d *harness.Daemon) report {
+	t.Helper()
+	return runDoctor(t, d, os.Getpid())
+}
+
+func TestDoctor_CountsOnlyProtectedMemory(t *testing.T) {
+	t.Parallel()
+	d := harness.StartDaemon(t, "[memory]\nlimit = '64MiB'\n[tenants.default]\nmemory_limit = '1MiB'")
+	c := d.Dial("s")
+	data := make([]byte, 16<<10)
+	rand.Read(data)
+	storeSessions := func(name string, count int, method string) {
+		for i := range count {
+			c.MustCall(method, "id", fmt.Sprint(name, i), "data", data, "ttl_ms", 3_600_000)
+		}
+	}
+	for i := range 100 {
+		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", data)
+	}
+	storeSessions("bot", 100, "session.commit")
+	r := checkDaemon(t, d)
+	r.expect("daemon", "memory", "ok", " 0% of tenants.default.memory_limit")
+	r.expect("daemon", "disk", "warning", "no data directory")
+
+	storeSessions("user", 48, "session.import")
+	r = checkDaemon(t, d)
+	r.expect("daemon", "memory", "ok", "of memory.limit")
+	r.expect("daemon", "memory", "warning", "Raise tenants.default.memory_limit to 2MiB")
+
+	storeSessions("late", 9, "session.import")
+	checkDaemon(t, d).expect("daemon", "memory", "failed", "new sessions are rejected")
+}
+
+func TestDoctor_FindsSmallDisk(t *testing.T) {
+	t.Parallel()
+	d := harness.StartDaemon(t, "data = 'DIR/data'\n[journal]\nsnapshot_after = '1048576MiB'")
+	var volume syscall.Statfs_t
+	harness.Must(t, syscall.Statfs(d.Dir, &volume))
+	if int64(volume.Bavail)*volume.Bsize >= 1<<40 {
+		t.Skip("the disk has more free space than journal.snapshot_after can require")
+	}
+	checkDaemon(t, d).expect("daemon", "disk", "warning", "Free at least")
+}
+
+func TestDoctor_FollowsGateSetup(t *testing.T) {
+	t.Parallel()
+	d := harness.StartDaemon(t, "[gate]\naddress = 'unix:DIR/gate'\nclaim_timeout = '100ms'")
+	dial := func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", d.Path("gate")) }
+	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	requestTicket := func(cookie string) string {
+		request, err := http.NewRequest(http.MethodGet, "http://gate/try?cookie=PHPSESSID", nil)
+		harness.Must(t, err)
+		request.Header.Set("Cookie", cookie+"=abcdefghijklmnopqrstuvwxyz")
+		response, err := client.Do(request)
+		harness.Must(t, err)
+		defer response.Body.Close()
+		return response.Header.Get("Coatcheck-Ticket")
+	}
+	checkDaemon(t, d).expect("daemon", "gate", "warning", "no web server has called the gate")
+
+	requestTicket("laravel_session")
+	checkDaemon(t, d).expect("daemon", "gate", "warning", "?cookie=")
+
+	ticket := requestTicket("PHPSESSID")
+	d.AwaitMetric("coatcheck_gate_expired_tickets_total", 1)
+	checkDaemon(t, d).expect("daemon", "gate", "warning", "COATCHECK_GATE_TICKET")
+
+	claim, err := dial(t.Context(), "", "")
+	harness.Must(t, err)
+	defer claim.Close()
+	fmt.Fprintf(claim, "GET /claim HTTP/1.1\r\nHost: gate\r\nCoatcheck-Ticket: %s\r\n\r\n", ticket)
+	d.AwaitMetric(`coatcheck_gate_claims_total{outcome="ok"}`, 1)
+	checkDaemon(t, d).expect("daemon", "gate", "ok", "PHP claimed 1 tickets")
+}
+
+func TestDoctor_FollowsClusterOutage(t *testing.T) {
+	t.Parallel()
+	cluster := harness.StartCluster(t, "")
+	server := cluster.Servers[0]
+	agent := cluster.StartAgent("")
+	// Groups count as under-replicated while a new cluster moves its leaders into place.
+	var r report
+	harness.Eventually(t, harness.Timeout, "the cluster has settled", func() (bool, string) {
+		r = checkDaemon(t, agent)
+		isSettled := slices.ContainsFunc(r.Findings, func(f finding) bool { return f.Check == "cluster" && f.Status == "ok" })
+		return isSettled, fmt.Sprint(r.Findings)
+	})
+	r.expect("daemon", "cluster", "ok", "3 servers are up")
+	r.expect("daemon", "disk", "ok", "agent")
+
+	cluster.BreakQuorum(agent)
+	r = checkDaemon(t, agent)
+	r.expect("daemon", "daemon", "failed", "not ready")
+	r.expect("daemon", "cluster", "failed", "Start the stopped servers")
+	r.expect("daemon", "memory", "skipped", "unknown")
+
+	server.AwaitMetric("coatcheck_cluster_members_alive", 1)
+	r = checkDaemon(t, server)
+	r.expect("daemon", "cluster", "warning", "coatcheck cluster replace server3 NEW")
+	r.expect("daemon", "traffic", "skipped", "web hosts")
+}

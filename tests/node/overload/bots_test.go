@@ -1,0 +1,200 @@
+package overload
+
+import (
+	"bufio"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+// botFlood describes a flood of cookieless requests against a site with logged-in users.
+type botFlood struct {
+	bots, users int
+	// node serves the clients, and stores hold the data.
+	node   *harness.Daemon
+	stores []*harness.Daemon
+}
+
+const (
+	botBatch        = 250
+	floodCacheKeys  = 200
+	floodRounds     = 10
+	sessionLifetime = 24 * time.Minute
+)
+
+func botID(n int) string { return fmt.Sprintf("%032x", n) }
+
+// exchange pipelines one request per bot of a batch, and returns the results.
+func exchange(t *testing.T, nc net.Conn, first int, request func(bot int) []byte) (results [botBatch]any) {
+	t.Helper()
+	var frames []byte
+	for bot := first; bot < first+botBatch; bot++ {
+		frames = append(frames, request(bot)...)
+	}
+	nc.SetDeadline(time.Now().Add(harness.Timeout))
+	_, err := nc.Write(frames)
+	harness.Must(t, err)
+	r := bufio.NewReader(nc)
+	for range results {
+		var size uint32
+		harness.Must(t, binary.Read(r, binary.BigEndian, &size))
+		frame := make([]byte, size)
+		_, err := io.ReadFull(r, frame)
+		harness.Must(t, err)
+		id, result, err := client.DecodeResponse(frame)
+		harness.Must(t, err)
+		results[int(id)-first-1] = result
+	}
+	return results
+}
+
+func botRequest(bot int, method string, params ...any) []byte {
+	return client.AppendRequest(nil, uint32(bot+1), method, harness.Params(append(params, "id", botID(bot))...))
+}
+
+// startBotSessions sends what PHP does for a batch of cookieless requests. Every other session holds
+// a CSRF token, and the rest are empty.
+func startBotSessions(t *testing.T, nc net.Conn, first int) {
+	opened := exchange(t, nc, first, func(bot int) []byte { return botRequest(bot, "session.open", "token", "bot") })
+	exchange(t, nc, first, func(bot int) []byte {
+		return botRequest(bot, "session.commit", "token", "bot", "release", true, "ttl_ms", sessionLifetime.Milliseconds(),
+			"fencing_token", harness.Field(t, opened[bot-first], "fencing_token"), "data", strings.Repeat("t", bot%2*200))
+	})
+}
+
+// visit appends to a session and returns what it held before.
+func visit(t *testing.T, c *harness.Client, id, addition string) string {
+	t.Helper()
+	opened := c.MustCall("session.open", "id", id, "token", "user")
+	data := fmt.Sprintf("%s", harness.Field(t, opened, "data"))
+	c.MustCall("session.commit", "id", id, "token", "user", "release", true, "ttl_ms", time.Hour.Milliseconds(),
+		"fencing_token", harness.Field(t, opened, "fencing_token"), "data", data+addition)
+	return data
+}
+
+// run floods the daemon in rounds. After each, every user adds to a cart and one more logs in.
+// Finally the bots' sessions expire.
+func (f *botFlood) run(t *testing.T) {
+	const cartItem = "0123456789012345678901234567890123456789012345678901234567890123456789"
+	c := f.node.Dial("s")
+	for key := range floodCacheKeys {
+		c.MustCall("kv.set", "key", fmt.Sprint(key), "value", rand.Text())
+	}
+	for user := range f.users {
+		visit(t, c, fmt.Sprint("user", user), "")
+		visit(t, c, fmt.Sprint("user", user), "")
+	}
+	bots := connect(t, f.node, "s", 1, handshake)[0]
+	for round := range floodRounds {
+		login := fmt.Sprint("login", round)
+		first, end := f.bots/floodRounds*round, f.bots/floodRounds*(round+1)
+		for bot := first; bot < end; bot += botBatch {
+			if bot == end-botBatch {
+				visit(t, c, login, "csrf")
+			}
+			startBotSessions(t, bots, bot)
+		}
+		if got := visit(t, c, login, "user"); got != "csrf" {
+			t.Fatalf("round %d: the login form's session = %q, want its CSRF token", round, got)
+		}
+		for user := range f.users {
+			if got, want := visit(t, c, fmt.Sprint("user", user), cartItem), strings.Repeat(cartItem, round); got != want {
+				t.Fatalf("round %d: the cart of user %d has %d bytes, want %d", round, user, len(got), len(want))
+			}
+		}
+		f.node.AdminGet("/readyz")
+	}
+	if got := harness.Field(t, c.MustCall("server.status"), "values"); got != int64(floodCacheKeys) {
+		t.Errorf("%v of %d cached values are left", got, floodCacheKeys)
+	}
+	var evicted float64
+	for _, d := range f.stores {
+		evicted += d.Metric("coatcheck_sessions_evicted_total")
+	}
+	if evicted < float64(f.bots/2) {
+		t.Errorf("%v sessions were evicted, want most of %d", evicted, f.bots)
+	}
+
+	for bot := 0; bot < f.bots; bot += botBatch { // stands in for the session lifetime
+		exchange(t, bots, bot, func(bot int) []byte { return botRequest(bot, "session.commit", "touch", true, "ttl_ms", 1) })
+	}
+	for _, d := range f.stores {
+		d.AwaitMetric("coatcheck_sessions", float64(f.users+floodRounds))
+	}
+}
+
+func diskUsage(t *testing.T, dir string) (bytes int64) {
+	t.Helper()
+	harness.Must(t, filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if info, err := entry.Info(); err == nil { // compaction may have removed the file
+			bytes += info.Size()
+		}
+		return nil
+	}))
+	return bytes
+}
+
+func awaitDiskUsage(t *testing.T, dir string, limit int64) {
+	t.Helper()
+	harness.Eventually(t, 2*time.Minute, "disk usage follows live data", func() (bool, string) {
+		used := diskUsage(t, dir)
+		return used <= limit, fmt.Sprint(used, " bytes")
+	})
+}
+
+func TestBots_FloodLeavesUsersWorking(t *testing.T) {
+	d := harness.StartDaemon(t, "data = 'DIR/data'\nmemory.limit = '4MiB'\n")
+	flood := botFlood{bots: 100_000, users: 100, node: d, stores: []*harness.Daemon{d}}
+	flood.run(t)
+	awaitDiskUsage(t, d.Path("data"), 4<<20)
+}
+
+func skipUnlessLongFloods(t *testing.T) {
+	t.Helper()
+	if os.Getenv("BOT_FLOOD") == "" {
+		t.Skip("set BOT_FLOOD=1, or run make chaos")
+	}
+}
+
+func TestBots_FloodThroughAnAgentLeavesUsersWorking(t *testing.T) {
+	skipUnlessLongFloods(t)
+	cluster := harness.StartCluster(t, "memory.limit = '2MiB'\n")
+	flood := botFlood{bots: 15_000, users: 20, node: cluster.StartAgent(""), stores: cluster.Servers}
+	flood.run(t)
+}
+
+// The daemon has its default settings, a cgroup of 512 MiB and a disk of the same size.
+func TestBots_FiveMillionWithDefaults(t *testing.T) {
+	skipUnlessLongFloods(t)
+	const size = 512 << 20
+	disk := harness.MountDisk(t, size)
+	data := filepath.Join(disk, "data")
+	d := harness.NewDaemon(t, fmt.Sprintf("data = '%s'\n", data))
+	d.Wrapper = harness.MemoryCgroup(t, size)
+	d.Start()
+	defer d.Stop() // before its cgroup is removed
+	if got := d.Metric("coatcheck_memory_limit_bytes"); got > size/4 || got < size/5 {
+		t.Fatalf("default memory limit = %v, want about %d", got, size/4)
+	}
+	flood := botFlood{bots: 5_000_000, users: 1000, node: d, stores: []*harness.Daemon{d}}
+	flood.run(t)
+	awaitDiskUsage(t, data, size/8)
+	harness.Eventually(t, 2*time.Minute, "memory follows live data", func() (bool, string) {
+		return d.RSS() <= size/8, fmt.Sprint(d.RSS(), " bytes")
+	})
+	t.Logf("peak RSS %d MiB; afterwards RSS %d MiB and disk %d MiB", d.PeakRSS()>>20, d.RSS()>>20, diskUsage(t, data)>>20)
+}

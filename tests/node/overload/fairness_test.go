@@ -1,0 +1,258 @@
+package overload
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+// floodEnv makes the test binary flood the named socket. A separate process keeps the flood from
+// competing with the measuring client for the Go scheduler.
+const floodEnv = "COATCHECK_TEST_FLOOD"
+
+// runFlood reads a payload from stdin and sends it repeatedly over many connections until stdin is
+// closed. The first input line holds the connection count, the size of the preamble, which is sent
+// only once, and the total size.
+func runFlood(socket string) int {
+	in := bufio.NewReader(os.Stdin)
+	var connections, preambleSize, size int
+	if _, err := fmt.Fscanln(in, &connections, &preambleSize, &size); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	requests := make([]byte, size)
+	if _, err := io.ReadFull(in, requests); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	for range connections {
+		nc, err := net.Dial("unix", socket)
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			return 1
+		}
+		go io.Copy(io.Discard, nc)
+		go func() {
+			nc.Write(requests[:preambleSize])
+			for {
+				if _, err := nc.Write(requests[preambleSize:]); err != nil {
+					return
+				}
+			}
+		}()
+	}
+	fmt.Println("flooding")
+	io.Copy(io.Discard, in)
+	return 0
+}
+
+// startHelperProcess re-executes the test binary with an environment variable that selects its
+// role. stop closes its stdin and waits for it to exit.
+func startHelperProcess(t *testing.T, variable string, command ...string) (
+	in io.Writer, out io.Reader, stop func(),
+) {
+	t.Helper()
+	command = append(command, os.Args[0])
+	cmd := exec.Command(command[0], command[1:]...)
+	cmd.Env, cmd.Stderr = append(os.Environ(), variable), os.Stderr
+	stdin, err := cmd.StdinPipe()
+	harness.Must(t, err)
+	out, err = cmd.StdoutPipe()
+	harness.Must(t, err)
+	harness.Must(t, cmd.Start())
+	stop = sync.OnceFunc(func() {
+		stdin.Close()
+		cmd.Wait()
+	})
+	t.Cleanup(stop)
+	return stdin, out, stop
+}
+
+// startFlood floods a socket with requests until stop is called. Each connection sends preamble
+// first.
+func startFlood(t *testing.T, d *harness.Daemon, socket string, connections int, preamble, requests []byte) (stop func()) {
+	t.Helper()
+	in, out, stop := startHelperProcess(t, floodEnv+"="+d.Path(socket))
+	fmt.Fprintln(in, connections, len(preamble), len(preamble)+len(requests))
+	in.Write(preamble)
+	in.Write(requests)
+	if _, err := out.Read(make([]byte, 1)); err != nil {
+		t.Fatalf("flood did not start: %v", err)
+	}
+	return stop
+}
+
+func randomBytes(n int) []byte {
+	b := make([]byte, n)
+	rand.NewChaCha8([32]byte{}).Read(b)
+	return b
+}
+
+// measureMedianCycle returns the median time to open and commit a session. Each observation is
+// capped at the CPU time that the daemon used meanwhile: waiting behind another tenant's requests
+// counts, but waiting for the OS to schedule the daemon on a loaded machine does not.
+func measureMedianCycle(t *testing.T, d *harness.Daemon, c *harness.Client) time.Duration {
+	t.Helper()
+	const minSamples = 25
+	var latencies, wallTimes []time.Duration
+	for start := time.Now(); len(latencies) < minSamples || time.Since(start) < 300*time.Millisecond; {
+		cpuBefore := readCPUTime(t, d.PID())
+		elapsed := timeSessionCycle(c, len(latencies))
+		latencies = append(latencies, min(elapsed, readCPUTime(t, d.PID())-cpuBefore))
+		wallTimes = append(wallTimes, elapsed)
+	}
+	// The cap would hide a stall that uses no CPU. Load on the machine delays some cycles but not
+	// all, so the fastest must meet the limit in wall time too.
+	const maxWallTime = 250 * time.Millisecond
+	slices.Sort(wallTimes)
+	if fastest := wallTimes[0]; fastest > minLatencyLimit {
+		t.Errorf("shortest wall time of a session cycle = %v, want at most %v", fastest, minLatencyLimit)
+	}
+	if median := wallTimes[len(wallTimes)/2]; median > maxWallTime {
+		t.Errorf("median wall time of a session cycle = %v, want at most %v", median, maxWallTime)
+	}
+	slices.Sort(latencies)
+	return latencies[len(latencies)/2]
+}
+
+func readCPUTime(t *testing.T, pid int) time.Duration {
+	t.Helper()
+	clock := int32(^pid<<3 | 2) // equivalent to clock_getcpuclockid(3)
+	var now unix.Timespec
+	harness.Must(t, unix.ClockGettime(clock, &now))
+	return time.Duration(now.Nano())
+}
+
+// pipelineRequests sends n requests over one connection and waits for all responses.
+func pipelineRequests(t *testing.T, d *harness.Daemon, n int, request func(i int) []byte) {
+	t.Helper()
+	connect(t, d, "s", 1, func(nc net.Conn) error {
+		if err := handshake(nc); err != nil {
+			return err
+		}
+		done := make(chan error, 1)
+		go func() { done <- readResponses(nc, n) }()
+		w := bufio.NewWriterSize(nc, 64<<10)
+		for i := range n {
+			w.Write(request(i))
+		}
+		if err := w.Flush(); err != nil {
+			return err
+		}
+		return <-done
+	})
+}
+
+// encodeCommands encodes space-separated commands as RESP.
+func encodeCommands(commands ...string) []byte {
+	var b strings.Builder
+	for _, c := range commands {
+		b.WriteString(harness.Command(strings.Fields(c)...))
+	}
+	return []byte(b.String())
+}
+
+// Another tenant's load may slow a session cycle by maxSlowdown. minLatencyLimit is a floor that
+// allows for a busy machine. If long requests do not yield, a cycle takes 20 to 160 ms.
+const (
+	maxSlowdown     = 10
+	minLatencyLimit = 10 * time.Millisecond
+)
+
+// The floods consist of small requests that are expensive to execute, or of many cheap ones.
+func TestFairness_ExpensiveRequestsDoNotStarveOtherTenants(t *testing.T) {
+	const entries = 50_000
+	d := harness.StartDaemon(t, "resp = 'unix:DIR/resp'\n[tenants.other]\nsocket = 'DIR/other'\n")
+	pipelineRequests(t, d, entries, func(i int) []byte {
+		return request("session.commit", "id", fmt.Sprintf("%032d", i), "data", "cart", "ttl_ms", 3_600_000)
+	})
+	pipelineRequests(t, d, entries, func(i int) []byte { return request("kv.set", "key", fmt.Sprintf("%0100d", i), "value", "v") })
+	pipelineRequests(t, d, entries/4, func(i int) []byte {
+		return request("lock.acquire", "name", fmt.Sprint(i), "token", "t", "shared", true, "lease_ms", 3_600_000)
+	})
+	pipelineRequests(t, d, entries/4, func(i int) []byte { return request("kv.set", "key", "k", "value", "v", "bucket", fmt.Sprint("b", i)) })
+	c := d.Redis("")
+	for i := range 100 {
+		var fields strings.Builder
+		for k := range entries / 100 {
+			fmt.Fprintf(&fields, " f%d-%d v", i, k)
+		}
+		c.Do(strings.Fields("HSET hash" + fields.String())...)
+	}
+	c.Do("SET", "large", string(randomBytes(15<<20)))
+	c.Do("SET", "zeros", string(make([]byte, 15<<20)))
+	manyKeys := strings.Repeat(" k", 10_000)
+
+	visitor := d.Dial("other")
+	baseline := measureMedianCycle(t, d, visitor)
+	for name, payload := range map[string][]byte{
+		"gets":      bytes.Repeat(request("kv.get", "key", "k"), 100),
+		"sessions":  request("server.sessions", "handle", "zz"),
+		"locks":     request("server.locks", "limit", 1),
+		"lock list": request("lock.list", "starts_with", "zz"),
+		"status":    request("server.status"),
+		"scan":      request("kv.scan", "starts_with", "zz"),
+		"KEYS":      encodeCommands("KEYS *0*0*0*0*0*0*1*z"),
+		"SCAN":      encodeCommands("SCAN 0 MATCH *z COUNT 10000"),
+		"INFO":      encodeCommands("INFO"),
+		"DBSIZE":    encodeCommands("DBSIZE"),
+		"HKEYS":     encodeCommands("HKEYS hash"),
+		"MGET":      encodeCommands("MGET" + manyKeys),
+		"EXISTS":    encodeCommands("EXISTS" + manyKeys),
+		"EXEC":      encodeCommands("MULTI", "EXISTS"+manyKeys, "EXEC"),
+		"APPEND":    encodeCommands("APPEND large x", "APPEND zeros x"),
+		"RENAME":    encodeCommands("RENAME large other", "RENAME other large"),
+		"FLUSHDB":   encodeCommands("SELECT 5", "FLUSHDB", "SELECT 0"),
+	} {
+		socket, preamble := "resp", []byte(nil)
+		if payload[0] != '*' {
+			socket, preamble = "s", hello()
+		}
+		t.Run(name, func(t *testing.T) {
+			defer startFlood(t, d, socket, 8, preamble, payload)()
+			latency := measureMedianCycle(t, d, visitor)
+			t.Logf("median latency %v, %.1f times the baseline", latency.Round(time.Microsecond), float64(latency)/float64(baseline))
+			if latency > max(maxSlowdown*baseline, minLatencyLimit) {
+				t.Errorf("latency exceeds the limit; baseline is %v", baseline)
+			}
+		})
+	}
+}
+
+// The memory and journal cost of APPEND must not depend on the size of the value. If it did, these
+// 9 KB of commands would allocate 3 GiB.
+func TestAppend_InTransactionDoesNotCopyValues(t *testing.T) {
+	d := harness.StartDaemon(t, "resp = 'unix:DIR/resp'\ndata = 'DIR/data'\n")
+	c := d.Redis("")
+	c.Do("SET", "large", string(randomBytes(15<<20)))
+	c.Do("SET", "zeros", string(make([]byte, 15<<20)))
+	written, resident := d.Metric("coatcheck_journal_written_bytes_total"), d.RSS()
+	c.Do("MULTI")
+	for range 150 {
+		c.Do("APPEND", "large", "x")
+		c.Do("APPEND", "zeros", "x")
+	}
+	if reply := c.DoString("EXEC"); !strings.HasSuffix(reply, fmt.Sprint(15<<20+150, "]")) {
+		t.Fatalf("unexpected end of EXEC reply: %.99s", reply[max(0, len(reply)-99):])
+	}
+	if growth := d.Metric("coatcheck_journal_written_bytes_total") - written; growth > 100_000 {
+		t.Errorf("journal grew by %v bytes", growth)
+	}
+	if growth := d.RSS() - resident; growth > 64<<20 {
+		t.Errorf("RSS grew by %d MiB", growth>>20)
+	}
+}

@@ -1,0 +1,49 @@
+package php
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/internal/cachecheck"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+// COATCHECK_TEST_LONG=1 repeats the faults.
+func TestNearCache_IsLinearizable(t *testing.T) {
+	t.Parallel()
+	rounds := 1
+	if os.Getenv("COATCHECK_TEST_LONG") != "" {
+		rounds = 20
+	}
+	s := startSite(t, siteConfig{workers: cachecheck.Workers, daemon: "data = 'DIR/data'\n"})
+	w := cachecheck.Start(t, cachecheck.Config{
+		Pools: []*harness.Pool{s.pool}, Keys: []string{"a", "b", "c", "d"},
+		WriteInterval: 100 * time.Millisecond, TTL: 80 * time.Millisecond,
+	})
+	faults := []func(){
+		func() {
+			// With or without a near cache, a standalone daemon lets others read a write before it is
+			// journaled and acknowledged, so a crash at that moment would undo a value that was read.
+			w.BetweenWrites(s.Kill)
+			s.Start()
+		},
+		func() {
+			s.Pause(t)
+			<-time.After(300 * time.Millisecond) // the duration of the fault exceeds the TTL
+			s.Resume()
+		},
+		s.Restart,
+		func() { w.Flush(s.pool) },
+		func() { w.AwaitExpiry(s.pool) },
+	}
+	for range rounds {
+		for _, inject := range faults {
+			w.AwaitHits(s.pool)
+			inject()
+			w.WriteAll(s.pool)
+		}
+	}
+	w.AwaitHits(s.pool)
+	w.Verify(100 * rounds)
+}

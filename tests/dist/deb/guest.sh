@@ -240,7 +240,7 @@ is_encrypted() { ! is_stored_in_plaintext; }
 
 test_encryption_guide() {
     is_stored_in_plaintext || die 'the session is not on disk'
-    run_guide guides/operations.md '### Encryption' 1
+    run_guide guides/encryption.md '## Enable encryption' 1
     assert_logged_in 'after enabling encryption'
     wait_until is_encrypted
     assert_reload_fails 'no key file is set' '/^key_file = /d'
@@ -253,8 +253,8 @@ test_encryption_guide() {
     assert_logged_in 'after restoring an encrypted backup'
 
     install -m 0640 -g coatcheck /etc/coatcheck/journal.keys /etc/coatcheck/old.keys
-    run_guide guides/operations.md '### Encryption' 2
-    run_guide guides/operations.md '### Encryption' 3
+    run_guide guides/encryption.md '## Rotate the key' 1
+    run_guide guides/encryption.md '## Rotate the key' 2
     assert_logged_in 'after rotating the key'
     assert_reload_fails 'not in the key file' 's|journal.keys"|old.keys"|'
     ! coatcheck restore --key-file /etc/coatcheck/old.keys /backup/coatcheck.tar >/dev/null 2>&1 ||

@@ -276,7 +276,7 @@ func (f fuzzer) runConnection(path string, preamble []byte, next func() []byte) 
 const durationEnv = "COATCHECK_TEST_OVERLOAD"
 
 // 200 clients of one tenant send valid and malformed requests over both protocols. Memory must stay
-// within the bound in docs/guides/operations.md, with or without a second tenant, and that tenant's
+// within the bound in docs/guides/capacity.md, with or without a second tenant, and that tenant's
 // median session latency within ten times its baseline.
 func TestGuarantee8_Isolation(t *testing.T) {
 	duration := 6 * time.Second

@@ -19,7 +19,7 @@ import (
 
 const lowMemorySettings = "memory.limit = '64MiB'\nlimits.input_buffer = '64MiB'\nlimits.output_buffer = '128MiB'\nresp = 'unix:DIR/resp'\n"
 
-// maxRSS is the memory bound for lowMemorySettings according to docs/guides/operations.md.
+// maxRSS is the memory bound for lowMemorySettings according to docs/guides/capacity.md.
 const maxRSS = 64<<20*4/3 + 2*(64+128)<<20 + 150<<20
 
 // startLowMemoryDaemon starts a daemon and checks its peak RSS during cleanup. A resource limit

@@ -89,8 +89,14 @@ type LockAcquire struct {
 	Returns[Grant] `cbor:"-"`
 	Claim          `cbor:"2,keyasint,omitzero"`
 
-	Shared     bool `cbor:"3,keyasint,omitzero"`
-	MaxHolders int  `cbor:"4,keyasint,omitzero"` // limit for a shared lock; 0 is unlimited
+	Shared bool `cbor:"3,keyasint,omitzero"`
+	// Slots limits the total weight of the holders of a shared lock. 0 is unlimited.
+	Slots int `cbor:"4,keyasint,omitzero"`
+	// Weight is the number of slots to occupy. 0 means 1.
+	Weight int `cbor:"5,keyasint,omitzero"`
+	// Owner is a second secret, which can renew, release and inspect an exclusive lock in place of
+	// Token. Unlike Token, it does not make a later acquisition succeed.
+	Owner []byte `cbor:"6,keyasint,omitzero"`
 }
 
 // Op implements Command.

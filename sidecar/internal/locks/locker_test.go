@@ -668,7 +668,7 @@ func TestWait_SemaphoreIsFIFO(t *testing.T) {
 		slot := func(token string, slots int) command.Acquirer {
 			cmd := lock(token, true)
 			cmd.Shared = true
-			cmd.MaxHolders = slots
+			cmd.Slots = slots
 			return cmd
 		}
 		f.mustAcquire(c, slot("a", 2))

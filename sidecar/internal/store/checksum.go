@@ -96,6 +96,8 @@ func (c *checksummer) addLock(l *lock) {
 	for i := range l.holders {
 		c.beginEntry(recLockGrant, l.keyspace.name, l.key)
 		c.writeHolder(&l.holders[i])
+		c.writeBytes(bytesOf(l.holders[i].owner))
+		c.writeNumbers(l.holders[i].extraSlots)
 		c.endEntry()
 	}
 }

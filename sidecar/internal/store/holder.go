@@ -1,7 +1,7 @@
 package store
 
 import (
-	"encoding/binary"
+	"crypto/subtle"
 	"unsafe"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -10,6 +10,8 @@ import (
 // lockHolder is one acquisition of a lock. Its token is never empty.
 type lockHolder struct {
 	token        string
+	owner        string // see command.LockAcquire.Owner; usually empty
+	extraSlots   uint64 // the weight minus 1
 	fencingToken uint64
 	acquiredAt   int64
 	expiresAt    int64               // lease expiry; 0 means never
@@ -27,20 +29,11 @@ func (h *lockHolder) hasToken(token []byte) bool {
 // constantTimeEqual compares a secret with untrusted input. Its duration depends only on their
 // lengths.
 func constantTimeEqual(secret string, input []byte) bool {
-	if len(secret) != len(input) {
-		return false
-	}
-	diff, s := uint64(0), bytesOf(secret)
-	for len(input) >= 8 {
-		diff |= binary.LittleEndian.Uint64(input) ^ binary.LittleEndian.Uint64(s)
-		s = s[8:]
-		input = input[8:]
-	}
-	for i := range input {
-		diff |= uint64(input[i] ^ s[i])
-	}
-	return diff == 0
+	return subtle.ConstantTimeCompare(bytesOf(secret), input) == 1
 }
+
+// weight returns the number of semaphore slots that h occupies.
+func (h *lockHolder) weight() uint64 { return 1 + h.extraSlots }
 
 // bytesOf returns the bytes of s without copying. They must not be modified.
 func bytesOf(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
@@ -58,7 +51,7 @@ const clientInfoSize = int64(unsafe.Sizeof(command.ClientInfo{}))
 
 // cost estimates the memory that h references, excluding the struct itself.
 func (h *lockHolder) cost(nameLen int) int64 {
-	cost := allocSize(len(h.token)) + clientInfoSize
+	cost := allocSize(len(h.token)) + allocSize(len(h.owner)) + clientInfoSize
 	cost += allocSize(len(h.client.SAPI)) + allocSize(len(h.client.Script))
 	if h.bound {
 		cost += boundLockOverhead + allocSize(nameLen)

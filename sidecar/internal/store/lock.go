@@ -24,6 +24,7 @@ type lock struct {
 	holders     []lockHolder
 	byToken     map[string]int // index into holders; nil for small locks
 	holderBytes int64          // sum of lockHolder.cost
+	weight      uint64         // sum of lockHolder.weight
 }
 
 const (
@@ -68,10 +69,19 @@ func (l *lock) find(token []byte) int {
 	return slices.IndexFunc(l.holders, func(h lockHolder) bool { return h.hasToken(token) })
 }
 
+// findByTokenOrOwner is like find, but also accepts the owner of an exclusive lock.
+func (l *lock) findByTokenOrOwner(secret []byte) int {
+	if !l.shared && len(secret) > 0 && constantTimeEqual(l.holders[0].owner, secret) {
+		return 0
+	}
+	return l.find(secret)
+}
+
 // add inserts a holder and returns its index.
 func (l *lock) add(h lockHolder) int {
 	l.holders = append(l.holders, h)
 	l.holderBytes += h.cost(len(l.key))
+	l.weight += h.weight()
 	last := len(l.holders) - 1
 	switch {
 	case l.byToken != nil:
@@ -92,6 +102,7 @@ func (l *lock) remove(i int) {
 		l.Swap(i, last)
 	}
 	l.holderBytes -= l.holders[last].cost(len(l.key))
+	l.weight -= l.holders[last].weight()
 	delete(l.byToken, l.holders[last].token)
 	l.holders[last] = lockHolder{}
 	l.holders = l.holders[:last]
@@ -106,13 +117,11 @@ func (l *lock) remove(i int) {
 	}
 }
 
-// release removes the holder with the given token and reports whether it existed.
-func (l *lock) release(token []byte) bool {
-	self := l.find(token)
-	if self >= 0 {
+// release removes the holder with the given token, if there is one.
+func (l *lock) release(token []byte) {
+	if self := l.find(token); self >= 0 {
 		l.remove(self)
 	}
-	return self >= 0
 }
 
 func (l *lock) removeExpired(now int64) {
@@ -202,11 +211,16 @@ func (sh *shard) acquireLock(l *lock, c *command.LockAcquire) command.Result {
 		return l.holders[blocker].busyResult(&c.Response)
 	}
 	reacquired := self >= 0
-	if until := sh.store.grantsSuspendedUntil.Load(); c.Now < until && (!reacquired || l.shared && !c.Shared) {
+	isUpgrade := reacquired && l.shared && !c.Shared
+	weight := weightOf(c)
+	claimsMore := !reacquired || isUpgrade || weight > l.holders[self].weight()
+	if until := sh.store.grantsSuspendedUntil.Load(); c.Now < until && claimsMore {
 		return unknownHolder(c.Now, until).busyResult(&c.Response)
 	}
 	if !reacquired {
 		h := newHolder(&c.Claim, c.Now)
+		h.owner = string(c.Owner)
+		h.extraSlots = weight - 1
 		need := holderSize + h.cost(len(c.Key))
 		if l == nil {
 			need += lockOverhead + allocSize(len(c.Key))
@@ -217,9 +231,10 @@ func (sh *shard) acquireLock(l *lock, c *command.LockAcquire) command.Result {
 		h.fencingToken = sh.nextRevision(c.Now)
 		l = sh.ensureLock(l, &c.Header)
 		self = l.add(h)
-	} else { // a retry, or a conversion between shared and exclusive
+	} else { // a retry, a change of weight, or a conversion between shared and exclusive
+		l.setWeight(self, weight)
 		l.holders[self].expiresAt = leaseDeadline(c.Now, c.Lease.Milliseconds())
-		if l.shared && !c.Shared { // an upgrade must supersede the other shared holders' tokens
+		if isUpgrade { // an upgrade must supersede the other shared holders' tokens
 			l.holders[self].fencingToken = sh.nextRevision(c.Now)
 		}
 	}
@@ -227,6 +242,14 @@ func (sh *shard) acquireLock(l *lock, c *command.LockAcquire) command.Result {
 	c.Response.FencingToken = sh.commitGrant(l, self, c.Now)
 	c.Response.Reacquired = reacquired
 	return command.Result{Applied: true}
+}
+
+func weightOf(c *command.LockAcquire) uint64 { return uint64(max(1, c.Weight)) }
+
+func (l *lock) setWeight(i int, weight uint64) {
+	l.weight -= l.holders[i].weight()
+	l.holders[i].extraSlots = weight - 1
+	l.weight += weight
 }
 
 // ensureLock returns l, or a new lock without holders if l is nil.
@@ -244,9 +267,9 @@ func (sh *shard) ensureLock(l *lock, c *command.Header) *lock {
 // that is the holder whose lease expires first. self is the requester's index, or -1. l may be nil.
 func (l *lock) findBlocker(self int, c *command.LockAcquire) int {
 	switch {
-	case l == nil || self == 0 && len(l.holders) == 1:
+	case l == nil, self == 0 && len(l.holders) == 1:
 		return -1
-	case c.Shared && l.shared && (self >= 0 || c.MaxHolders == 0 || len(l.holders) < c.MaxHolders):
+	case c.Shared && l.shared && l.hasSlotsFor(self, c):
 		return -1
 	case self == 0:
 		return 1
@@ -254,13 +277,27 @@ func (l *lock) findBlocker(self int, c *command.LockAcquire) int {
 	return 0
 }
 
-// renewLock extends a holder's lease. Clients must identify the holder by Token. The daemon may use
-// FencingToken instead, because listings omit tokens.
+// hasSlotsFor reports whether a shared lock can admit the request's weight. A holder can always
+// retain the slots that it has.
+func (l *lock) hasSlotsFor(self int, c *command.LockAcquire) bool {
+	var held uint64
+	if self >= 0 {
+		held = l.holders[self].weight()
+	}
+	weight, slots := weightOf(c), uint64(c.Slots)
+	if slots == 0 || weight <= held {
+		return true
+	}
+	return weight <= slots && l.weight-held <= slots-weight
+}
+
+// renewLock extends a holder's lease. Clients must identify the holder by its token or owner.
+// The daemon may use FencingToken instead, because listings omit tokens.
 func (sh *shard) renewLock(l *lock, c *command.LockRenew) command.Result {
 	if l == nil {
 		return command.Refuse(command.NotHolder)
 	}
-	self := l.find(c.Token)
+	self := l.findByTokenOrOwner(c.Token)
 	if len(c.Token) == 0 {
 		self = slices.IndexFunc(l.holders, func(h lockHolder) bool { return h.fencingToken == c.FencingToken })
 	}
@@ -277,10 +314,12 @@ func (sh *shard) renewLock(l *lock, c *command.LockRenew) command.Result {
 }
 
 func (sh *shard) releaseLock(l *lock, c *command.LockRelease) command.Result {
-	switch {
-	case !l.release(c.Token):
+	self := l.findByTokenOrOwner(c.Token)
+	if self < 0 {
 		return command.Result{}
-	case len(l.holders) == 0:
+	}
+	l.remove(self)
+	if len(l.holders) == 0 { // always true for an owner, so the record below has a real token
 		return sh.deleteLock(l)
 	}
 	sh.reconcileLock(l)
@@ -316,6 +355,6 @@ func (l *lock) info() command.LockInfo {
 
 func (sh *shard) inspectLock(l *lock, c *command.LockInspect) command.Result {
 	c.Response.Lock = l.info()
-	c.Response.Owned = l.find(c.Token) >= 0
+	c.Response.Owned = l.findByTokenOrOwner(c.Token) >= 0
 	return command.Result{Found: true}
 }

@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"math"
 	"testing"
 	"time"
 
@@ -24,16 +25,16 @@ func (fx *fixture) unlock(name, token string) bool {
 	return fx.apply(&command.LockRelease{Header: forKey(name), Token: []byte(token)}).Applied
 }
 
-func TestLock_EnforcesMaxHolders(t *testing.T) {
+func TestLock_EnforcesSlots(t *testing.T) {
 	fx := newFixture(t)
-	acquire := func(token string, maxHolders int) acquireReply {
+	acquire := func(token string, slots int) acquireReply {
 		return commandtest.Run(fx.apply, &command.LockAcquire{
 			Header: forKey("l"),
 			Claim: command.Claim{
 				Token: []byte(token), Lease: time.Second, Client: &command.ClientInfo{PID: 9},
 			},
-			Shared:     true,
-			MaxHolders: maxHolders,
+			Shared: true,
+			Slots:  slots,
 		})
 	}
 	last := uint64(0)
@@ -52,7 +53,7 @@ func TestLock_EnforcesMaxHolders(t *testing.T) {
 		t.Errorf("reacquire = %+v, want OK", r)
 	}
 	if r := acquire("d", 4); r.Status != command.OK {
-		t.Errorf("acquire with a higher MaxHolders = %+v, want OK", r)
+		t.Errorf("acquire with a higher Slots = %+v, want OK", r)
 	}
 	if r := fx.acquire("l", "x", 1000, false); r.Status != command.Busy {
 		t.Error("exclusive lock granted despite shared holders")
@@ -60,6 +61,72 @@ func TestLock_EnforcesMaxHolders(t *testing.T) {
 	fx.now += 750 // expires the lease of a
 	if r := acquire("e", 4); r.Status != command.OK {
 		t.Errorf("acquire after a lease expired = %+v, want OK", r)
+	}
+	fx.assertInvariants()
+}
+
+func (fx *fixture) acquireSlots(token string, weight, slots int) command.Status {
+	return fx.apply(&command.LockAcquire{
+		Header: forKey("l"),
+		Claim:  command.Claim{Token: []byte(token), Lease: time.Second},
+		Shared: true,
+		Slots:  slots,
+		Weight: weight,
+	}).Status
+}
+
+func TestLock_GrantsWeightAtomically(t *testing.T) {
+	fx := newFixture(t)
+	for _, step := range []struct {
+		name, token   string
+		weight, slots int
+		want          command.Status
+	}{
+		{name: "first holder", token: "a", weight: 3, slots: 5, want: command.OK},
+		{name: "too heavy", token: "b", weight: 3, slots: 5, want: command.Busy},
+		{name: "exact fit after a refusal", token: "b", weight: 2, slots: 5, want: command.OK},
+		{name: "default weight", token: "c", slots: 5, want: command.Busy},
+		{name: "retry", token: "a", weight: 3, slots: 5, want: command.OK},
+		{name: "increase", token: "a", weight: 4, slots: 5, want: command.Busy},
+		{name: "decrease", token: "a", weight: 2, slots: 5, want: command.OK},
+		{name: "freed slot", token: "c", slots: 5, want: command.OK},
+		{name: "overflow", token: "d", weight: math.MaxInt, slots: math.MaxInt, want: command.Busy},
+	} {
+		if got := fx.acquireSlots(step.token, step.weight, step.slots); got != step.want {
+			t.Fatalf("%s: status = %v, want %v", step.name, got, step.want)
+		}
+	}
+	fx.unlock("l", "a")
+	if got := fx.acquireSlots("d", 2, 5); got != command.OK {
+		t.Errorf("acquire after a release = %v, want OK", got)
+	}
+	fx.assertInvariants()
+}
+
+func TestLock_OwnerControlsLockButCannotReenter(t *testing.T) {
+	fx := newFixture(t)
+	owner := []byte("owner")
+	acquire := func(token string) command.Status {
+		claim := command.Claim{Token: []byte(token), Lease: time.Second}
+		return fx.apply(&command.LockAcquire{Header: forKey("l"), Claim: claim, Owner: owner}).Status
+	}
+	if first, retry := acquire("a"), acquire("a"); first != command.OK || retry != command.OK {
+		t.Fatalf("acquire = %v, retry = %v, want OK", first, retry)
+	}
+	for _, token := range []string{"b", "owner"} {
+		if got := acquire(token); got != command.Busy {
+			t.Errorf("acquire with token %q and the same owner = %v, want Busy", token, got)
+		}
+	}
+	if r := fx.apply(&command.LockRenew{Header: forKey("l"), Token: owner, Lease: time.Minute}); !r.Applied {
+		t.Errorf("renewal by the owner = %+v", r)
+	}
+	fx.now += 2000
+	if r := commandtest.Run(fx.apply, &command.LockInspect{Header: forKey("l"), Token: owner}); !r.Response.Owned {
+		t.Errorf("inspection by the owner = %+v, want owned", r)
+	}
+	if fx.unlock("l", "another") || !fx.unlock("l", "owner") {
+		t.Error("the owner, and nobody else, must be able to release the lock")
 	}
 	fx.assertInvariants()
 }

@@ -49,6 +49,8 @@ const (
 	tagTime          protowire.Number = 27 // int64
 	tagShared        protowire.Number = 28 // bool
 	tagReleasedToken protowire.Number = 29 // bytes
+	tagHolderOwner   protowire.Number = 41 // bytes
+	tagExtraSlots    protowire.Number = 42 // uint64
 
 	// Values.
 	tagHashElement      protowire.Number = 14 // repeated bytes; see record.fields
@@ -84,6 +86,8 @@ func (r *record) append(b []byte) []byte {
 		b = appendIntField(b, tagTime, r.now)
 		b = appendBoolField(b, tagShared, r.shared)
 		b = appendHolder(b, &r.holders[0])
+		b = appendStringField(b, tagHolderOwner, r.holders[0].owner)
+		b = appendIntField(b, tagExtraSlots, r.holders[0].extraSlots)
 	case recLockRelease:
 		b = appendIntField(b, tagTime, r.now)
 		b = appendBytesField(b, tagReleasedToken, r.data)
@@ -411,6 +415,10 @@ func decodeHolderField(h *lockHolder, f *fieldScanner) {
 	case tagHolderToken:
 		h.token = string(f.bytes)
 		h.ensureClient()
+	case tagHolderOwner:
+		h.owner = string(f.bytes)
+	case tagExtraSlots:
+		h.extraSlots = f.value
 	case tagFencingToken:
 		h.fencingToken = f.value
 	case tagAcquiredAt:

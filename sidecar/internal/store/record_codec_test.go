@@ -22,6 +22,9 @@ func sampleRecords() map[string]*record {
 	client.SAPI = "cli"
 	client.Script = "job.php"
 	client.LivenessID = -5
+	namedHolder := holder
+	namedHolder.owner = "owner"
+	namedHolder.extraSlots = 2
 	s := &session{
 		expiresAt: 6, fencingToken: 7, destroyRevision: 8, tombstoneUntil: 9, holder: &holder,
 		data: []byte("data"), dataRevision: 10, mergeable: true, label: &label{text: "user:1"},
@@ -51,7 +54,7 @@ func sampleRecords() map[string]*record {
 		"flush_bucket": {kind: recFlushBucket, revision: 1, shards: command.OneShard(70)},
 		"flush_tenant": {kind: recFlushTenant, revision: 1, shards: command.OneShard(71)},
 		"lock_grant": {
-			kind: recLockGrant, key: key, now: 20, shared: true, holders: []lockHolder{holder},
+			kind: recLockGrant, key: key, now: 20, shared: true, holders: []lockHolder{namedHolder},
 		},
 		"lock_release": {kind: recLockRelease, key: key, now: 20, data: []byte("token")},
 		"lock_delete":  {kind: recLockDelete, key: key, revision: 1},

@@ -151,6 +151,7 @@ func (sh *shard) restoreLock(r *record, c *command.Header) {
 		l.holders = nil
 		l.byToken = nil
 		l.holderBytes = 0
+		l.weight = 0
 	}
 	l.release(r.data)
 	for _, h := range r.holders {

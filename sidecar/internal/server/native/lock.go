@@ -15,7 +15,7 @@ func lockAcquire(c *conn, req wire.LockAcquireRequest) (wire.LockAcquireResponse
 			Bound: req.Bound, Client: c.clientInfoFor(req.Script),
 		},
 		Shared:     req.Shared || req.Slots > 0,
-		MaxHolders: int(req.Slots),
+		Slots: int(req.Slots),
 	}
 	return acquireOrWait(c, cmd, req.WaitMillis, func(res acquireResult) (wire.LockAcquireResponse, error) {
 		if res.Status == command.Busy {

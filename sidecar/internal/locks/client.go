@@ -402,14 +402,14 @@ func (h *heldLock) logAttrs() []any {
 	return attrs
 }
 
-// TruncateForLog truncates a client-chosen name for logs. Never pass it a session ID: use
-// command.HandleOf.
-func TruncateForLog(s string) string {
-	const maxLen = 6
-	if len(s) <= maxLen {
-		return s
+// TruncateForLog returns a lock name as it appears in logs. Ordinary names are unchanged, but a
+// client can choose one of 64 KiB. Never pass it a session ID: use command.HandleOf.
+func TruncateForLog(name string) string {
+	const maxBytes = 256
+	if len(name) <= maxBytes {
+		return name
 	}
-	return s[:maxLen] + "…"
+	return name[:maxBytes] + "…"
 }
 
 // EndRequest releases all bound locks of the client. The caller must first cancel the contexts of

@@ -733,11 +733,32 @@ func TestRenew_RetriesAfterLeaderOutage(t *testing.T) {
 	})
 }
 
-func TestTruncateForLog(t *testing.T) {
-	for in, want := range map[string]string{"": "", "abc": "abc", "abcdef": "abcdef", "abcdefg": "abcdef…"} {
-		if got := TruncateForLog(in); got != want {
-			t.Errorf("truncated %q to %q, want %q", in, got, want)
+func TestLog_IdentifiesLocks(t *testing.T) {
+	namedLock := func(name string) command.Acquirer {
+		return &command.LockAcquire{
+			Header: command.ForKey(testKeyspace, []byte(name)),
+			Claim:  command.Claim{Token: []byte("a"), Bound: true},
 		}
+	}
+	longest := strings.Repeat("x", 256)
+	for name, test := range map[string]struct {
+		acquire command.Acquirer
+		want    string
+	}{
+		"named lock":   {acquire: namedLock("laravel_unique_job:SendInvoice:42"), want: "laravel_unique_job:SendInvoice:42"},
+		"longest name": {acquire: namedLock(longest), want: longest},
+		"longer name":  {acquire: namedLock(longest + "y"), want: longest + "…"},
+		"session lock": {acquire: session("a"), want: string(command.HandleOf("sid"))},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithFixture(t, nil, func(f *fixture, c *Client) {
+				f.mustAcquire(c, test.acquire)
+				c.EndRequest()
+				if log := f.log.String(); !strings.Contains(log, " lock="+test.want+" ") {
+					t.Errorf("the log does not contain lock=%s: %s", test.want, log)
+				}
+			})
+		})
 	}
 }
 

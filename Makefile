@@ -58,7 +58,6 @@ bench: ## Benchmark against phpredis, Redis, memcached and files (30 minutes)
 	tools/dev/install.sh build run bench
 	$(MAKE) build ext
 	tests/bench/run.sh
-	tests/bench/run.sh -suite gate
 	tests/bench/run.sh -suite values
 	tests/bench/run.sh -suite near-cache
 	tests/bench/run.sh -suite memory

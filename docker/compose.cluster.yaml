@@ -102,7 +102,6 @@ services:
     environment:
       <<: *agent-settings
       COATCHECK_CLUSTER_NAME: agent-1
-      COATCHECK_GATE_ADDRESS: 0.0.0.0:8133
     volumes:
       - socket-1:/run/coatcheck
       - secret:/secret:ro

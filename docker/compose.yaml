@@ -18,7 +18,6 @@ services:
     security_opt: ["no-new-privileges:true"]
     environment:
       COATCHECK_DATA: /var/lib/coatcheck
-      COATCHECK_GATE_ADDRESS: 0.0.0.0:8133
       COATCHECK_FPM: php-fpm:9000
       COATCHECK_FPM_STATUS: php-fpm:9001
     volumes:

@@ -211,5 +211,4 @@ PHP_FUNCTION(coatcheck_end_request)
 		coat_end_worker_request(conn);
 	}
 	coat_reset_session_history();
-	coat_gate_release_ticket();
 }

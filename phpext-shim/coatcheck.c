@@ -118,7 +118,6 @@ static PHP_RINIT_FUNCTION(coatcheck)
 #if defined(ZTS) && defined(COMPILE_DL_COATCHECK)
 	ZEND_TSRMLS_CACHE_UPDATE();
 #endif
-	coat_gate_claim_request_ticket();
 	return SUCCESS;
 }
 
@@ -128,7 +127,6 @@ static ZEND_MODULE_POST_ZEND_DEACTIVATE_D(coatcheck)
 	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
 		coat_end_request(conn);
 	}
-	coat_gate_release_ticket();
 	return SUCCESS;
 }
 

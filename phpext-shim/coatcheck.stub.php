@@ -49,17 +49,6 @@ namespace {
     function coatcheck_session_last_error(): ?string {}
 
     /**
-     * Claims a gate ticket in a long-running worker. Under php-fpm this is automatic.
-     *
-     * $address is unix:/path or host:port. Returns false if the ticket is malformed, one is already
-     * claimed, or the gate is unreachable (which is logged).
-     */
-    function coatcheck_gate_claim(string $address, string $ticket): bool {}
-
-    /** Releases the request's gate ticket early. Does nothing if there is none. */
-    function coatcheck_gate_release(): void {}
-
-    /**
      * Returns the handle that identifies a session ID in listings and logs.
      */
     function coatcheck_session_handle(string $id): string {}

@@ -1,5 +1,5 @@
 /* This is a generated file, edit the .stub.php file instead.
- * Stub hash: c7a056c9b7f305e21836593a29ab95c296b034ef */
+ * Stub hash: d34c58b8cbe9922f7399b9e243b5975c70ced158 */
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_call, 0, 1, IS_MIXED, 0)
 	ZEND_ARG_TYPE_INFO(0, method, IS_STRING, 0)
@@ -22,13 +22,6 @@ ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_session_last_error, 0, 0, IS_STRING, 1)
 ZEND_END_ARG_INFO()
-
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_gate_claim, 0, 2, _IS_BOOL, 0)
-	ZEND_ARG_TYPE_INFO(0, address, IS_STRING, 0)
-	ZEND_ARG_TYPE_INFO(0, ticket, IS_STRING, 0)
-ZEND_END_ARG_INFO()
-
-#define arginfo_coatcheck_gate_release arginfo_coatcheck_end_request
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_coatcheck_session_handle, 0, 1, IS_STRING, 0)
 	ZEND_ARG_TYPE_INFO(0, id, IS_STRING, 0)
@@ -221,8 +214,6 @@ ZEND_FUNCTION(coatcheck_near_cache_hits);
 ZEND_FUNCTION(coatcheck_pipeline);
 ZEND_FUNCTION(coatcheck_session_info);
 ZEND_FUNCTION(coatcheck_session_last_error);
-ZEND_FUNCTION(coatcheck_gate_claim);
-ZEND_FUNCTION(coatcheck_gate_release);
 ZEND_FUNCTION(coatcheck_session_handle);
 ZEND_FUNCTION(coatcheck_session_list);
 ZEND_FUNCTION(coatcheck_session_end);
@@ -268,8 +259,6 @@ static const zend_function_entry ext_functions[] = {
 	ZEND_FE(coatcheck_pipeline, arginfo_coatcheck_pipeline)
 	ZEND_FE(coatcheck_session_info, arginfo_coatcheck_session_info)
 	ZEND_FE(coatcheck_session_last_error, arginfo_coatcheck_session_last_error)
-	ZEND_FE(coatcheck_gate_claim, arginfo_coatcheck_gate_claim)
-	ZEND_FE(coatcheck_gate_release, arginfo_coatcheck_gate_release)
 	ZEND_FE(coatcheck_session_handle, arginfo_coatcheck_session_handle)
 	ZEND_FE(coatcheck_session_list, arginfo_coatcheck_session_list)
 	ZEND_FE(coatcheck_session_end, arginfo_coatcheck_session_end)

@@ -28,7 +28,6 @@ return (static function (): bool {
         if (!class_exists(Coatcheck\Client\Client::class) && is_file("$client/src/Client.php")) {
             $load('Coatcheck\\Client\\', "$client/src/");
             $load('Coatcheck\\', "$client/polyfill/");
-            require_once "$client/claim-ticket.php";
         }
     }
     return class_exists(Coatcheck\Client\Client::class);

@@ -21,7 +21,7 @@ import (
 )
 
 var (
-	suite         = flag.String("suite", "", "suite to run: sessions, gate, values, near-cache or memory")
+	suite         = flag.String("suite", "", "suite to run: sessions, values, near-cache or memory")
 	only          = flag.String("only", "", "run only the benchmarks whose name matches `regexp`")
 	roundDuration = flag.Duration("duration", 2*time.Second, "measurement time per backend and round")
 	rounds        = flag.Int("rounds", 7, "number of rounds")
@@ -48,10 +48,8 @@ func TestBench(t *testing.T) {
 		startEnvironment(t).runNearCacheSuite()
 	case "memory":
 		startEnvironment(t).runMemorySuite()
-	case "gate":
-		runGateSuite(t)
 	default:
-		t.Fatalf("unknown suite %q (available: sessions, gate, values, near-cache, memory)", *suite)
+		t.Fatalf("unknown suite %q (available: sessions, values, near-cache, memory)", *suite)
 	}
 }
 

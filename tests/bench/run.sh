@@ -6,7 +6,6 @@
 #   BENCH_ROUNDS=7      number of rounds; with the defaults a run takes eight minutes
 #
 #   run.sh                  sessions; -only REGEXP selects benchmarks by name
-#   run.sh -suite gate      isolation and overhead of the gate, behind nginx
 #   run.sh -suite values    key-value operations through the extension and the Redis protocol
 #   run.sh -suite near-cache  reads from shared memory, standalone and on an agent
 #   run.sh -suite memory    memory usage of a million sessions (-sessions); needs 4 GB

@@ -89,7 +89,7 @@ prepare_run_directory() {
 
 start_daemon() {
     COATCHECK_FPM_STATUS=unix:$run/fpm-status.sock \
-        "$daemon" serve --socket "$run/coatcheck.sock" --data '' --gate "unix:$run/gate.sock" \
+        "$daemon" serve --socket "$run/coatcheck.sock" --data '' \
         --fpm "unix:$run/fpm.sock" --admin "$admin" --log-level warn &
     daemon_pid=$!
     wait_for 'the daemon' "$daemon_pid" "$daemon" ping --socket "$run/coatcheck.sock"
@@ -108,7 +108,7 @@ start_web_server() {
         "$nginx" -e stderr -c "$run/nginx.conf" &
     else
         CGO_ENABLED=0 go build -trimpath -buildvcs=false -o bin/demoserver ./tools/cmd/demoserver
-        bin/demoserver -listen "$http" -docroot "$docroot" -fpm "unix:$run/fpm.sock" -gate "unix:$run/gate.sock" &
+        bin/demoserver -listen "$http" -docroot "$docroot" -fpm "unix:$run/fpm.sock" &
     fi
     web_pid=$!
     wait_for 'the web server' "$web_pid" is_listening "$http"

@@ -35,10 +35,8 @@ type Config struct {
 	Docroot string
 	// Fallback is an optional front controller, such as "/index.php", for paths that match no file.
 	Fallback string
-	// GateAddress enables the coatcheck gate. Requests bypass the gate while it is unavailable.
-	GateAddress string
 	// Timeout bounds each read from php-fpm and each write to the client. Reading the request body
-	// and queueing at the gate may take five times as long. The default is one minute.
+	// may take five times as long. The default is one minute.
 	Timeout time.Duration
 	// Logger receives failed requests and PHP's stderr. The default is [slog.Default].
 	Logger *slog.Logger
@@ -47,7 +45,6 @@ type Config struct {
 // Handler is an [http.Handler] that serves a document root through php-fpm.
 type Handler struct {
 	cfg     Config
-	gate    *gateClient // nil if the gate is disabled
 	docroot *docroot
 }
 
@@ -63,17 +60,11 @@ func Open(cfg Config) (*Handler, error) {
 		return nil, fmt.Errorf("open document root: %w", err)
 	}
 	h := &Handler{cfg: cfg, docroot: root}
-	if cfg.GateAddress != "" {
-		h.gate = newGateClient(cfg.GateAddress, 5*cfg.Timeout)
-	}
 	return h, nil
 }
 
-// Close releases the document root and idle connections to the gate.
+// Close releases the document root.
 func (h *Handler) Close() error {
-	if h.gate != nil {
-		h.gate.transport.CloseIdleConnections()
-	}
 	return h.docroot.root.Close()
 }
 
@@ -88,7 +79,6 @@ func (e *statusError) Error() string { return e.message }
 var (
 	errUnavailable            = &statusError{http.StatusBadGateway, "cannot connect to php-fpm"}
 	errBusy                   = &statusError{http.StatusServiceUnavailable, "php-fpm is overloaded"}
-	errNotAdmitted            = &statusError{http.StatusServiceUnavailable, "too many concurrent requests"}
 	errTimeout                = &statusError{http.StatusGatewayTimeout, "timed out waiting for php-fpm"}
 	errResponseHeaderTooLarge = &statusError{http.StatusBadGateway, "response headers too large"}
 	errTruncated              = &statusError{http.StatusBadGateway, "php-fpm closed the connection prematurely"}
@@ -167,15 +157,6 @@ func (h *Handler) serveScript(w *timeoutWriter, r *http.Request, matched route) 
 	}
 	defer b.file.Close() // safe on a nil file
 	var extra map[string]string
-	if h.gate != nil {
-		extra, err = h.gate.acquireTicket(r)
-		if errors.Is(err, errNotAdmitted) {
-			return err
-		}
-		if err != nil && r.Context().Err() == nil {
-			h.cfg.Logger.Warn("gate unavailable, admitting request", "error", err)
-		}
-	}
 	request, err := h.encodeRequest(r, matched, b.size, extra)
 	if err != nil {
 		return err

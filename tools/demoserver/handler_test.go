@@ -475,11 +475,3 @@ func TestFailureLog_OmitsURL(t *testing.T) {
 		t.Errorf("log: %s", log)
 	}
 }
-
-func TestGate_FailsOpen(t *testing.T) {
-	address := startRawFPM(t, respondWith(encodeRecord(typeStdout, "X: y\r\n\r\nok")+endOK))
-	f := startServer(t, address, func(c *Config) { c.GateAddress = "unix:/no/such.sock" })
-	if _, body, err := f.get("/"); body != "ok" || err != nil {
-		t.Errorf("GET / = %q, %v; want the script's output", body, err)
-	}
-}

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the packaged /etc/coatcheck/coatcheck.toml. systemd creates only the main socket, so the
-# gate and Redis sockets need socket_group to match SocketGroup= of coatcheck.socket.
+# Redis socket needs socket_group to match SocketGroup= of coatcheck.socket.
 #
 #   tools/packaging/config.sh GROUP
 set -euo pipefail

@@ -67,14 +67,13 @@ final class Client implements ClientInterface
     /**
      * Ends one request or job of a long-running worker, for all clients of this process and for
      * both transports. Releases session locks and named locks, except worker-scoped and detached
-     * ones, and returns the gate ticket. Never throws. Not needed under php-fpm.
+     * ones. Never throws. Not needed under php-fpm.
      */
     public static function endRequest(): void
     {
         RequestContext::resetSessionHistory();
         ExtensionTransport::endRequest();
         StreamTransport::endRequest();
-        Gate::release();
     }
 
     public function getTransport(): TransportInterface

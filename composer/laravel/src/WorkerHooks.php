@@ -5,15 +5,13 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Gate;
 use Illuminate\Contracts\Foundation\Application;
 use Illuminate\Queue\Events\JobExceptionOccurred;
 use Illuminate\Queue\Events\JobProcessed;
 use Illuminate\Queue\Jobs\SyncJob;
 
 /**
- * Releases leftover locks after each request or job of a long-running worker, and claims the gate
- * ticket of each Octane request.
+ * Releases leftover locks after each request or job of a long-running worker.
  *
  * @internal
  */
@@ -30,9 +28,6 @@ final class WorkerHooks
     public static function register(Application $app): void
     {
         $events = $app->make('events');
-        $events->listen('Laravel\Octane\Events\RequestReceived', static function (object $event): void {
-            Gate::claim($event->request->server->all());
-        });
         $events->listen(self::OCTANE_EVENTS, static fn () => Client::endRequest());
         $events->listen(
             [JobProcessed::class, JobExceptionOccurred::class],

@@ -4,12 +4,10 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
-use Coatcheck\Client\Tests\Support\GateDaemon;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Illuminate\Contracts\Debug\ExceptionHandler;
 use Illuminate\Contracts\Queue\Job;
-use Illuminate\Http\Request;
 use Illuminate\Queue\QueueManager;
 use Illuminate\Queue\SyncQueue;
 use Illuminate\Queue\Worker;
@@ -64,17 +62,6 @@ final class WorkerHooksTest extends LaravelTestCase
             $this->app->make('events')->dispatch("Laravel\\Octane\\Events\\$event");
             self::assertFalse($lock->isHeld(), $event);
         }
-    }
-
-    public function testOctaneRequestHoldsItsGateTicket(): void
-    {
-        $gate = new GateDaemon();
-        $event = (object) ['request' => Request::create('/', server: $gate->admitRequest())];
-
-        $this->app->make('events')->dispatch('Laravel\Octane\Events\RequestReceived', [$event]);
-        $gate->awaitState(claims: 1, tickets: 1);
-        $this->app->make('events')->dispatch('Laravel\Octane\Events\RequestTerminated');
-        $gate->awaitState(claims: 1, tickets: 0);
     }
 
     private function processJob(callable $handle): void

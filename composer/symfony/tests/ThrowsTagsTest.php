@@ -18,7 +18,6 @@ final class ThrowsTagsTest extends TestCase
         'Configuration' => ['getConfigTreeBuilder'],
         'DsnServiceFactory' => ['isCoatcheckDsn', 'splitDsn'],
         'FrameworkPass' => ['process'],
-        'GateListener' => ['getSubscribedEvents', 'claimTicket', 'releaseTicket'],
         'LockName' => ['of'],
         'LocksCommand' => ['__construct'],
         'RequestResetter' => ['reset'],

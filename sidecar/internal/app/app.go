@@ -28,7 +28,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
 	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/gate"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -59,7 +58,6 @@ type App struct {
 	users         redis.Users
 	sockets       []*native.Server
 	pool          *fastcgi.Pool // nil without an fpm address
-	gate          *gate.Gate    // nil without a gate address
 
 	inherited inheritedListeners // not yet claimed by a server
 
@@ -100,14 +98,12 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 		a.startTenants,
 		a.startStore,
 		a.startGCTuner,
-		a.createGate,
 		a.openSockets,
 		a.startHousekeeping,
 		a.startAdmin,
 		a.serveSockets,
 		a.loadJournal,
 		a.startRESP,
-		a.startGate,
 		a.rejectUnusedListeners,
 		a.startClusterNode,
 	}
@@ -124,7 +120,7 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 // announceStarted logs that the daemon accepts clients, and tells systemd. A cluster node does not
 // wait until it is ready, because the other nodes and the bootstrap may come later.
 func (a *App) announceStarted() {
-	a.log.Info("ready", "version", a.version, "socket", a.cfg.Socket, "resp", a.cfg.RESP.String(), "admin", a.cfg.Admin.String(), "gate", a.cfg.Gate.Address.String())
+	a.log.Info("ready", "version", a.version, "socket", a.cfg.Socket, "resp", a.cfg.RESP.String(), "admin", a.cfg.Admin.String())
 	a.notify(daemon.SdNotifyReady)
 }
 

@@ -181,7 +181,6 @@ func TestStart_RollsBackOnFailure(t *testing.T) {
 			}
 		}, "data"},
 		"Redis address in use": {func(_ *testing.T, c *config.Config) { c.RESP = usedAddr }, "listen for resp"},
-		"gate address in use":  {func(_ *testing.T, c *config.Config) { c.Gate.Address = usedAddr }, "listen for gate"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			validCfg := testConfig(t.TempDir())

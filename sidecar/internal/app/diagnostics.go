@@ -24,20 +24,10 @@ func (a *App) diagnostics(ctx context.Context) (wire.DiagnosticsResponse, error)
 	}
 	d.Memory, err = a.diagnoseMemory(ctx)
 	d.MemoryError = errorText(err)
-	if a.gate != nil {
-		d.Gate = &wire.GateDiagnostics{
-			Address:        a.cfg.Gate.Address.String(),
-			Requests:       sumSamples(metrics, "coatcheck_gate_requests_total", ""),
-			WithoutCookie:  sumSamples(metrics, "coatcheck_gate_requests_total", "no_session"),
-			Claims:         sumSamples(metrics, "coatcheck_gate_claims_total", "ok"),
-			ExpiredTickets: sumSamples(metrics, "coatcheck_gate_expired_tickets_total", ""),
-		}
-	}
 	return d, nil
 }
 
-// sumSamples adds up the samples of a counter or gauge that have a label with the given value. An empty
-// value selects all of them.
+// sumSamples adds up the samples of a counter or gauge that have a label with the given value.
 func sumSamples(metrics []*dto.MetricFamily, name, labelValue string) (sum int64) {
 	matches := func(label *dto.LabelPair) bool { return label.GetValue() == labelValue }
 	for _, family := range metrics {
@@ -45,7 +35,7 @@ func sumSamples(metrics []*dto.MetricFamily, name, labelValue string) (sum int64
 			continue
 		}
 		for _, metric := range family.GetMetric() {
-			if labelValue == "" || slices.ContainsFunc(metric.GetLabel(), matches) {
+			if slices.ContainsFunc(metric.GetLabel(), matches) {
 				sum += int64(metric.GetCounter().GetValue() + metric.GetGauge().GetValue())
 			}
 		}

@@ -14,7 +14,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/gate"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -37,7 +36,7 @@ func (a *App) startAdmin() error {
 		Status:   func(ctx context.Context) (wire.Pairs, error) { return a.adminStatus(ctx), nil },
 		Overview: a.overview, Token: token, SingleTenant: len(a.tenants.All()) == 1, Log: a.log,
 	})
-	return a.serveHTTP("admin", a.cfg.Admin, server.SocketPermissions{Mode: adminSocketMode}, handler, maxAdminConnections)
+	return a.serveAdmin(handler)
 }
 
 // startRESP starts the Redis endpoint. It must follow loadJournal, so that clients never see a
@@ -74,13 +73,14 @@ const maxAdminConnections = 1_000
 // stopTimeout bounds each draining step of Stop, such as HTTP shutdown and leadership transfer.
 const stopTimeout = 5 * time.Second
 
-// serveHTTP serves h on address until Stop. perms applies only to Unix sockets.
-func (a *App) serveHTTP(name string, address config.Addr, perms server.SocketPermissions, h http.Handler, connections int32) error {
-	listener, err := a.listen(name, address, perms)
+// serveAdmin serves h on the admin address until Stop.
+func (a *App) serveAdmin(h http.Handler) error {
+	const name = "admin"
+	listener, err := a.listen(name, a.cfg.Admin, server.SocketPermissions{Mode: adminSocketMode})
 	if err != nil {
 		return err
 	}
-	server := newHTTPServer(h, connections, a.log)
+	server := newHTTPServer(h, maxAdminConnections, a.log)
 	done := make(chan struct{})
 	a.runComponent(name, func() error {
 		defer close(done)
@@ -107,8 +107,7 @@ func (a *App) serveHTTP(name string, address config.Addr, perms server.SocketPer
 func newHTTPServer(h http.Handler, connections int32, log *slog.Logger) *http.Server {
 	var open atomic.Int32
 	return &http.Server{
-		Handler:     h,
-		ConnContext: gate.ConnContext,
+		Handler: h,
 		ConnState: func(nc net.Conn, state http.ConnState) {
 			switch state {
 			case http.StateNew:

@@ -40,11 +40,6 @@ func (a *App) collect(emit emitFunc) {
 	emit("coatcheck_lock_waiters", "Requests waiting for a lock.", int64(a.locker.Waiting()))
 	emit("coatcheck_connections", "Open client protocol connections.", int64(a.connections()))
 	emit("coatcheck_connections_limit", "Maximum number of client protocol connections (limits.connections).", int64(a.cfg.Limits.Connections))
-	if a.gate != nil {
-		tickets, waiters := a.gate.Usage()
-		emit("coatcheck_gate_tickets", "Gate tickets that are issued or claimed.", int64(tickets))
-		emit("coatcheck_gate_waiters", "Requests queued at the gate.", int64(waiters))
-	}
 	s := a.stats()
 	emit("coatcheck_sessions", "Sessions stored on this node.", int64(s.Sessions))
 	emit("coatcheck_values", "Values stored on this node, across all buckets.", int64(s.Values))

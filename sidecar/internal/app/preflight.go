@@ -141,7 +141,6 @@ func (p preflight) listEndpoints() (all []endpoint) {
 	}
 	add("admin", cfg.Admin.Network, cfg.Admin.Address, server.SocketPermissions{Mode: adminSocketMode})
 	add("resp", cfg.RESP.Network, cfg.RESP.Address, p.socketPermissions())
-	add("gate.address", cfg.Gate.Address.Network, cfg.Gate.Address.Address, p.socketPermissions())
 	if cfg.Cluster.IsServer() {
 		add("cluster.bind", "tcp", cfg.Cluster.Bind.Address, server.SocketPermissions{})
 		add("cluster.bind", "udp", cfg.Cluster.Bind.Address, server.SocketPermissions{})

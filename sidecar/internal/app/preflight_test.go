@@ -48,7 +48,7 @@ func TestPreflight_PredictsStartWithoutDisturbingDaemon(t *testing.T) {
 			c.Redis.Users = missing
 		},
 		"not a directory":                 func(c *config.Config) { c.Data = public },
-		"parent directory does not exist": func(c *config.Config) { c.Gate.Address = unixAddr(missing) },
+		"parent directory does not exist": func(c *config.Config) { c.Admin = unixAddr(missing) },
 		"is not a socket":                 func(c *config.Config) { c.Socket = public },
 		"cannot assign requested address": func(c *config.Config) { c.RESP = config.Addr{Network: "tcp", Address: "192.0.2.1:6379"} },
 		"secret file": func(c *config.Config) {

@@ -40,7 +40,7 @@ func (a *App) inheritListeners() error {
 // hang forever.
 func (a *App) rejectUnusedListeners() error {
 	for address := range a.inherited {
-		return fmt.Errorf("systemd passed a socket for %s, but no setting has this address; set socket, admin, resp, gate.address or a tenant's socket to the value of ListenStream=, or disable the socket unit",
+		return fmt.Errorf("systemd passed a socket for %s, but no setting has this address; set socket, admin, resp or a tenant's socket to the value of ListenStream=, or disable the socket unit",
 			address)
 	}
 	return nil

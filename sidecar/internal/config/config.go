@@ -10,7 +10,6 @@
 //	oneof    allowed values, separated by spaces
 //	allow    description of the allowed values; "absolute path" and "unix:" are enforced
 //	flag     usage text of the serve flag, starting with the argument's name
-//	flagname flag name, if it differs from the key
 //
 // Flags override the environment, which overrides the file, which overrides the defaults. Tenant
 // settings can only be set in the file, because their variable names would be ambiguous.
@@ -86,10 +85,6 @@ type Config struct {
 
 	// Session configures session lifetime and ownership.
 	Session Session `key:"session"`
-
-	// Gate limits the number of concurrent PHP requests per session. See
-	// /usr/share/doc/coatcheck/guides/gate.md.
-	Gate Gate `key:"gate"`
 
 	// Journal configures persistence. It applies only if data is set.
 	Journal Journal `key:"journal"`
@@ -384,23 +379,3 @@ func (c Config) Tenant(name string) Tenant {
 
 // Default returns the default settings.
 func Default() Config { return newLoader().config }
-
-// Gate is the section [gate].
-type Gate struct {
-	// Address is where web servers request admission tickets and PHP claims them. Empty disables
-	// the gate. A Unix socket gets socket_mode and socket_group. The gate has no authentication:
-	// let only your web servers and PHP reach it.
-	Address Addr `key:"address" default:"" allow:"unix:/path, host:port, or empty" flagname:"gate" flag:"ADDR of the gate, which limits concurrent requests per session; disabled if empty"`
-
-	// Concurrency is how many requests with the same session cookie PHP may process at once. Keep
-	// it well below the pool's pm.max_children.
-	Concurrency int `key:"concurrency" default:"4" min:"1" max:"1000"`
-
-	// WaitTimeout is how long a request may queue before it is rejected with status 503. The web
-	// server's timeout for /wait must be longer.
-	WaitTimeout time.Duration `key:"wait_timeout" default:"1m" min:"100ms" max:"1h"`
-
-	// ClaimTimeout is how long an admitted request may take to reach PHP before its slot goes to
-	// the next request. It does not limit how long a request runs.
-	ClaimTimeout time.Duration `key:"claim_timeout" default:"2s" min:"100ms" max:"1h"`
-}

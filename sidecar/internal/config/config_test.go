@@ -113,7 +113,7 @@ func TestRegisterFlags_StableNames(t *testing.T) {
 	RegisterFlags(fs)
 	var names []string
 	fs.VisitAll(func(f *flag.Flag) { names = append(names, f.Name) })
-	if got, want := strings.Join(names, " "), "admin data fpm gate log-level resp socket"; got != want {
+	if got, want := strings.Join(names, " "), "admin data fpm log-level resp socket"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	fs.PrintDefaults()
@@ -202,7 +202,7 @@ func TestLoad_InvalidFile(t *testing.T) {
 		"fpm = '/run/php.sock'":                     {`use "unix:/run/php.sock"`},
 		"log_level = 'loud'":                        {"debug, info, warn, error"},
 		"log_format = 'xml'":                        {"one of text, json"},
-		"\n\nsokcet = '/x'":                         {":3: unknown key sokcet = \"/x\"; did you mean socket?", "[lock], [session], [gate], [journal], [limits], [memory], [redis], [cluster], [tenants.NAME]"},
+		"\n\nsokcet = '/x'":                         {":3: unknown key sokcet = \"/x\"; did you mean socket?", "[lock], [session], [journal], [limits], [memory], [redis], [cluster], [tenants.NAME]"},
 		"[lock]\nmax_hodl = '5m'":                   {":2: unknown key lock.max_hodl = \"5m\"; did you mean lock.max_hold?; allowed in [lock]: lease, max_hold"},
 		"max_hold = '5m'":                           {"did you mean lock.max_hold?"},
 		"lock = { leese = '5m' }":                   {":1: unknown key lock.leese"},

@@ -207,7 +207,7 @@ func (l *loader) readTable(section string, table map[string]any) {
 		inner, isTable := value.(map[string]any)
 		s, known := settingByKey(key)
 		switch {
-		case known && s.section() == section: // the flag --gate must not hide the section [gate]
+		case known && s.section() == section:
 			l.readValue(s, key, value)
 		case isTable && section == tenantsSection && !tenant.ValidName(name):
 			l.addError(l.locate(key, ""), "[tenants.%s]: invalid tenant name; allowed: %s", quote(name), tenant.NameRule)

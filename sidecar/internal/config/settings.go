@@ -84,7 +84,7 @@ func (s setting) flag() string {
 	if s.tag.Get("flag") == "" {
 		return ""
 	}
-	return cmp.Or(s.tag.Get("flagname"), strings.ReplaceAll(s.key, "_", "-"))
+	return strings.ReplaceAll(s.key, "_", "-")
 }
 
 // defaultText returns the default in environment variable syntax.

@@ -108,10 +108,11 @@ func (c *Config) socketRules() (all []rule) {
 		keyByPath[path] = key
 	}
 	claimPath("socket", c.Socket)
-	for i, a := range []Addr{c.RESP, c.Admin, c.Gate.Address} {
-		if a.Network == "unix" {
-			claimPath([]string{"resp", "admin", "gate.address"}[i], a.Address)
-		}
+	if c.RESP.Network == "unix" {
+		claimPath("resp", c.RESP.Address)
+	}
+	if c.Admin.Network == "unix" {
+		claimPath("admin", c.Admin.Address)
 	}
 	for _, t := range c.Tenants {
 		key := tenantsSection + "." + t.Name + ".socket"

@@ -70,7 +70,7 @@ func (d *daemon) check(r *Report, options Options) {
 	}
 	if d.statusErr != nil {
 		fix := d.explainUnreachable(r.begin("daemon", subject), options.Socket)
-		skipAll(fix, "the daemon did not report its status", "version", "memory", "disk", "traffic", "gate", "cluster")
+		skipAll(fix, "the daemon did not report its status", "version", "memory", "disk", "traffic", "cluster")
 		return
 	}
 	if d.diagnosticsErr != nil {
@@ -79,13 +79,12 @@ func (d *daemon) check(r *Report, options Options) {
 			fix = fixRunAsRoot
 		}
 		r.begin("daemon", subject).skip(fix, "running, but its readiness is unknown: %v", d.diagnosticsErr)
-		skipAll(fix, "the daemon did not report its diagnostics", "memory", "disk", "traffic", "gate")
+		skipAll(fix, "the daemon did not report its diagnostics", "memory", "disk", "traffic")
 	} else {
 		d.checkReadiness(r.begin("daemon", subject))
 		d.checkMemory(r.begin("memory", subject))
 		d.checkDisk(r.begin("disk", subject))
 		d.checkTraffic(r.begin("traffic", subject))
-		d.checkGate(r.begin("gate", subject))
 	}
 	d.checkVersion(r.begin("version", subject), options.Version)
 	d.checkCluster(r.begin("cluster", subject))
@@ -211,27 +210,6 @@ func (d *daemon) checkTraffic(c check) {
 		c.warn("Load a page that starts a session, and run coatcheck doctor again. If nothing changes, the application "+
 			"overrides the handler: check its session driver, .user.ini and the web server's PHP_VALUE.",
 			"no session was opened since the daemon started %s ago", d.uptime())
-	}
-}
-
-func (d *daemon) checkGate(c check) {
-	switch gate := d.diagnostics.Gate; {
-	case gate == nil:
-		c.pass("disabled (gate.address)")
-	case gate.Requests == 0:
-		c.warn(fmt.Sprintf("Configure the web server as in /usr/share/doc/coatcheck/guides/gate.md, check that its user can connect to %s, and load a page.", gate.Address),
-			"no web server has called the gate since the daemon started %s ago", d.uptime())
-	case gate.Requests == gate.WithoutCookie:
-		c.warn("Set ?cookie= in the web server's /try and /wait URLs to the name of the session cookie, and load a page twice.",
-			"none of %d requests had the session cookie, so the gate limits nothing", gate.Requests)
-	case gate.ExpiredTickets > gate.Claims:
-		c.warn(fmt.Sprintf("Pass COATCHECK_GATE_TICKET and COATCHECK_GATE_ADDRESS=%s to PHP as in /usr/share/doc/coatcheck/guides/gate.md, "+
-			"and load the extension or a coatcheck package.", gate.Address),
-			"PHP claimed %d tickets and %d expired, each of which occupied a slot for gate.claim_timeout", gate.Claims, gate.ExpiredTickets)
-	case gate.Claims == 0:
-		c.skip("Run coatcheck doctor again after gate.claim_timeout.", "the first tickets have been neither claimed nor reclaimed yet")
-	default:
-		c.pass("%d requests, and PHP claimed %d tickets", gate.Requests, gate.Claims)
 	}
 }
 

@@ -29,7 +29,7 @@ func checkPools(ctx context.Context, r *Report, options Options, d *daemon) {
 	for _, p := range pools {
 		slots <- struct{}{}
 		probes.Go(func() {
-			p.probe(ctx, options, d.diagnostics.Gate)
+			p.probe(ctx, options)
 			<-slots
 		})
 	}
@@ -123,9 +123,6 @@ func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*poo
 	}
 	p.checkHandler(begin("handler"))
 	p.checkSocket(begin("socket"), options)
-	if p.gate.Address != "" {
-		p.checkGateSocket(begin("gate"))
-	}
 	if p.settings.Extension != "" {
 		p.checkVersion(begin("version"))
 	}
@@ -185,8 +182,8 @@ func (p *pool) connectionSeverity() Status {
 }
 
 // checkConnected records a finding and returns false unless the worker has connected.
-func (p *pool) checkConnected(c check, conn connection, fixAbsent string) bool {
-	switch {
+func (p *pool) checkConnected(c check, fixAbsent string) bool {
+	switch conn := p.daemon; {
 	case conn.Disabled:
 		c.skip(fmt.Sprintf("Check that the pool's user can connect to %s.", conn.Address), "the pool disables stream_socket_client")
 	case conn.Errno == syscall.EACCES:
@@ -215,7 +212,7 @@ func (p *pool) checkSocket(c check, options Options) {
 		c.fail(fix+" If permission is denied: "+p.suggestAccess(socket), "%s", s.ExceptionMessage)
 		return
 	}
-	if !p.checkConnected(c, p.daemon, fix) {
+	if !p.checkConnected(c, fix) {
 		return
 	}
 	_, err := p.daemon.decodeStatus()
@@ -232,12 +229,6 @@ func (p *pool) checkSocket(c check, options Options) {
 			"the pool can connect, but a request through the extension failed: %s", s.ExceptionMessage)
 	default:
 		c.pass("the pool's user can use %s", socket)
-	}
-}
-
-func (p *pool) checkGateSocket(c check) {
-	if p.checkConnected(c, p.gate, "Make gate.address reachable from the pool's chroot or container.") {
-		c.pass("the pool's user can connect to %s", p.gate.Address)
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -47,7 +46,6 @@ type pool struct {
 	err      error // why the fields below are not set
 	settings settings
 	daemon   connection
-	gate     connection // only if the daemon has a gate
 
 	cleanupErr error
 }
@@ -99,14 +97,14 @@ func statusFrames() string {
 }
 
 // probe fills in the pool's fields.
-func (p *pool) probe(ctx context.Context, options Options, gate *wire.GateDiagnostics) {
+func (p *pool) probe(ctx context.Context, options Options) {
 	// The first request makes an ondemand pool start a worker, whose root directory can then be used.
 	p.findWorker()
 	hadWorker := p.worker.pid != 0
-	p.err = p.runProbe(ctx, options, gate)
+	p.err = p.runProbe(ctx, options)
 	p.findWorker()
 	if errors.Is(p.err, errProbeRejected) && !hadWorker && p.worker.pid != 0 {
-		p.err = p.runProbe(ctx, options, gate)
+		p.err = p.runProbe(ctx, options)
 	}
 }
 
@@ -126,7 +124,7 @@ func (p *pool) findWorker() {
 	}
 }
 
-func (p *pool) runProbe(ctx context.Context, options Options, gate *wire.GateDiagnostics) error {
+func (p *pool) runProbe(ctx context.Context, options Options) error {
 	parent := cmp.Or(options.ProbeDirs[p.address], "/tmp")
 	// Going through /proc reaches a private /tmp or a chroot.
 	root, err := os.OpenRoot(p.worker.path("root/") + parent)
@@ -153,10 +151,7 @@ func (p *pool) runProbe(ctx context.Context, options Options, gate *wire.GateDia
 	if err := s.run(ctx, map[string]string{"COATCHECK_PROBE": "settings"}, &p.settings); err != nil {
 		return err
 	}
-	if p.daemon, err = s.connect(ctx, "unix:"+p.settings.resolveSocket(options.Socket), statusFrames()); err != nil || gate == nil {
-		return err
-	}
-	p.gate, err = s.connect(ctx, gate.Address, "")
+	p.daemon, err = s.connect(ctx, p.settings.resolveSocket(options.Socket))
 	return err
 }
 
@@ -208,16 +203,13 @@ func (s script) run(ctx context.Context, params map[string]string, result any) e
 	return nil
 }
 
-// connect makes a worker connect to "unix:/path" or "host:port" and send the frames.
-func (s script) connect(ctx context.Context, address, frames string) (connection, error) {
-	path, isUnix := strings.CutPrefix(address, "unix:")
-	target := "tcp://" + address
-	if isUnix {
-		target = "unix://" + path
-	}
+// connect makes a worker connect to the socket at path and request the daemon's status.
+func (s script) connect(ctx context.Context, path string) (connection, error) {
 	c := connection{Address: path}
 	err := s.run(ctx, map[string]string{
-		"COATCHECK_PROBE": "connect", "COATCHECK_PROBE_ADDRESS": target, "COATCHECK_PROBE_FRAMES": frames,
+		"COATCHECK_PROBE":         "connect",
+		"COATCHECK_PROBE_ADDRESS": "unix://" + path,
+		"COATCHECK_PROBE_FRAMES":  statusFrames(),
 		"COATCHECK_PROBE_TIMEOUT": strconv.Itoa(max(1, int(s.timeout.Seconds()))),
 	}, &c)
 	return c, err

@@ -45,7 +45,7 @@ $connect = static function (): array {
     }
     stream_set_timeout($stream, $timeout);
     $frames = [];
-    foreach (array_filter(explode(',', $_SERVER['COATCHECK_PROBE_FRAMES'] ?? '')) as $request) {
+    foreach (explode(',', $_SERVER['COATCHECK_PROBE_FRAMES']) as $request) {
         @fwrite($stream, base64_decode($request));
         $header = (string) @stream_get_contents($stream, 4);
         $length = strlen($header) === 4 ? unpack('N', $header)[1] : 0;

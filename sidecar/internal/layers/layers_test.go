@@ -23,7 +23,7 @@ var layers = [][]string{
 	{"cluster/replica"},
 	{"cluster"},
 	{"locks"},
-	{"server/native", "server/redis", "server/gate", "server/admin", "fastcgi"},
+	{"server/native", "server/redis", "server/admin", "fastcgi"},
 	{"config", "migrate"},
 	{"app", "doctor"},
 	{"cli"},

@@ -12,7 +12,6 @@ type DiagnosticsResponse struct {
 	MemoryError string              `json:"memory_error"`
 
 	Disk *DiskDiagnostics `json:"disk"` // nil without a journal
-	Gate *GateDiagnostics `json:"gate"` // nil without a gate
 }
 
 // Encode implements Response.
@@ -36,13 +35,4 @@ type DiskDiagnostics struct {
 	// JournalBytes is the size to which the journal grows before it is compacted.
 	JournalBytes int64  `json:"journal_bytes"`
 	Error        string `json:"error"` // set if FreeBytes is unknown
-}
-
-// GateDiagnostics counts the gate's traffic.
-type GateDiagnostics struct {
-	Address        string `json:"address"`
-	Requests       int64  `json:"requests"`
-	WithoutCookie  int64  `json:"without_cookie"`
-	Claims         int64  `json:"claims"`
-	ExpiredTickets int64  `json:"expired_tickets"`
 }

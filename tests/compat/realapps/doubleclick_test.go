@@ -22,7 +22,7 @@ func TestPostfixAdmin_DoubleClickLogsIn(t *testing.T) {
 	app := postfixAdmin
 	db := startDatabase(t)
 	docroot := app.install(t, db)
-	for _, m := range []mode{withFiles, withoutGate} {
+	for _, m := range modes {
 		t.Run(string(m), func(t *testing.T) {
 			daemon := startDaemon(t)
 			admin := newBrowser(t, startSite(t, daemon, db, app, docroot, m))

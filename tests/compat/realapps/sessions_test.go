@@ -72,7 +72,7 @@ func hasSession(daemon *harness.Daemon, id string) bool {
 	return strings.Contains(daemon.AdminGet("/v1/sessions"), harness.SessionHandle(id))
 }
 
-// checkDaemon verifies that the site really used the daemon and the gate, which fails open.
+// checkDaemon verifies that the site really used the daemon.
 func checkDaemon(t *testing.T, daemon *harness.Daemon, m mode, id string) {
 	t.Helper()
 	if stored := hasSession(daemon, id); stored != (m != withFiles) {
@@ -88,10 +88,6 @@ func checkDaemon(t *testing.T, daemon *harness.Daemon, m mode, id string) {
 			t.Errorf("%s is %v", name, value)
 		}
 	}
-	if claims := daemon.Metric(`coatcheck_gate_claims_total{outcome="ok"}`); (claims >= 4*workers) != (m == withGate) {
-		t.Errorf("PHP claimed %v gate tickets", claims)
-	}
-	daemon.AwaitMetric("coatcheck_gate_tickets", 0)
 }
 
 func TestPostfixAdmin_InstallationsAreIsolated(t *testing.T) {

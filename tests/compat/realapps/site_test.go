@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -22,16 +21,15 @@ const workers = 8
 type mode string
 
 const (
-	withFiles   mode = "files"
-	withoutGate mode = "coatcheck"
-	withGate    mode = "gate"
+	withFiles     mode = "files"
+	withCoatcheck mode = "coatcheck"
 )
 
-var modes = []mode{withFiles, withoutGate, withGate}
+var modes = []mode{withFiles, withCoatcheck}
 
 func startDaemon(t *testing.T) *harness.Daemon {
 	t.Helper()
-	return harness.StartDaemon(t, harness.SocketGroupSetting()+"data = 'DIR/data'\ngate.address = 'unix:DIR/gate.sock'\n")
+	return harness.StartDaemon(t, harness.SocketGroupSetting()+"data = 'DIR/data'\n")
 }
 
 // startSite serves docroot with its own nginx, php-fpm pool and session.save_path. It returns the
@@ -53,19 +51,8 @@ func startSite(t *testing.T, daemon *harness.Daemon, db database, app *applicati
 	harness.StartPool(t, dir, harness.PoolConfig{Workers: workers, Ini: ini, Docroot: docroot, Extensions: true})
 
 	socket := filepath.Join(dir, "web.sock")
-	server := readDocumentedServer(t, map[string]string{
-		"listen 80;":               "listen unix:" + socket + ";",
-		"include fastcgi_params;":  "include /etc/nginx/fastcgi_params;",
-		"/run/coatcheck/gate.sock": daemon.Path("gate.sock"),
-		"/run/php/php8.2-fpm.sock": filepath.Join(dir, "fpm.sock"),
-		"PHPSESSID":                app.cookie,
-		"/var/www/html":            docroot,
-	})
-	if m != withGate {
-		server = regexp.MustCompile(`auth_request \S+;`).ReplaceAllString(server, "auth_request off;")
-	}
 	config := filepath.Join(dir, "nginx.conf")
-	harness.Must(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, server), 0o644))
+	harness.Must(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, socket, docroot, filepath.Join(dir, "fpm.sock")), 0o644))
 	nginx := exec.Command(check.RequireProgram(t, "nginx"), "-p", dir, "-c", config, "-e", "stderr")
 	harness.StartProcess(t, filepath.Join(dir, "nginx.log"), nginx).AwaitSocket(t, socket)
 	return socket
@@ -78,25 +65,22 @@ http {
 	access_log off;
 	client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi;
 	uwsgi_temp_path uwsgi; scgi_temp_path scgi;
-	%s
+	server {
+		listen unix:%s;
+		root %s;
+		index index.php;
+		location / {
+			try_files $uri $uri/ /index.php$is_args$args;
+		}
+		location ~ \.php$ {
+			try_files $fastcgi_script_name =404;
+			include /etc/nginx/fastcgi_params;
+			fastcgi_param SCRIPT_FILENAME $document_root$fastcgi_script_name;
+			fastcgi_pass unix:%s;
+		}
+	}
 }
 `
-
-// readDocumentedServer returns the nginx configuration from docs/guides/gate.md.
-func readDocumentedServer(t *testing.T, replacements map[string]string) string {
-	t.Helper()
-	page, err := os.ReadFile(filepath.Join(harness.Root, "docs/guides/gate.md"))
-	harness.Must(t, err)
-	_, block, _ := strings.Cut(string(page), "```nginx\n")
-	block, _, _ = strings.Cut(block, "```")
-	for text, replacement := range replacements {
-		if !strings.Contains(block, text) {
-			t.Fatalf("the nginx configuration in docs/guides/gate.md lacks %q", text)
-		}
-		block = strings.ReplaceAll(block, text, replacement)
-	}
-	return block
-}
 
 var sessionError = regexp.MustCompile(`.*(coatcheck at |coatcheck: |session_\w+\(\): |Failed to write session|Fatal error).*`)
 

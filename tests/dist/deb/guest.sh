@@ -193,15 +193,13 @@ test_reload() {
     sed -i '1i admin = "127.0.0.1:8132"' /etc/coatcheck/coatcheck.toml
     groupadd shop
     sed -i 's|^#resp = .*|resp = "unix:/run/coatcheck/resp.sock"|' /etc/coatcheck/coatcheck.toml
-    sed -i 's|^#address = .*|address = "unix:/run/coatcheck/gate.sock"|' /etc/coatcheck/coatcheck.toml
     printf '[tenants.shop]\nsocket = "/run/coatcheck/shop.sock"\ngroup = "shop"\n' >>/etc/coatcheck/coatcheck.toml
     reload_daemon
     reload_daemon # while the daemon holds the new port and sockets
     wait_until coatcheck ping --socket /run/coatcheck/shop.sock
     assert_equal "the tenant's socket" "$(stat -c '%G %a' /run/coatcheck/shop.sock)" 'shop 660'
     wait_until runuser -u www-data -- test -w /run/coatcheck/resp.sock
-    wait_until runuser -u www-data -- curl -f --unix-socket /run/coatcheck/gate.sock http://gate/try
-    log 'reload creates the tenant, Redis and gate sockets'
+    log 'reload creates the tenant and Redis sockets'
 }
 
 # After the daemon detects corruption, neither Restart= nor socket activation may start it again.

@@ -1,11 +1,8 @@
 package doctor
 
 import (
-	"context"
 	"crypto/rand"
 	"fmt"
-	"net"
-	"net/http"
 	"os"
 	"slices"
 	"syscall"
@@ -57,37 +54,6 @@ func TestDoctor_FindsSmallDisk(t *testing.T) {
 		t.Skip("the disk has more free space than journal.snapshot_after can require")
 	}
 	checkDaemon(t, d).expect("daemon", "disk", "warning", "Free at least")
-}
-
-func TestDoctor_FollowsGateSetup(t *testing.T) {
-	t.Parallel()
-	d := harness.StartDaemon(t, "[gate]\naddress = 'unix:DIR/gate'\nclaim_timeout = '100ms'")
-	dial := func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", d.Path("gate")) }
-	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
-	requestTicket := func(cookie string) string {
-		request, err := http.NewRequest(http.MethodGet, "http://gate/try?cookie=PHPSESSID", nil)
-		harness.Must(t, err)
-		request.Header.Set("Cookie", cookie+"=abcdefghijklmnopqrstuvwxyz")
-		response, err := client.Do(request)
-		harness.Must(t, err)
-		defer response.Body.Close()
-		return response.Header.Get("Coatcheck-Ticket")
-	}
-	checkDaemon(t, d).expect("daemon", "gate", "warning", "no web server has called the gate")
-
-	requestTicket("laravel_session")
-	checkDaemon(t, d).expect("daemon", "gate", "warning", "?cookie=")
-
-	ticket := requestTicket("PHPSESSID")
-	d.AwaitMetric("coatcheck_gate_expired_tickets_total", 1)
-	checkDaemon(t, d).expect("daemon", "gate", "warning", "COATCHECK_GATE_TICKET")
-
-	claim, err := dial(t.Context(), "", "")
-	harness.Must(t, err)
-	defer claim.Close()
-	fmt.Fprintf(claim, "GET /claim HTTP/1.1\r\nHost: gate\r\nCoatcheck-Ticket: %s\r\n\r\n", ticket)
-	d.AwaitMetric(`coatcheck_gate_claims_total{outcome="ok"}`, 1)
-	checkDaemon(t, d).expect("daemon", "gate", "ok", "PHP claimed 1 tickets")
 }
 
 func TestDoctor_FollowsClusterOutage(t *testing.T) {

@@ -84,10 +84,9 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 	private := harness.NewDir(t)
 	harness.Must(t, os.Chmod(private, 0o700))
 	d := harness.StartDaemon(t, harness.SocketGroupSetting()+`
+		resp = "unix:DIR/resp"
 		[session]
 		user_aliases = ["daemon=www-data"]
-		[gate]
-		address = "unix:DIR/gate"
 		[tenants.restricted]
 		socket = "DIR/restricted"
 		mode = "0666"
@@ -113,7 +112,7 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 		poolSection("restricted", "www-data", socket(d.Path("restricted"))),
 		poolSection("private", "www-data", socket(private+"/s")),
 		poolSection("rootgroup", "www-data", socket(d.Path("rootgroup"))),
-		poolSection("foreign", "www-data", socket(d.Path("gate")), "php_value[coatcheck.timeout_ms]=100"),
+		poolSection("foreign", "www-data", socket(d.Path("resp")), "php_value[coatcheck.timeout_ms]=100"),
 		poolSection("basedir", "www-data", "php_admin_value[open_basedir]="+site, savePath(site)),
 		poolSection("autostart", "www-data", "php_admin_flag[session.auto_start]=on", savePath("/srv/auto")),
 		poolSection("hardened", "www-data", "php_admin_value[disable_functions]=stream_socket_client", savePath("/srv/hardened")),
@@ -122,12 +121,10 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 	r := runDoctor(t, d, fpm.PID(), "--timeout", "2s")
 	r.expectStatus("failed")
 	r.expect("pool test", "socket", "ok", d.Socket())
-	r.expect("pool test", "gate", "ok", d.Path("gate"))
 	r.expect("pool test", "version", "ok", "matches")
 	r.expect("pool test", "namespace", "warning", "with pool alias (user daemon)")
 	r.expect("pool alias", "namespace", "warning", "php_value[coatcheck.prefix]")
 	r.expect("pool outsider", "socket", "failed", "usermod -aG www-data nobody")
-	r.expect("pool outsider", "gate", "failed", "usermod -aG www-data nobody")
 	r.expect("pool outsider", "namespace", "skipped", "session user")
 	r.expect("pool files", "handler", "warning", "php_value[session.save_handler] = coatcheck")
 	r.expect("pool redis", "handler", "warning", `"redis", with session.save_path "tcp://…"`)
@@ -141,7 +138,6 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 	r.expect("pool foreign", "socket", "failed", "not a coatcheck socket")
 	r.expect("pool autostart", "handler", "ok", "coatcheck")
 	r.expect("pool hardened", "socket", "ok", "the extension connects")
-	r.expect("pool hardened", "gate", "skipped", "stream_socket_client")
 	if _, err := os.Readlink("/proc/" + strconv.Itoa(fpm.Children(t)[0]) + "/root"); err == nil {
 		r.expect("pool basedir", "probe", "skipped", "--probe-dir")
 		r.expect("pool jail", "socket", "failed", "chroot")
@@ -207,7 +203,7 @@ func TestDoctor_SkipsWhatItCannotCheck(t *testing.T) {
 	d.Stop()
 	r = runDoctor(t, d, fpm.PID())
 	r.expect("daemon", "daemon", "failed", "systemctl start coatcheck")
-	for _, check := range []string{"version", "memory", "disk", "traffic", "gate", "cluster"} {
+	for _, check := range []string{"version", "memory", "disk", "traffic", "cluster"} {
 		r.expect("daemon", check, "skipped", "Fix the daemon first")
 	}
 	r.expect("pool test", "handler", "ok", "coatcheck")

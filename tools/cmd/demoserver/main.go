@@ -17,7 +17,6 @@ func main() {
 	address := flag.String("listen", "127.0.0.1:8131", "`host:port` to listen on")
 	flag.StringVar(&cfg.Docroot, "docroot", "", "`directory` to serve (required)")
 	flag.StringVar(&cfg.FPMAddress, "fpm", "", "`address` of php-fpm: unix:/path or host:port (required)")
-	flag.StringVar(&cfg.GateAddress, "gate", "", "`address` of the coatcheck gate: unix:/path or host:port")
 	flag.Parse()
 
 	if err := serve(*address, cfg); err != nil {

@@ -53,16 +53,12 @@ $locking = getLockingMode();
 $address = getenv('COATCHECK_DEMO_ADDRESS') ?: '127.0.0.1:8131';
 
 $cookie = resetCounter($locking);
-// This request only waits for the others, so it must not occupy one of their slots.
-coatcheck_gate_release();
-$fanOut = new FanOut($address);
-$responses = $fanOut->get("/hit.php?locking=$locking&n={n}", REQUESTS, $cookie);
+$responses = (new FanOut($address))->get("/hit.php?locking=$locking&n={n}", REQUESTS, $cookie);
 $result = [
     'locking' => $locking,
     'sent' => REQUESTS,
     'ok' => count(array_filter($responses, static fn (array $response): bool => $response['status'] === 200)),
     'saved' => readCounter($locking),
-    'slowest_probe_ms' => round($fanOut->slowestProbeMs, 1),
     'responses' => $responses,
 ];
 

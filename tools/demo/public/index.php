@@ -54,9 +54,7 @@ session_write_close();
     <section aria-labelledby="scenario">
         <h2 id="scenario">Twenty concurrent requests</h2>
         <p>Each request reads a counter from the same session, works for 50 ms and increments the counter,
-            so the correct total is 20. In merge mode, requests take no lock and each writes a distinct key.
-            With the lock, four requests at a time enter PHP and the rest queue in the web server, so other visitors are
-            not blocked.</p>
+            so the correct total is 20. In merge mode, requests take no lock and each writes a distinct key.</p>
         <div class="cards" aria-live="polite">
             <?php foreach (SCENARIOS as $locking => $scenario) : ?>
                 <?= renderCard($locking, $scenario['title'], $results[$locking] ?? null) ?>

@@ -15,9 +15,6 @@ final class FanOut
     /** Exceeds the session lock timeout of 30 s. */
     private const TIMEOUT_SECONDS = 40.0;
 
-    /** Highest latency that another visitor saw while the requests ran. */
-    public float $slowestProbeMs = 0.0;
-
     /** @param string $address host:port of the web server */
     public function __construct(private readonly string $address)
     {
@@ -48,17 +45,6 @@ final class FanOut
         return $this->readResponses($sockets, $start);
     }
 
-    /** @return resource|null the socket of a request that simulates another visitor */
-    private function sendProbe()
-    {
-        $socket = $this->connect();
-        if ($socket !== null) {
-            fwrite($socket, "GET /probe.php HTTP/1.0\r\nHost: $this->address\r\n\r\n");
-        }
-
-        return $socket;
-    }
-
     /** @return resource|null */
     private function connect()
     {
@@ -80,23 +66,11 @@ final class FanOut
         $responses = [];
         $raw = array_fill_keys(array_keys($sockets), '');
         $pending = array_filter($sockets);
-        $probe = null;
-        $probeStart = $start;
         while ($pending !== [] && microtime(true) - $start < self::TIMEOUT_SECONDS) {
-            $probe ??= $this->sendProbe();
-            $ready = array_filter($pending + ['probe' => $probe]);
+            $ready = $pending;
             $write = $except = null;
             if (stream_select($ready, $write, $except, 1) === false) {
                 break;
-            }
-            if (isset($ready['probe'])) {
-                stream_get_contents($probe);
-                if (feof($probe)) {
-                    $this->slowestProbeMs = max($this->slowestProbeMs, (microtime(true) - $probeStart) * 1000.0);
-                    $probe = null;
-                    $probeStart = microtime(true);
-                }
-                unset($ready['probe']);
             }
             foreach ($ready as $i => $socket) {
                 $raw[$i] .= (string) stream_get_contents($socket);
@@ -108,7 +82,6 @@ final class FanOut
                 $responses[] = self::parseResponse($raw[$i], $start);
             }
         }
-        $this->slowestProbeMs = max($this->slowestProbeMs, (microtime(true) - $probeStart) * 1000.0);
         array_map('fclose', $pending);
         while (count($responses) < count($sockets)) {
             $responses[] = self::parseResponse('', $start);

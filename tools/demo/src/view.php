@@ -47,15 +47,13 @@ function renderResult(array $result): string
     $totalMs = max(array_column($result['responses'], 'duration_ms'));
 
     return sprintf(
-        '<p class="verdict %s"><strong>%d of %d saved</strong> %d lost, in %d ms, %d requests succeeded</p>
-        <p>Highest latency for other visitors: <strong>%d ms</strong></p>%s',
+        '<p class="verdict %s"><strong>%d of %d saved</strong> %d lost, in %d ms, %d requests succeeded</p>%s',
         $allSaved ? 'good' : 'bad',
         $result['saved'],
         $result['sent'],
         $result['sent'] - $result['saved'],
         (int) round($totalMs),
         $result['ok'],
-        (int) round($result['slowest_probe_ms']),
         renderChart($result['responses'], $totalMs)
     );
 }

@@ -10,7 +10,6 @@ use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\Command\LocksCommand;
 use Coatcheck\Symfony\Command\StatusCommand;
-use Coatcheck\Symfony\GateListener;
 use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
 use Coatcheck\Symfony\Lock\CoatcheckStore;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
@@ -55,7 +54,6 @@ final class CoatcheckExtension extends Extension
         $container->setParameter('coatcheck.session.options', $config['session']);
         $container->register('coatcheck.request_resetter', RequestResetter::class)
             ->setPublic(true)->addTag('kernel.reset', ['method' => 'reset']);
-        $container->register('coatcheck.gate_listener', GateListener::class)->addTag('kernel.event_subscriber');
         if (class_exists(Command::class)) {
             foreach ([StatusCommand::class, LocksCommand::class] as $command) {
                 $container->register($command, $command)->addArgument($client)->addTag('console.command');

@@ -6,7 +6,6 @@ namespace Coatcheck\Symfony\Tests\Bundle;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\Daemon;
-use Coatcheck\Client\Tests\Support\GateDaemon;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\DependencyInjection\Configuration;
@@ -26,7 +25,6 @@ use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\Reference;
 use Symfony\Component\Filesystem\Filesystem;
 use Symfony\Component\HttpFoundation\Request;
-use Symfony\Component\HttpFoundation\Response;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\MigratingSessionHandler;
 use Symfony\Component\HttpKernel\Kernel;
 use Symfony\Component\HttpKernel\KernelInterface;
@@ -203,21 +201,6 @@ final class CoatcheckBundleTest extends TestCase
 
         self::assertFalse($leftover->isHeld());
         self::assertTrue($workerLock->isAcquired());
-    }
-
-    public function testWorkerHoldsEachGateTicketUntilTerminate(): void
-    {
-        $gate = new GateDaemon();
-        $kernel = $this->boot([])->get('kernel');
-        foreach ([1, 2] as $claims) {
-            $request = Request::create('/', server: $gate->admitRequest());
-            $request->attributes->set('_controller', static fn () => new Response());
-
-            $response = $kernel->handle($request, catch: false);
-            $gate->awaitState($claims, tickets: 1);
-            $kernel->terminate($request, $response);
-            $gate->awaitState($claims, tickets: 0);
-        }
     }
 
     public function testSessionHandlerReceivesOptions(): void

@@ -1,4 +1,4 @@
-package gate
+package tenants
 
 import (
 	"os"
@@ -17,7 +17,6 @@ func TestPackagedSettings_GrantWebUserSocketAccess(t *testing.T) {
 	d := harness.NewDaemon(t, string(settings))
 	d.Env = []string{
 		"COATCHECK_DATA=DIR/data",
-		"COATCHECK_GATE_ADDRESS=unix:DIR/gate.sock",
 		"COATCHECK_RESP=unix:DIR/resp.sock",
 	}
 	// As in coatcheck.service: a user outside the group www-data, with only CAP_CHOWN.
@@ -31,9 +30,7 @@ func TestPackagedSettings_GrantWebUserSocketAccess(t *testing.T) {
 		fwrite($s, $argv[2]);
 		echo fgets($s);`
 	for _, c := range []struct{ user, socket, request, want string }{
-		{"www-data", "gate.sock", "GET /try HTTP/1.0\r\n\r\n", "204"},
 		{"www-data", "resp.sock", "PING\r\n", "+PONG"},
-		{"64002", "gate.sock", "", "Permission denied"},
 		{"64002", "resp.sock", "", "Permission denied"},
 	} {
 		out, err := exec.Command("setpriv", "--reuid="+c.user, "--regid="+c.user, "--clear-groups",

@@ -4,6 +4,8 @@
 
 declare(strict_types=1);
 
+// phpcs:disable PSR1.Classes.ClassDeclaration -- serialize() needs named classes
+
 require __DIR__ . '/support.php';
 
 class Account

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 	"github.com/coatcheck/coatcheck/sidecar/internal/proc"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
 // predecessor describes the running daemon that a start would replace. What it holds is in use now,
@@ -74,7 +74,7 @@ func inspectPredecessor(pid int) (*predecessor, error) {
 
 func (p *predecessor) addListener(l proc.Listener, isOpen bool) {
 	// The kernel reports the path that was bound, and the daemon binds a temporary one.
-	address, hasTemporaryPath := strings.CutSuffix(l.Address, server.TemporarySuffix)
+	address, hasTemporaryPath := strings.CutSuffix(l.Address, platform.TemporarySocketSuffix)
 	holder := heldBySystemd
 	switch {
 	case !isOpen && l.Network == "unix":

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 )
 
 // rule is an evaluated constraint that struct tags cannot express.
@@ -102,9 +102,9 @@ const DefaultTenant = "default"
 func (c *Config) socketRules() (all []rule) {
 	keyByPath := make(map[string]string)
 	claimPath := func(key, path string) {
-		path = strings.TrimSuffix(filepath.Clean(path), server.TemporarySuffix)
+		path = strings.TrimSuffix(filepath.Clean(path), platform.TemporarySocketSuffix)
 		other, duplicate := keyByPath[path]
-		all = append(all, rule{key, duplicate, "conflicts with " + other + " (sockets are created with a temporary " + server.TemporarySuffix + " suffix)"})
+		all = append(all, rule{key, duplicate, "conflicts with " + other + " (sockets are created with a temporary " + platform.TemporarySocketSuffix + " suffix)"})
 		keyByPath[path] = key
 	}
 	claimPath("socket", c.Socket)

@@ -16,11 +16,10 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
 // maxSocketPath leaves room for the temporary suffix with which sockets are created.
-const maxSocketPath = platform.MaxSocketPath - len(server.TemporarySuffix)
+const maxSocketPath = platform.MaxSocketPath - len(platform.TemporarySocketSuffix)
 
 // kind describes the syntax of a setting type.
 type kind struct {

@@ -15,16 +15,17 @@ import (
 
 // layers orders the packages from lowest to highest. A package may import only from lower layers.
 var layers = [][]string{
-	{"platform"},
-	{"command", "clock", "phpsession", "fsutil", "proc"},
-	{"wire", "store", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
-	{"client", "server", "locks/liveness", "journal"},
+	{"platform", "loglimit"},
+	{"command", "clock", "session/phpsession", "fsutil", "proc"},
+	{"wire", "store", "session", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
+	{"client", "locks/liveness", "journal"},
 	{"cluster/transport", "cluster/routing", "cluster/readlease"},
 	{"cluster/replica"},
 	{"cluster"},
-	{"locks"},
+	{"locks", "config"},
+	{"server"},
 	{"server/native", "server/redis", "server/admin", "fastcgi"},
-	{"config", "migrate"},
+	{"migrate"},
 	{"app", "doctor"},
 	{"cli"},
 	{"cmd/coatcheck", "cli/genman", "wire/genmethods"},

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
 )
 
 var (
@@ -73,7 +73,7 @@ func New(executor command.Executor, cfg Config) *Locker {
 	return &Locker{
 		executor:         executor,
 		cfg:              cfg,
-		limitedLog:       server.RateLimitLog(cfg.Log),
+		limitedLog:       loglimit.Wrap(cfg.Log),
 		stopping:         make(chan struct{}),
 		queues:           make(map[lockID]*list.List),
 		queuesByListedID: make(map[lockID]*list.List),

@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -154,13 +155,13 @@ func (c *Conn) readOnce(fd uintptr) bool {
 		return true
 	}
 	var n int
-	n, c.readErr = ReadNonblocking(fd, c.in[len(c.in):cap(c.in)])
-	if errors.Is(c.readErr, ErrWouldBlock) && len(c.in) == 0 && c.draining.Load() {
+	n, c.readErr = platform.ReadNonblocking(fd, c.in[len(c.in):cap(c.in)])
+	if errors.Is(c.readErr, platform.ErrWouldBlock) && len(c.in) == 0 && c.draining.Load() {
 		if err := unix.Shutdown(int(fd), unix.SHUT_RD); err == nil {
-			n, c.readErr = ReadNonblocking(fd, c.in[:cap(c.in)])
+			n, c.readErr = platform.ReadNonblocking(fd, c.in[:cap(c.in)])
 		}
 	}
-	if errors.Is(c.readErr, ErrWouldBlock) {
+	if errors.Is(c.readErr, platform.ErrWouldBlock) {
 		c.readErr = c.prepareToBlock()
 		return c.readErr != nil
 	}
@@ -175,7 +176,7 @@ func (c *Conn) readOnce(fd uintptr) bool {
 // error, so that the input is served first. If the connection has failed, so does the next read.
 func (c *Conn) readAhead(fd uintptr) {
 	for len(c.in) == cap(c.in) && cap(c.in) < FlushSize && c.growInput() == nil {
-		n, err := ReadNonblocking(fd, c.in[len(c.in):cap(c.in)])
+		n, err := platform.ReadNonblocking(fd, c.in[len(c.in):cap(c.in)])
 		if err != nil {
 			return
 		}

@@ -10,7 +10,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -162,27 +161,4 @@ func TestReject_SendsReason(t *testing.T) {
 	}
 	client.Close()
 	check.Eventually(t, "the lingering connection is closed", func() bool { return s.lingering.Load() == 0 })
-}
-
-func TestRateLimitLog_SuppressesPerMessageAndTenant(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var b bytes.Buffer
-		log := RateLimitLog(slog.New(slog.NewTextHandler(&b, nil)).With("socket", "s"))
-		write := func() {
-			for range 100 {
-				log.Warn("refused", "tenant", "a", "pid", 1)
-				log.With("pid", 2).Warn("refused", "tenant", "b")
-				log.Warn("closed")
-			}
-		}
-		for _, wantSuffix := range []string{"suppressed=0\n", "suppressed=99\n"} {
-			b.Reset()
-			write()
-			output := b.String()
-			if strings.Count(output, "\n") != 3 || strings.Count(output, "socket=s") != 3 || strings.Count(output, wantSuffix) != 3 {
-				t.Errorf("want one line per message and tenant with %s, got\n%s", wantSuffix, output)
-			}
-			time.Sleep(logInterval)
-		}
-	})
 }

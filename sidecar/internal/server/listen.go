@@ -13,9 +13,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 )
 
-// TemporarySuffix is appended to a Unix socket's path until its permissions are set.
-const TemporarySuffix = ".new"
-
 // SocketPermissions holds the mode and ownership of a socket file.
 type SocketPermissions struct {
 	Mode  fs.FileMode
@@ -83,7 +80,7 @@ func describeSocketError(path string, err error) error {
 // createSocket binds a temporary path under a restrictive umask, so that no client can connect
 // before the permissions are set. It then passes that path to finish.
 func createSocket(path string, perms SocketPermissions, finish func(tempPath string) error) (net.Listener, error) {
-	tempPath := path + TemporarySuffix
+	tempPath := path + platform.TemporarySocketSuffix
 	if err := os.Remove(tempPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ type unreadFiles struct {
 // error nothing was sent, and the connection remains usable. It must be a Unix socket.
 func (c *Conn) PassFile(f *os.File, response []byte) error {
 	if !c.writeMu.TryLock() {
-		return ErrWouldBlock
+		return platform.ErrWouldBlock
 	}
 	defer c.writeMu.Unlock()
 	u := &c.server.unread

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
 )
 
 const (
@@ -54,7 +56,7 @@ func New(l net.Listener, log *slog.Logger, memoryTimeout time.Duration) *Server 
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Server{
 		Listener:      l,
-		Log:           RateLimitLog(log),
+		Log:           loglimit.Wrap(log),
 		WriteTimeout:  defaultWriteTimeout,
 		MemoryTimeout: memoryTimeout,
 		DrainTimeout:  defaultDrainTimeout,

@@ -2,7 +2,6 @@ package server
 
 import (
 	"errors"
-	"io"
 	"net"
 	"os"
 	"syscall"
@@ -11,9 +10,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
-
-// ErrWouldBlock is returned by a non-blocking read when no data is available.
-var ErrWouldBlock error = syscall.EAGAIN
 
 // errOutputBufferFull is returned when a write would block and the response does not fit in the
 // tenant's output buffer quota.
@@ -63,23 +59,6 @@ func (s *socket) PeerClosed() bool {
 	closed := false
 	err := s.raw.Control(func(fd uintptr) { closed = platform.IsPeerClosed(fd) })
 	return closed || err != nil
-}
-
-// ReadNonblocking reads available data into b, which must not be empty. It returns ErrWouldBlock if
-// there is none, and io.EOF if the connection is closed or has failed.
-func ReadNonblocking(fd uintptr, b []byte) (int, error) {
-	for {
-		n, errno := platform.Receive(fd, b)
-		switch {
-		case errno == syscall.EINTR:
-		case errno == syscall.EAGAIN:
-			return 0, ErrWouldBlock
-		case errno != 0 || n == 0:
-			return 0, io.EOF
-		default:
-			return n, nil
-		}
-	}
 }
 
 // write writes all of b or times out. reserved is the amount of outputQuota that the caller holds

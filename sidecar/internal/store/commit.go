@@ -4,7 +4,7 @@ import (
 	"bytes"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/phpsession"
+	"github.com/coatcheck/coatcheck/sidecar/internal/session/phpsession"
 )
 
 // checkWrite returns why the client may no longer write the session, or NoReason. sess may be nil.

@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/phpsession"
+	"github.com/coatcheck/coatcheck/sidecar/internal/session/phpsession"
 )
 
 // Eviction is the policy for evicting values when a memory limit is reached. Provisional sessions

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
 // asyncConn is a net.Conn whose Write never blocks. Bytes that do not fit in the socket buffer are
@@ -63,8 +62,8 @@ func (c *asyncConn) Read(b []byte) (int, error) {
 
 // readNonblocking is the RawConn.Read callback. It returns false if the read would block.
 func (c *asyncConn) readNonblocking(fd uintptr) bool {
-	c.readN, c.readErr = server.ReadNonblocking(fd, c.readBuf)
-	return !errors.Is(c.readErr, server.ErrWouldBlock)
+	c.readN, c.readErr = platform.ReadNonblocking(fd, c.readBuf)
+	return !errors.Is(c.readErr, platform.ErrWouldBlock)
 }
 
 // writeNonblocking is the RawConn.Write callback. It ignores errors because the unwritten bytes go

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
 )
 
 // certExpiryWarning is how long before its certificate expires a node starts logging warnings.
@@ -108,7 +108,7 @@ func newCluster(cfg Config) *Cluster {
 	}
 	return &Cluster{
 		cfg:         cfg,
-		limitedLog:  server.RateLimitLog(cfg.Log),
+		limitedLog:  loglimit.Wrap(cfg.Log),
 		changed:     make(chan struct{}),
 		servers:     make(map[uint64]*conn),
 		agents:      make(map[uint64]*conn),

@@ -2,6 +2,7 @@ package native
 
 import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -27,11 +28,11 @@ func sessionCommit(c *conn, req wire.SessionCommitRequest) (wire.SessionCommitRe
 		return wire.SessionCommitResponse{}, err
 	case r.Reason == command.TooLong:
 		return wire.SessionCommitResponse{}, wire.TooLargeError("the merged session", int(r.RequiredBytes), cmd.Merge.MaxBytes)
-	case r.Status == command.Refused:
-		c.reportRejectedCommit(cmd, r.Reason)
+	}
+	session.ReportCommit(c.s.net.Log, c.s.cfg.Metrics.sessions, c.clientInfo, cmd, r)
+	if r.Status == command.Refused {
 		return wire.SessionCommitResponse{}, rejectionError(&r)
 	}
-	c.reportConcurrentCommit(cmd)
 	return wire.SessionCommitResponse{Stored: r.Applied, Released: cmd.Response.Released, Revision: cmd.Response.Revision}, nil
 }
 
@@ -53,7 +54,7 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		Header:          header,
 		Guard:           command.Guard{Token: req.Token, FencingToken: uint64(req.FencingToken), Revision: uint64(req.Revision)},
 		Value:           req.Data,
-		Label:           shortenLabel(req.Label),
+		Label:           session.ShortenLabel(req.Label),
 		TTLMillis:       req.TTLMillis,
 		Touch:           req.Touch,
 		Release:         req.Release,
@@ -69,35 +70,4 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		}
 	}
 	return cmd, nil
-}
-
-// reportRejectedCommit logs and counts a rejected commit, unless it had nothing to write.
-func (c *conn) reportRejectedCommit(cmd *command.SessionCommit, reason command.Reason) {
-	if cmd.Touch && reason != command.Full {
-		return
-	}
-	c.s.cfg.Metrics.rejectedWrites.WithLabelValues(reason.String()).Inc()
-	c.s.net.Log.Warn("session write rejected", c.commitAttrs(cmd, "fencing_token", cmd.FencingToken, "reason", reason.String())...)
-}
-
-// reportConcurrentCommit logs and counts the concurrent changes that a commit merged or discarded.
-func (c *conn) reportConcurrentCommit(cmd *command.SessionCommit) {
-	r := &cmd.Response
-	metrics := c.s.cfg.Metrics
-	switch r.Outcome {
-	case command.CommitMerged:
-		metrics.merges.Inc()
-	case command.CommitOverwrote:
-		metrics.sessionOverwrites.Inc()
-		c.s.net.Log.Warn("lock holder overwrote a concurrent session write", c.commitAttrs(cmd)...)
-	}
-	if len(r.OverwrittenKeys) > 0 {
-		metrics.keyOverwrites.Inc()
-		c.s.net.Log.Info("merge overwrote a concurrent change", c.commitAttrs(cmd, "keys", r.OverwrittenKeys)...)
-	}
-}
-
-func (c *conn) commitAttrs(cmd *command.SessionCommit, more ...any) []any {
-	attrs := []any{"session", command.HandleOf(cmd.Key), "tenant", c.s.cfg.Tenant.Name, "pid", c.clientInfo.PID, "script", c.clientInfo.Script}
-	return append(attrs, more...)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -35,9 +36,9 @@ type conn struct {
 	hasNearCache  bool // the client has received its tenant's region
 	waits         waitSet
 
-	sessions   sessionAccess // set by hello
-	heldImport importScope   // what this client holds for an import, if any
-	dump       *dumpStream   // nil unless the client is reading a dump
+	sessions   session.Access // set by hello
+	importHold *session.Hold  // nil unless the client is importing sessions
+	dump       *dumpStream    // nil unless the client is reading a dump
 
 	lockRequest   locks.Request // the current request; passed to c.client through ctx
 	stopPeerWatch func()        // nil until watchPeerExit is called
@@ -91,7 +92,7 @@ func peerOf(raw syscall.RawConn) peer {
 func (c *conn) serve() {
 	c.initState()
 	c.Run()
-	c.releaseImportHold()
+	c.importHold.Release()
 	c.waits.cancelAll()
 	c.client.Close()
 	c.waits.running.Wait()

@@ -179,8 +179,8 @@ func admitAlways[R any](c *conn, _ R) error { return c.chargeRate(true) }
 
 // admitSessionRead also rejects the request while an import blocks the session's namespace.
 func admitSessionRead(c *conn, session wire.SessionRef) error {
-	if c.s.blockedByImport(c, session.Prefix) {
-		return errImportInProgress
+	if err := c.s.importHolds.Admit(c.sessions.Scope(session.Prefix), c.importHold); err != nil {
+		return err
 	}
 	return admitRateLimited(c, session)
 }

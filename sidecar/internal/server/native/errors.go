@@ -8,6 +8,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -27,7 +28,8 @@ var errorMappings = []struct {
 	{locks.ErrStopping, wire.Unavailable, "stopping"}, // clients retry after the restart
 	{locks.ErrClosed, wire.Unavailable, "stopping"},
 	{ErrStarting, wire.Unavailable, "starting"},
-	{errImportInProgress, wire.Unavailable, "starting"},
+	{session.ErrImportInProgress, wire.Unavailable, "starting"},
+	{session.ErrHoldTaken, wire.Refused, "busy"},
 	{server.ErrInputBufferFull, wire.Unavailable, tenant.ReasonInputBuffer.String()},
 	{tenant.ErrNoMemory, wire.Unavailable, tenant.ReasonOutputBuffer.String()},
 	{command.ErrReadOnly, wire.Unavailable, "journal_unwritable"},

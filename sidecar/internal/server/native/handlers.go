@@ -110,7 +110,7 @@ func serverStatus(c *conn, _ wire.EmptyRequest) (wire.Pairs, error) {
 	if err != nil {
 		return nil, err
 	}
-	status = append(status, wire.Pair{Key: "session_user", Value: c.sessions.caller.User})
+	status = append(status, wire.Pair{Key: "session_user", Value: c.sessions.Caller().User})
 	if c.s.cfg.Pool == nil {
 		return status, nil
 	}

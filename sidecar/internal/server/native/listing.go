@@ -50,7 +50,7 @@ func (c *conn) listLocks(cmd command.Returning[command.LocksResponse], limit int
 func serverLocks(c *conn, req wire.ServerLocksRequest) (wire.List[wire.HeldLockRow], error) {
 	cmd := &command.ListHeldLocks{
 		Header:        c.header(nil, nil),
-		SessionFilter: command.SessionFilter{User: c.sessions.listedUser},
+		SessionFilter: c.sessions.Listable(),
 		Limit:         clampLimit(req.Limit),
 	}
 	r, err := c.listLocks(cmd, cmd.Limit)

@@ -3,16 +3,14 @@ package native
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // Metrics holds the Prometheus collectors shared by all Servers of a daemon.
 type Metrics struct {
 	requests            []map[wire.Code]prometheus.Counter // by method and error code; the empty code is "ok"
-	rejectedWrites      *prometheus.CounterVec
-	merges              prometheus.Counter
-	sessionOverwrites   prometheus.Counter
-	keyOverwrites       prometheus.Counter
+	sessions            *session.Metrics
 	malformed           prometheus.Counter
 	rejectedConnections prometheus.Counter
 }
@@ -24,9 +22,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	}, []string{"method", "outcome"})
 	m := &Metrics{
 		requests: make([]map[wire.Code]prometheus.Counter, len(handlers)),
-		rejectedWrites: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "coatcheck_session_writes_rejected_total", Help: "Rejected session writes, by reason.",
-		}, []string{"reason"}),
+		sessions: session.NewMetrics(r),
 		malformed: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "coatcheck_connections_malformed_total", Help: "Client connections closed because of a protocol violation.",
 		}),
@@ -34,15 +30,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 			Name: "coatcheck_connections_rejected_total", Help: "Connections rejected because limits.connections was reached.",
 		}),
 	}
-	m.merges = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "coatcheck_session_merges_total", Help: "Session writes that were merged with a concurrent write.",
-	})
-	overwrites := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "coatcheck_session_overwrites_total", Help: "Session writes that discarded a concurrent change, by scope (session or merge_key).",
-	}, []string{"scope"})
-	m.sessionOverwrites = overwrites.WithLabelValues("session")
-	m.keyOverwrites = overwrites.WithLabelValues("merge_key")
-	r.MustRegister(m.merges, overwrites, requests, m.rejectedWrites, m.malformed, m.rejectedConnections)
+	r.MustRegister(requests, m.malformed, m.rejectedConnections)
 	for method := range m.requests {
 		byCode := map[wire.Code]prometheus.Counter{"": requests.WithLabelValues(wire.Method(method).String(), "ok")}
 		for _, code := range wire.Codes {

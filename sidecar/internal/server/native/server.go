@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
 	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -68,7 +68,7 @@ type Server struct {
 	locker      *locks.Locker
 	net         *server.Server
 	ready       atomic.Bool // set by Ready
-	importHolds sync.Map    // session bucket to *importHold, for each running import
+	importHolds session.ImportHolds
 }
 
 // ErrStarting is returned for requests that arrive before Ready is called.

@@ -1,28 +1,46 @@
 package native
 
 import (
-	"cmp"
+	"errors"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-func (c *conn) sessionHeader(session wire.SessionRef) (command.Header, error) {
-	if !wire.IsSessionID(session.ID) {
+// authorizeSessions sets the connection's session access from its peer credentials.
+func (c *conn) authorizeSessions(actAs string) error {
+	if c.peer.uid == unknownUID {
+		return newError(wire.Refused, "uid", "the kernel did not report the client's user")
+	}
+	credentials := session.Credentials{UID: c.peer.uid, IsPrivileged: c.isPrivileged(), ActAs: actAs}
+	access, err := session.Authorize(credentials, c.s.cfg.UserAliases)
+	if errors.Is(err, session.ErrNotPrivileged) {
+		return c.requirePrivileged("access the sessions of user " + actAs)
+	}
+	if err != nil {
+		return err
+	}
+	c.sessions = access
+	return nil
+}
+
+func (c *conn) sessionHeader(ref wire.SessionRef) (command.Header, error) {
+	if !wire.IsSessionID(ref.ID) {
 		return command.Header{}, newError(wire.Refused, "invalid_id", "the session ID must consist of 1 to 256 characters from [A-Za-z0-9,-]")
 	}
-	header := c.header(session.Prefix, session.ID)
-	header.Caller = c.sessions.caller
+	header := c.header(ref.Prefix, ref.ID)
+	header.Caller = c.sessions.Caller()
 	return header, nil
 }
 
 // openSessionHeader is like sessionHeader, but follows a waiter to its temporary copy.
-func (c *conn) openSessionHeader(session wire.OpenSessionRef) (command.Header, error) {
-	header, err := c.sessionHeader(session.SessionRef)
-	if session.Copy != 0 {
-		header.Keyspace = header.Keyspace.ForCopies(uint64(session.Copy))
+func (c *conn) openSessionHeader(ref wire.OpenSessionRef) (command.Header, error) {
+	header, err := c.sessionHeader(ref.SessionRef)
+	if ref.Copy != 0 {
+		header.Keyspace = header.Keyspace.ForCopies(uint64(ref.Copy))
 	}
 	return header, err
 }
@@ -91,15 +109,13 @@ func sessionRelease(c *conn, req wire.SessionLockRequest) (wire.BoolResponse, er
 	return c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.OpenSessionRef)
 }
 
-// sessionDestroy always destroys the ID. A temporary copy stays for the remaining waiters, as an
-// unlinked file does.
 func sessionDestroy(c *conn, req wire.SessionDestroyRequest) (wire.BoolResponse, error) {
-	found, err := c.runSessionOp(&command.SessionDestroy{Token: req.Token}, wire.OpenSessionRef{SessionRef: req.SessionRef})
-	if req.Copy == 0 {
-		return found, err
+	header, err := c.sessionHeader(req.SessionRef)
+	if err != nil {
+		return false, err
 	}
-	_, releaseErr := c.runSessionOp(&command.SessionRelease{Token: req.Token}, req.OpenSessionRef)
-	return found, cmp.Or(err, releaseErr)
+	found, err := session.Destroy(c.executeChecked, header, req.Token, uint64(req.Copy))
+	return wire.BoolResponse(found), err
 }
 
 func sessionExists(c *conn, req wire.SessionRef) (wire.BoolResponse, error) {
@@ -107,8 +123,8 @@ func sessionExists(c *conn, req wire.SessionRef) (wire.BoolResponse, error) {
 }
 
 // runSessionOp executes cmd and responds with whether it found or changed the session.
-func (c *conn) runSessionOp(cmd command.Command, session wire.OpenSessionRef) (wire.BoolResponse, error) {
-	header, err := c.openSessionHeader(session)
+func (c *conn) runSessionOp(cmd command.Command, ref wire.OpenSessionRef) (wire.BoolResponse, error) {
+	header, err := c.openSessionHeader(ref)
 	if err != nil {
 		return false, err
 	}

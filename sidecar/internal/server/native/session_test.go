@@ -120,11 +120,8 @@ func TestSessionHold_BlocksOtherClients(t *testing.T) {
 	}
 	importer.Close()
 	check.Eventually(t, "the hold is released", func() bool {
-		held := false
-		for range srv.s.importHolds.Range {
-			held = true
-		}
-		return !held
+		_, err := other.Call(t.Context(), "session.exists", p("id", "abc"))
+		return err == nil
 	})
 	other.mustCall("session.exists", "id", "abc")
 }

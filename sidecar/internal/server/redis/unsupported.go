@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
 )
 
 // Values of the label "kind".
@@ -36,7 +36,7 @@ type unsupportedTracker struct {
 	requests *prometheus.CounterVec
 
 	mu      sync.Mutex // guards the fields below
-	limits  map[feature]*server.LogLimiter
+	limits  map[feature]*loglimit.Limiter
 	scripts int // number of script names in limits
 }
 
@@ -47,11 +47,11 @@ func newUnsupportedTracker(r prometheus.Registerer) *unsupportedTracker {
 	}, []string{"kind", "name"})
 	requests.WithLabelValues(kindCommand, otherName) // export the metric from the start
 	r.MustRegister(requests)
-	return &unsupportedTracker{requests: requests, limits: make(map[feature]*server.LogLimiter)}
+	return &unsupportedTracker{requests: requests, limits: make(map[feature]*loglimit.Limiter)}
 }
 
 // countRequest counts one request and returns the log limiter for its feature.
-func (t *unsupportedTracker) countRequest(f feature) *server.LogLimiter {
+func (t *unsupportedTracker) countRequest(f feature) *loglimit.Limiter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if f.kind == kindScript && t.limits[f] == nil {
@@ -62,7 +62,7 @@ func (t *unsupportedTracker) countRequest(f feature) *server.LogLimiter {
 		}
 	}
 	if t.limits[f] == nil {
-		t.limits[f] = new(server.LogLimiter)
+		t.limits[f] = new(loglimit.Limiter)
 	}
 	t.requests.WithLabelValues(f.kind, f.name).Inc()
 	return t.limits[f]

@@ -1,4 +1,5 @@
-package server
+// Package loglimit rate-limits the log messages that clients can trigger at will.
+package loglimit
 
 import (
 	"context"
@@ -9,15 +10,15 @@ import (
 
 const logInterval = 10 * time.Second
 
-// LogLimiter allows one log record every ten seconds. The zero value is ready to use.
-type LogLimiter struct {
+// Limiter allows one log record every ten seconds. The zero value is ready to use.
+type Limiter struct {
 	mu          sync.Mutex
 	nextAllowed time.Time // guarded by mu
 	suppressed  int64     // guarded by mu
 }
 
 // Allow reports whether a record may be logged and, if so, how many were suppressed before it.
-func (l *LogLimiter) Allow(now time.Time) (suppressed int64, ok bool) {
+func (l *Limiter) Allow(now time.Time) (suppressed int64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now.Before(l.nextAllowed) {
@@ -30,16 +31,16 @@ func (l *LogLimiter) Allow(now time.Time) (suppressed int64, ok bool) {
 	return suppressed, true
 }
 
-// RateLimitLog returns a logger that emits each message at most once every ten seconds per value of
+// Wrap returns a logger that emits each message at most once every ten seconds per value of
 // the "tenant" attribute, with a count of the suppressed records. Messages must be constants,
 // because the limiters are never evicted.
-func RateLimitLog(log *slog.Logger) *slog.Logger {
+func Wrap(log *slog.Logger) *slog.Logger {
 	return slog.New(&rateLimitedHandler{Handler: log.Handler(), limiters: new(sync.Map)})
 }
 
 type rateLimitedHandler struct {
 	slog.Handler
-	limiters *sync.Map // limiterKey to *LogLimiter; shared with derived handlers
+	limiters *sync.Map // limiterKey to *Limiter; shared with derived handlers
 }
 
 type limiterKey struct{ message, tenant string }
@@ -65,9 +66,9 @@ func (h *rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	})
 	limiter, ok := h.limiters.Load(key)
 	if !ok {
-		limiter, _ = h.limiters.LoadOrStore(key, &LogLimiter{})
+		limiter, _ = h.limiters.LoadOrStore(key, &Limiter{})
 	}
-	suppressed, ok := limiter.(*LogLimiter).Allow(r.Time)
+	suppressed, ok := limiter.(*Limiter).Allow(r.Time)
 	if !ok {
 		return nil
 	}

@@ -29,7 +29,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -55,7 +54,6 @@ type App struct {
 	journal       *journal.Journal          // nil without a data directory, and on an agent
 	livenessFiles map[string]*liveness.File // by tenant; empty unless locksSurviveRestart
 	tenants       *tenant.Set
-	users         redis.Users
 	sockets       []*native.Server
 	pool          *fastcgi.Pool // nil without an fpm address
 
@@ -103,7 +101,7 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 		a.startAdmin,
 		a.serveSockets,
 		a.loadJournal,
-		a.startRESP,
+		a.startRedis,
 		a.rejectUnusedListeners,
 		a.startClusterNode,
 	}
@@ -194,7 +192,7 @@ var readHostClocks = clock.ReadHost
 // startStore creates the empty store, the journal, the executor, the near cache and the locker.
 func (a *App) startStore() error {
 	state := store.New(store.Limits{
-		Total: int64(a.cfg.Memory.Limit), Tenant: int64(a.cfg.Memory.TenantLimit), Tenants: a.memoryLimits(),
+		Total: int64(a.cfg.Memory.Limit), Tenants: a.memoryLimits(),
 		Eviction: evictionPolicies[a.cfg.Memory.Eviction],
 	})
 	a.store = state

@@ -132,7 +132,7 @@ func (d clusterDisk) Flush(then func()) bool { return d.a.journal.Flush(then) }
 // the forwarding envelope.
 func (a *App) maxPeerFrame() int {
 	const envelopeBytes = 4 << 20
-	return int(max(a.cfg.Limits.MaxFrame, a.cfg.Redis.MaxCommand, a.cfg.Redis.MaxReply)) + envelopeBytes
+	return int(max(a.cfg.Limits.MaxFrame, a.cfg.Redis.MaxReply)) + envelopeBytes
 }
 
 // startClusterNode must run after journal replay. It comes late in Start so that Stop transfers

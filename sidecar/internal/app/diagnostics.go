@@ -46,7 +46,7 @@ func sumSamples(metrics []*dto.MetricFamily, name, labelValue string) (sum int64
 func (a *App) diagnoseMemory(ctx context.Context) ([]wire.MemoryDiagnostics, error) {
 	tenants := []string{""}
 	for _, t := range a.tenants.All() {
-		if a.cfg.Tenant(t.Name).MemoryLimit > 0 || a.cfg.Memory.TenantLimit > 0 {
+		if a.cfg.Tenant(t.Name).MemoryLimit > 0 {
 			tenants = append(tenants, t.Name)
 		}
 	}

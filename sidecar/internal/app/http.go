@@ -14,8 +14,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
-	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -37,35 +35,6 @@ func (a *App) startAdmin() error {
 		Overview: a.overview, Token: token, SingleTenant: len(a.tenants.All()) == 1, Log: a.log,
 	})
 	return a.serveAdmin(handler)
-}
-
-// startRESP starts the Redis endpoint. It must follow loadJournal, so that clients never see a
-// partially loaded store.
-func (a *App) startRESP() error {
-	if a.cfg.RESP.IsZero() {
-		return nil
-	}
-	listener, err := a.listen("resp", a.cfg.RESP, a.socketPermissions())
-	if err != nil {
-		return err
-	}
-	server := redis.New(redis.Config{
-		Address: a.cfg.RESP.String(), Tenants: a.tenants, Tenant: config.DefaultTenant, Users: a.users,
-		Connections:  tenant.NewQuota(int64(a.cfg.Redis.Connections)),
-		MaxArguments: a.cfg.Redis.MaxArguments, MaxCommand: int(a.cfg.Redis.MaxCommand),
-		MaxReply: int(a.cfg.Redis.MaxReply), IdleTimeout: a.cfg.Redis.IdleTimeout, Timeout: a.cfg.Limits.MessageTimeout,
-		Batching: a.node != nil, Version: a.version, Log: a.log, Metrics: redis.NewMetrics(a.registry),
-	}, listener, a.locker)
-	a.registry.MustRegister(collector(func(emit emitFunc) {
-		emit("coatcheck_resp_connections", "Open Redis protocol connections.", int64(server.Connections()))
-		emit("coatcheck_resp_connections_limit", "Maximum number of Redis protocol connections (redis.connections).", int64(a.cfg.Redis.Connections))
-	}))
-	a.runComponent("resp", server.Serve)
-	a.onStop("resp", func() error {
-		server.Close()
-		return nil
-	})
-	return nil
 }
 
 const maxAdminConnections = 1_000

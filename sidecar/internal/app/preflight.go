@@ -37,7 +37,7 @@ func Preflight(cfg config.Config, runningPID int, log *slog.Logger) error {
 		return fmt.Errorf("inspect the running daemon: %w", err)
 	}
 	p := preflight{&App{cfg: cfg, log: log, livenessFiles: make(map[string]*liveness.File)}, running}
-	return errors.Join(p.resolveMemoryLimit(), p.startTenants(), p.checkAdminToken(), p.checkData(), p.checkCluster(), p.checkEndpoints())
+	return errors.Join(p.resolveMemoryLimit(), p.startTenants(), p.checkAdminToken(), p.checkRedisPasswords(), p.checkData(), p.checkCluster(), p.checkEndpoints())
 }
 
 func (p preflight) checkAdminToken() error {
@@ -46,6 +46,15 @@ func (p preflight) checkAdminToken() error {
 	}
 	if _, err := admin.ReadToken(p.cfg.AdminTokenFile); err != nil {
 		return fmt.Errorf("admin_token_file: %w", err)
+	}
+	return nil
+}
+
+func (p preflight) checkRedisPasswords() error {
+	for _, e := range p.cfg.RedisEndpoints() {
+		if _, err := readRedisPassword(e); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ func TestPreflight_PredictsStartWithoutDisturbingDaemon(t *testing.T) {
 		"admin_token_file":          func(c *config.Config) { c.AdminTokenFile = missing },
 		"no such file": func(c *config.Config) {
 			c.RESP = unixAddr(filepath.Join(dir, "resp"))
-			c.Redis.Users = missing
+			c.RESPPasswordFile = missing
 		},
 		"not a directory":                 func(c *config.Config) { c.Data = public },
 		"parent directory does not exist": func(c *config.Config) { c.Admin = unixAddr(missing) },

@@ -1,13 +1,11 @@
 package app
 
 import (
-	"cmp"
 	"runtime"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -24,22 +22,14 @@ func (a *App) memoryLimits() map[string]int64 {
 
 // tenantMemoryLimit returns a tenant's own memory limit in bytes, or 0 if it has none.
 func (a *App) tenantMemoryLimit(name string) int64 {
-	return int64(cmp.Or(a.cfg.Tenant(name).MemoryLimit, a.cfg.Memory.TenantLimit))
+	return int64(a.cfg.Tenant(name).MemoryLimit)
 }
 
-// startTenants creates the default tenant and those named in the configuration or Redis users file.
-func (a *App) startTenants() (err error) {
-	if path := a.cfg.Redis.Users; path != "" && !a.cfg.RESP.IsZero() {
-		if a.users, err = redis.ReadUsers(path); err != nil {
-			return err
-		}
-	}
+// startTenants creates the default tenant and those named in the configuration.
+func (a *App) startTenants() error {
 	names := map[string]bool{config.DefaultTenant: true}
 	for _, t := range a.cfg.Tenants {
 		names[t.Name] = true
-	}
-	for _, u := range a.users {
-		names[u.Tenant] = true
 	}
 	limits := make(map[string]tenant.Limits)
 	for name := range names {
@@ -78,7 +68,7 @@ func (a *App) warnIfMemoryOvercommitted(names map[string]bool) {
 	for name := range names {
 		limit := a.tenantMemoryLimit(name)
 		if limit == 0 {
-			a.log.Warn("tenant without a memory limit can exhaust memory.limit; set its memory_limit or memory.tenant_limit",
+			a.log.Warn("tenant without a memory limit can exhaust memory.limit; set its memory_limit",
 				"tenant", name, "memory.limit", totalLimit)
 			return
 		}
@@ -97,12 +87,12 @@ const reservedFileDescriptors = 64
 // already raised the soft limit to the hard limit.
 func (a *App) warnIfFileLimitTooLow() {
 	required := a.cfg.Limits.Connections + reservedFileDescriptors
-	if !a.cfg.RESP.IsZero() {
-		required += a.cfg.Redis.Connections
+	if len(a.cfg.RedisEndpoints()) > 0 {
+		required += a.cfg.Limits.Connections
 	}
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err == nil && limit.Cur < uint64(required) {
-		a.log.Warn("connection limits exceed the open file limit; raise LimitNOFILE, or lower limits.connections or redis.connections",
+		a.log.Warn("connection limits exceed the open file limit; raise LimitNOFILE, or lower limits.connections",
 			"files", limit.Cur, "needed", required)
 	}
 }

@@ -50,10 +50,15 @@ type Config struct {
 	// next to the socket.
 	Data string `key:"data" default:"" allow:"a directory, or empty" flag:"DIR for persistent data; in-memory only if empty"`
 
-	// RESP is the listen address of the Redis protocol endpoint, which is disabled if empty. A Unix
-	// socket uses socket_mode and socket_group. A non-loopback address requires redis.users.
-	// Connections are not encrypted.
+	// RESP is the listen address of the default tenant's Redis protocol endpoint, which is disabled
+	// if empty. A Unix socket uses socket_mode and socket_group. A non-loopback address requires
+	// resp_password_file. Connections are not encrypted.
 	RESP Addr `key:"resp" default:"" allow:"unix:/path, host:port, or empty" flag:"ADDR of the Redis-protocol endpoint; disabled if empty"`
+
+	// RESPPasswordFile is a file containing the password that clients of resp must send, like
+	// requirepass in Redis. Use a long random one. If empty, authentication is disabled. The file
+	// needs the same permissions as journal.key_file.
+	RESPPasswordFile string `key:"resp_password_file" default:"" allow:"an absolute path, or empty"`
 
 	// Admin is the listen address for the status page, health checks and metrics, which are
 	// disabled if empty. The status page lists the locks of all tenants, so prefer a Unix socket on
@@ -95,7 +100,7 @@ type Config struct {
 	// Memory configures memory limits and eviction for stored data.
 	Memory Memory `key:"memory"`
 
-	// Redis configures the Redis protocol endpoint. It applies only if resp is set.
+	// Redis configures the Redis protocol endpoints of all tenants.
 	Redis Redis `key:"redis"`
 
 	// Cluster configures replication across nodes, and is enabled by setting role. See
@@ -118,6 +123,14 @@ type Tenant struct {
 	// Leave it empty for the default tenant and for tenants that only use the Redis protocol.
 	Socket string `key:"socket" default:"" allow:"a unique absolute path of at most 103 bytes (99 on macOS), or empty"`
 
+	// RESP is the listen address of the tenant's Redis protocol endpoint. All of its clients belong
+	// to this tenant. A Unix socket uses mode, owner and group. A TCP address requires
+	// resp_password_file, and so does allowed_uids.
+	RESP Addr `key:"resp" default:"" allow:"unix:/path, host:port, or empty"`
+
+	// RESPPasswordFile is like the top-level resp_password_file, for this tenant's resp.
+	RESPPasswordFile string `key:"resp_password_file" default:"" allow:"an absolute path, or empty"`
+
 	// Mode sets the socket's permissions, in octal.
 	Mode fs.FileMode `key:"mode" default:"0660"`
 
@@ -130,15 +143,15 @@ type Tenant struct {
 
 	// AllowedUIDs restricts the socket to the listed user names or UIDs, verified with SO_PEERCRED.
 	// All other users, including root, are rejected. If empty, only the socket's permissions apply.
-	// Redis protocol clients authenticate with passwords instead.
+	// Redis protocol clients authenticate with a password instead.
 	AllowedUIDs UIDs `key:"allowed_uids" default:""`
 
-	// MemoryLimit overrides memory.tenant_limit for this tenant. Reaching it evicts only this
-	// tenant's entries.
+	// MemoryLimit bounds the estimated memory usage of this tenant's data. Reaching it evicts only
+	// this tenant's entries. Without it, the tenant's sessions can exhaust memory.limit.
 	MemoryLimit Size `key:"memory_limit" default:"0" min:"0" max:"16777216MiB"`
 
 	// Connections is the maximum number of concurrent connections for this tenant, across both
-	// protocols. The global limits.connections and redis.connections also apply.
+	// protocols. The global limits.connections also applies.
 	Connections int `key:"connections" default:"0" min:"0" max:"1000000"`
 
 	// RequestsPerSecond is the tenant's rate limit across both protocols, with a burst of one
@@ -204,18 +217,20 @@ type Journal struct {
 
 // Limits is the section [limits].
 type Limits struct {
-	// MaxFrame is the maximum size of a request or response. The largest session or value is a few
-	// hundred bytes smaller. Buffers grow as data arrives, up to this size per connection.
+	// MaxFrame is the maximum size of a request, a response or a Redis command. The largest session
+	// or value is a few hundred bytes smaller. Buffers grow as data arrives, up to this size per
+	// connection.
 	MaxFrame Size `key:"max_frame" default:"16MiB" min:"64KiB" max:"256MiB"`
 
-	// Connections is the maximum number of concurrent client connections across all tenants. Each
+	// Connections is the maximum number of concurrent client connections across all tenants. Redis
+	// protocol connections are counted separately, so that they cannot crowd out sessions. Each
 	// php-fpm worker holds one, which costs a file descriptor and a few kilobytes. The open file
-	// limit (ulimit -n) must be higher than this value.
+	// limit (ulimit -n) must be higher than this value, or twice as high with a Redis endpoint.
 	Connections int `key:"connections" default:"10000" min:"1" max:"1000000"`
 
 	// InputBuffer is the per-tenant memory limit for pending requests, across both protocols. At
 	// the limit, clients that send more partial input are disconnected and requests that would
-	// block are rejected. It must be at least max_frame and redis.max_command. It covers:
+	// block are rejected. It must be at least max_frame. It covers:
 	//   - partially received requests, beyond the first 4 KiB per connection.
 	//   - commands queued between MULTI and EXEC.
 	//   - blocked requests, at twice the length of the key or lock name, plus 8 KiB if the
@@ -245,10 +260,6 @@ type Memory struct {
 	// never evicted. Allow about a third more for the process as a whole.
 	Limit AutoSize `key:"limit" default:"auto" min:"0" max:"16777216MiB"`
 
-	// TenantLimit is the default memory limit per tenant. Reaching it evicts only that tenant's
-	// entries. 0 means unlimited, which lets one tenant's sessions exhaust the global limit.
-	TenantLimit Size `key:"tenant_limit" default:"0" min:"0" max:"16777216MiB"`
-
 	// Eviction is the policy for evicting values at a memory limit.
 	//   - lru: evict the least recently used values, approximated by sampling.
 	//   - volatile-ttl: evict the values closest to expiry, and never those without a TTL.
@@ -264,20 +275,8 @@ type Memory struct {
 
 // Redis is the section [redis]. It has no effect without resp.
 type Redis struct {
-	// Users is a file with one user:tenant:bcrypt-hash entry per line, as printed by coatcheck
-	// redis-user. It needs the same permissions as journal.key_file. Clients that send only a
-	// password authenticate as "default". If empty, authentication is disabled.
-	Users string `key:"users" default:"" allow:"an absolute path, or empty"`
-
-	// Connections is the maximum number of concurrent Redis protocol connections.
-	Connections int `key:"connections" default:"10000" min:"1" max:"1000000"`
-
 	// MaxArguments is the maximum number of arguments per command.
 	MaxArguments int `key:"max_arguments" default:"65536" min:"16" max:"1048576"`
-
-	// MaxCommand is the maximum size of a command, which also bounds the size of a value. Buffers
-	// grow as data arrives.
-	MaxCommand Size `key:"max_command" default:"16MiB" min:"16KiB" max:"512MiB"`
 
 	// MaxReply is the maximum size of a reply. Commands that would exceed it return an error.
 	MaxReply Size `key:"max_reply" default:"64MiB" min:"64KiB" max:"4GiB"`
@@ -375,6 +374,28 @@ func (c Cluster) IsAgent() bool { return c.Role == RoleAgent }
 func (c Config) Tenant(name string) Tenant {
 	c.Tenants = slices.Clone(c.Tenants)
 	return *c.ensureTenant(name)
+}
+
+// RedisEndpoint is the Redis protocol listener of a tenant.
+type RedisEndpoint struct {
+	Tenant       string
+	Setting      string // the key of Address
+	Address      Addr
+	PasswordFile string
+}
+
+// RedisEndpoints returns the configured listeners.
+func (c Config) RedisEndpoints() []RedisEndpoint {
+	all := []RedisEndpoint{{Tenant: DefaultTenant, Setting: "resp", Address: c.RESP, PasswordFile: c.RESPPasswordFile}}
+	for _, t := range c.Tenants {
+		all = append(all, RedisEndpoint{
+			Tenant:       t.Name,
+			Setting:      tenantsSection + "." + t.Name + ".resp",
+			Address:      t.RESP,
+			PasswordFile: t.RESPPasswordFile,
+		})
+	}
+	return slices.DeleteFunc(all, func(e RedisEndpoint) bool { return e.Address.IsZero() })
 }
 
 // Default returns the default settings.

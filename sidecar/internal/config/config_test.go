@@ -193,9 +193,9 @@ func TestLoad_InvalidFile(t *testing.T) {
 		"socket = {}":                               {"quoted string"},
 		"[socket]\npath = '/x'":                     {":1: socket", "quoted string"},
 		"socket_group = 'no such group'":            {"unknown group"},
-		"resp = '0.0.0.0:6379'":                     {`:1: resp = "0.0.0.0:6379"`, "without authentication", "redis.users"},
+		"resp = '0.0.0.0:6379'":                     {`:1: resp = "0.0.0.0:6379"`, "without authentication", "resp_password_file"},
 		"resp = ':6379'":                            {"remotely accessible"},
-		"redis.users = 'users'":                     {`:1: redis.users = "users": not an absolute path`},
+		"resp_password_file = 'users'":              {`:1: resp_password_file = "users": not an absolute path`},
 		"admin = '0.0.0.0:80'":                      {`"0.0.0.0:80"`, "remotely accessible", "loopback", "unix:/path"},
 		"admin = 'example.com:80'":                  {"remotely accessible"},
 		"cluster.bind = 'unix:/run/b'":              {"cannot be a Unix socket", "allowed: host:port, or empty"},
@@ -220,12 +220,12 @@ func TestLoad_InvalidFile(t *testing.T) {
 		a + "allowed_uids = [-1]":                              {"unknown user"},
 		a + "owner = 'no such one'":                            {"unknown user"},
 		a + "group = 'no such one'":                            {"unknown group"},
-		a + "sokcet = 1":                                       {`:3: unknown key tenants.a.sokcet = "1"`, "allowed in [tenants.a]: socket, mode, owner"},
+		a + "sokcet = 1":                                       {`:3: unknown key tenants.a.sokcet = "1"`, "allowed in [tenants.a]: socket, resp, resp_password_file, mode, owner"},
 		a + "[tenants.b]\nsocket = '/run/./a'":                 {":4: tenants.b.socket", "conflicts with tenants.a.socket"},
 		a + "[tenants.b]\nsocket = '/run/a.new'":               {":4: tenants.b.socket", "temporary .new suffix"},
 		"socket = '/run/a'\n" + a:                              {":3: tenants.a.socket", "conflicts with socket"},
 		"admin = 'unix:/run/a'\n" + a:                          {"conflicts with admin"},
-		"[tenants.a]":                                          {`:1: tenants.a.socket = "": tenant is unreachable`, "redis.users"},
+		"[tenants.a]":                                          {`:1: tenants.a.socket = "": tenant is unreachable`, "socket or resp"},
 		"[tenants.a]\nsocket = 'unix:/run/a'":                  {"not an absolute path"},
 		"[tenants.default]\nsocket = '/run/a'":                 {"top-level socket"},
 		"[tenants.default]\nmode = '0666'":                     {"socket_mode"},
@@ -278,7 +278,7 @@ func TestLoad_ReportsAllErrorsInLineOrder(t *testing.T) {
 	}
 	lines := strings.Split(err.Error(), "\n")
 	want := []string{":1: log_format", ":2: unknown key", ":3: admin", ":5: lock.lease", "variable COATCHECK_LOCK_MAX_HOLD"}
-	// resp without redis.users is not reported: cross-field rules run only without other errors.
+	// resp without resp_password_file is not reported: cross-field rules run only without other errors.
 	if len(lines) != len(want) {
 		t.Fatalf("got %d problems, want %d:\n%v", len(lines), len(want), err)
 	}
@@ -387,7 +387,7 @@ func TestCheck_IgnoresEnvironment(t *testing.T) {
 
 // FuzzLoad checks that no file or variable makes the loader panic.
 func FuzzLoad(f *testing.F) {
-	f.Add([]byte("socket = '/s'\n[lock]\nlease = '1s' # why\n[redis]\nconnections = 1_0\n"), "1s")
+	f.Add([]byte("socket = '/s'\n[lock]\nlease = '1s' # why\n[limits]\nconnections = 1_0\n"), "1s")
 	f.Add([]byte("lock = { lease = 1.5, x = [1, {}] }\n[[front]]\n'' = 1\n[a.\"b.c\"]"), "")
 	f.Add([]byte("socket = \"\\u0000\"\nlock.lease.x = 1979-05-27\nsocket_mode = 0o660\n[tenants.a]\nmode = 1"), "30")
 	f.Fuzz(func(_ *testing.T, text []byte, lease string) {

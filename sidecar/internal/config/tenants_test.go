@@ -64,23 +64,29 @@ func TestLoad_TenantSyntaxVariants(t *testing.T) {
 
 func TestLoad_RedisCannotBypassTenantAccessControl(t *testing.T) {
 	const (
-		a     = "[tenants.a]\nsocket = '/run/a'\n"
-		uids  = "[tenants.default]\nallowed_uids = [7]\n"
-		tcp   = "resp = '127.0.0.1:1'\n"
-		unix  = "resp = 'unix:/run/r'\n"
-		users = "redis.users = '/etc/users'\n"
+		a        = "[tenants.a]\nsocket = '/run/a'\n"
+		uids     = "[tenants.default]\nallowed_uids = [7]\n"
+		tcp      = "resp = '127.0.0.1:1'\n"
+		unix     = "resp = 'unix:/run/r'\n"
+		password = "resp_password_file = '/etc/password'\n"
 	)
 	for text, parts := range map[string][]string{
-		tcp + uids:     {`:1: resp = "127.0.0.1:1"`, "bypass tenants.default.allowed_uids", "set redis.users"},
-		unix + uids:    {`:1: resp = "unix:/run/r"`, "bypass tenants.default.allowed_uids", "set redis.users"},
-		tcp + a:        {`:1: resp = "127.0.0.1:1"`, "users of other tenants", "set redis.users, or use a Unix socket"},
+		tcp + uids:     {`:1: resp = "127.0.0.1:1"`, "bypass tenants.default.allowed_uids", "set resp_password_file"},
+		unix + uids:    {`:1: resp = "unix:/run/r"`, "bypass tenants.default.allowed_uids", "set resp_password_file"},
+		tcp + a:        {`:1: resp = "127.0.0.1:1"`, "users of other tenants", "set resp_password_file, or use a Unix socket"},
 		tcp + uids + a: {"bypass tenants.default.allowed_uids", "users of other tenants"},
+
+		a + tcp:                             {`:3: tenants.a.resp = "127.0.0.1:1"`, "users of other tenants", "set tenants.a.resp_password_file"},
+		a + unix + "allowed_uids = [7]":     {"bypass tenants.a.allowed_uids"},
+		password + a + "resp = '0.0.0.0:1'": {"remotely accessible", "set tenants.a.resp_password_file"},
+		unix + a + unix:                     {"conflicts with resp"},
+		uids + unix:                         {"the default tenant uses the top-level resp"},
 	} {
 		assertLoadError(t, text, writeFile(t, text), nil, nil, parts)
 	}
 	for _, text := range []string{
 		tcp, unix, unix + a, unix + "[tenants.default]\nwaiters = 1\n" + a, uids + a, tcp + "[tenants.default]\nwaiters = 1\n",
-		tcp + users + uids + a, unix + users + uids,
+		tcp + password + uids + a, unix + password + uids, a + unix, a + tcp + password,
 	} {
 		if _, _, err := Load(writeFile(t, text), nil, nil); err != nil {
 			t.Errorf("%s: %v", text, err)
@@ -89,7 +95,7 @@ func TestLoad_RedisCannotBypassTenantAccessControl(t *testing.T) {
 }
 
 func TestLoad_RedisOnlyTenant(t *testing.T) {
-	if _, _, err := Load(writeFile(t, "redis.users = '/etc/users'\n[tenants.a]\nwaiters = 1"), nil, nil); err != nil {
+	if _, _, err := Load(writeFile(t, "[tenants.a]\nresp = 'unix:/run/a'"), nil, nil); err != nil {
 		t.Error(err)
 	}
 }
@@ -104,8 +110,10 @@ func TestExample_TenantMatchesDefaults(t *testing.T) {
 		t.Fatal("the example has no tenant")
 	}
 	table = "[tenants.NAME]" + regexp.MustCompile(`(?m)^# ([a-z_]+ = )`).ReplaceAllString(table, "$1")
-	c, _, err := Load(writeFile(t, "redis.users = '/etc/users'\n"+table), nil, nil)
-	if want := []Tenant{newTenant("NAME")}; err != nil || !reflect.DeepEqual(c.Tenants, want) {
+	c, _, err := Load(writeFile(t, strings.Replace(table, `socket = ""`, `socket = "/run/a"`, 1)), nil, nil)
+	tenant := newTenant("NAME")
+	tenant.Socket = "/run/a"
+	if want := []Tenant{tenant}; err != nil || !reflect.DeepEqual(c.Tenants, want) {
 		t.Errorf("got %+v, %v", c.Tenants, err)
 	}
 	if n := strings.Count(table, " = "); n != len(tenantSettings) {

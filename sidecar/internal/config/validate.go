@@ -91,6 +91,10 @@ func (t Tenant) rules() []rule {
 		all = append(all,
 			rule{key("socket"), t.Socket != "", reason}, rule{key("mode"), t.Mode != newTenant("").Mode, reason},
 			rule{key("owner"), t.Owner != "", reason}, rule{key("group"), t.Group != "", reason})
+		const redisReason = "the default tenant uses the top-level resp and resp_password_file"
+		all = append(all,
+			rule{key("resp"), !t.RESP.IsZero(), redisReason},
+			rule{key("resp_password_file"), t.RESPPasswordFile != "", redisReason})
 	}
 	return all
 }
@@ -115,14 +119,17 @@ func (c *Config) socketRules() (all []rule) {
 		claimPath("admin", c.Admin.Address)
 	}
 	for _, t := range c.Tenants {
+		if t.RESP.Network == "unix" {
+			claimPath(tenantsSection+"."+t.Name+".resp", t.RESP.Address)
+		}
 		key := tenantsSection + "." + t.Name + ".socket"
 		if t.Socket != "" {
 			claimPath(key, t.Socket)
 			continue
 		}
 		all = append(all, rule{
-			key, t.Name != DefaultTenant && c.Redis.Users == "",
-			"tenant is unreachable: set its socket or redis.users",
+			key, t.Name != DefaultTenant && t.RESP.IsZero(),
+			"tenant is unreachable: set its socket or resp",
 		})
 	}
 	return all
@@ -133,32 +140,37 @@ func (c *Config) socketRules() (all []rule) {
 func (c *Config) crossFieldRules() []rule {
 	return append(slices.Concat(c.socketRules(), c.clusterRules(), c.redisAccessRules()), []rule{
 		{"limits.input_buffer", c.Limits.InputBuffer < c.Limits.MaxFrame, "must be at least limits.max_frame"},
-		{"limits.input_buffer", !c.RESP.IsZero() && c.Limits.InputBuffer < c.Redis.MaxCommand, "must be at least redis.max_command"},
 		{"limits.output_buffer", c.Limits.OutputBuffer < 2*c.Limits.MaxFrame, "must be at least twice limits.max_frame"},
-		{"limits.output_buffer", !c.RESP.IsZero() && c.Limits.OutputBuffer < 2*c.Redis.MaxReply, "must be at least twice redis.max_reply"},
-		{
-			"resp", c.RESP.Network == "tcp" && !c.RESP.isLoopback() && c.Redis.Users == "",
-			"remotely accessible without authentication: set redis.users, or use a loopback address or a Unix socket",
-		},
+		{"limits.output_buffer", len(c.RedisEndpoints()) > 0 && c.Limits.OutputBuffer < 2*c.Redis.MaxReply, "must be at least twice redis.max_reply"},
 	}...)
 }
 
-// redisAccessRules prevents an unauthenticated Redis endpoint from bypassing the default tenant's
-// access control. A Unix socket is safe with multiple tenants, because it has the same mode and
-// group as the default tenant's socket.
-func (c *Config) redisAccessRules() []rule {
-	unauthenticated := !c.RESP.IsZero() && c.Redis.Users == ""
-	others := slices.DeleteFunc(slices.Clone(c.Tenants), func(t Tenant) bool { return t.Name == DefaultTenant })
-	return []rule{
-		{
-			"resp", unauthenticated && len(c.Tenant(DefaultTenant).AllowedUIDs) > 0,
-			"unauthenticated Redis clients would bypass tenants.default.allowed_uids: set redis.users, or remove allowed_uids",
-		},
-		{
-			"resp", unauthenticated && c.RESP.Network == "tcp" && len(others) > 0,
-			"local users of other tenants could access the default tenant: set redis.users, or use a Unix socket",
-		},
+// redisAccessRules prevents a Redis endpoint without a password from bypassing its tenant's access
+// control. A Unix socket is safe with multiple tenants, because it has the permissions of the
+// tenant's socket.
+func (c *Config) redisAccessRules() (all []rule) {
+	isMultiTenant := slices.ContainsFunc(c.Tenants, func(t Tenant) bool { return t.Name != DefaultTenant })
+	for _, e := range c.RedisEndpoints() {
+		if e.PasswordFile != "" {
+			continue
+		}
+		isTCP := e.Address.Network == "tcp"
+		remedy := "set " + e.Setting + "_password_file"
+		all = append(all, rule{
+			key:      e.Setting,
+			violated: isTCP && !e.Address.isLoopback(),
+			reason:   "remotely accessible without authentication: " + remedy + ", or use a loopback address or a Unix socket",
+		}, rule{
+			key:      e.Setting,
+			violated: len(c.Tenant(e.Tenant).AllowedUIDs) > 0,
+			reason:   "unauthenticated Redis clients would bypass tenants." + e.Tenant + ".allowed_uids: " + remedy + ", or remove allowed_uids",
+		}, rule{
+			key:      e.Setting,
+			violated: isTCP && isMultiTenant,
+			reason:   "local users of other tenants could access the tenant " + e.Tenant + ": " + remedy + ", or use a Unix socket",
+		})
 	}
+	return all
 }
 
 // validate records an error for every violated constraint.

@@ -113,15 +113,15 @@ func TestRedisBenchmark(t *testing.T) {
 }
 
 func TestGoRedis(t *testing.T) {
-	e := startEndpoint(t, withUsers(t, "shop"))
+	e := startEndpoint(t, withPassword(t))
 	for _, protocol := range []int{2, 3} {
 		c := redis.NewClient(&redis.Options{
-			Network: "unix", Addr: e.resp, Protocol: protocol, Username: "shop", Password: "secret", ClientName: "test", DB: 5,
+			Network: "unix", Addr: e.resp, Protocol: protocol, Password: "secret", ClientName: "test", DB: 5,
 		})
 		t.Cleanup(func() { c.Close() })
 		checkGoRedis(t, c)
 	}
-	wrong := redis.NewClient(&redis.Options{Network: "unix", Addr: e.resp, Username: "shop", Password: "wrong"})
+	wrong := redis.NewClient(&redis.Options{Network: "unix", Addr: e.resp, Password: "wrong"})
 	defer wrong.Close()
 	if err := wrong.Ping(t.Context()).Err(); err == nil || !strings.HasPrefix(err.Error(), "WRONGPASS") {
 		t.Errorf("with a wrong password: %v", err)

@@ -15,11 +15,11 @@ import (
 // Connection and memory limits are tested in tests/node/overload.
 
 func TestLimits_CommandSize(t *testing.T) {
-	e := startEndpoint(t, "redis.max_arguments = 16", "redis.max_command = '16KiB'")
+	e := startEndpoint(t, "redis.max_arguments = 16", "limits.max_frame = '64KiB'")
 	for sent, want := range map[string]string{
 		"*17\r\n":                       "-ERR Protocol error: invalid multibulk length\r\n",
-		"*2\r\n$3\r\nGET\r\n$16385\r\n": "-ERR Protocol error: invalid bulk length\r\n",
-		harness.Command("SET", strings.Repeat("k", 10<<10), strings.Repeat("v", 10<<10)): "-ERR Protocol error: the command is too large\r\n",
+		"*2\r\n$3\r\nGET\r\n$65537\r\n": "-ERR Protocol error: invalid bulk length\r\n",
+		harness.Command("SET", strings.Repeat("k", 40<<10), strings.Repeat("v", 40<<10)): "-ERR Protocol error: the command is too large\r\n",
 		"not a command\x00\r\n*x\r\n": "-ERR unknown command 'not', with args beginning with: 'a' 'command' \r\n-ERR Protocol error: invalid multibulk length\r\n",
 	} {
 		c := dial(t, e.resp)
@@ -29,13 +29,13 @@ func TestLimits_CommandSize(t *testing.T) {
 		}
 	}
 	c := dial(t, e.resp)
-	value10KiB := strings.Repeat("v", 10<<10)
+	value40KiB := strings.Repeat("v", 40<<10)
 	c.expect(`
-		set k ` + value10KiB + ` → +OK
-		append k ` + value10KiB + ` → -ERR string exceeds maximum allowed size (proto-max-bulk-len)
+		set k ` + value40KiB + ` → +OK
+		append k ` + value40KiB + ` → -ERR string exceeds maximum allowed size (proto-max-bulk-len)
 		multi → +OK
-		set k ` + value10KiB + ` → +QUEUED
-		set k ` + value10KiB + ` → -ERR the transaction is too large (redis.max_command, redis.max_arguments)
+		set k ` + value40KiB + ` → +QUEUED
+		set k ` + value40KiB + ` → -ERR the transaction is too large (limits.max_frame, redis.max_arguments)
 		exec → -EXECABORT Transaction discarded because of previous errors.`)
 }
 

@@ -1,13 +1,9 @@
 package redis
 
 import (
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-
-	"golang.org/x/crypto/bcrypt"
 )
 
 // expect sends commands, one per line, and compares each reply with the text after "→".
@@ -183,59 +179,6 @@ func TestSessionsAndLocks_AreInaccessible(t *testing.T) {
 	}
 	if released := e.MustCall("lock.release", "name", "job", "token", "token"); released != true {
 		t.Error("the lock was deleted")
-	}
-}
-
-// withUsers configures users with the password "secret". Each belongs to a tenant of the same name.
-func withUsers(t *testing.T, names ...string) string {
-	t.Helper()
-	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var lines strings.Builder
-	for _, name := range names {
-		lines.WriteString(name + ":tenant-" + name + ":" + string(hash) + "\n")
-	}
-	path := filepath.Join(t.TempDir(), "users")
-	if err := os.WriteFile(path, []byte(lines.String()), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return "redis.users = '" + path + "'"
-}
-
-func TestAuth_ConfinesUserToTenant(t *testing.T) {
-	e := startEndpoint(t, withUsers(t, "shop", "blog", "default"))
-	shop, blog, other := dial(t, e.resp), dial(t, e.resp), dial(t, e.resp)
-	shop.expect(`
-		get k → -NOAUTH Authentication required.
-		foo → -ERR unknown command 'foo', with args beginning with: 
-		hello 3 → -NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time
-		auth shop wrong → -WRONGPASS invalid username-password pair or user is disabled.
-		auth nobody secret → -WRONGPASS invalid username-password pair or user is disabled.
-		get k → -NOAUTH Authentication required.
-		auth shop secret → +OK
-		set k shops → +OK
-		script exists b70c2384248f88e6b75b9f89241a180f856ad852 → *[:0]`)
-	if got := blog.Do("HELLO", "3", "AUTH", "blog", "secret", "SETNAME", "me"); got.Kind != '%' {
-		t.Errorf("HELLO with AUTH: %v", got)
-	}
-	blog.expect(`
-		get k → _null
-		dbsize → :0
-		client getname → "me"
-		flushall → +OK
-		set k blogs → +OK
-		reset → +RESET
-		get k → -NOAUTH Authentication required.`)
-	shop.expect(`
-		get k → "shops"
-		keys * → *["k"]`)
-	other.expect(`
-		auth secret → +OK
-		get k → $null`)
-	if log := e.Log(); strings.Contains(log, "wrong") || strings.Contains(log, "secret") {
-		t.Errorf("password leaked to the log: %s", log)
 	}
 }
 

@@ -56,7 +56,7 @@ func TestUnsupported_LogsNamesWithoutArguments(t *testing.T) {
 func TestUnsupported_CountsWithBoundedLabels(t *testing.T) {
 	d := harness.NewDaemon(t, "resp = 'unix:DIR/resp'\n")
 	d.Start()
-	c := d.Redis("")
+	c := d.Redis()
 	want := sendUnsupported(c)
 	for i := range 100 {
 		c.Do(fmt.Sprint("command", i))

@@ -101,7 +101,7 @@ func TestWatch_ExpiryAbortsTransaction(t *testing.T) {
 }
 
 func TestWatch_FailureAbortsTransaction(t *testing.T) {
-	c := dial(t, startEndpoint(t, "redis.max_command = '1MiB'").resp)
+	c := dial(t, startEndpoint(t, "limits.max_frame = '1MiB'").resp)
 	for name, test := range map[string]struct {
 		accepted int
 		key      func(int) string

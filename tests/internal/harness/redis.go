@@ -50,17 +50,10 @@ func DialRedis(t testing.TB, socket string) *Redis {
 	return &Redis{nc, t, bufio.NewReader(nc)}
 }
 
-// Redis connects to the daemon's RESP endpoint at DIR/resp. Unless user is empty, it authenticates
-// with user as both name and password.
-func (d *Daemon) Redis(user string) *Redis {
+// Redis connects to the daemon's RESP endpoint at DIR/resp.
+func (d *Daemon) Redis() *Redis {
 	d.t.Helper()
-	c := DialRedis(d.t, d.Path("resp"))
-	if user != "" {
-		if reply := c.DoString("AUTH", user, user); reply != "+OK" {
-			d.t.Fatalf("AUTH %s: %s", user, reply)
-		}
-	}
-	return c
+	return DialRedis(d.t, d.Path("resp"))
 }
 
 // Command encodes a command as a RESP array of bulk strings.

@@ -185,7 +185,7 @@ func TestFairness_ExpensiveRequestsDoNotStarveOtherTenants(t *testing.T) {
 		return request("lock.acquire", "name", fmt.Sprint(i), "token", "t", "shared", true, "lease_ms", 3_600_000)
 	})
 	pipelineRequests(t, d, entries/4, func(i int) []byte { return request("kv.set", "key", "k", "value", "v", "bucket", fmt.Sprint("b", i)) })
-	c := d.Redis("")
+	c := d.Redis()
 	for i := range 100 {
 		var fields strings.Builder
 		for k := range entries / 100 {
@@ -237,7 +237,7 @@ func TestFairness_ExpensiveRequestsDoNotStarveOtherTenants(t *testing.T) {
 // 9 KB of commands would allocate 3 GiB.
 func TestAppend_InTransactionDoesNotCopyValues(t *testing.T) {
 	d := harness.StartDaemon(t, "resp = 'unix:DIR/resp'\ndata = 'DIR/data'\n")
-	c := d.Redis("")
+	c := d.Redis()
 	c.Do("SET", "large", string(randomBytes(15<<20)))
 	c.Do("SET", "zeros", string(make([]byte, 15<<20)))
 	written, resident := d.Metric("coatcheck_journal_written_bytes_total"), d.RSS()

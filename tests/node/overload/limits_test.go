@@ -16,7 +16,7 @@ import (
 
 // Rejections must also be rate-limited in the log.
 func TestConnectionLimit_RejectsWithReason(t *testing.T) {
-	d := harness.StartDaemon(t, "limits.connections = 10\nredis.connections = 10\nresp = 'unix:DIR/resp'\n[tenants.other]\nsocket = 'DIR/other'\n")
+	d := harness.StartDaemon(t, "limits.connections = 10\nresp = 'unix:DIR/resp'\n[tenants.other]\nsocket = 'DIR/other'\n")
 	first := connect(t, d, "s", 9, handshake)
 	d.Dial("other").MustCall("server.ping") // the limit is shared by all tenants
 	const rejected = 300

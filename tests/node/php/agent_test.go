@@ -122,8 +122,8 @@ func checkLocksOfLostAgentExpire(t *testing.T, cluster *harness.Cluster, other *
 const respSetting = "resp = 'unix:DIR/resp'\n"
 
 func checkRedisThroughAgent(t *testing.T, cluster *harness.Cluster, _ *site) {
-	first := cluster.StartAgent(respSetting).Redis("")
-	second := cluster.StartAgent(respSetting).Redis("")
+	first := cluster.StartAgent(respSetting).Redis()
+	second := cluster.StartAgent(respSetting).Redis()
 	for _, step := range []struct {
 		conn          *harness.Redis
 		command, want string
@@ -165,7 +165,7 @@ func checkFastFailure(t *testing.T, cluster *harness.Cluster) {
 			require(t, status == wantStatus && strings.Contains(body, reason), "%s = %d %s", path, status, body)
 		}
 	}
-	redis := s.Redis("")
+	redis := s.Redis()
 	for name, request := range map[string]func(){
 		"extension":        requirePHPError("count.php"),
 		"strict mode":      requirePHPError("count.php", "ini[session.use_strict_mode]=1"),

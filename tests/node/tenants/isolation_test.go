@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/crypto/bcrypt"
-
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
@@ -102,10 +100,10 @@ func TestIsolation_ListingsAreScopedToTenant(t *testing.T) {
 	}
 }
 
-// A RESP user sees the same data as its tenant's socket.
-func TestIsolation_RedisUsersAreScopedToTenant(t *testing.T) {
+// A RESP client sees the same data as its tenant's socket.
+func TestIsolation_RedisListenersAreScopedToTenant(t *testing.T) {
 	d := startDaemon(t, "", "", "")
-	a, b := d.Redis("a"), d.Redis("b")
+	a, b := dialRedis(t, d, "a"), dialRedis(t, d, "b")
 	a.Do("MSET", "k1", "v1", "k2", "v2")
 	a.Do("SELECT", "3")
 	a.Do("SET", "k3", "v3")
@@ -137,7 +135,11 @@ func TestIsolation_RedisUsersAreScopedToTenant(t *testing.T) {
 	if v := d.Dial("a").MustCall("kv.get", "key", "k3", "bucket", "3"); string(v.([]byte)) != "v3" {
 		t.Errorf("tenant a: kv.get = %s, want v3", v)
 	}
-	if reply := d.Redis("").DoString("GET", "k3"); !strings.HasPrefix(reply, "-NOAUTH") {
+	intruder := harness.DialRedis(t, d.Path("a-resp"))
+	if reply := intruder.DoString("AUTH", "b"); !strings.HasPrefix(reply, "-WRONGPASS") {
+		t.Errorf("AUTH with another tenant's password = %s, want WRONGPASS", reply)
+	}
+	if reply := intruder.DoString("GET", "k3"); !strings.HasPrefix(reply, "-NOAUTH") {
 		t.Errorf("unauthenticated GET = %s, want NOAUTH", reply)
 	}
 }
@@ -152,7 +154,7 @@ func randomBytes(n int) []byte {
 // Both evictions and rejections are confined to the tenant that reached its limit.
 func TestMemoryLimit_AffectsOnlyOwnTenant(t *testing.T) {
 	d := startDaemon(t, "", "memory_limit = '1MiB'", "")
-	a, b, redis := d.Dial("a"), d.Dial("b"), d.Redis("a")
+	a, b, redis := d.Dial("a"), d.Dial("b"), dialRedis(t, d, "a")
 	const valueCount = 50
 	for i := range valueCount {
 		b.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000))
@@ -205,30 +207,30 @@ func TestSharedMemoryLimit_EvictsFromLargestTenant(t *testing.T) {
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// settingsTemplate configures tenants a and b. Its arguments are the RESP users file, the global
-// settings, and the settings of each tenant.
-const settingsTemplate = `
-resp = 'unix:DIR/resp'
-redis.users = '%s'
-%s
-[tenants.a]
-socket = 'DIR/a'
-%s
-[tenants.b]
-socket = 'DIR/b'
-%s
-`
-
-// startDaemon starts a daemon with tenants a and b, each with a RESP user of the same name.
+// startDaemon starts a daemon with tenants a and b. Each has a Redis listener, whose password is the
+// tenant's name.
 func startDaemon(t *testing.T, global, a, b string) *harness.Daemon {
 	t.Helper()
-	users := ""
-	for _, user := range []string{"a", "b"} {
-		hash, err := bcrypt.GenerateFromPassword([]byte(user), bcrypt.MinCost)
-		harness.Must(t, err)
-		users += fmt.Sprintf("%s:%s:%s\n", user, user, hash)
+	table := func(name, settings string) string {
+		file := t.TempDir() + "/password"
+		harness.Must(t, os.WriteFile(file, []byte(name), 0o600))
+		return fmt.Sprintf(`
+[tenants.%[1]s]
+socket = 'DIR/%[1]s'
+resp = 'unix:DIR/%[1]s-resp'
+resp_password_file = '%[2]s'
+%[3]s
+`, name, file, settings)
 	}
-	file := t.TempDir() + "/users"
-	harness.Must(t, os.WriteFile(file, []byte(users), 0o600))
-	return harness.StartDaemon(t, fmt.Sprintf(settingsTemplate, file, global, a, b))
+	return harness.StartDaemon(t, global+table("a", a)+table("b", b))
+}
+
+// dialRedis returns an authenticated connection to a tenant's Redis listener.
+func dialRedis(t *testing.T, d *harness.Daemon, tenant string) *harness.Redis {
+	t.Helper()
+	c := harness.DialRedis(t, d.Path(tenant+"-resp"))
+	if reply := c.DoString("AUTH", tenant); reply != "+OK" {
+		t.Fatalf("AUTH for %s: %s", tenant, reply)
+	}
+	return c
 }

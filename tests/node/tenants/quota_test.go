@@ -50,17 +50,17 @@ func TestConnectionLimit_IsPerTenant(t *testing.T) {
 	d := startDaemon(t, "", "connections = 3", "")
 	first := d.Dial("a")
 	d.Dial("a").MustCall("server.ping")
-	d.Redis("a").Do("PING")
+	dialRedis(t, d, "a").Do("PING")
 	_, err := d.TryDial("a")
 	e := harness.RequireError(t, "fourth connection", err, client.Unavailable, "connections")
 	if want := "tenant a has reached its limit of 3 connections (tenants.a.connections)"; e.Message != want {
 		t.Errorf("message = %q, want %q", e.Message, want)
 	}
-	if reply := d.Redis("").DoString("AUTH", "a", "a"); reply != "-ERR max number of clients reached: tenant a is limited to 3 connections (tenants.a.connections)" {
+	if reply := harness.DialRedis(t, d.Path("a-resp")).DoString("AUTH", "a"); reply != "-ERR max number of clients reached: tenant a is limited to 3 connections (tenants.a.connections)" {
 		t.Errorf("AUTH above the limit = %q", reply)
 	}
 	d.Dial("b").MustCall("server.ping")
-	d.Redis("b").Do("PING")
+	dialRedis(t, d, "b").Do("PING")
 	d.AwaitLog("connection rejected: tenant connection limit reached")
 	if n := d.Metric(`coatcheck_tenant_rejections_total{reason="connections",tenant="a"}`); n != 2 {
 		t.Errorf("rejection count = %v, want 2", n)
@@ -85,7 +85,7 @@ func exhaustRateLimit(t *testing.T, c *harness.Client) *client.Error {
 // Requests that renew or release a lock, including the commit of a locked session, are exempt.
 func TestRateLimit_ExemptsRenewalsAndReleases(t *testing.T) {
 	d := startDaemon(t, "", "requests_per_second = 50", "")
-	a, b, redis := d.Dial("a"), d.Dial("b"), d.Redis("a")
+	a, b, redis := d.Dial("a"), d.Dial("b"), dialRedis(t, d, "a")
 	opened := a.MustCall("session.open", "id", "held", "token", "t")
 	a.MustCall("lock.acquire", "name", "held", "token", "t", "lease_ms", 60_000)
 	redis.Do("SET", "held", "token")

@@ -84,7 +84,7 @@ func rejectionError(r *command.Result) *wire.Error {
 	}
 	setting := "memory.limit"
 	if r.Memory.PerTenant {
-		setting = "the tenant's memory_limit, or memory.tenant_limit"
+		setting = "the tenant's memory_limit"
 	}
 	if r.Memory.Admission {
 		setting = "new sessions may use 7/8 of " + setting

@@ -32,7 +32,6 @@ type conn struct {
 	client        *locks.Client
 	id            int64
 	name          string // set by CLIENT SETNAME or HELLO
-	user          string // the authenticated user
 	authenticated bool
 	keyspace      command.Keyspace
 	db            int
@@ -57,13 +56,14 @@ type conn struct {
 	watches  watchSet
 	pipeline pipeline // used only with Config.Batching
 
-	// The fields below are guarded by unauthenticatedConns.mu.
+	// The fields below are guarded by ConnectionLimit.mu.
 	unauthenticatedEntry *list.Element // nil unless the connection is in that list
 	evicted              bool          // closed to admit another connection; quota already released
 }
 
 func newConn(s *Server, nc net.Conn) (*conn, error) {
-	c := &conn{s: s, client: s.locker.NewClient(), id: s.lastID.Add(1), user: defaultUser, authenticated: s.auth.disabled()}
+	c := &conn{s: s, client: s.locker.NewClient(), id: s.lastID.Add(1)}
+	c.keyspace.Tenant = s.cfg.Tenant.Name
 	var err error
 	if c.Conn, err = s.net.NewConn(nc, c); err != nil {
 		return nil, err
@@ -72,31 +72,26 @@ func newConn(s *Server, nc net.Conn) (*conn, error) {
 	c.in = newReader(unauthenticatedLimits)
 	c.yield = c.yieldAndContinue
 	c.ctx = locks.WithReserver(context.Background(), c)
-	if !c.authenticated {
+	if s.requiresPassword() {
 		c.authDeadline = time.Now().Add(s.cfg.Timeout)
 	}
 	return c, nil
 }
 
-// setUser replaces the connection's user and tenant. It fails if the tenant has reached its
+// grantAccess lets the connection use the listener's tenant. It fails if the tenant has reached its
 // connection limit.
-func (c *conn) setUser(user, name string) errorReply {
-	if t := c.s.cfg.Tenants.MustGet(name); t != c.Tenant {
+func (c *conn) grantAccess() errorReply {
+	if t := c.s.cfg.Tenant; c.Tenant == nil {
 		if !c.JoinTenant(t) {
 			c.ReportRejection(t, tenant.ReasonConnections, "connection rejected: tenant connection limit reached", "limit", t.Connections.Limit())
 			return errorReply(fmt.Sprintf("%s: tenant %s is limited to %d connections (%s)", errMaxClients, t.Name, t.Connections.Limit(), t.Setting("connections")))
 		}
-		if !c.s.unauthenticated.remove(c) {
+		if !c.s.cfg.Connections.promote(c) {
 			c.quit = true
 			return errDisconnected
 		}
 	}
-	if name != c.keyspace.Tenant && len(c.watches.tokens) > 0 {
-		c.watches.fail(errWatchedTenant)
-	}
 	c.authenticated = true
-	c.user = user
-	c.keyspace.Tenant = name
 	c.in.limits = readLimits{args: c.s.cfg.MaxArguments, size: c.s.cfg.MaxCommand}
 	return ""
 }
@@ -110,9 +105,7 @@ func (c *conn) serve() {
 
 func (c *conn) releaseQuotas() {
 	c.LeaveTenant()
-	if c.s.unauthenticated.remove(c) {
-		c.s.cfg.Connections.Release(1)
-	}
+	c.s.cfg.Connections.release(c)
 }
 
 // LogAttrs implements server.Protocol.

@@ -128,7 +128,7 @@ func FuzzCommands(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in string) {
 		c.rest, c.in = nil, newReader(readLimits{args: c.s.cfg.MaxArguments, size: c.s.cfg.MaxCommand})
 		c.multi, c.quit, c.w.resp3 = nil, false, false
-		c.setUser(defaultUser, "test")
+		c.grantAccess()
 		c.feed(in)
 		if c.keyspace.Tenant != "test" {
 			t.Errorf("%q changed the tenant to %q", in, c.keyspace.Tenant)

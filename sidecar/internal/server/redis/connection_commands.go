@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -76,56 +75,12 @@ func runReset(c *conn, _ [][]byte) errorReply {
 	c.name = ""
 	c.w.resp3 = false
 	c.selectDB(0)
-	if !c.s.auth.disabled() {
+	if c.s.requiresPassword() {
 		c.authenticated = false
 		c.in.limits = unauthenticatedLimits
 	}
 	c.w.simple("RESET")
 	return ""
-}
-
-// runAuth handles AUTH [username] password.
-func runAuth(c *conn, args [][]byte) errorReply {
-	user, password := defaultUser, args[len(args)-1]
-	switch {
-	case len(args) > 3:
-		return errSyntax
-	case len(args) == 3:
-		user = string(args[1])
-	case c.s.auth.disabled():
-		return "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?"
-	}
-	c.w.ok()
-	return c.authenticate(user, password)
-}
-
-// maxAuthFailures is the number of failed attempts after which the connection is closed.
-const maxAuthFailures = 5
-
-// authenticate checks the password and sets the connection's user. If no users are configured, the
-// default user needs no password.
-func (c *conn) authenticate(user string, password []byte) errorReply {
-	if c.s.auth.disabled() {
-		if user != defaultUser {
-			return errWrongPass
-		}
-		return ""
-	}
-	c.Slot.Release() // do not hold a scheduler slot during bcrypt
-	name, errReply := c.s.auth.check(user, password, c.RemoteAddr(), c.checkAborted)
-	if errReply == "" {
-		errReply = c.setUser(user, name)
-	}
-	c.Slot.Acquire() // the slot now belongs to the new tenant
-	switch errReply {
-	case errWrongPass:
-		c.Warn("authentication failed", "user", locks.TruncateForLog(user))
-		c.authFailures++
-		c.quit = c.authFailures >= maxAuthFailures
-	case errStopping, errDisconnected:
-		c.quit = true
-	}
-	return errReply
 }
 
 // runHello handles HELLO [version [AUTH username password] [SETNAME name]].
@@ -161,7 +116,7 @@ func runHello(c *conn, args [][]byte) errorReply {
 		}
 	}
 	if !c.authenticated {
-		return "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"
+		return "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"
 	}
 	c.name = name
 	c.w.resp3 = resp3
@@ -216,5 +171,5 @@ func runSetName(c *conn, args [][]byte) errorReply {
 // info formats the reply to CLIENT INFO.
 func (c *conn) info() string {
 	return fmt.Sprintf("id=%d addr=%s laddr=%s name=%s db=%d multi=%d user=%s resp=%d\n",
-		c.id, c.RemoteAddr(), c.s.cfg.Address, c.name, c.db, c.multi.queued(), c.user, c.protocol())
+		c.id, c.RemoteAddr(), c.s.cfg.Address, c.name, c.db, c.multi.queued(), defaultUser, c.protocol())
 }

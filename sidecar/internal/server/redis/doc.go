@@ -1,7 +1,6 @@
 // Package redis implements a Redis-compatible endpoint (RESP2 and RESP3) that translates Redis
 // commands into store commands. See docs/reference/redis.md for the supported commands and the
-// differences from Redis. The package holds only connection state and the credential and script
-// caches.
+// differences from Redis. The package holds only connection state and the script cache.
 //
 // # Model
 //
@@ -21,12 +20,11 @@
 //
 // # Guarantees
 //
-//   - A connection belongs to its user's tenant, or to Config.Tenant if authentication is disabled.
+//   - A connection belongs to the tenant of its listener.
 //   - Native sessions and locks are not accessible through this endpoint.
 //   - Buffers grow with received data, never with declared lengths. Command size, reply size and
 //     each tenant's buffered input are bounded. Clients that stop reading are disconnected.
-//   - Unauthenticated clients cannot exhaust the connection limit. A brute-force attack delays only
-//     credentials that are not cached yet.
+//   - Unauthenticated clients cannot exhaust the connection limit.
 //   - Long-running commands abort when the client disconnects or the server closes.
 //   - Replies to pipelined commands are coalesced into one write, up to server.FlushSize.
 package redis

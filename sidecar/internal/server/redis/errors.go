@@ -67,7 +67,7 @@ func resultError(r *command.Result) errorReply {
 	if r.Reason == command.Full {
 		setting := "memory.limit"
 		if r.Memory.PerTenant {
-			setting = "the tenant's memory_limit, or memory.tenant_limit"
+			setting = "the tenant's memory_limit"
 		}
 		return errorReply(fmt.Sprintf("%s %d bytes are needed, %d of %d are in use (%s)",
 			errFull, r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting))

@@ -66,9 +66,9 @@ func includesSection(names [][]byte, section string) bool {
 // maxClients returns the connection limit that applies to the tenant.
 func (c *conn) maxClients() int64 {
 	if tenantLimit := c.Tenant.Connections.Limit(); tenantLimit > 0 {
-		return min(tenantLimit, c.s.cfg.Connections.Limit())
+		return min(tenantLimit, int64(c.s.cfg.Connections.limit))
 	}
-	return c.s.cfg.Connections.Limit()
+	return int64(c.s.cfg.Connections.limit)
 }
 
 func (c *conn) stats() (command.Stats, errorReply) {

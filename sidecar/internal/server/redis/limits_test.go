@@ -21,7 +21,7 @@ func TestInputBuffer_CountsArgumentOverhead(t *testing.T) {
 		go io.WriteString(c, in)
 		if got := c.readUntilClosed(); !strings.HasSuffix(got, "(limits.input_buffer)\r\n") {
 			t.Errorf("%s: want an error for exceeding the %d-byte input buffer, got %.100q",
-				name, s.cfg.Tenants.MustGet("test").InputBuffer.Limit(), got[max(0, len(got)-100):])
+				name, s.cfg.Tenant.InputBuffer.Limit(), got[max(0, len(got)-100):])
 		}
 		s.Close()
 	}
@@ -34,8 +34,7 @@ func TestRateLimit_ExemptsLockReleaseAndExtendScripts(t *testing.T) {
 		add     = `return redis.call("exists",KEYS[1]) < 1 and redis.call("setex",KEYS[1],ARGV[2],ARGV[1])`
 	)
 	c := newTestConn(t)
-	c.s.cfg.Tenants = tenant.NewSet(map[string]tenant.Limits{"slow": {Rate: 1}}, nil)
-	c.setUser(defaultUser, "slow")
+	c.JoinTenant(tenant.New("slow", tenant.Limits{Rate: 1}, nil))
 	sha := func(script string) string { d := digestOf([]byte(script)); return string(d[:]) }
 	for _, test := range []struct{ in, want string }{
 		{encode("EVAL", add, "1", "k", "v", "100"), "+OK\r\n"}, // the limit is one per second
@@ -82,7 +81,7 @@ func startSlowCommands(t *testing.T, s *Server, path string) *client {
 	if _, err := io.WriteString(c, strings.Repeat(encode("KEYS", "*"+strings.Repeat("a", maxPattern-2)+"b"), 60)); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, 10*time.Second, "KEYS did not start", func() bool { return s.cfg.Tenants.MustGet("test").Requests() > 30 })
+	waitFor(t, 10*time.Second, "KEYS did not start", func() bool { return s.cfg.Tenant.Requests() > 30 })
 	return c
 }
 

@@ -28,7 +28,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 			Name: "coatcheck_resp_connections_malformed_total", Help: "Redis connections closed because of a malformed or oversized command.",
 		}),
 		rejected: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "coatcheck_resp_connections_rejected_total", Help: "Connections rejected because redis.connections was reached.",
+			Name: "coatcheck_resp_connections_rejected_total", Help: "Connections rejected because limits.connections was reached.",
 		}),
 		unsupported: newUnsupportedTracker(r),
 	}

@@ -54,7 +54,7 @@ func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 		return errNotInMulti
 	case t.bytes+size > c.in.limits.size || len(t.calls) >= c.in.limits.args:
 		t.markAborted()
-		return "ERR the transaction is too large (redis.max_command, redis.max_arguments)"
+		return "ERR the transaction is too large (limits.max_frame, redis.max_arguments)"
 	}
 	cloned := make([][]byte, len(args))
 	for i, arg := range args {

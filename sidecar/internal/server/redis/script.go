@@ -104,17 +104,17 @@ func planLaravelAdd(c *conn, _ *call, key []byte, args [][]byte) errorReply {
 // scriptCache maps digests to loaded scripts, per tenant. It is safe for concurrent use.
 type scriptCache struct {
 	mu    sync.Mutex
-	known map[string]map[digest]*script // by tenant; guarded by mu
+	known map[digest]*script // guarded by mu
 }
 
 // digest identifies a script. It is the lowercase hex SHA-1 of its source.
 type digest [2 * sha1.Size]byte
 
-// maxCachedScripts is the size at which a tenant's cache is flushed. Clients recover from the
+// maxCachedScripts is the size at which the cache is flushed. Clients recover from the
 // resulting NOSCRIPT by resending the source.
 const maxCachedScripts = 1_000
 
-func newScriptCache() *scriptCache { return &scriptCache{known: make(map[string]map[digest]*script)} }
+func newScriptCache() *scriptCache { return &scriptCache{known: make(map[digest]*script)} }
 
 func digestOf(text []byte) (d digest) {
 	sum := sha1.Sum(text)
@@ -123,9 +123,9 @@ func digestOf(text []byte) (d digest) {
 }
 
 // load caches a script under its digest. The returned script is nil if it is unsupported.
-func (s *scriptCache) load(tenant string, text []byte) (digest, *script) {
+func (s *scriptCache) load(text []byte) (digest, *script) {
 	d := digestOf(text)
-	if known := s.find(tenant, d); known != nil {
+	if known := s.find(d); known != nil {
 		return d, known
 	}
 	normalized, ok := normalizeLua(text)
@@ -135,24 +135,24 @@ func (s *scriptCache) load(tenant string, text []byte) (digest, *script) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.known[tenant] == nil || len(s.known[tenant]) >= maxCachedScripts {
-		s.known[tenant] = make(map[digest]*script)
+	if len(s.known) >= maxCachedScripts {
+		clear(s.known)
 	}
-	s.known[tenant][d] = known
+	s.known[d] = known
 	return d, known
 }
 
 // find returns a cached script, or nil.
-func (s *scriptCache) find(tenant string, d digest) *script {
+func (s *scriptCache) find(d digest) *script {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.known[tenant][d]
+	return s.known[d]
 }
 
-func (s *scriptCache) flush(tenant string) {
+func (s *scriptCache) flush() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.known, tenant)
+	clear(s.known)
 }
 
 // parseDigest parses a digest case-insensitively.
@@ -167,13 +167,13 @@ func parseDigest(b []byte) (d digest, ok bool) {
 // script resolves the script of an EVAL or EVALSHA call.
 func (c *conn) script(args [][]byte) (*script, errorReply) {
 	if isKeyword(args[0], "eval") {
-		if _, s := c.s.scripts.load(c.keyspace.Tenant, args[1]); s != nil {
+		if _, s := c.s.scripts.load(args[1]); s != nil {
 			return s, ""
 		}
 		return nil, errUnsupportedScript
 	}
 	if d, ok := parseDigest(args[1]); ok {
-		if s := c.s.scripts.find(c.keyspace.Tenant, d); s != nil {
+		if s := c.s.scripts.find(d); s != nil {
 			return s, ""
 		}
 	}
@@ -223,7 +223,7 @@ func scriptArguments(args [][]byte) (keys, rest [][]byte, errReply errorReply) {
 }
 
 func runScriptLoad(c *conn, args [][]byte) errorReply {
-	d, s := c.s.scripts.load(c.keyspace.Tenant, args[2])
+	d, s := c.s.scripts.load(args[2])
 	if s == nil {
 		c.reportUnsupportedScript(args[2])
 		return errUnsupportedScript
@@ -236,7 +236,7 @@ func runScriptExists(c *conn, args [][]byte) errorReply {
 	c.w.array(len(args) - 2)
 	for _, name := range args[2:] {
 		d, ok := parseDigest(name)
-		c.w.boolInt(ok && c.s.scripts.find(c.keyspace.Tenant, d) != nil)
+		c.w.boolInt(ok && c.s.scripts.find(d) != nil)
 	}
 	return ""
 }
@@ -245,7 +245,7 @@ func runScriptFlush(c *conn, args [][]byte) errorReply {
 	if len(args) > 3 || len(args) == 3 && !isKeyword(args[2], "sync", "async") {
 		return "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
 	}
-	c.s.scripts.flush(c.keyspace.Tenant)
+	c.s.scripts.flush()
 	c.w.ok()
 	return ""
 }

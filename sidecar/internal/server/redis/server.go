@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"context"
 	"log/slog"
 	"net"
 	"sync/atomic"
@@ -14,14 +13,13 @@ import (
 
 // Config configures a Server.
 type Config struct {
-	Address      string        // for logs
-	Tenants      *tenant.Set   // the tenants of the users
-	Tenant       string        // the tenant of all clients if there are no users
-	Users        Users         // empty disables authentication
-	Connections  *tenant.Quota // shared by all tenants (redis.connections)
-	MaxArguments int           // limit for one command
-	MaxCommand   int           // maximum size of a command or value in bytes
-	MaxReply     int           // maximum reply size in bytes
+	Address      string           // for logs
+	Tenant       *tenant.Tenant   // of all clients
+	Password     *Password        // nil disables authentication
+	Connections  *ConnectionLimit // shared by all listeners
+	MaxArguments int              // limit for one command
+	MaxCommand   int              // maximum size of a command or value in bytes
+	MaxReply     int              // maximum reply size in bytes
 	IdleTimeout  time.Duration
 	Timeout      time.Duration // for receiving a command; extended by 1 s per MiB
 	Version      string        // daemon version, reported by INFO
@@ -43,28 +41,20 @@ type Server struct {
 	// subcommands is keyed by names such as "client|id".
 	subcommands map[string]*commandSpec
 	scripts     *scriptCache
-	auth        *authenticator
 	started     time.Time
 	lastID      atomic.Int64
-	stop        context.CancelFunc // cancels pending password checks
-
-	unauthenticated *unauthenticatedConns
 }
 
 // New returns a server for the listener. Close closes the listener.
 func New(cfg Config, listener net.Listener, l *locks.Locker) *Server {
-	running, stop := context.WithCancel(context.Background())
 	s := &Server{
-		cfg:             cfg,
-		locker:          l,
-		net:             server.New(listener, cfg.Log.With("resp", cfg.Address), memoryTimeout),
-		table:           newTable(),
-		subcommands:     byName(subcommands()),
-		scripts:         newScriptCache(),
-		auth:            newAuthenticator(cfg.Users, running.Done()),
-		started:         time.Now(),
-		stop:            stop,
-		unauthenticated: newUnauthenticatedConns(cfg.Connections.Limit()),
+		cfg:         cfg,
+		locker:      l,
+		net:         server.New(listener, cfg.Log.With("resp", cfg.Address), memoryTimeout),
+		table:       newTable(),
+		subcommands: byName(subcommands()),
+		scripts:     newScriptCache(),
+		started:     time.Now(),
 	}
 	s.net.ReadAhead = cfg.Batching
 	for name, cmd := range s.table {
@@ -97,18 +87,17 @@ func (s *Server) accept(nc net.Conn) {
 
 // admit acquires the connection's quotas.
 func (s *Server) admit(c *conn) errorReply {
-	anonymous := s.auth.disabled()
-	if anonymous && !s.cfg.Connections.TryAcquire(1) || !anonymous && !s.admitUnauthenticated(c) {
+	if !s.cfg.Connections.acquire(c) {
 		s.cfg.Metrics.rejected.Inc()
-		c.Warn("connection rejected: connection limit reached", "limit", s.cfg.Connections.Limit())
+		c.Warn("connection rejected: connection limit reached", "limit", s.cfg.Connections.limit)
 		return errMaxClients
 	}
-	if !anonymous {
+	if s.requiresPassword() {
 		return ""
 	}
-	errReply := c.setUser(defaultUser, s.cfg.Tenant)
+	errReply := c.grantAccess()
 	if errReply != "" {
-		s.cfg.Connections.Release(1)
+		s.cfg.Connections.release(c)
 	}
 	return errReply
 }
@@ -118,7 +107,4 @@ func (s *Server) Connections() int { return s.net.Connections() }
 
 // Close stops accepting connections and closes each open one after replying to the commands already
 // read.
-func (s *Server) Close() {
-	s.stop()
-	s.net.Close()
-}
+func (s *Server) Close() { s.net.Close() }

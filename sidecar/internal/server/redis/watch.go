@@ -13,8 +13,7 @@ const (
 	watchOverhead = 128
 
 	errTooManyWatches errorReply = "ERR too many watched keys: the limit is 4096 keys and " +
-		"redis.max_command bytes per connection; use UNWATCH"
-	errWatchedTenant errorReply = "ERR the connection switched tenants after WATCH"
+		"limits.max_frame bytes per connection; use UNWATCH"
 )
 
 type watchedKey struct {

@@ -39,27 +39,16 @@ func TestWatch_OutageAbortsTransaction(t *testing.T) {
 
 func TestWatch_ThrottlingAbortsTransaction(t *testing.T) {
 	c := newTestConn(t)
-	c.s.cfg.Tenants = tenant.NewSet(map[string]tenant.Limits{"slow": {Rate: 1}}, nil)
-	c.setUser(defaultUser, "slow")
+	c.JoinTenant(tenant.New("slow", tenant.Limits{Rate: 1}, nil))
 	got := c.feed(strings.Repeat("WATCH k\r\n", 10) + "MULTI\r\nEXEC\r\n")
 	if !strings.Contains(got, "+OK\r\n-EXECABORT Transaction discarded because of: THROTTLED") {
 		t.Errorf("replies = %q, want MULTI to succeed and EXEC to abort", got)
 	}
 }
 
-func TestWatch_TenantSwitchAbortsTransaction(t *testing.T) {
-	c := newTestConn(t)
-	c.s.cfg.Tenants = tenant.NewSet(map[string]tenant.Limits{"other": {}}, nil)
-	c.feed("WATCH k\r\n")
-	c.setUser(defaultUser, "other")
-	if got := c.feed("MULTI\r\nEXEC\r\n"); !strings.Contains(got, "-EXECABORT") {
-		t.Errorf("replies = %q, want EXECABORT", got)
-	}
-}
-
 func TestWatch_KeysCountAgainstTenantQuota(t *testing.T) {
 	s, path := startServer(t, func(c *Config) {
-		c.Tenants = tenant.NewSet(map[string]tenant.Limits{"test": {InputBuffer: 2000}}, nil)
+		c.Tenant = tenant.New("test", tenant.Limits{InputBuffer: 2000}, nil)
 	})
 	defer s.Close()
 	c := dial(t, path)

@@ -8,19 +8,12 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
-// withUsers configures the users shop and blog. Their passwords are their names.
-func withUsers(t *testing.T) func(*Config) {
-	return func(c *Config) {
-		c.Users = Users{"shop": {"test", []byte(mustHash(t, "shop"))}, "blog": {"test", []byte(mustHash(t, "blog"))}}
-	}
-}
+func withPassword(c *Config) { c.Password = newPassword([]byte("secret")) }
 
 func TestAdmit_EvictsIdleUnauthenticatedConnections(t *testing.T) {
-	s, path := startServer(t, withUsers(t), func(c *Config) { c.Connections = tenant.NewQuota(10) })
+	s, path := startServer(t, withPassword, func(c *Config) { c.Connections = NewConnectionLimit(10) })
 	defer s.Close()
 	var authenticated []*client
 	for range 8 {
@@ -28,7 +21,7 @@ func TestAdmit_EvictsIdleUnauthenticatedConnections(t *testing.T) {
 			dial(t, path)
 		}
 		c := dial(t, path)
-		c.send("AUTH", "shop", "shop")
+		c.send("AUTH", "secret")
 		c.expect("+OK")
 		authenticated = append(authenticated, c)
 	}
@@ -39,42 +32,45 @@ func TestAdmit_EvictsIdleUnauthenticatedConnections(t *testing.T) {
 	waitFor(t, 10*time.Second, "evicted connections are still open", func() bool { return s.Connections() <= 10 })
 	for range 2 { // authenticated connections may use the whole limit
 		c := dial(t, path)
-		c.send("AUTH", "blog", "blog")
+		c.send("AUTH", "secret")
 		c.expect("+OK")
 	}
 	dial(t, path).expect(string("-" + errMaxClients))
 	for _, c := range authenticated {
 		c.Close()
 	}
-	waitFor(t, 10*time.Second, "connection quota was not released", func() bool { return s.cfg.Connections.Used() == 2 })
+	waitFor(t, 10*time.Second, "connection quota was not released", func() bool {
+		l := s.cfg.Connections
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return l.open == 2
+	})
 }
 
-// AUTH can block for maxFailureDelay, so the connection must remain evictable meanwhile.
-func TestAdmit_EvictsConnectionDuringAuth(t *testing.T) {
-	checking, checked := make(chan struct{}), make(chan struct{})
-	s, listener := newServer(t, newMemoryExecutor(), withUsers(t), func(c *Config) { c.Connections = tenant.NewQuota(2) })
-	path := listener.Addr().String()
-	s.auth.compare = func(_, _ []byte) error {
-		close(checking)
-		<-checked
-		return nil
+func TestAdmit_EvictsUnauthenticatedConnectionOfOtherListener(t *testing.T) {
+	limit := NewConnectionLimit(1)
+	shareLimit := func(c *Config) { c.Connections = limit }
+	flooded, floodedPath := startServer(t, shareLimit, withPassword)
+	defer flooded.Close()
+	other, otherPath := startServer(t, shareLimit)
+	defer other.Close()
+	idle := dial(t, floodedPath)
+	idle.send("PING")
+	idle.expect(string("-" + errNoAuth))
+	c := dial(t, otherPath)
+	c.send("PING")
+	c.expect("+PONG")
+	if got := idle.readUntilClosed(); got != "" {
+		t.Errorf("the evicted client received %q", got)
 	}
-	go s.Serve()
-	dial(t, path).send("AUTH", "shop", "shop")
-	<-checking
-	other := dial(t, path) // only one connection may be unauthenticated
-	other.send("PING")
-	other.expect(string("-" + errNoAuth))
-	close(checked)
-	s.Close()
 }
 
 // The deadline applies to idle and active clients alike, but only until they authenticate.
 func TestAuth_EnforcesDeadline(t *testing.T) {
-	s, path := startServer(t, withUsers(t), func(c *Config) { c.Timeout = 300 * time.Millisecond })
+	s, path := startServer(t, withPassword, func(c *Config) { c.Timeout = 300 * time.Millisecond })
 	defer s.Close()
 	authenticated := dial(t, path)
-	authenticated.send("AUTH", "shop", "shop")
+	authenticated.send("AUTH", "secret")
 	authenticated.expect("+OK")
 	const want = "-ERR no AUTH within 300ms (limits.message_timeout)\r\n"
 	if got := dial(t, path).readUntilClosed(); got != want {
@@ -118,19 +114,19 @@ func (w *syncBuffer) count(substring string) int {
 // Pipelining must not bypass the limit, and the resulting warnings must be rate-limited.
 func TestAuth_DisconnectsAfterRepeatedFailures(t *testing.T) {
 	log := &syncBuffer{}
-	s, path := startServer(t, withUsers(t), func(c *Config) { c.Log = slog.New(slog.NewTextHandler(log, nil)) })
+	s, path := startServer(t, withPassword, func(c *Config) { c.Log = slog.New(slog.NewTextHandler(log, nil)) })
 	defer s.Close()
 	c := dial(t, path)
 	for i := range maxAuthFailures - 1 {
-		c.send("HELLO", "2", "AUTH", "shop", string(rune('0'+i)))
+		c.send("HELLO", "2", "AUTH", "default", string(rune('0'+i)))
 		c.expect(string("-" + errWrongPass))
 	}
-	c.send("AUTH", "shop", "shop")
+	c.send("AUTH", "secret")
 	c.expect("+OK")
 	for range 3 {
 		c = dial(t, path)
-		c.send("AUTH", "shop", strings.Repeat("x", maxPassword+1)) // rejected before bcrypt
-		io.WriteString(c, strings.Repeat(encode("AUTH", "shop", "wrong"), 50))
+		c.send("AUTH", "default", "secretx")
+		io.WriteString(c, strings.Repeat(encode("AUTH", "default", "wrong"), 50))
 		if got := c.readUntilClosed(); strings.Count(got, "\r\n") != maxAuthFailures || strings.Count(got, string(errWrongPass)) != maxAuthFailures {
 			t.Errorf("replies = %q, want %d WRONGPASS errors", got, maxAuthFailures)
 		}

@@ -110,7 +110,6 @@ session.save_path = DIR/files`},
 const commonIni = `
 zend_extension = opcache.so
 extension = igbinary.so
-extension = msgpack.so
 extension = redis.so
 extension = memcached.so
 extension = apcu.so

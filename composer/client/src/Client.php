@@ -43,7 +43,6 @@ final class Client implements ClientInterface
      *     - timeout: seconds, by default coatcheck.timeout_ms or 5.0; stream only
      *     - persistent: reuse the connection across PHP requests, true; stream only,
      *       and no effect on the command line
-     *     - codec: auto (default: ext-msgpack if it is loaded) or plain; stream only
      *
      * @throws InvalidArgumentException if the socket or an option is invalid
      */

@@ -14,7 +14,10 @@ use Coatcheck\InvalidArgumentException;
 final class ConnectOptions
 {
     private const DEFAULTS = [
-        'transport' => 'auto', 'connect_timeout' => 1.0, 'timeout' => 5.0, 'persistent' => true, 'codec' => 'auto',
+        'transport' => 'auto',
+        'connect_timeout' => 1.0,
+        'timeout' => 5.0,
+        'persistent' => true,
     ];
 
     /** The kernel's limit on the length of a socket path, in bytes. */
@@ -29,7 +32,6 @@ final class ConnectOptions
 
     /** Whether the connection is reused across PHP requests. Never true on the command line. */
     public readonly bool $isPersistent;
-    public readonly string $codec;
 
     /**
      * @param string $dsn /path, unix:///path?timeout=2 or coatcheck:///path?persistent=0
@@ -56,7 +58,6 @@ final class ConnectOptions
         $isPersistent = filter_var($options['persistent'], FILTER_VALIDATE_BOOL, FILTER_NULL_ON_FAILURE)
             ?? throw new InvalidArgumentException('the option persistent must be true or false');
         $this->isPersistent = $isPersistent && !in_array(PHP_SAPI, ['cli', 'phpdbg', 'embed'], true);
-        $this->codec = self::parseChoice('codec', $options['codec'], ['auto', 'plain']);
     }
 
     /** @return array<string, float|string> in seconds; an invalid value is left for validation */

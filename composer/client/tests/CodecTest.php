@@ -9,7 +9,6 @@ use Coatcheck\Client\Codec\Decoder;
 use Coatcheck\Client\Codec\Encoder;
 use Coatcheck\Client\Codec\MalformedMessageException;
 use Coatcheck\Client\ExceptionFactory;
-use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Client\Transport\RequestBatch;
 use Coatcheck\Exception as CoatcheckException;
@@ -17,7 +16,7 @@ use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
 
 /**
- * Tests both MessagePack decoders and the encoder, including the shared protocol test vectors.
+ * Tests the MessagePack decoder and the encoder, including the shared protocol test vectors.
  */
 final class CodecTest extends TestCase
 {
@@ -34,9 +33,7 @@ final class CodecTest extends TestCase
         self::assertSame(strlen($frame) - 4, unpack('N', $frame)[1]);
         $error = $vector['error'] ?? null;
         $response = [1, 1, $error, $error === null ? self::decodeHexFields($vector['result']) : null];
-        foreach (self::decoders() as $decoder) {
-            self::assertSame($response, $decoder->decode(substr($frame, 4)));
-        }
+        self::assertSame($response, (new Decoder())->decode(substr($frame, 4)));
         if ($error !== null) {
             self::assertSame($error[2]['reason'] ?? '', ExceptionFactory::fromResponse('/socket', $method, $error)->getReason());
         }
@@ -62,11 +59,23 @@ final class CodecTest extends TestCase
 
     public function testIntegersRoundTrip(): void
     {
-        TestEnvironment::requirePhpExtensions('msgpack');
         $edges = [0, 31, 32, 127, 128, 255, 256, 32767, 32768, 65535, 65536, 2 ** 31, 2 ** 32, PHP_INT_MAX];
         foreach ([...$edges, ...array_map(static fn (int $n) => -$n, $edges), PHP_INT_MIN, -33, -129] as $number) {
-            self::assertSame($number, (new Decoder(true))->decode(Encoder::encode($number)));
-            self::assertSame(msgpack_pack($number), Encoder::encode($number));
+            self::assertSame($number, (new Decoder())->decode(Encoder::encode($number)));
+        }
+    }
+
+    public function testIntegersUseTheirShortestForm(): void
+    {
+        $encodings = [
+            0 => '00', 127 => '7f', 128 => 'cc80', 255 => 'ccff', 256 => 'cd0100', 65535 => 'cdffff',
+            65536 => 'ce00010000', 2 ** 32 - 1 => 'ceffffffff', 2 ** 32 => 'cf0000000100000000',
+            PHP_INT_MAX => 'cf7fffffffffffffff', -1 => 'ff', -32 => 'e0', -33 => 'd0df', -128 => 'd080',
+            -129 => 'd1ff7f', -32768 => 'd18000', -32769 => 'd2ffff7fff', -2 ** 31 => 'd280000000',
+            -2 ** 31 - 1 => 'd3ffffffff7fffffff', PHP_INT_MIN => 'd38000000000000000',
+        ];
+        foreach ($encodings as $number => $hex) {
+            self::assertSame($hex, bin2hex(Encoder::encode($number)));
         }
     }
 
@@ -77,7 +86,7 @@ final class CodecTest extends TestCase
             ['k' => 'v'] + array_fill(100, 20, 'n'), range(1, 70_000),
         ];
         foreach ($values as $value) {
-            self::assertSame($value, (new Decoder(true))->decode(Encoder::encode($value)));
+            self::assertSame($value, (new Decoder())->decode(Encoder::encode($value)));
         }
     }
 
@@ -94,7 +103,7 @@ final class CodecTest extends TestCase
                     $corrupt[mt_rand(0, strlen($body) - 1)] = chr(mt_rand(0, 255));
                 }
                 try {
-                    (new Decoder(true))->decode($corrupt);
+                    (new Decoder())->decode($corrupt);
                     $decoded++;
                 } catch (MalformedMessageException $malformed) {
                     self::assertNotSame('', $malformed->getMessage());
@@ -121,15 +130,13 @@ final class CodecTest extends TestCase
         foreach ($bombs as $name => [$type, $value]) {
             $count = intdiv(4 << 20, strlen($value));
             $bytes = $type . pack('N', $count) . str_repeat($value, $count);
-            foreach (self::decoders() as $decoder) {
-                ini_set('memory_limit', (memory_get_usage() >> 10) + (64 << 10) . 'K');
-                try {
-                    $exception = Thrown::by(static fn () => $decoder->decode($bytes), MalformedMessageException::class);
-                } finally {
-                    ini_set('memory_limit', $before);
-                }
-                self::assertMatchesRegularExpression('/the (59|60) MB left under memory_limit/', $exception->getMessage(), $name);
+            ini_set('memory_limit', (memory_get_usage() >> 10) + (64 << 10) . 'K');
+            try {
+                $exception = Thrown::by(static fn () => (new Decoder())->decode($bytes), MalformedMessageException::class);
+            } finally {
+                ini_set('memory_limit', $before);
             }
+            self::assertMatchesRegularExpression('/the (59|60) MB left under memory_limit/', $exception->getMessage(), $name);
         }
     }
 
@@ -149,9 +156,7 @@ final class CodecTest extends TestCase
         try {
             foreach (['-1', '1G', '384M'] as $limit) {
                 ini_set('memory_limit', $limit);
-                foreach (self::decoders() as $decoder) {
-                    self::assertTrue($values === $decoder->decode($bytes));
-                }
+                self::assertTrue($values === (new Decoder())->decode($bytes));
             }
         } finally {
             ini_set('memory_limit', $before);
@@ -162,17 +167,9 @@ final class CodecTest extends TestCase
     {
         $bytes = Encoder::encode([str_repeat('x', 2 << 20), 300]);
         foreach ([strlen($bytes) - 1, strlen($bytes) - 2, 2 << 20] as $length) {
-            foreach (self::decoders() as $decoder) {
-                $exception = Thrown::by(static fn () => $decoder->decode(substr($bytes, 0, $length)), MalformedMessageException::class);
-                self::assertStringNotContainsString('memory_limit', $exception->getMessage());
-            }
+            $exception = Thrown::by(static fn () => (new Decoder())->decode(substr($bytes, 0, $length)), MalformedMessageException::class);
+            self::assertStringNotContainsString('memory_limit', $exception->getMessage());
         }
-    }
-
-    /** @return list<Decoder> with ext-msgpack, and in plain PHP */
-    private static function decoders(): array
-    {
-        return [new Decoder(), new Decoder(true)];
     }
 
     private static function decodeHexFields(mixed $value): mixed

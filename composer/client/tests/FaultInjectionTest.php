@@ -31,13 +31,13 @@ final class FaultInjectionTest extends TestCase
 
     /** @dataProvider malformedResponses */
     #[DataProvider('malformedResponses')]
-    public function testMalformedResponseClosesConnection(string $codec, string $payload): void
+    public function testMalformedResponseClosesConnection(string $payload): void
     {
         $this->startServer(static function ($connection, int $count) use ($payload): string {
             $id = FakeServer::readId($connection);
             return $count === 0 ? strtr($payload, ['{id}' => pack('N', $id)]) : FakeServer::encodeResponse($id, 'true');
         });
-        $client = $this->createClient($codec);
+        $client = $this->createClient();
         $memory = memory_get_usage();
         $exception = Thrown::by(static fn () => $client->get('key'), ProtocolException::class);
         self::assertStringContainsString($this->fakeServer->socket, $exception->getMessage());
@@ -45,7 +45,7 @@ final class FaultInjectionTest extends TestCase
         self::assertSame('true', $client->get('key'), 'a new connection serves the next request');
     }
 
-    /** @return iterable<string, array{string, string}> */
+    /** @return iterable<string, array{string}> */
     public static function malformedResponses(): iterable
     {
         $malformedResponses = [
@@ -62,14 +62,10 @@ final class FaultInjectionTest extends TestCase
             'short envelope' => FakeServer::encodeFrame("\x93\x01\x01\xc0"),
             'unknown response ID' => FakeServer::encodeResponse(0x7ffffff0, 'theirs'),
             'string response ID' => FakeServer::encodeFrame("\x94\x01\xa1x\xc0\xc0"),
+            'malformed error' => FakeServer::encodeFrame("\x94\x01\xce{id}\xa4oops\xc0"),
+            'zero response ID' => FakeServer::encodeResponse(0, null),
         ];
-        foreach (['plain', 'auto'] as $codec) {
-            foreach ($malformedResponses as $name => $payload) {
-                yield "$name ($codec)" => [$codec, $payload];
-            }
-        }
-        yield 'malformed error' => ['plain', FakeServer::encodeFrame("\x94\x01\xce{id}\xa4oops\xc0")];
-        yield 'zero response ID' => ['plain', FakeServer::encodeResponse(0, null)];
+        return array_map(static fn (string $payload) => [$payload], $malformedResponses);
         $integer = "\xcf" . str_repeat("\xff", 8);
         yield 'integer overflow' => ['plain', "\0\0\0\x11\x94\x01\xce{id}\xc0$integer"];
     }
@@ -172,19 +168,13 @@ final class FaultInjectionTest extends TestCase
         yield 'oversized frame' => [str_repeat("\x7f", 1 << 20)];
     }
 
-    /**
-     * @testWith ["plain"]
-     *           ["auto"]
-     */
-    #[TestWith(['plain'])]
-    #[TestWith(['auto'])]
-    public function testRejectsResponseExceedingMemoryLimit(string $codec): void
+    public function testRejectsResponseExceedingMemoryLimit(): void
     {
         $this->startServer(static function ($connection): string {
             $nils = "\xdd" . pack('N', 15 << 20) . str_repeat("\xc0", 15 << 20);
             return FakeServer::encodeFrame("\x94\x01\xce" . pack('N', FakeServer::readId($connection)) . "\xc0$nils");
         }, maxFrame: 16 << 20);
-        $exception = Thrown::by(fn () => $this->createClient($codec, timeout: 60.0)->get('key'), ProtocolException::class);
+        $exception = Thrown::by(fn () => $this->createClient(timeout: 60.0)->get('key'), ProtocolException::class);
         self::assertStringContainsString('failed to decode the response: it needs more', $exception->getMessage());
     }
 
@@ -343,11 +333,11 @@ final class FaultInjectionTest extends TestCase
         $this->fakeServer = new FakeServer($socket, $serve, $autoHandshake, $maxFrame);
     }
 
-    private function createClient(string $codec = 'auto', float $timeout = 5.0): Client
+    private function createClient(float $timeout = 5.0): Client
     {
         return Client::connect(
             $this->fakeServer->socket,
-            ['transport' => 'stream', 'codec' => $codec, 'timeout' => $timeout, 'connect_timeout' => 0.5],
+            ['transport' => 'stream', 'timeout' => $timeout, 'connect_timeout' => 0.5],
         );
     }
 }

@@ -12,7 +12,7 @@ use Coatcheck\InvalidArgumentException;
 
 /**
  * Session handler settings. They have the names of the extension's INI settings, which also supply
- * the defaults, with the addition of transport, persistent and codec.
+ * the defaults, with the addition of transport and persistent.
  *
  * A session.save_path such as unix:///run/coatcheck/coatcheck.sock?lock_wait=10 overrides the
  * options passed to register(). A directory path selects the session namespace.
@@ -23,7 +23,7 @@ final class Settings
         'lock_wait', 'lock_lease', 'lock_failure', 'session_locking', 'prefix', 'timeout_ms', 'connect_timeout_ms',
         'merge_keys', 'label_key',
     ];
-    private const CLIENT_OPTIONS = ['transport', 'persistent', 'codec'];
+    private const CLIENT_OPTIONS = ['transport', 'persistent'];
     private const MAX_MS = 86_400_000;
 
     public readonly string $socket;

@@ -33,8 +33,7 @@ function createOperation(string $workload, string $backend, string $socket, stri
         $connection->set('key', str_repeat('v', VALUE_BYTES));
         return static fn () => $connection->get('key');
     }
-    $options = $backend === 'extension' ? ['transport' => 'extension'] : ['transport' => 'stream', 'codec' => $backend];
-    $client = Client::connect($socket, $options);
+    $client = Client::connect($socket, ['transport' => $backend]);
     $client->set('key', str_repeat('v', VALUE_BYTES));
     return $backend === 'extension' ? static fn () => coatcheck_kv_get('key') : static fn () => $client->get('key');
 }
@@ -42,8 +41,8 @@ function createOperation(string $workload, string $backend, string $socket, stri
 /** @return callable(): void */
 function createSessionCycle(string $backend, string $socket): callable
 {
-    if (in_array($backend, ['auto', 'plain'], true)) {
-        Coatcheck\Session\register(['socket' => $socket, 'transport' => 'stream', 'codec' => $backend]);
+    if ($backend === 'stream') {
+        Coatcheck\Session\register(['socket' => $socket, 'transport' => 'stream']);
     }
     return static function (): void {
         session_id('benchmark');
@@ -114,7 +113,7 @@ $rounds = (int) ($argv[1] ?? 9);
 foreach (['get', 'cycle'] as $workload) {
     $times = [];
     for ($round = 0; $round < $rounds; $round++) {
-        foreach (['phpredis', 'extension', 'auto', 'plain'] as $backend) {
+        foreach (['phpredis', 'extension', 'stream'] as $backend) {
             $times[$backend][] = measureInSubprocess($workload, $backend, $daemon->socket, $redis);
         }
     }

@@ -19,12 +19,12 @@ readonly SUITES='phpt client session-handler laravel symfony wordpress'
 # not packaged for that PHP, suites. Every suite runs on every PHP version and with every framework
 # version, but is not repeated for a second build of the same PHP version unless it is cheap.
 readonly ENVIRONMENTS="
-conda-8.1         bookworm      /opt/php-8.1/bin/%s  msgpack,pcntl,redis,zlib  $SUITES
+conda-8.1         bookworm      /opt/php-8.1/bin/%s  pcntl,redis,zlib          $SUITES
 trixie            trixie        /usr/bin/%s          -                         $SUITES
 sid               sid           /usr/bin/%s          -                         phpt laravel symfony wordpress
-conda-8.5         experimental  /opt/php-8.5/bin/%s  msgpack,redis             phpt client session-handler
-experimental-8.5  experimental  /usr/bin/%s8.5       msgpack,redis             phpt laravel symfony wordpress
-experimental-8.6  experimental  /usr/bin/%s8.6       msgpack,redis             $SUITES
+conda-8.5         experimental  /opt/php-8.5/bin/%s  redis                     phpt client session-handler
+experimental-8.5  experimental  /usr/bin/%s8.5       redis                     phpt laravel symfony wordpress
+experimental-8.6  experimental  /usr/bin/%s8.6       redis                     $SUITES
 "
 
 readonly SYMFONY_PACKAGES='php-symfony-cache php-symfony-console php-symfony-framework-bundle
@@ -36,7 +36,7 @@ readonly SYMFONY_PACKAGES='php-symfony-cache php-symfony-console php-symfony-fra
 readonly COMMON_PACKAGES="autoconf gcc libc6-dev make pkg-config strace composer phpunit
     php-cache-integration-tests php-psr-simple-cache php-laravel-framework $SYMFONY_PACKAGES
     wordpress php mini-httpd php-cgi"
-readonly PHP_PACKAGES='libmsgpack-c-dev php-dev php-mbstring php-msgpack php-redis php-xml redis-server'
+readonly PHP_PACKAGES='libmsgpack-c-dev php-dev php-mbstring php-redis php-xml redis-server'
 
 declare -rA PACKAGES=(
     [bookworm]="$COMMON_PACKAGES libmsgpack-dev $(echo php-symfony-polyfill-{intl-grapheme,intl-normalizer,mbstring})"

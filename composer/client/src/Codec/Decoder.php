@@ -14,30 +14,14 @@ final class Decoder
 {
     private const MAX_DEPTH = 16;
 
-    /** ext-msgpack, which is faster for large lists; null to decode in plain PHP. */
-    private readonly ?\MessagePack $extension;
-
     private string $bytes = '';
     private int $offset = 0;
     private int $end = 0;
-
-    /** @param bool $isPlain disables ext-msgpack even if it is loaded */
-    public function __construct(bool $isPlain = false)
-    {
-        // false: never create PHP objects from the data
-        $this->extension = $isPlain || !class_exists(\MessagePack::class, false) ? null : new \MessagePack(false);
-    }
 
     /** @throws MalformedMessageException if the input is too large or is not a single value */
     public function decode(string $bytes): mixed
     {
         MemoryEstimator::assertFitsInMemory($bytes);
-        if ($this->extension !== null) {
-            $value = @$this->extension->unpack($bytes);
-            return $value !== false || $bytes === "\xc2"
-                ? $value
-                : throw new MalformedMessageException('rejected by ext-msgpack');
-        }
         $this->bytes = $bytes;
         $this->offset = 0;
         $this->end = strlen($bytes);

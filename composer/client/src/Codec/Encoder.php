@@ -8,8 +8,7 @@ use Coatcheck\InvalidArgumentException;
 
 /**
  * Encodes PHP values as MessagePack, each in its shortest form. A PHP list becomes an array, any
- * other PHP array a map. ext-msgpack is not used for encoding, because it also accepts objects,
- * which the protocol does not allow.
+ * other PHP array a map.
  *
  * @internal
  */

@@ -177,7 +177,7 @@ final class Liveness
     private function decodeId(string $frame): int
     {
         try {
-            $response = (new Decoder($this->options->codec === 'plain'))->decode(substr($frame, 4));
+            $response = (new Decoder())->decode(substr($frame, 4));
         } catch (MalformedMessageException) {
             return 0; // the daemon closed the connection
         }

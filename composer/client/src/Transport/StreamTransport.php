@@ -62,7 +62,7 @@ final class StreamTransport implements TransportInterface
         $this->connection = $options->isPersistent
             ? self::$persistentConnections[$options->socket] ??= new Connection($options)
             : new Connection($options);
-        $this->decoder = new Decoder($options->codec === 'plain');
+        $this->decoder = new Decoder();
         $this->signals = new SignalGuard();
     }
 

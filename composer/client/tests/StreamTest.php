@@ -6,7 +6,7 @@ namespace Coatcheck\Client\Tests;
 
 use Coatcheck\Client\Tests\Contract\ClientContract;
 
-final class StreamWithMsgpackTest extends ClientContract
+final class StreamTest extends ClientContract
 {
     protected const OPTIONS = ['transport' => 'stream'];
 }

@@ -7,19 +7,16 @@
 ARG PHP_IMAGE=php:8.5-fpm-trixie
 
 FROM ${PHP_IMAGE} AS runtime
-# Debian 13 renamed the msgpack-c library. Its small development package has one name in both.
-RUN apt-get update \
-    && packages=libmsgpack-dev \
-    && if ! command -v php-fpm; then packages="$packages php-cli php-fpm"; fi \
-    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends $packages \
+RUN command -v php-fpm || { apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends php-cli php-fpm \
     && rm -rf /var/lib/apt/lists/* \
-    && if ! command -v php-fpm; then ln -s /usr/sbin/php-fpm* /usr/local/sbin/php-fpm; fi
+    && ln -s /usr/sbin/php-fpm* /usr/local/sbin/php-fpm; }
 
 FROM runtime AS build
 # The official images include phpize and a compiler.
 RUN command -v phpize || { apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-        php-dev gcc libc6-dev make pkg-config; }
+        php-dev gcc libc6-dev make; }
 COPY phpext-shim /src/phpext-shim
 RUN /src/phpext-shim/build.sh
 

@@ -125,15 +125,14 @@ build_php_image() {
 }
 
 # build_documented_image builds the guide's first Dockerfile. Its base is the build stage of
-# php-fpm.Dockerfile without msgpack-c, which has PHP and a compiler even if PHP_IMAGE is plain Debian.
+# php-fpm.Dockerfile, which has PHP and a compiler even if PHP_IMAGE is plain Debian.
 build_documented_image() {
     build_image coatcheck-php-build --build-arg "PHP_IMAGE=$PHP_IMAGE" -f docker/php-fpm.Dockerfile --target build
     {
         cat <<'DOCKERFILE'
 FROM coatcheck-php-build
 ENV PHP_INI_DIR=/usr/local/etc/php
-RUN dpkg-query -W -f '${Package}\n' 'libmsgpack*' | xargs dpkg --purge \
-    && rm -rf /src /var/lib/apt/lists/* \
+RUN rm -rf /src /var/lib/apt/lists/* \
     && if ! test -d "$PHP_INI_DIR"; then ln -s /etc/php/*/cli "$PHP_INI_DIR"; fi
 DOCKERFILE
         awk '/^```/ && found { exit } found; /^FROM php:/ { found = 1 }' docs/guides/docker.md

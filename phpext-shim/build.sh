@@ -12,7 +12,7 @@ modules=${MODULES_DIR:-$here/modules}
 php_config=${PHP_CONFIG:-php-config}
 phpize=${PHPIZE:-phpize}
 
-for tool in "$php_config" "$phpize" make cc pkg-config; do
+for tool in "$php_config" "$phpize" make cc; do
 	command -v "$tool" >/dev/null || {
 		echo "build.sh: $tool is missing; run 'tools/dev/install.sh build'" >&2
 		exit 1

@@ -43,11 +43,11 @@ static bool coat_is_idempotent(const coat_method *method, const coat_buffer *out
 	return coat_map_get(params, "token", COAT_STRING).type || coat_map_get(params, "touch", COAT_BOOL).number;
 }
 
-static void coat_append_hit_report(coat_connection *conn)
+static void coat_append_hit_report(coat_buffer *out, uint64_t hits)
 {
-	coat_notification_begin(&conn->out, ZEND_STRL("cache.report"));
-	coat_put_int(&conn->out, "hits", (int64_t)conn->near_cache.unreported_hits);
-	coat_request_end(&conn->out);
+	coat_notification_begin(out, ZEND_STRL("cache.report"));
+	coat_put_int(out, "hits", (int64_t)hits);
+	coat_request_end(out);
 }
 
 void coat_batch_begin(coat_batch *batch, const coat_settings *settings, coat_error *err)
@@ -69,7 +69,7 @@ void coat_batch_begin(coat_batch *batch, const coat_settings *settings, coat_err
 	coat_buffer_reserve(&conn->out, COAT_HELLO_HEADROOM);
 	conn->out.length = COAT_HELLO_HEADROOM;
 	if (conn->near_cache.unreported_hits > 0) {
-		coat_append_hit_report(conn);
+		coat_append_hit_report(&conn->out, conn->near_cache.unreported_hits);
 	}
 }
 
@@ -123,11 +123,12 @@ static size_t coat_prepend_hello(coat_connection *conn, int64_t liveness_offset)
 /* The response may arrive during a later batch. */
 static void coat_send_ping(coat_connection *conn)
 {
-	/* The frame of [0, COAT_PING_ID, "server.ping", {}] */
-	static const char frame[] = "\0\0\0\x14\x94\0\xce\xff\xff\xff\xff\xabserver.ping\x80";
+	coat_buffer *out = coat_connection_scratch(conn);
 
+	coat_request_begin(out, COAT_PING_ID, ZEND_STRL("server.ping"));
+	coat_request_end(out);
 	conn->expects_late_responses = true;
-	coat_connection_enqueue(conn, frame, sizeof(frame) - 1);
+	coat_connection_enqueue(conn, out);
 }
 
 /* Records an I/O failure in batch->err and returns `io`. */
@@ -383,16 +384,13 @@ static coat_io coat_run_round_trip(coat_batch *batch, bool send_hello)
 /* Cancels the waits of the batch, and releases the locks that it was granted too late. */
 static void coat_cancel_batch(coat_batch *batch)
 {
-	/* The frame of [2, "server.cancel", {"request_id": uint32, "count": uint32}] */
-	char frame[] = "\0\0\0\x2c\x93\x02\xadserver.cancel\x82\xaarequest_id\xce....\xa5"
-				   "count\xce....";
-	enum { ID_OFFSET = 33, COUNT_OFFSET = 44 };
-	uint32_t first_id = htonl(batch->first_id);
-	uint32_t count = htonl(batch->count);
+	coat_buffer *out = coat_connection_scratch(batch->conn);
 
-	memcpy(frame + ID_OFFSET, &first_id, sizeof(first_id));
-	memcpy(frame + COUNT_OFFSET, &count, sizeof(count));
-	coat_connection_enqueue(batch->conn, frame, sizeof(frame) - 1);
+	coat_notification_begin(out, ZEND_STRL("server.cancel"));
+	coat_put_int(out, "request_id", batch->first_id);
+	coat_put_int(out, "count", batch->count);
+	coat_request_end(out);
+	coat_connection_enqueue(batch->conn, out);
 	batch->conn->batch_state = COAT_BATCH_CANCELED;
 }
 
@@ -574,7 +572,7 @@ bool coat_batch_execute(coat_batch *batch)
 	}
 	if (conn->deferred.length > 0 && (err->kind == COAT_ERROR_NONE || err->kind == COAT_ERROR_BUSY)) {
 		conn->expects_late_responses = true;
-		coat_connection_enqueue(conn, conn->deferred.data, conn->deferred.length);
+		coat_connection_enqueue(conn, &conn->deferred);
 		coat_buffer_free(&conn->deferred);
 	}
 	err->outcome_unknown = batch->outcome_unknown;
@@ -585,22 +583,28 @@ bool coat_batch_execute(coat_batch *batch)
 static void coat_report_hits(coat_connection *conn)
 {
 	coat_near_cache *cache = &conn->near_cache;
+	coat_buffer *out = coat_connection_scratch(conn);
 
 	if (cache->unreported_hits == 0 || conn->batch_state != COAT_BATCH_IDLE || coat_now_ms() < cache->next_report_ms) {
 		return;
 	}
-	conn->out.length = 0;
-	coat_append_hit_report(conn);
-	coat_connection_enqueue(conn, conn->out.data, conn->out.length);
+	coat_append_hit_report(out, cache->unreported_hits);
+	coat_connection_enqueue(conn, out);
 	cache->unreported_hits = 0;
 	cache->next_report_ms = coat_now_ms() + COAT_REPORT_INTERVAL_MS;
 }
 
+static void coat_notify_end_request(coat_connection *conn)
+{
+	coat_buffer *out = coat_connection_scratch(conn);
+
+	coat_notification_begin(out, ZEND_STRL("server.end_request"));
+	coat_request_end(out);
+	coat_connection_enqueue(conn, out);
+}
+
 void coat_end_request(coat_connection *conn)
 {
-	/* The frame of [2, "server.end_request", {}] */
-	static const char frame[] = "\0\0\0\x16\x93\x02\xb2server.end_request\x80";
-
 	if (conn->batch_state == COAT_BATCH_IN_FLIGHT) {
 		coat_connection_close(conn);
 	} else if (conn->locks && conn->batch_state == COAT_BATCH_CANCELED) {
@@ -608,7 +612,7 @@ void coat_end_request(coat_connection *conn)
 		 * as this worker is idle. The read side still shows when the daemon recovers. */
 		shutdown(conn->fd, SHUT_WR);
 	} else if (conn->locks) {
-		coat_connection_enqueue(conn, frame, sizeof(frame) - 1);
+		coat_notify_end_request(conn);
 	}
 	coat_report_hits(conn);
 	conn->locks = 0;

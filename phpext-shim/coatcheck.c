@@ -16,7 +16,6 @@
 #include "ext/spl/spl_exceptions.h"
 #include "ext/standard/info.h"
 #include "zend_exceptions.h"
-#include <msgpack.h>
 
 ZEND_DECLARE_MODULE_GLOBALS(coatcheck)
 
@@ -145,7 +144,6 @@ static PHP_MINFO_FUNCTION(coatcheck)
 	php_info_print_table_start();
 	php_info_print_table_row(2, "coatcheck support", "enabled");
 	php_info_print_table_row(2, "Version", PHP_COATCHECK_VERSION);
-	php_info_print_table_row(2, "MessagePack library", msgpack_version());
 	php_info_print_table_row(2, "Session save handler", "coatcheck");
 	php_info_print_table_row(2, "Socket", socket);
 	php_info_print_table_row(2, "Connection", state);

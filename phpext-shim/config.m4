@@ -16,15 +16,6 @@ PHP_ARG_ENABLE([coatcheck-portable],
   [no])
 
 if test "$PHP_COATCHECK" != "no"; then
-  dnl The pkg-config module is msgpack in Debian 12 and msgpack-c in later releases.
-  PKG_CHECK_MODULES([MSGPACK], [msgpack-c], [],
-    [PKG_CHECK_MODULES([MSGPACK], [msgpackc], [],
-      [PKG_CHECK_MODULES([MSGPACK], [msgpack], [],
-        [AC_MSG_ERROR([MessagePack for C was not found: install libmsgpack-dev (Debian 12), libmsgpack-c-dev (Debian 13), msgpack-c-dev (Alpine) or msgpack (Homebrew)])])])])
-  PHP_EVAL_INCLINE([$MSGPACK_CFLAGS])
-  PHP_EVAL_LIBLINE([$MSGPACK_LIBS], [COATCHECK_SHARED_LIBADD])
-  PHP_SUBST([COATCHECK_SHARED_LIBADD])
-
   dnl PHP's macros trigger the two warnings that are disabled here.
   COATCHECK_CFLAGS="-Wall -Wextra -Wno-unused-parameter -Wno-missing-field-initializers"
   COATCHECK_CFLAGS="$COATCHECK_CFLAGS -D_GNU_SOURCE -fvisibility=hidden -DZEND_ENABLE_STATIC_TSRMLS_CACHE=1"

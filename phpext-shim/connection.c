@@ -99,6 +99,7 @@ void coat_connections_free(coat_connection *connections)
 		coat_connection_close(connections);
 		coat_liveness_close(&connections->liveness);
 		coat_buffer_free(&connections->out);
+		coat_buffer_free(&connections->scratch);
 		coat_buffer_free(&connections->backlog);
 		coat_buffer_free(&connections->deferred);
 		coat_buffer_free(&connections->in);
@@ -113,13 +114,6 @@ static void coat_clear_backlog(coat_connection *conn)
 	conn->backlog.frame = 0;
 	conn->backlog.length = 0;
 	coat_buffer_trim(&conn->backlog);
-}
-
-static void coat_append_backlog(coat_connection *conn, const char *bytes, size_t length)
-{
-	coat_buffer_reserve(&conn->backlog, length);
-	memcpy(conn->backlog.data + conn->backlog.length, bytes, length);
-	conn->backlog.length += length;
 }
 
 /* Sends without blocking. Returns true if the backlog is empty afterwards. It is dropped if the
@@ -165,6 +159,7 @@ void coat_connection_close(coat_connection *conn)
 void coat_connection_trim(coat_connection *conn)
 {
 	coat_buffer_trim(&conn->out);
+	coat_buffer_trim(&conn->scratch);
 	conn->in.is_pinned = false;
 	if (conn->in.frame == conn->in.length) {
 		conn->in.frame = 0;
@@ -382,15 +377,21 @@ coat_io coat_connection_step(coat_connection *conn, int64_t deadline_ms)
 	return coat_now_ms() < deadline_ms ? COAT_IO_OK : COAT_IO_TIMEOUT;
 }
 
-void coat_connection_enqueue(coat_connection *conn, const char *frame, size_t length)
+coat_buffer *coat_connection_scratch(coat_connection *conn)
+{
+	conn->scratch.length = 0;
+	return &conn->scratch;
+}
+
+void coat_connection_enqueue(coat_connection *conn, const coat_buffer *frames)
 {
 	if (conn->fd < 0) {
 		return;
 	}
 	if (conn->unsent_length > 0) {
-		coat_append_backlog(conn, conn->unsent, conn->unsent_length);
+		coat_buffer_append(&conn->backlog, conn->unsent, conn->unsent_length);
 		conn->unsent_length = 0;
 	}
-	coat_append_backlog(conn, frame, length);
+	coat_buffer_append(&conn->backlog, frames->data, frames->length);
 	coat_flush_backlog(conn);
 }

@@ -44,6 +44,7 @@ typedef struct coat_connection {
 	coat_near_cache near_cache;
 	coat_buffer deferred; /* see coat_defer_request. Survives reconnects */
 	coat_buffer out;
+	coat_buffer scratch; /* see coat_connection_scratch */
 	coat_buffer backlog; /* queued bytes, starting at offset backlog.frame; sent before `unsent` */
 	const char *unsent;  /* the remainder of the current batch */
 	size_t unsent_length;
@@ -90,7 +91,10 @@ void coat_connection_trim(coat_connection *conn);
  * imply that anything was transferred. */
 coat_io coat_connection_step(coat_connection *conn, int64_t deadline_ms);
 
-/* Queues a frame behind any pending data and flushes as much as possible without blocking. */
-void coat_connection_enqueue(coat_connection *conn, const char *frame, size_t length);
+/* Returns an empty buffer for encoding a frame without disturbing the current batch. */
+coat_buffer *coat_connection_scratch(coat_connection *conn);
+
+/* Queues frames behind any pending data and flushes as much as possible without blocking. */
+void coat_connection_enqueue(coat_connection *conn, const coat_buffer *frames);
 
 #endif

@@ -1,6 +1,5 @@
 #include "message.h"
 #include <arpa/inet.h>
-#include <msgpack.h>
 
 #define COAT_MAX_IDLE_BUFFER (256 * 1024)
 
@@ -34,55 +33,142 @@ void coat_buffer_trim(coat_buffer *buffer)
 	}
 }
 
-/* msgpack_packer write callback. */
-static int coat_buffer_write(void *target, const char *bytes, size_t length)
+void coat_buffer_append(coat_buffer *buffer, const char *bytes, size_t length)
 {
-	coat_buffer *buffer = target;
-
 	coat_buffer_reserve(buffer, length);
 	memcpy(buffer->data + buffer->length, bytes, length);
 	buffer->length += length;
-	return 0;
 }
 
-static void coat_pack_string(msgpack_packer *packer, const char *bytes, size_t length)
+/* MessagePack format bytes. A "fix" format has the value or length in its low bits. */
+enum {
+	COAT_FORMAT_FIXMAP = 0x80,
+	COAT_FORMAT_FIXARRAY = 0x90,
+	COAT_FORMAT_FIXSTR = 0xa0,
+	COAT_FORMAT_NIL = 0xc0,
+	COAT_FORMAT_FALSE = 0xc2,
+	COAT_FORMAT_TRUE = 0xc3,
+	COAT_FORMAT_FLOAT64 = 0xcb,
+	COAT_FORMAT_UINT8 = 0xcc,
+	COAT_FORMAT_UINT16 = 0xcd,
+	COAT_FORMAT_UINT32 = 0xce,
+	COAT_FORMAT_UINT64 = 0xcf,
+	COAT_FORMAT_INT8 = 0xd0,
+	COAT_FORMAT_INT16 = 0xd1,
+	COAT_FORMAT_INT32 = 0xd2,
+	COAT_FORMAT_INT64 = 0xd3,
+	COAT_FORMAT_STR8 = 0xd9,
+	COAT_FORMAT_STR16 = 0xda,
+	COAT_FORMAT_STR32 = 0xdb,
+	COAT_FORMAT_ARRAY16 = 0xdc,
+	COAT_FORMAT_ARRAY32 = 0xdd,
+	COAT_FORMAT_MAP16 = 0xde,
+	COAT_FORMAT_MAP32 = 0xdf,
+};
+
+/* The first element of a message. */
+enum { COAT_MESSAGE_REQUEST, COAT_MESSAGE_RESPONSE, COAT_MESSAGE_NOTIFICATION };
+
+/* Writes a format byte, followed by the low `width` bytes of `number` in big-endian order. */
+static void coat_pack_field(coat_buffer *out, unsigned char format, uint64_t number, size_t width)
 {
-	msgpack_pack_str(packer, length);
-	msgpack_pack_str_body(packer, bytes, length);
+	coat_buffer_reserve(out, 1 + width);
+	out->data[out->length++] = (char)format;
+	for (size_t remaining = width; remaining > 0; remaining--) {
+		out->data[out->length++] = (char)(number >> 8 * (remaining - 1));
+	}
 }
 
-static msgpack_packer coat_frame_begin(coat_buffer *out)
+static void coat_pack_byte(coat_buffer *out, unsigned char byte)
 {
+	coat_pack_field(out, byte, 0, 0);
+}
+
+static void coat_pack_int(coat_buffer *out, int64_t number)
+{
+	if (number > UINT32_MAX) {
+		coat_pack_field(out, COAT_FORMAT_UINT64, number, 8);
+	} else if (number > UINT16_MAX) {
+		coat_pack_field(out, COAT_FORMAT_UINT32, number, 4);
+	} else if (number > UINT8_MAX) {
+		coat_pack_field(out, COAT_FORMAT_UINT16, number, 2);
+	} else if (number > INT8_MAX) {
+		coat_pack_field(out, COAT_FORMAT_UINT8, number, 1);
+	} else if (number >= -32) { /* fixint */
+		coat_pack_byte(out, (unsigned char)number);
+	} else if (number >= INT8_MIN) {
+		coat_pack_field(out, COAT_FORMAT_INT8, number, 1);
+	} else if (number >= INT16_MIN) {
+		coat_pack_field(out, COAT_FORMAT_INT16, number, 2);
+	} else if (number >= INT32_MIN) {
+		coat_pack_field(out, COAT_FORMAT_INT32, number, 4);
+	} else {
+		coat_pack_field(out, COAT_FORMAT_INT64, number, 8);
+	}
+}
+
+static void coat_pack_double(coat_buffer *out, double number)
+{
+	uint64_t bits;
+
+	memcpy(&bits, &number, sizeof(bits));
+	coat_pack_field(out, COAT_FORMAT_FLOAT64, bits, sizeof(bits));
+}
+
+static void coat_pack_string(coat_buffer *out, const char *bytes, size_t length)
+{
+	if (length < 32) {
+		coat_pack_byte(out, COAT_FORMAT_FIXSTR | length);
+	} else if (length <= UINT8_MAX) {
+		coat_pack_field(out, COAT_FORMAT_STR8, length, 1);
+	} else if (length <= UINT16_MAX) {
+		coat_pack_field(out, COAT_FORMAT_STR16, length, 2);
+	} else {
+		coat_pack_field(out, COAT_FORMAT_STR32, length, 4);
+	}
+	coat_buffer_append(out, bytes, length);
+}
+
+static void coat_pack_container_header(coat_buffer *out, bool is_list, uint32_t count)
+{
+	if (count < 16) {
+		coat_pack_byte(out, (is_list ? COAT_FORMAT_FIXARRAY : COAT_FORMAT_FIXMAP) | count);
+	} else if (count <= UINT16_MAX) {
+		coat_pack_field(out, is_list ? COAT_FORMAT_ARRAY16 : COAT_FORMAT_MAP16, count, 2);
+	} else {
+		coat_pack_field(out, is_list ? COAT_FORMAT_ARRAY32 : COAT_FORMAT_MAP32, count, 4);
+	}
+}
+
+/* Leaves room for the length prefix, which coat_request_end() fills in. */
+static void coat_frame_begin(coat_buffer *out)
+{
+	coat_buffer_reserve(out, sizeof(uint32_t));
 	out->frame = out->length;
-	coat_buffer_write(out, "\0\0\0\0", 4);
-	return (msgpack_packer){out, coat_buffer_write};
+	out->length += sizeof(uint32_t);
 }
 
 static void coat_params_begin(coat_buffer *out, const char *method, size_t length)
 {
-	msgpack_packer packer = {out, coat_buffer_write};
-
-	coat_pack_string(&packer, method, length);
+	coat_pack_string(out, method, length);
 	out->params = out->length;
-	msgpack_pack_map(&packer, 0);
+	coat_pack_byte(out, COAT_FORMAT_FIXMAP);
 }
 
 void coat_request_begin(coat_buffer *out, uint32_t id, const char *method, size_t length)
 {
-	msgpack_packer packer = coat_frame_begin(out);
-
-	msgpack_pack_array(&packer, 4);
-	msgpack_pack_int(&packer, 0);
-	msgpack_pack_uint32(&packer, id);
+	coat_frame_begin(out);
+	coat_pack_byte(out, COAT_FORMAT_FIXARRAY | 4);
+	coat_pack_int(out, COAT_MESSAGE_REQUEST);
+	coat_pack_int(out, id);
 	coat_params_begin(out, method, length);
 }
 
 void coat_notification_begin(coat_buffer *out, const char *method, size_t length)
 {
-	msgpack_packer packer = coat_frame_begin(out);
-
-	msgpack_pack_array(&packer, 3);
-	msgpack_pack_int(&packer, 2);
+	coat_frame_begin(out);
+	coat_pack_byte(out, COAT_FORMAT_FIXARRAY | 3);
+	coat_pack_int(out, COAT_MESSAGE_NOTIFICATION);
 	coat_params_begin(out, method, length);
 }
 
@@ -96,21 +182,17 @@ size_t coat_request_end(coat_buffer *out)
 }
 
 /* Writes a parameter name and increments the count in the fixmap header. */
-static msgpack_packer coat_put_name(coat_buffer *out, const char *name)
+static void coat_put_name(coat_buffer *out, const char *name)
 {
-	msgpack_packer packer = {out, coat_buffer_write};
-
 	out->data[out->params]++;
-	coat_pack_string(&packer, name, strlen(name));
-	return packer;
+	coat_pack_string(out, name, strlen(name));
 }
 
 void coat_put_string(coat_buffer *out, const char *name, const char *bytes, size_t length)
 {
 	if (bytes) {
-		msgpack_packer packer = coat_put_name(out, name);
-
-		coat_pack_string(&packer, bytes, length);
+		coat_put_name(out, name);
+		coat_pack_string(out, bytes, length);
 	}
 }
 
@@ -123,24 +205,22 @@ void coat_put_zstr(coat_buffer *out, const char *name, const zend_string *string
 
 void coat_put_int(coat_buffer *out, const char *name, int64_t number)
 {
-	msgpack_packer packer = coat_put_name(out, name);
-
-	msgpack_pack_int64(&packer, number);
+	coat_put_name(out, name);
+	coat_pack_int(out, number);
 }
 
 void coat_put_flag(coat_buffer *out, const char *name, bool flag)
 {
 	if (flag) {
-		msgpack_packer packer = coat_put_name(out, name);
-
-		msgpack_pack_true(&packer);
+		coat_put_name(out, name);
+		coat_pack_byte(out, COAT_FORMAT_TRUE);
 	}
 }
 
-static bool coat_pack_zval(msgpack_packer *packer, zval *value, int depth, uint32_t arg_num);
+static bool coat_pack_zval(coat_buffer *out, zval *value, int depth, uint32_t arg_num);
 
 /* `depth` is the nesting level of the array; the message itself is level 1. */
-static bool coat_pack_array(msgpack_packer *packer, HashTable *array, bool is_list, int depth, uint32_t arg_num)
+static bool coat_pack_array(coat_buffer *out, HashTable *array, bool is_list, int depth, uint32_t arg_num)
 {
 	zend_string *key;
 	zend_ulong index;
@@ -150,22 +230,18 @@ static bool coat_pack_array(msgpack_packer *packer, HashTable *array, bool is_li
 		zend_argument_value_error(arg_num, "must not nest arrays more than %d levels deep", COAT_MAX_DEPTH - 2);
 		return false;
 	}
-	if (is_list) {
-		msgpack_pack_array(packer, zend_hash_num_elements(array));
-	} else {
-		msgpack_pack_map(packer, zend_hash_num_elements(array));
-	}
+	coat_pack_container_header(out, is_list, zend_hash_num_elements(array));
 	ZEND_HASH_FOREACH_KEY_VAL(array, index, key, value) {
 		char digits[MAX_LENGTH_OF_LONG];
 
 		if (key) {
-			coat_pack_string(packer, ZSTR_VAL(key), ZSTR_LEN(key));
+			coat_pack_string(out, ZSTR_VAL(key), ZSTR_LEN(key));
 		} else if (!is_list) {
 			int length = snprintf(digits, sizeof(digits), ZEND_LONG_FMT, (zend_long)index);
 
-			coat_pack_string(packer, digits, length);
+			coat_pack_string(out, digits, length);
 		}
-		if (!coat_pack_zval(packer, value, depth + 1, arg_num)) {
+		if (!coat_pack_zval(out, value, depth + 1, arg_num)) {
 			return false;
 		}
 	}
@@ -173,30 +249,30 @@ static bool coat_pack_array(msgpack_packer *packer, HashTable *array, bool is_li
 	return true;
 }
 
-static bool coat_pack_zval(msgpack_packer *packer, zval *value, int depth, uint32_t arg_num)
+static bool coat_pack_zval(coat_buffer *out, zval *value, int depth, uint32_t arg_num)
 {
 	ZVAL_DEREF(value);
 	switch (Z_TYPE_P(value)) {
 		case IS_NULL:
-			msgpack_pack_nil(packer);
+			coat_pack_byte(out, COAT_FORMAT_NIL);
 			return true;
 		case IS_FALSE:
-			msgpack_pack_false(packer);
+			coat_pack_byte(out, COAT_FORMAT_FALSE);
 			return true;
 		case IS_TRUE:
-			msgpack_pack_true(packer);
+			coat_pack_byte(out, COAT_FORMAT_TRUE);
 			return true;
 		case IS_LONG:
-			msgpack_pack_int64(packer, Z_LVAL_P(value));
+			coat_pack_int(out, Z_LVAL_P(value));
 			return true;
 		case IS_DOUBLE:
-			msgpack_pack_double(packer, Z_DVAL_P(value));
+			coat_pack_double(out, Z_DVAL_P(value));
 			return true;
 		case IS_STRING:
-			coat_pack_string(packer, Z_STRVAL_P(value), Z_STRLEN_P(value));
+			coat_pack_string(out, Z_STRVAL_P(value), Z_STRLEN_P(value));
 			return true;
 		case IS_ARRAY:
-			return coat_pack_array(packer, Z_ARRVAL_P(value), zend_array_is_list(Z_ARRVAL_P(value)), depth, arg_num);
+			return coat_pack_array(out, Z_ARRVAL_P(value), zend_array_is_list(Z_ARRVAL_P(value)), depth, arg_num);
 		default:
 			zend_argument_value_error(arg_num, "must contain only null, bool, int, float, string and array, %s given",
 				zend_zval_type_name(value));
@@ -206,17 +282,14 @@ static bool coat_pack_zval(msgpack_packer *packer, zval *value, int depth, uint3
 
 void coat_put_value(coat_buffer *out, const char *name, zval *value)
 {
-	msgpack_packer packer = coat_put_name(out, name);
-
-	coat_pack_zval(&packer, value, 3, 0);
+	coat_put_name(out, name);
+	coat_pack_zval(out, value, 3, 0);
 }
 
 bool coat_put_array(coat_buffer *out, HashTable *params, uint32_t arg_num)
 {
-	msgpack_packer packer = {out, coat_buffer_write};
-
 	out->length = out->params;
-	return coat_pack_array(&packer, params, false, 2, arg_num);
+	return coat_pack_array(out, params, false, 2, arg_num);
 }
 
 /* The type of each format byte from 0xc0 to 0xdf, and the width of its value or length field.
@@ -300,7 +373,7 @@ bool coat_skip_value(coat_cursor *cursor, int depth)
 
 bool coat_parse_response(const char *frame, size_t length, coat_response *response)
 {
-	static const char header[] = {(char)0x94, 1}; /* [1, id, error, result] */
+	static const char header[] = {(char)(COAT_FORMAT_FIXARRAY | 4), COAT_MESSAGE_RESPONSE};
 	coat_cursor cursor = {(const unsigned char *)frame + sizeof(header), (const unsigned char *)frame + length};
 	coat_value id;
 
@@ -313,7 +386,7 @@ bool coat_parse_response(const char *frame, size_t length, coat_response *respon
 	if (!coat_skip_value(&cursor, 1)) {
 		return false;
 	}
-	response->failed = *response->error.pos != 0xc0; /* nil */
+	response->failed = *response->error.pos != COAT_FORMAT_NIL;
 	response->result = cursor;
 	return coat_skip_value(&cursor, 1) && cursor.pos == cursor.end;
 }

@@ -24,6 +24,7 @@ typedef struct {
 } coat_buffer;
 
 void coat_buffer_reserve(coat_buffer *buffer, size_t extra);
+void coat_buffer_append(coat_buffer *buffer, const char *bytes, size_t length);
 void coat_buffer_free(coat_buffer *buffer);
 
 /* Frees the buffer if it has grown unusually large. */

@@ -18,7 +18,6 @@ coatcheck
 
 coatcheck support => enabled
 Version => %d.%d.%d
-MessagePack library => %d.%d.%d
 Session save handler => coatcheck
 Socket => %sdaemon.sock
 Connection => not connected (connects on first use)

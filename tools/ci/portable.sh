@@ -62,23 +62,22 @@ run_cross-daemon() {
     done
 }
 
-# prepare_headers copies this host's PHP and MessagePack headers, and removes what PHP's configure
+# prepare_headers copies this host's PHP headers, and removes what PHP's configure
 # script detected in glibc but the other C libraries lack.
 prepare_headers() {
     rm -rf "$out/include"
     mkdir -p "$out/include"
     cp -RL "$(php-config --include-dir)" "$out/include/php"
-    cp -RL /usr/include/msgpack.h /usr/include/msgpack "$out/include"
     sed -i -E '/^#define HAVE_(_FPU_SETCW|FPU_INLINE_ASM_X86|MEMRCHR|MEMPCPY) /d' "$out/include/php/main/php_config.h"
 }
 
-# compile_extension TARGET [OPTION...] leaves the symbols of PHP and MessagePack undefined.
+# compile_extension TARGET [OPTION...] leaves the symbols of PHP undefined.
 compile_extension() {
     local php=$out/include/php
     zig cc -target "$@" -shared -fPIC -O0 -g0 -fno-sanitize=undefined -Wl,-undefined,dynamic_lookup \
         -Wall -Wextra -Werror -Wno-unused-parameter -Wno-missing-field-initializers \
         -D_GNU_SOURCE -DCOMPILE_DL_COATCHECK -DZEND_ENABLE_STATIC_TSRMLS_CACHE=1 \
-        -isystem "$out/include" -isystem "$php" -isystem "$php/main" -isystem "$php/Zend" -isystem "$php/TSRM" \
+        -isystem "$php" -isystem "$php/main" -isystem "$php/Zend" -isystem "$php/TSRM" \
         -o "$out/cross.so" phpext-shim/*.c
     echo "compiled the extension for $*"
 }

@@ -81,7 +81,6 @@ passes_probe() {
     for alternative in $(split '|' "$1"); do
         case $alternative in
             -) true ;;
-            lib:*) pkg-config --exists "${alternative#lib:}" 2>/dev/null ;;
             ext:*) php -m 2>/dev/null | grep -qix "${alternative#ext:}" ;;
             php-fpm) tools/dev/find-php-fpm.sh >/dev/null 2>&1 ;;
             *) has_command "$alternative" || [ -x "$root/usr/sbin/$alternative" ] || [ -x "$root/sbin/$alternative" ] ;;

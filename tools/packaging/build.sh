@@ -105,7 +105,7 @@ build_daemon_archive() {
         gzip -9n >"$dist/coatcheck_${VERSION}_${1/\//_}.tar.gz"
 }
 
-# build_extension_package builds the extension for the host's PHP and libraries. The version names
+# build_extension_package builds the extension for the host's PHP. The version names
 # the distribution, so that the packages for several of them can be published together.
 build_extension_package() {
     local directory=$work/extension script
@@ -114,10 +114,7 @@ build_extension_package() {
     DISTRIBUTION=$(. /etc/os-release && echo "$ID${VERSION_ID:-}")
     PHP_VERSION=$(php-config --version | cut -d . -f 1,2)
     PHP_API=phpapi-$(php-config --phpapi)
-    MSGPACK=$(ldd phpext-shim/modules/coatcheck.so | awk '/msgpack/ { print $3 }' | xargs -r readlink -f |
-        xargs -r dpkg-query -S | cut -d : -f 1)
-    [[ -n $MSGPACK ]] || die 'cannot determine which package provides libmsgpack'
-    export DISTRIBUTION PHP_VERSION PHP_API MSGPACK
+    export DISTRIBUTION PHP_VERSION PHP_API
     install -Ds -m 0644 -t "$directory/tree$(php-config --extension-dir)" phpext-shim/modules/coatcheck.so
     install -Dm 0644 LICENSE "$directory/tree/usr/share/doc/php-coatcheck/copyright"
     install -Dm 0644 php.ini.example "$directory/tree/usr/share/doc/php-coatcheck/examples/php.ini"

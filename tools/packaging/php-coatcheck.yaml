@@ -11,7 +11,7 @@ license: Apache-2.0
 description: |
   coatcheck extension for PHP ${PHP_VERSION}
   Provides the "coatcheck" session handler, locks and a key-value API.
-depends: ["${PHP_API}", "php${PHP_VERSION}-common", libc6, "${MSGPACK}"]
+depends: ["${PHP_API}", "php${PHP_VERSION}-common", libc6]
 recommends: [coatcheck]
 contents:
   - {src: tree/usr, dst: /usr, type: tree}

@@ -288,7 +288,7 @@ test_upgrade_under_load() {
 }
 
 test_purge() {
-    apt-get purge -y coatcheck php-coatcheck 'libmsgpack*' >apt.log 2>&1 || die "apt-get purge: $(tail -n 20 apt.log)"
+    apt-get purge -y coatcheck php-coatcheck >apt.log 2>&1 || die "apt-get purge: $(tail -n 20 apt.log)"
     list_files >after
     diff before after >purge.diff || die "purge did not restore the file system: $(cat purge.diff)"
     ! getent passwd coatcheck || die 'purge did not remove the user'

@@ -124,7 +124,7 @@ func TestApt_InstallsOnceOnEveryRelative(t *testing.T) {
 			s.addApt()
 			s.addSudo()
 			s.mustInstall("build run")
-			s.assertInstalled("php-cli", "php-dev", "php-fpm", "libmsgpack-c-dev")
+			s.assertInstalled("php-cli", "php-dev", "php-fpm")
 			if _, err := os.Stat(s.path("usr/sbin/policy-rc.d")); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("the policy that forbids starting services was left behind: %v", err)
 			}
@@ -136,13 +136,13 @@ func TestApt_InstallsOnceOnEveryRelative(t *testing.T) {
 	}
 }
 
-func TestApt_FollowsInstalledPHPAndAvailablePackages(t *testing.T) {
+func TestApt_FollowsInstalledPHP(t *testing.T) {
 	s := newSystem(t, debian12)
-	s.addApt("libmsgpack-c-dev")
+	s.addApt()
 	s.addCommand("id", "echo 0")
 	s.addCommand("php", "printf 8.3")
 	s.mustInstall("build run")
-	s.assertInstalled("php8.3-dev", "php8.3-fpm", "libmsgpack-dev")
+	s.assertInstalled("php8.3-dev", "php8.3-fpm")
 }
 
 func TestApt_OmitsPackagesThatReleaseLacks(t *testing.T) {
@@ -165,9 +165,9 @@ func TestApt_WithoutRoot(t *testing.T) {
 
 func TestOtherSystems_PrintOneCommand(t *testing.T) {
 	for _, c := range []struct{ osRelease, manager, want string }{
-		{"ID=fedora\n", "dnf", "sudo dnf install autoconf bash gcc git make msgpack-devel php-cli php-common php-devel php-fpm pkgconf"},
-		{"ID=alpine\n", "apk", "sudo apk add autoconf bash gcc git make msgpack-c-dev musl-dev php php-dev php-fpm php-session pkgconf"},
-		{"", "brew", "brew install autoconf git msgpack php pkgconf"},
+		{"ID=fedora\n", "dnf", "sudo dnf install autoconf bash gcc git make php-cli php-common php-devel php-fpm"},
+		{"ID=alpine\n", "apk", "sudo apk add autoconf bash gcc git make musl-dev php php-dev php-fpm php-session"},
+		{"", "brew", "brew install autoconf git php"},
 	} {
 		t.Run(c.manager, func(t *testing.T) {
 			s := newSystem(t, c.osRelease)
@@ -180,7 +180,7 @@ func TestOtherSystems_PrintOneCommand(t *testing.T) {
 
 func TestOtherSystems_NameOnlyWhatIsMissing(t *testing.T) {
 	s := newSystem(t, "ID=alpine\n")
-	for _, name := range strings.Fields("apk bash git cc make autoconf pkg-config phpize") {
+	for _, name := range strings.Fields("apk bash git cc make autoconf phpize") {
 		s.addCommand(name, "")
 	}
 	s.addCommand("php", "echo session")

@@ -33,13 +33,13 @@ readonly SYMFONY_PACKAGES='php-symfony-cache php-symfony-console php-symfony-fra
 
 # Composer provides InstalledVersions, which Symfony's container uses. The packages php and mini-httpd
 # keep WordPress from pulling in Apache.
-readonly COMMON_PACKAGES="autoconf gcc libc6-dev make pkg-config strace composer phpunit
+readonly COMMON_PACKAGES="autoconf gcc libc6-dev make strace composer phpunit
     php-cache-integration-tests php-psr-simple-cache php-laravel-framework $SYMFONY_PACKAGES
     wordpress php mini-httpd php-cgi"
-readonly PHP_PACKAGES='libmsgpack-c-dev php-dev php-mbstring php-redis php-xml redis-server'
+readonly PHP_PACKAGES='php-dev php-mbstring php-redis php-xml redis-server'
 
 declare -rA PACKAGES=(
-    [bookworm]="$COMMON_PACKAGES libmsgpack-dev $(echo php-symfony-polyfill-{intl-grapheme,intl-normalizer,mbstring})"
+    [bookworm]="$COMMON_PACKAGES $(echo php-symfony-polyfill-{intl-grapheme,intl-normalizer,mbstring})"
     [trixie]="$COMMON_PACKAGES $PHP_PACKAGES"
     [sid]="$COMMON_PACKAGES $PHP_PACKAGES"
     [experimental]="$SYMFONY_PACKAGES $(echo php8.{5,6}-{cgi,cli,dev,mbstring,xml})"

@@ -65,6 +65,7 @@ static inline const coat_method *coat_find_method(const char *name, size_t lengt
 		{"kv.get", 6, NULL, COAT_RETRY_ALWAYS, false},
 		{"kv.mget", 7, NULL, COAT_RETRY_ALWAYS, false},
 		{"kv.set", 6, NULL, COAT_RETRY_NEVER, false},
+		{"kv.mset", 7, NULL, COAT_RETRY_NEVER, false},
 		{"kv.setnx", 8, NULL, COAT_RETRY_NEVER, false},
 		{"kv.del", 6, NULL, COAT_RETRY_NEVER, false},
 		{"kv.del_if_eq", 12, NULL, COAT_RETRY_NEVER, false},

@@ -46,9 +46,10 @@ func TestBatching_ForwardsOncePerLeader(t *testing.T) {
 			}
 		}
 	})
+	measure("kv.mset", func() { n.MustCall("kv.mset", "keys", keys, "values", keys) })
 	measure("kv.mget", func() {
 		for i, value := range n.MustCall("kv.mget", "keys", keys).([]any) {
-			if got := fmt.Sprintf("%s", value); got != fmt.Sprint(i) {
+			if got := fmt.Sprintf("%s", value); got != keys[i] {
 				t.Errorf("value %d = %s", i, got)
 			}
 		}

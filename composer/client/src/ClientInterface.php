@@ -83,8 +83,11 @@ interface ClientInterface extends KeyValueInterface
      * @param float|null $leaseSeconds null for no expiry
      * @param bool $bound release the lock when the connection closes or the PHP request ends
      * @param string|null $script the holder name shown to other clients; defaults to the script
-     * @param int $slots if positive, the lock is a semaphore with at most this many holders
+     * @param int $slots if positive, the lock is a semaphore with this many slots
      * @param bool $workerScoped retain a bound lock across a long-running worker's requests
+     * @param int|null $weight the number of a semaphore's slots to acquire atomically; 1 by default
+     * @param string|null $owner a second secret for a detached, exclusive lock. The other lock
+     *     methods accept it as their $token, but it cannot reacquire the lock.
      * @return array{fencing_token: int, waited_ms: int}
      *
      * @throws BusyException if the wait times out
@@ -102,6 +105,8 @@ interface ClientInterface extends KeyValueInterface
         ?string $script = null,
         int $slots = 0,
         bool $workerScoped = false,
+        ?int $weight = null,
+        ?string $owner = null,
     ): array;
 
     /**

@@ -6,6 +6,7 @@ namespace Coatcheck\Client;
 
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
+use Coatcheck\TooLargeException;
 
 /**
  * Implements KeyValueInterface on top of call() and pipeline().
@@ -75,8 +76,7 @@ trait KeyValueCommands
 
     public function mset(array $values, ?float $ttlSeconds = null): bool
     {
-        $calls = [];
-        foreach ($values as $key => $value) {
+        foreach ($values as $value) {
             if (!is_string($value)) {
                 throw new \TypeError(sprintf(
                     '%s::mset(): Argument #1 ($values) must contain only strings, %s given',
@@ -84,9 +84,10 @@ trait KeyValueCommands
                     get_debug_type($value),
                 ));
             }
-            $calls[$key] = ['kv.set', self::buildSetParams((string) $key, $value, $ttlSeconds)];
         }
-        self::throwFirstError($this->pipeline($calls));
+        foreach (array_chunk($values, Client::MAX_KEYS, true) as $chunk) {
+            $this->setWithinFrameLimit($chunk, self::ttlParam($ttlSeconds));
+        }
         return true;
     }
 
@@ -220,7 +221,11 @@ trait KeyValueCommands
         foreach (array_chunk($calls, 1000, true) as $chunk) {
             $responses += $this->pipeline($chunk);
         }
-        self::throwFirstError($responses);
+        foreach ($responses as $response) {
+            if ($response instanceof CoatcheckException) {
+                throw $response;
+            }
+        }
         return $responses;
     }
 
@@ -240,12 +245,23 @@ trait KeyValueCommands
         return [...(array) $keys, ...$otherKeys];
     }
 
-    /** @param array<array-key, mixed> $responses */
-    private static function throwFirstError(array $responses): void
+    /**
+     * Splits a kv.mset that the transport rejects, before sending it, for exceeding the frame limit.
+     *
+     * @param non-empty-array<array-key, string> $values
+     * @param array{ttl_ms?: int} $ttl
+     */
+    private function setWithinFrameLimit(array $values, array $ttl): void
     {
-        foreach ($responses as $response) {
-            if ($response instanceof CoatcheckException) {
-                throw $response;
+        $keys = array_map(strval(...), array_keys($values));
+        try {
+            $this->call('kv.mset', ['keys' => $keys, 'values' => array_values($values)] + $ttl);
+        } catch (TooLargeException $e) {
+            if (count($values) === 1) {
+                throw $e;
+            }
+            foreach (array_chunk($values, intdiv(count($values) + 1, 2), true) as $half) {
+                $this->setWithinFrameLimit($half, $ttl);
             }
         }
     }

@@ -74,8 +74,8 @@ interface KeyValueInterface
     ): ?string;
 
     /**
-     * Sets multiple keys in one round trip. This is not atomic: if one key is rejected, the others
-     * are still set and the first error is thrown.
+     * Sets multiple keys in one request, or several if they exceed the daemon's limits. This is not
+     * atomic: after an exception, some of the keys may have been set.
      *
      * @param array<array-key, string> $values
      * @return true

@@ -41,6 +41,8 @@ trait LockCommands
         ?string $script = null,
         int $slots = 0,
         bool $workerScoped = false,
+        ?int $weight = null,
+        ?string $owner = null,
     ): array {
         return $this->call('lock.acquire', self::lockParams($name, $bucket, $token) + array_filter([
             'lease_ms' => Duration::ttlToMs($leaseSeconds, 'leaseSeconds'),
@@ -50,7 +52,7 @@ trait LockCommands
             'slots' => $slots,
             'worker' => $workerScoped,
             'script' => RequestContext::scriptName($script),
-        ]));
+        ]) + array_filter(['weight' => $weight, 'owner' => $owner], static fn ($param) => $param !== null));
     }
 
     public function renewLock(

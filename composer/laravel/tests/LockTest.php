@@ -38,7 +38,6 @@ final class LockTest extends LaravelTestCase
         self::assertTrue($lock->get());
         $this->lock()->forceRelease();
         self::assertTrue($this->lock(60, $owner)->get());
-        self::assertSame([], $this->client()->lockList('', 10, "laravel:$this->prefix#try"), 'the guard lock leaked');
     }
 
     public function testOnlyOwnerCanRelease(): void
@@ -116,8 +115,7 @@ final class LockTest extends LaravelTestCase
         self::assertTrue($store->lock('foo', 60)->block(20));
         self::assertSame(['lock.acquire'], $transport->drainRoundTrips());
         $store->lock('another', 60, 'explicit owner')->get();
-        // With the extension, the guard lock bypasses the spy.
-        self::assertCount(extension_loaded('coatcheck') ? 2 : 4, $transport->drainRoundTrips());
+        self::assertSame(['lock.acquire'], $transport->drainRoundTrips());
     }
 
     public function testBlockWaitsForHolderWithSameOwner(): void
@@ -180,11 +178,17 @@ final class LockTest extends LaravelTestCase
         }
     }
 
-    public function testAcquisitionCanBeRetriedAfterLostResponse(): void
+    /**
+     * @testWith [null]
+     *           ["owner"]
+     */
+    #[TestWith([null])]
+    #[TestWith(['owner'])]
+    public function testAcquisitionCanBeRetriedAfterLostResponse(?string $owner): void
     {
         $daemon = Daemon::start();
         $client = Client::connect($daemon->socket, ['timeout' => 1.0, 'transport' => 'stream']);
-        $lock = (new CoatcheckStore($client, 'p'))->lock('foo', 60);
+        $lock = (new CoatcheckStore($client, 'p'))->lock('foo', 60, $owner);
         $client->ping();
         $daemon->pause();
         self::assertTrue(Thrown::by(static fn () => $lock->get(), TimeoutException::class)->isOutcomeUnknown());

@@ -193,7 +193,7 @@ final class StoreTest extends LaravelTestCase
             new CoatcheckStore(new \Coatcheck\Client\Client($transport), $this->prefix)
         );
         $cache->putMany(array_fill_keys(range(1, 200), 'v'), 60);
-        self::assertSame(['kv.set'], $transport->drainRoundTrips());
+        self::assertSame(['kv.mset'], $transport->drainRoundTrips());
         self::assertSame(array_fill_keys(range(1, 200), 'v'), $cache->many(range(1, 200)));
         self::assertSame(['kv.mget'], $transport->drainRoundTrips());
     }

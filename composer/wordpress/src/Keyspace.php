@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
+use Coatcheck\Client\Client;
+
 /**
  * The bucket that holds one site's entries, or the global groups of a network.
  *
@@ -57,8 +59,8 @@ final class Keyspace
     /**
      * Sends a batch of calls in one round trip.
      *
-     * @param array<array-key, array{string, CacheKey, array<string, mixed>}> $calls method, key and
-     *     parameters
+     * @param array<array-key, array{string, CacheKey|list<CacheKey>, array<string, mixed>}> $calls
+     *     method, key or keys, and parameters
      * @param bool $invalidates whether cached entries become stale if the calls are lost
      * @return array<array-key, mixed>|null responses, as returned by Connection::send()
      */
@@ -89,6 +91,28 @@ final class Keyspace
             $this->missedWrites->record($this->name);
         }
         return null;
+    }
+
+    /**
+     * Like send(), for unconditional writes with the same TTL. If all are sets, they are sent as one
+     * kv.mset. Should that be rejected, they are sent separately to learn which of them failed.
+     *
+     * @param array<array-key, array{string, CacheKey, array<string, mixed>}> $calls
+     * @return array<array-key, mixed>|null
+     */
+    public function overwrite(array $calls): ?array
+    {
+        $fitsOneRequest = count($calls) <= Client::MAX_KEYS;
+        if (count($calls) < 2 || !$fitsOneRequest || array_unique(array_column($calls, 0)) !== ['kv.set']) {
+            return $this->send($calls);
+        }
+        $params = array_column($calls, 2);
+        $batch = ['values' => array_column($params, 'value'), 'ttl_ms' => $params[0]['ttl_ms'] ?? 0];
+        return match ($this->send([['kv.mset', array_column($calls, 1), $batch]])) {
+            null => null,
+            [true] => array_fill_keys(array_keys($calls), true),
+            default => $this->send($calls),
+        };
     }
 
     /**
@@ -204,17 +228,23 @@ final class Keyspace
     }
 
     /**
-     * @param array<array-key, array{string, CacheKey, array<string, mixed>}> $calls
+     * @param array<array-key, array{string, CacheKey|list<CacheKey>, array<string, mixed>}> $calls
      * @return array<array-key, array{string, array<string, mixed>}> indexed like $calls
      */
     private function buildEntryRequests(array $calls): array
     {
         $requests = [];
         foreach ($calls as $id => [$method, $cacheKey, $params]) {
-            $storageKey = $this->generations->buildStorageKey($cacheKey->group, $cacheKey->key);
-            $requests[$id] = $this->buildRequest($method, $storageKey, $params);
+            $requests[$id] = is_array($cacheKey)
+                ? [$method, $params + ['keys' => array_map($this->buildStorageKey(...), $cacheKey), 'bucket' => $this->bucket]]
+                : $this->buildRequest($method, $this->buildStorageKey($cacheKey), $params);
         }
         return $requests;
+    }
+
+    private function buildStorageKey(CacheKey $cacheKey): string
+    {
+        return $this->generations->buildStorageKey($cacheKey->group, $cacheKey->key);
     }
 
     /** Stores a new generations record. If another process wins the race, returns its record. */

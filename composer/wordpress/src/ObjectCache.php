@@ -478,7 +478,8 @@ final class ObjectCache
                 $this->notOptions->write($cacheKey, $data[$key]);
             }
         }
-        $responses = $this->keyspaceFor($group)->send($calls, $condition !== 'nx');
+        $keyspace = $this->keyspaceFor($group);
+        $responses = $condition === '' ? $keyspace->overwrite($calls) : $keyspace->send($calls, $condition !== 'nx');
         $written = array_intersect_key($cacheKeys, $calls);
         foreach ($written as $key => $cacheKey) {
             $stored[$key] = $this->finishWrite($condition, $cacheKey, $data[$key], $responses[$key] ?? null);

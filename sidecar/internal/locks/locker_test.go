@@ -689,6 +689,32 @@ func TestWait_SemaphoreIsFIFO(t *testing.T) {
 	})
 }
 
+func TestWait_LightRequestsDoNotStarveHeavyWaiter(t *testing.T) {
+	runWithFixture(t, nil, func(f *fixture, c *Client) {
+		slots := func(token string, weight int) command.Acquirer {
+			cmd := lock(token, true)
+			cmd.Shared = true
+			cmd.Slots = 3
+			cmd.Weight = weight
+			return cmd
+		}
+		f.mustAcquire(c, slots("holder", 1))
+		heavy := f.startWait(c, slots("heavy", 3), time.Minute)
+		if r, err := c.Do(f.ctx, slots("try", 1)); err != nil || r.Status != command.Busy {
+			t.Errorf("a light request without a wait = %+v, %v, want Busy", r, err)
+		}
+		if got := <-f.startWait(c, slots("impatient", 1), time.Second); got.err != nil || got.r.Status != command.Busy {
+			t.Errorf("a light waiter that timed out = %+v, want Busy", got)
+		}
+		light := f.startWait(c, slots("light", 1), time.Minute)
+		c.Do(f.ctx, release(slots("holder", 1)))
+		f.assertGranted(heavy, "the heavy waiter", time.Second)
+		f.assertWaiting(light, "the light waiter")
+		c.Do(f.ctx, release(slots("heavy", 3)))
+		f.assertGranted(light, "the light waiter", time.Second)
+	})
+}
+
 func TestSessionLock_StaysBoundAfterFailedRelease(t *testing.T) {
 	runWithFixture(t, nil, func(f *fixture, c *Client) {
 		f.mustAcquire(c, session("a"))

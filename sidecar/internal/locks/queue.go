@@ -200,6 +200,9 @@ func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, w *waite
 			if readIfBusy {
 				open.ReadIfBusy = true
 			}
+			// Otherwise requests with short timeouts could starve a head that needs more slots. A
+			// session request may overtake, because its alternative is to continue unlocked.
+			cmd.LockClaim().Queued = !isSession && !l.isHead(id, w)
 			return c.tryAcquire(ctx, cmd)
 		}
 		if !l.isHead(id, w) {

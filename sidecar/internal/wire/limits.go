@@ -34,6 +34,7 @@ var paramBounds = map[string]bounds{
 
 	"servers": {maxLen: maxNameLen, nonEmpty: true},
 	"handle":  {maxLen: maxNameLen, nonEmpty: true},
+	"owner":   {maxLen: maxNameLen, nonEmpty: true},
 	"token":   {maxLen: maxNameLen, nonEmpty: true},
 
 	"bucket":      {maxLen: maxNameLen},
@@ -52,6 +53,7 @@ var paramBounds = map[string]bounds{
 	"limit":      {minValue: 1},
 	"request_id": {minValue: 1},
 	"slots":      {minValue: 1},
+	"weight":     {minValue: 1},
 
 	"delta":  {minValue: math.MinInt64},
 	"floor":  {minValue: math.MinInt64},

@@ -60,6 +60,7 @@ const (
 	KVGet
 	KVMGet
 	KVSet
+	KVMSet
 	KVSetNX
 	KVDel
 	KVDelIfEq
@@ -164,6 +165,7 @@ var methods = [...]MethodSpec{
 	KVGet:        {Name: "kv.get", schema: schemaOf[KeyRef, ValueResponse](), Retry: retryOf(command.OpGet)},
 	KVMGet:       {Name: "kv.mget", schema: schemaOf[MGetRequest, List[ValueResponse]](), Retry: retryOf(command.OpGet)},
 	KVSet:        {Name: "kv.set", schema: schemaOf[SetRequest, SetResponse](), Retry: retryOf(command.OpSet)},
+	KVMSet:       {Name: "kv.mset", schema: schemaOf[MSetRequest, BoolResponse](), Retry: retryOf(command.OpSet)},
 	KVSetNX:      {Name: "kv.setnx", schema: schemaOf[SetNXRequest, SetResponse](), Retry: retryOf(command.OpSet)},
 	KVDel:        {Name: "kv.del", schema: schemaOf[KeysRequest, IntResponse](), Retry: retryOf(command.OpDelete)},
 	KVDelIfEq:    {Name: "kv.del_if_eq", schema: schemaOf[DelIfEqRequest, BoolResponse](), Retry: retryOf(command.OpDelete)},

@@ -23,11 +23,15 @@ func (o OptionalInt) Or(fallback int64) int64 {
 	return fallback
 }
 
+// ValueList is a list of strings that accompanies a key list.
+type ValueList [][]byte
+
 type paramKind uint8
 
 const (
 	kindBytes paramKind = iota
 	kindKeyList
+	kindValueList
 	kindInt
 	kindOptionalInt
 	kindBool
@@ -36,6 +40,7 @@ const (
 var kindByType = map[reflect.Type]paramKind{
 	reflect.TypeFor[[]byte]():      kindBytes,
 	reflect.TypeFor[[][]byte]():    kindKeyList,
+	reflect.TypeFor[ValueList]():   kindValueList,
 	reflect.TypeFor[int64]():       kindInt,
 	reflect.TypeFor[OptionalInt](): kindOptionalInt,
 	reflect.TypeFor[bool]():        kindBool,
@@ -157,8 +162,10 @@ func (r *Request) decodeField(p *param, field unsafe.Pointer) (err error) {
 	case kindBytes:
 		*(*[]byte)(field), err = p.readBytes(r.decoder)
 	case kindKeyList:
-		r.keys, err = p.readKeys(r.decoder, r.keys[:0])
+		r.keys, err = p.readList(r.decoder, r.keys[:0])
 		*(*[][]byte)(field) = r.keys
+	case kindValueList:
+		*(*ValueList)(field), err = p.readList(r.decoder, nil)
 	case kindInt:
 		*(*int64)(field), err = p.readInt(r.decoder)
 	case kindOptionalInt:
@@ -198,7 +205,7 @@ func (p *param) readBytes(d *decoder) ([]byte, error) {
 	return value, nil
 }
 
-func (p *param) readKeys(d *decoder, keys [][]byte) ([][]byte, error) {
+func (p *param) readList(d *decoder, list [][]byte) ([][]byte, error) {
 	count, err := d.DecodeArrayLen()
 	if err != nil {
 		return nil, errors.New("must be a list of strings")
@@ -206,14 +213,14 @@ func (p *param) readKeys(d *decoder, keys [][]byte) ([][]byte, error) {
 	if count > MaxKeys {
 		return nil, fmt.Errorf("has %d entries; the limit is %d", count, MaxKeys)
 	}
-	// The declared count is untrusted, but every key occupies at least one byte of the frame.
-	keys = slices.Grow(keys, min(count, d.remaining()))
+	// The declared count is untrusted, but every entry occupies at least one byte of the frame.
+	list = slices.Grow(list, min(count, d.remaining()))
 	for range count {
-		key, err := p.readBytes(d)
+		entry, err := p.readBytes(d)
 		if err != nil {
 			return nil, fmt.Errorf("has an entry that %w", err)
 		}
-		keys = append(keys, key)
+		list = append(list, entry)
 	}
-	return keys, nil
+	return list, nil
 }

@@ -166,7 +166,7 @@ type LockRef struct {
 	Bucket []byte `wire:"bucket"`
 }
 
-// LockAcquireRequest acquires a named lock or a semaphore slot.
+// LockAcquireRequest acquires a named lock, or slots of a semaphore.
 type LockAcquireRequest struct {
 	LockRef
 	Token       []byte `wire:"token,required"`
@@ -175,6 +175,8 @@ type LockAcquireRequest struct {
 	Bound       bool   `wire:"bound"`
 	Shared      bool   `wire:"shared"`
 	Slots       int64  `wire:"slots"`
+	Weight      int64  `wire:"weight"`
+	Owner       []byte `wire:"owner"`
 	Script      []byte `wire:"script"`
 	Worker      bool   `wire:"worker"`
 }
@@ -236,6 +238,14 @@ type SetRequest struct {
 	IfEq      []byte `wire:"ifeq"`
 	KeepTTL   bool   `wire:"keepttl"`
 	Get       bool   `wire:"get"`
+}
+
+// MSetRequest writes multiple values. Keys and Values have the same length.
+type MSetRequest struct {
+	Keys      [][]byte  `wire:"keys,required"`
+	Values    ValueList `wire:"values,required"`
+	Bucket    []byte    `wire:"bucket"`
+	TTLMillis int64     `wire:"ttl_ms"`
 }
 
 // SetNXRequest writes a value if the key does not exist.

@@ -42,6 +42,8 @@ func normalize(v any) any {
 		for i := range v {
 			v[i] = normalize(v[i])
 		}
+	case ValueList:
+		return normalize([][]byte(v))
 	case [][]byte:
 		list := []any{}
 		for _, b := range v {

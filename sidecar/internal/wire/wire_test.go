@@ -92,7 +92,7 @@ func sampleValues(p param) (valid, invalid []any) {
 	case kindBytes:
 		valid = []any{"x", []byte("x")}
 		invalid = []any{1, true, []string{"x"}}
-	case kindKeyList:
+	case kindKeyList, kindValueList:
 		valid = []any{[]any{"x"}, []any{}, [][]byte{[]byte("x")}}
 		invalid = []any{"x", 1, []int{1}}
 	case kindInt, kindOptionalInt:

@@ -76,12 +76,31 @@ trait KeyValueCases
         self::assertSame(2, $this->client->del($keys));
     }
 
-    public function testMsetThrowsButSetsRemainingKeys(): void
+    public function testMsetWithInvalidKeySetsNothing(): void
     {
         $values = ['good' => '1', str_repeat('k', 70_000) => '2', 'better' => '3'];
         Thrown::by(fn () => $this->client->mset($values), CoatcheckException::class);
-        self::assertSame('1', $this->client->get('good'));
-        self::assertSame('3', $this->client->get('better'));
+        self::assertSame(['good' => null, 'better' => null], $this->client->mget(['good', 'better']));
+    }
+
+    public function testMsetSplitsValuesThatExceedOneFrame(): void
+    {
+        $value = str_repeat('v', 6 << 20);
+        self::assertTrue($this->client->mset(['a' => $value, 'b' => $value, 7 => $value], 60));
+        foreach (['a', 'b', '7'] as $key) {
+            self::assertSame(6 << 20, $this->client->strlen($key));
+            self::assertGreaterThan(0, $this->client->pttl($key));
+        }
+    }
+
+    public function testMsetInvalidatesNearCache(): void
+    {
+        foreach (['old', 'new'] as $value) {
+            $values = ['a' => $value, 'b' => $value];
+            $this->client->mset($values);
+            self::assertSame($values, $this->client->mget(['a', 'b']));
+            self::assertSame($values, $this->client->mget(['a', 'b']), 'the second read may be a near cache hit');
+        }
     }
 
     public function testConditionalSet(): void

@@ -6,7 +6,6 @@ namespace Coatcheck\Symfony\Cache;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
-use Coatcheck\Client\Duration;
 use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\TooLargeException;
@@ -135,23 +134,14 @@ trait CoatcheckAdapterTrait
      *
      * @return list<string> the IDs that could not be saved
      *
-     * @throws CoatcheckException if the only item is rejected, so that Symfony logs the reason
+     * @throws CoatcheckException if an item is rejected; Symfony then saves each item separately
      */
     protected function doSave(array $values, int $lifetime): array
     {
         $marshalled = $this->marshaller->marshall($values, $failed);
         // A lifetime beyond the protocol's range, which is 31,000 years, means no expiry.
-        $ttl = $lifetime > 0 && $lifetime <= 1e12 ? ['ttl_ms' => Duration::ttlToMs($lifetime, 'lifetime')] : [];
-        $calls = [];
-        foreach ($marshalled as $id => $value) {
-            $calls[$id] = ['kv.set', ['key' => (string) $id, 'value' => $value] + $ttl];
-        }
-        // Unlike mset(), a pipeline reports which items failed.
-        $errors = array_filter($this->items->pipeline($calls), static fn ($result) => $result instanceof CoatcheckException);
-        if (count($values) === 1 && $errors !== []) {
-            throw reset($errors);
-        }
-        return array_map(strval(...), [...array_values($failed ?? []), ...array_keys($errors)]);
+        $this->items->mset($marshalled, $lifetime > 0 && $lifetime <= 1e12 ? $lifetime : null);
+        return array_map(strval(...), array_values($failed ?? []));
     }
 
     /**

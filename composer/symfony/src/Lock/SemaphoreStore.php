@@ -7,6 +7,7 @@ namespace Coatcheck\Symfony\Lock;
 use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Token;
+use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\RefusedException;
 use Symfony\Component\Semaphore\Exception\InvalidArgumentException;
 use Symfony\Component\Semaphore\Exception\SemaphoreAcquiringException;
@@ -17,14 +18,9 @@ use Symfony\Component\Semaphore\PersistingStoreInterface;
 
 /**
  * A store for symfony/semaphore. A serialized key can be used in another process.
- *
- * A key with weight N acquires N slots, and rolls back if any is unavailable. It holds a guard lock
- * meanwhile, so that slots which are about to be rolled back cannot make another key fail.
  */
 final class SemaphoreStore implements PersistingStoreInterface
 {
-    private const GUARD_WAIT_SECONDS = 5.0;
-
     public function __construct(private readonly ClientInterface $client, private readonly string $bucket = 'semaphores')
     {
     }
@@ -36,34 +32,39 @@ final class SemaphoreStore implements PersistingStoreInterface
      */
     public function save(Key $key, float $ttlInSecond): void
     {
-        $leaseMs = self::convertTtl($ttlInSecond);
-        if ($key->getWeight() === 1 && $this->acquireSlots($key, $leaseMs) === null) {
-            return;
+        $lease = self::toLeaseSeconds($ttlInSecond);
+        if (!$key->hasState(self::class)) {
+            // The key retains the token even if the request fails, so that it can retry or release.
+            $key->setState(self::class, Token::random());
         }
-        // The destructor releases the guard.
-        $guard = $this->client->lock(LockName::of($key), bucket: "$this->bucket@guard");
-        $guard->acquire(self::GUARD_WAIT_SECONDS);
-        $refusal = $this->acquireSlots($key, $leaseMs);
-        if ($refusal !== null) {
-            throw new SemaphoreAcquiringException($key, $refusal->getMessage());
+        try {
+            $this->client->acquireLock(
+                LockName::of($key),
+                $key->getState(self::class),
+                $lease,
+                bucket: $this->bucket,
+                slots: $key->getLimit(),
+                weight: $key->getWeight(),
+            );
+        } catch (BusyException $e) {
+            throw new SemaphoreAcquiringException($key, $e->getMessage());
         }
     }
 
     /**
-     * Releases all slots. On failure the key retains its token, so the call can be retried.
+     * On failure the key retains its token, so the call can be retried.
      *
-     * @throws SemaphoreReleasingException if a slot cannot be released
-     * @throws \Coatcheck\Exception if the request fails
+     * @throws SemaphoreReleasingException if the request fails
      */
     public function delete(Key $key): void
     {
         if (!$key->hasState(self::class)) {
             return;
         }
-        foreach ($this->forEachSlot($key, 'lock.release', []) as $response) {
-            if ($response instanceof \Throwable) {
-                throw new SemaphoreReleasingException($key, $response->getMessage());
-            }
+        try {
+            $this->client->releaseLock(LockName::of($key), $key->getState(self::class), $this->bucket);
+        } catch (CoatcheckException $e) {
+            throw new SemaphoreReleasingException($key, $e->getMessage());
         }
         $key->removeState(self::class);
     }
@@ -72,74 +73,32 @@ final class SemaphoreStore implements PersistingStoreInterface
     public function exists(Key $key): bool
     {
         return $key->hasState(self::class)
-            && ($this->client->lockInfo(LockName::of($key), "{$key->getState(self::class)}:1", $this->bucket)['owned'] ?? false);
+            && ($this->client->lockInfo(LockName::of($key), $key->getState(self::class), $this->bucket)['owned'] ?? false);
     }
 
     /**
-     * @throws SemaphoreExpiredException when the key has lost a slot
+     * @throws SemaphoreExpiredException when the key no longer holds its slots
      * @throws InvalidArgumentException if the TTL is negative
      * @throws \Coatcheck\Exception if the request fails
      */
     public function putOffExpiration(Key $key, float $ttlInSecond): void
     {
-        $leaseMs = self::convertTtl($ttlInSecond);
+        $lease = self::toLeaseSeconds($ttlInSecond);
         if (!$key->hasState(self::class)) {
             throw new SemaphoreExpiredException($key, 'it was not acquired');
         }
-        $responses = $this->forEachSlot($key, 'lock.renew', ['lease_ms' => $leaseMs]);
-        foreach ($responses as $response) {
-            if ($response instanceof \Throwable) {
-                throw $response instanceof RefusedException
-                    ? new SemaphoreExpiredException($key, $response->getMessage())
-                    : $response;
-            }
+        try {
+            $this->client->renewLock(LockName::of($key), $key->getState(self::class), $lease, $this->bucket);
+        } catch (RefusedException $e) {
+            throw new SemaphoreExpiredException($key, $e->getMessage());
         }
     }
 
-    /** @return BusyException|null null if all slots were acquired */
-    private function acquireSlots(Key $key, int $leaseMs): ?BusyException
+    private static function toLeaseSeconds(float $ttl): float
     {
-        $isNew = !$key->hasState(self::class);
-        if ($isNew) {
-            $key->setState(self::class, Token::random());
+        if (!($ttl >= 0)) {
+            throw new InvalidArgumentException("The semaphore TTL must not be negative, got $ttl.");
         }
-        foreach ($this->forEachSlot($key, 'lock.acquire', ['lease_ms' => $leaseMs, 'slots' => $key->getLimit()]) as $response) {
-            if ($response instanceof BusyException) {
-                $this->delete($key);
-                return $response;
-            }
-            if ($response instanceof \Throwable) {
-                try {
-                    if ($isNew) { // otherwise the caller may still rely on the slots that it holds
-                        $this->delete($key);
-                    }
-                } finally {
-                    throw $response; // PHP chains a rollback error as the previous exception
-                }
-            }
-        }
-        return null;
-    }
-
-    /** @return int the lease in milliseconds */
-    private static function convertTtl(float $seconds): int
-    {
-        if (!($seconds >= 0)) {
-            throw new InvalidArgumentException("The semaphore TTL must not be negative, got $seconds.");
-        }
-        return max(1, (int) ceil(min($seconds, 1e12) * 1000));
-    }
-
-    /**
-     * @param array<string, mixed> $params
-     * @return list<mixed> a response or exception for each slot
-     */
-    private function forEachSlot(Key $key, string $method, array $params): array
-    {
-        return $this->client->pipeline(array_map(fn (int $slot): array => [$method, $params + [
-            'name' => LockName::of($key),
-            'bucket' => $this->bucket,
-            'token' => "{$key->getState(self::class)}:$slot",
-        ]], range(1, $key->getWeight())));
+        return max(0.001, min($ttl, 1e12));
     }
 }

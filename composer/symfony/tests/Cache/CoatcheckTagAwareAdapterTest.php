@@ -169,7 +169,7 @@ final class CoatcheckTagAwareAdapterTest extends PoolContract
         $transport->drainRoundTrips();
 
         $pool->save($item->set('x')->tag(['red', 'blue', 'green'])->expiresAfter(60));
-        self::assertSame(['kv.setnx kv.get kv.ttl', 'kv.set'], $transport->drainRoundTrips());
+        self::assertSame(['kv.setnx kv.get kv.ttl', 'kv.mset'], $transport->drainRoundTrips());
 
         $pool->getItem('red');
         self::assertSame(['kv.get', 'kv.mget'], $transport->drainRoundTrips());

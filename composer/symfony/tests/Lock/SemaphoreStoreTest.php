@@ -6,10 +6,7 @@ namespace Coatcheck\Symfony\Tests\Lock;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
-use Coatcheck\Client\Tests\Support\ChildProcess;
-use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\SpyTransport;
-use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
@@ -38,7 +35,7 @@ final class SemaphoreStoreTest extends TestCase
         self::assertTrue($third->acquire());
     }
 
-    public function testFailedWeightedAcquireRollsBack(): void
+    public function testFailedWeightedAcquireHoldsNoSlots(): void
     {
         $factory = new SemaphoreFactory(new SemaphoreStore(self::client()));
         $name = self::uniqueName();
@@ -52,26 +49,15 @@ final class SemaphoreStoreTest extends TestCase
 
     public function testSlotsOfFailingKeyDoNotMakeAnotherKeyFail(): void
     {
-        TestEnvironment::requirePhpExtensions('pcntl');
         $name = self::uniqueName();
         $store = new SemaphoreStore(self::client());
         $store->save(new Key($name, 3), 60);
-        $light = null;
-        $interleave = static function (string $methods) use ($store, $name, &$light): void {
-            if ($methods !== 'lock.acquire' || count(self::client()->lockInfo($name, bucket: 'semaphores')['holders']) < 3) {
-                return;
-            }
-            $light = ChildProcess::fork(static fn () => $store->save(new Key($name, 3), 60));
-            Daemon::eventually(
-                'the light key waits for the rollback',
-                static fn () => (self::client()->lockInfo($name, bucket: 'semaphores@guard')['waiters'] ?? 0) === 1,
-            );
-        };
-        $heavy = new SemaphoreStore(new Client(new SpyTransport(self::client(), $interleave)));
 
-        Thrown::by(static fn () => $heavy->save(new Key($name, 3, 3), 60), SemaphoreAcquiringException::class);
+        Thrown::by(static fn () => $store->save(new Key($name, 3, 3), 60), SemaphoreAcquiringException::class);
 
-        self::assertNull($light->wait());
+        $light = new Key($name, 3, 2);
+        $store->save($light, 60);
+        self::assertTrue($store->exists($light));
     }
 
     public function testFailedReacquisitionRetainsSlots(): void
@@ -80,7 +66,7 @@ final class SemaphoreStoreTest extends TestCase
         $key = new Key(self::uniqueName(), 1);
         $store->save($key, 60);
         $failing = $this->createMock(ClientInterface::class);
-        $failing->expects(self::once())->method('pipeline')->willReturn([new UnavailableException('no quorum')]);
+        $failing->expects(self::once())->method('acquireLock')->willThrowException(new UnavailableException('no quorum'));
 
         Thrown::by(static fn () => (new SemaphoreStore($failing))->save($key, 60), UnavailableException::class);
 
@@ -105,7 +91,7 @@ final class SemaphoreStoreTest extends TestCase
         $key = new Key(self::uniqueName(), 2, 2);
         $store->save($key, 60);
         $failing = $this->createStub(ClientInterface::class);
-        $failing->method('pipeline')->willReturn([true, new UnavailableException('no quorum')]);
+        $failing->method('releaseLock')->willThrowException(new UnavailableException('no quorum'));
 
         $error = Thrown::by(static fn () => (new SemaphoreStore($failing))->delete($key), SemaphoreReleasingException::class);
 
@@ -114,14 +100,14 @@ final class SemaphoreStoreTest extends TestCase
         self::assertTrue((new SemaphoreFactory($store))->createSemaphore((string) $key, 2, 2)->acquire());
     }
 
-    public function testFailedRollbackDoesNotMaskAcquireError(): void
+    public function testAnyWeightTakesOneRequestAndOneHolder(): void
     {
-        $failing = $this->createStub(ClientInterface::class);
-        $failing->method('pipeline')->willReturn([new UnavailableException('no quorum')]);
-        $store = new SemaphoreStore($failing);
+        $transport = new SpyTransport(self::client());
+        $key = new Key(self::uniqueName(), 1 << 40, 1 << 39);
 
-        $error = Thrown::by(static fn () => $store->save(new Key('name', 1), 60), UnavailableException::class);
+        (new SemaphoreStore(new Client($transport)))->save($key, 60);
 
-        self::assertInstanceOf(SemaphoreReleasingException::class, $error->getPrevious());
+        self::assertSame(['lock.acquire'], $transport->drainRoundTrips());
+        self::assertCount(1, self::client()->lockInfo((string) $key, bucket: 'semaphores')['holders']);
     }
 }

@@ -330,5 +330,8 @@ func detachCommand[C command.Command](cmd C) C {
 		claim := acquirer.LockClaim()
 		claim.Token = slices.Clone(claim.Token)
 	}
+	if acquire, ok := any(clone).(*command.LockAcquire); ok {
+		acquire.Owner = slices.Clone(acquire.Owner)
+	}
 	return clone
 }

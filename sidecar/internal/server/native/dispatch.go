@@ -51,6 +51,7 @@ var handlers = []handler{
 	wire.KVGet:        newKeyHandler(planGet, respondValue),
 	wire.KVMGet:       newStreamingHandler[wire.List[wire.ValueResponse]](kvMGet, admitRateLimited),
 	wire.KVSet:        newKeyHandler(planSet, respondSet),
+	wire.KVMSet:       newHandler(kvMSet, admitRateLimited),
 	wire.KVSetNX:      newKeyHandler(planSetNX, respondSet),
 	wire.KVDel:        newCountHandler(command.OpDelete),
 	wire.KVDelIfEq:    newHandler(kvDelIfEq, admitRateExempt), // releases a lock stored as a value

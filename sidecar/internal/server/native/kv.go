@@ -51,7 +51,11 @@ func kvGetDel(c *conn, req wire.KeyRef) (wire.ValueResponse, error) {
 func kvMGet(c *conn, req wire.MGetRequest, w *wire.Writer) error {
 	before := len(*w.Out)
 	w.List(len(req.Keys))
-	return c.executeOnKeys(&c.reused.get, req.Bucket, req.Keys, func(cmd command.Command, r command.Result) error {
+	gets := keyCommands{prototype: &c.reused.get, bucket: req.Bucket, keys: req.Keys}
+	return c.executeOnKeys(gets, func(cmd command.Command, r command.Result) error {
+		if err := checkResult(r); err != nil {
+			return err
+		}
 		value := command.ValueOf(cmd)
 		if size := len(*w.Out) - before + value.Len(); size > c.s.cfg.MaxFrame {
 			return wire.TooLargeError("the response", size, c.s.cfg.MaxFrame)
@@ -85,6 +89,30 @@ func planSet(c *conn, req wire.SetRequest) (*command.Set, error) {
 	return cmd, nil
 }
 
+// kvMSet continues after a refused key, so that one large value does not leave the others stale.
+func kvMSet(c *conn, req wire.MSetRequest) (wire.BoolResponse, error) {
+	if len(req.Keys) != len(req.Values) {
+		return false, c.invalidRequest("there are %d keys but %d values", len(req.Keys), len(req.Values))
+	}
+	sets := keyCommands{
+		prototype: &command.Set{Expiry: command.Expiry{TTLMillis: req.TTLMillis}},
+		bucket:    req.Bucket,
+		keys:      req.Keys,
+		values:    req.Values,
+	}
+	var firstRefusal error
+	err := c.executeOnKeys(sets, func(_ command.Command, r command.Result) error {
+		if firstRefusal == nil {
+			firstRefusal = checkResult(r)
+		}
+		return nil
+	})
+	if err != nil {
+		return false, err
+	}
+	return firstRefusal == nil, firstRefusal
+}
+
 func planSetNX(c *conn, req wire.SetNXRequest) (*command.Set, error) {
 	return planSet(c, wire.SetRequest{KeyRef: req.KeyRef, Value: req.Value, TTLMillis: req.TTLMillis, NX: true})
 }
@@ -103,7 +131,8 @@ func newCountHandler(op command.Op) handler {
 			return 0, c.invalidRequest("at least one key is required")
 		}
 		var total wire.IntResponse
-		err := c.executeOnKeys(op.New(), req.Bucket, keys, func(cmd command.Command, r command.Result) error {
+		commands := keyCommands{prototype: op.New(), bucket: req.Bucket, keys: keys}
+		err := c.executeOnKeys(commands, func(cmd command.Command, r command.Result) error {
 			n, err := respondCount(cmd, r)
 			total += n
 			return err

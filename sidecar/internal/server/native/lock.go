@@ -7,6 +7,13 @@ import (
 )
 
 func lockAcquire(c *conn, req wire.LockAcquireRequest) (wire.LockAcquireResponse, error) {
+	shared := req.Shared || req.Slots > 0
+	switch {
+	case req.Weight > req.Slots:
+		return wire.LockAcquireResponse{}, c.invalidRequest("weight is %d; slots must be at least as large", req.Weight)
+	case req.Owner != nil && (shared || req.Bound):
+		return wire.LockAcquireResponse{}, c.invalidRequest("owner cannot be combined with bound, shared or slots")
+	}
 	c.lockRequest.WorkerScoped = req.Worker
 	cmd := &command.LockAcquire{
 		Header: c.header(req.Bucket, req.Name),
@@ -14,8 +21,10 @@ func lockAcquire(c *conn, req wire.LockAcquireRequest) (wire.LockAcquireResponse
 			Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis),
 			Bound: req.Bound, Client: c.clientInfoFor(req.Script),
 		},
-		Shared:     req.Shared || req.Slots > 0,
-		Slots: int(req.Slots),
+		Shared: shared,
+		Slots:  int(req.Slots),
+		Weight: int(req.Weight),
+		Owner:  req.Owner,
 	}
 	return acquireOrWait(c, cmd, req.WaitMillis, func(res acquireResult) (wire.LockAcquireResponse, error) {
 		if res.Status == command.Busy {

@@ -2,6 +2,7 @@ package native
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -248,5 +249,38 @@ func TestKVWait(t *testing.T) {
 	id, got, err := r.readResponse()
 	if err != nil || id != 2 || formatResult(field(t, got, "value")) != "v" {
 		t.Errorf("after a write: %d, %v, %v", id, got, err)
+	}
+}
+
+func TestLockAcquire_ValidatesWeightAndOwner(t *testing.T) {
+	cli := startServer(t, nil).connect()
+	for _, params := range [][]any{
+		{"weight", 1},
+		{"weight", 3, "slots", 2},
+		{"weight", 0, "slots", 2},
+		{"owner", ""},
+		{"owner", "o", "bound", true},
+		{"owner", "o", "shared", true},
+		{"owner", "o", "slots", 2},
+	} {
+		cli.mustFail(wire.Protocol, "", "lock.acquire", append(params, "name", "l", "token", "t")...)
+	}
+}
+
+func TestLockAcquire_WaiterRetainsOwner(t *testing.T) {
+	srv := startServer(t, nil)
+	holder := srv.connect()
+	holder.mustCall("lock.acquire", "name", "l", "token", "first")
+	conn := srv.dialWithHello()
+	waiter := appendCall(nil, 2, "lock.acquire", "name", "l", "token", "second", "owner", "owner", "wait_ms", 60_000)
+	conn.send(appendCall(waiter, 3, "server.ping"))
+	conn.expect(3)
+	// This overwrites the waiter's frame in the input buffer.
+	conn.send(appendCall(nil, 4, "kv.set", "key", "k", "value", strings.Repeat("x", 200)))
+	conn.expect(4)
+	holder.mustCall("lock.release", "name", "l", "token", "first")
+	conn.expect(2)
+	if holder.mustCall("lock.release", "name", "l", "token", "owner") != true {
+		t.Error("the owner cannot release a lock that was granted after a wait")
 	}
 }

@@ -136,23 +136,60 @@ func (c *conn) completeCommand(cmd command.Command, outcome server.Outcome, free
 // keysPerYield is how many keys a multi-key request processes before yielding to other connections.
 const keysPerYield = 32
 
-// keyVisitor consumes the results of a multi-key request, in the order of its keys.
+// keyCommands describes the commands of a multi-key request, which differ only in key and value.
+type keyCommands struct {
+	prototype command.Command
+	bucket    []byte
+	keys      [][]byte
+	values    [][]byte // one per key if prototype is a Set; otherwise nil
+}
+
+// assign makes cmd the command for the key at index i.
+func (k *keyCommands) assign(c *conn, cmd command.Command, i int) {
+	*cmd.Head() = c.header(k.bucket, k.keys[i])
+	if k.values != nil {
+		cmd.(*command.Set).Value = k.values[i]
+	}
+}
+
+// nextBatch returns the commands from index first on that fit in one batch, but at least one.
+func (k *keyCommands) nextBatch(c *conn, first int) (commands []command.Command) {
+	size := 0
+	for i := first; i < len(k.keys) && len(commands) < server.MaxBatchCommands; i++ {
+		size += len(k.bucket) + len(k.keys[i])
+		if k.values != nil {
+			size += len(k.values[i])
+		}
+		if size > server.MaxBatchRequestBytes && len(commands) > 0 {
+			break
+		}
+		cmd := command.Clone(k.prototype)
+		command.ResetResponse(cmd)
+		k.assign(c, cmd, i)
+		commands = append(commands, cmd)
+	}
+	return commands
+}
+
+// keyVisitor consumes the results of a multi-key request, including refusals, in the order of its
+// keys.
 type keyVisitor func(command.Command, command.Result) error
 
-// executeOnKeys executes a command like cmd on each key, and stops at the first error. The values
-// that visit encodes count against the output buffer quota.
-func (c *conn) executeOnKeys(cmd command.Command, bucket []byte, keys [][]byte, visit keyVisitor) error {
-	if c.s.cfg.Batching && len(keys) > 1 {
-		return c.executeOnKeysInBatches(cmd, bucket, keys, visit)
+// executeOnKeys executes the commands, and stops at the first error. The values that visit encodes
+// count against the output buffer quota.
+func (c *conn) executeOnKeys(k keyCommands, visit keyVisitor) error {
+	if c.s.cfg.Batching && len(k.keys) > 1 {
+		return c.executeOnKeysInBatches(k, visit)
 	}
 	start := len(c.Out)
-	for i, key := range keys {
+	cmd := k.prototype
+	for i := range k.keys {
 		if i%keysPerYield == keysPerYield-1 && !c.yieldAndContinue() {
 			return locks.ErrClosed
 		}
-		*cmd.Head() = c.header(bucket, key)
+		k.assign(c, cmd, i)
 		cmd.Head().MaxResponseBytes = c.freeOutputBytes(start)
-		r, err := c.executeChecked(cmd)
+		r, err := c.execute(cmd)
 		if err == nil {
 			err = visit(cmd, r)
 		}
@@ -168,7 +205,7 @@ func (c *conn) freeOutputBytes(start int) int64 {
 	return max(1, c.Memory.Capacity()-int64(len(c.Out)-start))
 }
 
-func (c *conn) executeOnKeysInBatches(prototype command.Command, bucket []byte, keys [][]byte, visit keyVisitor) error {
+func (c *conn) executeOnKeysInBatches(k keyCommands, visit keyVisitor) error {
 	start := len(c.Out)
 	mayHaveExecuted := false
 	executeChunk := func(commands []command.Command) error {
@@ -184,9 +221,6 @@ func (c *conn) executeOnKeysInBatches(prototype command.Command, bucket []byte, 
 			}
 			r, err := c.completeCommand(cmd, outcomes[i], c.freeOutputBytes(start))
 			if err == nil {
-				err = checkResult(r)
-			}
-			if err == nil {
 				err = visit(cmd, r)
 			}
 			if err != nil {
@@ -195,16 +229,11 @@ func (c *conn) executeOnKeysInBatches(prototype command.Command, bucket []byte, 
 		}
 		return nil
 	}
-	for len(keys) > 0 {
-		var commands []command.Command
-		for size := 0; len(keys) > 0 && len(commands) < server.MaxBatchCommands && size < server.MaxBatchRequestBytes; keys = keys[1:] {
-			cmd := prototype.Op().New()
-			*cmd.Head() = c.header(bucket, keys[0])
-			commands = append(commands, cmd)
-			size += len(bucket) + len(keys[0])
-		}
+	for next := 0; next < len(k.keys); {
+		commands := k.nextBatch(c, next)
+		next += len(commands)
 		err := executeChunk(commands)
-		if err != nil && mayHaveExecuted && command.PropertiesOf(prototype).Mutates {
+		if err != nil && mayHaveExecuted && command.PropertiesOf(k.prototype).Mutates {
 			// Only the text is kept, because a client retries a request that was not executed.
 			return fmt.Errorf("%w: the request was partially executed: %s", command.ErrOutcomeUnknown, err.Error())
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -82,6 +83,53 @@ func TestBatching_RoundTrips(t *testing.T) {
 	}
 }
 
+func TestMSet_WritesEveryKey(t *testing.T) {
+	for _, batching := range []bool{false, true} {
+		srv, _ := startRemote(t, batching, tenant.Limits{})
+		cli := srv.connect()
+		cli.mustCall("kv.mset", "keys", []any{"a", "b", "a"}, "values", []any{"1", "", "3"}, "bucket", "x", "ttl_ms", 5000)
+		if got := formatResult(cli.mustCall("kv.mget", "keys", []any{"a", "b"}, "bucket", "x")); got != "[3 ]" {
+			t.Errorf("batching %v: values = %s, want [3 ]", batching, got)
+		}
+		if got := formatResult(cli.mustCall("kv.ttl", "key", "b", "bucket", "x")); got != "5000" {
+			t.Errorf("batching %v: TTL = %s, want 5000", batching, got)
+		}
+		cli.mustCall("kv.mset", "keys", []any{}, "values", []any{})
+		cli.mustFail(wire.Protocol, "", "kv.mset", "keys", []any{"a", "b"}, "values", []any{"1"})
+	}
+}
+
+func TestMSet_ContinuesAfterRefusedKey(t *testing.T) {
+	for _, batching := range []bool{false, true} {
+		small := store.New(store.Limits{Total: 256 << 10})
+		remote := &commandtest.Remote{Leader: journal.NewLocal(small, func() int64 { return 1_000_000 }, nil)}
+		cli := startServerWith(t, remote, func(cfg *Config, _ *locks.Config) { cfg.Batching = batching }).connect()
+		huge := make([]byte, 300<<10)
+		_, _ = rand.NewChaCha8([32]byte{}).Read(huge) // incompressible; never fails
+		cli.mustFail(wire.Refused, "full", "kv.mset", "keys", []any{"a", "huge", "b"}, "values", []any{"1", huge, "2"})
+		if got := formatResult(cli.mustCall("kv.mget", "keys", []any{"a", "huge", "b"})); got != "[1 <nil> 2]" {
+			t.Errorf("batching %v: values = %.40s, want [1 <nil> 2]", batching, got)
+		}
+	}
+}
+
+func TestMSet_BoundsBatchesByCountAndSize(t *testing.T) {
+	srv, remote := startRemote(t, true, tenant.Limits{})
+	cli := srv.connect()
+	for _, test := range []struct{ keys, valueBytes, want int }{
+		{keys: 256, valueBytes: 10, want: 1},
+		{keys: 257, valueBytes: 10, want: 2},
+		{keys: 3, valueBytes: 200 << 10, want: 2},
+	} {
+		remote.RoundTrips.Store(0)
+		values := slices.Repeat([]any{strings.Repeat("v", test.valueBytes)}, test.keys)
+		cli.mustCall("kv.mset", "keys", numberedKeys(test.keys), "values", values)
+		if got := int(remote.RoundTrips.Load()); got != test.want {
+			t.Errorf("%+v: %d round trips", test, got)
+		}
+	}
+}
+
 func TestBatching_MultiKeyErrors(t *testing.T) {
 	srv, _ := startRemote(t, true, tenant.Limits{})
 	cli := srv.connect()
@@ -92,6 +140,7 @@ func TestBatching_MultiKeyErrors(t *testing.T) {
 	cli.mustFail(wire.Unreachable, "", "kv.del", "keys", []any{"down", "lost"})
 	cli.mustFail(wire.Unreachable, "", "kv.del", "keys", []any{"down", "a"})
 	cli.mustFail(wire.Unreachable, "", "kv.del", "keys", append(numberedKeys(1000), "down"))
+	cli.mustFail(wire.Unreachable, "", "kv.mset", "keys", []any{"a", "down"}, "values", []any{"1", "2"})
 }
 
 // Responses that do not fit in the output buffer together are read and sent one at a time.

@@ -1,4 +1,4 @@
-# Used by `make lint` and the static suite. tools/dev/install.sh pins the golangci-lint version.
+# Used by `make lint`. tools/dev/install.sh pins the golangci-lint version.
 version: "2"
 
 run:

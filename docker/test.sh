@@ -253,7 +253,7 @@ trap 'exit 130' INT TERM
 if command -v docker >/dev/null && docker info >/dev/null 2>&1; then
     use_running_engine
 elif [[ ${COATCHECK_DOCKER_TEST:-} != 1 ]]; then
-    skip 'no Docker engine is running; "make docker-test" starts a private one (root on Debian)'
+    skip 'no Docker engine is running; "make test SUITE=docker" starts a private one (root on Debian)'
 elif ((EUID != 0)); then
     die 'starting a Docker engine needs root'
 else

@@ -14,19 +14,23 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # `make test` includes the static checks, and `make test-release` cross-compiles the daemon.
+  # The release suite cross-compiles the daemon.
   debian:
     strategy:
       fail-fast: false
       matrix:
         debian: [bookworm, trixie]
-        target: [test, test-deb, test-release]
+        target: [test, lint, test SUITE=deb, test SUITE=release]
     uses: ./.github/workflows/make.yml
     with:
       debian: ${{ matrix.debian }}
       target: ${{ matrix.target }}
 
-  portable:
+  suites:
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [race, memory, browser, all-cluster, portable]
     uses: ./.github/workflows/make.yml
     with:
-      target: test-portable
+      target: test SUITE=${{ matrix.suite }}

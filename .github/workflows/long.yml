@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [check-long, test-cluster, test-agents, test-apps, test-matrix, test-fresh, test-kubernetes, docker-test]
+        suite: [fuzz, all-memory, chaos, chaos-cluster, agents, apps, matrix, fresh, kubernetes, docker]
     uses: ./.github/workflows/make.yml
     with:
-      target: ${{ matrix.target }}
+      target: test SUITE=${{ matrix.suite }}

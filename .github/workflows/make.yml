@@ -5,6 +5,7 @@ on:
   workflow_call:
     inputs:
       target:
+        description: A target, optionally followed by variables
         type: string
         required: true
       debian:
@@ -49,12 +50,13 @@ jobs:
           mapfile -t pids </sys/fs/cgroup/cgroup.procs
           for pid in "${pids[@]}"; do echo "$pid" >/sys/fs/cgroup/job/cgroup.procs || [ ! -e "/proc/$pid" ]; done
           echo '+cpu +memory +pids' >/sys/fs/cgroup/cgroup.subtree_control
-      - if: contains(fromJSON('["test-matrix", "test-kubernetes", "test-portable"]'), inputs.target)
+      - if: contains(fromJSON('["test SUITE=matrix", "test SUITE=kubernetes", "test SUITE=portable"]'), inputs.target)
         uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: make "$TARGET"
+      - run: xargs make <<<"$TARGET"
+        shell: bash
         env:
           TARGET: ${{ inputs.target }}
       - if: inputs.artifacts != ''

@@ -46,7 +46,7 @@ jobs:
     strategy:
       matrix:
         include:
-          - {debian: bookworm, runner: ubuntu-24.04, target: test-release, artifacts: "*"}
+          - {debian: bookworm, runner: ubuntu-24.04, target: test SUITE=release, artifacts: "*"}
           - {debian: trixie, runner: ubuntu-24.04, target: deb, artifacts: php-coatcheck_*.deb}
           - {debian: bookworm, runner: ubuntu-24.04-arm, target: deb, artifacts: php-coatcheck_*.deb}
           - {debian: trixie, runner: ubuntu-24.04-arm, target: deb, artifacts: php-coatcheck_*.deb}

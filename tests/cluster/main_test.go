@@ -40,11 +40,11 @@ func TestMain(m *testing.M) {
 	os.Exit(harness.Main(m))
 }
 
-// skipUnlessAllScenarios leaves a slow scenario to "make test-cluster" and "make chaos-cluster".
+// skipUnlessAllScenarios leaves a slow scenario to "make test SUITE=all-cluster" and "make test SUITE=chaos-cluster".
 func skipUnlessAllScenarios(t *testing.T) {
 	t.Helper()
 	if !longMode && os.Getenv("CLUSTER_ALL") == "" {
-		t.Skip("set CLUSTER_ALL=1, or run make test-cluster")
+		t.Skip("set CLUSTER_ALL=1, or run make test SUITE=all-cluster")
 	}
 }
 

@@ -3,8 +3,6 @@
 # docs/reference/platforms.md.
 #
 #   tools/ci/portable.sh [STEP...]
-#
-# The default is every step except `quick`, which is the subset that `make test` runs.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -24,12 +22,6 @@ build_fallbacks() {
     GOFLAGS+=' -tags=portable'
     go build -ldflags=-s -o "$COATCHECK_DAEMON" ./sidecar/cmd/coatcheck
     phpext-shim/build.sh --enable-coatcheck-portable
-}
-
-run_quick() {
-    build_fallbacks
-    go test -count=1 -timeout 5m ./sidecar/internal/platform
-    phpext-shim/test.sh {connection_cloexec,connection_errors,restart_lock_liveness,session_lock_holder_killed,session_max_execution_time,shutdown_partial_write}.phpt
 }
 
 run_units() {

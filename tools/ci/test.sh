@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Runs the named test suites, by default those of `make test`. No further suite starts after a
-# failure. Long suites run only when named, or with --long.
+# Runs the named test suites, by default the regular ones. No further suite starts after a failure.
+# With --prepare, as in `make test`, it first installs their dependencies and builds.
 #
 # Suites and tests whose prerequisites are missing, such as root, are skipped and listed at the end.
 # If CI is set, they fail instead.
 #
-#   tools/ci/test.sh [SUITE...]        tools/ci/test.sh --list        tools/ci/test.sh --long
+#   tools/ci/test.sh [--prepare] [SUITE...]        tools/ci/test.sh list
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -13,12 +13,55 @@ cd "$(dirname "$0")/../.."
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -buildvcs=false"
 PATH=$PWD/bin/toolchain:$PATH # see the Makefile
 
-# Phases run one after another. Within a phase, the slowest suite comes first so that the others run
-# in parallel with it. The first two phases starve whatever else runs, so they are shared only with
-# suites that have no timeouts.
-readonly PHASES=('cluster static' 'end-to-end simulation' 'units packages memory extension portable')
-read -ra SUITES <<<"${PHASES[*]}"
-readonly LONG_SUITES=(fuzz all-memory)
+# The name of each suite, the groups of tools/dev/dependencies.txt that it needs, and its subject.
+readonly SUITE_TABLE='
+units          test             the Go packages
+simulation     -                the store and the simulated cluster
+extension      test             the PHP extension: .phpt, and its near cache reader under AddressSanitizer
+packages       test             the Composer packages: PHPUnit, with and without the extension
+node           test             one real daemon with php-fpm and the CLI
+cluster        test             real clusters under faults
+compat         test             comparisons with files, Redis and the frameworks'"'"' own drivers
+dist           -                the documentation and the installation script
+race           test             the Go packages, with the race detector
+memory         test,valgrind    the extension'"'"'s memory ownership tests under Valgrind
+all-memory     test,valgrind    every test of the extension under Valgrind
+browser        test,browser     the status page and the demo in Chromium
+all-cluster    test,alerts      all scenarios with real clusters, including outages and alerts (needs root)
+agents         test             the framework, differential and package tests through cluster agents
+apps           apps             MediaWiki, DokuWiki, phpMyAdmin and others under nginx (needs root)
+matrix         -                PHP 8.1 to 8.6, with old and new frameworks; ONLY selects a part (needs root)
+portable       test,portable    the fallbacks for macOS, and cross-compilation
+fresh          -                the README on minimal Debian 12 and 13 systems (needs root; 45 minutes)
+deb            -                the packages and the operator guides in a booted Debian (needs root; 5 minutes)
+release        test,release     the release artifacts, and the framework guides with Composer (needs root)
+kubernetes     kubernetes       the Helm chart (needs root)
+docker         -                the images and both Compose files (needs root)
+fuzz           test             all fuzz targets, with generated inputs
+chaos          test             power failures, 200 crashes, 5,000 PHP faults and 5 million bots (needs root)
+chaos-cluster  test,alerts      faults in simulated and real clusters; CLUSTER_SEED replays one (needs root; 1 hour)
+'
+
+# The regular suites. Phases run one after another, and within a phase two suites run at a time,
+# the slowest first. All other suites run alone.
+readonly PHASES=('cluster units' 'node packages' 'compat simulation extension dist')
+read -ra REGULAR_SUITES <<<"${PHASES[*]}"
+
+is_regular() { [[ " ${REGULAR_SUITES[*]} " == *" $1 "* ]]; }
+
+# describe_suite SUITE prints its subject, or nothing if there is no such suite.
+describe_suite() { sed -n "s/^$1  *[^ ]*  *//p" <<<"$SUITE_TABLE"; }
+
+list_dependencies() { awk -v suite="$1" '$1 == suite && $2 != "-" { gsub(",", "\n", $2); print $2 }' <<<"$SUITE_TABLE"; }
+
+list_suites() {
+    local suite subject
+    while read -r suite _ subject; do
+        [[ -n $suite ]] || continue
+        printf '%s %-14s %s\n' "$(is_regular "$suite" && echo '*' || echo ' ')" "$suite" "$subject"
+    done <<<"$SUITE_TABLE"
+    printf '\n* runs by default\n'
+}
 
 # Tests that transfer memory ownership between PHP, the extension and the persistent connection, or
 # that abort a request.
@@ -33,22 +76,6 @@ readonly VALGRIND_TESTS=(
     session_upload_progress session_write_other_id
 )
 
-describe_suite() {
-    case $1 in
-        static) echo 'static checks: gofmt, golangci-lint, actionlint, shellcheck, clang-format, cppcheck, phpcs' ;;
-        simulation) echo 'the store and the simulated cluster' ;;
-        units) echo 'the other Go packages, with the race detector' ;;
-        extension) echo 'the PHP extension: .phpt, and its near cache reader under AddressSanitizer' ;;
-        memory) echo 'the PHP extension under valgrind: memory ownership tests' ;;
-        end-to-end) echo 'end to end: daemon, extension and php-fpm' ;;
-        cluster) echo 'real clusters under faults' ;;
-        packages) echo 'the Composer packages: PHPUnit against a live daemon, with and without the extension' ;;
-        portable) echo 'the fallbacks for macOS: a subset of make test-portable' ;;
-        fuzz) echo 'all fuzz targets, with generated inputs' ;;
-        all-memory) echo 'the PHP extension under valgrind: every test' ;;
-    esac
-}
-
 # Exit status of a suite that cannot run on this machine.
 readonly SKIPPED=77
 
@@ -57,27 +84,26 @@ require() {
     local prerequisite
     for prerequisite in "$@"; do
         command -v "$prerequisite" >/dev/null || [[ -e $prerequisite ]] && continue
-        printf '%s is not installed: run tools/dev/install.sh test lint\n' "$prerequisite" | tee -a "$COATCHECK_TEST_SKIPS"
+        printf '%s is not installed: run the suite with make test\n' "$prerequisite" | tee -a "$COATCHECK_TEST_SKIPS"
         [[ -z ${CI:-} ]] || exit 1
         exit "$SKIPPED"
     done
 }
 
-run_static() {
-    require bin/golangci-lint shellcheck clang-format cppcheck
-    tools/ci/static.sh
-}
+# `make lint` runs go vet.
+go_test() { go test -vet=off -timeout 30m "$@"; }
 
-# These packages are tested without -race because they are single-threaded.
-run_simulation() { GOGC=400 go test -timeout 20m ./sidecar/internal/store ./sidecar/internal/cluster/replica; }
+# These two packages are single-threaded, so the race detector has nothing to find in them.
+run_simulation() { GOGC=400 go_test ./sidecar/internal/store ./sidecar/internal/cluster/replica; }
 
 # Setting GOGC disables the daemon's heap ballast, which takes 0.3 s to allocate under the race
 # detector.
 run_units() {
     local -a packages
-    mapfile -t packages < <(go list ./sidecar/... ./tools/... | grep -Ev '/(store|replica)$')
-    GOGC=100 CGO_ENABLED=1 go test -race -timeout 20m "${packages[@]}"
+    mapfile -t packages < <(go list ./sidecar/... ./tools/... ./tests/{bench,internal}/... | grep -Ev '/(store|replica)$')
+    GOGC=100 go_test "$@" "${packages[@]}"
 }
+run_race() { CGO_ENABLED=1 run_units -race; }
 run_extension() {
     phpext-shim/test-region.sh
     JOBS=$(nproc) phpext-shim/test.sh
@@ -87,23 +113,67 @@ run_valgrind() {
     JOBS=$(nproc) phpext-shim/test.sh --valgrind "$@"
 }
 run_memory() { run_valgrind "${VALGRIND_TESTS[@]/%/.phpt}"; }
-run_cluster() { go test -count=1 -timeout 30m ./tests/cluster; }
-run_end-to-end() {
+run_all-memory() { run_valgrind; }
+run_node() {
     local -a packages
-    mapfile -t packages < <(go list ./tests/... | grep -v '/cluster$')
-    go test -count=1 -timeout 30m -p 3 "${packages[@]}"
+    mapfile -t packages < <(go list ./tests/node/... | grep -v '/browser$')
+    go_test -count=1 -p 3 "${packages[@]}"
 }
+run_browser() { go_test -count=1 ./tests/node/browser; }
+run_cluster() { go_test -count=1 ./tests/cluster; }
+run_all-cluster() { CLUSTER_ALL=1 run_cluster; }
+run_compat() { go_test -count=1 -p 2 ./tests/compat/...; }
+run_dist() { go_test -count=1 ./tests/dist/...; }
 run_packages() {
     require phpunit /usr/share/php/Illuminate /usr/share/php/Symfony/Bundle/{Framework,Security}Bundle
     tests/compat/packages/run.sh
 }
-run_portable() { tools/ci/portable.sh quick; }
+run_agents() {
+    export COATCHECK_TEST_AGENT=1
+    go_test -count=1 ./tests/compat/{apps,differential}
+    tests/compat/packages/run.sh laravel symfony wordpress
+}
+run_apps() { CI=1 go_test -tags realapps -count=1 -v ./tests/compat/realapps; }
+run_kubernetes() { CI=1 go_test -tags kubernetes -count=1 -v ./tests/dist/kubernetes; }
+run_matrix() {
+    local -a parts
+    read -ra parts <<<"${ONLY:-}"
+    tools/ci/matrix/run.sh "${parts[@]}"
+}
+run_portable() { tools/ci/portable.sh; }
+run_fresh() { tests/dist/fresh/run.sh; }
+run_deb() { tests/dist/deb/run.sh; }
+run_release() {
+    tools/packaging/build.sh release
+    tests/dist/release/run.sh
+}
+run_docker() { COATCHECK_DOCKER_TEST=1 docker/test.sh; }
 run_fuzz() { tools/ci/fuzz.sh; }
-run_all-memory() { run_valgrind; }
+run_chaos() {
+    COATCHECK_TEST_LONG=1 go_test -timeout 1h -run TestDurability ./sidecar/internal/journal
+    COATCHECK_TEST_LONG=1 go_test -count=1 -run TestNearCache ./tests/node/php
+    CRASH_ROUNDS=200 go_test -count=1 -v -run Kill_PreservesAcknowledgedWrites ./tests/node/crash
+    CHAOS_ROUNDS=5000 go_test -count=1 -v -run Chaos_KilledAndPausedWorkers ./tests/node/php
+    BOT_FLOOD=1 go_test -count=1 -v -run Bots ./tests/node/overload
+}
+run_chaos-cluster() {
+    local replica=./sidecar/internal/cluster/replica
+    GOGC=400 go_test -timeout 1h -run WipedServer "$replica" -seeds 300 -pace 10
+    # A simulation owns its process's random source, so the 2,000 seeds are divided among processes.
+    seq 1000 100 2900 | GOGC=400 xargs -P "$(nproc)" -I FIRST \
+        go test -timeout 1h -run PreservesAcknowledgedWrites "$replica" -seed FIRST -seeds 100 -pace 10
+    CLUSTER_LONG=1 go_test -timeout 1h -count=1 -v ./tests/cluster
+}
+
+prepares=false
+if [[ ${1:-} == --prepare ]]; then
+    prepares=true
+    shift
+fi
 
 case ${1:-} in
-    --list)
-        for suite in "${SUITES[@]}" "${LONG_SUITES[@]}"; do printf '%-12s %s\n' "$suite" "$(describe_suite "$suite")"; done
+    list)
+        list_suites
         exit
         ;;
     --run) # Internal: runs one suite in a new shell, so that `set -e` applies to it.
@@ -121,23 +191,28 @@ case ${1:-} in
             *) result=FAILED ;;
         esac
         printf '\n--- %s\n%s\n=== %s: %s after %d s\n' "$2" "$(<"$log")" "$2" "$result" "$SECONDS"
-        printf '%-12s %-8s %4d s\n' "$2" "$result" "$SECONDS" >>"$RESULTS"
+        printf '%-14s %-8s %4d s\n' "$2" "$result" "$SECONDS" >>"$RESULTS"
         rm "$log"
         [[ $result == FAILED ]] || exit 0
-        printf 'Run it alone with: tools/ci/test.sh %s\n' "$2"
+        printf 'Run it alone with: make test SUITE=%s\n' "$2"
         exit 1
         ;;
 esac
 
 selected=("$@")
-((${#selected[@]} > 0)) || selected=("${SUITES[@]}")
-[[ ${selected[0]} != --long ]] || selected=("${LONG_SUITES[@]}")
+((${#selected[@]} > 0)) || selected=("${REGULAR_SUITES[@]}")
 for suite in "${selected[@]}"; do
     [[ -n $(describe_suite "$suite") ]] || {
-        printf 'test.sh: unknown suite: %s (available: %s)\n' "$suite" "${SUITES[*]}" >&2
+        printf 'test.sh: unknown suite: %s (see make test SUITE=list)\n' "$suite" >&2
         exit 2
     }
 done
+
+if $prepares; then
+    mapfile -t groups < <(for suite in "${selected[@]}"; do list_dependencies "$suite"; done | sort -u)
+    tools/dev/install.sh build run "${groups[@]}"
+    make build ext
+fi
 
 work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
@@ -164,7 +239,11 @@ run_phase() {
     done | xargs -r -n 1 -P 2 "$0" --report
 }
 
-for phase in "${PHASES[@]}" "${LONG_SUITES[*]}"; do
+phases=("${PHASES[@]}")
+for suite in "${selected[@]}"; do
+    is_regular "$suite" || phases+=("$suite")
+done
+for phase in "${phases[@]}"; do
     run_phase "$phase" || {
         status=1
         break

@@ -35,7 +35,7 @@ func (p listedPackage) Import(path string) (*types.Package, error) {
 	return p.checked[path], nil
 }
 
-// Cross-compiling takes minutes with an empty build cache, so only `make test-portable` does that.
+// Cross-compiling takes minutes with an empty build cache, so only `make test SUITE=portable` does that.
 func TestDaemon_TypeChecksForMacOS(t *testing.T) {
 	list := exec.Command("go", "list", "-deps", "-json=ImportPath,Dir,GoFiles,ImportMap,Module", "../../cmd/coatcheck")
 	list.Env = append(os.Environ(), "GOOS=darwin", "GOARCH=arm64", "CGO_ENABLED=0")

@@ -177,7 +177,7 @@ func mountPrivateRun(t *testing.T) {
 	parent, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", os.Getppid()))
 	harness.Must(t, err)
 	if own == parent {
-		t.Fatal("the test needs its own mount namespace: run make test-release")
+		t.Fatal("the test needs its own mount namespace: run make test SUITE=release")
 	}
 	runShell(t, "/", "mount -t tmpfs -o mode=0755 tmpfs /run")
 }

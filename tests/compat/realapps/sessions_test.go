@@ -1,7 +1,7 @@
 //go:build realapps
 
 // Package realapps runs Debian's packages of the applications in docs/guides/applications.md,
-// unmodified, under nginx, php-fpm and MariaDB. Run it with `make test-apps`.
+// unmodified, under nginx, php-fpm and MariaDB. Run it with `make test SUITE=apps`.
 package realapps
 
 import (

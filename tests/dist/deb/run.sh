@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests installation, upgrade, reboot and purge of the Debian packages on a clean system of the
 # host's Debian release, with systemd, nginx and php-fpm, and runs the commands of the migration,
-# encryption and backup guides there. Used by `make test-deb`. Requires root.
+# encryption and backup guides there. Used by `make test SUITE=deb`. Requires root.
 #
 # The system boots under systemd-nspawn with a private network. Where that is unavailable, set
 # COATCHECK_DEB_CHROOT=1 to run only the tests that do not need systemd, in a chroot. The base system

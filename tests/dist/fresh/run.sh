@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Follows the README's quick start on minimal Debian systems that have only Git, Make and sudo, as
-# an unprivileged user. Used by `make test-fresh`.
+# an unprivileged user. Used by `make test SUITE=fresh`.
 #
 #   tests/dist/fresh/run.sh [RELEASE...]      by default: bookworm trixie
 #

@@ -1,6 +1,6 @@
 //go:build kubernetes
 
-// Package kubernetes tests the Helm chart; run it with `make test-kubernetes`.
+// Package kubernetes tests the Helm chart; run it with `make test SUITE=kubernetes`.
 //
 // Helm, etcd, the API server, the scheduler and the controllers are real. The kubelet is simulated:
 // it runs the real daemon and php-fpm as the pods specify.

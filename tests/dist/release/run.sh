@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Inspects the artifacts that `make release` has written to dist/, then follows the framework guides
-# with them. Used by `make test-release`. Requires root.
+# with them. Used by `make test SUITE=release`. Requires root.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 

@@ -100,7 +100,7 @@ func (c *Cluster) BreakQuorum(agent *Daemon) {
 	agent.AwaitMetric("coatcheck_cluster_groups_leaderless", groups)
 }
 
-// StartDaemonOrAgent is like StartDaemon. If COATCHECK_TEST_AGENT is set, as by make test-agents,
+// StartDaemonOrAgent is like StartDaemon. If COATCHECK_TEST_AGENT is set, as by make test SUITE=agents,
 // the daemon is an agent of a new cluster whose servers have the same settings.
 func StartDaemonOrAgent(t testing.TB, settings string) *Daemon {
 	t.Helper()

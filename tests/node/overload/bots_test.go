@@ -166,7 +166,7 @@ func TestBots_FloodLeavesUsersWorking(t *testing.T) {
 func skipUnlessLongFloods(t *testing.T) {
 	t.Helper()
 	if os.Getenv("BOT_FLOOD") == "" {
-		t.Skip("set BOT_FLOOD=1, or run make chaos")
+		t.Skip("set BOT_FLOOD=1, or run make test SUITE=chaos")
 	}
 }
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the extension and runs the PHP suites with every supported PHP version, and with old and new
-# frameworks, in Debian chroots. Used by `make test-matrix`.
+# frameworks, in Debian chroots. Used by `make test SUITE=matrix`.
 #
 #   tools/ci/matrix/run.sh [ENVIRONMENT...] [SUITE...]
 #

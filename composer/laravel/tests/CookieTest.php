@@ -76,24 +76,17 @@ final class CookieTest extends LaravelTestCase
         $this->assertCookiesMatchSession($this->visit($this->id, static fn () => null));
     }
 
-    public function testOldIdGetsCookiesIfRegenerationRetainedIt(): void
+    /**
+     * @testWith [false]
+     *           [true]
+     */
+    #[TestWith([false])]
+    #[TestWith([true])]
+    public function testOldIdGetsCookiesAfterLostRegeneration(bool $destroy): void
     {
-        $this->visit($this->id, static fn (Store $session) => $session->regenerate(false));
+        $this->visit($this->id, static fn (Store $session) => $session->regenerate($destroy));
 
         $this->assertCookiesMatchSession($this->visit($this->id, static fn () => null));
-    }
-
-    /** The regeneration's response may still be in transit, or may have been lost. */
-    public function testLateArrivalGetsOnlyItsToken(): void
-    {
-        $this->visit($this->id, static fn (Store $session) => $session->regenerate(true));
-
-        $cookies = $this->visit($this->id, static fn () => null);
-
-        $next = $this->visit($this->id, static function (Store $session) use ($cookies): void {
-            self::assertSame(['XSRF-TOKEN' => $session->token()], $cookies);
-        });
-        $this->assertCookiesMatchSession($next);
     }
 
     public function testRequestWithoutLockDoesNotRestoreDestroyedId(): void

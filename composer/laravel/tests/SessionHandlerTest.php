@@ -17,9 +17,6 @@ use Coatcheck\Laravel\Session\CurrentRequest;
  */
 final class SessionHandlerTest extends SessionHandlerContract
 {
-    /** The ID is first marked as replaced. */
-    protected const DESTROY_ROUND_TRIPS = ['kv.set', 'session.destroy'];
-
     protected function createHandlerWith(Client $client, array $options = []): CoatcheckSessionHandler
     {
         return new CoatcheckSessionHandler($client, new SessionOptions($options), new CurrentRequest(), $this->log);

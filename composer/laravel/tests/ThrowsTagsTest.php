@@ -27,7 +27,7 @@ final class ThrowsTagsTest extends TestCase
         'CoatcheckTagSet' => ['__construct', 'buildLookupCalls', 'qualifyKey', 'tagKey'],
         'CoatcheckTaggedCache' => ['flushStale', 'getStore'],
         'CreatesLimiters' => ['funnel', 'throttle'],
-        'CurrentRequest' => ['__construct', 'isReadOnly', 'usesMergeMode', 'hasCookieWithValue', 'describe', 'session'],
+        'CurrentRequest' => ['__construct', 'isReadOnly', 'usesMergeMode', 'describe', 'session'],
         'DefaultPrefix' => ['derive'],
         'FlushesLocks' => ['hasSeparateLockStore'],
         'Labeler' => ['__construct', 'formatId', 'keyPath', 'find'],

@@ -167,12 +167,11 @@ var scenarios = []scenario{
 	},
 	{name: "logout during poll", script: overlap("poll", "logout-invalidate"), orders: eitherOrder, want: noSession},
 
-	// A poll that has the old cookie but arrives too late to wait. Laravel's drivers repeat that
-	// cookie. In strict mode, which Symfony uses, the response replaces or deletes it.
+	// A poll that has the old cookie but arrives too late to wait. Laravel repeats that cookie. In
+	// strict mode, which Symfony uses, the response replaces or deletes it.
 	{
 		name: "poll after login", script: arriveLate("login"), orders: onlyInOrder,
-		want: loggedIn, wantIn: map[application]string{strictPHP: noSession, laravel: loggedIn + ", stale XSRF-TOKEN", symfony: noSession},
-		laravelDrivers: noSession,
+		want: loggedIn, wantIn: map[application]string{strictPHP: noSession, laravel: noSession, symfony: noSession},
 	},
 	{name: "poll after login", script: arriveLate("login"), orders: onlyReversed, want: loggedIn},
 	{

@@ -19,8 +19,6 @@ use PHPUnit\Framework\TestCase;
  */
 abstract class SessionHandlerContract extends TestCase
 {
-    protected const DESTROY_ROUND_TRIPS = ['session.destroy'];
-
     protected string $id;
     protected MemoryLogger $log;
 
@@ -169,7 +167,7 @@ abstract class SessionHandlerContract extends TestCase
         $this->transport->drainRoundTrips();
         self::assertTrue($handler->destroy($this->id));
         $handler->close();
-        self::assertSame(static::DESTROY_ROUND_TRIPS, $this->transport->drainRoundTrips());
+        self::assertSame(['session.destroy'], $this->transport->drainRoundTrips());
         self::assertFalse(self::client()->sessionExists($this->id));
         self::assertFalse($this->isLocked());
         self::assertSame('', $handler->read($this->id), 'a subsequent start succeeds');

@@ -8,7 +8,6 @@ use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\SessionHandle;
-use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\UserSessions;
 use Coatcheck\Exception as CoatcheckException;
@@ -53,8 +52,8 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     /** @var list<ManagedSession> the sessions that were open when Laravel generated a new ID */
     private array $predecessors = [];
 
-    /** @var array<string, Staleness> indexed by ID */
-    private array $staleness = [];
+    /** @var array<string, bool> by ID, whether a concurrent request has destroyed or replaced it */
+    private array $isStale = [];
 
     private ?string $lastError = null;
 
@@ -108,7 +107,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($this->hasRequestEnded) {
             $this->sessions = [];
             $this->hasRequestEnded = false;
-            $this->staleness = [];
+            $this->isStale = [];
             $this->lastError = null;
         }
         $isReadOnly = $this->request->isReadOnly();
@@ -130,7 +129,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             );
         }
         $session->isReadonly = $session->isReadonly || $isReadOnly;
-        $this->staleness[$id] = $this->checkStaleness($id, $opened);
+        $this->isStale[$id] = $opened->copy !== 0 || ($opened->waitedSeconds > 0 && $this->replacedIds->contains($id));
         return $opened->data;
     }
 
@@ -156,11 +155,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     /** @throws CoatcheckException if the request fails */
     public function destroy(string $id): bool
     {
-        $session = $this->sessions[$id] ?? $this->createSession($id);
-        if ($session->opened?->isFound) {
-            $this->markReplaced($id);
-        }
-        $session->destroy();
+        ($this->sessions[$id] ?? $this->createSession($id))->destroy();
         $this->sessions[$id] = null;
         return true;
     }
@@ -199,13 +194,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     public function removeStaleCookies(Response $response, string $sessionCookie, string $id): void
     {
-        $stale = match ($this->staleness[$id] ?? Staleness::Current) {
-            Staleness::Current => [],
-            Staleness::ReplacedBeforeArrival => [$sessionCookie],
-            Staleness::ReplacedDuringRequest => [$sessionCookie, 'XSRF-TOKEN'],
-        };
+        if (!($this->isStale[$id] ?? false)) {
+            return;
+        }
         foreach ($response->headers->getCookies() as $cookie) {
-            if (in_array($cookie->getName(), $stale, true)) {
+            if (in_array($cookie->getName(), [$sessionCookie, 'XSRF-TOKEN'], true)) {
                 $response->headers->removeCookie($cookie->getName(), $cookie->getPath(), $cookie->getDomain());
             }
         }
@@ -245,19 +238,6 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         $this->endRequest();
     }
 
-    /** Takes a round trip only if the request has waited, or its cookie names no session. */
-    private function checkStaleness(string $id, SessionOpenResult $opened): Staleness
-    {
-        if ($opened->copy !== 0) {
-            return Staleness::ReplacedDuringRequest;
-        }
-        $mayBeReplaced = $opened->isFound ? $opened->waitedSeconds > 0 : $this->request->hasCookieWithValue($id);
-        if (!$mayBeReplaced || !$this->replacedIds->contains($id)) {
-            return Staleness::Current;
-        }
-        return $opened->isFound ? Staleness::ReplacedDuringRequest : Staleness::ReplacedBeforeArrival;
-    }
-
     /** @return bool false if changes were rejected */
     private function commit(ManagedSession $session, string $data): bool
     {
@@ -276,7 +256,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             $session->commit($data, $label);
         } catch (RefusedException $e) {
             if ($e->getReason() === 'destroyed') {
-                $this->staleness[$session->id] = Staleness::ReplacedDuringRequest;
+                $this->isStale[$session->id] = true;
             }
             if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
                 $this->reportRejectedWrite($session->id, $e);
@@ -318,20 +298,15 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             if (!$session->opened?->isLocked || $session->isReleased()) {
                 continue;
             }
-            $this->markReplaced($session->id);
+            try {
+                $this->replacedIds->add($session->id);
+            } catch (CoatcheckException $e) {
+                // The new session is stored, so the login must not fail.
+                $this->log->warning('coatcheck: Failed to mark the previous session ID as replaced: ' . $e->getMessage());
+            }
             $session->release();
         }
         $this->predecessors = [];
-    }
-
-    /** A failure is only logged, because it must not prevent a login or a logout. */
-    private function markReplaced(string $id): void
-    {
-        try {
-            $this->replacedIds->add($id);
-        } catch (CoatcheckException $e) {
-            $this->log->warning('coatcheck: Failed to mark the previous session ID as replaced: ' . $e->getMessage());
-        }
     }
 
     private function reportRejectedWrite(string $id, RefusedException $e): void

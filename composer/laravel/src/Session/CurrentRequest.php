@@ -38,11 +38,6 @@ final class CurrentRequest
         return $this->matches(self::MERGE, $this->mergePaths);
     }
 
-    public function hasCookieWithValue(#[\SensitiveParameter] string $value): bool
-    {
-        return in_array($value, $this->request()?->cookies->all() ?? [], true);
-    }
-
     /** @param list<string> $paths */
     private function matches(string $action, array $paths): bool
     {

@@ -9,8 +9,8 @@ use Coatcheck\Client\SessionHandle;
 use Coatcheck\Exception as CoatcheckException;
 
 /**
- * Tells concurrent requests that a session has moved on to a new ID. They cannot tell from the
- * session itself: migrate(false) leaves it unchanged, and a missing one may merely have expired.
+ * Tells the requests that wait for a session's lock that its holder has moved on to a new ID.
+ * migrate(false) leaves the old session unchanged, so they cannot tell from the session itself.
  *
  * @internal
  */

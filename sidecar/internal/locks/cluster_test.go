@@ -73,6 +73,20 @@ func TestUnknownGrant_IsReleased(t *testing.T) {
 	}
 }
 
+func TestSessionWaiter_SurvivesLeaderFailureDuringPoll(t *testing.T) {
+	runWithFixture(t, nil, func(f *fixture, c *Client) {
+		f.mustAcquire(c, session("a"))
+		f.dropResponses(command.OpSessionOpen)
+		waiter := f.startWait(f.newClient(), session("b"), time.Minute)
+		time.Sleep(time.Second)
+		f.intercept(nil)
+		c.EndRequest()
+		if got := <-waiter; got.err != nil || got.r.Status != command.OK {
+			t.Errorf("the waiter got %+v", got)
+		}
+	})
+}
+
 func TestUnknownGrant_IsNotRenewedUntilConfirmed(t *testing.T) {
 	runWithFixture(t, nil, func(f *fixture, c *Client) {
 		f.dropResponses(command.OpSessionOpen)

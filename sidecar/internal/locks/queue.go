@@ -3,6 +3,7 @@ package locks
 import (
 	"container/list"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -161,6 +162,13 @@ func (c *Client) Enqueue(cmd command.Acquirer) WaitFunc {
 	}
 }
 
+// MayRetry reports whether a waiter continues after err. A session's waiter also survives an unknown
+// outcome, as when the leader fails during a poll: a retry with the same token gets the same grant.
+func MayRetry(cmd command.Acquirer, err error) bool {
+	_, isSession := cmd.(*command.SessionOpen)
+	return command.IsTransient(err) || (isSession && errors.Is(err, command.ErrOutcomeUnknown))
+}
+
 // hasMoved reports whether the session that cmd awaits has been replaced by a temporary copy.
 func hasMoved(cmd command.Acquirer) bool {
 	open, isSession := cmd.(*command.SessionOpen)
@@ -210,7 +218,7 @@ func (c *Client) waitInQueue(ctx context.Context, cmd command.Acquirer, w *waite
 		}
 		r, err := c.tryAcquire(ctx, cmd)
 		switch {
-		case command.IsTransient(err):
+		case MayRetry(cmd, err):
 			delay = min(delay, backoff)
 		case err != nil || r.Status != command.Busy || hasMoved(cmd):
 			return r, err

@@ -106,6 +106,20 @@ func TestCopy_IsNotLeftWithoutWaiters(t *testing.T) {
 	}
 }
 
+func TestCopy_IsLeftByNewLeaderBeforeWaiterPolls(t *testing.T) {
+	oldLeader := newFixture(t)
+	records := captureRecords(oldLeader.store)
+	oldLeader.commit("id", &command.SessionCommit{Value: []byte("old")})
+	oldLeader.poll("holder", 0)
+	generation := oldLeader.poll("waiter", 0).Response.Generation
+	fx := newFixture(t)
+	restore(t, fx.store, *records...)
+	fx.apply(&command.SessionDestroy{Header: forKey("id"), Token: []byte("holder")})
+	if !fx.poll("waiter", generation).Response.Moved || fx.inCopy(generation).sessionData("id") != "old" {
+		t.Error("the waiter got no copy")
+	}
+}
+
 func TestCopy_IsChargedAndExpires(t *testing.T) {
 	fx := newFixture(t)
 	data := string(make([]byte, 100_000))

@@ -122,6 +122,10 @@ func (sh *shard) restoreSession(r *record, c *command.Header) {
 	sess.established = restored.established
 	sess.imported = restored.imported
 	sh.setHolder(sess, restored.holder)
+	if restored.holder != nil {
+		// Waiters are not recorded, and the holder's destroy may reach this store before they poll.
+		sess.waitersUntil = restored.holder.expiresAt
+	}
 	if r.kind != recSessionMeta {
 		sh.setData(sess, slices.Clone(restored.data))
 		sess.dataRevision = restored.dataRevision

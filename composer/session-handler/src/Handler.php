@@ -80,6 +80,7 @@ final class Handler implements
             Warnings::raise("coatcheck: session.save_path: {$exception->getMessage()}");
             return false;
         }
+        class_exists(SessionLabel::class); // the final write may lack the memory or the autoloader for this
         $this->lastError = null;
         $this->isOpen = true;
         return true;

@@ -240,7 +240,7 @@ func (a *App) isHolderAlive(tenant string, h *command.Holder) (alive, known bool
 	if f == nil {
 		return false, false
 	}
-	return f.IsAlive(h.Client.LivenessID)
+	return f.IsAlive(h.Client.LivenessID, h.Client.PID)
 }
 
 // locksSurviveRestart is false only for a standalone daemon without a data directory.

@@ -23,6 +23,15 @@ foreach (array_filter(explode(',', $_GET['do'])) as $step) {
         'abort' => session_abort(),
         'reopen' => session_write_close() && session_start(),
         'pause' => pause(),
+        'spawn' => exec('tail -f --pid=' . (int) $key . ' /dev/null >/dev/null 2>&1 &'), // outlives the worker
+        'unregister' => array_map(spl_autoload_unregister(...), spl_autoload_functions()),
+        'exhaust' => (static function (int $size): never {
+            ini_set('memory_limit', '16M');
+            for ($strings = [];;) {
+                $strings[] = str_repeat('x', $size);
+            }
+        })((int) $key),
+        'exit' => exit,
     };
 }
 session_write_close();

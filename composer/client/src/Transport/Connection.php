@@ -86,6 +86,15 @@ final class Connection
     /** @var resource|null */
     private $stream = null;
 
+    /** @var resource|null see releaseLocksAfterShutdown() */
+    private $shutdownHook = null;
+
+    /**
+     * Only the first stream of a PHP request may be persistent. A later one may be opened for PHP's
+     * final session write, when it is too late: PHP would crash on reusing it.
+     */
+    private bool $mayPersist;
+
     private int $nextId;
     private int $pid = 0;
     private string $readBuffer = '';
@@ -102,6 +111,7 @@ final class Connection
         // A random start prevents late responses to an earlier PHP request from matching.
         $this->nextId = random_int(1, 0x3fffffff);
         $this->liveness = new Liveness($options);
+        $this->mayPersist = $options->isPersistent && PostShutdownHook::isSupported();
     }
 
     /** Reserves $count consecutive request IDs and returns the first. */
@@ -268,8 +278,21 @@ final class Connection
         $this->saveState();
     }
 
+    /**
+     * In a web server the connection can outlive the PHP request: it is persistent, or a child
+     * process has inherited it. Call this before acquiring a lock, while there is still memory.
+     */
+    public function releaseLocksAfterShutdown(): void
+    {
+        if ($this->shutdownHook !== null || PHP_SAPI === 'cli' || !PostShutdownHook::isSupported()) {
+            return;
+        }
+        $connection = \WeakReference::create($this);
+        $this->shutdownHook = PostShutdownHook::register(static fn () => $connection->get()?->endRequest());
+    }
+
     /** Releases all bound locks at the end of the PHP request, without waiting for the daemon. */
-    public function endRequest(): void
+    private function endRequest(): void
     {
         $this->liveness->endRequest(retainWorkerScoped: false);
         if (!$this->mayHoldLocks() || !$this->isAlive()) {
@@ -430,7 +453,7 @@ final class Connection
      */
     private function tryToConnect(?int &$errno, ?string &$errorMessage)
     {
-        $flags = STREAM_CLIENT_CONNECT | ($this->options->isPersistent ? STREAM_CLIENT_PERSISTENT : 0);
+        $flags = STREAM_CLIENT_CONNECT | ($this->mayPersist ? STREAM_CLIENT_PERSISTENT : 0);
         $stream = @stream_socket_client(
             'unix://' . $this->options->socket,
             $errno,
@@ -461,6 +484,7 @@ final class Connection
         $this->stream = $stream;
         $this->pid = (int) getmypid();
         $this->wasConnected = true;
+        $this->mayPersist = false;
         $this->isEstablished = $state === self::READY;
         if ($this->isEstablished) { // releases locks that an earlier PHP request left behind
             $this->enqueue(self::END_REQUEST);

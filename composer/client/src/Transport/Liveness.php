@@ -136,8 +136,7 @@ final class Liveness
      */
     private function register(): void
     {
-        // Other kernels may install or discard a descriptor when its message is only peeked at.
-        if ($this->id !== 0 || PHP_OS_FAMILY !== 'Linux') {
+        if ($this->id !== 0 || !self::isSupported()) {
             return;
         }
         $stream = @stream_socket_client("unix://{$this->options->socket}", timeout: $this->options->connectTimeoutSeconds);
@@ -149,6 +148,15 @@ final class Liveness
         @stream_socket_shutdown($stream, STREAM_SHUT_WR); // so that it does not occupy a connection slot
         $this->id = $this->decodeId($this->peekResponse($stream));
         $this->stream = $this->id === 0 ? null : $stream;
+    }
+
+    /** Other kernels may install or discard a descriptor when its message is only peeked at. */
+    private static function isSupported(): bool
+    {
+        return PHP_OS_FAMILY === 'Linux'
+            && function_exists('stream_select')
+            && function_exists('stream_socket_recvfrom')
+            && function_exists('stream_socket_shutdown');
     }
 
     /**

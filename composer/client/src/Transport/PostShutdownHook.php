@@ -18,28 +18,34 @@ final class PostShutdownHook
 {
     private const PROTOCOL = 'coatcheck-post-shutdown';
 
-    /** @var resource|null set by PHP */
+    /** @var resource set by PHP */
     public $context;
 
-    /** @var resource keeps the stream open */
-    private static $stream;
-    private static \Closure $callback;
+    private \Closure $callback;
 
-    /** Must be called at most once per PHP request. */
-    public static function register(\Closure $callback): void
+    /** False if php.ini disables what register() needs. */
+    public static function isSupported(): bool
     {
-        self::$callback = $callback;
-        stream_wrapper_register(self::PROTOCOL, self::class);
-        self::$stream = fopen(self::PROTOCOL . '://', 'r');
+        return function_exists('stream_wrapper_register');
+    }
+
+    /** @return resource the callback also runs when this is freed */
+    public static function register(\Closure $callback)
+    {
+        static $isRegistered = false;
+        $isRegistered = $isRegistered || stream_wrapper_register(self::PROTOCOL, self::class);
+        $context = stream_context_create([self::PROTOCOL => ['callback' => $callback]]);
+        return fopen(self::PROTOCOL . '://', 'r', context: $context);
     }
 
     public function stream_open(): bool // phpcs:ignore PSR1.Methods.CamelCapsMethodName
     {
+        $this->callback = stream_context_get_options($this->context)[self::PROTOCOL]['callback'];
         return true;
     }
 
     public function stream_close(): void // phpcs:ignore PSR1.Methods.CamelCapsMethodName
     {
-        (self::$callback)();
+        ($this->callback)();
     }
 }

@@ -453,36 +453,11 @@ final class StreamTransport implements TransportInterface
         }
     }
 
-    /**
-     * In a web server the connection can outlive the PHP request: it is persistent, or a child
-     * process has inherited it. Its locks are released once PHP has written the session.
-     */
     private function registerLockHolder(): void
     {
-        if (self::$lockHolders === null && PHP_SAPI !== 'cli') {
-            register_shutdown_function(static fn () => register_shutdown_function(self::scheduleLockRelease(...)));
-        }
+        $this->connection->releaseLocksAfterShutdown();
         self::$lockHolders ??= new \WeakMap();
         self::$lockHolders[$this->connection] = $this->options;
-    }
-
-    /** Runs after the application's shutdown functions, which may still acquire locks. */
-    private static function scheduleLockRelease(): void
-    {
-        $connections = [];
-        foreach (self::$lockHolders as $connection => $options) {
-            if ($connection->mayHoldLocks()) {
-                $connections[] = $connection;
-            }
-        }
-        if ($connections === []) {
-            return;
-        }
-        PostShutdownHook::register(static function () use ($connections): void {
-            foreach ($connections as $connection) {
-                $connection->endRequest();
-            }
-        });
     }
 
     private function convertException(RequestBatch $batch, TransportException $exception): CoatcheckException

@@ -12,7 +12,7 @@
 //
 // # Guarantees
 //
-//   - A client that holds the lock on its byte is never reported as dead.
+//   - A running client that holds the lock on its byte is never reported as dead.
 //   - Clients of one File cannot affect the result for clients of another.
 //   - The result does not depend on clocks.
 //
@@ -49,11 +49,14 @@ type File struct {
 }
 
 // From the most significant bit, a client ID consists of a 23-bit file ID, a 16-bit run ID that is
-// chosen randomly at startup, and a 24-bit sequence number.
+// chosen randomly at startup, a 23-bit sequence number and visiblePIDFlag.
 const (
 	sequenceBits = 24
 	sequenceMask = 1<<sequenceBits - 1
 	fileIDShift  = sequenceBits + 16
+
+	// visiblePIDFlag marks a client whose PID is valid in the daemon's PID namespace.
+	visiblePIDFlag = 1
 )
 
 // Open opens or creates the file at path. Other users may have write access to its directory.
@@ -122,7 +125,8 @@ func deriveFileID(f *os.File) (int64, error) {
 
 // Register returns a descriptor and an ID for a client. The caller must close the descriptor. A
 // reconnecting client keeps previousID if it was issued for this file; a new client passes 0.
-func (f *File) Register(previousID int64) (*os.File, int64, error) {
+// isPIDVisible states that the kernel has reported the client's PID.
+func (f *File) Register(previousID int64, isPIDVisible bool) (*os.File, int64, error) {
 	file, err := f.reopen()
 	if err != nil {
 		return nil, 0, err
@@ -130,8 +134,11 @@ func (f *File) Register(previousID int64) (*os.File, int64, error) {
 	if f.ownsID(previousID) {
 		return file, previousID, nil
 	}
-	sequence := f.sequence.Add(1) & sequenceMask
-	return file, f.fileID | f.runID | sequence, nil
+	id := f.fileID | f.runID | (f.sequence.Add(1)<<1)&sequenceMask
+	if isPIDVisible {
+		id |= visiblePIDFlag
+	}
+	return file, id, nil
 }
 
 // reopen returns a new open file description, so that each client has its own file locks.
@@ -155,12 +162,16 @@ func (f *File) ownsID(id int64) bool {
 	return id != 0 && id>>fileIDShift<<fileIDShift == f.fileID
 }
 
-// IsAlive reports whether the client holds the lock on its byte. known is false if the probe fails,
-// if id belongs to another file, or if the current run issued it. Current clients are tracked by
-// their connections, which may still contain unread requests after the process has exited.
-func (f *File) IsAlive(id int64) (alive, known bool) {
+// IsAlive reports whether the client is running and holds the lock on its byte, which a child of
+// the pure PHP client inherits. known is false if the probe fails, if id belongs to another file,
+// or if the current run issued it. Current clients are tracked by their connections, which may still
+// contain unread requests after the process has exited.
+func (f *File) IsAlive(id int64, pid int) (alive, known bool) {
 	if !f.ownsID(id) || id&^sequenceMask == f.fileID|f.runID {
 		return false, false
+	}
+	if id&visiblePIDFlag != 0 && errors.Is(unix.Kill(pid, 0), unix.ESRCH) {
+		return false, true
 	}
 	// Control pins the descriptor. Otherwise a concurrent Close during shutdown could let an
 	// unrelated file reuse it.

@@ -23,7 +23,7 @@ func openFile(t *testing.T, path string) *File {
 // registerClient registers a client and locks its byte.
 func registerClient(t *testing.T, f *File, previousID int64) (*os.File, int64) {
 	t.Helper()
-	file, id, err := f.Register(previousID)
+	file, id, err := f.Register(previousID, true)
 	check.Must(t, err)
 	t.Cleanup(func() { file.Close() })
 	setLock(t, file, unix.F_RDLCK, id)
@@ -37,7 +37,7 @@ func setLock(t *testing.T, file *os.File, lockType int16, id int64) {
 }
 
 func isDead(f *File, id int64) bool {
-	alive, known := f.IsAlive(id)
+	alive, known := f.IsAlive(id, os.Getpid())
 	return known && !alive
 }
 
@@ -52,7 +52,7 @@ func TestIsAlive_FollowsByteLockAfterRestart(t *testing.T) {
 	}
 	setLock(t, first, unix.F_RDLCK, a)
 	f = openFile(t, path) // simulate a restart
-	if alive, known := f.IsAlive(a); !alive || !known {
+	if alive, known := f.IsAlive(a, os.Getpid()); !alive || !known {
 		t.Errorf("alive = %t, known = %t; want both true", alive, known)
 	}
 	if a == b || isDead(f, a) || isDead(f, b) {
@@ -125,7 +125,7 @@ func TestOpen_RejectsPlantedFile(t *testing.T) {
 		running := openFile(t, path)
 		check.Must(t, os.Remove(path))
 		check.Must(t, plant(target, path))
-		if _, _, err := running.Register(0); err == nil {
+		if _, _, err := running.Register(0, true); err == nil {
 			t.Errorf("a client received a %s", name)
 		}
 		if _, err := Open(path); err == nil {

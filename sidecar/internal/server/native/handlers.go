@@ -41,7 +41,7 @@ func handleHello(c *conn, req wire.HelloRequest) (wire.HelloResponse, error) {
 // respondWithLivenessFile sends the response to hello together with the liveness file, and returns
 // the client's liveness ID. On error it has sent nothing.
 func (c *conn) respondWithLivenessFile(resp wire.HelloResponse, req wire.HelloRequest) (int64, error) {
-	file, id, err := c.s.cfg.Liveness.Register(req.LivenessID.Value)
+	file, id, err := c.s.cfg.Liveness.Register(req.LivenessID.Value, c.peer.pid != 0)
 	if err != nil {
 		return 0, err
 	}
@@ -137,7 +137,7 @@ func acquireOrWait[R wire.Response](c *conn, cmd command.Acquirer, waitMillis in
 		c.watchPeerExit()
 	}
 	// A leader election is waited out like a busy lock, but a lost quorum is not.
-	leaderless := command.IsTransient(err) && len(cmd.LockClaim().Token) > 0
+	leaderless := locks.MayRetry(cmd, err) && len(cmd.LockClaim().Token) > 0
 	if waitMillis > 0 && (leaderless || err == nil && res.Status == command.Busy) {
 		return waitForLock(c, detachCommand(cmd), locks.Milliseconds(waitMillis), respond)
 	}

@@ -603,6 +603,16 @@ static void coat_notify_end_request(coat_connection *conn)
 	coat_connection_enqueue(conn, out);
 }
 
+/* A restarted daemon only polls the byte, and could miss the gap before the next request locks it
+ * again. It would then keep renewing the previous request's locks, so the next one gets a new byte. */
+static void coat_end_liveness(coat_connection *conn, unsigned locks)
+{
+	coat_liveness_release(&conn->liveness, locks);
+	if (conn->liveness.is_inherited && !conn->liveness.locks) {
+		coat_connection_close(conn);
+	}
+}
+
 void coat_end_request(coat_connection *conn)
 {
 	if (conn->batch_state == COAT_BATCH_IN_FLIGHT) {
@@ -617,7 +627,7 @@ void coat_end_request(coat_connection *conn)
 	coat_report_hits(conn);
 	conn->locks = 0;
 	conn->acquired_objects = 0;
-	coat_liveness_release(&conn->liveness, COAT_REQUEST_SCOPED_LOCKS | COAT_WORKER_SCOPED_LOCKS);
+	coat_end_liveness(conn, COAT_REQUEST_SCOPED_LOCKS | COAT_WORKER_SCOPED_LOCKS);
 	coat_connection_trim(conn);
 }
 
@@ -637,5 +647,5 @@ void coat_end_worker_request(coat_connection *conn)
 		coat_batch_execute(&batch);
 	}
 	coat_report_hits(conn);
-	coat_liveness_release(&conn->liveness, COAT_REQUEST_SCOPED_LOCKS);
+	coat_end_liveness(conn, COAT_REQUEST_SCOPED_LOCKS);
 }

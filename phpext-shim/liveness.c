@@ -36,6 +36,7 @@ bool coat_liveness_adopt(coat_liveness *liveness, int64_t offset)
 
 	liveness->fd = liveness->received_fd;
 	liveness->received_fd = -1;
+	liveness->is_inherited = offset != 0 && offset == liveness->offset;
 	liveness->offset = offset;
 	coat_mark_unlocked(liveness);
 	if (offset <= 0) {
@@ -70,6 +71,7 @@ void coat_liveness_close(coat_liveness *liveness)
 	coat_close_fd(&liveness->fd);
 	coat_close_fd(&liveness->received_fd);
 	liveness->offset = 0;
+	liveness->is_inherited = false;
 	liveness->locks = 0;
 	coat_mark_unlocked(liveness);
 }

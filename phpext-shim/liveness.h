@@ -34,6 +34,7 @@ typedef struct {
 	int64_t offset;  /* this client's byte in the file */
 	unsigned locks;  /* kinds of lock that the PHP request may hold */
 	coat_liveness_state state;
+	bool is_inherited; /* the offset is that of an earlier connection, whose locks may remain */
 } coat_liveness;
 
 void coat_liveness_init(coat_liveness *liveness);

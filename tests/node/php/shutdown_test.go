@@ -30,11 +30,26 @@ func TestShutdown_ReconnectLeavesWorkerUsable(t *testing.T) {
 	})
 }
 
+// PHP may crash when it reuses a persistent stream that was opened after its streams had shut down.
+// The extension disconnects too, so that its next request gets a new liveness byte.
+func TestShutdown_ReconnectIsNotPersistent(t *testing.T) {
+	forEachHandler(t, siteConfig{workers: 1, daemon: dataSetting}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		request := s.start(v, "set:a:1,pause,exit")
+		s.Restart()
+		request.finish()
+		s.awaitStatus("connections", 1) // the one that asks
+		s.assertStored(v, `{"a":"1","user":"eve"}`)
+	})
+}
+
 func TestPackage_WorksWithoutOptionalFunctions(t *testing.T) {
 	for _, function := range []string{"stream_select", "stream_socket_recvfrom", "stream_socket_shutdown", "stream_wrapper_register"} {
 		t.Run(function, func(t *testing.T) {
 			forEachHandler(t, siteConfig{workers: 1, ini: []string{"disable_functions=" + function}}, func(t *testing.T, s scriptedSite) {
-				s.assertStored(s.login(), `{"user":"eve"}`)
+				v := s.login()
+				s.run(v, "set:a:1,exit").MustBeOK(t)
+				s.assertStored(v, `{"a":"1","user":"eve"}`)
 			})
 		})
 	}

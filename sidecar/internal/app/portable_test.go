@@ -3,7 +3,6 @@
 package app
 
 import (
-	"os"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
@@ -21,8 +20,4 @@ func TestPortable_OffersNoRegion(t *testing.T) {
 			t.Errorf("memory.near_cache = %v: the client received a region", size)
 		}
 	}
-}
-
-func TestPortable_RejectsCheckAgainstRunningDaemon(t *testing.T) {
-	assertPreflightFails(t, testConfig(t.TempDir()), os.Getpid(), "requires Linux")
 }

@@ -19,9 +19,9 @@ func writeTestFile(t *testing.T, content string, mode os.FileMode) string {
 	return path
 }
 
-func assertPreflightFails(t *testing.T, cfg config.Config, runningPID int, want string) {
+func assertPreflightFails(t *testing.T, cfg config.Config, want string) {
 	t.Helper()
-	if err := Preflight(cfg, runningPID, discardLogger); err == nil || !strings.Contains(err.Error(), want) {
+	if err := Preflight(cfg, discardLogger); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("Preflight = %v, want an error with %q", err, want)
 	}
 }
@@ -59,11 +59,9 @@ func TestPreflight_PredictsStartWithoutDisturbingDaemon(t *testing.T) {
 	for want, mistake := range mistakes {
 		cfg := valid
 		mistake(&cfg)
-		assertPreflightFails(t, cfg, os.Getpid(), want)
+		assertPreflightFails(t, cfg, want)
 	}
-	assertPreflightFails(t, valid, 0, "another daemon is listening")
-	assertPreflightFails(t, valid, 0, "another daemon uses this directory")
-	check.Must(t, Preflight(valid, os.Getpid(), discardLogger))
+	check.Must(t, Preflight(valid, discardLogger))
 	mustCall(t, dial(t, valid), "kv.set", "key", "k", "value", "w")
 
 	running.Stop()
@@ -78,7 +76,7 @@ func TestPreflight_PredictsStartWithoutDisturbingDaemon(t *testing.T) {
 			t.Errorf("Start = %v, want an error with %q", err, want)
 		}
 	}
-	check.Must(t, Preflight(valid, 0, discardLogger))
+	check.Must(t, Preflight(valid, discardLogger))
 }
 
 func TestPreflight_DetectsCorruptionUnderRunningDaemon(t *testing.T) {
@@ -92,19 +90,30 @@ func TestPreflight_DetectsCorruptionUnderRunningDaemon(t *testing.T) {
 	content, err := os.ReadFile(snapshots[0])
 	check.Must(t, err)
 	check.Must(t, os.WriteFile(snapshots[0], []byte(strings.Replace(string(content), "marker", "mArker", 1)), 0o600))
-	assertPreflightFails(t, cfg, os.Getpid(), "coatcheck backup")
+	assertPreflightFails(t, cfg, "coatcheck backup")
 }
 
-func TestPreflight_AcceptsOnlyPortsOfRunningDaemon(t *testing.T) {
+func TestPreflight_AcceptsPortInUseUnlessConfiguredTwice(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	check.Must(t, err)
 	defer l.Close()
 	cfg := testConfig(t.TempDir())
 	cfg.RESP = config.Addr{Network: "tcp", Address: l.Addr().String()}
-	check.Must(t, Preflight(cfg, os.Getpid(), discardLogger))
-	assertPreflightFails(t, cfg, 0, "address already in use")
+	check.Must(t, Preflight(cfg, discardLogger))
 	cfg.Admin = cfg.RESP
-	assertPreflightFails(t, cfg, os.Getpid(), "also used by admin")
+	assertPreflightFails(t, cfg, "also used by admin")
+}
+
+// Files that root left behind would keep the daemon's user from starting.
+func TestPreflight_CreatesNothing(t *testing.T) {
+	dir := t.TempDir()
+	cfg := testConfig(dir)
+	for _, cfg.Data = range []string{dir, filepath.Join(dir, "missing", "data")} {
+		check.Must(t, Preflight(cfg, discardLogger))
+		if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
+			t.Errorf("data = %s: found %v, %v", cfg.Data, entries, err)
+		}
+	}
 }
 
 func TestPreflight_ChecksClusterServer(t *testing.T) {
@@ -112,22 +121,14 @@ func TestPreflight_ChecksClusterServer(t *testing.T) {
 	tc := newTestCluster(t)
 	tc.start(0)
 	valid := tc.cfgs[0]
-	running, err := inspectPredecessor(os.Getpid())
-	check.Must(t, err)
-	for _, network := range []string{"tcp", "udp"} {
-		if got := running.findConflicts(network, valid.Cluster.Bind.Address); len(got) != 1 || got[0].holder != heldByPredecessor {
-			t.Errorf("%s listeners for gossip: %+v", network, got)
-		}
-	}
-	assertPreflightFails(t, valid, 0, "cluster.bind: listen udp")
-	assertPreflightFails(t, valid, 0, "cluster.peer_bind: listen tcp")
+	check.Must(t, Preflight(valid, discardLogger))
 	tc.stop(0)
-	check.Must(t, Preflight(valid, 0, discardLogger))
+	check.Must(t, Preflight(valid, discardLogger))
 
 	cfg := valid
 	cfg.Cluster.Name = "renamed"
-	assertPreflightFails(t, cfg, 0, "belongs to server")
+	assertPreflightFails(t, cfg, "belongs to server")
 	cfg = valid
 	cfg.Cluster.TLSCert, cfg.Cluster.TLSKey, cfg.Cluster.TLSCA = "/missing", "/missing", "/missing"
-	assertPreflightFails(t, cfg, 0, "TLS private key")
+	assertPreflightFails(t, cfg, "TLS private key")
 }

@@ -21,8 +21,6 @@ func newServe() *cobra.Command {
 	flags := flag.NewFlagSet("serve", flag.ContinueOnError)
 	flagValues := config.RegisterFlags(flags)
 	var file string
-	var checkOnly bool
-	var runningPID int
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run the daemon until SIGTERM or SIGINT",
@@ -30,26 +28,14 @@ func newServe() *cobra.Command {
 certificates.
 
 Flags override COATCHECK_* environment variables, which override the --config
-file. See /usr/share/doc/coatcheck/reference/settings.md for all settings.
-
-With --check, the daemon is not started. The command instead verifies what a start
-needs: secret files, directories, the data and its keys, sockets and ports. Run it
-as the daemon's user. "systemctl reload coatcheck" does so before it restarts.`,
+file. See /usr/share/doc/coatcheck/reference/settings.md for all settings.`,
 		Example: "  coatcheck serve --socket /run/coatcheck/coatcheck.sock --admin 127.0.0.1:8132",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if checkOnly {
-				return checkStart(cmd, file, flagValues, runningPID)
-			}
-			if runningPID != 0 {
-				return errors.New("--replaces requires --check")
-			}
 			return serve(cmd, file, flagValues)
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "TOML configuration `FILE` (COATCHECK_CONFIG)")
-	cmd.Flags().BoolVar(&checkOnly, "check", false, "only verify that the daemon can start")
-	cmd.Flags().IntVar(&runningPID, "replaces", 0, "with --check, treat the ports, sockets and data of the daemon with this `PID` as free")
 	cmd.Flags().AddGoFlagSet(flags)
 	return cmd
 }
@@ -87,18 +73,6 @@ func serve(cmd *cobra.Command, file string, flagValues map[string]string) error 
 	}
 }
 
-func checkStart(cmd *cobra.Command, file string, flagValues map[string]string, runningPID int) error {
-	cfg, log, err := loadSettings(cmd, file, flagValues)
-	if err != nil {
-		return err
-	}
-	if err := app.Preflight(cfg, runningPID, log); err != nil {
-		return wrapFailure(fmt.Errorf("the daemon would fail to start:\n%w", err))
-	}
-	_, err = fmt.Fprintln(cmd.OutOrStdout(), "the daemon can start")
-	return err
-}
-
 // loadSettings returns the configuration and the logger that it selects, and logs its warnings.
 func loadSettings(cmd *cobra.Command, file string, flagValues map[string]string) (config.Config, *slog.Logger, error) {
 	cfg, warnings, err := config.Load(file, os.Environ(), flagValues)
@@ -123,17 +97,25 @@ func newLogger(w io.Writer, cfg config.Config) *slog.Logger {
 func newCheckConfig() *cobra.Command {
 	return &cobra.Command{
 		Use:   "check-config FILE",
-		Short: "Validate a configuration file",
-		Long: `Validate a configuration file without starting the daemon. Environment variables
-are ignored. Exits with 1 if the file is invalid. To also verify the files and
-ports that it names, use "coatcheck serve --check".`,
-		Example: "  coatcheck check-config /etc/coatcheck.toml",
+		Short: "Validate the settings, keys and directories",
+		Long: `Validate a configuration file and the COATCHECK_* environment variables, and verify
+what they name: secret files, directories, the data and its keys, and addresses.
+Exits with 1 if there is an error.
+
+Run it as the daemon's user. It is safe while the daemon is running, and therefore
+accepts a port or socket that is in use. "systemctl reload coatcheck" runs it
+before it restarts the daemon.`,
+		Example: "  sudo -u coatcheck coatcheck check-config /etc/coatcheck/coatcheck.toml",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := config.Check(args[0]); err != nil {
-				return wrapFailure(err)
+			cfg, log, err := loadSettings(cmd, args[0], nil)
+			if err != nil {
+				return err
 			}
-			_, err := fmt.Fprintln(cmd.OutOrStdout(), args[0]+": ok")
+			if err := app.Preflight(cfg, log); err != nil {
+				return wrapFailure(fmt.Errorf("%s: the daemon would fail to start:\n%w", args[0], err))
+			}
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), args[0]+": ok")
 			return err
 		},
 	}

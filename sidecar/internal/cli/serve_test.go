@@ -74,7 +74,13 @@ func TestServe_ConfigErrorsIncludeSource(t *testing.T) {
 
 func TestCheckConfig(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "coatcheck.toml")
-	for text, code := range map[string]int{"[limits]\nconnections = 5\n": exitOK, "[limits]\nconnections = 0\n": exitFailed} {
+	t.Setenv("COATCHECK_SOCKET", filepath.Join(t.TempDir(), "s"))
+	for text, code := range map[string]int{
+		"[limits]\nconnections = 5\n":                                exitOK,
+		"[limits]\nconnections = 0\n":                                exitFailed,
+		"resp = '127.0.0.1:6390'\nresp_password_file = '/missing'\n": exitFailed,
+		"data = '/dev/null/data'\n":                                  exitFailed,
+	} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

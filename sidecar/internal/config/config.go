@@ -14,7 +14,7 @@
 // Flags override the environment, which overrides the file, which overrides the defaults. Tenant
 // settings can only be set in the file, because their variable names would be ambiguous.
 //
-// [Load] and [Check] report all errors together, each with its source, key, value and the allowed
+// [Load] reports all errors together, each with its source, key, value and the allowed
 // values. Unknown keys are errors, so a typo is never silently ignored. Validation looks up users
 // and groups, but does not bind addresses or open the files that settings refer to.
 package config

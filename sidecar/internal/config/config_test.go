@@ -372,15 +372,11 @@ func TestGroupExists(t *testing.T) {
 	}
 }
 
-func TestCheck_IgnoresEnvironment(t *testing.T) {
-	t.Setenv("COATCHECK_LOG_LEVEL", "loud") // invalid, so Check would fail if it read the environment
-	if err := Check(writeFile(t, "socket = '/run/x.sock'\n")); err != nil {
-		t.Error(err)
-	}
+func TestLoad_ReportsOneLinePerError(t *testing.T) {
 	bad := writeFile(t, "log_level = 'loud'\nx = 1\n")
 	want := bad + ":1: log_level = \"loud\": unknown level; allowed: one of debug, info, warn, error\n" +
 		bad + ":2: unknown key x = \"1\"; allowed" + describeAllowedKeys("")
-	if err := Check(bad); err == nil || err.Error() != want {
+	if _, _, err := Load(bad, nil, nil); err == nil || err.Error() != want {
 		t.Errorf("got %v\nwant %s", err, want)
 	}
 }

@@ -77,15 +77,6 @@ func Load(path string, environ []string, flags map[string]string) (config Config
 	return l.config, warnings, nil
 }
 
-// Check validates a file, ignoring the environment and flags. The error has one line per problem.
-func Check(path string) error {
-	l := newLoader()
-	if l.readFile(path) {
-		l.validate()
-	}
-	return l.err()
-}
-
 // rawValue is an unparsed value and its source.
 type rawValue struct {
 	source string // "FILE:LINE", "variable NAME" or "flag --name"; empty for a default

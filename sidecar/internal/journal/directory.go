@@ -33,6 +33,11 @@ func MakeDir(path string) error {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return withHint(path, err)
 	}
+	return CheckDir(path)
+}
+
+// CheckDir is like MakeDir for a directory that must exist.
+func CheckDir(path string) error {
 	d, err := openDirectory(path)
 	if err != nil {
 		return err

@@ -70,23 +70,6 @@ func (c fileSet) verifyUsable(log ClusterLog) error {
 	return nil
 }
 
-// CheckUnlocked returns an error if a daemon is using dir, unless isExempt accepts its lock file.
-func CheckUnlocked(dir string, isExempt func(lock fs.FileInfo) bool) error {
-	d, err := openDirectory(dir)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	if lock, err := d.Lstat(lockName); err == nil && isExempt(lock) {
-		return nil
-	}
-	lock, err := lockDir(d)
-	if err != nil {
-		return err
-	}
-	return lock.Close()
-}
-
 // DiscardStagedBackup cancels a Restore that no daemon has installed yet.
 func DiscardStagedBackup(dir string) error {
 	d, err := openDirectory(dir)

@@ -19,12 +19,11 @@ import (
 // ErrUnsupported is returned by ListListeners on a platform without /proc.
 var ErrUnsupported = errors.New("inspecting processes requires Linux")
 
-// Listener is a listening stream socket or an unconnected UDP socket.
+// Listener is a listening stream socket.
 type Listener struct {
-	Network string // "unix", "tcp" or "udp"
+	Network string // "unix" or "tcp"
 	Address string // the path as it was bound, or ip:port
 	Inode   uint64
-	UID     int // of the creator; -1 for a Unix socket
 }
 
 // ListListeners returns the listeners in the network namespace of a process, whoever holds them.
@@ -52,37 +51,31 @@ func listUnixListeners(dir string) (listeners []Listener, err error) {
 			continue
 		}
 		if inode, err := strconv.ParseUint(fields[6], 10, 64); err == nil {
-			listeners = append(listeners, Listener{"unix", strings.Join(fields[7:], " "), inode, -1})
+			listeners = append(listeners, Listener{Network: "unix", Address: strings.Join(fields[7:], " "), Inode: inode})
 		}
 	}
 	return listeners, nil
 }
 
 func listIPListeners(dir string) (listeners []Listener, err error) {
-	const stateListen, stateUnconnected = 10, 7
+	const stateListen = 10
 	tables, err := procfs.NewFS(dir)
 	if err != nil {
 		return nil, err
 	}
 	tcp4, tcp4Err := tables.NetTCP()  //nolint:staticcheck // the service may not use netlink
 	tcp6, tcp6Err := tables.NetTCP6() //nolint:staticcheck // the service may not use netlink
-	udp4, udp4Err := tables.NetUDP()
-	udp6, udp6Err := tables.NetUDP6()
-	for _, err := range []error{tcp4Err, tcp6Err, udp4Err, udp6Err} {
+	for _, err := range []error{tcp4Err, tcp6Err} {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // IPv6 may be disabled
 			return nil, err
 		}
 	}
-	add := func(network string, state uint64, table procfs.NetIPSocket) {
-		for _, row := range table {
-			if row.St == state {
-				ip, _ := netip.AddrFromSlice(row.LocalAddr)
-				address := netip.AddrPortFrom(ip.Unmap(), uint16(row.LocalPort))
-				listeners = append(listeners, Listener{network, address.String(), row.Inode, int(row.UID)})
-			}
+	for _, row := range slices.Concat(tcp4, tcp6) {
+		if row.St == stateListen {
+			ip, _ := netip.AddrFromSlice(row.LocalAddr)
+			address := netip.AddrPortFrom(ip.Unmap(), uint16(row.LocalPort))
+			listeners = append(listeners, Listener{Network: "tcp", Address: address.String(), Inode: row.Inode})
 		}
 	}
-	add("tcp", stateListen, procfs.NetIPSocket(slices.Concat(tcp4, tcp6)))
-	add("udp", stateUnconnected, procfs.NetIPSocket(slices.Concat(udp4, udp6)))
 	return listeners, nil
 }

@@ -20,8 +20,8 @@ type SocketPermissions struct {
 	Group string // name or GID; defaults to the daemon's group
 }
 
-// CheckSocketPath returns an error unless path is unused or a stale socket.
-func CheckSocketPath(path string) error {
+// checkSocketPath returns an error unless path is unused or a stale socket.
+func checkSocketPath(path string) error {
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -46,21 +46,11 @@ func CheckSocketPath(path string) error {
 // ListenUnix listens on a Unix socket, replacing a stale socket file. It fails if path is in use or
 // is not a socket. Closing the listener does not remove the file.
 func ListenUnix(path string, perms SocketPermissions) (net.Listener, error) {
-	if err := CheckSocketPath(path); err != nil {
+	if err := checkSocketPath(path); err != nil {
 		return nil, err
 	}
-	l, err := createSocket(path, perms, func(tempPath string) error { return os.Rename(tempPath, path) })
+	l, err := createSocket(path, perms)
 	return l, describeSocketError(path, err)
-}
-
-// ProbeUnix returns the error that ListenUnix would return if path were free. It leaves path itself
-// untouched.
-func ProbeUnix(path string, perms SocketPermissions) error {
-	l, err := createSocket(path, perms, os.Remove)
-	if err != nil {
-		return describeSocketError(path, err)
-	}
-	return l.Close()
 }
 
 func describeSocketError(path string, err error) error {
@@ -78,8 +68,8 @@ func describeSocketError(path string, err error) error {
 }
 
 // createSocket binds a temporary path under a restrictive umask, so that no client can connect
-// before the permissions are set. It then passes that path to finish.
-func createSocket(path string, perms SocketPermissions, finish func(tempPath string) error) (net.Listener, error) {
+// before the permissions are set. It then renames the socket to path.
+func createSocket(path string, perms SocketPermissions) (net.Listener, error) {
 	tempPath := path + platform.TemporarySocketSuffix
 	if err := os.Remove(tempPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -93,7 +83,7 @@ func createSocket(path string, perms SocketPermissions, finish func(tempPath str
 	l.(*net.UnixListener).SetUnlinkOnClose(false) // tempPath may belong to another daemon by then
 	err = applyPermissions(tempPath, perms)
 	if err == nil {
-		err = finish(tempPath)
+		err = os.Rename(tempPath, path)
 	}
 	if err != nil {
 		l.Close()

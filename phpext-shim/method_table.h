@@ -39,7 +39,6 @@ static inline const coat_method *coat_find_method(const char *name, size_t lengt
 		{"server.set_liveness", 19, NULL, COAT_RETRY_NEVER, false},
 		{"cluster.members", 15, NULL, COAT_RETRY_ALWAYS, false},
 		{"cluster.join", 12, NULL, COAT_RETRY_NEVER, false},
-		{"cluster.leave", 13, NULL, COAT_RETRY_NEVER, false},
 		{"cluster.forget", 14, NULL, COAT_RETRY_NEVER, false},
 		{"cluster.reload", 14, NULL, COAT_RETRY_NEVER, false},
 		{"cluster.bootstrap", 17, NULL, COAT_RETRY_NEVER, false},

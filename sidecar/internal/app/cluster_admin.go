@@ -1,7 +1,6 @@
 package app
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -193,10 +192,7 @@ func (n *clusterNode) AddServer(ctx context.Context, name, replaces string) erro
 
 // RemoveServer implements native.Cluster.
 func (n *clusterNode) RemoveServer(ctx context.Context, name string) error {
-	if name == "" && n.cfg.IsAgent() {
-		return refusedError("membership", "an agent is not a member; just stop it")
-	}
-	return n.removeKnownServer(ctx, membership.Change{Remove: cmp.Or(name, n.peers.Self().Name)})
+	return n.removeKnownServer(ctx, membership.Change{Remove: name})
 }
 
 func (n *clusterNode) removeKnownServer(ctx context.Context, change membership.Change) error {

@@ -368,14 +368,14 @@ func TestCluster_ForwardsRequestsAfterLeave(t *testing.T) {
 		w.awaitProgress(t, 50)
 		operator := tc.connect(2)
 		leaver := dial(t, tc.cfgs[2])
-		awaitRefusal(t, leaver, "membership", "cluster.leave") // three replicas need three servers
+		awaitRefusal(t, leaver, "membership", "cluster.forget", "name", "node3") // three replicas need three servers
 		spare := tc.addServer()
 		tc.start(spare)
 		awaitServerState(t, tc.connect(0), tc.cfgs[spare].Cluster.Name, "non-member")
 		waitFor(t, "the spare server has met the others", func() bool { return len(tc.apps[spare].node.Routes().Reachable()) == 3 })
 		mustCall(t, operator, "cluster.join", "name", tc.cfgs[spare].Cluster.Name)
 		tc.awaitLeaders(4)
-		mustCall(t, leaver, "cluster.leave")
+		mustCall(t, leaver, "cluster.forget", "name", "node3")
 		awaitServerState(t, operator, "node3", "non-member")
 		tc.awaitLeaders(3)
 		w.awaitProgress(t, 50)
@@ -384,7 +384,7 @@ func TestCluster_ForwardsRequestsAfterLeave(t *testing.T) {
 			code, _ := adminGet(t, tc.cfgs[2], "/readyz")
 			return m["ready"] == true && len(m["servers"].([]any)) == 4 && code == 200
 		})
-		mustCall(t, leaver, "cluster.leave") // idempotent
+		mustCall(t, leaver, "cluster.forget", "name", "node3") // idempotent
 		mustCall(t, operator, "cluster.join", "name", "node3")
 		tc.awaitLeaders(4)
 		w.awaitProgress(t, 50)

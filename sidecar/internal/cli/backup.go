@@ -27,7 +27,6 @@ func addDataFlag(cmd *cobra.Command, dir *string) {
 type backupWriter struct {
 	journalOptions
 	source dumpReader
-	dir    string // read instead of source, if set
 
 	allowEmpty bool
 }
@@ -41,14 +40,11 @@ func newBackup() *cobra.Command {
 or to standard output if FILE is -. Run it as root or as the daemon's user.
 
 The backup contains every write that was acknowledged before it began, but it is
-not a point-in-time snapshot. If the data is unavailable, corrupt or empty, or if
+not a point-in-time snapshot. If the data is unavailable or empty, or if
 the backup cannot be read back, the command fails and leaves FILE unchanged.
 
 Backups contain every user's session, so treat them as credentials. If the
-daemon encrypts its data, --key-file is required to encrypt the backup.
-
-With --data, the command instead replays the files of a standalone daemon, running
-or not, which needs as much memory as the daemon. That backup is point-in-time.`,
+daemon encrypts its data, --key-file is required to encrypt the backup.`,
 		Example: "  coatcheck backup /backup/coatcheck.tar\n  coatcheck backup - | zstd > /backup/coatcheck.tar.zst",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -64,9 +60,7 @@ or not, which needs as much memory as the daemon. That backup is point-in-time.`
 	}
 	b.source.addFlags(cmd.Flags())
 	b.addKeyFileFlag(cmd)
-	cmd.Flags().StringVar(&b.dir, "data", "", "read the data `DIR` of a standalone daemon instead of using the socket")
 	cmd.Flags().BoolVar(&b.allowEmpty, "allow-empty", false, "succeed even if there are no sessions, locks or values")
-	cmd.MarkFlagsMutuallyExclusive("data", "socket")
 	return cmd
 }
 
@@ -95,14 +89,6 @@ func (b *backupWriter) run(ctx context.Context, path string, out io.Writer) erro
 }
 
 func (b *backupWriter) readRecords(ctx context.Context, keys *journal.Keys, emit func(record []byte) error) error {
-	if b.dir != "" {
-		return journal.DirectorySource(b.dir, keys)(func(record []byte) error {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			return emit(record)
-		})
-	}
 	return b.source.forEachRecord(ctx, func(record []byte, encrypted bool) error {
 		if encrypted && keys == nil {
 			return errKeyRequired

@@ -51,43 +51,40 @@ func TestBackup_RoundTripsLiveDataOnly(t *testing.T) {
 	}
 	_, err = c.Call(t.Context(), "session.destroy", wire.Fields("id", "destroyed"))
 	check.Must(t, err)
-	for _, source := range []string{"--socket=" + socket, "--data=" + data} {
-		file, restored := filepath.Join(t.TempDir(), "backup.tar"), filepath.Join(t.TempDir(), "data")
-		check.Must(t, os.Mkdir(restored, 0o700))
-		mustSucceed(t, "backup", source, file)
-		b, err := os.ReadFile(file)
-		check.Must(t, err)
-		if !strings.Contains(string(b), "secret of kept") || strings.Contains(string(b), "secret of destroyed") {
-			t.Errorf("%s: the backup must have the data of the live session only", source)
-		}
-		mustSucceed(t, "restore", "--data", restored, file)
-		if got := mustSucceed(t, "kv", "get", "--socket", startDaemon(t, restored), "key"); strings.TrimSpace(got) != "value" {
-			t.Errorf("%s: restored %q", source, got)
-		}
+	file, restored := filepath.Join(t.TempDir(), "backup.tar"), filepath.Join(t.TempDir(), "data")
+	check.Must(t, os.Mkdir(restored, 0o700))
+	mustSucceed(t, "backup", "--socket", socket, file)
+	b, err := os.ReadFile(file)
+	check.Must(t, err)
+	if !strings.Contains(string(b), "secret of kept") || strings.Contains(string(b), "secret of destroyed") {
+		t.Error("the backup must have the data of the live session only")
+	}
+	mustSucceed(t, "restore", "--data", restored, file)
+	if got := mustSucceed(t, "kv", "get", "--socket", startDaemon(t, restored), "key"); strings.TrimSpace(got) != "value" {
+		t.Errorf("restored %q", got)
 	}
 }
 
-func TestBackup_KeepsFileIfSourceIsCorruptOrEmpty(t *testing.T) {
-	empty, corrupt := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "data")
-	emptySocket, socket := startDaemon(t, empty), startDaemon(t, corrupt)
+func TestBackup_KeepsFileIfSourceIsUnavailableOrEmpty(t *testing.T) {
+	empty, data := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "data")
+	emptySocket, socket := startDaemon(t, empty), startDaemon(t, data)
 	mustSucceed(t, "kv", "set", "--socket", socket, "key", "value")
 	file := filepath.Join(t.TempDir(), "backup.tar")
 	mustSucceed(t, "backup", "--socket", socket, file)
 	good, err := os.ReadFile(file)
 	check.Must(t, err)
-	segment := filepath.Join(corrupt, "journal-0000000000000001")
-	info, err := os.Stat(segment)
-	check.Must(t, err)
-	corruptByte(t, segment, int(info.Size())-20) // in the header
-	for source, want := range map[string]string{
-		"--data=" + t.TempDir(): "no journal files", "--data=" + empty: "--allow-empty",
-		"--socket=" + emptySocket: "--allow-empty", "--data=" + corrupt: "corrupt data",
+	for source, c := range map[string]struct {
+		code int
+		want string
+	}{
+		"--socket=" + emptySocket:         {code: exitFailed, want: "--allow-empty"},
+		"--socket=" + socket + ".missing": {code: exitUnreachable, want: ".missing"},
 	} {
-		assertFails(t, exitFailed, want, "backup", source, file)
+		assertFails(t, c.code, c.want, "backup", source, file)
 		if got, err := os.ReadFile(file); err != nil || string(got) != string(good) {
 			t.Errorf("%s replaced the backup: %v", source, err)
 		}
-		if code, _, _ := runCLI("backup", source, "-"); code != exitFailed {
+		if code, _, _ := runCLI("backup", source, "-"); code != c.code {
 			t.Errorf("%s to standard output: exit code %d", source, code)
 		}
 	}

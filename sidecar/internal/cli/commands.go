@@ -50,7 +50,7 @@ func NewRoot() *cobra.Command {
 		newServe(), newCheckConfig(), newPing(), newStatus(), newTop(), newDoctor(),
 		newKV(), newLock(), newLocks(), newSessions(),
 		newBackup(), newRestore(), newImport(), newExport(), newJournal(),
-		newMembers(), newCluster(), newTLS(), newExitCodes(),
+		newMembers(), newCluster(), newExitCodes(),
 	)
 	return root
 }

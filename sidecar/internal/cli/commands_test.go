@@ -38,7 +38,7 @@ func TestCommands_SocketAndJSONFlags(t *testing.T) {
 	flags := map[string]int{ // unlisted commands need both flags
 		"serve": socket, "import": socket, "lock run": socket, "journal check": json, "journal repair": json,
 		"backup": socket, "restore": 0, "export": socket, "check-config": 0, "lock": 0, "journal": 0,
-		"cluster": 0, "cluster secret": 0, "cluster recover": 0, "tls": 0, "tls ca": 0, "tls node": 0,
+		"cluster": 0, "cluster secret": 0, "cluster recover": 0,
 	}
 	walkCommands(NewRoot(), func(cmd *cobra.Command) {
 		want, special := flags[strings.TrimPrefix(cmd.CommandPath(), "coatcheck ")]

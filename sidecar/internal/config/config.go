@@ -343,9 +343,8 @@ type Cluster struct {
 	// accepted, which allows rotation. The file needs the same permissions as journal.key_file.
 	SecretFile string `key:"secret_file" default:"" allow:"an absolute path, or empty if standalone"`
 
-	// TLSCert is this node's certificate file; see coatcheck tls. If tls_cert, tls_key and tls_ca
-	// are set, nodes need a certificate signed by the CA to join. Otherwise the shared secret is
-	// sufficient.
+	// TLSCert is this node's certificate file. If tls_cert, tls_key and tls_ca are set, nodes need a
+	// certificate signed by the CA to join. Otherwise the shared secret is sufficient.
 	TLSCert string `key:"tls_cert" default:"" allow:"an absolute path, or empty"`
 
 	// TLSKey is the private key file for tls_cert.

@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"math"
-	"os"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
@@ -27,10 +26,9 @@ const (
 
 const clusterDir = "cluster"
 
-// errClusterBackup is returned for the directory of a cluster node. It may hold only part of the
-// data, and restoring it would make the node diverge from the other replicas.
-var errClusterBackup = errors.New("the data directory belongs to a server of a cluster: " +
-	"back up a cluster without --data, and restore it into an empty directory")
+// errClusterRestore is returned for the directory of a cluster node, which a restore would make
+// diverge from the other replicas.
+var errClusterRestore = errors.New("the data directory belongs to a server of a cluster: restore into an empty directory")
 
 func (d directory) isCluster() bool {
 	_, err := d.Lstat(clusterDir)
@@ -44,7 +42,7 @@ func openStandaloneDir(dir string) (directory, error) {
 	}
 	if d.isCluster() {
 		d.Close()
-		return d, fmt.Errorf("%s: %w", dir, errClusterBackup)
+		return d, fmt.Errorf("%s: %w", dir, errClusterRestore)
 	}
 	return d, nil
 }
@@ -113,117 +111,6 @@ func (b Backup) Save(fsys fsutil.FS, path string) (size int64, err error) {
 }
 
 var errBackupDiffers = errors.New("the backup differs from what was written; check the disk")
-
-// DirectorySource replays the journal in dir, which a daemon may be using, and emits the resulting
-// state with Unix times. Unlike the files, that state has no trace of overwritten or destroyed data.
-func DirectorySource(dir string, keys *Keys) Source {
-	return func(emit func(record []byte) error) error {
-		d, err := openStandaloneDir(dir)
-		if err != nil {
-			return err
-		}
-		defer d.Close()
-		state := store.New(store.Limits{})
-		if err := d.replayLive(keys, state); err != nil {
-			return err
-		}
-		now, wall, err := d.readTime()
-		if err != nil {
-			return err
-		}
-		return state.EmitRecords(func(record []byte) error {
-			shifted, err := store.ShiftTimes(record, wall-now)
-			if err != nil {
-				return err
-			}
-			return emit(shifted)
-		})
-	}
-}
-
-// replayLive replays the files that exist at one moment. Listing and opening them is retried,
-// because a concurrent compaction can remove some in between.
-func (d directory) replayLive(keys *Keys, state *store.Store) (err error) {
-	if _, err := d.Lstat(installingDir); err == nil {
-		return fmt.Errorf("%s is being restored: start the daemon to complete that first", d.Name())
-	}
-	const maxAttempts = 100
-	for range maxAttempts {
-		var c fileSet
-		if c, err = listFiles(d, keys); err != nil {
-			return err
-		}
-		pinned := pinnedDir{d.Dir, make(map[string]fsutil.File)}
-		if err = pinned.pinLiveFiles(c); err != nil {
-			pinned.unpin()
-			continue
-		}
-		defer pinned.unpin()
-		if len(pinned.files) == 0 {
-			return fmt.Errorf("%s has no journal files: specify the daemon's data directory", d.Name())
-		}
-		c.dir = directory{pinned}
-		_, err = c.replay(state.Restore, nil)
-		break
-	}
-	return err
-}
-
-// pinnedDir is a directory in which some files can still be read after they have been removed.
-type pinnedDir struct {
-	fsutil.Dir
-	files map[string]fsutil.File
-}
-
-type pinnedFile struct{ fsutil.File }
-
-func (pinnedFile) Close() error { return nil }
-
-func (d pinnedDir) Lstat(name string) (fs.FileInfo, error) {
-	if f := d.files[name]; f != nil {
-		return f.Stat()
-	}
-	return d.Dir.Lstat(name)
-}
-
-func (d pinnedDir) OpenFile(name string, flag int, perm fs.FileMode) (fsutil.File, error) {
-	if f := d.files[name]; f != nil {
-		_, err := f.Seek(0, io.SeekStart)
-		return pinnedFile{f}, err
-	}
-	return d.Dir.OpenFile(name, flag, perm)
-}
-
-func (d pinnedDir) unpin() {
-	for _, f := range d.files {
-		f.Close()
-	}
-}
-
-func (d pinnedDir) pinLiveFiles(c fileSet) error {
-	snapshot, segments, corruption := c.liveFiles()
-	if corruption != nil {
-		return corruption
-	}
-	var names []string
-	if snapshot > 0 {
-		names = append(names, fileName(snapshotPrefix, snapshot))
-	}
-	for i, n := range segments {
-		if n != segments[0]+uint64(i) {
-			return &CorruptionError{c.path(segmentPrefix, segments[0]+uint64(i)), 0, errMissingSegment}
-		}
-		names = append(names, fileName(segmentPrefix, n))
-	}
-	for _, name := range names {
-		f, err := c.dir.open(name, os.O_RDONLY)
-		if err != nil {
-			return err
-		}
-		d.files[name] = f
-	}
-	return nil
-}
 
 // Restore unpacks and verifies a backup, and stages it in dir to replace the journal at the next
 // startup. A running daemon is not affected. A backup that fails verification, as indicated by the

@@ -3,10 +3,8 @@ package journal
 import (
 	"bytes"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,10 +15,10 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-func mustBackup(t *testing.T, cfg Config) *bytes.Buffer {
+func mustBackup(t *testing.T, s *store.Store, keys *Keys) *bytes.Buffer {
 	t.Helper()
 	var b bytes.Buffer
-	if _, err := (Backup{Source: DirectorySource(cfg.Dir, cfg.Keys), Keys: cfg.Keys}).Stream(&b); err != nil {
+	if _, err := (Backup{Source: s.EmitRecords, Keys: keys}).Stream(&b); err != nil {
 		t.Fatal(err)
 	}
 	return &b
@@ -32,48 +30,6 @@ func mustRestore(t *testing.T, dir string, backup *bytes.Buffer, keys *Keys) {
 	if err != nil || report.Corruption != nil {
 		t.Fatalf("Restore() = %v, corruption: %v", err, report.Corruption)
 	}
-}
-
-// Two counters are incremented in order while snapshots replace the files. No backup may show the
-// second ahead of the first, or miss a write that was committed before the backup started.
-func TestBackup_IsPointInTime(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), PersistValues: true}
-	s, j := mustOpen(t, cfg)
-	defer j.Close()
-	set(t, s, j, "first", "0")
-	set(t, s, j, "second", "0")
-	stop, done := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(done)
-		for i := 1; ; i++ {
-			select {
-			case <-stop:
-				return
-			default:
-			}
-			s.Apply(setCommand("first", strconv.Itoa(i)))
-			s.Apply(setCommand("second", strconv.Itoa(i)))
-			if j.Commit() != nil || i%20 == 0 && j.Snapshot() != nil {
-				t.Error("commit or snapshot failed")
-				return
-			}
-		}
-	}()
-	for range 50 {
-		committed, _ := strconv.Atoi(get(s, "second"))
-		backup := mustBackup(t, cfg)
-		copied := Config{Dir: t.TempDir(), PersistValues: true}
-		mustRestore(t, copied.Dir, backup, nil)
-		state, journal := mustOpen(t, copied)
-		first, _ := strconv.Atoi(get(state, "first"))
-		second, _ := strconv.Atoi(get(state, "second"))
-		journal.Close()
-		if first < second || first > second+1 || first < committed-1 {
-			t.Fatalf("backup has counters %d and %d, but started after %d", first, second, committed)
-		}
-	}
-	close(stop)
-	<-done
 }
 
 func TestRestore_ResumesAfterCrash(t *testing.T) {
@@ -97,9 +53,9 @@ func TestRestore_ResumesAfterCrash(t *testing.T) {
 			s, j := mustOpen(t, cfg)
 			set(t, s, j, "k", "old")
 			j.Tick()
-			backup := mustBackup(t, cfg)
+			backup := mustBackup(t, s, nil)
 			set(t, s, j, "k", "new")
-			mustRestore(t, cfg.Dir, mustBackup(t, cfg), nil) // superseded by the next restore
+			mustRestore(t, cfg.Dir, mustBackup(t, s, nil), nil) // superseded by the next restore
 			mustRestore(t, cfg.Dir, backup, nil)
 			set(t, s, j, "k", "newer") // the running daemon is not affected
 			j.Close()
@@ -117,12 +73,13 @@ func TestRestore_ResumesAfterCrash(t *testing.T) {
 func TestOpen_KeepsDataIfTheRestoredBackupIsUnusable(t *testing.T) {
 	encrypted := Config{Dir: t.TempDir(), PersistValues: true, Keys: mustLoadKeys(t, keyA)}
 	plain := Config{Dir: t.TempDir(), PersistValues: true}
-	for value, cfg := range map[string]Config{"restored": encrypted, "current": plain} {
-		s, j := mustOpen(t, cfg)
-		set(t, s, j, "k", value)
-		j.Close()
-	}
-	mustRestore(t, plain.Dir, mustBackup(t, encrypted), encrypted.Keys)
+	source, j := mustOpen(t, encrypted)
+	set(t, source, j, "k", "restored")
+	j.Close()
+	s, j := mustOpen(t, plain)
+	set(t, s, j, "k", "current")
+	j.Close()
+	mustRestore(t, plain.Dir, mustBackup(t, source, encrypted.Keys), encrypted.Keys)
 	if err := New(plain, store.New(store.Limits{})).Open(); !errors.Is(err, ErrMissingKey) {
 		t.Fatalf("Open() = %v, want ErrMissingKey", err)
 	}
@@ -136,7 +93,7 @@ func TestRestore_RejectsInvalidBackup(t *testing.T) {
 	s, j := mustOpen(t, encrypted)
 	set(t, s, j, "k", "encrypted")
 	j.Close()
-	good := mustBackup(t, encrypted)
+	good := mustBackup(t, s, key)
 	mustRestore(t, t.TempDir(), good, key)
 
 	corrupt := bytes.Clone(good.Bytes())
@@ -160,19 +117,7 @@ func TestRestore_RejectsInvalidBackup(t *testing.T) {
 	}
 }
 
-func TestBackup_RejectsMissingSnapshot(t *testing.T) {
-	cfg := Config{Dir: t.TempDir(), PersistValues: true}
-	s, j := mustOpen(t, cfg)
-	set(t, s, j, "k", "1")
-	check.Must(t, j.Snapshot())
-	j.Close()
-	check.Must(t, os.Remove(filepath.Join(cfg.Dir, fileName(snapshotPrefix, 2))))
-	if _, err := (Backup{Source: DirectorySource(cfg.Dir, nil)}).Stream(io.Discard); !errors.Is(err, errMissingSnapshot) {
-		t.Errorf("Backup() = %v, want errMissingSnapshot", err)
-	}
-}
-
-// newBackupPair saves a backup of a directory, and returns its path and a newer, unsaved backup.
+// newBackupPair saves a backup of a store, and returns its path and a newer, unsaved backup.
 func newBackupPair(t *testing.T) (path string, next Backup) {
 	t.Helper()
 	cfg := Config{Dir: t.TempDir(), PersistValues: true}
@@ -180,7 +125,7 @@ func newBackupPair(t *testing.T) (path string, next Backup) {
 	defer j.Close()
 	set(t, s, j, "k", "old")
 	path = filepath.Join(t.TempDir(), "backup.tar")
-	next = Backup{Source: DirectorySource(cfg.Dir, nil)}
+	next = Backup{Source: s.EmitRecords}
 	_, err := next.Save(fsutil.OS{}, path)
 	check.Must(t, err)
 	set(t, s, j, "k", "new")

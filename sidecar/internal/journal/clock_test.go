@@ -7,6 +7,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
@@ -38,7 +39,9 @@ func TestClock_RestoreReturnsToWallClock(t *testing.T) {
 	key := command.Header{Now: cfg.PersistedClock.Now(), Key: []byte("k")}
 	s.Apply(&command.Set{Header: key, Value: []byte("v"), Expiry: command.Expiry{TTLMillis: 600_000}})
 	check.Must(t, j.Close())
-	mustRestore(t, cfg.Dir, mustBackup(t, cfg), nil)
+	source := store.New(store.Limits{}) // a backup has Unix times
+	source.Apply(&command.Set{Header: headerFor("k"), Value: []byte("v"), Expiry: command.Expiry{TTLMillis: 600_000}})
+	mustRestore(t, cfg.Dir, mustBackup(t, source, nil), nil)
 
 	cfg.PersistedClock = clock.NewBoot(clock.ReadHost)
 	s, j = mustOpen(t, cfg)

@@ -31,7 +31,6 @@ const (
 
 	ClusterMembers
 	ClusterJoin
-	ClusterLeave
 	ClusterForget
 	ClusterReload
 	ClusterBootstrap
@@ -136,7 +135,6 @@ var methods = [...]MethodSpec{
 
 	ClusterMembers:        {Name: "cluster.members", schema: schemaOf[EmptyRequest, Pairs](), Retry: RetryAlways},
 	ClusterJoin:           {Name: "cluster.join", schema: schemaOf[ClusterJoinRequest, BoolResponse]()},
-	ClusterLeave:          {Name: "cluster.leave", schema: schemaOf[EmptyRequest, BoolResponse]()},
 	ClusterForget:         {Name: "cluster.forget", schema: schemaOf[ClusterForgetRequest, BoolResponse]()},
 	ClusterReload:         {Name: "cluster.reload", schema: schemaOf[EmptyRequest, ClusterReloadResponse]()},
 	ClusterBootstrap:      {Name: "cluster.bootstrap", schema: schemaOf[ClusterBootstrapRequest, BoolResponse]()},

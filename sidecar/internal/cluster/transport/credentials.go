@@ -2,6 +2,7 @@ package transport
 
 import (
 	"cmp"
+	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -64,6 +65,19 @@ func (cr *credentials) deriveCertificates() error {
 	der, key, err := issueCertificate(nodeTemplate(cr.node, cr.cluster, derivedNotBefore, derivedNotAfter), primaryCA, cr.secrets[0].caKey)
 	cr.cert = tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 	return err
+}
+
+// issueCertificate generates a key pair and its certificate.
+func issueCertificate(template, ca *x509.Certificate, caKey any) (der []byte, key ed25519.PrivateKey, err error) {
+	pub, key, err := ed25519.GenerateKey(rand.Reader)
+	if err != nil {
+		return nil, nil, fmt.Errorf("generate key: %w", err)
+	}
+	der, err = x509.CreateCertificate(rand.Reader, template, ca, pub, caKey)
+	if err != nil {
+		return nil, nil, fmt.Errorf("create certificate: %w", err)
+	}
+	return der, key, nil
 }
 
 // Derived certificates never expire, which makes them immune to clock errors.

@@ -2,7 +2,11 @@ package transport
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"io"
 	"net"
@@ -13,26 +17,43 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
+
+const caFile, caKeyFile = "ca.pem", "ca-key.pem"
+
+func writeKeyPair(t *testing.T, certPath string, der []byte, keyPath string, key ed25519.PrivateKey) {
+	t.Helper()
+	pkcs8, err := x509.MarshalPKCS8PrivateKey(key)
+	check.Must(t, err)
+	check.Must(t, os.WriteFile(keyPath, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8}), 0o600))
+	check.Must(t, os.WriteFile(certPath, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
+}
 
 // newTestCA creates a CA and returns its directory.
 func newTestCA(t *testing.T) string {
 	t.Helper()
+	pub, key, err := ed25519.GenerateKey(rand.Reader)
+	check.Must(t, err)
+	template := caTemplate("test", time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour))
+	der, err := x509.CreateCertificate(rand.Reader, template, template, pub, key)
+	check.Must(t, err)
 	dir := t.TempDir()
-	if err := CreateCA(dir, time.Now(), 24*time.Hour); err != nil {
-		t.Fatal(err)
-	}
+	writeKeyPair(t, filepath.Join(dir, caFile), der, filepath.Join(dir, caKeyFile), key)
 	return dir
 }
 
 // configureCert issues a node certificate from the CA in dir and sets cfg to use it.
 func configureCert(t *testing.T, cfg *Config, dir, cluster string) {
 	t.Helper()
-	if err := IssueNodeCertificate(dir, cfg.Name, cluster, time.Now(), time.Hour); err != nil {
-		t.Fatal(err)
-	}
 	cfg.TLSCA = filepath.Join(dir, caFile)
 	cfg.TLSCert, cfg.TLSKey = filepath.Join(dir, cfg.Name+".pem"), filepath.Join(dir, cfg.Name+"-key.pem")
+	ca, err := tls.LoadX509KeyPair(cfg.TLSCA, filepath.Join(dir, caKeyFile))
+	check.Must(t, err)
+	template := nodeTemplate(cfg.Name, cluster, time.Now().Add(-time.Hour), time.Now().Add(time.Hour))
+	der, key, err := issueCertificate(template, ca.Leaf, ca.PrivateKey)
+	check.Must(t, err)
+	writeKeyPair(t, cfg.TLSCert, der, cfg.TLSKey, key)
 }
 
 func selfGreeting(c *Cluster) greeting { return greeting{c.self, c.self.ID, c.cfg.MaxFrame} }

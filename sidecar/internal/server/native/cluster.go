@@ -18,7 +18,7 @@ type Cluster interface {
 	// AddServer adds a running server, in place of another unless replaces is empty. Like the other
 	// membership changes, it returns before the replicas have moved.
 	AddServer(ctx context.Context, name, replaces string) error
-	// RemoveServer removes the named server, or the local one if name is empty.
+	// RemoveServer removes the named server.
 	RemoveServer(ctx context.Context, name string) error
 	// SetReplicas changes the number of voters per group.
 	SetReplicas(ctx context.Context, replicas int) error
@@ -54,10 +54,6 @@ func clusterJoin(c *conn, req wire.ClusterJoinRequest) (wire.BoolResponse, error
 		return false, errEmptyServerName
 	}
 	return c.changeMembership("add", func(ctx context.Context) error { return c.s.cfg.Cluster.AddServer(ctx, name, replaces) })
-}
-
-func clusterLeave(c *conn, _ wire.EmptyRequest) (wire.BoolResponse, error) {
-	return c.changeMembership("leave", func(ctx context.Context) error { return c.s.cfg.Cluster.RemoveServer(ctx, "") })
 }
 
 func clusterForget(c *conn, req wire.ClusterForgetRequest) (wire.BoolResponse, error) {

@@ -12,7 +12,7 @@ import (
 
 func TestClusterMethods_RejectedInStandaloneMode(t *testing.T) {
 	cli := startServer(t, nil).connect()
-	for _, method := range []string{"cluster.members", "cluster.verify", "cluster.accept_data_loss", "cluster.leave", "cluster.reload"} {
+	for _, method := range []string{"cluster.members", "cluster.verify", "cluster.accept_data_loss", "cluster.reload"} {
 		cli.mustFail(wire.Refused, "no_cluster", method)
 	}
 }
@@ -39,7 +39,6 @@ func TestClusterChanges_RequireOperator(t *testing.T) {
 		"set_replicas":     errorOf(clusterSetReplicas(c, wire.ClusterSetReplicasRequest{Replicas: 3})),
 		"verify":           errorOf(clusterVerify(c, wire.EmptyRequest{})),
 		"accept_data_loss": errorOf(clusterAcceptDataLoss(c, wire.EmptyRequest{})),
-		"leave":            errorOf(clusterLeave(c, wire.EmptyRequest{})),
 		"forget":           errorOf(clusterForget(c, wire.ClusterForgetRequest{Name: []byte("x")})),
 		"reload":           errorOf(clusterReload(c, wire.EmptyRequest{})),
 	} {

@@ -22,7 +22,6 @@ var handlers = []handler{
 
 	wire.ClusterMembers:        newHandler(clusterMembers, admitDuringStartup),
 	wire.ClusterJoin:           newHandler(clusterJoin, admitRateLimited),
-	wire.ClusterLeave:          newHandler(clusterLeave, admitRateLimited),
 	wire.ClusterForget:         newHandler(clusterForget, admitRateLimited),
 	wire.ClusterReload:         newHandler(clusterReload, admitDuringStartup),
 	wire.ClusterBootstrap:      newHandler(clusterBootstrap, admitDuringStartup),

@@ -117,9 +117,9 @@ func newJournalRepair() *cobra.Command {
 		Long: `Rebuild a corrupt journal from its intact records, so that the daemon can start,
 and report what was lost. The original files are kept in a subdirectory.
 
-Flipped bits are corrected where possible. A session is dropped if a lost record
-may have changed or destroyed it, so that no logout is undone. If a lost record
-may have granted a named lock, no named lock is granted for --max-lease.
+Corrupt frames are skipped. A session is dropped if a lost record may have changed
+or destroyed it, so that no logout is undone. Because a lost record may have
+granted a named lock, no named lock is granted for --max-lease.
 
 Use --dry-run to decide between a repair and restoring a backup.`,
 		Example: "  coatcheck journal repair /var/lib/coatcheck",
@@ -142,7 +142,6 @@ Use --dry-run to decide between a repair and restoring a backup.`,
 	f.addFlags(cmd)
 	flags := cmd.Flags()
 	flags.DurationVar(&options.MaxLease, "max-lease", defaultMaxLease, "longest time for which a named lock may still be held; 0 if no holder is running")
-	flags.BoolVar(&options.KeepStaleSessions, "keep-stale-sessions", false, "keep sessions that a lost record may have changed or destroyed")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "only print what would be kept and lost")
 	return cmd
 }
@@ -154,11 +153,11 @@ func repairJSON(r *journal.RepairReport) wire.Pairs {
 	losses := []any{}
 	for _, l := range r.Losses {
 		losses = append(losses, wire.Pairs{
-			pair("file", l.File), pair("offset", l.Offset), pair("bytes", l.Bytes), pair("kind", string(l.Kind)),
+			pair("file", l.File), pair("offset", l.Offset), pair("bytes", l.Bytes),
 		})
 	}
 	return wire.Pairs{
-		pair("corrupt", true), pair("corrected", r.Corrected), pair("losses", losses),
+		pair("corrupt", true), pair("losses", losses),
 		pair("sessions", r.Sessions), pair("locks", r.Locks), pair("values", r.Values),
 		pair("stale_sessions", r.StaleSessions), pair("grants_suspended", r.GrantsSuspended),
 		pair("needs_bootstrap", r.WasCluster), pair("original", r.Original),
@@ -174,16 +173,12 @@ func printRepair(out io.Writer, r *journal.RepairReport, options journal.RepairO
 		if l.Bytes == 0 {
 			fmt.Fprintf(out, "%s, offset %d: the rest of the file is missing\n", l.File, l.Offset)
 		} else {
-			fmt.Fprintf(out, "%s, offset %d: dropped %d bytes (%s)\n", l.File, l.Offset, l.Bytes, l.Kind)
+			fmt.Fprintf(out, "%s, offset %d: dropped %d bytes\n", l.File, l.Offset, l.Bytes)
 		}
 	}
-	fmt.Fprintf(out, "Corrected %d errors. Salvaged %d sessions, %d locks and %d values.\n", r.Corrected, r.Sessions, r.Locks, r.Values)
-	switch {
-	case r.StaleSessions == 0:
-	case options.KeepStaleSessions:
-		fmt.Fprintf(out, "Kept %d sessions that a lost record may have changed or destroyed.\n", r.StaleSessions)
-	default:
-		fmt.Fprintf(out, "Dropped %d sessions that a lost record may have changed or destroyed (--keep-stale-sessions).\n", r.StaleSessions)
+	fmt.Fprintf(out, "Salvaged %d sessions, %d locks and %d values.\n", r.Sessions, r.Locks, r.Values)
+	if r.StaleSessions > 0 {
+		fmt.Fprintf(out, "Dropped %d sessions that a lost record may have changed or destroyed.\n", r.StaleSessions)
 	}
 	if len(r.Losses) > 0 {
 		fmt.Fprintln(out, "Values may be missing or stale: consider flushing the caches of your applications.")

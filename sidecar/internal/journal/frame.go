@@ -200,6 +200,25 @@ func (f frameHeader) checksumMatches(c *codec, b []byte) bool {
 	return crc32.Update(c.seed, castagnoli, b[framePrefixSize:uint64(f.headerSize)+f.payloadSize]) == f.checksum
 }
 
+// verifyFrame returns the header of the frame at the start of b, if that frame is intact.
+func (c *codec) verifyFrame(b []byte) (f frameHeader, intact bool) {
+	f, err := decodeFrameHeader(b[:min(len(b), maxFrameHeaderSize)], int64(len(b)))
+	return f, err == nil && f.checksumMatches(c, b)
+}
+
+// findFrame returns the offset of the first intact frame in b, or -1.
+func (c *codec) findFrame(b []byte) int {
+	for offset := range b {
+		if b[offset] != markerFirstByte {
+			continue
+		}
+		if _, intact := c.verifyFrame(b[offset:]); intact {
+			return offset
+		}
+	}
+	return -1
+}
+
 // decrypt returns the record in a frame's payload, decrypting it in place if necessary.
 func (c *codec) decrypt(payload []byte) ([]byte, error) {
 	if c.aead == nil {

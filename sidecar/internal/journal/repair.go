@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,8 +18,6 @@ type RepairOptions struct {
 	Keys *Keys
 	// MaxLease is how long named locks get no new holders if a grant may have been lost.
 	MaxLease time.Duration
-	// KeepStaleSessions keeps the sessions that a lost record may have changed or destroyed.
-	KeepStaleSessions bool
 	// DryRun only produces the report.
 	DryRun bool
 	// Unwrap returns the store records in a cluster record. If it is nil, those are an error.
@@ -30,22 +29,20 @@ type Loss struct {
 	File   string
 	Offset int64
 	Bytes  int64 // zero if the file is missing or ends early
-	Kind   store.LossKind
 }
 
 // RepairReport is the result of Repair.
 type RepairReport struct {
 	store.SalvageCounts
 
-	Corrected       int // frames and file headers that were restored exactly
 	Losses          []Loss
 	GrantsSuspended bool   // see RepairOptions.MaxLease
 	WasCluster      bool   // the result is a standalone directory, which needs a bootstrap
 	Original        string // the directory that holds the replaced files; empty in a dry run
 }
 
-// Repair replaces a corrupt journal with one that holds every record that is intact or can be
-// corrected. It returns nil if the journal is not corrupt. A crash leaves either journal in place.
+// Repair replaces a corrupt journal with one that holds every record that is intact. It returns nil
+// if the journal is not corrupt. A crash leaves either journal in place.
 func Repair(dir string, options RepairOptions) (*RepairReport, error) {
 	survivor, err := OpenSurvivor(dir, options.Keys)
 	if err != nil {
@@ -68,7 +65,7 @@ func Repair(dir string, options RepairOptions) (*RepairReport, error) {
 		return nil, err
 	}
 	write := func(emit func(record []byte) error) (err error) {
-		r.report.SalvageCounts, err = r.salvage.EmitRecords(wall, now-wall, options.KeepStaleSessions, emit)
+		r.report.SalvageCounts, err = r.salvage.EmitRecords(wall, now-wall, emit)
 		return err
 	}
 	if options.DryRun {
@@ -101,8 +98,7 @@ func (r *repairer) read(now int64) error {
 	if err := r.readFiles(); err != nil {
 		return err
 	}
-	mayBeGrant := func(l Loss) bool { return l.Kind == store.LostLock || l.Kind == store.LostUnknown }
-	if r.MaxLease > 0 && slices.ContainsFunc(r.report.Losses, mayBeGrant) {
+	if r.MaxLease > 0 && len(r.report.Losses) > 0 { // any gap may have held a grant
 		r.report.GrantsSuspended = true
 		r.salvage.SuspendGrants(now + r.MaxLease.Milliseconds())
 	}
@@ -115,7 +111,7 @@ func (r *repairer) readFiles() error {
 	first := max(snapshot, 1)
 	switch {
 	case missing != nil:
-		r.addLoss(Loss{File: missing.File, Kind: store.LostUnknown})
+		r.addLoss(Loss{File: missing.File})
 		segments = c.segments
 		first = slices.Min(append(slices.Clone(segments), max(c.synced.segment, 1)))
 	case snapshot > 0:
@@ -151,7 +147,7 @@ func (r *repairer) readFiles() error {
 // enterClusterLog ends the store's part of a snapshot. A gap at its end may extend into the log.
 func (r *repairer) enterClusterLog() {
 	if !r.inLog && r.afterGap {
-		r.salvage.SkipUnknown()
+		r.salvage.SkipGap()
 	}
 	r.inLog = true
 }
@@ -168,23 +164,20 @@ func (r *repairer) readFile(prefix, magic string, number uint64, synced int64) e
 	path := r.files.path(prefix, number)
 	b, err := r.files.dir.readSurvivingBytes(fileName(prefix, number))
 	if errors.Is(err, fs.ErrNotExist) {
-		r.addLoss(Loss{File: path, Kind: store.LostUnknown})
+		r.addLoss(Loss{File: path})
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	c, corrected, err := recoverCodec(b, magic, number, r.Keys)
+	c, err := decodeCodec(b, magic, number, r.Keys)
 	switch {
 	case errors.Is(err, errCorrupt) && synced == 0:
 		return errEndOfLog
-	case errors.Is(err, errCorrupt):
-		r.addLoss(Loss{File: path, Bytes: int64(len(b)), Kind: store.LostUnknown})
+	case errors.Is(err, errCorrupt): // no frame can be verified without the header's salt
+		r.addLoss(Loss{File: path, Bytes: int64(len(b))})
 		return nil
-	case corrected:
-		r.report.Corrected++
-	}
-	if err == nil {
+	case err == nil:
 		err = r.readFrames(path, b, c, synced)
 	}
 	if err != nil {
@@ -193,55 +186,76 @@ func (r *repairer) readFile(prefix, magic string, number uint64, synced int64) e
 	return nil
 }
 
+func decodeCodec(file []byte, magic string, number uint64, keys *Keys) (*codec, error) {
+	h, err := decodeHeader(file, magic, number)
+	if err != nil {
+		return nil, err
+	}
+	return newCodec(h, keys)
+}
+
 func (r *repairer) readFrames(path string, b []byte, c *codec, synced int64) error {
-	lossesBefore := len(r.report.Losses)
+	hasWatermark := r.files.synced != position{}
+	hasGap := false
 	records := uint64(0)
 	for offset, size := headerSize, 0; offset < len(b); offset += size {
-		var frame []byte
-		var intact bool
-		frame, intact = c.cutFrame(b[offset:])
+		frame := c.cutFrame(b[offset:])
 		size = len(frame)
 		isLast := offset+size == len(b)
-		if isLast && countDifferences(frame, c.appendTrailer(nil, records)) <= 1 {
-			if !intact {
-				r.report.Corrected++
+		if isLast && c.isTrailer(frame) {
+			if !hasGap && !bytes.Equal(frame, c.appendTrailer(nil, records)) { // whole records are missing
+				r.addLoss(Loss{File: path, Offset: int64(offset), Bytes: int64(size)})
 			}
 			return nil
 		}
-		if intact && isTrailer(frame) { // records are missing, or other data follows
-			if len(r.report.Losses) == lossesBefore {
-				r.addLoss(Loss{File: path, Offset: int64(offset), Bytes: int64(len(b) - offset), Kind: store.LostUnknown})
-			}
-			if isLast {
-				return nil
-			}
-			continue
-		}
-		records++
-		record, ok := c.recoverRecord(frame)
-		switch {
-		case ok:
-			if !intact {
-				r.report.Corrected++
-			}
+		if record, ok := c.decodeRecord(frame); ok {
+			records++
 			if err := r.restore(record); err != nil {
 				return fmt.Errorf("offset %d: %w", offset, err)
 			}
-		case int64(offset) >= synced && (isLast || r.files.synced != position{}):
+			continue
+		}
+		if isUnsynced := int64(offset) >= synced; isUnsynced && (isLast || hasWatermark) {
 			return errEndOfLog
-		default:
-			loss := Loss{File: path, Offset: int64(offset), Bytes: int64(size), Kind: r.salvage.SkipCorrupt(record)}
-			r.addLoss(loss)
-			if isLast && loss.Kind == store.LostUnknown {
-				return nil
-			}
+		}
+		hasGap = true
+		r.addLoss(Loss{File: path, Offset: int64(offset), Bytes: int64(size)})
+		if isLast {
+			return nil
 		}
 	}
 	if int64(len(b)) >= synced {
 		return errEndOfLog
 	}
-	r.addLoss(Loss{File: path, Offset: int64(len(b)), Kind: store.LostUnknown})
+	r.addLoss(Loss{File: path, Offset: int64(len(b))})
 	return nil
+}
+
+
+// cutFrame returns the intact frame at the start of b, or else the bytes up to the next one.
+func (c *codec) cutFrame(b []byte) []byte {
+	if f, intact := c.verifyFrame(b); intact {
+		return b[:f.headerSize+int(f.payloadSize)]
+	}
+	if next := c.findFrame(b); next > 0 {
+		return b[:next]
+	}
+	return b
+}
+
+func (c *codec) isTrailer(frame []byte) bool {
+	f, intact := c.verifyFrame(frame)
+	return intact && f.marker == trailerMarker
+}
+
+// decodeRecord returns the record in an intact frame, decrypting it in place if necessary.
+func (c *codec) decodeRecord(frame []byte) (record []byte, ok bool) {
+	f, intact := c.verifyFrame(frame)
+	if !intact || f.marker != recordMarker {
+		return nil, false
+	}
+	record, err := c.decrypt(frame[f.headerSize:])
+	return record, err == nil
 }
 
 func (r *repairer) restore(record []byte) error {
@@ -262,12 +276,9 @@ func (r *repairer) restore(record []byte) error {
 
 func (r *repairer) addLoss(loss Loss) {
 	r.report.Losses = append(r.report.Losses, loss)
-	if loss.Kind != store.LostUnknown {
-		return
-	}
 	r.afterGap = true
 	if r.inLog {
-		r.salvage.SkipUnknown()
+		r.salvage.SkipGap()
 	}
 }
 

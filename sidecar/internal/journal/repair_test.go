@@ -79,13 +79,11 @@ func assertSafe(t *testing.T, s *store.Store, scenario string) (sessions int) {
 }
 
 // mustRepair repairs a copy of the directory in which path has the given contents, and replays it.
-func mustRepair(t *testing.T, cfg Config, path string, contents []byte, options RepairOptions) (*RepairReport, *store.Store) {
+func mustRepair(t *testing.T, cfg Config, path string, contents []byte) (*RepairReport, *store.Store) {
 	t.Helper()
 	cfg.Dir = copyDir(t, cfg.Dir)
 	writeFile(t, filepath.Join(cfg.Dir, filepath.Base(path)), contents)
-	options.Keys = cfg.Keys
-	options.MaxLease = time.Hour
-	report, err := Repair(cfg.Dir, options)
+	report, err := Repair(cfg.Dir, RepairOptions{Keys: cfg.Keys, MaxLease: time.Hour})
 	if err != nil || report == nil {
 		t.Fatalf("Repair() = %v, %v", report, err)
 	}
@@ -109,13 +107,13 @@ func salvageInMemory(t *testing.T, files fileSet) (RepairReport, *store.Store) {
 	s := store.New(store.Limits{})
 	present := time.Now().UnixMilli()
 	check.Must(t, r.read(present))
-	_, err := r.salvage.EmitRecords(present, 0, false, s.Restore)
+	_, err := r.salvage.EmitRecords(present, 0, s.Restore)
 	check.Must(t, err)
 	return r.report, s
 }
 
-// Any corruption is survived safely, and a flipped bit loses nothing. COATCHECK_EXHAUSTIVE=1 tries
-// every offset of the segment rather than a sample.
+// Any corruption is survived safely and reported. COATCHECK_EXHAUSTIVE=1 tries every offset of
+// the segment rather than a sample.
 func TestRepair_IsSafeAtAnyOffset(t *testing.T) {
 	corruptions := map[string]func(b []byte, at int) []byte{
 		"bit":       func(b []byte, at int) []byte { b[at] ^= 1 << (at % 8); return b },
@@ -139,7 +137,7 @@ func TestRepair_IsSafeAtAnyOffset(t *testing.T) {
 					writeFile(t, path, corrupt(bytes.Clone(intact), at))
 					report, s := salvageInMemory(t, files)
 					sessions := assertSafe(t, s, scenario)
-					if name == "bit" && (sessions != 3 || report.Corrected != 1 || len(report.Losses) > 0) {
+					if name == "bit" && len(report.Losses) != 1 {
 						t.Errorf("%s: %d sessions, report: %+v", scenario, sessions, report)
 					}
 					if sessions < 3 && len(report.Losses) == 0 {
@@ -156,12 +154,12 @@ func TestRepair_IsSafeAtAnyOffset(t *testing.T) {
 func findRecord(t *testing.T, path string, keys *Keys, text string) (start, end int) {
 	t.Helper()
 	b := readFile(t, path)
-	c, _, err := recoverCodec(b, string(b[:8]), 2, keys)
+	c, err := decodeCodec(b, string(b[:8]), 2, keys)
 	check.Must(t, err)
 	for start = headerSize; start < len(b); start = end {
-		frame, _ := c.cutFrame(b[start:])
+		frame := c.cutFrame(b[start:])
 		end = start + len(frame)
-		if record, _ := c.recoverRecord(frame); bytes.Contains(record, []byte(text)) {
+		if record, _ := c.decodeRecord(frame); bytes.Contains(record, []byte(text)) {
 			return start, end
 		}
 	}
@@ -169,22 +167,23 @@ func findRecord(t *testing.T, path string, keys *Keys, text string) (start, end 
 	return 0, 0
 }
 
-func TestRepair_DropsOnlyCorruptValue(t *testing.T) {
+func TestRepair_SkipsCorruptFrame(t *testing.T) {
 	forEachKeyRing(t, func(t *testing.T, keys *Keys) {
 		cfg, snapshot, segment := writeRepairFixture(t, keys)
 		for path, key := range map[string]string{snapshot: "early", segment: "late"} {
 			start, end := findRecord(t, path, keys, strings.Repeat(key[:1], 40))
 			b := readFile(t, path)
 			clear(b[end-30 : end-20])
-			report, s := mustRepair(t, cfg, path, b, RepairOptions{})
+			report, s := mustRepair(t, cfg, path, b)
 			if len(report.Losses) != 1 || report.Values != 1 || get(s, key) != "(none)" {
 				t.Fatalf("%s: report = %+v", path, report)
 			}
-			if l := report.Losses[0]; l.Kind != store.LostValue || l.Offset != int64(start) || l.Bytes != int64(end-start) {
-				t.Errorf("%s: loss = %+v, want a value from %d to %d", path, l, start, end)
+			if l := report.Losses[0]; l.Offset != int64(start) || l.Bytes != int64(end-start) {
+				t.Errorf("%s: loss = %+v, want bytes %d to %d", path, l, start, end)
 			}
-			if assertSafe(t, s, path) != 3 || acquire(s, "other", "first", 0) != command.OK {
-				t.Errorf("%s: sessions or locks are affected: %+v", path, report)
+			wantSessions := map[string]int{snapshot: 3, segment: 1}[path] // the frame might have been a logout
+			if assertSafe(t, s, path) != wantSessions {
+				t.Errorf("%s: report = %+v, want %d sessions", path, report, wantSessions)
 			}
 		}
 	})
@@ -196,7 +195,7 @@ func TestRepair_DropsSessionsThatGapMayHaveDestroyed(t *testing.T) {
 	b := readFile(t, segment)
 	clear(b[start:end])
 
-	report, s := mustRepair(t, cfg, segment, b, RepairOptions{})
+	report, s := mustRepair(t, cfg, segment, b)
 	if assertSafe(t, s, "default") != 1 || sessionData(s, "new") == "" || report.StaleSessions != 3 || report.Sessions != 1 {
 		t.Errorf("report = %+v, want only the session that was written after the gap", report)
 	}
@@ -212,10 +211,6 @@ func TestRepair_DropsSessionsThatGapMayHaveDestroyed(t *testing.T) {
 	if acquire(s, "late", "first", 0) != command.OK {
 		t.Error("a known holder cannot extend its lock")
 	}
-
-	if _, s = mustRepair(t, cfg, segment, b, RepairOptions{KeepStaleSessions: true}); sessionData(s, "idle") == "" {
-		t.Error("KeepStaleSessions dropped a session")
-	}
 }
 
 func TestRepair_KeepsOtherSessionsAfterGapInSnapshot(t *testing.T) {
@@ -223,7 +218,7 @@ func TestRepair_KeepsOtherSessionsAfterGapInSnapshot(t *testing.T) {
 	start, end := findRecord(t, snapshot, nil, "destroyed early")
 	b := readFile(t, snapshot)
 	clear(b[start:end])
-	if report, s := mustRepair(t, cfg, snapshot, b, RepairOptions{}); assertSafe(t, s, "gap") != 3 {
+	if report, s := mustRepair(t, cfg, snapshot, b); assertSafe(t, s, "gap") != 3 {
 		t.Errorf("report = %+v, want all sessions", report)
 	}
 }
@@ -258,9 +253,9 @@ func TestRepair_EndsAtGapInUnsyncedTail(t *testing.T) {
 	writeFile(t, segment, b)
 	writeFile(t, filepath.Join(cfg.Dir, watermarkName), position{2, int64(start)}.encode())
 	b = readFile(t, snapshot)
-	b[len(b)/2] ^= 1
-	report, s := mustRepair(t, cfg, snapshot, b, RepairOptions{})
-	if assertSafe(t, s, "tail") != 2 || sessionData(s, "new") != "" || len(report.Losses) > 0 {
+	b[len(b)-1] ^= 1 // in the trailer
+	report, s := mustRepair(t, cfg, snapshot, b)
+	if assertSafe(t, s, "tail") != 2 || sessionData(s, "new") != "" || len(report.Losses) != 1 {
 		t.Errorf("report = %+v, want the sessions before the gap", report)
 	}
 }

@@ -1,20 +1,7 @@
 package store
 
 import (
-	"bytes"
-
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-)
-
-// LossKind is what a record that cannot be read may have changed.
-type LossKind string
-
-// The kinds of loss.
-const (
-	LostValue   LossKind = "value"
-	LostSession LossKind = "session" // a change to one session that did not destroy it
-	LostLock    LossKind = "lock"
-	LostUnknown LossKind = "unknown" // any number of records of any kind
 )
 
 type sessionRef struct {
@@ -55,47 +42,8 @@ func (s *Salvage) Restore(b []byte) error {
 	return s.store.Restore(b)
 }
 
-// SkipUnknown accounts for a gap in a log, which may have destroyed any session so far.
-func (s *Salvage) SkipUnknown() { clear(s.current) }
-
-// SkipCorrupt accounts for a record that failed its checksum, unless it returns LostUnknown.
-//
-// The contents of b cannot be trusted, but its structure can if it is exactly what the encoder
-// produces: the kinds have different fields, so corruption would have to change several tags and
-// lengths consistently to turn one into another.
-func (s *Salvage) SkipCorrupt(b []byte) LossKind {
-	r, err := decodeRecord(b)
-	switch {
-	case err != nil:
-		return LostUnknown
-	case r.kind == recBatch && isBatchOfValues(b, r.fields):
-		return LostValue
-	case r.kind == recBatch, !bytes.Equal(r.append(nil), b):
-		return LostUnknown
-	case IsValueRecord(b):
-		return LostValue
-	case r.kind == recLockGrant, r.kind == recLockRelease, r.kind == recLockDelete:
-		return LostLock
-	case r.kind == recSessionData && r.session.data != nil && r.session.dataRevision != 0:
-		delete(s.current, sessionRef{r.keyspace, string(r.key)})
-		return LostSession
-	case r.kind == recSessionMeta && r.session.expiresAt != 0 && r.session.destroyRevision == 0:
-		return LostSession
-	}
-	return LostUnknown
-}
-
-func isBatchOfValues(b []byte, records [][]byte) bool {
-	encoded := []byte{byte(recBatch)}
-	for _, nested := range records {
-		r, err := decodeRecord(nested)
-		if err != nil || !IsValueRecord(nested) {
-			return false
-		}
-		encoded = appendNestedRecord(encoded, r.append(nil))
-	}
-	return len(records) > 0 && bytes.Equal(encoded, b)
-}
+// SkipGap accounts for a gap in a log, which may have destroyed any session so far.
+func (s *Salvage) SkipGap() { clear(s.current) }
 
 // SuspendGrants keeps named locks from getting new holders before the given time, because a lost
 // record may have granted any of them.
@@ -107,13 +55,13 @@ func (s *Salvage) SuspendGrants(until int64) {
 // SalvageCounts describes the outcome of a Salvage.
 type SalvageCounts struct {
 	Sessions, Locks, Values int // that were kept
-	// StaleSessions are intact, but a lost record may have changed or destroyed them.
+	// StaleSessions were dropped, because a lost record may have changed or destroyed them.
 	StaleSessions int
 }
 
-// EmitRecords emits the salvaged store, without its stale sessions unless keepStale is set. It
-// converts the records as [Rebase] does, which fences off the writers of sessions that are missing.
-func (s *Salvage) EmitRecords(now, offset int64, keepStale bool, emit func(record []byte) error) (n SalvageCounts, err error) {
+// EmitRecords emits the salvaged store, without its stale sessions. It converts the records as
+// [Rebase] does, which fences off the writers of sessions that are missing.
+func (s *Salvage) EmitRecords(now, offset int64, emit func(record []byte) error) (n SalvageCounts, err error) {
 	err = s.store.EmitRecords(func(b []byte) error {
 		r, err := decodeRecord(b)
 		if err != nil {
@@ -122,9 +70,7 @@ func (s *Salvage) EmitRecords(now, offset int64, keepStale bool, emit func(recor
 		if r.kind == recSessionData && r.session.exists(now+offset) {
 			if _, ok := s.current[sessionRef{r.keyspace, string(r.key)}]; !ok {
 				n.StaleSessions++
-				if !keepStale {
-					return nil
-				}
+				return nil
 			}
 			n.Sessions++
 		}

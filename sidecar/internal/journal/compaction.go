@@ -3,7 +3,11 @@ package journal
 import (
 	"cmp"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"syscall"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 const (
@@ -23,6 +27,27 @@ const (
 	// maxBackoffExponent limits the snapshot backoff to 64 ticks.
 	maxBackoffExponent = 6
 )
+
+// compactor decides when a snapshot is due, writes it, and reserves the disk space for it.
+//
+// Lock order: mu, then a store shard or the writer's locks.
+type compactor struct {
+	cfg        Config
+	store      *store.Store
+	dir        directory
+	writer     *writer
+	background *backgroundTasks
+
+	schedule    snapshotSchedule
+	maintaining atomic.Bool // see backgroundTasks.start
+
+	mu            sync.Mutex // serializes snapshots, and guards the fields below
+	reserve       reserve
+	snapshotBytes int64 // size of the last snapshot
+	needsRekey    bool  // some file is not encrypted with the current key
+	// sizeFactor is how much larger than estimated the last snapshot was, and at least 1.
+	sizeFactor float64
+}
 
 // diskUsage describes the data directory, in bytes.
 type diskUsage struct {
@@ -51,155 +76,138 @@ func (u diskUsage) budget() int64 { return u.free/3 + (u.reserved+u.segments+u.s
 
 func (u diskUsage) snapshotFits() bool { return u.live+rotationBytes <= u.reserved+u.free }
 
-// measureDisk returns the current usage. The caller holds snapshotMu.
-func (j *Journal) measureDisk() (u diskUsage, err error) {
-	estimate := int64(j.sizeFactor * float64(j.store.EstimateSnapshotSize(j.cfg.PersistValues)))
-	j.mu.Lock()
-	u.segments, u.snapshot = j.segmentBytes, j.snapshotBytes
-	unwritten := int64(len(j.pending))
-	j.mu.Unlock()
+// measureDisk returns the current usage. The caller holds mu.
+func (c *compactor) measureDisk() (u diskUsage, err error) {
+	estimate := int64(c.sizeFactor * float64(c.store.EstimateSnapshotSize(c.cfg.PersistValues)))
+	status := c.writer.status()
+	u.segments, u.snapshot = status.segmentBytes, c.snapshotBytes
 	// The estimate is generous for small entries, but all of them are already in the journal.
-	u.live = min(estimate, u.segments+u.snapshot+unwritten+j.store.EstimateEmptySnapshotSize())
-	if u.reserved, err = j.reserve.size(); err != nil {
+	u.live = min(estimate, u.segments+u.snapshot+status.pendingBytes+c.store.EstimateEmptySnapshotSize())
+	if u.reserved, err = c.reserve.size(); err != nil {
 		return u, err
 	}
-	if u.free, err = j.dir.FreeSpace(); err != nil {
+	if u.free, err = c.dir.FreeSpace(); err != nil {
 		return u, err
 	}
 	// A replica removes expired entries only through its log. If the disks of a quorum are full,
 	// the space for those log entries has to come out of the reserve.
-	if j.cfg.Cluster != nil && (u.room() < 0 || isDiskFull(j.Ready())) {
-		unexpired := estimate - int64(j.sizeFactor*float64(j.store.MeasureExpired(j.cfg.Clock())))
+	if c.cfg.Cluster != nil && (u.room() < 0 || isDiskFull(c.writer.Ready())) {
+		unexpired := estimate - int64(c.sizeFactor*float64(c.store.MeasureExpired(c.cfg.Clock())))
 		u.expired = u.live - min(u.live, max(0, unexpired))
 	}
 	return u, nil
 }
 
 // adjustReserve sizes the reserve for the live data, and returns the resulting usage. The journal
-// works without a reserve, so a failure is only logged. The caller holds snapshotMu.
-func (j *Journal) adjustReserve() diskUsage {
-	u, err := j.measureDisk()
+// works without a reserve, so a failure is only logged. The caller holds mu.
+func (c *compactor) adjustReserve() diskUsage {
+	u, err := c.measureDisk()
 	if err == nil {
-		j.store.SetDiskBudget(u.budget())
+		c.store.SetDiskBudget(u.budget())
 		size := u.wantedReserve()
 		if u.room() < 0 {
 			// Half of the space still allows recovery once enough has expired. Taking all of it
 			// would stop writes right away.
 			size = max(u.reserved, (u.reserved+u.free)/2)
 		}
-		if err = j.reserve.resize(size); err == nil {
+		if err = c.reserve.resize(size); err == nil {
 			u.free -= size - u.reserved
 			u.reserved = size
 		}
 	}
 	missing := u.wantedReserve() - u.reserved
-	if missing > 0 && !j.reserve.missing {
-		j.cfg.Log.Warn("failed to reserve disk space for the next snapshot",
-			"dir", j.cfg.Dir, "missing_bytes", missing, "error", cmp.Or(err, error(syscall.ENOSPC)))
+	if missing > 0 && !c.reserve.missing {
+		c.cfg.Log.Warn("failed to reserve disk space for the next snapshot",
+			"dir", c.cfg.Dir, "missing_bytes", missing, "error", cmp.Or(err, error(syscall.ENOSPC)))
 	}
-	j.reserve.missing = missing > 0
-	j.cfg.Metrics.bytes.WithLabelValues("reserve").Set(float64(u.reserved))
-	j.cfg.Metrics.shortfall.Set(float64(max(0, missing)))
-	j.cfg.Metrics.free.Set(float64(u.free))
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.spaceCheckAt = u.segments + max(u.room()/8, rotationBytes/4)
+	c.reserve.missing = missing > 0
+	c.cfg.Metrics.bytes.WithLabelValues("reserve").Set(float64(u.reserved))
+	c.cfg.Metrics.shortfall.Set(float64(max(0, missing)))
+	c.cfg.Metrics.free.Set(float64(u.free))
+	c.cfg.Metrics.bytes.WithLabelValues("snapshot").Set(float64(c.snapshotBytes))
+	c.writer.checkSpaceAt(u.segments + max(u.room()/8, rotationBytes/4))
 	return u
 }
 
 // releaseRotationSpace frees enough of the reserve to start a new segment on a full disk. It keeps
 // the reserve if the snapshot may fail, because repeated attempts would use it up.
-func (j *Journal) releaseRotationSpace() error {
-	u, err := j.measureDisk()
+func (c *compactor) releaseRotationSpace() error {
+	u, err := c.measureDisk()
 	if err != nil {
 		return err
 	}
-	full := u.free < rotationBytes || isDiskFull(j.Ready())
+	full := u.free < rotationBytes || isDiskFull(c.writer.Ready())
 	if !full || !u.snapshotFits() {
 		return nil
 	}
-	return j.reserve.resize(max(0, u.reserved-rotationBytes))
+	return c.reserve.resize(max(0, u.reserved-rotationBytes))
 }
 
 // releaseSpaceForPending frees enough of the reserve for the records that a full disk has rejected.
-func (j *Journal) releaseSpaceForPending() error {
-	j.snapshotMu.Lock()
-	defer j.snapshotMu.Unlock()
-	reserved, err := j.reserve.size()
+func (c *compactor) releaseSpaceForPending() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	reserved, err := c.reserve.size()
 	if err != nil {
 		return err
 	}
-	j.mu.Lock()
-	needed := 2*int64(len(j.pending)) + rotationBytes // framing at most doubles a record
-	j.mu.Unlock()
-	return j.reserve.resize(max(0, reserved-needed))
+	needed := 2*c.writer.status().pendingBytes + rotationBytes // framing at most doubles a record
+	return c.reserve.resize(max(0, reserved-needed))
 }
 
 func isDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// startMaintenance runs maintain in the background, unless it is running. The caller holds mu.
-func (j *Journal) startMaintenance() {
-	if j.maintaining || j.closing.Load() {
-		return
-	}
-	j.maintaining = true
-	j.background.Go(func() {
-		j.maintain()
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		j.maintaining = false
-	})
-}
+// startMaintenance runs maintain in the background, unless it is running.
+func (c *compactor) startMaintenance() { c.background.start(&c.maintaining, c.maintain) }
 
 // maintain adjusts the reserve, and takes a snapshot if one is due.
-func (j *Journal) maintain() {
-	j.snapshotMu.Lock()
-	defer j.snapshotMu.Unlock()
-	if j.isSnapshotDue(j.adjustReserve()) {
-		j.recordSnapshotOutcome(j.compact())
+func (c *compactor) maintain() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isSnapshotDue(c.adjustReserve()) {
+		c.recordSnapshotOutcome(c.compact())
 	}
 }
 
-func (j *Journal) isSnapshotDue(u diskUsage) bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+func (c *compactor) isSnapshotDue(u diskUsage) bool {
+	status := c.writer.status()
 	// Compaction frees the rewrites in the segments, and whatever has been removed.
 	reclaimable := max(u.segments, u.obsolete())
 	worthwhile := reclaimable >= max(rotationBytes, u.live/maxWriteAmplification)
 	switch {
-	case j.backoffTicks > 0:
+	case c.schedule.isBackingOff():
 		return false
-	case j.poisoned != 0: // only a snapshot can recover from a failed fsync
+	case status.isPoisoned: // only a snapshot can recover from a failed fsync
 		return true
-	case j.failure != nil:
-		return isDiskFull(j.failure) && worthwhile && u.snapshotFits()
-	case j.needsRekey, j.omittedRecords > 0:
+	case status.failure != nil:
+		return isDiskFull(status.failure) && worthwhile && u.snapshotFits()
+	case c.needsRekey, status.hasOmittedRecords:
 		return true
-	case u.segments >= j.maxSegmentBytes(u.snapshot):
+	case u.segments >= c.maxSegmentBytes(u.snapshot):
 		return true
 	case worthwhile && u.snapshotFits() && reclaimable >= u.room():
 		// Half of the space for segments is used. The rest takes the writes during the snapshot.
 		return true
 	}
-	return j.cleanupTicks == 0 && u.obsolete() >= max(minCleanupBytes, u.live)
+	return c.schedule.allowsCleanup() && u.obsolete() >= max(minCleanupBytes, u.live)
 }
 
-// recordSnapshotOutcome backs off exponentially after a failure, because every attempt may fill the
-// disk temporarily.
-func (j *Journal) recordSnapshotOutcome(err error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if err == nil {
-		j.snapshotFailures = 0
+func (c *compactor) recordSnapshotOutcome(err error) {
+	c.schedule.recordAttempt(err)
+	if err == nil || errors.Is(err, errClosed) {
 		return
 	}
-	j.snapshotFailures++
-	j.backoffTicks = 1 << min(j.snapshotFailures, maxBackoffExponent)
-	if errors.Is(err, errClosed) {
-		return
+	c.cfg.Metrics.failures.WithLabelValues("snapshot").Inc()
+	c.cfg.Log.Warn("snapshot failed; the journal grows until a retry succeeds", "dir", c.cfg.Dir, "error", err)
+}
+
+// maxSegmentBytes returns the size of the segments at which a snapshot is due. A cluster server
+// compacts sooner, because a restart loads its whole log into memory in addition to the snapshot.
+func (c *compactor) maxSegmentBytes(snapshotBytes int64) int64 {
+	if c.cfg.Cluster != nil {
+		return max(c.cfg.SnapshotThreshold, snapshotBytes/3)
 	}
-	j.cfg.Metrics.failures.WithLabelValues("snapshot").Inc()
-	j.cfg.Log.Warn("snapshot failed; the journal grows until a retry succeeds", "dir", j.cfg.Dir, "error", err)
+	return max(c.cfg.SnapshotThreshold, snapshotBytes)
 }

@@ -31,7 +31,7 @@ func writeSession(s *store.Store, j *Journal, n int) error {
 		Header: command.Header{Now: now, Key: fmt.Append(nil, "session", n)},
 		Value:  []byte(strings.Repeat("x", 8<<10)), TTLMillis: testSessionTTL, Establish: true,
 	})
-	defer j.background.Wait()
+	defer j.background.wait()
 	return j.Commit()
 }
 

@@ -133,7 +133,7 @@ func (r *crashRun) write() {
 		}
 		r.mu.Unlock()
 	}
-	r.journal.background.Wait()
+	r.journal.background.wait()
 }
 
 // tick ends the second for which EverySec may lose writes, unless the journal reports a failure.
@@ -320,7 +320,7 @@ func TestEverySec_SnapshotFsyncsDoNotBlockWriters(t *testing.T) {
 	cfg, disk := newFaultyDisk(t, t.TempDir())
 	s, j := mustOpen(t, cfg)
 	set(t, s, j, "k", "0")
-	j.background.Wait()
+	j.background.wait()
 	fsyncs := 0
 	disk.SetHook(func(op faultfs.Op) error {
 		if op.Kind == faultfs.Sync || op.Kind == faultfs.SyncDir {

@@ -15,8 +15,9 @@
 //	DIR/CLOCK                      relates the times in the records to the host's clocks
 //	DIR/RESERVE                    disk space for the next snapshot
 //
-// Every startup creates a new segment. Compaction and the reserve are described in
-// docs/decisions/journal-disk-space.md.
+// A [Journal] consists of a writer, which appends to the active segment, and a compactor, which
+// writes snapshots. Every startup creates a new segment. Compaction and the reserve are described
+// in docs/decisions/journal-disk-space.md.
 //
 // # Guarantees
 //

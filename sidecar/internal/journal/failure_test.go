@@ -119,10 +119,10 @@ func TestSnapshot_BackoffDoublesUpToMaximum(t *testing.T) {
 	f.create = func(string) error { return syscall.ENOSPC }
 	want := 1
 	for failures := 1; failures <= 100; failures++ {
-		j.recordSnapshotOutcome(j.Snapshot())
+		j.compactor.recordSnapshotOutcome(j.Snapshot())
 		want = min(2*want, maxBackoffTicks)
-		if j.backoffTicks != want {
-			t.Fatalf("backoff after %d failures = %d ticks, want %d", failures, j.backoffTicks, want)
+		if j.compactor.schedule.backoffTicks != want {
+			t.Fatalf("backoff after %d failures = %d ticks, want %d", failures, j.compactor.schedule.backoffTicks, want)
 		}
 	}
 }

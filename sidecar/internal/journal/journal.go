@@ -1,12 +1,10 @@
 package journal
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -73,63 +71,18 @@ var ErrNotWritable = errors.New("journal is not writable")
 
 // Journal persists the records of one store. It is safe for concurrent use, except that Tick and
 // Close must each be called from a single goroutine.
-//
-// Lock order: snapshotMu, then a store shard or syncMu, then the writing flag, then mu.
 type Journal struct {
-	cfg   Config
-	store *store.Store
-	clock clockKeeper
-	dir   directory
-	lock  fsutil.File // nil until Open succeeds
+	*writer // provides Append, Ready, Commit, Flush and Sync
+
+	compactor *compactor
+	store     *store.Store
+	clock     clockKeeper
+	lock      fsutil.File // nil until Open succeeds
 
 	replayEvictions int64 // see persistReplayEvictions
 
-	// mu guards the fields of this block and the next.
-	mu             sync.Mutex
-	writeDone      sync.Cond // signaled when writing becomes false
-	pending        []byte    // length-prefixed records waiting to be written
-	spare          []byte    // swapped with pending on each write
-	appendedBytes  uint64    // total bytes ever added to pending
-	committedBytes uint64    // prefix of appendedBytes that satisfies the fsync policy
-	writing        bool      // a goroutine is using seg without holding mu
-	failure        error     // nil while the journal is writable
-	// poisoned is the number of a segment whose fsync failed, or zero. The journal stays
-	// unwritable until a snapshot supersedes that segment.
-	poisoned uint64
-	// retriesPaused is set during a snapshot that started while the journal was unwritable. Writes
-	// would compete with it for disk space, and it supersedes the pending records anyway.
-	retriesPaused bool
-
-	segmentBytes   int64 // in the segments that follow the last snapshot
-	spaceCheckAt   int64 // the value of segmentBytes at which a write starts maintenance
-	snapshotBytes  int64 // size of the last snapshot
-	needsRekey     bool  // some file is not encrypted with the current key
-	omittedRecords int   // dropped during a failure; the next snapshot covers them
-
-	// seg is owned by the goroutine that set writing. Replacing it also requires mu.
-	seg       *segment
-	watermark *watermark
-	tail      *recoveredTail // nil once it is sealed; owned like seg
-
-	// syncMu orders the periodic fsync and that of a sealed segment, so that the watermark never
-	// passes unsynced data, and no fsync consumes the error that another should have seen.
-	syncMu sync.Mutex
-
-	failed   atomic.Bool // mirrors failure != nil, so that Ready needs no lock
-	unsynced atomic.Bool // the next Tick must fsync
-	syncing  atomic.Bool // the active segment is being synced
-	closing  atomic.Bool
-
-	snapshotMu sync.Mutex // serializes snapshots, and guards the next two fields
-	reserve    reserve
-	// sizeFactor is how much larger than estimated the last snapshot was, and at least 1.
-	sizeFactor float64
-
-	background       sync.WaitGroup // tracks maintenance and the watermark's fsync
-	maintaining      bool           // guarded by mu
-	snapshotFailures int            // consecutive; guarded by mu
-	backoffTicks     int            // until the next snapshot attempt; guarded by mu
-	cleanupTicks     int            // until a snapshot may start only to free space; guarded by mu
+	background       backgroundTasks // maintenance and the watermark's fsync
+	syncingWatermark atomic.Bool     // see backgroundTasks.start
 }
 
 // New returns a journal for s, which must be empty. Call Open before any other method.
@@ -146,13 +99,17 @@ func New(cfg Config, s *store.Store) *Journal {
 	if cfg.Keys != nil {
 		s.MarkEncrypted()
 	}
-	j := &Journal{cfg: cfg, store: s, failure: errNotOpen, sizeFactor: 1}
-	j.writeDone.L = &j.mu
-	j.failed.Store(true)
+	j := &Journal{writer: newWriter(cfg), store: s}
+	j.compactor = &compactor{
+		cfg:        cfg,
+		store:      s,
+		writer:     j.writer,
+		background: &j.background,
+		sizeFactor: 1,
+	}
+	j.onGrowth = j.compactor.startMaintenance
 	return j
 }
-
-var errNotOpen = fmt.Errorf("%w: not open", ErrNotWritable)
 
 // Open creates and locks the directory, replays it into the store, and starts recording changes.
 // The store must not be used until Open returns.
@@ -181,6 +138,8 @@ func (j *Journal) open() error {
 		return err
 	}
 	j.dir = dir
+	j.compactor.dir = dir
+	j.compactor.reserve.dir = dir
 	if err := j.load(); err != nil {
 		return errors.Join(err, lock.Close(), dir.Close())
 	}
@@ -189,16 +148,8 @@ func (j *Journal) open() error {
 	if j.cfg.Cluster == nil {
 		j.store.OnChange(j.Append)
 	}
-	j.reserve.dir = dir
-	j.adjustReserve()
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.failure = nil
-	j.failed.Store(false)
-	j.cfg.Metrics.writable.Set(1)
-	if len(j.pending) > 0 || !j.seg.isCreated() {
-		j.writeLocked() // records and logs any failure
-	}
+	j.compactor.adjustReserve()
+	j.writer.start()
 	return nil
 }
 
@@ -226,14 +177,14 @@ func (j *Journal) load() error {
 	if err != nil {
 		return err
 	}
-	j.segmentBytes, j.snapshotBytes = c.sizes()
+	j.segmentBytes, j.compactor.snapshotBytes = c.sizes()
 	r, err := j.recoverStore(c)
 	// A record that passes its checksum but cannot be decoded comes from a newer version, and is
 	// no reason to discard the journal.
 	d, corrupt := errors.AsType[*CorruptionError](err)
 	if corrupt && !errors.Is(err, store.ErrInvalidRecord) && j.cfg.Cluster != nil && j.cfg.Cluster.Discard() {
 		r = replayResult{}
-		j.segmentBytes, j.snapshotBytes = 0, 0
+		j.segmentBytes, j.compactor.snapshotBytes = 0, 0
 		err = j.quarantine(c, d)
 		c = fileSet{dir: j.dir}
 	}
@@ -249,7 +200,7 @@ func (j *Journal) load() error {
 		if err := j.dir.sync(); err != nil {
 			return err
 		}
-		j.removeSupersededFiles(snapshot)
+		j.compactor.removeSupersededFiles(snapshot)
 	}
 	if j.watermark, err = openWatermark(j.dir); err != nil {
 		return err
@@ -259,7 +210,7 @@ func (j *Journal) load() error {
 	if err := j.activateSegment(); err != nil && r.records == 0 {
 		return errors.Join(err, j.watermark.close())
 	}
-	j.needsRekey = r.needsRekey
+	j.compactor.needsRekey = r.needsRekey
 	if !j.cfg.PersistValues {
 		// Without this marker, enabling persistence again would resurrect stale values.
 		j.Append(store.DiscardValuesRecord())
@@ -291,158 +242,6 @@ func (j *Journal) quarantine(c fileSet, corruption *CorruptionError) error {
 	return j.dir.sync()
 }
 
-// Append copies a record into the write buffer. It does no I/O, because the store calls
-// it with a shard locked. Use Commit or Flush to write the buffer.
-func (j *Journal) Append(record []byte) {
-	if !j.cfg.PersistValues && store.IsValueRecord(record) {
-		return
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.failure != nil && len(j.pending) > maxRetainedBuffer && store.IsTransient(record) {
-		// Sessions can still be locked on a full disk, which must not exhaust memory.
-		j.omittedRecords++
-		return
-	}
-	before := len(j.pending)
-	j.pending = appendLengthPrefixed(j.pending, record)
-	j.appendedBytes += uint64(len(j.pending) - before)
-}
-
-// Ready returns nil if the journal is writable. Otherwise it returns an error wrapping
-// ErrNotWritable and the cause, and the caller must reject writes.
-func (j *Journal) Ready() error {
-	if !j.failed.Load() {
-		return nil
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.failure
-}
-
-// Commit blocks until all buffered records satisfy the fsync policy. Concurrent calls share one
-// write. After an error, which wraps ErrNotWritable, the changes exist in memory but may be lost.
-func (j *Journal) Commit() error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for want := j.appendedBytes; j.committedBytes < want; {
-		switch {
-		case j.failure != nil:
-			return j.failure
-		case j.writing:
-			j.writeDone.Wait()
-		default:
-			j.writeLocked()
-		}
-	}
-	return nil
-}
-
-const flushRetryInterval = 100 * time.Millisecond
-
-// Flush is a Commit that does not wait for an fsync or for another writer. It returns true if the
-// commit completed synchronously. Otherwise it retries in the background and calls onCommit on
-// success, unless the journal is closed first.
-func (j *Journal) Flush(onCommit func()) bool {
-	j.mu.Lock()
-	want := j.appendedBytes
-	// The kernel may block writes to a file that is being synced.
-	if j.committedBytes < want && j.cfg.Fsync != Always && !j.syncing.Load() && !j.writing && j.failure == nil {
-		j.writeLocked()
-	}
-	done := j.committedBytes >= want
-	j.mu.Unlock()
-	if done {
-		return true
-	}
-	go func() {
-		for {
-			switch err := j.Commit(); {
-			case err == nil:
-				onCommit()
-				return
-			case errors.Is(err, errClosed):
-				return
-			}
-			time.Sleep(flushRetryInterval)
-		}
-	}()
-	return false
-}
-
-// Sync blocks until all buffered records are on stable storage, regardless of the fsync policy.
-// Errors wrap ErrNotWritable.
-func (j *Journal) Sync() error {
-	err := j.Commit()
-	if j.cfg.Fsync != Always { // even after an error, for the sake of the earlier records
-		j.syncSegment()
-	}
-	return cmp.Or(err, j.Ready())
-}
-
-// writeLocked writes the pending records. The caller holds mu, which is released during the I/O.
-func (j *Journal) writeLocked() {
-	records := j.pending
-	j.pending, j.spare = j.spare[:0], nil
-	j.writing = true
-	j.mu.Unlock()
-	n, err := j.appendToSegment(records)
-	j.mu.Lock()
-	j.writing = false
-	if err != nil {
-		// Requeue the records ahead of any that were appended in the meantime.
-		j.pending = append(records, j.pending...)
-		j.markFailed(err, j.seg)
-	} else {
-		j.committedBytes += uint64(len(records))
-		j.segmentBytes += int64(n)
-		if cap(records) <= maxRetainedBuffer {
-			j.spare = records
-		}
-		j.unsynced.Store(j.cfg.Fsync == EverySec)
-		j.clearFailure()
-		if j.segmentBytes >= j.spaceCheckAt { // a small disk can fill up between two ticks
-			j.startMaintenance()
-		}
-	}
-	j.writeDone.Broadcast()
-}
-
-// appendToSegment writes to the active segment, creating it first if that was deferred.
-func (j *Journal) appendToSegment(records []byte) (int, error) {
-	if err := j.activateSegment(); err != nil {
-		return 0, err
-	}
-	return j.seg.append(records, j.cfg.Fsync == Always)
-}
-
-// maxRetainedBuffer is the capacity above which a buffer is released instead of reused.
-const maxRetainedBuffer = 1 << 20
-
-// markFailed makes the journal unwritable after an I/O error on seg. The caller holds mu.
-func (j *Journal) markFailed(err error, seg *segment) {
-	if errors.Is(err, errFsync) {
-		j.poisoned = seg.number
-	}
-	if j.failure == nil {
-		j.cfg.Log.Error("journal write failed; rejecting writes until it recovers", "dir", j.cfg.Dir, "error", err)
-	}
-	j.failure = fmt.Errorf("%w: %w; writes are rejected until it recovers", ErrNotWritable, err)
-	j.failed.Store(true)
-	j.cfg.Metrics.writable.Set(0)
-}
-
-// clearFailure makes the journal writable unless a segment is poisoned. The caller holds mu.
-func (j *Journal) clearFailure() {
-	if j.failure == nil || j.poisoned != 0 {
-		return
-	}
-	j.failure = nil
-	j.failed.Store(false)
-	j.cfg.Metrics.writable.Set(1)
-	j.cfg.Log.Info("journal is writable again", "dir", j.cfg.Dir)
-}
-
 // Tick runs the periodic fsync, retries failed writes and starts maintenance. It must be called at
 // least once per second.
 func (j *Journal) Tick() {
@@ -452,88 +251,26 @@ func (j *Journal) Tick() {
 	}
 	j.clock.saveIfDue()
 	j.startWatermarkSync()
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.backoffTicks = max(0, j.backoffTicks-1)
-	j.cleanupTicks = max(0, j.cleanupTicks-1)
-	j.startMaintenance()
-}
-
-// writePending retries failed writes and writes records that no request commits, such as evictions.
-func (j *Journal) writePending() {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	needsWrite := len(j.pending) > 0 || !j.seg.isCreated()
-	if needsWrite && !j.writing && j.poisoned == 0 && !j.retriesPaused {
-		j.writeLocked()
-	}
-	j.cfg.Metrics.bytes.WithLabelValues("segments").Set(float64(j.segmentBytes))
-	j.cfg.Metrics.bytes.WithLabelValues("snapshot").Set(float64(j.snapshotBytes))
-}
-
-// syncSegment fsyncs the active segment without blocking writers.
-func (j *Journal) syncSegment() {
-	j.syncMu.Lock()
-	defer j.syncMu.Unlock()
-	j.mu.Lock()
-	seg := j.seg
-	j.mu.Unlock()
-	j.syncing.Store(true)
-	defer j.syncing.Store(false)
-	j.unsynced.Store(false)
-	if !j.syncUnlessPoisoned(seg) {
-		j.unsynced.Store(true)
-	}
-}
-
-// syncUnlessPoisoned reports whether it has synced seg. After a failed fsync it does nothing,
-// because the watermark must not pass the pages that were dropped. The caller holds syncMu.
-func (j *Journal) syncUnlessPoisoned(seg *segment) bool {
-	j.mu.Lock()
-	skip := j.poisoned != 0 || errors.Is(j.failure, errClosed)
-	j.mu.Unlock()
-	if skip {
-		return false
-	}
-	err := seg.sync()
-	if err != nil {
-		j.mu.Lock()
-		j.markFailed(err, seg)
-		j.mu.Unlock()
-	}
-	return err == nil
+	j.compactor.schedule.tick()
+	j.compactor.startMaintenance()
 }
 
 // startWatermarkSync makes the watermark durable, so that corruption of recently synced data is
 // detected even after a power failure. It runs in the background to keep the next fsync on time.
 func (j *Journal) startWatermarkSync() {
-	w := j.watermark
-	if !w.unsynced.Load() || j.closing.Load() || w.syncing.Swap(true) {
+	if !j.watermark.unsynced.Load() {
 		return
 	}
-	j.background.Go(func() {
-		defer w.syncing.Store(false)
-		if err := w.sync(); err != nil {
+	j.background.start(&j.syncingWatermark, func() {
+		if err := j.watermark.sync(); err != nil {
 			j.cfg.Metrics.failures.WithLabelValues("fsync").Inc()
 		}
 	})
 }
 
-// withSegment runs f with exclusive access to the active segment.
-func (j *Journal) withSegment(f func() error) error {
-	j.mu.Lock()
-	for j.writing {
-		j.writeDone.Wait()
-	}
-	j.writing = true
-	j.mu.Unlock()
-	err := f()
-	j.mu.Lock()
-	j.writing = false
-	j.writeDone.Broadcast()
-	j.mu.Unlock()
-	return err
-}
+// Snapshot compacts the journal: it writes the whole store to a new file and removes the files
+// that this supersedes. The store keeps serving requests meanwhile.
+func (j *Journal) Snapshot() error { return j.compactor.snapshot() }
 
 // PrepareClose cancels and disables snapshots and syncs the journal, so that Close is fast.
 // Records are still accepted. It is a no-op if the journal was never opened.
@@ -541,18 +278,15 @@ func (j *Journal) PrepareClose() error {
 	if j.lock == nil {
 		return nil
 	}
-	j.mu.Lock() // orders this with startMaintenance
-	wasClosing := j.closing.Swap(true)
-	j.mu.Unlock()
-	if !wasClosing {
+	if first := j.background.stop(); first {
 		j.clock.save()
 	}
-	j.background.Wait()
+	j.background.wait()
 	if err := j.Sync(); !isDiskFull(err) {
 		return err
 	}
 	// The pending records include logouts, which a restart must not undo.
-	if err := j.releaseSpaceForPending(); err != nil {
+	if err := j.compactor.releaseSpaceForPending(); err != nil {
 		return errors.Join(j.Ready(), err)
 	}
 	j.writePending()
@@ -566,16 +300,5 @@ func (j *Journal) Close() error {
 		return nil
 	}
 	err := j.PrepareClose()
-	j.syncMu.Lock()
-	defer j.syncMu.Unlock()
-	err = errors.Join(err, j.withSegment(func() error {
-		err := errors.Join(j.seg.close(), j.watermark.close())
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		j.failure = errClosed
-		j.failed.Store(true)
-		j.cfg.Metrics.writable.Set(0)
-		return err
-	}))
-	return errors.Join(err, j.lock.Close(), j.dir.Close())
+	return errors.Join(err, j.writer.close(), j.lock.Close(), j.dir.Close())
 }

@@ -100,12 +100,12 @@ func assertRecovered(t *testing.T, cfg Config, pairs ...string) {
 // tick calls Tick and waits for any snapshot that it starts.
 func tick(j *Journal) {
 	j.Tick()
-	j.background.Wait()
+	j.background.wait()
 }
 
 // crash simulates kill -9 by closing the files without writing anything.
 func crash(j *Journal) {
-	j.background.Wait()
+	j.background.wait()
 	j.seg.close()
 	j.watermark.file.Close()
 	j.lock.Close()

@@ -8,7 +8,7 @@ import (
 
 // recoverStore replays the files into the store. A standalone store stays within its memory limit.
 func (j *Journal) recoverStore(c fileSet) (r replayResult, err error) {
-	expectedHeap := (j.segmentBytes + j.snapshotBytes) * 3 / 2 // entries are larger in memory
+	expectedHeap := (j.segmentBytes + j.compactor.snapshotBytes) * 3 / 2 // entries are larger in memory
 	if limit := j.store.Limit(); limit != 0 {
 		expectedHeap = min(expectedHeap, limit)
 	}
@@ -38,10 +38,7 @@ func (j *Journal) persistReplayEvictions() {
 	}
 	j.cfg.Log.Warn("evicted entries during replay to stay within the memory limit", "entries", j.replayEvictions)
 	if err := j.Snapshot(); err != nil {
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		j.markFailed(fmt.Errorf("save the evictions of replay: %w; free disk space, or raise memory.limit", err), j.seg)
-		j.poisoned = j.seg.number
+		j.poison(fmt.Errorf("save the evictions of replay: %w; free disk space, or raise memory.limit", err))
 	}
 }
 
@@ -53,13 +50,4 @@ func (j *Journal) skipOmittedValues(restore func(record []byte) error) func(reco
 		}
 		return restore(record)
 	}
-}
-
-// maxSegmentBytes returns the size of the segments at which a snapshot is due. A cluster server
-// compacts sooner, because a restart loads its whole log into memory in addition to the snapshot.
-func (j *Journal) maxSegmentBytes(snapshotBytes int64) int64 {
-	if j.cfg.Cluster != nil {
-		return max(j.cfg.SnapshotThreshold, snapshotBytes/3)
-	}
-	return max(j.cfg.SnapshotThreshold, snapshotBytes)
 }

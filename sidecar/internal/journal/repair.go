@@ -231,7 +231,6 @@ func (r *repairer) readFrames(path string, b []byte, c *codec, synced int64) err
 	return nil
 }
 
-
 // cutFrame returns the intact frame at the start of b, or else the bytes up to the next one.
 func (c *codec) cutFrame(b []byte) []byte {
 	if f, intact := c.verifyFrame(b); intact {

@@ -35,28 +35,28 @@ type segment struct {
 
 // createSegment durably creates an empty segment. It does not advance the watermark, because the
 // previous segment may still be in use.
-func (j *Journal) createSegment(number uint64) (*segment, error) {
+func (w *writer) createSegment(number uint64) (*segment, error) {
 	name := fileName(segmentPrefix, number)
-	h := newHeader(number, j.cfg.Keys)
-	c, err := newCodec(h, j.cfg.Keys)
+	h := newHeader(number, w.cfg.Keys)
+	c, err := newCodec(h, w.cfg.Keys)
 	if err != nil {
 		return nil, err
 	}
-	f, err := j.dir.recreate(name)
+	f, err := w.dir.recreate(name)
 	if err != nil {
 		return nil, err
 	}
-	s := &segment{file: f, metrics: j.cfg.Metrics, watermark: j.watermark, codec: c, number: number}
+	s := &segment{file: f, metrics: w.cfg.Metrics, watermark: w.watermark, codec: c, number: number}
 	_, err = f.Write(h.encode(segmentMagic))
 	if err == nil {
-		err = j.dir.sync()
+		err = w.dir.sync()
 	}
 	if err == nil {
 		err = f.Sync()
 	}
 	if err != nil {
-		err = errors.Join(err, f.Close(), j.dir.Remove(name))
-		return nil, fmt.Errorf("create %s: %w", j.dir.path(name), err)
+		err = errors.Join(err, f.Close(), w.dir.Remove(name))
+		return nil, fmt.Errorf("create %s: %w", w.dir.path(name), err)
 	}
 	s.size.Store(headerSize)
 	return s, nil
@@ -209,7 +209,6 @@ type watermark struct {
 	position position // guarded by mu
 
 	unsynced atomic.Bool // the file has changed since its last fsync started
-	syncing  atomic.Bool // a periodic fsync is in progress
 }
 
 func openWatermark(d directory) (*watermark, error) {

@@ -16,32 +16,32 @@ type recoveredTail struct {
 
 // activateSegment seals the recovered tail and creates the first segment of this run, unless that
 // is done. It can be repeated after an error. The caller has exclusive access to the segment.
-func (j *Journal) activateSegment() error {
-	if j.seg.isCreated() {
+func (w *writer) activateSegment() error {
+	if w.seg.isCreated() {
 		return nil
 	}
-	if j.tail != nil {
-		if err := j.tail.seal(); err != nil {
+	if w.tail != nil {
+		if err := w.tail.seal(); err != nil {
 			return err
 		}
-		if err := j.watermark.advance(j.tail.end()); err != nil {
+		if err := w.watermark.advance(w.tail.end()); err != nil {
 			return err
 		}
-		j.tail = nil
+		w.tail = nil
 	}
 	// Recovery from a power failure needs a watermark, so one must be durable before any record.
 	// It must not refer to the new segment yet, which may fail to be created.
-	if err := j.watermark.sync(); err != nil {
+	if err := w.watermark.sync(); err != nil {
 		return err
 	}
-	seg, err := j.createSegment(j.seg.number)
+	seg, err := w.createSegment(w.seg.number)
 	if err != nil {
 		return err
 	}
 	seg.markSynced(headerSize)
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.seg = seg
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.seg = seg
 	return nil
 }
 

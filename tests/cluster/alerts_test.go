@@ -138,7 +138,7 @@ func (n *node) awaitFullVoters(want int) {
 	t := n.cluster.t
 	t.Helper()
 	harness.Eventually(t, waitTimeout, fmt.Sprint(want, " servers vote in every group"), func() (bool, string) {
-		servers, _ := harness.Field(t, n.MustCall("cluster.members"), "servers").([]any)
+		servers, _ := harness.Field(t, n.members(), "servers").([]any)
 		full := 0
 		for _, server := range servers {
 			if toInt64(harness.Field(t, server, "voter_groups")) == numGroups {

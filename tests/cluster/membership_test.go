@@ -11,9 +11,21 @@ import (
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
+// members waits until the node knows the membership, and returns the cluster section of its status.
+func (n *node) members() (cluster any) {
+	t := n.cluster.t
+	t.Helper()
+	harness.Eventually(t, waitTimeout, "the membership is known", func() (bool, string) {
+		cluster = harness.Field(t, n.callWithRetry("server.status", "members", true), "cluster")
+		err := harness.Field(t, cluster, "members_error")
+		return err == nil, fmt.Sprint(err)
+	})
+	return cluster
+}
+
 func (n *node) membershipVersion() int64 {
 	n.cluster.t.Helper()
-	return toInt64(harness.Field(n.cluster.t, n.MustCall("cluster.members"), "version"))
+	return toInt64(harness.Field(n.cluster.t, n.members(), "version"))
 }
 
 // checkRefused asserts that a membership command is refused with an explanation, and has no effect.
@@ -43,7 +55,7 @@ func (cl *cluster) startSpare(members ...*node) *node {
 // describeServer returns the row of a server in this node's `coatcheck members`, or nil.
 func (n *node) describeServer(server *node) map[string]any {
 	n.cluster.t.Helper()
-	rows, _ := harness.Field(n.cluster.t, n.callWithRetry("cluster.members"), "servers").([]any)
+	rows, _ := harness.Field(n.cluster.t, n.members(), "servers").([]any)
 	for _, row := range rows {
 		if row, _ := row.(map[string]any); row["name"] == server.name {
 			return row
@@ -124,7 +136,7 @@ func TestLateNetwork_FoundsNoSecondCluster(t *testing.T) {
 	t.Parallel()
 	cl := startCluster(t, config{agents: 2, netns: true, php: true})
 	members, established := cl.servers[:3], cl.nodes[:5]
-	uuid := harness.Field(t, members[0].MustCall("cluster.members"), "uuid")
+	uuid := harness.Field(t, members[0].members(), "uuid")
 	w := cl.startSite(failoverTimeout)
 	members[0].MustCall("lock.acquire", "name", "held", "token", "first", "lease_ms", time.Hour.Milliseconds())
 	const newNames, sameNames = "new names", "the members' names"
@@ -177,7 +189,7 @@ func TestLateNetwork_FoundsNoSecondCluster(t *testing.T) {
 func (n *node) checkFoundedNoCluster(uuid any) {
 	t := n.cluster.t
 	t.Helper()
-	if got := harness.Field(t, n.MustCall("cluster.members"), "uuid"); got != "" && got != uuid {
+	if got := harness.Field(t, n.members(), "uuid"); got != "" && got != uuid {
 		t.Errorf("%s belongs to cluster %v, want %v or none", n, got, uuid)
 	}
 	if _, err := n.Call("lock.acquire", "name", "held", "token", "second"); err == nil {

@@ -161,7 +161,7 @@ func TestRollingUpgrade_AndRollback(t *testing.T) {
 		cl.awaitSettled(cl.servers...)
 		agent.checkReplicasEqual()
 	}
-	agent.MustCall("cluster.members")
+	agent.members()
 	for _, n := range order {
 		replaceBinary(w, n, current, n == wiped)
 	}

@@ -11,7 +11,7 @@ final class RetryPolicyTest extends TestCase
 {
     public function testReadsAreIdempotent(): void
     {
-        foreach (['kv.get', 'server.locks', 'cluster.members'] as $method) {
+        foreach (['kv.get', 'server.locks', 'server.status'] as $method) {
             self::assertTrue(Methods::isIdempotent($method, []), $method);
         }
     }

@@ -23,11 +23,11 @@ final class HolderTest extends SessionTestCase
         ], $ini);
         $request->awaitOutput('held');
         $locks = $this->client->heldLocks();
-        $overview = $this->client->call('server.overview');
+        $report = $this->client->call('server.status', ['details' => true]);
         $this->resumeHolder();
         $request->wait();
 
         self::assertSame($script, $locks[0]['holders'][0]['script']);
-        self::assertStringNotContainsString('SECRET', json_encode($locks) . $overview);
+        self::assertStringNotContainsString('SECRET', json_encode([$locks, $report], JSON_THROW_ON_ERROR));
     }
 }

@@ -31,7 +31,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // App is a running daemon.
@@ -50,12 +49,11 @@ type App struct {
 	nearCache     *nearcache.Cache // in front of executor, for the requests of clients
 	locker        *locks.Locker
 	lockMetrics   *locks.Metrics
-	history       history
+	reporter      *reporter
 	journal       *journal.Journal          // nil without a data directory, and on an agent
 	livenessFiles map[string]*liveness.File // by tenant; empty unless locksSurviveRestart
 	tenants       *tenant.Set
 	sockets       []*native.Server
-	pool          *fastcgi.Pool // nil without an fpm address
 
 	inherited inheritedListeners // not yet claimed by a server
 
@@ -87,14 +85,12 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 		livenessFiles: make(map[string]*liveness.File),
 	}
 	a.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collector(a.collect))
-	if !cfg.FPM.IsZero() {
-		a.pool = &fastcgi.Pool{Address: cfg.FPM.String(), StatusAddress: cfg.FPMStatus.String()}
-	}
 	steps := []func() error{
 		a.inheritListeners,
 		a.resolveMemoryLimit,
 		a.startTenants,
 		a.startStore,
+		a.createReporter,
 		a.startGCTuner,
 		a.openSockets,
 		a.startHousekeeping,
@@ -207,7 +203,7 @@ func (a *App) startStore() error {
 		a.onStop("cluster", a.disconnectPeers)
 	}
 	var persister journal.Persister
-	if a.cfg.Data != "" && !a.cfg.Cluster.IsAgent() {
+	if hasJournal(a.cfg) {
 		if err := a.createJournal(state); err != nil {
 			return err
 		}
@@ -230,6 +226,32 @@ func (a *App) startStore() error {
 		lockConfig.PollInterval = waiterPollInterval
 	}
 	a.locker = locks.New(replayGuard{a.nearCache, &a.loaded}, lockConfig)
+	return nil
+}
+
+func hasJournal(cfg config.Config) bool { return cfg.Data != "" && !cfg.Cluster.IsAgent() }
+
+func (a *App) createReporter() error {
+	a.reporter = &reporter{
+		cfg:         a.cfg,
+		version:     a.version,
+		started:     a.started,
+		source:      a.local,
+		node:        a.node,
+		tenants:     a.tenants,
+		nearCache:   a.nearCache,
+		locker:      a.locker,
+		lockMetrics: a.lockMetrics,
+		metrics:     a.registry,
+		ready:       a.ready,
+		connections: a.connections,
+	}
+	if a.cfg.Cluster.IsAgent() {
+		a.reporter.source = a.executor
+	}
+	if !a.cfg.FPM.IsZero() {
+		a.reporter.pool = &fastcgi.Pool{Address: a.cfg.FPM.String(), StatusAddress: a.cfg.FPMStatus.String()}
+	}
 	return nil
 }
 
@@ -383,7 +405,7 @@ func (a *App) runHousekeeping(ctx context.Context) {
 				a.journal.Tick()
 			}
 			a.sweepExpired(ctx)
-			a.recordSample(ctx, time.Now())
+			a.reporter.recordSample(ctx, time.Now())
 			pingWatchdog() // last, so that a hang above trips the watchdog
 		}
 	}
@@ -425,11 +447,10 @@ func (a *App) openSockets() error {
 			Path: path, Permissions: perms, Listener: a.inherited.claim(path), Tenant: a.tenants.MustGet(name), Connections: connQuota,
 			UserAliases: a.cfg.Session.UserAliases, IsMainSocket: name == config.DefaultTenant,
 			MaxFrame: int(a.cfg.Limits.MaxFrame), MessageTimeout: a.cfg.Limits.MessageTimeout, Version: a.version, Log: a.log, Metrics: metrics,
-			Status: func() (wire.Pairs, error) { return a.tenantStatus(name), nil }, Pool: a.poolStatusFunc(name),
-			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile, Overview: a.overviewJSON,
+			Status: a.reporter.report, StatusMayBlock: a.reporter.mayBlock(name),
+			Batching: a.node != nil, Cluster: a.clusterAdmin(), Liveness: livenessFile,
 			NearCache:      a.nearCache,
 			MaxUnreadFiles: a.maxUnreadFiles(),
-			Diagnostics:    a.diagnostics,
 		}, a.locker)
 		if err != nil {
 			return err

@@ -7,9 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -27,14 +25,6 @@ func (a *App) clusterAdmin() native.Cluster {
 	return a.node
 }
 
-// membersFunc returns the callback that lists members, or nil in standalone mode.
-func (a *App) membersFunc() func(context.Context) (wire.Pairs, error) {
-	if a.node == nil {
-		return nil
-	}
-	return a.node.Members
-}
-
 // Reload reloads the cluster's secrets and certificates. On failure it logs the error and retains
 // the previous ones.
 func (a *App) Reload() {
@@ -45,122 +35,6 @@ func (a *App) Reload() {
 	if _, err := a.node.Reload(); err != nil {
 		a.log.Error("failed to reload secrets and certificates; keeping the previous ones", "error", err)
 	}
-}
-
-func (n *clusterNode) isSelf(server string) bool {
-	return n.cfg.IsServer() && server == n.peers.Self().Name
-}
-
-// fetchStatus is like Status, but does not wait long for an unresponsive server.
-func (n *clusterNode) fetchStatus(ctx context.Context) (cluster.Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	return n.Status(ctx)
-}
-
-// Members implements native.Cluster.
-func (n *clusterNode) Members(ctx context.Context) (wire.Pairs, error) {
-	status, err := n.Status(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var rows []wire.Pairs
-	for _, s := range status.Servers {
-		var lastContact any // nil if there has been no contact
-		if s.SinceContact >= 0 {
-			lastContact = s.SinceContact.Milliseconds()
-		}
-		rows = append(rows, wire.Pairs{
-			{Key: "name", Value: s.Name},
-			{Key: "zone", Value: s.Zone},
-			{Key: "address", Value: status.Addresses[s.Name]},
-			{Key: "state", Value: string(s.State)},
-			{Key: "alive", Value: s.Alive},
-			{Key: "eligible", Value: !s.Ineligible},
-			{Key: "suspect_log", Value: s.SuspectLog},
-			{Key: "last_contact_ms", Value: lastContact},
-			{Key: "leader_groups", Value: s.Leaders},
-			{Key: "voter_groups", Value: s.Voters},
-			{Key: "lagging_groups", Value: s.Lagging},
-		})
-	}
-	return append(n.summary(), wire.Pairs{
-		{Key: "uuid", Value: status.UUID},
-		{Key: "version", Value: int64(status.Version)},
-		{Key: "replicas", Value: status.Replicas},
-		{Key: "under_replicated", Value: status.UnderReplicated},
-		{Key: "rebalancing", Value: status.Rebalancing},
-		{Key: "critical_zone", Value: status.CriticalZone},
-		{Key: "agents", Value: len(status.Agents)},
-		{Key: "servers", Value: rows},
-	}...), nil
-}
-
-// summary describes the local node without contacting any other.
-func (n *clusterNode) summary() wire.Pairs {
-	notReady := errorText(n.CheckReady())
-	notSafe := errorText(n.CheckSafeToStop())
-	return wire.Pairs{
-		{Key: "id", Value: n.cfg.ClusterID},
-		{Key: "name", Value: n.peers.Self().Name},
-		{Key: "role", Value: n.cfg.Role},
-		{Key: "ready", Value: notReady == ""},
-		{Key: "not_ready_reason", Value: notReady},
-		{Key: "safe_to_stop", Value: notSafe == ""},
-		{Key: "not_safe_reason", Value: notSafe},
-		{Key: "groups", Value: membership.Groups},
-		{Key: "leaderless", Value: n.Routes().CountUnavailable()},
-	}
-}
-
-func errorText(err error) string {
-	if err == nil {
-		return ""
-	}
-	return err.Error()
-}
-
-func boolToGauge(condition bool) int64 {
-	if condition {
-		return 1
-	}
-	return 0
-}
-
-// collect emits the cluster metrics that are computed at scrape time.
-func (n *clusterNode) collect(emit emitFunc) {
-	emit("coatcheck_cluster_ready", "Whether this node is ready to serve (1) or not (0).", boolToGauge(n.CheckReady() == nil))
-	emit("coatcheck_cluster_groups_leaderless", "Raft groups with no leader reachable from this node.",
-		int64(n.Routes().CountUnavailable()))
-	emit("coatcheck_cluster_servers_reachable", "Other servers of the cluster that are in contact with this node.",
-		int64(len(n.Routes().Reachable())))
-	if n.Engine() != nil {
-		n.collectServer(emit)
-	}
-}
-
-func (n *clusterNode) collectServer(emit emitFunc) {
-	status := n.Engine().Status()
-	var members, alive int64
-	for _, s := range status.Servers {
-		if s.State == replica.ServerMember {
-			members++
-			alive += boolToGauge(s.Alive)
-		}
-	}
-	local, _ := status.Server(n.peers.Self().Name) // always listed
-	emit("coatcheck_cluster_members", "Servers in the cluster's membership.", members)
-	emit("coatcheck_cluster_members_alive", "Members that are in contact with this server, including itself.", alive)
-	emit("coatcheck_cluster_agents", "Agents connected to this server.", int64(len(n.peers.Agents())))
-	emit("coatcheck_cluster_groups_led", "Raft groups led by this server.", int64(local.Leaders))
-	emit("coatcheck_cluster_groups_under_replicated", "Raft groups with fewer healthy voters than the cluster's number of replicas.",
-		int64(status.UnderReplicated))
-	emit("coatcheck_cluster_groups_rebalancing", "Raft groups whose replicas are being moved.", int64(status.Rebalancing))
-	emit("coatcheck_cluster_replicas_lagging", "Replicas on this server that are not known to have caught up.", int64(local.Lagging))
-	emit("coatcheck_cluster_suspect_log", "Whether this server has replicas that are waiting after a power failure (1) or not (0).",
-		boolToGauge(local.SuspectLog))
-	emit("coatcheck_cluster_safe_to_stop", "Whether every group keeps a quorum without this server (1) or not (0).",
-		boolToGauge(n.CheckSafeToStop() == nil))
 }
 
 // refusedError returns the error for an administrative request that was rejected without effect.

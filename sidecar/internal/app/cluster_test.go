@@ -380,7 +380,7 @@ func TestCluster_ForwardsRequestsAfterLeave(t *testing.T) {
 		tc.awaitLeaders(3)
 		w.awaitProgress(t, 50)
 		waitFor(t, "the departed server reports ready", func() bool {
-			m := mustCall(t, leaver, "cluster.members").(map[string]any)
+			m := fetchMembers(t, leaver)
 			code, _ := adminGet(t, tc.cfgs[2], "/readyz")
 			return m["ready"] == true && len(m["servers"].([]any)) == 4 && code == 200
 		})
@@ -392,11 +392,16 @@ func TestCluster_ForwardsRequestsAfterLeave(t *testing.T) {
 	})
 }
 
-// awaitServerState waits until cluster.members lists a server in the given state.
+func fetchMembers(t *testing.T, c *client.Client) map[string]any {
+	t.Helper()
+	return mustCall(t, c, "server.status", "members", true).(map[string]any)["cluster"].(map[string]any)
+}
+
+// awaitServerState waits until the status lists a server in the given state.
 func awaitServerState(t *testing.T, c *client.Client, name, state string) {
 	t.Helper()
 	waitFor(t, fmt.Sprintf("%s is a %s", name, state), func() bool {
-		servers := mustCall(t, c, "cluster.members").(map[string]any)["servers"].([]any)
+		servers := fetchMembers(t, c)["servers"].([]any)
 		return slices.ContainsFunc(servers, func(row any) bool {
 			server := row.(map[string]any)
 			return server["name"] == name && server["state"] == state

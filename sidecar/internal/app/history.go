@@ -7,13 +7,13 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
 // history holds the last hour of samples for the status page. The zero value is ready to use.
 type history struct {
 	mu   sync.Mutex
-	ring []admin.Sample // oldest first; guarded by mu
+	ring []status.Sample // oldest first; guarded by mu
 
 	// Accessed only by the housekeeping goroutine.
 	last     time.Time
@@ -28,15 +28,15 @@ type totals struct {
 }
 
 // samples returns a copy of the samples.
-func (h *history) samples() []admin.Sample {
+func (h *history) samples() []status.Sample {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return append([]admin.Sample{}, h.ring...)
+	return append([]status.Sample{}, h.ring...)
 }
 
 // add records the change since the previous call. The first call only sets the baseline.
 func (h *history) add(now time.Time, sessions int, t totals) {
-	s := admin.Sample{
+	s := status.Sample{
 		Sessions: sessions, Requests: float64(t.requests-h.previous.requests) / now.Sub(h.last).Seconds(),
 		WaitedMS: t.waits.AverageSince(h.previous.waits), HeldMS: t.holds.AverageSince(h.previous.holds),
 	}
@@ -48,26 +48,26 @@ func (h *history) add(now time.Time, sessions int, t totals) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(h.ring) == admin.HistorySize {
+	if len(h.ring) == status.HistorySize {
 		h.ring = h.ring[:copy(h.ring, h.ring[1:])]
 	}
 	h.ring = append(h.ring, s)
 }
 
-// recordSample adds at most one sample per admin.HistoryInterval.
-func (a *App) recordSample(ctx context.Context, now time.Time) {
-	if now.Sub(a.history.last) < admin.HistoryInterval {
+// recordSample adds at most one sample per status.HistoryInterval.
+func (r *reporter) recordSample(ctx context.Context, now time.Time) {
+	if now.Sub(r.history.last) < status.HistoryInterval {
 		return
 	}
 	var t totals
-	for _, x := range a.tenants.All() {
+	for _, x := range r.tenants.All() {
 		t.requests += x.Requests()
 	}
-	t.waits, t.holds = a.lockMetrics.Totals()
+	t.waits, t.holds = r.lockMetrics.Totals()
 	// During an outage, the chart keeps the last known number rather than suggest a loss.
 	stats := &command.GetStats{}
-	if _, err := a.inspect(ctx, stats); err == nil {
-		a.history.sessions = stats.Response.Sessions
+	if _, err := r.read(ctx, stats); err == nil {
+		r.history.sessions = stats.Response.Sessions
 	}
-	a.history.add(now, a.history.sessions, t)
+	r.history.add(now, r.history.sessions, t)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 func (a *App) startAdmin() error {
@@ -30,9 +29,14 @@ func (a *App) startAdmin() error {
 			"admin", a.cfg.Admin.String())
 	}
 	handler := admin.New(admin.Config{
-		Executor: a.locker.NewClient(), Metrics: a.registry, Ready: a.ready, SafeToStop: a.checkSafeToStop, Members: a.membersFunc(),
-		Status:   func(ctx context.Context) (wire.Pairs, error) { return a.adminStatus(ctx), nil },
-		Overview: a.overview, Token: token, SingleTenant: len(a.tenants.All()) == 1, Log: a.log,
+		Executor:     a.locker.NewClient(),
+		Metrics:      a.registry,
+		Ready:        a.ready,
+		SafeToStop:   a.checkSafeToStop,
+		Status:       a.reporter.report,
+		Token:        token,
+		SingleTenant: len(a.tenants.All()) == 1,
+		Log:          a.log,
 	})
 	return a.serveAdmin(handler)
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"golang.org/x/sys/unix"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 )
 
@@ -61,14 +60,4 @@ func fileSystemSize(dir string) uint64 {
 		}
 	}
 	return 0
-}
-
-// typicalSessionBytes is the size of the session for which rejectsNewSessions answers.
-const typicalSessionBytes = 4 << 10
-
-// rejectsNewSessions reports whether a new session would not be admitted even after eviction.
-func (a *App) rejectsNewSessions(s command.Stats) bool {
-	required := s.ProtectedBytes() + typicalSessionBytes
-	valuesBlock := a.cfg.Memory.Eviction == "noeviction" && required+s.ValueBytes > s.Limit
-	return s.Limit != 0 && (required > command.AdmissionLimit(s.Limit) || valuesBlock)
 }

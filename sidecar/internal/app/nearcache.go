@@ -4,7 +4,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // A memory.near_cache of auto is a share of the memory limit, up to a maximum.
@@ -82,18 +81,6 @@ func (m nearCacheMemory) Reserve(tenant string, bytes int64) bool {
 
 // Release implements nearcache.Memory.
 func (m nearCacheMemory) Release(tenant string, bytes int64) { m.a.store.Release(tenant, bytes) }
-
-// nearCacheField returns a tenant's statistics on this node. An empty name selects all tenants.
-func (a *App) nearCacheField(tenant string) wire.Pair {
-	s := a.nearCache.Stats(tenant)
-	return wire.Pair{Key: "near_cache", Value: wire.Pairs{
-		{Key: "size", Value: s.Bytes},
-		{Key: "hits", Value: s.Hits()},
-		{Key: "misses", Value: s.Misses},
-		{Key: "hit_percent", Value: s.HitPercent()},
-		{Key: "invalidations", Value: s.Invalidations},
-	}}
-}
 
 func (a *App) collectNearCache(tenant string, emit emitFunc) {
 	const hitsHelp = "Reads served from the near cache per tenant, by reader (extension or daemon)."

@@ -185,12 +185,11 @@ func TestNearCache_IsDiagnosedApartFromSessions(t *testing.T) {
 	cfg.Data = t.TempDir()
 	a := startApp(t, cfg)
 	attachClient(t, cfg.Socket)
-	d, err := a.diagnostics(t.Context())
-	check.Must(t, err)
-	if m := d.Memory[0]; m.SessionBytes != 0 || m.NearCacheBytes != nearcache.MinSize {
+	report := fetchDetails(t, a)
+	if m := report.Contents; m.ProtectedBytes != nearcache.MinSize || m.MemoryDetails.NearCacheBytes != nearcache.MinSize {
 		t.Errorf("memory = %+v, want only the near cache", m)
 	}
-	if d.Disk.SnapshotBytes != 0 {
-		t.Errorf("the snapshot of an empty store is estimated at %d bytes", d.Disk.SnapshotBytes)
+	if report.Details.Disk.SnapshotBytes != 0 {
+		t.Errorf("the snapshot of an empty store is estimated at %d bytes", report.Details.Disk.SnapshotBytes)
 	}
 }

@@ -27,7 +27,7 @@ The check reserves nothing, so stop one server at a time.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			time.Sleep(replica.StatusDelay) // the caller may have just killed another server
 			err := pollCluster(cmd.Context(), time.Now().Add(wait), func() error {
-				// Unlike cluster.members, this works on an agent that reaches no server.
+				// Unlike requestMembers, this works on an agent that reaches no server.
 				result, err := r.request(cmd.Context(), "server.status", nil)
 				if err != nil {
 					return err

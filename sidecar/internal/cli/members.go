@@ -1,11 +1,15 @@
 package cli
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 func newMembers() *cobra.Command {
@@ -24,19 +28,35 @@ The last lines show the health of the groups and the state of the local node.`,
 		Example: "  coatcheck members\n  coatcheck members --json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			result, err := r.request(cmd.Context(), "cluster.members", nil)
+			cluster, err := r.requestMembers(cmd.Context())
 			if err != nil {
 				return err
 			}
 			if r.json {
-				return printJSON(cmd.OutOrStdout(), result)
+				return printJSON(cmd.OutOrStdout(), map[string]any(cluster))
 			}
-			cluster, _ := result.(map[string]any)
 			return printMembers(cmd.OutOrStdout(), cluster)
 		},
 	}
 	r.addFlags(cmd.Flags())
 	return cmd
+}
+
+// requestMembers returns the cluster section of the status report, with its membership.
+func (r *remote) requestMembers(ctx context.Context) (row, error) {
+	result, err := r.request(ctx, "server.status", wire.Fields("members", true))
+	if err != nil {
+		return nil, err
+	}
+	report, _ := result.(map[string]any)
+	cluster, ok := report["cluster"].(map[string]any)
+	if !ok {
+		return nil, &exitError{exitRefused, errors.New("clustering is disabled: cluster.role is not set")}
+	}
+	if reason := row(cluster).getString("members_error"); reason != "" {
+		return nil, &exitError{exitUnreachable, errors.New(reason)}
+	}
+	return cluster, nil
 }
 
 func printMembers(w io.Writer, cluster row) error {

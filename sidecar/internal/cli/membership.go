@@ -35,15 +35,14 @@ func pollCluster(ctx context.Context, deadline time.Time, attempt func() error) 
 	}
 }
 
-// awaitCluster polls cluster.members until check returns nil. The error of check is a negative
+// awaitCluster polls the membership until check returns nil. The error of check is a negative
 // result.
 func (r *remote) awaitCluster(ctx context.Context, deadline time.Time, check func(cluster row) error) error {
 	return pollCluster(ctx, deadline, func() error {
-		result, err := r.request(ctx, "cluster.members", nil)
+		cluster, err := r.requestMembers(ctx)
 		if err != nil {
 			return err
 		}
-		cluster, _ := result.(map[string]any)
 		if err := check(cluster); err != nil {
 			return &exitError{exitFalse, err}
 		}
@@ -51,7 +50,7 @@ func (r *remote) awaitCluster(ctx context.Context, deadline time.Time, check fun
 	})
 }
 
-// serverState returns the state of a server in the result of cluster.members, or "".
+// serverState returns the state of a server in the result of requestMembers, or "".
 func serverState(cluster row, name string) string {
 	for _, server := range cluster.getRows("servers") {
 		if server.getString("name") == name {

@@ -81,6 +81,18 @@ func (r *remote) request(ctx context.Context, method string, params wire.Pairs) 
 	return r.call(ctx, c, method, params)
 }
 
+// requestInto is like request, but decodes the result into dst.
+func (r *remote) requestInto(ctx context.Context, method string, params wire.Pairs, dst any) error {
+	c, err := r.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	return wrapCallError(c.CallInto(ctx, method, params, dst))
+}
+
 func pair(key string, value any) wire.Pair { return wire.Pair{Key: key, Value: value} }
 
 func newPing() *cobra.Command {

@@ -2,9 +2,7 @@ package cli
 
 import (
 	_ "embed"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -15,7 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 func newTop() *cobra.Command {
@@ -33,9 +32,9 @@ The output covers all tenants, so it requires root or the daemon's user.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if r.json || !isTerminal(cmd.OutOrStdout()) {
-				return r.printOverview(cmd, cmd.OutOrStdout())
+				return r.printTop(cmd, cmd.OutOrStdout())
 			}
-			return watchOutput(cmd, interval, func(w io.Writer) error { return r.printOverview(cmd, w) })
+			return watchOutput(cmd, interval, func(w io.Writer) error { return r.printTop(cmd, w) })
 		},
 	}
 	r.addFlags(cmd.Flags())
@@ -47,7 +46,7 @@ The output covers all tenants, so it requires root or the daemon's user.`,
 var topTemplateText string
 
 var topTemplate = template.Must(template.New("").Funcs(template.FuncMap{
-	"count": admin.FormatCount, "size": admin.FormatSize, "duration": admin.FormatMillis, "name": formatName, "sparkline": sparkline,
+	"count": status.FormatCount, "size": status.FormatSize, "duration": status.FormatMillis, "name": formatName, "sparkline": sparkline,
 	"sanitize": stripControlChars,
 }).Parse(topTemplateText))
 
@@ -61,22 +60,16 @@ func stripControlChars(s string) string {
 	}, s)
 }
 
-func (r *remote) printOverview(cmd *cobra.Command, w io.Writer) error {
-	result, err := r.request(cmd.Context(), "server.overview", nil)
-	if err != nil {
+func (r *remote) printTop(cmd *cobra.Command, w io.Writer) error {
+	var report status.Report
+	if err := r.requestInto(cmd.Context(), "server.status", wire.Fields("members", true, "details", true), &report); err != nil {
 		return err
 	}
-	text, _ := result.(string)
 	if r.json {
-		_, err := fmt.Fprintln(w, text)
-		return err
-	}
-	var o admin.Overview
-	if err := json.Unmarshal([]byte(text), &o); err != nil {
-		return fmt.Errorf("decode overview (the daemon's version may be incompatible): %w", err)
+		return printJSON(w, report)
 	}
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	return errors.Join(topTemplate.Execute(table, &o), table.Flush())
+	return errors.Join(topTemplate.Execute(table, &report), table.Flush())
 }
 
 // sparkWidth is the width of a sparkline in columns.
@@ -90,7 +83,7 @@ func sparkline(values []float64) string {
 	}
 	steps := []rune(blocks)
 	peak := slices.Max(values)
-	width := (len(values)*sparkWidth + admin.HistorySize - 1) / admin.HistorySize
+	width := (len(values)*sparkWidth + status.HistorySize - 1) / status.HistorySize
 	line := make([]rune, 0, width)
 	for i := range width {
 		window := values[i*len(values)/width : (i+1)*len(values)/width]

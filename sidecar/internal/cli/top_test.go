@@ -4,18 +4,21 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
 // Bucket names are untrusted input.
 func TestTop_StripsControlCharacters(t *testing.T) {
 	const evil = "Bucket \x1b[2Ja\u009bb\tc"
-	o := admin.Overview{
-		Problems: []string{evil}, Pool: &admin.Pool{Error: evil},
-		Tenants: []admin.Tenant{{Name: "shop", Usage: []admin.Usage{{Name: evil, Entries: 3}}}},
+	contents := &status.Contents{MemoryDetails: &status.MemoryDetails{Categories: []status.Category{{Name: evil, Entries: 3}}}}
+	report := status.Report{
+		Usage:   status.Usage{Contents: contents},
+		Pool:    &status.Pool{Error: evil},
+		Tenants: []status.Tenant{{Name: "shop", Usage: status.Usage{Contents: contents}}},
+		Details: &status.Details{Problems: []string{evil}},
 	}
 	var out strings.Builder
-	if err := topTemplate.Execute(&out, &o); err != nil {
+	if err := topTemplate.Execute(&out, &report); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"! Bucket [2Jabc\n", "php-fpm: Bucket [2Jabc\n", "\nshop: Bucket [2Jabc\t3\t"} {

@@ -25,7 +25,13 @@ type Status struct {
 	replica.Status `cbor:"1,keyasint"`
 
 	Addresses map[string]string `cbor:"2,keyasint,omitempty"` // peer addresses, by server name
-	Agents    []string          `cbor:"3,keyasint,omitempty"` // names of the connected agents, sorted
+	Agents    []Agent           `cbor:"3,keyasint,omitempty"` // those that are connected, sorted by name
+}
+
+// Agent identifies a connected agent. Only its ID is unique.
+type Agent struct {
+	ID   uint64 `cbor:"1,keyasint"`
+	Name string `cbor:"2,keyasint"`
 }
 
 // Status returns the view of this server or, on an agent, of the first server that responds.
@@ -207,8 +213,8 @@ func (n *Node) localStatus() Status {
 		status.Addresses[m.Name] = m.Addr
 	}
 	for _, agent := range n.peers.Agents() {
-		status.Agents = append(status.Agents, agent.Name)
+		status.Agents = append(status.Agents, Agent{ID: agent.ID, Name: agent.Name})
 	}
-	slices.Sort(status.Agents)
+	slices.SortStableFunc(status.Agents, func(a, b Agent) int { return cmp.Compare(a.Name, b.Name) })
 	return status
 }

@@ -37,7 +37,7 @@ func TestMessages_Golden(t *testing.T) {
 					UUID: "uuid", Version: 1, Replicas: 3, Servers: []replica.ServerStatus{server}, UnderReplicated: 4, Rebalancing: 5,
 					CriticalZone: "a",
 				},
-				Addresses: map[string]string{"db1": "10.0.0.1:7947"}, Agents: []string{"web1"},
+				Addresses: map[string]string{"db1": "10.0.0.1:7947"}, Agents: []Agent{{ID: 9, Name: "web1"}},
 			},
 			NextServer: 6, Resumed: 7,
 			Verifications: []replica.Verification{{Group: 8, Verdict: replica.VerdictRepaired, Servers: []string{"db1"}}},

@@ -1,33 +1,18 @@
 package doctor
 
-import "fmt"
+import (
+	"fmt"
 
-// members is the part of cluster.members that the checks use.
-type members struct {
-	UUID            string   `json:"uuid"`
-	Groups          int      `json:"groups"`
-	Replicas        int      `json:"replicas"`
-	Leaderless      int      `json:"leaderless"`
-	UnderReplicated int      `json:"under_replicated"`
-	CriticalZone    string   `json:"critical_zone"`
-	Servers         []server `json:"servers"`
-}
-
-type server struct {
-	Name       string `json:"name"`
-	State      string `json:"state"`
-	Alive      bool   `json:"alive"`
-	Eligible   bool   `json:"eligible"`
-	SuspectLog bool   `json:"suspect_log"`
-}
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
+)
 
 const fixQuorum = "Start the stopped servers, and check the network and the shared secret. " +
 	"If a quorum is lost permanently, see `coatcheck cluster recover --help`."
 
 func (d *daemon) checkCluster(c check) {
-	m := d.members
+	m := d.members.Cluster
 	switch {
-	case d.status.Cluster.Role == "":
+	case d.status.Cluster == nil:
 		c.pass("standalone (cluster.role)")
 		return
 	case d.membersErr != nil:
@@ -58,7 +43,7 @@ func (d *daemon) checkCluster(c check) {
 	}
 }
 
-func checkServer(c check, s server) {
+func checkServer(c check, s status.Server) {
 	switch {
 	case !s.Alive:
 		c.warn(fmt.Sprintf("Start it, or run `coatcheck cluster replace %s NEW` if it is lost.", s.Name), "server %s is down", s.Name)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -19,28 +20,19 @@ const (
 	fixDaemonFirst = "Fix the daemon first, then run coatcheck doctor again."
 )
 
-// daemonStatus is the part of server.status that the checks use.
-type daemonStatus struct {
-	Version      string `json:"version"`
-	UptimeMillis int64  `json:"uptime_ms"`
-	SessionUser  string `json:"session_user"`
-	Cluster      struct {
-		Role string `json:"role"` // empty if standalone
-	} `json:"cluster"`
-}
-
-// daemon holds the daemon's responses. Each is valid if its error is nil.
+// daemon holds the daemon's reports. Each is valid if its error is nil. They are requested
+// separately, because details need privileges and members need a responsive server.
 type daemon struct {
-	status         daemonStatus
-	statusErr      error
-	diagnostics    wire.DiagnosticsResponse
-	diagnosticsErr error
-	members        members // only in a cluster
-	membersErr     error
+	status      status.Report
+	statusErr   error
+	detailed    status.Report
+	detailedErr error
+	members     status.Report // only in a cluster
+	membersErr  error
 }
 
 func queryDaemon(ctx context.Context, options Options) *daemon {
-	call := func(method wire.Method, result any) error {
+	query := func(params wire.Pairs, report *status.Report) error {
 		ctx, cancel := context.WithTimeout(ctx, options.Timeout)
 		defer cancel()
 		c, err := client.Dial(ctx, options.Socket, "coatcheck/"+options.Version)
@@ -48,17 +40,29 @@ func queryDaemon(ctx context.Context, options Options) *daemon {
 			return err
 		}
 		defer c.Close()
-		return c.CallInto(ctx, method.String(), nil, result)
+		return c.CallInto(ctx, wire.ServerStatus.String(), params, report)
 	}
 	d := new(daemon)
-	if d.statusErr = call(wire.ServerStatus, &d.status); d.statusErr != nil {
+	if d.statusErr = query(nil, &d.status); d.statusErr != nil {
 		return d
 	}
-	d.diagnosticsErr = call(wire.ServerDiagnostics, &d.diagnostics)
-	if d.status.Cluster.Role != "" {
-		d.membersErr = call(wire.ClusterMembers, &d.members)
+	d.detailedErr = query(wire.Fields("details", true), &d.detailed)
+	if d.status.Cluster == nil {
+		return d
+	}
+	d.membersErr = query(wire.Fields("members", true), &d.members)
+	if d.membersErr == nil && d.members.Cluster.Membership == nil {
+		d.membersErr = errors.New(d.members.Cluster.MembersError)
 	}
 	return d
+}
+
+// role returns the daemon's cluster.role, which is empty in standalone mode.
+func (d *daemon) role() string {
+	if d.status.Cluster == nil {
+		return ""
+	}
+	return d.status.Cluster.Role
 }
 
 func (d *daemon) check(r *Report, options Options) {
@@ -73,12 +77,12 @@ func (d *daemon) check(r *Report, options Options) {
 		skipAll(fix, "the daemon did not report its status", "version", "memory", "disk", "traffic", "cluster")
 		return
 	}
-	if d.diagnosticsErr != nil {
+	if d.detailedErr != nil {
 		fix := "Check that the daemon has the version of this command, and read its log."
-		if isRefusal(d.diagnosticsErr) {
+		if isRefusal(d.detailedErr) {
 			fix = fixRunAsRoot
 		}
-		r.begin("daemon", subject).skip(fix, "running, but its readiness is unknown: %v", d.diagnosticsErr)
+		r.begin("daemon", subject).skip(fix, "running, but its readiness is unknown: %v", d.detailedErr)
 		skipAll(fix, "the daemon did not report its diagnostics", "memory", "disk", "traffic")
 	} else {
 		d.checkReadiness(r.begin("daemon", subject))
@@ -108,11 +112,11 @@ func (d *daemon) explainUnreachable(c check, socket string) (fix string) {
 }
 
 func (d *daemon) uptime() time.Duration {
-	return (time.Duration(d.status.UptimeMillis) * time.Millisecond).Round(time.Second)
+	return (time.Duration(d.status.UptimeMS) * time.Millisecond).Round(time.Second)
 }
 
 func (d *daemon) checkReadiness(c check) {
-	if reason := d.diagnostics.NotReadyReason; reason != "" {
+	if reason := d.detailed.Details.NotReadyReason; reason != "" {
 		c.fail("Apply the fixes for disk and cluster. If there are none, read `journalctl -u coatcheck`.", "not ready: %s", reason)
 		return
 	}
@@ -134,48 +138,54 @@ const memoryWarningPercent = 70
 
 // checkMemory ignores data that can be evicted, because a cache is expected to fill its limit.
 func (d *daemon) checkMemory(c check) {
-	if d.diagnostics.MemoryError != "" {
-		c.skip(fixDaemonFirst, "the usage is unknown: %s", d.diagnostics.MemoryError)
+	if d.detailed.Contents == nil {
+		c.skip(fixDaemonFirst, "the usage is unknown: %s", d.detailed.Error)
+		return
 	}
-	for _, m := range d.diagnostics.Memory {
-		setting := "memory.limit"
-		if m.Tenant != "" {
-			setting = "tenants." + m.Tenant + ".memory_limit"
-		}
-		where := "in coatcheck.toml, and run `systemctl reload coatcheck`"
-		if d.status.Cluster.Role != "" {
-			where += " on one server at a time"
-		}
-		if m.LimitBytes == 0 {
-			c.warn(fmt.Sprintf("Set %s %s.", setting, where), "there is no memory limit, so a flood of sessions can kill the daemon")
-			continue
-		}
-		percent := (m.SessionBytes + m.NearCacheBytes) * 100 / m.LimitBytes
-		share := fmt.Sprintf("%d%% of %s (%s)", percent, setting, formatBytes(m.LimitBytes))
-		alternative := "shorten session.gc_maxlifetime"
-		if m.NearCacheBytes > 0 {
-			share = fmt.Sprintf("and the near cache %s, together %s", formatBytes(m.NearCacheBytes), share)
-		}
-		if m.NearCacheBytes > m.SessionBytes {
-			alternative = "lower memory.near_cache"
-		}
-		usage := fmt.Sprintf("established sessions and locks take %s, %s", formatBytes(m.SessionBytes), share)
-		fix := fmt.Sprintf("Raise %s to %dMiB %s. Or %s.", setting, max(1, 2*m.LimitBytes>>20), where, alternative)
-		switch {
-		case m.RejectsSessions:
-			c.fail(fix, "new sessions are rejected; %s", usage)
-		case percent >= memoryWarningPercent:
-			c.warn(fix, "%s", usage)
-		default:
-			c.pass("%s", usage)
+	d.checkMemoryLimit(c, "memory.limit", d.detailed.Contents)
+	for _, t := range d.detailed.Tenants {
+		if t.MemoryDetails.IsTenantLimit {
+			d.checkMemoryLimit(c, "tenants."+t.Name+".memory_limit", t.Contents)
 		}
 	}
 }
 
-func (d *daemon) checkDisk(c check) {
-	disk := d.diagnostics.Disk
+func (d *daemon) checkMemoryLimit(c check, setting string, m *status.Contents) {
+	where := "in coatcheck.toml, and run `systemctl reload coatcheck`"
+	if d.role() != "" {
+		where += " on one server at a time"
+	}
+	if m.MemoryLimit == 0 {
+		c.warn(fmt.Sprintf("Set %s %s.", setting, where), "there is no memory limit, so a flood of sessions can kill the daemon")
+		return
+	}
+	nearCacheBytes := m.MemoryDetails.NearCacheBytes
+	sessionBytes := m.ProtectedBytes - nearCacheBytes
+	percent := m.ProtectedBytes * 100 / m.MemoryLimit
+	share := fmt.Sprintf("%d%% of %s (%s)", percent, setting, formatBytes(m.MemoryLimit))
+	alternative := "shorten session.gc_maxlifetime"
+	if nearCacheBytes > 0 {
+		share = fmt.Sprintf("and the near cache %s, together %s", formatBytes(nearCacheBytes), share)
+	}
+	if nearCacheBytes > sessionBytes {
+		alternative = "lower memory.near_cache"
+	}
+	usage := fmt.Sprintf("established sessions and locks take %s, %s", formatBytes(sessionBytes), share)
+	fix := fmt.Sprintf("Raise %s to %dMiB %s. Or %s.", setting, max(1, 2*m.MemoryLimit>>20), where, alternative)
 	switch {
-	case d.status.Cluster.Role == config.RoleAgent:
+	case m.MemoryDetails.RejectsSessions:
+		c.fail(fix, "new sessions are rejected; %s", usage)
+	case percent >= memoryWarningPercent:
+		c.warn(fix, "%s", usage)
+	default:
+		c.pass("%s", usage)
+	}
+}
+
+func (d *daemon) checkDisk(c check) {
+	disk := d.detailed.Details.Disk
+	switch {
+	case d.role() == config.RoleAgent:
 		c.pass("an agent stores no data")
 		return
 	case disk == nil:
@@ -201,9 +211,9 @@ func (d *daemon) checkDisk(c check) {
 
 func (d *daemon) checkTraffic(c check) {
 	switch {
-	case d.diagnostics.SessionOpens > 0:
-		c.pass("sessions were opened %d times in %s", d.diagnostics.SessionOpens, d.uptime())
-	case d.status.Cluster.Role == config.RoleServer:
+	case d.detailed.Details.SessionOpens > 0:
+		c.pass("sessions were opened %d times in %s", d.detailed.Details.SessionOpens, d.uptime())
+	case d.role() == config.RoleServer:
 		c.skip("Run coatcheck doctor on the web hosts. If this is one, load a page that starts a session first.",
 			"no session was opened on this server in %s, and traffic through other nodes is not counted", d.uptime())
 	default:

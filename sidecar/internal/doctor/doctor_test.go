@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -25,14 +26,14 @@ func TestCheckMemory_Thresholds(t *testing.T) {
 		want             Status
 	}{{69, 100, OK}, {70, 100, Warning}, {1, 0, Warning}} {
 		d := new(daemon)
-		d.diagnostics.Memory = []wire.MemoryDiagnostics{{SessionBytes: c.protected, LimitBytes: c.limit}}
+		d.detailed.Contents = &status.Contents{ProtectedBytes: c.protected, MemoryLimit: c.limit, MemoryDetails: new(status.MemoryDetails)}
 		expectStatus(t, "memory", d.checkMemory, c.want)
 	}
 }
 
 func TestCheckMemory_ReportsNearCacheSeparately(t *testing.T) {
 	d := new(daemon)
-	d.diagnostics.Memory = []wire.MemoryDiagnostics{{SessionBytes: 1 << 20, NearCacheBytes: 7 << 20, LimitBytes: 10 << 20}}
+	d.detailed.Contents = &status.Contents{ProtectedBytes: 8 << 20, MemoryLimit: 10 << 20, MemoryDetails: &status.MemoryDetails{NearCacheBytes: 7 << 20}}
 	r := &Report{Status: OK}
 	d.checkMemory(r.begin("memory", "subject"))
 	const want = "sessions and locks take 1.0 MiB, and the near cache 7.0 MiB, together 80%"
@@ -44,28 +45,29 @@ func TestCheckMemory_ReportsNearCacheSeparately(t *testing.T) {
 func TestCheckDisk_Thresholds(t *testing.T) {
 	for free, want := range map[int64]Status{0: Failed, 100: Failed, 101: Warning, 299: Warning, 300: OK} {
 		d := new(daemon)
-		d.diagnostics.Disk = &wire.DiskDiagnostics{FreeBytes: free, SnapshotBytes: 100, JournalBytes: 200}
+		d.detailed.Details = &status.Details{Disk: &status.Disk{FreeBytes: free, SnapshotBytes: 100, JournalBytes: 200}}
 		expectStatus(t, "disk", d.checkDisk, want)
 	}
 }
 
 func TestCheckCluster_FindsEachProblem(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*members)
+		change func(*status.Cluster)
 		want   Status
 	}{
-		"healthy":          {func(*members) {}, OK},
-		"not bootstrapped": {func(m *members) { m.UUID = "" }, Failed},
-		"leaderless":       {func(m *members) { m.Leaderless = 1 }, Failed},
-		"under-replicated": {func(m *members) { m.UnderReplicated = 1 }, Warning},
-		"critical zone":    {func(m *members) { m.CriticalZone = "a" }, Warning},
-		"non-member":       {func(m *members) { m.Servers[0].State = "non-member" }, Warning},
-		"suspect log":      {func(m *members) { m.Servers[0].SuspectLog = true }, Warning},
-		"ineligible":       {func(m *members) { m.Servers[0].Eligible = false }, Warning},
+		"healthy":          {func(*status.Cluster) {}, OK},
+		"not bootstrapped": {func(m *status.Cluster) { m.UUID = "" }, Failed},
+		"leaderless":       {func(m *status.Cluster) { m.Leaderless = 1 }, Failed},
+		"under-replicated": {func(m *status.Cluster) { m.UnderReplicated = 1 }, Warning},
+		"critical zone":    {func(m *status.Cluster) { m.CriticalZone = "a" }, Warning},
+		"non-member":       {func(m *status.Cluster) { m.Servers[0].State = "non-member" }, Warning},
+		"suspect log":      {func(m *status.Cluster) { m.Servers[0].SuspectLog = true }, Warning},
+		"ineligible":       {func(m *status.Cluster) { m.Servers[0].Eligible = false }, Warning},
 	} {
-		d := &daemon{members: members{UUID: "uuid", Servers: []server{{State: "member", Alive: true, Eligible: true}}}}
-		d.status.Cluster.Role = "server"
-		c.change(&d.members)
+		servers := []status.Server{{State: "member", Alive: true, Eligible: true}}
+		report := status.Report{Cluster: &status.Cluster{Role: "server", Membership: &status.Membership{UUID: "uuid", Servers: servers}}}
+		c.change(report.Cluster)
+		d := &daemon{status: report, members: report}
 		expectStatus(t, name, d.checkCluster, c.want)
 	}
 }

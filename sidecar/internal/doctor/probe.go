@@ -20,6 +20,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -76,24 +77,24 @@ type connection struct {
 }
 
 // decodeStatus returns the daemon's response to the requests of statusFrames.
-func (c connection) decodeStatus() (status daemonStatus, err error) {
+func (c connection) decodeStatus() (report status.Report, err error) {
 	for _, frame := range c.Frames {
 		if _, _, err := client.DecodeResponse(frame); err != nil {
-			return status, err
+			return report, err
 		}
 	}
 	if len(c.Frames) != 2 {
-		return status, errors.New("no valid response")
+		return report, errors.New("no valid response")
 	}
-	err = wire.DecodeResult(c.Frames[1], &status)
-	return status, err
+	err = wire.DecodeResult(c.Frames[1], &report)
+	return report, err
 }
 
 // statusFrames encodes a handshake and a status request for the probe.
 func statusFrames() string {
 	hello := client.AppendRequest(nil, 1, wire.Hello.String(), client.NewParams("version", client.ProtocolVersion, "client", "coatcheck doctor"))
-	status := client.AppendRequest(nil, 2, wire.ServerStatus.String(), nil)
-	return base64.StdEncoding.EncodeToString(hello) + "," + base64.StdEncoding.EncodeToString(status)
+	request := client.AppendRequest(nil, 2, wire.ServerStatus.String(), nil)
+	return base64.StdEncoding.EncodeToString(hello) + "," + base64.StdEncoding.EncodeToString(request)
 }
 
 // probe fills in the pool's fields.

@@ -17,6 +17,7 @@ import (
 var layers = [][]string{
 	{"platform", "loglimit"},
 	{"command", "clock", "session/phpsession", "fsutil", "proc"},
+	{"status"},
 	{"wire", "store", "session", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
 	{"client", "locks/liveness", "journal"},
 	{"cluster/transport", "cluster/routing", "cluster/readlease"},

@@ -22,14 +22,11 @@ const (
 	ServerStatus
 	ServerLocks
 	ServerSessions
-	ServerOverview
-	ServerDiagnostics
 	ServerDump
 	ServerCancel
 	ServerEndRequest
 	ServerSetLiveness
 
-	ClusterMembers
 	ClusterJoin
 	ClusterForget
 	ClusterReload
@@ -123,17 +120,14 @@ var methods = [...]MethodSpec{
 
 	Hello:             {Name: "hello", schema: schemaOf[HelloRequest, HelloResponse]()},
 	ServerPing:        {Name: "server.ping", schema: schemaOf[EmptyRequest, BoolResponse](), Retry: RetryAlways},
-	ServerStatus:      {Name: "server.status", schema: schemaOf[EmptyRequest, Pairs](), Retry: RetryAlways},
+	ServerStatus:      {Name: "server.status", schema: schemaOf[StatusRequest, StatusResponse](), Retry: RetryAlways},
 	ServerLocks:       {Name: "server.locks", schema: schemaOf[ServerLocksRequest, List[HeldLockRow]](), Retry: retryOf(command.OpListHeldLocks)},
 	ServerSessions:    {Name: "server.sessions", schema: schemaOf[ServerSessionsRequest, List[SessionRow]](), Retry: retryOf(command.OpListSessions)},
-	ServerOverview:    {Name: "server.overview", schema: schemaOf[EmptyRequest, TextResponse](), Retry: RetryAlways},
-	ServerDiagnostics: {Name: "server.diagnostics", schema: schemaOf[EmptyRequest, DiagnosticsResponse](), Retry: RetryAlways},
 	ServerDump:        {Name: "server.dump", schema: schemaOf[DumpRequest, DumpResponse]()},
 	ServerCancel:      {Name: "server.cancel", schema: schemaOf[CancelRequest, NilResponse]()},
 	ServerEndRequest:  {Name: "server.end_request", schema: schemaOf[EndRequest, NilResponse](), Releases: true},
 	ServerSetLiveness: {Name: "server.set_liveness", schema: schemaOf[SetLivenessRequest, NilResponse]()},
 
-	ClusterMembers:        {Name: "cluster.members", schema: schemaOf[EmptyRequest, Pairs](), Retry: RetryAlways},
 	ClusterJoin:           {Name: "cluster.join", schema: schemaOf[ClusterJoinRequest, BoolResponse]()},
 	ClusterForget:         {Name: "cluster.forget", schema: schemaOf[ClusterForgetRequest, BoolResponse]()},
 	ClusterReload:         {Name: "cluster.reload", schema: schemaOf[EmptyRequest, ClusterReloadResponse]()},

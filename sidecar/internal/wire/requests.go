@@ -27,6 +27,12 @@ type SetLivenessRequest struct {
 	LivenessID int64 `wire:"liveness"`
 }
 
+// StatusRequest selects the optional parts of a status report.
+type StatusRequest struct {
+	Members bool `wire:"members"`
+	Details bool `wire:"details"`
+}
+
 // ServerLocksRequest lists the held locks of a tenant, including session locks.
 type ServerLocksRequest struct {
 	Limit int64 `wire:"limit"`

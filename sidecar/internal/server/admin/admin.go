@@ -23,19 +23,16 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
 // Config holds the handler's dependencies.
 type Config struct {
 	Executor   command.Executor // must wake lock waiters on release
 	Metrics    prometheus.Gatherer
-	Ready      func() error                              // returns nil if the daemon is ready
-	SafeToStop func() error                              // returns nil if no quorum depends on the daemon
-	Status     func(context.Context) (wire.Pairs, error) // result of server.status
-	// Members returns the result of cluster.members. It is nil on a standalone daemon.
-	Members  func(context.Context) (wire.Pairs, error)
-	Overview func(context.Context) (Overview, error)
+	Ready      func() error // returns nil if the daemon is ready
+	SafeToStop func() error // returns nil if no quorum depends on the daemon
+	Status     func(context.Context, status.Query) status.Report
 	// Token authenticates TCP requests. It may be empty only for a loopback or Unix listener.
 	Token        string
 	SingleTenant bool // allows unauthenticated local users to release locks
@@ -124,17 +121,19 @@ func handleCheck(check func() error, success string) http.HandlerFunc {
 }
 
 func (s *server) handleStatus(w http.ResponseWriter, r *http.Request) {
-	status, err := s.cfg.Status(r.Context())
-	s.writeJSON(w, status, err)
+	s.writeJSON(w, s.cfg.Status(r.Context(), status.Query{}))
 }
 
 func (s *server) handleMembers(w http.ResponseWriter, r *http.Request) {
-	if s.cfg.Members == nil {
+	cluster := s.cfg.Status(r.Context(), status.Query{Members: true}).Cluster
+	switch {
+	case cluster == nil:
 		http.Error(w, "clustering is disabled: cluster.role is not set", http.StatusNotFound)
-		return
+	case cluster.Membership == nil:
+		http.Error(w, cluster.MembersError, http.StatusServiceUnavailable)
+	default:
+		s.writeJSON(w, cluster)
 	}
-	members, err := s.cfg.Members(r.Context())
-	s.writeJSON(w, members, err)
 }
 
 func (s *server) handleLocks(w http.ResponseWriter, r *http.Request) {
@@ -203,12 +202,7 @@ func (s *server) abortResponse(err error) {
 	panic(http.ErrAbortHandler)
 }
 
-// writeJSON responds with v, or with status 503 if err is not nil.
-func (s *server) writeJSON(w http.ResponseWriter, v any, err error) {
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
+func (s *server) writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(v); err != nil {
 		s.cfg.Log.Debug("failed to write admin response", "error", err)

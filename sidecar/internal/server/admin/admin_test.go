@@ -19,8 +19,8 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
-	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // fixture serves the admin endpoints from an in-memory store, with error injection.
@@ -41,11 +41,8 @@ func newFixture(t *testing.T) *fixture {
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "coatcheck_test_total", Help: "h"}, func() float64 { return 7 }))
 	f.cfg = Config{
-		Executor: f, Metrics: reg, Log: slog.New(slog.DiscardHandler), Overview: f.overview, SingleTenant: true,
+		Executor: f, Metrics: reg, Log: slog.New(slog.DiscardHandler), Status: f.report, SingleTenant: true,
 		Ready: func() error { return f.readyErr },
-		Status: func(context.Context) (wire.Pairs, error) {
-			return wire.Pairs{{Key: "version", Value: "test"}}, f.injectedErr
-		},
 	}
 	f.h = New(f.cfg)
 	return f
@@ -93,8 +90,13 @@ func (f *fixture) getRows(path string) []map[string]any {
 func TestEndpoints(t *testing.T) {
 	f := newFixture(t)
 	standalone := f.h
-	f.cfg.Members = func(context.Context) (wire.Pairs, error) {
-		return wire.Pairs{{Key: "cluster", Value: "shop"}}, f.injectedErr
+	f.cfg.Status = func(ctx context.Context, q status.Query) status.Report {
+		report := f.report(ctx, q)
+		report.Cluster = &status.Cluster{ID: "shop", MembersError: report.Error}
+		if report.Error == "" {
+			report.Cluster.Membership = new(status.Membership)
+		}
+		return report
 	}
 	inCluster := New(f.cfg)
 	f.h = standalone
@@ -108,16 +110,17 @@ func TestEndpoints(t *testing.T) {
 		}
 	}
 	check(map[string]string{
-		"GET /healthz": "200 ok\n", "GET /readyz": "200 ready\n", "GET /metrics": "200 # HELP coatcheck_test_total", "GET /v1/status": `200 {"version":"test"}`,
+		"GET /healthz": "200 ok\n", "GET /readyz": "200 ready\n", "GET /metrics": "200 # HELP coatcheck_test_total", "GET /v1/status": `200 {"version":"test",`,
 		"GET /v1/members": "404 clustering is disabled", "GET /status": "404", "POST /": "405", "GET /v1/locks/x": "404", "POST /v1/locks": "405", "DELETE /v1/sessions": "405",
 	})
 	f.h = inCluster
-	check(map[string]string{"GET /v1/members": `200 {"cluster":"shop"}`})
+	check(map[string]string{"GET /v1/members": `200 {"id":"shop",`})
 	f.readyErr, f.injectedErr = errors.New("the daemon is shutting down"), command.ErrOutcomeUnknown
 	unknown := "503 " + command.ErrOutcomeUnknown.Error()
 	check(map[string]string{ // errors must not be reported as empty listings
 		"GET /healthz": "200", "GET /readyz": "503 the daemon is shutting down",
-		"GET /v1/status": unknown, "GET /v1/locks": unknown, "GET /v1/sessions": unknown, "GET /v1/members": unknown,
+		"GET /v1/status": `200 {"version":"test","uptime_ms":0,"connections":0,"waiters":0,"error":"` + command.ErrOutcomeUnknown.Error(),
+		"GET /v1/locks":  unknown, "GET /v1/sessions": unknown, "GET /v1/members": unknown,
 	})
 }
 
@@ -214,10 +217,10 @@ func TestAuthenticate_PreventsDNSRebinding(t *testing.T) {
 func TestConcurrencyLimit_PerEndpoint(t *testing.T) {
 	f := newFixture(t)
 	unblock, entered := make(chan struct{}), make(chan struct{})
-	f.h = New(Config{Metrics: prometheus.NewRegistry(), Status: func(context.Context) (wire.Pairs, error) {
+	f.h = New(Config{Metrics: prometheus.NewRegistry(), Status: func(context.Context, status.Query) status.Report {
 		entered <- struct{}{}
 		<-unblock
-		return nil, nil
+		return status.Report{}
 	}})
 	var wg sync.WaitGroup
 	for range maxConcurrentRequests {

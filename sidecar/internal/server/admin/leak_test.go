@@ -17,9 +17,7 @@ const (
 func TestRelease_DoesNotConfirmIDPrefixes(t *testing.T) {
 	f := newFixture(t)
 	f.lock(true, secretID, secretToken)
-	overview, err := f.overview(t.Context())
-	check.Must(t, err)
-	query, err := url.ParseQuery(string(overview.Locks[0].Query()))
+	query, err := url.ParseQuery(string(grantQuery(f.heldLocks(t.Context())[0])))
 	check.Must(t, err)
 	query.Set("name", "wrong")
 	wantCode, wantBody := f.request("GET", "/release?"+query.Encode())
@@ -42,9 +40,7 @@ func TestPages_ShowNoPartOfIDsOrTokens(t *testing.T) {
 	f := newFixture(t)
 	f.execute(&command.SessionCommit{Header: command.Header{Key: []byte(secretID)}, Value: []byte("x"), TTLMillis: 60_000})
 	f.lock(true, secretID, secretToken)
-	overview, err := f.overview(t.Context())
-	check.Must(t, err)
-	for _, path := range []string{"/", "/v1/locks", "/v1/sessions", "/release?" + string(overview.Locks[0].Query())} {
+	for _, path := range []string{"/", "/v1/locks", "/v1/sessions", "/release?" + string(grantQuery(f.heldLocks(t.Context())[0]))} {
 		_, body := f.request("GET", path)
 		if !strings.Contains(body, string(command.HandleOf(secretID))) {
 			t.Errorf("%s lacks the handle", path)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
 // The demo is served and mounted on its own, so it has copies of the files that it shares.
@@ -20,14 +21,19 @@ import (
 var web embed.FS
 
 var templates = template.Must(template.New("").Funcs(template.FuncMap{
-	"count": FormatCount, "size": FormatSize, "duration": FormatMillis, "rate": FormatRate,
-	"chart": renderChart,
-	"bar":   func(part, total int64) template.HTML { return renderBar(float64(part) / float64(max(1, total))) },
+	"count":    status.FormatCount,
+	"size":     status.FormatSize,
+	"duration": status.FormatMillis,
+	"rate":     status.FormatRate,
+	"cells":    workerCells,
+	"grant":    grantQuery,
+	"chart":    renderChart,
+	"bar":      func(part, total int64) template.HTML { return renderBar(float64(part) / float64(max(1, total))) },
 }).ParseFS(web, "web/status.html"))
 
 // statusPage is the data for the status template.
 type statusPage struct {
-	Overview
+	status.Report
 	Notice     string
 	CanRelease bool
 }
@@ -36,28 +42,29 @@ type statusPage struct {
 func (p *statusPage) MultiTenant() bool { return len(p.Tenants) > 1 }
 
 // Last returns the newest sample, or nil.
-func (p *statusPage) Last() *Sample {
-	if len(p.History) == 0 {
+func (p *statusPage) Last() *status.Sample {
+	history := p.Details.History
+	if len(history) == 0 {
 		return nil
 	}
-	return &p.History[len(p.History)-1]
+	return &history[len(history)-1]
 }
 
 // MoreLocks returns how many held locks are not listed.
-func (p *statusPage) MoreLocks() int { return max(0, p.LocksHeld-len(p.Locks)) }
+func (p *statusPage) MoreLocks() int { return max(0, p.Locks-len(p.Details.Locks)) }
 
-// Cells returns the busy state of each cell in the worker grid.
-func (p *Pool) Cells() []bool {
+// workerCells returns the busy state of each cell in the worker grid.
+func workerCells(p *status.Workers) []bool {
 	const maxCells = 200
-	cells := make([]bool, min(p.Total, maxCells))
+	cells := make([]bool, min(p.Total(), maxCells))
 	for i := range min(p.Busy, len(cells)) {
 		cells[i] = true
 	}
 	return cells
 }
 
-// Query returns the query string that identifies this grant to /release.
-func (l Lock) Query() template.URL {
+// grantQuery returns the query string that identifies a grant to /release.
+func grantQuery(l status.Lock) template.URL {
 	q := url.Values{
 		"kind": {l.Kind}, "tenant": {l.Tenant}, "bucket": {l.Bucket}, "name": {l.Name},
 		"fencing_token": {strconv.FormatUint(l.FencingToken, 10)},
@@ -72,12 +79,8 @@ var notices = map[string]string{
 }
 
 func (s *server) handleStatusPage(w http.ResponseWriter, r *http.Request) {
-	o, err := s.cfg.Overview(r.Context())
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	s.render(w, "status", &statusPage{Overview: o, Notice: notices[r.FormValue("notice")], CanRelease: s.canRelease(r)})
+	report := s.cfg.Status(r.Context(), status.Query{Members: true, Details: true})
+	s.render(w, "status", &statusPage{Report: report, Notice: notices[r.FormValue("notice")], CanRelease: s.canRelease(r)})
 }
 
 // render executes a template. The content security policy blocks third-party resources and framing.
@@ -145,9 +148,7 @@ func (s *server) confirmRelease(w http.ResponseWriter, r *http.Request) {
 	case l == nil:
 		http.Redirect(w, r, "/?notice=not_held", http.StatusSeeOther)
 	default:
-		var o Overview
-		o.AddLock(*l, nil, 0, now)
-		s.render(w, "release", struct{ Lock Lock }{o.Locks[0]})
+		s.render(w, "release", struct{ Lock status.Lock }{status.NewLock(*l, now)})
 	}
 }
 

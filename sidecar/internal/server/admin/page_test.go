@@ -12,19 +12,30 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
-// overview lists the locks in the fixture's store, each with fake waiters.
-func (f *fixture) overview(ctx context.Context) (Overview, error) {
+// report lists the locks in the fixture's store, each with fake waiters.
+func (f *fixture) report(ctx context.Context, _ status.Query) status.Report {
+	report := status.Report{Version: "test", Details: &status.Details{Host: "web1"}}
 	cmd := &command.ListHeldLocks{Limit: 100}
-	r, err := f.executor.Do(ctx, cmd)
-	o := Overview{Host: "web1", Version: "test", LocksHeld: len(cmd.Response.Locks), Tenants: []Tenant{{Name: "default"}}}
-	for _, l := range cmd.Response.Locks {
-		o.AddLock(l, []locks.Waiter{{Client: command.ClientInfo{PID: 77, Script: "/srv/waits.php"}}}, 5, r.Now)
+	r, err := f.Do(ctx, cmd)
+	if err != nil {
+		report.Error = err.Error()
+		return report
 	}
-	o.SortLocks()
-	return o, err
+	report.Contents = &status.Contents{Locks: len(cmd.Response.Locks)}
+	for _, l := range cmd.Response.Locks {
+		lock := status.NewLock(l, r.Now)
+		lock.Waiting = 5
+		lock.Waiters = []status.Process{{PID: 77, Script: "/srv/waits.php"}}
+		report.Details.Locks = append(report.Details.Locks, lock)
+	}
+	return report
+}
+
+func (f *fixture) heldLocks(ctx context.Context) []status.Lock {
+	return f.report(ctx, status.Query{}).Details.Locks
 }
 
 // postForm submits a form. header holds alternating names and values.
@@ -70,14 +81,38 @@ func TestStatusPage_ShowsHolderAndWaiters(t *testing.T) {
 }
 
 func TestStatusPage_ExplainsIncompleteClusters(t *testing.T) {
-	for want, c := range map[string]*Cluster{
-		"no server responds":         {Role: "agent"},
-		"not bootstrapped":           {Role: "server", Servers: []Server{{Name: "a"}}},
-		"no contact yet":             {UUID: "u", Servers: []Server{{Name: "a", LastContactMS: -1}}},
-		"Zone east holds the quorum": {UUID: "u", Servers: []Server{{Name: "a"}}, CriticalZone: "east"},
+	servers := []status.Server{{Name: "a"}}
+	for want, m := range map[string]*status.Membership{
+		"no server responds":         nil,
+		"not bootstrapped":           {Servers: servers},
+		"no contact yet":             {UUID: "u", Servers: servers},
+		"last contact: 0 ms":         {UUID: "u", Servers: []status.Server{{Name: "a", LastContactMS: new(int64)}}},
+		"Zone east holds the quorum": {UUID: "u", Servers: servers, CriticalZone: "east"},
 	} {
 		f := newFixture(t)
-		f.cfg.Overview = func(context.Context) (Overview, error) { return Overview{Cluster: c}, nil }
+		f.cfg.Status = func(ctx context.Context, q status.Query) status.Report {
+			report := f.report(ctx, q)
+			report.Cluster = &status.Cluster{Membership: m}
+			return report
+		}
+		f.h = New(f.cfg)
+		if code, body := f.request("GET", "/"); code != http.StatusOK || !strings.Contains(body, want) {
+			t.Errorf("status %d; want 200 with %q: %s", code, want, body)
+		}
+	}
+}
+
+func TestStatusPage_ShowsPoolOrItsError(t *testing.T) {
+	for want, pool := range map[string]*status.Pool{
+		"2 of 5 workers are busy": {Workers: &status.Workers{Name: "www", Busy: 2, Idle: 3}},
+		"connection refused":      {Error: "connection refused"},
+	} {
+		f := newFixture(t)
+		f.cfg.Status = func(ctx context.Context, q status.Query) status.Report {
+			report := f.report(ctx, q)
+			report.Pool = pool
+			return report
+		}
 		f.h = New(f.cfg)
 		if code, body := f.request("GET", "/"); code != http.StatusOK || !strings.Contains(body, want) {
 			t.Errorf("status %d; want 200 with %q: %s", code, want, body)
@@ -98,28 +133,27 @@ func TestRelease_RevokesOnlyConfirmedGrant(t *testing.T) {
 	for _, session := range []bool{true, false} {
 		f := newFixture(t)
 		f.lock(session, "abcdefSECRET", "first")
-		o, _ := f.overview(t.Context())
-		query, err := url.ParseQuery(string(o.Locks[0].Query()))
+		query, err := url.ParseQuery(string(grantQuery(f.heldLocks(t.Context())[0])))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if code, body := f.request("GET", "/release?"+query.Encode()); code != http.StatusOK || !strings.Contains(body, `<form method="post"`) || !strings.Contains(body, "PID 42") {
 			t.Errorf("confirmation page: %d %s", code, body)
 		}
-		if o, _ := f.overview(t.Context()); o.LocksHeld != 1 {
+		if held := f.heldLocks(t.Context()); len(held) != 1 {
 			t.Error("GET /release released the lock")
 		}
 		if w := f.postForm("/release", query); w.Code != http.StatusSeeOther || w.Header().Get("Location") != "/?notice=released" {
 			t.Errorf("the release: %d %s", w.Code, w.Body)
 		}
-		if o, _ := f.overview(t.Context()); o.LocksHeld != 0 {
-			t.Errorf("still held: %+v", o.Locks)
+		if held := f.heldLocks(t.Context()); len(held) != 0 {
+			t.Errorf("still held: %+v", held)
 		}
 		f.lock(session, "abcdefSECRET", "second")
 		if w := f.postForm("/release", query); w.Header().Get("Location") != "/?notice=not_held" {
 			t.Errorf("stale release: %d %v", w.Code, w.Header())
 		}
-		if o, _ := f.overview(t.Context()); o.LocksHeld != 1 {
+		if held := f.heldLocks(t.Context()); len(held) != 1 {
 			t.Error("stale release revoked the next holder's grant")
 		}
 	}
@@ -128,8 +162,7 @@ func TestRelease_RevokesOnlyConfirmedGrant(t *testing.T) {
 func TestRelease_RejectsCrossOriginRequests(t *testing.T) {
 	f := newFixture(t)
 	f.lock(false, "nightly", "t")
-	o, _ := f.overview(t.Context())
-	query, _ := url.ParseQuery(string(o.Locks[0].Query()))
+	query, _ := url.ParseQuery(string(grantQuery(f.heldLocks(t.Context())[0])))
 	for _, header := range [][]string{
 		{"Sec-Fetch-Site", "cross-site"},
 		{"Sec-Fetch-Site", "same-site"},
@@ -196,33 +229,6 @@ func TestAccessControl(t *testing.T) {
 		}
 		if code := send("GET", "/readyz", func(*http.Request) {}); code != 200 {
 			t.Errorf("%s: /readyz returned %d", c.name, code)
-		}
-	}
-}
-
-func TestFormatting(t *testing.T) {
-	for got, want := range map[string]string{
-		FormatCount(0): "0", FormatCount(1234567): "1\u202f234\u202f567", FormatCount(999): "999",
-		FormatSize(0): "0 B", FormatSize(999): "999 B", FormatSize(1536): "1.5 KiB", FormatSize(200 << 20): "200 MiB", FormatSize(1 << 30): "1.0 GiB",
-		FormatMillis(5): "5 ms", FormatMillis(1500): "1.5 s", FormatMillis(90_000): "90 s", FormatMillis(600_000): "10 min", FormatMillis(10_800_000): "3 h", FormatMillis(864_000_000): "10 days",
-		FormatRate(0): "0", FormatRate(1.25): "1.2", FormatRate(1234.5): "1\u202f235",
-	} {
-		if got != want {
-			t.Errorf("%q, want %q", got, want)
-		}
-	}
-}
-
-func TestLockScope_OmitsEmptySessionPrefix(t *testing.T) {
-	for _, tc := range []struct{ kind, bucket, want string }{
-		{"session", "", "www-data"},
-		{"session", "shop", "www-data:shop"},
-		{"session", command.Namespace{Prefix: "shop", Copy: 7}.Bucket(), "www-data:shop"},
-		{"lock", "jobs:", "jobs:"},
-		{"lock", "", ""},
-	} {
-		if got := (Lock{Kind: tc.kind, Bucket: tc.bucket, Owner: "www-data"}).Scope(); got != tc.want {
-			t.Errorf("%s in bucket %q: Scope() = %q, want %q", tc.kind, tc.bucket, got, tc.want)
 		}
 	}
 }

@@ -11,8 +11,6 @@ import (
 // Cluster is the membership API exposed to operators. A returned *wire.Error is passed to the
 // client unchanged.
 type Cluster interface {
-	// Members returns this node's view of the membership.
-	Members(ctx context.Context) (wire.Pairs, error)
 	// Bootstrap founds a cluster of the named servers, unless they form one already.
 	Bootstrap(ctx context.Context, servers []string) error
 	// AddServer adds a running server, in place of another unless replaces is empty. Like the other
@@ -29,14 +27,6 @@ type Cluster interface {
 	AcceptDataLoss(ctx context.Context) (int, error)
 	// Reload reloads the secrets and certificates, and returns the fingerprints of the secrets.
 	Reload() ([]string, error)
-}
-
-// clusterMembers is read-only and, like lock.list, requires no operator privileges.
-func clusterMembers(c *conn, _ wire.EmptyRequest) (wire.Pairs, error) {
-	if c.s.cfg.Cluster == nil {
-		return nil, noClusterError()
-	}
-	return deferResponse(c, &wait{}, c.s.cfg.Cluster.Members)
 }
 
 func clusterBootstrap(c *conn, req wire.ClusterBootstrapRequest) (wire.BoolResponse, error) {

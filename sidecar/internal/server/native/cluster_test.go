@@ -12,7 +12,7 @@ import (
 
 func TestClusterMethods_RejectedInStandaloneMode(t *testing.T) {
 	cli := startServer(t, nil).connect()
-	for _, method := range []string{"cluster.members", "cluster.verify", "cluster.accept_data_loss", "cluster.reload"} {
+	for _, method := range []string{"cluster.verify", "cluster.accept_data_loss", "cluster.reload"} {
 		cli.mustFail(wire.Refused, "no_cluster", method)
 	}
 }

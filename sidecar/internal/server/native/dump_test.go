@@ -18,9 +18,8 @@ import (
 
 func TestDump_RequiresOperatorOnMainSocket(t *testing.T) {
 	tenantClient := startServer(t, func(c *Config, _ *locks.Config) { c.IsMainSocket = false }).connect()
-	for _, method := range []string{"server.dump", "server.overview", "server.diagnostics"} {
-		tenantClient.mustFail(wire.Refused, "not_operator", method)
-	}
+	tenantClient.mustFail(wire.Refused, "not_operator", "server.dump")
+	tenantClient.mustFail(wire.Refused, "not_operator", "server.status", "details", true)
 
 	s := startServer(t, nil).s
 	// The peer credentials are faked because changing the UID requires root.

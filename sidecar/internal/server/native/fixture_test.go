@@ -2,6 +2,7 @@ package native
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +19,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -53,7 +55,7 @@ func startServerWith(t testing.TB, executor command.Executor, configure func(*Co
 		Path: srv.path, Permissions: server.SocketPermissions{Mode: 0o660}, Tenant: tenant.New("default", tenant.Limits{}, nil), MaxFrame: 1 << 20,
 		Connections: tenant.NewQuota(100), MessageTimeout: testTimeout, Version: "test", IsMainSocket: true,
 		Log: log, Metrics: NewMetrics(reg),
-		Status: func() (wire.Pairs, error) { return wire.Fields("version", "test"), nil },
+		Status: func(context.Context, status.Query) status.Report { return status.Report{Version: "test"} },
 	}
 	lcfg := locks.Config{
 		Lease: 30 * time.Second, MaxHold: 10 * time.Minute,

@@ -9,6 +9,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -105,18 +106,25 @@ func endRequest(c *conn, req wire.EndRequest) (wire.NilResponse, error) {
 }
 
 // serverStatus defers its response only if it has to query php-fpm.
-func serverStatus(c *conn, _ wire.EmptyRequest) (wire.Pairs, error) {
-	status, err := c.s.cfg.Status()
-	if err != nil {
-		return nil, err
+func serverStatus(c *conn, req wire.StatusRequest) (wire.StatusResponse, error) {
+	query := status.Query{Tenant: c.s.cfg.Tenant.Name, Members: req.Members}
+	if req.Details {
+		if err := c.requireOperator("view all tenants"); err != nil {
+			return wire.StatusResponse{}, err
+		}
+		query.Tenant = ""
+		query.Details = true
 	}
-	status = append(status, wire.Pair{Key: "session_user", Value: c.sessions.Caller().User})
-	if c.s.cfg.Pool == nil {
-		return status, nil
+	sessionUser := c.sessions.Caller().User
+	respond := func(ctx context.Context) (wire.StatusResponse, error) {
+		report := c.s.cfg.Status(ctx, query)
+		report.SessionUser = sessionUser
+		return wire.StatusResponse(report), nil
 	}
-	return deferResponse(c, &wait{}, func(ctx context.Context) (wire.Pairs, error) {
-		return append(status, c.s.cfg.Pool(ctx)...), nil
-	})
+	if c.s.cfg.StatusMayBlock || req.Members || req.Details {
+		return deferResponse(c, &wait{}, respond)
+	}
+	return respond(c.s.net.Context)
 }
 
 // acquireResult is the outcome of a lock acquisition, including any wait.

@@ -1,8 +1,6 @@
 package native
 
 import (
-	"context"
-
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -63,23 +61,4 @@ func serverLocks(c *conn, req wire.ServerLocksRequest) (wire.List[wire.HeldLockR
 		rows[i] = wire.HeldLockRow{HeldLock: locks.DescribeLock(l, r.Now), Waiters: waiters}
 	}
 	return rows, nil
-}
-
-// serverOverview responds with the status page data. It covers all tenants, so it is restricted to
-// operators.
-func serverOverview(c *conn, _ wire.EmptyRequest) (wire.TextResponse, error) {
-	if err := c.requireOperator("view all tenants"); err != nil {
-		return "", err
-	}
-	return deferResponse(c, &wait{}, func(ctx context.Context) (wire.TextResponse, error) {
-		text, err := c.s.cfg.Overview(ctx)
-		return wire.TextResponse(text), err
-	})
-}
-
-func serverDiagnostics(c *conn, _ wire.EmptyRequest) (wire.DiagnosticsResponse, error) {
-	if err := c.requireOperator("view all tenants"); err != nil {
-		return wire.DiagnosticsResponse{}, err
-	}
-	return deferResponse(c, &wait{}, c.s.cfg.Diagnostics)
 }

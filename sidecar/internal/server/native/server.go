@@ -15,6 +15,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -36,15 +37,10 @@ type Config struct {
 	Version        string         // daemon version, reported in the handshake
 	// UserAliases maps a user name, a UID or "*" to the user whose sessions it shares.
 	UserAliases map[string]string
-	// Status returns the server.status response for this tenant.
-	Status func() (wire.Pairs, error)
-	// Pool queries php-fpm for the pool fields of server.status, and may block. It is nil unless
-	// this tenant has a pool.
-	Pool func(context.Context) wire.Pairs
-	// Overview returns the data of the status page as JSON.
-	Overview func(context.Context) ([]byte, error)
-	// Diagnostics returns the server.diagnostics response, and may block.
-	Diagnostics func(context.Context) (wire.DiagnosticsResponse, error)
+	// Status returns a status report.
+	Status func(context.Context, status.Query) status.Report
+	// StatusMayBlock means that even this tenant's basic report queries php-fpm or other nodes.
+	StatusMayBlock bool
 	// IsMainSocket lets operators manage all tenants and the cluster through this socket.
 	IsMainSocket bool
 	// Liveness tracks which clients still need their locks across a restart. It may be nil.

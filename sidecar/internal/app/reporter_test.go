@@ -1,8 +1,9 @@
 package app
 
 import (
-	"encoding/json"
 	"fmt"
+	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,28 +12,28 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// fetchOverview requests the status page data, as `coatcheck top` does.
-func fetchOverview(t *testing.T, a *App) (o admin.Overview) {
+// fetchDetails requests a complete report, as `coatcheck top` does.
+func fetchDetails(t *testing.T, a *App) (o status.Report) {
 	t.Helper()
-	text := mustCall(t, dial(t, a.cfg), "server.overview")
-	if err := json.Unmarshal([]byte(text.(string)), &o); err != nil {
-		t.Fatalf("%v: %s", err, text)
+	if err := dial(t, a.cfg).CallInto(t.Context(), "server.status", wire.Fields("members", true, "details", true), &o); err != nil {
+		t.Fatal(err)
 	}
 	return o
 }
 
-func TestOverview_ListsHoldersAndWaiters(t *testing.T) {
+func TestStatusDetails_ListsHoldersAndWaiters(t *testing.T) {
 	cfg := testConfig(t.TempDir())
-	checkOverviewListsHoldersAndWaiters(t, startApp(t, cfg), dial(t, cfg))
+	checkDetailsListsHoldersAndWaiters(t, startApp(t, cfg), dial(t, cfg))
 }
 
 // An agent stores nothing, and shows the locks that are held through other nodes.
-func TestOverview_CoversClusterOnAgent(t *testing.T) {
+func TestStatusDetails_CoversClusterOnAgent(t *testing.T) {
 	tc := newTestCluster(t)
 	const memoryLimit = 30 << 20
 	for i := range tc.cfgs {
@@ -42,16 +43,16 @@ func TestOverview_CoversClusterOnAgent(t *testing.T) {
 	other := tc.addAgent()
 	tc.startAll()
 	a := tc.apps[agent]
-	checkOverviewListsHoldersAndWaiters(t, a, dial(t, tc.cfgs[other]))
+	checkDetailsListsHoldersAndWaiters(t, a, dial(t, tc.cfgs[other]))
 
-	var o admin.Overview
+	var o status.Report
 	waitFor(t, "both agents are counted", func() bool {
-		o = fetchOverview(t, a)
-		return len(o.Cluster.Agents) == 2
+		o = fetchDetails(t, a)
+		return o.Cluster.Agents == 2
 	})
-	if o.Scope != "cluster" || o.Incomplete || o.MemoryLimit != memoryLimit || len(o.Cluster.Servers) != 3 ||
+	if o.Scope != "cluster" || o.Contents == nil || o.MemoryLimit != memoryLimit || len(o.Cluster.Servers) != 3 ||
 		o.Cluster.Servers[1].Zone != "zone2" || o.Cluster.Servers[1].State != "member" {
-		t.Errorf("overview = %+v, want three servers and the capacity of one", o)
+		t.Errorf("report = %+v, want three servers and the capacity of one", o)
 	}
 	if _, page := adminGet(t, a.cfg, "/"); !strings.Contains(page, "<td>zone2</td>") || !strings.Contains(page, "2 connected") {
 		t.Errorf("the status page does not list the zones and the agents: %s", page)
@@ -67,10 +68,10 @@ func TestOverview_CoversClusterOnAgent(t *testing.T) {
 	tc.crash(1)
 	tc.crash(2)
 	waitFor(t, "the agent knows of the outage", func() bool { return a.ready() != nil })
-	o = fetchOverview(t, a)
-	problems := strings.Join(o.Problems, "\n")
-	if !o.Incomplete || !strings.Contains(problems, "have no leader") || !strings.Contains(problems, "Server node2 is down") {
-		t.Errorf("overview = %+v, want it marked incomplete, with the cause", o)
+	o = fetchDetails(t, a)
+	problems := strings.Join(o.Details.Problems, "\n")
+	if o.Contents != nil || !strings.Contains(problems, "have no leader") || !strings.Contains(problems, "Server node2 is down") {
+		t.Errorf("report = %+v, want it marked incomplete, with the cause", o)
 	}
 	if code, page := adminGet(t, a.cfg, "/"); code != 200 || !strings.Contains(page, "The locks are unknown") {
 		t.Errorf("GET / without a quorum = %d %s", code, page)
@@ -88,24 +89,52 @@ func TestClusterCapacity_CountsEachKeyOnce(t *testing.T) {
 	}
 }
 
-func TestClassifyHealth_ReportsMostSeriousCondition(t *testing.T) {
-	for want, s := range map[admin.Health]replica.ServerStatus{
-		admin.HealthDown:       {SuspectLog: true, Ineligible: true, Lagging: 1},
-		admin.HealthSuspectLog: {Alive: true, SuspectLog: true, Ineligible: true, Lagging: 1},
-		admin.HealthIneligible: {Alive: true, Ineligible: true, Lagging: 1},
-		admin.HealthLagging:    {Alive: true, Lagging: 1},
-		admin.HealthOK:         {Alive: true},
-	} {
-		if got := classifyHealth(s); got != want {
-			t.Errorf("%+v: got %q, want %q", s, got, want)
+func TestStatus_IdentifiesLocalAgentAmongNamesakes(t *testing.T) {
+	tc := newTestCluster(t)
+	agents := []int{tc.addAgent(), tc.addAgent()}
+	for _, i := range agents {
+		tc.cfgs[i].Cluster.Name = "web"
+	}
+	tc.startAll()
+	var positions []int
+	for _, i := range agents {
+		var list []status.Agent
+		waitFor(t, "both agents are listed", func() bool {
+			list = fetchDetails(t, tc.apps[i]).Cluster.AgentList
+			return len(list) == 2
+		})
+		positions = append(positions, slices.IndexFunc(list, func(a status.Agent) bool { return a.Self }))
+	}
+	if slices.Sort(positions); !slices.Equal(positions, []int{0, 1}) {
+		t.Errorf("the agents mark the rows %v as themselves, want one row each", positions)
+	}
+}
+
+func TestStatus_ShowsTenantOnlyItsOwnUsage(t *testing.T) {
+	dir := t.TempDir()
+	cfg := testConfig(dir)
+	cfg.Tenants = []config.Tenant{{Name: "shop", Socket: filepath.Join(dir, "shop.sock"), Mode: 0o600}}
+	startApp(t, cfg)
+	shopConfig := cfg
+	shopConfig.Socket = cfg.Tenants[0].Socket
+	shop, main := dial(t, shopConfig), dial(t, cfg)
+	mustCall(t, shop, "kv.set", "key", "k", "value", "v")
+	wantFields := []string{
+		"connections", "evicted", "evicted_sessions", "locks", "memory", "memory_limit", "near_cache",
+		"protected_bytes", "session_user", "sessions", "uptime_ms", "values", "version", "waiters",
+	}
+	for c, wantValues := range map[*client.Client]int64{shop: 1, main: 0} {
+		report := mustCall(t, c, "server.status", "members", true).(map[string]any)
+		if fields := slices.Sorted(maps.Keys(report)); !slices.Equal(fields, wantFields) || report["values"] != wantValues {
+			t.Errorf("report = %v, want %d values and only the fields %v", report, wantValues, wantFields)
 		}
 	}
 }
 
-func checkOverviewListsHoldersAndWaiters(t *testing.T, a *App, holder *client.Client) {
+func checkDetailsListsHoldersAndWaiters(t *testing.T, a *App, holder *client.Client) {
 	cfg := a.cfg
 	waiter := dial(t, cfg)
-	for i := range 2 * admin.MaxLocks { // older, uncontended locks
+	for i := range 2 * status.MaxLocks { // older, uncontended locks
 		mustCall(t, holder, "lock.acquire", "name", fmt.Sprint("old", i), "token", "t")
 	}
 	mustCall(t, holder, "kv.set", "key", "k", "value", "v", "bucket", "pages")
@@ -119,22 +148,22 @@ func checkOverviewListsHoldersAndWaiters(t *testing.T, a *App, holder *client.Cl
 		done <- err
 	}()
 	waitFor(t, "the second client waits", func() bool { return a.locker.Waiting() == 1 })
-	o := fetchOverview(t, a)
-	if len(o.Locks) != admin.MaxLocks || o.LocksHeld != 2*admin.MaxLocks+1 || o.Locks[0].Name != string(command.HandleOf("abcdefSECRET")) || o.Locks[0].Holder.Script != "/srv/cart.php" || o.Locks[0].Waiting != 1 ||
-		len(o.Locks[0].Waiters) != 1 || o.Locks[0].Waiters[0].Script != "/srv/pay.php" || o.Waiting != 1 || o.Sessions != 1 {
-		t.Errorf("overview = %+v, want the contended session first, with its holder and waiter", o)
+	o := fetchDetails(t, a)
+	if len(o.Details.Locks) != status.MaxLocks || o.Locks != 2*status.MaxLocks+1 || o.Details.Locks[0].Name != string(command.HandleOf("abcdefSECRET")) || o.Details.Locks[0].Holder.Script != "/srv/cart.php" || o.Details.Locks[0].Waiting != 1 ||
+		len(o.Details.Locks[0].Waiters) != 1 || o.Details.Locks[0].Waiters[0].Script != "/srv/pay.php" || o.Waiters != 1 || o.Sessions != 1 {
+		t.Errorf("report = %+v, want the contended session first, with its holder and waiter", o)
 	}
-	for _, l := range o.Locks[1:] {
-		if l.Holder.ElapsedMS > o.Locks[1].Holder.ElapsedMS || !strings.HasPrefix(l.Name, "old") {
-			t.Errorf("locks = %+v, want the uncontended ones next, oldest first", o.Locks)
+	for _, l := range o.Details.Locks[1:] {
+		if l.Holder.ElapsedMS > o.Details.Locks[1].Holder.ElapsedMS || !strings.HasPrefix(l.Name, "old") {
+			t.Errorf("locks = %+v, want the uncontended ones next, oldest first", o.Details.Locks)
 		}
 	}
-	usage := map[string]admin.Usage{}
-	for _, u := range o.Tenants[0].Usage {
+	usage := map[string]status.Category{}
+	for _, u := range o.Tenants[0].MemoryDetails.Categories {
 		usage[u.Name] = u
 	}
-	if usage["Bucket pages"].Entries != 1 || usage["Bucket pages"].Bytes == 0 || usage["Sessions and locks"].Bytes == 0 || len(o.Problems) != 0 {
-		t.Errorf("memory %+v, problems %v", o.Tenants, o.Problems)
+	if usage["Bucket pages"].Entries != 1 || usage["Bucket pages"].Bytes == 0 || usage["Sessions and locks"].Bytes == 0 || len(o.Details.Problems) != 0 {
+		t.Errorf("memory %+v, problems %v", o.Tenants, o.Details.Problems)
 	}
 	code, body := adminGet(t, cfg, "/")
 	if code != 200 || !strings.Contains(body, "/pay") || strings.Contains(body, "SECRET") {
@@ -155,8 +184,8 @@ func TestMemoryFull_IsAProblemButKeepsTheDaemonReady(t *testing.T) {
 	for i := range 200 {
 		mustCall(t, c, "kv.set", "key", fmt.Sprint("k", i), "value", fmt.Sprint(i, value))
 	}
-	if o := fetchOverview(t, a); len(o.Problems) != 0 {
-		t.Errorf("problems with a full cache = %q, want none", o.Problems)
+	if o := fetchDetails(t, a); len(o.Details.Problems) != 0 {
+		t.Errorf("problems with a full cache = %q, want none", o.Details.Problems)
 	}
 	for i := range 92 {
 		mustCall(t, c, "session.import", "id", fmt.Sprint("id", i), "data", value, "ttl_ms", 60_000)
@@ -168,8 +197,8 @@ func TestMemoryFull_IsAProblemButKeepsTheDaemonReady(t *testing.T) {
 	if code, body := adminGet(t, cfg, "/readyz"); code != 200 {
 		t.Errorf("/readyz = %d %s, want 200", code, body)
 	}
-	if o := fetchOverview(t, a); len(o.Problems) != 1 {
-		t.Errorf("problems = %q, want exactly one", o.Problems)
+	if o := fetchDetails(t, a); len(o.Details.Problems) != 1 {
+		t.Errorf("problems = %q, want exactly one", o.Details.Problems)
 	}
 }
 
@@ -180,13 +209,13 @@ func TestHistory_ComputesRatesAndAverages(t *testing.T) {
 	if len(h.samples()) != 0 {
 		t.Error("the first add recorded a sample, want only a baseline")
 	}
-	for i := range admin.HistorySize + 10 {
-		now = now.Add(admin.HistoryInterval)
+	for i := range status.HistorySize + 10 {
+		now = now.Add(status.HistoryInterval)
 		h.add(now, i, totals{requests: 1000 + int64(i+1)*150, waits: locks.DurationTotals{Seconds: float64(i+1) * .5, Count: uint64(i+1) * 2}})
 	}
 	all := h.samples()
 	last := all[len(all)-1]
-	if len(all) != admin.HistorySize || last != (admin.Sample{Sessions: admin.HistorySize + 9, Requests: 10, WaitedMS: 250}) {
+	if len(all) != status.HistorySize || last != (status.Sample{Sessions: status.HistorySize + 9, Requests: 10, WaitedMS: 250}) {
 		t.Errorf("got %d samples ending with %+v", len(all), last)
 	}
 }

@@ -1,0 +1,201 @@
+package app
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
+	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
+	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+)
+
+// statusTimeout bounds a status request to php-fpm or to other nodes.
+const statusTimeout = time.Second
+
+// reporter builds status reports.
+type reporter struct {
+	cfg     config.Config
+	version string
+	started time.Time
+
+	// source executes the reads of a report. A server reads its own replicas, which needs no quorum.
+	// An agent stores nothing, so it queries the leaders.
+	source      command.Executor
+	node        *clusterNode  // nil in standalone mode
+	pool        *fastcgi.Pool // nil without an fpm address
+	tenants     *tenant.Set
+	nearCache   *nearcache.Cache
+	locker      *locks.Locker
+	lockMetrics *locks.Metrics
+	metrics     prometheus.Gatherer
+	ready       func() error
+	connections func() int // of all tenant sockets
+
+	history history
+}
+
+// report implements native.Config.Status and admin.Config.Status.
+func (r *reporter) report(ctx context.Context, q status.Query) status.Report {
+	report := status.Report{Version: r.version, UptimeMS: time.Since(r.started).Milliseconds(), Scope: r.scope()}
+	report.Usage = r.localUsage(q.Tenant)
+	if q.Details {
+		report.Details = new(status.Details)
+	}
+	if err := r.addContents(ctx, q, &report); err != nil {
+		report.Contents = nil
+		report.Tenants = nil
+		report.Error = err.Error()
+	}
+	if r.pool != nil && seesHost(q.Tenant) {
+		report.Pool = r.fetchPool(ctx)
+	}
+	if r.node != nil && (seesHost(q.Tenant) || q.Members) {
+		report.Cluster = r.node.describe(ctx, q)
+	}
+	if q.Details {
+		r.addDetails(ctx, &report)
+	}
+	return report
+}
+
+// seesHost reports whether a tenant's reports include the php-fpm pool and the cluster node.
+func seesHost(tenant string) bool { return tenant == "" || tenant == config.DefaultTenant }
+
+// mayBlock reports whether a tenant's basic report queries php-fpm or other nodes.
+func (r *reporter) mayBlock(tenant string) bool {
+	return r.cfg.Cluster.IsAgent() || (r.pool != nil && seesHost(tenant))
+}
+
+func (r *reporter) scope() string {
+	switch {
+	case r.cfg.Cluster.IsAgent():
+		return status.ScopeCluster
+	case r.cfg.Cluster.IsServer():
+		return status.ScopeLocalReplicas
+	}
+	return ""
+}
+
+// localUsage returns a tenant's usage without its contents. An empty name selects all tenants.
+func (r *reporter) localUsage(name string) status.Usage {
+	cache := r.nearCache.Stats(name)
+	usage := status.Usage{NearCache: status.NearCache{
+		Size:          cache.Bytes,
+		Hits:          cache.Hits(),
+		Misses:        cache.Misses,
+		HitPercent:    cache.HitPercent(),
+		Invalidations: int(cache.Invalidations),
+	}}
+	if name == "" {
+		usage.Connections = r.connections()
+		usage.Waiters = r.locker.Waiting()
+		return usage
+	}
+	t := r.tenants.MustGet(name)
+	usage.Connections = int(t.Connections.Used())
+	usage.Waiters = int(t.Waiters.Used())
+	return usage
+}
+
+// addContents adds everything that is read from the store. It stops at the first error, so that an
+// outage costs only one timeout.
+func (r *reporter) addContents(ctx context.Context, q status.Query, report *status.Report) (err error) {
+	report.Contents, err = r.fetchContents(ctx, q.Tenant, q.Details)
+	if err != nil || q.Tenant != "" {
+		return err
+	}
+	for _, t := range r.tenants.All() {
+		row := status.Tenant{Name: t.Name, Usage: r.localUsage(t.Name)}
+		if row.Contents, err = r.fetchContents(ctx, t.Name, q.Details); err != nil {
+			return err
+		}
+		report.Tenants = append(report.Tenants, row)
+	}
+	if q.Details {
+		report.Details.Locks, err = r.fetchLocks(ctx)
+	}
+	return err
+}
+
+// fetchContents counts what a tenant stores. An empty name selects all tenants.
+func (r *reporter) fetchContents(ctx context.Context, tenant string, withDetails bool) (*status.Contents, error) {
+	stats, err := r.fetchStats(ctx, tenant)
+	if err != nil {
+		return nil, err
+	}
+	contents := &status.Contents{
+		Sessions:        stats.Sessions,
+		Locks:           stats.Locks,
+		Values:          stats.Values,
+		Memory:          stats.Bytes,
+		MemoryLimit:     stats.Limit,
+		ProtectedBytes:  stats.ProtectedBytes(),
+		Evicted:         stats.Evicted,
+		EvictedSessions: stats.EvictedSessions,
+	}
+	if withDetails {
+		contents.MemoryDetails, err = r.fetchMemoryDetails(ctx, tenant, stats)
+	}
+	return contents, err
+}
+
+// read executes a read for a report.
+func (r *reporter) read(ctx context.Context, c command.Command) (command.Result, error) {
+	if r.cfg.Cluster.IsAgent() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+	}
+	return r.source.Do(ctx, c)
+}
+
+// fetchStats returns a tenant's statistics. An empty name selects all tenants.
+func (r *reporter) fetchStats(ctx context.Context, tenant string) (command.Stats, error) {
+	cmd := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}}
+	if _, err := r.read(ctx, cmd); err != nil {
+		return command.Stats{}, err
+	}
+	stats := cmd.Response
+	if !r.cfg.Cluster.IsAgent() || stats.Limit == 0 {
+		return stats, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	view, err := r.node.Status(ctx)
+	if err != nil {
+		return command.Stats{}, err
+	}
+	stats.Limit = clusterCapacity(stats.Limit, view.Status)
+	return stats, nil
+}
+
+// clusterCapacity returns how many bytes fit in a cluster whose servers each have the given limit,
+// if every key counts once.
+func clusterCapacity(serverLimit int64, view replica.Status) int64 {
+	members := 0
+	for _, server := range view.Servers {
+		if server.State == replica.ServerMember {
+			members++
+		}
+	}
+	replicas := max(1, view.Replicas)
+	// With fewer members than replicas, each one stores everything.
+	return serverLimit * int64(max(members, replicas)) / int64(replicas)
+}
+
+func (r *reporter) fetchPool(ctx context.Context) *status.Pool {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	s, err := r.pool.Status(ctx)
+	if err != nil {
+		return &status.Pool{Error: err.Error()}
+	}
+	return &status.Pool{Workers: &status.Workers{Name: s.Pool, Busy: s.Busy, Idle: s.Workers - s.Busy, Queue: s.Queue}}
+}

@@ -1,0 +1,203 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	dto "github.com/prometheus/client_model/go"
+	"golang.org/x/sys/unix"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+)
+
+// addDetails fills in report.Details, other than the locks. It must run last, because it derives
+// the problems from the rest of the report.
+func (r *reporter) addDetails(ctx context.Context, report *status.Report) {
+	d := report.Details
+	d.Host, _ = os.Hostname() // only used for display, so empty is acceptable
+	d.NotReadyReason = errorText(r.ready())
+	d.History = r.history.samples()
+	d.Problems = listProblems(report)
+	metrics, err := r.metrics.Gather() // returns what it could gather even on failure
+	if err != nil {
+		d.Problems = append(d.Problems, fmt.Sprintf("Some metrics are unknown: %v.", err))
+	}
+	d.SessionOpens = sumSamples(metrics, "coatcheck_requests_total", wire.SessionOpen.String())
+	if hasJournal(r.cfg) {
+		d.Disk = r.describeDisk(ctx, sumSamples(metrics, "coatcheck_journal_bytes", "reserve"))
+	}
+}
+
+// sumSamples adds up the samples of a counter or gauge that have a label with the given value.
+func sumSamples(metrics []*dto.MetricFamily, name, labelValue string) (sum int64) {
+	matches := func(label *dto.LabelPair) bool { return label.GetValue() == labelValue }
+	for _, family := range metrics {
+		if family.GetName() != name {
+			continue
+		}
+		for _, metric := range family.GetMetric() {
+			if slices.ContainsFunc(metric.GetLabel(), matches) {
+				sum += int64(metric.GetCounter().GetValue() + metric.GetGauge().GetValue())
+			}
+		}
+	}
+	return sum
+}
+
+func (r *reporter) describeDisk(ctx context.Context, reservedBytes int64) *status.Disk {
+	disk := &status.Disk{Directory: r.cfg.Data}
+	stats, statsErr := r.fetchStats(ctx, "")
+	var volume unix.Statfs_t
+	if err := cmp.Or(statsErr, unix.Statfs(r.cfg.Data, &volume)); err != nil {
+		disk.Error = err.Error()
+		return disk
+	}
+	disk.FreeBytes = int64(volume.Bavail)*int64(volume.Bsize) + reservedBytes //nolint:unconvert // 32 bits on macOS
+	disk.SnapshotBytes = stats.Bytes - stats.NearCacheBytes
+	if !r.cfg.Journal.Values {
+		disk.SnapshotBytes -= stats.ValueBytes
+	}
+	disk.JournalBytes = max(disk.SnapshotBytes, int64(r.cfg.Journal.SnapshotAfter))
+	return disk
+}
+
+// fetchLocks returns the most contended and the longest-held locks.
+func (r *reporter) fetchLocks(ctx context.Context) ([]status.Lock, error) {
+	listed := []status.Lock{}
+	for _, contended := range r.locker.Contended(status.MaxLocks) {
+		lookup := contended.Lookup()
+		result, err := r.read(ctx, lookup)
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range lookup.Response.Locks {
+			if lock := r.describeLock(l, result.Now); lock.Waiting > 0 && l.Keyspace == contended.Keyspace {
+				listed = append(listed, lock)
+			}
+		}
+	}
+	oldest := &command.ListOldestLocks{Limit: status.MaxLocks}
+	result, err := r.read(ctx, oldest)
+	if err != nil {
+		return nil, err
+	}
+	for _, l := range oldest.Response.Locks {
+		if lock := r.describeLock(l, result.Now); lock.Waiting == 0 {
+			listed = append(listed, lock)
+		}
+	}
+	return status.RankLocks(listed), nil
+}
+
+func (r *reporter) describeLock(l command.LockInfo, now int64) status.Lock {
+	lock := status.NewLock(l, now)
+	waiters, total := r.locker.Queue(&l, status.MaxWaiters)
+	lock.Waiting = total
+	for _, w := range waiters {
+		lock.Waiters = append(lock.Waiters, status.NewProcess(w.Client, w.Waited.Milliseconds()))
+	}
+	return lock
+}
+
+func (r *reporter) fetchMemoryDetails(ctx context.Context, tenant string, stats command.Stats) (*status.MemoryDetails, error) {
+	details := &status.MemoryDetails{
+		NearCacheBytes:  stats.NearCacheBytes,
+		IsTenantLimit:   stats.PerTenant,
+		RejectsSessions: r.rejectsNewSessions(stats),
+	}
+	if tenant == "" {
+		return details, nil
+	}
+	buckets := &command.ListKeyspaces{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}, Limit: 1 << 20}
+	if _, err := r.read(ctx, buckets); err != nil {
+		return nil, err
+	}
+	details.Categories = categorizeMemory(stats, buckets.Response.Keyspaces)
+	return details, nil
+}
+
+// typicalSessionBytes is the size of the session for which rejectsNewSessions answers.
+const typicalSessionBytes = 4 << 10
+
+// rejectsNewSessions reports whether a new session would not be admitted even after eviction.
+func (r *reporter) rejectsNewSessions(s command.Stats) bool {
+	required := s.ProtectedBytes() + typicalSessionBytes
+	valuesBlock := r.cfg.Memory.Eviction == "noeviction" && required+s.ValueBytes > s.Limit
+	return s.Limit != 0 && (required > command.AdmissionLimit(s.Limit) || valuesBlock)
+}
+
+// maxBuckets is the number of buckets listed per tenant. The rest are aggregated.
+const maxBuckets = 8
+
+// categorizeMemory breaks down a tenant's memory usage, largest buckets first.
+func categorizeMemory(s command.Stats, buckets []command.KeyspaceInfo) []status.Category {
+	categories := []status.Category{
+		{Name: "Sessions and locks", Entries: s.Sessions + s.Locks, Bytes: max(0, s.Bytes-s.ValueBytes-s.NearCacheBytes)},
+	}
+	if s.NearCacheBytes > 0 {
+		categories = append(categories, status.Category{Name: "Near cache", Bytes: s.NearCacheBytes})
+	}
+	slices.SortFunc(buckets, func(a, b command.KeyspaceInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	others := status.Category{Name: "Other buckets"}
+	for i, b := range buckets {
+		switch {
+		case i >= maxBuckets:
+			others.Entries += b.Values
+			others.Bytes += b.Bytes
+		case b.Keyspace.Bucket == "":
+			categories = append(categories, status.Category{Name: "Values", Entries: b.Values, Bytes: b.Bytes})
+		default:
+			categories = append(categories, status.Category{Name: "Bucket " + b.Keyspace.Bucket, Entries: b.Values, Bytes: b.Bytes})
+		}
+	}
+	if others.Entries > 0 {
+		categories = append(categories, others)
+	}
+	return categories
+}
+
+// listProblems describes the conditions in a detailed report that need an operator's attention.
+func listProblems(report *status.Report) []string {
+	problems := []string{}
+	add := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
+	cluster := report.Cluster
+	if report.Contents == nil {
+		add("Sessions, locks and memory usage are unknown: %s.", report.Error)
+	} else if report.MemoryDetails.RejectsSessions {
+		add("Memory is full and new sessions are rejected. Raise memory.limit.")
+	}
+	if reason := report.Details.NotReadyReason; reason != "" {
+		add("This daemon is not ready: %s.", reason)
+	} else if cluster != nil && cluster.Leaderless > 0 {
+		add("%d of %d groups have no leader reachable from this node.", cluster.Leaderless, cluster.Groups)
+	}
+	for _, t := range report.Tenants {
+		if t.MemoryDetails.IsTenantLimit && t.MemoryDetails.RejectsSessions {
+			add("Tenant %s is full and its new sessions are rejected. Raise its memory_limit.", t.Name)
+		}
+	}
+	if pool := report.Pool; pool != nil && pool.Workers != nil && pool.Queue > 0 {
+		add("%s requests are queued for a php-fpm worker, and %s are waiting for a lock.",
+			status.FormatCount(pool.Queue), status.FormatCount(report.Waiters))
+	}
+	if cluster != nil && cluster.MembersError != "" {
+		add("The state of the servers is unknown: %s.", cluster.MembersError)
+	}
+	if cluster == nil || cluster.Membership == nil {
+		return problems
+	}
+	for _, s := range cluster.Servers {
+		if s.Health() == status.HealthDown {
+			add("Server %s is down.", s.Name)
+		}
+		if s.Health() == status.HealthSuspectLog {
+			add("Server %s may have lost writes in a power failure. If it does not catch up, see coatcheck cluster accept-data-loss --help.", s.Name)
+		}
+	}
+	return problems
+}

@@ -1,0 +1,137 @@
+// Package status defines the report in which a daemon describes itself. It is the result of
+// server.status and /v1/status, and the data of the status page and of the status, top, members and
+// doctor commands. A report contains no session IDs, session data or lock tokens.
+//
+// The json tags name the fields in both JSON and MessagePack. An embedded pointer is a group of
+// fields that are present or absent together.
+package status
+
+// Query selects what a Report covers.
+type Query struct {
+	// Tenant restricts the report to what that tenant's clients may see. If it is empty, the report
+	// covers the whole daemon, and only operators may see it.
+	Tenant string
+	// Members adds Cluster.Membership. On an agent, that takes a request to a server.
+	Members bool
+	// Details adds Report.Details and Contents.MemoryDetails, which take scans. It requires an
+	// empty Tenant.
+	Details bool
+}
+
+// The values of Report.Scope on a cluster node.
+const (
+	ScopeCluster       = "cluster"
+	ScopeLocalReplicas = "local replicas"
+)
+
+// Report is the status of a daemon. It must be available during an outage, so each part that can
+// fail has an error field.
+type Report struct {
+	Version  string `json:"version"`
+	UptimeMS int64  `json:"uptime_ms"`
+	// Scope says what Contents and the listed locks cover. It is empty in standalone mode.
+	Scope string `json:"scope,omitempty"`
+	// SessionUser owns the sessions of the client that requested the report.
+	SessionUser string `json:"session_user,omitempty"`
+
+	Usage
+
+	Pool    *Pool    `json:"pool,omitempty"`    // nil if no php-fpm pool is configured
+	Cluster *Cluster `json:"cluster,omitempty"` // nil in standalone mode
+	Tenants []Tenant `json:"tenants,omitempty"` // only in a report on the whole daemon
+	Details *Details `json:"details,omitempty"`
+}
+
+// Tenant is the usage of one tenant.
+type Tenant struct {
+	Name string `json:"tenant"`
+	Usage
+}
+
+// Usage describes the clients and the data of one tenant, or of all.
+type Usage struct {
+	Connections int `json:"connections"` // on this node
+	Waiters     int `json:"waiters"`     // on this node
+
+	*Contents        // nil if Error is set
+	Error     string `json:"error,omitempty"`
+
+	NearCache NearCache `json:"near_cache"`
+}
+
+// Contents counts what is stored.
+type Contents struct {
+	Sessions        int   `json:"sessions"`
+	Locks           int   `json:"locks"`
+	Values          int   `json:"values"`
+	Memory          int64 `json:"memory"`
+	MemoryLimit     int64 `json:"memory_limit"`    // 0 if unlimited
+	ProtectedBytes  int64 `json:"protected_bytes"` // never evicted
+	Evicted         int64 `json:"evicted"`         // values
+	EvictedSessions int64 `json:"evicted_sessions"`
+
+	MemoryDetails *MemoryDetails `json:"memory_details,omitempty"`
+}
+
+// MemoryDetails breaks down Contents.Memory.
+type MemoryDetails struct {
+	NearCacheBytes  int64      `json:"near_cache_bytes"`     // included in ProtectedBytes
+	IsTenantLimit   bool       `json:"is_tenant_limit"`      // MemoryLimit is the tenant's own
+	RejectsSessions bool       `json:"rejects_sessions"`     // a new session would not be admitted
+	Categories      []Category `json:"categories,omitempty"` // only for a Tenant
+}
+
+// Category is the memory usage of one kind of entries, such as a bucket.
+type Category struct {
+	Name    string `json:"name"`
+	Entries int    `json:"entries"`
+	Bytes   int64  `json:"bytes"`
+}
+
+// NearCache describes the near cache of this node. Its counters cover the time since startup.
+type NearCache struct {
+	Size          int64 `json:"size"` // in bytes; 0 until it is first used
+	Hits          int64 `json:"hits"`
+	Misses        int64 `json:"misses"`
+	HitPercent    int64 `json:"hit_percent"`
+	Invalidations int   `json:"invalidations"`
+}
+
+// Pool is the state of the php-fpm pool.
+type Pool struct {
+	*Workers        // nil if Error is set
+	Error    string `json:"error,omitempty"`
+}
+
+// Workers is what php-fpm reports about a pool.
+type Workers struct {
+	Name  string `json:"name"`
+	Busy  int    `json:"busy"`
+	Idle  int    `json:"idle"`
+	Queue int    `json:"queue"` // requests that wait for a worker
+}
+
+// Total returns the number of workers.
+func (w *Workers) Total() int { return w.Busy + w.Idle }
+
+// Details holds what operators need to diagnose the whole daemon.
+type Details struct {
+	Host           string   `json:"host"`
+	NotReadyReason string   `json:"not_ready_reason"` // empty if the daemon is ready
+	Problems       []string `json:"problems"`         // empty if it is healthy
+	SessionOpens   int64    `json:"session_opens"`    // since startup
+	Disk           *Disk    `json:"disk"`             // nil without a journal
+	Locks          []Lock   `json:"locks"`            // most contended first; at most MaxLocks
+	History        []Sample `json:"history"`          // the last hour, oldest first
+}
+
+// Disk describes the file system of the data directory.
+type Disk struct {
+	Directory string `json:"directory"`
+	FreeBytes int64  `json:"free_bytes"` // including what the journal has reserved
+	// SnapshotBytes estimates the size of the next snapshot.
+	SnapshotBytes int64 `json:"snapshot_bytes"`
+	// JournalBytes is the size to which the journal grows before it is compacted.
+	JournalBytes int64  `json:"journal_bytes"`
+	Error        string `json:"error,omitempty"` // set if FreeBytes is unknown
+}

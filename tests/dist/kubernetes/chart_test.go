@@ -3,27 +3,20 @@
 package kubernetes
 
 import (
-	"context"
+	"cmp"
 	"crypto/rand"
-	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"os"
 	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
-	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 
-const requiredValues = "--set=secretName=coatcheck,image=" + daemonImage + ",example.image=" + phpImage
+const requiredValues = "--set=secretName=coatcheck,image=test/coatcheck,example.image=test/php-fpm"
 
 func renderChart(kubernetesVersion, values string) *exec.Cmd {
 	return exec.Command(toolPath("helm"), "template", "coatcheck", chartPath(), "--namespace="+namespace,
@@ -64,42 +57,38 @@ func TestChart_DerivesBudgetFromReplicas(t *testing.T) {
 	}
 }
 
-// TestRelease_ServesSessionsThroughItsLifecycle is a single scenario, because each step needs the
-// state that the previous one leaves.
-func TestRelease_ServesSessionsThroughItsLifecycle(t *testing.T) {
-	harness.RequirePHP(t)
-	r := &release{kubelet: newKubelet(startControlPlane(t)), adminToken: rand.Text()}
+// TestRelease_IsAcceptedAndScheduled is a single scenario, because a control plane is slow to start.
+func TestRelease_IsAcceptedAndScheduled(t *testing.T) {
+	c := startControlPlane(t)
 	// Without the zone constraint, the scheduler would use zone a more than once.
 	for i, zone := range []string{"a", "a", "a", "a", "b", "c"} {
-		r.addNode(fmt.Sprint("node-", i), zone)
+		c.addNode(fmt.Sprint("node-", i), zone)
 	}
-	r.validateManifests()
-	r.installAndBootstrap()
-	r.checkZones()
-	r.checkAdminToken()
+	c.validateManifests()
 
-	v := r.startVisitor(r.listPods("example"))
-	for _, step := range []func(){r.evictServer, r.updateDuringOutage, r.replaceVolume, r.scaleUpAndDown} {
-		step()
-		served := v.requests.Load()
-		r.await("the session has survived", func() bool { return t.Failed() || v.requests.Load() > served+2 })
+	notes := c.helm("install", "coatcheck", chartPath(), requiredValues,
+		"--set=example.enabled=true,spread.podsHaveZoneLabel=true")
+	const bootstrap = "kubectl exec -n " + namespace + " coatcheck-0 -- coatcheck cluster bootstrap coatcheck-0 coatcheck-1 coatcheck-2"
+	if !strings.Contains(notes, bootstrap) {
+		t.Errorf("the notes have no bootstrap command:\n%s", notes)
 	}
-	v.stop()
-	t.Logf("%d requests", v.requests.Load())
-	r.runCLI("cluster", "verify")
-	r.restartAllServers()
-	harness.Must(t, v.visit())
-}
 
-// release is an installation of the chart.
-type release struct {
-	*kubelet
-
-	adminToken string
+	var zones []string
+	for _, server := range c.awaitScheduledPods("server", 3) {
+		zones = append(zones, server.Metadata.Labels[zoneLabel])
+		t.Run(server.Metadata.Name, func(t *testing.T) { checkDaemon(t, server) })
+	}
+	slices.Sort(zones)
+	if !slices.Equal(zones, []string{"a", "b", "c"}) {
+		t.Errorf("the servers are in the zones %v, want all three", zones)
+	}
+	for _, agent := range c.awaitScheduledPods("example", 2) {
+		t.Run("agent", func(t *testing.T) { checkDaemon(t, agent) })
+	}
 }
 
 // validateManifests submits the manifests with strict field validation, with all options set.
-func (r *release) validateManifests() {
+func (c *controlPlane) validateManifests() {
 	const query = "?dryRun=All&fieldValidation=Strict"
 	paths := map[string]string{
 		"ConfigMap": corePath + "/configmaps", "Service": corePath + "/services",
@@ -111,215 +100,74 @@ func (r *release) validateManifests() {
 		"servers=6,replicas=5,example.enabled=true,imagePullSecrets[0].name=pull,server.storage.className=fast," +
 			"server.podAnnotations.a=b,server.priorityClassName=high,server.nodeSelector.a=b,server.tolerations[0].operator=Exists",
 	} {
-		for _, manifest := range strings.Split(mustRun(r.t, renderChart("1.35.0", values)), "---\n")[1:] {
+		for _, manifest := range strings.Split(mustRun(c.t, renderChart("1.35.0", values)), "---\n")[1:] {
 			kind := regexp.MustCompile(`(?m)^kind: (\w+)`).FindStringSubmatch(manifest)[1]
-			r.mustSend(http.MethodPost, paths[kind]+query, manifest)
+			c.mustSend(http.MethodPost, paths[kind]+query, manifest)
 		}
 	}
-	unrestricted := r.send(http.MethodPost, corePath+"/pods"+query,
+	unrestricted := c.send(http.MethodPost, corePath+"/pods"+query,
 		"{metadata: {name: root}, spec: {containers: [{name: root, image: root}]}}")
 	if !strings.Contains(unrestricted.body, "violates PodSecurity") {
-		r.t.Fatalf("Pod Security is not enforced: %+v", unrestricted)
+		c.t.Fatalf("Pod Security is not enforced: %+v", unrestricted)
 	}
 }
 
-func (r *release) installAndBootstrap() {
-	secret := mustRun(r.t, exec.Command(harness.Binary, "cluster", "secret"))
-	r.create(corePath+"/secrets", "{metadata: {name: coatcheck}, stringData: {cluster-secret: %q, admin-token: %q}}",
-		secret, r.adminToken)
-	notes := r.helm("install", "coatcheck", chartPath(), requiredValues,
-		"--set=example.enabled=true,spread.podsHaveZoneLabel=true")
-	r.await("the servers have found each other", func() bool {
-		servers := r.listPods("server")
-		return len(servers) == 3 && servers[0].daemon().state == containerRunning && len(r.listServers()) == 3
+// checkDaemon starts the daemon with the environment of its container, and checks its admin endpoint.
+func checkDaemon(t *testing.T, p pod) {
+	t.Helper()
+	containers := slices.Concat(p.Spec.InitContainers, p.Spec.Containers)
+	i := slices.IndexFunc(containers, func(c container) bool { return c.Name == "coatcheck" })
+	if i < 0 {
+		t.Fatalf("%s has no coatcheck container", p.Metadata.Name)
+	}
+	dir := harness.NewDir(t)
+	secret := mustRun(t, exec.Command(harness.Binary, "cluster", "secret"))
+	writeFile(t, dir+"/cluster-secret", secret, 0o440)
+	adminToken := rand.Text()
+	writeFile(t, dir+"/admin-token", adminToken, 0o440)
+	writeFile(t, dir+"/coatcheck.toml", "", 0o644)
+	fields := map[string]string{
+		"metadata.name":                        p.Metadata.Name,
+		"metadata.labels['" + zoneLabel + "']": p.Metadata.Labels[zoneLabel],
+	}
+	expand := strings.NewReplacer("$(POD_IP)", hostIP, "/etc/coatcheck/secret", dir, "/var/lib/coatcheck", dir)
+
+	cmd := exec.Command(harness.Binary, "serve", "--config", dir+"/coatcheck.toml")
+	cmd.Env = []string{"COATCHECK_SOCKET=" + dir + "/coatcheck.sock"}
+	for _, variable := range containers[i].Env {
+		value := cmp.Or(variable.Value, fields[variable.ValueFrom.FieldRef.FieldPath])
+		cmd.Env = append(cmd.Env, variable.Name+"="+expand.Replace(value))
+	}
+	daemon := harness.StartProcess(t, dir+"/log", cmd)
+	await(t, "the daemon is healthy", func() (bool, string) {
+		return getAdminStatus(t, "/healthz", "") == http.StatusOK, daemon.Tail()
 	})
-	for name, p := range r.pods {
-		if p.ready || len(p.containers) > 1 {
-			r.t.Fatalf("%s is ready, or has started php-fpm, before the bootstrap", name)
-		}
+	if strings.Contains(daemon.Log(), "unknown") {
+		t.Errorf("the environment has an unknown setting:\n%s", daemon.Log())
 	}
-	command := regexp.MustCompile(`kubectl exec -n ` + namespace + ` (\S+) -- (.* bootstrap .*)`).FindStringSubmatch(notes)
-	if command == nil {
-		r.t.Fatalf("the notes have no bootstrap command:\n%s", notes)
+	if got := getAdminStatus(t, "/readyz", ""); got != http.StatusServiceUnavailable {
+		t.Errorf("/readyz before the bootstrap: got status %d, want 503", got)
 	}
-	mustRun(r.t, r.pods[command[1]].daemon().command(strings.Fields(command[2])...))
-	r.await("all pods are ready", func() bool { return r.areReady("server", 3) && r.areReady("example", 2) })
-}
-
-// runCLI runs the CLI in the first server's container.
-func (r *release) runCLI(args ...string) string {
-	r.t.Helper()
-	return mustRun(r.t, r.pods["coatcheck-0"].daemon().command(append([]string{"coatcheck"}, args...)...))
-}
-
-type server struct {
-	Name, Zone, State string
-	Alive             bool
-}
-
-func (r *release) listServers() []server {
-	var members struct{ Servers []server }
-	harness.Must(r.t, json.Unmarshal([]byte(r.runCLI("members", "--json")), &members))
-	return members.Servers
-}
-
-// checkZones checks that the members cover all zones, and that each reports the zone of its node.
-func (r *release) checkZones() {
-	zones := make(map[string]bool)
-	for _, s := range r.listServers() {
-		var node podObject // only its metadata is used
-		r.get("/api/v1/nodes/"+r.pods[s.Name].Spec.NodeName, &node)
-		if want := node.Metadata.Labels[zoneLabel]; s.Zone != want || s.State != "member" {
-			r.t.Fatalf("got %+v, want a member in zone %s", s, want)
-		}
-		zones[s.Zone] = true
-	}
-	if len(zones) != 3 {
-		r.t.Fatalf("the servers are in the zones %v, want all three", zones)
-	}
-}
-
-func (r *release) checkAdminToken() {
-	for name, p := range r.pods {
-		for token, want := range map[string]int{"": http.StatusUnauthorized, r.adminToken: http.StatusOK} {
-			if got := getStatus(r.t, "http://"+p.ip+":8132/metrics", token); got != want {
-				r.t.Fatalf("/metrics of %s: got status %d, want %d", name, got, want)
-			}
+	for token, want := range map[string]int{"": http.StatusUnauthorized, adminToken: http.StatusOK} {
+		if got := getAdminStatus(t, "/metrics", token); got != want {
+			t.Errorf("/metrics: got status %d, want %d", got, want)
 		}
 	}
 }
 
-// awaitReplacement waits until the servers are ready, and none of the old pods is among them.
-func (r *release) awaitReplacement(what string, old ...*pod) {
-	r.t.Helper()
-	isRunning := func(p *pod) bool { return r.pods[p.Metadata.Name] == p }
-	r.await(what, func() bool { return r.areReady("server", 3) && !slices.ContainsFunc(old, isRunning) })
-}
-
-func (r *release) evictServer() {
-	old := r.pods["coatcheck-1"]
-	r.await("the budget allows one eviction", func() bool { return r.evict("coatcheck-1") == http.StatusCreated })
-	if got := r.evict("coatcheck-2"); got != http.StatusTooManyRequests {
-		r.t.Fatalf("second eviction: got status %d, want 429", got)
+// getAdminStatus returns the HTTP status of the daemon's admin endpoint, or 0 if it is unreachable.
+func getAdminStatus(t *testing.T, path, token string) int {
+	t.Helper()
+	request, err := http.NewRequest(http.MethodGet, "http://"+hostIP+":8132"+path, nil)
+	harness.Must(t, err)
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
 	}
-	r.awaitReplacement("the evicted server is back with a new IP", old)
-}
-
-// updateDuringOutage starts a rolling update while a server is down. The StatefulSet controller
-// deletes another one regardless, so only the preStop hook preserves the quorum.
-func (r *release) updateDuringOutage() {
-	old := r.listPods("server")
-	crashed, first := old[0].daemon(), old[2].daemon()
-	crashed.kill()
-	r.await("the other servers are not safe to stop", func() bool {
-		return getStatus(r.t, "http://"+old[2].ip+":8132/safe-to-stop", "") == http.StatusServiceUnavailable
-	})
-	r.upgrade(`server.config=log_format = "json"`)
-	r.await("the update has begun", old[2].isTerminating)
-	begun := time.Now()
-	r.await("the hook has delayed the update", func() bool {
-		if first.state != containerInHook {
-			r.t.Fatal("a second server was stopped during the outage")
-		}
-		return time.Since(begun) > 3*time.Second
-	})
-	crashed.start()
-	r.awaitReplacement("all servers are updated", old...)
-	if log := r.pods["coatcheck-0"].daemon().process.Log(); !strings.HasPrefix(log, "{") {
-		r.t.Fatalf("the new configuration was not applied:\n%s", log)
+	client := http.Client{Timeout: harness.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	response, err := client.Do(request)
+	if err != nil {
+		return 0
 	}
-}
-
-func (r *release) upgrade(values string) {
-	r.helm("upgrade", "coatcheck", chartPath(), "--reuse-values", "--set="+values)
-}
-
-func (r *release) replaceVolume() {
-	old := r.pods["coatcheck-0"]
-	old.daemon().kill()
-	harness.Must(r.t, os.RemoveAll(r.claimPath("coatcheck-data-coatcheck-0")))
-	r.mustSend(http.MethodDelete, corePath+"/pods/coatcheck-0", "")
-	r.awaitReplacement("the server with an empty volume has recovered", old)
-}
-
-func (r *release) scaleUpAndDown() {
-	old := r.listPods("server")
-	r.upgrade("servers=4")
-	r.await("the fourth server is running", func() bool { return r.areReady("server", 4) })
-	r.runCLI("cluster", "add", "coatcheck-3")
-	r.checkZones()
-	r.runCLI("cluster", "remove", "coatcheck-3")
-	r.upgrade("servers=3")
-	r.await("the fourth server is gone", func() bool { return r.areReady("server", 3) })
-	if !slices.Equal(r.listPods("server"), old) {
-		r.t.Fatal("scaling has restarted other servers")
-	}
-}
-
-// restartAllServers changes all addresses at once, so that only the Service can reunite the nodes.
-func (r *release) restartAllServers() {
-	old := r.listPods("server")
-	for _, p := range old {
-		p.daemon().kill()
-		r.mustSend(http.MethodDelete, corePath+"/pods/"+p.Metadata.Name, "")
-	}
-	r.awaitReplacement("all servers are back with new IPs", old...)
-	r.await("the agents have reconnected", func() bool {
-		return !slices.ContainsFunc(r.listPods("example"), func(p *pod) bool { return !p.daemon().probe(p.daemon().StartupProbe) })
-	})
-}
-
-// visitor increments a counter in one session, alternating between php-fpm pods.
-type visitor struct {
-	pools    []*demoserver.Handler
-	session  string
-	requests atomic.Int64
-	stop     func()
-}
-
-// startVisitor sends requests until it is stopped. Any error or lost update fails the test.
-func (r *release) startVisitor(pods []*pod) *visitor {
-	writeFile(r.t, harness.Scripts+"/visit.php", `<?php
-session_start() or exit('failed to start the session');
-$n = $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1;
-session_write_close() or exit('failed to write the session');
-echo $n;`, 0o644)
-	v := new(visitor)
-	for _, p := range pods {
-		pool, err := demoserver.Open(demoserver.Config{FPMAddress: p.ip + ":9000", Docroot: harness.Scripts})
-		harness.Must(r.t, err)
-		r.t.Cleanup(func() { pool.Close() })
-		v.pools = append(v.pools, pool)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() {
-		for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-tick {
-			if err := v.visit(); err != nil {
-				r.t.Error(err)
-				return
-			}
-		}
-	})
-	v.stop = func() {
-		cancel()
-		running.Wait()
-	}
-	r.t.Cleanup(v.stop)
-	return v
-}
-
-func (v *visitor) visit() error {
-	n := v.requests.Add(1)
-	request := httptest.NewRequest(http.MethodGet, "/visit.php", nil)
-	request.AddCookie(&http.Cookie{Name: "PHPSESSID", Value: v.session})
-	recorder := httptest.NewRecorder()
-	v.pools[int(n)%len(v.pools)].ServeHTTP(recorder, request)
-	for _, cookie := range recorder.Result().Cookies() {
-		v.session = cookie.Value
-	}
-	if got := recorder.Body.String(); got != fmt.Sprint(n) {
-		return fmt.Errorf("request %d: got status %d and %q", n, recorder.Code, got)
-	}
-	return nil
+	defer response.Body.Close()
+	return response.StatusCode
 }

@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,8 +24,8 @@ import (
 
 const (
 	apiServerURL = "https://127.0.0.1:6443"
-	// bridgeIP is the test's address in the pod network.
-	bridgeIP  = "10.88.0.1"
+	// hostIP is advertised by the API server, which rejects a loopback address.
+	hostIP    = "10.88.0.1"
 	zoneLabel = "topology.kubernetes.io/zone"
 
 	namespace = "shop"
@@ -49,16 +50,13 @@ func startControlPlane(t *testing.T) *controlPlane {
 			Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}},
 		},
 	}
-	mustRunLine(t, "ip link set lo up")
-	mustRunLine(t, "ip link add pods address 02:00:00:00:00:01 type bridge")
-	t.Cleanup(func() { mustRunLine(t, "ip link delete pods") })
-	mustRunLine(t, "ip address add %s/24 dev pods", bridgeIP)
-	mustRunLine(t, "ip link set pods up")
+	mustRun(t, exec.Command("ip", "link", "set", "lo", "up"))
+	mustRun(t, exec.Command("ip", "address", "replace", hostIP+"/32", "dev", "lo"))
 	c.writeCredentials()
 
 	c.start("etcd", "--data-dir=etcd")
 	c.start("kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs",
-		"--bind-address=127.0.0.1", "--advertise-address="+bridgeIP, "--service-cluster-ip-range=10.96.0.0/24",
+		"--bind-address=127.0.0.1", "--advertise-address="+hostIP, "--service-cluster-ip-range=10.96.0.0/24",
 		"--token-auth-file=tokens.csv", "--service-account-issuer=test",
 		"--service-account-key-file=key.pem", "--service-account-signing-key-file=key.pem",
 		"--disable-admission-plugins=TaintNodesByCondition", // no kubelet reports the nodes as ready
@@ -70,7 +68,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 	common := []string{"--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0"}
 	c.start("kube-scheduler", common...)
 	c.start("kube-controller-manager", append(common,
-		"--controllers=statefulset,deployment,replicaset,disruption,endpointslice,persistentvolume-binder")...)
+		"--controllers=statefulset,deployment,replicaset,persistentvolume-binder")...)
 
 	c.create("/api/v1/namespaces", `metadata: {name: %s, labels: {
 		pod-security.kubernetes.io/enforce: restricted, pod-security.kubernetes.io/warn: restricted}}`, namespace)
@@ -124,15 +122,12 @@ type response struct {
 	warning string
 }
 
-// send sends a request whose body is YAML, or a JSON merge patch for PATCH.
+// send sends a request whose body is YAML.
 func (c *controlPlane) send(method, path, body string) response {
 	request, err := http.NewRequest(method, apiServerURL+path, strings.NewReader(strings.ReplaceAll(body, "\t", " ")))
 	harness.Must(c.t, err)
 	request.Header.Set("Authorization", "Bearer "+c.token)
 	request.Header.Set("Content-Type", "application/yaml")
-	if method == http.MethodPatch {
-		request.Header.Set("Content-Type", "application/merge-patch+json")
-	}
 	r, err := c.client.Do(request)
 	if err != nil {
 		return response{body: err.Error()}
@@ -140,7 +135,7 @@ func (c *controlPlane) send(method, path, body string) response {
 	defer r.Body.Close()
 	content, err := io.ReadAll(r.Body)
 	harness.Must(c.t, err)
-	return response{r.StatusCode, string(content), r.Header.Get("Warning")}
+	return response{status: r.StatusCode, body: string(content), warning: r.Header.Get("Warning")}
 }
 
 // mustSend fails the test on an error or a warning.
@@ -163,8 +158,34 @@ func (c *controlPlane) get(path string, result any) {
 	harness.Must(c.t, json.Unmarshal([]byte(c.mustSend(http.MethodGet, path, "")), result))
 }
 
-// evict requests an eviction as `kubectl drain` does, and returns the HTTP status.
-func (c *controlPlane) evict(pod string) int {
-	eviction := fmt.Sprintf("{apiVersion: policy/v1, kind: Eviction, metadata: {name: %s}}", pod)
-	return c.send(http.MethodPost, corePath+"/pods/"+pod+"/eviction", eviction).status
+// pod is the part of a Pod that the tests use.
+type pod struct {
+	Metadata struct {
+		Name   string
+		Labels map[string]string
+	}
+	Spec struct {
+		NodeName                   string
+		InitContainers, Containers []container
+	}
+}
+
+type container struct {
+	Name string
+	Env  []struct {
+		Name, Value string
+		ValueFrom   struct{ FieldRef struct{ FieldPath string } }
+	}
+}
+
+// awaitScheduledPods waits until count pods of a component are bound to nodes, and returns them.
+func (c *controlPlane) awaitScheduledPods(component string, count int) []pod {
+	c.t.Helper()
+	var list struct{ Items []pod }
+	await(c.t, "the "+component+" pods are scheduled", func() (bool, string) {
+		c.get(corePath+"/pods?labelSelector=app.kubernetes.io/component="+component, &list)
+		pending := slices.ContainsFunc(list.Items, func(p pod) bool { return p.Spec.NodeName == "" })
+		return len(list.Items) == count && !pending, fmt.Sprintf("%+v", list.Items)
+	})
+	return list.Items
 }

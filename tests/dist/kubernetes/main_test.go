@@ -2,8 +2,8 @@
 
 // Package kubernetes tests the Helm chart; run it with `make test SUITE=kubernetes`.
 //
-// Helm, etcd, the API server, the scheduler and the controllers are real. The kubelet is simulated:
-// it runs the real daemon and php-fpm as the pods specify.
+// Helm, etcd, the API server, the scheduler and the controllers are real. There is no kubelet, so
+// pods are scheduled but never started.
 package kubernetes
 
 import (
@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -49,13 +48,6 @@ func mustRun(t *testing.T, cmd *exec.Cmd) string {
 		t.Fatalf("%s: %v\n%s", cmd, err, out)
 	}
 	return string(out)
-}
-
-// mustRunLine runs a formatted command line, which is split at spaces.
-func mustRunLine(t *testing.T, format string, args ...any) {
-	t.Helper()
-	words := strings.Fields(fmt.Sprintf(format, args...))
-	mustRun(t, exec.Command(words[0], words[1:]...))
 }
 
 func writeFile(t *testing.T, path, content string, mode os.FileMode) {

@@ -4,7 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
-	"github.com/coatcheck/coatcheck/tools/demoserver"
 )
 
 // burstSize is the number of concurrent requests in one visitor's burst.
@@ -118,29 +117,30 @@ func measureHandoff(b backend, duration time.Duration) (sample, error) {
 	return total, errors.Join(errs[:]...)
 }
 
-// fpmClient calls the demo server's handler directly, which keeps HTTP out of the measurement.
-type fpmClient struct{ *demoserver.Handler }
+// fpmClient calls php-fpm directly, which keeps HTTP out of the measurement.
+type fpmClient struct{ *harness.FastCGI }
 
-func (e *environment) openFPMClient(b backend) fpmClient {
-	handler, err := demoserver.Open(demoserver.Config{
-		FPMAddress: "unix:" + b.dir + "/fpm.sock",
-		Docroot:    e.docroot,
-		Logger:     slog.New(slog.DiscardHandler),
-	})
-	harness.Must(e.t, err)
-	return fpmClient{handler}
+func (e *environment) newFPMClient(b backend) fpmClient {
+	return fpmClient{&harness.FastCGI{Socket: b.dir + "/fpm.sock", Docroot: e.docroot}}
 }
 
 // increment requests a script that increments a counter, and returns the counter's new value.
 func (c fpmClient) increment(sessionID, script string) (int, error) {
 	r := httptest.NewRequest(http.MethodGet, "/"+script, nil)
 	r.Header.Set("Cookie", "PHPSESSID="+sessionID)
-	w := httptest.NewRecorder()
-	c.ServeHTTP(w, r)
-	if w.Code != http.StatusOK {
-		return 0, fmt.Errorf("%s: status %d", script, w.Code)
+	response, err := c.RoundTrip(r)
+	if err != nil {
+		return 0, err
 	}
-	return strconv.Atoi(w.Body.String())
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return 0, fmt.Errorf("%s: status %d", script, response.StatusCode)
+	}
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(string(body))
 }
 
 // timeRequest sends a request and records its outcome in s.
@@ -186,8 +186,7 @@ func runClients(n int, run func(client int, s *sample)) sample {
 // sessionCount is a multiple of workers, no two clients share a session.
 func (e *environment) newThroughputBenchmark(name, description, script string, sessionCount int) benchmark {
 	measure := func(b backend, duration time.Duration) (total sample, err error) {
-		c := e.openFPMClient(b)
-		defer c.Close()
+		c := e.newFPMClient(b)
 		target := script
 		if b.name == noSession {
 			target = "plain.php"
@@ -224,8 +223,7 @@ func (c fpmClient) sendBurst(script string) (total sample, err error) {
 }
 
 func (e *environment) measureBurst(b backend, _ time.Duration) (sample, error) {
-	c := e.openFPMClient(b)
-	defer c.Close()
+	c := e.newFPMClient(b)
 	script := "cart.php?hold_us=50000"
 	if b.name == coatcheckMerge {
 		script += "&merge=1"
@@ -235,8 +233,7 @@ func (e *environment) measureBurst(b backend, _ time.Duration) (sample, error) {
 
 // measureIsolation measures the worst latency of one visitor during another visitor's burst.
 func (e *environment) measureIsolation(b backend, _ time.Duration) (sample, error) {
-	c := e.openFPMClient(b)
-	defer c.Close()
+	c := e.newFPMClient(b)
 	var burst, probes sample
 	burstErr := make(chan error)
 	go func() {

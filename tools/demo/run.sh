@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the demo in the foreground: the daemon, php-fpm and a web server (nginx if it is installed,
-# otherwise tools/cmd/demoserver). Runtime files live in a temporary directory. Used by `make run`.
+# Runs the demo in the foreground: the daemon, php-fpm and nginx. Runtime files live in a temporary
+# directory, and the system's nginx and php-fpm services are not involved. Used by `make run`.
 #
 #   DEMO_HTTP=127.0.0.1:8131     address of the demo page
 #   DEMO_ADMIN=127.0.0.1:8132    address of the status page, health checks and metrics
@@ -16,7 +16,7 @@ readonly daemon=$PWD/bin/coatcheck
 readonly extension=$PWD/phpext-shim/modules/coatcheck.so
 pool_user=$(id -un www-data 2>/dev/null || echo nobody) # runs the workers if root starts the demo
 
-run='' daemon_pid='' fpm_pid='' web_pid=''
+run='' daemon_pid='' fpm_pid='' nginx_pid=''
 
 log() { printf 'demo: %s\n' "$1"; }
 
@@ -35,7 +35,7 @@ stop_child() {
 # php-fpm stops before the daemon so that its workers can still commit their sessions.
 clean_up() {
     trap '' INT TERM
-    stop_child "$web_pid" TERM
+    stop_child "$nginx_pid" TERM
     stop_child "$fpm_pid" QUIT
     stop_child "$daemon_pid" TERM
     [[ -z $run ]] || rm -rf "$run"
@@ -103,21 +103,19 @@ start_fpm() {
     wait_for 'php-fpm' "$fpm_pid" test -S "$run/fpm.sock"
 }
 
-start_web_server() {
-    if [[ -n $nginx ]]; then
-        "$nginx" -e stderr -c "$run/nginx.conf" &
-    else
-        CGO_ENABLED=0 go build -trimpath -buildvcs=false -o bin/demoserver ./tools/cmd/demoserver
-        bin/demoserver -listen "$http" -docroot "$docroot" -fpm "unix:$run/fpm.sock" &
-    fi
-    web_pid=$!
-    wait_for 'the web server' "$web_pid" is_listening "$http"
+# Without -e, nginx opens the system's error log first. Versions before 1.19.5 lack the option.
+start_nginx() {
+    local options=(-c "$run/nginx.conf")
+    [[ $("$nginx" -h 2>&1) != *'-e filename'* ]] || options+=(-e stderr)
+    "$nginx" "${options[@]}" &
+    nginx_pid=$!
+    wait_for nginx "$nginx_pid" is_listening "$http"
 }
 
 [[ -x $daemon ]] || die "$daemon not found; run 'make build'"
 [[ -f $extension ]] || die "$extension not found; run 'make ext'"
 fpm=$(tools/dev/find-php-fpm.sh)
-nginx=$(PATH=$PATH:/usr/sbin command -v nginx || true)
+nginx=$(PATH=$PATH:/usr/sbin command -v nginx) || die "nginx not found; run 'tools/dev/install.sh run'"
 require_free_port "$http" DEMO_HTTP
 require_free_port "$admin" DEMO_ADMIN
 
@@ -126,11 +124,11 @@ trap 'log "stopping"; exit 0' INT TERM
 prepare_run_directory
 start_daemon
 start_fpm
-start_web_server
+start_nginx
 
 log "open http://$http (status page: http://$admin/); press Ctrl-C to stop"
 while sleep 0.5; do
-    for pid in "$daemon_pid" "$fpm_pid" "$web_pid"; do
+    for pid in "$daemon_pid" "$fpm_pid" "$nginx_pid"; do
         ! kill -0 "$pid" 2>/dev/null || continue
         status=0
         wait "$pid" || status=$?

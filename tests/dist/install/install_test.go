@@ -124,7 +124,7 @@ func TestApt_InstallsOnceOnEveryRelative(t *testing.T) {
 			s.addApt()
 			s.addSudo()
 			s.mustInstall("build run")
-			s.assertInstalled("php-cli", "php-dev", "php-fpm")
+			s.assertInstalled("php-cli", "php-dev", "php-fpm", "nginx")
 			if _, err := os.Stat(s.path("usr/sbin/policy-rc.d")); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("the policy that forbids starting services was left behind: %v", err)
 			}
@@ -156,7 +156,7 @@ func TestApt_OmitsPackagesThatReleaseLacks(t *testing.T) {
 func TestApt_WithoutRoot(t *testing.T) {
 	s := newSystem(t, debian13)
 	s.addApt()
-	s.assertFails("run", "apt-get install --no-install-recommends php-fpm\n")
+	s.assertFails("run", "apt-get install --no-install-recommends nginx php-fpm\n")
 	if output := s.mustInstall("test"); !strings.Contains(output, "will be skipped") {
 		t.Errorf("missing test dependencies were not reported: %s", output)
 	}
@@ -165,9 +165,9 @@ func TestApt_WithoutRoot(t *testing.T) {
 
 func TestOtherSystems_PrintOneCommand(t *testing.T) {
 	for _, c := range []struct{ osRelease, manager, want string }{
-		{"ID=fedora\n", "dnf", "sudo dnf install autoconf bash gcc git make php-cli php-common php-devel php-fpm"},
-		{"ID=alpine\n", "apk", "sudo apk add autoconf bash gcc git make musl-dev php php-dev php-fpm php-session"},
-		{"", "brew", "brew install autoconf git php"},
+		{"ID=fedora\n", "dnf", "sudo dnf install autoconf bash gcc git make nginx php-cli php-common php-devel php-fpm"},
+		{"ID=alpine\n", "apk", "sudo apk add autoconf bash gcc git make musl-dev nginx php php-dev php-fpm php-session"},
+		{"", "brew", "brew install autoconf git nginx php"},
 	} {
 		t.Run(c.manager, func(t *testing.T) {
 			s := newSystem(t, c.osRelease)
@@ -180,7 +180,7 @@ func TestOtherSystems_PrintOneCommand(t *testing.T) {
 
 func TestOtherSystems_NameOnlyWhatIsMissing(t *testing.T) {
 	s := newSystem(t, "ID=alpine\n")
-	for _, name := range strings.Fields("apk bash git cc make autoconf phpize") {
+	for _, name := range strings.Fields("apk bash git cc make autoconf nginx phpize") {
 		s.addCommand(name, "")
 	}
 	s.addCommand("php", "echo session")

@@ -1,10 +1,11 @@
 package harness
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
+	"log"
+	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,7 +13,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tools/demoserver"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
@@ -22,7 +22,7 @@ type PoolConfig struct {
 	Ini        []string // lines of php.ini
 	Conf       []string // lines of the pool's configuration
 	Docroot    string   // defaults to Scripts
-	Fallback   string   // optional front controller for paths that match no file
+	Fallback   string   // optional front controller for paths that match no script
 	Extensions bool     // load the extensions that are installed on this machine
 }
 
@@ -65,9 +65,9 @@ func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {
 	if p.Docroot == "" {
 		p.Docroot = Scripts
 	}
-	ini, conf, log := filepath.Join(dir, "php.ini"), filepath.Join(dir, "fpm.conf"), filepath.Join(dir, "fpm.log")
+	ini, conf, logPath := filepath.Join(dir, "php.ini"), filepath.Join(dir, "fpm.conf"), filepath.Join(dir, "fpm.log")
 	lines := []string{
-		"[global]", "error_log=" + log, "daemonize=no", "rlimit_core=0",
+		"[global]", "error_log=" + logPath, "daemonize=no", "rlimit_core=0",
 		"[test]", "listen=DIR/fpm.sock", "listen.mode=0600", "listen.backlog=511",
 		"pm=static", fmt.Sprintf("pm.max_children=%d", p.Workers), "ping.path=/ping", "catch_workers_output=yes",
 	}
@@ -85,12 +85,16 @@ func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {
 	}
 	pool := new(Pool)
 	t.Cleanup(func() { pool.checkCrashes(t) }) // runs after php-fpm has exited
-	pool.Process = StartProcess(t, log, cmd)
-	address := "unix:" + filepath.Join(dir, "fpm.sock")
-	handler := pool.startHTTPServer(t, demoserver.Config{FPMAddress: address, Docroot: p.Docroot, Fallback: p.Fallback})
+	pool.Process = StartProcess(t, logPath, cmd)
+	pool.startHTTPServer(t, &FastCGI{Socket: filepath.Join(dir, "fpm.sock"), Docroot: p.Docroot, Fallback: p.Fallback})
+	pinger := &http.Client{Timeout: Timeout, Transport: &FastCGI{Socket: filepath.Join(dir, "fpm.sock")}}
 	Eventually(t, Timeout, "php-fpm responds to a ping", func() (bool, string) {
-		err := handler.Ping(context.Background())
-		return err == nil, fmt.Sprint(err, "\n", pool.Tail())
+		response, err := pinger.Get("http://php-fpm/ping")
+		if err != nil {
+			return false, fmt.Sprint(err, "\n", pool.Tail())
+		}
+		defer response.Body.Close()
+		return response.StatusCode == http.StatusOK, fmt.Sprint("status ", response.StatusCode)
 	})
 	return pool
 }
@@ -104,20 +108,24 @@ func (p *Pool) checkCrashes(t testing.TB) {
 	}
 }
 
-// startHTTPServer starts an in-process front end that shares php-fpm's log file.
-func (p *Pool) startHTTPServer(t testing.TB, c demoserver.Config) *demoserver.Handler {
+// startHTTPServer starts an in-process front end that shares php-fpm's log file. If a worker dies,
+// it responds with status 502, or aborts the response if that has begun.
+func (p *Pool) startHTTPServer(t testing.TB, fpm *FastCGI) {
 	t.Helper()
-	log, err := os.OpenFile(p.log, os.O_APPEND|os.O_WRONLY, 0)
+	logFile, err := os.OpenFile(p.log, os.O_APPEND|os.O_WRONLY, 0)
 	Must(t, err)
-	c.Logger = slog.New(slog.NewTextHandler(log, nil))
-	handler, err := demoserver.Open(c)
-	Must(t, err)
-	p.Web = httptest.NewServer(handler)
+	fpm.Stderr = logFile
+	p.Web = httptest.NewServer(&httputil.ReverseProxy{
+		Transport: fpm,
+		ErrorLog:  log.New(logFile, "", log.LstdFlags),
+		Rewrite: func(r *httputil.ProxyRequest) { // restores what a proxy sanitizes
+			r.Out.Header = r.In.Header.Clone()
+			r.Out.URL.RawQuery = r.In.URL.RawQuery
+		},
+	})
 	t.Cleanup(func() {
 		p.Web.CloseClientConnections()
 		p.Web.Close()
-		handler.Close()
-		log.Close()
+		logFile.Close()
 	})
-	return handler
 }

@@ -25,7 +25,7 @@ func findFreeAddress(t *testing.T, host string) string {
 func startDemo(t *testing.T) (demoURL, statusURL string) {
 	t.Helper()
 	harness.RequirePHP(t)
-	check.RequireProgram(t, "nginx") // without it, the script builds a web server
+	check.RequireProgram(t, "nginx")
 	root := harness.NewDir(t)
 	harness.Must(t, os.CopyFS(filepath.Join(root, "tools"), os.DirFS(filepath.Join(harness.Root, "tools"))))
 	for path, target := range map[string]string{"bin/coatcheck": harness.Binary, "phpext-shim/modules/coatcheck.so": harness.Extension} {

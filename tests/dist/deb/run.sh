@@ -49,10 +49,7 @@ can_boot() {
 # run_in_chroot runs tests/dist/deb/guest.sh without a booted system.
 run_in_chroot() {
     printf 'chroot\n' >"$work/root/test/phase"
-    # shellcheck disable=SC2016 # expanded by the inner shell
-    unshare --mount --pid --net --fork --kill-child sh -euc \
-        'ip link set lo up; mount -t proc proc "$1/proc"; mount -t devtmpfs dev "$1/dev"; exec chroot "$1" /test/guest.sh' \
-        sh "$work/root"
+    tools/ci/chroot.sh --private-network "$work/root" /test/guest.sh
 }
 
 main() {

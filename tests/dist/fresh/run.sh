@@ -28,18 +28,11 @@ create_system() {
     cp -L /etc/ssl/certs/ca-certificates.crt "$2/etc/host-certificates.crt"
 }
 
-# run_guest ROOT runs guest.sh in private mount and PID namespaces, so that nothing outlives it.
+# run_guest ROOT runs guest.sh with the PATH of an ordinary user.
 run_guest() {
-    # shellcheck disable=SC2016 # expanded by the inner shell
-    unshare --mount --propagation private --pid --fork --kill-child bash -euc '
-        mount -t proc proc "$1/proc"
-        mount --rbind /sys "$1/sys"
-        mount --rbind /dev "$1/dev"
-        env -i PATH=/usr/sbin:/usr/bin chroot --userspec user:user "$1" env HOME=/home/user USER=user \
-            PATH=/usr/local/bin:/usr/bin:/bin SSL_CERT_FILE=/etc/host-certificates.crt GOPROXY="$2" \
-            /home/user/coatcheck/tests/dist/fresh/guest.sh
-        exit # keeps this shell as PID 1, to reap orphans
-    ' bash "$1" "$(go env GOPROXY)" </dev/null
+    tools/ci/chroot.sh --user user "$1" HOME=/home/user USER=user PATH=/usr/local/bin:/usr/bin:/bin \
+        SSL_CERT_FILE=/etc/host-certificates.crt GOPROXY="$(go env GOPROXY)" \
+        /home/user/coatcheck/tests/dist/fresh/guest.sh
 }
 
 ((EUID == 0)) || die 'must be run as root to create and enter chroots'

@@ -92,22 +92,11 @@ list_jobs() {
 # run_in_chroot ROOT SHARED-DIRECTORY NETWORK COMMAND... runs COMMAND with SHARED-DIRECTORY mounted
 # at /coatcheck. NETWORK is `host` or `private`. No process outlives COMMAND.
 run_in_chroot() {
-    local root=$cache/$1 shared=$2
-    local -a namespaces=(--mount --pid)
-    [[ $3 == host ]] || namespaces+=(--net)
+    local root=$cache/$1
+    local -a options=(--private-tmp --bind "$2" /coatcheck)
+    [[ $3 == host ]] || options+=(--private-network)
     shift 3
-    mkdir -p "$root/coatcheck"
-    # shellcheck disable=SC2016 # expanded by the inner shell
-    unshare "${namespaces[@]}" --fork --kill-child bash -euc '
-        root=$1 shared=$2
-        shift 2
-        ip link set lo up
-        mount -t proc proc "$root/proc"
-        mount -t tmpfs -o mode=1777 tmpfs "$root/tmp"
-        mount --bind "$shared" "$root/coatcheck"
-        exec chroot "$root" env -i HOME=/root LANG=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
-            DEBIAN_FRONTEND=noninteractive CI=1 "$@"
-    ' bash "$root" "$shared" "$@" </dev/null
+    tools/ci/chroot.sh "${options[@]}" "$root" LANG=C.UTF-8 DEBIAN_FRONTEND=noninteractive CI=1 "$@"
 }
 
 # create_chroot ROOT creates a minimal system. Experimental is not a complete release, so it starts

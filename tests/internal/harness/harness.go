@@ -31,6 +31,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // These are set by Main.
@@ -59,7 +61,7 @@ func Main(m *testing.M) int {
 }
 
 func setUp() (err error) {
-	if Root, err = findRoot(); err != nil {
+	if Root, err = check.FindRoot(); err != nil {
 		return err
 	}
 	if Dir, err = os.MkdirTemp("", "coatcheck-test."); err != nil {
@@ -76,20 +78,6 @@ func setUp() (err error) {
 	return errors.Join(
 		os.Chmod(Dir, 0o755), os.CopyFS(Scripts, os.DirFS(filepath.Join(Root, "tests/internal/scripts"))), copyExtension(), buildDaemon(),
 	)
-}
-
-// findRoot returns the nearest ancestor of the test's directory that contains go.mod.
-func findRoot() (string, error) {
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", err
-	}
-	for ; dir != "/"; dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			return dir, nil
-		}
-	}
-	return "", errors.New("find the repository: no parent directory contains go.mod")
 }
 
 // copyExtension copies the extension, so that a rebuild does not affect running tests.

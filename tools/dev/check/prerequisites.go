@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -53,21 +54,37 @@ func RequireProgram(t testing.TB, names ...string) string {
 	return ""
 }
 
-// listFPMNames returns the names under which distributions install the php-fpm that matches
-// php-config, and so the extension. See also tools/dev/find-php-fpm.sh.
-var listFPMNames = sync.OnceValue(func() []string {
-	version, err := exec.Command("php-config", "--version").Output()
-	if err != nil { // without php-config there is no extension, so any version will do
-		return []string{"php-fpm"}
+// FindRoot returns the repository's root: the nearest ancestor of the working directory that
+// contains go.mod.
+func FindRoot() (string, error) {
+	dir, err := os.Getwd()
+	if err != nil {
+		return "", err
 	}
-	major, rest, _ := strings.Cut(string(version), ".")
-	minor, _, _ := strings.Cut(rest, ".")
-	return []string{"php-fpm" + major + "." + minor, "php-fpm" + major + minor, "php-fpm"}
+	for ; dir != "/"; dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			return dir, nil
+		}
+	}
+	return "", errors.New("find the repository: no parent directory contains go.mod")
+}
+
+var findFPM = sync.OnceValues(func() (string, error) {
+	root, err := FindRoot()
+	if err != nil {
+		return "", err
+	}
+	path, err := exec.Command(filepath.Join(root, "tools/dev/find-php-fpm.sh")).Output()
+	return strings.TrimSpace(string(path)), err
 })
 
-// RequireFPM returns the path of php-fpm. If it is not installed, it skips the test, or fails it
-// in CI.
+// RequireFPM returns the path of the php-fpm that can load the extension. If it is not installed,
+// it skips the test, or fails it in CI.
 func RequireFPM(t testing.TB) string {
 	t.Helper()
-	return RequireProgram(t, listFPMNames()...)
+	path, err := findFPM()
+	if err != nil {
+		SkipUnlessCI(t, fmt.Sprintf("php-fpm was not found (%v): run tools/dev/install.sh build test", err))
+	}
+	return path
 }

@@ -1,8 +1,6 @@
 package app
 
 import (
-	"runtime"
-
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
@@ -35,7 +33,7 @@ func (a *App) startTenants() error {
 	for name := range names {
 		limits[name] = a.tenantLimits(a.cfg.Tenant(name))
 	}
-	a.tenants = tenant.NewSet(limits, a.newScheduler(len(names)))
+	a.tenants = tenant.NewSet(limits)
 	a.warnIfMemoryOvercommitted(names)
 	a.warnIfFileLimitTooLow()
 	return nil
@@ -46,16 +44,6 @@ func (a *App) tenantLimits(t config.Tenant) tenant.Limits {
 		UIDs: t.AllowedUIDs, Connections: t.Connections, Rate: t.RequestsPerSecond, Waiters: t.Waiters,
 		InputBuffer: int64(a.cfg.Limits.InputBuffer), OutputBuffer: int64(a.cfg.Limits.OutputBuffer),
 	}
-}
-
-// newScheduler returns the scheduler that divides CPU time fairly among tenants. It returns nil for
-// a single tenant, and when writes block on fsync or replication, where limiting concurrency would
-// defeat batching.
-func (a *App) newScheduler(tenants int) *tenant.Scheduler {
-	if tenants < 2 || a.cfg.Cluster.Enabled() || a.cfg.Data != "" && a.cfg.Journal.Fsync == "always" {
-		return nil
-	}
-	return tenant.NewScheduler(runtime.GOMAXPROCS(0))
 }
 
 // warnIfMemoryOvercommitted warns if one tenant's sessions could starve the others of memory.

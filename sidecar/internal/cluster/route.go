@@ -228,7 +228,7 @@ func (ex *Executor) serveWithReservation(
 			if memory.Capacity() == tenant.UnreservedBytes {
 				memory = ex.host.Reservation(c.Head().Keyspace.Tenant)
 			}
-			if err = memory.Ensure(r.RequiredBytes, nil); err == nil {
+			if err = memory.Ensure(r.RequiredBytes); err == nil {
 				c.Head().MaxResponseBytes = r.RequiredBytes
 				continue
 			}

@@ -22,7 +22,7 @@ func TestServe_ReservesResponseMemory(t *testing.T) {
 	value := bytes.Repeat([]byte("v"), 1<<20)
 	tenants := tenant.NewSet(map[string]tenant.Limits{
 		testKeyspace.Tenant: {OutputBuffer: 4 << 20},
-	}, nil)
+	})
 	memory := &tenants.MustGet(testKeyspace.Tenant).OutputBuffer
 	ex := newLeader(t)
 	ex.host.Reservation = func(name string) tenant.Reservation { return tenants.MustGet(name).NewReservation(0) }

@@ -124,7 +124,7 @@ func (b *batcher) executeWithinLimit(indexes []int) bool {
 			b.recordOutcomes(indexes, c, r, err)
 			return true
 		}
-		if total > b.maxResponseBytes || b.memory.Ensure(total, nil) != nil {
+		if total > b.maxResponseBytes || b.memory.Ensure(total) != nil {
 			return false
 		}
 	}

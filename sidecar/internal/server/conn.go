@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -50,11 +51,11 @@ type Conn struct {
 	Tenant       *tenant.Tenant     // nil until the client has authenticated
 	Out          []byte             // unsent responses
 	Memory       tenant.Reservation // covers Out
-	Slot         *tenant.Slot       // held during Protocol.Serve
 	PartialSince time.Time          // when a partial request first blocked, or zero
 
 	server       *Server
 	protocol     Protocol
+	unyielded    int                   // requests served since the goroutine last blocked or yielded
 	tryRead      func(fd uintptr) bool // readOnce, cached to avoid an allocation per read
 	readErr      error                 // result of readOnce
 	in           []byte                // unconsumed input; starts at a request boundary
@@ -81,14 +82,13 @@ func (s *Server) NewConn(nc net.Conn, protocol Protocol) (*Conn, error) {
 }
 
 // JoinTenant moves the connection to tenant t. It returns false, and changes nothing, if t has
-// reached its connection limit. The caller must not hold c.Slot.
+// reached its connection limit.
 func (c *Conn) JoinTenant(t *tenant.Tenant) bool {
 	if !t.Connections.TryAcquire(1) {
 		return false
 	}
 	c.LeaveTenant()
 	c.Tenant = t
-	c.Slot = t.NewSlot()
 	c.Memory = t.NewReservation(c.server.MemoryTimeout)
 	c.outputQuota = &t.OutputBuffer
 	return true
@@ -205,7 +205,7 @@ func (c *Conn) growInput() error {
 // prepareToBlock runs before waiting for input. It releases the buffers of an idle connection,
 // charges the tenant for those of a partial request, and updates the read deadline.
 func (c *Conn) prepareToBlock() error {
-	c.Slot.MarkIdle()
+	c.unyielded = 0
 	if len(c.in) == 0 {
 		c.PartialSince = time.Time{}
 		c.releaseBuffers()
@@ -260,9 +260,7 @@ func (c *Conn) releaseBuffers() {
 
 // serveInput executes the complete requests in the input buffer and keeps the remainder.
 func (c *Conn) serveInput() error {
-	c.Slot.Acquire()
 	consumed, err := c.protocol.Serve(c.in)
-	c.Slot.Release()
 	switch {
 	case consumed == 0:
 		return err
@@ -310,11 +308,16 @@ func (c *Conn) Flush() error {
 	return err
 }
 
-// FlushAndYield is Flush for use within Protocol.Serve. It releases c.Slot during the write.
-func (c *Conn) FlushAndYield() error {
-	c.Slot.Release()
-	defer c.Slot.Acquire()
-	return c.Flush()
+// requestsPerYield bounds how long a client that pipelines requests keeps its processor.
+const requestsPerYield = 32
+
+// FinishRequest counts a served request, and periodically lets other connections run.
+func (c *Conn) FinishRequest() {
+	c.unyielded++
+	if c.unyielded >= requestsPerYield {
+		c.unyielded = 0
+		runtime.Gosched()
+	}
 }
 
 // Send writes complete responses, for which the caller holds reserved bytes of the output buffer

@@ -76,7 +76,7 @@ func newEchoConn(t *testing.T, s *Server, limits tenant.Limits) (*echoConn, net.
 	var err error
 	c.Conn, err = s.NewConn(server, c)
 	check.Must(t, err)
-	if !c.JoinTenant(tenant.New("a", limits, nil)) {
+	if !c.JoinTenant(tenant.New("a", limits)) {
 		t.Fatal("tenant rejected the connection")
 	}
 	return c, client

@@ -14,6 +14,5 @@
 //
 // # Concurrency
 //
-// Each connection has one goroutine that reads, executes and writes. It never holds its
-// [tenant.Slot] while blocked on the client.
+// Each connection has one goroutine that reads, executes and writes.
 package server

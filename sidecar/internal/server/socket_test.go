@@ -33,7 +33,7 @@ func newSocketPair(t *testing.T) (server, client net.Conn) {
 }
 
 func newOutputQuota(limit int64) *tenant.MemoryQuota {
-	return &tenant.New("a", tenant.Limits{OutputBuffer: limit}, nil).OutputBuffer
+	return &tenant.New("a", tenant.Limits{OutputBuffer: limit}).OutputBuffer
 }
 
 func available(m *tenant.MemoryQuota) int64 { return m.Limit() - m.Used() }

@@ -29,28 +29,23 @@ func (t *Tenant) NewReservation(timeout time.Duration) Reservation {
 }
 
 // Reserve grows the reservation by at least n bytes, doubling it to amortize small increments. It
-// releases slot while it blocks, and returns ErrNoMemory on timeout.
-func (r *Reservation) Reserve(n int64, slot *Slot) error {
+// blocks while the quota is exhausted, and returns ErrNoMemory on timeout.
+func (r *Reservation) Reserve(n int64) error {
 	if r.memory == nil {
 		return nil
 	}
 	n = max(n, r.reserved)
-	if !r.memory.tryReserve(n) {
-		slot.Release()
-		ok := r.memory.awaitReservation(n, r.timeout)
-		slot.Acquire()
-		if !ok {
-			return ErrNoMemory
-		}
+	if !r.memory.tryReserve(n) && !r.memory.awaitReservation(n, r.timeout) {
+		return ErrNoMemory
 	}
 	r.reserved += n
 	return nil
 }
 
 // Ensure grows the reservation until its capacity is at least n bytes.
-func (r *Reservation) Ensure(n int64, slot *Slot) error {
+func (r *Reservation) Ensure(n int64) error {
 	if shortfall := n - r.Capacity(); shortfall > 0 {
-		return r.Reserve(shortfall, slot)
+		return r.Reserve(shortfall)
 	}
 	return nil
 }

@@ -4,12 +4,11 @@
 // # Guarantees
 //
 //   - A tenant never acquires or releases another tenant's quota.
-//   - A [Scheduler] gives busy tenants equal CPU time, regardless of their connection counts.
 //   - The rate limit never rejects a request that releases a resource; see [Tenant.AdmitRequest].
 //
 // # Concurrency
 //
-// All types except [Slot] and [Reservation] are safe for concurrent use. Uncontended paths are
+// All types except [Reservation] are safe for concurrent use. Uncontended paths are
 // lock-free.
 package tenant
 
@@ -43,8 +42,6 @@ type Tenant struct {
 
 	uids       []int
 	rate       *rateLimiter // nil if unlimited
-	scheduler  *Scheduler   // nil if scheduling is disabled
-	queue      queue
 	start      time.Time
 	rewrites   rewriteThrottle
 	requests   atomic.Int64
@@ -78,8 +75,8 @@ func Reasons() (all []Reason) {
 	return all
 }
 
-// New returns a Tenant. A nil scheduler disables scheduling.
-func New(name string, l Limits, scheduler *Scheduler) *Tenant {
+// New returns a Tenant.
+func New(name string, l Limits) *Tenant {
 	t := &Tenant{
 		Name:         name,
 		Connections:  Quota{limit: int64(l.Connections)},
@@ -87,7 +84,6 @@ func New(name string, l Limits, scheduler *Scheduler) *Tenant {
 		InputBuffer:  Quota{limit: l.InputBuffer},
 		OutputBuffer: MemoryQuota{Quota: Quota{limit: l.OutputBuffer}},
 		uids:         l.UIDs,
-		scheduler:    scheduler,
 		start:        time.Now(),
 		rewrites:     rewriteThrottle{semaphore: make(chan struct{}, 1)},
 	}
@@ -191,11 +187,11 @@ func (q *Quota) Limit() int64 { return q.limit }
 // Set is an immutable collection of tenants.
 type Set struct{ byName map[string]*Tenant }
 
-// NewSet creates a tenant for each entry in limits. They share scheduler, which may be nil.
-func NewSet(limits map[string]Limits, scheduler *Scheduler) *Set {
+// NewSet creates a tenant for each entry in limits.
+func NewSet(limits map[string]Limits) *Set {
 	s := &Set{byName: make(map[string]*Tenant)}
 	for name, l := range limits {
-		s.byName[name] = New(name, l, scheduler)
+		s.byName[name] = New(name, l)
 	}
 	return s
 }

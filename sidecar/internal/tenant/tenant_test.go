@@ -39,7 +39,7 @@ func TestQuota_EnforcesLimit(t *testing.T) {
 
 func TestRateLimit_BurstAndRefill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := New("a", Limits{Rate: 10}, nil)
+		a := New("a", Limits{Rate: 10})
 		drainBucket := func() (n int) {
 			for a.AdmitRequest(false) == nil {
 				n++
@@ -62,7 +62,7 @@ func TestRateLimit_BurstAndRefill(t *testing.T) {
 
 func TestRateLimit_RetryAfterIsExact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := New("a", Limits{Rate: 7}, nil)
+		a := New("a", Limits{Rate: 7})
 		for range 7 {
 			a.AdmitRequest(false)
 		}
@@ -88,7 +88,7 @@ func TestRateLimit_RetryAfterIsExact(t *testing.T) {
 
 func TestRateLimit_ExemptRequestsIncurBoundedDebt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := New("a", Limits{Rate: 10}, nil)
+		a := New("a", Limits{Rate: 10})
 		for range 10_000 {
 			check.Must(t, a.AdmitRequest(true))
 		}
@@ -105,7 +105,7 @@ func TestRateLimit_ExemptRequestsIncurBoundedDebt(t *testing.T) {
 
 func TestRateLimit_ConcurrentRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := New("a", Limits{Rate: 1000}, nil)
+		a := New("a", Limits{Rate: 1000})
 		var served atomic.Int64
 		var wg sync.WaitGroup
 		for range 8 {
@@ -126,7 +126,7 @@ func TestRateLimit_ConcurrentRequests(t *testing.T) {
 
 func TestThrottleRewrite_LimitsEachTenantSeparately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := New("a", Limits{}, nil), New("b", Limits{}, nil)
+		a, b := New("a", Limits{}), New("b", Limits{})
 		start := time.Now()
 		var wg sync.WaitGroup
 		for range 10 {

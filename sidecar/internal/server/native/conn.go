@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"runtime"
 	"slices"
 	"syscall"
 	"time"
@@ -110,7 +111,7 @@ func (c *conn) initState() {
 	c.waits = waitSet{c: c}
 	c.w = wire.NewWriter(&c.Out)
 	c.yield = c.yieldAndContinue
-	c.memory = reserver{c: c, reserved: &c.Memory, slot: c.Slot}
+	c.memory = reserver{c: c, reserved: &c.Memory}
 	c.ctx = locks.WithReserver(context.Background(), &c.memory)
 	c.ctx = locks.WithRequest(c.ctx, &c.lockRequest)
 	c.TolerateSlowReader(c.client.HoldsLocks)
@@ -152,7 +153,7 @@ func (c *conn) AppendCloseReason(err error) {
 
 // Serve executes every complete frame in the input and returns the number of bytes consumed.
 func (c *conn) Serve(in []byte) (used int, err error) {
-	for rest := in; ; c.Slot.FinishRequest() {
+	for rest := in; ; c.FinishRequest() {
 		var frame []byte
 		frame, rest, err = wire.NextFrame(rest, c.s.cfg.MaxFrame)
 		switch {
@@ -168,7 +169,7 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 			err = c.serveFrame(frame)
 		}
 		if err == nil && len(c.Out) >= server.FlushSize {
-			err = c.FlushAndYield()
+			err = c.Flush()
 		}
 		if err != nil {
 			return 0, err
@@ -247,7 +248,6 @@ const responseOverhead = 8 << 10
 type reserver struct {
 	c        *conn
 	reserved *tenant.Reservation
-	slot     *tenant.Slot // nil for deferred responses, which run outside the scheduler
 }
 
 // Reserve reserves n additional bytes. Its errors are suitable for the client.
@@ -255,11 +255,11 @@ func (r *reserver) Reserve(n int64) error {
 	if limit := r.c.s.cfg.MaxFrame + responseOverhead; n > int64(limit) {
 		return wire.TooLargeError("the response", int(n), limit)
 	}
-	return r.reportFailure(n, r.reserved.Reserve(n, r.slot))
+	return r.reportFailure(n, r.reserved.Reserve(n))
 }
 
 // ensure grows the reservation to at least n bytes, for a response and its intermediate data.
-func (r *reserver) ensure(n int64) error { return r.reportFailure(n, r.reserved.Ensure(n, r.slot)) }
+func (r *reserver) ensure(n int64) error { return r.reportFailure(n, r.reserved.Ensure(n)) }
 
 // reportFailure logs and counts err, if any, and returns it.
 func (r *reserver) reportFailure(n int64, err error) error {
@@ -282,7 +282,7 @@ func (c *conn) header(bucket, key []byte) command.Header {
 // yieldAndContinue lets other connections run during a long request, and reports whether the
 // response is still needed. PeerClosed is ignored while draining, when it is always true.
 func (c *conn) yieldAndContinue() bool {
-	c.Slot.Yield()
+	runtime.Gosched()
 	c.aborted = c.s.net.Context.Err() != nil || !c.Draining() && c.PeerClosed()
 	return !c.aborted
 }
@@ -318,8 +318,8 @@ func (c *conn) clientInfoFor(script []byte) *command.ClientInfo {
 	return c.clientInfo
 }
 
-// detachCommand returns a copy of cmd that references neither the input buffer nor the connection's
-// scheduler slot, for use by a deferred response.
+// detachCommand returns a copy of cmd that references neither the input buffer nor the
+// connection, for use by a deferred response.
 func detachCommand[C command.Command](cmd C) C {
 	clone := command.Clone(cmd)
 	command.ResetResponse(clone)

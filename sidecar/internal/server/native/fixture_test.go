@@ -52,7 +52,7 @@ func startServerWith(t testing.TB, executor command.Executor, configure func(*Co
 	srv := &testServer{t: t, path: filepath.Join(t.TempDir(), "s"), log: lines}
 	reg := prometheus.NewRegistry()
 	cfg := Config{
-		Path: srv.path, Permissions: server.SocketPermissions{Mode: 0o660}, Tenant: tenant.New("default", tenant.Limits{}, nil), MaxFrame: 1 << 20,
+		Path: srv.path, Permissions: server.SocketPermissions{Mode: 0o660}, Tenant: tenant.New("default", tenant.Limits{}), MaxFrame: 1 << 20,
 		Connections: tenant.NewQuota(100), MessageTimeout: testTimeout, Version: "test", IsMainSocket: true,
 		Log: log, Metrics: NewMetrics(reg),
 		Status: func(context.Context, status.Query) status.Report { return status.Report{Version: "test"} },

@@ -34,7 +34,7 @@ func TestSessionOpen_ReservesOutputBufferBeforeGrant(t *testing.T) {
 	const size = 4 << 20
 	srv := startServer(t, func(c *Config, _ *locks.Config) {
 		c.MaxFrame = 16 << 20
-		c.Tenant = tenant.New("default", tenant.Limits{OutputBuffer: 2*size + size/2}, nil)
+		c.Tenant = tenant.New("default", tenant.Limits{OutputBuffer: 2*size + size/2})
 	}).startSibling(func(s *Server) { s.net.MemoryTimeout = time.Millisecond })
 	srv.s.Ready()
 	holder := srv.connect()
@@ -72,7 +72,7 @@ func TestSessionOpen_ReservesOutputBufferBeforeGrant(t *testing.T) {
 // Memory retained by waits counts toward limits.input_buffer, above which new waits are rejected.
 func TestWait_ChargesInputBuffer(t *testing.T) {
 	srv := startServer(t, func(c *Config, _ *locks.Config) {
-		c.Tenant = tenant.New("default", tenant.Limits{InputBuffer: 350 << 10}, nil)
+		c.Tenant = tenant.New("default", tenant.Limits{InputBuffer: 350 << 10})
 	})
 	quota := &srv.s.cfg.Tenant.InputBuffer
 	name := strings.Repeat("k", 60_000)

@@ -97,12 +97,12 @@ func (c *conn) serveQueued() error {
 		}
 		c.s.cfg.Metrics.countRequest(req.method, err)
 		if len(c.Out) >= server.FlushSize {
-			if err := c.FlushAndYield(); err != nil {
+			if err := c.Flush(); err != nil {
 				return err
 			}
 		}
 		if !outcome.Attempted {
-			c.Slot.FinishRequest()
+			c.FinishRequest()
 		}
 	}
 	return nil

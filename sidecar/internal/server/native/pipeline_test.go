@@ -22,7 +22,7 @@ func startRemote(t *testing.T, batching bool, limits tenant.Limits) (*testServer
 	remote := &commandtest.Remote{Leader: journal.NewLocal(store.New(store.Limits{}), func() int64 { return 1_000_000 }, nil)}
 	return startServerWith(t, remote, func(cfg *Config, _ *locks.Config) {
 		cfg.Batching = batching
-		cfg.Tenant = tenant.New("default", limits, nil)
+		cfg.Tenant = tenant.New("default", limits)
 	}), remote
 }
 

@@ -154,8 +154,6 @@ func (ws *waitSet) cancelRange(requests locks.RequestRange) {
 	for _, w := range canceled {
 		w.cancel()
 	}
-	ws.c.Slot.Release()
-	defer ws.c.Slot.Acquire()
 	for _, w := range canceled {
 		if w.acquiresLock {
 			<-w.finished

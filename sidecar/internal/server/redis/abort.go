@@ -1,5 +1,7 @@
 package redis
 
+import "runtime"
+
 // Errors that abort or prevent a long-running command.
 const (
 	errStopping     errorReply = "ERR command aborted: the daemon is stopping"
@@ -10,7 +12,7 @@ const (
 // yieldOrAbort lets other connections run; long-running commands must call it periodically. If the
 // command should abort, it marks the connection for closing and returns the reason.
 func (c *conn) yieldOrAbort() errorReply {
-	c.Slot.Yield()
+	runtime.Gosched()
 	errReply := c.checkAborted()
 	c.quit = c.quit || errReply != ""
 	return errReply

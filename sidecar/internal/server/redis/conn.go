@@ -149,11 +149,11 @@ func (c *conn) serveCommands() error {
 		}
 		if len(c.Out) >= server.FlushSize {
 			c.releaseCommands()
-			if err := c.FlushAndYield(); err != nil {
+			if err := c.Flush(); err != nil {
 				return err
 			}
 		}
-		c.Slot.FinishRequest()
+		c.FinishRequest()
 	}
 	return io.EOF
 }

@@ -79,15 +79,11 @@ func runRename(condition command.Condition) func(*conn, [][]byte) errorReply {
 			return errKeyLength
 		}
 		var r command.Result
-		c.Slot.Release() // ThrottleRewrite may block
 		c.Tenant.ThrottleRewrite(func() int64 {
-			c.Slot.Acquire()
-			defer c.Slot.Release()
 			cmd := &command.Rename{Header: command.ForKey(c.keyspace, args[1]), NewKey: args[2], NoOverwrite: condition == command.IfAbsent}
 			r, errReply = c.doChecked(cmd)
 			return cmd.Response.MovedBytes
 		})
-		c.Slot.Acquire()
 		if errReply == "" {
 			errReply = c.yieldOrAbort()
 		}

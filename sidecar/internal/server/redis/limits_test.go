@@ -34,7 +34,7 @@ func TestRateLimit_ExemptsLockReleaseAndExtendScripts(t *testing.T) {
 		add     = `return redis.call("exists",KEYS[1]) < 1 and redis.call("setex",KEYS[1],ARGV[2],ARGV[1])`
 	)
 	c := newTestConn(t)
-	c.JoinTenant(tenant.New("slow", tenant.Limits{Rate: 1}, nil))
+	c.JoinTenant(tenant.New("slow", tenant.Limits{Rate: 1}))
 	sha := func(script string) string { d := digestOf([]byte(script)); return string(d[:]) }
 	for _, test := range []struct{ in, want string }{
 		{encode("EVAL", add, "1", "k", "v", "100"), "+OK\r\n"}, // the limit is one per second

@@ -16,7 +16,7 @@ func (c *conn) Reserve(n int64) error {
 	if n > int64(c.s.cfg.MaxReply) {
 		return errLargeReply
 	}
-	if c.Memory.Reserve(n, c.Slot) != nil {
+	if c.Memory.Reserve(n) != nil {
 		return c.rejectForMemory(n)
 	}
 	return nil
@@ -24,7 +24,7 @@ func (c *conn) Reserve(n int64) error {
 
 // ensureMemory grows the reservation for the reply and its source data to at least n bytes.
 func (c *conn) ensureMemory(n int64) errorReply {
-	if c.Memory.Ensure(n, c.Slot) != nil {
+	if c.Memory.Ensure(n) != nil {
 		return c.rejectForMemory(n)
 	}
 	return ""

@@ -94,12 +94,12 @@ func (c *conn) serveQueued() error {
 			return io.EOF
 		}
 		if len(c.Out) >= server.FlushSize {
-			if err := c.FlushAndYield(); err != nil {
+			if err := c.Flush(); err != nil {
 				return err
 			}
 		}
 		if !outcome.Attempted {
-			c.Slot.FinishRequest()
+			c.FinishRequest()
 		}
 	}
 	return nil

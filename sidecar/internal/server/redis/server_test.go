@@ -46,7 +46,7 @@ func newServer(t testing.TB, a command.Executor, options ...func(*Config)) (*Ser
 	registry := prometheus.NewRegistry()
 	l := locks.New(a, locks.Config{Log: slog.New(slog.DiscardHandler), Metrics: locks.NewMetrics(registry)})
 	cfg := Config{
-		Tenant: tenant.New("test", tenant.Limits{InputBuffer: 1 << 20}, nil), Connections: NewConnectionLimit(1000),
+		Tenant: tenant.New("test", tenant.Limits{InputBuffer: 1 << 20}), Connections: NewConnectionLimit(1000),
 		MaxArguments: 100, MaxCommand: 1 << 20, MaxReply: 1 << 20, Timeout: time.Minute,
 		Log: slog.New(slog.DiscardHandler), Metrics: NewMetrics(registry),
 	}

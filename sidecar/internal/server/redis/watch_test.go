@@ -39,7 +39,7 @@ func TestWatch_OutageAbortsTransaction(t *testing.T) {
 
 func TestWatch_ThrottlingAbortsTransaction(t *testing.T) {
 	c := newTestConn(t)
-	c.JoinTenant(tenant.New("slow", tenant.Limits{Rate: 1}, nil))
+	c.JoinTenant(tenant.New("slow", tenant.Limits{Rate: 1}))
 	got := c.feed(strings.Repeat("WATCH k\r\n", 10) + "MULTI\r\nEXEC\r\n")
 	if !strings.Contains(got, "+OK\r\n-EXECABORT Transaction discarded because of: THROTTLED") {
 		t.Errorf("replies = %q, want MULTI to succeed and EXEC to abort", got)
@@ -48,7 +48,7 @@ func TestWatch_ThrottlingAbortsTransaction(t *testing.T) {
 
 func TestWatch_KeysCountAgainstTenantQuota(t *testing.T) {
 	s, path := startServer(t, func(c *Config) {
-		c.Tenant = tenant.New("test", tenant.Limits{InputBuffer: 2000}, nil)
+		c.Tenant = tenant.New("test", tenant.Limits{InputBuffer: 2000})
 	})
 	defer s.Close()
 	c := dial(t, path)

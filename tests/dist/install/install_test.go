@@ -149,7 +149,7 @@ func TestApt_OmitsPackagesThatReleaseLacks(t *testing.T) {
 	s := newSystem(t, ubuntu)
 	s.addApt("chromium", "chromium-sandbox")
 	s.addSudo()
-	s.mustInstall("test", "CI=true")
+	s.mustInstall("browser", "CI=true")
 	s.assertInstalled("chromium-browser")
 }
 

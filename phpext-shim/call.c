@@ -1,26 +1,9 @@
 #include "php_coatcheck.h"
 #include "method_table.h"
-#include "zend_exceptions.h"
-
-void coat_throw_object(zval *exception)
-{
-	if (zend_interrupt_function && !EG(exception)) {
-		zend_interrupt_function(EG(current_execute_data));
-		if (EG(exception)) { /* the signal handler threw or exited */
-			zval_ptr_dtor(exception);
-			return;
-		}
-	}
-	zend_throw_exception_object(exception);
-}
-
-void coat_throw(const coat_batch *batch)
-{
-	zval exception;
-
-	coat_exception_create(&exception, batch->err, batch->conn->socket);
-	coat_throw_object(&exception);
-}
+#include "bound_locks.h"
+#include "client.h"
+#include "near_cache.h"
+#include "session.h"
 
 /* Appends a raw request, accounting for its wait time and any bound lock it may acquire. Throws
  * and returns false if the parameters cannot be encoded. */
@@ -28,7 +11,7 @@ static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *par
 {
 	coat_buffer *out = coat_batch_add(batch, ZSTR_VAL(method), ZSTR_LEN(method));
 	const char *wait_param = batch->last_method->wait_param;
-	zval *wait, *bound;
+	zval *wait;
 
 	if (!params) {
 		return true;
@@ -37,12 +20,7 @@ static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *par
 	if (wait && Z_TYPE_P(wait) == IS_LONG) {
 		batch->wait_ms = MAX(batch->wait_ms, MIN(Z_LVAL_P(wait), COAT_MAX_WAIT_MS));
 	}
-	bound = zend_hash_str_find_deref(params, ZEND_STRL("bound"));
-	if (zend_string_equals_literal(method, "session.open") || (bound && zend_is_true(bound))) {
-		zval *worker = zend_hash_str_find_deref(params, ZEND_STRL("worker"));
-
-		batch->locks |= worker && zend_is_true(worker) ? COAT_WORKER_BOUND_LOCKS : COAT_BOUND_LOCKS;
-	}
+	batch->locks |= coat_classify_lock_request(method, params, batch->slots != NULL);
 	return coat_put_array(out, params, arg_num);
 }
 
@@ -52,27 +30,34 @@ PHP_FUNCTION(coatcheck_call)
 	HashTable *params = NULL;
 	zend_long timeout_ms = 0;
 	bool default_timeout = true;
+	zend_string *socket = NULL;
+	coat_connection *conn;
 	bool is_cacheable;
 	coat_cache_read read;
 	coat_batch batch;
 	coat_error err;
 
-	ZEND_PARSE_PARAMETERS_START(1, 3)
+	ZEND_PARSE_PARAMETERS_START(1, 4)
 		Z_PARAM_STR(method)
 		Z_PARAM_OPTIONAL
 		Z_PARAM_ARRAY_HT(params)
 		Z_PARAM_LONG_OR_NULL(timeout_ms, default_timeout)
+		Z_PARAM_PATH_STR_OR_NULL(socket)
 	ZEND_PARSE_PARAMETERS_END();
 
 	if (!default_timeout && timeout_ms < 1) {
 		zend_argument_value_error(3, "must be null or greater than 0");
 		RETURN_THROWS();
 	}
+	conn = coat_connection_for_argument(socket, 4);
+	if (!conn) {
+		RETURN_THROWS();
+	}
 	is_cacheable = coat_near_cache_parse(&read, method, params);
-	if (is_cacheable && coat_near_cache_read(&read, 1, return_value)) {
+	if (is_cacheable && coat_near_cache_read(conn, &read, 1, return_value)) {
 		return;
 	}
-	coat_batch_begin(&batch, &COAT_G(settings), &err);
+	coat_batch_begin(&batch, conn, &COAT_G(settings), &err);
 	if (!coat_add_call(&batch, method, params, 2)) {
 		RETURN_THROWS();
 	}
@@ -80,13 +65,19 @@ PHP_FUNCTION(coatcheck_call)
 		batch.wait_ms = batch.wait_ms > 0 ? MAX(1, timeout_ms - batch.timeout_ms) : 0;
 		batch.timeout_ms = MAX(1, timeout_ms - batch.wait_ms);
 	}
-	if (!coat_batch_execute(&batch)) {
+	coat_batch_execute(&batch);
+	if (batch.locks == COAT_TRACKED_LOCKS) {
+		coat_track_acquisition(conn, params, &err);
+	} else if (params && zend_string_equals_literal(method, "lock.release")) {
+		coat_track_release(conn, params, &err);
+	}
+	if (err.kind != COAT_ERROR_NONE) {
 		coat_throw(&batch);
 		RETURN_THROWS();
 	}
 	coat_to_zval(&batch.result, return_value);
 	if (is_cacheable && default_timeout) { /* an explicit timeout leaves no time for it */
-		coat_near_cache_attach();
+		coat_near_cache_attach(conn);
 	}
 }
 
@@ -131,7 +122,7 @@ typedef enum {
 } coat_pipeline_lookup;
 
 /* On a hit, overwrites each entry with its result. */
-static coat_pipeline_lookup coat_pipeline_read_cached(HashTable *calls)
+static coat_pipeline_lookup coat_pipeline_read_cached(coat_connection *conn, HashTable *calls)
 {
 	uint32_t count = zend_hash_num_elements(calls);
 	coat_cache_read *reads = safe_emalloc(count, sizeof(*reads), 0);
@@ -150,7 +141,7 @@ static coat_pipeline_lookup coat_pipeline_read_cached(HashTable *calls)
 	}
 	ZEND_HASH_FOREACH_END();
 	results = safe_emalloc(count, sizeof(*results), 0);
-	is_hit = coat_near_cache_read(reads, count, results);
+	is_hit = coat_near_cache_read(conn, reads, count, results);
 	if (is_hit) {
 		result = results;
 		ZEND_HASH_FOREACH_VAL(calls, call) {
@@ -168,25 +159,33 @@ static coat_pipeline_lookup coat_pipeline_read_cached(HashTable *calls)
 PHP_FUNCTION(coatcheck_pipeline)
 {
 	HashTable *calls;
+	zend_string *socket = NULL;
+	coat_connection *conn;
 	coat_batch batch;
 	coat_error err;
 	coat_pipeline_slot *slot;
 	coat_pipeline_lookup lookup;
 	zval *call;
 
-	ZEND_PARSE_PARAMETERS_START(1, 1)
+	ZEND_PARSE_PARAMETERS_START(1, 2)
 		Z_PARAM_ARRAY_HT(calls)
+		Z_PARAM_OPTIONAL
+		Z_PARAM_PATH_STR_OR_NULL(socket)
 	ZEND_PARSE_PARAMETERS_END();
 
+	conn = coat_connection_for_argument(socket, 2);
+	if (!conn) {
+		RETURN_THROWS();
+	}
 	if (zend_hash_num_elements(calls) == 0) {
 		RETURN_EMPTY_ARRAY();
 	}
 	RETVAL_ARR(zend_array_dup(calls));
-	lookup = coat_pipeline_read_cached(Z_ARRVAL_P(return_value));
+	lookup = coat_pipeline_read_cached(conn, Z_ARRVAL_P(return_value));
 	if (lookup == COAT_PIPELINE_HIT) {
 		return;
 	}
-	coat_batch_begin(&batch, &COAT_G(settings), &err);
+	coat_batch_begin(&batch, conn, &COAT_G(settings), &err);
 	batch.slots = ecalloc(zend_hash_num_elements(calls), sizeof(coat_pipeline_slot));
 	slot = batch.slots;
 	ZEND_HASH_FOREACH_VAL(Z_ARRVAL_P(return_value), call) {
@@ -200,7 +199,7 @@ PHP_FUNCTION(coatcheck_pipeline)
 	}
 	efree(batch.slots);
 	if (lookup == COAT_PIPELINE_MISS && !EG(exception)) {
-		coat_near_cache_attach();
+		coat_near_cache_attach(conn);
 	}
 }
 

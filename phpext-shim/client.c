@@ -1,8 +1,10 @@
 #include "client.h"
+#include "bound_locks.h"
 #include "method_table.h"
 #include "php_coatcheck.h"
 #include "platform.h"
 #include "SAPI.h"
+#include "zend_exceptions.h"
 #include <arpa/inet.h>
 #include <poll.h>
 #include <sys/socket.h>
@@ -50,10 +52,8 @@ static void coat_append_hit_report(coat_buffer *out, uint64_t hits)
 	coat_request_end(out);
 }
 
-void coat_batch_begin(coat_batch *batch, const coat_settings *settings, coat_error *err)
+void coat_batch_begin(coat_batch *batch, coat_connection *conn, const coat_settings *settings, coat_error *err)
 {
-	coat_connection *conn = coat_connection_get(settings->socket);
-
 	memset(batch, 0, sizeof(*batch));
 	err->kind = COAT_ERROR_NONE;
 	coat_connection_trim(conn);
@@ -68,6 +68,9 @@ void coat_batch_begin(coat_batch *batch, const coat_settings *settings, coat_err
 	conn->out.length = 0;
 	coat_buffer_reserve(&conn->out, COAT_HELLO_HEADROOM);
 	conn->out.length = COAT_HELLO_HEADROOM;
+	if (conn->pending_releases.length > 0) {
+		coat_buffer_append(&conn->out, conn->pending_releases.data, conn->pending_releases.length);
+	}
 	if (conn->near_cache.unreported_hits > 0) {
 		coat_append_hit_report(&conn->out, conn->near_cache.unreported_hits);
 	}
@@ -537,10 +540,15 @@ static coat_send_result coat_send_once(coat_batch *batch)
 	return COAT_SEND_DONE;
 }
 
-coat_buffer *coat_defer_request(coat_connection *conn, const char *method)
+/* Reports whether the daemon also executed the releases that preceded the batch. A daemon that is
+ * starting rejects those, but responds to some server and cluster methods. */
+static bool coat_has_reached_store(const coat_batch *batch)
 {
-	coat_request_begin(&conn->deferred, COAT_PING_ID, method, strlen(method));
-	return &conn->deferred;
+	bool was_executed = batch->err->kind == COAT_ERROR_NONE || batch->err->kind == COAT_ERROR_BUSY;
+	bool is_administrative = strncmp(batch->method, "server.", strlen("server.")) == 0 ||
+	                         strncmp(batch->method, "cluster.", strlen("cluster.")) == 0;
+
+	return was_executed && (batch->count > 1 || !is_administrative);
 }
 
 bool coat_batch_execute(coat_batch *batch)
@@ -570,13 +578,26 @@ bool coat_batch_execute(coat_batch *batch)
 		*err = batch->daemon_error; /* more informative than the I/O error */
 		err->details = (coat_cursor){NULL, NULL};
 	}
-	if (conn->deferred.length > 0 && (err->kind == COAT_ERROR_NONE || err->kind == COAT_ERROR_BUSY)) {
-		conn->expects_late_responses = true;
-		coat_connection_enqueue(conn, &conn->deferred);
-		coat_buffer_free(&conn->deferred);
+	if (conn->pending_releases.length > 0 && coat_has_reached_store(batch)) {
+		conn->pending_releases.length = 0;
 	}
 	err->outcome_unknown = batch->outcome_unknown;
 	return err->kind == COAT_ERROR_NONE;
+}
+
+void coat_throw(const coat_batch *batch)
+{
+	zval exception;
+
+	coat_exception_create(&exception, batch->err, batch->conn->socket);
+	if (zend_interrupt_function && !EG(exception)) {
+		zend_interrupt_function(EG(current_execute_data));
+		if (EG(exception)) { /* the signal handler threw or exited */
+			zval_ptr_dtor(&exception);
+			return;
+		}
+	}
+	zend_throw_exception_object(&exception);
 }
 
 /* Reports the hits that no batch has carried. Does not block. */
@@ -626,8 +647,8 @@ void coat_end_request(coat_connection *conn)
 	}
 	coat_report_hits(conn);
 	conn->locks = 0;
-	conn->acquired_objects = 0;
-	coat_end_liveness(conn, COAT_REQUEST_SCOPED_LOCKS | COAT_WORKER_SCOPED_LOCKS);
+	zend_hash_clean(&conn->tracked_locks);
+	coat_end_liveness(conn, COAT_ALL_LOCKS);
 	coat_connection_trim(conn);
 }
 
@@ -635,13 +656,12 @@ void coat_end_request(coat_connection *conn)
  * gone and its locks with it. */
 void coat_end_worker_request(coat_connection *conn)
 {
-	coat_settings settings = COAT_G(settings);
 	coat_batch batch;
 	coat_error err;
 
-	if (conn->locks) {
-		snprintf(settings.socket, sizeof(settings.socket), "%s", conn->socket);
-		coat_batch_begin(&batch, &settings, &err);
+	coat_give_up_request_locks(conn);
+	if (conn->locks || conn->pending_releases.length > 0) {
+		coat_batch_begin(&batch, conn, &COAT_G(settings), &err);
 		batch.fail_fast = true;
 		coat_put_flag(coat_batch_add(&batch, ZEND_STRL("server.end_request")), "worker", true);
 		coat_batch_execute(&batch);

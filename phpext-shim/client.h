@@ -1,7 +1,7 @@
 /*
  * The protocol client: request IDs, handshake, pipelining and retries.
  *
- *     coat_batch_begin(&batch, settings, &err);
+ *     coat_batch_begin(&batch, conn, settings, &err);
  *     params = coat_batch_add(&batch, ZEND_STRL("kv.get"));
  *     coat_put_string(params, "key", key, length);
  *     if (coat_batch_execute(&batch)) ... batch.result
@@ -22,6 +22,9 @@
 
 #include "connection.h"
 #include "settings.h"
+
+/* Upper bound for blocking requests. */
+#define COAT_MAX_WAIT_MS (24 * 3600 * 1000)
 
 typedef struct {
 	const char *method;
@@ -70,7 +73,9 @@ typedef struct {
 	coat_retry_state retry_state;
 } coat_batch;
 
-void coat_batch_begin(coat_batch *batch, const coat_settings *settings, coat_error *err);
+/* `settings` supplies the timeouts. No PHP code may run until the batch has been executed, because
+ * it could overwrite the connection's output buffer. */
+void coat_batch_begin(coat_batch *batch, coat_connection *conn, const coat_settings *settings, coat_error *err);
 
 /* Appends a request and returns the buffer for its parameters. */
 coat_buffer *coat_batch_add(coat_batch *batch, const char *method, size_t length);
@@ -79,9 +84,9 @@ coat_buffer *coat_batch_add(coat_batch *batch, const char *method, size_t length
  * a pipeline, an error response goes to its slot and does not fail the batch. */
 bool coat_batch_execute(coat_batch *batch);
 
-/* Begins a request that is sent after the next successful exchange, and whose response is ignored.
- * The caller adds the parameters and calls coat_request_end. */
-coat_buffer *coat_defer_request(coat_connection *conn, const char *method);
+/* Throws the batch's error, after running the handlers of signals that arrived during a wait, which
+ * pcntl would discard with an exception pending. */
+void coat_throw(const coat_batch *batch);
 
 /* Releases any locks that the connection still holds at request shutdown. Does not block. */
 void coat_end_request(coat_connection *conn);

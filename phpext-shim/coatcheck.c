@@ -13,6 +13,7 @@
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "coatcheck_arginfo.h"
+#include "session.h"
 #include "ext/spl/spl_exceptions.h"
 #include "ext/standard/info.h"
 #include "zend_exceptions.h"
@@ -20,8 +21,6 @@
 ZEND_DECLARE_MODULE_GLOBALS(coatcheck)
 
 zend_class_entry *coat_exception_ces[COAT_ERROR_KIND_COUNT];
-zend_class_entry *coat_lock_timeout_ce;
-zend_class_entry *coat_lock_lost_ce;
 
 static ZEND_INI_MH(OnUpdateSetting)
 {
@@ -77,8 +76,6 @@ static void coat_register_classes(void)
 {
 	zend_class_entry *exception_interface = register_class_Coatcheck_ExceptionInterface(zend_ce_throwable);
 	zend_class_entry *base = register_class_Coatcheck_Exception(spl_ce_RuntimeException, exception_interface);
-	zend_class_entry *lock_interface = register_class_Coatcheck_LockInterface();
-	zend_class_entry *lock = register_class_Coatcheck_Lock(lock_interface);
 
 	coat_exception_ces[COAT_ERROR_INTERNAL] = base;
 	coat_exception_ces[COAT_ERROR_CONNECTION] = register_class_Coatcheck_ConnectionException(base);
@@ -89,9 +86,6 @@ static void coat_register_classes(void)
 	coat_exception_ces[COAT_ERROR_TOO_LARGE] = register_class_Coatcheck_TooLargeException(base);
 	coat_exception_ces[COAT_ERROR_PROTOCOL] = register_class_Coatcheck_ProtocolException(base);
 	coat_exception_ces[COAT_ERROR_UNAVAILABLE] = register_class_Coatcheck_UnavailableException(base);
-	coat_lock_timeout_ce = register_class_Coatcheck_LockTimeoutException(coat_exception_ces[COAT_ERROR_BUSY]);
-	coat_lock_lost_ce = register_class_Coatcheck_LockLostException(base);
-	coat_lock_init_handlers(lock);
 }
 
 static PHP_MINIT_FUNCTION(coatcheck)

@@ -27,7 +27,7 @@ if test "$PHP_COATCHECK" != "no"; then
   fi
 
   PHP_NEW_EXTENSION([coatcheck],
-    [call.c client.c coatcheck.c connection.c descriptor.c ephpm.c error.c handle.c kv.c label.c liveness.c lock.c message.c near_cache.c platform.c region.c save_path.c session.c session_client.c settings.c user_sessions.c],
+    [bound_locks.c call.c client.c coatcheck.c connection.c descriptor.c ephpm.c error.c handle.c kv.c label.c liveness.c message.c near_cache.c platform.c region.c save_path.c session.c session_client.c settings.c],
     [$ext_shared], [], [$COATCHECK_CFLAGS])
   PHP_ADD_EXTENSION_DEP([coatcheck], [session])
 fi

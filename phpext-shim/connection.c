@@ -1,3 +1,4 @@
+#include "connection.h"
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "descriptor.h"
@@ -47,7 +48,8 @@ static void coat_reset_after_fork(void)
 	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
 		coat_connection_close(conn);
 		coat_liveness_close(&conn->liveness);
-		conn->acquired_objects = 0;
+		zend_hash_clean(&conn->tracked_locks);
+		conn->pending_releases.length = 0;
 	}
 }
 
@@ -85,10 +87,23 @@ coat_connection *coat_connection_get(const char *socket)
 		conn->next_id = 1;
 		conn->near_cache.received_fd = -1;
 		coat_liveness_init(&conn->liveness);
+		zend_hash_init(&conn->tracked_locks, 0, NULL, NULL, true);
 		conn->next = COAT_G(connections);
 		COAT_G(connections) = conn;
 	}
 	return conn;
+}
+
+coat_connection *coat_connection_for_argument(const zend_string *socket, uint32_t arg_num)
+{
+	if (!socket) {
+		return coat_connection_get(COAT_G(settings).socket);
+	}
+	if (ZSTR_VAL(socket)[0] != '/' || ZSTR_LEN(socket) > COAT_SOCKET_MAX) {
+		zend_argument_value_error(arg_num, "must be an absolute path of at most %d bytes", COAT_SOCKET_MAX);
+		return NULL;
+	}
+	return coat_connection_get(ZSTR_VAL(socket));
 }
 
 void coat_connections_free(coat_connection *connections)
@@ -101,7 +116,8 @@ void coat_connections_free(coat_connection *connections)
 		coat_buffer_free(&connections->out);
 		coat_buffer_free(&connections->scratch);
 		coat_buffer_free(&connections->backlog);
-		coat_buffer_free(&connections->deferred);
+		zend_hash_destroy(&connections->tracked_locks);
+		coat_buffer_free(&connections->pending_releases);
 		coat_buffer_free(&connections->in);
 		pefree(connections->socket, 1);
 		pefree(connections, 1);
@@ -136,6 +152,13 @@ static bool coat_flush_backlog(coat_connection *conn)
 	}
 	coat_clear_backlog(conn);
 	return true;
+}
+
+static void coat_near_cache_reset(coat_near_cache *cache)
+{
+	coat_region_unmap(&cache->region);
+	coat_close_fd(&cache->received_fd);
+	*cache = (coat_near_cache){.received_fd = -1};
 }
 
 void coat_connection_close(coat_connection *conn)

@@ -13,7 +13,7 @@
 
 #include "error.h"
 #include "liveness.h"
-#include "near_cache.h"
+#include "region.h"
 #include <time.h>
 
 /* The state of the connection's most recent batch. */
@@ -22,6 +22,24 @@ typedef enum {
 	COAT_BATCH_IN_FLIGHT, /* outside client.c, this means that a bailout interrupted the batch */
 	COAT_BATCH_CANCELED,  /* timed out; unsent data or unread responses may remain */
 } coat_batch_state;
+
+/* The connection's mapping of the daemon's shared memory; near_cache.c attaches and reads it. */
+typedef enum {
+	COAT_NEAR_CACHE_UNSUPPORTED, /* no handshake has offered it */
+	COAT_NEAR_CACHE_DETACHED,
+	COAT_NEAR_CACHE_ATTACHING,    /* waiting for the descriptor */
+	COAT_NEAR_CACHE_UNCALIBRATED, /* usable, but after a slow attach entries expire too early */
+	COAT_NEAR_CACHE_ATTACHED,
+} coat_near_cache_state;
+
+typedef struct {
+	coat_near_cache_state state;
+	coat_region region;
+	int received_fd; /* -1 unless attaching */
+	int64_t next_attach_ms;
+	int64_t next_report_ms;
+	uint64_t unreported_hits;
+} coat_near_cache;
 
 typedef struct coat_connection {
 	struct coat_connection *next;
@@ -34,7 +52,6 @@ typedef struct coat_connection {
 	bool is_unresponsive;        /* nothing received since the last timeout */
 	int64_t last_contact_ms;     /* time of the latest response, or of the first request since */
 	unsigned locks;              /* kinds of lock that the connection may hold */
-	unsigned acquired_objects;   /* Coatcheck\Lock objects that hold their lock */
 	uint32_t next_id;
 	uint32_t hello_id;  /* nonzero during the handshake */
 	uint32_t max_frame; /* 0 until the handshake completes */
@@ -42,7 +59,8 @@ typedef struct coat_connection {
 	time_t connected_at;
 	coat_liveness liveness;
 	coat_near_cache near_cache;
-	coat_buffer deferred; /* see coat_defer_request. Survives reconnects */
+	HashTable tracked_locks;      /* see bound_locks.h. Survives reconnects */
+	coat_buffer pending_releases; /* likewise */
 	coat_buffer out;
 	coat_buffer scratch; /* see coat_connection_scratch */
 	coat_buffer backlog; /* queued bytes, starting at offset backlog.frame; sent before `unsent` */
@@ -68,6 +86,11 @@ int64_t coat_now_ms(void);
 
 /* Finds or creates the connection for a socket path, without opening it. */
 coat_connection *coat_connection_get(const char *socket);
+
+/* The same for the optional $socket argument of a PHP function; NULL selects coatcheck.socket.
+ * Throws and returns NULL if the path is invalid. */
+coat_connection *coat_connection_for_argument(const zend_string *socket, uint32_t arg_num);
+
 void coat_connections_free(coat_connection *connections);
 
 /* Returns whether the connection can carry another batch. Closes it if it was inherited, was

@@ -2,7 +2,16 @@
 
 #include "php_coatcheck.h"
 #include "ephpm_arginfo.h"
-#include "kv.h"
+#include "client.h"
+#include "near_cache.h"
+
+#define COAT_MAX_TTL_S 1000000000000
+
+typedef struct {
+	coat_batch batch;
+	coat_error err;
+	coat_buffer *params;
+} coat_ephpm_request;
 
 zend_result coat_register_ephpm_functions(void)
 {
@@ -21,11 +30,21 @@ zend_result coat_register_ephpm_functions(void)
 
 static int64_t coat_ephpm_ttl_ms(int64_t ttl_s)
 {
-	return MAX(0, MIN(ttl_s, (int64_t)COAT_MAX_TTL_S)) * 1000;
+	return MAX(0, MIN(ttl_s, COAT_MAX_TTL_S)) * 1000;
+}
+
+/* `key` may be NULL. */
+static void coat_ephpm_begin(coat_ephpm_request *request, const char *method, const zend_string *key)
+{
+	const coat_settings *settings = &COAT_G(settings);
+
+	coat_batch_begin(&request->batch, coat_connection_get(settings->socket), settings, &request->err);
+	request->params = coat_batch_add(&request->batch, method, strlen(method));
+	coat_put_zstr(request->params, "key", key);
 }
 
 /* On failure, warns and leaves the return value null. */
-static zend_result coat_ephpm_send(coat_kv_request *request, zval *return_value)
+static zend_result coat_ephpm_send(coat_ephpm_request *request, zval *return_value)
 {
 	if (!coat_batch_execute(&request->batch)) {
 		php_error_docref(NULL, E_WARNING, "coatcheck at %s: %s", request->batch.conn->socket, request->err.message);
@@ -35,7 +54,7 @@ static zend_result coat_ephpm_send(coat_kv_request *request, zval *return_value)
 	return SUCCESS;
 }
 
-static void coat_ephpm_send_or_false(coat_kv_request *request, zval *return_value)
+static void coat_ephpm_send_or_false(coat_ephpm_request *request, zval *return_value)
 {
 	coat_ephpm_send(request, return_value);
 	if (Z_TYPE_P(return_value) == IS_NULL) {
@@ -45,19 +64,21 @@ static void coat_ephpm_send_or_false(coat_kv_request *request, zval *return_valu
 
 PHP_FUNCTION(ephpm_kv_get)
 {
+	coat_connection *conn;
 	zend_string *key;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 1)
 		Z_PARAM_STR(key)
 	ZEND_PARSE_PARAMETERS_END();
 
-	if (coat_near_cache_read(&(coat_cache_read){.key = key}, 1, return_value)) {
+	conn = coat_connection_get(COAT_G(settings).socket);
+	if (coat_near_cache_read(conn, &(coat_cache_read){.key = key}, 1, return_value)) {
 		return;
 	}
-	coat_kv_begin(&request, "kv.get", key, NULL);
+	coat_ephpm_begin(&request, "kv.get", key);
 	if (coat_ephpm_send(&request, return_value) == SUCCESS) {
-		coat_near_cache_attach();
+		coat_near_cache_attach(conn);
 	}
 }
 
@@ -66,7 +87,7 @@ PHP_FUNCTION(ephpm_kv_set)
 	zend_string *key;
 	zend_string *value;
 	zend_long ttl_s = 0;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(2, 3)
 		Z_PARAM_STR(key)
@@ -75,7 +96,7 @@ PHP_FUNCTION(ephpm_kv_set)
 		Z_PARAM_LONG(ttl_s)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.set", key, NULL);
+	coat_ephpm_begin(&request, "kv.set", key);
 	coat_put_zstr(request.params, "value", value);
 	coat_put_int(request.params, "ttl_ms", coat_ephpm_ttl_ms(ttl_s));
 	coat_ephpm_send_or_false(&request, return_value);
@@ -86,7 +107,7 @@ PHP_FUNCTION(ephpm_kv_setnx)
 	zend_string *key;
 	zend_string *value;
 	zend_long ttl_s = 0;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(2, 3)
 		Z_PARAM_STR(key)
@@ -95,7 +116,7 @@ PHP_FUNCTION(ephpm_kv_setnx)
 		Z_PARAM_LONG(ttl_s)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.setnx", key, NULL);
+	coat_ephpm_begin(&request, "kv.setnx", key);
 	coat_put_zstr(request.params, "value", value);
 	coat_put_int(request.params, "ttl_ms", coat_ephpm_ttl_ms(ttl_s));
 	coat_ephpm_send_or_false(&request, return_value);
@@ -104,13 +125,13 @@ PHP_FUNCTION(ephpm_kv_setnx)
 PHP_FUNCTION(ephpm_kv_del)
 {
 	zend_string *key;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 1)
 		Z_PARAM_STR(key)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.del", key, NULL);
+	coat_ephpm_begin(&request, "kv.del", key);
 	coat_ephpm_send_or_false(&request, return_value);
 }
 
@@ -118,14 +139,14 @@ PHP_FUNCTION(ephpm_kv_del_if_eq)
 {
 	zend_string *key;
 	zend_string *token;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(2, 2)
 		Z_PARAM_STR(key)
 		Z_PARAM_STR(token)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.del_if_eq", key, NULL);
+	coat_ephpm_begin(&request, "kv.del_if_eq", key);
 	coat_put_zstr(request.params, "value", token);
 	coat_ephpm_send_or_false(&request, return_value);
 }
@@ -133,13 +154,13 @@ PHP_FUNCTION(ephpm_kv_del_if_eq)
 PHP_FUNCTION(ephpm_kv_exists)
 {
 	zend_string *key;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 1)
 		Z_PARAM_STR(key)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.exists", key, NULL);
+	coat_ephpm_begin(&request, "kv.exists", key);
 	coat_ephpm_send_or_false(&request, return_value);
 	convert_to_boolean(return_value);
 }
@@ -147,26 +168,26 @@ PHP_FUNCTION(ephpm_kv_exists)
 PHP_FUNCTION(ephpm_kv_incr)
 {
 	zend_string *key;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 1)
 		Z_PARAM_STR(key)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.incr_by", key, NULL);
+	coat_ephpm_begin(&request, "kv.incr_by", key);
 	coat_ephpm_send_or_false(&request, return_value);
 }
 
 PHP_FUNCTION(ephpm_kv_decr)
 {
 	zend_string *key;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 1)
 		Z_PARAM_STR(key)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.incr_by", key, NULL);
+	coat_ephpm_begin(&request, "kv.incr_by", key);
 	coat_put_int(request.params, "delta", -1);
 	coat_ephpm_send_or_false(&request, return_value);
 }
@@ -175,14 +196,14 @@ PHP_FUNCTION(ephpm_kv_incr_by)
 {
 	zend_string *key;
 	zend_long delta;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(2, 2)
 		Z_PARAM_STR(key)
 		Z_PARAM_LONG(delta)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.incr_by", key, NULL);
+	coat_ephpm_begin(&request, "kv.incr_by", key);
 	coat_put_int(request.params, "delta", delta);
 	coat_ephpm_send_or_false(&request, return_value);
 }
@@ -191,14 +212,14 @@ PHP_FUNCTION(ephpm_kv_expire)
 {
 	zend_string *key;
 	zend_long ttl_s;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(2, 2)
 		Z_PARAM_STR(key)
 		Z_PARAM_LONG(ttl_s)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.expire", key, NULL);
+	coat_ephpm_begin(&request, "kv.expire", key);
 	coat_put_int(request.params, "ttl_ms", coat_ephpm_ttl_ms(ttl_s));
 	coat_ephpm_send_or_false(&request, return_value);
 }
@@ -206,37 +227,39 @@ PHP_FUNCTION(ephpm_kv_expire)
 PHP_FUNCTION(ephpm_kv_ttl)
 {
 	zend_string *key;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 1)
 		Z_PARAM_STR(key)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.ttl", key, NULL);
+	coat_ephpm_begin(&request, "kv.ttl", key);
 	coat_ephpm_send_or_false(&request, return_value);
-	coat_kv_ttl_to_seconds(return_value);
+	if (Z_TYPE_P(return_value) == IS_LONG && Z_LVAL_P(return_value) > 0) { /* -1 and -2 are not durations */
+		RETURN_LONG((Z_LVAL_P(return_value) - 1) / 1000 + 1);
+	}
 }
 
 PHP_FUNCTION(ephpm_kv_pttl)
 {
 	zend_string *key;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(1, 1)
 		Z_PARAM_STR(key)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.ttl", key, NULL);
+	coat_ephpm_begin(&request, "kv.ttl", key);
 	coat_ephpm_send_or_false(&request, return_value);
 }
 
 PHP_FUNCTION(ephpm_kv_flush_all)
 {
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_NONE();
 
-	coat_kv_begin(&request, "kv.flush", NULL, NULL);
+	coat_ephpm_begin(&request, "kv.flush", NULL);
 	coat_ephpm_send_or_false(&request, return_value);
 }
 
@@ -245,7 +268,7 @@ PHP_FUNCTION(ephpm_kv_wait)
 	zend_string *key;
 	zend_long last_version;
 	zend_long timeout_ms;
-	coat_kv_request request;
+	coat_ephpm_request request;
 
 	ZEND_PARSE_PARAMETERS_START(3, 3)
 		Z_PARAM_STR(key)
@@ -253,9 +276,17 @@ PHP_FUNCTION(ephpm_kv_wait)
 		Z_PARAM_LONG(timeout_ms)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_kv_begin(&request, "kv.wait", key, NULL);
-	if (coat_kv_put_wait(&request, last_version, timeout_ms) == FAILURE) {
+	if (last_version < 0) {
+		zend_argument_value_error(2, "must be greater than or equal to 0");
 		RETURN_THROWS();
 	}
+	if (timeout_ms < 0 || timeout_ms > COAT_MAX_WAIT_MS) {
+		zend_argument_value_error(3, "must be between 0 and %d", COAT_MAX_WAIT_MS);
+		RETURN_THROWS();
+	}
+	coat_ephpm_begin(&request, "kv.wait", key);
+	request.batch.wait_ms = timeout_ms;
+	coat_put_int(request.params, "version", last_version);
+	coat_put_int(request.params, "timeout_ms", timeout_ms);
 	coat_ephpm_send_or_false(&request, return_value);
 }

@@ -37,8 +37,6 @@ void coat_error_set(coat_error *err, coat_error_kind kind, const char *format, .
 void coat_error_decode(coat_error *err, const char *method, coat_cursor error);
 
 extern zend_class_entry *coat_exception_ces[COAT_ERROR_KIND_COUNT];
-extern zend_class_entry *coat_lock_timeout_ce;
-extern zend_class_entry *coat_lock_lost_ce;
 
 /* Creates the exception for err without throwing it. */
 void coat_exception_create(zval *exception, const coat_error *err, const char *socket);

@@ -1,3 +1,5 @@
+#include "near_cache.h"
+#include "client.h"
 #include "php_coatcheck.h"
 #include "descriptor.h"
 
@@ -115,10 +117,9 @@ static void coat_discard_values(const coat_region_lookup *lookups, size_t count)
 	}
 }
 
-bool coat_near_cache_read(const coat_cache_read *reads, size_t count, zval *results)
+bool coat_near_cache_read(coat_connection *conn, const coat_cache_read *reads, size_t count, zval *results)
 {
-	coat_connection *conn = coat_connection_get(COAT_G(settings).socket);
-	coat_region_lookup *lookups;
+	coat_region_lookup single, *lookups;
 	size_t key_count = 0;
 	bool is_hit;
 
@@ -133,7 +134,7 @@ bool coat_near_cache_read(const coat_cache_read *reads, size_t count, zval *resu
 	if (key_count > COAT_MAX_KEYS) {
 		return false;
 	}
-	lookups = emalloc(key_count * sizeof(*lookups));
+	lookups = key_count == 1 ? &single : emalloc(key_count * sizeof(*lookups));
 	for (size_t i = 0, next = 0; i < count; next += coat_count_keys(&reads[i]), i++) {
 		coat_init_lookups(&lookups[next], &reads[i]);
 	}
@@ -147,7 +148,9 @@ bool coat_near_cache_read(const coat_cache_read *reads, size_t count, zval *resu
 	} else {
 		coat_discard_values(lookups, key_count);
 	}
-	efree(lookups);
+	if (lookups != &single) {
+		efree(lookups);
+	}
 	return is_hit;
 }
 
@@ -164,13 +167,14 @@ static bool coat_is_attach_due(const coat_near_cache *cache)
 
 /* Returns whether the region is mapped. The request must not reconnect: the response to hello
  * carries a descriptor too. */
-static bool coat_request_region(coat_near_cache *cache, int64_t requested_ms)
+static bool coat_request_region(coat_connection *conn, int64_t requested_ms)
 {
+	coat_near_cache *cache = &conn->near_cache;
 	coat_batch batch;
 	coat_error err;
 	coat_value daemon_ms;
 
-	coat_batch_begin(&batch, &COAT_G(settings), &err);
+	coat_batch_begin(&batch, conn, &COAT_G(settings), &err);
 	batch.fail_fast = true;
 	batch.retry_state = COAT_RETRY_EXHAUSTED;
 	coat_batch_add(&batch, ZEND_STRL("cache.attach"));
@@ -182,9 +186,8 @@ static bool coat_request_region(coat_near_cache *cache, int64_t requested_ms)
 	       coat_region_map(&cache->region, cache->received_fd, requested_ms, daemon_ms.number);
 }
 
-void coat_near_cache_attach(void)
+void coat_near_cache_attach(coat_connection *conn)
 {
-	coat_connection *conn = coat_connection_get(COAT_G(settings).socket);
 	coat_near_cache *cache = &conn->near_cache;
 	int64_t requested_ms;
 
@@ -195,7 +198,7 @@ void coat_near_cache_attach(void)
 	cache->state = COAT_NEAR_CACHE_ATTACHING;
 	cache->next_attach_ms = coat_now_ms() + COAT_ATTACH_INTERVAL_MS;
 	requested_ms = coat_region_clock_ms();
-	if (coat_request_region(cache, requested_ms)) {
+	if (coat_request_region(conn, requested_ms)) {
 		bool was_slow = coat_region_clock_ms() - requested_ms > COAT_SLOW_ATTACH_MS;
 
 		cache->state = was_slow ? COAT_NEAR_CACHE_UNCALIBRATED : COAT_NEAR_CACHE_ATTACHED;
@@ -203,13 +206,6 @@ void coat_near_cache_attach(void)
 		cache->state = COAT_NEAR_CACHE_DETACHED;
 	}
 	coat_close_fd(&cache->received_fd);
-}
-
-void coat_near_cache_reset(coat_near_cache *cache)
-{
-	coat_region_unmap(&cache->region);
-	coat_close_fd(&cache->received_fd);
-	*cache = (coat_near_cache){.received_fd = -1};
 }
 
 PHP_FUNCTION(coatcheck_near_cache_hits)

@@ -429,9 +429,6 @@ const ps_module coat_session_module = {PS_MOD_UPDATE_TIMESTAMP(coatcheck)};
 PHP_FUNCTION(coatcheck_session_last_error)
 {
 	ZEND_PARSE_PARAMETERS_NONE();
-	if (coat_forward_to_package(INTERNAL_FUNCTION_PARAM_PASSTHRU, "lastError")) {
-		return;
-	}
 	if (!COAT_G(session_error)[0]) {
 		RETURN_NULL();
 	}
@@ -450,4 +447,26 @@ PHP_FUNCTION(coatcheck_session_info)
 	add_assoc_bool(return_value, "locked", coat_confirm_lock(session));
 	add_assoc_long(return_value, "fencing_token", session->fencing_token);
 	add_assoc_long(return_value, "waited_ms", session->waited_ms);
+}
+
+PHP_FUNCTION(coatcheck_session_settings)
+{
+	coat_settings settings;
+	char error[256];
+
+	ZEND_PARSE_PARAMETERS_NONE();
+	if (COAT_G(session)) {
+		settings = COAT_G(session)->settings;
+	} else if (PS(mod) != &coat_session_module) {
+		zend_throw_error(NULL, "coatcheck is not the session save handler");
+		RETURN_THROWS();
+	} else if (!coat_settings_load(&settings, COAT_INI_STRING("session.save_path"), error, sizeof(error))) {
+		zend_value_error("coatcheck: session.save_path: %s", error);
+		RETURN_THROWS();
+	}
+	array_init(return_value);
+	add_assoc_string(return_value, "socket", settings.socket);
+	add_assoc_stringl(return_value, "prefix", settings.prefix, settings.prefix_length);
+	add_assoc_long(return_value, "connect_timeout_ms", settings.connect_timeout_ms);
+	add_assoc_long(return_value, "timeout_ms", settings.timeout_ms);
 }

@@ -10,9 +10,9 @@
 #define COATCHECK_SESSION_H
 
 #include "client.h"
+#include "php_coatcheck.h"
 #include "ext/session/php_session.h"
 
-#define COAT_ID_MAX 256
 #define COAT_TOKEN_LENGTH 32
 #define COAT_SCRIPT_MAX 255
 

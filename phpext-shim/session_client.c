@@ -25,7 +25,7 @@ static coat_buffer *coat_begin_session_request(const coat_session *session, coat
 {
 	coat_buffer *out;
 
-	coat_batch_begin(batch, &session->settings, err);
+	coat_batch_begin(batch, coat_connection_get(session->settings.socket), &session->settings, err);
 	batch->wait_ms = session->settings.lock_wait_ms;
 	out = coat_batch_add(batch, method, strlen(method));
 	coat_put_string(out, "id", id, strlen(id));

@@ -27,6 +27,7 @@ return (static function (): bool {
     foreach ([__DIR__ . '/client', dirname(__DIR__) . '/client'] as $client) {
         if (!class_exists(Coatcheck\Client\Client::class) && is_file("$client/src/Client.php")) {
             $load('Coatcheck\\Client\\', "$client/src/");
+            $load('Coatcheck\\', "$client/lock/");
             $load('Coatcheck\\', "$client/polyfill/");
         }
     }

@@ -9,7 +9,7 @@ $fake = new FakeDaemon(
 );
 foreach ([99900, 100000] as $size) {
     try {
-        var_dump(coatcheck_kv_set('k', str_repeat('x', $size)));
+        var_dump(set_value('k', str_repeat('x', $size)));
     } catch (Coatcheck\TooLargeException $e) {
         echo preg_replace('~ at \S+(?=:)~', '', $e->getMessage()), ' ', json_encode($e->getDetails()), "\n";
     }

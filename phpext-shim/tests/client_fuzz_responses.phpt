@@ -69,10 +69,10 @@ use_coatcheck_sessions();
 $calls = [
     fn () => coatcheck_kv_get('k'),
     fn () => coatcheck_call('session.open', ['id' => 'x']),
-    fn () => coatcheck_kv_incr('k'),
+    fn () => increment('k'),
     fn () => coatcheck_pipeline([['kv.get', ['key' => 'a']], ['kv.get', ['key' => 'b']]]),
     fn () => ephpm_kv_ttl('k'),
-    fn () => coatcheck_kv_exists('k'),
+    fn () => ephpm_kv_exists('k'),
     fn () => coatcheck_kv_mget(['a', 'b']),
     fn () => [start_session('fuzz'), session_write_close()],
     fn () => [start_session('fuzz'), session_destroy()],

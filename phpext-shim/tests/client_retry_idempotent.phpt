@@ -7,7 +7,7 @@ $fake = new FakeDaemon('fn () => null');
 use_coatcheck_sessions();
 $calls = [
     'idempotent' => fn () => coatcheck_kv_get('k'),
-    'not idempotent' => fn () => coatcheck_kv_set('k', 'v'),
+    'not idempotent' => fn () => set_value('k', 'v'),
     'mixed pipeline' => fn () => coatcheck_pipeline([['kv.get', ['key' => 'k']], ['kv.append', ['key' => 'k', 'value' => 'v']]]),
 ];
 foreach ($calls as $case => $call) {

@@ -11,7 +11,7 @@ $fake = new FakeDaemon(<<<'PHP'
 function print_outcome(string $key): void
 {
     try {
-        coatcheck_kv_incr($key);
+        increment($key);
     } catch (Coatcheck\ExceptionInterface $e) {
         echo "$key: ", json_encode($e->isOutcomeUnknown()), "\n";
     }

@@ -7,7 +7,7 @@ pcntl
 require __DIR__ . '/support.inc';
 $daemon = new Daemon();
 $get = fn () => coatcheck_kv_get('key');
-coatcheck_kv_set('key', 'value');
+set_value('key', 'value');
 warm_up($get);
 pcntl_waitpid(fork_child(function () use ($get) {
     $inherited = count_mapped_regions();

@@ -6,8 +6,8 @@ pcntl
 <?php
 require __DIR__ . '/support.inc';
 $daemon = new Daemon();
-coatcheck_kv_set('role-parent', 'parent');
-coatcheck_kv_set('role-child', 'child');
+set_value('role-parent', 'parent');
+set_value('role-child', 'child');
 
 $countMismatches = function (string $role): int {
     $mismatches = 0;
@@ -17,7 +17,7 @@ $countMismatches = function (string $role): int {
     return $mismatches;
 };
 $pid = fork_child(function () use ($countMismatches) {
-    coatcheck_kv_set('mismatches-in-child', (string) $countMismatches('child'));
+    set_value('mismatches-in-child', (string) $countMismatches('child'));
 });
 echo $countMismatches('parent'), "\n";
 pcntl_waitpid($pid, $status);

@@ -1,26 +1,19 @@
 --TEST--
-The coatcheck_kv_* functions throw on rejected requests and invalid arguments
+Rejected requests and invalid arguments throw
 --FILE--
 <?php
 require __DIR__ . '/support.inc';
 $daemon = new Daemon();
-coatcheck_kv_set('text', 'abc');
-coatcheck_kv_set('top', (string) PHP_INT_MAX);
+set_value('text', 'abc');
+set_value('top', (string) PHP_INT_MAX);
 foreach ([
-    fn () => coatcheck_kv_incr('text'),
-    fn () => coatcheck_kv_incr('top'),
-    fn () => coatcheck_kv_set('k', 'v', 0),
-    fn () => coatcheck_kv_set('k', 'v', NAN),
-    fn () => coatcheck_kv_setnx('k', 'v', -1.0),
-    fn () => coatcheck_kv_expire('k', INF),
-    fn () => coatcheck_kv_wait('k', -1, 0),
-    fn () => coatcheck_kv_wait('k', 0, -1),
-    fn () => coatcheck_kv_scan('', 0, 0),
+    fn () => increment('text'),
+    fn () => increment('top'),
+    fn () => ephpm_kv_wait('k', -1, 0),
+    fn () => ephpm_kv_wait('k', 0, -1),
     fn () => coatcheck_kv_get('k', 5),
-    fn () => coatcheck_kv_flush(true),
-    fn () => coatcheck_kv_set('k', 'v', null, 60),
-    fn () => coatcheck_kv_scan(0),
-    fn () => coatcheck_kv_decr('k', PHP_INT_MIN),
+    fn () => coatcheck_kv_get('k', socket: 'relative'),
+    fn () => coatcheck_call('server.ping', socket: '/' . str_repeat('x', 200)),
     fn () => coatcheck_kv_mget([new stdClass()]),
     fn () => coatcheck_kv_get(''),
     fn () => coatcheck_kv_get(str_repeat('k', 65536)),
@@ -38,18 +31,11 @@ foreach ([
 --EXPECTF--
 Coatcheck\RefusedException not_integer
 Coatcheck\RefusedException overflow
-ValueError coatcheck_kv_set(): Argument #3 ($ttlSeconds) must be greater than 0 and at most 1000000000000
-ValueError coatcheck_kv_set(): Argument #3 ($ttlSeconds) must be greater than 0 and at most 1000000000000
-ValueError coatcheck_kv_setnx(): Argument #3 ($ttlSeconds) must be greater than 0 and at most 1000000000000
-ValueError coatcheck_kv_expire(): Argument #2 ($ttlSeconds) must be greater than 0 and at most 1000000000000
-ValueError coatcheck_kv_wait(): Argument #2 ($lastVersion) must be greater than or equal to 0
-ValueError coatcheck_kv_wait(): Argument #3 ($timeoutSeconds) must be between 0 and 86400
-ValueError coatcheck_kv_scan(): Argument #3 ($count) must be greater than or equal to 1
+ValueError ephpm_kv_wait(): Argument #2 ($%s) must be greater than or equal to 0
+ValueError ephpm_kv_wait(): Argument #3 ($%s) must be between 0 and 86400000
 TypeError coatcheck_kv_get(): Argument #2 ($bucket) must be of type string, int given
-TypeError coatcheck_kv_flush(): Argument #1 ($bucket) must be of type string, %s given
-TypeError coatcheck_kv_set(): Argument #4 ($nx) must be of type bool, int given
-TypeError coatcheck_kv_scan(): Argument #1 ($prefix) must be of type string, int given
-ValueError coatcheck_kv_decr(): Argument #2 ($by) must be greater than PHP_INT_MIN
+ValueError coatcheck_kv_get(): Argument #3 ($socket) must be an absolute path of at most %d bytes
+ValueError coatcheck_call(): Argument #4 ($socket) must be an absolute path of at most %d bytes
 Error Object of class stdClass could not be converted to string
 Coatcheck\ProtocolException 
 Coatcheck\ProtocolException 

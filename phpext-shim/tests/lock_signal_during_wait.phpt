@@ -11,11 +11,11 @@ pcntl_async_signals(true);
 pcntl_signal(SIGALRM, fn () => print "signal\n");
 pcntl_alarm(1);
 try {
-    (new Coatcheck\Lock('job'))->acquire(waitSeconds: 1.2);
-} catch (Coatcheck\LockTimeoutException $timeout) {
-    echo $timeout->getMessage(), "\n";
+    coatcheck_call('lock.acquire', ['name' => 'job', 'token' => 'ours', 'bound' => true, 'wait_ms' => 1200]);
+} catch (Coatcheck\BusyException $timeout) {
+    echo $timeout->getReason(), "\n";
 }
 ?>
 --EXPECT--
 signal
-Timed out waiting for lock "job"
+wait_timeout

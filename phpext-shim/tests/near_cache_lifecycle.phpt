@@ -8,7 +8,7 @@ $get = fn () => coatcheck_kv_get('key');
 use_coatcheck_sessions();
 start_session('visitor');
 session_write_close();
-coatcheck_kv_set('key', 'first');
+set_value('key', 'first');
 echo 'without reads: ', count_mapped_regions(), ' regions of ', $daemon->status()['near_cache']['size'], " bytes\n";
 $fds = count_open_fds();
 warm_up($get);

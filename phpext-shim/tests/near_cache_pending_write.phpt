@@ -4,12 +4,12 @@ Hits continue while the daemon hangs, unless one of the process's own writes is 
 <?php
 require __DIR__ . '/support.inc';
 $daemon = new Daemon();
-coatcheck_kv_set('key', 'old');
+set_value('key', 'old');
 warm_up(fn () => coatcheck_kv_get('key'));
 $daemon->suspend();
 ini_set('coatcheck.timeout_ms', '50');
 echo coatcheck_kv_get('key'), "\n";
-foreach ([fn () => coatcheck_kv_set('key', 'new'), fn () => coatcheck_kv_get('key')] as $request) {
+foreach ([fn () => set_value('key', 'new'), fn () => coatcheck_kv_get('key')] as $request) {
     try {
         var_dump($request());
     } catch (Coatcheck\Exception $e) {

@@ -4,10 +4,10 @@ Every way to get values is served from shared memory, with the daemon's results
 <?php
 require __DIR__ . '/support.inc';
 $daemon = new Daemon();
-coatcheck_kv_set('a', 'one');
-coatcheck_kv_set('7', '');
-coatcheck_kv_set('a', 'other', bucket: 'b');
-coatcheck_kv_set('large', $large = str_repeat("row\0", 25000));
+set_value('a', 'one');
+set_value('7', '');
+set_value('a', 'other', bucket: 'b');
+set_value('large', $large = str_repeat("row\0", 25000));
 $reads = [
     'get' => fn () => coatcheck_kv_get('a'),
     'bucket' => fn () => coatcheck_kv_get('a', 'b'),

@@ -16,7 +16,7 @@ $trace = temp_dir() . '/trace';
 $worker = new Worker(<<<'PHP'
     coatcheck_kv_get('key');
     wait_until(function () {
-        coatcheck_kv_set('key', 'value', 1.0);
+        set_value('key', 'value', 1000);
         coatcheck_kv_get('key');
         coatcheck_kv_get('key');
         usleep(20000);

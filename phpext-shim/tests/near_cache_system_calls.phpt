@@ -13,7 +13,7 @@ require __DIR__ . '/support.inc';
 $daemon = new Daemon();
 $trace = temp_dir() . '/trace';
 $worker = new Worker(<<<'PHP'
-    coatcheck_kv_set('a', str_repeat('x', 4096));
+    set_value('a', str_repeat('x', 4096));
     $read = fn () => [
         coatcheck_kv_get('a'), coatcheck_kv_mget(['a', 'none']), ephpm_kv_get('a'),
         coatcheck_call('kv.get', ['key' => 'a']), coatcheck_call('kv.mget', ['keys' => ['a']]),

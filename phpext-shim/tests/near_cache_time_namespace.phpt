@@ -15,7 +15,7 @@ foreach (['-10', '86400'] as $offset_s) {
     $worker = new Worker(<<<'PHP'
         $get = fn () => coatcheck_kv_get('key');
         wait_until(function () use ($get, &$expiry) {
-            coatcheck_kv_set('key', 'value', 0.3);
+            set_value('key', 'value', 300);
             $expiry = hrtime(true) + 302_000_000; // the daemon's clock counts whole milliseconds
             $get();
             $get();

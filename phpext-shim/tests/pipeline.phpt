@@ -4,7 +4,7 @@ coatcheck_pipeline() preserves keys and order, and returns failures as exception
 <?php
 require __DIR__ . '/support.inc';
 $daemon = new Daemon();
-$version = coatcheck_kv_wait('absent', 0, 0)['version'];
+$version = ephpm_kv_wait('absent', 0, 0)['version'];
 $responses = coatcheck_pipeline([
     'set' => ['kv.set', ['key' => 'k', 'value' => 'not a number']],
     7 => ['kv.get', ['key' => 'k']],

@@ -15,10 +15,10 @@ foreach (['stop', 'kill'] as $end) {
     var_dump(start_session('restart'), $_SESSION['n']++);
     session_write_close();
 }
-var_dump(coatcheck_kv_incr('counter'));
+var_dump(increment('counter'));
 $daemon->kill();
 $daemon->start();
-var_dump(coatcheck_kv_incr('counter'), $daemon->countLocks());
+var_dump(increment('counter'), $daemon->countLocks());
 ?>
 --EXPECT--
 bool(true)

@@ -7,10 +7,11 @@ $daemon = new Daemon();
 use_coatcheck_sessions();
 RawClient::call($daemon->socket, 'lock.acquire', ['name' => 'B', 'token' => 'theirs']);
 start_session('first');
-$lock = new Coatcheck\Lock('A');
-$lock->acquire();
+$lock = ['name' => 'A', 'token' => 'ours'];
+coatcheck_call('lock.acquire', $lock + ['bound' => true]);
 $report = function (string $event) use ($lock) {
-    echo "$event: ", json_encode([coatcheck_session_info()['locked'], $lock->isHeld()]), "\n";
+    $isHeld = coatcheck_call('lock.info', $lock)['owned'] ?? false;
+    echo "$event: ", json_encode([coatcheck_session_info()['locked'], $isHeld]), "\n";
 };
 
 try {
@@ -23,20 +24,15 @@ $report('end of request');
 session_abort();
 
 start_session('second');
-try {
-    $lock->run(function () use ($daemon, $report) {
-        $daemon->kill();
-        $daemon->start();
-        $report('restart without data');
-        return str_repeat('discarded', 2);
-    });
-} catch (Coatcheck\LockLostException $lost) {
-    echo $lost->getMessage(), "\n";
-}
+coatcheck_call('lock.acquire', $lock + ['bound' => true, 'worker' => true]);
+$daemon->kill();
+$daemon->start();
+$report('restart without data');
+echo 'released: ', json_encode(coatcheck_call('lock.release', $lock)), "\n";
 session_abort();
 ?>
 --EXPECT--
 timeout: [true,true]
 end of request: [false,false]
 restart without data: [false,false]
-Lock "A" was lost; another process may have acquired it
+released: false

@@ -55,7 +55,8 @@ echo 'the next session of this request: ', write_session('guest', ['n' => 1]), "
 
 write_session('tablet', ['user' => ['id' => 42]]);
 start_session('tablet');
-echo 'ended: ', coatcheck_session_end_others('42'), "\n";
+$others = ['prefix' => coatcheck_session_settings()['prefix'], 'label' => '42', 'except' => 'tablet'];
+echo 'ended: ', coatcheck_call('session.end', $others), "\n";
 session_write_close();
 echo 'remaining: ', stored_label('tablet'), "\n";
 echo 'after a logout: ', write_session('tablet', ['user' => null]), "\n";

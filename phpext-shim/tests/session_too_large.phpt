@@ -19,7 +19,7 @@ session_write_close();
 // On a new connection the limit is not yet known, so the daemon enforces it.
 $worker = new Worker('
     try {
-        coatcheck_kv_set("large", str_repeat("x", 20 << 20));
+        set_value("large", str_repeat("x", 20 << 20));
     } catch (Coatcheck\TooLargeException $e) {
         echo json_encode($e->getDetails());
     }

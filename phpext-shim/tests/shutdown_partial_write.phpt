@@ -6,16 +6,15 @@ require __DIR__ . '/support.inc';
 $daemon = new Daemon();
 $server = new WebServer([
     'timeout.php' => '
-        $lock = new Coatcheck\Lock("lock", workerScoped: true);
-        $lock->acquire();
+        coatcheck_call("lock.acquire", ["name" => "lock", "token" => "t", "bound" => true, "worker" => true]);
         exec("kill -STOP " . (int) $_GET["daemon"]);
         ini_set("coatcheck.timeout_ms", "100");
         try {
-            coatcheck_kv_set("large", str_repeat("x", 8 << 20));
+            coatcheck_call("kv.set", ["key" => "large", "value" => str_repeat("x", 8 << 20)]);
         } catch (Coatcheck\TimeoutException) {
             echo "timed out\n";
         }',
-    'next.php' => 'echo coatcheck_kv_incr("n");',
+    'next.php' => 'echo coatcheck_call("kv.incr_by", ["key" => "n"]);',
 ]);
 echo $server->request("/timeout.php?daemon={$daemon->pid()}");
 $daemon->resume();

@@ -47,4 +47,4 @@ echo count($written) - count($declared), ' undocumented, ', count($declared), ' 
 ?>
 --EXPECT--
 
-0 undocumented, 47 functions, 14 classes
+0 undocumented, 23 functions, 10 classes

@@ -312,6 +312,16 @@ function read_session(string $socket, string $id, string $prefix = ''): ?string
     return $session['found'] ? $session['data'] : null;
 }
 
+function set_value(string $key, string $value, int $ttlMs = 0, string $bucket = ''): bool
+{
+    return coatcheck_call('kv.set', ['key' => $key, 'value' => $value] + array_filter(['ttl_ms' => $ttlMs, 'bucket' => $bucket]));
+}
+
+function increment(string $key): mixed
+{
+    return coatcheck_call('kv.incr_by', ['key' => $key]);
+}
+
 /** Reports whether $read is served from shared memory. */
 function is_hit(callable $read): bool
 {

@@ -27,11 +27,11 @@ $memcached->addServer($memcachedSocket, 0);
 // Each operation returns whether it got the expected result.
 $operations = match ($api) {
     'coatcheck', 'coatcheck-pipeline' => [
-        'set' => fn ($key, $value) => coatcheck_kv_set($key, $value),
+        'set' => fn ($key, $value) => coatcheck_call('kv.set', ['key' => $key, 'value' => $value]),
         'get' => fn ($key, $value) => coatcheck_kv_get($key) === $value,
-        'incr' => fn ($key) => coatcheck_kv_incr($key . 'n') > 0,
-        'lock' => fn ($key, $value) => coatcheck_kv_setnx($key . 'l', $value, 30.0)
-            && coatcheck_kv_del_if_eq($key . 'l', $value),
+        'incr' => fn ($key) => coatcheck_call('kv.incr_by', ['key' => $key . 'n']) > 0,
+        'lock' => fn ($key, $value) => coatcheck_call('kv.setnx', ['key' => $key . 'l', 'value' => $value, 'ttl_ms' => 30_000])
+            && coatcheck_call('kv.del_if_eq', ['key' => $key . 'l', 'value' => $value]),
         'pipeline' => fn ($key) => coatcheck_pipeline(array_fill(0, BATCH_SIZE, ['kv.get', ['key' => $key]])),
     ],
     'phpredis', 'phpredis-pipeline' => [

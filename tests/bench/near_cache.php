@@ -24,7 +24,7 @@ if ($api === 'APCu') {
     [$get, $mget, $set] = [$redis->get(...), $redis->mget(...), $redis->set(...)];
 } else {
     ini_set('coatcheck.socket', $socket);
-    [$get, $mget, $set] = [coatcheck_kv_get(...), coatcheck_kv_mget(...), coatcheck_kv_set(...)];
+    [$get, $mget, $set] = [coatcheck_kv_get(...), coatcheck_kv_mget(...), ephpm_kv_set(...)];
 }
 
 // Serialized rows compress about as well as real cache entries.

@@ -23,7 +23,8 @@ final class Bucket implements KeyValueInterface
     public function __construct(private readonly TransportInterface $transport, string $name)
     {
         $this->params = $name === '' ? [] : ['bucket' => $name];
-        $this->extensionBucket = $transport instanceof ExtensionTransport ? $name : null;
+        $this->extensionSocket = $transport instanceof ExtensionTransport ? $transport->socket() : null;
+        $this->bucketName = $name;
     }
 
     public function call(string $method, array $params = []): mixed

@@ -28,7 +28,8 @@ final class Client implements ClientInterface
 
     public function __construct(private readonly TransportInterface $transport)
     {
-        $this->extensionBucket = $transport instanceof ExtensionTransport ? '' : null;
+        $this->extensionSocket = $transport instanceof ExtensionTransport ? $transport->socket() : null;
+        $this->bucketName = '';
     }
 
     /**

@@ -9,6 +9,7 @@ use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\LockInterface;
+use Coatcheck\LockMode;
 use Coatcheck\RefusedException;
 
 /**
@@ -67,7 +68,7 @@ interface ClientInterface extends KeyValueInterface
      */
     public function lock(
         string $name,
-        bool $shared = false,
+        LockMode $mode = LockMode::Exclusive,
         int $slots = 0,
         string $bucket = '',
         bool $workerScoped = false,

@@ -16,18 +16,19 @@ use Coatcheck\TooLargeException;
 trait KeyValueCommands
 {
     /**
-     * The bucket's name if the transport is the extension, and null otherwise. Reads then call the
+     * The socket if the transport is the extension, and null otherwise. Reads then call the
      * extension's own functions, so that a near cache hit builds no parameter array.
      */
-    private readonly ?string $extensionBucket;
+    private readonly ?string $extensionSocket;
+    private readonly string $bucketName;
 
     public function get(string $key): ?string
     {
-        if ($this->extensionBucket === null) {
+        if ($this->extensionSocket === null) {
             return $this->call('kv.get', ['key' => $key]);
         }
         try {
-            return \coatcheck_kv_get($key, $this->extensionBucket);
+            return \coatcheck_kv_get($key, $this->bucketName, $this->extensionSocket);
         } catch (\ValueError $error) {
             throw new InvalidArgumentException("kv.get: {$error->getMessage()}", 0, $error);
         }
@@ -38,11 +39,11 @@ trait KeyValueCommands
         if ($keys === []) {
             return [];
         }
-        if ($this->extensionBucket === null || \count($keys) > Client::MAX_KEYS) {
+        if ($this->extensionSocket === null || \count($keys) > Client::MAX_KEYS) {
             return array_combine($keys, array_merge(...$this->callInChunks('kv.mget', $keys)));
         }
         try {
-            return \coatcheck_kv_mget($keys, $this->extensionBucket);
+            return \coatcheck_kv_mget($keys, $this->bucketName, $this->extensionSocket);
         } catch (\ValueError $error) {
             throw new InvalidArgumentException("kv.mget: {$error->getMessage()}", 0, $error);
         }

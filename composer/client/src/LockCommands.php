@@ -6,6 +6,7 @@ namespace Coatcheck\Client;
 
 use Coatcheck\Lock;
 use Coatcheck\LockInterface;
+use Coatcheck\LockMode;
 
 /**
  * Implements the lock methods of ClientInterface.
@@ -14,20 +15,14 @@ use Coatcheck\LockInterface;
  */
 trait LockCommands
 {
-    /** The mixed parameters reach Lock uncoerced, so that it can reject a misplaced TTL. */
     public function lock(
         string $name,
-        mixed $shared = false,
+        LockMode $mode = LockMode::Exclusive,
         int $slots = 0,
-        mixed $bucket = '',
-        mixed $workerScoped = false,
+        string $bucket = '',
+        bool $workerScoped = false,
     ): LockInterface {
-        $lock = new Lock($name, $shared, $slots, $bucket, $workerScoped, $this->transport->socket());
-        if (!extension_loaded('coatcheck')) {
-            // A public setter would make the class differ from the extension's.
-            (fn (Client $client) => $this->client = $client)->call($lock, $this);
-        }
-        return $lock;
+        return new Lock($this, $name, $mode, $slots, $bucket, $workerScoped);
     }
 
     public function acquireLock(

@@ -7,8 +7,8 @@ namespace Coatcheck\Client;
 use Coatcheck\Exception as CoatcheckException;
 
 /**
- * The sessions of one site that carry a label, typically the logins of one user. Obtain it from the
- * session handler, which knows the site's namespace.
+ * The sessions of one site that carry a label, typically the logins of one user. Obtain it from
+ * fromExtension() or from a package's session handler, which know the site's namespace.
  *
  * A request that is still using an ended session cannot save it.
  */
@@ -33,6 +33,26 @@ final class UserSessions
         }
         // Send the prefix even if it is empty, or the filter would match other sites' sessions.
         $this->filter = ['prefix' => $prefix, 'own_user' => true, 'label' => $label];
+    }
+
+    /**
+     * Returns the sessions with a label of a site that has session.save_handler = coatcheck. It uses
+     * the socket and the namespace that session_start() would; the session need not be started.
+     *
+     * @throws \ValueError if the label is empty, or session.save_path is invalid
+     * @throws \Error if the extension is not the session save handler
+     */
+    public static function fromExtension(string $label): self
+    {
+        if (!extension_loaded('coatcheck')) {
+            throw new \Error('The coatcheck extension is not loaded');
+        }
+        $settings = coatcheck_session_settings();
+        $client = Client::connect('unix://' . rawurlencode($settings['socket']), [
+            'connect_timeout' => $settings['connect_timeout_ms'] / 1000,
+            'timeout' => $settings['timeout_ms'] / 1000,
+        ]);
+        return new self($client, $settings['prefix'], $label, (string) session_id());
     }
 
     /**

@@ -46,26 +46,16 @@ final class InterfacesTest extends TestCase
     #[Group('extension')]
     public function testExtensionFunctionsMatchKeyValueInterface(): void
     {
-        $methodNames = [
-            'del_if_eq' => 'delIfEqual', 'expire_if_eq' => 'expireIfEqual',
-            'incr_by' => 'incr', 'incr_existing' => 'incr',
-        ];
         $describe = static fn (\ReflectionParameter $parameter) => "{$parameter->getType()} $parameter->name";
         foreach (preg_filter('/^coatcheck_kv_/', '', get_extension_funcs('coatcheck')) as $name) {
             $function = new \ReflectionFunction("coatcheck_kv_$name");
-            $method = new \ReflectionMethod(KeyValueInterface::class, $methodNames[$name] ?? $name);
+            $method = new \ReflectionMethod(KeyValueInterface::class, $name);
             $extensionOnly = array_diff(
                 array_map($describe, $function->getParameters()),
                 array_map($describe, $method->getParameters()),
             );
-            // Variadic functions accept the bucket as an undeclared named argument.
-            self::assertSame($function->isVariadic() ? [] : ['string bucket'], array_values($extensionOnly), $name);
-            // incr() and decr() are nullable only because of their $create parameter.
-            self::assertContains(
-                (string) $method->getReturnType(),
-                [(string) $function->getReturnType(), "?{$function->getReturnType()}"],
-                $name,
-            );
+            self::assertSame(['string bucket', '?string socket'], array_values($extensionOnly), $name);
+            self::assertSame((string) $method->getReturnType(), (string) $function->getReturnType(), $name);
         }
     }
 }

@@ -7,18 +7,20 @@ namespace Coatcheck\Client\Tests;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\SpyTransport;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Lock;
 use Coatcheck\LockLostException;
+use Coatcheck\LockMode;
 use Coatcheck\LockTimeoutException;
 use PHPUnit\Framework\Attributes\Group;
 use PHPUnit\Framework\Attributes\TestWith;
 use PHPUnit\Framework\TestCase;
 
 /**
- * The contract of Coatcheck\Lock. The suite runs with and without the extension, and so tests both
- * implementations.
+ * The contract of Coatcheck\Lock. The suite runs with and without the extension, and so tests it
+ * over both transports.
  */
 final class LockTest extends TestCase
 {
@@ -31,33 +33,21 @@ final class LockTest extends TestCase
         $this->observer = Client::connect(Daemon::sharedSocket(), ['transport' => 'stream']);
     }
 
-    public function testExtensionAndPolyfillHaveSameApi(): void
+    protected function tearDown(): void
+    {
+        ini_set('coatcheck.socket', Daemon::sharedSocket());
+    }
+
+    public function testExtensionAndPolyfillHaveSameException(): void
     {
         $code = <<<'PHP'
-            echo (new Coatcheck\Lock('report'))->run(fn () => "done\n", waitSeconds: 5);
-            // The polyfill declares these as mixed and checks their types at run time.
-            $checked = ['shared' => 'bool', 'bucket' => 'string', 'workerScoped' => 'bool'];
-            foreach (array_keys($checked) as $name) {
-                try {
-                    new Coatcheck\Lock('report', ...[$name => 30]);
-                } catch (TypeError $e) {
-                    echo $e->getMessage(), "\n";
-                }
+            $class = Coatcheck\Exception::class;
+            foreach (preg_grep('/^(?!__)|__construct/', get_class_methods($class)) as $name) {
+                $method = new ReflectionMethod($class, $name);
+                $api[] = "$name(" . implode(', ', $method->getParameters()) . "): {$method->getReturnType()}";
             }
-            $checked['waitSeconds'] = 'float';
-            foreach ([Coatcheck\Lock::class, Coatcheck\LockInterface::class, Coatcheck\Exception::class] as $class) {
-                foreach (preg_grep('/^(?!__)|__construct/', get_class_methods($class)) as $name) {
-                    $method = new ReflectionMethod($class, $name);
-                    $parameters = array_map(
-                        fn ($p) => ($checked[$p->name] ?? $p->getType()) . " $p->name "
-                            . ($p->isOptional() ? var_export($p->getDefaultValue(), true) : ''),
-                        $method->getParameters(),
-                    );
-                    $api[] = "$class::$name(" . implode(', ', $parameters) . "): {$method->getReturnType()}";
-                }
-                foreach (class_implements($class) as $interface) {
-                    $api[] = "$class implements $interface";
-                }
+            foreach (class_implements($class) as $interface) {
+                $api[] = "implements $interface";
             }
             sort($api);
             echo implode("\n", $api);
@@ -68,33 +58,52 @@ final class LockTest extends TestCase
         )));
         $autoloader = var_export(__DIR__ . '/autoload.php', true);
         $native = $run('-d', 'extension=' . TestEnvironment::requireExtension(), '-r', $code);
-        self::assertStringStartsWith("done\n", $native);
-        self::assertStringContainsString('Lock::__construct(string name', $native);
-        self::assertSame(3, substr_count($native, 'int given'));
+        self::assertStringContainsString('getReason(): string', $native);
         self::assertSame($native, $run('-d', 'include_path=' . get_include_path(), '-r', "require $autoloader; $code"));
     }
 
-    public function testClientDoesNotCoerceTtlToSharedFlag(): void
+    public function testClientDoesNotCoerceTtlToMode(): void
     {
         $this->expectException(\TypeError::class);
         // Calls made by internal functions ignore strict_types.
         array_map($this->observer->lock(...), [$this->name], [30]);
     }
 
-    public function testDoesNotCoerceBlockingFlagToWait(): void
+    public function testLockUsesItsClient(): void
+    {
+        $spy = new SpyTransport(Client::connect(Daemon::sharedSocket()));
+        self::assertSame('done', (new Client($spy))->lock($this->name)->run(static fn () => 'done', waitSeconds: 5));
+        self::assertSame(['lock.acquire', 'lock.release'], $spy->drainRoundTrips());
+    }
+
+    /** @group extension */
+    #[Group('extension')]
+    public function testLockKeepsItsSocketWhenTheSettingChanges(): void
     {
         $lock = $this->createLock();
-        $calls = ['acquire' => [true], 'tryAcquire' => [false], 'run' => [self::fail(...), true]];
-        foreach ($calls as $name => $arguments) {
-            // Calls made through reflection ignore strict_types.
-            $method = new \ReflectionMethod($lock, $name);
-            $error = Thrown::by(static fn () => $method->invokeArgs($lock, $arguments), \TypeError::class);
-            self::assertStringMatchesFormat(
-                "Coatcheck\\Lock::$name(): Argument #%d (\$waitSeconds) must be of type float, %s given",
-                $error->getMessage(),
-            );
-        }
-        self::assertTrue($lock->tryAcquire(1));
+        $lock->acquire();
+        ini_set('coatcheck.socket', '/nonexistent');
+        $lock->release();
+        self::assertNull($this->observer->lockInfo($this->name));
+    }
+
+    public function testGrantIsReleasedIfASignalHandlerThrows(): void
+    {
+        $holder = $this->createLock();
+        $holder->acquire();
+        $waiter = ChildProcess::fork(function (\Closure $report): bool {
+            pcntl_async_signals(true);
+            pcntl_signal(SIGUSR1, static fn () => throw new \DomainException());
+            $lock = $this->createLock();
+            $report(getmypid());
+            Thrown::by($lock->acquire(...), \DomainException::class);
+            return $this->createLock()->tryAcquire(15);
+        });
+        $pid = $waiter->receive();
+        Daemon::eventually('the child waits', fn () => $this->observer->lockInfo($this->name)['waiters'] === 1);
+        posix_kill($pid, SIGUSR1);
+        $holder->release();
+        self::assertTrue($waiter->wait());
     }
 
     public function testMutualExclusionAndFencingTokens(): void
@@ -109,6 +118,7 @@ final class LockTest extends TestCase
         $second->release();
         $timeout = Thrown::by(static fn () => $second->acquire(0.05), LockTimeoutException::class);
         self::assertSame(getmypid(), $timeout->getDetails()['holder']['pid']);
+        self::assertSame("Timed out waiting for lock \"$this->name\"", $timeout->getMessage());
         self::assertSame('wait_timeout', $timeout->getReason());
         Thrown::by(static fn () => $second->run(self::fail(...), waitSeconds: 0), LockTimeoutException::class);
         $first->release();
@@ -142,7 +152,8 @@ final class LockTest extends TestCase
         foreach (['release', 'assertHeld', 'fencingToken', 'acquire', 'tryAcquire'] as $operation) {
             $lock->acquire();
             $this->observer->forceReleaseLock($this->name);
-            Thrown::by($lock->$operation(...), LockLostException::class);
+            $lost = Thrown::by($lock->$operation(...), LockLostException::class);
+            self::assertSame("Lock \"$this->name\" was lost; another process may have acquired it", $lost->getMessage());
         }
         Thrown::by(fn () => $lock->run(function () use ($lock): void {
             $this->observer->forceReleaseLock($this->name);
@@ -156,27 +167,26 @@ final class LockTest extends TestCase
 
     public function testSharedLocksAndSemaphores(): void
     {
-        $one = $this->createLock(shared: true);
+        $one = $this->createLock(mode: LockMode::Shared);
         $two = $this->createLock(slots: 2);
         self::assertTrue($one->tryAcquire() && $two->tryAcquire());
         self::assertFalse($this->createLock()->tryAcquire());
         self::assertFalse($this->createLock(slots: 2)->tryAcquire());
-        self::assertTrue($this->createLock(shared: true)->tryAcquire());
+        self::assertTrue($this->createLock(mode: LockMode::Shared)->tryAcquire());
     }
 
     public function testMisuseThrows(): void
     {
         $lock = $this->createLock();
-        Thrown::by(static fn () => new Lock(''), \ValueError::class);
-        Thrown::by(static fn () => new Lock('a', slots: -1), \ValueError::class);
-        Thrown::by(static fn () => new Lock('a', socket: 'relative'), \ValueError::class);
+        Thrown::by(fn () => new Lock($this->observer, ''), \ValueError::class);
+        Thrown::by(fn () => new Lock($this->observer, 'a', slots: -1), \ValueError::class);
         foreach ([-1, NAN, INF] as $wait) {
             Thrown::by(static fn () => $lock->acquire($wait), \ValueError::class);
         }
         Thrown::by(static fn () => clone $lock, \Error::class);
         Thrown::by(static fn () => serialize($lock), \Exception::class);
         Thrown::by($lock->fencingToken(...), \LogicException::class);
-        Thrown::by((new Lock('a', socket: '/nonexistent'))->tryAcquire(...), \Coatcheck\ConnectionException::class);
+        Thrown::by(self::connect('/nonexistent')->lock('a')->tryAcquire(...), \Coatcheck\ConnectionException::class);
     }
 
     public function testFibersCannotEnterOrDropEachOthersLock(): void
@@ -257,7 +267,7 @@ final class LockTest extends TestCase
     public function testRestartWithoutDataLosesTheLock(): void
     {
         $daemon = Daemon::start();
-        Thrown::by(static fn () => (new Lock('lock', socket: $daemon->socket))->run(static function () use ($daemon): void {
+        Thrown::by(static fn () => self::connect($daemon->socket)->lock('lock')->run(static function () use ($daemon): void {
             $daemon->kill();
             $daemon->restart();
         }), LockLostException::class);
@@ -266,7 +276,7 @@ final class LockTest extends TestCase
     public function testCheckAfterRestartBindsTheLockToTheNewConnection(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
-        $lock = new Lock('lock', socket: $daemon->socket);
+        $lock = self::connect($daemon->socket)->lock('lock');
         $token = $lock->acquire();
         $daemon->kill();
         $daemon->restart();
@@ -278,7 +288,7 @@ final class LockTest extends TestCase
     public function testRestartedDaemonRenewsTheLockOfAnIdleHolder(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
-        (new Lock('lock', socket: $daemon->socket))->run(static function () use ($daemon): void {
+        self::connect($daemon->socket)->lock('lock')->run(static function () use ($daemon): void {
             $expiresAfterMs = static function () use ($daemon): int {
                 $holder = Client::connect($daemon->socket)->heldLocks()[0]['holders'][0];
                 return $holder['held_ms'] + $holder['lease_left_ms'];
@@ -287,34 +297,47 @@ final class LockTest extends TestCase
             $daemon->kill();
             $daemon->restart();
             Daemon::eventually('the lease is extended', static fn () => $expiresAfterMs() > $before);
-            self::assertFalse((new Lock('lock', socket: $daemon->socket))->tryAcquire());
+            self::assertFalse(self::connect($daemon->socket)->lock('lock')->tryAcquire());
         });
     }
 
     public function testReleaseDuringOutageIsRetried(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
-        (new Lock('worker', socket: $daemon->socket))->run(static function () use ($daemon): void {
-            $job = new Lock('job', socket: $daemon->socket);
+        self::connect($daemon->socket)->lock('worker')->run(static function () use ($daemon): void {
+            $job = self::connect($daemon->socket)->lock('job');
             $job->acquire();
             $daemon->kill();
             touch($daemon->socket, time() - 60); // too long ago for the client to await a restart
             Thrown::by($job->release(...), \Coatcheck\ConnectionException::class);
             $daemon->restart();
-            self::assertFalse((new Lock('worker', socket: $daemon->socket))->tryAcquire());
+            self::assertFalse(self::connect($daemon->socket)->lock('worker')->tryAcquire());
             self::assertTrue($job->run($job->isHeld(...), waitSeconds: 0));
         });
+    }
+
+    public function testLastReleaseDuringOutageFreesTheLockOfAnIdleProcess(): void
+    {
+        $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name", 'COATCHECK_LOCK_LEASE' => '5m']);
+        $lock = self::connect($daemon->socket)->lock('lock', workerScoped: true);
+        $lock->acquire();
+        $daemon->kill();
+        touch($daemon->socket, time() - 60); // too long ago for the client to await a restart
+        Thrown::by($lock->release(...), \Coatcheck\ConnectionException::class);
+        $daemon->restart();
+        $contender = Client::connect($daemon->socket, ['transport' => 'stream'])->lock('lock');
+        self::assertTrue($contender->tryAcquire(waitSeconds: 20));
     }
 
     public function testEndRequestReleasesLockFromBeforeRestart(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name", 'COATCHECK_LOCK_LEASE' => '5m']);
-        $lock = new Lock('lock', socket: $daemon->socket);
+        $lock = self::connect($daemon->socket)->lock('lock');
         $lock->acquire();
         $child = proc_open(['cat'], [['pipe', 'r']], $pipes); // inherits the sockets
         $daemon->kill();
         $daemon->restart();
-        $contender = new Lock('lock', socket: $daemon->socket);
+        $contender = self::connect($daemon->socket)->lock('lock');
         self::assertFalse($contender->tryAcquire());
         Client::endRequest();
         self::assertTrue($contender->tryAcquire(waitSeconds: 20));
@@ -322,20 +345,44 @@ final class LockTest extends TestCase
         proc_close($child);
     }
 
+    public function testEndRequestReleasesLockFromBeforeRestartBesideAWorkerLock(): void
+    {
+        $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name", 'COATCHECK_LOCK_LEASE' => '5m']);
+        $client = self::connect($daemon->socket);
+        $client->lock('worker')->run(static function () use ($client, $daemon): void {
+            $job = $client->lock('job');
+            $job->acquire();
+            $daemon->kill();
+            $daemon->restart();
+            Client::endRequest();
+            self::assertTrue($client->lock('job')->tryAcquire(waitSeconds: 20));
+        });
+    }
+
     public function testEndRequestRetainsWorkerLockFromBeforeRestart(): void
     {
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->name"]);
-        $lock = new Lock('lock', workerScoped: true, socket: $daemon->socket);
+        $lock = self::connect($daemon->socket)->lock('lock', workerScoped: true);
         $lock->acquire();
         Client::endRequest();
         $daemon->kill();
         $daemon->restart();
-        self::assertFalse((new Lock('lock', socket: $daemon->socket))->tryAcquire(waitSeconds: 0.2));
+        self::assertFalse(self::connect($daemon->socket)->lock('lock')->tryAcquire(waitSeconds: 0.2));
         self::assertTrue($lock->isHeld());
     }
 
     private function createLock(mixed ...$options): Lock
     {
-        return new Lock($this->name, ...$options, socket: Daemon::sharedSocket());
+        return new Lock(self::connect(Daemon::sharedSocket()), $this->name, ...$options);
+    }
+
+    /** Returns the process's client of a daemon. It uses the extension whenever that is loaded. */
+    private static function connect(string $socket): Client
+    {
+        static $clients = [];
+        ini_set('coatcheck.socket', $socket);
+        return $clients[$socket] ??= Client::connect($socket, [
+            'transport' => extension_loaded('coatcheck') ? 'extension' : 'stream',
+        ]);
     }
 }

@@ -72,7 +72,6 @@ final class Handler implements
 
     public function open(string $path, string $name): bool
     {
-        ActiveHandler::set($this);
         $this->close(); // otherwise session_reset() would deadlock on this request's own lock
         try {
             $this->connect(Settings::withSavePath($this->options, $path));

@@ -29,7 +29,6 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
         $handler = new Handler($options);
         // A shutdown function would write the session before destructors have changed it.
         \session_set_save_handler($handler, false);
-        ActiveHandler::set($handler);
         return $handler;
     }
 }

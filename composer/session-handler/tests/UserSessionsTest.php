@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Session\Tests;
 
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\Tests\Support\Daemon;
 use PHPUnit\Framework\Attributes\DataProvider;
 
 /** Runs the same script with only Composer, with the native handler, and with both installed. */
@@ -44,11 +45,11 @@ final class UserSessionsTest extends SessionTestCase
         self::assertTrue($this->call('end', ['alice', SessionHandle::of('tablet')]));
         self::assertNull($this->readStoredData('tablet'));
 
-        self::assertSame(1, $this->call('end_others', ['alice'], 'phone', ['close' => '1']));
+        self::assertSame(1, $this->call('endOthers', ['alice'], 'phone', ['close' => '1']));
         self::assertNull($this->readStoredData('laptop'));
         self::assertNotNull($this->readStoredData('phone'));
 
-        self::assertSame(1, $this->call('end_all', ['alice'], 'phone', ['close' => '1']));
+        self::assertSame(1, $this->call('endAll', ['alice'], 'phone', ['close' => '1']));
         self::assertNull($this->readStoredData('phone'));
         self::assertNotNull($this->readStoredData('tv'));
     }
@@ -65,7 +66,7 @@ final class UserSessionsTest extends SessionTestCase
         foreach ($savePaths as $savePath) {
             $this->ini = $ini + ['session.save_path' => $savePath];
             self::assertCount(1, $this->call('list', ['alice']), $savePath);
-            self::assertSame(1, $this->call('end_all', ['alice']), $savePath);
+            self::assertSame(1, $this->call('endAll', ['alice']), $savePath);
             self::assertFalse($this->call('end', ['alice', SessionHandle::of('phone')]), $savePath);
         }
     }
@@ -79,7 +80,7 @@ final class UserSessionsTest extends SessionTestCase
         $this->client->call('hello', ['version' => 1, 'user' => 'nobody']);
         $this->client->call('session.commit', ['id' => 'phone', 'data' => 'x', 'ttl_ms' => 600_000, 'label' => 'alice']);
         $isRoot = fileowner($this->daemon->socket) === 0;
-        self::assertSame($isRoot ? 1 : 0, $this->call('end_all', ['alice']));
+        self::assertSame($isRoot ? 1 : 0, $this->call('endAll', ['alice']));
         self::assertSame($isRoot ? null : 'x', $this->readStoredData('phone'));
     }
 
@@ -107,30 +108,46 @@ final class UserSessionsTest extends SessionTestCase
     public function testErrorsAreNotReportedAsNoSessions(array $ini): void
     {
         $this->ini = $ini;
-        self::assertSame(\ValueError::class, $this->call('end_all', ['']));
-        self::assertSame(\Error::class, $this->call('end_all', ['alice'], query: ['files' => '1']));
+        self::assertSame(\ValueError::class, $this->call('endAll', ['']));
         $this->ini += ['session.save_path' => 'unix:///nonexistent.sock'];
         self::assertSame(\Coatcheck\Exception::class, $this->call('list', ['alice']));
-        self::assertSame(\Coatcheck\Exception::class, $this->call('end_others', ['alice']));
+        self::assertSame(\Coatcheck\Exception::class, $this->call('endOthers', ['alice']));
+    }
+
+    public function testFromExtensionRequiresTheExtensionsHandler(): void
+    {
+        $this->ini = ['session.save_handler' => 'coatcheck'];
+        self::assertSame(\Error::class, $this->call('endAll', ['alice'], query: ['files' => '1']));
+    }
+
+    /** @dataProvider handlers */
+    #[DataProvider('handlers')]
+    public function testUsesTheSocketOfTheSavePath(array $ini): void
+    {
+        $other = Daemon::start();
+        $this->ini = $ini + ['session.save_path' => $other->socket];
+        $this->login('alice', 'phone');
+        self::assertSame([], $this->client->sessions());
+        self::assertSame(1, $this->call('endAll', ['alice']));
     }
 
     public function testHandleMatchesDaemon(): void
     {
-        self::assertSame('ce146e03ef168d7e', $this->call('handle', ['abc']));
+        self::assertSame('ce146e03ef168d7e', SessionHandle::of('abc'));
     }
 
     private function login(string $user, string $id): void
     {
-        self::assertSame(SessionHandle::of($id), $this->call('handle', [$id], $id, ['user' => $user]));
+        self::assertIsArray($this->call('list', [$user], $id, ['user' => $user]));
     }
 
     /**
      * @param list<string> $arguments
      * @param array<string, string> $query
      */
-    private function call(string $function, array $arguments, string $id = '', array $query = []): mixed
+    private function call(string $method, array $arguments, string $id = '', array $query = []): mixed
     {
-        $query += ['function' => $function, 'arguments' => $arguments];
+        $query += ['method' => $method, 'arguments' => $arguments];
         $body = $this->request('user', $id, $query, ini: $this->ini + ['coatcheck.label_key' => 'u'])->body();
         self::assertJson($body, $body);
         return json_decode($body, true);

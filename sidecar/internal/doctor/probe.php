@@ -24,7 +24,9 @@ $readSettings = static function (): array {
     if ($result['handler'] === 'coatcheck' && $result['extension'] !== '') {
         try {
             // Parses session.save_path and connects like session_start(), but opens no session.
-            coatcheck_session_list('coatcheck doctor');
+            $session = coatcheck_session_settings();
+            $filter = ['prefix' => $session['prefix'], 'own_user' => true, 'label' => 'coatcheck doctor'];
+            coatcheck_call('server.sessions', $filter, $session['timeout_ms'], $session['socket']);
         } catch (Throwable $e) {
             $result += ['exception' => get_class($e), 'exception_message' => $e->getMessage()];
         }

@@ -21,8 +21,10 @@ declare(strict_types=1);
     foreach (glob(dirname(__DIR__, 3) . '/composer/*/composer.json') as $file) {
         $package = json_decode(file_get_contents($file), true, 64, JSON_THROW_ON_ERROR);
         foreach ([$package['autoload'] ?? [], $package['autoload-dev'] ?? []] as $autoload) {
-            foreach ($autoload['psr-4'] ?? [] as $prefix => $directory) {
-                $load($prefix, dirname($file) . '/' . rtrim($directory, '/') . '/');
+            foreach ($autoload['psr-4'] ?? [] as $prefix => $directories) {
+                foreach ((array) $directories as $directory) {
+                    $load($prefix, dirname($file) . '/' . rtrim($directory, '/') . '/');
+                }
             }
             foreach ($autoload['files'] ?? [] as $name) {
                 require_once dirname($file) . '/' . $name;

@@ -25,17 +25,19 @@ $value = $_GET['value'] ?? null;
 $operations = [];
 if ($value === null) {
     record($operations, ['kind' => 'delete', 'key' => $key], function () use ($key, $bucket) {
-        $key === null ? coatcheck_kv_flush($bucket) : coatcheck_kv_del($key, bucket: $bucket);
+        $key === null
+            ? coatcheck_call('kv.flush', ['bucket' => $bucket])
+            : coatcheck_call('kv.del', ['key' => $key, 'bucket' => $bucket]);
         return [];
     });
 } else {
     $read = fn () => ['value' => coatcheck_kv_get($key, $bucket)];
     $old = record($operations, ['key' => $key], $read)['value'] ?? null;
     $ttlMs = (int) $_GET['ttl_ms'];
-    $ttl = $ttlMs > 0 ? $ttlMs / 1000 : null;
     $swap = ['kind' => 'swap', 'key' => $key, 'old' => $old, 'value' => $value, 'ttl' => $ttlMs * 1_000_000];
-    record($operations, $swap, function () use ($key, $value, $ttl, $old, $bucket) {
-        $stored = coatcheck_kv_set($key, $value, $ttl, nx: $old === null, ifEqual: $old, bucket: $bucket);
+    record($operations, $swap, function () use ($key, $value, $ttlMs, $old, $bucket) {
+        $condition = $old === null ? ['nx' => true] : ['ifeq' => $old];
+        $stored = coatcheck_call('kv.set', ['key' => $key, 'value' => $value, 'ttl_ms' => $ttlMs, 'bucket' => $bucket] + $condition);
         return $stored ? [] : ['outcome' => 'mismatch'];
     });
     record($operations, ['key' => $key], $read);

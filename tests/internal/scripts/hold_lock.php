@@ -4,7 +4,9 @@
 
 declare(strict_types=1);
 
-$lock = new Coatcheck\Lock($_GET['name']);
+require $_GET['packages'] . '/tests/compat/packages/bootstrap.php';
+
+$lock = Coatcheck\Client\Client::connect()->lock($_GET['name']);
 $lock->acquire();
 pause();
 try {

@@ -6,7 +6,7 @@ declare(strict_types=1);
 
 if (isset($_GET['packages'])) {
     require $_GET['packages'] . '/tests/compat/packages/bootstrap.php';
-    Coatcheck\Session\register(['transport' => 'stream']);
+    $handler = Coatcheck\Session\register(['transport' => 'stream']);
 }
 
 ini_set('coatcheck.label_key', 'user');
@@ -37,5 +37,5 @@ foreach (array_filter(explode(',', $_GET['do'])) as $step) {
 session_write_close();
 respond($fields + [
     'id' => session_id(),
-    'error' => coatcheck_session_last_error(),
+    'error' => isset($handler) ? $handler->lastError() : coatcheck_session_last_error(),
 ]);

@@ -47,6 +47,16 @@ func TestAgent(t *testing.T) {
 	t.Run("FailsFastWithoutQuorum", func(t *testing.T) { checkFastFailure(t, cluster) })
 }
 
+// copyPackages copies the Composer packages to where the pool's user can read them, and returns the
+// value for a script's packages parameter.
+func (s *site) copyPackages() string {
+	packages := s.Path("packages-" + rand.Text())
+	for _, dir := range []string{"composer/client", "composer/session-handler", "tests/compat/packages"} {
+		harness.Must(s.t, os.CopyFS(filepath.Join(packages, dir), os.DirFS(filepath.Join(harness.Root, dir))))
+	}
+	return packages
+}
+
 // heldLocks is a session lock and a named lock, each held by a paused request.
 type heldLocks struct {
 	name           string // of the lock, and the ID of the session
@@ -55,7 +65,11 @@ type heldLocks struct {
 
 func (s *site) holdLocks() heldLocks {
 	v := s.visitor()
-	return heldLocks{name: v.id, session: v.hold("count.php"), named: v.hold("hold_lock.php", "name="+v.id)}
+	return heldLocks{
+		name:    v.id,
+		session: v.hold("count.php"),
+		named:   v.hold("hold_lock.php", "name="+v.id, "packages="+s.copyPackages()),
+	}
 }
 
 func (h heldLocks) kill() {
@@ -147,10 +161,7 @@ func checkRedisThroughAgent(t *testing.T, cluster *harness.Cluster, _ *site) {
 
 func checkFastFailure(t *testing.T, cluster *harness.Cluster) {
 	s := startSite(t, siteConfig{cluster: cluster, daemon: respSetting})
-	packages := s.Path("packages")
-	for _, dir := range []string{"composer/client", "composer/session-handler", "tests/compat/packages"} {
-		harness.Must(t, os.CopyFS(filepath.Join(packages, dir), os.DirFS(filepath.Join(harness.Root, dir))))
-	}
+	packages := s.copyPackages()
 	cluster.BreakQuorum(s.Daemon)
 	const reason = "lost its quorum"
 	requirePHPError := func(script string, query ...string) func() {
@@ -170,7 +181,7 @@ func checkFastFailure(t *testing.T, cluster *harness.Cluster) {
 		"extension":        requirePHPError("count.php"),
 		"strict mode":      requirePHPError("count.php", "ini[session.use_strict_mode]=1"),
 		"Composer handler": requirePHPError("steps.php", "do=", "packages="+packages),
-		"named lock":       requirePHPError("hold_lock.php", "name=report"),
+		"named lock":       requirePHPError("hold_lock.php", "name=report", "packages="+packages),
 		"status page":      requireAdminResponse("/", 200),
 		"status":           requireAdminResponse("/v1/status", 200),
 		"session list":     requireAdminResponse("/v1/sessions", 503),

@@ -2,9 +2,7 @@ package php
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -63,10 +61,7 @@ func leaseConfig(lease time.Duration, settings string) siteConfig {
 // holdWithEachClient returns two paused requests that each hold a session and a named lock. One uses
 // the extension, and the other the pure PHP client.
 func (s *site) holdWithEachClient(query ...string) (held []heldLocks) {
-	packages := s.Path(fmt.Sprint("packages-", s.held.Load()))
-	for _, dir := range []string{"composer/client", "composer/session-handler", "tests/compat/packages"} {
-		harness.Must(s.t, os.CopyFS(filepath.Join(packages, dir), os.DirFS(filepath.Join(harness.Root, dir))))
-	}
+	packages := s.copyPackages()
 	for _, client := range []string{"extension=1", "packages=" + packages} {
 		v := s.visitor()
 		request := v.hold("hold_locks.php", append(query, client, "name="+v.id)...)

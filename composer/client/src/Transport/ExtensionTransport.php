@@ -8,7 +8,7 @@ use Coatcheck\InvalidArgumentException;
 
 /**
  * Sends requests through the extension, which manages the connection, timeouts, forks and the
- * release of bound locks.
+ * release of bound locks. It keeps its socket even if coatcheck.socket changes later.
  */
 final class ExtensionTransport implements TransportInterface
 {
@@ -39,7 +39,7 @@ final class ExtensionTransport implements TransportInterface
     public function call(string $method, array $params = []): mixed
     {
         try {
-            return coatcheck_call($method, $params);
+            return coatcheck_call($method, $params, null, $this->socket);
         } catch (\ValueError $error) {
             throw new InvalidArgumentException("$method: {$error->getMessage()}", 0, $error);
         }
@@ -48,7 +48,7 @@ final class ExtensionTransport implements TransportInterface
     public function pipeline(array $calls): array
     {
         try {
-            return coatcheck_pipeline($calls);
+            return coatcheck_pipeline($calls, $this->socket);
         } catch (\ValueError | \TypeError $error) {
             throw new InvalidArgumentException($error->getMessage(), 0, $error);
         }

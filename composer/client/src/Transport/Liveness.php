@@ -71,7 +71,10 @@ final class Liveness
             return;
         }
         $responses = $batch->isComplete() ? $batch->responses() : [];
-        if ($responses !== [] && !$responses[0] instanceof CoatcheckException) {
+        // A daemon that is starting rejects releases, but responds to some server and cluster methods.
+        $isAdministrative = count($batch->requests) === 1
+            && preg_match('/^(server|cluster)\./', $batch->requests[0][0]) === 1;
+        if ($responses !== [] && !$responses[0] instanceof CoatcheckException && !$isAdministrative) {
             $this->pendingReleases = ''; // they preceded a request that succeeded
         }
         foreach ($batch->requests as $index => [$method, $params]) {

@@ -1,6 +1,6 @@
 <?php
 
-/** Calls one coatcheck_session_*() function, within the cookie's session if there is a cookie. */
+/** Calls one method of UserSessions, within the cookie's session if there is a cookie. */
 
 declare(strict_types=1);
 
@@ -17,7 +17,9 @@ if (isset($_GET['files'])) {
     ini_set('session.save_handler', 'files');
 }
 try {
-    $result = ('coatcheck_session_' . $_GET['function'])(...$_GET['arguments']);
+    $label = array_shift($_GET['arguments']);
+    $sessions = isset($handler) ? $handler->userSessions($label) : Coatcheck\Client\UserSessions::fromExtension($label);
+    $result = $sessions->{$_GET['method']}(...$_GET['arguments']);
 } catch (Coatcheck\Exception) {
     $result = Coatcheck\Exception::class;
 } catch (Error $error) {

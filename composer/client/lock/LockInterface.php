@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck;
 
 /**
- * A named, non-reentrant lock. The extension declares an identical interface.
+ * A named, non-reentrant lock.
  */
 interface LockInterface
 {
@@ -16,7 +16,6 @@ interface LockInterface
      *
      * @throws LockTimeoutException if the lock is not available within $waitSeconds
      * @throws LockLostException if this object lost its previous acquisition unnoticed
-     * @throws \TypeError if $waitSeconds is not an int or a float, even without strict_types
      * @throws \ValueError if $waitSeconds is negative or exceeds one day
      * @throws \LogicException if this object already holds the lock
      * @throws Exception if the request fails; the lock is not held

@@ -4,15 +4,14 @@ declare(strict_types=1);
 
 namespace Coatcheck;
 
-use Coatcheck\Client\Argument;
-use Coatcheck\Client\Client;
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\Token;
 
 /**
- * A named lock that belongs to this process. The extension defines an identical class.
+ * A named lock that belongs to this process.
  *
- *     (new Lock('report'))->run(make_report(...), waitSeconds: 5);
+ *     $client->lock('report')->run(make_report(...), waitSeconds: 5);
  *
  * The lock has no TTL. It is held until it is released, this object is destroyed, the request ends
  * or the process exits. It is not reentrant, and a forked child does not inherit it.
@@ -20,7 +19,6 @@ use Coatcheck\Client\Token;
 final class Lock implements LockInterface
 {
     private const MAX_WAIT_SECONDS = 86400;
-    private const MAX_SOCKET_LENGTH = 107;
 
     private const FREE = 'free';
 
@@ -30,10 +28,6 @@ final class Lock implements LockInterface
     /** The loss has been reported to the application, which has not called release() yet. */
     private const LOST = 'lost';
 
-    /** @var array<string, Client> by socket path */
-    private static array $clients = [];
-
-    private Client $client;
     private string $state = self::FREE;
 
     /** The process that $state applies to. */
@@ -45,56 +39,35 @@ final class Lock implements LockInterface
     private bool $inRun = false;
 
     /**
-     * The mixed parameters are checked explicitly. Otherwise, for a caller without strict_types,
-     * PHP would coerce the misplaced TTL in `new Lock('job', 30)` and create a shared lock.
-     *
-     * @param bool $shared allow other shared holders, as in a read lock
      * @param int $slots if positive, the lock is a semaphore with at most this many holders
      * @param string $bucket the bucket that contains the lock
      * @param bool $workerScoped retain the lock across a long-running worker's requests or jobs
-     * @param string|null $socket the daemon's socket; by default coatcheck.socket in php.ini
      *
-     * @throws \TypeError if an argument does not have its documented type
-     * @throws \ValueError if $name is empty, $slots is negative or $socket is invalid
+     * @throws \ValueError if $name is empty or $slots is negative
      */
     public function __construct(
+        private readonly ClientInterface $client,
         private readonly string $name,
-        private readonly mixed $shared = false,
+        private readonly LockMode $mode = LockMode::Exclusive,
         private readonly int $slots = 0,
-        private readonly mixed $bucket = '',
-        private readonly mixed $workerScoped = false,
-        ?string $socket = null,
+        private readonly string $bucket = '',
+        private readonly bool $workerScoped = false,
     ) {
-        Argument::checkType(__METHOD__, 2, 'shared', 'bool', $shared);
-        Argument::checkType(__METHOD__, 4, 'bucket', 'string', $bucket);
-        Argument::checkType(__METHOD__, 5, 'workerScoped', 'bool', $workerScoped);
         if ($name === '') {
             throw new \ValueError('$name must not be empty');
         }
         if ($slots < 0) {
             throw new \ValueError('$slots must not be negative');
         }
-        if ($socket !== null && (!str_starts_with($socket, '/') || strlen($socket) > self::MAX_SOCKET_LENGTH)) {
-            throw new \ValueError('$socket must be an absolute path of at most ' . self::MAX_SOCKET_LENGTH . ' bytes');
-        }
-        $socket ??= Client::getDefaultSocket();
-        $this->client = self::$clients[$socket] ??= Client::connect($socket, array_filter([
-            'timeout' => (int) get_cfg_var('coatcheck.timeout_ms') / 1000,
-            'connect_timeout' => (int) get_cfg_var('coatcheck.connect_timeout_ms') / 1000,
-        ]));
     }
 
-    /** @param float $waitSeconds */
-    public function acquire(mixed $waitSeconds = 30.0): int
+    public function acquire(float $waitSeconds = 30.0): int
     {
-        Argument::checkType(__METHOD__, 1, 'waitSeconds', 'float', $waitSeconds);
         return $this->requestLock($waitSeconds, inRun: false);
     }
 
-    /** @param float $waitSeconds */
-    public function tryAcquire(mixed $waitSeconds = 0.0): bool
+    public function tryAcquire(float $waitSeconds = 0.0): bool
     {
-        Argument::checkType(__METHOD__, 1, 'waitSeconds', 'float', $waitSeconds);
         try {
             $this->acquire($waitSeconds);
             return true;
@@ -114,10 +87,8 @@ final class Lock implements LockInterface
         }
     }
 
-    /** @param float $waitSeconds */
-    public function run(callable $callback, mixed $waitSeconds = 30.0): mixed
+    public function run(callable $callback, float $waitSeconds = 30.0): mixed
     {
-        Argument::checkType(__METHOD__, 2, 'waitSeconds', 'float', $waitSeconds);
         $this->requestLock($waitSeconds, inRun: true);
         try {
             $result = $callback();
@@ -202,20 +173,23 @@ final class Lock implements LockInterface
                 null,
                 $waitSeconds,
                 bound: true,
-                shared: $this->shared,
+                shared: $this->mode === LockMode::Shared,
                 bucket: $this->bucket,
                 slots: $this->slots,
                 workerScoped: $this->workerScoped || $inRun,
             );
+            $this->recordAcquisition($token, $inRun);
         } catch (BusyException $busy) {
             $message = "Timed out waiting for lock \"$this->name\"";
             throw ExceptionFactory::create(LockTimeoutException::class, $message, $busy->getDetails());
-        } catch (OutcomeUnknownException $unknown) {
-            $this->recordAcquisition($token, $inRun); // the lock may have been granted
-            $this->releaseQuietly();
-            throw $unknown;
+        } catch (\Throwable $error) {
+            // An exception of another type comes from a signal handler, which may run after the grant.
+            if ($error instanceof OutcomeUnknownException || !$error instanceof Exception) {
+                $this->recordAcquisition($token, $inRun);
+                $this->releaseQuietly();
+            }
+            throw $error;
         }
-        $this->recordAcquisition($token, $inRun);
         $this->fencingToken = $grant['fencing_token'];
         return $this->fencingToken;
     }

@@ -31,8 +31,12 @@ if [ "$(cat "$tree/.stamp" 2>/dev/null)" != "$stamp" ]; then
 	rm -rf "$tree"
 	mkdir -p "$tree"
 fi
-for source in "$here"/config.m4 "$here"/*.c "$here"/*.h; do
-	cmp -s "$source" "$tree/${source##*/}" || cp "$source" "$tree"/
+cd "$here"
+for source in config.m4 ./*.[ch] src/*.[ch] src/*/*.[ch]; do
+	if ! cmp -s "$source" "$tree/$source"; then
+		mkdir -p "$tree/$(dirname "$source")"
+		cp "$source" "$tree/$source"
+	fi
 done
 cd "$tree"
 

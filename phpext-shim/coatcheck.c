@@ -1,5 +1,10 @@
 /*
- * Module lifecycle, INI directives and class registration.
+ * Module lifecycle, INI directives and class registration. The rest is in src/:
+ *
+ *     client/   the connection and the protocol
+ *     session/  the session save handler, built on client/
+ *     cache/    near cache reads and the key-value functions, built on client/
+ *     call.c    coatcheck_call(), coatcheck_pipeline() and coatcheck_end_request()
  *
  * MINIT must not connect, because it runs in the php-fpm master. Request cleanup runs in
  * post_deactivate, because our RSHUTDOWN would precede the session module's final write. Errors can
@@ -13,7 +18,7 @@
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "coatcheck_arginfo.h"
-#include "session.h"
+#include "src/session/session.h"
 #include "ext/spl/spl_exceptions.h"
 #include "ext/standard/info.h"
 #include "zend_exceptions.h"

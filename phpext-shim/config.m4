@@ -27,7 +27,33 @@ if test "$PHP_COATCHECK" != "no"; then
   fi
 
   PHP_NEW_EXTENSION([coatcheck],
-    [bound_locks.c call.c client.c coatcheck.c connection.c descriptor.c ephpm.c error.c handle.c kv.c label.c liveness.c message.c near_cache.c platform.c region.c save_path.c session.c session_client.c settings.c],
+    [m4_normalize([
+      coatcheck.c
+      src/call.c
+      src/descriptor.c
+      src/platform.c
+      src/save_path.c
+      src/settings.c
+      src/cache/ephpm.c
+      src/cache/kv.c
+      src/cache/near_cache.c
+      src/client/bound_locks.c
+      src/client/client.c
+      src/client/connection.c
+      src/client/error.c
+      src/client/liveness.c
+      src/client/message.c
+      src/client/region.c
+      src/session/handle.c
+      src/session/label.c
+      src/session/session.c
+      src/session/session_client.c
+    ])],
     [$ext_shared], [], [$COATCHECK_CFLAGS])
+  PHP_ADD_INCLUDE([$ext_srcdir])
+  PHP_ADD_BUILD_DIR([$ext_builddir/src])
+  PHP_ADD_BUILD_DIR([$ext_builddir/src/cache])
+  PHP_ADD_BUILD_DIR([$ext_builddir/src/client])
+  PHP_ADD_BUILD_DIR([$ext_builddir/src/session])
   PHP_ADD_EXTENSION_DEP([coatcheck], [session])
 fi

@@ -2,7 +2,7 @@
 #define PHP_COATCHECK_H
 
 #include "php.h"
-#include "settings.h"
+#include "src/settings.h"
 
 /* Written by tools/packaging/version.sh. */
 #define PHP_COATCHECK_VERSION "0.1.0"

@@ -9,6 +9,6 @@ trap 'rm -rf "$work"' EXIT
 
 cc -g -O1 -Wall -Wextra -Wno-unused-parameter -Wno-missing-field-initializers -D_GNU_SOURCE -fno-strict-aliasing -pthread \
 	-fsanitize=address,undefined -fno-sanitize-recover=all \
-	-o "$work/region_test" "$here/platform.c" "$here/region.c" "$here/tests/region_test.c"
+	-I "$here" -o "$work/region_test" "$here/src/platform.c" "$here/src/client/region.c" "$here/tests/region_test.c"
 # Leak detection needs ptrace, which containers often forbid. The reader allocates nothing itself.
 ASAN_OPTIONS=detect_leaks=0 "$work/region_test" "${COATCHECK_FUZZ_ROUNDS:-10000}" "${COATCHECK_FUZZ_SEED:-1}"

@@ -4,7 +4,7 @@
  * shares no code with the reader.
  */
 
-#include "../region.h"
+#include "src/client/region.h"
 #include <fcntl.h>
 #include <pthread.h>
 #include <stdio.h>

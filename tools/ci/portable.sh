@@ -70,7 +70,7 @@ compile_extension() {
         -Wall -Wextra -Werror -Wno-unused-parameter -Wno-missing-field-initializers \
         -D_GNU_SOURCE -DCOMPILE_DL_COATCHECK -DZEND_ENABLE_STATIC_TSRMLS_CACHE=1 \
         -isystem "$php" -isystem "$php/main" -isystem "$php/Zend" -isystem "$php/TSRM" \
-        -o "$out/cross.so" phpext-shim/*.c
+        -I phpext-shim -o "$out/cross.so" phpext-shim/*.c phpext-shim/src/*.c phpext-shim/src/*/*.c
     echo "compiled the extension for $*"
 }
 
@@ -85,7 +85,8 @@ run_cross-extension() {
 
 run_musl() {
     mkdir -p "$out"
-    musl-gcc -O2 -D_GNU_SOURCE -fno-strict-aliasing -pthread -o "$out/region_test" phpext-shim/{platform,region,tests/region_test}.c
+    musl-gcc -O2 -D_GNU_SOURCE -fno-strict-aliasing -pthread -I phpext-shim -o "$out/region_test" \
+        phpext-shim/{src/platform,src/client/region,tests/region_test}.c
     "$out/region_test" 10000 1
 }
 

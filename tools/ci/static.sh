@@ -58,7 +58,7 @@ check_c_format() {
 check_c() {
     local -a sources
     mapfile -t sources < <(list_files 'phpext-shim/*.c')
-    ((${#sources[@]} == 0)) || cppcheck --quiet --error-exitcode=1 --inline-suppr --std=c11 --library=tools/ci/cppcheck.cfg -UZEND_HAS_OOM \
+    ((${#sources[@]} == 0)) || cppcheck --quiet --error-exitcode=1 --inline-suppr --std=c11 -I phpext-shim --library=tools/ci/cppcheck.cfg -UZEND_HAS_OOM \
         --enable=warning,performance,portability --suppressions-list=tools/ci/cppcheck.txt "${sources[@]}"
 }
 

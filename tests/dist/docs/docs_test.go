@@ -126,12 +126,12 @@ func filterPhrases(fragments []string) []string {
 func TestTroubleshooting_MatchesPHPWarnings(t *testing.T) {
 	guide := readFile(t, troubleshootingGuide)
 	files := []string{
-		"session.c", "session_client.c", "client.c", "connection.c", "settings.c", "error.c",
-		"message.c",
+		"session/session.c", "session/session_client.c", "client/client.c", "client/connection.c",
+		"client/error.c", "client/message.c", "settings.c",
 	}
 	var phrases []string
 	for _, file := range files {
-		for _, phrase := range extractPhrases(readFile(t, "phpext-shim/"+file)) {
+		for _, phrase := range extractPhrases(readFile(t, "phpext-shim/src/"+file)) {
 			phrases = append(phrases, phrase)
 			if !strings.Contains(guide, phrase) {
 				t.Errorf("%s: missing warning %q from %s", troubleshootingGuide, phrase, file)

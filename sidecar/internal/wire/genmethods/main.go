@@ -23,7 +23,7 @@ var templates embed.FS
 
 // outputs lists the generated files. Each has a template with the same base name.
 var outputs = []string{
-	"phpext-shim/method_table.h",
+	"phpext-shim/src/client/method_table.h",
 	"composer/client/src/Transport/MethodTable.php",
 }
 

@@ -1,8 +1,8 @@
-#include "connection.h"
+#include "src/client/connection.h"
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
-#include "descriptor.h"
-#include "platform.h"
+#include "src/descriptor.h"
+#include "src/platform.h"
 #include <errno.h>
 #include <poll.h>
 #include <sys/socket.h>

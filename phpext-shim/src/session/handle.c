@@ -1,4 +1,4 @@
-#include "handle.h"
+#include "src/session/handle.h"
 #include "php_coatcheck_compat.h"
 #include "ext/hash/php_hash.h"
 #include "ext/hash/php_hash_sha.h"

@@ -1,5 +1,5 @@
-#include "label.h"
-#include "settings.h"
+#include "src/session/label.h"
+#include "src/settings.h"
 #include "ext/session/php_session.h"
 
 /* Copies the first key of a path into `key`, without its escapes. Returns the rest of the path, or

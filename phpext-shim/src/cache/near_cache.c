@@ -1,7 +1,7 @@
-#include "near_cache.h"
-#include "client.h"
+#include "src/cache/near_cache.h"
+#include "src/client/client.h"
 #include "php_coatcheck.h"
-#include "descriptor.h"
+#include "src/descriptor.h"
 
 /* The daemon's limit for one request. Beyond it, the daemon decides. */
 #define COAT_MAX_KEYS 16384

@@ -1,6 +1,6 @@
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
-#include "save_path.h"
+#include "src/save_path.h"
 
 /* The session.save_path that Debian and Ubuntu compile into PHP. */
 #define COAT_DEFAULT_DIRECTORY "/var/lib/php/sessions"

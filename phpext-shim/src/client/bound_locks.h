@@ -9,7 +9,7 @@
 #ifndef COATCHECK_BOUND_LOCKS_H
 #define COATCHECK_BOUND_LOCKS_H
 
-#include "connection.h"
+#include "src/client/connection.h"
 
 /* Returns the kind of lock (see liveness.h) that a raw request may acquire, or 0. */
 unsigned coat_classify_lock_request(const zend_string *method, const HashTable *params, bool is_pipelined);

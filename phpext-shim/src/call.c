@@ -1,9 +1,9 @@
 #include "php_coatcheck.h"
-#include "method_table.h"
-#include "bound_locks.h"
-#include "client.h"
-#include "near_cache.h"
-#include "session.h"
+#include "src/client/method_table.h"
+#include "src/client/bound_locks.h"
+#include "src/client/client.h"
+#include "src/cache/near_cache.h"
+#include "src/session/session.h"
 
 /* Appends a raw request, accounting for its wait time and any bound lock it may acquire. Throws
  * and returns false if the parameters cannot be encoded. */

@@ -20,8 +20,8 @@
 #ifndef COATCHECK_CLIENT_H
 #define COATCHECK_CLIENT_H
 
-#include "connection.h"
-#include "settings.h"
+#include "src/client/connection.h"
+#include "src/settings.h"
 
 /* Upper bound for blocking requests. */
 #define COAT_MAX_WAIT_MS (24 * 3600 * 1000)

@@ -21,9 +21,9 @@
  * The state lives in persistent memory, so post_deactivate can clean up if close is skipped.
  */
 
-#include "session.h"
-#include "handle.h"
-#include "label.h"
+#include "src/session/session.h"
+#include "src/session/handle.h"
+#include "src/session/label.h"
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "zend_observer.h"

@@ -8,7 +8,7 @@
 #define COATCHECK_SETTINGS_H
 
 #include "php.h"
-#include "platform.h"
+#include "src/platform.h"
 
 /* What happens after the warning when the wait for a session lock times out. */
 typedef enum {

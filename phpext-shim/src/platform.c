@@ -1,4 +1,4 @@
-#include "platform.h"
+#include "src/platform.h"
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>

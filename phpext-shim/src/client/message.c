@@ -1,4 +1,4 @@
-#include "message.h"
+#include "src/client/message.h"
 #include <arpa/inet.h>
 
 #define COAT_MAX_IDLE_BUFFER (256 * 1024)

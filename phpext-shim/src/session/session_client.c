@@ -1,4 +1,4 @@
-#include "session.h"
+#include "src/session/session.h"
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "SAPI.h"

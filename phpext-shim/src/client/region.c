@@ -1,5 +1,5 @@
-#include "region.h"
-#include "platform.h"
+#include "src/client/region.h"
+#include "src/platform.h"
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>

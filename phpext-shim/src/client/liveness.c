@@ -1,6 +1,6 @@
-#include "liveness.h"
-#include "descriptor.h"
-#include "platform.h"
+#include "src/client/liveness.h"
+#include "src/descriptor.h"
+#include "src/platform.h"
 #include <fcntl.h>
 
 void coat_liveness_init(coat_liveness *liveness)

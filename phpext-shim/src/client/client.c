@@ -1,8 +1,8 @@
-#include "client.h"
-#include "bound_locks.h"
-#include "method_table.h"
+#include "src/client/client.h"
+#include "src/client/bound_locks.h"
+#include "src/client/method_table.h"
 #include "php_coatcheck.h"
-#include "platform.h"
+#include "src/platform.h"
 #include "SAPI.h"
 #include "zend_exceptions.h"
 #include <arpa/inet.h>

@@ -6,7 +6,7 @@
 #ifndef COATCHECK_ERROR_H
 #define COATCHECK_ERROR_H
 
-#include "message.h"
+#include "src/client/message.h"
 
 typedef enum {
 	COAT_ERROR_NONE,

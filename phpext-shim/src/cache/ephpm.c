@@ -2,8 +2,8 @@
 
 #include "php_coatcheck.h"
 #include "ephpm_arginfo.h"
-#include "client.h"
-#include "near_cache.h"
+#include "src/client/client.h"
+#include "src/cache/near_cache.h"
 
 #define COAT_MAX_TTL_S 1000000000000
 

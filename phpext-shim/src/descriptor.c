@@ -1,5 +1,5 @@
-#include "descriptor.h"
-#include "platform.h"
+#include "src/descriptor.h"
+#include "src/platform.h"
 #include <string.h>
 #include <sys/socket.h>
 #include <unistd.h>

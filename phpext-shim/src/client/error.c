@@ -1,4 +1,4 @@
-#include "error.h"
+#include "src/client/error.h"
 #include "zend_exceptions.h"
 #include "main/snprintf.h"
 #include <stdarg.h>

@@ -1,5 +1,5 @@
 #include "php_coatcheck.h"
-#include "save_path.h"
+#include "src/save_path.h"
 #include "ext/standard/url.h"
 #include "zend_strtod.h"
 #include <sys/stat.h>

@@ -11,9 +11,9 @@
 #ifndef COATCHECK_CONNECTION_H
 #define COATCHECK_CONNECTION_H
 
-#include "error.h"
-#include "liveness.h"
-#include "region.h"
+#include "src/client/error.h"
+#include "src/client/liveness.h"
+#include "src/client/region.h"
 #include <time.h>
 
 /* The state of the connection's most recent batch. */

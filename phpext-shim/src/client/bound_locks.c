@@ -1,4 +1,4 @@
-#include "bound_locks.h"
+#include "src/client/bound_locks.h"
 
 static bool coat_is_param_set(const HashTable *params, const char *name)
 {

@@ -3,8 +3,8 @@
  * which would cost a large part of a near cache hit.
  */
 
-#include "client.h"
-#include "near_cache.h"
+#include "src/client/client.h"
+#include "src/cache/near_cache.h"
 #include "php_coatcheck.h"
 
 /* Z_PARAM_STR without coercion, so that a misplaced number is a TypeError rather than a bucket. */

@@ -9,7 +9,7 @@
 #ifndef COATCHECK_SESSION_H
 #define COATCHECK_SESSION_H
 
-#include "client.h"
+#include "src/client/client.h"
 #include "php_coatcheck.h"
 #include "ext/session/php_session.h"
 

@@ -6,7 +6,7 @@
 #ifndef COATCHECK_SAVE_PATH_H
 #define COATCHECK_SAVE_PATH_H
 
-#include "settings.h"
+#include "src/settings.h"
 
 /* Qualifies settings->prefix with the directory in "[DEPTH;[MODE;]]DIRECTORY", unless it is the
  * default directory. Returns false if the path is too long, or is relative and does not exist. */

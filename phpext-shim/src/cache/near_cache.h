@@ -13,7 +13,7 @@
 #ifndef COATCHECK_NEAR_CACHE_H
 #define COATCHECK_NEAR_CACHE_H
 
-#include "connection.h"
+#include "src/client/connection.h"
 
 /* A kv.get of `key`, or a kv.mget of `keys`. */
 typedef struct {

@@ -450,7 +450,7 @@ func TestAtomicBatch_AcrossGroupsReachesTheCluster(t *testing.T) {
 
 func TestRegion_IsChargedOnFirstUse(t *testing.T) {
 	const limit = 2 * MinSize
-	f := newFixture(t, store.Limits{Total: 100 * MinSize, Tenant: limit}, nil)
+	f := newFixture(t, store.Limits{Total: 100 * MinSize, Tenants: map[string]int64{testTenant: limit, "large": limit}}, nil)
 	usage := func(tenant string) command.Stats {
 		stats := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}}
 		f.do(stats)

@@ -86,7 +86,7 @@ func (sh *shard) assertProvisionalIndex(t testing.TB) {
 
 func TestGuarantee7_FloodSparesEstablishedSessionsAndTheCache(t *testing.T) {
 	for name, limits := range map[string]Limits{
-		"global": {Total: floodLimit}, "tenant": {Tenant: floodLimit},
+		"global": {Total: floodLimit}, "tenant": {Tenants: map[string]int64{"default": floodLimit}},
 		"volatile-ttl": {Total: floodLimit, Eviction: EvictVolatileTTL}, "noeviction": {Total: floodLimit, Eviction: EvictNone},
 	} {
 		t.Run(name, func(t *testing.T) {

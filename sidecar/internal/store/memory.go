@@ -43,16 +43,8 @@ func valueCost(keyLen int) int64 { return valueOverhead + allocSize(keyLen) }
 // Limits bounds the memory usage of a store. 0 means no limit.
 type Limits struct {
 	Total    int64            // bytes, across all tenants
-	Tenant   int64            // default bytes per tenant
-	Tenants  map[string]int64 // per-tenant overrides; must not be modified after New
+	Tenants  map[string]int64 // bytes, by tenant; must not be modified after New
 	Eviction Eviction
-}
-
-func (l Limits) forTenant(tenant string) int64 {
-	if limit, ok := l.Tenants[tenant]; ok {
-		return limit
-	}
-	return l.Tenant
 }
 
 // usage is the memory that a tenant or the whole store uses, and its limit.

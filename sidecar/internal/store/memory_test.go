@@ -49,7 +49,7 @@ func TestEviction_TargetsLargestTenant(t *testing.T) {
 	for name, limits := range map[string]Limits{
 		"global limit, LRU":          {Total: 1 << 20},
 		"global limit, volatile TTL": {Total: 1 << 20, Eviction: EvictVolatileTTL},
-		"per-tenant limit":           {Tenant: 1 << 20},
+		"per-tenant limit":           {Tenants: map[string]int64{"small": 1 << 20, "large": 1 << 20}},
 	} {
 		fx := newFixture(t)
 		fx.store = New(limits)
@@ -162,11 +162,11 @@ func TestMemory_ChargesEachSharedHolder(t *testing.T) {
 	fx.assertEmpty()
 }
 
-func TestMemory_TenantLimitOverridesDefault(t *testing.T) {
+func TestMemory_LimitsEachTenant(t *testing.T) {
 	fx := &fixture{
 		t: t,
 		store: New(Limits{
-			Total: 200_000, Tenant: 50_000, Tenants: map[string]int64{"small": 5_000, "free": 0},
+			Total: 200_000, Tenants: map[string]int64{"small": 5_000, "other": 50_000},
 		}),
 		now: startTime,
 	}

@@ -58,7 +58,7 @@ func (s *Store) tenant(name string) *tenant {
 }
 
 func (s *Store) newTenant(name string) *tenant {
-	t := &tenant{name: name, usage: usage{limit: s.limits.forTenant(name)}}
+	t := &tenant{name: name, usage: usage{limit: s.limits.Tenants[name]}}
 	for i := range t.shards {
 		sh := &t.shards[i]
 		sh.store = s

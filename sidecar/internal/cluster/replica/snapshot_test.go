@@ -208,7 +208,7 @@ func TestReplica_RebuiltAfterFailure(t *testing.T) {
 // The test writes several times the memory limit. With five nodes, memory usage differs by node.
 func TestEviction_KeepsReplicasEqual(t *testing.T) {
 	const limit = 1 << 20
-	for _, limits := range []store.Limits{{Total: limit}, {Tenant: limit}} {
+	for _, limits := range []store.Limits{{Total: limit}, {Tenants: map[string]int64{simKeyspace.Tenant: limit}}} {
 		for _, size := range []int{3, 5} {
 			sim := newSimulation(t, 1, size, func(sim *simulation) { sim.limits = limits })
 			sim.awaitConvergence()

@@ -149,7 +149,7 @@ func (j *Journal) open() error {
 		j.store.OnChange(j.Append)
 	}
 	j.compactor.adjustReserve()
-	j.writer.start()
+	j.startWrites()
 	return nil
 }
 
@@ -300,5 +300,5 @@ func (j *Journal) Close() error {
 		return nil
 	}
 	err := j.PrepareClose()
-	return errors.Join(err, j.writer.close(), j.lock.Close(), j.dir.Close())
+	return errors.Join(err, j.closeFiles(), j.lock.Close(), j.dir.Close())
 }

@@ -56,7 +56,7 @@ type writer struct {
 
 var errNotOpen = fmt.Errorf("%w: not open", ErrNotWritable)
 
-// newWriter returns a writer that is unwritable until start is called.
+// newWriter returns a writer that is unwritable until startWrites is called.
 func newWriter(cfg Config) *writer {
 	w := &writer{cfg: cfg, failure: errNotOpen}
 	w.writeDone.L = &w.mu
@@ -64,8 +64,8 @@ func newWriter(cfg Config) *writer {
 	return w
 }
 
-// start accepts writes, and writes what was appended during replay.
-func (w *writer) start() {
+// startWrites accepts writes, and writes what was appended during replay.
+func (w *writer) startWrites() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.failure = nil
@@ -76,8 +76,8 @@ func (w *writer) start() {
 	}
 }
 
-// close closes the files without syncing them.
-func (w *writer) close() error {
+// closeFiles closes the files without syncing them.
+func (w *writer) closeFiles() error {
 	w.syncMu.Lock()
 	defer w.syncMu.Unlock()
 	return w.withSegment(func() error {

@@ -299,7 +299,7 @@ func TestHousekeeping_RemovesExpiredValues(t *testing.T) {
 	for i := range 500 {
 		mustCall(t, c, "kv.set", "key", fmt.Sprint(i), "value", "v", "ttl_ms", 1)
 	}
-	waitFor(t, "expired values are removed", func() bool { return a.stats().Values == 0 })
+	waitFor(t, "expired values are removed", func() bool { return a.backend.stats().Values == 0 })
 }
 
 // The admin socket is private to the daemon's user. Unauthenticated TCP exposes all tenants to

@@ -45,7 +45,7 @@ func mustExecute(t *testing.T, a *App, c command.Command) (r command.Result) {
 	t.Helper()
 	var err error
 	waitFor(t, "the key has a leader", func() bool {
-		r, err = a.executor.Do(t.Context(), c)
+		r, err = a.backend.executor.Do(t.Context(), c)
 		return !command.IsTransient(err)
 	})
 	check.Must(t, err)
@@ -140,7 +140,7 @@ func (tc *testCluster) stopServers(n int) {
 func (tc *testCluster) bootstrap(n int) {
 	tc.t.Helper()
 	waitFor(tc.t, "the cluster is bootstrapped", func() bool {
-		return tc.apps[0].clusterAdmin().Bootstrap(tc.t.Context(), foundingServers[:n]) == nil
+		return tc.apps[0].backend.clusterAdmin().Bootstrap(tc.t.Context(), foundingServers[:n]) == nil
 	})
 }
 

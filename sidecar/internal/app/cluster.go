@@ -4,6 +4,7 @@ import (
 	"context"
 	crand "crypto/rand"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -15,7 +16,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -42,16 +43,16 @@ const responseMemoryTimeout = time.Second
 
 // connectPeers starts the cluster transport and creates the node, which neither votes nor serves
 // requests until startClusterNode.
-func (a *App) connectPeers(state *store.Store) error {
-	cfg := a.cfg.Cluster
+func (b *backend) connectPeers() error {
+	cfg := b.cfg.Cluster
 	n := &clusterNode{cfg: cfg}
-	peerConfig := a.transportConfig()
+	peerConfig := transportConfig(b.cfg, b.log)
 	var server *replica.Config
 	var err error
 	if cfg.IsServer() {
 		dir := peerConfig.Dir
 		n.marker = &shutdownMarker{path: filepath.Join(dir, "run"), bootID: readHostClocks().BootID}
-		if server, err = a.prepareServer(dir, n.marker, state); err != nil {
+		if server, err = b.prepareServer(dir, n.marker); err != nil {
 			return err
 		}
 	}
@@ -60,34 +61,51 @@ func (a *App) connectPeers(state *store.Store) error {
 		return err
 	}
 	n.Node = cluster.NewNode(n.peers, server, cluster.Host{
-		Reservation: a.newResponseReservation, Metrics: a.registry,
+		Reservation: b.newResponseReservation, Metrics: b.registry,
 		Wake: func(keyspace command.Keyspace, session bool, key string) {
-			a.locker.Wake(keyspace, session, key)
+			b.locker.Wake(keyspace, session, key)
 		},
-	}, a.log)
-	a.node = n
+	}, b.log)
+	b.node = n
 	return nil
 }
 
-func (a *App) transportConfig() transport.Config {
-	cfg := a.cfg.Cluster
+func transportConfig(cfg config.Config, log *slog.Logger) transport.Config {
 	var dir string
-	if cfg.IsServer() {
-		dir = filepath.Join(a.cfg.Data, clusterDir)
+	if cfg.Cluster.IsServer() {
+		dir = filepath.Join(cfg.Data, clusterDir)
 	}
 	return transport.Config{
-		ID: cfg.ClusterID, Name: cfg.Name, Dir: dir, Agent: cfg.IsAgent(), Servers: cfg.Servers,
-		Bind: cfg.Bind.Address, Advertise: cfg.Advertise.Address,
-		PeerBind: cfg.PeerBind.Address, PeerAdvertise: cfg.PeerAdvertise.Address, Join: cfg.Join,
-		SecretFile: cfg.SecretFile, TLSCert: cfg.TLSCert, TLSKey: cfg.TLSKey, TLSCA: cfg.TLSCA,
-		MaxFrame: a.maxPeerFrame(), Log: a.log,
+		ID:            cfg.Cluster.ClusterID,
+		Name:          cfg.Cluster.Name,
+		Dir:           dir,
+		Agent:         cfg.Cluster.IsAgent(),
+		Servers:       cfg.Cluster.Servers,
+		Bind:          cfg.Cluster.Bind.Address,
+		Advertise:     cfg.Cluster.Advertise.Address,
+		PeerBind:      cfg.Cluster.PeerBind.Address,
+		PeerAdvertise: cfg.Cluster.PeerAdvertise.Address,
+		Join:          cfg.Cluster.Join,
+		SecretFile:    cfg.Cluster.SecretFile,
+		TLSCert:       cfg.Cluster.TLSCert,
+		TLSKey:        cfg.Cluster.TLSKey,
+		TLSCA:         cfg.Cluster.TLSCA,
+		MaxFrame:      maxPeerFrame(cfg),
+		Log:           log,
 	}
+}
+
+// maxPeerFrame returns the frame size limit between nodes: the largest client message plus room for
+// the forwarding envelope.
+func maxPeerFrame(cfg config.Config) int {
+	const envelopeBytes = 4 << 20
+	return int(max(cfg.Limits.MaxFrame, cfg.Redis.MaxReply)) + envelopeBytes
 }
 
 // prepareServer creates a server's directories, records the start in its shutdown marker, and
 // returns the configuration of its replica engine.
-func (a *App) prepareServer(dir string, marker *shutdownMarker, state *store.Store) (*replica.Config, error) {
-	if err := journal.MakeDir(a.cfg.Data); err != nil {
+func (b *backend) prepareServer(dir string, marker *shutdownMarker) (*replica.Config, error) {
+	if err := journal.MakeDir(b.cfg.Data); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -96,12 +114,12 @@ func (a *App) prepareServer(dir string, marker *shutdownMarker, state *store.Sto
 	var seed [32]byte
 	crand.Read(seed[:])
 	server := &replica.Config{
-		Zone: a.cfg.Cluster.Zone, Replicas: a.cfg.Cluster.Replicas, VerifyInterval: a.cfg.Cluster.VerifyInterval,
-		Store: state, Disk: clusterDisk{a}, Clock: a.clock.Now, Random: rand.NewChaCha8(seed),
-		Log: a.log, Metrics: a.registry,
+		Zone: b.cfg.Cluster.Zone, Replicas: b.cfg.Cluster.Replicas, VerifyInterval: b.cfg.Cluster.VerifyInterval,
+		Store: b.store, Disk: clusterDisk{b}, Clock: b.clock.Now, Random: rand.NewChaCha8(seed),
+		Log: b.log, Metrics: b.registry,
 	}
 	var err error
-	if a.cfg.Journal.Fsync != "always" {
+	if b.cfg.Journal.Fsync != "always" {
 		server.UncleanShutdown, err = marker.markStarted()
 	}
 	return server, err
@@ -109,9 +127,9 @@ func (a *App) prepareServer(dir string, marker *shutdownMarker, state *store.Sto
 
 // newResponseReservation returns the memory reservation for responding to a forwarded request.
 // Tenants that are not configured on this node are charged to the default tenant.
-func (a *App) newResponseReservation(name string) tenant.Reservation {
-	t := a.tenants.MustGet(config.DefaultTenant)
-	for _, candidate := range a.tenants.All() {
+func (b *backend) newResponseReservation(name string) tenant.Reservation {
+	t := b.tenants.MustGet(config.DefaultTenant)
+	for _, candidate := range b.tenants.All() {
 		if candidate.Name == name {
 			t = candidate
 		}
@@ -120,42 +138,35 @@ func (a *App) newResponseReservation(name string) tenant.Reservation {
 }
 
 // clusterDisk stores the records of the replica engine in the journal.
-type clusterDisk struct{ a *App }
+type clusterDisk struct{ b *backend }
 
 // Append implements replica.Disk.
-func (d clusterDisk) Append(record []byte) { d.a.journal.Append(record) }
+func (d clusterDisk) Append(record []byte) { d.b.journal.Append(record) }
 
 // Flush implements replica.Disk.
-func (d clusterDisk) Flush(then func()) bool { return d.a.journal.Flush(then) }
-
-// maxPeerFrame returns the frame size limit between nodes: the largest client message plus room for
-// the forwarding envelope.
-func (a *App) maxPeerFrame() int {
-	const envelopeBytes = 4 << 20
-	return int(max(a.cfg.Limits.MaxFrame, a.cfg.Redis.MaxReply)) + envelopeBytes
-}
+func (d clusterDisk) Flush(then func()) bool { return d.b.journal.Flush(then) }
 
 // startClusterNode must run after journal replay. It comes late in Start so that Stop transfers
 // leadership while this node is still serving clients.
-func (a *App) startClusterNode() error {
-	n := a.node
+func (b *backend) startClusterNode() error {
+	n := b.node
 	if n == nil {
 		return nil
 	}
 	stopNode := n.Start()
-	stopMonitor := startBackground(a.monitorCluster)
+	stopMonitor := startBackground(func(ctx context.Context) { n.monitor(ctx, b.log) })
 	n.stop = func() {
 		stopMonitor()
 		stopNode()
 	}
 	if n.Engine() != nil {
-		a.onStop("leadership", func() error {
+		b.onStop("leadership", func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 			defer cancel()
 			return n.Engine().Drain(ctx)
 		})
 	}
-	a.onStop("read leases", func() error {
+	b.onStop("read leases", func() error {
 		n.ReturnReadLeases()
 		return nil
 	})
@@ -164,10 +175,9 @@ func (a *App) startClusterNode() error {
 
 const clusterMonitorInterval = time.Second
 
-// monitorCluster reports changes of the node's readiness to the log and to systemd, and records a
+// monitor reports changes of the node's readiness to the log and to systemd, and records a
 // server's recovery from an unclean shutdown.
-func (a *App) monitorCluster(ctx context.Context) {
-	n := a.node
+func (n *clusterNode) monitor(ctx context.Context, log *slog.Logger) {
 	tick := time.NewTicker(clusterMonitorInterval)
 	defer tick.Stop()
 	reported := ""
@@ -183,20 +193,19 @@ func (a *App) monitorCluster(ctx context.Context) {
 		}
 		if status != reported {
 			reported = status
-			a.log.Info("cluster readiness changed", "status", status)
-			a.notify("STATUS=" + status)
+			log.Info("cluster readiness changed", "status", status)
+			notifySystemd(log, "STATUS="+status)
 		}
 		if n.marker != nil && n.marker.isUnclean() && !n.Engine().HasSuspectLogs() {
 			if err := n.marker.markRecovered(); err != nil {
-				a.log.Warn("failed to record recovery from an unclean shutdown", "error", err)
+				log.Warn("failed to record recovery from an unclean shutdown", "error", err)
 			}
 		}
 	}
 }
 
-// disconnectPeers drains and closes the transport. A server remains a member.
-func (a *App) disconnectPeers() error {
-	n := a.node
+// disconnect drains and closes the transport. A server remains a member.
+func (n *clusterNode) disconnect() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	n.peers.Drain(ctx)
@@ -204,4 +213,12 @@ func (a *App) disconnectPeers() error {
 		n.stop()
 	}
 	return n.peers.Close()
+}
+
+// clusterAdmin returns the cluster administration API, or a nil interface in standalone mode.
+func (b *backend) clusterAdmin() native.Cluster {
+	if b.node == nil {
+		return nil
+	}
+	return b.node
 }

@@ -17,26 +17,6 @@ const verifyTimeout = time.Minute
 
 var _ native.Cluster = (*clusterNode)(nil)
 
-// clusterAdmin returns the cluster administration API, or a nil interface in standalone mode.
-func (a *App) clusterAdmin() native.Cluster {
-	if a.node == nil {
-		return nil
-	}
-	return a.node
-}
-
-// Reload reloads the cluster's secrets and certificates. On failure it logs the error and retains
-// the previous ones.
-func (a *App) Reload() {
-	if a.node == nil {
-		a.log.Info("nothing to reload: only cluster secrets and certificates are reloadable")
-		return
-	}
-	if _, err := a.node.Reload(); err != nil {
-		a.log.Error("failed to reload secrets and certificates; keeping the previous ones", "error", err)
-	}
-}
-
 // refusedError returns the error for an administrative request that was rejected without effect.
 func refusedError(reason, message string) error {
 	return &wire.Error{Code: wire.Refused, Message: message, Details: wire.Pairs{{Key: "reason", Value: reason}}}

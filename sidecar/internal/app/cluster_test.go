@@ -114,7 +114,7 @@ func (tc *testCluster) startAll() {
 	}
 	var names [][]byte
 	for _, server := range tc.apps[:len(foundingServers)] {
-		names = append(names, []byte(server.node.peers.Self().Name))
+		names = append(names, []byte(server.backend.node.peers.Self().Name))
 	}
 	operator := tc.connect(0)
 	waitFor(tc.t, "the bootstrap is acknowledged", func() bool { // it is idempotent, and the CLI polls too
@@ -143,12 +143,12 @@ func (tc *testCluster) awaitLeaders(n int) {
 			}
 			leaders := make(map[uint64]bool)
 			for group := range membership.Groups {
-				leaders[a.node.Routes().Route(group).Leader] = true
+				leaders[a.backend.node.Routes().Route(group).Leader] = true
 			}
-			if len(leaders) != n || a.node.Routes().CountUnavailable() > 0 || a.ready() != nil {
+			if len(leaders) != n || a.backend.node.Routes().CountUnavailable() > 0 || a.backend.ready() != nil {
 				return false
 			}
-			if engine := a.node.Engine(); engine != nil && engine.Status().Rebalancing > 0 {
+			if engine := a.backend.node.Engine(); engine != nil && engine.Status().Rebalancing > 0 {
 				return false
 			}
 		}
@@ -159,8 +159,8 @@ func (tc *testCluster) awaitLeaders(n int) {
 // crash disconnects a server without transferring leadership, and then releases its resources.
 func (tc *testCluster) crash(i int) {
 	a := tc.apps[i]
-	a.node.stop()
-	a.node.peers.Close()
+	a.backend.node.stop()
+	a.backend.node.peers.Close()
 	a.stopHooks = slices.DeleteFunc(a.stopHooks, func(hook stopHook) bool { return hook.name == "leadership" })
 	tc.stop(i)
 }
@@ -372,7 +372,7 @@ func TestCluster_ForwardsRequestsAfterLeave(t *testing.T) {
 		spare := tc.addServer()
 		tc.start(spare)
 		awaitServerState(t, tc.connect(0), tc.cfgs[spare].Cluster.Name, "non-member")
-		waitFor(t, "the spare server has met the others", func() bool { return len(tc.apps[spare].node.Routes().Reachable()) == 3 })
+		waitFor(t, "the spare server has met the others", func() bool { return len(tc.apps[spare].backend.node.Routes().Reachable()) == 3 })
 		mustCall(t, operator, "cluster.join", "name", tc.cfgs[spare].Cluster.Name)
 		tc.awaitLeaders(4)
 		mustCall(t, leaver, "cluster.forget", "name", "node3")
@@ -450,7 +450,7 @@ func TestCluster_NotReadyWithoutQuorum(t *testing.T) {
 	c := dial(t, tc.cfgs[0])
 	mustCall(t, c, "session.commit", "id", "abc", "data", "kept", "ttl_ms", 600_000)
 	waitFor(t, "the session is replicated locally", func() bool { // this node may lag the quorum
-		return tc.apps[0].stats().Sessions == 1
+		return tc.apps[0].backend.stats().Sessions == 1
 	})
 	awaitRefusal(t, c, "membership", "cluster.forget", "name", "node2")
 	awaitRefusal(t, c, "unknown_member", "cluster.forget", "name", "node9")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // See docs/decisions/garbage-collection.md for the reasons behind these values.
@@ -115,16 +116,22 @@ func (p gcPolicy) excessFragmentation(h heapUsage) int64 {
 	return max(0, h.unused-p.headroom(h)-max(p.storeLimit/16, minToleratedFragmentation))
 }
 
-// startGCTuner starts adjusting the garbage collector. Setting GOGC or GOMEMLIMIT disables that,
+// gcTuner adapts the garbage collector to the size of the store.
+type gcTuner struct {
+	*environment
+	store *store.Store
+}
+
+// start starts adjusting the garbage collector. Setting GOGC or GOMEMLIMIT disables that,
 // but not the release of memory.
-func (a *App) startGCTuner() error {
-	stopReleasing := startBackground(a.releaseMemory)
+func (g *gcTuner) start() error {
+	stopReleasing := startBackground(g.releaseMemory)
 	stopTuning := func() {}
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
-		policy := newGCPolicy(a.store.Limit(), a.cfg.Cluster)
-		stopTuning = startBackground(func(ctx context.Context) { a.tuneGC(ctx, policy) })
+		policy := newGCPolicy(g.store.Limit(), g.cfg.Cluster)
+		stopTuning = startBackground(func(ctx context.Context) { g.tune(ctx, policy) })
 	}
-	a.onStop("garbage collector", func() error {
+	g.onStop("garbage collector", func() error {
 		stopTuning()
 		stopReleasing()
 		return nil
@@ -132,8 +139,8 @@ func (a *App) startGCTuner() error {
 	return nil
 }
 
-// tuneGC applies the policy after every collection, until ctx is canceled.
-func (a *App) tuneGC(ctx context.Context, policy gcPolicy) {
+// tune applies the policy after every collection, until ctx is canceled.
+func (g *gcTuner) tune(ctx context.Context, policy gcPolicy) {
 	defer debug.SetGCPercent(runtimeGCPercent)
 	defer debug.SetMemoryLimit(math.MaxInt64)
 	for {
@@ -141,9 +148,9 @@ func (a *App) tuneGC(ctx context.Context, policy gcPolicy) {
 		runtime.AddCleanup(new(*byte), func(c chan struct{}) { close(c) }, collected)
 		heap := readHeapUsage()
 		debug.SetMemoryLimit(policy.softLimit(heap))
-		if a.loaded.Load() {
+		if g.loaded.Load() {
 			debug.SetGCPercent(policy.percent(heap))
-			a.store.SetFragmentation(policy.excessFragmentation(heap))
+			g.store.SetFragmentation(policy.excessFragmentation(heap))
 		} else {
 			debug.SetGCPercent(replayGCPercent)
 		}
@@ -157,15 +164,15 @@ func (a *App) tuneGC(ctx context.Context, policy gcPolicy) {
 
 // releaseMemory returns memory to the kernel after replay and whenever the store has shrunk, until
 // ctx is canceled. An idle Go process would take minutes to collect it, and more to release it.
-func (a *App) releaseMemory(ctx context.Context) {
+func (g *gcTuner) releaseMemory(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 		return
-	case <-a.replayed:
+	case <-g.replayed:
 	}
 	// Huge pages speed up replay, but khugepaged would refill every partly released one.
 	platform.DisableHugePages()
-	peak := a.store.Size()
+	peak := g.store.Size()
 	debug.FreeOSMemory()
 	tick := time.NewTicker(releaseInterval)
 	defer tick.Stop()
@@ -175,7 +182,7 @@ func (a *App) releaseMemory(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		size := a.store.Size()
+		size := g.store.Size()
 		peak = max(peak, size)
 		if peak-size >= max(peak/4, minReleaseBytes) {
 			debug.FreeOSMemory()

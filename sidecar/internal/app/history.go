@@ -60,10 +60,10 @@ func (r *reporter) recordSample(ctx context.Context, now time.Time) {
 		return
 	}
 	var t totals
-	for _, x := range r.tenants.All() {
+	for _, x := range r.backend.tenants.All() {
 		t.requests += x.Requests()
 	}
-	t.waits, t.holds = r.lockMetrics.Totals()
+	t.waits, t.holds = r.backend.lockMetrics.Totals()
 	// During an outage, the chart keeps the last known number rather than suggest a loss.
 	stats := &command.GetStats{}
 	if _, err := r.read(ctx, stats); err == nil {

@@ -7,38 +7,36 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"sync/atomic"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 )
 
-func (a *App) startAdmin() error {
-	if a.cfg.Admin.IsZero() {
+func (f *frontend) startAdmin() error {
+	if f.cfg.Admin.IsZero() {
 		return nil
 	}
-	token, err := admin.ReadToken(a.cfg.AdminTokenFile)
+	token, err := admin.ReadToken(f.cfg.AdminTokenFile)
 	if err != nil {
 		return fmt.Errorf("admin_token_file: %w", err)
 	}
-	if a.cfg.Admin.Network == "tcp" && token == "" && len(a.tenants.All()) > 1 {
-		a.log.Warn("admin endpoint exposes all tenants to every local user; bind admin to a Unix socket",
-			"admin", a.cfg.Admin.String())
+	if f.cfg.Admin.Network == "tcp" && token == "" && len(f.backend.tenants.All()) > 1 {
+		f.log.Warn("admin endpoint exposes all tenants to every local user; bind admin to a Unix socket",
+			"admin", f.cfg.Admin.String())
 	}
 	handler := admin.New(admin.Config{
-		Executor:     a.locker.NewClient(),
-		Metrics:      a.registry,
-		Ready:        a.ready,
-		SafeToStop:   a.checkSafeToStop,
-		Status:       a.reporter.report,
+		Executor:     f.backend.locker.NewClient(),
+		Metrics:      f.registry,
+		Ready:        f.backend.ready,
+		SafeToStop:   f.backend.checkSafeToStop,
+		Status:       f.reporter.report,
 		Token:        token,
-		SingleTenant: len(a.tenants.All()) == 1,
-		Log:          a.log,
+		SingleTenant: len(f.backend.tenants.All()) == 1,
+		Log:          f.log,
 	})
-	return a.serveAdmin(handler)
+	return f.serveAdmin(handler)
 }
 
 const maxAdminConnections = 1_000
@@ -47,22 +45,22 @@ const maxAdminConnections = 1_000
 const stopTimeout = 5 * time.Second
 
 // serveAdmin serves h on the admin address until Stop.
-func (a *App) serveAdmin(h http.Handler) error {
+func (f *frontend) serveAdmin(h http.Handler) error {
 	const name = "admin"
-	listener, err := a.listen(name, a.cfg.Admin, server.SocketPermissions{Mode: adminSocketMode})
+	listener, err := f.listen(name, f.cfg.Admin, server.SocketPermissions{Mode: adminSocketMode})
 	if err != nil {
 		return err
 	}
-	server := newHTTPServer(h, maxAdminConnections, a.log)
+	server := newHTTPServer(h, maxAdminConnections, f.log)
 	done := make(chan struct{})
-	a.runComponent(name, func() error {
+	f.runComponent(name, func() error {
 		defer close(done)
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			return err
 		}
 		return nil
 	})
-	a.onStop(name, func() error {
+	f.onStop(name, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
 		err := server.Shutdown(ctx)
@@ -100,40 +98,3 @@ func newHTTPServer(h http.Handler, connections int32, log *slog.Logger) *http.Se
 
 // adminSocketMode is owner-only because the admin endpoint exposes all tenants.
 const adminSocketMode = 0o600
-
-// fileListener is a listener on a Unix socket. Close also removes the socket's file.
-type fileListener struct {
-	net.Listener
-	path string
-}
-
-// Close unlinks the socket before closing it. In the reverse order it could unlink a socket that
-// another daemon created in between.
-func (l fileListener) Close() error {
-	os.Remove(l.path)
-	return l.Listener.Close()
-}
-
-// socketPermissions returns the mode and group of the sockets that clients use.
-func (a *App) socketPermissions() server.SocketPermissions {
-	return server.SocketPermissions{Mode: a.cfg.SocketMode, Group: a.cfg.SocketGroup}
-}
-
-// listen returns the listener for the named setting, preferring one inherited from systemd. perms
-// applies only to Unix sockets.
-func (a *App) listen(name string, address config.Addr, perms server.SocketPermissions) (l net.Listener, err error) {
-	if l = a.inherited.claim(address.Address); l != nil {
-		return l, nil
-	}
-	if address.Network == "unix" {
-		if l, err = server.ListenUnix(address.Address, perms); err == nil {
-			return fileListener{l, address.Address}, nil
-		}
-	} else {
-		l, err = net.Listen(address.Network, address.Address)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("listen for %s (check the %s setting): %w", name, name, err)
-	}
-	return l, nil
-}

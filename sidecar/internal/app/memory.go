@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"path/filepath"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
@@ -16,22 +17,20 @@ import (
 // daemon's buffers and garbage. On disk, it leaves room for two snapshots and the segments.
 const autoLimitDivisor = 4
 
-// resolveMemoryLimit replaces a memory.limit of auto with a number of bytes.
-func (a *App) resolveMemoryLimit() error {
+// resolveMemoryLimit returns memory.limit, with auto replaced by a number of bytes.
+func resolveMemoryLimit(cfg config.Config, log *slog.Logger) (config.AutoSize, error) {
 	switch {
-	case a.cfg.Memory.Limit != config.Auto:
-		return nil
-	case a.cfg.Cluster.IsAgent(): // stores nothing
-		a.cfg.Memory.Limit = 0
-		return nil
+	case cfg.Memory.Limit != config.Auto:
+		return cfg.Memory.Limit, nil
+	case cfg.Cluster.IsAgent(): // stores nothing
+		return 0, nil
 	}
-	limit, err := a.autoMemoryLimit()
-	a.cfg.Memory.Limit = config.AutoSize(limit)
-	return err
+	limit, err := autoMemoryLimit(cfg, log)
+	return config.AutoSize(limit), err
 }
 
 // autoMemoryLimit returns the daemon's share of the available memory in bytes.
-func (a *App) autoMemoryLimit() (int64, error) {
+func autoMemoryLimit(cfg config.Config, log *slog.Logger) (int64, error) {
 	available, err := memlimit.FromSystem()
 	if err != nil {
 		return 0, fmt.Errorf("determine the host's memory (set memory.limit instead): %w", err)
@@ -42,9 +41,9 @@ func (a *App) autoMemoryLimit() (int64, error) {
 		available = min(available, cgroupLimit)
 	case errors.Is(err, memlimit.ErrNoLimit), errors.Is(err, memlimit.ErrNoCgroup), errors.Is(err, memlimit.ErrCgroupsNotSupported):
 	default:
-		a.log.Warn("failed to read the cgroup's memory limit; set memory.limit if the daemon runs in a container", "error", err)
+		log.Warn("failed to read the cgroup's memory limit; set memory.limit if the daemon runs in a container", "error", err)
 	}
-	if diskSize := fileSystemSize(a.cfg.Data); diskSize != 0 {
+	if diskSize := fileSystemSize(cfg.Data); diskSize != 0 {
 		available = min(available, diskSize)
 	}
 	return int64(available / autoLimitDivisor), nil

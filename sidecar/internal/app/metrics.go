@@ -34,13 +34,19 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	})
 }
 
+// daemonMetrics computes the metrics that no component registers itself.
+type daemonMetrics struct {
+	backend  *backend
+	frontend *frontend
+}
+
 // collect emits the daemon's metrics. Entry counts cover all replicas on this node.
-func (a *App) collect(emit emitFunc) {
-	emit("coatcheck_locks_bound", "Connection-bound locks held by clients of this node.", int64(a.locker.Held()))
-	emit("coatcheck_lock_waiters", "Requests waiting for a lock.", int64(a.locker.Waiting()))
-	emit("coatcheck_connections", "Open client protocol connections.", int64(a.connections()))
-	emit("coatcheck_connections_limit", "Maximum number of client protocol connections (limits.connections).", int64(a.cfg.Limits.Connections))
-	s := a.stats()
+func (m *daemonMetrics) collect(emit emitFunc) {
+	emit("coatcheck_locks_bound", "Connection-bound locks held by clients of this node.", int64(m.backend.locker.Held()))
+	emit("coatcheck_lock_waiters", "Requests waiting for a lock.", int64(m.backend.locker.Waiting()))
+	emit("coatcheck_connections", "Open client protocol connections.", int64(m.frontend.connections()))
+	emit("coatcheck_connections_limit", "Maximum number of client protocol connections (limits.connections).", int64(m.backend.cfg.Limits.Connections))
+	s := m.backend.stats()
 	emit("coatcheck_sessions", "Sessions stored on this node.", int64(s.Sessions))
 	emit("coatcheck_values", "Values stored on this node, across all buckets.", int64(s.Values))
 	emit("coatcheck_locks", "Locks currently held, including session locks.", int64(s.Locks))
@@ -52,19 +58,19 @@ func (a *App) collect(emit emitFunc) {
 	if s.Limit > 0 {
 		emit("coatcheck_memory_limit_bytes", "The effective memory.limit. Absent if unlimited.", s.Limit)
 	}
-	for _, t := range a.tenants.All() {
-		a.collectTenant(t, func(name, help string, value int64, labels ...string) {
+	for _, t := range m.backend.tenants.All() {
+		m.collectTenant(t, func(name, help string, value int64, labels ...string) {
 			emit(name, help, value, append(labels, "tenant", t.Name)...)
 		})
 	}
-	if a.node != nil {
-		a.node.collect(emit)
+	if m.backend.node != nil {
+		m.backend.node.collect(emit)
 	}
 }
 
 // collectTenant emits per-tenant metrics. Tenants are fixed at startup, which bounds cardinality.
-func (a *App) collectTenant(t *tenant.Tenant, emit emitFunc) {
-	s := a.tenantStats(t.Name)
+func (m *daemonMetrics) collectTenant(t *tenant.Tenant, emit emitFunc) {
+	s := m.backend.tenantStats(t.Name)
 	emit("coatcheck_tenant_connections", "Open connections per tenant, across both protocols.", t.Connections.Used())
 	emit("coatcheck_tenant_waiters", "Blocked requests per tenant.", t.Waiters.Used())
 	emit("coatcheck_tenant_requests_total", "Requests per tenant across both protocols, including rejected requests.", t.Requests())
@@ -73,10 +79,10 @@ func (a *App) collectTenant(t *tenant.Tenant, emit emitFunc) {
 	emit("coatcheck_tenant_values_evicted_total", "Values evicted per tenant.", s.Evicted)
 	emit("coatcheck_tenant_memory_protected_bytes", "Estimated memory used by locks, established sessions and the near cache per tenant.", s.ProtectedBytes())
 	emit("coatcheck_tenant_sessions_evicted_total", "Provisional sessions evicted per tenant.", s.EvictedSessions)
-	a.collectNearCache(t.Name, emit)
+	m.collectNearCache(t.Name, emit)
 	for setting, limit := range map[string]int64{
 		"memory_limit": s.Limit, "connections": t.Connections.Limit(), "waiters": t.Waiters.Limit(),
-		"requests_per_second": int64(a.cfg.Tenant(t.Name).RequestsPerSecond),
+		"requests_per_second": int64(m.backend.cfg.Tenant(t.Name).RequestsPerSecond),
 	} {
 		if limit > 0 {
 			emit("coatcheck_tenant_limit", "Configured tenant quotas, by setting. Absent if unlimited.",
@@ -86,4 +92,14 @@ func (a *App) collectTenant(t *tenant.Tenant, emit emitFunc) {
 	for _, reason := range tenant.Reasons() {
 		emit("coatcheck_tenant_rejections_total", "Rejected requests and connections per tenant, by reason.", t.Rejections(reason), "reason", reason.String())
 	}
+}
+
+func (m *daemonMetrics) collectNearCache(tenant string, emit emitFunc) {
+	const hitsHelp = "Reads served from the near cache per tenant, by reader (extension or daemon)."
+	s := m.backend.nearCache.Stats(tenant)
+	emit("coatcheck_near_cache_bytes", "Size of the near cache per tenant. 0 until its first use.", s.Bytes)
+	emit("coatcheck_near_cache_hits_total", hitsHelp, s.ClientHits, "reader", "extension")
+	emit("coatcheck_near_cache_hits_total", hitsHelp, s.DaemonHits, "reader", "daemon")
+	emit("coatcheck_near_cache_misses_total", "Reads that the near cache could not serve, per tenant.", s.Misses)
+	emit("coatcheck_near_cache_invalidations_total", "Changes of cached keys, flushes and lost read leases per tenant.", s.Invalidations)
 }

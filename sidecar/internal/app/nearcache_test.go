@@ -169,11 +169,10 @@ func TestNearCache_AutoSizeFollowsTheLimits(t *testing.T) {
 		{64 * mib, nil, map[string]int64{"default": 4 * mib}},
 		{256 * mib, []config.Tenant{{Name: "b", MemoryLimit: 32 * mib}}, map[string]int64{"default": 8 * mib, "b": 2 * mib}},
 	} {
-		a := &App{cfg: config.Default(), log: discardLogger}
-		a.cfg.Memory.Limit = c.limit
-		a.cfg.Tenants = c.tenants
-		check.Must(t, a.startTenants())
-		got, err := a.nearCacheSizes()
+		cfg := config.Default()
+		cfg.Memory.Limit = c.limit
+		cfg.Tenants = c.tenants
+		got, err := newBackend(&environment{cfg: cfg, log: discardLogger}).nearCacheSizes()
 		if err != nil || !maps.Equal(got, c.want) {
 			t.Errorf("with a limit of %d, sizes = %v, %v; want %v", c.limit, got, err, c.want)
 		}

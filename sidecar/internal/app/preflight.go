@@ -23,17 +23,16 @@ import (
 // behind and does not disturb a running daemon, so it accepts whatever is merely in use. The result
 // is valid only for this process's user and mounts.
 func Preflight(cfg config.Config, log *slog.Logger) error {
-	unstarted := &App{cfg: cfg, log: log}
 	errs := []error{checkCredentials(cfg), checkAddresses(cfg)}
 	if cfg.Data != "" {
-		keys, err := unstarted.loadKeys()
+		keys, err := loadKeys(cfg)
 		if err == nil {
 			err = checkData(cfg, keys)
 		}
 		errs = append(errs, err)
 	}
 	if cfg.Cluster.Enabled() {
-		errs = append(errs, checkCluster(unstarted.transportConfig()))
+		errs = append(errs, checkCluster(transportConfig(cfg, log)))
 	}
 	return errors.Join(errs...)
 }

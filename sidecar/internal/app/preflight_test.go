@@ -84,7 +84,7 @@ func TestPreflight_DetectsCorruptionUnderRunningDaemon(t *testing.T) {
 	cfg.Data = filepath.Join(t.TempDir(), "data")
 	running := startApp(t, cfg)
 	mustCall(t, dial(t, cfg), "kv.set", "key", "k", "value", "marker")
-	check.Must(t, running.journal.Snapshot())
+	check.Must(t, running.backend.journal.Snapshot())
 	snapshots, err := filepath.Glob(filepath.Join(cfg.Data, "snapshot-*"))
 	check.Must(t, err)
 	content, err := os.ReadFile(snapshots[0])

@@ -11,7 +11,7 @@ import (
 // The admin server starts before the replay, and sends its commands through the locker.
 func TestReplay_RejectsCommandsUntilComplete(t *testing.T) {
 	a := startApp(t, testConfig(t.TempDir()))
-	client := a.locker.NewClient()
+	client := a.backend.locker.NewClient()
 	for replayed, want := range map[bool]error{false: native.ErrStarting, true: nil} {
 		a.loaded.Store(replayed)
 		_, err := client.Do(t.Context(), &command.LockForceRelease{Header: command.Header{Key: []byte("k")}})

@@ -4,16 +4,11 @@ import (
 	"context"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
-	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
-	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
-	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
 // statusTimeout bounds a status request to php-fpm or to other nodes.
@@ -21,24 +16,27 @@ const statusTimeout = time.Second
 
 // reporter builds status reports.
 type reporter struct {
-	cfg     config.Config
-	version string
-	started time.Time
+	*environment
+	backend *backend
 
 	// source executes the reads of a report. A server reads its own replicas, which needs no quorum.
 	// An agent stores nothing, so it queries the leaders.
 	source      command.Executor
-	node        *clusterNode  // nil in standalone mode
 	pool        *fastcgi.Pool // nil without an fpm address
-	tenants     *tenant.Set
-	nearCache   *nearcache.Cache
-	locker      *locks.Locker
-	lockMetrics *locks.Metrics
-	metrics     prometheus.Gatherer
-	ready       func() error
-	connections func() int // of all tenant sockets
+	connections func() int    // of all tenant sockets
+	history     history
+}
 
-	history history
+// newReporter requires that b has been created.
+func newReporter(b *backend, connections func() int) *reporter {
+	r := &reporter{environment: b.environment, backend: b, source: b.local, connections: connections}
+	if b.cfg.Cluster.IsAgent() {
+		r.source = b.executor
+	}
+	if !b.cfg.FPM.IsZero() {
+		r.pool = &fastcgi.Pool{Address: b.cfg.FPM.String(), StatusAddress: b.cfg.FPMStatus.String()}
+	}
+	return r
 }
 
 // report implements native.Config.Status and admin.Config.Status.
@@ -56,8 +54,8 @@ func (r *reporter) report(ctx context.Context, q status.Query) status.Report {
 	if r.pool != nil && seesHost(q.Tenant) {
 		report.Pool = r.fetchPool(ctx)
 	}
-	if r.node != nil && (seesHost(q.Tenant) || q.Members) {
-		report.Cluster = r.node.describe(ctx, q)
+	if r.backend.node != nil && (seesHost(q.Tenant) || q.Members) {
+		report.Cluster = r.backend.node.describe(ctx, q)
 	}
 	if q.Details {
 		r.addDetails(ctx, &report)
@@ -85,7 +83,7 @@ func (r *reporter) scope() string {
 
 // localUsage returns a tenant's usage without its contents. An empty name selects all tenants.
 func (r *reporter) localUsage(name string) status.Usage {
-	cache := r.nearCache.Stats(name)
+	cache := r.backend.nearCache.Stats(name)
 	usage := status.Usage{NearCache: status.NearCache{
 		Size:          cache.Bytes,
 		Hits:          cache.Hits(),
@@ -95,10 +93,10 @@ func (r *reporter) localUsage(name string) status.Usage {
 	}}
 	if name == "" {
 		usage.Connections = r.connections()
-		usage.Waiters = r.locker.Waiting()
+		usage.Waiters = r.backend.locker.Waiting()
 		return usage
 	}
-	t := r.tenants.MustGet(name)
+	t := r.backend.tenants.MustGet(name)
 	usage.Connections = int(t.Connections.Used())
 	usage.Waiters = int(t.Waiters.Used())
 	return usage
@@ -111,7 +109,7 @@ func (r *reporter) addContents(ctx context.Context, q status.Query, report *stat
 	if err != nil || q.Tenant != "" {
 		return err
 	}
-	for _, t := range r.tenants.All() {
+	for _, t := range r.backend.tenants.All() {
 		row := status.Tenant{Name: t.Name, Usage: r.localUsage(t.Name)}
 		if row.Contents, err = r.fetchContents(ctx, t.Name, q.Details); err != nil {
 			return err
@@ -168,7 +166,7 @@ func (r *reporter) fetchStats(ctx context.Context, tenant string) (command.Stats
 	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	view, err := r.node.Status(ctx)
+	view, err := r.backend.node.Status(ctx)
 	if err != nil {
 		return command.Stats{}, err
 	}

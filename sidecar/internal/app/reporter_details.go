@@ -20,10 +20,10 @@ import (
 func (r *reporter) addDetails(ctx context.Context, report *status.Report) {
 	d := report.Details
 	d.Host, _ = os.Hostname() // only used for display, so empty is acceptable
-	d.NotReadyReason = errorText(r.ready())
+	d.NotReadyReason = errorText(r.backend.ready())
 	d.History = r.history.samples()
 	d.Problems = listProblems(report)
-	metrics, err := r.metrics.Gather() // returns what it could gather even on failure
+	metrics, err := r.registry.Gather() // returns what it could gather even on failure
 	if err != nil {
 		d.Problems = append(d.Problems, fmt.Sprintf("Some metrics are unknown: %v.", err))
 	}
@@ -69,7 +69,7 @@ func (r *reporter) describeDisk(ctx context.Context, reservedBytes int64) *statu
 // fetchLocks returns the most contended and the longest-held locks.
 func (r *reporter) fetchLocks(ctx context.Context) ([]status.Lock, error) {
 	listed := []status.Lock{}
-	for _, contended := range r.locker.Contended(status.MaxLocks) {
+	for _, contended := range r.backend.locker.Contended(status.MaxLocks) {
 		lookup := contended.Lookup()
 		result, err := r.read(ctx, lookup)
 		if err != nil {
@@ -96,7 +96,7 @@ func (r *reporter) fetchLocks(ctx context.Context) ([]status.Lock, error) {
 
 func (r *reporter) describeLock(l command.LockInfo, now int64) status.Lock {
 	lock := status.NewLock(l, now)
-	waiters, total := r.locker.Queue(&l, status.MaxWaiters)
+	waiters, total := r.backend.locker.Queue(&l, status.MaxWaiters)
 	lock.Waiting = total
 	for _, w := range waiters {
 		lock.Waiters = append(lock.Waiters, status.NewProcess(w.Client, w.Waited.Milliseconds()))

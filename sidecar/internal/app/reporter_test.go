@@ -67,7 +67,7 @@ func TestStatusDetails_CoversClusterOnAgent(t *testing.T) {
 
 	tc.crash(1)
 	tc.crash(2)
-	waitFor(t, "the agent knows of the outage", func() bool { return a.ready() != nil })
+	waitFor(t, "the agent knows of the outage", func() bool { return a.backend.ready() != nil })
 	o = fetchDetails(t, a)
 	problems := strings.Join(o.Details.Problems, "\n")
 	if o.Contents != nil || !strings.Contains(problems, "have no leader") || !strings.Contains(problems, "Server node2 is down") {
@@ -147,7 +147,7 @@ func checkDetailsListsHoldersAndWaiters(t *testing.T, a *App, holder *client.Cli
 		})
 		done <- err
 	}()
-	waitFor(t, "the second client waits", func() bool { return a.locker.Waiting() == 1 })
+	waitFor(t, "the second client waits", func() bool { return a.backend.locker.Waiting() == 1 })
 	o := fetchDetails(t, a)
 	if len(o.Details.Locks) != status.MaxLocks || o.Locks != 2*status.MaxLocks+1 || o.Details.Locks[0].Name != string(command.HandleOf("abcdefSECRET")) || o.Details.Locks[0].Holder.Script != "/srv/cart.php" || o.Details.Locks[0].Waiting != 1 ||
 		len(o.Details.Locks[0].Waiters) != 1 || o.Details.Locks[0].Waiters[0].Script != "/srv/pay.php" || o.Waiters != 1 || o.Sessions != 1 {

@@ -1,0 +1,109 @@
+package app
+
+import (
+	"fmt"
+	"sync"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
+	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+)
+
+// frontend runs the servers that clients connect to: the tenants' sockets, the Redis endpoints and
+// the admin endpoint.
+type frontend struct {
+	*environment
+	backend  *backend
+	reporter *reporter
+
+	inherited inheritedListeners // not yet claimed by a server
+	sockets   []*native.Server
+}
+
+// openSockets listens on every tenant's socket. The servers share one locker, so they are closed
+// concurrently.
+func (f *frontend) openSockets() error {
+	f.onStop("sockets", func() error {
+		var closed sync.WaitGroup
+		for _, s := range f.sockets {
+			closed.Go(s.Close)
+		}
+		closed.Wait()
+		return nil
+	})
+	// Another daemon can start as soon as a socket is closed.
+	f.onStop("near cache readers", func() error {
+		f.backend.nearCache.Revoke()
+		return nil
+	})
+	connQuota := tenant.NewQuota(int64(f.cfg.Limits.Connections))
+	metrics := native.NewMetrics(f.registry)
+	open := func(name, path string, perms server.SocketPermissions) error {
+		livenessFile, err := f.backend.liveness.open(name)
+		if err != nil {
+			return err
+		}
+		s, err := native.Listen(native.Config{
+			Path:           path,
+			Permissions:    perms,
+			Listener:       f.inherited.claim(path),
+			Tenant:         f.backend.tenants.MustGet(name),
+			Connections:    connQuota,
+			UserAliases:    f.cfg.Session.UserAliases,
+			IsMainSocket:   name == config.DefaultTenant,
+			MaxFrame:       int(f.cfg.Limits.MaxFrame),
+			MessageTimeout: f.cfg.Limits.MessageTimeout,
+			Version:        f.version,
+			Log:            f.log,
+			Metrics:        metrics,
+			Status:         f.reporter.report,
+			StatusMayBlock: f.reporter.mayBlock(name),
+			Batching:       f.backend.node != nil,
+			Cluster:        f.backend.clusterAdmin(),
+			Liveness:       livenessFile,
+			NearCache:      f.backend.nearCache,
+			MaxUnreadFiles: maxUnreadFiles(len(f.backend.tenants.All())),
+		}, f.backend.locker)
+		if err != nil {
+			return err
+		}
+		f.sockets = append(f.sockets, s)
+		return nil
+	}
+	if err := open(config.DefaultTenant, f.cfg.Socket, f.socketPermissions()); err != nil {
+		return err
+	}
+	for _, t := range f.cfg.Tenants {
+		if t.Socket == "" {
+			continue
+		}
+		if err := open(t.Name, t.Socket, server.SocketPermissions{Mode: t.Mode, Owner: t.Owner, Group: t.Group}); err != nil {
+			return fmt.Errorf("tenant %s: %w", t.Name, err)
+		}
+	}
+	return nil
+}
+
+func (f *frontend) serveSockets() error {
+	for _, s := range f.sockets {
+		f.runComponent("socket", s.Serve)
+	}
+	return nil
+}
+
+// admitClients ends the startup phase, in which requests fail with native.ErrStarting.
+func (f *frontend) admitClients() error {
+	for _, s := range f.sockets {
+		s.Ready()
+	}
+	return nil
+}
+
+// connections returns the number of open connections across all tenant sockets.
+func (f *frontend) connections() (n int) {
+	for _, s := range f.sockets {
+		n += s.Connections()
+	}
+	return n
+}

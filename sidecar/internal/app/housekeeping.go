@@ -1,0 +1,73 @@
+package app
+
+import (
+	"context"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// housekeeper performs the daemon's periodic maintenance.
+type housekeeper struct {
+	*environment
+	backend  *backend
+	frontend *frontend
+	reporter *reporter
+}
+
+// start starts periodic maintenance. It stops just before the sockets close, so that
+// writes committed during shutdown are still synced.
+func (h *housekeeper) start() error {
+	stop := startBackground(h.run)
+	h.onStop("housekeeping", func() error {
+		stop()
+		if h.backend.journal == nil {
+			return nil
+		}
+		return h.backend.journal.PrepareClose()
+	})
+	return nil
+}
+
+const (
+	housekeepingInterval = 500 * time.Millisecond
+	sweepLimit           = 1_000 // expired entries removed per shard and interval
+)
+
+// run performs periodic maintenance until ctx is canceled.
+func (h *housekeeper) run(ctx context.Context) {
+	tick := time.NewTicker(housekeepingInterval)
+	defer tick.Stop()
+	pingWatchdog := newWatchdog(h.log)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			h.backend.clock.Adjust()
+			for _, s := range h.frontend.sockets {
+				s.TouchSocket()
+			}
+			if !h.loaded.Load() {
+				pingWatchdog()
+				continue
+			}
+			// A snapshot would omit the replicas of a server that has not started them yet.
+			if h.backend.journal != nil && h.serving.Load() {
+				h.backend.journal.Tick()
+			}
+			h.sweepExpired(ctx)
+			h.reporter.recordSample(ctx, time.Now())
+			pingWatchdog() // last, so that a hang above trips the watchdog
+		}
+	}
+}
+
+func (h *housekeeper) sweepExpired(ctx context.Context) {
+	if h.cfg.Cluster.IsAgent() {
+		return
+	}
+	if _, err := command.SweepAll(ctx, h.backend.executor, sweepLimit); err != nil {
+		h.log.Warn("failed to remove expired entries; will retry", "error", err)
+	}
+}

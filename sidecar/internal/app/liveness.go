@@ -1,0 +1,55 @@
+package app
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
+)
+
+// livenessFiles tracks which lock holders are alive across restarts.
+type livenessFiles struct {
+	*environment
+	byTenant map[string]*liveness.File // empty unless locksSurviveRestart
+}
+
+// isHolderAlive reports whether the holder of a lock granted before a restart is still alive. known
+// is false if that cannot be determined.
+func (l *livenessFiles) isHolderAlive(tenant string, h *command.Holder) (alive, known bool) {
+	f := l.byTenant[tenant]
+	if f == nil {
+		return false, false
+	}
+	return f.IsAlive(h.Client.LivenessID, h.Client.PID)
+}
+
+// locksSurviveRestart is false only for a standalone daemon without a data directory.
+func locksSurviveRestart(cfg config.Config) bool { return cfg.Data != "" || cfg.Cluster.IsAgent() }
+
+// open opens the file that tracks a tenant's lock holders across restarts, or returns
+// nil if there is no need for one. Without a data directory it is next to the main socket, whose
+// directory is shared with the clients and so outlives the daemon's container.
+func (l *livenessFiles) open(tenant string) (*liveness.File, error) {
+	if !locksSurviveRestart(l.cfg) {
+		return nil, nil
+	}
+	path := l.cfg.Socket + ".liveness-" + tenant
+	location := "an agent needs a data directory or a writable socket directory"
+	if l.cfg.Data != "" {
+		if err := journal.MakeDir(l.cfg.Data); err != nil { // an agent has no journal that creates it
+			return nil, fmt.Errorf("data directory %s: %w", l.cfg.Data, err)
+		}
+		path = filepath.Join(l.cfg.Data, "liveness-"+tenant)
+		location = "data directory"
+	}
+	f, err := liveness.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", location, err)
+	}
+	l.byTenant[tenant] = f
+	l.onStop("liveness file", f.Close)
+	return f, nil
+}

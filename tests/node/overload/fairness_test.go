@@ -3,6 +3,7 @@ package overload
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -165,11 +166,12 @@ func encodeCommands(commands ...string) []byte {
 	return []byte(b.String())
 }
 
-// Another client's load may slow a session cycle by maxSlowdown. minLatencyLimit is a floor that
-// allows for a busy machine.
+// Another client's load may slow a session cycle by maxSlowdown, or to minLatencyLimit. While all
+// processors are busy, the Go runtime polls the network every 10 to 20 ms, and a cycle takes two
+// round trips.
 const (
 	maxSlowdown     = 10
-	minLatencyLimit = 10 * time.Millisecond
+	minLatencyLimit = 40 * time.Millisecond
 )
 
 // maxWallTime is the median duration of a session cycle above which a client counts as stalled.
@@ -236,6 +238,38 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 				t.Errorf("latency exceeds the limit; baseline is %v", baseline)
 			}
 		})
+	}
+}
+
+// This KEYS needs many seconds. The daemon has one processor, which it must share meanwhile.
+func TestFairness_OthersAreServedDuringKeys(t *testing.T) {
+	d := harness.NewDaemon(t, "resp = 'unix:DIR/resp'\n")
+	d.Env = append(d.Env, "GOMAXPROCS=1")
+	d.Start()
+	d.AwaitLog("msg=ready")
+	pipelineRequests(t, d, 50_000, func(i int) []byte { return request("kv.set", "key", fmt.Sprintf("%01000d", i), "value", "v") })
+	visitor, cache := d.Dial("s"), d.Redis()
+
+	scanner, err := net.Dial("unix", d.Path("resp"))
+	harness.Must(t, err)
+	defer scanner.Close()
+	idle := readCPUTime(t, d.PID())
+	_, err = scanner.Write(encodeCommands("KEYS *" + strings.Repeat("0?", 250) + "z"))
+	harness.Must(t, err)
+	harness.Eventually(t, harness.Timeout, "KEYS is running", func() (bool, string) {
+		used := readCPUTime(t, d.PID()) - idle
+		return used > 100*time.Millisecond, fmt.Sprint("CPU time: ", used)
+	})
+
+	for i := range 10 {
+		timeSessionCycle(visitor, i)
+		if reply := cache.DoString("INCR", "counter"); reply != fmt.Sprint(":", i+1) {
+			t.Fatalf("INCR = %s, want %d", reply, i+1)
+		}
+	}
+	harness.Must(t, scanner.SetReadDeadline(time.Now().Add(50*time.Millisecond)))
+	if _, err := scanner.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("KEYS ended before the other clients were served: read error %v", err)
 	}
 }
 

@@ -60,7 +60,7 @@ func Run(ctx context.Context, options Options) *Report {
 	r := &Report{Status: OK}
 	daemon := queryDaemon(ctx, options)
 	daemon.check(r, options)
-	checkPools(ctx, r, options, daemon)
+	checkPools(ctx, r, options)
 	return r
 }
 

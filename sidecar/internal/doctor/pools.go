@@ -22,7 +22,7 @@ import (
 // maxConcurrentProbes bounds the load on a host with many pools.
 const maxConcurrentProbes = 8
 
-func checkPools(ctx context.Context, r *Report, options Options, d *daemon) {
+func checkPools(ctx context.Context, r *Report, options Options) {
 	pools := findPools(r, options)
 	var probes sync.WaitGroup
 	slots := make(chan struct{}, maxConcurrentProbes)

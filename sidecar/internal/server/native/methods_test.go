@@ -2,9 +2,9 @@ package native
 
 import (
 	"os"
-	"strings"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -267,20 +267,12 @@ func TestLockAcquire_ValidatesWeightAndOwner(t *testing.T) {
 	}
 }
 
-func TestLockAcquire_WaiterRetainsOwner(t *testing.T) {
-	srv := startServer(t, nil)
-	holder := srv.connect()
-	holder.mustCall("lock.acquire", "name", "l", "token", "first")
-	conn := srv.dialWithHello()
-	waiter := appendCall(nil, 2, "lock.acquire", "name", "l", "token", "second", "owner", "owner", "wait_ms", 60_000)
-	conn.send(appendCall(waiter, 3, "server.ping"))
-	conn.expect(3)
-	// This overwrites the waiter's frame in the input buffer.
-	conn.send(appendCall(nil, 4, "kv.set", "key", "k", "value", strings.Repeat("x", 200)))
-	conn.expect(4)
-	holder.mustCall("lock.release", "name", "l", "token", "first")
-	conn.expect(2)
-	if holder.mustCall("lock.release", "name", "l", "token", "owner") != true {
-		t.Error("the owner cannot release a lock that was granted after a wait")
+// A waiter outlives its request frame, whose buffer is reused.
+func TestDetachCommand_CopiesTokenAndOwner(t *testing.T) {
+	frame := []byte("tokenowner")
+	cmd := detachCommand(&command.LockAcquire{Claim: command.Claim{Token: frame[:5]}, Owner: frame[5:]})
+	clear(frame)
+	if string(cmd.Token) != "token" || string(cmd.Owner) != "owner" {
+		t.Errorf("token = %q, owner = %q after the frame was overwritten", cmd.Token, cmd.Owner)
 	}
 }

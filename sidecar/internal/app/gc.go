@@ -14,7 +14,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// See docs/decisions/garbage-collection.md for the reasons behind these values.
+// See docs/decisions/memory.md for the reasons behind these values.
 const (
 	// The base headroom keeps a small daemon from collecting constantly. An agent gets the minimum:
 	// it runs on every web host, and has little live memory to scan.

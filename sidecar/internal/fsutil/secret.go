@@ -11,7 +11,7 @@ import (
 
 // ReadSecret reads a file that holds a secret, following symbolic links. The file must belong to
 // root or to the process's user and be inaccessible to others, except that root may grant the
-// process read access through the group. See docs/decisions/file-permissions.md.
+// process read access through the group. See docs/decisions/service.md.
 func ReadSecret(path string) ([]byte, error) { return readSecret(path, checkSecret) }
 
 // ReadSecretAsOperator is like ReadSecret, except that root accepts any file that a daemon running

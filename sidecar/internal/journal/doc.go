@@ -17,7 +17,7 @@
 //
 // A [Journal] consists of a writer, which appends to the active segment, and a compactor, which
 // writes snapshots. Every startup creates a new segment. Compaction and the reserve are described
-// in docs/decisions/journal-disk-space.md.
+// in docs/decisions/journal.md.
 //
 // # Guarantees
 //

@@ -27,7 +27,7 @@ const (
 	// Values are all cache values.
 	Values Class = iota
 	// ProvisionalSessions are the unlocked sessions that are not established, that is, that only
-	// one request has used. See docs/decisions/session-eviction.md.
+	// one request has used. See docs/decisions/memory.md.
 	ProvisionalSessions
 
 	classCount

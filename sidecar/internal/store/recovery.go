@@ -13,7 +13,7 @@ import (
 // sessions and locks are restored even if they do not fit.
 //
 // A replica must not use it: records that the replica has yet to receive may extend any entry.
-// See docs/decisions/bounded-replay.md.
+// See docs/decisions/memory.md.
 type Recovery struct {
 	store *Store
 	clock func() int64

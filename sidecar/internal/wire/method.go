@@ -78,7 +78,7 @@ const (
 )
 
 // RetryPolicy determines whether a client may retry a request whose outcome is unknown because the
-// connection was lost. See docs/decisions/client-retries.md.
+// connection was lost. See docs/decisions/client-failures.md.
 type RetryPolicy uint8
 
 const (
@@ -114,7 +114,7 @@ func retryOf(op command.Op) RetryPolicy {
 }
 
 // Methods that execute a store operation inherit its idempotency, except for session.commit,
-// session.destroy and lock.release: see docs/decisions/client-retries.md.
+// session.destroy and lock.release: see docs/decisions/client-failures.md.
 var methods = [...]MethodSpec{
 	Unknown: {Name: "unknown"},
 

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
@@ -102,8 +104,9 @@ func buildNextVersion(t *testing.T) string {
 	internal, err := filepath.Abs("../../sidecar/internal")
 	harness.Must(t, err)
 	overlay := make(sourceOverlay)
+	recordField := protowire.AppendString(protowire.AppendTag(nil, 1000, protowire.BytesType), addedRecordField)
 	overlay.insertAfter(t, filepath.Join(internal, "store"), `b = append\(b, byte\(r\.kind\)\)`,
-		fmt.Sprintf("b = appendStringField(b, 1000, %q)", addedRecordField))
+		fmt.Sprintf("b = append(b, %q...)", recordField))
 	for pkg, types := range extendedMessages {
 		dir := filepath.Join(internal, pkg)
 		overlay[filepath.Join(dir, "added_field.go")] = []byte("package " + filepath.Base(pkg) + addedFieldSource)

@@ -42,6 +42,12 @@ check_gofmt() {
     return 1
 }
 
+check_protobuf() {
+    local -a schemas
+    mapfile -t schemas < <(list_files '*.proto')
+    go run ./tools/dev/genproto -check "${schemas[@]}"
+}
+
 check_shell() {
     local -a scripts
     mapfile -t scripts < <(list_files '*.sh' .ci/run 'tools/packaging/*/*.p*' '*.initd')
@@ -69,6 +75,7 @@ check_php() {
 }
 
 run_check gofmt check_gofmt
+run_check go check_protobuf
 run_check bin/golangci-lint bin/golangci-lint run
 run_check bin/actionlint bin/actionlint
 run_check shellcheck check_shell

@@ -81,7 +81,7 @@ func IsTransient(b []byte) bool {
 func IsValueRecord(b []byte) bool {
 	kind := kindOfRecord(b)
 	if kind == recBatch { // only values have multi-key operations
-		kind = kindOfRecord(findBytesField(b, tagNestedRecord))
+		kind = kindOfRecord(firstNestedRecord(b))
 	}
 	return kind.affectsValues()
 }

@@ -3,12 +3,14 @@ package store
 import (
 	"bytes"
 	"errors"
+	"math"
 	"slices"
 	"testing"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	pb "github.com/coatcheck/coatcheck/sidecar/internal/store/record"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
@@ -16,12 +18,8 @@ import (
 func sampleRecords() map[string]*record {
 	holder := lockHolder{
 		token: "token", fencingToken: 1, acquiredAt: 2, expiresAt: 3, bound: true, revoked: true,
+		client: &command.ClientInfo{PID: 4, SAPI: "cli", Script: "job.php", LivenessID: -5},
 	}
-	client := holder.ensureClient()
-	client.PID = 4
-	client.SAPI = "cli"
-	client.Script = "job.php"
-	client.LivenessID = -5
 	namedHolder := holder
 	namedHolder.owner = "owner"
 	namedHolder.extraSlots = 2
@@ -71,8 +69,8 @@ func sampleRecords() map[string]*record {
 
 // addUnknownFields surrounds the fields of a record with unknown fields of every wire type.
 func addUnknownFields(record []byte) []byte {
-	unknown := appendIntField(nil, 1000, 7)
-	unknown = appendStringField(unknown, 1001, "new")
+	unknown := protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 7)
+	unknown = protowire.AppendString(protowire.AppendTag(unknown, 1001, protowire.BytesType), "new")
 	unknown = protowire.AppendFixed32(protowire.AppendTag(unknown, 1002, protowire.Fixed32Type), 7)
 	unknown = protowire.AppendFixed64(protowire.AppendTag(unknown, 1003, protowire.Fixed64Type), 7)
 	return slices.Concat(record[:1], unknown, record[1:], unknown)
@@ -121,17 +119,33 @@ func TestRecordCodec_EncodesWithoutAllocating(t *testing.T) {
 
 func TestRecordCodec_RejectsMalformedInput(t *testing.T) {
 	value := sampleRecords()["value"].append(nil)
+	encode := func(kind recordKind, m *pb.Body) []byte { return m.Append([]byte{byte(kind)}) }
 	for name, encoded := range map[string][]byte{
-		"empty":                {},
-		"unknown kind":         {byte(maxRecordKind) + 1},
-		"truncated":            value[:len(value)-1],
-		"holder without token": {byte(recLockGrant)},
-		"shard out of range":   appendIntField([]byte{byte(recClearShard)}, tagShard, int(command.Shards)),
-		"short shard set":      appendStringField([]byte{byte(recFlushBucket)}, tagShardSet, "x"),
-		"nested batch":         appendNestedRecord([]byte{byte(recBatch)}, []byte{byte(recBatch)}),
+		"empty":                        {},
+		"unknown kind":                 {byte(maxRecordKind) + 1},
+		"truncated":                    value[:len(value)-1],
+		"holder without token":         {byte(recLockGrant)},
+		"shard out of range":           encode(recClearShard, &pb.Body{Shard: command.Shards}),
+		"length out of range":          encode(recValue, &pb.Body{UncompressedLength: math.MaxUint64}),
+		"short shard state":            encode(recShardState, &pb.Body{RemovalRevisions: []uint64{1}}),
+		"session holder without token": encode(recSessionMeta, &pb.Body{FencingToken: 1}),
+		"short shard set":              encode(recFlushBucket, &pb.Body{ShardSet: []byte("x")}),
+		"nested batch":                 appendNestedRecord([]byte{byte(recBatch)}, []byte{byte(recBatch)}),
 	} {
 		if _, err := decodeRecord(encoded); !errors.Is(err, ErrInvalidRecord) {
 			t.Errorf("%s: decodeRecord() = %v, want ErrInvalidRecord", name, err)
+		}
+	}
+}
+
+func TestRecordCodec_DecodesWithoutCopyingData(t *testing.T) {
+	for _, name := range []string{"value", "value_append", "session"} {
+		encoded := sampleRecords()[name].append(nil)
+		r, err := decodeRecord(encoded)
+		check.Must(t, err)
+		clear(encoded)
+		if len(r.data) == 0 || r.data[0] != 0 {
+			t.Errorf("%s: data %q does not alias the input", name, r.data)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -114,7 +115,7 @@ func (g *group) requestChecksums(round *verifyRound, shard int) {
 	round.requestTick = e.ticks
 	e.cfg.Store.Checksum(g.storeShard(shard), func(checksum uint64) {
 		round.checksums = map[uint64]uint64{g.replicaID: checksum}
-		g.pending.addField(tagEntryChecksum, appendMessage(nil, &round.request))
+		g.pending.addChange(&replicapb.Change{ChecksumRequest: appendMessage(nil, &round.request)})
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
@@ -71,6 +72,11 @@ func addUnknownKeys(value any) {
 	}
 }
 
+// appendUnknownField appends a protobuf field that no message has.
+func appendUnknownField(b []byte) []byte {
+	return protowire.AppendString(protowire.AppendTag(b, 1000, protowire.BytesType), "new")
+}
+
 func TestMessageCodec_Golden(t *testing.T) {
 	for name, want := range sampleMessages() {
 		golden := check.Golden(t, name, appendMessage(nil, want))
@@ -105,19 +111,19 @@ func TestMessageCodec_GoldenWAL(t *testing.T) {
 
 func TestMessageCodec_GoldenEntryPayload(t *testing.T) {
 	golden := check.Golden(t, "entry_payload", appendEntryRecord(nil, []byte("record")))
-	unknown := protowire.AppendString(protowire.AppendTag(nil, 1000, protowire.BytesType), "new")
+	unknown := appendUnknownField(nil)
 	var records []string
-	collect := func(f field) error {
-		if f.tag == tagEntryRecord {
-			records = append(records, string(f.bytes))
+	collect := func(change *replicapb.Change) error {
+		if change.Record != nil {
+			records = append(records, string(change.Record))
 		}
 		return nil
 	}
-	check.Must(t, forEachField(slices.Concat(golden, unknown, golden), collect))
+	check.Must(t, forEachChange(slices.Concat(golden, unknown, golden), collect))
 	if want := []string{"record", "record"}; !slices.Equal(records, want) {
 		t.Errorf("records = %q, want %q", records, want)
 	}
-	if err := forEachField(golden[:len(golden)-1], collect); !errors.Is(err, errMalformed) {
+	if err := forEachChange(golden[:len(golden)-1], collect); !errors.Is(err, errMalformed) {
 		t.Errorf("truncated payload: error = %v, want errMalformed", err)
 	}
 }
@@ -125,7 +131,7 @@ func TestMessageCodec_GoldenEntryPayload(t *testing.T) {
 func TestMessageCodec_GoldenCachedResponse(t *testing.T) {
 	want := cachedResponse{client: 1 << 63, seq: 2, response: []byte("response")}
 	var cache responseCache
-	check.Must(t, cache.restore(check.Golden(t, "cached_response", appendBytesField(nil, tagEntryResponse, want.encode()))))
+	check.Must(t, cache.restore(check.Golden(t, "cached_response", want.toChange().Append(nil))))
 	if got := cache.lookup(want.client); !reflect.DeepEqual(got, want) {
 		t.Errorf("cached response = %+v, want %+v", got, want)
 	}
@@ -149,10 +155,11 @@ func TestReceive_SkipsUnknownItems(t *testing.T) {
 	sim.awaitConvergence()
 	engine := sim.nodes[0].engine
 	sender := sim.nodes[1].id
-	packet := appendControlField(nil, tagPacketHeader, &packetHeader{})
-	packet = appendControlField(packet, 1000, "new field")
-	packet = appendControlField(packet, tagPacketItem, map[int]string{1000: "new item type"})
-	packet = appendControlField(packet, tagPacketItem, &item{Group: 3, Leadership: &leadershipNotice{Term: 99}})
+	packet := appendPacketHeader(nil, &packetHeader{})
+	packet = appendUnknownField(packet)
+	unknownItem := replicapb.PacketPart{Item: appendMessage(nil, map[int]string{1000: "new item type"})}
+	packet = unknownItem.Append(packet)
+	packet = appendItem(packet, &item{Group: 3, Leadership: &leadershipNotice{Term: 99}})
 	engine.Receive(sender, packet)
 	if term := engine.groups[3].notice.Term; term != 99 {
 		t.Errorf("term = %d, want 99 from the item after the unknown one", term)
@@ -161,11 +168,14 @@ func TestReceive_SkipsUnknownItems(t *testing.T) {
 
 // decodeEnvelopeField decodes the output of appendEnvelope, with extra fields appended to it.
 func decodeEnvelopeField(b, extra []byte) (envelope, error) {
-	f, _, err := consumeField(b)
-	if err != nil {
+	tag, _, tagSize := protowire.ConsumeTag(b)
+	fields, _ := protowire.ConsumeBytes(b[tagSize:])
+	extended := protowire.AppendBytes(protowire.AppendTag(nil, tag, protowire.BytesType), slices.Concat(fields, extra))
+	var part replicapb.PacketPart
+	if _, err := part.Consume(extended); err != nil {
 		return envelope{}, err
 	}
-	return decodeEnvelope(slices.Concat(f.bytes, extra))
+	return decodeEnvelope(part.Raft)
 }
 
 func TestEnvelope_Golden(t *testing.T) {
@@ -178,7 +188,7 @@ func TestEnvelope_Golden(t *testing.T) {
 		}},
 	}}
 	golden := check.Golden(t, "raft", appendEnvelope(nil, &want))
-	for _, extra := range [][]byte{nil, appendControlField(nil, 1000, "new field")} {
+	for _, extra := range [][]byte{nil, appendUnknownField(nil)} {
 		got, err := decodeEnvelopeField(golden, extra)
 		check.Must(t, err)
 		if got.group != want.group || got.sentAt != want.sentAt || got.offset != want.offset || !got.diverged || !got.synchronized ||

@@ -7,9 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
@@ -89,7 +88,7 @@ func (c *responseCache) all() (responses []cachedResponse) {
 // snapshot encodes the cache in the format of an entry's payload.
 func (c *responseCache) snapshot() (payload []byte) {
 	for _, r := range c.all() {
-		payload = appendBytesField(payload, tagEntryResponse, r.encode())
+		payload = r.toChange().Append(payload)
 	}
 	return payload
 }
@@ -103,43 +102,21 @@ func (c *responseCache) clear() {
 // restore replaces the contents of the cache with a snapshot.
 func (c *responseCache) restore(snapshot []byte) error {
 	c.clear()
-	return forEachField(snapshot, func(f field) error { return c.storeEncoded(f.bytes) })
-}
-
-// The fields of an encoded cachedResponse.
-const (
-	tagResponseClient protowire.Number = 1 // uint64
-	tagResponseSeq    protowire.Number = 2 // uint64
-	tagResponseBody   protowire.Number = 3 // bytes
-)
-
-func (r cachedResponse) encode() []byte {
-	b := make([]byte, 0, 128)
-	b = appendNumberField(b, tagResponseClient, int64(r.client))
-	b = appendNumberField(b, tagResponseSeq, int64(r.seq))
-	if r.response != nil {
-		b = appendBytesField(b, tagResponseBody, r.response)
-	}
-	return b
-}
-
-func (c *responseCache) storeEncoded(b []byte) error {
-	var r cachedResponse
-	err := forEachField(b, func(f field) error {
-		switch f.tag {
-		case tagResponseClient:
-			r.client = uint64(f.number)
-		case tagResponseSeq:
-			r.seq = uint64(f.number)
-		case tagResponseBody:
-			r.response = slices.Clone(f.bytes) // must not pin the entry
+	return forEachChange(snapshot, func(change *replicapb.Change) error {
+		if change.Response != nil {
+			c.storeReplicated(change.Response)
 		}
 		return nil
 	})
-	if err == nil {
-		c.store(r)
-	}
-	return err
+}
+
+func (r cachedResponse) toChange() *replicapb.Change {
+	return &replicapb.Change{Response: &replicapb.CachedResponse{Client: r.client, Seq: r.seq, Response: r.response}}
+}
+
+func (c *responseCache) storeReplicated(r *replicapb.CachedResponse) {
+	response := slices.Clone(r.Response) // must not pin the entry
+	c.store(cachedResponse{client: r.Client, seq: r.Seq, response: response})
 }
 
 // applyOnce applies a command that has a request ID, or returns the response to an earlier attempt.
@@ -173,7 +150,7 @@ func (g *group) cacheResponse(c command.Command, r command.Result) {
 		}
 	}
 	g.responses.store(cached)
-	g.pending.addField(tagEntryResponse, cached.encode())
+	g.pending.addChange(cached.toChange())
 }
 
 // applyBatchOnce is applyOnce for a non-atomic batch that spans groups. Each group deduplicates its
@@ -211,6 +188,6 @@ func (g *group) invalidateResponses() {
 	for _, r := range g.responses.all() {
 		r.response = nil
 		g.responses.store(r)
-		g.pending.addField(tagEntryResponse, r.encode())
+		g.pending.addChange(r.toChange())
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"reflect"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 )
 
 // invariantChecker asserts the invariants of docs/internals/replication.md that concern the state of
@@ -110,11 +111,11 @@ func (c *invariantChecker) checkPacket(node *simNode, packet []byte) {
 	if !node.unclean {
 		return
 	}
-	err := forEachField(packet, func(f field) error {
-		if f.tag != tagPacketRaft {
+	err := forEachPart(packet, func(part *replicapb.PacketPart) error {
+		if part.Raft == nil {
 			return nil
 		}
-		m, err := decodeEnvelope(f.bytes)
+		m, err := decodeEnvelope(part.Raft)
 		if err == nil && node.engine.groups[m.group].hasSuspectLog() {
 			c.failf(node, "sent %v from the suspect replica of group %d", m.GetType(), m.group)
 		}

@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
@@ -211,7 +212,7 @@ func (e *Engine) ChangeMembership(change membership.Change) error {
 		return err
 	}
 	g.proposedVersion = next.Version
-	g.pending.addField(tagEntryMembership, appendMessage(nil, &next))
+	g.pending.addChange(&replicapb.Change{Membership: appendMessage(nil, &next)})
 	e.scheduleGroup(g)
 	e.processGroups()
 	return errChangePending

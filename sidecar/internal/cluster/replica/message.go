@@ -5,8 +5,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// This file is the schema of the control messages between servers; packet.go has that of the Raft
-// messages. Each control message is a CBOR map with integer keys.
+// This file is the schema of the control messages between servers; replicapb has that of the
+// packets that carry them. Each control message is a CBOR map with integer keys.
 // Decoders ignore unknown keys, and an absent field has its zero value. Keys are permanent: never
 // change or reuse one. See docs/decisions/tagged-encoding.md.
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 )
 
 // aliveTicks is how long a server counts as alive after its last packet. Servers send at least one
@@ -27,7 +28,7 @@ type peer struct {
 	encodedHeader []byte       // lets handlePacket skip decoding an unchanged header
 	lastContact   int64        // ms; 0 if there was none
 
-	outbox []byte // encoded fields of the next packet
+	outbox []byte // encoded parts of the next packet
 	due    bool   // send a packet, even an empty one
 }
 
@@ -96,14 +97,14 @@ func (e *Engine) refreshHeader() {
 	}
 	if header != e.header {
 		e.header = header
-		e.encodedHeader = appendControlField(nil, tagPacketHeader, &header)
+		e.encodedHeader = appendPacketHeader(nil, &header)
 	}
 }
 
 // enqueue adds a control message to the next packet for a server. It does not retain m.
 func (e *Engine) enqueue(to uint64, m *item) {
 	p := e.preparePacket(to)
-	p.outbox = appendControlField(p.outbox, tagPacketItem, m)
+	p.outbox = appendItem(p.outbox, m)
 }
 
 // enqueueRaft adds a Raft message to the next packet for a server. It does not retain m.
@@ -143,12 +144,13 @@ func (e *Engine) sendPacket(p *peer) {
 }
 
 func (e *Engine) handlePacket(from uint64, packet []byte) error {
-	header, fields, err := consumeField(packet)
+	var first replicapb.PacketPart
+	rest, err := first.Consume(packet)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: packet: %w", errMalformed, err)
 	}
 	p := e.peer(from)
-	if err := e.handlePacketHeader(p, header); err != nil {
+	if err := e.handlePacketHeader(p, first.Header); err != nil {
 		return err
 	}
 	// The logs of separately bootstrapped clusters reuse the same indexes and terms.
@@ -159,23 +161,23 @@ func (e *Engine) handlePacket(from uint64, packet []byte) error {
 		e.changedTick = e.ticks
 	}
 	p.lastContact = e.cfg.Clock()
-	return forEachField(fields, func(f field) error { return e.handlePacketField(from, f) })
+	return forEachPart(rest, func(part *replicapb.PacketPart) error { return e.handlePacketPart(from, part) })
 }
 
-func (e *Engine) handlePacketHeader(p *peer, f field) error {
-	if f.tag != tagPacketHeader {
+func (e *Engine) handlePacketHeader(p *peer, encoded []byte) error {
+	if encoded == nil {
 		return fmt.Errorf("%w: packet has no header", errMalformed)
 	}
-	if bytes.Equal(f.bytes, p.encodedHeader) {
+	if bytes.Equal(encoded, p.encodedHeader) {
 		return nil
 	}
 	var header packetHeader
-	if _, err := decodeMessage(f.bytes, &header); err != nil {
+	if _, err := decodeMessage(encoded, &header); err != nil {
 		return err
 	}
 	previousUUID := p.header.ClusterUUID
 	p.header = header
-	p.encodedHeader = slices.Clone(f.bytes)
+	p.encodedHeader = slices.Clone(encoded)
 	if header.ClusterUUID == previousUUID {
 		return nil
 	}
@@ -194,18 +196,18 @@ func (e *Engine) belongsToOtherCluster(p *peer) bool {
 	return e.members.Exists() && p.header.ClusterUUID != "" && p.header.ClusterUUID != e.members.UUID
 }
 
-func (e *Engine) handlePacketField(from uint64, f field) error {
-	switch f.tag {
-	case tagPacketRaft:
-		m, err := decodeEnvelope(f.bytes)
+func (e *Engine) handlePacketPart(from uint64, part *replicapb.PacketPart) error {
+	switch {
+	case part.Raft != nil:
+		m, err := decodeEnvelope(part.Raft)
 		if err != nil {
 			return err
 		}
 		g := &e.groups[m.group]
 		g.run(func() { g.step(from, m) })
-	case tagPacketItem:
+	case part.Item != nil:
 		var m item
-		if _, err := decodeMessage(f.bytes, &m); err != nil {
+		if _, err := decodeMessage(part.Item, &m); err != nil {
 			return err
 		}
 		if m.Membership != nil {

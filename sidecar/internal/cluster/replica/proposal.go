@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 )
 
 // maxEntryBytes is the payload size at which a new log entry is started. Atomic commands and large
@@ -46,12 +46,12 @@ func (p *proposalBuffer) add(shard int, record []byte) {
 	p.shardSeq[shard].Store(batch.lastSeq)
 }
 
-// addField buffers a field of an entry's payload that belongs to no shard.
-func (p *proposalBuffer) addField(tag protowire.Number, value []byte) {
+// addChange buffers a change that belongs to no shard.
+func (p *proposalBuffer) addChange(change *replicapb.Change) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	batch := p.nextRecord(len(value))
-	batch.data = appendBytesField(batch.data, tag, value)
+	batch := p.nextRecord(change.SizeVT())
+	batch.data = change.Append(batch.data)
 }
 
 // nextRecord assigns a sequence number to a record of the given size, and returns the batch to

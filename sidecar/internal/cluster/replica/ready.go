@@ -7,6 +7,8 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 )
 
 // advance proposes buffered records and processes Raft's output.
@@ -213,17 +215,17 @@ func (g *group) applyEntry(e *pb.Entry) error {
 		return nil
 	}
 	executedHere := e.GetTerm() == g.lastLocalEntry.Term && e.GetIndex() <= g.lastLocalEntry.Index
-	return forEachField(e.GetData(), func(f field) error {
+	return forEachChange(e.GetData(), func(change *replicapb.Change) error {
 		switch {
-		case f.tag == tagEntryMembership: // takes effect only when committed, even on the leader
-			return g.engine.applyMembership(f.bytes)
+		case change.Membership != nil: // takes effect only when committed, even on the leader
+			return g.engine.applyMembership(change.Membership)
 		case executedHere:
-		case f.tag == tagEntryRecord:
-			return g.engine.cfg.Store.Restore(f.bytes)
-		case f.tag == tagEntryResponse:
-			return g.responses.storeEncoded(f.bytes)
-		case f.tag == tagEntryChecksum:
-			return g.applyChecksumRequest(e.GetIndex(), f.bytes)
+		case change.Record != nil:
+			return g.engine.cfg.Store.Restore(change.Record)
+		case change.Response != nil:
+			g.responses.storeReplicated(change.Response)
+		case change.ChecksumRequest != nil:
+			return g.applyChecksumRequest(e.GetIndex(), change.ChecksumRequest)
 		}
 		return nil
 	})

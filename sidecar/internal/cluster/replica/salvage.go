@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 )
 
 var errHasPeers = errors.New("the directory belongs to one of several servers, whose peers rely on its log: " +
@@ -42,10 +44,10 @@ func forEachStoreRecord(entry *pb.Entry, visit func(record []byte) error) error 
 	if entry.GetType() != pb.EntryNormal {
 		return nil
 	}
-	return forEachField(entry.GetData(), func(f field) error {
-		if f.tag != tagEntryRecord {
+	return forEachChange(entry.GetData(), func(change *replicapb.Change) error {
+		if change.Record == nil {
 			return nil
 		}
-		return visit(f.bytes)
+		return visit(change.Record)
 	})
 }

@@ -208,14 +208,14 @@ func (g *group) renewLease() {
 	ackTime := g.quorumAckTime()
 	if l := g.leadership.Load(); l != nil && l.term == g.term {
 		// The election time counts too: a quorum has since acknowledged the term's first entry.
-		l.leaseExpiry.Store(max(ackTime, g.roleChangedAt) + leaseMillis + g.engine.cfg.failpoints.extraLeaseMillis)
+		l.leaseExpiry.Store(max(ackTime, g.roleChangedAt) + leaseDuration.Milliseconds() + g.engine.cfg.failpoints.extraLeaseMillis)
 	}
 	g.waiters.release(0, ackTime)
 }
 
-// leaseMillis is the duration of a leader lease, measured from the send time of a heartbeat that a
+// leaseDuration is the length of a leader lease, measured from the send time of a heartbeat that a
 // quorum acknowledged. No other leader can be elected within it.
-const leaseMillis = (electionTicks - leaseMarginTicks) * int64(Tick/time.Millisecond)
+const leaseDuration = (electionTicks - leaseMarginTicks) * Tick
 
 // quorumAckTime returns the send time of the latest heartbeat acknowledged by a quorum. A joint
 // configuration requires a quorum of both voter sets.

@@ -42,7 +42,7 @@ func TestLeases_LaterTermDoesNotReleaseVotes(t *testing.T) {
 
 // The target of a transfer campaigns at the last moment, and the old leader never learns of it.
 func TestLeases_LateTransferDoesNotOverlapResumedLease(t *testing.T) {
-	const campaignDelay = transferTTLMillis - 100
+	campaignDelay := transferTTL.Milliseconds() - 100
 	for name, tc := range map[string]struct {
 		voteDelay   int64
 		wantElected bool

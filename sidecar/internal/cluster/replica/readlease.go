@@ -45,12 +45,6 @@ func (g *group) drainReadLeases() bool {
 	return !g.engine.readLeases.HasLeases(g.index)
 }
 
-// hasReadLeases reports whether this server has granted read leases that are still valid. They may
-// outlive its leadership.
-func (g *group) hasReadLeases() bool {
-	return !g.engine.cfg.failpoints.voteWithReadLeases && g.engine.readLeases.HasLeases(g.index)
-}
-
 // awaitInvalidations extends future, which may be nil, until no near cache can serve a value that
 // the groups have replaced.
 func (e *Engine) awaitInvalidations(future *Future, groups []*group) *Future {

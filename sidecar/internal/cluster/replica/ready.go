@@ -264,7 +264,7 @@ func (g *group) maybeActivateLeader() {
 			}
 		}
 		return
-	case now-g.transfer.startedAt <= leaseResumeMillis:
+	case now-g.transfer.startedAt <= leaseResumeDelay.Milliseconds():
 		return
 	default:
 		// The transfer failed. Make this store authoritative by replicating all its shards.

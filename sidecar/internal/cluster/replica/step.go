@@ -69,58 +69,69 @@ func (g *group) progress(id uint64) (progress tracker.Progress) {
 
 // step filters a message from another replica and passes it to Raft.
 func (g *group) step(from uint64, m envelope) {
-	if g.raft == nil || m.GetTo() != g.replicaID || membership.ServerOf(m.GetFrom()) != from || g.logState == logSuspect {
+	misaddressed := m.GetTo() != g.replicaID || membership.ServerOf(m.GetFrom()) != from
+	if g.raft == nil || g.logState == logSuspect || misaddressed {
 		return
 	}
+	if m.GetTerm() == 0 {
+		return // Raft would take it for a local message, and not check its term
+	}
+	// Raft ignores a deposed leader, except to tell it the current term.
+	if g.isFromDeposedLeader(&m) || g.admit(&m) {
+		_ = g.raft.Step(m.Message) // fails for messages from removed replicas, which are ignored
+		g.engine.scheduleGroup(g)
+	}
+}
+
+// isFromDeposedLeader reports whether m was sent by the leader of an earlier term.
+func (g *group) isFromDeposedLeader(m *envelope) bool {
+	switch m.GetType() {
+	case pb.MsgHeartbeat, pb.MsgApp, pb.MsgTimeoutNow, pb.MsgSnap:
+		return m.GetTerm() < g.raft.BasicStatus().GetTerm() // g.term lags behind until the end of the event
+	}
+	return false
+}
+
+// admit updates the state that is kept outside Raft, and reports whether Raft should process m.
+func (g *group) admit(m *envelope) bool {
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
-		// g.term lags behind Raft's until the end of the event.
-		if m.GetTerm() >= g.raft.BasicStatus().GetTerm() {
-			g.suspendVoting()
-			g.heartbeatTerm = m.GetTerm()
-			g.heartbeatSentAt = m.sentAt
-			g.clock.syncToLeader(m.GetFrom(), m.sentAt+m.offset, g.engine.cfg.Clock())
-			g.persistClock(math.MaxInt64) // an idle group has no new lease to protect
-		}
+		g.suspendVoting()
+		g.heartbeatTerm = m.GetTerm()
+		g.heartbeatSentAt = m.sentAt
+		g.clock.syncToLeader(m.GetFrom(), m.sentAt+m.offset, g.engine.cfg.Clock())
+		g.persistClock(math.MaxInt64) // an idle group has no new lease to protect
 	case pb.MsgPreVoteResp, pb.MsgVoteResp:
 		if !g.engine.cfg.failpoints.trustWallClock {
 			g.clock.syncToVoter(m.sentAt, m.synchronized, g.engine.cfg.Clock())
 		}
 	case pb.MsgHeartbeatResp:
-		g.handleHeartbeatResponse(&m)
+		g.handleHeartbeatResponse(m)
 		// Raft probes a lagging follower with an empty append, which must not be suppressed.
 		g.probing = true
 	case pb.MsgApp:
-		if m.GetTerm() < g.term {
-			break
-		}
 		g.suspendVoting()
 		if g.log.conflictsWithCommitted(m.Message) {
 			g.fail(errors.New("the leader has lost committed entries, possibly in a power failure"))
-			return
+			return false
 		}
 	case pb.MsgAppResp:
 		g.follower(m.GetFrom()).lastContact = g.engine.cfg.Clock()
 	case pb.MsgVote, pb.MsgPreVote:
-		if !g.mayVote(&m) {
-			return
-		}
+		return g.mayVote(m)
 	case pb.MsgTimeoutNow:
-		if g.isTransferExpired(&m) || g.isDiverged() || m.GetTerm() < g.raft.BasicStatus().GetTerm() {
-			return
+		if g.isTransferExpired(m) || g.isDiverged() {
+			return false
 		}
 		g.timeoutNowSentAt = m.sentAt
 	case pb.MsgSnap: // carries no data; the replica pulls the snapshot
-		if m.GetTerm() >= g.term {
-			g.catchUp = catchUpFromSnapshot
-			g.tickIncomingSnapshot()
-		}
-		return
+		g.catchUp = catchUpFromSnapshot
+		g.tickIncomingSnapshot()
+		return false
 	case pb.MsgProp, pb.MsgReadIndex, pb.MsgReadIndexResp, pb.MsgTransferLeader, pb.MsgForgetLeader:
-		return // never sent between servers
+		return false // never sent between servers
 	}
-	_ = g.raft.Step(m.Message) // fails for messages from removed replicas, which are ignored
-	g.engine.scheduleGroup(g)
+	return true
 }
 
 // suspendVoting protects the lease that the leader derives from this replica's next response. Raft's
@@ -131,12 +142,16 @@ func (g *group) suspendVoting() {
 
 // mayVote reports whether a vote request can be granted without violating a lease.
 func (g *group) mayVote(request *envelope) bool {
+	// Read leases may outlive the leadership that granted them.
+	if g.engine.readLeases.HasLeases(g.index) && !g.engine.cfg.failpoints.voteWithReadLeases {
+		return false
+	}
 	if isTransfer := len(request.Context) > 0; isTransfer {
 		// The leader has revoked its lease, but resumes it after the transfer expires.
-		return !g.isTransferExpired(request) && !g.hasReadLeases()
+		return !g.isTransferExpired(request)
 	}
 	// Raft may have stepped down in this event, while the leadership can still grant read leases.
-	return g.engine.ticks >= g.mayVoteAtTick && g.leadership.Load() == nil && !g.hasReadLeases()
+	return g.engine.ticks >= g.mayVoteAtTick && g.leadership.Load() == nil
 }
 
 // follower returns the state of another replica, creating it if necessary.

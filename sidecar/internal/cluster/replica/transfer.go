@@ -18,16 +18,16 @@ type leaderTransfer struct {
 }
 
 const (
-	transferTimeoutMillis = 1_000
-	transferBackoffMillis = 10_000 // after a failed transfer
+	transferTimeout = time.Second
+	transferBackoff = 10 * time.Second // after a failed transfer
 
-	// transferTTLMillis is how long after the start of a transfer its MsgTimeoutNow and vote requests
+	// transferTTL is how long after the start of a transfer its MsgTimeoutNow and vote requests
 	// are accepted. A later election could overlap the old leader's resumed lease.
-	transferTTLMillis = 2_000
+	transferTTL = 2 * time.Second
 
-	// leaseResumeMillis is how long after the start of a failed transfer the leader does without a
+	// leaseResumeDelay is how long after the start of a failed transfer the leader does without a
 	// lease. A voter may have acknowledged a heartbeat just before it voted for the target.
-	leaseResumeMillis = transferTTLMillis + leaseMillis
+	leaseResumeDelay = transferTTL + leaseDuration
 )
 
 // Drain transfers leadership to other servers in preparation for a shutdown. The server keeps its
@@ -63,7 +63,7 @@ func (g *group) maybeTransferLeadership() {
 	if l == nil || g.transfer.target != 0 {
 		return
 	}
-	if now-g.transfer.startedAt > leaseResumeMillis {
+	if now-g.transfer.startedAt > leaseResumeDelay.Milliseconds() {
 		l.leaseRevoked.Store(false)
 	}
 	// A follower cannot campaign until it has applied the latest configuration.
@@ -107,8 +107,8 @@ func (g *group) selectLeader(now int64) uint64 {
 func (g *group) advanceTransfer(l *leadership) {
 	now := g.engine.cfg.Clock()
 	switch {
-	case now-g.transfer.startedAt > transferTimeoutMillis:
-		g.transfer = leaderTransfer{startedAt: g.transfer.startedAt, retryAt: now + transferBackoffMillis}
+	case now-g.transfer.startedAt > transferTimeout.Milliseconds():
+		g.transfer = leaderTransfer{startedAt: g.transfer.startedAt, retryAt: now + transferBackoff.Milliseconds()}
 		l.closed.Store(false)
 	case !g.transfer.requested && g.activeCommands.Load() == 0 && !g.pending.hasRecords() && len(g.uncommitted) == 0:
 		g.transfer.requested = true
@@ -121,5 +121,5 @@ func (g *group) advanceTransfer(l *leadership) {
 // isTransferExpired reports whether a message's leadership transfer is too old to act on. A replica
 // that does not know the group's time must assume so.
 func (g *group) isTransferExpired(m *envelope) bool {
-	return !g.clock.synchronized || g.clock.now(g.engine.cfg.Clock())-m.sentAt > transferTTLMillis
+	return !g.clock.synchronized || g.clock.now(g.engine.cfg.Clock())-m.sentAt > transferTTL.Milliseconds()
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // backupSite is a cluster with encrypted journals and one agent, which keeps running while the
@@ -224,7 +225,7 @@ func TestBackup_SurvivesLeaderKillAndRestoresIntoNewCluster(t *testing.T) {
 	}
 
 	s.killServers()
-	s.mustRun(s.servers[2], 1, "restore it into an empty directory", "restore", "--key-file", s.keyFile, file)
+	s.mustRun(s.servers[2], 1, "restore into an empty directory", "restore", "--key-file", s.keyFile, file)
 	s.emptyDataDirs(s.servers...)
 	s.mustRun(s.servers[2], 0, "the backup is valid", "restore", "--key-file", s.keyFile, file)
 	s.foundNewCluster()
@@ -306,6 +307,7 @@ func TestRecover_FromOneOfThreeIgnoresOldServer(t *testing.T) {
 }
 
 func TestRecover_CombinesSurvivorsOrReportsMissingGroups(t *testing.T) {
+	check.Slow(t)
 	s := startBackupSite(t, 4)
 	s.writeSessions(1)
 	s.killServers()

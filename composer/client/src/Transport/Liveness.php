@@ -182,7 +182,7 @@ final class Liveness
                 return $frame; // a response with a descriptor arrives atomically
             }
         }
-        throw TransportException::timedOut();
+        throw TransportException::timedOut(isEstablished: false);
     }
 
     private function decodeId(string $frame): int

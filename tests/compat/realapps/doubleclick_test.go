@@ -25,7 +25,7 @@ func TestPostfixAdmin_DoubleClickLogsIn(t *testing.T) {
 	for _, m := range modes {
 		t.Run(string(m), func(t *testing.T) {
 			daemon := startDaemon(t)
-			admin := newBrowser(t, startSite(t, daemon, db, app, docroot, m))
+			admin := newBrowser(t, startSite(t, daemon, db, docroot, m))
 			form := fillPostfixAdminLogin(admin, app.expectLoginForm(admin, "on the first visit"))
 
 			// PostfixAdmin opens the session before it checks the password.

@@ -59,7 +59,7 @@ func TestPHPMyAdmin_SessionSavePathOverridesHandler(t *testing.T) {
 	docroot := wrapScripts(t, "/usr/share/phpmyadmin", "CONFIG_FILE", config, "index.php")
 	isStored := func(settings string) bool {
 		writePHP(t, config, "$cfg['blowfish_secret'] = str_repeat('s', 32);"+settings)
-		user := newBrowser(t, startSite(t, daemon, db, app, docroot, withCoatcheck))
+		user := newBrowser(t, startSite(t, daemon, db, docroot, withCoatcheck))
 		app.logIn(user, app.expectLoginForm(user, "on the first visit"))
 		app.expectLoggedIn(user, "after the login")
 		return hasSession(daemon, user.cookie(app.cookie))
@@ -115,7 +115,7 @@ func TestMediaWiki_NeedsRedisEndpoint(t *testing.T) {
 		config := filepath.Join(harness.NewDir(t), "LocalSettings.php")
 		writePHP(t, config, settings)
 		docroot := wrapScripts(t, "/usr/share/mediawiki", "MW_CONFIG_FILE", config, "index.php", "api.php")
-		return startSite(t, daemon, db, app, docroot, withCoatcheck)
+		return startSite(t, daemon, db, docroot, withCoatcheck)
 	}
 	key := func(id string) string { return "wiki:MWSession:" + id }
 
@@ -182,7 +182,7 @@ func TestDokuWiki_KeepsConcurrentUpdates(t *testing.T) {
 	for _, m := range modes {
 		t.Run(string(m), func(t *testing.T) {
 			daemon := startDaemon(t)
-			user := newBrowser(t, startSite(t, daemon, database{}, app, app.install(t, database{}), m))
+			user := newBrowser(t, startSite(t, daemon, database{}, app.install(t, database{}), m))
 			app.logIn(user, app.expectLoginForm(user, "on the first visit"))
 
 			var requests sync.WaitGroup

@@ -24,7 +24,7 @@ func TestSession_Lifecycle(t *testing.T) {
 			for _, m := range modes {
 				t.Run(string(m), func(t *testing.T) {
 					daemon := startDaemon(t)
-					id := runLoginScenario(t, app, startSite(t, daemon, db, app, docroot, m))
+					id := runLoginScenario(t, app, startSite(t, daemon, db, docroot, m))
 					checkDaemon(t, daemon, m, id)
 				})
 			}
@@ -98,7 +98,7 @@ func TestPostfixAdmin_InstallationsAreIsolated(t *testing.T) {
 	for _, m := range modes {
 		t.Run(string(m), func(t *testing.T) {
 			daemon := startDaemon(t)
-			sites := []string{startSite(t, daemon, db, app, firstRoot, m), startSite(t, daemon, db, app, secondRoot, m)}
+			sites := []string{startSite(t, daemon, db, firstRoot, m), startSite(t, daemon, db, secondRoot, m)}
 			for i, site := range sites {
 				admin := newBrowser(t, site)
 				app.logIn(admin, app.expectLoginForm(admin, "on the first visit"))

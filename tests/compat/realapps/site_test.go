@@ -34,7 +34,7 @@ func startDaemon(t *testing.T) *harness.Daemon {
 
 // startSite serves docroot with its own nginx, php-fpm pool and session.save_path. It returns the
 // path of nginx's socket.
-func startSite(t *testing.T, daemon *harness.Daemon, db database, app *application, docroot string, m mode) string {
+func startSite(t *testing.T, daemon *harness.Daemon, db database, docroot string, m mode) string {
 	t.Helper()
 	dir := harness.NewDir(t)
 	harness.MkdirForWorkers(t, filepath.Join(dir, "sessions"))

@@ -61,7 +61,7 @@ func (f *FastCGI) RoundTrip(r *http.Request) (*http.Response, error) {
 		stopWatching: context.AfterFunc(r.Context(), func() { conn.Close() }),
 	}
 	// A script may respond without reading the body. A failed write surfaces in the response.
-	go conn.Write(request)
+	go func() { _, _ = conn.Write(request) }()
 	response, err := readCGIResponse(stdout)
 	if err != nil {
 		return nil, errors.Join(err, stdout.Close())

@@ -9,7 +9,7 @@ import (
 
 // PHP's final write must not depend on anything that the script can exhaust or disable.
 func TestShutdown_WritesAndUnlocksAfterHostileScript(t *testing.T) {
-	forEachHandler(t, siteConfig{workers: 2}, func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, siteConfig{workers: 2}, func(_ *testing.T, s scriptedSite) {
 		for _, step := range []string{"unregister", "exhaust:100", "exhaust:1000", "exhaust:5000"} {
 			v := s.login()
 			s.run(v, "set:a:1,"+step+",exit")
@@ -21,7 +21,7 @@ func TestShutdown_WritesAndUnlocksAfterHostileScript(t *testing.T) {
 
 func TestShutdown_ReconnectLeavesWorkerUsable(t *testing.T) {
 	cfg := siteConfig{workers: 1, socketActivated: true, daemon: dataSetting}
-	forEachHandler(t, cfg, func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, cfg, func(_ *testing.T, s scriptedSite) {
 		request := s.start(s.login(), "set:a:1,pause,exit", "ini[coatcheck.timeout_ms]=500", noLockWait)
 		s.Kill()
 		request.finish()
@@ -33,7 +33,7 @@ func TestShutdown_ReconnectLeavesWorkerUsable(t *testing.T) {
 // PHP may crash when it reuses a persistent stream that was opened after its streams had shut down.
 // The extension disconnects too, so that its next request gets a new liveness byte.
 func TestShutdown_ReconnectIsNotPersistent(t *testing.T) {
-	forEachHandler(t, siteConfig{workers: 1, daemon: dataSetting}, func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, siteConfig{workers: 1, daemon: dataSetting}, func(_ *testing.T, s scriptedSite) {
 		v := s.login()
 		request := s.start(v, "set:a:1,pause,exit")
 		s.Restart()
@@ -57,7 +57,7 @@ func TestPackage_WorksWithoutOptionalFunctions(t *testing.T) {
 
 // The child inherits every descriptor of the pure PHP client.
 func TestRestart_ChildDoesNotKeepKilledWorkersLock(t *testing.T) {
-	forEachHandler(t, leaseConfig(longLease, dataSetting), func(t *testing.T, s scriptedSite) {
+	forEachHandler(t, leaseConfig(longLease, dataSetting), func(_ *testing.T, s scriptedSite) {
 		v := s.login()
 		request := s.start(v, fmt.Sprintf("spawn:%d,pause", os.Getpid()))
 		s.Restart()

@@ -22,7 +22,7 @@ import (
 const outageMinutes = 35
 
 func TestAlerts_ServerFailures(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{servers: 5, agents: 1})
 	agent := cl.agents[0]
@@ -54,7 +54,7 @@ func TestAlerts_ServerFailures(t *testing.T) {
 }
 
 func TestAlerts_PowerFailure(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 1})
 	agent := cl.agents[0]
@@ -86,7 +86,7 @@ func TestAlerts_PowerFailure(t *testing.T) {
 }
 
 func TestAlerts_CorruptReplicas(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{})
 	monitor := newAlertMonitor(cl)

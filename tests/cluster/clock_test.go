@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // The clocks are skewed by -0.6 s, 0 and +0.6 s. Every node must lead and serve, and no lease may
 // expire early when leadership moves between them.
 func TestClockSkew_DoesNotShortenLeases(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{program: buildWithClockOffset(t), beforeStart: func(n *node) {
 		n.Env = []string{fmt.Sprint("CLOCK_OFFSET_MS=", 600*(n.index-1))}

@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // maxAgentStartup is the time from the start of an agent's process until /readyz returns 200.
@@ -20,6 +22,7 @@ type deployment struct {
 
 // Web hosts run agents, so they can come and go. The scenarios share one cluster and one history.
 func TestAgents_SurviveDeploysAndScaling(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 3, netns: true, php: true})
 	d := &deployment{workload: cl.startSite(failoverTimeout)}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // TestPausedNode_KeepsRenewedLocks pauses a node while short SET NX locks are renewed. When it
@@ -64,6 +65,7 @@ func TestPausedNode_KeepsRenewedLocks(t *testing.T) {
 // TestRestart_KeepsTouchedSessions restarts all nodes when the sessions in their snapshots look
 // expired. The touches that extended them are in the log, which is applied only after an election.
 func TestRestart_KeepsTouchedSessions(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	const (
 		sessionCount = 100

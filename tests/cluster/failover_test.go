@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // SETNX and INCR are not idempotent. Request IDs must hide a leader's death from their clients.
@@ -123,7 +124,7 @@ func checkRequestStreams(agent, leader *node) {
 // A partitioned leader acknowledges unconditional cache writes until its lease expires. They are
 // lost, and the documentation states for how long that can go on.
 func TestAsyncWrites_LossWindow(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	const maxWindow = time.Second
 	cl := startCluster(t, config{netns: true})

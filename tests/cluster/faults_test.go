@@ -111,6 +111,7 @@ func TestNodeFailure_AllNodes(t *testing.T) {
 
 // Right after a restart, leadership has just moved and replicas are still catching up.
 func TestNodeFailure_AfterPeerRestart(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{netns: true, php: true})
 	w := cl.startWorkload(cl.newSessions(16, cl.nodes...)...)
@@ -130,6 +131,7 @@ func TestNodeFailure_AfterPeerRestart(t *testing.T) {
 // A node is killed as soon as it gains leadership of a group: first in a failover, then after its
 // own restart. The other two nodes must serve all keys.
 func TestNodeFailure_AfterLeaderChange(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{netns: true, php: true})
 	// Store more data than a new leader can transfer before it is killed.
@@ -175,6 +177,7 @@ func (cl *cluster) killLeader(old *node) (next *node) {
 // A node is killed while a rejoining node is still receiving snapshots, which leaves a single
 // up-to-date replica. The two live nodes must serve all keys.
 func TestNodeFailure_DuringSnapshotTransfer(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{netns: true, php: true})
 	rejoined, killed, upToDate := cl.nodes[0], cl.nodes[1], cl.nodes[2]
@@ -217,6 +220,7 @@ func TestNodeFailure_DuringSnapshotTransfer(t *testing.T) {
 
 // The other nodes take over from a node with a full disk, which recovers once space is freed.
 func TestDiskFull_FailsOverAndRecovers(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{beforeStart: func(n *node) {
 		if n.index != 1 {
@@ -245,7 +249,7 @@ func TestDiskFull_FailsOverAndRecovers(t *testing.T) {
 // A flood fills the disks of all servers, which then restart. Even the removal of expired sessions
 // needs space in the log of a quorum.
 func TestDiskFull_AllServersRecoverAfterExpiry(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	const diskBytes = 8 << 20
 	cl := startCluster(t, config{beforeStart: func(n *node) {
@@ -286,6 +290,7 @@ func TestDiskFull_AllServersRecoverAfterExpiry(t *testing.T) {
 // Every fsync on one node takes 3 s while another node restarts, so the quorum temporarily depends
 // on the slow disk. Before and after the restart, all nodes must serve all keys.
 func TestSlowDisk_DuringPeerRestart(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	for _, policy := range []string{"always", "everysec"} {
 		t.Run(policy, func(t *testing.T) {

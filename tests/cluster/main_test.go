@@ -40,14 +40,6 @@ func TestMain(m *testing.M) {
 	os.Exit(harness.Main(m))
 }
 
-// skipUnlessAllScenarios leaves a slow scenario to "make test SUITE=all-cluster" and "make test SUITE=chaos-cluster".
-func skipUnlessAllScenarios(t *testing.T) {
-	t.Helper()
-	if !longMode && os.Getenv("CLUSTER_ALL") == "" {
-		t.Skip("set CLUSTER_ALL=1, or run make test SUITE=all-cluster")
-	}
-}
-
 // shortOrLong selects a test parameter according to CLUSTER_LONG.
 func shortOrLong[T any](short, extended T) T {
 	if longMode {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // members waits until the node knows the membership, and returns the cluster section of its status.
@@ -132,7 +133,7 @@ func TestMembership_ChangesFailNoRequest(t *testing.T) {
 // Three new servers with empty disks can reach each other two seconds before they can reach the
 // cluster. They must not found a second one, even if they have the names of its members.
 func TestLateNetwork_FoundsNoSecondCluster(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 2, netns: true, php: true})
 	members, established := cl.servers[:3], cl.nodes[:5]
@@ -199,7 +200,7 @@ func (n *node) checkFoundedNoCluster(uuid any) {
 
 // All servers restart with each other's addresses, one of them late. It must keep its vote.
 func TestRestart_WithSwappedAddresses(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 2, netns: true, php: true})
 	punctual, late := cl.servers[:2], cl.servers[2]

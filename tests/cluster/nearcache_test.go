@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"os"
 	"testing"
 	"time"
 
@@ -31,7 +30,7 @@ var (
 // PHP reads and writes on servers and agents. The short form has a pool on one of each.
 func TestNearCache_IsLinearizable(t *testing.T) {
 	t.Parallel()
-	isComplete := longMode || os.Getenv("CLUSTER_ALL") != ""
+	isComplete := !testing.Short()
 	cl := startCluster(t, config{netns: true, agents: 2})
 	server, agent := cl.servers[0], cl.agents[0]
 	type step struct {

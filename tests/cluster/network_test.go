@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // Peer traffic is delayed by 20 ms in each direction. Gossip is not delayed.
 func TestNetwork_HighLatency(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	proxyAddress := func(n *node) string { return n.address + ":7948" }
 	cl := startCluster(t, config{netns: true, php: true, peerAdvertise: proxyAddress, beforeStart: func(n *node) {

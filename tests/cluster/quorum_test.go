@@ -13,6 +13,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 // Six servers in three zones hold three replicas of each group. Losing a zone costs no group its
 // quorum. Losing two servers in different zones does, but must affect only those groups.
 func TestOutage_TwoOfSixServers(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{servers: 6, zones: 3, agents: 2, netns: true, php: true})
 	agent := cl.agents[0]
@@ -71,7 +72,7 @@ func TestOutage_TwoOfSixServers(t *testing.T) {
 }
 
 func TestOutage_TwoOfFiveReplicas(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{servers: 5, replicas: 5, agents: 2, netns: true, php: true})
 	w := cl.startSite(failoverTimeout + lease)
@@ -161,6 +162,7 @@ func (n *node) checkFailsFast(key string) {
 // All servers lose power and only two return. The third may hold the only record of acknowledged
 // writes, so they must wait for it until an operator accepts the loss.
 func TestPowerFailure_WaitsForOperator(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	// Servers resume by themselves after 10 s if all voters are running.
 	const longerThanAutomaticRecovery = 13 * time.Second

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // extendedMessages lists, by package, the CBOR structs that gain a field in the next version.
@@ -139,6 +140,7 @@ func (n *node) journalContains(text string) bool {
 // back, waiting only for /readyz between steps. Requests on the other nodes must succeed
 // throughout, and no lock or session may be lost.
 func TestRollingUpgrade_AndRollback(t *testing.T) {
+	check.Slow(t)
 	parallelUnlessLong(t)
 	next := buildNextVersion(t)
 	cl := startCluster(t, config{agents: 1, netns: true, php: true})

@@ -56,7 +56,7 @@ func TestVerify_RepairsCorruptReplica(t *testing.T) {
 }
 
 func TestVerify_RepairsPeriodically(t *testing.T) {
-	skipUnlessAllScenarios(t)
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{beforeStart: func(n *node) {
 		n.Env = []string{"COATCHECK_CLUSTER_VERIFY_INTERVAL=2s"}

@@ -27,7 +27,7 @@ race           test             the Go packages, with the race detector
 memory         test,valgrind    the extension'"'"'s memory ownership tests under Valgrind
 all-memory     test,valgrind    every test of the extension under Valgrind
 browser        test,browser     the status page and the demo in Chromium
-all-cluster    test,alerts      all scenarios with real clusters, including outages and alerts (needs root)
+slow           test,alerts      the regular Go suites with their long scenarios, such as upgrades (needs root; 25 minutes)
 agents         test             the framework, differential and package tests through cluster agents
 apps           apps             MediaWiki, DokuWiki, phpMyAdmin and others under nginx (needs root)
 matrix         -                PHP 8.1 to 8.6, with old and new frameworks; ONLY selects a part (needs root)
@@ -93,15 +93,19 @@ require() {
 # `make lint` runs go vet.
 go_test() { go test -vet=off -timeout 30m "$@"; }
 
+# The regular suites skip the tests that call check.Slow, and generate fewer random inputs.
+short=true
+go_test_regular() { go_test -short="$short" "$@"; }
+
 # These two packages are single-threaded, so the race detector has nothing to find in them.
-run_simulation() { GOGC=400 go_test ./sidecar/internal/store ./sidecar/internal/cluster/replica; }
+run_simulation() { GOGC=400 go_test_regular ./sidecar/internal/store ./sidecar/internal/cluster/replica; }
 
 # Setting GOGC disables the daemon's heap ballast, which takes 0.3 s to allocate under the race
 # detector.
 run_units() {
     local -a packages
     mapfile -t packages < <(go list ./sidecar/... ./tools/... ./tests/{bench,internal}/... | grep -Ev '/(store|replica)$')
-    GOGC=100 go_test "$@" "${packages[@]}"
+    GOGC=100 go_test_regular -p 4 "$@" "${packages[@]}"
 }
 run_race() { CGO_ENABLED=1 run_units -race; }
 run_extension() {
@@ -117,12 +121,19 @@ run_all-memory() { run_valgrind; }
 run_node() {
     local -a packages
     mapfile -t packages < <(go list ./tests/node/... | grep -v '/browser$')
-    go_test -count=1 -p 3 "${packages[@]}"
+    go_test_regular -count=1 -p 3 "${packages[@]}"
 }
 run_browser() { go_test -count=1 ./tests/node/browser; }
-run_cluster() { go_test -count=1 ./tests/cluster; }
-run_all-cluster() { CLUSTER_ALL=1 run_cluster; }
-run_compat() { go_test -count=1 -p 2 ./tests/compat/...; }
+run_cluster() { go_test_regular -count=1 ./tests/cluster; }
+run_compat() { go_test_regular -count=1 -p 2 ./tests/compat/...; }
+run_slow() {
+    short=false
+    run_simulation
+    run_units
+    run_node
+    run_compat
+    run_cluster
+}
 run_dist() { go_test -count=1 ./tests/dist/...; }
 run_packages() {
     require phpunit /usr/share/php/Illuminate /usr/share/php/Symfony/Bundle/{Framework,Security}Bundle

@@ -54,7 +54,8 @@ func (c deploymentConfig) String() string {
 	return name
 }
 
-// listDeployments returns every combination of application, handler, topology and server.
+// listDeployments returns every combination of application, handler, topology and server. With
+// -short, only the extension is also deployed through agents.
 func listDeployments() (configs []deploymentConfig) {
 	for _, app := range []application{laravel, symfony, plainPHP, strictPHP} {
 		handlers := []handler{fileHandler, redisHandler, packageHandler}
@@ -65,6 +66,9 @@ func listDeployments() (configs []deploymentConfig) {
 			for _, agents := range []bool{false, true} {
 				for _, longRunning := range []bool{false, true} {
 					if agents && h.isControl() || longRunning && app.isPlainPHP() {
+						continue
+					}
+					if agents && testing.Short() && h != extensionHandler {
 						continue
 					}
 					configs = append(configs, deploymentConfig{app: app, handler: h, agents: agents, longRunning: longRunning})

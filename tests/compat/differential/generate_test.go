@@ -206,7 +206,11 @@ func TestGeneratedScripts(t *testing.T) {
 	t.Parallel()
 	reference, candidates := startDeployments(t)
 	first := uintFromEnv(t, "COATCHECK_TEST_SEED", 0)
-	count := uintFromEnv(t, "COATCHECK_TEST_SEEDS", defaultSeedCount)
+	count := uint64(defaultSeedCount)
+	if testing.Short() {
+		count /= 5
+	}
+	count = uintFromEnv(t, "COATCHECK_TEST_SEEDS", count)
 	executed := make(map[string]int)
 	scripts := 0
 	for seed := first; seed < first+count; seed++ {

@@ -534,10 +534,14 @@ func TestRandomSequences_MatchRedis(t *testing.T) {
 		*seed = rand.Uint64()
 	}
 	t.Logf("-seed %d", *seed)
+	stepsPerVersion := *steps / 2
+	if testing.Short() {
+		stepsPerVersion /= 4
+	}
 	for stream, version := range []string{"2", "3"} {
 		p := newServerPair(t, version)
 		g := generator{rand.New(rand.NewPCG(*seed, uint64(stream))), new(int)}
-		for range *steps / 2 {
+		for range stepsPerVersion {
 			switch g.IntN(60) {
 			case 0, 1, 2:
 				p.compare("MULTI")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // botFlood describes a flood of cookieless requests against a site with logged-in users.
@@ -171,6 +172,7 @@ func skipUnlessLongFloods(t *testing.T) {
 }
 
 func TestBots_FloodThroughAnAgentLeavesUsersWorking(t *testing.T) {
+	check.Slow(t)
 	skipUnlessLongFloods(t)
 	cluster := harness.StartCluster(t, "memory.limit = '2MiB'\n")
 	flood := botFlood{bots: 15_000, users: 20, node: cluster.StartAgent(""), stores: cluster.Servers}

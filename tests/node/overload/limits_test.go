@@ -12,6 +12,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // Rejections must also be rate-limited in the log.
@@ -172,6 +173,7 @@ func TestInputBuffer_IsLimitedPerTenant(t *testing.T) {
 
 // The limit is shared by all of a tenant's clients, across both protocols.
 func TestOutputBuffer_IsLimitedPerTenant(t *testing.T) {
+	check.Slow(t)
 	const limit, size = 32 << 20, 4 << 20
 	for socket, payload := range map[string]string{
 		"resp": harness.Command("GET", "k"),

@@ -15,6 +15,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const lowMemorySettings = "memory.limit = '64MiB'\nlimits.input_buffer = '64MiB'\nlimits.output_buffer = '128MiB'\nresp = 'unix:DIR/resp'\n"
@@ -77,6 +78,7 @@ func readArrayReply(r *bufio.Reader) (size int, err error) {
 // Many clients request 15 MiB concurrently. Each gets its response or an error that names the
 // limit, and small sessions are still served.
 func TestMemory_LargeResponsesApplyBackpressure(t *testing.T) {
+	check.Slow(t)
 	const size = 15 << 20
 	readAfterHello := func(r *bufio.Reader) (int, error) {
 		if _, err := readResponse(r); err != nil {
@@ -189,6 +191,7 @@ func TestMemory_BoundedForCommandsWithManyKeys(t *testing.T) {
 // Sixty clients request a listing of 50,000 sessions and never read it. The daemon must disconnect
 // them and keep serving other admin requests.
 func TestMemory_BoundedForStalledAdminClients(t *testing.T) {
+	check.Slow(t)
 	d := startLowMemoryDaemon(t, "")
 	const sessions, clients = 50_000, 60
 	pipelineRequests(t, d, sessions, func(i int) []byte {

@@ -30,6 +30,14 @@ func SkipUnlessCI(t testing.TB, reason string) {
 	t.Skip(reason)
 }
 
+// Slow leaves a long scenario to "make test SUITE=slow". The regular suites run with -short.
+func Slow(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("long scenario: run make test SUITE=slow")
+	}
+}
+
 // RequireRoot skips the test unless it runs as root, or fails it in CI. purpose completes the
 // sentence "root is required to".
 func RequireRoot(t testing.TB, purpose string) {

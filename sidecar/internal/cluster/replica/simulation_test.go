@@ -12,6 +12,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func TestBootstrap_ReplicatesWithinOneSecond(t *testing.T) {
@@ -360,6 +361,7 @@ func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
 
 // A passing simulation means something only if it fails for known bugs.
 func TestSimulation_DetectsInjectedBugs(t *testing.T) {
+	check.Slow(t)
 	for name, bug := range map[string]struct {
 		inject func(*simulation)
 		fault  string // the one that exposes the bug most often; empty for all

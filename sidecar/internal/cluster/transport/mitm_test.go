@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // mitmProxy is a man-in-the-middle attacker in front of a node's peer port.
@@ -203,6 +205,7 @@ func TestMITM_RedirectIsRejected(t *testing.T) {
 }
 
 func TestMITM_BlackholedConnectionTimesOut(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	proxy := newMITMProxy(t)
 	from, to := startProxiedPair(t, proxy)

@@ -127,7 +127,7 @@ func (r *repairer) readFiles() error {
 	for number := first; number <= last; number++ {
 		synced := int64(mustBeSealed)
 		switch {
-		case c.synced == position{} && number < last, number < c.synced.segment:
+		case !r.hasWatermark() && number < last, number < c.synced.segment:
 		case number == c.synced.segment:
 			synced = c.synced.offset
 		default:
@@ -142,6 +142,11 @@ func (r *repairer) readFiles() error {
 		}
 	}
 	return nil
+}
+
+// hasWatermark reports whether it is known how much of the log was durable.
+func (r *repairer) hasWatermark() bool {
+	return r.files.synced != position{}
 }
 
 // enterClusterLog ends the store's part of a snapshot. A gap at its end may extend into the log.
@@ -171,8 +176,10 @@ func (r *repairer) readFile(prefix, magic string, number uint64, synced int64) e
 		return err
 	}
 	c, err := decodeCodec(b, magic, number, r.Keys)
+	hasRecords := len(b) > headerSize
+	isUnsynced := synced == 0 && (r.hasWatermark() || !hasRecords)
 	switch {
-	case errors.Is(err, errCorrupt) && synced == 0:
+	case errors.Is(err, errCorrupt) && isUnsynced:
 		return errEndOfLog
 	case errors.Is(err, errCorrupt): // no frame can be verified without the header's salt
 		r.addLoss(Loss{File: path, Bytes: int64(len(b))})
@@ -195,7 +202,6 @@ func decodeCodec(file []byte, magic string, number uint64, keys *Keys) (*codec, 
 }
 
 func (r *repairer) readFrames(path string, b []byte, c *codec, synced int64) error {
-	hasWatermark := r.files.synced != position{}
 	hasGap := false
 	records := uint64(0)
 	for offset, size := headerSize, 0; offset < len(b); offset += size {
@@ -215,7 +221,7 @@ func (r *repairer) readFrames(path string, b []byte, c *codec, synced int64) err
 			}
 			continue
 		}
-		if isUnsynced := int64(offset) >= synced; isUnsynced && (isLast || hasWatermark) {
+		if isUnsynced := int64(offset) >= synced; isUnsynced && (isLast || r.hasWatermark()) {
 			return errEndOfLog
 		}
 		hasGap = true

@@ -213,6 +213,20 @@ func TestRepair_DropsSessionsThatGapMayHaveDestroyed(t *testing.T) {
 	}
 }
 
+// Without the watermark, nothing shows that the last segment was not synced.
+func TestRepair_ReportsCorruptHeaderWithoutWatermark(t *testing.T) {
+	cfg, _, segment := writeRepairFixture(t, nil)
+	check.Must(t, os.Remove(filepath.Join(cfg.Dir, "SYNCED")))
+	b := readFile(t, segment)
+	b[10] ^= 1
+
+	report, s := mustRepair(t, cfg, segment, b)
+	assertSafe(t, s, "corrupt header")
+	if len(report.Losses) != 1 || report.Losses[0].Bytes != int64(len(b)) {
+		t.Errorf("report = %+v, want the loss of the whole segment", report)
+	}
+}
+
 func TestRepair_KeepsOtherSessionsAfterGapInSnapshot(t *testing.T) {
 	cfg, snapshot, _ := writeRepairFixture(t, nil)
 	start, end := findRecord(t, snapshot, nil, "destroyed early")

@@ -110,8 +110,10 @@ func checkAddresses(cfg config.Config) error {
 			return
 		}
 		err := checkAddress(address)
-		if other, isTaken := settingByAddress[address]; isTaken {
-			err = fmt.Errorf("%s is also used by %s; choose another address", address, other)
+		for taken, other := range settingByAddress {
+			if addressesConflict(address, taken) {
+				err = fmt.Errorf("%s is also used by %s; choose another address", address, other)
+			}
 		}
 		settingByAddress[address] = setting
 		if err != nil {
@@ -129,6 +131,21 @@ func checkAddresses(cfg config.Config) error {
 	check("cluster.bind", cfg.Cluster.Bind)
 	check("cluster.peer_bind", cfg.Cluster.PeerBind)
 	return errors.Join(errs...)
+}
+
+// addressesConflict reports whether a listener on a prevents one on b.
+func addressesConflict(a, b config.Addr) bool {
+	if a.Network == "unix" || b.Network == "unix" {
+		return a == b
+	}
+	first, firstErr := net.ResolveTCPAddr(a.Network, a.Address)
+	second, secondErr := net.ResolveTCPAddr(b.Network, b.Address)
+	if firstErr != nil || secondErr != nil {
+		return false // checkAddress reports the error
+	}
+	isWildcard := func(ip net.IP) bool { return ip == nil || ip.IsUnspecified() }
+	sharesHost := isWildcard(first.IP) || isWildcard(second.IP) || first.IP.Equal(second.IP)
+	return sharesHost && first.Port == second.Port && first.Port != 0
 }
 
 func checkAddress(address config.Addr) error {

@@ -102,6 +102,15 @@ func TestPreflight_AcceptsPortInUseUnlessConfiguredTwice(t *testing.T) {
 	check.Must(t, Preflight(cfg, discardLogger))
 	cfg.Admin = cfg.RESP
 	assertPreflightFails(t, cfg, "also used by admin")
+
+	_, port, err := net.SplitHostPort(l.Addr().String())
+	check.Must(t, err)
+	for _, host := range []string{"", "0.0.0.0", "::", "localhost"} {
+		cfg.RESP.Address = net.JoinHostPort(host, port)
+		assertPreflightFails(t, cfg, "also used by admin")
+	}
+	cfg.RESP.Address = net.JoinHostPort("127.0.0.1", "0")
+	check.Must(t, Preflight(cfg, discardLogger))
 }
 
 // Files that root left behind would keep the daemon's user from starting.

@@ -261,9 +261,14 @@ trait KeyValueCommands
             if (count($values) === 1) {
                 throw $e;
             }
-            foreach (array_chunk($values, intdiv(count($values) + 1, 2), true) as $half) {
-                $this->setWithinFrameLimit($half, $ttl);
+            [$firstHalf, $secondHalf] = array_chunk($values, intdiv(count($values) + 1, 2), true);
+            try {
+                $this->setWithinFrameLimit($firstHalf, $ttl);
+            } catch (TooLargeException $e) { // one large value must not leave the other keys stale
+                $this->setWithinFrameLimit($secondHalf, $ttl);
+                throw $e;
             }
+            $this->setWithinFrameLimit($secondHalf, $ttl);
         }
     }
 

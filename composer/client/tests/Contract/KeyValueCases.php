@@ -9,6 +9,7 @@ use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\RefusedException;
+use Coatcheck\TooLargeException;
 
 trait KeyValueCases
 {
@@ -90,6 +91,17 @@ trait KeyValueCases
         foreach (['a', 'b', '7'] as $key) {
             self::assertSame(6 << 20, $this->client->strlen($key));
             self::assertGreaterThan(0, $this->client->pttl($key));
+        }
+    }
+
+    public function testMsetSetsOtherKeysIfOneValueIsTooLarge(): void
+    {
+        $this->client->set('small', 'old');
+        try {
+            $this->client->mset(['large' => str_repeat('x', 20 << 20), 'small' => 'new']);
+            self::fail('the large value was accepted');
+        } catch (TooLargeException) {
+            self::assertSame('new', $this->client->get('small'));
         }
     }
 

@@ -82,7 +82,7 @@ PHP_FUNCTION(ephpm_kv_get)
 	}
 }
 
-PHP_FUNCTION(ephpm_kv_set)
+static void coat_ephpm_store(INTERNAL_FUNCTION_PARAMETERS, const char *method)
 {
 	zend_string *key;
 	zend_string *value;
@@ -96,30 +96,20 @@ PHP_FUNCTION(ephpm_kv_set)
 		Z_PARAM_LONG(ttl_s)
 	ZEND_PARSE_PARAMETERS_END();
 
-	coat_ephpm_begin(&request, "kv.set", key);
+	coat_ephpm_begin(&request, method, key);
 	coat_put_zstr(request.params, "value", value);
 	coat_put_int(request.params, "ttl_ms", coat_ephpm_ttl_ms(ttl_s));
 	coat_ephpm_send_or_false(&request, return_value);
 }
 
+PHP_FUNCTION(ephpm_kv_set)
+{
+	coat_ephpm_store(INTERNAL_FUNCTION_PARAM_PASSTHRU, "kv.set");
+}
+
 PHP_FUNCTION(ephpm_kv_setnx)
 {
-	zend_string *key;
-	zend_string *value;
-	zend_long ttl_s = 0;
-	coat_ephpm_request request;
-
-	ZEND_PARSE_PARAMETERS_START(2, 3)
-		Z_PARAM_STR(key)
-		Z_PARAM_STR(value)
-		Z_PARAM_OPTIONAL
-		Z_PARAM_LONG(ttl_s)
-	ZEND_PARSE_PARAMETERS_END();
-
-	coat_ephpm_begin(&request, "kv.setnx", key);
-	coat_put_zstr(request.params, "value", value);
-	coat_put_int(request.params, "ttl_ms", coat_ephpm_ttl_ms(ttl_s));
-	coat_ephpm_send_or_false(&request, return_value);
+	coat_ephpm_store(INTERNAL_FUNCTION_PARAM_PASSTHRU, "kv.setnx");
 }
 
 PHP_FUNCTION(ephpm_kv_del)

@@ -71,6 +71,9 @@ type Set struct {
 	Expected  []byte    `cbor:"5,keyasint,omitzero"`
 	KeepTTL   bool      `cbor:"6,keyasint,omitzero"`
 	ReturnOld bool      `cbor:"7,keyasint,omitzero"` // the old value must be a string
+	// Evictable marks the value as a cache entry, which a full store may evict whatever its eviction
+	// policy. The last Set or Incr that applies decides.
+	Evictable bool `cbor:"8,keyasint,omitzero"`
 	// Compressed is set by the store, which compresses Value before it locks the shard.
 	Compressed []byte `cbor:"-"`
 }
@@ -160,6 +163,7 @@ type Incr struct {
 	Delta     int64  `cbor:"3,keyasint,omitzero"`
 	Floor     *int64 `cbor:"4,keyasint,omitzero"` // lower bound of the result; nil for no bound
 	MustExist bool   `cbor:"5,keyasint,omitzero"`
+	Evictable bool   `cbor:"6,keyasint,omitzero"` // as in Set
 }
 
 // Op implements Command.

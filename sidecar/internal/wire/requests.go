@@ -244,6 +244,7 @@ type SetRequest struct {
 	IfEq      []byte `wire:"ifeq"`
 	KeepTTL   bool   `wire:"keepttl"`
 	Get       bool   `wire:"get"`
+	Evictable bool   `wire:"evictable"`
 }
 
 // MSetRequest writes multiple values. Keys and Values have the same length.
@@ -252,6 +253,7 @@ type MSetRequest struct {
 	Values    ValueList `wire:"values,required"`
 	Bucket    []byte    `wire:"bucket"`
 	TTLMillis int64     `wire:"ttl_ms"`
+	Evictable bool      `wire:"evictable"`
 }
 
 // SetNXRequest writes a value if the key does not exist.
@@ -259,6 +261,7 @@ type SetNXRequest struct {
 	KeyRef
 	Value     []byte `wire:"value,required"`
 	TTLMillis int64  `wire:"ttl_ms"`
+	Evictable bool   `wire:"evictable"`
 }
 
 // DelIfEqRequest deletes a key if it has the expected value.
@@ -286,6 +289,7 @@ type IncrByRequest struct {
 	TTLMillis int64       `wire:"ttl_ms"`
 	IfMissing []byte      `wire:"missing"`
 	Floor     OptionalInt `wire:"floor"`
+	Evictable bool        `wire:"evictable"`
 }
 
 // AppendValueRequest appends to a value.

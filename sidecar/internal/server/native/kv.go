@@ -75,6 +75,7 @@ func planSet(c *conn, req wire.SetRequest) (*command.Set, error) {
 		Expected:  req.IfEq,
 		KeepTTL:   req.KeepTTL,
 		ReturnOld: req.Get,
+		Evictable: req.Evictable,
 	}
 	switch {
 	case req.NX && req.XX, (req.NX || req.XX) && req.IfEq != nil:
@@ -95,7 +96,7 @@ func kvMSet(c *conn, req wire.MSetRequest) (wire.BoolResponse, error) {
 		return false, c.invalidRequest("there are %d keys but %d values", len(req.Keys), len(req.Values))
 	}
 	sets := keyCommands{
-		prototype: &command.Set{Expiry: command.Expiry{TTLMillis: req.TTLMillis}},
+		prototype: &command.Set{Expiry: command.Expiry{TTLMillis: req.TTLMillis}, Evictable: req.Evictable},
 		bucket:    req.Bucket,
 		keys:      req.Keys,
 		values:    req.Values,
@@ -114,7 +115,13 @@ func kvMSet(c *conn, req wire.MSetRequest) (wire.BoolResponse, error) {
 }
 
 func planSetNX(c *conn, req wire.SetNXRequest) (*command.Set, error) {
-	return planSet(c, wire.SetRequest{KeyRef: req.KeyRef, Value: req.Value, TTLMillis: req.TTLMillis, NX: true})
+	return planSet(c, wire.SetRequest{
+		KeyRef:    req.KeyRef,
+		Value:     req.Value,
+		TTLMillis: req.TTLMillis,
+		NX:        true,
+		Evictable: req.Evictable,
+	})
 }
 
 func respondSet(cmd *command.Set, r command.Result) (wire.SetResponse, error) {
@@ -221,7 +228,7 @@ func respondTTL(cmd *command.TTL, r command.Result) (wire.IntResponse, error) {
 }
 
 func planIncrBy(c *conn, req wire.IncrByRequest) (*command.Incr, error) {
-	cmd := &command.Incr{Header: c.header(req.Bucket, req.Key)}
+	cmd := &command.Incr{Header: c.header(req.Bucket, req.Key), Evictable: req.Evictable}
 	switch string(req.IfMissing) {
 	case "", "create":
 	case "fail":

@@ -22,8 +22,8 @@ RUN /src/phpext-shim/build.sh
 
 FROM runtime
 # Membership in GID 10001 (see docker/Dockerfile) gives www-data access to the socket.
-RUN groupadd --gid 10001 coatcheck \
-    && usermod --append --groups coatcheck www-data \
+RUN groupadd --gid 10001 coatcheck-clients \
+    && usermod --append --groups coatcheck-clients www-data \
     && install -d -o 10001 -g 10001 -m 0750 /run/coatcheck
 COPY --from=build /src/phpext-shim/modules/coatcheck.so /usr/local/lib/coatcheck/coatcheck.so
 COPY docker/php.ini /usr/local/etc/coatcheck/php/coatcheck.ini

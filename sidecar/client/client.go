@@ -20,10 +20,12 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -78,6 +80,9 @@ func dialSocket(ctx context.Context, path string) (*net.UnixConn, error) {
 	conn, err := dialer.DialUnix(ctx, "unix", nil, &net.UnixAddr{Net: "unix", Name: path})
 	switch {
 	case err == nil:
+		if err := checkDaemonUser(conn, path); err != nil {
+			return nil, errors.Join(err, conn.Close())
+		}
 		return conn, nil
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("no daemon at %s: no such socket; check the path and that coatcheck is running", path)
@@ -89,6 +94,35 @@ func dialSocket(ctx context.Context, path string) (*net.UnixConn, error) {
 		return nil, fmt.Errorf("connect to %s: %w", path, err)
 	}
 }
+
+// checkDaemonUser keeps root from sending sessions to, or taking a backup from, whichever user was
+// first to bind path in a world-writable directory such as /tmp.
+func checkDaemonUser(conn *net.UnixConn, path string) error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var peer platform.Peer
+	var peerErr error
+	err = raw.Control(func(fd uintptr) { peer, peerErr = platform.ReadPeer(fd) })
+	dir, dirErr := os.Stat(filepath.Dir(path))
+	if err := errors.Join(err, peerErr, dirErr); err != nil {
+		return fmt.Errorf("identify the daemon at %s: %w", path, err)
+	}
+	const worldWritable = 0o002
+	ownsDirectory := peer.UID == int(dir.Sys().(*syscall.Stat_t).Uid)
+	if peer.UID == 0 || ownsDirectory || dir.Mode()&worldWritable == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s is served by user %d in a directory where any user could have created it; "+
+		"run the command as that user, or move the socket", path, peer.UID)
+}
+
+// MaxFrame returns the daemon's limit on the size of a request, in bytes.
+func (c *Client) MaxFrame() int { return c.maxFrame }
 
 // sendHello performs the handshake and returns the daemon's response.
 func (c *Client) sendHello(ctx context.Context, name string, extra Params) (wire.HelloResponse, error) {

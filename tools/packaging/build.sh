@@ -55,24 +55,17 @@ stage_program() {
     cp -r "$work/share" "$2/"
 }
 
-# stage_daemon OS/ARCH FORMAT TREE installs the daemon as a service. Its sockets belong to the group
-# of the default php-fpm pool in the distributions that use the format.
+# stage_daemon OS/ARCH FORMAT TREE installs the daemon as a service.
 stage_daemon() {
-    local tree=$3 group
-    case $2 in
-        deb | tar) group=www-data ;;
-        rpm) group=apache ;;
-        apk) group=nobody ;;
-    esac
+    local tree=$3
     stage_program "$1" "$tree/usr"
     install -d "$tree/etc/coatcheck"
-    "$source/config.sh" "$group" >"$tree/etc/coatcheck/coatcheck.toml"
+    "$source/config.sh" >"$tree/etc/coatcheck/coatcheck.toml"
     if [[ $2 == deb ]]; then
         mv "$tree"/usr/share/zsh/{site-functions,vendor-completions}
     fi
     if [[ $2 != apk ]]; then
         install -Dm 0644 -t "$tree/usr/lib/systemd/system" tools/packaging/systemd/coatcheck.{service,socket}
-        sed -i "s/^SocketGroup=.*/SocketGroup=$group/" "$tree/usr/lib/systemd/system/coatcheck.socket"
         install -Dm 0644 tools/packaging/systemd/coatcheck.sysusers "$tree/usr/lib/sysusers.d/coatcheck.conf"
         install -Dm 0644 tools/packaging/systemd/coatcheck.tmpfiles "$tree/usr/lib/tmpfiles.d/coatcheck.conf"
     fi

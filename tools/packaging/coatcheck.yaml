@@ -19,15 +19,15 @@ contents:
   - {src: apk/coatcheck.logrotate, dst: /etc/logrotate.d/coatcheck, packager: apk}
 overrides:
   deb:
-    depends: [systemd]
+    depends: [systemd, passwd]
     recommends: [php-coatcheck]
     scripts:
       postinstall: deb/coatcheck.postinst
       preremove: deb/coatcheck.prerm
       postremove: deb/coatcheck.postrm
   rpm:
-    # httpd-filesystem creates the group apache. php-fpm depends on it for the same reason.
-    depends: [systemd, httpd-filesystem]
+    # httpd-filesystem creates the user apache. php-fpm depends on it for the same reason.
+    depends: [systemd, httpd-filesystem, shadow-utils]
     scripts:
       postinstall: rpm/coatcheck.postinst
       preremove: rpm/coatcheck.prerm

@@ -73,7 +73,7 @@ func (a *App) startComponents() error {
 	if err := back.create(); err != nil {
 		return err
 	}
-	front.reporter = newReporter(back, front.connections)
+	front.reporter = newReporter(back, front.connections, front.clients)
 	gc := &gcTuner{environment: a.environment, store: back.store}
 	housekeeping := &housekeeper{environment: a.environment, backend: back, frontend: front, reporter: front.reporter}
 	metrics := &daemonMetrics{backend: back, frontend: front}

@@ -7,6 +7,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -106,4 +107,12 @@ func (f *frontend) connections() (n int) {
 		n += s.Connections()
 	}
 	return n
+}
+
+// clients returns the PHP clients of all tenant sockets.
+func (f *frontend) clients() (all []status.Client) {
+	for _, s := range f.sockets {
+		all = append(all, s.Clients()...)
+	}
+	return all
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 )
 
@@ -150,7 +151,8 @@ func addressesConflict(a, b config.Addr) bool {
 
 func checkAddress(address config.Addr) error {
 	if address.Network == "unix" {
-		return checkSocketPath(address.Address)
+		_, err := server.CheckSocketPath(address.Address)
+		return err
 	}
 	l, err := net.Listen(address.Network, address.Address)
 	if errors.Is(err, syscall.EADDRINUSE) { // the kernel reports other errors first
@@ -160,23 +162,4 @@ func checkAddress(address config.Addr) error {
 		return err
 	}
 	return l.Close()
-}
-
-// checkSocketPath accepts an existing socket, because systemd may have created it in a directory
-// that the daemon cannot write to.
-func checkSocketPath(path string) error {
-	info, err := os.Lstat(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		err = checkWritable(filepath.Dir(path))
-		if errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("socket %s: parent directory does not exist; create it, or choose another path", path)
-		}
-		return err
-	case err != nil:
-		return err
-	case info.Mode().Type() != fs.ModeSocket:
-		return fmt.Errorf("socket %s: the path exists and is not a socket; remove it or choose another path", path)
-	}
-	return nil
 }

@@ -22,14 +22,15 @@ type reporter struct {
 	// source executes the reads of a report. A server reads its own replicas, which needs no quorum.
 	// An agent stores nothing, so it queries the leaders.
 	source      command.Executor
-	pool        *fastcgi.Pool // nil without an fpm address
-	connections func() int    // of all tenant sockets
+	pool        *fastcgi.Pool          // nil without an fpm address
+	connections func() int             // of all tenant sockets
+	clients     func() []status.Client // of all tenant sockets
 	history     history
 }
 
 // newReporter requires that b has been created.
-func newReporter(b *backend, connections func() int) *reporter {
-	r := &reporter{environment: b.environment, backend: b, source: b.local, connections: connections}
+func newReporter(b *backend, connections func() int, clients func() []status.Client) *reporter {
+	r := &reporter{environment: b.environment, backend: b, source: b.local, connections: connections, clients: clients}
 	if b.cfg.Cluster.IsAgent() {
 		r.source = b.executor
 	}

@@ -22,6 +22,13 @@ func (r *reporter) addDetails(ctx context.Context, report *status.Report) {
 	d.Host, _ = os.Hostname() // only used for display, so empty is acceptable
 	d.NotReadyReason = errorText(r.backend.ready())
 	d.History = r.history.samples()
+	d.Clients = r.clients()
+	d.Sockets = []string{r.cfg.Socket}
+	for _, t := range r.cfg.Tenants {
+		if t.Socket != "" {
+			d.Sockets = append(d.Sockets, t.Socket)
+		}
+	}
 	d.Problems = listProblems(report)
 	metrics, err := r.registry.Gather() // returns what it could gather even on failure
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -66,6 +67,9 @@ daemon encrypts its data, --key-file is required to encrypt the backup.`,
 
 var errKeyRequired = errors.New("the data is encrypted at rest, so the backup must be too: pass --key-file (journal.key_file)")
 
+// stdoutNames are compared literally, so that nobody can plant a link to standard output.
+var stdoutNames = []string{"-", "/dev/stdout", "/dev/fd/1"}
+
 func (b *backupWriter) run(ctx context.Context, path string, out io.Writer) error {
 	keys, err := b.loadKeys()
 	if err != nil {
@@ -73,9 +77,15 @@ func (b *backupWriter) run(ctx context.Context, path string, out io.Writer) erro
 	}
 	backup := journal.Backup{Keys: keys, AllowEmpty: b.allowEmpty}
 	backup.Source = func(emit func([]byte) error) error { return b.readRecords(ctx, keys, emit) }
-	if path == "-" {
+	if slices.Contains(stdoutNames, path) {
+		if isTerminal(out) {
+			return errors.New("standard output is a terminal; redirect it to a file or a pipe")
+		}
 		_, err := backup.Stream(out)
 		return err
+	}
+	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
+		return fmt.Errorf("%s is %w; name one, or pass - to write to standard output", path, fsutil.ErrNotRegular)
 	}
 	// Cancellation lets Save remove its temporary file.
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)

@@ -28,7 +28,7 @@ func Run(args []string, in io.Reader, out, errOut io.Writer) int {
 		exit = &exitError{exitUsage, err}
 	}
 	if exit.err != nil {
-		fmt.Fprintln(errOut, "coatcheck:", exit.err)
+		fmt.Fprintln(errOut, "coatcheck:", escapeControls(exit.err.Error()))
 	}
 	return exit.code
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"regexp"
 	"strings"
 	"time"
 
@@ -11,6 +12,9 @@ import (
 
 // completionTimeout keeps the shell responsive if the daemon hangs.
 const completionTimeout = time.Second
+
+// plainWord matches names that no shell expands and that are not flags. Clients choose the names.
+var plainWord = regexp.MustCompile(`^[\pL\pN_/.][\pL\pN_/.:@+=,%-]*$`)
 
 // fetchCompletions queries the daemon for candidates. Errors yield no candidates, because shell
 // completion cannot display them.
@@ -23,7 +27,7 @@ func (r *remote) fetchCompletions(cmd *cobra.Command, method string, params wire
 	}
 	var candidates []string
 	for _, name := range names(result) {
-		if name != "" && strings.IndexFunc(name, needsQuoting) < 0 {
+		if plainWord.MatchString(name) {
 			candidates = append(candidates, name)
 		}
 	}

@@ -20,15 +20,16 @@ func newDoctor() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check the installation and suggest fixes",
-		Long: `Check the daemon, the cluster and every running php-fpm pool on this host, and
-print a fix for each problem. Run it as root.
+		Long: `Check the daemon, the cluster and the PHP clients that have connected, and print a
+fix for each problem. Run it as root.
 
-Each pool runs a temporary script that reports its effective settings and
-connects to the daemon as the pool's user. No session is read or changed.
+Each php-fpm pool that --pool names also runs a temporary script, which reports
+its effective settings and connects to the daemon as the pool's user. No session
+is read or changed.
 
 Exits with 3 if a check failed, with 4 if there are warnings, with 5 if checks
 were skipped, and with 0 otherwise.`,
-		Example: "  coatcheck doctor\n  coatcheck doctor --json --probe-dir unix:/run/php/shop.sock=/srv/shop/tmp",
+		Example: "  coatcheck doctor\n  coatcheck doctor --pool unix:/run/php/php-fpm.sock=www-data --pool 127.0.0.1:9001=shop",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			// An interrupted run must still remove its scripts.
@@ -52,7 +53,7 @@ were skipped, and with 0 otherwise.`,
 		},
 	}
 	r.addFlags(cmd.Flags())
-	cmd.Flags().IntSliceVar(&options.MasterPIDs, "fpm-pid", nil, "check only the php-fpm master process with this `PID` (repeatable)")
+	cmd.Flags().StringToStringVar(&options.Pools, "pool", nil, "`ADDRESS=USER` of a php-fpm pool to probe: unix:PATH or HOST:PORT, and its user (repeatable)")
 	cmd.Flags().StringToStringVar(&options.ProbeDirs, "probe-dir", nil,
 		"`ADDRESS=DIRECTORY` for the temporary script of a pool that cannot run it from /tmp (repeatable)")
 	return cmd

@@ -63,8 +63,8 @@ func (k *kvOptions) newGet() *cobra.Command {
 	return &cobra.Command{
 		Use:   "get KEY",
 		Short: "Print a value",
-		Long: `Print the raw value with no trailing newline. Exits with 3 if the key does not
-exist.`,
+		Long: `Print the raw value with no trailing newline. On a terminal, control characters
+are escaped. Exits with 3 if the key does not exist.`,
 		Example: `  coatcheck kv get greeting
   coatcheck kv get page:front > front.html`,
 		Args:              cobra.ExactArgs(1),
@@ -75,9 +75,12 @@ exist.`,
 				return err
 			}
 			value, found := result.([]byte)
-			if k.json {
+			switch {
+			case k.json:
 				err = printJSON(cmd.OutOrStdout(), lookupJSON(found, bytesEntry("value", value)))
-			} else {
+			case isTerminal(cmd.OutOrStdout()):
+				_, err = fmt.Fprint(cmd.OutOrStdout(), escapeControls(string(value)))
+			default:
 				_, err = cmd.OutOrStdout().Write(value)
 			}
 			return errors.Join(err, exitUnless(found))
@@ -273,6 +276,7 @@ func (k *kvOptions) printKeys(cmd *cobra.Command, prefix, terminator string) err
 	defer c.Close()
 	all := []wire.Pairs{}
 	out := bufio.NewWriter(cmd.OutOrStdout())
+	onTerminal := isTerminal(cmd.OutOrStdout())
 	for cursor, more := int64(0), true; more; more = cursor != 0 {
 		result, err := k.call(cmd.Context(), c, "kv.scan", wire.Pairs{
 			pair("starts_with", prefix), pair("cursor", cursor), pair("bucket", k.bucket),
@@ -283,9 +287,12 @@ func (k *kvOptions) printKeys(cmd *cobra.Command, prefix, terminator string) err
 		var keys [][]byte
 		cursor, keys = parseScanResult(result)
 		for _, key := range keys {
-			if k.json {
+			switch {
+			case k.json:
 				all = append(all, wire.Pairs{bytesEntry("key", key)})
-			} else {
+			case onTerminal:
+				fmt.Fprintf(out, "%s%s", quoteIfNeeded(string(key)), terminator)
+			default:
 				fmt.Fprintf(out, "%s%s", key, terminator)
 			}
 		}

@@ -79,7 +79,7 @@ func (s *migrationOptions) loadHistory(parts ...any) (*migrate.History, error) {
 	}
 	history, err := migrate.LoadHistory(dir, fmt.Sprintf("%q", parts))
 	if err != nil {
-		return nil, fmt.Errorf("read the record of earlier runs: %w; pass a writable --state-dir", err)
+		return nil, fmt.Errorf("read the record of earlier runs: %w; pass a private, writable --state-dir", err)
 	}
 	return history, nil
 }
@@ -141,6 +141,13 @@ coatcheck, and never revives one that was logged out.
 
 func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) error {
 	job := migrate.Import{DryRun: i.dryRun, AllowEmpty: i.force, Progress: newProgressPrinter(cmd.ErrOrStderr())}
+	var err error
+	i.user = i.php.User
+	if job.To, err = i.dial(ctx); err != nil {
+		return err
+	}
+	defer job.To.Close()
+	i.php.MaxSessionBytes = job.To.MaxFrame()
 	for _, address := range args {
 		source, err := migrate.Open(address, i.php)
 		if err != nil {
@@ -149,15 +156,9 @@ func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) e
 		defer source.Close()
 		job.Sources = append(job.Sources, source)
 	}
-	var err error
 	if job.Prefix, err = i.resolvePrefix(cmd, args...); err != nil {
 		return wrapFailure(err)
 	}
-	i.user = i.php.User
-	if job.To, err = i.dial(ctx); err != nil {
-		return err
-	}
-	defer job.To.Close()
 	if !i.dryRun {
 		if job.History, err = i.loadHistory("import", i.socket, i.user, job.Prefix, i.php.Format, job.Sources); err != nil {
 			return wrapFailure(err)

@@ -27,6 +27,9 @@ func (f *prefixFlags) params(cmd *cobra.Command) (wire.Pairs, error) {
 	if !cmd.Flags().Changed("prefix") && !cmd.Flags().Changed("save-path") {
 		return nil, nil
 	}
+	if err := migrate.CheckSavePath(f.savePath); err != nil {
+		return nil, wrapFailure(err)
+	}
 	prefix, err := migrate.SessionPrefix(f.savePath, f.prefix)
 	return wire.Fields("prefix", prefix), err
 }

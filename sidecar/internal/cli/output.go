@@ -22,7 +22,28 @@ import (
 )
 
 // printJSON writes one value on one line.
-func printJSON(w io.Writer, v any) error { return json.NewEncoder(w).Encode(v) }
+func printJSON(w io.Writer, v any) error {
+	text, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(w, escapeControls(string(text))) // package json leaves DEL and C1 as they are
+	return err
+}
+
+// escapeControls makes text safe for a terminal. It writes control characters other than newlines
+// and tabs as JSON escapes, and replaces invalid UTF-8.
+func escapeControls(text string) string {
+	var escaped strings.Builder
+	for _, r := range text {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			fmt.Fprintf(&escaped, `\u%04x`, r)
+		} else {
+			escaped.WriteRune(r)
+		}
+	}
+	return escaped.String()
+}
 
 // printValue prints entry as a JSON object if --json is set, and text otherwise.
 func (r *remote) printValue(cmd *cobra.Command, entry wire.Pair, text any) error {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 
@@ -95,12 +94,14 @@ rolled back.`,
 // rotateSecret applies step to the secret file and reloads the daemon. If the reload definitely
 // failed, it rolls the file back.
 func (r *remote) rotateSecret(ctx context.Context, path string, step func([]string) ([]string, error)) ([]string, error) {
-	path, err := filepath.EvalSymlinks(path)
+	file, err := fsutil.Open(path)
 	if err != nil {
 		return nil, wrapFailure(err)
 	}
-	before, err := os.ReadFile(path)
-	info, statErr := os.Stat(path)
+	defer file.Close()
+	path = file.Name()
+	before, err := fsutil.ReadLimited(file, fsutil.MaxSecretBytes)
+	info, statErr := file.Stat()
 	if err = errors.Join(err, statErr); err != nil {
 		return nil, wrapFailure(err)
 	}

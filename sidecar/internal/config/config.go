@@ -39,7 +39,7 @@ type Config struct {
 	// the socket's group.
 	SocketMode fs.FileMode `key:"socket_mode" default:"0660"`
 
-	// SocketGroup is the group that owns the socket, usually that of the php-fpm pool. The daemon
+	// SocketGroup is the group that owns the socket, which should grant nothing else. The daemon
 	// must run as root or as a member of this group. If empty, the daemon's own group is used.
 	SocketGroup string `key:"socket_group" default:"" allow:"a local group name or GID, or empty"`
 

@@ -1,10 +1,14 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"os/user"
+	"slices"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -17,6 +21,7 @@ import (
 const (
 	fixRunAsRoot   = "Run coatcheck doctor as root."
 	fixStartDaemon = "Run `systemctl start coatcheck`, and look for errors in `journalctl -u coatcheck`."
+	fixVersions    = "Install the same release of coatcheck and php-coatcheck, then restart coatcheck and php-fpm in that order."
 	fixDaemonFirst = "Fix the daemon first, then run coatcheck doctor again."
 )
 
@@ -221,6 +226,41 @@ func (d *daemon) checkTraffic(c check) {
 			"overrides the handler: check its session driver, .user.ini and the web server's PHP_VALUE.",
 			"no session was opened since the daemon started %s ago", d.uptime())
 	}
+}
+
+// checkClients reports what PHP has told the daemon in its handshakes.
+func (d *daemon) checkClients(r *Report, options Options) {
+	var clients []status.Client
+	if d.detailed.Details != nil {
+		clients = d.detailed.Details.Clients
+	}
+	if len(clients) == 0 && len(options.Pools) == 0 {
+		r.begin("pools", "php-fpm").skip("Run coatcheck doctor as root with --pool ADDRESS=USER, such as --pool unix:/run/php/php-fpm.sock=www-data.",
+			"no PHP client is known to have connected, and no pool was named")
+	}
+	slices.SortFunc(clients, func(a, b status.Client) int {
+		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.UID, b.UID), cmp.Compare(a.Product, b.Product), cmp.Compare(a.SAPI, b.SAPI))
+	})
+	for _, php := range clients {
+		name := strconv.Itoa(php.UID)
+		if found, err := user.LookupId(name); err == nil {
+			name = found.Username
+		}
+		c := r.begin("client", fmt.Sprintf("clients of user %s in tenant %s", name, php.Tenant))
+		if php.Product == status.ProductExtension && php.Version != d.status.Version {
+			c.warn(fixVersions, "SAPI %q last connected with extension %q, but the daemon is version %s", php.SAPI, php.Version, d.status.Version)
+		} else {
+			c.pass("SAPI %q last connected with %s %q", php.SAPI, php.Product, php.Version)
+		}
+	}
+}
+
+// sockets returns the sockets that the operator or the daemon has named.
+func (d *daemon) sockets(options Options) []string {
+	if d.detailed.Details == nil {
+		return []string{options.Socket}
+	}
+	return append([]string{options.Socket}, d.detailed.Details.Sockets...)
 }
 
 func formatBytes(n int64) string {

@@ -1,6 +1,7 @@
-// Package doctor checks an installation end to end: the daemon, the cluster and the php-fpm pools of
-// this host. It asks running processes rather than reading their configuration files, because those
-// need not be what is in effect.
+// Package doctor checks an installation end to end: the daemon, the cluster and the php-fpm pools that
+// the operator names. It asks running processes rather than reading their configuration files,
+// because those need not be what is in effect. It never looks for processes, because any user can
+// imitate php-fpm.
 //
 // A check never reads or changes a session. If it cannot run, it is reported as skipped.
 package doctor
@@ -20,10 +21,9 @@ type Options struct {
 	Socket  string // of the daemon
 	Version string // of this program
 	Timeout time.Duration
-	// MasterPIDs selects php-fpm master processes. If it is empty, all are checked.
-	MasterPIDs []int
+	// Pools maps the address of each pool to probe to the name or UID of its user.
+	Pools map[string]string
 	// ProbeDirs maps the address of a pool to the directory for its probe script, in place of /tmp.
-	// A directory serves one pool only, because its owner could run code in any pool that uses it.
 	ProbeDirs map[string]string
 }
 
@@ -55,12 +55,13 @@ type Report struct {
 	Findings []Finding `json:"findings"`
 }
 
-// Run performs all checks.
+// Run performs all checks. It changes the effective user of the process while it probes a pool.
 func Run(ctx context.Context, options Options) *Report {
 	r := &Report{Status: OK}
 	daemon := queryDaemon(ctx, options)
 	daemon.check(r, options)
-	checkPools(ctx, r, options)
+	daemon.checkClients(r, options)
+	checkPools(ctx, r, options, daemon.sockets(options))
 	return r
 }
 

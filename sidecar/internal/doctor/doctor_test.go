@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"os"
 	"strings"
 	"testing"
 
@@ -80,7 +79,7 @@ func TestCheckVersion_ComparesReleases(t *testing.T) {
 		w.Pairs(wire.Fields("version", version))
 		frame := response[wire.HeaderSize:]
 		p := &pool{
-			master: process{pid: os.Getpid()}, settings: settings{Extension: "1.2.3"}, daemon: connection{Frames: [][]byte{frame, frame}},
+			settings: settings{Extension: "1.2.3"}, daemon: connection{Frames: [][]byte{frame, frame}},
 		}
 		expectStatus(t, version, p.checkVersion, want)
 		p.settings.Exception = `Coatcheck\ProtocolException`

@@ -1,41 +1,36 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"maps"
 	"os"
 	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/proc"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// maxConcurrentProbes bounds the load on a host with many pools.
-const maxConcurrentProbes = 8
+// clientGroup is the group that the packages create for the socket. It grants nothing else.
+const clientGroup = "coatcheck-clients"
 
-func checkPools(ctx context.Context, r *Report, options Options) {
-	pools := findPools(r, options)
-	var probes sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentProbes)
-	for _, p := range pools {
-		slots <- struct{}{}
-		probes.Go(func() {
-			p.probe(ctx, options)
-			<-slots
-		})
+func checkPools(ctx context.Context, r *Report, options Options, sockets []string) {
+	var pools []*pool
+	for _, address := range slices.Sorted(maps.Keys(options.Pools)) {
+		owner, err := lookupAccount(options.Pools[address])
+		if err != nil {
+			r.begin("probe", "pool "+address).skip("Pass the user from the pool's configuration.", "%v", err)
+			continue
+		}
+		p := &pool{address: address, user: owner, daemonSockets: sockets}
+		p.err = p.probe(ctx, options)
+		pools = append(pools, p)
 	}
-	probes.Wait()
-	pools = dropStatusListeners(pools)
-	slices.SortFunc(pools, func(a, b *pool) int { return cmp.Compare(a.describe(), b.describe()) })
 	namespaces := make(map[namespace][]*pool)
 	for _, p := range pools {
 		if n, err := p.resolveNamespace(); err == nil {
@@ -47,63 +42,7 @@ func checkPools(ctx context.Context, r *Report, options Options) {
 	}
 }
 
-// findPools returns the listening sockets of the php-fpm masters, and reports what it cannot see.
-func findPools(r *Report, options Options) (pools []*pool) {
-	c := r.begin("pools", "php-fpm")
-	listeners, listenersErr := listListeners()
-	if errors.Is(listenersErr, proc.ErrUnsupported) {
-		c.skip("Check session.save_handler and the coatcheck section in the output of phpinfo().", "cannot look for php-fpm: %v", listenersErr)
-		return nil
-	}
-	masters, mastersErr := listProcesses(masterTitle)
-	if err := errors.Join(mastersErr, listenersErr); err != nil {
-		c.skip("Mount /proc, and run coatcheck doctor as root.", "cannot look for php-fpm: %v", err)
-		return nil
-	}
-	for _, pid := range options.MasterPIDs {
-		if !slices.ContainsFunc(masters, func(m process) bool { return m.pid == pid }) {
-			c.skip("Pass the PID that `pgrep -f 'php-fpm: master'` prints, as root.", "process %d is not a running php-fpm master", pid)
-		}
-	}
-	if len(options.MasterPIDs) > 0 {
-		masters = slices.DeleteFunc(masters, func(m process) bool { return !slices.Contains(options.MasterPIDs, m.pid) })
-	} else if len(masters) == 0 {
-		c.skip("Start php-fpm, or run coatcheck doctor as root on the host or in the container where it runs.", "no running php-fpm was found")
-	}
-	for _, master := range masters {
-		inodes, err := master.listSockets()
-		if err != nil {
-			c.skip("Run coatcheck doctor as root, with CAP_SYS_PTRACE in a container.", "cannot inspect php-fpm process %d: %v", master.pid, err)
-			continue
-		}
-		before := len(pools)
-		for _, inode := range inodes {
-			if address, ok := listeners[inode]; ok {
-				pools = append(pools, &pool{master: master, inode: inode, address: address})
-			}
-		}
-		if len(pools) == before {
-			c.skip("Run coatcheck doctor in its container.", "php-fpm process %d has no listener in this network namespace", master.pid)
-		}
-	}
-	return pools
-}
-
-// dropStatusListeners removes the hidden pools that php-fpm creates for pm.status_listen.
-func dropStatusListeners(pools []*pool) []*pool {
-	return slices.DeleteFunc(slices.Clone(pools), func(p *pool) bool {
-		return slices.ContainsFunc(pools, func(owner *pool) bool {
-			return owner.master.pid == p.master.pid && owner.worker.title+"_status" == p.worker.title
-		})
-	})
-}
-
-func (p *pool) describe() string {
-	if p.worker.pid == 0 {
-		return "pool at " + p.address
-	}
-	return fmt.Sprintf("pool %s (user %s) at %s", strings.TrimPrefix(p.worker.title, workerTitle), p.worker.userName(), p.address)
-}
+func (p *pool) describe() string { return fmt.Sprintf("pool %s (user %s)", p.address, p.user.name) }
 
 func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*pool) {
 	begin := func(name string) check { return r.begin(name, p.describe()) }
@@ -113,11 +52,11 @@ func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*poo
 	const unchecked = "its handler, save_path, socket, version and namespace were not checked: %v"
 	switch {
 	case errors.Is(p.err, errProbeRejected):
-		begin("probe").skip(fmt.Sprintf("Pass --probe-dir %s=DIRECTORY, with a directory inside the pool's open_basedir. "+
-			"If it has none, its error log has the reason.", p.address), unchecked, p.err)
+		begin("probe").skip(fmt.Sprintf("Pass --probe-dir %s=DIRECTORY, with a directory that only root or the pool's user controls, and that "+
+			"the pool sees despite open_basedir, chroot and PrivateTmp=. Otherwise, its error log has the reason.", p.address), unchecked, p.err)
 		return
 	case p.err != nil:
-		begin("probe").skip("Run coatcheck doctor as root, and check that the pool has an idle worker (pm.max_children) "+
+		begin("probe").skip("Run coatcheck doctor as root, and check the address, that the pool has an idle worker (pm.max_children) "+
 			"and that listen.allowed_clients includes this host.", unchecked, p.err)
 		return
 	}
@@ -232,70 +171,44 @@ func (p *pool) checkSocket(c check, options Options) {
 	}
 }
 
-// suggestAccess returns the fix for a socket to which the pool's user may not connect.
+// suggestAccess returns the fix for a socket to which the pool's user may not connect. The pool
+// chooses the path, so no command is suggested unless it is one of the daemon's. Nor is joining any
+// group but clientGroup: that of the web server, for example, can run code in every pool.
 func (p *pool) suggestAccess(socket string) string {
 	info, err := os.Stat(socket)
-	if err != nil || p.worker.pid == 0 {
-		return "Add the pool's user to the socket's group, make the socket's directory accessible to it, and restart php-fpm."
+	if err != nil || !slices.Contains(p.daemonSockets, socket) {
+		return "Check that coatcheck.socket and session.save_path name a socket of the daemon that is meant for this site."
 	}
 	for directory := filepath.Dir(socket); directory != filepath.Dir(directory); directory = filepath.Dir(directory) {
-		if info, err := os.Stat(directory); err == nil && !p.worker.isPermitted(info, searchPermission) {
+		if info, err := os.Stat(directory); err == nil && !p.user.isPermitted(info, searchPermission) {
 			return fmt.Sprintf("Run `chmod o+x %s`.", directory)
 		}
 	}
-	gid := strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Gid))
+	if p.user.isPermitted(info, writePermission) {
+		return "The socket's mode permits access. Reload php-fpm if the user has just joined its group, or look for a denial by AppArmor, SELinux or an ACL."
+	}
+	join := fmt.Sprintf("`usermod -aG %s %s` and restart php-fpm. To keep the site's values and locks apart, give it a tenant with its own socket instead.",
+		clientGroup, p.user.name)
 	const groupWrite = 0o020
-	if gid == "0" || info.Mode()&groupWrite == 0 {
-		return fmt.Sprintf("Set socket_group = %q and socket_mode = \"0660\" in coatcheck.toml (group and mode for a tenant), and SocketGroup= "+
-			"with `systemctl edit coatcheck.socket`. Then run `systemctl restart coatcheck.socket coatcheck.service`.", lookupGroup(p.worker.groups[0]))
+	group, err := user.LookupGroupId(strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Gid)))
+	if err == nil && group.Name == clientGroup && info.Mode()&groupWrite != 0 {
+		return "Run " + join
 	}
-	if p.worker.isPermitted(info, writePermission) {
-		return "The socket's mode permits access, so look for a denial by AppArmor, SELinux or an ACL."
-	}
-	return fmt.Sprintf("Run `usermod -aG %s %s` and restart php-fpm. To keep the site out of that group, give it a tenant with its own socket.",
-		lookupGroup(gid), p.worker.userName())
-}
-
-const (
-	searchPermission fs.FileMode = 1
-	writePermission  fs.FileMode = 2
-)
-
-// isPermitted reports whether a file's mode grants a permission to the process.
-func (p process) isPermitted(info fs.FileInfo, permission fs.FileMode) bool {
-	owner := info.Sys().(*syscall.Stat_t)
-	switch {
-	case strconv.Itoa(int(owner.Uid)) == p.uid:
-		permission <<= 6
-	case slices.Contains(p.groups, strconv.Itoa(int(owner.Gid))):
-		permission <<= 3
-	}
-	return info.Mode()&permission != 0
-}
-
-func lookupGroup(gid string) string {
-	if group, err := user.LookupGroupId(gid); err == nil {
-		return group.Name
-	}
-	return gid
+	return fmt.Sprintf("If the socket is meant for this site, give it a dedicated group: run `groupadd --force --system %[1]s`, set socket_group = %[1]q and "+
+		"socket_mode = \"0660\" in coatcheck.toml (group and mode for a tenant) and SocketGroup= with `systemctl edit coatcheck.socket`, "+
+		"and run `systemctl restart coatcheck.socket coatcheck.service`. Then run %s", clientGroup, join)
 }
 
 func (p *pool) checkVersion(c check) {
-	const fix = "Install the same release of coatcheck and php-coatcheck, then restart coatcheck and php-fpm in that order."
 	extension := p.settings.Extension
-	replaced, mapsErr := p.master.hasReplacedExtension()
 	status, statusErr := p.daemon.decodeStatus()
 	switch {
 	case p.settings.Exception == `Coatcheck\ProtocolException` && statusErr == nil:
-		c.fail(fix, "extension %s is incompatible with daemon %s", extension, status.Version)
-	case replaced:
-		c.warn("Reload php-fpm.", "coatcheck.so has been replaced since php-fpm loaded version %s", extension)
+		c.fail(fixVersions, "extension %s is incompatible with daemon %s", extension, status.Version)
 	case statusErr != nil:
 		c.skip("Resolve the socket finding first.", "extension %s was not compared with the daemon, which the probe did not reach", extension)
 	case status.Version != extension:
-		c.warn(fix, "the extension is version %s, but the daemon is version %s", extension, status.Version)
-	case mapsErr != nil:
-		c.skip(fixRunAsRoot, "cannot tell whether php-fpm has loaded the installed extension: %v", mapsErr)
+		c.warn(fixVersions, "the extension is version %s, but the daemon is version %s", extension, status.Version)
 	default:
 		c.pass("extension %s matches the daemon", extension)
 	}

@@ -13,13 +13,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"syscall"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -37,12 +37,12 @@ const extensionWait = 5 * time.Second
 // errProbeRejected means that the pool responded without running the script.
 var errProbeRejected = errors.New("the pool did not run the probe script")
 
-// pool is a listening socket of a php-fpm master, and what the probe found out about it.
+// pool is a pool that the operator has named, and what the probe found out about it. The pool's user
+// can forge all of the latter.
 type pool struct {
-	master  process
-	inode   uint64
-	address string
-	worker  process // the zero value if none was found
+	address       string
+	user          account
+	daemonSockets []string
 
 	err      error // why the fields below are not set
 	settings settings
@@ -53,7 +53,6 @@ type pool struct {
 
 // settings is the effective configuration of a pool.
 type settings struct {
-	PID       int    `json:"pid"` // 0 if getmypid is disabled
 	PHP       string `json:"php"`
 	Extension string `json:"extension"` // the version; empty if it is not loaded
 	Handler   string `json:"handler"`
@@ -97,58 +96,36 @@ func statusFrames() string {
 	return base64.StdEncoding.EncodeToString(hello) + "," + base64.StdEncoding.EncodeToString(request)
 }
 
-// probe fills in the pool's fields.
-func (p *pool) probe(ctx context.Context, options Options) {
-	// The first request makes an ondemand pool start a worker, whose root directory can then be used.
-	p.findWorker()
-	hadWorker := p.worker.pid != 0
-	p.err = p.runProbe(ctx, options)
-	p.findWorker()
-	if errors.Is(p.err, errProbeRejected) && !hadWorker && p.worker.pid != 0 {
-		p.err = p.runProbe(ctx, options)
+// probe fills in the pool's fields, with only the privileges of the pool's user. That user often may
+// not connect to the pool's socket, which belongs to the web server. Root then sends the request, but
+// only for a script that no other user can change.
+func (p *pool) probe(ctx context.Context, options Options) error {
+	run := func() error { return p.runProbe(ctx, options) }
+	if os.Geteuid() != 0 {
+		return run()
 	}
-}
-
-// findWorker looks for the worker that ran the probe, or any that has the pool's socket. The latter
-// needs CAP_SYS_PTRACE, and the former getmypid.
-func (p *pool) findWorker() {
-	workers, _ := listProcesses(workerTitle) // /proc was readable when the master was found
-	for _, w := range workers {
-		if w.parent != p.master.pid {
-			continue
-		}
-		inodes, _ := w.listSockets()
-		if w.pid == p.settings.PID || slices.Contains(inodes, p.inode) {
-			p.worker = w
-			return
-		}
+	if err := p.user.run(run); !errors.Is(err, fs.ErrPermission) {
+		return err
 	}
+	return run()
 }
 
 func (p *pool) runProbe(ctx context.Context, options Options) error {
-	parent := cmp.Or(options.ProbeDirs[p.address], "/tmp")
-	// Going through /proc reaches a private /tmp or a chroot.
-	root, err := os.OpenRoot(p.worker.path("root/") + parent)
-	if p.worker.pid == 0 || errors.Is(err, fs.ErrPermission) {
-		root, err = os.OpenRoot(p.master.path("root/") + parent)
-	}
+	// Whoever could replace the script could run code in the pool.
+	parent, err := fsutil.ResolveTrusted(cmp.Or(options.ProbeDirs[p.address], "/tmp"))
 	if err != nil {
 		return fmt.Errorf("%w: %w", errProbeRejected, err)
 	}
-	defer root.Close()
-	directory := "coatcheck-doctor-" + rand.Text()
-	if err := root.Mkdir(directory, 0o700); err != nil {
-		return fmt.Errorf("%w: write to %s: %w", errProbeRejected, parent, err)
+	outer := filepath.Join(parent, "coatcheck-doctor-"+rand.Text())
+	if err := os.Mkdir(outer, 0o700); err != nil {
+		return fmt.Errorf("%w: %w", errProbeRejected, err)
 	}
-	defer func() {
-		if err := root.RemoveAll(directory); err != nil {
-			p.cleanupErr = fmt.Errorf("remove %s: %w", filepath.Join(parent, directory), err)
-		}
-	}()
-	if err := installProbe(root, directory); err != nil {
-		return fmt.Errorf("%w: write to %s: %w", errProbeRejected, parent, err)
+	defer func() { p.cleanupErr = errors.Join(p.cleanupErr, os.RemoveAll(outer)) }()
+	directory, err := installProbe(outer)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errProbeRejected, err)
 	}
-	s := script{fastcgi.Pool{Address: p.address}, filepath.Join(parent, directory), options.Timeout}
+	s := script{pool: fastcgi.Pool{Address: p.address}, directory: directory, timeout: options.Timeout}
 	if err := s.run(ctx, map[string]string{"COATCHECK_PROBE": "settings"}, &p.settings); err != nil {
 		return err
 	}
@@ -156,25 +133,21 @@ func (p *pool) runProbe(ctx context.Context, options Options) error {
 	return err
 }
 
-// installProbe writes the probe's files and makes them readable regardless of the umask. The owner of
-// the parent directory could replace the directory, so modes are set through descriptors, and no
-// existing file is opened for writing.
-func installProbe(root *os.Root, directory string) error {
+// installProbe writes the probe's files to a new directory in outer, readable regardless of the
+// umask. Its name is secret, because a pool with a private /tmp would run whatever another user has
+// put at the same path there.
+func installProbe(outer string) (directory string, err error) {
+	directory = filepath.Join(outer, rand.Text())
+	if err := os.Mkdir(directory, 0o700); err != nil {
+		return "", err
+	}
 	for name, content := range map[string]string{"probe.php": probeScript, ".user.ini": probeINI} {
-		file, err := root.OpenFile(filepath.Join(directory, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
-		if err != nil {
-			return err
-		}
-		_, err = file.WriteString(content)
-		if err := errors.Join(err, file.Chmod(0o644), file.Close()); err != nil {
-			return err
+		path := filepath.Join(directory, name)
+		if err := errors.Join(os.WriteFile(path, []byte(content), 0o644), os.Chmod(path, 0o644)); err != nil {
+			return "", err
 		}
 	}
-	dir, err := root.OpenFile(directory, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Chmod(0o755), dir.Close())
+	return directory, errors.Join(os.Chmod(directory, 0o755), os.Chmod(outer, 0o711))
 }
 
 // script is an installed probe.
@@ -190,7 +163,7 @@ func (s script) run(ctx context.Context, params map[string]string, result any) e
 	params["DOCUMENT_ROOT"] = s.directory // php-fpm ignores .user.ini without it
 	output, err := s.pool.RunScript(ctx, filepath.Join(s.directory, "probe.php"), params)
 	if errors.Is(err, fastcgi.ErrStatus) {
-		return fmt.Errorf("%w in %s: %w", errProbeRejected, filepath.Dir(s.directory), err)
+		return fmt.Errorf("%w in %s: %w", errProbeRejected, filepath.Dir(filepath.Dir(s.directory)), err)
 	}
 	if err != nil {
 		return err

@@ -12,7 +12,6 @@ $task = $_SERVER['COATCHECK_PROBE'] ?? exit;
 
 $readSettings = static function (): array {
     $result = [
-        'pid' => function_exists('getmypid') ? getmypid() : 0,
         'php' => PHP_VERSION,
         'extension' => (string) phpversion('coatcheck'),
         'handler' => (string) ini_get('session.save_handler'),

@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/yookoala/gofast"
@@ -117,7 +118,8 @@ func sendRequest(ctx context.Context, address, path string, params map[string]st
 	// gofast sets no I/O deadlines, so only closing the connection interrupts it.
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	client, err := gofast.SimpleClientFactory(func() (net.Conn, error) { return conn, nil })()
+	limited := &limitedConn{Conn: conn, remaining: maxResponseBytes}
+	client, err := gofast.SimpleClientFactory(func() (net.Conn, error) { return limited, nil })()
 	if err != nil {
 		return nil, err
 	}
@@ -140,6 +142,8 @@ func sendRequest(ctx context.Context, address, path string, params map[string]st
 	response := responseBuffer{header: make(http.Header)}
 	err = pipe.WriteTo(&response, io.Discard)
 	switch {
+	case limited.exceeded.Load():
+		return nil, errResponseTooLarge
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("no worker responded: %w", ctx.Err())
 	case err != nil:
@@ -150,6 +154,28 @@ func sendRequest(ctx context.Context, address, path string, params map[string]st
 		return nil, errors.New("empty response")
 	}
 	return response.Bytes(), nil
+}
+
+// maxResponseBytes leaves room for the status of some 10,000 workers.
+const maxResponseBytes = 8 << 20
+
+var errResponseTooLarge = errors.New("the response is too large")
+
+// limitedConn keeps a pool from exhausting the memory of its client.
+type limitedConn struct {
+	net.Conn
+	remaining int
+	exceeded  atomic.Bool
+}
+
+func (c *limitedConn) Read(p []byte) (int, error) {
+	if c.remaining <= 0 {
+		c.exceeded.Store(true)
+		return 0, errResponseTooLarge
+	}
+	n, err := c.Conn.Read(p)
+	c.remaining -= n
+	return n, err
 }
 
 // responseBuffer is the http.ResponseWriter that gofast writes to.

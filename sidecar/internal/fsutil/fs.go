@@ -2,6 +2,7 @@ package fsutil
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -58,8 +59,27 @@ type File interface {
 // OS is the operating system's file system.
 type OS struct{}
 
-// OpenDir implements FS.
-func (OS) OpenDir(path string) (Dir, error) { return wrapRoot(os.OpenRoot(path)) }
+// OpenDir implements FS. It follows the symbolic links that [Open] follows.
+func (OS) OpenDir(path string) (Dir, error) {
+	verified, err := Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer verified.Close()
+	root, err := os.OpenRoot(path)
+	if err != nil {
+		return nil, err
+	}
+	want, wantErr := verified.Stat()
+	got, gotErr := root.Stat(".")
+	if err = errors.Join(wantErr, gotErr); err == nil && !os.SameFile(want, got) {
+		err = fmt.Errorf("%s was replaced while it was being opened", path)
+	}
+	if err != nil {
+		return nil, errors.Join(err, root.Close())
+	}
+	return osDir{root}, nil
+}
 
 type osDir struct{ *os.Root }
 

@@ -2,7 +2,6 @@ package fsutil
 
 import (
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"slices"
@@ -12,11 +11,17 @@ import (
 // ReadSecret reads a file that holds a secret, following symbolic links. The file must belong to
 // root or to the process's user and be inaccessible to others, except that root may grant the
 // process read access through the group. See docs/decisions/service.md.
-func ReadSecret(path string) ([]byte, error) { return readSecret(path, checkSecret) }
+func ReadSecret(path string) ([]byte, error) { return readSecret(path, os.Open, checkSecret) }
 
 // ReadSecretAsOperator is like ReadSecret, except that root accepts any file that a daemon running
-// as its owner, or in its group, would accept. Commands use it to read the daemon's files.
-func ReadSecretAsOperator(path string) ([]byte, error) { return readSecret(path, checkOperatorSecret) }
+// as its owner, or in its group, would accept. Commands use it to read the daemon's files. It
+// accepts only the paths that [Open] accepts.
+func ReadSecretAsOperator(path string) ([]byte, error) {
+	return readSecret(path, Open, checkOperatorSecret)
+}
+
+// MaxSecretBytes limits the size of a file with secrets.
+const MaxSecretBytes = 1 << 20
 
 func checkOperatorSecret(mode fs.FileMode, owner, euid int, inGroup bool) error {
 	if euid == 0 {
@@ -25,8 +30,8 @@ func checkOperatorSecret(mode fs.FileMode, owner, euid int, inGroup bool) error 
 	return checkSecret(mode, owner, euid, inGroup)
 }
 
-func readSecret(path string, check func(mode fs.FileMode, owner, euid int, inGroup bool) error) ([]byte, error) {
-	f, err := os.Open(path)
+func readSecret(path string, open func(string) (*os.File, error), check func(mode fs.FileMode, owner, euid int, inGroup bool) error) ([]byte, error) {
+	f, err := open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +49,7 @@ func readSecret(path string, check func(mode fs.FileMode, owner, euid int, inGro
 	if err := check(info.Mode().Perm(), int(st.Uid), os.Geteuid(), inGroup); err != nil {
 		return nil, fmt.Errorf("%s %w", path, err)
 	}
-	return io.ReadAll(f)
+	return ReadLimited(f, MaxSecretBytes)
 }
 
 // checkSecret checks a file that the user euid has opened. If that user is neither root nor in the

@@ -10,11 +10,12 @@ import (
 	"net/url"
 	"os"
 	"os/user"
-	"path/filepath"
 	"strconv"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // Open returns the store for an address in session.save_path syntax. The caller must close it.
@@ -142,19 +143,24 @@ func openFiles(path string, php PHP) (Store, error) {
 	if dir == "" {
 		dir = os.TempDir()
 	}
-	info, err := os.Stat(dir)
+	opened, err := fsutil.Open(dir)
+	if errors.Is(err, fsutil.ErrUntrusted) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w; %w", err, errUnsupportedAddress)
+	}
+	defer opened.Close()
+	info, err := opened.Stat()
+	if err != nil {
+		return nil, err
 	}
 	if !info.IsDir() {
 		return nil, fmt.Errorf("%s is not a directory; %w", dir, errUnsupportedAddress)
 	}
 	depth, _ := strconv.Atoi(path[:max(0, strings.IndexByte(path, ';'))])
-	if dir, err = filepath.EvalSymlinks(dir); err != nil {
-		return nil, err
-	}
 	f := &fileStore{
-		dir: dir, depth: depth, php: php, gid: -1,
+		dir: opened.Name(), depth: depth, php: php, gid: -1,
 		staged: make(map[string]string), modified: make(map[string]struct{}),
 	}
 	if f.uid, err = strconv.Atoi(php.User); err == nil {

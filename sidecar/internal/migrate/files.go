@@ -2,9 +2,9 @@ package migrate
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 )
 
@@ -30,6 +31,7 @@ type fileStore struct {
 
 	staged   map[string]string   // temporary files that Close renames, by session ID
 	modified map[string]struct{} // directories that Close syncs
+	current  *os.File            // the directory that openDir returned last
 }
 
 func (f *fileStore) String() string { return "directory " + f.dir }
@@ -42,14 +44,74 @@ func (f *fileStore) path(id string) string {
 	return filepath.Join(append(parts, f.php.filePrefix()+id)...)
 }
 
+// openDir returns a directory that stays open until the next call. All files are accessed relative
+// to one, because the site could redirect a path with a symbolic link at any time.
+func (f *fileStore) openDir(path string) (fd int, err error) {
+	if f.current == nil || f.current.Name() != path {
+		dir, err := fsutil.Open(path)
+		if err != nil {
+			return 0, err
+		}
+		f.closeDir()
+		f.current = dir
+	}
+	return int(f.current.Fd()), nil
+}
+
+func (f *fileStore) closeDir() {
+	if f.current != nil {
+		f.current.Close()
+		f.current = nil
+	}
+}
+
+// openFile never follows a symbolic link at path, and never blocks on a FIFO.
+func (f *fileStore) openFile(path string, flags int) (*os.File, error) {
+	dir, err := f.openDir(filepath.Dir(path))
+	if err != nil {
+		return nil, err
+	}
+	fd, err := unix.Openat(dir, filepath.Base(path), flags|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return nil, os.NewSyscallError("open", err)
+	}
+	return os.NewFile(uintptr(fd), path), nil
+}
+
+func (f *fileStore) removeFile(path string) error {
+	dir, err := f.openDir(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	return os.NewSyscallError("remove", unix.Unlinkat(dir, filepath.Base(path), 0))
+}
+
+// renameFile renames a file within its directory.
+func (f *fileStore) renameFile(from, to string) error {
+	dir, err := f.openDir(filepath.Dir(from))
+	if err != nil {
+		return err
+	}
+	return os.NewSyscallError("rename", unix.Renameat(dir, filepath.Base(from), dir, filepath.Base(to)))
+}
+
+func listDirectory(path string) ([]fs.DirEntry, error) {
+	dir, err := fsutil.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	return dir.ReadDir(0)
+}
+
 func (f *fileStore) Each(ctx context.Context, skipped Tally, visit func(Session) error) error {
 	return f.walk(ctx, f.dir, f.depth, skipped, visit)
 }
 
 // walk reads the sessions that are depth levels below dir. Like PHP, it follows symlinks to
-// directories, but not to session files.
+// directories, within the limits of [fsutil.Open], but not to session files.
 func (f *fileStore) walk(ctx context.Context, dir string, depth int, skipped Tally, visit func(Session) error) error {
-	entries, err := os.ReadDir(dir)
+	entries, err := listDirectory(dir)
 	if err != nil {
 		return err
 	}
@@ -95,8 +157,6 @@ func (f *fileStore) redactError(action, id string, err error) error {
 	}
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = os.NewSyscallError(pathErr.Op, pathErr.Err)
-	} else if linkErr, ok := errors.AsType[*os.LinkError](err); ok {
-		err = os.NewSyscallError(linkErr.Op, linkErr.Err)
 	}
 	return fmt.Errorf("%s session %s in %s: %w", action, command.HandleOf(id), f.dir, err)
 }
@@ -108,7 +168,7 @@ func (f *fileStore) Get(ctx context.Context, id string) (*Session, error) {
 
 // readFile takes a shared lock, so that it never sees a partial write by PHP.
 func (f *fileStore) readFile(ctx context.Context, id string, skipped Tally) (*Session, error) {
-	file, err := os.OpenFile(f.path(id), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	file, err := f.openFile(f.path(id), unix.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
 		skipped[Expired]++
 		return nil, nil
@@ -144,7 +204,11 @@ func (f *fileStore) readFile(ctx context.Context, id string, skipped Tally) (*Se
 		}
 		return nil, nil
 	}
-	data, err := io.ReadAll(file)
+	data, err := fsutil.ReadLimited(file, f.php.maxSessionBytes())
+	if errors.Is(err, fsutil.ErrTooLarge) {
+		skipped[TooLarge]++
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -172,7 +236,7 @@ func (f *fileStore) Put(_ context.Context, s Session) error {
 // stageFile writes a temporary file, which Close makes durable.
 func (f *fileStore) stageFile(s Session) error {
 	dir := filepath.Dir(f.path(s.ID))
-	file, err := os.CreateTemp(dir, ".coatcheck-export-")
+	file, err := f.openFile(filepath.Join(dir, ".coatcheck-export-"+rand.Text()), unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
 	if err != nil {
 		return err
 	}
@@ -182,10 +246,10 @@ func (f *fileStore) stageFile(s Session) error {
 	err = errors.Join(err, unix.Futimes(int(file.Fd()), []unix.Timeval{modTime, modTime}))
 	err = errors.Join(err, file.Chown(f.uid, f.gid), platform.PrepareBulkSync(file), file.Close())
 	if previous, ok := f.staged[s.ID]; ok && err == nil {
-		err = os.Remove(previous)
+		err = f.removeFile(previous)
 	}
 	if err != nil {
-		return errors.Join(err, os.Remove(file.Name()))
+		return errors.Join(err, f.removeFile(file.Name()))
 	}
 	f.staged[s.ID] = file.Name()
 	f.modified[dir] = struct{}{}
@@ -193,7 +257,7 @@ func (f *fileStore) stageFile(s Session) error {
 }
 
 func (f *fileStore) Delete(_ context.Context, id string) error {
-	err := os.Remove(f.path(id))
+	err := f.removeFile(f.path(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -204,13 +268,14 @@ func (f *fileStore) Delete(_ context.Context, id string) error {
 // Close syncs the staged files before it renames them, so that a power failure leaves either the
 // old or the new version of each session.
 func (f *fileStore) Close() error {
+	defer f.closeDir()
 	err := f.syncModified()
 	for id, temporary := range f.staged {
 		if err == nil {
-			err = f.redactError("write", id, os.Rename(temporary, f.path(id)))
+			err = f.redactError("write", id, f.renameFile(temporary, f.path(id)))
 		}
 		if err != nil {
-			os.Remove(temporary) // the first error is the one to report
+			_ = f.removeFile(temporary) // the first error is the one to report
 		}
 	}
 	clear(f.staged)

@@ -51,6 +51,9 @@ type PHP struct {
 	// no session is discarded or prolonged on that assumption: see UnknownLifetime.
 	Lifetime time.Duration
 	User     string // name or UID of the owner of session files
+	// MaxSessionBytes is the size beyond which a session is counted as TooLarge without being read.
+	// If it is 0, the largest possible limits.max_frame applies.
+	MaxSessionBytes int
 }
 
 func (p PHP) lifetime() time.Duration {
@@ -147,3 +150,5 @@ func unserializeString(value []byte) (data []byte, ok bool) {
 	data, ok = bytes.CutSuffix(value[len(header[0]):], []byte(`";`))
 	return data, ok && string(header[1]) == strconv.Itoa(len(data))
 }
+
+func (p PHP) maxSessionBytes() int { return cmp.Or(p.MaxSessionBytes, 256<<20) }

@@ -23,7 +23,13 @@ type History struct {
 func LoadHistory(dir, identity string) (*History, error) {
 	digest := sha256.Sum256([]byte(identity))
 	h := &History{Path: filepath.Join(dir, fmt.Sprintf("migration-%x", digest[:8])), entries: make(map[string]struct{})}
+	if err := checkClosestExisting(dir); err != nil {
+		return nil, err
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	if err := checkClosestExisting(h.Path); err != nil {
 		return nil, err
 	}
 	text, err := os.ReadFile(h.Path)
@@ -34,6 +40,19 @@ func LoadHistory(dir, identity string) (*History, error) {
 		h.entries[entry] = struct{}{}
 	}
 	return h, nil
+}
+
+// checkClosestExisting returns an error if another user could forge root's history, which decides
+// what a migration deletes.
+func checkClosestExisting(path string) error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) && path != filepath.Dir(path) {
+		return checkClosestExisting(filepath.Dir(path))
+	}
+	_, err := fsutil.ResolveTrusted(path)
+	return err
 }
 
 // Save persists the history.

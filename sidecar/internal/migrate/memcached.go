@@ -124,6 +124,11 @@ func (m *memcachedStore) readItem(ctx context.Context, id string, skipped Tally)
 		if _, err := fmt.Sscanf(line, "VA %d t%d f%d", &size, &ttlSeconds, &flags); err != nil || size < 0 || size > maxItemSize {
 			return fmt.Errorf("%w: %.100q", errUnexpectedResponse, line)
 		}
+		if size > m.php.maxSessionBytes() {
+			skipped[TooLarge]++
+			_, err := r.Discard(size + 2)
+			return err
+		}
 		var expires time.Time
 		if ttlSeconds >= 0 {
 			// TTLs have one-second resolution. Round down, so that a stale session never appears

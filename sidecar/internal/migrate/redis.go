@@ -65,10 +65,14 @@ func escapeGlob(text string) string {
 // concurrent write then makes the session appear older than it is, and the next pass copies it
 // again.
 func (r *redisStore) readSessions(ctx context.Context, ids []string, skipped Tally) ([]Session, error) {
+	ids, err := r.dropOversized(ctx, ids, skipped)
+	if err != nil {
+		return nil, err
+	}
 	ttls := make([]*redis.DurationCmd, len(ids))
 	data := make([]*redis.StringCmd, len(ids))
 	start := time.Now()
-	_, err := r.client.Pipelined(ctx, func(p redis.Pipeliner) error {
+	_, err = r.client.Pipelined(ctx, func(p redis.Pipeliner) error {
 		for i, id := range ids {
 			ttls[i] = p.PTTL(ctx, r.prefix+id)
 			if r.php.isSessionID(id) {
@@ -110,6 +114,28 @@ func (r *redisStore) readSessions(ctx context.Context, ids []string, skipped Tal
 		}
 	}
 	return found, nil
+}
+
+// dropOversized returns ids without the sessions that are too large to be copied.
+func (r *redisStore) dropOversized(ctx context.Context, ids []string, skipped Tally) (kept []string, err error) {
+	sizes := make([]*redis.IntCmd, len(ids))
+	_, err = r.client.Pipelined(ctx, func(p redis.Pipeliner) error {
+		for i, id := range ids {
+			sizes[i] = p.StrLen(ctx, r.prefix+id)
+		}
+		return nil
+	})
+	if err != nil && !isNoSession(err) {
+		return nil, fmt.Errorf("read the sizes of sessions: %w", err)
+	}
+	for i, id := range ids {
+		if r.php.isSessionID(id) && sizes[i].Val() > int64(r.php.maxSessionBytes()) {
+			skipped[TooLarge]++
+		} else {
+			kept = append(kept, id)
+		}
+	}
+	return kept, nil
 }
 
 // isNoSession reports whether a GET error means that the key is missing or is not a string.

@@ -1,11 +1,14 @@
 package migrate
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
 // defaultDirectory is the session.save_path that Debian and Ubuntu compile into PHP.
@@ -42,6 +45,19 @@ func SessionPrefix(savePath, prefix string) (string, error) {
 		return directory, nil
 	}
 	return directory + "//" + prefix, nil
+}
+
+// CheckSavePath returns an error if a site's symbolic link would make root select the namespace of
+// another site. The directory need not exist.
+func CheckSavePath(savePath string) error {
+	dir, err := fsutil.Open(filesOptions.ReplaceAllString(savePath, ""))
+	if errors.Is(err, fsutil.ErrUntrusted) {
+		return err
+	}
+	if err == nil {
+		return dir.Close()
+	}
+	return nil
 }
 
 // SavePathFor is the inverse of SessionPrefix. It never returns an empty path, whose namespace

@@ -80,7 +80,7 @@ func shutDownSocket(socket syscall.RawConn, how int) {
 
 func forEachDirectory(paths []string, visit func(*os.File) error) error {
 	for _, path := range paths {
-		dir, err := os.Open(path)
+		dir, err := os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY, 0) // a FIFO in its place would block
 		if err != nil {
 			return err
 		}

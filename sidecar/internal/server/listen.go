@@ -7,8 +7,11 @@ import (
 	"net"
 	"os"
 	"os/user"
+	"path/filepath"
 	"strconv"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 )
@@ -20,17 +23,25 @@ type SocketPermissions struct {
 	Group string // name or GID; defaults to the daemon's group
 }
 
-// checkSocketPath returns an error unless path is unused or a stale socket.
-func checkSocketPath(path string) error {
+// CheckSocketPath returns an error unless path is a socket or one can be created there. An existing
+// socket needs no writable directory, because systemd may have created it.
+func CheckSocketPath(path string) (exists bool, err error) {
 	info, err := os.Lstat(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return false, describeSocketError(path, unix.Access(filepath.Dir(path), unix.W_OK|unix.X_OK))
+	case err != nil:
+		return false, fmt.Errorf("stat socket %s: %w", path, err)
+	case info.Mode().Type() != fs.ModeSocket:
+		return false, fmt.Errorf("socket %s: the path exists and is not a socket; remove it or choose another path", path)
 	}
-	if err != nil {
-		return fmt.Errorf("stat socket %s: %w", path, err)
-	}
-	if info.Mode().Type() != fs.ModeSocket {
-		return fmt.Errorf("socket %s: the path exists and is not a socket; remove it or choose another path", path)
+	return true, nil
+}
+
+// checkUnused returns an error unless path is free or a stale socket.
+func checkUnused(path string) error {
+	if exists, err := CheckSocketPath(path); err != nil || !exists {
+		return err
 	}
 	c, err := net.Dial("unix", path)
 	if err == nil {
@@ -46,7 +57,7 @@ func checkSocketPath(path string) error {
 // ListenUnix listens on a Unix socket, replacing a stale socket file. It fails if path is in use or
 // is not a socket. Closing the listener does not remove the file.
 func ListenUnix(path string, perms SocketPermissions) (net.Listener, error) {
-	if err := checkSocketPath(path); err != nil {
+	if err := checkUnused(path); err != nil {
 		return nil, err
 	}
 	l, err := createSocket(path, perms)

@@ -123,6 +123,24 @@ type Details struct {
 	Disk           *Disk    `json:"disk"`             // nil without a journal
 	Locks          []Lock   `json:"locks"`            // most contended first; at most MaxLocks
 	History        []Sample `json:"history"`          // the last hour, oldest first
+	Sockets        []string `json:"sockets"`          // of all tenants
+	Clients        []Client `json:"clients"`
+}
+
+// The values of Client.Product.
+const (
+	ProductExtension = "php-coatcheck"
+	ProductComposer  = "coatcheck-client"
+)
+
+// Client is the latest handshake of a user's PHP clients. The kernel reports UID. The client chooses
+// Product, Version and SAPI, which are therefore only for display.
+type Client struct {
+	Tenant  string `json:"tenant"`
+	UID     int    `json:"uid"`
+	Product string `json:"product"`
+	Version string `json:"version"`
+	SAPI    string `json:"sapi"`
 }
 
 // Disk describes the file system of the data directory.

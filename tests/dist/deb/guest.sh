@@ -135,7 +135,9 @@ test_migrating_back() {
 }
 
 test_doctor() {
-    coatcheck doctor >doctor.log 2>&1 || die "coatcheck doctor exited with $?: $(cat doctor.log)"
+    assert_equal "the socket's group" "$(stat -c %G /run/coatcheck/coatcheck.sock)" coatcheck-clients
+    coatcheck doctor --pool unix:/run/php/php8.2-fpm.sock=www-data >doctor.log 2>&1 ||
+        die "coatcheck doctor exited with $?: $(cat doctor.log)"
     log 'coatcheck doctor finds no problem'
 }
 
@@ -290,6 +292,7 @@ test_purge() {
     list_files >after
     diff before after >purge.diff || die "purge did not restore the file system: $(cat purge.diff)"
     ! getent passwd coatcheck || die 'purge did not remove the user'
+    ! getent group coatcheck-clients || die 'purge did not remove the group'
     ! systemctl list-units --all --no-legend 'coatcheck.*' | grep . || die 'purge did not remove all units'
     log 'purge removes all files, units and the user'
 }

@@ -25,17 +25,18 @@ check_checksums() (
     assert_equal 'files without a checksum' "$(printf '%s\n' * | grep -vxFf <(cut -c 67- SHA256SUMS))" SHA256SUMS
 )
 
-# check_daemon FORMAT GROUP checks the files that were extracted to $work/FORMAT.
+# check_daemon FORMAT checks the files that were extracted to $work/FORMAT.
 check_daemon() {
     local root=$work/$1
     assert_equal "$1: version" "$("$root/usr/bin/coatcheck" --version)" "coatcheck version $version"
-    assert_line "$root/etc/coatcheck/coatcheck.toml" "socket_group = \"$2\""
+    assert_line "$root/etc/coatcheck/coatcheck.toml" 'socket_group = "coatcheck-clients"'
     diff -r --exclude copyright --exclude php.ini.example -I 'php.ini.example)' docs "$root/usr/share/doc/coatcheck"
     cmp php.ini.example "$root/usr/share/doc/coatcheck/php.ini.example"
     if [[ $1 == apk ]]; then
         [[ -x $root/etc/init.d/coatcheck && ! -e $root/usr/lib/systemd ]] || die 'apk: want an OpenRC service and no units'
     else
-        assert_line "$root/usr/lib/systemd/system/coatcheck.socket" "SocketGroup=$2"
+        assert_line "$root/usr/lib/systemd/system/coatcheck.socket" SocketGroup=coatcheck-clients
+        assert_line "$root/usr/lib/sysusers.d/coatcheck.conf" 'g coatcheck-clients -'
         [[ ! -e $root/etc/init.d ]] || die "$1: contains the OpenRC service"
     fi
 }
@@ -44,18 +45,18 @@ check_packages() {
     local rpm=dist/coatcheck-$version-1.$machine.rpm
     mkdir "$work"/{tar,deb,rpm,apk}
     tar -xzf "dist/coatcheck_${version}_linux_$architecture.tar.gz" -C "$work/tar"
-    check_daemon tar www-data
+    check_daemon tar
 
     dpkg-deb --extract "dist/coatcheck_${version}_$architecture.deb" "$work/deb"
-    check_daemon deb www-data
+    check_daemon deb
 
     rpm --dbpath "$work/rpmdb" --checksig --quiet "$rpm"
     rpm2archive - <"$rpm" | tar -xz -C "$work/rpm"
-    check_daemon rpm apache
+    check_daemon rpm
     assert_equal 'rpm: configuration files' "$(rpm --dbpath "$work/rpmdb" -qp --configfiles "$rpm")" /etc/coatcheck/coatcheck.toml
 
     tar --warning=no-unknown-keyword -xzf "dist/coatcheck_${version}_$machine.apk" -C "$work/apk"
-    check_daemon apk nobody
+    check_daemon apk
     assert_line "$work/apk/.PKGINFO" "pkgver = $version"
     cmp "$work/apk/.pre-install" tools/packaging/apk/coatcheck.preinst
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"os"
 	"strings"
 	"syscall"
@@ -9,32 +8,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/coatcheck/coatcheck/tools/dev/check"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
-
-// openPTY returns the master side of a new pseudo-terminal and the path of its slave side.
-func openPTY(t *testing.T) (*os.File, string) {
-	t.Helper()
-	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		check.SkipUnlessCI(t, "pseudo-terminals are unavailable: "+err.Error())
-	}
-	t.Cleanup(func() { master.Close() })
-	if err := unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0); err != nil {
-		t.Fatal(err)
-	}
-	n, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return master, fmt.Sprintf("/dev/pts/%d", n)
-}
 
 // The terminal delivers Ctrl-C to the whole foreground process group. Forwarding it would deliver a
 // second SIGINT, which many programs treat as a request to abort.
 func TestLockRun_DoesNotDuplicateTerminalSignals(t *testing.T) {
 	sh := newShell(t)
-	keyboard, path := openPTY(t)
+	keyboard, path := harness.OpenPTY(t)
 	tty, err := os.OpenFile(path, os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		t.Fatal(err)

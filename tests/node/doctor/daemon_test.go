@@ -3,7 +3,6 @@ package doctor
 import (
 	"crypto/rand"
 	"fmt"
-	"os"
 	"slices"
 	"syscall"
 	"testing"
@@ -14,7 +13,7 @@ import (
 // checkDaemon runs the doctor without any pool.
 func checkDaemon(t *testing.T, d *harness.Daemon) report {
 	t.Helper()
-	return runDoctor(t, d, os.Getpid())
+	return runDoctor(t, d, pools{})
 }
 
 func TestDoctor_CountsOnlyProtectedMemory(t *testing.T) {

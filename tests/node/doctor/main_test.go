@@ -7,7 +7,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -33,22 +34,31 @@ type report struct {
 	code int
 }
 
-func doctorCommand(d *harness.Daemon, pid int, args ...string) *exec.Cmd {
-	return exec.Command(harness.Binary, append([]string{"doctor", "--socket", d.Socket(), "--fpm-pid", strconv.Itoa(pid)}, args...)...)
+// pools is a php-fpm, and the arguments that name its pools.
+type pools struct {
+	*harness.Pool
+	args []string
 }
 
-// runDoctor checks a daemon and the php-fpm master with the given PID.
-func runDoctor(t *testing.T, d *harness.Daemon, pid int, args ...string) report {
-	t.Helper()
-	return runCommand(t, doctorCommand(d, pid, append(args, "--json")...))
+func doctorCommand(d *harness.Daemon, fpm pools, args ...string) *exec.Cmd {
+	return exec.Command(harness.Binary, slices.Concat([]string{"doctor", "--socket", d.Socket()}, fpm.args, args)...)
 }
+
+// runDoctor checks a daemon and the pools of fpm.
+func runDoctor(t *testing.T, d *harness.Daemon, fpm pools, args ...string) report {
+	t.Helper()
+	return runCommand(t, doctorCommand(d, fpm, append(args, "--json")...))
+}
+
+// socketAddress matches the address of a pool, which reports abbreviate to the name of its socket.
+var socketAddress = regexp.MustCompile(`pool unix:\S*/([\w-]+)\.sock`)
 
 // runCommand parses a report, and asserts what must hold for all of them.
 func runCommand(t *testing.T, cmd *exec.Cmd) report {
 	t.Helper()
 	output, _ := cmd.CombinedOutput()
 	r := report{t: t, code: cmd.ProcessState.ExitCode()}
-	if err := json.Unmarshal(output, &r); err != nil {
+	if err := json.Unmarshal(socketAddress.ReplaceAll(output, []byte("pool $1")), &r); err != nil {
 		t.Fatalf("%v: %s", err, output)
 	}
 	if strings.Contains(string(output), password) {
@@ -98,12 +108,24 @@ func poolSection(name, user string, lines ...string) string {
 	return fmt.Sprintf("[%s]\nlisten=DIR/%[1]s.sock\nuser=%s\npm=ondemand\npm.max_children=1\n%s", name, user, strings.Join(lines, "\n"))
 }
 
-// startPools starts php-fpm with the healthy pool "test" and the given sections.
-func startPools(t *testing.T, d *harness.Daemon, sections ...string) *harness.Pool {
+var sectionPattern = regexp.MustCompile(`listen=(.*)\nuser=(.*)`)
+
+// startPools starts php-fpm with the healthy pool "fpm" and the given sections.
+func startPools(t *testing.T, d *harness.Daemon, sections ...string) pools {
 	t.Helper()
-	return harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{
-		Workers: 1, Ini: append(d.SessionIni(), `session.save_path=""`), Conf: sections,
-	})
+	return startFPM(t, harness.NewDir(t), append(d.SessionIni(), `session.save_path=""`), sections...)
+}
+
+func startFPM(t *testing.T, dir string, ini []string, conf ...string) pools {
+	t.Helper()
+	fpm := pools{
+		Pool: harness.StartPool(t, dir, harness.PoolConfig{Workers: 1, Ini: ini, Conf: conf}),
+		args: []string{"--pool", "unix:" + dir + "/fpm.sock=" + harness.WorkerName(t)},
+	}
+	for _, match := range sectionPattern.FindAllStringSubmatch(strings.Join(conf, "\n"), -1) {
+		fpm.args = append(fpm.args, "--pool", strings.Replace(match[1], "DIR", "unix:"+dir, 1)+"="+match[2])
+	}
+	return fpm
 }
 
 // expectNoProbeFiles asserts that no probe remains in a directory.

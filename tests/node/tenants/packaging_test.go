@@ -10,16 +10,22 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-func TestPackagedSettings_GrantWebUserSocketAccess(t *testing.T) {
+func TestPackagedSettings_GrantOnlyDedicatedGroupSocketAccess(t *testing.T) {
 	check.RequireRoot(t, "switch users")
-	settings, err := exec.Command(harness.Root+"/tools/packaging/config.sh", "www-data").Output()
+	settings, err := exec.Command(harness.Root + "/tools/packaging/config.sh").Output()
 	harness.Must(t, err)
-	d := harness.NewDaemon(t, string(settings))
+	unit, err := os.ReadFile(harness.Root + "/tools/packaging/systemd/coatcheck.socket")
+	harness.Must(t, err)
+	if !strings.Contains(string(unit), "\nSocketGroup=coatcheck-clients\n") {
+		t.Errorf("the socket unit has another group:\n%s", unit)
+	}
+	const clientGID = "64003" // stands in for the group, which this machine need not have
+	d := harness.NewDaemon(t, strings.Replace(string(settings), `socket_group = "coatcheck-clients"`, `socket_group = "`+clientGID+`"`, 1))
 	d.Env = []string{
 		"COATCHECK_DATA=DIR/data",
 		"COATCHECK_RESP=unix:DIR/resp.sock",
 	}
-	// As in coatcheck.service: a user outside the group www-data, with only CAP_CHOWN.
+	// As in coatcheck.service: a user outside the group, with only CAP_CHOWN.
 	d.Wrapper = strings.Fields("setpriv --reuid=64001 --regid=64001 --clear-groups " +
 		"--pdeathsig=keep --inh-caps=+chown --ambient-caps=+chown")
 	harness.Must(t, os.Chown(d.Dir, 64001, 64001))
@@ -29,11 +35,11 @@ func TestPackagedSettings_GrantWebUserSocketAccess(t *testing.T) {
 	const probe = `$s = @stream_socket_client("unix://$argv[1]", $code, $error) or exit($error);
 		fwrite($s, $argv[2]);
 		echo fgets($s);`
-	for _, c := range []struct{ user, socket, request, want string }{
-		{"www-data", "resp.sock", "PING\r\n", "+PONG"},
-		{"64002", "resp.sock", "", "Permission denied"},
+	for _, c := range []struct{ user, groups, socket, request, want string }{
+		{"64002", clientGID, "resp.sock", "PING\r\n", "+PONG"},
+		{"www-data", "www-data", "resp.sock", "", "Permission denied"},
 	} {
-		out, err := exec.Command("setpriv", "--reuid="+c.user, "--regid="+c.user, "--clear-groups",
+		out, err := exec.Command("setpriv", "--reuid="+c.user, "--regid="+c.user, "--groups="+c.groups,
 			check.RequireProgram(t, "php"), "-n", "-r", probe, d.Path(c.socket), c.request).CombinedOutput()
 		if err != nil || !strings.Contains(string(out), c.want) {
 			t.Errorf("%s as %s: got %q, %v; want %q", c.socket, c.user, out, err, c.want)

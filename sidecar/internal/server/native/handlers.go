@@ -36,6 +36,7 @@ func handleHello(c *conn, req wire.HelloRequest) (wire.HelloResponse, error) {
 	}
 	c.clientInfo = &info
 	c.handshakeDone = true
+	c.s.handshakes.record(c.s.cfg.Tenant.Name, c.peer.uid, req)
 	return resp, nil
 }
 

@@ -65,6 +65,7 @@ type Server struct {
 	net         *server.Server
 	ready       atomic.Bool // set by Ready
 	importHolds session.ImportHolds
+	handshakes  handshakeLog
 }
 
 // ErrStarting is returned for requests that arrive before Ready is called.

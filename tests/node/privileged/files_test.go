@@ -1,0 +1,115 @@
+package privileged
+
+import (
+	"io/fs"
+	"os"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+func TestRoot_RefusesLinksOfOtherUsers(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	backup := h.Path("backup.tar")
+	h.expect(0, "", "backup", backup)
+	export := "export --user nobody --save-path= "
+	for _, line := range []string{
+		export + "SITE/link",
+		export + "SITE/link/sub",
+		export + "1;SITE/nested",
+		"import --once --force --user nobody SITE/link",
+		"backup SITE/link/secret",
+		"restore --data SITE/link " + backup,
+		"journal repair SITE/link",
+		"cluster recover --data SITE/link",
+		"cluster rotate-secret add SITE/link/secret",
+		"backup --key-file SITE/link/secret " + backup,
+		"sessions end --save-path SITE/link",
+	} {
+		victim := harness.NewDir(t)
+		harness.Must(t, os.Mkdir(victim+"/sub", 0o755))
+		harness.Must(t, os.WriteFile(victim+"/secret", []byte("root's\n"), 0o600))
+		h.attack(`ln -sfn "$1" link; mkdir -p nested; ln -sfn "$1" nested/a`, victim)
+		h.expect(1, "another user controls the symbolic link", strings.Fields(strings.ReplaceAll(line, "SITE", h.site))...)
+		expectEntries(t, victim, 2)
+		expectEntries(t, victim+"/sub", 0)
+		if text, err := os.ReadFile(victim + "/secret"); err != nil || string(text) != "root's\n" {
+			t.Errorf("%s: root's file has changed: %.20q, %v", line, text, err)
+		}
+	}
+}
+
+func TestRoot_FollowsLinkToFilesOfItsOwner(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	h.attack("mkdir -p releases/1 shared; ln -s releases/1 current; ln -s ../../shared current/sessions")
+	h.expect(0, "1 copied", "export", "--user", attacker, "--save-path=", h.site+"/current/sessions")
+	expectEntries(t, h.site+"/shared", 1)
+}
+
+// export connects to the daemon after it has checked the directory, which is when the attacker acts.
+func TestExport_ResistsLinkSwappedIn(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	victim := harness.NewDir(t)
+	h.attack("mkdir sessions")
+	socket := relayAfter(t, h.Socket(), func() {
+		if output, err := h.attackerCommand(`mv sessions moved; ln -s "$1" sessions`, victim).CombinedOutput(); err != nil {
+			t.Errorf("%v: %s", err, output)
+		}
+	})
+	h.expect(1, "another user controls", "export", "--socket", socket, "--user", attacker, "--save-path=", h.site+"/sessions")
+	expectEntries(t, victim, 0)
+}
+
+func TestRoot_RefusesSpecialFiles(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	h.attack("mkfifo -m 600 fifo; ln -s /dev/stdout link")
+	kinds := map[string]fs.FileMode{h.site + "/fifo": fs.ModeNamedPipe, h.site + "/link": fs.ModeSymlink}
+	if null := h.Path("null"); unix.Mknod(null, unix.S_IFCHR|0o666, int(unix.Mkdev(1, 3))) == nil { // needs CAP_MKNOD
+		kinds[null] = fs.ModeDevice | fs.ModeCharDevice
+	}
+	h.expect(1, "not a regular file", "backup", "--key-file", h.site+"/fifo", h.Path("backup.tar"))
+	h.expect(1, "not a regular file", "cluster", "rotate-secret", "add", h.site+"/fifo")
+	for path, kind := range kinds {
+		h.expect(1, "not a regular file", "backup", path)
+		if info, err := os.Lstat(path); err != nil || info.Mode().Type() != kind {
+			t.Errorf("%s was replaced: %v", path, err)
+		}
+	}
+}
+
+// /dev/stdout is left out, because a regression would replace it on the machine that runs the test.
+func TestBackup_StreamsToStandardOutput(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	for _, name := range []string{"-", "/dev/fd/1"} {
+		restore := h.command("restore", "--data", harness.NewDir(t), "-")
+		restore.Stdin = strings.NewReader(h.expect(0, "", "backup", name).output)
+		if output, err := restore.CombinedOutput(); err != nil {
+			t.Errorf("%s: %v: %s", name, err, output)
+		}
+	}
+}
+
+func TestImport_DoesNotReadOversizedFile(t *testing.T) {
+	h := newHost(t)
+	const size = 512 << 20
+	h.attack("truncate -s 512M sess_huge; echo -n data >sess_small")
+	r := h.expect(1, "1 LOST: larger than limits.max_frame", "import", "--once", "--user", attacker, h.site)
+	if r.peakBytes > size/2 {
+		t.Errorf("import used %d MiB", r.peakBytes>>20)
+	}
+}
+
+func TestImport_RefusesStateOfOtherUser(t *testing.T) {
+	h := newHost(t)
+	h.attack("mkdir state; echo -n data >sess_abc")
+	h.expect(1, "another user controls", "import", "--once", "--user", attacker, "--state-dir", h.site+"/state", h.site)
+	expectEntries(t, h.site+"/state", 0)
+}

@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"net"
 	"net/http"
-	"sync/atomic"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
@@ -39,8 +36,6 @@ func (f *frontend) startAdmin() error {
 	return f.serveAdmin(handler)
 }
 
-const maxAdminConnections = 1_000
-
 // stopTimeout bounds each draining step of Stop, such as HTTP shutdown and leadership transfer.
 const stopTimeout = 5 * time.Second
 
@@ -51,7 +46,7 @@ func (f *frontend) serveAdmin(h http.Handler) error {
 	if err != nil {
 		return err
 	}
-	server := newHTTPServer(h, maxAdminConnections, f.log)
+	server := admin.NewHTTPServer(h, f.log)
 	done := make(chan struct{})
 	f.runComponent(name, func() error {
 		defer close(done)
@@ -71,29 +66,6 @@ func (f *frontend) serveAdmin(h http.Handler) error {
 		return err
 	})
 	return nil
-}
-
-// newHTTPServer returns a server that limits connections, idle time and header size to resist slow
-// clients. Excess connections are closed immediately.
-func newHTTPServer(h http.Handler, connections int32, log *slog.Logger) *http.Server {
-	var open atomic.Int32
-	return &http.Server{
-		Handler: h,
-		ConnState: func(nc net.Conn, state http.ConnState) {
-			switch state {
-			case http.StateNew:
-				if open.Add(1) > connections {
-					nc.Close()
-				}
-			case http.StateClosed, http.StateHijacked:
-				open.Add(-1)
-			}
-		},
-		ReadHeaderTimeout: 5 * time.Second,
-		IdleTimeout:       time.Minute,
-		MaxHeaderBytes:    32 << 10,
-		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),
-	}
 }
 
 // adminSocketMode is owner-only because the admin endpoint exposes all tenants.

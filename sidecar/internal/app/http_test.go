@@ -2,22 +2,12 @@ package app
 
 import (
 	"io"
-	"log/slog"
 	"net"
-	"net/http"
 	"testing"
 	"time"
 
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
-
-func TestHTTPServer_LimitsSlowClients(t *testing.T) {
-	s := newHTTPServer(http.NotFoundHandler(), maxAdminConnections, slog.New(slog.DiscardHandler))
-	if s.ReadHeaderTimeout <= 0 || s.IdleTimeout <= 0 || s.MaxHeaderBytes <= 0 {
-		t.Errorf("ReadHeaderTimeout = %v, IdleTimeout = %v, MaxHeaderBytes = %d; want all positive",
-			s.ReadHeaderTimeout, s.IdleTimeout, s.MaxHeaderBytes)
-	}
-}
 
 func TestAdmin_DisconnectsAfterHeaderTimeout(t *testing.T) {
 	t.Parallel()

@@ -15,7 +15,7 @@ import (
 
 // layers orders the packages from lowest to highest. A package may import only from lower layers.
 var layers = [][]string{
-	{"platform", "loglimit", "store/record", "cluster/replica/replicapb"},
+	{"platform", "loglimit", "admission", "store/record", "cluster/replica/replicapb"},
 	{"command", "clock", "session/phpsession", "fsutil"},
 	{"status"},
 	{"wire", "store", "session", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},

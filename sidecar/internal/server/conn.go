@@ -166,7 +166,7 @@ func (c *Conn) readOnce(fd uintptr) bool {
 		return c.readErr != nil
 	}
 	c.in = c.in[:len(c.in)+n]
-	if c.server.ReadAhead && c.readErr == nil {
+	if c.server.ReadAhead && c.Tenant != nil && c.readErr == nil {
 		c.readAhead(fd)
 	}
 	return true

@@ -169,10 +169,10 @@ func (c *Cluster) startServer(ctx context.Context, name string) error {
 	c.self = newAddress(membership.ServerID(name), name)
 	c.self.Addr = addr.String()
 	delete(c.book, c.self.ID) // the book may have been copied from another server
-	if err := c.startGossip(bind, advertise); err != nil {
+	if err := c.startGossip(ctx, bind, advertise); err != nil {
 		return err
 	}
-	c.running.Go(func() { c.acceptLoop(ctx) })
+	c.running.Go(func() { c.acceptPeers(ctx) })
 	c.running.Go(func() { c.joinLoop(ctx) })
 	c.running.Go(func() { c.reportLoop(ctx) })
 	c.running.Go(func() { c.saveLoop(ctx) })

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -89,7 +88,7 @@ func (c *Cluster) handshakeTLS(ctx context.Context, nc net.Conn, side func(net.C
 	co.calls.pending = make(map[uint64]pendingCall)
 	co.ctx, co.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(co.ctx, func() { nc.Close() }) // skip close_notify, which could block
-	nc.SetDeadline(time.Now().Add(cmp.Or(c.cfg.handshakeTimeout, handshakeTimeout)))
+	nc.SetDeadline(time.Now().Add(c.handshakeTimeout()))
 	if err := co.tls.HandshakeContext(co.ctx); err != nil {
 		return co, "", fmt.Errorf("TLS handshake (%s): %w", protocol, err)
 	}

@@ -72,6 +72,9 @@ func sendHello(t *testing.T, to *Cluster, cfg Config) (frame, error) {
 	}
 	defer nc.Close()
 	nc.SetDeadline(time.Now().Add(testTimeout))
+	if err := creds.challengeListener(nc); err != nil {
+		return frame{}, err
+	}
 	conf := creds.tlsConfig()
 	conf.VerifyConnection = nil
 	tc := tls.Client(nc, conf)
@@ -92,10 +95,14 @@ func TestAuth_RejectsUntrustedNodes(t *testing.T) {
 		configure    func(*Config)
 		reason       string // expected in the rejecting node's log
 	}{
-		{"wrong secret", false, func(c *Config) { c.SecretFile = secretFile(t, "some other cluster secret") }, "unknown authority"},
-		{"wrong cluster ID", false, func(c *Config) { c.ID = "prod" }, "unknown authority"},
+		{"wrong secret", false, func(c *Config) { c.SecretFile = secretFile(t, "some other cluster secret") }, errWrongSecret.Error()},
+		{"wrong cluster ID", false, func(c *Config) { c.ID = "prod" }, errWrongSecret.Error()},
 		{"wrong CA", true, func(c *Config) { configureCert(t, c, newTestCA(t), c.ID) }, "unknown authority"},
-		{"same CA but wrong cluster ID", true, func(c *Config) { c.ID = "prod"; configureCert(t, c, dir, c.ID) }, "is not for a node of cluster"},
+		{"same CA but wrong cluster ID", true, func(c *Config) { c.ID = "prod"; configureCert(t, c, dir, c.ID) }, errWrongSecret.Error()},
+		{"certificate without secret", true, func(c *Config) {
+			c.SecretFile = secretFile(t, "some other cluster secret")
+			configureCert(t, c, dir, c.ID)
+		}, errWrongSecret.Error()},
 		{"secret without certificate", true, func(*Config) {}, "unknown authority"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -171,6 +178,19 @@ func TestHandshake_RejectsUnsupportedClients(t *testing.T) {
 			}
 			return nil
 		},
+		"certificate for another cluster": func(nc net.Conn) error {
+			foreign := *c.credentials.Load()
+			foreign.cluster = "prod"
+			check.Must(t, foreign.deriveCertificates())
+			conf := foreign.tlsConfig()
+			conf.VerifyConnection = nil
+			tc := tls.Client(nc, conf)
+			check.Must(t, writeFrame(tc, frame{kindHello, 0, mustMarshal(selfGreeting(c))}))
+			if _, err := readFrame(tc, maxGreeting); err == nil {
+				t.Error("a certificate for another cluster was accepted")
+			}
+			return nil
+		},
 		"no protocol": func(nc net.Conn) error {
 			conf := c.credentials.Load().tlsConfig()
 			conf.NextProtos = nil
@@ -178,10 +198,7 @@ func TestHandshake_RejectsUnsupportedClients(t *testing.T) {
 			return tls.Client(nc, conf).Handshake()
 		},
 	} {
-		nc, err := net.Dial("tcp", c.Self().Addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		nc := dialPeerPort(t, c)
 		if err := connect(nc); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -142,6 +142,9 @@ func (c *Cluster) dial(ctx context.Context, to target) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := runChallenge(ctx, nc, c.handshakeTimeout(), c.credentials.Load().challengeListener); err != nil {
+		return nil, fmt.Errorf("%w with %s: %w", errHandshake, to.addr, err)
+	}
 	co, name, err := c.handshakeTLS(ctx, nc, tls.Client)
 	if err == nil {
 		err = c.greetServer(co, to, name)

@@ -15,6 +15,7 @@
 // ID. It carries one-way messages and concurrent requests in both directions.
 //
 //	dialer                                  listener
+//	challenge for the secret           <->
 //	mutual TLS 1.3 handshake           <->
 //	hello (address, expected node ID)   ->
 //	                                   <-   welcome or rejection
@@ -25,8 +26,8 @@
 //
 // By default, all nodes derive the same CA from the shared secret, and each issues itself a
 // certificate at startup. If certificate files are configured, a certificate must be signed by the
-// CA in tls_ca and name the cluster. The secret is required in both modes because the gossip
-// encryption key is derived from it.
+// CA in tls_ca and name the cluster. The secret is required in both modes because the keys of
+// gossip and of the challenge are derived from it.
 //
 // A server's ID must match the name in its certificate. Certificates do not state a role, and with
 // only a secret any node can issue itself any name, so every authenticated node is fully trusted.
@@ -40,6 +41,7 @@
 //     connection fails.
 //   - Send queues, frame sizes and concurrent requests are bounded. A forged length field cannot
 //     force a large allocation.
+//   - A host without the secret never reaches TLS or memberlist's streams, and gets bounded memory.
 //
 // # Limitations
 //
@@ -47,8 +49,8 @@
 //     time out, which takes 5 seconds.
 //   - An attacker with access to the gossip port can replay packets. Gossip affects only which
 //     addresses are dialed.
-//   - A weak secret is open to offline dictionary attacks because any client can obtain the derived
-//     certificate. Use `coatcheck cluster secret` to generate a strong one.
+//   - A weak secret is open to offline dictionary attacks because any client can obtain a proof
+//     of it. Use `coatcheck cluster secret` to generate a strong one.
 //
 // # Concurrency
 //

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ type nodeMetadata struct {
 type gossipDelegate struct{ *Cluster }
 
 // startGossip starts memberlist without joining any node.
-func (c *Cluster) startGossip(bind, advertise netip.AddrPort) (err error) {
+func (c *Cluster) startGossip(ctx context.Context, bind, advertise netip.AddrPort) (err error) {
 	secrets := c.credentials.Load().secrets
 	if c.keyring, err = memberlist.NewKeyring(nil, secrets[0].gossipKey); err != nil {
 		return fmt.Errorf("configure gossip keyring: %w", err)
@@ -44,14 +45,18 @@ func (c *Cluster) startGossip(bind, advertise netip.AddrPort) (err error) {
 	if err := c.setGossipKeys(secrets); err != nil {
 		return err
 	}
+	network, err := c.listenForGossip(ctx, bind)
+	if err != nil {
+		return fmt.Errorf("start gossip on %s: %w", bind, err)
+	}
 	conf := memberlist.DefaultLANConfig()
+	conf.Transport = network
 	// memberlist ignores a known name at a new address until it declares the old one dead, so each
 	// start uses a new name.
 	conf.Name = fmt.Sprintf("%s-%08x", c.self.Node, rand.Uint32())
 	conf.Label = c.cfg.ID
 	conf.Keyring = c.keyring
-	conf.BindAddr = bind.Addr().String()
-	conf.BindPort = int(bind.Port())
+	conf.BindPort = network.port()
 	conf.AdvertiseAddr = advertise.Addr().String()
 	conf.AdvertisePort = int(advertise.Port())
 	conf.Logger = log.New(memberlistLog{c.limitedLog}, "", 0)

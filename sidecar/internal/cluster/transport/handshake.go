@@ -2,31 +2,26 @@ package transport
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net"
-	"slices"
-	"sync"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/admission"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
 const (
-	// maxHandshakes limits unauthenticated connections. It leaves room for every agent of a large
-	// cluster to reconnect at once.
-	maxHandshakes = 2048
 	// handshakeTimeout is long because concurrent handshakes share the CPU. If all of them timed
 	// out together, so would their retries, and no agent would ever connect.
 	handshakeTimeout = 20 * time.Second
 
-	acceptBackoff = 100 * time.Millisecond
-	maxGreeting   = 4 << 10 // bytes
+	maxGreeting = 4 << 10 // bytes
 )
 
 // greeting is the body of a hello or welcome frame.
@@ -80,62 +75,28 @@ func (co *conn) readGreeting(want kind, node string) error {
 	return err
 }
 
-// handshakeQueue tracks the unauthenticated connections, oldest first. When it is full it closes
-// the oldest rather than refusing the newest, so idle connections cannot lock out real peers.
-type handshakeQueue struct {
-	mu    sync.Mutex
-	conns []net.Conn
+func (c *Cluster) handshakeTimeout() time.Duration {
+	return cmp.Or(c.cfg.handshakeTimeout, handshakeTimeout)
 }
 
-func (q *handshakeQueue) add(nc net.Conn) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if len(q.conns) == maxHandshakes {
-		q.conns[0].Close()
-		q.conns = slices.Delete(q.conns, 0, 1)
-	}
-	q.conns = append(q.conns, nc)
-}
-
-func (q *handshakeQueue) remove(nc net.Conn) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if i := slices.Index(q.conns, nc); i >= 0 {
-		q.conns = slices.Delete(q.conns, i, i+1)
-	}
-}
-
-// acceptLoop accepts peer connections until the listener is closed.
-func (c *Cluster) acceptLoop(ctx context.Context) {
-	var handshakes handshakeQueue
-	for {
-		nc, err := c.listener.Accept()
-		switch {
-		case errors.Is(err, net.ErrClosed):
-			return
-		case err != nil:
-			c.limitedLog.Warn("failed to accept peer connection", "error", err)
-			sleep(ctx, acceptBackoff) // typically out of file descriptors
-			continue
+// acceptPeers serves peer connections until the listener is closed.
+func (c *Cluster) acceptPeers(ctx context.Context) {
+	// A peer that has passed the challenge may still lack a certificate.
+	handshakes := admission.NewConnQueue(maxUnauthenticated)
+	c.acceptLoop(ctx, c.listener, func(nc net.Conn) {
+		handshakes.Add(nc, nc.RemoteAddr())
+		co, err := c.acceptHandshake(ctx, nc)
+		handshakes.Remove(nc)
+		if err == nil {
+			err = c.register(co)
 		}
-		handshakes.add(nc)
-		c.running.Go(func() {
-			co, err := c.acceptHandshake(ctx, nc)
-			handshakes.remove(nc)
-			if err == nil {
-				err = c.register(co)
-			}
-			switch {
-			case err == nil:
-				c.runConn(ctx, co)
-			case errors.Is(err, io.EOF): // a TCP probe, or a peer that is connected already
-				c.limitedLog.Debug("peer left during the handshake", "from", nc.RemoteAddr().String())
-			case ctx.Err() == nil:
-				c.limitedLog.Warn("rejected peer connection", "from", nc.RemoteAddr().String(), "reason", err)
-			}
-			co.cancel(err)
-		})
-	}
+		if err == nil {
+			c.runConn(ctx, co)
+		} else {
+			c.logFailedHandshake(ctx, nc, err)
+		}
+		co.cancel(err)
+	})
 }
 
 // acceptHandshake performs the server side of the handshake. The conn is non-nil even on error.

@@ -204,12 +204,13 @@ func resolveAfterFailures(n int, addrs ...string) func(context.Context, string) 
 
 func TestAccept_IdleConnectionsDoNotBlockPeers(t *testing.T) {
 	c := startCluster(t, 1)[0]
-	for range maxHandshakes + 10 {
+	for range maxUnauthenticated + 10 {
 		nc, err := net.Dial("tcp", c.self.Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer nc.Close()
+		defer dialPeerPort(t, c).Close()
 	}
 	cfg, _ := testConfig(t, 2)
 	if f, err := sendHello(t, c, cfg); err != nil || f.kind != kindWelcome {

@@ -28,9 +28,10 @@ func NewSecret() string {
 // secret holds the keys derived from a cluster secret. String returns only the fingerprint, so
 // formatting a secret does not leak them.
 type secret struct {
-	gossipKey   []byte
-	caKey       ed25519.PrivateKey
-	fingerprint string
+	gossipKey    []byte
+	challengeKey []byte
+	caKey        ed25519.PrivateKey
+	fingerprint  string
 }
 
 func (s secret) String() string { return s.fingerprint }
@@ -49,9 +50,10 @@ func deriveKeys(text, cluster string) (secret, error) {
 		return b
 	}
 	return secret{
-		gossipKey:   key("key of gossip", 32),
-		caKey:       ed25519.NewKeyFromSeed(key("seed of the authority", ed25519.SeedSize)),
-		fingerprint: hex.EncodeToString(key("fingerprint", 4)),
+		gossipKey:    key("key of gossip", 32),
+		challengeKey: key("key of the challenge", 32),
+		caKey:        ed25519.NewKeyFromSeed(key("seed of the authority", ed25519.SeedSize)),
+		fingerprint:  hex.EncodeToString(key("fingerprint", 4)),
 	}, nil
 }
 

@@ -15,6 +15,9 @@ const defaultUser = "default"
 // maxAuthFailures is the number of failed attempts after which the connection is closed.
 const maxAuthFailures = 5
 
+// maxPasswordLen is the length of the longest password, in bytes.
+const maxPasswordLen = 1 << 10
+
 // Password is the digest of a listener's password. Comparing digests hides its length as well.
 type Password [sha256.Size]byte
 
@@ -31,6 +34,9 @@ func ReadPassword(path string) (*Password, error) {
 	b = bytes.TrimRight(b, "\r\n")
 	if len(b) == 0 || bytes.ContainsRune(b, '\n') {
 		return nil, fmt.Errorf("%s must contain one line with the password", path)
+	}
+	if len(b) > maxPasswordLen {
+		return nil, fmt.Errorf("%s: the password is too long (%d bytes, maximum %d)", path, len(b), maxPasswordLen)
 	}
 	return newPassword(b), nil
 }

@@ -40,6 +40,7 @@ func TestReadPassword_RejectsInvalidFiles(t *testing.T) {
 		"group-writable": {text: "secret", mode: 0o660, want: "(mode 0660): run chmod 600"},
 		"world-writable": {text: "secret", mode: 0o602, want: "(mode 0602): run chmod 600"},
 		"empty":          {text: "\n", mode: 0o600, want: "must contain one line"},
+		"too long":       {text: strings.Repeat("secret", 200), mode: 0o600, want: "too long"},
 		"two lines":      {text: "secret\nsecret", mode: 0o600, want: "must contain one line"},
 	} {
 		_, err := ReadPassword(writePasswordFile(t, c.text, c.mode))

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"cmp"
-	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -37,6 +36,7 @@ type conn struct {
 	db            int
 	authDeadline  time.Time // zero if authentication is disabled
 	authFailures  int
+	earlyCommands int         // received before the initial authentication
 	yield         func() bool // c.yieldAndContinue; cached to avoid an allocation per command
 
 	in       reader
@@ -56,9 +56,7 @@ type conn struct {
 	watches  watchSet
 	pipeline pipeline // used only with Config.Batching
 
-	// The fields below are guarded by ConnectionLimit.mu.
-	unauthenticatedEntry *list.Element // nil unless the connection is in that list
-	evicted              bool          // closed to admit another connection; quota already released
+	evicted bool // closed to admit another connection, and no longer counted; guarded by ConnectionLimit.mu
 }
 
 func newConn(s *Server, nc net.Conn) (*conn, error) {
@@ -121,6 +119,9 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 	if err == nil {
 		err = c.SetRetainedInput(c.retainedInputBytes())
 	}
+	if err == nil && c.mustAuthenticate() && len(in)-used > maxUnauthenticatedInput {
+		err = protocolError("unauthenticated command is too large")
+	}
 	if err == nil && c.authOverdue() { // a client that never stops sending avoids read timeouts
 		err = os.ErrDeadlineExceeded
 	}
@@ -136,6 +137,9 @@ func (c *conn) serveCommands() error {
 		}
 		if err == nil && len(args) > maxRetainedArgs {
 			err = c.SetRetainedInput(c.retainedInputBytes())
+		}
+		if err == nil && c.mustAuthenticate() {
+			err = c.countEarlyCommand()
 		}
 		if err != nil {
 			return err
@@ -194,6 +198,14 @@ func (c *conn) ReadDeadline(receivedBytes int) time.Time {
 
 // mustAuthenticate reports whether the client's initial authentication is still outstanding.
 func (c *conn) mustAuthenticate() bool { return c.Tenant == nil && !c.authDeadline.IsZero() }
+
+func (c *conn) countEarlyCommand() error {
+	c.earlyCommands++
+	if c.earlyCommands > maxUnauthenticatedCommands {
+		return protocolError("too many commands before AUTH")
+	}
+	return nil
+}
 
 func (c *conn) authOverdue() bool { return c.mustAuthenticate() && !time.Now().Before(c.authDeadline) }
 

@@ -79,14 +79,14 @@ func TestAuth_EnforcesDeadline(t *testing.T) {
 	active := dial(t, path)
 	go func() {
 		for {
-			if _, err := io.WriteString(active, "PING\r\n"); err != nil {
+			if _, err := io.WriteString(active, "\r\n"); err != nil { // not a command, so not counted
 				return
 			}
 		}
 	}()
 	got := active.readUntilClosed()
 	// A connection reset may truncate the final reply.
-	if got = strings.ReplaceAll(got, "-"+string(errNoAuth)+"\r\n", ""); !strings.HasPrefix(want, got) {
+	if !strings.HasPrefix(want, got) {
 		t.Errorf("active client received %q, want the timeout error", got)
 	}
 	authenticated.send("PING")
@@ -138,5 +138,23 @@ func TestAuth_DisconnectsAfterRepeatedFailures(t *testing.T) {
 	})
 	if n, m := log.count(authWarning), log.count(httpWarning); n != 1 || m != 1 {
 		t.Errorf("logged %d authentication and %d HTTP warnings, want one of each", n, m)
+	}
+}
+
+func TestAuth_LimitsInputAndRepliesUntilAuthenticated(t *testing.T) {
+	s, path := startServer(t, withPassword)
+	defer s.Close()
+	noAuthReplies := strings.Repeat("-"+string(errNoAuth)+"\r\n", maxUnauthenticatedCommands)
+	for _, c := range []struct{ input, want string }{
+		{strings.Repeat("x", maxUnauthenticatedInput+1), "-ERR Protocol error: unauthenticated command is too large\r\n"},
+		{strings.Repeat("PING\r\n", maxUnauthenticatedCommands+1), noAuthReplies + "-ERR Protocol error: too many commands before AUTH\r\n"},
+	} {
+		client := dial(t, path)
+		if _, err := io.WriteString(client, c.input); err != nil {
+			t.Fatal(err)
+		}
+		if got := client.readUntilClosed(); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
 	}
 }

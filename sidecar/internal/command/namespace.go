@@ -18,6 +18,10 @@ type Namespace struct {
 // copyMarker starts the bucket of a temporary copy. No canonical path starts with it.
 const copyMarker = "//copy:"
 
+// IsReservedPrefix reports whether prefix could name a bucket of temporary copies. Such a prefix
+// must not be accepted from a client.
+func IsReservedPrefix(prefix string) bool { return strings.HasPrefix(prefix, copyMarker) }
+
 // Bucket returns the Keyspace.Bucket under which the namespace's sessions are stored.
 func (n Namespace) Bucket() string {
 	if n.Copy == 0 {

@@ -37,7 +37,12 @@ func copyHeader(c *command.Header, generation uint64) *command.Header {
 // left a copy. sess may be nil.
 func (sh *shard) hasMovedToCopy(sess *session, c *command.SessionOpen) bool {
 	wasDestroyed := c.Generation != 0 && c.Generation != sess.generation()
-	return wasDestroyed && sh.lookupSession(copyHeader(&c.Header, c.Generation)) != nil
+	if !wasDestroyed {
+		return false
+	}
+	// Only leaveCopy sets an expiry. An entry without one is a lock that a client has planted.
+	copied := sh.lookupSession(copyHeader(&c.Header, c.Generation))
+	return copied != nil && copied.expiresAt != 0
 }
 
 // leaveCopy stores a copy of a session that is about to be destroyed. The copy expires once the
@@ -45,6 +50,7 @@ func (sh *shard) hasMovedToCopy(sess *session, c *command.SessionOpen) bool {
 func (sh *shard) leaveCopy(sess *session, c *command.Header) {
 	header := copyHeader(c, sess.generation())
 	copied := sh.ensureSession(sh.lookupSession(header), header)
+	sh.setHolder(copied, nil) // a client may have locked the copy in advance
 	data := []byte{}
 	if sess.exists(c.Now) {
 		data = sess.data

@@ -167,3 +167,21 @@ func TestCopy_IsReplicatedButNotListedOrExported(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// Any client can send a copy number, and so lock a copy before it exists.
+func TestCopy_CannotBePlanted(t *testing.T) {
+	const firstGeneration = 1
+	fx := newFixture(t)
+	fx.inCopy(firstGeneration).poll("intruder", 0)
+	generation := fx.destroyAwaited("old", "holder")
+	if r := fx.inCopy(generation).poll("waiter", 0); !r.Response.Locked || string(r.Response.Value) != "old" {
+		t.Errorf("after the holder's destroy, the waiter got %+v", r)
+	}
+
+	fx = newFixture(t)
+	fx.inCopy(firstGeneration).poll("intruder", 0)
+	generation = fx.destroyAwaited("old", "operator")
+	if r := fx.poll("waiter", generation); r.Response.Moved {
+		t.Errorf("after a revocation, the waiter moved to the intruder's copy: %+v", r)
+	}
+}

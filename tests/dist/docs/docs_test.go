@@ -237,6 +237,21 @@ func TestDashboard_HasPanels(t *testing.T) {
 	}
 }
 
+// testNamePattern matches a Go test or a .phpt file in a code span.
+const testNamePattern = "`((?:Test|Fuzz)\\w+|\\w+\\.phpt)`"
+
+func TestThreatModel_NamesTestInEveryRow(t *testing.T) {
+	testName := regexp.MustCompile(testNamePattern)
+	for row := range findMatches(t, `(?m)^\| (.+?)\|? *$`, readFile(t, "docs/guides/security.md"), 30) {
+		cells := strings.Split(row, "|")
+		tests := strings.TrimSpace(cells[len(cells)-1])
+		isHeading := tests == "tests"
+		if !isHeading && !testName.MatchString(tests) {
+			t.Errorf("docs/guides/security.md: the last column names no test: %s", row)
+		}
+	}
+}
+
 func TestThreatModel_CitesExistingTests(t *testing.T) {
 	testFunc := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w+)\(`)
 	exists := make(map[string]bool) // file names and Go test names
@@ -261,7 +276,7 @@ func TestThreatModel_CitesExistingTests(t *testing.T) {
 	}
 
 	guide := readFile(t, "docs/guides/security.md")
-	for name := range findMatches(t, "`((?:Test|Fuzz)\\w+|[a-z_]+\\.phpt)`", guide, 30) {
+	for name := range findMatches(t, testNamePattern, guide, 30) {
 		if !exists[name] {
 			t.Errorf("docs/guides/security.md: unknown test %s", name)
 		}

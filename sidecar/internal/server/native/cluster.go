@@ -114,8 +114,13 @@ func (c *conn) authorizeClusterChange() error {
 	return c.requireOperator("change the cluster")
 }
 
-// isPrivileged reports whether the client may manage the sessions of every user in its tenant.
-func (c *conn) isPrivileged() bool { return c.peer.uid == 0 || c.peer.uid == os.Geteuid() }
+// isPrivileged reports whether the client may manage the sessions of every user in its tenant. Root
+// may, as it could with session files. The daemon's UID counts only on the main socket, because in a
+// tenant's container it can belong to any account.
+func (c *conn) isPrivileged() bool {
+	isDaemonUser := c.s.cfg.IsMainSocket && c.peer.uid == os.Geteuid()
+	return c.peer.uid == 0 || isDaemonUser
+}
 
 // requireOperator guards what affects all tenants. A tenant's socket may be mounted into a
 // container, whose root user is root for that tenant only.
@@ -130,9 +135,12 @@ func (c *conn) requirePrivileged(action string) error {
 	if c.isPrivileged() {
 		return nil
 	}
-	daemonUID := os.Geteuid()
+	privileged := "root"
+	if c.s.cfg.IsMainSocket {
+		privileged = fmt.Sprintf("root and the daemon's own user (UID %d)", os.Geteuid())
+	}
 	return newError(wire.Refused, "not_operator",
-		fmt.Sprintf("only root and the daemon's own user (UID %d) may %s; the client has UID %d", daemonUID, action, c.peer.uid),
+		fmt.Sprintf("only %s may %s; the client has UID %d", privileged, action, c.peer.uid),
 		"uid", c.peer.uid)
 }
 

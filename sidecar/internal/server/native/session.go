@@ -32,6 +32,9 @@ func (c *conn) sessionHeader(ref wire.SessionRef) (command.Header, error) {
 		return command.Header{}, newError(wire.Refused, "invalid_id", "the session ID must consist of 1 to 256 characters from [A-Za-z0-9,-]")
 	}
 	header := c.header(ref.Prefix, ref.ID)
+	if command.IsReservedPrefix(header.Keyspace.Bucket) {
+		return command.Header{}, c.invalidRequest("prefix %.40q is reserved", header.Keyspace.Bucket)
+	}
 	header.Caller = c.sessions.Caller()
 	return header, nil
 }

@@ -23,16 +23,14 @@ type History struct {
 func LoadHistory(dir, identity string) (*History, error) {
 	digest := sha256.Sum256([]byte(identity))
 	h := &History{Path: filepath.Join(dir, fmt.Sprintf("migration-%x", digest[:8])), entries: make(map[string]struct{})}
-	if err := checkClosestExisting(dir); err != nil {
+	if err := makeTrustedDir(dir); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
+	var text []byte
+	err := checkTrusted(h.Path)
+	if err == nil {
+		text, err = os.ReadFile(h.Path)
 	}
-	if err := checkClosestExisting(h.Path); err != nil {
-		return nil, err
-	}
-	text, err := os.ReadFile(h.Path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -42,14 +40,24 @@ func LoadHistory(dir, identity string) (*History, error) {
 	return h, nil
 }
 
-// checkClosestExisting returns an error if another user could forge root's history, which decides
-// what a migration deletes.
-func checkClosestExisting(path string) error {
+// makeTrustedDir is like os.MkdirAll, but creates nothing below a directory that checkTrusted rejects.
+func makeTrustedDir(dir string) error {
+	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) && dir != filepath.Dir(dir) {
+		if err := makeTrustedDir(filepath.Dir(dir)); err != nil {
+			return err
+		}
+		if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	return checkTrusted(dir)
+}
+
+// checkTrusted returns an error if another user could forge root's history, which decides what a
+// migration deletes.
+func checkTrusted(path string) error {
 	if os.Geteuid() != 0 {
 		return nil
-	}
-	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) && path != filepath.Dir(path) {
-		return checkClosestExisting(filepath.Dir(path))
 	}
 	_, err := fsutil.ResolveTrusted(path)
 	return err

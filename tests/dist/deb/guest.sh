@@ -186,7 +186,7 @@ test_reload() {
     assert_reload_fails 'admin_token_file.*permission denied' '1i admin = "127.0.0.1:8132"\nadmin_token_file = "/etc/coatcheck/root-only"'
     assert_reload_fails 'bind: permission denied' '1i resp = "127.0.0.1:81"'
     assert_reload_fails 'data directory /srv/coatcheck: .*(permission denied|read-only file system)' 's|^data = .*|data = "/srv/coatcheck"|'
-    assert_reload_fails 'resp: write to /run: (permission denied|read-only file system)' '1i resp = "unix:/run/resp.sock"'
+    assert_reload_fails 'resp: .*socket /run/resp.sock: (permission denied|read-only file system)' '1i resp = "unix:/run/resp.sock"'
     rm /etc/coatcheck/root-only
     log 'a reload fails, and keeps the daemon, if the next start would fail'
 
